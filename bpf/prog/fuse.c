@@ -7,7 +7,7 @@ SEC("tp_btf/fuse_request_send")
 int BPF_PROG(fuse_send, const struct fuse_req *req)
 {
 	struct key key = { .series = FUSE, .op = req->in.h.opcode };
-	key.object.id = req->fm->fc->dev;
+	key.object.id = connection_of(req);
 	begin(req, &key);
 	return 0;
 }

@@ -77,12 +77,16 @@ struct fuse_conn {
 struct fuse_mount {
 	struct fuse_conn *fc;
 };
+struct fuse_chan {
+	struct fuse_conn *conn;
+};
 struct fuse_in_header {
 	__u32 opcode;
 	__u64 unique;
 };
 struct fuse_req {
-	struct fuse_mount *fm;
+	struct fuse_mount *fm; // a kernel has one of these two
+	struct fuse_chan *chan;
 	struct {
 		struct fuse_in_header h;
 	} in;
@@ -92,3 +96,12 @@ struct sock;
 struct sk_buff;
 
 #pragma clang attribute pop
+
+// connection_of is the device number of the mount that a request is of. In Linux 6.18 a request knows
+// its mount, in 7.3 its channel.
+static __always_inline __u32 connection_of(const struct fuse_req *req)
+{
+	if (bpf_core_field_exists(req->chan))
+		return req->chan->conn->dev;
+	return req->fm->fc->dev;
+}

@@ -28,7 +28,7 @@ const volatile __u32 connection;
 SEC("tp_btf/fuse_request_send")
 int BPF_PROG(request_made, const struct fuse_req *req)
 {
-	if (req->fm->fc->dev != connection)
+	if (connection_of(req) != connection)
 		return 0;
 	__u64 unique = req->in.h.unique;
 	__u32 slot = unique / 2 % SLOTS;
