@@ -200,7 +200,7 @@ func New(ctx context.Context, cfg Config) (*Client, error) {
 	return c, nil
 }
 
-// Close commits what is written and ends the client. The error is the first
+// Close commits what is written and ends the client and its session. The error is the first
 // that a commit met.
 func (c *Client) Close(ctx context.Context) error {
 	err := c.flushAll(ctx, true)
@@ -210,6 +210,9 @@ func (c *Client) Close(ctx context.Context) error {
 		cancel()
 	}
 	c.holds.wait(ctx)
+	c.cancel()
+	c.wg.Wait()
+	c.endSession(ctx)
 	c.stop()
 	return err
 }

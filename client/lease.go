@@ -21,6 +21,8 @@ const (
 	sessionTime = 8 * time.Second
 	// watchAttempt bounds one Watch: the leader answers one after about a second.
 	watchAttempt = 3 * time.Second
+	// endAttempt bounds the telling that the session ends: else it does by its silence.
+	endAttempt = time.Second
 	// maxWatches bounds the Watches in flight: one that waits, and those with acknowledgements.
 	maxWatches = 4
 	// maxAcks bounds the acknowledgements that wait; what is not acknowledged is asked again.
@@ -221,6 +223,20 @@ func (c *Client) heartbeat() error {
 		return c.refreshMap(ctx)
 	}
 	return nil
+}
+
+// endSession gives all leases and locks back at once, so that nobody waits for them to lapse. Heartbeats have ended.
+func (c *Client) endSession(ctx context.Context) {
+	c.leases.begin(0, 0)
+	if o := c.observer.Load(); o != nil {
+		(*o).ForgetAll()
+	}
+	ctx, cancel := context.WithTimeout(ctx, endAttempt)
+	defer cancel()
+	last := &wirepb.Heartbeat{Session: uint64(c.session.Load().id), Last: true}
+	if _, err := c.toLeader(ctx, wire.OpHeartbeat, last, nil); err != nil {
+		c.log.Debug("the session is left to expire", "err", err)
+	}
 }
 
 // watchLeases keeps a Watch in flight, by which the leader recalls leases. Acknowledgements

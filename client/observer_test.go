@@ -196,3 +196,19 @@ func TestOwnedIsHushedBeforeItIsLeft(t *testing.T) {
 		t.Error("nothing was recalled")
 	}
 }
+
+// TestCloseEndsLeases: others go on as soon as the session has ended, so nothing is answered from memory then, here or above.
+func TestCloseEndsLeases(t *testing.T) {
+	b := newBed(t, 3)
+	i := b.existing(t, "f", cfs.ModeRegular|0o644)
+	c, _ := b.mountLeased(t)
+	leased(t, c, i)
+	w := &watcher{}
+	c.Observe(w)
+	if err := c.Close(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if _, l := c.LeasedAttr(i); l != (Lease{}) || w.count(&w.everything) == 0 {
+		t.Errorf("after the end: %+v, and the observer was told %d times", l, w.count(&w.everything))
+	}
+}

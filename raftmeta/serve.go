@@ -131,6 +131,9 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		if !heard && !d.hearSession(id) {
 			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d", id)
 		}
+		if m.Last {
+			return wire.Response{Body: reply}, n.ownKind(ctx, "end a session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
+		}
 		epoch, known := d.leases.beat(id, m.Epoch, m.Opens, int(m.Written), arrived)
 		if !known {
 			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d", id)

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -25,6 +26,19 @@ func eventually(t *testing.T, what string, ok func() bool, why ...func() string)
 			}
 			t.Fatalf("still not after %v: %s", patience, what)
 		}
+	}
+}
+
+// TestUnmountEndsTheSession: nobody waits for the leases of a mount that has gone.
+func TestUnmountEndsTheSession(t *testing.T) {
+	c := start(t, nil)
+	m := mount(t, c, "a")
+	if sessions := admin(t, c, "sessions"); !strings.Contains(sessions, m.Point) {
+		t.Fatalf("the mount has no session:\n%s", sessions)
+	}
+	must(t, m.Unmount(t.Context()))
+	if sessions := admin(t, c, "sessions"); strings.Contains(sessions, m.Point) {
+		t.Errorf("the session outlives its mount:\n%s", sessions)
 	}
 }
 

@@ -3724,6 +3724,7 @@ type Heartbeat struct {
 	Opens         []uint64               `protobuf:"fixed64,7,rep,packed,name=opens,proto3" json:"opens,omitempty"` // inodes that the session has open, where the epoch is new to it
 	Replica       *Replica               `protobuf:"bytes,8,opt,name=replica,proto3" json:"replica,omitempty"`      // or a replica's start
 	Written       uint32                 `protobuf:"varint,9,opt,name=written,proto3" json:"written,omitempty"`     // so many of opens, the first, the session may write to
+	Last          bool                   `protobuf:"varint,10,opt,name=last,proto3" json:"last,omitempty"`          // the client ends, and answers nothing from memory any more: so does its session
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3819,6 +3820,13 @@ func (x *Heartbeat) GetWritten() uint32 {
 		return x.Written
 	}
 	return 0
+}
+
+func (x *Heartbeat) GetLast() bool {
+	if x != nil {
+		return x.Last
+	}
+	return false
 }
 
 // Replica is the data that a replica starts with.
@@ -6246,7 +6254,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xc3\x02\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xd7\x02\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -6257,7 +6265,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05epoch\x18\x06 \x01(\x04R\x05epoch\x12\x14\n" +
 	"\x05opens\x18\a \x03(\x06R\x05opens\x120\n" +
 	"\areplica\x18\b \x01(\v2\x16.claudefs.wire.ReplicaR\areplica\x12\x18\n" +
-	"\awritten\x18\t \x01(\rR\awritten\"N\n" +
+	"\awritten\x18\t \x01(\rR\awritten\x12\x12\n" +
+	"\x04last\x18\n" +
+	" \x01(\bR\x04last\"N\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04next\x18\x01 \x01(\fR\x04next\x12\x10\n" +
 	"\x03had\x18\x02 \x01(\fR\x03had\x12\x1d\n" +
