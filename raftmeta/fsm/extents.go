@@ -33,6 +33,9 @@ func (t *tx) rows(i cfs.Ino, m uint32, off, end uint64, limit int) (rows []cfs.E
 
 // fileRows is rows of a file: below its cut they are in its map, above in the second one.
 func (t *tx) fileRows(n *inode, off, end uint64, limit int) (rows []cfs.Extent, more bool) {
+	if n.stored == 0 { // a new file: to find nothing a scan looks into every level of the store
+		return nil, false
+	}
 	if off >= n.cut {
 		return t.rows(n.Ino, n.mapAt(off), off, end, limit)
 	}
