@@ -20,6 +20,8 @@ import (
 )
 
 const (
+	// watchAfter is how long a request waits before it is watched: a healthy cluster has answered by then.
+	watchAfter = 20 * time.Millisecond
 	// interruptPollFirst and interruptPollMax are how often a signalled thread is looked at again.
 	interruptPollFirst = 10 * time.Millisecond
 	interruptPollMax   = 500 * time.Millisecond
@@ -37,8 +39,8 @@ const (
 // looked at from time to time; it is given up once a SIGKILL is pending (any
 // signal that ends the process becomes one for each of its threads).
 //
-// Watching costs a goroutine, so it begins when somebody first calls Done, which
-// an answer from memory never does.
+// Watching costs a goroutine, so it begins watchAfter after somebody first calls
+// Done, which an answer from memory never does.
 type request struct {
 	fs    *fileSystem
 	op    op
@@ -57,6 +59,7 @@ type request struct {
 	mu       sync.Mutex
 	done     chan struct{} // made by the first call of Done
 	finished chan struct{} // made with done; closed by end
+	watcher  *time.Timer   // made with done; calls watch
 	after    []*func()     // called in goroutines of their own when done is closed
 }
 
@@ -79,6 +82,7 @@ func (fs *fileSystem) begin(o op, interrupt <-chan struct{}, h *gofuse.InHeader)
 func (r *request) end(err error) gofuse.Status {
 	r.mu.Lock()
 	if r.finished != nil {
+		r.watcher.Stop()
 		close(r.finished)
 		r.finished = nil
 	}
@@ -147,9 +151,9 @@ func (r *request) Done() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.done == nil {
-		r.done = make(chan struct{})
-		r.finished = make(chan struct{})
-		go r.watch(r.done, r.finished)
+		done, finished := make(chan struct{}), make(chan struct{})
+		r.done, r.finished = done, finished
+		r.watcher = time.AfterFunc(watchAfter, func() { r.watch(done, finished) })
 	}
 	return r.done
 }
