@@ -59,12 +59,13 @@ func mounted(t testing.TB, m *memFS) (string, *Server) {
 
 func mountAt(t testing.TB, m *memFS, dir string) *Server {
 	t.Helper()
-	return mountWith(t, m, Config{Mountpoint: dir, Source: "host-a:9400,host-b:9400", Transport: os.Getenv(transportEnv), Logger: testLogger(t)})
+	return mountWith(t, m, Config{Mountpoint: dir, Source: "host-a:9400,host-b:9400", Logger: testLogger(t)})
 }
 
 func mountWith(t testing.TB, m *memFS, cfg Config) *Server {
 	t.Helper()
 	t.Cleanup(func() { unix.Unmount(cfg.Mountpoint, unix.MNT_DETACH) })
+	cfg.Transport = os.Getenv(transportEnv)
 	s, err := mount(cfg, m.backend())
 	check(t, err)
 	check(t, settle(cfg.Mountpoint))
@@ -317,7 +318,7 @@ func FuzzParseMountinfo(f *testing.F) {
 
 // serveForever is the child of TestMountOverADeadDaemon.
 func serveForever(dir string) error {
-	_, err := mount(Config{Mountpoint: dir, Source: "dead:9400", Logger: slog.New(slog.DiscardHandler)}, newMemFS().backend())
+	_, err := mount(Config{Mountpoint: dir, Source: "dead:9400", Transport: os.Getenv(transportEnv), Logger: slog.New(slog.DiscardHandler)}, newMemFS().backend())
 	if err != nil {
 		return err
 	}

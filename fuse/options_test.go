@@ -22,16 +22,7 @@ func mountedWith(t *testing.T, m *memFS, o Options) (string, *Server) {
 	t.Helper()
 	needFUSE(t)
 	dir := t.TempDir()
-	t.Cleanup(func() { unix.Unmount(dir, unix.MNT_DETACH) })
-	s, err := mount(Config{Mountpoint: dir, Source: "host:9400:/", Options: o, Logger: testLogger(t)}, m.backend())
-	check(t, err)
-	check(t, settle(dir))
-	t.Cleanup(func() {
-		if err := s.Unmount(); err != nil {
-			t.Error(err)
-		}
-	})
-	return dir, s
+	return dir, mountWith(t, m, Config{Mountpoint: dir, Source: "host:9400:/", Options: o, Logger: testLogger(t)})
 }
 
 // planted is a tree: /top/sub/{dir/,file}, /top/beside and a link /link to top.

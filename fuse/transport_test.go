@@ -19,11 +19,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// twice are the tests that run over both transports: all but the long ones.
-const twice = "^Test(Posix|ErrorNumbers|Attributes|UmaskAndPermissions|SpecialFilesAndLinks|RenameFlags|OpenFilesOutliveTheirNames|Xattrs|" +
-	"DotsAndTypesInListings|RemovedWorkingDirectory|CreateOverWhatAnotherMountMade|Mount.*|Unmount.*|Interrupts|Abort.*|Panic.*|" +
-	"Errors.*|DirectIO|ConcurrentWriters|Mappings|Syncs|PagesAre.*|Flock|OpenFileLocks|ManyWait.*|SignalsEnd.*|ForcedUnmount.*|KernelEnforcesACLs|Tmpfile)$"
-
 // needURing skips the test where there is no FUSE over io_uring.
 func needURing(t testing.TB) {
 	t.Helper()
@@ -37,10 +32,10 @@ func needURing(t testing.TB) {
 }
 
 // The tests of this package run over the transport that a mount takes by itself; where
-// that is io_uring, this runs those of them that depend on it over /dev/fuse too.
+// that is io_uring, this runs all of them over /dev/fuse too.
 func TestOverDev(t *testing.T) {
 	needURing(t)
-	cmd := exec.Command(os.Args[0], "-test.run="+twice, "-test.timeout=2m")
+	cmd := exec.Command(os.Args[0], "-test.timeout=2m")
 	cmd.Env = append(os.Environ(), transportEnv+"="+TransportDev)
 	out, err := cmd.CombinedOutput()
 	if err != nil {
