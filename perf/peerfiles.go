@@ -58,54 +58,55 @@ func (b *peerBench) randomWork(rw string) peerWork {
 	}}
 }
 
-// nameWorks are those on small files. Each thread has a directory of its own.
+// nameWorks are those on small files. Each thread has a directory of its own, unless the row says shared.
 func (b *peerBench) nameWorks() []peerWork {
 	const one, many = "names", "many"
-	work := func(op string, threads int, run func(ctx context.Context, d *peerDir) (Values, error)) peerWork {
-		return peerWork{Labels{"op": op, "depth": strconv.Itoa(threads)}, IOPS, run}
+	work := func(op string, run func(ctx context.Context, d *peerDir) (Values, error)) peerWork {
+		return peerWork{Labels{"op": op, "depth": "1"}, IOPS, run}
 	}
-	synced := Labels{"op": "create", "depth": strconv.Itoa(peerThreads), "bs": sizeText(smallBytes), "sync": "fsync"}
+	parallel := Labels{"op": "create", "depth": strconv.Itoa(peerThreads)}
+	together := func(dirs int, block []byte) func(context.Context, *peerDir) (Values, error) {
+		return func(ctx context.Context, d *peerDir) (Values, error) {
+			v, err := createFiles(ctx, d.join(many), peerThreads, dirs, b.cfg.Files, block)
+			return v, errors.Join(err, os.RemoveAll(d.join(many)))
+		}
+	}
+	block := make([]byte, smallBytes)
+	fill(block, b.cfg.Seed)
 	name := func(d *peerDir, i int) string { return filepath.Join(d.path, one, "0", strconv.Itoa(i)) }
 	// Those after create find what it has made.
 	after := func(op string, do func(path string) error) peerWork {
-		return work(op, 1, func(ctx context.Context, d *peerDir) (Values, error) {
+		return work(op, func(ctx context.Context, d *peerDir) (Values, error) {
 			return eachFile(ctx, 1, b.cfg.Files, func(_, i int) error { return do(name(d, i)) })
 		})
 	}
 	const renamed = ".renamed"
 	return []peerWork{
-		work("create", 1, func(ctx context.Context, d *peerDir) (Values, error) {
-			return createFiles(ctx, d.join(one), 1, b.cfg.Files, nil)
+		work("create", func(ctx context.Context, d *peerDir) (Values, error) {
+			return createFiles(ctx, d.join(one), 1, 1, b.cfg.Files, nil)
 		}),
 		after("stat", func(path string) error { _, err := os.Lstat(path); return err }),
 		after("rename", func(path string) error { return os.Rename(path, path+renamed) }),
 		after("unlink", func(path string) error { return os.Remove(path + renamed) }),
-		work("create", peerThreads, func(ctx context.Context, d *peerDir) (Values, error) {
-			v, err := createFiles(ctx, d.join(many), peerThreads, b.cfg.Files, nil)
-			return v, errors.Join(err, os.RemoveAll(d.join(many)))
-		}),
-		{synced, IOPS, func(ctx context.Context, d *peerDir) (Values, error) {
-			block := make([]byte, smallBytes)
-			fill(block, b.cfg.Seed)
-			v, err := createFiles(ctx, d.join(many), peerThreads, b.cfg.Files, block)
-			return v, errors.Join(err, os.RemoveAll(d.join(many)))
-		}},
+		{parallel, IOPS, together(peerThreads, nil)},
+		{parallel.with("state", "shared"), IOPS, together(1, nil)},
+		{parallel.with("bs", sizeText(smallBytes)).with("sync", "fsync"), IOPS, together(peerThreads, block)},
 	}
 }
 
-// createFiles has each thread make n new files in a directory of its own below dir, which is
+// createFiles has each thread make n new files in one of so many directories below dir, which is
 // made anew. With a block, each file gets it and is fsynced.
-func createFiles(ctx context.Context, dir string, threads, n int, block []byte) (Values, error) {
+func createFiles(ctx context.Context, dir string, threads, dirs, n int, block []byte) (Values, error) {
 	if err := os.RemoveAll(dir); err != nil {
 		return nil, cfs.E("remove the files of before", cfs.KindOf(err), err)
 	}
-	for t := range threads {
+	for t := range dirs {
 		if err := os.MkdirAll(filepath.Join(dir, strconv.Itoa(t)), 0o755); err != nil {
 			return nil, cfs.E("make "+dir, cfs.KindOf(err), err)
 		}
 	}
 	return eachFile(ctx, threads, n, func(t, i int) error {
-		f, err := os.OpenFile(filepath.Join(dir, strconv.Itoa(t), strconv.Itoa(i)), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
+		f, err := os.OpenFile(filepath.Join(dir, strconv.Itoa(t%dirs), strconv.Itoa(t*n+i)), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
 		if err != nil {
 			return err
 		}

@@ -72,7 +72,7 @@ func TestBenchPeers(t *testing.T) {
 			t.Errorf("%s: %d rows, want one for each directory; %v", op, ops[op], rep.Notes)
 		}
 	}
-	if ops["create"] != 6 {
+	if ops["create"] != 8 {
 		t.Errorf("create: %d rows", ops["create"])
 	}
 	table := rep.Beside()
