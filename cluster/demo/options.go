@@ -20,6 +20,8 @@ type Options struct {
 	PrewriteBytes int64
 	// TLS makes it a cluster with certificates.
 	TLS bool
+	// MountArgs are further arguments of `cfs mount`.
+	MountArgs []string
 	// Keep leaves the cluster mounted.
 	Keep bool
 	// Short takes a smaller tree and smaller files.
@@ -57,7 +59,7 @@ func (o *Options) check() error {
 // spec is the cluster that the options ask for.
 func (o *Options) spec(dir string) cluster.Spec {
 	return cluster.Spec{
-		Dir: dir, Binary: o.Binary, Nodes: o.Nodes, Devices: o.Devices,
+		Dir: dir, Binary: o.Binary, Nodes: o.Nodes, Devices: o.Devices, MountArgs: o.MountArgs,
 		DeviceSizeBytes: o.DeviceSizeBytes, PrewriteBytes: o.PrewriteBytes, Logger: o.Logger, TLS: o.TLS,
 	}
 }

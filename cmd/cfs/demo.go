@@ -21,6 +21,7 @@ type demoFlags struct {
 	prewrite   units.Bytes
 	logLevel   string
 	tls        string
+	transport  string
 }
 
 // demoCommand is `cfs demo`, with the commands on a cluster that stays below it.
@@ -57,6 +58,7 @@ func (f *demoFlags) add(cmd *cobra.Command) {
 	fl.IntVar(&f.opt.Devices, "devices", 2, "devices of each node")
 	fl.Var(&f.deviceSize, "device-size", "size of each device, a sparse file")
 	fl.StringVar(&f.tls, "tls", "on", "on: connections are encrypted, and certificates say who is who; off: not")
+	addTransport(fl, &f.transport)
 	fl.StringVar(&f.logLevel, "log-level", "warn", "of the launcher: debug, info, warn or error")
 }
 
@@ -70,6 +72,10 @@ func (f *demoFlags) complete(cmd *cobra.Command) error {
 		return cli.Usage("--tls", "want on or off, not %q", f.tls)
 	}
 	f.opt.TLS = f.tls == "on"
+	if err := checkTransport(f.transport); err != nil {
+		return err
+	}
+	f.opt.MountArgs = []string{"--transport=" + f.transport}
 	self, err := os.Executable()
 	if err != nil {
 		return cfs.E("find this program", cfs.KindOf(err), err)

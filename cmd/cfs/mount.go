@@ -104,7 +104,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 	fl.BoolVar(&f.syncNames, "sync-names", false, "names are durable when the call that makes, moves or removes them returns, without fsync")
 	fl.BoolVar(&f.foreground, "foreground", false, "serve the mount from this process instead of a daemon")
-	fl.StringVar(&f.transport, "transport", "", "how the kernel's requests come: "+fuse.TransportURing+" (FUSE over io_uring) or "+fuse.TransportDev+" (/dev/fuse) (default: the first that is there)")
+	addTransport(fl, &f.transport)
 	fl.StringVar(&f.coherence, "coherence", closeToOpen, "what mounts see of each other's data: "+closeToOpen+", or "+strict+", as on a local disk")
 	f.trace = true
 	fl.Var(&f.trace, "trace", "off: the mount does not note where the time of operations goes, for \"cfs admin trace\"")
@@ -117,6 +117,18 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	// They fail only for a name that is not a flag.
 	_ = fl.MarkHidden("ready-fd")
 	_ = fl.MarkHidden("source")
+}
+
+// addTransport declares --transport, and checkTransport refuses a value that is none.
+func addTransport(fl *pflag.FlagSet, name *string) {
+	fl.StringVar(name, "transport", "", "how the kernel's requests come: "+fuse.TransportURing+" (FUSE over io_uring) or "+fuse.TransportDev+" (/dev/fuse) (default: the first that is there)")
+}
+
+func checkTransport(name string) error {
+	if fuse.CheckTransport(name) != nil {
+		return cli.Usage("--transport", "want "+fuse.TransportURing+" or "+fuse.TransportDev)
+	}
+	return nil
 }
 
 // check refuses a command line that cannot be meant.
@@ -148,8 +160,8 @@ func (f *mountFlags) check() error {
 	if !strings.HasPrefix(f.path, "/") {
 		return cli.Usage("--path", "%q does not begin with /", f.path)
 	}
-	if fuse.CheckTransport(f.transport) != nil {
-		return cli.Usage("--transport", "want "+fuse.TransportURing+" or "+fuse.TransportDev)
+	if err := checkTransport(f.transport); err != nil {
+		return err
 	}
 	if f.coherence != strict && f.coherence != closeToOpen {
 		return cli.Usage("--coherence", "want "+strict+" or "+closeToOpen)
