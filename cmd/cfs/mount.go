@@ -7,6 +7,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"runtime"
 	"runtime/debug"
 	"strings"
 	"syscall"
@@ -37,6 +38,8 @@ const (
 	timeoutFlag = "timeout"
 	// newestOps is how many of the newest operations that have waited for something a mount knows the stages of, in some 3 MB.
 	newestOps = 4096
+	// maxSpareProcs bounds what GOMAXPROCS is raised by: the collector takes a quarter of all.
+	maxSpareProcs = 8
 	// strict is a value of --coherence, and closeToOpen the other one.
 	strict      = "strict"
 	closeToOpen = "close-to-open"
@@ -277,12 +280,22 @@ func mountpoint(path string) (string, error) {
 	return abs, nil
 }
 
-// serve is the life of a mount: connect, mount, serve until it is unmounted or
-// ctx ends, then write everything back.
-func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, rep *reporter) error {
+// tuneRuntime fits Go's runtime to a mount, unless the environment says otherwise.
+func tuneRuntime() {
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(heapBytes())
 	}
+	// A thread that waits for the kernel's next request keeps its P until the runtime's monitor takes it away, and each CPU
+	// has such a thread: without spare ones, whatever else has work waits for that.
+	if n := runtime.GOMAXPROCS(0); os.Getenv("GOMAXPROCS") == "" {
+		runtime.GOMAXPROCS(n + min(n, maxSpareProcs))
+	}
+}
+
+// serve is the life of a mount: connect, mount, serve until it is unmounted or
+// ctx ends, then write everything back.
+func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, rep *reporter) error {
+	tuneRuntime()
 	reg := prometheus.NewRegistry()
 	metrics, err := f.listenMetrics()
 	if err != nil {
