@@ -43,6 +43,8 @@ CHAOS_TESTS := ^Test(Model|ChaosNodes|ChaosMounts|DeviceLife|Restriping|TwoDevic
 FSX_OPS    ?= 100000
 # How long two mounts work in the same directories.
 STRESS     ?= 60m
+# How many files a mount makes and walks within its memory.
+TREE_FILES ?= 1000000
 # How many operations of the namespace it holds against the model.
 MODEL_OPS  ?= 1000000
 PLAIN_PKGS  = $(call packages,-vE,$(RACE_DIRS)|$(WHOLE_DIRS)) $(PURE_PKGS)
@@ -123,10 +125,12 @@ soak: deps build ## long runs: SEEDS crashes of a device's log, MODEL_OPS operat
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 240m -run '^TestFSX$$' -args -fsx.ops $(FSX_OPS) -chaos.time 100m
 	@echo "== two mounts in one place"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^Test(MountsAreCoherent|TwoMountsInOnePlace)$$' -args -coherence.all -stress.time $(STRESS)
+	@echo "== the memory of a mount"
+	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestMemoryOfAMount$$' -args -tree.files $(TREE_FILES) -chaos.time 30m
 	@$(MAKE) fuzz FUZZTIME=600
 
 .PHONY: pjdfstest
-pjdfstest: deps build ## run pjdfstest, whose source is in the directory PJDFSTEST, inside a mount (as root)
+pjdfstest: deps build ## run pjdfstest, whose source is in the directory PJDFSTEST, over both transports (as root)
 	@hack/pjdfstest.sh "$(or $(PJDFSTEST),$(error pjdfstest: say where the suite is: PJDFSTEST=dir))"
 
 .PHONY: xfstests

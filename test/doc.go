@@ -13,6 +13,7 @@
 //	semantics_test.go what POSIX and Linux promise, on two mounts; handles_test.go file handles
 //	fsx_test.go       one file at random, by one mount and by two
 //	verify_test.go    fio and programs that people use
+//	memory_test.go    what a mount takes for a large tree and many open files
 //	nospace_test.go   one device full, all full
 //	transport_test.go puts and commands late, cut off, unanswered, sent twice
 //	sleeper_test.go   a mount that sleeps longer than its session lives
