@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -28,15 +29,17 @@ const (
 // Mount is a mount of the cluster on this machine, served by a daemon of its own.
 type Mount struct {
 	Name    string   `json:"name"`
-	Point   string   `json:"point"`   // the mount point
-	Metrics string   `json:"metrics"` // HOST:PORT of the daemon's /metrics
+	Point   string   `json:"point"`          // the mount point
+	Metrics string   `json:"metrics"`        // HOST:PORT of the daemon's /metrics
+	Args    []string `json:"args,omitempty"` // of `cfs mount`, after Spec.MountArgs
 	Process *process `json:"process,omitempty"`
 
 	c *Cluster
 }
 
-// Mount mounts the cluster at a directory called name inside the cluster's.
-func (c *Cluster) Mount(ctx context.Context, name string) (*Mount, error) {
+// Mount mounts the cluster at a directory called name inside the cluster's, with further arguments of
+// `cfs mount`, which Remount keeps.
+func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Mount, error) {
 	op := "mount " + name
 	if name == "" || name != filepath.Base(name) || strings.HasPrefix(name, "node-") {
 		return nil, cfs.Errorf(op, cfs.Invalid, "the name of a mount is one path element, and not a node's")
@@ -52,6 +55,7 @@ func (c *Cluster) Mount(ctx context.Context, name string) (*Mount, error) {
 	if m.Process.alive() {
 		return nil, cfs.Errorf(op, cfs.Busy, "it is mounted already")
 	}
+	m.Args = args
 	return m, m.start(ctx)
 }
 
@@ -91,7 +95,7 @@ func (m *Mount) start(ctx context.Context) error {
 	if m.c.spec.Detach {
 		death = 0
 	}
-	m.Process, err = m.c.spawn.start(append(argv, m.c.st.MountArgs...), nil, m.LogPath(), death)
+	m.Process, err = m.c.spawn.start(slices.Concat(argv, m.c.st.MountArgs, m.Args), nil, m.LogPath(), death)
 	if err != nil {
 		return err
 	}

@@ -254,26 +254,25 @@ func holdMapped(s scene, m *cluster.Mount) (looker, error) {
 	return looker{func() string { return fmt.Sprintf("%x", mem) }, func() { unix.Munmap(mem) }}, err
 }
 
-// coherenceFlag has both mounts make what is looked at, in turn, for every pair: otherwise they take turns from pair to pair.
-var coherenceFlag = flag.Bool("coherence.all", false, "test every pair of a change and a look twice")
+// coherenceFlag has every pair tested in all casts: otherwise those take turns from pair to pair.
+var coherenceFlag = flag.Bool("coherence.all", false, "test every pair of a change and a look with the mounts in all roles")
 
 // TestMountsAreCoherent: what a program on one mount has done, when its call has returned, a program on the other
 // sees at once, whatever that one had in its kernel's caches, and whoever made what is looked at.
 func TestMountsAreCoherent(t *testing.T) {
 	c := start(t, nil)
-	a, b := mount(t, c, "a"), mount(t, c, "b")
-	n := 0
+	a, b := twoMounts(t, c)
+	casts := []struct{ changer, looker, maker *cluster.Mount }{{a, b, a}, {a, b, b}, {b, a, b}, {b, a, a}}
 	for i, look := range looks {
 		t.Run(look.name, func(t *testing.T) {
 			for j, action := range actions {
 				t.Run(action.name, func(t *testing.T) {
-					if i+j&1 == 0 || *coherenceFlag {
-						n++
-						coherent(t, scene{fmt.Sprint("scene-", n)}, a, b, a, look.open, action.do)
+					chosen := casts
+					if !*coherenceFlag {
+						chosen = casts[(i+j)%len(casts):][:1]
 					}
-					if i+j&1 == 1 || *coherenceFlag {
-						n++
-						coherent(t, scene{fmt.Sprint("scene-", n)}, a, b, b, look.open, action.do)
+					for k, by := range chosen {
+						coherent(t, scene{fmt.Sprintf("scene-%d-%d-%d", i, j, k)}, by.changer, by.looker, by.maker, look.open, action.do)
 					}
 				})
 			}
@@ -316,7 +315,7 @@ func coherent(t *testing.T, s scene, a, b, maker *cluster.Mount, open func(scene
 		at++
 	}
 	at = max(0, at-40)
-	t.Errorf("made by %s, the other mount sees (as before: %v)\n...%.400s\nand not\n...%.400s", maker.Name, got == before, got[at:], want[at:])
+	t.Errorf("made by %s, %s sees (as before: %v)\n...%.400s\nand not\n...%.400s", maker.Name, b.Name, got == before, got[at:], want[at:])
 }
 
 // TestStatsAreTheKernels: what nobody changes the kernel answers by itself, names and attributes.

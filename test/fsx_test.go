@@ -17,6 +17,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cluster"
 )
 
 var (
@@ -406,13 +407,17 @@ func exercise(t *testing.T, dirs ...string) {
 	x.close()
 }
 
-// One file is written, read, mapped, cut and copied at random, through one mount and through two in turn.
+// One file is written, read, mapped, cut and copied at random, through one mount and through two in turn, over each transport.
 func TestFSX(t *testing.T) {
 	if *fsxDirs != "" {
 		exercise(t, strings.Split(*fsxDirs, ",")...)
 		return
 	}
-	c := start(t, nil)
-	t.Run("one mount", func(t *testing.T) { exercise(t, mount(t, c, "one").Point) })
-	t.Run("two mounts", func(t *testing.T) { exercise(t, mount(t, c, "a").Point, mount(t, c, "b").Point) })
+	for name, args := range map[string][]string{"default": nil, "dev": {overDev}} {
+		t.Run(name, func(t *testing.T) {
+			c := start(t, func(s *cluster.Spec) { s.MountArgs = args })
+			t.Run("one mount", func(t *testing.T) { exercise(t, mount(t, c, "one").Point) })
+			t.Run("two mounts", func(t *testing.T) { exercise(t, mount(t, c, "a").Point, mount(t, c, "b").Point) })
+		})
+	}
 }

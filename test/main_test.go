@@ -195,10 +195,19 @@ func (w testWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// mount mounts the cluster; a test that hangs in the mount fails when mountLife has passed.
-func mount(t *testing.T, c *cluster.Cluster, name string) *cluster.Mount {
+// overDev has a mount served by /dev/fuse. Others take io_uring where the kernel has it.
+const overDev = "--transport=dev"
+
+// twoMounts are one over each transport.
+func twoMounts(t *testing.T, c *cluster.Cluster) (a, b *cluster.Mount) {
 	t.Helper()
-	m, err := c.Mount(t.Context(), name)
+	return mount(t, c, "a"), mount(t, c, "b", overDev)
+}
+
+// mount mounts the cluster; a test that hangs in the mount fails when mountLife has passed.
+func mount(t *testing.T, c *cluster.Cluster, name string, args ...string) *cluster.Mount {
+	t.Helper()
+	m, err := c.Mount(t.Context(), name, args...)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -49,7 +49,7 @@ var semantics = map[string]func(t *testing.T, a, b string){
 
 func TestSemantics(t *testing.T) {
 	c := start(t, nil)
-	a, b := mount(t, c, "a"), mount(t, c, "b")
+	a, b := twoMounts(t, c)
 	for name, f := range semantics {
 		t.Run(name, func(t *testing.T) {
 			dir := strings.ReplaceAll(name, " ", "-")
@@ -801,7 +801,7 @@ func syncedWrites(t *testing.T, c *cluster.Cluster, m *cluster.Mount) {
 		must(t, err)
 		must(t, m.Kill())
 		f.Close()
-		m = mount(t, c, m.Name)
+		m = mount(t, c, m.Name, m.Args...)
 		got, err := os.ReadFile(path)
 		if must(t, err); !bytes.HasSuffix(got, want) {
 			t.Errorf("flags %#x: what was written is not there after the daemon's death", flag)

@@ -99,7 +99,7 @@ func follow(t *testing.T, writer, reader *cluster.Mount, name string, readerFirs
 // TestWritesAreSeenAtOnce: of a file that two mounts have open each write is seen by the other one when write(2) has returned.
 func TestWritesAreSeenAtOnce(t *testing.T) {
 	c := start(t, nil)
-	a, b := mount(t, c, "a"), mount(t, c, "b")
+	a, b := twoMounts(t, c)
 	for _, first := range []bool{true, false} {
 		t.Run(fmt.Sprint("reader first ", first), func(t *testing.T) {
 			follow(t, a, b, fmt.Sprint("a-", first), first)

@@ -23,7 +23,7 @@ import (
 )
 
 // stressFlag is how long two mounts work in the same directories.
-var stressFlag = flag.Duration("stress.time", 15*time.Second, "how long two mounts work in the same directories")
+var stressFlag = flag.Duration("stress.time", time.Minute, "how long two mounts work in the same directories")
 
 const (
 	// stressEnv makes this binary a worker: it is the directory to work in, and stressSeed what it draws from.
@@ -33,9 +33,8 @@ const (
 	stressWorkers = 3
 	stressDirs    = 2
 	stressNames   = 12
-	// stallAfter is how long a worker may take over one operation. A deadlock that only the end of a lease resolves takes
-	// 1.5 s; this is for a machine that is busy with much else.
-	stallAfter = 30 * time.Second
+	// stallAfter is how long a worker may take over one operation.
+	stallAfter = 5 * time.Second
 )
 
 // stress works in dir until it is killed, and says so after each operation.
@@ -199,8 +198,8 @@ func kernelStacks(pid int) string {
 func TestTwoMountsInOnePlace(t *testing.T) {
 	c := start(t, nil)
 	var mounts []*cluster.Mount
-	for _, name := range []string{"a", "b"} { // whose life the workers bound
-		m, err := c.Mount(t.Context(), name)
+	for _, as := range [][]string{{"a"}, {"b", overDev}} { // whose life the workers bound
+		m, err := c.Mount(t.Context(), as[0], as[1:]...)
 		if err != nil {
 			t.Fatal(err)
 		}

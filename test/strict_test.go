@@ -12,7 +12,7 @@ import (
 // TestStrict: with --coherence strict data is as on one machine: seen when write(2) has returned, whether the file is open elsewhere or not.
 func TestStrict(t *testing.T) {
 	c := start(t, func(s *cluster.Spec) { s.MountArgs = []string{"--coherence", "strict"} })
-	a, b := mount(t, c, "a"), mount(t, c, "b")
+	a, b := twoMounts(t, c)
 	for i, m := range [][2]*cluster.Mount{{a, b}, {b, a}} {
 		follow(t, m[0], m[1], fmt.Sprint("open-", i), i == 0)
 		unopened(t, m[0], m[1], fmt.Sprint("unopened-", i))
