@@ -270,6 +270,9 @@ func (c *Client) sessionLost(ctx context.Context, old *session) error {
 	if c.session.Load() != old {
 		return nil
 	}
+	if c.ctx.Err() != nil { // Close has ended it
+		return cfs.E("open session", cfs.Closed, nil)
+	}
 	c.log.Warn("session expired: writes that were not committed are lost", "session", uint64(old.id))
 	// First, so that what is written after its owner has been told goes into the new one.
 	if err := c.openSession(ctx); err != nil {
