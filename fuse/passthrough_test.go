@@ -419,12 +419,12 @@ func TestPassthroughLeavesWhatItCannotHold(t *testing.T) {
 	check(t, os.WriteFile(b.path("large"), want, 0o644))
 	check(t, os.WriteFile(b.path("small"), want[:1000], 0o644))
 	for range 3 {
-		for _, name := range []string{"large", "small"} {
+		for name, size := range map[string]int{"large": passBytes, "small": 1000} {
 			b.idle(name)
 			drop(t, b.path(name))
 			got, err := os.ReadFile(b.path(name))
 			check(t, err)
-			b.want(name, got, want[:len(got)])
+			b.want(name, got, want[:size])
 		}
 	}
 	if b.count(passAbsent) == 0 || b.count(passSmall) == 0 || b.count(passedOpen) != 0 {

@@ -34,6 +34,7 @@ pg_load() { (cd "$pg_run/acks" && as_pg pgbench -h "$pg_run" -n -c "$pg_clients"
 pg_check() {
   local told there sums
   told=$(cat "$pg_run"/acks/* | wc -l)
+  ((told > 0)) || fail "$1: pgbench has committed nothing"
   there=$(sql 'select count(*) from pgbench_history')
   ((there >= told && there <= told + pg_lost)) || fail "$1: $told transactions were committed, $there are there"
   sums=$(sql 'select (select sum(abalance) from pgbench_accounts) = s and (select sum(bbalance) from pgbench_branches) = s and (select sum(tbalance) from pgbench_tellers) = s from (select coalesce(sum(delta), 0) s from pgbench_history) h')

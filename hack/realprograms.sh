@@ -139,6 +139,8 @@ dbench_step() {
 }
 
 postgres_step() {
+  local bin
+  for bin in /usr/lib/postgresql/*/bin; do PATH=$PATH:$bin; done # where Debian keeps the server
   need postgres initdb pg_ctl psql pgbench runuser || return 0
   source "$root/hack/postgres.sh"
   postgres_run

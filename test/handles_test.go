@@ -61,7 +61,10 @@ func fileHandles(t *testing.T, a, b string) {
 	must(t, f.Close())
 	must(t, os.Remove(a+"/d/sub/f"))
 	eventually(t, "a handle of a removed file is stale", func() bool {
-		_, err := openHandle(t, a, file, unix.O_RDONLY)
+		f, err := openHandle(t, a, file, unix.O_RDONLY)
+		if err == nil {
+			must(t, f.Close()) // it would keep the file
+		}
 		return errors.Is(err, unix.ESTALE)
 	})
 }

@@ -245,7 +245,7 @@ func lockedFile(t *testing.T, a, b *cluster.Mount, name string) (inA, inB string
 // Two mounts of one cluster, as two machines have: a lock of one is a lock for the other.
 func TestLocksAcrossMounts(t *testing.T) {
 	c := start(t, nil)
-	a, b := twoMounts(t, c)
+	b, a := twoMounts(t, c) // b waits and is signalled: that is harder over io_uring
 
 	t.Run("ranges", func(t *testing.T) {
 		inA, inB := lockedFile(t, a, b, "ranges")

@@ -60,8 +60,9 @@ func TestSemantics(t *testing.T) {
 		})
 	}
 	t.Run("handles outlive mounts", func(t *testing.T) { handlesOutliveMounts(t, a) })
+	t.Run("SIGKILL", func(t *testing.T) { killedReader(t, c, a) })
 	t.Run("O_SYNC", func(t *testing.T) { syncedWrites(t, c, a) })
-	t.Run("SIGKILL", func(t *testing.T) { killedReader(t, c, b) })
+	t.Run("SIGKILL over dev", func(t *testing.T) { killedReader(t, c, b) })
 }
 
 func must(t *testing.T, err error) {

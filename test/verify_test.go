@@ -61,6 +61,8 @@ func TestRealPrograms(t *testing.T) {
 			t.Logf("%s", out)
 			if err != nil {
 				t.Error(err)
+			} else if strings.Contains(string(out), "skip "+step) {
+				t.Skip("make programs installs it")
 			}
 		})
 	}
