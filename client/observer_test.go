@@ -141,6 +141,7 @@ func TestObserverForgetsAll(t *testing.T) {
 		}
 	}}
 	c.Observe(w)
+	defer c.Observe(&watcher{}) // Close has everything forgotten too, under no epoch
 	b.leases.mu.Lock()
 	for _, s := range b.leases.sessions {
 		b.leases.newEpochLocked(s)
