@@ -122,7 +122,9 @@ func (ch *change) end(results []cfs.Result, leased bool) (lost bool) {
 		}
 		switch op.Kind {
 		case cfs.OpCreate, cfs.OpLink:
-			ch.entryNow(op.Dir, op.Name, r.Attr.Ino, r.Attr.Mode, r.Dir.Gen, g)
+			if op.Name != "" { // O_TMPFILE makes none
+				ch.entryNow(op.Dir, op.Name, r.Attr.Ino, r.Attr.Mode, r.Dir.Gen, g)
+			}
 		case cfs.OpUnlink, cfs.OpRmdir:
 			ch.entryNow(op.Dir, op.Name, 0, 0, r.Dir.Gen, g)
 			lost = false

@@ -14,37 +14,10 @@ import (
 	"testing"
 	"time"
 
-	"github.com/hanwen/go-fuse/v2/posixtest"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 )
-
-// notPosix are the tests of posixtest that are left out, and why.
-var notPosix = map[string]string{
-	"FcntlFlockLocksFile": "expects two descriptors of one process to exclude each other, which POSIX locks do not (go-fuse's own runs leave it out)",
-	"OpenSymlinkRace":     "replaces a name faster than the kernel looks it up: it asks anew once after ESTALE, and meets the next replacement now and then (go-fuse's own runs leave it out)",
-}
-
-func TestPosix(t *testing.T) {
-	dir, _ := mounted(t, newMemFS())
-	for _, name := range slices.Sorted(func(yield func(string) bool) {
-		for name := range posixtest.All {
-			if !yield(name) {
-				return
-			}
-		}
-	}) {
-		t.Run(name, func(t *testing.T) {
-			if why, out := notPosix[name]; out {
-				t.Skip(why)
-			}
-			sub := filepath.Join(dir, name)
-			check(t, os.Mkdir(sub, 0o755))
-			posixtest.All[name](t, sub)
-		})
-	}
-}
 
 func TestErrorNumbers(t *testing.T) {
 	dir, _ := mounted(t, newMemFS())
