@@ -133,10 +133,11 @@ func (n *pin) pushWritten(ctx context.Context, off, end uint64) error {
 		if err != nil {
 			return os.NewSyscallError("lseek", err)
 		}
-		off = max(off, uint64(data)-uint64(data)%sumBytes)
 		if buf == nil {
 			buf = make([]byte, min(fillBytes, end-off+2*sumBytes)/sumBytes*sumBytes)
 		}
+		// Beyond end too: only the data behind a hole tells the cluster that the file does not end in it.
+		off = max(off, uint64(data)-uint64(data)%sumBytes)
 		got, err := unix.Pread(fd, buf, int64(off))
 		if err != nil {
 			return os.NewSyscallError("pread", err)

@@ -3,6 +3,7 @@ package fuse
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"math/rand/v2"
@@ -242,6 +243,21 @@ func TestWrittenStaysOpen(t *testing.T) {
 	}
 }
 
+// TestWrittenHole: a request for a hole does not meet the end of the file there, however far the data behind it is.
+func TestWrittenHole(t *testing.T) {
+	b := newWriteBed(t)
+	for blocks := range int64(5) {
+		name := fmt.Sprint("f", blocks)
+		f := b.openFile(name, os.O_RDWR|os.O_CREATE)
+		_, err := f.WriteAt([]byte("data"), (1+blocks)*sumBytes)
+		check(t, err)
+		to := b.openFile(name+".copy", os.O_WRONLY|os.O_CREATE)
+		if n, err := unix.CopyFileRange(int(f.Fd()), nil, int(to.Fd()), nil, 8, 0); n != 8 {
+			t.Errorf("%d bytes of a hole of %d blocks are copied, %v", n, 1+blocks, err)
+		}
+	}
+}
+
 // TestWrittenAndUnmounted: who unmounts while a file is open loses nothing that was written to it, though the daemon ends then.
 func TestWrittenAndUnmounted(t *testing.T) {
 	b := newWriteBed(t)
@@ -271,11 +287,11 @@ func TestWrittenPrivileges(t *testing.T) {
 		t.Errorf("mode %o after a write", m)
 	}
 	b.written()
-	check(t, os.Chmod(b.path("f"), 0o4755))
+	check(t, unix.Chmod(b.path("f"), 0o4755))
 	f = b.openFile("f", os.O_WRONLY|os.O_TRUNC)
 	check(t, f.Close())
-	if b.count(passPrivileged)+b.count(passedWriting) != 2 {
-		t.Errorf("%d opens fell back for privileges", b.count(passPrivileged))
+	if passed, fell := b.count(passedWriting), b.count(passPrivileged); passed != 1 || fell != 1 {
+		t.Errorf("%d opens were passed through and %d fell back for privileges, want one of each", passed, fell)
 	}
 }
 
