@@ -41,6 +41,8 @@ CHAOS      ?= 2m
 CHAOS_TESTS := ^Test(Model|ChaosNodes|ChaosMounts|DeviceLife|Restriping|TwoDevicesLost|BitFlips|NoSpace|Transport|SleepingMount)$$
 # How many operations it does on one file, through one mount and through two.
 FSX_OPS    ?= 100000
+# How many system calls it holds against ext4's answers.
+CALLS      ?= 200000
 # How long two mounts work in the same directories.
 STRESS     ?= 60m
 # How many files a mount makes and walks within its memory.
@@ -123,6 +125,8 @@ soak: deps build ## long runs: SEEDS crashes of a device's log, MODEL_OPS operat
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '$(CHAOS_TESTS)' -args -chaos.time $(CHAOS)
 	@echo "== one file at random, through one mount and through two"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 240m -run '^TestFSX$$' -args -fsx.ops $(FSX_OPS) -chaos.time 100m
+	@echo "== system calls at random, beside a local disk"
+	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestLikeALocalDisk$$' -args -local.calls $(CALLS) -chaos.time 60m
 	@echo "== two mounts in one place"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^Test(MountsAreCoherent|TwoMountsInOnePlace)$$' -args -coherence.all -stress.time $(STRESS)
 	@echo "== the memory of a mount"
@@ -139,7 +143,7 @@ xfstests: deps build ## run xfstests, built in the directory XFSTESTS, over two 
 
 .PHONY: programs
 programs: deps build ## let git, go, sqlite, tar, rsync, dpkg, dbench and PostgreSQL work inside a mount (as root; installs them)
-	@hack/programs-deps.sh
+	@hack/deps.sh programs
 	@hack/realprograms.sh $(PROGRAMS)
 
 .PHONY: deps-vm

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the Debian packages that the build, the tests and the demo use, and with the
-# word "generate" those for `make generate`, too.
+# word "generate" or "programs" those for that target of make, too.
 # Looks for the things themselves first and calls apt only for what is missing.
 set -euo pipefail
 export PATH="$PATH:/usr/sbin:/sbin"
@@ -12,6 +12,10 @@ needs=(
   fusermount3:fuse3                # mounting
   nft:nftables                     # cutting the network in whole-cluster tests
   ip:iproute2                      # network namespaces for nodes
+  git:git                          # programs that tests let work in a mount
+  sqlite3:sqlite3
+  rsync:rsync
+  dbench:dbench
   gcc:gcc                          # the race detector
   /usr/include/stdlib.h:libc6-dev  # the race detector
 )
@@ -20,6 +24,8 @@ if [[ ${1:-} == generate ]]; then
     clang:clang                                # the compiler of the eBPF programs
     /usr/include/bpf/bpf_helpers.h:libbpf-dev  # what they include
   )
+elif [[ ${1:-} == programs ]]; then
+  needs+=(pgbench:postgresql pgrep:procps)
 fi
 
 command -v go >/dev/null || { echo "deps: no go on the PATH: install Go $(awk '$1 == "go" {print $2}' go.mod) or later (https://go.dev/dl)" >&2; exit 1; }

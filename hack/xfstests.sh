@@ -4,6 +4,8 @@
 # `check` takes: tests as generic/001, or groups as -g quick. The suite wants users fsgqa, fsgqa2 and 123456-fsgqa
 # (useradd --badname), and xfs_io, which Debian has in xfsprogs.
 #
+# It passes if each failure is listed in docs/posix.md, and at least 80 % pass of the tests that run.
+#
 # A test that takes longer than XFSTESTS_LIMIT seconds is ended, together with the mounts, and it is said where it was.
 # XFSTESTS_OPTIONS are further options of the mounts, as transport=dev.
 set -euo pipefail
@@ -89,15 +91,14 @@ export SCRATCH_DEV=$(address "$base/c2") SCRATCH_MNT=$base/scratch
 export RESULT_BASE=$base/results MOUNT_OPTIONS="$options,log_file=$base/scratch.log" TEST_FS_MOUNT_OPTS="$options,log_file=$base/test.log"
 END
 cd "$suite"
-status=0
 HOST_OPTIONS=$base/config ./check "$@" &
 suite_pid=$!
 watch "$suite_pid" &
-wait "$suite_pid" || status=1
+wait "$suite_pid" || true # judged below
 # The end of what differs, for each that failed: the directory goes.
 find "$base/results" -name '*.out.bad' | sort | while read -r bad; do
   name=${bad#"$base"/results/} name=${name%.out.bad}
   echo "== $name"
   diff "$suite/tests/$name.out" "$bad" | head -n 12 || true
 done
-exit "$status"
+awk -f "$root/hack/xfstests.awk" "$root/docs/posix.md" "$base/results/check.log"

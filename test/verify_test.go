@@ -62,7 +62,7 @@ func TestRealPrograms(t *testing.T) {
 			if err != nil {
 				t.Error(err)
 			} else if strings.Contains(string(out), "skip "+step) {
-				t.Skip("make programs installs it")
+				t.Skip("make deps installs it")
 			}
 		})
 	}

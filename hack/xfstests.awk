@@ -1,0 +1,21 @@
+# Judges a run of xfstests. Its input is docs/posix.md, whose table has the failures that are understood, then the suite's check.log.
+FNR == NR {
+  if (/^\| [0-9, ]+ \|/)
+    for (i = 2; $i != "|"; i++) listed["generic/" substr($i, 1, 3)]
+  next
+}
+/^Ran:/ { ran += NF - 1 }
+/^Not run:/ { ran -= NF - 2 }
+/^Interrupted/ { bad = 1 }
+/^Failures:/ {
+  failed = NF - 1
+  for (i = 2; i <= NF; i++)
+    if (!($i in listed)) {
+      print "xfstests: " $i " fails, and docs/posix.md does not say why"
+      bad = 1
+    }
+}
+END {
+  printf "xfstests: %d of %d pass\n", ran - failed, ran
+  exit bad || !ran || failed > 0.2 * ran
+}
