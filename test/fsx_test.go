@@ -395,7 +395,7 @@ func exercise(t *testing.T, dirs ...string) {
 	seed := newSeed(t)
 	x := &fsx{rng: newRand(seed, 7)}
 	for _, dir := range dirs {
-		x.paths = append(x.paths, filepath.Join(dir, fmt.Sprintf("fsx-%d", len(dirs))))
+		x.paths = append(x.paths, filepath.Join(dir, "fsx-"+filepath.Base(t.Name())))
 	}
 	n := *fsxOpsFlag
 	if n == 0 {
@@ -413,11 +413,12 @@ func TestFSX(t *testing.T) {
 		exercise(t, strings.Split(*fsxDirs, ",")...)
 		return
 	}
-	for name, args := range map[string][]string{"default": nil, "dev": {overDev}} {
+	for name, args := range transports {
 		t.Run(name, func(t *testing.T) {
 			c := start(t, func(s *cluster.Spec) { s.MountArgs = args })
 			t.Run("one mount", func(t *testing.T) { exercise(t, mount(t, c, "one").Point) })
 			t.Run("two mounts", func(t *testing.T) { exercise(t, mount(t, c, "a").Point, mount(t, c, "b").Point) })
+			t.Run("passthrough", func(t *testing.T) { exercise(t, passingMount(t, c, "c").Point) })
 		})
 	}
 }

@@ -198,10 +198,19 @@ func (w testWriter) Write(p []byte) (int, error) {
 // overDev has a mount served by /dev/fuse. Others take io_uring where the kernel has it.
 const overDev = "--transport=dev"
 
+// transports are the arguments of a mount over each.
+var transports = map[string][]string{"default": nil, "dev": {overDev}}
+
 // twoMounts are one over each transport.
 func twoMounts(t *testing.T, c *cluster.Cluster) (a, b *cluster.Mount) {
 	t.Helper()
 	return mount(t, c, "a"), mount(t, c, "b", overDev)
+}
+
+// passingMount has the kernel read and write files by itself.
+func passingMount(t *testing.T, c *cluster.Cluster, name string) *cluster.Mount {
+	t.Helper()
+	return mount(t, c, name, "--write-passthrough", "--cache-dir", newDir(t))
 }
 
 // mount mounts the cluster; a test that hangs in the mount fails when mountLife has passed.

@@ -48,6 +48,9 @@ var semantics = map[string]func(t *testing.T, a, b string){
 }
 
 func TestSemantics(t *testing.T) {
+	if beside(t) {
+		return
+	}
 	c := start(t, nil)
 	a, b := twoMounts(t, c)
 	for name, f := range semantics {
@@ -55,7 +58,6 @@ func TestSemantics(t *testing.T) {
 			dir := strings.ReplaceAll(name, " ", "-")
 			must(t, os.Mkdir(filepath.Join(a.Point, dir), 0o777))
 			must(t, os.Chmod(filepath.Join(a.Point, dir), 0o777))
-			eventually(t, "the other mount sees the directory", func() bool { _, err := os.Stat(filepath.Join(b.Point, dir)); return err == nil })
 			f(t, filepath.Join(a.Point, dir), filepath.Join(b.Point, dir))
 		})
 	}
@@ -175,10 +177,9 @@ func mappings(t *testing.T, a, b string) {
 	must(t, err)
 	copy(shared, "at the end")
 	copy(want, "at the end")
-	must(t, f.Sync())
 	must(t, unix.Munmap(shared))
 	must(t, f.Close())
-	sameBytes(t, "on the other mount after fsync", b+"/f", want)
+	sameBytes(t, "on the other mount without msync", b+"/f", want)
 }
 
 func directIO(t *testing.T, a, b string) {
@@ -350,10 +351,8 @@ func attributes(t *testing.T, a, b string) {
 		t.Errorf("the other mount lists %q, %v", list[:n], err)
 	}
 	must(t, unix.Removexattr(b+"/f", "user.big"))
-	eventually(t, "an attribute goes that the other mount has removed", func() bool {
-		_, err := unix.Getxattr(a+"/f", "user.big", nil)
-		return errors.Is(err, unix.ENODATA)
-	})
+	_, err = unix.Getxattr(a+"/f", "user.big", nil)
+	wantErrno(t, "an attribute that the other mount has removed", err, unix.ENODATA)
 	must(t, os.Symlink("f", a+"/link"))
 	wantErrno(t, "user.* of a symbolic link", unix.Lsetxattr(a+"/link", "user.x", nil, 0), unix.EPERM)
 	must(t, unix.Lsetxattr(a+"/link", "trusted.x", []byte("x"), 0))
@@ -403,10 +402,6 @@ func lists(t *testing.T, a, b string) {
 	if st := stat(t, a+"/f"); st.Mode&0o777 != 0o660 {
 		t.Errorf("mode %o under the ACL", st.Mode)
 	}
-	eventually(t, "the other mount has the ACL", func() bool {
-		_, err := unix.Getxattr(b+"/f", cfs.XattrACLAccess, nil)
-		return err == nil
-	})
 	asUser(t, 1234, opens(inB, "f", nil))
 	asUser(t, 4321, opens(inB, "f", unix.EACCES))
 	// chmod sets the mask, which the named user is under.
@@ -452,10 +447,10 @@ func exchanges(t *testing.T, a, b string) {
 	must(t, os.MkdirAll(a+"/d/sub", 0o755))
 	wantErrno(t, "NOREPLACE", unix.Renameat2(at, a+"/x", at, a+"/d", unix.RENAME_NOREPLACE), unix.EEXIST)
 	must(t, unix.Renameat2(at, a+"/x", at, a+"/d/sub", unix.RENAME_EXCHANGE))
-	eventually(t, "the other mount sees the exchange", func() bool {
-		got, err := os.ReadFile(b + "/d/sub")
-		return err == nil && string(got) == "x" && stat(t, b+"/x").Mode&unix.S_IFMT == unix.S_IFDIR
-	})
+	sameBytes(t, "exchanged, on the other mount", b+"/d/sub", []byte("x"))
+	if st := stat(t, b+"/x"); st.Mode&unix.S_IFMT != unix.S_IFDIR {
+		t.Errorf("the exchanged directory has mode %o on the other mount", st.Mode)
+	}
 	wantErrno(t, "exchange with nothing", unix.Renameat2(at, a+"/x", at, a+"/none", unix.RENAME_EXCHANGE), unix.ENOENT)
 	wantErrno(t, "whiteout", unix.Renameat2(at, a+"/x", at, a+"/y", unix.RENAME_WHITEOUT), unix.EINVAL)
 	wantErrno(t, "both", unix.Renameat2(at, a+"/x", at, a+"/d", unix.RENAME_EXCHANGE|unix.RENAME_NOREPLACE), unix.EINVAL)
@@ -567,7 +562,9 @@ func unlinked(t *testing.T, a, b string) {
 		must(t, f.Sync())
 		must(t, f.Truncate(3))
 		var st unix.Stat_t
-		eventually(t, c.name+": no links", func() bool { must(t, unix.Fstat(int(f.Fd()), &st)); return st.Nlink == 0 && st.Size == 3 })
+		if must(t, unix.Fstat(int(f.Fd()), &st)); st.Nlink != 0 || st.Size != 3 {
+			t.Errorf("%s: %d links, %d bytes", c.name, st.Nlink, st.Size)
+		}
 		must(t, f.Close())
 	}
 }
@@ -652,10 +649,9 @@ func privileges(t *testing.T, a, b string) {
 		must(t, writeFile(b+"/"+name, []byte("abc")))
 		must(t, unix.Chmod(b+"/"+name, 0o6777))
 		must(t, unix.Setxattr(b+"/"+name, "security.capability", fileCapability, 0))
-		eventually(t, "the mode is seen by the other mount", func() bool {
-			var st unix.Stat_t
-			return unix.Lstat(a+"/"+name, &st) == nil && st.Mode&0o7777 == 0o6777
-		})
+		if st := stat(t, a+"/"+name); st.Mode&0o7777 != 0o6777 {
+			t.Fatalf("%s: mode %o before it", name, st.Mode)
+		}
 		if do == nil {
 			must(t, os.Chown(a+"/"+name, 5, 5))
 		} else {
@@ -789,7 +785,9 @@ func listings(t *testing.T, a, b string) {
 	if again, err := d.Readdirnames(-1); err != nil || len(again) != names-50 {
 		t.Errorf("%d names after rewinding, %v", len(again), err)
 	}
-	eventually(t, "the other mount lists the same", func() bool { l, err := os.ReadDir(b); return err == nil && len(l) == names-50 })
+	if l, err := os.ReadDir(b); err != nil || len(l) != names-50 {
+		t.Errorf("the other mount lists %d names, %v", len(l), err)
+	}
 }
 
 // syncedWrites kills the daemon after writes that were to be durable.

@@ -285,9 +285,8 @@ func stressState(m *cluster.Mount) string {
 		fmt.Fprintln(&b, listText(s.in(m, dir)))
 		for n := range stressNames {
 			path := s.in(m, filepath.Join(dir, fmt.Sprint("n", n)))
-			data, err := os.ReadFile(path)
-			fmt.Fprintf(&b, "%s %s %x %v\n", filepath.Base(path), statText(path), len(data), bare(err))
-			fmt.Fprintf(&b, "%.32x\n", data)
+			hash, size, err := sum(path)
+			fmt.Fprintf(&b, "%s %s %d %x %v\n", filepath.Base(path), statText(path), size, hash, bare(err))
 		}
 	}
 	return b.String()

@@ -1,0 +1,270 @@
+package test
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"hash/crc32"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+var localFlag = flag.Int("local.calls", 2000, "how many system calls are held against a local file system's answers")
+
+const (
+	// localRound is how many calls go to one tree: a new one is all in its maker's memory, which is to be tried too.
+	localRound = 400
+	// localSpell is how many calls go to one mount of several, on average.
+	localSpell = 30
+	// localSetTimes bounds the times that calls set, in seconds: later ones are a clock's.
+	localSetTimes = 1000
+	localUser     = 1234
+	localFileMost = 1 << 20
+)
+
+// callArgs are what a call may use: two paths, two descriptors (-1: closed), and dice that fall alike on both sides.
+type callArgs struct {
+	path, other string
+	fd, otherFD *int
+	modes       uint32 // the bits that a mode may have
+	*rand.Rand
+}
+
+func oneOf[T any](r *rand.Rand, of ...T) T { return of[r.IntN(len(of))] }
+
+func (a callArgs) mode() uint32 {
+	return a.modes & oneOf[uint32](a.Rand, 0o777, 0o777, 0o755, 0o666, 0o640, 0o1777, 0o2777, 0o6777)
+}
+func (a callArgs) size() int64   { return a.Int64N(oneOf[int64](a.Rand, 10, 5000, 200_000)) }
+func (a callArgs) data() []byte  { return content(a.Uint64(), int(a.size())) }
+func (a callArgs) owner() int    { return oneOf(a.Rand, 0, localUser) }
+func (a callArgs) xattr() string { return oneOf(a.Rand, "user.a", "user.b") }
+
+func (a callArgs) open(path string, flags int) (err error) {
+	if err = closeFD(a.fd); err == nil {
+		*a.fd, err = unix.Open(path, flags|unix.O_CLOEXEC, a.mode())
+	}
+	return err
+}
+
+func closeFD(fd *int) (err error) {
+	if *fd >= 0 {
+		err, *fd = unix.Close(*fd), -1
+	}
+	return err
+}
+
+func fdPath(fd int) string { return fmt.Sprint("/proc/self/fd/", fd) }
+
+// localCalls return what must be the same on any file system.
+var localCalls = map[string]func(a callArgs) any{
+	"mkdir": func(a callArgs) any { return unix.Mkdir(a.path, a.mode()) },
+	"rmdir": func(a callArgs) any { return unix.Rmdir(a.path) },
+	"mknod": func(a callArgs) any {
+		return unix.Mknod(a.path, oneOf[uint32](a.Rand, unix.S_IFREG, unix.S_IFSOCK)|a.mode(), 0)
+	},
+	"symlink": func(a callArgs) any { return unix.Symlink(filepath.Base(a.other), a.path) },
+	"link":    func(a callArgs) any { return unix.Link(a.path, a.other) },
+	"unlink":  func(a callArgs) any { return unix.Unlink(a.path) },
+	"rename": func(a callArgs) any {
+		return unix.Renameat2(0, a.path, 0, a.other, oneOf[uint](a.Rand, 0, 0, unix.RENAME_NOREPLACE, unix.RENAME_EXCHANGE))
+	},
+	"chmod":    func(a callArgs) any { return unix.Chmod(a.path, a.mode()) },
+	"chown":    func(a callArgs) any { return unix.Lchown(a.path, oneOf(a.Rand, -1, a.owner()), a.owner()) },
+	"truncate": func(a callArgs) any { return unix.Truncate(a.path, a.size()) },
+	"utimes": func(a callArgs) any {
+		return unix.UtimesNano(a.path, []unix.Timespec{{}, unix.NsecToTimespec(a.Int64N(localSetTimes * 1e9))})
+	},
+	"setxattr": func(a callArgs) any {
+		return unix.Setxattr(a.path, a.xattr(), content(a.Uint64(), a.IntN(4)), a.IntN(3))
+	},
+	"removexattr": func(a callArgs) any { return unix.Removexattr(a.path, a.xattr()) },
+	"setfacl": func(a callArgs) any {
+		acl := aclBytes([3]uint32{1, 7}, [3]uint32{2, a.Uint32N(8), localUser}, [3]uint32{4, 5}, [3]uint32{16, 7}, [3]uint32{32, a.Uint32N(8)})
+		return unix.Setxattr(a.path, oneOf(a.Rand, cfs.XattrACLAccess, cfs.XattrACLDefault), acl, 0)
+	},
+	"write file": func(a callArgs) any { return bare(os.WriteFile(a.path, a.data(), 0o666)) },
+	"stat":       func(a callArgs) any { return attrsAt(unix.AT_FDCWD, a.path) },
+	"xattrs":     func(a callArgs) any { return xattrsOf(a.path) },
+	"read file":  func(a callArgs) any { return contentOf(a.path) },
+	"list":       func(a callArgs) any { return listText(filepath.Dir(a.path)) },
+
+	"open": func(a callArgs) any {
+		// O_CREAT refuses a directory: a removed one that is open differs, as docs/posix.md says.
+		return a.open(a.path, unix.O_CREAT|oneOf(a.Rand, unix.O_RDONLY, unix.O_RDWR, unix.O_RDWR|unix.O_TRUNC, unix.O_RDWR|unix.O_EXCL, unix.O_RDWR|unix.O_APPEND, unix.O_RDWR|unix.O_DSYNC))
+	},
+	"tmpfile": func(a callArgs) any { return a.open(filepath.Dir(a.path), unix.O_TMPFILE|unix.O_RDWR) },
+	"close":   func(a callArgs) any { return closeFD(a.fd) },
+	"flink":   func(a callArgs) any { return unix.Linkat(0, fdPath(*a.fd), 0, a.path, unix.AT_SYMLINK_FOLLOW) },
+	"write":   func(a callArgs) any { return fmt.Sprint(unix.Write(*a.fd, a.data())) },
+	"pwrite":  func(a callArgs) any { return fmt.Sprint(unix.Pwrite(*a.fd, a.data(), a.size())) },
+	"pread": func(a callArgs) any {
+		p := make([]byte, localFileMost)
+		n, err := unix.Pread(*a.fd, p, a.size())
+		return fmt.Sprint(n, crc32.ChecksumIEEE(p[:max(n, 0)]), err)
+	},
+	"copy": func(a callArgs) any {
+		from, to := a.size(), a.size()
+		return fmt.Sprint(unix.CopyFileRange(*a.otherFD, &from, *a.fd, &to, int(a.size()), 0))
+	},
+	"fallocate": func(a callArgs) any {
+		return unix.Fallocate(*a.fd, oneOf[uint32](a.Rand, 0, unix.FALLOC_FL_ZERO_RANGE), a.size(), a.size())
+	},
+	"store": func(a callArgs) any {
+		var st unix.Stat_t
+		if err := unix.Fstat(*a.fd, &st); err != nil {
+			return err
+		}
+		mem, err := unix.Mmap(*a.fd, 0, int(st.Size), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+		if err != nil {
+			return err
+		}
+		before := crc32.ChecksumIEEE(mem)
+		copy(mem[a.IntN(len(mem)):], append(a.data(), "stored"...))
+		return fmt.Sprint(before, unix.Munmap(mem), unix.Fsync(*a.fd)) // by then its time is set
+	},
+	"ftruncate": func(a callArgs) any { return unix.Ftruncate(*a.fd, a.size()) },
+	"fchmod":    func(a callArgs) any { return unix.Fchmod(*a.fd, a.mode()) },
+	"fsync":     func(a callArgs) any { return unix.Fsync(*a.fd) },
+	"fstat":     func(a callArgs) any { return attrsAt(*a.fd, "") },
+	"reopen":    func(a callArgs) any { return contentOf(fdPath(*a.fd)) },
+}
+
+// attrsAt are the attributes that do not depend on the file system or the clock.
+func attrsAt(fd int, path string) string {
+	var st unix.Stat_t
+	if err := unix.Fstatat(fd, path, &st, unix.AT_SYMLINK_NOFOLLOW|unix.AT_EMPTY_PATH); err != nil {
+		return err.Error()
+	}
+	if st.Mode&unix.S_IFMT == unix.S_IFDIR {
+		st.Size = 0
+	}
+	if st.Mtim.Sec > localSetTimes {
+		st.Mtim = unix.Timespec{}
+	}
+	st.Ino, st.Ctim = 0, unix.Timespec{}
+	return stText(&st)
+}
+
+func xattrsOf(path string) string {
+	buf := make([]byte, pageBytes)
+	n, err := unix.Llistxattr(path, buf)
+	all := strings.FieldsFunc(string(buf[:max(n, 0)]), func(r rune) bool { return r == 0 })
+	slices.Sort(all)
+	for i, name := range all {
+		n, err := unix.Lgetxattr(path, name, buf)
+		all[i] = fmt.Sprintf("%s=%x %v", name, buf[:max(n, 0)], err)
+	}
+	return fmt.Sprint(all, err)
+}
+
+func contentOf(path string) string {
+	data, err := os.ReadFile(path)
+	return fmt.Sprint(len(data), crc32.ChecksumIEEE(data), bare(err))
+}
+
+// treeOf is a line for everything below root.
+func treeOf(root string) (lines []string) {
+	filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
+		target, _ := os.Readlink(path)
+		lines = append(lines, fmt.Sprintln(path[len(root):], attrsAt(unix.AT_FDCWD, path), xattrsOf(path), contentOf(path), target, bare(err)))
+		return nil
+	})
+	return lines
+}
+
+// somePath is one below root, of which the directory is there.
+func somePath(root string, rng *rand.Rand) (rel string) {
+	for {
+		rel += oneOf(rng, "/a", "/b", "/c", "/d", "/e")
+		if info, err := os.Lstat(root + rel); err != nil || !info.IsDir() || rng.IntN(3) == 0 {
+			return rel
+		}
+	}
+}
+
+// localTree does one round in a new directory on the disk, and in one that several mounts have.
+func localTree(t *testing.T, rng *rand.Rand, modes uint32, disk string, mounted []string) {
+	names := slices.Sorted(maps.Keys(localCalls))
+	roots, fds := [2]string{disk, mounted[0]}, [2][3]int{{-1, -1, -1}, {-1, -1, -1}}
+	for _, root := range roots {
+		must(t, errors.Join(os.Mkdir(root, 0), os.Chmod(root, 0o777)))
+	}
+	closeAll := func() {
+		for i := range fds[0] {
+			must(t, errors.Join(closeFD(&fds[0][i]), closeFD(&fds[1][i])))
+		}
+	}
+	defer closeAll()
+	var log strings.Builder
+	for range localRound {
+		if len(mounted) > 1 && rng.IntN(localSpell) == 0 {
+			closeAll()
+			roots[1] = oneOf(rng, mounted...)
+			fmt.Fprintln(&log, "all closed; on with", roots[1])
+		}
+		name, user, dice := oneOf(rng, names...), oneOf(rng, 0, 0, localUser), rng.Uint64()
+		path, other, fd, otherFD := somePath(disk, rng), somePath(disk, rng), rng.IntN(len(fds[0])), rng.IntN(len(fds[0]))
+		var got [2]string
+		asUser(t, user, func() error {
+			for i, root := range roots {
+				got[i] = fmt.Sprint(localCalls[name](callArgs{root + path, root + other, &fds[i][fd], &fds[i][otherFD], modes, newRand(dice, 0)}))
+			}
+			return nil
+		})
+		fmt.Fprintf(&log, "user %d: %s (%s %s, #%d #%d): %s\n", user, name, path, other, fd, otherFD, got[0])
+		if got[0] != got[1] {
+			t.Fatalf("on the disk:\n%sbut in the mount: %s", &log, got[1])
+		}
+	}
+	closeAll()
+	want := treeOf(disk)
+	for _, root := range mounted {
+		if got := treeOf(root); !slices.Equal(got, want) {
+			t.Fatalf("%sleaves on the disk\n%s\nbut in %s\n%s", &log, want, root, got)
+		}
+	}
+}
+
+// TestLikeALocalDisk makes the same random system calls, as root and as a user, on ext4 and in mounts: all answers are the same.
+func TestLikeALocalDisk(t *testing.T) {
+	c := start(t, nil)
+	disk := newDir(t)
+	var st unix.Statfs_t
+	if must(t, unix.Statfs(disk, &st)); st.Type != unix.EXT4_SUPER_MAGIC {
+		t.Skipf("%s is not on ext4, and file systems differ where POSIX lets them", disk)
+	}
+	a, b := twoMounts(t, c)
+	must(t, os.Chmod(disk, 0o755))
+	for name, of := range map[string]struct {
+		points []string
+		modes  uint32
+	}{
+		"one mount":   {[]string{a.Point}, 0o7777},
+		"two mounts":  {[]string{b.Point, a.Point}, 0o7777},
+		"passthrough": {[]string{passingMount(t, c, "c").Point, b.Point}, 0o1777}, // there root's writes take privileges away too
+	} {
+		t.Run(name, func(t *testing.T) {
+			seed := newSeed(t)
+			for round := range uint64(*localFlag / localRound) {
+				t.Run(fmt.Sprint(round), func(t *testing.T) {
+					var roots []string
+					for _, dir := range append([]string{disk}, of.points...) {
+						roots = append(roots, fmt.Sprint(fdPath(dirFD(t, dir)), "/", name, round))
+					}
+					localTree(t, newRand(seed, round), of.modes, roots[0], roots[1:])
+				})
+			}
+		})
+	}
+}
