@@ -83,9 +83,15 @@ func (k *caches) isShared(dir cfs.Ino) bool {
 
 // attrTTL is how long the kernel may keep an inode's attributes; they become the newest known.
 func (fs *fileSystem) attrTTL(a *cfs.Attr) time.Duration {
-	if fs.pass != nil {
-		defer fs.pass.overlay(a)
+	ttl := fs.leasedTTL(a)
+	if fs.pass != nil && fs.pass.overlay(a) {
+		return 0 // no lease covers those of the local file, and nothing recalls them when it goes
 	}
+	return ttl
+}
+
+// leasedTTL is attrTTL of the cluster's attributes.
+func (fs *fileSystem) leasedTTL(a *cfs.Attr) time.Duration {
 	if !fs.caches.inodes.note(a.Ino) { // before it is leased: what ends the lease finds it noted
 		return 0
 	}

@@ -94,7 +94,7 @@
 // pinned like the others, and everybody on this machine reads and writes that file, whose size and times are then the inode's. fsync, close, and every
 // half minute a background task compare it with hashes of what the cluster has, since mappings may have been written, and write what differs. So does every request
 // that changes the inode otherwise. Handles with O_SYNC, O_DSYNC or O_DIRECT write by requests. Set-user-ID that is given meanwhile goes when the next
-// such comparison finds a write after it.
+// such comparison finds a write after it. After the last close the file is compared once more, and an open waits for that: it gets what the cluster has then.
 //
 // One state for each open inode says which it is (inodeIO), because the kernel refuses a mix with EIO. Lock order: inodeIO.mu, then
 // the lock of the cache; no request of the cluster is made under them. pin.order is taken with neither held, and is held over requests. Descriptors: one

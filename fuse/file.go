@@ -57,6 +57,7 @@ func (h *openFile) forWrite(ctx context.Context, fs *fileSystem, appending bool)
 
 // close closes the file and reports the first failure.
 func (h *openFile) close(ctx context.Context) error {
+	h.use.countHandle(-1)
 	h.mu.Lock()
 	other := h.other
 	h.mu.Unlock()

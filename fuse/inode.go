@@ -64,6 +64,9 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 	switch {
 	case err == nil && mask&cfs.SetSize != 0:
 		a, err = fs.resizing(r, ino, func() (cfs.Attr, error) { return fs.inodes.SetAttr(r, cred(&in.InHeader), ino, mask, want) })
+		if err == nil && fs.pass != nil && in.Valid&gofuse.FATTR_FH == 0 {
+			err = fs.pass.pushInode(r, ino, nil) // no writer's close need follow, and later it would meet what others write
+		}
 	case err == nil && mask != 0:
 		a, err = fs.inodes.SetAttr(r, cred(&in.InHeader), ino, mask, want)
 	case err == nil:

@@ -119,6 +119,15 @@ func (u *use) tell(out *gofuse.OpenOut) {
 	}
 }
 
+// countHandle takes note that the kernel gets (1) or has closed (-1) the handle of this use.
+func (u *use) countHandle(by int) {
+	if u.pin != nil {
+		u.inode.mu.Lock()
+		defer u.inode.mu.Unlock()
+		u.pin.handles += by
+	}
+}
+
 // enterLocked counts a user whose mode is decided.
 func (n *inodeIO) enterLocked(mode ioMode, write bool) use {
 	u := use{inode: n, mode: mode, write: write}

@@ -28,6 +28,8 @@ const (
 	lingerFirst   = 5 * time.Millisecond
 	lingerMax     = 5 * time.Second
 	lingerWritten = time.Second
+	// endingPoll is how often an open looks whether the pin that it waits for has ended.
+	endingPoll = time.Millisecond
 
 	// flagExec is __FMODE_EXEC of linux/fs.h, which OPEN carries: the file is to be run.
 	flagExec = 0x20
@@ -127,12 +129,35 @@ func (p *passthrough) fallback(a *cfs.Attr) passReason {
 
 // open decides the mode of a handle that is being opened.
 func (p *passthrough) open(r *request, h *openFile, flags uint32) (err error) {
+	if err := p.awaitEnding(r, h.ino); err != nil {
+		return err
+	}
 	if !h.writes() {
 		h.use = p.enterReader(r, h, flags&flagExec != 0)
 	} else {
 		h.use, err = p.openWriter(r, h.ino, flags)
 	}
 	return err
+}
+
+// awaitEnding waits until an inode has no pin that is ending.
+func (p *passthrough) awaitEnding(ctx context.Context, i cfs.Ino) error {
+	n := p.inodes.hold(i)
+	defer p.inodes.release(n)
+	for {
+		n.mu.Lock()
+		p.unpinIdleLocked(n)
+		ending := n.pinned != nil && n.pinned.endingLocked()
+		n.mu.Unlock()
+		if !ending {
+			return nil
+		}
+		select {
+		case <-time.After(endingPoll):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
 }
 
 // pinLocked makes the content key the backing file of an inode that has none; passedOpen if it is.
@@ -234,7 +259,10 @@ func (p *passthrough) pause(d time.Duration) bool {
 }
 
 // resizing carries out a change of an inode's size that comes without a handle, or before there is one.
-func (p *passthrough) resizing(i cfs.Ino, do func() (cfs.Attr, error)) (cfs.Attr, error) {
+func (p *passthrough) resizing(r *request, i cfs.Ino, do func() (cfs.Attr, error)) (cfs.Attr, error) {
+	if err := p.awaitEnding(r, i); err != nil {
+		return cfs.Attr{}, err
+	}
 	u, err := p.enterWriter(i, syscall.O_WRONLY)
 	if err != nil {
 		return cfs.Attr{}, err
@@ -256,6 +284,7 @@ func (fs *fileSystem) enter(r *request, h *openFile, flags uint32, out *gofuse.O
 	} else {
 		err = fs.pass.open(r, h, flags)
 	}
+	h.use.countHandle(1)
 	h.use.tell(out)
 	return err
 }
@@ -267,6 +296,7 @@ func (fs *fileSystem) enterNew(h *openFile, mode uint32, out *gofuse.OpenOut) {
 	} else {
 		h.use = fs.pass.enterNew(h, mode)
 	}
+	h.use.countHandle(1)
 	h.use.tell(out)
 }
 
@@ -287,7 +317,7 @@ func (fs *fileSystem) resizing(r *request, i cfs.Ino, do func() (cfs.Attr, error
 	if fs.pass == nil {
 		return do()
 	}
-	return fs.pass.resizing(i, do)
+	return fs.pass.resizing(r, i, do)
 }
 
 // touch has what is in the cache directory of h's inode forgotten, since it is going to change.

@@ -35,6 +35,7 @@ type pin struct {
 
 	// Guarded by inodeIO.mu:
 	users     int    // handles, and changes under way
+	handles   int    // of users, those that the kernel has or is about to get
 	entries   uint64 // users that there have been
 	lingering bool
 	changed   bool // a writer has entered: the file is not what its key says
@@ -47,6 +48,10 @@ type pin struct {
 	capable  atomic.Bool // it has been given capabilities since
 	writer   file        // guarded by order: what push writes through
 }
+
+// endingLocked reports that the file was written to and that nobody has it open or mapped any more: it lasts only to be
+// compared once more. Other mounts may have gone on from its last close, so it no longer says what the inode is.
+func (n *pin) endingLocked() bool { return n.changed && n.handles == 0 && !n.file.InUse() }
 
 // prepare makes the file one that may be changed; by mappings too if mapped says so.
 func (n *pin) prepare(mapped bool) error {

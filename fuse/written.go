@@ -203,20 +203,24 @@ func (n *pin) wrote(ctx context.Context) error {
 	return err
 }
 
-// overlay makes attributes those of a file that the kernel writes by itself: the cluster learns of its size and time later.
-func (p *passthrough) overlay(a *cfs.Attr) {
+// overlay makes attributes those of a file that the kernel writes by itself, and reports that it is one: the cluster learns of its size and time later.
+func (p *passthrough) overlay(a *cfs.Attr) (local bool) {
 	if p.written.Load() == 0 {
-		return
+		return false
 	}
 	p.ofWritten(a.Ino, func(pin *pin) {
+		if pin.endingLocked() {
+			return
+		}
 		var st unix.Stat_t
 		if err := unix.Fstat(int(pin.file.Fd()), &st); err != nil {
 			p.log.Warn("the size of a file that is being written is not known", "ino", uint64(a.Ino), "err", err)
 			return
 		}
 		a.Size, a.Blocks, a.MtimeNS = uint64(st.Size), uint64(st.Blocks), st.Mtim.Nano()
-		a.CtimeNS = max(a.CtimeNS, a.MtimeNS)
+		a.CtimeNS, local = max(a.CtimeNS, a.MtimeNS), true
 	})
+	return local
 }
 
 // ofWritten calls fn with the pin of an inode that the kernel writes by itself, if it is one. The pin stays meanwhile; fn waits for nobody.

@@ -45,6 +45,7 @@ const (
 // that a byte at the wrong place tells where it comes from.
 type fsx struct {
 	rng   *rand.Rand
+	moves []func(*fsx) error
 	paths []string // the file, by mount
 	at    int      // the mount in use
 	left  int      // operations until another mount's turn
@@ -321,7 +322,20 @@ func (x *fsx) close() error {
 }
 
 // reopen closes the file and opens it again: on another mount, if it is that one's turn.
-func (x *fsx) reopen() error {
+func (x *fsx) reopen() error { return x.open(os.O_CREATE) }
+
+// rewrite is reopen that empties the file and writes it again: only such a one does the kernel write by itself.
+func (x *fsx) rewrite() error {
+	if err := x.open(os.O_TRUNC); err != nil {
+		return err
+	}
+	x.want = x.want[:len(x.want)/2]
+	x.note("rewrite %d", len(x.want))
+	_, err := x.file.Write(x.want)
+	return err
+}
+
+func (x *fsx) open(flags int) error {
 	err := x.close()
 	x.at = x.rng.IntN(len(x.paths))
 	x.left = fsxSpell
@@ -329,7 +343,7 @@ func (x *fsx) reopen() error {
 	if err != nil {
 		return err
 	}
-	if x.file, err = os.OpenFile(x.paths[x.at], os.O_RDWR|os.O_CREATE, 0o644); err != nil {
+	if x.file, err = os.OpenFile(x.paths[x.at], os.O_RDWR|flags, 0o644); err != nil {
 		return err
 	}
 	x.raw, err = os.OpenFile(x.paths[x.at], os.O_RDWR|unix.O_DIRECT, 0)
@@ -349,7 +363,7 @@ func (x *fsx) step() (err error) {
 	if x.file == nil || len(x.paths) > 1 && x.left <= 0 {
 		err = x.reopen()
 	} else {
-		err = fsxMoves[x.rng.IntN(len(fsxMoves))](x)
+		err = oneOf(x.rng, x.moves...)(x)
 	}
 	if err != nil {
 		return err
@@ -390,10 +404,10 @@ func (x *fsx) run(t *testing.T, n int) error {
 }
 
 // exercise runs an fsx on a file in dirs, which are one directory by several mounts.
-func exercise(t *testing.T, dirs ...string) {
+func exercise(t *testing.T, moves []func(*fsx) error, dirs ...string) {
 	t.Helper()
 	seed := newSeed(t)
-	x := &fsx{rng: newRand(seed, 7)}
+	x := &fsx{rng: newRand(seed, 7), moves: moves}
 	for _, dir := range dirs {
 		x.paths = append(x.paths, filepath.Join(dir, "fsx-"+filepath.Base(t.Name())))
 	}
@@ -410,15 +424,18 @@ func exercise(t *testing.T, dirs ...string) {
 // One file is written, read, mapped, cut and copied at random, through one mount and through two in turn, over each transport.
 func TestFSX(t *testing.T) {
 	if *fsxDirs != "" {
-		exercise(t, strings.Split(*fsxDirs, ",")...)
+		exercise(t, fsxMoves, strings.Split(*fsxDirs, ",")...)
 		return
 	}
 	for name, args := range transports {
 		t.Run(name, func(t *testing.T) {
 			c := start(t, func(s *cluster.Spec) { s.MountArgs = args })
-			t.Run("one mount", func(t *testing.T) { exercise(t, mount(t, c, "one").Point) })
-			t.Run("two mounts", func(t *testing.T) { exercise(t, mount(t, c, "a").Point, mount(t, c, "b").Point) })
-			t.Run("passthrough", func(t *testing.T) { exercise(t, passingMount(t, c, "c").Point) })
+			t.Run("one mount", func(t *testing.T) { exercise(t, fsxMoves, mount(t, c, "one").Point) })
+			t.Run("two mounts", func(t *testing.T) { exercise(t, fsxMoves, mount(t, c, "a").Point, mount(t, c, "b").Point) })
 		})
 	}
+	t.Run("passthrough", func(t *testing.T) {
+		c := start(t, nil)
+		exercise(t, append(fsxMoves, (*fsx).rewrite), passingMount(t, c, "a").Point, passingMount(t, c, "b", overDev).Point)
+	})
 }

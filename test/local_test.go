@@ -256,7 +256,7 @@ func TestLikeALocalDisk(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			seed := newSeed(t)
-			for round := range uint64(*localFlag / localRound) {
+			for round := range uint64(max(1, *localFlag/localRound)) {
 				t.Run(fmt.Sprint(round), func(t *testing.T) {
 					var roots []string
 					for _, dir := range append([]string{disk}, of.points...) {

@@ -207,10 +207,21 @@ func twoMounts(t *testing.T, c *cluster.Cluster) (a, b *cluster.Mount) {
 	return mount(t, c, "a"), mount(t, c, "b", overDev)
 }
 
-// passingMount has the kernel read and write files by itself.
-func passingMount(t *testing.T, c *cluster.Cluster, name string) *cluster.Mount {
+// passingMount has the kernel read and write files by itself, and makes sure that it does.
+func passingMount(t *testing.T, c *cluster.Cluster, name string, args ...string) *cluster.Mount {
 	t.Helper()
-	return mount(t, c, name, "--write-passthrough", "--cache-dir", newDir(t))
+	m := mount(t, c, name, append(args, "--write-passthrough", "--cache-dir", newDir(t))...)
+	must(t, writeFile(filepath.Join(m.Point, "probe-"+name), []byte("passed")))
+	passedAll(t, m)
+	return m
+}
+
+// passedAll fails if a mount's daemon was asked to read or write.
+func passedAll(t *testing.T, m *cluster.Mount) {
+	t.Helper()
+	if n, ok := counters(t, m)["claudefs_fuse_bytes_total"]; !ok || n != 0 {
+		t.Fatalf("%.0f bytes came through the daemon (counted: %v)", n, ok)
+	}
 }
 
 // mount mounts the cluster; a test that hangs in the mount fails when mountLife has passed.

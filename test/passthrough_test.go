@@ -24,9 +24,7 @@ func TestReadPassthrough(t *testing.T) {
 			eventually(t, "the file is cached", func() bool { return counters(t, m)["claudefs_filecache_filled_total"] == 1 })
 			remount(t, m)
 			sameBytes(t, "from the cache", here, old)
-			if n, ok := counters(t, m)["claudefs_fuse_bytes_total"]; !ok || n != 0 {
-				t.Errorf("%.0f bytes came through the daemon (counted: %v)", n, ok)
-			}
+			passedAll(t, m)
 			pinned := open(t, here, os.O_RDONLY, 0)
 			must(t, writeFile(there, changed))
 			sameBytes(t, "opened after a change", here, changed)
@@ -37,6 +35,32 @@ func TestReadPassthrough(t *testing.T) {
 			sameBytes(t, "after the last close", here, changed)
 		})
 	}
+}
+
+// TestPassthroughCloseToOpen: the local file outlives its last close by as long as it takes to compare it. What another mount
+// adds meanwhile is seen here, and not written over.
+func TestPassthroughCloseToOpen(t *testing.T) {
+	c := start(t, nil)
+	m := passingMount(t, c, "here")
+	here, there := m.Point+"/f", mount(t, c, "there").Point+"/f"
+	want := content(1, 128<<20)
+	must(t, writeFile(here, want))
+	for _, path := range []string{there, here} {
+		must(t, withFile(path, os.O_WRONLY|os.O_APPEND, func(f *os.File) error { _, err := f.WriteString(path); return err }))
+		want = append(want, path...)
+		if st := stat(t, here); st.Size != int64(len(want)) {
+			t.Errorf("after an append to %s the size is %d, want %d", path, st.Size, len(want))
+		}
+	}
+	sameBytes(t, "after an append by each", there, want)
+
+	// The size that was seen while it was open here goes with the local file.
+	f := open(t, here, os.O_WRONLY|os.O_TRUNC, 0)
+	must(t, writeFile(there, []byte("meanwhile")))
+	stat(t, here)
+	must(t, f.Close())
+	eventually(t, "the kernel releases the file", func() bool { return counters(t, m)["claudefs_fuse_open_files"] == 0 })
+	sameBytes(t, "changed while it was open", here, []byte("meanwhile"))
 }
 
 // TestWritePassthrough: what the kernel writes by itself another mount has after the close, or after a while without one, and the cluster after fsync, also if the
