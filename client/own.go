@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -357,6 +358,16 @@ func (n *inode) isGone() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.gone
+}
+
+// askIfGone finds out whether a lease went with its inode, so that nothing is lost: the answer to a commit may come before that to
+// the removal which it has met.
+func (n *inode) askIfGone(ctx context.Context) {
+	if _, err := n.c.ask(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: n.ino}); errors.Is(err, cfs.Stale) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.gone = true
+	}
 }
 
 // vanish takes note that an inode has no name, by a command of ours, and of whether it is held.

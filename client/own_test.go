@@ -282,3 +282,21 @@ func TestDeletedBeforeCommit(t *testing.T) {
 		t.Errorf("%d shards were put", n)
 	}
 }
+
+// TestCommitMeetsRemoval: a commit that is refused because its file has just been removed has lost nothing.
+func TestCommitMeetsRemoval(t *testing.T) {
+	b := newBed(t, 3)
+	c, _ := b.mountLeased(t)
+	n := c.find(untar(t, c, cfs.RootIno, "f", []byte("hello")))
+	// As if the answer to this client's unlink were still on its way.
+	b.mu.Lock()
+	b.doLocked(&cfs.Command{Session: c.session.Load().id, Seq: c.session.Load().seqs.take(),
+		Ops: []cfs.Op{{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "f"}}})
+	b.mu.Unlock()
+	n.leave()
+	eventually(t, "the commit", func() bool { return !n.kept() })
+	if err := n.secret(); err != nil {
+		t.Errorf("a loss is reported: %v", err)
+	}
+	eventually(t, "the file to be forgotten", func() bool { return c.find(n.ino) == nil })
+}

@@ -455,6 +455,9 @@ func (c *Client) carry(n *inode, w *work) (res []cfs.Result, err error) {
 			return nil, err
 		}
 	}
+	if errors.Is(err, cfs.NoLease) {
+		n.askIfGone(ctx)
+	}
 	if !errors.Is(err, cfs.TooBig) || len(w.batch) == 0 {
 		return res, err
 	}
