@@ -68,7 +68,7 @@
 //
 // What remains: an INVAL_INODE makes the kernel ignore the answer to a GETATTR that is just on its way, and go on with what it had
 // before; a reader that asks while one change after the other is made may be one behind, and whoever maps a file then that another mount has
-// just made and written may meet SIGBUS, since the kernel's size is the old one until the next fstat(2). After a suspension
+// just made and written may meet SIGBUS, since the kernel's size is the old one until an fstat(2) is not overtaken. After a suspension
 // of the machine the kernel goes on with what is left of maxKernelTTL. INC_EPOCH would unmount whatever is mounted on a
 // directory of this mount, when that is used next (d_invalidate; seen with Linux 6.18): as long as something is, no names are kept and it is not sent; names
 // that were kept before may be a second old then. Of mounts in other mount namespaces the daemon does not know: with those, --cache-ttl 0. Deadlocks: docs/decisions/016-kernel-caches.md.

@@ -106,24 +106,21 @@ var stressOps = []func(dir string, rng *rand.Rand) error{
 // stressMap reads the first page of a file by a mapping, or changes it.
 func stressMap(path string, change bool) error {
 	return withFile(path, os.O_RDWR, func(f *os.File) (err error) {
-		info, err := f.Stat()
-		if err != nil || info.Size() < pageBytes {
-			return err
+		// A fault goes by the size that the kernel has kept, which may be behind what it was told: "What remains" of package fuse.
+		for _, how := range []int{unix.AT_STATX_SYNC_AS_STAT, unix.AT_STATX_DONT_SYNC} {
+			var st unix.Statx_t
+			if err := unix.Statx(int(f.Fd()), "", unix.AT_EMPTY_PATH|how, unix.STATX_SIZE, &st); err != nil || st.Size < pageBytes {
+				return err
+			}
 		}
 		mem, err := unix.Mmap(int(f.Fd()), 0, pageBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
 		if err != nil {
 			return err
 		}
 		defer func() { err = errors.Join(err, unix.Munmap(mem)) }()
-		if err = touch(f, mem, change); errors.Is(err, errFault) {
-			// The kernel's size may be the old one until somebody asks for it: "What remains" of package fuse. touch has asked.
-			err = touch(f, mem, change)
-		}
-		return err
+		return touch(f, mem, change)
 	})
 }
-
-var errFault = errors.New("page fault")
 
 // touch reads a mapped page, or changes it.
 func touch(f *os.File, mem []byte, change bool) (err error) {
@@ -131,7 +128,7 @@ func touch(f *os.File, mem []byte, change bool) (err error) {
 		if fault := recover(); fault != nil {
 			now, err2 := f.Stat()
 			_, err3 := f.ReadAt(make([]byte, 1), 0)
-			err = fmt.Errorf("%w: %v; %+v %v; read: %v", errFault, fault, now, err2, err3)
+			err = fmt.Errorf("page fault: %v; %+v %v; read: %v", fault, now, err2, err3)
 		}
 	}()
 	if bytes.Count(mem, []byte{0}) == pageBytes {
@@ -261,6 +258,9 @@ func TestTwoMountsInOnePlace(t *testing.T) {
 	}
 	t.Logf("%d operations by %d workers in %v; the longest pause of one was %v", total, len(workers), *stressFlag, slowest)
 	for _, m := range mounts {
+		if log, err := os.ReadFile(m.LogPath()); err != nil || bytes.Contains(log, []byte("level=ERROR")) {
+			t.Errorf("mount %s has logged an error (%v)", m.Name, err)
+		}
 		v := counters(t, m)
 		t.Logf("mount %s: %.0f notifications, %.0f recalls acknowledged before the kernel had forgotten all, %.0f requests", m.Name,
 			v["claudefs_fuse_notifications_total"], v["claudefs_client_forgets_late_total"], v["claudefs_fuse_requests_total"])
