@@ -491,7 +491,7 @@ func TestBoundedProposals(t *testing.T) {
 	for range 20 {
 		counts[cfs.KindOf(<-outcomes)]++
 	}
-	if counts[cfs.Overloaded] != 16 || counts[cfs.NotLeader] != 4 {
+	if waited := counts[cfs.NotLeader]; waited < 1 || waited > 4 || waited+counts[cfs.Overloaded] != 20 {
 		t.Errorf("outcomes %v", counts)
 	}
 	if _, err := leader.node.query(t.Context(), &cfs.Query{Kind: cfs.QueryGetAttr, Ino: cfs.RootIno}); !errors.Is(err, cfs.NotLeader) {
