@@ -155,6 +155,7 @@ func TestDelayedRequestIsOvertaken(t *testing.T) {
 // What is no frame ends the connection, and the proxy lives.
 func TestNoFrames(t *testing.T) {
 	p, c := start(t)
+	roundTrip(t, c, []byte("accepted"))
 	p.SetFates(func(Request) Fate { return Fate{} })
 	if _, err := c.Read(make([]byte, 1)); err == nil {
 		t.Error("a connection from before lives on")
