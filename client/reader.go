@@ -12,7 +12,7 @@ import (
 
 const (
 	// maxRefetch is how often a read asks for the extents again because a shard
-	// that they name is gone.
+	// that they name is gone, or the file has got shorter.
 	maxRefetch = 2
 	// maxUnreadable is how long a stripe of which fewer than K shards answer is
 	// tried again: a node that restarts is back by then.
@@ -68,10 +68,13 @@ func (n *inode) read(ctx context.Context, p []byte, off uint64) (int, error) {
 		if err != nil {
 			return 0, err
 		}
-		if len(gaps) > 0 { // it may have got shorter meanwhile: what is not there any more was not zeros
-			want = int(min(uint64(want), max(n.size(), off)-off))
+		if len(gaps) == 0 {
+			return want, nil
 		}
-		return want, nil
+		// If it has got shorter meanwhile, what is not there any more was not zeros, and what came from memory may be lost.
+		if left := max(n.size(), off) - off; left >= uint64(want) || try == maxRefetch {
+			return int(min(uint64(want), left)), nil
+		}
 	}
 }
 
