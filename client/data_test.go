@@ -431,6 +431,7 @@ func TestUnlinkOfAnotherThanCached(t *testing.T) {
 	must(t, c.Unlink(ctx, me, cfs.RootIno, "f"))
 	same(t, "unlinked by its own reader", readAll(t, g, 1<<20), data)
 	must(t, g.Close(ctx))
+	b.eventually("the cluster to hear of the close", func() bool { return b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: g.n.ino}).Kind == cfs.Stale })
 
 	put(t, c, "f", []byte("old"))
 	closed := put(t, c, "g", data)
