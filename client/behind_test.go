@@ -407,6 +407,9 @@ func TestBehindSessionLost(t *testing.T) {
 	must(t, err)
 	g := c.OpenNew(e, unix.O_RDWR)
 	write(t, f, []byte("lost"), 0)
+	sub, err := c.Create(ctx, me, dir, "sub", cfs.ModeDir|0o700, 0, "", true)
+	must(t, err)
+	before := time.Now()
 	b.expire(c.session.Load().id)
 	release()
 	wantKind(t, f.Sync(ctx), cfs.NoSession)
@@ -427,6 +430,15 @@ func TestBehindSessionLost(t *testing.T) {
 	must(t, f.Close(ctx))
 	wantKind(t, c.SyncDir(ctx, dir), cfs.NoSession)
 	must(t, c.SyncDir(ctx, dir)) // who is told once
+	for _, i := range []cfs.Ino{dir, sub.Ino} {
+		wantKind(t, c.NamesLost(i, before), cfs.NoSession)
+		must(t, c.NamesLost(i, time.Now()))
+	}
+	must(t, c.NamesLost(cfs.RootIno, before))
+	for i := range cfs.Ino(maxLostNames) {
+		c.lostNames.add(1<<40+i, cfs.E("commit", cfs.NoSession, nil))
+	}
+	wantKind(t, c.NamesLost(dir, before), cfs.NoSession)
 	// In the new session the old way, and what it makes anew it owns.
 	d, err := c.Create(ctx, me, dir, "anew", cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)

@@ -106,6 +106,7 @@ type Client struct {
 	removals  removals
 	holds     holds
 	behind    behind
+	lostNames lostNames
 	acquiring acquiring
 	crowded   chan struct{} // more inodes are owned than may stay so
 	disowning atomic.Bool   // some of them are being picked to be given up

@@ -19,7 +19,7 @@ const maxRecopy = 5
 // nothing. InlineFull says that small files cannot be copied so for now:
 // read and write instead.
 func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint64, mask cfs.SetMask) (uint64, error) {
-	if err := dst.failure(); err != nil {
+	if err := dst.failure(ctx); err != nil {
 		return 0, err
 	}
 	if dstOff > cfs.MaxFileSize || n > 0 && dstOff == cfs.MaxFileSize {
@@ -33,8 +33,9 @@ func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint6
 	}
 	var done uint64
 	err := dst.n.settled(ctx, func() (err error) {
-		if err := f.failure(); err != nil {
-			return err // the cluster does not have what was written to the source
+		// Not while nobody knows that the source has lost something since it was opened. This is no telling: the caller takes it for dst's.
+		if err := f.secret(); err != nil && f.n.toldUpTo() == 0 {
+			return err
 		}
 		done, err = f.copyRange(ctx, dst, srcOff, dstOff, n, mask)
 		return err

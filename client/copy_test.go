@@ -139,6 +139,7 @@ func TestCopyOfALostWrite(t *testing.T) {
 	c := b.mount(t)
 	ctx := t.Context()
 	f, g := create(t, c, "f"), create(t, c, "g")
+	must(t, c.Unlink(ctx, me, cfs.RootIno, "f")) // which makes no difference
 	write(t, f, []byte("old"), 0)
 	must(t, f.Sync(ctx))
 	for _, dst := range []*File{g, f} {
@@ -150,6 +151,7 @@ func TestCopyOfALostWrite(t *testing.T) {
 		if wantKind(t, err, cfs.NoSpace); n != 0 {
 			t.Errorf("%d bytes copied", n)
 		}
+		wantKind(t, f.Sync(ctx), cfs.NoSpace)
 		n, err = f.CopyRange(ctx, dst, 0, 1<<20, 3, 0) // it has been told
 		if must(t, err); n != 3 {
 			t.Errorf("%d bytes copied", n)

@@ -15,7 +15,7 @@
 //	change.go     what a command of our own does to them
 //	namespace.go  what does not concern file data
 //	behind.go     the queue of what is done to directories and committed behind; make.go what is made or set so, unmake.go removed, move.go renamed;
-//	              ride.go the commits that go with them; acquire.go which directories of others are owned for that
+//	              ride.go the commits that go with them; lostnames.go what was lost of them; acquire.go which directories of others are owned for that
 //	table.go      the inodes that are open, owned or not committed
 //	removal.go    an open against the end of what is opened; hold.go the cluster is told of ends
 //	inode.go      the state that all handles of one inode share; extents.go where its bytes are
@@ -40,7 +40,7 @@
 // # Lock order
 //
 // behind.making, a shard of the inode table, then inode.mu, then behind.mu, then the locks of a cache's shard, acquiring, leases, combiner,
-// layout, memory, removals and lockTable, which call nothing; of the cache's shards one at a time. Of a read's locks, hedge.mu comes before stripeRead.mu, and that
+// layout, memory, removals, lostNames and lockTable, which call nothing; of the cache's shards one at a time. Of a read's locks, hedge.mu comes before stripeRead.mu, and that
 // before layout's. Who has behind.making alone locks several inodes: a directory before what is in it. No lock is held across a network call, but four: lockOwner.turn puts the
 // lock commands of an owner in sequence, and is taken alone; inode.order puts
 // appends, and the operations that need an inode without dirty data (truncate, allocate), in

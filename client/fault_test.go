@@ -461,7 +461,6 @@ func TestSessionExpiryDuringCommits(t *testing.T) {
 	}
 	must(t, c.opening.take(t.Context())) // until all files know it
 	c.opening.done()
-	failed := 0
 	var written sync.WaitGroup
 	for i, f := range files { // new writes take the memory of the old, and wait: the new session owns nothing
 		if _, err := f.Write(t.Context(), bytes.Repeat([]byte{0xff}, 2000), 0); err == nil {
@@ -479,12 +478,10 @@ func TestSessionExpiryDuringCommits(t *testing.T) {
 	open()
 	written.Wait()
 	for _, f := range files {
-		if f.Sync(t.Context()) != nil {
-			failed++
+		wantKind(t, f.Sync(t.Context()), cfs.NoSession)
+		if n := f.n.failed(); n != 1 {
+			t.Errorf("a file failed %d times", n)
 		}
-	}
-	if failed > 0 {
-		t.Errorf("%d files failed twice", failed)
 	}
 	all, err := b.sessions()
 	must(t, err)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -17,17 +18,17 @@ type File struct {
 	n      *inode
 	flags  int // O_* of open(2)
 	closed atomic.Bool
-	told   uint64 // guarded by inode.mu: the failures of the inode that this handle has told of
-	old    uint64 // those from before it was opened, of which Sync alone tells
-	// flushed: what close(2) answers has been said, and what comes after it nobody hears.
-	flushed atomic.Bool
+	// Counts of the inode's failures:
+	before uint64        // from before it was opened
+	told   atomic.Uint64 // when a write last returned one
+	synced uint64        // that Sync need not return; guarded by inode.mu
 
 	accessNoted atomic.Bool // something was read
 }
 
 // handle makes a handle of an inode that is referenced for it.
 func (c *Client) handle(n *inode, flags int) *File {
-	f := &File{c: c, n: n, flags: flags, told: n.toldUpTo(), old: n.failed()}
+	f := &File{c: c, n: n, flags: flags, before: n.failed(), synced: n.toldUpTo()}
 	if f.writes() {
 		n.mu.Lock()
 		n.writers++
@@ -98,15 +99,21 @@ func (f *File) Attr(ctx context.Context) (cfs.Attr, error) { return f.c.GetAttr(
 // Write writes p at off, or at the end of a file opened with O_APPEND. It returns
 // when the bytes are in the client's memory; with O_SYNC or O_DSYNC, or where other clients have the inode open, when they are
 // durable. A failure of an earlier write to the inode, by any handle, is returned
-// here, at Flush, Sync or Close, once for each handle that was open then. One that no handle has told of
-// is returned at the first Sync of a later one.
+// here, at Flush or Close, once for each handle that was open then, and at its next Sync in any case. One that no
+// handle has told of is returned at the first Sync of a later one.
 func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
-	if err := f.failure(); err != nil {
+	if err := f.failure(ctx); err != nil {
 		return 0, err
 	}
 	n, err := f.n.write(ctx, p, off, f.flags&unix.O_APPEND != 0)
-	if err == nil && (f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0 || !f.n.mayKeep(ctx)) {
+	switch {
+	case err != nil:
+	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
 		err = f.Sync(ctx)
+	case !f.n.mayKeep(ctx):
+		if err = f.n.commit(ctx); err == nil {
+			err = f.failure(ctx)
+		}
 	}
 	return n, err
 }
@@ -116,37 +123,57 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 // having told of it: the kernel flushes for every descriptor of the handle that is closed, also
 // for those that a child process drops when it execs, and nobody sees that answer.
 func (f *File) Flush(ctx context.Context) error {
-	f.flushed.Store(true)
 	if err := f.n.closing(ctx); err != nil {
 		return err
 	}
 	err := f.secret()
-	if err != nil && ctx.Value(Unheard{}) != true {
-		var seen uint64 // the handle tells once more
-		err = f.n.failedSince(&seen)
+	if err != nil {
+		f.n.tell(ctx)
 	}
 	return err
 }
 
-// Unheard is the key of a context whose value is true where nobody hears of an error: of Flush, by a process that exits.
+// Unheard is the key of a context whose value is true where nobody hears of an error: a process that exits, a task in the background.
 type Unheard struct{}
 
+// tell takes note that the inode's last failure is returned to ctx's caller, and is how many there have been.
+func (n *inode) tell(ctx context.Context) uint64 {
+	heard := ctx.Value(Unheard{}) != true
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.told = n.told || heard
+	return n.failures
+}
+
 // failure is the failure of a put or commit since the handle was opened, if it has not told of it. It has then.
-func (f *File) failure() error {
-	if f.secret() == nil {
-		return nil
+func (f *File) failure(ctx context.Context) error {
+	err := f.secret()
+	if err != nil {
+		f.told.Store(f.n.tell(ctx))
 	}
-	return f.n.failedSince(&f.told)
+	return err
 }
 
 // secret is failure, and is no telling.
 func (f *File) secret() error {
 	f.n.mu.Lock()
 	defer f.n.mu.Unlock()
-	if f.told == f.n.failures || f.old == f.n.failures {
+	if max(f.before, f.told.Load(), f.synced) == f.n.failures {
 		return nil
 	}
 	return f.n.err
+}
+
+// WritesLost is why writes to a file that has been open since a time were given up since then, whoever has been told.
+// A loss of locks is none.
+func (c *Client) WritesLost(i cfs.Ino, since time.Time) error {
+	n := c.find(i)
+	if n == nil {
+		return nil
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.lost.since(since)
 }
 
 // closing commits what a close commits. Where that may wait it begins all the same if the file was truncated before: who writes a file
@@ -167,14 +194,21 @@ func (n *inode) closing(ctx context.Context) error {
 
 // Sync returns when all that has been written to the inode survives the loss of
 // any M devices of its groups and of power everywhere. A commit is that already.
+// It fails if anything was lost since the handle's last Sync, though another call has said so: as on Linux,
+// nothing but its own fsync uses up what a handle that was open then has to tell there.
 func (f *File) Sync(ctx context.Context) error {
-	if err := f.n.flush(ctx); err != nil {
+	if err := f.n.commit(ctx); err != nil {
 		return err
 	}
-	if err := f.c.await(ctx, false, f.n.ino); err != nil { // its name, where nothing was written
+	return f.n.failedSince(&f.synced)
+}
+
+// commit is flush, and waits for the inode's name too, which nothing else does where nothing was written.
+func (n *inode) commit(ctx context.Context) error {
+	if err := n.flush(ctx); err != nil {
 		return err
 	}
-	return f.n.failedSince(&f.told)
+	return n.c.await(ctx, false, n.ino)
 }
 
 // Commit is Sync of an inode for who cannot tell anybody of a failure: who opens it next does.
@@ -183,10 +217,7 @@ func (c *Client) Commit(ctx context.Context, i cfs.Ino) error {
 	if n == nil {
 		return nil
 	}
-	if err := n.flush(ctx); err != nil {
-		return err
-	}
-	if err := c.await(ctx, false, i); err != nil {
+	if err := n.commit(ctx); err != nil {
 		return err
 	}
 	return n.secret()
@@ -200,11 +231,7 @@ func (f *File) Close(ctx context.Context) error {
 	}
 	var err error
 	if f.writes() {
-		if err = f.n.closing(ctx); err == nil && f.flushed.Load() {
-			err = f.secret()
-		} else if err == nil {
-			err = f.failure()
-		}
+		err = f.Flush(ctx)
 	}
 	f.end()
 	return err

@@ -39,6 +39,7 @@ type inode struct {
 	fullEnd    uint64   // of the last chunk that was filled: a sequential writer goes on there
 	err        error    // of the last put or commit that failed
 	failures   uint64   // how many have
+	lost       loss     // the last of them that lost more than locks
 	told       bool     // some handle has told of err
 	committing bool
 	away       bool          // a commit is on its way
@@ -145,13 +146,7 @@ func (n *inode) sizeLocked() uint64 {
 	return size
 }
 
-// dirty reports that something written here is not committed.
-func (n *inode) dirty() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.dirtyLocked()
-}
-
+// dirtyLocked reports that something written here is not committed.
 func (n *inode) dirtyLocked() bool {
 	return len(n.chunks) > 0 || n.pend.mask|n.sent.mask != 0 || n.committing
 }
@@ -450,12 +445,17 @@ func (n *inode) leaveLocked(gone func(*chunk) bool, err error) {
 	n.movedLocked()
 }
 
-// failLocked keeps a failure for the handles to tell. What happens to an inode that has gone is nobody's
+// failLocked keeps the loss of a change for the handles to tell. What happens to an inode that has gone is nobody's
 // failure, but while handles are open it has not: they are all that it has.
 func (n *inode) failLocked(err error) {
-	if n.dropped {
-		return
+	if !n.dropped {
+		n.lost = loss{time.Now(), err}
+		n.noteLocked(err)
 	}
+}
+
+// noteLocked keeps a failure for the handles to tell.
+func (n *inode) noteLocked(err error) {
 	if n.err == nil || n.told {
 		n.err = err
 	}

@@ -83,6 +83,7 @@ func (c *Client) failed(p *pending, err error) {
 		c.log.Error("a change of a directory is not durable", "dir", uint64(p.op.Dir), "name", p.op.Name, "op", p.op.Kind.String(), "err", err)
 	}
 	for _, on := range p.on {
+		c.lostNames.add(on.ino, err)
 		if on.n == nil {
 			continue
 		}

@@ -175,8 +175,14 @@ func TestFailureNobodyHeard(t *testing.T) {
 		n.noSpace.Store(true)
 	}
 	write(t, f, randomBytes(1, 100_000), 0)
-	wantKind(t, f.Flush(context.WithValue(ctx, Unheard{}, true)), cfs.NoSpace)
-	wantKind(t, f.Close(ctx), cfs.NoSpace)
+	unheard := context.WithValue(ctx, Unheard{}, true)
+	wantKind(t, f.Flush(unheard), cfs.NoSpace)
+	wantKind(t, c.WritesLost(f.n.ino, time.Time{}), cfs.NoSpace)
+	must(t, c.WritesLost(f.n.ino, time.Now()))
+	_, err := f.Write(unheard, []byte("x"), 0)
+	wantKind(t, err, cfs.NoSpace)
+	write(t, f, randomBytes(1, 100_000), 0)
+	wantKind(t, f.Close(unheard), cfs.NoSpace)
 	for _, n := range b.nodes {
 		n.noSpace.Store(false)
 	}

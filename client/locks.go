@@ -284,7 +284,7 @@ func (c *Client) locksLost(s *session) {
 			continue
 		}
 		n.mu.Lock()
-		n.leaveLocked(func(*chunk) bool { return false }, cfs.Errorf("lock", cfs.NoSession, "locks went with session %d", s.id))
+		n.noteLocked(cfs.Errorf("lock", cfs.NoSession, "locks went with session %d", s.id))
 		n.mu.Unlock()
 	}
 }

@@ -348,6 +348,9 @@ func TestLocksLostWithSession(t *testing.T) {
 	b.eventually("a new session", func() bool { return one.session.Load() != old })
 	b.eventually("the handle to know", func() bool { _, err := f.Write(ctx, []byte("x"), 0); return errors.Is(err, cfs.NoSession) })
 	b.eventually("a write after it", func() bool { _, err := f.Write(ctx, []byte("x"), 0); return err == nil })
+	if err := one.WritesLost(a.Ino, time.Time{}); err != nil {
+		t.Errorf("nothing that was written is lost, but: %v", err)
+	}
 	if _, err := g.Write(ctx, []byte("x"), 0); err != nil {
 		t.Errorf("a file without locks: %v", err)
 	}

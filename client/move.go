@@ -15,13 +15,14 @@ func isName(s string) bool {
 }
 
 // replacing commits what is written to a file that is about to take the place of another: who writes a new version and renames it over
-// the old one finds one of them whole after a crash, without fsync too. Where it cannot be committed the old one stays.
+// the old one finds one of them whole after a crash, without fsync too. Where it cannot be committed the old one stays, and the
+// rename is what tells of that: once, since the file may be written anew without an fsync.
 func (c *Client) replacing(ctx context.Context, op *cfs.Op) error {
 	if op.Flags != 0 {
 		return nil
 	}
 	i, known := c.cachedName(op.Dir, op.Name)
-	if !known && !slices.ContainsFunc(c.inodes.all(), (*inode).dirty) {
+	if !known && !slices.ContainsFunc(c.inodes.all(), (*inode).incomplete) {
 		return nil
 	}
 	if !known {
@@ -32,7 +33,7 @@ func (c *Client) replacing(ctx context.Context, op *cfs.Op) error {
 		i = a.Ino
 	}
 	n := c.find(i)
-	if n == nil || !n.dirty() {
+	if n == nil || !n.incomplete() {
 		return nil
 	}
 	if old, known := c.cachedName(op.NewDir, op.NewName); known && old == 0 {
@@ -41,7 +42,15 @@ func (c *Client) replacing(ctx context.Context, op *cfs.Op) error {
 	if err := n.flush(ctx); err != nil {
 		return err
 	}
+	defer c.inodes.settle(n) // it may have stayed for this alone
 	return n.untold()
+}
+
+// incomplete reports that the cluster lacks something that was written to a file here, and that no writer has been told so.
+func (n *inode) incomplete() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.dirtyLocked() || !n.isDir && n.lost.err != nil && !n.told
 }
 
 // renameBehind moves a name that is not a directory's between directories that this session owns, or within one, in memory, and

@@ -179,7 +179,9 @@ func TestOneRefusedOfMany(t *testing.T) {
 		if a := b.attr(f.n.ino); (a.Size == 0) != (k == 3) {
 			t.Errorf("file %d: %+v", k, a)
 		}
-		must(t, f.Sync(ctx))
+		if again := f.Sync(ctx); cfs.KindOf(again) != cfs.KindOf(err) {
+			t.Errorf("file %d: the write said %v, the sync says %v", k, err, again)
+		}
 		must(t, f.Close(ctx))
 	}
 }
@@ -299,4 +301,10 @@ func TestCommitMeetsRemoval(t *testing.T) {
 		t.Errorf("a loss is reported: %v", err)
 	}
 	eventually(t, "the file to be forgotten", func() bool { return c.find(n.ino) == nil })
+}
+
+func (n *inode) dirty() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.dirtyLocked()
 }
