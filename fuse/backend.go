@@ -33,7 +33,11 @@ type inodes interface {
 }
 
 // syncer makes durable what was done here: to the names of a directory, or to a file, for who cannot tell anybody that it failed.
+// NamesLost is why a change of an inode's name, or of those in it, was given up since a time; WritesLost why writes to a file
+// were that has been open since then.
 type syncer interface {
+	NamesLost(ino cfs.Ino, since time.Time) error
+	WritesLost(ino cfs.Ino, since time.Time) error
 	SyncDir(ctx context.Context, ino cfs.Ino) error
 	Commit(ctx context.Context, ino cfs.Ino) error
 }

@@ -1,7 +1,9 @@
 package fuse
 
 import (
+	"cmp"
 	"sync"
+	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
@@ -17,7 +19,8 @@ const dots = 2
 type openDir struct {
 	ino cfs.Ino
 	// kept: the kernel keeps what this one reads, and gives it what it has kept.
-	kept bool
+	kept  bool
+	names syncedNames
 
 	mu      sync.Mutex
 	listing directory // nil until it is read: what is added before is in it
@@ -31,7 +34,7 @@ type openDir struct {
 // anew. So one has it at a time; the others' names come from here.
 func (fs *fileSystem) OpenDir(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	r := fs.begin(opOpenDir, cancel, &in.InHeader)
-	d := &openDir{ino: cfs.Ino(in.NodeId)}
+	d := &openDir{ino: cfs.Ino(in.NodeId), names: syncedNames{until: r.start}}
 	a, err := fs.inodes.GetAttr(r, d.ino)
 	if err != nil {
 		return r.end(gone(err))
@@ -158,5 +161,26 @@ func (fs *fileSystem) endList(d *openDir) {
 // FsyncDir makes what was done to the names of a directory durable.
 func (fs *fileSystem) FsyncDir(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
 	r := fs.begin(opFsyncDir, cancel, &in.InHeader)
-	return r.end(gone(fs.SyncDir(r, cfs.Ino(in.NodeId))))
+	d, ok := fs.dirs.get(in.Fh)
+	if !ok {
+		return r.end(cfs.Errorf("fsyncdir", cfs.Closed, "handle %d", in.Fh))
+	}
+	return r.end(gone(cmp.Or(fs.SyncDir(r, d.ino), d.names.lost(r, d.ino))))
+}
+
+// syncedNames is until when a handle has told of changes of names that were lost: no other handle's fsync does that for it.
+type syncedNames struct {
+	mu    sync.Mutex
+	until time.Time
+}
+
+// lost is what the handle of an inode has not told of. It has then, unless r was given up.
+func (s *syncedNames) lost(r *request, i cfs.Ino) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	since := s.until
+	if r.Err() == nil {
+		s.until = time.Now()
+	}
+	return r.fs.NamesLost(i, since)
 }

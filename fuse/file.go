@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math"
@@ -21,6 +22,7 @@ type openFile struct {
 	flags uint32
 	file  file
 	locks lockOwners
+	names syncedNames
 
 	// Where files are passed through; see passthrough.
 	use  use
@@ -78,7 +80,7 @@ func openFlags(flags uint32) uint32 {
 
 // install gives an open file its number.
 func (fs *fileSystem) install(r *request, ino cfs.Ino, f file, flags uint32, out *gofuse.OpenOut) (*openFile, error) {
-	h := &openFile{ino: ino, flags: openFlags(flags), file: f}
+	h := &openFile{ino: ino, flags: openFlags(flags), file: f, names: syncedNames{until: r.start}}
 	var err error
 	if out.Fh, err = fs.files.add(h); err != nil {
 		return nil, fs.abandon(r, h, err)
@@ -305,8 +307,8 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 		fs.caches.pagesPassed(h.ino)
 	}
 	fs.metrics.bytes.written.Add(float64(n))
-	if n > 0 && n < len(data) {
-		err = nil // a short write; what stopped it meets the next one
+	if n > 0 && n < len(data) && (in.Flags|h.flags)&syscall.O_DSYNC == 0 {
+		err = nil // a short write, which is not synced; what stopped it meets the next one
 	}
 	return uint32(n), r.end(err)
 }
@@ -352,7 +354,7 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 	r := fs.begin(opFlush, cancel, &in.InHeader)
 	h, err := fs.handle(in.Fh)
 	if err == nil && h.writes() {
-		err = errors.Join(h.stored(r, 0, cfs.MaxFileSize), h.file.Flush(r))
+		err = cmp.Or(h.stored(r, 0, cfs.MaxFileSize), h.file.Flush(r), h.lost())
 		fs.distrust(h, err)
 	}
 	if h != nil {
@@ -370,7 +372,7 @@ func (fs *fileSystem) Fsync(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.S
 	r := fs.begin(opFsync, cancel, &in.InHeader)
 	h, err := fs.handle(in.Fh)
 	if err == nil {
-		err = errors.Join(h.stored(r, 0, cfs.MaxFileSize), h.file.Sync(r))
+		err = cmp.Or(h.stored(r, 0, cfs.MaxFileSize), h.file.Sync(r), h.lost(), h.names.lost(r, h.ino))
 		fs.distrust(h, err)
 	}
 	return r.end(err)
@@ -445,7 +447,7 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileR
 	}
 	var n uint64
 	length := min(in.Len, maxCopyBytes)
-	if err = src.stored(r, in.OffIn, length); err == nil {
+	if err = cmp.Or(src.stored(r, in.OffIn, length), src.lost()); err == nil {
 		err = fs.changing(r, dst, in.OffOut, length, func() (err error) {
 			n, err = fs.CopyRange(r, src.file, dst.file, in.OffIn, in.OffOut, length, mask)
 			return err

@@ -39,7 +39,8 @@ type memNode struct {
 	xattrs  map[string][]byte
 	pages   map[uint64]*[cfs.BlockSize]byte
 	holders int
-	sealed  bool // made without a name, and to stay so
+	lost    time.Time // when a write to it or a change of its names last was
+	sealed  bool      // made without a name, and to stay so
 }
 
 func newMemFS() *memFS {
@@ -531,6 +532,17 @@ func (m *memFS) SyncDir(ctx context.Context, ino cfs.Ino) error {
 	m.mu.Unlock()
 	return nil
 }
+
+func (m *memFS) NamesLost(ino cfs.Ino, since time.Time) error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if n := m.nodes[ino]; n != nil && n.lost.After(since) {
+		return cfs.E("commit", cfs.NoSession, nil)
+	}
+	return nil
+}
+
+func (m *memFS) WritesLost(ino cfs.Ino, since time.Time) error { return m.NamesLost(ino, since) }
 
 func (d *memDir) Rewind() {
 	d.m.mu.Lock()

@@ -113,5 +113,11 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, name, 
 	if err := checkName(newName); err != nil {
 		return r.end(err)
 	}
-	return r.end(fs.namespace.Rename(r, cred(&in.InHeader), cfs.Ino(in.NodeId), name, cfs.Ino(in.Newdir), newName, in.Flags))
+	dir, newDir := cfs.Ino(in.NodeId), cfs.Ino(in.Newdir)
+	if in.Flags == 0 { // the others take no file away
+		if err := fs.replacing(r, dir, name, newDir, newName); err != nil {
+			return r.end(err)
+		}
+	}
+	return r.end(fs.namespace.Rename(r, cred(&in.InHeader), dir, name, newDir, newName, in.Flags))
 }

@@ -185,3 +185,22 @@ func BenchmarkWritePassthrough(b *testing.B) {
 		})
 	}
 }
+
+// BenchmarkWrittenAndOpened is what a build does with each object: it is written, closed, and read a moment later.
+func BenchmarkWrittenAndOpened(b *testing.B) {
+	passed, plain, p := newWriteBed(b), newPassBed(b, 64<<20), pattern(1, 100<<10)
+	way := func(bed *passBed) func(int) {
+		return func(int) {
+			check(b, os.WriteFile(bed.path("f"), p, 0o644))
+			_, err := os.Stat(bed.path("f")) // time for the release
+			check(b, err)
+			bed.read("f")
+			check(b, os.Remove(bed.path("f")))
+		}
+	}
+	var t turns
+	for b.Loop() {
+		t.run(1, way(plain), way(passed))
+	}
+	t.report(b, "requests", "passed")
+}

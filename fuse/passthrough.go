@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
 )
 
@@ -28,8 +29,6 @@ const (
 	lingerFirst   = 5 * time.Millisecond
 	lingerMax     = 5 * time.Second
 	lingerWritten = time.Second
-	// endingPoll is how often an open looks whether the pin that it waits for has ended.
-	endingPoll = time.Millisecond
 
 	// flagExec is __FMODE_EXEC of linux/fs.h, which OPEN carries: the file is to be run.
 	flagExec = 0x20
@@ -77,7 +76,7 @@ type passthrough struct {
 
 func newPassthrough(fs *fileSystem, cache *filecache.Cache) *passthrough {
 	p := &passthrough{fs: fs, cache: cache, log: fs.log, most: maxPins, least: minPassBytes}
-	p.ctx, p.cancel = context.WithCancel(context.Background())
+	p.ctx, p.cancel = context.WithCancel(context.WithValue(context.Background(), client.Unheard{}, true))
 	var lim unix.Rlimit
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &lim); err == nil {
 		p.most = int64(min(lim.Cur/pinShare, maxPins))
@@ -140,22 +139,29 @@ func (p *passthrough) open(r *request, h *openFile, flags uint32) (err error) {
 	return err
 }
 
-// awaitEnding waits until an inode has no pin that is ending.
-func (p *passthrough) awaitEnding(ctx context.Context, i cfs.Ino) error {
+// awaitEnding waits until an inode has no pin that is ending. A comparison that gets on is no reason for a timeout.
+func (p *passthrough) awaitEnding(r *request, i cfs.Ino) error {
 	n := p.inodes.hold(i)
 	defer p.inodes.release(n)
 	for {
 		n.mu.Lock()
 		p.unpinIdleLocked(n)
-		ending := n.pinned != nil && n.pinned.endingLocked()
-		n.mu.Unlock()
-		if !ending {
+		pin := n.pinned
+		if pin == nil || !pin.endingLocked() {
+			n.mu.Unlock()
 			return nil
 		}
+		moved := pin.moved.next()
+		n.mu.Unlock()
 		select {
-		case <-time.After(endingPoll):
-		case <-ctx.Done():
-			return ctx.Err()
+		case pin.awaited <- struct{}{}:
+		default:
+		}
+		select {
+		case <-moved:
+			r.moved.Store(true)
+		case <-r.Done():
+			return r.Err()
 		}
 	}
 }
@@ -177,7 +183,7 @@ func (p *passthrough) registerLocked(n *inodeIO, f *filecache.File, key filecach
 		return passFailed
 	}
 	p.pins.Add(1)
-	n.pinned = &pin{p: p, ino: n.ino, id: id, key: key, file: f}
+	n.pinned = &pin{p: p, ino: n.ino, id: id, key: key, file: f, awaited: make(chan struct{}, 1)}
 	return passedOpen
 }
 
@@ -192,6 +198,7 @@ func (p *passthrough) unpinIdleLocked(n *inodeIO) {
 func (p *passthrough) unpinLocked(n *inodeIO) {
 	pin := n.pinned
 	n.pinned = nil
+	pin.moved.wake()
 	p.pins.Add(-1)
 	if pin.written != nil {
 		p.written.Add(-1)
@@ -214,7 +221,7 @@ func (p *passthrough) linger(n *inodeIO, pin *pin) {
 			most = lingerWritten
 		}
 		wait = min(wait, most)
-		ended := !p.pause(wait)
+		ended := !p.pause(wait, pin.awaited)
 		n.mu.Lock()
 		if n.pinned != pin || pin.users > 0 {
 			pin.lingering = false
@@ -246,16 +253,17 @@ func (p *passthrough) unpinUnused(n *inodeIO, pin *pin, entries uint64) bool {
 	return true
 }
 
-// pause waits; false when the mount ends.
-func (p *passthrough) pause(d time.Duration) bool {
+// pause waits for d, or for sooner, which may be nil; false when the mount ends.
+func (p *passthrough) pause(d time.Duration, sooner <-chan struct{}) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
 	select {
 	case <-timer.C:
-		return true
+	case <-sooner:
 	case <-p.ctx.Done():
 		return false
 	}
+	return true
 }
 
 // resizing carries out a change of an inode's size that comes without a handle, or before there is one.
@@ -272,7 +280,7 @@ func (p *passthrough) resizing(r *request, i cfs.Ino, do func() (cfs.Attr, error
 		p.cache.Drop(i)
 		return do()
 	}
-	return u.pin.resize(do)
+	return u.pin.resize(r, do)
 }
 
 // What follows is for the file system's requests, and does without a cache directory what is done without one.
@@ -352,4 +360,12 @@ func (h *openFile) stored(ctx context.Context, off, length uint64) error {
 		return nil
 	}
 	return h.use.pin.push(ctx, off, length)
+}
+
+// lost is that of the pin of h's inode, if it has one.
+func (h *openFile) lost() error {
+	if h.use.pin == nil {
+		return nil
+	}
+	return h.use.pin.lost()
 }

@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -9,6 +10,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
@@ -33,6 +35,10 @@ type pin struct {
 	key  filecache.Key
 	file *filecache.File
 
+	// Between linger and who waits for the pin's end:
+	awaited chan struct{} // somebody does
+	moved   broadcast     // it has ended, its handles have changed, or a comparison has got on
+
 	// Guarded by inodeIO.mu:
 	users     int    // handles, and changes under way
 	handles   int    // of users, those that the kernel has or is about to get
@@ -47,6 +53,32 @@ type pin struct {
 	written  *sums       // of one that the kernel writes by itself; else nil
 	capable  atomic.Bool // it has been given capabilities since
 	writer   file        // guarded by order: what push writes through
+	opened   time.Time   // guarded by order: when writer was, which keeps losses known
+}
+
+// broadcast wakes all who wait for it.
+type broadcast struct {
+	mu sync.Mutex
+	c  chan struct{} // nil while nobody does
+}
+
+// next is closed by the next wake.
+func (s *broadcast) next() <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.c == nil {
+		s.c = make(chan struct{})
+	}
+	return s.c
+}
+
+func (s *broadcast) wake() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.c != nil {
+		close(s.c)
+		s.c = nil
+	}
 }
 
 // endingLocked reports that the file was written to and that nobody has it open or mapped any more: it lasts only to be
@@ -82,10 +114,7 @@ func (n *pin) close() {
 	if s := n.shadow.Load(); s != nil {
 		err = errors.Join(err, s.Close())
 	}
-	if n.writer != nil {
-		err = errors.Join(err, n.writer.Close(context.WithoutCancel(n.p.ctx)))
-	}
-	if err = errors.Join(err, n.file.Close()); err != nil {
+	if err = errors.Join(err, n.closeWriter(context.WithoutCancel(n.p.ctx)), n.file.Close()); err != nil {
 		n.p.log.Error("ending a pinned version", "ino", uint64(n.ino), "err", err)
 	}
 }
@@ -99,6 +128,11 @@ func (n *pin) write(r *request, f file, data []byte, off uint64, appending bool)
 	}
 	n.order.Lock()
 	defer n.order.Unlock()
+	if n.written == nil { // a shadow, of now or later, will say that the cluster has it
+		if err := n.openWriter(r); err != nil {
+			return 0, err
+		}
+	}
 	done, err := f.Write(r, data, off)
 	if done == 0 {
 		return 0, err
@@ -107,52 +141,60 @@ func (n *pin) write(r *request, f file, data []byte, off uint64, appending bool)
 		a, err2 := n.p.fs.inodes.GetAttr(r, n.ino)
 		if err2 != nil || a.Size < uint64(done) {
 			n.p.log.Warn("an append is not seen by who has the file open", "ino", uint64(n.ino), "err", err2)
-			return done, err
+			return done, cmp.Or(err, err2)
 		}
 		off = a.Size - uint64(done)
 	}
-	n.mirror(data[:done], off)
+	if err := n.mirror(data[:done], off); err != nil {
+		return 0, err
+	}
 	return done, err
 }
 
 // mirror writes to file and shadow what the cluster has got. The file comes first: what did not reach it must not be
 // taken for something that a mapping has changed.
-func (n *pin) mirror(data []byte, off uint64) {
-	if n.written != nil {
-		n.written.forget(off, uint64(len(data)))
-	}
+func (n *pin) mirror(data []byte, off uint64) error {
+	n.written.forget(off, uint64(len(data)))
 	done, err := n.file.WriteAt(data, int64(off))
 	if s := n.shadow.Load(); s != nil && done > 0 {
 		_, err2 := s.WriteAt(data[:done], int64(off))
 		err = errors.Join(err, err2)
 	}
-	if err != nil {
-		n.p.log.Error("a write is not seen by who has the file open", "ino", uint64(n.ino), "err", err)
+	return n.unmirrored(err)
+}
+
+// unmirrored is what it means for a change in the cluster that the file did not take it, if err says so: it fails where
+// the next push would undo it.
+func (n *pin) unmirrored(err error) error {
+	if err == nil || n.written != nil {
+		return err
 	}
+	n.p.log.Error("a change is not seen by who has the file open", "ino", uint64(n.ino), "err", err)
+	return nil
 }
 
 // resize carries out do, which sets the inode's size, and gives file and shadow the same.
-func (n *pin) resize(do func() (cfs.Attr, error)) (cfs.Attr, error) {
+func (n *pin) resize(ctx context.Context, do func() (cfs.Attr, error)) (cfs.Attr, error) {
 	n.order.Lock()
 	defer n.order.Unlock()
 	a, err := do()
-	if err == nil {
-		n.trim(a.Size)
+	if err != nil {
+		n.written.forget(0, cfs.MaxFileSize) // what has timed out may have been done
+		return a, err
 	}
-	return a, err
+	if a.Size == 0 && n.lostLocked() != nil {
+		n.p.log.Info("a file that had lost writes is emptied", "ino", uint64(n.ino), "err", n.closeWriter(ctx))
+	}
+	return a, n.trim(a.Size)
 }
 
-func (n *pin) trim(size uint64) {
-	if n.written != nil {
-		n.written.forget(size, cfs.MaxFileSize)
-	}
+func (n *pin) trim(size uint64) error {
+	n.written.forget(size, cfs.MaxFileSize)
 	err := n.file.Truncate(int64(size))
 	if s := n.shadow.Load(); s != nil {
 		err = errors.Join(err, s.Truncate(int64(size)))
 	}
-	if err != nil {
-		n.p.log.Error("a new size is not seen by who has the file open", "ino", uint64(n.ino), "err", err)
-	}
+	return n.unmirrored(err)
 }
 
 // changing carries out do, which changes length bytes from off on in the cluster and maybe the size, and brings them from f into the file.
@@ -166,6 +208,7 @@ func (n *pin) changing(r *request, f file, off, length uint64, do func() error) 
 	}
 	n.order.Lock()
 	defer n.order.Unlock()
+	n.written.forget(off, length) // also if it fails
 	if err := do(); err != nil {
 		return err
 	}
@@ -173,14 +216,18 @@ func (n *pin) changing(r *request, f file, off, length uint64, do func() error) 
 	if err != nil {
 		return err
 	}
-	n.trim(a.Size)
+	if err := n.trim(a.Size); err != nil {
+		return err
+	}
 	buf := make([]byte, copyBytes)
 	for at, end := off, min(off+length, a.Size); at < end; {
 		got, err := f.Read(r, buf[:min(copyBytes, end-at)], at)
 		if err != nil || got == 0 {
 			return err
 		}
-		n.mirror(buf[:got], at)
+		if err := n.mirror(buf[:got], at); err != nil {
+			return err
+		}
 		at += uint64(got)
 	}
 	return nil
@@ -215,9 +262,18 @@ func (n *pin) push(ctx context.Context, off, length uint64) error {
 		if err := n.pushChanged(ctx, s, got[:size], had[:size], off); err != nil || uint64(size) < want {
 			return err
 		}
+		n.gotOn(ctx)
 		off += want
 	}
 	return nil
+}
+
+// gotOn says that a part of a push is done. A file may take longer than the mount's timeout: that counts for each part.
+func (n *pin) gotOn(ctx context.Context) {
+	if r, ok := ctx.(*request); ok {
+		r.moved.Store(true)
+	}
+	n.moved.wake()
 }
 
 // pushChanged writes the runs of lines in which got, at off, differs from had.
@@ -248,17 +304,41 @@ func (n *pin) pushChanged(ctx context.Context, s *os.File, got, had []byte, off 
 	return nil
 }
 
-func (n *pin) pushRun(ctx context.Context, run []byte, off uint64) error {
+// lost is why something that is in the file did not reach the cluster. That stays so until the pin ends or
+// the file is emptied: no comparison would show that a program has written the same bytes again.
+func (n *pin) lost() error {
+	n.order.Lock()
+	defer n.order.Unlock()
+	return n.lostLocked()
+}
+
+func (n *pin) lostLocked() error {
 	if n.writer == nil {
-		f, err := n.p.fs.inodes.Open(ctx, n.ino, syscall.O_RDWR)
-		if err != nil {
-			return err
-		}
-		n.writer = f
+		return nil
+	}
+	return n.p.fs.WritesLost(n.ino, n.opened)
+}
+
+func (n *pin) openWriter(ctx context.Context) (err error) {
+	if n.writer == nil {
+		n.opened = time.Now()
+		n.writer, err = n.p.fs.inodes.Open(ctx, n.ino, syscall.O_RDWR)
+	}
+	return err
+}
+
+func (n *pin) closeWriter(ctx context.Context) (err error) {
+	if n.writer != nil {
+		err, n.writer = n.writer.Close(ctx), nil
+	}
+	return err
+}
+
+func (n *pin) pushRun(ctx context.Context, run []byte, off uint64) error {
+	if err := n.openWriter(ctx); err != nil {
+		return err
 	}
 	_, err := n.writer.Write(ctx, run, off)
-	if r, ok := ctx.(*request); ok { // one request may bring a whole file
-		r.moved.Store(true)
-	}
+	n.gotOn(ctx)
 	return err
 }

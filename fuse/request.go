@@ -132,6 +132,9 @@ func (r *request) Value(key any) any {
 	case optrace.Key{}:
 		return &r.trace
 	case client.Unheard{}:
+		if r.op == opRelease {
+			return true
+		}
 		stat, err := statusOf(r.pid, "stat")
 		return r.pid != 0 && (err != nil || flagged(stat, exiting))
 	}

@@ -163,6 +163,16 @@ func (r rooted) SyncDir(ctx context.Context, ino cfs.Ino) error {
 // Commit is that of syncer: the root is no file.
 func (r rooted) Commit(ctx context.Context, ino cfs.Ino) error { return r.b.syncer.Commit(ctx, ino) }
 
+// WritesLost is that of syncer: the root is no file.
+func (r rooted) WritesLost(ino cfs.Ino, since time.Time) error {
+	return r.b.syncer.WritesLost(ino, since)
+}
+
+// NamesLost is that of syncer.
+func (r rooted) NamesLost(ino cfs.Ino, since time.Time) error {
+	return r.b.syncer.NamesLost(r.in(ino), since)
+}
+
 // rootedDir is a listing. The root is in no directory below it, so only the parent may be changed.
 type rootedDir struct {
 	directory

@@ -32,8 +32,11 @@ type sums struct {
 	of   []uint64
 }
 
-// forget says that the cluster has something else than before from off on, for length bytes.
+// forget says that the cluster has something else than before from off on, for length bytes. s may be nil.
 func (s *sums) forget(off, length uint64) {
+	if s == nil {
+		return
+	}
 	end := (off + min(length, cfs.MaxFileSize-off) + sumBytes - 1) / sumBytes
 	for at := off / sumBytes; at < min(end, uint64(len(s.of))); at++ {
 		s.of[at] = 0
@@ -149,6 +152,7 @@ func (n *pin) pushWritten(ctx context.Context, off, end uint64) error {
 		if changed = changed || some; err != nil {
 			return err
 		}
+		n.gotOn(ctx)
 		if off += uint64(got); got < len(buf) {
 			break // what is appended meanwhile is for the next push
 		}
@@ -235,7 +239,7 @@ func (p *passthrough) ofWritten(i cfs.Ino, fn func(*pin)) {
 }
 
 // pushInode brings to the cluster what the kernel has written by itself to an inode, if it is such a one, and then calls fn, which may be nil.
-func (p *passthrough) pushInode(ctx context.Context, i cfs.Ino, fn func(*pin)) error {
+func (p *passthrough) pushInode(ctx context.Context, i cfs.Ino, fn func(*pin) error) error {
 	known := false
 	if p.ofWritten(i, func(*pin) { known = true }); !known {
 		return nil
@@ -249,7 +253,7 @@ func (p *passthrough) pushInode(ctx context.Context, i cfs.Ino, fn func(*pin)) e
 		return nil
 	}
 	if err = u.pin.push(ctx, 0, cfs.MaxFileSize); err == nil && fn != nil {
-		fn(u.pin)
+		err = fn(u.pin)
 	}
 	return err
 }
@@ -259,12 +263,33 @@ func (fs *fileSystem) privilege(ctx context.Context, i cfs.Ino, capable bool) er
 	if fs.pass == nil || fs.pass.written.Load() == 0 {
 		return nil
 	}
-	return fs.pass.pushInode(ctx, i, func(pin *pin) { pin.capable.Store(pin.capable.Load() || capable) })
+	return fs.pass.pushInode(ctx, i, func(pin *pin) error {
+		pin.capable.Store(pin.capable.Load() || capable)
+		return nil
+	})
+}
+
+// replacing prepares for a rename: the client commits a file before it takes another's place, and must have all of it for that.
+func (fs *fileSystem) replacing(r *request, dir cfs.Ino, name string, newDir cfs.Ino, newName string) error {
+	if fs.pass == nil || fs.pass.written.Load() == 0 {
+		return nil
+	}
+	if _, err := fs.namespace.Lookup(r, newDir, newName); cfs.KindOf(err) == cfs.NotFound {
+		return nil
+	}
+	a, err := fs.namespace.Lookup(r, dir, name)
+	if err == nil {
+		err = fs.pass.awaitEnding(r, a.Ino) // a file that is closed is compared once more anyway
+	}
+	if err != nil {
+		return err
+	}
+	return fs.pass.pushInode(r, a.Ino, (*pin).lost)
 }
 
 // writeBack brings to the cluster now and then what is written to files that stay open, as a local file system does.
 func (p *passthrough) writeBack() {
-	for wait := writeBackEvery; p.pause(wait); {
+	for wait := writeBackEvery; p.pause(wait, nil); {
 		start := time.Now()
 		p.writeBackAll()
 		wait = max(writeBackEvery, writeBackRest*time.Since(start))

@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -11,8 +12,10 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"syscall"
 	"testing"
+	"time"
 
 	dto "github.com/prometheus/client_model/go"
 	"golang.org/x/sys/unix"
@@ -209,6 +212,43 @@ func TestWrittenMmapThenClose(t *testing.T) {
 	b.written()
 }
 
+// TestOpenAwaitsALongComparison: the last comparison of a local file may take longer than the mount's timeout, as long as it gets on.
+func TestOpenAwaitsALongComparison(t *testing.T) {
+	const parts, each = 30, 50 * time.Millisecond
+	b := newWriteBed(t)
+	b.s.fs.timeout = parts * each / 2
+	f := b.openFile("f", os.O_RDWR|os.O_CREATE)
+	_, err := f.WriteAt(pattern(1, 2*parts*sumBytes), 0)
+	check(t, errors.Join(err, f.Sync()))
+	// What a mapping would store between the last FLUSH and the last comparison.
+	var local *pin
+	b.s.fs.pass.ofWritten(b.attr("f").Ino, func(p *pin) { local = p })
+	store := sync.OnceValue(func() (err error) {
+		for i := int64(0); i < parts && err == nil; i++ {
+			_, err = local.file.WriteAt([]byte("stored"), 2*i*sumBytes)
+		}
+		return err
+	})
+	slow := func(_ context.Context, call string, _ cfs.Ino) error {
+		switch call {
+		case "close":
+			return store()
+		case "write":
+			time.Sleep(each)
+		}
+		return nil
+	}
+	b.m.before.Store(&slow)
+	check(t, f.Close())
+	until(t, "the release", func() bool { return b.m.count("close") > 0 })
+	got := b.read("f")
+	b.m.before.Store(nil)
+	if n := bytes.Count(got, []byte("stored")); n != parts {
+		t.Errorf("%d stores of %d are there", n, parts)
+	}
+	b.want("the cluster, when the open has returned", b.cluster("f"), got)
+}
+
 // TestWrittenUnlinkAndRename: names may change meanwhile.
 func TestWrittenUnlinkAndRename(t *testing.T) {
 	b := newWriteBed(t)
@@ -312,6 +352,7 @@ func TestWrittenWithoutRoom(t *testing.T) {
 	data := pattern(1, 1<<20)
 	_, err := f.Write(data)
 	check(t, err)
+	check(t, b.openFile("sparse", os.O_WRONLY|os.O_CREATE).Truncate(8<<20))
 	fill, err := os.Create(keep + "/other")
 	check(t, err)
 	defer fill.Close()
@@ -327,6 +368,8 @@ func TestWrittenWithoutRoom(t *testing.T) {
 	}
 	check(t, f.Close())
 	b.want("what was written", b.cluster("f"), bytes.Repeat(data, 8)[:total])
+	_, err = b.openFile("sparse", os.O_WRONLY|os.O_SYNC).WriteAt(bytes.Repeat(data, 4), 8192)
+	wantErrno(t, "a synced write that the local file would undo", err, unix.ENOSPC)
 	g := b.openFile("g", os.O_WRONLY|os.O_CREATE)
 	_, err = g.Write(bytes.Repeat(data, 4))
 	check(t, err)
