@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
@@ -155,20 +156,24 @@ func slots(m *cfs.Map, id cfs.DeviceID) (n int) {
 	return n
 }
 
-// inspect is what a node knows of its own devices.
-func inspect(t *testing.T, c *cluster.Cluster, node int) *wirepb.InspectReply {
-	t.Helper()
+// call sends a node one request.
+func call(t *testing.T, c *cluster.Cluster, node int, op wire.Op, req, reply proto.Message) error {
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	conn, err := wire.Dial(ctx, c.Addrs()[node-1], wire.DialConfig{Hello: wire.Identity{ClusterID: c.ClusterID(), Name: "test"}})
 	if err != nil {
-		t.Fatal(err)
+		return err
 	}
 	defer conn.Close()
+	_, err = conn.Call(ctx, op, req, nil, reply, nil)
+	return err
+}
+
+// inspect is what a node knows of its own devices.
+func inspect(t *testing.T, c *cluster.Cluster, node int) *wirepb.InspectReply {
+	t.Helper()
 	r := new(wirepb.InspectReply)
-	if _, err := conn.Call(ctx, wire.OpInspect, &wirepb.Empty{}, nil, r, nil); err != nil {
-		t.Fatal(err)
-	}
+	must(t, call(t, c, node, wire.OpInspect, &wirepb.Empty{}, r))
 	return r
 }
 

@@ -196,8 +196,7 @@ func (m *model) verify(when string) {
 			err = f.found(got)
 		}
 		if err != nil {
-			m.t.Errorf("%s: %s: %v", when, f.name, err)
-			m.t.Logf("wrong: %s", f.name)
+			m.t.Errorf("%s: %s: %v, after %s", when, f.name, err, f.history)
 		}
 		files, bytesRead = files+1, bytesRead+int64(len(got))
 		return true
@@ -270,6 +269,7 @@ func (w *worker) run() {
 		f := w.files[w.rng.IntN(len(w.files))]
 		op, do := w.choose(f)
 		err := do(f)
+		f.record("%s: %v", op, err)
 		w.m.mu.Lock()
 		w.m.ops[op]++
 		w.m.mu.Unlock()
@@ -279,7 +279,7 @@ func (w *worker) run() {
 		}
 		var wrong *wrongBytes
 		if errors.As(err, &wrong) || !w.m.bear(op, err) {
-			w.m.t.Errorf("worker %d: %s %s: %v", w.id, op, f.name, err)
+			w.m.t.Errorf("worker %d: %s %s: %v, after %s", w.id, op, f.name, err, f.history)
 			return
 		}
 		if failures++; failures > maxFailures {

@@ -2,6 +2,7 @@ package test
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"os"
 	"os/exec"
@@ -13,6 +14,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // sleepTime is longer than a session lives without a heartbeat.
@@ -87,4 +90,101 @@ func TestSleepingMount(t *testing.T) {
 		t.Errorf("what another mount wrote meanwhile is right: %v, %v", bytes.Equal(got, taken), err)
 	}
 	settle(t, c, mt)
+}
+
+// TestChaosSessions is what TestSleepingMount's mount wakes up to, several times a second: its session is gone.
+func TestChaosSessions(t *testing.T) {
+	c := start(t, nil)
+	mt, seed := mount(t, c, "mnt"), newSeed(t)
+	m := newModel(t, mt.Point, seed)
+	m.doubtful = true
+	m.bearable = func(err error) bool { return errors.Is(err, unix.EIO) }
+	rng := newRand(seed, modelWorkers)
+	for end := time.Now().Add(chaosTime(4 * time.Second)); time.Now().Before(end); {
+		m.run()
+		for range 4 {
+			time.Sleep(between(rng, 0, 400*time.Millisecond))
+			endSessions(t, c)
+		}
+		m.stop()
+		must(t, mt.Kill())
+		m.crashed()
+		mt = mount(t, c, "mnt")
+		m.verify("after lost sessions")
+	}
+	if len(m.fails) == 0 {
+		t.Error("nothing was lost")
+	}
+	settle(t, c, mt)
+}
+
+// endSessions ends all sessions at once, by a last heartbeat in their name: `cfs admin session expire` waits for their leases.
+func endSessions(t *testing.T, c *cluster.Cluster) {
+	t.Helper()
+	var all struct{ Sessions []struct{ ID uint64 } }
+	must(t, json.Unmarshal([]byte(admin(t, c, "sessions", "--json")), &all))
+	for _, s := range all.Sessions {
+		leader, err := c.Leader(t.Context())
+		if err == nil {
+			err = call(t, c, leader, wire.OpHeartbeat, &wirepb.Heartbeat{Session: s.ID, Last: true}, new(wirepb.HeartbeatReply))
+		}
+		if err != nil {
+			t.Logf("session %d goes on: %v", s.ID, err)
+		}
+	}
+}
+
+// TestLostWritesAreTold: whatever a program does between the loss of a write and the call that would vouch for it, that call fails.
+func TestLostWritesAreTold(t *testing.T) {
+	if beside(t) {
+		return
+	}
+	c := start(t, nil)
+	plain, passing, other := mount(t, c, "plain"), passingMount(t, c, "passing"), mount(t, c, "other")
+	data := content(1, 200_000)
+	copyFrom := func(f *os.File) {
+		to := open(t, f.Name()+".copy", os.O_WRONLY|os.O_CREATE, 0o644)
+		unix.CopyFileRange(int(f.Fd()), new(int64), int(to.Fd()), nil, 1, 0)
+	}
+	cases := []struct {
+		name  string
+		on    *cluster.Mount
+		vouch func(f *os.File) error
+	}{
+		{"fsync after a write", plain, func(f *os.File) error { f.Write(data); return f.Sync() }},
+		{"fsync after a copy from it", plain, func(f *os.File) error { copyFrom(f); return f.Sync() }},
+		{"close after a copy from it", plain, func(f *os.File) error { copyFrom(f); return f.Close() }},
+		{"rename over an old version", plain, func(f *os.File) error { return os.Rename(f.Name(), plain.Point+"/old") }},
+		{"fsync of the same bytes again", passing, func(f *os.File) error { f.Sync(); f.WriteAt(data, 1); return f.Sync() }},
+	}
+	var files []*os.File
+	for _, k := range cases {
+		f := open(t, filepath.Join(k.on.Point, k.name), os.O_RDWR|os.O_CREATE, 0o644)
+		_, err := f.Write([]byte{1})
+		must(t, errors.Join(err, f.Sync()))
+		files = append(files, f)
+	}
+	for _, f := range files {
+		_, err := f.Write(data)
+		must(t, err)
+		fd, err := unix.Dup(int(f.Fd()))
+		must(t, errors.Join(err, unix.Close(fd))) // the daemon has it now, of a local file too
+	}
+	plain.Pause()
+	passing.Pause()
+	time.Sleep(sleepTime)
+	for _, m := range []*cluster.Mount{plain, passing} {
+		m.Resume()
+		eventually(t, "the mount has a new session", func() bool { return writeFile(m.Point+"/old", data) == nil })
+	}
+	for i, k := range cases {
+		t.Run(k.name, func(t *testing.T) {
+			if stat(t, filepath.Join(other.Point, k.name)).Size > 1 {
+				t.Skip("it was committed before the mount stood still")
+			}
+			if err := k.vouch(files[i]); !errors.Is(err, unix.EIO) {
+				t.Errorf("%v, want EIO", err)
+			}
+		})
+	}
 }

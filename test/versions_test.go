@@ -6,6 +6,7 @@ import (
 	"os"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -211,6 +212,13 @@ type fileModel struct {
 	now   image // what the mount that wrote it may show
 	lost  image // what may be left if that mount ends at this moment
 	dirty map[int]bool
+	// history is the last of what happened to it, for who has to find out why it is wrong.
+	history []string
+}
+
+func (f *fileModel) record(format string, args ...any) {
+	const kept = 60
+	f.history = append(f.history[max(0, len(f.history)-kept):], time.Now().Format("\n05.000 ")+fmt.Sprintf(format, args...))
 }
 
 func newFileModel(name string) *fileModel {
@@ -220,6 +228,7 @@ func newFileModel(name string) *fileModel {
 
 // change notes a change that was acknowledged, or one that failed: any part of it may have happened then.
 func (f *fileModel) change(c change, failed bool) {
+	f.record("  %d bytes at %d (block %d + %d), size at least %d", c.n, c.off, c.off/cfs.BlockSize, c.off%cfs.BlockSize, c.grow)
 	first, end := c.blocks(&f.lost)
 	c.apply(&f.now, failed)
 	c.apply(&f.lost, true)
@@ -236,6 +245,7 @@ func (f *fileModel) tried(c change) { f.change(c, true) }
 
 // synced notes an fsync that was acknowledged.
 func (f *fileModel) synced() {
+	f.record("  synced")
 	for i := range f.dirty {
 		*f.lost.block(i) = slices.Clone(*f.now.block(i))
 	}
