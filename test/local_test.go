@@ -169,8 +169,8 @@ func xattrsOf(path string) string {
 }
 
 func contentOf(path string) string {
-	data, err := os.ReadFile(path)
-	return fmt.Sprint(len(data), crc32.ChecksumIEEE(data), bare(err))
+	hash, size, err := sum(path)
+	return fmt.Sprintf("%d %x %v", size, hash, bare(err))
 }
 
 // treeOf is a line for everything below root.
@@ -246,23 +246,20 @@ func TestLikeALocalDisk(t *testing.T) {
 	}
 	a, b := twoMounts(t, c)
 	must(t, os.Chmod(disk, 0o755))
-	for name, of := range map[string]struct {
-		points []string
-		modes  uint32
-	}{
-		"one mount":   {[]string{a.Point}, 0o7777},
-		"two mounts":  {[]string{b.Point, a.Point}, 0o7777},
-		"passthrough": {[]string{passingMount(t, c, "c").Point, b.Point}, 0o1777}, // there root's writes take privileges away too
-	} {
+	for name, points := range map[string][]string{"one mount": {a.Point}, "two mounts": {b.Point, a.Point}, "passthrough": {b.Point}} {
 		t.Run(name, func(t *testing.T) {
+			modes := uint32(0o7777)
+			if name == "passthrough" { // there root's writes take privileges away too
+				points, modes = append([]string{passingMount(t, c, "c").Point}, points...), 0o1777
+			}
 			seed := newSeed(t)
 			for round := range uint64(max(1, *localFlag/localRound)) {
 				t.Run(fmt.Sprint(round), func(t *testing.T) {
 					var roots []string
-					for _, dir := range append([]string{disk}, of.points...) {
+					for _, dir := range append([]string{disk}, points...) {
 						roots = append(roots, fmt.Sprint(fdPath(dirFD(t, dir)), "/", name, round))
 					}
-					localTree(t, newRand(seed, round), of.modes, roots[0], roots[1:])
+					localTree(t, newRand(seed, round), modes, roots[0], roots[1:])
 				})
 			}
 		})

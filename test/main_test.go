@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -207,10 +208,26 @@ func twoMounts(t *testing.T, c *cluster.Cluster) (a, b *cluster.Mount) {
 	return mount(t, c, "a"), mount(t, c, "b", overDev)
 }
 
+// cacheDir is one that goes after the cluster's mounts have.
+func cacheDir(c *cluster.Cluster, name string) string { return c.Dir() + "-cache-" + name }
+
+// cachingMount has the kernel read cached files by itself; the test is skipped on a machine that cannot.
+func cachingMount(t *testing.T, c *cluster.Cluster, name string, args ...string) *cluster.Mount {
+	t.Helper()
+	m := mount(t, c, name, append(args, "--cache-dir", cacheDir(c, name))...)
+	if why := cannotPass.FindString(cluster.Tail(m.LogPath(), 100)); why != "" {
+		t.Skip("no passthrough: ", why)
+	}
+	return m
+}
+
+// cannotPass finds the machine's reasons in a mount's log: any other is a failure.
+var cannotPass = regexp.MustCompile(`it takes Linux 6\.9 and root|the cache directory is on a stacked file system`)
+
 // passingMount has the kernel read and write files by itself, and makes sure that it does.
 func passingMount(t *testing.T, c *cluster.Cluster, name string, args ...string) *cluster.Mount {
 	t.Helper()
-	m := mount(t, c, name, append(args, "--write-passthrough", "--cache-dir", newDir(t))...)
+	m := cachingMount(t, c, name, append(args, "--write-passthrough")...)
 	must(t, writeFile(filepath.Join(m.Point, "probe-"+name), []byte("passed")))
 	passedAll(t, m)
 	return m

@@ -285,8 +285,7 @@ func stressState(m *cluster.Mount) string {
 		fmt.Fprintln(&b, listText(s.in(m, dir)))
 		for n := range stressNames {
 			path := s.in(m, filepath.Join(dir, fmt.Sprint("n", n)))
-			hash, size, err := sum(path)
-			fmt.Fprintf(&b, "%s %s %d %x %v\n", filepath.Base(path), statText(path), size, hash, bare(err))
+			fmt.Fprintln(&b, filepath.Base(path), statText(path), contentOf(path))
 		}
 	}
 	return b.String()
