@@ -3,6 +3,7 @@ package iopath
 import (
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -76,7 +77,10 @@ func RunLoop(cfg LoopConfig, begin func(*Loop) (LoopHandler, error)) error {
 	}
 	l := &Loop{}
 	var err error
-	if l.q, err = setupNewest(uint32(cfg.Entries), setupSQE128, optionalFlags(RingConfig{SingleIssuer: true}), cfg.Logger); err != nil {
+	// What is deferred to a thread that has died waits until the ring is closed, which a thread that waits for just that prevents:
+	// for good, whatever is aborted.
+	optional := slices.DeleteFunc(optionalFlags(RingConfig{SingleIssuer: true}), func(o optionalFlag) bool { return o.flag == setupDeferTaskrun })
+	if l.q, err = setupNewest(uint32(cfg.Entries), setupSQE128, optional, cfg.Logger); err != nil {
 		return cfs.Errorf("make io_uring", cfs.Unsupported, "%w", err)
 	}
 	defer l.close()
