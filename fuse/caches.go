@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"context"
 	"errors"
 	"sync"
 	"sync/atomic"
@@ -236,14 +237,40 @@ func (k *caches) ForgetAll() {
 		k.newEpoch(tellAll)
 	}
 	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.kernel.invalInode(i, -1, 0)) })
+	k.dropOpen(func(*openFile) bool { return true })
+}
+
+// dropOpen has the kernel drop the pages of the open files that which picks, in the background until the channel is closed.
+func (k *caches) dropOpen(which func(*openFile) bool) <-chan struct{} {
 	open := map[cfs.Ino]struct{}{}
-	k.fs.files.each(func(h *openFile) { open[h.ino] = struct{}{} })
-	for i := range open {
-		go func() {
+	k.fs.files.each(func(h *openFile) {
+		if which(h) {
+			open[h.ino] = struct{}{}
+		}
+	})
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		var wg sync.WaitGroup
+		for i := range open {
 			k.forgetting <- struct{}{}
-			defer func() { <-k.forgetting }()
-			k.tell(tellInode, k.dropInode(i))
-		}()
+			wg.Go(func() {
+				defer func() { <-k.forgetting }()
+				k.tell(tellInode, k.dropInode(i))
+			})
+		}
+		wg.Wait()
+	}()
+	return done
+}
+
+// writeBack has the kernel write what was stored through mappings of its pages, as it does before it drops one. Such a mapping keeps its handle open.
+func (k *caches) writeBack(ctx context.Context) error {
+	select {
+	case <-k.dropOpen(func(h *openFile) bool { return h.flags&unix.O_ACCMODE == unix.O_RDWR }):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 

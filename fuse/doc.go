@@ -5,7 +5,7 @@
 //	mount.go      Config, Mount, Server: mounting and tuning; fusermount.go for users who may not
 //	options.go    how a mount differs from a plain one: ro, shown owners, a directory as its root, a timeout
 //	rooted.go     the number of the root of such a mount
-//	unmount.go    the end of a mount, and of copies of it; users.go who is in its way
+//	unmount.go    the end of a mount, and of copies of it; users.go who is in its way; guard.go when the daemon is killed
 //	transport.go  how requests come: the seam, and /dev/fuse
 //	uring.go      FUSE over io_uring: what all queues share, and what comes by /dev/fuse all the same
 //	uringqueue.go a queue of a CPU, its threads, and the entries that requests come in
@@ -96,6 +96,9 @@
 // that changes the inode otherwise. Handles with O_SYNC, O_DSYNC or O_DIRECT write by requests. Set-user-ID that is given meanwhile goes when the next
 // such comparison finds a write after it. After the last close the file is compared once more, and an open waits for that: it gets what the cluster has then.
 //
+// What the cluster loses (its room or the session ends) a local file still has, and no comparison would find that a program has written it again. So
+// fsync, close, a copy and a rename over another fail from then on, until the file is emptied or its pin ends.
+//
 // One state for each open inode says which it is (inodeIO), because the kernel refuses a mix with EIO. Lock order: inodeIO.mu, then
 // the lock of the cache; no request of the cluster is made under them. pin.order is taken with neither held, and is held over requests. Descriptors: one
 // for each pinned inode, a quarter of what the process may have at most. Where the kernel or the user cannot pass through, or
@@ -139,6 +142,10 @@
 // mount namespaces and bind mounts have copies. After an unmount poll(2) of /dev/fuse tells the two apart (POLLERR: the
 // connection is over). Unmount returns when it finds that copies live on, so that the daemon can write everything and
 // end, and they get ENOTCONN. When somebody else unmounts, Departed tells the daemon, which goes on serving the copies.
+//
+// Before a daemon ends under a mount that is in use it has the kernel write back what was stored through mappings (Flush). A daemon that is
+// killed may have a thread in a notification that waits for pages, and with it for the daemon: a guard process aborts the connection then
+// (docs/decisions/026-the-guard-of-a-mount.md).
 //
 // # Locks
 //

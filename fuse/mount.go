@@ -84,14 +84,22 @@ type Server struct {
 	stop  sync.Once
 	// departed is closed when nothing is mounted at point any more, and something goes on elsewhere.
 	departed chan struct{}
+	unguard  func() // has the guard abort the connection and end; nil where there is none
 }
 
 // Mount mounts, and returns when the mount is usable. Errors name the mount
-// point: cfs.NotFound, cfs.NotDir, cfs.Busy when something is mounted there.
+// point: cfs.NotFound, cfs.NotDir, cfs.Busy when something is mounted there. Close ends the Server.
 //
 // The process that serves a mount must not use it: see "What deadlocks".
 func Mount(cfg Config) (*Server, error) {
-	return mount(cfg, clientBackend(cfg.Client))
+	s, err := mount(cfg, clientBackend(cfg.Client))
+	if err != nil {
+		return nil, err
+	}
+	if err := s.guard(); err != nil {
+		s.log.Info("the mount has no guard: should it hang after its daemon was killed, umount -f ends that", "why", err)
+	}
+	return s, nil
 }
 
 func mount(cfg Config, b backend) (*Server, error) {

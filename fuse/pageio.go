@@ -14,8 +14,8 @@ const (
 )
 
 // pageIO counts the requests that read or write pages, by inode. The kernel has the pages of a request locked until its
-// answer, and a notification about them waits for that where not even SIGKILL ends it. A daemon that is killed then never ends:
-// its thread waits for the answer, and the kernel gives the request up only when the daemon has ended. So we wait here
+// answer, and a notification about them waits for that where not even SIGKILL ends it. A daemon that is killed then ends only by its guard,
+// where it has one: its thread waits for the answer, and the kernel gives the request up only when the daemon has ended. So we wait here
 // before the kernel is told. The zero value is ready.
 type pageIO struct {
 	shard [inoTableShards]struct {

@@ -70,13 +70,13 @@ func (s *Server) Unmount() error {
 	return nil
 }
 
-// Flush brings to the client what programs have written past it: into files that the kernel writes by itself, and through
-// mappings of those that it reads by itself.
+// Flush brings to the client what programs have written past it: through mappings, and into files that the kernel writes by itself.
 func (s *Server) Flush(ctx context.Context) error {
-	if s.fs.pass == nil {
-		return nil
+	err := s.fs.caches.writeBack(ctx)
+	if s.fs.pass != nil {
+		err = errors.Join(err, s.fs.pass.pushAll(ctx))
 	}
-	if err := s.fs.pass.pushAll(ctx); err != nil {
+	if err != nil {
 		return cfs.E("write back "+s.point, cfs.KindOf(err), err)
 	}
 	return nil

@@ -326,14 +326,18 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 	renewing, endRenewing := context.WithCancel(context.WithoutCancel(ctx))
 	defer endRenewing()
 	go keepIdentity(renewing, f.store, cl.Servers, log)
+	var srv *fuse.Server
 	var lock *mountLock
 	if f.options.Root, err = fuse.FindRoot(connect, cl, f.path); err == nil {
-		lock, err = f.serveMount(ctx, cl, point, log, reg, rep)
+		srv, lock, err = f.serveMount(ctx, cl, point, log, reg, rep)
 	}
 	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
 	defer cancel()
 	if flushErr := cl.Close(closing); flushErr != nil {
 		err = errors.Join(err, cfs.Errorf("the last flush", cfs.KindOf(flushErr), "data may be lost: %w", flushErr))
+	}
+	if srv != nil {
+		err = errors.Join(err, srv.Close())
 	}
 	if lock != nil {
 		lock.release(err)
@@ -349,12 +353,12 @@ func (f *mountFlags) listenMetrics() (net.Listener, error) {
 	return wire.Listen(f.metrics)
 }
 
-// serveMount serves the mount until it is gone. The lock that it returns, nil
-// where there was no mount, is to be released when everything is written back.
-func (f *mountFlags) serveMount(ctx context.Context, cl *client.Client, point string, log *slog.Logger, reg *prometheus.Registry, rep *reporter) (*mountLock, error) {
+// serveMount serves the mount until it is gone. The server and the lock that it returns, nil
+// where there was no mount, are to be closed and released when everything is written back.
+func (f *mountFlags) serveMount(ctx context.Context, cl *client.Client, point string, log *slog.Logger, reg *prometheus.Registry, rep *reporter) (*fuse.Server, *mountLock, error) {
 	cache, err := f.cache.open(cl.ClusterID(), log, reg)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	if cache != nil {
 		defer cache.Close()
@@ -364,17 +368,17 @@ func (f *mountFlags) serveMount(ctx context.Context, cl *client.Client, point st
 		RequestBytes: requestBytes(), Logger: log.With("part", "fuse"), Metrics: fuse.NewMetrics(reg),
 	})
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	lock, err := lockMount(srv.Mountpoint())
 	if err != nil {
-		return nil, errors.Join(err, srv.Unmount())
+		return srv, nil, errors.Join(err, srv.Unmount())
 	}
 	log.Info("mounted", "mountpoint", srv.Mountpoint(), "cluster", cl.ClusterID())
 	rep.tell(nil)
 	select {
 	case <-srv.Done():
-		return lock, nil
+		return srv, lock, nil
 	case <-srv.Departed():
 		// Who unmounted waits for what was written, not for those who still use it.
 		flushing, cancel := context.WithTimeout(ctx, closeTimeout)
@@ -389,7 +393,7 @@ func (f *mountFlags) serveMount(ctx context.Context, cl *client.Client, point st
 		log.Info("stopping", "mountpoint", srv.Mountpoint())
 		err = srv.Unmount()
 	}
-	return lock, err
+	return srv, lock, err
 }
 
 // lockMount holds the lock of the mount at point.

@@ -1,0 +1,96 @@
+package fuse
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"runtime"
+	"strings"
+	"syscall"
+
+	"golang.org/x/sys/unix"
+)
+
+const (
+	// connections is where fusectl is mounted, if it is (Documentation/filesystems/fuse/fuse.rst of the kernel).
+	connections = "/sys/fs/fuse/connections"
+	// guardScript writes to descriptor 3 at SIGUSR1, or at the end of its input.
+	guardScript = `trap '' HUP INT TERM; trap : USR1; read _; echo >&3`
+)
+
+// guard starts a process that aborts the connection when this one dies.
+//
+// The kernel does that by itself when the daemon's last thread has ended. But a thread that has it drop pages waits for their WRITE and
+// READ requests where no signal reaches it, and with the other threads killed nobody answers those: the daemon would never end, nor
+// would any program that touches the mount. The guard is told by the end of the thread that has started it, since descriptors stay
+// open as long as any thread does. It is a shell, so that what kills this program by its name or its memory does not meet it.
+func (s *Server) guard() error {
+	abort, err := openAbort(s.dev)
+	if err != nil {
+		return err
+	}
+	defer abort.Close()
+	cmd := exec.Command("/bin/sh", "-c", guardScript, "cfs-guard", s.point)
+	cmd.Dir, cmd.ExtraFiles = "/", []*os.File{abort}
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGUSR1}
+	input, err := cmd.StdinPipe()
+	if err != nil {
+		return err
+	}
+	started, ended := make(chan error), make(chan error, 1)
+	go func() {
+		runtime.LockOSThread()
+		defer runtime.UnlockOSThread()
+		err := cmd.Start()
+		if started <- err; err == nil {
+			ended <- cmd.Wait()
+		}
+	}()
+	if err := <-started; err != nil {
+		return err
+	}
+	s.unguard = func() {
+		_ = input.Close() // unless the guard has ended before
+		if err := <-ended; err != nil {
+			s.log.Warn("the guard of the mount", "err", err)
+		}
+	}
+	return nil
+}
+
+// openAbort opens the file of fusectl that aborts the connection of a mount with that major:minor. Root needs no fusectl to be mounted.
+func openAbort(dev string) (*os.File, error) {
+	name := strings.TrimPrefix(dev, "0:") + "/abort"
+	f, err := os.OpenFile(connections+"/"+name, os.O_WRONLY, 0)
+	if !errors.Is(err, os.ErrNotExist) || os.Geteuid() != 0 {
+		return f, err
+	}
+	ctl, err := unix.Fsopen("fusectl", unix.FSOPEN_CLOEXEC)
+	if err != nil {
+		return nil, os.NewSyscallError("fsopen fusectl", err)
+	}
+	defer unix.Close(ctl)
+	if err := unix.FsconfigCreate(ctl); err != nil {
+		return nil, os.NewSyscallError("fsconfig fusectl", err)
+	}
+	root, err := unix.Fsmount(ctl, unix.FSMOUNT_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("fsmount fusectl", err)
+	}
+	defer unix.Close(root)
+	fd, err := unix.Openat(root, name, unix.O_WRONLY|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return nil, os.NewSyscallError("open "+name+" of fusectl", err)
+	}
+	return os.NewFile(uintptr(fd), name), nil
+}
+
+// Close is the last that a daemon does, after it has closed the client: who still uses the mount gets ENOTCONN from now on, or from
+// the daemon's end where there is no guard, and no thread is left that waits in the kernel for an answer.
+func (s *Server) Close() error {
+	s.Abort()
+	if s.unguard != nil {
+		s.unguard()
+	}
+	return s.fs.kernel.Close()
+}
