@@ -35,7 +35,7 @@ func (b *peerBench) fileWorks() []peerWork {
 		}},
 	}
 	if b.fio != "" {
-		works = append(works, b.randomWork(ShapeRandRead), b.randomWork(RandWrite))
+		works = append(works, b.randomWork(ShapeRandRead, true), b.randomWork(ShapeRandRead, false), b.randomWork(RandWrite, false))
 	}
 	labels := Labels{"op": ShapeSyncWrite, "bs": sizeText(smallBytes), "depth": "1", "sync": "fsync"}
 	return append(works, peerWork{labels, IOPS, func(ctx context.Context, d *peerDir) (Values, error) {
@@ -43,12 +43,16 @@ func (b *peerBench) fileWorks() []peerWork {
 	}})
 }
 
-// randomWork is small direct operations on the large file, by fio.
-func (b *peerBench) randomWork(rw string) peerWork {
-	labels := Labels{"op": rw, "bs": sizeText(smallBytes), "depth": strconv.Itoa(randDepth)}
+// randomWork is small operations on the large file, by fio: direct and queued, or one at a time through the page cache, which fio empties first.
+func (b *peerBench) randomWork(rw string, buffered bool) peerWork {
+	labels, depth := Labels{"op": rw, "bs": sizeText(smallBytes)}, randDepth
+	if buffered {
+		labels["state"], depth = "buffered", 1
+	}
+	labels["depth"] = strconv.Itoa(depth)
 	return peerWork{labels, IOPS, func(ctx context.Context, d *peerDir) (Values, error) {
 		run, err := fioTurn(Job{
-			Path: d.join(dataFile), SizeBytes: int64(b.cfg.FileBytes), BlockBytes: smallBytes, Depth: randDepth, RW: rw,
+			Path: d.join(dataFile), SizeBytes: int64(b.cfg.FileBytes), BlockBytes: smallBytes, Depth: depth, RW: rw, Buffered: buffered,
 			Runtime: time.Duration(b.cfg.Runtime), Seed: b.cfg.Seed + uint64(d.round),
 		}, b.rep)
 		if err != nil {
