@@ -38,9 +38,10 @@ RUNS       ?= 10
 TURNS      ?= 3
 # How long it keeps each kind of fault up, in a cluster whose every acknowledged byte is checked.
 CHAOS      ?= 2m
-CHAOS_TESTS := ^Test(Model|ChaosNodes|ChaosMounts|DeviceLife|Restriping|TwoDevicesLost|BitFlips|NoSpace|Transport|SleepingMount)$$
-# How many operations it does on one file, through one mount and through two.
-FSX_OPS    ?= 100000
+CHAOS_TESTS := ^Test(Model|ChaosNodes|ChaosMounts|DeviceLife|Restriping|TwoDevicesLost|BitFlips|NoSpace|Transport|SleepingMount|ChaosSessions)$$
+# How many operations `make fsx` does on one file in each of its settings, and how many of a night's soak.
+FSX_OPS      ?= 100000
+SOAK_FSX_OPS ?= 2000000
 # How many system calls it holds against ext4's answers.
 CALLS      ?= 200000
 # How long two mounts work in the same directories.
@@ -123,8 +124,7 @@ soak: deps build ## long runs: SEEDS crashes of a device's log, MODEL_OPS operat
 	cd test/linear && CGO_ENABLED=0 $(TEST) -timeout 240m -args -linear.time $(SOAK) -linear.runs $(RUNS)
 	@echo "== clusters under faults"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '$(CHAOS_TESTS)' -args -chaos.time $(CHAOS)
-	@echo "== one file at random, through one mount and through two"
-	cd test && CGO_ENABLED=0 $(TEST) -timeout 240m -run '^TestFSX$$' -args -fsx.ops $(FSX_OPS) -chaos.time 100m
+	@$(MAKE) fsx FSX_OPS=$(SOAK_FSX_OPS)
 	@echo "== system calls at random, beside a local disk"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestLikeALocalDisk$$' -args -local.calls $(CALLS) -chaos.time 60m
 	@echo "== two mounts in one place"
@@ -132,6 +132,15 @@ soak: deps build ## long runs: SEEDS crashes of a device's log, MODEL_OPS operat
 	@echo "== the memory of a mount"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestMemoryOfAMount$$' -args -tree.files $(TREE_FILES) -chaos.time 30m
 	@$(MAKE) fuzz FUZZTIME=600
+
+.PHONY: fsx
+fsx: deps ## FSX_OPS operations on one file at random, through one mount and through two, over both transports (as root)
+	@echo "== one file at random, through one mount and through two"
+	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 24h -run '^TestFSX$$' -args -fsx.ops $(FSX_OPS) -chaos.time 12h
+
+.PHONY: posix
+posix: deps ## go-fuse's posixtest, fio --verify and our own tests of POSIX, over both transports (as root)
+	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 12m -run '^Test(Posix|FioVerify|Semantics|LikeALocalDisk)$$'
 
 .PHONY: pjdfstest
 pjdfstest: deps build ## run pjdfstest, whose source is in the directory PJDFSTEST, over both transports (as root)

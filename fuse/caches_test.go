@@ -93,6 +93,38 @@ func TestKernelForgets(t *testing.T) {
 	m.mu.Unlock()
 }
 
+// TestTargetsAreKept: the kernel asks for the target of a symbolic link once.
+func TestTargetsAreKept(t *testing.T) {
+	m := newMemFS()
+	dir, _ := mounted(t, m)
+	check(t, os.Symlink("target", dir+"/link"))
+	const looks = 100
+	for range looks {
+		if got, err := os.Readlink(dir + "/link"); err != nil || got != "target" {
+			t.Fatalf("%q, %v", got, err)
+		}
+	}
+	if n := m.count("readlink"); n == 0 || n > looks/10 {
+		t.Errorf("%d requests for %d looks", n, looks)
+	}
+}
+
+// TestNoNamesWithoutEpochs: a kernel that cannot be told to forget names is given none to keep.
+func TestNoNamesWithoutEpochs(t *testing.T) {
+	m := newMemFS()
+	dir, s := mounted(t, m)
+	s.fs.caches.epochs = false
+	check(t, os.WriteFile(dir+"/there", nil, 0o644))
+	asked := m.count("lookup")
+	for range 10 {
+		check(t, unix.Access(dir+"/there", unix.F_OK))
+		wantErrno(t, "an absent name", unix.Access(dir+"/absent", unix.F_OK), unix.ENOENT)
+	}
+	if n := m.count("lookup") - asked; n < 20 {
+		t.Errorf("%d lookups for 20 looks", n)
+	}
+}
+
 // TestMountsBelowStay: what is mounted on a directory of the mount stays there when names are taken back.
 func TestMountsBelowStay(t *testing.T) {
 	m := newMemFS()

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
-	"log/slog"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -244,12 +243,9 @@ func TestParseInit(t *testing.T) {
 	}
 }
 
-// Without io_uring a mount takes /dev/fuse, and says why in one line.
-func TestFallingBackSaysWhy(t *testing.T) {
-	needFUSE(t)
-	var out strings.Builder
-	log := slog.New(slog.NewTextHandler(&out, nil))
-	u := &uring{cfg: Config{Logger: log}, log: log, made: make(chan error, 1)}
+// A ring that cannot be made is a reason to take /dev/fuse.
+func TestNoRingIsNoURing(t *testing.T) {
+	u := &uring{made: make(chan error, 1)}
 	u.made <- errors.New("forbidden")
 	if err := u.await(); !errors.Is(err, errNoURing) {
 		t.Errorf("a ring that cannot be made: %v", err)

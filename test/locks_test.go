@@ -242,10 +242,65 @@ func lockedFile(t *testing.T, a, b *cluster.Mount, name string) (inA, inB string
 	return inA, inB
 }
 
+// threadsIn is how many threads of this process wait in a system call.
+func threadsIn(call int) (n int) {
+	paths, _ := filepath.Glob("/proc/self/task/*/syscall")
+	for _, path := range paths {
+		if text, _ := os.ReadFile(path); strings.HasPrefix(string(text), fmt.Sprint(call, " ")) {
+			n++
+		}
+	}
+	return n
+}
+
 // Two mounts of one cluster, as two machines have: a lock of one is a lock for the other.
 func TestLocksAcrossMounts(t *testing.T) {
 	c := start(t, nil)
 	b, a := twoMounts(t, c) // b waits and is signalled: that is harder over io_uring
+
+	t.Run("OFD", func(t *testing.T) {
+		inA, inB := lockedFile(t, a, b, "ofd")
+		set := func(f *os.File) error {
+			return unix.FcntlFlock(f.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK, Start: 10, Len: 10})
+		}
+		one, two := open(t, inA, os.O_RDWR, 0), open(t, inB, os.O_RDWR, 0)
+		must(t, set(one))
+		must(t, open(t, inA, os.O_RDWR, 0).Close()) // which would end a lock of the process
+		if err := set(two); !errors.Is(err, unix.EAGAIN) {
+			t.Errorf("a lock of the other mount is in the way: %v", err)
+		}
+		must(t, one.Close())
+		eventually(t, "the lock ends with its open file", func() bool { return set(two) == nil })
+	})
+
+	// More than a queue of the kernel has entries, and than the leader has places for.
+	t.Run("1,000 waiters", func(t *testing.T) {
+		const waiters = 1000
+		inA, inB := lockedFile(t, a, b, "many")
+		holder := open(t, inB, os.O_RDWR, 0)
+		must(t, unix.Flock(int(holder.Fd()), unix.LOCK_EX))
+		got := make(chan error, waiters)
+		for range waiters {
+			f := open(t, inB, os.O_RDONLY, 0)
+			go func() {
+				err := error(unix.EINTR) // by the runtime's own signals
+				for errors.Is(err, unix.EINTR) {
+					err = unix.Flock(int(f.Fd()), unix.LOCK_SH)
+				}
+				got <- err
+			}()
+		}
+		eventually(t, "all wait", func() bool { return threadsIn(unix.SYS_FLOCK) >= waiters })
+		must(t, writeFile(inB+"-other", nil))
+		if len(got) > 0 {
+			t.Errorf("%d have not waited", len(got))
+		}
+		must(t, unix.Flock(int(holder.Fd()), unix.LOCK_UN))
+		for range waiters {
+			must(t, <-got)
+		}
+		newLocker(t, inA).want("flock exclusive", "EAGAIN")
+	})
 
 	t.Run("ranges", func(t *testing.T) {
 		inA, inB := lockedFile(t, a, b, "ranges")

@@ -2,11 +2,14 @@ package test
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"golang.org/x/sys/unix"
 )
 
 // TestReadPassthrough: a file that was read once is read without the daemon, after a new mount too. Who has it open keeps
@@ -16,7 +19,7 @@ func TestReadPassthrough(t *testing.T) {
 	other := mount(t, c, "other")
 	for name, args := range transports {
 		t.Run(name, func(t *testing.T) {
-			m := mount(t, c, name, append(args, "--cache-dir", newDir(t))...)
+			m := cachingMount(t, c, name, args...)
 			here, there := filepath.Join(m.Point, name), filepath.Join(other.Point, name)
 			old, changed := content(1, 9<<20+5), content(2, 9<<20+5)
 			must(t, writeFile(there, old))
@@ -70,8 +73,8 @@ func TestWritePassthrough(t *testing.T) {
 		return
 	}
 	c := start(t, nil)
-	other := mount(t, c, "other")
-	cache, log := newDir(t), filepath.Join(newDir(t), "log")
+	other := cachingMount(t, c, "other") // for its look at the machine
+	cache, log := cacheDir(c, "here"), filepath.Join(newDir(t), "log")
 	point, daemon := mountDaemon(t, c.Addrs(), "-o", "write_passthrough,cache_dir="+cache)
 	data := content(1, 20<<20+5)
 	must(t, os.WriteFile(point+"/closed", data, 0o644))
@@ -99,4 +102,69 @@ func TestWritePassthrough(t *testing.T) {
 	if err != nil || strings.Count(string(text), "discarded") != 1 {
 		t.Errorf("the next mount says %s, %v", text, err)
 	}
+}
+
+// TestPassthroughRules: a cache that is too small, a file that another mount is writing, a mapping that outlives its descriptor,
+// and set-user-ID that is given to an open file.
+func TestPassthroughRules(t *testing.T) {
+	c := start(t, nil)
+	other, small, passing := mount(t, c, "other"), cachingMount(t, c, "small", "--cache-size=3MiB"), passingMount(t, c, "passing")
+	data := content(1, 4<<20)
+	count := func(name string) float64 { return counters(t, small)["claudefs_"+name] }
+	read := func(name string, size int) (byDaemon bool) {
+		f := open(t, small.Point+name, os.O_RDONLY|unix.O_DIRECT, 0)
+		defer f.Close()
+		got, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
+		must(t, err)
+		defer unix.Munmap(got)
+		before := count("fuse_bytes_total")
+		if _, err := io.ReadFull(f, got); err != nil || !bytes.Equal(got, data[:size]) {
+			t.Errorf("%s: first difference at %d, %v", name, firstDifference(got, data), err)
+		}
+		return count("fuse_bytes_total") > before
+	}
+
+	t.Run("size of the cache", func(t *testing.T) {
+		must(t, writeFile(other.Point+"/large", data))
+		read("/large", len(data))
+		for _, name := range []string{"/first", "/second"} {
+			must(t, writeFile(other.Point+name, data[:2<<20]))
+			eventually(t, name+" passes through", func() bool { return !read(name, 2<<20) })
+		}
+		if files, evicted := count("filecache_files"), count("filecache_evicted_total"); files != 1 || evicted != 1 {
+			t.Errorf("%.0f files are cached and %.0f evicted, want one each", files, evicted)
+		}
+		if !read("/large", len(data)) {
+			t.Error("a file larger than the cache passes through")
+		}
+	})
+	t.Run("a writer elsewhere", func(t *testing.T) {
+		must(t, writeFile(other.Point+"/shared", data[:1<<20]))
+		eventually(t, "it passes through", func() bool { return !read("/shared", 1<<20) })
+		eventually(t, "it is closed", func() bool { return count("fuse_open_files") == 0 })
+		w := open(t, other.Point+"/shared", os.O_WRONLY, 0)
+		r := open(t, small.Point+"/shared", os.O_RDONLY, 0)
+		_, err := w.WriteString("at once")
+		must(t, err)
+		got := make([]byte, len("at once"))
+		if _, err := r.Read(got); err != nil || string(got) != "at once" {
+			t.Errorf("read %q, %v", got, err)
+		}
+	})
+	t.Run("mmap then close", func(t *testing.T) {
+		store(t, passing.Point+"/mapped", data)
+		eventually(t, "the other mount has the stores", func() bool {
+			got, _ := os.ReadFile(other.Point + "/mapped")
+			return bytes.Equal(got, data)
+		})
+	})
+	t.Run("chmod +s while open", func(t *testing.T) {
+		f := open(t, passing.Point+"/suid", os.O_WRONLY|os.O_CREATE, 0o755)
+		must(t, unix.Fchmod(int(f.Fd()), 0o4755))
+		_, err := f.Write(data)
+		must(t, errors.Join(err, f.Close()))
+		if st := stat(t, other.Point+"/suid"); st.Mode&0o7777 != 0o755 || st.Size != int64(len(data)) {
+			t.Errorf("mode %o, %d bytes", st.Mode, st.Size)
+		}
+	})
 }

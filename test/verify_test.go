@@ -30,17 +30,19 @@ func TestFioVerify(t *testing.T) {
 		"mixed":             {"--rw=randrw", "--rwmixread=40", "--bs=8k", "--size=8M", "--ioengine=psync", "--verify_backlog=64"},
 		"several processes": {"--rw=randwrite", "--bs=4k", "--size=3M", "--ioengine=psync", "--numjobs=4"},
 	} {
-		t.Run(name, func(t *testing.T) {
-			m := mount(t, c, strings.ReplaceAll(name, " ", "-"))
-			ctx, cancel := context.WithTimeout(t.Context(), fioTimeout)
-			defer cancel()
-			cmd := exec.CommandContext(ctx, "fio", append([]string{"--name=verify", "--directory=" + m.Point, "--verify=crc32c",
-				"--verify_fatal=1", "--verify_state_save=0", "--do_verify=1", "--unlink=1", "--randrepeat=0", "--output-format=terse"}, args...)...)
-			cmd.WaitDelay = time.Second
-			if out, err := cmd.CombinedOutput(); err != nil {
-				t.Errorf("fio: %v\n%s", err, out)
-			}
-		})
+		for transport, how := range transports {
+			t.Run(name+"/"+transport, func(t *testing.T) {
+				m := mount(t, c, strings.ReplaceAll(name, " ", "-")+transport, how...)
+				ctx, cancel := context.WithTimeout(t.Context(), fioTimeout)
+				defer cancel()
+				cmd := exec.CommandContext(ctx, "fio", append([]string{"--name=verify", "--directory=" + m.Point, "--verify=crc32c",
+					"--verify_fatal=1", "--verify_state_save=0", "--do_verify=1", "--unlink=1", "--randrepeat=0", "--output-format=terse"}, args...)...)
+				cmd.WaitDelay = time.Second
+				if out, err := cmd.CombinedOutput(); err != nil {
+					t.Errorf("fio: %v\n%s", err, out)
+				}
+			})
+		}
 	}
 }
 

@@ -310,7 +310,8 @@ mounts() { as $bin/cfs mount $point --tls=off --server $addr "$@"; }
 fails() { if "$@" 2>$dir/err; then echo "succeeded"; else echo "status $?"; fi; cat $dir/err; }
 $bin/cfs mount $point --tls=off --server $addr; mkdir -m 777 $point/open; $bin/cfs umount $point
 chown 65534:65534 $dir $point
-mounts -o noatime
+mounts -o noatime --cache-dir $dir/cache --log-file $dir/log
+grep -c 'not passed through' $dir/log
 findmnt -n -o SOURCE,FSTYPE,OPTIONS --mountpoint $point
 as sh -c "echo mine >$point/open/f; cat $point/open/f"
 fails ls $point
@@ -328,7 +329,7 @@ echo done
 `
 	got := strings.ReplaceAll(inNamespaces(t, script, bin, s.addr, mountDir(t)), s.addr, "ADDR")
 	sameLines(t, got, []string{
-		"ADDR:/ fuse.cfs rw,nosuid,nodev,noatime,*user_id=65534,group_id=65534,default_permissions*", "mine",
+		"1", "ADDR:/ fuse.cfs rw,nosuid,nodev,noatime,*user_id=65534,group_id=65534,default_permissions*", "mine",
 		"status *", "*Permission denied*",
 		"status 1", "*options suid and dev*root alone may mount so",
 		"status 1", "*options suid and dev*root alone may mount so",
@@ -336,6 +337,36 @@ echo done
 		"mine",
 		"status *", "*Read-only file system",
 		"done",
+	})
+}
+
+// TestTransportIsChosen: root turns FUSE over io_uring on; where that cannot be done a mount works all the same and says so in
+// one line, unless it was asked for by name.
+func TestTransportIsChosen(t *testing.T) {
+	needMount(t)
+	needTools(t, "unshare")
+	const param = "/sys/module/fuse/parameters/enable_uring"
+	if _, err := os.Stat(param); err != nil {
+		t.Skip("this takes Linux 6.14: ", err)
+	}
+	s := startServer(t, "cfs", "server")
+	const script = `bin=$1 addr=$2 point=$3 param=$4; dir=$(dirname $point)
+export XDG_RUNTIME_DIR=$dir
+mounts() { rm -f $dir/log; $bin/cfs mount $point --tls=off --server $addr --log-file $dir/log "$@"; }
+works() { mounts; echo works >$point/f; cat $point/f; $bin/cfs umount $point; grep 'come by /dev/fuse' $dir/log || echo silent; }
+works
+echo N >$dir/param; mount --bind $dir/param $param
+works
+echo $(cat $param)
+echo N >$param; mount -o remount,bind,ro $param
+works
+mounts --transport uring 2>&1 || echo "status $?"
+`
+	sameLines(t, inNamespaces(t, script, bin, s.addr, mountDir(t), param), []string{
+		"works", "silent",
+		"works", "silent", "Y",
+		"works", "*come by /dev/fuse*it is turned off*",
+		"*no FUSE over io_uring*", "status 1",
 	})
 }
 
