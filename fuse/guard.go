@@ -14,8 +14,9 @@ import (
 const (
 	// connections is where fusectl is mounted, if it is (Documentation/filesystems/fuse/fuse.rst of the kernel).
 	connections = "/sys/fs/fuse/connections"
-	// guardScript writes to descriptor 3 at SIGUSR1, or at the end of its input.
-	guardScript = `trap '' HUP INT TERM; trap : USR1; read _; echo >&3`
+	// guardScript writes to descriptor 3 at SIGVTALRM, which nobody sends to a service, or at the end of its input. It outlives the signals
+	// that are meant for the daemon.
+	guardScript = `trap '' HUP INT QUIT TERM USR1 USR2; trap : VTALRM; read _; echo >&3`
 )
 
 // guard starts a process that aborts the connection when this one dies.
@@ -32,7 +33,8 @@ func (s *Server) guard() error {
 	defer abort.Close()
 	cmd := exec.Command("/bin/sh", "-c", guardScript, "cfs-guard", s.point)
 	cmd.Dir, cmd.ExtraFiles = "/", []*os.File{abort}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGUSR1}
+	cmd.Env = []string{} // bash would end its read after TMOUT
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGVTALRM}
 	input, err := cmd.StdinPipe()
 	if err != nil {
 		return err

@@ -247,6 +247,7 @@ func (p *passthrough) unpinUnused(n *inodeIO, pin *pin, entries uint64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.pinned != pin || pin.entries != entries {
+		pin.moved.wake() // who waits for it asks again
 		return false
 	}
 	p.unpinLocked(n)

@@ -72,11 +72,11 @@ func (s *Server) Unmount() error {
 
 // Flush brings to the client what programs have written past it: through mappings, and into files that the kernel writes by itself.
 func (s *Server) Flush(ctx context.Context) error {
-	err := s.fs.caches.writeBack(ctx)
-	if s.fs.pass != nil {
-		err = errors.Join(err, s.fs.pass.pushAll(ctx))
+	var err error
+	if s.fs.pass != nil { // first, as the pages go one by one
+		err = s.fs.pass.pushAll(ctx)
 	}
-	if err != nil {
+	if err = errors.Join(err, s.fs.caches.writeBack(ctx)); err != nil {
 		return cfs.E("write back "+s.point, cfs.KindOf(err), err)
 	}
 	return nil

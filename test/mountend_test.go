@@ -2,7 +2,10 @@ package test
 
 import (
 	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -37,6 +40,25 @@ func endBy(t *testing.T, daemon *os.Process, sig unix.Signal) *os.ProcessState {
 	}
 }
 
+// signalChildren sends signals to the children of a process, once they ignore any.
+func signalChildren(t *testing.T, of *os.Process, signals ...unix.Signal) {
+	all, _ := filepath.Glob("/proc/[0-9]*/status")
+	for _, path := range all {
+		has := func(format string, args ...any) bool {
+			status, _ := os.ReadFile(path)
+			return strings.Contains(string(status), fmt.Sprintf(format, args...))
+		}
+		if !has("\nPPid:\t%d\n", of.Pid) {
+			continue
+		}
+		eventually(t, "a child has set its signals", func() bool { return !has("SigIgn:\t%016x", 0) })
+		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(path)))
+		for _, sig := range signals {
+			must(t, errors.Join(err, unix.Kill(pid, sig)))
+		}
+	}
+}
+
 // stoppedInRecall changes a file, and tries to stop another mount's daemon while it has the kernel write and drop the file's pages.
 func stoppedInRecall(t *testing.T, daemon *os.Process, path string) bool {
 	changed := make(chan error, 1)
@@ -65,6 +87,7 @@ func TestKilledInARecall(t *testing.T) {
 			defer unix.Unmount(point, unix.MNT_FORCE) // which ends a hang
 			data := content(1, 2<<20)
 			mem := store(t, point+"/"+name, data)
+			signalChildren(t, daemon, unix.SIGHUP, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2) // as systemctl kill does
 			for end := time.Now().Add(patience / 2); !stoppedInRecall(t, daemon, other.Point+"/"+name); copy(mem, data) {
 				if time.Now().After(end) {
 					t.Skip("the kernel's stacks show no thread that writes pages to drop them")
