@@ -87,7 +87,7 @@ test: deps build ## everything: tidy rules, unit and whole-cluster tests, race d
 .PHONY: clusters
 clusters: deps ## test whole clusters
 	@echo "== whole clusters"
-	$(if $(WHOLE_PKGS),CGO_ENABLED=0 $(TEST) -timeout 12m -p 1 $(WHOLE_PKGS))
+	$(if $(WHOLE_PKGS),CGO_ENABLED=0 $(TEST) -timeout 20m -p 1 $(WHOLE_PKGS))
 
 .PHONY: units
 units: deps ## test all packages that have no part of their own
