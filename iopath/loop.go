@@ -44,6 +44,11 @@ type Loop struct {
 	q    *queues
 	stop bool
 
+	// Post wakes the thread by writing to wakeFD, an eventfd that the thread keeps a read in
+	// flight on. IORING_REGISTER_SEND_MSG_RING would save the descriptor but needs Linux 6.13.
+	wakeFD  int
+	wakeBuf [8]byte // destination of that read
+
 	mu     sync.Mutex
 	posted []uint32
 	asleep bool // the thread waits in the kernel: who posts wakes it
@@ -77,6 +82,10 @@ func RunLoop(cfg LoopConfig, begin func(*Loop) (LoopHandler, error)) error {
 	}
 	l := &Loop{}
 	var err error
+	if l.wakeFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
+		return cfs.Errorf("create eventfd", cfs.KindOf(err), "%w", err)
+	}
+	defer unix.Close(l.wakeFD) // after l.close, which stops Post from using it
 	// What is deferred to a thread that has died waits until the ring is closed, which a thread that waits for just that prevents:
 	// for good, whatever is aborted.
 	optional := slices.DeleteFunc(optionalFlags(RingConfig{SingleIssuer: true}), func(o optionalFlag) bool { return o.flag == setupDeferTaskrun })
@@ -105,16 +114,28 @@ func (l *Loop) SetFile(fd int) error {
 
 // Submit has a command sent when the handler returns. On the loop's thread only.
 func (l *Loop) Submit(c *FileCommand) {
-	for l.q.full() {
-		l.flush()
-	}
-	s := l.q.next()
+	s := l.next()
 	s.Op, s.Flags, s.UserData = opCommand, sqeFixedFile, uint64(c.Tag)
 	s.Off = uint64(c.Op)
 	if len(c.Vec) > 0 {
 		s.Addr, s.Len = vecAddress(c.Vec), uint32(len(c.Vec))
 	}
 	*s.own() = c.Own
+}
+
+// next returns a cleared SQE. If the submission queue is full, it submits the queue first.
+func (l *Loop) next() *sqe {
+	for l.q.full() {
+		l.flush()
+	}
+	return l.q.next()
+}
+
+// armWake queues the read that completes when Post writes to the eventfd.
+func (l *Loop) armWake() {
+	s := l.next()
+	s.Op, s.Fd, s.UserData = opRead, int32(l.wakeFD), bellData
+	s.Addr, s.Len = address(l.wakeBuf[:]), uint32(len(l.wakeBuf))
 }
 
 // Flush sends what was submitted now.
@@ -150,7 +171,8 @@ func (l *Loop) Post(tag uint32) error {
 		return nil
 	}
 	l.asleep = false
-	if err := l.q.wake(bellData); err != nil {
+	one := [8]byte{1} // nonzero in either byte order
+	if _, err := unix.Write(l.wakeFD, one[:]); err != nil {
 		return cfs.Errorf("wake a loop", cfs.KindOf(err), "%w", err)
 	}
 	return nil
@@ -158,6 +180,7 @@ func (l *Loop) Post(tag uint32) error {
 
 // run is the loop's life.
 func (l *Loop) run(h LoopHandler) error {
+	l.armWake()
 	for !l.stop {
 		for all := l.take(); len(all) > 0; all = l.take() {
 			for _, tag := range all {
@@ -181,8 +204,13 @@ func (l *Loop) run(h LoopHandler) error {
 			if !ok {
 				break
 			}
-			if e.UserData != bellData {
+			switch {
+			case e.UserData != bellData:
 				h.Answered(uint32(e.UserData), e.Res)
+			case e.Res < 0 && unix.Errno(-e.Res) != unix.EINTR:
+				return cfs.Errorf("read eventfd", cfs.IO, "%w", unix.Errno(-e.Res))
+			default:
+				l.armWake()
 			}
 		}
 	}

@@ -3,7 +3,7 @@ package iopath
 import (
 	"errors"
 	"os"
-	"sync"
+	"runtime"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -47,12 +47,11 @@ func runTestLoop(t *testing.T, want int, begin func(*Loop, *recorder) error) (*r
 func TestLoopPosts(t *testing.T) {
 	const posters, each = 8, 2000
 	r, err := runTestLoop(t, posters*each, func(l *Loop, _ *recorder) error {
-		var once sync.Once
 		for range posters {
 			go func() {
 				for i := range each {
 					if err := l.Post(uint32(i)); err != nil {
-						once.Do(func() { t.Error(err) })
+						panic(err) // t.Error would leave the test waiting for the loop
 					}
 				}
 			}()
@@ -92,6 +91,32 @@ func TestLoopCommandsAreAnswered(t *testing.T) {
 		if res != 0 && unix.Errno(-res) != unix.EOPNOTSUPP && unix.Errno(-res) != unix.EINVAL {
 			t.Errorf("answer %d", res)
 		}
+	}
+}
+
+// TestLoopWakesFromWait posts only while the loop is idle, so every Post must wake the thread.
+func TestLoopWakesFromWait(t *testing.T) {
+	const posts = 100
+	r, err := runTestLoop(t, posts, func(l *Loop, _ *recorder) error {
+		idle := func() bool {
+			l.mu.Lock()
+			defer l.mu.Unlock()
+			return l.asleep
+		}
+		go func() {
+			for i := range posts {
+				for !idle() {
+					runtime.Gosched()
+				}
+				if err := l.Post(uint32(i)); err != nil {
+					panic(err) // t.Error would leave the test waiting for the loop
+				}
+			}
+		}()
+		return nil
+	})
+	if err != nil || r.posted != posts {
+		t.Errorf("received %d of %d posts: %v", r.posted, posts, err)
 	}
 }
 
