@@ -11,6 +11,11 @@ import (
 )
 
 func main() {
+	os.Exit(cli.Main(newRoot()))
+}
+
+// newRoot returns the command tree.
+func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "cfs-perf",
 		Short: "measure the I/O engines, the log on a device and files in a cluster, beside fio",
@@ -18,5 +23,5 @@ func main() {
 A ratio means something on any machine, a rate on this one.`,
 	}
 	root.AddCommand(benchCommand(), fioCommand(), gateCommand(), peersCommand(), traceCommand(), flameCommand(), fillCommand())
-	os.Exit(cli.Main(root))
+	return root
 }

@@ -5,12 +5,19 @@ package main
 import (
 	"os"
 
+	"github.com/spf13/cobra"
+
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/servercmd"
 )
 
 func main() {
+	os.Exit(cli.Main(newRoot()))
+}
+
+// newRoot returns the command tree.
+func newRoot() *cobra.Command {
 	root := servercmd.New("cfs-storaged")
 	root.AddCommand(fsckCommand())
-	os.Exit(cli.Main(root))
+	return root
 }

@@ -18,7 +18,12 @@ func main() {
 	if helper := newHelper(os.Args[0]); helper != nil {
 		os.Exit(helperStatus(cli.Main(helper)))
 	}
+	os.Exit(cli.Main(newRoot()))
+}
+
+// newRoot returns the command tree.
+func newRoot() *cobra.Command {
 	root := &cobra.Command{Use: programName, Short: "a distributed POSIX file system for clusters of NVMe machines"}
 	root.AddCommand(servercmd.New("server"), newMountCmd(), newUmountCmd(), newAdminCmd(), demoCommand())
-	os.Exit(cli.Main(root))
+	return root
 }
