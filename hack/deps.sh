@@ -16,6 +16,7 @@ needs=(
   sqlite3:sqlite3
   rsync:rsync
   dbench:dbench
+  shellcheck:shellcheck            # make lint
   gcc:gcc                          # the race detector
   /usr/include/stdlib.h:libc6-dev  # the race detector
 )

@@ -17,6 +17,7 @@ var rules = []rule{
 	interfaceSizes,
 	mainSizes,
 	nothingUnfinished,
+	commentWidths,
 	unsafeConfined,
 	noRegistration,
 	exitsInCommandsOnly,

@@ -18,7 +18,7 @@ type ruleTest struct {
 }
 
 func TestRules(t *testing.T) {
-	for _, tests := range [][]ruleTest{importTests, styleTests, restrictTests, globalTests, pureTests} {
+	for _, tests := range [][]ruleTest{importTests, styleTests, restrictTests, globalTests, pureTests, widthTests} {
 		for _, test := range tests {
 			t.Run(test.name, func(t *testing.T) { test.run(t) })
 		}
@@ -30,7 +30,7 @@ func TestRules(t *testing.T) {
 func TestEveryRuleIsProved(t *testing.T) {
 	name := func(r rule) string { return runtime.FuncForPC(reflect.ValueOf(r).Pointer()).Name() }
 	breaks, keeps := map[string]bool{}, map[string]bool{}
-	for _, tests := range [][]ruleTest{importTests, styleTests, restrictTests, globalTests, pureTests} {
+	for _, tests := range [][]ruleTest{importTests, styleTests, restrictTests, globalTests, pureTests, widthTests} {
 		for _, test := range tests {
 			if len(test.want) > 0 {
 				breaks[name(test.rule)] = true
