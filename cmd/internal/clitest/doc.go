@@ -1,0 +1,3 @@
+// Package clitest checks a binary's flags and --json fields against the golden lists of package
+// compat, whose documentation says how to update them.
+package clitest

@@ -1,0 +1,45 @@
+// Package compat checks that this tree stays compatible with its releases.
+//
+// # Golden lists
+//
+// Each list in testdata has one line for every item that users or older binaries depend on:
+//
+//	*.flags.txt   commands and flags of a binary    TestGolden in cmd/*
+//	*.json.txt    fields of its --json output       TestGolden in cmd/*
+//	metrics.txt   metrics of servers and mounts     TestRecordedClusters
+//	numbers.txt   numbers on the wire and on disk   TestGoldenNumbers
+//	api.txt       exported Go API                   TestAPI
+//
+// A test fails if a listed item is removed or changed. It also fails if an item is not listed yet,
+// so that additions are guarded too. This command appends new items and never drops a line:
+//
+//	go test ./test/compat ./cmd/cfs{,-perf,-storaged} -run 'Golden|RecordedClusters' -update
+//
+// Edit a line by hand only if no release has included it. A new command with --json also needs a
+// row in its binary's golden_test.go. The Go API may grow freely between releases.
+//
+// # Recorded clusters
+//
+// Each directory testdata/level* holds a cluster that was written at one feature level:
+//
+//	cluster.tar.gz   data directories and devices of three servers
+//	manifest.txt     the files, as the recording binaries reported them
+//	replay.txt       state hashes of node 1's Raft log, as the recording code computed them
+//
+// TestRecordedClusters starts today's servers on the cluster and verifies the manifest. It needs
+// root and /dev/fuse. TestReplayRecordedLogs in package raftmeta replays the log. The certificates
+// and keys in the archive were made for these tests and are valid from 2000 to 2200.
+//
+// # Adding a level or a release
+//
+// Record a feature level from a commit whose new clusters start at that level, as root:
+//
+//	test/compat/record.sh LEVEL COMMIT
+//
+// The logs together must contain every operation kind. If the workload in record_test.go does not
+// produce a new kind, extend it. Never record a released level again to make a test pass.
+//
+// At each release, also append the exported names that were added since the last one:
+//
+//	go test ./test/compat -run TestAPI -update
+package compat

@@ -1,0 +1,74 @@
+package compat
+
+import (
+	"fmt"
+	"go/types"
+	"strings"
+	"testing"
+
+	"google.golang.org/protobuf/reflect/protoreflect"
+
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// enums names the types whose constants are sent or stored, by package.
+var enums = map[string][]string{
+	"cfs": {"OpKind", "QueryKind", "Kind", "State", "JobKind", "JobState", "Role", "LockKind",
+		"LockType", "ExtentKind", "Fate", "SetMask"},
+	"wire": {"Op", "Verb", "RecallKind", "AckKind"},
+}
+
+// bitPrefixes selects the constants that are sent or stored but have no type of their own.
+var bitPrefixes = []string{"cfs.Rename", "cfs.Xattr", "wire.Feature"}
+
+func TestGoldenNumbers(t *testing.T) {
+	items := messageFields(wirepb.File_wire_wirepb_wire_proto.Messages())
+	for _, pkg := range publicPackages(t) {
+		for _, name := range pkg.Scope().Names() {
+			c, ok := pkg.Scope().Lookup(name).(*types.Const)
+			if ok && c.Exported() && isStable(c) {
+				items = append(items, fmt.Sprintf("%s: %s", objectName(c), c.Val().ExactString()))
+			}
+		}
+	}
+	CheckList(t, "testdata/numbers.txt", items, *update)
+}
+
+// isStable reports whether the value of c must never change.
+func isStable(c *types.Const) bool {
+	if objectName(c) == "cfs.SetAll" { // the union of all bits, which grows
+		return false
+	}
+	for _, enum := range enums[packageName(c.Pkg())] {
+		if typ := c.Pkg().Scope().Lookup(enum); typ != nil && types.Identical(c.Type(), typ.Type()) {
+			return true
+		}
+	}
+	for _, prefix := range bitPrefixes {
+		if strings.HasPrefix(objectName(c), prefix) {
+			return true
+		}
+	}
+	return false
+}
+
+// messageFields lists the number and type of every protobuf field.
+func messageFields(messages protoreflect.MessageDescriptors) []string {
+	var items []string
+	for i := range messages.Len() {
+		m := messages.Get(i)
+		for j := range m.Fields().Len() {
+			f := m.Fields().Get(j)
+			typ := f.Kind().String()
+			if f.Message() != nil {
+				typ = string(f.Message().Name())
+			}
+			if f.Cardinality() == protoreflect.Repeated {
+				typ = "repeated " + typ
+			}
+			items = append(items, fmt.Sprintf("proto %s: %d %s", f.FullName(), f.Number(), typ))
+		}
+		items = append(items, messageFields(m.Messages())...)
+	}
+	return items
+}
