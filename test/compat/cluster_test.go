@@ -1,0 +1,65 @@
+package compat
+
+import (
+	"bytes"
+	"os"
+	"path/filepath"
+	"testing"
+
+	"github.com/claudefs/claudefs/cluster"
+)
+
+func TestRecordedClusters(t *testing.T) {
+	fixtures, err := filepath.Glob("testdata/level*")
+	if err != nil || len(fixtures) == 0 {
+		t.Fatalf("no recorded clusters: %v", err)
+	}
+	for i, fixture := range fixtures {
+		t.Run(filepath.Base(fixture), func(t *testing.T) {
+			t.Parallel()
+			inSandbox(t, "", func(dir string) { testRecordedCluster(t, fixture, dir, i == 0) })
+		})
+	}
+}
+
+// testRecordedCluster runs today's binaries on a recorded cluster. If checkLists is set, it also
+// uses the running cluster to check --json output and metrics.
+func testRecordedCluster(t *testing.T, fixture, dir string, checkLists bool) {
+	must(t, os.Mkdir(dir, 0o700))
+	run(t, "tar", "-xzf", filepath.Join(fixture, "cluster.tar.gz"), "-C", dir)
+	c := startCluster(t, dir)
+	m := mount(t, c)
+	checkManifest(t, m.Point, ReadList(t, filepath.Join(fixture, "manifest.txt")))
+
+	a := enrolAdmin(t, c)
+	a.run("fsck") // exits with an error unless the state and the shards are consistent
+
+	// Overwrite part of a recorded file, delete another and create a new one.
+	old, fresh := filepath.Join(m.Point, "tables/striped"), filepath.Join(m.Point, "new")
+	data, err := os.ReadFile(old)
+	must(t, err)
+	copy(data[5000:], pattern(100, 70000))
+	writeAt(t, old, 5000, data[5000:75000])
+	writeAt(t, fresh, 0, data)
+	must(t, os.Remove(filepath.Join(m.Point, "log/medium")))
+	must(t, m.Remount(t.Context()))
+	for _, path := range []string{old, fresh} {
+		if got, err := os.ReadFile(path); err != nil || !bytes.Equal(got, data) {
+			t.Errorf("%s differs from what was written (error: %v)", path, err)
+		}
+	}
+	want := scan(t, m.Point)
+	must(t, m.Unmount(t.Context()))
+
+	// Without one device, reads must decode the recorded parity.
+	must(t, c.Kill(3))
+	must(t, c.LoseDevice(cluster.DevicePlace{Node: 3}))
+	must(t, c.Restart(t.Context(), 3))
+	m = mount(t, c, "--cache-dir", dir+"-cache")
+	checkManifest(t, m.Point, want)
+
+	if checkLists {
+		checkMetrics(t, c, m, a.identity)
+		checkAdminOutput(t, a)
+	}
+}

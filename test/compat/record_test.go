@@ -1,0 +1,130 @@
+package compat
+
+import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/json"
+	"flag"
+	"os"
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/pki"
+)
+
+var (
+	recordDir = flag.String("record", "", "record a cluster into this directory; see record.sh")
+	recordBin = flag.String("record.bin", "", "directory of the binaries to record with")
+)
+
+const (
+	deviceBytes = 256 << 20
+	// The certificates of a recorded cluster are valid for certLifetime from certEpoch, in 2000.
+	certEpoch    = 946_771_200
+	certLifetime = 200 * 365 * 24 * time.Hour
+)
+
+// TestRecord writes cluster.tar.gz and manifest.txt. The tree "tables" is in Pebble's tables, and
+// the tree "log" is only in the Raft log, because the servers are killed before they flush it.
+func TestRecord(t *testing.T) {
+	if *recordDir == "" {
+		t.Skip("run by record.sh")
+	}
+	inSandbox(t, *recordBin, func(dir string) {
+		ctx := t.Context()
+		authority := t.TempDir()
+		ca := newAuthority(t, authority)
+		c, err := cluster.Start(ctx, cluster.Spec{Dir: dir, Binary: "cfs", ClusterID: "compat",
+			DeviceSizeBytes: deviceBytes, TLS: true, Authority: authority})
+		must(t, err)
+		a, m := enrolAdmin(t, c), mount(t, c)
+		a.run("journal add", "removed")
+		a.run("revoke", strings.Repeat("0", cfs.KeyDigits))
+		a.run("token create", "--role", "client")
+		exerciseFiles(t, c, m)
+		a.run("journal remove", "removed")
+		exerciseMembership(t, c, a, m)
+		must(t, c.Stop(ctx))
+		extendCertificates(t, dir, ca)
+		editState(t, dir)
+
+		c = startCluster(t, dir)
+		writeTree(t, filepath.Join(mount(t, c).Point, "tables"), 1000)
+		must(t, c.Stop(ctx))
+
+		c = startCluster(t, dir)
+		a.run("journal add", recordedConsumer)
+		m = mount(t, c)
+		writeTree(t, filepath.Join(m.Point, "log"), 2000)
+		writeAt(t, filepath.Join(m.Point, "tables/overwritten"), 300_000, pattern(3000, 90_000))
+		must(t, os.Rename(filepath.Join(m.Point, "tables/inline-max"), filepath.Join(m.Point, "max")))
+		must(t, m.Remount(ctx))
+		manifest := strings.Join(scan(t, m.Point), "\n") + "\n"
+		must(t, m.Unmount(ctx))
+		a.run("fsck", "--wait", "30s")
+		must(t, c.KillAll())
+		editState(t, dir)
+
+		must(t, os.WriteFile(filepath.Join(*recordDir, "manifest.txt"), []byte(manifest), 0o644))
+		run(t, "tar", "-C", dir, "--sparse", "--hole-detection=raw", "--sort=name", "-I", "gzip -9",
+			"-cf", filepath.Join(*recordDir, "cluster.tar.gz"),
+			cluster.StateFile, "node-1", "node-2", "node-3")
+	})
+}
+
+// newAuthority writes a certificate authority that is valid for certLifetime into dir.
+func newAuthority(t *testing.T, dir string) *cfs.CA {
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	must(t, err)
+	start := time.Unix(certEpoch, 0)
+	cert := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "ClaudeFS test"}, NotBefore: start, NotAfter: start.Add(certLifetime),
+		KeyUsage: x509.KeyUsageCertSign, IsCA: true, BasicConstraintsValid: true,
+	}
+	ca := &cfs.CA{}
+	ca.Cert, err = x509.CreateCertificate(rand.Reader, cert, cert, key.Public(), key)
+	must(t, err)
+	ca.Key, err = x509.MarshalPKCS8PrivateKey(key)
+	must(t, err)
+	store, err := pki.OpenStore(dir)
+	must(t, err)
+	must(t, store.SaveAuthority(ca))
+	return ca
+}
+
+// extendCertificates replaces each server's certificate with one that is valid for certLifetime.
+func extendCertificates(t *testing.T, dir string, ca *cfs.CA) {
+	for n := 1; n <= 3; n++ {
+		store, err := pki.OpenStore(filepath.Join(dir, "node-"+strconv.Itoa(n), "data/identity"))
+		must(t, err)
+		id := store.Identity()
+		cert, err := pki.Sign(ca, pki.Request{Who: id.Who, Name: id.Cert.Subject.CommonName,
+			PublicKey: id.Cert.RawSubjectPublicKeyInfo, Lifetime: certLifetime}, time.Unix(certEpoch, 0))
+		must(t, err)
+		must(t, store.Save(cert, ca.Cert))
+	}
+}
+
+// editState removes the mounts from the launcher's state file and turns the restriper off, so that
+// files keep the layout in which they were written.
+func editState(t *testing.T, dir string) {
+	path := filepath.Join(dir, cluster.StateFile)
+	text, err := os.ReadFile(path)
+	must(t, err)
+	var state map[string]json.RawMessage
+	must(t, json.Unmarshal(text, &state))
+	delete(state, "mounts")
+	state["server_args"] = json.RawMessage(`["--restripe-rate=0"]`)
+	text, err = json.Marshal(state)
+	must(t, err)
+	must(t, os.WriteFile(path, text, 0o600))
+	must(t, os.RemoveAll(filepath.Join(dir, "mnt")))
+}
