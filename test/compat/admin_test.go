@@ -98,23 +98,19 @@ func (a *admin) check(path string, value any) {
 }
 
 // checkAdminOutput runs the commands whose documents have no Go type that a test could inspect, and
-// the others that are quick. It ends the session of a mount.
+// the others that are quick. It omits "session expire", which waits for a session timeout and
+// prints through the same function as "journal add".
 func checkAdminOutput(t *testing.T, a *admin) {
 	a.run("journal add", "test")
 	index := a.run("journal tail")["index"]
 	a.run("journal done", recordedConsumer, fmt.Sprint(index))
 	token := a.run("token create", "--role", "client")
 	for _, command := range []string{"status", "nodes", "devices", "groups", "job list", "trace",
-		"journal consumers", "token list", "identity list"} {
+		"journal consumers", "token list", "identity list", "sessions"} {
 		a.run(command)
 	}
 	a.run("top", "--interval", "10ms")
 	a.run("journal remove", "test")
 	a.run("token remove", fmt.Sprint(token["id"]))
-	sessions, _ := a.run("sessions")["sessions"].([]any)
-	if len(sessions) == 0 {
-		t.Fatal("no sessions are listed")
-	}
-	a.run("session expire", fmt.Sprint(sessions[len(sessions)-1].(map[string]any)["id"]))
 	a.run("revoke", strings.Repeat("1", cfs.KeyDigits))
 }
