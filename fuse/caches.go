@@ -37,7 +37,7 @@ const (
 // the lock of the directory, and so for requests that may wait for the acknowledgement that waits for it.
 type caches struct {
 	kernel *kernelConn
-	epochs bool // the kernel knows INC_EPOCH; names are not kept by one that does not
+	epochs atomic.Bool // the kernel supports INC_EPOCH; without it, entries are not cached
 
 	inodes   recent   // whose attributes the kernel may have
 	dirs     recent   // of which it may have names
@@ -109,7 +109,7 @@ func (fs *fileSystem) leasedTTL(a *cfs.Attr) time.Duration {
 // nameTTL is how long the kernel may keep it that i is behind a name, 0 for nothing.
 func (fs *fileSystem) nameTTL(dir cfs.Ino, name string, i cfs.Ino) time.Duration {
 	k := fs.caches
-	if !k.epochs || k.below.Load() {
+	if !k.epochs.Load() || k.below.Load() {
 		return 0
 	}
 	if _, ttl := fs.LeasedName(dir, name); ttl <= 0 {

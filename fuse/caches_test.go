@@ -52,7 +52,7 @@ func TestKernelForgets(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "other")); !os.IsNotExist(err) {
 		t.Error(err)
 	}
-	if !k.epochs {
+	if !k.epochs.Load() {
 		t.Skip("this kernel does not know INC_EPOCH: it keeps no names")
 	}
 	asked := m.count("lookup")
@@ -113,7 +113,7 @@ func TestTargetsAreKept(t *testing.T) {
 func TestNoNamesWithoutEpochs(t *testing.T) {
 	m := newMemFS()
 	dir, s := mounted(t, m)
-	s.fs.caches.epochs = false
+	s.fs.caches.epochs.Store(false)
 	check(t, os.WriteFile(dir+"/there", nil, 0o644))
 	asked := m.count("lookup")
 	for range 10 {

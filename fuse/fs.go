@@ -93,7 +93,8 @@ func (fs *fileSystem) Init(s *gofuse.Server) { fs.learn(s.KernelSettings()) }
 // learn is Init for any transport.
 func (fs *fileSystem) learn(settings *gofuse.InitIn) {
 	fs.kernel.minor = settings.Minor
-	fs.caches.kernel, fs.caches.epochs = fs.kernel, fs.kernel.canIncEpoch()
+	fs.caches.kernel = fs.kernel
+	fs.caches.epochs.Store(fs.kernel.canIncEpoch())
 	fs.directMaps = settings.Flags64()&gofuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
 	fs.setxattrExt = settings.Flags64()&gofuse.CAP_SETXATTR_EXT != 0
 	if fs.learned != nil {

@@ -26,8 +26,14 @@ import (
 
 // newWriteBed is a mount on which the kernel writes files by itself.
 func newWriteBed(t testing.TB) *passBed {
-	b := newPassBed(t, 64<<20)
-	b.s.fs.pass.writes = true
+	return newWriteBedIn(t, t.TempDir())
+}
+
+// newWriteBedIn is newWriteBed with its cache in the given directory.
+func newWriteBedIn(t testing.TB, cacheDir string) *passBed {
+	b := &passBed{TB: t, m: newMemFS(), keep: cacheDir, metrics: NewMetrics(nil), writes: true}
+	b.m.ttl = 0 // another mount's change is seen at once
+	b.open(t, 64<<20)
 	return b
 }
 
@@ -344,10 +350,7 @@ func TestWrittenWithoutRoom(t *testing.T) {
 		t.Skipf("no tmpfs: %s", out)
 	}
 	t.Cleanup(func() { unix.Unmount(keep, unix.MNT_DETACH) })
-	b := &passBed{TB: t, m: newMemFS(), keep: keep, metrics: NewMetrics(nil)}
-	b.m.ttl = 0
-	b.open(t, 64<<20)
-	b.s.fs.pass.writes = true
+	b := newWriteBedIn(t, keep)
 	f := b.openFile("f", os.O_WRONLY|os.O_CREATE)
 	data := pattern(1, 1<<20)
 	_, err := f.Write(data)
