@@ -10,7 +10,9 @@
 //	model_test.go    what a directory, a register and a lock answer
 //	work_test.go     what the clients do, and the history of it
 //	nemesis_test.go  what is broken meanwhile
-//	linear_test.go   the tests, and proof that planted faults are seen
+//	verdict_test.go  the check of a history
+//	linear_test.go   the test
+//	planted_test.go  proof that the check detects faults planted in the servers
 //
 // Flags: -linear.time is how long each run takes, -linear.runs how many of each kind of
 // fault there are, -linear.keep where histories of failed runs are kept.

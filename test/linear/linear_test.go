@@ -3,6 +3,7 @@ package linear
 import (
 	"bytes"
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -20,7 +21,6 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/demo"
-	"github.com/claudefs/claudefs/internal/planted"
 )
 
 var (
@@ -59,7 +59,7 @@ func runAll(m *testing.M) int {
 
 // build makes cfs at path.
 func build(path, tags string) error {
-	cmd := exec.Command("go", "build", "-tags", tags, "-o", path, "../../cmd/cfs")
+	cmd := exec.Command("go", "build", "-tags", tags, "-ldflags=-s -w", "-o", path, "../../cmd/cfs")
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("build cfs: %w\n%s", err, out)
@@ -80,19 +80,18 @@ func reason() string {
 	return ""
 }
 
-// run lets clients work on a cluster of three for a time, does the evil, and returns
-// the history.
-func run(t *testing.T, binary string, env []string, seed uint64, kinds []evil, d time.Duration) *work {
+// startCluster starts three nodes with the binary and options in spec, and destroys them when the
+// test ends.
+func startCluster(t *testing.T, spec cluster.Spec) *cluster.Cluster {
 	t.Helper()
 	parent, err := os.MkdirTemp(demo.DefaultParent(), "claudefs-test-")
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(parent) })
-	c, err := cluster.Start(t.Context(), cluster.Spec{
-		Dir: filepath.Join(parent, "c"), Binary: binary, Nodes: 3, Devices: 2, DeviceSizeBytes: 256 << 20,
-		Namespaces: true, Faults: true, Env: env, Logger: slog.New(slog.NewTextHandler(testWriter{t}, nil)),
-	})
+	spec.Dir, spec.Logger = filepath.Join(parent, "c"), slog.New(slog.NewTextHandler(testWriter{t}, nil))
+	spec.Nodes, spec.Devices, spec.DeviceSizeBytes = 3, 2, 256<<20
+	c, err := cluster.Start(t.Context(), spec)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -106,16 +105,30 @@ func run(t *testing.T, binary string, env []string, seed uint64, kinds []evil, d
 			t.Error(err)
 		}
 	})
+	return c
+}
+
+// newClient connects to c with the options in cfg. The caller closes the client.
+func newClient(t *testing.T, c *cluster.Cluster, cfg client.Config) *client.Client {
+	t.Helper()
+	cfg.Servers, cfg.ClusterID, cfg.Logger = c.Addrs(), c.ClusterID(), slog.New(slog.DiscardHandler)
+	cfg.CacheTTL, cfg.MemoryBytes = client.MaxCacheTTL, client.MinMemoryBytes
+	cl, err := client.New(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return cl
+}
+
+// run runs the random workload on a new cluster for d while injecting faults of the given kinds,
+// and returns the history.
+func run(t *testing.T, binary string, env []string, seed uint64, kinds []evil, d time.Duration) *work {
+	t.Helper()
+	c := startCluster(t, cluster.Spec{Binary: binary, Env: env, Namespaces: true, Faults: true})
 	all := make([]*client.Client, clients)
 	for i := range all {
-		all[i], err = client.New(t.Context(), client.Config{
-			Servers: c.Addrs(), ClusterID: c.ClusterID(), Name: fmt.Sprint("client ", i), CacheTTL: client.MaxCacheTTL,
-			MemoryBytes: client.MinMemoryBytes, Logger: slog.New(slog.DiscardHandler),
-			WriteBehind: i%2 == 0, // sound, since no client crashes: what the caller was told others see when they ask
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		// Write-behind is linearizable here because no client crashes.
+		all[i] = newClient(t, c, client.Config{Name: fmt.Sprint("client ", i), WriteBehind: i%2 == 0})
 	}
 	w := &work{begun: time.Now(), fresh: worlds(all)}
 	rng := rand.New(rand.NewPCG(seed, 1))
@@ -173,22 +186,6 @@ func worlds(all []*client.Client) func(ctx context.Context) (*world, error) {
 	}
 }
 
-// verdict looks for an order that explains a history; it returns what has none, and how
-// many parts took too long to tell.
-func verdict(t *testing.T, w *work) (illegal []string, untold int) {
-	t.Helper()
-	all := parts(w.history)
-	for _, key := range inOrder(all) {
-		switch res := porcupine.CheckOperationsTimeout(modelOf(partOf(key)), all[key], searchTime); res {
-		case porcupine.Illegal:
-			illegal = append(illegal, key)
-		case porcupine.Unknown:
-			untold++
-		}
-	}
-	return illegal, untold
-}
-
 // keep writes a history that has no order down, to look at.
 func keep(t *testing.T, w *work, key string, seed uint64) {
 	t.Helper()
@@ -233,51 +230,15 @@ func TestLinearizable(t *testing.T) {
 			for range runs {
 				seed := newSeed()
 				w := run(t, binary, nil, seed, evils[kind], *timeFlag)
-				illegal, untold := verdict(t, w)
-				for _, key := range illegal {
-					t.Errorf("seed %d: no order explains what the clients were told of %s", seed, key)
+				v := check(w.history, searchTime)
+				for _, key := range v.illegal {
 					keep(t, w, key, seed)
 				}
-				for _, err := range w.strange {
+				if err := errors.Join(append(w.strange, v.err())...); err != nil {
 					t.Errorf("seed %d: %v", seed, err)
 				}
-				if untold > 0 {
-					t.Logf("seed %d: %d parts took too long to judge", seed, untold)
-				}
-				if w.settled == 0 {
-					t.Errorf("seed %d: nothing was settled", seed)
-				}
+				t.Logf("seed %d: operations judged: %v; checks timed out: %d", seed, v.judged, v.timedOut)
 			}
-		})
-	}
-}
-
-// TestPlantedFaultsAreSeen: each fault that is planted in the servers is found within
-// ten runs. It takes long: without -linear.runs the models alone are proved (TestModels).
-func TestPlantedFaultsAreSeen(t *testing.T) {
-	if why := reason(); why != "" {
-		t.Skip(why)
-	}
-	if *runsFlag == 0 {
-		t.Skip("without -linear.runs")
-	}
-	faulty := filepath.Join(t.TempDir(), "cfs")
-	if err := build(faulty, "planted"); err != nil {
-		t.Fatal(err)
-	}
-	for _, c := range []struct {
-		fault string
-		evils string
-	}{{planted.StaleRead, "leader"}, {planted.DroppedReply, "busy"}, {planted.LeaseIgnored, "none"}} {
-		t.Run(c.fault, func(t *testing.T) {
-			for try := 1; try <= 10; try++ {
-				w := run(t, faulty, []string{planted.Env + "=" + c.fault}, newSeed(), evils[c.evils], *timeFlag)
-				if illegal, _ := verdict(t, w); len(illegal) > 0 {
-					t.Logf("seen in run %d: %v", try, illegal)
-					return
-				}
-			}
-			t.Error("not seen in ten runs")
 		})
 	}
 }

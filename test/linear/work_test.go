@@ -106,7 +106,9 @@ func (w *work) run(ctx context.Context, id int, c *client.Client, rng *rand.Rand
 		}
 		in, ino := w.choose(wd, uint64(id+1), rng)
 		call := w.clock()
-		out, err := w.do(ctx, c, wd, in, ino)
+		opCtx, cancel := context.WithTimeout(ctx, opTimeout)
+		out, err := w.do(opCtx, c, wd, in, ino)
+		cancel()
 		w.record(id, in, out, call, err)
 		time.Sleep(time.Duration(rng.Int64N(int64(2 * pace))))
 	}
@@ -169,8 +171,6 @@ func nameOf(i int) string { return string(rune('a' + i)) }
 
 // do carries out a request. The error is one that no state of the directory explains.
 func (w *work) do(ctx context.Context, c *client.Client, wd *world, in input, ino cfs.Ino) (output, error) {
-	ctx, cancel := context.WithTimeout(ctx, opTimeout)
-	defer cancel()
 	switch in.Part {
 	case "mtime":
 		return w.doTime(ctx, c, wd, in)
