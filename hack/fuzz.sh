@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
-# Fuzzes every target of the tree for SECONDS in all, shared equally. Each
-# package is compiled once, with coverage, and its targets run from that binary,
-# one on each processor: what a target needs to begin and to end is then done beside another's fuzzing.
-# A failing input is left in the package's testdata/fuzz for the fix to commit.
-#   usage: hack/fuzz.sh SECONDS
+# Runs every fuzz target in the tree on COUNT inputs, plus those cached by earlier runs. Each
+# package is compiled once, with coverage, and one target runs per CPU. A failing input is left in
+# the package's testdata/fuzz, to be committed with the fix.
+#   usage: hack/fuzz.sh COUNT
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-total=${1:?usage: hack/fuzz.sh SECONDS}
-total=${total%s}
+# A count, not a duration: Go can report the end of a timed run as a failure (golang/go#75804).
+count=${1:-}
+[[ $count =~ ^[1-9][0-9]*$ ]] || { echo "usage: hack/fuzz.sh COUNT (inputs per target)" >&2; exit 2; }
 
 corpus=$(go env GOCACHE)/fuzz/$(go list -m)
 lanes=$(nproc)
@@ -18,36 +18,29 @@ trap 'rm -rf "$scratch"' EXIT
 mapfile -t targets < <(find . -name '*_test.go' -not -path '*/testdata/*' -printf '%P\n' | sort |
   xargs -r grep -HoE '^func Fuzz[A-Za-z0-9_]+' | sed -E 's|^(.*)/[^/]+:func (.*)$|\1 \2|')
 ((${#targets[@]})) || { echo "fuzz: no targets"; exit 0; }
-each=$((total / ${#targets[@]}))
-((each > 0)) || each=1
-each=$((each * lanes)) # on one processor, which takes as many times as long
-echo "fuzz: ${#targets[@]} targets, $each s each, $lanes at a time"
+echo "fuzz: ${#targets[@]} targets, $count inputs each, $lanes at a time"
 
 binary_of() { echo "$scratch/${1//\//_}.test"; }
 
 # compile makes a package's binary. Nobody debugs it: without the debugger's tables it links in half the time.
 compile() { go test -vet=off -c -fuzz=. -ldflags='-s -w' -o "$(binary_of "$1")" "./$1"; }
 
-# fuzz runs a target and says how it went, in one piece.
+# fuzz runs a target and prints one line, or the whole log if the target fails.
 fuzz() {
-  local dir=$1 name=$2 code=0
-  local log=$scratch/${dir//\//_}.$name.log
-  (cd "$dir" && "$(binary_of "$dir")" -test.run='^$' -test.fuzz="^$name\$" -test.fuzztime="${each}s" -test.parallel=1 \
-    -test.timeout=$((each + 120))s -test.fuzzcachedir="$corpus/$dir") >"$log" 2>&1 || code=$?
-  if ((code)) && grep -qx '    context deadline exceeded' "$log" && ! grep -qE 'Failing input written|panic|hung or terminated' "$log"; then
-    # golang/go#75804, mended in Go 1.27: the end of the time allowed is now
-    # and then reported as a failure of the target. No input failed.
-    code=0
-  fi
-  if ((code)); then
-    echo "fuzz: $dir $name"$'\n'"$(cat "$log")"
+  local dir=$1 name=$2 cached log
+  # Go counts cached inputs toward the limit, so a large cache would leave no room for new ones.
+  mkdir -p "$corpus/$dir/$name"
+  cached=$(find "$corpus/$dir/$name" -type f | wc -l)
+  if log=$(cd "$dir" && "$(binary_of "$dir")" -test.run='^$' -test.fuzz="^$name\$" -test.parallel=1 \
+    -test.fuzztime="$((count + cached))x" -test.fuzzcachedir="$corpus/$dir" 2>&1); then
+    echo "fuzz: $dir $name: $(sed -n 's/^fuzz: elapsed/elapsed/p' <<<"$log" | tail -n 1)"
   else
-    echo "fuzz: $dir $name"$'\n'"$(tail -n 2 "$log")"
+    echo "fuzz: $dir $name failed:"$'\n'"$log"
+    return 1
   fi
-  return $code
 }
 
-export scratch corpus each
+export scratch corpus count
 export -f binary_of compile fuzz
 # xargs goes on after a failure, and fails in the end.
 printf '%s\n' "${targets[@]}" | cut -d' ' -f1 | uniq | xargs -P "$lanes" -I{} bash -euo pipefail -c 'compile {}'
