@@ -13,12 +13,14 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/demo"
+	"github.com/claudefs/claudefs/cluster/proxy"
 )
 
 const (
@@ -186,6 +188,21 @@ func start(t *testing.T, change func(*cluster.Spec)) *cluster.Cluster {
 		}
 	})
 	return c
+}
+
+// requestBlocker returns a switch for a cluster with proxies. Matching requests that are sent
+// while the switch is on never reach a server. Call it before mounting: it drops all connections.
+func requestBlocker(c *cluster.Cluster, match func(proxy.Request) bool) *atomic.Bool {
+	on := new(atomic.Bool)
+	for n := 1; n <= c.Nodes(); n++ {
+		c.Proxy(n).SetFates(func(r proxy.Request) proxy.Fate {
+			if match(r) && on.Load() {
+				return proxy.Fate{Delay: time.Hour}
+			}
+			return proxy.Fate{}
+		})
+	}
+	return on
 }
 
 // testWriter gives the launcher's log to the test.

@@ -11,6 +11,9 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/cluster/proxy"
 )
 
 // store makes a file through a mapping, which stays for the rest of the test.
@@ -59,41 +62,63 @@ func signalChildren(t *testing.T, of *os.Process, signals ...unix.Signal) {
 	}
 }
 
-// stoppedInRecall changes a file, and tries to stop another mount's daemon while it has the kernel write and drop the file's pages.
-func stoppedInRecall(t *testing.T, daemon *os.Process, path string) bool {
-	changed := make(chan error, 1)
-	go func() { changed <- os.Chmod(path, 0o600) }()
-	for len(changed) == 0 {
-		must(t, daemon.Signal(unix.SIGSTOP))
-		time.Sleep(10 * time.Millisecond)
-		if strings.Contains(kernelStacks(daemon.Pid), "fuse_launder") {
-			return true
+// stopThreads sends SIGSTOP to each thread of a process. A signal to the process could go to a
+// thread in an uninterruptible wait, which would stop none of them.
+func stopThreads(t *testing.T, p *os.Process) {
+	t.Helper()
+	threads, err := os.ReadDir(fmt.Sprintf("/proc/%d/task", p.Pid))
+	must(t, err)
+	for _, thread := range threads {
+		tid, err := strconv.Atoi(thread.Name())
+		must(t, err)
+		if err := unix.Tgkill(p.Pid, tid, unix.SIGSTOP); !errors.Is(err, unix.ESRCH) {
+			must(t, err)
 		}
-		must(t, daemon.Signal(unix.SIGCONT))
-		time.Sleep(time.Millisecond)
 	}
-	must(t, <-changed)
-	return false
 }
 
-// TestKilledInARecall: a daemon is killed while its thread waits in the kernel for the answers to WRITEs of pages that are being dropped.
-// It ends all the same, and its mount says ENOTCONN.
+// awaitKernelStack waits until a thread of the process is in the named kernel function.
+func awaitKernelStack(t *testing.T, pid int, function string) {
+	t.Helper()
+	stacks := func() string { return kernelStacks(pid) }
+	eventually(t, "a thread waits in "+function, func() bool { return strings.Contains(stacks(), function) }, stacks)
+}
+
+// TestKilledInARecall kills a daemon while one of its threads is invalidating a dirty page and
+// waits in the kernel for the page's WRITE. The daemon must exit, and its mount must return
+// ENOTCONN.
 func TestKilledInARecall(t *testing.T) {
-	c := start(t, nil)
+	c := start(t, func(s *cluster.Spec) { s.Proxies = true })
+	blockData := requestBlocker(c, func(r proxy.Request) bool { return r.Bytes >= pageBytes })
 	other := mount(t, c, "other")
 	for name, args := range transports {
 		t.Run(name, func(t *testing.T) {
-			point, daemon := mountDaemon(t, c.Addrs(), args...)
-			defer unix.Unmount(point, unix.MNT_FORCE) // which ends a hang
-			data := content(1, 2<<20)
-			mem := store(t, point+"/"+name, data)
+			must(t, writeFile(other.Point+"/"+name, content(1, 2<<20)))
+			// With strict coherence, a WRITE to another client's file waits for the cluster.
+			point, daemon := mountDaemon(t, c.Addrs(), append(args, "--coherence=strict")...)
+			defer unix.Unmount(point, unix.MNT_FORCE)                                        // which ends a hang
 			signalChildren(t, daemon, unix.SIGHUP, unix.SIGTERM, unix.SIGUSR1, unix.SIGUSR2) // as systemctl kill does
-			for end := time.Now().Add(patience / 2); !stoppedInRecall(t, daemon, other.Point+"/"+name); copy(mem, data) {
-				if time.Now().After(end) {
-					t.Skip("the kernel's stacks show no thread that writes pages to drop them")
-				}
-			}
+			f := open(t, point+"/"+name, os.O_RDWR, 0)
+			page, err := unix.Mmap(int(f.Fd()), 0, pageBytes, unix.PROT_WRITE, unix.MAP_SHARED)
+			must(t, errors.Join(err, f.Close()))
+			t.Cleanup(func() { unix.Munmap(page) })
+
+			blockData.Store(true)
+			defer blockData.Store(false)
+			// Dirty the page in a system call. A page fault in Go code blocks garbage collection,
+			// and with it the proxies in this process that the fault waits for.
+			must(t, unix.Madvise(page, unix.MADV_POPULATE_WRITE))
+			must(t, os.Chmod(other.Point+"/"+name, 0o600)) // recalls the daemon's lease
+			awaitKernelStack(t, daemon.Pid, "fuse_launder")
+
+			// Also leave a request queued for a thread that dies before it can take it.
+			stopThreads(t, daemon)
+			queued := make(chan error, 1)
+			go func() { queued <- unix.Statfs(point, new(unix.Statfs_t)) }()
+			awaitKernelStack(t, os.Getpid(), "fuse_statfs")
+
 			endBy(t, daemon, unix.SIGKILL)
+			eventually(t, "the queued request ends", func() bool { return len(queued) > 0 })
 			eventually(t, "ENOTCONN", func() bool { return errors.Is(unix.Statfs(point, new(unix.Statfs_t)), unix.ENOTCONN) })
 		})
 	}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"testing"
 	"time"
 
@@ -14,6 +15,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/cluster/proxy"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -134,12 +136,29 @@ func endSessions(t *testing.T, c *cluster.Cluster) {
 	}
 }
 
+// sessionEnded reports whether the leader lists no session of m. It does not run cfs admin: a child
+// process would block on the files that it inherits from a paused mount.
+func sessionEnded(t *testing.T, c *cluster.Cluster, m *cluster.Mount) bool {
+	var reply wirepb.Answer
+	leader, err := c.Leader(t.Context())
+	if err != nil || call(t, c, leader, wire.OpQuery, wire.QueryToPB(&cfs.Query{Kind: cfs.QuerySessions}), &reply) != nil {
+		return false
+	}
+	for _, s := range reply.Sessions {
+		if strings.Contains(string(s.Name), m.Point) {
+			return false
+		}
+	}
+	return true
+}
+
 // TestLostWritesAreTold: whatever a program does between the loss of a write and the call that would vouch for it, that call fails.
 func TestLostWritesAreTold(t *testing.T) {
 	if beside(t) {
 		return
 	}
-	c := start(t, nil)
+	c := start(t, func(s *cluster.Spec) { s.Proxies = true })
+	blockCommands := requestBlocker(c, func(r proxy.Request) bool { return r.Op == wire.OpCommand })
 	plain, passing, other := mount(t, c, "plain"), passingMount(t, c, "passing"), mount(t, c, "other")
 	data := content(1, 200_000)
 	copyFrom := func(f *os.File) {
@@ -164,6 +183,7 @@ func TestLostWritesAreTold(t *testing.T) {
 		must(t, errors.Join(err, f.Sync()))
 		files = append(files, f)
 	}
+	blockCommands.Store(true) // no background commit can save the writes below
 	for _, f := range files {
 		_, err := f.Write(data)
 		must(t, err)
@@ -172,15 +192,16 @@ func TestLostWritesAreTold(t *testing.T) {
 	}
 	plain.Pause()
 	passing.Pause()
-	time.Sleep(sleepTime)
+	eventually(t, "the sessions expire", func() bool { return sessionEnded(t, c, plain) && sessionEnded(t, c, passing) })
+	blockCommands.Store(false)
 	for _, m := range []*cluster.Mount{plain, passing} {
 		m.Resume()
 		eventually(t, "the mount has a new session", func() bool { return writeFile(m.Point+"/old", data) == nil })
 	}
 	for i, k := range cases {
 		t.Run(k.name, func(t *testing.T) {
-			if stat(t, filepath.Join(other.Point, k.name)).Size > 1 {
-				t.Skip("it was committed before the mount stood still")
+			if size := stat(t, filepath.Join(other.Point, k.name)).Size; size != 1 {
+				t.Fatalf("file has %d bytes, want 1: the write was not lost", size)
 			}
 			if err := k.vouch(files[i]); !errors.Is(err, unix.EIO) {
 				t.Errorf("%v, want EIO", err)
