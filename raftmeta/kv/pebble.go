@@ -42,6 +42,10 @@ const (
 	stepsPerRow = 16
 )
 
+// formatVersion is Pebble's on-disk format. Pebble upgrades a store irreversibly when it opens it
+// with a higher one, so raising it needs a new feature level.
+const formatVersion = pebble.FormatValueSeparation
+
 // Options configure a Pebble store.
 type Options struct {
 	CacheBytes int64 // 0: DefaultCacheBytes
@@ -85,7 +89,7 @@ func OpenPebble(dir string, opt Options) (Store, error) {
 		Cache:              cache,
 		DisableWAL:         true,
 		EventListener:      quiet{opt.Logger, dir}.events(),
-		FormatMajorVersion: pebble.FormatNewest,
+		FormatMajorVersion: formatVersion,
 		FS:                 r.fs(),
 		Logger:             quiet{opt.Logger, dir},
 		MaxOpenFiles:       maxOpenFiles,
