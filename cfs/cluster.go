@@ -154,6 +154,7 @@ type Map struct {
 	TLSOff    bool     // the cluster was made without certificates
 	Revoked   []string // ids of keys that are refused, whatever certificates they have
 	CA        string   // fingerprint of the authority that signs certificates; empty until it is recorded, and without certificates
+	Level     Level    // the cluster's feature level
 }
 
 // Statfs is the space of the file system, in bytes and inodes. Total and Free

@@ -93,17 +93,14 @@ const (
 	// OpAcquire gives the session the exclusive lease of a directory that is there {Ino, Exclusive: the leader has made sure
 	// that nobody else uses it}; else it does nothing. Result.Attr.Owner says who has it.
 	OpAcquire
+	// OpSetLevel raises the cluster's feature level {Level}. A lower level is Invalid.
+	OpSetLevel
 
 	opKindEnd
 )
 
 // Valid reports that k is an operation of this version.
 func (k OpKind) Valid() bool { return k >= OpCreate && k < opKindEnd }
-
-// OfLeader reports that k is an operation that the leader proposes, without a session.
-func (k OpKind) OfLeader() bool {
-	return k >= OpReap && k != OpSurrender && k != OpLock && k != OpGrantInos && k != OpAcquire
-}
 
 // Rename flags, as in linux/fs.h.
 const (
@@ -174,6 +171,7 @@ type Op struct {
 	CA         CA
 	Token      Token
 	Enrolled   Enrolled
+	Level      Level
 }
 
 // Cred is on whose behalf a command acts. With Enforce the namespace checks

@@ -45,6 +45,8 @@ type state struct {
 	Members   map[cfs.NodeID]string `json:"members,omitempty"`
 	Listen    string                `json:"listen,omitempty"`
 	Advertise string                `json:"advertise,omitempty"`
+	// Level is the cluster's feature level. It is absent at cfs.LevelBase.
+	Level cfs.Level `json:"feature_level,omitempty"`
 }
 
 // deviceEntry is what was last seen in a slot.
@@ -190,6 +192,9 @@ func (d *dataDir) load(cfg *Config, op string) error {
 		return cfs.E(d.file(stateFile), cfs.Corrupt, err)
 	}
 	s := &d.state
+	if err := s.level().CheckSupported(); err != nil {
+		return cfs.E(op, cfs.Unsupported, err)
+	}
 	switch {
 	case s.ClusterID != cfg.ClusterID:
 		return cfs.Errorf(op, cfs.WrongCluster, "it belongs to cluster %q, not %q", s.ClusterID, cfg.ClusterID)
@@ -209,8 +214,8 @@ func parseState(raw []byte) (state, error) {
 	if err := json.Unmarshal(raw, &s); err != nil {
 		return state{}, err
 	}
-	if s.Version != stateVersion {
-		return state{}, cfs.Errorf("", cfs.Unsupported, "version %d, this program knows %d", s.Version, stateVersion)
+	if s.Version != stateVersion && s.Version != leveledStateVersion {
+		return state{}, cfs.Errorf("", cfs.Unsupported, "version %d, this program knows %d and %d", s.Version, stateVersion, leveledStateVersion)
 	}
 	if err := CheckClusterID(s.ClusterID); err != nil {
 		return state{}, err

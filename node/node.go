@@ -158,6 +158,7 @@ func (n *Node) listen() (err error) {
 func (n *Node) startServices() (err error) {
 	wireMetrics := wire.NewMetrics(n.registry)
 	n.metrics = newNodeMetrics(n.registry, func() float64 { return float64(n.devices.arena.InUse()) })
+	n.dir.registerLevel(n.registry)
 	for _, f := range n.devices.failed {
 		n.metrics.deviceFailed.WithLabelValues(f.path).Set(1)
 	}

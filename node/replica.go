@@ -155,7 +155,7 @@ func (r *replica) open(seeds []string, peers map[cfs.NodeID]string) error {
 		ClusterID: n.cfg.ClusterID, NodeID: n.cfg.NodeID, Dir: n.raftDir(),
 		Seeds: seeds, Peers: peers, Addr: n.addr, Known: n.dir.servers(), Pool: n.pools[0], Clock: offsetClock{n.cfg.ClockOffset, n.cfg.ClockJump},
 		SegmentBytes: n.cfg.RaftSegmentBytes, SyncDelay: n.cfg.SyncDelay,
-		OutAfter: n.cfg.OutAfter, CertLifetime: n.cfg.CertLifetime,
+		OutAfter: n.cfg.OutAfter, CertLifetime: n.cfg.CertLifetime, OnLevel: n.dir.enterLevel,
 		Logger: n.log.With("part", "raft"), Metrics: n.raftMetrics,
 	})
 	if err == nil {
@@ -208,7 +208,9 @@ func (n *Node) lostPart() error {
 			if slices.ContainsFunc(a.Map.Nodes, func(v cfs.Node) bool { return v.ID == n.cfg.NodeID && (v.Voter || v.Learner) }) {
 				break
 			}
-			n.raft.follow(a.Map)
+			if err := n.followLeaderMap(a.Map); err != nil {
+				return err
+			}
 			return n.remember(votersOf(a.Map), true)
 		case ctx.Err() != nil || len(n.leader.servers()) == 1 && n.leader.servers()[0] == n.addr:
 			why = "no leader says that it is a member no more"
@@ -358,8 +360,19 @@ func (n *Node) followMap(ctx context.Context, version uint64) error {
 	if a.Kind != cfs.KindOK || a.Map == nil {
 		return cfs.E("map", a.Kind, nil)
 	}
-	n.raft.follow(a.Map)
+	if err := n.followLeaderMap(a.Map); err != nil {
+		return err
+	}
 	return n.followVoters()
+}
+
+// followLeaderMap records the feature level of a map from the leader, then publishes the map.
+func (n *Node) followLeaderMap(m *cfs.Map) error {
+	if err := n.dir.enterLevel(m.Level); err != nil {
+		return err
+	}
+	n.raft.follow(m)
+	return nil
 }
 
 // votersOf are the addresses of a map's voters.

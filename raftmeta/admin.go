@@ -50,7 +50,7 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 	}
 	c := &adminCall{verb: wire.Verb(m.Verb), id: cfs.DeviceID(m.Device), rate: m.RateBytes, force: m.Force,
 		node: cfs.NodeID(m.Node), other: cfs.NodeID(m.Other), done: make(chan adminOutcome, 1)}
-	if (c.verb < wire.VerbDeviceRemove || c.verb > wire.VerbJobRate) && !ofMembers(c.verb) {
+	if (c.verb < wire.VerbDeviceRemove || c.verb > wire.VerbJobRate) && !ofMembers(c.verb) && c.verb != wire.VerbUpgradeFinish {
 		return wire.Response{}, cfs.Errorf("admin", cfs.Unsupported, "verb %d is not one of the leader's", m.Verb)
 	}
 	d := n.duties.Load()
@@ -69,7 +69,7 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 		if o.err != nil {
 			return wire.Response{}, o.err
 		}
-		return wire.Response{Body: &wirepb.AdminReply{Device: m.Device, Text: o.text}}, nil
+		return wire.Response{Body: &wirepb.AdminReply{Device: m.Device, Text: o.text, Level: uint32(n.Map().Level)}}, nil
 	case <-ctx.Done():
 		return wire.Response{}, cfs.E("admin", contextKind(ctx), ctx.Err())
 	}
@@ -78,31 +78,38 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 // serve runs in the duties' goroutine. The change is proposed to the end even where
 // the caller has gone: what duties propose next is to come after it.
 func (c *adminCall) serve(ctx context.Context, d *duties) {
-	if ofMembers(c.verb) {
-		text, err := c.members(ctx, d)
-		if err == nil {
-			d.n.log.Info("administrator", "did", text)
-		}
-		c.done <- adminOutcome{text, err}
-		return
-	}
-	m := d.n.Map()
-	usage, err := d.n.usage()
-	var ops []cfs.Op
 	var text string
-	if err == nil {
-		ops, text, err = c.plan(m, usage)
+	var err error
+	switch {
+	case ofMembers(c.verb):
+		text, err = c.members(ctx, d)
+	case c.verb == wire.VerbUpgradeFinish:
+		text, err = d.finishUpgrade(ctx)
+	default:
+		text, err = c.changeDevice(ctx, d)
 	}
-	if err == nil && len(ops) > 0 {
-		err = d.propose(ctx, ops...)
-	}
-	if err != nil && ctx.Err() != nil {
+	// A membership change may still take effect, so the caller must not be sent to the next leader.
+	if err != nil && ctx.Err() != nil && !ofMembers(c.verb) {
 		err = d.n.notLeader("admin")
 	}
 	if err == nil {
 		d.n.log.Info("administrator", "did", text)
 	}
 	c.done <- adminOutcome{text, err}
+}
+
+// changeDevice executes a verb that applies to a device or its job.
+func (c *adminCall) changeDevice(ctx context.Context, d *duties) (string, error) {
+	m := d.n.Map()
+	usage, err := d.n.usage()
+	if err != nil {
+		return "", err
+	}
+	ops, text, err := c.plan(m, usage)
+	if err == nil && len(ops) > 0 {
+		err = d.propose(ctx, ops...)
+	}
+	return text, err
 }
 
 // plan is the operations that carry the call out, and what they do.

@@ -28,9 +28,19 @@ type nameOf struct {
 func (f *found) op(i int) {
 	op := &f.c.Ops[i]
 	var lost cfs.Ino
+	if op.Kind.Recalls(cfs.RecallsEntry) {
+		f.inode(op, op.Dir)
+	}
+	// With Lease, the state machine checks the exclusive leases of both directories.
+	if op.Kind.Recalls(cfs.RecallsNewEntry) && op.NewDir != op.Dir && !op.Lease {
+		f.inode(op, op.NewDir)
+	}
+	var attr cfs.Attr
+	if op.Kind.Recalls(cfs.RecallsExclusive) {
+		attr = f.inode(op, op.Ino)
+	}
 	switch op.Kind {
 	case cfs.OpCreate:
-		f.inode(op, op.Dir)
 		var old cfs.Attr
 		if !op.Exclusive {
 			old = f.name(op.Dir, op.Name)
@@ -38,18 +48,12 @@ func (f *found) op(i int) {
 		}
 		f.put(op.Dir, op.Name, old)
 	case cfs.OpLink:
-		f.inode(op, op.Dir)
-		f.put(op.Dir, op.Name, f.inode(op, op.Ino))
+		f.put(op.Dir, op.Name, attr)
 	case cfs.OpUnlink, cfs.OpRmdir:
-		f.inode(op, op.Dir)
 		old := f.name(op.Dir, op.Name)
 		lost = f.change(&old, true)
 		f.put(op.Dir, op.Name, cfs.Attr{})
 	case cfs.OpRename:
-		f.inode(op, op.Dir)
-		if op.NewDir != op.Dir && !op.Lease { // with Lease the machine fences both
-			f.inode(op, op.NewDir)
-		}
 		src, dst := f.name(op.Dir, op.Name), f.name(op.NewDir, op.NewName)
 		exchange := op.Flags&cfs.RenameExchange != 0
 		f.change(&src, false)
@@ -59,8 +63,6 @@ func (f *found) op(i int) {
 			dst = cfs.Attr{}
 		}
 		f.put(op.Dir, op.Name, dst)
-	case cfs.OpSetAttr, cfs.OpSetXattr, cfs.OpRemoveXattr, cfs.OpWrite, cfs.OpSwap, cfs.OpRelease, cfs.OpLock, cfs.OpAcquire:
-		f.inode(op, op.Ino)
 	}
 	if lost != 0 {
 		if f.loses == nil {

@@ -132,6 +132,9 @@ type Config struct {
 	CertLifetime   time.Duration        // 0: pki.DefaultLifetime
 	// FreeSpace says how many bytes of a directory's disk are free, and how many it has; nil: statfs(2).
 	FreeSpace func(dir string) (free, total uint64, err error)
+	// OnLevel, if set, is called with the feature level before the replica stores state of that
+	// level. It may be called repeatedly with the same level. An error stops the replica.
+	OnLevel func(cfs.Level) error
 }
 
 func (c *Config) complete() error {

@@ -32,6 +32,7 @@
 //	locks.go     waits for locks, and whether they would ever end
 //	enrol.go     certificates for tokens, and what administrators ask of those
 //	members.go   who votes, and changes of that; admin_members.go what an administrator asks of it
+//	level.go     the feature level: checks against it, and raising it
 //	standing.go  whether this replica's directory is trusted
 //	space.go     a disk that is full or slow
 //	check.go     a replica's tables compared with each other, on request

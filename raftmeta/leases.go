@@ -374,20 +374,14 @@ func (l *leases) ownedByNoOther(c *cfs.Command) bool {
 		return known && (owner == 0 || owner == c.Session)
 	}
 	for i := range c.Ops {
-		switch op := &c.Ops[i]; {
-		case op.Kind == cfs.OpCreate:
-			if _, fenced := fsm.Fenced(op); !op.Exclusive || !fenced && !free(op.Dir) {
-				return false
-			}
-		case op.Kind == cfs.OpLink:
-			if !op.Lease && !free(op.Dir) || !free(op.Ino) {
-				return false
-			}
-		case op.Kind == cfs.OpSurrender || op.Kind == cfs.OpLock || op.Lease: // the machine fences it
-		default:
-			if !free(op.Ino) {
-				return false
-			}
+		op := &c.Ops[i]
+		fenced, ok := fsm.Fenced(op) // The state machine checks the exclusive lease of this inode.
+		safe := func(i cfs.Ino) bool { return ok && i == fenced || free(i) }
+		switch {
+		case op.Kind == cfs.OpCreate && !op.Exclusive, // It may return an existing file.
+			op.Kind.Recalls(cfs.RecallsEntry) && !safe(op.Dir),
+			op.Kind.Recalls(cfs.RecallsExclusive) && !safe(op.Ino):
+			return false
 		}
 	}
 	return true
@@ -459,8 +453,8 @@ func changedInodes(out []cfs.Ino, id cfs.SessionID, r *cfs.Reply) ([]cfs.Ino, bo
 	return out, true
 }
 
-// changeKeys are the keys that a command changes as far as it says itself; look is that it
-// takes names from what is behind them.
+// changeKeys appends the lease keys that a command names. If look is true, the command also recalls
+// leases of the inodes that its entries resolve to, which the caller must look up.
 func changeKeys(keys []lease.Key, c *cfs.Command) (all []lease.Key, look bool) {
 	name := func(dir cfs.Ino, name string) {
 		if name != "" {
@@ -469,22 +463,16 @@ func changeKeys(keys []lease.Key, c *cfs.Command) (all []lease.Key, look bool) {
 	}
 	for i := range c.Ops {
 		op := &c.Ops[i]
-		switch op.Kind {
-		case cfs.OpCreate:
+		if op.Kind.Recalls(cfs.RecallsEntry) {
 			name(op.Dir, op.Name)
-		case cfs.OpLink:
-			name(op.Dir, op.Name)
-			keys = append(keys, lease.Key{Kind: lease.Attr, Ino: op.Ino})
-		case cfs.OpUnlink, cfs.OpRmdir:
-			look = true
-			name(op.Dir, op.Name)
-		case cfs.OpRename:
-			look = true
-			name(op.Dir, op.Name)
+		}
+		if op.Kind.Recalls(cfs.RecallsNewEntry) {
 			name(op.NewDir, op.NewName)
-		case cfs.OpSetAttr, cfs.OpSetXattr, cfs.OpRemoveXattr, cfs.OpWrite, cfs.OpSwap, cfs.OpRelease, cfs.OpSurrender, cfs.OpAcquire:
+		}
+		if op.Kind.Recalls(cfs.RecallsAttr) {
 			keys = append(keys, lease.Key{Kind: lease.Attr, Ino: op.Ino})
 		}
+		look = look || op.Kind.Recalls(cfs.RecallsTargets)
 	}
 	return keys, look
 }
@@ -492,8 +480,7 @@ func changeKeys(keys []lease.Key, c *cfs.Command) (all []lease.Key, look bool) {
 // namesOwned reports that a command changes names only under exclusive leases, which the machine makes sure of.
 func namesOwned(c *cfs.Command) bool {
 	for i := range c.Ops {
-		switch op := &c.Ops[i]; op.Kind {
-		case cfs.OpCreate, cfs.OpLink, cfs.OpUnlink, cfs.OpRmdir, cfs.OpRename:
+		if op := &c.Ops[i]; op.Kind.Recalls(cfs.RecallsEntry) {
 			if dir, ok := fsm.Fenced(op); !ok || dir != op.Dir {
 				return false
 			}

@@ -120,7 +120,10 @@ func (n *Node) openState() (*current, error) {
 	}
 	n.state.store, n.state.name = store, cur.kv
 	b := store.NewBatch()
-	err = fsm.CountUsage(b)
+	err = n.enterLevel(b)
+	if err == nil {
+		err = fsm.CountUsage(b)
+	}
 	if err == nil {
 		err = n.adoptMembers(b, cur)
 	}

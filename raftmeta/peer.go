@@ -223,6 +223,9 @@ func (n *Node) Receive(r *wire.Request) error {
 	if r.Op != wire.OpRaft {
 		return cfs.Errorf("", cfs.Unsupported, "not taken one-way")
 	}
+	if err := n.checkPeerLevel(r); err != nil {
+		return err
+	}
 	var req wirepb.Raft
 	if err := r.Decode(&req); err != nil {
 		return err

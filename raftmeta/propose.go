@@ -57,11 +57,8 @@ func (p *proposal) fail(n *Node, err error) {
 	p.done <- outcome{err: err}
 }
 
-// checkCommand refuses what may not come from the wire: the leader's own
-// operations, but for opening a session and for a storage node's reports of its
-// device: how far it has followed the delete feed, and which slot it has filled; and
-// for the progress of a consumer of the journal.
-// A session's command without operations raises its floor and low-water mark.
+// checkCommand rejects a command from the wire that its sender may not propose. A session's command
+// may have no operations: it then only raises the session's floor and low-water mark.
 func checkCommand(c *cfs.Command, from *wire.Peer) error {
 	if len(c.Ops) > fsm.MaxOps {
 		return cfs.Errorf("command", cfs.BadRequest, "%d operations, at most %d", len(c.Ops), fsm.MaxOps)
@@ -70,14 +67,7 @@ func checkCommand(c *cfs.Command, from *wire.Peer) error {
 		if len(c.Ops) != 1 {
 			return cfs.Errorf("command", cfs.BadRequest, "%d operations without a session", len(c.Ops))
 		}
-		op := &c.Ops[0]
-		open := op.Kind == cfs.OpOpenSession
-		owner := from != nil && from.NodeID != 0 && from.NodeID == op.Device.ID.Node()
-		report := op.Kind == cfs.OpFeedDone || op.Kind == cfs.OpFillDone
-		progress := op.Kind == cfs.OpSetConsumer && op.Index > 0 // to make one is an administrator's
-		// The first server made the authority; whether it may say so, node decides by its certificate.
-		authority := op.Kind == cfs.OpSetCA && from != nil && from.NodeID == 1
-		if !open && !(report && owner) && !progress && !authority {
+		if op := &c.Ops[0]; !mayProposeWithoutSession(op, from) {
 			return cfs.Errorf("command", cfs.BadRequest, "operation %d needs a session", op.Kind)
 		}
 		return nil
@@ -96,6 +86,22 @@ func checkCommand(c *cfs.Command, from *wire.Peer) error {
 	return nil
 }
 
+// mayProposeWithoutSession reports whether a peer may send op outside a session. Package node has
+// already checked the peer's node ID against its certificate.
+func mayProposeWithoutSession(op *cfs.Op, from *wire.Peer) bool {
+	switch op.Kind.Proposer() {
+	case cfs.ByAnyPeer:
+		return true
+	case cfs.ByDeviceOwner:
+		return from != nil && from.NodeID != 0 && from.NodeID == op.Device.ID.Node()
+	case cfs.ByConsumer:
+		return op.Index > 0 // Index 0 registers a consumer, which only an administrator may do.
+	case cfs.ByFirstNode:
+		return from != nil && from.NodeID == 1
+	}
+	return false
+}
+
 // command proposes c, whose encoding is body, once nobody else answers from memory what
 // it changes, and waits for its reply.
 func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.Reply, error) {
@@ -109,10 +115,16 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 	if n.disk.full.Load() {
 		return nil, cfs.Errorf("command", cfs.NoSpace, "the disk under the leader's log is full")
 	}
+	d := n.duties.Load()
+	if err := checkLevel(c, n.Map().Level); err != nil {
+		if d == nil { // A new leader may not have applied the current level yet.
+			return nil, n.notLeader("command")
+		}
+		return nil, err
+	}
 	if c.Session == 0 {
 		return n.propose(ctx, &proposal{cmd: c, arrived: arrived}, body)
 	}
-	d := n.duties.Load()
 	if d == nil {
 		return nil, n.notLeader("command")
 	}

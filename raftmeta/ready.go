@@ -117,6 +117,9 @@ func (l *loop) apply(entries []*pb.Entry) error {
 	var eff effects
 	l.answers = l.answers[:0]
 	err := l.applyTo(b, entries, start, &eff)
+	if err == nil && eff.mapChanged {
+		err = l.n.enterLevel(b)
+	}
 	if err == nil {
 		err = b.Commit()
 	}
@@ -224,7 +227,7 @@ func (f *effects) note(cmd *cfs.Command, reply *cfs.Reply) {
 	for i := range cmd.Ops {
 		switch op := &cmd.Ops[i]; op.Kind {
 		case cfs.OpSetNode, cfs.OpRemoveNode, cfs.OpSetReplica, cfs.OpSetDevice, cfs.OpSetGroups, cfs.OpFillDone, cfs.OpDropGroups, cfs.OpSetJob,
-			cfs.OpSetCA, cfs.OpUseToken, cfs.OpRevoke:
+			cfs.OpSetCA, cfs.OpUseToken, cfs.OpRevoke, cfs.OpSetLevel:
 			f.mapChanged = true
 		case cfs.OpOpenSession:
 			f.sessions = append(f.sessions, sessionChange{id: reply.Results[i].Session})

@@ -24,6 +24,9 @@ func (n *Node) Serve(ctx context.Context, r *wire.Request) (wire.Response, error
 		return wire.Response{}, n.unavailable(r.Op.String())
 	default:
 	}
+	if err := n.checkPeerLevel(r); err != nil {
+		return wire.Response{}, err
+	}
 	switch r.Op {
 	case wire.OpCommand:
 		return n.serveCommand(ctx, r)

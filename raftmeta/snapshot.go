@@ -299,6 +299,10 @@ func (n *Node) receiveLast(ctx context.Context, a *arrived, req *wirepb.Snapshot
 		err = a.check(m.GetSnapshot().GetMetadata())
 	}
 	if err == nil {
+		v := a.store.View()
+		err = errors.Join(n.enterLevel(v), v.Close())
+	}
+	if err == nil {
 		err = a.store.Flush()
 	}
 	if err == nil {

@@ -39,6 +39,8 @@ const (
 	// VerbConsumerAdd and VerbConsumerRemove register a consumer of the journal {Text: its name}; the leader.
 	VerbConsumerAdd
 	VerbConsumerRemove
+	// VerbUpgradeFinish raises the feature level if every server supports it; the leader.
+	VerbUpgradeFinish
 )
 
 // RecallKind is what a session is to give back, or to tell. The numbers are stable.

@@ -19,6 +19,9 @@ const (
 	MaxCredGroups = 65536
 )
 
+// upgradeHint ends the error for a command that only a newer server understands.
+const upgradeHint = `upgrade every server, then run "cfs admin upgrade finish"`
+
 // refusal collects the first thing that is wrong with a message.
 type refusal struct {
 	op  string
@@ -172,7 +175,7 @@ func CommandToPB(c *cfs.Command) *wirepb.Command {
 // left it out would make another state than one that does not. It shares the message's byte slices.
 func CommandFromPB(m *wirepb.Command) (*cfs.Command, error) {
 	r := refusal{op: "decode command"}
-	r.check(!hasUnknown(m.ProtoReflect()), "it has fields of a newer version")
+	r.check(!hasUnknown(m.ProtoReflect()), "it has fields of a newer version: "+upgradeHint)
 	r.check(len(m.GetOps()) <= MaxOps, "%d operations, at most %d", len(m.GetOps()), MaxOps)
 	r.check(len(m.GetGroups()) <= MaxCredGroups, "%d groups, at most %d", len(m.GetGroups()), MaxCredGroups)
 	rows := 0
@@ -211,7 +214,7 @@ func opToPB(o cfs.Op) *wirepb.Op {
 		Exclusive: o.Exclusive, Hold: o.Hold, KeepSize: o.KeepSize, Sess: uint64(o.Sess),
 		Groups: list(o.Groups, groupToPB), MapVersion: o.MapVersion,
 		Lease: o.Lease, AtNs: o.AtNS, Holds: list(o.Holds, func(s cfs.SessionID) uint64 { return uint64(s) }), Lock: lockToPB(o.Lock),
-		Index: o.Index, Ca: caToPB(&o.CA), Token: TokenToPB(&o.Token), Enrolled: enrolledToPB(o.Enrolled),
+		Index: o.Index, Ca: caToPB(&o.CA), Token: TokenToPB(&o.Token), Enrolled: enrolledToPB(o.Enrolled), Level: uint32(o.Level),
 	}
 	m.Name, m.NewName = nameToPB(o.Name), nameToPB(o.NewName)
 	if o.Node != (cfs.Node{}) {
@@ -245,10 +248,10 @@ func (r *refusal) operation(m *wirepb.Op) cfs.Op {
 		Exclusive: m.GetExclusive(), Hold: m.GetHold(), KeepSize: m.GetKeepSize(), Sess: cfs.SessionID(m.GetSess()),
 		Groups: list(m.GetGroups(), r.group), MapVersion: m.GetMapVersion(),
 		Lease: m.GetLease(), AtNS: m.GetAtNs(), Holds: list(m.GetHolds(), func(s uint64) cfs.SessionID { return cfs.SessionID(s) }), Lock: r.lock(m.GetLock()),
-		Index: m.GetIndex(), CA: r.ca(m.GetCa()), Token: r.token(m.GetToken()), Enrolled: r.enrolled(m.GetEnrolled()),
+		Index: m.GetIndex(), CA: r.ca(m.GetCa()), Token: r.token(m.GetToken()), Enrolled: r.enrolled(m.GetEnrolled()), Level: cfs.Level(m.GetLevel()),
 	}
 	o.Kind = cfs.OpKind(r.narrow8("operation kind", m.GetKind()))
-	r.check(o.Kind.Valid(), "operation kind %d", o.Kind)
+	r.check(o.Kind.Valid(), "operation kind %d is unknown: "+upgradeHint, o.Kind)
 	switch o.Kind {
 	case cfs.OpCreate:
 		// Without a name: what O_TMPFILE makes.

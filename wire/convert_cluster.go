@@ -88,7 +88,7 @@ func MapToPB(m *cfs.Map) *wirepb.Map {
 	return &wirepb.Map{
 		ClusterId: validUTF8(m.ClusterID), Version: m.Version,
 		Nodes: list(m.Nodes, NodeToPB), Devices: list(m.Devices, DeviceToPB), Groups: list(m.Groups, groupToPB),
-		Jobs: list(m.Jobs, jobToPB), TlsOff: m.TLSOff, Revoked: list(m.Revoked, nameToPB), Ca: nameToPB(m.CA),
+		Jobs: list(m.Jobs, jobToPB), TlsOff: m.TLSOff, Revoked: list(m.Revoked, nameToPB), Ca: nameToPB(m.CA), Level: uint32(m.Level),
 	}
 }
 
@@ -106,11 +106,14 @@ func (r *refusal) clusterMap(m *wirepb.Map) *cfs.Map {
 	r.check(len(m.GetNodes()) <= math.MaxUint16, "%d nodes", len(m.GetNodes()))
 	r.check(len(m.GetClusterId()) <= maxHelloName, "cluster id of %d bytes", len(m.GetClusterId()))
 	return &cfs.Map{
-		ClusterID: m.GetClusterId(), Version: m.GetVersion(),
+		ClusterID: m.GetClusterId(), Version: m.GetVersion(), Level: levelFromPB(m.GetLevel()),
 		Nodes: list(m.GetNodes(), r.node), Devices: list(m.GetDevices(), r.device), Groups: list(m.GetGroups(), r.group),
 		Jobs: list(m.GetJobs(), r.job), TLSOff: m.GetTlsOff(), CA: r.label("fingerprint", m.GetCa()), Revoked: list(m.GetRevoked(), func(b []byte) string { return r.label("key", b) }),
 	}
 }
+
+// levelFromPB decodes a feature level. Release 641886e sends none.
+func levelFromPB(level uint32) cfs.Level { return max(cfs.LevelBase, cfs.Level(level)) }
 
 func jobToPB(j cfs.Job) *wirepb.Job {
 	return &wirepb.Job{

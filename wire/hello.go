@@ -1,15 +1,18 @@
 package wire
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math"
 	"net"
+	"strings"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/version"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -36,6 +39,8 @@ type Identity struct {
 	ClusterID string // "" from a client that takes any cluster
 	NodeID    cfs.NodeID
 	Name      string // for logs: a host name or a mount point
+	// Levels is the range of feature levels to announce. The default is cfs.SupportedLevels.
+	Levels cfs.LevelRange
 }
 
 // Peer is the other side of a connection.
@@ -44,7 +49,9 @@ type Peer struct {
 	ClusterID string
 	Name      string
 	Addr      string
-	Features  uint64 // bits that both sides have
+	Features  uint64         // bits that both sides have
+	Version   string         // of the peer's build
+	Levels    cfs.LevelRange // feature levels that the peer supports
 
 	// Of the certificate, or of the process at the other end of a unix socket.
 	Role      cfs.Role
@@ -64,7 +71,9 @@ func (p *Peer) String() string {
 
 // helloToPB is id as a message; maxInFlight is 0 from a client.
 func helloToPB(id Identity, maxInFlight int) *wirepb.Hello {
+	levels := cmp.Or(id.Levels, cfs.SupportedLevels())
 	return &wirepb.Hello{
+		Version: version.String(), MinLevel: uint32(levels.Min), MaxLevel: uint32(levels.Max),
 		ClusterId: id.ClusterID, NodeId: uint32(id.NodeID), Features: features,
 		Name: validUTF8(id.Name[:min(len(id.Name), maxHelloName/2)]), MaxInFlight: uint32(maxInFlight),
 	}
@@ -82,6 +91,8 @@ func helloFromPB(body []byte, own Identity, addr string) (*Peer, error) {
 		return nil, cfs.Errorf(op, cfs.BadRequest, "node id %d", m.NodeId)
 	case len(m.ClusterId) > maxHelloName || len(m.Name) > maxHelloName:
 		return nil, cfs.Errorf(op, cfs.BadRequest, "name of more than %d bytes", maxHelloName)
+	case len(m.Version) > maxHelloName || strings.ContainsFunc(m.Version, func(r rune) bool { return r <= ' ' || r > '~' }):
+		return nil, cfs.Errorf(op, cfs.BadRequest, "invalid version: want at most %d printable ASCII characters", maxHelloName)
 	case m.ClusterId != "" && own.ClusterID != "" && m.ClusterId != own.ClusterID:
 		return nil, cfs.Errorf(op, cfs.WrongCluster, "it belongs to cluster %q, this side to %q", m.ClusterId, own.ClusterID)
 	case m.Features&requiredFeatures != requiredFeatures:
@@ -90,6 +101,7 @@ func helloFromPB(body []byte, own Identity, addr string) (*Peer, error) {
 	p := &Peer{
 		NodeID: cfs.NodeID(m.NodeId), ClusterID: m.ClusterId, Name: m.Name, Addr: addr,
 		Features: m.Features & features, maxInFlight: int(min(m.MaxInFlight, maxPending)),
+		Version: cmp.Or(m.Version, version.Release), Levels: cfs.LevelRange{Min: levelFromPB(m.MinLevel), Max: levelFromPB(m.MaxLevel)},
 	}
 	if p.maxInFlight == 0 {
 		p.maxInFlight = defaultInFlight

@@ -61,7 +61,7 @@ func adminCommand(p pace) *cobra.Command {
 		table       func(io.Writer, *statusDoc) error
 	}{
 		{"status", "the cluster at a glance", func(d *statusDoc) any { return d }, printStatus},
-		{"nodes", "the servers and their states", func(d *statusDoc) any { return map[string]any{"nodes": d.Nodes} }, printNodes},
+		{"nodes", "the servers and their states", func(d *statusDoc) any { return map[string]any{"nodes": d.Nodes, "feature_level": d.Level} }, printNodes},
 		{"devices", "the devices, their states and space", func(d *statusDoc) any { return map[string]any{"devices": d.Devices} }, printDevices},
 		{"groups", "the placement groups", func(d *statusDoc) any { return map[string]any{"groups": d.Groups} }, printGroups},
 	} {
@@ -75,7 +75,7 @@ func adminCommand(p pace) *cobra.Command {
 			return f.print(c, view.document(doc), func(w io.Writer) error { return view.table(w, doc) })
 		}))
 	}
-	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand())
+	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.upgradeCommand())
 	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand())
 	cmd.AddCommand(f.tokenCommand(), f.identityCommand(), f.revokeCommand(), f.enrolCommand())
 	return cmd

@@ -297,16 +297,29 @@ type inspection struct {
 	node  cfs.Node
 	reply *wirepb.InspectReply
 	err   error
+
+	version string
+	levels  cfs.LevelRange
 }
 
 // inspect asks all servers of their devices, in the order of the map.
 func (c *conn) inspect(ctx context.Context, s *state) []inspection {
 	out := make([]inspection, len(s.m.Nodes))
-	each(len(out), func(i int) {
-		out[i] = inspection{node: s.m.Nodes[i], reply: &wirepb.InspectReply{}}
-		out[i].err = c.ask(ctx, s.m.Nodes[i].Addr, wire.OpInspect, &wirepb.Empty{}, out[i].reply)
-	})
+	each(len(out), func(i int) { out[i] = c.inspectNode(ctx, s.m.Nodes[i]) })
 	return out
+}
+
+// inspectNode queries one server's devices, and takes its version from the connection's hello.
+func (c *conn) inspectNode(ctx context.Context, n cfs.Node) inspection {
+	ctx, cancel := context.WithTimeout(ctx, c.timeout)
+	defer cancel()
+	v := inspection{node: n, reply: &wirepb.InspectReply{}}
+	wc, err := c.pool.Conn(ctx, n.Addr)
+	if v.err = err; err == nil {
+		v.version, v.levels = wc.Peer().Version, wc.Peer().Levels
+		_, v.err = wc.Call(ctx, wire.OpInspect, &wirepb.Empty{}, nil, v.reply, nil)
+	}
+	return v
 }
 
 // each calls f with 0 to n-1, a bounded number of them at once.

@@ -52,6 +52,7 @@ func printStatus(w io.Writer, d *statusDoc) error {
 	}
 	t.Row("cluster", d.ClusterID)
 	t.Row("security", d.Security)
+	t.Row("feature level", d.Level)
 	t.Row("leader", fmt.Sprintf("%s, term %d", leader, d.Term))
 	t.Row("nodes", fmt.Sprintf("%d of %d up", nodesUp, len(d.Nodes)))
 	t.Row("devices", fmt.Sprintf("%d of %d up%s", devicesUp, len(d.Devices)-devicesOut-removed, out))
@@ -104,7 +105,7 @@ func bar(done, total uint64) string {
 }
 
 func printNodes(w io.Writer, d *statusDoc) error {
-	t := cli.NewTable(w, "NODE", "ADDRESS", "STATE", "ROLE", "DEVICES", "ANSWERS")
+	t := cli.NewTable(w, "NODE", "ADDRESS", "STATE", "ROLE", "DEVICES", "VERSION", "LEVELS", "ANSWERS")
 	for _, n := range d.Nodes {
 		role := "storage"
 		if n.Voter {
@@ -126,9 +127,14 @@ func printNodes(w io.Writer, d *statusDoc) error {
 		if n.Error != "" {
 			answers = "no: " + n.Error
 		}
-		t.Row(n.ID, n.Addr, n.State, role, devices, answers)
+		version, levels := n.versionCells()
+		t.Row(n.ID, n.Addr, n.State, role, devices, version, levels, answers)
 	}
-	return t.Flush()
+	if err := t.Flush(); err != nil {
+		return err
+	}
+	_, err := fmt.Fprintf(w, "\nThe cluster is at feature level %d.\n", d.Level)
+	return err
 }
 
 func printDevices(w io.Writer, d *statusDoc) error {

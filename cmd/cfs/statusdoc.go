@@ -30,6 +30,7 @@ type statusDoc struct {
 	Devices      []deviceDoc `json:"devices"`
 	Groups       []groupDoc  `json:"groups"`
 	Security     string      `json:"security"`
+	Level        cfs.Level   `json:"feature_level"`
 }
 
 // spaceDoc has what statfs(2) says, and what stands behind it.
@@ -53,6 +54,11 @@ type nodeDoc struct {
 	Learner bool       `json:"learner,omitempty"` // becomes a voter
 	Leader  bool       `json:"leader"`
 	Error   string     `json:"error,omitempty"` // why it did not say how its devices are
+
+	// These fields are absent if the server is unreachable.
+	Version  string    `json:"version,omitempty"`
+	MinLevel cfs.Level `json:"min_level,omitempty"`
+	MaxLevel cfs.Level `json:"max_level,omitempty"`
 }
 
 type deviceDoc struct {
@@ -157,23 +163,18 @@ func newStatusDoc(s *state, servers []inspection, now time.Time) *statusDoc {
 		AnsweredBy: cfs.NodeID(r.NodeId), Term: r.Term, CommitIndex: r.CommitIndex, AppliedIndex: r.AppliedIndex,
 		FirstIndex: r.FirstIndex, MapVersion: s.m.Version, Sessions: r.Sessions,
 		Space:    spaceDoc{Total: statfs.GetTotalBytes(), Free: statfs.GetFreeBytes(), Inodes: statfs.GetInodes()},
-		Security: securityOf(s.m),
-		Jobs:     []jobDoc{}, Nodes: []nodeDoc{}, Devices: []deviceDoc{}, Groups: []groupDoc{},
+		Security: securityOf(s.m), Level: s.m.Level,
+		Jobs: []jobDoc{}, Nodes: newNodeDocs(s, servers), Devices: []deviceDoc{}, Groups: []groupDoc{},
 	}
 	d.Space.Used = d.Space.Total - min(d.Space.Free, d.Space.Total)
-	errs := map[cfs.NodeID]string{}
 	own := map[cfs.DeviceID]*wirepb.DeviceInfo{}
 	for _, v := range servers {
 		if v.err != nil {
-			errs[v.node.ID] = cli.OneLine(v.err)
 			continue
 		}
 		for _, i := range v.reply.GetDevices() {
 			own[cfs.DeviceID(i.Id)] = i
 		}
-	}
-	for _, n := range sorted(s.m.Nodes, func(n *cfs.Node) cfs.NodeID { return n.ID }) {
-		d.Nodes = append(d.Nodes, nodeDoc{ID: n.ID, Addr: n.Addr, State: n.State.String(), Voter: n.Voter, Learner: n.Learner, Leader: n.ID == d.Leader, Error: errs[n.ID]})
 	}
 	for _, v := range sorted(s.m.Devices, func(v *cfs.Device) cfs.DeviceID { return v.ID }) {
 		d.addDevice(&v, s.job(v.ID), own[v.ID])
@@ -185,6 +186,27 @@ func newStatusDoc(s *state, servers []inspection, now time.Time) *statusDoc {
 		d.Jobs = append(d.Jobs, newJobDoc(&j, now, 0))
 	}
 	return d
+}
+
+// newNodeDocs describes the servers in the map, ordered by ID.
+func newNodeDocs(s *state, servers []inspection) []nodeDoc {
+	byID := map[cfs.NodeID]inspection{}
+	for _, v := range servers {
+		byID[v.node.ID] = v
+	}
+	docs := []nodeDoc{}
+	for _, n := range sorted(s.m.Nodes, func(n *cfs.Node) cfs.NodeID { return n.ID }) {
+		v := byID[n.ID]
+		doc := nodeDoc{
+			ID: n.ID, Addr: n.Addr, State: n.State.String(), Voter: n.Voter, Learner: n.Learner, Leader: n.ID == cfs.NodeID(s.reply.LeaderId),
+			Version: v.version, MinLevel: v.levels.Min, MaxLevel: v.levels.Max,
+		}
+		if v.err != nil {
+			doc.Error = cli.OneLine(v.err)
+		}
+		docs = append(docs, doc)
+	}
+	return docs
 }
 
 func (d *statusDoc) addDevice(v *cfs.Device, j *cfs.Job, own *wirepb.DeviceInfo) {

@@ -3,6 +3,7 @@ package scrape
 import (
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net"
 	"net/http"
@@ -12,6 +13,8 @@ import (
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/version"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -26,7 +29,7 @@ type Server struct {
 
 // Serve answers on ln, which it closes, until stop is called.
 func (s Server) Serve(ln net.Listener) (stop func()) {
-	s.Registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	s.Registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo())
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(s.Registry, promhttp.HandlerOpts{Registry: s.Registry}))
 	if s.Healthy != nil {
@@ -54,6 +57,15 @@ func (s Server) Serve(ln net.Listener) (stop func()) {
 		_ = srv.Close()
 		done.Wait()
 	}
+}
+
+// buildInfo returns a constant gauge whose labels identify the running build.
+func buildInfo() prometheus.Collector {
+	levels := cfs.SupportedLevels()
+	return prometheus.NewGaugeFunc(prometheus.GaugeOpts{
+		Name: "claudefs_build_info", Help: "Always 1. The labels give the version and the supported feature levels.",
+		ConstLabels: prometheus.Labels{"version": version.String(), "min_level": fmt.Sprint(levels.Min), "max_level": fmt.Sprint(levels.Max)},
+	}, func() float64 { return 1 })
 }
 
 // judged answers whoever is not trusted with the reason alone.

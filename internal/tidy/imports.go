@@ -32,13 +32,13 @@ var importTable = []row{
 
 	{"client", []string{"wire", "wire/wirepb", "ec", "iopath", "pki", "internal/boottime", "internal/optrace", "cfs"}, "a client speaks wire: it never reaches into a service"},
 	{"store", []string{"wire", "wire/wirepb", "nvme", "iopath", "ec", "internal/optrace", "cfs"}, "services never import each other: node joins them"},
-	{"raftmeta", []string{"raftmeta/...", "wire", "wire/wirepb", "pki", "internal/boottime", "internal/durable", "internal/optrace", "internal/planted", "internal/top", "cfs"}, "services never import each other: node joins them"},
+	{"raftmeta", []string{"raftmeta/...", "wire", "wire/wirepb", "pki", "internal/boottime", "internal/durable", "internal/optrace", "internal/planted", "internal/top", "internal/upgrade", "internal/version", "cfs"}, "services never import each other: node joins them"},
 	{"raftmeta/kv", []string{"raftmeta/fsm", "internal/durable", "cfs"}, "a KV implements what the machine asks for"},
 	{"raftmeta/wal", []string{"internal/durable", "cfs"}, "the log carries bytes and knows no commands"},
 	{"raftmeta/lease", []string{"cfs"}, "the table is pure: a transcript says all that it does"},
 	{"raftmeta/fsm", []string{"cfs"}, "the machine is pure: every replica and every replay computes the same state"},
 
-	{"wire", []string{"wire/wirepb", "internal/optrace", "internal/planted", "cfs"}, "a mechanism: frames and connections, not what they are for"},
+	{"wire", []string{"wire/wirepb", "internal/optrace", "internal/planted", "internal/version", "cfs"}, "a mechanism: frames and connections, not what they are for"},
 	{"wire/wirepb", nil, "generated messages are a leaf"},
 	{"ec", []string{"cfs"}, "pure arithmetic"},
 	{"pki", []string{"internal/durable", "cfs"}, "keys and certificates: it knows no connections"},
@@ -48,7 +48,8 @@ var importTable = []row{
 	{"cfs", nil, "the vocabulary is a leaf: everybody imports it"},
 	{"internal", nil, "internal packages are leaves"},
 	{"internal/rawdisk", []string{"cfs"}, "what the demo and perf both measure a disk with"},
-	{"internal/scrape", []string{"wire", "pki", "cfs"}, "the metrics port, which servers and mounts have, and the demo and perf read"},
+	{"internal/upgrade", []string{"cfs"}, "the leader and cfs admin judge an upgrade by the same rule"},
+	{"internal/scrape", []string{"wire", "pki", "internal/version", "cfs"}, "the metrics port, which servers and mounts have, and the demo and perf read"},
 }
 
 // pureDirs may not import internal/invariants either: they are leaves, or

@@ -46,6 +46,7 @@ const (
 	markFeedNext    = "feed-next"    // position of the next feed row
 	markInline      = "inline-bytes" // bytes in inline extents
 	markInodes      = "inodes"       // inodes in the namespace
+	markLevel       = "level"        // feature level; absent at cfs.LevelBase
 	markLocks       = "locks"        // locks that have rows
 	markMapVersion  = "map-version"  // index of the last change of the map
 	markNextIno     = "next-ino"     // counter part of the next inode

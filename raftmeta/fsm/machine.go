@@ -227,6 +227,7 @@ var carriers = [...]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpUseToken:      func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return t.useToken(&op.Token, op.Enrolled) },
 	cfs.OpGrantInos:     (*tx).grantInos,
 	cfs.OpAcquire:       (*tx).acquire,
+	cfs.OpSetLevel:      (*tx).setLevel,
 	cfs.OpRevoke:        func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return t.revoke(op.Name) },
 }
 

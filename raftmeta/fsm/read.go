@@ -347,7 +347,7 @@ func (t *tx) usage() (out []cfs.GroupUsage) {
 // ReadMap is the cluster's layout.
 func ReadMap(r Reader) (*cfs.Map, error) {
 	t := &tx{kv: r}
-	m := &cfs.Map{Version: t.mark(markMapVersion)}
+	m := &cfs.Map{Version: t.mark(markMapVersion), Level: t.level()}
 	if v, ok := t.get(markKey(markCluster)); ok {
 		m.ClusterID = string(v)
 	}

@@ -32,6 +32,9 @@ type Hello struct {
 	Features      uint64                 `protobuf:"varint,3,opt,name=features,proto3" json:"features,omitempty"`                            // bits that the sender understands
 	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                                     // what the sender calls itself in logs
 	MaxInFlight   uint32                 `protobuf:"varint,5,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"` // from a server: requests that it takes at once on this connection
+	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                               // of the sender's build; empty from release 641886e
+	MinLevel      uint32                 `protobuf:"varint,7,opt,name=min_level,json=minLevel,proto3" json:"min_level,omitempty"`            // feature levels that the sender supports; 0 means 1
+	MaxLevel      uint32                 `protobuf:"varint,8,opt,name=max_level,json=maxLevel,proto3" json:"max_level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -97,6 +100,27 @@ func (x *Hello) GetName() string {
 func (x *Hello) GetMaxInFlight() uint32 {
 	if x != nil {
 		return x.MaxInFlight
+	}
+	return 0
+}
+
+func (x *Hello) GetVersion() string {
+	if x != nil {
+		return x.Version
+	}
+	return ""
+}
+
+func (x *Hello) GetMinLevel() uint32 {
+	if x != nil {
+		return x.MinLevel
+	}
+	return 0
+}
+
+func (x *Hello) GetMaxLevel() uint32 {
+	if x != nil {
+		return x.MaxLevel
 	}
 	return 0
 }
@@ -554,6 +578,7 @@ type Op struct {
 	Token         *Token                 `protobuf:"bytes,28,opt,name=token,proto3" json:"token,omitempty"`
 	Enrolled      *Enrolled              `protobuf:"bytes,29,opt,name=enrolled,proto3" json:"enrolled,omitempty"`
 	AtNs          int64                  `protobuf:"fixed64,30,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"`
+	Level         uint32                 `protobuf:"varint,31,opt,name=level,proto3" json:"level,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -794,6 +819,13 @@ func (x *Op) GetEnrolled() *Enrolled {
 func (x *Op) GetAtNs() int64 {
 	if x != nil {
 		return x.AtNs
+	}
+	return 0
+}
+
+func (x *Op) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
 	}
 	return 0
 }
@@ -3515,6 +3547,7 @@ type Map struct {
 	TlsOff        bool                   `protobuf:"varint,7,opt,name=tls_off,json=tlsOff,proto3" json:"tls_off,omitempty"`
 	Revoked       [][]byte               `protobuf:"bytes,8,rep,name=revoked,proto3" json:"revoked,omitempty"`
 	Ca            []byte                 `protobuf:"bytes,9,opt,name=ca,proto3" json:"ca,omitempty"`
+	Level         uint32                 `protobuf:"varint,10,opt,name=level,proto3" json:"level,omitempty"` // feature level; 0 means 1
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3610,6 +3643,13 @@ func (x *Map) GetCa() []byte {
 		return x.Ca
 	}
 	return nil
+}
+
+func (x *Map) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 type Job struct {
@@ -4298,6 +4338,7 @@ type AdminReply struct {
 	Device        uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"` // that was added
 	Text          string                 `protobuf:"bytes,2,opt,name=text,proto3" json:"text,omitempty"`      // what was done, for people
 	Token         string                 `protobuf:"bytes,3,opt,name=token,proto3" json:"token,omitempty"`    // that was made: it is shown this once
+	Level         uint32                 `protobuf:"varint,4,opt,name=level,proto3" json:"level,omitempty"`   // feature level of the cluster, in a reply from the leader's control loop
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4351,6 +4392,13 @@ func (x *AdminReply) GetToken() string {
 		return x.Token
 	}
 	return ""
+}
+
+func (x *AdminReply) GetLevel() uint32 {
+	if x != nil {
+		return x.Level
+	}
+	return 0
 }
 
 // TopReply is what the server that is asked has done since it started.
@@ -5907,14 +5955,17 @@ var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
-	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\x93\x01\n" +
+	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\xe7\x01\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
 	"\anode_id\x18\x02 \x01(\rR\x06nodeId\x12\x1a\n" +
 	"\bfeatures\x18\x03 \x01(\x04R\bfeatures\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\"\n" +
-	"\rmax_in_flight\x18\x05 \x01(\rR\vmaxInFlight\"W\n" +
+	"\rmax_in_flight\x18\x05 \x01(\rR\vmaxInFlight\x12\x18\n" +
+	"\aversion\x18\x06 \x01(\tR\aversion\x12\x1b\n" +
+	"\tmin_level\x18\a \x01(\rR\bminLevel\x12\x1b\n" +
+	"\tmax_level\x18\b \x01(\rR\bmaxLevel\"W\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
@@ -5952,7 +6003,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"stripe_len\x18\t \x01(\rR\tstripeLen\"/\n" +
 	"\aPGEpoch\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xae\a\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xc4\a\n" +
 	"\x02Op\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -5985,7 +6036,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02ca\x18\x1b \x01(\v2\x11.claudefs.wire.CAR\x02ca\x12*\n" +
 	"\x05token\x18\x1c \x01(\v2\x14.claudefs.wire.TokenR\x05token\x123\n" +
 	"\benrolled\x18\x1d \x01(\v2\x17.claudefs.wire.EnrolledR\benrolled\x12\x13\n" +
-	"\x05at_ns\x18\x1e \x01(\x10R\x04atNs\"\xe3\x01\n" +
+	"\x05at_ns\x18\x1e \x01(\x10R\x04atNs\x12\x14\n" +
+	"\x05level\x18\x1f \x01(\rR\x05level\"\xe3\x01\n" +
 	"\aCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x1b\n" +
@@ -6229,7 +6281,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x01m\x18\x03 \x01(\rR\x01m\x12)\n" +
 	"\x05slots\x18\x04 \x03(\v2\x13.claudefs.wire.SlotR\x05slots\x12\x14\n" +
 	"\x05epoch\x18\x05 \x01(\rR\x05epoch\x12\x1a\n" +
-	"\bwritable\x18\x06 \x01(\bR\bwritable\"\xb0\x02\n" +
+	"\bwritable\x18\x06 \x01(\bR\bwritable\"\xc6\x02\n" +
 	"\x03Map\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -6240,7 +6292,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04jobs\x18\x06 \x03(\v2\x12.claudefs.wire.JobR\x04jobs\x12\x17\n" +
 	"\atls_off\x18\a \x01(\bR\x06tlsOff\x12\x18\n" +
 	"\arevoked\x18\b \x03(\fR\arevoked\x12\x0e\n" +
-	"\x02ca\x18\t \x01(\fR\x02ca\"\xe4\x01\n" +
+	"\x02ca\x18\t \x01(\fR\x02ca\x12\x14\n" +
+	"\x05level\x18\n" +
+	" \x01(\rR\x05level\"\xe4\x01\n" +
 	"\x03Job\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x14\n" +
@@ -6318,12 +6372,13 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06ttl_ms\x18\t \x01(\x04R\x05ttlMs\x12\x12\n" +
 	"\x04text\x18\n" +
 	" \x01(\tR\x04text\x12\x18\n" +
-	"\asession\x18\v \x01(\x04R\asession\"N\n" +
+	"\asession\x18\v \x01(\x04R\asession\"d\n" +
 	"\n" +
 	"AdminReply\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
 	"\x04text\x18\x02 \x01(\tR\x04text\x12\x14\n" +
-	"\x05token\x18\x03 \x01(\tR\x05token\"\xdd\x01\n" +
+	"\x05token\x18\x03 \x01(\tR\x05token\x12\x14\n" +
+	"\x05level\x18\x04 \x01(\rR\x05level\"\xdd\x01\n" +
 	"\bTopReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\rR\x06nodeId\x12\x16\n" +
 	"\x06leader\x18\x02 \x01(\bR\x06leader\x12\x1b\n" +

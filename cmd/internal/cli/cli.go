@@ -62,6 +62,7 @@ func PauseBySignal(ctx context.Context, pause func(bool)) {
 func Run(ctx context.Context, root *cobra.Command, stderr io.Writer) int {
 	root.SilenceErrors, root.SilenceUsage, root.DisableSuggestions = true, true, true
 	root.CompletionOptions.DisableDefaultCmd = true
+	addVersion(root)
 	started := false
 	prepare(root, &started)
 	cmd, err := root.ExecuteContextC(ctx)

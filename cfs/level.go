@@ -1,0 +1,46 @@
+package cfs
+
+import "fmt"
+
+// Level is a feature level: the version of a cluster's stored and replicated state.
+//
+// A cluster stays at its level until an administrator raises it, so servers can be upgraded one
+// at a time and rolled back. Every change to a stored format, to the fields of a command or to the
+// result of applying one needs a new level, and must not take effect below it.
+type Level uint32
+
+// The feature levels. docs/format/levels.md describes each one.
+const (
+	// LevelBase is the level of release 641886e, which does not store or report a level.
+	LevelBase Level = iota + 1
+	// LevelStored records the level in the replicated state and in each data directory.
+	LevelStored
+
+	// MaxLevel is the highest level that this build supports.
+	MaxLevel = LevelStored
+)
+
+// LevelRange is the range of feature levels that a build supports, both ends included.
+type LevelRange struct{ Min, Max Level }
+
+// SupportedLevels returns the range of this build.
+func SupportedLevels() LevelRange { return LevelRange{LevelBase, MaxLevel} }
+
+// Contains reports whether l is in the range.
+func (r LevelRange) Contains(l Level) bool { return r.Min <= l && l <= r.Max }
+
+// String returns the range as "1-2", or as "1" if it has one level.
+func (r LevelRange) String() string {
+	if r.Min == r.Max {
+		return fmt.Sprint(r.Min)
+	}
+	return fmt.Sprintf("%d-%d", r.Min, r.Max)
+}
+
+// CheckSupported returns an Unsupported error if this build cannot run at level l.
+func (l Level) CheckSupported() error {
+	if r := SupportedLevels(); !r.Contains(l) {
+		return Errorf("", Unsupported, "the cluster is at feature level %d, but this server supports %s: install a newer version", l, r)
+	}
+	return nil
+}

@@ -1,0 +1,134 @@
+package raftmeta
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/upgrade"
+	"github.com/claudefs/claudefs/internal/version"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// surveyTimeout bounds the wait for the servers' versions. The leader's control loop is blocked
+// meanwhile.
+const surveyTimeout = time.Second
+
+// checkLevel rejects a command that has an operation above the cluster's feature level. The level
+// never falls, so a command that passes is still valid when it is applied.
+func checkLevel(c *cfs.Command, level cfs.Level) error {
+	for i := range c.Ops {
+		op := &c.Ops[i]
+		if op.Kind == cfs.OpSetLevel {
+			level = max(level, op.Level)
+		}
+		if need := op.Kind.MinLevel(); need > level {
+			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
+				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)
+		}
+	}
+	return nil
+}
+
+// checkPeerLevel rejects a server that does not support the cluster's level. Clients of any version
+// are accepted. Every replica checks, because a starting server exits only if all voters deny it.
+func (n *Node) checkPeerLevel(r *wire.Request) error {
+	p := r.Peer
+	if p == nil || p.NodeID == 0 {
+		return nil
+	}
+	if level := n.Map().Level; !p.Levels.Contains(level) {
+		return cfs.Errorf(r.Op.String(), cfs.Denied,
+			"the cluster is at feature level %d, but node %d runs version %s, which supports %s: install a newer version", level, p.NodeID, p.Version, p.Levels)
+	}
+	return nil
+}
+
+// enterLevel must succeed before the replica stores or changes the state in r. It rejects a level
+// that this build does not support, and passes any other to Config.OnLevel.
+func (n *Node) enterLevel(r fsm.Reader) error {
+	level, err := fsm.ReadLevel(r)
+	if err == nil {
+		err = level.CheckSupported()
+	}
+	if err == nil && n.cfg.OnLevel != nil {
+		err = n.cfg.OnLevel(level)
+	}
+	return err
+}
+
+// survey asks every member and every node in the map for its version. The result is ordered by ID.
+func (n *Node) survey(ctx context.Context) []upgrade.Server {
+	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
+	defer cancel()
+	addrs := maps.Clone(n.roster.Load().addrs)
+	for _, node := range n.Map().Nodes {
+		addrs[node.ID] = node.Addr
+	}
+	delete(addrs, n.cfg.NodeID)
+	servers := make([]upgrade.Server, len(addrs)+1)
+	servers[0] = upgrade.Server{ID: n.cfg.NodeID, Version: version.String(), Levels: cfs.SupportedLevels()}
+	var wg sync.WaitGroup
+	for i, id := range slices.Collect(maps.Keys(addrs)) {
+		wg.Go(func() { servers[i+1] = n.askVersion(ctx, id, addrs[id]) })
+	}
+	wg.Wait()
+	slices.SortFunc(servers, func(a, b upgrade.Server) int { return cmp.Compare(a.ID, b.ID) })
+	return servers
+}
+
+// askVersion returns the version from a server's hello. The ping proves that the connection still
+// leads to the process that sent the hello.
+func (n *Node) askVersion(ctx context.Context, id cfs.NodeID, addr string) upgrade.Server {
+	conn, err := n.cfg.Pool.Conn(ctx, addr)
+	if err == nil {
+		_, err = conn.Call(ctx, wire.OpPing, &wirepb.Empty{}, nil, nil, nil)
+	}
+	if err == nil && conn.Peer().NodeID != id {
+		err = cfs.Errorf("ping "+addr, cfs.Conflict, "node %d listens there", conn.Peer().NodeID)
+	}
+	if err != nil {
+		return upgrade.Server{ID: id, Err: err}
+	}
+	return upgrade.Server{ID: id, Version: conn.Peer().Version, Levels: conn.Peer().Levels}
+}
+
+// initialLevel returns the operation that moves a new cluster to the highest level of its running
+// seeds, or nil if there is none above the current one. The level goes through the log, not into
+// the bootstrap state, because seeds bootstrap independently and may run different versions.
+func (d *duties) initialLevel(ctx context.Context) []cfs.Op {
+	level := cfs.MaxLevel
+	for _, s := range d.n.survey(ctx) {
+		if s.Err == nil {
+			level = min(level, s.Levels.Max)
+		}
+	}
+	if level <= d.n.Map().Level {
+		return nil
+	}
+	return []cfs.Op{{Kind: cfs.OpSetLevel, Level: level}}
+}
+
+// finishUpgrade raises the feature level if every server supports the new one.
+func (d *duties) finishUpgrade(ctx context.Context) (string, error) {
+	current := d.n.Map().Level
+	target, blockers := upgrade.Plan(current, d.n.survey(ctx))
+	switch {
+	case len(blockers) > 0:
+		return "", cfs.Errorf("", cfs.Busy, "cannot raise the feature level from %d to %d: %s", current, target, strings.Join(blockers, "; "))
+	case target == current:
+		return fmt.Sprintf("the cluster is already at feature level %d", current), nil
+	}
+	if err := d.propose(ctx, cfs.Op{Kind: cfs.OpSetLevel, Level: target}); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("raised the feature level from %d to %d", current, target), nil
+}
