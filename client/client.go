@@ -57,6 +57,9 @@ type Config struct {
 	// Strict has everything committed before Write returns that is written to an inode which this client does not own, so that
 	// others see it at once whether they have it open or not.
 	Strict bool
+	// NoHedge disables hedged reads, so that the number of requests does not depend on latency.
+	// A fetch that fails or times out is still reconstructed from other shards.
+	NoHedge bool
 	// Traces keeps where the time of operations goes, whose contexts have one (optrace.With); the servers that took part are told of
 	// the slow ones. nil: nothing does.
 	Traces *optrace.Recorder

@@ -221,6 +221,9 @@ func (c *Client) fetchHedged(ctx context.Context, j *shardRead, certain bool) er
 	if c.slow.losses(device) >= hedgeAtOnce {
 		after = 0
 	}
+	if c.cfg.NoHedge {
+		after = getAttempt
+	}
 	h := c.watch(ctx, j, cancel, after)
 	err := c.fetchFrom(attempt, device, j.x.Stripe, &j.part, certain && !slot.Filling)
 	if err == nil {

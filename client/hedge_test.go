@@ -44,6 +44,24 @@ func (b *bed) askedOf(n *storage) (total int) {
 	return total
 }
 
+// TestNoHedge checks that a client with NoHedge waits for a slow node.
+func TestNoHedge(t *testing.T) {
+	b := newBed(t, 3)
+	data := randomBytes(1, 8<<20)
+	slow := b.node(b.dataShards(put(t, b.mount(t), "f", data))[0].dev)
+	c := b.mount(t, func(cfg *Config) { cfg.NoHedge = true })
+	f := open(t, c, "f", unix.O_RDONLY)
+	c.hedgeAfter(hedgeMin)
+	slow.late.Store(int64(20 * time.Millisecond))
+	p := make([]byte, 4096)
+	_, err := f.Read(t.Context(), p, 0)
+	must(t, err)
+	same(t, "the first block", p, data[:len(p)])
+	if hedges, asked := c.Stats().Hedges(), b.askedOf(slow); hedges != 0 || asked != 1 {
+		t.Errorf("%d hedges and %d requests to the slow node, want 0 and 1", hedges, asked)
+	}
+}
+
 // TestHedgeWins: a node answers long after others could; reads do not wait for it, and
 // what it sends late goes nowhere.
 func TestHedgeWins(t *testing.T) {
