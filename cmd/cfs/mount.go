@@ -40,6 +40,8 @@ const (
 	newestOps = 4096
 	// maxSpareProcs bounds what GOMAXPROCS is raised by: the collector takes a quarter of all.
 	maxSpareProcs = 8
+	// noHedgeEnv disables hedged reads if it is not empty. cfs-perf sets it to count requests.
+	noHedgeEnv = "CLAUDEFS_NO_HEDGE"
 	// strict is a value of --coherence, and closeToOpen the other one.
 	strict      = "strict"
 	closeToOpen = "close-to-open"
@@ -313,7 +315,7 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 	go cli.PauseBySignal(ctx, traces.Pause)
 	cl, err := client.New(connect, client.Config{
 		Servers: f.servers, ClusterID: f.clusterID, Name: pki.ThisMachine() + ":" + point, CacheTTL: f.cacheTTL, MemoryBytes: writtenBytes(), ReadBytes: int64(f.readMemory),
-		NoAtime: f.options.NoAtime || f.options.ReadOnly, WriteBehind: !f.syncNames, Strict: f.options.Strict,
+		NoAtime: f.options.NoAtime || f.options.ReadOnly, WriteBehind: !f.syncNames, Strict: f.options.Strict, NoHedge: os.Getenv(noHedgeEnv) != "",
 		Logger: log.With("part", "client"), WireMetrics: wire.NewMetrics(reg), TLS: tlsOf(f.store), Traces: traces,
 	})
 	if err != nil {
