@@ -31,7 +31,7 @@ type Server struct {
 func (s Server) Serve(ln net.Listener) (stop func()) {
 	s.Registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo())
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(s.Registry, promhttp.HandlerOpts{Registry: s.Registry}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{allocations(), s.Registry}, promhttp.HandlerOpts{Registry: s.Registry}))
 	if s.Healthy != nil {
 		mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
 			if err := s.Healthy(); err != nil {
