@@ -48,6 +48,7 @@ var benchTable = map[string]benchKind{
 	"fuse":    {func() benchPlan { return &FuseConfig{} }, "fuse", false, true},
 	"optrace": {func() benchPlan { return &OptraceConfig{} }, "optrace", false, true},
 	"meta":    {func() benchPlan { return &MetaConfig{} }, "", true, true},
+	"counts":  {func() benchPlan { return &countsConfig{} }, "", false, true},
 }
 
 func benchNames() []string { return sortedKeys(benchTable) }
@@ -159,6 +160,15 @@ func (c *MetaConfig) run(ctx context.Context, g *gateRun, _ *TargetFile, times i
 	return BenchMeta(ctx, cfg)
 }
 
+func (c *countsConfig) valid(int64) error { return checkRounds(c.Rounds) }
+
+func (c *countsConfig) run(ctx context.Context, g *gateRun, _ *TargetFile, times int) (*Report, error) {
+	cfg := *c
+	cfg.Rounds, cfg.progress = c.Rounds*times, g.progress
+	cfg.cfs, cfg.dir = g.cfg.Cfs, g.dir
+	return benchCounts(ctx, cfg)
+}
+
 // GateConfig says what a gate runs.
 type GateConfig struct {
 	Name  string // of the profile, for the report
@@ -188,10 +198,11 @@ type GateReport struct {
 	Notes    []string  `json:"notes,omitempty"`
 }
 
-// Missed are the names of the hard targets that were missed, and of all whose bench failed.
+// Missed returns the names of the limits and hard targets that were missed, and of all targets
+// whose bench failed.
 func (r *GateReport) Missed() []string {
 	return r.names(func(v *Verdict) bool {
-		return !v.Unmeasurable && (v.Failed != "" || v.missed() && v.Kind == KindHard)
+		return !v.Unmeasurable && (v.Failed != "" || v.fails())
 	})
 }
 
@@ -266,8 +277,8 @@ func RunGate(ctx context.Context, cfg GateConfig) (rep *GateReport, err error) {
 }
 
 // attempt runs a file's bench until its hard targets are met, at most maxAttempts
-// times; of each target the best attempt counts. With an error, the verdicts say
-// what there was until then.
+// times; of each target the best attempt counts. A limit causes no retry and must hold in every
+// attempt. With an error, the verdicts say what there was until then.
 func attempt(f *TargetFile, baseline Baseline, run func(times int) (*Report, error)) (verdicts []Verdict, reports []*Report, err error) {
 	for _, t := range f.Targets {
 		verdicts = append(verdicts, Verdict{Target: t, File: f.Path, Bench: f.Bench})

@@ -233,11 +233,12 @@ func TestAttempts(t *testing.T) {
 		attempts int
 		measured float64
 		met      bool
+		text     string
 	}{
-		{[]float64{10}, 1, 10, true},
-		{[]float64{9, 11}, 2, 11, true},
-		{[]float64{9, 8, 7}, 3, 9, false},
-		{[]float64{1, 2, 30}, 3, 30, true},
+		{[]float64{10}, 1, 10, true, "met"},
+		{[]float64{9, 11}, 2, 11, true, "met in 1 of 2 attempts"},
+		{[]float64{9, 8, 7}, 3, 9, false, "MISSED"},
+		{[]float64{1, 2, 30}, 3, 30, true, "met in 1 of 3 attempts"},
 	} {
 		var times []int
 		verdicts, reports, err := attempt(f, nil, func(n int) (*Report, error) {
@@ -262,7 +263,7 @@ func TestAttempts(t *testing.T) {
 		if missed := rep.Missed(); c.met == slices.Contains(missed, "rate") || slices.Contains(missed, "latency") {
 			t.Errorf("%v: missed %v", c.rates, missed)
 		}
-		if table := rep.Table(); table[1][3] != map[bool]string{true: "met", false: "MISSED"}[c.met] || !strings.HasPrefix(table[2][3], "missed") {
+		if table := rep.Table(); table[1][3] != c.text || !strings.HasPrefix(table[2][3], "missed") {
 			t.Errorf("%v: %q", c.rates, table)
 		}
 	}

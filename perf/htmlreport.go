@@ -117,7 +117,7 @@ func (v *Verdict) page() pageTarget {
 	switch {
 	case v.Failed != "":
 		t.Class, t.Measured = "missed", "-"
-	case v.missed() && v.Kind == KindHard:
+	case v.fails():
 		t.Class = "missed"
 	case v.missed():
 		t.Class = "told"

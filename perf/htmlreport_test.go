@@ -25,7 +25,7 @@ func TestWriteHTML(t *testing.T) {
 	if err := rep.WriteHTML(&page); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"all met", "latency &lt;b&gt;of", "op=call/depth=4/engine=wire", "as their callers saw them", "<rect"} {
+	for _, want := range []string{"none failed", "latency &lt;b&gt;of", "op=call/depth=4/engine=wire", "as their callers saw them", "<rect"} {
 		if !strings.Contains(page.String(), want) {
 			t.Errorf("no %q in the page", want)
 		}

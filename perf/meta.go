@@ -165,7 +165,7 @@ func (b *metaBench) close() error {
 func (b *metaBench) run(ctx context.Context) error {
 	b.cfg.Progress.say("starting %d servers", voters)
 	var err error
-	if b.cluster, err = newVoters(b.cfg.Cfs, filepath.Join(b.dir, "empty")); err != nil {
+	if b.cluster, err = newVoters(b.cfg.Cfs, filepath.Join(b.dir, "empty"), 1); err != nil {
 		return err
 	}
 	if b.tracer, err = traceSyncs(b.cfg.Cfs); err != nil {

@@ -68,7 +68,7 @@ func (b *metaBench) load(ctx context.Context) (err error) {
 	if b.cfg.Load == nil {
 		return cfs.Errorf("load a namespace", cfs.Usage, "nobody to do it")
 	}
-	if b.bulk, err = newVoters(b.cfg.Cfs, filepath.Join(b.dir, "loaded")); err != nil {
+	if b.bulk, err = newVoters(b.cfg.Cfs, filepath.Join(b.dir, "loaded"), 1); err != nil {
 		return err
 	}
 	if err := errors.Join(b.bulk.startAll(ctx), b.bulk.stop()); err != nil {

@@ -22,7 +22,7 @@ func (b *metaBench) tlsTurns(ctx context.Context) ([]turn, error) {
 			return nil, err
 		}
 	}
-	set, err := newVoters(b.cfg.Cfs, filepath.Join(b.dir, "tls"))
+	set, err := newVoters(b.cfg.Cfs, filepath.Join(b.dir, "tls"), 1)
 	if err != nil {
 		return nil, err
 	}

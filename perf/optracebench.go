@@ -1,14 +1,11 @@
 package perf
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
@@ -47,7 +44,7 @@ func BenchOptrace(ctx context.Context, cfg OptraceConfig) (rep *Report, err erro
 	if err != nil {
 		return nil, cfs.E("make a directory on the disk", cfs.KindOf(err), err)
 	}
-	m := &tracedMount{point: filepath.Join(dir, "mount")}
+	m := &tracedMount{childMount: childMount{point: filepath.Join(dir, "mount")}}
 	defer func() {
 		cerr := m.close()
 		if cerr == nil { // what is still mounted is not to be removed
@@ -129,63 +126,25 @@ func (m *tracedMount) signal(ctx context.Context, s syscall.Signal) error {
 
 // tracedMount is a mount and its servers, all of them children of this process.
 type tracedMount struct {
-	point   string
+	childMount
 	servers *voterSet
-	daemon  *exec.Cmd
-	said    bytes.Buffer
-	ended   chan struct{} // closed when the daemon has been waited for
-	made    int           // names
+	made    int // names
 }
 
 func (m *tracedMount) open(ctx context.Context, program, dir string) error {
 	var err error
-	if m.servers, err = newVoters(program, dir); err != nil {
+	if m.servers, err = newVoters(program, dir, 1); err != nil {
 		return err
 	}
 	if err := m.servers.startAll(ctx); err != nil {
 		return err
 	}
-	if err := os.Mkdir(m.point, 0o755); err != nil {
-		return cfs.E("make a mount point", cfs.KindOf(err), err)
-	}
-	cmd := exec.Command(program, "mount", m.point, "--foreground", "--server", strings.Join(m.servers.addrs, ","), "--tls", "off",
-		"--cache-ttl", "0s", "--log-level", "warn")
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	cmd.Stdout, cmd.Stderr = &m.said, &m.said
-	if err := cmd.Start(); err != nil {
-		return cfs.E("mount", cfs.KindOf(err), err)
-	}
-	m.daemon, m.ended = cmd, make(chan struct{})
-	go func() {
-		// How it ended, close tells.
-		_ = cmd.Wait()
-		close(m.ended)
-	}()
-	return poll(ctx, "mount "+m.point, stateTimeout, m.mounted)
-}
-
-// mounted reports whether the mount is there: on another file system than the directory above it.
-func (m *tracedMount) mounted() (bool, error) {
-	var here, above unix.Stat_t
-	err := errors.Join(unix.Stat(m.point, &here), unix.Stat(filepath.Dir(m.point), &above))
-	return here.Dev != above.Dev, err
+	return m.mount(ctx, m.servers, nil, "--cache-ttl", "0s")
 }
 
 // close unmounts and ends the servers, in this order: what was written goes to them.
 func (m *tracedMount) close() error {
-	var err error
-	if m.daemon != nil {
-		// One that has ended by itself is told below.
-		_ = m.daemon.Process.Signal(unix.SIGTERM)
-		select {
-		case <-m.ended:
-			if !m.daemon.ProcessState.Success() {
-				err = cfs.Errorf("mount "+m.point, cfs.IO, "%s: %s", m.daemon.ProcessState, bytes.TrimSpace(m.said.Bytes()))
-			}
-		case <-time.After(stopTimeout):
-			err = cfs.Errorf("unmount "+m.point, cfs.Timeout, "not within %s", stopTimeout)
-		}
-	}
+	err := m.unmount()
 	if m.servers != nil {
 		err = errors.Join(err, m.servers.stop())
 	}

@@ -58,6 +58,15 @@ const (
 	StartSeconds Metric = "start_s"              // from the start of the servers to the first answer
 	ServerMemory Metric = "server_bytes"         // the most resident memory that a server has had
 	ClientMemory Metric = "client_heap_bytes"    // the most that the client's heap has grown
+
+	Requests      Metric = "requests_per_op"       // from the client to the servers
+	LogEntries    Metric = "log_entries_per_op"    // of the Raft log
+	LogSyncs      Metric = "log_syncs_per_op"      // of the Raft log, summed over the voters
+	DeviceFlushes Metric = "device_flushes_per_op" // summed over the devices
+	FuseRequests  Metric = "fuse_requests_per_op"  // from the kernel to the mount
+	WireBytes     Metric = "wire_bytes_per_op"     // between the client and the servers, both ways
+	MountAllocs   Metric = "mount_allocs_per_op"   // heap allocations of the mount's daemon
+	ServerAllocs  Metric = "server_allocs_per_op"  // heap allocations, summed over the servers
 )
 
 // metricInfo says how a metric is shown.
@@ -111,6 +120,14 @@ var metricTable = []metricInfo{
 	{StartSeconds, "start s", "%.3f", 1, "start-ns", 1e9, "lower", "s"},
 	{ServerMemory, "server MB", "%.1f", 1e-6, "server-MB", 1e-6, "lower", "B"},
 	{ClientMemory, "client heap MB", "%.1f", 1e-6, "client-heap-MB", 1e-6, "lower", "B"},
+	{Requests, "requests/op", "%.3f", 1, "requests/op", 1, "lower", ""},
+	{LogEntries, "log entries/op", "%.3f", 1, "log-entries/op", 1, "lower", ""},
+	{LogSyncs, "log syncs/op", "%.3f", 1, "log-syncs/op", 1, "lower", ""},
+	{DeviceFlushes, "flushes/op", "%.3f", 1, "flushes/op", 1, "lower", ""},
+	{FuseRequests, "FUSE requests/op", "%.3f", 1, "fuse-requests/op", 1, "lower", ""},
+	{WireBytes, "wire B/op", "%.0f", 1, "wire-B/op", 1, "lower", "B"},
+	{MountAllocs, "mount allocs/op", "%.1f", 1, "mount-allocs/op", 1, "lower", ""},
+	{ServerAllocs, "server allocs/op", "%.1f", 1, "server-allocs/op", 1, "lower", ""},
 }
 
 func infoOf(m Metric) *metricInfo {

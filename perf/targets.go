@@ -22,6 +22,8 @@ const (
 
 	KindHard   = "hard"   // a miss fails the gate
 	KindReport = "report" // a miss is told
+	// KindLimit bounds a count that load does not move. A miss fails the gate, and is not retried.
+	KindLimit = "limit"
 )
 
 // Target is a bound on one number of a bench, or on the ratio of one of its rows to
@@ -54,7 +56,8 @@ type Target struct {
 //	}
 //
 // The parameters are the fields of IOConfig, LogConfig, OpenConfig, CleanConfig, ECConfig,
-// WireConfig, FileConfig, FuseConfig, OptraceConfig or MetaConfig.
+// WireConfig, FileConfig, FuseConfig, OptraceConfig or MetaConfig. The bench "counts" takes
+// "rounds" and, optionally, "transport".
 type TargetFile struct {
 	Path    string          `json:"-"` // of the file, for errors and reports
 	Bench   string          `json:"bench"`
@@ -178,8 +181,8 @@ func (t *Target) check() error {
 		return fmt.Errorf("of: %s: it says no row", t.Name)
 	case t.Op != AtLeast && t.Op != AtMost:
 		return fmt.Errorf("op: %s: %q is neither %s nor %s", t.Name, t.Op, AtLeast, AtMost)
-	case t.Kind != KindHard && t.Kind != KindReport:
-		return fmt.Errorf("kind: %s: %q is neither %s nor %s", t.Name, t.Kind, KindHard, KindReport)
+	case t.Kind != KindHard && t.Kind != KindReport && t.Kind != KindLimit:
+		return fmt.Errorf("kind: %s: invalid kind %q: want %s, %s or %s", t.Name, t.Kind, KindLimit, KindHard, KindReport)
 	case t.Op == AtLeast && t.Value <= 0:
 		return fmt.Errorf("value: %s: everything is at least %g", t.Name, t.Value)
 	case t.Change < 0:
@@ -269,10 +272,10 @@ func (t *Target) met(v float64) bool {
 	return v <= t.Value
 }
 
-// better is the one of two numbers that is nearer to the target, or farther within it.
-func (t *Target) better(a, b float64) float64 {
-	if t.Op == AtLeast {
-		return max(a, b)
+// decisive returns the attempt that a target is judged by: the worst for a limit, else the best.
+func (t *Target) decisive(attempts []float64) float64 {
+	if (t.Op == AtLeast) == (t.Kind == KindLimit) {
+		return slices.Min(attempts)
 	}
-	return min(a, b)
+	return slices.Max(attempts)
 }

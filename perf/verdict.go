@@ -21,7 +21,7 @@ type Verdict struct {
 	Target
 	File     string    `json:"file"`
 	Bench    string    `json:"bench"`
-	Measured float64   `json:"measured"` // the best of the attempts, in the target's unit
+	Measured float64   `json:"measured"` // the best attempt (of a limit, the worst), in the target's unit
 	Attempts []float64 `json:"attempts"` // the medians that were measured, in order
 	Samples  []float64 `json:"samples"`  // every round of all attempts: what a later gate compares with
 	Met      bool      `json:"met"`      // the bound
@@ -42,6 +42,24 @@ type Verdict struct {
 // missed reports whether the gate has anything against it.
 func (v *Verdict) missed() bool { return !v.Met || v.slower() }
 
+// fails reports whether the target was missed and is one that fails the gate.
+func (v *Verdict) fails() bool { return v.missed() && v.Kind != KindReport }
+
+// unsteady returns a text such as "in 1 of 3 attempts" if the bound was met, but not in every
+// attempt. Otherwise it returns "".
+func (v *Verdict) unsteady() string {
+	met := 0
+	for _, got := range v.Attempts {
+		if v.met(got) {
+			met++
+		}
+	}
+	if v.missed() || met == len(v.Attempts) {
+		return ""
+	}
+	return fmt.Sprintf("in %d of %d attempts", met, len(v.Attempts))
+}
+
 // slower reports whether it is worse than the baseline by more than is allowed.
 func (v *Verdict) slower() bool { return v.Worse != nil && *v.Worse > v.Change }
 
@@ -52,11 +70,8 @@ func (v *Verdict) take(r *Report, baseline *Verdict) error {
 		return err
 	}
 	got, _ := Median(samples)
-	if len(v.Attempts) == 0 {
-		v.Measured = got
-	}
 	v.Attempts, v.Samples = append(v.Attempts, got), append(v.Samples, samples...)
-	v.Measured = v.better(v.Measured, got)
+	v.Measured = v.decisive(v.Attempts)
 	v.Met = v.met(v.Measured)
 	row, _ := r.find(v.Of)
 	v.Layers = row.Layers[v.resource()]
@@ -142,13 +157,13 @@ func (v *Verdict) blame(baseline *Verdict) string {
 
 // text is the verdict in words.
 func (v *Verdict) text() string {
-	text := "met"
+	text := strings.TrimSpace("met " + v.unsteady())
 	switch {
 	case v.Unmeasurable:
 		return "NOT MEASURED"
 	case v.Failed != "":
 		return "FAILED"
-	case v.missed() && v.Kind == KindHard:
+	case v.fails():
 		text = "MISSED"
 	case v.missed():
 		text = "missed, reported only"
@@ -208,7 +223,8 @@ func (b Baseline) of(target string) *Verdict {
 }
 
 // Judge gives the verdicts on what gates have recorded, against the targets as they are now
-// and a baseline: all runs together count, and of their rounds the median.
+// and a baseline: all runs together count, and of their rounds the median. A limit must hold in
+// each run.
 func (b Baseline) Judge(name string, files []*TargetFile, baseline Baseline) *GateReport {
 	rep := &GateReport{Profile: name, Machine: thisMachine()}
 	for _, f := range files {
@@ -222,6 +238,9 @@ func (b Baseline) Judge(name string, files []*TargetFile, baseline Baseline) *Ga
 			default:
 				v.Attempts, v.Samples, v.Layers = old.Attempts, old.Samples, old.Layers
 				v.Measured, _ = Median(v.Samples)
+				if v.Kind == KindLimit && len(v.Attempts) > 0 {
+					v.Measured = v.decisive(v.Attempts)
+				}
 				v.Met = v.met(v.Measured)
 				v.judge(baseline.of(t.Name))
 			}

@@ -175,7 +175,7 @@ func TestUnmeasured(t *testing.T) {
 		t.Errorf("%+v", rep.Verdicts)
 	}
 	var page strings.Builder
-	if err := rep.WriteHTML(&page); err != nil || strings.Contains(page.String(), "all met") || !strings.Contains(page.String(), "none missed, 2 not measured</h1>") {
+	if err := rep.WriteHTML(&page); err != nil || strings.Contains(page.String(), "all met") || !strings.Contains(page.String(), "none failed, 2 not measured</h1>") {
 		t.Errorf("the page does not say it: %v", err)
 	}
 	if names, err := os.ReadDir(dir); err != nil || len(names) != 0 {

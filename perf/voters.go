@@ -23,7 +23,7 @@ const (
 	// votersID is the cluster's id.
 	votersID = "cfs-perf"
 	voters   = 3
-	// voterDeviceBytes is each voter's device, which holds nothing.
+	// voterDeviceBytes is the size of each device, a sparse file.
 	voterDeviceBytes = 256 << 20
 	// stopTimeout bounds the clean end of a server.
 	stopTimeout = 30 * time.Second
@@ -39,6 +39,7 @@ type voterSet struct {
 	addrs []string
 	// metrics are where the servers say what they have done.
 	metrics []string
+	devices [voters][]string // paths
 	nodes   [voters]*voter
 }
 
@@ -49,8 +50,8 @@ type voter struct {
 	ended chan struct{} // closed when it has been waited for
 }
 
-// newVoters makes the files of a cluster below dir, which is made.
-func newVoters(program, dir string) (*voterSet, error) {
+// newVoters creates dir and the files of a cluster with the given number of devices per server.
+func newVoters(program, dir string, devices int) (*voterSet, error) {
 	v := &voterSet{cfs: program, dir: dir}
 	for i := range voters {
 		addr, err := freeAddr()
@@ -59,11 +60,12 @@ func newVoters(program, dir string) (*voterSet, error) {
 			v.addrs, v.metrics = append(v.addrs, addr), append(v.metrics, metrics)
 			err = os.MkdirAll(v.nodeDir(i), 0o700)
 		}
-		if err == nil {
-			err = os.WriteFile(v.device(i), nil, 0o600)
-		}
-		if err == nil {
-			err = os.Truncate(v.device(i), voterDeviceBytes)
+		for d := 0; d < devices && err == nil; d++ {
+			path := filepath.Join(v.nodeDir(i), "device-"+strconv.Itoa(d))
+			v.devices[i] = append(v.devices[i], path)
+			if err = os.WriteFile(path, nil, 0o600); err == nil {
+				err = os.Truncate(path, voterDeviceBytes)
+			}
 		}
 		if err != nil {
 			return nil, cfs.E("make a cluster in "+dir, cfs.KindOf(err), err)
@@ -82,7 +84,6 @@ func freeAddr() (string, error) {
 }
 
 func (v *voterSet) nodeDir(i int) string { return filepath.Join(v.dir, "node-"+strconv.Itoa(i+1)) }
-func (v *voterSet) device(i int) string  { return filepath.Join(v.nodeDir(i), "device") }
 
 // raftDir is where server i keeps its replica.
 func (v *voterSet) raftDir(i int) string { return filepath.Join(v.nodeDir(i), "data", "raft") }
@@ -105,9 +106,8 @@ func (v *voterSet) identityDir(i int) string {
 
 // start starts server i.
 func (v *voterSet) start(i int) error {
-	// A device is given by its path; nothing but the namespace is served from it.
 	args := []string{"server", "--cluster-id", votersID, "--node-id", strconv.Itoa(i + 1), "--listen", v.addrs[i],
-		"--data-dir", filepath.Join(v.nodeDir(i), "data"), "--device", v.device(i), "--seed-nodes", strings.Join(v.addrs, ","),
+		"--data-dir", filepath.Join(v.nodeDir(i), "data"), "--device", strings.Join(v.devices[i], ","), "--seed-nodes", strings.Join(v.addrs, ","),
 		"--scrub-rate", "0", "--restripe-rate", "0", "--log-level", "warn", "--metrics", v.metrics[i]}
 	if !v.tls {
 		args = append(args, "--tls", "off")

@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -25,6 +26,7 @@ type gateFlags struct {
 	file    string
 	cfs     string
 
+	benches  []string
 	baseline []string
 	recorded []string
 	lenient  bool
@@ -36,17 +38,22 @@ func gateCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "gate",
 		Short: "measure what there are targets for, and fail on a miss",
-		Long: `Runs the benches that a profile's targets name, each once, and compares. While a
-hard target is missed its bench runs again, with more rounds, up to three times in
-all; the best median counts, and the table says how often it ran, and which layer to
-look at. What this machine cannot measure is a miss, too, unless --allow-unmeasured.
+		Long: `Runs the benches that a profile names and checks three kinds of bounds:
+
+  limit   a count per operation; a miss fails the gate and is not retried
+  hard    a floor for speed; a miss fails the gate, but the best of three attempts counts
+  report  a target for speed; a miss is printed and does not fail the gate
+
+The last line lists every miss, and every bound that was met in only some attempts.
+A bound that this machine cannot measure fails the gate unless --allow-unmeasured is given.
 
 With --baseline, targets are also compared with what a gate wrote by --out before: one that
 allows a change is missed when it has become worse by more, and that is no chance (as
 benchstat says: by the Mann-Whitney test over all rounds). Several documents are joined:
 one alone may have too few rounds for the test, which the table says; and made in turns
 with what is compared, they take a machine's moods out of it.`,
-		Example: `  cfs-perf gate --out before1.json
+		Example: `  cfs-perf gate --bench counts
+  cfs-perf gate --out before1.json
   cfs-perf gate --baseline before1.json,before2.json,before3.json,before4.json
   cfs-perf gate --recorded new1.json,new2.json --baseline old1.json,old2.json`,
 		Args: cobra.NoArgs,
@@ -56,6 +63,7 @@ with what is compared, they take a machine's moods out of it.`,
 	f.out.add(fl)
 	fl.StringVar(&f.profile, "profile", "ci", "the targets that are built in under this name: "+strings.Join(perf.Profiles(), ", "))
 	fl.StringVar(&f.targets, "targets", "", "a directory of target files, instead of those that are built in")
+	fl.StringSliceVar(&f.benches, "bench", nil, "run only the target files of these benches, such as counts (default: all)")
 	fl.StringVar(&f.dir, "dir", defaultDir(), "where the files to measure on are made, and removed at the end: the disk that counts")
 	fl.StringVar(&f.cfs, "cfs", besideSelf("cfs"), "the program that clusters are started with")
 	fl.StringSliceVar(&f.baseline, "baseline", nil, "documents that gates have written by --out, to compare with")
@@ -105,6 +113,9 @@ func (f *gateFlags) run(cmd *cobra.Command, _ []string) error {
 	if err != nil {
 		return cfs.E("the targets of "+name, cfs.KindOf(err), err)
 	}
+	if files, err = f.selectBenches(files); err != nil {
+		return err
+	}
 	rep, err := f.outcome(cmd, name, files)
 	if err != nil {
 		return err
@@ -112,17 +123,35 @@ func (f *gateFlags) run(cmd *cobra.Command, _ []string) error {
 	if err := errors.Join(f.print(cmd, rep), f.write(rep)); err != nil {
 		return err
 	}
-	var bad []string
-	if missed := rep.Missed(); len(missed) > 0 {
-		bad = append(bad, fmt.Sprintf("%d of %d targets missed: %s", len(missed), len(rep.Verdicts), strings.Join(missed, ", ")))
+	return f.conclude(cmd, rep)
+}
+
+// conclude prints the last line, or returns it as the error if the gate has failed.
+func (f *gateFlags) conclude(cmd *cobra.Command, rep *perf.GateReport) error {
+	switch {
+	case len(rep.Missed()) > 0:
+		return errors.New("FAILED: " + rep.Summary())
+	case len(rep.Unmeasured()) > 0 && !f.lenient:
+		return errors.New("FAILED without --allow-unmeasured: " + rep.Summary())
 	}
-	if without := rep.Unmeasured(); len(without) > 0 && !f.lenient {
-		bad = append(bad, fmt.Sprintf("%d cannot be measured here (--allow-unmeasured lets them): %s", len(without), strings.Join(without, ", ")))
+	w := cmd.OutOrStdout()
+	if f.out.json || f.out.format == formatBench {
+		w = cmd.ErrOrStderr()
 	}
-	if len(bad) > 0 {
-		return errors.New(strings.Join(bad, "; "))
+	_, err := fmt.Fprintln(w, "passed:", rep.Summary())
+	return err
+}
+
+// selectBenches returns the files of the benches that --bench names, or all files without it.
+func (f *gateFlags) selectBenches(files []*perf.TargetFile) ([]*perf.TargetFile, error) {
+	for _, name := range f.benches {
+		if !slices.ContainsFunc(files, func(t *perf.TargetFile) bool { return t.Bench == name }) {
+			return nil, cli.Usage("--bench", "no target file has the bench %q", name)
+		}
 	}
-	return nil
+	return slices.DeleteFunc(files, func(t *perf.TargetFile) bool {
+		return len(f.benches) > 0 && !slices.Contains(f.benches, t.Bench)
+	}), nil
 }
 
 // outcome is what the gate measures, or what it is given to judge.
@@ -246,6 +275,13 @@ func (f *gateFlags) print(cmd *cobra.Command, rep *perf.GateReport) error {
 	for _, r := range rep.Reports {
 		seconds += r.Seconds
 	}
-	_, err := fmt.Fprintf(w, "\nLinux %s, %s, %d CPUs; medians over the rounds; %.0f s\n", rep.Machine.Kernel, rep.Machine.Go, rep.Machine.CPUs, seconds)
+	if misses := rep.Misses(); len(misses) > 0 {
+		fmt.Fprintf(w, "\n%s\n", strings.Join(misses, "\n"))
+	}
+	baseline := "no baseline"
+	if len(f.baseline) > 0 {
+		baseline = "baseline " + strings.Join(f.baseline, ",")
+	}
+	_, err := fmt.Fprintf(w, "\nLinux %s, %s, %d CPUs; medians over the rounds; %s; %.0f s\n", rep.Machine.Kernel, rep.Machine.Go, rep.Machine.CPUs, baseline, seconds)
 	return err
 }

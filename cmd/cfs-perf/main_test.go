@@ -120,6 +120,7 @@ func TestUsage(t *testing.T) {
 		{"trace --interval 0s", "--interval"},
 		{"trace --count -1", "--count"},
 		{"trace --pid x", "--pid"},
+		{"gate --bench count", "--bench: no target file has the bench \"count\""},
 		{"gate --profile nightly", "--profile: \"nightly\" is none of ci, i4i, soak"},
 	} {
 		code, stdout, stderr := run(t, strings.Fields(strings.ReplaceAll(c.args, "PATH", path))...)
@@ -331,8 +332,10 @@ func TestGate(t *testing.T) {
 		if code != want {
 			t.Errorf("%s: exit %d, %s", kind, code, stderr)
 		}
-		if missed := strings.Contains(stderr, "1 of 2 targets missed: vain"); missed != (want == 1) {
-			t.Errorf("%s: %q", kind, stderr)
+		lines := strings.Split(strings.TrimSpace(stdout+stderr), "\n")
+		last := map[string]string{perf.KindHard: "FAILED: floors missed: vain (", perf.KindReport: "passed: targets missed: vain"}[kind]
+		if !strings.Contains(lines[len(lines)-1], last) || !strings.Contains(stdout, " missed: vain (") {
+			t.Errorf("%s: want the last line %q:\n%s%s", kind, last, stdout, stderr)
 		}
 		if strings.Contains(stdout, "MISSED") != (want == 1) || !strings.Contains(stdout, "easy") {
 			t.Errorf("%s:\n%s", kind, stdout)

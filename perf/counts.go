@@ -1,0 +1,175 @@
+package perf
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+const (
+	// countDevices is the number of devices per server: three servers then hold 4+2 stripes.
+	countDevices = 2
+	// idleTime is how long background activity is measured: two lease watches, four heartbeats.
+	idleTime = 2 * time.Second
+	// noHedgeEnv disables a mount's hedged reads, whose number depends on load.
+	noHedgeEnv = "CLAUDEFS_NO_HEDGE"
+)
+
+// countsConfig configures benchCounts.
+type countsConfig struct {
+	Rounds    int    `json:"rounds"`
+	Transport string `json:"transport"` // as for cfs mount; empty for the default
+
+	cfs      string // path of the program
+	dir      string // parent of the cluster's directory
+	progress Progress
+}
+
+// benchCounts counts the work per operation of each of countWorkloads, in a cluster that it starts
+// and removes. Every round runs on a new mount, so it starts with cold caches and ends with all
+// data committed. Rows have the label op.
+func benchCounts(ctx context.Context, cfg countsConfig) (rep *Report, err error) {
+	if err := CanMount(); err != nil {
+		return nil, err
+	}
+	dir, err := os.MkdirTemp(cfg.dir, "cfs-perf-")
+	if err != nil {
+		return nil, cfs.E("create the cluster's directory", cfs.KindOf(err), err)
+	}
+	b := &countBench{transport: cfg.Transport, mount: childMount{point: filepath.Join(dir, "mount")}}
+	defer func() {
+		if cerr := b.close(dir); cerr != nil {
+			rep, err = nil, errors.Join(err, cerr)
+		}
+	}()
+	cfg.progress.say("starting %d nodes and measuring their idle activity", voters)
+	if err := b.open(ctx, cfg.cfs, dir); err != nil {
+		return nil, err
+	}
+	rep = newReport("counts", "a small cluster in "+cfg.dir)
+	var turns []turn
+	for _, w := range countWorkloads {
+		run := func(ctx context.Context) (Values, error) { return b.round(ctx, w) }
+		turns = append(turns, turn{rep.row(Labels{"op": w.name}, nil), run})
+	}
+	if err := interleave(ctx, cfg.Rounds, turns, cfg.progress); err != nil {
+		return nil, err
+	}
+	return rep.finish(), nil
+}
+
+// countBench is the state of a running benchCounts.
+type countBench struct {
+	transport    string
+	servers      *voterSet
+	mount        childMount
+	mountSource  counterSource
+	serverSource counterSource
+	rounds       int // started so far, of all workloads
+}
+
+// open starts the cluster, calibrates the counters and writes the files that workloads read.
+func (b *countBench) open(ctx context.Context, program, dir string) (err error) {
+	if b.servers, err = newVoters(program, dir, countDevices); err != nil {
+		return err
+	}
+	if err := b.servers.startAll(ctx); err != nil {
+		return err
+	}
+	b.mountSource.terms = mountCounters
+	b.serverSource = counterSource{addrs: b.servers.metrics, terms: serverCounters}
+	err = poll(ctx, "wait for a writable 4+2 placement group", stateTimeout, func() (bool, error) {
+		status, err := askLeader(ctx, b.servers.addrs[0])
+		full := func(g *wirepb.PG) bool { return g.Writable && g.K+g.M == voters*countDevices }
+		return slices.ContainsFunc(status.GetMap().GetGroups(), full), err
+	})
+	if err != nil {
+		return err
+	}
+	if err := b.remount(ctx); err != nil {
+		return err
+	}
+	if err := writeCountFixture(ctx, b.mount.point); err != nil {
+		return cfs.E("write the files to read", cfs.KindOf(err), err)
+	}
+	if err := b.remount(ctx); err != nil {
+		return err
+	}
+	if err := b.serverSource.calibrate(ctx, idleTime); err != nil {
+		return err
+	}
+	return b.mountSource.calibrate(ctx, idleTime)
+}
+
+// close stops all processes and removes dir, unless something may still be mounted in it.
+func (b *countBench) close(dir string) error {
+	err := b.mount.unmount()
+	if b.servers != nil {
+		err = errors.Join(err, b.servers.stop())
+	}
+	if mounted, _ := b.mount.mounted(); mounted {
+		return err
+	}
+	return errors.Join(err, os.RemoveAll(dir))
+}
+
+// remount replaces the mount with a new one and waits until that serves its metrics.
+func (b *countBench) remount(ctx context.Context) error {
+	if err := b.mount.unmount(); err != nil {
+		return err
+	}
+	addr, err := freeAddr()
+	if err != nil {
+		return cfs.E("find a port for metrics", cfs.KindOf(err), err)
+	}
+	b.mountSource.addrs = []string{addr}
+	// The stripe cache is off because it loads in the background: its hit rate depends on timing.
+	err = b.mount.mount(ctx, b.servers, []string{noHedgeEnv + "=1"}, "--metrics", addr, "--read-memory", "0", "--transport", b.transport)
+	if err != nil {
+		return err
+	}
+	_, err = b.mountSource.read(ctx) // the first read allocates more than later ones
+	return err
+}
+
+// round runs a workload once and returns its counts per operation.
+func (b *countBench) round(ctx context.Context, w countWorkload) (Values, error) {
+	if err := b.remount(ctx); err != nil {
+		return nil, err
+	}
+	b.rounds++
+	dirs := countDirs{root: b.mount.point, fresh: filepath.Join(b.mount.point, "round-"+strconv.Itoa(1000+b.rounds))}
+	serversBefore, err := b.serverSource.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	mountBefore, err := b.mountSource.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := w.run(dirs, w.ops); err != nil {
+		return nil, cfs.E("run the workload", cfs.KindOf(err), err)
+	}
+	mountAfter, err := b.mountSource.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := b.mount.unmount(); err != nil {
+		return nil, err
+	}
+	serversAfter, err := b.serverSource.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v := Values{Seconds: mountAfter.at.Sub(mountBefore.at).Seconds()}
+	b.mountSource.perOp(v, mountBefore, mountAfter, w.ops)
+	b.serverSource.perOp(v, serversBefore, serversAfter, w.ops)
+	return v, nil
+}
