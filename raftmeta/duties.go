@@ -408,7 +408,7 @@ func (d *duties) updateNodes(ctx context.Context) error {
 			d.n.log.Info("device", "id", op.Device.ID.String(), "state", op.Device.State.String(), "capacity_bytes", op.Device.Capacity)
 		}
 	}
-	if len(d.n.Map().Nodes) == 0 { // A cluster is new until its first node is recorded.
+	if isNewCluster(d.n.Map()) {
 		ops = append(d.initialLevel(ctx), ops...)
 		ops = ops[:min(len(ops), fsm.MaxOps)]
 	}

@@ -71,7 +71,7 @@ func (n *Node) survey(ctx context.Context) []upgrade.Server {
 	defer cancel()
 	addrs := maps.Clone(n.roster.Load().addrs)
 	for _, node := range n.Map().Nodes {
-		addrs[node.ID] = node.Addr
+		addrs[node.ID] = cmp.Or(node.Addr, addrs[node.ID])
 	}
 	delete(addrs, n.cfg.NodeID)
 	servers := make([]upgrade.Server, len(addrs)+1)
@@ -99,6 +99,12 @@ func (n *Node) askVersion(ctx context.Context, id cfs.NodeID, addr string) upgra
 		return upgrade.Server{ID: id, Err: err}
 	}
 	return upgrade.Server{ID: id, Version: conn.Peer().Version, Levels: conn.Peer().Levels}
+}
+
+// isNewCluster reports whether no server's heartbeat has been recorded yet. Enrolment adds a node to
+// the map before that, but without an address.
+func isNewCluster(m *cfs.Map) bool {
+	return !slices.ContainsFunc(m.Nodes, func(n cfs.Node) bool { return n.Addr != "" })
 }
 
 // initialLevel returns the operation that moves a new cluster to the highest level of its running

@@ -17,10 +17,10 @@ var baseOnly = cfs.LevelRange{Min: cfs.LevelBase, Max: cfs.LevelBase}
 
 func (c *cluster) waitLevel(want cfs.Level) {
 	c.t.Helper()
-	c.wait("the first node to be recorded", func() bool { return len(c.leader().node.Map().Nodes) > 0 })
+	c.wait("the first node to be recorded", func() bool { return !isNewCluster(c.leader().node.Map()) })
 	for _, m := range c.members {
 		if m.node != nil {
-			c.wait("the feature level", func() bool { return len(m.node.Map().Nodes) > 0 && m.node.Map().Level >= want })
+			c.wait("the feature level", func() bool { return !isNewCluster(m.node.Map()) && m.node.Map().Level >= want })
 			if got := m.node.Map().Level; got != want {
 				c.t.Fatalf("node %d is at level %d, want %d", m.id, got, want)
 			}
@@ -68,6 +68,10 @@ func wantError(t *testing.T, err error, kind cfs.Kind, text string) {
 
 func TestNewClusterStartsAtHighestLevel(t *testing.T) {
 	c := newCluster(t, 3, nil)
+	// With TLS, enrolment records a node like this before any heartbeat arrives.
+	if err := c.leader().node.ownKind(t.Context(), "enrol", cfs.Op{Kind: cfs.OpSetNode, Node: cfs.Node{ID: 2, State: cfs.StateDown}}); err != nil {
+		t.Fatal(err)
+	}
 	c.beat(c.members[0])
 	c.waitLevel(cfs.MaxLevel)
 	c.converge()
