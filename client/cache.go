@@ -62,6 +62,7 @@ type slot struct {
 	changing int    // commands on their way
 	doubts   int    // of those, that were given up
 	disowned uint64 // when an exclusive lease was last given up
+	evicted  uint64 // when an inode last left the inode table
 }
 
 // grant is what was so when something was asked for: the era of the leases, and the
@@ -289,6 +290,22 @@ func (c *cache) disowned(i cfs.Ino) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sl.disowned = c.seq.Add(1)
+}
+
+// noteEvicted records that an inode is leaving the inode table.
+func (c *cache) noteEvicted(i cfs.Ino) {
+	s, sl := c.attrAt(i)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sl.evicted = c.seq.Add(1)
+}
+
+// evictedSince reports whether an inode may have left the inode table since g was taken.
+func (c *cache) evictedSince(i cfs.Ino, g grant) bool {
+	s, sl := c.attrAt(i)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return sl.evicted > g.asked
 }
 
 // inDoubt reports that a command that was given up may yet change an inode: what is in memory of it is no answer.

@@ -102,7 +102,15 @@ func (c *Client) lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 		return cfs.Attr{}, err
 	}
 	c.cache.putAttr(&a.Attr, g)
-	return c.overlay(ctx, a.Attr)
+	attr, err := c.overlay(ctx, a.Attr, nil)
+	if err != nil || !c.cache.evictedSince(attr.Ino, g) {
+		return attr, err
+	}
+	// The response may predate the commit of dirty state that has since left the inode table.
+	if newer, err := c.GetAttr(ctx, attr.Ino); !errors.Is(err, cfs.Stale) {
+		return newer, err
+	}
+	return attr, nil
 }
 
 // GetAttr is an inode's attributes, with what this client has written to it.
@@ -110,6 +118,7 @@ func (c *Client) GetAttr(ctx context.Context, i cfs.Ino) (cfs.Attr, error) {
 	if a, ok := c.cachedAttr(i); ok {
 		return a, nil
 	}
+	before := c.find(i)
 	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: i})
 	if errors.Is(err, cfs.Stale) {
 		c.cache.forgetAttr(i)
@@ -118,12 +127,18 @@ func (c *Client) GetAttr(ctx context.Context, i cfs.Ino) (cfs.Attr, error) {
 		return cfs.Attr{}, err
 	}
 	c.cache.putAttr(&a.Attr, g)
-	return c.overlay(ctx, a.Attr)
+	return c.overlay(ctx, a.Attr, before)
 }
 
-// overlay adds what this client has written and not committed yet.
-func (c *Client) overlay(ctx context.Context, a cfs.Attr) (cfs.Attr, error) {
-	if n := c.find(a.Ino); n != nil {
+// overlay adds this client's dirty state to attributes from the leader. The argument before is the
+// inode's table entry from when the request was sent, or nil. If that entry has been committed and
+// evicted since, it is newer than the response.
+func (c *Client) overlay(ctx context.Context, a cfs.Attr, before *inode) (cfs.Attr, error) {
+	n := c.find(a.Ino)
+	if before != nil && before != n && before.ino == a.Ino {
+		a = before.overlay(a)
+	}
+	if n != nil {
 		if err := n.awaitOvertaken(ctx, a.Gen); err != nil {
 			return cfs.Attr{}, err
 		}
@@ -185,11 +200,12 @@ func (n *inode) resized() {
 
 // change carries out an operation on one inode and remembers its attributes.
 func (c *Client) change(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr, error) {
+	before := c.find(op.Ino)
 	res, err := c.do(ctx, cred, op)
 	if err != nil {
 		return cfs.Attr{}, err
 	}
-	return c.overlay(ctx, res[0].Attr)
+	return c.overlay(ctx, res[0].Attr, before)
 }
 
 // Create makes an inode of mode's type: a file, directory, device, FIFO, socket,
@@ -276,6 +292,7 @@ func (c *Client) resize(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr
 
 // entryOp carries out an operation that gives a directory a name.
 func (c *Client) entryOp(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr, error) {
+	before := c.find(op.Ino)
 	res, err := c.doNaming(ctx, cred, op)
 	if err != nil {
 		return cfs.Attr{}, err
@@ -283,7 +300,7 @@ func (c *Client) entryOp(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Att
 	if n := c.find(op.Dir); n != nil {
 		n.touch()
 	}
-	return c.overlay(ctx, res.Attr)
+	return c.overlay(ctx, res.Attr, before)
 }
 
 // doNaming carries out a change of a directory's names, and acquires the directory with it where that is worth it.

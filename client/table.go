@@ -122,6 +122,7 @@ func (t *inodeTable) settleLocked(m map[cfs.Ino]*inode, n *inode) {
 	if n.mourned {
 		t.mourned.Add(-1)
 	}
+	n.c.cache.noteEvicted(n.ino)
 	delete(m, n.ino)
 }
 

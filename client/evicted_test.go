@@ -1,0 +1,52 @@
+package client
+
+import (
+	"os"
+	"sync/atomic"
+	"testing"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// A response can predate the commit of the client's own write and arrive after the inode has left
+// the table. The result must still include the write, which returned before the call began.
+func TestLateResponseIncludesOwnWrite(t *testing.T) {
+	for kind, call := range map[cfs.QueryKind]func(*Client, cfs.Ino) (cfs.Attr, error){
+		cfs.QueryGetAttr: func(c *Client, i cfs.Ino) (cfs.Attr, error) { return c.GetAttr(t.Context(), i) },
+		cfs.QueryLookup:  func(c *Client, _ cfs.Ino) (cfs.Attr, error) { return c.Lookup(t.Context(), cfs.RootIno, "f") },
+	} {
+		t.Run(kind.String(), func(t *testing.T) {
+			b := newBed(t, 3)
+			ino := b.existing(t, "f", cfs.ModeRegular|0o644)
+			c, _ := b.mountLeased(t)
+			f, err := c.Open(t.Context(), ino, os.O_WRONLY)
+			must(t, err)
+			write(t, f, []byte("hello"), 0)
+			c.cache.forgetAttr(ino)
+
+			var held atomic.Bool
+			answered, release := make(chan struct{}), make(chan struct{})
+			hook(&b.answered, func(q *cfs.Query) {
+				if q.Kind == kind && !held.Swap(true) {
+					close(answered)
+					<-release
+				}
+			})
+			var got cfs.Attr
+			done := make(chan error)
+			go func() {
+				var err error
+				got, err = call(c, ino)
+				done <- err
+			}()
+			<-answered
+			must(t, f.Close(t.Context()))
+			eventually(t, "the inode leaves the table", func() bool { return c.find(ino) == nil })
+			close(release)
+			must(t, <-done)
+			if got.Size != 5 {
+				t.Errorf("size %d after a write of 5 bytes", got.Size)
+			}
+		})
+	}
+}
