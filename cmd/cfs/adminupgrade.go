@@ -97,7 +97,7 @@ func (d *upgradeDoc) print(w io.Writer) error {
 	if _, err := fmt.Fprintf(w, "%s\n\n", text); err != nil {
 		return err
 	}
-	t := cli.NewTable(w, "NODE", "ADDRESS", "VERSION", "LEVELS")
+	t := cli.NewTable(w, "NODE", "ADDRESS", "VERSION", "SUPPORTS")
 	for _, n := range d.Nodes {
 		version, levels := n.versionCells()
 		t.Row(n.ID, n.Addr, version, levels)

@@ -105,7 +105,7 @@ func bar(done, total uint64) string {
 }
 
 func printNodes(w io.Writer, d *statusDoc) error {
-	t := cli.NewTable(w, "NODE", "ADDRESS", "STATE", "ROLE", "DEVICES", "VERSION", "LEVELS", "ANSWERS")
+	t := cli.NewTable(w, "NODE", "ADDRESS", "STATE", "ROLE", "DEVICES", "VERSION", "LEVEL", "SUPPORTS", "ANSWERS")
 	for _, n := range d.Nodes {
 		role := "storage"
 		if n.Voter {
@@ -128,13 +128,9 @@ func printNodes(w io.Writer, d *statusDoc) error {
 			answers = "no: " + n.Error
 		}
 		version, levels := n.versionCells()
-		t.Row(n.ID, n.Addr, n.State, role, devices, version, levels, answers)
+		t.Row(n.ID, n.Addr, n.State, role, devices, version, d.Level, levels, answers)
 	}
-	if err := t.Flush(); err != nil {
-		return err
-	}
-	_, err := fmt.Fprintf(w, "\nThe cluster is at feature level %d.\n", d.Level)
-	return err
+	return t.Flush()
 }
 
 func printDevices(w io.Writer, d *statusDoc) error {
