@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clitest"
 	"github.com/claudefs/claudefs/perf"
 )
@@ -22,6 +23,7 @@ func TestGolden(t *testing.T) {
 			"fio, peers": perf.Report{},
 			"gate":       perf.GateReport{},
 			"trace":      perf.Activity{},
+			"version":    cli.VersionDoc{},
 		},
 	}.Check(t, *update)
 }

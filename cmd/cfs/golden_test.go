@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clitest"
 )
 
@@ -39,7 +40,7 @@ func TestGolden(t *testing.T) {
 			"admin journal done":      object{"name": "", "index": 0},
 			"admin journal remove":    text,
 			"admin journal tail":      changeLine{},
-			"admin nodes":             object{"nodes": []nodeDoc{}},
+			"admin nodes":             object{"nodes": []nodeDoc{}, "feature_level": 0},
 			"admin revoke":            text,
 			"admin scrub":             scrubDoc{},
 			"admin session expire":    text,
@@ -50,6 +51,9 @@ func TestGolden(t *testing.T) {
 			"admin token remove":      text,
 			"admin top":               topDoc{},
 			"admin trace":             traceDoc{},
+			"admin upgrade finish":    finishDoc{},
+			"admin upgrade status":    upgradeDoc{},
+			"version":                 cli.VersionDoc{},
 
 			"admin device add, admin device remove, admin device replace":         changeDoc{},
 			"admin job cancel, admin job pause, admin job rate, admin job resume": changeDoc{},

@@ -10,8 +10,8 @@ import (
 	"github.com/claudefs/claudefs/internal/version"
 )
 
-// versionDoc is the output of "version --json".
-type versionDoc struct {
+// VersionDoc is the output of "version --json".
+type VersionDoc struct {
 	Version  string    `json:"version"`
 	MinLevel cfs.Level `json:"min_level"`
 	MaxLevel cfs.Level `json:"max_level"`
@@ -21,7 +21,7 @@ type versionDoc struct {
 // addVersion adds --version to a program, and a version command if it has other commands.
 func addVersion(root *cobra.Command) {
 	levels := cfs.SupportedLevels()
-	doc := versionDoc{Version: version.String(), MinLevel: levels.Min, MaxLevel: levels.Max, Go: runtime.Version()}
+	doc := VersionDoc{Version: version.String(), MinLevel: levels.Min, MaxLevel: levels.Max, Go: runtime.Version()}
 	root.Version = fmt.Sprintf("%s %s (feature levels %s, %s)", root.Name(), doc.Version, levels, doc.Go)
 	root.SetVersionTemplate("{{.Version}}\n")
 	root.Flags().Bool("version", false, "print the version") // Cobra's own flag would also take -v.
