@@ -268,16 +268,25 @@ func (c *Cluster) StartAll(ctx context.Context) error {
 // Kill ends a node with SIGKILL and returns when it is gone. The cluster is
 // then for a moment not usable: WaitUsable tells when it is again.
 func (c *Cluster) Kill(nodeID int) error {
+	return c.stopNode(nodeID, "kill", "killed a node", (*process).kill)
+}
+
+// Terminate stops a node with SIGTERM, as a service manager does, and returns when it has exited.
+func (c *Cluster) Terminate(nodeID int) error {
+	return c.stopNode(nodeID, "terminate", "terminated a node", func(p *process) { p.terminate(stopGrace) })
+}
+
+func (c *Cluster) stopNode(nodeID int, verb, logText string, stop func(*process)) error {
 	n, err := c.node(nodeID)
 	if err != nil {
 		return err
 	}
 	if !n.Process.alive() {
-		return cfs.Errorf(fmt.Sprintf("kill node %d", nodeID), cfs.Invalid, "it is not running")
+		return cfs.Errorf(fmt.Sprintf("%s node %d", verb, nodeID), cfs.Invalid, "it is not running")
 	}
 	n.wanted = false
-	n.Process.kill()
-	c.log.Info("killed a node", "node", nodeID)
+	stop(n.Process)
+	c.log.Info(logText, "node", nodeID)
 	return nil
 }
 

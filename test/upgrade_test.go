@@ -1,0 +1,230 @@
+package test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/version"
+)
+
+// upgradeWriter writes, syncs, renames and reads back files on one mount, and stops at the first
+// failed operation.
+type upgradeWriter struct {
+	name  string
+	files atomic.Int64
+	err   atomic.Pointer[error]
+	stop  func()
+}
+
+// upgradeFile returns the path and contents of a writer's nth file. Sizes alternate between inline
+// and striped data.
+func upgradeFile(m *cluster.Mount, writer string, n int64) (string, []byte) {
+	return filepath.Join(m.Point, writer, fmt.Sprint(n)), content(uint64(n), []int{700, 100 << 10}[n%2])
+}
+
+func checkUpgradeFile(m *cluster.Mount, writer string, n int64) error {
+	path, want := upgradeFile(m, writer, n)
+	got, err := os.ReadFile(path)
+	if err == nil && !bytes.Equal(got, want) {
+		err = fmt.Errorf("%s has the wrong contents", path)
+	}
+	return err
+}
+
+func startUpgradeWriter(t *testing.T, m *cluster.Mount, name string) *upgradeWriter {
+	must(t, os.Mkdir(filepath.Join(m.Point, name), 0o755))
+	w := &upgradeWriter{name: name}
+	var stopped atomic.Bool
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for n := int64(0); !stopped.Load(); n++ {
+			path, data := upgradeFile(m, name, n)
+			if err := errors.Join(writeFile(path+".tmp", data), os.Rename(path+".tmp", path), checkUpgradeFile(m, name, n)); err != nil {
+				w.err.Store(&err)
+				return
+			}
+			w.files.Add(1)
+		}
+	})
+	w.stop = func() { stopped.Store(true); wg.Wait() }
+	t.Cleanup(w.stop)
+	return w
+}
+
+func (w *upgradeWriter) check(t *testing.T) {
+	t.Helper()
+	if err := w.err.Load(); err != nil {
+		t.Fatalf("writer %s: %v", w.name, *err)
+	}
+}
+
+// awaitProgress waits until the writer has completed several more files.
+func (w *upgradeWriter) awaitProgress(t *testing.T) {
+	t.Helper()
+	goal := w.files.Load() + 10
+	eventually(t, "the writer makes progress", func() bool { w.check(t); return w.files.Load() >= goal })
+}
+
+// upgradeCluster is a cluster whose processes start from a symbolic link to either binary.
+type upgradeCluster struct {
+	*cluster.Cluster
+	t    *testing.T
+	link string
+}
+
+func (c *upgradeCluster) install(path string) {
+	must(c.t, os.Symlink(path, c.link+".new"))
+	must(c.t, os.Rename(c.link+".new", c.link))
+}
+
+// restart stops a server as a service manager would, and starts the given binary in its place.
+func (c *upgradeCluster) restart(node int, path string, writers ...*upgradeWriter) {
+	c.t.Helper()
+	must(c.t, c.Terminate(node))
+	for _, w := range writers {
+		w.awaitProgress(c.t)
+	}
+	c.install(path)
+	must(c.t, c.Restart(c.t.Context(), node))
+	for _, w := range writers {
+		w.awaitProgress(c.t)
+	}
+}
+
+func (c *upgradeCluster) admin(path string, args ...string) (string, error) {
+	out, err := exec.Command(path, append([]string{"admin", "--server", c.AdminAddr(1)}, args...)...).CombinedOutput()
+	return string(out), err
+}
+
+// wantStatus checks the level, and that the first upgraded servers run this build and the others
+// the release.
+func (c *upgradeCluster) wantStatus(level cfs.Level, upgraded int) {
+	c.t.Helper()
+	out, err := c.admin(binary, "upgrade", "status", "--json")
+	var doc struct {
+		Level cfs.Level `json:"feature_level"`
+		Ready bool
+		Nodes []struct{ Version string }
+	}
+	if err := errors.Join(err, json.Unmarshal([]byte(out), &doc)); err != nil {
+		c.t.Fatalf("upgrade status: %v\n%s", err, out)
+	}
+	ok := doc.Level == level && len(doc.Nodes) == c.Nodes() && doc.Ready == (upgraded == c.Nodes() && level < cfs.MaxLevel)
+	for i, n := range doc.Nodes {
+		ok = ok && n.Version != "" && (n.Version == version.Release) == (i >= upgraded)
+	}
+	if !ok {
+		c.t.Fatalf("want level %d with %d upgraded servers, got:\n%s", level, upgraded, out)
+	}
+}
+
+// upgradeServers replaces the servers one at a time, and checks that the upgrade cannot be finished
+// early.
+func (c *upgradeCluster) upgradeServers(writers ...*upgradeWriter) {
+	c.t.Helper()
+	for node := 1; node <= c.Nodes(); node++ {
+		if out, err := c.admin(binary, "upgrade", "finish"); err == nil || !strings.Contains(out, "upgrade it") && !strings.Contains(out, "upgrade every server") {
+			c.t.Fatalf("upgrade finish before node %d is upgraded: %v\n%s", node, err, out)
+		}
+		c.restart(node, binary, writers...)
+		c.wantStatus(cfs.LevelBase, node)
+	}
+}
+
+// TestRollingUpgrade upgrades a cluster of the first release under load, rolls it back, upgrades it
+// again and raises the feature level. One mount runs the release throughout.
+func TestRollingUpgrade(t *testing.T) {
+	need(t)
+	if out, err := exec.Command("../hack/release-build.sh", "../bin/release").CombinedOutput(); err != nil {
+		t.Fatalf("build the release: %v\n%s", err, out)
+	}
+	release, err := filepath.Abs("../bin/release/cfs")
+	must(t, err)
+	c := &upgradeCluster{t: t, link: filepath.Join(t.TempDir(), "cfs")}
+	c.install(release)
+	c.Cluster = start(t, func(s *cluster.Spec) { s.Binary, s.TLS = c.link, true })
+	oldMount, upgradedMount := mount(t, c.Cluster, "old"), mount(t, c.Cluster, "upgraded")
+	oldWriter := startUpgradeWriter(t, oldMount, "old")
+	c.wantStatus(cfs.LevelBase, 0)
+
+	c.upgradeServers(oldWriter)
+	remount(t, upgradedMount)
+	newWriter := startUpgradeWriter(t, upgradedMount, "new")
+	for node := c.Nodes(); node >= 1; node-- {
+		c.restart(node, release, oldWriter, newWriter)
+		c.wantStatus(cfs.LevelBase, node-1)
+	}
+	c.upgradeServers(oldWriter, newWriter)
+
+	// The leader may still be waiting to redial the server that was restarted last.
+	eventually(t, "the upgrade finishes", func() bool {
+		out, err := c.admin(binary, "upgrade", "finish")
+		if err != nil && !strings.Contains(out, "is unreachable") {
+			t.Fatalf("upgrade finish: %v\n%s", err, out)
+		}
+		return err == nil
+	})
+	c.wantStatus(cfs.MaxLevel, c.Nodes())
+	eventually(t, "node 3 records the level", func() bool {
+		metrics, err := c.NodeMetrics(t.Context(), 3)
+		return err == nil && metrics["claudefs_feature_level"] == float64(cfs.MaxLevel)
+	})
+
+	must(t, c.Terminate(3))
+	c.install(release)
+	if err := c.Restart(t.Context(), 3); err == nil || !strings.Contains(err.Error(), "version 2, this program knows 1") {
+		t.Fatalf("rollback after upgrade finish: %v", err)
+	}
+	c.install(binary)
+	must(t, c.Restart(t.Context(), 3))
+	c.wantReleaseCannotJoin(release)
+
+	for _, w := range []*upgradeWriter{oldWriter, newWriter} {
+		w.awaitProgress(t)
+		w.stop()
+		w.check(t)
+	}
+	// A new mount of the release has a cold cache and a new session.
+	c.install(release)
+	remount(t, oldMount)
+	for w, m := range map[*upgradeWriter]*cluster.Mount{oldWriter: upgradedMount, newWriter: oldMount} {
+		for n := range w.files.Load() {
+			must(t, checkUpgradeFile(m, w.name, n))
+		}
+		t.Logf("writer %s: verified %d files", w.name, w.files.Load())
+	}
+	// With --wait, servers first reclaim the shards of stripes that a restart interrupted.
+	for _, path := range []string{release, binary} {
+		if out, err := c.admin(path, "fsck", "--wait", patience.String()); err != nil {
+			t.Errorf("%s admin fsck: %v\n%s", path, err, out)
+		}
+	}
+}
+
+// wantReleaseCannotJoin checks that a new server of the release exits with the reason.
+func (c *upgradeCluster) wantReleaseCannotJoin(release string) {
+	t := c.t
+	t.Helper()
+	token, err := c.Token(t.Context(), cfs.RoleStorage, patience)
+	must(t, err)
+	j := newJoiner(t, c.Cluster)
+	ctx, cancel := context.WithTimeout(t.Context(), patience)
+	defer cancel()
+	out, err := exec.CommandContext(ctx, release, "server", "join", "--seed", c.Addrs()[0], "--token", token, "--node-id", "4",
+		"--listen", j.addr, "--data-dir", filepath.Join(j.dir, "data"), "--device", filepath.Join(j.dir, "dev-a")).CombinedOutput()
+	if err == nil || ctx.Err() != nil || !bytes.Contains(out, []byte("install a newer version")) {
+		t.Fatalf("join by the release: %v\n%s", errors.Join(err, ctx.Err()), out)
+	}
+}
