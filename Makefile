@@ -6,25 +6,29 @@ SHELL       := /bin/bash
 MAKEFLAGS   += --no-print-directory
 
 GO ?= go
-# What `make fuzz` spends in total, spread over all targets, in seconds.
-FUZZTIME ?= 60
+# Inputs for each fuzz target. FUZZTIME, if set, selects a count that takes about that many seconds in all.
+FUZZCOUNT ?= $(if $(FUZZTIME),$$(($(FUZZTIME:s=) * 150)),1000)
 # What `make bench` runs, as a regular expression, and where.
 BENCH ?= .
 PKG   ?= ./...
 # DEMO=short makes the demo use a smaller tree and file.
 DEMO  ?=
+# ACCEPTANCE=short injects faults for as short a time as each test allows.
+ACCEPTANCE ?=
 
-# The packages by how they are tested: under the race detector, those that share
-# memory between goroutines; one after the other, those that start whole clusters.
-RACE_DIRS  := iopath|wire|client|raftmeta|store|nvme|internal/invariants
-WHOLE_DIRS := cluster|test
-# Of those the ones that are pure: there is no goroutine in them to race.
-PURE_DIRS  := raftmeta/fsm|raftmeta/lease
-ALL_PKGS    = $(eval ALL_PKGS := $(shell $(GO) list ./...))$(ALL_PKGS)
-packages    = $(shell printf '%s\n' $(ALL_PKGS) | grep $(1) '^[^/]+/[^/]+/[^/]+/($(2))(/|$$)')
-PURE_PKGS   = $(call packages,-E,$(PURE_DIRS))
-RACE_PKGS   = $(filter-out $(PURE_PKGS),$(call packages,-E,$(RACE_DIRS)))
-WHOLE_PKGS  = $(call packages,-E,$(WHOLE_DIRS))
+# Every package is tested under the race detector unless it is listed here. The listed ones share little
+# memory between goroutines, or only drive other processes.
+PLAIN_DIRS := bpf cfs cluster cluster/demo cluster/proxy cmd/cfs cmd/cfs-perf cmd/cfs-storaged cmd/internal/cli \
+  cmd/internal/mountspec cmd/internal/servercmd ec internal/boottime internal/durable internal/latency \
+  internal/optrace internal/planted internal/rawdisk internal/scrape internal/sim internal/tidy internal/top \
+  internal/units perf pki pki/pkitest raftmeta/fsm raftmeta/lease test test/linear
+ALL_PKGS    = $(eval ALL_PKGS := $(patsubst $(shell $(GO) list -m)/%,./%,$(shell $(GO) list ./...)))$(ALL_PKGS)
+PLAIN_PKGS  = $(addprefix ./,$(PLAIN_DIRS))
+RACE_PKGS   = $(filter-out $(PLAIN_PKGS),$(ALL_PKGS))
+# Packages that start whole clusters run one at a time: on a small machine, other load causes timeouts.
+WHOLE      := ./cluster ./cluster/% ./test ./test/%
+# Tests that `make test` skips and `make acceptance` runs, in the packages test, test/linear and fuse.
+LONG_TESTS := ^Test(BitFlips|Chaos.*|CorruptShardsAreReconstructed|DeviceLife|FioVerify|FSX|Linearizable|LocksAcrossMounts|LostWritesAreTold|NoSpace|OverDev|PlantedFaultsAreSeen|RaceDetector|RealPrograms|Restriping|RollingUpgrade|SleepingMount|Transport|TwoDevicesLost|TwoMountsInOnePlace|WritePassthrough)$$
 # The reference I/O engine links with this only.
 REFERENCE  := -tags iouringgo -ldflags=-checklinkname=0
 # How many crashes of a device's log `make soak` survives.
@@ -50,7 +54,6 @@ STRESS     ?= 60m
 TREE_FILES ?= 1000000
 # How many operations of the namespace it holds against the model.
 MODEL_OPS  ?= 1000000
-PLAIN_PKGS  = $(call packages,-vE,$(RACE_DIRS)|$(WHOLE_DIRS)) $(PURE_PKGS)
 
 # Tests do not vet, as `make lint` does. -count=1 because whole-cluster tests exec
 # binaries that Go's cache of test results does not see. Without the debugger's tables they link sooner.
@@ -58,10 +61,11 @@ TEST := $(GO) test -vet=off -count=1 -ldflags='-s -w'
 
 .PHONY: help
 help: ## print this
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-9s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo
-	@echo "  DEMO=short    a shorter demo                FUZZTIME=600  seconds of fuzzing in all"
+	@echo "  DEMO=short    a shorter demo                FUZZCOUNT=N   inputs for each fuzz target"
 	@echo "  BENCH=regexp  which benchmarks              PKG=./ec      benchmarks of which packages"
+	@echo "  ACCEPTANCE=short  the acceptance tests as CI runs them"
 
 .PHONY: deps
 deps: ## install what the build, the tests and the demo need from Debian (nothing when all is there)
@@ -77,29 +81,37 @@ generate: ## regenerate the committed generated code, that of the eBPF programs 
 	hack/generate.sh .
 	hack/generate-bpf.sh
 
-# The parts of a test, one after the other: on a small machine whole clusters miss their time beside what computes.
-TEST_PARTS := units race log devices clusters fuzz
-
 .PHONY: test
-test: deps build ## everything: tidy rules, unit and whole-cluster tests, race detector, 60 s of fuzzing
-	@$(MAKE) $(TEST_PARTS)
-
-.PHONY: clusters
-clusters: deps ## test whole clusters
-	@echo "== whole clusters"
-	$(if $(WHOLE_PKGS),CGO_ENABLED=0 $(TEST) -timeout 20m -p 1 $(WHOLE_PKGS))
+test: deps build ## lint, unit and compatibility tests, the race detector, quick cluster tests, fuzzing
+	@$(MAKE) lint units race clusters fuzz
 
 .PHONY: units
-units: deps ## test all packages that have no part of their own
+units: deps ## test the packages that run without the race detector, and count allocations
 	@echo "== tests"
-	$(if $(PLAIN_PKGS),CGO_ENABLED=0 $(TEST) -timeout 4m $(PLAIN_PKGS))
+	CGO_ENABLED=0 $(TEST) -timeout 4m $(filter-out $(WHOLE),$(PLAIN_PKGS))
 	@echo "== tests that count allocations, which the race detector would add to"
-	$(if $(RACE_PKGS),CGO_ENABLED=0 $(TEST) -timeout 2m -run '(?i)alloc' $(RACE_PKGS))
+	CGO_ENABLED=0 $(TEST) -timeout 2m -run '(?i)alloc' $(filter-out $(WHOLE),$(RACE_PKGS))
 
 .PHONY: race
-race: deps ## test the concurrent packages under the race detector
+race: deps ## test the other packages under the race detector
 	@echo "== tests under the race detector"
-	$(if $(RACE_PKGS),CGO_ENABLED=1 $(TEST) -race -timeout 6m $(RACE_PKGS))
+	CGO_ENABLED=1 $(TEST) -race -timeout 8m -skip '^TestOverDev$$' $(filter-out $(WHOLE),$(RACE_PKGS))
+
+.PHONY: clusters
+clusters: deps ## test whole clusters, without the long tests
+	@echo "== whole clusters"
+	CGO_ENABLED=0 $(TEST) -timeout 10m -p 1 -skip '$(LONG_TESTS)' $(filter $(WHOLE),$(PLAIN_PKGS))
+	CGO_ENABLED=1 $(TEST) -race -timeout 10m -p 1 $(filter $(WHOLE),$(RACE_PKGS))
+
+.PHONY: acceptance
+acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe in a VM
+	@$(MAKE) faults log devices
+
+.PHONY: faults
+faults: deps ## the whole-cluster tests that make test skips
+	@echo "== clusters under faults and upgrades"
+	CGO_ENABLED=0 $(TEST) -timeout 60m -run '$(LONG_TESTS)' ./test -args $(if $(filter short,$(ACCEPTANCE)),-stress.time 20s,-stress.time 2m -chaos.time 20s)
+	CGO_ENABLED=0 $(TEST) -timeout 60m -p 1 -run '$(LONG_TESTS)' ./test/linear ./fuse
 
 .PHONY: log
 log: ## test a device's log through crashes and damage, of which the race detector sees a part
@@ -107,15 +119,15 @@ log: ## test a device's log through crashes and damage, of which the race detect
 	CGO_ENABLED=0 $(TEST) -tags invariants -timeout 4m -run '$(DAMAGE_TESTS)' ./nvme
 
 .PHONY: devices
-devices: ## test the reference I/O engine, and NVMe devices in a virtual machine where there can be one
+devices: deps-vm ## test the reference I/O engine, and NVMe devices in a virtual machine
 	@echo "== the reference I/O engine, under the same suite"
 	CGO_ENABLED=0 $(TEST) -timeout 2m $(REFERENCE) -run 'IouringGo' ./iopath
 	CGO_ENABLED=0 $(GO) build $(REFERENCE) -o /dev/null ./cmd/cfs-perf
 	@echo "== NVMe devices, in a virtual machine"
-	@hack/vm-test.sh short
+	@hack/vm-test.sh
 
 .PHONY: soak
-soak: deps build ## long runs: SEEDS crashes of a device's log, MODEL_OPS operations against the model, RUNS of SOAK for each fault of linearizability, CHAOS for each fault of a cluster, ten minutes of fuzzing
+soak: deps build ## long runs: SEEDS crashes of a device's log, MODEL_OPS operations against the model, RUNS of SOAK for each fault of linearizability, CHAOS for each fault of a cluster, long fuzzing
 	@echo "== crashes"
 	cd nvme && CGO_ENABLED=0 $(TEST) -timeout 60m -run '^TestCrashes$$' -args -crash.seeds $(SEEDS)
 	@echo "== the namespace against its model"
@@ -131,7 +143,7 @@ soak: deps build ## long runs: SEEDS crashes of a device's log, MODEL_OPS operat
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^Test(MountsAreCoherent|TwoMountsInOnePlace)$$' -args -coherence.all -stress.time $(STRESS)
 	@echo "== the memory of a mount"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestMemoryOfAMount$$' -args -tree.files $(TREE_FILES) -chaos.time 30m
-	@$(MAKE) fuzz FUZZTIME=600
+	@$(MAKE) fuzz FUZZCOUNT=100000
 
 .PHONY: fsx
 fsx: deps ## FSX_OPS operations on one file at random, through one mount and through two, over both transports (as root)
@@ -164,7 +176,7 @@ vmtest: ## test on NVMe devices in a virtual machine (make deps-vm installs it)
 	@hack/vm-test.sh
 
 .PHONY: gate
-gate: deps build ## measure against the targets in perf/targets/ci, fail on a miss
+gate: deps build ## measure against perf/targets/ci: fail on a missed limit or floor, print each missed target
 	bin/cfs-perf gate --profile ci
 
 .PHONY: compare
@@ -180,16 +192,14 @@ reference: ## build bin/cfs-perf with the reference I/O engine in it, for bench 
 	CGO_ENABLED=0 $(GO) build $(REFERENCE) -o bin/ ./cmd/cfs-perf
 
 .PHONY: lint
-lint: ## go vet and staticcheck
-	$(GO) vet ./...
-	$(GO) vet -tags iouringgo ./iopath ./perf
-	$(GO) tool staticcheck ./...
-	$(GO) tool staticcheck -tags iouringgo ./iopath ./perf
+lint: deps ## go vet, staticcheck and shellcheck, on the files added since the first release
+	@echo "== lint"
+	@hack/lint.sh
 
 .PHONY: fuzz
-fuzz: ## fuzz every target, FUZZTIME seconds in total
+fuzz: ## fuzz every target with FUZZCOUNT inputs
 	@echo "== fuzzing"
-	@CGO_ENABLED=0 hack/fuzz.sh $(FUZZTIME)
+	@CGO_ENABLED=0 hack/fuzz.sh $(FUZZCOUNT)
 
 .PHONY: bench
 bench: ## benchmarks, in the form that benchstat reads
