@@ -189,7 +189,6 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	c.install(binary)
 	must(t, c.Restart(t.Context(), 3))
-	c.wantReleaseCannotJoin(release)
 
 	for _, w := range []*upgradeWriter{oldWriter, newWriter} {
 		w.awaitProgress(t)
@@ -211,10 +210,12 @@ func TestRollingUpgrade(t *testing.T) {
 			t.Errorf("%s admin fsck: %v\n%s", path, err, out)
 		}
 	}
+	c.wantJoinNeedsUpgrade(release)
 }
 
-// wantReleaseCannotJoin checks that a new server of the release exits with the reason.
-func (c *upgradeCluster) wantReleaseCannotJoin(release string) {
+// wantJoinNeedsUpgrade checks that a joining server of the release exits with the reason, and that
+// the same command line then works with this build.
+func (c *upgradeCluster) wantJoinNeedsUpgrade(release string) {
 	t := c.t
 	t.Helper()
 	token, err := c.Token(t.Context(), cfs.RoleStorage, patience)
@@ -222,9 +223,13 @@ func (c *upgradeCluster) wantReleaseCannotJoin(release string) {
 	j := newJoiner(t, c.Cluster)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
-	out, err := exec.CommandContext(ctx, release, "server", "join", "--seed", c.Addrs()[0], "--token", token, "--node-id", "4",
-		"--listen", j.addr, "--data-dir", filepath.Join(j.dir, "data"), "--device", filepath.Join(j.dir, "dev-a")).CombinedOutput()
+	args := []string{"server", "join", "--seed", c.Addrs()[0], "--token", token, "--node-id", "4",
+		"--listen", j.addr, "--data-dir", filepath.Join(j.dir, "data"), "--device", filepath.Join(j.dir, "dev-a")}
+	out, err := exec.CommandContext(ctx, release, args...).CombinedOutput()
 	if err == nil || ctx.Err() != nil || !bytes.Contains(out, []byte("install a newer version")) {
 		t.Fatalf("join by the release: %v\n%s", errors.Join(err, ctx.Err()), out)
 	}
+	j.run(args...)
+	eventually(t, "node 4 is up", func() bool { return roles(t, c.Cluster)["4"] == "up storage" })
+	j.end()
 }
