@@ -101,8 +101,8 @@ func (n *Node) askVersion(ctx context.Context, id cfs.NodeID, addr string) upgra
 	return upgrade.Server{ID: id, Version: conn.Peer().Version, Levels: conn.Peer().Levels}
 }
 
-// isNewCluster reports whether no server's heartbeat has been recorded yet. Enrolment adds a node to
-// the map before that, but without an address.
+// isNewCluster reports whether no server's heartbeat has been recorded yet. Enrolment adds a node
+// to the map before that, but without an address.
 func isNewCluster(m *cfs.Map) bool {
 	return !slices.ContainsFunc(m.Nodes, func(n cfs.Node) bool { return n.Addr != "" })
 }
