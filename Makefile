@@ -28,7 +28,13 @@ RACE_PKGS   = $(filter-out $(PLAIN_PKGS),$(ALL_PKGS))
 # Packages that start whole clusters run one at a time: on a small machine, other load causes timeouts.
 WHOLE      := ./cluster ./cluster/% ./test ./test/%
 # Tests that `make test` skips and `make acceptance` runs, in the packages test, test/linear and fuse.
-LONG_TESTS := ^Test(BitFlips|Chaos.*|CorruptShardsAreReconstructed|DeviceLife|FioVerify|FSX|Linearizable|LocksAcrossMounts|LostWritesAreTold|NoSpace|OverDev|PlantedFaultsAreSeen|RaceDetector|RealPrograms|Restriping|RollingUpgrade|SleepingMount|Transport|TwoDevicesLost|TwoMountsInOnePlace|WritePassthrough)$$
+LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FilesSurviveEveryDeath FioVerify FSX \
+  LeaderKilledUnderWrites LikeALocalDisk Linearizable LocksAcrossMounts LostWritesAreTold NoSpace OverDev \
+  PlantedFaultsAreSeen RaceDetector RealPrograms Restriping RollingUpgrade ServersJoinAndLeave SleepingMount \
+  Transport TwoDevicesLost TwoMountsInOnePlace VoterElectsWhoJoinedMeanwhile WritePassthrough
+LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(LONG_NAMES)'))$$
+# Packages that are tested at once. This is more than two cores' worth because many tests wait on timers.
+JOBS       ?= 4
 # The reference I/O engine links with this only.
 REFERENCE  := -tags iouringgo -ldflags=-checklinkname=0
 # How many crashes of a device's log `make soak` survives.
@@ -88,14 +94,14 @@ test: deps build ## lint, unit and compatibility tests, the race detector, quick
 .PHONY: units
 units: deps ## test the packages that run without the race detector, and count allocations
 	@echo "== tests"
-	CGO_ENABLED=0 $(TEST) -timeout 4m $(filter-out $(WHOLE),$(PLAIN_PKGS))
+	CGO_ENABLED=0 $(TEST) -p $(JOBS) -timeout 4m $(filter-out $(WHOLE),$(PLAIN_PKGS))
 	@echo "== tests that count allocations, which the race detector would add to"
 	CGO_ENABLED=0 $(TEST) -timeout 2m -run '(?i)alloc' $(filter-out $(WHOLE),$(RACE_PKGS))
 
 .PHONY: race
 race: deps ## test the other packages under the race detector
 	@echo "== tests under the race detector"
-	CGO_ENABLED=1 $(TEST) -race -timeout 8m -skip '^TestOverDev$$' $(filter-out $(WHOLE),$(RACE_PKGS))
+	CGO_ENABLED=1 $(TEST) -race -p $(JOBS) -timeout 8m -skip '^TestOverDev$$' $(filter-out $(WHOLE),$(RACE_PKGS))
 
 .PHONY: clusters
 clusters: deps ## test whole clusters, without the long tests
