@@ -5,6 +5,7 @@ import (
 	"math"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -97,14 +98,15 @@ func (l *loop) compact(durable uint64) error {
 	return nil
 }
 
-// needed is the index up to which every member that is there has the log, or the state that it is being sent.
+// needed returns the lowest index that an active or catching-up member has, in its log or in the
+// snapshot that it is being sent.
 func (l *loop) needed() uint64 {
 	index := uint64(math.MaxUint64)
 	if !l.mine {
 		return index
 	}
 	for id, p := range l.raft.Status().Progress {
-		if id == uint64(l.n.cfg.NodeID) || !p.RecentActive {
+		if id == uint64(l.n.cfg.NodeID) || !l.retainsLogFor(id, &p) {
 			continue
 		}
 		if has := p.Next - 1; p.State != tracker.StateReplicate {
@@ -114,6 +116,30 @@ func (l *loop) needed() uint64 {
 		}
 	}
 	return index
+}
+
+// retainsLogFor reports whether compaction must wait for a member.
+//
+// RecentActive is not enough for a member that needed a snapshot. Raft clears the flag at every
+// election timeout, and a member that is busy with a snapshot answers late. One compaction at such
+// a moment would force a second transfer.
+func (l *loop) retainsLogFor(id uint64, p *tracker.Progress) bool {
+	heard, catchingUp := l.catchingUp[id]
+	return p.RecentActive || p.State == tracker.StateSnapshot || catchingUp && time.Since(heard) < catchUpSilence
+}
+
+// noteCatchUp records a message from a member that is catching up after a snapshot. The catch-up
+// ends when the member acknowledges every applied entry.
+func (l *loop) noteCatchUp(m *pb.Message) {
+	id := m.GetFrom()
+	if _, ok := l.catchingUp[id]; !ok {
+		return
+	}
+	if m.GetType() == pb.MsgAppResp && !m.GetReject() && m.GetIndex() >= l.applied {
+		delete(l.catchingUp, id)
+	} else {
+		l.catchingUp[id] = time.Now()
+	}
 }
 
 // publishIndexes shows the log's position to other goroutines.

@@ -46,6 +46,9 @@ const (
 	keepShare = 4
 	// maxCatchUpBytes bounds what stays besides for members that are catching up, in the leader's memory too.
 	maxCatchUpBytes = 512 << 20
+	// catchUpSilence is how long a member may be silent after a snapshot before the leader stops
+	// retaining the log for it.
+	catchUpSilence = 30 * time.Second
 	// heldPause is when it is looked again whether they still need it.
 	heldPause = time.Second
 )

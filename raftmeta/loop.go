@@ -48,6 +48,9 @@ type loop struct {
 	told     map[cfs.NodeID]told  // addresses by their messages
 	round    readRounds
 	arrived  *arrived // the snapshot whose message Raft is looking at
+	// catchingUp has the members that were sent a snapshot and still lag, with the time of their
+	// last message.
+	catchingUp map[uint64]time.Time
 	// streams ends the snapshots that are being sent.
 	streams    context.Context
 	endStreams context.CancelFunc
@@ -74,6 +77,7 @@ func newLoop(n *Node, log *wal.Log) *loop {
 		told:      map[cfs.NodeID]told{},
 		machine:   fsm.Machine{DropReplies: planted.Is(planted.DroppedReply)},
 	}
+	l.catchingUp = map[uint64]time.Time{}
 	l.streams, l.endStreams = renew(nil)
 	return l
 }
@@ -236,6 +240,7 @@ func (l *loop) step(m *pb.Message) {
 	if l.quiet() || !l.keepsPromise(m) {
 		return
 	}
+	l.noteCatchUp(m)
 	if err := l.raft.Step(m); err != nil {
 		l.n.log.Debug("raft refuses a message", "type", m.GetType(), "from", m.GetFrom(), "err", err)
 	}
@@ -261,6 +266,7 @@ func (l *loop) softState(s *raft.SoftState) {
 	l.n.log.Info("this node no longer leads", "node", l.n.cfg.NodeID, "term", term, "leader", s.Lead)
 	l.endDuties()
 	l.streams, l.endStreams = renew(l.endStreams) // as a leader again it begins others, which these would disturb
+	clear(l.catchingUp)
 	l.failAll(l.n.notLeader("command"))
 }
 

@@ -59,6 +59,7 @@ func (l *loop) sendSnapshot(p *peer, m *pb.Message) {
 	st := &l.n.state
 	st.mu.RLock() // until the stream ends: a replaced store may not be read
 	view, ctx := st.store.View(), l.streams
+	l.catchingUp[uint64(p.id)] = time.Now()
 	l.n.background.Go(func() {
 		start := time.Now()
 		s := &stream{n: l.n, addr: p.addr, ctx: ctx, head: wirepb.Snapshot{Index: index, Term: term}}
@@ -71,8 +72,14 @@ func (l *loop) sendSnapshot(p *peer, m *pb.Message) {
 		l.n.metrics.snapshots.WithLabelValues(label).Inc()
 		l.n.log.Info("snapshot sent", "to", p.id, "index", index, "pieces", s.head.Piece, "took", time.Since(start), "err", err)
 		l.do(func() error {
-			if ctx.Err() == nil { // else Raft knows nothing of it any more
-				l.raft.ReportSnapshot(uint64(p.id), outcome)
+			if ctx.Err() != nil { // Raft no longer tracks this transfer.
+				return nil
+			}
+			l.raft.ReportSnapshot(uint64(p.id), outcome)
+			if err != nil {
+				delete(l.catchingUp, uint64(p.id))
+			} else {
+				l.catchingUp[uint64(p.id)] = time.Now()
 			}
 			return nil
 		})

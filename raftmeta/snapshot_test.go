@@ -76,7 +76,7 @@ func TestCatchUpUnderWrites(t *testing.T) {
 	c.wait("the voter to be level", func() bool {
 		return behind.node.indexes.applied.Load()+50 > c.leader().node.indexes.applied.Load()
 	})
-	if n := first.Load(); n == 0 || n > 2 {
+	if n := first.Load(); n != 1 {
 		t.Errorf("%d snapshots were sent", n)
 	}
 	stop.Store(true)
