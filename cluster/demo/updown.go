@@ -5,10 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 )
+
+// downTimeout is how long Down waits for the mounts before it kills their daemons.
+const downTimeout = 3 * time.Second
 
 // Up starts a cluster that outlives this process, mounts it at MountName in its
 // directory and returns when both are usable. When it fails nothing is left.
@@ -75,5 +79,11 @@ func Down(ctx context.Context, dir string, logger *slog.Logger) error {
 	if err != nil {
 		return err
 	}
-	return c.Remove(ctx)
+	// The data is about to be deleted, so a mount that cannot commit it is no reason to wait.
+	ctx, cancel := context.WithTimeout(ctx, downTimeout)
+	defer cancel()
+	if err := c.Stop(ctx); err != nil && logger != nil {
+		logger.Warn("the cluster did not stop cleanly", "err", err)
+	}
+	return c.Destroy()
 }
