@@ -191,7 +191,7 @@ func (c *ownCluster) asking(ctx context.Context, path string) (string, error) {
 		if err := os.Mkdir(point, 0o700); err != nil {
 			return "", cfs.E("mount a second time", cfs.KindOf(err), err)
 		}
-		if err := c.run(ctx, "cfs mount", "mount", point, "--server", c.server(), "--tls", "off", "--read-memory", "0"); err != nil {
+		if err := c.run(ctx, "cfs mount", "mount", point, "--server", c.server(), "--tls", "off", "--read-memory", "0", "--log-file", os.DevNull); err != nil {
 			return "", errors.Join(err, os.Remove(point))
 		}
 		c.asks = point

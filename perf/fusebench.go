@@ -102,7 +102,7 @@ func (b *fuseBench) open(ctx context.Context) error {
 		if err := os.Mkdir(point, 0o755); err != nil {
 			return cfs.E("make a mount point", cfs.KindOf(err), err)
 		}
-		if err := b.cluster.run(ctx, "cfs mount", "mount", point, "--server", b.cluster.server(), "--tls", "off", "--cache-ttl", "0s", "--transport", engine); err != nil {
+		if err := b.cluster.run(ctx, "cfs mount", "mount", point, "--server", b.cluster.server(), "--tls", "off", "--cache-ttl", "0s", "--transport", engine, "--log-file", os.DevNull); err != nil {
 			if ctx.Err() != nil {
 				return err
 			}

@@ -28,23 +28,32 @@ const (
 // A daemon reports its start in one line: "ok", or an exit status and why it failed.
 const reportOK = "ok"
 
-// startDaemon runs a command of this program again, with args, as a daemon of
-// its own session and returns when it has reported. Its standard error is
-// appended to logPath, or thrown away where that is empty.
-func startDaemon(ctx context.Context, command string, args []string, logPath string, limit time.Duration) error {
+// closeInheritedOnExec keeps the descriptors that this process inherited, other than the standard
+// three, from its children. A daemon would otherwise hold its caller's pipes, locks and mounts open.
+func closeInheritedOnExec() error {
+	entries, err := os.ReadDir("/proc/self/fd")
+	if err != nil {
+		return cfs.E("list open descriptors", cfs.KindOf(err), err)
+	}
+	for _, e := range entries {
+		if fd, err := strconv.Atoi(e.Name()); err == nil && fd > syscall.Stderr {
+			syscall.CloseOnExec(fd)
+		}
+	}
+	return nil
+}
+
+// startDaemon runs a command of this program as a daemon in its own session, and returns when the
+// daemon has reported its start. The daemon's standard output and standard error go to log.
+func startDaemon(ctx context.Context, command string, args []string, log *os.File, limit time.Duration) error {
 	const op = "start the daemon"
 	self, err := os.Executable()
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
-	if logPath == "" {
-		logPath = os.DevNull
+	if err := closeInheritedOnExec(); err != nil {
+		return err
 	}
-	log, err := os.OpenFile(logPath, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
-	if err != nil {
-		return cfs.E(op, cfs.KindOf(err), err)
-	}
-	defer log.Close()
 	report, child, err := os.Pipe()
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)

@@ -35,6 +35,8 @@ own source tree in, builds a program there, writes a big file, kills a node and
 then every process, and verifies every byte after each of these. Prints the rates
 it saw beside those of the disk. Needs root. Nothing is left behind, unless --keep.`,
 		Args: cobra.NoArgs,
+		// The demo and its subcommands start servers and mounts that outlive them.
+		PersistentPreRunE: func(*cobra.Command, []string) error { return closeInheritedOnExec() },
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := f.complete(cmd); err != nil {
 				return err

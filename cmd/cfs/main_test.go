@@ -39,6 +39,9 @@ func buildAndRun(m *testing.M) int {
 		return 1
 	}
 	bin = dir
+	// Keep the daemons' logs out of the machine's syslog and log directory.
+	os.Setenv(syslogSocketEnv, filepath.Join(dir, "no-syslog"))
+	os.Setenv(logDirEnv, dir)
 	return m.Run()
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -56,6 +57,7 @@ type mountFlags struct {
 	metrics    string
 	logFile    string
 	logLevel   string
+	syslog     bool
 	syncNames  bool
 	foreground bool
 	transport  string
@@ -105,7 +107,8 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.StringVar(&f.path, "path", "/", "mount this directory of the cluster")
 	fl.StringVar(&f.source, "source", "", "what mount(8) and df(1) show")
 	fl.StringVar(&f.metrics, "metrics", "", "HOST:PORT to serve /metrics on (default: nowhere)")
-	fl.StringVar(&f.logFile, "log-file", "", "append the daemon's log to this file (default: standard error with --foreground, else nowhere)")
+	fl.StringVar(&f.logFile, "log-file", "", "append the log to this file (default: standard error with --foreground; otherwise syslog, or "+defaultLogName+" in "+systemLogDir+" without syslog)")
+	fl.BoolVar(&f.syslog, "syslog", false, "log to syslog, also with --foreground")
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 	fl.BoolVar(&f.syncNames, "sync-names", false, "names are durable when the call that makes, moves or removes them returns, without fsync")
 	fl.BoolVar(&f.foreground, "foreground", false, "serve the mount from this process instead of a daemon")
@@ -155,6 +158,9 @@ func (f *mountFlags) check() error {
 		if err := node.CheckAddr("--metrics", f.metrics); err != nil {
 			return err
 		}
+	}
+	if f.syslog && f.logFile != "" {
+		return cli.Usage("--syslog", "cannot be combined with --log-file")
 	}
 	if f.cacheTTL < 0 {
 		return cli.Usage("--cache-ttl", "want a duration that is not negative")
@@ -206,22 +212,23 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 		if _, err := cli.NewLogger(cmd.ErrOrStderr(), f.logLevel); err != nil {
 			return err
 		}
-		return startDaemon(cmd.Context(), "mount", f.daemonArgs(fl, point), f.logFile, f.timeout)
-	}
-	out := cmd.ErrOrStderr()
-	if f.logFile != "" && f.readyFD == 0 {
-		file, err := os.OpenFile(f.logFile, os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o644)
+		output, err := f.daemonOutput(cmd.ErrOrStderr())
 		if err != nil {
-			return cfs.E("--log-file", cfs.KindOf(err), err)
+			return err
 		}
-		defer file.Close()
-		out = file
+		defer output.Close()
+		return startDaemon(cmd.Context(), "mount", f.daemonArgs(fl, point), output, f.timeout)
 	}
-	log, err := cli.NewLogger(out, f.logLevel)
+	log, closeLog, err := f.openLog(cmd.ErrOrStderr())
 	if err != nil {
 		return err
 	}
-	return f.serve(cmd.Context(), point, log, rep)
+	defer closeLog()
+	err = f.serve(cmd.Context(), point, log, rep)
+	if err != nil && (f.syslog || f.logFile != "" && f.readyFD == 0) { // The caller prints it only to standard error.
+		log.Error("mount failed", "mountpoint", point, "err", err)
+	}
+	return err
 }
 
 // identify finds this machine's certificate, or gets it: before there is a daemon, so that the token
@@ -333,9 +340,7 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 	if f.options.Root, err = fuse.FindRoot(connect, cl, f.path); err == nil {
 		srv, lock, err = f.serveMount(ctx, cl, point, log, reg, rep)
 	}
-	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
-	defer cancel()
-	if flushErr := cl.Close(closing); flushErr != nil {
+	if flushErr := closeClient(ctx, cl, srv, lock, log); flushErr != nil {
 		err = errors.Join(err, cfs.Errorf("the last flush", cfs.KindOf(flushErr), "data may be lost: %w", flushErr))
 	}
 	if srv != nil {
@@ -345,6 +350,41 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 		lock.release(err)
 	}
 	return err
+}
+
+// closeClient commits the dirty data and ends the session. After an unmount it waits for the
+// cluster indefinitely, as write(2) would; once ctx ends, it waits for at most closeTimeout more.
+func closeClient(ctx context.Context, cl *client.Client, srv *fuse.Server, lock *mountLock, log *slog.Logger) error {
+	var flushErr error
+	committed := false
+	if srv != nil && unmounted(srv) {
+		flushErr = cl.Flush(ctx)
+		committed = flushErr == nil
+		if ctx.Err() != nil && cfs.KindOf(flushErr) == cfs.Canceled {
+			flushErr = nil // Close tries again.
+		}
+	}
+	if committed && lock != nil {
+		lock.write(committedMarker)
+	}
+	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
+	defer cancel()
+	err := cl.Close(closing)
+	if committed && err != nil {
+		log.Warn("all data is committed, but the leases were not returned; they expire with the session", "err", err)
+		return nil
+	}
+	return cmp.Or(flushErr, err)
+}
+
+// unmounted reports whether the kernel has ended the connection, so that no more writes can arrive.
+func unmounted(srv *fuse.Server) bool {
+	select {
+	case <-srv.Done():
+		return true
+	default:
+		return false
+	}
 }
 
 // listenMetrics is where the daemon's /metrics is served; nil for nowhere.
@@ -383,9 +423,7 @@ func (f *mountFlags) serveMount(ctx context.Context, cl *client.Client, point st
 		return srv, lock, nil
 	case <-srv.Departed():
 		// Who unmounted waits for what was written, not for those who still use it.
-		flushing, cancel := context.WithTimeout(ctx, closeTimeout)
-		lock.release(errors.Join(srv.Flush(flushing), cl.Flush(flushing)))
-		cancel()
+		lock.release(errors.Join(srv.Flush(ctx), cl.Flush(ctx)))
 		lock = nil
 	case <-ctx.Done():
 	}

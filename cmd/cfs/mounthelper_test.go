@@ -295,6 +295,11 @@ func ends(t *testing.T, cmd *exec.Cmd, log *syncBuffer, want int) {
 // administrator allows to let others in.
 func TestMountAsNobody(t *testing.T) {
 	needMount(t)
+	logs := mountDir(t)
+	if err := os.Chmod(deviceFile(t, filepath.Join(logs, defaultLogName), 0), 0o666); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv(logDirEnv, logs)
 	needTools(t, "unshare", "setpriv", "findmnt", "fusermount3")
 	s := startServer(t, "cfs", "server")
 	if err := os.Chmod(bin, 0o755); err != nil {

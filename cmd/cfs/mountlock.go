@@ -20,6 +20,11 @@ const (
 	lockPoll = 20 * time.Millisecond
 	// maxLastWords bounds the error that a daemon leaves behind, in bytes.
 	maxLastWords = 4096
+	// committedMarker is the content of the lock file from the time that the daemon has committed
+	// all dirty data until it exits.
+	committedMarker = "committed"
+	// exitGrace is how long an unmount waits for a daemon that has only leases left to return.
+	exitGrace = 5 * time.Second
 )
 
 // mountLock is a file that a mount's daemon holds locked (flock(2)) for as long
@@ -75,10 +80,22 @@ func holdMountLock(dev string) (*mountLock, error) {
 	return &mountLock{f: f}, nil
 }
 
+// write replaces the file's content. If that fails, the waiting unmount gets a less precise result.
+func (l *mountLock) write(text string) {
+	_ = l.f.Truncate(0)
+	_, _ = l.f.WriteAt([]byte(text), 0)
+}
+
+// read returns the file's content.
+func (l *mountLock) read() (string, error) {
+	text, err := io.ReadAll(io.NewSectionReader(l.f, 0, maxLastWords))
+	return string(text), err
+}
+
 // release ends the hold; lastWords, if there are any, stay for who unmounts.
 func (l *mountLock) release(lastWords error) {
 	if lastWords != nil {
-		_, _ = l.f.WriteString(lastWords.Error())
+		l.write(lastWords.Error())
 	}
 	own, err1 := l.f.Stat()
 	now, err2 := os.Stat(l.f.Name())
@@ -102,29 +119,35 @@ func openMountLock(dev string) *mountLock {
 	return &mountLock{f: f}
 }
 
-// wait returns when the daemon has ended, with its last words as an error.
+// wait waits for the daemon to exit and returns the error of its final flush. If the daemon has
+// committed everything but cannot reach the cluster to end its session, wait returns nil after
+// exitGrace or when ctx ends.
 func (l *mountLock) wait(ctx context.Context) error {
 	defer l.f.Close()
 	const op = "wait for the mount's daemon"
-	tick := time.NewTicker(lockPoll)
-	defer tick.Stop()
-	for {
-		err := syscall.Flock(int(l.f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB)
-		if err == nil {
-			break
+	var words string
+	for dirtyAt := time.Now(); ; time.Sleep(lockPoll) {
+		locked := syscall.Flock(int(l.f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB)
+		if locked != nil && !errors.Is(locked, syscall.EWOULDBLOCK) && !errors.Is(locked, syscall.EINTR) {
+			return cfs.E(op, cfs.KindOf(locked), locked)
 		}
-		if !errors.Is(err, syscall.EWOULDBLOCK) && !errors.Is(err, syscall.EINTR) {
+		var err error
+		if words, err = l.read(); err != nil {
 			return cfs.E(op, cfs.KindOf(err), err)
 		}
-		select {
-		case <-ctx.Done():
-			return cfs.Errorf(op, cfs.Timeout, "it is still writing what it holds back to the cluster")
-		case <-tick.C:
+		if words == committedMarker {
+			if locked == nil || ctx.Err() != nil || time.Since(dirtyAt) > exitGrace {
+				return nil
+			}
+			continue
 		}
-	}
-	words, err := io.ReadAll(io.LimitReader(l.f, maxLastWords))
-	if err != nil {
-		return cfs.E(op, cfs.KindOf(err), err)
+		if locked == nil {
+			break
+		}
+		if dirtyAt = time.Now(); ctx.Err() != nil {
+			return cfs.Errorf("unmounted, but dirty data is not committed yet", cfs.Timeout,
+				"the daemon keeps retrying; the data is lost if the daemon is stopped before the cluster responds")
+		}
 	}
 	if len(words) > 0 {
 		return cfs.Errorf("the mount's daemon", cfs.IO, "%s", words)

@@ -5,10 +5,12 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
@@ -34,32 +36,65 @@ func newUmountCmd() *cobra.Command {
 			return umount(ctx, args[0])
 		},
 	}
-	cmd.Flags().DurationVar(&timeout, "timeout", defaultUmountTimeout, "how long to wait for the last flush")
+	cmd.Flags().DurationVar(&timeout, "timeout", defaultUmountTimeout, "maximum time to wait for dirty data to be committed")
 	return cmd
 }
 
-// umount takes the mount at path away and waits for its daemon.
+// umount unmounts path and waits for the daemon to commit its dirty data, until ctx ends.
 func umount(ctx context.Context, path string) error {
-	if fi, err := os.Lstat(path); err == nil && fi.Mode()&os.ModeSymlink != 0 {
-		if path, err = filepath.EvalSymlinks(path); err != nil {
-			return cfs.E("unmount", cfs.KindOf(err), err)
+	var lock *mountLock
+	done := make(chan error, 1)
+	// A path lookup blocks if it passes through a mount whose servers are down.
+	go func() {
+		var err error
+		lock, err = detachMount(path)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		if err != nil || lock == nil {
+			return err
 		}
+		return lock.wait(ctx)
+	case <-ctx.Done():
+		return cfs.Errorf("unmount "+path, cfs.Timeout, "the file system is not responding and may still be mounted")
+	}
+}
+
+// detachMount unmounts path. It returns the daemon's lock, or nil if there is no daemon to wait for.
+func detachMount(path string) (*mountLock, error) {
+	path, err := resolveMountpoint(path)
+	if err != nil {
+		return nil, err
 	}
 	dev, err := mountDev(path)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	// Opened before: afterwards the device number may be another mount's.
+	// Open the lock first: after the unmount, another mount may reuse the device number.
 	lock := openMountLock(dev)
-	if err := fuse.Unmount(path, false); err != nil {
-		return err
+	if err := fuse.Unmount(path, false); err != nil || lock == nil {
+		return nil, err
 	}
-	if lock == nil {
-		return nil
-	}
-	// A bind mount was one of several: the daemon goes on for the others.
+	// The daemon keeps running if bind mounts remain.
 	if more, err := fuse.Mounted(strings.Replace(dev, "-", ":", 1)); err != nil || more {
-		return errors.Join(err, lock.f.Close())
+		return nil, errors.Join(err, lock.f.Close())
 	}
-	return lock.wait(ctx)
+	return lock, nil
+}
+
+// resolveMountpoint follows the symbolic links in path. Unlike filepath.EvalSymlinks, it does not
+// stat the mount's root, which would send a request to the cluster.
+func resolveMountpoint(path string) (string, error) {
+	op := "unmount " + path
+	fd, err := unix.Open(filepath.Clean(path), unix.O_PATH|unix.O_CLOEXEC, 0)
+	if err != nil {
+		return "", cfs.E(op, cfs.KindOf(err), err)
+	}
+	defer unix.Close(fd)
+	resolved, err := os.Readlink("/proc/self/fd/" + strconv.Itoa(fd))
+	if err != nil {
+		return "", cfs.E(op, cfs.KindOf(err), err)
+	}
+	return resolved, nil
 }

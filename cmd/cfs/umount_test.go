@@ -1,0 +1,167 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"net"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/fuse"
+)
+
+// freeze stops the server's process until the returned function is called or the test ends.
+func (s *server) freeze(t *testing.T) (thaw func()) {
+	t.Helper()
+	if err := s.cmd.Process.Signal(syscall.SIGSTOP); err != nil {
+		t.Fatal(err)
+	}
+	var status syscall.WaitStatus
+	if _, err := syscall.Wait4(s.cmd.Process.Pid, &status, syscall.WUNTRACED, nil); err != nil {
+		t.Fatal(err)
+	}
+	thaw = func() { _ = s.cmd.Process.Signal(syscall.SIGCONT) }
+	t.Cleanup(thaw)
+	return thaw
+}
+
+func requireUnmounted(t *testing.T, dev string) {
+	t.Helper()
+	if mounted, err := fuse.Mounted(strings.Replace(dev, "-", ":", 1)); err != nil || mounted {
+		t.Fatalf("still mounted: %v, %v", mounted, err)
+	}
+}
+
+func TestUmountWithServersDown(t *testing.T) {
+	needMount(t)
+	s := startServer(t, "cfs", "server")
+	point := mountDir(t)
+	mount := func(t *testing.T) (daemon *exec.Cmd, log *syncBuffer, dev string) {
+		daemon, log = mountNow(t, point, "--server", s.addr, "--cache-ttl", "0")
+		dev, err := mountDev(point)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return daemon, log, dev
+	}
+
+	t.Run("idle", func(t *testing.T) {
+		daemon, log, dev := mount(t)
+		// The mount keeps the exclusive lease of the file, and cannot return it.
+		f, err := os.Create(filepath.Join(point, "synced"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := errors.Join(f.Sync(), f.Close()); err != nil {
+			t.Fatal(err)
+		}
+		link := filepath.Join(t.TempDir(), "link")
+		if err := os.Symlink(point, link); err != nil {
+			t.Fatal(err)
+		}
+		thaw := s.freeze(t)
+		mustRun(t, "cfs", "umount", "--timeout", "2s", link+"/")
+		requireUnmounted(t, dev)
+		thaw()
+		ends(t, daemon, log, 0)
+	})
+
+	t.Run("dirty", func(t *testing.T) {
+		daemon, log, dev := mount(t)
+		f, err := os.Create(filepath.Join(point, "dirty"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		thaw := s.freeze(t)
+		_, err = f.WriteString("content")
+		if err := errors.Join(err, f.Close()); err != nil {
+			t.Fatal(err)
+		}
+		code, _, stderr := run(t, "cfs", "umount", "--timeout", "500ms", point)
+		if code != 1 || !strings.Contains(stderr, "not committed") {
+			t.Errorf("umount: exit %d: %s", code, stderr)
+		}
+		requireUnmounted(t, dev)
+		thaw()
+		ends(t, daemon, log, 0)
+		mount(t)
+		if got, err := os.ReadFile(f.Name()); err != nil || string(got) != "content" {
+			t.Errorf("after the server returned: %q, %v", got, err)
+		}
+		mustRun(t, "cfs", "umount", point)
+	})
+}
+
+func TestDaemonDescriptorsAndLog(t *testing.T) {
+	needMount(t)
+	s := startServer(t, "cfs", "server")
+	point := mountDir(t)
+	dir := filepath.Dir(point) // Short enough for a socket address.
+	t.Setenv(logDirEnv, filepath.Join(dir, "logs"))
+	t.Setenv(syslogSocketEnv, filepath.Join(dir, "syslog"))
+
+	t.Run("inherited pipe is closed", func(t *testing.T) {
+		r, w, err := os.Pipe()
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer r.Close()
+		cmd := exec.Command(filepath.Join(bin, "cfs"), "mount", point, "--server", s.addr)
+		cmd.ExtraFiles = []*os.File{w, w, w}
+		if out, err := cmd.CombinedOutput(); errors.Join(err, w.Close()) != nil {
+			t.Fatalf("mount: %v: %s", err, out)
+		}
+		defer mustRun(t, "cfs", "umount", point)
+		_ = r.SetReadDeadline(time.Now().Add(testPatience))
+		if _, err := io.ReadAll(r); err != nil {
+			t.Errorf("the daemon holds the pipe open: %v", err)
+		}
+	})
+
+	t.Run("file without syslog", func(t *testing.T) {
+		mustRun(t, "cfs", "mount", point, "--server", s.addr)
+		mustRun(t, "cfs", "umount", point)
+		log, err := os.ReadFile(filepath.Join(dir, "logs", defaultLogName))
+		if err != nil || !bytes.Contains(log, []byte("msg=mounted")) {
+			t.Errorf("default log file: %q, %v", log, err)
+		}
+	})
+
+	t.Run("syslog", func(t *testing.T) {
+		socket, err := net.ListenPacket("unixgram", os.Getenv(syslogSocketEnv))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer socket.Close()
+		mounted := make(chan string, 1)
+		go func() { // Keeps reading, because a full socket would block the daemon.
+			buf := make([]byte, 4096)
+			for {
+				n, _, err := socket.ReadFrom(buf)
+				if err != nil {
+					return
+				}
+				if bytes.Contains(buf[:n], []byte("msg=mounted")) {
+					mounted <- string(buf[:n])
+				}
+			}
+		}()
+		mustRun(t, "cfs", "mount", point, "--server", s.addr)
+		mustRun(t, "cfs", "umount", point)
+		select {
+		case record := <-mounted:
+			const daemonInfo = "<30>"
+			if !strings.HasPrefix(record, daemonInfo) || !strings.Contains(record, point) {
+				t.Errorf("syslog record %q", record)
+			}
+		case <-time.After(testPatience):
+			t.Error("syslog received no record of the mount")
+		}
+	})
+}
