@@ -15,7 +15,8 @@
 //
 // An [Engine] is what nvme needs of a ring, and a [Commander] sends NVMe commands
 // besides. Ring is the native engine, [Shards] several rings, one for each core;
-// with the build tag iouringgo there is a reference to measure against. All pass
+// with the build tag iouringgo there is a reference to measure against. [Blocking] uses
+// pread and pwrite, and [NewEngine] falls back to it if io_uring is unavailable. All pass
 // the same conformance suite.
 //
 // A [Loop] is a ring of one thread that deals with each answer itself, for a driver
