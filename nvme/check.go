@@ -35,6 +35,7 @@ type ProblemKind string
 const (
 	ProblemSuperblock ProblemKind = "superblock"     // a copy is damaged or missing, or the copies differ
 	ProblemState      ProblemKind = "device state"   // a slot is damaged
+	ProblemBinding    ProblemKind = "binding"        // a copy of the cluster binding is damaged
 	ProblemHeader     ProblemKind = "segment header" // a copy is damaged
 	ProblemSequence   ProblemKind = "sequence"       // two segments have the same
 	ProblemBitmap     ProblemKind = "bitmap"         // a slot is damaged or covers what is not there
@@ -94,6 +95,8 @@ type CheckReport struct {
 	SegmentBytes uint32 `json:"segment_bytes"`
 	FeedPosition uint64 `json:"feed_position"` // in the delete feed, as stored
 	Quick        bool   `json:"quick"`
+	// ClusterIdentity is the identity that the device is bound to, or empty if it is unbound.
+	ClusterIdentity string `json:"cluster_identity"`
 
 	Segments      []SegmentReport `json:"segments"`
 	Records       int             `json:"records"`        // under whole batch headers
@@ -171,6 +174,9 @@ func check(ctx context.Context, dev Device, opt CheckOptions) (*checker, error) 
 	c.report.SizeBytes, c.report.SegmentBytes = sb.SizeBytes, sb.SegmentBytes
 	c.headers = make([]segmentHeader, sb.segments())
 	c.report.Segments = make([]SegmentReport, sb.segments())
+	if err := c.checkBinding(dev); err != nil {
+		return nil, err
+	}
 	if err := c.checkState(); err != nil {
 		return nil, err
 	}

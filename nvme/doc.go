@@ -2,7 +2,8 @@
 //
 // A [Device] is a flat range of 4 KiB blocks that is read, written and flushed
 // through an iopath.Engine; OpenDevice picks the backend by what the path is. A
-// [Superblock] says which cluster and device id it was formatted for.
+// [Superblock] says which cluster and device id it was formatted for. [Bind] ties
+// the device to one cluster identity, and [Probe] identifies a device without claiming it.
 //
 // A [Log] is the store on a device: segments filled by appending records, each
 // under a header that carries its key and the checksum of each of its blocks.
@@ -21,7 +22,8 @@
 // # Reading order
 //
 // device.go, device_host.go (files and block devices), passthrough.go and its
-// neighbours (NVMe), sysfs.go, superblock.go; format.go, bitmap.go, footer.go and
+// neighbours (NVMe), sysfs.go, open.go, superblock.go, binding.go, erase.go;
+// format.go, bitmap.go, footer.go and
 // state.go (bytes); log.go (the public calls), put.go (the life of a write),
 // replace.go (records that are replaced or deleted under way, and Verify),
 // segments.go (where the next one goes), clean.go, idle.go, maintain.go (what is written

@@ -207,26 +207,6 @@ func formatAllowed(dev Device, op string, old Superblock, oldErr error, clusterI
 	return CheckBlank(dev)
 }
 
-// CheckBlank refuses a device, with Exists, that is not formatted and holds
-// something else: anything but zeros where the superblocks go.
-func CheckBlank(dev Device) error {
-	op := "format " + dev.Info().Path
-	mem, err := newScratch(HeaderAreaBytes)
-	if err != nil {
-		return err
-	}
-	defer mem.free()
-	if err := dev.Read(mem.p, 0); err != nil {
-		return err
-	}
-	for i, c := range mem.p {
-		if c != 0 {
-			return cfs.Errorf(op, cfs.Exists, "it holds other data (at offset %d)", i)
-		}
-	}
-	return nil
-}
-
 // ReadSuperblock reads the newest whole copy. NotFound when the device is not
 // formatted, Corrupt (naming path and offset) when copies are there and none is
 // whole, Invalid when they name another NVMe namespace than this, IO when it
@@ -247,7 +227,7 @@ func ReadSuperblock(dev Device) (Superblock, error) {
 }
 
 // readSuper is ReadSuperblock for whichever device it is.
-func readSuper(dev Device, op string) (Superblock, error) {
+func readSuper(dev blockReader, op string) (Superblock, error) {
 	if dev.Info().SizeBytes < HeaderAreaBytes {
 		return Superblock{}, cfs.Errorf(op, cfs.NotFound, "a device of %d bytes has none", dev.Info().SizeBytes)
 	}

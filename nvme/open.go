@@ -1,0 +1,106 @@
+package nvme
+
+import (
+	"errors"
+	"io"
+	"os"
+	"syscall"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/iopath"
+)
+
+// Disk is a Device that owns its I/O engine.
+type Disk struct {
+	Device
+	engine iopath.Engine
+}
+
+// OpenDisk is OpenDevice with an engine that suits the device. Without io_uring, files and block
+// devices use pread and pwrite, and an NVMe character device is refused with Unsupported.
+// cfg.Commands is ignored.
+func OpenDisk(path string, cfg iopath.RingConfig) (*Disk, error) {
+	return openDisk(path, cfg, lockWait)
+}
+
+func openDisk(path string, cfg iopath.RingConfig, wait time.Duration) (*Disk, error) {
+	kind, err := DeviceKind(path)
+	if err != nil {
+		return nil, err
+	}
+	cfg.Commands = kind == KindPassthrough
+	engine, err := iopath.NewEngine(cfg)
+	if err != nil && cfg.Commands {
+		return nil, cfs.Errorf("open device "+path, cfs.KindOf(err),
+			"NVMe passthrough requires io_uring, so use the block device (/dev/nvmeXnY) instead: %w", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+	dev, err := openDevice(path, engine, wait)
+	if err != nil {
+		return nil, errors.Join(err, engine.Close())
+	}
+	return &Disk{Device: dev, engine: engine}, nil
+}
+
+// Health implements HealthReader.
+func (d *Disk) Health() (Health, error) {
+	if r, ok := d.Device.(HealthReader); ok {
+		return r.Health()
+	}
+	return Health{}, cfs.E("health of "+d.Info().Path, cfs.Unsupported, nil)
+}
+
+// Close closes the device and its engine.
+func (d *Disk) Close() error { return errors.Join(d.Device.Close(), d.engine.Close()) }
+
+// Probe returns the superblock of the device at path. It never writes and never waits for a lock,
+// so it is safe on a disk that belongs to another program. Errors are those of ReadSuperblock.
+func Probe(path string) (Superblock, error) {
+	op := "probe " + path
+	kind, err := DeviceKind(path)
+	if err != nil {
+		return Superblock{}, err
+	}
+	if kind == KindPassthrough { // a character device does not support read(2)
+		disk, err := openDisk(path, iopath.RingConfig{}, 0)
+		if err != nil {
+			return Superblock{}, err
+		}
+		sb, err := readSuper(disk, op)
+		return sb, errors.Join(err, disk.Close())
+	}
+	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0)
+	if err != nil {
+		return Superblock{}, cfs.E(op, cfs.KindOf(err), bareCause(err))
+	}
+	defer f.Close()
+	size, err := f.Seek(0, io.SeekEnd)
+	if err != nil {
+		return Superblock{}, cfs.E(op, cfs.IO, bareCause(err))
+	}
+	return readSuper(&probedFile{f, Info{Path: path, Kind: kind, SizeBytes: size}}, op)
+}
+
+// blockReader is the part of a Device that reading a superblock needs.
+type blockReader interface {
+	Info() Info
+	Read(p []byte, off int64) error
+}
+
+// probedFile is a blockReader for a file that is open read-only.
+type probedFile struct {
+	f    *os.File
+	info Info
+}
+
+// Info describes the file.
+func (p *probedFile) Info() Info { return p.info }
+
+// Read fills b from off.
+func (p *probedFile) Read(b []byte, off int64) error {
+	_, err := p.f.ReadAt(b, off)
+	return p.info.failed("read", err)
+}
