@@ -1,11 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -70,16 +70,7 @@ is marked so. Exit status: 0 clean, 1 problems or a failure, 2 a wrong command l
 
 // fsck opens a device and checks it.
 func fsck(ctx context.Context, path string, opt nvme.CheckOptions) (report *nvme.CheckReport, err error) {
-	var cfg iopath.RingConfig
-	if st, err := os.Stat(path); err == nil {
-		cfg.Commands = st.Mode()&os.ModeCharDevice != 0
-	}
-	ring, err := iopath.NewRing(cfg)
-	if err != nil {
-		return nil, err
-	}
-	defer func() { err = errors.Join(err, ring.Close()) }()
-	dev, err := nvme.OpenDevice(path, ring)
+	dev, err := nvme.OpenDisk(path, iopath.RingConfig{})
 	if err != nil {
 		return nil, err
 	}
@@ -91,6 +82,7 @@ func fsck(ctx context.Context, path string, opt nvme.CheckOptions) (report *nvme
 func printReport(out io.Writer, r *nvme.CheckReport) error {
 	fmt.Fprintf(out, "device %s of cluster %s, formatting %s: %s in %d segments of %s\n", r.Device, r.ClusterID, r.UUID,
 		cli.Size(uint64(r.SizeBytes)), len(r.Segments), cli.Size(uint64(r.SegmentBytes)))
+	fmt.Fprintf(out, "cluster identity: %s\n", cmp.Or(r.ClusterIdentity, "not bound"))
 	fmt.Fprintf(out, "position in the delete feed: %d\n\n", r.FeedPosition)
 	segments := cli.NewTable(out, "SEGMENTS", "NUMBER", "RECORDS", "LIVE", "LIVE BYTES")
 	for _, state := range []nvme.SegmentState{nvme.SegmentUnused, nvme.SegmentFree, nvme.SegmentOpen, nvme.SegmentSealed} {

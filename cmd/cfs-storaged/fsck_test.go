@@ -12,7 +12,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
-	"github.com/claudefs/claudefs/cmd/internal/servercmd"
 	"github.com/claudefs/claudefs/ec"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
@@ -55,8 +54,7 @@ func makeDevice(t *testing.T) (path string, payload int64) {
 
 // run is cfs-storaged with arguments.
 func run(args ...string) (code int, stdout, stderr string) {
-	root := servercmd.New("cfs-storaged")
-	root.AddCommand(fsckCommand())
+	root := newRoot()
 	var out, errs bytes.Buffer
 	root.SetArgs(args)
 	root.SetOut(&out)

@@ -1,5 +1,5 @@
 // Command cfs-storaged runs one ClaudeFS server, the same as `cfs server`, and
-// checks a device that no server has open.
+// checks or formats a device that no server has open.
 package main
 
 import (
@@ -18,6 +18,6 @@ func main() {
 // newRoot returns the command tree.
 func newRoot() *cobra.Command {
 	root := servercmd.New("cfs-storaged")
-	root.AddCommand(fsckCommand())
+	root.AddCommand(fsckCommand(), formatCommand())
 	return root
 }
