@@ -155,10 +155,12 @@ type Map struct {
 	Revoked   []string // ids of keys that are refused, whatever certificates they have
 	CA        string   // fingerprint of the authority that signs certificates; empty until it is recorded, and without certificates
 	Level     Level    // the cluster's feature level
+	Identity  UUID     // distinguishes clusters of the same name; zero until the cluster has formed
+	Settings  Settings
 }
 
 // Statfs is the space of the file system, in bytes and inodes. Total and Free
-// are of raw capacity scaled by the geometry that a full stripe would use now.
+// count file data in full stripes of the cluster's layout.
 type Statfs struct {
 	TotalBytes uint64
 	FreeBytes  uint64

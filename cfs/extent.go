@@ -16,6 +16,7 @@ var (
 	Geo3p2 = Geometry{3, 2}
 	Geo2p2 = Geometry{2, 2}
 	Geo1p2 = Geometry{1, 2}
+	Geo1p0 = Geometry{1, 0} // no redundancy
 )
 
 // Total is the number of shards.

@@ -9,6 +9,7 @@ const (
 	RoleStorage             // a server of the cluster
 	RoleClient              // mounts
 	RoleAdmin               // changes the cluster
+	RoleMonitor             // reads status and metrics; needs LevelLayouts
 )
 
 // String is the form that people see and type.
@@ -20,6 +21,8 @@ func (r Role) String() string {
 		return "client"
 	case RoleAdmin:
 		return "admin"
+	case RoleMonitor:
+		return "monitor"
 	}
 	return "none"
 }

@@ -15,9 +15,12 @@ const (
 	LevelBase Level = iota + 1
 	// LevelStored records the level in the replicated state and in each data directory.
 	LevelStored
+	// LevelLayouts adds the cluster's settings and identity, groups that share devices or have no
+	// parity, the key of each session, and the monitor role.
+	LevelLayouts
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelStored
+	MaxLevel = LevelLayouts
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

@@ -56,7 +56,7 @@ const (
 	// OpFeedDone says how far a device has followed the delete feed {Device: ID, FeedPos}.
 	OpFeedDone
 	// OpFillDone says that a filling slot has every shard {Device: ID; Groups: one, of which ID and Epoch
-	// count}. Another epoch, or a slot that is not filling, is Conflict.
+	// count}. It applies to the device's first filling slot. Another epoch, or no such slot, is Conflict.
 	OpFillDone
 	// OpDropGroups forgets groups {Groups: of which ID counts} that are not writable and have no stripe; others stay.
 	OpDropGroups
@@ -95,6 +95,9 @@ const (
 	OpAcquire
 	// OpSetLevel raises the cluster's feature level {Level}. A lower level is Invalid.
 	OpSetLevel
+	// OpSetSettings replaces the cluster's settings {Settings, Value: the identity of a cluster that
+	// is forming, or empty}.
+	OpSetSettings
 
 	opKindEnd
 )
@@ -172,6 +175,7 @@ type Op struct {
 	Token      Token
 	Enrolled   Enrolled
 	Level      Level
+	Settings   Settings
 }
 
 // Cred is on whose behalf a command acts. With Enforce the namespace checks

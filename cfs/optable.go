@@ -80,6 +80,7 @@ var opRules = [opKindEnd]opRule{
 	OpGrantInos:     {"grant_inos", BySession, LevelBase, RecallsNothing},
 	OpAcquire:       {"acquire", BySession, LevelBase, recallsInode},
 	OpSetLevel:      {"set_level", ByLeader, LevelStored, RecallsNothing},
+	OpSetSettings:   {"set_settings", ByLeader, LevelLayouts, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

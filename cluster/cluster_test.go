@@ -78,7 +78,7 @@ func TestSpecIsChecked(t *testing.T) {
 		{func(s *Spec) { s.Dir = "" }, "no directory"},
 		{func(s *Spec) { s.Binary = "" }, "no binary"},
 		{func(s *Spec) { s.Nodes = -1 }, "-1 nodes"},
-		{func(s *Spec) { s.Nodes = 1 }, "redundantly"},
+		{func(s *Spec) { s.Nodes = 1 }, ""},
 		{func(s *Spec) { s.Devices = 65 }, "65 devices"},
 		{func(s *Spec) { s.DeviceSizeBytes = 4096 }, "4096 bytes"},
 		{func(s *Spec) { s.PrewriteBytes = 1 << 40 }, "to prewrite"},
@@ -281,7 +281,7 @@ func TestMapNotUsable(t *testing.T) {
 			m.Devices[0].Full, m.Groups[0].K, m.Groups[0].Slots = true, 3, m.Groups[0].Slots[1:]
 		}, all, ""},
 		{"no group takes writes", func(m *wirepb.Map) { m.Groups[0].Writable = false }, all, "no group of 4+2"},
-		{"the group is narrow", func(m *wirepb.Map) { m.Groups[0].K = 2 }, all, "no group of 4+2"},
+		{"the group is narrow", func(m *wirepb.Map) { m.Groups[0].K, m.Groups[0].Slots = 2, m.Groups[0].Slots[:4] }, all, "no group of 4+2"},
 		{"a group writes to a device that is not there", func(m *wirepb.Map) { m.Groups[0].Slots[0].Device = 77 }, all, "not up"},
 	} {
 		m := testMap()

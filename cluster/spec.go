@@ -118,9 +118,6 @@ func (s *Spec) complete() error {
 	case s.PrewriteBytes < 0 || s.PrewriteBytes > s.DeviceSizeBytes:
 		return cfs.Errorf(op, cfs.Usage, "%d bytes to prewrite on devices of %d", s.PrewriteBytes, s.DeviceSizeBytes)
 	}
-	if _, ok := BestGeometry(s.Nodes, s.Devices); !ok {
-		return cfs.Errorf(op, cfs.Usage, "%d nodes of %d devices cannot hold anything redundantly: at least 3 devices on 2 nodes are needed", s.Nodes, s.Devices)
-	}
 	for at, n := range s.OtherSizeBytes {
 		if at.Node < 1 || at.Node > s.Nodes || at.Slot < 0 || at.Slot >= s.Devices {
 			return cfs.Errorf(op, cfs.Usage, "a size for device %d of node %d, which there is not", at.Slot, at.Node)

@@ -3,11 +3,10 @@ package cluster
 import (
 	"context"
 	"fmt"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -141,15 +140,11 @@ func mapNotUsable(m *wirepb.Map, running map[int][]int) error {
 		return cfs.Errorf(op, cfs.Unavailable, "%d of %d running nodes have joined", up, len(running))
 	}
 	states, upDevices, removed := map[cfs.DeviceID]cfs.State{}, map[cfs.DeviceID]bool{}, map[cfs.DeviceID]bool{}
-	usable := map[cfs.NodeID]int{}
 	for _, d := range m.GetDevices() {
 		id := cfs.DeviceID(d.GetId())
 		states[id] = cfs.State(d.GetState())
 		upDevices[id] = states[id] == cfs.StateUp
 		removed[id] = d.GetDraining() && states[id] == cfs.StateOut
-		if upDevices[id] && !d.GetDraining() && !d.GetFull() {
-			usable[id.Node()]++
-		}
 	}
 	for n, slots := range running {
 		for _, slot := range slots {
@@ -159,14 +154,18 @@ func mapNotUsable(m *wirepb.Map, running map[int][]int) error {
 			}
 		}
 	}
-	return groupsNotUsable(m, upDevices, usable)
+	return groupsNotUsable(m, upDevices)
 }
 
 // groupsNotUsable is why groups do not take writes as the usable devices of each node allow.
-func groupsNotUsable(m *wirepb.Map, upDevices map[cfs.DeviceID]bool, usable map[cfs.NodeID]int) error {
+func groupsNotUsable(m *wirepb.Map, upDevices map[cfs.DeviceID]bool) error {
 	const op = "look at the cluster's groups"
-	best, any := widest(slices.Collect(maps.Values(usable)))
-	found := !any
+	decoded, err := wire.MapFromPB(m)
+	if err != nil {
+		return err
+	}
+	current, _ := layout.Current(decoded)
+	best, found := current.Geometry, !current.OK()
 	for _, g := range m.GetGroups() {
 		if !g.GetWritable() {
 			continue
@@ -184,22 +183,15 @@ func groupsNotUsable(m *wirepb.Map, upDevices map[cfs.DeviceID]bool, usable map[
 	return nil
 }
 
-// BestGeometry is the widest that so many nodes allow: never two shards of a
-// stripe on a device, never more than m on one node. False where not even copies are possible.
+// BestGeometry returns the widest geometry that gives each shard its own device and puts at most M
+// on a node. It returns false if not even three copies fit.
 func BestGeometry(nodes, devicesPerNode int) (cfs.Geometry, bool) {
-	return widest(slices.Repeat([]int{devicesPerNode}, max(0, nodes)))
-}
-
-// widest is BestGeometry for nodes of so many devices each.
-func widest(devices []int) (cfs.Geometry, bool) {
-	for _, g := range []cfs.Geometry{cfs.Geo4p2, cfs.Geo3p2, cfs.Geo2p2, cfs.Geo1p2} {
-		places := 0
-		for _, n := range devices {
-			places += min(n, int(g.M))
-		}
-		if places >= g.Total() {
-			return g, true
+	var devices []cfs.DeviceID
+	for n := range nodes {
+		for slot := range devicesPerNode {
+			devices = append(devices, cfs.MakeDeviceID(cfs.NodeID(n+1), uint16(slot)))
 		}
 	}
-	return cfs.Geometry{}, false
+	l := layout.Best(devices, cfs.RedundancyTwoDevices)
+	return l.Geometry, l.OK()
 }

@@ -24,7 +24,7 @@ type Codec struct {
 // New makes the codec of g; cfs.Invalid for a geometry that is none. It
 // computes matrices: keep the codec, or use Codecs.
 func New(g cfs.Geometry) (*Codec, error) {
-	if g.K == 0 || g.M == 0 || g.Total() > maxShards {
+	if g.K == 0 || g.M == 0 && g != cfs.Geo1p0 || g.Total() > maxShards {
 		return nil, cfs.Errorf("make codec", cfs.Invalid, "geometry %v", g)
 	}
 	c := &Codec{geo: g}

@@ -18,6 +18,7 @@ type adminCall struct {
 	id    cfs.DeviceID
 	rate  uint64
 	force bool
+	text  string
 	node  cfs.NodeID // of the verbs of nodes and voters
 	other cfs.NodeID
 
@@ -48,9 +49,9 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 	if m.Node > math.MaxUint16 || m.Other > math.MaxUint16 {
 		return wire.Response{}, cfs.Errorf("admin", cfs.BadRequest, "node %d, %d", m.Node, m.Other)
 	}
-	c := &adminCall{verb: wire.Verb(m.Verb), id: cfs.DeviceID(m.Device), rate: m.RateBytes, force: m.Force,
+	c := &adminCall{verb: wire.Verb(m.Verb), id: cfs.DeviceID(m.Device), rate: m.RateBytes, force: m.Force, text: m.Text,
 		node: cfs.NodeID(m.Node), other: cfs.NodeID(m.Other), done: make(chan adminOutcome, 1)}
-	if (c.verb < wire.VerbDeviceRemove || c.verb > wire.VerbJobRate) && !ofMembers(c.verb) && c.verb != wire.VerbUpgradeFinish {
+	if (c.verb < wire.VerbDeviceRemove || c.verb > wire.VerbJobRate) && !ofMembers(c.verb) && c.verb != wire.VerbUpgradeFinish && c.verb != wire.VerbRedundancySet {
 		return wire.Response{}, cfs.Errorf("admin", cfs.Unsupported, "verb %d is not one of the leader's", m.Verb)
 	}
 	d := n.duties.Load()
@@ -85,6 +86,8 @@ func (c *adminCall) serve(ctx context.Context, d *duties) {
 		text, err = c.members(ctx, d)
 	case c.verb == wire.VerbUpgradeFinish:
 		text, err = d.finishUpgrade(ctx)
+	case c.verb == wire.VerbRedundancySet:
+		text, err = d.setRedundancy(ctx, c.text)
 	default:
 		text, err = c.changeDevice(ctx, d)
 	}
@@ -131,8 +134,8 @@ func (c *adminCall) remove(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage, v cf
 		return nil, fmt.Sprintf("device %s leaves already: its %s is %s", v.ID, j.Kind, j.State), nil
 	}
 	if !v.Leaving() && !c.force && !fsm.CanSpare(m, v.ID) {
-		return nil, "", cfs.Errorf("device remove", cfs.Invalid, "without device %s too few would be left for full stripes: "+
-			"that takes four at least, of which two may be on one server; add one first, or force it", v.ID)
+		return nil, "", cfs.Errorf("device remove", cfs.Invalid, "without device %s too few devices are left for redundancy %q: "+
+			`add a device first, lower the minimum with "cfs admin redundancy set", or force the removal`, v.ID, m.Settings.Redundancy)
 	}
 	job := cfs.Job{Device: v.ID, Kind: cfs.JobDrain, State: cfs.JobRunning}
 	text := fmt.Sprintf("device %s is drained", v.ID)

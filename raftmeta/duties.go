@@ -87,7 +87,7 @@ func (l *loop) beginDuties() error {
 		return err
 	}
 	n.duties.Store(d)
-	work := []func(context.Context) error{d.expireSessions, d.updateNodes, d.retire, d.workJobs, d.planGroups, d.dropGroups, d.workMembers, d.reap, d.measureLeases}
+	work := []func(context.Context) error{d.expireSessions, d.updateNodes, d.raiseRedundancy, d.retire, d.workJobs, d.planGroups, d.dropGroups, d.workMembers, d.reap, d.measureLeases}
 	n.background.Go(func() { d.run(ctx, work) })
 	return nil
 }
@@ -408,7 +408,7 @@ func (d *duties) updateNodes(ctx context.Context) error {
 			d.n.log.Info("device", "id", op.Device.ID.String(), "state", op.Device.State.String(), "capacity_bytes", op.Device.Capacity)
 		}
 	}
-	if isNewCluster(d.n.Map()) {
+	if !fsm.Formed(d.n.Map().Nodes) {
 		ops = append(d.initialLevel(ctx), ops...)
 		ops = ops[:min(len(ops), fsm.MaxOps)]
 	}

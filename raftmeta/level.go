@@ -3,6 +3,7 @@ package raftmeta
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"fmt"
 	"maps"
 	"slices"
@@ -30,7 +31,11 @@ func checkLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Kind == cfs.OpSetLevel {
 			level = max(level, op.Level)
 		}
-		if need := op.Kind.MinLevel(); need > level {
+		need := op.Kind.MinLevel()
+		if op.Settings != (cfs.Settings{}) || op.Token.Role == cfs.RoleMonitor || op.Enrolled.Role == cfs.RoleMonitor {
+			need = max(need, cfs.LevelLayouts)
+		}
+		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)
 		}
@@ -38,12 +43,16 @@ func checkLevel(c *cfs.Command, level cfs.Level) error {
 	return nil
 }
 
-// checkPeerLevel rejects a server that does not support the cluster's level. Clients of any version
-// are accepted. Every replica checks, because a starting server exits only if all voters deny it.
+// checkPeerLevel rejects a server that does not support the cluster's level, and a client that does
+// not support its layout. Every replica checks, because a starting server exits only if all voters
+// deny it.
 func (n *Node) checkPeerLevel(r *wire.Request) error {
 	p := r.Peer
-	if p == nil || p.NodeID == 0 {
+	if p == nil {
 		return nil
+	}
+	if p.NodeID == 0 {
+		return checkClientLayout(r, n.Map())
 	}
 	if level := n.Map().Level; !p.Levels.Contains(level) {
 		return cfs.Errorf(r.Op.String(), cfs.Denied,
@@ -101,15 +110,10 @@ func (n *Node) askVersion(ctx context.Context, id cfs.NodeID, addr string) upgra
 	return upgrade.Server{ID: id, Version: conn.Peer().Version, Levels: conn.Peer().Levels}
 }
 
-// isNewCluster reports whether no server's heartbeat has been recorded yet. Enrolment adds a node
-// to the map before that, but without an address.
-func isNewCluster(m *cfs.Map) bool {
-	return !slices.ContainsFunc(m.Nodes, func(n cfs.Node) bool { return n.Addr != "" })
-}
-
-// initialLevel returns the operation that moves a new cluster to the highest level of its running
-// seeds, or nil if there is none above the current one. The level goes through the log, not into
-// the bootstrap state, because seeds bootstrap independently and may run different versions.
+// initialLevel returns the operations that move a new cluster to the highest level of its running
+// seeds, and give it an identity and automatic redundancy if that level has them. The level goes
+// through the log, not into the bootstrap state, because seeds bootstrap independently and may run
+// different versions.
 func (d *duties) initialLevel(ctx context.Context) []cfs.Op {
 	level := cfs.MaxLevel
 	for _, s := range d.n.survey(ctx) {
@@ -120,7 +124,14 @@ func (d *duties) initialLevel(ctx context.Context) []cfs.Op {
 	if level <= d.n.Map().Level {
 		return nil
 	}
-	return []cfs.Op{{Kind: cfs.OpSetLevel, Level: level}}
+	ops := []cfs.Op{{Kind: cfs.OpSetLevel, Level: level}}
+	if level >= cfs.LevelLayouts {
+		var identity cfs.UUID
+		rand.Read(identity[:]) // never fails
+		settings := cfs.Settings{Redundancy: cfs.RedundancyNone, AutoRedundancy: true}
+		ops = append(ops, cfs.Op{Kind: cfs.OpSetSettings, Settings: settings, Value: identity[:]})
+	}
+	return ops
 }
 
 // finishUpgrade raises the feature level if every server supports the new one.

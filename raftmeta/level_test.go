@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -17,10 +18,10 @@ var baseOnly = cfs.LevelRange{Min: cfs.LevelBase, Max: cfs.LevelBase}
 
 func (c *cluster) waitLevel(want cfs.Level) {
 	c.t.Helper()
-	c.wait("the first node to be recorded", func() bool { return !isNewCluster(c.leader().node.Map()) })
+	c.wait("the first node to be recorded", func() bool { return fsm.Formed(c.leader().node.Map().Nodes) })
 	for _, m := range c.members {
 		if m.node != nil {
-			c.wait("the feature level", func() bool { return !isNewCluster(m.node.Map()) && m.node.Map().Level >= want })
+			c.wait("the feature level", func() bool { return fsm.Formed(m.node.Map().Nodes) && m.node.Map().Level >= want })
 			if got := m.node.Map().Level; got != want {
 				c.t.Fatalf("node %d is at level %d, want %d", m.id, got, want)
 			}

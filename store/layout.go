@@ -20,7 +20,7 @@ type layout struct {
 	nodes   map[cfs.NodeID]*cfs.Node
 	jobs    map[cfs.DeviceID]*cfs.Job
 	owned   map[cfs.DeviceID][]slotRef // slots of each device, filling ones too, in the order of groups
-	empty   map[cfs.DeviceID][]slotRef // those that are filling
+	empty   map[cfs.DeviceID][]slotRef // its first filling slot in each group
 }
 
 // layout is the newest one.
@@ -39,7 +39,8 @@ func (s *Store) layout() *layout {
 		for slot := range pg.Slots {
 			id := pg.Slots[slot].Device
 			l.owned[id] = append(l.owned[id], slotRef{pg.ID, slot})
-			if pg.Slots[slot].Filling {
+			// cfs.OpFillDone completes a device's first filling slot, so they are filled in order.
+			if slot == slices.IndexFunc(pg.Slots, func(s cfs.Slot) bool { return s.Filling && s.Device == id }) {
 				l.empty[id] = append(l.empty[id], slotRef{pg.ID, slot})
 			}
 		}

@@ -41,6 +41,8 @@ const (
 	VerbConsumerRemove
 	// VerbUpgradeFinish raises the feature level if every server supports it; the leader.
 	VerbUpgradeFinish
+	// VerbRedundancySet sets the minimum redundancy {Text: "auto" or a cfs.Redundancy}; the leader.
+	VerbRedundancySet
 )
 
 // RecallKind is what a session is to give back, or to tell. The numbers are stable.

@@ -85,7 +85,12 @@ func (r *refusal) group(m *wirepb.PG) cfs.PG {
 
 // MapToPB is the map as a message.
 func MapToPB(m *cfs.Map) *wirepb.Map {
+	var identity []byte
+	if m.Identity != (cfs.UUID{}) {
+		identity = m.Identity[:]
+	}
 	return &wirepb.Map{
+		Identity: identity, Settings: settingsToPB(m.Settings),
 		ClusterId: validUTF8(m.ClusterID), Version: m.Version,
 		Nodes: list(m.Nodes, NodeToPB), Devices: list(m.Devices, DeviceToPB), Groups: list(m.Groups, groupToPB),
 		Jobs: list(m.Jobs, jobToPB), TlsOff: m.TLSOff, Revoked: list(m.Revoked, nameToPB), Ca: nameToPB(m.CA), Level: uint32(m.Level),
@@ -105,10 +110,29 @@ func MapFromPB(m *wirepb.Map) (*cfs.Map, error) {
 func (r *refusal) clusterMap(m *wirepb.Map) *cfs.Map {
 	r.check(len(m.GetNodes()) <= math.MaxUint16, "%d nodes", len(m.GetNodes()))
 	r.check(len(m.GetClusterId()) <= maxHelloName, "cluster id of %d bytes", len(m.GetClusterId()))
+	var identity cfs.UUID
+	r.check(len(m.GetIdentity()) == 0 || len(m.GetIdentity()) == len(identity), "cluster identity of %d bytes", len(m.GetIdentity()))
+	copy(identity[:], m.GetIdentity())
 	return &cfs.Map{
+		Identity: identity, Settings: r.settings(m.GetSettings()),
 		ClusterID: m.GetClusterId(), Version: m.GetVersion(), Level: levelFromPB(m.GetLevel()),
 		Nodes: list(m.GetNodes(), r.node), Devices: list(m.GetDevices(), r.device), Groups: list(m.GetGroups(), r.group),
 		Jobs: list(m.GetJobs(), r.job), TLSOff: m.GetTlsOff(), CA: r.label("fingerprint", m.GetCa()), Revoked: list(m.GetRevoked(), func(b []byte) string { return r.label("key", b) }),
+	}
+}
+
+// settingsToPB returns nil for zero settings, because older replicas reject the field.
+func settingsToPB(s cfs.Settings) *wirepb.Settings {
+	if s == (cfs.Settings{}) {
+		return nil
+	}
+	return &wirepb.Settings{Redundancy: uint32(s.Redundancy), AutoRedundancy: s.AutoRedundancy, ReclaimHeld: s.ReclaimHeld, Recoveries: s.Recoveries}
+}
+
+func (r *refusal) settings(m *wirepb.Settings) cfs.Settings {
+	return cfs.Settings{
+		Redundancy: cfs.Redundancy(r.narrow8("redundancy", m.GetRedundancy())), AutoRedundancy: m.GetAutoRedundancy(),
+		ReclaimHeld: m.GetReclaimHeld(), Recoveries: m.GetRecoveries(),
 	}
 }
 

@@ -68,7 +68,7 @@ func (r *refusal) consumer(m *wirepb.Consumer) cfs.Consumer {
 func sessionToPB(s cfs.SessionInfo) *wirepb.SessionInfo {
 	return &wirepb.SessionInfo{
 		Id: uint64(s.ID), Name: nameToPB(s.Name), OpenedNs: s.OpenedNS, LowWater: s.LowWater, Replies: s.Replies, Floor: s.Floor,
-		Holds: s.Holds, Locks: s.Locks, SilentMs: s.SilentMS, Leases: s.Leases, Opens: s.Opens,
+		Holds: s.Holds, Locks: s.Locks, SilentMs: s.SilentMS, Leases: s.Leases, Opens: s.Opens, Key: nameToPB(s.Key),
 	}
 }
 
@@ -76,7 +76,7 @@ func (r *refusal) session(m *wirepb.SessionInfo) cfs.SessionInfo {
 	return cfs.SessionInfo{
 		ID: cfs.SessionID(m.GetId()), Name: r.label("name", m.GetName()), OpenedNS: m.GetOpenedNs(), LowWater: m.GetLowWater(),
 		Replies: m.GetReplies(), Floor: m.GetFloor(), Holds: m.GetHolds(), Locks: m.GetLocks(),
-		SilentMS: m.GetSilentMs(), Leases: m.GetLeases(), Opens: m.GetOpens(),
+		SilentMS: m.GetSilentMs(), Leases: m.GetLeases(), Opens: m.GetOpens(), Key: r.label("key", m.GetKey()),
 	}
 }
 
@@ -110,13 +110,13 @@ func enrolledToPB(e cfs.Enrolled) *wirepb.Enrolled {
 }
 
 func (r *refusal) enrolled(m *wirepb.Enrolled) cfs.Enrolled {
-	r.check(m.GetRole() <= uint32(cfs.RoleAdmin), "role %d", m.GetRole())
+	r.check(m.GetRole() <= uint32(cfs.RoleMonitor), "role %d", m.GetRole())
 	return cfs.Enrolled{Key: r.label("key", m.GetKey()), Role: cfs.Role(m.GetRole()), Node: cfs.NodeID(r.narrow16("node id", m.GetNode())),
 		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs()}
 }
 
 func (r *refusal) token(m *wirepb.Token) cfs.Token {
-	r.check(m.GetRole() <= uint32(cfs.RoleAdmin), "role %d", m.GetRole())
+	r.check(m.GetRole() <= uint32(cfs.RoleMonitor), "role %d", m.GetRole())
 	r.check(len(m.GetHash()) <= MaxSecret, "hash of %d bytes", len(m.GetHash()))
 	return cfs.Token{ID: r.label("token", m.GetId()), Hash: some(m.GetHash()), Role: cfs.Role(m.GetRole()), ExpiresNS: m.GetExpiresNs()}
 }

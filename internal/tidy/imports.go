@@ -26,17 +26,17 @@ var importTable = []row{
 	{"fuse", []string{"client", "fuse/filecache", "iopath", "bpf", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
 	{"fuse/filecache", []string{"internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"node", []string{"store", "raftmeta", "client", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/durable", "internal/optrace", "internal/scrape", "internal/top", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},
-	{"cluster", []string{"wire", "wire/wirepb", "internal/rawdisk", "internal/scrape", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
+	{"cluster", []string{"wire", "wire/wirepb", "internal/layout", "internal/rawdisk", "internal/scrape", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
 	{"perf", []string{"client", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "internal/latency", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool drives servers by exec and measures the client and the mechanisms"},
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
 
 	{"client", []string{"wire", "wire/wirepb", "ec", "iopath", "pki", "internal/boottime", "internal/optrace", "cfs"}, "a client speaks wire: it never reaches into a service"},
 	{"store", []string{"wire", "wire/wirepb", "nvme", "iopath", "ec", "internal/optrace", "cfs"}, "services never import each other: node joins them"},
-	{"raftmeta", []string{"raftmeta/...", "wire", "wire/wirepb", "pki", "internal/boottime", "internal/durable", "internal/optrace", "internal/planted", "internal/top", "internal/upgrade", "internal/version", "cfs"}, "services never import each other: node joins them"},
+	{"raftmeta", []string{"raftmeta/...", "wire", "wire/wirepb", "pki", "internal/boottime", "internal/durable", "internal/layout", "internal/optrace", "internal/planted", "internal/top", "internal/upgrade", "internal/version", "cfs"}, "services never import each other: node joins them"},
 	{"raftmeta/kv", []string{"raftmeta/fsm", "internal/durable", "cfs"}, "a KV implements what the machine asks for"},
 	{"raftmeta/wal", []string{"internal/durable", "cfs"}, "the log carries bytes and knows no commands"},
 	{"raftmeta/lease", []string{"cfs"}, "the table is pure: a transcript says all that it does"},
-	{"raftmeta/fsm", []string{"cfs"}, "the machine is pure: every replica and every replay computes the same state"},
+	{"raftmeta/fsm", []string{"internal/layout", "cfs"}, "the machine is pure: every replica and every replay computes the same state"},
 
 	{"wire", []string{"wire/wirepb", "internal/optrace", "internal/planted", "internal/version", "cfs"}, "a mechanism: frames and connections, not what they are for"},
 	{"wire/wirepb", nil, "generated messages are a leaf"},
@@ -48,6 +48,7 @@ var importTable = []row{
 	{"cfs", nil, "the vocabulary is a leaf: everybody imports it"},
 	{"internal", nil, "internal packages are leaves"},
 	{"internal/rawdisk", []string{"cfs"}, "what the demo and perf both measure a disk with"},
+	{"internal/layout", []string{"cfs"}, "the planner, the leader and status judge a layout by the same rule"},
 	{"internal/upgrade", []string{"cfs"}, "the leader and cfs admin judge an upgrade by the same rule"},
 	{"internal/scrape", []string{"wire", "pki", "internal/version", "cfs"}, "the metrics port, which servers and mounts have, and the demo and perf read"},
 }

@@ -133,7 +133,7 @@ func (c *checker) strays() {
 func (c *checker) cluster() {
 	c.each(prefixMark, func(k, v []byte) {
 		switch name := string(k[1:]); {
-		case name == markCluster:
+		case name == markCluster, name == markIdentity && len(v) == len(cfs.UUID{}):
 		case len(v) != 8:
 			c.bad("mark %s of %d bytes", name, len(v))
 		default:

@@ -73,12 +73,15 @@ func (t *tx) setGroups(op *cfs.Op) cfs.Kind {
 			if slices.ContainsFunc(g.Slots, func(s cfs.Slot) bool { return s.Filling }) {
 				return cfs.Invalid // nobody had what it lacks
 			}
+			if !t.checkSpread(nil, &g) {
+				return cfs.Invalid
+			}
 			g.ID = cfs.PGID(t.mark(markNextPG))
 			t.setMark(markNextPG, uint64(g.ID)+1)
 			g.Epoch = 1
 		} else {
 			old, ok := load(t, groupKey(g.ID), decodePG)
-			if !ok || old.Geometry != g.Geometry {
+			if !ok || old.Geometry != g.Geometry || !t.checkSpread(old, &g) {
 				return cfs.Invalid
 			}
 			for i := range g.Slots {
@@ -109,35 +112,65 @@ func keepsData(old, now cfs.Slot) bool {
 	return now == old || now.Filling && now.Source == has || now == cfs.Slot{Device: has}
 }
 
-// checkGroup holds the rule of placement: never two shards on a device, never
-// more than M on a node. A device that a slot is filled from still has its shards.
+// checkGroup enforces the placement rule. A filling slot counts for its source too, which still has
+// the shards.
+//
+// Below cfs.LevelLayouts a device has at most one slot and a node at most M. From that level on a
+// device may have M slots, and checkSpread limits the slots of a node.
 func (t *tx) checkGroup(g *cfs.PG) cfs.Kind {
-	if g.Geometry.K == 0 || g.Geometry.M == 0 || g.Geometry.Total() > maxSlots || len(g.Slots) != g.Geometry.Total() {
+	layouts, parity := t.level() >= cfs.LevelLayouts, int(g.Geometry.M)
+	if g.Geometry.K == 0 || g.Geometry.Total() > maxSlots || len(g.Slots) != g.Geometry.Total() {
 		return cfs.Invalid
 	}
-	for i, s := range g.Slots {
+	if parity == 0 && (!layouts || g.Geometry != cfs.Geo1p0) {
+		return cfs.Invalid
+	}
+	perDevice := 1
+	if layouts {
+		perDevice = max(parity, 1)
+	} else if perNode, _ := g.Crowding(); perNode > parity {
+		return cfs.Invalid
+	}
+	for _, s := range g.Slots {
 		if s.Filling != (s.Source != 0) || s.Source == s.Device || s.Filling && g.Writable {
 			return cfs.Invalid
 		}
-		onNode := 1
-		for _, o := range g.Slots[:i] {
-			if o.Device == s.Device || o.Source == s.Device || s.Filling && (o.Device == s.Source || o.Source == s.Source) {
-				return cfs.Invalid
-			}
-			if o.Device.Node() == s.Device.Node() {
-				onNode++
-			}
-		}
-		if onNode > int(g.Geometry.M) {
-			return cfs.Invalid
-		}
 		for _, d := range [...]cfs.DeviceID{s.Device, s.Source} {
-			if _, ok := t.get(deviceKey(d)); !ok && d != 0 {
+			if _, ok := t.get(deviceKey(d)); d != 0 && (!ok || slotsUsing(g.Slots, d) > perDevice) {
 				return cfs.Invalid
 			}
 		}
 	}
 	return cfs.KindOK
+}
+
+// slotsUsing counts the slots that are on a device or are being filled from it.
+func slotsUsing(slots []cfs.Slot, id cfs.DeviceID) (n int) {
+	for _, s := range slots {
+		if s.Device == id || s.Source == id {
+			n++
+		}
+	}
+	return n
+}
+
+// checkSpread reports whether g may be created (old is nil) or may replace old. A new group must
+// satisfy the minimum redundancy, and a group that survives a node must go on doing so.
+func (t *tx) checkSpread(old, g *cfs.PG) bool {
+	p := g.Protection()
+	if old != nil {
+		return p.Nodes > 0 || old.Protection().Nodes == 0
+	}
+	switch t.settings().Redundancy {
+	case cfs.RedundancyTwoDevices:
+		_, perDevice := g.Crowding()
+		return p.Nodes > 0 && perDevice == 1
+	case cfs.RedundancyNode:
+		return p.Nodes > 0
+	case cfs.RedundancyDevice:
+		return p.Devices > 0
+	}
+	return true
 }
 
 // fillDone ends the filling of a slot, whose device has every shard.

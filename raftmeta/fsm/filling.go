@@ -130,15 +130,15 @@ func (f *filling) stranded(g *cfs.PG, i int) bool {
 	return f.leaving(has) && f.running(has) && f.candidate(g, g.Slots, i) == 0
 }
 
-// candidate is the device that is to fill a slot, 0 for none: of those that may, one whose
-// node has the fewest other shards, of these the emptiest, and of several in the fewest slots.
+// candidate returns the device that should fill a slot, or 0 if none can. It prefers the fewest
+// shards of the group on the node, then on the device, then the lowest load, then the fewest slots.
 func (f *filling) candidate(g *cfs.PG, slots []cfs.Slot, i int) cfs.DeviceID {
 	best, least := cfs.DeviceID(0), 0
 	for _, id := range f.order {
 		if !f.devices[id].Usable() || !f.nodeUp[id.Node()] || id == slots[i].Device || id == slots[i].Source || !f.fits(g, slots, i, id) {
 			continue
 		}
-		beside := besides(slots, i, id.Node())
+		beside := besides(slots, i, id.Node())*len(slots) + slotsUsing(slots, id)
 		if best == 0 || beside < least || beside == least && (f.loads[id] < f.loads[best] || f.loads[id] == f.loads[best] && f.slots[id] < f.slots[best]) {
 			best, least = id, beside
 		}
@@ -156,15 +156,17 @@ func besides(slots []cfs.Slot, i int, node cfs.NodeID) (n int) {
 	return n
 }
 
-// fits reports that a slot may be on a device, as far as the other slots go: no
-// other is on it or filled from it, and at most M are on its node.
+// fits reports whether slot i may move to a device without weakening the group: the device must not
+// get more slots than the most crowded one has, nor its node more than that or M.
 func (f *filling) fits(g *cfs.PG, slots []cfs.Slot, i int, id cfs.DeviceID) bool {
-	for j, o := range slots {
-		if j != i && (o.Device == id || o.Source == id) {
-			return false
+	perNode, perDevice := g.Crowding()
+	for _, s := range g.Slots {
+		if s.Filling {
+			perDevice = max(perDevice, slotsUsing(g.Slots, s.Source))
 		}
 	}
-	return besides(slots, i, id.Node()) < int(g.Geometry.M)
+	others := slotsUsing(slots[:i], id) + slotsUsing(slots[i+1:], id)
+	return others < perDevice && besides(slots, i, id.Node()) < max(perNode, int(g.Geometry.M))
 }
 
 // PlanRebalance says which slots of groups that take no stripes any more to move to

@@ -228,6 +228,7 @@ var carriers = [...]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpGrantInos:     (*tx).grantInos,
 	cfs.OpAcquire:       (*tx).acquire,
 	cfs.OpSetLevel:      (*tx).setLevel,
+	cfs.OpSetSettings:   (*tx).setSettings,
 	cfs.OpRevoke:        func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return t.revoke(op.Name) },
 }
 
@@ -253,8 +254,11 @@ func (t *tx) openSession(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	id := cfs.SessionID(t.mark(markNextSession))
 	t.setMark(markNextSession, uint64(id)+1)
 	t.addMark(markSessions, 1)
-	name := op.Name[:min(len(op.Name), cfs.MaxName)]
-	t.set(sessionKey(id), encodeSession(&session{floor: 1, lowWater: 1, openedNS: t.now, name: name}))
+	s := &session{floor: 1, lowWater: 1, openedNS: t.now, name: op.Name[:min(len(op.Name), cfs.MaxName)]}
+	if t.level() >= cfs.LevelLayouts && cfs.ValidKey(op.Enrolled.Key) {
+		s.key = op.Enrolled.Key
+	}
+	t.set(sessionKey(id), encodeSession(s))
 	res.Session = id
 	return cfs.KindOK
 }
@@ -263,6 +267,7 @@ func (t *tx) openSession(op *cfs.Op, res *cfs.Result) cfs.Kind {
 type Session struct {
 	ID   cfs.SessionID
 	Name string
+	Key  string // see cfs.SessionInfo
 }
 
 // Sessions lists the open sessions by id.
@@ -275,7 +280,7 @@ func Sessions(r Reader) ([]Session, error) {
 			t.corrupt(k)
 			return false
 		}
-		out = append(out, Session{cfs.SessionID(binary.BigEndian.Uint64(k[1:])), s.name})
+		out = append(out, Session{cfs.SessionID(binary.BigEndian.Uint64(k[1:])), s.name, s.key})
 		return true
 	})
 	return out, t.err

@@ -4,10 +4,8 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
 )
-
-// dataGeometries are the shapes of full stripes, best first.
-var dataGeometries = [...]cfs.Geometry{cfs.Geo4p2, cfs.Geo3p2, cfs.Geo2p2}
 
 // PlanGroups says which placement groups to record (OpSetGroups) so that exactly
 // the groups that suit the devices which may take shards are writable: groups of
@@ -16,14 +14,7 @@ var dataGeometries = [...]cfs.Geometry{cfs.Geo4p2, cfs.Geo3p2, cfs.Geo2p2}
 // means that nothing is to change. It is pure: the leader calls it after each
 // change of the map, or of what groups hold.
 func PlanGroups(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage) []cfs.PG {
-	wanted := wantedGroups(healthyRing(m, (*cfs.Device).Usable))
-	if len(wanted) == 0 { // rather what is full, which says so, than nothing
-		wanted = wantedGroups(healthyRing(m, func(d *cfs.Device) bool {
-			spacious := *d
-			spacious.Full = false
-			return spacious.Usable()
-		}))
-	}
+	wanted := wantedGroups(layout.Current(m))
 	f := newFilling(m)
 	f.loads = f.load(m, usage)
 	var change []cfs.PG
@@ -52,8 +43,8 @@ func DroppableGroups(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage) []cfs.PG {
 	return drop
 }
 
-// CanSpare reports that full stripes could still be written if a device, and all
-// that leave already, were gone.
+// CanSpare reports whether the cluster could still write at its minimum redundancy without a device
+// and those that are already leaving. Under cfs.RedundancyTwoDevices three copies do not suffice.
 func CanSpare(m *cfs.Map, id cfs.DeviceID) bool {
 	var stay []cfs.DeviceID
 	for i := range m.Devices {
@@ -61,40 +52,23 @@ func CanSpare(m *cfs.Map, id cfs.DeviceID) bool {
 			stay = append(stay, d.ID)
 		}
 	}
-	ring := inTurns(stay)
-	return slices.ContainsFunc(dataGeometries[:], func(g cfs.Geometry) bool { return ringGroups(ring, g) != nil })
+	l := layout.Best(stay, m.Settings.Redundancy)
+	return l.OK() && (l.Geometry != cfs.Geo1p2 || m.Settings.Redundancy != cfs.RedundancyTwoDevices)
 }
 
-// wantedGroups are the groups that suit a ring.
-func wantedGroups(ring []cfs.DeviceID) []cfs.PG {
-	var wanted []cfs.PG
-	for _, g := range dataGeometries {
-		if groups := ringGroups(ring, g); len(groups) > 0 {
-			wanted = groups
-			break
-		}
+// wantedGroups returns the groups that should be writable: those of the layout, and groups of three
+// copies for small stripes if there are enough devices.
+func wantedGroups(l layout.Layout, devices []cfs.DeviceID) []cfs.PG {
+	ring := inTurns(devices)
+	wanted := ringGroups(ring, l)
+	if l.Geometry != cfs.Geo1p2 {
+		wanted = append(wanted, ringGroups(ring, l.Copies())...)
 	}
-	return append(wanted, ringGroups(ring, cfs.Geo1p2)...)
+	return wanted
 }
 
 func sameDevices(a, b []cfs.Slot) bool {
 	return slices.EqualFunc(a, b, func(x, y cfs.Slot) bool { return x.Device == y.Device && !x.Filling && !y.Filling })
-}
-
-// healthyRing is the ring of the devices that may be used on nodes that are up,
-// or were a moment ago.
-func healthyRing(m *cfs.Map, usable func(*cfs.Device) bool) []cfs.DeviceID {
-	up := map[cfs.NodeID]bool{}
-	for _, n := range m.Nodes {
-		up[n.ID] = n.State == cfs.StateUp || n.State == cfs.StateSuspect
-	}
-	var healthy []cfs.DeviceID
-	for i := range m.Devices {
-		if d := &m.Devices[i]; usable(d) && up[d.ID.Node()] {
-			healthy = append(healthy, d.ID)
-		}
-	}
-	return inTurns(healthy)
 }
 
 // inTurns is a ring of devices that takes from the nodes in turn, so that
@@ -126,51 +100,33 @@ func inTurns(devices []cfs.DeviceID) []cfs.DeviceID {
 	}
 }
 
-// ringGroups makes one group for each start on the ring, so that every device
-// leads one and serves healthy reads. A group spreads over the nodes as evenly
-// as they allow, and never puts more than M shards on one. It returns nil where
-// the devices do not suffice.
-func ringGroups(ring []cfs.DeviceID, g cfs.Geometry) []cfs.PG {
-	nodes := map[cfs.NodeID]bool{}
-	for _, d := range ring {
-		nodes[d.Node()] = true
-	}
-	if len(nodes) == 0 {
+// ringGroups returns one group for each start on the ring, so that every device holds the first
+// shard of one. Groups spread over the nodes as evenly as possible. It returns nil if the layout
+// does not fit the ring.
+func ringGroups(ring []cfs.DeviceID, l layout.Layout) []cfs.PG {
+	if !l.Fits(ring) {
 		return nil
 	}
-	spread := (g.Total() + len(nodes) - 1) / len(nodes)
-	for limit := spread; limit <= int(g.M); limit++ {
-		var groups []cfs.PG
-		for start := range ring {
-			slots := takeSlots(ring, start, g.Total(), limit)
-			if slots == nil {
-				groups = nil
-				break
-			}
-			groups = append(groups, cfs.PG{Geometry: g, Slots: slots, Writable: true})
-		}
-		if groups != nil {
-			return groups
-		}
+	for tighter := l; tighter.Fits(ring); tighter.PerNode-- {
+		l = tighter
 	}
-	return nil
+	groups := make([]cfs.PG, len(ring))
+	for start := range ring {
+		groups[start] = cfs.PG{Geometry: l.Geometry, Slots: takeSlots(ring, start, l), Writable: true}
+	}
+	return groups
 }
 
-// takeSlots walks the ring once from start and takes n devices, at most limit on
-// a node; nil when there are not so many.
-func takeSlots(ring []cfs.DeviceID, start, n, limit int) []cfs.Slot {
-	slots := make([]cfs.Slot, 0, n)
+// takeSlots walks the ring from start, once for each shard that a device may hold, and skips
+// devices whose node has reached its limit. The layout must fit the ring.
+func takeSlots(ring []cfs.DeviceID, start int, l layout.Layout) []cfs.Slot {
+	slots := make([]cfs.Slot, 0, l.Geometry.Total())
 	onNode := map[cfs.NodeID]int{}
-	for i := 0; i < len(ring) && len(slots) < n; i++ {
-		d := ring[(start+i)%len(ring)]
-		if onNode[d.Node()] == limit {
-			continue
+	for i := start; len(slots) < cap(slots); i++ {
+		if d := ring[i%len(ring)]; onNode[d.Node()] < l.PerNode {
+			onNode[d.Node()]++
+			slots = append(slots, cfs.Slot{Device: d})
 		}
-		onNode[d.Node()]++
-		slots = append(slots, cfs.Slot{Device: d})
-	}
-	if len(slots) < n {
-		return nil
 	}
 	return slots
 }

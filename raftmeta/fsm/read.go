@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
 )
 
 // MaxListing bounds the entries, extents, stripes, windows and feed rows of one answer, and is
@@ -229,24 +230,9 @@ func (t *tx) listXattr(i cfs.Ino, a *cfs.Answer) cfs.Kind {
 	return cfs.KindOK
 }
 
-// statfs scales raw capacity and use by the geometry of the groups that full
-// stripes go to now.
 func (t *tx) statfs(m *cfs.Map) cfs.Statfs {
-	geo := dataGeometries[0]
-	for _, g := range m.Groups {
-		if g.Writable && g.Geometry != cfs.Geo1p2 {
-			geo = g.Geometry
-		}
-	}
-	var total uint64
-	for _, d := range m.Devices {
-		if !d.Leaving() {
-			total += d.Capacity
-		}
-	}
-	raw := min(t.mark(markRaw), total)
-	scale := func(n uint64) uint64 { return n / uint64(geo.Total()) * uint64(geo.K) }
-	return cfs.Statfs{TotalBytes: scale(total), FreeBytes: scale(total - raw), Inodes: t.mark(markInodes)}
+	total, free := layout.Space(m, t.usage())
+	return cfs.Statfs{TotalBytes: total, FreeBytes: free, Inodes: t.mark(markInodes)}
 }
 
 // feed lists freed stripes after a position. An oldest row above Off+1 tells a
@@ -367,6 +353,7 @@ func ReadMap(r Reader) (*cfs.Map, error) {
 	list(t, prefixGroup, decodePG, func(g *cfs.PG) { m.Groups = append(m.Groups, *g) })
 	list(t, prefixJob, decodeJob, func(j *cfs.Job) { m.Jobs = append(m.Jobs, *j) })
 	t.identity(m)
+	m.Identity, m.Settings = t.clusterIdentity(m), t.settings()
 	return m, t.err
 }
 

@@ -280,6 +280,7 @@ type session struct {
 	highest  uint64 // sequence applied: above it there is no reply to look for
 	openedNS int64
 	name     string
+	key      string // stored only if it is not empty
 }
 
 func encodeSession(s *session) []byte { return newEnc(40 + len(s.name)).session(s) }
@@ -291,12 +292,16 @@ func (e *enc) session(s *session) []byte {
 	e.u64(uint64(s.openedNS))
 	e.u32(uint32(len(s.name)))
 	e.b = append(e.b, s.name...)
+	e.b = append(e.b, s.key...)
 	return e.b
 }
 
 func decodeSession(b []byte) (*session, bool) {
 	d := newDec(b)
 	s := &session{floor: d.u64(), lowWater: d.u64(), highest: d.u64(), openedNS: int64(d.u64()), name: string(d.bytes())}
+	if len(d.b) == cfs.KeyDigits {
+		s.key = string(d.take(cfs.KeyDigits))
+	}
 	return s, d.ok()
 }
 

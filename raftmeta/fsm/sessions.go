@@ -23,7 +23,7 @@ func (t *tx) sessions(q *cfs.Query, a *cfs.Answer) {
 			return false
 		}
 		a.Sessions = append(a.Sessions, cfs.SessionInfo{ID: cfs.SessionID(binary.BigEndian.Uint64(k[1:])), Name: s.name,
-			OpenedNS: s.openedNS, LowWater: s.lowWater, Floor: s.floor})
+			OpenedNS: s.openedNS, LowWater: s.lowWater, Floor: s.floor, Key: s.key})
 		return true
 	})
 	rows := uint64(0)

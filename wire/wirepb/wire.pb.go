@@ -579,6 +579,7 @@ type Op struct {
 	Enrolled      *Enrolled              `protobuf:"bytes,29,opt,name=enrolled,proto3" json:"enrolled,omitempty"`
 	AtNs          int64                  `protobuf:"fixed64,30,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"`
 	Level         uint32                 `protobuf:"varint,31,opt,name=level,proto3" json:"level,omitempty"`
+	Settings      *Settings              `protobuf:"bytes,32,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -828,6 +829,13 @@ func (x *Op) GetLevel() uint32 {
 		return x.Level
 	}
 	return 0
+}
+
+func (x *Op) GetSettings() *Settings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
 }
 
 type Command struct {
@@ -2435,6 +2443,7 @@ type SessionInfo struct {
 	SilentMs      uint64                 `protobuf:"varint,9,opt,name=silent_ms,json=silentMs,proto3" json:"silent_ms,omitempty"`
 	Leases        uint64                 `protobuf:"varint,10,opt,name=leases,proto3" json:"leases,omitempty"`
 	Opens         uint64                 `protobuf:"varint,11,opt,name=opens,proto3" json:"opens,omitempty"`
+	Key           []byte                 `protobuf:"bytes,12,opt,name=key,proto3" json:"key,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2544,6 +2553,13 @@ func (x *SessionInfo) GetOpens() uint64 {
 		return x.Opens
 	}
 	return 0
+}
+
+func (x *SessionInfo) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
 }
 
 // Watch waits for recalls of a session's leases, and answers those that came before.
@@ -3302,6 +3318,7 @@ type Device struct {
 	FeedPos       uint64                 `protobuf:"varint,6,opt,name=feed_pos,json=feedPos,proto3" json:"feed_pos,omitempty"`
 	Draining      bool                   `protobuf:"varint,7,opt,name=draining,proto3" json:"draining,omitempty"`
 	Full          bool                   `protobuf:"varint,8,opt,name=full,proto3" json:"full,omitempty"`
+	Overhead      uint64                 `protobuf:"varint,9,opt,name=overhead,proto3" json:"overhead,omitempty"` // only in heartbeats: the part of used that record headers take
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3390,6 +3407,13 @@ func (x *Device) GetFull() bool {
 		return x.Full
 	}
 	return false
+}
+
+func (x *Device) GetOverhead() uint64 {
+	if x != nil {
+		return x.Overhead
+	}
+	return 0
 }
 
 type Slot struct {
@@ -3548,6 +3572,8 @@ type Map struct {
 	Revoked       [][]byte               `protobuf:"bytes,8,rep,name=revoked,proto3" json:"revoked,omitempty"`
 	Ca            []byte                 `protobuf:"bytes,9,opt,name=ca,proto3" json:"ca,omitempty"`
 	Level         uint32                 `protobuf:"varint,10,opt,name=level,proto3" json:"level,omitempty"` // feature level; 0 means 1
+	Identity      []byte                 `protobuf:"bytes,11,opt,name=identity,proto3" json:"identity,omitempty"`
+	Settings      *Settings              `protobuf:"bytes,12,opt,name=settings,proto3" json:"settings,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3652,6 +3678,88 @@ func (x *Map) GetLevel() uint32 {
 	return 0
 }
 
+func (x *Map) GetIdentity() []byte {
+	if x != nil {
+		return x.Identity
+	}
+	return nil
+}
+
+func (x *Map) GetSettings() *Settings {
+	if x != nil {
+		return x.Settings
+	}
+	return nil
+}
+
+type Settings struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Redundancy     uint32                 `protobuf:"varint,1,opt,name=redundancy,proto3" json:"redundancy,omitempty"`
+	AutoRedundancy bool                   `protobuf:"varint,2,opt,name=auto_redundancy,json=autoRedundancy,proto3" json:"auto_redundancy,omitempty"`
+	ReclaimHeld    bool                   `protobuf:"varint,3,opt,name=reclaim_held,json=reclaimHeld,proto3" json:"reclaim_held,omitempty"`
+	Recoveries     uint32                 `protobuf:"varint,4,opt,name=recoveries,proto3" json:"recoveries,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *Settings) Reset() {
+	*x = Settings{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Settings) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Settings) ProtoMessage() {}
+
+func (x *Settings) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Settings.ProtoReflect.Descriptor instead.
+func (*Settings) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *Settings) GetRedundancy() uint32 {
+	if x != nil {
+		return x.Redundancy
+	}
+	return 0
+}
+
+func (x *Settings) GetAutoRedundancy() bool {
+	if x != nil {
+		return x.AutoRedundancy
+	}
+	return false
+}
+
+func (x *Settings) GetReclaimHeld() bool {
+	if x != nil {
+		return x.ReclaimHeld
+	}
+	return false
+}
+
+func (x *Settings) GetRecoveries() uint32 {
+	if x != nil {
+		return x.Recoveries
+	}
+	return 0
+}
+
 type Job struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Device        uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"`
@@ -3668,7 +3776,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3680,7 +3788,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3693,7 +3801,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -3765,13 +3873,14 @@ type Heartbeat struct {
 	Replica       *Replica               `protobuf:"bytes,8,opt,name=replica,proto3" json:"replica,omitempty"`      // or a replica's start
 	Written       uint32                 `protobuf:"varint,9,opt,name=written,proto3" json:"written,omitempty"`     // so many of opens, the first, the session may write to
 	Last          bool                   `protobuf:"varint,10,opt,name=last,proto3" json:"last,omitempty"`          // the client ends, and answers nothing from memory any more: so does its session
+	Space         *SpaceRequest          `protobuf:"bytes,11,opt,name=space,proto3" json:"space,omitempty"`         // absent from a client that does not reserve space
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3783,7 +3892,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3796,7 +3905,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -3869,6 +3978,151 @@ func (x *Heartbeat) GetLast() bool {
 	return false
 }
 
+func (x *Heartbeat) GetSpace() *SpaceRequest {
+	if x != nil {
+		return x.Space
+	}
+	return nil
+}
+
+// SpaceRequest reports and extends a session's space reservation. Spent, limit and need count the
+// bytes of shards since the session began, so requests may be lost, repeated or reordered.
+type SpaceRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Spent         uint64                 `protobuf:"varint,1,opt,name=spent,proto3" json:"spent,omitempty"` // committed, discarded or returned
+	Limit         uint64                 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"` // the highest limit that the session has been granted
+	Used          uint64                 `protobuf:"varint,3,opt,name=used,proto3" json:"used,omitempty"`   // spent, plus the reservations of dirty data
+	Need          uint64                 `protobuf:"varint,4,opt,name=need,proto3" json:"need,omitempty"`   // bytes beyond used that blocked writers need
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SpaceRequest) Reset() {
+	*x = SpaceRequest{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SpaceRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SpaceRequest) ProtoMessage() {}
+
+func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
+func (*SpaceRequest) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
+}
+
+func (x *SpaceRequest) GetSpent() uint64 {
+	if x != nil {
+		return x.Spent
+	}
+	return 0
+}
+
+func (x *SpaceRequest) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *SpaceRequest) GetUsed() uint64 {
+	if x != nil {
+		return x.Used
+	}
+	return 0
+}
+
+func (x *SpaceRequest) GetNeed() uint64 {
+	if x != nil {
+		return x.Need
+	}
+	return 0
+}
+
+type SpaceGrant struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Limit         uint64                 `protobuf:"varint,1,opt,name=limit,proto3" json:"limit,omitempty"`
+	Share         uint64                 `protobuf:"varint,2,opt,name=share,proto3" json:"share,omitempty"` // unused bytes that the session may keep
+	Full          bool                   `protobuf:"varint,3,opt,name=full,proto3" json:"full,omitempty"`   // the need cannot be met, and waiting will not help
+	Low           bool                   `protobuf:"varint,4,opt,name=low,proto3" json:"low,omitempty"`     // the cluster is nearly full
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SpaceGrant) Reset() {
+	*x = SpaceGrant{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SpaceGrant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SpaceGrant) ProtoMessage() {}
+
+func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
+func (*SpaceGrant) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+}
+
+func (x *SpaceGrant) GetLimit() uint64 {
+	if x != nil {
+		return x.Limit
+	}
+	return 0
+}
+
+func (x *SpaceGrant) GetShare() uint64 {
+	if x != nil {
+		return x.Share
+	}
+	return 0
+}
+
+func (x *SpaceGrant) GetFull() bool {
+	if x != nil {
+		return x.Full
+	}
+	return false
+}
+
+func (x *SpaceGrant) GetLow() bool {
+	if x != nil {
+		return x.Low
+	}
+	return false
+}
+
 // Replica is the data that a replica starts with.
 type Replica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -3881,7 +4135,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3893,7 +4147,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3906,7 +4160,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -3942,7 +4196,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3954,7 +4208,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3967,7 +4221,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -3997,13 +4251,14 @@ type HeartbeatReply struct {
 	InlineFull    bool                   `protobuf:"varint,2,opt,name=inline_full,json=inlineFull,proto3" json:"inline_full,omitempty"` // inline extents are refused for now
 	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`                             // of the session's leases now: under another one it has none
 	LeaseMs       uint32                 `protobuf:"varint,4,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`          // read leases lapse so long after the heartbeat was sent
+	Space         *SpaceGrant            `protobuf:"bytes,5,opt,name=space,proto3" json:"space,omitempty"`                              // absent from a leader that does not reserve space
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4015,7 +4270,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4028,7 +4283,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -4059,6 +4314,13 @@ func (x *HeartbeatReply) GetLeaseMs() uint32 {
 	return 0
 }
 
+func (x *HeartbeatReply) GetSpace() *SpaceGrant {
+	if x != nil {
+		return x.Space
+	}
+	return nil
+}
+
 type StatusReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -4081,7 +4343,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4093,7 +4355,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4106,7 +4368,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -4228,7 +4490,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4240,7 +4502,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4253,7 +4515,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -4345,7 +4607,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4357,7 +4619,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4370,7 +4632,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -4416,7 +4678,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4428,7 +4690,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4441,7 +4703,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -4499,7 +4761,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4511,7 +4773,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4524,7 +4786,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *OpStats) GetName() string {
@@ -4565,7 +4827,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4577,7 +4839,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4590,7 +4852,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -4620,7 +4882,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4632,7 +4894,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4645,7 +4907,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -4686,7 +4948,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4698,7 +4960,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4711,7 +4973,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -4731,7 +4993,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4743,7 +5005,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4756,7 +5018,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -4790,7 +5052,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4802,7 +5064,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4815,7 +5077,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -4888,7 +5150,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4900,7 +5162,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4913,7 +5175,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *OpStage) GetName() string {
@@ -4963,7 +5225,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4975,7 +5237,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4988,7 +5250,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -5038,7 +5300,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5050,7 +5312,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5063,7 +5325,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -5203,7 +5465,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5215,7 +5477,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5228,7 +5490,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -5260,7 +5522,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5272,7 +5534,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5285,7 +5547,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -5341,7 +5603,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5353,7 +5615,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5366,7 +5628,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -5399,7 +5661,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5411,7 +5673,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5424,7 +5686,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -5480,7 +5742,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5492,7 +5754,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5505,7 +5767,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -5543,7 +5805,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5555,7 +5817,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5568,7 +5830,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -5619,7 +5881,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5631,7 +5893,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5644,7 +5906,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -5684,7 +5946,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5696,7 +5958,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5709,7 +5971,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -5729,7 +5991,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5741,7 +6003,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5754,7 +6016,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -5782,7 +6044,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5794,7 +6056,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5807,7 +6069,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -5843,7 +6105,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5855,7 +6117,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5868,7 +6130,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -5909,7 +6171,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5921,7 +6183,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5934,7 +6196,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -6003,7 +6265,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"stripe_len\x18\t \x01(\rR\tstripeLen\"/\n" +
 	"\aPGEpoch\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xc4\a\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xf9\a\n" +
 	"\x02Op\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -6037,7 +6299,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05token\x18\x1c \x01(\v2\x14.claudefs.wire.TokenR\x05token\x123\n" +
 	"\benrolled\x18\x1d \x01(\v2\x17.claudefs.wire.EnrolledR\benrolled\x12\x13\n" +
 	"\x05at_ns\x18\x1e \x01(\x10R\x04atNs\x12\x14\n" +
-	"\x05level\x18\x1f \x01(\rR\x05level\"\xe3\x01\n" +
+	"\x05level\x18\x1f \x01(\rR\x05level\x123\n" +
+	"\bsettings\x18  \x01(\v2\x17.claudefs.wire.SettingsR\bsettings\"\xe3\x01\n" +
 	"\aCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x1b\n" +
@@ -6189,7 +6452,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x16\n" +
 	"\x06behind\x18\x03 \x01(\x04R\x06behind\x12\x12\n" +
 	"\x04lost\x18\x04 \x01(\bR\x04lost\x12!\n" +
-	"\fbehind_bytes\x18\x05 \x01(\x04R\vbehindBytes\"\x92\x02\n" +
+	"\fbehind_bytes\x18\x05 \x01(\x04R\vbehindBytes\"\xa4\x02\n" +
 	"\vSessionInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1b\n" +
@@ -6202,7 +6465,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\tsilent_ms\x18\t \x01(\x04R\bsilentMs\x12\x16\n" +
 	"\x06leases\x18\n" +
 	" \x01(\x04R\x06leases\x12\x14\n" +
-	"\x05opens\x18\v \x01(\x04R\x05opens\"_\n" +
+	"\x05opens\x18\v \x01(\x04R\x05opens\x12\x10\n" +
+	"\x03key\x18\f \x01(\fR\x03key\"_\n" +
 	"\x05Watch\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12&\n" +
@@ -6261,7 +6525,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\rR\x05state\x12\x14\n" +
 	"\x05voter\x18\x04 \x01(\bR\x05voter\x12\x18\n" +
-	"\alearner\x18\x05 \x01(\bR\alearner\"\xbd\x01\n" +
+	"\alearner\x18\x05 \x01(\bR\alearner\"\xd9\x01\n" +
 	"\x06Device\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\fR\x04uuid\x12\x14\n" +
@@ -6270,7 +6534,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04used\x18\x05 \x01(\x04R\x04used\x12\x19\n" +
 	"\bfeed_pos\x18\x06 \x01(\x04R\afeedPos\x12\x1a\n" +
 	"\bdraining\x18\a \x01(\bR\bdraining\x12\x12\n" +
-	"\x04full\x18\b \x01(\bR\x04full\"P\n" +
+	"\x04full\x18\b \x01(\bR\x04full\x12\x1a\n" +
+	"\boverhead\x18\t \x01(\x04R\boverhead\"P\n" +
 	"\x04Slot\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x18\n" +
 	"\afilling\x18\x02 \x01(\bR\afilling\x12\x16\n" +
@@ -6281,7 +6546,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x01m\x18\x03 \x01(\rR\x01m\x12)\n" +
 	"\x05slots\x18\x04 \x03(\v2\x13.claudefs.wire.SlotR\x05slots\x12\x14\n" +
 	"\x05epoch\x18\x05 \x01(\rR\x05epoch\x12\x1a\n" +
-	"\bwritable\x18\x06 \x01(\bR\bwritable\"\xc6\x02\n" +
+	"\bwritable\x18\x06 \x01(\bR\bwritable\"\x97\x03\n" +
 	"\x03Map\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -6294,7 +6559,18 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\arevoked\x18\b \x03(\fR\arevoked\x12\x0e\n" +
 	"\x02ca\x18\t \x01(\fR\x02ca\x12\x14\n" +
 	"\x05level\x18\n" +
-	" \x01(\rR\x05level\"\xe4\x01\n" +
+	" \x01(\rR\x05level\x12\x1a\n" +
+	"\bidentity\x18\v \x01(\fR\bidentity\x123\n" +
+	"\bsettings\x18\f \x01(\v2\x17.claudefs.wire.SettingsR\bsettings\"\x96\x01\n" +
+	"\bSettings\x12\x1e\n" +
+	"\n" +
+	"redundancy\x18\x01 \x01(\rR\n" +
+	"redundancy\x12'\n" +
+	"\x0fauto_redundancy\x18\x02 \x01(\bR\x0eautoRedundancy\x12!\n" +
+	"\freclaim_held\x18\x03 \x01(\bR\vreclaimHeld\x12\x1e\n" +
+	"\n" +
+	"recoveries\x18\x04 \x01(\rR\n" +
+	"recoveries\"\xe4\x01\n" +
 	"\x03Job\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x14\n" +
@@ -6308,7 +6584,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xd7\x02\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\x8a\x03\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -6321,7 +6597,19 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\areplica\x18\b \x01(\v2\x16.claudefs.wire.ReplicaR\areplica\x12\x18\n" +
 	"\awritten\x18\t \x01(\rR\awritten\x12\x12\n" +
 	"\x04last\x18\n" +
-	" \x01(\bR\x04last\"N\n" +
+	" \x01(\bR\x04last\x121\n" +
+	"\x05space\x18\v \x01(\v2\x1b.claudefs.wire.SpaceRequestR\x05space\"b\n" +
+	"\fSpaceRequest\x12\x14\n" +
+	"\x05spent\x18\x01 \x01(\x04R\x05spent\x12\x14\n" +
+	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x12\n" +
+	"\x04used\x18\x03 \x01(\x04R\x04used\x12\x12\n" +
+	"\x04need\x18\x04 \x01(\x04R\x04need\"^\n" +
+	"\n" +
+	"SpaceGrant\x12\x14\n" +
+	"\x05limit\x18\x01 \x01(\x04R\x05limit\x12\x14\n" +
+	"\x05share\x18\x02 \x01(\x04R\x05share\x12\x12\n" +
+	"\x04full\x18\x03 \x01(\bR\x04full\x12\x10\n" +
+	"\x03low\x18\x04 \x01(\bR\x03low\"N\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04next\x18\x01 \x01(\fR\x04next\x12\x10\n" +
 	"\x03had\x18\x02 \x01(\fR\x03had\x12\x1d\n" +
@@ -6331,14 +6619,15 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1d\n" +
 	"\n" +
-	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\x83\x01\n" +
+	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xb4\x01\n" +
 	"\x0eHeartbeatReply\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12\x1f\n" +
 	"\vinline_full\x18\x02 \x01(\bR\n" +
 	"inlineFull\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x19\n" +
-	"\blease_ms\x18\x04 \x01(\rR\aleaseMs\"\xd7\x03\n" +
+	"\blease_ms\x18\x04 \x01(\rR\aleaseMs\x12/\n" +
+	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\"\xd7\x03\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -6515,7 +6804,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wirepb_wire_proto_rawDescData
 }
 
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 69)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Hello)(nil),           // 0: claudefs.wire.Hello
 	(*Error)(nil),           // 1: claudefs.wire.Error
@@ -6556,36 +6845,39 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Slot)(nil),            // 36: claudefs.wire.Slot
 	(*PG)(nil),              // 37: claudefs.wire.PG
 	(*Map)(nil),             // 38: claudefs.wire.Map
-	(*Job)(nil),             // 39: claudefs.wire.Job
-	(*Heartbeat)(nil),       // 40: claudefs.wire.Heartbeat
-	(*Replica)(nil),         // 41: claudefs.wire.Replica
-	(*Fill)(nil),            // 42: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),  // 43: claudefs.wire.HeartbeatReply
-	(*StatusReply)(nil),     // 44: claudefs.wire.StatusReply
-	(*Admin)(nil),           // 45: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 46: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 47: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 48: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 49: claudefs.wire.HotDir
-	(*Trace)(nil),           // 50: claudefs.wire.Trace
-	(*Slow)(nil),            // 51: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 52: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 53: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 54: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 55: claudefs.wire.InspectReply
-	(*DeviceInfo)(nil),      // 56: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 57: claudefs.wire.ReportShard
-	(*CheckReply)(nil),      // 58: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 59: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 60: claudefs.wire.Snapshot
-	(*ShardKey)(nil),        // 61: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 62: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 63: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 64: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 65: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 66: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 67: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 68: claudefs.wire.ListShardsReply
+	(*Settings)(nil),        // 39: claudefs.wire.Settings
+	(*Job)(nil),             // 40: claudefs.wire.Job
+	(*Heartbeat)(nil),       // 41: claudefs.wire.Heartbeat
+	(*SpaceRequest)(nil),    // 42: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),      // 43: claudefs.wire.SpaceGrant
+	(*Replica)(nil),         // 44: claudefs.wire.Replica
+	(*Fill)(nil),            // 45: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),  // 46: claudefs.wire.HeartbeatReply
+	(*StatusReply)(nil),     // 47: claudefs.wire.StatusReply
+	(*Admin)(nil),           // 48: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 49: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 50: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 51: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 52: claudefs.wire.HotDir
+	(*Trace)(nil),           // 53: claudefs.wire.Trace
+	(*Slow)(nil),            // 54: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 55: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 56: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 57: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 58: claudefs.wire.InspectReply
+	(*DeviceInfo)(nil),      // 59: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 60: claudefs.wire.ReportShard
+	(*CheckReply)(nil),      // 61: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 62: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 63: claudefs.wire.Snapshot
+	(*ShardKey)(nil),        // 64: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 65: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 66: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 67: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 68: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 69: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 70: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 71: claudefs.wire.ListShardsReply
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	3,  // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -6595,78 +6887,82 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	34, // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
 	35, // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
 	37, // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	39, // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	40, // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
 	20, // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
 	29, // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
 	30, // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
 	31, // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	6,  // 12: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
-	3,  // 13: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
-	3,  // 14: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
-	3,  // 15: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
-	8,  // 16: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
-	11, // 17: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
-	20, // 18: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
-	11, // 19: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
-	3,  // 20: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
-	3,  // 21: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
-	3,  // 22: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
-	15, // 23: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
-	4,  // 24: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
-	16, // 25: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	38, // 26: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
-	17, // 27: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
-	12, // 28: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
-	13, // 29: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
-	13, // 30: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
-	14, // 31: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
-	20, // 32: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
-	21, // 33: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
-	22, // 34: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
-	23, // 35: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	30, // 36: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	31, // 37: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
-	19, // 38: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
-	3,  // 39: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	4,  // 40: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	3,  // 41: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	4,  // 42: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	25, // 43: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	3,  // 44: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	27, // 45: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	20, // 46: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	36, // 47: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	34, // 48: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	35, // 49: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	37, // 50: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	39, // 51: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	34, // 52: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	35, // 53: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	42, // 54: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	41, // 55: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	38, // 56: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	16, // 57: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	14, // 58: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	48, // 59: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	49, // 60: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	48, // 61: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	52, // 62: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	53, // 63: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	54, // 64: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	56, // 65: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	42, // 66: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	61, // 67: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	61, // 68: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	61, // 69: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	61, // 70: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	61, // 71: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	61, // 72: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	67, // 73: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	74, // [74:74] is the sub-list for method output_type
-	74, // [74:74] is the sub-list for method input_type
-	74, // [74:74] is the sub-list for extension type_name
-	74, // [74:74] is the sub-list for extension extendee
-	0,  // [0:74] is the sub-list for field type_name
+	39, // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	6,  // 13: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
+	3,  // 14: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
+	3,  // 15: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
+	3,  // 16: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
+	8,  // 17: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
+	11, // 18: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
+	20, // 19: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
+	11, // 20: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
+	3,  // 21: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
+	3,  // 22: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
+	3,  // 23: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
+	15, // 24: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
+	4,  // 25: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
+	16, // 26: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
+	38, // 27: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	17, // 28: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
+	12, // 29: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
+	13, // 30: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
+	13, // 31: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
+	14, // 32: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
+	20, // 33: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
+	21, // 34: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
+	22, // 35: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
+	23, // 36: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
+	30, // 37: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	31, // 38: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	19, // 39: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
+	3,  // 40: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	4,  // 41: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	3,  // 42: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	4,  // 43: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	25, // 44: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	3,  // 45: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	27, // 46: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	20, // 47: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	36, // 48: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	34, // 49: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	35, // 50: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	37, // 51: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	40, // 52: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	39, // 53: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	34, // 54: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	35, // 55: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	45, // 56: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	44, // 57: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	42, // 58: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	43, // 59: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	38, // 60: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	16, // 61: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	14, // 62: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	51, // 63: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	52, // 64: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	51, // 65: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	55, // 66: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	56, // 67: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	57, // 68: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	59, // 69: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	45, // 70: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	64, // 71: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	64, // 72: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	64, // 73: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	64, // 74: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	64, // 75: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	64, // 76: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	70, // 77: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	78, // [78:78] is the sub-list for method output_type
+	78, // [78:78] is the sub-list for method input_type
+	78, // [78:78] is the sub-list for extension type_name
+	78, // [78:78] is the sub-list for extension extendee
+	0,  // [0:78] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -6680,7 +6976,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   69,
+			NumMessages:   72,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

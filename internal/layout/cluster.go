@@ -1,0 +1,161 @@
+package layout
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// devicesOf returns the devices of a map for which keep is true.
+func devicesOf(m *cfs.Map, keep func(*cfs.Device) bool) []cfs.DeviceID {
+	var ids []cfs.DeviceID
+	for i := range m.Devices {
+		if keep(&m.Devices[i]) {
+			ids = append(ids, m.Devices[i].ID)
+		}
+	}
+	return ids
+}
+
+// installed returns the devices that no administrator is removing, whether they are up or not.
+func installed(m *cfs.Map) []cfs.DeviceID {
+	return devicesOf(m, func(d *cfs.Device) bool { return !d.Draining })
+}
+
+// live returns the devices that take shards now. It includes full ones if withFull is set.
+func live(m *cfs.Map, withFull bool) []cfs.DeviceID {
+	up := map[cfs.NodeID]bool{}
+	for _, n := range m.Nodes {
+		up[n.ID] = n.State == cfs.StateUp || n.State == cfs.StateSuspect
+	}
+	return devicesOf(m, func(d *cfs.Device) bool {
+		v := *d
+		v.Full = v.Full && !withFull
+		return v.Usable() && up[d.ID.Node()]
+	})
+}
+
+// Target returns the layout that the cluster uses when all its devices are up.
+func Target(m *cfs.Map) Layout { return Best(installed(m), m.Settings.Redundancy) }
+
+// Current returns the layout for new stripes and the devices that take them.
+//
+// A cluster that normally gives each shard its own device keeps doing so while it can. Full devices
+// are left out unless that would weaken the layout, because lack of space must not cost redundancy.
+func Current(m *cfs.Map) (Layout, []cfs.DeviceID) {
+	floor, spread := m.Settings.Redundancy, Target(m).PerDevice == 1
+	all, roomy := live(m, true), live(m, false)
+	best := choose(all, floor, spread)
+	if len(roomy) < len(all) {
+		if l := choose(roomy, floor, spread); l.OK() && !l.Protection().Less(best.Protection()) {
+			return l, roomy
+		}
+	}
+	return best, all
+}
+
+// Automatic returns the strongest setting that the best layout of the installed devices satisfies.
+func Automatic(m *cfs.Map) cfs.Redundancy { return Best(installed(m), cfs.RedundancyNone).Redundancy() }
+
+// Blocked returns why the live devices cannot take writes, or "" if they can.
+func Blocked(m *cfs.Map) string {
+	l, devices := Current(m)
+	if l.OK() {
+		return ""
+	}
+	nodes := map[cfs.NodeID]bool{}
+	for _, d := range devices {
+		nodes[d.Node()] = true
+	}
+	floor := m.Settings.Redundancy
+	return fmt.Sprintf("%d usable devices on %d nodes, but redundancy %q needs %s", len(devices), len(nodes), floor, Needs(floor))
+}
+
+// Needs describes the least hardware that satisfies a setting.
+func Needs(r cfs.Redundancy) string {
+	switch r {
+	case cfs.RedundancyTwoDevices:
+		return "3 devices on at least 2 nodes"
+	case cfs.RedundancyNode:
+		return "devices on 2 nodes"
+	case cfs.RedundancyDevice:
+		return "2 devices"
+	}
+	return "1 device"
+}
+
+// Unprotected reports whether the cluster stores data without redundancy or may start to.
+func Unprotected(m *cfs.Map) bool {
+	for i := range m.Groups {
+		if m.Groups[i].Geometry.M == 0 {
+			return true
+		}
+	}
+	return m.Settings.Redundancy == cfs.RedundancyNone && !m.Settings.AutoRedundancy
+}
+
+// Free returns the bytes of each device that committed stripes do not take. Devices that are
+// leaving have none.
+func Free(m *cfs.Map, usage []cfs.GroupUsage) map[cfs.DeviceID]uint64 {
+	free := make(map[cfs.DeviceID]uint64, len(m.Devices))
+	for i := range m.Devices {
+		if d := &m.Devices[i]; !d.Leaving() {
+			free[d.ID] = d.Capacity
+		}
+	}
+	raw := make(map[cfs.PGID]uint64, len(usage))
+	for _, u := range usage {
+		raw[u.PG] = u.RawBytes
+	}
+	for i := range m.Groups {
+		g := &m.Groups[i]
+		for _, s := range g.Slots {
+			if n, ok := free[s.Device]; ok {
+				free[s.Device] = n - min(n, raw[g.ID]/uint64(len(g.Slots)))
+			}
+		}
+	}
+	return free
+}
+
+// Space returns the file data that the cluster holds when it is full, and how much more fits now.
+// Devices that are down but not yet out count, so the result does not change during a restart.
+func Space(m *cfs.Map, usage []cfs.GroupUsage) (total, free uint64) {
+	total = holds(m, Free(m, nil))
+	return total, min(total, holds(m, Free(m, usage)))
+}
+
+// holds returns the file data that fits in the free bytes. When the smallest devices are full, the
+// others go on in a narrower layout if that is as safe and enough space is left to be worth it.
+func holds(m *cfs.Map, free map[cfs.DeviceID]uint64) (data uint64) {
+	var capacity uint64
+	for i := range m.Devices {
+		capacity += m.Devices[i].Capacity
+	}
+	floor := m.Settings.Redundancy
+	first := Best(slices.Collect(maps.Keys(free)), floor)
+	for l := first; l.OK() && !l.Protection().Less(first.Protection()); {
+		data += l.DataBytes(l.fill(free))
+		before, left := len(free), uint64(0)
+		for i := range m.Devices {
+			if d := &m.Devices[i]; Exhausted(free[d.ID], d.Capacity) {
+				delete(free, d.ID)
+			}
+			left += free[m.Devices[i].ID]
+		}
+		if len(free) == before || !WorthNarrowing(left, capacity) {
+			break
+		}
+		l = choose(slices.Collect(maps.Keys(free)), floor, first.PerDevice == 1)
+	}
+	return data
+}
+
+// Exhausted reports whether a device has too little free space to stay in writable groups.
+func Exhausted(free, capacity uint64) bool { return free <= capacity/128 }
+
+// WorthNarrowing reports whether a cluster has enough free space to replace the groups of its
+// exhausted devices. Devices of equal size are exhausted together, and their groups stay.
+func WorthNarrowing(free, capacity uint64) bool { return free > capacity/16 }

@@ -1,0 +1,145 @@
+package fsm
+
+import (
+	"bytes"
+	"errors"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// Recovery skips this much of each counter. The lost voters may have committed entries that the
+// survivor never saw, and the IDs in those entries are still on devices and in clients.
+const (
+	skipSessions = 1 << 32
+	skipInodes   = 1 << 36
+	skipGroups   = 1 << 20
+	skipEpochs   = 1 << 16
+	skipFeed     = 1 << 40
+)
+
+// Recovery describes the recovery of a cluster from one replica.
+type Recovery struct {
+	Survivor Member // becomes the only voter
+	Index    uint64 // the new applied index; must be far above the index of any lost entry
+	StampNS  int64
+	// Random moves the counters by up to as much again, so that two recoveries from the same
+	// state do not issue the same IDs.
+	Random uint64
+}
+
+// Recover rewrites a state so that one surviving replica continues the cluster alone. kv must read
+// its own writes, and the caller must commit it atomically. Recover:
+//
+//   - raises the feature level to cfs.MaxLevel
+//   - makes the survivor the only member, and revokes the keys of the other members
+//   - ends all sessions, deletes all tokens, and marks all journal consumers as lost
+//   - moves the session, inode, group and feed counters past anything that lost entries used
+//   - closes all placement groups
+//   - sets Settings.ReclaimHeld and increments Settings.Recoveries
+//
+// It empties the delete feed, which from then on names only stripes that the recovered state frees.
+// Reclaim deletes the other unreferenced shards once the hold is released.
+func Recover(kv KV, r Recovery) error {
+	step := func(change func(*tx)) error {
+		t := &tx{kv: kv, index: r.Index}
+		t.now = max(r.StampNS, int64(t.mark(markStamp)))
+		if change(t); t.err != nil {
+			return t.err
+		}
+		return t.commit(kv)
+	}
+	applied, err := AppliedIndex(kv)
+	if err == nil && r.Index <= applied {
+		err = cfs.Errorf("recover", cfs.Invalid, "index %d is not above the applied index %d", r.Index, applied)
+	}
+	sessions, listErr := Sessions(kv)
+	if err = errors.Join(err, listErr); err != nil {
+		return err
+	}
+	for _, s := range sessions {
+		if err := step(func(t *tx) { t.expireSession(s.ID) }); err != nil {
+			return err
+		}
+	}
+	if err := dropFeed(kv); err != nil {
+		return err
+	}
+	return step(func(t *tx) {
+		t.setMark(markLevel, uint64(cfs.MaxLevel))
+		t.keepOnly(r.Survivor)
+		t.skipCounters(r.Random)
+		t.closeGroups()
+		t.forgetGrants()
+		t.setFlag(markReclaimHeld, true)
+		t.addMark(markRecoveries, 1)
+		t.setMark(markApplied, r.Index)
+		t.setMark(markStamp, uint64(t.now))
+		t.changeMap()
+	})
+}
+
+// dropFeed deletes all rows of the delete feed. There can be too many for a transaction.
+func dropFeed(kv KV) error {
+	t := &tx{kv: kv}
+	for pos, end := t.mark(markFeedFirst), t.mark(markFeedNext); pos < end && t.err == nil; pos++ {
+		t.err = kv.Delete(feedKey(pos))
+	}
+	return t.err
+}
+
+// keepOnly makes survivor the only member.
+func (t *tx) keepOnly(survivor Member) {
+	for _, m := range t.members() {
+		t.del(memberKey(m.ID))
+		if m.ID == survivor.ID {
+			continue
+		}
+		if k := t.replaceKeys(&cfs.Enrolled{Node: m.ID}); k != cfs.KindOK {
+			t.fail(cfs.Errorf("recover", k, "cannot revoke the keys of node %d", m.ID))
+		}
+	}
+	survivor.Learner, survivor.Replaces = false, 0
+	t.set(memberKey(survivor.ID), EncodeMember(&survivor))
+}
+
+func (t *tx) skipCounters(random uint64) {
+	skip := func(name string, by uint64) uint64 { return t.addMark(name, by+random%by) }
+	skip(markNextSession, skipSessions)
+	inodes, groups := skip(markNextIno, skipInodes), skip(markNextPG, skipGroups)
+	if inodes > cfs.MaxInoCounter/2 || groups > 1<<31 {
+		t.fail(cfs.Errorf("recover", cfs.TooBig, "the inode or group numbers are exhausted"))
+	}
+	next := skip(markFeedNext, skipFeed)
+	t.setMark(markFeedFirst, next)
+	var devices []*cfs.Device
+	list(t, prefixDevice, decodeDevice, func(d *cfs.Device) { devices = append(devices, d) })
+	for _, d := range devices {
+		d.FeedPos = next - 1
+		t.set(deviceKey(d.ID), encodeDevice(d))
+	}
+}
+
+// closeGroups makes every group read-only, at an epoch above any that lost entries used.
+func (t *tx) closeGroups() {
+	var groups []*cfs.PG
+	list(t, prefixGroup, decodePG, func(g *cfs.PG) { groups = append(groups, g) })
+	for _, g := range groups {
+		g.Writable, g.Epoch = false, g.Epoch+skipEpochs
+		t.set(groupKey(g.ID), encodePG(g))
+	}
+}
+
+// forgetGrants deletes the tokens, which lost entries may have spent, and marks the journal
+// consumers as lost, because they may have read changes that no longer exist.
+func (t *tx) forgetGrants() {
+	var tokens [][]byte
+	t.tokens(func(key []byte, _ *cfs.Token) { tokens = append(tokens, bytes.Clone(key)) })
+	for _, key := range tokens {
+		t.del(key)
+	}
+	for _, c := range t.readers() {
+		c.Lost = true
+		t.set(readerKey(c.Name), encodeReader(&c))
+	}
+	t.countNeed()
+}

@@ -1,0 +1,59 @@
+package raftmeta
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/wire"
+)
+
+// setRedundancy executes wire.VerbRedundancySet. name is "auto" or the name of a cfs.Redundancy.
+func (d *duties) setRedundancy(ctx context.Context, name string) (string, error) {
+	m := *d.n.Map()
+	s := &m.Settings
+	if s.AutoRedundancy = name == "auto"; s.AutoRedundancy {
+		s.Redundancy = layout.Automatic(&m)
+	} else {
+		for s.Redundancy = 0; s.Redundancy.String() != name; s.Redundancy++ {
+			if s.Redundancy == cfs.RedundancyNone {
+				return "", cfs.Errorf("", cfs.Invalid, "invalid redundancy %q: want auto, two-devices, node, device or none", name)
+			}
+		}
+	}
+	target := layout.Target(&m)
+	if !target.OK() {
+		return "", cfs.Errorf("", cfs.Invalid, "redundancy %q needs %s: add hardware first", s.Redundancy, layout.Needs(s.Redundancy))
+	}
+	if err := d.propose(ctx, cfs.Op{Kind: cfs.OpSetSettings, Settings: *s}); err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("the minimum redundancy is %q; with all devices up, data is stored as %s and survives %s",
+		s.Redundancy, target.Geometry, target.Protection()), nil
+}
+
+// raiseRedundancy raises an automatic minimum to what the installed hardware allows. Only an
+// administrator lowers it.
+func (d *duties) raiseRedundancy(ctx context.Context) error {
+	m := d.n.Map()
+	s := m.Settings
+	if !s.AutoRedundancy || s.Redundancy == cfs.RedundancyTwoDevices {
+		return nil
+	}
+	if s.Redundancy = layout.Automatic(m); s.Redundancy >= m.Settings.Redundancy {
+		return nil
+	}
+	d.n.log.Info("raising the minimum redundancy", "to", s.Redundancy.String())
+	return d.propose(ctx, cfs.Op{Kind: cfs.OpSetSettings, Settings: s})
+}
+
+// checkClientLayout rejects a client that cannot read or write stripes without parity, if the
+// cluster has or allows them. It covers the requests that open, use and renew a session.
+func checkClientLayout(r *wire.Request, m *cfs.Map) error {
+	if r.Peer.Levels.Max >= cfs.LevelLayouts || r.Op != wire.OpCommand && r.Op != wire.OpHeartbeat || !layout.Unprotected(m) {
+		return nil
+	}
+	return cfs.Errorf(r.Op.String(), cfs.Denied,
+		"the cluster stores data without redundancy, which client version %s does not support: install a newer version", r.Peer.Version)
+}
