@@ -18,6 +18,7 @@ const (
 	// VerbScrub begins a pass of the scrub now; the server that is asked {Device: 0 for all of it}.
 	VerbScrub
 	// VerbReconcile compares all shards with the stripe table now; the server that is asked {Device: 0 for all of it}.
+	// With {Force}, it lets a stopped reclaim of one device proceed.
 	VerbReconcile
 	// VerbNodeDrain drains every device of a node, and VerbNodeRemove forgets one that is empty; the leader {Node}.
 	VerbNodeDrain

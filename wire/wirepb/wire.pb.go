@@ -3874,6 +3874,7 @@ type Heartbeat struct {
 	Written       uint32                 `protobuf:"varint,9,opt,name=written,proto3" json:"written,omitempty"`     // so many of opens, the first, the session may write to
 	Last          bool                   `protobuf:"varint,10,opt,name=last,proto3" json:"last,omitempty"`          // the client ends, and answers nothing from memory any more: so does its session
 	Space         *SpaceRequest          `protobuf:"bytes,11,opt,name=space,proto3" json:"space,omitempty"`         // absent from a client that does not reserve space
+	Identity      []byte                 `protobuf:"bytes,12,opt,name=identity,proto3" json:"identity,omitempty"`   // of the cluster that a server's devices are bound to; empty if unbound
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3981,6 +3982,13 @@ func (x *Heartbeat) GetLast() bool {
 func (x *Heartbeat) GetSpace() *SpaceRequest {
 	if x != nil {
 		return x.Space
+	}
+	return nil
+}
+
+func (x *Heartbeat) GetIdentity() []byte {
+	if x != nil {
+		return x.Identity
 	}
 	return nil
 }
@@ -5219,6 +5227,7 @@ type InspectReply struct {
 	NodeId        uint32                 `protobuf:"varint,1,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
 	Devices       []*DeviceInfo          `protobuf:"bytes,2,rep,name=devices,proto3" json:"devices,omitempty"`
 	Fills         []*Fill                `protobuf:"bytes,3,rep,name=fills,proto3" json:"fills,omitempty"`
+	FailedDevices []*FailedDevice        `protobuf:"bytes,4,rep,name=failed_devices,json=failedDevices,proto3" json:"failed_devices,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5274,33 +5283,102 @@ func (x *InspectReply) GetFills() []*Fill {
 	return nil
 }
 
+func (x *InspectReply) GetFailedDevices() []*FailedDevice {
+	if x != nil {
+		return x.FailedDevices
+	}
+	return nil
+}
+
+// FailedDevice is a device that a server is running without.
+type FailedDevice struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`    // 0 if the path has never held one of the server's devices
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"` // where the device was last seen
+	Error         string                 `protobuf:"bytes,3,opt,name=error,proto3" json:"error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FailedDevice) Reset() {
+	*x = FailedDevice{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FailedDevice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FailedDevice) ProtoMessage() {}
+
+func (x *FailedDevice) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
+func (*FailedDevice) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+}
+
+func (x *FailedDevice) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *FailedDevice) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *FailedDevice) GetError() string {
+	if x != nil {
+		return x.Error
+	}
+	return ""
+}
+
 type DeviceInfo struct {
-	state           protoimpl.MessageState `protogen:"open.v1"`
-	Id              uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Path            string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
-	CapacityBytes   uint64                 `protobuf:"varint,3,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"`
-	UsedBytes       uint64                 `protobuf:"varint,4,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`             // of live records and what lies around them
-	LiveBytes       uint64                 `protobuf:"varint,5,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`             // of live records
-	OccupiedBytes   uint64                 `protobuf:"varint,6,opt,name=occupied_bytes,json=occupiedBytes,proto3" json:"occupied_bytes,omitempty"` // of segments that hold anything, dead records too
-	Records         uint64                 `protobuf:"varint,7,opt,name=records,proto3" json:"records,omitempty"`
-	FeedPos         uint64                 `protobuf:"varint,8,opt,name=feed_pos,json=feedPos,proto3" json:"feed_pos,omitempty"`
-	Failed          bool                   `protobuf:"varint,9,opt,name=failed,proto3" json:"failed,omitempty"`
-	Scrubbing       bool                   `protobuf:"varint,10,opt,name=scrubbing,proto3" json:"scrubbing,omitempty"`
-	ScrubbedBytes   uint64                 `protobuf:"varint,11,opt,name=scrubbed_bytes,json=scrubbedBytes,proto3" json:"scrubbed_bytes,omitempty"`          // of the pass under way
-	LastScrubNs     int64                  `protobuf:"fixed64,12,opt,name=last_scrub_ns,json=lastScrubNs,proto3" json:"last_scrub_ns,omitempty"`             // when the last whole pass ended, 0 for never
-	Damaged         uint64                 `protobuf:"varint,13,opt,name=damaged,proto3" json:"damaged,omitempty"`                                           // shards that scrubs and readers found damaged
-	Missing         uint64                 `protobuf:"varint,14,opt,name=missing,proto3" json:"missing,omitempty"`                                           // shards that should have been there
-	Repaired        uint64                 `protobuf:"varint,15,opt,name=repaired,proto3" json:"repaired,omitempty"`                                         // of both
-	Unrepaired      uint64                 `protobuf:"varint,16,opt,name=unrepaired,proto3" json:"unrepaired,omitempty"`                                     // that could not be repaired when last tried
-	Reclaimed       uint64                 `protobuf:"varint,17,opt,name=reclaimed,proto3" json:"reclaimed,omitempty"`                                       // shards of stripes that nothing can name any more
-	LastReconcileNs int64                  `protobuf:"fixed64,18,opt,name=last_reconcile_ns,json=lastReconcileNs,proto3" json:"last_reconcile_ns,omitempty"` // when all shards were last compared with the stripe table, 0 for never
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	state               protoimpl.MessageState `protogen:"open.v1"`
+	Id                  uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Path                string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	CapacityBytes       uint64                 `protobuf:"varint,3,opt,name=capacity_bytes,json=capacityBytes,proto3" json:"capacity_bytes,omitempty"`
+	UsedBytes           uint64                 `protobuf:"varint,4,opt,name=used_bytes,json=usedBytes,proto3" json:"used_bytes,omitempty"`             // of live records and what lies around them
+	LiveBytes           uint64                 `protobuf:"varint,5,opt,name=live_bytes,json=liveBytes,proto3" json:"live_bytes,omitempty"`             // of live records
+	OccupiedBytes       uint64                 `protobuf:"varint,6,opt,name=occupied_bytes,json=occupiedBytes,proto3" json:"occupied_bytes,omitempty"` // of segments that hold anything, dead records too
+	Records             uint64                 `protobuf:"varint,7,opt,name=records,proto3" json:"records,omitempty"`
+	FeedPos             uint64                 `protobuf:"varint,8,opt,name=feed_pos,json=feedPos,proto3" json:"feed_pos,omitempty"`
+	Failed              bool                   `protobuf:"varint,9,opt,name=failed,proto3" json:"failed,omitempty"`
+	Scrubbing           bool                   `protobuf:"varint,10,opt,name=scrubbing,proto3" json:"scrubbing,omitempty"`
+	ScrubbedBytes       uint64                 `protobuf:"varint,11,opt,name=scrubbed_bytes,json=scrubbedBytes,proto3" json:"scrubbed_bytes,omitempty"`                     // of the pass under way
+	LastScrubNs         int64                  `protobuf:"fixed64,12,opt,name=last_scrub_ns,json=lastScrubNs,proto3" json:"last_scrub_ns,omitempty"`                        // when the last whole pass ended, 0 for never
+	Damaged             uint64                 `protobuf:"varint,13,opt,name=damaged,proto3" json:"damaged,omitempty"`                                                      // shards that scrubs and readers found damaged
+	Missing             uint64                 `protobuf:"varint,14,opt,name=missing,proto3" json:"missing,omitempty"`                                                      // shards that should have been there
+	Repaired            uint64                 `protobuf:"varint,15,opt,name=repaired,proto3" json:"repaired,omitempty"`                                                    // of both
+	Unrepaired          uint64                 `protobuf:"varint,16,opt,name=unrepaired,proto3" json:"unrepaired,omitempty"`                                                // that could not be repaired when last tried
+	Reclaimed           uint64                 `protobuf:"varint,17,opt,name=reclaimed,proto3" json:"reclaimed,omitempty"`                                                  // shards of stripes that nothing can name any more
+	LastReconcileNs     int64                  `protobuf:"fixed64,18,opt,name=last_reconcile_ns,json=lastReconcileNs,proto3" json:"last_reconcile_ns,omitempty"`            // when all shards were last compared with the stripe table, 0 for never
+	ReclaimStoppedBytes uint64                 `protobuf:"varint,19,opt,name=reclaim_stopped_bytes,json=reclaimStoppedBytes,proto3" json:"reclaim_stopped_bytes,omitempty"` // unexplained shards that made reclaim stop; 0 if it has not stopped
+	unknownFields       protoimpl.UnknownFields
+	sizeCache           protoimpl.SizeCache
 }
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5312,7 +5390,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5325,7 +5403,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -5454,6 +5532,13 @@ func (x *DeviceInfo) GetLastReconcileNs() int64 {
 	return 0
 }
 
+func (x *DeviceInfo) GetReclaimStoppedBytes() uint64 {
+	if x != nil {
+		return x.ReclaimStoppedBytes
+	}
+	return 0
+}
+
 // ReportShard tells a server that a reader found a shard damaged; the server looks for itself.
 type ReportShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5465,7 +5550,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5477,7 +5562,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5490,7 +5575,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -5522,7 +5607,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5534,7 +5619,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5547,7 +5632,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -5603,7 +5688,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5615,7 +5700,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5628,7 +5713,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -5661,7 +5746,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5673,7 +5758,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5686,7 +5771,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -5742,7 +5827,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5754,7 +5839,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5767,7 +5852,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -5805,7 +5890,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5817,7 +5902,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5830,7 +5915,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -5881,7 +5966,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5893,7 +5978,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5906,7 +5991,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -5946,7 +6031,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5958,7 +6043,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5971,7 +6056,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -5991,7 +6076,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6003,7 +6088,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6016,7 +6101,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -6044,7 +6129,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6056,7 +6141,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6069,7 +6154,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -6105,7 +6190,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6117,7 +6202,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6130,7 +6215,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -6171,7 +6256,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6183,7 +6268,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6196,7 +6281,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -6584,7 +6669,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\x8a\x03\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xa6\x03\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -6598,7 +6683,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\awritten\x18\t \x01(\rR\awritten\x12\x12\n" +
 	"\x04last\x18\n" +
 	" \x01(\bR\x04last\x121\n" +
-	"\x05space\x18\v \x01(\v2\x1b.claudefs.wire.SpaceRequestR\x05space\"b\n" +
+	"\x05space\x18\v \x01(\v2\x1b.claudefs.wire.SpaceRequestR\x05space\x12\x1a\n" +
+	"\bidentity\x18\f \x01(\fR\bidentity\"b\n" +
 	"\fSpaceRequest\x12\x14\n" +
 	"\x05spent\x18\x01 \x01(\x04R\x05spent\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x12\n" +
@@ -6707,11 +6793,16 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x17\n" +
 	"\afrom_ns\x18\x04 \x01(\x12R\x06fromNs\x12\x13\n" +
-	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\x87\x01\n" +
+	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xcb\x01\n" +
 	"\fInspectReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\rR\x06nodeId\x123\n" +
 	"\adevices\x18\x02 \x03(\v2\x19.claudefs.wire.DeviceInfoR\adevices\x12)\n" +
-	"\x05fills\x18\x03 \x03(\v2\x13.claudefs.wire.FillR\x05fills\"\xac\x04\n" +
+	"\x05fills\x18\x03 \x03(\v2\x13.claudefs.wire.FillR\x05fills\x12B\n" +
+	"\x0efailed_devices\x18\x04 \x03(\v2\x1b.claudefs.wire.FailedDeviceR\rfailedDevices\"H\n" +
+	"\fFailedDevice\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\xe0\x04\n" +
 	"\n" +
 	"DeviceInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
@@ -6736,7 +6827,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"unrepaired\x18\x10 \x01(\x04R\n" +
 	"unrepaired\x12\x1c\n" +
 	"\treclaimed\x18\x11 \x01(\x04R\treclaimed\x12*\n" +
-	"\x11last_reconcile_ns\x18\x12 \x01(\x10R\x0flastReconcileNs\"P\n" +
+	"\x11last_reconcile_ns\x18\x12 \x01(\x10R\x0flastReconcileNs\x122\n" +
+	"\x15reclaim_stopped_bytes\x18\x13 \x01(\x04R\x13reclaimStoppedBytes\"P\n" +
 	"\vReportShard\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12)\n" +
 	"\x03key\x18\x02 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\"\xb1\x01\n" +
@@ -6804,7 +6896,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wirepb_wire_proto_rawDescData
 }
 
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 72)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Hello)(nil),           // 0: claudefs.wire.Hello
 	(*Error)(nil),           // 1: claudefs.wire.Error
@@ -6865,19 +6957,20 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*OpRecord)(nil),        // 56: claudefs.wire.OpRecord
 	(*OpStage)(nil),         // 57: claudefs.wire.OpStage
 	(*InspectReply)(nil),    // 58: claudefs.wire.InspectReply
-	(*DeviceInfo)(nil),      // 59: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 60: claudefs.wire.ReportShard
-	(*CheckReply)(nil),      // 61: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 62: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 63: claudefs.wire.Snapshot
-	(*ShardKey)(nil),        // 64: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 65: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 66: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 67: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 68: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 69: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 70: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 71: claudefs.wire.ListShardsReply
+	(*FailedDevice)(nil),    // 59: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 60: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 61: claudefs.wire.ReportShard
+	(*CheckReply)(nil),      // 62: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 63: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 64: claudefs.wire.Snapshot
+	(*ShardKey)(nil),        // 65: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 66: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 67: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 68: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 69: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 70: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 71: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 72: claudefs.wire.ListShardsReply
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	3,  // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -6949,20 +7042,21 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	55, // 66: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
 	56, // 67: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
 	57, // 68: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	59, // 69: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	60, // 69: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
 	45, // 70: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	64, // 71: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	64, // 72: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	64, // 73: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	64, // 74: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	64, // 75: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	64, // 76: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	70, // 77: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	78, // [78:78] is the sub-list for method output_type
-	78, // [78:78] is the sub-list for method input_type
-	78, // [78:78] is the sub-list for extension type_name
-	78, // [78:78] is the sub-list for extension extendee
-	0,  // [0:78] is the sub-list for field type_name
+	59, // 71: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	65, // 72: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	65, // 73: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	65, // 74: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	65, // 75: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	65, // 76: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	65, // 77: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	71, // 78: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	79, // [79:79] is the sub-list for method output_type
+	79, // [79:79] is the sub-list for method input_type
+	79, // [79:79] is the sub-list for extension type_name
+	79, // [79:79] is the sub-list for extension extendee
+	0,  // [0:79] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -6976,7 +7070,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   72,
+			NumMessages:   73,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
