@@ -33,6 +33,7 @@ type device struct {
 	workers sync.WaitGroup // goroutines of each; Add under Store.mu
 	stripes chan struct{}  // one token for each stripe that is being mended
 	repairs repairQueue
+	guard   *reclaimGuard
 	inside  atomic.Int32        // requests of clients
 	reads   *semaphore.Weighted // bytes of them that are read
 
@@ -57,7 +58,7 @@ func newDevice(id cfs.DeviceID, log *nvme.Log) *device {
 	d := &device{
 		id: id, log: log, reads: semaphore.NewWeighted(maxReadBytes), gone: make(chan struct{}), stripes: make(chan struct{}, maxDeviceMending),
 		scrubNow: make(chan struct{}, 1), reconcileNow: make(chan struct{}, 1), walkNow: make(chan struct{}, 1),
-		reconciling: make(chan struct{}, 1), fills: map[slotRef]*fillState{},
+		reconciling: make(chan struct{}, 1), fills: map[slotRef]*fillState{}, guard: newReclaimGuard(log),
 	}
 	d.repairs.init()
 	d.scrubFrom.Store(-1)
@@ -103,12 +104,13 @@ func (d *device) isGone() bool {
 
 // AddDevice serves another device from now on. Exists when it is served already.
 func (s *Store) AddDevice(id cfs.DeviceID, log *nvme.Log) error {
+	d := newDevice(id, log) // scans the index, so not under the lock
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.devices[id] != nil {
 		return cfs.Errorf("add device "+id.String(), cfs.Exists, "it is served already")
 	}
-	s.devices[id] = newDevice(id, log)
+	s.devices[id] = d
 	close(s.added)
 	s.added = make(chan struct{})
 	return nil
@@ -236,7 +238,7 @@ func (s *Store) Inspect() []*wirepb.DeviceInfo {
 			Id: uint32(d.id), CapacityBytes: uint64(stats.CapacityBytes), UsedBytes: uint64(stats.UsedBytes), LiveBytes: uint64(stats.LiveBytes),
 			OccupiedBytes: uint64(stats.OccupiedBytes), Records: uint64(stats.Records), FeedPos: d.log.FeedPosition(), Failed: stats.Failed,
 			Damaged: d.damaged.Load(), Missing: d.missing.Load(), Repaired: d.repaired.Load(), Unrepaired: uint64(d.repairs.unrepaired()),
-			Reclaimed: d.reclaimed.Load(), LastReconcileNs: d.reconciledNS.Load(),
+			Reclaimed: d.reclaimed.Load(), LastReconcileNs: d.reconciledNS.Load(), ReclaimStoppedBytes: d.guard.stoppedBytes.Load(),
 		}
 		if !stats.LastScrub.IsZero() {
 			info.LastScrubNs = stats.LastScrub.UnixNano()

@@ -32,7 +32,8 @@
 //   - Reconciling (reconcile.go). All records are held against the stripe table, a
 //     page at a time. One is deleted when its stripe is dead, which is final, or
 //     when its slot has another device and every shard. A stripe that may still be committed
-//     is left alone, however old it is: nothing here looks at a clock.
+//     is left alone, however old it is: nothing here looks at a clock. If a large part of a device
+//     is dead without matching deletes, reclaim stops and raises an alarm (reclaimguard.go).
 //
 // The namespace is asked linearizably; the map is this node's own and may be behind.
 // So whatever is decided by a map is decided by one that was taken after what it is held

@@ -3,6 +3,7 @@ package store
 import (
 	"cmp"
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -38,7 +39,8 @@ func (s *Store) Mend(ctx context.Context) {
 }
 
 // Reclaim deletes what is of no use on a device and returns when that is done: all shards that were there have
-// been compared with the stripe table. NotFound for a device not served here.
+// been compared with the stripe table. NotFound for a device not served here. A pass that stops
+// at too many unexplained shards raises the alarm and returns nil.
 func (s *Store) Reclaim(ctx context.Context, id cfs.DeviceID) error {
 	d := s.find(id)
 	if d == nil {
@@ -46,7 +48,10 @@ func (s *Store) Reclaim(ctx context.Context, id cfs.DeviceID) error {
 	}
 	ctx, cancel := d.lifetime(ctx)
 	defer cancel()
-	return s.reconcile(ctx, d)
+	if err := s.reconcile(ctx, d); !errors.Is(err, errReclaimStopped) {
+		return err
+	}
+	return nil
 }
 
 // Settle makes a device, all devices for 0, what it should be and returns when that is done: everything has been

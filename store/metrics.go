@@ -122,10 +122,12 @@ type deviceFigure struct {
 type deviceCollector struct {
 	m       *Metrics
 	figures []deviceFigure
+	stopped *prometheus.Desc
 }
 
 func newDeviceCollector(m *Metrics) *deviceCollector {
-	c := &deviceCollector{m: m}
+	c := &deviceCollector{m: m, stopped: prometheus.NewDesc("claudefs_store_device_reclaim_stopped_bytes",
+		"Bytes of unexplained shards that made reclaim stop; 0 if it has not stopped.", []string{"device"}, nil)}
 	add := func(kind prometheus.ValueType, name, help string, value func(*nvme.LogStats) float64) {
 		desc := prometheus.NewDesc("claudefs_store_device_"+name, help, []string{"device"}, nil)
 		c.figures = append(c.figures, deviceFigure{desc, kind, value})
@@ -166,6 +168,7 @@ func newDeviceCollector(m *Metrics) *deviceCollector {
 
 // Describe names the figures.
 func (c *deviceCollector) Describe(out chan<- *prometheus.Desc) {
+	out <- c.stopped
 	for _, f := range c.figures {
 		out <- f.desc
 	}
@@ -178,6 +181,7 @@ func (c *deviceCollector) Collect(out chan<- prometheus.Metric) {
 		return
 	}
 	for _, d := range s.all() {
+		out <- prometheus.MustNewConstMetric(c.stopped, prometheus.GaugeValue, float64(d.guard.stoppedBytes.Load()), d.id.String())
 		stats := d.log.Stats()
 		for _, f := range c.figures {
 			out <- prometheus.MustNewConstMetric(f.desc, f.kind, f.value(&stats), d.id.String())

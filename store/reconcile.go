@@ -1,7 +1,11 @@
 package store
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"iter"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -24,6 +28,9 @@ const (
 	// repairAgain is how often shards are tried again that could not be repaired.
 	repairAgain = time.Minute
 )
+
+// errReclaimHeld is the cause of the error from a pass while the cluster holds reclaim.
+var errReclaimHeld = errors.New("reclaim is on hold for the whole cluster")
 
 // reconcileDevice makes a pass over a device whenever one is due, until ctx ends.
 func (s *Store) reconcileDevice(ctx context.Context, d *device) {
@@ -53,6 +60,9 @@ func (s *Store) reconcileDevice(ctx context.Context, d *device) {
 		began := time.Now()
 		err := s.reconcile(ctx, d)
 		took = time.Since(began)
+		if errors.Is(err, errReclaimHeld) || errors.Is(err, errReclaimStopped) {
+			err = nil // status reports both, and an early retry would not help
+		}
 		last, never, asked = time.Now(), false, err != nil
 		if err != nil && ctx.Err() == nil {
 			s.cfg.Logger.Warn("the comparison with the stripe table is put off", "device", d.id.String(), "err", err)
@@ -65,16 +75,31 @@ func (s *Store) reclaimAfter(took time.Duration) time.Duration {
 	return max(s.cfg.ReclaimInterval, reclaimShare*took)
 }
 
-// agreed is the version of the cluster's map, linearizably.
-func (s *Store) agreed(ctx context.Context) (uint64, error) {
+// agreed returns the cluster's map, read linearizably.
+func (s *Store) agreed(ctx context.Context) (*cfs.Map, error) {
 	ans, err := s.query(ctx, &cfs.Query{Kind: cfs.QueryMap})
 	if err != nil {
-		return 0, err
+		return nil, err
 	}
 	if ans.Map == nil {
-		return 0, cfs.Errorf("ask for the map", cfs.BadRequest, "none is in the answer")
+		return nil, cfs.Errorf("ask for the map", cfs.BadRequest, "none is in the answer")
 	}
-	return ans.Map.Version, nil
+	return ans.Map, nil
+}
+
+// reclaimMap returns the cluster's map, or an error if the map does not allow reclaim on d. A pass
+// calls it between a query and the deletes that follow from it.
+func (s *Store) reclaimMap(ctx context.Context, d *device) (*cfs.Map, error) {
+	m, err := s.agreed(ctx)
+	switch {
+	case err != nil:
+		return nil, err
+	case m.Settings.ReclaimHeld:
+		return nil, cfs.E("reclaim on device "+d.id.String(), cfs.Conflict, errReclaimHeld)
+	case s.cfg.CheckRegistered != nil:
+		return m, s.cfg.CheckRegistered(m, d.id)
+	}
+	return m, nil
 }
 
 // reaches waits a moment for this node's map to be of a version at least.
@@ -89,17 +114,23 @@ func (s *Store) reaches(ctx context.Context, version uint64) error {
 
 // catchUp returns when this node's map is as new as the cluster's was when asked.
 func (s *Store) catchUp(ctx context.Context) error {
-	version, err := s.agreed(ctx)
+	m, err := s.agreed(ctx)
 	if err != nil {
 		return err
 	}
-	return s.reaches(ctx, version)
+	return s.reaches(ctx, m.Version)
 }
 
-// reconcile goes through all shards of a device and deletes those that are of no use: of stripes that nothing
-// can name any more, and of groups that have other devices by now. A shard of a stripe that may still be
-// committed stays. What is dead is so for good; whether a device has a group is judged only by a map that is as new
-// as the cluster's was before the first shard was listed: this node's own may be older than what the node once went by.
+// reclaimPass is the state of one call of reconcile.
+type reclaimPass struct {
+	d       *device
+	version uint64 // of the cluster's map before the first shard was listed
+	feedPos uint64 // the device has applied the delete feed up to here
+	deleted int    // shards
+}
+
+// reconcile deletes a device's shards whose slot has moved to another device, and those of dead
+// stripes if checkExplained allows it. It keeps shards of stripes that may still be committed.
 func (s *Store) reconcile(ctx context.Context, d *device) error {
 	select {
 	case d.reconciling <- struct{}{}:
@@ -107,38 +138,116 @@ func (s *Store) reconcile(ctx context.Context, d *device) error {
 	case <-ctx.Done():
 		return contextError("reconcile", ctx)
 	}
-	began, total, deleted := time.Now(), 0, 0
-	version, err := s.agreed(ctx)
+	m, err := s.reclaimMap(ctx, d)
 	if err != nil {
 		return err
 	}
-	behind := s.reaches(ctx, version) // the dead go all the same
-	var after *nvme.Key
-	for {
-		recs := d.log.List(after, cfs.MaxFates)
-		if len(recs) == 0 {
-			break
+	p := &reclaimPass{d: d, version: m.Version, feedPos: d.log.FeedPosition()}
+	for i := range m.Devices {
+		if m.Devices[i].ID == d.id {
+			p.feedPos = max(p.feedPos, m.Devices[i].FeedPos)
 		}
-		last := recs[len(recs)-1].Key
-		after = &last
-		refs := make([]cfs.StripeRef, len(recs))
+	}
+	began, total := time.Now(), d.log.Stats().Records
+	lagging := s.reaches(ctx, m.Version) // dead shards are deleted even if this node's map lags
+	err = s.reclaimPages(ctx, p)
+	if p.deleted > 0 {
+		s.cfg.Logger.Info("reclaimed", "device", d.id.String(), "shards", p.deleted, "of", total, "took", time.Since(began))
+	}
+	if err = cmp.Or(err, lagging); err == nil {
+		d.reconciledNS.Store(time.Now().UnixNano())
+	}
+	return err
+}
+
+// reclaimPages audits the device, then deletes its dead shards in a second scan.
+func (s *Store) reclaimPages(ctx context.Context, p *reclaimPass) error {
+	g := p.d.guard
+	approved := g.approved.Load()
+	a, err := s.auditDevice(ctx, p, false)
+	if err == nil && !approved {
+		err = s.checkExplained(ctx, p, a)
+	}
+	if err == nil && a.dead > 0 {
+		err = s.deleteDead(ctx, p)
+	}
+	if err != nil {
+		return err
+	}
+	g.stoppedBytes.Store(0)
+	if approved {
+		g.approved.Store(false)
+	}
+	return nil
+}
+
+// auditDevice deletes the shards whose slot has moved, and sums up the others that the stripe table
+// lacks. With useFeed it first applies the delete feed, so that deleted stripes do not count.
+func (s *Store) auditDevice(ctx context.Context, p *reclaimPass, useFeed bool) (a audit, err error) {
+	for recs := range pages(p.d.log) {
+		fates, err := s.recordFates(ctx, recs)
+		if err != nil {
+			return a, err
+		}
+		// The feed is read after the fates, so it has every delete that they reflect.
+		if useFeed && slices.Contains(fates, cfs.FateDead) {
+			missed, err := s.applyFeed(ctx, p)
+			if err != nil {
+				return a, err
+			}
+			a.missed += missed
+		}
+		// This node's map may be older than one that it used before a restart, so it counts only
+		// if it has caught up.
+		err = s.discard(ctx, p, recs, func(i int, lay *layout) bool {
+			return fates[i] != cfs.FatePending && lay.m.Version >= p.version && lay.foreign(&recs[i], p.d.id)
+		})
+		if err != nil {
+			return a, err
+		}
 		for i := range recs {
-			refs[i] = cfs.StripeRef{PG: recs[i].PG, Stripe: recs[i].Key.Stripe}
+			if fates[i] == cfs.FateLive {
+				continue
+			}
+			if _, present := p.d.log.Has(recs[i].Key); present {
+				a.add(&recs[i], fates[i], p.d.guard.isRecent(recs[i].Key.Stripe))
+			}
 		}
-		fates, err := s.fates(ctx, refs)
+	}
+	return a, nil
+}
+
+// deleteDead deletes the shards of dead stripes.
+func (s *Store) deleteDead(ctx context.Context, p *reclaimPass) error {
+	for recs := range pages(p.d.log) {
+		fates, err := s.recordFates(ctx, recs)
+		if err == nil {
+			err = s.discard(ctx, p, recs, func(i int, _ *layout) bool { return fates[i] == cfs.FateDead })
+		}
 		if err != nil {
 			return err
 		}
-		total += len(recs)
-		deleted += s.discard(d, recs, fates, version)
 	}
-	if behind == nil {
-		d.reconciledNS.Store(time.Now().UnixNano())
+	return nil
+}
+
+// pages yields a log's records in key order, at most cfs.MaxFates at a time.
+func pages(log *nvme.Log) iter.Seq[[]nvme.Record] {
+	return func(yield func([]nvme.Record) bool) {
+		recs := log.List(nil, cfs.MaxFates)
+		for len(recs) > 0 && yield(recs) {
+			recs = log.List(&recs[len(recs)-1].Key, cfs.MaxFates)
+		}
 	}
-	if deleted > 0 {
-		s.cfg.Logger.Info("reclaimed", "device", d.id.String(), "shards", deleted, "of", total, "took", time.Since(began))
+}
+
+// recordFates returns the fate of each record's stripe. There must be at most cfs.MaxFates records.
+func (s *Store) recordFates(ctx context.Context, recs []nvme.Record) ([]cfs.Fate, error) {
+	refs := make([]cfs.StripeRef, len(recs))
+	for i := range recs {
+		refs[i] = cfs.StripeRef{PG: recs[i].PG, Stripe: recs[i].Key.Stripe}
 	}
-	return behind
+	return s.fates(ctx, refs)
 }
 
 // fates asks what becomes of stripes, at most MaxFates of them.
@@ -153,27 +262,33 @@ func (s *Store) fates(ctx context.Context, refs []cfs.StripeRef) ([]cfs.Fate, er
 	return ans.Fates, nil
 }
 
-// discard deletes the records that are of no use, by a map of the version at least; an older one condemns nothing.
-func (s *Store) discard(d *device, recs []nvme.Record, fates []cfs.Fate, version uint64) int {
-	d.deleting.Lock()
-	defer d.deleting.Unlock()
-	lay := s.layout() // after the records were listed
-	var keys []nvme.Key
-	for i := range recs {
-		if fates[i] == cfs.FateDead || fates[i] == cfs.FateLive && lay.m.Version >= version && lay.foreign(&recs[i], d.id) {
-			keys = append(keys, recs[i].Key)
+// discard deletes each recs[i] for which garbage returns true.
+func (s *Store) discard(ctx context.Context, p *reclaimPass, recs []nvme.Record, garbage func(i int, lay *layout) bool) error {
+	selectKeys := func() (keys []nvme.Key) {
+		lay := s.layout()
+		for i := range recs {
+			if garbage(i, lay) {
+				keys = append(keys, recs[i].Key)
+			}
 		}
+		return keys
 	}
-	if len(keys) == 0 {
-		return 0
+	if len(selectKeys()) == 0 {
+		return nil
 	}
-	n := d.log.Delete(keys)
-	d.reclaimed.Add(uint64(n))
+	if _, err := s.reclaimMap(ctx, p.d); err != nil {
+		return err
+	}
+	p.d.deleting.Lock()
+	defer p.d.deleting.Unlock()
+	n := p.d.log.Delete(selectKeys()) // again, with the layout that is current under the lock
+	p.deleted += n
+	p.d.reclaimed.Add(uint64(n))
 	s.cfg.Metrics.mended.reclaimed.Add(float64(n))
-	return n
+	return nil
 }
 
-// foreign reports that a device has no business with a record of a live stripe: its group is known at
+// foreign reports that a device has no business with a record: its group is known at
 // least as of the record's epoch, and has another device in the slot, with every shard. One that is being
 // filled may still need what its predecessors have.
 func (l *layout) foreign(rec *nvme.Record, id cfs.DeviceID) bool {

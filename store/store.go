@@ -33,6 +33,9 @@ type Config struct {
 	// FillDone tells the cluster that a device of this node, in a filling slot of a group, has every shard
 	// as of an epoch of the group.
 	FillDone func(ctx context.Context, pg cfs.PGID, device cfs.DeviceID, epoch cfs.Epoch) error
+	// CheckRegistered returns an error unless the map is that of the cluster that the device belongs
+	// to. Reclaim calls it before it deletes shards. It may be nil.
+	CheckRegistered func(m *cfs.Map, device cfs.DeviceID) error
 	// ReclaimInterval is the least time between two comparisons of all shards with the stripe table, which is longer
 	// for a device whose comparison takes long; 0 for DefaultReclaimInterval.
 	ReclaimInterval time.Duration

@@ -1,0 +1,22 @@
+package store
+
+import (
+	"testing"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/nvme"
+)
+
+func TestAuditLimitsUncommittedBytesPerSession(t *testing.T) {
+	const allowed = maxUncommittedBytes / cfs.MaxShardSize
+	var a audit
+	for session, shards := range []int{allowed, allowed + 3, allowed} {
+		rec := nvme.Record{Key: nvme.Key{Stripe: cfs.StripeID{Session: cfs.SessionID(session + 1)}}, Len: cfs.MaxShardSize}
+		for range shards {
+			a.add(&rec, cfs.FateDead, true)
+		}
+	}
+	if a.dead != 3*allowed+3 || a.unexplained != 3*cfs.MaxShardSize {
+		t.Errorf("%d dead shards and %d unexplained bytes, want %d and 3 shards", a.dead, a.unexplained, 3*allowed+3)
+	}
+}

@@ -1,0 +1,171 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/nvme"
+)
+
+// Reclaim deletes shards because the stripe table lacks them, so a wrong table, such as one
+// restored from an old copy, would make it erase the device. Before it deletes a dead shard, it
+// therefore sums up the shards that are missing from the table without one of these explanations:
+//
+//   - The shard's slot has moved to another device.
+//   - The delete feed lists the stripe, or has dropped that many entries that the device missed.
+//   - A client wrote the shard since the server started, and has not committed it.
+//
+// If the sum is a large part of the device, reclaim stops until an administrator approves it.
+const (
+	// unexplainedShare is the part of a device's data that may be unexplained: one in this many.
+	unexplainedShare = 10
+	// toleratedShare is the part of a device's capacity that may be unexplained however little the
+	// device holds, up to maxUncommittedBytes. It covers writes in flight when the server stopped.
+	toleratedShare = 16
+	// maxUncommittedBytes is the most that one session is assumed to leave uncommitted on a device.
+	// It equals the default write buffer of a mount.
+	maxUncommittedBytes = 256 << 20
+)
+
+// errReclaimStopped is the cause of the error from a pass that found too many unexplained shards.
+var errReclaimStopped = errors.New("too many shards are missing from the stripe table without a matching delete")
+
+// reclaimGuard is a device's state for the check described above.
+type reclaimGuard struct {
+	// newest holds each session's highest stripe counter at the time the device was opened. It is
+	// read-only, and smaller than the device's index.
+	newest       map[cfs.SessionID]uint64
+	stoppedBytes atomic.Uint64 // unexplained bytes; 0 unless reclaim has stopped
+	approved     atomic.Bool   // the next complete pass skips the check
+}
+
+func newReclaimGuard(log *nvme.Log) *reclaimGuard {
+	g := &reclaimGuard{newest: map[cfs.SessionID]uint64{}}
+	for recs := range pages(log) {
+		for i := range recs {
+			g.newest[recs[i].Key.Stripe.Session] = recs[i].Key.Stripe.Counter
+		}
+	}
+	return g
+}
+
+// isRecent reports whether a stripe was written after the device was opened.
+func (g *reclaimGuard) isRecent(stripe cfs.StripeID) bool {
+	newest, ok := g.newest[stripe.Session]
+	return !ok || stripe.Counter > newest
+}
+
+// limit returns the most unexplained bytes with which reclaim proceeds. After a stop it ignores the
+// amount of data, so that new writes do not clear the alarm.
+func (g *reclaimGuard) limit(stats nvme.LogStats) int64 {
+	tolerated := min(stats.CapacityBytes/toleratedShare, maxUncommittedBytes)
+	if g.stoppedBytes.Load() > 0 {
+		return tolerated
+	}
+	return max(tolerated, stats.LiveBytes/unexplainedShare)
+}
+
+// audit sums up the shards that the stripe table lacks. They must be added in key order.
+type audit struct {
+	dead        int    // shards that reclaim would delete
+	unexplained int64  // bytes
+	missed      uint64 // feed entries that were dropped before the device saw them, not yet matched
+
+	session     cfs.SessionID // of the last recent shard
+	uncommitted int64         // bytes of that session's recent dead shards
+}
+
+// add accounts for a shard that is dead or pending. An old pending shard counts as unexplained,
+// because with an outdated table such shards become dead a few at a time as session IDs are reused.
+func (a *audit) add(rec *nvme.Record, fate cfs.Fate, recent bool) {
+	if fate == cfs.FatePending {
+		if !recent {
+			a.unexplained += int64(rec.Len)
+		}
+		return
+	}
+	a.dead++
+	if recent {
+		if a.session != rec.Key.Stripe.Session {
+			a.session, a.uncommitted = rec.Key.Stripe.Session, 0
+		}
+		if a.uncommitted += int64(rec.Len); a.uncommitted <= maxUncommittedBytes {
+			return
+		}
+	}
+	if a.missed > 0 {
+		a.missed--
+		return
+	}
+	a.unexplained += int64(rec.Len)
+}
+
+// checkExplained returns an error that wraps errReclaimStopped, and raises the alarm, if too much
+// of the device is unexplained. first is an audit that did not consult the delete feed.
+func (s *Store) checkExplained(ctx context.Context, p *reclaimPass, first audit) error {
+	g, a := p.d.guard, first
+	limit := g.limit(p.d.log.Stats())
+	if a.dead > 0 && a.unexplained > limit {
+		var err error
+		if a, err = s.auditDevice(ctx, p, true); err != nil {
+			return err
+		}
+	}
+	if a.unexplained <= limit || a.dead == 0 && g.stoppedBytes.Load() == 0 {
+		return nil
+	}
+	if g.stoppedBytes.Swap(uint64(a.unexplained)) == 0 {
+		s.cfg.Logger.Error("reclaim stopped: "+errReclaimStopped.Error()+". Check that the servers have the right data directories; "+
+			"to delete the shards, run \"cfs admin device reclaim "+p.d.id.String()+" --yes\"",
+			"device", p.d.id.String(), "unexplained_bytes", a.unexplained, "limit_bytes", limit)
+	}
+	return cfs.E("reclaim on device "+p.d.id.String(), cfs.Conflict, errReclaimStopped)
+}
+
+// applyFeed deletes the stripes that the delete feed lists after p.feedPos, and advances p.feedPos.
+// It returns how many entries the feed has dropped that the device never saw.
+func (s *Store) applyFeed(ctx context.Context, p *reclaimPass) (missed uint64, err error) {
+	for more := true; more; {
+		ans, err := s.query(ctx, &cfs.Query{Kind: cfs.QueryFeed, Off: p.feedPos, Limit: cfs.MaxFates})
+		if err != nil || len(ans.Freed) == 0 {
+			return missed, err
+		}
+		if _, err := s.reclaimMap(ctx, p.d); err != nil {
+			return missed, err
+		}
+		if seen := max(p.feedPos, p.d.log.FeedPosition()); ans.Freed[0].Pos > seen+1 {
+			missed += ans.Freed[0].Pos - seen - 1
+		}
+		stripes := make([]cfs.StripeID, len(ans.Freed))
+		for i, f := range ans.Freed {
+			stripes[i], p.feedPos = f.Stripe, f.Pos
+		}
+		// The stored position is left to the feed's follower.
+		if _, err := s.DeleteFreed(p.d.id, stripes, 0); err != nil {
+			return missed, err
+		}
+		more = ans.More
+	}
+	return missed, nil
+}
+
+// ApproveReclaim lets the stopped reclaim of a device delete its dead shards, and waits for that.
+// The approval lasts until one pass completes. It returns Invalid if reclaim has not stopped.
+func (s *Store) ApproveReclaim(ctx context.Context, id cfs.DeviceID) error {
+	d := s.find(id)
+	if d == nil {
+		return s.noDevice("approve reclaim", id)
+	}
+	if d.guard.stoppedBytes.Load() == 0 {
+		return cfs.Errorf("approve reclaim", cfs.Invalid, "reclaim has not stopped on device %s", id)
+	}
+	if _, err := s.reclaimMap(ctx, d); err != nil {
+		return err
+	}
+	s.cfg.Logger.Warn("an administrator approved reclaim", "device", id.String(), "unexplained_bytes", d.guard.stoppedBytes.Load())
+	d.guard.approved.Store(true)
+	ask(d.reconcileNow) // in case ctx ends first
+	return s.Reclaim(ctx, id)
+}
