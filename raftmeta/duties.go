@@ -60,6 +60,7 @@ type beat struct {
 	node    cfs.Node
 	devices []cfs.Device
 	fills   map[slotOf]uint64 // bytes that are there
+	bound   []byte            // cluster identity of the devices; empty if they are unbound
 }
 
 // slotOf names a slot of a group.
@@ -237,7 +238,7 @@ func decodeBeat(m *wirepb.Heartbeat, from *wire.Peer) (*beat, error) {
 	if len(m.Devices) > maxBeatDevices {
 		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "%d devices, at most %d", len(m.Devices), maxBeatDevices)
 	}
-	b := &beat{heard: time.Now(), node: node}
+	b := &beat{heard: time.Now(), node: node, bound: m.Identity}
 	for _, pb := range m.Devices {
 		dev, err := wire.DeviceFromPB(pb)
 		if err != nil {
@@ -260,6 +261,9 @@ func decodeBeat(m *wirepb.Heartbeat, from *wire.Peer) (*beat, error) {
 func (d *duties) hearNode(b *beat) error {
 	if d.n.Map().CA != "" && !d.n.Knows(b.node.ID) {
 		return unknownNode("heartbeat", b.node.ID)
+	}
+	if own := d.n.Map().Identity; len(b.bound) > 0 && !slices.Equal(b.bound, own[:]) {
+		return cfs.Errorf("heartbeat", cfs.WrongCluster, "the devices of node %d belong to another cluster with the same name", b.node.ID)
 	}
 	for _, known := range d.n.Map().Devices {
 		for _, dev := range b.devices {
