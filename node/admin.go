@@ -2,7 +2,7 @@ package node
 
 import (
 	"context"
-	"slices"
+	"errors"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -31,8 +31,11 @@ func (n *Node) admin(ctx context.Context, r *wire.Request) (wire.Response, error
 			reply = &wirepb.AdminReply{Text: "a scrub begins"}
 		}
 	case wire.VerbReconcile:
-		if err = n.store.Settle(ctx, id); err == nil {
-			reply = &wirepb.AdminReply{Text: "all shards were compared with the stripe table"}
+		reply = &wirepb.AdminReply{Text: "all shards were compared with the stripe table"}
+		if req.Force {
+			err = n.store.ApproveReclaim(ctx, id)
+		} else {
+			err = n.store.Settle(ctx, id)
 		}
 	default:
 		resp, err := n.raft.Serve(ctx, r)
@@ -61,14 +64,17 @@ func (n *Node) addDevice(path string, force bool) (*wirepb.AdminReply, error) {
 	defer n.adminMu.Unlock()
 	cfg := n.cfg
 	cfg.Force = force
-	c, err := n.devices.add(&cfg, n.dir, path, n.raft.Map())
+	m := n.raft.Map()
+	if err := n.dir.change(func(s *state) bool { return s.skipTakenSlots(m) }); err != nil {
+		return nil, err
+	}
+	c, err := n.devices.add(&cfg, n.dir, path, m)
 	if err != nil {
 		return nil, err
 	}
 	id := c.sb.Device
-	n.feed.add(id, c.log.FeedPosition())
-	if err := n.store.AddDevice(id, c.log); err != nil {
-		return nil, err // twins are refused before, so it is not there
+	if err := n.admit(c, m); err != nil {
+		return nil, errors.Join(err, n.devices.drop(c))
 	}
 	n.metrics.deviceFailed.DeleteLabelValues(c.path)
 	text := "device " + id.String() + " is served"
@@ -81,17 +87,8 @@ func (n *Node) addDevice(path string, force bool) (*wirepb.AdminReply, error) {
 
 // removed reports that the cluster has removed a device.
 func removed(m *cfs.Map, id cfs.DeviceID) bool {
-	for i := range m.Devices {
-		if m.Devices[i].ID == id {
-			return m.Devices[i].Removed()
-		}
-	}
-	return false
-}
-
-// forgotten reports a device of a server that the cluster does not know any more, or that nothing needs.
-func forgotten(m *cfs.Map, id cfs.DeviceID) bool {
-	return needless(m, id) || !slices.ContainsFunc(m.Devices, func(d cfs.Device) bool { return d.ID == id })
+	d := mapDevice(m, id)
+	return d != nil && d.Removed()
 }
 
 // needless reports that a device was removed, and no group has it or is filled from it.
@@ -124,7 +121,24 @@ func (n *Node) retireDevices(ctx context.Context) {
 				n.retire(id)
 			}
 		}
+		for _, f := range n.devices.failures() {
+			if needless(n.raft.Map(), f.id) {
+				n.retireFailed(f)
+			}
+		}
 	}
+}
+
+// retireFailed stops reporting, and searching for, a failed device that the cluster has removed.
+func (n *Node) retireFailed(f failedDevice) {
+	n.adminMu.Lock()
+	defer n.adminMu.Unlock()
+	if err := n.dir.change(func(s *state) bool { s.leave(f.id.Slot()); return true }); err != nil {
+		n.log.Error("cannot record the removal of a device", "device", f.id.String(), "err", err)
+		return
+	}
+	n.devices.clearFailure(f.id)
+	n.metrics.deviceFailed.DeleteLabelValues(f.path)
 }
 
 // retire closes a device. Its slot stays used; the next start opens it only if it is told to.
@@ -154,6 +168,9 @@ func (n *Node) inspect() *wirepb.InspectReply {
 		if c := n.devices.find(cfs.DeviceID(info.Id)); c != nil {
 			info.Path = c.path
 		}
+	}
+	for _, f := range n.devices.failures() {
+		reply.FailedDevices = append(reply.FailedDevices, &wirepb.FailedDevice{Id: uint32(f.id), Path: f.path, Error: f.err.Error()})
 	}
 	return reply
 }

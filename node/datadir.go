@@ -33,6 +33,9 @@ type state struct {
 	TLS       string        `json:"tls,omitempty"` // "on" or "off", as the cluster was made, or "undecided"
 	NextSlot  uint32        `json:"next_slot"`     // slots below it have been given out
 	Devices   []deviceEntry `json:"devices"`
+	// Displaced lists the missing devices whose last path now belongs to an entry of Devices. They
+	// are separate because release 641886e requires the paths in Devices to be unique.
+	Displaced []deviceEntry `json:"displaced,omitempty"`
 	// Joined says that the node is no founder of its cluster, or no longer a voter of it. Servers are
 	// voters that it knew last; the others are what a start without flags takes.
 	Joined  bool     `json:"joined,omitempty"`
@@ -56,8 +59,54 @@ type deviceEntry struct {
 	Path string `json:"path"`
 	// Added says that it was added while the node ran: the next start opens it though it is not told to.
 	Added bool `json:"added,omitempty"`
+	// Moved marks an Added device that the command line still names by an earlier path.
+	Moved bool `json:"moved,omitempty"`
 	// Left says that the cluster has removed it: a start opens it only if it is told to.
 	Left bool `json:"left,omitempty"`
+}
+
+// entries returns a copy of all device entries.
+func (s *state) entries() []deviceEntry { return slices.Concat(s.Devices, s.Displaced) }
+
+// isNew reports whether the data directory has never recorded a device.
+func (s *state) isNew() bool { return len(s.Devices) == 0 }
+
+// lists reports whether a device with the given UUID is recorded.
+func (s *state) lists(uuid cfs.UUID) bool {
+	return slices.ContainsFunc(s.entries(), func(e deviceEntry) bool { return e.UUID == uuid.String() })
+}
+
+// added returns the remembered paths that the configuration does not name.
+func (s *state) added(cfg *Config) []string {
+	var paths []string
+	for _, e := range s.Devices {
+		if e.Added && !cfg.names(e.Path) {
+			paths = append(paths, e.Path)
+		}
+	}
+	return paths
+}
+
+// leave makes the next start open a slot's device only if it is told to.
+func (s *state) leave(slot uint16) {
+	for i := range s.Devices {
+		if e := &s.Devices[i]; e.Slot == slot {
+			e.Added, e.Moved, e.Left = false, false, true
+		}
+	}
+	s.Displaced = slices.DeleteFunc(s.Displaced, func(e deviceEntry) bool { return e.Slot == slot })
+}
+
+// set records the device in a slot and marks the slot as used. If another device was last seen at
+// the same path, its entry moves to Displaced.
+func (s *state) set(e deviceEntry) {
+	sameSlot := func(d deviceEntry) bool { return d.Slot == e.Slot }
+	s.Devices, s.Displaced = slices.DeleteFunc(s.Devices, sameSlot), slices.DeleteFunc(s.Displaced, sameSlot)
+	if old := s.byPath(e.Path); old != nil && !old.Left {
+		s.Displaced = append(s.Displaced, *old)
+	}
+	s.Devices = append(slices.DeleteFunc(s.Devices, func(d deviceEntry) bool { return d.Path == e.Path }), e)
+	s.NextSlot = max(s.NextSlot, uint32(e.Slot)+1)
 }
 
 // byPath finds the slot that was last seen at a path.
@@ -70,41 +119,21 @@ func (s *state) byPath(path string) *deviceEntry {
 	return nil
 }
 
-// added is the paths of devices that were added and that the configuration does not name.
-func (s *state) added(cfg *Config) []string {
-	var paths []string
-	for _, e := range s.Devices {
-		named := slices.ContainsFunc(cfg.Devices, func(p string) bool {
-			abs, err := filepath.Abs(p)
-			return err == nil && abs == e.Path
-		})
-		if e.Added && !named {
-			paths = append(paths, e.Path)
-		}
-	}
-	return paths
+// forget removes the entry of the device with the given UUID.
+func (s *state) forget(uuid cfs.UUID) {
+	s.Devices = slices.DeleteFunc(s.Devices, func(e deviceEntry) bool { return e.UUID == uuid.String() })
 }
 
-// leave makes the next start open a slot's device only if it is told to.
-func (s *state) leave(slot uint16) {
-	for i := range s.Devices {
-		if s.Devices[i].Slot == slot {
-			s.Devices[i].Added, s.Devices[i].Left = false, true
+// skipTakenSlots marks the slots that the map lists for this node as used. It reports whether that
+// changed the state.
+func (s *state) skipTakenSlots(m *cfs.Map) bool {
+	before := s.NextSlot
+	for _, d := range m.Devices {
+		if d.ID.Node() == s.NodeID {
+			s.NextSlot = max(s.NextSlot, uint32(d.ID.Slot())+1)
 		}
 	}
-}
-
-// set records what is in a slot; the slot counts as given out from then on. A
-// path names one slot: an older entry for it is forgotten.
-func (s *state) set(e deviceEntry) {
-	kept := s.Devices[:0]
-	for _, d := range s.Devices {
-		if d.Slot != e.Slot && d.Path != e.Path {
-			kept = append(kept, d)
-		}
-	}
-	s.Devices = append(kept, e)
-	s.NextSlot = max(s.NextSlot, uint32(e.Slot)+1)
+	return s.NextSlot != before
 }
 
 // takeSlot gives out a slot that was never used.
@@ -122,6 +151,8 @@ type dataDir struct {
 	path string
 	lock *os.File
 	made bool // by this start
+	// madeLock is set if this start created the lock file.
+	madeLock bool
 
 	// mu guards state and its file from the start on, for moments. Devices and NextSlot are changed under adminMu
 	// too, which suffices to read them.
@@ -155,6 +186,8 @@ func openDataDir(cfg *Config) (*dataDir, error) {
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
+	_, err = os.Stat(d.file(lockFile))
+	d.madeLock = errors.Is(err, fs.ErrNotExist)
 	d.lock, err = os.OpenFile(d.file(lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
@@ -221,7 +254,7 @@ func parseState(raw []byte) (state, error) {
 		return state{}, err
 	}
 	seen := map[uint16]bool{}
-	for _, e := range s.Devices {
+	for _, e := range s.entries() {
 		if seen[e.Slot] || uint32(e.Slot) >= s.NextSlot {
 			return state{}, cfs.Errorf("", cfs.Corrupt, "slot %d is listed twice or was never given out", e.Slot)
 		}
@@ -252,13 +285,14 @@ func (d *dataDir) save() error {
 // close unlocks the directory.
 func (d *dataDir) close() error { return d.lock.Close() }
 
-// abandon unlocks the directory after a start that was refused, and removes it
-// if that start made it and nothing is in it.
+// abandon unlocks the directory after a refused start. It removes the lock file and the directory
+// if that start created them, so an unmounted mount point stays empty.
 func (d *dataDir) abandon() {
-	if d.made {
-		// Remove leaves a directory that has anything in it.
+	if d.madeLock {
 		_ = os.Remove(d.file(lockFile))
-		_ = os.Remove(d.path)
+	}
+	if d.made {
+		_ = os.Remove(d.path) // fails unless the directory is empty
 	}
 	_ = d.lock.Close()
 }

@@ -3,9 +3,11 @@ package node
 import (
 	"crypto/rand"
 	"errors"
+	"log/slog"
 	"path/filepath"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/iopath"
@@ -29,39 +31,44 @@ const (
 
 // deviceSet is the node's devices, opened, and the memory and rings they use.
 type deviceSet struct {
-	arena  *iopath.Arena
-	room   int            // devices that the arena has memory for
-	failed []failedDevice // at the start
+	arena *iopath.Arena
+	room  int // devices that the arena has memory for
 
 	mu     sync.Mutex
 	opened []*candidate // those without a log are being looked at
+	failed []failedDevice
 }
 
-// failedDevice is a device that belongs to the node and that it runs without.
+// failedDevice is a device that the node runs without.
 type failedDevice struct {
+	id   cfs.DeviceID // 0 if the path has never held one of the node's devices
 	path string
 	err  error
 }
 
 // candidate is a device that has been opened and looked at.
 type candidate struct {
-	path  string
-	added bool // while a node ran, and not named by the command line
-	ring  *iopath.Ring
-	dev   nvme.Device
-	sb    nvme.Superblock
-	blank bool      // to be formatted
-	force bool      // whatever it holds
-	made  bool      // has been formatted now
-	log   *nvme.Log // nil before it is opened
+	path     string
+	added    bool // not named by the command line
+	moved    bool // the command line names a path that it had before
+	dev      nvme.Device
+	sb       nvme.Superblock
+	bound    atomic.Pointer[cfs.UUID] // see identity
+	blank    bool                     // to be formatted
+	force    bool                     // whatever it holds
+	made     bool                     // has been formatted now
+	log      *nvme.Log                // nil before it is opened; written under deviceSet.mu
+	admitted bool                     // no longer pending; guarded by deviceSet.mu
 }
 
-// openDevices opens all devices, formats the blank ones and opens their logs.
-// It looks at all of them before it changes any. A device that the node has had
-// before and that does not open now is left out with a log line; any other that
-// does not open, and any that belongs to somebody else, is refused.
-// Devices that were added while the node ran are opened too: nobody has named
-// them now, so whatever is wrong with one, it is left out.
+// entry returns the device's record for node.json.
+func (c *candidate) entry() deviceEntry {
+	return deviceEntry{Slot: c.sb.Device.Slot(), UUID: c.sb.UUID.String(), Path: c.path, Added: c.added, Moved: c.moved}
+}
+
+// openDevices finds the node's devices, formats the blank ones and opens their logs. It inspects
+// all of them before it changes any. After the first start, an unusable device is an error only if
+// no other is left.
 func openDevices(cfg *Config, dir *dataDir) (*deviceSet, error) {
 	added := dir.state.added(cfg)
 	room := len(cfg.Devices) + len(added) + spareDevices
@@ -78,44 +85,51 @@ func openDevices(cfg *Config, dir *dataDir) (*deviceSet, error) {
 }
 
 func (s *deviceSet) openAll(cfg *Config, dir *dataDir, added []string) error {
-	var found []*candidate
-	for i, path := range slices.Concat(cfg.Devices, added) {
-		named := i < len(cfg.Devices)
-		abs, err := filepath.Abs(path)
-		if err != nil {
-			return cfs.E("device "+path, cfs.KindOf(err), err)
-		}
-		c, err := s.look(cfg, dir, abs)
-		switch {
-		case err == nil && (named || !c.blank):
-			c.added = !named
-			found = append(found, c)
-		case err == nil: // what was here is not, and nobody asks for what is here now
-			s.fail(cfg, c, abs, cfs.Errorf("device "+abs, cfs.NotFound, "it is blank"))
-		case !named || dir.state.byPath(abs) != nil && mayBeMissing(err):
-			s.fail(cfg, c, abs, err)
-		default:
+	inv, err := s.takeInventory(cfg, dir, added)
+	if err != nil {
+		return err
+	}
+	if err := refuseTwins(inv.found); err != nil {
+		return err
+	}
+	for _, f := range inv.failures(cfg) {
+		s.addFailure(cfg, f)
+	}
+	// A new data directory in an existing cluster does not know which device IDs are taken.
+	idsKnown, err := bootstraps(cfg, dir)
+	if err != nil {
+		return err
+	}
+	idsKnown = idsKnown || !cfg.joined && !dir.state.isNew()
+	if len(inv.found) > 0 {
+		if err := format(cfg, dir, inv.found); err != nil {
 			return err
 		}
 	}
-	if err := refuseTwins(found); err != nil {
-		return err
-	}
-	if err := format(cfg, dir, found); err != nil {
-		return err
-	}
-	opened := 0
-	for _, c := range found {
+	for _, c := range inv.found {
 		if err := s.start(cfg, c); err != nil {
-			s.fail(cfg, c, c.path, err)
-			continue
+			s.fail(cfg, c, err)
+		} else if c.made && idsKnown {
+			s.markAdmitted(c)
 		}
-		opened++
 	}
-	if opened == 0 {
+	if len(s.opened) == 0 {
 		return s.failed[len(s.failed)-1].err
 	}
 	return nil
+}
+
+// checkDevices returns the error with which a first start would refuse the configured devices. It
+// changes nothing.
+func checkDevices(cfg *Config) error {
+	quiet := *cfg
+	quiet.Logger = slog.New(slog.DiscardHandler)
+	s := &deviceSet{}
+	inv, err := s.takeInventory(&quiet, &dataDir{}, nil)
+	if err == nil {
+		err = refuseTwins(inv.found)
+	}
+	return errors.Join(err, s.closeDevices())
 }
 
 // look opens a device and says whether it is, or can be made, one of the node's. The
@@ -146,8 +160,18 @@ func (s *deviceSet) start(cfg *Config, c *candidate) error {
 	return nil
 }
 
-// add opens one more device, and formats it when it is blank, under the rules of the start. One that the
-// cluster has removed is refused, or with force formatted as another if nothing needs what it holds.
+// stop closes the log of a pending device.
+func (s *deviceSet) stop(c *candidate) error {
+	s.mu.Lock()
+	log := c.log
+	c.log = nil
+	s.mu.Unlock()
+	return log.Close()
+}
+
+// add opens one more device and formats it if it is blank. It refuses a formatted device that the
+// map does not list, or that the cluster has removed. With cfg.Force it formats such a device as a
+// new one, unless a group still needs it. The device is returned pending.
 func (s *deviceSet) add(cfg *Config, dir *dataDir, path string, m *cfs.Map) (*candidate, error) {
 	op := "add device " + path
 	abs, err := filepath.Abs(path)
@@ -164,19 +188,19 @@ func (s *deviceSet) add(cfg *Config, dir *dataDir, path string, m *cfs.Map) (*ca
 		return nil, cfs.Errorf(op, cfs.Busy, "this node has it already")
 	}
 	c, err := s.look(cfg, dir, abs)
-	if err != nil && cfg.Force && c != nil && c.sb.ClusterID == cfg.ClusterID && c.sb.Device.Node() != cfg.NodeID && forgotten(m, c.sb.Device) {
-		c.blank, c.force = true, true
-		err = c.formattable(cfg)
-	}
-	if err == nil && !c.blank && removed(m, c.sb.Device) {
+	if c != nil && !c.blank && c.sb.ClusterID == cfg.ClusterID {
+		id, unlisted := c.sb.Device, c.checkRegistered(m)
 		switch {
-		case !cfg.Force:
-			err = cfs.Errorf(op, cfs.Exists, "it is device %s, which was removed from the cluster: by force it is formatted, and becomes another", c.sb.Device)
-		case !needless(m, c.sb.Device):
-			err = cfs.Errorf(op, cfs.Invalid, "groups still need it: it is device %s, which was removed from the cluster, and what it had is not everywhere else yet", c.sb.Device)
-		default:
+		case cfg.Force && (needless(m, id) || unlisted != nil && !removed(m, id)):
 			c.blank, c.force = true, true
 			err = c.formattable(cfg)
+		case err != nil:
+		case !removed(m, id):
+			err = unlisted
+		case cfg.Force:
+			err = cfs.Errorf(op, cfs.Invalid, "it is the removed device %s, and groups still need it until its shards are rebuilt", id)
+		default:
+			err = cfs.Errorf(op, cfs.Exists, "it is device %s, which was removed from the cluster: add --force to format it as a new device", id)
 		}
 	}
 	if err == nil {
@@ -189,80 +213,108 @@ func (s *deviceSet) add(cfg *Config, dir *dataDir, path string, m *cfs.Map) (*ca
 	if err == nil {
 		err = s.start(cfg, c)
 	}
-	if err != nil && c != nil {
+	if err != nil {
 		return nil, errors.Join(err, s.drop(c))
 	}
 	return c, err
 }
 
-// drop closes a device and forgets it.
+// drop closes a device and removes it from the set. It does nothing if c is nil.
 func (s *deviceSet) drop(c *candidate) error {
+	if c == nil {
+		return nil
+	}
 	s.mu.Lock()
 	s.opened = slices.DeleteFunc(s.opened, func(o *candidate) bool { return o == c })
 	s.mu.Unlock()
 	return c.close()
 }
 
-// find is a device that is open, nil for another.
-func (s *deviceSet) find(id cfs.DeviceID) *candidate {
+// started returns the devices that have a log and are admitted, or those that are pending.
+func (s *deviceSet) started(admitted bool) []*candidate {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, c := range s.opened {
-		if c.log != nil && c.sb.Device == id {
+	return slices.DeleteFunc(slices.Clone(s.opened), func(c *candidate) bool { return c.log == nil || c.admitted != admitted })
+}
+
+func (s *deviceSet) admitted() []*candidate { return s.started(true) }
+
+func (s *deviceSet) pending() []*candidate { return s.started(false) }
+
+// markAdmitted ends a device's pending state. The device is no longer reported as failed.
+func (s *deviceSet) markAdmitted(c *candidate) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c.admitted = true
+	s.failed = slices.DeleteFunc(s.failed, func(f failedDevice) bool { return f.id == c.sb.Device || f.id == 0 && f.path == c.path })
+}
+
+// find returns the admitted device with the given ID, or nil.
+func (s *deviceSet) find(id cfs.DeviceID) *candidate {
+	for _, c := range s.admitted() {
+		if c.sb.Device == id {
 			return c
 		}
 	}
 	return nil
 }
 
-// logs are those of the devices that are open.
+// logs returns the logs of the admitted devices.
 func (s *deviceSet) logs() map[cfs.DeviceID]*nvme.Log {
-	s.mu.Lock()
-	defer s.mu.Unlock()
 	logs := map[cfs.DeviceID]*nvme.Log{}
-	for _, c := range s.opened {
-		if c.log != nil {
-			logs[c.sb.Device] = c.log
-		}
+	for _, c := range s.admitted() {
+		logs[c.sb.Device] = c.log
 	}
 	return logs
 }
 
-// fail notes that the node runs without a device, and closes it.
-func (s *deviceSet) fail(cfg *Config, c *candidate, path string, err error) {
-	if c != nil {
-		err = errors.Join(err, s.drop(c))
-	}
-	cfg.Logger.Error("a device does not open: going on without it", "path", path, "err", err)
-	s.failed = append(s.failed, failedDevice{path: path, err: err})
+// fail closes a formatted device and records that the node runs without it.
+func (s *deviceSet) fail(cfg *Config, c *candidate, err error) {
+	s.addFailure(cfg, failedDevice{id: c.sb.Device, path: c.path, err: errors.Join(err, s.drop(c))})
 }
 
-// mayBeMissing tells failing hardware from a wrong command line.
-func mayBeMissing(err error) bool {
-	switch cfs.KindOf(err) {
-	case cfs.NotFound, cfs.IO, cfs.Corrupt:
-		return true
-	}
-	return false
+func (s *deviceSet) addFailure(cfg *Config, f failedDevice) {
+	cfg.Logger.Error("device failed: continuing without it", "path", f.path, "err", f.err)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failed = append(s.failed, f)
 }
 
-// open opens a device and reads its superblock. The candidate is returned with
-// an error too when there is something to close.
+// failures returns the devices that the node runs without.
+func (s *deviceSet) failures() []failedDevice {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.failed)
+}
+
+// clearFailure stops reporting a device as failed.
+func (s *deviceSet) clearFailure(id cfs.DeviceID) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failed = slices.DeleteFunc(s.failed, func(f failedDevice) bool { return f.id == id })
+}
+
+// failedPaths returns the paths of failed devices, except those that now hold a working device.
+func (s *deviceSet) failedPaths() []string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	var paths []string
+	for _, f := range s.failed {
+		if !slices.ContainsFunc(s.opened, func(c *candidate) bool { return c.path == f.path }) {
+			paths = append(paths, f.path)
+		}
+	}
+	return paths
+}
+
+// open opens a device and reads its superblock and binding. If the device has to be closed, open
+// returns it even with an error.
 func (s *deviceSet) open(cfg *Config, path string) (*candidate, error) {
-	kind, err := nvme.DeviceKind(path)
+	disk, err := nvme.OpenDisk(path, iopath.RingConfig{Entries: ringEntries, Arena: s.arena, Logger: cfg.Logger.With("path", path)})
 	if err != nil {
 		return nil, err
 	}
-	ring, err := iopath.NewRing(iopath.RingConfig{
-		Entries: ringEntries, Arena: s.arena, Commands: kind == nvme.KindPassthrough, Logger: cfg.Logger,
-	})
-	if err != nil {
-		return nil, err
-	}
-	c := &candidate{path: path, ring: ring}
-	if c.dev, err = nvme.OpenDevice(path, ring); err != nil {
-		return c, err
-	}
+	c := &candidate{path: path, dev: disk}
 	c.sb, err = nvme.ReadSuperblock(c.dev)
 	switch {
 	case errors.Is(err, cfs.NotFound):
@@ -272,8 +324,19 @@ func (s *deviceSet) open(cfg *Config, path string) (*candidate, error) {
 		cfg.Logger.Warn("formatting a device whose superblock is damaged", "path", path, "err", err)
 		c.blank = true
 		return c, nil
+	case errors.Is(err, cfs.Corrupt):
+		return c, cfs.Errorf("", cfs.Corrupt, "%w; %s", err, formatHint(path))
+	case err != nil:
+		return c, err
 	}
+	bound, err := nvme.ReadBinding(c.dev, c.sb)
+	c.bound.Store(&bound)
 	return c, err
+}
+
+// formatHint tells the administrator how to reuse a device that holds ClaudeFS data.
+func formatHint(path string) string {
+	return "to discard its data, run \"cfs-storaged format --yes " + path + "\""
 }
 
 // belongs refuses a device of another cluster or node, unless it is to be
@@ -288,13 +351,14 @@ func (c *candidate) belongs(cfg *Config, dir *dataDir) error {
 		c.blank, c.force = true, true
 		return c.formattable(cfg)
 	case c.sb.ClusterID != cfg.ClusterID:
-		return cfs.Errorf(op, cfs.WrongCluster, "it is formatted for cluster %q, not %q", c.sb.ClusterID, cfg.ClusterID)
+		return cfs.Errorf(op, cfs.WrongCluster, "it is formatted for cluster %q, not %q; %s", c.sb.ClusterID, cfg.ClusterID, formatHint(c.path))
 	case c.sb.Device.Node() != cfg.NodeID:
 		return cfs.Errorf(op, cfs.Usage, "it is device %s of this cluster, not one of node %d", c.sb.Device, cfg.NodeID)
 	}
-	for _, e := range dir.state.Devices {
+	for _, e := range dir.state.entries() {
 		if e.Slot == c.sb.Device.Slot() && e.UUID != c.sb.UUID.String() {
-			return cfs.Errorf(op, cfs.Usage, "it says that it is device %s, which is another: %s, not %s", c.sb.Device, e.UUID, c.sb.UUID)
+			return cfs.Errorf(op, cfs.Usage, "it is device %s with UUID %s, but the data directory has UUID %s for that device: check --data-dir and --device",
+				c.sb.Device, c.sb.UUID, e.UUID)
 		}
 	}
 	return nil
@@ -350,17 +414,22 @@ func format(cfg *Config, dir *dataDir, found []*candidate) error {
 			return err
 		}
 		c.blank, c.made = false, true
+		c.bound.Store(nil)
 		cfg.Logger.Info("device formatted", "device", c.sb.Device.String(), "path", c.path)
 	}
 	return nil
 }
 
-// giveSlots records what devices are, and gives the blank ones slots.
+// giveSlots updates the paths of known devices and assigns slots to the blank ones. A formatted
+// device that is not listed yet is recorded when it is admitted, so a rejected one leaves no entry.
 func (s *state) giveSlots(cfg *Config, found []*candidate) error {
 	for _, c := range found {
-		// Before any slot is given out: node.json may have been lost.
-		if !c.blank {
-			s.set(deviceEntry{Slot: c.sb.Device.Slot(), UUID: c.sb.UUID.String(), Path: c.path, Added: c.added})
+		if c.blank {
+			continue
+		}
+		s.NextSlot = max(s.NextSlot, uint32(c.sb.Device.Slot())+1)
+		if s.lists(c.sb.UUID) {
+			s.set(c.entry())
 		}
 	}
 	for _, c := range found {
@@ -375,7 +444,7 @@ func (s *state) giveSlots(cfg *Config, found []*candidate) error {
 		c.sb = nvme.Superblock{
 			ClusterID: cfg.ClusterID, Device: cfs.MakeDeviceID(cfg.NodeID, slot), UUID: uuid, SegmentBytes: cfg.SegmentBytes,
 		}
-		s.set(deviceEntry{Slot: slot, UUID: c.sb.UUID.String(), Path: c.path, Added: c.added})
+		s.set(c.entry())
 	}
 	return nil
 }
@@ -386,19 +455,18 @@ func (c *candidate) close() error {
 	if c.log != nil {
 		errs = append(errs, c.log.Close())
 	}
-	if c.dev != nil {
-		errs = append(errs, c.dev.Close())
-	}
-	return errors.Join(append(errs, c.ring.Close())...)
+	return errors.Join(append(errs, c.dev.Close())...)
 }
 
 // close closes all devices, and then the memory.
-func (s *deviceSet) close() error {
+func (s *deviceSet) close() error { return errors.Join(s.closeDevices(), s.arena.Close()) }
+
+func (s *deviceSet) closeDevices() error {
 	var errs []error
 	for _, c := range s.opened {
 		errs = append(errs, c.close())
 	}
-	return errors.Join(append(errs, s.arena.Close())...)
+	return errors.Join(errs...)
 }
 
 // newUUID is a random UUID (RFC 9562, version 4).

@@ -166,12 +166,22 @@ func (n *Node) feedOnce(ctx context.Context) (more bool, err error) {
 	if len(ans.Freed) == 0 {
 		return false, nil
 	}
+	m, err := n.leaderMap(ctx)
+	if err != nil {
+		return false, err
+	}
+	devices := n.store.Devices()
+	for _, id := range devices {
+		if err := n.checkRegistered(m, id); err != nil {
+			return false, err
+		}
+	}
 	if err := n.bridgeGap(ctx, ans.Freed[0].Pos); err != nil {
 		return false, err
 	}
 	last := ans.Freed[len(ans.Freed)-1].Pos
 	stripes := make([]cfs.StripeID, 0, len(ans.Freed))
-	for _, id := range n.store.Devices() {
+	for _, id := range devices {
 		stripes = stripes[:0]
 		for _, f := range ans.Freed {
 			if f.Pos > n.feed.position(id) {

@@ -29,6 +29,10 @@ func (n *Node) heartbeats(ctx context.Context) {
 			return
 		case <-timer.C:
 		}
+		if err := n.admitPending(ctx); err != nil {
+			n.fail(err)
+			return
+		}
 		reply := &wirepb.HeartbeatReply{}
 		err := n.leader.call(ctx, wire.OpHeartbeat, n.heartbeat(), reply)
 		if err == nil {
@@ -67,6 +71,7 @@ func (n *Node) heartbeat() *wirepb.Heartbeat {
 		Node:       &wirepb.Node{Id: uint32(n.cfg.NodeID), Addr: n.addr, State: uint32(cfs.StateUp), Voter: n.raft.raft.Load() != nil},
 		MapVersion: n.raft.Map().Version,
 		Fills:      n.store.Fills(),
+		Identity:   n.devices.identity(),
 	}
 	for _, id := range n.store.Devices() {
 		stats, _ := n.store.Stats(id)

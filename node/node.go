@@ -107,6 +107,9 @@ func (n *Node) start(ctx context.Context) (err error) {
 	if n.dir, err = openDataDir(&n.cfg); err != nil {
 		return err
 	}
+	if err := checkBootstrap(&n.cfg, n.dir); err != nil {
+		return err
+	}
 	// Before any device is formatted: the wait for node 1 can be given up.
 	if err = n.openSecurity(ctx); err != nil {
 		return err
@@ -159,8 +162,8 @@ func (n *Node) startServices() (err error) {
 	wireMetrics := wire.NewMetrics(n.registry)
 	n.metrics = newNodeMetrics(n.registry, func() float64 { return float64(n.devices.arena.InUse()) })
 	n.dir.registerLevel(n.registry)
-	for _, f := range n.devices.failed {
-		n.metrics.deviceFailed.WithLabelValues(f.path).Set(1)
+	for _, path := range n.devices.failedPaths() {
+		n.metrics.deviceFailed.WithLabelValues(path).Set(1)
 	}
 	hello := wire.Identity{ClusterID: n.cfg.ClusterID, NodeID: n.cfg.NodeID, Name: fmt.Sprintf("node %d", n.cfg.NodeID)}
 	for i := range n.pools {
@@ -178,11 +181,14 @@ func (n *Node) startServices() (err error) {
 	}
 	n.store = store.New(store.Config{
 		Node: n.cfg.NodeID, Devices: n.devices.logs(), Arena: n.devices.arena,
-		Pool: n.pools[2], Ask: n.ask, Map: n.raft.Map, FillDone: n.fillDone,
+		Pool: n.pools[2], Ask: n.ask, Map: n.raft.Map, FillDone: n.fillDone, CheckRegistered: n.checkRegistered,
 		ReclaimInterval: n.cfg.ReclaimInterval, ScrubBytesPerSecond: n.cfg.ScrubBytesPerSecond,
 		Logger: n.log.With("part", "store"), Metrics: store.NewMetrics(n.registry),
 	})
 	n.feed = newFeed(n.store.FeedPositions())
+	if err := n.admitListed(); err != nil {
+		return err
+	}
 	n.stripes = &restriper{n: n}
 	n.stripes.register(n.registry)
 	d := &dispatch{node: n, store: n.store, raft: n.raft, delay: n.cfg.ReadDelay}
@@ -214,7 +220,7 @@ func (n *Node) serve() {
 	if n.metricsLn != nil {
 		n.stopMetrics = scrape.Server{Registry: n.registry, Healthy: n.healthy, TLS: n.trust.tls(), Logger: n.log.With("part", "metrics")}.Serve(n.metricsLn)
 	}
-	for _, f := range []func(context.Context){n.heartbeats, n.keepPart, n.followFeed, n.store.Scrub, n.store.Mend, n.retireDevices, n.stripes.run,
+	for _, f := range []func(context.Context){n.heartbeats, n.keepPart, n.followFeed, n.store.Scrub, n.store.Mend, n.bindDevices, n.retireDevices, n.stripes.run,
 		n.trust.guard, n.trust.record, n.trust.renew, n.trust.keepMode} {
 		n.group.Add(1)
 		go func() {

@@ -1,0 +1,258 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/iopath"
+	"github.com/claudefs/claudefs/nvme"
+	"github.com/claudefs/claudefs/raftmeta"
+)
+
+// A formatted device is pending until the cluster's state shows that it belongs to the cluster. A
+// pending device is not in the store, so the node does not serve it, register it, delete from it or
+// write shards to it. An admitted device is then bound to the cluster's identity.
+
+// bindEvery is the interval at which the node checks for admitted devices that are not bound yet.
+const bindEvery = 250 * time.Millisecond
+
+// bootstraps reports whether this start would create the first replica of a new cluster.
+func bootstraps(cfg *Config, dir *dataDir) (bool, error) {
+	if cfg.joined || dir.state.Replica {
+		return false, nil
+	}
+	exists, err := raftmeta.HasState(dir.file(raftDir))
+	return !exists, err
+}
+
+// checkBootstrap refuses to create a cluster on devices that were formatted with another data
+// directory. It must run before anything is written to the data directory.
+func checkBootstrap(cfg *Config, dir *dataDir) error {
+	if yes, err := bootstraps(cfg, dir); !yes || err != nil {
+		return err
+	}
+	for _, path := range cfg.Devices {
+		sb, err := nvme.Probe(path)
+		if err != nil || sb.ClusterID != cfg.ClusterID || sb.Device.Node() != cfg.NodeID || dir.state.lists(sb.UUID) {
+			continue // openDevices handles these
+		}
+		// A device that another server has open gets the more precise error.
+		disk, err := nvme.OpenDisk(path, iopath.RingConfig{})
+		if err != nil {
+			return err
+		}
+		return errors.Join(cfs.Errorf("data directory "+cfg.DataDir, cfs.Usage,
+			"it has no cluster state, but %s is already device %s of cluster %q, so no new cluster is created: "+
+				"check --data-dir and that its volume is mounted. If the directory is lost, rejoin the other servers with \"cfs server join\". "+
+				"To discard the data instead, run \"cfs-storaged format --yes\" on each device",
+			path, sb.Device, sb.ClusterID), disk.Close())
+	}
+	return nil
+}
+
+// mapDevice returns the map's entry for a device ID, or nil.
+func mapDevice(m *cfs.Map, id cfs.DeviceID) *cfs.Device {
+	if i := slices.IndexFunc(m.Devices, func(d cfs.Device) bool { return d.ID == id }); i >= 0 {
+		return &m.Devices[i]
+	}
+	return nil
+}
+
+// checkRegistered returns nil if the map lists the device and has the identity that the device was
+// bound to. A map without an identity, such as one from release 641886e, is judged by its list.
+func (c *candidate) checkRegistered(m *cfs.Map) error {
+	const remedy = "start the server with the data directory and the cluster that the device belongs to, " +
+		"or discard its data with \"cfs-storaged format --yes\""
+	var none cfs.UUID
+	if bound := c.identity(); bound != none && m.Identity != none && bound != m.Identity {
+		return cfs.Errorf("device "+c.path, cfs.WrongCluster,
+			"it belongs to another cluster named %q (identity %s, not %s): %s", c.sb.ClusterID, bound, m.Identity, remedy)
+	}
+	if d := mapDevice(m, c.sb.Device); d == nil || d.UUID != c.sb.UUID {
+		return cfs.Errorf("device "+c.path, cfs.WrongCluster,
+			"it was formatted as device %s (UUID %s), which the cluster's state does not list: %s", c.sb.Device, c.sb.UUID, remedy)
+	}
+	return nil
+}
+
+// mayRegister reports whether the device can enter the cluster as a new one: it holds no shards and
+// is not bound to another cluster.
+func (c *candidate) mayRegister(m *cfs.Map) bool {
+	bound := c.identity()
+	return c.log.Stats().Records == 0 && (bound == cfs.UUID{} || bound == m.Identity)
+}
+
+// leaderMap returns the cluster's map, read linearizably.
+func (n *Node) leaderMap(ctx context.Context) (*cfs.Map, error) {
+	a, err := n.ask(ctx, &cfs.Query{Kind: cfs.QueryMap})
+	if err != nil {
+		return nil, err
+	}
+	if a.Kind != cfs.KindOK || a.Map == nil {
+		return nil, cfs.E("query the map", a.Kind, nil)
+	}
+	return a.Map, nil
+}
+
+// admitListed admits the pending devices that the node's own replica lists. The replica may lag, so
+// it cannot reject a device.
+func (n *Node) admitListed() error {
+	m := n.raft.Map()
+	for _, c := range n.devices.pending() {
+		if c.checkRegistered(m) != nil {
+			continue
+		}
+		if err := n.admit(c, m); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// admitPending admits or rejects every pending device according to the leader's map. If no leader
+// responds, the devices stay pending. It returns an error if the node is left without a device.
+func (n *Node) admitPending(ctx context.Context) error {
+	pending := n.devices.pending()
+	if len(pending) == 0 {
+		return nil
+	}
+	m, err := n.leaderMap(ctx)
+	if err != nil {
+		n.log.Debug("devices are waiting for the cluster's map", "devices", len(pending), "err", err)
+		return nil
+	}
+	n.adminMu.Lock()
+	defer n.adminMu.Unlock()
+	for _, c := range pending {
+		if err = c.checkRegistered(m); err != nil && c.mayRegister(m) {
+			err = n.avoidTakenID(c, m)
+		}
+		if err == nil {
+			err = n.admit(c, m)
+		}
+		if err != nil {
+			n.devices.fail(&n.cfg, c, err)
+			n.metrics.deviceFailed.WithLabelValues(c.path).Set(1)
+		}
+	}
+	if len(n.store.Devices()) == 0 {
+		return err
+	}
+	return nil
+}
+
+// avoidTakenID formats an empty device again if the cluster uses its ID for another device. This
+// happens when a server loses its data directory and gets a blank disk at the same time.
+func (n *Node) avoidTakenID(c *candidate, m *cfs.Map) error {
+	if mapDevice(m, c.sb.Device) == nil {
+		return nil
+	}
+	err := n.dir.change(func(s *state) bool {
+		s.forget(c.sb.UUID)
+		s.skipTakenSlots(m)
+		return true
+	})
+	if err = errors.Join(err, n.devices.stop(c)); err != nil {
+		return err
+	}
+	c.blank, c.force = true, true
+	if err := format(&n.cfg, n.dir, []*candidate{c}); err != nil {
+		return err
+	}
+	return n.devices.start(&n.cfg, c)
+}
+
+// admit records a device in the data directory and starts to serve it.
+func (n *Node) admit(c *candidate, m *cfs.Map) error {
+	err := n.dir.change(func(s *state) bool {
+		changed := s.skipTakenSlots(m)
+		if !s.lists(c.sb.UUID) {
+			s.set(c.entry())
+			return true
+		}
+		return changed
+	})
+	if err != nil {
+		return err
+	}
+	n.feed.add(c.sb.Device, c.log.FeedPosition())
+	n.devices.markAdmitted(c)
+	return n.store.AddDevice(c.sb.Device, c.log)
+}
+
+// checkRegistered returns nil if the node serves the device and the map lists it. Anything that
+// deletes shards checks a linearizable map with it first, because another cluster can take over the
+// leader's address while the node runs.
+func (n *Node) checkRegistered(m *cfs.Map, id cfs.DeviceID) error {
+	c := n.devices.find(id)
+	if c == nil {
+		return cfs.Errorf("device "+id.String(), cfs.NotFound, "not served by node %d", n.cfg.NodeID)
+	}
+	return c.checkRegistered(m)
+}
+
+// bindDevices binds each admitted device once the map lists it, until ctx ends. It visits every
+// device once, which also restores a damaged copy of an existing binding.
+func (n *Node) bindDevices(ctx context.Context) {
+	tick := time.NewTicker(bindEvery)
+	defer tick.Stop()
+	visited := map[cfs.UUID]bool{}
+	for {
+		todo := slices.DeleteFunc(n.devices.admitted(), func(c *candidate) bool { return visited[c.sb.UUID] })
+		m := n.raft.Map()
+		if len(todo) > 0 && m.Identity == (cfs.UUID{}) && len(m.Devices) > 0 {
+			// The map came from an older server, and an upgrade does not change its version.
+			if newer, err := n.leaderMap(ctx); err == nil {
+				m = newer
+			}
+		}
+		for _, c := range todo {
+			if m.Identity != (cfs.UUID{}) && c.checkRegistered(m) == nil {
+				visited[c.sb.UUID] = true
+				n.bind(c, m.Identity)
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// bind writes the binding. If that fails, the map's list still protects the device, and the next
+// start tries again.
+func (n *Node) bind(c *candidate, identity cfs.UUID) {
+	n.adminMu.Lock()
+	defer n.adminMu.Unlock()
+	if n.devices.find(c.sb.Device) != c {
+		return // retired meanwhile
+	}
+	if err := nvme.Bind(c.dev, c.sb, identity); err != nil {
+		n.log.Error("cannot bind the device to the cluster", "device", c.sb.Device.String(), "err", err)
+	} else if c.identity() != identity {
+		c.bound.Store(&identity)
+		n.log.Info("device bound to the cluster", "device", c.sb.Device.String(), "identity", identity.String())
+	}
+}
+
+// identity returns the cluster identity that the device is bound to, or zero.
+func (c *candidate) identity() cfs.UUID {
+	if bound := c.bound.Load(); bound != nil {
+		return *bound
+	}
+	return cfs.UUID{}
+}
+
+// identity returns the cluster identity that the admitted devices are bound to, or nil.
+func (s *deviceSet) identity() []byte {
+	for _, c := range s.admitted() {
+		if bound := c.identity(); bound != (cfs.UUID{}) {
+			return bound[:]
+		}
+	}
+	return nil
+}
