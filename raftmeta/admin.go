@@ -138,11 +138,11 @@ func (c *adminCall) remove(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage, v cf
 			`add a device first, lower the minimum with "cfs admin redundancy set", or force the removal`, v.ID, m.Settings.Redundancy)
 	}
 	job := cfs.Job{Device: v.ID, Kind: cfs.JobDrain, State: cfs.JobRunning}
-	text := fmt.Sprintf("device %s is drained", v.ID)
+	text := fmt.Sprintf("drain started for device %s", v.ID)
 	if v.State == cfs.StateDown || v.State == cfs.StateOut {
 		v, job.Kind = gone(v), cfs.JobRebuild
 		v.Draining = true
-		text = fmt.Sprintf("device %s is out: what it had is computed anew elsewhere", v.ID)
+		text = fmt.Sprintf("rebuild started for device %s, which is out", v.ID)
 	} else {
 		v.Draining = true
 	}

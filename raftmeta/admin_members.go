@@ -136,7 +136,7 @@ func (c *adminCall) drainNode(ctx context.Context, d *duties, m *cfs.Map) (strin
 	if len(ops) > 0 {
 		err = d.propose(ctx, ops...)
 	}
-	return fmt.Sprintf("the %d devices of node %d are drained", count, c.node), err
+	return fmt.Sprintf(`drain started for %d devices of node %d; follow it with "cfs admin job list"`, count, c.node), err
 }
 
 // removeNode forgets a node that has nothing and is nobody.

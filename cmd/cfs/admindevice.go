@@ -154,14 +154,8 @@ func (f *adminFlags) remove(c *cobra.Command, cc *conn, s *state, id cfs.DeviceI
 		return "", err
 	}
 	if wait {
-		word := "out"
-		err := f.follow(c, cc, id, func(s *state) outcome {
-			if d := s.find(id); d == nil || d.Draining {
-				word = "removed"
-			}
-			return removed(s, id, before)
-		})
-		return fmt.Sprintf("Device %v is %s: nothing counts on it any more.", id, word), err
+		err := f.follow(c, cc, id, func(s *state) outcome { return removed(s, id, before) })
+		return fmt.Sprintf("Device %v holds no data and is safe to remove.", id), err
 	}
 	next := "Its shards move elsewhere; it stays in use until they are all there."
 	if d := s.find(id); d != nil && d.State != cfs.StateUp && d.State != cfs.StateSuspect {

@@ -84,7 +84,7 @@ func (f *adminFlags) nodeCommand() *cobra.Command {
 				return err
 			}
 			return f.changeMember(c, cc, &memberChange{verb: wire.VerbNodeDrain, id: id, force: force, wait: wait,
-				done: fmt.Sprintf("Node %d is empty: nothing counts on its devices.", id), waits: fmt.Sprintf("node %d is drained", id),
+				done: fmt.Sprintf("Node %d holds no data and is safe to remove.", id), waits: fmt.Sprintf("draining node %d", id),
 				finish: func(s *state) bool { return s.drained(id) }, ended: func(s *state) bool { return s.keeps(id) }})
 		})
 	drain.Flags().BoolVar(&force, "force", false, "drain it although redundancy suffers")
@@ -140,7 +140,7 @@ func (f *adminFlags) followMember(c *cobra.Command, cc *conn, m *memberChange) e
 		case err == nil && m.finish(s):
 			return nil
 		case err == nil && s.led && m.ended != nil && m.ended(s):
-			return cfs.Errorf("", cfs.Canceled, "%s no more: it was called off", m.waits)
+			return cfs.Errorf("", cfs.Canceled, "%s: the change was cancelled", m.waits)
 		case err == nil:
 			heard = time.Now()
 			progress.Show("%s", m.line(s))
