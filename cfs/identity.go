@@ -29,7 +29,7 @@ func (r Role) String() string {
 
 // CA is the authority that signs the certificates of a cluster: its certificate and
 // its private key, both DER (RFC 5280, PKCS #8). Off says that the cluster was made
-// without: its connections are not encrypted, and everybody is who he says he is.
+// without: its connections are neither encrypted nor authenticated.
 type CA struct {
 	Cert []byte
 	Key  []byte

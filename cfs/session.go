@@ -57,7 +57,7 @@ type SessionInfo struct {
 	Floor    uint64 // stripes below it are committed or abandoned
 	Holds    uint64 // inodes without a name that it has open
 	Locks    uint64
-	Key      string // ID of the key that opened it; empty without a certificate and below LevelLayouts
+	Key      string // ID of the key that may use it; empty if it is not bound to one
 	// What the leader alone knows.
 	SilentMS uint64 // since it was last heard
 	Leases   uint64 // read leases

@@ -13,34 +13,38 @@ const (
 	servers  roles = 1 << cfs.RoleStorage
 	clients  roles = 1 << cfs.RoleClient
 	admins   roles = 1 << cfs.RoleAdmin
-	everyone       = servers | clients | admins
+	monitors roles = 1 << cfs.RoleMonitor
+
+	dataRoles = servers | clients | admins // may read and write files
+	everyone  = dataRoles | monitors
 )
 
-// permissions says who may ask for what: the one table. What a server tells only of itself, and
-// what of a command only servers may, the services check by the number in the certificate.
+// permissions lists the roles that may send each wire operation. The services check what only the
+// request's body shows: raftmeta the kind of a query or command operation and the session's key,
+// and store the owner of a shard.
 var permissions = map[wire.Op]roles{
 	wire.OpHello:        anybody | everyone,
 	wire.OpPing:         anybody | everyone,
 	wire.OpEnrol:        anybody | everyone,
-	wire.OpPutShard:     everyone,
-	wire.OpGetShard:     everyone,
-	wire.OpDeleteShards: everyone,
+	wire.OpPutShard:     dataRoles,
+	wire.OpGetShard:     dataRoles,
+	wire.OpDeleteShards: dataRoles,
 	wire.OpListShards:   servers | admins,
-	wire.OpCommand:      everyone,
+	wire.OpCommand:      dataRoles,
 	wire.OpQuery:        everyone,
-	wire.OpHeartbeat:    everyone,
+	wire.OpHeartbeat:    dataRoles,
 	wire.OpStatus:       everyone,
 	wire.OpRaft:         servers,
 	wire.OpSnapshot:     servers,
 	wire.OpAdmin:        admins | servers, // every verb; servers pass on what root on their machine asks for
-	wire.OpInspect:      admins | servers,
-	wire.OpReportShard:  everyone,
+	wire.OpInspect:      admins | servers | monitors,
+	wire.OpReportShard:  dataRoles,
 	wire.OpCheckState:   admins | servers,
-	wire.OpWatch:        everyone,
-	wire.OpWaitLock:     everyone,
-	wire.OpTop:          admins | servers,
+	wire.OpWatch:        dataRoles,
+	wire.OpWaitLock:     dataRoles,
+	wire.OpTop:          admins | servers | monitors,
 	wire.OpTrace:        admins | servers,
-	wire.OpSlow:         everyone,
+	wire.OpSlow:         dataRoles,
 }
 
 // ofStrangers is what a server may still ask for whose number this one does not know: it may have been removed, or have
@@ -75,5 +79,5 @@ func allow(p *wire.Peer, op wire.Op) error {
 	case p.Role == cfs.RoleNone:
 		return cfs.Errorf(op.String(), cfs.Denied, "no certificate was shown: enrol with a token, or use the unix socket of a server on its machine")
 	}
-	return cfs.Errorf(op.String(), cfs.Denied, "the certificate is of a %s, who may not do that", p.Role)
+	return cfs.Errorf(op.String(), cfs.Denied, "not permitted for a certificate with role %s", p.Role)
 }

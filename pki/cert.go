@@ -139,7 +139,7 @@ func (r *Request) check() error {
 	const op = "sign a certificate"
 	w := r.Who
 	switch {
-	case w.Role < cfs.RoleStorage || w.Role > cfs.RoleAdmin:
+	case w.Role < cfs.RoleStorage || w.Role > cfs.RoleMonitor:
 		return cfs.Errorf(op, cfs.Invalid, "for role %d", w.Role)
 	case (w.Role == cfs.RoleStorage) != (w.Node != 0):
 		return cfs.Errorf(op, cfs.Invalid, "for node %d as %s: servers have a number, and nobody else", w.Node, w.Role)
@@ -185,7 +185,7 @@ func principalOf(c *x509.Certificate) (cfs.Principal, error) {
 
 // ParseRole is the role of that name, RoleNone for another.
 func ParseRole(text string) cfs.Role {
-	for r := cfs.RoleStorage; r <= cfs.RoleAdmin; r++ {
+	for r := cfs.RoleStorage; r <= cfs.RoleMonitor; r++ {
 		if r.String() == text {
 			return r
 		}

@@ -38,6 +38,7 @@ type duties struct {
 	waits      *lockWaits
 	inlineFull atomic.Bool
 	leases     *leases
+	keys       *sessionKeys
 
 	mu       sync.Mutex
 	hearing  time.Time                   // since when without a break: silence before it is ours (monotonic, as all times here)
@@ -80,6 +81,7 @@ func (l *loop) beginDuties() error {
 		for _, s := range open {
 			d.sessions[s.ID] = d.hearing
 		}
+		d.keys = newSessionKeys(open)
 		d.leases = newLeases(n, l.hard.GetTerm(), open, d.ended)
 		return err
 	})
@@ -187,6 +189,7 @@ func (d *duties) hearSession(id cfs.SessionID) bool {
 // noteSessions follows sessions that were opened or ended.
 func (d *duties) noteSessions(changes []sessionChange) {
 	if len(changes) > 0 {
+		d.keys.note(changes)
 		d.leases.note(changes)
 	}
 	d.mu.Lock()

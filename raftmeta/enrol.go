@@ -183,8 +183,8 @@ func (n *Node) createToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminR
 		ttl = time.Duration(min(m.TtlMs, uint64(maxTokenTTL/time.Millisecond)+1)) * time.Millisecond
 	}
 	switch {
-	case m.Role < uint32(cfs.RoleStorage) || m.Role > uint32(cfs.RoleAdmin):
-		return nil, cfs.Errorf(op, cfs.Invalid, "role %d: want storage, client or admin", m.Role)
+	case m.Role < uint32(cfs.RoleStorage) || m.Role > uint32(cfs.RoleMonitor):
+		return nil, cfs.Errorf(op, cfs.Invalid, "role %d: want storage, client, admin or monitor", m.Role)
 	case ttl > maxTokenTTL:
 		return nil, cfs.Errorf(op, cfs.Invalid, "a token is valid for %s at most", maxTokenTTL)
 	}

@@ -123,6 +123,9 @@ func (n *Node) sessions(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) 
 
 // describe adds the soft state of a session.
 func (d *duties) describe(s *cfs.SessionInfo) {
+	if s.Key == "" {
+		s.Key, _ = d.keys.get(s.ID)
+	}
 	d.mu.Lock()
 	if heard, ok := d.sessions[s.ID]; ok {
 		s.SilentMS = uint64(d.silentLocked(heard).Milliseconds())

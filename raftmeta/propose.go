@@ -102,6 +102,57 @@ func mayProposeWithoutSession(op *cfs.Op, from *wire.Peer) bool {
 	return false
 }
 
+// peerCommand runs a command from the wire, if its session belongs to the peer.
+func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, r *wire.Request) (*cfs.Reply, error) {
+	if c.Session == 0 && c.Ops[0].Kind == cfs.OpOpenSession {
+		return n.openSession(ctx, c.Ops[0].Name, r.Peer)
+	}
+	if c.Session == 0 || keyOf(r.Peer) == "" {
+		return n.command(ctx, c, r.Body)
+	}
+	d := n.duties.Load()
+	if d == nil {
+		return nil, n.notLeader("command")
+	}
+	open, err := d.keys.check(c.Session, r.Peer)
+	if !open {
+		// Proposing the command is not safe: another key could open the session before it is applied.
+		if err := n.confirm(ctx, "command"); err != nil {
+			return nil, err
+		}
+		if n.duties.Load() != d {
+			return nil, n.notLeader("command")
+		}
+		if open, err = d.keys.check(c.Session, r.Peer); !open {
+			return &cfs.Reply{Kind: cfs.NoSession}, nil
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return n.command(ctx, c, r.Body)
+}
+
+// openSession opens a session for the key of the peer's connection.
+func (n *Node) openSession(ctx context.Context, name string, p *wire.Peer) (*cfs.Reply, error) {
+	op := cfs.Op{Kind: cfs.OpOpenSession, Name: name}
+	if keyOf(p) == "" {
+		return n.own(ctx, op)
+	}
+	d := n.duties.Load()
+	if d == nil { // A new leader may not have applied the current level yet.
+		return nil, n.notLeader("command")
+	}
+	if n.Map().Level >= cfs.LevelLayouts {
+		op.Enrolled.Key = p.Key
+	}
+	reply, err := n.own(ctx, op)
+	if err == nil && reply.Kind == cfs.KindOK {
+		_, err = d.keys.check(reply.Results[0].Session, p) // Binds a session without a stored key.
+	}
+	return reply, err
+}
+
 // command proposes c, whose encoding is body, once nobody else answers from memory what
 // it changes, and waits for its reply.
 func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.Reply, error) {

@@ -154,6 +154,7 @@ type effects struct {
 
 type sessionChange struct {
 	id    cfs.SessionID
+	key   string // that opened it, if any
 	ended bool
 }
 
@@ -230,7 +231,7 @@ func (f *effects) note(cmd *cfs.Command, reply *cfs.Reply) {
 			cfs.OpSetCA, cfs.OpUseToken, cfs.OpRevoke, cfs.OpSetLevel, cfs.OpSetSettings:
 			f.mapChanged = true
 		case cfs.OpOpenSession:
-			f.sessions = append(f.sessions, sessionChange{id: reply.Results[i].Session})
+			f.sessions = append(f.sessions, sessionChange{id: reply.Results[i].Session, key: op.Enrolled.Key})
 		case cfs.OpExpireSession:
 			f.sessions = append(f.sessions, sessionChange{id: op.Sess, ended: true})
 		}

@@ -27,6 +27,9 @@ func (n *Node) serveWatch(ctx context.Context, r *wire.Request) (wire.Response, 
 	if d == nil {
 		return wire.Response{}, n.notLeader("watch")
 	}
+	if _, err := d.keys.check(cfs.SessionID(m.Session), r.Peer); err != nil {
+		return wire.Response{}, err
+	}
 	reply, err := d.leases.watch(ctx, &m)
 	if cfs.KindOf(err) == cfs.NoSession { // which is final: make sure that this node still leads
 		if err := n.confirm(ctx, "watch"); err != nil {

@@ -68,13 +68,16 @@ func (n *Node) serveCommand(ctx context.Context, r *wire.Request) (wire.Response
 	if err != nil {
 		return wire.Response{}, err
 	}
+	if err := n.authorizeOps(c, r.Peer); err != nil {
+		return wire.Response{}, err
+	}
 	if err := checkCommand(c, r.Peer); err != nil {
 		return wire.Response{}, err
 	}
 	if len(c.Ops) > 0 {
 		optrace.From(ctx).Is(c.Ops[0].Kind.String(), uint64(c.Ops[0].Ino))
 	}
-	reply, err := n.command(ctx, c, r.Body)
+	reply, err := n.peerCommand(ctx, c, r)
 	if err != nil {
 		return wire.Response{}, err
 	}
@@ -90,6 +93,9 @@ func (n *Node) serveQuery(ctx context.Context, r *wire.Request) (wire.Response, 
 	}
 	q, err := wire.QueryFromPB(&m)
 	if err != nil {
+		return wire.Response{}, err
+	}
+	if err := n.authorizeQuery(q, r.Peer); err != nil {
 		return wire.Response{}, err
 	}
 	if q.WaitMS == 0 { // else it takes as long as nothing happens
@@ -112,6 +118,11 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 	if err := r.Decode(&m); err != nil {
 		return wire.Response{}, err
 	}
+	if m.Replica != nil || m.Node != nil {
+		if err := n.checkRole(r.Peer, "server heartbeat", func(r cfs.Role) bool { return r == cfs.RoleStorage }); err != nil {
+			return wire.Response{}, err
+		}
+	}
 	if m.Replica != nil {
 		if r.Peer == nil {
 			return wire.Response{}, cfs.Errorf("heartbeat", cfs.BadRequest, "a replica of no node")
@@ -124,15 +135,8 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 	}
 	reply := &wirepb.HeartbeatReply{}
 	if id := cfs.SessionID(m.Session); id != 0 {
-		heard := d.hearSession(id)
-		if err := n.confirm(ctx, "heartbeat"); err != nil {
+		if err := n.renewSession(ctx, d, id, r.Peer); err != nil {
 			return wire.Response{}, err
-		}
-		if n.duties.Load() != d { // a later term of this node was confirmed
-			return wire.Response{}, n.notLeader("heartbeat")
-		}
-		if !heard && !d.hearSession(id) {
-			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d", id)
 		}
 		if m.Last {
 			return wire.Response{Body: reply}, n.ownKind(ctx, "end a session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
@@ -154,4 +158,28 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 	}
 	reply.MapVersion, reply.InlineFull = n.Map().Version, d.inlineFull.Load()
 	return wire.Response{Body: reply}, nil
+}
+
+// renewSession restarts the timer of the peer's session, and confirms that this node still leads.
+func (n *Node) renewSession(ctx context.Context, d *duties, id cfs.SessionID, p *wire.Peer) error {
+	hear := func() (bool, error) {
+		open, err := d.keys.check(id, p)
+		return open && err == nil && d.hearSession(id), err
+	}
+	heard, err := hear()
+	if err != nil {
+		return err
+	}
+	if err := n.confirm(ctx, "heartbeat"); err != nil {
+		return err
+	}
+	if n.duties.Load() != d { // a later term of this node was confirmed
+		return n.notLeader("heartbeat")
+	}
+	if !heard {
+		if heard, err = hear(); !heard && err == nil {
+			err = cfs.Errorf("heartbeat", cfs.NoSession, "session %d", id)
+		}
+	}
+	return err
 }

@@ -42,7 +42,7 @@ func (s *Store) Serve(ctx context.Context, r *wire.Request) (wire.Response, erro
 		resp, bytes, err = s.get(ctx, r)
 	case wire.OpDeleteShards:
 		kind = opDelete
-		err = s.deleteShards(r)
+		err = s.deleteShards(ctx, r)
 	case wire.OpListShards:
 		kind = opList
 		resp, err = s.list(r)
@@ -83,6 +83,9 @@ func (s *Store) put(ctx context.Context, r *wire.Request) (int, error) {
 		return 0, err
 	}
 	if err := s.checkEpoch(cfs.PGID(req.Pg), cfs.Epoch(req.Epoch)); err != nil {
+		return 0, err
+	}
+	if store, err := s.authorizePut(ctx, r.Peer, key.Stripe); err != nil || !store {
 		return 0, err
 	}
 	if err := d.enter(ctx, "put", 0); err != nil {
@@ -156,7 +159,7 @@ func (s *Store) get(ctx context.Context, r *wire.Request) (wire.Response, int, e
 }
 
 // deleteShards forgets shards; those that are not there are no error.
-func (s *Store) deleteShards(r *wire.Request) error {
+func (s *Store) deleteShards(ctx context.Context, r *wire.Request) error {
 	var req wirepb.DeleteShards
 	if err := r.Decode(&req); err != nil {
 		return err
@@ -174,6 +177,9 @@ func (s *Store) deleteShards(r *wire.Request) error {
 	}
 	d, err := s.device("delete", req.Device, nvme.Key{})
 	if err != nil {
+		return err
+	}
+	if keys, err = s.authorizeDelete(ctx, r.Peer, d, keys); err != nil {
 		return err
 	}
 	s.cfg.Metrics.deleted.Add(float64(d.log.Delete(keys)))

@@ -56,6 +56,7 @@ type Store struct {
 	stripes chan struct{} // one token for each stripe that is being mended
 	layouts atomic.Pointer[layout]
 	rates   rates
+	owners  sessionKeys
 
 	mu      sync.RWMutex
 	devices map[cfs.DeviceID]*device

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -28,6 +29,7 @@ type sessionDoc struct {
 	Locks    uint64        `json:"locks"`
 	Leases   uint64        `json:"leases"`
 	Opens    uint64        `json:"opens"`
+	Key      string        `json:"key,omitempty"` // absent if the session is not bound to one
 }
 
 // sessionsCommand is `cfs admin sessions`, and sessionCommand `cfs admin session`.
@@ -38,11 +40,11 @@ func (f *adminFlags) sessionsCommand() *cobra.Command {
 			return err
 		}
 		return f.print(c, map[string]any{"sessions": docs}, func(w io.Writer) error {
-			t := cli.NewTable(w, "SESSION", "NAME", "OPENED", "SILENT", "LEASES", "OPEN", "LOCKS", "HOLDS", "REPLIES", "FLOOR")
+			t := cli.NewTable(w, "SESSION", "NAME", "OPENED", "SILENT", "LEASES", "OPEN", "LOCKS", "HOLDS", "REPLIES", "FLOOR", "KEY")
 			now := time.Now()
 			for _, d := range docs {
 				silent := (time.Duration(d.SilentMS) * time.Millisecond).Round(100 * time.Millisecond)
-				t.Row(uint64(d.ID), d.Name, age(d.OpenedNS, now), silent, d.Leases, d.Opens, d.Locks, d.Holds, d.Replies, d.Floor)
+				t.Row(uint64(d.ID), d.Name, age(d.OpenedNS, now), silent, d.Leases, d.Opens, d.Locks, d.Holds, d.Replies, d.Floor, cmp.Or(d.Key, "-"))
 			}
 			return t.Flush()
 		})
@@ -59,7 +61,7 @@ func sessions(ctx context.Context, cc *conn) ([]sessionDoc, error) {
 		}
 		for _, s := range a.Sessions {
 			docs = append(docs, sessionDoc{ID: s.ID, Name: s.Name, OpenedNS: s.OpenedNS, SilentMS: s.SilentMS, Replies: s.Replies, LowWater: s.LowWater,
-				Floor: s.Floor, Holds: s.Holds, Locks: s.Locks, Leases: s.Leases, Opens: s.Opens})
+				Floor: s.Floor, Holds: s.Holds, Locks: s.Locks, Leases: s.Leases, Opens: s.Opens, Key: s.Key})
 			q.Session = s.ID
 		}
 		if !a.More || len(a.Sessions) == 0 {
@@ -97,7 +99,7 @@ func (c *conn) consumers(ctx context.Context, s *state) {
 // journal looks at those who read the journal.
 func (h *healthDoc) journal(s *state) {
 	if s.consumersErr != nil {
-		h.add(degraded, "who reads the journal is not known: %v", cli.OneLine(s.consumersErr))
+		h.add(degraded, "cannot list the journal consumers: %v", cli.OneLine(s.consumersErr))
 	}
 	for _, c := range s.readers {
 		switch share := max(float64(c.Behind)/cfs.MaxJournalEntries, float64(c.BehindBytes)/cfs.MaxJournalBytes); {

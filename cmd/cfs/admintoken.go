@@ -34,9 +34,9 @@ func (f *adminFlags) tokenCommand() *cobra.Command {
 	cmd := &cobra.Command{Use: "token", Short: "tokens, by which machines get their certificates"}
 	var role string
 	var ttl time.Duration
-	create := f.command("create --role storage|client|admin", "make a token for one machine; it is shown this once", cobra.NoArgs,
+	create := f.command("create --role storage|client|admin|monitor", "make a token for one machine; it is shown this once", cobra.NoArgs,
 		func(c *cobra.Command, cc *conn, _ []string) error { return f.tokenCreate(c, cc, role, ttl) })
-	create.Flags().StringVar(&role, "role", "", "what its machine may do: storage (a server), client (mounts) or admin")
+	create.Flags().StringVar(&role, "role", "", "what its machine may do: storage (a server), client (mounts), admin, or monitor (status and metrics only)")
 	create.Flags().DurationVar(&ttl, "ttl", defaultTokenTTL, "how long it can be used")
 	_ = create.MarkFlagRequired("role") // it fails only for a name that is not a flag
 	cmd.AddCommand(create,
@@ -50,7 +50,7 @@ func (f *adminFlags) tokenCommand() *cobra.Command {
 func (f *adminFlags) tokenCreate(c *cobra.Command, cc *conn, name string, ttl time.Duration) error {
 	role := pki.ParseRole(name)
 	if role == cfs.RoleNone {
-		return cli.Usage("--role", "%q: want storage, client or admin", name)
+		return cli.Usage("--role", "%q: want storage, client, admin or monitor", name)
 	}
 	if ttl < time.Millisecond {
 		return cli.Usage("--ttl", "want a positive duration")
