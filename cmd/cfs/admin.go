@@ -66,12 +66,11 @@ func adminCommand(p pace) *cobra.Command {
 		{"groups", "the placement groups", func(d *statusDoc) any { return map[string]any{"groups": d.Groups} }, printGroups},
 	} {
 		cmd.AddCommand(f.command(view.name, view.short, cobra.NoArgs, func(c *cobra.Command, cc *conn, _ []string) error {
-			s, err := cc.status(c.Context())
+			s, servers, err := cc.survey(c.Context(), f.pace.settle)
 			if err != nil {
 				return err
 			}
-			cc.consumers(c.Context(), s)
-			doc := newStatusDoc(s, cc.inspect(c.Context(), s), time.Now())
+			doc := newStatusDoc(s, servers, time.Now())
 			return f.print(c, view.document(doc), func(w io.Writer) error { return view.table(w, doc) })
 		}))
 	}

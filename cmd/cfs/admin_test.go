@@ -103,12 +103,13 @@ func TestHealth(t *testing.T) {
 				f.m.Groups[0].Slots[i] = cfs.Slot{Device: dev(c.to), Filling: true, Source: dev(c.from)}
 			}
 		}, critical, []string{"8.0 MiB of data in 1 group cannot be read", "3 slots being filled", "devices 1/2 2/2 3/2: down", "devices 1/0 2/0 3/0: out, and has data"}},
-		{"no group takes writes", func(f *fake) { f.m.Groups[0].Writable, f.m.Groups[1].Writable = false, false }, degraded, []string{"no group takes writes"}},
+		{"no group takes writes", func(f *fake) { f.m.Groups[0].Writable, f.m.Groups[1].Writable = false, false }, critical, []string{"writes blocked"}},
 		{"damage", func(f *fake) { f.info[dev("1/1")].Unrepaired, f.info[dev("2/0")].Failed = 3, true }, degraded,
 			[]string{"device 1/1 has 3 damaged shards", "device 2/0 has failed"}},
-		{"no leader", func(f *fake) { f.leader = 0 }, critical, []string{"there is no leader"}},
-		{"a server is dead", func(f *fake) { f.kill(3) }, degraded, []string{"node 3 does not answer"}},
-		{"the leader is dead", func(f *fake) { f.kill(2) }, degraded, []string{"the leader, node 2, does not answer", "node 2 does not answer"}},
+		{"no leader", func(f *fake) { f.leader = 0 }, critical, []string{"no leader"}},
+		{"a server is dead", func(f *fake) { f.kill(3) }, degraded, []string{"node 3 is unreachable"}},
+		{"the leader is dead", func(f *fake) { f.kill(2) }, degraded,
+			[]string{"the leader, node 2, is not responding", "8.0 MiB of data in 1 group has reduced redundancy", "node 2 is unreachable", "devices 2/0 2/1: down"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := newFake(t)
@@ -265,7 +266,7 @@ func TestDeviceRemove(t *testing.T) {
 		end  cfs.JobState
 		code int
 		want string
-	}{{cfs.JobDone, 0, "is removed"}, {cfs.JobCancelled, 1, "cancelled"}} {
+	}{{cfs.JobDone, 0, "safe to remove"}, {cfs.JobCancelled, 1, "cancelled"}} {
 		f := newFake(t)
 		f.addStripe(1, 1, 1, 4096)
 		// A job of an earlier time says nothing of this one.

@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -29,11 +28,7 @@ func (f *adminFlags) fsckCommand() *cobra.Command {
 			if err := f.print(c, doc, func(w io.Writer) error { return printFsck(w, doc) }); err != nil || doc.Clean {
 				return err
 			}
-			total := uint64(0)
-			for _, k := range doc.Faults {
-				total += k.Count
-			}
-			return cfs.Errorf("fsck", cfs.Corrupt, "%s", count(total, "fault"))
+			return doc.err()
 		})
 	cmd.Long = `Has every server compare the tables of its replica of the namespace, and compares
 the stripe table with the shards that the devices list: each stripe has its shards

@@ -213,7 +213,7 @@ func TestHealthOfConsumers(t *testing.T) {
 		}
 		return nil
 	}
-	if h := f.statusDoc().Health; h.State != degraded || !strings.Contains(strings.Join(h.Problems, "\n"), "who reads the journal is not known") {
+	if h := f.statusDoc().Health; h.State != degraded || !strings.Contains(strings.Join(h.Problems, "\n"), "cannot list the journal consumers") {
 		t.Errorf("%+v", h)
 	}
 }

@@ -59,6 +59,9 @@ func (c *conn) upgradeStatus(ctx context.Context) (*upgradeDoc, error) {
 		return nil, err
 	}
 	inspections := c.inspect(ctx, s)
+	if err := permissionError(inspections); err != nil {
+		return nil, err
+	}
 	servers := make([]upgrade.Server, len(inspections))
 	for i, v := range inspections {
 		servers[i] = upgrade.Server{ID: v.node.ID, Version: v.version, Levels: v.levels, Err: v.err}

@@ -203,7 +203,7 @@ func TestFsckReport(t *testing.T) {
 			t.Errorf("the report lacks %q:\n%s", want, out)
 		}
 	}
-	if code != 1 || !strings.Contains(stderr, "2 faults") {
+	if code != 1 || !strings.Contains(stderr, "1 fault") {
 		t.Errorf("exit %d, stderr %q", code, stderr)
 	}
 }

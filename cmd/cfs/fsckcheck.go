@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"sync"
 	"time"
@@ -55,6 +56,29 @@ type fsckDoc struct {
 	Reduced   reducedDoc `json:"reduced"`
 	Faults    []faultDoc `json:"faults"`
 	Notes     []string   `json:"notes"` // what was not looked at, and need not be
+}
+
+// err returns the error for a check that is not clean. It is cfs.Corrupt only if data or metadata
+// is damaged.
+func (d *fsckDoc) err() error {
+	var surplus, unchecked, damage uint64
+	for _, f := range d.Faults {
+		switch f.Kind {
+		case faultDebris, faultStray:
+			surplus += f.Count
+		case faultUnchecked:
+			unchecked += f.Count
+		default:
+			damage += f.Count
+		}
+	}
+	switch {
+	case damage > 0:
+		return cfs.Errorf("fsck", cfs.Corrupt, "%s", count(damage, "fault"))
+	case unchecked > 0:
+		return cfs.Errorf("fsck", cfs.Unavailable, "%s could not be checked", count(unchecked, "item"))
+	}
+	return fmt.Errorf(`found %s and no damage; "cfs admin fsck --wait 1m" reclaims the space`, count(surplus, "unreferenced shard"))
 }
 
 // reducedDoc is the stripes that can be read and lack shards, on devices that

@@ -37,8 +37,8 @@ var faultKinds = []struct {
 	{faultNoGroup, "stripes of groups that there are not"},
 	{faultTwice, "stripes in two groups"},
 	{faultUnrepaired, "damaged shards that are not repaired"},
-	{faultStray, "shards on devices that do not count for them"},
-	{faultDebris, "shards of stripes that are gone"},
+	{faultStray, "misplaced shards, which only take space"},
+	{faultDebris, "unreferenced shards, which only take space"},
 }
 
 // fault is one thing that is wrong.

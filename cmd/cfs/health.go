@@ -12,8 +12,8 @@ import (
 // The words for a cluster's health.
 const (
 	healthy  = "healthy"
-	degraded = "degraded" // everything can be read, and something needs a look
-	critical = "critical" // something cannot be read, or nothing can be changed
+	degraded = "degraded" // reads and writes work, but something has failed
+	critical = "critical" // data is unreadable or writes are blocked
 )
 
 // maxNamed bounds the devices that one problem names.
@@ -23,6 +23,7 @@ const maxNamed = 8
 type healthDoc struct {
 	State    string   `json:"state"`
 	Problems []string `json:"problems"`
+	Warnings []string `json:"warnings"` // risks that do not affect State
 
 	// Of groups that hold stripes.
 	ReducedGroups    int    `json:"reduced_groups"` // some shards are not there, enough are
@@ -42,23 +43,24 @@ func (h *healthDoc) add(state, format string, args ...any) {
 	h.Problems = append(h.Problems, fmt.Sprintf(format, args...))
 }
 
+// warn notes a risk.
+func (h *healthDoc) warn(format string, args ...any) {
+	h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...))
+}
+
 // assess says how a cluster is, from what its leader and its servers have said.
 func assess(s *state, servers []inspection) healthDoc {
-	h := healthDoc{State: healthy, Problems: []string{}}
-	switch {
-	case s.reply.LeaderId == 0:
-		h.add(critical, "there is no leader: nothing can be changed, and files cannot be opened")
-	case !s.led:
-		h.add(degraded, "the leader, node %d, does not answer: what follows is what node %d knows", s.reply.LeaderId, s.reply.NodeId)
-	}
+	h := healthDoc{State: healthy, Problems: []string{}, Warnings: []string{}}
+	h.leadership(s, servers)
 	h.groups(s)
+	h.writes(s)
 	for _, n := range sorted(s.m.Nodes, func(n *cfs.Node) cfs.NodeID { return n.ID }) {
 		i := slices.IndexFunc(servers, func(v inspection) bool { return v.node.ID == n.ID })
 		switch {
+		case i >= 0 && servers[i].err != nil && servers[i].node.State == cfs.StateUp:
+			h.add(degraded, "node %d is unreachable: %v", n.ID, cli.OneLine(servers[i].err))
 		case n.State != cfs.StateUp:
 			h.add(degraded, "node %d is %v", n.ID, n.State)
-		case i >= 0 && servers[i].err != nil:
-			h.add(degraded, "node %d does not answer: %v", n.ID, cli.OneLine(servers[i].err))
 		}
 	}
 	h.devices(s)
@@ -68,13 +70,32 @@ func assess(s *state, servers []inspection) healthDoc {
 			if known := s.find(id); d.Failed && known != nil && known.State != cfs.StateOut {
 				h.add(degraded, "device %v has failed", id)
 			}
-			if d.Unrepaired > 0 {
+			switch {
+			case d.Unrepaired > 0 && s.holdsOnlyCopy(id):
+				h.add(critical, "device %v has %s without redundancy: that data is unreadable", id, count(d.Unrepaired, "damaged shard"))
+			case d.Unrepaired > 0:
 				h.add(degraded, "device %v has %d damaged shards that could not be repaired yet", id, d.Unrepaired)
 			}
 		}
 	}
 	h.journal(s)
+	h.risks(s)
 	return h
+}
+
+// leadership reports a cluster without a working leader.
+func (h *healthDoc) leadership(s *state, servers []inspection) {
+	switch up, voters := reachableVoters(servers); {
+	case s.led:
+		return
+	case voters > 0 && up <= voters/2:
+		h.add(critical, "no quorum: %d of %d voters reachable, %d required; reads and writes are blocked", up, voters, voters/2+1)
+	case s.reply.LeaderId == 0:
+		h.add(critical, "no leader: reads and writes are blocked until one is elected")
+	default:
+		h.add(degraded, "the leader, node %d, is not responding", s.reply.LeaderId)
+	}
+	h.warn("this report is based on the last map of node %d, which may be stale", s.reply.NodeId)
 }
 
 // groups looks for data whose shards are not all there.
@@ -83,9 +104,8 @@ func (h *healthDoc) groups(s *state) {
 		d := s.find(id)
 		return d == nil || d.State == cfs.StateDown || d.State == cfs.StateOut
 	}
-	writable, filling := false, 0
+	filling := 0
 	for _, g := range s.m.Groups {
-		writable = writable || g.Writable
 		lost, part, fills := 0, 0, 0 // slots: without their shards, perhaps with some, being filled
 		for _, l := range g.Slots {
 			if l.Filling {
@@ -106,7 +126,7 @@ func (h *healthDoc) groups(s *state) {
 		if h.FillingSlots += fills; fills > 0 {
 			filling++
 		}
-		data := use.RawBytes / uint64(g.Geometry.Total()) * uint64(g.Geometry.K)
+		data := dataBytes(&g, use)
 		switch {
 		case lost > int(g.Geometry.M):
 			h.UnreadableGroups, h.UnreadableBytes = h.UnreadableGroups+1, h.UnreadableBytes+data
@@ -117,10 +137,10 @@ func (h *healthDoc) groups(s *state) {
 		}
 	}
 	if h.UnreadableGroups > 0 {
-		h.add(critical, "%s of data in %s cannot be read: too many devices are gone", cli.Size(h.UnreadableBytes), count(h.UnreadableGroups, "group"))
+		h.add(critical, "%s of data in %s cannot be read: too many devices are unavailable", cli.Size(h.UnreadableBytes), count(h.UnreadableGroups, "group"))
 	}
 	if h.DoubtfulGroups > 0 {
-		h.add(degraded, "%s of data in %s may not be readable: it depends on what the devices that are being filled have already",
+		h.add(degraded, "%s of data in %s may not be readable until its rebuild completes",
 			cli.Size(h.DoubtfulBytes), count(h.DoubtfulGroups, "group"))
 	}
 	if h.ReducedGroups > 0 {
@@ -128,9 +148,6 @@ func (h *healthDoc) groups(s *state) {
 	}
 	if filling > 0 {
 		h.add(degraded, "%s being filled in %s", count(h.FillingSlots, "slot"), count(filling, "group"))
-	}
-	if !writable {
-		h.add(degraded, "no group takes writes: there are not enough devices with room")
 	}
 }
 

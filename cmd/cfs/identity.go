@@ -208,7 +208,7 @@ func keepIdentity(ctx context.Context, store *pki.Store, servers func() []string
 func securityOf(m *cfs.Map) string {
 	switch {
 	case m.TLSOff:
-		return "OFF: connections are not encrypted, and everybody is who he says he is"
+		return "OFF: encryption and authentication are disabled"
 	case m.CA == "":
 		return "not decided: the cluster has not begun"
 	}

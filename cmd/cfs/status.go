@@ -18,45 +18,27 @@ func printStatus(w io.Writer, d *statusDoc) error {
 	if d.Leader != 0 {
 		leader = fmt.Sprintf("node %d (%s)", d.Leader, d.LeaderAddr)
 	}
-	nodesUp, devicesUp, devicesOut, removed, writable := 0, 0, 0, 0, 0
-	for _, n := range d.Nodes {
-		if n.State == cfs.StateUp.String() {
-			nodesUp++
-		}
-	}
-	for _, v := range d.Devices {
-		switch {
-		case v.removed():
-			removed++
-		case v.State == cfs.StateOut.String():
-			devicesOut++
-		case v.State == cfs.StateUp.String():
-			devicesUp++
-		}
-	}
+	writable := 0
 	for _, g := range d.Groups {
 		if g.Writable {
 			writable++
 		}
 	}
-	out := ""
-	if devicesOut > 0 {
-		out = fmt.Sprintf(", %d out", devicesOut)
-	}
-	if removed > 0 {
-		out += fmt.Sprintf(", %d removed", removed)
-	}
 	t := cli.NewTable(w, "HEALTH", d.Health.State)
 	for _, p := range d.Health.Problems {
 		t.Row("", p)
+	}
+	for _, text := range d.Health.Warnings {
+		t.Row("warning", text)
 	}
 	t.Row("cluster", d.ClusterID)
 	t.Row("security", d.Security)
 	t.Row("level", d.Level)
 	t.Row("leader", fmt.Sprintf("%s, term %d", leader, d.Term))
-	t.Row("nodes", fmt.Sprintf("%d of %d up", nodesUp, len(d.Nodes)))
-	t.Row("devices", fmt.Sprintf("%d of %d up%s", devicesUp, len(d.Devices)-devicesOut-removed, out))
-	t.Row("groups", fmt.Sprintf("%d, %d take writes", len(d.Groups), writable))
+	t.Row("nodes", d.nodeCounts())
+	t.Row("devices", d.deviceCounts())
+	t.Row("layout", d.Layout.line())
+	t.Row("groups", fmt.Sprintf("%d, %d writable", len(d.Groups), writable))
 	s := &d.Space
 	t.Row("space", fmt.Sprintf("%s used, %s free of %s", cli.Size(s.Used), cli.Size(s.Free), cli.Size(s.Total)))
 	t.Row("raw", fmt.Sprintf("%s of stripes, %s used on devices (%s in segments) of %s",
@@ -71,6 +53,53 @@ func printStatus(w io.Writer, d *statusDoc) error {
 		}
 	}
 	return t.Flush()
+}
+
+// nodeCounts summarizes the servers. A server counts as up only if it also responded.
+func (d *statusDoc) nodeCounts() string {
+	up, unreachable := 0, 0
+	for _, n := range d.Nodes {
+		switch {
+		case n.State != cfs.StateUp.String():
+		case n.Error != "":
+			unreachable++
+		default:
+			up++
+		}
+	}
+	return fmt.Sprintf("%d of %d up", up, len(d.Nodes)) + also(unreachable, "unreachable")
+}
+
+// deviceCounts summarizes the devices in the same way.
+func (d *statusDoc) deviceCounts() string {
+	silent := map[cfs.NodeID]bool{}
+	for _, n := range d.Nodes {
+		silent[n.ID] = n.Error != ""
+	}
+	up, unreachable, out, removed := 0, 0, 0, 0
+	for _, v := range d.Devices {
+		switch {
+		case v.removed():
+			removed++
+		case v.State == cfs.StateOut.String():
+			out++
+		case v.State != cfs.StateUp.String():
+		case silent[v.Node]:
+			unreachable++
+		default:
+			up++
+		}
+	}
+	return fmt.Sprintf("%d of %d up", up, len(d.Devices)-out-removed) +
+		also(unreachable, "unreachable") + also(out, "out") + also(removed, "removed")
+}
+
+// also returns a further item for a list of counts, or "" if n is zero.
+func also(n int, what string) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", %d %s", n, what)
 }
 
 // line is a job as people follow it.

@@ -31,6 +31,7 @@ type statusDoc struct {
 	Groups       []groupDoc  `json:"groups"`
 	Security     string      `json:"security"`
 	Level        cfs.Level   `json:"feature_level"`
+	Layout       layoutDoc   `json:"layout"`
 }
 
 // spaceDoc has what statfs(2) says, and what stands behind it.
@@ -163,7 +164,7 @@ func newStatusDoc(s *state, servers []inspection, now time.Time) *statusDoc {
 		AnsweredBy: cfs.NodeID(r.NodeId), Term: r.Term, CommitIndex: r.CommitIndex, AppliedIndex: r.AppliedIndex,
 		FirstIndex: r.FirstIndex, MapVersion: s.m.Version, Sessions: r.Sessions,
 		Space:    spaceDoc{Total: statfs.GetTotalBytes(), Free: statfs.GetFreeBytes(), Inodes: statfs.GetInodes()},
-		Security: securityOf(s.m), Level: s.m.Level,
+		Security: securityOf(s.m), Level: s.m.Level, Layout: newLayoutDoc(s),
 		Jobs: []jobDoc{}, Nodes: newNodeDocs(s, servers), Devices: []deviceDoc{}, Groups: []groupDoc{},
 	}
 	d.Space.Used = d.Space.Total - min(d.Space.Free, d.Space.Total)
