@@ -44,6 +44,8 @@ const (
 	VerbUpgradeFinish
 	// VerbRedundancySet sets the minimum redundancy {Text: "auto" or a cfs.Redundancy}; the leader.
 	VerbRedundancySet
+	// VerbReclaimRelease ends the hold on reclaim that a recovery sets; the leader.
+	VerbReclaimRelease
 )
 
 // RecallKind is what a session is to give back, or to tell. The numbers are stable.

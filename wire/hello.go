@@ -52,6 +52,8 @@ type Peer struct {
 	Features  uint64         // bits that both sides have
 	Version   string         // of the peer's build
 	Levels    cfs.LevelRange // feature levels that the peer supports
+	// Recoveries is the cluster's recovery count as a server knew it when the connection was made.
+	Recoveries uint32
 
 	// Of the certificate, or of the process at the other end of a unix socket.
 	Role      cfs.Role
@@ -103,6 +105,7 @@ func helloFromPB(body []byte, own Identity, addr string) (*Peer, error) {
 		Features: m.Features & features, maxInFlight: int(min(m.MaxInFlight, maxPending)),
 		Version: cmp.Or(m.Version, version.Release), Levels: cfs.LevelRange{Min: levelFromPB(m.MinLevel), Max: levelFromPB(m.MaxLevel)},
 	}
+	p.Recoveries = m.Recoveries
 	if p.maxInFlight == 0 {
 		p.maxInFlight = defaultInFlight
 	}

@@ -115,6 +115,8 @@ type ServerConfig struct {
 	// before anything of it but its header is taken in, and its error is the answer. So it is where a peer that
 	// is not to be served any more is refused.
 	Allow func(*Peer, Op) error
+	// Recoveries, if set, returns the recovery count to announce in each hello.
+	Recoveries func() uint32
 }
 
 // Server accepts connections and serves their requests.

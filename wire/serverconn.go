@@ -150,7 +150,11 @@ func (c *serverConn) greeted() error {
 			}
 		}
 	}
-	frame, err := connFrame(OpHello, flagReply, helloToPB(own, c.s.cfg.MaxInFlight))
+	hello := helloToPB(own, c.s.cfg.MaxInFlight)
+	if c.s.cfg.Recoveries != nil {
+		hello.Recoveries = c.s.cfg.Recoveries()
+	}
+	frame, err := connFrame(OpHello, flagReply, hello)
 	if err != nil {
 		return err
 	}

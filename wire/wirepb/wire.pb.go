@@ -35,6 +35,7 @@ type Hello struct {
 	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                               // of the sender's build; empty from release 641886e
 	MinLevel      uint32                 `protobuf:"varint,7,opt,name=min_level,json=minLevel,proto3" json:"min_level,omitempty"`            // feature levels that the sender supports; 0 means 1
 	MaxLevel      uint32                 `protobuf:"varint,8,opt,name=max_level,json=maxLevel,proto3" json:"max_level,omitempty"`
+	Recoveries    uint32                 `protobuf:"varint,9,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // from a server: the cluster's recovery count, as far as it knows
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -121,6 +122,13 @@ func (x *Hello) GetMinLevel() uint32 {
 func (x *Hello) GetMaxLevel() uint32 {
 	if x != nil {
 		return x.MaxLevel
+	}
+	return 0
+}
+
+func (x *Hello) GetRecoveries() uint32 {
+	if x != nil {
+		return x.Recoveries
 	}
 	return 0
 }
@@ -4137,6 +4145,7 @@ type Replica struct {
 	Next          []byte                 `protobuf:"bytes,1,opt,name=next,proto3" json:"next,omitempty"`                             // names it from this start on
 	Had           []byte                 `protobuf:"bytes,2,opt,name=had,proto3" json:"had,omitempty"`                               // names that it may have had before, 16 bytes each
 	LastIndex     uint64                 `protobuf:"varint,3,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"` // of its log
+	Recoveries    uint32                 `protobuf:"varint,4,opt,name=recoveries,proto3" json:"recoveries,omitempty"`                // the recovery count of its state
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4188,6 +4197,13 @@ func (x *Replica) GetHad() []byte {
 func (x *Replica) GetLastIndex() uint64 {
 	if x != nil {
 		return x.LastIndex
+	}
+	return 0
+}
+
+func (x *Replica) GetRecoveries() uint32 {
+	if x != nil {
+		return x.Recoveries
 	}
 	return 0
 }
@@ -5681,7 +5697,8 @@ func (x *CheckReply) GetExamples() []string {
 type Raft struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Messages      [][]byte               `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
-	Addr          string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"` // at which the sender is reached: the receiver may not know it yet
+	Addr          string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"`              // at which the sender is reached: the receiver may not know it yet
+	Recoveries    uint32                 `protobuf:"varint,3,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // the recovery count of the sender's state
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5730,6 +5747,13 @@ func (x *Raft) GetAddr() string {
 	return ""
 }
 
+func (x *Raft) GetRecoveries() uint32 {
+	if x != nil {
+		return x.Recoveries
+	}
+	return 0
+}
+
 // Snapshot is one piece of a state being sent to a voter; pairs of key and
 // value are in the payload, each a 4-byte little-endian length and the bytes.
 type Snapshot struct {
@@ -5738,8 +5762,9 @@ type Snapshot struct {
 	Term          uint64                 `protobuf:"varint,2,opt,name=term,proto3" json:"term,omitempty"`
 	Piece         uint64                 `protobuf:"varint,3,opt,name=piece,proto3" json:"piece,omitempty"`
 	Last          bool                   `protobuf:"varint,4,opt,name=last,proto3" json:"last,omitempty"`
-	Message       []byte                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"` // with last: the raft message that the snapshot belongs to
-	Addr          string                 `protobuf:"bytes,6,opt,name=addr,proto3" json:"addr,omitempty"`       // with last: at which the sender is reached
+	Message       []byte                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`        // with last: the raft message that the snapshot belongs to
+	Addr          string                 `protobuf:"bytes,6,opt,name=addr,proto3" json:"addr,omitempty"`              // with last: at which the sender is reached
+	Recoveries    uint32                 `protobuf:"varint,7,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // the recovery count of the state
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5814,6 +5839,13 @@ func (x *Snapshot) GetAddr() string {
 		return x.Addr
 	}
 	return ""
+}
+
+func (x *Snapshot) GetRecoveries() uint32 {
+	if x != nil {
+		return x.Recoveries
+	}
+	return 0
 }
 
 type ShardKey struct {
@@ -6302,7 +6334,7 @@ var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
-	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\xe7\x01\n" +
+	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\x87\x02\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -6312,7 +6344,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\rmax_in_flight\x18\x05 \x01(\rR\vmaxInFlight\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\tR\aversion\x12\x1b\n" +
 	"\tmin_level\x18\a \x01(\rR\bminLevel\x12\x1b\n" +
-	"\tmax_level\x18\b \x01(\rR\bmaxLevel\"W\n" +
+	"\tmax_level\x18\b \x01(\rR\bmaxLevel\x12\x1e\n" +
+	"\n" +
+	"recoveries\x18\t \x01(\rR\n" +
+	"recoveries\"W\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
@@ -6695,12 +6730,15 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05limit\x18\x01 \x01(\x04R\x05limit\x12\x14\n" +
 	"\x05share\x18\x02 \x01(\x04R\x05share\x12\x12\n" +
 	"\x04full\x18\x03 \x01(\bR\x04full\x12\x10\n" +
-	"\x03low\x18\x04 \x01(\bR\x03low\"N\n" +
+	"\x03low\x18\x04 \x01(\bR\x03low\"n\n" +
 	"\aReplica\x12\x12\n" +
 	"\x04next\x18\x01 \x01(\fR\x04next\x12\x10\n" +
 	"\x03had\x18\x02 \x01(\fR\x03had\x12\x1d\n" +
 	"\n" +
-	"last_index\x18\x03 \x01(\x04R\tlastIndex\"I\n" +
+	"last_index\x18\x03 \x01(\x04R\tlastIndex\x12\x1e\n" +
+	"\n" +
+	"recoveries\x18\x04 \x01(\rR\n" +
+	"recoveries\"I\n" +
 	"\x04Fill\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1d\n" +
@@ -6839,17 +6877,23 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\aextents\x18\x03 \x01(\x04R\aextents\x12\x18\n" +
 	"\astripes\x18\x04 \x01(\x04R\astripes\x12\x16\n" +
 	"\x06faults\x18\x05 \x01(\x04R\x06faults\x12\x1a\n" +
-	"\bexamples\x18\x06 \x03(\tR\bexamples\"6\n" +
+	"\bexamples\x18\x06 \x03(\tR\bexamples\"V\n" +
 	"\x04Raft\x12\x1a\n" +
 	"\bmessages\x18\x01 \x03(\fR\bmessages\x12\x12\n" +
-	"\x04addr\x18\x02 \x01(\tR\x04addr\"\x8c\x01\n" +
+	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1e\n" +
+	"\n" +
+	"recoveries\x18\x03 \x01(\rR\n" +
+	"recoveries\"\xac\x01\n" +
 	"\bSnapshot\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
 	"\x05piece\x18\x03 \x01(\x04R\x05piece\x12\x12\n" +
 	"\x04last\x18\x04 \x01(\bR\x04last\x12\x18\n" +
 	"\amessage\x18\x05 \x01(\fR\amessage\x12\x12\n" +
-	"\x04addr\x18\x06 \x01(\tR\x04addr\"n\n" +
+	"\x04addr\x18\x06 \x01(\tR\x04addr\x12\x1e\n" +
+	"\n" +
+	"recoveries\x18\a \x01(\rR\n" +
+	"recoveries\"n\n" +
 	"\bShardKey\x12%\n" +
 	"\x0estripe_session\x18\x01 \x01(\x04R\rstripeSession\x12%\n" +
 	"\x0estripe_counter\x18\x02 \x01(\x04R\rstripeCounter\x12\x14\n" +
