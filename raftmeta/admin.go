@@ -51,7 +51,7 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 	}
 	c := &adminCall{verb: wire.Verb(m.Verb), id: cfs.DeviceID(m.Device), rate: m.RateBytes, force: m.Force, text: m.Text,
 		node: cfs.NodeID(m.Node), other: cfs.NodeID(m.Other), done: make(chan adminOutcome, 1)}
-	if (c.verb < wire.VerbDeviceRemove || c.verb > wire.VerbJobRate) && !ofMembers(c.verb) && c.verb != wire.VerbUpgradeFinish && c.verb != wire.VerbRedundancySet {
+	if (c.verb < wire.VerbDeviceRemove || c.verb > wire.VerbJobRate) && !ofMembers(c.verb) && c.verb != wire.VerbUpgradeFinish && c.verb != wire.VerbRedundancySet && c.verb != wire.VerbReclaimRelease {
 		return wire.Response{}, cfs.Errorf("admin", cfs.Unsupported, "verb %d is not one of the leader's", m.Verb)
 	}
 	d := n.duties.Load()
@@ -88,6 +88,8 @@ func (c *adminCall) serve(ctx context.Context, d *duties) {
 		text, err = d.finishUpgrade(ctx)
 	case c.verb == wire.VerbRedundancySet:
 		text, err = d.setRedundancy(ctx, c.text)
+	case c.verb == wire.VerbReclaimRelease:
+		text, err = d.releaseReclaim(ctx)
 	default:
 		text, err = c.changeDevice(ctx, d)
 	}

@@ -112,6 +112,9 @@ type Config struct {
 	// Known are servers that were the other voters when this node last heard. A directory that says that it is
 	// the only voter's asks them first whether it is an older copy.
 	Known []string
+	// Recoveries is the highest recovery count that the server has seen. A replica with a lower
+	// count does not start; see Node.NoteRecoveries.
+	Recoveries uint32
 	// Pool carries messages to the other voters. It should carry nothing else: a
 	// heartbeat behind a megabyte of file data is late.
 	Pool    *wire.Pool
@@ -149,8 +152,6 @@ func (c *Config) complete() error {
 		return cfs.Errorf(op, cfs.Usage, "no node id")
 	case c.Dir == "":
 		return cfs.Errorf(op, cfs.Usage, "no directory")
-	case c.Pool == nil && len(c.Seeds) != 1:
-		return cfs.Errorf(op, cfs.Usage, "no connection pool")
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

@@ -34,6 +34,7 @@
 //	members.go   who votes, and changes of that; admin_members.go what an administrator asks of it
 //	level.go     the feature level: checks against it, and raising it
 //	standing.go  whether this replica's directory is trusted
+//	recover.go   recovery from one replica, and the fence against replicas from before it
 //	space.go     a disk that is full or slow
 //	check.go     a replica's tables compared with each other, on request
 //	serve.go     requests from the wire

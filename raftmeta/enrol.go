@@ -126,6 +126,9 @@ func (n *Node) useToken(ctx context.Context, ca *cfs.CA, m *wirepb.Enrol, key st
 		return cfs.Principal{}, unusable
 	}
 	who := cfs.Principal{ClusterID: n.cfg.ClusterID, Role: known.Role}
+	if known.Role != cfs.RoleStorage && m.NodeId != 0 {
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "the token is for role %s, but a server needs role storage", known.Role)
+	}
 	if known.Role == cfs.RoleStorage {
 		if who.Node, err = n.newcomer(m.NodeId); err != nil {
 			return cfs.Principal{}, err

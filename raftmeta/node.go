@@ -29,6 +29,8 @@ type Node struct {
 	standing standing
 	hold     leaderLease
 	disk     disk
+	// recoveries is the recovery count of the state. It is constant while the replica runs.
+	recoveries uint32
 
 	lead    atomic.Pointer[leadership]
 	duties  atomic.Pointer[duties] // while this node leads and has applied all before its term
@@ -124,6 +126,9 @@ func (n *Node) loadMap(r fsm.Reader) error {
 // Leads reports that this node leads the voters, as far as it knows.
 func (n *Node) Leads() bool { return n.lead.Load().mine }
 
+// HasLeader reports whether this node knows a leader.
+func (n *Node) HasLeader() bool { return n.lead.Load().leader != 0 }
+
 // MayFollow reports that the node knows no leader, or that one.
 func (n *Node) MayFollow(id cfs.NodeID) bool {
 	l := n.lead.Load().leader
@@ -141,8 +146,15 @@ func (n *Node) Err() error {
 	return nil
 }
 
-// addrOf is a voter's address, "" for none.
+// addrOf returns the latest known address of a member, or "". After a move it is newer than the
+// address in the state.
 func (n *Node) addrOf(id cfs.NodeID) string {
+	if id == n.cfg.NodeID && n.cfg.Addr != "" {
+		return n.cfg.Addr
+	}
+	if p := n.member(id); p != nil {
+		return p.addr
+	}
 	if r := n.roster.Load(); r != nil {
 		return r.addrs[id]
 	}

@@ -28,6 +28,25 @@ func Open(cfg Config) (*Node, error) {
 	if err := cfg.complete(); err != nil {
 		return nil, err
 	}
+	if cfg.Pool == nil && len(cfg.Seeds) != 1 {
+		return nil, cfs.Errorf("open metadata service", cfs.Usage, "no connection pool")
+	}
+	n, err := loadNode(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if n.recoveries < cfg.Recoveries {
+		if err := n.loop.obsolete(); errors.Is(err, ErrSuperseded) {
+			return nil, errors.Join(err, n.release())
+		}
+		n.loop.do(n.loop.obsolete)
+	}
+	n.start()
+	return n, nil
+}
+
+// loadNode locks and opens a replica's directory without starting the replica.
+func loadNode(cfg Config) (*Node, error) {
 	if err := os.MkdirAll(cfg.Dir, 0o700); err != nil {
 		return nil, cfs.E("open "+cfg.Dir, cfs.KindOf(err), err)
 	}
@@ -44,7 +63,6 @@ func Open(cfg Config) (*Node, error) {
 	if err := n.open(); err != nil {
 		return nil, errors.Join(err, n.release())
 	}
-	n.start()
 	return n, nil
 }
 
@@ -88,6 +106,10 @@ func (n *Node) open() error {
 	}
 	if got := n.Map().ClusterID; got != n.cfg.ClusterID {
 		return cfs.Errorf("open "+n.cfg.Dir, cfs.WrongCluster, "it belongs to cluster %q, this server to %q", got, n.cfg.ClusterID)
+	}
+	n.recoveries = n.Map().Settings.Recoveries
+	if len(n.roster.Load().members) == 0 { // A new learner has no state to take the count from.
+		n.recoveries = n.cfg.Recoveries
 	}
 	return n.loop.restore(rec, applied)
 }

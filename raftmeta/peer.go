@@ -3,6 +3,7 @@ package raftmeta
 import (
 	"errors"
 	"maps"
+	"math"
 	"net"
 	"strconv"
 	"time"
@@ -116,7 +117,7 @@ func (l *loop) flush(p *peer, late bool) {
 	if len(p.frame.Messages) == 0 {
 		return
 	}
-	p.frame.Addr = l.n.ownAddr()
+	p.frame.Addr, p.frame.Recoveries = l.n.ownAddr(), l.n.recoveries
 	if err := l.n.cfg.Pool.Send(p.addr, wire.OpRaft, &p.frame); err != nil {
 		l.lost(p, err)
 	}
@@ -141,12 +142,20 @@ func (l *loop) lost(p *peer, err error) {
 type told struct{ addr, instead string }
 
 // ownAddr is where others reach this node.
-func (n *Node) ownAddr() string {
-	if n.cfg.Addr != "" {
-		return n.cfg.Addr
+func (n *Node) ownAddr() string { return n.addrOf(n.cfg.NodeID) }
+
+// MemberAddrs returns the addresses at which this node tries to reach the other members.
+func (n *Node) MemberAddrs() map[cfs.NodeID]string {
+	addrs := map[cfs.NodeID]string{}
+	for id, p := range n.peersNow() {
+		addrs[id] = p.addr
 	}
-	return n.addrOf(n.cfg.NodeID)
+	return addrs
 }
+
+// SetMemberAddr tells the node where a member was found. The address is used until the member
+// announces another one or the state records a change.
+func (n *Node) SetMemberAddr(id cfs.NodeID, addr string) { n.noteAddr(id, addr, math.MaxUint64) }
 
 // noteAddr has the loop note at what address the sender of a message of a term is reached, where that is news. A
 // note that finds no room is lost: the next message brings it again.
@@ -228,6 +237,9 @@ func (n *Node) Receive(r *wire.Request) error {
 	}
 	var req wirepb.Raft
 	if err := r.Decode(&req); err != nil {
+		return err
+	}
+	if err := n.checkRecoveries("raft message", req.Recoveries); err != nil {
 		return err
 	}
 	for _, b := range req.Messages {

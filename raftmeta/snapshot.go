@@ -62,7 +62,7 @@ func (l *loop) sendSnapshot(p *peer, m *pb.Message) {
 	l.catchingUp[uint64(p.id)] = time.Now()
 	l.n.background.Go(func() {
 		start := time.Now()
-		s := &stream{n: l.n, addr: p.addr, ctx: ctx, head: wirepb.Snapshot{Index: index, Term: term}}
+		s := &stream{n: l.n, addr: p.addr, ctx: ctx, head: wirepb.Snapshot{Index: index, Term: term, Recoveries: l.n.recoveries}}
 		err := errors.Join(s.run(view, m), view.Close())
 		st.mu.RUnlock()
 		outcome, label := raft.SnapshotFinish, "sent"
@@ -211,6 +211,9 @@ func (n *Node) serveSnapshot(ctx context.Context, r *wire.Request) error {
 	}
 	if r.Peer == nil || r.Peer.NodeID == 0 {
 		return cfs.Errorf(op, cfs.BadRequest, "from no server")
+	}
+	if err := n.checkRecoveries(op, req.Recoveries); err != nil {
+		return err
 	}
 	n.inMu.Lock()
 	defer n.inMu.Unlock()

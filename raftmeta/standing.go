@@ -250,7 +250,7 @@ func (n *Node) admit() {
 // where another directory is known.
 func (n *Node) record(ctx context.Context) error {
 	s := &n.standing
-	req := &wirepb.Replica{Next: s.next[:], LastIndex: math.MaxUint64}
+	req := &wirepb.Replica{Next: s.next[:], LastIndex: math.MaxUint64, Recoveries: n.recoveries}
 	if s.acked != (cfs.UUID{}) {
 		req.Had = s.acked[:]
 	}
@@ -289,6 +289,9 @@ func (n *Node) recordReplica(ctx context.Context, id cfs.NodeID, r *wirepb.Repli
 	const op = "replica"
 	if len(r.Next) != len(cfs.UUID{}) || len(r.Had) > maxHad || id == 0 {
 		return cfs.Errorf(op, cfs.BadRequest, "it has no proper name")
+	}
+	if err := n.checkRecoveries(op, r.Recoveries); err != nil {
+		return err
 	}
 	if n.duties.Load() == nil {
 		return n.notLeader(op)

@@ -1,0 +1,202 @@
+package raftmeta
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"path/filepath"
+	"time"
+
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/kv"
+)
+
+// A recovery skips between one and two times this many log indexes and terms. Map versions and
+// inode generations come from the index and lease epochs from the term, and other servers and
+// clients may have seen values from entries that the survivor never received.
+const (
+	skipIndexes = 1 << 38
+	skipTerms   = 1 << 16
+)
+
+// ErrSuperseded is the failure of a voter whose cluster was recovered from another replica. Its
+// directory is left as it is.
+var ErrSuperseded = errors.New("the cluster was recovered from another replica")
+
+// Recovered describes the result of Recover.
+type Recovered struct {
+	Recoveries uint32 // the cluster's recovery count, including this recovery
+	LastIndex  uint64 // the last entry of the survivor's log
+}
+
+// Recover makes the stopped replica in cfg.Dir the only voter. It applies the whole log, including
+// entries that are not known to be committed, and then calls fsm.Recover.
+//
+// The result is built in a copy of the state and takes effect when CURRENT is replaced, so a crash
+// leaves either the old replica or the recovered one. Recover may be repeated.
+//
+// Unless force is set, it returns ErrSuperseded if cfg.Recoveries is above the replica's count.
+func Recover(cfg Config, force bool) (_ *Recovered, err error) {
+	op := "recover " + cfg.Dir
+	if err := cfg.complete(); err != nil {
+		return nil, err
+	}
+	switch found, err := HasState(cfg.Dir); {
+	case err != nil:
+		return nil, err
+	case !found:
+		return nil, cfs.Errorf(op, cfs.NotFound, "there is no replica")
+	}
+	n, err := loadNode(cfg)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		n.loop.endStreams()
+		err = errors.Join(err, n.release())
+	}()
+	if n.recoveries < cfg.Recoveries && !force {
+		return nil, cfs.E(op, cfs.Conflict, ErrSuperseded)
+	}
+	if err := n.switchToCopy(); err != nil {
+		return nil, cfs.E(op, cfs.KindOf(err), err)
+	}
+	done := &Recovered{LastIndex: n.indexes.last}
+	next, err := n.rewrite(done)
+	if err == nil {
+		err = n.state.store.Flush()
+	}
+	if err == nil {
+		err = durable.SyncDir(cfg.Dir)
+	}
+	if err == nil {
+		// The next start truncates the log at this index and removes the old state.
+		err = writeCurrent(cfg.Dir, next)
+	}
+	if err != nil {
+		return nil, cfs.E(op, cfs.KindOf(err), err)
+	}
+	return done, nil
+}
+
+// switchToCopy replaces the open store with a checkpoint of it. CURRENT still names the original.
+func (n *Node) switchToCopy() error {
+	name, err := nextKV(n.cfg.Dir)
+	if err != nil {
+		return err
+	}
+	if err := n.state.store.Checkpoint(filepath.Join(n.cfg.Dir, name)); err != nil {
+		return err
+	}
+	store, err := n.openStore(name)
+	if err != nil {
+		return err
+	}
+	return n.state.replace(store, name)
+}
+
+// rewrite turns the open store into the recovered state and returns its log position.
+func (n *Node) rewrite(done *Recovered) (*current, error) {
+	if err := n.applyWholeLog(); err != nil {
+		return nil, err
+	}
+	if n.Map().Identity == (cfs.UUID{}) {
+		return nil, cfs.Errorf("", cfs.Invalid, "the replica is empty: recover from another server")
+	}
+	survivor := fsm.Member{ID: n.cfg.NodeID, Addr: n.ownAddr()}
+	next := &current{kv: n.state.name, index: n.indexes.last, term: n.loop.hard.GetTerm(),
+		conf: &pb.ConfState{Voters: []uint64{uint64(survivor.ID)}}}
+	// A forced recovery takes several rounds, to pass the counters of those that it overrides.
+	for done.Recoveries <= n.cfg.Recoveries {
+		next.index += skipIndexes + rand.Uint64N(skipIndexes)
+		next.term += skipTerms + rand.Uint64N(skipTerms)
+		err := n.updateState(func(b kv.Batch) error {
+			return fsm.Recover(b, fsm.Recovery{
+				Survivor: survivor, Index: next.index, StampNS: n.cfg.Clock.Now().UnixNano(), Random: rand.Uint64(),
+			})
+		})
+		if err != nil {
+			return nil, err
+		}
+		done.Recoveries = n.Map().Settings.Recoveries
+	}
+	return next, nil
+}
+
+// applyWholeLog applies every entry that the state lacks. The lost voters may have committed an
+// entry without the survivor learning of it.
+func (n *Node) applyWholeLog() error {
+	l := n.loop
+	for l.applied < n.indexes.last {
+		entries, err := l.storage.Entries(l.applied+1, n.indexes.last+1, maxCommittedBytes)
+		if err != nil {
+			return err
+		}
+		err = n.updateState(func(b kv.Batch) error { return l.applyTo(b, entries, time.Now(), &effects{}) })
+		if err != nil {
+			return err
+		}
+		l.applied = entries[len(entries)-1].GetIndex()
+	}
+	return nil
+}
+
+// updateState commits one batch and reloads the map. The loop must not be running.
+func (n *Node) updateState(change func(kv.Batch) error) error {
+	b := n.state.store.NewBatch()
+	err := change(b)
+	if err == nil {
+		err = n.enterLevel(b)
+	}
+	if err == nil {
+		err = b.Commit()
+	}
+	if err = errors.Join(err, b.Close()); err != nil {
+		return err
+	}
+	return n.state.view(func(v kv.View) error { return n.loadMap(v) })
+}
+
+// NoteRecoveries tells the replica the cluster's recovery count. If the replica predates the last
+// recovery, NoteRecoveries stops it and returns Err. That is ErrSuperseded for a voter, and
+// ErrRemoved for a replica that has nothing worth keeping.
+func (n *Node) NoteRecoveries(count uint32) error {
+	if count <= n.recoveries {
+		return nil
+	}
+	n.loop.do(n.loop.obsolete)
+	<-n.done
+	return n.Err()
+}
+
+// obsolete returns the error that stops a replica from before the last recovery.
+func (l *loop) obsolete() error {
+	if l.n.votes() && l.hard.GetTerm() > 0 {
+		return cfs.E("replica in "+l.n.cfg.Dir, cfs.Conflict, ErrSuperseded)
+	}
+	return ErrRemoved
+}
+
+// checkRecoveries denies a request from a replica that has another recovery count. Terms cannot
+// separate such replicas: Raft would pass the higher term on in its reply, and the former voters
+// could then win an election above it.
+func (n *Node) checkRecoveries(op string, count uint32) error {
+	if count != n.recoveries {
+		return cfs.Errorf(op, cfs.Denied, "the sender's recovery count is %d, but node %d's is %d", count, n.cfg.NodeID, n.recoveries)
+	}
+	return nil
+}
+
+// releaseReclaim executes wire.VerbReclaimRelease.
+func (d *duties) releaseReclaim(ctx context.Context) (string, error) {
+	settings := d.n.Map().Settings
+	if !settings.ReclaimHeld {
+		return "reclaim is not held", nil
+	}
+	settings.ReclaimHeld = false
+	return "released the hold on reclaim", d.propose(ctx, cfs.Op{Kind: cfs.OpSetSettings, Settings: settings})
+}
