@@ -119,6 +119,11 @@ func (c *Config) check() error {
 	if err := CheckClusterID(c.ClusterID); err != nil {
 		return err
 	}
+	return c.checkLocal()
+}
+
+// checkLocal checks everything but the cluster ID, which a joining server may not know yet.
+func (c *Config) checkLocal() error {
 	if c.NodeID == 0 {
 		return cfs.Errorf("node id", cfs.Usage, "want a number from 1 to 65535")
 	}

@@ -50,6 +50,8 @@ type state struct {
 	Advertise string                `json:"advertise,omitempty"`
 	// Level is the cluster's feature level. It is absent at cfs.LevelBase.
 	Level cfs.Level `json:"feature_level,omitempty"`
+	// Recoveries is the highest recovery count of the cluster that the node has seen.
+	Recoveries uint32 `json:"recoveries,omitempty"`
 }
 
 // deviceEntry is what was last seen in a slot.

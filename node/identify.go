@@ -6,7 +6,6 @@ import (
 	"crypto/x509"
 	"log/slog"
 	"net"
-	"os"
 	"path/filepath"
 	"slices"
 	"sync"
@@ -15,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/pki"
+	"github.com/claudefs/claudefs/raftmeta"
 )
 
 // How a server comes by its certificate, first and again. One with a token enrols with it. One that has
@@ -64,10 +64,10 @@ func (n *Node) openSecurity(ctx context.Context) error {
 	if n.cfg.Token == "" && id != nil && (id.Who.ClusterID != n.cfg.ClusterID || id.Who.Node != n.cfg.NodeID) {
 		return cfs.Errorf("identity in "+s.store.Dir(), cfs.WrongCluster, "it is of node %d of cluster %q", id.Who.Node, id.Who.ClusterID)
 	}
-	if s.lacks() {
-		if _, err := os.Stat(n.raftDir()); err == nil {
-			return nil
-		}
+	// A replica opens first: it can sign for itself, and no token is spent on one that is refused.
+	if found, err := raftmeta.HasState(n.raftDir()); err != nil || found {
+		s.deferred = found
+		return err
 	}
 	return s.obtain(ctx)
 }
@@ -80,10 +80,10 @@ func (s *security) lacks() bool {
 
 // mend gives a node whose replica is open the certificate that it still lacks.
 func (s *security) mend(ctx context.Context) error {
-	if s.store == nil || !s.lacks() {
+	if !s.deferred {
 		return nil
 	}
-	if raft := s.n.raft.raft.Load(); raft != nil {
+	if raft := s.n.raft.raft.Load(); raft != nil && s.lacks() {
 		ca, err := raft.Authority()
 		if err != nil {
 			return err

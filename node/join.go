@@ -27,17 +27,9 @@ const enrolTimeout = 20 * time.Second
 // start, so that a server that has joined needs no more than its directory. known says
 // that there is something.
 func (c *Config) recall() (known bool, err error) {
-	path := filepath.Join(c.DataDir, stateFile)
-	raw, err := os.ReadFile(path)
-	if errors.Is(err, fs.ErrNotExist) || c.DataDir == "" {
-		return false, nil
-	}
-	if err != nil {
-		return false, cfs.E("data directory "+c.DataDir, cfs.KindOf(err), err)
-	}
-	s, err := parseState(raw)
-	if err != nil {
-		return false, cfs.E(path, cfs.Corrupt, err)
+	s, err := peekState(c.DataDir)
+	if s == nil {
+		return false, err
 	}
 	if c.ClusterID == "" {
 		c.ClusterID = s.ClusterID
@@ -48,7 +40,9 @@ func (c *Config) recall() (known bool, err error) {
 	if c.Listen == "" {
 		c.Listen = s.Listen
 	}
-	if c.Advertise == "" && len(c.Seeds) == 0 {
+	// An advertised address that only repeated the listen address moves with it.
+	moved := func(addr string) bool { return addr == s.Listen && addr != c.Listen }
+	if c.Advertise == "" && len(c.Seeds) == 0 && !moved(s.Advertise) {
 		c.Advertise = s.Advertise
 	}
 	if c.Site == 0 {
@@ -59,13 +53,30 @@ func (c *Config) recall() (known bool, err error) {
 	}
 	if c.joined = s.Joined; c.joined {
 		c.Join = append(slices.Clone(c.Join), s.Servers...)
-		if at := int(c.NodeID) - 1; c.Advertise == "" && len(c.Seeds) == 0 && at < len(s.Seeds) { // it was a founder
-			c.Advertise = s.Seeds[at]
+		if at := int(c.NodeID) - 1; c.Advertise == "" && len(c.Seeds) == 0 && at < len(s.Seeds) && c.checkJoined() != nil {
+			c.Advertise = s.Seeds[at] // A former founder that listens on every address keeps its seed address.
 		}
 	} else if len(c.Seeds) == 0 && len(c.Join) == 0 {
 		c.Seeds = s.Seeds
 	}
 	return true, nil
+}
+
+// peekState reads node.json without locking the data directory. It returns nil if there is none.
+func peekState(dataDir string) (*state, error) {
+	path := filepath.Join(dataDir, stateFile)
+	raw, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) || dataDir == "" {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, cfs.E("data directory "+dataDir, cfs.KindOf(err), err)
+	}
+	s, err := parseState(raw)
+	if err != nil {
+		return nil, cfs.E(path, cfs.Corrupt, err)
+	}
+	return &s, nil
 }
 
 // named are the paths of the devices that the command line named last: what was added since opens by itself. If none of them is
@@ -91,23 +102,22 @@ func (s *state) named() []string {
 // cluster that is joined.
 func (c *Config) prepare(ctx context.Context) error {
 	known, err := c.recall()
-	if err != nil || len(c.Join) == 0 || c.joined {
+	switch {
+	case err != nil || c.joined:
 		return err
-	}
-	if known {
+	case len(c.Join) > 0 && known:
 		return cfs.Errorf("join", cfs.Usage, "%s belongs to node %d, which founded the cluster: start it without joining", c.DataDir, c.NodeID)
+	case len(c.Join) > 0 && len(c.Seeds) > 0:
+		return cfs.Errorf("join", cfs.Usage, "seed nodes found a cluster: a server that joins has none")
+	case len(c.Join) > 0:
+	case !known && c.rejoins(ctx):
+		c.Join = c.otherSeeds()
+	default:
+		return nil
 	}
 	c.joined = true
-	if len(c.Seeds) > 0 {
-		return cfs.Errorf("join", cfs.Usage, "seed nodes found a cluster: a server that joins has none")
-	}
-	for _, a := range c.Join {
-		if err := CheckAddr("seed", a); err != nil {
-			return err
-		}
-	}
-	if c.NodeID == 0 {
-		return cfs.Errorf("node id", cfs.Usage, "want a number from 1 to 65535")
+	if err := c.preflight(ctx); err != nil {
+		return err
 	}
 	security, enrolled, err := c.identify(ctx)
 	if err != nil {

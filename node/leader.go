@@ -22,6 +22,8 @@ const attemptTimeout = time.Second
 type leader struct {
 	pool *wire.Pool
 	self string // this node's own address
+	// check, if set, must accept a connection before a request is sent on it.
+	check func(*wire.Conn) error
 
 	mu    sync.Mutex
 	seeds []string // never empty
@@ -75,6 +77,15 @@ func (l *leader) moveOn(from, hint string) {
 	}
 }
 
+// connect returns a checked connection to addr.
+func (l *leader) connect(ctx context.Context, addr string) (*wire.Conn, error) {
+	conn, err := l.pool.Conn(ctx, addr)
+	if err == nil && l.check != nil {
+		err = l.check(conn)
+	}
+	return conn, err
+}
+
 // call asks the leader, each voter tried once and one hint followed at most. An
 // answer that another voter would give too is returned as it is. The error is Denied only if
 // every other voter that was asked refuses this node.
@@ -84,7 +95,10 @@ func (l *leader) call(ctx context.Context, op wire.Op, req, resp proto.Message) 
 	for range len(l.servers()) + 1 {
 		addr := l.believed()
 		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
-		_, err = l.pool.Call(attempt, addr, op, req, nil, resp, nil)
+		var conn *wire.Conn
+		if conn, err = l.connect(attempt, addr); err == nil {
+			_, err = conn.Call(attempt, op, req, nil, resp, nil)
+		}
 		cancel()
 		if err == nil || ctx.Err() != nil {
 			return err
@@ -121,7 +135,7 @@ func (l *leader) callOnce(ctx context.Context, op wire.Op, req, resp proto.Messa
 	var err error
 	for range len(l.servers()) + 1 {
 		addr := l.believed()
-		conn, dialErr := l.pool.Conn(ctx, addr)
+		conn, dialErr := l.connect(ctx, addr)
 		if err = dialErr; err == nil {
 			_, err = conn.Call(ctx, op, req, nil, resp, nil)
 		}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -52,7 +51,8 @@ type Node struct {
 	trust       *security
 	feed        *feed
 	stripes     *restriper
-	heardNS     atomic.Int64 // when the leader last took a heartbeat
+	heardNS     atomic.Int64  // when the leader last took a heartbeat
+	recoveries  atomic.Uint32 // the cluster's recovery count, as announced in hellos
 
 	tcp, unix, metricsLn net.Listener
 
@@ -114,6 +114,9 @@ func (n *Node) start(ctx context.Context) (err error) {
 	if err = n.openSecurity(ctx); err != nil {
 		return err
 	}
+	if err = n.probeAtStart(ctx); err != nil {
+		return err
+	}
 	if n.devices, err = openDevices(&n.cfg, n.dir); err != nil {
 		return err
 	}
@@ -170,11 +173,12 @@ func (n *Node) startServices() (err error) {
 		n.pools[i] = wire.NewPool(wire.DialConfig{Hello: hello, DialTimeout: dialTimeout, Metrics: wireMetrics, TLS: n.trust.tls()}, connsPerPeer)
 	}
 	n.raftMetrics = raftmeta.NewMetrics(n.registry)
-	known := slices.Concat(n.cfg.Seeds, n.cfg.Join, n.dir.servers())
-	if len(known) == 0 { // it joined, and is the only voter now
-		known = []string{n.addr}
+	known := n.configuredServers()
+	if n.dir.state.Replica || len(known) == 0 { // It may be the only voter.
+		known = askedFor(known, n.addr, true)
 	}
 	n.leader = newLeader(n.pools[1], known, n.addr)
+	n.leader.check = n.checkServer
 	n.raft = &replica{n: n, changed: make(chan struct{})}
 	if err := n.startPart(); err != nil {
 		return err
@@ -195,6 +199,7 @@ func (n *Node) startServices() (err error) {
 	sc := wire.ServerConfig{
 		Hello: hello, Handler: d, Alloc: d.alloc, MaxInFlight: maxInFlight,
 		Logger: n.log.With("part", "wire"), Metrics: wireMetrics, Trace: n.traces, TLS: n.trust.tls(),
+		Recoveries: n.recoveries.Load,
 	}
 	if n.cfg.TLS {
 		sc.Allow = n.trust.allow
@@ -221,7 +226,7 @@ func (n *Node) serve() {
 		n.stopMetrics = scrape.Server{Registry: n.registry, Healthy: n.healthy, TLS: n.trust.tls(), Logger: n.log.With("part", "metrics")}.Serve(n.metricsLn)
 	}
 	for _, f := range []func(context.Context){n.heartbeats, n.keepPart, n.followFeed, n.store.Scrub, n.store.Mend, n.bindDevices, n.retireDevices, n.stripes.run,
-		n.trust.guard, n.trust.record, n.trust.renew, n.trust.keepMode} {
+		n.probeMissing, n.trust.guard, n.trust.record, n.trust.renew, n.trust.keepMode} {
 		n.group.Add(1)
 		go func() {
 			defer n.group.Done()

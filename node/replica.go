@@ -156,12 +156,13 @@ func (r *replica) open(seeds []string, peers map[cfs.NodeID]string) error {
 		Seeds: seeds, Peers: peers, Addr: n.addr, Known: n.dir.servers(), Pool: n.pools[0], Clock: offsetClock{n.cfg.ClockOffset, n.cfg.ClockJump},
 		SegmentBytes: n.cfg.RaftSegmentBytes, SyncDelay: n.cfg.SyncDelay,
 		OutAfter: n.cfg.OutAfter, CertLifetime: n.cfg.CertLifetime, OnLevel: n.dir.enterLevel,
-		Logger: n.log.With("part", "raft"), Metrics: n.raftMetrics,
+		Logger: n.log.With("part", "raft"), Metrics: n.raftMetrics, Recoveries: n.dir.recoveries(),
 	})
-	if err == nil {
-		r.take(raft)
+	if err != nil {
+		return n.explainSuperseded(err)
 	}
-	return err
+	r.take(raft)
+	return n.noteRecoveries(raft.Map().Settings.Recoveries)
 }
 
 // close ends the replica.
@@ -212,6 +213,8 @@ func (n *Node) lostPart() error {
 				return err
 			}
 			return n.remember(votersOf(a.Map), true)
+		case n.cfg.TLS && errors.Is(err, cfs.Denied):
+			return cfs.Errorf("start", cfs.Denied, `%w: start with --token, which "cfs admin token create --role storage" prints`, err)
 		case ctx.Err() != nil || len(n.leader.servers()) == 1 && n.leader.servers()[0] == n.addr:
 			why = "no leader says that it is a member no more"
 		default:
@@ -241,6 +244,8 @@ func (n *Node) keepPart(ctx context.Context) {
 		if raft != nil {
 			ended = raft.Done()
 			n.notePart(raft)
+			// The count may have risen while the replica was opening. If so, it ends here.
+			_ = raft.NoteRecoveries(n.recoveries.Load())
 		}
 		select {
 		case <-ctx.Done():
@@ -298,7 +303,7 @@ func (n *Node) takePart() error {
 func (n *Node) endPart(raft *raftmeta.Node) error {
 	why := raft.Err()
 	if !errors.Is(why, raftmeta.ErrRemoved) {
-		return why
+		return n.explainSuperseded(why)
 	}
 	n.log.Info("this node is no voter any more: it keeps its devices, and asks the leader for the map")
 	voters := raft.Voters()
@@ -366,8 +371,12 @@ func (n *Node) followMap(ctx context.Context, version uint64) error {
 	return n.followVoters()
 }
 
-// followLeaderMap records the feature level of a map from the leader, then publishes the map.
+// followLeaderMap records the recovery count and feature level of a map from the leader, then
+// publishes the map.
 func (n *Node) followLeaderMap(m *cfs.Map) error {
+	if err := n.noteRecoveries(m.Settings.Recoveries); err != nil {
+		return err
+	}
 	if err := n.dir.enterLevel(m.Level); err != nil {
 		return err
 	}

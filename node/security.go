@@ -51,6 +51,8 @@ const (
 type security struct {
 	n     *Node
 	store *pki.Store // nil without certificates
+	// deferred is set if the certificate is checked only after the replica has opened.
+	deferred bool
 
 	revoked atomic.Pointer[map[string]bool] // ids of keys
 	refused refusals                        // of guard, and before it of the start

@@ -69,7 +69,7 @@ where that has been used before.`,
 	fl.StringVar(&f.cfg.BootstrapToken, "bootstrap-token", "", "a long random secret that the seed nodes of a new cluster share, so that node 1 signs certificates for them alone, and they trust no other; @FILE: what is in a file, which a process list does not show (default: it signs one for each seed node, whoever comes first)")
 	// It fails only for a name that is not a flag.
 	_ = cmd.MarkFlagRequired("data-dir")
-	cmd.AddCommand(newJoin(use))
+	cmd.AddCommand(newJoin(use), newRecover(use))
 	return cmd
 }
 

@@ -1,0 +1,145 @@
+package node
+
+import (
+	"context"
+	"crypto/x509"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/pki"
+	"github.com/claudefs/claudefs/raftmeta"
+	"github.com/claudefs/claudefs/wire"
+)
+
+// A probe connects to an address, reads the server's hello and disconnects. The hello names the
+// node and its recovery count, so a server with a replica uses probes to find members that have
+// moved and to detect a recovery. A probe verifies the peer's certificate but shows none, because
+// a recovery revokes the keys of the former voters.
+
+const (
+	// probeInterval is the pause between rounds of probes while a server is missing.
+	probeInterval = 500 * time.Millisecond
+	// maxServerProbes bounds the probes in flight.
+	maxServerProbes = 16
+)
+
+// certJudge verifies the certificates of a server.
+type certJudge func([]*x509.Certificate) (cfs.Principal, error)
+
+// probe returns the hello of the server at addr. judge is nil if TLS is off.
+func (c *Config) probe(ctx context.Context, addr string, judge certJudge) (*wire.Peer, error) {
+	hello := wire.Identity{ClusterID: c.ClusterID, Name: "probe"}
+	dial := wire.DialConfig{Hello: hello, DialTimeout: dialTimeout}
+	if judge != nil {
+		dial.TLS = &wire.TLS{Config: pki.Anonymous, Judge: judge}
+	}
+	conn, err := wire.Dial(ctx, addr, dial)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	return conn.Peer(), nil
+}
+
+// probeAll returns the hellos of the servers that answer, by address.
+func (c *Config) probeAll(ctx context.Context, addrs []string, judge certJudge) map[string]*wire.Peer {
+	var mu sync.Mutex
+	peers := map[string]*wire.Peer{}
+	var group errgroup.Group
+	group.SetLimit(maxServerProbes)
+	for _, addr := range slices.Compact(slices.Sorted(slices.Values(addrs))) {
+		group.Go(func() error {
+			if peer, err := c.probe(ctx, addr, judge); err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				peers[addr] = peer
+			}
+			return nil
+		})
+	}
+	_ = group.Wait() // A server that does not answer is not an error.
+	return peers
+}
+
+// probeOthers probes addrs and takes note of the recovery counts in the answers.
+func (n *Node) probeOthers(ctx context.Context, addrs []string) (map[string]*wire.Peer, error) {
+	var judge certJudge
+	if store := n.trust.store; store != nil {
+		judge = func(certs []*x509.Certificate) (cfs.Principal, error) { return store.Judge(certs, n.cfg.now()) }
+	}
+	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a string) bool { return a == "" || a == n.addr })
+	peers := n.cfg.probeAll(ctx, addrs, judge)
+	for _, peer := range peers {
+		if err := n.noteRecoveries(peer.Recoveries); err != nil {
+			return nil, err
+		}
+	}
+	return peers, nil
+}
+
+// configuredServers returns the addresses from the command line and the data directory.
+func (n *Node) configuredServers() []string {
+	return slices.Concat(n.cfg.Seeds, n.cfg.Join, n.dir.servers())
+}
+
+// probeAtStart learns of a recovery before the replica opens, so that former voters that start
+// together cannot elect a leader.
+func (n *Node) probeAtStart(ctx context.Context) error {
+	n.recoveries.Store(n.dir.state.Recoveries)
+	found, err := raftmeta.HasState(n.raftDir())
+	if err != nil || !found {
+		return err
+	}
+	defer n.turnAway()() // Servers that start together must not wait for each other.
+	_, err = n.probeOthers(ctx, n.configuredServers())
+	return err
+}
+
+// probeMissing probes for servers that the replica has lost contact with, until ctx ends.
+func (n *Node) probeMissing(ctx context.Context) {
+	for {
+		if raft := n.raft.raft.Load(); raft != nil {
+			if err := n.probeFor(ctx, raft); err != nil {
+				n.fail(err)
+				return
+			}
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(probeInterval):
+		}
+	}
+}
+
+// probeFor runs one round of probes. It gives the replica the new address of each member that no
+// longer answers at the old one.
+func (n *Node) probeFor(ctx context.Context, raft *raftmeta.Node) error {
+	members := raft.MemberAddrs()
+	addrs := slices.AppendSeq(n.configuredServers(), maps.Values(members))
+	up, nodes := map[string]bool{}, raft.Map().Nodes
+	for _, node := range nodes {
+		addrs = append(addrs, node.Addr)
+		if node.State == cfs.StateUp && raft.HasLeader() {
+			up[node.Addr] = true
+		}
+	}
+	if len(up) == len(nodes) && raft.HasLeader() {
+		return nil
+	}
+	peers, err := n.probeOthers(ctx, slices.DeleteFunc(addrs, func(a string) bool { return up[a] }))
+	for addr, peer := range peers {
+		old, isMember := members[peer.NodeID]
+		stayed := up[old] || peers[old] != nil && peers[old].NodeID == peer.NodeID
+		if isMember && !stayed && peer.Recoveries == n.recoveries.Load() {
+			n.log.Info("found a member at a new address", "member", peer.NodeID, "addr", addr, "old", old)
+			raft.SetMemberAddr(peer.NodeID, addr)
+		}
+	}
+	return err
+}

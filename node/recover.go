@@ -1,0 +1,136 @@
+package node
+
+import (
+	"errors"
+	"log/slog"
+	"path/filepath"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/pki"
+	"github.com/claudefs/claudefs/raftmeta"
+	"github.com/claudefs/claudefs/wire"
+)
+
+// Survivor is the locked data directory of a stopped server that has a replica.
+type Survivor struct {
+	ClusterID string
+	NodeID    cfs.NodeID
+	TLS       bool
+	Level     cfs.Level // the feature level before the recovery
+
+	dir *dataDir
+}
+
+// OpenSurvivor locks a data directory for Survivor.Recover and changes nothing in it. The error is
+// of kind Busy if a server is running there, and NotFound if there is no replica.
+func OpenSurvivor(dataDir string) (*Survivor, error) {
+	op := "recover " + dataDir
+	s, err := peekState(dataDir)
+	if err != nil {
+		return nil, err
+	}
+	if s == nil {
+		return nil, cfs.Errorf(op, cfs.NotFound, "not a server's data directory: %s is missing", stateFile)
+	}
+	cfg := Config{
+		DataDir: dataDir, ClusterID: s.ClusterID, NodeID: s.NodeID, Site: s.Site, Listen: s.Listen, Advertise: s.Advertise,
+		TLS: s.TLS == tlsOn || pki.Exists(filepath.Join(dataDir, IdentityDir)),
+	}
+	dir, err := openDataDir(&cfg)
+	if cfs.KindOf(err) == cfs.Busy {
+		return nil, cfs.Errorf(op, cfs.Busy, "the server is running: stop it first")
+	}
+	if err != nil {
+		return nil, err
+	}
+	found, err := raftmeta.HasState(dir.file(raftDir))
+	if err == nil && !found {
+		err = cfs.Errorf(op, cfs.NotFound, "node %d has no metadata replica: recover from a voter", cfg.NodeID)
+	}
+	if err != nil {
+		return nil, errors.Join(err, dir.close())
+	}
+	return &Survivor{ClusterID: cfg.ClusterID, NodeID: cfg.NodeID, TLS: cfg.TLS, Level: dir.state.level(), dir: dir}, nil
+}
+
+// Recover makes the replica the cluster's only voter; see raftmeta.Recover.
+func (s *Survivor) Recover(force bool, log *slog.Logger) (*raftmeta.Recovered, error) {
+	done, err := raftmeta.Recover(raftmeta.Config{
+		ClusterID: s.ClusterID, NodeID: s.NodeID, Dir: filepath.Join(s.dir.path, raftDir),
+		Seeds: s.dir.state.Seeds, Recoveries: s.dir.state.Recoveries, OnLevel: s.dir.enterLevel, Logger: log,
+	}, force)
+	if err != nil {
+		return nil, err
+	}
+	// If a crash comes first, the next start takes the count from the replica. It then waits a few
+	// seconds for the former voters.
+	return done, s.dir.change(func(st *state) bool {
+		st.Recoveries, st.Replica, st.Servers = done.Recoveries, true, nil
+		return true
+	})
+}
+
+// Close unlocks the directory.
+func (s *Survivor) Close() error { return s.dir.close() }
+
+// noteRecoveries records the cluster's recovery count, and stops a replica from before the last
+// recovery. It fails if that replica is a voter's: such a server must not serve any longer. The
+// count is durable, so a later start is refused even if no recovered server can be reached.
+func (n *Node) noteRecoveries(count uint32) error {
+	if count <= n.recoveries.Load() {
+		return nil
+	}
+	err := n.dir.change(func(s *state) bool {
+		if count <= s.Recoveries {
+			return false
+		}
+		s.Recoveries = count
+		return true
+	})
+	if err != nil {
+		return err
+	}
+	if n.raft != nil {
+		if raft := n.raft.raft.Load(); raft != nil {
+			if err := raft.NoteRecoveries(count); errors.Is(err, raftmeta.ErrSuperseded) {
+				return n.explainSuperseded(err)
+			}
+		}
+	}
+	// The server announces the count only now, when no older replica can answer in its name.
+	n.recoveries.Store(n.dir.recoveries())
+	return nil
+}
+
+// recoveries returns the highest recovery count that the server has seen.
+func (d *dataDir) recoveries() uint32 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.state.Recoveries
+}
+
+// checkServer decides whether this server may take answers from the peer of conn. A former voter
+// that still leads its old majority would otherwise have live shards deleted.
+func (n *Node) checkServer(conn *wire.Conn) error {
+	peer := conn.Peer()
+	if peer.Recoveries < n.recoveries.Load() {
+		conn.Close() // The peer may have caught up since its hello.
+		return cfs.Errorf("server "+peer.Addr, cfs.Unavailable, "it has missed the cluster's last recovery")
+	}
+	return n.noteRecoveries(peer.Recoveries)
+}
+
+// explainSuperseded adds the steps for rejoining to raftmeta.ErrSuperseded. It returns any other
+// error unchanged.
+func (n *Node) explainSuperseded(err error) error {
+	if !errors.Is(err, raftmeta.ErrSuperseded) {
+		return err
+	}
+	token := ""
+	if n.cfg.TLS {
+		token = ` and --token (from "cfs admin token create --role storage")`
+	}
+	return cfs.Errorf("", cfs.Conflict, `node %d is no longer a voter: %w. To rejoin, empty %s, `+
+		`start the server with the same flags and devices%s, then run "cfs admin voter add %d"`,
+		n.cfg.NodeID, raftmeta.ErrSuperseded, n.cfg.DataDir, token, n.cfg.NodeID)
+}
