@@ -16,12 +16,13 @@ import (
 // fsckCommand is `cfs admin fsck`.
 func (f *adminFlags) fsckCommand() *cobra.Command {
 	var wait time.Duration
-	cmd := f.command("fsck", "compare files, stripes and shards with each other; nothing is changed", cobra.NoArgs,
+	var release bool
+	cmd := f.command("fsck", "compare files, stripes and shards with each other", cobra.NoArgs,
 		func(c *cobra.Command, cc *conn, _ []string) error {
 			if wait < 0 {
 				return cli.Usage("--wait", "want no negative duration")
 			}
-			doc, err := f.fsck(c, cc, wait)
+			doc, err := f.fsck(c, cc, wait, release)
 			if err != nil {
 				return err
 			}
@@ -38,22 +39,27 @@ cluster may be in use: what looks wrong is looked at several times before it cou
 Stripes that lack shards because a device is down, out or being filled have reduced
 redundancy, and are no fault while they can be read. Nor is a server that does not
 answer, if it has no vote and its devices are out. Shards are not read: that is what
-scrub does. Exit status: 0 clean, 1 faults or a failure, 2 a wrong command line.`
+scrub does. Exit status: 0 clean, 1 faults or a failure, 2 a wrong command line.
+
+After "cfs server recover", no space is reclaimed until fsck has checked everything and
+found all data readable. That release is the only change that it makes without --wait.`
+	cmd.Flags().BoolVar(&release, "release-reclaim", false, "after a recovery, resume reclaim even if data is unreadable or was not checked")
 	cmd.Flags().DurationVar(&wait, "wait", 0, "have the servers remove what nothing can name any more, and repeat until clean or for so long")
 	return cmd
 }
 
 // fsck checks until the cluster is clean or the time is up.
-func (f *adminFlags) fsck(c *cobra.Command, cc *conn, wait time.Duration) (*fsckDoc, error) {
+func (f *adminFlags) fsck(c *cobra.Command, cc *conn, wait time.Duration, release bool) (*fsckDoc, error) {
 	ctx, progress := c.Context(), cli.NewProgress(c.ErrOrStderr())
 	defer progress.Clear()
 	deadline := time.Now().Add(wait)
+	var hold holdState
 	for pass := 1; ; pass++ {
 		s, err := cc.status(ctx)
 		if err != nil {
 			return nil, err
 		}
-		if wait > 0 {
+		if wait > 0 && !s.m.Settings.ReclaimHeld {
 			progress.Show("the servers compare their shards with the stripe table")
 			reconcile(ctx, cc, s, max(time.Until(deadline), f.timeout))
 		}
@@ -61,7 +67,12 @@ func (f *adminFlags) fsck(c *cobra.Command, cc *conn, wait time.Duration) (*fsck
 		if err != nil {
 			return nil, err
 		}
-		if doc.Passes = pass; doc.Clean || !time.Now().Before(deadline) {
+		if s.m.Settings.ReclaimHeld {
+			if hold, err = cc.releaseHold(ctx, doc, release); err != nil {
+				return nil, err
+			}
+		}
+		if doc.Passes, doc.Reclaim = pass, hold; doc.Clean || !time.Now().Before(deadline) {
 			return doc, nil
 		}
 		if err := sleep(ctx, f.pace.poll); err != nil {
@@ -92,6 +103,9 @@ func printFsck(w io.Writer, d *fsckDoc) error {
 	t.Row("shards", fmt.Sprintf("%d on %s, %d of stripes that are being written", d.Shards, count(d.Devices, "device"), d.Pending))
 	if r := d.Reduced; r.Stripes > 0 {
 		t.Row("reduced redundancy", fmt.Sprintf("%s, %s of data, up to %s gone", count(r.Stripes, "stripe"), cli.Size(r.DataBytes), count(r.MostGone, "shard")))
+	}
+	if d.Reclaim != "" {
+		t.Row("reclaim", d.Reclaim.text())
 	}
 	for _, n := range d.Notes {
 		t.Row("not asked for", n)

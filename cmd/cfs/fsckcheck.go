@@ -54,6 +54,7 @@ type fsckDoc struct {
 	Devices   int        `json:"devices"`        // whose shards were listed
 	Replicas  int        `json:"replicas"`       // whose tables were compared
 	Reduced   reducedDoc `json:"reduced"`
+	Reclaim   holdState  `json:"reclaim,omitempty"`
 	Faults    []faultDoc `json:"faults"`
 	Notes     []string   `json:"notes"` // what was not looked at, and need not be
 }
@@ -94,6 +95,7 @@ type checker struct {
 	now    *layout // the newest map; listed are the devices whose lists are merged
 	ask    evidence
 	settle time.Duration // the pause between looks
+	held   bool          // reclaim is held, so any number of surplus shards is expected
 
 	suspects []*sighting
 
@@ -113,7 +115,9 @@ func (c *checker) add(kind faultKind, n uint64, examples ...string) {
 	}
 	f := &c.doc.Faults[i]
 	f.Count += n
-	c.found += n
+	if !c.held || !kind.surplus() {
+		c.found += n
+	}
 	f.Examples = append(f.Examples, examples[:min(len(examples), maxExamples-len(f.Examples))]...)
 }
 

@@ -45,7 +45,7 @@ type fsckPass struct {
 // newFsckPass prepares a pass over the cluster s: who answers, and what to list.
 func newFsckPass(ctx context.Context, cc *conn, s *state, settle time.Duration) *fsckPass {
 	p := &fsckPass{cc: cc, slots: make(chan struct{}, maxAsks), silent: map[cfs.NodeID]bool{}, failed: map[cfs.DeviceID]bool{}}
-	p.c = &checker{ask: p, settle: settle, doc: fsckDoc{Complete: true, Notes: []string{}}}
+	p.c = &checker{ask: p, settle: settle, held: s.m.Settings.ReclaimHeld, doc: fsckDoc{Complete: true, Notes: []string{}}}
 	for _, v := range cc.inspect(ctx, s) {
 		if v.err != nil {
 			p.silent[v.node.ID] = true

@@ -1,0 +1,55 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+func TestFsckReleasesHeldReclaim(t *testing.T) {
+	unreadable := func(f *fake, _ cfs.StripeID) { f.shards = f.shards[3:] }
+	for _, c := range []struct {
+		name   string
+		change func(*fake, cfs.StripeID)
+		flags  []string
+		want   holdState
+	}{
+		{"clean", func(*fake, cfs.StripeID) {}, nil, holdReleased},
+		{"not held", func(f *fake, _ cfs.StripeID) { f.m.Settings.ReclaimHeld = false }, nil, ""},
+		{"unreferenced shard", func(f *fake, _ cfs.StripeID) {
+			f.put(dev("1/1"), cfs.StripeID{Session: 9, Counter: 3}, 1, 1, 3, 4096)
+		}, nil, holdReleased},
+		{"silent server", func(f *fake, _ cfs.StripeID) { f.srvs[3].Close() }, nil, holdKept},
+		{"unreadable", unreadable, nil, holdKept},
+		{"unreadable and forced", unreadable, []string{"--release-reclaim"}, holdReleased},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			f, stripe := fsckFake(t)
+			f.m.Settings.ReclaimHeld = true
+			released := false
+			f.onAdmin = func(_ cfs.NodeID, r *wirepb.Admin) (*wirepb.AdminReply, error) {
+				released = released || wire.Verb(r.Verb) == wire.VerbReclaimRelease
+				return &wirepb.AdminReply{}, nil
+			}
+			c.change(f, stripe)
+			_, doc := f.fsck(c.flags...)
+			f.mu.Lock()
+			defer f.mu.Unlock()
+			if doc.Reclaim != c.want || released != (c.want == holdReleased) {
+				t.Errorf("reclaim is %q (release requested: %v), want %q; faults: %+v", doc.Reclaim, released, c.want, doc.Faults)
+			}
+		})
+	}
+}
+
+func TestFsckDoesNotEndEarlyForSurplusWhileHeld(t *testing.T) {
+	c := &checker{held: true}
+	if c.add(faultDebris, maxFaults); c.full() {
+		t.Error("unreferenced shards ended the check")
+	}
+	if c.add(faultUnreadable, maxFaults); !c.full() {
+		t.Error("unreadable stripes did not end the check")
+	}
+}
