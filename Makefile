@@ -30,7 +30,8 @@ WHOLE      := ./cluster ./cluster/% ./test ./test/%
 # Tests that `make test` skips and `make acceptance` runs, in the packages test, test/linear and fuse.
 LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FilesSurviveEveryDeath FioVerify FSX \
   LeaderKilledUnderWrites LikeALocalDisk Linearizable LocksAcrossMounts LostWritesAreTold NoSpace OverDev \
-  PlantedFaultsAreSeen RaceDetector RealPrograms Restriping RollingUpgrade ServersJoinAndLeave SleepingMount \
+  PlantedFaultsAreSeen RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryLost.* \
+  RecoveryDataDirectoryNotMounted Restriping RollingUpgrade ServersJoinAndLeave SleepingMount \
   Transport TwoDevicesLost TwoMountsInOnePlace VoterElectsWhoJoinedMeanwhile WritePassthrough
 LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(LONG_NAMES)'))$$
 # Packages that are tested at once. This is more than two cores' worth because many tests wait on timers.

@@ -19,6 +19,7 @@
 //	sleeper_test.go   a mount that sleeps longer than its session lives
 //	silence_test.go   all servers stand still: operations wait, or end by --timeout
 //	upgrade_test.go   a rolling upgrade from the first release, and a rollback
+//	recovery_test.go  the procedures of docs/recovery.md; site_test.go runs their command lines
 //	race_test.go      servers and mounts under the race detector
 //	launcher_test.go  namespaces, proxies, clocks; demo up and down
 package test
