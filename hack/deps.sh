@@ -12,6 +12,7 @@ needs=(
   fusermount3:fuse3                # mounting
   nft:nftables                     # cutting the network in whole-cluster tests
   ip:iproute2                      # network namespaces for nodes
+  mkfs.ext4:e2fsprogs              # a mounted device, which format must refuse
   git:git                          # programs that tests let work in a mount
   sqlite3:sqlite3
   rsync:rsync
