@@ -48,8 +48,9 @@ func New(use string) *cobra.Command {
 		Short: "run one server: its devices' shards, a replica of the namespace, metrics",
 		Long: `Runs one server until SIGINT or SIGTERM.
 
-Node N of a cluster is the N-th of --seed-nodes. Blank devices are formatted;
-devices and a data directory that belong to another cluster or node are refused.
+Node N of a cluster is the N-th of --seed-nodes. Blank devices are formatted; erase any other
+with "cfs-storaged format" first. Devices and a data directory that belong to another
+cluster or node are refused.
 
 A device that was added while the server ran is served after the next start too. One that
 was removed is closed when nothing needs it any more; then it can be left out of --device.
@@ -86,7 +87,7 @@ func (f *flags) common(cmd *cobra.Command) {
 	fl.StringSliceVar(&f.cfg.Devices, "device", nil, "device files or block devices, comma separated; may be repeated")
 	fl.Uint8Var(&f.cfg.Site, "site-id", 0, "the site's number")
 	fl.StringVar(&f.cfg.Metrics, "metrics", "", "HOST:PORT to serve /metrics and /healthz on (default: nowhere)")
-	fl.BoolVar(&f.cfg.Force, "force", false, "format devices of another cluster, with other data or with a damaged superblock: what they hold is lost")
+	fl.BoolVar(&f.cfg.Force, "force", false, "at every start, erase devices that hold other data, another cluster's data or a damaged superblock; prefer the one-time \"cfs-storaged format DEVICE\"")
 	fl.Var(&f.scrub, "scrub-rate", "bytes per second of each device that are read to compare all shards with their checksums, once a day; 0 turns it off")
 	fl.Var(&f.restripe, "restripe-rate", "bytes per second that are read and written, by the node that leads, to write files anew whose stripes could lie better; 0 turns it off")
 	fl.DurationVar(&f.cfg.ReclaimInterval, "reclaim-interval", store.DefaultReclaimInterval, "least time between two comparisons of a device's shards with the stripe table, which delete what nothing names; no device spends more than 2 % of its time on them")
