@@ -41,6 +41,7 @@ func (f *adminFlags) deviceCommand() *cobra.Command {
 		func(c *cobra.Command, cc *conn, args []string) error {
 			return f.deviceReplace(c, cc, args[0], args[1], force, wait)
 		}), forceAdd, "follow the job until it is done")
+	cmd.AddCommand(f.deviceReclaimCommand())
 	return cmd
 }
 

@@ -55,6 +55,7 @@ func TestGolden(t *testing.T) {
 			"admin upgrade status":    upgradeDoc{},
 			"version":                 cli.VersionDoc{},
 
+			"admin device reclaim": changeDoc{},
 			"admin device add, admin device remove, admin device replace":         changeDoc{},
 			"admin job cancel, admin job pause, admin job rate, admin job resume": changeDoc{},
 			"admin node drain, admin node remove":                                 memberDoc{},

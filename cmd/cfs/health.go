@@ -65,11 +65,9 @@ func assess(s *state, servers []inspection) healthDoc {
 	}
 	h.devices(s)
 	for _, v := range servers {
+		h.deviceAlarms(s, v)
 		for _, d := range v.reply.GetDevices() {
 			id := cfs.DeviceID(d.Id)
-			if known := s.find(id); d.Failed && known != nil && known.State != cfs.StateOut {
-				h.add(degraded, "device %v has failed", id)
-			}
 			switch {
 			case d.Unrepaired > 0 && s.holdsOnlyCopy(id):
 				h.add(critical, "device %v has %s without redundancy: that data is unreadable", id, count(d.Unrepaired, "damaged shard"))

@@ -93,6 +93,7 @@ type ownDoc struct {
 	Unrepaired      uint64 `json:"unrepaired"`
 	Reclaimed       uint64 `json:"reclaimed"`
 	LastReconcileNS int64  `json:"last_reconcile_ns"`
+	ReclaimStopped  uint64 `json:"reclaim_stopped_bytes"`
 }
 
 type groupDoc struct {
@@ -168,15 +169,7 @@ func newStatusDoc(s *state, servers []inspection, now time.Time) *statusDoc {
 		Jobs: []jobDoc{}, Nodes: newNodeDocs(s, servers), Devices: []deviceDoc{}, Groups: []groupDoc{},
 	}
 	d.Space.Used = d.Space.Total - min(d.Space.Free, d.Space.Total)
-	own := map[cfs.DeviceID]*wirepb.DeviceInfo{}
-	for _, v := range servers {
-		if v.err != nil {
-			continue
-		}
-		for _, i := range v.reply.GetDevices() {
-			own[cfs.DeviceID(i.Id)] = i
-		}
-	}
+	own := devicesByID(servers)
 	for _, v := range sorted(s.m.Devices, func(v *cfs.Device) cfs.DeviceID { return v.ID }) {
 		d.addDevice(&v, s.job(v.ID), own[v.ID])
 	}
@@ -219,7 +212,8 @@ func (d *statusDoc) addDevice(v *cfs.Device, j *cfs.Job, own *wirepb.DeviceInfo)
 	if own != nil {
 		doc.Own = &ownDoc{Path: own.Path, Failed: own.Failed, Live: own.LiveBytes, Occupied: own.OccupiedBytes, Records: own.Records,
 			Scrubbing: own.Scrubbing, Scrubbed: own.ScrubbedBytes, LastScrubNS: own.LastScrubNs, Damaged: own.Damaged, Missing: own.Missing,
-			Repaired: own.Repaired, Unrepaired: own.Unrepaired, Reclaimed: own.Reclaimed, LastReconcileNS: own.LastReconcileNs}
+			Repaired: own.Repaired, Unrepaired: own.Unrepaired, Reclaimed: own.Reclaimed, LastReconcileNS: own.LastReconcileNs,
+			ReclaimStopped: own.ReclaimStoppedBytes}
 	}
 	d.Devices = append(d.Devices, doc)
 	if v.State != cfs.StateOut {
