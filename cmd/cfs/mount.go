@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -355,26 +354,23 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 // closeClient commits the dirty data and ends the session. After an unmount it waits for the
 // cluster indefinitely, as write(2) would; once ctx ends, it waits for at most closeTimeout more.
 func closeClient(ctx context.Context, cl *client.Client, srv *fuse.Server, lock *mountLock, log *slog.Logger) error {
-	var flushErr error
-	committed := false
-	if srv != nil && unmounted(srv) {
-		flushErr = cl.Flush(ctx)
-		committed = flushErr == nil
-		if ctx.Err() != nil && cfs.KindOf(flushErr) == cfs.Canceled {
-			flushErr = nil // Close tries again.
-		}
+	closing, cancel := context.WithCancel(context.WithoutCancel(ctx))
+	defer cancel()
+	startTimeout := func() { time.AfterFunc(closeTimeout, cancel) }
+	if srv == nil || !unmounted(srv) {
+		startTimeout()
+		return cl.Close(closing)
 	}
-	if committed && lock != nil {
+	defer context.AfterFunc(ctx, startTimeout)()
+	flushErr := cl.Flush(closing)
+	if flushErr == nil && lock != nil {
 		lock.write(committedMarker)
 	}
-	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), closeTimeout)
-	defer cancel()
-	err := cl.Close(closing)
-	if committed && err != nil {
+	startTimeout()
+	if err := cl.Close(closing); err != nil && flushErr == nil {
 		log.Warn("all data is committed, but the leases were not returned; they expire with the session", "err", err)
-		return nil
 	}
-	return cmp.Or(flushErr, err)
+	return flushErr
 }
 
 // unmounted reports whether the kernel has ended the connection, so that no more writes can arrive.
