@@ -36,12 +36,16 @@ func TestMonitorRole(t *testing.T) {
 	if out := done(t, asMonitor("status")...); !regexp.MustCompile(`HEALTH +healthy`).MatchString(out) {
 		t.Errorf("status for a monitor:\n%s", out)
 	}
-	for _, command := range []string{"nodes", "devices", "groups", "job list", "upgrade status", "journal consumers"} {
+	for _, command := range []string{"nodes", "devices", "groups", "job list", "top --interval 10ms", "upgrade status", "journal consumers"} {
 		done(t, asMonitor(strings.Fields(command)...)...)
 	}
 	for _, command := range []string{"sessions", "session expire 1", "token list", "token create --role admin", "journal tail", "scrub", "fsck", "trace"} {
 		refused(t, "not permitted for a certificate with role monitor", asMonitor(strings.Fields(command)...)...)
 	}
+
+	eventually(t, "the sessions of the mount and the restriper have keys", func() bool {
+		return strings.Count(done(t, "admin", "sessions", "--json", "--server", c.SocketAddr(1)), `"key"`) >= 2
+	})
 
 	_, asClient := enrol("client")
 	for _, command := range []string{"status", "nodes", "upgrade status", "fsck", "top"} {
