@@ -173,6 +173,7 @@ const accessTable = `
 	verb 19                 ---AS   journal remove
 	verb 20                 ---AS   upgrade finish
 	verb 21                 ---AS   redundancy set
+	verb 22                 ---AS   release reclaim
 
 	query statfs            -MCAS
 	query map               -MCAS
