@@ -46,7 +46,7 @@ func checkBootstrap(cfg *Config, dir *dataDir) error {
 		}
 		return errors.Join(cfs.Errorf("data directory "+cfg.DataDir, cfs.Usage,
 			"it has no cluster state, but %s is already device %s of cluster %q, so no new cluster is created: "+
-				"check --data-dir and that its volume is mounted. If the directory is lost, rejoin the other servers with \"cfs server join\". "+
+				"check --data-dir and that its volume is mounted. If the directory is lost, rejoin the other servers with --token or \"cfs server join\". "+
 				"To discard the data instead, run \"cfs-storaged format --yes\" on each device",
 			path, sb.Device, sb.ClusterID), disk.Close())
 	}

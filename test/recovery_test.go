@@ -114,6 +114,7 @@ func TestRecoveryLostMajority(t *testing.T) {
 		s.recoverFrom(3)
 		out, _ = s.run(s.adminArgs([]string{"fsck"})...)
 		wantText(t, out, "still held")
+		s.await("reclaim is held", "status")
 
 		token := s.token()
 		s.start(1, token...)
@@ -198,13 +199,15 @@ func TestRecoveryOfTwoNodes(t *testing.T) {
 	}
 }
 
-// moveAll stops every server and starts it at a new address.
+// moveAll stops every server and starts it at a new address. Node 1 takes node 2's old address.
 func (s *site) moveAll() {
 	s.t.Helper()
+	reused := s.servers[2].addr
 	for id, server := range s.servers {
 		s.kill(id)
 		server.addr = s.newAddr()
 	}
+	s.servers[1].addr = reused
 	for id := range s.servers {
 		s.start(id)
 	}
