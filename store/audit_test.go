@@ -13,7 +13,7 @@ func TestAuditLimitsUncommittedBytesPerSession(t *testing.T) {
 	for session, shards := range []int{allowed, allowed + 3, allowed} {
 		rec := nvme.Record{Key: nvme.Key{Stripe: cfs.StripeID{Session: cfs.SessionID(session + 1)}}, Len: cfs.MaxShardSize}
 		for range shards {
-			a.add(&rec, cfs.FateDead, true)
+			a.addDead(&rec, true)
 		}
 	}
 	if a.dead != 3*allowed+3 || a.unexplained != 3*cfs.MaxShardSize {

@@ -39,6 +39,9 @@ type reclaimGuard struct {
 	newest       map[cfs.SessionID]uint64
 	stoppedBytes atomic.Uint64 // unexplained bytes; 0 unless reclaim has stopped
 	approved     atomic.Bool   // the next complete pass skips the check
+	// ignorePending is set by an approval. Reclaim cannot delete pending shards, so they would
+	// otherwise raise the alarm again.
+	ignorePending atomic.Bool
 }
 
 func newReclaimGuard(log *nvme.Log) *reclaimGuard {
@@ -77,15 +80,8 @@ type audit struct {
 	uncommitted int64         // bytes of that session's recent dead shards
 }
 
-// add accounts for a shard that is dead or pending. An old pending shard counts as unexplained,
-// because with an outdated table such shards become dead a few at a time as session IDs are reused.
-func (a *audit) add(rec *nvme.Record, fate cfs.Fate, recent bool) {
-	if fate == cfs.FatePending {
-		if !recent {
-			a.unexplained += int64(rec.Len)
-		}
-		return
-	}
+// addDead accounts for a shard of a dead stripe.
+func (a *audit) addDead(rec *nvme.Record, recent bool) {
 	a.dead++
 	if recent {
 		if a.session != rec.Key.Stripe.Session {
@@ -102,6 +98,17 @@ func (a *audit) add(rec *nvme.Record, fate cfs.Fate, recent bool) {
 	a.unexplained += int64(rec.Len)
 }
 
+// account adds a shard that is dead or pending to an audit. An old pending shard is unexplained:
+// with an outdated table, such shards become dead a few at a time as session IDs are reused.
+func (g *reclaimGuard) account(a *audit, rec *nvme.Record, fate cfs.Fate) {
+	switch recent := g.isRecent(rec.Key.Stripe); {
+	case fate == cfs.FateDead:
+		a.addDead(rec, recent)
+	case !recent && !g.ignorePending.Load():
+		a.unexplained += int64(rec.Len)
+	}
+}
+
 // checkExplained returns an error that wraps errReclaimStopped, and raises the alarm, if too much
 // of the device is unexplained. first is an audit that did not consult the delete feed.
 func (s *Store) checkExplained(ctx context.Context, p *reclaimPass, first audit) error {
@@ -113,7 +120,7 @@ func (s *Store) checkExplained(ctx context.Context, p *reclaimPass, first audit)
 			return err
 		}
 	}
-	if a.unexplained <= limit || a.dead == 0 && g.stoppedBytes.Load() == 0 {
+	if a.unexplained <= limit {
 		return nil
 	}
 	if g.stoppedBytes.Swap(uint64(a.unexplained)) == 0 {
@@ -165,6 +172,7 @@ func (s *Store) ApproveReclaim(ctx context.Context, id cfs.DeviceID) error {
 		return err
 	}
 	s.cfg.Logger.Warn("an administrator approved reclaim", "device", id.String(), "unexplained_bytes", d.guard.stoppedBytes.Load())
+	d.guard.ignorePending.Store(true)
 	d.guard.approved.Store(true)
 	ask(d.reconcileNow) // in case ctx ends first
 	return s.Reclaim(ctx, id)

@@ -127,9 +127,11 @@ func TestReclaimCountsOldPendingShards(t *testing.T) {
 	f := newGuardFixture(t, 30)
 	f.lose(30)
 	f.table.floors[1] = 0
-	f.reclaim(30, 0)
+	f.reclaim(30, 30)
 	f.table.floors[1] = 2
 	f.reclaim(30, 30)
+	f.must(f.store.ApproveReclaim(t.Context(), dev(1, 0)))
+	f.reclaim(28, 0)
 }
 
 func TestReclaimNeedsNoApproval(t *testing.T) {

@@ -210,7 +210,7 @@ func (s *Store) auditDevice(ctx context.Context, p *reclaimPass, useFeed bool) (
 				continue
 			}
 			if _, present := p.d.log.Has(recs[i].Key); present {
-				a.add(&recs[i], fates[i], p.d.guard.isRecent(recs[i].Key.Stripe))
+				p.d.guard.account(&a, &recs[i], fates[i])
 			}
 		}
 	}
