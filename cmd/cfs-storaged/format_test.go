@@ -6,9 +6,11 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/seccomptest"
 	"github.com/claudefs/claudefs/nvme"
 )
 
@@ -114,4 +116,18 @@ func TestFormatRefusesMountedDevice(t *testing.T) {
 		wantRefused(t, "loop device", file, "--yes")
 	}()
 	wantErased(t, loop)
+}
+
+func TestFsckAndFormatWithoutIOURing(t *testing.T) {
+	device, _ := makeDevice(t)
+	path := writeDisk(t, readImage(t, device))
+	err := seccomptest.WithoutIOURing(syscall.EPERM, func() {
+		if code, out, stderr := run("fsck", path); code != cli.ExitOK || !strings.Contains(out, "find: 5 records") {
+			t.Errorf("fsck: exit %d, stdout %q, stderr %q", code, out, stderr)
+		}
+		wantErased(t, path, "--yes")
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
 }

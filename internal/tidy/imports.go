@@ -82,7 +82,7 @@ var moduleTable = []module{
 	{"github.com/pkg/profile", nil, "profiling flags belong to cmd"},
 	{"github.com/prometheus", []string{"wire", "store", "raftmeta", "client", "node", "cluster", "perf", "fuse", "internal/scrape"}, "services and front ends count; mechanisms return their numbers"},
 	{"google.golang.org/protobuf", []string{"wire", "raftmeta", "store", "client", "node", "cluster"}, "protobuf is for the wire: state and disk formats are fixed little-endian, and the machine takes Go structs"},
-	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "node", "cluster", "perf", "bpf", "internal/boottime", "internal/rawdisk"}, "system calls belong to what does I/O"},
+	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "node", "cluster", "perf", "bpf", "internal/boottime", "internal/rawdisk", "internal/seccomptest"}, "system calls belong to what does I/O"},
 	{"golang.org/x/sync", []string{"wire", "store", "raftmeta", "client", "fuse", "node", "cluster", "perf"}, "concurrency belongs to what does I/O"},
 }
 
