@@ -31,7 +31,7 @@ WHOLE      := ./cluster ./cluster/% ./test ./test/%
 LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FilesSurviveEveryDeath FioVerify FSX \
   LeaderKilledUnderWrites LikeALocalDisk Linearizable LocksAcrossMounts LostWritesAreTold NoSpace OverDev \
   PlantedFaultsAreSeen RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryLost.* \
-  RecoveryDataDirectoryNotMounted Restriping RollingUpgrade ServersJoinAndLeave SleepingMount \
+  RecoveryDataDirectoryNotMounted ReleasedDevicesAreBound Restriping RollingUpgrade ServersJoinAndLeave SleepingMount \
   Transport TwoDevicesLost TwoMountsInOnePlace VoterElectsWhoJoinedMeanwhile WritePassthrough
 LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(LONG_NAMES)'))$$
 # Packages that are tested at once. This is more than two cores' worth because many tests wait on timers.
