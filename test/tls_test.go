@@ -470,7 +470,7 @@ func TestTLSOff(t *testing.T) {
 		t.Fatal(err)
 	}
 	args := []string{"server", "--cluster-id", c.ClusterID(), "--node-id", "3", "--listen", c.Addrs()[2], "--log-level", "error",
-		"--device", c.DevicePath(3, 0), "--seed-nodes", strings.Join(c.Addrs(), ",")}
-	refused(t, "--tls off only", append(args, "--data-dir", filepath.Join(c.Dir(), "node-3", "data"))...)
-	refused(t, "not encrypted", append(args, "--data-dir", filepath.Join(t.TempDir(), "data"))...)
+		"--seed-nodes", strings.Join(c.Addrs(), ",")}
+	refused(t, "--tls off only", append(args, "--device", c.DevicePath(3, 0), "--data-dir", filepath.Join(c.Dir(), "node-3", "data"))...)
+	refused(t, "not encrypted", append(args, "--device", deviceFile(t), "--data-dir", filepath.Join(t.TempDir(), "data"))...)
 }
