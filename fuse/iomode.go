@@ -234,6 +234,7 @@ func (p *passthrough) enterReader(r *request, h *openFile, exec bool) use {
 
 // enterNew is the use of a file that has just been made.
 func (p *passthrough) enterNew(h *openFile, mode uint32) use {
+	p.start()
 	n := p.inodes.hold(h.ino)
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -61,7 +61,8 @@ type passthrough struct {
 	cache   *filecache.Cache
 	log     *slog.Logger
 	able    atomic.Bool // the kernel takes backing files from us
-	writes  bool        // the kernel is to write files by itself too
+	probed  sync.Once
+	writes  bool // the kernel is to write files by itself too
 	pins    atomic.Int64
 	written atomic.Int64 // of pins, those that the kernel writes by itself
 	most    int64        // pins
@@ -84,8 +85,11 @@ func newPassthrough(fs *fileSystem, cache *filecache.Cache) *passthrough {
 	return p
 }
 
-// start finds out, once the mount is there, whether the kernel takes backing files. Where it does not, files are read as without a cache.
-func (p *passthrough) start() {
+// start probes, once, whether the kernel accepts backing files. Opens call it too, because they can
+// arrive before Mount returns. Without backing files the cache directory is not used.
+func (p *passthrough) start() { p.probed.Do(p.probe) }
+
+func (p *passthrough) probe() {
 	id, err := p.fs.kernel.openBacking(p.cache.Probe())
 	if err == nil {
 		err = p.fs.kernel.closeBacking(id)
@@ -128,6 +132,7 @@ func (p *passthrough) fallback(a *cfs.Attr) passReason {
 
 // open decides the mode of a handle that is being opened.
 func (p *passthrough) open(r *request, h *openFile, flags uint32) (err error) {
+	p.start()
 	if err := p.awaitEnding(r, h.ino); err != nil {
 		return err
 	}
