@@ -50,7 +50,7 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		}
 		ack.Kind, ack.Attr = uint32(wire.AckReport), wire.AttrToPB(&a)
 	case wire.RecallShare:
-		c.shareFor(epoch, i, ack)
+		c.shareFor(epoch, i, ack, r.Flush)
 		return
 	case wire.RecallExclusive:
 		c.surrenderFor(epoch, i, ack)

@@ -51,6 +51,12 @@ func (c *Client) writes(i cfs.Ino) bool {
 	return n.writers > 0
 }
 
+func (n *inode) hasDirtyData() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return len(n.chunks) > 0
+}
+
 // noteShared takes an answer to "it is open here" that was asked for at g: no grant where it was open for reading alone, since
 // readers are not told of each other.
 func (n *inode) noteShared(shared bool, g grant) {
@@ -87,11 +93,12 @@ func (n *inode) mayKeep(ctx context.Context) bool {
 
 // shareFor serves the news that another client has an inode open too, and that one of us may write to it. What is written here is
 // committed before its open returns, lest it takes the place of what the other writes there, and from then on before each write returns.
-func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
+// A reader waits at most shareWait for that. A writer, for which flush is set, waits as long as it takes.
+func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) {
 	c.cache.recallAttr(i) // an answer on its way does not say any more that we are alone
 	n, open := c.inodes.find(i), false
 	if n != nil {
-		open = c.inodes.isOpen(n)
+		open = c.inodes.isOpen(n) || n.hasDirtyData() // after a close that was interrupted
 	}
 	if !open {
 		c.leases.acknowledge(epoch, ack)
@@ -99,7 +106,7 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 	}
 	n.mu.Lock()
 	n.shared, n.askedAt, n.alone = true, time.Now(), grant{}
-	writes := n.writers > 0
+	writes := n.writers > 0 || len(n.chunks) > 0
 	if writes {
 		if n.settling++; n.settling == 1 {
 			n.patience = time.Now().Add(shareWait)
@@ -117,7 +124,12 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 	c.wg.Go(func() {
 		defer close(done)
 		c.above(func(o Observer) { o.ForgetInode(i) }) // with what was stored through mappings
-		if err := n.flush(c.ctx); err != nil {         // who writes meanwhile knows already that the file is shared
+		// Writes that arrive meanwhile already see that the file is shared.
+		err := n.flush(c.ctx)
+		for cfs.KindOf(err) == cfs.NoSpace {
+			err = n.flush(c.ctx)
+		}
+		if err != nil {
 			c.log.Debug("what was written to a file that another client opens is not committed", "ino", uint64(i), "err", err)
 		}
 		n.mu.Lock()
@@ -127,6 +139,9 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 	c.wg.Go(func() {
 		timer := time.NewTimer(time.Until(until)) // of the first who asked: they ask again and again
 		defer timer.Stop()
+		if flush {
+			timer.Stop()
+		}
 		select {
 		case <-done:
 		case <-timer.C:

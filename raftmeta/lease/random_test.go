@@ -119,6 +119,7 @@ func (w *world) watch(c *client) {
 	}
 	c.adopt(epoch)
 	for _, r := range due {
+		r.Key.Flush = false // the model has no dirty data
 		delete(c.cache, r.Key)
 		c.recalled[r.Key]++
 		for _, name := range []string{"a", "b"} {

@@ -28,7 +28,9 @@ type Recall struct {
 }
 
 // lapses reports that silence ends it.
-func (r *Recall) lapses() bool { return r.Key.Kind != Report && r.Key.Kind != Exclusive }
+func (r *Recall) lapses() bool {
+	return r.Key.Kind != Report && r.Key.Kind != Exclusive && !r.Key.Flush
+}
 
 // Held is a session that keeps an inode open which loses its last name.
 type Held struct {

@@ -6,12 +6,19 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// Share tells the others who have an inode open that session id has it open too, where one of them all may write: from
-// then on they keep nothing back that is written to it. w waits until they know, or until their leases have lapsed,
-// with which it ends that they were alone.
+// Share notifies the other sessions that have an inode open that session id has opened it, if any of
+// them may write. From then on they commit each write at once.
+//
+// w waits until they answer or their leases expire. If both sides may write, w waits for the answer
+// or the end of the other session: its dirty data must not be committed over the opener's.
 func (t *Table) Share(w *Wait, id cfs.SessionID, i cfs.Ino, now time.Duration) {
 	k, e := Key{Kind: Share, Ino: i}, t.keys[Key{Kind: Open, Ino: i}]
+	writes := t.writes(id, e)
 	tell := func(s *session) {
+		if writes && (t.writes(s.id, e) || t.unattached[s.id] != nil) {
+			t.recall(s, Key{Kind: Share, Ino: i, Flush: true}, w, now)
+			return
+		}
 		if now < s.deadline {
 			t.recall(s, k, w, now)
 			return
@@ -21,7 +28,6 @@ func (t *Table) Share(w *Wait, id cfs.SessionID, i cfs.Ino, now time.Duration) {
 			t.lapse(s)
 		}
 	}
-	writes := t.writes(id, e)
 	if e != nil {
 		for _, h := range e.holders {
 			if h.s.id != id && (writes || h.writes) {

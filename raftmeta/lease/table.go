@@ -39,6 +39,8 @@ type Key struct {
 	Name string
 	Ino  cfs.Ino
 	Kind Kind
+	// Flush marks a Share between two writers. It ends only with an answer or with the session.
+	Flush bool
 }
 
 // Config is a table's bounds and times.
@@ -260,7 +262,7 @@ func (t *Table) void(s *session) {
 		switch {
 		case r.Key.Kind == Open:
 			t.held(r)
-		case r.Key.Kind == Share:
+		case r.Key.Kind == Share && r.lapses():
 			t.shared(r, 0)
 			t.done(r)
 		case r.lapses():

@@ -2750,7 +2750,8 @@ type Recall struct {
 	Ino           uint64                 `protobuf:"fixed64,3,opt,name=ino,proto3" json:"ino,omitempty"`
 	Dir           uint64                 `protobuf:"fixed64,4,opt,name=dir,proto3" json:"dir,omitempty"`
 	Name          []byte                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
-	Held          bool                   `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"` // an inode that may have been open: a hold was made for the session, to be released if it is not
+	Held          bool                   `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`   // an inode that may have been open: a hold was made for the session, to be released if it is not
+	Flush         bool                   `protobuf:"varint,7,opt,name=flush,proto3" json:"flush,omitempty"` // a share: do not answer until the dirty data is committed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2823,6 +2824,13 @@ func (x *Recall) GetName() []byte {
 func (x *Recall) GetHeld() bool {
 	if x != nil {
 		return x.Held
+	}
+	return false
+}
+
+func (x *Recall) GetFlush() bool {
+	if x != nil {
+		return x.Flush
 	}
 	return false
 }
@@ -6598,14 +6606,15 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"WatchReply\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
-	"\arecalls\x18\x02 \x03(\v2\x15.claudefs.wire.RecallR\arecalls\"x\n" +
+	"\arecalls\x18\x02 \x03(\v2\x15.claudefs.wire.RecallR\arecalls\"\x8e\x01\n" +
 	"\x06Recall\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x03 \x01(\x06R\x03ino\x12\x10\n" +
 	"\x03dir\x18\x04 \x01(\x06R\x03dir\x12\x12\n" +
 	"\x04name\x18\x05 \x01(\fR\x04name\x12\x12\n" +
-	"\x04held\x18\x06 \x01(\bR\x04held\"_\n" +
+	"\x04held\x18\x06 \x01(\bR\x04held\x12\x14\n" +
+	"\x05flush\x18\a \x01(\bR\x05flush\"_\n" +
 	"\bWaitLock\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12'\n" +
