@@ -47,6 +47,9 @@ func (l Lock) Without(o *Lock) (left []Lock) {
 	return left
 }
 
+// RestriperName begins the name of a session that a server uses only to restripe.
+const RestriperName = "restriper of node "
+
 // SessionInfo is a session as the cluster knows it, for listings.
 type SessionInfo struct {
 	ID       SessionID

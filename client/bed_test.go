@@ -180,10 +180,12 @@ type bed struct {
 	// before is called with a client's command before it is applied, after with it
 	// afterwards: true loses the reply and every connection. answered is called with
 	// a query that has been answered and not sent. Each may block.
-	before   atomic.Pointer[func(*cfs.Command)]
-	after    atomic.Pointer[func(*cfs.Command) bool]
-	answered atomic.Pointer[func(*cfs.Query)]
-	leases   *bedLeases
+	before atomic.Pointer[func(*cfs.Command)]
+	// refuseStripes makes commits of stripes fail for good, with cfs.NoSpace.
+	refuseStripes atomic.Bool
+	after         atomic.Pointer[func(*cfs.Command) bool]
+	answered      atomic.Pointer[func(*cfs.Query)]
+	leases        *bedLeases
 	// windows answers QueryWindows instead of the namespace.
 	windows atomic.Pointer[func(*cfs.Query) *cfs.Answer]
 	// waiting sees each OpWaitLock, and answers it where it returns an error.
@@ -435,6 +437,11 @@ func (b *bed) command(ctx context.Context, self int, cmd *cfs.Command) (wire.Res
 	if fn := b.before.Load(); fn != nil && len(cmd.Ops) > 0 {
 		(*fn)(cmd)
 	}
+	for _, op := range cmd.Ops {
+		if b.refuseStripes.Load() && len(op.Epochs) > 0 {
+			return wire.Response{Body: wire.ReplyToPB(&cfs.Reply{Kind: cfs.NoSpace})}, nil
+		}
+	}
 	if b.inlineFull.Load() {
 		for _, op := range cmd.Ops {
 			if len(op.Extents) > 0 && op.Extents[0].Kind == cfs.ExtentInline {
@@ -671,6 +678,7 @@ func (b *bed) mount(t testing.TB, change ...func(*Config)) *Client {
 		t.Fatal(err)
 	}
 	c.shares.Store(true)
+	c.closed.delay = time.Hour                                                                    // so that tests can look at dirty data of closed files
 	for end := time.Now().Add(5 * time.Second); c.leases.left() == 0 && time.Now().Before(end); { // until then all writes are committed at once
 		time.Sleep(time.Millisecond)
 	}

@@ -31,6 +31,8 @@ type chunk struct {
 	seq     uint64 // of the inode's chunks
 	atEnd   bool   // it belongs at the end of the file, wherever that is when it is committed
 
+	reserved uint64 // bytes of the session's credit
+
 	sess    *session
 	extents []cfs.Extent // where the bytes are, once put
 	shared  *shared      // nil: in no stripe

@@ -106,6 +106,7 @@ type Client struct {
 	inodes    inodeTable
 	nameless  atomic.Int32 // files that are being made without a name
 	combiner  combiner
+	closed    closedFiles
 	removals  removals
 	holds     holds
 	behind    behind
@@ -118,6 +119,8 @@ type Client struct {
 	walks     walks
 
 	inlineFull atomic.Bool
+	spaceLow   atomic.Bool
+	spaceLowNS atomic.Int64    // when it last was, Unix ns
 	ending     atomic.Bool     // nothing stays open
 	complained atomic.Int64    // when the log last said that operations wait, Unix ns; 0: not
 	ctx        context.Context // ends with Close
@@ -136,6 +139,9 @@ type session struct {
 	low     atomic.Uint64 // the low-water mark that it knows
 	// attached is the epoch of leases whose leader knows which inodes are open; the heartbeats' own.
 	attached uint64
+	// replacedAt is when the session replaced one that had expired; zero for the first.
+	replacedAt time.Time
+	space      credit
 }
 
 // floorTold notes that the cluster knows of a floor, and lowered of a low-water mark.
@@ -170,6 +176,7 @@ func New(ctx context.Context, cfg Config) (*Client, error) {
 		cache: newCache(), memory: newMemory(cfg.MemoryBytes), leases: newLeases(cfg.Boot), crowded: make(chan struct{}, 1),
 		commands: make(chan struct{}, maxCommands), puts: make(chan struct{}, maxPuts),
 		mapping: newTurn(), opening: newTurn(), locks: newLockTable(), behind: newBehind(cfg.WriteBehind),
+		closed:   closedFiles{delay: commitClosedAfter, added: make(chan struct{}, 1)},
 		accesses: accesses{many: make(chan struct{}, 1)}, wholes: wholes{forSmall: cfg.ReadBytes}, hedging: newHedging(), patience: maxUnreadable, forSpace: spaceWait, reports: newReports(),
 	}
 	dial := wire.DialConfig{Hello: wire.Identity{ClusterID: cfg.ClusterID, Name: cfg.Name}, Metrics: cfg.WireMetrics, TLS: c.TLS()}
@@ -196,6 +203,7 @@ func New(ctx context.Context, cfg Config) (*Client, error) {
 	c.wg.Go(c.heartbeats)
 	c.wg.Go(c.watchLeases)
 	c.wg.Go(c.commitOld)
+	c.wg.Go(c.commitClosed)
 	c.wg.Go(c.sendReports)
 	c.wg.Go(c.tellAccessesOften)
 	if cfg.Traces != nil {
@@ -246,6 +254,9 @@ func (c *Client) openSession(ctx context.Context) error {
 		return cfs.E("open session", reply.Kind, nil)
 	}
 	s := &session{id: reply.Results[0].Session, seqs: newWindow(), stripes: newWindow()}
+	if s.space.enforced = true; c.session.Load() != nil {
+		s.replacedAt = time.Now()
+	}
 	c.session.Store(s)
 	c.leases.begin(s.id, 0)
 	return nil
@@ -255,7 +266,7 @@ func (c *Client) openSession(ctx context.Context) error {
 // has carried it for a while: what was put and given up, or overwritten, takes space
 // until then.
 func (c *Client) raiseFloor(s *session) error {
-	if s.stripes.lowest() <= s.told.Load() || time.Since(time.Unix(0, s.sent.Load())) < floorAfter {
+	if s.stripes.lowest() <= s.told.Load() || time.Since(time.Unix(0, s.sent.Load())) < floorAfter && !s.space.blocked() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, 4*heartbeatEvery)
@@ -278,6 +289,7 @@ func (c *Client) sessionLost(ctx context.Context, old *session) error {
 		return cfs.E("open session", cfs.Closed, nil)
 	}
 	c.log.Warn("session expired: writes that were not committed are lost", "session", uint64(old.id))
+	c.locksLost(old) // before a write can use the new session
 	// First, so that what is written after its owner has been told goes into the new one.
 	if err := c.openSession(ctx); err != nil {
 		return err
@@ -287,7 +299,6 @@ func (c *Client) sessionLost(ctx context.Context, old *session) error {
 		n.abandon(old, cfs.E("commit", cfs.NoSession, nil))
 		c.inodes.settle(n)
 	}
-	c.locksLost(old)
 	c.above(Observer.ForgetAll)
 	return nil
 }

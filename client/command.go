@@ -85,12 +85,23 @@ func (c *Client) issue(ctx context.Context, s *session, cred cfs.Cred, ops []cfs
 	cmd = &cfs.Command{Session: s.id, Seq: seq, LowWater: s.seqs.lowest(), Floor: s.stripes.lowest(), Cred: cred, Ops: ops}
 	s.sent.Store(time.Now().UnixNano())
 	reply, unsure, err = c.send(ctx, cmd)
+	for cfs.KindOf(err) == cfs.NoSpace && ctx.Err() == nil && slices.ContainsFunc(ops, isWriteBack) {
+		c.complain("waiting for space for the metadata log", err)
+		sleep(ctx, maxBackoff)
+		reply, _, err = c.send(ctx, cmd)
+	}
 	s.seqs.settle(seq)
 	if err == nil && reply.Kind != cfs.NoSession { // a refused command raises the floor too
 		s.floorTold(cmd.Floor)
 		s.lowered(cmd.LowWater)
 	}
 	return cmd, reply, unsure, err
+}
+
+// isWriteBack reports whether op commits a change that the application has already seen succeed.
+// Such a command waits while the leader's disk is full, because failing it would lose the change.
+func isWriteBack(op cfs.Op) bool {
+	return op.AtNS != 0 || op.Kind == cfs.OpSetAttr && op.Lease || op.Kind == cfs.OpWrite && op.Attr.MtimeNS != 0
 }
 
 // ended takes note of what a command has changed.

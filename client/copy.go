@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"time"
 
@@ -19,7 +20,7 @@ const maxRecopy = 5
 // nothing. InlineFull says that small files cannot be copied so for now:
 // read and write instead.
 func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint64, mask cfs.SetMask) (uint64, error) {
-	if err := dst.failure(ctx); err != nil {
+	if err := cmp.Or(dst.failure(ctx), dst.Fenced()); err != nil {
 		return 0, err
 	}
 	if dstOff > cfs.MaxFileSize || n > 0 && dstOff == cfs.MaxFileSize {

@@ -143,9 +143,7 @@ func TestCopyOfALostWrite(t *testing.T) {
 	write(t, f, []byte("old"), 0)
 	must(t, f.Sync(ctx))
 	for _, dst := range []*File{g, f} {
-		for _, n := range b.nodes {
-			n.noSpace.Store(true)
-		}
+		b.refuseStripes.Store(true)
 		write(t, f, randomBytes(1, 100_000), 0)
 		n, err := f.CopyRange(ctx, dst, 0, 1<<20, 3, 0)
 		if wantKind(t, err, cfs.NoSpace); n != 0 {

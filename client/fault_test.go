@@ -296,8 +296,8 @@ func TestInlineFull(t *testing.T) {
 	b.checkStripes(t, c)
 }
 
-// TestNoSpace: the error meets whoever asks first, once; what came behind the failed
-// write is not held up.
+// TestNoSpace checks that data which meets full devices fails fsync but is kept, and is committed
+// when there is room again.
 func TestNoSpace(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
@@ -310,12 +310,10 @@ func TestNoSpace(t *testing.T) {
 	f, g := create(t, c, "f"), create(t, c, "g")
 	write(t, f, data, 0)
 	write(t, f, []byte("inline"), 1<<20)
-	f.n.sealAll() // from now on a write could be told of the failure
 	write(t, g, data, 0)
 	wantKind(t, f.Sync(ctx), cfs.NoSpace)
-	must(t, f.Sync(ctx))
-	wantKind(t, g.Sync(ctx), cfs.NoSpace)
-	must(t, g.Close(ctx))
+	wantKind(t, f.Sync(ctx), cfs.NoSpace)
+	wantKind(t, g.Close(ctx), cfs.NoSpace)
 	check(t, c, "there", data) // full devices can be read
 	if c.Stats().ShardsReconstructed() != 0 || c.suspects.n.Load() != 0 {
 		t.Errorf("%d shards of full devices reconstructed, %d devices suspected", c.Stats().ShardsReconstructed(), c.suspects.n.Load())
@@ -323,9 +321,9 @@ func TestNoSpace(t *testing.T) {
 	for _, n := range b.nodes {
 		n.noSpace.Store(false)
 	}
-	write(t, f, data, 0)
-	must(t, f.Sync(ctx))
+	eventually(t, "the commits", func() bool { return c.SyncAll(ctx) == nil })
 	must(t, f.Close(ctx))
+	check(t, b.mount(t), "g", data)
 	want := make([]byte, 1<<20, 1<<20+6)
 	copy(want, data)
 	check(t, b.mount(t), "f", append(want, "inline"...))
@@ -340,9 +338,7 @@ func TestEveryHandleTellsOfAFailure(t *testing.T) {
 	data := randomBytes(2, 100_000)
 	writer := create(t, c, "f")
 	other, reader := open(t, c, "f", unix.O_WRONLY), open(t, c, "f", unix.O_RDONLY)
-	for _, n := range b.nodes {
-		n.noSpace.Store(true)
-	}
+	b.refuseStripes.Store(true)
 	write(t, writer, data, 0)
 	must(t, writer.n.flush(ctx))
 	must(t, reader.Close(ctx))
@@ -364,9 +360,7 @@ func TestSyncedWriteFails(t *testing.T) {
 	c := b.mount(t)
 	must(t, create(t, c, "f").Close(t.Context()))
 	f := open(t, c, "f", unix.O_WRONLY|unix.O_SYNC)
-	for _, n := range b.nodes {
-		n.noSpace.Store(true)
-	}
+	b.refuseStripes.Store(true)
 	_, err := f.Write(t.Context(), randomBytes(2, 100_000), 0)
 	wantKind(t, err, cfs.NoSpace)
 	must(t, f.Close(t.Context()))

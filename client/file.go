@@ -17,6 +17,7 @@ type File struct {
 	c      *Client
 	n      *inode
 	flags  int // O_* of open(2)
+	opened time.Time
 	closed atomic.Bool
 	// Counts of the inode's failures:
 	before uint64        // from before it was opened
@@ -28,7 +29,7 @@ type File struct {
 
 // handle makes a handle of an inode that is referenced for it.
 func (c *Client) handle(n *inode, flags int) *File {
-	f := &File{c: c, n: n, flags: flags, before: n.failed(), synced: n.toldUpTo()}
+	f := &File{c: c, n: n, flags: flags, opened: time.Now(), before: n.failed(), synced: n.toldUpTo()}
 	if f.writes() {
 		n.mu.Lock()
 		n.writers++
@@ -105,7 +106,7 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	if err := f.failure(ctx); err != nil {
 		return 0, err
 	}
-	n, err := f.n.write(ctx, p, off, f.flags&unix.O_APPEND != 0)
+	n, err := f.n.write(ctx, p, off, f.flags&unix.O_APPEND != 0, f.origin(ctx))
 	switch {
 	case err != nil:
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
@@ -176,14 +177,17 @@ func (c *Client) WritesLost(i cfs.Ino, since time.Time) error {
 	return n.lost.since(since)
 }
 
-// closing commits what a close commits. Where that may wait it begins all the same if the file was truncated before: who writes a file
-// anew in its place loses it for a moment, not for as long as commits may wait.
+// closing commits the inode for a close. Under an exclusive lease it does not wait: the commit starts
+// within commitClosedAfter, or at once if the file was truncated and has no other copy of its data.
 func (n *inode) closing(ctx context.Context) error {
+	deferred := n.mayDefer()
 	n.mu.Lock()
 	cut := n.cut
-	n.cut = false
+	if n.cut = false; deferred {
+		n.commitSoonLocked()
+	}
 	n.mu.Unlock()
-	if !n.mayDefer() {
+	if !deferred {
 		return n.flush(ctx)
 	}
 	if cut {
@@ -255,6 +259,9 @@ func (f *File) end() {
 func (f *File) Allocate(ctx context.Context, mode uint32, off, n uint64) error {
 	if n == 0 {
 		return cfs.E("fallocate", cfs.Invalid, nil)
+	}
+	if err := f.Fenced(); err != nil {
+		return err
 	}
 	if off > cfs.MaxFileSize || n > cfs.MaxFileSize-off {
 		return cfs.E("fallocate", cfs.TooLarge, nil)

@@ -50,8 +50,13 @@ type inode struct {
 	dropped    bool          // what was written to it has been dropped: it is gone, and nobody has it open
 	wroteNS    int64         // the last write, whatever the times have been set to since
 	moved      chan struct{} // closed and replaced when chunks or folded changes leave, or the ownership does
-	extents    extentCache
-	naming     naming
+	scheduled  bool          // it is in Client.closed
+	stalls     uint64        // puts that found no space; their data stays dirty and is retried
+	// The last session that expired while it held locks on the inode, and when that was noticed.
+	locksLostIn cfs.SessionID
+	locksLostAt time.Time
+	extents     extentCache
+	naming      naming
 	owning
 	sharing
 }
@@ -206,8 +211,8 @@ func (n *inode) untold() error {
 	return n.failedSince(&seen)
 }
 
-// write adds bytes at off, or at the end. It returns once they are in memory.
-func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool) (int, error) {
+// write adds bytes at off, or at the end. It returns once they are in memory and have space reserved.
+func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool, from Origin) (int, error) {
 	if atEnd {
 		n.mayKeep(ctx) // which learns the end; another's open may wait for this client meanwhile
 	}
@@ -225,24 +230,41 @@ func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool) (in
 	if off > cfs.MaxFileSize || uint64(len(p)) > cfs.MaxFileSize-off {
 		return 0, cfs.E("write", cfs.TooLarge, nil)
 	}
-	limit := n.c.layout.get().stripeBytes()
-	at := spot{off: off, atEnd: atEnd}
+	l := n.c.layout.get()
+	at := spot{off: off, atEnd: atEnd, from: from}
+	var spare supplies
+	defer func() {
+		n.c.memory.put(spare.slab)
+		spare.space.release()
+	}()
 	done := 0
-	var spare *slab
-	defer func() { n.c.memory.put(spare) }()
 	for done < len(p) {
-		took, want := n.fill(p[done:], &at, limit, &spare)
-		done += took
-		if took > 0 {
-			continue
+		took, lacks, err := n.fill(p[done:], &at, l, &spare)
+		switch done += took; {
+		case lacks.slab > 0:
+			n.c.memory.put(spare.slab)
+			spare.slab, err = n.c.memory.get(ctx, lacks.slab)
+		case lacks.space > 0:
+			spare.space.release()
+			spare.space, err = n.c.reserve(ctx, lacks.space)
 		}
-		n.c.memory.put(spare)
-		var err error
-		if spare, err = n.c.memory.get(ctx, want); err != nil {
+		if err != nil {
 			return done, err
 		}
 	}
 	return done, nil
+}
+
+// supplies are what a write has obtained, with no lock held, for its next bytes.
+type supplies struct {
+	slab  *slab
+	space reservation
+}
+
+// shortage is the size of the slab or of the reservation that a write must obtain first.
+type shortage struct {
+	slab  int
+	space uint64
 }
 
 // spot is where the next bytes of a write go.
@@ -251,6 +273,7 @@ type spot struct {
 	atEnd bool // it is O_APPEND's
 	moves bool // others may append too: what is the end is known with the commit
 	begun bool // bytes of it have their place
+	from  Origin
 }
 
 // aimLocked finds the end of the file for the first bytes of a write that goes there, and again for the others where this
@@ -262,47 +285,52 @@ func (n *inode) aimLocked(at *spot) {
 	}
 }
 
-// fill puts the start of p into the chunk that takes it, and moves at behind it. It returns 0 and the
-// size of the slab that it needs where spare is not enough for it.
-func (n *inode) fill(p []byte, at *spot, limit int, spare **slab) (took, want int) {
+// fill copies the start of p into a chunk and advances at. If spare is not enough for that, it
+// copies nothing and returns what is lacking.
+func (n *inode) fill(p []byte, at *spot, l *layout, spare *supplies) (took int, lacks shortage, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	sess, limit := n.c.session.Load(), l.stripeBytes()
+	if err := n.fencedLocked(at.from, sess); err != nil {
+		return 0, lacks, err
+	}
 	n.aimLocked(at)
-	off, moves := at.off, at.moves
+	off := at.off
 	var k *chunk
-	sess := n.c.session.Load()
-	if moves {
+	if at.moves {
 		k = n.chunkAtEnd(off, len(p), limit)
 	} else {
 		k = n.chunkFor(off, off+uint64(len(p)), limit)
 	}
-	if k != nil && k.sess != sess {
-		k = nil // what was written in an earlier session is lost with it
+	// Data of an earlier session is lost with it, so its chunks take no more.
+	fresh := k == nil || k.sess != sess
+	start, reserved := off, uint64(0)
+	if !fresh {
+		start, reserved = k.off, k.reserved
 	}
-	if k == nil {
-		want = min(len(p), limit)
-		if off == n.fullEnd && off > 0 {
-			want = limit // a sequential writer goes on
-		}
-		if *spare == nil || (*spare).size() < want {
-			return 0, want
-		}
-		if open := n.openChunks(); open >= maxOpenChunks {
-			n.sealLocked(func(*chunk) bool { return true })
-		}
-		n.seq++
-		k = &chunk{off: off, slab: *spare, born: time.Now(), seq: n.seq, atEnd: moves, sess: sess}
-		*spare = nil
-		n.chunks = append(n.chunks, k)
+	took = min(len(p), limit-int(off-start))
+	size := int(off-start) + took
+	grows := fresh || k.room(off) < took
+	if lacks.slab = size; fresh && off == n.fullEnd && off > 0 {
+		lacks.slab = limit // a sequential writer will fill the stripe
 	}
-	took = min(len(p), limit-int(off-k.off))
-	if k.room(off) < took {
-		if want = int(off-k.off) + took; *spare == nil || (*spare).size() < want {
-			return 0, want
-		}
-		copy((*spare).b, k.data())
-		k.slab, *spare = *spare, k.slab
+	if grows && (spare.slab == nil || spare.slab.size() < lacks.slab) {
+		return 0, lacks, nil
 	}
+	more := max(l.shardBytes(size), reserved) - reserved
+	if !n.c.cover(&spare.space, sess, more) {
+		return 0, shortage{space: more}, nil
+	}
+	if fresh {
+		k = &chunk{off: off, atEnd: at.moves, sess: sess}
+		n.appendChunkLocked(k)
+	} else if grows {
+		copy(spare.slab.b, k.data())
+	}
+	if grows {
+		k.slab, spare.slab = spare.slab, k.slab
+	}
+	k.reserved += more
 	k.fill(p[:took], off)
 	at.off, at.begun = off+uint64(took), true
 	n.mtimeNS = time.Now().UnixNano()
@@ -313,7 +341,17 @@ func (n *inode) fill(p []byte, at *spot, limit int, spare **slab) (took, want in
 		// Older ones too: commits go in order.
 		n.sealLocked(func(o *chunk) bool { return o.seq <= k.seq })
 	}
-	return took, 0
+	return took, shortage{}, nil
+}
+
+// appendChunkLocked makes k the newest chunk.
+func (n *inode) appendChunkLocked(k *chunk) {
+	if n.openChunks() >= maxOpenChunks {
+		n.sealLocked(func(*chunk) bool { return true })
+	}
+	n.seq++
+	k.born, k.seq = time.Now(), n.seq
+	n.chunks = append(n.chunks, k)
 }
 
 // chunkFor finds the open chunk that a write of [off, end) can go into: none that
@@ -375,17 +413,21 @@ func (n *inode) sealOlder(t time.Time) {
 	n.sealLocked(func(k *chunk) bool { return k.born.Before(t) })
 }
 
-// flush waits until all that has been written so far is committed or has failed.
-// Which it was the handles tell (failedSince); an error is ctx's.
+// flush waits until everything written so far is committed or has failed, which the handles report
+// (failedSince). It returns ctx's error, or cfs.NoSpace if a put finds the devices full. The data
+// then stays dirty.
 func (n *inode) flush(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.sealLocked(func(*chunk) bool { return true })
 	n.dueLocked()
-	upTo, folds := n.seq, n.folds
-	return n.waitLocked(ctx, func() bool {
-		return (len(n.chunks) == 0 || n.chunks[0].seq > upTo) && n.foldsDone >= folds
-	})
+	upTo, folds, stalls := n.seq, n.folds, n.stalls
+	clean := func() bool { return (len(n.chunks) == 0 || n.chunks[0].seq > upTo) && n.foldsDone >= folds }
+	err := n.waitLocked(ctx, func() bool { return clean() || n.stalls != stalls })
+	if err == nil && !clean() {
+		err = cfs.Errorf("flush", cfs.NoSpace, "the devices are full; the data stays in memory until they have room")
+	}
+	return err
 }
 
 // waitLocked waits for the committer until done.
@@ -472,7 +514,8 @@ func (n *inode) movedLocked() {
 func (n *inode) free(k *chunk) {
 	k.settle()
 	n.c.memory.put(k.slab)
-	k.slab = nil
+	k.sess.space.spend(k.reserved)
+	k.slab, k.reserved = nil, 0
 }
 
 // abandon gives up all that is not committed, and what the session, which has ended, owned.

@@ -111,7 +111,7 @@ func TestWriteBehindAnotherGivesUp(t *testing.T) {
 	must(t, f.n.order.take(t.Context(), orderAlone))
 	for _, appends := range []bool{false, true} {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		_, err := f.n.write(ctx, []byte("x"), 0, appends)
+		_, err := f.n.write(ctx, []byte("x"), 0, appends, Origin{})
 		cancel()
 		wantKind(t, err, cfs.Timeout)
 	}
@@ -171,9 +171,7 @@ func TestFailureNobodyHeard(t *testing.T) {
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
 	f := open(t, c, "f", unix.O_WRONLY)
-	for _, n := range b.nodes {
-		n.noSpace.Store(true)
-	}
+	b.refuseStripes.Store(true)
 	write(t, f, randomBytes(1, 100_000), 0)
 	unheard := context.WithValue(ctx, Unheard{}, true)
 	wantKind(t, f.Flush(unheard), cfs.NoSpace)
@@ -183,9 +181,7 @@ func TestFailureNobodyHeard(t *testing.T) {
 	wantKind(t, err, cfs.NoSpace)
 	write(t, f, randomBytes(1, 100_000), 0)
 	wantKind(t, f.Close(unheard), cfs.NoSpace)
-	for _, n := range b.nodes {
-		n.noSpace.Store(false)
-	}
+	b.refuseStripes.Store(false)
 	f = open(t, c, "f", unix.O_WRONLY)
 	write(t, f, []byte("this is not what failed"), 0)
 	wantKind(t, c.Commit(ctx, f.n.ino), cfs.NoSpace)

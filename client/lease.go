@@ -198,7 +198,7 @@ func (c *Client) heartbeat() error {
 	ctx, cancel := context.WithTimeout(c.ctx, 4*heartbeatEvery)
 	defer cancel()
 	s, st := c.session.Load(), c.leases.state.Load()
-	req := &wirepb.Heartbeat{Session: uint64(s.id), MapVersion: c.layout.get().Version, Epoch: st.epoch}
+	req := &wirepb.Heartbeat{Session: uint64(s.id), MapVersion: c.layout.get().Version, Epoch: st.epoch, Space: s.space.request()}
 	if st.epoch != 0 && s.attached != st.epoch {
 		opens, written := c.inodes.opens()
 		req.Opens, req.Written = opens, uint32(written)
@@ -219,6 +219,10 @@ func (c *Client) heartbeat() error {
 		c.newEpoch(st.era, reply.Epoch)
 	}
 	c.inlineFull.Store(reply.InlineFull)
+	if c.spaceLow.Store(reply.Space.GetLow()); reply.Space.GetLow() {
+		c.spaceLowNS.Store(time.Now().UnixNano())
+	}
+	s.space.grant(reply.Space)
 	if reply.MapVersion > c.layout.get().Version {
 		return c.refreshMap(ctx)
 	}

@@ -275,20 +275,6 @@ func (c *Client) carryLock(o *lockOwner, l cfs.Lock) error {
 	}
 }
 
-// locksLost has the handles of files tell that locks on them went with a session: what
-// is written from now on would be written without them.
-func (c *Client) locksLost(s *session) {
-	for _, i := range c.locks.lostWith(s) {
-		n := c.find(i)
-		if n == nil {
-			continue
-		}
-		n.mu.Lock()
-		n.noteLocked(cfs.Errorf("lock", cfs.NoSession, "locks went with session %d", s.id))
-		n.mu.Unlock()
-	}
-}
-
 // awaitLock returns when a lock may be free. While all places at the leader are taken those who wait have them in turns:
 // the leader finds who wait for each other, of those who have one.
 func (c *Client) awaitLock(ctx context.Context, i cfs.Ino, l cfs.Lock) error {

@@ -346,8 +346,16 @@ func TestLocksLostWithSession(t *testing.T) {
 		t.Errorf("a lock of a session that is gone is in the way: %v", err)
 	}
 	b.eventually("a new session", func() bool { return one.session.Load() != old })
-	b.eventually("the handle to know", func() bool { _, err := f.Write(ctx, []byte("x"), 0); return errors.Is(err, cfs.NoSession) })
-	b.eventually("a write after it", func() bool { _, err := f.Write(ctx, []byte("x"), 0); return err == nil })
+	for range 3 {
+		_, err = f.Write(ctx, []byte("x"), 0)
+		wantKind(t, err, cfs.NoSession)
+		wantKind(t, f.Allocate(ctx, 0, 0, 1), cfs.NoSession)
+		_, err = g.CopyRange(ctx, f, 0, 0, 1, 0)
+		wantKind(t, err, cfs.NoSession)
+	}
+	reopened := open(t, one, "f", unix.O_RDWR)
+	write(t, reopened, []byte("x"), 0)
+	must(t, reopened.Close(ctx))
 	if err := one.WritesLost(a.Ino, time.Time{}); err != nil {
 		t.Errorf("nothing that was written is lost, but: %v", err)
 	}

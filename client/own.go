@@ -275,7 +275,9 @@ func (n *inode) fold(mask cfs.SetMask, a *cfs.Attr) (cfs.Attr, bool) {
 	}
 	n.pendSeq = n.seq
 	n.folds++
-	n.used = now
+	if n.used = now; n.writers == 0 {
+		n.commitSoonLocked()
+	}
 	return n.overlayLocked(), true
 }
 

@@ -263,6 +263,12 @@ func TestFullForGood(t *testing.T) {
 	f := create(t, c, "f")
 	write(t, f, randomBytes(2, 1<<20), 0)
 	wantKind(t, f.Close(t.Context()), cfs.NoSpace)
+	must(t, c.Unlink(t.Context(), me, cfs.RootIno, "f"))
+	eventually(t, "the data of the deleted file to be dropped", func() bool {
+		c.memory.mu.Lock()
+		defer c.memory.mu.Unlock()
+		return c.memory.used == 0
+	})
 	// The tries have left nothing on the devices that had room.
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -24,6 +24,10 @@ const (
 	restripeShare = 10
 	// restripeAnyway is how often all files are looked at though nothing changes: a clock may have been wrong.
 	restripeAnyway = time.Hour
+	// urgentFor is how long restriping ignores its rate limit and idle time after space was low, and
+	// urgentIdle is its idle time meanwhile.
+	urgentFor  = 10 * time.Second
+	urgentIdle = 20 * time.Millisecond
 )
 
 // RestripeConfig says how much Restripe may do.
@@ -37,9 +41,9 @@ type RestripeConfig struct {
 // Restripe writes anew, until ctx ends, what the cluster finds worth it: small
 // extents become large ones, three copies become full stripes, and what was written
 // while devices were missing, or lies on one that leaves, goes to whole groups. No
-// byte and no time of a file changes. It is in nobody's way: who writes at the same
-// time wins, and the range waits for a later pass. The error is nil unless the client
-// is closed first.
+// byte and no time of a file changes. Bytes that are overwritten meanwhile keep their new
+// data. While space is low it runs at full speed, because writers depend on the space that it
+// frees. The error is nil unless the client is closed first.
 func (c *Client) Restripe(ctx context.Context, cfg RestripeConfig) error {
 	if cfg.MinAge == 0 {
 		cfg.MinAge = DefaultRestripeAge
@@ -50,7 +54,7 @@ func (c *Client) Restripe(ctx context.Context, cfg RestripeConfig) error {
 	if cfg.Logger == nil {
 		cfg.Logger = c.log
 	}
-	r := &restriper{c: c, cfg: cfg, log: cfg.Logger, pace: pace{rateBytes: cfg.RateBytes}, told: map[cfs.Kind]bool{}}
+	r := &restriper{c: c, cfg: cfg, log: cfg.Logger, pace: pace{rateBytes: cfg.RateBytes, urgent: c.spaceWasLow}, told: map[cfs.Kind]bool{}}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
@@ -65,10 +69,22 @@ func (c *Client) Restripe(ctx context.Context, cfg RestripeConfig) error {
 			r.failed(err)
 		}
 		if rewritten == 0 || err != nil {
-			sleep(ctx, cfg.Idle)
+			r.rest(ctx)
 		}
 	}
 }
+
+// rest waits for the idle time, or until space is low.
+func (r *restriper) rest(ctx context.Context) {
+	for end := time.Now().Add(r.cfg.Idle); ctx.Err() == nil && time.Now().Before(end); {
+		if sleep(ctx, min(urgentIdle, time.Until(end))); r.c.spaceWasLow() {
+			return
+		}
+	}
+}
+
+// spaceWasLow reports whether space has been low within urgentFor.
+func (c *Client) spaceWasLow() bool { return time.Since(time.Unix(0, c.spaceLowNS.Load())) < urgentFor }
 
 // restriper is a run of Restripe.
 type restriper struct {
@@ -203,13 +219,14 @@ func (r *restriper) failed(err error) {
 // pace bounds bytes in a second. The zero value bounds nothing.
 type pace struct {
 	rateBytes int64
+	urgent    func() bool // lifts the bound; may be nil
 	mu        sync.Mutex
 	next      time.Time // when what is allowed already has had its time
 }
 
 // take waits until n more bytes may be moved.
 func (p *pace) take(ctx context.Context, n int) error {
-	if p.rateBytes > 0 {
+	if p.rateBytes > 0 && (p.urgent == nil || !p.urgent()) {
 		p.mu.Lock()
 		now := time.Now()
 		if p.next.Before(now) {

@@ -355,14 +355,14 @@ func TestRestripeMeets(t *testing.T) {
 			must(b.t, err)
 			write(b.t, f, []byte("new"), 123_456)
 			must(b.t, f.Close(b.t.Context()))
-		}, cfs.Conflict},
+		}, cfs.KindOK},
 		{"hole", func(b *bed, other, _ *Client, ino cfs.Ino, data []byte) {
 			clear(data[1<<20 : 2<<20])
 			f, err := other.Open(b.t.Context(), ino, unix.O_RDWR)
 			must(b.t, err)
 			must(b.t, f.Allocate(b.t.Context(), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 1<<20, 1<<20))
 			must(b.t, f.Close(b.t.Context()))
-		}, cfs.Conflict},
+		}, cfs.KindOK},
 		{"session", func(b *bed, _, r *Client, _ cfs.Ino, _ []byte) { b.expire(r.session.Load().id) }, cfs.NoSession},
 		{"epoch", func(b *bed, _, r *Client, _ cfs.Ino, _ []byte) { b.bumpEpochs(b.nodes[1]) }, cfs.StaleEpoch},
 	} {
@@ -376,9 +376,12 @@ func TestRestripeMeets(t *testing.T) {
 				rows = len(b.extents(ino))
 			})
 			_, err := restripe(t, r, ino, 0)
-			wantKind(t, err, c.kind)
-			if n := len(b.extents(ino)); n != rows {
-				t.Errorf("%d rows became %d though nothing was committed", rows, n)
+			if cfs.KindOf(err) != c.kind {
+				t.Fatalf("error %v, want %v", err, c.kind)
+			}
+			// The swap leaves only the new bytes or the hole between two parts of the new stripe.
+			if n := len(b.extents(ino)); err != nil && n != rows || err == nil && n > 3 {
+				t.Errorf("%d rows became %d; error %v", rows, n, err)
 			}
 			check(t, other, "f", data)
 			must(t, r.refreshMap(t.Context()))

@@ -61,7 +61,7 @@ func (c *Client) restripeWindow(ctx context.Context, win cfs.Window, p *pace) (b
 		}
 	}()
 	if err == nil {
-		err = c.swapWindow(ctx, s, w, lay(w.runs, blobs), epochs)
+		err = c.swapUnchanged(ctx, s, w, lay(w.runs, blobs), epochs)
 	}
 	if err != nil {
 		return 0, err
@@ -180,7 +180,7 @@ func (w *rewrite) asGoodAsNew(l *layout) bool {
 
 // shape is the geometry that a stripe of n bytes would have now.
 func (l *layout) shape(n int) cfs.Geometry {
-	if n <= cfs.SmallStripe || len(l.large) == 0 {
+	if n <= cfs.SmallStripe && len(l.small) > 0 || len(l.large) == 0 {
 		return cfs.Geo1p2
 	}
 	return l.large[0].Geometry

@@ -35,6 +35,10 @@ func (n *inode) put(ks []*chunk) {
 	sess := n.c.session.Load()
 	ctx, end := n.c.began(optrace.Commit, n.ino)
 	err := n.c.putChunks(ctx, sess, ks)
+	for cfs.KindOf(err) == cfs.NoSpace && n.stall(ks) {
+		sleep(ctx, maxBackoff)
+		err = n.c.putChunks(ctx, n.c.session.Load(), ks)
+	}
 	end(err)
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -53,6 +57,19 @@ func (n *inode) put(ks []*chunk) {
 		n.leaveLocked(func(o *chunk) bool { return slices.Contains(ks, o) }, err)
 	}
 	n.kickLocked() // after a failure too: what is put already may have waited for these chunks
+}
+
+// stall fails the flushes that wait for a put that found no space, and reports whether the put is to
+// be retried. Accepted data is kept until there is room, unless its file is deleted.
+func (n *inode) stall(ks []*chunk) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	for _, k := range ks {
+		k.settle()
+	}
+	n.stalls++
+	n.movedLocked()
+	return slices.ContainsFunc(ks, func(k *chunk) bool { return k.state != chunkDropped })
 }
 
 // putChunks turns the bytes of chunks, a set of together's, into extents: inline where they are few, else as

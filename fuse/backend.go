@@ -40,6 +40,10 @@ type syncer interface {
 	WritesLost(ino cfs.Ino, since time.Time) error
 	SyncDir(ctx context.Context, ino cfs.Ino) error
 	Commit(ctx context.Context, ino cfs.Ino) error
+	// SyncAll commits every file and directory.
+	SyncAll(ctx context.Context) error
+	// SpaceLow reports whether the cluster is nearly full.
+	SpaceLow() bool
 }
 
 // leases is what the kernel may keep, of what this front end has asked for: an inode's attributes, and what is behind a name
@@ -75,6 +79,8 @@ type file interface {
 	Close(ctx context.Context) error
 	Allocate(ctx context.Context, mode uint32, off, n uint64) error
 	Seek(ctx context.Context, off uint64, whence int) (uint64, error)
+	// Fenced returns an error if the file may not be changed because its locks were lost.
+	Fenced() error
 }
 
 // directory is one listing; position 0 is the first name, . and .. not counted.

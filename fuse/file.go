@@ -8,21 +8,24 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
 )
 
 // openFile is a file that a process has open.
 type openFile struct {
-	ino   cfs.Ino
-	flags uint32
-	file  file
-	locks lockOwners
-	names syncedNames
+	ino    cfs.Ino
+	flags  uint32
+	file   file
+	opened time.Time
+	locks  lockOwners
+	names  syncedNames
 
 	// Where files are passed through; see passthrough.
 	use  use
@@ -80,7 +83,7 @@ func openFlags(flags uint32) uint32 {
 
 // install gives an open file its number.
 func (fs *fileSystem) install(r *request, ino cfs.Ino, f file, flags uint32, out *gofuse.OpenOut) (*openFile, error) {
-	h := &openFile{ino: ino, flags: openFlags(flags), file: f, names: syncedNames{until: r.start}}
+	h := &openFile{ino: ino, flags: openFlags(flags), file: f, opened: time.Now(), names: syncedNames{until: r.start}}
 	var err error
 	if out.Fh, err = fs.files.add(h); err != nil {
 		return nil, fs.abandon(r, h, err)
@@ -284,6 +287,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 		fs.caches.pages.begin(h.ino)
 		defer fs.caches.pages.end(h.ino)
 	}
+	r.origin = client.Origin{Opened: h.opened, Deferred: in.WriteFlags&gofuse.WRITE_CACHE != 0}
 	if in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {
 		if err := fs.killPriv(r, &in.InHeader, h.ino); err != nil {
 			return 0, r.end(err)

@@ -18,9 +18,11 @@ import (
 // memFS is a POSIX file system in memory behind the interfaces of this package:
 // what the front end is tested on without a cluster.
 type memFS struct {
-	locks memLocks
-	ttl   time.Duration
-	alone bool // nobody but the mount changes anything: leases go on
+	syncAlls atomic.Int32
+	spaceLow atomic.Bool
+	locks    memLocks
+	ttl      time.Duration
+	alone    bool // nobody but the mount changes anything: leases go on
 
 	mu    sync.Mutex
 	nodes map[cfs.Ino]*memNode
@@ -744,3 +746,9 @@ func (f *memFile) Close(ctx context.Context) error {
 	}
 	return nil
 }
+
+func (m *memFS) SyncAll(context.Context) error { m.syncAlls.Add(1); return nil }
+
+func (m *memFS) SpaceLow() bool { return m.spaceLow.Load() }
+
+func (*memFile) Fenced() error { return nil }

@@ -49,6 +49,7 @@ const (
 	opGetLk
 	opSetLk
 	opSetLkw
+	opSyncFS
 	opEnd
 )
 
@@ -57,7 +58,7 @@ var opNames = [opEnd]string{
 	"lookup", "getattr", "setattr", "statx", "mknod", "mkdir", "unlink", "rmdir", "rename", "link", "symlink", "readlink",
 	"getxattr", "listxattr", "setxattr", "removexattr", "create", "open", "read", "write", "flush", "fsync", "release",
 	"fallocate", "copy_file_range", "lseek", "opendir", "readdir", "readdirplus", "releasedir", "fsyncdir", "statfs", "tmpfile",
-	"getlk", "setlk", "setlkw",
+	"getlk", "setlk", "setlkw", "syncfs",
 }
 
 // Operations are the kinds of requests that a mount answers, as metrics and traces call them.

@@ -46,7 +46,7 @@ const (
 	passSmall                 // too small to gain
 	passMode                  // the kernel's pages of the inode are in use
 	passShared                // other mounts have it open too, and one of all may write
-	passRoom                  // there is little room to write it in the cache directory
+	passRoom                  // the cache directory or the cluster has little room
 	passPrivileged            // a write would have to take set-user-ID or set-group-ID away
 	passFailed                // the backing file could not be registered
 	passUnable                // the kernel or the user is not able to, or there are too many

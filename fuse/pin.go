@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
 )
 
@@ -54,6 +55,8 @@ type pin struct {
 	capable  atomic.Bool // it has been given capabilities since
 	writer   file        // guarded by order: what push writes through
 	opened   time.Time   // guarded by order: when writer was, which keeps losses known
+	// localSince is when the file began to take data that the daemon does not see. Guarded by order.
+	localSince time.Time
 }
 
 // broadcast wakes all who wait for it.
@@ -102,6 +105,7 @@ func (n *pin) prepare(mapped bool) error {
 	if err != nil {
 		return cfs.E("open", cfs.KindOf(err), err)
 	}
+	n.localSince = time.Now()
 	n.shadow.Store(s)
 	return nil
 }
@@ -181,6 +185,9 @@ func (n *pin) resize(ctx context.Context, do func() (cfs.Attr, error)) (cfs.Attr
 	if err != nil {
 		n.written.forget(0, cfs.MaxFileSize) // what has timed out may have been done
 		return a, err
+	}
+	if a.Size == 0 {
+		n.localSince = time.Now()
 	}
 	if a.Size == 0 && n.lostLocked() != nil {
 		n.p.log.Info("a file that had lost writes is emptied", "ino", uint64(n.ino), "err", n.closeWriter(ctx))
@@ -338,7 +345,8 @@ func (n *pin) pushRun(ctx context.Context, run []byte, off uint64) error {
 	if err := n.openWriter(ctx); err != nil {
 		return err
 	}
-	_, err := n.writer.Write(ctx, run, off)
+	from := &client.Origin{Opened: n.localSince, Deferred: true}
+	_, err := n.writer.Write(context.WithValue(ctx, client.OriginKey{}, from), run, off)
 	n.gotOn(ctx)
 	return err
 }

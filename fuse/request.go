@@ -47,6 +47,8 @@ type request struct {
 	pid   uint32 // the thread that asked; 0 if it is not of our pid namespace
 	start time.Time
 	trace optrace.Op
+	// origin is set for a WRITE.
+	origin client.Origin
 	// interrupt is closed by go-fuse when the kernel sends INTERRUPT; nil for never.
 	interrupt <-chan struct{}
 	// anySignal gives the request up at any signal, as it is with a wait that a program
@@ -131,6 +133,10 @@ func (r *request) Value(key any) any {
 	switch key {
 	case optrace.Key{}:
 		return &r.trace
+	case client.OriginKey{}:
+		if r.op == opWrite {
+			return &r.origin
+		}
 	case client.Unheard{}:
 		if r.op == opRelease {
 			return true

@@ -163,6 +163,12 @@ func (r rooted) SyncDir(ctx context.Context, ino cfs.Ino) error {
 // Commit is that of syncer: the root is no file.
 func (r rooted) Commit(ctx context.Context, ino cfs.Ino) error { return r.b.syncer.Commit(ctx, ino) }
 
+// SyncAll implements syncer.
+func (r rooted) SyncAll(ctx context.Context) error { return r.b.syncer.SyncAll(ctx) }
+
+// SpaceLow implements syncer.
+func (r rooted) SpaceLow() bool { return r.b.syncer.SpaceLow() }
+
 // WritesLost is that of syncer: the root is no file.
 func (r rooted) WritesLost(ino cfs.Ino, since time.Time) error {
 	return r.b.syncer.WritesLost(ino, since)

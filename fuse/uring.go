@@ -115,7 +115,7 @@ func (u *uring) start(fs *fileSystem, mount func(int) (int, error)) error {
 	u.fs, u.fd, fs.losesSignals = fs, -1, true
 	u.depth, u.maxWrite = shape(n, u.cfg.RequestBytes)
 	opts := mountOptions(u.cfg, u.maxWrite)
-	opts.ExtraCapabilities |= gofuse.CAP_OVER_IO_URING
+	opts.ExtraCapabilities |= gofuse.CAP_OVER_IO_URING | capSyncFS
 	u.all = gofuse.NewProtocolServer(fs, opts)
 	u.made, u.mounted = make(chan error, n*min(firstServers, u.depth)), make(chan struct{})
 	u.strays, u.flying = make(chan struct{}, maxStrays), map[uint64]struct{}{}
@@ -278,6 +278,9 @@ func (u *uring) stray(in []byte) {
 
 // handle answers a request into head, and payload after it. An answer that go-fuse refuses to give is EIO.
 func (u *uring) handle(unique uint64, in [][]byte, head, payload []byte) int {
+	if binary.LittleEndian.Uint32(in[0][opcodeAt:]) == opcodeSyncFS {
+		return u.fs.syncFS(in[0], head)
+	}
 	n, _ := u.all.HandleRequest(in, [][]byte{head, payload})
 	if n < outHeaderBytes {
 		n = putError(head, unique, unix.EIO)

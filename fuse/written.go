@@ -70,7 +70,7 @@ func (p *passthrough) pinWrittenLocked(n *inodeIO) passReason {
 	if why != passedOpen {
 		return why
 	}
-	n.pinned.detached, n.pinned.changed = true, true
+	n.pinned.detached, n.pinned.changed, n.pinned.localSince = true, true, time.Now()
 	n.pinned.written = &sums{seed: maphash.MakeSeed()}
 	p.written.Add(1)
 	return passedWriting
@@ -83,6 +83,8 @@ func (p *passthrough) mayWrite(n *inodeIO, flags, mode uint32) passReason {
 		return passWriting
 	case privileged(mode):
 		return passPrivileged
+	case p.fs.SpaceLow():
+		return passRoom
 	case n.cached > 0:
 		return passMode
 	case p.fs.Shared(n.ino):

@@ -11,6 +11,9 @@ import (
 const (
 	// feedEvery is the rhythm in which the delete feed is asked when it is dry.
 	feedEvery = time.Second
+	// feedSoon is the interval while stripes are being freed. The leader promises their space to
+	// writers at once, so the devices must not lag far behind.
+	feedSoon = 25 * time.Millisecond
 	// feedBatch bounds the stripes of one answer.
 	feedBatch = 1024
 )
@@ -106,16 +109,18 @@ func (f *feed) advance(id cfs.DeviceID, pos uint64) {
 
 // followFeed deletes the shards of freed stripes until ctx ends.
 func (n *Node) followFeed(ctx context.Context) {
-	tick := time.NewTicker(feedEvery)
-	defer tick.Stop()
-	for {
+	for wait := feedEvery; ; {
+		before := n.feed.least()
 		if err := n.drainFeed(ctx); err != nil && ctx.Err() == nil {
 			n.log.Debug("the delete feed is put off", "err", err)
+		}
+		if wait = min(wait+wait/4, feedEvery); n.feed.least() > before {
+			wait = feedSoon
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-tick.C:
+		case <-time.After(wait):
 		}
 	}
 }

@@ -85,8 +85,8 @@ func (n *Node) heartbeat() *wirepb.Heartbeat {
 		}
 		hb.Devices = append(hb.Devices, &wirepb.Device{
 			Id: uint32(id), Uuid: c.sb.UUID[:], State: uint32(state),
-			Capacity: uint64(stats.CapacityBytes), Used: uint64(stats.UsedBytes), FeedPos: n.store.FeedPosition(id),
-			Full: n.store.Full(id),
+			Capacity: uint64(stats.UsableBytes), Used: uint64(min(stats.UsedBytes, stats.UsableBytes)), FeedPos: n.store.FeedPosition(id),
+			Full: n.store.Full(id), Overhead: uint64(max(0, stats.UsedBytes-stats.LiveBytes)),
 		})
 	}
 	return hb

@@ -93,7 +93,7 @@ func (r *restriper) restripe(ctx context.Context) {
 		servers = append([]string{"unix:" + r.n.dir.file(socketFile)}, servers...)
 	}
 	c, err := client.New(ctx, client.Config{
-		Servers: servers, ClusterID: r.n.cfg.ClusterID, Name: fmt.Sprintf("restriper of node %d", r.n.cfg.NodeID),
+		Servers: servers, ClusterID: r.n.cfg.ClusterID, Name: fmt.Sprint(cfs.RestriperName, r.n.cfg.NodeID),
 		MemoryBytes: client.MinMemoryBytes, Logger: log, TLS: r.n.trust.tls(),
 	})
 	if err != nil {

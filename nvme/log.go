@@ -73,6 +73,9 @@ type LogOptions struct {
 // LogStats is the state of a log and what it has done since it was opened.
 type LogStats struct {
 	CapacityBytes int64 // of all segments but the reserve
+	// UsableBytes is the part of CapacityBytes that fits whatever the sizes of the records and the
+	// order of their deletion.
+	UsableBytes   int64
 	UsedBytes     int64 // of live records and what lies around them, at most CapacityBytes
 	LiveBytes     int64 // of the payloads of live records
 	OccupiedBytes int64 // of segments that hold anything, whole; of those being filled, what is filled
@@ -482,6 +485,9 @@ func (l *Log) Stats() LogStats {
 		}
 	}
 	st.CapacityBytes = int64(len(l.space.segs)-reserveSegments) * int64(l.segBlocks-l.firstData) * cfs.BlockSize
+	// A segment's tail may be too short for the next record, and the cleaner leaves leastWin dead.
+	room := int64(l.segBlocks-l.firstData) * cfs.BlockSize
+	st.UsableBytes = st.CapacityBytes / room * int64(float64(room-min(cfs.MaxShardSize, room/4))*(1-leastWin))
 	st.UsedBytes = min(st.UsedBytes, st.CapacityBytes)
 	return st
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,6 +40,7 @@ type duties struct {
 	inlineFull atomic.Bool
 	leases     *leases
 	keys       *sessionKeys
+	ledger     *ledger
 
 	mu       sync.Mutex
 	hearing  time.Time                   // since when without a break: silence before it is ours (monotonic, as all times here)
@@ -62,6 +64,8 @@ type beat struct {
 	devices []cfs.Device
 	fills   map[slotOf]uint64 // bytes that are there
 	bound   []byte            // cluster identity of the devices; empty if they are unbound
+	// overhead is the bytes of each device that record headers take.
+	overhead map[cfs.DeviceID]uint64
 }
 
 // slotOf names a slot of a group.
@@ -78,10 +82,14 @@ func (l *loop) beginDuties() error {
 		sessions: map[cfs.SessionID]time.Time{}, dismissed: map[cfs.SessionID]bool{}, beats: map[cfs.NodeID]*beat{}, down: map[cfs.DeviceID]time.Time{}, recorded: map[cfs.DeviceID]time.Time{}}
 	err := n.state.view(func(v kv.View) error {
 		open, err := fsm.Sessions(v)
+		var writers []cfs.SessionID
 		for _, s := range open {
-			d.sessions[s.ID] = d.hearing
+			if d.sessions[s.ID] = d.hearing; !isRestriper(s) {
+				writers = append(writers, s.ID)
+			}
 		}
 		d.keys = newSessionKeys(open)
+		d.ledger = newLedger(writers, d.measureSpace, d.isOpen)
 		d.leases = newLeases(n, l.hard.GetTerm(), open, d.ended)
 		return err
 	})
@@ -94,6 +102,11 @@ func (l *loop) beginDuties() error {
 	n.background.Go(func() { d.run(ctx, work) })
 	return nil
 }
+
+// isRestriper reports whether a session is a server's restriper, which has no open files, leases or
+// dirty data. The restriper of the previous leader has usually died with it, and a new leader must
+// not wait for that session to expire.
+func isRestriper(s fsm.Session) bool { return strings.HasPrefix(s.Name, cfs.RestriperName) }
 
 func (l *loop) endDuties() {
 	if d := l.n.duties.Swap(nil); d != nil {
@@ -241,7 +254,7 @@ func decodeBeat(m *wirepb.Heartbeat, from *wire.Peer) (*beat, error) {
 	if len(m.Devices) > maxBeatDevices {
 		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "%d devices, at most %d", len(m.Devices), maxBeatDevices)
 	}
-	b := &beat{heard: time.Now(), node: node, bound: m.Identity}
+	b := &beat{heard: time.Now(), node: node, bound: m.Identity, overhead: map[cfs.DeviceID]uint64{}}
 	for _, pb := range m.Devices {
 		dev, err := wire.DeviceFromPB(pb)
 		if err != nil {
@@ -250,7 +263,7 @@ func decodeBeat(m *wirepb.Heartbeat, from *wire.Peer) (*beat, error) {
 		if dev.ID.Node() != node.ID {
 			return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "node %d reports device %s of another node", node.ID, dev.ID)
 		}
-		b.devices = append(b.devices, dev)
+		b.devices, b.overhead[dev.ID] = append(b.devices, dev), pb.Overhead
 	}
 	b.fills = make(map[slotOf]uint64, min(len(m.Fills), maxBeatFills))
 	for _, f := range m.Fills[:min(len(m.Fills), maxBeatFills)] {
@@ -349,7 +362,7 @@ func (d *duties) changes(m *cfs.Map) []cfs.Op {
 			node(cfs.Node{ID: id, Addr: b.node.Addr, State: cfs.StateUp})
 		}
 	}
-	knownDevice := map[cfs.DeviceID]bool{}
+	knownDevice, uneven := map[cfs.DeviceID]bool{}, h.hasRoom()
 	for _, have := range m.Devices {
 		knownDevice[have.ID] = true
 		want := have
@@ -360,6 +373,7 @@ func (d *duties) changes(m *cfs.Map) []cfs.Op {
 			}
 		case b != nil:
 			want = b.wanted(have)
+			want.Full = want.Full || uneven && b.exhausted(have)
 		default:
 			want.State = h.fading(have.ID.Node(), have.State)
 		}
@@ -496,7 +510,7 @@ func (d *duties) reap(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		d.inlineFull.Store(u.InlineFull)
+		d.inlineFull.Store(u.InlineFull || d.n.disk.nearly.Load())
 		if !u.Reapable {
 			return nil
 		}

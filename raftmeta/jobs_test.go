@@ -427,6 +427,9 @@ func TestDrain(t *testing.T) {
 func TestRemoveTooMany(t *testing.T) {
 	t.Parallel()
 	w := newWorks(t, 1, 1<<30)
+	if text, err := w.admin(wire.VerbDeviceRemove, cfs.MakeDeviceID(2, 0), 0, false); err != nil {
+		t.Errorf("two nodes can still write 2+2: %q %v", text, err)
+	}
 	id := cfs.MakeDeviceID(1, 0)
 	if text, err := w.admin(wire.VerbDeviceRemove, id, 0, false); !errors.Is(err, cfs.Invalid) || !strings.Contains(err.Error(), "too few") {
 		t.Errorf("%q %v", text, err)

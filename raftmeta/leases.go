@@ -43,7 +43,7 @@ func newLeases(n *Node, term uint64, open []fsm.Session, ended <-chan struct{}) 
 	l := &leases{n: n, began: time.Now(), ended: ended, attached: make(chan struct{}), waits: map[cfs.SessionID]int{}, owners: map[cfs.Ino]cfs.SessionID{}}
 	l.t = lease.NewTable(lease.Config{Term: term, LeaseTime: n.cfg.LeaseTime, ShareTime: shareTime, AskAgain: recallAgain, MaxKeys: maxSessionLeases, MaxAll: maxLeases, MaxOpens: maxSessionOpens})
 	for _, s := range open {
-		l.t.AddSession(s.ID, false)
+		l.t.AddSession(s.ID, isRestriper(s))
 	}
 	return l
 }

@@ -81,6 +81,9 @@ func (n *Node) serveCommand(ctx context.Context, r *wire.Request) (wire.Response
 	if err != nil {
 		return wire.Response{}, err
 	}
+	if d := n.duties.Load(); d != nil && len(c.Ops) > 0 && c.Ops[0].Kind == cfs.OpSwap {
+		d.ledger.expect(time.Now())
+	}
 	n.activity.command(c, came)
 	return wire.Response{Body: wire.ReplyToPB(reply)}, nil
 }
@@ -145,6 +148,11 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		if !known {
 			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d", id)
 		}
+		grant, err := d.ledger.report(id, m.Space, time.Now())
+		if err != nil {
+			return wire.Response{}, err
+		}
+		reply.Space = grant
 		reply.Epoch, reply.LeaseMs = epoch, uint32(n.cfg.LeaseTime.Milliseconds())
 	}
 	if m.Node != nil {

@@ -56,6 +56,9 @@ func Current(m *cfs.Map) (Layout, []cfs.DeviceID) {
 	return best, all
 }
 
+// Idle is Current as if all installed devices were up.
+func Idle(m *cfs.Map) (Layout, []cfs.DeviceID) { return Target(m), installed(m) }
+
 // Automatic returns the strongest setting that the best layout of the installed devices satisfies.
 func Automatic(m *cfs.Map) cfs.Redundancy { return Best(installed(m), cfs.RedundancyNone).Redundancy() }
 

@@ -31,7 +31,7 @@ type Recovery struct {
 // its own writes, and the caller must commit it atomically. Recover:
 //
 //   - raises the feature level to cfs.MaxLevel
-//   - makes the survivor the only member, and revokes the keys of the other members
+//   - makes the survivor the only member, and marks the other voters as down and revokes their keys
 //   - ends all sessions, deletes all tokens, and marks all journal consumers as lost
 //   - moves the session, inode, group and feed counters past anything that lost entries used
 //   - closes all placement groups
@@ -91,15 +91,35 @@ func dropFeed(kv KV) error {
 func (t *tx) keepOnly(survivor Member) {
 	for _, m := range t.members() {
 		t.del(memberKey(m.ID))
-		if m.ID == survivor.ID {
+		if m.ID == survivor.ID || m.Learner {
 			continue
 		}
+		t.markDown(m.ID)
 		if k := t.replaceKeys(&cfs.Enrolled{Node: m.ID}); k != cfs.KindOK {
 			t.fail(cfs.Errorf("recover", k, "cannot revoke the keys of node %d", m.ID))
 		}
 	}
 	survivor.Learner, survivor.Replaces = false, 0
 	t.set(memberKey(survivor.ID), EncodeMember(&survivor))
+}
+
+// markDown marks a node and its devices as down, so that a replacement can enrol under its ID.
+func (t *tx) markDown(id cfs.NodeID) {
+	if n, ok := load(t, nodeKey(id), decodeNode); ok && n.State < cfs.StateDown {
+		n.State = cfs.StateDown
+		t.set(nodeKey(id), encodeNode(n))
+	}
+	for _, d := range t.devices() {
+		if d.ID.Node() == id && d.State < cfs.StateDown {
+			d.State = cfs.StateDown
+			t.set(deviceKey(d.ID), encodeDevice(d))
+		}
+	}
+}
+
+func (t *tx) devices() (all []*cfs.Device) {
+	list(t, prefixDevice, decodeDevice, func(d *cfs.Device) { all = append(all, d) })
+	return all
 }
 
 func (t *tx) skipCounters(random uint64) {
@@ -111,9 +131,7 @@ func (t *tx) skipCounters(random uint64) {
 	}
 	next := skip(markFeedNext, skipFeed)
 	t.setMark(markFeedFirst, next)
-	var devices []*cfs.Device
-	list(t, prefixDevice, decodeDevice, func(d *cfs.Device) { devices = append(devices, d) })
-	for _, d := range devices {
+	for _, d := range t.devices() {
 		d.FeedPos = next - 1
 		t.set(deviceKey(d.ID), encodeDevice(d))
 	}

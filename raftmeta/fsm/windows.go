@@ -1,9 +1,11 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
 )
 
 // What makes a range of a file worth writing anew.
@@ -20,6 +22,10 @@ const (
 	windowRatio  = 125
 	// busyRatio is how many times the best a window of a file that is being written may take.
 	busyRatio = 3
+	// Dead and excess bytes are tolerated up to tolerance times the ratio of free to used space, and
+	// always up to leastTolerated hundredths. The first bound applies above two thirds full.
+	tolerance      = 4
+	leastTolerated = 6
 	// smallRow is the mean length, in bytes, below which extents are merged where there are more
 	// than cfs.ManyExtents.
 	smallRow = 128 << 10
@@ -89,6 +95,11 @@ type windowScan struct {
 	inlineFull bool         // inline extents are to become fewer
 	geometry   map[cfs.PGID]cfs.Geometry
 	stranded   map[cfs.PGID]bool // a slot has to move and cannot: the data must
+	small      cfs.Geometry      // of the small stripes that can be written now
+	lesser     map[cfs.PGID]bool // new stripes would be safer, or as safe and smaller
+	degraded   bool              // new stripes are less safe than with all devices up
+	tolerated  uint64            // hundredths by which a window may exceed its ideal size
+	cramped    bool              // there is no room for windows to grow
 
 	node *inode  // of the file that the scan is in, nil where its rows do not count
 	busy bool    // it has changed lately, or has no name any more
@@ -118,9 +129,16 @@ type window struct {
 // prepare learns the cluster's layout; false when no group takes stripes.
 func (s *windowScan) prepare(m *cfs.Map) bool {
 	f := newFilling(m)
-	s.stranded = map[cfs.PGID]bool{}
+	s.stranded, s.lesser = map[cfs.PGID]bool{}, map[cfs.PGID]bool{}
+	var weakest cfs.Protection
 	for _, g := range m.Groups {
 		s.geometry[g.ID] = g.Geometry
+		if g.Writable && g.Geometry == cfs.Geo1p2 {
+			s.small = g.Geometry
+		}
+		if p := g.Protection(); g.Writable && (s.best.K == 0 || p.Less(weakest)) {
+			weakest = p
+		}
 		if g.Writable && g.Geometry.K > s.best.K {
 			s.best = g.Geometry
 		}
@@ -128,6 +146,16 @@ func (s *windowScan) prepare(m *cfs.Map) bool {
 			s.stranded[g.ID] = s.stranded[g.ID] || f.stranded(&g, i)
 		}
 	}
+	s.small = cmp.Or(s.small, s.best)
+	s.degraded = weakest.Less(layout.Target(m).Protection())
+	for _, g := range m.Groups {
+		p := g.Protection()
+		narrower := g.Geometry.K < s.best.K && g.Geometry != cfs.Geo1p2
+		s.lesser[g.ID] = p.Less(weakest) || narrower && !(s.degraded && weakest.Less(p))
+	}
+	total, free := layout.Space(m, s.t.usage())
+	s.tolerated = max(leastTolerated, free/max((total-free)/(100*tolerance), 1))
+	s.cramped = !layout.WorthNarrowing(free, total)
 	s.size = uint64(s.best.MaxData())
 	s.inlineFull = s.t.mark(markInline) > MaxInlineBytes/2
 	return s.size > 0
@@ -244,12 +272,10 @@ func (s *windowScan) add(w *window, x *cfs.Extent, off, end uint64) {
 		return
 	}
 	g := s.geometry[x.PG]
-	switch {
-	case g == cfs.Geo1p2:
+	if g == cfs.Geo1p2 {
 		w.copies += end - off
-	case g.K < s.best.K:
-		w.lesser = true
 	}
+	w.lesser = w.lesser || s.lesser[x.PG]
 	w.stranded = w.stranded || s.stranded[x.PG]
 	ref := cfs.StripeRef{PG: x.PG, Stripe: x.Stripe}
 	if ref != s.lastRef {
@@ -285,12 +311,19 @@ func (s *windowScan) finish() bool {
 // worth reports that a window is worth writing anew.
 func (s *windowScan) worth(w *window) bool {
 	ideal := s.ideal(w.data)
-	if s.busy { // it may be written again at once, or go with its last close: what must be done is
-		return w.stranded || w.device > busyRatio*ideal+windowExcess
-	}
 	switch {
-	case w.stranded || w.lesser: // however little it is: it keeps the group from being forgotten
+	case w.stranded: // however little it is: it keeps the group from being dropped
 		return true
+	case s.cramped && ideal > w.device:
+		return false
+	case s.tolerated < 100*(busyRatio-1) && w.device > ideal+windowExcess && w.device*100 > ideal*(100+s.tolerated):
+		return true
+	case s.busy: // It may be overwritten soon, or be deleted by its last close.
+		return w.device > busyRatio*ideal+windowExcess
+	case w.lesser:
+		return true
+	case s.degraded: // Saving space is not worth less redundancy.
+		return false
 	case w.copies > cfs.SmallStripe && s.best != cfs.Geo1p2:
 		return true
 	case w.device > ideal+windowExcess && w.device*100 > ideal*windowRatio:
@@ -310,7 +343,7 @@ func (s *windowScan) ideal(n uint64) uint64 {
 	case n <= cfs.MaxInline && !s.inlineFull:
 		return 0
 	case n <= cfs.SmallStripe:
-		g = cfs.Geo1p2
+		g = s.small
 	}
 	return uint64(g.ShardSize(uint32(n))) * uint64(g.Total())
 }

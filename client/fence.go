@@ -1,0 +1,64 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// Origin says where the data of a write comes from. A front end provides it as the context value
+// of OriginKey if it is not the handle that Write is called on.
+type Origin struct {
+	// Opened is when the application's descriptor was opened.
+	Opened time.Time
+	// Deferred marks data that was stored earlier, through a mapping or in a local file. It is
+	// rejected if the session has expired since Opened, because another client may have written
+	// newer data in the meantime.
+	Deferred bool
+}
+
+// OriginKey is the context key of an *Origin.
+type OriginKey struct{}
+
+func (f *File) origin(ctx context.Context) Origin {
+	if o, ok := ctx.Value(OriginKey{}).(*Origin); ok {
+		return *o
+	}
+	return Origin{Opened: f.opened}
+}
+
+// fencedLocked returns an error if a write from o must not be made in session s.
+func (n *inode) fencedLocked(o Origin, s *session) error {
+	switch {
+	case o.Opened.Before(n.locksLostAt):
+		return cfs.Errorf("write", cfs.NoSession, "the file's locks were lost with the session: close and reopen it")
+	case o.Deferred && o.Opened.Before(s.replacedAt):
+		return cfs.Errorf("write back", cfs.NoSession, "the session expired while the file was open: close and reopen it")
+	}
+	return nil
+}
+
+// Fenced returns an error if locks on the file were lost while the handle was open. Every change
+// through the handle then fails, because another client may hold the locks.
+func (f *File) Fenced() error {
+	f.n.mu.Lock()
+	defer f.n.mu.Unlock()
+	return f.n.fencedLocked(Origin{Opened: f.opened}, f.c.session.Load())
+}
+
+// locksLost fences the open handles of every file that had locks in an expired session.
+func (c *Client) locksLost(s *session) {
+	for _, i := range c.locks.lostWith(s) {
+		n := c.find(i)
+		if n == nil {
+			continue
+		}
+		n.mu.Lock()
+		if n.locksLostIn < s.id {
+			n.locksLostIn, n.locksLostAt = s.id, time.Now()
+			n.noteLocked(cfs.Errorf("lock", cfs.NoSession, "locks were lost with session %d", s.id))
+		}
+		n.mu.Unlock()
+	}
+}

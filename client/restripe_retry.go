@@ -1,0 +1,58 @@
+package client
+
+import (
+	"context"
+	"sort"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// maxSwapRetries bounds how often a swap is retried after a writer has changed its window.
+const maxSwapRetries = 8
+
+// swapUnchanged commits fresh, which covers the runs of w. If parts of the window have been
+// overwritten since it was read, it swaps only the rest. Otherwise a file that is written all the
+// time could never be compacted.
+func (c *Client) swapUnchanged(ctx context.Context, s *session, w *rewrite, fresh []cfs.Extent, epochs []cfs.PGEpoch) error {
+	err := c.swapWindow(ctx, s, w, fresh, epochs)
+	for try := 0; cfs.KindOf(err) == cfs.Conflict && try < maxSwapRetries; try++ {
+		rows, hi, listErr := c.windowRows(ctx, cfs.Window{Ino: w.ino, Off: w.lo, End: w.hi})
+		if listErr != nil {
+			return listErr
+		}
+		rest := &rewrite{ino: w.ino, lo: w.lo, hi: hi}
+		for _, x := range rows {
+			if isPartOf(&x, w.old) {
+				rest.add(x)
+			}
+		}
+		if rest.n == 0 {
+			break
+		}
+		err = c.swapWindow(ctx, s, rest, clip(fresh, rest.runs), epochs)
+	}
+	return err
+}
+
+// isPartOf reports whether x is a slice of one of rows, which are ordered by offset.
+func isPartOf(x *cfs.Extent, rows []cfs.Extent) bool {
+	i := sort.Search(len(rows), func(i int) bool { return rows[i].End() > x.Off })
+	if i == len(rows) || rows[i].Off > x.Off || rows[i].End() < x.End() {
+		return false
+	}
+	part := rows[i].Slice(x.Off, x.End())
+	return part.SameBytes(x)
+}
+
+// clip returns the parts of extents that lie within runs. Both are ordered by offset.
+func clip(extents []cfs.Extent, runs []span) (parts []cfs.Extent) {
+	for _, r := range runs {
+		for len(extents) > 0 && extents[0].End() <= r.off {
+			extents = extents[1:]
+		}
+		for i := 0; i < len(extents) && extents[i].Off < r.end; i++ {
+			parts = append(parts, extents[i].Slice(max(extents[i].Off, r.off), min(extents[i].End(), r.end)))
+		}
+	}
+	return parts
+}

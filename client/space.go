@@ -1,0 +1,223 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// maxSpacePoll is the longest pause between two requests for space on behalf of a blocked writer.
+const maxSpacePoll = 50 * time.Millisecond
+
+// credit is a session's reservation of device space. A write is accepted only if the credit covers
+// the most that its shards can take, so a full cluster fails write(2) and not a later commit.
+//
+// The counters are bytes of shards since the session began, and only rise: spent <= used <= limit.
+// Heartbeats report them to the leader, and its replies raise the limit. The zero value is
+// unlimited.
+type credit struct {
+	mu       sync.Mutex
+	enforced bool   // false if the leader does not reserve space
+	spent    uint64 // committed, discarded or returned
+	used     uint64 // spent, plus the reservations of dirty data
+	limit    uint64
+	share    uint64 // unused credit that the leader lets this session keep
+	refill   bool   // a heartbeat has been requested since the last reply
+	needs    map[*uint64]struct{}
+
+	asked    uint64        // number of the last request
+	answered uint64        // number of the last request that was answered
+	full     bool          // that answer refused a need for good
+	replied  chan struct{} // closed by the next reply; nil if no writer waits
+}
+
+// take reserves n bytes and reports whether the credit covered them. refill is true if the caller
+// should request a heartbeat.
+func (s *credit) take(n uint64) (ok, refill bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.enforced && s.used+n > s.limit {
+		return false, false
+	}
+	s.used += n
+	if s.enforced && !s.refill && s.limit-s.used < s.share/2 {
+		s.refill = true
+		return true, true
+	}
+	return true, false
+}
+
+// spend ends a reservation, after its data has been committed or discarded.
+func (s *credit) spend(n uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.spent += n
+}
+
+// request returns the next report for the leader. It asks for the smallest need of a blocked
+// writer, so that a large write that cannot fit does not fail a small one.
+func (s *credit) request() *wirepb.SpaceRequest {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.asked++
+	r := &wirepb.SpaceRequest{Spent: s.spent, Used: s.used, Limit: max(s.limit, s.used)}
+	for need := range s.needs {
+		if r.Need == 0 || *need < r.Need {
+			r.Need = *need
+		}
+	}
+	return r
+}
+
+// grant applies the reply to the last request. It returns credit beyond twice the share.
+func (s *credit) grant(g *wirepb.SpaceGrant) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.enforced, s.refill = g != nil, false
+	s.limit, s.share = max(s.limit, s.used, g.GetLimit()), g.GetShare()
+	s.answered, s.full = s.asked, g.GetFull()
+	if unused := s.limit - s.used; unused > 2*s.share && len(s.needs) == 0 {
+		s.used += unused - s.share
+		s.spent += unused - s.share
+	}
+	if s.replied != nil {
+		close(s.replied)
+		s.replied = nil
+	}
+}
+
+// blocked reports whether a writer is waiting for credit.
+func (s *credit) blocked() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.needs) > 0
+}
+
+// shardBytes returns the most that n bytes of one chunk can take on devices. It never falls as n
+// rises. Inline data counts too, because it moves to stripes later.
+func (l *layout) shardBytes(n int) uint64 {
+	if n == 0 {
+		return 0
+	}
+	cost := func(g cfs.Geometry, n int) uint64 { return uint64(g.ShardSize(uint32(n))) * uint64(g.Total()) }
+	return max(cost(l.shape(1), min(n, cfs.SmallStripe)), cost(l.shape(cfs.SmallStripe+1), n))
+}
+
+// reserve returns n bytes of credit, waiting for the leader if necessary. It returns cfs.NoSpace if
+// the cluster is full.
+func (c *Client) reserve(ctx context.Context, n uint64) (reservation, error) {
+	for {
+		s := c.session.Load()
+		ok, err := c.awaitCredit(ctx, s, n)
+		if err != nil {
+			return reservation{}, err
+		}
+		if ok {
+			return reservation{s, n}, nil
+		}
+	}
+}
+
+// reservation is credit that has been taken from a session and not yet given to a chunk.
+type reservation struct {
+	sess  *session
+	bytes uint64
+}
+
+// release returns the reservation to the cluster.
+func (r *reservation) release() {
+	if r.bytes > 0 {
+		r.sess.space.spend(r.bytes)
+	}
+	*r = reservation{}
+}
+
+// cover reports whether r, topped up from the session's credit, could pay n bytes.
+func (c *Client) cover(r *reservation, s *session, n uint64) bool {
+	if r.sess != s {
+		r.release()
+		r.sess = s
+	}
+	if n > r.bytes {
+		ok, refill := s.space.take(n - r.bytes)
+		if refill {
+			signal(c.leases.beat)
+		}
+		if !ok {
+			return false
+		}
+		r.bytes = n
+	}
+	r.bytes -= n
+	return true
+}
+
+// awaitCredit takes n bytes of credit from s. It returns false if s has been replaced.
+func (c *Client) awaitCredit(ctx context.Context, s *session, n uint64) (bool, error) {
+	sp := &s.space
+	sp.mu.Lock()
+	if sp.needs == nil {
+		sp.needs = map[*uint64]struct{}{}
+	}
+	sp.needs[&n] = struct{}{}
+	sp.mu.Unlock()
+	defer func() {
+		sp.mu.Lock()
+		defer sp.mu.Unlock()
+		delete(sp.needs, &n)
+	}()
+	for try, pause := 0, time.Millisecond; c.session.Load() == s; try++ {
+		full, err := c.askForSpace(ctx, sp)
+		if err != nil {
+			return false, err
+		}
+		switch ok, _ := sp.take(n); {
+		case ok:
+			return true, nil
+		case try == 0:
+			// Dirty data reserves more than it takes, and a queued unlink frees space.
+			signal(c.memory.pressure)
+			if err := c.await(ctx, true); err != nil {
+				return false, err
+			}
+			c.holds.wait(ctx)
+		case full:
+			return false, cfs.Errorf("write", cfs.NoSpace, "the cluster is full")
+		default:
+			signal(c.memory.pressure)
+			sleep(ctx, pause)
+			pause = min(2*pause, maxSpacePoll)
+		}
+	}
+	return false, nil
+}
+
+// askForSpace requests a heartbeat and waits for the reply, or for one heartbeat interval. It
+// reports whether a request that was made after the call found the cluster full.
+func (c *Client) askForSpace(ctx context.Context, sp *credit) (full bool, err error) {
+	sp.mu.Lock()
+	if sp.replied == nil {
+		sp.replied = make(chan struct{})
+	}
+	replied, before := sp.replied, sp.asked
+	sp.mu.Unlock()
+	signal(c.leases.beat)
+	select {
+	case <-replied:
+	case <-time.After(heartbeatEvery):
+	case <-ctx.Done():
+		return false, ctxError("write", ctx)
+	case <-c.ctx.Done():
+		return false, cfs.E("write", cfs.Closed, nil)
+	}
+	sp.mu.Lock()
+	defer sp.mu.Unlock()
+	return sp.full && sp.answered > before, nil
+}
+
+// SpaceLow reports whether the cluster is nearly full. A front end should then stop accepting data
+// that it has not passed to Write, because no space is reserved for it.
+func (c *Client) SpaceLow() bool { return c.spaceLow.Load() }

@@ -1,0 +1,217 @@
+package raftmeta
+
+import (
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/kv"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+const (
+	// maxShare bounds the unused credit of a session, and maxHeld all of its credit, in bytes of
+	// shards. No session holds more than 1/heldParts of the cluster either.
+	maxShare  = 256 << 20
+	maxHeld   = 2 << 30
+	heldParts = 8
+	// lowParts is the fraction of the capacity, 1/lowParts, below which space is low.
+	lowParts = 8
+	// measureEvery is the age at which the free space is measured again, and measureSoon the same
+	// while a writer is blocked.
+	measureEvery = 250 * time.Millisecond
+	measureSoon  = 5 * time.Millisecond
+	// fullAfter is how long a writer waits for space after the last sign that some may be freed.
+	fullAfter = 2 * time.Second
+)
+
+// space is a measurement of the cluster, in bytes of shards.
+type space struct {
+	capacity uint64
+	free     uint64 // not taken by committed stripes
+	freeing  bool   // deleted files are still being reaped
+}
+
+// account is the reservation of a session: it may still write limit - spent bytes.
+type account struct {
+	spent, limit uint64
+	unknown      bool // the session is older than this leader and has not reported yet
+}
+
+// ledger reserves space for the dirty data of sessions. It is the leader's soft state: clients
+// report their reservations in every heartbeat, and a new leader assumes the maximum for a session
+// until it has heard from it.
+type ledger struct {
+	measure func() (space, error)
+	isOpen  func(cfs.SessionID) bool
+
+	mu       sync.Mutex
+	accounts map[cfs.SessionID]account
+	space    space
+	measured time.Time
+	// promised is the credit that was outstanding at the measurement, plus the grants since. Credit
+	// that is spent counts until the next measurement sees its data.
+	promised uint64
+	hope     time.Time // the last sign that space may be freed
+}
+
+func newLedger(inherited []cfs.SessionID, measure func() (space, error), isOpen func(cfs.SessionID) bool) *ledger {
+	l := &ledger{measure: measure, isOpen: isOpen, accounts: map[cfs.SessionID]account{}}
+	for _, id := range inherited {
+		l.accounts[id] = account{unknown: true}
+	}
+	return l
+}
+
+// mostHeld returns the most credit that one session may hold.
+func (l *ledger) mostHeld() uint64 { return min(maxHeld, l.space.capacity/heldParts) }
+
+func (l *ledger) remeasure(now time.Time) error {
+	// Before the measurement, which must include the last commit of a session that has ended.
+	maps.DeleteFunc(l.accounts, func(id cfs.SessionID, _ account) bool { return !l.isOpen(id) })
+	s, err := l.measure()
+	if err != nil {
+		return err
+	}
+	if s.freeing || s.free > l.space.free || l.measured.IsZero() {
+		l.hope = now
+	}
+	l.space, l.measured, l.promised = s, now, 0
+	for _, a := range l.accounts {
+		if l.promised += a.limit - a.spent; a.unknown {
+			l.promised += l.mostHeld()
+		}
+	}
+	return nil
+}
+
+// report records a session's reservation and extends it as far as the free space allows. r is nil
+// for a client that does not reserve space, and then so is the grant.
+func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, now time.Time) (*wirepb.SpaceGrant, error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if r == nil {
+		delete(l.accounts, id)
+		return nil, nil
+	}
+	if r.Spent > r.Used || r.Used > r.Limit || r.Limit > 1<<62 || r.Need > maxHeld {
+		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "invalid space request: %v", r)
+	}
+	old := l.accounts[id]
+	a := account{spent: max(old.spent, r.Spent), limit: max(old.limit, r.Limit)}
+	l.accounts[id] = a
+	age := now.Sub(l.measured)
+	if age > measureEvery || r.Need > 0 && age > measureSoon || a.limit > old.limit || old.unknown {
+		if err := l.remeasure(now); err != nil {
+			return nil, err
+		}
+	}
+	free := l.space.free - min(l.space.free, l.promised)
+	g := &wirepb.SpaceGrant{
+		Share: min(maxShare, free/uint64(4*max(len(l.accounts), 1))),
+		Low:   l.space.free < l.space.capacity/lowParts,
+	}
+	ceiling := a.spent + l.mostHeld()
+	if r.Used == r.Spent { // One write must fit, however small the cluster is.
+		ceiling = max(ceiling, r.Used+r.Need)
+	}
+	limit := max(a.limit, min(r.Used+r.Need+g.Share, ceiling, a.limit+free))
+	switch {
+	case r.Need == 0:
+	case limit >= r.Used+r.Need:
+		l.hope = now
+	default: // Part of a need would only keep the space from other sessions.
+		limit, g.Full = a.limit, r.Need > l.space.free && now.Sub(l.hope) > fullAfter
+	}
+	l.promised += limit - a.limit
+	a.limit, g.Limit = limit, limit
+	l.accounts[id] = a
+	return g, nil
+}
+
+// expect notes that space may be freed soon, so that blocked writers go on waiting.
+func (l *ledger) expect(now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.hope = now
+}
+
+func (d *duties) isOpen(id cfs.SessionID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	_, ok := d.sessions[id]
+	return ok
+}
+
+// measureSpace measures the devices that take writes now, or all devices while none do: writes are
+// then buffered until the devices return.
+func (d *duties) measureSpace() (space, error) {
+	var usage []cfs.GroupUsage
+	var counters fsm.Usage
+	err := d.n.state.view(func(v kv.View) error {
+		a, err := fsm.Read(v, &cfs.Query{Kind: cfs.QueryUsage})
+		if err == nil {
+			usage = a.Usage
+			counters, err = fsm.ReadUsage(v)
+		}
+		return err
+	})
+	if err != nil {
+		return space{}, err
+	}
+	m := d.n.Map()
+	l, devices := layout.Current(m)
+	if !l.OK() {
+		l, devices = layout.Idle(m)
+	}
+	empty, free := layout.Free(m, nil), layout.Free(m, usage)
+	capacity, room := map[cfs.DeviceID]uint64{}, map[cfs.DeviceID]uint64{}
+	d.mu.Lock()
+	for _, id := range devices {
+		capacity[id] = empty[id]
+		if b := d.beats[id.Node()]; b != nil {
+			free[id] -= min(free[id], b.overhead[id])
+		}
+		room[id] = free[id]
+	}
+	d.mu.Unlock()
+	for i := range m.Devices {
+		if v := &m.Devices[i]; v.Full {
+			delete(room, v.ID)
+		}
+	}
+	s := space{capacity: l.Room(capacity), free: l.Room(room), freeing: counters.Reapable}
+	if !l.OK() { // Too few devices have joined. Writers wait for them instead of failing.
+		s.capacity, s.free = maxHeld*heldParts, maxHeld*heldParts
+	}
+	if d.n.disk.full.Load() {
+		s.free = 0
+	}
+	return s, nil
+}
+
+// hasRoom reports whether the devices together have enough free space to go on without those that
+// are exhausted.
+func (h *heard) hasRoom() bool {
+	var free, capacity uint64
+	for _, b := range h.beats {
+		for _, v := range b.devices {
+			free, capacity = free+v.Capacity-min(v.Used, v.Capacity), capacity+v.Capacity
+		}
+	}
+	return layout.WorthNarrowing(free, capacity)
+}
+
+// exhausted reports whether a device should be left out of writable groups. One that is left out
+// stays so until it has a fair amount of room again.
+func (b *beat) exhausted(have cfs.Device) bool {
+	for _, v := range b.devices {
+		if free := v.Capacity - min(v.Used, v.Capacity); v.ID == have.ID && v.Capacity > 0 {
+			return layout.Exhausted(free, v.Capacity) || have.Full && !layout.WorthNarrowing(free, v.Capacity)
+		}
+	}
+	return false
+}
