@@ -20,7 +20,7 @@ const maxRecopy = 5
 // nothing. InlineFull says that small files cannot be copied so for now:
 // read and write instead.
 func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint64, mask cfs.SetMask) (uint64, error) {
-	if err := cmp.Or(dst.failure(ctx), dst.Fenced()); err != nil {
+	if err := cmp.Or(dst.failure(ctx), f.c.Fenced(dst.n.ino, dst.opened)); err != nil {
 		return 0, err
 	}
 	if dstOff > cfs.MaxFileSize || n > 0 && dstOff == cfs.MaxFileSize {

@@ -25,7 +25,10 @@
 //	own.go        exclusive leases: what is kept back, and when it is given up
 //	chunk.go      the buffers that writes gather in
 //	file.go       handles: read, write, sync
-//	writer.go     chunk -> stripe -> shards -> commit; combine.go the commits that nobody waits for
+//	space.go      the space reservation that every write draws on
+//	fence.go      writes that are rejected after a session has expired
+//	writer.go     chunk -> stripe -> shards
+//	commit.go     commits; combine.go batches background commits; closed.go schedules closed files
 //	restripe.go   what is worth it is written anew in the background; restripe_window.go
 //	              is how one range of a file is
 //	reader.go     extents -> shards -> bytes
@@ -40,7 +43,7 @@
 // # Lock order
 //
 // behind.making, a shard of the inode table, then inode.mu, then behind.mu, then the locks of a cache's shard, acquiring, leases, combiner,
-// layout, memory, removals, lostNames and lockTable, which call nothing; of the cache's shards one at a time. Of a read's locks, hedge.mu comes before stripeRead.mu, and that
+// layout, memory, credit, closedFiles, removals, lostNames and lockTable, which call nothing; of the cache's shards one at a time. Of a read's locks, hedge.mu comes before stripeRead.mu, and that
 // before layout's. Who has behind.making alone locks several inodes: a directory before what is in it. No lock is held across a network call, but four: lockOwner.turn puts the
 // lock commands of an owner in sequence, and is taken alone; inode.order puts
 // appends, and the operations that need an inode without dirty data (truncate, allocate), in
@@ -65,10 +68,10 @@
 // changes is not answered from memory: others may see it before we hear that it is done.
 //
 // What this client creates it owns, and so it does a directory that it changes while it knows all its names: nobody else sees or changes it without asking. The changes that follow
-// stay in memory, and close does not commit them: another's question does, or fsync, or 5 s, or the need for
-// memory, or the end of the mount. The names of a directory that is owned are answered from memory;
-// without Config.WriteBehind to make and remove them is durable when the call returns. What is closed is given up with its
-// commit.
+// stay in memory until another client needs them, or until fsync, 20 ms after close, 5 s, memory pressure
+// or the end of the mount. The names of a directory that is owned are answered from memory;
+// without Config.WriteBehind to make and remove them is durable when the call returns. The lease of a closed file is returned
+// after 5 s without use.
 //
 // With WriteBehind what is made in an owned directory is made in memory, under an inode number that the session has got
 // ahead, as names are removed and moved there and the directory's own attributes are set, and committed in order by a queue that waits a moment at most, for more. Its loss with this process is what POSIX allows before
@@ -98,9 +101,9 @@
 //
 // # Locks and sessions
 //
-// Locks belong to the session and go with it. The handles of an inode that had locks each
-// tell so once, at their next write, sync or close, and the owner of the locks at its next
-// lock: EIO. After that both go on in the new session, without the locks.
+// Locks belong to the session and end with it. Every handle that was open on a file with locks then
+// fails all writes with EIO until it is closed, and the owner's next lock fails once. Data that was
+// stored through a mapping is not written in a later session either (see [Origin]).
 //
 // # What waits for what
 //

@@ -39,12 +39,16 @@ func (n *inode) fencedLocked(o Origin, s *session) error {
 	return nil
 }
 
-// Fenced returns an error if locks on the file were lost while the handle was open. Every change
-// through the handle then fails, because another client may hold the locks.
-func (f *File) Fenced() error {
-	f.n.mu.Lock()
-	defer f.n.mu.Unlock()
-	return f.n.fencedLocked(Origin{Opened: f.opened}, f.c.session.Load())
+// Fenced returns an error if locks on a file were lost since a descriptor was opened. Every change
+// through that descriptor must fail, because another client may hold the locks.
+func (c *Client) Fenced(i cfs.Ino, opened time.Time) error {
+	n := c.find(i)
+	if n == nil {
+		return nil
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.fencedLocked(Origin{Opened: opened}, c.session.Load())
 }
 
 // locksLost fences the open handles of every file that had locks in an expired session.

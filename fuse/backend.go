@@ -40,6 +40,8 @@ type syncer interface {
 	WritesLost(ino cfs.Ino, since time.Time) error
 	SyncDir(ctx context.Context, ino cfs.Ino) error
 	Commit(ctx context.Context, ino cfs.Ino) error
+	// Fenced returns an error if locks on the file were lost since it was opened.
+	Fenced(ino cfs.Ino, opened time.Time) error
 	// SyncAll commits every file and directory.
 	SyncAll(ctx context.Context) error
 	// SpaceLow reports whether the cluster is nearly full.
@@ -79,8 +81,6 @@ type file interface {
 	Close(ctx context.Context) error
 	Allocate(ctx context.Context, mode uint32, off, n uint64) error
 	Seek(ctx context.Context, off uint64, whence int) (uint64, error)
-	// Fenced returns an error if the file may not be changed because its locks were lost.
-	Fenced() error
 }
 
 // directory is one listing; position 0 is the first name, . and .. not counted.

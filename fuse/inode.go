@@ -59,7 +59,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 		}
 	}
 	if h, ok := fs.files.get(in.Fh); ok && err == nil && in.Valid&gofuse.FATTR_FH != 0 && mask&cfs.SetSize != 0 {
-		err = h.file.Fenced()
+		err = fs.Fenced(ino, h.opened)
 	}
 	if err == nil && mask&cfs.SetMode != 0 && privileged(want.Mode) {
 		err = fs.privilege(r, ino, false)

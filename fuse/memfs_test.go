@@ -751,4 +751,4 @@ func (m *memFS) SyncAll(context.Context) error { m.syncAlls.Add(1); return nil }
 
 func (m *memFS) SpaceLow() bool { return m.spaceLow.Load() }
 
-func (*memFile) Fenced() error { return nil }
+func (*memFS) Fenced(cfs.Ino, time.Time) error { return nil }

@@ -1,0 +1,302 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// Limits of one commit.
+const (
+	maxBatchExtents = 256
+	maxBatchInline  = 1 << 20
+)
+
+// kickLocked starts the inode's committer goroutine if it is not running.
+func (n *inode) kickLocked() {
+	if !n.committing {
+		n.committing = true
+		n.c.wg.Add(1)
+		go n.commitPut()
+	}
+}
+
+// work is the content of one commit of an inode.
+type work struct {
+	batch     []*chunk
+	ops       []cfs.Op
+	sess      *session
+	folded    bool // includes the attribute changes in n.sent
+	surrender bool
+	lazy      bool // no caller waits for it
+}
+
+// commitPut commits the chunks that have been put, oldest first, until none is left.
+func (n *inode) commitPut() {
+	defer n.c.wg.Done()
+	for {
+		n.mu.Lock()
+		w := n.nextWorkLocked()
+		if w == nil {
+			n.committing = false
+			n.mu.Unlock()
+			n.c.inodes.settle(n)
+			return
+		}
+		n.away = true
+		n.awayGen = n.attr.Gen
+		isDir := n.isDir
+		n.mu.Unlock()
+		if w.surrender && !isDir && !n.c.ending.Load() && n.c.inodes.isOpen(n) {
+			n.register(n.c.ctx) // before another client can unlink it
+		}
+		res, err := n.c.carry(n, w)
+		n.mu.Lock()
+		n.away = false
+		n.doneLocked(w, res, err)
+		n.mu.Unlock()
+	}
+}
+
+// overtaken reports whether a commit is in flight that was built from a state older than gen. The
+// caller cannot tell whether gen includes that commit.
+func (n *inode) overtaken(gen uint64) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.away && gen > n.awayGen
+}
+
+// awaitOvertaken waits until overtaken is false.
+func (n *inode) awaitOvertaken(ctx context.Context, gen uint64) error {
+	if !n.overtaken(gen) {
+		return nil
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.waitLocked(ctx, func() bool { return !n.away || gen <= n.awayGen })
+}
+
+// nextWorkLocked returns the next commit, or nil. Pending attribute changes go with the last chunk
+// that precedes them, and the return of the exclusive lease goes with the last chunk of all.
+func (n *inode) nextWorkLocked() *work {
+	w := &work{batch: n.nextBatchLocked(), sess: n.ownSess, lazy: n.waiting == 0}
+	if w.sess == nil {
+		w.sess = n.c.session.Load()
+	}
+	size := n.attr.Size
+	if len(w.batch) > 0 {
+		w.sess = w.batch[0].sess
+		op := cfs.Op{Kind: cfs.OpWrite, Ino: n.ino, Exclusive: w.batch[0].atEnd}
+		for _, k := range w.batch {
+			op.Extents = append(op.Extents, k.extents...)
+			for _, e := range k.epochs() {
+				if !slices.Contains(op.Epochs, e) {
+					op.Epochs = append(op.Epochs, e)
+				}
+			}
+			op.Attr.MtimeNS = max(op.Attr.MtimeNS, k.mtimeNS)
+			size = max(size, k.end())
+		}
+		w.ops = append(w.ops, op)
+	}
+	through := func(seq uint64) bool { // this commit completes the chunks up to seq
+		return len(w.batch) == len(n.chunks) || n.chunks[len(w.batch)].seq > seq
+	}
+	if n.pend.mask != 0 && (n.pendDue || len(w.batch) > 0) && through(n.pendSeq) {
+		w.folded = true
+		if len(w.batch) > 0 { // keep the ctime that stat has already shown
+			n.pend.attr.CtimeNS = max(n.pend.attr.CtimeNS, n.wroteNS)
+		}
+		w.ops = append(w.ops, n.pend.ops(n.ino, size, n.mtimeNS)...)
+		n.sent, n.pend, n.pendDue, n.sentFolds = n.pend, folded{}, false, n.folds
+	}
+	mine := n.own != ownNone && n.ownSess == w.sess
+	for i := range w.ops {
+		w.ops[i].Lease = mine
+	}
+	if n.own == ownLeaving && n.pend.mask == 0 && through(n.leaveSeq) {
+		w.surrender = true
+		w.ops = append(w.ops, cfs.Op{Kind: cfs.OpSurrender, Ino: n.ino})
+	}
+	if len(w.ops) == 0 {
+		return nil
+	}
+	return w
+}
+
+// nextBatchLocked returns the chunks of the next commit: the oldest ones that have been put in one
+// session, so that writes become visible in order. The committer owns them until doneLocked.
+func (n *inode) nextBatchLocked() []*chunk {
+	if len(n.chunks) > 0 && n.chunks[0].atEnd && n.chunks[0].seq > n.pendSeq && n.pend.mask&cfs.SetSize != 0 {
+		n.pendDue = true // the append depends on the pending size
+		return nil
+	}
+	var batch []*chunk
+	extents, inline := 0, 0
+	for _, k := range n.chunks {
+		if k.state != chunkPut || len(batch) > 0 && (k.sess != batch[0].sess || k.atEnd || batch[0].atEnd) {
+			break
+		}
+		extents += len(k.extents)
+		if k.extents[0].Kind == cfs.ExtentInline {
+			inline += k.n
+		}
+		if len(batch) > 0 && (extents > maxBatchExtents || inline > maxBatchInline) {
+			break
+		}
+		k.state = chunkCommitting
+		batch = append(batch, k)
+	}
+	return batch
+}
+
+// carry sends a commit. It batches the commit with others if no caller waits for it, and splits it
+// if it replaces too many extents for one command.
+func (c *Client) carry(n *inode, w *work) (res []cfs.Result, err error) {
+	ctx, end := c.beganCommit(n, w)
+	defer func() { end(err) }()
+	if w.lazy {
+		res, err = c.combiner.carry(c, w.sess, w.ops)
+	} else if rode, ok, err2 := c.ride(ctx, n, w); ok {
+		res, err = rode, err2
+	} else {
+		c.stats.commits.Add(1)
+		res, _, err = c.doIn(ctx, w.sess, cfs.Cred{}, w.ops)
+	}
+	if errors.Is(err, cfs.Conflict) { // another client has appended; fetch the new size
+		if _, err := n.loadExtents(ctx, 0, false); err != nil {
+			return nil, err
+		}
+	}
+	if errors.Is(err, cfs.NoLease) {
+		n.askIfGone(ctx)
+	}
+	if !errors.Is(err, cfs.TooBig) || len(w.batch) == 0 {
+		return res, err
+	}
+	a, err := n.commitOp(ctx, w.sess, w.ops[0])
+	if err != nil || len(w.ops) == 1 {
+		return []cfs.Result{{Attr: a}}, err
+	}
+	res, _, err = c.doIn(ctx, w.sess, cfs.Cred{}, w.ops[1:])
+	return res, err
+}
+
+// commitOp commits extents in the session that put them, and splits the operation if it replaces
+// too many extents for one command.
+func (n *inode) commitOp(ctx context.Context, s *session, op cfs.Op) (cfs.Attr, error) {
+	n.c.stats.commits.Add(1)
+	res, _, err := n.c.doIn(ctx, s, cfs.Cred{}, []cfs.Op{op})
+	if err == nil {
+		return res[0].Attr, nil
+	}
+	if !errors.Is(err, cfs.TooBig) || len(op.Extents) == 1 && op.Extents[0].Len < 2 {
+		return cfs.Attr{}, err
+	}
+	first, second := op, op
+	if half := len(op.Extents) / 2; half > 0 {
+		first.Extents, second.Extents = op.Extents[:half], op.Extents[half:]
+	} else {
+		x := op.Extents[0]
+		mid := x.Off + x.Len/2
+		first.Extents, second.Extents = []cfs.Extent{x.Slice(x.Off, mid)}, []cfs.Extent{x.Slice(mid, x.End())}
+	}
+	if a, err := n.commitOp(ctx, s, first); err != nil {
+		return a, err
+	}
+	return n.commitOp(ctx, s, second)
+}
+
+// doneLocked finishes a commit. Chunks that met a stale epoch or the inline limit are put again.
+// Any other failure becomes a write-back error.
+func (n *inode) doneLocked(w *work, res []cfs.Result, err error) {
+	if err == nil {
+		n.dropExtentsLocked()
+	}
+	failed := err
+	if len(w.batch) > 0 && n.batchDoneLocked(w.batch, err) {
+		failed = nil // the attribute changes are retried
+	}
+	if w.folded {
+		again := err != nil && len(w.batch) > 0 && n.own != ownNone && n.ownSess == w.sess && !gives(err)
+		if again {
+			n.restoreLocked()
+		} else if n.pend.mask == 0 { // later changes may have been discarded
+			n.foldsDone = n.folds
+		} else {
+			n.foldsDone = max(n.foldsDone, n.sentFolds)
+		}
+		n.sent = folded{}
+		if !again && failed != nil && len(w.batch) == 0 {
+			n.failLocked(failed)
+		}
+	}
+	if gives(err) || w.surrender && (err == nil || len(w.batch) == 0 && !w.folded) {
+		if n.own != ownNone && n.ownSess == w.sess {
+			n.disownLocked()
+		}
+		if gives(err) && n.pend.mask != 0 { // it can never be committed
+			n.pend, n.foldsDone = folded{}, n.folds
+			n.failLocked(err)
+		}
+	}
+	n.movedLocked()
+}
+
+// gives reports whether err means that the exclusive lease is lost.
+func gives(err error) bool {
+	return errors.Is(err, cfs.NoLease) || errors.Is(err, cfs.NoSession)
+}
+
+// batchDoneLocked finishes the chunks of a commit. It reports whether it has handled err, by
+// retrying the chunks or by recording a write-back error.
+func (n *inode) batchDoneLocked(batch []*chunk, err error) bool {
+	live := batch[:0]
+	for _, k := range batch {
+		if k.state == chunkDropped { // by a lost session, which has been reported
+			n.free(k)
+			continue
+		}
+		k.state = chunkPut
+		live = append(live, k)
+	}
+	switch cfs.KindOf(err) {
+	case cfs.InlineFull:
+		n.c.inlineFull.Store(true)
+		n.putAgainLocked(live)
+		return true
+	case cfs.Conflict: // another client appended first
+		for _, k := range live {
+			k.move(n.attr.Size)
+		}
+		return true
+	case cfs.StaleEpoch:
+		n.c.stats.putRetries.Add(uint64(len(live)))
+		n.putAgainLocked(live)
+		return true
+	}
+	if len(live) > 0 {
+		last := live[len(live)-1].seq
+		n.leaveLocked(func(o *chunk) bool { return o.seq <= last }, err)
+	}
+	return err != nil && len(live) > 0
+}
+
+// putAgainLocked puts the chunks of a batch again.
+func (n *inode) putAgainLocked(batch []*chunk) {
+	for _, k := range batch {
+		k.settle()
+		k.state = chunkSealed
+	}
+	for _, ks := range together(batch) {
+		n.c.wg.Go(func() {
+			// The map that made the epoch pass may be newer than ours.
+			if err := n.c.refreshMap(n.c.ctx); err != nil {
+				n.c.log.Debug("map not refreshed", "err", err)
+			}
+			n.put(ks)
+		})
+	}
+}
