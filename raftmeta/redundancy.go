@@ -13,14 +13,12 @@ import (
 func (d *duties) setRedundancy(ctx context.Context, name string) (string, error) {
 	m := *d.n.Map()
 	s := &m.Settings
-	if s.AutoRedundancy = name == "auto"; s.AutoRedundancy {
+	var err error
+	if s.Redundancy, s.AutoRedundancy, err = layout.ParseRedundancy(name); err != nil {
+		return "", cfs.E("", cfs.Invalid, err)
+	}
+	if s.AutoRedundancy {
 		s.Redundancy = layout.Automatic(&m)
-	} else {
-		for s.Redundancy = 0; s.Redundancy.String() != name; s.Redundancy++ {
-			if s.Redundancy == cfs.RedundancyNone {
-				return "", cfs.Errorf("", cfs.Invalid, "invalid redundancy %q: want auto, two-devices, node, device or none", name)
-			}
-		}
 	}
 	target := layout.Target(&m)
 	if !target.OK() {

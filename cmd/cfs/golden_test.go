@@ -51,6 +51,8 @@ func TestGolden(t *testing.T) {
 			"admin token remove":      text,
 			"admin top":               topDoc{},
 			"admin trace":             traceDoc{},
+			"admin redundancy set":    redundancyDoc{},
+			"admin redundancy show":   redundancyDoc{},
 			"admin upgrade finish":    finishDoc{},
 			"admin upgrade status":    upgradeDoc{},
 			"version":                 cli.VersionDoc{},

@@ -62,6 +62,19 @@ func Idle(m *cfs.Map) (Layout, []cfs.DeviceID) { return Target(m), installed(m) 
 // Automatic returns the strongest setting that the best layout of the installed devices satisfies.
 func Automatic(m *cfs.Map) cfs.Redundancy { return Best(installed(m), cfs.RedundancyNone).Redundancy() }
 
+// ParseRedundancy parses "auto" or the name of a cfs.Redundancy.
+func ParseRedundancy(name string) (r cfs.Redundancy, auto bool, err error) {
+	for r = range cfs.RedundancyNone + 1 {
+		if r.String() == name {
+			return r, false, nil
+		}
+	}
+	if name != "auto" {
+		err = fmt.Errorf("invalid redundancy %q: want auto, two-devices, node, device or none", name)
+	}
+	return 0, err == nil, err
+}
+
 // Blocked returns why the live devices cannot take writes, or "" if they can.
 func Blocked(m *cfs.Map) string {
 	l, devices := Current(m)
@@ -73,7 +86,7 @@ func Blocked(m *cfs.Map) string {
 		nodes[d.Node()] = true
 	}
 	floor := m.Settings.Redundancy
-	return fmt.Sprintf("%d usable devices on %d nodes, but redundancy %q needs %s", len(devices), len(nodes), floor, Needs(floor))
+	return fmt.Sprintf("redundancy %q needs %s (usable devices: %d, nodes: %d)", floor, Needs(floor), len(devices), len(nodes))
 }
 
 // Needs describes the least hardware that satisfies a setting.
