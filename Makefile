@@ -28,11 +28,12 @@ RACE_PKGS   = $(filter-out $(PLAIN_PKGS),$(ALL_PKGS))
 # Packages that start whole clusters run one at a time: on a small machine, other load causes timeouts.
 WHOLE      := ./cluster ./cluster/% ./test ./test/%
 # Tests that `make test` skips and `make acceptance` runs, in the packages test, test/linear and fuse.
-LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FilesSurviveEveryDeath FioVerify FSX \
-  LeaderKilledUnderWrites LikeALocalDisk Linearizable LocksAcrossMounts LostWritesAreTold NoSpace OverDev \
-  PlantedFaultsAreSeen RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryLost.* \
-  RecoveryDataDirectoryNotMounted ReleasedDevicesAreBound Restriping RollingUpgrade ServersJoinAndLeave SleepingMount \
-  Transport TwoDevicesLost TwoMountsInOnePlace VoterElectsWhoJoinedMeanwhile WritePassthrough
+LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FSX FilesSurviveEveryDeath \
+  FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Layouts LeaderKilledUnderWrites LikeALocalDisk \
+  Linearizable LocksAcrossMounts LostWritesAreTold NoSpace OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
+  RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryDataDirectoryNotMounted RecoveryLost.* \
+  ReleasedDevicesAreBound Restriping RollingUpgrade ServersJoinAndLeave SleepingMount Transport TwoDevicesLost \
+  TwoMountsInOnePlace UpgradedClusterKeepsItsRedundancy VoterElectsWhoJoinedMeanwhile WritePassthrough
 LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(LONG_NAMES)'))$$
 # Packages that are tested at once. This is more than two cores' worth because many tests wait on timers.
 JOBS       ?= 4

@@ -49,18 +49,20 @@ func killAndRestart(t *testing.T, c *cluster.Cluster, node int, dead time.Durati
 
 // Each node in turn dies or stands still, and the mount sleeps a little, while files are
 // written and read: nobody notices.
-func TestChaosNodes(t *testing.T) {
+func TestChaosNodes(t *testing.T) { chaosNodes(t, hardware{3, 2}) }
+
+func chaosNodes(t *testing.T, h hardware) {
 	if beside(t) {
 		return
 	}
-	c := start(t, func(s *cluster.Spec) { s.ServerArgs = []string{"--reclaim-interval", "2s"} })
+	c := h.start(t, "--reclaim-interval", "2s")
 	mt := mount(t, c, "mnt")
 	seed := newSeed(t)
 	rng := newRand(seed, 100)
 	m := newModel(t, mt.Point, seed)
 	m.run()
 	rounds := 0
-	for begun := time.Now(); rounds < c.Nodes() || time.Since(begun) < chaosTime(0); rounds++ {
+	for begun := time.Now(); rounds < 3 || time.Since(begun) < chaosTime(0); rounds++ {
 		spoil(t, c, rounds%c.Nodes()+1, rng)
 		if rng.IntN(2) == 0 {
 			mt.Pause()
@@ -80,11 +82,13 @@ func TestChaosNodes(t *testing.T) {
 
 // The mount is killed while it writes, again and again, and now and then a node with it.
 // What it had put and not committed is reclaimed while others write.
-func TestChaosMounts(t *testing.T) {
+func TestChaosMounts(t *testing.T) { chaosMounts(t, hardware{3, 2}) }
+
+func chaosMounts(t *testing.T, h hardware) {
 	if beside(t) {
 		return
 	}
-	c := start(t, func(s *cluster.Spec) { s.ServerArgs = []string{"--reclaim-interval", "1s"} })
+	c := h.start(t, "--reclaim-interval", "1s")
 	mt := mount(t, c, "mnt")
 	seed := newSeed(t)
 	rng := newRand(seed, 100)

@@ -1,0 +1,10 @@
+package test
+
+import "testing"
+
+// The chaos tests on the smallest layouts. Each is a top-level test so that it can run beside others.
+
+func TestChaosNodes1x2(t *testing.T)  { chaosNodes(t, hardware{1, 2}) }
+func TestChaosNodes3x1(t *testing.T)  { chaosNodes(t, hardware{3, 1}) }
+func TestChaosMounts1x2(t *testing.T) { chaosMounts(t, hardware{1, 2}) }
+func TestChaosMounts3x1(t *testing.T) { chaosMounts(t, hardware{3, 1}) }
