@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -24,7 +25,7 @@ func (n *Node) admin(ctx context.Context, r *wire.Request) (wire.Response, error
 	id := cfs.DeviceID(req.Device)
 	switch wire.Verb(req.Verb) {
 	case wire.VerbDeviceAdd:
-		reply, err = n.addDevice(req.Path, req.Force)
+		reply, err = n.addDevice(ctx, req.Path, req.Force)
 	case wire.VerbScrub:
 		if err = n.checkServed("scrub", id); err == nil {
 			n.store.StartScrub(id)
@@ -59,12 +60,18 @@ func (n *Node) checkServed(op string, id cfs.DeviceID) error {
 }
 
 // addDevice opens a device, formats it if it is blank, and serves it. The heartbeat brings it into the cluster.
-func (n *Node) addDevice(path string, force bool) (*wirepb.AdminReply, error) {
+func (n *Node) addDevice(ctx context.Context, path string, force bool) (*wirepb.AdminReply, error) {
+	m := n.raft.Map()
+	if force { // it erases a device that the map does not list, so the map must be current
+		var err error
+		if m, err = n.leaderMap(ctx); err != nil {
+			return nil, err
+		}
+	}
 	n.adminMu.Lock()
 	defer n.adminMu.Unlock()
 	cfg := n.cfg
 	cfg.Force = force
-	m := n.raft.Map()
 	if err := n.dir.change(func(s *state) bool { return s.skipTakenSlots(m) }); err != nil {
 		return nil, err
 	}
@@ -122,17 +129,31 @@ func (n *Node) retireDevices(ctx context.Context) {
 			}
 		}
 		for _, f := range n.devices.failures() {
-			if needless(n.raft.Map(), f.id) {
+			if needless(n.raft.Map(), f.id) || f.missing && n.isUnlisted(ctx, f.id) {
 				n.retireFailed(f)
 			}
 		}
 	}
 }
 
-// retireFailed stops reporting, and searching for, a failed device that the cluster has removed.
+// isUnlisted reports whether the node's own cluster has no device with the given ID. Such a device
+// cannot be removed by a command.
+func (n *Node) isUnlisted(ctx context.Context, id cfs.DeviceID) bool {
+	if mapDevice(n.raft.Map(), id) != nil {
+		return false
+	}
+	m, err := n.leaderMap(ctx)
+	return err == nil && mapDevice(m, id) == nil &&
+		slices.ContainsFunc(n.devices.admitted(), func(c *candidate) bool { return c.checkRegistered(m) == nil })
+}
+
+// retireFailed stops reporting, and searching for, a failed device that the cluster does not need.
 func (n *Node) retireFailed(f failedDevice) {
 	n.adminMu.Lock()
 	defer n.adminMu.Unlock()
+	if n.devices.find(f.id) != nil {
+		return // the ID is in use by a working device
+	}
 	if err := n.dir.change(func(s *state) bool { s.leave(f.id.Slot()); return true }); err != nil {
 		n.log.Error("cannot record the removal of a device", "device", f.id.String(), "err", err)
 		return

@@ -115,18 +115,18 @@ func (n *Node) admitListed() error {
 // admitPending admits or rejects every pending device according to the leader's map. If no leader
 // responds, the devices stay pending. It returns an error if the node is left without a device.
 func (n *Node) admitPending(ctx context.Context) error {
-	pending := n.devices.pending()
-	if len(pending) == 0 {
+	if len(n.devices.pending()) == 0 {
 		return nil
 	}
 	m, err := n.leaderMap(ctx)
 	if err != nil {
-		n.log.Debug("devices are waiting for the cluster's map", "devices", len(pending), "err", err)
+		n.log.Debug("devices are waiting for the cluster's map", "err", err)
 		return nil
 	}
 	n.adminMu.Lock()
 	defer n.adminMu.Unlock()
-	for _, c := range pending {
+	// List them again: a device that addDevice is adding is pending while it holds the lock.
+	for _, c := range n.devices.pending() {
 		if err = c.checkRegistered(m); err != nil && c.mayRegister(m) {
 			err = n.avoidTakenID(c, m)
 		}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -250,4 +251,35 @@ func TestAddRefusesAnUnlistedDevice(t *testing.T) {
 	_, err = addDevice(t, n, other.Devices[1], true)
 	check(t, err)
 	waitStatus(t, n.Addr(), devicesUp(2))
+}
+
+// The heartbeat loop sees a device as pending while addDevice adds it, and must leave it alone.
+func TestAddRacesWithAdmission(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	n := startBound(t, aloneConfig(t, dir), 2)
+	stop := make(chan struct{})
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		for {
+			select {
+			case <-stop:
+				return
+			default:
+			}
+			if err := n.admitPending(t.Context()); err != nil {
+				t.Error(err)
+			}
+		}
+	})
+	for _, name := range []string{"c", "d", "e", "f"} {
+		if _, err := addDevice(t, n, makeDevice(t, filepath.Join(dir, name), testDeviceBytes), false); err != nil {
+			t.Error(err)
+		}
+	}
+	close(stop)
+	wg.Wait()
+	if failed, admitted := n.devices.failures(), len(n.devices.admitted()); len(failed) > 0 || admitted != 6 {
+		t.Errorf("%d devices admitted, want 6; failed: %v", admitted, failed)
+	}
 }

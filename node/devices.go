@@ -44,6 +44,8 @@ type failedDevice struct {
 	id   cfs.DeviceID // 0 if the path has never held one of the node's devices
 	path string
 	err  error
+	// missing is set if the device was not found, as opposed to found and rejected.
+	missing bool
 }
 
 // candidate is a device that has been opened and looked at.
@@ -92,7 +94,7 @@ func (s *deviceSet) openAll(cfg *Config, dir *dataDir, added []string) error {
 	if err := refuseTwins(inv.found); err != nil {
 		return err
 	}
-	for _, f := range inv.failures(cfg) {
+	for _, f := range inv.failures(cfg, &dir.state) {
 		s.addFailure(cfg, f)
 	}
 	// A new data directory in an existing cluster does not know which device IDs are taken.

@@ -129,7 +129,7 @@ func (s *deviceSet) takeInventory(cfg *Config, dir *dataDir, added []string) (*i
 	for _, e := range dir.state.expected(cfg) {
 		c, err := s.findDevice(cfg, dir, e, search, inv)
 		if err != nil {
-			inv.missing = append(inv.missing, failedDevice{id: cfs.MakeDeviceID(cfg.NodeID, e.Slot), path: e.Path, err: err})
+			inv.missing = append(inv.missing, failedDevice{id: cfs.MakeDeviceID(cfg.NodeID, e.Slot), path: e.Path, err: err, missing: true})
 			continue
 		}
 		c.moved = c.added && (e.Moved || !e.Added)
@@ -206,14 +206,14 @@ func (inv *inventory) namesAreStale() bool {
 	return slices.ContainsFunc(inv.found, func(c *candidate) bool { return c.moved })
 }
 
-// failures returns the missing devices and the unusable configured paths. If renaming explains the
-// unusable paths and no device is missing, it only logs them.
-func (inv *inventory) failures(cfg *Config) []failedDevice {
+// failures returns the missing devices and the unusable configured paths. It only logs the path of
+// a removed device, and paths that renaming explains while no device is missing.
+func (inv *inventory) failures(cfg *Config, known *state) []failedDevice {
 	failed := slices.Clone(inv.missing)
 	for _, path := range slices.Sorted(maps.Keys(inv.rejected)) {
-		switch err := inv.rejected[path]; {
+		switch last, err := known.byPath(path), inv.rejected[path]; {
 		case slices.ContainsFunc(inv.missing, func(f failedDevice) bool { return f.path == path }):
-		case !cfg.names(path) || inv.namesAreStale() && len(inv.missing) == 0:
+		case !cfg.names(path), last != nil && last.Left, inv.namesAreStale() && len(inv.missing) == 0:
 			cfg.Logger.Warn("ignoring a path that no longer holds one of this server's devices", "path", path, "err", err)
 		default:
 			failed = append(failed, failedDevice{path: path, err: err})

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"errors"
 	"io/fs"
 	"maps"
 	"os"
@@ -168,13 +169,26 @@ func TestSearchDoesNotChooseBetweenCopies(t *testing.T) {
 
 func TestRemovedDeviceIsNoLongerFailed(t *testing.T) {
 	f := newRenameFixture(t)
-	check(t, os.Remove(f.path("c")))
+	check(t, os.Remove(f.path("b")))
 	n := startBound(t, f.cfg, 2)
 	waitStatus(t, n.Addr(), devicesUp(2))
-	check(t, askLeader(t, n.Addr(), &wirepb.Admin{Verb: uint32(wire.VerbDeviceRemove), Device: uint32(cfs.MakeDeviceID(1, 2)), Force: true}))
+	check(t, askLeader(t, n.Addr(), &wirepb.Admin{Verb: uint32(wire.VerbDeviceRemove), Device: uint32(cfs.MakeDeviceID(1, 1)), Force: true}))
 	waitFor(t, "the failure is cleared", func() bool { return len(inspect(t, n).FailedDevices) == 0 })
 	check(t, n.Close())
-	f.expect(map[int]string{0: "a", 1: "b"}, nil)
+	f.expect(map[int]string{0: "a", 2: "c"}, nil)
+}
+
+// A crash can leave an entry in node.json for a device that was never formatted or registered.
+func TestUnregisteredDeviceIsNoLongerFailed(t *testing.T) {
+	f := newRenameFixture(t)
+	dir, err := openDataDir(&f.cfg)
+	check(t, err)
+	dir.state.set(deviceEntry{Slot: 3, UUID: newUUID().String(), Path: f.blank("d"), Added: true})
+	check(t, errors.Join(dir.save(), dir.close()))
+	n := startBound(t, f.cfg, 3)
+	waitFor(t, "the failure is cleared", func() bool { return len(inspect(t, n).FailedDevices) == 0 })
+	check(t, n.Close())
+	f.expect(map[int]string{0: "a", 1: "b", 2: "c"}, nil)
 }
 
 func TestNeighborsInDevShareTheDriver(t *testing.T) {
