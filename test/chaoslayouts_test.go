@@ -2,7 +2,7 @@ package test
 
 import "testing"
 
-// The chaos tests on the smallest layouts. Each is a top-level test so that it can run beside others.
+// The chaos tests on the smallest layouts. Each is a top-level test, so they run in parallel.
 
 func TestChaosNodes1x2(t *testing.T)  { chaosNodes(t, hardware{1, 2}) }
 func TestChaosNodes3x1(t *testing.T)  { chaosNodes(t, hardware{3, 1}) }
