@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -22,6 +23,10 @@ const joinTimeout = 5 * time.Second
 
 // enrolTimeout bounds the wait for a certificate.
 const enrolTimeout = 20 * time.Second
+
+// takeoverTimeout bounds how long a server that returns with its devices waits for its node ID. It
+// covers an election and the leader's node timeout.
+const takeoverTimeout = 5 * time.Second
 
 // recall completes a configuration with what the data directory remembers of the last
 // start, so that a server that has joined needs no more than its directory. known says
@@ -119,6 +124,26 @@ func (c *Config) prepare(ctx context.Context) error {
 	if err := c.preflight(ctx); err != nil {
 		return err
 	}
+	// The leader takes a moment to notice that this server's last run has ended.
+	for deadline := time.Now().Add(takeoverTimeout); ; time.Sleep(partEvery) {
+		err := c.join(ctx)
+		taken := cfs.KindOf(err) == cfs.Exists || cfs.KindOf(err) == cfs.Conflict
+		if !taken || !c.hasOwnDevice() || ctx.Err() != nil || time.Now().After(deadline) {
+			return err
+		}
+	}
+}
+
+// hasOwnDevice reports whether a configured device was formatted for this node.
+func (c *Config) hasOwnDevice() bool {
+	return slices.ContainsFunc(c.Devices, func(path string) bool {
+		sb, err := nvme.Probe(path)
+		return err == nil && sb.ClusterID == c.ClusterID && sb.Device.Node() == c.NodeID
+	})
+}
+
+// join gets the server a certificate, and checks with the cluster that its node ID is free.
+func (c *Config) join(ctx context.Context) error {
 	security, enrolled, err := c.identify(ctx)
 	if err != nil {
 		return err
@@ -187,18 +212,14 @@ func (c *Config) joinBy(ctx context.Context, addr string, security *wire.TLS) er
 	if reply.LeaderId == 0 {
 		return cfs.Errorf(op, cfs.Unavailable, "cluster %s has no leader now", reply.ClusterId)
 	}
-	c.Join = nil
 	for _, v := range m.Nodes {
-		if v.Voter {
-			c.Join = append(c.Join, v.Addr)
-		}
 		if v.ID == c.NodeID {
 			if err := c.mayTake(op, v); err != nil {
 				return err
 			}
 		}
 	}
-	if len(c.Join) == 0 {
+	if c.Join = votersOf(m); len(c.Join) == 0 {
 		c.Join = []string{addr}
 	}
 	return nil

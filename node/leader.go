@@ -108,7 +108,8 @@ func (l *leader) call(ctx context.Context, op wire.Op, req, resp proto.Message) 
 		if errors.As(err, &remote) {
 			hint = remote.Leader
 		}
-		if cfs.KindOf(err) == cfs.Denied {
+		// A former voter with a revoked key has not refused this node: this node has refused it.
+		if cfs.KindOf(err) == cfs.Denied && !errors.Is(err, errRevoked) {
 			denied = err
 		} else if addr != l.self {
 			refused = false
@@ -125,6 +126,8 @@ func (l *leader) call(ctx context.Context, op wire.Op, req, resp proto.Message) 
 		return denied
 	case denied != nil: // which says more than what the others say
 		return cfs.E("", cfs.Unavailable, denied)
+	case errors.Is(err, errRevoked):
+		return cfs.Errorf("", cfs.Unavailable, "%v", err)
 	}
 	return err
 }

@@ -118,3 +118,16 @@ func TestOpenSurvivorRefusals(t *testing.T) {
 	}
 	want(cfs.NotFound, "no replica")
 }
+
+// A survivor that can reach only former voters must not conclude that it was refused itself.
+func TestRevokedPeerIsNotARefusal(t *testing.T) {
+	trust := &security{}
+	trust.revoked.Store(&map[string]bool{"former": true})
+	pool := wire.NewPool(wire.DialConfig{}, 1)
+	defer pool.Close()
+	l := newLeader(pool, []string{startFakeLeader(t, 0).addr}, "")
+	l.check = func(*wire.Conn) error { return trust.checkRevoked("former") }
+	if err := l.call(t.Context(), wire.OpStatus, &wirepb.Empty{}, &wirepb.Empty{}); cfs.KindOf(err) != cfs.Unavailable {
+		t.Errorf("call: %v, want Unavailable", err)
+	}
+}

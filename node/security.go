@@ -184,9 +184,13 @@ func (s *security) tls() *wire.TLS {
 	}}
 }
 
+// errRevoked marks this server's own refusal of a revoked key. It does not survive the wire, so it
+// never matches a peer's refusal of this server.
+var errRevoked = errors.New("it was revoked")
+
 func (s *security) checkRevoked(key string) error {
 	if key != "" && (*s.revoked.Load())[key] {
-		return cfs.Errorf("certificate", cfs.Denied, "it was revoked (key %s)", key)
+		return cfs.Errorf("certificate", cfs.Denied, "%w (key %s)", errRevoked, key)
 	}
 	return nil
 }
