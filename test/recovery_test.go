@@ -67,6 +67,7 @@ func (s *site) rejoin(id int) {
 	s.t.Helper()
 	must(s.t, os.RemoveAll(s.servers[id].dataDir))
 	s.start(id, s.token()...)
+	s.awaitServing(id)
 	s.awaitNode(id, "up +storage")
 }
 
@@ -91,16 +92,14 @@ func TestRecoveryLostMajority(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, tls bool) {
 		s := startSite(t, tls, 3, 2)
 		s.join(4, 1)
-		s.admin = 3
-		s.await(`^devices +7 of 7 up`, "status")
-		s.verify()
+		s.awaitHealthy()
+		s.awaitCaughtUp(3)
 		survivor := s.servers[3].dataDir
 		if out, code := s.run("server", "recover", "--data-dir", survivor, "--yes"); code != 1 {
 			t.Fatalf("recover on a running server: exit status %d\n%s", code, out)
 		}
 		s.kill(3)
-		s.admin = 1
-		s.awaitNode(3, "down")
+		s.awaitDown(3)
 		lost := s.write("lost")
 		delete(s.files, "lost")
 		s.kill(1, 2)
@@ -145,7 +144,7 @@ func TestRecoveryLostMajority(t *testing.T) {
 		s.start(1)
 		s.start(2)
 		s.admin = 1
-		s.awaitNode(3, "down")
+		s.awaitDown(3)
 		s.verify()
 	})
 }
@@ -154,9 +153,10 @@ func TestRecoveryLostMajority(t *testing.T) {
 func TestRecoveryStopsFormerMajority(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, tls bool) {
 		s := startSite(t, tls, 3, 2)
+		s.awaitCaughtUp(1)
 		s.kill(1)
 		s.admin = 2
-		s.awaitNode(1, "down")
+		s.awaitDown(1)
 		s.recoverFrom(1)
 		s.awaitRefusal(2)
 		s.awaitRefusal(3)
@@ -226,7 +226,7 @@ func TestRecoveryChangedAddresses(t *testing.T) {
 		s.moveAll()
 
 		s.kill(2) // The voter that joined is now needed for a majority.
-		s.awaitNode(2, "down")
+		s.awaitDown(2)
 		s.verify()
 	})
 }
@@ -245,6 +245,7 @@ func TestRecoveryChangedAddressesAtLevel1(t *testing.T) {
 		s.moveAll()
 		s.await("^level +1", "status")
 
+		s.awaitCaughtUp(2)
 		s.kill(1, 2, 3)
 		s.recoverFrom(2)
 		s.rejoin(1)
@@ -259,7 +260,6 @@ func TestRecoveryLostDataDirectory(t *testing.T) {
 		s := startSite(t, tls, 3, 1)
 		s.kill(1)
 		s.admin = 2
-		s.awaitNode(1, "down")
 		s.do("voter", "remove", "1", "--wait")
 		s.rejoin(1)
 		s.addVoter(1)
@@ -314,21 +314,21 @@ func TestRecoveryLostDevice(t *testing.T) {
 	s.do("device", "replace", "2/1", s.newDevice(), "--wait")
 	s.do("fsck", "--wait", "1m")
 	s.kill(3) // The replacement is now needed.
-	s.awaitNode(3, "down")
+	s.awaitDown(3)
 	s.verify()
 }
 
 func TestRecoveryLostNode(t *testing.T) {
 	s := startSite(t, true, 3, 1)
 	s.kill(3)
-	s.awaitNode(3, "down")
+	s.awaitDown(3)
 	s.join(4, 1)
 	s.do("voter", "replace", "3", "4", "--wait")
 	s.do("node", "drain", "3", "--wait")
 	s.do("node", "remove", "3")
 	s.do("fsck", "--wait", "1m")
 	s.kill(2) // The replacement is now needed.
-	s.awaitNode(2, "down")
+	s.awaitDown(2)
 	s.verify()
 }
 

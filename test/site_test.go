@@ -19,6 +19,8 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/pki"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // site runs servers from the command lines that an administrator would type. Unlike a
@@ -194,9 +196,12 @@ func (s *site) run(args ...string) (string, int) {
 	return string(out), cmd.ProcessState.ExitCode()
 }
 
+func (s *site) socket(id int) string {
+	return "unix:" + filepath.Join(s.servers[id].dataDir, "node.sock")
+}
+
 func (s *site) adminArgs(args []string) []string {
-	socket := "unix:" + filepath.Join(s.servers[s.admin].dataDir, "node.sock")
-	return append([]string{"admin", "--server", socket}, args...)
+	return append([]string{"admin", "--server", s.socket(s.admin)}, args...)
 }
 
 // do runs an admin command that must succeed.
@@ -227,12 +232,48 @@ func (s *site) awaitNode(id int, state string) {
 	s.await(fmt.Sprintf("^%d +%s +%s", id, regexp.QuoteMeta(s.servers[id].addr), state), "nodes")
 }
 
+// awaitDown waits until the other voters have a leader that considers a node down.
+func (s *site) awaitDown(id int) {
+	s.t.Helper()
+	s.await(fmt.Sprintf(`node %d is down(?s:.*)^leader +node [^%[1]d]`, id), "status")
+}
+
+// awaitCaughtUp waits until a voter has applied every commit so far. All founders must be running.
+func (s *site) awaitCaughtUp(id int) {
+	s.t.Helper()
+	status := func(id int) *wirepb.StatusReply {
+		conn, err := wire.Dial(s.t.Context(), s.socket(id), wire.DialConfig{})
+		must(s.t, err)
+		defer conn.Close()
+		reply := &wirepb.StatusReply{}
+		_, err = conn.Call(s.t.Context(), wire.OpStatus, &wirepb.Empty{}, nil, reply, nil)
+		must(s.t, err)
+		return reply
+	}
+	var commit uint64
+	for voter := 1; voter <= s.founders; voter++ {
+		commit = max(commit, status(voter).CommitIndex)
+	}
+	eventually(s.t, fmt.Sprintf("node %d catches up", id), func() bool { return status(id).AppliedIndex >= commit })
+}
+
+// awaitServing waits until a server has completed its start. The map alone may still describe the
+// server's last run.
+func (s *site) awaitServing(id int) {
+	s.t.Helper()
+	eventually(s.t, fmt.Sprintf("node %d serves", id), func() bool {
+		out, err := os.ReadFile(s.servers[id].log)
+		return err == nil && bytes.Contains(out, []byte("msg=serving"))
+	})
+}
+
 // awaitHealthy waits until the cluster has a leader and every server and device is up.
 func (s *site) awaitHealthy() {
 	s.t.Helper()
 	s.await("^leader +node", "status")
 	devices := 0
 	for id, server := range s.servers {
+		s.awaitServing(id)
 		s.awaitNode(id, "up")
 		devices += len(server.devices)
 	}
