@@ -69,8 +69,8 @@ func (c *candidate) entry() deviceEntry {
 }
 
 // openDevices finds the node's devices, formats the blank ones and opens their logs. It inspects
-// all of them before it changes any. After the first start, an unusable device is an error only if
-// no other is left.
+// all of them before it changes any. After the first start an unusable device is not an error, even
+// if it is the only one: the server must still vote, and accept a replacement.
 func openDevices(cfg *Config, dir *dataDir) (*deviceSet, error) {
 	added := dir.state.added(cfg)
 	room := len(cfg.Devices) + len(added) + spareDevices
@@ -103,6 +103,7 @@ func (s *deviceSet) openAll(cfg *Config, dir *dataDir, added []string) error {
 		return err
 	}
 	idsKnown = idsKnown || !cfg.joined && !dir.state.isNew()
+	first := dir.state.isNew()
 	if len(inv.found) > 0 {
 		if err := format(cfg, dir, inv.found); err != nil {
 			return err
@@ -115,7 +116,7 @@ func (s *deviceSet) openAll(cfg *Config, dir *dataDir, added []string) error {
 			s.markAdmitted(c)
 		}
 	}
-	if len(s.opened) == 0 {
+	if len(s.opened) == 0 && first {
 		return s.failed[len(s.failed)-1].err
 	}
 	return nil
