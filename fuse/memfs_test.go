@@ -18,11 +18,10 @@ import (
 // memFS is a POSIX file system in memory behind the interfaces of this package:
 // what the front end is tested on without a cluster.
 type memFS struct {
-	syncAlls atomic.Int32
-	spaceLow atomic.Bool
-	locks    memLocks
-	ttl      time.Duration
-	alone    bool // nobody but the mount changes anything: leases go on
+	syncAll func() error
+	locks   memLocks
+	ttl     time.Duration
+	alone   bool // nobody but the mount changes anything: leases go on
 
 	mu    sync.Mutex
 	nodes map[cfs.Ino]*memNode
@@ -747,8 +746,13 @@ func (f *memFile) Close(ctx context.Context) error {
 	return nil
 }
 
-func (m *memFS) SyncAll(context.Context) error { m.syncAlls.Add(1); return nil }
+func (m *memFS) SyncAll(context.Context) error {
+	if m.syncAll == nil {
+		return nil
+	}
+	return m.syncAll()
+}
 
-func (m *memFS) SpaceLow() bool { return m.spaceLow.Load() }
+func (*memFS) SpaceLow() bool { return false }
 
 func (*memFS) Fenced(cfs.Ino, time.Time) error { return nil }

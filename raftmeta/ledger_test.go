@@ -1,0 +1,100 @@
+package raftmeta
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// ledgerBed is a ledger over a cluster whose free space and clock the test sets.
+type ledgerBed struct {
+	*testing.T
+	*ledger
+	cluster space
+	now     time.Time
+	ended   map[cfs.SessionID]bool
+}
+
+func newLedgerBed(t *testing.T, capacity uint64) *ledgerBed {
+	b := &ledgerBed{T: t, cluster: space{capacity: capacity, free: capacity}, now: time.Unix(1, 0), ended: map[cfs.SessionID]bool{}}
+	b.elect()
+	return b
+}
+
+func (b *ledgerBed) elect(inherited ...cfs.SessionID) {
+	b.ledger = newLedger(inherited, func() (space, error) { return b.cluster, nil }, func(id cfs.SessionID) bool { return !b.ended[id] })
+}
+
+func (b *ledgerBed) ask(after time.Duration, id cfs.SessionID, r *wirepb.SpaceRequest) *wirepb.SpaceGrant {
+	b.Helper()
+	b.now = b.now.Add(after)
+	g, err := b.report(id, r, b.now)
+	if err != nil {
+		b.Fatal(err)
+	}
+	return g
+}
+
+// TestLedgerNeverOvercommits has sessions write as much as they are granted, while replies are lost
+// and leaders change. The cluster must fill up completely, and no further.
+func TestLedgerNeverOvercommits(t *testing.T) {
+	const capacity, most = 64 << 20, 1 << 20
+	for seed := range uint64(50) {
+		b, rng := newLedgerBed(t, capacity), rand.New(rand.NewPCG(seed, 0))
+		var sessions [5]struct{ spent, used, limit uint64 }
+		for range 5000 {
+			i := rng.IntN(len(sessions))
+			s, need := &sessions[i], 1+rng.Uint64N(most)
+			switch step := rng.IntN(100); {
+			case step == 0:
+				b.elect(1, 2, 3, 4, 5)
+			case step < 30:
+				if s.used-s.spent > b.cluster.free {
+					t.Fatalf("seed %d: %d dirty bytes, but %d are free", seed, s.used-s.spent, b.cluster.free)
+				}
+				b.cluster.free, s.spent = b.cluster.free-(s.used-s.spent), s.used
+			case s.used+need <= s.limit:
+				s.used += need
+			default:
+				r := &wirepb.SpaceRequest{Spent: s.spent, Used: s.used, Limit: s.limit, Need: need}
+				if g := b.ask(time.Duration(rng.IntN(20))*time.Millisecond, cfs.SessionID(i+1), r); rng.IntN(5) > 0 {
+					s.limit = g.Limit
+				}
+			}
+		}
+		if b.cluster.free > most {
+			t.Errorf("seed %d: %d bytes stay free", seed, b.cluster.free)
+		}
+	}
+}
+
+func TestLedgerWaitsBeforeItRefuses(t *testing.T) {
+	b := newLedgerBed(t, 8<<20)
+	need := &wirepb.SpaceRequest{Need: 1 << 20}
+	want := func(when string, g *wirepb.SpaceGrant, granted, full bool) {
+		t.Helper()
+		if g.Limit >= need.Need != granted || g.Full != full {
+			t.Errorf("%s: %v, want granted %v and full %v", when, g, granted, full)
+		}
+	}
+	b.cluster.free = 1 << 20
+	want("the last space", b.ask(0, 1, need), true, false)
+	want("another session holds it", b.ask(time.Minute, 2, need), false, false)
+	b.ended[1] = true
+	want("that session has ended", b.ask(time.Second, 2, need), true, false)
+
+	b.cluster.free, b.ended[2] = 0, true
+	want("just filled", b.ask(time.Second, 3, need), false, false)
+	b.expect(b.now.Add(time.Minute))
+	want("being compacted", b.ask(time.Minute+time.Second, 3, need), false, false)
+	want("full", b.ask(fullAfter, 3, need), false, true)
+	b.cluster.freeing = true
+	want("being reaped", b.ask(time.Second, 3, need), false, false)
+
+	if _, err := b.report(3, &wirepb.SpaceRequest{Spent: 2, Used: 1, Limit: 3}, b.now); cfs.KindOf(err) != cfs.BadRequest {
+		t.Errorf("a request that has spent more than it used: %v", err)
+	}
+}
