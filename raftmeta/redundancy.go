@@ -39,7 +39,7 @@ func (d *duties) raiseRedundancy(ctx context.Context) error {
 	if !s.AutoRedundancy || s.Redundancy == cfs.RedundancyTwoDevices {
 		return nil
 	}
-	if s.Redundancy = layout.Automatic(m); s.Redundancy >= m.Settings.Redundancy {
+	if s.Redundancy = layout.Proven(m); s.Redundancy >= m.Settings.Redundancy {
 		return nil
 	}
 	d.n.log.Info("raising the minimum redundancy", "to", s.Redundancy.String())

@@ -63,6 +63,8 @@ func chaosNodes(t *testing.T, h hardware) {
 	m.run()
 	rounds := 0
 	for begun := time.Now(); rounds < 3 || time.Since(begun) < chaosTime(0); rounds++ {
+		goal := m.total() + 20
+		eventually(t, "the model makes progress", func() bool { return m.total() >= goal || t.Failed() })
 		spoil(t, c, rounds%c.Nodes()+1, rng)
 		if rng.IntN(2) == 0 {
 			mt.Pause()

@@ -62,6 +62,12 @@ func Idle(m *cfs.Map) (Layout, []cfs.DeviceID) { return Target(m), installed(m) 
 // Automatic returns the strongest setting that the best layout of the installed devices satisfies.
 func Automatic(m *cfs.Map) cfs.Redundancy { return Best(installed(m), cfs.RedundancyNone).Redundancy() }
 
+// Proven is Automatic, but no stronger than the live devices allow. A failed device and its
+// replacement must not count as two.
+func Proven(m *cfs.Map) cfs.Redundancy {
+	return max(Automatic(m), Best(live(m, true), cfs.RedundancyNone).Redundancy())
+}
+
 // ParseRedundancy parses "auto" or the name of a cfs.Redundancy.
 func ParseRedundancy(name string) (r cfs.Redundancy, auto bool, err error) {
 	for r = range cfs.RedundancyNone + 1 {

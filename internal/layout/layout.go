@@ -150,7 +150,7 @@ func choose(devices []cfs.DeviceID, floor cfs.Redundancy, spread bool) Layout {
 			return Layout{}
 		}
 		apart, shared := widest(devices, 1, acrossNodes), widest(devices, 2, acrossNodes)
-		if apart.OK() && (spread || apart.capacity(devices) >= shared.capacity(devices)) {
+		if apart.OK() && (spread || apart.Geometry == shared.Geometry || apart.capacity(devices) > shared.capacity(devices)) {
 			return apart
 		}
 		if shared.OK() {

@@ -42,6 +42,7 @@ func TestLayoutOfNewClusters(t *testing.T) {
 		{[]int{1, 1}, "2+2, 1 node", 1, "blocked", "blocked"},
 		{[]int{2, 2}, "2+2, 1 node or 2 devices", 2, "1+2, 1 node or 2 devices", "blocked"},
 		{[]int{1, 1, 1}, "4+2, 1 node", 2, "2+2, 1 node", "2+2, 1 node"},
+		{[]int{2, 1, 1}, "4+2, 1 node", 2, "4+2, 1 node", "2+2, 1 node"},
 		{[]int{1, 1, 1, 1}, "4+2, 1 node", 8. / 3, "4+2, 1 node", "4+2, 1 node"},
 		{[]int{1, 2, 2}, "3+2, 1 node or 2 devices", 3, "2+2, 1 node or 2 devices", "2+2, 1 node or 2 devices"},
 		{[]int{2, 2, 2}, "4+2, 1 node or 2 devices", 4, "3+2, 1 node or 2 devices", "2+2, 1 node or 2 devices"},
