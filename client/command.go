@@ -42,6 +42,9 @@ func (c *Client) do(ctx context.Context, cred cfs.Cred, ops ...cfs.Op) ([]cfs.Re
 // doIn carries out a command in a session, and replaces the session when it is
 // gone. unsure says that an attempt before the last may have been carried out too.
 func (c *Client) doIn(ctx context.Context, s *session, cred cfs.Cred, ops []cfs.Op) (res []cfs.Result, unsure bool, err error) {
+	if err := c.checkFence(ctx, s, ops); err != nil {
+		return nil, false, err
+	}
 	leave, err := c.enter(ctx, ops)
 	if err != nil {
 		return nil, false, err

@@ -1,7 +1,6 @@
 package client
 
 import (
-	"cmp"
 	"context"
 	"time"
 
@@ -20,9 +19,10 @@ const maxRecopy = 5
 // nothing. InlineFull says that small files cannot be copied so for now:
 // read and write instead.
 func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint64, mask cfs.SetMask) (uint64, error) {
-	if err := cmp.Or(dst.failure(ctx), f.c.Fenced(dst.n.ino, dst.opened)); err != nil {
+	if err := dst.failure(ctx); err != nil {
 		return 0, err
 	}
+	ctx = dst.withOrigin(ctx)
 	if dstOff > cfs.MaxFileSize || n > 0 && dstOff == cfs.MaxFileSize {
 		return 0, cfs.E("copy range", cfs.TooLarge, nil)
 	}

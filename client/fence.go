@@ -7,8 +7,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// Origin says where the data of a write comes from. A front end provides it as the context value
-// of OriginKey if it is not the handle that Write is called on.
+// Origin says which descriptor a change comes from. A front end provides it as the context value of
+// OriginKey for a truncation, and for a write if that is not the handle that Write is called on.
 type Origin struct {
 	// Opened is when the application's descriptor was opened.
 	Opened time.Time
@@ -39,16 +39,25 @@ func (n *inode) fencedLocked(o Origin, s *session) error {
 	return nil
 }
 
-// Fenced returns an error if locks on a file were lost since a descriptor was opened. Every change
-// through that descriptor must fail, because another client may hold the locks.
-func (c *Client) Fenced(i cfs.Ino, opened time.Time) error {
-	n := c.find(i)
+// withOrigin returns a context under which commands are checked against the handle's fence.
+func (f *File) withOrigin(ctx context.Context) context.Context {
+	return context.WithValue(ctx, OriginKey{}, &Origin{Opened: f.opened})
+}
+
+// checkFence returns an error if ctx has an Origin that may not send ops in session s. It is called
+// for each attempt, so a command is not repeated in a session that lacks the caller's locks.
+func (c *Client) checkFence(ctx context.Context, s *session, ops []cfs.Op) error {
+	o, ok := ctx.Value(OriginKey{}).(*Origin)
+	if !ok || len(ops) == 0 {
+		return nil
+	}
+	n := c.find(ops[0].Ino)
 	if n == nil {
 		return nil
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.fencedLocked(Origin{Opened: opened}, c.session.Load())
+	return n.fencedLocked(*o, s)
 }
 
 // locksLost fences the open handles of every file that had locks in an expired session.

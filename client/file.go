@@ -260,9 +260,7 @@ func (f *File) Allocate(ctx context.Context, mode uint32, off, n uint64) error {
 	if n == 0 {
 		return cfs.E("fallocate", cfs.Invalid, nil)
 	}
-	if err := f.c.Fenced(f.n.ino, f.opened); err != nil {
-		return err
-	}
+	ctx = f.withOrigin(ctx)
 	if off > cfs.MaxFileSize || n > cfs.MaxFileSize-off {
 		return cfs.E("fallocate", cfs.TooLarge, nil)
 	}

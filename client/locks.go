@@ -164,7 +164,10 @@ func (c *Client) ReleaseOwner(ctx context.Context, i cfs.Ino, kind cfs.LockKind,
 	answer := make(chan error, 1)
 	c.wg.Go(func() { // a process that is being killed waits for nothing, and keeps nothing
 		defer c.locks.leave(o)
-		answer <- c.lockOnce(c.ctx, o, cfs.Lock{Kind: kind, Owner: owner, End: cfs.MaxLockEnd})
+		// The locks protect dirty data until full devices have room for it.
+		answer <- untilRoom(func() error {
+			return c.lockOnce(c.ctx, o, cfs.Lock{Kind: kind, Owner: owner, End: cfs.MaxLockEnd})
+		})
 	})
 	select {
 	case err := <-answer:

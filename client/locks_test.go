@@ -345,7 +345,10 @@ func TestLocksLostWithSession(t *testing.T) {
 	if err := two.SetLock(ctx, a.Ino, posix(1, cfs.LockWrite, 0, 9), true); err != nil {
 		t.Errorf("a lock of a session that is gone is in the way: %v", err)
 	}
+	// This finds out that the session has expired, unless a heartbeat was faster.
+	wantKind(t, f.Allocate(ctx, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, 1), cfs.NoSession)
 	b.eventually("a new session", func() bool { return one.session.Load() != old })
+	write(t, g, []byte("source"), 0)
 	for range 3 {
 		_, err = f.Write(ctx, []byte("x"), 0)
 		wantKind(t, err, cfs.NoSession)

@@ -42,16 +42,29 @@ func (c *Client) Observe(o Observer) { c.observer.Store(&o) }
 // above has the observer forget, and waits for it within bounds: what it waits for itself may wait for this client. It
 // is called with no lock held.
 func (c *Client) above(forget func(Observer)) {
+	if done := c.startAbove(forget); done != nil {
+		c.awaitAbove(done, forgetWait)
+	}
+}
+
+// startAbove calls forget in the background, and returns a channel that is closed when it has
+// returned. It returns nil if there is no observer.
+func (c *Client) startAbove(forget func(Observer)) chan struct{} {
 	o := c.observer.Load()
 	if o == nil || c.ctx.Err() != nil {
-		return
+		return nil
 	}
 	done := make(chan struct{})
 	c.wg.Go(func() {
 		defer close(done)
 		forget(*o)
 	})
-	timer := time.NewTimer(forgetWait)
+	return done
+}
+
+// awaitAbove waits for done, but no longer than limit.
+func (c *Client) awaitAbove(done <-chan struct{}, limit time.Duration) {
+	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
 	case <-done:

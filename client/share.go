@@ -26,6 +26,9 @@ type sharing struct {
 	// While what was written is committed since another opens the inode: for how many who have asked, and until when they wait.
 	settling int
 	patience time.Time
+	// pagesDrained is closed when the front end has written back the mapped stores from before the
+	// inode became shared. It is nil if it never did.
+	pagesDrained chan struct{}
 }
 
 // Shared reports that other clients have an inode open that is open here, and that one of them all may write to it. It is as new as
@@ -51,10 +54,12 @@ func (c *Client) writes(i cfs.Ino) bool {
 	return n.writers > 0
 }
 
-func (n *inode) hasDirtyData() bool {
+// hasSharedDirtyData reports whether the inode has dirty data that no exclusive lease protects. It
+// counts as open then, also after a close that failed or was interrupted.
+func (n *inode) hasSharedDirtyData() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return len(n.chunks) > 0
+	return len(n.chunks) > 0 && n.own == ownNone
 }
 
 // noteShared takes an answer to "it is open here" that was asked for at g: no grant where it was open for reading alone, since
@@ -98,15 +103,19 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 	c.cache.recallAttr(i) // an answer on its way does not say any more that we are alone
 	n, open := c.inodes.find(i), false
 	if n != nil {
-		open = c.inodes.isOpen(n) || n.hasDirtyData() // after a close that was interrupted
+		open = c.inodes.isOpen(n) || n.hasSharedDirtyData()
 	}
 	if !open {
 		c.leases.acknowledge(epoch, ack)
 		return
 	}
 	n.mu.Lock()
-	n.shared, n.askedAt, n.alone = true, time.Now(), grant{}
 	writes := n.writers > 0 || len(n.chunks) > 0
+	if writes && !n.shared {
+		n.pagesDrained = c.startAbove(func(o Observer) { o.ForgetInode(i) })
+	}
+	n.shared, n.askedAt, n.alone = true, time.Now(), grant{}
+	drained := n.pagesDrained
 	if writes {
 		if n.settling++; n.settling == 1 {
 			n.patience = time.Now().Add(shareWait)
@@ -124,12 +133,11 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 	c.wg.Go(func() {
 		defer close(done)
 		c.above(func(o Observer) { o.ForgetInode(i) }) // with what was stored through mappings
-		// Writes that arrive meanwhile already see that the file is shared.
-		err := n.flush(c.ctx)
-		for cfs.KindOf(err) == cfs.NoSpace {
-			err = n.flush(c.ctx)
+		if flush && drained != nil {
+			c.awaitAbove(drained, shareWait)
 		}
-		if err != nil {
+		// Writes that arrive meanwhile already see that the file is shared.
+		if err := untilRoom(func() error { return n.flush(c.ctx) }); err != nil {
 			c.log.Debug("what was written to a file that another client opens is not committed", "ino", uint64(i), "err", err)
 		}
 		n.mu.Lock()

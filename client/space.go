@@ -63,26 +63,34 @@ func (s *credit) request() *wirepb.SpaceRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.asked++
-	r := &wirepb.SpaceRequest{Spent: s.spent, Used: s.used, Limit: max(s.limit, s.used)}
-	for need := range s.needs {
-		if r.Need == 0 || *need < r.Need {
-			r.Need = *need
-		}
-	}
-	return r
+	return &wirepb.SpaceRequest{Spent: s.spent, Used: s.used, Limit: max(s.limit, s.used), Need: s.leastNeedLocked()}
 }
 
-// grant applies the reply to the last request. It returns credit beyond twice the share.
+func (s *credit) leastNeedLocked() (least uint64) {
+	for need := range s.needs {
+		if least == 0 || *need < least {
+			least = *need
+		}
+	}
+	return least
+}
+
+// grant applies the reply to the last request. It gives back credit beyond twice the share, and
+// credit that is too small for the blocked writers, because another session may be able to use it.
 func (s *credit) grant(g *wirepb.SpaceGrant) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.enforced, s.refill = g != nil, false
 	s.limit, s.share = max(s.limit, s.used, g.GetLimit()), g.GetShare()
 	s.answered, s.full = s.asked, g.GetFull()
-	if unused := s.limit - s.used; unused > 2*s.share && len(s.needs) == 0 {
-		s.used += unused - s.share
-		s.spent += unused - s.share
+	var back uint64
+	switch unused, need := s.limit-s.used, s.leastNeedLocked(); {
+	case unused < need:
+		back = unused
+	case need == 0 && unused > 2*s.share:
+		back = unused - s.share
 	}
+	s.used, s.spent = s.used+back, s.spent+back
 	if s.replied != nil {
 		close(s.replied)
 		s.replied = nil
@@ -216,6 +224,15 @@ func (c *Client) askForSpace(ctx context.Context, sp *credit) (full bool, err er
 	sp.mu.Lock()
 	defer sp.mu.Unlock()
 	return sp.full && sp.answered > before, nil
+}
+
+// untilRoom repeats an operation that flushes an inode for as long as the devices are full.
+func untilRoom(flush func() error) error {
+	err := flush()
+	for ; cfs.KindOf(err) == cfs.NoSpace; err = flush() {
+		time.Sleep(maxSpacePoll)
+	}
+	return err
 }
 
 // SpaceLow reports whether the cluster is nearly full. A front end should then stop accepting data

@@ -64,7 +64,7 @@ func (t *inodeTable) opens() (all []uint64, written int) {
 		s := &t.shard[i]
 		s.mu.Lock()
 		for i, n := range s.m {
-			if n.refs == 0 {
+			if n.refs == 0 && !n.hasSharedDirtyData() {
 				continue
 			}
 			all = append(all, uint64(i))
@@ -78,11 +78,11 @@ func (t *inodeTable) opens() (all []uint64, written int) {
 	return all, written
 }
 
-// isWritten reports that a handle of the inode is open for writing.
+// isWritten reports whether the inode is open for writing or has dirty data.
 func (n *inode) isWritten() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.writers > 0
+	return n.writers > 0 || len(n.chunks) > 0
 }
 
 // orphan marks an inode that loses its last name, and reports whether it is open.

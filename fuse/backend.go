@@ -40,8 +40,6 @@ type syncer interface {
 	WritesLost(ino cfs.Ino, since time.Time) error
 	SyncDir(ctx context.Context, ino cfs.Ino) error
 	Commit(ctx context.Context, ino cfs.Ino) error
-	// Fenced returns an error if locks on the file were lost since it was opened.
-	Fenced(ino cfs.Ino, opened time.Time) error
 	// SyncAll commits every file and directory.
 	SyncAll(ctx context.Context) error
 	// SpaceLow reports whether the cluster is nearly full.

@@ -58,8 +58,8 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 			mask |= cfs.SetKillPriv
 		}
 	}
-	if h, ok := fs.files.get(in.Fh); ok && err == nil && in.Valid&gofuse.FATTR_FH != 0 && mask&cfs.SetSize != 0 {
-		err = fs.Fenced(ino, h.opened)
+	if h, ok := fs.files.get(in.Fh); ok && in.Valid&gofuse.FATTR_FH != 0 && mask&cfs.SetSize != 0 {
+		r.origin.Opened = h.opened
 	}
 	if err == nil && mask&cfs.SetMode != 0 && privileged(want.Mode) {
 		err = fs.privilege(r, ino, false)

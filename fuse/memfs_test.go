@@ -754,5 +754,3 @@ func (m *memFS) SyncAll(context.Context) error {
 }
 
 func (*memFS) SpaceLow() bool { return false }
-
-func (*memFS) Fenced(cfs.Ino, time.Time) error { return nil }

@@ -47,7 +47,7 @@ type request struct {
 	pid   uint32 // the thread that asked; 0 if it is not of our pid namespace
 	start time.Time
 	trace optrace.Op
-	// origin is set for a WRITE.
+	// origin is set for a write or truncation through a descriptor.
 	origin client.Origin
 	// interrupt is closed by go-fuse when the kernel sends INTERRUPT; nil for never.
 	interrupt <-chan struct{}
@@ -134,7 +134,7 @@ func (r *request) Value(key any) any {
 	case optrace.Key{}:
 		return &r.trace
 	case client.OriginKey{}:
-		if r.op == opWrite {
+		if !r.origin.Opened.IsZero() {
 			return &r.origin
 		}
 	case client.Unheard{}:

@@ -163,9 +163,6 @@ func (r rooted) SyncDir(ctx context.Context, ino cfs.Ino) error {
 // Commit is that of syncer: the root is no file.
 func (r rooted) Commit(ctx context.Context, ino cfs.Ino) error { return r.b.syncer.Commit(ctx, ino) }
 
-// Fenced implements syncer. The root is not a file, so ino needs no translation.
-func (r rooted) Fenced(ino cfs.Ino, opened time.Time) error { return r.b.syncer.Fenced(ino, opened) }
-
 // SyncAll implements syncer.
 func (r rooted) SyncAll(ctx context.Context) error { return r.b.syncer.SyncAll(ctx) }
 

@@ -56,6 +56,7 @@ type ledger struct {
 	// that is spent counts until the next measurement sees its data.
 	promised uint64
 	hope     time.Time // the last sign that space may be freed
+	squeezed time.Time // when a need was last refused only because other credit was outstanding
 }
 
 func newLedger(inherited []cfs.SessionID, measure func() (space, error), isOpen func(cfs.SessionID) bool) *ledger {
@@ -114,6 +115,9 @@ func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, now time.Time)
 		Share: min(maxShare, free/uint64(4*max(len(l.accounts), 1))),
 		Low:   l.space.free < l.space.capacity/lowParts,
 	}
+	if r.Need == 0 && now.Sub(l.squeezed) < fullAfter {
+		g.Share = 0 // Idle sessions return their credit.
+	}
 	ceiling := a.spent + l.mostHeld()
 	if r.Used == r.Spent { // One write must fit, however small the cluster is.
 		ceiling = max(ceiling, r.Used+r.Need)
@@ -125,6 +129,9 @@ func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, now time.Time)
 		l.hope = now
 	default: // Part of a need would only keep the space from other sessions.
 		limit, g.Full = a.limit, r.Need > l.space.free && now.Sub(l.hope) > fullAfter
+		if r.Need <= l.space.free && r.Used+r.Need <= ceiling {
+			l.squeezed = now
+		}
 	}
 	l.promised += limit - a.limit
 	a.limit, g.Limit = limit, limit

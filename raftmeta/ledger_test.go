@@ -71,6 +71,24 @@ func TestLedgerNeverOvercommits(t *testing.T) {
 	}
 }
 
+// TestLedgerRecallsIdleCredit covers a need that fits only without an idle session's share.
+func TestLedgerRecallsIdleCredit(t *testing.T) {
+	b := newLedgerBed(t, 64<<20)
+	b.cluster.free = 1600 << 10
+	idle := b.ask(0, 1, &wirepb.SpaceRequest{})
+	need := &wirepb.SpaceRequest{Need: 1500 << 10}
+	if g := b.ask(time.Second, 2, need); idle.Limit == 0 || g.Limit != 0 || g.Full {
+		t.Fatalf("the idle session got %v, the writer %v", idle, g)
+	}
+	if g := b.ask(time.Second/2, 1, &wirepb.SpaceRequest{Limit: idle.Limit}); g.Share != 0 {
+		t.Fatalf("the idle session may keep %d bytes", g.Share)
+	}
+	b.ask(time.Second/2, 1, &wirepb.SpaceRequest{Spent: idle.Limit, Used: idle.Limit, Limit: idle.Limit})
+	if g := b.ask(time.Second/10, 2, need); g.Limit < need.Need {
+		t.Errorf("after the credit was returned: %v", g)
+	}
+}
+
 func TestLedgerWaitsBeforeItRefuses(t *testing.T) {
 	b := newLedgerBed(t, 8<<20)
 	need := &wirepb.SpaceRequest{Need: 1 << 20}

@@ -60,12 +60,19 @@ func Current(m *cfs.Map) (Layout, []cfs.DeviceID) {
 func Idle(m *cfs.Map) (Layout, []cfs.DeviceID) { return Target(m), installed(m) }
 
 // Automatic returns the strongest setting that the best layout of the installed devices satisfies.
-func Automatic(m *cfs.Map) cfs.Redundancy { return Best(installed(m), cfs.RedundancyNone).Redundancy() }
+func Automatic(m *cfs.Map) cfs.Redundancy { return strongest(installed(m)) }
+
+func strongest(devices []cfs.DeviceID) cfs.Redundancy {
+	if l := Best(devices, cfs.RedundancyNode); l.OK() {
+		return l.Redundancy()
+	}
+	return Best(devices, cfs.RedundancyDevice).Redundancy()
+}
 
 // Proven is Automatic, but no stronger than the live devices allow. A failed device and its
 // replacement must not count as two.
 func Proven(m *cfs.Map) cfs.Redundancy {
-	return max(Automatic(m), Best(live(m, true), cfs.RedundancyNone).Redundancy())
+	return max(Automatic(m), strongest(live(m, true)))
 }
 
 // ParseRedundancy parses "auto" or the name of a cfs.Redundancy.

@@ -145,17 +145,23 @@ func choose(devices []cfs.DeviceID, floor cfs.Redundancy, spread bool) Layout {
 	if floor == cfs.RedundancyTwoDevices {
 		return widest(devices, 1, true)
 	}
-	for _, acrossNodes := range [...]bool{true, false} {
-		if !acrossNodes && floor < cfs.RedundancyDevice {
-			return Layout{}
-		}
+	pick := func(acrossNodes bool) Layout {
 		apart, shared := widest(devices, 1, acrossNodes), widest(devices, 2, acrossNodes)
 		if apart.OK() && (spread || apart.Geometry == shared.Geometry || apart.capacity(devices) > shared.capacity(devices)) {
 			return apart
 		}
-		if shared.OK() {
-			return shared
+		return shared
+	}
+	acrossNodes := pick(true)
+	if floor == cfs.RedundancyNode {
+		return acrossNodes
+	}
+	// One small node beside a large one would limit the whole cluster to its size.
+	if acrossDevices := pick(false); acrossDevices.OK() {
+		if 2*acrossNodes.capacity(devices) >= acrossDevices.capacity(devices) {
+			return acrossNodes
 		}
+		return acrossDevices
 	}
 	if floor == cfs.RedundancyNone && len(devices) > 0 {
 		return Layout{cfs.Geo1p0, 1, 1}

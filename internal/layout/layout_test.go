@@ -85,6 +85,16 @@ func TestMinimumHolds(t *testing.T) {
 	}
 }
 
+func TestLopsidedCluster(t *testing.T) {
+	m := newMap(6, 1)
+	for _, want := range []string{"2+2, 1 node", "4+2, 2 devices"} {
+		if got := describe(Target(m)); got != want {
+			t.Errorf("with minimum %s: %s, want %s", m.Settings.Redundancy, got, want)
+		}
+		m.Settings = cfs.Settings{Redundancy: cfs.RedundancyDevice}
+	}
+}
+
 func TestFullDevicesDoNotCostRedundancy(t *testing.T) {
 	m := newMap(1, 1, 1)
 	m.Settings = cfs.Settings{Redundancy: cfs.RedundancyNone}

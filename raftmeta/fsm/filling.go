@@ -135,7 +135,7 @@ func (f *filling) stranded(g *cfs.PG, i int) bool {
 func (f *filling) candidate(g *cfs.PG, slots []cfs.Slot, i int) cfs.DeviceID {
 	best, least := cfs.DeviceID(0), 0
 	for _, id := range f.order {
-		if !f.devices[id].Usable() || !f.nodeUp[id.Node()] || id == slots[i].Device || id == slots[i].Source || !f.fits(g, slots, i, id) {
+		if !f.devices[id].Usable() || !f.nodeUp[id.Node()] || id == slots[i].Device || id == slots[i].Source || !f.fits(g, slots, i, id) || f.heldUp(slots[:i], id) {
 			continue
 		}
 		beside := besides(slots, i, id.Node())*len(slots) + slotsUsing(slots, id)
@@ -144,6 +144,13 @@ func (f *filling) candidate(g *cfs.PG, slots []cfs.Slot, i int) cfs.DeviceID {
 		}
 	}
 	return best
+}
+
+// heldUp reports whether a device is filling one of slots for a paused job. It fills the slots of a
+// group in order, so it could not begin a later one.
+func (f *filling) heldUp(slots []cfs.Slot, id cfs.DeviceID) bool {
+	paused := func(d cfs.DeviceID) bool { return f.jobs[d] != nil && f.jobs[d].State == cfs.JobPaused }
+	return slices.ContainsFunc(slots, func(s cfs.Slot) bool { return s.Filling && s.Device == id && (paused(id) || paused(s.Source)) })
 }
 
 // besides is how many slots but one are on a node.
