@@ -52,6 +52,7 @@ func TestTmpfile(t *testing.T) {
 	if got, err := c.GetAttr(ctx, a.Ino); err != nil || got.Nlink != 1 || got.Size != 5 {
 		t.Errorf("after the close %+v, %v", got, err)
 	}
+	c.holds.wait(ctx)
 	if n := inodes(); n != before+1 {
 		t.Errorf("%d inodes, want %d", n, before+1)
 	}

@@ -122,9 +122,10 @@
 //
 // # Durability
 //
-// What is written is durable when fsync(2) returns, and a name that was made in a directory which the mount owns (one that it
-// has made, while nobody else asks for it) when fsync of the file or of the directory does; everywhere else, and with
-// --sync-names, when the call that made it returns. A mount that is killed loses only what was not synced, the newest first.
+// Data is durable when fsync(2) returns. A directory entry is durable when fsync of the file or of
+// the directory returns, or with --sync-names when the call that changed it returns. The commit of a
+// closed file starts within 20 ms. syncfs(2) commits everything if the kernel passes it on
+// (syncfs.go). A mount that is killed loses only what was not synced, the newest first.
 //
 // # Interrupts
 //
