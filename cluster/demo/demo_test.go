@@ -274,7 +274,7 @@ func TestUnbreakableClustersAreRefused(t *testing.T) {
 	for _, c := range []struct {
 		nodes, devices int
 		ok             bool
-	}{{3, 2, true}, {4, 1, true}, {3, 1, false}, {2, 2, false}, {0, 0, false}} {
+	}{{3, 2, true}, {4, 1, true}, {3, 1, true}, {2, 2, false}, {0, 0, false}} {
 		err := Run(context.Background(), Options{Nodes: c.nodes, Devices: c.devices, Dir: filepath.Join(t.TempDir(), "x", "\x00"), Out: io.Discard})
 		if (cfs.KindOf(err) == cfs.Usage) == c.ok {
 			t.Errorf("%d nodes of %d devices: %v", c.nodes, c.devices, err)

@@ -48,10 +48,8 @@ func DefaultParent() string {
 
 // check refuses a cluster that the demo could not break.
 func (o *Options) check() error {
-	// One node dies: the others must have a majority and hold redundant stripes.
-	_, redundant := cluster.BestGeometry(o.Nodes-1, o.Devices)
-	if o.Nodes < 3 || !redundant {
-		return cfs.Errorf("--nodes, --devices", cfs.Usage, "with one of %d nodes of %d devices dead nothing redundant could be written: at least 3 of 2, or 4 of 1, are needed", o.Nodes, o.Devices)
+	if o.Nodes < 3 || o.Devices < 1 {
+		return cfs.Errorf("--nodes, --devices", cfs.Usage, "the demo kills a node, so it needs at least 3 nodes with a device each, not %d with %d", o.Nodes, o.Devices)
 	}
 	return nil
 }
