@@ -13,9 +13,11 @@ import (
 // restored from an old copy, would make it erase the device. Before it deletes a dead shard, it
 // therefore sums up the shards that are missing from the table without one of these explanations:
 //
-//   - The shard's slot has moved to another device.
 //   - The delete feed lists the stripe, or has dropped that many entries that the device missed.
 //   - A client wrote the shard since the server started, and has not committed it.
+//
+// A slot that names another device is no explanation, because an old copy of the state reuses group
+// IDs with other slots.
 //
 // If the sum is a large part of the device, reclaim stops until an administrator approves it.
 const (
@@ -78,6 +80,7 @@ type audit struct {
 
 	session     cfs.SessionID // of the last recent shard
 	uncommitted int64         // bytes of that session's recent dead shards
+	matched     cfs.StripeID  // the last stripe that was matched with a missed feed entry
 }
 
 // addDead accounts for a shard of a dead stripe.
@@ -91,11 +94,14 @@ func (a *audit) addDead(rec *nvme.Record, recent bool) {
 			return
 		}
 	}
-	if a.missed > 0 {
+	switch {
+	case rec.Key.Stripe == a.matched: // one feed entry covers all shards of a stripe
+	case a.missed > 0:
 		a.missed--
-		return
+		a.matched = rec.Key.Stripe
+	default:
+		a.unexplained += int64(rec.Len)
 	}
-	a.unexplained += int64(rec.Len)
 }
 
 // account adds a shard that is dead or pending to an audit. An old pending shard is unexplained:

@@ -71,6 +71,18 @@ func (f *guardFixture) lose(n int) {
 	}
 }
 
+// listInFeed puts the first n stripes in the delete feed.
+func (f *guardFixture) listInFeed(n int) {
+	for i := range n {
+		f.feed = append(f.feed, cfs.Freed{Pos: uint64(i + 1), PG: clusterPG, Stripe: guardStripe(i)})
+	}
+}
+
+// moveSlot gives the device's slot to another device.
+func (f *guardFixture) moveSlot() {
+	f.table.change(func(m *cfs.Map) { m.Groups[0].Slots[0].Device, m.Groups[0].Epoch = dev(3, 0), 2 })
+}
+
 // reclaim runs a pass, and checks the shards that remain and those that the alarm reports.
 func (f *guardFixture) reclaim(wantShards, wantUnexplained int) {
 	f.t.Helper()
@@ -105,6 +117,35 @@ func TestReclaimStopsUntilApproved(t *testing.T) {
 
 	f.lose(60) // the approval is used up
 	f.reclaim(30, 30)
+}
+
+// An old copy of the state lacks the stripes, and reuses their group's ID with other slots.
+func TestReclaimGuardsDeadShardsInMovedSlots(t *testing.T) {
+	f := newGuardFixture(t, 30)
+	f.lose(30)
+	f.moveSlot()
+	f.reclaim(30, 30)
+	f.must(f.store.ApproveReclaim(t.Context(), dev(1, 0)))
+	f.reclaim(0, 0)
+}
+
+// In a small cluster a device holds several shards of each stripe.
+func TestReclaimMatchesMissedDeletesWithStripes(t *testing.T) {
+	const stripes = 20
+	for _, c := range []struct{ missed, remain, unexplained int }{
+		{stripes, 0, 0},
+		{stripes - 4, 2 * stripes, 2 * 4},
+	} {
+		f := newGuardFixture(t, stripes)
+		f.table.change(func(m *cfs.Map) { m.Groups[0].Slots[1].Device = dev(1, 0) })
+		for i := range stripes {
+			key := nvme.Key{Stripe: guardStripe(i), Shard: 1}
+			f.putShard(dev(1, 0), clusterPG, 1, key, make([]byte, guardShardBytes), false)
+		}
+		f.lose(stripes)
+		f.feed = []cfs.Freed{{Pos: uint64(c.missed + 1), PG: clusterPG, Stripe: guardStripe(stripes)}}
+		f.reclaim(c.remain, c.unexplained)
+	}
 }
 
 func TestReclaimAlarmOutlastsNewWrites(t *testing.T) {
@@ -148,13 +189,12 @@ func TestReclaimNeedsNoApproval(t *testing.T) {
 		}, shards, 0},
 		"moved slot": {func(f *guardFixture) {
 			f.lose(shards / 2)
-			f.table.change(func(m *cfs.Map) { m.Groups[0].Slots[0].Device, m.Groups[0].Epoch = dev(3, 0), 2 })
+			f.listInFeed(shards / 2)
+			f.moveSlot()
 		}, 0, 0},
 		"deletes in the feed": {func(f *guardFixture) {
 			f.lose(shards)
-			for i := range shards {
-				f.feed = append(f.feed, cfs.Freed{Pos: uint64(i + 1), PG: clusterPG, Stripe: guardStripe(i)})
-			}
+			f.listInFeed(shards)
 		}, 0, 0},
 		"deletes that the feed dropped": {func(f *guardFixture) {
 			f.lose(shards)

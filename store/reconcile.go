@@ -129,7 +129,7 @@ type reclaimPass struct {
 	deleted int    // shards
 }
 
-// reconcile deletes a device's shards whose slot has moved to another device, and those of dead
+// reconcile deletes a device's live shards whose slot has moved elsewhere, and the shards of dead
 // stripes if checkExplained allows it. It keeps shards of stripes that may still be committed.
 func (s *Store) reconcile(ctx context.Context, d *device) error {
 	select {
@@ -181,8 +181,8 @@ func (s *Store) reclaimPages(ctx context.Context, p *reclaimPass) error {
 	return nil
 }
 
-// auditDevice deletes the shards whose slot has moved, and sums up the others that the stripe table
-// lacks. With useFeed it first applies the delete feed, so that deleted stripes do not count.
+// auditDevice deletes the live shards whose slot has moved, and sums up the shards that the stripe
+// table lacks. With useFeed it first applies the delete feed, so that deleted stripes do not count.
 func (s *Store) auditDevice(ctx context.Context, p *reclaimPass, useFeed bool) (a audit, err error) {
 	for recs := range pages(p.d.log) {
 		fates, err := s.recordFates(ctx, recs)
@@ -200,7 +200,7 @@ func (s *Store) auditDevice(ctx context.Context, p *reclaimPass, useFeed bool) (
 		// This node's map may be older than one that it used before a restart, so it counts only
 		// if it has caught up.
 		err = s.discard(ctx, p, recs, func(i int, lay *layout) bool {
-			return fates[i] != cfs.FatePending && lay.m.Version >= p.version && lay.foreign(&recs[i], p.d.id)
+			return fates[i] == cfs.FateLive && lay.m.Version >= p.version && lay.foreign(&recs[i], p.d.id)
 		})
 		if err != nil {
 			return a, err
