@@ -113,7 +113,8 @@ func (n *Node) admitListed() error {
 }
 
 // admitPending admits or rejects every pending device according to the leader's map. If no leader
-// responds, the devices stay pending. It returns an error if the node is left without a device.
+// responds, the devices stay pending. It returns an error if the node is left without a device,
+// unless it has a replica and has had a device before: such a node must keep voting.
 func (n *Node) admitPending(ctx context.Context) error {
 	if len(n.devices.pending()) == 0 {
 		return nil
@@ -138,7 +139,7 @@ func (n *Node) admitPending(ctx context.Context) error {
 			n.metrics.deviceFailed.WithLabelValues(c.path).Set(1)
 		}
 	}
-	if len(n.store.Devices()) == 0 {
+	if len(n.store.Devices()) == 0 && (n.raft.raft.Load() == nil || n.dir.state.isNew()) {
 		return err
 	}
 	return nil
@@ -159,7 +160,7 @@ func (n *Node) avoidTakenID(c *candidate, m *cfs.Map) error {
 		return err
 	}
 	c.blank, c.force = true, true
-	if err := format(&n.cfg, n.dir, []*candidate{c}); err != nil {
+	if err := formatOne(&n.cfg, n.dir, c); err != nil {
 		return err
 	}
 	return n.devices.start(&n.cfg, c)

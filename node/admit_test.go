@@ -167,6 +167,29 @@ func TestDevicesOfANamesakeClusterAreRejected(t *testing.T) {
 	})
 }
 
+// A voter's only device is replaced by a disk of another cluster with the same name.
+func TestVoterOutlivesItsRejectedDevice(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	other := aloneConfig(t, mkdir(t, dir, "other"))
+	check(t, startBound(t, other, 2).Close())
+	cfg := aloneConfig(t, mkdir(t, dir, "own"))
+	cfg.Devices = cfg.Devices[:1]
+	check(t, startBound(t, cfg, 1).Close())
+
+	cfg.Devices = other.Devices[1:] // slot 1, which the data directory has no entry for
+	n := start(t, cfg)
+	waitFor(t, "the device is rejected", func() bool { return len(n.devices.failures()) == 1 })
+	wantError(t, n.devices.failures()[0].err, cfs.WrongCluster, "another cluster")
+	// The cluster learns of the replacement from a heartbeat.
+	_, err := addDevice(t, n, makeDevice(t, filepath.Join(dir, "new"), testDeviceBytes), false)
+	check(t, err)
+	waitFor(t, "the replacement is registered", func() bool { return len(n.failed) > 0 || len(n.raft.Map().Devices) == 2 })
+	if len(n.failed) > 0 {
+		t.Errorf("the voter stopped: %v", <-n.failed)
+	}
+}
+
 // A node loses its data directory and one disk. The other disk keeps its ID, and the blank
 // replacement must not take the ID of the lost one.
 func TestRejoinKeepsDevices(t *testing.T) {

@@ -104,12 +104,20 @@ func (s *deviceSet) openAll(cfg *Config, dir *dataDir, added []string) error {
 	}
 	idsKnown = idsKnown || !cfg.joined && !dir.state.isNew()
 	first := dir.state.isNew()
-	if len(inv.found) > 0 {
-		if err := format(cfg, dir, inv.found); err != nil {
+	// After the first start, blank devices are formatted separately, so that each can fail alone.
+	batch := slices.DeleteFunc(slices.Clone(inv.found), func(c *candidate) bool { return c.blank && !first })
+	if len(batch) > 0 {
+		if err := format(cfg, dir, batch); err != nil {
 			return err
 		}
 	}
 	for _, c := range inv.found {
+		if c.blank {
+			if err := formatOne(cfg, dir, c); err != nil {
+				s.addFailure(cfg, failedDevice{path: c.path, err: errors.Join(err, s.drop(c))})
+				continue
+			}
+		}
 		if err := s.start(cfg, c); err != nil {
 			s.fail(cfg, c, err)
 		} else if c.made && idsKnown {
@@ -211,7 +219,7 @@ func (s *deviceSet) add(cfg *Config, dir *dataDir, path string, m *cfs.Map) (*ca
 	}
 	if err == nil {
 		c.added = true
-		err = format(cfg, dir, []*candidate{c})
+		err = formatOne(cfg, dir, c)
 	}
 	if err == nil {
 		err = s.start(cfg, c)
@@ -421,6 +429,24 @@ func format(cfg *Config, dir *dataDir, found []*candidate) error {
 		cfg.Logger.Info("device formatted", "device", c.sb.Device.String(), "path", c.path)
 	}
 	return nil
+}
+
+// formatOne is format for a single device. If it fails, it restores the data directory's entries,
+// including one that the device displaced. It releases the slot unless a superblock may carry it.
+func formatOne(cfg *Config, dir *dataDir, c *candidate) error {
+	devices, displaced, next := slices.Clone(dir.state.Devices), slices.Clone(dir.state.Displaced), dir.state.NextSlot
+	err := format(cfg, dir, []*candidate{c})
+	if err == nil {
+		return nil
+	}
+	_, readErr := nvme.ReadSuperblock(c.dev)
+	return errors.Join(err, dir.change(func(s *state) bool {
+		s.Devices, s.Displaced = devices, displaced
+		if errors.Is(readErr, cfs.NotFound) {
+			s.NextSlot = next
+		}
+		return true
+	}))
 }
 
 // giveSlots updates the paths of known devices and assigns slots to the blank ones. A formatted
