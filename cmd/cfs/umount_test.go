@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -13,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse"
 )
 
@@ -66,7 +68,8 @@ func TestUmountWithServersDown(t *testing.T) {
 			t.Fatal(err)
 		}
 		thaw := s.freeze(t)
-		mustRun(t, "cfs", "umount", "--timeout", "2s", link+"/")
+		// The command must return without reaching its timeout.
+		mustRun(t, "cfs", "umount", "--timeout", "1h", link+"/")
 		requireUnmounted(t, dev)
 		thaw()
 		ends(t, daemon, log, 0)
@@ -78,20 +81,32 @@ func TestUmountWithServersDown(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
+		// A write blocks until the mount has a space grant, so get one while the server responds.
+		_, err = f.WriteString("synced, ")
+		if err := errors.Join(err, f.Sync()); err != nil {
+			t.Fatal(err)
+		}
 		thaw := s.freeze(t)
-		_, err = f.WriteString("content")
+		_, err = f.WriteString("dirty")
 		if err := errors.Join(err, f.Close()); err != nil {
 			t.Fatal(err)
 		}
-		code, _, stderr := run(t, "cfs", "umount", "--timeout", "500ms", point)
-		if code != 1 || !strings.Contains(stderr, "not committed") {
-			t.Errorf("umount: exit %d: %s", code, stderr)
+		// The command's timeout also covers the detach, so run its two steps separately. The wait
+		// cannot succeed while the server is frozen, however long it takes.
+		lock, err := detachMount(point)
+		if err != nil || lock == nil {
+			t.Fatalf("detach: lock %v, %v", lock, err)
 		}
 		requireUnmounted(t, dev)
+		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
+		defer cancel()
+		if err := lock.wait(ctx); !errors.Is(err, cfs.Timeout) || !strings.Contains(err.Error(), "not committed") {
+			t.Errorf("wait for the daemon: %v", err)
+		}
 		thaw()
 		ends(t, daemon, log, 0)
 		mount(t)
-		if got, err := os.ReadFile(f.Name()); err != nil || string(got) != "content" {
+		if got, err := os.ReadFile(f.Name()); err != nil || string(got) != "synced, dirty" {
 			t.Errorf("after the server returned: %q, %v", got, err)
 		}
 		mustRun(t, "cfs", "umount", point)
