@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -421,16 +422,14 @@ func TestGoesOnWithoutADeviceThatItHad(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	// None is too few.
+	// A member runs even without a device, because it must still vote.
 	for _, d := range cfg.Devices {
 		if err := os.Remove(d); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if n, err := Start(t.Context(), cfg); !errors.Is(err, cfs.NotFound) {
-		if err == nil {
-			_ = n.Close()
-		}
-		t.Errorf("without any device: %v", err)
+	n = start(t, cfg)
+	if failed := n.devices.failedPaths(); !slices.Contains(failed, cfg.Devices[0]) || !slices.Contains(failed, cfg.Devices[1]) {
+		t.Errorf("failed paths without any device: %v", failed)
 	}
 }
