@@ -167,14 +167,22 @@ func TestDevicesOfANamesakeClusterAreRejected(t *testing.T) {
 	})
 }
 
+// namesakeConfigs returns two clusters with the same name: a new one with one device, and a
+// stopped one with two bound devices.
+func namesakeConfigs(t *testing.T, dir string) (cfg, other Config) {
+	t.Helper()
+	other = aloneConfig(t, mkdir(t, dir, "other"))
+	check(t, startBound(t, other, 2).Close())
+	cfg = aloneConfig(t, mkdir(t, dir, "own"))
+	cfg.Devices = cfg.Devices[:1]
+	return cfg, other
+}
+
 // A voter's only device is replaced by a disk of another cluster with the same name.
 func TestVoterOutlivesItsRejectedDevice(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	other := aloneConfig(t, mkdir(t, dir, "other"))
-	check(t, startBound(t, other, 2).Close())
-	cfg := aloneConfig(t, mkdir(t, dir, "own"))
-	cfg.Devices = cfg.Devices[:1]
+	cfg, other := namesakeConfigs(t, dir)
 	check(t, startBound(t, cfg, 1).Close())
 
 	cfg.Devices = other.Devices[1:] // slot 1, which the data directory has no entry for
@@ -264,10 +272,7 @@ func TestBindingOverridesTheMap(t *testing.T) {
 func TestAddRefusesAnUnlistedDevice(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
-	other := aloneConfig(t, mkdir(t, dir, "other"))
-	check(t, startBound(t, other, 2).Close())
-	cfg := aloneConfig(t, mkdir(t, dir, "own"))
-	cfg.Devices = cfg.Devices[:1]
+	cfg, other := namesakeConfigs(t, dir)
 	n := startBound(t, cfg, 1)
 	_, err := addDevice(t, n, other.Devices[1], false)
 	wantError(t, err, cfs.WrongCluster, "another cluster", "cfs-storaged format")
