@@ -231,10 +231,15 @@ func TestSessionsExpire(t *testing.T) {
 	c.mustCreate(kept, 2, "kept again")
 }
 
-// sawSnapshot reports that the member's state came by a snapshot.
-func sawSnapshot(m *member) bool {
+// snapshotIndex returns the index of the last snapshot that the member installed, or that of its
+// initial state.
+func snapshotIndex(t *testing.T, m *member) uint64 {
+	t.Helper()
 	cur, err := readCurrent(m.dir)
-	return err == nil && cur != nil && cur.index > 0
+	if err != nil || cur == nil {
+		t.Fatalf("readCurrent = %v, %v", cur, err)
+	}
+	return cur.index
 }
 
 func TestCatchUpBySnapshot(t *testing.T) {
@@ -248,10 +253,11 @@ func TestCatchUpBySnapshot(t *testing.T) {
 		c.mustCreate(s, uint64(i+2), strings.Repeat("n", 100)+fmt.Sprint(i))
 	}
 	c.wait("a truncated log", func() bool { return c.leader().node.indexes.first.Load() > 200 })
+	before := snapshotIndex(t, behind)
 	c.start(behind, nil)
 	c.converge()
-	if !sawSnapshot(behind) {
-		t.Error("the voter caught up without a snapshot")
+	if got := snapshotIndex(t, behind); got <= before {
+		t.Errorf("the voter caught up without a snapshot: its state starts at index %d, as before", got)
 	}
 	for range 2 { // it lives on with it, across crashes and restarts
 		c.crash(behind)
@@ -290,15 +296,18 @@ func TestSnapshotOfManyPieces(t *testing.T) {
 			t.Fatalf("write: %v %+v", err, r)
 		}
 	}
-	c.wait("a truncated log", func() bool { return c.leader().node.indexes.first.Load() > 100 })
+	for _, m := range c.others(behind) { // Either of them may lead when the voter catches up.
+		c.wait("a truncated log", func() bool { return m.node.indexes.first.Load() > 100 })
+	}
+	before := snapshotIndex(t, behind)
 	c.start(behind, nil)
 	old := c.leader()
 	c.crash(old)
 	c.mustCreate(s, 300, "last") // needs the voter that was behind
 	c.start(old, nil)
 	c.converge()
-	if !sawSnapshot(behind) {
-		t.Error("the voter caught up without a snapshot")
+	if got := snapshotIndex(t, behind); got <= before {
+		t.Errorf("the voter caught up without a snapshot: its state starts at index %d, as before", got)
 	}
 }
 
