@@ -51,8 +51,9 @@ type Node struct {
 	trust       *security
 	feed        *feed
 	stripes     *restriper
-	heardNS     atomic.Int64  // when the leader last took a heartbeat
-	recoveries  atomic.Uint32 // the cluster's recovery count, as announced in hellos
+	heardNS     atomic.Int64          // when the leader last took a heartbeat
+	recoveries  atomic.Uint32         // the cluster's recovery count, as announced in hellos
+	startHellos map[string]*wire.Peer // from probeAtStart, until the replica opens
 
 	tcp, unix, metricsLn net.Listener
 
@@ -199,7 +200,7 @@ func (n *Node) startServices() (err error) {
 	sc := wire.ServerConfig{
 		Hello: hello, Handler: d, Alloc: d.alloc, MaxInFlight: maxInFlight,
 		Logger: n.log.With("part", "wire"), Metrics: wireMetrics, Trace: n.traces, TLS: n.trust.tls(),
-		Recoveries: n.recoveries.Load,
+		Recoveries: func() (cfs.UUID, uint32) { return n.clusterIdentity(), n.recoveries.Load() },
 	}
 	if n.cfg.TLS {
 		sc.Allow = n.trust.allow

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"maps"
@@ -17,9 +18,9 @@ import (
 )
 
 // A probe connects to an address, reads the server's hello and disconnects. The hello names the
-// node and its recovery count, so a server with a replica uses probes to find members that have
-// moved and to detect a recovery. A probe verifies the peer's certificate but shows none, because
-// a recovery revokes the keys of the former voters.
+// node, its cluster's identity and its recovery count, so a server with a replica uses probes to
+// find members that have moved and to detect a recovery. A probe verifies the peer's certificate
+// but shows none, because a recovery revokes the keys of the former voters.
 
 const (
 	// probeInterval is the pause between rounds of probes while a server is missing.
@@ -66,20 +67,14 @@ func (c *Config) probeAll(ctx context.Context, addrs []string, judge certJudge) 
 	return peers
 }
 
-// probeOthers probes addrs and takes note of the recovery counts in the answers.
-func (n *Node) probeOthers(ctx context.Context, addrs []string) (map[string]*wire.Peer, error) {
+// probeOthers probes addrs, except for this server's own address.
+func (n *Node) probeOthers(ctx context.Context, addrs []string) map[string]*wire.Peer {
 	var judge certJudge
 	if store := n.trust.store; store != nil {
 		judge = func(certs []*x509.Certificate) (cfs.Principal, error) { return store.Judge(certs, n.cfg.now()) }
 	}
 	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a string) bool { return a == "" || a == n.addr })
-	peers := n.cfg.probeAll(ctx, addrs, judge)
-	for _, peer := range peers {
-		if err := n.noteRecoveries(peer.Recoveries); err != nil {
-			return nil, err
-		}
-	}
-	return peers, nil
+	return n.cfg.probeAll(ctx, addrs, judge)
 }
 
 // configuredServers returns the addresses from the command line and the data directory.
@@ -87,8 +82,8 @@ func (n *Node) configuredServers() []string {
 	return slices.Concat(n.cfg.Seeds, n.cfg.Join, n.dir.servers())
 }
 
-// probeAtStart learns of a recovery before the replica opens, so that former voters that start
-// together cannot elect a leader.
+// probeAtStart collects hellos before the replica opens, so that former voters that start together
+// learn of a recovery and cannot elect a leader.
 func (n *Node) probeAtStart(ctx context.Context) error {
 	n.recoveries.Store(n.dir.state.Recoveries)
 	found, err := raftmeta.HasState(n.raftDir())
@@ -96,8 +91,21 @@ func (n *Node) probeAtStart(ctx context.Context) error {
 		return err
 	}
 	defer n.turnAway()() // Servers that start together must not wait for each other.
-	_, err = n.probeOthers(ctx, n.configuredServers())
-	return err
+	n.startHellos = n.probeOthers(ctx, n.configuredServers())
+	return nil
+}
+
+// noteStartHellos is raftmeta.Config.OnLoad. The hellos from probeAtStart can only be judged once
+// the replica's identity is known.
+func (n *Node) noteStartHellos(identity cfs.UUID) (uint32, error) {
+	hellos := n.startHellos
+	n.startHellos = nil
+	for _, peer := range hellos {
+		if err := n.noteHello(cmp.Or(identity, n.clusterIdentity()), peer); err != nil {
+			return 0, err
+		}
+	}
+	return n.dir.recoveries(), nil
 }
 
 // probeMissing probes for servers that the replica has lost contact with, until ctx ends.
@@ -132,7 +140,14 @@ func (n *Node) probeFor(ctx context.Context, raft *raftmeta.Node) error {
 	if len(up) == len(nodes) && raft.HasLeader() {
 		return nil
 	}
-	peers, err := n.probeOthers(ctx, slices.DeleteFunc(addrs, func(a string) bool { return up[a] }))
+	peers := n.probeOthers(ctx, slices.DeleteFunc(addrs, func(a string) bool { return up[a] }))
+	own := n.clusterIdentity()
+	maps.DeleteFunc(peers, func(_ string, peer *wire.Peer) bool { return isForeign(own, peer) })
+	for _, peer := range peers {
+		if err := n.noteHello(own, peer); err != nil {
+			return err
+		}
+	}
 	for addr, peer := range peers {
 		old, isMember := members[peer.NodeID]
 		stayed := up[old] || peers[old] != nil && peers[old].NodeID == peer.NodeID
@@ -141,5 +156,11 @@ func (n *Node) probeFor(ctx context.Context, raft *raftmeta.Node) error {
 			raft.SetMemberAddr(peer.NodeID, addr)
 		}
 	}
-	return err
+	return nil
+}
+
+// isForeign reports whether peer is known to belong to a cluster other than own.
+func isForeign(own cfs.UUID, peer *wire.Peer) bool {
+	var none cfs.UUID
+	return own != none && peer.ClusterIdentity != none && peer.ClusterIdentity != own
 }

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"log/slog"
 	"path/filepath"
+	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/pki"
@@ -13,10 +14,11 @@ import (
 
 // Survivor is the locked data directory of a stopped server that has a replica.
 type Survivor struct {
-	ClusterID string
-	NodeID    cfs.NodeID
-	TLS       bool
-	Level     cfs.Level // the feature level before the recovery
+	ClusterID  string
+	NodeID     cfs.NodeID
+	TLS        bool
+	Level      cfs.Level // the feature level before the recovery
+	Recoveries uint32    // the number of the last recovery that the server has seen
 
 	dir *dataDir
 }
@@ -50,15 +52,18 @@ func OpenSurvivor(dataDir string) (*Survivor, error) {
 	if err != nil {
 		return nil, errors.Join(err, dir.close())
 	}
-	return &Survivor{ClusterID: cfg.ClusterID, NodeID: cfg.NodeID, TLS: cfg.TLS, Level: dir.state.level(), dir: dir}, nil
+	return &Survivor{
+		ClusterID: cfg.ClusterID, NodeID: cfg.NodeID, TLS: cfg.TLS,
+		Level: dir.state.level(), Recoveries: dir.state.Recoveries, dir: dir,
+	}, nil
 }
 
 // Recover makes the replica the cluster's only voter; see raftmeta.Recover.
-func (s *Survivor) Recover(force bool, log *slog.Logger) (*raftmeta.Recovered, error) {
+func (s *Survivor) Recover(opts raftmeta.RecoverOptions, log *slog.Logger) (*raftmeta.Recovered, error) {
 	done, err := raftmeta.Recover(raftmeta.Config{
 		ClusterID: s.ClusterID, NodeID: s.NodeID, Dir: filepath.Join(s.dir.path, raftDir),
 		Seeds: s.dir.state.Seeds, Recoveries: s.dir.state.Recoveries, OnLevel: s.dir.enterLevel, Logger: log,
-	}, force)
+	}, opts)
 	if err != nil {
 		return nil, err
 	}
@@ -72,6 +77,36 @@ func (s *Survivor) Recover(force bool, log *slog.Logger) (*raftmeta.Recovered, e
 
 // Close unlocks the directory.
 func (s *Survivor) Close() error { return s.dir.close() }
+
+// clusterIdentity returns the identity of this server's cluster, or zero if it is unknown. The
+// replica and the devices take precedence over the leader's map, because another cluster can take
+// over the leader's address.
+func (n *Node) clusterIdentity() cfs.UUID {
+	var none cfs.UUID
+	if raft := n.raft.raft.Load(); raft != nil && raft.Map().Identity != none {
+		return raft.Map().Identity
+	}
+	for _, c := range slices.Concat(n.devices.admitted(), n.devices.pending()) {
+		if bound := c.identity(); bound != none {
+			return bound
+		}
+	}
+	return n.raft.Map().Identity
+}
+
+// noteHello records the recovery count in a hello, if the peer belongs to the cluster with the
+// identity own. Cluster names are not unique, and a wrong count would stop this server for good. If
+// own is unknown, only a certificate shows that the peer belongs.
+func (n *Node) noteHello(own cfs.UUID, peer *wire.Peer) error {
+	belongs := peer.ClusterIdentity == own
+	if own == (cfs.UUID{}) {
+		belongs = n.cfg.TLS
+	}
+	if !belongs {
+		return nil
+	}
+	return n.noteRecoveries(peer.Recoveries)
+}
 
 // noteRecoveries records the cluster's recovery count, and stops a replica from before the last
 // recovery. It fails if that replica is a voter's: such a server must not serve any longer. The
@@ -90,11 +125,9 @@ func (n *Node) noteRecoveries(count uint32) error {
 	if err != nil {
 		return err
 	}
-	if n.raft != nil {
-		if raft := n.raft.raft.Load(); raft != nil {
-			if err := raft.NoteRecoveries(count); errors.Is(err, raftmeta.ErrSuperseded) {
-				return n.explainSuperseded(err)
-			}
+	if raft := n.raft.raft.Load(); raft != nil {
+		if err := raft.NoteRecoveries(count); errors.Is(err, raftmeta.ErrSuperseded) {
+			return n.explainSuperseded(err)
 		}
 	}
 	// The server announces the count only now, when no older replica can answer in its name.
@@ -117,7 +150,7 @@ func (n *Node) checkServer(conn *wire.Conn) error {
 		conn.Close() // The peer may have caught up since its hello.
 		return cfs.Errorf("server "+peer.Addr, cfs.Unavailable, "it has missed the cluster's last recovery")
 	}
-	return n.noteRecoveries(peer.Recoveries)
+	return n.noteHello(n.clusterIdentity(), peer)
 }
 
 // explainSuperseded adds the steps for rejoining to raftmeta.ErrSuperseded. It returns any other
@@ -130,7 +163,8 @@ func (n *Node) explainSuperseded(err error) error {
 	if n.cfg.TLS {
 		token = ` and --token (from "cfs admin token create --role storage")`
 	}
-	return cfs.Errorf("", cfs.Conflict, `node %d is no longer a voter: %w. To rejoin, empty %s, `+
-		`start the server with the same flags and devices%s, then run "cfs admin voter add %d"`,
+	return cfs.Errorf("", cfs.Conflict, `node %d is no longer a voter: %w. To rejoin, move %s aside `+
+		`(keep it: it may hold the only copy of the last commits), `+
+		`start the server with an empty data directory, the same flags and devices%s, then run "cfs admin voter add %d"`,
 		n.cfg.NodeID, raftmeta.ErrSuperseded, n.cfg.DataDir, token, n.cfg.NodeID)
 }

@@ -12,7 +12,7 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// fakeLeader accepts every request and announces a recovery count.
+// fakeLeader accepts every request and announces a cluster identity and a recovery count.
 type fakeLeader struct {
 	addr       string
 	recoveries atomic.Uint32
@@ -24,14 +24,16 @@ func (f *fakeLeader) Serve(context.Context, *wire.Request) (wire.Response, error
 	return wire.Response{Body: &wirepb.Empty{}}, nil
 }
 
-func startFakeLeader(t *testing.T, recoveries uint32) *fakeLeader {
+func startFakeLeader(t *testing.T, identity cfs.UUID, recoveries uint32) *fakeLeader {
 	ln, err := wire.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	f := &fakeLeader{addr: ln.Addr().String()}
 	f.recoveries.Store(recoveries)
-	server := wire.NewServer(wire.ServerConfig{Handler: f, Recoveries: f.recoveries.Load})
+	server := wire.NewServer(wire.ServerConfig{
+		Handler: f, Recoveries: func() (cfs.UUID, uint32) { return identity, f.recoveries.Load() },
+	})
 	go server.Serve(ln)
 	t.Cleanup(func() { server.Close() })
 	return f
@@ -39,13 +41,7 @@ func startFakeLeader(t *testing.T, recoveries uint32) *fakeLeader {
 
 // A server that only stores must not take the fates of its shards from the former voters.
 func TestServerIgnoresLeaderFromBeforeRecovery(t *testing.T) {
-	cfg := aloneConfig(t, t.TempDir())
-	dir, err := openDataDir(&cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer dir.close()
-	n := &Node{cfg: cfg, dir: dir}
+	n := newStorageOnlyNode(t, ourCluster)
 	pool := wire.NewPool(wire.DialConfig{}, 1)
 	defer pool.Close()
 	ask := func(f *fakeLeader) error {
@@ -53,13 +49,13 @@ func TestServerIgnoresLeaderFromBeforeRecovery(t *testing.T) {
 		l.check = n.checkServer
 		return l.call(t.Context(), wire.OpStatus, &wirepb.Empty{}, &wirepb.Empty{})
 	}
-	former, recovered := startFakeLeader(t, 0), startFakeLeader(t, 1)
+	former, recovered := startFakeLeader(t, ourCluster, 0), startFakeLeader(t, ourCluster, 1)
 	for _, f := range []*fakeLeader{former, recovered} {
 		if err := ask(f); err != nil {
 			t.Fatal(err)
 		}
 	}
-	if got := readState(t, cfg).Recoveries; got != 1 {
+	if got := readState(t, n.cfg).Recoveries; got != 1 {
 		t.Errorf("node.json has recovery count %d, want 1", got)
 	}
 	if err := ask(former); cfs.KindOf(err) != cfs.Unavailable || former.requests.Load() != 1 {
@@ -125,7 +121,7 @@ func TestRevokedPeerIsNotARefusal(t *testing.T) {
 	trust.revoked.Store(&map[string]bool{"former": true})
 	pool := wire.NewPool(wire.DialConfig{}, 1)
 	defer pool.Close()
-	l := newLeader(pool, []string{startFakeLeader(t, 0).addr}, "")
+	l := newLeader(pool, []string{startFakeLeader(t, ourCluster, 0).addr}, "")
 	l.check = func(*wire.Conn) error { return trust.checkRevoked("former") }
 	if err := l.call(t.Context(), wire.OpStatus, &wirepb.Empty{}, &wirepb.Empty{}); cfs.KindOf(err) != cfs.Unavailable {
 		t.Errorf("call: %v, want Unavailable", err)

@@ -156,7 +156,7 @@ func (r *replica) open(seeds []string, peers map[cfs.NodeID]string) error {
 		Seeds: seeds, Peers: peers, Addr: n.addr, Known: n.dir.servers(), Pool: n.pools[0], Clock: offsetClock{n.cfg.ClockOffset, n.cfg.ClockJump},
 		SegmentBytes: n.cfg.RaftSegmentBytes, SyncDelay: n.cfg.SyncDelay,
 		OutAfter: n.cfg.OutAfter, CertLifetime: n.cfg.CertLifetime, OnLevel: n.dir.enterLevel,
-		Logger: n.log.With("part", "raft"), Metrics: n.raftMetrics, Recoveries: n.dir.recoveries(),
+		Logger: n.log.With("part", "raft"), Metrics: n.raftMetrics, Recoveries: n.dir.recoveries(), OnLoad: n.noteStartHellos,
 	})
 	if err != nil {
 		return n.explainSuperseded(err)
@@ -372,10 +372,12 @@ func (n *Node) followMap(ctx context.Context, version uint64) error {
 }
 
 // followLeaderMap records the recovery count and feature level of a map from the leader, then
-// publishes the map.
+// publishes the map. It ignores the count of a cluster with another identity.
 func (n *Node) followLeaderMap(m *cfs.Map) error {
-	if err := n.noteRecoveries(m.Settings.Recoveries); err != nil {
-		return err
+	if own := n.clusterIdentity(); own == (cfs.UUID{}) || own == m.Identity {
+		if err := n.noteRecoveries(m.Settings.Recoveries); err != nil {
+			return err
+		}
 	}
 	if err := n.dir.enterLevel(m.Level); err != nil {
 		return err

@@ -115,6 +115,9 @@ type Config struct {
 	// Recoveries is the highest recovery count that the server has seen. A replica with a lower
 	// count does not start; see Node.NoteRecoveries.
 	Recoveries uint32
+	// OnLoad, if set, is called by Open with the cluster identity in the replica's state, before
+	// the replica starts. It returns the recovery count that replaces Recoveries.
+	OnLoad func(identity cfs.UUID) (recoveries uint32, err error)
 	// Pool carries messages to the other voters. It should carry nothing else: a
 	// heartbeat behind a megabyte of file data is late.
 	Pool    *wire.Pool

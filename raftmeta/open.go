@@ -35,6 +35,11 @@ func Open(cfg Config) (*Node, error) {
 	if err != nil {
 		return nil, err
 	}
+	if cfg.OnLoad != nil {
+		if cfg.Recoveries, err = cfg.OnLoad(n.Map().Identity); err != nil {
+			return nil, errors.Join(err, n.release())
+		}
+	}
 	if n.recoveries < cfg.Recoveries {
 		if err := n.loop.obsolete(); errors.Is(err, ErrSuperseded) {
 			return nil, errors.Join(err, n.release())

@@ -3,6 +3,7 @@ package raftmeta
 import (
 	"context"
 	"errors"
+	"math"
 	"math/rand/v2"
 	"path/filepath"
 	"time"
@@ -23,9 +24,22 @@ const (
 	skipTerms   = 1 << 16
 )
 
+// maxMissedRecoveries bounds how far RecoverOptions.After may lie above the highest count that the
+// server has seen. Each recovery uses up a part of the ID spaces, so a typing error must not pass.
+const maxMissedRecoveries = 100
+
 // ErrSuperseded is the failure of a voter whose cluster was recovered from another replica. Its
 // directory is left as it is.
 var ErrSuperseded = errors.New("the cluster was recovered from another replica")
+
+// RecoverOptions are the administrator's choices for Recover.
+type RecoverOptions struct {
+	// Force allows the recovery of a replica that is known to predate another recovery.
+	Force bool
+	// After is the number of the cluster's last recovery, if the server may have missed it. The new
+	// count, log index, term and ID counters lie above those of that recovery.
+	After uint32
+}
 
 // Recovered describes the result of Recover.
 type Recovered struct {
@@ -39,8 +53,9 @@ type Recovered struct {
 // The result is built in a copy of the state and takes effect when CURRENT is replaced, so a crash
 // leaves either the old replica or the recovered one. Recover may be repeated.
 //
-// Unless force is set, it returns ErrSuperseded if cfg.Recoveries is above the replica's count.
-func Recover(cfg Config, force bool) (_ *Recovered, err error) {
+// Unless opts.Force is set, it returns ErrSuperseded if cfg.Recoveries is above the replica's
+// count.
+func Recover(cfg Config, opts RecoverOptions) (_ *Recovered, err error) {
 	op := "recover " + cfg.Dir
 	if err := cfg.complete(); err != nil {
 		return nil, err
@@ -59,14 +74,19 @@ func Recover(cfg Config, force bool) (_ *Recovered, err error) {
 		n.loop.endStreams()
 		err = errors.Join(err, n.release())
 	}()
-	if n.recoveries < cfg.Recoveries && !force {
+	if n.recoveries < cfg.Recoveries && !opts.Force {
 		return nil, cfs.E(op, cfs.Conflict, ErrSuperseded)
+	}
+	seen := max(n.recoveries, cfg.Recoveries)
+	if opts.After > seen+maxMissedRecoveries {
+		return nil, cfs.Errorf(op, cfs.Invalid, "recovery number %d is more than %d above %d, the last one that this server has seen",
+			opts.After, maxMissedRecoveries, seen)
 	}
 	if err := n.switchToCopy(); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
 	done := &Recovered{LastIndex: n.indexes.last}
-	next, err := n.rewrite(done)
+	next, err := n.rewrite(max(seen, opts.After), done)
 	if err == nil {
 		err = n.state.store.Flush()
 	}
@@ -99,8 +119,9 @@ func (n *Node) switchToCopy() error {
 	return n.state.replace(store, name)
 }
 
-// rewrite turns the open store into the recovered state and returns its log position.
-func (n *Node) rewrite(done *Recovered) (*current, error) {
+// rewrite turns the open store into the recovered state and returns its log position. last is the
+// number of the cluster's last recovery.
+func (n *Node) rewrite(last uint32, done *Recovered) (*current, error) {
 	if err := n.applyWholeLog(); err != nil {
 		return nil, err
 	}
@@ -110,13 +131,18 @@ func (n *Node) rewrite(done *Recovered) (*current, error) {
 	survivor := fsm.Member{ID: n.cfg.NodeID, Addr: n.ownAddr()}
 	next := &current{kv: n.state.name, index: n.indexes.last, term: n.loop.hard.GetTerm(),
 		conf: &pb.ConfState{Voters: []uint64{uint64(survivor.ID)}}}
-	// A forced recovery takes several rounds, to pass the counters of those that it overrides.
-	for done.Recoveries <= n.cfg.Recoveries {
-		next.index += skipIndexes + rand.Uint64N(skipIndexes)
-		next.term += skipTerms + rand.Uint64N(skipTerms)
+	for done.Recoveries <= last {
+		// Each missed recovery is repeated with the largest steps that it can have taken, so the
+		// final round starts above it. All step sizes are powers of two.
+		random := uint64(math.MaxUint64)
+		if n.Map().Settings.Recoveries >= last {
+			random = rand.Uint64()
+		}
+		next.index += skipIndexes + random%skipIndexes
+		next.term += skipTerms + random%skipTerms
 		err := n.updateState(func(b kv.Batch) error {
 			return fsm.Recover(b, fsm.Recovery{
-				Survivor: survivor, Index: next.index, StampNS: n.cfg.Clock.Now().UnixNano(), Random: rand.Uint64(),
+				Survivor: survivor, Index: next.index, StampNS: n.cfg.Clock.Now().UnixNano(), Random: random,
 			})
 		})
 		if err != nil {

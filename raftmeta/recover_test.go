@@ -32,7 +32,7 @@ func (c *cluster) crashAll() {
 
 func (c *cluster) mustRecover(m *member, wantCount uint32) {
 	c.t.Helper()
-	done, err := Recover(c.config(m), false)
+	done, err := Recover(c.config(m), RecoverOptions{})
 	if err != nil || done.Recoveries != wantCount {
 		c.t.Fatalf("Recover = %+v, %v; want recovery %d", done, err, wantCount)
 	}
@@ -87,7 +87,7 @@ func TestRecoverIsAtomicAndRepeatable(t *testing.T) {
 	c.mustCreate(c.session(), 1, "file")
 	c.converge()
 	survivor := c.members[1]
-	if _, err := Recover(c.config(survivor), false); cfs.KindOf(err) != cfs.Busy {
+	if _, err := Recover(c.config(survivor), RecoverOptions{}); cfs.KindOf(err) != cfs.Busy {
 		t.Errorf("Recover of a running replica: %v, want Busy", err)
 	}
 	c.crashAll()
@@ -121,7 +121,7 @@ func TestRecoverIsAtomicAndRepeatable(t *testing.T) {
 func TestRecoverRefusesEmptyReplicas(t *testing.T) {
 	t.Parallel()
 	cfg := Config{ClusterID: "test", NodeID: 1, Dir: t.TempDir(), Seeds: []string{"127.0.0.1:1"}}
-	if _, err := Recover(cfg, false); cfs.KindOf(err) != cfs.NotFound {
+	if _, err := Recover(cfg, RecoverOptions{}); cfs.KindOf(err) != cfs.NotFound {
 		t.Errorf("Recover without a replica: %v, want NotFound", err)
 	}
 	n, err := Open(cfg)
@@ -131,7 +131,7 @@ func TestRecoverRefusesEmptyReplicas(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := Recover(cfg, false); cfs.KindOf(err) != cfs.Invalid {
+	if _, err := Recover(cfg, RecoverOptions{}); cfs.KindOf(err) != cfs.Invalid {
 		t.Errorf("Recover of a cluster that never formed: %v, want Invalid", err)
 	}
 }
@@ -175,10 +175,10 @@ func TestFormerVotersAreFenced(t *testing.T) {
 	if _, err := Open(cfg); !errors.Is(err, ErrSuperseded) {
 		t.Errorf("Open: %v, want ErrSuperseded", err)
 	}
-	if _, err := Recover(cfg, false); !errors.Is(err, ErrSuperseded) {
+	if _, err := Recover(cfg, RecoverOptions{}); !errors.Is(err, ErrSuperseded) {
 		t.Errorf("Recover: %v, want ErrSuperseded", err)
 	}
-	if done, err := Recover(cfg, true); err != nil || done.Recoveries != 2 {
+	if done, err := Recover(cfg, RecoverOptions{Force: true}); err != nil || done.Recoveries != 2 {
 		t.Errorf("forced Recover = %+v, %v; want recovery 2", done, err)
 	}
 }
@@ -199,4 +199,43 @@ func TestRecoveryRemovesLearners(t *testing.T) {
 	if err := n.NoteRecoveries(2); !errors.Is(err, ErrRemoved) {
 		t.Errorf("NoteRecoveries(2): %v, want ErrRemoved", err)
 	}
+}
+
+// The second survivor was down during the recoveries of the first. However large their random steps
+// were, its own recovery must lie above them.
+func TestRecoverAfterMissedRecoveries(t *testing.T) {
+	t.Parallel()
+	const missed = 20
+	c := newFormedCluster(t)
+	c.crashAll()
+	first, second := c.members[0], c.members[1]
+	recoverAfter := func(m *member, after uint32) (*cfs.Map, *current) {
+		done, err := Recover(c.config(m), RecoverOptions{After: after})
+		if err != nil || done.Recoveries != after+1 {
+			t.Fatalf("Recover after %d = %+v, %v", after, done, err)
+		}
+		cur, err := readCurrent(m.dir)
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.start(m, nil)
+		return m.node.Map(), cur
+	}
+	if _, err := Recover(c.config(second), RecoverOptions{After: maxMissedRecoveries + 1}); cfs.KindOf(err) != cfs.Invalid {
+		t.Errorf("Recover after an implausible number: %v, want Invalid", err)
+	}
+	old, oldLog := recoverAfter(first, missed-1)
+	now, nowLog := recoverAfter(second, missed)
+
+	if nowLog.index < missed*2*skipIndexes || nowLog.term < missed*2*skipTerms {
+		t.Errorf("index %d and term %d are within reach of %d recoveries", nowLog.index, nowLog.term, missed)
+	}
+	if now.Version <= old.Version || nowLog.term <= oldLog.term || now.Devices[0].FeedPos <= old.Devices[0].FeedPos {
+		t.Errorf("map version %d, term %d and feed position %d; want more than %d, %d and %d",
+			now.Version, nowLog.term, now.Devices[0].FeedPos, old.Version, oldLog.term, old.Devices[0].FeedPos)
+	}
+	if err := first.node.NoteRecoveries(now.Settings.Recoveries); !errors.Is(err, ErrSuperseded) {
+		t.Errorf("the first survivor: %v, want ErrSuperseded", err)
+	}
+	c.close(first)
 }

@@ -56,7 +56,7 @@ func (s *site) recoverFrom(id int) {
 	if code != 0 {
 		s.t.Fatalf("recover: exit status %d\n%s", code, out)
 	}
-	wantText(s.t, out, "latest commits may be lost", "feature level", "is now the only voter")
+	wantText(s.t, out, "latest commits may be lost", "feature level", "is now the only voter", "--after N", "This is recovery number")
 	s.start(id)
 	s.admin = id
 	s.await(fmt.Sprint("^leader +node ", id), "status")
@@ -81,7 +81,7 @@ func (s *site) addVoter(id int) {
 func (s *site) awaitRefusal(id int) string {
 	s.t.Helper()
 	out := s.awaitExit(id)
-	wantText(s.t, out, "recovered from another replica", "empty "+s.servers[id].dataDir, fmt.Sprint("voter add ", id))
+	wantText(s.t, out, "recovered from another replica", "move "+s.servers[id].dataDir+" aside", fmt.Sprint("voter add ", id))
 	_, err := os.Stat(filepath.Join(s.servers[id].dataDir, "raft", "CURRENT"))
 	must(s.t, err)
 	return out

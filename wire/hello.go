@@ -54,6 +54,8 @@ type Peer struct {
 	Levels    cfs.LevelRange // feature levels that the peer supports
 	// Recoveries is the cluster's recovery count as a server knew it when the connection was made.
 	Recoveries uint32
+	// ClusterIdentity is the cfs.Map.Identity of a server's cluster, or zero if it announced none.
+	ClusterIdentity cfs.UUID
 
 	// Of the certificate, or of the process at the other end of a unix socket.
 	Role      cfs.Role
@@ -95,6 +97,8 @@ func helloFromPB(body []byte, own Identity, addr string) (*Peer, error) {
 		return nil, cfs.Errorf(op, cfs.BadRequest, "name of more than %d bytes", maxHelloName)
 	case len(m.Version) > maxHelloName || strings.ContainsFunc(m.Version, func(r rune) bool { return r <= ' ' || r > '~' }):
 		return nil, cfs.Errorf(op, cfs.BadRequest, "invalid version: want at most %d printable ASCII characters", maxHelloName)
+	case len(m.ClusterIdentity) != 0 && len(m.ClusterIdentity) != len(cfs.UUID{}):
+		return nil, cfs.Errorf(op, cfs.BadRequest, "cluster identity of %d bytes", len(m.ClusterIdentity))
 	case m.ClusterId != "" && own.ClusterID != "" && m.ClusterId != own.ClusterID:
 		return nil, cfs.Errorf(op, cfs.WrongCluster, "it belongs to cluster %q, this side to %q", m.ClusterId, own.ClusterID)
 	case m.Features&requiredFeatures != requiredFeatures:
@@ -106,6 +110,7 @@ func helloFromPB(body []byte, own Identity, addr string) (*Peer, error) {
 		Version: cmp.Or(m.Version, version.Release), Levels: cfs.LevelRange{Min: levelFromPB(m.MinLevel), Max: levelFromPB(m.MaxLevel)},
 	}
 	p.Recoveries = m.Recoveries
+	copy(p.ClusterIdentity[:], m.ClusterIdentity)
 	if p.maxInFlight == 0 {
 		p.maxInFlight = defaultInFlight
 	}

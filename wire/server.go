@@ -115,8 +115,9 @@ type ServerConfig struct {
 	// before anything of it but its header is taken in, and its error is the answer. So it is where a peer that
 	// is not to be served any more is refused.
 	Allow func(*Peer, Op) error
-	// Recoveries, if set, returns the recovery count to announce in each hello.
-	Recoveries func() uint32
+	// Recoveries, if set, returns the cluster's identity and its recovery count, to announce in
+	// each hello. The identity is zero if it is unknown.
+	Recoveries func() (identity cfs.UUID, count uint32)
 }
 
 // Server accepts connections and serves their requests.

@@ -152,7 +152,8 @@ func (c *serverConn) greeted() error {
 	}
 	hello := helloToPB(own, c.s.cfg.MaxInFlight)
 	if c.s.cfg.Recoveries != nil {
-		hello.Recoveries = c.s.cfg.Recoveries()
+		identity, count := c.s.cfg.Recoveries()
+		hello.ClusterIdentity, hello.Recoveries = identity[:], count
 	}
 	frame, err := connFrame(OpHello, flagReply, hello)
 	if err != nil {

@@ -26,18 +26,19 @@ const (
 
 // Hello opens every connection, in both directions.
 type Hello struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`          // empty from a client that does not know it yet
-	NodeId        uint32                 `protobuf:"varint,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`                  // 0 from a client
-	Features      uint64                 `protobuf:"varint,3,opt,name=features,proto3" json:"features,omitempty"`                            // bits that the sender understands
-	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                                     // what the sender calls itself in logs
-	MaxInFlight   uint32                 `protobuf:"varint,5,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"` // from a server: requests that it takes at once on this connection
-	Version       string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                               // of the sender's build; empty from release 641886e
-	MinLevel      uint32                 `protobuf:"varint,7,opt,name=min_level,json=minLevel,proto3" json:"min_level,omitempty"`            // feature levels that the sender supports; 0 means 1
-	MaxLevel      uint32                 `protobuf:"varint,8,opt,name=max_level,json=maxLevel,proto3" json:"max_level,omitempty"`
-	Recoveries    uint32                 `protobuf:"varint,9,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // from a server: the cluster's recovery count, as far as it knows
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId       string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`          // empty from a client that does not know it yet
+	NodeId          uint32                 `protobuf:"varint,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`                  // 0 from a client
+	Features        uint64                 `protobuf:"varint,3,opt,name=features,proto3" json:"features,omitempty"`                            // bits that the sender understands
+	Name            string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                                     // what the sender calls itself in logs
+	MaxInFlight     uint32                 `protobuf:"varint,5,opt,name=max_in_flight,json=maxInFlight,proto3" json:"max_in_flight,omitempty"` // from a server: requests that it takes at once on this connection
+	Version         string                 `protobuf:"bytes,6,opt,name=version,proto3" json:"version,omitempty"`                               // of the sender's build; empty from release 641886e
+	MinLevel        uint32                 `protobuf:"varint,7,opt,name=min_level,json=minLevel,proto3" json:"min_level,omitempty"`            // feature levels that the sender supports; 0 means 1
+	MaxLevel        uint32                 `protobuf:"varint,8,opt,name=max_level,json=maxLevel,proto3" json:"max_level,omitempty"`
+	Recoveries      uint32                 `protobuf:"varint,9,opt,name=recoveries,proto3" json:"recoveries,omitempty"`                                  // from a server: the cluster's recovery count, as far as it knows
+	ClusterIdentity []byte                 `protobuf:"bytes,10,opt,name=cluster_identity,json=clusterIdentity,proto3" json:"cluster_identity,omitempty"` // from a server: Map.identity; empty or all zero if unknown
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
@@ -131,6 +132,13 @@ func (x *Hello) GetRecoveries() uint32 {
 		return x.Recoveries
 	}
 	return 0
+}
+
+func (x *Hello) GetClusterIdentity() []byte {
+	if x != nil {
+		return x.ClusterIdentity
+	}
+	return nil
 }
 
 // Error is the body of a reply frame whose error flag is set.
@@ -6342,7 +6350,7 @@ var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
-	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\x87\x02\n" +
+	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\xb2\x02\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -6355,7 +6363,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\tmax_level\x18\b \x01(\rR\bmaxLevel\x12\x1e\n" +
 	"\n" +
 	"recoveries\x18\t \x01(\rR\n" +
-	"recoveries\"W\n" +
+	"recoveries\x12)\n" +
+	"\x10cluster_identity\x18\n" +
+	" \x01(\fR\x0fclusterIdentity\"W\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +

@@ -16,7 +16,8 @@ import (
 // newRecover returns "server recover".
 func newRecover(parent string) *cobra.Command {
 	var dataDir string
-	var yes, force bool
+	var yes bool
+	var opts raftmeta.RecoverOptions
 	cmd := &cobra.Command{
 		Use:   "recover",
 		Short: "make one surviving replica the only voter, after the loss of a majority",
@@ -38,13 +39,14 @@ If it is interrupted, run it again.`,
 			if !yes {
 				return cli.Usage("--yes", "required to proceed; nothing was changed")
 			}
-			return runRecovery(cmd, survivor, force)
+			return runRecovery(cmd, survivor, opts)
 		},
 	}
 	fl := cmd.Flags()
 	fl.StringVar(&dataDir, "data-dir", "", "data directory of the surviving voter")
 	fl.BoolVar(&yes, "yes", false, "accept that the latest commits may be lost")
-	fl.BoolVar(&force, "force", false, "recover even if this replica predates another recovery; everything written since then is lost")
+	fl.BoolVar(&opts.Force, "force", false, "recover even if this replica predates another recovery; everything written since then is lost")
+	fl.Uint32Var(&opts.After, "after", 0, "number `N` of the cluster's last recovery, if this server was down during it")
 	_ = cmd.MarkFlagRequired("data-dir") // It fails only for an unknown flag.
 	return cmd
 }
@@ -59,15 +61,18 @@ func warnRecovery(w io.Writer, s *node.Survivor) {
   - The feature level becomes %d, the highest that this version supports (it is %d). Servers
     that do not support it cannot rejoin.
   - No space is reclaimed until you have run "cfs admin fsck".
-`, s.NodeID, s.ClusterID, cfs.MaxLevel, s.Level)
+This server knows of %d earlier recoveries. If it was down during a later one, add --after N, or the
+other servers may ignore it. N is the number that the last recovery printed. It is also the highest
+"recoveries" value in node.json in the other servers' data directories.
+`, s.NodeID, s.ClusterID, cfs.MaxLevel, s.Level, s.Recoveries)
 }
 
-func runRecovery(cmd *cobra.Command, s *node.Survivor, force bool) error {
+func runRecovery(cmd *cobra.Command, s *node.Survivor, opts raftmeta.RecoverOptions) error {
 	log, err := cli.NewLogger(cmd.ErrOrStderr(), "warn")
 	if err != nil {
 		return err
 	}
-	done, err := s.Recover(force, log)
+	done, err := s.Recover(opts, log)
 	if errors.Is(err, raftmeta.ErrSuperseded) {
 		return fmt.Errorf("%w: rejoin this server instead, or use --force if the recovered cluster has no replica left", err)
 	}
@@ -78,11 +83,12 @@ func runRecovery(cmd *cobra.Command, s *node.Survivor, force bool) error {
 	if s.TLS {
 		token = "\n     Add --token with a new token from \"cfs admin token create --role storage\"."
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), `Node %d is now the only voter. Its log was applied up to index %d. Next steps:
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), `Node %d is now the only voter. Its log was applied up to index %d.
+This is recovery number %d. Note it: a later recovery may need it for --after. Next steps:
   1. Start this server as usual.
   2. Start each former voter with its usual flags, its devices and an empty data directory.%s
   3. Run "cfs admin voter add ID --wait" for each of them.
   4. Run "cfs admin fsck".
-`, s.NodeID, done.LastIndex, token)
+`, s.NodeID, done.LastIndex, done.Recoveries, token)
 	return err
 }
