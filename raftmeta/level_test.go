@@ -36,6 +36,9 @@ func (nonVoter) Serve(_ context.Context, r *wire.Request) (wire.Response, error)
 	return wire.Response{}, wire.NotLeaderError(r.Op.String(), "")
 }
 
+// Receive drops Raft messages. Rejecting them would close the connection under a ping.
+func (nonVoter) Receive(*wire.Request) error { return nil }
+
 // clusterAtBaseLevel returns a new cluster whose third seed announces only the base level, and a
 // function that stops that seed.
 func clusterAtBaseLevel(t *testing.T, adjust func(*Config)) (*cluster, func()) {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -39,7 +40,8 @@ func (s *slow) Serve(ctx context.Context, r *wire.Request) (wire.Response, error
 func TestCatchUpUnderWrites(t *testing.T) {
 	t.Parallel()
 	const rows = 2 * pieceBytes / cfs.MaxInline
-	c := newCluster(t, 3, func(cfg *Config) { cfg.CompactEntries = 100 })
+	// Slow ticks keep a loaded machine from causing elections, each of which restarts the transfer.
+	c := newCluster(t, 3, func(cfg *Config) { cfg.CompactEntries, cfg.TickInterval = 100, 500*time.Millisecond })
 	s := c.session()
 	behind := c.others(c.leader())[0]
 	c.crash(behind)
@@ -70,16 +72,30 @@ func TestCatchUpUnderWrites(t *testing.T) {
 	defer writer.Wait()
 	defer stop.Store(true)
 	c.wait("a truncated log", func() bool { return c.leader().node.indexes.first.Load() > 150 })
+	term := c.leader().node.Status().Term
 	var first atomic.Int64
 	c.wrap = func(n *Node) wire.Handler { return &slow{n, &first} }
 	c.start(behind, nil)
 	c.wait("the voter to be level", func() bool {
 		return behind.node.indexes.applied.Load()+50 > c.leader().node.indexes.applied.Load()
 	})
-	if n := first.Load(); n != 1 {
-		t.Errorf("%d snapshots were sent", n)
+	if n, terms := first.Load(), int64(c.leader().node.Status().Term-term)+1; n < 1 || n > terms {
+		t.Errorf("%d snapshots were sent in %d terms", n, terms)
 	}
 	stop.Store(true)
 	writer.Wait()
 	c.converge()
+}
+
+// A voter that repeats the report of its start does not add log entries.
+func TestStartIsRecordedOnce(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, nil)
+	n := c.leader().node
+	c.wait("the start to be recorded", n.standing.known.Load)
+	before := n.indexes.applied.Load()
+	again := &wirepb.Replica{Next: n.roster.Load().members[0].Replica[:], LastIndex: math.MaxUint64}
+	if err := n.recordReplica(t.Context(), n.cfg.NodeID, again); err != nil || n.indexes.applied.Load() != before {
+		t.Errorf("the applied index went from %d to %d; error %v", before, n.indexes.applied.Load(), err)
+	}
 }

@@ -303,6 +303,11 @@ func (n *Node) recordReplica(ctx context.Context, id cfs.NodeID, r *wirepb.Repli
 	if p := of[id]; p.match > r.LastIndex {
 		return cfs.Errorf(op, cfs.Conflict, "its log ends at index %d, and it has acknowledged %d: the directory of node %d is empty or an older copy", r.LastIndex, p.match, id)
 	}
+	// An earlier request may have been committed after its sender timed out. Proposing it again
+	// would repeat for as long as commits are slower than standTimeout.
+	if m := n.roster.Load().find(id); m != nil && m.Replica == cfs.UUID(r.Next) {
+		return n.confirm(ctx, op)
+	}
 	reply, err := n.own(ctx, cfs.Op{Kind: cfs.OpSetReplica, Node: cfs.Node{ID: id}, Value: slices.Concat(r.Next, r.Had)})
 	switch {
 	case err != nil:
