@@ -55,11 +55,7 @@ func bindingOf(t *testing.T, path string) cfs.UUID {
 // data directory, are bound before the upgrade is finished, and still work with the release.
 func TestReleasedDevicesAreBound(t *testing.T) {
 	need(t)
-	if out, err := exec.Command("../hack/release-build.sh", "../bin/release").CombinedOutput(); err != nil {
-		t.Fatalf("build the release: %v\n%s", err, out)
-	}
-	release, err := filepath.Abs("../bin/release")
-	must(t, err)
+	release := buildRelease(t)
 	u := &upgradeCluster{t: t, link: filepath.Join(t.TempDir(), "cfs")}
 	u.install(filepath.Join(release, "cfs"))
 	u.Cluster = start(t, func(s *cluster.Spec) { s.Binary, s.DeviceSizeBytes = u.link, smallDeviceBytes })

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -188,11 +187,7 @@ func TestOneNodeLosesDevices(t *testing.T) {
 // only if the administrator allows data without redundancy.
 func TestUpgradedClusterKeepsItsRedundancy(t *testing.T) {
 	need(t)
-	if out, err := exec.Command("../hack/release-build.sh", "../bin/release").CombinedOutput(); err != nil {
-		t.Fatalf("build the release: %v\n%s", err, out)
-	}
-	release, err := filepath.Abs("../bin/release/cfs")
-	must(t, err)
+	release := filepath.Join(buildRelease(t), "cfs")
 	u := &upgradeCluster{t: t, link: filepath.Join(t.TempDir(), "cfs")}
 	u.install(release)
 	c := start(t, func(s *cluster.Spec) { s.Binary, s.Devices = u.link, 1 })

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -233,12 +232,10 @@ func TestRecoveryChangedAddresses(t *testing.T) {
 
 func TestRecoveryChangedAddressesAtLevel1(t *testing.T) {
 	need(t)
-	if out, err := exec.Command("../hack/release-build.sh", "../bin/release").CombinedOutput(); err != nil {
-		t.Fatalf("build the release: %v\n%s", err, out)
-	}
+	release := buildRelease(t)
 	withAndWithoutTLS(t, func(t *testing.T, tls bool) {
 		s := newSite(t, tls, 3, 2)
-		s.binary = "../bin/release/cfs"
+		s.binary = release + "/cfs"
 		s.found()
 		s.join(4, 1)
 		s.binary = binary

@@ -143,15 +143,22 @@ func (c *upgradeCluster) upgradeServers(writers ...*upgradeWriter) {
 	}
 }
 
+// buildRelease returns the directory of the first release's binaries.
+func buildRelease(t *testing.T) string {
+	t.Helper()
+	if out, err := exec.Command("../hack/release-build.sh", "../bin/release").CombinedOutput(); err != nil {
+		t.Fatalf("build the release: %v\n%s", err, out)
+	}
+	dir, err := filepath.Abs("../bin/release")
+	must(t, err)
+	return dir
+}
+
 // TestRollingUpgrade upgrades a cluster of the first release under load, rolls it back, upgrades it
 // again and raises the feature level. One mount runs the release throughout.
 func TestRollingUpgrade(t *testing.T) {
 	need(t)
-	if out, err := exec.Command("../hack/release-build.sh", "../bin/release").CombinedOutput(); err != nil {
-		t.Fatalf("build the release: %v\n%s", err, out)
-	}
-	release, err := filepath.Abs("../bin/release/cfs")
-	must(t, err)
+	release := filepath.Join(buildRelease(t), "cfs")
 	c := &upgradeCluster{t: t, link: filepath.Join(t.TempDir(), "cfs")}
 	c.install(release)
 	c.Cluster = start(t, func(s *cluster.Spec) { s.Binary, s.TLS = c.link, true })
