@@ -288,9 +288,9 @@ func (s *Store) discard(ctx context.Context, p *reclaimPass, recs []nvme.Record,
 	return nil
 }
 
-// foreign reports that a device has no business with a record: its group is known at
-// least as of the record's epoch, and has another device in the slot, with every shard. One that is being
-// filled may still need what its predecessors have.
+// foreign reports whether the record belongs on another device: the map has its group at the
+// record's epoch or later, and another device holds the slot completely. A slot that is still being
+// filled may need the shards of its earlier devices.
 func (l *layout) foreign(rec *nvme.Record, id cfs.DeviceID) bool {
 	pg := l.groups[rec.PG]
 	if pg == nil || pg.Epoch < rec.Epoch {
