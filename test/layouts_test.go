@@ -173,6 +173,7 @@ func TestOneNodeLosesDevices(t *testing.T) {
 
 	addDevice(t, c, 1, "replace", "1/1")
 	wantText(t, admin(t, c, "redundancy", "set", "auto"), "device (automatic)")
+	waitJob(t, c, deviceID(cluster.DevicePlace{Node: 1, Slot: 1}), cfs.JobRebuild)
 	awaitStoredAs(t, c, "2+2")
 	fsck(t, c)
 	loseDevice(t, c, cluster.DevicePlace{Node: 1})
