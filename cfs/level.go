@@ -18,9 +18,11 @@ const (
 	// LevelLayouts adds the cluster's settings and identity, groups that share devices or have no
 	// parity, the key of each session, and the monitor role.
 	LevelLayouts
+	// LevelDirectories adds the index of directory entries by cookie.
+	LevelDirectories
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelLayouts
+	MaxLevel = LevelDirectories
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.
