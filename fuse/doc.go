@@ -9,6 +9,7 @@
 //	transport.go  how requests come: the seam, and /dev/fuse
 //	uring.go      FUSE over io_uring: what all queues share, and what comes by /dev/fuse all the same
 //	uringqueue.go a queue of a CPU, its threads, and the entries that requests come in
+//	uringdepth.go the depth of the queues, and their memory
 //	kernelconn.go what the daemon tells the kernel unasked, and backing files
 //	backend.go    what this package asks of the client
 //	request.go    a request: context, credentials, metrics, errno
@@ -18,6 +19,7 @@
 //	inode.go      getattr, setattr, statx, xattrs, statfs
 //	ahead.go      small files, whose pages the kernel gets with the open
 //	file.go       create, tmpfile, open to release, and the bytes between
+//	append.go     what keeps an append in one request
 //	locks.go      fcntl and flock
 //	iomode.go     the I/O mode of an inode: pages, passed through or direct, settled in one place
 //	passthrough.go what the kernel reads by itself; pin.go a version that it does; fill.go how files get there; written.go what it writes
@@ -63,8 +65,8 @@
 //
 // A file that other mounts have open too, one of all for writing, is opened without pages (FOPEN_DIRECT_IO): the client commits each write
 // before it is answered, and no request holds pages that a recall would wait for. Handles that were there before keep the kernel's pages, which
-// are dropped before the other's write returns. Handles with O_APPEND never use pages, and with Options.Strict none does; mappings always do. Before Linux 6.6 a file
-// without pages could not be mapped, so that all handles have them: two that write to one file then wait for each other, 250 ms at a time.
+// are dropped before the other's write returns. Handles with O_APPEND never use pages (append.go), and with Options.Strict none does; mappings always do. Before Linux 6.6 a file
+// without pages cannot be mapped shared, so there only appending handles bypass them: two others that write to one file wait for each other, 250 ms at a time.
 //
 // What remains: an INVAL_INODE makes the kernel ignore the answer to a GETATTR that is just on its way, and go on with what it had
 // before; a reader that asks while one change after the other is made may be one behind, and whoever maps a file then that another mount has
@@ -178,8 +180,9 @@
 // A thread answers where it is, whether from memory or by asking the cluster: the kernel gives it nothing else
 // meanwhile, since its entry is taken, and goes to the thread that has become free last. A
 // queue begins with three threads and gets more as they are needed, up to maxDepth. The payload
-// memory of all entries is bounded by Config.RequestBytes, from which depth and the largest READ and WRITE follow
-// (shape). It is address space until it is used.
+// memory of all entries is bounded by Config.RequestBytes, and is address space until it is used.
+// The size of a request and the depth of a queue do not depend on the number of CPUs: if the
+// queues do not fit in that bound, the mount uses dev (uringdepth.go).
 //
 // Waits for locks would need more threads than there are to be: they are lent to goroutines, and the
 // thread gets another entry, so that who unlocks finds one. At most maxLockWaits entries are added so, for good, as the

@@ -260,6 +260,9 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 	if err := h.stored(r, in.Offset, uint64(len(buf))); err != nil {
 		return nil, r.end(err)
 	}
+	if in.ReadFlags&gofuse.READ_LOCKOWNER != 0 { // Only direct reads name an owner.
+		fs.evictBypassedPages(h, in.Offset, len(buf))
+	}
 	n, err := h.file.Read(r, buf, in.Offset)
 	if err != nil {
 		return nil, r.end(err)
@@ -302,7 +305,14 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	if err != nil {
 		return 0, r.end(err)
 	}
+	direct := in.WriteFlags&gofuse.WRITE_CACHE == 0
+	if direct {
+		fs.evictBypassedPages(h, in.Offset, len(data))
+	}
 	n, err := fs.write(r, h, f, data, in)
+	if direct {
+		fs.evictBypassedPages(h, in.Offset, n) // A page fault may have cached the old data meanwhile.
+	}
 	if err == nil && in.Flags&^h.flags&syscall.O_DSYNC != 0 { // of this write alone: RWF_DSYNC
 		err = f.Sync(r)
 	}

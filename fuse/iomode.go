@@ -24,10 +24,13 @@ const (
 	ioDirect
 )
 
-// unpinned is how a handle of an inode is read and written of which nothing is pinned. One with O_APPEND may become shared
-// later, and then the kernel would put what is written to where it believes the end to be.
+// unpinned returns the I/O mode of a new handle of an inode that is not pinned.
+//
+// An appending handle always bypasses the page cache, even if the file is not shared yet: the mode
+// cannot change later, and the page cache would split its writes. Before Linux 6.6 such a handle
+// cannot be mapped with MAP_SHARED, so there all other handles use the page cache.
 func (fs *fileSystem) unpinned(i cfs.Ino, flags uint32) ioMode {
-	if fs.directMaps && (fs.strict || flags&syscall.O_APPEND != 0 || fs.Shared(i)) {
+	if isAppender(flags) || fs.directMaps && (fs.strict || fs.Shared(i)) {
 		return ioShared
 	}
 	return ioCached

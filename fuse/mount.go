@@ -26,12 +26,12 @@ const (
 	fsName = "cfs"
 	fsType = "fuse." + fsName
 
-	// maxWriteBytes is the largest READ and WRITE: FUSE_MAX_MAX_PAGES of the kernel.
-	maxWriteBytes = 1 << 20
+	// maxReadBytes is the largest READ.
+	maxReadBytes = 1 << 20
 	// maxBackground bounds the requests that the kernel has in flight and that no
 	// process waits for by itself: readahead and asynchronous direct I/O.
 	maxBackground = 64
-	// DefaultRequestBytes is what the requests that are being served may have of memory.
+	// DefaultRequestBytes bounds the memory of in-flight requests on a machine with few CPUs.
 	DefaultRequestBytes = 256 << 20
 	// DefaultReadAheadBytes is the readahead of a mount. The protocol's own limit
 	// is 128 KiB, which would wait for each stripe in turn.
@@ -57,8 +57,8 @@ type Config struct {
 	Options
 	// ReadAheadBytes is how far the kernel reads ahead; 0 for DefaultReadAheadBytes.
 	ReadAheadBytes int
-	// RequestBytes bounds the memory of the requests that are being served, and with it their size and number; 0 for
-	// DefaultRequestBytes.
+	// RequestBytes bounds the memory of in-flight requests, and so their number, but not their size.
+	// If it is 0, the bound is MaxRequestBytes.
 	RequestBytes int
 	// Transport is how requests reach the daemon: TransportURing, TransportDev, or "" for
 	// TransportURing where the kernel has it.
@@ -72,6 +72,8 @@ type Config struct {
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics *Metrics
+
+	countCPUs func() (int, error) // possibleCPUs if nil
 }
 
 // Server is a mount that is being served.
@@ -107,7 +109,10 @@ func mount(cfg Config, b backend) (*Server, error) {
 		cfg.Logger = slog.Default()
 	}
 	if cfg.RequestBytes == 0 {
-		cfg.RequestBytes = DefaultRequestBytes
+		cfg.RequestBytes = MaxRequestBytes()
+	}
+	if cfg.countCPUs == nil {
+		cfg.countCPUs = possibleCPUs
 	}
 	if err := cfg.check(); err != nil {
 		return nil, err
@@ -156,9 +161,9 @@ func mount(cfg Config, b backend) (*Server, error) {
 }
 
 // mountFD mounts and returns the connection to the kernel: as root by mount(2), for others by fusermount3.
-func mountFD(point string, cfg Config, maxBytes int) (int, error) {
+func mountFD(point string, cfg Config) (int, error) {
 	if os.Geteuid() != 0 {
-		return fusermount(point, cfg, maxBytes)
+		return fusermount(point, cfg)
 	}
 	// Not go-fuse's own mount(2), which leaves the descriptor open across exec: a child of the
 	// daemon would then keep the mount alive after it, and hang if it used it.
@@ -166,7 +171,7 @@ func mountFD(point string, cfg Config, maxBytes int) (int, error) {
 	if err != nil {
 		return -1, os.NewSyscallError("open /dev/fuse", err)
 	}
-	data := fmt.Sprintf("fd=%d,rootmode=%o,user_id=0,group_id=0,max_read=%d,allow_other,default_permissions", fd, unix.S_IFDIR, maxBytes)
+	data := fmt.Sprintf("fd=%d,rootmode=%o,user_id=0,group_id=0,max_read=%d,allow_other,default_permissions", fd, unix.S_IFDIR, maxReadBytes)
 	if err := unix.Mount(cfg.Source, point, fsType, cfg.flags(), data); err != nil {
 		unix.Close(fd)
 		return -1, os.NewSyscallError("mount", err)
@@ -175,14 +180,14 @@ func mountFD(point string, cfg Config, maxBytes int) (int, error) {
 }
 
 // mountOptions is what go-fuse is told.
-func mountOptions(cfg Config, maxBytes int) *gofuse.MountOptions {
+func mountOptions(cfg Config) *gofuse.MountOptions {
 	log := cfg.Logger
 	return &gofuse.MountOptions{
 		AllowOther:              cfg.AllowOther,
 		Options:                 []string{"default_permissions"},
 		FsName:                  cfg.Source,
 		Name:                    fsName,
-		MaxWrite:                maxBytes,
+		MaxWrite:                maxWriteBytes,
 		MaxBackground:           maxBackground,
 		MaxInflightRequestBytes: cfg.RequestBytes,
 		EnableLocks:             true,

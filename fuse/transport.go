@@ -26,9 +26,9 @@ var errNoURing = errors.New("no FUSE over io_uring")
 
 // transport carries the kernel's requests to the file system, and the answers back.
 type transport interface {
-	// start mounts by mount, which is told of the largest READ and WRITE and returns the connection, and is
-	// ready for requests when it returns. The connection is the transport's, whatever comes of it.
-	start(fs *fileSystem, mount func(maxBytes int) (fd int, err error)) error
+	// start calls mount, which returns the connection, and is ready for requests when it returns.
+	// The transport owns the connection even if start fails.
+	start(fs *fileSystem, mount func() (fd int, err error)) error
 	// serve answers until the mount is gone and all requests have ended, and ends with OnUnmount.
 	serve()
 }
@@ -46,6 +46,9 @@ func CheckTransport(name string) error {
 func connect(fs *fileSystem, point string, cfg Config) (transport, error) {
 	if err := CheckTransport(cfg.Transport); err != nil {
 		return nil, err
+	}
+	if err := raisePageLimit(pageLimitSysctl, os.Getpagesize()); err != nil {
+		cfg.Logger.Info("the largest appends are atomic only from page-aligned buffers", "why", err)
 	}
 	if cfg.Transport != TransportDev {
 		t := transport(&uring{cfg: cfg, log: cfg.Logger})
@@ -81,8 +84,8 @@ func enableURing() error {
 // attach mounts and starts a transport; after a failure nothing is mounted.
 func attach(t transport, fs *fileSystem, point string, cfg Config) error {
 	mounted := false
-	err := t.start(fs, func(maxBytes int) (int, error) {
-		fd, err := mountFD(point, cfg, maxBytes)
+	err := t.start(fs, func() (int, error) {
+		fd, err := mountFD(point, cfg)
 		if err != nil {
 			return -1, err
 		}
@@ -109,12 +112,12 @@ type dev struct {
 	srv *gofuse.Server
 }
 
-func (d *dev) start(fs *fileSystem, mount func(int) (int, error)) error {
-	fd, err := mount(maxWriteBytes)
+func (d *dev) start(fs *fileSystem, mount func() (int, error)) error {
+	fd, err := mount()
 	if err != nil {
 		return err
 	}
-	d.srv, err = gofuse.NewServer(fs, fmt.Sprintf("/dev/fd/%d", fd), mountOptions(d.cfg, maxWriteBytes))
+	d.srv, err = gofuse.NewServer(fs, fmt.Sprintf("/dev/fd/%d", fd), mountOptions(d.cfg))
 	return err
 }
 

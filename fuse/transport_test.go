@@ -7,7 +7,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
@@ -167,22 +166,6 @@ func TestForcedUnmountEndsTheConnection(t *testing.T) {
 	m.before.Store(nil)
 	close(release)
 	s.Wait()
-}
-
-func TestShape(t *testing.T) {
-	for queues := 1; queues < maxCPUs; queues += 1 + queues/3 {
-		memory := DefaultRequestBytes >> (queues % 4)
-		depth, maxWrite := shape(queues, memory)
-		if depth < 1 || depth > maxDepth || maxWrite < leastWriteBytes || maxWrite > maxWriteBytes {
-			t.Errorf("%d queues: depth %d of %d bytes", queues, depth, maxWrite)
-		}
-		if total := queues * depth * maxWrite; total > memory && depth > min(goodDepth, max(1, DefaultRequestBytes/(queues*maxWrite))) {
-			t.Errorf("%d queues take %d bytes of %d", queues, total, memory)
-		}
-	}
-	if depth, maxWrite := shape(runtime.NumCPU(), DefaultRequestBytes); depth < goodDepth && maxWrite > leastWriteBytes {
-		t.Errorf("this machine: depth %d of %d bytes", depth, maxWrite)
-	}
 }
 
 func TestCountCPUs(t *testing.T) {

@@ -8,8 +8,6 @@ import (
 	"maps"
 	"os"
 	"slices"
-	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -19,19 +17,10 @@ import (
 )
 
 const (
-	// maxDepth bounds the requests of one queue that are served at a time, each by a thread; more wait in the kernel.
-	maxDepth = 64
-	// goodDepth is what a queue should have at least: rather smaller requests than fewer.
-	goodDepth = 8
-	// leastWriteBytes is the least size of the largest request.
-	leastWriteBytes = 128 << 10
-
 	// maxStrays bounds the requests that are served at a time of those that come by /dev/fuse though there are queues.
 	maxStrays = 64
 	// interruptTries is how often an INTERRUPT is tried that overtakes its request, at pauses that double.
 	interruptTries = 10
-
-	possibleCPUs = "/sys/devices/system/cpu/possible"
 )
 
 // Of linux/fuse.h.
@@ -55,8 +44,8 @@ type uring struct {
 	fs  *fileSystem
 	fd  int // /dev/fuse; -1: nothing is mounted
 
-	maxWrite, depth int
-	all             *gofuse.ProtocolServer // answers any request
+	depth int
+	all   *gofuse.ProtocolServer // answers any request
 
 	queues  []*uringQueue
 	made    chan error    // from each queue: its ring is made, and later: its entries are registered
@@ -70,64 +59,29 @@ type uring struct {
 	flying map[uint64]struct{} // requests in goroutines, by their unique number
 }
 
-// shape is how deep so many queues are and how large a request may be, so that the memory of all entries, each of which has room
-// for the largest READ and WRITE, is at most memoryBytes. Little memory does not take the last entries of a queue: those of processors
-// that the mount may not use stay addresses.
-func shape(queues, memoryBytes int) (depth, maxWrite int) {
-	maxWrite = maxWriteBytes
-	for maxWrite > leastWriteBytes && queues*goodDepth*maxWrite > memoryBytes {
-		maxWrite /= 2
-	}
-	least := min(goodDepth, DefaultRequestBytes/(queues*maxWrite))
-	return max(1, least, min(maxDepth, memoryBytes/(queues*maxWrite))), maxWrite
-}
-
-// countCPUs is the number of CPUs that a list of the kernel's names: 0-3,8.
-func countCPUs(list string) (int, error) {
-	n := 0
-	for part := range strings.SplitSeq(strings.TrimSpace(list), ",") {
-		first, last, ok := strings.Cut(part, "-")
-		if !ok {
-			last = first
-		}
-		lo, err := strconv.Atoi(first)
-		hi, err2 := strconv.Atoi(last)
-		if err = errors.Join(err, err2); err != nil || lo < 0 || hi < lo || hi >= maxCPUs {
-			return 0, fmt.Errorf("%q is no list of CPUs", list)
-		}
-		n += hi - lo + 1
-	}
-	return n, nil
-}
-
-// maxCPUs is more than any kernel has.
-const maxCPUs = 1 << 14
-
-func (u *uring) start(fs *fileSystem, mount func(int) (int, error)) error {
-	list, err := os.ReadFile(possibleCPUs)
+func (u *uring) start(fs *fileSystem, mount func() (int, error)) error {
+	n, err := u.cfg.countCPUs()
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoURing, err)
 	}
-	n, err := countCPUs(string(list))
-	if err != nil {
-		return fmt.Errorf("%w: %w", errNoURing, err)
+	if u.depth, err = queueDepth(n, u.cfg.RequestBytes, u.cfg.Transport == TransportURing); err != nil {
+		return err
 	}
 	u.fs, u.fd, fs.losesSignals = fs, -1, true
-	u.depth, u.maxWrite = shape(n, u.cfg.RequestBytes)
-	opts := mountOptions(u.cfg, u.maxWrite)
+	opts := mountOptions(u.cfg)
 	opts.ExtraCapabilities |= gofuse.CAP_OVER_IO_URING | capSyncFS
 	u.all = gofuse.NewProtocolServer(fs, opts)
-	u.made, u.mounted = make(chan error, n*min(firstServers, u.depth)), make(chan struct{})
+	u.made, u.mounted = make(chan error, n*firstServers), make(chan struct{})
 	u.strays, u.flying = make(chan struct{}, maxStrays), map[uint64]struct{}{}
 	for id := range n {
 		q := &uringQueue{u: u, id: id}
 		u.queues = append(u.queues, q)
-		for range min(firstServers, u.depth) {
+		for range firstServers {
 			q.add(true)
 		}
 	}
 	if err = u.await(); err == nil {
-		u.fd, err = mount(u.maxWrite)
+		u.fd, err = mount()
 		if err == nil {
 			err = u.init()
 		}
@@ -219,7 +173,7 @@ func (u *uring) serve() {
 }
 
 // readBytes is the least room that the kernel reads a request into.
-func (u *uring) readBytes() int { return u.maxWrite + gofuseBlock }
+func (u *uring) readBytes() int { return maxWriteBytes + gofuseBlock }
 
 // readRequest reads one request.
 func (u *uring) readRequest(p []byte) (int, error) {

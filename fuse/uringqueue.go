@@ -143,7 +143,7 @@ func (s *uringServer) stir(node uint64) {
 
 // register makes an entry and gives it to the kernel.
 func (s *uringServer) register() error {
-	mem, err := unix.Mmap(-1, 0, payloadAt+s.q.u.maxWrite, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
+	mem, err := unix.Mmap(-1, 0, entryBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
 	if err != nil {
 		return err
 	}

@@ -40,6 +40,8 @@ const (
 	newestOps = 4096
 	// maxSpareProcs bounds what GOMAXPROCS is raised by: the collector takes a quarter of all.
 	maxSpareProcs = 8
+	// goMaxThreads is the default thread limit of the Go runtime.
+	goMaxThreads = 10_000
 	// noHedgeEnv disables hedged reads if it is not empty. cfs-perf sets it to count requests.
 	noHedgeEnv = "CLAUDEFS_NO_HEDGE"
 	// strict is a value of --coherence, and closeToOpen the other one.
@@ -293,6 +295,8 @@ func tuneRuntime() {
 	if os.Getenv("GOMEMLIMIT") == "" {
 		debug.SetMemoryLimit(heapBytes())
 	}
+	// The io_uring transport may start a thread for each MiB of request memory.
+	debug.SetMaxThreads(goMaxThreads + requestBytes()>>20)
 	// A thread that waits for the kernel's next request keeps its P until the runtime's monitor takes it away, and each CPU
 	// has such a thread: without spare ones, whatever else has work waits for that.
 	if n := runtime.GOMAXPROCS(0); os.Getenv("GOMAXPROCS") == "" {

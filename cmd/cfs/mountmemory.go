@@ -34,7 +34,7 @@ func heapBytes() int64 {
 }
 
 // requestBytes is for requests that are being served: an eighth as well.
-func requestBytes() int { return int(min(fuse.DefaultRequestBytes, availableMemory()/8)) }
+func requestBytes() int { return int(min(int64(fuse.MaxRequestBytes()), availableMemory()/8)) }
 
 // writtenBytes is how much written data waits in memory at most.
 func writtenBytes() int64 { return max(client.MinMemoryBytes, heapBytes()/4) }
