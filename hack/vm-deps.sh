@@ -1,7 +1,8 @@
 #!/usr/bin/env bash
 # Installs what hack/vm.sh needs: an emulator and its tools from Debian, and
-# Debian's kernel, which is only unpacked into a cache directory and never
+# Debian's kernels, which are only unpacked into a cache directory and never
 # installed on this machine. Does nothing when all is there.
+# CFS_VM_KERNELS lists the kernel series. The default is the two that Debian 12 ships.
 set -euo pipefail
 export PATH="$PATH:/usr/sbin:/sbin"
 cache=${CFS_VM_CACHE:-${XDG_CACHE_HOME:-${HOME:?vm-deps: HOME is not set: set CFS_VM_CACHE}/.cache}/claudefs/vm}
@@ -14,16 +15,17 @@ needs=(
   modprobe:kmod
   mkfs.ext4:e2fsprogs
   xz:xz-utils
+  zstd:zstd
 )
 missing=()
 for need in "${needs[@]}"; do
   command -v "${need%%:*}" >/dev/null || missing+=("${need#*:}")
 done
-kernel=
-for dir in "$cache"/linux-image-*/; do
-  [[ -e $dir/ready ]] && kernel=$dir
+kernels=()
+for series in ${CFS_VM_KERNELS:-6.1 6.12}; do
+  compgen -G "$cache/linux-image-$series.*/ready" >/dev/null || kernels+=("$series")
 done
-((${#missing[@]})) || [[ -z $kernel ]] || exit 0
+((${#missing[@]} + ${#kernels[@]})) || exit 0
 
 command -v apt-get >/dev/null || { echo "vm-deps: no apt-get here: install what it is for yourself (${missing[*]:-no command is missing}), and unpack a linux-image package of Debian into $cache" >&2; exit 1; }
 export DEBIAN_FRONTEND=noninteractive
@@ -33,36 +35,40 @@ if ((${#missing[@]})); then
   echo "vm-deps: installing ${missing[*]}"
   apt-get install -y -qq --no-install-recommends "${missing[@]}"
 fi
-[[ -z $kernel ]] || exit 0
+((${#kernels[@]})) || exit 0
 
-# The metapackage names the kernel that the distribution would boot.
-package=$(apt-cache depends --important linux-image-amd64 | sed -nE 's/^ *Depends: (linux-image-[0-9].*)$/\1/p' | head -n 1)
-[[ -n $package ]] || { echo "vm-deps: apt knows no linux-image-amd64: run apt-get update" >&2; exit 1; }
 mkdir -p "$cache"
 work=$(mktemp -d "$cache/unpack.XXXXXX")
 trap 'rm -rf "$work"' EXIT
-echo "vm-deps: unpacking $package into $cache"
-(cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "$package")
-mkdir "$work/tree"
-dpkg-deb -x "$work"/*.deb "$work/tree"
-version=${package#linux-image-}
-mods=$work/tree/lib
-[[ -d $mods ]] || mods=$work/tree/usr/lib
-# modprobe and depmod take the directory that holds lib/modules.
-depmod -b "${mods%/lib}" "$version"
-# Unpacking itself takes an emulated kernel longer than all the rest of its start, so it is done here.
-packed=$(echo "$work"/tree/boot/vmlinuz-*)
-for how in '\xfd7zXZ\x00:xz -dcq --single-stream' '\x28\xb5\x2f\xfd:zstd -dcq' '\x1f\x8b\x08:gzip -dcq'; do
-  while IFS=: read -r at _; do
-    # What follows the kernel in its image is taken for damage: the result decides.
-    tail -c "+$((at + 1))" "$packed" | ${how#*:} >"$work/vmlinux" 2>/dev/null || true
-    if [[ $(head -c 4 "$work/vmlinux" | tail -c 3) == ELF ]]; then
-      mv "$work/vmlinux" "$work/tree/vmlinux"
-      break 2
-    fi
-  done < <(LC_ALL=C grep -aboP "${how%%:*}" "$packed")
+for series in "${kernels[@]}"; do
+  # The default kernel and each newer series have a metapackage that names the current build.
+  package=$(apt-cache depends --important linux-image-amd64 "linux-image-$series-amd64" 2>/dev/null |
+    sed -nE "s/^ *Depends: (linux-image-${series//./\\.}\..*)$/\1/p" | tail -n 1) || true
+  [[ -n $package ]] || { echo "vm-deps: apt has no Linux $series: run apt-get update, or list other series in CFS_VM_KERNELS" >&2; exit 1; }
+  rm -rf "${work:?}"/*
+  echo "vm-deps: unpacking $package into $cache"
+  (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "$package")
+  mkdir "$work/tree"
+  dpkg-deb -x "$work"/*.deb "$work/tree"
+  version=${package#linux-image-}
+  mods=$work/tree/lib
+  [[ -d $mods ]] || mods=$work/tree/usr/lib
+  # modprobe and depmod take the directory that holds lib/modules.
+  depmod -b "${mods%/lib}" "$version"
+  # Decompress the kernel here: under emulation that takes longer than the rest of the boot.
+  packed=$(echo "$work"/tree/boot/vmlinuz-*)
+  for how in '\xfd7zXZ\x00:xz -dcq --single-stream' '\x28\xb5\x2f\xfd:zstd -dcq' '\x1f\x8b\x08:gzip -dcq'; do
+    while read -r at; do
+      # The decompressor fails on the bytes after the kernel, so check the output instead.
+      tail -c "+$((at + 1))" "$packed" | ${how#*:} >"$work/vmlinux" 2>/dev/null || true
+      if [[ $(head -c 4 "$work/vmlinux" | tail -c 3) == ELF ]]; then
+        mv "$work/vmlinux" "$work/tree/vmlinux"
+        break 2
+      fi
+    done < <(LC_ALL=C grep -aboP "${how%%:*}" "$packed" | LC_ALL=C cut -d: -f1)
+  done
+  [[ -e $work/tree/vmlinux ]] || echo "vm-deps: $packed has an unknown compression format: it will boot slowly" >&2
+  touch "$work/tree/ready" # Last step: a tree without this file is unpacked again.
+  rm -rf "${cache:?}/$package"
+  mv "$work/tree" "$cache/$package"
 done
-[[ -e $work/tree/vmlinux ]] || echo "vm-deps: $packed is packed in a way that is not known here: it will start slowly" >&2
-touch "$work/tree/ready" # the last step: what is not ready is unpacked again
-rm -rf "${cache:?}/$package"
-mv "$work/tree" "$cache/$package"

@@ -1,8 +1,10 @@
 #!/usr/bin/env bash
-# Runs what needs an NVMe device in the guest of hack/vm.sh. Builds the test
-# binaries here and runs them there, on an emulated machine with three NVMe
-# controllers, with logical blocks of 512, 4096 and 512 bytes.
-#   usage: hack/vm-test.sh
+# Runs the tests that need an NVMe device or an older kernel in the guest of hack/vm.sh. Builds
+# the test binaries here and boots each kernel series of CFS_VM_KERNELS (6.1 and 6.12) once.
+#   usage: hack/vm-test.sh [nvme] [posix]      (default: both)
+#     nvme    device tests, on the first kernel: three controllers with logical blocks of 512,
+#             4096 and 512 bytes
+#     posix   two mounts of a cluster, on every kernel
 # It fails if the machine cannot be started; make deps-vm installs what it needs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -39,30 +41,59 @@ if [[ ${1:-} == guest ]]; then
     fi
     return $code
   }
+  nvme_suite() {
+    run "devices" tests nvme nvme.test -test.run '^TestDevicePaths$' -device.path=/dev/nvme0n1,/dev/ng0n1,/dev/nvme1n1,/dev/ng1n1
+    run "a log on each device" tests nvme nvme.test -test.run '^TestDeviceLog$' -device.path=/dev/nvme0n1,/dev/ng0n1,/dev/ng1n1
+    # Emulated, a seed takes seconds; on the host they take their full number.
+    run "a log through crashes" tests nvme nvme.test -test.run '^TestCrashes$' -crash.seeds=20
+    run "controllers that are reset" tests nvme nvme.test -test.run '^TestDeviceReset$' -device.reset=/dev/ng0n1,/dev/nvme1n1
+    run "a device that is lost" tests nvme nvme.test -test.run '^TestDeviceVanishes$' -device.vanish=/dev/ng2n1,/dev/nvme1n1
+    run "engines on a block device" tests iopath iopath.test -test.run '^TestDevice$' -engine.path=/dev/nvme0n1 -engine.poll
+    run "engines on a character device" tests iopath iopath.test -test.run '^TestDeviceCommands$' -engine.path=/dev/ng0n1
+    # Everything of the engines, with their files on the device.
+    mkdir -p /run/vm/nvme
+    run "make a file system" mkfs.ext4 -q -F /dev/nvme0n1
+    run "mount it" mount -t ext4 /dev/nvme0n1 /run/vm/nvme
+    run "a device that is mounted" tests nvme nvme.test -test.run '^TestDeviceBusy$' -device.busy=/dev/nvme0n1,/dev/ng0n1
+    TMPDIR=/run/vm/nvme run "engines on files" tests iopath iopath.test
+    umount /run/vm/nvme || true # the failure to mount it has been told
+  }
+  posix_suite() {
+    CLAUDEFS_TEST_BINARY=$bin/cfs run "two mounts" tests test test.test -test.run '^TestKernelSemantics$'
+  }
   uname -sr
-  run "devices" tests nvme nvme.test -test.run '^TestDevicePaths$' -device.path=/dev/nvme0n1,/dev/ng0n1,/dev/nvme1n1,/dev/ng1n1
-  run "a log on each device" tests nvme nvme.test -test.run '^TestDeviceLog$' -device.path=/dev/nvme0n1,/dev/ng0n1,/dev/ng1n1
-  # Emulated, a seed takes seconds; on the host they take their full number.
-  run "a log through crashes" tests nvme nvme.test -test.run '^TestCrashes$' -crash.seeds=20
-  run "controllers that are reset" tests nvme nvme.test -test.run '^TestDeviceReset$' -device.reset=/dev/ng0n1,/dev/nvme1n1
-  run "a device that is lost" tests nvme nvme.test -test.run '^TestDeviceVanishes$' -device.vanish=/dev/ng2n1,/dev/nvme1n1
-  run "engines on a block device" tests iopath iopath.test -test.run '^TestDevice$' -engine.path=/dev/nvme0n1 -engine.poll
-  run "engines on a character device" tests iopath iopath.test -test.run '^TestDeviceCommands$' -engine.path=/dev/ng0n1
-  # Everything of the engines, with their files on the device.
-  mkdir -p /run/vm/nvme
-  run "make a file system" mkfs.ext4 -q -F /dev/nvme0n1
-  run "mount it" mount -t ext4 /dev/nvme0n1 /run/vm/nvme
-  run "a device that is mounted" tests nvme nvme.test -test.run '^TestDeviceBusy$' -device.busy=/dev/nvme0n1,/dev/ng0n1
-  TMPDIR=/run/vm/nvme run "engines on files" tests iopath iopath.test
-  umount /run/vm/nvme || true # the failure to mount it has been told
+  for suite in "${@:2}"; do
+    "${suite}_suite"
+  done
   ((${#failed[@]})) || exit 0
   printf '== failed in the guest: %s\n' "${failed[@]}"
   exit 1
 fi
 
-hack/vm.sh --check
-mkdir -p "$bin"
-for package in nvme iopath; do
-  CGO_ENABLED=0 go test -vet=off -c -o "$bin/$package.test" "./$package"
+nvme= posix=
+(($#)) || set -- nvme posix
+for suite; do
+  case $suite in
+  nvme) nvme=nvme ;;
+  posix) posix=posix ;;
+  *) echo "usage: hack/vm-test.sh [nvme] [posix]" >&2; exit 2 ;;
+  esac
 done
-exec hack/vm.sh --nvme 3 --nvme-size 1G --nvme-block 512,4096,512 --modules ext4 --timeout 900 -- hack/vm-test.sh guest
+read -ra kernels <<<"${CFS_VM_KERNELS:-6.1 6.12}"
+[[ -n $posix ]] || kernels=("${kernels[0]}")
+for series in "${kernels[@]}"; do
+  hack/vm.sh --kernel "$series" --check
+done
+mkdir -p "$bin"
+for package in ${nvme:+nvme iopath} ${posix:+test}; do
+  CGO_ENABLED=0 go test -vet=off -c -ldflags='-s -w' -o "$bin/$package.test" "./$package"
+done
+[[ -z $posix ]] || CGO_ENABLED=0 go build -ldflags='-s -w' -o "$bin/cfs" ./cmd/cfs
+
+status=0
+for series in "${kernels[@]}"; do
+  hack/vm.sh --kernel "$series" --nvme 3 --nvme-size 1G --nvme-block 512,4096,512 --modules ext4,fuse \
+    --timeout 900 -- hack/vm-test.sh guest $posix $nvme || status=$?
+  nvme=
+done
+exit $status

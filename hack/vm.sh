@@ -2,6 +2,7 @@
 # Runs a command in a virtual machine: Debian's kernel with NVMe devices, under
 # software emulation, on this machine's root.
 #   usage: hack/vm.sh [OPTIONS] -- COMMAND [ARG..]
+#     --kernel SERIES       the kernel to boot, such as 6.12 (the first of CFS_VM_KERNELS, or 6.1)
 #     --nvme N              NVMe controllers with a namespace each, /dev/nvme0n1 and /dev/ng0n1 and so on (1)
 #     --nvme-size SIZE      of each namespace, as truncate(1) takes it (1G)
 #     --nvme-block B[,B..]  its logical block size, in turn: 512 or 4096 (512)
@@ -19,15 +20,17 @@ here=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 cache=${CFS_VM_CACHE:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/claudefs/vm}
 fail() { echo "vm: $*" >&2; exit 125; }
 
+read -r series _ <<<"${CFS_VM_KERNELS:-6.1}"
 controllers=1 size=1G blocks=512 modules= memory=3072 seconds=300 check=
 while (($#)); do
   case $1 in
   --check) check=yes; shift; continue ;;
   --) shift; break ;;
-  --nvme | --nvme-size | --nvme-block | --modules | --memory | --timeout) (($# > 1)) || fail "$1 needs a value" ;;
+  --kernel | --nvme | --nvme-size | --nvme-block | --modules | --memory | --timeout) (($# > 1)) || fail "$1 needs a value" ;;
   *) sed -n '4,/^set /{/^set /!s/^# \{0,1\}//p}' "${BASH_SOURCE[0]}" >&2; fail "no option $1" ;;
   esac
   case $1 in
+  --kernel) series=$2 ;;
   --nvme) controllers=$2 ;;
   --nvme-size) size=$2 ;;
   --nvme-block) blocks=$2 ;;
@@ -38,15 +41,15 @@ while (($#)); do
   shift 2
 done
 
-# What is needed, and the newest kernel that make deps-vm unpacked.
+# What is needed, and the newest kernel of the series that make deps-vm unpacked.
 for tool in qemu-system-x86_64 busybox cpio modprobe; do
   command -v "$tool" >/dev/null || fail "no $tool here: make deps-vm installs it"
 done
 kernel=
 while read -r dir; do
   [[ -e $dir/ready ]] && kernel=$dir
-done < <(find "$cache" -mindepth 1 -maxdepth 1 -name 'linux-image-*' 2>/dev/null | sort -V)
-[[ -n $kernel ]] || fail "no kernel in $cache: make deps-vm unpacks one there"
+done < <(find "$cache" -mindepth 1 -maxdepth 1 -name "linux-image-$series.*" 2>/dev/null | sort -V)
+[[ -n $kernel ]] || fail "no Linux $series in $cache: make deps-vm unpacks it there"
 ((EUID == 0)) || fail "run as root: the guest reads the host's root with the caller's rights"
 [[ -z $check ]] || exit 0
 (($#)) || fail "no command: hack/vm.sh [OPTIONS] -- COMMAND [ARG..]"

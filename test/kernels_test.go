@@ -1,0 +1,194 @@
+package test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cluster"
+)
+
+// TestKernelSemantics checks the two-mount guarantees whose implementation depends on the kernel
+// version. hack/vm-test.sh also runs it under emulation on older kernels, so it must stay short.
+func TestKernelSemantics(t *testing.T) {
+	c := start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
+	a, b := mount(t, c, "a", "--trace=off"), mount(t, c, "b", "--trace=off", overDev)
+	for _, tc := range []struct {
+		name string
+		run  func(t *testing.T, a, b string)
+	}{
+		{"appends", checkAtomicAppends},
+		{"append under a mapping", checkAppendUnderMapping},
+		{"listings", checkListingsAgree},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			must(t, os.Mkdir(filepath.Join(a.Point, tc.name), 0o755))
+			tc.run(t, filepath.Join(a.Point, tc.name), filepath.Join(b.Point, tc.name))
+		})
+	}
+	t.Run("coherence", func(t *testing.T) { checkCoherenceSample(t, a, b) })
+}
+
+// checkCoherenceSample runs one case of TestMountsAreCoherent for each kernel cache.
+func checkCoherenceSample(t *testing.T, a, b *cluster.Mount) {
+	sample := map[string][]string{
+		"stat":          {"chmod", "unlink"},
+		"absent names":  {"create"},
+		"open and read": {"rewrite", "rename over"},
+		"readdir":       {"rename"},
+		"held open":     {"append"},
+		"mapped":        {"write"},
+	}
+	ran, want := 0, 0
+	for _, names := range sample {
+		want += len(names)
+	}
+	for _, look := range looks {
+		for _, action := range actions {
+			if !slices.Contains(sample[look.name], action.name) {
+				continue
+			}
+			ran++
+			t.Run(look.name+" after "+action.name, func(t *testing.T) {
+				coherent(t, scene{fmt.Sprint("scene-", ran)}, a, b, a, look.open, action.do)
+			})
+		}
+	}
+	if ran != want {
+		t.Errorf("ran %d cases, want %d: the sample names a case that does not exist", ran, want)
+	}
+}
+
+// checkAtomicAppends appends records from both mounts at once and checks that none is torn or lost.
+func checkAtomicAppends(t *testing.T, a, b string) {
+	const mib = 1 << 20
+	page := os.Getpagesize()
+	// Without the sysctl, a request holds at most 256 pages of the caller's buffer.
+	largestUnaligned := mib
+	if _, err := os.Stat("/proc/sys/fs/fuse/max_pages_limit"); err != nil {
+		largestUnaligned = min(mib, 255*page+1)
+	}
+	for i, tc := range []struct{ access, size, misalign, records int }{
+		{unix.O_WRONLY, 1000, 0, 15},
+		{unix.O_RDWR, 1000, 0, 15},
+		{unix.O_WRONLY, mib, 0, 2},
+		{unix.O_WRONLY, largestUnaligned, page - 1, 2},
+	} {
+		name := fmt.Sprint("/log", i)
+		must(t, writeFile(a+name, nil))
+		// The first file is opened while no other mount has it open.
+		files := []*os.File{
+			open(t, a+name, tc.access|unix.O_APPEND, 0),
+			open(t, b+name, tc.access|unix.O_APPEND, 0),
+		}
+		done := make(chan error)
+		for writer, f := range files {
+			go func() { done <- appendRecords(f, writer*tc.records, tc.records, tc.size, tc.misalign) }()
+		}
+		must(t, errors.Join(<-done, <-done))
+		got, err := os.ReadFile(b + name)
+		must(t, err)
+		intact := map[byte]bool{}
+		for record := range slices.Chunk(got, tc.size) {
+			if bytes.Count(record, record[:1]) == tc.size {
+				intact[record[0]] = true
+			}
+		}
+		if want := 2 * tc.records; len(intact) != want || len(got) != want*tc.size {
+			t.Errorf("%+v: %d intact records in %d bytes, want %d", tc, len(intact), len(got), want)
+		}
+	}
+}
+
+// appendRecords writes count records and closes f. Record i repeats the byte first+i, and its
+// buffer starts misalign bytes after a page boundary.
+func appendRecords(f *os.File, first, count, size, misalign int) error {
+	mem, err := unix.Mmap(-1, 0, misalign+size, unix.PROT_READ|unix.PROT_WRITE,
+		unix.MAP_PRIVATE|unix.MAP_ANON)
+	if err != nil {
+		return err
+	}
+	for i := 0; i < count && err == nil; i++ {
+		copy(mem[misalign:], bytes.Repeat([]byte{byte(first + i)}, size))
+		_, err = f.Write(mem[misalign:])
+	}
+	return errors.Join(err, f.Close(), unix.Munmap(mem))
+}
+
+// checkAppendUnderMapping checks that an O_APPEND descriptor, which bypasses the page cache, stays
+// coherent with a dirty mapping of the file's last page on the same mount.
+func checkAppendUnderMapping(t *testing.T, a, b string) {
+	must(t, writeFile(a+"/f", []byte("....")))
+	f := open(t, a+"/f", unix.O_RDWR, 0)
+	mem, err := unix.Mmap(int(f.Fd()), 0, pageBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	must(t, err)
+	defer unix.Munmap(mem)
+	log := open(t, a+"/f", unix.O_RDWR|unix.O_APPEND, 0)
+
+	mem[0] = 'a'
+	got := make([]byte, 4)
+	if _, err := log.ReadAt(got, 0); err != nil || string(got) != "a..." {
+		t.Errorf("read %q (%v) after a store to the mapping, want %q", got, err, "a...")
+	}
+	mem[1] = 'b'
+	_, err = log.WriteString("tail")
+	must(t, err)
+	const want = "ab..tail"
+	if got := string(mem[:len(want)]); got != want {
+		t.Errorf("the mapping shows %q after the append, want %q", got, want)
+	}
+	must(t, errors.Join(unix.Msync(mem, unix.MS_SYNC), log.Close()))
+	sameBytes(t, "on the other mount", b+"/f", []byte(want))
+
+	// A private mapping fills the page cache through the appending descriptor.
+	log = open(t, b+"/f", unix.O_RDWR|unix.O_APPEND, 0)
+	private, err := unix.Mmap(int(log.Fd()), 0, len(want), unix.PROT_READ, unix.MAP_PRIVATE)
+	must(t, err)
+	defer unix.Munmap(private)
+	if string(private) != want {
+		t.Errorf("a private mapping shows %q, want %q", private, want)
+	}
+}
+
+// checkListingsAgree lists a directory that needs several READDIR requests while the other mount
+// changes it. Each name that exists throughout must be returned exactly once.
+func checkListingsAgree(t *testing.T, a, b string) {
+	const files = 60
+	name := func(i int) string { return fmt.Sprintf("%0200d", i) }
+	for i := range files {
+		must(t, os.WriteFile(filepath.Join(a, name(2*i)), nil, 0o644))
+	}
+	dir := open(t, b, unix.O_RDONLY|unix.O_DIRECTORY, 0)
+	seen := map[string]int{}
+	buf := make([]byte, 4096)
+	for round := 0; ; round++ {
+		n, err := unix.Getdents(int(dir.Fd()), buf)
+		must(t, err)
+		if n == 0 {
+			break
+		}
+		_, _, names := unix.ParseDirent(buf[:n], -1, nil)
+		for _, name := range names {
+			seen[name]++
+		}
+		if round < 2 {
+			must(t, os.WriteFile(filepath.Join(a, name(2*round+1)), nil, 0o644))
+		}
+	}
+	for i := range files {
+		if n := seen[name(2*i)]; n != 1 {
+			t.Errorf("file %d was listed %d times", 2*i, n)
+		}
+	}
+	for _, dir := range []string{a, b} {
+		if list, err := os.ReadDir(dir); err != nil || len(list) != files+2 {
+			t.Errorf("%s lists %d entries (%v), want %d", dir, len(list), err, files+2)
+		}
+	}
+}
