@@ -25,6 +25,8 @@ const (
 var children = map[string]func(arg string) error{
 	"serve":      serveForever,
 	"serveHung":  serveHung,
+	"serveGated": serveGated,
+	"openOnce":   openOnce,
 	"closeLocks": closeLocks,
 	"mmapRead":   mmapRead,
 	"mmapWrite":  mmapWrite,

@@ -134,7 +134,8 @@
 // The kernel sends INTERRUPT for any signal, and an answer of EINTR reaches
 // programs that do not expect one of a disk. So a request is given up only when
 // its thread is about to die (see request), as NFS does with hard mounts. A wait for a
-// lock (SETLKW) ends at any signal, as everywhere.
+// lock (SETLKW) ends at any signal, as everywhere. If the thread is outside the daemon's PID
+// namespace, its request fails with EIO a minute after a signal of any kind.
 //
 // Options.Timeout gives every request but those waits an end: EIO. The client goes on with what it has been
 // given; a command whose outcome is not known is made sure of before anything is answered from memory.

@@ -69,6 +69,10 @@ type fileSystem struct {
 	setxattrExt bool
 	// losesSignals: the transport may not tell of a signal.
 	losesSignals bool
+	// foreignProc is set if /proc does not show the daemon's PID namespace.
+	foreignProc bool
+	// signalGrace is hiddenSignalGrace, except in tests.
+	signalGrace time.Duration
 	// stop is closed when the mount is forced down: requests that still wait give up.
 	stop chan struct{}
 }
@@ -79,6 +83,8 @@ func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {
 		backend:       b,
 		log:           log,
 		metrics:       m,
+		foreignProc:   procIsForeign(),
+		signalGrace:   hiddenSignalGrace,
 		lockWaits:     make(chan struct{}, maxLockWaits),
 		stop:          make(chan struct{}),
 		giving:        giving{of: map[cfs.Ino]chan struct{}{}, resize: map[cfs.Ino]int{}},

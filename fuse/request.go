@@ -27,6 +27,9 @@ const (
 	interruptPollMax   = 500 * time.Millisecond
 	// lostSignalAfter is when a request that waits is looked at for a signal that was not told of.
 	lostSignalAfter = 100 * time.Millisecond
+	// hiddenSignalGrace is how long a request goes on after a signal to a thread that the daemon
+	// cannot inspect. It outlasts an election and the expiry of a session several times over.
+	hiddenSignalGrace = time.Minute
 )
 
 // request is one request of the kernel from its arrival to its answer. It is the
@@ -39,12 +42,15 @@ const (
 // looked at from time to time; it is given up once a SIGKILL is pending (any
 // signal that ends the process becomes one for each of its threads).
 //
+// A thread outside the daemon's PID namespace cannot be inspected, and the kernel reports no second
+// signal. Its request gets hiddenSignalGrace as a timeout, so that a killed process can still exit.
+//
 // Watching costs a goroutine, so it begins watchAfter after somebody first calls
 // Done, which an answer from memory never does.
 type request struct {
 	fs    *fileSystem
 	op    op
-	pid   uint32 // the thread that asked; 0 if it is not of our pid namespace
+	pid   uint32 // the calling thread; 0 if /proc does not show it
 	start time.Time
 	trace optrace.Op
 	// origin is set for a write or truncation through a descriptor.
@@ -55,7 +61,7 @@ type request struct {
 	// may end by one: set before the request is first used as a context.
 	anySignal bool
 	dead      atomic.Bool
-	late      atomic.Bool // dead because it took longer than the mount's timeout
+	late      atomic.Bool // dead because of a timeout
 	moved     atomic.Bool // a part of it was done since the timeout was looked at
 
 	mu       sync.Mutex
@@ -70,6 +76,9 @@ var _ context.Context = (*request)(nil)
 // begin starts a request; each ends with end.
 func (fs *fileSystem) begin(o op, interrupt <-chan struct{}, h *gofuse.InHeader) *request {
 	r := &request{fs: fs, op: o, pid: h.Pid, start: time.Now(), interrupt: interrupt}
+	if fs.foreignProc {
+		r.pid = 0
+	}
 	r.trace.Begin(fs.traces, 0, r.start)
 	if made, ok := fs.requests.Load().MadeAt(h.Unique); ok {
 		r.trace.Queued(max(0, r.start.Sub(made)))
@@ -233,7 +242,11 @@ func (r *request) wait(finished <-chan struct{}) bool {
 			r.late.Store(true)
 			return true
 		case <-interrupt:
-			interrupt, signalled = nil, true
+			interrupt, signalled = nil, r.anySignal || inspectable(r.pid)
+			if !signalled && (limit <= 0 || limit-time.Since(r.start) > r.fs.signalGrace) {
+				limit, expired = r.fs.signalGrace, timeout.C
+				timeout.Reset(limit)
+			}
 		case <-timer.C:
 			signalled = signalled || r.fs.losesSignals && r.pid != 0 && pending(r.pid)
 		}
@@ -248,12 +261,28 @@ func (r *request) wait(finished <-chan struct{}) bool {
 	}
 }
 
-// dying reports that a thread is gone, has SIGKILL pending, or ends because of a signal: then the kernel has taken
-// SIGKILL off it, and takes no other. Of a thread that cannot be seen (0) nothing is known: it is taken at its signal's word.
-func dying(tid uint32) bool {
-	if tid == 0 {
-		return true
+// inspectable reports whether /proc shows the signal state of a thread.
+func inspectable(tid uint32) bool {
+	_, err := statusOf(tid, "status")
+	return err == nil
+}
+
+// procIsForeign reports whether /proc is missing or belongs to another PID namespace. The thread
+// IDs in requests, which are those of the daemon's namespace, then name other threads there.
+func procIsForeign() bool {
+	status, err := os.ReadFile("/proc/self/status")
+	for line := range bytes.Lines(status) {
+		// NSpid has one ID for each namespace from that of /proc down to that of the process.
+		if ids, ok := bytes.CutPrefix(line, []byte("NSpid:")); ok {
+			return len(bytes.Fields(ids)) > 1
+		}
 	}
+	return err != nil
+}
+
+// dying reports whether a thread is gone, has SIGKILL pending, or is exiting because of a signal.
+// In the last case the kernel has already dequeued SIGKILL.
+func dying(tid uint32) bool {
 	status, err := statusOf(tid, "status")
 	if err != nil || killPending(status) {
 		return true
