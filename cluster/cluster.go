@@ -16,6 +16,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster/proxy"
+	"github.com/claudefs/claudefs/internal/ports"
 	"github.com/claudefs/claudefs/internal/scrape"
 )
 
@@ -35,6 +36,8 @@ type Cluster struct {
 	log     *slog.Logger
 	spawn   *spawner
 	proxies []*proxy.Proxy // by node number less one; nil without Spec.Proxies
+
+	reserved []*ports.Reservation
 }
 
 // node is a server of the cluster.
@@ -185,20 +188,12 @@ func (c *Cluster) firstStart(ctx context.Context) error {
 // chooseAddrs gives every node its addresses, and its proxy where there are to be any.
 func (c *Cluster) chooseAddrs() error {
 	c.closeProxies()
-	var ports []int
-	if c.st.Network == nil {
-		var err error
-		if ports, err = freePorts(loopback, 2*len(c.st.Nodes)); err != nil {
-			return err
-		}
-	}
-	for i, n := range c.st.Nodes {
+	for _, n := range c.st.Nodes {
 		if c.st.Network != nil {
 			n.Listen = joinPort(c.st.Network.addr(n.ID), nodePort)
 			n.Metrics = joinPort(c.st.Network.addr(n.ID), nodeMetricsPort)
-		} else {
-			n.Listen = joinPort(loopback, ports[2*i])
-			n.Metrics = joinPort(loopback, ports[2*i+1])
+		} else if err := errors.Join(c.reserve(&n.Listen), c.reserve(&n.Metrics)); err != nil {
+			return err
 		}
 		n.Advertise = n.Listen
 		if !c.spec.Proxies {
@@ -215,6 +210,17 @@ func (c *Cluster) chooseAddrs() error {
 		c.proxies = append(c.proxies, p)
 		n.Advertise = p.Addr()
 	}
+	return nil
+}
+
+// reserve sets *addr to a loopback address that stays reserved until Destroy, so that a node finds
+// its port free after a restart.
+func (c *Cluster) reserve(addr *string) error {
+	r, err := ports.Reserve()
+	if err != nil {
+		return cfs.E("find a free port on "+loopback, cfs.KindOf(err), err)
+	}
+	c.reserved, *addr = append(c.reserved, r), r.Addr
 	return nil
 }
 
@@ -360,6 +366,9 @@ func (c *Cluster) Remove(ctx context.Context) error {
 func (c *Cluster) Destroy() error {
 	err := c.KillAll()
 	c.closeProxies()
+	for _, r := range c.reserved {
+		r.Release()
+	}
 	if c.st.Network != nil {
 		ctx, cancel := context.WithTimeout(context.Background(), stopGrace)
 		defer cancel()

@@ -96,29 +96,6 @@ func TestSpecIsChecked(t *testing.T) {
 	}
 }
 
-func TestFreePorts(t *testing.T) {
-	ports, err := freePorts(loopback, 20)
-	if err != nil {
-		t.Fatal(err)
-	}
-	seen := map[int]bool{}
-	for _, p := range ports {
-		if seen[p] {
-			t.Errorf("port %d twice", p)
-		}
-		seen[p] = true
-		if low := ephemeralLow(); low > lowestPort && p >= low {
-			t.Errorf("port %d is in the kernel's own range from %d", p, low)
-		}
-		l, err := net.Listen("tcp", joinPort(loopback, p))
-		if err != nil {
-			t.Errorf("port %d is not free: %v", p, err)
-			continue
-		}
-		l.Close()
-	}
-}
-
 func TestState(t *testing.T) {
 	dir := t.TempDir()
 	if _, err := Load(dir, nil); cfs.KindOf(err) != cfs.NotFound {

@@ -77,11 +77,9 @@ func (m *Mount) LogPath() string { return m.c.mountLog(m.Name) }
 // start starts the daemon and returns when the mount answers.
 func (m *Mount) start(ctx context.Context) error {
 	op := "mount " + m.Point
-	ports, err := freePorts(loopback, 1)
-	if err != nil {
+	if err := m.c.reserve(&m.Metrics); err != nil {
 		return err
 	}
-	m.Metrics = joinPort(loopback, ports[0])
 	argv := []string{
 		m.c.st.Binary, "mount", m.Point, "--server", strings.Join(m.c.Addrs(), ","),
 		"--metrics", m.Metrics, "--foreground",

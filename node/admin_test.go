@@ -50,7 +50,6 @@ func TestDeviceAdd(t *testing.T) {
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
-	cfg.Listen = n.Addr()
 	n = start(t, cfg)
 	if got := waitStatus(t, n.Addr(), devicesUp(3)); len(got.Map.Devices) != len(status.Map.Devices) {
 		t.Errorf("devices after a start: %v", got.Map.Devices)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -45,7 +46,7 @@ func makeDevice(t testing.TB, path string, size int64) string {
 func aloneConfig(t testing.TB, dir string) Config {
 	t.Helper()
 	return Config{
-		ClusterID: "one", NodeID: 1, Listen: "127.0.0.1:0", DataDir: filepath.Join(dir, "data"), Metrics: "127.0.0.1:0",
+		ClusterID: "one", NodeID: 1, Listen: porttest.Addr(t), DataDir: filepath.Join(dir, "data"), Metrics: "127.0.0.1:0",
 		Devices:      []string{makeDevice(t, filepath.Join(dir, "dev-a"), testDeviceBytes), makeDevice(t, filepath.Join(dir, "dev-b"), testDeviceBytes)},
 		SegmentBytes: testSegmentBytes, RaftSegmentBytes: testSegmentBytes,
 	}
@@ -160,7 +161,6 @@ func TestServesAndRestarts(t *testing.T) {
 	}
 	// A new device at the end, and the old ones in another order.
 	cfg.Devices = []string{makeDevice(t, filepath.Join(dir, "dev-c"), testDeviceBytes), cfg.Devices[1], cfg.Devices[0]}
-	cfg.Listen = n.Addr()
 	n = start(t, cfg)
 	second := waitStatus(t, n.Addr(), devicesUp(3))
 	after := readState(t, cfg)

@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -59,7 +60,7 @@ func newCluster(t testing.TB, n int, adjust func(*Config)) *cluster {
 	c := &cluster{t: t, adjust: adjust, founders: n}
 	var lns []net.Listener
 	for i := range n {
-		ln, err := wire.Listen("127.0.0.1:0")
+		ln, err := wire.Listen(porttest.Addr(t))
 		if err != nil {
 			t.Fatal(err)
 		}

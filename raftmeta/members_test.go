@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -23,7 +24,7 @@ import (
 // the cluster hear of it as a node that only stores.
 func (c *cluster) join() *member {
 	c.t.Helper()
-	ln, err := wire.Listen("127.0.0.1:0")
+	ln, err := wire.Listen(porttest.Addr(c.t))
 	if err != nil {
 		c.t.Fatal(err)
 	}

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/pki"
 )
 
@@ -54,12 +54,7 @@ func (j *joiner) end() {
 
 func newJoiner(t *testing.T, c *cluster.Cluster) *joiner {
 	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	j := &joiner{t: t, dir: filepath.Join(c.Dir(), "joiner"), addr: ln.Addr().String()}
+	j := &joiner{t: t, dir: filepath.Join(c.Dir(), "joiner"), addr: porttest.Addr(t)}
 	if err := os.Mkdir(j.dir, 0o700); err != nil {
 		t.Fatal(err)
 	}

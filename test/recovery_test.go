@@ -11,6 +11,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/claudefs/claudefs/internal/ports/porttest"
 )
 
 // withAndWithoutTLS runs a test in both security modes.
@@ -204,7 +206,7 @@ func (s *site) moveAll() {
 	reused := s.servers[2].addr
 	for id, server := range s.servers {
 		s.kill(id)
-		server.addr = s.newAddr()
+		server.addr = porttest.Addr(s.t)
 	}
 	s.servers[1].addr = reused
 	for id := range s.servers {

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -18,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -81,7 +81,7 @@ func (s *site) found() {
 func (s *site) addMachine(id, devices int) {
 	dir, err := os.MkdirTemp(s.dir, fmt.Sprint("node", id, "-"))
 	must(s.t, err)
-	server := &siteServer{addr: s.newAddr(), dataDir: filepath.Join(dir, "data"), log: filepath.Join(dir, "log")}
+	server := &siteServer{addr: porttest.Addr(s.t), dataDir: filepath.Join(dir, "data"), log: filepath.Join(dir, "log")}
 	for range devices {
 		server.devices = append(server.devices, s.newDevice())
 	}
@@ -94,15 +94,6 @@ func (s *site) newDevice() string {
 	must(s.t, f.Truncate(256<<20))
 	must(s.t, f.Close())
 	return f.Name()
-}
-
-// newAddr returns a free port on a loopback address of its own, which no outgoing connection can
-// take while the server is down.
-func (s *site) newAddr() string {
-	ln, err := net.Listen("tcp", fmt.Sprintf("127.%d.%d.%d:0", 1+rand.N(250), rand.N(250), 1+rand.N(250)))
-	must(s.t, err)
-	defer ln.Close()
-	return ln.Addr().String()
 }
 
 func (s *site) seeds() []string {

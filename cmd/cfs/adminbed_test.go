@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -93,7 +94,7 @@ func newFake(t *testing.T) *fake {
 		statfs: cfs.Statfs{TotalBytes: 4 << 30, FreeBytes: 3 << 30, Inodes: 12},
 	}
 	for id := cfs.NodeID(1); id <= 3; id++ {
-		ln, err := wire.Listen("127.0.0.1:0")
+		ln, err := wire.Listen(porttest.Addr(t))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -15,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/ports/porttest"
 )
 
 // testPatience bounds every wait; a test that reaches it has failed.
@@ -92,21 +93,10 @@ func deviceFile(t *testing.T, path string, size int64) string {
 	return path
 }
 
-// freeAddr is an address that nobody listened on a moment ago.
-func freeAddr(t *testing.T) string {
-	t.Helper()
-	ln, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer ln.Close()
-	return ln.Addr().String()
-}
-
 // startServer starts a server and waits until it answers.
 func startServer(t *testing.T, name string, args ...string) *server {
 	t.Helper()
-	s := &server{dir: t.TempDir(), addr: freeAddr(t), log: &bytes.Buffer{}, ended: make(chan error, 1)}
+	s := &server{dir: t.TempDir(), addr: porttest.Addr(t), log: &bytes.Buffer{}, ended: make(chan error, 1)}
 	a := deviceFile(t, filepath.Join(s.dir, "a"), 160<<20)
 	b := deviceFile(t, filepath.Join(s.dir, "b"), 160<<20)
 	args = append(args, "--cluster-id", "test", "--tls", "off", "--node-id", "1", "--listen", s.addr, "--data-dir", filepath.Join(s.dir, "data"), "--device", a+","+b)
@@ -159,7 +149,7 @@ func TestBadCommandLines(t *testing.T) {
 	dir := t.TempDir()
 	small := deviceFile(t, filepath.Join(dir, "small"), 1<<20)
 	good := deviceFile(t, filepath.Join(dir, "good"), 160<<20)
-	nobody, data := freeAddr(t), filepath.Join(dir, "data")
+	nobody, data := porttest.Addr(t), filepath.Join(dir, "data")
 	foreign := filepath.Join(dir, "foreign")
 	copyFile(t, filepath.Join(s.dir, "a"), foreign, 1<<20, 160<<20)
 	srv := func(change ...string) []string {

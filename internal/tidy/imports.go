@@ -26,7 +26,7 @@ var importTable = []row{
 	{"fuse", []string{"client", "fuse/filecache", "iopath", "bpf", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
 	{"fuse/filecache", []string{"internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"node", []string{"store", "raftmeta", "client", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/durable", "internal/optrace", "internal/scrape", "internal/top", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},
-	{"cluster", []string{"wire", "wire/wirepb", "internal/layout", "internal/rawdisk", "internal/scrape", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
+	{"cluster", []string{"wire", "wire/wirepb", "internal/layout", "internal/ports", "internal/rawdisk", "internal/scrape", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
 	{"perf", []string{"client", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "internal/latency", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool drives servers by exec and measures the client and the mechanisms"},
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
 
@@ -47,6 +47,7 @@ var importTable = []row{
 
 	{"cfs", nil, "the vocabulary is a leaf: everybody imports it"},
 	{"internal", nil, "internal packages are leaves"},
+	{"internal/ports", nil, "port reservations for clusters, and their helper for tests"},
 	{"internal/rawdisk", []string{"cfs"}, "what the demo and perf both measure a disk with"},
 	{"internal/layout", []string{"cfs"}, "the planner, the leader and status judge a layout by the same rule"},
 	{"internal/upgrade", []string{"cfs"}, "the leader and cfs admin judge an upgrade by the same rule"},
