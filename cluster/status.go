@@ -47,6 +47,24 @@ func (c *Cluster) Leader(ctx context.Context) (int, error) {
 	return agreedLeader(replies)
 }
 
+// WaitLeader is like Leader, but waits for an election to end. A loaded machine can cause one at
+// any time.
+func (c *Cluster) WaitLeader(ctx context.Context) (int, error) {
+	ctx, cancel := context.WithTimeout(ctx, c.spec.StartTimeout)
+	defer cancel()
+	for {
+		leader, err := c.Leader(ctx)
+		if err == nil {
+			return leader, nil
+		}
+		select {
+		case <-ctx.Done():
+			return 0, cfs.Errorf("wait for a leader", cfs.Timeout, "%w; last error: %w", ctx.Err(), err)
+		case <-time.After(usablePoll):
+		}
+	}
+}
+
 // WaitUsable returns when all running nodes agree on a leader among them, see
 // each other and their devices up, and the best groups that these devices allow
 // take writes. A node that dies meanwhile is an error.

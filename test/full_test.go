@@ -60,7 +60,7 @@ func TestFillFromThreeMounts(t *testing.T) {
 	}
 	defer wg.Wait()
 	eventually(t, "the cluster is a third full", func() bool { return freeBytes(t, a.Point) < capacity*2/3 })
-	leader, err := c.Leader(t.Context())
+	leader, err := c.WaitLeader(t.Context())
 	must(t, errors.Join(err, c.Terminate(leader), c.Restart(t.Context(), leader)))
 	wg.Wait()
 	if free := freeBytes(t, a.Point); free > capacity/20 {

@@ -45,7 +45,7 @@ func TestNamespacesProxiesAndClocks(t *testing.T) {
 	}
 	far := write("far", 1)
 
-	leader, err := c.Leader(t.Context())
+	leader, err := c.WaitLeader(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

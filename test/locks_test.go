@@ -400,7 +400,7 @@ func TestLocksAcrossMounts(t *testing.T) {
 		one.want("set exclusive 0 10", "ok")
 		two.order("wait exclusive 0 10")
 		two.silent("wait")
-		leader, err := c.Leader(t.Context())
+		leader, err := c.WaitLeader(t.Context())
 		if err == nil {
 			err = c.Kill(leader)
 		}

@@ -141,7 +141,7 @@ func TestLeaderKilledUnderWrites(t *testing.T) {
 		})
 	}
 	time.Sleep(time.Second)
-	leader, err := c.Leader(t.Context())
+	leader, err := c.WaitLeader(t.Context())
 	if err == nil {
 		err = c.Kill(leader)
 	}

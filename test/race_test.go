@@ -51,7 +51,7 @@ func TestRaceDetector(t *testing.T) {
 		m.run()
 		defer m.stop()
 		awaitProgress(t, m, workers)
-		leader, err := c.Leader(t.Context())
+		leader, err := c.WaitLeader(t.Context())
 		must(t, err)
 		must(t, c.Kill(leader))
 		awaitProgress(t, m, workers)

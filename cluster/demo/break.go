@@ -44,7 +44,7 @@ func (d *demo) killUnderProbe(ctx context.Context, p *probe) error {
 	if err := sleep(ctx, probeLead); err != nil {
 		return err
 	}
-	leader, err := d.cl.Leader(ctx)
+	leader, err := d.cl.WaitLeader(ctx)
 	if err != nil {
 		return err
 	}

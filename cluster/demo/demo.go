@@ -172,7 +172,7 @@ func (d *demo) start(ctx context.Context) (err error) {
 	if d.mount, err = d.cl.Mount(ctx, MountName); err != nil {
 		return err
 	}
-	leader, err := d.cl.Leader(ctx)
+	leader, err := d.cl.WaitLeader(ctx)
 	if err != nil {
 		return err
 	}

@@ -152,7 +152,7 @@ func (s *script) retryCreate() {
 // It sends the query itself, because a client would move on to the leader with its next heartbeat.
 func (s *script) readFromLaggingFollower() {
 	ctx := s.t.Context()
-	leader, err := s.c.Leader(ctx)
+	leader, err := s.c.WaitLeader(ctx)
 	s.must(err)
 	follower := leader%s.c.Nodes() + 1
 	writer := s.newClient()
