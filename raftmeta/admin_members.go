@@ -161,6 +161,9 @@ func (c *adminCall) removeNode(ctx context.Context, d *duties, m *cfs.Map, r *ro
 	if n.State == cfs.StateUp || n.State == cfs.StateSuspect {
 		return "", cfs.Errorf(op, cfs.Busy, "node %d is running: stop it first", c.node)
 	}
+	if err := d.dropGroups(ctx); err != nil { // A drain that has just ended leaves empty groups.
+		return "", err
+	}
 	if err := d.propose(ctx, cfs.Op{Kind: cfs.OpRemoveNode, Node: *n}); err != nil {
 		return "", cfs.Errorf(op, cfs.KindOf(err), "groups still name devices of node %d: try again later: %w", c.node, err)
 	}
