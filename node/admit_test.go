@@ -26,14 +26,16 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// startBound starts a node and waits until it serves the given number of devices, all bound.
+// startBound starts a node and waits until it serves the given number of devices, all bound and
+// registered.
 func startBound(t *testing.T, cfg Config, devices int) *Node {
 	t.Helper()
 	n := start(t, cfg)
-	waitFor(t, "the devices are bound", func() bool {
-		admitted, identity := n.devices.admitted(), n.raft.Map().Identity
-		return len(n.store.Devices()) == devices && identity != cfs.UUID{} &&
-			!slices.ContainsFunc(admitted, func(c *candidate) bool { return c.identity() != identity })
+	waitFor(t, "the devices are bound and registered", func() bool {
+		m := n.raft.Map()
+		unfinished := func(c *candidate) bool { return c.identity() != m.Identity || mapDevice(m, c.sb.Device) == nil }
+		return len(n.store.Devices()) == devices && m.Identity != cfs.UUID{} &&
+			!slices.ContainsFunc(n.devices.admitted(), unfinished)
 	})
 	return n
 }
