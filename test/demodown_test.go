@@ -27,6 +27,9 @@ func TestDemoDownWithServersDead(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	// A write blocks until the mount has a space grant, so get one while the servers run.
+	_, err = f.WriteString("synced")
+	must(t, errors.Join(err, f.Sync()))
 	for node := 1; node <= opt.Nodes; node++ {
 		if err := demo.Kill(dir, node, nil); err != nil {
 			t.Fatal(err)

@@ -63,9 +63,10 @@ func TestFillFromThreeMounts(t *testing.T) {
 	leader, err := c.WaitLeader(t.Context())
 	must(t, errors.Join(err, c.Terminate(leader), c.Restart(t.Context(), leader)))
 	wg.Wait()
-	if free := freeBytes(t, a.Point); free > capacity/20 {
-		t.Errorf("writes failed with %d of %d bytes free", free, capacity)
-	}
+	// Usage reaches statfs through heartbeats and a cache.
+	eventually(t, "df shows a full cluster", func() bool { return freeBytes(t, a.Point) <= capacity/20 }, func() string {
+		return fmt.Sprintf("writes failed with %d of %d bytes free", freeBytes(t, a.Point), capacity)
+	})
 	for _, m := range mounts {
 		remount(t, m)
 	}

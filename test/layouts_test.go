@@ -54,12 +54,28 @@ func awaitStoredAs(t *testing.T, c *cluster.Cluster, want string) {
 	eventually(t, "all data is stored as "+want, func() bool { return storedAs(t, c) == want }, func() string { return storedAs(t, c) })
 }
 
-// loseDevice restarts a node without one of its devices.
+// awaitText waits until the output of an admin command contains all parts.
+func awaitText(t *testing.T, c *cluster.Cluster, command string, parts ...string) {
+	t.Helper()
+	var out string
+	eventually(t, fmt.Sprintf("cfs admin %s prints %q", command, parts), func() bool {
+		out = admin(t, c, strings.Fields(command)...)
+		return !slices.ContainsFunc(parts, func(part string) bool { return !strings.Contains(out, part) })
+	}, func() string { return out })
+}
+
+// loseDevice restarts a node without one of its devices, and waits until the groups avoid it.
 func loseDevice(t *testing.T, c *cluster.Cluster, at cluster.DevicePlace) {
 	t.Helper()
 	must(t, c.Terminate(at.Node))
 	must(t, c.LoseDevice(at))
 	must(t, c.Restart(t.Context(), at.Node))
+	// Until the node's first heartbeat, the map may still describe its last run.
+	eventually(t, "the lost device is down", func() bool {
+		state := device(t, c, deviceID(at)).State
+		return state == cfs.StateDown || state == cfs.StateOut
+	})
+	must(t, c.WaitUsable(t.Context()))
 }
 
 // fillUp writes one file until the cluster is full, and returns the bytes that were accepted.
@@ -103,7 +119,7 @@ func TestLayouts(t *testing.T) {
 					s.OtherSizeBytes[at] = 224 << 20
 				}
 			})
-			wantText(t, admin(t, c, "status"), "healthy", k.status)
+			awaitText(t, c, "status", "healthy", k.status)
 			m := mount(t, c, "mnt")
 			predicted := freeBytes(t, m.Point)
 			if n := fillUp(t, m.Point+"/file"); n < predicted*95/100 || n > predicted*105/100 {
@@ -157,6 +173,7 @@ func TestOneNodeLosesDevices(t *testing.T) {
 	}
 	c := hardware{1, 3}.start(t, soonRestriped()...)
 	m, data := mount(t, c, "mnt"), content(1, 8<<20)
+	awaitText(t, c, "redundancy show", "device (automatic)")
 	must(t, writeFile(m.Point+"/three", data))
 	loseDevice(t, c, cluster.DevicePlace{Node: 1, Slot: 2})
 	must(t, writeFile(m.Point+"/two", data))
@@ -201,9 +218,11 @@ func TestUpgradedClusterKeepsItsRedundancy(t *testing.T) {
 	if out, err := u.admin(binary, "redundancy", "set", "auto"); err == nil || !strings.Contains(out, "cfs admin upgrade finish") {
 		t.Fatalf("redundancy set before upgrade finish: %v\n%s", err, out)
 	}
-	eventually(t, "the upgrade finishes", func() bool { _, err := u.admin(binary, "upgrade", "finish"); return err == nil })
+	if out, err := u.finish(); err != nil {
+		t.Fatalf("upgrade finish: %v\n%s", err, out)
+	}
 	must(t, writeFile(old.Point+"/level3", data))
-	wantText(t, admin(t, c, "redundancy", "show"), "two-devices", "would store data as 4+2")
+	awaitText(t, c, "redundancy show", "two-devices", "would store data as 4+2")
 	awaitStoredAs(t, c, "1+2")
 
 	admin(t, c, "redundancy", "set", "auto")

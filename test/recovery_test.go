@@ -259,6 +259,7 @@ func TestRecoveryLostDataDirectory(t *testing.T) {
 		s := startSite(t, tls, 3, 1)
 		s.kill(1)
 		s.admin = 2
+		s.awaitDown(1) // The ID of a node that is up cannot be enrolled again.
 		s.do("voter", "remove", "1", "--wait")
 		s.rejoin(1)
 		s.addVoter(1)
@@ -348,6 +349,11 @@ func TestJoinChecksFlagsFirst(t *testing.T) {
 
 	token := s.token()
 	clientToken := s.await(`^cfs1\.`, "token", "create", "--role", "client")
+	countTokens := func() int { return strings.Count(s.do("token", "list", "--json"), `"role"`) }
+	created := countTokens() // A request that timed out may have created one too.
+	if created < 2 {
+		t.Fatalf("%d tokens are listed, want at least 2", created)
+	}
 	for _, flags := range [][]string{
 		{"--listen", "nonsense"},
 		{"--listen", "0.0.0.0:0"},
@@ -368,8 +374,8 @@ func TestJoinChecksFlagsFirst(t *testing.T) {
 	} {
 		s.start(2, append(token, flags...)...)
 		out := s.awaitExit(2)
-		if left := strings.Count(s.do("token", "list", "--json"), `"role"`); left != 2 {
-			t.Fatalf("join with %q left %d of 2 tokens:\n%s", flags, left, out)
+		if left := countTokens(); left < created {
+			t.Fatalf("join with %q left %d of %d tokens:\n%s", flags, left, created, out)
 		}
 	}
 	s.start(2, token...)

@@ -33,9 +33,11 @@ func TestMonitorRole(t *testing.T) {
 		t.Fatal(err)
 	}
 	metricsBy(t, c, "a monitor", client.Secured(store, time.Now), "")
-	if out := done(t, asMonitor("status")...); !regexp.MustCompile(`HEALTH +healthy`).MatchString(out) {
-		t.Errorf("status for a monitor:\n%s", out)
-	}
+	var out string
+	eventually(t, "the monitor sees a healthy cluster", func() bool {
+		out = done(t, asMonitor("status")...)
+		return regexp.MustCompile(`HEALTH +healthy`).MatchString(out)
+	}, func() string { return out })
 	for _, command := range []string{"nodes", "devices", "groups", "job list", "top --interval 10ms", "upgrade status", "journal consumers"} {
 		done(t, asMonitor(strings.Fields(command)...)...)
 	}
@@ -57,7 +59,7 @@ func TestMonitorRole(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	out := done(t, asMonitor("status")...)
+	out = done(t, asMonitor("status")...)
 	if !regexp.MustCompile(`(?s)HEALTH +critical.*leader +none.*nodes +1 of 3 up.*devices +2 of 6 up`).MatchString(out) {
 		t.Errorf("status with two of three servers dead:\n%s", out)
 	}

@@ -145,11 +145,14 @@ func (s *site) token() []string {
 	return []string{"--token", strings.TrimSpace(s.await(`^cfs1\.`, "token", "create", "--role", "storage"))}
 }
 
-// join adds a server that is not a founder.
+// join adds a server that is not a founder, and waits until its devices are up.
 func (s *site) join(id, devices int) {
 	s.addMachine(id, devices)
 	s.start(id, s.token()...)
 	s.awaitNode(id, "up +storage")
+	for slot := range devices {
+		s.await(fmt.Sprintf("^%d/%d +up", id, slot), "devices")
+	}
 }
 
 func (s *site) kill(ids ...int) {

@@ -130,12 +130,23 @@ func (c *upgradeCluster) wantStatus(level cfs.Level, upgraded int) {
 	}
 }
 
+// finish runs "upgrade finish" once the leader reaches every server. After a restart, the leader
+// may still be waiting to redial.
+func (c *upgradeCluster) finish() (out string, err error) {
+	c.t.Helper()
+	eventually(c.t, "the leader reaches every server", func() bool {
+		out, err = c.admin(binary, "upgrade", "finish")
+		return !strings.Contains(out, "is unreachable")
+	}, func() string { return out })
+	return out, err
+}
+
 // upgradeServers replaces the servers one at a time, and checks that the upgrade cannot be finished
 // early.
 func (c *upgradeCluster) upgradeServers(writers ...*upgradeWriter) {
 	c.t.Helper()
 	for node := 1; node <= c.Nodes(); node++ {
-		if out, err := c.admin(binary, "upgrade", "finish"); err == nil || !strings.Contains(out, "upgrade it") && !strings.Contains(out, "upgrade every server") {
+		if out, err := c.finish(); err == nil || !strings.Contains(out, "upgrade it") && !strings.Contains(out, "upgrade every server") {
 			c.t.Fatalf("upgrade finish before node %d is upgraded: %v\n%s", node, err, out)
 		}
 		c.restart(node, binary, writers...)
@@ -175,14 +186,9 @@ func TestRollingUpgrade(t *testing.T) {
 	}
 	c.upgradeServers(oldWriter, newWriter)
 
-	// The leader may still be waiting to redial the server that was restarted last.
-	eventually(t, "the upgrade finishes", func() bool {
-		out, err := c.admin(binary, "upgrade", "finish")
-		if err != nil && !strings.Contains(out, "is unreachable") {
-			t.Fatalf("upgrade finish: %v\n%s", err, out)
-		}
-		return err == nil
-	})
+	if out, err := c.finish(); err != nil {
+		t.Fatalf("upgrade finish: %v\n%s", err, out)
+	}
 	c.wantStatus(cfs.MaxLevel, c.Nodes())
 	eventually(t, "node 3 records the level", func() bool {
 		metrics, err := c.NodeMetrics(t.Context(), 3)

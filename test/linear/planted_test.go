@@ -76,7 +76,8 @@ type script struct {
 
 // runScript runs steps on a new cluster and checks the history.
 func runScript(t *testing.T, binary string, env []string, steps func(*script)) verdict {
-	c := startCluster(t, cluster.Spec{Binary: binary, Env: env, Proxies: true})
+	// The restriper is off because its commands could take a fault that is meant for the script.
+	c := startCluster(t, cluster.Spec{Binary: binary, Env: env, Proxies: true, ServerArgs: []string{"--restripe-rate=0"}})
 	s := &script{t: t, c: c, work: &work{begun: time.Now()}}
 	creator := newClient(t, c, client.Config{Name: "creator"})
 	var err error
