@@ -239,6 +239,13 @@ func (m *model) bear(op string, err error) bool {
 	return true
 }
 
+// hasFailures reports whether an operation has failed with a bearable error.
+func (m *model) hasFailures() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.fails) > 0
+}
+
 func (w *worker) ending() bool {
 	select {
 	case <-w.m.stopped:

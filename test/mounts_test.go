@@ -140,24 +140,26 @@ func TestLeaderKilledUnderWrites(t *testing.T) {
 			}
 		})
 	}
-	time.Sleep(time.Second)
+	stopWriters := sync.OnceFunc(func() { close(stop); tasks.Wait() })
+	defer stopWriters()
+	awaitWrites := func() {
+		written := func() int {
+			mu.Lock()
+			defer mu.Unlock()
+			return len(sums)
+		}
+		goal := written() + 10*writers
+		eventually(t, "the writers make progress", func() bool { return written() >= goal || t.Failed() })
+	}
+	awaitWrites()
 	leader, err := c.WaitLeader(t.Context())
-	if err == nil {
-		err = c.Kill(leader)
-	}
-	if err == nil {
-		err = c.WaitUsable(t.Context())
-	}
-	time.Sleep(time.Second) // writes go on with two nodes
-	if err == nil {
-		err = c.Restart(t.Context(), leader)
-	}
-	time.Sleep(time.Second) // and with three again
-	close(stop)
-	tasks.Wait()
-	if err != nil {
-		t.Fatal(err)
-	}
+	must(t, err)
+	must(t, c.Kill(leader))
+	must(t, c.WaitUsable(t.Context()))
+	awaitWrites()
+	must(t, c.Restart(t.Context(), leader))
+	awaitWrites()
+	stopWriters()
 	t.Logf("%d files were written across the death of node %d, the slowest in %v", len(sums), leader, worst)
 	remount(t, m)
 	for rel, want := range sums {

@@ -105,14 +105,14 @@ func TestNoSpace(t *testing.T) {
 	m.bearable = func(err error) bool { return errors.Is(err, unix.ENOSPC) }
 	m.doubtful = true // what found no room is read as it was before the writer is told
 	m.run()
-	time.Sleep(chaosTime(3 * time.Second))
-	m.stop()
+	func() {
+		defer m.stop()
+		time.Sleep(chaosTime(3 * time.Second))
+		eventually(t, "the model meets ENOSPC", m.hasFailures)
+	}()
 	remount(t, mt)
 	f.readAll(t, mt.Point, "no room")
 	m.verify("no room")
-	if len(m.fails) == 0 {
-		t.Error("the model never met ENOSPC: there was room")
-	}
 
 	freed, before := 0, freeBytes(t, mt.Point)
 	for i := 0; i < f.n; i += 2 {

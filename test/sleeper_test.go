@@ -102,7 +102,10 @@ func TestChaosSessions(t *testing.T) {
 	m.doubtful = true
 	m.bearable = func(err error) bool { return errors.Is(err, unix.EIO) }
 	rng := newRand(seed, modelWorkers)
-	for end := time.Now().Add(chaosTime(4 * time.Second)); time.Now().Before(end); {
+	for end := time.Now().Add(chaosTime(4 * time.Second)); time.Now().Before(end) || !m.hasFailures(); {
+		if time.Since(end) > patience {
+			t.Fatal("nothing was lost")
+		}
 		m.run()
 		for range 4 {
 			time.Sleep(between(rng, 0, 400*time.Millisecond))
@@ -113,9 +116,6 @@ func TestChaosSessions(t *testing.T) {
 		m.crashed()
 		mt = mount(t, c, "mnt")
 		m.verify("after lost sessions")
-	}
-	if len(m.fails) == 0 {
-		t.Error("nothing was lost")
 	}
 	settle(t, c, mt)
 }

@@ -52,8 +52,15 @@ func TestTransport(t *testing.T) {
 		c.Proxy(n).SetFates(decide)
 	}
 	m.run()
-	time.Sleep(chaosTime(6 * time.Second))
-	m.stop()
+	func() {
+		defer m.stop()
+		time.Sleep(chaosTime(6 * time.Second))
+		eventually(t, "every kind of fault has happened", func() bool {
+			mu.Lock()
+			defer mu.Unlock()
+			return min(delayed, cut, unanswered, twice) > 0
+		})
+	}()
 	m.remount(mt)
 	m.verify("through a bad transport")
 	for n := 1; n <= c.Nodes(); n++ {
@@ -61,9 +68,6 @@ func TestTransport(t *testing.T) {
 	}
 	mu.Lock()
 	t.Logf("%d requests late, %d cut, %d unanswered, %d sent twice", delayed, cut, unanswered, twice)
-	if delayed == 0 || cut == 0 || unanswered == 0 || twice == 0 {
-		t.Error("a fault never happened")
-	}
 	mu.Unlock()
 	if err := c.WaitUsable(t.Context()); err != nil {
 		t.Fatal(err)
