@@ -49,6 +49,7 @@ type cluster struct {
 	founders int                      // of them, from the first on
 	pool     *wire.Pool               // a client's
 	adjust   func(*Config)
+	ticker   sharedTicker
 	mute     [8]bool // by node id: sends no node heartbeats
 	// reports is what the nodes say of their devices and fills, where it is set.
 	reports func(cfs.NodeID) ([]*wirepb.Device, []*wirepb.Fill)
@@ -124,7 +125,7 @@ func (c *cluster) start(m *member, ln net.Listener) {
 	id := wire.Identity{ClusterID: "test", NodeID: m.id, Name: fmt.Sprint("node ", m.id)}
 	m.pool = wire.NewPool(wire.DialConfig{Hello: id}, 1)
 	var err error
-	if m.node, err = Open(c.config(m)); err != nil {
+	if m.node, err = c.ticker.open(c.config(m)); err != nil {
 		c.t.Fatalf("open node %d: %v", m.id, err)
 	}
 	var h wire.Handler = m.node

@@ -144,6 +144,8 @@ type Config struct {
 	// OnLevel, if set, is called with the feature level before the replica stores state of that
 	// level. It may be called repeatedly with the same level. An error stops the replica.
 	OnLevel func(cfs.Level) error
+
+	ticks <-chan time.Time // if set, replaces the ticker that drives Raft; for tests
 }
 
 func (c *Config) complete() error {

@@ -165,13 +165,15 @@ func (l *loop) serve() (err error) {
 			err = cfs.Errorf("raft", cfs.Corrupt, "%s", string(msg))
 		}
 	}()
-	tick := time.NewTicker(l.n.cfg.TickInterval)
-	defer tick.Stop()
+	ticks := l.n.cfg.ticks
+	if ticks == nil {
+		ticks = time.Tick(l.n.cfg.TickInterval)
+	}
 	for {
 		select {
 		case <-l.n.stop:
 			return nil
-		case <-tick.C:
+		case <-ticks:
 			if !l.quiet() {
 				l.raft.Tick()
 			}
