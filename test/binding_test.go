@@ -56,6 +56,9 @@ func bindingOf(t *testing.T, path string) cfs.UUID {
 func TestReleasedDevicesAreBound(t *testing.T) {
 	need(t)
 	release := buildRelease(t)
+	if besideIdle(t) {
+		return
+	}
 	u := &upgradeCluster{t: t, link: filepath.Join(t.TempDir(), "cfs")}
 	u.install(filepath.Join(release, "cfs"))
 	u.Cluster = start(t, func(s *cluster.Spec) { s.Binary, s.DeviceSizeBytes = u.link, smallDeviceBytes })
@@ -110,7 +113,7 @@ func TestReleasedDevicesAreBound(t *testing.T) {
 // TestOutdatedStateStopsReclaim starts a server on an old copy of its data directory, whose stripe
 // table lacks nearly all data. It follows both ways out that docs/devices.md describes.
 func TestOutdatedStateStopsReclaim(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, func(s *cluster.Spec) {

@@ -51,6 +51,9 @@ func damages(t *testing.T, c *cluster.Cluster, id cfs.DeviceID) (found, repaired
 // while the node is down and once under its hands: no wrong byte is read, the scrub finds
 // and repairs all, and a second one finds nothing.
 func TestBitFlips(t *testing.T) {
+	if besideIdle(t) {
+		return
+	}
 	c := start(t, func(s *cluster.Spec) { s.DeviceSizeBytes = 256 << 20 })
 	mt := mount(t, c, "mnt")
 	seed := newSeed(t)

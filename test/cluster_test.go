@@ -116,6 +116,9 @@ func (r *record) readAll(t *testing.T, point, when string) {
 }
 
 func TestFilesSurviveEveryDeath(t *testing.T) {
+	if besideIdle(t) {
+		return
+	}
 	c := start(t, nil)
 	m := mount(t, c, "mnt")
 	r := newRecord()

@@ -149,7 +149,7 @@ func runs(found map[int][]place, blocks int) []run {
 // Bytes of live data shards change on the disk, under running servers: the reader gets
 // the right ones, the counters tell of those shards, and they are repaired.
 func TestCorruptShardsAreReconstructed(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	const devices = 2

@@ -12,7 +12,9 @@ import (
 
 // Down removes a cluster whose mount holds dirty data that no server can commit.
 func TestDemoDownWithServersDead(t *testing.T) {
-	need(t)
+	if besideIdle(t) {
+		return
+	}
 	dir := filepath.Join(newDir(t), "up")
 	t.Cleanup(func() {
 		if c, err := cluster.Load(dir, nil); err == nil {

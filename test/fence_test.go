@@ -16,7 +16,7 @@ import (
 // TestFrozenWriterKeepsOutOfNewerData freezes mounts that hold locks, dirty data and dirty mapped
 // pages, and lets another mount overwrite the files. None of the older data may reappear.
 func TestFrozenWriterKeepsOutOfNewerData(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	const size = 1 << 20
@@ -85,7 +85,7 @@ func TestFrozenWriterKeepsOutOfNewerData(t *testing.T) {
 // TestBrieflyFrozenWriter freezes a mount with dirty data for longer than its leases, but not its
 // session. Another writer's open must wait for that data.
 func TestBrieflyFrozenWriter(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, nil)

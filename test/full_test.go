@@ -85,7 +85,7 @@ func TestFillFromThreeMounts(t *testing.T) {
 // TestUnseenWritesNearTheLimit checks the data that the daemon does not see as it is written: write
 // passthrough is off in a nearly full cluster, and mapped stores that do not fit fail msync.
 func TestUnseenWritesNearTheLimit(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, func(s *cluster.Spec) { s.DeviceSizeBytes = cluster.MinDeviceSizeBytes })

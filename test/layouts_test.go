@@ -135,7 +135,7 @@ func TestLayouts(t *testing.T) {
 
 // TestThreeNodesOfOneDevice writes with a node down, and then replaces a failed drive.
 func TestThreeNodesOfOneDevice(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := hardware{3, 1}.start(t, soonRestriped()...)
@@ -168,7 +168,7 @@ func TestThreeNodesOfOneDevice(t *testing.T) {
 // TestOneNodeLosesDevices checks that a single node writes without one of three devices, and
 // without one of two only if the administrator allows it.
 func TestOneNodeLosesDevices(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := hardware{1, 3}.start(t, soonRestriped()...)
@@ -206,6 +206,9 @@ func TestOneNodeLosesDevices(t *testing.T) {
 func TestUpgradedClusterKeepsItsRedundancy(t *testing.T) {
 	need(t)
 	release := filepath.Join(buildRelease(t), "cfs")
+	if besideIdle(t) {
+		return
+	}
 	u := &upgradeCluster{t: t, link: filepath.Join(t.TempDir(), "cfs")}
 	u.install(release)
 	c := start(t, func(s *cluster.Spec) { s.Binary, s.Devices = u.link, 1 })

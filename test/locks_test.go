@@ -255,6 +255,9 @@ func threadsIn(call int) (n int) {
 
 // Two mounts of one cluster, as two machines have: a lock of one is a lock for the other.
 func TestLocksAcrossMounts(t *testing.T) {
+	if besideIdle(t) {
+		return
+	}
 	c := start(t, nil)
 	b, a := twoMounts(t, c) // b waits and is signalled: that is harder over io_uring
 

@@ -14,7 +14,6 @@ import (
 	"regexp"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"testing"
 	"time"
 
@@ -54,39 +53,15 @@ func TestMain(m *testing.M) {
 		}
 		os.Exit(1) // it goes on until it is killed
 	}
+	flag.Parse()
+	if err := initCPUBudget(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(1)
+	}
 	if binary = os.Getenv(binaryEnv); binary != "" {
 		os.Exit(m.Run())
 	}
 	os.Exit(runAll(m))
-}
-
-// beside runs a test that waits for most of its time beside others like it, in a process of its own, and reports that it did:
-// there it returns false. In one process they would hinder each other: a child that is being started has copies of all open
-// files and closes them one by one, waits for those on a mount that does not answer, and keeps the others' mounts in use.
-func beside(t *testing.T) bool {
-	t.Helper()
-	if os.Getenv(binaryEnv) != "" {
-		return false
-	}
-	need(t)
-	t.Parallel()
-	run := "^" + t.Name() + "$"
-	if _, below, ok := strings.Cut(flag.Lookup("test.run").Value.String(), "/"); ok {
-		run += "/" + below
-	}
-	args := append(os.Args[1:], "-test.v", "-test.count=1", "-test.run="+run)
-	if end, ok := t.Deadline(); ok { // it says where it hangs before this process ends
-		args = append(args, "-test.timeout="+max(time.Second, time.Until(end)-10*time.Second).String())
-	}
-	cmd := exec.CommandContext(t.Context(), os.Args[0], args...)
-	cmd.Env = append(os.Environ(), binaryEnv+"="+binary)
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	out, err := cmd.CombinedOutput()
-	t.Logf("%s", out)
-	if err != nil {
-		t.Error(err)
-	}
-	return true
 }
 
 func runAll(m *testing.M) int {

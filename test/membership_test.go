@@ -113,7 +113,7 @@ func taken(t *testing.T, c *cluster.Cluster, args ...string) {
 // A server joins, takes the place of a voter, resumes, is drained and forgotten; a voter
 // whose directory was lost is refused.
 func TestServersJoinAndLeave(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, func(s *cluster.Spec) { s.TLS = true })
@@ -173,7 +173,7 @@ func TestServersJoinAndLeave(t *testing.T) {
 
 // A voter that was off while another was replaced has never heard of who came: their votes are needed all the same.
 func TestVoterElectsWhoJoinedMeanwhile(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, func(s *cluster.Spec) { s.TLS = true })
@@ -205,7 +205,7 @@ func TestVoterElectsWhoJoinedMeanwhile(t *testing.T) {
 
 // A voter that loses its whole data directory, certificate included, comes back under its id, with its devices.
 func TestWholeDirectoryLost(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, func(s *cluster.Spec) { s.TLS = true })

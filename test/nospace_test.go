@@ -77,6 +77,9 @@ func freeBytes(t *testing.T, point string) int64 {
 // One device is full: writing goes on elsewhere. All are full: ENOSPC, at the call where
 // it is met, and nothing that was acknowledged is lost. Files are deleted: there is room again.
 func TestNoSpace(t *testing.T) {
+	if besideIdle(t) {
+		return
+	}
 	small := cluster.DevicePlace{Node: 2, Slot: 0}
 	c := start(t, func(s *cluster.Spec) {
 		s.DeviceSizeBytes = 160 << 20 // the others have room when the small one has none

@@ -19,7 +19,7 @@ const noURingEnv = "CLAUDEFS_TEST_NO_URING"
 func TestWithoutIOURing(t *testing.T) {
 	need(t)
 	if os.Getenv(noURingEnv) == "" {
-		t.Parallel()
+		inParallel(t, idleShare)
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.v", "-test.run=^"+t.Name()+"$", "-test.timeout="+mountLife.String())
 		cmd.Env = append(os.Environ(), binaryEnv+"="+binary, noURingEnv+"=1")
 		cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}

@@ -69,7 +69,7 @@ func TestPassthroughCloseToOpen(t *testing.T) {
 // TestWritePassthrough: what the kernel writes by itself another mount has after the close, or after a while without one, and the cluster after fsync, also if the
 // daemon is killed then; the next mount says what was discarded.
 func TestWritePassthrough(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, nil)

@@ -15,11 +15,12 @@ import (
 	"github.com/claudefs/claudefs/internal/ports/porttest"
 )
 
-// withAndWithoutTLS runs a test in both security modes.
+// withAndWithoutTLS runs a test in both security modes, in parallel with other tests.
 func withAndWithoutTLS(t *testing.T, test func(t *testing.T, tls bool)) {
+	t.Parallel()
 	for _, tls := range []bool{true, false} {
 		t.Run(fmt.Sprint("tls=", tls), func(t *testing.T) {
-			t.Parallel()
+			inParallel(t, idleShare)
 			test(t, tls)
 		})
 	}
@@ -178,9 +179,10 @@ func TestRecoveryStopsFormerMajority(t *testing.T) {
 
 // One of two servers with one drive each is lost, together with its drive.
 func TestRecoveryOfTwoNodes(t *testing.T) {
+	t.Parallel()
 	for survivor, lost := range map[int]int{1: 2, 2: 1} {
 		t.Run(fmt.Sprint("survivor=", survivor), func(t *testing.T) {
-			t.Parallel()
+			inParallel(t, idleShare)
 			s := startSite(t, true, 2, 1)
 			s.kill(1, 2)
 			s.recoverFrom(survivor)
@@ -292,6 +294,7 @@ func TestRecoveryDataDirectoryNotMounted(t *testing.T) {
 }
 
 func TestRecoveryChangedDeviceNames(t *testing.T) {
+	inParallel(t, idleShare)
 	s := startSite(t, true, 1, 3)
 	s.kill(1)
 	devices := s.servers[1].devices
@@ -306,6 +309,7 @@ func TestRecoveryChangedDeviceNames(t *testing.T) {
 }
 
 func TestRecoveryLostDevice(t *testing.T) {
+	inParallel(t, idleShare)
 	s := startSite(t, true, 3, 2)
 	s.kill(2)
 	must(t, os.Remove(s.servers[2].devices[1]))
@@ -319,6 +323,7 @@ func TestRecoveryLostDevice(t *testing.T) {
 }
 
 func TestRecoveryLostNode(t *testing.T) {
+	inParallel(t, idleShare)
 	s := startSite(t, true, 3, 1)
 	s.kill(3)
 	s.awaitDown(3)
@@ -334,6 +339,7 @@ func TestRecoveryLostNode(t *testing.T) {
 
 // Each mistake is reported before the token is spent, so the same token works in the end.
 func TestJoinChecksFlagsFirst(t *testing.T) {
+	inParallel(t, idleShare)
 	s := startSite(t, true, 1, 2)
 	s.addMachine(2, 1)
 	busy, err := net.Listen("tcp", "127.0.0.1:0")

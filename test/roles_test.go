@@ -14,6 +14,9 @@ import (
 
 // TestMonitorRole enrols a monitor as the manual says, and runs the admin commands with it.
 func TestMonitorRole(t *testing.T) {
+	if besideIdle(t) {
+		return
+	}
 	c := start(t, func(s *cluster.Spec) { s.TLS = true })
 	mount(t, c, "mnt")
 	enrol := func(role string) (dir string, admin func(args ...string) []string) {

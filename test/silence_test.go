@@ -61,7 +61,7 @@ func startDaemon(t *testing.T, servers []string, args ...string) (point string, 
 // All servers fall silent: operations wait, which the log says, and go on when they are back. With --timeout they fail
 // with EIO instead.
 func TestSilentServers(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, nil)

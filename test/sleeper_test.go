@@ -27,7 +27,7 @@ const sleepTime = 13 * time.Second
 // everything is reclaimed that it might have put. When it goes on it must say what it
 // has lost, by EIO, and lose nothing else; whoever wrote meanwhile is not overwritten.
 func TestSleepingMount(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, func(s *cluster.Spec) { s.ServerArgs = []string{"--reclaim-interval", "1s"} })
@@ -154,7 +154,7 @@ func sessionEnded(t *testing.T, c *cluster.Cluster, m *cluster.Mount) bool {
 
 // TestLostWritesAreTold: whatever a program does between the loss of a write and the call that would vouch for it, that call fails.
 func TestLostWritesAreTold(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, func(s *cluster.Spec) { s.Proxies = true })

@@ -129,7 +129,7 @@ func metricsBy(t *testing.T, c *cluster.Cluster, what string, security *wire.TLS
 // A cluster with certificates: who has a token is let in once; who has none, or a bad certificate, is
 // told so in one line by every server and gets nothing.
 func TestTLS(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c, ca := startSigned(t)
@@ -405,7 +405,7 @@ func renewForOther(t *testing.T, c *cluster.Cluster, conn *wire.Conn) {
 
 // Certificates that live for seconds are renewed while a mount and the servers go on with the connections that they have.
 func TestTLSRenewal(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, func(s *cluster.Spec) { s.TLS, s.ServerArgs = true, []string{"--cert-lifetime", "6s"} })
@@ -459,7 +459,7 @@ func serialIn(t *testing.T, dir string) string {
 
 // A cluster that was made without certificates says so, and refuses a server that wants them.
 func TestTLSOff(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	c := start(t, nil)

@@ -14,6 +14,9 @@ import (
 // twice, the second time long after its file was written anew; commands come twice and
 // lose their answers too. Files are what they should be.
 func TestTransport(t *testing.T) {
+	if besideIdle(t) {
+		return
+	}
 	c := start(t, func(s *cluster.Spec) {
 		s.Proxies = true
 		s.ServerArgs = []string{"--reclaim-interval", "2s"}

@@ -154,7 +154,8 @@ func (c *upgradeCluster) upgradeServers(writers ...*upgradeWriter) {
 	}
 }
 
-// buildRelease returns the directory of the first release's binaries.
+// buildRelease returns the directory of the first release's binaries. Call it before the test goes
+// parallel, so that no two builds overlap.
 func buildRelease(t *testing.T) string {
 	t.Helper()
 	if out, err := exec.Command("../hack/release-build.sh", "../bin/release").CombinedOutput(); err != nil {
