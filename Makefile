@@ -119,7 +119,7 @@ acceptance: deps build ## the long tests: rolling upgrade, faults, linearizabili
 .PHONY: faults
 faults: deps ## the whole-cluster tests that make test skips
 	@echo "== clusters under faults and upgrades"
-	CGO_ENABLED=0 $(TEST) -timeout 60m -run '$(LONG_TESTS)' ./test -args $(if $(filter short,$(ACCEPTANCE)),-stress.time 20s,-stress.time 2m -chaos.time 20s)
+	CGO_ENABLED=0 $(TEST) -timeout 60m -run '$(LONG_TESTS)' ./test -args $(if $(filter short,$(ACCEPTANCE)),-stress.time 10s -fsx.ops 750,-stress.time 2m -chaos.time 20s)
 	CGO_ENABLED=0 $(TEST) -timeout 60m -p 1 -run '$(LONG_TESTS)' ./test/linear ./fuse
 
 .PHONY: log

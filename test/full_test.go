@@ -128,8 +128,9 @@ func overwriteAtRandom(t *testing.T, f *os.File, want []byte, total int, rng *ra
 	return float64(total) / time.Since(began).Seconds()
 }
 
-// TestOverwriteAFullCluster overwrites a file of 70 % of the capacity five times over. It logs the
-// rate relative to the same writes on the empty cluster.
+// TestOverwriteAFullCluster overwrites a file of 70 % of the capacity twice over, which is more
+// than four times the free space, or five times over in the long form. It logs the rate relative to
+// the same writes on the empty cluster.
 func TestOverwriteAFullCluster(t *testing.T) {
 	c := start(t, func(s *cluster.Spec) { s.DeviceSizeBytes, s.PrewriteBytes = 128<<20, 128<<20 })
 	m, rng := mount(t, c, "mnt"), newRand(newSeed(t), 0)
@@ -142,7 +143,11 @@ func TestOverwriteAFullCluster(t *testing.T) {
 	want := content(1, size)
 	_, err := f.Write(want)
 	must(t, errors.Join(err, f.Sync()))
-	full := overwriteAtRandom(t, f, want, 5*size, rng)
+	passes := 2
+	if *chaosFlag > 0 {
+		passes = 5
+	}
+	full := overwriteAtRandom(t, f, want, passes*size, rng)
 	t.Logf("%.0f MB/s when empty, %.0f MB/s at 70 %%: ratio %.2f", empty/1e6, full/1e6, full/empty)
 	must(t, f.Close())
 	remount(t, m)
