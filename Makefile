@@ -13,7 +13,7 @@ BENCH ?= .
 PKG   ?= ./...
 # DEMO=short makes the demo use a smaller tree and file.
 DEMO  ?=
-# ACCEPTANCE=short injects faults for as short a time as each test allows.
+# ACCEPTANCE=short uses the shortest faults and workloads that each test allows.
 ACCEPTANCE ?=
 
 # Every package is tested under the race detector unless it is listed here. The listed ones share little

@@ -87,7 +87,7 @@ func chaosNodes(t *testing.T, h hardware) {
 func TestChaosMounts(t *testing.T) { chaosMounts(t, hardware{3, 2}) }
 
 func chaosMounts(t *testing.T, h hardware) {
-	if beside(t) {
+	if besideIdle(t) { // Each round waits for the killed mount's session to expire.
 		return
 	}
 	c := h.start(t, "--reclaim-interval", "1s")

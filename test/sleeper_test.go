@@ -96,6 +96,9 @@ func TestSleepingMount(t *testing.T) {
 
 // TestChaosSessions is what TestSleepingMount's mount wakes up to, several times a second: its session is gone.
 func TestChaosSessions(t *testing.T) {
+	if besideIdle(t) {
+		return
+	}
 	c := start(t, nil)
 	mt, seed := mount(t, c, "mnt"), newSeed(t)
 	m := newModel(t, mt.Point, seed)
