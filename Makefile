@@ -33,8 +33,8 @@ LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FSX File
   FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Layouts LeaderKilledUnderWrites LikeALocalDisk \
   Linearizable LocksAcrossMounts LostWritesAreTold NoSpace OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
   RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryDataDirectoryNotMounted RecoveryLost.* \
-  ReleasedDevicesAreBound Restriping RollingUpgrade ServersJoinAndLeave SleepingMount Transport TwoDevicesLost \
-  TwoMountsInOnePlace UpgradedClusterKeepsItsRedundancy VoterElectsWhoJoinedMeanwhile WritePassthrough
+  ReleasedDevicesAreBound Restriping RollingUpgrade ServersJoinAndLeave SleepingMount SyncMountOptions Transport \
+  TwoDevicesLost TwoMountsInOnePlace UpgradedClusterKeepsItsRedundancy VoterElectsWhoJoinedMeanwhile WritePassthrough
 LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(LONG_NAMES)'))$$
 # Packages that are tested at once. This is more than two cores' worth because many tests wait on timers.
 JOBS       ?= 4

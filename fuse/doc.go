@@ -4,6 +4,7 @@
 //
 //	mount.go      Config, Mount, Server: mounting and tuning; fusermount.go for users who may not
 //	options.go    how a mount differs from a plain one: ro, shown owners, a directory as its root, a timeout
+//	syncmount.go  the sync option
 //	rooted.go     the number of the root of such a mount
 //	unmount.go    the end of a mount, and of copies of it; users.go who is in its way; guard.go when the daemon is killed
 //	transport.go  how requests come: the seam, and /dev/fuse

@@ -117,6 +117,12 @@ func mount(cfg Config, b backend) (*Server, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
+	if cfg.Sync {
+		if cfg.WritePassthrough {
+			return nil, cfs.Errorf("option sync", cfs.Invalid, "cannot be combined with write passthrough")
+		}
+		b.inodes = syncInodes{b.inodes, b.syncer}
+	}
 	point, err := prepare(cfg.Mountpoint, cfg.Logger)
 	if err != nil {
 		return nil, err
@@ -172,6 +178,9 @@ func mountFD(point string, cfg Config) (int, error) {
 		return -1, os.NewSyscallError("open /dev/fuse", err)
 	}
 	data := fmt.Sprintf("fd=%d,rootmode=%o,user_id=0,group_id=0,max_read=%d,allow_other,default_permissions", fd, unix.S_IFDIR, maxReadBytes)
+	if cfg.SecurityContext != "" {
+		data += "," + cfg.SecurityContext
+	}
 	if err := unix.Mount(cfg.Source, point, fsType, cfg.flags(), data); err != nil {
 		unix.Close(fd)
 		return -1, os.NewSyscallError("mount", err)

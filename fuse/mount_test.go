@@ -288,9 +288,9 @@ func TestParseMountinfo(t *testing.T) {
 93 22 0:45 / /many rw shared:1 master:2 - fuse.x src\134y rw
 `
 	want := []mountEntry{
-		{"252:0", "/", "ext4", "/dev/vda"},
-		{"0:43", "/mnt/with blank", "fuse.cfs", "a:1,b:2"},
-		{"0:45", "/many", "fuse.x", `src\y`},
+		{"252:0", "/", "ext4", "/dev/vda", "rw"},
+		{"0:43", "/mnt/with blank", "fuse.cfs", "a:1,b:2", "rw,user_id=0"},
+		{"0:45", "/many", "fuse.x", `src\y`, "rw"},
 	}
 	got := parseMountinfo([]byte(text))
 	if len(got) != len(want) {

@@ -13,6 +13,8 @@ type mountEntry struct {
 	point  string
 	fsType string
 	source string
+	// superOptions are the options of the file system, separated by commas.
+	superOptions string
 }
 
 // isFUSE reports a mount that a daemon serves.
@@ -38,10 +40,10 @@ func parseMountinfo(text []byte) []mountEntry {
 			continue
 		}
 		for i, f := range fields[6:] {
-			if f == "-" && 6+i+2 < len(fields) {
+			if f == "-" && 6+i+3 < len(fields) {
 				entries = append(entries, mountEntry{
 					dev: fields[2], point: unescapeMount(fields[4]),
-					fsType: fields[6+i+1], source: unescapeMount(fields[6+i+2]),
+					fsType: fields[6+i+1], source: unescapeMount(fields[6+i+2]), superOptions: fields[6+i+3],
 				})
 				break
 			}

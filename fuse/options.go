@@ -21,6 +21,14 @@ type Options struct {
 	ReadOnly bool
 	// NoAtime and NoExec are those of mount(2).
 	NoAtime, NoExec bool
+	// NoSymfollow stops path resolution from following symbolic links (Linux 5.10).
+	NoSymfollow bool
+	// DirSync marks the mount as one whose directory changes are durable when the call returns.
+	// Sync adds writes and attribute changes. Both need a client without client.Config.WriteBehind,
+	// and Sync excludes Config.WritePassthrough.
+	Sync, DirSync bool
+	// SecurityContext holds SELinux options for the kernel, such as context=..., separated by commas.
+	SecurityContext string
 	// Suid and Dev let set-user-ID programs and device nodes work, as they do not otherwise. Root alone may.
 	Suid, Dev bool
 	// AllowOther lets other users in; root's mounts always do.
@@ -63,6 +71,9 @@ func (o *Options) names() (names []string) {
 	if o.AllowOther {
 		names = append(names, "allow_other")
 	}
+	if o.SecurityContext != "" {
+		names = append(names, o.SecurityContext)
+	}
 	return names
 }
 
@@ -78,6 +89,9 @@ func (o *Options) table() []mountFlag {
 		{o.ReadOnly, unix.MS_RDONLY, "ro"},
 		{o.NoAtime, unix.MS_NOATIME, "noatime"},
 		{o.NoExec, unix.MS_NOEXEC, "noexec"},
+		{o.NoSymfollow, unix.MS_NOSYMFOLLOW, "nosymfollow"},
+		{o.Sync, unix.MS_SYNCHRONOUS, "sync"},
+		{o.DirSync, unix.MS_DIRSYNC, "dirsync"},
 		{!o.Suid, unix.MS_NOSUID, "nosuid"},
 		{!o.Dev, unix.MS_NODEV, "nodev"},
 	}

@@ -137,11 +137,22 @@ func Unmount(mountpoint string, lazy bool) error {
 	})
 }
 
-// Remount gives a ClaudeFS mount the properties of o that the kernel enforces by itself, all but NoAtime. Its daemon is not
-// told. It is busy if it is to become ReadOnly while files are open for writing.
+// Remount applies the options of o that the kernel enforces by itself. The daemon is not notified,
+// so NoAtime, Sync and DirSync stay as they were mounted, and adding Sync or DirSync is an error.
+// Remount fails with cfs.Busy if it sets ReadOnly while files are open for writing.
 func Remount(mountpoint string, o *Options) error {
 	return atMount("remount", mountpoint, func(point string) error {
-		return unix.Mount("", point, "", unix.MS_REMOUNT|o.flags()&^unix.MS_NOATIME, "")
+		m, _, err := mountedAt(point)
+		if err != nil {
+			return err
+		}
+		has := func(name string) bool { return slices.Contains(strings.Split(m.superOptions, ","), name) }
+		if !has("sync") && (o.Sync || o.DirSync && !has("dirsync")) {
+			return cfs.Errorf("options sync and dirsync", cfs.Invalid, "unmount and mount again to add them")
+		}
+		next := *o
+		next.NoAtime, next.Sync = false, has("sync")
+		return unix.Mount("", point, "", unix.MS_REMOUNT|next.flags(), "")
 	})
 }
 

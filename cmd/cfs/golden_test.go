@@ -16,7 +16,7 @@ var update = flag.Bool("update", false, "append new items to the golden lists")
 
 func TestGolden(t *testing.T) {
 	var options []string
-	for _, name := range slices.AppendSeq(slices.Clone(otherOptions), maps.Keys(plainOptions)) {
+	for _, name := range slices.AppendSeq(slices.Concat(otherOptions, contextOptions), maps.Keys(plainOptions)) {
 		options = append(options, "cfs mount -o "+name+": option")
 	}
 	// The commands build these objects inline. TestRecordedClusters in test/compat runs the

@@ -85,7 +85,7 @@ func newMountCmd() *cobra.Command {
 	}
 	fl := cmd.Flags()
 	f.add(fl)
-	options := fl.StringP("options", "o", "", "options as mount(8) takes them: ro,noatime,noexec,suid,dev,allow_other,uid=N,gid=N; flags of this command too, as cache_ttl=1s")
+	options := fl.StringP("options", "o", "", "options as mount(8) takes them: ro,sync,dirsync,noatime,noexec,suid,dev,allow_other,uid=N,gid=N; flags of this command too, as cache_ttl=1s")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		err := f.apply(fl, *options, false)
 		if err != nil {
@@ -180,6 +180,9 @@ func (f *mountFlags) check() error {
 	}
 	if f.coherence == strict && f.cache.dir != "" {
 		return cli.Usage("--cache-dir", "not with --coherence "+strict+": other mounts could not take back what the kernel reads there")
+	}
+	if f.options.Sync && f.cache.write {
+		return cli.Usage("option sync", "cannot be combined with --write-passthrough")
 	}
 	return f.cache.check()
 }
@@ -325,7 +328,7 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 	go cli.PauseBySignal(ctx, traces.Pause)
 	cl, err := client.New(connect, client.Config{
 		Servers: f.servers, ClusterID: f.clusterID, Name: pki.ThisMachine() + ":" + point, CacheTTL: f.cacheTTL, MemoryBytes: writtenBytes(), ReadBytes: int64(f.readMemory),
-		NoAtime: f.options.NoAtime || f.options.ReadOnly, WriteBehind: !f.syncNames, Strict: f.options.Strict, NoHedge: os.Getenv(noHedgeEnv) != "",
+		NoAtime: f.options.NoAtime || f.options.ReadOnly, WriteBehind: !f.syncNames && !f.options.Sync && !f.options.DirSync, Strict: f.options.Strict, NoHedge: os.Getenv(noHedgeEnv) != "",
 		Logger: log.With("part", "client"), WireMetrics: wire.NewMetrics(reg), TLS: tlsOf(f.store), Traces: traces,
 	})
 	if err != nil {

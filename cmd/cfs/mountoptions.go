@@ -22,6 +22,12 @@ var plainOptions = map[string]func(*fuse.Options){
 	"noatime":     func(o *fuse.Options) { o.NoAtime = true },
 	"atime":       func(o *fuse.Options) { o.NoAtime = false },
 	"relatime":    func(o *fuse.Options) { o.NoAtime = false },
+	"strictatime": func(o *fuse.Options) { o.NoAtime = false },
+	"sync":        func(o *fuse.Options) { o.Sync = true },
+	"async":       func(o *fuse.Options) { o.Sync = false },
+	"dirsync":     func(o *fuse.Options) { o.DirSync = true },
+	"nosymfollow": func(o *fuse.Options) { o.NoSymfollow = true },
+	"symfollow":   func(o *fuse.Options) { o.NoSymfollow = false },
 	"noexec":      func(o *fuse.Options) { o.NoExec = true },
 	"exec":        func(o *fuse.Options) { o.NoExec = false },
 	"suid":        func(o *fuse.Options) { o.Suid = true },
@@ -34,7 +40,29 @@ var plainOptions = map[string]func(*fuse.Options){
 // otherOptions concern mount(8), systemd and fsck(8), or ask for what is so anyway.
 var otherOptions = []string{
 	"defaults", "_netdev", "auto", "noauto", "nofail", "user", "nouser", "users", "nousers", "owner", "noowner", "group",
-	"nogroup", "async", "diratime", "nodiratime", "default_permissions", "comment", "silent", "loud",
+	"nogroup", "diratime", "nodiratime", "default_permissions", "comment", "silent", "loud",
+	// These have no effect on a FUSE mount. docs/operations.md gives the reasons.
+	"norelatime", "nostrictatime", "lazytime", "nolazytime", "iversion", "noiversion", "mand", "nomand",
+}
+
+// contextOptions are the SELinux options. The kernel interprets them.
+var contextOptions = []string{"context", "fscontext", "defcontext", "rootcontext"}
+
+// splitOptions splits a list of options at the commas that are outside double quotes. It drops
+// empty options.
+func splitOptions(text string) []string {
+	var words []string
+	start, quoted := 0, false
+	for i, r := range text + "," {
+		quoted = quoted != (r == '"')
+		if r == ',' && !quoted {
+			if i > start {
+				words = append(words, text[start:i])
+			}
+			start = i + 1
+		}
+	}
+	return words
 }
 
 // startingFlags are flags that are no options: they say how and where to start.
@@ -42,9 +70,12 @@ var startingFlags = []string{"server", "source", "path", "options", "foreground"
 
 // apply takes options over, to flags of fl where they are of these. sloppy ignores those that are unknown.
 func (f *mountFlags) apply(fl *pflag.FlagSet, text string, sloppy bool) error {
-	for _, word := range strings.Split(text, ",") {
+	if strings.Count(text, `"`)%2 != 0 {
+		return cli.Usage("options", "missing closing quote")
+	}
+	for _, word := range splitOptions(text) {
 		name, value, valued := strings.Cut(word, "=")
-		if name == "" && !valued || slices.Contains(otherOptions, name) || strings.HasPrefix(name, "x-") || strings.HasPrefix(name, "X-") {
+		if slices.Contains(otherOptions, name) || strings.HasPrefix(name, "x-") || strings.HasPrefix(name, "X-") {
 			continue
 		}
 		known, err := f.applyOne(fl, name, value, valued)
@@ -64,7 +95,7 @@ func (f *mountFlags) apply(fl *pflag.FlagSet, text string, sloppy bool) error {
 // the kernel's own among them, so that those that would be new are not known from them.
 func remount(point, text string) error {
 	var o fuse.Options
-	for name := range strings.SplitSeq(text, ",") {
+	for _, name := range splitOptions(text) {
 		if set := plainOptions[name]; set != nil {
 			set(&o)
 		}
@@ -80,6 +111,15 @@ func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool
 		}
 		set(&f.options)
 		f.words = append(f.words, name)
+		return true, nil
+	}
+	if slices.Contains(contextOptions, name) {
+		if value == "" {
+			return true, cli.Usage("option "+name, "wants a value")
+		}
+		word := name + "=" + value
+		f.options.SecurityContext = strings.TrimPrefix(f.options.SecurityContext+","+word, ",")
+		f.words = append(f.words, word)
 		return true, nil
 	}
 	if name == "uid" || name == "gid" {
