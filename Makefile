@@ -22,7 +22,7 @@ PLAIN_DIRS := bpf cfs cluster cluster/demo cluster/proxy cmd/cfs cmd/cfs-perf cm
   cmd/internal/mountspec cmd/internal/servercmd ec internal/boottime internal/durable internal/latency \
   internal/optrace internal/planted internal/ports internal/ports/porttest \
   internal/rawdisk internal/scrape internal/sim internal/tidy internal/top \
-  internal/units perf pki pki/pkitest raftmeta/fsm raftmeta/lease test test/linear
+  internal/units perf perm pki pki/pkitest raftmeta/fsm raftmeta/lease test test/linear
 ALL_PKGS    = $(eval ALL_PKGS := $(patsubst $(shell $(GO) list -m)/%,./%,$(shell $(GO) list ./...)))$(ALL_PKGS)
 PLAIN_PKGS  = $(addprefix ./,$(PLAIN_DIRS))
 RACE_PKGS   = $(filter-out $(PLAIN_PKGS),$(ALL_PKGS))

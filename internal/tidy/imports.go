@@ -23,7 +23,7 @@ var importTable = []row{
 	{"cmd", []string{"..."}, "commands wire everything together, and nobody imports them"},
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
-	{"fuse", []string{"client", "fuse/filecache", "iopath", "bpf", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
+	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
 	{"fuse/filecache", []string{"internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"node", []string{"store", "raftmeta", "client", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/durable", "internal/optrace", "internal/scrape", "internal/top", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},
 	{"cluster", []string{"wire", "wire/wirepb", "internal/layout", "internal/ports", "internal/rawdisk", "internal/scrape", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
@@ -36,10 +36,11 @@ var importTable = []row{
 	{"raftmeta/kv", []string{"raftmeta/fsm", "internal/durable", "cfs"}, "a KV implements what the machine asks for"},
 	{"raftmeta/wal", []string{"internal/durable", "cfs"}, "the log carries bytes and knows no commands"},
 	{"raftmeta/lease", []string{"cfs"}, "the table is pure: a transcript says all that it does"},
-	{"raftmeta/fsm", []string{"internal/layout", "cfs"}, "the machine is pure: every replica and every replay computes the same state"},
+	{"raftmeta/fsm", []string{"perm", "internal/layout", "cfs"}, "the machine is pure: every replica and every replay computes the same state"},
 
 	{"wire", []string{"wire/wirepb", "internal/optrace", "internal/planted", "internal/version", "cfs"}, "a mechanism: frames and connections, not what they are for"},
 	{"wire/wirepb", nil, "generated messages are a leaf"},
+	{"perm", []string{"cfs"}, "servers and front ends check permissions by the same rules"},
 	{"ec", []string{"cfs"}, "pure arithmetic"},
 	{"pki", []string{"internal/durable", "cfs"}, "keys and certificates: it knows no connections"},
 	{"nvme", []string{"iopath", "internal/planted", "cfs"}, "a mechanism: devices and the log on them"},

@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
 )
 
 const (
@@ -393,8 +394,8 @@ func (c *checker) belongings() {
 
 // acl checks the row of an ACL: it has one form, and an inode that is there says that it has it.
 func (c *checker) acl(i cfs.Ino, flag uint8, b []byte) {
-	a, k := parseACL(b)
-	if k != cfs.KindOK || a == nil || string(a.encode()) != string(b) || flag == hasACL && a.isMode() {
+	a, k := perm.ParseACL(b)
+	if k != cfs.KindOK || a == nil || string(a.Encode()) != string(b) || flag == hasACL && a.IsMode() {
 		c.bad("inode %d: ACL %x", i, b)
 		return
 	}

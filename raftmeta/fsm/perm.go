@@ -1,17 +1,16 @@
 package fsm
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
 )
 
-// What may is asked for, as the bits of a class in a mode.
 const (
-	mayExec  = 1 // of a directory: to look names up in it
-	mayWrite = 2
-	mayRead  = 4
+	mayExec  = perm.Exec
+	mayWrite = perm.Write
+	mayRead  = perm.Read
 )
 
 // enforced reports that the namespace checks permissions and that they bind the
@@ -23,30 +22,22 @@ func (t *tx) owns(n *inode) bool { return !t.enforced() || t.cred.UID == n.UID }
 
 // inGroup reports that the caller may do what a member of a group may.
 func (t *tx) inGroup(gid uint32) bool {
-	return !t.enforced() || t.cred.GID == gid || slices.Contains(t.cred.Groups, gid)
+	return !t.enforced() || perm.InGroup(t.cred, gid)
 }
 
-// may checks that the caller has all the wanted permissions of an inode, in the
-// order of acl_permission_check of Linux: the owner's bits for the owner, then the
-// ACL, unless the group class has nothing, then the group's or the others' bits.
+// may checks that the caller has all the wanted permissions on an inode.
 func (t *tx) may(n *inode, want uint32) cfs.Kind {
 	if !t.enforced() {
 		return cfs.KindOK
 	}
-	have := n.Mode
-	switch {
-	case t.cred.UID == n.UID:
-		have >>= 6
-	case n.flags&hasACL != 0 && n.Mode&0o070 != 0:
-		a, k := t.acl(n.Ino, cfs.XattrACLAccess)
-		if k == cfs.KindOK && !a.allows(n, t.cred.UID, t.inGroup, want) {
-			k = cfs.Access
+	var acl perm.ACL
+	if n.flags&hasACL != 0 {
+		var k cfs.Kind
+		if acl, k = t.acl(n.Ino, cfs.XattrACLAccess); k != cfs.KindOK {
+			return k
 		}
-		return k
-	case t.inGroup(n.GID):
-		have >>= 3
 	}
-	if have&want != want {
+	if !perm.Allowed(t.cred, &n.Attr, acl, want) {
 		return cfs.Access
 	}
 	return cfs.KindOK

@@ -1,4 +1,4 @@
-package fsm
+package perm
 
 import (
 	"bytes"
@@ -7,10 +7,10 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// entriesOf is the form of an ACL of entries {tag, perm, id}.
-func entriesOf(entries ...aclEntry) []byte { return acl(entries).encode() }
+// entriesOf encodes an ACL.
+func entriesOf(entries ...aclEntry) []byte { return ACL(entries).Encode() }
 
-func TestACLForms(t *testing.T) {
+func TestParseACL(t *testing.T) {
 	u, g, o := aclEntry{aclUserObj, 7, aclNoID}, aclEntry{aclGroupObj, 5, aclNoID}, aclEntry{aclOther, 1, aclNoID}
 	user, group, mask := aclEntry{aclUser, 6, 7}, aclEntry{aclGroup, 6, 8}, aclEntry{aclMask, 4, aclNoID}
 	for _, c := range []struct {
@@ -39,23 +39,24 @@ func TestACLForms(t *testing.T) {
 		{"a permission that is none", entriesOf(aclEntry{aclUserObj, 8, aclNoID}, g, o), cfs.Invalid},
 		{"user -1", entriesOf(u, aclEntry{aclUser, 6, aclNoID}, g, mask, o), cfs.Invalid},
 	} {
-		if _, k := parseACL(c.blob); k != c.want {
+		if _, k := ParseACL(c.blob); k != c.want {
 			t.Errorf("ACL %s: %v, want %v", c.name, k, c.want)
 		}
 	}
-	if a, _ := parseACL(entriesOf(aclEntry{aclUserObj, 7, 99}, g, o)); a[0].id != aclNoID {
+	if a, _ := ParseACL(entriesOf(aclEntry{aclUserObj, 7, 99}, g, o)); a[0].id != aclNoID {
 		t.Errorf("the owner's entry keeps id %d", a[0].id)
 	}
 }
 
-// FuzzACL: any bytes give a refusal or an ACL with that one form, but for ids that mean nothing.
+// FuzzACL checks that any input is rejected or survives a round trip.
 func FuzzACL(f *testing.F) {
 	f.Add([]byte{2, 0, 0, 0})
-	f.Add((&modelACL{owner: 7, group: 5, other: 1}).blob())
-	f.Add((&modelACL{owner: 7, users: []named{{1, 6}, {2, 0}}, groups: []named{{3, 7}}, masked: true, mask: 5}).blob())
+	owner, group, other := aclEntry{aclUserObj, 7, aclNoID}, aclEntry{aclGroupObj, 5, aclNoID}, aclEntry{aclOther, 1, aclNoID}
+	f.Add(entriesOf(owner, group, other))
+	f.Add(entriesOf(owner, aclEntry{aclUser, 6, 1}, group, aclEntry{aclGroup, 7, 3}, aclEntry{aclMask, 5, aclNoID}, other))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		given := bytes.Clone(b)
-		a, k := parseACL(b)
+		a, k := ParseACL(b)
 		if !bytes.Equal(b, given) {
 			t.Fatal("the parser wrote to its input")
 		}
@@ -65,19 +66,18 @@ func FuzzACL(f *testing.F) {
 			}
 			return
 		}
-		again, k := parseACL(a.encode())
-		if k != cfs.KindOK || !bytes.Equal(again.encode(), a.encode()) || len(a.encode()) != len(b) {
+		again, k := ParseACL(a.Encode())
+		if k != cfs.KindOK || !bytes.Equal(again.Encode(), a.Encode()) || len(a.Encode()) != len(b) {
 			t.Fatalf("%x came back as %v %v", b, again, k)
 		}
 		if a == nil {
 			return
 		}
-		n := &inode{}
 		for want := range uint32(8) {
-			a.allows(n, 1, func(gid uint32) bool { return gid == 3 }, want)
+			a.allows(cfs.Cred{UID: 1, GID: 3}, 0, want)
 		}
-		if mode := a.inherit(0o765); mode&^0o765 != 0 || a.mode() != mode {
-			t.Fatalf("inherited with mode %o, ACL %o", mode, a.mode())
+		if mode := a.Inherit(0o765); mode&^0o765 != 0 || a.Mode() != mode {
+			t.Fatalf("inherited with mode %o, ACL %o", mode, a.Mode())
 		}
 	})
 }
