@@ -83,4 +83,7 @@ type Dirent struct {
 	Ino  Ino
 	Mode uint32 // type bits at least
 	Attr *Attr  // whole attributes, where the query asked for them
+
+	// NoXattrs is set with Attr if the inode is known to have no extended attributes.
+	NoXattrs bool
 }

@@ -242,7 +242,7 @@ const (
 	QueryLookup QueryKind = iota + 1
 	// QueryGetAttr {Ino}.
 	QueryGetAttr
-	// QueryReadDir lists names after Name {Dir, Name: "" for the start, Limit, WithAttrs}.
+	// QueryReadDir lists names after Name {Dir, Name: "" for the start, Limit, WithAttrs, ByCookie, RecallIdle, Names}.
 	QueryReadDir
 	// QueryReadlink {Ino}: Value is the target.
 	QueryReadlink
@@ -297,6 +297,9 @@ const MaxFates = 1024
 // MaxAhead bounds the inodes that are opened with another.
 const MaxAhead = 64
 
+// MaxQueryNames bounds Query.Names.
+const MaxQueryNames = 1024
+
 // Query is one linearizable read; it is flat as Op is.
 type Query struct {
 	Kind      QueryKind
@@ -326,6 +329,16 @@ type Query struct {
 	Index      uint64
 	WaitMS     uint32
 	Cred       Cred // with Enforce the namespace checks that it may ask
+
+	// ByCookie makes QueryReadDir list in the order of cookie and then name, after (Off, Name). A
+	// server that cannot lists in name order after Name, and leaves Answer.ByCookie unset.
+	ByCookie bool
+	// RecallIdle makes QueryReadDir recall other sessions' exclusive leases on the listed inodes
+	// that they do not have open. An inode under such a lease is listed without attributes.
+	RecallIdle bool
+	// Names restricts QueryReadDir to those of these entries that exist, in this order. An older
+	// server ignores it.
+	Names []string
 }
 
 // Next is the inodes that the session may read next: Ahead, or the first OpenListed regular files of the answer.
@@ -431,4 +444,7 @@ type Answer struct {
 	Sessions  []SessionInfo
 	Tokens    []Token
 	Enrolled  []Enrolled
+
+	// ByCookie is set if Entries are in the order that Query.ByCookie asks for.
+	ByCookie bool
 }

@@ -19,6 +19,8 @@ type asked struct {
 	a     *cfs.Answer
 	owned []owned // by other sessions, of what the query saw
 	since uint64  // changes that had ended when it was read
+
+	listedOwned []owned // listed inodes on which other sessions have exclusive leases
 }
 
 // namespace answers a query of the namespace, once this node is confirmed to lead: leases are
@@ -37,29 +39,8 @@ func (l *leases) namespace(ctx context.Context, q *cfs.Query) (a *cfs.Answer, er
 			l.closed(q.Session, q.Ino)
 		}
 	}()
-	for round := 0; ; round++ {
-		if err := s.read(); err != nil {
-			return nil, err
-		}
-		if len(s.owned) == 0 || s.reported() {
-			break
-		}
-		l.mu.Lock()
-		l.t.Withdraw(&s.grant) // before the owner commits: it must not wait for this session
-		l.mu.Unlock()
-		if round > 1 {
-			if err := l.pause(ctx); err != nil {
-				return nil, err
-			}
-		}
-		done := func() bool { return !s.wait.Waiting() }
-		if err := l.recallOwners(ctx, q.Session, &s.wait, s.owned, done); err != nil {
-			return nil, err
-		}
-		s.grant = lease.Grant{}
-		l.mu.Lock()
-		s.registerLocked()
-		l.mu.Unlock()
+	if err := s.readRecalling(ctx); err != nil {
+		return nil, err
 	}
 	err = s.seal()
 	if s.opens() {
@@ -73,6 +54,41 @@ func (l *leases) namespace(ctx context.Context, q *cfs.Query) (a *cfs.Answer, er
 		}
 	}
 	return s.a, err
+}
+
+// readRecalling reads the answer, and recalls other sessions' exclusive leases until none is in its way.
+func (s *asked) readRecalling(ctx context.Context) error {
+	l, recallIdle := s.l, s.q.RecallIdle
+	for round := 0; ; round++ {
+		if err := s.read(); err != nil {
+			return err
+		}
+		blocked := len(s.owned) > 0 && !s.reported()
+		if !blocked && (!recallIdle || len(s.listedOwned) == 0) {
+			return nil
+		}
+		l.mu.Lock()
+		l.t.Withdraw(&s.grant) // The holder's commit must not wait for this session.
+		l.mu.Unlock()
+		var err error
+		if round > 1 {
+			err = l.pause(ctx)
+		}
+		switch {
+		case err != nil:
+		case blocked:
+			err = l.recallOwners(ctx, s.q.Session, &s.wait, s.owned, func() bool { return !s.wait.Waiting() })
+		default:
+			err, recallIdle = s.recallIdle(ctx), false
+		}
+		if err != nil {
+			return err
+		}
+		s.grant = lease.Grant{}
+		l.mu.Lock()
+		s.registerLocked()
+		l.mu.Unlock()
+	}
 }
 
 // opens reports that the query says that its session has an inode open from now on.
@@ -120,7 +136,7 @@ func (s *asked) registerLocked() {
 
 // read reads the answer, and who owns what is in it.
 func (s *asked) read() error {
-	s.owned = s.owned[:0]
+	s.owned, s.listedOwned = s.owned[:0], s.listedOwned[:0]
 	return s.l.n.state.view(func(v kv.View) (err error) {
 		if s.a, err = fsm.Read(v, s.q); err != nil {
 			return err
@@ -147,7 +163,8 @@ func (s *asked) read() error {
 					return err
 				}
 				if e.Attr.Owner = owner; owner != 0 {
-					e.Attr = nil
+					e.Attr, e.NoXattrs = nil, false
+					s.listedOwned = append(s.listedOwned, owned{ino: e.Ino, owner: owner})
 				}
 			}
 		}
@@ -214,7 +231,7 @@ func (s *asked) only(registered []lease.Key) {
 	}
 	for i := range s.a.Entries {
 		if e := &s.a.Entries[i]; e.Attr != nil && !have[e.Attr.Ino] {
-			e.Attr = nil
+			e.Attr, e.NoXattrs = nil, false
 		}
 	}
 }

@@ -84,7 +84,7 @@ func (l *leases) watch(ctx context.Context, m *wirepb.Watch) (*wirepb.WatchReply
 func watchReply(epoch uint64, due []lease.Recall) *wirepb.WatchReply {
 	out := &wirepb.WatchReply{Epoch: epoch}
 	for _, r := range due {
-		p := &wirepb.Recall{Id: r.ID, Kind: uint32(r.Key.Kind), Held: r.Held, Flush: r.Key.Flush}
+		p := &wirepb.Recall{Id: r.ID, Kind: uint32(r.Key.Kind), Held: r.Held, Flush: r.Key.Flush, Idle: r.Key.Idle}
 		switch r.Key.Kind {
 		case lease.Name:
 			p.Dir, p.Name = uint64(r.Key.Ino), []byte(r.Key.Name)

@@ -9,12 +9,13 @@ import (
 func QueryToPB(q *cfs.Query) *wirepb.Query {
 	return &wirepb.Query{
 		Kind: uint32(q.Kind), Ino: uint64(q.Ino), Dir: uint64(q.Dir), Name: nameToPB(q.Name),
-		Off: q.Off, End: q.End, Limit: q.Limit, WithAttrs: q.WithAttrs,
+		Off: q.Off, End: q.End, Limit: q.Limit, WithAttrs: q.WithAttrs, ByCookie: q.ByCookie, RecallIdle: q.RecallIdle,
 		Pg: uint32(q.PG), StripeSession: uint64(q.Stripe.Session), StripeCounter: q.Stripe.Counter,
 		Stripes: list(q.Stripes, stripeRefToPB), BeforeNs: q.BeforeNS,
 		Session: uint64(q.Session), Epoch: q.Epoch, Open: q.Open, Write: q.Write, Lock: lockToPB(q.Lock), Index: q.Index, WaitMs: q.WaitMS,
 		Uid: q.Cred.UID, Gid: q.Cred.GID, Groups: q.Cred.Groups, Enforce: q.Cred.Enforce,
 		Ahead: list(q.Ahead, func(i cfs.Ino) uint64 { return uint64(i) }), OpenListed: q.OpenListed,
+		Names: list(q.Names, nameToPB),
 	}
 }
 
@@ -23,18 +24,20 @@ func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 	r := refusal{op: "decode query"}
 	r.check(len(m.GetStripes()) <= cfs.MaxFates, "%d stripes, at most %d", len(m.GetStripes()), cfs.MaxFates)
 	r.check(len(m.GetAhead()) <= cfs.MaxAhead, "%d inodes ahead, at most %d", len(m.GetAhead()), cfs.MaxAhead)
+	r.check(len(m.GetNames()) <= cfs.MaxQueryNames, "%d names, at most %d", len(m.GetNames()), cfs.MaxQueryNames)
 	if r.err != nil {
 		return nil, r.err
 	}
 	q := &cfs.Query{
 		Kind: cfs.QueryKind(r.narrow8("query kind", m.GetKind())), Ino: cfs.Ino(m.GetIno()), Dir: cfs.Ino(m.GetDir()),
-		Off: m.GetOff(), End: m.GetEnd(), Limit: m.GetLimit(), WithAttrs: m.GetWithAttrs(),
+		Off: m.GetOff(), End: m.GetEnd(), Limit: m.GetLimit(), WithAttrs: m.GetWithAttrs(), ByCookie: m.GetByCookie(), RecallIdle: m.GetRecallIdle(),
 		PG: cfs.PGID(m.GetPg()), Stripe: stripeID(m.GetStripeSession(), m.GetStripeCounter()),
 		Stripes: list(m.GetStripes(), stripeRefFromPB), BeforeNS: m.GetBeforeNs(),
 		Session: cfs.SessionID(m.GetSession()), Epoch: m.GetEpoch(), Open: m.GetOpen(), Write: m.GetWrite(), Lock: r.lock(m.GetLock()),
 		Index: m.GetIndex(), WaitMS: m.GetWaitMs(),
 		Cred:  credFromPB(m.GetUid(), m.GetGid(), m.GetGroups(), m.GetEnforce()),
 		Ahead: list(m.GetAhead(), func(i uint64) cfs.Ino { return cfs.Ino(i) }), OpenListed: m.GetOpenListed(),
+		Names: list(m.GetNames(), func(b []byte) string { return r.entry("name", b) }),
 	}
 	r.check(len(q.Cred.Groups) <= MaxCredGroups, "%d groups, at most %d", len(q.Cred.Groups), MaxCredGroups)
 	r.check(q.Kind.Valid(), "query kind %d", q.Kind)
@@ -60,7 +63,7 @@ func AnswerToPB(a *cfs.Answer) *wirepb.Answer {
 		Freed: list(a.Freed, func(f cfs.Freed) *wirepb.Freed {
 			return &wirepb.Freed{Pos: f.Pos, Pg: uint32(f.PG), StripeSession: uint64(f.Stripe.Session), StripeCounter: f.Stripe.Counter}
 		}),
-		More: a.More,
+		More: a.More, ByCookie: a.ByCookie,
 		Stripes: list(a.Stripes, func(s cfs.StripeInfo) *wirepb.StripeInfo {
 			return &wirepb.StripeInfo{Ref: stripeRefToPB(s.StripeRef), Len: s.Len, Refs: s.Refs, Live: s.Live}
 		}),
@@ -97,7 +100,7 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 		Freed: list(m.GetFreed(), func(f *wirepb.Freed) cfs.Freed {
 			return cfs.Freed{Pos: f.GetPos(), PG: cfs.PGID(f.GetPg()), Stripe: cfs.StripeID{Session: cfs.SessionID(f.GetStripeSession()), Counter: f.GetStripeCounter()}}
 		}),
-		More: m.GetMore(),
+		More: m.GetMore(), ByCookie: m.GetByCookie(),
 		Stripes: list(m.GetStripes(), func(s *wirepb.StripeInfo) cfs.StripeInfo {
 			return cfs.StripeInfo{StripeRef: stripeRefFromPB(s.GetRef()), Len: s.GetLen(), Refs: s.GetRefs(), Live: s.GetLive()}
 		}),
@@ -122,7 +125,7 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 }
 
 func direntToPB(d cfs.Dirent) *wirepb.Dirent {
-	m := &wirepb.Dirent{Name: nameToPB(d.Name), Ino: uint64(d.Ino), Mode: d.Mode}
+	m := &wirepb.Dirent{Name: nameToPB(d.Name), Ino: uint64(d.Ino), Mode: d.Mode, NoXattrs: d.NoXattrs}
 	if d.Attr != nil {
 		m.Attr = AttrToPB(d.Attr)
 	}
@@ -130,7 +133,7 @@ func direntToPB(d cfs.Dirent) *wirepb.Dirent {
 }
 
 func (r *refusal) dirent(m *wirepb.Dirent) cfs.Dirent {
-	d := cfs.Dirent{Name: r.entry("entry's name", m.GetName()), Ino: cfs.Ino(m.GetIno()), Mode: m.GetMode()}
+	d := cfs.Dirent{Name: r.entry("entry's name", m.GetName()), Ino: cfs.Ino(m.GetIno()), Mode: m.GetMode(), NoXattrs: m.GetNoXattrs()}
 	if m.GetAttr() != nil {
 		a := AttrFromPB(m.GetAttr())
 		d.Attr = &a

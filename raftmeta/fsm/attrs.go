@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"strings"
-
 	"github.com/claudefs/claudefs/cfs"
 )
 
@@ -117,32 +115,11 @@ func (t *tx) setSize(n *inode, size uint64) cfs.Kind {
 	return cfs.KindOK
 }
 
-// checkXattr refuses names of namespaces that are not kept.
-func checkXattr(name string) cfs.Kind {
-	switch {
-	case name == "" || len(name) > cfs.MaxXattrName:
-		return cfs.Range
-	case strings.Contains(name, "\x00"):
-		return cfs.Invalid
-	case aclFlag(name) != 0:
-		return cfs.KindOK
-	}
-	for _, p := range [...]string{"user.", "trusted.", "security."} {
-		if name == p {
-			return cfs.Invalid
-		}
-		if strings.HasPrefix(name, p) {
-			return cfs.KindOK
-		}
-	}
-	return cfs.Unsupported
-}
-
 func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if op.Flags&^(cfs.XattrCreate|cfs.XattrReplace|cfs.XattrKillSgid) != 0 {
 		return cfs.Invalid
 	}
-	if k := checkXattr(op.Name); k != cfs.KindOK {
+	if k := cfs.CheckXattrName(op.Name); k != cfs.KindOK {
 		return k
 	}
 	if len(op.Value) > cfs.MaxXattrValue {
@@ -200,7 +177,7 @@ func (t *tx) xattrFits(i cfs.Ino, name string, size int) bool {
 }
 
 func (t *tx) removeXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
-	if k := checkXattr(op.Name); k != cfs.KindOK {
+	if k := cfs.CheckXattrName(op.Name); k != cfs.KindOK {
 		return k
 	}
 	n, ok := t.inode(op.Ino)

@@ -1,6 +1,10 @@
 package fsm
 
-import "github.com/claudefs/claudefs/cfs"
+import (
+	"cmp"
+
+	"github.com/claudefs/claudefs/cfs"
+)
 
 // BulkTree is a namespace that is made without commands, to be measured: Dirs
 // directories of PerDir empty files each and one more, List, of Listed files. The
@@ -40,7 +44,7 @@ func (b *BulkTree) dirName(i int) string {
 
 // BulkLoad gives a state that Bootstrap has made, and nothing else, the tree. All
 // rows go to set, those of entries and inodes in the order of their keys. The state
-// stands at log index 1 then, whose term is whatever the log says.
+// is then at the highest feature level and at log index 1, whose term is whatever the log says.
 func BulkLoad(r Reader, b BulkTree, set func(key, val []byte) error) error {
 	t := &tx{kv: r, index: bulkIndex}
 	root, ok := t.inode(cfs.RootIno)
@@ -56,6 +60,7 @@ func BulkLoad(r Reader, b BulkTree, set func(key, val []byte) error) error {
 	t.addMark(markInodes, inodes)
 	t.addMark(markNextIno, inodes)
 	t.setMark(markApplied, bulkIndex)
+	t.setMark(markLevel, uint64(cfs.MaxLevel))
 	if t.err != nil {
 		return t.err
 	}
@@ -68,16 +73,20 @@ func BulkLoad(r Reader, b BulkTree, set func(key, val []byte) error) error {
 	return b.inodes(set)
 }
 
-// entries sets the rows of all names.
+// entries sets the rows of all directory entries and of their index.
 func (b *BulkTree) entries(set func(key, val []byte) error) error {
+	entry := func(dir cfs.Ino, name string, d dirent) error {
+		val := encodeDirent(d)
+		return cmp.Or(set(direntKey(dir, name), val), set(indexKey(dir, name), val))
+	}
 	for i := range b.Dirs + 1 {
-		if err := set(direntKey(cfs.RootIno, b.dirName(i)), encodeDirent(dirent{b.dirIno(i), cfs.ModeDir})); err != nil {
+		if err := entry(cfs.RootIno, b.dirName(i), dirent{b.dirIno(i), cfs.ModeDir}); err != nil {
 			return err
 		}
 	}
 	for d := range b.Dirs + 1 {
 		for i := range b.files(d) {
-			if err := set(direntKey(b.dirIno(d), b.File(i)), encodeDirent(dirent{b.fileIno(d, i), cfs.ModeRegular})); err != nil {
+			if err := entry(b.dirIno(d), b.File(i), dirent{b.fileIno(d, i), cfs.ModeRegular}); err != nil {
 				return err
 			}
 		}

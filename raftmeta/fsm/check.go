@@ -36,7 +36,7 @@ func Check(r Reader) (*CheckReport, error) { return check(r, checkSlice) }
 
 func check(r Reader, slice int) (*CheckReport, error) {
 	c := &checker{t: &tx{kv: r}, slice: slice, marks: map[string]uint64{}, sessions: map[cfs.SessionID]*session{}, groups: map[cfs.PGID]*groupCount{}}
-	for _, part := range []func(){c.strays, c.cluster, c.identity, c.names, c.holds, c.locks, c.belongings, c.data, c.feed, c.counters, c.journal} {
+	for _, part := range []func(){c.strays, c.cluster, c.identity, c.names, c.dirIndex, c.holds, c.locks, c.belongings, c.data, c.feed, c.counters, c.journal} {
 		if part(); c.t.err != nil {
 			return nil, c.t.err
 		}
@@ -108,7 +108,7 @@ func u64of(b []byte) uint64 { return binary.BigEndian.Uint64(b) }
 func u32of(b []byte) uint32 { return binary.BigEndian.Uint32(b) }
 
 // prefixes are all there are, in order.
-const prefixes = "ACDEFGHIJKLMNPQRSTUVXZchiklq"
+const prefixes = "ACDEFGHIJKLMNPQRSTUVXZcdhiklq"
 
 // strays looks for keys that nothing reads.
 func (c *checker) strays() {
@@ -135,12 +135,14 @@ func (c *checker) cluster() {
 	c.each(prefixMark, func(k, v []byte) {
 		switch name := string(k[1:]); {
 		case name == markCluster, name == markIdentity && len(v) == len(cfs.UUID{}):
+		case name == markUnindexed && len(v) > 9 && v[0] == prefixDirent:
 		case len(v) != 8:
 			c.bad("mark %s of %d bytes", name, len(v))
 		default:
 			c.marks[name] = binary.LittleEndian.Uint64(v)
 		}
 	})
+	c.t.setMark(markLevel, c.marks[markLevel]) // in the overlay only: a broken mark must not end the check
 	c.sized(prefixSession, 9, func(k, v []byte) {
 		s, ok := decodeSession(v)
 		if !ok || u64of(k[1:]) >= c.marks[markNextSession] {
@@ -400,7 +402,7 @@ func (c *checker) acl(i cfs.Ino, flag uint8, b []byte) {
 		return
 	}
 	n, ok := look(c, inodeKey(i), decodeInode)
-	if ok && (n.flags&flag == 0 || flag == hasACL && a.mode() != n.Mode&0o777 || flag == hasDefaultACL && !n.IsDir()) {
+	if ok && (n.flags&flag == 0 || flag == hasACL && a.Mode() != n.Mode&0o777 || flag == hasDefaultACL && !n.IsDir()) {
 		c.bad("inode %d: mode %o and flags %d do not go with its ACL %x", i, n.Mode, n.flags, b)
 	}
 }

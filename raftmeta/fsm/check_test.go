@@ -12,6 +12,7 @@ import (
 // sound is a state that has rows of every kind, and nothing wrong with it.
 func sound(t *testing.T) *harness {
 	h := newHarness(t)
+	h.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDirectories})
 	h.cluster(3, 3)
 	s := h.open("x")
 	s2 := h.open("y")
@@ -268,9 +269,9 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 		{"a freed stripe in use", func(x *tx) {
 			x.set(feedKey(x.mark(markFeedFirst)), encodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 1, Counter: 2}}))
 		}, "is freed and has a row"},
-		{"two shards on a device", func(x *tx) {
+		{"three shards on a device", func(x *tx) {
 			g, _ := load(x, groupKey(3), decodePG)
-			g.Slots[1] = g.Slots[0]
+			g.Slots[1], g.Slots[2] = g.Slots[0], g.Slots[0]
 			x.set(groupKey(3), encodePG(g))
 		}, "breaks the rule of placement"},
 		{"a job of no device", func(x *tx) {

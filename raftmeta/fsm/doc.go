@@ -45,6 +45,7 @@
 //	X ino name               extended attribute
 //	Z session counter pg     stripe without references, at or above its session's floor
 //	c name                   consumer of the journal: what it still needs
+//	d dir cookie name        the directory entry again, in the order of cookies
 //	h session ino            the holds of a session
 //	i session                inode numbers that a session may use
 //	k session ino kind owner start

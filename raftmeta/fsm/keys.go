@@ -31,6 +31,7 @@ const (
 	prefixXattr     = 'X'
 	prefixZero      = 'Z'
 	prefixReader    = 'c'
+	prefixCookie    = 'd'
 	prefixHeldBy    = 'h'
 	prefixInos      = 'i'
 	prefixLockedBy  = 'k'

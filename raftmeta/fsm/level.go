@@ -25,7 +25,15 @@ func (t *tx) setLevel(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		t.fail(err)
 		return cfs.Unsupported
 	}
-	t.setMark(markLevel, uint64(op.Level))
+	t.raiseLevel(op.Level)
 	t.changeMap()
 	return cfs.KindOK
+}
+
+// raiseLevel stores a higher feature level, and starts the migrations that it needs.
+func (t *tx) raiseLevel(level cfs.Level) {
+	if t.level() < cfs.LevelDirectories && level >= cfs.LevelDirectories {
+		t.startIndexing()
+	}
+	t.setMark(markLevel, uint64(level))
 }

@@ -47,10 +47,6 @@ func (t *tx) entry(dir cfs.Ino, name string) (*inode, cfs.Kind) {
 	return n, cfs.KindOK
 }
 
-func (t *tx) setEntry(dir cfs.Ino, name string, n *inode) {
-	t.set(direntKey(dir, name), t.encode().dirent(dirent{n.Ino, n.Mode & cfs.ModeType}))
-}
-
 func (t *tx) isEmpty(dir cfs.Ino) bool {
 	empty := true
 	prefix := key1(prefixDirent, uint64(dir))
@@ -247,7 +243,7 @@ func (t *tx) unlink(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if n.IsDir() {
 		return cfs.IsDir
 	}
-	t.del(direntKey(op.Dir, op.Name))
+	t.deleteEntry(op.Dir, op.Name)
 	t.changedDir(dir, res)
 	t.dropLink(n, op)
 	res.Attr = n.Attr
@@ -320,7 +316,7 @@ func (t *tx) rmdir(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	case !t.isEmpty(n.Ino):
 		return cfs.NotEmpty
 	}
-	t.del(direntKey(op.Dir, op.Name))
+	t.deleteEntry(op.Dir, op.Name)
 	dir.Nlink--
 	t.changedDir(dir, res)
 	t.destroy(n)
@@ -479,7 +475,7 @@ func (t *tx) replace(op *cfs.Op, mv move) cfs.Kind {
 		mv.to.Nlink++
 		mv.src.parent = mv.to.Ino
 	}
-	t.del(direntKey(op.Dir, op.Name))
+	t.deleteEntry(op.Dir, op.Name)
 	t.setEntry(op.NewDir, op.NewName, mv.src)
 	t.touch(mv.src)
 	if d := mv.dst; d != nil {

@@ -139,51 +139,6 @@ func (t *tx) lookup(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	return cfs.KindOK
 }
 
-// readDir lists the names after q.Name; a.Attr is the directory, a.Dir.Ino its parent.
-// Who may not look names up in it gets no attributes.
-func (t *tx) readDir(q *cfs.Query, a *cfs.Answer) cfs.Kind {
-	dir, k := t.dir(q.Dir)
-	search := k == cfs.KindOK
-	if k == cfs.Access || k == cfs.KindOK {
-		k = t.may(dir, mayRead)
-	}
-	if k != cfs.KindOK {
-		return k
-	}
-	a.Attr, a.Dir.Ino = dir.Attr, dir.parent
-	limit := listLimit(q.Limit)
-	prefix := key1(prefixDirent, uint64(q.Dir))
-	lo := prefix
-	if q.Name != "" {
-		lo = append(direntKey(q.Dir, q.Name), 0)
-	}
-	t.scan(lo, after(prefix), func(key, v []byte) bool {
-		if len(a.Entries) == limit {
-			a.More = true
-			return false
-		}
-		d, ok := decodeDirent(v)
-		if !ok {
-			t.corrupt(key)
-			return false
-		}
-		a.Entries = append(a.Entries, cfs.Dirent{Name: string(key[len(prefix):]), Ino: d.ino, Mode: d.mode})
-		return true
-	})
-	for i := range a.Entries {
-		if !q.WithAttrs || !search {
-			break
-		}
-		n, ok := t.inode(a.Entries[i].Ino)
-		if !ok {
-			t.corrupt(inodeKey(a.Entries[i].Ino))
-			break
-		}
-		a.Entries[i].Attr = &n.Attr
-	}
-	return cfs.KindOK
-}
-
 func (t *tx) readlink(i cfs.Ino, a *cfs.Answer) cfs.Kind {
 	if k := t.getAttr(i, a); k != cfs.KindOK {
 		return k
@@ -197,7 +152,7 @@ func (t *tx) readlink(i cfs.Ino, a *cfs.Answer) cfs.Kind {
 }
 
 func (t *tx) getXattr(q *cfs.Query, a *cfs.Answer) cfs.Kind {
-	if k := checkXattr(q.Name); k != cfs.KindOK {
+	if k := cfs.CheckXattrName(q.Name); k != cfs.KindOK {
 		return k
 	}
 	n, ok := t.inode(q.Ino)
@@ -385,7 +340,8 @@ func ReadUsage(r Reader) (Usage, error) {
 	t := &tx{kv: r}
 	u := Usage{InlineBytes: t.mark(markInline), RawBytes: t.mark(markRaw), Inodes: t.mark(markInodes), Sessions: t.mark(markSessions)}
 	u.InlineFull = u.InlineBytes > MaxInlineBytes/8*7
-	u.Reapable = t.journalTrims()
+	_, indexing := t.get(markKey(markUnindexed))
+	u.Reapable = indexing || t.journalTrims()
 	for _, p := range [...]byte{prefixQueue, prefixEnded, prefixLockQueue} {
 		t.scan([]byte{p}, []byte{p + 1}, func(_, _ []byte) bool {
 			u.Reapable = true

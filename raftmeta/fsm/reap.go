@@ -86,6 +86,7 @@ func (t *tx) dropRows(i cfs.Ino, m uint32, limit int) bool {
 func (t *tx) reap() cfs.Kind {
 	t.reaped += t.trimJournal(t.reapable() / 2)
 	t.reapLocks()
+	t.indexEntries()
 	maps, _ := t.take([]byte{prefixQueue}, []byte{prefixQueue + 1}, reapLooks)
 	for _, k := range maps {
 		if len(k) != 13 {

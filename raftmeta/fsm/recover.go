@@ -65,7 +65,7 @@ func Recover(kv KV, r Recovery) error {
 		return err
 	}
 	return step(func(t *tx) {
-		t.setMark(markLevel, uint64(cfs.MaxLevel))
+		t.raiseLevel(cfs.MaxLevel)
 		t.keepOnly(r.Survivor)
 		t.skipCounters(r.Random)
 		t.closeGroups()

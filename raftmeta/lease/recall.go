@@ -252,6 +252,15 @@ func (t *Table) Recall(w *Wait, owner cfs.SessionID, k Kind, i cfs.Ino, now time
 	}
 }
 
+// RecallIdle makes w wait until a session has returned its exclusive lease on an inode, or has
+// declined because the inode is open. A session whose read leases have expired is not asked, because
+// it is unlikely to answer.
+func (t *Table) RecallIdle(w *Wait, owner cfs.SessionID, i cfs.Ino, now time.Duration) {
+	if s := t.sessions[owner]; s != nil && now < s.deadline {
+		t.recall(s, Key{Kind: Report, Ino: i, Idle: true}, w, now)
+	}
+}
+
 // Answer is how a recall is answered. The numbers are those of wire.AckKind.
 type Answer uint8
 

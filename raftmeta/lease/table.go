@@ -41,6 +41,8 @@ type Key struct {
 	Kind Kind
 	// Flush marks a Share between two writers. It ends only with an answer or with the session.
 	Flush bool
+	// Idle marks a Report that asks for the exclusive lease itself, unless the inode is open.
+	Idle bool
 }
 
 // Config is a table's bounds and times.

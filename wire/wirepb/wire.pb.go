@@ -1142,6 +1142,9 @@ type Query struct {
 	Write         bool                   `protobuf:"varint,24,opt,name=write,proto3" json:"write,omitempty"`
 	Ahead         []uint64               `protobuf:"fixed64,25,rep,packed,name=ahead,proto3" json:"ahead,omitempty"`
 	OpenListed    uint32                 `protobuf:"varint,26,opt,name=open_listed,json=openListed,proto3" json:"open_listed,omitempty"`
+	ByCookie      bool                   `protobuf:"varint,27,opt,name=by_cookie,json=byCookie,proto3" json:"by_cookie,omitempty"`
+	RecallIdle    bool                   `protobuf:"varint,28,opt,name=recall_idle,json=recallIdle,proto3" json:"recall_idle,omitempty"`
+	Names         [][]byte               `protobuf:"bytes,29,rep,name=names,proto3" json:"names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1356,6 +1359,27 @@ func (x *Query) GetOpenListed() uint32 {
 		return x.OpenListed
 	}
 	return 0
+}
+
+func (x *Query) GetByCookie() bool {
+	if x != nil {
+		return x.ByCookie
+	}
+	return false
+}
+
+func (x *Query) GetRecallIdle() bool {
+	if x != nil {
+		return x.RecallIdle
+	}
+	return false
+}
+
+func (x *Query) GetNames() [][]byte {
+	if x != nil {
+		return x.Names
+	}
+	return nil
 }
 
 type StripeRef struct {
@@ -1612,6 +1636,7 @@ type Dirent struct {
 	Ino           uint64                 `protobuf:"fixed64,2,opt,name=ino,proto3" json:"ino,omitempty"`
 	Mode          uint32                 `protobuf:"varint,3,opt,name=mode,proto3" json:"mode,omitempty"`
 	Attr          *Attr                  `protobuf:"bytes,4,opt,name=attr,proto3" json:"attr,omitempty"`
+	NoXattrs      bool                   `protobuf:"varint,5,opt,name=no_xattrs,json=noXattrs,proto3" json:"no_xattrs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1672,6 +1697,13 @@ func (x *Dirent) GetAttr() *Attr {
 		return x.Attr
 	}
 	return nil
+}
+
+func (x *Dirent) GetNoXattrs() bool {
+	if x != nil {
+		return x.NoXattrs
+	}
+	return false
 }
 
 type Statfs struct {
@@ -1829,6 +1861,7 @@ type Answer struct {
 	Enrolled      []*Enrolled            `protobuf:"bytes,23,rep,name=enrolled,proto3" json:"enrolled,omitempty"`
 	Shared        bool                   `protobuf:"varint,24,opt,name=shared,proto3" json:"shared,omitempty"`
 	Ahead         []*Opened              `protobuf:"bytes,25,rep,name=ahead,proto3" json:"ahead,omitempty"`
+	ByCookie      bool                   `protobuf:"varint,26,opt,name=by_cookie,json=byCookie,proto3" json:"by_cookie,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2036,6 +2069,13 @@ func (x *Answer) GetAhead() []*Opened {
 		return x.Ahead
 	}
 	return nil
+}
+
+func (x *Answer) GetByCookie() bool {
+	if x != nil {
+		return x.ByCookie
+	}
+	return false
 }
 
 type Opened struct {
@@ -2760,6 +2800,7 @@ type Recall struct {
 	Name          []byte                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
 	Held          bool                   `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`   // an inode that may have been open: a hold was made for the session, to be released if it is not
 	Flush         bool                   `protobuf:"varint,7,opt,name=flush,proto3" json:"flush,omitempty"` // a share: do not answer until the dirty data is committed
+	Idle          bool                   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`   // a report: return the exclusive lease instead, unless the inode is open
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2839,6 +2880,13 @@ func (x *Recall) GetHeld() bool {
 func (x *Recall) GetFlush() bool {
 	if x != nil {
 		return x.Flush
+	}
+	return false
+}
+
+func (x *Recall) GetIdle() bool {
+	if x != nil {
+		return x.Idle
 	}
 	return false
 }
@@ -6460,7 +6508,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\x9a\x05\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xee\x05\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -6490,7 +6538,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05write\x18\x18 \x01(\bR\x05write\x12\x14\n" +
 	"\x05ahead\x18\x19 \x03(\x06R\x05ahead\x12\x1f\n" +
 	"\vopen_listed\x18\x1a \x01(\rR\n" +
-	"openListed\"i\n" +
+	"openListed\x12\x1b\n" +
+	"\tby_cookie\x18\x1b \x01(\bR\bbyCookie\x12\x1f\n" +
+	"\vrecall_idle\x18\x1c \x01(\bR\n" +
+	"recallIdle\x12\x14\n" +
+	"\x05names\x18\x1d \x03(\fR\x05names\"i\n" +
 	"\tStripeRef\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x02 \x01(\x04R\rstripeSession\x12%\n" +
@@ -6509,12 +6561,13 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"GroupUsage\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x18\n" +
 	"\astripes\x18\x02 \x01(\x04R\astripes\x12\x1b\n" +
-	"\traw_bytes\x18\x03 \x01(\x04R\brawBytes\"k\n" +
+	"\traw_bytes\x18\x03 \x01(\x04R\brawBytes\"\x88\x01\n" +
 	"\x06Dirent\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x12\n" +
 	"\x04mode\x18\x03 \x01(\rR\x04mode\x12'\n" +
-	"\x04attr\x18\x04 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\"`\n" +
+	"\x04attr\x18\x04 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12\x1b\n" +
+	"\tno_xattrs\x18\x05 \x01(\bR\bnoXattrs\"`\n" +
 	"\x06Statfs\x12\x1f\n" +
 	"\vtotal_bytes\x18\x01 \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
@@ -6525,7 +6578,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03pos\x18\x01 \x01(\x04R\x03pos\x12\x0e\n" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x03 \x01(\x04R\rstripeSession\x12%\n" +
-	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xf0\a\n" +
+	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\x8d\b\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12'\n" +
 	"\x04attr\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
@@ -6552,7 +6605,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06tokens\x18\x16 \x03(\v2\x14.claudefs.wire.TokenR\x06tokens\x123\n" +
 	"\benrolled\x18\x17 \x03(\v2\x17.claudefs.wire.EnrolledR\benrolled\x12\x16\n" +
 	"\x06shared\x18\x18 \x01(\bR\x06shared\x12+\n" +
-	"\x05ahead\x18\x19 \x03(\v2\x15.claudefs.wire.OpenedR\x05ahead\"b\n" +
+	"\x05ahead\x18\x19 \x03(\v2\x15.claudefs.wire.OpenedR\x05ahead\x12\x1b\n" +
+	"\tby_cookie\x18\x1a \x01(\bR\bbyCookie\"b\n" +
 	"\x06Opened\x12'\n" +
 	"\x04attr\x18\x01 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12/\n" +
 	"\aextents\x18\x02 \x03(\v2\x15.claudefs.wire.ExtentR\aextents\"\x98\x01\n" +
@@ -6616,7 +6670,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"WatchReply\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
-	"\arecalls\x18\x02 \x03(\v2\x15.claudefs.wire.RecallR\arecalls\"\x8e\x01\n" +
+	"\arecalls\x18\x02 \x03(\v2\x15.claudefs.wire.RecallR\arecalls\"\xa2\x01\n" +
 	"\x06Recall\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x10\n" +
@@ -6624,7 +6678,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03dir\x18\x04 \x01(\x06R\x03dir\x12\x12\n" +
 	"\x04name\x18\x05 \x01(\fR\x04name\x12\x12\n" +
 	"\x04held\x18\x06 \x01(\bR\x04held\x12\x14\n" +
-	"\x05flush\x18\a \x01(\bR\x05flush\"_\n" +
+	"\x05flush\x18\a \x01(\bR\x05flush\x12\x12\n" +
+	"\x04idle\x18\b \x01(\bR\x04idle\"_\n" +
 	"\bWaitLock\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12'\n" +

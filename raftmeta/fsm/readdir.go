@@ -1,0 +1,102 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// readDir lists one page of a directory. a.Attr is the directory and a.Dir.Ino its parent. A caller
+// without search permission gets no attributes.
+func (t *tx) readDir(q *cfs.Query, a *cfs.Answer) cfs.Kind {
+	dir, k := t.dir(q.Dir)
+	search := k == cfs.KindOK
+	if k == cfs.Access || k == cfs.KindOK {
+		k = t.may(dir, mayRead)
+	}
+	if k != cfs.KindOK {
+		return k
+	}
+	a.Attr, a.Dir.Ino = dir.Attr, dir.parent
+	if len(q.Names) > 0 {
+		t.namedEntries(q, a)
+	} else {
+		t.scanEntries(q, a)
+	}
+	if q.WithAttrs && search {
+		t.addAttrs(a.Entries)
+	}
+	return cfs.KindOK
+}
+
+// namedEntries lists those of q.Names that exist.
+func (t *tx) namedEntries(q *cfs.Query, a *cfs.Answer) {
+	for _, name := range q.Names {
+		if d, ok := load(t, direntKey(q.Dir, name), decodeDirent); ok {
+			a.Entries = append(a.Entries, cfs.Dirent{Name: name, Ino: d.ino, Mode: d.mode})
+		}
+	}
+}
+
+// scanEntries lists the entries that follow the query's position.
+func (t *tx) scanEntries(q *cfs.Query, a *cfs.Answer) {
+	a.ByCookie = q.ByCookie && t.indexed(q.Dir)
+	prefix := key1(prefixDirent, uint64(q.Dir))
+	start, nameAt := direntKey(q.Dir, q.Name), len(prefix)
+	if a.ByCookie {
+		prefix = key1(prefixCookie, uint64(q.Dir))
+		start, nameAt = cookieKey(q.Dir, q.Off, q.Name), cookieKeyPrefix
+	}
+	limit := listLimit(q.Limit)
+	t.scan(append(start, 0), after(prefix), func(key, v []byte) bool {
+		if len(a.Entries) == limit {
+			a.More = true
+			return false
+		}
+		d, ok := decodeDirent(v)
+		if !ok || len(key) <= nameAt {
+			t.corrupt(key)
+			return false
+		}
+		a.Entries = append(a.Entries, cfs.Dirent{Name: string(key[nameAt:]), Ino: d.ino, Mode: d.mode})
+		return true
+	})
+}
+
+// addAttrs fills in the entries' attributes, and marks those without extended attributes. It reads
+// in inode order, so that one seek covers a whole run of inodes that have none.
+func (t *tx) addAttrs(entries []cfs.Dirent) {
+	sorted := make([]*cfs.Dirent, len(entries))
+	for i := range entries {
+		sorted[i] = &entries[i]
+	}
+	slices.SortFunc(sorted, func(a, b *cfs.Dirent) int { return cmp.Compare(a.Ino, b.Ino) })
+	var withXattrs cfs.Ino // the next inode that has extended attributes
+	for _, e := range sorted {
+		n, ok := t.inode(e.Ino)
+		if !ok {
+			t.corrupt(inodeKey(e.Ino))
+			return
+		}
+		if withXattrs < e.Ino {
+			withXattrs = t.nextWithXattrs(e.Ino)
+		}
+		e.Attr, e.NoXattrs = &n.Attr, withXattrs != e.Ino
+	}
+}
+
+// nextWithXattrs returns the first inode at or above from that has extended attributes, or the
+// highest inode number.
+func (t *tx) nextWithXattrs(from cfs.Ino) cfs.Ino {
+	next := ^cfs.Ino(0)
+	t.scan(key1(prefixXattr, uint64(from)), []byte{prefixXattr + 1}, func(k, _ []byte) bool {
+		if len(k) <= 9 {
+			t.corrupt(k)
+		} else {
+			next = cfs.Ino(u64of(k[1:]))
+		}
+		return false
+	})
+	return next
+}
