@@ -17,6 +17,8 @@ const (
 	busyFor = 10 * time.Second
 	// learnEvery is how long the names of a directory are not read again for nothing.
 	learnEvery = 100 * time.Millisecond
+	// largeFor is how long a directory with more than maxLearned entries is not read again.
+	largeFor = time.Minute
 	// maxWatched bounds the directories of which is noted that they were changed, or needed, lately.
 	maxWatched = 4096
 	// maxLearned bounds the names that are read so that a directory can be acquired.
@@ -60,9 +62,11 @@ func (a *acquiring) wants(dir cfs.Ino, now int64) (free, again bool) {
 	return !known || now-at >= int64(contestedFor), again
 }
 
-// mayAcquire reports that a directory, of which a name is about to be changed, is to be acquired with that. Where that would be
-// worth it but for the names that are not known they are read first.
-func (c *Client) mayAcquire(ctx context.Context, dir cfs.Ino) bool {
+// mayAcquire reports whether to acquire the directory that op changes. That pays if the next changes
+// can be made in memory: all entries are cached, or cached entries are being removed one after another.
+// If the directory is changed repeatedly and its entries are not cached, mayAcquire reads them.
+func (c *Client) mayAcquire(ctx context.Context, op *cfs.Op) bool {
+	dir := op.Dir
 	// Everybody looks into the root.
 	if !c.behind.on || dir == cfs.RootIno || !c.mayOwn(cfs.ModeDir) || c.inodes.isCrowded() {
 		return false
@@ -71,7 +75,8 @@ func (c *Client) mayAcquire(ctx context.Context, dir cfs.Ino) bool {
 		return false
 	}
 	free, again := c.acquiring.wants(dir, c.leases.boot())
-	return free && (c.listed(dir) || again && c.learn(ctx, dir))
+	removed, _ := c.cache.listed(dir, op.Name, c.leases.state.Load().era, false)
+	return free && (c.listed(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || c.learn(ctx, dir)))
 }
 
 // listed reports that all names of a directory are known under a lease.
@@ -87,11 +92,25 @@ func (c *Client) learn(ctx context.Context, dir cfs.Ino) bool {
 		return false
 	}
 	defer c.acquiring.learning.Store(false)
-	d, err := c.OpenDir(ctx, dir)
-	for at, more := uint64(0), true; err == nil && more && at < maxLearned; at += dirPage {
-		_, more, err = d.At(ctx, at)
+	p := &page{after: dirPos{order: byName}, more: true}
+	for read := 0; p.more; read += dirPage {
+		if read >= maxLearned {
+			c.acquiring.tooLarge(dir, c.leases.boot())
+			return false
+		}
+		var err error
+		if p, err = c.readPage(ctx, dir, p.end(), freeAttrs); err != nil {
+			return false
+		}
 	}
-	return err == nil && c.listed(dir)
+	return c.listed(dir)
+}
+
+// tooLarge records that a directory has more than maxLearned entries, so that it is not read again soon.
+func (a *acquiring) tooLarge(dir cfs.Ino, now int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	note(&a.learnt, dir, now+int64(largeFor), learnEvery)
 }
 
 // begin notes that a directory is read, if it is to be.

@@ -86,11 +86,11 @@ func TestOpensOfATree(t *testing.T) {
 		t.Errorf("%d stripes were fetched before their turn", n)
 	}
 	idle := b.mount(t)
-	idle.followers.many = cfs.MaxAhead
+	idle.openAhead.by[byCookie].many = cfs.MaxAhead
 	for _, e := range entries(t, idle, cfs.RootIno) {
 		entries(t, idle, e.Ino)
 	}
-	if n := idle.followers.listing(); n != 0 {
+	if n := idle.openAhead.withListing(); n != 0 {
 		t.Errorf("%d files are opened with a listing though nobody reads them", n)
 	}
 }

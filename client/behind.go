@@ -50,7 +50,7 @@ type behind struct {
 	blind   int             // those of which it is not known what they change
 	limit   int             // operations of the next command, where the last was refused
 	sending bool
-	moved   chan struct{} // closed and replaced when done rises
+	moved   chan struct{} // closed and replaced when done rises or inode numbers arrive
 	hurry   chan struct{} // the next command is to go now
 
 	numbers []inoRange

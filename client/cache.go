@@ -47,6 +47,7 @@ type cacheShard struct {
 	names     twoGen[nameKey, cachedName]
 	values    twoGen[valueKey, cachedValue]
 	opened    twoGen[cfs.Ino, cachedOpen]
+	noXattrs  twoGen[cfs.Ino, uint64] // the generation at which an inode had no extended attributes
 	listings  map[cfs.Ino]*listing
 	attrSlots [shardSlots]slot
 	nameSlots [shardSlots]slot
@@ -247,6 +248,23 @@ func (c *cache) putValue(k valueKey, v cachedValue) {
 	if size <= maxValueBytes && sl.fresh(v.grant) && c.blind.Load() == 0 {
 		s.values.put(k, v, maxValues)
 	}
+}
+
+// putNoXattrs records that an inode with these attributes has no extended attributes.
+func (c *cache) putNoXattrs(a *cfs.Attr) {
+	s, _ := c.attrAt(a.Ino)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.noXattrs.put(a.Ino, a.Gen, maxCached)
+}
+
+// hasNoXattrs reports whether an inode with these attributes is known to have no extended attributes.
+func (c *cache) hasNoXattrs(a *cfs.Attr) bool {
+	s, _ := c.attrAt(a.Ino)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	gen, ok := s.noXattrs.get(a.Ino, maxCached)
+	return ok && gen == a.Gen
 }
 
 // forgetAttr drops attributes that the cluster no longer has.

@@ -115,8 +115,9 @@ type Client struct {
 	crowded   chan struct{} // more inodes are owned than may stay so
 	disowning atomic.Bool   // some of them are being picked to be given up
 	accesses  accesses
-	followers followers
-	walks     walks
+	openAhead openAhead
+	dirAhead  dirAhead
+	statAhead statAhead
 
 	inlineFull atomic.Bool
 	spaceLow   atomic.Bool

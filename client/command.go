@@ -197,6 +197,10 @@ func (c *Client) send(ctx context.Context, cmd *cfs.Command) (reply *cfs.Reply, 
 
 // askLeased is ask for the leases of what the answer says, which is kept under the grant.
 func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, grant, error) {
+	// Wait before the grant is taken: queued operations that commit after that would void it.
+	if err := c.awaitAsked(ctx, q); err != nil {
+		return nil, grant{}, err
+	}
 	asked := c.cache.seq.Load() // before the era: a recall counts in the era that it comes in
 	st := c.leases.state.Load()
 	q.Session, q.Epoch = st.session, st.epoch

@@ -111,7 +111,7 @@
 // under I/O, on a goroutine of its own and with no lock held. Reads therefore wait for no command: an inode that the leader knows to be open
 // is not registered again by them, which would wait for one that takes its name. The exception is a file that itself, or whose removal, is pending: what is
 // not known of it is asked for when the queue has got there, which may wait for others to give read leases back. Whatever else it waits for,
-// the acknowledgement goes after forgetWait. To give up an exclusive lease takes puts and a command on
+// the acknowledgement goes after ForgetTimeout. To give up an exclusive lease takes puts and a command on
 // an inode that this session owns, for which the leader recalls nothing of anybody. So nothing that
 // others wait for waits for others.
 package client

@@ -43,7 +43,7 @@ func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) 
 	// Known as open before the leader is asked: what this client commits while the
 	// answer is on its way makes the answer old.
 	f := c.handle(c.open(i), flags)
-	next := c.followers.after(i)
+	next := c.openAhead.opening(i)
 	err := c.removals.wait(ctx, i)
 	if err == nil && !f.n.reopen() {
 		err = f.n.opened(ctx, next)

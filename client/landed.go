@@ -171,7 +171,7 @@ func (c *cache) setBehind(dir cfs.Ino, name string, from cfs.Ino, to listed) boo
 	if l != nil {
 		old, had = l.names[name]
 	}
-	if l == nil || old.ino != from || to.ino != 0 && (len(l.names) >= maxMade || c.names.Load() >= 2*maxListedAll) {
+	if l == nil || l.partial && !had || old.ino != from || to.ino != 0 && (len(l.names) >= maxMade || c.names.Load() >= 2*maxListedAll) {
 		s.mu.Unlock()
 		return false
 	}

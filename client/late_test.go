@@ -129,7 +129,7 @@ func TestOpenWaitsForTheWriter(t *testing.T) {
 	write(t, f, []byte("older"), 0)
 	hook(&b.before, func(cmd *cfs.Command) {
 		if cmd.Ops[0].Kind == cfs.OpWrite {
-			time.Sleep(4 * forgetWait)
+			time.Sleep(4 * ForgetTimeout)
 		}
 	})
 	l := b.leases

@@ -172,7 +172,7 @@ func TestListingsAreLeased(t *testing.T) {
 		if n := count(); n != 10 {
 			t.Fatalf("%d entries", n)
 		}
-		_, _, ok := c.cache.entries(cfs.RootIno, c.leases.state.Load().era, false)
+		_, _, ok := c.cache.entries(cfs.RootIno, c.leases.state.Load().era, false, maxMade)
 		return ok
 	})
 	asked := b.queries()

@@ -1,10 +1,6 @@
 package client
 
-import (
-	"sort"
-
-	"github.com/claudefs/claudefs/cfs"
-)
+import "github.com/claudefs/claudefs/cfs"
 
 // Bounds of what is known of whole directories.
 const (
@@ -14,12 +10,15 @@ const (
 	maxListedAll = 512 << 10 // names of all, of some 110 bytes each; with those that this client makes twice as many
 )
 
-// listing is all names of a directory: of one that this client has made and owns, or one that it has
-// read to the end under a lease of the list.
+// listing holds the entries of a directory, under the lease of its list or under its exclusive lease.
 type listing struct {
 	grant
 	parent cfs.Ino
 	names  map[string]listed
+	// A partial listing has only the pages that were read, so a name that it lacks may exist. It has
+	// every entry up to the position known, and becomes complete when a page from there ends the directory.
+	partial bool
+	known   dirPos
 	// Commands of our own that change it and are on their way: while there are any, what has gone is
 	// remembered, so that a reply that was overtaken does not bring it back.
 	changing int
@@ -41,17 +40,50 @@ func (c *cache) keepListing(dir, parent cfs.Ino, names map[string]listed, g gran
 	if len(names) > maxListed || sl.recalled > g.asked || sl.changed > g.asked || sl.changing > 0 {
 		return
 	}
+	c.storeListingLocked(s, dir, &listing{grant: g, parent: parent, names: names})
+}
+
+// storeListingLocked replaces the listing of dir with l, if there is room.
+func (c *cache) storeListingLocked(s *cacheShard, dir cfs.Ino, l *listing) {
 	if s.listings == nil {
 		s.listings = map[cfs.Ino]*listing{}
 	}
 	c.dropListingLocked(s, dir)
-	full := func() bool { return len(names) > 0 && c.names.Load()+int64(len(names)) > maxListedAll }
+	full := func() bool { return len(l.names) > 0 && c.names.Load()+int64(len(l.names)) > maxListedAll }
 	c.evictLocked(s, full)
 	if full() { // by other shards
 		return
 	}
-	s.listings[dir] = &listing{grant: g, parent: parent, names: names}
-	c.names.Add(int64(len(names)))
+	s.listings[dir] = l
+	c.names.Add(int64(len(l.names)))
+}
+
+// addPage adds a page to the listing of dir, unless the directory has changed since it was requested.
+// consecutive is false if the page has only selected entries. A partial listing that would exceed
+// maxListed starts over.
+func (c *cache) addPage(dir cfs.Ino, p *page, consecutive bool, era uint64, owned bool) {
+	s, sl := c.listAt(dir)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if p.grant.era != era || !sl.fresh(p.grant) {
+		return
+	}
+	l := s.listings[dir]
+	valid := l != nil && (owned || sl.covers(l.grant, era))
+	if valid && !l.partial {
+		return
+	}
+	c.dropListingLocked(s, dir)
+	if !valid || len(l.names)+len(p.entries) > maxListed {
+		l = &listing{grant: p.grant, parent: p.parent, names: make(map[string]listed, len(p.entries)), partial: true}
+	}
+	for i := range p.entries {
+		l.names[p.entries[i].Name] = listed{ino: p.entries[i].Ino, mode: p.entries[i].Mode & cfs.ModeType, gen: p.gen}
+	}
+	if consecutive && (p.after.isStart() || p.after == l.known) {
+		l.known, l.partial = p.end(), p.more
+	}
+	c.storeListingLocked(s, dir, l)
 }
 
 // evictLocked makes room for one more listing. Those of directories that are owned go last, and only for their number: there each name would
@@ -70,13 +102,16 @@ func (c *cache) evictLocked(s *cacheShard, full func() bool) {
 	}
 }
 
-// ownListing takes note that a directory of which all names are known is owned.
-func (c *cache) ownListing(dir cfs.Ino) {
-	s, _ := c.listAt(dir)
+// ownListing puts the listing of a directory under its new exclusive lease. It drops a listing whose
+// read lease is not valid in era.
+func (c *cache) ownListing(dir cfs.Ino, era uint64) {
+	s, sl := c.listAt(dir)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if l := s.listings[dir]; l != nil {
+	if l := s.listings[dir]; l != nil && sl.covers(l.grant, era) {
 		l.era = 0
+	} else {
+		c.dropListingLocked(s, dir)
 	}
 }
 
@@ -114,16 +149,17 @@ func (c *cache) listed(dir cfs.Ino, name string, era uint64, owned bool) (i cfs.
 	if l == nil || !owned && !sl.covers(l.grant, era) {
 		return 0, false
 	}
-	return l.names[name].ino, true
+	e, has := l.names[name]
+	return e.ino, has || !l.partial
 }
 
-// entries is a whole listing in the order of names, on the same terms.
-func (c *cache) entries(dir cfs.Ino, era uint64, owned bool) (parent cfs.Ino, all []cfs.Dirent, ok bool) {
+// entries returns a complete listing of at most limit entries, unsorted, on the same terms.
+func (c *cache) entries(dir cfs.Ino, era uint64, owned bool, limit int) (parent cfs.Ino, all []cfs.Dirent, ok bool) {
 	s, sl := c.listAt(dir)
 	s.mu.Lock()
+	defer s.mu.Unlock()
 	l := s.listings[dir]
-	if l == nil || !owned && (!sl.covers(l.grant, era) || sl.changing > 0) {
-		s.mu.Unlock()
+	if l == nil || l.partial || len(l.names) > limit || !owned && (!sl.covers(l.grant, era) || sl.changing > 0) {
 		return 0, nil, false
 	}
 	parent = l.parent
@@ -133,8 +169,6 @@ func (c *cache) entries(dir cfs.Ino, era uint64, owned bool) (parent cfs.Ino, al
 			all = append(all, cfs.Dirent{Name: name, Ino: e.ino, Mode: e.mode})
 		}
 	}
-	s.mu.Unlock()
-	sort.Slice(all, func(i, j int) bool { return all[i].Name < all[j].Name })
 	return parent, all, true
 }
 

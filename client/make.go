@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -27,6 +28,13 @@ func (c *Client) roomBehind(ctx context.Context) error {
 	return c.awaitBehind(ctx, func(b *behind) bool { return len(b.queue) < maxBehind })
 }
 
+// mayCreateLocked reports whether the queue has room, and no request for inode numbers has to be
+// waited for.
+func (b *behind) mayCreateLocked() bool {
+	left := slices.ContainsFunc(b.numbers, func(r inoRange) bool { return r.first < r.end })
+	return len(b.queue) < maxBehind && (left || !b.asking)
+}
+
 // createBehind makes what op says in memory and queues it; false where it must be done at once: the directory is not owned,
 // not all its names are known or this one is there, or it has a default ACL. An error is ctx's.
 func (c *Client) createBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (a cfs.Attr, ok bool, err error) {
@@ -40,7 +48,7 @@ func (c *Client) createBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 	if d == nil || !d.isOwned() || !c.isPlain(ctx, d) {
 		return a, false, nil
 	}
-	if err := c.roomBehind(ctx); err != nil {
+	if err := c.awaitBehind(ctx, (*behind).mayCreateLocked); err != nil {
 		return a, false, err
 	}
 	b := &c.behind
@@ -271,6 +279,8 @@ func (c *Client) askInos() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.asking = false
+	close(b.moved)
+	b.moved = make(chan struct{})
 	if err == nil {
 		first := res[0].Attr.Ino
 		b.numbers = append(b.numbers, inoRange{s, first, first + inosAhead})

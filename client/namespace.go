@@ -27,10 +27,15 @@ func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 			ok = ok && still == i
 		}
 		if ok {
+			c.statAhead.hit(dir)
 			return a, nil
 		}
 	}
-	return c.lookup(ctx, dir, name)
+	a, err := c.lookup(ctx, dir, name)
+	if err == nil {
+		c.prefetchAttrs(ctx, dir, name, a.Ino)
+	}
+	return a, err
 }
 
 // cachedName is the inode behind a name (0: none), as far as leases say it.
@@ -308,7 +313,7 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op) (*cfs.R
 	ops := []cfs.Op{op}
 	s := c.session.Load()
 	g := c.grantOf(s)
-	if op.Kind != cfs.OpRename && c.mayAcquire(ctx, op.Dir) {
+	if op.Kind != cfs.OpRename && c.mayAcquire(ctx, &op) {
 		ops = append(ops, cfs.Op{Kind: cfs.OpAcquire, Ino: op.Dir})
 	}
 	res, err := c.do(ctx, cred, ops...)
@@ -356,32 +361,35 @@ func (c *Client) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 	return err
 }
 
-// maxRetargets is how often an operation is tried for another inode that has
-// come behind a name.
-const maxRetargets = 8
-
-// doHolding carries out an operation that may take the last name of what is
-// behind dir's name. The session holds that inode if this client has it open; the
-// operation says which inode that was decided for, and if it is another by now
-// the leader is asked which.
+// doHolding runs an operation that may remove the last link of the inode that dir's name resolves to.
+// The session holds that inode if this client has it open. The operation names the inode for which
+// that was decided, and fails if another client has changed the entry since.
 func (c *Client) doHolding(ctx context.Context, cred cfs.Cred, op cfs.Op, dir cfs.Ino, name string) (*cfs.Result, error) {
-	flags := op.Flags
-	for try := 0; ; try++ {
-		op.Ino, op.Hold, op.Flags = 0, false, flags
-		release := c.holdTarget(ctx, &op, dir, name, try > 0)
-		res, err := c.doNaming(ctx, cred, op)
-		if err == nil {
-			c.lostName(&res.Attr, op.Hold)
-		}
-		release()
-		if op.Flags != flags && errors.Is(err, cfs.Exists) { // which was not there when it was looked for
-			err = cfs.E("rename", cfs.Conflict, nil)
-		}
-		if errors.Is(err, cfs.Conflict) && try < maxRetargets {
-			continue
-		}
-		return res, err
+	guarded := op
+	release := c.holdTarget(ctx, &guarded, dir, name)
+	res, err := c.doNaming(ctx, cred, guarded)
+	if err == nil {
+		c.lostName(&res.Attr, guarded.Hold)
 	}
+	release()
+	if errors.Is(err, cfs.Conflict) || guarded.Flags != op.Flags && errors.Is(err, cfs.Exists) {
+		return c.doHoldingAny(ctx, cred, op)
+	}
+	return res, err
+}
+
+// doHoldingAny is doHolding for an entry that other clients keep changing. It holds whichever inode
+// loses its last link, and releases it afterwards unless it is open.
+func (c *Client) doHoldingAny(ctx context.Context, cred cfs.Cred, op cfs.Op) (*cfs.Result, error) {
+	defer c.removals.begin(0)()
+	op.Hold = true
+	res, err := c.doNaming(ctx, cred, op)
+	if err == nil && res.Attr.Ino != 0 && res.Attr.Nlink == 0 && !res.Attr.IsDir() {
+		n := c.open(res.Attr.Ino) // The last reference releases the hold.
+		n.vanish(true)
+		c.release(n)
+	}
+	return res, err
 }
 
 // lostName takes note of an inode that has lost a name.
@@ -427,8 +435,18 @@ func (c *Client) Readlink(ctx context.Context, i cfs.Ino) (string, error) {
 	return string(v.value), err
 }
 
+// hasNoXattrs reports whether a listing has shown that an inode has no extended attributes, and the
+// inode has not changed since.
+func (c *Client) hasNoXattrs(i cfs.Ino) bool {
+	a, ok := c.cachedAttr(i)
+	return ok && c.cache.hasNoXattrs(&a)
+}
+
 // GetXattr is the value of an extended attribute; NoAttr when there is none.
 func (c *Client) GetXattr(ctx context.Context, i cfs.Ino, name string) ([]byte, error) {
+	if cfs.CheckXattrName(name) == cfs.KindOK && c.hasNoXattrs(i) {
+		return nil, cfs.E("get xattr", cfs.NoAttr, nil)
+	}
 	v, err := c.cachedValue(ctx, valueKey{ino: i, kind: cfs.QueryGetXattr, name: name})
 	return bytes.Clone(v.value), err
 }
@@ -456,6 +474,9 @@ func (c *Client) changeXattr(ctx context.Context, cred cfs.Cred, op cfs.Op) erro
 
 // ListXattr lists the names of an inode's extended attributes.
 func (c *Client) ListXattr(ctx context.Context, i cfs.Ino) ([]string, error) {
+	if c.hasNoXattrs(i) {
+		return nil, nil
+	}
 	v, err := c.cachedValue(ctx, valueKey{ino: i, kind: cfs.QueryListXattr})
 	return slices.Clone(v.names), err
 }

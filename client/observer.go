@@ -12,10 +12,14 @@ const (
 	keepMost = 900 * time.Millisecond
 	// keepMargin is what an answer may need to get to an observer that counts from then on.
 	keepMargin = 100 * time.Millisecond
-	// forgetWait bounds how long an acknowledgement waits for the observer. The leader's patience with a session that does
-	// not answer is a little longer (lease.Table: a quarter of the lease), after which it takes all leases away.
-	forgetWait = 250 * time.Millisecond
 )
+
+// ForgetTimeout bounds how long the acknowledgement of a recall waits for an [Observer]. An observer
+// that cannot always invalidate an answer within this time must keep it for less.
+//
+// It must stay below the time after which the leader revokes all leases of a session that has not
+// answered, which is a quarter of the lease time.
+const ForgetTimeout = 300 * time.Millisecond
 
 // Observer keeps answers above the client, as a kernel does. It is told what it may not answer any more
 // before the cluster is told that this client has given it up. No lock is held meanwhile; a call returns when
@@ -27,6 +31,21 @@ type Observer interface {
 	ForgetNames(dir cfs.Ino)
 	// ForgetAll is told when all leases are void at once.
 	ForgetAll()
+}
+
+// EntryObserver is an Observer that can invalidate a single directory entry.
+type EntryObserver interface {
+	Observer
+	// ForgetEntry is called instead of ForgetNames if only one name, present or absent, is recalled.
+	ForgetEntry(dir cfs.Ino, name string)
+}
+
+func forgetEntry(o Observer, dir cfs.Ino, name string) {
+	if e, ok := o.(EntryObserver); ok {
+		e.ForgetEntry(dir, name)
+	} else {
+		o.ForgetNames(dir)
+	}
 }
 
 // Lease is for how long an observer may keep an answer. Mark is the same for as long as the leases of an inode
@@ -43,7 +62,7 @@ func (c *Client) Observe(o Observer) { c.observer.Store(&o) }
 // is called with no lock held.
 func (c *Client) above(forget func(Observer)) {
 	if done := c.startAbove(forget); done != nil {
-		c.awaitAbove(done, forgetWait)
+		c.awaitAbove(done, ForgetTimeout)
 	}
 }
 

@@ -184,10 +184,7 @@ func (c *Client) adopt(s *session, a *cfs.Attr, parent cfs.Ino, g grant, isNew b
 		c.cache.keepListing(a.Ino, parent, map[string]listed{}, grant{asked: g.asked})
 	default:
 		c.stats.acquired.Add(1)
-		if _, known := c.cache.listed(a.Ino, "", c.leases.state.Load().era, false); !known {
-			c.cache.dropListing(a.Ino) // of another era: nobody has told of changes since
-		}
-		c.cache.ownListing(a.Ino)
+		c.cache.ownListing(a.Ino, c.leases.state.Load().era)
 	}
 }
 

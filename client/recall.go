@@ -18,13 +18,14 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	switch wire.RecallKind(r.Kind) {
 	case wire.RecallAttr:
 		c.cache.recallAttr(i)
+		c.cache.dropListing(i) // A directory may be moving, and its listing has the parent.
 		if n := c.inodes.find(i); n != nil {
 			n.dropExtents()
 		}
 		above = func(o Observer) { o.ForgetInode(i) }
 	case wire.RecallName:
 		c.cache.recallName(dir, string(r.Name))
-		above = func(o Observer) { o.ForgetNames(dir) }
+		above = func(o Observer) { forgetEntry(o, dir, string(r.Name)) }
 	case wire.RecallList:
 		c.cache.recallList(dir)
 		above = func(o Observer) { o.ForgetNames(dir) }
@@ -39,6 +40,10 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 			c.wg.Go(func() { c.releaseLater(i) })
 		}
 	case wire.RecallReport:
+		if n := c.inodes.find(i); r.Idle && n != nil && !c.inodes.isOpen(n) && !n.isDirectory() {
+			c.surrenderFor(epoch, i, ack)
+			return
+		}
 		if c.behind.concerns(i) { // what is told of it must not be lost any more
 			c.wg.Go(func() { c.reportFor(epoch, i, ack) })
 			return

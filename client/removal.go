@@ -57,7 +57,7 @@ const nobody = ^cfs.Ino(0)
 
 // holdTarget sets op.Ino, and op.Hold where this client has that inode open, and
 // keeps it as it is, open or not, until the returned function is called.
-func (c *Client) holdTarget(ctx context.Context, op *cfs.Op, dir cfs.Ino, name string, anew bool) (release func()) {
+func (c *Client) holdTarget(ctx context.Context, op *cfs.Op, dir cfs.Ino, name string) (release func()) {
 	if op.Kind == cfs.OpRmdir {
 		return func() {} // directories are not held
 	}
@@ -68,11 +68,7 @@ func (c *Client) holdTarget(ctx context.Context, op *cfs.Op, dir cfs.Ino, name s
 		}
 		over()
 	}
-	look := c.Lookup
-	if anew {
-		look = c.lookup
-	}
-	a, err := look(ctx, dir, name)
+	a, err := c.Lookup(ctx, dir, name)
 	if cfs.KindOf(err) == cfs.NotFound && op.Flags == 0 { // something that is open here may get there before
 		if op.Kind == cfs.OpRename {
 			op.Flags = cfs.RenameNoreplace

@@ -122,7 +122,7 @@ func (c *cache) isEmpty(dir cfs.Ino) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.listings[dir]
-	if l == nil {
+	if l == nil || l.partial {
 		return false
 	}
 	for _, e := range l.names {

@@ -148,16 +148,3 @@ func (w *walks) begin(ctx context.Context, dir cfs.Ino) {
 		}
 	}
 }
-
-// walk lists what probably comes after a directory, in which first is the first one, into the cache.
-func (c *Client) walk(turn uint64, dir, first cfs.Ino) {
-	for next := c.walks.next(turn, dir, first); next != 0; next = c.walks.next(turn, dir, first) {
-		d := newDir(c, next)
-		err := d.get(c.ctx, 0)
-		c.walks.end(next, d.list)
-		if err != nil || !c.owns(next) && !c.listed(next) {
-			c.log.Debug("a directory is not listed ahead", "ino", uint64(next), "err", err)
-			return
-		}
-	}
-}

@@ -1,0 +1,89 @@
+package client
+
+import (
+	"context"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// DirStream lists a directory in the order of [cfs.Cookie], without "." and "..". A listing may be
+// resumed at any cookie, in any stream and on any client, and returns each name that exists
+// throughout exactly once. A DirStream is not safe for concurrent use.
+type DirStream struct {
+	c    *Client
+	ino  cfs.Ino
+	page *page // nil before the first read, and after Rewind
+}
+
+// OpenDirStream returns a stream of a directory's entries. It does not contact the cluster.
+func (c *Client) OpenDirStream(dir cfs.Ino) *DirStream { return &DirStream{c: c, ino: dir} }
+
+// Rewind discards the buffered entries, so that the next Read sees the directory as it is then.
+func (s *DirStream) Rewind() { s.page = nil }
+
+// Parent returns the directory's parent. The root is its own parent.
+func (s *DirStream) Parent(ctx context.Context) (cfs.Ino, error) {
+	if s.page == nil {
+		if err := s.load(ctx, dirPos{}, false); err != nil {
+			return 0, err
+		}
+	}
+	return s.page.parent, nil
+}
+
+// Read calls yield for each entry whose cookie is above after, until yield returns false or the
+// directory ends. A cookie below [cfs.MinCookie] is the start. If withAttrs is set, the entries
+// have their attributes where those can be leased.
+func (s *DirStream) Read(ctx context.Context, after uint64, withAttrs bool, yield func(e cfs.Dirent, cookie uint64) bool) error {
+	if after >= cfs.MaxCookie {
+		return nil
+	}
+	pos := dirPos{key: max(after+1, cfs.MinCookie)}
+	if !s.reaches(pos) {
+		if err := s.load(ctx, pos, withAttrs); err != nil {
+			return err
+		}
+	}
+	for {
+		for _, e := range entriesAfter(s.page.entries, pos) {
+			if withAttrs {
+				e.Attr = s.c.listedAttr(s.ino, s.page, &e)
+			}
+			if !yield(e, cfs.Cookie(e.Name)) {
+				return nil
+			}
+		}
+		if !s.page.more {
+			return nil
+		}
+		if err := s.load(ctx, s.page.end(), withAttrs); err != nil {
+			return err
+		}
+	}
+}
+
+// reaches reports whether pos lies in the buffered page, or directly after it.
+func (s *DirStream) reaches(pos dirPos) bool {
+	p := s.page
+	if p == nil || pos.compare(p.after) < 0 && !p.after.isStart() {
+		return false
+	}
+	return !p.more || pos.key <= p.end().key+1
+}
+
+func (s *DirStream) load(ctx context.Context, after dirPos, withAttrs bool) error {
+	mode := noAttrs
+	switch {
+	case after.isStart():
+		// Most directories fit one page, and most listings are followed by a stat of each entry. It is
+		// too early to take leases from other clients: the kernel always asks for attributes here.
+		mode = freeAttrs
+	case withAttrs:
+		mode = recallAttrs
+	}
+	p, err := s.c.listPage(ctx, s.ino, after, mode)
+	if err == nil {
+		s.page = p
+	}
+	return err
+}

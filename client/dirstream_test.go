@@ -1,0 +1,216 @@
+package client
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// populate creates a directory with files whose names are unrelated to their inode numbers.
+func (b *bed) populate(t *testing.T, files int) (dir cfs.Ino, all []cfs.Dirent) {
+	t.Helper()
+	dir = b.existing(t, "dir", cfs.ModeDir|0o755)
+	for batch := range slices.Chunk(rand.New(rand.NewPCG(1, 2)).Perm(files), 200) {
+		var ops []cfs.Op
+		for _, n := range batch {
+			ops = append(ops, cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: fmt.Sprintf("f%06d", n), Attr: cfs.Attr{Mode: cfs.ModeRegular}})
+		}
+		for i, r := range b.apply(b.sess, ops...).Results {
+			all = append(all, cfs.Dirent{Name: ops[i].Name, Ino: r.Attr.Ino})
+		}
+	}
+	return dir, all
+}
+
+// readSome returns up to n names after a cookie, and the cookie of the last.
+func readSome(t *testing.T, s *DirStream, after uint64, n int) (names []string, last uint64) {
+	t.Helper()
+	last = after
+	must(t, s.Read(t.Context(), after, false, func(e cfs.Dirent, cookie uint64) bool {
+		if cookie <= last {
+			t.Fatalf("cookie %d follows %d", cookie, last)
+		}
+		names, last = append(names, e.Name), cookie
+		return len(names) < n
+	}))
+	return names, last
+}
+
+// TestCookiesAreStable resumes a listing on two clients while a third changes the directory. The
+// cluster is upgraded midway, so the listing is served before, during and after the indexing.
+func TestCookiesAreStable(t *testing.T) {
+	b := newBed(t, 3)
+	dir, all := b.populate(t, 3*dirPage)
+	c1, _ := b.mountLeased(t)
+	c2, _ := b.mountLeased(t)
+	same := c1.OpenDirStream(dir)
+	seen, removed := map[string]int{}, map[string]bool{}
+	var cookie uint64
+	for step := 0; ; step++ {
+		stream := []*DirStream{same, c1.OpenDirStream(dir), c2.OpenDirStream(dir)}[step%3]
+		var names []string
+		if names, cookie = readSome(t, stream, cookie, 200); len(names) == 0 {
+			break
+		}
+		for _, name := range names {
+			seen[name]++
+		}
+		// Remove the entry that the cookie belongs to, replace another and add a third.
+		last, added := names[len(names)-1], fmt.Sprint("new", step)
+		removed[last] = true
+		b.apply(b.sess, cfs.Op{Kind: cfs.OpUnlink, Dir: dir, Name: last},
+			cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: added, Attr: cfs.Attr{Mode: cfs.ModeRegular}},
+			cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: "tmp", Attr: cfs.Attr{Mode: cfs.ModeRegular}})
+		b.apply(b.sess, cfs.Op{Kind: cfs.OpRename, Dir: cfs.RootIno, Name: "tmp", NewDir: dir, NewName: all[step].Name})
+		if step == 4 {
+			b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDirectories})
+		}
+		b.apply(0, cfs.Op{Kind: cfs.OpReap})
+	}
+	if a := b.read(&cfs.Query{Kind: cfs.QueryReadDir, Dir: dir, ByCookie: true}); !a.ByCookie {
+		t.Error("the directory was never indexed")
+	}
+	for _, e := range all {
+		if seen[e.Name] != 1 {
+			t.Fatalf("%s was listed %d times (removed: %v)", e.Name, seen[e.Name], removed[e.Name])
+		}
+	}
+}
+
+func TestReadDirAfter(t *testing.T) {
+	b := newBed(t, 3)
+	dir, all := b.populate(t, dirPage+100)
+	c, _ := b.mountLeased(t)
+	sortEntries(all, byName)
+	for _, pass := range []string{"from the leader", "from the cache"} {
+		var got []cfs.Dirent
+		for after := ""; ; after = got[len(got)-1].Name {
+			page, err := c.ReadDirAfter(t.Context(), dir, after)
+			must(t, err)
+			if got = append(got, page...); len(page) == 0 {
+				break
+			}
+		}
+		if !slices.EqualFunc(got, all, func(a, b cfs.Dirent) bool { return a.Name == b.Name && a.Attr != nil && a.Attr.Ino == b.Ino }) {
+			t.Errorf("%s: got %d entries, want %d in name order with attributes", pass, len(got), len(all))
+		}
+	}
+}
+
+// TestStatAhead counts the queries of a program that lists a directory and then examines its
+// entries.
+func TestStatAhead(t *testing.T) {
+	const files = 6 * dirPage
+	b := newBed(t, 3)
+	b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDirectories})
+	dir, all := b.populate(t, files)
+	for _, k := range []struct {
+		name             string
+		order            dirOrder
+		step             int // 0: in random order
+		queries, fetched int64
+	}{
+		{"in cookie order", byCookie, 1, 50, files},
+		{"in name order", byName, 1, 50, files + dirPage},
+		{"in inode order", byInode, 1, 50, files + dirPage},
+		{"every 50th", byName, 50, files/50 + 5, 5 * minStatWindow},
+		{"in random order", byName, 0, files, 2 * minStatWindow},
+	} {
+		t.Run(k.name, func(t *testing.T) {
+			c, _ := b.mountLeased(t)
+			readSome(t, c.OpenDirStream(dir), 0, files+1)
+			if sortEntries(all, k.order); k.step == 0 {
+				rand.New(rand.NewPCG(3, 4)).Shuffle(files, func(i, j int) { all[i], all[j] = all[j], all[i] })
+			}
+			var queries, fetched atomic.Int64
+			hook(&b.answered, func(q *cfs.Query) {
+				queries.Add(1)
+				fetched.Add(int64(q.Limit))
+			})
+			for i := 0; i < files; i += max(k.step, 1) {
+				a, err := c.Lookup(t.Context(), dir, all[i].Name)
+				if err != nil || a.Ino != all[i].Ino {
+					t.Fatalf("lookup of %s: inode %d, %v", all[i].Name, a.Ino, err)
+				}
+				if k.step != 1 {
+					continue
+				}
+				if _, err := c.GetXattr(t.Context(), a.Ino, "security.selinux"); cfs.KindOf(err) != cfs.NoAttr {
+					t.Fatalf("xattr of %s: %v", all[i].Name, err)
+				}
+			}
+			if queries.Load() > k.queries || fetched.Load() > k.fetched {
+				t.Errorf("%d queries for up to %d entries, want at most %d and %d", queries.Load(), fetched.Load(), k.queries, k.fetched)
+			}
+		})
+	}
+}
+
+func TestListedXattrAbsenceIsRecalled(t *testing.T) {
+	b := newBed(t, 3)
+	dir, all := b.populate(t, 2)
+	c, _ := b.mountLeased(t)
+	entries(t, c, dir)
+	b.apply(b.sess, cfs.Op{Kind: cfs.OpSetXattr, Ino: all[0].Ino, Name: "user.a", Value: []byte("other")})
+	must(t, c.SetXattr(t.Context(), me, all[1].Ino, "user.a", []byte("own"), 0))
+	for i, want := range []string{"other", "own"} {
+		leased(t, c, all[i].Ino)
+		if got, err := c.GetXattr(t.Context(), all[i].Ino, "user.a"); err != nil || string(got) != want {
+			t.Errorf("got %q, %v; want %q", got, err, want)
+		}
+	}
+}
+
+// TestPartialListing removes entries in memory from a directory of which one page is cached. The
+// other entries must not count as absent.
+func TestPartialListing(t *testing.T) {
+	b := newBed(t, 3)
+	b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDirectories})
+	dir, all := b.populate(t, dirPage+2)
+	sortEntries(all, byCookie)
+	c, _ := b.mountBehind(t)
+	readSome(t, c.OpenDirStream(dir), 0, 1)
+	before := c.Stats().behindOps.Load()
+	for _, e := range all[:dirPage] {
+		must(t, c.Unlink(t.Context(), me, dir, e.Name))
+	}
+	if n := c.Stats().behindOps.Load() - before; n < dirPage-10 {
+		t.Errorf("%d of %d entries were removed in memory", n, dirPage)
+	}
+	if err := c.Rmdir(t.Context(), me, cfs.RootIno, "dir"); cfs.KindOf(err) != cfs.NotEmpty {
+		t.Errorf("rmdir: %v", err)
+	}
+	if _, err := c.Create(t.Context(), me, dir, all[dirPage].Name, cfs.ModeRegular, 0, "", true); cfs.KindOf(err) != cfs.Exists {
+		t.Errorf("create of a name that was not listed: %v", err)
+	}
+	if left := entries(t, c, dir); len(left) != 2 {
+		t.Errorf("%d entries are left, want 2", len(left))
+	}
+}
+
+// TestRemovalOfAChangingEntry replaces the target of each attempt to unlink, as a busy client does.
+func TestRemovalOfAChangingEntry(t *testing.T) {
+	b := newBed(t, 3)
+	c, _ := b.mountLeased(t)
+	b.existing(t, "open", cfs.ModeRegular)
+	b.existing(t, "target", cfs.ModeRegular)
+	f := open(t, c, "open", unix.O_RDONLY)
+	arrived, release := b.holdCommand(cfs.OpUnlink)
+	done := make(chan error)
+	go func() { done <- c.Unlink(t.Context(), me, cfs.RootIno, "target") }()
+	<-arrived
+	b.apply(b.sess, cfs.Op{Kind: cfs.OpRename, Dir: cfs.RootIno, Name: "open", NewDir: cfs.RootIno, NewName: "target"})
+	release()
+	must(t, <-done)
+	if a := b.attr(f.n.ino); a.Ino == 0 || a.Nlink != 0 {
+		t.Fatalf("the open file is %+v after the unlink", a)
+	}
+	must(t, f.Close(t.Context()))
+	b.gone(f.n.ino)
+}

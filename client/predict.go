@@ -1,0 +1,132 @@
+package client
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// A program may visit listed entries in any dirOrder. The predictors in this file follow each order
+// separately, and prefetch in the one that was last seen to fit.
+
+// ofType returns the entries of p that have a file type, in an order. It returns false if p is only
+// part of its directory and in another order, because the entries' neighbors are then unknown.
+func (p *page) ofType(typ uint32, order dirOrder) ([]cfs.Dirent, bool) {
+	if order != p.after.order && !p.isWhole() {
+		return nil, false
+	}
+	var entries []cfs.Dirent
+	for i := range p.entries {
+		if p.entries[i].Mode&cfs.ModeType == typ {
+			if entries = append(entries, p.entries[i]); len(entries) == maxFollowed {
+				break
+			}
+		}
+	}
+	if order != p.after.order {
+		sortEntries(entries, order)
+	}
+	return entries, true
+}
+
+// openAhead predicts which files are opened next.
+type openAhead struct {
+	by    [dirOrders]followers
+	order atomic.Uint32 // the dirOrder that fits
+}
+
+// listed records the files of a page.
+func (o *openAhead) listed(p *page) {
+	for order := range o.by {
+		if files, ok := p.ofType(cfs.ModeRegular, dirOrder(order)); ok {
+			o.by[order].listed(files)
+		}
+	}
+}
+
+// withListing returns how many files to open together with the listing of a directory.
+func (o *openAhead) withListing() uint32 { return o.by[o.order.Load()].listing() }
+
+// next returns the files that are likely to be read after i.
+func (o *openAhead) next(i cfs.Ino) []cfs.Ino { return o.by[o.order.Load()].next(i) }
+
+// opening records that i is being opened, and returns the files to open with it.
+func (o *openAhead) opening(i cfs.Ino) []cfs.Ino {
+	var next [dirOrders][]cfs.Ino
+	var fits [dirOrders]bool
+	for order := range o.by {
+		next[order] = o.by[order].after(i)
+		fits[order] = o.by[order].follows(i)
+	}
+	return next[choose(&o.order, fits)]
+}
+
+// choose keeps the current order if it fits or none does, and otherwise switches to one that fits.
+func choose(current *atomic.Uint32, fits [dirOrders]bool) dirOrder {
+	order := current.Load()
+	if other := slices.Index(fits[:], true); !fits[order] && other >= 0 {
+		order = uint32(other)
+		current.Store(order)
+	}
+	return dirOrder(order)
+}
+
+// follows reports whether i was listed, and files are being opened in the listed order.
+func (f *followers) follows(i cfs.Ino) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	_, listed := f.at.peek(i)
+	return listed && f.many > 0
+}
+
+// dirAhead predicts which directories a walk of a tree lists next.
+type dirAhead struct {
+	by    [dirOrders]walks
+	order atomic.Uint32 // the dirOrder that fits
+}
+
+// await waits while a directory is being prefetched, or until ctx ends.
+func (d *dirAhead) await(ctx context.Context, dir cfs.Ino) {
+	for order := range d.by {
+		d.by[order].begin(ctx, dir)
+	}
+}
+
+// prefetchDirs records the first page of a directory. If the listing was predicted, it starts to
+// prefetch the directories that follow.
+func (c *Client) prefetchDirs(dir cfs.Ino, p *page) {
+	var first [dirOrders]cfs.Ino
+	var turn [dirOrders]uint64
+	var fits [dirOrders]bool
+	for order := range c.dirAhead.by {
+		dirs, _ := p.ofType(cfs.ModeDir, dirOrder(order))
+		first[order], turn[order] = c.dirAhead.by[order].listed(dir, dirs)
+		fits[order] = turn[order] != 0
+	}
+	if order := choose(&c.dirAhead.order, fits); fits[order] {
+		c.wg.Go(func() { c.walk(order, turn[order], dir, first[order]) })
+	}
+}
+
+// walk lists into the cache the directories that follow dir, whose first subdirectory is first.
+func (c *Client) walk(order dirOrder, turn uint64, dir, first cfs.Ino) {
+	w := &c.dirAhead.by[order]
+	start := dirPos{order: byName}
+	if order == byCookie {
+		start.order = byCookie
+	}
+	for next := w.next(turn, dir, first); next != 0; next = w.next(turn, dir, first) {
+		var dirs []cfs.Dirent
+		p, err := c.readPage(c.ctx, next, start, freeAttrs)
+		if err == nil {
+			dirs, _ = p.ofType(cfs.ModeDir, order)
+		}
+		w.end(next, dirs)
+		if err != nil || !c.owns(next) && !c.listed(next) {
+			c.log.Debug("directory prefetch stopped", "ino", uint64(next), "err", err)
+			return
+		}
+	}
+}
