@@ -29,7 +29,7 @@ type inodes interface {
 	Statfs(ctx context.Context) (cfs.Statfs, error)
 	Open(ctx context.Context, ino cfs.Ino, flags int) (file, error)
 	OpenNew(a cfs.Attr, flags int) file
-	OpenDir(ctx context.Context, ino cfs.Ino) (directory, error)
+	OpenDir(ino cfs.Ino) directory
 }
 
 // syncer makes durable what was done here: to the names of a directory, or to a file, for who cannot tell anybody that it failed.
@@ -81,13 +81,11 @@ type file interface {
 	Seek(ctx context.Context, off uint64, whence int) (uint64, error)
 }
 
-// directory is one listing; position 0 is the first name, . and .. not counted.
-// A position means the same name for as long as the listing is open.
-// Rewind makes the next read of position 0 see what is there then.
+// directory is a listing in cookie order; see client.DirStream.
 type directory interface {
-	At(ctx context.Context, pos uint64) (cfs.Dirent, bool, error)
+	Read(ctx context.Context, after uint64, withAttrs bool, yield func(e cfs.Dirent, cookie uint64) bool) error
 	Rewind()
-	Parent() cfs.Ino
+	Parent(ctx context.Context) (cfs.Ino, error)
 }
 
 // copier copies between open files, both of its own, without moving bytes through
@@ -141,13 +139,7 @@ func (c clientInodes) Tmpfile(ctx context.Context, cred cfs.Cred, dir cfs.Ino, m
 }
 
 // OpenDir opens a listing of ino.
-func (c clientInodes) OpenDir(ctx context.Context, ino cfs.Ino) (directory, error) {
-	d, err := c.Client.OpenDir(ctx, ino)
-	if err != nil {
-		return nil, err
-	}
-	return d, nil
-}
+func (c clientInodes) OpenDir(ino cfs.Ino) directory { return c.OpenDirStream(ino) }
 
 // clientCopier copies between the client's files.
 type clientCopier struct{}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -16,8 +15,6 @@ import (
 const (
 	// maxKernelTTL bounds how long the kernel may answer from what it was given without asking.
 	maxKernelTTL = time.Second
-	// sharedFor is how long after another has changed names of a directory its names are asked for each time.
-	sharedFor = 10 * time.Second
 	// intoKernel is what an answer may need, once it is given, to get into the kernel's caches.
 	intoKernel = 5 * time.Millisecond
 	// maxForgetting bounds the notifications that wait for pages at a time: each has a thread.
@@ -31,27 +28,16 @@ const (
 // caches is what the kernel was given to keep, and how it is taken back: the client's observer.
 //
 // Attributes and pages of an inode are taken back by INVAL_INODE. The kernel forgets the attributes at once, and
-// ignores what an answer says that it has asked for before. Names are taken back by INC_EPOCH,
-// all of the mount at once, the first time that another changes names of a directory of which the kernel has any;
-// from then on the names of that directory are not kept, until nobody has changed them for a while. INVAL_ENTRY would wait for
-// the lock of the directory, and so for requests that may wait for the acknowledgement that waits for it.
+// ignores what an answer says that it has asked for before. Directory entries are handled by entryCache.
 type caches struct {
-	kernel *kernelConn
-	epochs atomic.Bool // the kernel supports INC_EPOCH; without it, entries are not cached
+	kernel  *kernelConn
+	entries *entryCache
 
 	inodes   recent   // whose attributes the kernel may have
-	dirs     recent   // of which it may have names
-	shared   inoTable // until when (nanoseconds after born) the names of a directory are not kept
-	listed   inoTable // when names of a directory went into the kernel with a listing last
 	recalled inoTable // when inodes were recalled last
 	unsure   inoTable // those whose pages are to be dropped once more
 	passed   inoTable // when inodes were written past their pages last
 	born     time.Time
-
-	// point is where the mount is, and below that something is mounted on one of its directories: INC_EPOCH would unmount
-	// that, and so no names are kept then.
-	point string
-	below atomic.Bool
 
 	pages      pageIO
 	forgetting chan struct{}
@@ -71,16 +57,10 @@ const (
 var tellNamed = [tellEnd]string{"inode", "names", "all"}
 
 func newCaches(fs *fileSystem) *caches {
-	return &caches{fs: fs, born: time.Now(), forgetting: make(chan struct{}, maxForgetting)}
+	return &caches{fs: fs, entries: newEntryCache(), born: time.Now(), forgetting: make(chan struct{}, maxForgetting)}
 }
 
 func (k *caches) now() uint64 { return uint64(time.Since(k.born)) }
-
-// isShared reports that another has lately changed names of a directory.
-func (k *caches) isShared(dir cfs.Ino) bool {
-	until, known := k.shared.get(dir)
-	return known && k.now() < until
-}
 
 // attrTTL is how long the kernel may keep an inode's attributes; they become the newest known.
 func (fs *fileSystem) attrTTL(a *cfs.Attr) time.Duration {
@@ -104,25 +84,6 @@ func (fs *fileSystem) leasedTTL(a *cfs.Attr) time.Duration {
 		return 0
 	}
 	return min(l.TTL, maxKernelTTL)
-}
-
-// nameTTL is how long the kernel may keep it that i is behind a name, 0 for nothing.
-func (fs *fileSystem) nameTTL(dir cfs.Ino, name string, i cfs.Ino) time.Duration {
-	k := fs.caches
-	if !k.epochs.Load() || k.below.Load() {
-		return 0
-	}
-	if _, ttl := fs.LeasedName(dir, name); ttl <= 0 {
-		return 0 // and nothing is to be taken back
-	}
-	if !k.dirs.note(dir) || k.isShared(dir) { // in this order, as with attributes
-		return 0
-	}
-	behind, ttl := fs.LeasedName(dir, name)
-	if behind != i {
-		return 0
-	}
-	return min(ttl, maxKernelTTL)
 }
 
 // ForgetInode has the kernel forget attributes, ACLs and pages, of a file or a listing. It waits for pages that are being read or written.
@@ -186,58 +147,26 @@ func (k *caches) dropSoon(i cfs.Ino) {
 	})
 }
 
-// ForgetNames has the kernel ask for the names of a directory.
-func (k *caches) ForgetNames(dir cfs.Ino) {
-	k.shared.swap(dir, k.now()+uint64(sharedFor))
-	if !k.dirs.take(dir) {
-		return
-	}
-	// What a listing tells of names is of the epoch in which it gets into the kernel, not of that in which it was asked for.
-	if at, ok := k.listed.get(dir); ok && k.now() < at+uint64(intoKernel) {
-		time.Sleep(intoKernel)
-	}
-	k.newEpoch(tellNames)
-}
+// ForgetNames implements client.Observer.
+func (k *caches) ForgetNames(dir cfs.Ino) { k.entries.forgetDir(dir) }
 
-// newEpoch has the kernel ask for all names. What it keeps of them beside a mount on one of our directories, which would go,
-// is of before that mount: it lapses.
-func (k *caches) newEpoch(what tell) {
-	if k.lookBelow(); !k.below.Load() {
-		k.tell(what, k.kernel.incEpoch())
-	}
-}
+// ForgetEntry implements client.EntryObserver.
+func (k *caches) ForgetEntry(dir cfs.Ino, name string) { k.entries.forgetEntry(entryKey{dir, name}) }
 
-// lookBelow looks whether something is mounted on a directory of the mount.
-func (k *caches) lookBelow() {
-	all, err := mounts()
-	if err != nil {
-		k.fs.log.Warn("the table of mounts cannot be read", "err", err)
-		return
-	}
-	k.below.Store(mountedBelow(all, k.point))
-}
-
-// namesListed takes note that names of a directory go into the kernel with a listing, kept or not.
-func (k *caches) namesListed(dir cfs.Ino, kept bool) {
-	if !kept {
-		return
-	}
-	k.listed.swap(dir, k.now())
-	if k.isShared(dir) { // since after the first of them was found
-		time.AfterFunc(intoKernel, func() { k.newEpoch(tellNames) })
-	}
+// expireEntry makes the kernel look an entry up again before its next use.
+func (k *caches) expireEntry(e entryKey) error {
+	err := k.kernel.expireEntry(e.dir, e.name)
+	k.tell(tellNames, err)
+	return err
 }
 
 // ForgetAll has the kernel ask for everything. Only pages that are mapped it may have for a little longer: read(2)
 // looks at the attributes first.
 func (k *caches) ForgetAll() {
-	names := false
-	k.dirs.each(func(cfs.Ino) { names = true })
-	if names {
-		k.newEpoch(tellAll)
-	}
+	k.fs.metrics.told[tellAll].Inc()
 	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.kernel.invalInode(i, -1, 0)) })
 	k.dropOpen(func(*openFile) bool { return true })
+	k.entries.forgetAll()
 }
 
 // dropOpen has the kernel drop the pages of the open files that which picks, in the background until the channel is closed.
@@ -282,7 +211,7 @@ func (k *caches) tell(what tell, err error) {
 	}
 }
 
-var _ client.Observer = (*caches)(nil)
+var _ client.EntryObserver = (*caches)(nil)
 
 const (
 	recentShards = 16
@@ -327,18 +256,6 @@ func (r *recent) has(i cfs.Ino) bool {
 	defer s.Unlock()
 	_, young := s.young[i]
 	_, old := s.old[i]
-	return young || old
-}
-
-// take is has, and forgets it.
-func (r *recent) take(i cfs.Ino) bool {
-	s := &r.shard[uint64(i)%recentShards]
-	s.Lock()
-	defer s.Unlock()
-	_, young := s.young[i]
-	_, old := s.old[i]
-	delete(s.young, i)
-	delete(s.old, i)
 	return young || old
 }
 

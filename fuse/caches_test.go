@@ -52,9 +52,6 @@ func TestKernelForgets(t *testing.T) {
 	if _, err := os.Stat(filepath.Join(dir, "other")); !os.IsNotExist(err) {
 		t.Error(err)
 	}
-	if !k.epochs.Load() {
-		t.Skip("this kernel does not know INC_EPOCH: it keeps no names")
-	}
 	asked := m.count("lookup")
 	for range 10 {
 		os.Stat(filepath.Join(dir, "other"))
@@ -74,13 +71,6 @@ func TestKernelForgets(t *testing.T) {
 	}
 	if _, err := os.Stat(path); !os.IsNotExist(err) {
 		t.Errorf("a name that was there: %v", err)
-	}
-	asked = m.count("lookup")
-	for range 10 { // of a directory that others change it keeps no names
-		check(t, unix.Access(filepath.Join(dir, "other"), unix.F_OK))
-	}
-	if n := m.count("lookup") - asked; n < 10 {
-		t.Errorf("%d lookups in a directory that is shared", n)
 	}
 
 	elsewhere(func(n *memNode) { n.attr.UID = 9 })
@@ -109,22 +99,6 @@ func TestTargetsAreKept(t *testing.T) {
 	}
 }
 
-// TestNoNamesWithoutEpochs: a kernel that cannot be told to forget names is given none to keep.
-func TestNoNamesWithoutEpochs(t *testing.T) {
-	m := newMemFS()
-	dir, s := mounted(t, m)
-	s.fs.caches.epochs.Store(false)
-	check(t, os.WriteFile(dir+"/there", nil, 0o644))
-	asked := m.count("lookup")
-	for range 10 {
-		check(t, unix.Access(dir+"/there", unix.F_OK))
-		wantErrno(t, "an absent name", unix.Access(dir+"/absent", unix.F_OK), unix.ENOENT)
-	}
-	if n := m.count("lookup") - asked; n < 20 {
-		t.Errorf("%d lookups for 20 looks", n)
-	}
-}
-
 // TestMountsBelowStay: what is mounted on a directory of the mount stays there when names are taken back.
 func TestMountsBelowStay(t *testing.T) {
 	m := newMemFS()
@@ -145,12 +119,6 @@ func TestMountsBelowStay(t *testing.T) {
 	check(t, err)
 	if found, ok, err := mountedAt(on); err != nil || !ok || found.fsType != "tmpfs" {
 		t.Errorf("after names were taken back there is %+v on it, %v, %v", found, ok, err)
-	}
-	asked := m.count("lookup")
-	os.Stat(filepath.Join(dir, "another"))
-	os.Stat(filepath.Join(dir, "another"))
-	if n := m.count("lookup") - asked; n < 2 {
-		t.Errorf("%d lookups beside a mount below", n)
 	}
 }
 
@@ -191,8 +159,8 @@ func TestListingsAreKept(t *testing.T) {
 // TestRecent: what was noted is known, and there is a bound.
 func TestRecent(t *testing.T) {
 	r := &recent{}
-	if r.has(5) || !r.note(5) || !r.has(5) || !r.take(5) || r.take(5) {
-		t.Error("what is noted, known and forgotten")
+	if r.has(5) || !r.note(5) || !r.has(5) {
+		t.Error("has does not follow note")
 	}
 	for at := range r.shard { // one generation, however slow the machine
 		r.note(cfs.Ino(at))

@@ -10,10 +10,11 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// dots is the number of entries before the first name: "." at cookie 0 and ".."
-// at 1. The name at position p of the client's listing is at cookie p + dots, for
-// as long as the directory is open.
-const dots = 2
+// The cookies of "." and "..". Other entries have cfs.Cookie of their names.
+const (
+	dotCookie    = 1
+	dotDotCookie = 2
+)
 
 // openDir is a directory that a process has open.
 type openDir struct {
@@ -23,15 +24,14 @@ type openDir struct {
 	names syncedNames
 
 	mu      sync.Mutex
-	listing directory // nil until it is read: what is added before is in it
-	gen     uint64    // of the directory at open
-	shift   uint64    // cookies that came before the listing's first
+	listing directory // nil until the first read
 }
 
-// OpenDir opens a directory. The kernel keeps what it reads of it, for as long as nobody else changes the directory: then
-// the names are not even looked for here, unless it asks. It keeps one list for all, in which positions are others
-// after a change: who removes names while it reads them would miss some where another's reading began the list
-// anew. So one has it at a time; the others' names come from here.
+// OpenDir opens a directory. The kernel caches the listing until the directory changes.
+//
+// The kernel has one cached listing for all streams, and checks it only at the start of a stream. So
+// only one stream at a time may use it, and a stream that may start with a seek gets it only if the
+// directory has not changed here either.
 func (fs *fileSystem) OpenDir(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	r := fs.begin(opOpenDir, cancel, &in.InHeader)
 	d := &openDir{ino: cfs.Ino(in.NodeId), names: syncedNames{until: r.start}}
@@ -39,12 +39,14 @@ func (fs *fileSystem) OpenDir(cancel <-chan struct{}, in *gofuse.OpenIn, out *go
 	if err != nil {
 		return r.end(gone(err))
 	}
-	d.gen = a.Gen
+	keep := true
 	if _, taken := fs.lists.LoadOrStore(d.ino, d); !taken {
 		d.kept = true
 		out.OpenFlags |= gofuse.FOPEN_CACHE_DIR
+		ctime, _ := fs.listed.swap(d.ino, uint64(a.CtimeNS))
+		keep = fs.pagesOf(&a) && ctime == uint64(a.CtimeNS)
 	}
-	if !d.kept || fs.pagesOf(&a) {
+	if keep {
 		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
 	}
 	if out.Fh, err = fs.dirs.add(d); err != nil {
@@ -63,43 +65,16 @@ func (fs *fileSystem) ReadDir(cancel <-chan struct{}, in *gofuse.ReadIn, out *go
 // An entry with node 0 is a name alone: the kernel learns nothing else from it.
 func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out *gofuse.DirEntryList) gofuse.Status {
 	r := fs.begin(opReadDirPlus, cancel, &in.InHeader)
-	dir, kept := cfs.Ino(in.NodeId), false
-	err := fs.list(r, in, func(e *gofuse.DirEntry, a *cfs.Attr) bool {
+	return r.end(fs.list(r, in, func(e *gofuse.DirEntry, a *cfs.Attr) bool {
 		entry := out.AddDirLookupEntry(*e)
-		if entry == nil {
-			return false
+		if entry != nil && a != nil {
+			fs.fillEntry(r, entry, entryKey{r.node, e.Name}, a)
 		}
-		if a != nil {
-			fs.fillEntry(entry, dir, e.Name, a)
-			kept = kept || entry.EntryTimeout() > 0
-		}
-		return true
-	})
-	fs.caches.namesListed(dir, kept)
-	return r.end(err)
+		return entry != nil
+	}))
 }
 
-// relist begins a listing, at a cookie above the first where the kernel goes on from the names that it had kept. If the directory has changed
-// since it was opened the positions are others then: all names come again rather than that one is left out.
-func (fs *fileSystem) relist(r *request, d *openDir, cookie uint64) error {
-	listing, err := fs.inodes.OpenDir(r, d.ino)
-	if err != nil {
-		return err
-	}
-	if cookie > dots {
-		a, err := fs.inodes.GetAttr(r, d.ino)
-		if err != nil {
-			return err
-		}
-		if a.Gen != d.gen {
-			d.shift = cookie - dots
-		}
-	}
-	d.listing = listing
-	return nil
-}
-
-// list calls add for each entry from in.Offset until it says that there is no more room.
+// list calls add for each entry after the cookie in.Offset, until add returns false.
 func (fs *fileSystem) list(r *request, in *gofuse.ReadIn, add func(*gofuse.DirEntry, *cfs.Attr) bool) error {
 	d, ok := fs.dirs.get(in.Fh)
 	if !ok {
@@ -108,38 +83,31 @@ func (fs *fileSystem) list(r *request, in *gofuse.ReadIn, add func(*gofuse.DirEn
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.listing == nil {
-		if err := fs.relist(r, d, in.Offset); err != nil {
-			return gone(err)
-		}
+		d.listing = fs.inodes.OpenDir(d.ino)
 	} else if in.Offset == 0 {
 		d.listing.Rewind() // rewinddir(3)
-		d.shift = 0
 	}
-	cookie, added := in.Offset, false
-	for ; cookie < dots; cookie++ {
-		e := gofuse.DirEntry{Name: "..", Ino: uint64(d.listing.Parent()), Mode: cfs.ModeDir, Off: cookie + 1}
-		if cookie == 0 {
-			e.Name, e.Ino = ".", uint64(d.ino)
+	added := false
+	yield := func(e cfs.Dirent, cookie uint64) bool {
+		fits := add(&gofuse.DirEntry{Name: e.Name, Ino: uint64(e.Ino), Mode: e.Mode, Off: cookie}, e.Attr)
+		added = added || fits
+		return fits
+	}
+	// A directory that another client has removed fails with ENOENT, like one on a local file system.
+	if in.Offset < dotDotCookie {
+		parent, err := d.listing.Parent(r)
+		if err != nil {
+			return err
 		}
-		if !add(&e, nil) {
+		if in.Offset < dotCookie && !yield(cfs.Dirent{Name: ".", Ino: d.ino, Mode: cfs.ModeDir}, dotCookie) ||
+			!yield(cfs.Dirent{Name: "..", Ino: parent, Mode: cfs.ModeDir}, dotDotCookie) {
 			return nil
 		}
-		added = true
 	}
-	for ; ; cookie++ {
-		ent, more, err := d.listing.At(r, cookie-dots-d.shift)
-		if err != nil && added {
-			return nil // what there is; the next read meets the error again
-		}
-		if err != nil || !more {
-			return gone(err)
-		}
-		e := gofuse.DirEntry{Name: ent.Name, Ino: uint64(ent.Ino), Mode: ent.Mode, Off: cookie + 1}
-		if !add(&e, ent.Attr) {
-			return nil
-		}
-		added = true
+	if err := d.listing.Read(r, in.Offset, r.op == opReadDirPlus, yield); !added {
+		return err
 	}
+	return nil // If there was an error, the next request meets it again.
 }
 
 // ReleaseDir closes a directory.

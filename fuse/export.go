@@ -13,11 +13,10 @@ import (
 func (fs *fileSystem) lookupByNode(r *request, node uint64, name string, out *gofuse.EntryOut) gofuse.Status {
 	ino := cfs.Ino(node)
 	if name == ".." {
-		listing, err := fs.inodes.OpenDir(r, ino)
-		if err != nil {
+		var err error
+		if ino, err = fs.inodes.OpenDir(ino).Parent(r); err != nil {
 			return r.end(gone(err))
 		}
-		ino = listing.Parent()
 	}
 	a, err := fs.inodes.GetAttr(r, ino)
 	if err == nil {

@@ -101,73 +101,24 @@ func (fs *fileSystem) abandon(r *request, h *openFile, err error) error {
 	return err
 }
 
-// Create makes a file and opens it.
-//
-// The kernel has not checked the permissions of a file that it believes new, so
-// one that another mount has made meanwhile must not be opened here: ESTALE has
-// the kernel look the name up again and open what it finds.
-func (fs *fileSystem) Create(cancel <-chan struct{}, in *gofuse.CreateIn, name string, out *gofuse.CreateOut) gofuse.Status {
-	r := fs.begin(opCreate, cancel, &in.InHeader)
-	if err := checkName(name); err != nil {
-		return r.end(err)
-	}
-	dir, mode := cfs.Ino(in.NodeId), in.Mode&cfs.ModePerm|cfs.ModeRegular
-	by := maker(&in.InHeader, in.Umask)
-	a, err := fs.namespace.Create(r, by, dir, name, mode, 0, "", true)
-	if cfs.KindOf(err) == cfs.Exists && in.Flags&syscall.O_EXCL == 0 {
-		// Asked for once more without exclusive, so that the client learns of the name too.
-		if _, err2 := fs.namespace.Create(r, by, dir, name, mode, 0, "", false); err2 != nil {
-			fs.log.Debug("looking at a file that was there already", "err", err2)
-		}
-		err = cfs.E("create", cfs.Stale, err)
-	}
-	if err != nil {
-		return r.end(err)
-	}
-	h, err := fs.install(r, a.Ino, fs.inodes.OpenNew(a, int(openFlags(in.Flags))), in.Flags, &out.OpenOut)
-	if err != nil {
-		return r.end(err)
-	}
-	fs.enterNew(h, a.Mode, &out.OpenOut)
-	fs.pagesOf(&a)
-	fs.setBare(a.Ino)
-	fs.fillEntry(&out.EntryOut, dir, name, &a)
-	return r.end(nil)
-}
-
-// Tmpfile makes a file without a name and opens it.
-func (fs *fileSystem) Tmpfile(cancel <-chan struct{}, in *gofuse.CreateIn, out *gofuse.CreateOut) gofuse.Status {
-	r := fs.begin(opTmpfile, cancel, &in.InHeader)
-	f, a, err := fs.tmpfiles.Tmpfile(r, maker(&in.InHeader, in.Umask), cfs.Ino(in.NodeId), in.Mode&cfs.ModePerm,
-		in.Flags&syscall.O_EXCL != 0, int(openFlags(in.Flags)))
-	if err != nil {
-		return r.end(err)
-	}
-	h, err := fs.install(r, a.Ino, f, in.Flags, &out.OpenOut)
-	if err != nil {
-		return r.end(err)
-	}
-	fs.enterNew(h, a.Mode, &out.OpenOut)
-	fs.pagesOf(&a)
-	fs.setBare(a.Ino)
-	fs.fillEntry(&out.EntryOut, cfs.Ino(in.NodeId), "", &a)
-	return r.end(nil)
-}
-
-// Open opens a file, truncating it first where that is asked for.
+// Open opens a file, and truncates it if the flags have O_TRUNC.
 func (fs *fileSystem) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	r := fs.begin(opOpen, cancel, &in.InHeader)
+	return r.end(fs.open(r, in, out))
+}
+
+func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) error {
 	ino := cfs.Ino(in.NodeId)
 	f, err := fs.inodes.Open(r, ino, int(openFlags(in.Flags)))
 	if err != nil {
-		return r.end(gone(err))
+		return gone(err)
 	}
 	if err := fs.giving.wait(r, ino); err != nil {
-		return r.end(fs.abandon(r, &openFile{ino: ino, file: f}, err))
+		return fs.abandon(r, &openFile{ino: ino, file: f}, err)
 	}
 	h, err := fs.install(r, ino, f, in.Flags, out)
 	if err != nil {
-		return r.end(err)
+		return err
 	}
 	if err = fs.enter(r, h, in.Flags, out); err == nil && in.Flags&syscall.O_TRUNC != 0 {
 		err = fs.emptied(r, h, in)
@@ -175,10 +126,10 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofus
 	if err != nil {
 		fs.files.remove(out.Fh)
 		fs.metrics.open.Dec()
-		return r.end(gone(fs.abandon(r, h, err)))
+		return gone(fs.abandon(r, h, err))
 	}
 	if h.use.mode != ioCached {
-		return r.end(nil) // the kernel drops its pages
+		return nil // the kernel drops its pages
 	}
 	if fs.unchanged(r, ino) {
 		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
@@ -189,7 +140,7 @@ func (fs *fileSystem) Open(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofus
 	} else {
 		fs.metrics.opens.dropped.Inc()
 	}
-	return r.end(nil)
+	return nil
 }
 
 // emptied truncates a file that is opened with O_TRUNC.

@@ -46,6 +46,10 @@ type fileSystem struct {
 	// checks the permissions of another than the owner.
 	plain inoTable
 
+	// listed is the ctime of each directory when the kernel was last allowed to cache its listing.
+	listed inoTable
+
+	retries   retries
 	giving    giving
 	lockWaits chan struct{} // a place for each SetLkw
 	unlocking unlocking
@@ -98,9 +102,10 @@ func (fs *fileSystem) Init(s *gofuse.Server) { fs.learn(s.KernelSettings()) }
 
 // learn is Init for any transport.
 func (fs *fileSystem) learn(settings *gofuse.InitIn) {
-	fs.kernel.minor = settings.Minor
 	fs.caches.kernel = fs.kernel
-	fs.caches.epochs.Store(fs.kernel.canIncEpoch())
+	if settings.Minor >= expireOnlyMinor || settings.Flags64()&gofuse.CAP_HAS_EXPIRE_ONLY != 0 {
+		fs.caches.entries.notify.Store(new(fs.caches.expireEntry))
+	}
 	fs.directMaps = settings.Flags64()&gofuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
 	fs.setxattrExt = settings.Flags64()&gofuse.CAP_SETXATTR_EXT != 0
 	if fs.learned != nil {
@@ -123,6 +128,7 @@ func (fs *fileSystem) OnUnmount() {
 		}
 	}()
 	fs.dirs.drain()
+	fs.releaseInodes()
 	for _, h := range fs.files.drain() {
 		fs.metrics.open.Dec()
 		if err := h.close(ctx); err != nil {
@@ -154,10 +160,10 @@ func checkName(name string) error {
 	return nil
 }
 
-// fillEntry makes a, which is behind a name, the answer to a lookup of it.
-func (fs *fileSystem) fillEntry(out *gofuse.EntryOut, dir cfs.Ino, name string, a *cfs.Attr) {
+// fillEntry fills in the reply for an entry that resolves to a.
+func (fs *fileSystem) fillEntry(r *request, out *gofuse.EntryOut, k entryKey, a *cfs.Attr) {
 	out.NodeId = uint64(a.Ino)
-	out.SetEntryTimeout(fs.nameTTL(dir, name, a.Ino))
+	out.SetEntryTimeout(fs.entryTimeout(r, k, a.Ino))
 	out.SetAttrTimeout(fs.attrTTL(a))
 	fs.fillAttr(&out.Attr, a)
 }

@@ -13,15 +13,17 @@ import (
 // What the daemon tells the kernel unasked: enum fuse_notify_code of linux/fuse.h.
 const (
 	notifyInvalInode = 2
+	notifyInvalEntry = 3
 	notifyStore      = 4
 	notifyRetrieve   = 5
-	notifyIncEpoch   = 8
 )
 
 const (
 	outHeaderBytes = 16 // struct fuse_out_header
-	// incEpochMinor is the minor version of the protocol that first knows notifyIncEpoch (Linux 6.16).
-	incEpochMinor = 44
+	// expireOnly is FUSE_EXPIRE_ONLY, and expireOnlyMinor the first minor version of the protocol that
+	// has it (Linux 6.2). An older kernel ignores the flag and unhashes the dentry.
+	expireOnly      = 1
+	expireOnlyMinor = 38
 )
 
 // kernelConn is the connection to the kernel as far as the daemon speaks first: notifications and backing
@@ -32,8 +34,6 @@ const (
 type kernelConn struct {
 	mu sync.RWMutex // held for reading while fd is in use
 	fd int          // a descriptor of its own; -1 once closed
-	// minor is the kernel's version of the protocol: 7.minor.
-	minor uint32
 	// root is the inode that the kernel knows as cfs.RootIno; 0 where it is that one.
 	root cfs.Ino
 }
@@ -122,8 +122,11 @@ func (k *kernelConn) stir(unique, node uint64) error {
 	return k.notify(notifyRetrieve, b)
 }
 
-// canIncEpoch reports that the kernel knows incEpoch.
-func (k *kernelConn) canIncEpoch() bool { return k.minor >= incEpochMinor }
-
-// incEpoch has the kernel look every name of the mount up anew when it is next used. It takes no lock.
-func (k *kernelConn) incEpoch() error { return k.notify(notifyIncEpoch) }
+// expireEntry marks a cached directory entry as expired. It waits for the directory's lock.
+func (k *kernelConn) expireEntry(dir cfs.Ino, name string) error {
+	b := make([]byte, 16, 16+len(name)+1) // struct fuse_notify_inval_entry_out
+	binary.LittleEndian.PutUint64(b, k.node(dir))
+	binary.LittleEndian.PutUint32(b[8:], uint32(len(name)))
+	binary.LittleEndian.PutUint32(b[12:], expireOnly)
+	return k.notify(notifyInvalEntry, append(append(b, name...), 0))
+}

@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"context"
 	"maps"
 	"slices"
@@ -520,11 +521,11 @@ func (m *memFS) RemoveXattr(ctx context.Context, _ cfs.Cred, ino cfs.Ino, name s
 
 type memDir struct {
 	m       *memFS
-	n       *memNode
-	entries []cfs.Dirent
+	ino     cfs.Ino
+	entries []cfs.Dirent // in cookie order; nil before the first read
 }
 
-func (d *memDir) Parent() cfs.Ino { return cfs.RootIno }
+func (d *memDir) Parent(ctx context.Context) (cfs.Ino, error) { return cfs.RootIno, d.load(ctx) }
 
 func (m *memFS) SyncDir(ctx context.Context, ino cfs.Ino) error {
 	if err := m.enter(ctx, "syncdir", ino); err != nil {
@@ -545,14 +546,27 @@ func (m *memFS) NamesLost(ino cfs.Ino, since time.Time) error {
 
 func (m *memFS) WritesLost(ino cfs.Ino, since time.Time) error { return m.NamesLost(ino, since) }
 
-func (d *memDir) Rewind() {
-	d.m.mu.Lock()
+func (d *memDir) Rewind() { d.entries = nil }
+
+func (d *memDir) load(ctx context.Context) error {
+	if d.entries != nil {
+		return nil
+	}
+	if err := d.m.enter(ctx, "opendir", d.ino); err != nil {
+		return err
+	}
 	defer d.m.mu.Unlock()
-	d.entries = nil
-	for _, name := range slices.Sorted(maps.Keys(d.n.names)) {
-		a := d.m.nodes[d.n.names[name]].attr
+	n, err := d.m.dirNode(d.ino)
+	if err != nil {
+		return err
+	}
+	d.entries = []cfs.Dirent{}
+	for name, ino := range n.names {
+		a := d.m.nodes[ino].attr
 		d.entries = append(d.entries, cfs.Dirent{Name: name, Ino: a.Ino, Mode: a.Mode, Attr: &a})
 	}
+	slices.SortFunc(d.entries, func(a, b cfs.Dirent) int { return cmp.Compare(cfs.Cookie(a.Name), cfs.Cookie(b.Name)) })
+	return nil
 }
 
 func (m *memFS) Commit(ctx context.Context, ino cfs.Ino) error {
@@ -563,29 +577,25 @@ func (m *memFS) Commit(ctx context.Context, ino cfs.Ino) error {
 	return err
 }
 
-func (m *memFS) OpenDir(ctx context.Context, ino cfs.Ino) (directory, error) {
-	if err := m.enter(ctx, "opendir", ino); err != nil {
-		return nil, err
-	}
-	n, err := m.dirNode(ino)
-	m.mu.Unlock()
-	if err != nil {
-		return nil, err
-	}
-	d := &memDir{m: m, n: n}
-	d.Rewind()
-	return d, nil
-}
+func (m *memFS) OpenDir(ino cfs.Ino) directory { return &memDir{m: m, ino: ino} }
 
-func (d *memDir) At(ctx context.Context, pos uint64) (cfs.Dirent, bool, error) {
-	if err := d.m.enter(ctx, "readdir", 0); err != nil {
-		return cfs.Dirent{}, false, err
+func (d *memDir) Read(ctx context.Context, after uint64, _ bool, yield func(cfs.Dirent, uint64) bool) error {
+	if err := d.load(ctx); err != nil {
+		return err
 	}
-	defer d.m.mu.Unlock()
-	if pos >= uint64(len(d.entries)) {
-		return cfs.Dirent{}, false, nil
+	at, found := slices.BinarySearchFunc(d.entries, after, func(e cfs.Dirent, cookie uint64) int { return cmp.Compare(cfs.Cookie(e.Name), cookie) })
+	if found {
+		at++
 	}
-	return d.entries[pos], true, nil
+	for ; ; at++ {
+		if err := d.m.enter(ctx, "readdir", 0); err != nil {
+			return err
+		}
+		d.m.mu.Unlock()
+		if at == len(d.entries) || !yield(d.entries[at], cfs.Cookie(d.entries[at].Name)) {
+			return nil
+		}
+	}
 }
 
 type memFile struct {

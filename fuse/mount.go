@@ -134,7 +134,6 @@ func mount(cfg Config, b backend) (*Server, error) {
 		fs:    newFileSystem(rootedAt(b, cfg.Root), cfg.Logger, cfg.Metrics),
 		point: point, log: cfg.Logger, done: make(chan struct{}), departed: make(chan struct{}),
 	}
-	s.fs.caches.point = point
 	s.fs.owners, s.fs.timeout, s.fs.strict = owners{cfg.UID, cfg.GID}, cfg.Timeout, cfg.Strict
 	if cfg.Client != nil {
 		s.fs.traces = cfg.Client.Traces()

@@ -16,16 +16,23 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name st
 	if err := checkName(name); err != nil {
 		return r.end(err)
 	}
-	a, err := fs.namespace.Lookup(r, cfs.Ino(h.NodeId), name)
+	k := entryKey{cfs.Ino(h.NodeId), name}
+	var a cfs.Attr
+	var err error
+	if fs.retries.retrying(r.pid, k) {
+		a, err = fs.lookupHeld(r, k)
+	} else {
+		a, err = fs.namespace.Lookup(r, k.dir, name)
+	}
 	if cfs.KindOf(err) == cfs.NotFound {
-		if ttl := fs.nameTTL(cfs.Ino(h.NodeId), name, 0); ttl > 0 {
+		if ttl := fs.entryTimeout(r, k, 0); ttl > 0 {
 			out.NodeId = 0
 			out.SetEntryTimeout(ttl)
 			return r.end(nil)
 		}
 	}
 	if err == nil {
-		fs.fillEntry(out, cfs.Ino(h.NodeId), name, &a)
+		fs.fillEntry(r, out, k, &a)
 	}
 	return r.end(err)
 }
@@ -41,7 +48,7 @@ func (fs *fileSystem) make(r *request, h *gofuse.InHeader, name string, mode, um
 	a, err := fs.namespace.Create(r, maker(h, umask), cfs.Ino(h.NodeId), name, mode, rdev, target, true)
 	if err == nil {
 		fs.setBare(a.Ino)
-		fs.fillEntry(out, cfs.Ino(h.NodeId), name, &a)
+		fs.fillEntry(r, out, entryKey{cfs.Ino(h.NodeId), name}, &a)
 	}
 	return r.end(err)
 }
@@ -86,7 +93,7 @@ func (fs *fileSystem) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name strin
 	}
 	a, err := fs.namespace.Link(r, cred(&in.InHeader), cfs.Ino(in.Oldnodeid), cfs.Ino(in.NodeId), name)
 	if err == nil {
-		fs.fillEntry(out, cfs.Ino(in.NodeId), name, &a)
+		fs.fillEntry(r, out, entryKey{cfs.Ino(in.NodeId), name}, &a)
 	}
 	return r.end(err)
 }
@@ -94,13 +101,21 @@ func (fs *fileSystem) Link(cancel <-chan struct{}, in *gofuse.LinkIn, name strin
 // Unlink removes a name that is not a directory.
 func (fs *fileSystem) Unlink(cancel <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
 	r := fs.begin(opUnlink, cancel, h)
-	return r.end(fs.namespace.Unlink(r, cred(h), cfs.Ino(h.NodeId), name))
+	return r.end(fs.removed(h, name, fs.namespace.Unlink(r, cred(h), cfs.Ino(h.NodeId), name)))
 }
 
 // Rmdir removes an empty directory.
 func (fs *fileSystem) Rmdir(cancel <-chan struct{}, h *gofuse.InHeader, name string) gofuse.Status {
 	r := fs.begin(opRmdir, cancel, h)
-	return r.end(fs.namespace.Rmdir(r, cred(h), cfs.Ino(h.NodeId), name))
+	return r.end(fs.removed(h, name, fs.namespace.Rmdir(r, cred(h), cfs.Ino(h.NodeId), name)))
+}
+
+// removed records that the kernel drops a cached entry, if err is nil. It returns err.
+func (fs *fileSystem) removed(h *gofuse.InHeader, name string, err error) error {
+	if err == nil {
+		fs.caches.entries.removed(entryKey{cfs.Ino(h.NodeId), name})
+	}
+	return err
 }
 
 // Rename moves a name; Flags is that of renameat2(2). Whiteouts belong to
@@ -119,5 +134,7 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, name, 
 			return r.end(err)
 		}
 	}
-	return r.end(fs.namespace.Rename(r, cred(&in.InHeader), dir, name, newDir, newName, in.Flags))
+	return r.end(fs.renameEntry(entryKey{dir, name}, entryKey{newDir, newName}, in.Flags == cfs.RenameExchange, func() error {
+		return fs.namespace.Rename(r, cred(&in.InHeader), dir, name, newDir, newName, in.Flags)
+	}))
 }

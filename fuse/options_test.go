@@ -82,7 +82,7 @@ func TestSubdirectoryMount(t *testing.T) {
 	n, err := unix.Getdents(int(f.Fd()), buf)
 	check(t, errors.Join(err, f.Close()))
 	// struct linux_dirent64: the number, 8 bytes; offset, 8; length, 2; type, 1; name.
-	for at, seen := 0, 0; seen < dots; seen++ {
+	for at, seen := 0, 0; seen < dotDotCookie; seen++ {
 		if ino := buf[at]; ino != byte(cfs.RootIno) || at >= n {
 			t.Errorf("entry %d of the root has number %d", seen, ino)
 		}

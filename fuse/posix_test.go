@@ -343,14 +343,14 @@ func TestBigDirectory(t *testing.T) {
 	}
 	got, err := d.Readdirnames(-1)
 	check(t, err)
-	if !slices.Equal(got, want) {
+	if slices.Sort(got); !slices.Equal(got, want) {
 		t.Errorf("%d names listed, %d made", len(got), names)
 	}
 	// rewinddir sees what is there now.
 	check(t, os.WriteFile(big+"/zz", nil, 0o644))
 	_, err = d.Seek(0, io.SeekStart)
 	check(t, err)
-	if got, err = d.Readdirnames(-1); err != nil || len(got) != names+1 || got[names] != "zz" {
+	if got, err = d.Readdirnames(-1); err != nil || len(got) != names+1 || !slices.Contains(got, "zz") {
 		t.Errorf("after rewinding: %d names, %v", len(got), err)
 	}
 	// A listing that is under way meets each name once while they go.

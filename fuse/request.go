@@ -51,6 +51,7 @@ type request struct {
 	fs    *fileSystem
 	op    op
 	pid   uint32 // the calling thread; 0 if /proc does not show it
+	node  cfs.Ino
 	start time.Time
 	trace optrace.Op
 	// origin is set for a write or truncation through a descriptor.
@@ -75,7 +76,7 @@ var _ context.Context = (*request)(nil)
 
 // begin starts a request; each ends with end.
 func (fs *fileSystem) begin(o op, interrupt <-chan struct{}, h *gofuse.InHeader) *request {
-	r := &request{fs: fs, op: o, pid: h.Pid, start: time.Now(), interrupt: interrupt}
+	r := &request{fs: fs, op: o, pid: h.Pid, node: cfs.Ino(h.NodeId), start: time.Now(), interrupt: interrupt}
 	if fs.foreignProc {
 		r.pid = 0
 	}
@@ -102,6 +103,9 @@ func (r *request) end(err error) gofuse.Status {
 	// What gave up says so in its own way: it was canceled, or its last attempt has timed out.
 	if r.late.Load() && (errno == syscall.EINTR || errno == syscall.ETIMEDOUT) {
 		errno = syscall.EIO
+	}
+	if errno == syscall.ESTALE {
+		errno = r.fs.retries.stale(r.pid, r.node)
 	}
 	took := time.Since(r.start)
 	r.fs.metrics.record(r.op, took, errno)

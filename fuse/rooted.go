@@ -120,18 +120,23 @@ func (r rooted) LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration) {
 
 // rootedObserver is told of the root by the number that the kernel has for it.
 type rootedObserver struct {
-	client.Observer
+	client.EntryObserver
 	r rooted
 }
 
 // ForgetInode is that of client.Observer.
-func (o rootedObserver) ForgetInode(i cfs.Ino) { o.Observer.ForgetInode(o.r.out(i)) }
+func (o rootedObserver) ForgetInode(i cfs.Ino) { o.EntryObserver.ForgetInode(o.r.out(i)) }
 
 // ForgetNames is that of client.Observer.
-func (o rootedObserver) ForgetNames(dir cfs.Ino) { o.Observer.ForgetNames(o.r.out(dir)) }
+func (o rootedObserver) ForgetNames(dir cfs.Ino) { o.EntryObserver.ForgetNames(o.r.out(dir)) }
+
+// ForgetEntry implements client.EntryObserver.
+func (o rootedObserver) ForgetEntry(dir cfs.Ino, name string) {
+	o.EntryObserver.ForgetEntry(o.r.out(dir), name)
+}
 
 // observerAt is an observer of a mount whose root is a directory; 0 for the namespace's.
-func observerAt(o client.Observer, root cfs.Ino) client.Observer {
+func observerAt(o client.EntryObserver, root cfs.Ino) client.Observer {
 	if root == 0 || root == cfs.RootIno {
 		return o
 	}
@@ -147,12 +152,8 @@ func (r rooted) Open(ctx context.Context, ino cfs.Ino, flags int) (file, error) 
 func (r rooted) OpenNew(a cfs.Attr, flags int) file { return r.b.inodes.OpenNew(a, flags) }
 
 // OpenDir is that of inodes.
-func (r rooted) OpenDir(ctx context.Context, ino cfs.Ino) (directory, error) {
-	d, err := r.b.inodes.OpenDir(ctx, r.in(ino))
-	if err != nil {
-		return nil, err
-	}
-	return rootedDir{d, r, ino == cfs.RootIno}, nil
+func (r rooted) OpenDir(ino cfs.Ino) directory {
+	return rootedDir{r.b.inodes.OpenDir(r.in(ino)), r, ino == cfs.RootIno}
 }
 
 // SyncDir is that of syncer.
@@ -186,12 +187,13 @@ type rootedDir struct {
 	ofRoot bool
 }
 
-// Parent is the root's own number for the root, as in every file system.
-func (d rootedDir) Parent() cfs.Ino {
+// Parent implements directory. The root of the mount is its own parent.
+func (d rootedDir) Parent(ctx context.Context) (cfs.Ino, error) {
+	parent, err := d.directory.Parent(ctx)
 	if d.ofRoot {
-		return cfs.RootIno
+		return cfs.RootIno, err
 	}
-	return d.r.out(d.directory.Parent())
+	return d.r.out(parent), err
 }
 
 // GetXattr is that of xattrs.

@@ -247,7 +247,6 @@ func (s *Server) watchDeparture() {
 		if err != nil || changed == 0 {
 			continue
 		}
-		s.fs.caches.lookBelow()
 		if !s.gone() {
 			continue
 		}

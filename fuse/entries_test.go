@@ -1,0 +1,108 @@
+package fuse
+
+import (
+	"os"
+	"path/filepath"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+)
+
+// TestEntryRecallTimes checks how long a recall waits, for each way that the kernel can respond.
+func TestEntryRecallTimes(t *testing.T) {
+	const timeout = entryTTL + replyDelay
+	if timeout >= client.ForgetTimeout {
+		t.Fatalf("an entry lasts %v, but a recall waits only %v", timeout, client.ForgetTimeout)
+	}
+	succeed := func(entryKey) error { return nil }
+	k := entryKey{cfs.RootIno, "name"}
+	for name, c := range map[string]struct {
+		notify   func(entryKey) error
+		unlocked bool
+		age      time.Duration
+		want     time.Duration
+	}{
+		"notified":              {notify: succeed},
+		"reply still in flight": {notify: succeed, unlocked: true, age: 10 * time.Millisecond, want: replyDelay - 10*time.Millisecond},
+		"reply stored":          {notify: succeed, unlocked: true, age: replyDelay},
+		"no EXPIRE_ONLY":        {age: 100 * time.Millisecond, want: timeout - 100*time.Millisecond},
+		"already expired":       {age: timeout},
+		"ENOENT":                {notify: func(entryKey) error { return unix.ENOENT }, want: timeout},
+		"directory locked":      {notify: func(entryKey) error { time.Sleep(time.Second); return nil }, want: timeout},
+	} {
+		for how, forget := range map[string]func(*entryCache){
+			"entry":     func(e *entryCache) { e.forgetEntry(k) },
+			"directory": func(e *entryCache) { e.forgetDir(k.dir) },
+			"all":       (*entryCache).forgetAll,
+		} {
+			synctest.Test(t, func(t *testing.T) {
+				e := newEntryCache()
+				if c.notify != nil {
+					e.notify.Store(&c.notify)
+				}
+				e.grant(entryKey{k.dir + inoTableShards, "expires first"}, false)
+				time.Sleep(timeout - time.Millisecond) // The grant below outlives its generation.
+				e.grant(k, c.unlocked)
+				time.Sleep(max(c.age, time.Millisecond))
+				start := time.Now().Add(c.age - max(c.age, time.Millisecond))
+				if forget(e); c.want > 0 && time.Since(start) != c.want || c.want == 0 && time.Since(start) > time.Millisecond {
+					t.Errorf("%s, %s: waited %v, want %v", name, how, time.Since(start), c.want)
+				}
+				if contended := !e.grant(k, false); contended != (c.want > 0 && how != "all") {
+					t.Errorf("%s, %s: contended is %v", name, how, contended)
+				}
+				if time.Sleep(contendedFor); !e.grant(k, false) {
+					t.Errorf("%s, %s: the directory stays contended", name, how)
+				}
+			})
+		}
+	}
+}
+
+// TestEntriesAreInvalidated changes cached entries behind the kernel's back.
+func TestEntriesAreInvalidated(t *testing.T) {
+	for name, expireOnly := range map[string]bool{"by notification": true, "by timeout": false} {
+		t.Run(name, func(t *testing.T) {
+			m := newMemFS()
+			dir, s := mounted(t, m)
+			if !expireOnly {
+				s.fs.caches.entries.notify.Store(nil)
+			}
+			for _, c := range []struct {
+				name   string
+				cache  func(path string) error
+				exists bool
+			}{
+				{"created", func(path string) error { return os.WriteFile(path, nil, 0o644) }, true},
+				{"absent", func(path string) error { return nil }, false},
+				{"renamed", func(path string) error {
+					check(t, os.WriteFile(dir+"/old", nil, 0o644))
+					return unix.Rename(dir+"/old", path)
+				}, true},
+			} {
+				sub, err := m.Create(t.Context(), cfs.Cred{}, cfs.RootIno, c.name, cfs.ModeDir|0o755, 0, "", true)
+				check(t, err)
+				path := filepath.Join(dir, c.name, "entry")
+				check(t, c.cache(path))
+				if exists := unix.Access(path, unix.F_OK) == nil; exists != c.exists {
+					t.Fatalf("%s: exists is %v", c.name, exists)
+				}
+				if c.exists {
+					check(t, m.Rename(t.Context(), cfs.Cred{}, sub.Ino, "entry", sub.Ino, "moved", 0))
+				} else {
+					_, err = m.Create(t.Context(), cfs.Cred{}, sub.Ino, "entry", cfs.ModeRegular, 0, "", true)
+					check(t, err)
+				}
+				s.fs.caches.ForgetEntry(sub.Ino, "entry")
+				if exists := unix.Access(path, unix.F_OK) == nil; exists == c.exists {
+					t.Errorf("%s: the kernel still uses the old entry", c.name)
+				}
+			}
+		})
+	}
+}
