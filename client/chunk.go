@@ -22,14 +22,13 @@ const (
 // changes; inode.mu guards its fields until it is sealed, then its putter has them
 // until it is put, then the committer.
 type chunk struct {
-	off     uint64
-	n       int // bytes
-	slab    *slab
-	state   chunkState
-	born    time.Time
-	mtimeNS int64
-	seq     uint64 // of the inode's chunks
-	atEnd   bool   // it belongs at the end of the file, wherever that is when it is committed
+	off   uint64
+	n     int // bytes
+	slab  *slab
+	state chunkState
+	born  time.Time
+	seq   uint64 // of the inode's chunks
+	atEnd bool   // it belongs at the end of the file, wherever that is when it is committed
 
 	reserved uint64 // bytes of the session's credit
 

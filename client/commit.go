@@ -89,6 +89,7 @@ func (n *inode) nextWorkLocked() *work {
 	if len(w.batch) > 0 {
 		w.sess = w.batch[0].sess
 		op := cfs.Op{Kind: cfs.OpWrite, Ino: n.ino, Exclusive: w.batch[0].atEnd}
+		op.Attr.MtimeNS = n.wroteNS // the last write may have gone into an earlier chunk
 		for _, k := range w.batch {
 			op.Extents = append(op.Extents, k.extents...)
 			for _, e := range k.epochs() {
@@ -96,7 +97,6 @@ func (n *inode) nextWorkLocked() *work {
 					op.Epochs = append(op.Epochs, e)
 				}
 			}
-			op.Attr.MtimeNS = max(op.Attr.MtimeNS, k.mtimeNS)
 			size = max(size, k.end())
 		}
 		w.ops = append(w.ops, op)
@@ -106,9 +106,7 @@ func (n *inode) nextWorkLocked() *work {
 	}
 	if n.pend.mask != 0 && (n.pendDue || len(w.batch) > 0) && through(n.pendSeq) {
 		w.folded = true
-		if len(w.batch) > 0 { // keep the ctime that stat has already shown
-			n.pend.attr.CtimeNS = max(n.pend.attr.CtimeNS, n.wroteNS)
-		}
+		n.pend.attr.CtimeNS = n.overlayLocked().CtimeNS // commit the ctime that stat shows
 		w.ops = append(w.ops, n.pend.ops(n.ino, size, n.mtimeNS)...)
 		n.sent, n.pend, n.pendDue, n.sentFolds = n.pend, folded{}, false, n.folds
 	}

@@ -16,6 +16,8 @@ type Origin struct {
 	// rejected if the session has expired since Opened, because another client may have written
 	// newer data in the meantime.
 	Deferred bool
+	// MtimeNS is when the application wrote the data. Zero means now.
+	MtimeNS int64
 }
 
 // OriginKey is the context key of an *Origin.

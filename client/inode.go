@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -333,8 +334,8 @@ func (n *inode) fill(p []byte, at *spot, l *layout, spare *supplies) (took int, 
 	k.reserved += more
 	k.fill(p[:took], off)
 	at.off, at.begun = off+uint64(took), true
-	n.mtimeNS = time.Now().UnixNano()
-	k.mtimeNS, n.wroteNS = n.mtimeNS, n.mtimeNS
+	n.wroteNS = cmp.Or(at.from.MtimeNS, time.Now().UnixNano())
+	n.mtimeNS = n.wroteNS
 	n.pend.mask &^= cfs.SetMtime // this is later
 	if k.n >= limit {
 		n.fullEnd = k.end()

@@ -42,6 +42,8 @@ func (c *Client) landed(batch []*pending, reply *cfs.Reply, g grant) {
 		n.mu.Lock()
 		n.namedLocked(k.queued, k.links)
 		if k.attr.Gen > n.attr.Gen {
+			// A rename that is still queued has already raised the ctime.
+			k.attr.CtimeNS = max(k.attr.CtimeNS, n.attr.CtimeNS)
 			n.attr = k.attr // its extents are as they were
 		}
 		n.mu.Unlock()

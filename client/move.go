@@ -80,6 +80,51 @@ func (c *Client) renameBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 	return ok, nil
 }
 
+// renameNow commits a rename before it returns. The reply omits the moved inodes, and no recall
+// invalidates an inode under this session's exclusive lease, so their ctime is updated here.
+func (c *Client) renameNow(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
+	from, to := nameKey{op.Dir, op.Name}, nameKey{op.NewDir, op.NewName}
+	type move struct {
+		to    nameKey
+		ino   cfs.Ino
+		known bool
+	}
+	i, known := c.cachedName(from.dir, from.name)
+	moves := []move{{to, i, known}}
+	if op.Flags == cfs.RenameExchange {
+		i, known = c.cachedName(to.dir, to.name)
+		moves = append(moves, move{from, i, known})
+	}
+	res, err := c.doHolding(ctx, cred, op, to.dir, to.name)
+	if err != nil || from == to || c.inodes.owned.Load() == 0 {
+		return err
+	}
+	for _, m := range moves {
+		if n := c.find(m.ino); m.known && (n == nil || n.renamedIn(&res.Dir)) {
+			continue
+		}
+		if _, err := c.lookup(ctx, m.to.dir, m.to.name); err != nil { // the rename has still succeeded
+			c.log.Debug("failed to fetch the attributes of a renamed inode", "name", m.to.name, "err", err)
+		}
+	}
+	return nil
+}
+
+// renamedIn takes the ctime of a renamed inode from its directory. It returns false if only the
+// leader knows the result: a commit is in flight, or both names may have been links to the inode.
+func (n *inode) renamedIn(dir *cfs.Attr) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	switch {
+	case n.own == ownNone || n.attr.Gen >= dir.Gen:
+	case n.away || !n.isDir && n.attr.Nlink > 1:
+		return false
+	default:
+		n.attr.CtimeNS = dir.CtimeNS
+	}
+	return true
+}
+
 // movedAt takes note that an inode got another name at a time. The answer to a rename does not say so.
 func (c *Client) movedAt(i cfs.Ino, at int64) {
 	if n := c.find(i); n != nil {

@@ -357,8 +357,7 @@ func (c *Client) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 	if ok, err := c.renameBehind(ctx, cred, op); ok || err != nil {
 		return err
 	}
-	_, err := c.doHolding(ctx, cred, op, newDir, newName)
-	return err
+	return c.renameNow(ctx, cred, op)
 }
 
 // doHolding runs an operation that may remove the last link of the inode that dir's name resolves to.

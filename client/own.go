@@ -58,7 +58,7 @@ type folded struct {
 
 // foldable is what is kept back under an exclusive lease.
 const foldable = cfs.SetMode | cfs.SetUID | cfs.SetGID | cfs.SetAtime | cfs.SetMtime | cfs.SetAtimeNow | cfs.SetMtimeNow |
-	cfs.SetCtime | cfs.SetKillPriv | cfs.SetSize
+	cfs.SetKillPriv | cfs.SetSize
 
 func (f *folded) size() uint64 {
 	if f.mask&cfs.SetSize == 0 {
@@ -67,7 +67,8 @@ func (f *folded) size() uint64 {
 	return f.attr.Size
 }
 
-// apply makes the change to a. A size only grows.
+// apply makes the change to a. The size and the ctime only grow, because a may already include a
+// later change.
 func (f *folded) apply(a *cfs.Attr) {
 	if f.mask&cfs.SetKillPriv != 0 {
 		a.Mode = withoutPriv(a.Mode)
@@ -77,7 +78,7 @@ func (f *folded) apply(a *cfs.Attr) {
 	set(f.mask, cfs.SetGID, &a.GID, f.attr.GID)
 	set(f.mask, cfs.SetAtime, &a.AtimeNS, f.attr.AtimeNS)
 	set(f.mask, cfs.SetMtime, &a.MtimeNS, f.attr.MtimeNS)
-	set(f.mask, cfs.SetCtime, &a.CtimeNS, f.attr.CtimeNS)
+	set(f.mask, cfs.SetCtime, &a.CtimeNS, max(a.CtimeNS, f.attr.CtimeNS))
 	set(f.mask, cfs.SetSize, &a.Size, max(a.Size, f.attr.Size))
 }
 
@@ -119,7 +120,6 @@ func (f *folded) add(mask cfs.SetMask, a *cfs.Attr, mode uint32, now int64) {
 	set(mask, cfs.SetMtime, &f.attr.MtimeNS, a.MtimeNS)
 	set(mask, cfs.SetMtimeNow, &f.attr.MtimeNS, now)
 	f.attr.CtimeNS = max(f.attr.CtimeNS, now)
-	set(mask, cfs.SetCtime, &f.attr.CtimeNS, a.CtimeNS)
 	f.mask |= mask&(cfs.SetMode|cfs.SetUID|cfs.SetGID|cfs.SetSize|cfs.SetAtime|cfs.SetMtime) | cfs.SetCtime
 	if mask&cfs.SetAtimeNow != 0 {
 		f.mask |= cfs.SetAtime
@@ -143,7 +143,7 @@ func (f folded) under(later folded) folded {
 // give some back. A size that the file has grown beyond is left out.
 func (f *folded) ops(i cfs.Ino, size uint64, mtimeNS int64) []cfs.Op {
 	var ops []cfs.Op
-	mask, a := f.mask&^cfs.SetKillPriv, f.attr
+	mask, a := f.mask&^(cfs.SetKillPriv|cfs.SetCtime), f.attr
 	if mask&cfs.SetSize != 0 && f.attr.Size <= size {
 		mask &^= cfs.SetSize
 	}
@@ -151,9 +151,9 @@ func (f *folded) ops(i cfs.Ino, size uint64, mtimeNS int64) []cfs.Op {
 		mask, a.MtimeNS = mask|cfs.SetMtime, mtimeNS // of the write after it
 	}
 	if f.mask&cfs.SetKillPriv != 0 {
-		ops = append(ops, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetKillPriv})
+		ops = append(ops, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetKillPriv, AtNS: a.CtimeNS})
 	}
-	return append(ops, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: mask, Attr: a})
+	return append(ops, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: mask, Attr: a, AtNS: a.CtimeNS})
 }
 
 // adopt takes note of an inode that this session has just made, or acquired, and owns, unless it has been

@@ -109,7 +109,6 @@ func (l *losing) gone(at int64) {
 	n.naming.queued++
 	n.naming.links += l.on().links
 	n.naming.set.add(0, &cfs.Attr{}, 0, at)
-	n.pend.attr.CtimeNS = max(n.pend.attr.CtimeNS, at)
 	n.vanishLocked(l.held)
 }
 

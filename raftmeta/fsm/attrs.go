@@ -48,9 +48,14 @@ func (t *tx) setAttr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	case op.Mask&cfs.SetMtime != 0:
 		n.MtimeNS = a.MtimeNS
 	}
-	n.CtimeNS = t.now
-	if op.Mask&cfs.SetCtime != 0 {
+	switch {
+	case op.Mask&cfs.SetCtime != 0:
 		n.CtimeNS = a.CtimeNS
+	case op.Lease && op.AtNS > 0 && t.level() >= cfs.LevelDirectories:
+		// A later rename or unlink by the lease holder may have overtaken this deferred change.
+		n.CtimeNS = max(n.CtimeNS, t.now)
+	default:
+		n.CtimeNS = t.now
 	}
 	t.putInode(n)
 	res.Attr = n.Attr
