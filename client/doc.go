@@ -23,7 +23,7 @@
 //	share.go      what is written to a file that other clients have open too
 //	atime.go      the times of readings
 //	own.go        exclusive leases: what is kept back, and when it is given up
-//	chunk.go      the buffers that writes gather in
+//	chunk.go      the buffers that writes gather in; allocation.go st_blocks of a dirty file
 //	file.go       handles: read, write, sync
 //	space.go      the space reservation that every write draws on
 //	fence.go      writes that are rejected after a session has expired

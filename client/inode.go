@@ -27,6 +27,8 @@ type inode struct {
 	orphan  atomic.Bool
 	// registered: the leader was told that it is open, in this or, with the heartbeats, in any later epoch.
 	registered atomic.Bool
+	// reallocated is set if an operation other than a write may have changed the allocation.
+	reallocated atomic.Bool
 
 	// order is held shared while bytes are added, alone while they are added at the end, which is where the write before
 	// ends, and while an operation needs everything before it to be committed and nothing to come between.
@@ -57,6 +59,7 @@ type inode struct {
 	locksLostIn cfs.SessionID
 	locksLostAt time.Time
 	extents     extentCache
+	allocation  allocation
 	naming      naming
 	owning
 	sharing
@@ -118,17 +121,9 @@ func (n *inode) overlayLocked() cfs.Attr {
 	a.Size = n.sizeLocked()
 	if len(n.chunks) > 0 {
 		a.MtimeNS, a.CtimeNS = n.mtimeNS, max(a.CtimeNS, n.wroteNS)
-		a.Blocks = max(a.Blocks, min(a.Blocks+n.pendingBlocksLocked(), (a.Size+511)/512))
+		a.Blocks = n.dirtyBlocksLocked(&a)
 	}
 	return a
-}
-
-// pendingBlocksLocked is how many blocks would be taken by what is not committed, if none of it replaced anything.
-func (n *inode) pendingBlocksLocked() (blocks uint64) {
-	for _, k := range n.chunks {
-		blocks += uint64(k.n+511) / 512
-	}
-	return blocks
 }
 
 // gen is the newest state of the inode that is known.
@@ -225,6 +220,7 @@ func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool, fro
 		return 0, err
 	}
 	defer n.order.Release(how)
+	n.loadAllocation(ctx)
 	if atEnd {
 		off = n.size()
 	}
@@ -333,6 +329,7 @@ func (n *inode) fill(p []byte, at *spot, l *layout, spare *supplies) (took int, 
 	}
 	k.reserved += more
 	k.fill(p[:took], off)
+	n.allocation.add(off, off+uint64(took))
 	at.off, at.begun = off+uint64(took), true
 	n.wroteNS = cmp.Or(at.from.MtimeNS, time.Now().UnixNano())
 	n.mtimeNS = n.wroteNS
@@ -349,6 +346,9 @@ func (n *inode) fill(p []byte, at *spot, l *layout, spare *supplies) (took int, 
 func (n *inode) appendChunkLocked(k *chunk) {
 	if n.openChunks() >= maxOpenChunks {
 		n.sealLocked(func(*chunk) bool { return true })
+	}
+	if len(n.chunks) == 0 {
+		n.resetAllocationLocked()
 	}
 	n.seq++
 	k.born, k.seq = time.Now(), n.seq
@@ -462,6 +462,7 @@ func (n *inode) settled(ctx context.Context, fn func() error) error {
 	if err := n.flush(ctx); err != nil {
 		return err
 	}
+	n.reallocated.Store(true)
 	return fn()
 }
 
