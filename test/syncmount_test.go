@@ -13,7 +13,7 @@ import (
 // TestSyncMountOptions kills a mount's daemon after each kind of change, without fsync or close,
 // and checks through another mount that the change was durable.
 func TestSyncMountOptions(t *testing.T) {
-	if beside(t) {
+	if besideIdle(t) {
 		return
 	}
 	const size = 70_000
