@@ -7,11 +7,15 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/scrape"
 )
 
 // TestKernelSemantics checks the two-mount guarantees whose implementation depends on the kernel
@@ -26,6 +30,7 @@ func TestKernelSemantics(t *testing.T) {
 		{"appends", checkAtomicAppends},
 		{"append under a mapping", checkAppendUnderMapping},
 		{"listings", checkListingsAgree},
+		{"open during rename", checkOpenDuringRename},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			must(t, os.Mkdir(filepath.Join(a.Point, tc.name), 0o755))
@@ -33,6 +38,7 @@ func TestKernelSemantics(t *testing.T) {
 		})
 	}
 	t.Run("coherence", func(t *testing.T) { checkCoherenceSample(t, a, b) })
+	t.Run("entry cache", func(t *testing.T) { checkEntriesAreCached(t, a, b) })
 }
 
 // checkCoherenceSample runs one case of TestMountsAreCoherent for each kernel cache.
@@ -191,4 +197,65 @@ func checkListingsAgree(t *testing.T, a, b string) {
 			t.Errorf("%s lists %d entries (%v), want %d", dir, len(list), err, files+2)
 		}
 	}
+}
+
+// checkOpenDuringRename opens a file in a loop while the other mount replaces it by rename. Every
+// open must find a complete version, and none older than the last rename that has returned.
+func checkOpenDuringRename(t *testing.T, a, b string) {
+	const versions = 10
+	replace := func(version int) error {
+		return errors.Join(os.WriteFile(a+"/tmp", fmt.Appendf(nil, "%d.", version), 0o644),
+			os.Rename(a+"/tmp", a+"/state"))
+	}
+	must(t, replace(0))
+	var published atomic.Int64
+	var writer sync.WaitGroup
+	defer writer.Wait()
+	writer.Go(func() {
+		for version := 1; version <= versions; version++ {
+			if err := replace(version); err != nil {
+				t.Error(err)
+				return
+			}
+			published.Store(int64(version))
+		}
+	})
+	for oldest := int64(0); oldest < versions && !t.Failed(); {
+		oldest = published.Load()
+		text, err := os.ReadFile(b + "/state")
+		must(t, err)
+		var version int64
+		if _, err := fmt.Sscanf(string(text), "%d.", &version); err != nil || version < oldest {
+			t.Errorf("read %q after version %d was published", text, oldest)
+		}
+	}
+}
+
+// checkEntriesAreCached counts the LOOKUP requests of repeated stat calls on a deep path.
+func checkEntriesAreCached(t *testing.T, a, b *cluster.Mount) {
+	const path, depth, stats = "1/2/3/4", 4, 500
+	must(t, os.MkdirAll(filepath.Join(a.Point, "deep", path), 0o755))
+	// Start below the root, whose entries the other mount has just changed.
+	dir := dirFD(t, filepath.Join(b.Point, "deep"))
+	lookups := func() float64 {
+		samples, err := scrape.Read(t.Context(), b.Metrics, "")
+		must(t, err)
+		for _, s := range samples {
+			if s.Name == "claudefs_fuse_requests_total" && strings.Contains(s.Labels, `"lookup"`) {
+				return s.Value
+			}
+		}
+		t.Fatal("the mount does not count LOOKUP requests")
+		return 0
+	}
+	before := lookups()
+	for range stats {
+		must(t, unix.Fstatat(dir, path, new(unix.Stat_t), 0))
+	}
+	// Entries expire during a slow run, so allow a quarter of the requests of an uncached walk.
+	n := lookups() - before
+	if most := float64(depth * stats / 4); n < depth || n > most {
+		t.Errorf("%d walks of %s took %v LOOKUP requests, want %d to %v", stats, path, n, depth, most)
+	}
+	t.Logf("%v LOOKUP requests", n)
 }
