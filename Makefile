@@ -113,7 +113,7 @@ clusters: deps ## test whole clusters, without the long tests
 	CGO_ENABLED=1 $(TEST) -race -timeout 10m -p 1 $(filter $(WHOLE),$(RACE_PKGS))
 
 .PHONY: acceptance
-acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe in a VM
+acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
 	@$(MAKE) faults log devices
 
 .PHONY: faults
@@ -128,11 +128,11 @@ log: ## test a device's log through crashes and damage, of which the race detect
 	CGO_ENABLED=0 $(TEST) -tags invariants -timeout 4m -run '$(DAMAGE_TESTS)' ./nvme
 
 .PHONY: devices
-devices: deps-vm ## test the reference I/O engine, and NVMe devices in a virtual machine
+devices: deps-vm ## test the reference I/O engine, and NVMe devices and older kernels in a virtual machine
 	@echo "== the reference I/O engine, under the same suite"
 	CGO_ENABLED=0 $(TEST) -timeout 2m $(REFERENCE) -run 'IouringGo' ./iopath
 	CGO_ENABLED=0 $(GO) build $(REFERENCE) -o /dev/null ./cmd/cfs-perf
-	@echo "== NVMe devices, in a virtual machine"
+	@echo "== NVMe devices and older kernels, in a virtual machine"
 	@hack/vm-test.sh
 
 .PHONY: soak
@@ -177,11 +177,11 @@ programs: deps build ## let git, go, sqlite, tar, rsync, dpkg, dbench and Postgr
 	@hack/realprograms.sh $(PROGRAMS)
 
 .PHONY: deps-vm
-deps-vm: ## install what make vmtest needs: an emulator, and a kernel that is only unpacked
+deps-vm: ## install what make vmtest needs: an emulator, and kernels that are only unpacked
 	@hack/vm-deps.sh
 
 .PHONY: vmtest
-vmtest: ## test on NVMe devices in a virtual machine (make deps-vm installs it)
+vmtest: ## test NVMe devices, and two mounts on Linux 6.1 and 6.12, in a virtual machine (make deps-vm installs it)
 	@hack/vm-test.sh
 
 .PHONY: gate
