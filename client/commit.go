@@ -30,7 +30,7 @@ type work struct {
 	sess      *session
 	folded    bool // includes the attribute changes in n.sent
 	surrender bool
-	lazy      bool // no caller waits for it
+	lazy      bool // may wait to be combined with others
 }
 
 // commitPut commits the chunks that have been put, oldest first, until none is left.
@@ -81,7 +81,7 @@ func (n *inode) awaitOvertaken(ctx context.Context, gen uint64) error {
 // nextWorkLocked returns the next commit, or nil. Pending attribute changes go with the last chunk
 // that precedes them, and the return of the exclusive lease goes with the last chunk of all.
 func (n *inode) nextWorkLocked() *work {
-	w := &work{batch: n.nextBatchLocked(), sess: n.ownSess, lazy: n.waiting == 0}
+	w := &work{batch: n.nextBatchLocked(), sess: n.ownSess, lazy: n.waiting == 0 || n.batchRecalled}
 	if w.sess == nil {
 		w.sess = n.c.session.Load()
 	}

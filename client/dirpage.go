@@ -155,16 +155,21 @@ func (c *Client) fetchPage(ctx context.Context, q *cfs.Query) (*page, error) {
 func (c *Client) cachedPage(dir cfs.Ino, order dirOrder, limit int) (*page, bool) {
 	st := c.leases.state.Load()
 	owned := c.owns(dir)
-	parent, all, ok := c.cache.entries(dir, st.era, owned, limit)
+	p, sorted := c.cache.entries(dir, st.era, owned, limit)
 	until := st.until
 	if owned {
 		until = st.alive
 	}
-	if !ok || c.leases.boot() >= until || owned && !c.owns(dir) {
+	if p == nil || c.leases.boot() >= until || owned && !c.owns(dir) {
 		return nil, false
 	}
-	sortEntries(all, order)
-	return &page{after: dirPos{order: order}, entries: all, parent: parent}, true
+	if p.after.order = order; order != byCookie || !sorted {
+		sortEntries(p.entries, order)
+	}
+	if order == byCookie {
+		c.cache.rememberOrder(dir, p.entries)
+	}
+	return p, true
 }
 
 // readPage returns the entries that follow a position in cookie or name order.

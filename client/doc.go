@@ -11,7 +11,9 @@
 //	recall.go     how leases are given back
 //	observer.go   what keeps answers above the client (a kernel), and is told first
 //	layout.go     the cluster's map, and which group takes the next stripe
-//	cache.go      attributes, names and values under leases; listing.go whole directories
+//	cache.go      attributes, names and values under leases; listing.go directories, whole or in part
+//	dirpage.go    pages of a listing; dirstream.go by cookie; dir.go by name
+//	statahead.go  attribute prefetch; predict.go the order in which listed entries are visited
 //	change.go     what a command of our own does to them
 //	namespace.go  what does not concern file data
 //	behind.go     the queue of what is done to directories and committed behind; make.go what is made or set so, unmake.go removed, move.go renamed;

@@ -172,7 +172,8 @@ func TestListingsAreLeased(t *testing.T) {
 		if n := count(); n != 10 {
 			t.Fatalf("%d entries", n)
 		}
-		_, _, ok := c.cache.entries(cfs.RootIno, c.leases.state.Load().era, false, maxMade)
+		p, _ := c.cache.entries(cfs.RootIno, c.leases.state.Load().era, false, maxMade)
+		ok := p != nil
 		return ok
 	})
 	asked := b.queries()

@@ -19,6 +19,8 @@ type listing struct {
 	// every entry up to the position known, and becomes complete when a page from there ends the directory.
 	partial bool
 	known   dirPos
+	// byCookie has the names in cookie order as of the last time that they were sorted.
+	byCookie []string
 	// Commands of our own that change it and are on their way: while there are any, what has gone is
 	// remembered, so that a reply that was overtaken does not bring it back.
 	changing int
@@ -65,7 +67,9 @@ func (c *cache) addPage(dir cfs.Ino, p *page, consecutive bool, era uint64, owne
 	s, sl := c.listAt(dir)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if p.grant.era != era || !sl.fresh(p.grant) {
+	_, slot := c.at(mix(dir))
+	moved := s.attrSlots[slot].recalled > p.grant.asked // The page may have the old parent.
+	if p.grant.era != era || !sl.fresh(p.grant) || moved {
 		return
 	}
 	l := s.listings[dir]
@@ -153,23 +157,50 @@ func (c *cache) listed(dir cfs.Ino, name string, era uint64, owned bool) (i cfs.
 	return e.ino, has || !l.partial
 }
 
-// entries returns a complete listing of at most limit entries, unsorted, on the same terms.
-func (c *cache) entries(dir cfs.Ino, era uint64, owned bool, limit int) (parent cfs.Ino, all []cfs.Dirent, ok bool) {
+// entries returns a complete listing of at most limit entries, on the same terms. It returns nil if
+// there is none. The entries are sorted by cookie if no name has been added since rememberOrder.
+func (c *cache) entries(dir cfs.Ino, era uint64, owned bool, limit int) (p *page, sorted bool) {
 	s, sl := c.listAt(dir)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.listings[dir]
 	if l == nil || l.partial || len(l.names) > limit || !owned && (!sl.covers(l.grant, era) || sl.changing > 0) {
-		return 0, nil, false
+		return nil, false
 	}
-	parent = l.parent
-	all = make([]cfs.Dirent, 0, len(l.names))
-	for name, e := range l.names {
+	p = &page{parent: l.parent, entries: make([]cfs.Dirent, 0, len(l.names))}
+	add := func(name string, e listed) {
 		if e.ino != 0 {
-			all = append(all, cfs.Dirent{Name: name, Ino: e.ino, Mode: e.mode})
+			p.entries = append(p.entries, cfs.Dirent{Name: name, Ino: e.ino, Mode: e.mode})
 		}
 	}
-	return parent, all, true
+	if len(l.byCookie) >= len(l.names) {
+		for _, name := range l.byCookie {
+			add(name, l.names[name])
+		}
+		if len(p.entries) == len(l.names) {
+			return p, true
+		}
+	}
+	p.entries = p.entries[:0]
+	for name, e := range l.names {
+		add(name, e)
+	}
+	return p, false
+}
+
+// rememberOrder stores the cookie order of a directory's entries, so that a program that reopens the
+// directory while it empties it does not cause a sort each time.
+func (c *cache) rememberOrder(dir cfs.Ino, entries []cfs.Dirent) {
+	names := make([]string, len(entries))
+	for i := range entries {
+		names[i] = entries[i].Name
+	}
+	s, _ := c.listAt(dir)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l := s.listings[dir]; l != nil {
+		l.byCookie = names
+	}
 }
 
 // listCurrent reports that nothing of a directory's list has been recalled or changed since g.

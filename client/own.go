@@ -39,6 +39,8 @@ type owning struct {
 	used     time.Time // last, while it was owned
 	hush     hushing
 	leaveSeq uint64 // the newest chunk that must be committed before it is given up
+	// batchRecalled is set if the lease is recalled with many others, so that they share commands.
+	batchRecalled bool
 
 	// Changes of attributes that are kept back: pend gathers them, sent is on its way.
 	pend, sent folded
@@ -193,7 +195,7 @@ func (n *inode) disownLocked() {
 	if n.own == ownLeaving {
 		n.c.inodes.leaving.Add(-1)
 	}
-	n.own, n.ownSess, n.hush = ownNone, nil, hushing{}
+	n.own, n.ownSess, n.hush, n.batchRecalled = ownNone, nil, hushing{}, false
 	n.dropExtentsLocked()
 	n.c.inodes.owned.Add(-1)
 	n.c.cache.disowned(n.ino)

@@ -40,7 +40,7 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 			c.wg.Go(func() { c.releaseLater(i) })
 		}
 	case wire.RecallReport:
-		if n := c.inodes.find(i); r.Idle && n != nil && !c.inodes.isOpen(n) && !n.isDirectory() {
+		if r.Idle && c.recallIdle(i) {
 			c.surrenderFor(epoch, i, ack)
 			return
 		}
@@ -71,6 +71,18 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		c.above(above)
 		c.leases.acknowledge(epoch, ack)
 	})
+}
+
+// recallIdle reports whether the exclusive lease of a file can be returned as part of a batch.
+func (c *Client) recallIdle(i cfs.Ino) bool {
+	n := c.inodes.find(i)
+	if n == nil || c.inodes.isOpen(n) {
+		return false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.batchRecalled = n.own != ownNone && !n.isDir
+	return n.batchRecalled
 }
 
 // reportFor reports the attributes of an inode when all that was done to names of it is durable.

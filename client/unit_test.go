@@ -250,8 +250,8 @@ func TestListings(t *testing.T) {
 	}
 	c.begin(grant{}, []cfs.Op{{Kind: cfs.OpCreate, Dir: 7, Name: "b"}}, know).
 		end([]cfs.Result{{Attr: cfs.Attr{Ino: 10, Gen: 7, Mode: cfs.ModeRegular}, Dir: cfs.Attr{Ino: 7, Gen: 7}}}, false)
-	if _, all, ok := c.entries(7, 1, true, maxMade); !ok || len(all) != 1 || all[0].Name != "b" || all[0].Ino != 10 {
-		t.Errorf("entries %+v, %v", all, ok)
+	if p, _ := c.entries(7, 1, true, maxMade); p == nil || len(p.entries) != 1 || p.entries[0].Name != "b" || p.entries[0].Ino != 10 {
+		t.Errorf("entries %+v", p)
 	}
 	g := grant{era: 1, asked: c.seq.Load()}
 	c.keepListing(8, 1, map[string]listed{"x": {ino: 3}}, g)
