@@ -122,40 +122,6 @@ func TestMountsBelowStay(t *testing.T) {
 	}
 }
 
-// TestListingsAreKept: a directory that nobody else changes is listed by the kernel; what this mount changes it sees.
-func TestListingsAreKept(t *testing.T) {
-	m := newMemFS()
-	dir, srv := mounted(t, m)
-	for _, name := range []string{"a", "b"} {
-		check(t, os.WriteFile(filepath.Join(dir, name), nil, 0o644))
-	}
-	list := func() int {
-		all, err := os.ReadDir(dir)
-		check(t, err)
-		for open := true; open; { // close(2) does not wait for the end of the listing
-			open = false
-			srv.fs.lists.Range(func(any, any) bool { open = true; return false })
-			time.Sleep(time.Millisecond)
-		}
-		return len(all)
-	}
-	list()
-	list()
-	opened := m.count("opendir")
-	for range 10 {
-		if n := list(); n != 2 {
-			t.Errorf("%d names", n)
-		}
-	}
-	if n := m.count("opendir") - opened; n > 0 {
-		t.Errorf("the names were read %d times", n)
-	}
-	check(t, os.Remove(filepath.Join(dir, "a")))
-	if n := list(); n != 1 {
-		t.Errorf("%d names after one was removed", n)
-	}
-}
-
 // TestRecent: what was noted is known, and there is a bound.
 func TestRecent(t *testing.T) {
 	r := &recent{}

@@ -6,6 +6,7 @@ import (
 	"syscall"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
@@ -90,6 +91,9 @@ func (fs *fileSystem) openExisting(r *request, k entryKey, a *cfs.Attr, in *gofu
 	return nil
 }
 
+// nobodyUID is the user ID that no process or file can have.
+const nobodyUID = ^uint32(0)
+
 // mayOpen makes the permission checks of open(2) with O_CREAT on an existing regular file.
 func (fs *fileSystem) mayOpen(r *request, dir cfs.Ino, a cfs.Attr, in *gofuse.CreateIn) error {
 	var want uint32
@@ -114,8 +118,27 @@ func (fs *fileSystem) mayOpen(r *request, dir cfs.Ino, a cfs.Attr, in *gofuse.Cr
 	}
 	a.UID, a.GID = fs.owners.show(a.UID, a.GID)
 	parent.UID, parent.GID = fs.owners.show(parent.UID, parent.GID)
+	if a.UID != in.Uid && a.UID != parent.UID && protectsRegular(parent.Mode) {
+		return cfs.E("open", cfs.Access, nil)
+	}
+	if hasCapability(r.pid, unix.CAP_DAC_OVERRIDE) {
+		return nil
+	}
 	caller := cfs.Cred{UID: in.Uid, GID: in.Gid, Groups: groupsOf(r.pid)}
-	if !perm.Allowed(caller, &a, acl, want) || a.UID != caller.UID && a.UID != parent.UID && protectsRegular(parent.Mode) {
+	if caller.UID == 0 { // without the capability, a user like any other
+		if caller.UID = nobodyUID; a.UID == 0 {
+			a.UID = nobodyUID
+		}
+	}
+	allowed := perm.Allowed(caller, &a, acl, want)
+	// An invisible caller may have any groups and capabilities. ACL entries for user 0 were not
+	// applied.
+	sameForGroup := in.Gid == a.GID || a.Mode>>3&want == a.Mode&want
+	switch {
+	case r.pid == 0 && (!allowed || caller.UID != a.UID && (acl != nil || !sameForGroup)),
+		in.Uid == 0 && caller.UID != a.UID && acl != nil:
+		return cfs.Errorf("open", cfs.Stale, "the caller's permissions are unknown")
+	case !allowed:
 		return cfs.E("open", cfs.Access, nil)
 	}
 	return nil

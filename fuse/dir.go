@@ -18,41 +18,24 @@ const (
 
 // openDir is a directory that a process has open.
 type openDir struct {
-	ino cfs.Ino
-	// kept: the kernel keeps what this one reads, and gives it what it has kept.
-	kept  bool
+	ino   cfs.Ino
 	names syncedNames
 
 	mu      sync.Mutex
 	listing directory // nil until the first read
 }
 
-// OpenDir opens a directory. The kernel caches the listing until the directory changes.
+// OpenDir opens a directory.
 //
-// The kernel has one cached listing for all streams, and checks it only at the start of a stream. So
-// only one stream at a time may use it, and a stream that may start with a seek gets it only if the
-// directory has not changed here either.
+// The kernel is not allowed to cache the listing. If it does not find a cookie in a cached listing that
+// ends at a page boundary, it reports the end of the directory.
 func (fs *fileSystem) OpenDir(cancel <-chan struct{}, in *gofuse.OpenIn, out *gofuse.OpenOut) gofuse.Status {
 	r := fs.begin(opOpenDir, cancel, &in.InHeader)
-	d := &openDir{ino: cfs.Ino(in.NodeId), names: syncedNames{until: r.start}}
-	a, err := fs.inodes.GetAttr(r, d.ino)
-	if err != nil {
-		return r.end(gone(err))
+	_, err := fs.inodes.GetAttr(r, r.node)
+	if err == nil {
+		out.Fh, err = fs.dirs.add(&openDir{ino: r.node, names: syncedNames{until: r.start}})
 	}
-	keep := true
-	if _, taken := fs.lists.LoadOrStore(d.ino, d); !taken {
-		d.kept = true
-		out.OpenFlags |= gofuse.FOPEN_CACHE_DIR
-		ctime, _ := fs.listed.swap(d.ino, uint64(a.CtimeNS))
-		keep = fs.pagesOf(&a) && ctime == uint64(a.CtimeNS)
-	}
-	if keep {
-		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
-	}
-	if out.Fh, err = fs.dirs.add(d); err != nil {
-		fs.endList(d)
-	}
-	return r.end(err)
+	return r.end(gone(err))
 }
 
 // ReadDir lists names.
@@ -113,17 +96,8 @@ func (fs *fileSystem) list(r *request, in *gofuse.ReadIn, add func(*gofuse.DirEn
 // ReleaseDir closes a directory.
 func (fs *fileSystem) ReleaseDir(in *gofuse.ReleaseIn) {
 	r := fs.begin(opReleaseDir, nil, &in.InHeader)
-	if d, ok := fs.dirs.remove(in.Fh); ok {
-		fs.endList(d)
-	}
+	fs.dirs.remove(in.Fh)
 	r.end(nil)
-}
-
-// endList lets another have the list that the kernel keeps.
-func (fs *fileSystem) endList(d *openDir) {
-	if d.kept {
-		fs.lists.Delete(d.ino)
-	}
 }
 
 // FsyncDir makes what was done to the names of a directory durable.

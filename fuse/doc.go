@@ -19,7 +19,8 @@
 //	names.go      lookup, mkdir, mknod, symlink, link, unlink, rename
 //	inode.go      getattr, setattr, statx, xattrs, statfs
 //	ahead.go      small files, whose pages the kernel gets with the open
-//	file.go       create, tmpfile, open to release, and the bytes between
+//	create.go     create and tmpfile; retry.go the kernel's second attempt after ESTALE
+//	file.go       open to release, and the bytes between
 //	append.go     what keeps an append in one request
 //	locks.go      fcntl and flock
 //	iomode.go     the I/O mode of an inode: pages, passed through or direct, settled in one place
@@ -27,7 +28,7 @@
 //	filecache/    the directory that they are in
 //	dir.go        opendir, readdir, readdirplus
 //	handles.go    numbers that the kernel holds for open files
-//	caches.go     what the kernel is given to keep, and how it is taken back
+//	caches.go     what the kernel is given to keep, and how it is taken back; entries.go directory entries
 //	pageio.go     which requests the kernel has pages locked for
 //	inotable.go   small bounded memories: generations at open, absent capabilities and ACLs
 //	mountinfo.go  /proc/self/mountinfo
@@ -37,7 +38,7 @@
 //
 // A node id is the inode number. Inode numbers are never reused, so there is no
 // tree to keep, no generation, and nothing to do at FORGET. An inode that is
-// gone answers ESTALE, at which the kernel looks the path up afresh. The root is 1 to the kernel whatever
+// gone answers ESTALE, at which the kernel looks the path up once more (retry.go). The root is 1 to the kernel whatever
 // directory that is: rooted exchanges the numbers, and kernelConn for notifications. A file handle is a node id too:
 // what the kernel has forgotten it looks up by that (CAP_EXPORT_SUPPORT), so that a handle is good on
 // every mount, for NFS's server as well.
@@ -49,17 +50,14 @@
 // told (caches). So a program here sees what a program elsewhere has done once its call has returned.
 //
 // Attributes, ACLs and pages of an inode are taken back by INVAL_INODE, for which the acknowledgement waits: as long as
-// pages are under I/O, at most client.forgetWait. A read(2) asks for attributes that the kernel does not have before it
+// pages are under I/O, at most client.ForgetTimeout. A read(2) asks for attributes that the kernel does not have before it
 // believes pages (CAP_AUTO_INVAL_DATA), so that only a mapping may see the old ones for longer then, until that I/O has ended.
 //
-// Names, absent ones too, are taken back by INC_EPOCH, all of the mount at once: the first time that another
-// changes names of a directory of which the kernel has some. From then on names of that directory are asked for each time, until
-// nobody else has changed any for sharedFor. So a directory is private until a recall says otherwise. A kernel before 6.16 keeps no names.
-// INVAL_ENTRY would wait for the directory's lock. The kernel holds that while it waits for the answer to a LOOKUP,
-// CREATE or UNLINK, and the answer may wait for the acknowledgement of another client, and so on in a circle.
+// Directory entries, absent ones too, are cached for at most entryTTL. A recall expires them with
+// INVAL_ENTRY, or waits until they time out (entries.go).
 //
-// Pages of a file survive an open, and so does a listing (FOPEN_CACHE_DIR), if the lease of the inode has gone on since the open
-// before, or else if its generation is the same. What this mount changes the kernel has in its pages, and drops listings and attributes by itself.
+// Pages of a file survive an open if the lease of the inode has gone on since the open
+// before, or else if its generation is the same. What this mount changes the kernel has in its pages, and drops attributes by itself.
 // The kernel gets the pages of a small file that is in the client's memory with its open (ahead.go), as if it had read them then.
 // There is no writeback cache: a write(2) reaches the client before it returns; what is written to a mapping reaches it at
 // msync, by the kernel's flusher, or when a recall drops the page.
@@ -67,14 +65,12 @@
 // A file that other mounts have open too, one of all for writing, is opened without pages (FOPEN_DIRECT_IO): the client commits each write
 // before it is answered, and no request holds pages that a recall would wait for. Handles that were there before keep the kernel's pages, which
 // are dropped before the other's write returns. Handles with O_APPEND never use pages (append.go), and with Options.Strict none does; mappings always do. Before Linux 6.6 a file
-// without pages cannot be mapped shared, so there only appending handles bypass them: two others that write to one file wait for each other, 250 ms at a time.
+// without pages cannot be mapped shared, so there only appending handles bypass them: two others that write to one file wait for each other, 300 ms at a time.
 //
 // What remains: an INVAL_INODE makes the kernel ignore the answer to a GETATTR that is just on its way, and go on with what it had
 // before; a reader that asks while one change after the other is made may be one behind, and whoever maps a file then that another mount has
 // just made and written may meet SIGBUS, since the kernel's size is the old one until an fstat(2) is not overtaken. After a suspension
-// of the machine the kernel goes on with what is left of maxKernelTTL. INC_EPOCH would unmount whatever is mounted on a
-// directory of this mount, when that is used next (d_invalidate; seen with Linux 6.18): as long as something is, no names are kept and it is not sent; names
-// that were kept before may be a second old then. Of mounts in other mount namespaces the daemon does not know: with those, --cache-ttl 0. Deadlocks: docs/decisions/016-kernel-caches.md.
+// of the machine the kernel goes on with what is left of maxKernelTTL. Deadlocks: docs/decisions/016-kernel-caches.md.
 //
 // # Passthrough
 //

@@ -280,32 +280,45 @@ func (fs *fileSystem) entryTimeout(r *request, k entryKey, i cfs.Ino) time.Durat
 }
 
 // renameEntry runs a rename, and keeps track of the cached entry that the kernel moves with it.
-func (fs *fileSystem) renameEntry(from, to entryKey, exchange bool, rename func() error) error {
+func (fs *fileSystem) renameEntry(r *request, from, to entryKey, exchange bool, rename func() error) error {
 	c := fs.caches.entries
-	move := func() (cached []entryKey) {
-		if exchange && c.moved(to, from) {
-			cached = append(cached, from)
-		}
-		if c.moved(from, to) {
-			cached = append(cached, to)
-		}
-		return cached
+	type move struct {
+		from, to entryKey
+		ino      cfs.Ino
 	}
-	move() // for a recall that arrives before the response
+	moves := []move{{from: from, to: to}}
+	if exchange {
+		moves = append(moves, move{from: to, to: from})
+	}
+	for i := range moves {
+		m := &moves[i]
+		m.ino, _ = fs.LeasedName(m.from.dir, m.from.name)
+		c.moved(m.from, m.to) // for a recall that arrives before the response
+	}
 	if err := rename(); err != nil {
 		return err
 	}
-	for _, k := range move() {
-		switch _, ttl := fs.LeasedName(k.dir, k.name); {
-		case ttl > 0:
-		case c.notify.Load() != nil:
-			go c.forgetEntry(k) // No recall will come. The notification waits for the end of the rename.
-		default:
-			c.forgetEntry(k)
+	for _, m := range moves {
+		// Without a lease no recall will come. This request has the directory's lock, so the entry can
+		// only be waited out.
+		if c.moved(m.from, m.to) && !fs.leaseEntry(r, m.to, m.ino) {
+			c.forgetEntry(m.to)
 		}
 	}
 	if !exchange && from != to {
 		c.removed(from)
 	}
 	return nil
+}
+
+// leaseEntry reports whether the client has, or can get, a lease under which a name resolves to i.
+func (fs *fileSystem) leaseEntry(r *request, k entryKey, i cfs.Ino) bool {
+	leased, ttl := fs.LeasedName(k.dir, k.name)
+	if ttl <= 0 {
+		if _, err := fs.namespace.Lookup(r, k.dir, k.name); err != nil {
+			return false
+		}
+		leased, ttl = fs.LeasedName(k.dir, k.name)
+	}
+	return ttl > 0 && i != 0 && leased == i
 }

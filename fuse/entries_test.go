@@ -1,6 +1,9 @@
 package fuse
 
 import (
+	"context"
+	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"testing"
@@ -104,5 +107,48 @@ func TestEntriesAreInvalidated(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+// TestRenameWithoutLease loses the lease of the new name to another client, which then removes it.
+func TestRenameWithoutLease(t *testing.T) {
+	m := newMemFS()
+	dir, _ := mounted(t, m)
+	check(t, os.WriteFile(dir+"/old", nil, 0o644))
+	overtake := func(ctx context.Context, call string, _ cfs.Ino) error {
+		if call == "rename" {
+			m.unleased.Store(true)
+		}
+		return nil
+	}
+	m.before.Store(&overtake)
+	check(t, unix.Rename(dir+"/old", dir+"/new"))
+	check(t, m.Unlink(t.Context(), cfs.Cred{}, cfs.RootIno, "new"))
+	wantErrno(t, "the removed name", unix.Access(dir+"/new", unix.F_OK), unix.ENOENT)
+}
+
+// TestSeekToARemovedEntry resumes a listing at the cookie of a removed entry. The remaining entries
+// would fill exactly one page of the kernel's listing cache.
+func TestSeekToARemovedEntry(t *testing.T) {
+	const files = 127
+	dir, _ := mounted(t, newMemFS())
+	first := "0"
+	for i := range files {
+		name := fmt.Sprint(i)
+		check(t, os.WriteFile(dir+"/"+name, nil, 0o644))
+		if cfs.Cookie(name) < cfs.Cookie(first) {
+			first = name
+		}
+	}
+	check(t, os.Remove(dir+"/"+first))
+	d, err := os.Open(dir)
+	check(t, err)
+	defer d.Close()
+	for _, cookie := range []uint64{0, cfs.Cookie(first)} {
+		_, err = d.Seek(int64(cookie), io.SeekStart)
+		check(t, err)
+		if names, err := d.Readdirnames(-1); err != nil || len(names) != files-1 {
+			t.Errorf("from cookie %d: %d names, %v; want %d", cookie, len(names), err, files-1)
+		}
 	}
 }

@@ -3,7 +3,6 @@ package fuse
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -28,7 +27,6 @@ type fileSystem struct {
 	backend
 	files   handles[*openFile]
 	dirs    handles[*openDir]
-	lists   sync.Map // by cfs.Ino: the *openDir with the list that the kernel keeps of a directory
 	log     *slog.Logger
 	metrics *Metrics
 
@@ -45,9 +43,6 @@ type fileSystem struct {
 	// plain is the same for system.posix_acl_access, which the kernel asks for where it
 	// checks the permissions of another than the owner.
 	plain inoTable
-
-	// listed is the ctime of each directory when the kernel was last allowed to cache its listing.
-	listed inoTable
 
 	retries   retries
 	giving    giving
@@ -170,6 +165,9 @@ func (fs *fileSystem) fillEntry(r *request, out *gofuse.EntryOut, k entryKey, a 
 
 // fillAttr converts attributes for the kernel.
 func (fs *fileSystem) fillAttr(out *gofuse.Attr, a *cfs.Attr) {
+	if a.IsDir() && a.Ino != cfs.RootIno {
+		fs.retries.dirs.swap(a.Ino, 0)
+	}
 	out.Ino = uint64(a.Ino)
 	out.Size = a.Size
 	out.Blocks = a.Blocks

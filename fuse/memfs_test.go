@@ -22,7 +22,9 @@ type memFS struct {
 	syncAll func() error
 	locks   memLocks
 	ttl     time.Duration
-	alone   bool // nobody but the mount changes anything: leases go on
+	// unleased ends the leases of all names.
+	unleased atomic.Bool
+	alone    bool // nobody but the mount changes anything: leases go on
 
 	mu    sync.Mutex
 	nodes map[cfs.Ino]*memNode
@@ -419,6 +421,9 @@ func (m *memFS) Shared(ino cfs.Ino) bool {
 }
 
 func (m *memFS) LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration) {
+	if m.unleased.Load() {
+		return 0, 0
+	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if d := m.nodes[dir]; d != nil {

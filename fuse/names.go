@@ -134,7 +134,7 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, name, 
 			return r.end(err)
 		}
 	}
-	return r.end(fs.renameEntry(entryKey{dir, name}, entryKey{newDir, newName}, in.Flags == cfs.RenameExchange, func() error {
+	return r.end(fs.renameEntry(r, entryKey{dir, name}, entryKey{newDir, newName}, in.Flags == cfs.RenameExchange, func() error {
 		return fs.namespace.Rename(r, cred(&in.InHeader), dir, name, newDir, newName, in.Flags)
 	}))
 }

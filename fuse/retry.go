@@ -36,8 +36,8 @@ type retries struct {
 	mu      sync.Mutex
 	threads map[uint32]*retry // Threads outside the daemon's PID namespace share ID 0.
 	held    map[cfs.Ino]*heldInode
-	// dirs has the time at which a retry found a directory. A directory cannot be held, so a request
-	// that finds it removed fails with ENOENT.
+	// dirs are the directories that the kernel has used recently. A directory cannot be held, and the
+	// working directory is not looked up at all, so a retry that finds one removed fails with ENOENT.
 	dirs inoTable
 }
 
@@ -57,12 +57,12 @@ type heldInode struct {
 // stale is called when a request for node is about to fail with ESTALE. It returns the errno to
 // send.
 func (t *retries) stale(tid uint32, node cfs.Ino) syscall.Errno {
-	if at, ok := t.dirs.get(node); ok && time.Since(time.Unix(0, int64(at))) < holdFor {
-		return syscall.ENOENT
-	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if old := t.threads[tid]; old != nil {
+		if _, isDir := t.dirs.get(node); isDir {
+			return syscall.ENOENT
+		}
 		old.end.Stop()
 	} else if len(t.threads) >= maxRetries {
 		return syscall.ESTALE
@@ -114,12 +114,8 @@ func (fs *fileSystem) lookupHeld(r *request, k entryKey) (cfs.Attr, error) {
 	}()
 	for try := 0; ; try++ {
 		a, err := fs.namespace.Lookup(r, k.dir, k.name)
-		if err != nil {
+		if err != nil || a.IsDir() {
 			return a, err
-		}
-		if a.IsDir() {
-			fs.retries.dirs.swap(a.Ino, uint64(time.Now().UnixNano()))
-			return a, nil
 		}
 		f, err := fs.inodes.Open(r, a.Ino, syscall.O_RDONLY)
 		if errors.Is(gone(err), cfs.Stale) && try < maxHoldTries {

@@ -122,3 +122,20 @@ func TestCreateLosesEveryRace(t *testing.T) {
 		})
 	}
 }
+
+// TestPathsInARemovedDirectory uses a directory, like a working directory, after another client has
+// removed it.
+func TestPathsInARemovedDirectory(t *testing.T) {
+	r, path := newRival(t)
+	r.replace(cfs.ModeDir|0o755, cfs.Cred{})
+	dir, err := os.Open(path)
+	check(t, err)
+	defer dir.Close()
+	r.remove()
+	fd := int(dir.Fd())
+	_, err = unix.Openat(fd, "x", unix.O_RDWR|unix.O_CREAT, 0o644)
+	wantErrno(t, "open", err, unix.ENOENT)
+	wantErrno(t, "stat", unix.Fstatat(fd, "x", new(unix.Stat_t), 0), unix.ENOENT)
+	wantErrno(t, "unlink", unix.Unlinkat(fd, "x", 0), unix.ENOENT)
+	wantErrno(t, "mkdir", unix.Mkdirat(fd, "x", 0o755), unix.ENOENT)
+}
