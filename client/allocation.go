@@ -56,8 +56,8 @@ func (n *inode) dirtyBlocksLocked(a *cfs.Attr) uint64 {
 	return max(a.Blocks, min(a.Blocks+blocksOf(dirty), blocksOf(a.Size)))
 }
 
-// resetAllocationLocked derives the allocation from the committed state. The caller is about to
-// add the first dirty chunk.
+// resetAllocationLocked derives the allocation from the committed state. The inode must have no
+// dirty data.
 func (n *inode) resetAllocationLocked() {
 	switch x := &n.extents; {
 	case n.attr.Blocks == 0:

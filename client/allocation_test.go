@@ -49,3 +49,19 @@ func TestAllocationIsBounded(t *testing.T) {
 		t.Errorf("above the limit: known %v, %d ranges", a.known, len(a.ranges))
 	}
 }
+
+// TestBlocksAfterChmod covers a write after a change of attributes has dropped the cached extents.
+func TestBlocksAfterChmod(t *testing.T) {
+	b := newBed(t, 3)
+	c := b.mount(t)
+	f := create(t, c, "f")
+	write(t, f, make([]byte, 2000), 0)
+	write(t, f, make([]byte, 2000), 100_000)
+	must(t, f.Close(t.Context()))
+	other := b.mount(t)
+	f = open(t, other, "f", unix.O_RDWR)
+	chmod(t, other, f.n.ino)
+	write(t, f, make([]byte, 2000), 0)
+	b.wantCommitted(t, other, getAttr(t, other, f.n.ino))
+	must(t, f.Close(t.Context()))
+}

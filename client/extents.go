@@ -151,6 +151,9 @@ func (n *inode) install(a *cfs.Answer, g grant, off, version uint64) extentCache
 	if current {
 		x.version = n.extents.version
 		n.extents = x
+		if n.writers > 0 && len(n.chunks) == 0 {
+			n.resetAllocationLocked() // any later change of attributes drops the extents
+		}
 	}
 	return x
 }
