@@ -441,7 +441,7 @@ func TestPrivilegesAreCleared(t *testing.T) {
 		},
 	} {
 		path := dir + "/f"
-		for _, c := range []struct{ set, want uint32 }{{0o6777, 0o777}, {0o2767, 0o2767}} {
+		for _, c := range []struct{ set, want uint32 }{{0o6777, 0o777}, {0o2767, 0o767}} {
 			os.Remove(path)
 			check(t, os.WriteFile(path, []byte("abc"), 0o666))
 			check(t, unix.Chmod(path, c.set))

@@ -116,8 +116,9 @@
 //
 // CAP_HANDLE_KILLPRIV_V2 is negotiated, because without it each small write
 // asks for security.capability first. In return set-user-ID and set-group-ID
-// are cleared here: where a write, truncation or opening truncation says so,
-// and at every change of owner.
+// are cleared here (setid.go), by the rules of a local file system. Requests do not carry the
+// caller's supplementary groups, and only writes and truncations say whether it has CAP_FSETID. The
+// daemon reads the rest from /proc.
 //
 // # Durability
 //

@@ -146,11 +146,14 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 // emptied truncates a file that is opened with O_TRUNC.
 func (fs *fileSystem) emptied(r *request, h *openFile, in *gofuse.OpenIn) error {
 	mask := cfs.SetSize | cfs.SetMtimeNow // open(2) marks the time even of an empty file
-	if in.Mode&gofuse.OPEN_KILL_SUIDGID != 0 {
-		mask |= cfs.SetKillPriv
-	}
-	_, err := fs.resizing(r, h.ino, func() (cfs.Attr, error) {
-		return fs.inodes.SetAttr(r, cred(&in.InHeader), h.ino, mask, cfs.Attr{})
+	_, err := fs.resizing(r, h.ino, func() (a cfs.Attr, err error) {
+		var want cfs.Attr
+		if in.Mode&gofuse.OPEN_KILL_SUIDGID != 0 {
+			if mask, err = fs.withKillPriv(r, &in.InHeader, h.ino, mask, &want); err != nil {
+				return a, err
+			}
+		}
+		return fs.inodes.SetAttr(r, cred(&in.InHeader), h.ino, mask, want)
 	})
 	return err
 }
@@ -295,24 +298,6 @@ func (fs *fileSystem) dropCapability(r *request, ino cfs.Ino) error {
 	return err
 }
 
-// killPriv clears set-user-ID and set-group-ID where a write must. The look at
-// the mode is answered by the client's cache.
-func (fs *fileSystem) killPriv(r *request, h *gofuse.InHeader, ino cfs.Ino) error {
-	a, err := fs.inodes.GetAttr(r, ino)
-	if err != nil || !privileged(a.Mode) {
-		return err
-	}
-	_, err = fs.inodes.SetAttr(r, cred(h), ino, cfs.SetKillPriv, cfs.Attr{})
-	return err
-}
-
-// privileged reports bits that a write takes away: set-user-ID, and set-group-ID
-// where the group may execute (without that it once meant mandatory locking).
-func privileged(mode uint32) bool {
-	const groupExec = 0o010
-	return mode&cfs.ModeSetuid != 0 || mode&cfs.ModeSetgid != 0 && mode&groupExec != 0
-}
-
 // Flush is a close(2) of one of the descriptors of a handle: it ends all fcntl locks that
 // its process has of the file, which is why handles for reading are flushed too.
 func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.Status {
@@ -372,11 +357,10 @@ func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *gofuse.FallocateIn) 
 	case in.Offset > cfs.MaxFileSize || in.Length > cfs.MaxFileSize-in.Offset:
 		err = cfs.Errorf("fallocate", cfs.TooLarge, "%d bytes at %d", in.Length, in.Offset)
 	default:
-		err = fs.changing(r, h, in.Offset, in.Length, func() error { return h.file.Allocate(r, in.Mode, in.Offset, in.Length) })
+		err = fs.killPrivUnlessCapable(r, &in.InHeader, h.ino)
 	}
-	if err == nil && in.Uid != 0 {
-		// The request does not say whether the caller may keep them; only root is likely to.
-		err = fs.killPriv(r, &in.InHeader, h.ino)
+	if err == nil {
+		err = fs.changing(r, h, in.Offset, in.Length, func() error { return h.file.Allocate(r, in.Mode, in.Offset, in.Length) })
 	}
 	return r.end(err)
 }
@@ -407,7 +391,7 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileR
 		}
 	}
 	var mask cfs.SetMask
-	if in.Uid != 0 { // as in Fallocate
+	if !hasFsetid(r.pid, in.Uid) {
 		mask = cfs.SetKillPriv
 	}
 	var n uint64
@@ -417,6 +401,9 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileR
 			n, err = fs.CopyRange(r, src.file, dst.file, in.OffIn, in.OffOut, length, mask)
 			return err
 		})
+	}
+	if err == nil && n > 0 && mask != 0 { // for the case that cfs.SetKillPriv leaves out
+		err = fs.killPriv(r, &in.InHeader, dst.ino)
 	}
 	if cfs.KindOf(err) == cfs.InlineFull {
 		err = cfs.E("copy_file_range", cfs.Unsupported, err)

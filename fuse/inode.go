@@ -52,11 +52,8 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 	var a cfs.Attr
 	owned := mask&(cfs.SetUID|cfs.SetGID) != 0
 	mask, err := fs.owners.chown(mask, &want)
-	if err == nil && owned {
-		// chown takes set-user-ID and set-group-ID away from all but directories, where they mean something else.
-		if a, err = fs.inodes.GetAttr(r, ino); err == nil && !a.IsDir() {
-			mask |= cfs.SetKillPriv
-		}
+	if err == nil && (owned || mask&cfs.SetKillPriv != 0) {
+		mask, err = fs.withKillPriv(r, &in.InHeader, ino, mask, &want)
 	}
 	if h, ok := fs.files.get(in.Fh); ok && in.Valid&gofuse.FATTR_FH != 0 && mask&cfs.SetSize != 0 {
 		r.origin.Opened = h.opened

@@ -236,16 +236,23 @@ func localTree(t *testing.T, rng *rand.Rand, modes uint32, disk string, mounted 
 	}
 }
 
+// ext4Dir returns a new directory on ext4 that every user may search, or skips the test.
+func ext4Dir(t *testing.T) string {
+	t.Helper()
+	dir := newDir(t)
+	var st unix.Statfs_t
+	if must(t, unix.Statfs(dir, &st)); st.Type != unix.EXT4_SUPER_MAGIC {
+		t.Skipf("%s is not on ext4, and file systems differ where POSIX lets them", dir)
+	}
+	must(t, os.Chmod(dir, 0o755))
+	return dir
+}
+
 // TestLikeALocalDisk makes the same random system calls, as root and as a user, on ext4 and in mounts: all answers are the same.
 func TestLikeALocalDisk(t *testing.T) {
 	c := start(t, nil)
-	disk := newDir(t)
-	var st unix.Statfs_t
-	if must(t, unix.Statfs(disk, &st)); st.Type != unix.EXT4_SUPER_MAGIC {
-		t.Skipf("%s is not on ext4, and file systems differ where POSIX lets them", disk)
-	}
+	disk := ext4Dir(t)
 	a, b := twoMounts(t, c)
-	must(t, os.Chmod(disk, 0o755))
 	for name, points := range map[string][]string{"one mount": {a.Point}, "two mounts": {b.Point, a.Point}, "passthrough": {b.Point}} {
 		t.Run(name, func(t *testing.T) {
 			modes := uint32(0o7777)

@@ -1,0 +1,106 @@
+package fuse
+
+import (
+	"bytes"
+	"os"
+	"slices"
+	"strconv"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// privileged reports whether a write may have to clear bits of mode.
+func privileged(mode uint32) bool { return mode&(cfs.ModeSetuid|cfs.ModeSetgid) != 0 }
+
+// withoutPriv returns mode after cfs.SetKillPriv, which keeps set-group-ID if the group may not
+// execute the file.
+func withoutPriv(mode uint32) uint32 {
+	if mode&unix.S_IXGRP != 0 {
+		mode &^= cfs.ModeSetgid
+	}
+	return mode &^ cfs.ModeSetuid
+}
+
+// killPriv clears the set-ID bits of a file that a caller without CAP_FSETID modifies. The client's
+// cache provides the mode.
+func (fs *fileSystem) killPriv(r *request, h *gofuse.InHeader, ino cfs.Ino) error {
+	a, err := fs.inodes.GetAttr(r, ino)
+	if err != nil || !privileged(a.Mode) {
+		return err
+	}
+	var want cfs.Attr
+	mask := fs.killSetgid(r, h, &a, &want)
+	if mask == 0 && withoutPriv(a.Mode) == a.Mode {
+		return nil
+	}
+	_, err = fs.inodes.SetAttr(r, cred(h), ino, mask|cfs.SetKillPriv, want)
+	return err
+}
+
+// killPrivUnlessCapable is killPriv for a request that does not say whether the caller has
+// CAP_FSETID.
+func (fs *fileSystem) killPrivUnlessCapable(r *request, h *gofuse.InHeader, ino cfs.Ino) error {
+	a, err := fs.inodes.GetAttr(r, ino)
+	if err != nil || !privileged(a.Mode) || hasFsetid(r.pid, h.Uid) {
+		return err
+	}
+	return fs.killPriv(r, h, ino)
+}
+
+// killSetgid covers the case that cfs.SetKillPriv leaves out: a file without group execute loses
+// set-group-ID too, unless the caller is in its group or has CAP_FSETID. In that case it stores
+// the new mode in want and returns cfs.SetMode. Otherwise it returns 0.
+func (fs *fileSystem) killSetgid(r *request, h *gofuse.InHeader, a, want *cfs.Attr) cfs.SetMask {
+	if a.Mode&(cfs.ModeSetgid|unix.S_IXGRP) != cfs.ModeSetgid {
+		return 0
+	}
+	_, gid := fs.owners.show(a.UID, a.GID)
+	if h.Gid == gid || slices.Contains(groupsOf(r.pid), gid) || hasFsetid(r.pid, h.Uid) {
+		return 0
+	}
+	want.Mode = a.Mode & cfs.ModePerm &^ cfs.ModeSetgid
+	return cfs.SetMode
+}
+
+// withKillPriv returns mask, and updates want, so that a truncation or a change of owner also
+// clears the set-ID bits. Directories keep theirs.
+func (fs *fileSystem) withKillPriv(r *request, h *gofuse.InHeader, ino cfs.Ino, mask cfs.SetMask, want *cfs.Attr) (cfs.SetMask, error) {
+	a, err := fs.inodes.GetAttr(r, ino)
+	if err != nil || a.IsDir() {
+		return mask, err
+	}
+	if mask&cfs.SetMode == 0 {
+		mask |= fs.killSetgid(r, h, &a, want)
+	}
+	return mask | cfs.SetKillPriv, nil
+}
+
+// hasFsetid reports whether the caller has CAP_FSETID in the daemon's user namespace. If /proc does
+// not show the caller's credentials, it reports whether the caller is root.
+func hasFsetid(tid, uid uint32) bool {
+	status, _ := statusOf(tid, "status")
+	fsuid, _ := lastNumber(status, "Uid", 10)
+	caps, err := lastNumber(status, "CapEff", 16)
+	if err != nil || fsuid != uint64(uid) { // nfsd and overlayfs act with overridden credentials
+		return uid == 0
+	}
+	if caps&(1<<unix.CAP_FSETID) == 0 {
+		return false
+	}
+	theirs, err := os.Readlink("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/ns/user")
+	if err != nil {
+		return uid == 0
+	}
+	ours, err := os.Readlink("/proc/self/ns/user")
+	return err == nil && theirs == ours
+}
+
+// lastNumber parses the last field of the named line of /proc/PID/status.
+func lastNumber(status []byte, name string, base int) (uint64, error) {
+	_, rest, _ := bytes.Cut(status, []byte("\n"+name+":"))
+	line, _, _ := bytes.Cut(rest, []byte("\n"))
+	return strconv.ParseUint(string(line[bytes.LastIndexByte(line, '\t')+1:]), base, 64)
+}

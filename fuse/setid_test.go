@@ -1,0 +1,22 @@
+package fuse
+
+import (
+	"os"
+	"testing"
+)
+
+func TestHasFsetidWithoutCredentialsInProc(t *testing.T) {
+	for _, k := range []struct {
+		name     string
+		pid, uid int
+		want     bool
+	}{
+		{"root in another PID namespace", 0, 0, true},
+		{"user in another PID namespace", 0, 1234, false},
+		{"thread that acts for another user", os.Getpid(), os.Geteuid() + 1, false},
+	} {
+		if got := hasFsetid(uint32(k.pid), uint32(k.uid)); got != k.want {
+			t.Errorf("%s: got %v, want %v", k.name, got, k.want)
+		}
+	}
+}
