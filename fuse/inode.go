@@ -61,21 +61,21 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 	if err == nil && mask&cfs.SetMode != 0 && privileged(want.Mode) {
 		err = fs.privilege(r, ino, false)
 	}
+	set := func() (cfs.Attr, error) { return fs.inodes.SetAttr(r, cred(&in.InHeader), ino, mask, want) }
 	switch {
 	case err == nil && mask&cfs.SetSize != 0:
-		a, err = fs.resizing(r, ino, func() (cfs.Attr, error) { return fs.inodes.SetAttr(r, cred(&in.InHeader), ino, mask, want) })
+		a, err = fs.resizing(r, ino, set)
 		if err == nil && fs.pass != nil && in.Valid&gofuse.FATTR_FH == 0 {
 			err = fs.pass.pushInode(r, ino, nil) // no writer's close need follow, and later it would meet what others write
 		}
+	case err == nil && mask&(cfs.SetMtime|cfs.SetMtimeNow) != 0:
+		a, err = fs.settingMtime(r, ino, set)
 	case err == nil && mask != 0:
-		a, err = fs.inodes.SetAttr(r, cred(&in.InHeader), ino, mask, want)
+		a, err = set()
 	case err == nil:
 		a, err = fs.inodes.GetAttr(r, ino)
 	}
 	if err == nil {
-		if mask&(cfs.SetMtime|cfs.SetMtimeNow) != 0 {
-			fs.timed(&a)
-		}
 		out.SetTimeout(fs.attrTTL(&a))
 		fs.fillAttr(&out.Attr, &a)
 	}

@@ -385,6 +385,9 @@ func (m *memFS) SetAttr(ctx context.Context, _ cfs.Cred, ino cfs.Ino, mask cfs.S
 	if has(cfs.SetMtimeNow) {
 		n.attr.MtimeNS = now
 	}
+	if has(cfs.SetCtime) {
+		n.attr.CtimeNS = want.CtimeNS
+	}
 	return n.attr, nil
 }
 
@@ -670,7 +673,11 @@ func (f *memFile) Write(ctx context.Context, p []byte, off uint64) (int, error) 
 		done += copy(page[at%cfs.BlockSize:], p[done:])
 	}
 	f.n.attr.Size = max(f.n.attr.Size, off+uint64(len(p)))
+	ctimeNS := f.n.attr.CtimeNS
 	f.n.changed(true)
+	if o, ok := ctx.Value(client.OriginKey{}).(*client.Origin); ok && o.MtimeNS != 0 {
+		f.n.attr.MtimeNS, f.n.attr.CtimeNS = o.MtimeNS, max(ctimeNS, o.MtimeNS)
+	}
 	return len(p), nil
 }
 

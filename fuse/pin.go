@@ -52,6 +52,7 @@ type pin struct {
 	detached bool // guarded by order: the file has lost its name
 	shadow   atomic.Pointer[os.File]
 	written  *sums       // of one that the kernel writes by itself; else nil
+	times    localTime   // used if written is set
 	capable  atomic.Bool // it has been given capabilities since
 	writer   file        // guarded by order: what push writes through
 	opened   time.Time   // guarded by order: when writer was, which keeps losses known
@@ -160,6 +161,7 @@ func (n *pin) write(r *request, f file, data []byte, off uint64, appending bool)
 func (n *pin) mirror(data []byte, off uint64) error {
 	n.written.forget(off, uint64(len(data)))
 	done, err := n.file.WriteAt(data, int64(off))
+	n.resetTimes()
 	if s := n.shadow.Load(); s != nil && done > 0 {
 		_, err2 := s.WriteAt(data[:done], int64(off))
 		err = errors.Join(err, err2)
@@ -198,6 +200,7 @@ func (n *pin) resize(ctx context.Context, do func() (cfs.Attr, error)) (cfs.Attr
 func (n *pin) trim(size uint64) error {
 	n.written.forget(size, cfs.MaxFileSize)
 	err := n.file.Truncate(int64(size))
+	n.resetTimes()
 	if s := n.shadow.Load(); s != nil {
 		err = errors.Join(err, s.Truncate(int64(size)))
 	}
@@ -301,7 +304,7 @@ func (n *pin) pushChanged(ctx context.Context, s *os.File, got, had []byte, off 
 			continue
 		}
 		run := got[from:min(at, len(got))]
-		if err := n.pushRun(ctx, run, off+uint64(from)); err != nil {
+		if err := n.pushRun(ctx, run, off+uint64(from), 0); err != nil {
 			return err
 		}
 		if _, err := s.WriteAt(run, int64(off)+int64(from)); err != nil {
@@ -341,11 +344,12 @@ func (n *pin) closeWriter(ctx context.Context) (err error) {
 	return err
 }
 
-func (n *pin) pushRun(ctx context.Context, run []byte, off uint64) error {
+// pushRun writes run to the cluster with an mtime, or with the current time if that is 0.
+func (n *pin) pushRun(ctx context.Context, run []byte, off uint64, mtimeNS int64) error {
 	if err := n.openWriter(ctx); err != nil {
 		return err
 	}
-	from := &client.Origin{Opened: n.localSince, Deferred: true}
+	from := &client.Origin{Opened: n.localSince, Deferred: true, MtimeNS: mtimeNS}
 	_, err := n.writer.Write(context.WithValue(ctx, client.OriginKey{}, from), run, off)
 	n.gotOn(ctx)
 	return err

@@ -72,6 +72,7 @@ func (p *passthrough) pinWrittenLocked(n *inodeIO) passReason {
 	}
 	n.pinned.detached, n.pinned.changed, n.pinned.localSince = true, true, time.Now()
 	n.pinned.written = &sums{seed: maphash.MakeSeed()}
+	n.pinned.resetTimes()
 	p.written.Add(1)
 	return passedWriting
 }
@@ -130,6 +131,11 @@ func (p *passthrough) pinEmptyLocked(n *inodeIO, flags, mode uint32) passReason 
 // pushWritten brings to the cluster what the kernel has written by itself between off and end. order is held.
 func (n *pin) pushWritten(ctx context.Context, off, end uint64) error {
 	fd, buf, changed := int(n.file.Fd()), []byte(nil), false
+	var st unix.Stat_t
+	if err := unix.Fstat(fd, &st); err != nil {
+		return os.NewSyscallError("fstat", err)
+	}
+	writtenNS := n.times.writtenNS(&st)
 	for off -= off % sumBytes; off < end; {
 		data, err := unix.Seek(fd, int64(off), unix.SEEK_DATA)
 		if errors.Is(err, unix.ENXIO) {
@@ -150,7 +156,7 @@ func (n *pin) pushWritten(ctx context.Context, off, end uint64) error {
 		if got == 0 {
 			break
 		}
-		some, err := n.pushBlocks(ctx, buf[:got], off)
+		some, err := n.pushBlocks(ctx, buf[:got], off, writtenNS)
 		if changed = changed || some; err != nil {
 			return err
 		}
@@ -159,14 +165,11 @@ func (n *pin) pushWritten(ctx context.Context, off, end uint64) error {
 			break // what is appended meanwhile is for the next push
 		}
 	}
-	if !changed {
-		return nil
-	}
-	return n.wrote(ctx)
+	return n.finishPush(ctx, writtenNS, changed)
 }
 
 // pushBlocks writes to the cluster the runs of blocks of got, which is at off, that it does not have.
-func (n *pin) pushBlocks(ctx context.Context, got []byte, off uint64) (changed bool, err error) {
+func (n *pin) pushBlocks(ctx context.Context, got []byte, off uint64, writtenNS int64) (changed bool, err error) {
 	for at := 0; at < len(got); {
 		from, fresh := at, []uint64(nil)
 		for ; at < len(got); at += sumBytes {
@@ -180,7 +183,11 @@ func (n *pin) pushBlocks(ctx context.Context, got []byte, off uint64) (changed b
 			at += sumBytes
 			continue
 		}
-		if err := n.pushRun(ctx, got[from:min(at, len(got))], off+uint64(from)); err != nil {
+		mtimeNS, err := n.pushTime(ctx, writtenNS)
+		if err != nil {
+			return changed, err
+		}
+		if err := n.pushRun(ctx, got[from:min(at, len(got))], off+uint64(from), mtimeNS); err != nil {
 			return changed, err
 		}
 		changed = true
@@ -189,24 +196,6 @@ func (n *pin) pushBlocks(ctx context.Context, got []byte, off uint64) (changed b
 		}
 	}
 	return changed, nil
-}
-
-// wrote does what follows a write: the time is that of the local file, and privileges go.
-func (n *pin) wrote(ctx context.Context) error {
-	info, err := n.file.Stat()
-	if err != nil {
-		return err
-	}
-	a, err := n.p.fs.inodes.GetAttr(ctx, n.ino)
-	if err != nil {
-		return err
-	}
-	mask := cfs.SetMtime
-	if privileged(a.Mode) || n.capable.Load() {
-		mask |= cfs.SetKillPriv
-	}
-	_, err = n.p.fs.inodes.SetAttr(ctx, cfs.Cred{}, n.ino, mask, cfs.Attr{MtimeNS: info.ModTime().UnixNano()})
-	return err
 }
 
 // overlay makes attributes those of a file that the kernel writes by itself, and reports that it is one: the cluster learns of its size and time later.
@@ -223,8 +212,16 @@ func (p *passthrough) overlay(a *cfs.Attr) (local bool) {
 			p.log.Warn("the size of a file that is being written is not known", "ino", uint64(a.Ino), "err", err)
 			return
 		}
-		a.Size, a.Blocks, a.MtimeNS = uint64(st.Size), uint64(st.Blocks), st.Mtim.Nano()
-		a.CtimeNS, local = max(a.CtimeNS, a.MtimeNS), true
+		a.Size, local = uint64(st.Size), true
+		// The cluster rounds up to 512 bytes, not to the block size of the local disk.
+		a.Blocks = max(a.Blocks, min(uint64(st.Blocks), (a.Size+511)/512))
+		writtenNS := pin.times.writtenNS(&st)
+		if writtenNS != 0 {
+			a.MtimeNS, a.CtimeNS = writtenNS, max(a.CtimeNS, writtenNS)
+		}
+		if pin.times.unpushed(writtenNS) {
+			a.Mode = withoutPriv(a.Mode)
+		}
 	})
 	return local
 }
@@ -329,17 +326,4 @@ func (p *passthrough) pushAll(ctx context.Context) error {
 		p.inodes.release(n)
 	}
 	return err
-}
-
-// timed gives a file that the kernel writes by itself the time that was set.
-func (fs *fileSystem) timed(a *cfs.Attr) {
-	if fs.pass == nil || fs.pass.written.Load() == 0 {
-		return
-	}
-	fs.pass.ofWritten(a.Ino, func(pin *pin) {
-		ts := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, unix.NsecToTimespec(a.MtimeNS)}
-		if err := unix.UtimesNanoAt(unix.AT_FDCWD, pin.file.Name(), ts, 0); err != nil {
-			fs.log.Warn("the time of a file that is being written is not set", "ino", uint64(a.Ino), "err", err)
-		}
-	})
 }
