@@ -194,7 +194,8 @@ func somePath(root string, rng *rand.Rand) (rel string) {
 }
 
 // localTree does one round in a new directory on the disk, and in one that several mounts have.
-func localTree(t *testing.T, rng *rand.Rand, modes uint32, disk string, mounted []string) {
+// It records the attributes that the mounts show in seen.
+func localTree(t *testing.T, rng *rand.Rand, modes uint32, disk string, mounted []string, seen *attrHistory) {
 	names := slices.Sorted(maps.Keys(localCalls))
 	roots, fds := [2]string{disk, mounted[0]}, [2][3]int{{-1, -1, -1}, {-1, -1, -1}}
 	for _, root := range roots {
@@ -215,6 +216,11 @@ func localTree(t *testing.T, rng *rand.Rand, modes uint32, disk string, mounted 
 		}
 		name, user, dice := oneOf(rng, names...), oneOf(rng, 0, 0, localUser), rng.Uint64()
 		path, other, fd, otherFD := somePath(disk, rng), somePath(disk, rng), rng.IntN(len(fds[0])), rng.IntN(len(fds[0]))
+		touched := func() []inodeAttrs { return attrsAround(roots[1]+path, roots[1]+other, fds[1][fd]) }
+		before := touched()
+		if err := seen.check(before); err != nil {
+			t.Fatalf("%sand then: %v", &log, err)
+		}
 		var got [2]string
 		asUser(t, user, func() error {
 			for i, root := range roots {
@@ -226,10 +232,16 @@ func localTree(t *testing.T, rng *rand.Rand, modes uint32, disk string, mounted 
 		if got[0] != got[1] {
 			t.Fatalf("on the disk:\n%sbut in the mount: %s", &log, got[1])
 		}
+		if err := seen.called(name, before, touched()); err != nil {
+			t.Fatalf("%sand then: %v", &log, err)
+		}
 	}
 	closeAll()
 	want := treeOf(disk)
 	for _, root := range mounted {
+		if err := seen.checkTree(root); err != nil {
+			t.Fatalf("%sand then in %s: %v", &log, root, err)
+		}
 		if got := treeOf(root); !slices.Equal(got, want) {
 			t.Fatalf("%sleaves on the disk\n%s\nbut in %s\n%s", &log, want, root, got)
 		}
@@ -249,15 +261,17 @@ func ext4Dir(t *testing.T) string {
 }
 
 // TestLikeALocalDisk makes the same random system calls, as root and as a user, on ext4 and in mounts: all answers are the same.
+// The attributes that stat shows after a call stay until another call changes the inode.
 func TestLikeALocalDisk(t *testing.T) {
 	c := start(t, nil)
 	disk := ext4Dir(t)
 	a, b := twoMounts(t, c)
 	for name, points := range map[string][]string{"one mount": {a.Point}, "two mounts": {b.Point, a.Point}, "passthrough": {b.Point}} {
 		t.Run(name, func(t *testing.T) {
-			modes := uint32(0o7777)
+			modes, seen := uint32(0o7777), newAttrHistory()
 			if name == "passthrough" { // there root's writes take privileges away too
 				points, modes = append([]string{passingMount(t, c, "c").Point}, points...), 0o1777
+				seen.ignoreBlocks = true // the local disk and the cluster round holes differently
 			}
 			seed := newSeed(t)
 			for round := range uint64(max(1, *localFlag/localRound)) {
@@ -266,9 +280,11 @@ func TestLikeALocalDisk(t *testing.T) {
 					for _, dir := range append([]string{disk}, points...) {
 						roots = append(roots, fmt.Sprint(fdPath(dirFD(t, dir)), "/", name, round))
 					}
-					localTree(t, newRand(seed, round), modes, roots[0], roots[1:])
+					localTree(t, newRand(seed, round), modes, roots[0], roots[1:], seen)
 				})
 			}
+			remount(t, a)
+			must(t, seen.checkTree(a.Point))
 		})
 	}
 }
