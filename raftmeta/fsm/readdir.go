@@ -72,25 +72,24 @@ func (t *tx) addAttrs(entries []cfs.Dirent) {
 		sorted[i] = &entries[i]
 	}
 	slices.SortFunc(sorted, func(a, b *cfs.Dirent) int { return cmp.Compare(a.Ino, b.Ino) })
-	var withXattrs cfs.Ino // the next inode that has extended attributes
 	for _, e := range sorted {
 		n, ok := t.inode(e.Ino)
 		if !ok {
 			t.corrupt(inodeKey(e.Ino))
 			return
 		}
-		if withXattrs < e.Ino {
-			withXattrs = t.nextWithXattrs(e.Ino)
-		}
-		e.Attr, e.NoXattrs = &n.Attr, withXattrs != e.Ino
+		e.Attr, e.NoXattrs = &n.Attr, !t.hasXattrs(e.Ino, sorted[len(sorted)-1].Ino)
 	}
 }
 
-// nextWithXattrs returns the first inode at or above from that has extended attributes, or the
-// highest inode number.
-func (t *tx) nextWithXattrs(from cfs.Ino) cfs.Ino {
-	next := ^cfs.Ino(0)
-	t.scan(key1(prefixXattr, uint64(from)), []byte{prefixXattr + 1}, func(k, _ []byte) bool {
+// hasXattrs reports whether an inode has extended attributes. Its seek also finds out which of the
+// inodes up to last have none, so that later calls for those need no seek.
+func (t *tx) hasXattrs(i, last cfs.Ino) bool {
+	if r := t.noXattrs; r.from <= i && i < r.to {
+		return false
+	}
+	next := last + 1
+	t.scan(key1(prefixXattr, uint64(i)), after(key1(prefixXattr, uint64(last))), func(k, _ []byte) bool {
 		if len(k) <= 9 {
 			t.corrupt(k)
 		} else {
@@ -98,5 +97,6 @@ func (t *tx) nextWithXattrs(from cfs.Ino) cfs.Ino {
 		}
 		return false
 	})
-	return next
+	t.noXattrs.from, t.noXattrs.to = i, next
+	return next == i
 }

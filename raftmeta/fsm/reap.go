@@ -13,6 +13,9 @@ const (
 	maxReaped = cfs.MaxCommandExtents
 	// xattrMap is the place of an inode's extended attributes in the queue: maps of extents begin at 1.
 	xattrMap = 0
+	// xattrLookahead is how many following inodes the search for a removed inode's extended attributes
+	// covers. rm removes files in inode order.
+	xattrLookahead = 256
 	// reapLooks bounds the places of a queue that one OpReap looks at.
 	reapLooks = 64
 )
@@ -40,13 +43,33 @@ func (t *tx) destroy(n *inode) {
 	t.del(targetKey(n.Ino))
 	t.addMark(markInodes, ^uint64(0))
 	t.endLocks(locksOfInode, uint64(n.Ino))
-	if !t.dropXattrs(n.Ino, reapAtOnce) {
+	if t.hasXattrs(n.Ino, n.Ino+xattrLookahead) && !t.dropXattrs(n.Ino, reapAtOnce) {
 		t.queueMap(n.Ino, xattrMap)
+	}
+	if n.cut == 0 && t.dropSoleRow(n) {
+		return
 	}
 	t.dropMap(n.Ino, n.Map)
 	if n.cut > 0 {
 		t.dropMap(n.Ino, n.high)
 	}
+}
+
+// dropSoleRow deletes the extent of a file that has just one, which ends at its size. It reports whether
+// the file has no extent left. A point lookup is cheaper than a scan, and most files are small.
+func (t *tx) dropSoleRow(n *inode) bool {
+	if n.stored == 0 {
+		return true
+	}
+	key := extentKey(n.Ino, n.Map, n.Size)
+	x, ok := load(t, key, func(v []byte) (cfs.Extent, bool) { return decodeExtent(n.Size, v) })
+	if !ok || x.Len != n.stored {
+		return false
+	}
+	t.del(key)
+	t.unref(&x)
+	t.reaped++
+	return true
 }
 
 // dropXattrs deletes extended attributes of an inode that is gone, and says whether none is left.

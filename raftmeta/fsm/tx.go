@@ -37,6 +37,9 @@ type tx struct {
 	err   error
 	notes *notes // what an operation changes, for the journal; nil: nobody reads it
 
+	// noXattrs is a range [from, to) of inodes that are known to have no extended attributes.
+	noXattrs struct{ from, to cfs.Ino }
+
 	named    int // extents that the command's operations have named
 	replaced int // extent rows that they have met
 	reaped   int // rows that were deleted because nobody can see them any more
@@ -76,6 +79,9 @@ func (t *tx) encode() *enc {
 
 func (t *tx) set(key, val []byte) {
 	t.note(key)
+	if key[0] == prefixXattr && val != nil {
+		t.noXattrs.to = 0
+	}
 	t.over.put(key, val)
 }
 
