@@ -13,13 +13,16 @@ type DirStream struct {
 	c    *Client
 	ino  cfs.Ino
 	page *page // nil before the first read, and after Rewind
+	// next delivers the page after page, or nil if that failed. It is nil unless one is being
+	// prefetched.
+	next chan *page
 }
 
 // OpenDirStream returns a stream of a directory's entries. It does not contact the cluster.
 func (c *Client) OpenDirStream(dir cfs.Ino) *DirStream { return &DirStream{c: c, ino: dir} }
 
 // Rewind discards the buffered entries, so that the next Read sees the directory as it is then.
-func (s *DirStream) Rewind() { s.page = nil }
+func (s *DirStream) Rewind() { s.page, s.next = nil, nil }
 
 // Parent returns the directory's parent. The root is its own parent.
 func (s *DirStream) Parent(ctx context.Context) (cfs.Ino, error) {
@@ -81,9 +84,35 @@ func (s *DirStream) load(ctx context.Context, after dirPos, withAttrs bool) erro
 	case withAttrs:
 		mode = recallAttrs
 	}
-	p, err := s.c.listPage(ctx, s.ino, after, mode)
-	if err == nil {
-		s.page = p
+	var p *page
+	if s.next != nil && after == s.page.end() {
+		select {
+		case p = <-s.next:
+		case <-ctx.Done():
+			return ctxError("read directory", ctx)
+		}
 	}
-	return err
+	if s.next = nil; p == nil {
+		var err error
+		if p, err = s.c.listPage(ctx, s.ino, after, mode); err != nil {
+			return err
+		}
+	}
+	// Only a stream that has passed the end of a page is likely to be read further.
+	if mode == recallAttrs && p.more && s.page != nil && after == s.page.end() {
+		s.prefetch(p.end())
+	}
+	s.page = p
+	return nil
+}
+
+// prefetch fetches the entries after a position, with their attributes, while the caller examines
+// the current page. If that fails, load tries again and reports the error.
+func (s *DirStream) prefetch(after dirPos) {
+	next := make(chan *page, 1)
+	s.next = next
+	s.c.wg.Go(func() {
+		p, _ := s.c.listPage(s.c.ctx, s.ino, after, recallAttrs)
+		next <- p
+	})
 }

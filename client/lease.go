@@ -29,6 +29,10 @@ const (
 	maxAcks = 64 << 10
 	// maxAcksSent bounds those of one Watch.
 	maxAcksSent = 1024
+	// While at least ackBatchFrom recalls are being served, acknowledgements wait up to ackDelay, so that
+	// they share a Watch.
+	ackBatchFrom = 16
+	ackDelay     = 2 * time.Millisecond
 )
 
 // leaseState is what this client may answer from memory, and until when. It is replaced as a
@@ -51,6 +55,7 @@ type leases struct {
 
 	mu      sync.Mutex // changes state, and guards what follows; nothing is called under it
 	acks    []*wirepb.Ack
+	batched bool                // acks wait for more
 	serving map[uint64]struct{} // recalls of this era that are worked on and will be acknowledged
 }
 
@@ -288,7 +293,7 @@ func (l *leases) takeAcks(now bool) (*leaseState, []*wirepb.Ack) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	st := l.state.Load()
-	if !now || len(l.acks) == 0 {
+	if !now || len(l.acks) == 0 || l.batched {
 		return st, nil
 	}
 	n := min(len(l.acks), maxAcksSent)
@@ -341,5 +346,21 @@ func (l *leases) acknowledge(epoch uint64, a *wirepb.Ack) {
 		return
 	}
 	l.acks = append(l.acks, a)
+	switch {
+	case len(l.serving) == 0:
+		l.batched = false
+	case len(l.acks) == 1 && len(l.serving) >= ackBatchFrom && !l.batched:
+		l.batched = true
+		time.AfterFunc(ackDelay, l.endBatch)
+	}
+	if !l.batched {
+		signal(l.acked)
+	}
+}
+
+func (l *leases) endBatch() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.batched = false
 	signal(l.acked)
 }
