@@ -9,9 +9,8 @@ import (
 // A request carries only the caller's user, group and thread ID. The functions here read the rest
 // from /proc, which does not show thread 0.
 
-// statusField returns a field of a thread's status, or nil if the thread is not visible.
-func statusField(tid uint32, name string) []byte {
-	status, _ := statusOf(tid, "status")
+// statusField returns a field of /proc/PID/status, or nil.
+func statusField(status []byte, name string) []byte {
 	_, rest, _ := bytes.Cut(status, []byte("\n"+name+":"))
 	line, _, _ := bytes.Cut(rest, []byte("\n"))
 	return bytes.TrimSpace(line)
@@ -19,7 +18,8 @@ func statusField(tid uint32, name string) []byte {
 
 // groupsOf returns the supplementary groups of a thread, or nil if the thread is not visible.
 func groupsOf(tid uint32) (groups []uint32) {
-	for field := range bytes.FieldsSeq(statusField(tid, "Groups")) {
+	status, _ := statusOf(tid, "status")
+	for field := range bytes.FieldsSeq(statusField(status, "Groups")) {
 		if gid, err := strconv.ParseUint(string(field), 10, 32); err == nil {
 			groups = append(groups, uint32(gid))
 		}
@@ -27,14 +27,23 @@ func groupsOf(tid uint32) (groups []uint32) {
 	return groups
 }
 
-// hasCapability reports whether a thread is visible and has a capability in the daemon's user
-// namespace.
-func hasCapability(tid uint32, capability int) bool {
-	caps, err := strconv.ParseUint(string(statusField(tid, "CapEff")), 16, 64)
-	if err != nil || caps&(1<<capability) == 0 {
-		return false
+// hasCapability reports whether a caller has a capability in the daemon's user namespace. The
+// answer is unknown if the thread is not visible, or acts with other credentials, as nfsd and
+// overlayfs do.
+func hasCapability(tid, uid uint32, capability int) (has, known bool) {
+	status, _ := statusOf(tid, "status")
+	uids := bytes.Fields(statusField(status, "Uid")) // the last is the file system UID
+	caps, err := strconv.ParseUint(string(statusField(status, "CapEff")), 16, 64)
+	if err != nil || len(uids) == 0 || string(uids[len(uids)-1]) != strconv.FormatUint(uint64(uid), 10) {
+		return false, false
 	}
-	theirs, _ := os.Readlink("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/ns/user")
+	if caps&(1<<capability) == 0 {
+		return false, true
+	}
+	theirs, err := os.Readlink("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/ns/user")
+	if err != nil {
+		return false, false
+	}
 	ours, err := os.Readlink("/proc/self/ns/user")
-	return err == nil && theirs == ours
+	return err == nil && theirs == ours, true
 }

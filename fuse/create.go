@@ -121,7 +121,8 @@ func (fs *fileSystem) mayOpen(r *request, dir cfs.Ino, a cfs.Attr, in *gofuse.Cr
 	if a.UID != in.Uid && a.UID != parent.UID && protectsRegular(parent.Mode) {
 		return cfs.E("open", cfs.Access, nil)
 	}
-	if hasCapability(r.pid, unix.CAP_DAC_OVERRIDE) {
+	overrides, known := hasCapability(r.pid, in.Uid, unix.CAP_DAC_OVERRIDE)
+	if overrides {
 		return nil
 	}
 	caller := cfs.Cred{UID: in.Uid, GID: in.Gid, Groups: groupsOf(r.pid)}
@@ -131,11 +132,11 @@ func (fs *fileSystem) mayOpen(r *request, dir cfs.Ino, a cfs.Attr, in *gofuse.Cr
 		}
 	}
 	allowed := perm.Allowed(caller, &a, acl, want)
-	// An invisible caller may have any groups and capabilities. ACL entries for user 0 were not
+	// An unknown caller may have any groups and capabilities. ACL entries for user 0 were not
 	// applied.
 	sameForGroup := in.Gid == a.GID || a.Mode>>3&want == a.Mode&want
 	switch {
-	case r.pid == 0 && (!allowed || caller.UID != a.UID && (acl != nil || !sameForGroup)),
+	case !known && (!allowed || caller.UID != a.UID && (acl != nil || !sameForGroup)),
 		in.Uid == 0 && caller.UID != a.UID && acl != nil:
 		return cfs.Errorf("open", cfs.Stale, "the caller's permissions are unknown")
 	case !allowed:

@@ -1,10 +1,7 @@
 package fuse
 
 import (
-	"bytes"
-	"os"
 	"slices"
-	"strconv"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -78,29 +75,9 @@ func (fs *fileSystem) withKillPriv(r *request, h *gofuse.InHeader, ino cfs.Ino, 
 	return mask | cfs.SetKillPriv, nil
 }
 
-// hasFsetid reports whether the caller has CAP_FSETID in the daemon's user namespace. If /proc does
-// not show the caller's credentials, it reports whether the caller is root.
+// hasFsetid reports whether the caller has CAP_FSETID. If that is unknown, it reports whether the
+// caller is root.
 func hasFsetid(tid, uid uint32) bool {
-	status, _ := statusOf(tid, "status")
-	fsuid, _ := lastNumber(status, "Uid", 10)
-	caps, err := lastNumber(status, "CapEff", 16)
-	if err != nil || fsuid != uint64(uid) { // nfsd and overlayfs act with overridden credentials
-		return uid == 0
-	}
-	if caps&(1<<unix.CAP_FSETID) == 0 {
-		return false
-	}
-	theirs, err := os.Readlink("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/ns/user")
-	if err != nil {
-		return uid == 0
-	}
-	ours, err := os.Readlink("/proc/self/ns/user")
-	return err == nil && theirs == ours
-}
-
-// lastNumber parses the last field of the named line of /proc/PID/status.
-func lastNumber(status []byte, name string, base int) (uint64, error) {
-	_, rest, _ := bytes.Cut(status, []byte("\n"+name+":"))
-	line, _, _ := bytes.Cut(rest, []byte("\n"))
-	return strconv.ParseUint(string(line[bytes.LastIndexByte(line, '\t')+1:]), base, 64)
+	has, known := hasCapability(tid, uid, unix.CAP_FSETID)
+	return has || !known && uid == 0
 }
