@@ -32,6 +32,8 @@ type countWorkload struct {
 	name string
 	ops  int
 	run  func(d countDirs, ops int) error
+	// prepare, if set, runs first on another mount, which stays mounted.
+	prepare func(d countDirs, ops int) error
 }
 
 // countDirs are the paths that a workload may use.
@@ -41,12 +43,14 @@ type countDirs struct {
 }
 
 var countWorkloads = []countWorkload{
-	{ShapeCreate, 1000, func(d countDirs, ops int) error { return createEmptyFiles(d.fresh, ops) }},
-	{"untar", 400, untarTree},
-	{ShapeStat, statEntries, statColdThenCached},
-	{ShapeRead, readFileBytes / largeBytes, readSequentially},
-	{ShapeRandRead, 1000, readRandomly},
-	{ShapeSyncWrite, 200, writeSynced},
+	{name: ShapeCreate, ops: 1000, run: func(d countDirs, ops int) error { return createEmptyFiles(d.fresh, ops) }},
+	{name: "untar", ops: 400, run: untarTree},
+	{name: ShapeStat, ops: statEntries, run: statColdThenCached},
+	{name: ShapeRead, ops: readFileBytes / largeBytes, run: readSequentially},
+	{name: ShapeRandRead, ops: 1000, run: readRandomly},
+	{name: ShapeSyncWrite, ops: 200, run: writeSynced},
+	{name: "list", ops: largeDirEntries, run: listLong, prepare: fillDirectory},
+	{name: "remove", ops: largeDirEntries, run: removeDirectory, prepare: fillDirectory},
 }
 
 // treeFileBytes are the sizes of the files in each directory of the generated tree. As in a source
@@ -148,11 +152,14 @@ func untarTree(d countDirs, ops int) error {
 	return nil
 }
 
-// statColdThenCached stats each file twice. The kernel's cache should answer the second call.
+// statColdThenCached stats each file twice, in random order, so that nothing is prefetched. The
+// kernel's cache should answer the second call.
 func statColdThenCached(d countDirs, ops int) error {
-	for i := range 2 * ops {
-		if _, err := os.Lstat(entryPath(filepath.Join(d.root, statDir), i/2)); err != nil {
-			return err
+	for _, i := range shuffled(ops) {
+		for range 2 {
+			if _, err := os.Lstat(entryPath(filepath.Join(d.root, statDir), i)); err != nil {
+				return err
+			}
 		}
 	}
 	return nil

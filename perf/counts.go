@@ -43,7 +43,8 @@ func benchCounts(ctx context.Context, cfg countsConfig) (rep *Report, err error)
 	if err != nil {
 		return nil, cfs.E("create the cluster's directory", cfs.KindOf(err), err)
 	}
-	b := &countBench{transport: cfg.Transport, mount: childMount{point: filepath.Join(dir, "mount")}}
+	b := &countBench{transport: cfg.Transport, mount: childMount{point: filepath.Join(dir, "mount")},
+		other: childMount{point: filepath.Join(dir, "other")}}
 	defer func() {
 		if cerr := b.close(dir); cerr != nil {
 			rep, err = nil, errors.Join(err, cerr)
@@ -70,6 +71,7 @@ type countBench struct {
 	transport    string
 	servers      *voterSet
 	mount        childMount
+	other        childMount // for countWorkload.prepare
 	mountSource  counterSource
 	serverSource counterSource
 	rounds       int // started so far, of all workloads
@@ -110,12 +112,14 @@ func (b *countBench) open(ctx context.Context, program, dir string) (err error) 
 
 // close stops all processes and removes dir, unless something may still be mounted in it.
 func (b *countBench) close(dir string) error {
-	err := b.mount.unmount()
+	err := errors.Join(b.mount.unmount(), b.other.unmount())
 	if b.servers != nil {
 		err = errors.Join(err, b.servers.stop())
 	}
-	if mounted, _ := b.mount.mounted(); mounted {
-		return err
+	for _, m := range []*childMount{&b.mount, &b.other} {
+		if mounted, _ := m.mounted(); mounted {
+			return err
+		}
 	}
 	return errors.Join(err, os.RemoveAll(dir))
 }
@@ -145,7 +149,17 @@ func (b *countBench) round(ctx context.Context, w countWorkload) (Values, error)
 		return nil, err
 	}
 	b.rounds++
-	dirs := countDirs{root: b.mount.point, fresh: filepath.Join(b.mount.point, "round-"+strconv.Itoa(1000+b.rounds))}
+	dirsOn := func(m *childMount) countDirs {
+		return countDirs{root: m.point, fresh: filepath.Join(m.point, "round-"+strconv.Itoa(1000+b.rounds))}
+	}
+	if w.prepare != nil {
+		if err := b.other.mount(ctx, b.servers, nil, "--transport", b.transport); err != nil {
+			return nil, err
+		}
+		if err := w.prepare(dirsOn(&b.other), w.ops); err != nil {
+			return nil, cfs.E("prepare the workload", cfs.KindOf(err), err)
+		}
+	}
 	serversBefore, err := b.serverSource.read(ctx)
 	if err != nil {
 		return nil, err
@@ -154,7 +168,7 @@ func (b *countBench) round(ctx context.Context, w countWorkload) (Values, error)
 	if err != nil {
 		return nil, err
 	}
-	if err := w.run(dirs, w.ops); err != nil {
+	if err := w.run(dirsOn(&b.mount), w.ops); err != nil {
 		return nil, cfs.E("run the workload", cfs.KindOf(err), err)
 	}
 	mountAfter, err := b.mountSource.read(ctx)
@@ -171,5 +185,5 @@ func (b *countBench) round(ctx context.Context, w countWorkload) (Values, error)
 	v := Values{Seconds: mountAfter.at.Sub(mountBefore.at).Seconds()}
 	b.mountSource.perOp(v, mountBefore, mountAfter, w.ops)
 	b.serverSource.perOp(v, serversBefore, serversAfter, w.ops)
-	return v, nil
+	return v, b.other.unmount()
 }
