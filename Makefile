@@ -30,8 +30,8 @@ RACE_PKGS   = $(filter-out $(PLAIN_PKGS),$(ALL_PKGS))
 WHOLE      := ./cluster ./cluster/% ./test ./test/%
 # Tests that `make test` skips and `make acceptance` runs, in the packages test, test/linear and fuse.
 LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FSX FilesSurviveEveryDeath \
-  FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Layouts LeaderKilledUnderWrites LikeALocalDisk \
-  Linearizable LocksAcrossMounts LostWritesAreTold NoSpace OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
+  FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Layouts LeaderKilledUnderWrites LargeDirectory LikeALocalDisk \
+  Linearizable LocksAcrossMounts LostWritesAreTold NoSpace OpenRaces OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
   RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryDataDirectoryNotMounted RecoveryLost.* \
   ReleasedDevicesAreBound Restriping RollingUpgrade ServersJoinAndLeave SleepingMount SyncMountOptions Transport \
   TwoDevicesLost TwoMountsInOnePlace UpgradedClusterKeepsItsRedundancy VoterElectsWhoJoinedMeanwhile WritePassthrough
@@ -59,7 +59,7 @@ SOAK_FSX_OPS ?= 2000000
 CALLS      ?= 200000
 # How long two mounts work in the same directories.
 STRESS     ?= 60m
-# How many files a mount makes and walks within its memory.
+# How many files a mount makes and walks within its memory, and how many a large directory has.
 TREE_FILES ?= 1000000
 # How many operations of the namespace it holds against the model.
 MODEL_OPS  ?= 1000000
@@ -152,6 +152,8 @@ soak: deps build ## long runs: SEEDS crashes of a device's log, MODEL_OPS operat
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^Test(MountsAreCoherent|TwoMountsInOnePlace)$$' -args -coherence.all -stress.time $(STRESS)
 	@echo "== the memory of a mount"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestMemoryOfAMount$$' -args -tree.files $(TREE_FILES) -chaos.time 30m
+	@echo "== large directories"
+	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 120m -run '^TestLargeDirectory$$' -args -dir.files 100000,$(TREE_FILES) -chaos.time 60m
 	@$(MAKE) fuzz FUZZCOUNT=100000
 
 .PHONY: fsx
