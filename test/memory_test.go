@@ -17,7 +17,7 @@ var treeFlag = flag.Int("tree.files", 0, "how many files a mount makes and walks
 const (
 	treeDirFiles = 1000
 	treeOpen     = 10_000
-	// mountCapBytes is what docs/operations.md promises of a mount that keeps no data.
+	// mountCapBytes is what docs/caching.md promises of a mount that keeps no data.
 	mountCapBytes = 1 << 30
 )
 
