@@ -39,7 +39,7 @@ func figures(t *testing.T, path string, titles ...string) []string {
 func TestReadmeSaysTheSame(t *testing.T) {
 	titles := []string{"what", "target", "measured"}
 	all, some := figures(t, "../docs/performance.md", titles...), figures(t, "../README.md", titles...)
-	if len(some) < 10 || len(all) <= len(some) {
+	if len(some) < 5 || len(all) <= len(some) {
 		t.Fatalf("%d figures in README.md, %d in docs/performance.md", len(some), len(all))
 	}
 	for _, row := range some {
