@@ -21,8 +21,9 @@ import (
 
 // Bounds of a Pebble store.
 const (
-	// DefaultCacheBytes bounds the block cache.
-	DefaultCacheBytes = 64 << 20
+	// DefaultCacheBytes bounds the block cache. It holds the entries and inodes of a directory of a
+	// million files, which a listing reads in random order.
+	DefaultCacheBytes = 256 << 20
 	// memtableBytes is what gathers in memory before it is flushed; two may exist. It is about
 	// what the entries of a Raft log write before the log is truncated, which flushes it anyway.
 	memtableBytes = 16 << 20
