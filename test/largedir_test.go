@@ -17,8 +17,8 @@ import (
 var dirFilesFlag = flag.String("dir.files", "12000", "sizes of the directories of TestLargeDirectory, separated by commas")
 
 // TestLargeDirectory runs ls -l from a second mount just after the first has written the files, and
-// then rm -rf with cold caches. It asserts the request counts and the memory limit, and logs the times.
-// The default size is above the 10,000 entries from which rm sorts by inode number.
+// then rm -rf with cold caches. It asserts the request counts and the memory limit, and logs the
+// times. The default size is above the 10,000 entries from which rm sorts by inode number.
 func TestLargeDirectory(t *testing.T) {
 	for size := range strings.SplitSeq(*dirFilesFlag, ",") {
 		files, err := strconv.Atoi(size)
