@@ -159,7 +159,7 @@ func TestObserverForgetsAll(t *testing.T) {
 func TestOwnedIsHushedBeforeItIsLeft(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
-	var told cfs.Ino
+	var told atomic.Bool
 	w := &watcher{}
 	c.Observe(w)
 	i := untar(t, c, cfs.RootIno, "f", []byte("hello"))
@@ -181,17 +181,18 @@ func TestOwnedIsHushedBeforeItIsLeft(t *testing.T) {
 	}
 
 	j := untar(t, c, cfs.RootIno, "g", []byte("hello"))
+	w.mu.Lock()
 	w.inode = func(i cfs.Ino) {
-		if i == j && told == 0 { // the lease of its attributes, which the surrender leaves, is recalled after
-			told = i
+		if i == j && !told.Swap(true) { // the lease of its attributes, which the surrender leaves, is recalled after
 			if a := b.attr(j); a.Size != 0 {
 				t.Errorf("told after the commit of %d bytes", a.Size)
 			}
 		}
 	}
+	w.mu.Unlock()
 	b.apply(b.sess, cfs.Op{Kind: cfs.OpSetAttr, Ino: j, Mask: cfs.SetMode, Attr: cfs.Attr{Mode: 0o600}})
-	if told != j {
-		t.Errorf("told of %d, not of %d", told, j)
+	if !told.Load() {
+		t.Errorf("the observer was not notified of inode %d", j)
 	}
 	if b.leases.count(wire.RecallExclusive) == 0 {
 		t.Error("nothing was recalled")

@@ -118,9 +118,13 @@ func TestDeviceOfOnesIsBlank(t *testing.T) {
 	r := newRig(t)
 	dev, sb := formatSim(t, 0xff)
 	wantBinding(t, dev, sb, cfs.UUID{})
-	l := r.log(dev, LogOptions{})
+	l, err := OpenLog(dev, r.arena, LogOptions{})
+	if err != nil {
+		t.Fatal(err)
+	}
 	r.mustPut(l, testKey(1), cfs.BlockSize)
 	dev = dev.afterPowerCut()
+	_ = l.Close() // It fails if the power cut has interrupted a background write.
 	if report, err := Check(t.Context(), dev, CheckOptions{}); err != nil || !report.Clean() {
 		t.Errorf("%+v, %v", report, err)
 	}
