@@ -27,7 +27,7 @@ func TestLargestAppendIsOneRequest(t *testing.T) {
 			m, dir := newMemFS(), t.TempDir()
 			mountWith(t, m, Config{
 				Mountpoint: dir, Source: "host:9400", Logger: testLogger(t), RequestBytes: tc.limitBytes,
-				countCPUs: func() (int, error) { return tc.cpus, nil },
+				cpus: tc.cpus,
 			})
 			var writes atomic.Int32
 			hook := func(_ context.Context, call string, _ cfs.Ino) error {

@@ -73,7 +73,7 @@ type Config struct {
 	// Metrics may be nil.
 	Metrics *Metrics
 
-	countCPUs func() (int, error) // possibleCPUs if nil
+	cpus int // set by tests; 0 for the machine's
 }
 
 // Server is a mount that is being served.
@@ -110,9 +110,6 @@ func mount(cfg Config, b backend) (*Server, error) {
 	}
 	if cfg.RequestBytes == 0 {
 		cfg.RequestBytes = MaxRequestBytes()
-	}
-	if cfg.countCPUs == nil {
-		cfg.countCPUs = possibleCPUs
 	}
 	if err := cfg.check(); err != nil {
 		return nil, err

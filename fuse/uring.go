@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -60,10 +61,11 @@ type uring struct {
 }
 
 func (u *uring) start(fs *fileSystem, mount func() (int, error)) error {
-	n, err := u.cfg.countCPUs()
+	n, err := possibleCPUs()
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoURing, err)
 	}
+	n = cmp.Or(u.cfg.cpus, n)
 	if u.depth, err = queueDepth(n, u.cfg.RequestBytes, u.cfg.Transport == TransportURing); err != nil {
 		return err
 	}
