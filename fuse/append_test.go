@@ -25,10 +25,8 @@ func TestLargestAppendIsOneRequest(t *testing.T) {
 	} {
 		t.Run(fmt.Sprintf("%d CPUs, %d MiB", tc.cpus, tc.limitBytes>>20), func(t *testing.T) {
 			m, dir := newMemFS(), t.TempDir()
-			mountWith(t, m, Config{
-				Mountpoint: dir, Source: "host:9400", Logger: testLogger(t), RequestBytes: tc.limitBytes,
-				cpus: tc.cpus,
-			})
+			m.cpus = tc.cpus
+			mountWith(t, m, Config{Mountpoint: dir, Source: "host:9400", Logger: testLogger(t), RequestBytes: tc.limitBytes})
 			var writes atomic.Int32
 			hook := func(_ context.Context, call string, _ cfs.Ino) error {
 				if call == "write" {

@@ -112,6 +112,8 @@ type backend struct {
 	copier
 	tmpfiles
 	locker
+
+	cpus int // the number of CPUs to assume; 0 for this machine's
 }
 
 // clientInodes gives the client's files and listings as the interfaces here.

@@ -20,6 +20,7 @@ import (
 // what the front end is tested on without a cluster.
 type memFS struct {
 	syncAll func() error
+	cpus    int
 	locks   memLocks
 	ttl     time.Duration
 	// unleased ends the leases of all names.
@@ -54,7 +55,7 @@ func newMemFS() *memFS {
 }
 
 func (m *memFS) backend() backend {
-	return backend{namespace: m, inodes: m, syncer: m, leases: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks}
+	return backend{namespace: m, inodes: m, syncer: m, leases: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus}
 }
 
 // enter counts a call, runs the hook and takes the lock.

@@ -72,8 +72,6 @@ type Config struct {
 	Logger *slog.Logger
 	// Metrics may be nil.
 	Metrics *Metrics
-
-	cpus int // set by tests; 0 for the machine's
 }
 
 // Server is a mount that is being served.

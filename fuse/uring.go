@@ -65,7 +65,7 @@ func (u *uring) start(fs *fileSystem, mount func() (int, error)) error {
 	if err != nil {
 		return fmt.Errorf("%w: %w", errNoURing, err)
 	}
-	n = cmp.Or(u.cfg.cpus, n)
+	n = cmp.Or(fs.cpus, n)
 	if u.depth, err = queueDepth(n, u.cfg.RequestBytes, u.cfg.Transport == TransportURing); err != nil {
 		return err
 	}
