@@ -228,6 +228,15 @@ func joinPort(host string, port int) string { return net.JoinHostPort(host, strc
 
 // startNode starts the process of a node that is not running.
 func (c *Cluster) startNode(n *node) error {
+	p, err := c.spawnNode(n)
+	if err != nil {
+		return err
+	}
+	return c.nodeStarted(n, p)
+}
+
+// spawnNode starts a node's process, through a wrapper command if there is one.
+func (c *Cluster) spawnNode(n *node, wrapper ...string) (*process, error) {
 	devices := c.deviceFiles(n)
 	argv := []string{
 		c.st.Binary, "server", "--cluster-id", c.st.ClusterID, "--node-id", strconv.Itoa(n.ID),
@@ -248,10 +257,11 @@ func (c *Cluster) startNode(n *node) error {
 	if c.spec.Detach {
 		death = 0
 	}
-	p, err := c.spawn.start(argv, n.Env, c.LogPath(n.ID), death)
-	if err != nil {
-		return err
-	}
+	return c.spawn.start(append(wrapper, argv...), n.Env, c.LogPath(n.ID), death)
+}
+
+// nodeStarted records p as the process of a node.
+func (c *Cluster) nodeStarted(n *node, p *process) error {
 	c.log.Info("started a node", "node", n.ID, "listen", n.Listen, "pid", p.PID)
 	n.Process, n.wanted = p, true
 	n.serve()

@@ -33,18 +33,7 @@ func spoil(t *testing.T, c *cluster.Cluster, node int, rng *rand.Rand) {
 		}
 		return
 	}
-	killAndRestart(t, c, node, between(rng, 0, 2500*time.Millisecond))
-}
-
-func killAndRestart(t *testing.T, c *cluster.Cluster, node int, dead time.Duration) {
-	t.Helper()
-	if err := c.Kill(node); err != nil {
-		t.Fatal(err)
-	}
-	time.Sleep(dead)
-	if err := c.Restart(t.Context(), node); err != nil {
-		t.Fatal(err)
-	}
+	must(t, c.Crash(t.Context(), node, between(rng, 0, 2500*time.Millisecond)))
 }
 
 // Each node in turn dies or stands still, and the mount sleeps a little, while files are
@@ -192,7 +181,7 @@ func TestDeviceLife(t *testing.T) {
 	if err := c.LoseDevice(lost); err != nil {
 		t.Fatal(err)
 	}
-	killAndRestart(t, c, lost.Node, 0)
+	must(t, c.Crash(t.Context(), lost.Node, 0))
 	whileJob(t, c, deviceID(lost), cfs.JobRebuild, rng)
 	check("a lost device was rebuilt")
 	if n := slots(clusterMap(t, c), deviceID(lost)); n != 0 {
@@ -261,7 +250,7 @@ func TestRestriping(t *testing.T) {
 	if err := c.LoseDevice(lost); err != nil {
 		t.Fatal(err)
 	}
-	killAndRestart(t, c, lost.Node, 0)
+	must(t, c.Crash(t.Context(), lost.Node, 0))
 	time.Sleep(time.Second)
 	m.stop() // only what is left alone for a while is written anew
 	whileJob(t, c, deviceID(lost), cfs.JobRebuild, rng)
@@ -335,7 +324,7 @@ func TestTwoDevicesLost(t *testing.T) {
 	m.stop()
 	step("two files deleted under running nodes")
 	for _, at := range lost {
-		killAndRestart(t, c, at.Node, 0)
+		must(t, c.Crash(t.Context(), at.Node, 0))
 	}
 	step("two devices lost")
 	files.writeAll(t, mt.Point, "after", 1)
