@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Runs the tests that need an NVMe device or an older kernel in the guest of hack/vm.sh. Builds
-# the test binaries here and boots each kernel series of CFS_VM_KERNELS (6.1 and 6.12) once.
+# the test binaries here and boots the kernel series of CFS_VM_KERNELS (6.1 and 6.12).
 #   usage: hack/vm-test.sh [nvme] [posix]      (default: both)
 #     nvme    device tests, on the first kernel: three controllers with logical blocks of 512,
 #             4096 and 512 bytes
@@ -90,10 +90,13 @@ for package in ${nvme:+nvme iopath} ${posix:+test}; do
 done
 [[ -z $posix ]] || CGO_ENABLED=0 go build -ldflags='-s -w' -o "$bin/cfs" ./cmd/cfs
 
+# Each suite gets a fresh guest, so that it does not inherit the other's dirty pages or memory use.
 status=0
-for series in "${kernels[@]}"; do
-  hack/vm.sh --kernel "$series" --nvme 3 --nvme-size 1G --nvme-block 512,4096,512 --modules ext4,fuse \
-    --timeout 900 -- hack/vm-test.sh guest $posix $nvme || status=$?
-  nvme=
+if [[ -n $nvme ]]; then
+  hack/vm.sh --kernel "${kernels[0]}" --nvme 3 --nvme-size 1G --nvme-block 512,4096,512 --modules ext4 \
+    --timeout 900 -- hack/vm-test.sh guest nvme || status=$?
+fi
+for series in ${posix:+"${kernels[@]}"}; do
+  hack/vm.sh --kernel "$series" --modules ext4,fuse --timeout 900 -- hack/vm-test.sh guest posix || status=$?
 done
 exit $status
