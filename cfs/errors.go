@@ -163,6 +163,10 @@ func (k Kind) Errno() syscall.Errno {
 	return kinds[k].errno
 }
 
+// Is matches [io/fs.ErrNotExist], [io/fs.ErrExist], [io/fs.ErrPermission] and
+// [errors.ErrUnsupported] as the kind's errno does.
+func (k Kind) Is(target error) bool { return k.Errno().Is(target) }
+
 // Error is the one error type: what was attempted, how it failed, and why.
 type Error struct {
 	Op   string // what was attempted, with its object: "put shard 7.3/2 on 1/0"
@@ -196,10 +200,12 @@ func (e *Error) Error() string {
 // Unwrap is the cause.
 func (e *Error) Unwrap() error { return e.Err }
 
-// Is matches a Kind.
+// Is reports whether target is the error's Kind, or a standard error that the Kind matches.
 func (e *Error) Is(target error) bool {
-	k, ok := target.(Kind)
-	return ok && k == e.Kind
+	if k, ok := target.(Kind); ok {
+		return k == e.Kind
+	}
+	return e.Kind.Is(target)
 }
 
 // KindOf classifies any error: nil is KindOK, an Error or a Kind says so
