@@ -128,7 +128,7 @@ func (u *use) countHandle(by int) {
 		u.inode.mu.Lock()
 		defer u.inode.mu.Unlock()
 		u.pin.handles += by
-		u.pin.moved.wake()
+		u.pin.moved.Notify()
 	}
 }
 

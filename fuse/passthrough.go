@@ -156,7 +156,7 @@ func (p *passthrough) awaitEnding(r *request, i cfs.Ino) error {
 			n.mu.Unlock()
 			return nil
 		}
-		moved := pin.moved.next()
+		moved := pin.moved.Next()
 		n.mu.Unlock()
 		select {
 		case pin.awaited <- struct{}{}:
@@ -203,7 +203,7 @@ func (p *passthrough) unpinIdleLocked(n *inodeIO) {
 func (p *passthrough) unpinLocked(n *inodeIO) {
 	pin := n.pinned
 	n.pinned = nil
-	pin.moved.wake()
+	pin.moved.Notify()
 	p.pins.Add(-1)
 	if pin.written != nil {
 		p.written.Add(-1)
@@ -252,7 +252,7 @@ func (p *passthrough) unpinUnused(n *inodeIO, pin *pin, entries uint64) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.pinned != pin || pin.entries != entries {
-		pin.moved.wake() // who waits for it asks again
+		pin.moved.Notify() // who waits for it asks again
 		return false
 	}
 	p.unpinLocked(n)

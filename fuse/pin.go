@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/internal/notify"
 )
 
 const (
@@ -37,8 +38,8 @@ type pin struct {
 	file *filecache.File
 
 	// Between linger and who waits for the pin's end:
-	awaited chan struct{} // somebody does
-	moved   broadcast     // it has ended, its handles have changed, or a comparison has got on
+	awaited chan struct{}   // somebody does
+	moved   notify.Notifier // fires if the pin ends, its handles change or a comparison advances
 
 	// Guarded by inodeIO.mu:
 	users     int    // handles, and changes under way
@@ -58,31 +59,6 @@ type pin struct {
 	opened   time.Time   // guarded by order: when writer was, which keeps losses known
 	// localSince is when the file began to take data that the daemon does not see. Guarded by order.
 	localSince time.Time
-}
-
-// broadcast wakes all who wait for it.
-type broadcast struct {
-	mu sync.Mutex
-	c  chan struct{} // nil while nobody does
-}
-
-// next is closed by the next wake.
-func (s *broadcast) next() <-chan struct{} {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.c == nil {
-		s.c = make(chan struct{})
-	}
-	return s.c
-}
-
-func (s *broadcast) wake() {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.c != nil {
-		close(s.c)
-		s.c = nil
-	}
 }
 
 // endingLocked reports that the file was written to and that nobody has it open or mapped any more: it lasts only to be
@@ -283,7 +259,7 @@ func (n *pin) gotOn(ctx context.Context) {
 	if r, ok := ctx.(*request); ok {
 		r.moved.Store(true)
 	}
-	n.moved.wake()
+	n.moved.Notify()
 }
 
 // pushChanged writes the runs of lines in which got, at off, differs from had.

@@ -3,7 +3,6 @@ package raftmeta
 import (
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -23,37 +22,6 @@ const (
 	maxJournalWaits = 64
 )
 
-// bell wakes those who wait for entries to be applied. Its zero value is ready.
-type bell struct {
-	listening atomic.Int32
-
-	mu sync.Mutex
-	ch chan struct{} // nil: nobody listens since it rang
-}
-
-// listen returns a channel that is closed when entries have been applied after the call.
-func (b *bell) listen() <-chan struct{} {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ch == nil {
-		b.ch = make(chan struct{})
-	}
-	return b.ch
-}
-
-// ring is cheap where nobody listens.
-func (b *bell) ring() {
-	if b.listening.Load() == 0 {
-		return
-	}
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if b.ch != nil {
-		close(b.ch)
-		b.ch = nil
-	}
-}
-
 // answer answers a query as its kind wants it.
 func (n *Node) answer(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	switch q.Kind {
@@ -69,14 +37,14 @@ func (n *Node) answer(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 // waits while this node leads.
 func (n *Node) journal(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	wait := min(time.Duration(q.WaitMS)*time.Millisecond, maxJournalWait)
-	if n.bell.listening.Add(1) > maxJournalWaits {
+	if n.journalWaiters.Add(1) > maxJournalWaits {
 		wait = 0
 	}
-	defer n.bell.listening.Add(-1)
+	defer n.journalWaiters.Add(-1)
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	for {
-		applied := n.bell.listen()
+		applied := n.entriesApplied.Next()
 		a, err := n.query(ctx, q)
 		if err != nil {
 			return nil, err

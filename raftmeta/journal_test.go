@@ -122,7 +122,7 @@ func TestJournalWaitEnds(t *testing.T) {
 		_, err := n.journal(ctx, &cfs.Query{Kind: cfs.QueryJournal, Index: from.Index, WaitMS: 1 << 30})
 		cancelled <- err
 	}()
-	c.wait("two readers", func() bool { return n.bell.listening.Load() == 2 })
+	c.wait("two readers", func() bool { return n.journalWaiters.Load() == 2 })
 	cancel()
 	if err := <-cancelled; !errors.Is(err, cfs.Canceled) {
 		t.Errorf("%v", err)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
@@ -44,7 +45,9 @@ type Node struct {
 	mapNow   atomic.Pointer[mapState]
 	checking sync.Mutex // held while the state is checked
 	activity activity
-	bell     bell // rings when entries have been applied
+
+	entriesApplied notify.Notifier
+	journalWaiters atomic.Int32 // journal queries in progress
 
 	background sync.WaitGroup // duties, flushes, snapshots on their way out
 	stop       chan struct{}  // closed by Close

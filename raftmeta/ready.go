@@ -132,7 +132,7 @@ func (l *loop) apply(entries []*pb.Entry) error {
 	if err := l.publish(&eff); err != nil {
 		return err
 	}
-	l.n.bell.ring()
+	l.n.entriesApplied.Notify()
 	for _, a := range l.answers {
 		a.p.of.Since(optrace.Apply, start)
 		a.p.answer(l.n, a.reply, a.index)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 const (
@@ -107,7 +108,7 @@ func (d *demo) writeDegraded(ctx context.Context) error {
 		d.want.add(e)
 		total += e.size
 	}
-	d.out.result("%d files, %s, each fsynced, in %s", degradedFiles+1, size(total), seconds(time.Since(begun)))
+	d.out.result("%d files, %s, each fsynced, in %s", degradedFiles+1, units.Format(total), seconds(time.Since(begun)))
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 const (
@@ -85,7 +86,7 @@ func (d *demo) steps() []step {
 	return []step{
 		{"Look at this machine", d.look},
 		{"Write to fresh devices: a cluster of its own, whose device files are sparse", d.freshRate},
-		{fmt.Sprintf("Start %d nodes of %d devices of %s and mount", nodes, devices, size(d.opt.DeviceSizeBytes)), d.start},
+		{fmt.Sprintf("Start %d nodes of %d devices of %s and mount", nodes, devices, units.Format(d.opt.DeviceSizeBytes)), d.start},
 		{"Copy Go's own source tree in", d.copyTree},
 		{"Mount anew and verify it, byte for byte", d.verify},
 		{"Build a Go program inside the mount and run it", d.build},
@@ -131,7 +132,7 @@ func (d *demo) look(context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.out.result("everything goes to %s; %s of each device are written once before rates are taken", d.dir, size(d.sizes.prewriteBytes))
+	d.out.result("everything goes to %s; %s of each device are written once before rates are taken", d.dir, units.Format(d.sizes.prewriteBytes))
 	if d.tools.fio == "" {
 		d.out.result("fio is not installed: rates will have nothing to be compared with")
 	}
@@ -152,7 +153,7 @@ func (d *demo) freshRate(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	d.out.result("%s at %s", size(d.sizes.rateBytes), megabytes(d.rates.fresh))
+	d.out.result("%s at %s", units.Format(d.sizes.rateBytes), megabytes(d.rates.fresh))
 	if err := d.cl.Remove(ctx); err != nil {
 		return err
 	}
@@ -164,7 +165,7 @@ func (d *demo) start(ctx context.Context) (err error) {
 	spec := d.opt.spec(d.dir)
 	spec.PrewriteBytes = d.sizes.prewriteBytes
 	spec.Detach = d.opt.Keep
-	d.out.progress("writing %s of each device once, then starting", size(spec.PrewriteBytes))
+	d.out.progress("writing %s of each device once, then starting", units.Format(spec.PrewriteBytes))
 	begun := time.Now()
 	if d.cl, err = cluster.Start(ctx, spec); err != nil {
 		return err
@@ -208,7 +209,7 @@ func (d *demo) bigFile(ctx context.Context) error {
 		return err
 	}
 	d.want.add(e)
-	d.out.result("%s, SHA-256 %x is right; %v", size(e.size), sum[:8], fetched)
+	d.out.result("%s, SHA-256 %x is right; %v", units.Format(e.size), sum[:8], fetched)
 	return nil
 }
 

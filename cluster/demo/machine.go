@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // What the demo writes, in bytes. The devices' prewritten part holds all that is
@@ -82,7 +83,7 @@ func planSizes(dir string, short bool, devices int, deviceBytes int64) (sizes, e
 		s = sizes{shortPrewriteBytes, shortBigBytes, shortRateBytes, shortCreates}
 	}
 	if need := rawFactor * (rounds*s.rateBytes + s.bigBytes + otherBytes) / int64(devices); deviceBytes < need {
-		return s, cfs.Errorf("--device-size", cfs.Usage, "%s is too small for the demo: %d devices need %s each", size(deviceBytes), devices, size(need))
+		return s, cfs.Errorf("--device-size", cfs.Usage, "%s is too small for the demo: %d devices need %s each", units.Format(deviceBytes), devices, units.Format(need))
 	}
 	s.prewriteBytes = min(s.prewriteBytes, deviceBytes)
 	var st unix.Statfs_t
@@ -94,7 +95,7 @@ func planSizes(dir string, short bool, devices int, deviceBytes int64) (sizes, e
 		s.prewriteBytes = s.prewriteBytes / 2 >> 20 << 20
 	}
 	if free < spareBytes {
-		return s, cfs.Errorf("look at the disk of "+dir, cfs.NoSpace, "%s are free, the demo needs %s", size(free), size(spareBytes))
+		return s, cfs.Errorf("look at the disk of "+dir, cfs.NoSpace, "%s are free, the demo needs %s", units.Format(free), units.Format(spareBytes))
 	}
 	return s, nil
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/rawdisk"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // rounds is how often each rate is taken; the median counts. Ours and fio's
@@ -114,7 +115,7 @@ func (d *demo) sequentialRates(ctx context.Context) error {
 	d.rates.write, d.rates.read = median(write), median(read)
 	d.rates.diskWrite, d.rates.diskRead = median(diskWrite), median(diskRead)
 	d.out.result("write %s, cold read %s; this disk by fio: write %s, read %s (medians of %d rounds of %s)",
-		megabytes(d.rates.write), megabytes(d.rates.read), diskRate(d.rates.diskWrite), diskRate(d.rates.diskRead), rounds, size(d.sizes.rateBytes))
+		megabytes(d.rates.write), megabytes(d.rates.read), diskRate(d.rates.diskWrite), diskRate(d.rates.diskRead), rounds, units.Format(d.sizes.rateBytes))
 	return nil
 }
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // treeDir is where in the mount Go's source tree goes.
@@ -40,7 +41,7 @@ type fetched struct {
 
 // String is the line that people see.
 func (f fetched) String() string {
-	s := fmt.Sprintf("fetched %s in %s shards and %s inline, reconstructed %s shards", size(f.bytes), count(f.shards), size(f.inlineBytes), count(f.reconstructed))
+	s := fmt.Sprintf("fetched %s in %s shards and %s inline, reconstructed %s shards", units.Format(f.bytes), count(f.shards), units.Format(f.inlineBytes), count(f.reconstructed))
 	if f.badCRC > 0 {
 		s += fmt.Sprintf(", %s with a wrong CRC", count(f.badCRC))
 	}
@@ -103,7 +104,7 @@ func (d *demo) verifyMounted(ctx context.Context) (fetched, error) {
 	if err != nil {
 		return f, err
 	}
-	d.out.result("all %s files (%s) are right, in %s (%s)", count(d.want.files), size(d.want.bytes), seconds(f.took), megabytes(perSecond(d.want.bytes, f.took)))
+	d.out.result("all %s files (%s) are right, in %s (%s)", count(d.want.files), units.Format(d.want.bytes), seconds(f.took), megabytes(perSecond(d.want.bytes, f.took)))
 	d.out.result("%v", f)
 	return f, nil
 }
@@ -156,7 +157,7 @@ func (d *demo) copyTree(ctx context.Context) error {
 	d.tree = list
 	d.want.add(list...)
 	d.rates.copyFiles = perSecond(int64(len(files)), took)
-	d.out.result("%s files, %s, from %s in %s: %.0f files a second", count(len(files)), size(d.want.bytes), d.tools.goSource, seconds(took), d.rates.copyFiles)
+	d.out.result("%s files, %s, from %s in %s: %.0f files a second", count(len(files)), units.Format(d.want.bytes), d.tools.goSource, seconds(took), d.rates.copyFiles)
 	return nil
 }
 

@@ -5,9 +5,12 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse"
@@ -46,31 +49,32 @@ func availableMemory() int64 {
 	if err := syscall.Sysinfo(&info); err == nil {
 		limit = int64(info.Totalram) * int64(info.Unit)
 	}
-	groups, err := os.ReadFile("/proc/self/cgroup")
+	self, err := procfs.Self()
 	if err != nil {
 		return limit
 	}
-	return min(limit, groupLimit(string(groups), "/sys/fs/cgroup"))
+	groups, err := self.Cgroups()
+	if err != nil {
+		return limit
+	}
+	return min(limit, groupLimit(groups, "/sys/fs/cgroup"))
 }
 
-// groupLimit is the least memory limit of control groups, given as /proc/PID/cgroup has them (cgroups(7)), and of those above them.
-func groupLimit(groups, root string) int64 {
+// groupLimit returns the lowest memory limit of the cgroups and their ancestors under root.
+func groupLimit(groups []procfs.Cgroup, root string) int64 {
 	limit := int64(math.MaxInt64)
-	for line := range strings.Lines(groups) {
-		fields := strings.SplitN(strings.TrimSpace(line), ":", 3) // number, controllers, path
-		if len(fields) != 3 {
-			continue
-		}
+	for _, g := range groups {
 		dir, file := root, "memory.max"
-		switch fields[1] {
-		case "": // version 2
-		case "memory":
+		switch {
+		case len(g.Controllers) == 0: // cgroup v2
+		case slices.Contains(g.Controllers, "memory"):
 			dir, file = filepath.Join(root, "memory"), "memory.limit_in_bytes"
 		default:
 			continue
 		}
-		for group := path.Clean("/" + fields[2]); ; group = path.Dir(group) {
-			text, _ := os.ReadFile(filepath.Join(dir, group, file)) // not every group has one, and a container does not see those above
+		for group := path.Clean("/" + g.Path); ; group = path.Dir(group) {
+			// The file may be missing, and a container cannot see its ancestors.
+			text, _ := os.ReadFile(filepath.Join(dir, group, file))
 			if n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64); err == nil {
 				limit = min(limit, n)
 			}

@@ -5,6 +5,8 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+
+	"github.com/prometheus/procfs"
 )
 
 func TestGroupLimit(t *testing.T) {
@@ -23,17 +25,24 @@ func TestGroupLimit(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	for groups, want := range map[string]int64{
-		"":                                      math.MaxInt64,
-		"0::/batch.slice/job.scope\n":           2 << 30, // the one above counts
-		"0::/other\n":                           math.MaxInt64,
-		"4:memory:/docker/c0ffee\n3:cpuset:/\n": 512 << 20,
-		"4:memory:/outside/of/the/container\n":  9223372036854771712,
-		"9:name=systemd:/\n4:memory:/docker\n0::/batch.slice\n":    512 << 20,
-		"not a line\n0::/../../batch.slice\n1:cpu,cpuacct:/docker": 2 << 30,
+	v2 := func(path string) procfs.Cgroup { return procfs.Cgroup{Path: path} }
+	v1 := func(path string, controllers ...string) procfs.Cgroup {
+		return procfs.Cgroup{Path: path, Controllers: controllers}
+	}
+	for _, c := range []struct {
+		groups []procfs.Cgroup
+		want   int64
+	}{
+		{nil, math.MaxInt64},
+		{[]procfs.Cgroup{v2("/batch.slice/job.scope")}, 2 << 30}, // the parent's limit
+		{[]procfs.Cgroup{v2("/other")}, math.MaxInt64},
+		{[]procfs.Cgroup{v1("/docker/c0ffee", "memory"), v1("/", "cpuset")}, 512 << 20},
+		{[]procfs.Cgroup{v1("/outside/of/the/container", "memory")}, 9223372036854771712},
+		{[]procfs.Cgroup{v1("/", "name=systemd"), v1("/docker", "memory"), v2("/batch.slice")}, 512 << 20},
+		{[]procfs.Cgroup{v2("/../../batch.slice"), v1("/docker", "cpu", "cpuacct")}, 2 << 30},
 	} {
-		if got := groupLimit(groups, root); got != want {
-			t.Errorf("%q: %d, want %d", groups, got, want)
+		if got := groupLimit(c.groups, root); got != c.want {
+			t.Errorf("%v: %d, want %d", c.groups, got, c.want)
 		}
 	}
 }

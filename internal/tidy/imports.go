@@ -23,16 +23,16 @@ var importTable = []row{
 	{"cmd", []string{"..."}, "commands wire everything together, and nobody imports them"},
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
-	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
+	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/mountinfo", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
 	{"fuse/filecache", []string{"internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"node", []string{"store", "raftmeta", "client", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/durable", "internal/optrace", "internal/scrape", "internal/top", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},
-	{"cluster", []string{"wire", "wire/wirepb", "internal/layout", "internal/ports", "internal/rawdisk", "internal/scrape", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
-	{"perf", []string{"client", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "internal/latency", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool drives servers by exec and measures the client and the mechanisms"},
+	{"cluster", []string{"wire", "wire/wirepb", "internal/layout", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
+	{"perf", []string{"client", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "cluster", "internal/latency", "internal/mountinfo", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool drives servers by exec and measures the client and the mechanisms"},
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
 
 	{"client", []string{"wire", "wire/wirepb", "ec", "iopath", "pki", "internal/boottime", "internal/optrace", "cfs"}, "a client speaks wire: it never reaches into a service"},
 	{"store", []string{"wire", "wire/wirepb", "nvme", "iopath", "ec", "internal/optrace", "cfs"}, "services never import each other: node joins them"},
-	{"raftmeta", []string{"raftmeta/...", "wire", "wire/wirepb", "pki", "internal/boottime", "internal/durable", "internal/layout", "internal/optrace", "internal/planted", "internal/top", "internal/upgrade", "internal/version", "cfs"}, "services never import each other: node joins them"},
+	{"raftmeta", []string{"raftmeta/...", "wire", "wire/wirepb", "pki", "internal/boottime", "internal/durable", "internal/layout", "internal/notify", "internal/optrace", "internal/planted", "internal/top", "internal/upgrade", "internal/version", "cfs"}, "services never import each other: node joins them"},
 	{"raftmeta/kv", []string{"raftmeta/fsm", "internal/durable", "cfs"}, "a KV implements what the machine asks for"},
 	{"raftmeta/wal", []string{"internal/durable", "cfs"}, "the log carries bytes and knows no commands"},
 	{"raftmeta/lease", []string{"cfs"}, "the table is pure: a transcript says all that it does"},
@@ -82,9 +82,12 @@ var moduleTable = []module{
 	{"github.com/spf13/cobra", nil, "command lines belong to cmd"},
 	{"github.com/spf13/pflag", nil, "command lines belong to cmd"},
 	{"github.com/pkg/profile", nil, "profiling flags belong to cmd"},
+	{"github.com/moby/sys/mountinfo", []string{"internal/mountinfo"}, "the mount table is parsed in one place"},
+	{"github.com/prometheus/procfs", []string{"fuse", "cluster", "perf", "bpf"}, "parsers for the files in /proc"},
 	{"github.com/prometheus", []string{"wire", "store", "raftmeta", "client", "node", "cluster", "perf", "fuse", "internal/scrape"}, "services and front ends count; mechanisms return their numbers"},
 	{"google.golang.org/protobuf", []string{"wire", "raftmeta", "store", "client", "node", "cluster"}, "protobuf is for the wire: state and disk formats are fixed little-endian, and the machine takes Go structs"},
 	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "node", "cluster", "perf", "bpf", "internal/boottime", "internal/rawdisk", "internal/seccomptest"}, "system calls belong to what does I/O"},
+	{"golang.org/x/time", []string{"store", "client"}, "rate limits for background I/O"},
 	{"golang.org/x/sync", []string{"wire", "store", "raftmeta", "client", "fuse", "node", "cluster", "perf"}, "concurrency belongs to what does I/O"},
 }
 

@@ -1,5 +1,3 @@
-// Package units reads and writes amounts as people do, on command lines and in
-// data files: 4096, 64KiB, 8GiB.
 package units
 
 import (

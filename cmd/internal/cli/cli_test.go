@@ -67,14 +67,6 @@ func TestExitStatusAndOneLine(t *testing.T) {
 	}
 }
 
-func TestSize(t *testing.T) {
-	for n, want := range map[uint64]string{0: "0 B", 1023: "1023 B", 1024: "1.0 KiB", 8 << 30: "8.0 GiB", 1<<40 - 1: "1.0 TiB", 1<<64 - 1: "16.0 EiB"} {
-		if got := Size(n); got != want {
-			t.Errorf("Size(%d) = %q, want %q", n, got, want)
-		}
-	}
-}
-
 func TestLogLevel(t *testing.T) {
 	if _, err := NewLogger(&bytes.Buffer{}, "loud"); cfs.KindOf(err) != cfs.Usage {
 		t.Errorf("level loud: %v", err)

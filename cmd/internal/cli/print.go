@@ -6,6 +6,8 @@ import (
 	"io"
 	"strings"
 	"text/tabwriter"
+
+	"github.com/claudefs/claudefs/internal/units"
 )
 
 // PrintJSON writes v as one indented document.
@@ -41,18 +43,8 @@ func (t *Table) row(cells []string) { fmt.Fprintln(t.w, strings.Join(cells, "\t"
 // Flush writes the table out.
 func (t *Table) Flush() error { return t.w.Flush() }
 
-// Size is a number of bytes as people read it: 7.5 GiB.
-func Size(bytes uint64) string {
-	const units = "KMGTPE"
-	if bytes < 1024 {
-		return fmt.Sprintf("%d B", bytes)
-	}
-	v, u := float64(bytes)/1024, 0
-	for v >= 1023.95 && u < len(units)-1 {
-		v, u = v/1024, u+1
-	}
-	return fmt.Sprintf("%.1f %ciB", v, units[u])
-}
+// Size is [units.Format].
+func Size(bytes uint64) string { return units.Format(bytes) }
 
 // Percent is part of whole, as people read it; "-" when there is no whole.
 func Percent(part, whole uint64) string {

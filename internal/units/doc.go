@@ -1,0 +1,2 @@
+// Package units parses and formats amounts for command lines, configuration files and output.
+package units
