@@ -206,7 +206,7 @@ func tokensWork(t *testing.T, c *cluster.Cluster, sock string) {
 	if now := serialIn(t, dir); now == first {
 		t.Error("enrol without a token has not renewed the certificate")
 	}
-	refused(t, "there is none", "admin", "enrol", "--identity-dir", filepath.Join(t.TempDir(), "id"), "--server", server)
+	refused(t, "no certificate found", "admin", "enrol", "--identity-dir", filepath.Join(t.TempDir(), "id"), "--server", server)
 	late := done(t, "admin", "token", "create", "--role", "client", "--ttl", "1ms", "--identity-dir", dir, "--server", server)
 	time.Sleep(5 * time.Millisecond) // it expires by the leader's clock
 	refused(t, "expired", "admin", "enrol", "--token", late, "--identity-dir", filepath.Join(t.TempDir(), "id"), "--server", server)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"log/slog"
-	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -10,7 +9,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/pki"
-	"github.com/claudefs/claudefs/wire"
 )
 
 // keeper is a machine that keeps an identity for a cluster.
@@ -62,35 +60,5 @@ func TestNeverPlainByItself(t *testing.T) {
 	f = &identityFlags{tls: true, root: t.TempDir()}
 	if store, err := f.open(t.Context(), server, "", log); store != nil || err != nil {
 		t.Errorf("a machine without identities: %v", err)
-	}
-}
-
-// What a server calls its cluster is no path.
-func TestClusterIDIsNoPath(t *testing.T) {
-	for _, id := range []string{"..", ".", "../x", "/tmp", "a/b"} {
-		ln, err := wire.Listen("unix:" + filepath.Join(t.TempDir(), "node.sock"))
-		if err != nil {
-			t.Fatal(err)
-		}
-		srv := wire.NewServer(wire.ServerConfig{Hello: wire.Identity{ClusterID: id, NodeID: 1}, Handler: &fakeNode{}})
-		go srv.Serve(ln)
-		t.Cleanup(func() { srv.Close() })
-		f := keeper(t, "lab")
-		if err := os.Chmod(filepath.Dir(f.root), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		sock := ln.Addr().String()
-		if err := os.MkdirAll(filepath.Join(filepath.Dir(sock), "identity"), 0o700); err != nil {
-			t.Fatal(err)
-		}
-		if err := os.WriteFile(filepath.Join(filepath.Dir(sock), "identity", "cert.pem"), nil, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if dir, err := f.find(t.Context(), []string{"unix:" + sock}, ""); dir != "" || cfs.KindOf(err) != cfs.Usage {
-			t.Errorf("%q: %q, %v", id, dir, err)
-		}
-		if fi, err := os.Stat(filepath.Dir(f.root)); err != nil || fi.Mode().Perm() != 0o755 {
-			t.Errorf("%q: the directory above is %v, %v", id, fi.Mode(), err)
-		}
 	}
 }

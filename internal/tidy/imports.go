@@ -24,13 +24,16 @@ var importTable = []row{
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
 	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/mountinfo", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
+	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/...", "cfs"}, "a path layer over vfs, which connects by itself"},
+	{"vfs", []string{"client", "perm", "cfs"}, "a front end's checks, over the client alone"},
 	{"fuse/filecache", []string{"internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
-	{"node", []string{"store", "raftmeta", "client", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/durable", "internal/optrace", "internal/scrape", "internal/top", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},
+	{"node", []string{"store", "raftmeta", "client", "identity", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/durable", "internal/optrace", "internal/scrape", "internal/top", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},
 	{"cluster", []string{"wire", "wire/wirepb", "internal/layout", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
-	{"perf", []string{"client", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "cluster", "internal/latency", "internal/mountinfo", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool drives servers by exec and measures the client and the mechanisms"},
+	{"perf", []string{"client", "identity", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "cluster", "internal/latency", "internal/mountinfo", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool drives servers by exec and measures the client and the mechanisms"},
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
 
-	{"client", []string{"wire", "wire/wirepb", "ec", "iopath", "pki", "internal/boottime", "internal/optrace", "cfs"}, "a client speaks wire: it never reaches into a service"},
+	{"identity", []string{"wire", "wire/wirepb", "pki", "cfs"}, "enrolment needs a connection and a key store, and no session"},
+	{"client", []string{"wire", "wire/wirepb", "ec", "iopath", "identity", "pki", "perm", "internal/stripeio", "internal/boottime", "internal/optrace", "cfs"}, "a client speaks wire: it never reaches into a service"},
 	{"store", []string{"wire", "wire/wirepb", "nvme", "iopath", "ec", "internal/optrace", "cfs"}, "services never import each other: node joins them"},
 	{"raftmeta", []string{"raftmeta/...", "wire", "wire/wirepb", "pki", "internal/boottime", "internal/durable", "internal/layout", "internal/notify", "internal/optrace", "internal/planted", "internal/top", "internal/upgrade", "internal/version", "cfs"}, "services never import each other: node joins them"},
 	{"raftmeta/kv", []string{"raftmeta/fsm", "internal/durable", "cfs"}, "a KV implements what the machine asks for"},
@@ -51,6 +54,7 @@ var importTable = []row{
 	{"internal/ports", nil, "port reservations for clusters, and their helper for tests"},
 	{"internal/rawdisk", []string{"cfs"}, "what the demo and perf both measure a disk with"},
 	{"internal/layout", []string{"cfs"}, "the planner, the leader and status judge a layout by the same rule"},
+	{"internal/stripeio", []string{"wire", "wire/wirepb", "ec", "iopath", "internal/invariants", "internal/optrace", "cfs"}, "stripe I/O needs the cluster map and connections, and no metadata"},
 	{"internal/upgrade", []string{"cfs"}, "the leader and cfs admin judge an upgrade by the same rule"},
 	{"internal/scrape", []string{"wire", "pki", "internal/version", "cfs"}, "the metrics port, which servers and mounts have, and the demo and perf read"},
 }
