@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -14,68 +14,39 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// attemptTimeout bounds one attempt to reach one voter.
+// attemptTimeout limits one attempt to reach one voter.
 const attemptTimeout = time.Second
 
-// leader calls whoever leads the voters. It remembers who answered last, and
-// follows hints; this node's own replica is reached in the same way.
+// leader sends this node's requests to the Raft leader, which may be the node itself. A call tries
+// each voter about once, because its callers have their own retry loops.
 type leader struct {
+	*wire.Leader
 	pool *wire.Pool
-	self string // this node's own address
 	// check, if set, must accept a connection before a request is sent on it.
-	check func(*wire.Conn) error
-
-	mu    sync.Mutex
-	seeds []string // never empty
-	addr  string   // believed to lead
-	next  int      // the seed to try after it
+	check  func(*wire.Conn) error
+	voters atomic.Pointer[[]string] // never empty
 }
 
 func newLeader(pool *wire.Pool, seeds []string, self string) *leader {
-	return &leader{pool: pool, seeds: seeds, self: self, addr: seeds[0], next: 1 % len(seeds)}
+	l := &leader{pool: pool}
+	l.setServers(seeds)
+	l.Leader = wire.NewLeader(wire.LeaderConfig{
+		Pool: pool, Servers: l.servers, Connect: l.connect, AttemptTimeout: attemptTimeout, Retry: l.retry, Self: self,
+	})
+	return l
 }
 
-// setServers makes others those that are asked from now on.
+// setServers replaces the addresses to try.
 func (l *leader) setServers(addrs []string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if !slices.Equal(l.seeds, addrs) {
-		l.seeds, l.next = slices.Clone(addrs), 0
-	}
+	addrs = slices.Clone(addrs)
+	l.voters.Store(&addrs)
 }
 
-// servers are those that are asked.
-func (l *leader) servers() []string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return slices.Clone(l.seeds)
-}
+// servers returns the addresses to try.
+func (l *leader) servers() []string { return slices.Clone(*l.voters.Load()) }
 
-func (l *leader) believed() string {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.addr
-}
-
-// moveOn gives up an address for the hint, or for the next seed without one.
-func (l *leader) moveOn(from, hint string) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.addr != from {
-		return // somebody else has moved on already
-	}
-	if hint != "" && hint != from {
-		l.addr = hint
-		return
-	}
-	for range l.seeds {
-		l.addr = l.seeds[l.next]
-		l.next = (l.next + 1) % len(l.seeds)
-		if l.addr != from {
-			return
-		}
-	}
-}
+// believed returns the address of the presumed leader.
+func (l *leader) believed() string { return l.Addr() }
 
 // connect returns a checked connection to addr.
 func (l *leader) connect(ctx context.Context, addr string) (*wire.Conn, error) {
@@ -83,77 +54,39 @@ func (l *leader) connect(ctx context.Context, addr string) (*wire.Conn, error) {
 	if err == nil && l.check != nil {
 		err = l.check(conn)
 	}
-	return conn, err
+	return conn, hideRevoked(err)
 }
 
-// call asks the leader, each voter tried once and one hint followed at most. An
-// answer that another voter would give too is returned as it is. The error is Denied only if
-// every other voter that was asked refuses this node.
-func (l *leader) call(ctx context.Context, op wire.Op, req, resp proto.Message) error {
-	var err, denied error
-	refused := true
-	for range len(l.servers()) + 1 {
-		addr := l.believed()
-		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
-		var conn *wire.Conn
-		if conn, err = l.connect(attempt, addr); err == nil {
-			_, err = conn.Call(attempt, op, req, nil, resp, nil)
-		}
-		cancel()
-		if err == nil || ctx.Err() != nil {
-			return err
-		}
-		var remote *wire.RemoteError
-		hint := ""
-		if errors.As(err, &remote) {
-			hint = remote.Leader
-		}
-		// A former voter with a revoked key has not refused this node: this node has refused it.
-		if cfs.KindOf(err) == cfs.Denied && !errors.Is(err, errRevoked) {
-			denied = err
-		} else if addr != l.self {
-			refused = false
-		}
-		switch cfs.KindOf(err) {
-		case cfs.Denied, cfs.NotLeader, cfs.Unavailable, cfs.Timeout, cfs.Canceled, cfs.Closed, cfs.Overloaded, cfs.IO:
-			l.moveOn(addr, hint)
-		default:
-			return err
-		}
-	}
+// retry ends a call after one attempt for each voter and one for a redirect.
+func (l *leader) retry(a wire.Attempt) error {
 	switch {
-	case denied != nil && refused:
-		return denied
-	case denied != nil: // which says more than what the others say
-		return cfs.E("", cfs.Unavailable, denied)
-	case errors.Is(err, errRevoked):
+	case a.N <= len(*l.voters.Load()):
+		return nil
+	case a.Denied != nil: // Only some voters deny this node, but that is the most useful cause.
+		return cfs.E("", cfs.Unavailable, a.Denied)
+	}
+	return hideRevoked(a.Err)
+}
+
+// hideRevoked turns this node's rejection of a former voter's revoked key into cfs.Unavailable.
+// Callers take cfs.Denied to mean that the cluster rejects this node.
+func hideRevoked(err error) error {
+	if errors.Is(err, errRevoked) {
 		return cfs.Errorf("", cfs.Unavailable, "%v", err)
 	}
 	return err
 }
 
-// callOnce is call for what must not be done twice: once it was sent, only a server that says that it did nothing
-// is left for another, and it may take as long as ctx lives.
-func (l *leader) callOnce(ctx context.Context, op wire.Op, req, resp proto.Message) error {
-	var err error
-	for range len(l.servers()) + 1 {
-		addr := l.believed()
-		conn, dialErr := l.connect(ctx, addr)
-		if err = dialErr; err == nil {
-			_, err = conn.Call(ctx, op, req, nil, resp, nil)
-		}
-		kind := cfs.KindOf(err)
-		if err == nil || ctx.Err() != nil || dialErr == nil && kind != cfs.NotLeader && kind != cfs.Overloaded {
-			return err
-		}
-		var remote *wire.RemoteError
-		hint := ""
-		if errors.As(err, &remote) {
-			hint = remote.Leader
-		}
-		l.moveOn(addr, hint)
-	}
+// call sends an idempotent request. The error is of kind cfs.Denied only if every other voter
+// denies this node.
+func (l *leader) call(ctx context.Context, op wire.Op, req, resp proto.Message) error {
+	_, err := l.Call(ctx, op, req, resp)
 	return err
+}
+
+// callOnce sends a request that must not be executed twice.
+func (l *leader) callOnce(ctx context.Context, op wire.Op, req, resp proto.Message) error {
+	return l.CallOnce(ctx, op, req, resp)
 }
 
 // ask asks the namespace, linearizably.
@@ -179,11 +112,11 @@ func (n *Node) propose(ctx context.Context, what string, op cfs.Op) error {
 
 // fillDone tells the cluster that a slot has every shard, as of an epoch of its group.
 func (n *Node) fillDone(ctx context.Context, pg cfs.PGID, device cfs.DeviceID, epoch cfs.Epoch) error {
-	what := "end the filling of " + device.String()
+	what := "complete the backfill of " + device.String()
 	groups := n.raft.Map().Groups
 	at := slices.IndexFunc(groups, func(g cfs.PG) bool { return g.ID == pg })
 	if at < 0 {
-		return cfs.Errorf(what, cfs.Conflict, "group %d is gone", pg)
+		return cfs.Errorf(what, cfs.Conflict, "group %d no longer exists", pg)
 	}
 	group := groups[at] // whole, as groups are on the wire
 	group.Epoch = epoch

@@ -11,6 +11,9 @@
 // returned, nothing of its arguments is touched any more: a call whose payload
 // or reply is on the socket at that moment waits for it, at most peerTimeout.
 //
+// Finding the leader: a [Leader] sends requests to the Raft leader over a Pool. Call retries
+// until a leader responds. CallOnce never resends a request that may have been executed.
+//
 // One-way: Send writes a frame that nobody answers, from the calling goroutine
 // where the socket takes it, and never waits; the server's reader hands it to
 // the handler's Receive in order. It costs neither side a goroutine or a reply,
@@ -38,6 +41,6 @@
 //
 // Reading order: frame.go (the header), reader.go and writer.go (frames on a
 // socket), conn.go (calls), server.go
-// (requests), oneway.go, security.go, pool.go, net.go (the one place
+// (requests), oneway.go, security.go, pool.go, leader.go, net.go (the one place
 // where connections are made and accepted), convert*.go (cfs <-> wirepb).
 package wire
