@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/printable"
 )
 
 // progressEvery is how often a Progress line changes at most.
@@ -34,13 +36,13 @@ func Terminal(w io.Writer) *os.File {
 	return f
 }
 
-// Show puts the text in place of what is there, unless that is very new.
+// Show replaces the line, unless it was updated less than progressEvery ago.
 func (p *Progress) Show(format string, args ...any) {
 	if p.f == nil || time.Since(p.shown) < progressEvery {
 		return
 	}
 	p.shown = time.Now()
-	fmt.Fprintf(p.f, "\r\x1b[K"+format, args...)
+	fmt.Fprint(p.f, "\r\x1b[K", printable.Escape(fmt.Sprintf(format, args...)))
 }
 
 // Clear takes the line away.
