@@ -19,7 +19,7 @@ ACCEPTANCE ?=
 # Every package is tested under the race detector unless it is listed here. The listed ones share little
 # memory between goroutines, or only drive other processes.
 PLAIN_DIRS := bpf cfs cluster cluster/demo cluster/proxy cmd/cfs cmd/cfs-perf cmd/cfs-storaged cmd/internal/cli \
-  cmd/internal/mountspec cmd/internal/servercmd ec identity internal/boottime internal/durable internal/latency \
+  cmd/internal/mountspec cmd/internal/servercmd ec identity internal/boottime internal/durable internal/hostport internal/latency \
   internal/optrace internal/planted internal/ports internal/ports/porttest \
   internal/rawdisk internal/scrape internal/sim internal/tidy internal/top \
   internal/units perf perm pki pki/pkitest raftmeta/fsm raftmeta/lease test test/linear

@@ -361,10 +361,10 @@ func TestJoinChecksFlagsFirst(t *testing.T) {
 		t.Fatalf("%d tokens are listed, want at least 2", created)
 	}
 	for _, flags := range [][]string{
-		{"--listen", "nonsense"},
+		{"--listen", "127.0.0.1:nonsense"},
 		{"--listen", "0.0.0.0:0"},
 		{"--listen", busy.Addr().String()},
-		{"--advertise", "nonsense"},
+		{"--advertise", "127.0.0.1:nonsense"},
 		{"--metrics", busy.Addr().String()},
 		{"--out-after", "-1s"},
 		{"--node-id", "1"},

@@ -86,7 +86,7 @@ func TestUsage(t *testing.T) {
 		{"bench io", `required flag(s) "device" not set`},
 		{"bench io --device PATH --engine libaio", "--engine: \"libaio\" is none of native"},
 		{"bench io --device PATH --bs 5", "--bs: 5 bytes"},
-		{"bench io --device PATH --bs big", "is no size"},
+		{"bench io --device PATH --bs big", "invalid size"},
 		{"bench io --device PATH --rw trim", "--rw: \"trim\""},
 		{"bench io --device PATH --depth 0", "--depth"},
 		{"bench io --device PATH --rounds 0", "--rounds"},

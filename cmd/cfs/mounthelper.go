@@ -55,6 +55,7 @@ func newMountHelper() *cobra.Command {
 	f := &mountFlags{}
 	flags := pflag.NewFlagSet(mountHelper, pflag.ContinueOnError)
 	f.add(flags)
+	cli.NormalizeFlags(flags)
 	cmd := &cobra.Command{Use: mountHelper + " HOST:9400[,HOST:9400..]:/[PATH] MOUNTPOINT [-o OPTIONS]", Args: cobra.ExactArgs(2)}
 	fl := cmd.Flags()
 	options := fl.StringP("options", "o", "", "options, separated by commas")

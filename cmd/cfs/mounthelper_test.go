@@ -189,7 +189,7 @@ echo done
 		"status 1", `mount.fuse.cfs: option "frob": unknown`,
 		"status 32", "mount.fuse.cfs: directory /a/none of the cluster: no such file or directory",
 		"status 32", "mount.fuse.cfs: directory /a/b/c of the cluster: not a directory",
-		"status 1", "mount.fuse.cfs: source nowhere: want HOST:PORT[,HOST:PORT..]:/[PATH]",
+		"status 1", "mount.fuse.cfs: source nowhere: want HOST[:PORT][,HOST[:PORT]..]:/[PATH]",
 		"b",
 		"ro,noexec,relatime ro,*", "status 1", "*Read-only file system",
 		"rw,nosuid,noexec,relatime rw,*",

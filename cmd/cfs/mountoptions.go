@@ -146,7 +146,7 @@ func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool
 		}
 	}
 	if err := fl.Set(flag.Name, value); err != nil {
-		return true, cli.Usage("option "+name, "%q: %v", value, err)
+		return true, cli.Usage("option "+name, "%v", cli.ValueError(err))
 	}
 	return true, nil
 }

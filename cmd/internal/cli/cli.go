@@ -62,6 +62,7 @@ func PauseBySignal(ctx context.Context, pause func(bool)) {
 func Run(ctx context.Context, root *cobra.Command, stderr io.Writer) int {
 	root.SilenceErrors, root.SilenceUsage, root.DisableSuggestions = true, true, true
 	root.CompletionOptions.DisableDefaultCmd = true
+	root.SetFlagErrorFunc(flagError)
 	addVersion(root)
 	started := false
 	prepare(root, &started)
@@ -77,9 +78,11 @@ func Run(ctx context.Context, root *cobra.Command, stderr io.Writer) int {
 	return ExitFailed
 }
 
-// prepare makes commands without an action ask for one of theirs, and notes
-// when an action starts.
+// prepare normalizes the flags of cmd and its subcommands, makes each command without an action
+// require a subcommand, and sets *started when an action starts.
 func prepare(cmd *cobra.Command, started *bool) {
+	NormalizeFlags(cmd.Flags())
+	NormalizeFlags(cmd.PersistentFlags())
 	if !cmd.Runnable() {
 		cmd.Args = cobra.ArbitraryArgs
 		cmd.RunE = func(c *cobra.Command, args []string) error {

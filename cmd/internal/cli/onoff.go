@@ -1,5 +1,7 @@
 package cli
 
+import "fmt"
+
 // OnOff is a flag that is spelled on or off.
 type OnOff bool
 
@@ -11,12 +13,12 @@ func (o *OnOff) String() string {
 	return "off"
 }
 
-// Set reads on or off.
+// Set accepts on or off, and the true or false of a configuration file.
 func (o *OnOff) Set(text string) error {
-	if text != "on" && text != "off" {
-		return Usage("", "want on or off, not %q", text)
+	if text != "on" && text != "off" && text != "true" && text != "false" {
+		return fmt.Errorf("invalid value %q: want on or off", text)
 	}
-	*o = text == "on"
+	*o = text == "on" || text == "true"
 	return nil
 }
 

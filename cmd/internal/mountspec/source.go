@@ -4,36 +4,26 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/node"
+	"github.com/claudefs/claudefs/internal/hostport"
 )
 
 const unixSource = "unix:"
 
-// ParseSource reads HOST:PORT[,HOST:PORT..]:/[PATH], where an address of IPv6 is in brackets and a server may be
-// unix:PATH.
+// ParseSource parses HOST[:PORT][,HOST[:PORT]..]:/[PATH]. An IPv6 address must be in brackets, and
+// a server may be unix:PATH.
 func ParseSource(source string) (servers []string, path string, err error) {
-	rest := source
-	for {
-		end := serverEnd(rest)
-		servers = append(servers, rest[:end])
-		rest = rest[end:]
-		if strings.HasPrefix(rest, ":/") {
-			break
-		}
-		if !strings.HasPrefix(rest, ",") {
-			return nil, "", cfs.Errorf("source "+source, cfs.Usage, "want HOST:PORT[,HOST:PORT..]:/[PATH]")
-		}
-		rest = rest[1:]
+	end := serverEnd(source)
+	for strings.HasPrefix(source[end:], ",") {
+		rest := strings.TrimLeft(source[end+1:], " ")
+		end = len(source) - len(rest) + serverEnd(rest)
 	}
-	for _, s := range servers {
-		if strings.HasPrefix(s, unixSource) && s != unixSource {
-			continue
-		}
-		if err := node.CheckAddr("source "+source, s); err != nil {
-			return nil, "", err
-		}
+	if servers, err = hostport.ParseList(source[:end], hostport.ServerPort); err != nil {
+		return nil, "", cfs.Errorf("source "+source, cfs.Usage, "%v", err)
 	}
-	return servers, rest[1:], nil
+	if len(servers) == 0 || end == len(source) {
+		return nil, "", cfs.Errorf("source "+source, cfs.Usage, "want HOST[:PORT][,HOST[:PORT]..]:/[PATH]")
+	}
+	return servers, source[end+1:], nil
 }
 
 // serverEnd is where a list of servers has the end of its first.

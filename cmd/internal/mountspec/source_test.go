@@ -13,6 +13,8 @@ func TestParseSource(t *testing.T) {
 		source, path string
 		servers      []string
 	}{
+		{"host:/", "/", []string{"host:9400"}},
+		{"a, [::1], unix:/s,:/x", "/x", []string{"a:9400", "[::1]:9400", "unix:/s"}},
 		{"host:9400:/", "/", []string{"host:9400"}},
 		{"host:9400:/a/b:c", "/a/b:c", []string{"host:9400"}},
 		{"a:1,b:2,c:3:/x", "/x", []string{"a:1", "b:2", "c:3"}},
@@ -25,7 +27,7 @@ func TestParseSource(t *testing.T) {
 			t.Errorf("%s: %q, %q, %v", c.source, servers, path, err)
 		}
 	}
-	for _, source := range []string{"", "/", ":/", "host:/", "host:9400", "host:9400:", "host:9400:x", ",:/", "a:1,:/", "a:1,,b:2:/", "[::1]:/", "[::1:9400:/", "unix::/x", "host:port:/", "unix:"} {
+	for _, source := range []string{"", "/", ":/", "host:9400", "host:9400:", "host:9400:x", ",:/", "a:1,,b:2:/", "[::1:9400:/", "unix::/x", "host:port:/", "unix:"} {
 		if servers, path, err := ParseSource(source); cfs.KindOf(err) != cfs.Usage || source != "" && !strings.Contains(err.Error(), source) {
 			t.Errorf("%q: %q, %q, %v", source, servers, path, err)
 		}
@@ -38,7 +40,7 @@ func FuzzParseSource(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, source string) {
 		servers, path, err := ParseSource(source)
-		if err == nil && (strings.Join(servers, ",")+":"+path != source || !strings.HasPrefix(path, "/")) {
+		if err == nil && (len(servers) == 0 || !strings.HasSuffix(source, ":"+path) || !strings.HasPrefix(path, "/")) {
 			t.Errorf("%q is %q and %q", source, servers, path)
 		}
 	})

@@ -3,7 +3,6 @@ package servercmd
 import (
 	"os"
 	"path/filepath"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -117,15 +116,6 @@ func (f *flags) run(cmd *cobra.Command) error {
 	f.cfg.ReadDelay = fault(cmd.Context(), faults, faultRead, f.nodeID)
 	f.cfg.SyncDelay = fault(cmd.Context(), faults, faultSync, f.nodeID)
 	f.cfg.ClockJump = fault(cmd.Context(), faults, faultClock, f.nodeID)
-	if path, ok := strings.CutPrefix(f.cfg.BootstrapToken, "@"); ok {
-		secret, err := os.ReadFile(path)
-		if err != nil {
-			return cli.Usage("--bootstrap-token", "%v", err)
-		}
-		if f.cfg.BootstrapToken = strings.TrimSpace(string(secret)); f.cfg.BootstrapToken == "" {
-			return cli.Usage("--bootstrap-token", "%s is empty", path)
-		}
-	}
 	f.cfg.TLS, f.cfg.NoTraces = bool(f.tls), !bool(f.trace)
 	f.cfg.ScrubBytesPerSecond = int64(f.scrub)
 	f.cfg.RestripeBytesPerSecond = int64(f.restripe)
