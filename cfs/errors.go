@@ -108,31 +108,31 @@ var kinds = [kindEnd]kindInfo{
 	Unsupported:  {"unsupported", "operation not supported", syscall.EOPNOTSUPP},
 	CrossDevice:  {"cross_device", "cross-device link", syscall.EXDEV},
 	Loop:         {"loop", "too many levels of symbolic links", syscall.ELOOP},
-	Busy:         {"busy", "busy", syscall.EBUSY},
+	Busy:         {"busy", "resource busy", syscall.EBUSY},
 	Stale:        {"stale", "stale file handle", syscall.ESTALE},
 	Deadlock:     {"deadlock", "resource deadlock avoided", syscall.EDEADLK},
 	ReadOnly:     {"read_only", "read-only file system", syscall.EROFS},
 	TooBig:       {"too_big", "argument list too long", syscall.E2BIG},
 	IO:           {"io", "input/output error", syscall.EIO},
 	Corrupt:      {"corrupt", "corrupt data", syscall.EIO},
-	Unavailable:  {"unavailable", "unavailable", syscall.EHOSTUNREACH},
+	Unavailable:  {"unavailable", "service unavailable", syscall.EHOSTUNREACH},
 	NotLeader:    {"not_leader", "not the leader", syscall.EAGAIN},
-	StaleEpoch:   {"stale_epoch", "epoch has passed", syscall.EIO},
-	BelowFloor:   {"below_floor", "stripe id below the session's floor", syscall.EIO},
+	StaleEpoch:   {"stale_epoch", "stale placement group epoch", syscall.EIO},
+	BelowFloor:   {"below_floor", "stripe ID is below the session's low-water mark", syscall.EIO},
 	NoSession:    {"no_session", "session unknown or expired", syscall.EIO},
-	Replayed:     {"replayed", "sequence below the low-water mark", syscall.EIO},
-	Conflict:     {"conflict", "expectation does not hold", syscall.EAGAIN},
-	InlineFull:   {"inline_full", "no room for inline data", syscall.ENOSPC},
+	Replayed:     {"replayed", "request was already completed and acknowledged", syscall.EIO},
+	Conflict:     {"conflict", "conflicting change", syscall.EAGAIN},
+	InlineFull:   {"inline_full", "inline data limit reached", syscall.ENOSPC},
 	WrongCluster: {"wrong_cluster", "belongs to another cluster", syscall.EIO},
 	BadRequest:   {"bad_request", "malformed message", syscall.EPROTO},
 	Timeout:      {"timeout", "timed out", syscall.ETIMEDOUT},
 	Canceled:     {"canceled", "canceled", syscall.EINTR},
-	Overloaded:   {"overloaded", "queue full", syscall.EAGAIN},
-	Closed:       {"closed", "closed", syscall.EBADF},
+	Overloaded:   {"overloaded", "overloaded: try again later", syscall.EAGAIN},
+	Closed:       {"closed", "already closed", syscall.EBADF},
 	Usage:        {"usage", "usage", syscall.EINVAL},
-	Locked:       {"locked", "a lock is in the way", syscall.EAGAIN},
-	NoLease:      {"no_lease", "the exclusive lease is gone", syscall.EIO},
-	Denied:       {"denied", "not allowed for this peer", syscall.EACCES},
+	Locked:       {"locked", "conflicting lock", syscall.EAGAIN},
+	NoLease:      {"no_lease", "exclusive lease lost", syscall.EIO},
+	Denied:       {"denied", "access denied", syscall.EACCES},
 	TooManyLocks: {"too_many_locks", "too many locks", syscall.ENOLCK},
 }
 
@@ -150,7 +150,7 @@ func (k Kind) Name() string {
 // Error is the kind's text.
 func (k Kind) Error() string {
 	if !k.Valid() {
-		return fmt.Sprintf("error kind %d of a newer version", uint8(k))
+		return fmt.Sprintf("unknown error kind %d from a newer version", uint8(k))
 	}
 	return kinds[k].text
 }
@@ -180,21 +180,6 @@ func E(op string, k Kind, cause error) *Error { return &Error{Op: op, Kind: k, E
 // Errorf makes an Error of kind k whose cause is the formatted text (%w works).
 func Errorf(op string, k Kind, format string, args ...any) *Error {
 	return &Error{Op: op, Kind: k, Err: fmt.Errorf(format, args...)}
-}
-
-// Error joins operation, kind and cause.
-func (e *Error) Error() string {
-	s := e.Kind.Error()
-	if e.Err != nil {
-		s = e.Err.Error()
-		if KindOf(e.Err) != e.Kind {
-			s = e.Kind.Error() + ": " + s
-		}
-	}
-	if e.Op == "" {
-		return s
-	}
-	return e.Op + ": " + s
 }
 
 // Unwrap is the cause.

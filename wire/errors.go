@@ -3,6 +3,7 @@ package wire
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"google.golang.org/protobuf/proto"
 
@@ -64,7 +65,7 @@ func errorToPB(err error) *wirepb.Error {
 		if e.Err == nil || e.Err == error(remote) {
 			return out
 		}
-		out.Text = clip((&cfs.Error{Kind: e.Kind, Err: e.Err}).Error())
+		out.Text = clip(strings.TrimPrefix(e.Error(), e.Op+": "))
 		return out
 	}
 	out.Text = clip(err.Error())

@@ -179,7 +179,7 @@ func secureClient(ctx context.Context, nc net.Conn, cfg *TLS) (net.Conn, cfs.Pri
 		err = cfs.Errorf("", cfs.Denied, "it is of a %s, and not of a server", who.Role)
 	}
 	if err != nil {
-		return nil, who, cfs.E("the server's", cfs.Denied, err)
+		return nil, who, cfs.Errorf("", cfs.Denied, "the server's %w", err)
 	}
 	return s, who, nil
 }

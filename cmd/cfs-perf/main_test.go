@@ -141,7 +141,7 @@ func TestFailures(t *testing.T) {
 		t.Fatal(err)
 	}
 	for _, c := range []struct{ args, want string }{
-		{"bench io --engine pread --rw write --device PATH", "file exists: a bench that writes would destroy what it holds (--force lets it)"},
+		{"bench io --engine pread --rw write --device PATH", "a bench that writes would destroy what it holds (--force lets it)"},
 		{"bench log --device PATH", "--force"},
 		{"fio --device PATH", "--force"},
 		{"fio DIR/none.fio --dir DIR", "none.fio"},

@@ -90,7 +90,7 @@ func TestTraceUntilTheEnd(t *testing.T) {
 	if err != io.EOF {
 		t.Error(err)
 	}
-	want := fmt.Sprintf("cfs-perf trace: unavailable: process %d has ended\n", reader.Process.Pid)
+	want := fmt.Sprintf("cfs-perf trace: process %d has ended\n", reader.Process.Pid)
 	if err := trace.Wait(); err == nil || stderr.String() != want {
 		t.Errorf("%v, %q, want %q", err, stderr.String(), want)
 	}
