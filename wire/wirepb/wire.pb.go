@@ -3167,6 +3167,7 @@ type Enrol struct {
 	NodeId        uint32                 `protobuf:"varint,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`         // of a server
 	Name          string                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`                            // of the machine
 	Proof         []byte                 `protobuf:"bytes,5,opt,name=proof,proto3" json:"proof,omitempty"`                          // of a seed node that was given a bootstrap token: pki.SeedProof
+	Join          *JoinQuery             `protobuf:"bytes,6,opt,name=join,proto3" json:"join,omitempty"`                            // if set, no certificate is requested and the other fields are unused
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3236,12 +3237,20 @@ func (x *Enrol) GetProof() []byte {
 	return nil
 }
 
+func (x *Enrol) GetJoin() *JoinQuery {
+	if x != nil {
+		return x.Join
+	}
+	return nil
+}
+
 type EnrolReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cert          []byte                 `protobuf:"bytes,1,opt,name=cert,proto3" json:"cert,omitempty"` // DER
 	Ca            []byte                 `protobuf:"bytes,2,opt,name=ca,proto3" json:"ca,omitempty"`     // DER
 	ClusterId     string                 `protobuf:"bytes,3,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
 	Proof         []byte                 `protobuf:"bytes,4,opt,name=proof,proto3" json:"proof,omitempty"` // where the request had one: pki.AuthorityProof
+	Offer         *JoinOffer             `protobuf:"bytes,5,opt,name=offer,proto3" json:"offer,omitempty"` // the response to a JoinQuery
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3304,6 +3313,158 @@ func (x *EnrolReply) GetProof() []byte {
 	return nil
 }
 
+func (x *EnrolReply) GetOffer() *JoinOffer {
+	if x != nil {
+		return x.Offer
+	}
+	return nil
+}
+
+// JoinQuery asks for the settings that a new server needs before it can request a certificate.
+type JoinQuery struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Nonce         []byte                 `protobuf:"bytes,1,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	Proof         []byte                 `protobuf:"bytes,2,opt,name=proof,proto3" json:"proof,omitempty"`                    // with the bootstrap secret: pki.SeedProof of the nonce, for node 0
+	TokenId       string                 `protobuf:"bytes,3,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"` // with a storage token
+	Addr          string                 `protobuf:"bytes,4,opt,name=addr,proto3" json:"addr,omitempty"`                      // the new server's advertised address; identifies it if TLS is off
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JoinQuery) Reset() {
+	*x = JoinQuery{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JoinQuery) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JoinQuery) ProtoMessage() {}
+
+func (x *JoinQuery) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JoinQuery.ProtoReflect.Descriptor instead.
+func (*JoinQuery) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
+}
+
+func (x *JoinQuery) GetNonce() []byte {
+	if x != nil {
+		return x.Nonce
+	}
+	return nil
+}
+
+func (x *JoinQuery) GetProof() []byte {
+	if x != nil {
+		return x.Proof
+	}
+	return nil
+}
+
+func (x *JoinQuery) GetTokenId() string {
+	if x != nil {
+		return x.TokenId
+	}
+	return ""
+}
+
+func (x *JoinQuery) GetAddr() string {
+	if x != nil {
+		return x.Addr
+	}
+	return ""
+}
+
+type JoinOffer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Seeds         []string               `protobuf:"bytes,1,rep,name=seeds,proto3" json:"seeds,omitempty"`                  // for the bootstrap secret: node 1's seed list
+	Proof         []byte                 `protobuf:"bytes,2,opt,name=proof,proto3" json:"proof,omitempty"`                  // for the bootstrap secret: pki.AuthorityProof of the nonce
+	NodeId        uint32                 `protobuf:"varint,3,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"` // otherwise: an unused node ID
+	Site          uint32                 `protobuf:"varint,4,opt,name=site,proto3" json:"site,omitempty"`
+	SiteName      string                 `protobuf:"bytes,5,opt,name=site_name,json=siteName,proto3" json:"site_name,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *JoinOffer) Reset() {
+	*x = JoinOffer{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *JoinOffer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*JoinOffer) ProtoMessage() {}
+
+func (x *JoinOffer) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use JoinOffer.ProtoReflect.Descriptor instead.
+func (*JoinOffer) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *JoinOffer) GetSeeds() []string {
+	if x != nil {
+		return x.Seeds
+	}
+	return nil
+}
+
+func (x *JoinOffer) GetProof() []byte {
+	if x != nil {
+		return x.Proof
+	}
+	return nil
+}
+
+func (x *JoinOffer) GetNodeId() uint32 {
+	if x != nil {
+		return x.NodeId
+	}
+	return 0
+}
+
+func (x *JoinOffer) GetSite() uint32 {
+	if x != nil {
+		return x.Site
+	}
+	return 0
+}
+
+func (x *JoinOffer) GetSiteName() string {
+	if x != nil {
+		return x.SiteName
+	}
+	return ""
+}
+
 type Node struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -3317,7 +3478,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3329,7 +3490,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3342,7 +3503,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Node) GetId() uint32 {
@@ -3397,7 +3558,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3409,7 +3570,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3422,7 +3583,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Device) GetId() uint32 {
@@ -3499,7 +3660,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3511,7 +3672,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3524,7 +3685,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *Slot) GetDevice() uint32 {
@@ -3562,7 +3723,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3574,7 +3735,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3587,7 +3748,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *PG) GetId() uint32 {
@@ -3652,7 +3813,7 @@ type Map struct {
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3664,7 +3825,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3677,7 +3838,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Map) GetClusterId() string {
@@ -3776,7 +3937,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3788,7 +3949,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3801,7 +3962,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Settings) GetRedundancy() uint32 {
@@ -3848,7 +4009,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3860,7 +4021,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3873,7 +4034,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -3953,7 +4114,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3965,7 +4126,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3978,7 +4139,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -4079,7 +4240,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4091,7 +4252,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4104,7 +4265,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -4147,7 +4308,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4159,7 +4320,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4172,7 +4333,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -4216,7 +4377,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4228,7 +4389,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4241,7 +4402,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -4284,7 +4445,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4296,7 +4457,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4309,7 +4470,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -4346,7 +4507,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4358,7 +4519,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4371,7 +4532,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -4431,7 +4592,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4443,7 +4604,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4456,7 +4617,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -4578,7 +4739,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4590,7 +4751,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4603,7 +4764,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -4695,7 +4856,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4707,7 +4868,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4720,7 +4881,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -4766,7 +4927,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4778,7 +4939,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4791,7 +4952,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -4849,7 +5010,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4861,7 +5022,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4874,7 +5035,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *OpStats) GetName() string {
@@ -4915,7 +5076,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4927,7 +5088,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4940,7 +5101,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -4970,7 +5131,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4982,7 +5143,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4995,7 +5156,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -5036,7 +5197,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5048,7 +5209,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5061,7 +5222,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -5081,7 +5242,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5093,7 +5254,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5106,7 +5267,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -5140,7 +5301,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5152,7 +5313,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5165,7 +5326,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -5238,7 +5399,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5250,7 +5411,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5263,7 +5424,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *OpStage) GetName() string {
@@ -5314,7 +5475,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5326,7 +5487,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5339,7 +5500,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -5382,7 +5543,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5394,7 +5555,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5407,7 +5568,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -5452,13 +5613,14 @@ type DeviceInfo struct {
 	Reclaimed           uint64                 `protobuf:"varint,17,opt,name=reclaimed,proto3" json:"reclaimed,omitempty"`                                                  // shards of stripes that nothing can name any more
 	LastReconcileNs     int64                  `protobuf:"fixed64,18,opt,name=last_reconcile_ns,json=lastReconcileNs,proto3" json:"last_reconcile_ns,omitempty"`            // when all shards were last compared with the stripe table, 0 for never
 	ReclaimStoppedBytes uint64                 `protobuf:"varint,19,opt,name=reclaim_stopped_bytes,json=reclaimStoppedBytes,proto3" json:"reclaim_stopped_bytes,omitempty"` // unexplained shards that made reclaim stop; 0 if it has not stopped
+	SharesMetadataDisk  bool                   `protobuf:"varint,20,opt,name=shares_metadata_disk,json=sharesMetadataDisk,proto3" json:"shares_metadata_disk,omitempty"`    // it is a file on the file system of the data directory
 	unknownFields       protoimpl.UnknownFields
 	sizeCache           protoimpl.SizeCache
 }
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5470,7 +5632,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5483,7 +5645,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -5619,6 +5781,13 @@ func (x *DeviceInfo) GetReclaimStoppedBytes() uint64 {
 	return 0
 }
 
+func (x *DeviceInfo) GetSharesMetadataDisk() bool {
+	if x != nil {
+		return x.SharesMetadataDisk
+	}
+	return false
+}
+
 // ReportShard tells a server that a reader found a shard damaged; the server looks for itself.
 type ReportShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5630,7 +5799,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5642,7 +5811,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5655,7 +5824,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -5687,7 +5856,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5699,7 +5868,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5712,7 +5881,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -5769,7 +5938,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5781,7 +5950,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5794,7 +5963,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -5835,7 +6004,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5847,7 +6016,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5860,7 +6029,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -5923,7 +6092,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5935,7 +6104,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5948,7 +6117,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -5986,7 +6155,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5998,7 +6167,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6011,7 +6180,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -6062,7 +6231,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6074,7 +6243,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6087,7 +6256,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -6127,7 +6296,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6139,7 +6308,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6152,7 +6321,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -6172,7 +6341,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6184,7 +6353,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6197,7 +6366,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -6225,7 +6394,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6237,7 +6406,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6250,7 +6419,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -6286,7 +6455,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6298,7 +6467,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6311,7 +6480,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -6352,7 +6521,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6364,7 +6533,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6377,7 +6546,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -6699,21 +6868,34 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04role\x18\x02 \x01(\rR\x04role\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\rR\x04node\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12\x13\n" +
-	"\x05at_ns\x18\x05 \x01(\x10R\x04atNs\"\x7f\n" +
+	"\x05at_ns\x18\x05 \x01(\x10R\x04atNs\"\xad\x01\n" +
 	"\x05Enrol\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
 	"public_key\x18\x02 \x01(\fR\tpublicKey\x12\x17\n" +
 	"\anode_id\x18\x03 \x01(\rR\x06nodeId\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\tR\x04name\x12\x14\n" +
-	"\x05proof\x18\x05 \x01(\fR\x05proof\"e\n" +
+	"\x05proof\x18\x05 \x01(\fR\x05proof\x12,\n" +
+	"\x04join\x18\x06 \x01(\v2\x18.claudefs.wire.JoinQueryR\x04join\"\x95\x01\n" +
 	"\n" +
 	"EnrolReply\x12\x12\n" +
 	"\x04cert\x18\x01 \x01(\fR\x04cert\x12\x0e\n" +
 	"\x02ca\x18\x02 \x01(\fR\x02ca\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x03 \x01(\tR\tclusterId\x12\x14\n" +
-	"\x05proof\x18\x04 \x01(\fR\x05proof\"p\n" +
+	"\x05proof\x18\x04 \x01(\fR\x05proof\x12.\n" +
+	"\x05offer\x18\x05 \x01(\v2\x18.claudefs.wire.JoinOfferR\x05offer\"f\n" +
+	"\tJoinQuery\x12\x14\n" +
+	"\x05nonce\x18\x01 \x01(\fR\x05nonce\x12\x14\n" +
+	"\x05proof\x18\x02 \x01(\fR\x05proof\x12\x19\n" +
+	"\btoken_id\x18\x03 \x01(\tR\atokenId\x12\x12\n" +
+	"\x04addr\x18\x04 \x01(\tR\x04addr\"\x81\x01\n" +
+	"\tJoinOffer\x12\x14\n" +
+	"\x05seeds\x18\x01 \x03(\tR\x05seeds\x12\x14\n" +
+	"\x05proof\x18\x02 \x01(\fR\x05proof\x12\x17\n" +
+	"\anode_id\x18\x03 \x01(\rR\x06nodeId\x12\x12\n" +
+	"\x04site\x18\x04 \x01(\rR\x04site\x12\x1b\n" +
+	"\tsite_name\x18\x05 \x01(\tR\bsiteName\"p\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x14\n" +
@@ -6914,7 +7096,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\fFailedDevice\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
-	"\x05error\x18\x03 \x01(\tR\x05error\"\xe0\x04\n" +
+	"\x05error\x18\x03 \x01(\tR\x05error\"\x92\x05\n" +
 	"\n" +
 	"DeviceInfo\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
@@ -6940,7 +7122,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"unrepaired\x12\x1c\n" +
 	"\treclaimed\x18\x11 \x01(\x04R\treclaimed\x12*\n" +
 	"\x11last_reconcile_ns\x18\x12 \x01(\x10R\x0flastReconcileNs\x122\n" +
-	"\x15reclaim_stopped_bytes\x18\x13 \x01(\x04R\x13reclaimStoppedBytes\"P\n" +
+	"\x15reclaim_stopped_bytes\x18\x13 \x01(\x04R\x13reclaimStoppedBytes\x120\n" +
+	"\x14shares_metadata_disk\x18\x14 \x01(\bR\x12sharesMetadataDisk\"P\n" +
 	"\vReportShard\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12)\n" +
 	"\x03key\x18\x02 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\"\xb1\x01\n" +
@@ -7014,7 +7197,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wirepb_wire_proto_rawDescData
 }
 
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 75)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Hello)(nil),           // 0: claudefs.wire.Hello
 	(*Error)(nil),           // 1: claudefs.wire.Error
@@ -7050,60 +7233,62 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Enrolled)(nil),        // 31: claudefs.wire.Enrolled
 	(*Enrol)(nil),           // 32: claudefs.wire.Enrol
 	(*EnrolReply)(nil),      // 33: claudefs.wire.EnrolReply
-	(*Node)(nil),            // 34: claudefs.wire.Node
-	(*Device)(nil),          // 35: claudefs.wire.Device
-	(*Slot)(nil),            // 36: claudefs.wire.Slot
-	(*PG)(nil),              // 37: claudefs.wire.PG
-	(*Map)(nil),             // 38: claudefs.wire.Map
-	(*Settings)(nil),        // 39: claudefs.wire.Settings
-	(*Job)(nil),             // 40: claudefs.wire.Job
-	(*Heartbeat)(nil),       // 41: claudefs.wire.Heartbeat
-	(*SpaceRequest)(nil),    // 42: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),      // 43: claudefs.wire.SpaceGrant
-	(*Replica)(nil),         // 44: claudefs.wire.Replica
-	(*Fill)(nil),            // 45: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),  // 46: claudefs.wire.HeartbeatReply
-	(*StatusReply)(nil),     // 47: claudefs.wire.StatusReply
-	(*Admin)(nil),           // 48: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 49: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 50: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 51: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 52: claudefs.wire.HotDir
-	(*Trace)(nil),           // 53: claudefs.wire.Trace
-	(*Slow)(nil),            // 54: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 55: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 56: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 57: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 58: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),    // 59: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),      // 60: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 61: claudefs.wire.ReportShard
-	(*CheckReply)(nil),      // 62: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 63: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 64: claudefs.wire.Snapshot
-	(*ShardKey)(nil),        // 65: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 66: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 67: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 68: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 69: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 70: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 71: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 72: claudefs.wire.ListShardsReply
+	(*JoinQuery)(nil),       // 34: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),       // 35: claudefs.wire.JoinOffer
+	(*Node)(nil),            // 36: claudefs.wire.Node
+	(*Device)(nil),          // 37: claudefs.wire.Device
+	(*Slot)(nil),            // 38: claudefs.wire.Slot
+	(*PG)(nil),              // 39: claudefs.wire.PG
+	(*Map)(nil),             // 40: claudefs.wire.Map
+	(*Settings)(nil),        // 41: claudefs.wire.Settings
+	(*Job)(nil),             // 42: claudefs.wire.Job
+	(*Heartbeat)(nil),       // 43: claudefs.wire.Heartbeat
+	(*SpaceRequest)(nil),    // 44: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),      // 45: claudefs.wire.SpaceGrant
+	(*Replica)(nil),         // 46: claudefs.wire.Replica
+	(*Fill)(nil),            // 47: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),  // 48: claudefs.wire.HeartbeatReply
+	(*StatusReply)(nil),     // 49: claudefs.wire.StatusReply
+	(*Admin)(nil),           // 50: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 51: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 52: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 53: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 54: claudefs.wire.HotDir
+	(*Trace)(nil),           // 55: claudefs.wire.Trace
+	(*Slow)(nil),            // 56: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 57: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 58: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 59: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 60: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),    // 61: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 62: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 63: claudefs.wire.ReportShard
+	(*CheckReply)(nil),      // 64: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 65: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 66: claudefs.wire.Snapshot
+	(*ShardKey)(nil),        // 67: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 68: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 69: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 70: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 71: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 72: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 73: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 74: claudefs.wire.ListShardsReply
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	3,  // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
 	4,  // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
 	4,  // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
 	5,  // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	34, // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	35, // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	37, // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	40, // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	36, // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	37, // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	39, // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	42, // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
 	20, // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
 	29, // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
 	30, // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
 	31, // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	39, // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	41, // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
 	6,  // 13: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
 	3,  // 14: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
 	3,  // 15: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
@@ -7118,7 +7303,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	15, // 24: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
 	4,  // 25: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
 	16, // 26: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	38, // 27: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	40, // 27: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
 	17, // 28: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
 	12, // 29: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
 	13, // 30: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
@@ -7139,42 +7324,44 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	3,  // 45: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
 	27, // 46: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
 	20, // 47: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	36, // 48: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	34, // 49: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	35, // 50: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	37, // 51: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	40, // 52: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	39, // 53: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	34, // 54: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	35, // 55: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	45, // 56: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	44, // 57: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	42, // 58: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	43, // 59: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	38, // 60: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	16, // 61: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	14, // 62: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	51, // 63: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	52, // 64: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	51, // 65: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	55, // 66: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	56, // 67: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	57, // 68: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	60, // 69: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	45, // 70: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	59, // 71: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	65, // 72: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	65, // 73: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	65, // 74: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	65, // 75: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	65, // 76: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	65, // 77: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	71, // 78: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	79, // [79:79] is the sub-list for method output_type
-	79, // [79:79] is the sub-list for method input_type
-	79, // [79:79] is the sub-list for extension type_name
-	79, // [79:79] is the sub-list for extension extendee
-	0,  // [0:79] is the sub-list for field type_name
+	34, // 48: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	35, // 49: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	38, // 50: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	36, // 51: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	37, // 52: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	39, // 53: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	42, // 54: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	41, // 55: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	36, // 56: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	37, // 57: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	47, // 58: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	46, // 59: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	44, // 60: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	45, // 61: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	40, // 62: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	16, // 63: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	14, // 64: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	53, // 65: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	54, // 66: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	53, // 67: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	57, // 68: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	58, // 69: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	59, // 70: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	62, // 71: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	47, // 72: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	61, // 73: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	67, // 74: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	67, // 75: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	67, // 76: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	67, // 77: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	67, // 78: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	67, // 79: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	73, // 80: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	81, // [81:81] is the sub-list for method output_type
+	81, // [81:81] is the sub-list for method input_type
+	81, // [81:81] is the sub-list for extension type_name
+	81, // [81:81] is the sub-list for extension extendee
+	0,  // [0:81] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -7188,7 +7375,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   73,
+			NumMessages:   75,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
