@@ -187,7 +187,7 @@ func (n *Node) inspect() *wirepb.InspectReply {
 	reply := &wirepb.InspectReply{NodeId: uint32(n.cfg.NodeID), Devices: n.store.Inspect(), Fills: n.store.Fills()}
 	for _, info := range reply.Devices {
 		if c := n.devices.find(cfs.DeviceID(info.Id)); c != nil {
-			info.Path = c.path
+			info.Path, info.SharesMetadataDisk = c.path, n.dir.sharesDisk(c.path)
 		}
 	}
 	for _, f := range n.devices.failures() {

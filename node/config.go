@@ -1,13 +1,16 @@
 package node
 
 import (
+	"errors"
 	"log/slog"
 	"net"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/pki"
 )
 
@@ -80,21 +83,48 @@ type Config struct {
 	// NoTraces turns off that the node knows where the time of its requests goes.
 	NoTraces bool
 	Logger   *slog.Logger // nil discards
+
+	// NodeName identifies the node if NodeID is 0. A seed node gets the position of the seed with
+	// that host name or address, and a joining server gets an unused ID from the cluster.
+	NodeName string
+	// SiteName is the name of the site. The data directory records it.
+	SiteName string
+	// MetricsHTTP is the HOST:PORT that serves /metrics and /healthz without TLS, or "off". If it is
+	// empty, the data directory's setting applies.
+	MetricsHTTP string
+	// UseDefaults derives a missing NodeID, Listen or Advertise from the machine and the seeds. In
+	// a new data directory, it also creates a device file if there are no Devices, and opens the
+	// plain HTTP port 9800 if Metrics and MetricsHTTP are empty.
+	UseDefaults bool
+	// DeviceFileBytes is the size of that device file. Zero means DefaultDeviceFileBytes.
+	DeviceFileBytes int64
+
+	joinedAsSeed bool // the node got its Seeds from node 1
+	createDevice bool // Devices names a device file that does not exist yet
 }
 
-// CheckClusterID refuses what cannot be a cluster's id: 1 to 63 characters of [A-Za-z0-9._-]. It may
-// become part of a path, so "." and ".." are none either.
+// CheckClusterID returns an error unless id has 1 to 63 characters of [A-Za-z0-9._-]. The ID can
+// become part of a path, so "." and ".." are invalid too.
 func CheckClusterID(id string) error {
-	if id == "" || id == "." || id == ".." || len(id) > maxClusterID {
-		return cfs.Errorf("cluster id", cfs.Usage, "%q: want 1 to %d characters of A-Z a-z 0-9 . _ -", id, maxClusterID)
+	if id == "" {
+		return cfs.Errorf("cluster id", cfs.Usage, "missing: pass --cluster-id, or check --data-dir if the server has run before")
 	}
-	for _, c := range []byte(id) {
-		ok := c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-'
-		if !ok {
-			return cfs.Errorf("cluster id", cfs.Usage, "%q: want 1 to %d characters of A-Z a-z 0-9 . _ -", id, maxClusterID)
-		}
+	if !isName(id) {
+		return invalidName("cluster id", id)
 	}
 	return nil
+}
+
+// isName reports whether name is a valid name for a cluster, a site or a node.
+func isName(name string) bool {
+	invalid := func(c rune) bool {
+		return !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '.' || c == '_' || c == '-')
+	}
+	return name != "" && name != "." && name != ".." && len(name) <= maxClusterID && !strings.ContainsFunc(name, invalid)
+}
+
+func invalidName(what, name string) error {
+	return cfs.Errorf(what, cfs.Usage, "invalid name %q: want 1 to %d characters of A-Z a-z 0-9 . _ -", name, maxClusterID)
 }
 
 // CheckAddr refuses what is not HOST:PORT; what names the address in the error.
@@ -143,8 +173,11 @@ func (c *Config) checkLocal() error {
 			return err
 		}
 	}
-	if err := c.checkDevices(); err != nil {
+	if err := errors.Join(c.checkNames(), c.checkDevices()); err != nil {
 		return err
+	}
+	if c.DeviceFileBytes != 0 && c.DeviceFileBytes < minDeviceFileBytes {
+		return cfs.Errorf("device size", cfs.Usage, "%s is too small, want at least %s", units.Format(c.DeviceFileBytes), units.Format(minDeviceFileBytes))
 	}
 	if c.CertLifetime < 0 || c.CertLifetime > pki.DefaultLifetime { // keys that were revoked are refused for little longer
 		return cfs.Errorf("certificate lifetime", cfs.Usage, "%s, want at most %s", c.CertLifetime, pki.DefaultLifetime)
@@ -189,6 +222,9 @@ func (c *Config) checkDevices() error {
 }
 
 func (c *Config) checkSeeds() error {
+	if c.Listen == "" {
+		return cfs.Errorf("listen address", cfs.Usage, "missing: pass --listen HOST:PORT")
+	}
 	host, port, err := splitAddr("listen address", c.Listen)
 	if err != nil {
 		return err
@@ -243,10 +279,7 @@ func (c *Config) checkOwnSeed(own, host string, port int) error {
 // hostsMeet reports that listening on one host answers at the other: the same
 // name, any address, or names that share an address.
 func hostsMeet(listen, seed string) bool {
-	if listen == seed || listen == "" {
-		return true
-	}
-	if ip := net.ParseIP(listen); ip != nil && ip.IsUnspecified() {
+	if listen == seed || isWildcard(listen) {
 		return true
 	}
 	a, errA := net.LookupHost(listen)

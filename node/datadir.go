@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"io/fs"
@@ -52,6 +53,14 @@ type state struct {
 	Level cfs.Level `json:"feature_level,omitempty"`
 	// Recoveries is the highest recovery count of the cluster that the node has seen.
 	Recoveries uint32 `json:"recoveries,omitempty"`
+
+	// The remaining fields record Config's. Release 641886e ignores them, and drops them on a save.
+	NodeName     string `json:"node_name,omitempty"`
+	SiteName     string `json:"site_name,omitempty"`
+	MetricsHTTP  string `json:"metrics_http,omitempty"`
+	JoinedAsSeed bool   `json:"joined_as_seed,omitempty"`
+	// DeviceFile is the absolute path of the device file in the data directory, if one is in use.
+	DeviceFile string `json:"device_file,omitempty"`
 }
 
 // deviceEntry is what was last seen in a slot.
@@ -215,8 +224,7 @@ func (d *dataDir) load(cfg *Config, op string) error {
 		if cfg.joined {
 			d.state.Joined, d.state.Servers = true, cfg.Join
 		}
-		d.state.Listen, d.state.Advertise = cfg.Listen, cfg.Advertise
-		d.state.keepSeeds(cfg)
+		d.state.record(cfg)
 		return d.checkMode(cfg, op)
 	}
 	if err != nil {
@@ -237,9 +245,12 @@ func (d *dataDir) load(cfg *Config, op string) error {
 		return cfs.Errorf(op, cfs.Usage, "it belongs to node %d, not node %d", s.NodeID, cfg.NodeID)
 	case s.Site != cfg.Site:
 		return cfs.Errorf(op, cfs.Usage, "it belongs to site %d, not site %d", s.Site, cfg.Site)
+	case s.NodeName != "" && cfg.NodeName != "" && !sameHostName(s.NodeName, cfg.NodeName):
+		return cfs.Errorf(op, cfs.Usage, "it belongs to node %s, not node %s", s.NodeName, cfg.NodeName)
+	case s.SiteName != "" && cfg.SiteName != "" && s.SiteName != cfg.SiteName:
+		return cfs.Errorf(op, cfs.Usage, "it belongs to site %s, not site %s", s.SiteName, cfg.SiteName)
 	}
-	s.Listen, s.Advertise = cfg.Listen, cfg.Advertise
-	s.keepSeeds(cfg)
+	s.record(cfg)
 	return d.checkMode(cfg, op)
 }
 
@@ -265,8 +276,15 @@ func parseState(raw []byte) (state, error) {
 	return s, nil
 }
 
-// keepSeeds remembers the seeds that the configuration names.
-func (s *state) keepSeeds(cfg *Config) {
+// record stores the settings that a later start takes from the data directory.
+func (s *state) record(cfg *Config) {
+	s.Listen, s.Advertise = cfg.Listen, cfg.Advertise
+	s.NodeName, s.SiteName = cmp.Or(cfg.NodeName, s.NodeName), cmp.Or(cfg.SiteName, s.SiteName)
+	s.MetricsHTTP = cmp.Or(cfg.MetricsHTTP, s.MetricsHTTP)
+	s.JoinedAsSeed = s.JoinedAsSeed || cfg.joinedAsSeed
+	if path, err := filepath.Abs(cfg.deviceFile()); err == nil && cfg.names(path) {
+		s.DeviceFile = path
+	}
 	if len(cfg.Seeds) > 0 && !cfg.alone {
 		s.Seeds = cfg.Seeds
 	}

@@ -133,6 +133,10 @@ func (s *deviceSet) openAll(cfg *Config, dir *dataDir, added []string) error {
 // checkDevices returns the error with which a first start would refuse the configured devices. It
 // changes nothing.
 func checkDevices(cfg *Config) error {
+	if cfg.createDevice {
+		_, err := cfg.deviceFileSize()
+		return err
+	}
 	quiet := *cfg
 	quiet.Logger = slog.New(slog.DiscardHandler)
 	s := &deviceSet{}

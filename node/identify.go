@@ -24,6 +24,8 @@ import (
 // askSeedTimeout bounds the question to another seed whether it has an authority.
 const askSeedTimeout = time.Second
 
+var errNoCertificate = cfs.Errorf("join", cfs.Denied, `this server has no certificate: pass --token with the bootstrap secret, or with a token from "cfs admin token create --role storage"`)
+
 // now is the node's wall clock.
 func (c *Config) now() time.Time { return time.Now().Add(c.ClockOffset) }
 
@@ -278,7 +280,7 @@ func (s *security) keepMode(ctx context.Context) {
 func (c *Config) openIdentity() (*pki.Store, error) {
 	dir := filepath.Join(c.DataDir, IdentityDir)
 	if c.Token == "" && !pki.Exists(dir) {
-		return nil, cfs.Errorf("join", cfs.Denied, "this server has no certificate: give --token, which \"cfs admin token create --role storage\" prints")
+		return nil, errNoCertificate
 	}
 	return pki.OpenStore(dir)
 }

@@ -1,11 +1,11 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
-	"net"
 	"os"
 	"path/filepath"
 	"slices"
@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/nvme"
+	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -28,13 +29,16 @@ const enrolTimeout = 20 * time.Second
 // covers an election and the leader's node timeout.
 const takeoverTimeout = 5 * time.Second
 
-// recall completes a configuration with what the data directory remembers of the last
-// start, so that a server that has joined needs no more than its directory. known says
-// that there is something.
-func (c *Config) recall() (known bool, err error) {
+// recall completes the configuration from the data directory, so that a restart needs no other
+// flags. It returns the directory's state, or nil if the directory is new.
+func (c *Config) recall() (*state, error) {
 	s, err := peekState(c.DataDir)
 	if s == nil {
-		return false, err
+		return nil, err
+	}
+	c.SiteName, c.MetricsHTTP = cmp.Or(c.SiteName, s.SiteName), cmp.Or(c.MetricsHTTP, s.MetricsHTTP)
+	if s.JoinedAsSeed && !s.Joined {
+		c.Join = nil // The join command also restarts a seed node.
 	}
 	if c.ClusterID == "" {
 		c.ClusterID = s.ClusterID
@@ -56,6 +60,7 @@ func (c *Config) recall() (known bool, err error) {
 	if len(c.Devices) == 0 {
 		c.Devices = s.named()
 	}
+	c.recallDeviceFile(s)
 	if c.joined = s.Joined; c.joined {
 		c.Join = append(slices.Clone(c.Join), s.Servers...)
 		if at := int(c.NodeID) - 1; c.Advertise == "" && len(c.Seeds) == 0 && at < len(s.Seeds) && c.checkJoined() != nil {
@@ -64,7 +69,7 @@ func (c *Config) recall() (known bool, err error) {
 	} else if len(c.Seeds) == 0 && len(c.Join) == 0 {
 		c.Seeds = s.Seeds
 	}
-	return true, nil
+	return s, nil
 }
 
 // peekState reads node.json without locking the data directory. It returns nil if there is none.
@@ -103,22 +108,43 @@ func (s *state) named() []string {
 	return named
 }
 
-// prepare completes the configuration: from the data directory, and for one that is new from the
-// cluster that is joined.
+// prepare completes the configuration from the data directory, the defaults, and the cluster that
+// the server joins.
 func (c *Config) prepare(ctx context.Context) error {
-	known, err := c.recall()
+	c.sortSecret()
+	s, err := c.recall()
+	if err == nil && c.UseDefaults {
+		if s == nil && c.Metrics == "" {
+			c.MetricsHTTP = cmp.Or(c.MetricsHTTP, metricsHTTPDefault)
+		}
+		err = c.defaultDevice(s)
+	}
 	switch {
 	case err != nil || c.joined:
 		return err
-	case len(c.Join) > 0 && known:
-		return cfs.Errorf("join", cfs.Usage, "%s belongs to node %d, which founded the cluster: start it without joining", c.DataDir, c.NodeID)
-	case len(c.Join) > 0 && len(c.Seeds) > 0:
-		return cfs.Errorf("join", cfs.Usage, "seed nodes found a cluster: a server that joins has none")
-	case len(c.Join) > 0:
-	case !known && c.rejoins(ctx):
+	case len(c.Join) == 0:
+		if err := c.placeAmongSeeds(ctx); err != nil || s != nil || !c.rejoins(ctx) {
+			return err
+		}
 		c.Join = c.otherSeeds()
-	default:
-		return nil
+	case s != nil:
+		return cfs.Errorf("join", cfs.Usage, "%s belongs to node %d, which founded the cluster: start it without joining", c.DataDir, c.NodeID)
+	case len(c.Seeds) > 0:
+		return cfs.Errorf("join", cfs.Usage, "--seed joins a cluster and --seed-nodes creates one: pass only one of them")
+	case c.TLS && c.Token == "" && c.BootstrapToken != "" && !pki.Exists(filepath.Join(c.DataDir, IdentityDir)):
+		return c.joinAsSeed(ctx)
+	case c.UseDefaults:
+		c.defaultJoinAddrs(ctx)
+	}
+	return c.joinCluster(ctx)
+}
+
+// joinCluster gets a new server its node ID and certificate from a cluster that has formed.
+func (c *Config) joinCluster(ctx context.Context) error {
+	if c.NodeID == 0 && (c.UseDefaults || c.NodeName != "") {
+		if err := c.chooseNodeID(ctx); err != nil {
+			return err
+		}
 	}
 	c.joined = true
 	if err := c.preflight(ctx); err != nil {
@@ -253,8 +279,7 @@ func (c *Config) checkJoined() error {
 	if err != nil || c.Advertise != "" || len(c.Seeds) > 0 {
 		return err
 	}
-	ip := net.ParseIP(host)
-	if host == "" || port == 0 || ip != nil && ip.IsUnspecified() {
+	if isWildcard(host) || port == 0 {
 		return cfs.Errorf("listen address", cfs.Usage, "others cannot reach this server at %s: give the address that they can with --advertise", c.Listen)
 	}
 	return nil

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,10 +15,10 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
-	"github.com/claudefs/claudefs/internal/scrape"
 	"github.com/claudefs/claudefs/raftmeta"
 	"github.com/claudefs/claudefs/store"
 	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 const (
@@ -46,7 +47,8 @@ type Node struct {
 	raftMetrics *raftmeta.Metrics
 	store       *store.Store
 	server      *wire.Server
-	stopMetrics func() // nil without a metrics address
+	stopMetrics []func()
+	offered     reservations
 	leader      *leader
 	trust       *security
 	feed        *feed
@@ -55,7 +57,8 @@ type Node struct {
 	recoveries  atomic.Uint32         // the cluster's recovery count, as announced in hellos
 	startHellos map[string]*wire.Peer // from probeAtStart, until the replica opens
 
-	tcp, unix, metricsLn net.Listener
+	tcp, unix, metricsLn, httpLn net.Listener
+	httpErr                      error // why the default HTTP port could not be opened
 
 	cancel context.CancelFunc // ends the heartbeat, the feed, the scrub, the mender and the restriper
 	group  sync.WaitGroup     // every goroutine of the node
@@ -111,12 +114,26 @@ func (n *Node) start(ctx context.Context) (err error) {
 	if err := checkBootstrap(&n.cfg, n.dir); err != nil {
 		return err
 	}
+	if n.cfg.joinedAsSeed && n.dir.state.isNew() {
+		// Node 1 stops giving out the seed list once this node has enrolled, so record it first.
+		if err := checkDevices(&n.cfg); err != nil {
+			return err
+		}
+		if err := n.dir.save(); err != nil {
+			return err
+		}
+	}
 	// Before any device is formatted: the wait for node 1 can be given up.
 	if err = n.openSecurity(ctx); err != nil {
 		return err
 	}
 	if err = n.probeAtStart(ctx); err != nil {
 		return err
+	}
+	if n.cfg.createDevice {
+		if err := n.cfg.createDeviceFile(); err != nil {
+			return err
+		}
 	}
 	if n.devices, err = openDevices(&n.cfg, n.dir); err != nil {
 		return err
@@ -135,7 +152,7 @@ func (n *Node) start(ctx context.Context) (err error) {
 		return err
 	}
 	n.serve()
-	n.log.Info("serving", "cluster", n.cfg.ClusterID, "addr", n.addr, "devices", len(n.store.Devices()), "site", n.cfg.Site)
+	n.log.Info("serving", "cluster", n.cfg.ClusterID, "addr", n.addr, "devices", len(n.store.Devices()), "site", cmp.Or(n.cfg.SiteName, fmt.Sprint(n.cfg.Site)), "node_id", n.cfg.NodeID)
 	return nil
 }
 
@@ -156,9 +173,11 @@ func (n *Node) listen() (err error) {
 		n.cfg.Seeds, n.cfg.alone = []string{n.addr}, true
 	}
 	if n.cfg.Metrics != "" {
-		n.metricsLn, err = wire.Listen(n.cfg.Metrics)
+		if n.metricsLn, err = wire.Listen(n.cfg.Metrics); err != nil {
+			return err
+		}
 	}
-	return err
+	return n.listenHTTP()
 }
 
 // startServices starts the replica and the shard service.
@@ -223,9 +242,7 @@ func (n *Node) serve() {
 			}
 		}()
 	}
-	if n.metricsLn != nil {
-		n.stopMetrics = scrape.Server{Registry: n.registry, Healthy: n.healthy, TLS: n.trust.tls(), Logger: n.log.With("part", "metrics")}.Serve(n.metricsLn)
-	}
+	n.serveMetrics()
 	for _, f := range []func(context.Context){n.heartbeats, n.keepPart, n.followFeed, n.store.Scrub, n.store.Mend, n.bindDevices, n.retireDevices, n.stripes.run,
 		n.probeMissing, n.trust.guard, n.trust.record, n.trust.renew, n.trust.keepMode} {
 		n.group.Add(1)
@@ -265,6 +282,12 @@ func (n *Node) MetricsAddr() string {
 	return n.metricsLn.Addr().String()
 }
 
+// Ping returns nil if the server responds to a status request on its unix socket. It does not need
+// a leader or other servers.
+func (n *Node) Ping(ctx context.Context) error {
+	return n.cfg.askStatus(ctx, "unix:"+n.dir.file(socketFile), nil, &wirepb.StatusReply{})
+}
+
 // Wait returns when ctx has ended or the service has failed, with everything
 // closed; the error is that of the failure or of the closing.
 func (n *Node) Wait(ctx context.Context) error {
@@ -296,8 +319,8 @@ func (n *Node) release(abandon bool) error {
 	if n.cancel != nil {
 		n.cancel()
 	}
-	if n.stopMetrics != nil {
-		n.stopMetrics()
+	for _, stop := range n.stopMetrics {
+		stop()
 	}
 	// The replica hands its leadership over, and hears the answers by the server.
 	if n.raft != nil {
@@ -307,7 +330,7 @@ func (n *Node) release(abandon bool) error {
 	if n.server != nil {
 		note(n.server.Close())
 	}
-	for _, ln := range []net.Listener{n.tcp, n.unix, n.metricsLn} {
+	for _, ln := range []net.Listener{n.tcp, n.unix, n.metricsLn, n.httpLn} {
 		if ln != nil {
 			note(ln.Close())
 		}

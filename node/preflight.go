@@ -66,14 +66,14 @@ func (c *Config) preflight(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	dir.abandon()
+	defer dir.abandon()
 	return checkDevices(c)
 }
 
 // tryListen checks that the server can listen on all of its addresses at once.
 func (c *Config) tryListen() error {
-	for _, addr := range []string{c.Listen, c.Metrics} {
-		if addr == "" {
+	for _, addr := range []string{c.Listen, c.Metrics, c.MetricsHTTP} {
+		if addr == "" || addr == metricsHTTPOff || addr == metricsHTTPDefault {
 			continue
 		}
 		ln, err := wire.Listen(addr)
@@ -85,6 +85,17 @@ func (c *Config) tryListen() error {
 	return nil
 }
 
+// tokenJudge accepts the servers of the cluster that issued the token.
+func (c *Config) tokenJudge(token pki.Token) certJudge {
+	return func(certs []*x509.Certificate) (cfs.Principal, error) {
+		authority, err := token.Trusts(certs)
+		if err != nil {
+			return cfs.Principal{}, err
+		}
+		return pki.Judge(certs[0], authority, "", c.now())
+	}
+}
+
 // learnClusterID waits for a seed of the cluster that issued the token, and sets or verifies
 // c.ClusterID.
 func (c *Config) learnClusterID(ctx context.Context) error {
@@ -92,13 +103,7 @@ func (c *Config) learnClusterID(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	judge := func(certs []*x509.Certificate) (cfs.Principal, error) {
-		authority, err := token.Trusts(certs)
-		if err != nil {
-			return cfs.Principal{}, err
-		}
-		return pki.Judge(certs[0], authority, "", c.now())
-	}
+	judge := c.tokenJudge(token)
 	for deadline := time.Now().Add(enrolTimeout); ; time.Sleep(partEvery) {
 		refusals := 0
 		for _, addr := range c.Join {

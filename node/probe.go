@@ -32,14 +32,18 @@ const (
 // certJudge verifies the certificates of a server.
 type certJudge func([]*x509.Certificate) (cfs.Principal, error)
 
-// probe returns the hello of the server at addr. judge is nil if TLS is off.
-func (c *Config) probe(ctx context.Context, addr string, judge certJudge) (*wire.Peer, error) {
-	hello := wire.Identity{ClusterID: c.ClusterID, Name: "probe"}
-	dial := wire.DialConfig{Hello: hello, DialTimeout: dialTimeout}
+// dialAnonymously connects without showing a certificate. judge is nil if TLS is off.
+func (c *Config) dialAnonymously(ctx context.Context, addr, name string, judge certJudge) (*wire.Conn, error) {
+	dial := wire.DialConfig{Hello: wire.Identity{ClusterID: c.ClusterID, Name: name}, DialTimeout: dialTimeout}
 	if judge != nil {
 		dial.TLS = &wire.TLS{Config: pki.Anonymous, Judge: judge}
 	}
-	conn, err := wire.Dial(ctx, addr, dial)
+	return wire.Dial(ctx, addr, dial)
+}
+
+// probe returns the hello of the server at addr.
+func (c *Config) probe(ctx context.Context, addr string, judge certJudge) (*wire.Peer, error) {
+	conn, err := c.dialAnonymously(ctx, addr, "probe", judge)
 	if err != nil {
 		return nil, err
 	}

@@ -85,8 +85,16 @@ func (s *security) loadSeeds() error {
 	return nil
 }
 
-// enrol answers a request for a certificate: the leader does, and before there is an authority in the state node 1.
+// enrol serves a join query or a request for a certificate. The leader signs certificates, but node
+// 1 does while the cluster is forming.
 func (n *Node) enrol(ctx context.Context, r *wire.Request) (wire.Response, error) {
+	var req wirepb.Enrol
+	if err := r.Decode(&req); err != nil {
+		return wire.Response{}, err
+	}
+	if req.Join != nil {
+		return n.serveJoinQuery(ctx, req.Join)
+	}
 	s := n.trust
 	m := n.raft.Map()
 	if s.store == nil || m.CA != "" || n.cfg.NodeID != 1 {
@@ -94,10 +102,6 @@ func (n *Node) enrol(ctx context.Context, r *wire.Request) (wire.Response, error
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var req wirepb.Enrol
-	if err := r.Decode(&req); err != nil {
-		return wire.Response{}, err
-	}
 	ca, err := s.store.Authority()
 	if err != nil {
 		return wire.Response{}, err

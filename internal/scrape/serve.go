@@ -8,10 +8,12 @@ import (
 	"net"
 	"net/http"
 	"sync"
+	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+	dto "github.com/prometheus/client_model/go"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/version"
@@ -25,13 +27,29 @@ type Server struct {
 	// TLS says who may ask: whoever it trusts, for as long as it does. nil: everybody, unencrypted.
 	TLS    *wire.TLS
 	Logger *slog.Logger
+	// Redact, if not nil, may change each metric family before it is sent.
+	Redact func(*dto.MetricFamily)
 }
 
-// Serve answers on ln, which it closes, until stop is called.
+// maxConns bounds the open connections of a metrics port.
+const maxConns = 64
+
+// Serve serves HTTP on ln until stop is called, and then closes ln. Several servers may share a
+// registry.
 func (s Server) Serve(ln net.Listener) (stop func()) {
-	s.Registry.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo())
+	process := prometheus.NewRegistry()
+	process.MustRegister(collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), buildInfo())
+	gather := func() ([]*dto.MetricFamily, error) {
+		families, err := prometheus.Gatherers{allocations(), process, s.Registry}.Gather()
+		if s.Redact != nil {
+			for _, family := range families {
+				s.Redact(family)
+			}
+		}
+		return families, err
+	}
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.Gatherers{allocations(), s.Registry}, promhttp.HandlerOpts{Registry: s.Registry}))
+	mux.Handle("GET /metrics", promhttp.HandlerFor(prometheus.GathererFunc(gather), promhttp.HandlerOpts{Registry: s.Registry}))
 	if s.Healthy != nil {
 		mux.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) {
 			if err := s.Healthy(); err != nil {
@@ -42,7 +60,8 @@ func (s Server) Serve(ln net.Listener) (stop func()) {
 		})
 	}
 	srv := &http.Server{Handler: mux, ReadTimeout: timeout, WriteTimeout: timeout, ErrorLog: slog.NewLogLogger(s.Logger.Handler(), slog.LevelDebug)}
-	srv.SetKeepAlivesEnabled(false) // so that every answer is to a certificate that is valid now
+	srv.ConnState = limitConns(maxConns)
+	srv.SetKeepAlivesEnabled(false) // Every request then checks the certificate again.
 	if s.TLS != nil {
 		srv.Handler = s.judged(mux)
 		ln = tls.NewListener(ln, &tls.Config{GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) { return s.TLS.Config(), nil }})
@@ -50,12 +69,25 @@ func (s Server) Serve(ln net.Listener) (stop func()) {
 	var done sync.WaitGroup
 	done.Go(func() {
 		if err := srv.Serve(ln); !errors.Is(err, http.ErrServerClosed) {
-			s.Logger.Error("the metrics server ended", "err", err)
+			s.Logger.Error("metrics server failed", "err", err)
 		}
 	})
 	return func() {
 		_ = srv.Close()
 		done.Wait()
+	}
+}
+
+// limitConns returns a ConnState hook that closes new connections while limit others are open.
+func limitConns(limit int32) func(net.Conn, http.ConnState) {
+	var open atomic.Int32
+	return func(conn net.Conn, state http.ConnState) {
+		switch {
+		case state == http.StateNew && open.Add(1) > limit:
+			_ = conn.Close()
+		case state == http.StateClosed:
+			open.Add(-1)
+		}
 	}
 }
 
@@ -73,7 +105,7 @@ func (s Server) judged(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		certs := r.TLS.PeerCertificates
 		if len(certs) == 0 {
-			http.Error(w, "no certificate was shown: ask with one of this cluster (cfs admin enrol)", http.StatusForbidden)
+			http.Error(w, "client certificate required: get one with \"cfs admin enrol\"", http.StatusForbidden)
 			return
 		}
 		if _, err := s.TLS.Judge(certs); err != nil {

@@ -1,0 +1,138 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostport"
+)
+
+// anyHost is the default host to listen on.
+const anyHost = "0.0.0.0"
+
+// checkNames rejects a malformed node or site name.
+func (c *Config) checkNames() error {
+	if c.NodeName != "" && !isName(c.NodeName) {
+		return invalidName("node id", c.NodeName)
+	}
+	if c.SiteName != "" && !isName(c.SiteName) {
+		return invalidName("site id", c.SiteName)
+	}
+	return nil
+}
+
+// placeAmongSeeds sets the node ID and the listen address of a seed node, if they are missing.
+func (c *Config) placeAmongSeeds(ctx context.Context) error {
+	if c.NodeID != 0 {
+		if ids := c.seedsNamed(c.NodeName); len(ids) > 0 && !slices.Contains(ids, c.NodeID) {
+			return cfs.Errorf("data directory "+c.DataDir, cfs.Usage, "belongs to node %d, but %s is seed node %d", c.NodeID, c.NodeName, ids[0])
+		}
+	} else if c.NodeName != "" || c.UseDefaults {
+		var err error
+		if c.NodeID, err = c.findOwnSeed(ctx); err != nil {
+			return err
+		}
+	}
+	if at := int(c.NodeID) - 1; c.UseDefaults && c.Listen == "" && at < len(c.Seeds) {
+		_, port, _ := net.SplitHostPort(c.Seeds[at]) // check reports a malformed seed.
+		c.Listen = net.JoinHostPort(anyHost, port)
+	}
+	return nil
+}
+
+// findOwnSeed returns this server's position in the seed list. It tries the advertised address,
+// then the node's or the machine's name, then the addresses at which the server listens.
+func (c *Config) findOwnSeed(ctx context.Context) (cfs.NodeID, error) {
+	if len(c.Seeds) == 0 {
+		return 1, nil
+	}
+	hostname, _ := os.Hostname() // Without one, the addresses decide.
+	name := cmp.Or(c.NodeName, hostname)
+	ids := c.seedsNamed(name)
+	if at := slices.Index(c.Seeds, c.Advertise); at >= 0 {
+		ids = []cfs.NodeID{cfs.NodeID(at + 1)}
+	}
+	listenHost, listenPort, _ := net.SplitHostPort(c.Listen)
+	if len(ids) != 1 {
+		named := len(ids) > 0
+		ids = c.seedsWhere(func(host, port string) bool {
+			if listenPort != "" && port != listenPort {
+				return false
+			}
+			if named {
+				return sameHostName(host, name)
+			}
+			return answersAt(ctx, listenHost, host)
+		})
+	}
+	if len(ids) == 1 {
+		return ids[0], nil
+	}
+	return 0, cfs.Errorf("node id", cfs.Usage, "cannot tell which of the seed nodes %s is this server (%s): pass its host name or position with --node-id",
+		strings.Join(c.Seeds, ","), name)
+}
+
+// seedsWhere returns the node IDs of the seeds that match.
+func (c *Config) seedsWhere(match func(host, port string) bool) []cfs.NodeID {
+	var ids []cfs.NodeID
+	for i, seed := range c.Seeds {
+		if host, port, err := net.SplitHostPort(seed); err == nil && match(host, port) {
+			ids = append(ids, cfs.NodeID(i+1))
+		}
+	}
+	return ids
+}
+
+func (c *Config) seedsNamed(name string) []cfs.NodeID {
+	return c.seedsWhere(func(host, _ string) bool { return name != "" && sameHostName(host, name) })
+}
+
+// sameHostName reports whether two names are equal, or one is the other with a domain appended.
+func sameHostName(a, b string) bool {
+	a, b = strings.ToLower(a)+".", strings.ToLower(b)+"."
+	return strings.HasPrefix(a, b) || strings.HasPrefix(b, a)
+}
+
+// isWildcard reports whether a listener on host accepts connections to every local address.
+func isWildcard(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
+
+// answersAt reports whether a server on this machine that listens on listenHost is reached at host.
+func answersAt(ctx context.Context, listenHost, host string) bool {
+	if !isWildcard(listenHost) {
+		return hostsMeet(listenHost, host)
+	}
+	// A name that does not resolve is another machine's, which may not exist yet.
+	ips, _ := net.DefaultResolver.LookupIP(ctx, "ip", host)
+	local, _ := net.InterfaceAddrs()
+	return slices.ContainsFunc(local, func(addr net.Addr) bool {
+		network, ok := addr.(*net.IPNet)
+		return ok && slices.ContainsFunc(ips, network.IP.Equal)
+	})
+}
+
+// defaultJoinAddrs sets the addresses of a new server that is not a seed node. If it listens on
+// every address, it advertises the one from which it reaches the cluster.
+func (c *Config) defaultJoinAddrs(ctx context.Context) {
+	c.Listen = cmp.Or(c.Listen, net.JoinHostPort(anyHost, strconv.Itoa(hostport.ServerPort)))
+	host, port, err := net.SplitHostPort(c.Listen)
+	if err != nil || c.Advertise != "" || !isWildcard(host) || port == "0" {
+		return
+	}
+	for _, addr := range c.Join {
+		// Connecting a UDP socket selects a route and sends nothing.
+		conn, err := new(net.Dialer).DialContext(ctx, "udp", addr)
+		if err != nil {
+			continue // If all fail, checkJoined asks for --advertise.
+		}
+		local, _, _ := net.SplitHostPort(conn.LocalAddr().String())
+		_ = conn.Close()
+		c.Advertise = net.JoinHostPort(local, port)
+		return
+	}
+}
