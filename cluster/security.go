@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -87,22 +88,31 @@ func (c *Cluster) tokenFrom(ctx context.Context, n *node, role cfs.Role, ttl tim
 	return reply.Token, err
 }
 
-// identityArgs are what a mount needs to be let in: a certificate of its own, and the first time a token for it.
-// Without certificates it says so: the machine may keep some of other clusters.
+// Enrol stores a new certificate with the given role in dir. The cluster must use TLS.
+func (c *Cluster) Enrol(ctx context.Context, role cfs.Role, dir string) error {
+	ctx, cancel := context.WithTimeout(ctx, mountTimeout)
+	defer cancel()
+	token, err := c.Token(ctx, role, tokenTTL)
+	if err != nil {
+		return err
+	}
+	_, err = identity.Locator{Dir: dir, Token: token}.Open(ctx, c.Addrs(), c.st.ClusterID)
+	return err
+}
+
+// identityArgs returns a mount's flags for TLS. The first call enrols the mount in this process, so
+// that no token appears on a command line.
 func (m *Mount) identityArgs(ctx context.Context) ([]string, error) {
 	if !m.c.st.TLS {
-		return []string{"--tls", "off"}, nil
+		return []string{"--tls", "off"}, nil // The machine may have certificates for other clusters.
 	}
 	dir := m.identityDir()
-	args := []string{"--identity-dir", dir}
-	if _, err := os.Stat(filepath.Join(dir, "cert.pem")); err == nil {
-		return args, nil
+	if _, err := os.Stat(filepath.Join(dir, "cert.pem")); err != nil {
+		if err := m.c.Enrol(ctx, cfs.RoleClient, dir); err != nil {
+			return nil, err
+		}
 	}
-	token, err := m.c.Token(ctx, cfs.RoleClient, tokenTTL)
-	if err != nil {
-		return nil, err
-	}
-	return append(args, "--token", token), nil
+	return []string{"--identity-dir", dir}, nil
 }
 
 // nodeIdentityDir is where a node keeps its certificate.

@@ -68,8 +68,7 @@ func Run(ctx context.Context, opt Options) (err error) {
 		d.explain(err)
 	}
 	if opt.Keep && d.mount != nil && d.cl.Dir() == d.dir && ctx.Err() == nil {
-		d.keep()
-		return err
+		return errors.Join(err, d.keep(ctx))
 	}
 	return errors.Join(err, d.cleanUp(ctx, err == nil))
 }
@@ -254,11 +253,11 @@ func (d *demo) explain(err error) {
 	}
 }
 
-// keep says how to use and stop what is left.
-func (d *demo) keep() {
-	self, server := d.opt.Binary, d.cl.AdminAddr(1)
-	d.out.text(fmt.Sprintf("\nThe cluster stays.\n  use it:   ls %s\n  look:     %s admin status --server %s\n  stop it:  %s demo down --dir %s\n",
-		d.mount.Point, self, server, self, d.dir))
+// keep publishes the cluster and prints how to use it.
+func (d *demo) keep(ctx context.Context) error {
+	err := publish(ctx, d.cl, d.mount, d.opt.TLS)
+	d.out.text("\nThe cluster keeps running.\n" + instructions(d.cl, d.mount, d.opt.Binary))
+	return err
 }
 
 // cleanUp leaves nothing behind: in order where all went well, by force otherwise.

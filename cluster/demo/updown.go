@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -14,9 +16,14 @@ import (
 // downTimeout is how long Down waits for the mounts before it kills their daemons.
 const downTimeout = 3 * time.Second
 
-// Up starts a cluster that outlives this process, mounts it at MountName in its
-// directory and returns when both are usable. When it fails nothing is left.
+// Up starts a cluster that outlives this process, mounts it at MountName in its directory, and
+// writes the file "env" there. It returns when the mount is usable. A failure leaves nothing behind.
 func Up(ctx context.Context, opt Options) error {
+	if err := checkEnvFile(opt.Dir); err != nil {
+		return err
+	}
+	// cluster.Start would create private parents. It also reports why this fails.
+	_ = os.MkdirAll(filepath.Dir(filepath.Clean(opt.Dir)), 0o755)
 	spec := opt.spec(opt.Dir)
 	spec.Detach = true
 	c, err := cluster.Start(ctx, spec)
@@ -24,11 +31,13 @@ func Up(ctx context.Context, opt Options) error {
 		return err
 	}
 	m, err := c.Mount(ctx, MountName)
-	if err != nil {
-		return errors.Join(err, c.Destroy())
+	if err == nil {
+		err = publish(ctx, c, m, opt.TLS)
 	}
-	fmt.Fprintf(opt.Out, "cluster %s: %d nodes of %d devices\nmounted:   %s\nservers:   %s\nstop it:   %s demo down --dir %s\n",
-		c.ClusterID(), opt.Nodes, opt.Devices, m.Point, c.AdminAddr(1), opt.Binary, c.Dir())
+	if err != nil {
+		return errors.Join(err, destroy(c))
+	}
+	fmt.Fprintf(opt.Out, "cluster %s: %d nodes of %d devices\n%s", c.ClusterID(), opt.Nodes, opt.Devices, instructions(c, m, opt.Binary))
 	return nil
 }
 
@@ -85,5 +94,5 @@ func Down(ctx context.Context, dir string, logger *slog.Logger) error {
 	if err := c.Stop(ctx); err != nil && logger != nil {
 		logger.Warn("the cluster did not stop cleanly", "err", err)
 	}
-	return c.Destroy()
+	return destroy(c)
 }
