@@ -14,6 +14,10 @@ const (
 	keepMargin = 100 * time.Millisecond
 )
 
+// MaxObserverTTL caps the time for which an Observer, such as the kernel, may cache a result. A
+// larger Config.CacheTTL has no further effect.
+const MaxObserverTTL = keepMost
+
 // ForgetTimeout bounds how long the acknowledgement of a recall waits for an [Observer]. An observer
 // that cannot always invalidate an answer within this time must keep it for less.
 //

@@ -18,6 +18,9 @@ func main() {
 // newRoot returns the command tree.
 func newRoot() *cobra.Command {
 	root := servercmd.New("cfs-storaged")
-	root.AddCommand(fsckCommand(), formatCommand())
+	for _, cmd := range []*cobra.Command{fsckCommand(), formatCommand()} {
+		cli.SetScope(cmd, "storaged."+cmd.Name())
+		root.AddCommand(cmd)
+	}
 	return root
 }

@@ -70,10 +70,9 @@ func (f *demoFlags) complete(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if f.tls != "on" && f.tls != "off" {
-		return cli.Usage("--tls", "want on or off, not %q", f.tls)
+	if err := (*cli.OnOff)(&f.opt.TLS).Set(f.tls); err != nil {
+		return cli.Usage("--tls", "%v", err)
 	}
-	f.opt.TLS = f.tls == "on"
 	if err := checkTransport(f.transport); err != nil {
 		return err
 	}

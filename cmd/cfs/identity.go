@@ -31,7 +31,7 @@ func (f *identityFlags) add(fl *pflag.FlagSet) {
 }
 
 func (f *identityFlags) addToken(fl *pflag.FlagSet) {
-	fl.StringVar(&f.token, "token", "", "enrolment token from \"cfs admin token create\", used if this machine has no valid certificate")
+	fl.StringVar(&f.token, "token", "", "enrolment token from \"cfs admin token create\", or @FILE; used if this machine has no valid certificate")
 }
 
 // open returns the identity for the cluster of servers, or nil for plain text.

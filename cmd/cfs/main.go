@@ -24,6 +24,11 @@ func main() {
 // newRoot returns the command tree.
 func newRoot() *cobra.Command {
 	root := &cobra.Command{Use: programName, Short: "a distributed POSIX file system for clusters of NVMe machines"}
+	root.Long = `ClaudeFS is a distributed POSIX file system for clusters of NVMe machines.
+
+A flag that is not on the command line is read from the environment, or else from
+/etc/claudefs/*.toml. For example, --cache-ttl of "cfs mount" is CFS_MOUNT_CACHE_TTL,
+CFS_CACHE_TTL, or the key cache-ttl in mount.toml.`
 	root.AddCommand(servercmd.New("server"), newMountCmd(), newUmountCmd(), newAdminCmd(), demoCommand())
 	return root
 }

@@ -92,6 +92,7 @@ func newMountCmd() *cobra.Command {
 			newReporter(f.readyFD).tell(err)
 			return err
 		}
+		cli.DropOverridden(fl)
 		return f.run(cmd, fl, args[0])
 	}
 	// It fails only for a name that is not a flag.
@@ -103,7 +104,7 @@ func newMountCmd() *cobra.Command {
 func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.StringSliceVar(&f.servers, "server", nil, "HOST:PORT of servers, or unix:PATH; one that answers is enough")
 	fl.StringVar(&f.clusterID, "cluster-id", "", "refuse any other cluster (default: whatever the server belongs to)")
-	fl.DurationVar(&f.cacheTTL, "cache-ttl", defaultCacheTTL, "how long the kernel may answer without asking; 0: never")
+	fl.DurationVar(&f.cacheTTL, "cache-ttl", defaultCacheTTL, "kernel attribute and entry cache timeout, capped at "+client.MaxObserverTTL.String()+"; 0 disables the cache")
 	fl.DurationVar(&f.timeout, timeoutFlag, defaultTimeout, "how long to wait for a server; where it is given, operations that wait longer for the cluster fail with EIO (otherwise they wait until it is back)")
 	fl.StringVar(&f.path, "path", "/", "mount this directory of the cluster")
 	fl.StringVar(&f.source, "source", "", "what mount(8) and df(1) show")
@@ -228,6 +229,9 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 		return err
 	}
 	defer closeLog()
+	if fl.Changed("cache-ttl") && f.cacheTTL > client.MaxObserverTTL {
+		log.Warn("--cache-ttl is capped: the kernel revalidates sooner, from the mount's own cache", "requested", f.cacheTTL, "effective", client.MaxObserverTTL)
+	}
 	err = f.serve(cmd.Context(), point, log, rep)
 	if err != nil && (f.syslog || f.logFile != "" && f.readyFD == 0) { // The caller prints it only to standard error.
 		log.Error("mount failed", "mountpoint", point, "err", err)
@@ -421,6 +425,9 @@ func (f *mountFlags) serveMount(ctx context.Context, cl *client.Client, point st
 	}
 	log.Info("mounted", "mountpoint", srv.Mountpoint(), "cluster", cl.ClusterID())
 	rep.tell(nil)
+	// The check is empty on purpose. Any request could wait for the cluster, and a watchdog that
+	// killed the mount during an outage would lose its dirty data. It runs until the process exits.
+	cli.NotifyReady(ctx, log, func(context.Context) error { return nil })
 	select {
 	case <-srv.Done():
 		return srv, lock, nil

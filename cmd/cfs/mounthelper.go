@@ -77,7 +77,14 @@ func newMountHelper() *cobra.Command {
 		if err := f.apply(flags, *options, *sloppy); err != nil {
 			return err
 		}
-		f.servers, f.path, f.source = servers, path, args[0]
+		mount, _, err := newRoot().Find([]string{"mount"})
+		if err == nil {
+			err = cli.ApplySettings(mount, flags)
+		}
+		if err != nil {
+			return err
+		}
+		f.servers, f.path, f.source, f.foreground = servers, path, args[0], false
 		if *fake {
 			return f.check()
 		}

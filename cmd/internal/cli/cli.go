@@ -40,7 +40,7 @@ func Main(root *cobra.Command) int {
 	ctx, stop := signal.NotifyContext(context.Background(), ends...)
 	defer stop()
 	context.AfterFunc(ctx, func() { time.AfterFunc(impatientAfter, stop) })
-	return Run(ctx, root, os.Stderr)
+	return run(ctx, root, os.Stderr, func() { _ = os.Setenv(NoConfigEnv, "1") })
 }
 
 // PauseBySignal pauses something at each SIGUSR1, and lets it go on at each SIGUSR2, until ctx ends.
@@ -60,12 +60,25 @@ func PauseBySignal(ctx context.Context, pause func(bool)) {
 
 // Run is Main with the context and standard error given.
 func Run(ctx context.Context, root *cobra.Command, stderr io.Writer) int {
+	return run(ctx, root, stderr, func() {})
+}
+
+// run calls beforeAction when the command line has been parsed and validated.
+func run(ctx context.Context, root *cobra.Command, stderr io.Writer, beforeAction func()) int {
 	root.SilenceErrors, root.SilenceUsage, root.DisableSuggestions = true, true, true
-	root.CompletionOptions.DisableDefaultCmd = true
+	if root.HasSubCommands() {
+		useSettings(root)
+		addManual(root)
+	} else {
+		root.CompletionOptions.DisableDefaultCmd = true
+	}
 	root.SetFlagErrorFunc(flagError)
 	addVersion(root)
 	started := false
-	prepare(root, &started)
+	prepare(root, func() {
+		started = true
+		beforeAction()
+	})
 	cmd, err := root.ExecuteContextC(ctx)
 	if err == nil {
 		return ExitOK
@@ -79,8 +92,8 @@ func Run(ctx context.Context, root *cobra.Command, stderr io.Writer) int {
 }
 
 // prepare normalizes the flags of cmd and its subcommands, makes each command without an action
-// require a subcommand, and sets *started when an action starts.
-func prepare(cmd *cobra.Command, started *bool) {
+// require a subcommand, and calls start before any action.
+func prepare(cmd *cobra.Command, start func()) {
 	NormalizeFlags(cmd.Flags())
 	NormalizeFlags(cmd.PersistentFlags())
 	if !cmd.Runnable() {
@@ -92,14 +105,14 @@ func prepare(cmd *cobra.Command, started *bool) {
 			return cfs.Errorf("", cfs.Usage, "missing command: one of %s", childNames(c))
 		}
 	}
-	if run := cmd.RunE; run != nil {
+	if action := cmd.RunE; action != nil {
 		cmd.RunE = func(c *cobra.Command, args []string) error {
-			*started = true
-			return run(c, args)
+			start()
+			return action(c, args)
 		}
 	}
 	for _, child := range cmd.Commands() {
-		prepare(child, started)
+		prepare(child, start)
 	}
 }
 
@@ -113,14 +126,9 @@ func childNames(cmd *cobra.Command) string {
 	return strings.Join(names, ", ")
 }
 
-// OneLine is an error's text without line breaks, and without the kind's own
-// word where the kind is Usage, because the exit status says that.
+// OneLine returns an error's text without line breaks.
 func OneLine(err error) string {
-	text := err.Error()
-	if cfs.KindOf(err) == cfs.Usage {
-		text = strings.Replace(text, cfs.Usage.Error()+": ", "", 1)
-	}
-	return strings.Join(strings.FieldsFunc(text, func(r rune) bool { return r == '\n' || r == '\r' }), "; ")
+	return strings.Join(strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' || r == '\r' }), "; ")
 }
 
 // Usage is a wrong command line: flag (or argument) and what is wrong with it.
@@ -132,7 +140,7 @@ func Usage(flag, format string, args ...any) error {
 func NewLogger(w io.Writer, level string) (*slog.Logger, error) {
 	var l slog.Level
 	if err := l.UnmarshalText([]byte(level)); err != nil {
-		return nil, Usage("--log-level", "%q is none of debug, info, warn, error", level)
+		return nil, Usage("--log-level", "invalid level %q: want debug, info, warn or error", level)
 	}
 	return slog.New(slog.NewTextHandler(w, &slog.HandlerOptions{Level: l})), nil
 }

@@ -45,8 +45,8 @@ func TestExitStatusAndOneLine(t *testing.T) {
 		want string
 	}{
 		{"group leaf --must x", ExitOK, ""},
-		{"", ExitUsage, "tool: missing command: one of group, version"},
-		{"nonesuch", ExitUsage, `tool: unknown command "nonesuch": want one of group, version`},
+		{"", ExitUsage, "tool: missing command: one of completion, group, version"},
+		{"nonesuch", ExitUsage, `tool: unknown command "nonesuch": want one of completion, group, version`},
 		{"group", ExitUsage, "tool group: missing command: one of leaf"},
 		{"group nonesuch", ExitUsage, `tool group: unknown command "nonesuch": want one of leaf`},
 		{"group leaf", ExitUsage, `tool group leaf: required flag(s) "must" not set`},

@@ -5,4 +5,7 @@
 // RunE returns an error and prints none; [Main] prints it as one line on
 // standard error. An error of kind cfs.Usage, and whatever cobra finds wrong
 // before RunE starts, is a wrong command line.
+//
+// [Run] gives every flag the same input rules (flags.go), and takes unset flags from the
+// environment (settings.go) and from configuration files (config.go).
 package cli

@@ -28,7 +28,7 @@ func NewProfile(kind string) (Profile, error) {
 	case "trace":
 		return Profile{profile.TraceProfile}, nil
 	}
-	return Profile{}, Usage("--profile", "%q is none of cpu, mem, block, trace", kind)
+	return Profile{}, Usage("--profile", "invalid profile %q: want %s", kind, ProfileHelp)
 }
 
 // Wanted reports that there is something to profile.

@@ -27,72 +27,79 @@ const defaultRestripeRate units.Bytes = 64 << 20
 // defaultOutAfter leaves time to start a server anew, and for the like.
 const defaultOutAfter = 10 * time.Minute
 
-// flags are the command line's values, as given.
+// flags holds the values of the command line.
 type flags struct {
-	cfg      node.Config
-	nodeID   uint16
-	scrub    units.Bytes
-	restripe units.Bytes
-	logLevel string
-	profile  string
-	tls      cli.OnOff
-	trace    cli.OnOff
+	cfg        node.Config
+	nodeID     idFlag
+	siteID     idFlag
+	deviceSize units.Bytes
+	scrub      units.Bytes
+	restripe   units.Bytes
+	logLevel   string
+	profile    string
+	tls        cli.OnOff
+	trace      cli.OnOff
 }
 
-// New makes the command; use is its name.
+// New returns the server command with the given name.
 func New(use string) *cobra.Command {
 	f := newFlags()
 	cmd := &cobra.Command{
 		Use:   use,
-		Short: "run one server: its devices' shards, a replica of the namespace, metrics",
-		Long: `Runs one server until SIGINT or SIGTERM.
+		Short: "run a server",
+		Long: `Runs a server until SIGINT or SIGTERM.
 
-Node N of a cluster is the N-th of --seed-nodes. Blank devices are formatted; erase any other
-with "cfs-storaged format" first. Devices and a data directory that belong to another
-cluster or node are refused.
+The servers in --seed-nodes create a cluster and are its voters. Start each of them with the same
+list, or start the first one with a bootstrap secret and the others with "join".
 
-A device that was added while the server ran is served after the next start too. One that
-was removed is closed when nothing needs it any more; then it can be left out of --device.
+Blank devices are formatted. A device or data directory of another cluster or node is rejected;
+erase a used device with "cfs-storaged format" first. Without --device, the first start creates a
+device file in the data directory.
 
-More servers join a cluster with "join". What is left out here is taken from the data directory
-where that has been used before.`,
-		Example: "  " + use + ` --cluster-id lab --node-id 1 --listen 10.0.0.1:9400 --data-dir /var/lib/cfs \
-      --device /dev/nvme0n1,/dev/nvme1n1 --seed-nodes 10.0.0.1:9400,10.0.0.2:9400,10.0.0.3:9400`,
+The data directory records the server's identity, addresses and devices, including those that were
+added at run time, so a restart needs only --data-dir.`,
+		Example: "  " + use + ` --cluster-id lab --node-id storage-1 --data-dir /var/lib/cfs \
+      --device /dev/nvme0n1,/dev/nvme1n1 --seed-nodes storage-1,storage-2,storage-3`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}
-	f.common(cmd)
+	cli.SetScope(cmd, "server")
+	f.common(cmd, "")
 	fl := cmd.Flags()
-	fl.StringVar(&f.cfg.ClusterID, "cluster-id", "", "the cluster's name: 1 to 63 characters of A-Z a-z 0-9 . _ -")
-	fl.Uint16Var(&f.nodeID, "node-id", 0, "this node's number: its place in --seed-nodes, from 1")
-	fl.StringSliceVar(&f.cfg.Seeds, "seed-nodes", nil, "HOST:PORT of every voter, in the order of node ids (default: this node alone)")
-	fl.StringVar(&f.cfg.BootstrapToken, "bootstrap-token", "", "a long random secret that the seed nodes of a new cluster share, so that node 1 signs certificates for them alone, and they trust no other; @FILE: what is in a file, which a process list does not show (default: it signs one for each seed node, whoever comes first)")
-	// It fails only for a name that is not a flag.
-	_ = cmd.MarkFlagRequired("data-dir")
+	fl.StringVar(&f.cfg.ClusterID, "cluster-id", "", "name of the cluster: 1 to 63 characters of A-Z a-z 0-9 . _ -")
+	fl.StringSliceVar(&f.cfg.Seeds, "seed-nodes", nil, "HOST[:PORT] of each initial voter, in the order of their node IDs (default: only this server)")
+	_ = cmd.MarkFlagRequired("data-dir") // It fails only for an unknown flag.
 	cmd.AddCommand(newJoin(use), newRecover(use))
 	return cmd
 }
 
 func newFlags() *flags {
-	return &flags{scrub: defaultScrubRate, restripe: defaultRestripeRate, tls: true, trace: true}
+	return &flags{
+		nodeID: idFlag{least: 1, bits: 16}, siteID: idFlag{bits: 8},
+		scrub: defaultScrubRate, restripe: defaultRestripeRate, tls: true, trace: true,
+	}
 }
 
-// common adds the flags of every server.
-func (f *flags) common(cmd *cobra.Command) {
+// common adds the flags that "server" and "server join" share.
+func (f *flags) common(cmd *cobra.Command, dataDir string) {
 	fl := cmd.Flags()
-	fl.StringVar(&f.cfg.Listen, "listen", "", "HOST:PORT to serve on")
-	fl.StringVar(&f.cfg.Advertise, "advertise", "", "HOST:PORT at which others reach this node (default: its place in --seed-nodes)")
-	fl.StringVar(&f.cfg.DataDir, "data-dir", "", "directory for the node's own state")
-	fl.StringSliceVar(&f.cfg.Devices, "device", nil, "device files or block devices, comma separated; may be repeated")
-	fl.Uint8Var(&f.cfg.Site, "site-id", 0, "the site's number")
-	fl.StringVar(&f.cfg.Metrics, "metrics", "", "HOST:PORT to serve /metrics and /healthz on (default: nowhere)")
+	fl.StringSliceVar(&f.cfg.Join, "seed", nil, "join the cluster of these servers, each HOST[:PORT]; one that responds is enough")
+	fl.Var(&f.nodeID, "node-id", "name or number (`ID`) of this server; a seed node's number is its position in --seed-nodes, from 1 (default: the host name)")
+	fl.Var(&f.siteID, "site-id", "name or number (`ID`) of the site")
+	fl.StringVar(&f.cfg.Listen, "listen", "", "HOST[:PORT] to listen on (default with seeds: all addresses, and the seed node's port or 9400)")
+	fl.StringVar(&f.cfg.Advertise, "advertise", "", "HOST[:PORT] at which others reach this server (default: its entry in --seed-nodes, or its own address)")
+	fl.StringVar(&f.cfg.DataDir, "data-dir", dataDir, "directory for the server's identity and metadata replica")
+	fl.StringSliceVar(&f.cfg.Devices, "device", nil, "block devices or files that store data, comma-separated or repeated (default: a device file in the data directory)")
+	fl.Var(&f.deviceSize, "device-size", "size of the device file that the first start creates without --device (default: "+units.Bytes(node.DefaultDeviceFileBytes).String()+", at most half of the free space)")
+	fl.StringVar(&f.cfg.Metrics, "metrics", "", "HOST[:PORT] for /metrics and /healthz; requires a client certificate if TLS is on")
+	fl.StringVar(&f.cfg.MetricsHTTP, "metrics-http", "", "HOST[:PORT] for /metrics and /healthz over plain HTTP, or off (default for a new server without --metrics: port 9800)")
 	fl.BoolVar(&f.cfg.Force, "force", false, "at every start, erase devices that hold other data, another cluster's data or a damaged superblock; prefer the one-time \"cfs-storaged format DEVICE\"")
-	fl.Var(&f.scrub, "scrub-rate", "bytes per second of each device that are read to compare all shards with their checksums, once a day; 0 turns it off")
-	fl.DurationVar(&f.cfg.RestripeAge, "restripe-age", 0, "how long a file must be unchanged before it is restriped; 0 for 15s")
-	fl.Var(&f.restripe, "restripe-rate", "bytes per second that are read and written, by the node that leads, to write files anew whose stripes could lie better; 0 turns it off")
-	fl.DurationVar(&f.cfg.ReclaimInterval, "reclaim-interval", store.DefaultReclaimInterval, "least time between two comparisons of a device's shards with the stripe table, which delete what nothing names; no device spends more than 2 % of its time on them")
-	fl.DurationVar(&f.cfg.OutAfter, "out-after", defaultOutAfter, "how long a device is down before its shards are made anew on others")
-	fl.Var(&f.trace, "trace", "off: the server does not note where the time of requests goes, for \"cfs admin trace\"")
+	fl.Var(&f.scrub, "scrub-rate", "read rate per device and second of the daily checksum verification; 0 disables it")
+	fl.DurationVar(&f.cfg.RestripeAge, "restripe-age", 0, "how long a file must be unchanged before it is restriped (default 15s)")
+	fl.Var(&f.restripe, "restripe-rate", "I/O per second that the leader spends on restriping files; 0 disables it")
+	fl.DurationVar(&f.cfg.ReclaimInterval, "reclaim-interval", store.DefaultReclaimInterval, "minimum interval between scans for unreferenced shards; a device spends at most 2 % of its time on them")
+	fl.DurationVar(&f.cfg.OutAfter, "out-after", defaultOutAfter, "how long a device may be down before its shards are rebuilt on other devices")
+	fl.Var(&f.trace, "trace", "record request latencies for \"cfs admin trace\"")
 	f.addSecurity(fl)
 	fl.StringVar(&f.profile, "profile", "", "write a profile to the data directory: "+cli.ProfileHelp)
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
@@ -109,22 +116,32 @@ func (f *flags) run(cmd *cobra.Command) error {
 	}
 	if off := os.Getenv(clockOffsetEnv); off != "" {
 		if f.cfg.ClockOffset, err = time.ParseDuration(off); err != nil {
-			return cli.Usage(clockOffsetEnv, "%q is not a duration", off)
+			return cli.Usage(clockOffsetEnv, "invalid duration %q", off)
 		}
 	}
+	if cmd.Flags().Changed("device") && len(f.cfg.Devices) == 0 {
+		return cli.Usage("--device", "the list is empty")
+	}
+	id := uint16(f.nodeID.number)
 	faults := os.Getenv(faultDirEnv)
-	f.cfg.ReadDelay = fault(cmd.Context(), faults, faultRead, f.nodeID)
-	f.cfg.SyncDelay = fault(cmd.Context(), faults, faultSync, f.nodeID)
-	f.cfg.ClockJump = fault(cmd.Context(), faults, faultClock, f.nodeID)
+	f.cfg.ReadDelay = fault(cmd.Context(), faults, faultRead, id)
+	f.cfg.SyncDelay = fault(cmd.Context(), faults, faultSync, id)
+	f.cfg.ClockJump = fault(cmd.Context(), faults, faultClock, id)
 	f.cfg.TLS, f.cfg.NoTraces = bool(f.tls), !bool(f.trace)
 	f.cfg.ScrubBytesPerSecond = int64(f.scrub)
 	f.cfg.RestripeBytesPerSecond = int64(f.restripe)
-	f.cfg.NodeID, f.cfg.Logger = cfs.NodeID(f.nodeID), log.With("node", f.nodeID)
+	f.cfg.NodeID, f.cfg.NodeName = cfs.NodeID(id), f.nodeID.name
+	f.cfg.Site, f.cfg.SiteName = uint8(f.siteID.number), f.siteID.name
+	f.cfg.UseDefaults, f.cfg.DeviceFileBytes = true, int64(f.deviceSize)
+	if f.cfg.Logger = log; cmd.Flags().Changed("node-id") {
+		f.cfg.Logger = log.With("node", f.nodeID.String())
+	}
 	tuneCollector()
 	srv, err := node.Start(cmd.Context(), f.cfg)
 	if err != nil {
 		return err
 	}
+	defer cli.NotifyReady(cmd.Context(), log, srv.Ping)()
 	go cli.PauseBySignal(cmd.Context(), srv.PauseTraces)
 	if prof.Wanted() {
 		dir := filepath.Join(f.cfg.DataDir, "profile")

@@ -1,0 +1,173 @@
+package cli
+
+import (
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+)
+
+// A flag that is not on the command line takes its value from the environment, or else from a
+// configuration file. Both address a flag through a scope: the dotted path of a command, such as
+// "server.join", that of one of its parents, or the global scope "". The narrowest scope wins.
+
+// NoConfigEnv names the variable that disables both sources if it is not empty. Main sets it for
+// child processes, whose command lines are complete.
+const NoConfigEnv = "CFS_NO_CONFIG"
+
+const (
+	envPrefix = "CFS_"
+	// scopeKey is the command annotation that overrides a command's scope.
+	scopeKey = "scope"
+	// configuredKey is the flag annotation that marks a value from one of the two sources.
+	configuredKey = "configured"
+)
+
+// ownScopeOnly lists the flags that are read only in the scope of their own command, as NAME or
+// SCOPE.NAME. They confirm a loss of data, or mean something else to a related command.
+var ownScopeOnly = []string{
+	"yes", "force", "release-reclaim", "after", "perf.fill.format",
+	"admin.fsck.wait", "admin.scrub.device", "server.token",
+}
+
+// notGlobal lists the flags that are not read in the global scope, where their name has another
+// meaning. For example, a mount's timeout makes I/O fail, and its metrics port is not the server's.
+var notGlobal = []string{"mount.timeout", "umount.timeout", "mount.metrics", "mount.path"}
+
+// SetScope gives cmd a scope that does not follow from its position in the command tree.
+func SetScope(cmd *cobra.Command, scope string) { cmd.Annotations = map[string]string{scopeKey: scope} }
+
+// scopeOf returns the scope of a command. The root of "cfs-perf" has the scope "perf".
+func scopeOf(cmd *cobra.Command) string {
+	if scope, ok := cmd.Annotations[scopeKey]; ok {
+		return scope
+	}
+	if !cmd.HasParent() {
+		_, scope, _ := strings.Cut(cmd.Name(), "-")
+		return scope
+	}
+	return qualify(scopeOf(cmd.Parent()), cmd.Name())
+}
+
+func qualify(scope, name string) string { return strings.TrimPrefix(scope+"."+name, ".") }
+
+// enclosing returns scope and its parents, from the narrowest to the global scope.
+func enclosing(scope string) []string {
+	scopes := []string{scope}
+	for scope != "" {
+		scope = scope[:max(strings.LastIndexByte(scope, '.'), 0)]
+		scopes = append(scopes, scope)
+	}
+	return scopes
+}
+
+// scopesFor returns the scopes in which a command's flag is looked up, narrowest first.
+func scopesFor(scope string, f *pflag.Flag) []string {
+	scopes, path := enclosing(scope), qualify(scope, f.Name)
+	switch {
+	case f.Name == "help" || f.Name == "version":
+		return nil
+	case f.Hidden || slices.Contains(ownScopeOnly, f.Name) || slices.Contains(ownScopeOnly, path):
+		return scopes[:1]
+	case slices.Contains(notGlobal, path) || slices.Contains(scopes, "perf"):
+		// A benchmark must never take the device or the mount that a server or a user works on.
+		return scopes[:len(scopes)-1]
+	}
+	return scopes
+}
+
+func envName(scope, flag string) string {
+	return envPrefix + strings.ToUpper(strings.NewReplacer(".", "_", "-", "_").Replace(qualify(scope, flag)))
+}
+
+// useSettings makes cmd and its subcommands call ApplySettings before their flags are validated.
+func useSettings(cmd *cobra.Command) {
+	if cmd.Runnable() {
+		next := cmd.PreRunE
+		cmd.PreRunE = func(c *cobra.Command, args []string) error {
+			if err := ApplySettings(c, c.Flags()); err != nil || next == nil {
+				return err
+			}
+			return next(c, args)
+		}
+	}
+	for _, child := range cmd.Commands() {
+		useSettings(child)
+	}
+}
+
+// ApplySettings sets the unset flags in fl from the environment and the configuration files, in
+// the scope of cmd. Run calls it for every command of a program that has subcommands.
+func ApplySettings(cmd *cobra.Command, fl *pflag.FlagSet) error {
+	if os.Getenv(NoConfigEnv) != "" {
+		return nil
+	}
+	conf, err := loadConfig(cmd)
+	if err != nil {
+		return Usage("", "%v", err)
+	}
+	fl.VisitAll(func(f *pflag.Flag) {
+		if f.Changed || err != nil {
+			return
+		}
+		if s, ok := lookUp(conf, scopesFor(scopeOf(cmd), f), f.Name); ok {
+			_ = fl.SetAnnotation(f.Name, configuredKey, nil) // It fails only for an unknown flag.
+			if err = fl.Set(f.Name, s.value); err != nil {
+				err = Usage("", "%s: %v", s.origin, ValueError(err))
+			}
+		}
+	})
+	DropOverridden(fl)
+	return err
+}
+
+// setting is the text of a flag's value, and its origin for error messages.
+type setting struct{ value, origin string }
+
+func lookUp(conf config, scopes []string, flag string) (setting, bool) {
+	for _, scope := range scopes {
+		name := envName(scope, flag)
+		if value := strings.TrimSpace(os.Getenv(name)); value != "" {
+			return setting{value, name}, true
+		}
+	}
+	for _, scope := range scopes {
+		if s, ok := conf[configKey{scope, flag}]; ok {
+			return s, true
+		}
+	}
+	return setting{}, false
+}
+
+// exclusions lists flag values, and the flags that cannot be combined with them.
+var exclusions = []struct {
+	flag, value string // An empty value stands for any.
+	excludes    []string
+}{
+	{"tls", "off", []string{"token", "bootstrap-token", "identity-dir"}},
+	{"syslog", "true", []string{"log-file"}},
+	{"log-file", "", []string{"syslog"}},
+}
+
+// DropOverridden resets the configured flags that contradict another flag, so that "--tls off"
+// works in a shell that has CFS_TOKEN set.
+func DropOverridden(fl *pflag.FlagSet) {
+	for _, e := range exclusions {
+		if f := fl.Lookup(e.flag); f == nil || !f.Changed || e.value != "" && f.Value.String() != e.value {
+			continue
+		}
+		for _, name := range e.excludes {
+			if f := fl.Lookup(name); f != nil && isConfigured(f) {
+				_ = f.Value.Set(f.DefValue) // A default is valid.
+				f.Changed = false
+			}
+		}
+	}
+}
+
+func isConfigured(f *pflag.Flag) bool {
+	_, ok := f.Annotations[configuredKey]
+	return ok
+}
