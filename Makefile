@@ -15,6 +15,8 @@ PKG   ?= ./...
 DEMO  ?=
 # ACCEPTANCE=short uses the shortest faults and workloads that each test allows.
 ACCEPTANCE ?=
+# The architectures that `make package` builds for.
+ARCHES ?= amd64 arm64
 
 # Every package is tested under the race detector unless it is listed here. The listed ones share little
 # memory between goroutines, or only drive other processes.
@@ -22,15 +24,15 @@ PLAIN_DIRS := bpf cfs cluster cluster/demo cluster/proxy cmd/cfs cmd/cfs-perf cm
   cmd/internal/mountspec cmd/internal/servercmd ec identity internal/boottime internal/durable internal/hostport internal/latency \
   internal/optrace internal/planted internal/ports internal/ports/porttest \
   internal/rawdisk internal/scrape internal/sim internal/tidy internal/top \
-  internal/units perf perm pki pki/pkitest raftmeta/fsm raftmeta/lease test test/linear
+  internal/units perf perm pki pki/pkitest raftmeta/fsm raftmeta/lease test test/install test/linear
 ALL_PKGS    = $(eval ALL_PKGS := $(patsubst $(shell $(GO) list -m)/%,./%,$(shell $(GO) list ./...)))$(ALL_PKGS)
 PLAIN_PKGS  = $(addprefix ./,$(PLAIN_DIRS))
 RACE_PKGS   = $(filter-out $(PLAIN_PKGS),$(ALL_PKGS))
 # Packages that start whole clusters run one at a time: on a small machine, other load causes timeouts.
 WHOLE      := ./cluster ./cluster/% ./test ./test/%
-# Tests that `make test` skips and `make acceptance` runs, in the packages test, test/linear and fuse.
+# Tests that `make test` skips and `make acceptance` runs, in the packages test, test/install, test/linear and fuse.
 LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FSX FilesSurviveEveryDeath \
-  FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Layouts LeaderKilledUnderWrites LargeDirectory LikeALocalDisk \
+  FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Install.* Layouts LeaderKilledUnderWrites LargeDirectory LikeALocalDisk \
   Linearizable LocksAcrossMounts LostWritesAreTold NoSpace OpenRaces OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
   RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryDataDirectoryNotMounted RecoveryLost.* \
   ReleasedDevicesAreBound Restriping RollingUpgrade ServersJoinAndLeave SleepingMount SyncMountOptions Transport \
@@ -66,7 +68,8 @@ MODEL_OPS  ?= 1000000
 
 # Tests do not vet, as `make lint` does. -count=1 because whole-cluster tests exec
 # binaries that Go's cache of test results does not see. Without the debugger's tables they link sooner.
-TEST := $(GO) test -vet=off -count=1 -ldflags='-s -w'
+# CFS_NO_CONFIG keeps the machine's settings out of the commands that tests run.
+TEST := CFS_NO_CONFIG=1 $(GO) test -vet=off -count=1 -ldflags='-s -w'
 
 .PHONY: help
 help: ## print this
@@ -83,6 +86,10 @@ deps: ## install what the build, the tests and the demo need from Debian (nothin
 .PHONY: build
 build: ## build all commands into bin/
 	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/...
+
+.PHONY: package
+package: ## build deb, rpm and tar packages for ARCHES into dist/
+	hack/package.sh $(ARCHES)
 
 .PHONY: generate
 generate: ## regenerate the committed generated code, that of the eBPF programs too (installs clang)
@@ -114,7 +121,13 @@ clusters: deps ## test whole clusters, without the long tests
 
 .PHONY: acceptance
 acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
-	@$(MAKE) faults log devices
+	@$(MAKE) faults log devices install-test
+
+.PHONY: install-test
+install-test: deps ## test the packages, go install, and the commands of the README and the manual (as root)
+	@echo "== installation"
+	$(GO) tool -modfile=packaging/tools.mod -n nfpm >/dev/null
+	CGO_ENABLED=0 $(TEST) -timeout 30m ./test/install
 
 .PHONY: faults
 faults: deps ## the whole-cluster tests that make test skips
@@ -222,4 +235,4 @@ demo: deps build ## start a three-node cluster here, mount it, work on it, break
 
 .PHONY: clean
 clean: ## remove what was built
-	rm -rf bin
+	rm -rf bin dist

@@ -13,6 +13,7 @@ needs=(
   nft:nftables                     # cutting the network in whole-cluster tests
   ip:iproute2                      # network namespaces for nodes
   mkfs.ext4:e2fsprogs              # a mounted device, which format must refuse
+  curl:curl                        # the manual's commands, in test/install
   git:git                          # programs that tests let work in a mount
   sqlite3:sqlite3
   rsync:rsync

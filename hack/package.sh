@@ -1,0 +1,65 @@
+#!/usr/bin/env bash
+# Builds a deb, an rpm and a tar archive for each architecture into dist/.
+#   usage: hack/package.sh ARCH...
+# VERSION overrides the version, and PACKAGE_FLAGS the flags of go build.
+set -euo pipefail
+cd "$(dirname "${BASH_SOURCE[0]}")/.."
+(($#)) || { echo "usage: hack/package.sh ARCH..." >&2; exit 2; }
+root=$PWD
+umask 022
+export CGO_ENABLED=0
+read -ra flags <<<"${PACKAGE_FLAGS--trimpath}"
+
+# A tagged commit has the tag's version. Other commits are numbered, so that newer ones upgrade.
+if [[ -z ${VERSION:-} ]]; then
+  count=$(git rev-list --count HEAD 2>/dev/null) || { echo "package: not a git clone: set VERSION" >&2; exit 1; }
+  tag=$(git describe --tags --abbrev=0 --match 'v[0-9]*' 2>/dev/null) || tag=v0.0.0
+  VERSION=${tag#v}
+  git describe --tags --exact-match --match "$tag" >/dev/null 2>&1 || VERSION+=+$count.g$(git rev-parse --short HEAD)
+fi
+export VERSION=${VERSION//-/\~}
+SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}
+export SOURCE_DATE_EPOCH
+
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+nfpm=$(go tool -modfile=packaging/tools.mod -n nfpm)
+install -m 755 packaging/reload-units.sh "$work"
+
+# build ARCH compiles the commands into $work/ARCH.
+build() { [[ -d $work/$1 ]] || GOOS=linux GOARCH=$1 go build "${flags[@]}" -ldflags=-w -o "$work/$1/" ./cmd/...; }
+
+# The files that do not depend on the architecture. The commands generate some of them.
+host=$(go env GOHOSTARCH)
+build "$host"
+common=$work/common share=$work/common/share
+mkdir -p "$common/sbin" "$share"/{man/man8,bash-completion/completions,fish/vendor_completions.d,zsh/site-functions}
+for program in "$work/$host"/*; do
+  name=${program##*/}
+  "$program" man-pages "$share/man/man8"
+  "$program" completion bash >"$share/bash-completion/completions/$name"
+  "$program" completion fish >"$share/fish/vendor_completions.d/$name.fish"
+  "$program" completion zsh >"$share/zsh/site-functions/_$name"
+done
+echo ".so man8/cfs-mount.8" >"$share/man/man8/mount.fuse.cfs.8"
+gzip -9n "$share"/man/man8/*
+ln -s ../bin/cfs "$common/sbin/mount.fuse.cfs"
+ln -s ../bin/cfs "$common/sbin/umount.fuse.cfs"
+install -D -m 644 -t "$common/lib/systemd/system" packaging/*.service
+install -D -m 644 -t "$share/doc/claudefs/examples" packaging/*.toml
+cp -r --no-preserve=mode README.md LICENSE docs "$share/doc/claudefs"
+
+mkdir -p dist
+for arch; do
+  build "$arch"
+  name=claudefs_${VERSION}_linux_$arch
+  cp -a "$common" "$work/$name"
+  cp -a "$work/$arch" "$work/$name/bin"
+  rm -f dist/claudefs_*_"$arch".{deb,rpm,tar.gz}
+  for format in deb rpm; do
+    (cd "$work/$name" && ARCH=$arch "$nfpm" package --config "$root/packaging/nfpm.yaml" --packager "$format" \
+      --target "$root/dist/claudefs_${VERSION}_$arch.$format")
+  done
+  tar -C "$work" --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" -czf "dist/$name.tar.gz" "$name"
+  echo "created archive: $root/dist/$name.tar.gz"
+done

@@ -1,0 +1,32 @@
+# hack/package.sh runs nfpm in a directory with the staged files, and sets the variables.
+name: claudefs
+arch: ${ARCH}
+platform: linux
+version: ${VERSION}
+version_schema: none
+section: admin
+priority: optional
+maintainer: The ClaudeFS project <claudefs@example.invalid>
+license: Apache-2.0
+umask: 0o022
+description: |
+  distributed POSIX file system for clusters of NVMe machines
+  Contains the server, the FUSE client, the administration commands and the
+  benchmark tool.
+recommends: [fuse3]
+suggests: [fio]
+contents:
+  - {src: bin/*, dst: /usr/bin/}
+  - {src: ../bin/cfs, dst: /usr/sbin/mount.fuse.cfs, type: symlink}
+  - {src: ../bin/cfs, dst: /usr/sbin/umount.fuse.cfs, type: symlink}
+  - {src: lib/systemd/system/*, dst: /usr/lib/systemd/system/}
+  - {src: share/man/man8/*, dst: /usr/share/man/man8/}
+  - {src: share/bash-completion/completions/*, dst: /usr/share/bash-completion/completions/}
+  - {src: share/fish/vendor_completions.d/*, dst: /usr/share/fish/vendor_completions.d/}
+  - {src: share/zsh/site-functions/*, dst: /usr/share/zsh/vendor-completions/, packager: deb}
+  - {src: share/zsh/site-functions/*, dst: /usr/share/zsh/site-functions/, packager: rpm}
+  - {src: share/doc/claudefs, dst: /usr/share/doc/claudefs, type: tree}
+  - {src: share/doc/claudefs/examples/*, dst: /etc/claudefs/, type: config|noreplace}
+scripts:
+  postinstall: ../reload-units.sh
+  postremove: ../reload-units.sh
