@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
 )
@@ -38,7 +39,7 @@ is marked so. Exit status: 0 clean, 1 problems or a failure, 2 a wrong command l
 			}
 			progress := cli.NewProgress(cmd.ErrOrStderr())
 			opt.Progress = func(done, all int) {
-				progress.Show("%d of %d segments, %s", done, all, cli.Percent(uint64(done), uint64(all)))
+				progress.Show("%d of %d segments, %s", done, all, units.Percent(uint64(done), uint64(all)))
 			}
 			report, err := fsck(cmd.Context(), args[0], opt)
 			progress.Clear()
@@ -81,7 +82,7 @@ func fsck(ctx context.Context, path string, opt nvme.CheckOptions) (report *nvme
 // printReport prints what a person wants to know.
 func printReport(out io.Writer, r *nvme.CheckReport) error {
 	fmt.Fprintf(out, "device %s of cluster %s, formatting %s: %s in %d segments of %s\n", r.Device, r.ClusterID, r.UUID,
-		cli.Size(uint64(r.SizeBytes)), len(r.Segments), cli.Size(uint64(r.SegmentBytes)))
+		units.Format(r.SizeBytes), len(r.Segments), units.Format(r.SegmentBytes))
 	fmt.Fprintf(out, "cluster identity: %s\n", cmp.Or(r.ClusterIdentity, "not bound"))
 	fmt.Fprintf(out, "position in the delete feed: %d\n\n", r.FeedPosition)
 	segments := cli.NewTable(out, "SEGMENTS", "NUMBER", "RECORDS", "LIVE", "LIVE BYTES")
@@ -93,13 +94,13 @@ func printReport(out io.Writer, r *nvme.CheckReport) error {
 				n, sum.Records, sum.Live, sum.LiveBytes = n+1, sum.Records+s.Records, sum.Live+s.Live, sum.LiveBytes+s.LiveBytes
 			}
 		}
-		segments.Row(state, n, sum.Records, sum.Live, cli.Size(uint64(sum.LiveBytes)))
+		segments.Row(state, n, sum.Records, sum.Live, units.Format(sum.LiveBytes))
 	}
-	segments.Row("all", len(r.Segments), r.Records, r.Live, cli.Size(uint64(r.LiveBytes)))
+	segments.Row("all", len(r.Segments), r.Records, r.Live, units.Format(r.LiveBytes))
 	if err := segments.Flush(); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "\npayloads compared with their checksums: %s\n", cli.Size(uint64(r.VerifiedBytes)))
+	fmt.Fprintf(out, "\npayloads compared with their checksums: %s\n", units.Format(r.VerifiedBytes))
 	if r.StartError != "" {
 		fmt.Fprintf(out, "a start would fail: %s\n", r.StartError)
 	} else {

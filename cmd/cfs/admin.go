@@ -4,201 +4,185 @@ import (
 	"context"
 	"fmt"
 	"io"
-	"strconv"
+	"log/slog"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
-	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/identity"
+	"github.com/claudefs/claudefs/internal/hostport"
+	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/pki"
 )
 
 const (
 	defaultServer  = "127.0.0.1:9400"
-	defaultTimeout = 10 * time.Second
+	defaultTimeout = admin.DefaultTimeout
+	// barWidth is the width of a progress bar in characters.
+	barWidth = 20
 )
 
-// pace is how fast a command looks at a cluster that changes; tests are in a hurry.
-type pace struct {
-	// poll is the rhythm in which long work is looked at.
-	poll time.Duration
-	// settle is the wait before what looks wrong is looked at again. The delete feed
-	// is followed, and a map spread, within about a second.
-	settle time.Duration
-	// grace is how long a new device may take to be given a job.
-	grace time.Duration
-	// patience is how long a cluster that is being followed may be silent.
-	patience time.Duration
-}
-
-// adminFlags are those of every admin command.
+// adminFlags holds the flags that all admin commands share.
 type adminFlags struct {
-	server  string
-	timeout time.Duration
-	json    bool
-	pace    pace
-
+	config   admin.Config
+	servers  string
+	json     bool
 	identity identityFlags
 }
 
-// newAdminCmd makes `cfs admin` with what it can show and do.
-func newAdminCmd() *cobra.Command {
-	return adminCommand(pace{poll: time.Second, settle: time.Second, grace: 10 * time.Second, patience: time.Minute})
-}
+// newAdminCmd returns "cfs admin".
+func newAdminCmd() *cobra.Command { return adminCommand(admin.Config{}) }
 
-func adminCommand(p pace) *cobra.Command {
-	f := &adminFlags{pace: p, identity: identityFlags{admin: true}}
-	cmd := &cobra.Command{Use: "admin", Short: "look at a cluster, and change it"}
+// adminCommand returns "cfs admin" with the polling intervals of config, which tests shorten.
+func adminCommand(config admin.Config) *cobra.Command {
+	f := &adminFlags{config: config, identity: identityFlags{admin: true}}
+	cmd := &cobra.Command{Use: "admin", Short: "inspect and manage a cluster"}
 	pf := cmd.PersistentFlags()
-	pf.StringVar(&f.server, "server", defaultServer, "HOST:PORT of any server, or unix:PATH")
-	pf.DurationVar(&f.timeout, "timeout", defaultTimeout, "how long to wait for one answer")
-	pf.BoolVar(&f.json, "json", false, "print one JSON document")
+	pf.StringVar(&f.servers, "server", defaultServer, "comma-separated addresses of any servers: HOST[:PORT] or unix:PATH")
+	pf.DurationVar(&f.config.Timeout, "timeout", defaultTimeout, "timeout for each request")
+	pf.BoolVar(&f.json, "json", false, "print the result as JSON")
 	f.identity.add(pf)
-	for _, view := range []struct {
-		name, short string
-		document    func(*statusDoc) any
-		table       func(io.Writer, *statusDoc) error
-	}{
-		{"status", "the cluster at a glance", func(d *statusDoc) any { return d }, printStatus},
-		{"nodes", "the servers and their states", func(d *statusDoc) any { return map[string]any{"nodes": d.Nodes, "feature_level": d.Level} }, printNodes},
-		{"devices", "the devices, their states and space", func(d *statusDoc) any { return map[string]any{"devices": d.Devices} }, printDevices},
-		{"groups", "the placement groups", func(d *statusDoc) any { return map[string]any{"groups": d.Groups} }, printGroups},
-	} {
-		cmd.AddCommand(f.command(view.name, view.short, cobra.NoArgs, func(c *cobra.Command, cc *conn, _ []string) error {
-			s, servers, err := cc.survey(c.Context(), f.pace.settle)
-			if err != nil {
-				return err
-			}
-			doc := newStatusDoc(s, servers, time.Now())
-			return f.print(c, view.document(doc), func(w io.Writer) error { return view.table(w, doc) })
-		}))
-	}
+	cmd.AddCommand(f.statusCommands()...)
 	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.upgradeCommand(), f.redundancyCommand())
 	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand())
 	cmd.AddCommand(f.tokenCommand(), f.identityCommand(), f.revokeCommand(), f.enrolCommand())
 	return cmd
 }
 
-// command makes a command that has a connection while it runs.
-func (f *adminFlags) command(use, short string, args cobra.PositionalArgs, run func(*cobra.Command, *conn, []string) error) *cobra.Command {
-	return &cobra.Command{Use: use, Short: short, Args: args, RunE: func(c *cobra.Command, args []string) error {
-		cc, err := f.connect(c.Context())
+// openIdentity validates the shared flags. It returns the servers, and the identity for their
+// cluster, which is nil for plain text.
+func (f *adminFlags) openIdentity(ctx context.Context) ([]string, *pki.Store, error) {
+	servers, err := hostport.ParseList(f.servers, hostport.ServerPort)
+	switch {
+	case err != nil:
+		return nil, nil, cli.Usage("--server", "%v", err)
+	case len(servers) == 0:
+		return nil, nil, cli.Usage("--server", "want at least one address")
+	case f.config.Timeout <= 0:
+		return nil, nil, cli.Usage("--timeout", "want a positive duration")
+	}
+	ctx, cancel := context.WithTimeout(ctx, f.config.Timeout)
+	defer cancel()
+	store, err := f.identity.open(ctx, servers, "", slog.New(slog.DiscardHandler))
+	return servers, store, err
+}
+
+// adminRun is one run of an admin command.
+type adminRun struct {
+	*admin.Client
+	ctx      context.Context
+	args     []string
+	out      io.Writer
+	json     bool
+	progress *cli.Progress
+}
+
+// command returns a command that takes nargs arguments and runs with a client.
+func (f *adminFlags) command(use, short string, nargs int, run func(*adminRun) error) *cobra.Command {
+	return &cobra.Command{Use: use, Short: short, Args: exactArgs(nargs), RunE: func(c *cobra.Command, args []string) error {
+		servers, store, err := f.openIdentity(c.Context())
 		if err != nil {
 			return err
 		}
-		defer cc.close()
-		return run(c, cc, args)
+		config := f.config
+		config.Servers, config.TLS, config.Name = servers, identity.TLS(store), "cfs admin"
+		client, err := admin.New(config)
+		if err != nil {
+			return err
+		}
+		defer client.Close()
+		r := &adminRun{Client: client, ctx: c.Context(), args: args, out: c.OutOrStdout(), json: f.json, progress: cli.NewProgress(c.ErrOrStderr())}
+		defer r.progress.Clear()
+		return run(r)
 	}}
 }
 
-// print prints a document, or the same for people.
-func (f *adminFlags) print(c *cobra.Command, doc any, people func(io.Writer) error) error {
-	if f.json {
-		return cli.PrintJSON(c.OutOrStdout(), doc)
-	}
-	return people(c.OutOrStdout())
-}
-
-// parseDevice reads a device's name as it is printed: NODE/SLOT.
-func parseDevice(text string) (cfs.DeviceID, error) {
-	left, right, _ := strings.Cut(text, "/")
-	node, err := strconv.ParseUint(left, 10, 16)
-	if err == nil && node > 0 {
-		var slot uint64
-		if slot, err = strconv.ParseUint(right, 10, 16); err == nil {
-			return cfs.MakeDeviceID(cfs.NodeID(node), uint16(slot)), nil
-		}
-	}
-	return 0, cli.Usage("DEVICE", "%q is no device: want NODE/SLOT, as in 2/1", text)
-}
-
-// outcome is how far followed work is.
-type outcome int
-
-const (
-	waiting outcome = iota
-	finished
-	cancelled
-)
-
-// follow looks at the cluster until judge says that the work of a device has
-// ended, and shows the job's progress on a terminal. A cluster that does not
-// answer for a while is asked again.
-func (f *adminFlags) follow(c *cobra.Command, cc *conn, id cfs.DeviceID, judge func(*state) outcome) error {
-	progress := cli.NewProgress(c.ErrOrStderr())
-	defer progress.Clear()
-	var meter rateMeter
-	heard := time.Now()
-	for {
-		s, err := cc.status(c.Context())
+// exactArgs is cobra.ExactArgs with an error that shows the usage.
+func exactArgs(n int) cobra.PositionalArgs {
+	return func(c *cobra.Command, args []string) error {
 		switch {
-		case err == nil:
-			heard = time.Now()
-			switch judge(s) {
-			case finished:
-				return nil
-			case cancelled:
-				return cfs.Errorf("the job of "+id.String(), cfs.Canceled, "it was cancelled")
-			}
-			text := "waiting for the job of " + id.String()
-			if j := s.job(id); j != nil && !ended(j) {
-				doc := newJobDoc(j, heard, meter.observe(j.DoneBytes, heard))
-				text = doc.line()
-			}
-			progress.Show("%s", text)
-		case c.Context().Err() != nil || time.Since(heard) > f.pace.patience:
-			return err
+		case len(args) > n:
+			return cli.Usage("", "unexpected argument %q; usage: %s %s", args[n], c.Parent().CommandPath(), c.Use)
+		case len(args) < n:
+			return cli.Usage("", "missing argument; usage: %s %s", c.Parent().CommandPath(), c.Use)
 		}
-		if err := sleep(c.Context(), f.pace.poll); err != nil {
-			return err
-		}
-	}
-}
-
-// sleep waits, unless ctx ends first.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
 		return nil
-	case <-ctx.Done():
-		return cfs.E("wait", cfs.Canceled, ctx.Err())
 	}
 }
 
-// rateMeter turns a count that is looked at into a rate: that of the last
-// interval in which the count has changed.
-type rateMeter struct {
-	at    time.Time
-	bytes uint64
-	rate  uint64 // in a second; 0 for unknown
-}
-
-func (m *rateMeter) observe(bytes uint64, now time.Time) uint64 {
-	switch {
-	case m.at.IsZero():
-		m.at, m.bytes = now, bytes
-	case bytes != m.bytes && now.After(m.at):
-		if m.rate = 0; bytes > m.bytes {
-			m.rate = uint64(float64(bytes-m.bytes) / now.Sub(m.at).Seconds())
-		}
-		m.at, m.bytes = now, bytes
+// print prints doc with --json, and otherwise calls plain.
+func (r *adminRun) print(doc any, plain func(io.Writer) error) error {
+	r.progress.Clear()
+	if r.json {
+		return cli.PrintJSON(r.out, doc)
 	}
-	return m.rate
+	return plain(r.out)
 }
 
-// printChange prints what a command has changed.
-func (f *adminFlags) printChange(c *cobra.Command, doc *changeDoc) error {
-	return f.print(c, doc, func(w io.Writer) error {
-		_, err := fmt.Fprintln(w, doc.Text)
+// printLine prints doc with --json, and otherwise line.
+func (r *adminRun) printLine(doc any, line string) error {
+	return r.print(doc, func(w io.Writer) error { return cli.PrintLines(w, line) })
+}
+
+// printMessage prints the result of a method that returns only a message.
+func (r *adminRun) printMessage(text string, err error) error {
+	if err != nil {
 		return err
+	}
+	return r.printLine(map[string]string{"text": text}, text)
+}
+
+// printTable prints {key: items} with --json, and otherwise a table with one row for each item.
+func printTable[T any](r *adminRun, key string, items []T, titles []string, row func(T) []any) error {
+	return r.print(map[string]any{key: items}, func(w io.Writer) error {
+		t := cli.NewTable(w, titles...)
+		for _, item := range items {
+			t.Row(row(item)...)
+		}
+		return t.Flush()
 	})
 }
 
-// changeDoc is what a command has changed.
-type changeDoc struct {
-	Device string `json:"device"`          // that was added, removed, or whose job was changed
-	Added  string `json:"added,omitempty"` // that replaces it
-	Text   string `json:"text"`
-	Ended  bool   `json:"ended"` // the work was followed to its end
+// withProgress returns opt with a progress line for terminals.
+func (r *adminRun) withProgress(opt admin.Options) admin.Options {
+	opt.Progress = r.showProgress
+	return opt
+}
+
+func (r *adminRun) showProgress(p admin.Progress) {
+	switch {
+	case !r.progress.Due():
+	case p.Job != nil:
+		r.progress.Show("%s", jobLine(p.Job))
+	case p.Total > 0:
+		r.progress.Show("%s: %s", p.Text, progressBar(p.Done, p.Total))
+	default:
+		r.progress.Show("%s", p.Text)
+	}
+}
+
+// progressBar returns a bar followed by a percentage.
+func progressBar(done, total uint64) string {
+	done = min(done, total)
+	filled := int(float64(done) / float64(max(total, 1)) * barWidth)
+	return fmt.Sprintf("[%s%s] %s", strings.Repeat("#", filled), strings.Repeat(".", barWidth-filled), units.Percent(done, total))
+}
+
+// printNodeErrors lists the servers that are missing from a result.
+func printNodeErrors(w io.Writer, failed []admin.NodeError) error {
+	var lines []string
+	for _, e := range failed {
+		lines = append(lines, fmt.Sprintf("node %d did not respond: %s", e.Node, e.Error))
+	}
+	return cli.PrintLines(w, lines...)
+}
+
+// checkServer validates the value of a --server flag.
+func checkServer(addr string) error {
+	if _, err := hostport.Parse(addr, hostport.ServerPort); err != nil {
+		return cli.Usage("--server", "%v", err)
+	}
+	return nil
 }

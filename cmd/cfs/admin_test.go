@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -21,10 +22,10 @@ func (f *fake) run(args ...string) (code int, stdout, stderr string) {
 }
 
 // status is the document of `cfs admin status`.
-func (f *fake) statusDoc() *statusDoc {
+func (f *fake) statusDoc() *admin.Status {
 	f.t.Helper()
 	code, out, stderr := f.run("status", "--json")
-	d := &statusDoc{}
+	d := &admin.Status{}
 	if err := json.Unmarshal([]byte(out), d); err != nil || code != 0 {
 		f.t.Fatalf("exit %d: %v in %q; stderr %q", code, err, out, stderr)
 	}
@@ -56,60 +57,60 @@ func TestHealth(t *testing.T) {
 	for _, c := range []struct {
 		name  string
 		hurt  func(f *fake)
-		state string
+		state admin.HealthState
 		want  []string // one for each problem
 	}{
-		{"healthy", func(*fake) {}, healthy, nil},
-		{"a node is suspect", func(f *fake) { f.m.Nodes[2].State = cfs.StateSuspect }, degraded, []string{"node 3 is suspect"}},
+		{"healthy", func(*fake) {}, admin.Healthy, nil},
+		{"a node is suspect", func(f *fake) { f.m.Nodes[2].State = cfs.StateSuspect }, admin.Degraded, []string{"node 3 is suspect"}},
 		{"devices are suspect", func(f *fake) { f.device("3/0").State, f.device("3/1").State = cfs.StateSuspect, cfs.StateSuspect },
-			degraded, []string{"devices 3/0 3/1: suspect"}},
-		{"a device is down", func(f *fake) { f.device("2/1").State = cfs.StateDown }, degraded,
-			[]string{"8.0 MiB of data in 1 group has reduced redundancy", "device 2/1: down"}},
-		{"a device is out, and has data", func(f *fake) { f.device("2/1").State = cfs.StateOut }, degraded,
-			[]string{"8.0 MiB of data in 1 group has reduced redundancy", "device 2/1: out, and has data"}},
-		{"a device is removed, and has data", func(f *fake) { f.device("2/1").State, f.device("2/1").Draining = cfs.StateOut, true }, degraded,
-			[]string{"8.0 MiB of data in 1 group has reduced redundancy", "device 2/1: removed, and has data"}},
+			admin.Degraded, []string{"devices 3/0, 3/1 are suspect"}},
+		{"a device is down", func(f *fake) { f.device("2/1").State = cfs.StateDown }, admin.Degraded,
+			[]string{"8.0 MiB of data in 1 group has reduced redundancy", "device 2/1 is down"}},
+		{"a device is out, and has data", func(f *fake) { f.device("2/1").State = cfs.StateOut }, admin.Degraded,
+			[]string{"8.0 MiB of data in 1 group has reduced redundancy", "device 2/1 is out and not yet rebuilt"}},
+		{"a device is removed, and has data", func(f *fake) { f.device("2/1").State, f.device("2/1").Draining = cfs.StateOut, true }, admin.Degraded,
+			[]string{"8.0 MiB of data in 1 group has reduced redundancy", "device 2/1 is removed and not yet rebuilt"}},
 		{"a device that is out and empty", func(f *fake) {
 			f.addDevice(dev("2/2"))
 			f.device("2/2").State, f.device("2/2").Draining = cfs.StateOut, true
-		}, healthy, nil},
+		}, admin.Healthy, nil},
 		{"too many are down", func(f *fake) {
 			for _, d := range []string{"2/1", "3/1", "1/1"} {
 				f.device(d).State = cfs.StateDown
 			}
-		}, critical, []string{"8.0 MiB of data in 1 group cannot be read", "devices 1/1 2/1 3/1: down"}},
-		{"draining and full", func(f *fake) { f.device("2/1").Draining, f.device("3/1").Full = true, true }, degraded,
-			[]string{"device 2/1: draining", "device 3/1: full"}},
+		}, admin.Critical, []string{"8.0 MiB of data in 1 group cannot be read", "devices 1/1, 2/1, 3/1 are down"}},
+		{"draining and full", func(f *fake) { f.device("2/1").Draining, f.device("3/1").Full = true, true }, admin.Degraded,
+			[]string{"device 2/1 is draining", "device 3/1 is full"}},
 		{"filling from a device that is there", func(f *fake) {
 			f.addDevice(dev("2/2"))
 			f.m.Groups[0].Slots[4] = cfs.Slot{Device: dev("2/2"), Filling: true, Source: dev("2/1")}
-		}, degraded, []string{"1 slot being filled in 1 group"}},
+		}, admin.Degraded, []string{"backfilling 1 slot in 1 group"}},
 		{"filling from one that is lost", func(f *fake) {
 			f.addDevice(dev("2/2"))
 			f.device("2/1").State = cfs.StateOut
 			f.m.Groups[0].Slots[4] = cfs.Slot{Device: dev("2/2"), Filling: true, Source: dev("2/1")}
-		}, degraded, []string{"8.0 MiB of data in 1 group has reduced redundancy", "1 slot being filled", "device 2/1: out, and has data"}},
+		}, admin.Degraded, []string{"8.0 MiB of data in 1 group has reduced redundancy", "backfilling 1 slot", "device 2/1 is out and not yet rebuilt"}},
 		{"filling from ones that are lost, more than there is parity", func(f *fake) {
 			for i, c := range []struct{ from, to string }{{"1/0", "1/2"}, {"2/0", "2/2"}, {"3/0", "3/2"}} {
 				f.addDevice(dev(c.to))
 				f.device(c.from).State = cfs.StateOut
 				f.m.Groups[0].Slots[i] = cfs.Slot{Device: dev(c.to), Filling: true, Source: dev(c.from)}
 			}
-		}, degraded, []string{"8.0 MiB of data in 1 group may not be readable", "3 slots being filled", "devices 1/0 2/0 3/0: out, and has data"}},
+		}, admin.Degraded, []string{"8.0 MiB of data in 1 group may not be readable", "backfilling 3 slots", "devices 1/0, 2/0, 3/0 are out and not yet rebuilt"}},
 		{"filling, and the new devices are lost too", func(f *fake) {
 			for i, c := range []struct{ from, to string }{{"1/0", "1/2"}, {"2/0", "2/2"}, {"3/0", "3/2"}} {
 				f.addDevice(dev(c.to))
 				f.device(c.from).State, f.device(c.to).State = cfs.StateOut, cfs.StateDown
 				f.m.Groups[0].Slots[i] = cfs.Slot{Device: dev(c.to), Filling: true, Source: dev(c.from)}
 			}
-		}, critical, []string{"8.0 MiB of data in 1 group cannot be read", "3 slots being filled", "devices 1/2 2/2 3/2: down", "devices 1/0 2/0 3/0: out, and has data"}},
-		{"no group takes writes", func(f *fake) { f.m.Groups[0].Writable, f.m.Groups[1].Writable = false, false }, critical, []string{"writes blocked"}},
-		{"damage", func(f *fake) { f.info[dev("1/1")].Unrepaired, f.info[dev("2/0")].Failed = 3, true }, degraded,
+		}, admin.Critical, []string{"8.0 MiB of data in 1 group cannot be read", "backfilling 3 slots", "devices 1/2, 2/2, 3/2 are down", "devices 1/0, 2/0, 3/0 are out and not yet rebuilt"}},
+		{"no group takes writes", func(f *fake) { f.m.Groups[0].Writable, f.m.Groups[1].Writable = false, false }, admin.Critical, []string{"writes blocked"}},
+		{"damage", func(f *fake) { f.info[dev("1/1")].Unrepaired, f.info[dev("2/0")].Failed = 3, true }, admin.Degraded,
 			[]string{"device 1/1 has 3 damaged shards", "device 2/0 has failed"}},
-		{"no leader", func(f *fake) { f.leader = 0 }, critical, []string{"no leader"}},
-		{"a server is dead", func(f *fake) { f.kill(3) }, degraded, []string{"node 3 is unreachable"}},
-		{"the leader is dead", func(f *fake) { f.kill(2) }, degraded,
-			[]string{"the leader, node 2, is not responding", "8.0 MiB of data in 1 group has reduced redundancy", "node 2 is unreachable", "devices 2/0 2/1: down"}},
+		{"no leader", func(f *fake) { f.leader = 0 }, admin.Critical, []string{"no leader"}},
+		{"a server is dead", func(f *fake) { f.kill(3) }, admin.Degraded, []string{"node 3 is unreachable"}},
+		{"the leader is dead", func(f *fake) { f.kill(2) }, admin.Degraded,
+			[]string{"the leader, node 2, is not responding", "8.0 MiB of data in 1 group has reduced redundancy", "node 2 is unreachable", "devices 2/0, 2/1 are down"}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f := newFake(t)
@@ -171,21 +172,6 @@ func TestStatusSpaceAndJobs(t *testing.T) {
 	}
 }
 
-func TestRateMeter(t *testing.T) {
-	var m rateMeter
-	at := time.Unix(100, 0)
-	for i, c := range []struct {
-		after time.Duration
-		bytes uint64
-		want  uint64
-	}{{0, 100, 0}, {time.Second, 100, 0}, {time.Second, 300, 100}, {time.Second, 300, 100}, {time.Second, 900, 300}, {time.Second, 10, 0}} {
-		at = at.Add(c.after)
-		if got := m.observe(c.bytes, at); got != c.want {
-			t.Errorf("observation %d: %d in a second, want %d", i, got, c.want)
-		}
-	}
-}
-
 func TestDeviceAdd(t *testing.T) {
 	f := newFake(t)
 	f.onAdmin = func(at cfs.NodeID, _ *wirepb.Admin) (*wirepb.AdminReply, error) {
@@ -199,7 +185,7 @@ func TestDeviceAdd(t *testing.T) {
 	f.wantVerbs(verb(wire.VerbDeviceAdd, 3, "", "/dev/new", 0, false))
 
 	// Nothing to move: --wait ends. With a job it waits for that.
-	if code, out, stderr := f.run("device", "add", "--node", "3", "/dev/new", "--wait", "--force"); code != 0 || !strings.Contains(out, "Nothing is being moved to it") {
+	if code, out, stderr := f.run("device", "add", "--node", "3", "/dev/new", "--wait", "--force"); code != 0 || !strings.Contains(out, "No rebalancing is needed") {
 		t.Errorf("exit %d: %s%s", code, out, stderr)
 	}
 	f.wantVerbs(verb(wire.VerbDeviceAdd, 3, "", "/dev/new", 0, true))
@@ -212,7 +198,7 @@ func TestDeviceAdd(t *testing.T) {
 		}
 		return nil
 	}
-	if code, out, stderr := f.run("device", "add", "--node", "3", "/dev/new", "--wait"); code != 0 || f.m.Jobs[0].DoneBytes < 100 || !strings.Contains(out, "has its share") {
+	if code, out, stderr := f.run("device", "add", "--node", "3", "/dev/new", "--wait"); code != 0 || f.m.Jobs[0].DoneBytes < 100 || !strings.Contains(out, "Rebalancing is complete") {
 		t.Errorf("exit %d after %d bytes: %s%s", code, f.m.Jobs[0].DoneBytes, out, stderr)
 	}
 	f.onAdmin = func(cfs.NodeID, *wirepb.Admin) (*wirepb.AdminReply, error) {
@@ -290,7 +276,7 @@ func TestDeviceReplace(t *testing.T) {
 	f.addStripe(1, 1, 1, 4096)
 	f.removal(cfs.JobDone)
 	code, out, stderr := f.run("device", "replace", "2/1", "/dev/new", "--wait", "--json")
-	var doc changeDoc
+	var doc admin.DeviceChange
 	if err := json.Unmarshal([]byte(out), &doc); err != nil || code != 0 || doc.Device != "2/1" || doc.Added != "2/2" || !doc.Ended {
 		t.Errorf("exit %d: %v, %+v: %s", code, err, doc, stderr)
 	}
@@ -389,7 +375,7 @@ func TestScrub(t *testing.T) {
 		t.Errorf("with damage: exit %d: %s", code, stderr)
 	}
 	f.kill(3)
-	if code, out, stderr := f.run("scrub"); code != 1 || !strings.Contains(out, "3/*") || !strings.Contains(stderr, "1 server did not begin") {
+	if code, out, stderr := f.run("scrub"); code != 1 || !strings.Contains(out, "3/*") || !strings.Contains(stderr, "1 server did not start") {
 		t.Errorf("with a dead server: exit %d: %s%s", code, out, stderr)
 	}
 	if code, _, stderr := f.run("scrub", "--device", "3/1"); code != 1 || strings.Count(stderr, "\n") != 1 {
@@ -481,7 +467,7 @@ func TestAdminRefuses(t *testing.T) {
 		{"device add --node 3", 2, "arg"},
 		{"device add --node x /dev/x", 2, "--node"},
 		{"device add --node 9 /dev/x", 1, "no node 9"},
-		{"device add --node 3 dev/x", 2, "not absolute"},
+		{"device add --node 3 dev/x", 2, "want an absolute path"},
 		{"device remove", 2, "arg"},
 		{"device remove x", 2, `"x"`},
 		{"device remove 2", 2, `"2"`},
@@ -491,7 +477,7 @@ func TestAdminRefuses(t *testing.T) {
 		{"device remove 2/9", 1, "no device 2/9"},
 		{"device replace 2/1", 2, "arg"},
 		{"device replace 2/9 /dev/x", 1, "no device 2/9"},
-		{"device replace 2/1 x", 2, "not absolute"},
+		{"device replace 2/1 x", 2, "want an absolute path"},
 		{"job pause 2/9", 1, "no device 2/9"},
 		{"job pause 2/1", 1, "no job"},
 		{"job rate 2/1", 2, "arg"},

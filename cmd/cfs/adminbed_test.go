@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/internal/optrace"
@@ -20,18 +21,13 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// testPace is fast.
-func testPace() pace {
-	return pace{poll: 2 * time.Millisecond, settle: time.Millisecond, grace: 50 * time.Millisecond, patience: time.Second}
-}
-
 // runAdmin runs `cfs admin` in this process.
 func runAdmin(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testPatience)
 	defer cancel()
 	root := &cobra.Command{Use: "cfs"}
-	root.AddCommand(adminCommand(testPace()))
+	root.AddCommand(adminCommand(admin.Config{PollInterval: 2 * time.Millisecond, SettleTime: time.Millisecond, JobStartTimeout: 50 * time.Millisecond, OutageTimeout: time.Second}))
 	root.SetArgs(append([]string{"admin"}, args...))
 	var out, errOut bytes.Buffer
 	root.SetOut(&out)
@@ -46,7 +42,16 @@ func runAdmin(t *testing.T, args ...string) (code int, stdout, stderr string) {
 // fakeShard is a shard on a device of a fake cluster.
 type fakeShard struct {
 	stripe cfs.StripeID
-	shardSeen
+	device cfs.DeviceID
+	shard  uint8
+	pg     cfs.PGID
+	epoch  cfs.Epoch
+	len    uint32
+}
+
+// less orders the shards of a device.
+func (s *fakeShard) less(o *fakeShard) bool {
+	return s.stripe.Less(o.stripe) || s.stripe == o.stripe && s.shard < o.shard
 }
 
 // fake is servers that answer what they are told to.
@@ -122,7 +127,7 @@ func (f *fake) addDevice(id cfs.DeviceID) {
 }
 
 func dev(name string) cfs.DeviceID {
-	id, err := parseDevice(name)
+	id, err := admin.ParseDeviceID(name)
 	if err != nil {
 		panic(err)
 	}
@@ -155,7 +160,7 @@ func (f *fake) addStripe(pg cfs.PGID, session cfs.SessionID, counter uint64, byt
 }
 
 func (f *fake) put(d cfs.DeviceID, id cfs.StripeID, shard uint8, pg cfs.PGID, epoch cfs.Epoch, bytes uint32) {
-	f.shards = append(f.shards, fakeShard{id, shardSeen{device: d, shard: shard, pg: pg, epoch: epoch, len: bytes}})
+	f.shards = append(f.shards, fakeShard{stripe: id, device: d, shard: shard, pg: pg, epoch: epoch, len: bytes})
 }
 
 // drop forgets shards and returns how many there were.
@@ -266,22 +271,21 @@ func (f *fake) list(at cfs.NodeID, r *wire.Request) (wire.Response, error) {
 	if cfs.DeviceID(m.Device).Node() != at {
 		return wire.Response{}, cfs.Errorf("list", cfs.NotFound, "device %v at node %d", cfs.DeviceID(m.Device), at)
 	}
-	var after *item
+	var after *fakeShard
 	if m.After != nil {
 		id, shard, err := wire.ShardKeyFromPB(m.After)
 		if err != nil || id.Session == 0 {
 			return wire.Response{}, cfs.Errorf("list", cfs.BadRequest, "%v", m.After)
 		}
-		after = &item{stripe: id, shard: shardSeen{shard: shard}}
+		after = &fakeShard{stripe: id, shard: shard}
 	}
-	var all []item
+	var all []fakeShard
 	for _, s := range f.shards {
-		i := item{stripe: s.stripe, shard: s.shardSeen}
-		if s.device == cfs.DeviceID(m.Device) && (after == nil || after.less(&i)) {
-			all = append(all, i)
+		if s.device == cfs.DeviceID(m.Device) && (after == nil || after.less(&s)) {
+			all = append(all, s)
 		}
 	}
-	order := func(a, b item) int {
+	order := func(a, b fakeShard) int {
 		if a.less(&b) {
 			return -1
 		}
@@ -293,7 +297,7 @@ func (f *fake) list(at cfs.NodeID, r *wire.Request) (wire.Response, error) {
 	limit := min(int(m.Limit), f.page, len(all))
 	reply := &wirepb.ListShardsReply{More: limit < len(all)}
 	for _, i := range all[:limit] {
-		reply.Shards = append(reply.Shards, &wirepb.ShardInfo{Key: wire.ShardKeyToPB(i.stripe, i.shard.shard), Pg: uint32(i.shard.pg), Epoch: uint32(i.shard.epoch), Len: i.shard.len})
+		reply.Shards = append(reply.Shards, &wirepb.ShardInfo{Key: wire.ShardKeyToPB(i.stripe, i.shard), Pg: uint32(i.pg), Epoch: uint32(i.epoch), Len: i.len})
 	}
 	return wire.Response{Body: reply}, nil
 }

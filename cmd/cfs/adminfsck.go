@@ -1,135 +1,90 @@
 package main
 
 import (
-	"context"
 	"fmt"
 	"io"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
-	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
-// fsckCommand is `cfs admin fsck`.
-func (f *adminFlags) fsckCommand() *cobra.Command {
-	var wait time.Duration
-	var release bool
-	cmd := f.command("fsck", "compare files, stripes and shards with each other", cobra.NoArgs,
-		func(c *cobra.Command, cc *conn, _ []string) error {
-			if wait < 0 {
-				return cli.Usage("--wait", "want no negative duration")
-			}
-			doc, err := f.fsck(c, cc, wait, release)
-			if err != nil {
-				return err
-			}
-			if err := f.print(c, doc, func(w io.Writer) error { return printFsck(w, doc) }); err != nil || doc.Clean {
-				return err
-			}
-			return doc.err()
-		})
-	cmd.Long = `Has every server compare the tables of its replica of the namespace, and compares
-the stripe table with the shards that the devices list: each stripe has its shards
-on the devices of its group, and each shard has a stripe or may still get one. The
-cluster may be in use: what looks wrong is looked at several times before it counts.
+const fsckHelp = `Check each voter's metadata replica, and compare the stripe table with the shards on the
+devices. Every stripe must have its shards, and every shard must belong to a stripe or to a
+write in progress. The cluster may be in use: an apparent fault is rechecked several times.
+The shards' contents are not read; "cfs admin scrub" does that.
 
-Stripes that lack shards because a device is down, out or being filled have reduced
-redundancy, and are no fault while they can be read. Nor is a server that does not
-answer, if it has no vote and its devices are out. Shards are not read: that is what
-scrub does. Exit status: 0 clean, 1 faults or a failure, 2 a wrong command line.
+A readable stripe that lacks shards on devices that are down, out or being backfilled has
+reduced redundancy, which is not a fault. Nor is an unreachable server that is not a voter
+and whose devices are all out.
 
 After "cfs server recover", no space is reclaimed until fsck has checked everything and
-found all data readable. That release is the only change that it makes without --wait.`
-	cmd.Flags().BoolVar(&release, "release-reclaim", false, "after a recovery, resume reclaim even if data is unreadable or was not checked")
-	cmd.Flags().DurationVar(&wait, "wait", 0, "have the servers remove what nothing can name any more, and repeat until clean or for so long")
+found all data readable. That release is the only change that it makes without --wait.
+
+Exit status: 0 if the cluster is clean, 1 for faults or a failure, 2 for a usage error.`
+
+// fsckCommand returns "cfs admin fsck".
+func (f *adminFlags) fsckCommand() *cobra.Command {
+	var opt fsck.Options
+	cmd := f.command("fsck", "check that metadata, stripes and shards are consistent", 0, func(r *adminRun) error {
+		if opt.Wait < 0 {
+			return cli.Usage("--wait", "must not be negative")
+		}
+		opt.Progress = r.showProgress
+		report, err := fsck.Run(r.ctx, r.Client, opt)
+		if err != nil {
+			return err
+		}
+		if err := r.print(report, func(w io.Writer) error { return printFsck(w, report) }); err != nil {
+			return err
+		}
+		return report.Err()
+	})
+	cmd.Long = fsckHelp
+	cmd.Flags().BoolVar(&opt.ReleaseReclaim, "release-reclaim", false, "after a recovery, resume reclaim even if data is unreadable or was not checked")
+	cmd.Flags().DurationVar(&opt.Wait, "wait", 0, "delete unreferenced shards and repeat the check until it is clean, for at most this long")
 	return cmd
 }
 
-// fsck checks until the cluster is clean or the time is up.
-func (f *adminFlags) fsck(c *cobra.Command, cc *conn, wait time.Duration, release bool) (*fsckDoc, error) {
-	ctx, progress := c.Context(), cli.NewProgress(c.ErrOrStderr())
-	defer progress.Clear()
-	deadline := time.Now().Add(wait)
-	var hold holdState
-	for pass := 1; ; pass++ {
-		s, err := cc.status(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if wait > 0 && !s.m.Settings.ReclaimHeld {
-			progress.Show("the servers compare their shards with the stripe table")
-			reconcile(ctx, cc, s, max(time.Until(deadline), f.timeout))
-		}
-		doc, err := newFsckPass(ctx, cc, s, f.pace.settle).run(ctx, s, progress)
-		if err != nil {
-			return nil, err
-		}
-		if s.m.Settings.ReclaimHeld {
-			if hold, err = cc.releaseHold(ctx, doc, release); err != nil {
-				return nil, err
-			}
-		}
-		if doc.Passes, doc.Reclaim = pass, hold; doc.Clean || !time.Now().Before(deadline) {
-			return doc, nil
-		}
-		if err := sleep(ctx, f.pace.poll); err != nil {
-			return nil, err
-		}
-	}
-}
-
-// reconcile has all servers compare their shards with the stripe table, and waits
-// for that. Which of them do not answer the check finds out.
-func reconcile(ctx context.Context, cc *conn, s *state, most time.Duration) {
-	each(len(s.m.Nodes), func(i int) {
-		_ = cc.askWithin(ctx, most, s.m.Nodes[i].Addr, wire.OpAdmin, &wirepb.Admin{Verb: uint32(wire.VerbReconcile)}, &wirepb.AdminReply{})
-	})
-}
-
-func printFsck(w io.Writer, d *fsckDoc) error {
+func printFsck(w io.Writer, r *fsck.Report) error {
 	verdict := "clean"
 	switch {
-	case !d.Complete:
-		verdict = fmt.Sprintf("not clean; ended early after %d faults", maxFaults)
-	case !d.Clean:
+	case !r.Complete:
+		verdict = fmt.Sprintf("not clean; stopped after %d faults", fsck.MaxFaults)
+	case !r.Clean:
 		verdict = "not clean"
 	}
 	t := cli.NewTable(w, "FSCK", verdict)
-	t.Row("files", fmt.Sprintf("%s, %s, in %s", count(d.Inodes, "inode"), count(d.Extents, "extent"), count(d.Replicas, "replica")))
-	t.Row("stripes", fmt.Sprintf("%d, %s of data", d.Stripes, cli.Size(d.DataBytes)))
-	t.Row("shards", fmt.Sprintf("%d on %s, %d of stripes that are being written", d.Shards, count(d.Devices, "device"), d.Pending))
-	if r := d.Reduced; r.Stripes > 0 {
-		t.Row("reduced redundancy", fmt.Sprintf("%s, %s of data, up to %s gone", count(r.Stripes, "stripe"), cli.Size(r.DataBytes), count(r.MostGone, "shard")))
+	t.Row("files", fmt.Sprintf("%s, %s, in %s", units.Count(r.Inodes, "inode"), units.Count(r.Extents, "extent"), units.Count(r.Replicas, "replica")))
+	t.Row("stripes", fmt.Sprintf("%d, %s of data", r.Stripes, units.Format(r.DataBytes)))
+	t.Row("shards", fmt.Sprintf("%d on %s, %d not yet committed", r.Shards, units.Count(r.Devices, "device"), r.Pending))
+	if d := r.Reduced; d.Stripes > 0 {
+		t.Row("reduced redundancy", fmt.Sprintf("%s, %s of data, up to %s unavailable per stripe",
+			units.Count(d.Stripes, "stripe"), units.Format(d.DataBytes), units.Count(d.MostMissing, "shard")))
 	}
-	if d.Reclaim != "" {
-		t.Row("reclaim", d.Reclaim.text())
+	switch r.Reclaim {
+	case fsck.ReclaimReleased:
+		t.Row("reclaim", "released: servers delete unreferenced shards again")
+	case fsck.ReclaimHeld:
+		t.Row("reclaim", `still held since the recovery: resolve the faults, or accept the loss with "cfs admin fsck --release-reclaim"`)
 	}
-	for _, n := range d.Notes {
-		t.Row("not asked for", n)
+	for _, note := range r.Notes {
+		t.Row("skipped", note)
 	}
-	if err := t.Flush(); err != nil || len(d.Faults) == 0 {
+	if err := t.Flush(); err != nil {
 		return err
 	}
-	for _, f := range d.Faults {
-		fmt.Fprintf(w, "\n%s: %d\n", f.kindText(), f.Count)
+	var lines []string
+	for _, f := range r.Faults {
+		lines = append(lines, "", fmt.Sprintf("%s: %d", f.Kind.Description(), f.Count))
 		for _, e := range f.Examples {
-			fmt.Fprintln(w, "  "+e)
+			lines = append(lines, "  "+e)
 		}
-		if more := f.Count - uint64(len(f.Examples)); more > 0 && len(f.Examples) == maxExamples {
-			fmt.Fprintf(w, "  and %d more\n", more)
-		}
-	}
-	return nil
-}
-
-func (f *faultDoc) kindText() string {
-	for _, k := range faultKinds {
-		if k.kind == f.Kind {
-			return k.text
+		if len(f.Examples) == fsck.MaxExamples && f.Count > fsck.MaxExamples {
+			lines = append(lines, fmt.Sprintf("  and %d more", f.Count-fsck.MaxExamples))
 		}
 	}
-	return string(f.Kind)
+	return cli.PrintLines(w, lines...)
 }

@@ -1,33 +1,88 @@
 package main
 
 import (
-	"context"
 	"encoding/hex"
-	"encoding/json"
 	"fmt"
 	"io"
 	"strconv"
-	"time"
 
 	"github.com/spf13/cobra"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
-	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
-// consumerDoc is a consumer of the journal.
-type consumerDoc struct {
-	Name        string `json:"name"`
-	Index       uint64 `json:"index"` // the first log index that it still needs
-	Behind      uint64 `json:"behind"`
-	BehindBytes uint64 `json:"behind_bytes"`
-	Lost        bool   `json:"lost"`
+// journalCommand returns "cfs admin journal".
+func (f *adminFlags) journalCommand() *cobra.Command {
+	var from admin.Position
+	var follow bool
+	tail := f.command("tail", "print the changes, one JSON object per line", 0, func(r *adminRun) error { return tailJournal(r, from, follow) })
+	tail.Flags().Uint64Var(&from.Index, "from", 0, "log index to start at (default: the oldest change)")
+	tail.Flags().BoolVar(&follow, "follow", false, "keep printing new changes until interrupted")
+	cmd := &cobra.Command{Use: "journal", Short: "read the change journal and manage its consumers"}
+	cmd.AddCommand(tail,
+		f.command("consumers", "list the consumers and their lag", 0, listConsumers),
+		f.command("add NAME", "register a consumer; the journal keeps all later changes for it", 1, func(r *adminRun) error {
+			return r.printMessage(r.AddConsumer(r.ctx, r.args[0]))
+		}),
+		f.command("remove NAME", "remove a consumer, and the changes that only it needed", 1, func(r *adminRun) error {
+			return r.printMessage(r.RemoveConsumer(r.ctx, r.args[0]))
+		}),
+		f.command("done NAME INDEX", "acknowledge a consumer's changes before INDEX", 2, ackJournal),
+	)
+	return cmd
 }
 
-// changeLine is a change of the journal as `cfs admin journal tail` prints it. Names are
-// strings where they are UTF-8; JSON replaces what is not, so their bytes are there too.
+func listConsumers(r *adminRun) error {
+	consumers, err := r.Consumers(r.ctx)
+	if err != nil {
+		return err
+	}
+	return printTable(r, "consumers", consumers, []string{"CONSUMER", "INDEX", "BEHIND", "BYTES", "STATE"}, func(c admin.Consumer) []any {
+		state := "ok"
+		if c.Lost {
+			state = "lost"
+		}
+		return []any{c.Name, c.Index, c.Behind, units.Format(c.BehindBytes), state}
+	})
+}
+
+func ackJournal(r *adminRun) error {
+	name := r.args[0]
+	index, err := strconv.ParseUint(r.args[1], 10, 64)
+	if err != nil {
+		return cli.Usage("", "invalid index %q: want the first log index that the consumer still needs", r.args[1])
+	}
+	if err := r.Ack(r.ctx, name, index); err != nil {
+		return err
+	}
+	return r.print(map[string]any{"name": name, "index": index}, func(io.Writer) error { return nil })
+}
+
+// tailJournal prints changes in the same format with or without --json.
+func tailJournal(r *adminRun, from admin.Position, follow bool) error {
+	read := r.Journal
+	if follow {
+		read = r.FollowJournal
+	}
+	for change, err := range read(r.ctx, from) {
+		if err != nil && follow && r.ctx.Err() != nil {
+			break // An interrupt is the normal way to quit.
+		}
+		if err == nil {
+			err = cli.PrintJSONLine(r.out, newChangeLine(&change))
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// changeLine is a change as "cfs admin journal tail" prints it. JSON cannot represent invalid
+// UTF-8, so each name is also given in hex.
 type changeLine struct {
 	Index    uint64        `json:"index"`
 	N        uint32        `json:"n"`
@@ -98,140 +153,4 @@ func newChangeLine(c *cfs.Change) changeLine {
 		l.Extents = append(l.Extents, d)
 	}
 	return l
-}
-
-// journalCommand is `cfs admin journal`.
-func (f *adminFlags) journalCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "journal", Short: "look at the journal of changes, and at those who read it"}
-	cmd.AddCommand(f.command("consumers", "who reads the journal, and how far behind they are", cobra.NoArgs, func(c *cobra.Command, cc *conn, _ []string) error {
-		a, err := cc.query(c.Context(), &cfs.Query{Kind: cfs.QueryConsumers})
-		if err != nil {
-			return err
-		}
-		docs := []consumerDoc{}
-		for _, x := range a.Consumers {
-			docs = append(docs, consumerDoc(x))
-		}
-		return f.print(c, map[string]any{"consumers": docs}, func(w io.Writer) error {
-			t := cli.NewTable(w, "CONSUMER", "FROM", "BEHIND", "BYTES", "STATE")
-			for _, d := range docs {
-				state := "ok"
-				if d.Lost {
-					state = "lost"
-				}
-				t.Row(d.Name, d.Index, d.Behind, cli.Size(d.BehindBytes), state)
-			}
-			return t.Flush()
-		})
-	}))
-	for _, v := range []struct {
-		name, short string
-		verb        wire.Verb
-	}{
-		{"add NAME", "keep the journal from now on for a consumer", wire.VerbConsumerAdd},
-		{"remove NAME", "forget a consumer; what only it needed goes", wire.VerbConsumerRemove},
-	} {
-		cmd.AddCommand(f.command(v.name, v.short, cobra.ExactArgs(1), func(c *cobra.Command, cc *conn, args []string) error {
-			if args[0] == "" || len(args[0]) > cfs.MaxName {
-				return cli.Usage("NAME", "want 1 to %d bytes", cfs.MaxName)
-			}
-			return f.verb(c, cc, &wirepb.Admin{Verb: uint32(v.verb), Text: args[0]})
-		}))
-	}
-	cmd.AddCommand(f.command("done NAME INDEX", "say that a consumer needs nothing before an index any more", cobra.ExactArgs(2), func(c *cobra.Command, cc *conn, args []string) error {
-		index, err := strconv.ParseUint(args[1], 10, 64)
-		if err != nil || index == 0 {
-			return cli.Usage("INDEX", "%q is no index: want that of the first change that %s still needs", args[1], args[0])
-		}
-		if err := cc.journalDone(c.Context(), args[0], index); err != nil {
-			return err
-		}
-		return f.print(c, map[string]any{"name": args[0], "index": index}, func(io.Writer) error { return nil })
-	}))
-	var from uint64
-	var follow bool
-	tail := f.command("tail", "print changes, one JSON object in a line", cobra.NoArgs, func(c *cobra.Command, cc *conn, _ []string) error {
-		return f.tail(c, cc, from, follow)
-	})
-	tail.Flags().Uint64Var(&from, "from", 0, "the log index to begin at; 0 for the first that is kept")
-	tail.Flags().BoolVar(&follow, "follow", false, "go on with what comes, until it is interrupted")
-	cmd.AddCommand(tail)
-	return cmd
-}
-
-// journalDone reports how far a consumer of the journal is.
-func (c *conn) journalDone(ctx context.Context, name string, index uint64) error {
-	const op = "journal done"
-	var reply wirepb.Reply
-	cmd := &cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpSetConsumer, Name: name, Index: index}}}
-	if err := c.askLeader(ctx, wire.OpCommand, wire.CommandToPB(cmd), &reply); err != nil {
-		return err
-	}
-	r, err := wire.ReplyFromPB(&reply)
-	if err != nil {
-		return err
-	}
-	switch r.Kind {
-	case cfs.KindOK:
-		return nil
-	case cfs.NotFound:
-		return cfs.Errorf(op, cfs.NotFound, "there is no consumer %q", name)
-	case cfs.Stale:
-		return cfs.Errorf(op, cfs.Stale, "%s has lost changes: remove it, add it again, and copy everything again", name)
-	case cfs.Invalid:
-		return cfs.Errorf(op, cfs.Invalid, "the cluster has not come to index %d yet", index)
-	}
-	return cfs.E(op, r.Kind, nil)
-}
-
-// verb has the leader do something, and prints what it says.
-func (f *adminFlags) verb(c *cobra.Command, cc *conn, req *wirepb.Admin) error {
-	reply, err := cc.admin(c.Context(), req)
-	if err != nil {
-		return err
-	}
-	return f.print(c, map[string]any{"text": reply.Text}, func(w io.Writer) error {
-		_, err := fmt.Fprintln(w, reply.Text)
-		return err
-	})
-}
-
-// tail prints the journal from an index on, one object in a line with --json too. Without
-// follow it ends at the end.
-func (f *adminFlags) tail(c *cobra.Command, cc *conn, from uint64, follow bool) error {
-	q := &cfs.Query{Kind: cfs.QueryJournal, Index: from}
-	if follow {
-		q.WaitMS = uint32(min(f.timeout/2, time.Minute).Milliseconds())
-	}
-	out := json.NewEncoder(c.OutOrStdout())
-	for {
-		a, err := cc.query(c.Context(), q)
-		if err != nil {
-			if follow && c.Context().Err() != nil {
-				return nil
-			}
-			return journalError(err)
-		}
-		for i := range a.Changes {
-			x := &a.Changes[i]
-			if err := out.Encode(newChangeLine(x)); err != nil {
-				return cfs.E("print", cfs.IO, err)
-			}
-			q.Index, q.Off = x.Index, uint64(x.N)+1
-		}
-		if !a.More {
-			q.Index, q.Off = a.Next.End, 0
-			if !follow {
-				return nil
-			}
-		}
-	}
-}
-
-// journalError says what there is to do where nothing is kept.
-func journalError(err error) error {
-	if cfs.KindOf(err) == cfs.NotFound {
-		return cfs.Errorf("journal", cfs.NotFound, "it is kept for nobody: see cfs admin journal add")
-	}
-	return err
 }

@@ -30,9 +30,9 @@ func TestVotersAndNodes(t *testing.T) {
 		return &wirepb.AdminReply{Text: "the leader's words"}, nil
 	}
 	for _, c := range []struct{ args, want, asked string }{
-		{"voter remove 3 --wait", "Node 3 is no voter any more.", fmt.Sprintf("%d 3 0", wire.VerbVoterRemove)},
+		{"voter remove 3 --wait", "Node 3 is no longer a voter.", fmt.Sprintf("%d 3 0", wire.VerbVoterRemove)},
 		{"voter add 3 --wait", "Node 3 is a voter.", fmt.Sprintf("%d 3 0", wire.VerbVoterAdd)},
-		{"voter replace 2 1 --wait", "Node 1 is a voter in the place of node 2.", fmt.Sprintf("%d 2 1", wire.VerbVoterReplace)},
+		{"voter replace 2 1 --wait", "Node 1 has replaced node 2 as a voter.", fmt.Sprintf("%d 2 1", wire.VerbVoterReplace)},
 		{"voter add 2", "the leader's words", fmt.Sprintf("%d 2 0", wire.VerbVoterAdd)},
 		{"node remove 3", "the leader's words", fmt.Sprintf("%d 3 0", wire.VerbNodeRemove)},
 		{"node drain 3", "the leader's words", fmt.Sprintf("%d 3 0", wire.VerbNodeDrain)},

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -37,8 +38,8 @@ func TestSessions(t *testing.T) {
 		f.sessions = append(f.sessions, cfs.SessionInfo{ID: cfs.SessionID(i + 1), Name: fmt.Sprint("host", i), OpenedNS: 1, SilentMS: 1200, LowWater: 2, Replies: 3,
 			Floor: 4, Holds: 5, Locks: 6, Leases: 7, Opens: 8})
 	}
-	doc := decode[struct{ Sessions []sessionDoc }](f, "sessions")
-	if len(doc.Sessions) != 7 || doc.Sessions[6] != (sessionDoc{ID: 7, Name: "host6", OpenedNS: 1, SilentMS: 1200, LowWater: 2, Replies: 3, Floor: 4, Holds: 5, Locks: 6, Leases: 7, Opens: 8}) {
+	doc := decode[struct{ Sessions []admin.Session }](f, "sessions")
+	if len(doc.Sessions) != 7 || doc.Sessions[6] != (admin.Session{ID: 7, Name: "host6", OpenedNS: 1, SilentMS: 1200, LowWater: 2, Replies: 3, Floor: 4, Holds: 5, Locks: 6, Leases: 7, Opens: 8}) {
 		t.Errorf("%+v", doc)
 	}
 	if code, out, _ := f.run("sessions"); code != 0 || strings.Count(out, "\n") != 8 || !strings.Contains(out, "1.2s") || !strings.Contains(out, "host3") {
@@ -65,8 +66,8 @@ func TestJournalCommands(t *testing.T) {
 		t.Errorf("exit %d: %q", code, stderr)
 	}
 	f.consumers = []cfs.Consumer{{Name: "backup", Index: 5, Behind: 6, BehindBytes: 7 << 20}, {Name: "old", Index: 2, Lost: true}}
-	doc := decode[struct{ Consumers []consumerDoc }](f, "journal", "consumers")
-	if want := []consumerDoc{{"backup", 5, 6, 7 << 20, false}, {"old", 2, 0, 0, true}}; !reflect.DeepEqual(doc.Consumers, want) {
+	doc := decode[struct{ Consumers []admin.Consumer }](f, "journal", "consumers")
+	if want := []admin.Consumer{{Name: "backup", Index: 5, Behind: 6, BehindBytes: 7 << 20}, {Name: "old", Index: 2, Lost: true}}; !reflect.DeepEqual(doc.Consumers, want) {
 		t.Errorf("%+v", doc)
 	}
 	if code, out, _ := f.run("journal", "consumers"); code != 0 || !strings.Contains(out, "7.0 MiB") || !strings.Contains(out, "lost") {
@@ -158,8 +159,8 @@ func TestTop(t *testing.T) {
 		}
 		return nil
 	}
-	d := decode[topDoc](f, "top", "--interval", "10ms")
-	if len(d.Ops) != 2 || d.Ops[0].Name != "create" || d.Ops[1].Name != "put_shard" || d.Leader != 2 || len(d.Silent) != 0 {
+	d := decode[admin.Load](f, "top", "--interval", "10ms")
+	if len(d.Ops) != 2 || d.Ops[0].Name != "create" || d.Ops[1].Name != "put_shard" || d.Leader != 2 || len(d.Failed) != 0 {
 		t.Fatalf("%+v", d)
 	}
 	if o := d.Ops[0]; o.MeanNS != 3e6 || o.P50NS != 4096e3 || o.P99NS != 4096e3 || int(o.PerSecond*d.Seconds+0.5) != 200 {
@@ -171,11 +172,11 @@ func TestTop(t *testing.T) {
 	if len(d.Stages) != 1 || d.Stages[0].Name != "sync" || d.Stages[0].MeanNS != 1000 {
 		t.Errorf("%+v", d.Stages)
 	}
-	if want := []topDir{{30, "/b/c", 70}, {1, "/", 60}, {99, "", 1}}; !reflect.DeepEqual(d.Dirs, want) {
+	if want := []admin.BusyDir{{Ino: 30, Path: "/b/c", Ops: 70}, {Ino: 1, Path: "/", Ops: 60}, {Ino: 99, Ops: 1}}; !reflect.DeepEqual(d.Dirs, want) {
 		t.Errorf("%+v, want %+v", d.Dirs, want)
 	}
 	code, out, stderr := f.run("top", "--interval", "1ms", "--count", "3")
-	if code != 0 || strings.Count(out, "leader: node 2") != 3 || !strings.Contains(out, "/b/c") || !strings.Contains(out, "node 3 does not answer") {
+	if code != 0 || strings.Count(out, "leader: node 2") != 3 || !strings.Contains(out, "/b/c") || !strings.Contains(out, "node 3 did not respond") {
 		t.Errorf("exit %d: %s%s", code, out, stderr)
 	}
 	for _, bad := range [][]string{{"--interval", "0s"}, {"--count", "-1"}} {
@@ -189,21 +190,21 @@ func TestTop(t *testing.T) {
 func TestHealthOfConsumers(t *testing.T) {
 	f := newFake(t)
 	f.consumers = []cfs.Consumer{{Name: "good", Behind: cfs.MaxJournalEntries / 2, BehindBytes: cfs.MaxJournalBytes / 2}}
-	if h := f.statusDoc().Health; h.State != healthy {
+	if h := f.statusDoc().Health; h.State != admin.Healthy {
 		t.Errorf("%+v", h)
 	}
 	for _, c := range []struct {
 		c    cfs.Consumer
 		want string
 	}{
-		{cfs.Consumer{Name: "slow", Behind: cfs.MaxJournalEntries * 3 / 4}, "consumer slow of the journal is behind by 786432 changes (0 B), 75%"},
-		{cfs.Consumer{Name: "fat", Behind: 1, BehindBytes: cfs.MaxJournalBytes}, "consumer fat of the journal is behind by 1 change (256.0 MiB), 100%"},
-		{cfs.Consumer{Name: "gone", Lost: true}, "consumer gone of the journal is lost"},
+		{cfs.Consumer{Name: "slow", Behind: cfs.MaxJournalEntries * 3 / 4}, "journal consumer slow is behind by 786432 changes (0 B), 75%"},
+		{cfs.Consumer{Name: "fat", Behind: 1, BehindBytes: cfs.MaxJournalBytes}, "journal consumer fat is behind by 1 change (256.0 MiB), 100%"},
+		{cfs.Consumer{Name: "gone", Lost: true}, "journal consumer gone is lost"},
 	} {
 		f.mu.Lock()
 		f.consumers = []cfs.Consumer{c.c}
 		f.mu.Unlock()
-		if h := f.statusDoc().Health; h.State != degraded || len(h.Problems) != 1 || !strings.Contains(h.Problems[0], c.want) {
+		if h := f.statusDoc().Health; h.State != admin.Degraded || len(h.Problems) != 1 || !strings.Contains(h.Problems[0], c.want) {
 			t.Errorf("%+v, want %q", h, c.want)
 		}
 	}
@@ -213,7 +214,7 @@ func TestHealthOfConsumers(t *testing.T) {
 		}
 		return nil
 	}
-	if h := f.statusDoc().Health; h.State != degraded || !strings.Contains(strings.Join(h.Problems, "\n"), "cannot list the journal consumers") {
+	if h := f.statusDoc().Health; h.State != admin.Degraded || !strings.Contains(strings.Join(h.Problems, "\n"), "cannot list the journal consumers") {
 		t.Errorf("%+v", h)
 	}
 }

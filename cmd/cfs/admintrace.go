@@ -1,7 +1,7 @@
 package main
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -10,91 +10,44 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// waterfallWidth is how many characters an operation's time is wide.
+// waterfallWidth is the width of a whole operation's bar in characters.
 const waterfallWidth = 50
 
-// traceFlags are those of `cfs admin trace`.
-type traceFlags struct {
-	since   time.Duration
-	kind    string
-	slowest int
-	id      string
-}
+const traceHelp = `List the slowest operations, and show where the slowest one spent its time: in the mount,
+on the network and in each server. The list covers applications' requests to mounts, the
+mounts' background commits, and other requests to servers.
 
-// traceDoc is the slowest operations, as all servers know them.
-type traceDoc struct {
-	Operations []tracedOp     `json:"operations"` // the slowest first
-	Silent     []silentServer `json:"silent"`     // servers that did not answer
-}
+Operation kinds:`
 
-// tracedOp is an operation, or a request that belongs to none that a mount has told of.
-type tracedOp struct {
-	ID      string     `json:"id"`
-	Kind    string     `json:"kind"`
-	Mount   string     `json:"mount,omitempty"` // that it was asked of
-	Node    cfs.NodeID `json:"node,omitempty"`  // or the server
-	Ino     cfs.Ino    `json:"ino,omitempty"`
-	Start   time.Time  `json:"start"`
-	TookNS  int64      `json:"took_ns"`
-	Outcome string     `json:"outcome"` // ok, or the kind of its error
-	Most    traceMost  `json:"most"`    // where most of its time went
-	Spans   traceSpan  `json:"spans"`
-}
-
-// traceMost is the stage of an operation that took most of its time.
-type traceMost struct {
-	Name   string     `json:"name"`
-	Node   cfs.NodeID `json:"node,omitempty"` // where it was; 0: in the mount
-	TookNS int64      `json:"took_ns"`        // without the stages below it
-}
-
-// traceSpan is a piece of an operation's time.
-type traceSpan struct {
-	Name   string      `json:"name"`
-	Node   cfs.NodeID  `json:"node,omitempty"`  // where it was; 0: in the mount
-	Asked  cfs.NodeID  `json:"asked,omitempty"` // the server that it is a request to
-	FromNS int64       `json:"from_ns"`         // since the operation's start
-	TookNS int64       `json:"took_ns"`
-	Spans  []traceSpan `json:"spans,omitempty"`
-
-	part bool
-}
-
-// traceCommand is `cfs admin trace`.
+// traceCommand returns "cfs admin trace".
 func (f *adminFlags) traceCommand() *cobra.Command {
-	t := &traceFlags{}
-	cmd := f.command("trace", "where the time of slow operations went", cobra.NoArgs, func(c *cobra.Command, cc *conn, _ []string) error {
-		return f.trace(c, cc, t)
-	})
-	cmd.Long = `Shows the slowest operations, and of the slowest of all where its time went: in the mount, on
-the way, and in each server. What applications ask mounts for counts, what mounts commit behind their back,
-and what servers are asked for by others.
-
-Kinds of operations:` + listed(traceKinds()) + "."
-	fl := cmd.Flags()
-	fl.DurationVar(&t.since, "since", time.Hour, "only operations that ended so long ago at most; servers know of about an hour")
-	fl.StringVar(&t.kind, "filter", "", "only operations of this kind, as create, fsync or put_shard")
-	fl.IntVar(&t.slowest, "slowest", 20, "how many")
-	fl.StringVar(&t.id, "id", "", "only this operation")
-	run := cmd.RunE
-	cmd.RunE = func(c *cobra.Command, args []string) error {
-		if err := t.check(); err != nil {
+	var filter admin.TraceFilter
+	cmd := f.command("trace", "show where slow operations spent their time", 0, func(r *adminRun) error {
+		traces, err := r.Traces(r.ctx, filter)
+		if err != nil {
 			return err
 		}
-		return run(c, args)
-	}
+		return r.print(traces, func(w io.Writer) error { return r.printTraces(w, traces) })
+	})
+	cmd.Long = traceHelp + wrapList(traceKinds()) + "."
+	cmd.PreRunE = func(*cobra.Command, []string) error { return checkTraceFilter(filter) }
+	fl := cmd.Flags()
+	fl.DurationVar(&filter.Since, "since", admin.DefaultTraceAge, "show operations that ended within this time; servers keep about an hour")
+	fl.StringVar(&filter.Kind, "filter", "", "show only this kind of operation, such as create, fsync or put_shard")
+	fl.IntVar(&filter.Limit, "slowest", admin.DefaultTraceLimit, "number of operations to show")
+	fl.StringVar(&filter.ID, "id", "", "show only the operation with this ID")
 	return cmd
 }
 
-// traceKinds are the kinds of operations that mounts and servers tell apart.
+// traceKinds returns the kinds of operations that mounts and servers record.
 func traceKinds() []string {
 	kinds := append(fuse.Operations(), optrace.Names, optrace.Commit)
 	for k := cfs.OpKind(1); k.Valid(); k++ {
@@ -110,8 +63,8 @@ func traceKinds() []string {
 	return slices.Compact(kinds)
 }
 
-// listed is names with commas, on lines of their own that fit any terminal.
-func listed(names []string) string {
+// wrapList joins names with commas, on new lines that fit an 80-column terminal.
+func wrapList(names []string) string {
 	const width = 78
 	var text strings.Builder
 	column := width
@@ -130,145 +83,75 @@ func listed(names []string) string {
 	return text.String()
 }
 
-func (t *traceFlags) check() error {
-	if t.since <= 0 {
+// checkTraceFilter validates the flags. Unlike in the library, zero does not select a default.
+func checkTraceFilter(f admin.TraceFilter) error {
+	switch _, validID := optrace.ParseID(f.ID); {
+	case f.Since <= 0:
 		return cli.Usage("--since", "want a positive duration")
-	}
-	if t.slowest < 1 || t.slowest > wire.MaxSlowest {
+	case f.Limit < 1 || f.Limit > wire.MaxSlowest:
 		return cli.Usage("--slowest", "want 1 to %d", wire.MaxSlowest)
-	}
-	if t.kind != "" && !slices.Contains(traceKinds(), t.kind) {
-		return cli.Usage("--filter", "%q is no kind of operation: --help names them all", t.kind)
-	}
-	if _, ok := optrace.ParseID(t.id); t.id != "" && !ok {
-		return cli.Usage("--id", "%q is no id: want up to 16 hexadecimal digits", t.id)
+	case f.Kind != "" && !slices.Contains(traceKinds(), f.Kind):
+		return cli.Usage("--filter", "unknown operation kind %q: --help lists the kinds", f.Kind)
+	case f.ID != "" && !validID:
+		return cli.Usage("--id", "invalid ID %q: want up to 16 hex digits", f.ID)
 	}
 	return nil
 }
 
-// trace shows what all servers say together.
-func (f *adminFlags) trace(c *cobra.Command, cc *conn, t *traceFlags) error {
-	s, err := cc.status(c.Context())
-	if err != nil {
-		return err
-	}
-	id, _ := optrace.ParseID(t.id)
-	doc := &traceDoc{Operations: []tracedOp{}}
-	ops, silent, err := cc.traces(c.Context(), s, &wirepb.Trace{Id: id, Kind: t.kind, WithinMs: uint64(t.since.Milliseconds()), Limit: uint32(t.slowest)})
-	if err != nil {
-		return err
-	}
-	doc.Silent = silent
-	for i := range ops[:min(len(ops), t.slowest)] {
-		doc.Operations = append(doc.Operations, newTracedOp(&ops[i]))
-	}
-	if id != 0 && len(ops) == 0 {
-		return cfs.Errorf("operation "+t.id, cfs.NotFound, "no server that answers knows it: they keep the newest, and the slowest of about an hour")
-	}
-	return f.print(c, doc, func(w io.Writer) error {
-		if len(ops) == 0 {
-			return printTraces(w, doc, nil)
-		}
-		shown := &ops[0]
-		if shown.Served() { // it may be of an operation of another kind
-			whole, _, err := cc.traces(c.Context(), s, &wirepb.Trace{Id: shown.ID})
-			if err == nil && len(whole) > 0 {
-				shown = &whole[0]
-			}
-		}
-		first := newTracedOp(shown)
-		return printTraces(w, doc, &first)
-	})
-}
-
-// traces asks all servers and puts together what they say, the slowest first.
-func (c *conn) traces(ctx context.Context, s *state, req *wirepb.Trace) (ops []optrace.Trace, silent []silentServer, err error) {
-	said, errs := make([][]optrace.Trace, len(s.m.Nodes)), make([]error, len(s.m.Nodes))
-	each(len(said), func(i int) {
-		reply := &wirepb.Slow{}
-		if errs[i] = c.ask(ctx, s.m.Nodes[i].Addr, wire.OpTrace, req, reply); errs[i] == nil {
-			said[i], errs[i] = wire.SlowFromPB(reply)
-		}
-	})
-	silent = []silentServer{}
-	for i, n := range s.m.Nodes {
-		if errs[i] != nil {
-			silent = append(silent, silentServer{n.ID, cli.OneLine(errs[i])})
-		}
-	}
-	if len(silent) == len(errs) && len(errs) > 0 {
-		return nil, nil, errs[0]
-	}
-	return optrace.Join(slices.Concat(said...)), silent, nil
-}
-
-func newTracedOp(o *optrace.Trace) tracedOp {
-	tree := o.Tree()
-	most, own := tree.Longest()
-	return tracedOp{ID: optrace.FormatID(o.ID), Kind: o.Kind.String(), Mount: o.Client, Node: cfs.NodeID(o.Node), Ino: cfs.Ino(o.Ino),
-		Start: time.Unix(0, o.StartNS).UTC(), TookNS: int64(o.Took), Outcome: o.Outcome.String(),
-		Most: traceMost{most.Name, cfs.NodeID(most.Node), int64(own)}, Spans: newTraceSpan(&tree)}
-}
-
-func newTraceSpan(s *optrace.Span) traceSpan {
-	t := traceSpan{Name: s.Name, Node: cfs.NodeID(s.Node), Asked: cfs.NodeID(s.Asked), FromNS: int64(s.From), TookNS: int64(s.Took), part: s.Part}
-	for i := range s.Below {
-		t.Spans = append(t.Spans, newTraceSpan(&s.Below[i]))
-	}
-	return t
-}
-
-// placeOf is how a process is called.
-func placeOf(n cfs.NodeID) string {
+// processName names a node, or the mount if n is zero.
+func processName(n cfs.NodeID) string {
 	if n == 0 {
 		return "the mount"
 	}
 	return fmt.Sprintf("node %d", n)
 }
 
-// printTraces prints the operations, and of one where its time went.
-func printTraces(w io.Writer, d *traceDoc, shown *tracedOp) error {
-	for _, s := range d.Silent {
-		fmt.Fprintf(w, "node %d does not answer: %s\n", s.Node, s.Error)
-	}
-	if shown == nil {
-		_, err := fmt.Fprintf(w, "no operation that took longer than %v\n", optrace.SlowAfter)
+// printTraces prints the operations, and a waterfall of the slowest.
+func (r *adminRun) printTraces(w io.Writer, traces *admin.Traces) error {
+	if err := printNodeErrors(w, traces.Failed); err != nil {
 		return err
 	}
-	t := cli.NewTable(w, "ID", "OPERATION", "TOOK", "MOST OF IT", "ENDED", "INODE", "AT", "OUTCOME")
-	for i := range d.Operations {
-		o := &d.Operations[i]
-		at := o.Mount
-		if at == "" {
-			at = placeOf(o.Node)
-		}
-		t.Row(o.ID, o.Kind, shortTime(o.TookNS), fmt.Sprintf("%s in %s, %s", shortTime(o.Most.TookNS), placeOf(o.Most.Node), o.Most.Name),
-			o.Start.Add(time.Duration(o.TookNS)).Local().Format(time.TimeOnly), uint64(o.Ino), at, o.Outcome)
+	if len(traces.Operations) == 0 {
+		return cli.PrintLines(w, fmt.Sprintf("no matching operation took longer than %v", optrace.SlowAfter))
+	}
+	t := cli.NewTable(w, "ID", "OPERATION", "TOOK", "LONGEST STAGE", "ENDED", "INODE", "WHERE", "OUTCOME")
+	for _, o := range traces.Operations {
+		longest := fmt.Sprintf("%s in %s, %s", shortTime(o.Longest.TookNS), processName(o.Longest.Node), o.Longest.Name)
+		ended := o.Start.Add(time.Duration(o.TookNS)).Local().Format(time.TimeOnly)
+		t.Row(o.ID, o.Kind, shortTime(o.TookNS), longest, ended, uint64(o.Ino), cmp.Or(o.Mount, processName(o.Node)), o.Outcome)
 	}
 	if err := t.Flush(); err != nil {
 		return err
 	}
-	fmt.Fprintf(w, "\n%s of %s:\n", shown.Kind, shown.ID)
-	t = cli.NewTable(w, "STAGE", "FROM", "TOOK", fmt.Sprintf("0%*s", waterfallWidth-1, shortTime(shown.TookNS)))
-	waterfall(t, &shown.Spans, 0, shown.TookNS)
+	slowest := &traces.Operations[0]
+	if slowest.Node != 0 { // A request may be part of a mount's operation that the filter excluded.
+		if whole, err := r.Traces(r.ctx, admin.TraceFilter{ID: slowest.ID}); err == nil {
+			slowest = &whole.Operations[0]
+		}
+	}
+	if err := cli.PrintLines(w, "", fmt.Sprintf("%s %s:", slowest.Kind, slowest.ID)); err != nil {
+		return err
+	}
+	t = cli.NewTable(w, "STAGE", "FROM", "TOOK", fmt.Sprintf("0%*s", waterfallWidth-1, shortTime(slowest.TookNS)))
+	waterfall(t, &slowest.Root, 0, slowest.TookNS)
 	return t.Flush()
 }
 
-// waterfall adds a span of an operation that took so long, and all below it.
-func waterfall(t *cli.Table, s *traceSpan, depth int, tookNS int64) {
+// waterfall adds rows for a span and its descendants, scaled to an operation of length totalNS.
+func waterfall(t *cli.Table, s *admin.Span, depth int, totalNS int64) {
 	name := s.Name
-	if s.part {
-		name = placeOf(s.Node) + ": " + name
-	} else if s.Asked != 0 {
-		name += " to " + placeOf(s.Asked)
+	if s.Process {
+		name = processName(s.Node) + ": " + name
+	} else if s.Callee != 0 {
+		name += " to " + processName(s.Callee)
 	}
 	column := func(ns int64) int {
-		return int(waterfallWidth * float64(min(max(ns, 0), tookNS)) / float64(max(tookNS, 1)))
+		return int(waterfallWidth * float64(min(max(ns, 0), totalNS)) / float64(max(totalNS, 1)))
 	}
 	from, to := min(column(s.FromNS), waterfallWidth-1), column(s.FromNS+s.TookNS)
 	bar := strings.Repeat(" ", from) + strings.Repeat("█", max(to-from, 1))
 	t.Row(strings.Repeat("  ", depth)+name, shortTime(s.FromNS), shortTime(s.TookNS), bar)
-	for i := range s.Spans {
-		waterfall(t, &s.Spans[i], depth+1, tookNS)
+	for i := range s.Children {
+		waterfall(t, &s.Children[i], depth+1, totalNS)
 	}
 }

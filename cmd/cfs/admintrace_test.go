@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/internal/optrace"
@@ -38,7 +39,7 @@ func traced(id uint64, kind string, node uint16, took time.Duration, s optrace.S
 
 func TestTrace(t *testing.T) {
 	f := newFake(t)
-	if code, out, _ := f.run("trace"); code != 0 || out != "no operation that took longer than 1ms\n" {
+	if code, out, _ := f.run("trace"); code != 0 || out != "no matching operation took longer than 1ms\n" {
 		t.Errorf("exit %d: %s", code, out)
 	}
 	// A mkdir, of which servers 1 and 2 were told, is a create for server 2.
@@ -50,30 +51,30 @@ func TestTrace(t *testing.T) {
 		2: {{Record: mkdir, Client: "web:/mnt", With: []optrace.Record{part}}, {Record: part}},
 	}
 	f.kill(3)
-	d := decode[traceDoc](f, "trace", "--filter", "mkdir")
-	if len(d.Operations) != 1 || len(d.Silent) != 1 || d.Silent[0].Node != 3 {
+	d := decode[admin.Traces](f, "trace", "--filter", "mkdir")
+	if len(d.Operations) != 1 || len(d.Failed) != 1 || d.Failed[0].Node != 3 {
 		t.Fatalf("%+v", d)
 	}
 	o := &d.Operations[0]
-	if o.ID != "0000000000000700" || o.Mount != "web:/mnt" || o.TookNS != 30e6 || o.Most != (traceMost{"sync", 2, 19e6}) {
+	if o.ID != "0000000000000700" || o.Mount != "web:/mnt" || o.TookNS != 30e6 || o.Longest != (admin.LongestStage{Name: "sync", Node: 2, TookNS: 19e6}) {
 		t.Errorf("%+v", o)
 	}
-	if call := o.Spans.Spans[0]; call.Asked != 2 || len(call.Spans) != 1 || call.Spans[0].Name != "create" || call.Spans[0].FromNS != 45e5 {
+	if call := o.Root.Children[0]; call.Callee != 2 || len(call.Children) != 1 || call.Children[0].Name != "create" || call.Children[0].FromNS != 45e5 {
 		t.Errorf("%+v", call)
 	}
 	// The slowest create is shown with the operation that it is of.
 	code, out, stderr := f.run("trace", "--filter", "create")
-	want := []string{"node 3 does not answer", "0000000000000701  create     20ms  19ms in node 2, sync", "0000000000000901  create     5ms   4ms in node 1, queue",
-		"mkdir of 0000000000000700:", "the mount: mkdir", "command to node 2", "node 2: create   4.5ms", "███"}
+	want := []string{"node 3 did not respond", "0000000000000701  create     20ms  19ms in node 2, sync", "0000000000000901  create     5ms   4ms in node 1, queue",
+		"mkdir 0000000000000700:", "the mount: mkdir", "command to node 2", "node 2: create   4.5ms", "███"}
 	for _, w := range want {
 		if !strings.Contains(out, w) {
 			t.Errorf("%q is not in what is printed, exit %d:\n%s%s", w, code, out, stderr)
 		}
 	}
-	if code, out, _ := f.run("trace", "--id", "901"); code != 0 || !strings.Contains(out, "create of 0000000000000901:") {
+	if code, out, _ := f.run("trace", "--id", "901"); code != 0 || !strings.Contains(out, "create 0000000000000901:") {
 		t.Errorf("exit %d:\n%s", code, out)
 	}
-	if code, _, stderr := f.run("trace", "--id", "5500"); code != 1 || !strings.Contains(stderr, "no server that answers knows it") {
+	if code, _, stderr := f.run("trace", "--id", "5500"); code != 1 || !strings.Contains(stderr, "operation 5500 not found") {
 		t.Errorf("exit %d: %s", code, stderr)
 	}
 }
@@ -84,7 +85,7 @@ func TestWaterfallOfALongTime(t *testing.T) {
 	for _, took := range []int64{0, day, math.MaxInt64} {
 		var out strings.Builder
 		table := cli.NewTable(&out, "STAGE", "FROM", "TOOK", "")
-		waterfall(table, &traceSpan{Name: "setlkw", TookNS: took, Spans: []traceSpan{{Name: "sync", FromNS: -took, TookNS: took}, {Name: "apply", FromNS: took, TookNS: took}}}, 0, took)
+		waterfall(table, &admin.Span{Name: "setlkw", TookNS: took, Children: []admin.Span{{Name: "sync", FromNS: -took, TookNS: took}, {Name: "apply", FromNS: took, TookNS: took}}}, 0, took)
 		if err := table.Flush(); err != nil {
 			t.Fatal(err)
 		}
@@ -96,8 +97,8 @@ func TestWaterfallOfALongTime(t *testing.T) {
 
 func TestTraceOfWhatCannotBeMeant(t *testing.T) {
 	for flag, want := range map[string]string{
-		"--filter=crate": `--filter: "crate" is no kind of operation`, "--since=0s": "--since: want a positive duration", "--slowest=0": "--slowest: want 1 to 100",
-		"--slowest=101": "--slowest: want 1 to 100", "--id=xyz": `--id: "xyz" is no id`, "--id=0": `--id: "0" is no id`, "--since=never": "invalid argument",
+		"--filter=crate": `--filter: unknown operation kind "crate"`, "--since=0s": "--since: want a positive duration", "--slowest=0": "--slowest: want 1 to 100",
+		"--slowest=101": "--slowest: want 1 to 100", "--id=xyz": `--id: invalid ID "xyz"`, "--id=0": `--id: invalid ID "0"`, "--since=never": "--since",
 	} {
 		// No server is there: the command line is looked at first.
 		code, out, stderr := runAdmin(t, "trace", flag, "--server", "127.0.0.1:1")

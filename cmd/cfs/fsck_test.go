@@ -1,13 +1,13 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"maps"
 	"slices"
 	"strings"
 	"testing"
 
+	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -26,10 +26,10 @@ func fsckFake(t *testing.T) (f *fake, victim cfs.StripeID) {
 }
 
 // fsck runs the command and returns its document.
-func (f *fake) fsck(args ...string) (int, *fsckDoc) {
+func (f *fake) fsck(args ...string) (int, *fsck.Report) {
 	f.t.Helper()
 	code, out, stderr := runAdmin(f.t, append([]string{"fsck", "--json", "--server", f.addrs[1]}, args...)...)
-	doc := &fsckDoc{}
+	doc := &fsck.Report{}
 	if err := json.Unmarshal([]byte(out), doc); err != nil {
 		f.t.Fatalf("%v in %q; stderr %q", err, out, stderr)
 	}
@@ -50,54 +50,54 @@ func goneForGood(f *fake) {
 
 // Each fault is planted, and exactly it is found.
 func TestFsckFindsWhatIsPlanted(t *testing.T) {
-	fault := func(kind faultKind, n uint64) map[faultKind]uint64 { return map[faultKind]uint64{kind: n} }
+	fault := func(kind fsck.Kind, n uint64) map[fsck.Kind]uint64 { return map[fsck.Kind]uint64{kind: n} }
 	for _, c := range []struct {
 		name    string
 		plant   func(t *testing.T, f *fake, victim cfs.StripeID)
-		faults  map[faultKind]uint64
+		faults  map[fsck.Kind]uint64
 		reduced uint64
 	}{
 		{"nothing", func(*testing.T, *fake, cfs.StripeID) {}, nil, 0},
-		{"a shard is missing", func(t *testing.T, f *fake, v cfs.StripeID) { f.drop(on("3/1", v)) }, fault(faultMissing, 1), 0},
-		{"a shard of the first stripe is missing", func(t *testing.T, f *fake, v cfs.StripeID) { f.drop(on("1/0", cfs.StripeID{Session: 1})) }, fault(faultMissing, 1), 0},
+		{"a shard is missing", func(t *testing.T, f *fake, v cfs.StripeID) { f.drop(on("3/1", v)) }, fault(fsck.Missing, 1), 0},
+		{"a shard of the first stripe is missing", func(t *testing.T, f *fake, v cfs.StripeID) { f.drop(on("1/0", cfs.StripeID{Session: 1})) }, fault(fsck.Missing, 1), 0},
 		{"all shards of a device are missing", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.drop(func(s *fakeShard) bool { return s.device == dev("2/1") })
-		}, fault(faultMissing, 20), 0},
+		}, fault(fsck.Missing, 20), 0},
 		{"too few shards", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.drop(on("3/1", v))
 			f.drop(on("1/1", v))
 			f.drop(on("2/0", v))
-		}, fault(faultUnreadable, 1), 0},
+		}, fault(fsck.Unreadable, 1), 0},
 		{"a shard has another length", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.drop(on("2/0", v))
 			f.put(dev("2/0"), v, 1, 1, 3, 8192)
-		}, fault(faultDiffers, 1), 0},
+		}, fault(fsck.Mismatched, 1), 0},
 		{"a shard says another group", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.drop(on("2/0", v))
 			f.put(dev("2/0"), v, 1, 2, 3, 1<<20)
-		}, fault(faultDiffers, 1), 0},
+		}, fault(fsck.Mismatched, 1), 0},
 		{"a shard is of an epoch to come", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.drop(on("2/0", v))
 			f.put(dev("2/0"), v, 1, 1, 4, 1<<20)
-		}, fault(faultDiffers, 1), 0},
+		}, fault(fsck.Mismatched, 1), 0},
 		{"a shard has another number", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.drop(on("2/0", v))
 			f.put(dev("2/0"), v, 2, 1, 3, 1<<20)
-		}, map[faultKind]uint64{faultMissing: 1, faultStray: 1}, 0},
-		{"a former owner has a shard", func(t *testing.T, f *fake, v cfs.StripeID) { f.put(dev("1/1"), v, 1, 1, 3, 1<<20) }, fault(faultStray, 1), 0},
+		}, map[fsck.Kind]uint64{fsck.Missing: 1, fsck.Misplaced: 1}, 0},
+		{"a former owner has a shard", func(t *testing.T, f *fake, v cfs.StripeID) { f.put(dev("1/1"), v, 1, 1, 3, 1<<20) }, fault(fsck.Misplaced, 1), 0},
 		{"a stripe in a group that is not there", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.m.Groups = append(f.m.Groups, cfs.PG{ID: 3, Geometry: cfs.Geo1p2, Slots: slots("1/0", "2/0", "3/0")})
 			f.addStripe(3, 12, 1, 4096)
 			f.m.Groups = f.m.Groups[:2]
-		}, fault(faultNoGroup, 1), 0},
+		}, fault(fsck.UnknownGroup, 1), 0},
 		{"a stripe in two groups", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.rows = append(f.rows, cfs.StripeInfo{StripeRef: cfs.StripeRef{PG: 2, Stripe: v}, Len: 4096})
-		}, fault(faultTwice, 1), 0},
+		}, fault(fsck.DuplicateGroup, 1), 0},
 		{"debris", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.put(dev("1/1"), cfs.StripeID{Session: 9, Counter: 3}, 1, 1, 3, 4096)
 			f.put(dev("2/1"), cfs.StripeID{Session: 9, Counter: 3}, 2, 1, 3, 4096)
 			f.put(dev("2/1"), cfs.StripeID{Session: 99, Counter: 3}, 2, 44, 3, 4096) // of a group that has gone
-		}, fault(faultDebris, 3), 0},
+		}, fault(fsck.Unreferenced, 3), 0},
 		{"a stripe that is being written", func(t *testing.T, f *fake, v cfs.StripeID) {
 			id := cfs.StripeID{Session: 11, Counter: 5000}
 			f.fates[id] = cfs.FatePending
@@ -105,8 +105,8 @@ func TestFsckFindsWhatIsPlanted(t *testing.T) {
 		}, nil, 0},
 		{"tables that contradict each other", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.checks[3] = &wirepb.CheckReply{Faults: 31, Examples: []string{"inode 5: no such"}}
-		}, fault(faultState, 31), 0},
-		{"damage that is not repaired", func(t *testing.T, f *fake, v cfs.StripeID) { f.info[dev("3/0")].Unrepaired = 2 }, fault(faultUnrepaired, 2), 0},
+		}, fault(fsck.Inconsistent, 31), 0},
+		{"damage that is not repaired", func(t *testing.T, f *fake, v cfs.StripeID) { f.info[dev("3/0")].Unrepaired = 2 }, fault(fsck.Unrepaired, 2), 0},
 		{"a server that does not answer", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.onAsk = func(at cfs.NodeID, op wire.Op) error {
 				if at == 3 {
@@ -114,20 +114,20 @@ func TestFsckFindsWhatIsPlanted(t *testing.T) {
 				}
 				return nil
 			}
-		}, fault(faultUnchecked, 1), 31},
+		}, fault(fsck.NotChecked, 1), 31},
 		{"a server that is dead, as the cluster knows", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.kill(3)
 			f.m.Nodes[2].State, f.device("3/0").State, f.device("3/1").State = cfs.StateDown, cfs.StateDown, cfs.StateDown
-		}, fault(faultUnchecked, 1), 31},
+		}, fault(fsck.NotChecked, 1), 31},
 		{"a server that is gone for good", func(t *testing.T, f *fake, v cfs.StripeID) { goneForGood(f) }, nil, 31},
 		{"a server that is gone, one of whose devices is not out", func(t *testing.T, f *fake, v cfs.StripeID) {
 			goneForGood(f)
 			f.device("3/1").State = cfs.StateDown
-		}, fault(faultUnchecked, 1), 31},
+		}, fault(fsck.NotChecked, 1), 31},
 		{"a server that is gone, and has a vote", func(t *testing.T, f *fake, v cfs.StripeID) {
 			goneForGood(f)
 			f.m.Nodes[2].Voter = true
-		}, fault(faultUnchecked, 1), 31},
+		}, fault(fsck.NotChecked, 1), 31},
 		{"a device that is out", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.drop(func(s *fakeShard) bool { return s.device == dev("2/1") })
 			f.device("2/1").State = cfs.StateOut
@@ -135,7 +135,7 @@ func TestFsckFindsWhatIsPlanted(t *testing.T) {
 		{"devices that are down, and a shard missing", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.device("2/1").State, f.device("1/1").State = cfs.StateDown, cfs.StateDown
 			f.drop(on("3/1", v))
-		}, fault(faultUnreadable, 1), 19},
+		}, fault(fsck.Unreadable, 1), 19},
 		{"slots being filled", func(t *testing.T, f *fake, v cfs.StripeID) {
 			f.addDevice(dev("1/2"))
 			f.addDevice(dev("1/3"))
@@ -150,7 +150,7 @@ func TestFsckFindsWhatIsPlanted(t *testing.T) {
 			f.addDevice(dev("1/2"))
 			f.m.Groups[0].Slots[0] = cfs.Slot{Device: dev("1/2"), Filling: true, Source: dev("1/0")}
 			f.drop(on("1/0", v))
-		}, fault(faultMissing, 1), 0},
+		}, fault(fsck.Missing, 1), 0},
 		{"a device whose list fails halfway", func(t *testing.T, f *fake, v cfs.StripeID) {
 			n := 0
 			f.onAsk = func(at cfs.NodeID, op wire.Op) error {
@@ -162,16 +162,16 @@ func TestFsckFindsWhatIsPlanted(t *testing.T) {
 				}
 				return nil
 			}
-		}, fault(faultUnchecked, 2), 0},
+		}, fault(fsck.NotChecked, 2), 0},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f, victim := fsckFake(t)
 			c.plant(t, f, victim)
 			code, doc := f.fsck()
-			got := map[faultKind]uint64{}
+			got := map[fsck.Kind]uint64{}
 			for _, k := range doc.Faults {
 				got[k.Kind] = k.Count
-				if len(k.Examples) == 0 || len(k.Examples) > maxExamples {
+				if len(k.Examples) == 0 || len(k.Examples) > fsck.MaxExamples {
 					t.Errorf("%s has %d examples", k.Kind, len(k.Examples))
 				}
 			}
@@ -327,129 +327,17 @@ func TestFsckFollowsTheLeader(t *testing.T) {
 		return nil
 	}
 	code, doc := f.fsck()
-	if code != 1 || len(doc.Faults) != 1 || doc.Faults[0].Kind != faultMissing || doc.Faults[0].Count != 1 {
+	if code != 1 || len(doc.Faults) != 1 || doc.Faults[0].Kind != fsck.Missing || doc.Faults[0].Count != 1 {
 		t.Errorf("exit %d: %+v", code, doc)
-	}
-}
-
-// Lists that do not go on are refused: a merge over them would be wrong or endless.
-func TestListsMustBeInOrder(t *testing.T) {
-	at := func(counter uint64) item { return item{stripe: cfs.StripeID{Session: 1, Counter: counter}} }
-	for _, c := range []struct {
-		name  string
-		pages [][]item
-		more  bool
-		ok    bool
-	}{
-		{"in order", [][]item{{at(1), at(2)}, {at(3)}}, false, true},
-		{"empty", [][]item{{}}, false, true},
-		{"the same page again", [][]item{{at(1), at(2)}, {at(1), at(2)}}, false, false},
-		{"out of order", [][]item{{at(2), at(1)}}, false, false},
-		{"nothing, and more to come", [][]item{{}}, true, false},
-	} {
-		n := 0
-		l := startList(t.Context(), "list", func(context.Context, *item) ([]item, bool, error) {
-			n++
-			return c.pages[n-1], c.more || n < len(c.pages), nil
-		}, nil)
-		err := merge([]*list{l}, func(*sighting) error { return nil })
-		if (err == nil) != c.ok {
-			t.Errorf("%s: %v", c.name, err)
-		}
 	}
 }
 
 // So many faults end the check.
 func TestFsckEndsEarly(t *testing.T) {
 	f, _ := fsckFake(t)
-	f.info[dev("3/0")].Unrepaired = maxFaults
-	if code, doc := f.fsck(); code != 1 || doc.Complete || doc.Clean || doc.Faults[0].Count < maxFaults {
+	f.info[dev("3/0")].Unrepaired = fsck.MaxFaults
+	if code, doc := f.fsck(); code != 1 || doc.Complete || doc.Clean || doc.Faults[0].Count < fsck.MaxFaults {
 		t.Errorf("exit %d: %v complete, %+v", code, doc.Complete, doc.Faults[0].Count)
-	}
-}
-
-// looks is evidence that changes with each look: each function is given the
-// number of the look, from 1 on.
-type looks struct {
-	n       int
-	layouts func(n int) *layout
-	row     func(n int) bool // the stripe of lookRow is in the table
-	shard   func(n int, d cfs.DeviceID) bool
-	asked   map[cfs.DeviceID]int
-}
-
-func lookRow() cfs.StripeInfo {
-	return cfs.StripeInfo{StripeRef: cfs.StripeRef{PG: 2, Stripe: cfs.StripeID{Session: 4, Counter: 4}}, Len: 4096, Refs: 1, Live: 4096}
-}
-
-func (l *looks) layout(context.Context) (*layout, error) {
-	l.n++
-	return l.layouts(l.n), nil
-}
-
-func (l *looks) rows(_ context.Context, id cfs.StripeID, _ []cfs.PGID) ([]cfs.StripeInfo, error) {
-	if l.n++; l.row(l.n) {
-		return []cfs.StripeInfo{lookRow()}, nil
-	}
-	return nil, nil
-}
-
-func (l *looks) shards(_ context.Context, d cfs.DeviceID, _ cfs.StripeID) ([]shardSeen, error) {
-	l.n++
-	l.asked[d]++
-	if !l.shard(l.n, d) {
-		return nil, nil
-	}
-	return []shardSeen{{device: d, shard: uint8(d.Node() - 1), pg: 2, epoch: 5, len: 4096}}, nil
-}
-
-func (l *looks) fates(_ context.Context, refs []cfs.StripeRef) ([]cfs.Fate, error) {
-	return slices.Repeat([]cfs.Fate{cfs.FateDead}, len(refs)), nil
-}
-
-// What changes between the looks at a stripe is no evidence against it.
-func TestChecksLookTwice(t *testing.T) {
-	at := func(epoch cfs.Epoch, without string) *layout {
-		m := &cfs.Map{Groups: []cfs.PG{{ID: 2, Geometry: cfs.Geo1p2, Epoch: epoch, Slots: slots("1/0", "2/0", "3/0")}}}
-		for _, d := range []string{"1/0", "2/0", "3/0"} {
-			m.Devices = append(m.Devices, cfs.Device{ID: dev(d), State: cfs.StateUp})
-		}
-		return newLayout(m, func(d cfs.DeviceID) bool { return without == "" || d != dev(without) })
-	}
-	there := func(int) bool { return true }
-	steady := func(int) *layout { return at(5, "") }
-	lacks := func(_ int, d cfs.DeviceID) bool { return d != dev("3/0") }
-	for _, c := range []struct {
-		name    string
-		l       looks
-		kind    faultKind // "" for none
-		reduced uint64
-	}{
-		{"it is missing each time", looks{layouts: steady, row: there, shard: lacks}, faultMissing, 0},
-		{"it is there the second time", looks{layouts: steady, row: there, shard: func(n int, d cfs.DeviceID) bool { return n > 8 || lacks(n, d) }}, "", 0},
-		{"the stripe goes with its shards", looks{layouts: steady, row: func(n int) bool { return n < 4 }, shard: func(n int, _ cfs.DeviceID) bool { return n < 4 }}, "", 0},
-		{"the map changes at each look", looks{layouts: func(n int) *layout { return at(cfs.Epoch(5+n), "") }, row: there, shard: lacks}, faultUnchecked, 0},
-		{"a device comes and goes", looks{layouts: func(n int) *layout {
-			if n%2 == 1 { // when a round begins
-				return at(5, "3/0")
-			}
-			return at(5, "")
-		}, row: there, shard: lacks}, "", 1},
-	} {
-		c.l.asked = map[cfs.DeviceID]int{}
-		k := &checker{now: at(5, ""), ask: &c.l, doc: fsckDoc{Complete: true}}
-		s := &sighting{stripe: lookRow().Stripe, rows: []cfs.StripeInfo{lookRow()}}
-		if err := k.visit(t.Context(), s); err != nil {
-			t.Fatal(err)
-		}
-		if err := k.confirm(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		k.finish()
-		ok := len(k.doc.Faults) == 0 && c.kind == "" || len(k.doc.Faults) == 1 && k.doc.Faults[0].Kind == c.kind && k.doc.Faults[0].Count == 1
-		if !ok || k.doc.Reduced.Stripes != c.reduced {
-			t.Errorf("%s: %+v, want %q and %d reduced", c.name, k.doc, c.kind, c.reduced)
-		}
 	}
 }
 

@@ -3,6 +3,7 @@ package main
 import (
 	"testing"
 
+	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -14,16 +15,16 @@ func TestFsckReleasesHeldReclaim(t *testing.T) {
 		name   string
 		change func(*fake, cfs.StripeID)
 		flags  []string
-		want   holdState
+		want   fsck.ReclaimState
 	}{
-		{"clean", func(*fake, cfs.StripeID) {}, nil, holdReleased},
+		{"clean", func(*fake, cfs.StripeID) {}, nil, fsck.ReclaimReleased},
 		{"not held", func(f *fake, _ cfs.StripeID) { f.m.Settings.ReclaimHeld = false }, nil, ""},
 		{"unreferenced shard", func(f *fake, _ cfs.StripeID) {
 			f.put(dev("1/1"), cfs.StripeID{Session: 9, Counter: 3}, 1, 1, 3, 4096)
-		}, nil, holdReleased},
-		{"silent server", func(f *fake, _ cfs.StripeID) { f.srvs[3].Close() }, nil, holdKept},
-		{"unreadable", unreadable, nil, holdKept},
-		{"unreadable and forced", unreadable, []string{"--release-reclaim"}, holdReleased},
+		}, nil, fsck.ReclaimReleased},
+		{"silent server", func(f *fake, _ cfs.StripeID) { f.srvs[3].Close() }, nil, fsck.ReclaimHeld},
+		{"unreadable", unreadable, nil, fsck.ReclaimHeld},
+		{"unreadable and forced", unreadable, []string{"--release-reclaim"}, fsck.ReclaimReleased},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			f, stripe := fsckFake(t)
@@ -37,19 +38,9 @@ func TestFsckReleasesHeldReclaim(t *testing.T) {
 			_, doc := f.fsck(c.flags...)
 			f.mu.Lock()
 			defer f.mu.Unlock()
-			if doc.Reclaim != c.want || released != (c.want == holdReleased) {
+			if doc.Reclaim != c.want || released != (c.want == fsck.ReclaimReleased) {
 				t.Errorf("reclaim is %q (release requested: %v), want %q; faults: %+v", doc.Reclaim, released, c.want, doc.Faults)
 			}
 		})
-	}
-}
-
-func TestFsckDoesNotEndEarlyForSurplusWhileHeld(t *testing.T) {
-	c := &checker{held: true}
-	if c.add(faultDebris, maxFaults); c.full() {
-		t.Error("unreferenced shards ended the check")
-	}
-	if c.add(faultUnreadable, maxFaults); !c.full() {
-		t.Error("unreadable stripes did not end the check")
 	}
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clitest"
 )
@@ -29,39 +31,39 @@ func TestGolden(t *testing.T) {
 		Roots: []*cobra.Command{newRoot(), newMountHelper(), newUmountHelper()},
 		Extra: options,
 		Documents: map[string]any{
-			"admin devices":           object{"devices": []deviceDoc{}},
+			"admin devices":           object{"devices": []admin.Device{}},
 			"admin enrol":             enrolled,
-			"admin fsck":              fsckDoc{},
-			"admin groups":            object{"groups": []groupDoc{}},
-			"admin identity list":     object{"identities": []identityDoc{}},
-			"admin job list":          object{"jobs": []jobDoc{}},
+			"admin fsck":              fsck.Report{},
+			"admin groups":            object{"groups": []admin.Group{}},
+			"admin identity list":     object{"identities": []admin.Identity{}},
+			"admin job list":          object{"jobs": []admin.Job{}},
 			"admin journal add":       text,
-			"admin journal consumers": object{"consumers": []consumerDoc{}},
+			"admin journal consumers": object{"consumers": []admin.Consumer{}},
 			"admin journal done":      object{"name": "", "index": 0},
 			"admin journal remove":    text,
 			"admin journal tail":      changeLine{},
-			"admin nodes":             object{"nodes": []nodeDoc{}, "feature_level": 0},
+			"admin nodes":             object{"nodes": []admin.Node{}, "feature_level": 0},
 			"admin revoke":            text,
-			"admin scrub":             scrubDoc{},
+			"admin scrub":             admin.ScrubResult{},
 			"admin session expire":    text,
-			"admin sessions":          object{"sessions": []sessionDoc{}},
-			"admin status":            statusDoc{},
-			"admin token create":      tokenDoc{},
-			"admin token list":        object{"tokens": []tokenDoc{}},
+			"admin sessions":          object{"sessions": []admin.Session{}},
+			"admin status":            admin.Status{},
+			"admin token create":      admin.Token{},
+			"admin token list":        object{"tokens": []admin.Token{}},
 			"admin token remove":      text,
-			"admin top":               topDoc{},
-			"admin trace":             traceDoc{},
-			"admin redundancy set":    redundancyDoc{},
-			"admin redundancy show":   redundancyDoc{},
-			"admin upgrade finish":    finishDoc{},
-			"admin upgrade status":    upgradeDoc{},
+			"admin top":               admin.Load{},
+			"admin trace":             admin.Traces{},
+			"admin redundancy set":    admin.Redundancy{},
+			"admin redundancy show":   admin.Redundancy{},
+			"admin upgrade finish":    admin.UpgradeResult{},
+			"admin upgrade status":    admin.UpgradeStatus{},
 			"version":                 cli.VersionDoc{},
 
-			"admin device reclaim": changeDoc{},
-			"admin device add, admin device remove, admin device replace":         changeDoc{},
-			"admin job cancel, admin job pause, admin job rate, admin job resume": changeDoc{},
-			"admin node drain, admin node remove":                                 memberDoc{},
-			"admin voter add, admin voter remove, admin voter replace":            memberDoc{},
+			"admin device reclaim": admin.DeviceChange{},
+			"admin device add, admin device remove, admin device replace":         admin.DeviceChange{},
+			"admin job cancel, admin job pause, admin job rate, admin job resume": admin.DeviceChange{},
+			"admin node drain, admin node remove":                                 admin.NodeChange{},
+			"admin voter add, admin voter remove, admin voter replace":            admin.NodeChange{},
 		},
 	}.Check(t, *update)
 }

@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/pki"
@@ -61,15 +60,4 @@ func tlsOf(store *pki.Store) *wire.TLS { return identity.TLS(store) }
 // keepIdentity renews the certificate in store, if there is one, until ctx ends.
 func keepIdentity(ctx context.Context, store *pki.Store, servers func() []string, log *slog.Logger) {
 	identity.KeepRenewed(ctx, identity.Enrolment{Store: store, Name: pki.ThisMachine(), Logger: log}, servers)
-}
-
-// securityOf is how a cluster's connections are protected, for people.
-func securityOf(m *cfs.Map) string {
-	switch {
-	case m.TLSOff:
-		return "OFF: encryption and authentication are disabled"
-	case m.CA == "":
-		return "not set yet: the cluster is still forming"
-	}
-	return fmt.Sprintf("TLS, CA fingerprint %s, %d keys revoked", m.CA, len(m.Revoked))
 }

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/internal/ports/porttest"
 )
 
@@ -110,7 +111,7 @@ func startServer(t *testing.T, name string, args ...string) *server {
 	deadline := time.Now().Add(testPatience)
 	for {
 		if code, out, _ := run(t, "cfs", "admin", "status", "--json", "--timeout", "5s", "--server", s.addr); code == 0 {
-			var doc statusDoc
+			var doc admin.Status
 			if err := json.Unmarshal([]byte(out), &doc); err != nil {
 				t.Fatalf("%v in %s", err, out)
 			}
@@ -296,7 +297,7 @@ func TestJournalConsumer(t *testing.T) {
 	if code, out, stderr := journal("add", "backup"); code != 0 {
 		t.Fatalf("exit %d: %q %q", code, out, stderr)
 	}
-	var doc struct{ Consumers []consumerDoc }
+	var doc struct{ Consumers []admin.Consumer }
 	_, out, _ := journal("consumers", "--json")
 	if err := json.Unmarshal([]byte(out), &doc); err != nil || len(doc.Consumers) != 1 {
 		t.Fatalf("%v in %s", err, out)
@@ -308,10 +309,10 @@ func TestJournalConsumer(t *testing.T) {
 		says string
 	}{
 		{[]string{"backup", from}, 0, ""},
-		{[]string{"backup", "99999999"}, 1, "has not come to index 99999999"},
+		{[]string{"backup", "99999999"}, 1, "index 99999999 is beyond the end"},
 		{[]string{"nobody", from}, 1, "no consumer"},
-		{[]string{"backup", "0"}, 2, "INDEX"},
-		{[]string{"backup", "x"}, 2, "INDEX"},
+		{[]string{"backup", "0"}, 2, "invalid index"},
+		{[]string{"backup", "x"}, 2, "invalid index"},
 	} {
 		if code, _, stderr := journal(append([]string{"done"}, c.args...)...); code != c.code || !strings.Contains(stderr, c.says) {
 			t.Errorf("done %v: exit %d, want %d: %q", c.args, code, c.code, stderr)

@@ -1,64 +1,89 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"strings"
 	"time"
 
+	"github.com/spf13/cobra"
+
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/units"
 )
 
-// barWidth is the width of a progress bar in characters.
-const barWidth = 20
+// statusCommands returns "cfs admin status" and the commands that show a part of it in detail.
+func (f *adminFlags) statusCommands() []*cobra.Command {
+	view := func(name, short string, doc func(*admin.Status) any, plain func(io.Writer, *admin.Status) error) *cobra.Command {
+		return f.command(name, short, 0, func(r *adminRun) error {
+			s, err := r.Status(r.ctx)
+			if err != nil {
+				return err
+			}
+			return r.print(doc(s), func(w io.Writer) error { return plain(w, s) })
+		})
+	}
+	type object = map[string]any
+	return []*cobra.Command{
+		view("status", "show the cluster's health and a summary", func(s *admin.Status) any { return s }, printStatus),
+		view("nodes", "list the servers", func(s *admin.Status) any { return object{"nodes": s.Nodes, "feature_level": s.Level} }, printNodes),
+		view("devices", "list the devices and their usage", func(s *admin.Status) any { return object{"devices": s.Devices} }, printDevices),
+		view("groups", "list the placement groups", func(s *admin.Status) any { return object{"groups": s.Groups} }, printGroups),
+	}
+}
 
-func printStatus(w io.Writer, d *statusDoc) error {
+func printStatus(w io.Writer, s *admin.Status) error {
 	leader := "none"
-	if d.Leader != 0 {
-		leader = fmt.Sprintf("node %d (%s)", d.Leader, d.LeaderAddr)
+	if s.Leader != 0 {
+		leader = fmt.Sprintf("node %d (%s)", s.Leader, s.LeaderAddr)
 	}
 	writable := 0
-	for _, g := range d.Groups {
+	for _, g := range s.Groups {
 		if g.Writable {
 			writable++
 		}
 	}
-	t := cli.NewTable(w, "HEALTH", d.Health.State)
-	for _, p := range d.Health.Problems {
-		t.Row("", p)
+	t := cli.NewTable(w, "HEALTH", string(s.Health.State))
+	for _, text := range s.Health.Problems {
+		t.Row("", text)
 	}
-	for _, text := range d.Health.Warnings {
+	for _, text := range s.Health.Warnings {
 		t.Row("warning", text)
 	}
-	t.Row("cluster", d.ClusterID)
-	t.Row("security", d.Security)
-	t.Row("level", d.Level)
-	t.Row("leader", fmt.Sprintf("%s, term %d", leader, d.Term))
-	t.Row("nodes", d.nodeCounts())
-	t.Row("devices", d.deviceCounts())
-	t.Row("layout", d.Layout.line())
-	t.Row("groups", fmt.Sprintf("%d, %d writable", len(d.Groups), writable))
-	s := &d.Space
-	t.Row("space", fmt.Sprintf("%s used, %s free of %s", cli.Size(s.Used), cli.Size(s.Free), cli.Size(s.Total)))
+	for _, text := range s.Notes {
+		t.Row("note", text)
+	}
+	t.Row("cluster", s.ClusterID)
+	t.Row("security", s.Security)
+	t.Row("level", s.Level)
+	t.Row("leader", fmt.Sprintf("%s, term %d", leader, s.Term))
+	t.Row("nodes", nodeCounts(s))
+	t.Row("devices", deviceCounts(s))
+	t.Row("layout", s.Layout)
+	t.Row("groups", fmt.Sprintf("%d, %d writable", len(s.Groups), writable))
+	space, size := &s.Space, units.Format[uint64]
+	t.Row("space", fmt.Sprintf("%s used, %s free of %s", size(space.Used), size(space.Free), size(space.Total)))
 	t.Row("raw", fmt.Sprintf("%s of stripes, %s used on devices (%s in segments) of %s",
-		cli.Size(s.RawLive), cli.Size(s.RawUsed), cli.Size(s.RawOccupied), cli.Size(s.RawCapacity)))
-	t.Row("inodes", s.Inodes)
-	t.Row("sessions", d.Sessions)
-	t.Row("map", fmt.Sprintf("version %d", d.MapVersion))
-	t.Row("log", fmt.Sprintf("%d committed, %d applied, kept from %d", d.CommitIndex, d.AppliedIndex, d.FirstIndex))
-	for _, j := range d.Jobs {
+		size(space.RawLive), size(space.RawUsed), size(space.RawOccupied), size(space.RawCapacity)))
+	t.Row("inodes", space.Inodes)
+	t.Row("sessions", s.Sessions)
+	t.Row("map", fmt.Sprintf("version %d", s.MapVersion))
+	t.Row("log", fmt.Sprintf("%d committed, %d applied, oldest entry %d", s.CommitIndex, s.AppliedIndex, s.FirstIndex))
+	for _, j := range s.Jobs {
 		if j.State == cfs.JobRunning.String() || j.State == cfs.JobPaused.String() {
-			t.Row("job", j.line())
+			t.Row("job", jobLine(&j))
 		}
 	}
 	return t.Flush()
 }
 
 // nodeCounts summarizes the servers. A server counts as up only if it also responded.
-func (d *statusDoc) nodeCounts() string {
+func nodeCounts(s *admin.Status) string {
 	up, unreachable := 0, 0
-	for _, n := range d.Nodes {
+	for _, n := range s.Nodes {
 		switch {
 		case n.State != cfs.StateUp.String():
 		case n.Error != "":
@@ -67,30 +92,30 @@ func (d *statusDoc) nodeCounts() string {
 			up++
 		}
 	}
-	return fmt.Sprintf("%d of %d up", up, len(d.Nodes)) + also(unreachable, "unreachable")
+	return fmt.Sprintf("%d of %d up", up, len(s.Nodes)) + also(unreachable, "unreachable")
 }
 
 // deviceCounts summarizes the devices in the same way.
-func (d *statusDoc) deviceCounts() string {
-	silent := map[cfs.NodeID]bool{}
-	for _, n := range d.Nodes {
-		silent[n.ID] = n.Error != ""
+func deviceCounts(s *admin.Status) string {
+	failed := map[cfs.NodeID]bool{}
+	for _, n := range s.Nodes {
+		failed[n.ID] = n.Error != ""
 	}
 	up, unreachable, out, removed := 0, 0, 0, 0
-	for _, v := range d.Devices {
+	for _, d := range s.Devices {
 		switch {
-		case v.removed():
+		case d.Removed():
 			removed++
-		case v.State == cfs.StateOut.String():
+		case d.State == cfs.StateOut.String():
 			out++
-		case v.State != cfs.StateUp.String():
-		case silent[v.Node]:
+		case d.State != cfs.StateUp.String():
+		case failed[d.Node]:
 			unreachable++
 		default:
 			up++
 		}
 	}
-	return fmt.Sprintf("%d of %d up", up, len(d.Devices)-out-removed) +
+	return fmt.Sprintf("%d of %d up", up, len(s.Devices)-out-removed) +
 		also(unreachable, "unreachable") + also(out, "out") + also(removed, "removed")
 }
 
@@ -102,143 +127,111 @@ func also(n int, what string) string {
 	return fmt.Sprintf(", %d %s", n, what)
 }
 
-// line is a job as people follow it.
-func (j *jobDoc) line() string {
-	return fmt.Sprintf("%s of %s %s: %s %s, %s/s, %s left", j.Kind, j.Device, j.State, bar(j.Done, j.Total),
-		cli.Percent(min(j.Done, j.Total), j.Total), j.rate(), j.left())
-}
-
-// rate is bytes in a second, "-" for unknown.
-func (j *jobDoc) rate() string {
-	if j.PerSecond == 0 {
-		return "-"
-	}
-	return cli.Size(j.PerSecond)
-}
-
-// left is the time to the end, "-" for unknown.
-func (j *jobDoc) left() string {
-	if j.ETASeconds == nil {
-		return "-"
-	}
-	return (time.Duration(*j.ETASeconds) * time.Second).String()
-}
-
-// bar is a progress bar.
-func bar(done, total uint64) string {
-	full := 0
-	if total > 0 {
-		full = int(float64(min(done, total)) / float64(total) * barWidth)
-	}
-	return "[" + strings.Repeat("#", full) + strings.Repeat(".", barWidth-full) + "]"
-}
-
-func printNodes(w io.Writer, d *statusDoc) error {
-	t := cli.NewTable(w, "NODE", "ADDRESS", "STATE", "ROLE", "DEVICES", "VERSION", "LEVEL", "SUPPORTS", "ANSWERS")
-	for _, n := range d.Nodes {
+func printNodes(w io.Writer, s *admin.Status) error {
+	t := cli.NewTable(w, "NODE", "ADDRESS", "STATE", "ROLE", "DEVICES", "VERSION", "LEVEL", "SUPPORTS", "REACHABLE")
+	for _, n := range s.Nodes {
 		role := "storage"
-		if n.Voter {
+		switch {
+		case n.Leader:
+			role = "leader"
+		case n.Learner:
+			role = "learner"
+		case n.Voter:
 			role = "voter"
 		}
-		if n.Learner {
-			role = "learner"
-		}
-		if n.Leader {
-			role = "leader"
-		}
 		devices := 0
-		for _, v := range d.Devices {
-			if v.Node == n.ID && v.State != cfs.StateOut.String() {
+		for _, d := range s.Devices {
+			if d.Node == n.ID && d.State != cfs.StateOut.String() {
 				devices++
 			}
 		}
-		answers := "yes"
+		reachable := "yes"
 		if n.Error != "" {
-			answers = "no: " + n.Error
+			reachable = "no: " + n.Error
 		}
-		version, levels := n.versionCells()
-		t.Row(n.ID, n.Addr, n.State, role, devices, version, d.Level, levels, answers)
+		version, levels := versionCells(&n)
+		t.Row(n.ID, n.Addr, n.State, role, devices, version, s.Level, levels, reachable)
 	}
 	return t.Flush()
 }
 
-func printDevices(w io.Writer, d *statusDoc) error {
+// versionCells returns the table cells for a server's version and feature levels.
+func versionCells(n *admin.Node) (version, levels string) {
+	if n.Version == "" {
+		return "-", "-"
+	}
+	return n.Version, cfs.LevelRange{Min: n.MinLevel, Max: n.MaxLevel}.String()
+}
+
+func printDevices(w io.Writer, s *admin.Status) error {
 	t := cli.NewTable(w, "DEVICE", "STATE", "JOB", "CAPACITY", "USED", "USE%", "OCCUPIED", "SCRUBBED", "DAMAGED", "UNREPAIRED", "UUID", "PATH")
-	now := time.Now()
-	for _, v := range d.Devices {
-		state := v.State
+	for _, d := range s.Devices {
+		state := d.State
 		switch {
-		case v.removed():
+		case d.Removed():
 			state = "removed"
-		case v.Draining:
+		case d.Draining:
 			state += ",draining"
 		}
-		if v.Full {
+		if d.Full {
 			state += ",full"
 		}
 		occupied, scrubbed, damaged, unrepaired, path := "-", "-", "-", "-", "-"
-		if o := v.Own; o != nil {
-			if o.Failed {
+		if r := d.Report; r != nil {
+			if r.Failed {
 				state += ",failed"
 			}
-			occupied, scrubbed, path = cli.Size(o.Occupied), o.scrubAge(now), o.Path
-			damaged, unrepaired = fmt.Sprint(o.Damaged), fmt.Sprint(o.Unrepaired)
+			occupied, scrubbed, path = units.Format(r.Occupied), scrubCell(r), r.Path
+			damaged, unrepaired = fmt.Sprint(r.Damaged), fmt.Sprint(r.Unrepaired)
 		}
-		job := v.Job
-		if job == "" {
-			job = "-"
-		}
-		t.Row(v.ID, state, job, cli.Size(v.Capacity), cli.Size(v.Used), cli.Percent(v.Used, v.Capacity), occupied, scrubbed, damaged, unrepaired, v.UUID, path)
+		t.Row(d.ID, state, cmp.Or(d.Job, "-"), units.Format(d.Capacity), units.Format(d.Used), units.Percent(d.Used, d.Capacity),
+			occupied, scrubbed, damaged, unrepaired, d.UUID, path)
 	}
 	return t.Flush()
 }
 
-// removed reports that a device is out because somebody removed it; one that is only out may come back.
-func (v *deviceDoc) removed() bool { return v.State == cfs.StateOut.String() && v.Draining }
-
-// scrubAge is when the last whole scrub ended, or how far the present one is.
-func (o *ownDoc) scrubAge(now time.Time) string {
-	if o.Scrubbing {
-		return "now, " + cli.Percent(min(o.Scrubbed, o.Live), o.Live)
+// scrubCell returns the progress of the running scrub, or the age of the last complete one.
+func scrubCell(r *admin.DeviceReport) string {
+	if r.Scrubbing {
+		return "now, " + units.Percent(min(r.Scrubbed, r.Live), r.Live)
 	}
-	return age(o.LastScrubNS, now)
+	return age(r.LastScrubNS)
 }
 
-// age is how long ago something was, in one unit.
-func age(ns int64, now time.Time) string {
-	if ns == 0 {
+// age returns the time since a Unix time in nanoseconds, in a single unit. Zero means never.
+func age(ns int64) string {
+	switch d := max(time.Since(time.Unix(0, ns)), 0); {
+	case ns == 0:
 		return "never"
-	}
-	d := max(now.Sub(time.Unix(0, ns)), 0)
-	switch {
 	case d < time.Minute:
 		return fmt.Sprintf("%ds ago", int(d.Seconds()))
 	case d < time.Hour:
 		return fmt.Sprintf("%dm ago", int(d.Minutes()))
 	case d < 48*time.Hour:
 		return fmt.Sprintf("%dh ago", int(d.Hours()))
+	default:
+		return fmt.Sprintf("%dd ago", int(d.Hours()/24))
 	}
-	return fmt.Sprintf("%dd ago", int(d.Hours()/24))
 }
 
-func printGroups(w io.Writer, d *statusDoc) error {
-	t := cli.NewTable(w, "GROUP", "GEOMETRY", "EPOCH", "WRITES", "STRIPES", "BYTES", "SLOTS")
-	for _, g := range d.Groups {
-		writes := "no"
+func printGroups(w io.Writer, s *admin.Status) error {
+	t := cli.NewTable(w, "GROUP", "GEOMETRY", "EPOCH", "WRITABLE", "STRIPES", "BYTES", "SLOTS")
+	for _, g := range s.Groups {
+		writable := "no"
 		if g.Writable {
-			writes = "yes"
+			writable = "yes"
 		}
 		slots := make([]string, len(g.Slots))
-		for i, s := range g.Slots {
-			slots[i] = s.Device
+		for i, slot := range g.Slots {
+			slots[i] = slot.Device
 			switch {
-			case s.Source != "":
-				slots[i] += "(filling from " + s.Source + ")"
-			case s.Filling:
-				slots[i] += "(filling)"
+			case slot.Source != "":
+				slots[i] += "(backfilling from " + slot.Source + ")"
+			case slot.Filling:
+				slots[i] += "(backfilling)"
 			}
 		}
-		t.Row(g.ID, g.Geometry, g.Epoch, writes, g.Stripes, cli.Size(g.RawBytes), strings.Join(slots, " "))
+		t.Row(g.ID, g.Geometry, g.Epoch, writable, g.Stripes, units.Format(g.RawBytes), strings.Join(slots, " "))
 	}
 	return t.Flush()
 }

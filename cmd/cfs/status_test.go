@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -47,6 +48,11 @@ func TestStatusReport(t *testing.T) {
 		{"80% full", func(f *fake) { f.statfs.TotalBytes, f.statfs.FreeBytes = 1000, 200 }, []string{
 			"HEALTH +healthy", "warning +the cluster is 80% full"}, 1},
 		{"full", func(f *fake) { f.statfs.FreeBytes = 0 }, []string{"HEALTH +critical", " +writes blocked: the cluster is full"}, 0},
+		{"device files in data directories", func(f *fake) {
+			for _, name := range []string{"1/0", "1/1", "3/1"} {
+				f.info[dev(name)].SharesMetadataDisk = true
+			}
+		}, []string{"HEALTH +healthy", "note +data and metadata share a disk on nodes 1, 3"}, 0},
 		{"reclaim held", func(f *fake) { f.m.Settings.ReclaimHeld = true }, []string{"HEALTH +healthy", "warning +reclaim is held.*"}, 1},
 		{"a server has just died", func(f *fake) { f.kill(3) }, []string{
 			"HEALTH +degraded", "nodes +2 of 3 up, 1 unreachable", "devices +4 of 6 up, 2 unreachable"}, 0},
@@ -118,8 +124,8 @@ func TestFsckOnSharedDevices(t *testing.T) {
 		name    string
 		prepare func(*fake)
 		shards  uint64
-		lost    faultKind // if shard 0 is lost
-	}{{"1+0", oneDevice, 1, faultUnreadable}, {"4+2 on three devices", threeByOne, 6, faultMissing}} {
+		lost    fsck.Kind // if shard 0 is lost
+	}{{"1+0", oneDevice, 1, fsck.Unreadable}, {"4+2 on three devices", threeByOne, 6, fsck.Missing}} {
 		f := newFake(t)
 		c.prepare(f)
 		if code, doc := f.fsck(); code != 0 || doc.Shards != c.shards {

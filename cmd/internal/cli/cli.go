@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -126,10 +127,8 @@ func childNames(cmd *cobra.Command) string {
 	return strings.Join(names, ", ")
 }
 
-// OneLine returns an error's text without line breaks.
-func OneLine(err error) string {
-	return strings.Join(strings.FieldsFunc(err.Error(), func(r rune) bool { return r == '\n' || r == '\r' }), "; ")
-}
+// OneLine returns an error's text as one line that is safe to print on a terminal.
+func OneLine(err error) string { return printable.Error(err) }
 
 // Usage is a wrong command line: flag (or argument) and what is wrong with it.
 func Usage(flag, format string, args ...any) error {

@@ -8,8 +8,6 @@ import (
 	"text/tabwriter"
 
 	"github.com/claudefs/claudefs/internal/printable"
-
-	"github.com/claudefs/claudefs/internal/units"
 )
 
 // PrintJSON writes v as one indented document.
@@ -64,14 +62,3 @@ func (t *Table) row(cells []string) { fmt.Fprintln(t.w, strings.Join(cells, "\t"
 
 // Flush writes the table out.
 func (t *Table) Flush() error { return t.w.Flush() }
-
-// Size is [units.Format].
-func Size(bytes uint64) string { return units.Format(bytes) }
-
-// Percent is part of whole, as people read it; "-" when there is no whole.
-func Percent(part, whole uint64) string {
-	if whole == 0 {
-		return "-"
-	}
-	return fmt.Sprintf("%.0f%%", 100*float64(part)/float64(whole))
-}

@@ -36,9 +36,12 @@ func Terminal(w io.Writer) *os.File {
 	return f
 }
 
+// Due reports whether Show would update the line now.
+func (p *Progress) Due() bool { return p.f != nil && time.Since(p.shown) >= progressEvery }
+
 // Show replaces the line, unless it was updated less than progressEvery ago.
 func (p *Progress) Show(format string, args ...any) {
-	if p.f == nil || time.Since(p.shown) < progressEvery {
+	if !p.Due() {
 		return
 	}
 	p.shown = time.Now()

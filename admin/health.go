@@ -1,0 +1,304 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/claudefs/claudefs/admin/internal/conn"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// HealthState summarizes a cluster's health.
+type HealthState string
+
+// The health states.
+const (
+	Healthy  HealthState = "healthy"
+	Degraded HealthState = "degraded" // reads and writes work, but something has failed
+	Critical HealthState = "critical" // data is unreadable or writes are blocked
+)
+
+const (
+	// maxNamedDevices limits the devices that one problem lists.
+	maxNamedDevices = 8
+	// warnFullPercent is the share of used space from which Health warns.
+	warnFullPercent = 80
+)
+
+// Health is the assessment of a cluster. Problems and Warnings are single lines for people.
+type Health struct {
+	State    HealthState `json:"state"`
+	Problems []string    `json:"problems"` // the reasons for State
+	Warnings []string    `json:"warnings"` // risks that do not affect State
+
+	// These fields cover the groups that hold stripes. Bytes are file data, without parity.
+	ReducedGroups    int    `json:"reduced_groups"` // readable, but some shards are unavailable
+	ReducedBytes     uint64 `json:"reduced_bytes"`
+	UnreadableGroups int    `json:"unreadable_groups"`
+	UnreadableBytes  uint64 `json:"unreadable_bytes"`
+	DoubtfulGroups   int    `json:"doubtful_groups"` // readable only as far as backfill has got
+	DoubtfulBytes    uint64 `json:"doubtful_bytes"`
+	FillingSlots     int    `json:"filling_slots"`
+}
+
+// problem records a problem, and lowers the state to match.
+func (h *Health) problem(state HealthState, format string, args ...any) {
+	if h.State != Critical {
+		h.State = state
+	}
+	h.Problems = append(h.Problems, fmt.Sprintf(format, args...))
+}
+
+// warn records a risk.
+func (h *Health) warn(format string, args ...any) {
+	h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...))
+}
+
+// health assesses the cluster. The most serious checks come first.
+func (v *survey) health() Health {
+	h := Health{State: Healthy, Problems: []string{}, Warnings: []string{}}
+	h.checkLeader(v)
+	h.checkGroups(v.State)
+	h.checkWrites(v.State)
+	h.checkNodes(v)
+	h.checkDevices(v.State)
+	for _, server := range v.servers {
+		h.checkDeviceFailures(v.State, server)
+		h.checkDamage(v.State, server)
+	}
+	h.checkJournal(v)
+	h.checkRisks(v.State)
+	return h
+}
+
+// checkLeader reports a cluster without a working leader.
+func (h *Health) checkLeader(v *survey) {
+	switch up, voters := v.reachableVoters(); {
+	case v.FromLeader:
+		return
+	case voters > 0 && up <= voters/2:
+		h.problem(Critical, "no quorum: %d of %d voters reachable, %d required; reads and writes are blocked", up, voters, voters/2+1)
+	case v.Reply.LeaderId == 0:
+		h.problem(Critical, "no leader: reads and writes are blocked until one is elected")
+	default:
+		h.problem(Degraded, "the leader, node %d, is not responding", v.Reply.LeaderId)
+	}
+	h.warn("this report is based on the last map of node %d, which may be stale", v.Reply.NodeId)
+}
+
+// countSlots returns how many slots of a group have no shards available, how many may have only
+// some, and how many are being backfilled.
+func countSlots(s *conn.State, g *cfs.PG) (lost, partial, filling int) {
+	unavailable := func(id cfs.DeviceID) bool {
+		d := s.Device(id)
+		return d == nil || d.State == cfs.StateDown || d.State == cfs.StateOut
+	}
+	for _, l := range g.Slots {
+		if l.Filling {
+			filling++
+		}
+		switch {
+		case l.Filling && !unavailable(l.Source):
+		case l.Filling && !unavailable(l.Device):
+			partial++
+		case l.Filling || unavailable(l.Device):
+			lost++
+		}
+	}
+	return lost, partial, filling
+}
+
+// checkGroups reports data with unavailable shards.
+func (h *Health) checkGroups(s *conn.State) {
+	fillingGroups := 0
+	for _, g := range s.Map.Groups {
+		use := s.Usage[g.ID]
+		if use.Stripes == 0 {
+			continue
+		}
+		lost, partial, filling := countSlots(s, &g)
+		if h.FillingSlots += filling; filling > 0 {
+			fillingGroups++
+		}
+		switch data := dataBytes(&g, use); {
+		case lost > int(g.Geometry.M):
+			h.UnreadableGroups, h.UnreadableBytes = h.UnreadableGroups+1, h.UnreadableBytes+data
+		case lost+partial > int(g.Geometry.M):
+			h.DoubtfulGroups, h.DoubtfulBytes = h.DoubtfulGroups+1, h.DoubtfulBytes+data
+		case lost+partial > 0:
+			h.ReducedGroups, h.ReducedBytes = h.ReducedGroups+1, h.ReducedBytes+data
+		}
+	}
+	report := func(state HealthState, groups int, bytes uint64, condition string) {
+		if groups > 0 {
+			h.problem(state, "%s of data in %s %s", units.Format(bytes), units.Count(groups, "group"), condition)
+		}
+	}
+	report(Critical, h.UnreadableGroups, h.UnreadableBytes, "cannot be read: too many devices are unavailable")
+	report(Degraded, h.DoubtfulGroups, h.DoubtfulBytes, "may not be readable until its rebuild completes")
+	report(Degraded, h.ReducedGroups, h.ReducedBytes, "has reduced redundancy")
+	if fillingGroups > 0 {
+		h.problem(Degraded, "backfilling %s in %s", units.Count(h.FillingSlots, "slot"), units.Count(fillingGroups, "group"))
+	}
+}
+
+// dataBytes returns the file data that a group's stripes hold.
+func dataBytes(g *cfs.PG, use cfs.GroupUsage) uint64 {
+	return use.RawBytes / uint64(g.Geometry.Total()) * uint64(g.Geometry.K)
+}
+
+// checkWrites reports why the cluster accepts no file data, if it does not.
+func (h *Health) checkWrites(s *conn.State) {
+	total, free := s.Reply.Statfs.GetTotalBytes(), s.Reply.Statfs.GetFreeBytes()
+	switch reason := layout.Blocked(s.Map); {
+	case reason != "":
+		h.problem(Critical, "writes blocked: %s", reason)
+	case total > 0 && layout.Exhausted(free, total):
+		h.problem(Critical, "writes blocked: the cluster is full")
+	case !slices.ContainsFunc(s.Map.Groups, func(g cfs.PG) bool { return g.Writable }):
+		h.problem(Critical, "writes blocked: no placement group is writable")
+	case total > 0 && free*100 <= total*(100-warnFullPercent):
+		h.warn("the cluster is %s full", units.Percent(total-free, total))
+	}
+}
+
+// checkNodes reports servers that are not up, or that the map wrongly shows as up.
+func (h *Health) checkNodes(v *survey) {
+	for _, server := range sortedBy(v.servers, func(s conn.Inspection) cfs.NodeID { return s.Node.ID }) {
+		switch n := server.Node; {
+		case n.State != cfs.StateUp:
+			current, _ := v.Node(n.ID)
+			h.problem(Degraded, "node %d is %v", n.ID, current.State)
+		case server.Err != nil:
+			h.problem(Degraded, "node %d is unreachable: %s", n.ID, printable.Error(server.Err))
+		}
+	}
+}
+
+// checkDevices reports the devices' states in the map. An empty device that is out is no problem.
+func (h *Health) checkDevices(s *conn.State) {
+	devices := sortedDevices(s.Map)
+	for _, c := range []struct {
+		condition string
+		applies   func(d *cfs.Device) bool
+	}{
+		{"suspect", func(d *cfs.Device) bool { return d.State == cfs.StateSuspect }},
+		{"down", func(d *cfs.Device) bool { return d.State == cfs.StateDown }},
+		{"out and not yet rebuilt", func(d *cfs.Device) bool { return d.State == cfs.StateOut && !d.Removed() && s.HoldsData(d.ID) }},
+		{"removed and not yet rebuilt", func(d *cfs.Device) bool { return d.Removed() && s.HoldsData(d.ID) }},
+		{"draining", func(d *cfs.Device) bool { return d.Draining && d.State != cfs.StateOut }},
+		{"full", func(d *cfs.Device) bool { return d.Full && d.State != cfs.StateOut }},
+	} {
+		var ids []string
+		for _, d := range devices {
+			if c.applies(&d) {
+				ids = append(ids, d.ID.String())
+			}
+		}
+		switch more := len(ids) - maxNamedDevices; {
+		case len(ids) == 1:
+			h.problem(Degraded, "device %s is %s", ids[0], c.condition)
+		case more > 0:
+			h.problem(Degraded, "devices %s and %d more are %s", strings.Join(ids[:maxNamedDevices], ", "), more, c.condition)
+		case len(ids) > 1:
+			h.problem(Degraded, "devices %s are %s", strings.Join(ids, ", "), c.condition)
+		}
+	}
+}
+
+// checkDeviceFailures reports a server's failed devices and stopped reclaims.
+func (h *Health) checkDeviceFailures(s *conn.State, server conn.Inspection) {
+	for _, d := range server.Reply.GetDevices() {
+		id := cfs.DeviceID(d.Id)
+		if known := s.Device(id); d.Failed && known != nil && known.State != cfs.StateOut {
+			h.problem(Degraded, "device %v has failed (%s)", id, printable.Quote(d.Path))
+		}
+		if d.ReclaimStoppedBytes > 0 {
+			h.problem(Degraded, `reclaim stopped on device %v: %s of shards are unreferenced without a matching delete; see "cfs admin device reclaim --help"`,
+				id, units.Format(d.ReclaimStoppedBytes))
+		}
+	}
+	for _, d := range server.Reply.GetFailedDevices() {
+		id, path, cause := cfs.DeviceID(d.Id), printable.Quote(d.Path), printable.Error(errors.New(d.Error))
+		served := slices.ContainsFunc(server.Reply.GetDevices(), func(o *wirepb.DeviceInfo) bool { return o.Id == d.Id })
+		switch known := s.Device(id); {
+		case known == nil || served:
+			h.problem(Degraded, "node %d cannot use %s: %s", server.Node.ID, path, cause)
+		case known.State != cfs.StateOut:
+			h.problem(Degraded, "device %v has failed (%s): %s", id, path, cause)
+		}
+	}
+}
+
+// checkDamage reports shards that a server could not repair.
+func (h *Health) checkDamage(s *conn.State, server conn.Inspection) {
+	for _, d := range server.Reply.GetDevices() {
+		id, shards := cfs.DeviceID(d.Id), units.Count(d.Unrepaired, "damaged shard")
+		onlyCopy := func(g cfs.PG) bool {
+			return g.Geometry.M == 0 && s.Usage[g.ID].Stripes > 0 && g.Slots[0].Device == id
+		}
+		switch {
+		case d.Unrepaired == 0:
+		case slices.ContainsFunc(s.Map.Groups, onlyCopy):
+			h.problem(Critical, "device %v has %s without redundancy: that data is unreadable", id, shards)
+		default:
+			h.problem(Degraded, "device %v has %s that could not be repaired yet", id, shards)
+		}
+	}
+}
+
+// checkJournal reports consumers that have lost changes or are about to.
+func (h *Health) checkJournal(v *survey) {
+	if v.consumersErr != nil {
+		h.problem(Degraded, "cannot list the journal consumers: %s", printable.Error(v.consumersErr))
+	}
+	for _, c := range v.consumers {
+		switch share := max(float64(c.Behind)/cfs.MaxJournalEntries, float64(c.BehindBytes)/cfs.MaxJournalBytes); {
+		case c.Lost:
+			h.problem(Degraded, "journal consumer %s is lost: the journal dropped changes that it had not read", printable.Quote(c.Name))
+		case share > 0.5:
+			h.problem(Degraded, "journal consumer %s is behind by %s (%s), %.0f%% of the journal's limit",
+				printable.Quote(c.Name), units.Count(c.Behind, "change"), units.Format(c.BehindBytes), 100*share)
+		}
+	}
+}
+
+// checkRisks warns of configurations that work but tolerate less than an administrator may expect.
+func (h *Health) checkRisks(s *conn.State) {
+	target := layout.Target(s.Map)
+	if target.OK() && target.Geometry.M == 0 {
+		h.warn("no redundancy: losing a device loses data")
+	}
+	var weakBytes uint64
+	weakest := target.Protection()
+	for _, g := range s.Map.Groups {
+		if p, use := g.Protection(), s.Usage[g.ID]; use.Stripes > 0 && p.Less(target.Protection()) {
+			weakBytes += dataBytes(&g, use)
+			if p.Less(weakest) {
+				weakest = p
+			}
+		}
+	}
+	switch {
+	case weakBytes > 0 && weakest.Devices == 0:
+		h.warn("%s of data has no redundancy until it is restriped", units.Format(weakBytes))
+	case weakBytes > 0:
+		h.warn("%s of data survives only the loss of %s until it is restriped", units.Format(weakBytes), weakest)
+	}
+	voters := slices.DeleteFunc(slices.Clone(s.Map.Nodes), func(n cfs.Node) bool { return !n.Voter })
+	switch len(voters) {
+	case 1:
+		h.warn("1 voter: the only copy of the metadata is in the data directory of node %d", voters[0].ID)
+	case 2:
+		h.warn(`2 voters: losing either one loses quorum, until it returns or you run "cfs server recover"`)
+	}
+	if s.Map.Settings.ReclaimHeld {
+		h.warn(`reclaim is held after a recovery: unreferenced shards keep their space until you run "cfs admin fsck"`)
+	}
+}

@@ -1,0 +1,43 @@
+package admin
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/claudefs/claudefs/admin/internal/conn"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+func TestDeviceFailures(t *testing.T) {
+	up, down, out := cfs.MakeDeviceID(1, 0), cfs.MakeDeviceID(1, 1), cfs.MakeDeviceID(1, 2)
+	s := &conn.State{Map: &cfs.Map{Devices: []cfs.Device{
+		{ID: up, State: cfs.StateUp}, {ID: down, State: cfs.StateDown}, {ID: out, State: cfs.StateOut},
+	}}}
+	server := conn.Inspection{Node: cfs.Node{ID: 1}, Reply: &wirepb.InspectReply{
+		Devices: []*wirepb.DeviceInfo{{Id: uint32(up), Path: "/a", ReclaimStoppedBytes: 3 << 20}},
+		FailedDevices: []*wirepb.FailedDevice{
+			{Id: uint32(up), Path: "/namesake", Error: "of another cluster"},
+			{Id: uint32(down), Path: "/b", Error: "missing"},
+			{Id: uint32(out), Path: "/c", Error: "missing"},
+			{Path: "/d\n", Error: "other data"},
+		},
+	}}
+	var h Health
+	h.checkDeviceFailures(s, server)
+	want := []string{
+		`reclaim stopped on device 1/0: 3.0 MiB of shards are unreferenced without a matching delete; see "cfs admin device reclaim --help"`,
+		"node 1 cannot use /namesake: of another cluster",
+		"device 1/1 has failed (/b): missing",
+		`node 1 cannot use "/d\n": other data`,
+	}
+	if h.State != Degraded || !slices.Equal(h.Problems, want) {
+		t.Errorf("%s: %q", h.State, h.Problems)
+	}
+	reports := deviceReports([]conn.Inspection{server})
+	for id, path := range map[cfs.DeviceID]string{up: "/a", down: "/b", out: "/c"} {
+		if r := reports[id]; r == nil || r.Path != path || r.Failed != (id != up) {
+			t.Errorf("device %v: %+v, want path %s", id, r, path)
+		}
+	}
+}

@@ -1,0 +1,104 @@
+package admin
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/claudefs/claudefs/admin/internal/conn"
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// quorumTimeout limits the query that checks whether a leader still has a quorum.
+const quorumTimeout = 2 * time.Second
+
+// survey holds the responses from which a Status is computed.
+type survey struct {
+	*conn.State
+	servers      []conn.Inspection
+	consumers    []Consumer
+	consumersErr error
+}
+
+// survey collects the cluster's state, each server's report and the journal's consumers.
+func (c *Client) survey(ctx context.Context) (*survey, error) {
+	s, servers, err := c.inspectAll(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v := &survey{State: s, servers: servers}
+	if up, voters := v.reachableVoters(); up <= voters/2 && !(s.FromLeader && c.hasQuorum(ctx)) {
+		s.FromLeader, s.Reply.LeaderId, s.Reply.LeaderAddr = false, 0, ""
+	}
+	if s.FromLeader {
+		v.consumers, v.consumersErr = c.Consumers(ctx)
+	} else {
+		v.markUnreachableDown()
+	}
+	if ctx.Err() != nil { // The failures say nothing about the cluster.
+		return nil, conn.ContextError(ctx)
+	}
+	return v, nil
+}
+
+// inspectAll returns the cluster's state and each server's report. If no server accepts the
+// caller's certificate it returns a denial, which says nothing about the cluster's health.
+func (c *Client) inspectAll(ctx context.Context) (*conn.State, []conn.Inspection, error) {
+	s, err := c.conn().State(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	servers := c.conn().Inspect(ctx, s.Map.Nodes...)
+	var denied error
+	for _, v := range servers {
+		switch {
+		case v.Err == nil:
+			return s, servers, nil
+		case conn.IsRemote(v.Err) && cfs.KindOf(v.Err) == cfs.Denied:
+			denied = v.Err
+		}
+	}
+	return s, servers, denied
+}
+
+// hasQuorum reports whether the leader still reaches a majority, although this client does not. It
+// waits first, because a leader that was just cut off still serves reads under its lease.
+func (c *Client) hasQuorum(ctx context.Context) bool {
+	if conn.Sleep(ctx, c.conn().Config().SettleTime) != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
+	defer cancel()
+	_, err := c.conn().Map(ctx)
+	return err == nil
+}
+
+// reachableVoters returns how many voters responded, and how many there are.
+func (v *survey) reachableVoters() (up, voters int) {
+	for _, server := range v.servers {
+		if server.Node.Voter {
+			voters++
+			if server.Err == nil {
+				up++
+			}
+		}
+	}
+	return up, voters
+}
+
+// markUnreachableDown corrects a map that no leader keeps current: servers that did not respond
+// are down, and so are their devices.
+func (v *survey) markUnreachableDown() {
+	mark := func(id cfs.NodeID, state *cfs.State) {
+		unreachable := func(s conn.Inspection) bool { return s.Node.ID == id && s.Err != nil }
+		if *state != cfs.StateOut && slices.ContainsFunc(v.servers, unreachable) {
+			*state = cfs.StateDown
+		}
+	}
+	for i := range v.Map.Nodes {
+		mark(v.Map.Nodes[i].ID, &v.Map.Nodes[i].State)
+	}
+	for i := range v.Map.Devices {
+		mark(v.Map.Devices[i].ID.Node(), &v.Map.Devices[i].State)
+	}
+}

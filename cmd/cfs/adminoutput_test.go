@@ -1,0 +1,74 @@
+package main
+
+import (
+	"path/filepath"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+func TestAdminServerList(t *testing.T) {
+	f := newFake(t)
+	absent := "unix:" + filepath.Join(t.TempDir(), "absent")
+	for _, list := range []string{absent + "," + f.addrs[3], " " + absent + ", " + f.addrs[1] + " ,", f.addrs[1] + " " + f.addrs[3]} {
+		if code, out, stderr := runAdmin(t, "sessions", "--server", list); code != 0 || !strings.HasPrefix(out, "SESSION") {
+			t.Errorf("--server %q: exit %d: %s%s", list, code, out, stderr)
+		}
+	}
+	for list, want := range map[string]int{"": 2, ",": 2, f.addrs[1] + ",,": 2, "127.0.0.1:x": 2, absent + "," + absent + "2": 1} {
+		if code, _, stderr := runAdmin(t, "status", "--server", list); code != want || strings.Count(stderr, "\n") != 1 {
+			t.Errorf("--server %q: exit %d, want %d: %s", list, code, want, stderr)
+		}
+	}
+}
+
+// A server that is cut off from the leader must not hide the other servers of the list.
+func TestAdminSkipsPartitionedServer(t *testing.T) {
+	isolated, f := newFake(t), newFake(t)
+	isolated.leader = 0
+	code, out, stderr := runAdmin(t, "status", "--server", isolated.addrs[1]+","+f.addrs[3])
+	if code != 0 || !strings.Contains(out, string(admin.Healthy)) {
+		t.Errorf("exit %d: %s%s", code, out, stderr)
+	}
+}
+
+func TestAdminQuotesNames(t *testing.T) {
+	// Protobuf strings are valid UTF-8, so only file names can contain other bytes.
+	const name, fileName = "evil\nFORGED\x1b[2J\u009b\u202e", "evil\nFORGED\x1b[2J\u009b\xff"
+	f := newFake(t)
+	f.sessions = []cfs.SessionInfo{{ID: 1, Name: name}}
+	f.consumers = []cfs.Consumer{{Name: name, Lost: true}}
+	f.changes = []cfs.Change{{Index: 1, Kind: cfs.OpCreate, Ino: 2, Dir: 1, Name: fileName}}
+	f.info[dev("1/0")].Path, f.info[dev("1/0")].Failed = name, true
+	f.checks[1] = &wirepb.CheckReply{Faults: 1, Examples: []string{name}}
+	f.top = map[cfs.NodeID]*wirepb.TopReply{1: {}, 2: {Dirs: []*wirepb.HotDir{{Ino: 2, Ops: 1}}}, 3: {}}
+	f.dirs = map[cfs.Ino]cfs.Answer{1: {Entries: []cfs.Dirent{{Name: fileName, Ino: 2}}}, 2: {Dir: cfs.Attr{Ino: 1}}}
+	op := traced(7<<8, "mkdir", 0, 30*time.Millisecond, optrace.Stage{Name: optrace.NameOf(optrace.Sync)})
+	f.traces = map[cfs.NodeID][]optrace.Trace{1: {{Record: op, Client: name}}}
+	f.onAdmin = func(_ cfs.NodeID, r *wirepb.Admin) (*wirepb.AdminReply, error) {
+		if wire.Verb(r.Verb) == wire.VerbTokenRemove {
+			return nil, cfs.Errorf("", cfs.Invalid, "%s", name)
+		}
+		return &wirepb.AdminReply{Text: name}, nil
+	}
+	for _, command := range []string{
+		"status", "devices", "sessions", "session expire 1", "journal consumers", "journal tail", "journal add x",
+		"top --interval 1ms", "trace --filter mkdir", "fsck", "voter add 3", "device remove 2/1", "token remove x",
+	} {
+		for _, format := range []string{"--json=false", "--json"} {
+			_, out, stderr := f.run(append(strings.Fields(command), format)...)
+			out += stderr
+			unsafe := func(r rune) bool { return r != '\n' && !strconv.IsGraphic(r) }
+			if !strings.Contains(out, "FORGED") || strings.Contains(out, "\nFORGED") || strings.ContainsFunc(out, unsafe) || strings.ToValidUTF8(out, "") != out {
+				t.Errorf("%s %s printed %q", command, format, out)
+			}
+		}
+	}
+}
