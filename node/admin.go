@@ -29,10 +29,10 @@ func (n *Node) admin(ctx context.Context, r *wire.Request) (wire.Response, error
 	case wire.VerbScrub:
 		if err = n.checkServed("scrub", id); err == nil {
 			n.store.StartScrub(id)
-			reply = &wirepb.AdminReply{Text: "a scrub begins"}
+			reply = &wirepb.AdminReply{Text: "scrub started"}
 		}
 	case wire.VerbReconcile:
-		reply = &wirepb.AdminReply{Text: "all shards were compared with the stripe table"}
+		reply = &wirepb.AdminReply{Text: "reclaim pass finished"}
 		if req.Force {
 			err = n.store.ApproveReclaim(ctx, id)
 		} else {
@@ -84,7 +84,7 @@ func (n *Node) addDevice(ctx context.Context, path string, force bool) (*wirepb.
 		return nil, errors.Join(err, n.devices.drop(c))
 	}
 	n.metrics.deviceFailed.DeleteLabelValues(c.path)
-	text := "device " + id.String() + " is served"
+	text := "device " + id.String() + " is in service"
 	if c.made {
 		text = "formatted: " + text
 	}
@@ -174,12 +174,12 @@ func (n *Node) retire(id cfs.DeviceID) {
 	n.feed.remove(id)
 	err := n.dir.change(func(s *state) bool { s.leave(id.Slot()); return true })
 	if err != nil {
-		n.log.Error("a removed device is not forgotten", "device", id.String(), "err", err)
+		n.log.Error("cannot record the removal of a device", "device", id.String(), "err", err)
 	}
 	if err := n.devices.drop(c); err != nil {
-		n.log.Warn("closing a removed device", "device", id.String(), "err", err)
+		n.log.Warn("cannot close a removed device", "device", id.String(), "err", err)
 	}
-	n.log.Info("removed device closed: it can be taken off the command line", "device", id.String(), "path", c.path)
+	n.log.Info("closed a removed device; it can be dropped from --device", "device", id.String(), "path", c.path)
 }
 
 // inspect is what the node knows of its own devices.

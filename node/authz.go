@@ -64,7 +64,7 @@ func (s *security) allow(p *wire.Peer, op wire.Op) error {
 		return err
 	}
 	if p.Role == cfs.RoleStorage && !ofStrangers[op] && !s.n.raft.knows(p.Certified) && !(ofVoters[op] && s.n.raft.mayFollow(p.Certified)) {
-		return cfs.Errorf(op.String(), cfs.Unavailable, "node %d is not in this server's map: it was removed, or has just joined", p.Certified)
+		return cfs.Errorf(op.String(), cfs.Unavailable, "node %d is not in this server's cluster map: it was removed or has just joined", p.Certified)
 	}
 	return allow(p, op)
 }
@@ -77,7 +77,7 @@ func allow(p *wire.Peer, op wire.Op) error {
 	case may&(1<<p.Role) != 0 || !known && p.Role != cfs.RoleNone:
 		return nil
 	case p.Role == cfs.RoleNone:
-		return cfs.Errorf(op.String(), cfs.Denied, "no certificate was shown: enrol with a token, or use the unix socket of a server on its machine")
+		return cfs.Errorf(op.String(), cfs.Denied, "client certificate required: enrol with a token, or use a server's unix socket on that machine")
 	}
 	return cfs.Errorf(op.String(), cfs.Denied, "not permitted for a certificate with role %s", p.Role)
 }

@@ -139,7 +139,7 @@ func splitAddr(what, addr string) (host string, port int, err error) {
 		port, err = strconv.Atoi(portText)
 	}
 	if err != nil || port < 0 || port > 65535 {
-		return "", 0, cfs.Errorf(what, cfs.Usage, "%q is not HOST:PORT", addr)
+		return "", 0, cfs.Errorf(what, cfs.Usage, "invalid address %q: want HOST:PORT", addr)
 	}
 	return host, port, nil
 }
@@ -158,10 +158,10 @@ func (c *Config) checkLocal() error {
 		return cfs.Errorf("node id", cfs.Usage, "want a number from 1 to 65535")
 	}
 	if c.DataDir == "" {
-		return cfs.Errorf("data directory", cfs.Usage, "none given")
+		return cfs.Errorf("data directory", cfs.Usage, "missing: pass --data-dir")
 	}
 	if path, err := filepath.Abs(filepath.Join(c.DataDir, socketFile)); err != nil || len(path) > maxSocketPath {
-		return cfs.Errorf("data directory", cfs.Usage, "%s: the path of its socket would be longer than %d bytes", c.DataDir, maxSocketPath)
+		return cfs.Errorf("data directory", cfs.Usage, "%s is too long: the path of its socket must not exceed %d bytes", c.DataDir, maxSocketPath)
 	}
 	if c.Advertise != "" {
 		if err := CheckAddr("advertised address", c.Advertise); err != nil {
@@ -180,25 +180,25 @@ func (c *Config) checkLocal() error {
 		return cfs.Errorf("device size", cfs.Usage, "%s is too small, want at least %s", units.Format(c.DeviceFileBytes), units.Format(minDeviceFileBytes))
 	}
 	if c.CertLifetime < 0 || c.CertLifetime > pki.DefaultLifetime { // keys that were revoked are refused for little longer
-		return cfs.Errorf("certificate lifetime", cfs.Usage, "%s, want at most %s", c.CertLifetime, pki.DefaultLifetime)
+		return cfs.Errorf("certificate lifetime", cfs.Usage, "%s exceeds the maximum of %s", c.CertLifetime, pki.DefaultLifetime)
 	}
 	if c.ScrubBytesPerSecond < 0 {
-		return cfs.Errorf("scrub rate", cfs.Usage, "%d bytes a second, want 0 or more", c.ScrubBytesPerSecond)
+		return cfs.Errorf("scrub rate", cfs.Usage, "%d must not be negative", c.ScrubBytesPerSecond)
 	}
 	if c.RestripeBytesPerSecond < 0 {
-		return cfs.Errorf("restripe rate", cfs.Usage, "%d bytes a second, want 0 or more", c.RestripeBytesPerSecond)
+		return cfs.Errorf("restripe rate", cfs.Usage, "%d must not be negative", c.RestripeBytesPerSecond)
 	}
 	if c.ReclaimInterval < 0 {
-		return cfs.Errorf("reclaim interval", cfs.Usage, "%s, want 0 or more", c.ReclaimInterval)
+		return cfs.Errorf("reclaim interval", cfs.Usage, "%s must not be negative", c.ReclaimInterval)
 	}
 	if c.BootstrapToken != "" && !c.TLS {
-		return cfs.Errorf("bootstrap token", cfs.Usage, "a cluster without certificates has none")
+		return cfs.Errorf("bootstrap token", cfs.Usage, "cannot be used with --tls off")
 	}
 	if c.Token != "" && !c.TLS {
-		return cfs.Errorf("token", cfs.Usage, "a cluster without certificates has none")
+		return cfs.Errorf("token", cfs.Usage, "cannot be used with --tls off")
 	}
 	if c.OutAfter < 0 {
-		return cfs.Errorf("time until out", cfs.Usage, "%s, want 0 or more", c.OutAfter)
+		return cfs.Errorf("--out-after", cfs.Usage, "%s must not be negative", c.OutAfter)
 	}
 	return c.checkSeeds()
 }
@@ -211,7 +211,7 @@ func (c *Config) checkDevices() error {
 	for _, p := range c.Devices {
 		abs, err := filepath.Abs(p)
 		if err != nil || p == "" {
-			return cfs.Errorf("devices", cfs.Usage, "%q is not a path", p)
+			return cfs.Errorf("devices", cfs.Usage, "invalid path %q", p)
 		}
 		if seen[abs] {
 			return cfs.Errorf("devices", cfs.Usage, "%s is given twice", p)
@@ -234,7 +234,7 @@ func (c *Config) checkSeeds() error {
 	}
 	if len(c.Seeds) == 0 {
 		if c.NodeID != 1 {
-			return cfs.Errorf("node id", cfs.Usage, "node %d needs seed nodes: node N is the N-th of them", c.NodeID)
+			return cfs.Errorf("node id", cfs.Usage, "node %d needs seed nodes: pass --seed-nodes, or use \"cfs server join\"", c.NodeID)
 		}
 		return nil
 	}
@@ -252,7 +252,7 @@ func (c *Config) checkSeeds() error {
 		seen[s] = true
 	}
 	if int(c.NodeID) > len(c.Seeds) {
-		return cfs.Errorf("node id", cfs.Usage, "node %d is not among the %d seed nodes: node N is the N-th of them", c.NodeID, len(c.Seeds))
+		return cfs.Errorf("node id", cfs.Usage, "node %d is not among the %d seed nodes: a seed node's ID is its position in --seed-nodes", c.NodeID, len(c.Seeds))
 	}
 	return c.checkOwnSeed(c.Seeds[c.NodeID-1], host, port)
 }
@@ -262,7 +262,7 @@ func (c *Config) checkSeeds() error {
 func (c *Config) checkOwnSeed(own, host string, port int) error {
 	if c.Advertise != "" {
 		if c.Advertise != own {
-			return cfs.Errorf("advertised address", cfs.Usage, "%s is not that of node %d, which is %s by the seed nodes", c.Advertise, c.NodeID, own)
+			return cfs.Errorf("advertised address", cfs.Usage, "%s does not match node %d, whose entry in --seed-nodes is %s", c.Advertise, c.NodeID, own)
 		}
 		return nil
 	}
@@ -271,7 +271,7 @@ func (c *Config) checkOwnSeed(own, host string, port int) error {
 		return err
 	}
 	if seedPort != port || !hostsMeet(host, seedHost) {
-		return cfs.Errorf("listen address", cfs.Usage, "%s is not that of node %d, which is %s by the seed nodes", c.Listen, c.NodeID, own)
+		return cfs.Errorf("listen address", cfs.Usage, "%s does not match node %d, whose entry in --seed-nodes is %s", c.Listen, c.NodeID, own)
 	}
 	return nil
 }

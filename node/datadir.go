@@ -150,7 +150,7 @@ func (s *state) skipTakenSlots(m *cfs.Map) bool {
 // takeSlot gives out a slot that was never used.
 func (s *state) takeSlot() (uint16, error) {
 	if s.NextSlot > maxSlot {
-		return 0, cfs.Errorf("format", cfs.NoSpace, "all %d device slots of the node have been used", maxSlot+1)
+		return 0, cfs.Errorf("format", cfs.NoSpace, "this node has used all %d device slots", maxSlot+1)
 	}
 	slot := uint16(s.NextSlot)
 	s.NextSlot++
@@ -205,7 +205,7 @@ func openDataDir(cfg *Config) (*dataDir, error) {
 	}
 	if err := syscall.Flock(int(d.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		_ = d.lock.Close()
-		return nil, cfs.Errorf(op, cfs.Busy, "another server uses it")
+		return nil, cfs.Errorf(op, cfs.Busy, "in use by another server")
 	}
 	if err := d.load(cfg, op); err != nil {
 		d.abandon()
@@ -261,7 +261,7 @@ func parseState(raw []byte) (state, error) {
 		return state{}, err
 	}
 	if s.Version != stateVersion && s.Version != leveledStateVersion {
-		return state{}, cfs.Errorf("", cfs.Unsupported, "version %d, this program knows %d and %d", s.Version, stateVersion, leveledStateVersion)
+		return state{}, cfs.Errorf("", cfs.Unsupported, "unsupported version %d: this program supports %d and %d", s.Version, stateVersion, leveledStateVersion)
 	}
 	if err := CheckClusterID(s.ClusterID); err != nil {
 		return state{}, err
@@ -269,7 +269,7 @@ func parseState(raw []byte) (state, error) {
 	seen := map[uint16]bool{}
 	for _, e := range s.entries() {
 		if seen[e.Slot] || uint32(e.Slot) >= s.NextSlot {
-			return state{}, cfs.Errorf("", cfs.Corrupt, "slot %d is listed twice or was never given out", e.Slot)
+			return state{}, cfs.Errorf("", cfs.Corrupt, "slot %d is listed twice or was never allocated", e.Slot)
 		}
 		seen[e.Slot] = true
 	}

@@ -191,16 +191,16 @@ func (s *deviceSet) add(cfg *Config, dir *dataDir, path string, m *cfs.Map) (*ca
 	op := "add device " + path
 	abs, err := filepath.Abs(path)
 	if err != nil || path == "" {
-		return nil, cfs.Errorf(op, cfs.Invalid, "%q is not a path", path)
+		return nil, cfs.Errorf(op, cfs.Invalid, "invalid path %q", path)
 	}
 	s.mu.Lock()
 	open := slices.Clone(s.opened)
 	s.mu.Unlock()
 	if len(open) >= min(s.room, maxDevices) {
-		return nil, cfs.Errorf(op, cfs.NoSpace, "the node has %d devices, and memory for no more until it is started anew", len(open))
+		return nil, cfs.Errorf(op, cfs.NoSpace, "the server has %d devices and no buffers for another: restart it first", len(open))
 	}
 	if slices.ContainsFunc(open, func(o *candidate) bool { return o.path == abs }) {
-		return nil, cfs.Errorf(op, cfs.Busy, "this node has it already")
+		return nil, cfs.Errorf(op, cfs.Busy, "already in use by this server")
 	}
 	c, err := s.look(cfg, dir, abs)
 	if c != nil && !c.blank && c.sb.ClusterID == cfg.ClusterID {
@@ -387,7 +387,7 @@ func (c *candidate) formattable(cfg *Config) error {
 		segment = nvme.DefaultSegment(size)
 	}
 	if least := nvme.HeaderAreaBytes + nvme.MinSegments*int64(segment); size < least {
-		return cfs.Errorf("device "+c.path, cfs.Invalid, "%d bytes are too small, the least is %d", size, least)
+		return cfs.Errorf("device "+c.path, cfs.Invalid, "too small: %d bytes, the minimum is %d", size, least)
 	}
 	if c.force {
 		return nil
@@ -403,7 +403,7 @@ func refuseTwins(found []*candidate) error {
 			continue
 		}
 		if other := seen[c.sb.Device]; other != "" {
-			return cfs.Errorf("device "+c.path, cfs.Usage, "it and %s both say that they are device %s", other, c.sb.Device)
+			return cfs.Errorf("device "+c.path, cfs.Usage, "%s has the same device ID %s: one of them is a copy", other, c.sb.Device)
 		}
 		seen[c.sb.Device] = c.path
 	}

@@ -71,7 +71,7 @@ func (d *dispatch) alloc(ctx context.Context, op wire.Op, n int) (wire.Buffer, e
 		return d.store.Alloc(ctx, op, n)
 	}
 	if op != wire.OpSnapshot {
-		return nil, cfs.Errorf(op.String(), cfs.BadRequest, "a payload of %d bytes, which it has none of", n)
+		return nil, cfs.Errorf(op.String(), cfs.BadRequest, "unexpected payload of %d bytes", n)
 	}
 	return heapBuffer(make([]byte, n)), nil
 }

@@ -112,7 +112,7 @@ func (n *Node) followFeed(ctx context.Context) {
 	for wait := feedEvery; ; {
 		before := n.feed.least()
 		if err := n.drainFeed(ctx); err != nil && ctx.Err() == nil {
-			n.log.Debug("the delete feed is put off", "err", err)
+			n.log.Debug("cannot follow the delete feed; will retry", "err", err)
 		}
 		if wait = min(wait+wait/4, feedEvery); n.feed.least() > before {
 			wait = feedSoon
@@ -210,7 +210,7 @@ func (n *Node) bridgeGap(ctx context.Context, first uint64) error {
 		if first <= pos+1 {
 			continue
 		}
-		n.log.Warn("the delete feed went on without a device: its shards are compared with the stripe table",
+		n.log.Warn("a device missed part of the delete feed; reconciling its shards with the stripe table",
 			"device", id.String(), "from", pos+1, "to", first-1)
 		if err := n.store.Reclaim(ctx, id); err != nil {
 			return err

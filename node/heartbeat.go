@@ -46,7 +46,7 @@ func (n *Node) heartbeats(ctx context.Context) {
 			n.heardNS.Store(time.Now().UnixNano())
 			n.metrics.heartbeats.Inc()
 			if failing {
-				n.log.Info("the leader answers again", "leader", n.leader.believed())
+				n.log.Info("reconnected to the leader", "leader", n.leader.believed())
 			}
 		case cfs.KindOf(err) == cfs.Denied && !heard:
 			n.fail(err)
@@ -54,7 +54,7 @@ func (n *Node) heartbeats(ctx context.Context) {
 		default:
 			n.metrics.heartbeatErrors.Inc()
 			if !failing {
-				n.log.Warn("no leader takes the heartbeat", "err", err)
+				n.log.Warn("heartbeat failed", "err", err)
 			}
 		}
 		if failing = err != nil; failing {
@@ -96,7 +96,7 @@ func (n *Node) heartbeat() *wirepb.Heartbeat {
 func (n *Node) healthy() error {
 	silent := time.Since(time.Unix(0, n.heardNS.Load()))
 	if silent > leaderLostAfter {
-		return cfs.Errorf("health", cfs.Unavailable, "no leader has answered for %s", silent.Round(time.Second))
+		return cfs.Errorf("health", cfs.Unavailable, "no contact with a leader for %s", silent.Round(time.Second))
 	}
 	if raft := n.raft.raft.Load(); raft != nil {
 		return raft.DiskHealth()

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta"
 )
@@ -37,7 +37,7 @@ func (c *Config) useToken(ctx context.Context, store *pki.Store, servers []strin
 	}
 	ctx, cancel := context.WithTimeout(ctx, enrolTimeout)
 	defer cancel()
-	return client.Identify(ctx, client.Enrolment{Store: store, Servers: servers, Token: c.Token, NodeID: c.NodeID, Name: pki.ThisMachine(), Now: c.now, Logger: log})
+	return identity.Ensure(ctx, identity.Enrolment{Store: store, Servers: servers, Token: c.Token, NodeID: c.NodeID, Name: pki.ThisMachine(), Now: c.now, Logger: log})
 }
 
 // others are the servers that the node knows when it starts.
@@ -64,7 +64,7 @@ func (n *Node) openSecurity(ctx context.Context) error {
 	}
 	id := s.store.Identity()
 	if n.cfg.Token == "" && id != nil && (id.Who.ClusterID != n.cfg.ClusterID || id.Who.Node != n.cfg.NodeID) {
-		return cfs.Errorf("identity in "+s.store.Dir(), cfs.WrongCluster, "it is of node %d of cluster %q", id.Who.Node, id.Who.ClusterID)
+		return cfs.Errorf("identity in "+s.store.Dir(), cfs.WrongCluster, "the certificate belongs to node %d of cluster %q", id.Who.Node, id.Who.ClusterID)
 	}
 	// A replica opens first: it can sign for itself, and no token is spent on one that is refused.
 	if found, err := raftmeta.HasState(n.raftDir()); err != nil || found {
@@ -91,7 +91,7 @@ func (s *security) mend(ctx context.Context) error {
 			return err
 		}
 		if ca != nil && len(ca.Key) > 0 {
-			s.n.log.Warn("this server had no valid certificate, and signs one for itself", "fingerprint", pki.Fingerprint(ca.Cert))
+			s.n.log.Warn("no valid certificate; signing a new one with the replica's CA key", "fingerprint", pki.Fingerprint(ca.Cert))
 			return s.signOwn(ca)
 		}
 	}
@@ -109,13 +109,13 @@ func (s *security) obtain(ctx context.Context) error {
 	case known:
 		return nil
 	case n.cfg.joined && s.store.Identity() == nil:
-		return cfs.Errorf("start", cfs.Denied, "%s has no certificate: start it with --token, which \"cfs admin token create --role storage\" prints", n.cfg.DataDir)
+		return cfs.Errorf("start", cfs.Denied, "%s has no certificate: pass --token with a token from \"cfs admin token create --role storage\"", n.cfg.DataDir)
 	case n.cfg.joined:
-		return cfs.Errorf("start", cfs.Denied, "the certificate in %s has expired: start it with --token, which \"cfs admin token create --role storage\" prints", n.cfg.DataDir)
+		return cfs.Errorf("start", cfs.Denied, "the certificate in %s has expired: pass --token with a token from \"cfs admin token create --role storage\"", n.cfg.DataDir)
 	case n.cfg.NodeID == 1:
 		return s.begin(ctx)
 	}
-	return client.Enrol(ctx, client.Enrolment{
+	return identity.Enrol(ctx, identity.Enrolment{
 		Store: s.store, Servers: s.others(), TrustFirst: true, Secret: n.cfg.BootstrapToken,
 		NodeID: n.cfg.NodeID, Name: s.name(), Now: n.cfg.now, Logger: n.log.With("part", "identity"),
 	})
@@ -137,7 +137,7 @@ func (s *security) begin(ctx context.Context) error {
 		if err := s.store.SaveAuthority(&ca); err != nil {
 			return err
 		}
-		s.n.log.Info("made the cluster's authority", "fingerprint", pki.Fingerprint(ca.Cert))
+		s.n.log.Info("created the cluster's CA", "fingerprint", pki.Fingerprint(ca.Cert))
 	}
 	return s.signOwn(&ca)
 }
@@ -178,7 +178,7 @@ func (s *security) refuseSecond(ctx context.Context) error {
 	group.Wait()
 	for i, print := range found {
 		if print != "" {
-			return cfs.Errorf("start", cfs.Denied, "the cluster has begun (%s has an authority, fingerprint %s), and %s has none: run \"cfs admin voter remove 1\" on another server, "+
+			return cfs.Errorf("start", cfs.Denied, "the cluster already exists (%s has the CA %s), but %s has no certificate: run \"cfs admin voter remove 1\" on another server, "+
 				"then join with a token (cfs server join --token ... --node-id 1)", seeds[i], print, s.store.Dir())
 		}
 	}
@@ -240,9 +240,9 @@ func (d *dataDir) checkMode(cfg *Config, op string) error {
 	case d.state.TLS == mode || d.state.TLS == tlsOpen:
 		return nil
 	case cfg.TLS:
-		return cfs.Errorf(op, cfs.Usage, "its cluster was made without certificates: it goes on with --tls off only")
+		return cfs.Errorf(op, cfs.Usage, "the cluster was created without TLS: pass --tls off")
 	}
-	return cfs.Errorf(op, cfs.Usage, "its cluster was made with certificates: --tls off is refused")
+	return cfs.Errorf(op, cfs.Usage, "the cluster was created with TLS: remove --tls off")
 }
 
 // keepMode records whether the cluster has certificates, as soon as the map says so.
@@ -263,7 +263,7 @@ func (s *security) keepMode(ctx context.Context) {
 				return was != mode
 			})
 			if err != nil {
-				s.n.log.Error("it is not recorded whether the cluster has certificates", "err", err)
+				s.n.log.Error("cannot record the cluster's TLS setting", "err", err)
 			}
 			return
 		}
@@ -290,6 +290,6 @@ func (c *Config) spent(err error) error {
 	if err == nil || cfs.KindOf(err) != cfs.Exists {
 		return err
 	}
-	return cfs.Errorf("", cfs.Exists, "%w (the token is used up, and its certificate is kept in %s: afterwards the same command needs no other token)",
+	return cfs.Errorf("", cfs.Exists, "%w (the token was spent on the certificate in %s, so a retry needs no new token)",
 		err, filepath.Join(c.DataDir, IdentityDir))
 }

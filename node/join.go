@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
@@ -207,12 +207,12 @@ func (c *Config) identify(ctx context.Context) (_ *wire.TLS, enrolled bool, err 
 		}
 	}
 	now := store.Identity()
-	return client.Secured(store, c.now), before == nil || now != nil && before.Who.Serial != now.Who.Serial, nil
+	return identity.TLSWithClock(store, c.now), before == nil || now != nil && before.Who.Serial != now.Who.Serial, nil
 }
 
 // joinBy asks a server of the cluster what it is called, and who is there.
 func (c *Config) joinBy(ctx context.Context, addr string, security *wire.TLS) error {
-	op := "join by " + addr
+	op := "join through " + addr
 	ctx, cancel := context.WithTimeout(ctx, joinTimeout)
 	defer cancel()
 	reply := &wirepb.StatusReply{}
@@ -236,7 +236,7 @@ func (c *Config) joinBy(ctx context.Context, addr string, security *wire.TLS) er
 		return cfs.Errorf(op, cfs.WrongCluster, "it belongs to cluster %q, not %q", reply.ClusterId, c.ClusterID)
 	}
 	if reply.LeaderId == 0 {
-		return cfs.Errorf(op, cfs.Unavailable, "cluster %s has no leader now", reply.ClusterId)
+		return cfs.Errorf(op, cfs.Unavailable, "cluster %s has no leader", reply.ClusterId)
 	}
 	for _, v := range m.Nodes {
 		if v.ID == c.NodeID {
@@ -256,9 +256,9 @@ func (c *Config) joinBy(ctx context.Context, addr string, security *wire.TLS) er
 func (c *Config) mayTake(op string, v cfs.Node) error {
 	switch {
 	case v.Voter || v.Learner:
-		return cfs.Errorf(op, cfs.Exists, "node %d is a voter, and %s is not its directory: run \"cfs admin voter remove %d\" first", v.ID, c.DataDir, v.ID)
+		return cfs.Errorf(op, cfs.Exists, "node %d is a voter, but %s is not its data directory: run \"cfs admin voter remove %d\" first", v.ID, c.DataDir, v.ID)
 	case v.State == cfs.StateUp || v.State == cfs.StateSuspect:
-		return cfs.Errorf(op, cfs.Exists, "node %d is there already, at %s: take another --node-id", v.ID, v.Addr)
+		return cfs.Errorf(op, cfs.Exists, "node %d is already running at %s: choose another --node-id", v.ID, v.Addr)
 	}
 	return nil
 }
@@ -280,7 +280,7 @@ func (c *Config) checkJoined() error {
 		return err
 	}
 	if isWildcard(host) || port == 0 {
-		return cfs.Errorf("listen address", cfs.Usage, "others cannot reach this server at %s: give the address that they can with --advertise", c.Listen)
+		return cfs.Errorf("listen address", cfs.Usage, "other machines cannot connect to %s: pass a reachable address with --advertise", c.Listen)
 	}
 	return nil
 }

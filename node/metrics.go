@@ -13,11 +13,11 @@ type nodeMetrics struct {
 func newNodeMetrics(reg prometheus.Registerer, arenaInUse func() float64) *nodeMetrics {
 	m := &nodeMetrics{
 		heartbeats: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "claudefs_node_heartbeats_total", Help: "Heartbeats that the leader has taken."}),
+			Name: "claudefs_node_heartbeats_total", Help: "Heartbeats that the leader acknowledged."}),
 		heartbeatErrors: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "claudefs_node_heartbeat_errors_total", Help: "Heartbeats that no leader took."}),
+			Name: "claudefs_node_heartbeat_errors_total", Help: "Heartbeats that failed."}),
 		deviceFailed: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "claudefs_node_device_failed", Help: "1 for a device that the node runs without."}, []string{"path"}),
+			Name: "claudefs_node_device_failed", Help: "1 for each failed device."}, []string{"path"}),
 		arenaInUse: prometheus.NewGaugeFunc(prometheus.GaugeOpts{
 			Name: "claudefs_node_arena_in_use_bytes", Help: "Buffer memory in use."}, arenaInUse),
 	}
@@ -31,10 +31,10 @@ func (r *restriper) register(reg prometheus.Registerer) {
 		name, help string
 		value      func(restriped) uint64
 	}{
-		{"restriped_windows_total", "Ranges of files written anew.", func(d restriped) uint64 { return d.windows }},
-		{"restriped_bytes_total", "Bytes of files written anew.", func(d restriped) uint64 { return d.bytes }},
-		{"restripe_conflicts_total", "Ranges left for later because they changed at the same time.", func(d restriped) uint64 { return d.conflicts }},
-		{"restripe_failures_total", "Failures that restriping went on after.", func(d restriped) uint64 { return d.failures }},
+		{"restriped_windows_total", "File ranges that were restriped.", func(d restriped) uint64 { return d.windows }},
+		{"restriped_bytes_total", "Bytes that were restriped.", func(d restriped) uint64 { return d.bytes }},
+		{"restripe_conflicts_total", "Ranges that were postponed because of a concurrent write.", func(d restriped) uint64 { return d.conflicts }},
+		{"restripe_failures_total", "Restriping errors.", func(d restriped) uint64 { return d.failures }},
 	} {
 		reg.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "claudefs_node_" + m.name, Help: m.help},
 			func() float64 { return float64(m.value(r.done())) }))

@@ -97,7 +97,7 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	}
 	if err := n.start(ctx); err != nil {
 		if more := n.release(true); more != nil {
-			n.log.Warn("giving up a start", "err", more)
+			n.log.Warn("cleanup after a failed start was incomplete", "err", more)
 		}
 		return nil, err
 	}

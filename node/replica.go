@@ -201,7 +201,7 @@ func (n *Node) startPart() error {
 func (n *Node) lostPart() error {
 	ctx, cancel := context.WithTimeout(context.Background(), lostTimeout)
 	defer cancel()
-	why := "it is a member of the cluster still"
+	why := "this node is still a voter"
 	for {
 		a, err := n.ask(ctx, &cfs.Query{Kind: cfs.QueryMap})
 		switch {
@@ -214,15 +214,15 @@ func (n *Node) lostPart() error {
 			}
 			return n.remember(votersOf(a.Map), true)
 		case n.cfg.TLS && errors.Is(err, cfs.Denied):
-			return cfs.Errorf("start", cfs.Denied, `%w: start with --token, which "cfs admin token create --role storage" prints`, err)
+			return cfs.Errorf("start", cfs.Denied, `%w: pass --token with a token from "cfs admin token create --role storage"`, err)
 		case ctx.Err() != nil || len(n.leader.servers()) == 1 && n.leader.servers()[0] == n.addr:
-			why = "no leader says that it is a member no more"
+			why = "no leader confirms that this node was removed as a voter"
 		default:
 			time.Sleep(partEvery)
 			continue
 		}
 		return cfs.Errorf("replica in "+n.raftDir(), cfs.Conflict,
-			"the replica is lost, and %s: on another server run \"cfs admin voter remove %d\", then start this one again: it only stores until \"cfs admin voter add %d\"",
+			"the replica is lost, and %s: run \"cfs admin voter remove %d\" on another server, restart this one, then run \"cfs admin voter add %d\"",
 			why, n.cfg.NodeID, n.cfg.NodeID)
 	}
 }
@@ -274,7 +274,7 @@ func (n *Node) notePart(raft *raftmeta.Node) {
 		return !was
 	})
 	if err != nil {
-		n.log.Warn("it is not recorded that this node has a replica", "err", err)
+		n.log.Warn("cannot record that this node has a replica", "err", err)
 	}
 }
 
@@ -294,7 +294,7 @@ func (n *Node) takePart() error {
 	if err := n.dir.change(func(s *state) bool { s.Members = peers; return true }); err != nil {
 		return err
 	}
-	n.log.Info("this node is a learner, and becomes a voter when it has caught up")
+	n.log.Info("starting as a learner; this node becomes a voter when it has caught up")
 	return n.raft.open(nil, peers)
 }
 
@@ -305,11 +305,11 @@ func (n *Node) endPart(raft *raftmeta.Node) error {
 	if !errors.Is(why, raftmeta.ErrRemoved) {
 		return n.explainSuperseded(why)
 	}
-	n.log.Info("this node is no voter any more: it keeps its devices, and asks the leader for the map")
+	n.log.Info("removed as a voter; continuing as a storage-only server")
 	voters := raft.Voters()
 	n.raft.follow(raft.Map())
 	if err := raft.Close(); err != nil {
-		n.log.Warn("closing the replica", "err", err)
+		n.log.Warn("cannot close the replica", "err", err)
 	}
 	if newer := votersOf(n.raft.Map()); len(newer) > 0 { // the leader may have told of a later one
 		voters = newer

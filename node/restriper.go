@@ -98,7 +98,7 @@ func (r *restriper) restripe(ctx context.Context) {
 	})
 	if err != nil {
 		if ctx.Err() == nil {
-			log.Warn("no session to restripe with", "err", err)
+			log.Warn("cannot open a session for restriping", "err", err)
 		}
 		return
 	}
@@ -109,12 +109,12 @@ func (r *restriper) restripe(ctx context.Context) {
 		RateBytes: r.n.cfg.RestripeBytesPerSecond, MinAge: r.n.cfg.RestripeAge, Idle: r.n.cfg.RestripeAge, Logger: log,
 	})
 	if err != nil {
-		log.Warn("restriping has ended", "err", err)
+		log.Warn("restriping stopped", "err", err)
 	}
 	closing, cancel := context.WithTimeout(context.Background(), restriperClose)
 	defer cancel()
 	if err := c.Close(closing); err != nil && cfs.KindOf(err) != cfs.Closed {
-		log.Warn("closing the restriper's client", "err", err)
+		log.Warn("cannot close the restriper's client", "err", err)
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()

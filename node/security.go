@@ -19,7 +19,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
@@ -114,7 +114,7 @@ func (n *Node) enrol(ctx context.Context, r *wire.Request) (wire.Response, error
 		return wire.Response{}, err
 	}
 	if r.Peer.Key != "" && r.Peer.Key != key {
-		return wire.Response{}, cfs.Errorf("enrol", cfs.Denied, "a renewal is for the certificate's own key (%s), and not for %s", r.Peer.Key, key)
+		return wire.Response{}, cfs.Errorf("enrol", cfs.Denied, "a renewal must use the certificate's own key %s, not %s", r.Peer.Key, key)
 	}
 	id := cfs.NodeID(req.NodeId)
 	if req.NodeId == 0 && r.Peer.Role == cfs.RoleStorage {
@@ -142,13 +142,13 @@ func (s *security) admit(p *wire.Peer, req *wirepb.Enrol, id cfs.NodeID, authori
 	secret := s.n.cfg.BootstrapToken
 	switch {
 	case req.Token != "":
-		return cfs.Errorf(op, cfs.Unavailable, "the cluster has no authority yet: it is recorded when every seed node has been started")
+		return cfs.Errorf(op, cfs.Unavailable, "the cluster is still forming: start all seed nodes first")
 	case p.Role == cfs.RoleStorage && p.Certified == id:
 		return nil
 	case secret == "" && len(req.Proof) > 0:
-		return cfs.Errorf(op, cfs.Denied, "node 1 was given no bootstrap token")
+		return cfs.Errorf(op, cfs.Denied, "node 1 has no bootstrap secret")
 	case secret != "" && !pki.SameProof(req.Proof, pki.SeedProof(secret, authority, req.PublicKey, id)):
-		return cfs.Errorf(op, cfs.Denied, "the bootstrap token is not that of node 1")
+		return cfs.Errorf(op, cfs.Denied, "the bootstrap secret differs from that of node 1")
 	}
 	if id < 2 || int(id) > len(s.n.cfg.Seeds) {
 		return cfs.Errorf(op, cfs.Denied, "node %d is not one of the seed nodes", id)
@@ -160,7 +160,7 @@ func (s *security) admit(p *wire.Peer, req *wirepb.Enrol, id cfs.NodeID, authori
 		return nil
 	case "":
 	default:
-		return cfs.Errorf(op, cfs.Denied, "node %d has enrolled already, with another key", id)
+		return cfs.Errorf(op, cfs.Denied, "node %d has already enrolled with another key", id)
 	}
 	s.seeds[id] = key
 	raw, err := json.Marshal(s.seeds)
@@ -207,9 +207,9 @@ func (s *security) guard(ctx context.Context) {
 		m := s.n.raft.Map()
 		switch {
 		case m.TLSOff && s.store != nil:
-			s.n.fail(cfs.Errorf("start", cfs.Usage, "the cluster was made without certificates: start this server with --tls off"))
+			s.n.fail(cfs.Errorf("start", cfs.Usage, "the cluster was created without TLS: pass --tls off"))
 		case m.CA != "" && s.store == nil:
-			s.n.fail(cfs.Errorf("start", cfs.Usage, "the cluster was made with certificates: --tls off is refused"))
+			s.n.fail(cfs.Errorf("start", cfs.Usage, "the cluster was created with TLS: remove --tls off"))
 		}
 		if s.store != nil {
 			s.follow(m)
@@ -263,7 +263,7 @@ func (s *security) follow(m *cfs.Map) {
 		err = durable.Replace(filepath.Join(s.store.Dir(), revokedFile), raw)
 	}
 	if err != nil {
-		s.n.log.Error("the next start will not know at once which keys are refused", "err", err)
+		s.n.log.Error("cannot save the list of revoked keys", "err", err)
 	}
 }
 
@@ -273,11 +273,11 @@ func (s *security) handOver(recorded string) {
 	ca, err := s.store.Authority()
 	if err == nil && ca.Key != nil && pki.Fingerprint(ca.Cert) == recorded {
 		if err = s.store.ForgetAuthority(); err == nil {
-			s.n.log.Info("the authority is part of the state now: its key is removed from this directory", "fingerprint", recorded)
+			s.n.log.Info("moved the CA key into the replicated state", "fingerprint", recorded)
 		}
 	}
 	if err != nil {
-		s.n.log.Warn("the authority's key is still in this directory", "err", err)
+		s.n.log.Warn("cannot delete the local copy of the CA key", "err", err)
 	}
 }
 
@@ -309,7 +309,7 @@ func (s *security) record(ctx context.Context) {
 			return
 		}
 		if err := s.tryRecord(ctx); err != nil && ctx.Err() == nil {
-			s.n.log.Debug("the authority is not recorded yet", "err", err)
+			s.n.log.Debug("the CA is not in the replicated state yet", "err", err)
 		}
 		select {
 		case <-ctx.Done():
@@ -320,7 +320,7 @@ func (s *security) record(ctx context.Context) {
 }
 
 func (s *security) tryRecord(ctx context.Context) error {
-	const what = "record the authority"
+	const what = "record the CA"
 	if s.store == nil {
 		return s.n.propose(ctx, what, cfs.Op{Kind: cfs.OpSetCA, CA: cfs.CA{Off: true}})
 	}
@@ -336,7 +336,7 @@ func (s *security) tryRecord(ctx context.Context) error {
 		return err
 	}
 	if ca.Key == nil {
-		return cfs.Errorf(what, cfs.Unavailable, "it is not here")
+		return cfs.Errorf(what, cfs.Unavailable, "the CA key is missing")
 	}
 	// The first of them records the authority; the others only say for whom it has signed.
 	for _, founder := range founders {
@@ -361,7 +361,7 @@ func (s *security) renew(ctx context.Context) {
 	if s.store == nil {
 		return
 	}
-	client.KeepRenewed(ctx, client.Enrolment{Store: s.store, Name: s.name(), Now: s.n.cfg.now, Logger: s.n.log.With("part", "identity")},
+	identity.KeepRenewed(ctx, identity.Enrolment{Store: s.store, Name: s.name(), Now: s.n.cfg.now, Logger: s.n.log.With("part", "identity")},
 		func() []string { return append([]string{s.n.leader.believed()}, s.n.leader.servers()...) })
 }
 

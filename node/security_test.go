@@ -148,12 +148,12 @@ func TestCheckMode(t *testing.T) {
 		{state{}, false, ""},
 		{state{TLS: tlsOn}, true, ""},
 		{state{TLS: tlsOff}, false, ""},
-		{state{TLS: tlsOn}, false, "--tls off is refused"},
-		{state{TLS: tlsOff}, true, "--tls off only"},
+		{state{TLS: tlsOn}, false, "remove --tls off"},
+		{state{TLS: tlsOff}, true, "pass --tls off"},
 		{state{TLS: tlsOpen, NextSlot: 1}, true, ""}, // a mistaken first start does not stick
 		{state{TLS: tlsOpen, NextSlot: 1}, false, ""},
 		{state{NextSlot: 1}, false, ""},
-		{state{NextSlot: 1}, true, "--tls off only"}, // of a version without certificates
+		{state{NextSlot: 1}, true, "pass --tls off"}, // of a version without certificates
 	} {
 		d := &dataDir{state: c.was}
 		err := d.checkMode(&Config{TLS: c.tls}, "data directory")

@@ -21,7 +21,7 @@ func (n *Node) trace(r *wire.Request) (wire.Response, error) {
 		return wire.Response{}, err
 	}
 	if m.Limit > wire.MaxSlowest {
-		return wire.Response{}, cfs.Errorf("trace", cfs.BadRequest, "%d operations, at most %d", m.Limit, wire.MaxSlowest)
+		return wire.Response{}, cfs.Errorf("trace", cfs.BadRequest, "%d operations requested, the limit is %d", m.Limit, wire.MaxSlowest)
 	}
 	var ops []optrace.Trace
 	if m.Id != 0 {

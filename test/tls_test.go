@@ -158,7 +158,7 @@ func TestTLS(t *testing.T) {
 		if err := c.Kill(3); err != nil {
 			t.Fatal(err)
 		}
-		refused(t, "--tls off is refused", "server", "--cluster-id", c.ClusterID(), "--node-id", "3", "--listen", c.Addrs()[2],
+		refused(t, "remove --tls off", "server", "--cluster-id", c.ClusterID(), "--node-id", "3", "--listen", c.Addrs()[2],
 			"--data-dir", filepath.Join(c.Dir(), "node-3", "data"), "--device", c.DevicePath(3, 0), "--seed-nodes", strings.Join(c.Addrs(), ","), "--tls", "off")
 		fresh := t.TempDir()
 		_, errs, err := cfsSays(t, "server", "--cluster-id", c.ClusterID(), "--node-id", "3", "--listen", c.Addrs()[2], "--log-level", "error",
@@ -290,7 +290,7 @@ func badCertificates(t *testing.T, c *cluster.Cluster, ca cfs.CA) {
 		{"an expired certificate", secured(pkitest.Signed(t, &ca, who, now.Add(-48*time.Hour), time.Hour)), "expired"},
 		{"a certificate of another authority", secured(pkitest.Signed(t, &foreign, who, now, 0)), "not signed by this cluster's authority"},
 		{"a certificate of another cluster", secured(pkitest.Signed(t, &ca, other, now, 0)), `of cluster "other"`},
-		{"no certificate", &wire.TLS{Config: pki.Anonymous, Judge: anyServer}, "no certificate was shown"},
+		{"no certificate", &wire.TLS{Config: pki.Anonymous, Judge: anyServer}, "client certificate required"},
 	} {
 		statusBy(t, c, by.what, by.security, by.want)
 		metricsBy(t, c, by.what, by.security, by.want)
@@ -372,7 +372,7 @@ func powerless(t *testing.T, c *cluster.Cluster, store *pki.Store) {
 				_, err := conn.Call(t.Context(), op, req, nil, reply, nil)
 				return cfs.KindOf(err) == kind && strings.Contains(err.Error(), what)
 			}
-			if !says(wire.OpQuery, wire.QueryToPB(&cfs.Query{Kind: cfs.QueryMap}), &wirepb.Answer{}, cfs.Unavailable, "not in this server's map") {
+			if !says(wire.OpQuery, wire.QueryToPB(&cfs.Query{Kind: cfs.QueryMap}), &wirepb.Answer{}, cfs.Unavailable, "not in this server's cluster map") {
 				return false
 			}
 			if says(wire.OpHeartbeat, &wirepb.Heartbeat{Node: &wirepb.Node{Id: uint32(node)}}, &wirepb.HeartbeatReply{}, cfs.Denied, "join it with a token") {
@@ -471,6 +471,6 @@ func TestTLSOff(t *testing.T) {
 	}
 	args := []string{"server", "--cluster-id", c.ClusterID(), "--node-id", "3", "--listen", c.Addrs()[2], "--log-level", "error",
 		"--seed-nodes", strings.Join(c.Addrs(), ",")}
-	refused(t, "--tls off only", append(args, "--device", c.DevicePath(3, 0), "--data-dir", filepath.Join(c.Dir(), "node-3", "data"))...)
+	refused(t, "pass --tls off", append(args, "--device", c.DevicePath(3, 0), "--data-dir", filepath.Join(c.Dir(), "node-3", "data"))...)
 	refused(t, "not encrypted", append(args, "--device", deviceFile(t), "--data-dir", filepath.Join(t.TempDir(), "data"))...)
 }

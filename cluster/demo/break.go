@@ -37,7 +37,7 @@ func (d *demo) killOne(ctx context.Context) error {
 		return err
 	}
 	d.rates.stall, d.rates.stallOp = longest, which
-	d.out.result("the longest of %s operations across the death took %s (%s)", count(ops), seconds(longest), which)
+	d.out.result("the slowest of %s operations during the failover took %s (%s)", count(ops), seconds(longest), which)
 	return nil
 }
 
@@ -58,7 +58,7 @@ func (d *demo) killUnderProbe(ctx context.Context, p *probe) error {
 	if err := d.cl.WaitUsable(ctx); err != nil {
 		return err
 	}
-	d.out.result("node %d is dead; the others lead and take redundant writes after %s", leader, seconds(time.Since(killed)))
+	d.out.result("killed node %d; the cluster accepted redundant writes again after %s", leader, seconds(time.Since(killed)))
 	return sleep(ctx, max(probeLead, probeLeast-time.Since(killed)))
 }
 
@@ -78,7 +78,7 @@ func (d *demo) verifyDegraded(ctx context.Context) error {
 		return err
 	}
 	if fetched.reconstructed == 0 {
-		return cfs.Errorf("verify with a node dead", cfs.Corrupt, "no shard was reconstructed: the bytes cannot have come from where they should")
+		return cfs.Errorf("verify with a node dead", cfs.Corrupt, "no shard was reconstructed, although a node is down")
 	}
 	d.rates.degraded = perSecond(d.want.bytes, fetched.took)
 	return nil
@@ -88,7 +88,7 @@ func (d *demo) verifyDegraded(ctx context.Context) error {
 func (d *demo) writeDegraded(ctx context.Context) error {
 	const rel = "degraded"
 	if err := os.Mkdir(filepath.Join(d.point, rel), 0o755); err != nil {
-		return cfs.E("make "+rel, cfs.KindOf(err), err)
+		return cfs.E("create "+rel, cfs.KindOf(err), err)
 	}
 	d.want.add(entry{rel: rel, mode: os.ModeDir | 0o755&^umask()})
 	begun, total := time.Now(), int64(0)

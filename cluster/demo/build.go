@@ -31,7 +31,7 @@ func (d *demo) build(ctx context.Context) error {
 	dir := filepath.Join(d.point, buildDir)
 	for _, sub := range []string{"", "cache", "tmp", "mod"} {
 		if err := os.Mkdir(filepath.Join(dir, sub), 0o755); err != nil {
-			return cfs.E("make "+dir, cfs.KindOf(err), err)
+			return cfs.E("create "+dir, cfs.KindOf(err), err)
 		}
 	}
 	for name, text := range map[string][]byte{"main.go": program, "go.mod": []byte("module sum\n\ngo 1.21\n")} {
@@ -40,7 +40,7 @@ func (d *demo) build(ctx context.Context) error {
 		}
 	}
 	begun := time.Now()
-	d.out.progress("go build, its cache inside the mount")
+	d.out.progress("running go build with its cache in the mount")
 	_, err := d.command(ctx, dir, []string{
 		"GOCACHE=" + filepath.Join(dir, "cache"), "GOTMPDIR=" + filepath.Join(dir, "tmp"), "GOMODCACHE=" + filepath.Join(dir, "mod"),
 		"GOPROXY=off", "GOTOOLCHAIN=local", "GOENV=off", "GOFLAGS=", "GOWORK=off", "GO111MODULE=on", "CGO_ENABLED=0", "GOTELEMETRY=off",
@@ -50,7 +50,7 @@ func (d *demo) build(ctx context.Context) error {
 	}
 	d.rates.build = time.Since(begun)
 
-	d.out.progress("running what was built")
+	d.out.progress("running the program")
 	got, err := d.command(ctx, dir, nil, filepath.Join(dir, "sum"), filepath.Join(d.point, treeDir))
 	if err != nil {
 		return err
@@ -60,14 +60,14 @@ func (d *demo) build(ctx context.Context) error {
 		return err
 	}
 	if strings.TrimSpace(got) != want {
-		return cfs.Errorf("run the program on the tree", cfs.Corrupt, "it printed %q, should print %q", strings.TrimSpace(got), want)
+		return cfs.Errorf("run the program on the tree", cfs.Corrupt, "it printed %q, want %q", strings.TrimSpace(got), want)
 	}
 	list, err := scan(ctx, d.point, buildDir)
 	if err != nil {
 		return err
 	}
 	d.want.add(list...)
-	d.out.result("built in %s, ran, and agreed on the tree's SHA-256; %s files of the build join what is verified", seconds(d.rates.build), count(len(list)))
+	d.out.result("built in %s; the program computed the tree's SHA-256 correctly; its %s files are verified from now on", seconds(d.rates.build), count(len(list)))
 	return nil
 }
 

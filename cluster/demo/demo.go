@@ -83,20 +83,20 @@ type step struct {
 func (d *demo) steps() []step {
 	nodes, devices := d.opt.Nodes, d.opt.Devices
 	return []step{
-		{"Look at this machine", d.look},
-		{"Write to fresh devices: a cluster of its own, whose device files are sparse", d.freshRate},
+		{"Check this machine", d.look},
+		{"Measure writes to sparse device files, in a separate cluster", d.freshRate},
 		{fmt.Sprintf("Start %d nodes of %d devices of %s and mount", nodes, devices, units.Format(d.opt.DeviceSizeBytes)), d.start},
-		{"Copy Go's own source tree in", d.copyTree},
-		{"Mount anew and verify it, byte for byte", d.verify},
+		{"Copy Go's source tree into the mount", d.copyTree},
+		{"Remount and verify the tree, byte for byte", d.verify},
 		{"Build a Go program inside the mount and run it", d.build},
-		{"Take sequential rates, in turn with fio on this disk", d.sequentialRates},
-		{"Write a big file, mount anew and check its SHA-256", d.bigFile},
+		{"Measure sequential throughput, alternating with fio on this disk", d.sequentialRates},
+		{"Write a large file, remount and check its SHA-256", d.bigFile},
 		{"Create and close files from one thread", d.createRate},
 		{"Fsync every file and directory", d.syncAll},
-		{"Kill the leading node with SIGKILL under load", d.killOne},
-		{"Mount anew and read everything with that node dead", d.verifyDegraded},
-		{"Write more while it is dead", d.writeDegraded},
-		{"Start it again and fsync everything", d.restartOne},
+		{"Kill the leader with SIGKILL under load", d.killOne},
+		{"Remount and read everything while that node is down", d.verifyDegraded},
+		{"Write more while it is down", d.writeDegraded},
+		{"Restart it and fsync everything", d.restartOne},
 		{"Kill every process at once, start the cluster, mount and verify everything", d.killAll},
 	}
 }
@@ -131,9 +131,9 @@ func (d *demo) look(context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.out.result("everything goes to %s; %s of each device are written once before rates are taken", d.dir, units.Format(d.sizes.prewriteBytes))
+	d.out.result("working in %s; %s of each device is prewritten for the measurements", d.dir, units.Format(d.sizes.prewriteBytes))
 	if d.tools.fio == "" {
-		d.out.result("fio is not installed: rates will have nothing to be compared with")
+		d.out.result("fio is not installed, so the disk's own throughput is not measured")
 	}
 	return nil
 }
@@ -164,7 +164,7 @@ func (d *demo) start(ctx context.Context) (err error) {
 	spec := d.opt.spec(d.dir)
 	spec.PrewriteBytes = d.sizes.prewriteBytes
 	spec.Detach = d.opt.Keep
-	d.out.progress("writing %s of each device once, then starting", units.Format(spec.PrewriteBytes))
+	d.out.progress("prewriting %s of each device", units.Format(spec.PrewriteBytes))
 	begun := time.Now()
 	if d.cl, err = cluster.Start(ctx, spec); err != nil {
 		return err
@@ -208,7 +208,7 @@ func (d *demo) bigFile(ctx context.Context) error {
 		return err
 	}
 	d.want.add(e)
-	d.out.result("%s, SHA-256 %x is right; %v", units.Format(e.size), sum[:8], fetched)
+	d.out.result("%s, SHA-256 %x matches; %v", units.Format(e.size), sum[:8], fetched)
 	return nil
 }
 
@@ -222,7 +222,7 @@ func (d *demo) createRate(ctx context.Context) (err error) {
 		return err
 	}
 	if len(list) != d.sizes.creates+1 {
-		return cfs.Errorf("list the created files", cfs.Corrupt, "%d are there, %d were made", len(list)-1, d.sizes.creates)
+		return cfs.Errorf("list the created files", cfs.Corrupt, "found %d, want %d", len(list)-1, d.sizes.creates)
 	}
 	d.want.add(list...)
 	d.out.result("%s files, %.0f a second", count(d.sizes.creates), d.rates.creates)
@@ -244,11 +244,11 @@ func (d *demo) explain(err error) {
 		return
 	}
 	for n := range d.cl.Nodes() {
-		d.out.result("node %d (running: %v) said at last:", n+1, d.cl.Alive(n+1))
+		d.out.result("last log lines of node %d (running: %v):", n+1, d.cl.Alive(n+1))
 		d.out.text(cluster.Tail(d.cl.LogPath(n+1), 5) + "\n")
 	}
 	if d.mount != nil {
-		d.out.result("the mount said at last:")
+		d.out.result("last log lines of the mount:")
 		d.out.text(cluster.Tail(d.mount.LogPath(), 5) + "\n")
 	}
 }

@@ -50,13 +50,13 @@ type tools struct {
 
 // findTools looks for what the demo needs.
 func findTools(ctx context.Context) (tools, error) {
-	const op = "look at this machine"
+	const op = "check this machine"
 	var t tools
 	if os.Geteuid() != 0 {
 		return t, cfs.Errorf(op, cfs.Permission, "mounting needs root")
 	}
 	if _, err := os.Stat("/dev/fuse"); err != nil {
-		return t, cfs.Errorf(op, cfs.NotFound, "the kernel's FUSE is missing (modprobe fuse): %w", err)
+		return t, cfs.Errorf(op, cfs.NotFound, "FUSE is unavailable (%w): run \"modprobe fuse\"", err)
 	}
 	var err error
 	if t.goCommand, err = exec.LookPath("go"); err != nil {
@@ -66,11 +66,11 @@ func findTools(ctx context.Context) (tools, error) {
 	cmd.Env = append(os.Environ(), "GOTOOLCHAIN=local")
 	out, err := cmd.Output()
 	if err != nil {
-		return t, cfs.Errorf(op, cfs.NotFound, "no Go to copy and to build with: %w", err)
+		return t, cfs.Errorf(op, cfs.NotFound, "the workloads need Go (%w): install it, or start a cluster without workloads with \"cfs demo up\"", err)
 	}
 	t.goSource, err = filepath.EvalSymlinks(filepath.Join(strings.TrimSpace(string(out)), "src"))
 	if err != nil {
-		return t, cfs.Errorf(op, cfs.NotFound, "no source of Go: %w", err)
+		return t, cfs.Errorf(op, cfs.NotFound, "cannot find Go's source tree: %w", err)
 	}
 	t.fio, _ = exec.LookPath("fio")
 	return t, nil
@@ -88,14 +88,14 @@ func planSizes(dir string, short bool, devices int, deviceBytes int64) (sizes, e
 	s.prewriteBytes = min(s.prewriteBytes, deviceBytes)
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
-		return s, cfs.E("look at the disk of "+dir, cfs.KindOf(err), err)
+		return s, cfs.E("check the disk of "+dir, cfs.KindOf(err), err)
 	}
 	free := int64(st.Bavail) * st.Bsize
 	for s.prewriteBytes > 0 && s.prewriteBytes*int64(devices)+spareBytes > free {
 		s.prewriteBytes = s.prewriteBytes / 2 >> 20 << 20
 	}
 	if free < spareBytes {
-		return s, cfs.Errorf("look at the disk of "+dir, cfs.NoSpace, "%s are free, the demo needs %s", units.Format(free), units.Format(spareBytes))
+		return s, cfs.Errorf("check the disk of "+dir, cfs.NoSpace, "%s is free, the demo needs %s", units.Format(free), units.Format(spareBytes))
 	}
 	return s, nil
 }
@@ -105,7 +105,7 @@ func makeDir(dir string) (string, error) {
 	if dir == "" {
 		dir, err := os.MkdirTemp(DefaultParent(), "claudefs-demo-")
 		if err != nil {
-			return "", cfs.E("make the demo's directory", cfs.KindOf(err), err)
+			return "", cfs.E("create the demo's directory", cfs.KindOf(err), err)
 		}
 		return dir, nil
 	}
@@ -118,10 +118,10 @@ func makeDir(dir string) (string, error) {
 		err = os.MkdirAll(dir, 0o700)
 	}
 	if err != nil {
-		return "", cfs.E("make the demo's directory", cfs.KindOf(err), err)
+		return "", cfs.E("create the demo's directory", cfs.KindOf(err), err)
 	}
 	if len(names) > 0 {
-		return "", cfs.Errorf("use "+dir, cfs.NotEmpty, "the demo wants an empty directory (cfs demo down --dir %s removes a cluster)", dir)
+		return "", cfs.Errorf("use "+dir, cfs.NotEmpty, "the directory is not empty; \"cfs demo down --dir %s\" removes an earlier cluster", dir)
 	}
 	return dir, nil
 }

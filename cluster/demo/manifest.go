@@ -213,7 +213,7 @@ func sameNames(dir string, want []string) error {
 			return cfs.Errorf("verify "+dir, cfs.Corrupt, "%s is missing", name)
 		}
 	}
-	return cfs.Errorf("verify "+dir, cfs.Corrupt, "%d names, of which %d should be there", len(got), len(want))
+	return cfs.Errorf("verify "+dir, cfs.Corrupt, "%d entries, want %d", len(got), len(want))
 }
 
 // verify compares one path with its entry.
@@ -224,7 +224,7 @@ func (e *entry) verify(path string, bufs *[2][]byte) error {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
 	if info.Mode() != e.mode {
-		return cfs.Errorf(op, cfs.Corrupt, "its mode is %v, should be %v", info.Mode(), e.mode)
+		return cfs.Errorf(op, cfs.Corrupt, "its mode is %v, want %v", info.Mode(), e.mode)
 	}
 	switch {
 	case e.mode&fs.ModeSymlink != 0:
@@ -233,11 +233,11 @@ func (e *entry) verify(path string, bufs *[2][]byte) error {
 			return cfs.E(op, cfs.KindOf(err), err)
 		}
 		if target != e.target {
-			return cfs.Errorf(op, cfs.Corrupt, "it points to %q, should to %q", target, e.target)
+			return cfs.Errorf(op, cfs.Corrupt, "it points to %q, want %q", target, e.target)
 		}
 	case e.mode.IsRegular():
 		if info.Size() != e.size {
-			return cfs.Errorf(op, cfs.Corrupt, "it has %d bytes, should have %d", info.Size(), e.size)
+			return cfs.Errorf(op, cfs.Corrupt, "it has %d bytes, want %d", info.Size(), e.size)
 		}
 		if e.source != "" {
 			return sameBytes(path, e.source, bufs)
@@ -247,7 +247,7 @@ func (e *entry) verify(path string, bufs *[2][]byte) error {
 			return err
 		}
 		if sum != e.sum {
-			return cfs.Errorf(op, cfs.Corrupt, "its SHA-256 is %x, should be %x", sum, e.sum)
+			return cfs.Errorf(op, cfs.Corrupt, "its SHA-256 is %x, want %x", sum, e.sum)
 		}
 	}
 	return nil

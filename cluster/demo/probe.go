@@ -41,7 +41,7 @@ type probe struct {
 
 func startProbe(dir, bigFile string, bigBytes int64) (*probe, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
-		return nil, cfs.E("make "+dir, cfs.KindOf(err), err)
+		return nil, cfs.E("create "+dir, cfs.KindOf(err), err)
 	}
 	p := &probe{dir: dir, bigFile: bigFile, stop: make(chan struct{}), running: map[string]time.Time{}}
 	p.done.Go(func() { p.loop(p.smallFiles) })
@@ -117,7 +117,7 @@ func (p *probe) smallFiles(i int) error {
 		}
 	}
 	if !slices.Equal(buf, got) {
-		return cfs.Errorf("probe: read "+path, cfs.Corrupt, "other bytes than were written")
+		return cfs.Errorf("probe: read "+path, cfs.Corrupt, "the content differs from what was written")
 	}
 	return nil
 }
@@ -161,7 +161,7 @@ func (p *probe) end(ctx context.Context) (longest time.Duration, which string, o
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		for name, begun := range p.running {
-			return 0, "", 0, cfs.Errorf("probe: "+name, cfs.Timeout, "it has not ended after %s", seconds(time.Since(begun)))
+			return 0, "", 0, cfs.Errorf("probe: "+name, cfs.Timeout, "still running after %s", seconds(time.Since(begun)))
 		}
 	}
 	p.mu.Lock()

@@ -29,7 +29,7 @@ func seqWrite(ctx context.Context, path string, n int64) (float64, error) {
 // creates makes and closes n empty files, one after the other: files per second.
 func creates(ctx context.Context, dir string, n int) (float64, error) {
 	if err := os.Mkdir(dir, 0o755); err != nil {
-		return 0, cfs.E("make "+dir, cfs.KindOf(err), err)
+		return 0, cfs.E("create "+dir, cfs.KindOf(err), err)
 	}
 	begun := time.Now()
 	for i := range n {

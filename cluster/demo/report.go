@@ -35,7 +35,7 @@ func (d *demo) report(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.out.text(fmt.Sprintf("\nRates (%d processes on this machine, TCP, %s; fio: direct, 1 MiB, queue depth 8, the same disk in the same run)\n%s\ncfs admin status\n%s\nEvery byte was right.\n",
+	d.out.text(fmt.Sprintf("\nRates (%d processes on this machine, TCP, %s; fio: direct, 1 MiB, queue depth 8, the same disk in the same run)\n%s\ncfs admin status\n%s\nAll data verified.\n",
 		d.opt.Nodes+1, d.security(), indent(table(d.rates.rows())), indent(status)))
 	return nil
 }
@@ -65,12 +65,12 @@ func (r *rates) rows() [][]string {
 	read, readRatio := ratio(r.read, r.diskRead)
 	fresh, _ := ratio(r.fresh, r.diskWrite)
 	return [][]string{
-		{"WHAT", "THROUGH THE MOUNT", "DISK (FIO)", "RATIO", "TARGET", "VERDICT"},
+		{"WORKLOAD", "THROUGH THE MOUNT", "DISK (FIO)", "RATIO", "TARGET", "VERDICT"},
 		{"sequential write, fsync at the end", megabytes(r.write), diskRate(r.diskWrite), write, fmt.Sprintf(">= %.2f (4+2 allows 0.67)", targetWrite), verdict(r.diskWrite > 0, writeRatio >= targetWrite)},
 		{"the same on fresh devices", megabytes(r.fresh), diskRate(r.diskWrite), fresh, "", ""},
 		{"sequential read, cold", megabytes(r.read), diskRate(r.diskRead), read, fmt.Sprintf(">= %.2f", targetRead), verdict(r.diskRead > 0, readRatio >= targetRead)},
 		{"create and close, one thread", fmt.Sprintf("%.0f /s", r.creates), "", "", fmt.Sprintf(">= %d /s", targetCreates), verdict(true, r.creates >= targetCreates)},
-		{"longest operation across a node's death", fmt.Sprintf("%s (%s)", seconds(r.stall), r.stallOp), "", "", "<= " + seconds(targetStall), verdict(true, r.stall <= targetStall)},
+		{"slowest operation during a failover", fmt.Sprintf("%s (%s)", seconds(r.stall), r.stallOp), "", "", "<= " + seconds(targetStall), verdict(true, r.stall <= targetStall)},
 		{fmt.Sprintf("copy Go's src, %d threads", workers), fmt.Sprintf("%.0f files/s", r.copyFiles), "", "", "", ""},
 		{fmt.Sprintf("verify it cold, %d threads", workers), fmt.Sprintf("%.0f files/s", r.verifyFiles), "", "", "", ""},
 		{"verify all with a node dead", megabytes(r.degraded), "", "", "", ""},

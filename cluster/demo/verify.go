@@ -65,7 +65,7 @@ func (d *demo) counted(ctx context.Context, m *manifest, verify func() error) (f
 	}
 	for _, name := range []string{counterShards, counterBytes, counterInlineBytes, counterReconstructed, counterBadCRC} {
 		if _, ok := before[name]; !ok {
-			return f, cfs.Errorf("read the mount's counters", cfs.NotFound, "there is no %s", name)
+			return f, cfs.Errorf("read the mount's counters", cfs.NotFound, "metric %s is missing", name)
 		}
 	}
 	begun := time.Now()
@@ -104,7 +104,7 @@ func (d *demo) verifyMounted(ctx context.Context) (fetched, error) {
 	if err != nil {
 		return f, err
 	}
-	d.out.result("all %s files (%s) are right, in %s (%s)", count(d.want.files), units.Format(d.want.bytes), seconds(f.took), megabytes(perSecond(d.want.bytes, f.took)))
+	d.out.result("verified all %s files (%s) in %s (%s)", count(d.want.files), units.Format(d.want.bytes), seconds(f.took), megabytes(perSecond(d.want.bytes, f.took)))
 	d.out.result("%v", f)
 	return f, nil
 }
@@ -178,7 +178,7 @@ func copyFile(e *entry, point string, buf []byte) error {
 		err = cerr
 	}
 	if err == nil && n != e.size {
-		err = cfs.Errorf("", cfs.Conflict, "the source has changed meanwhile")
+		err = cfs.Errorf("", cfs.Conflict, "the source changed during the copy")
 	}
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)

@@ -21,21 +21,21 @@ func fsckCommand() *cobra.Command {
 	var most int
 	cmd := &cobra.Command{
 		Use:   "fsck DEVICE",
-		Short: "check a device that no server has open; nothing on it is changed",
-		Long: `Reads a whole device, finds its records by their own headers, compares each with
-its checksums, and holds them against everything else that the device says: its
-superblocks, the state, and the headers, bitmaps and footers of its segments.
-DEVICE is a file, a block device or an NVMe character device (/dev/ngXnY).
+		Short: "check an unused device without changing it",
+		Long: `Reads a whole device and verifies the checksums of its records. It also checks the records
+against the superblocks, the device state, and each segment's headers, bitmap and footer.
+DEVICE is a file, a block device or an NVMe character device (/dev/ngXnY) that no server has open.
 
-What a crash leaves is counted and no problem: the next start knows it. A damaged
-copy or slot whose other one is whole is a problem that a power cut can leave; it
-is marked so. Exit status: 0 clean, 1 problems or a failure, 2 a wrong command line.`,
+The normal traces of a crash are reported as harmless. Damage to one of two redundant copies is a
+problem, and is marked as possible after a power cut.
+
+The exit status is 0 for a clean device, 1 for problems or a failure, and 2 for a usage error.`,
 		Example: "  cfs-storaged fsck /dev/nvme0n1\n  cfs-storaged fsck --quick --json /var/lib/cfs/disk0",
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			opt := nvme.CheckOptions{Quick: quick, MaxProblems: most}
 			if most < 1 {
-				return cli.Usage("--problems", "%d, want 1 or more", most)
+				return cli.Usage("--problems", "%d is too small, want at least 1", most)
 			}
 			progress := cli.NewProgress(cmd.ErrOrStderr())
 			opt.Progress = func(done, all int) {
@@ -57,15 +57,15 @@ is marked so. Exit status: 0 clean, 1 problems or a failure, 2 a wrong command l
 			case !report.Clean():
 				err = cfs.Errorf(report.Path, cfs.Corrupt, "%d problems", report.Found)
 			case report.StartError != "":
-				err = cfs.Errorf(report.Path, cfs.Invalid, "a start would fail: %s", report.StartError)
+				err = cfs.Errorf(report.Path, cfs.Invalid, "a server cannot open the device: %s", report.StartError)
 			}
 			return err
 		},
 	}
 	fl := cmd.Flags()
-	fl.BoolVar(&asJSON, "json", false, "print the whole report as JSON, each segment included")
-	fl.BoolVar(&quick, "quick", false, "read no payloads, but for the last ones that a crash may have torn")
-	fl.IntVar(&most, "problems", 100, "how many problems are listed; all are counted")
+	fl.BoolVar(&asJSON, "json", false, "print the full report as JSON, including every segment")
+	fl.BoolVar(&quick, "quick", false, "skip payloads, except the last ones, which a crash may have torn")
+	fl.IntVar(&most, "problems", 100, "maximum number of problems to list; all are counted")
 	return cmd
 }
 
@@ -81,7 +81,7 @@ func fsck(ctx context.Context, path string, opt nvme.CheckOptions) (report *nvme
 
 // printReport prints what a person wants to know.
 func printReport(out io.Writer, r *nvme.CheckReport) error {
-	fmt.Fprintf(out, "device %s of cluster %s, formatting %s: %s in %d segments of %s\n", r.Device, r.ClusterID, r.UUID,
+	fmt.Fprintf(out, "device %s of cluster %s, UUID %s: %s in %d segments of %s\n", r.Device, r.ClusterID, r.UUID,
 		units.Format(r.SizeBytes), len(r.Segments), units.Format(r.SegmentBytes))
 	fmt.Fprintf(out, "cluster identity: %s\n", cmp.Or(r.ClusterIdentity, "not bound"))
 	fmt.Fprintf(out, "position in the delete feed: %d\n\n", r.FeedPosition)
@@ -100,11 +100,11 @@ func printReport(out io.Writer, r *nvme.CheckReport) error {
 	if err := segments.Flush(); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "\npayloads compared with their checksums: %s\n", units.Format(r.VerifiedBytes))
+	fmt.Fprintf(out, "\npayload bytes verified: %s\n", units.Format(r.VerifiedBytes))
 	if r.StartError != "" {
-		fmt.Fprintf(out, "a start would fail: %s\n", r.StartError)
+		fmt.Fprintf(out, "a server cannot open the device: %s\n", r.StartError)
 	} else {
-		fmt.Fprintf(out, "a start would find: %d records\n", r.StartRecords)
+		fmt.Fprintf(out, "records that a server would load: %d\n", r.StartRecords)
 	}
 	printCrash(out, r)
 	return printProblems(out, r)
@@ -118,13 +118,13 @@ func printCrash(out io.Writer, r *nvme.CheckReport) {
 	}{
 		{r.Torn, "records torn before they were acknowledged"},
 		{r.TornHeaders, "batch headers torn before their records were acknowledged"},
-		{r.Gaps, "places between batches where one was lost before it was acknowledged"},
-		{r.Copies, "records in two places: their move was interrupted, or they were replaced"},
-		{r.HalfHeaders, "segments whose header copies differ: their start or end was interrupted"},
-		{r.Omitted, "records that only a footer knows to be deleted, or to have failed"},
+		{r.Gaps, "gaps left by unacknowledged batches"},
+		{r.Copies, "duplicate records from an interrupted move or a replacement"},
+		{r.HalfHeaders, "segments whose header copies differ after an interrupted open or seal"},
+		{r.Omitted, "records that only a footer marks as deleted or failed"},
 	} {
 		if c.n > 0 {
-			fmt.Fprintf(out, "no problem: %d %s\n", c.n, c.what)
+			fmt.Fprintf(out, "harmless: %d %s\n", c.n, c.what)
 		}
 	}
 }
@@ -135,8 +135,8 @@ func printProblems(out io.Writer, r *nvme.CheckReport) error {
 		_, err := fmt.Fprintln(out, "\nno problems")
 		return err
 	}
-	fmt.Fprintf(out, "\n%d problems, of which a power cut can have left %d\n", r.Found, r.Found-r.Unexplained)
-	table := cli.NewTable(out, "PROBLEM", "SEGMENT", "OFFSET", "KEY", "WHAT")
+	fmt.Fprintf(out, "\n%d problems, of which a power cut could explain %d\n", r.Found, r.Found-r.Unexplained)
+	table := cli.NewTable(out, "PROBLEM", "SEGMENT", "OFFSET", "KEY", "DETAIL")
 	for _, p := range r.Problems {
 		segment, key, text := fmt.Sprint(p.Segment), p.Key, p.Text
 		if p.Segment < 0 {
@@ -146,7 +146,7 @@ func printProblems(out io.Writer, r *nvme.CheckReport) error {
 			key = "-"
 		}
 		if p.Crash {
-			text += " (a power cut can leave this)"
+			text += " (possible after a power cut)"
 		}
 		table.Row(p.Kind, segment, p.Offset, key, text)
 	}

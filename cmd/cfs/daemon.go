@@ -80,7 +80,7 @@ func startDaemon(ctx context.Context, command string, args []string, log *os.Fil
 		if ctx.Err() != nil {
 			return cfs.Errorf(op, cfs.Canceled, "interrupted")
 		}
-		return cfs.Errorf(op, cfs.Timeout, "it did not report within %s", limit+daemonGrace)
+		return cfs.Errorf(op, cfs.Timeout, "no response within %s", limit+daemonGrace)
 	}
 	text := strings.TrimSpace(string(line))
 	if text == reportOK {
@@ -95,7 +95,7 @@ func parseReport(op, text string, exit error) error {
 	status, why, ok := strings.Cut(text, " ")
 	code, err := strconv.Atoi(status)
 	if !ok || err != nil {
-		return cfs.Errorf(op, cfs.IO, "it ended without a word: %w (its log may say more: --log-file)", errors.Join(exit))
+		return cfs.Errorf(op, cfs.IO, "it exited unexpectedly (%w): see its log", errors.Join(exit))
 	}
 	return &daemonError{code: code, text: why}
 }

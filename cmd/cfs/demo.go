@@ -29,11 +29,12 @@ func demoCommand() *cobra.Command {
 	f := &demoFlags{deviceSize: cluster.DefaultDeviceSizeBytes}
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "start a cluster on this machine, mount it, work on it, break it, verify every byte",
-		Long: `Starts a cluster on this machine whose devices are files, mounts it, copies Go's
-own source tree in, builds a program there, writes a big file, kills a node and
-then every process, and verifies every byte after each of these. Prints the rates
-it saw beside those of the disk. Needs root. Nothing is left behind, unless --keep.`,
+		Short: "run workloads and failures on a local cluster, and verify the data",
+		Long: `Starts a cluster on this machine with files as devices, and mounts it. It copies Go's source
+tree, builds a program, writes a large file, kills one node and then all processes, and verifies
+the data after each step. It prints the throughput next to that of the disk.
+
+Needs root and Go. Removes everything at the end unless --keep is given.`,
 		Args: cobra.NoArgs,
 		// The demo and its subcommands start servers and mounts that outlive them.
 		PersistentPreRunE: func(*cobra.Command, []string) error { return closeInheritedOnExec() },
@@ -45,9 +46,9 @@ it saw beside those of the disk. Needs root. Nothing is left behind, unless --ke
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&f.opt.Dir, "dir", "", "an empty or new directory for everything (default: a new one in "+demo.DefaultParent()+")")
+	cmd.Flags().StringVar(&f.opt.Dir, "dir", "", "empty or new directory for the cluster (default: a new one in "+demo.DefaultParent()+")")
 	cmd.Flags().BoolVar(&f.opt.Keep, "keep", false, "leave the cluster mounted at the end")
-	cmd.Flags().BoolVar(&f.opt.Short, "short", false, "a smaller tree and smaller files")
+	cmd.Flags().BoolVar(&f.opt.Short, "short", false, "use a smaller tree and smaller files")
 	cmd.AddCommand(f.upCommand())
 	cmd.AddCommand(demoDirCommands()...)
 	return cmd
@@ -57,11 +58,11 @@ it saw beside those of the disk. Needs root. Nothing is left behind, unless --ke
 func (f *demoFlags) add(cmd *cobra.Command) {
 	fl := cmd.Flags()
 	fl.IntVar(&f.opt.Nodes, "nodes", 3, "number of nodes")
-	fl.IntVar(&f.opt.Devices, "devices", 2, "devices of each node")
+	fl.IntVar(&f.opt.Devices, "devices", 2, "number of devices per node")
 	fl.Var(&f.deviceSize, "device-size", "size of each device, a sparse file")
-	fl.StringVar(&f.tls, "tls", "on", "on: connections are encrypted, and certificates say who is who; off: not")
+	fl.StringVar(&f.tls, "tls", "on", "encrypt and authenticate all connections: on or off")
 	addTransport(fl, &f.transport)
-	fl.StringVar(&f.logLevel, "log-level", "warn", "of the launcher: debug, info, warn or error")
+	fl.StringVar(&f.logLevel, "log-level", "warn", "log level of the launcher: debug, info, warn or error")
 }
 
 // complete finishes the options.
@@ -91,7 +92,7 @@ func (f *demoFlags) complete(cmd *cobra.Command) error {
 func (f *demoFlags) upCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "up",
-		Short: "only start a cluster and mount it at DIR/" + demo.MountName + "; it stays",
+		Short: "start a local cluster, mount it at DIR/" + demo.MountName + " and write DIR/env",
 		Args:  cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := f.complete(cmd); err != nil {
@@ -101,8 +102,8 @@ func (f *demoFlags) upCommand() *cobra.Command {
 		},
 	}
 	f.add(cmd)
-	cmd.Flags().StringVar(&f.opt.Dir, "dir", "", "directory for everything")
-	cmd.Flags().Var(&f.prewrite, "prewrite", "write so much of each device once before, as rates want it")
+	cmd.Flags().StringVar(&f.opt.Dir, "dir", "", "directory for the cluster")
+	cmd.Flags().Var(&f.prewrite, "prewrite", "write this much of each device before the start, for stable benchmark results")
 	// It fails only for a name that is not a flag.
 	_ = cmd.MarkFlagRequired("dir")
 	return cmd
@@ -115,7 +116,7 @@ func demoDirCommand(use, short string, run func(cmd *cobra.Command, dir string) 
 		Use: use, Short: short, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return run(cmd, dir) },
 	}
-	cmd.Flags().StringVar(&dir, "dir", "", "the directory that demo up was given")
+	cmd.Flags().StringVar(&dir, "dir", "", "directory of the cluster, as given to \"demo up\"")
 	// It fails only for a name that is not a flag.
 	_ = cmd.MarkFlagRequired("dir")
 	return cmd
@@ -125,7 +126,7 @@ func demoDirCommand(use, short string, run func(cmd *cobra.Command, dir string) 
 func demoNodeCommand(use, short string, run func(cmd *cobra.Command, dir string, node int) error) *cobra.Command {
 	var node int
 	cmd := demoDirCommand(use, short, func(cmd *cobra.Command, dir string) error { return run(cmd, dir, node) })
-	cmd.Flags().IntVar(&node, "node", 0, "the node's number, from 1")
+	cmd.Flags().IntVar(&node, "node", 0, "node ID, from 1")
 	// It fails only for a name that is not a flag.
 	_ = cmd.MarkFlagRequired("node")
 	return cmd
@@ -134,9 +135,9 @@ func demoNodeCommand(use, short string, run func(cmd *cobra.Command, dir string,
 // demoLoseCommand loses a device file.
 func demoLoseCommand(logger *slog.Logger) *cobra.Command {
 	var slot int
-	cmd := demoNodeCommand("lose", "remove a device file of a node, which finds that out when it is started anew",
+	cmd := demoNodeCommand("lose", "delete a node's device file; the node notices at its next start",
 		func(_ *cobra.Command, dir string, node int) error { return demo.Lose(dir, node, slot, logger) })
-	cmd.Flags().IntVar(&slot, "slot", 0, "which of the node's devices, from 0")
+	cmd.Flags().IntVar(&slot, "slot", 0, "slot of the device, from 0")
 	return cmd
 }
 
@@ -147,10 +148,10 @@ func demoDirCommands() []*cobra.Command {
 		demoDirCommand("down", "stop and remove the cluster that was started in DIR", func(cmd *cobra.Command, dir string) error {
 			return demo.Down(cmd.Context(), dir, silent)
 		}),
-		demoDirCommand("remount", "unmount and mount again what demo up has mounted, so that nothing is cached", func(cmd *cobra.Command, dir string) error {
+		demoDirCommand("remount", "remount the cluster to empty its caches", func(cmd *cobra.Command, dir string) error {
 			return demo.Remount(cmd.Context(), dir, silent)
 		}),
-		demoNodeCommand("kill", "end a node with SIGKILL", func(_ *cobra.Command, dir string, node int) error {
+		demoNodeCommand("kill", "kill a node with SIGKILL", func(_ *cobra.Command, dir string, node int) error {
 			return demo.Kill(dir, node, silent)
 		}),
 		demoLoseCommand(silent),

@@ -79,13 +79,13 @@ type mountFlags struct {
 func newMountCmd() *cobra.Command {
 	f := &mountFlags{}
 	cmd := &cobra.Command{
-		Use:   "mount MOUNTPOINT --server HOST:9400[,HOST:9400..]",
-		Short: "mount the file system; returns when it is usable",
+		Use:   "mount MOUNTPOINT --server HOST[:PORT][,HOST[:PORT]..]",
+		Short: "mount the file system and wait until it is usable",
 		Args:  cobra.ExactArgs(1),
 	}
 	fl := cmd.Flags()
 	f.add(fl)
-	options := fl.StringP("options", "o", "", "options as mount(8) takes them: ro,sync,dirsync,noatime,noexec,suid,dev,allow_other,uid=N,gid=N; flags of this command too, as cache_ttl=1s")
+	options := fl.StringP("options", "o", "", "mount(8) options: ro,sync,dirsync,noatime,noexec,suid,dev,allow_other,uid=N,gid=N, or a flag in the form cache_ttl=1s")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		err := f.apply(fl, *options, false)
 		if err != nil {
@@ -102,28 +102,28 @@ func newMountCmd() *cobra.Command {
 
 // add declares the flags. Every one is an option of mount(8) too; see mountoptions.go.
 func (f *mountFlags) add(fl *pflag.FlagSet) {
-	fl.StringSliceVar(&f.servers, "server", nil, "HOST:PORT of servers, or unix:PATH; one that answers is enough")
-	fl.StringVar(&f.clusterID, "cluster-id", "", "refuse any other cluster (default: whatever the server belongs to)")
+	fl.StringSliceVar(&f.servers, "server", nil, "servers, each HOST[:PORT] or unix:PATH; one that responds is enough")
+	fl.StringVar(&f.clusterID, "cluster-id", "", "fail unless the servers belong to this cluster")
 	fl.DurationVar(&f.cacheTTL, "cache-ttl", defaultCacheTTL, "kernel attribute and entry cache timeout, capped at "+client.MaxObserverTTL.String()+"; 0 disables the cache")
-	fl.DurationVar(&f.timeout, timeoutFlag, defaultTimeout, "how long to wait for a server; where it is given, operations that wait longer for the cluster fail with EIO (otherwise they wait until it is back)")
-	fl.StringVar(&f.path, "path", "/", "mount this directory of the cluster")
-	fl.StringVar(&f.source, "source", "", "what mount(8) and df(1) show")
-	fl.StringVar(&f.metrics, "metrics", "", "HOST:PORT to serve /metrics on (default: nowhere)")
+	fl.DurationVar(&f.timeout, timeoutFlag, defaultTimeout, "connection timeout; if set, file operations also fail with EIO after this long instead of waiting for the cluster")
+	fl.StringVar(&f.path, "path", "/", "directory of the cluster to mount")
+	fl.StringVar(&f.source, "source", "", "source name shown by mount(8) and df(1)")
+	fl.StringVar(&f.metrics, "metrics", "", "HOST[:PORT] for /metrics (default: none)")
 	fl.StringVar(&f.logFile, "log-file", "", "append the log to this file (default: standard error with --foreground; otherwise syslog, or "+defaultLogName+" in "+systemLogDir+" without syslog)")
 	fl.BoolVar(&f.syslog, "syslog", false, "log to syslog, also with --foreground")
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
-	fl.BoolVar(&f.syncNames, "sync-names", false, "names are durable when the call that makes, moves or removes them returns, without fsync")
+	fl.BoolVar(&f.syncNames, "sync-names", false, "commit each create, rename and unlink before it returns")
 	fl.BoolVar(&f.foreground, "foreground", false, "serve the mount from this process instead of a daemon")
 	addTransport(fl, &f.transport)
-	fl.StringVar(&f.coherence, "coherence", closeToOpen, "what mounts see of each other's data: "+closeToOpen+", or "+strict+", as on a local disk")
+	fl.StringVar(&f.coherence, "coherence", closeToOpen, "data consistency between mounts: "+closeToOpen+", or "+strict+" as on a local disk")
 	f.trace = true
-	fl.Var(&f.trace, "trace", "off: the mount does not note where the time of operations goes, for \"cfs admin trace\"")
+	fl.Var(&f.trace, "trace", "record operation latencies for \"cfs admin trace\"")
 	f.readMemory = defaultReadMemory()
-	fl.Var(&f.readMemory, "read-memory", "memory for the parts of files that small reads come back to; 0: none")
+	fl.Var(&f.readMemory, "read-memory", "size of the in-memory stripe cache for small reads; 0 disables it")
 	f.cache.add(fl)
 	f.identity.add(fl)
 	f.identity.addToken(fl)
-	fl.IntVar(&f.readyFD, "ready-fd", 0, "where a daemon reports its start")
+	fl.IntVar(&f.readyFD, "ready-fd", 0, "file descriptor on which the daemon reports its start")
 	// They fail only for a name that is not a flag.
 	_ = fl.MarkHidden("ready-fd")
 	_ = fl.MarkHidden("source")
@@ -131,7 +131,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 
 // addTransport declares --transport, and checkTransport refuses a value that is none.
 func addTransport(fl *pflag.FlagSet, name *string) {
-	fl.StringVar(name, "transport", "", "how the kernel's requests come: "+fuse.TransportURing+" (FUSE over io_uring) or "+fuse.TransportDev+" (/dev/fuse) (default: the first that is there)")
+	fl.StringVar(name, "transport", "", "FUSE transport: "+fuse.TransportURing+" (FUSE over io_uring) or "+fuse.TransportDev+" (/dev/fuse) (default: the first that is available)")
 }
 
 func checkTransport(name string) error {
@@ -144,7 +144,7 @@ func checkTransport(name string) error {
 // check refuses a command line that cannot be meant.
 func (f *mountFlags) check() error {
 	if len(f.servers) == 0 {
-		return cli.Usage("--server", "none given")
+		return cli.Usage("--server", "the list is empty")
 	}
 	for _, s := range f.servers {
 		if err := checkServer(s); err != nil {
@@ -165,13 +165,13 @@ func (f *mountFlags) check() error {
 		return cli.Usage("--syslog", "cannot be combined with --log-file")
 	}
 	if f.cacheTTL < 0 {
-		return cli.Usage("--cache-ttl", "want a duration that is not negative")
+		return cli.Usage("--cache-ttl", "must not be negative")
 	}
 	if f.timeout <= 0 {
 		return cli.Usage("--timeout", "want a positive duration")
 	}
 	if !strings.HasPrefix(f.path, "/") {
-		return cli.Usage("--path", "%q does not begin with /", f.path)
+		return cli.Usage("--path", "%q must start with /", f.path)
 	}
 	if err := checkTransport(f.transport); err != nil {
 		return err
@@ -180,7 +180,7 @@ func (f *mountFlags) check() error {
 		return cli.Usage("--coherence", "want "+strict+" or "+closeToOpen)
 	}
 	if f.coherence == strict && f.cache.dir != "" {
-		return cli.Usage("--cache-dir", "not with --coherence "+strict+": other mounts could not take back what the kernel reads there")
+		return cli.Usage("--cache-dir", "cannot be combined with --coherence "+strict+", because passthrough reads cannot be invalidated")
 	}
 	if f.options.Sync && f.cache.write {
 		return cli.Usage("option sync", "cannot be combined with --write-passthrough")
@@ -351,7 +351,7 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 		srv, lock, err = f.serveMount(ctx, cl, point, log, reg, rep)
 	}
 	if flushErr := closeClient(ctx, cl, srv, lock, log); flushErr != nil {
-		err = errors.Join(err, cfs.Errorf("the last flush", cfs.KindOf(flushErr), "data may be lost: %w", flushErr))
+		err = errors.Join(err, cfs.Errorf("final flush", cfs.KindOf(flushErr), "data may be lost: %w", flushErr))
 	}
 	if srv != nil {
 		err = errors.Join(err, srv.Close())

@@ -23,19 +23,19 @@ type cacheFlags struct {
 
 func (f *cacheFlags) add(fl *pflag.FlagSet) {
 	f.size = filecache.DefaultSizeBytes
-	fl.StringVar(&f.dir, "cache-dir", "", "keep files that are read whole in this local directory, where the kernel reads them by itself (default: nowhere)")
-	fl.Var(&f.size, "cache-size", "how large the cache directory may get")
-	fl.BoolVar(&f.write, "write-passthrough", false, "the kernel writes new and emptied files by itself, in the cache directory; the cluster has them at fsync and close")
+	fl.StringVar(&f.dir, "cache-dir", "", "local directory that caches whole files for kernel passthrough reads (default: none)")
+	fl.Var(&f.size, "cache-size", "maximum size of the cache directory")
+	fl.BoolVar(&f.write, "write-passthrough", false, "write new and truncated files to the cache directory, and upload them at fsync and close")
 }
 
 // check refuses what cannot be meant, and makes the directory absolute for the daemon.
 func (f *cacheFlags) check() error {
 	if f.size <= 0 {
-		return cli.Usage("--cache-size", "want a size that is not 0")
+		return cli.Usage("--cache-size", "must be greater than 0")
 	}
 	if f.dir == "" {
 		if f.write {
-			return cli.Usage("--write-passthrough", "wants a --cache-dir")
+			return cli.Usage("--write-passthrough", "requires --cache-dir")
 		}
 		return nil
 	}

@@ -56,11 +56,11 @@ func newMountHelper() *cobra.Command {
 	flags := pflag.NewFlagSet(mountHelper, pflag.ContinueOnError)
 	f.add(flags)
 	cli.NormalizeFlags(flags)
-	cmd := &cobra.Command{Use: mountHelper + " HOST:9400[,HOST:9400..]:/[PATH] MOUNTPOINT [-o OPTIONS]", Args: cobra.ExactArgs(2)}
+	cmd := &cobra.Command{Use: mountHelper + " HOST[:PORT][,HOST[:PORT]..]:/[PATH] MOUNTPOINT [-o OPTIONS]", Args: cobra.ExactArgs(2)}
 	fl := cmd.Flags()
-	options := fl.StringP("options", "o", "", "options, separated by commas")
-	sloppy := fl.BoolP("sloppy", "s", false, "ignore options that are unknown")
-	fake := fl.BoolP("fake", "f", false, "only look at the arguments")
+	options := fl.StringP("options", "o", "", "comma-separated mount options")
+	sloppy := fl.BoolP("sloppy", "s", false, "ignore unknown options")
+	fake := fl.BoolP("fake", "f", false, "check the arguments without mounting")
 	addIgnored(fl, "")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		servers, path, err := mountspec.ParseSource(args[0])
@@ -97,7 +97,7 @@ func newMountHelper() *cobra.Command {
 func newUmountHelper() *cobra.Command {
 	cmd := &cobra.Command{Use: umountHelper + " MOUNTPOINT", Args: cobra.ExactArgs(1)}
 	fl := cmd.Flags()
-	lazy := fl.BoolP("lazy", "l", false, "detach it though it is in use, and do not wait")
+	lazy := fl.BoolP("lazy", "l", false, "detach the mount even if it is busy, and do not wait for the final flush")
 	addIgnored(fl, "fr")
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		if *lazy {

@@ -41,7 +41,7 @@ func mountDev(path string) (string, error) {
 	var st unix.Statx_t
 	err := unix.Statx(unix.AT_FDCWD, path, unix.AT_STATX_DONT_SYNC|unix.AT_SYMLINK_NOFOLLOW|unix.AT_NO_AUTOMOUNT, 0, &st)
 	if err != nil {
-		return "", cfs.E("look at "+path, cfs.KindOf(err), err)
+		return "", cfs.E("stat "+path, cfs.KindOf(err), err)
 	}
 	return fmt.Sprintf("%d-%d", st.Dev_major, st.Dev_minor), nil
 }
@@ -150,11 +150,11 @@ func (l *mountLock) wait(ctx context.Context) error {
 		}
 	}
 	if len(words) > 0 {
-		return cfs.Errorf("the mount's daemon", cfs.IO, "%s", words)
+		return cfs.Errorf("mount daemon", cfs.IO, "%s", words)
 	}
 	var st unix.Stat_t
 	if err := unix.Fstat(int(l.f.Fd()), &st); err != nil || st.Nlink > 0 { // who ends in order takes its name away
-		return cfs.Errorf("the mount's daemon", cfs.IO, "it died before it had written everything: what was not synced may be lost")
+		return cfs.Errorf("mount daemon", cfs.IO, "exited before the final flush: unsynced data may be lost")
 	}
 	return nil
 }

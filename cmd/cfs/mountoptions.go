@@ -83,7 +83,7 @@ func (f *mountFlags) apply(fl *pflag.FlagSet, text string, sloppy bool) error {
 		case err != nil:
 			return err
 		case !known && name == "remount":
-			return cli.Usage("option remount", "is for mount(8)")
+			return cli.Usage("option remount", "works only with mount(8)")
 		case !known && !sloppy:
 			return cli.Usage("option "+strconv.Quote(name), "unknown")
 		}
@@ -115,7 +115,7 @@ func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool
 	}
 	if slices.Contains(contextOptions, name) {
 		if value == "" {
-			return true, cli.Usage("option "+name, "wants a value")
+			return true, cli.Usage("option "+name, "requires a value")
 		}
 		word := name + "=" + value
 		f.options.SecurityContext = strings.TrimPrefix(f.options.SecurityContext+","+word, ",")
@@ -125,7 +125,7 @@ func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool
 	if name == "uid" || name == "gid" {
 		id, err := strconv.ParseUint(value, 10, 32)
 		if err != nil || id == 1<<32-1 { // which chown(2) takes for "as it is"
-			return true, cli.Usage("option "+name, "%q is not a number of a user or group", value)
+			return true, cli.Usage("option "+name, "invalid user or group ID %q", value)
 		}
 		n := uint32(id)
 		if name == "uid" {
@@ -142,7 +142,7 @@ func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool
 	}
 	if !valued {
 		if value = flag.NoOptDefVal; value == "" {
-			return true, cli.Usage("option "+name, "wants a value")
+			return true, cli.Usage("option "+name, "requires a value")
 		}
 	}
 	if err := fl.Set(flag.Name, value); err != nil {

@@ -25,7 +25,7 @@ func newUmountCmd() *cobra.Command {
 	var timeout time.Duration
 	cmd := &cobra.Command{
 		Use:   "umount MOUNTPOINT",
-		Short: "unmount; returns when everything is written and the mount's daemon has ended",
+		Short: "unmount, and wait until dirty data is committed",
 		Args:  cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if timeout <= 0 {
@@ -36,7 +36,7 @@ func newUmountCmd() *cobra.Command {
 			return umount(ctx, args[0])
 		},
 	}
-	cmd.Flags().DurationVar(&timeout, "timeout", defaultUmountTimeout, "maximum time to wait for dirty data to be committed")
+	cmd.Flags().DurationVar(&timeout, "timeout", defaultUmountTimeout, "maximum time for the unmount and the final flush; after it the command fails, but the daemon keeps flushing")
 	return cmd
 }
 
