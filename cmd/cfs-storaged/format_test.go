@@ -122,7 +122,7 @@ func TestFsckAndFormatWithoutIOURing(t *testing.T) {
 	device, _ := makeDevice(t)
 	path := writeDisk(t, readImage(t, device))
 	err := seccomptest.WithoutIOURing(syscall.EPERM, func() {
-		if code, out, stderr := run("fsck", path); code != cli.ExitOK || !strings.Contains(out, "find: 5 records") {
+		if code, out, stderr := run("fsck", path); code != cli.ExitOK || !strings.Contains(out, "would load: 5\n") {
 			t.Errorf("fsck: exit %d, stdout %q, stderr %q", code, out, stderr)
 		}
 		wantErased(t, path, "--yes")

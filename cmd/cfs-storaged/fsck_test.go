@@ -65,7 +65,7 @@ func run(args ...string) (code int, stdout, stderr string) {
 func TestFsck(t *testing.T) {
 	path, payload := makeDevice(t)
 	if code, out, stderr := run("fsck", path); code != cli.ExitOK || stderr != "" ||
-		!strings.Contains(out, "device 2/1 of cluster lab") || !strings.Contains(out, "find: 5 records") || !strings.Contains(out, "no problems") {
+		!strings.Contains(out, "device 2/1 of cluster lab") || !strings.Contains(out, "would load: 5\n") || !strings.Contains(out, "no problems") {
 		t.Errorf("exit %d, stderr %q:\n%s", code, stderr, out)
 	}
 	f, err := os.OpenFile(path, os.O_RDWR, 0)
