@@ -1,5 +1,5 @@
-// Package install tests ClaudeFS as an administrator meets it: the commands of the README and of the
-// manual's first cluster, the packages, and "go install".
+// Package install tests the packages, "go install", the commands of the README, and the commands
+// that create a first cluster.
 //
 // Each test runs a script from testdata in a sandbox with its own root file system, network and
 // processes, so the machine is left unchanged. The tests need root, and run only in
