@@ -82,7 +82,7 @@ func TestOpensOfATree(t *testing.T) {
 	if n := asked(cfs.QueryExtents); n > dirs/2 { // the first were listed before it was known that files are read
 		t.Errorf("%d questions for files in %d directories that are read in turn", n, dirs)
 	}
-	if n := reader.Stats().wholeStripes.Load(); n < dirs {
+	if n := reader.Stats().stripes.StripesCached.Load(); n < dirs {
 		t.Errorf("%d stripes were fetched before their turn", n)
 	}
 	idle := b.mount(t)

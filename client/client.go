@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/ec"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/stripeio"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -77,27 +77,16 @@ type Client struct {
 
 	leader   atomic.Pointer[string]
 	session  atomic.Pointer[session]
-	layout   layoutHolder
+	maps     stripeio.MapCache
+	stripes  *stripeio.Client
 	revoked  atomic.Pointer[map[string]bool] // ids of keys, as the newest map says; nil for none
 	cache    *cache
 	stats    Stats
-	flights  flights
-	suspects suspects // devices that do not answer
-	full     suspects // devices without space, which can be read
-	slow     laggards // devices that others were faster than
-	hedging  *hedging
-	patience time.Duration // maxUnreadable, but in tests
-	shares   atomic.Bool   // in tests: what is created here is not owned
-	forSpace time.Duration // spaceWait, but in tests
-	wholes   wholes
-	reports  *reports
-	codecs   ec.Codecs
-	parity   bufPool
-	scratch  bufPool
+	shares   atomic.Bool         // in tests: what is created here is not owned
+	packing  stripeio.BufferPool // for small chunks that share a stripe; bounded by puts
 	memory   *memory
 	commands chan struct{}
 	puts     chan struct{}
-	mapping  turn // to ask for the map
 	opening  turn // to replace a lost session
 	locks    lockTable
 
@@ -145,6 +134,14 @@ type session struct {
 	space      credit
 }
 
+// NextStripeID implements stripeio.IDSource.
+func (s *session) NextStripeID() cfs.StripeID {
+	return cfs.StripeID{Session: s.id, Counter: s.stripes.take()}
+}
+
+// AbandonStripeID implements stripeio.IDSource.
+func (s *session) AbandonStripeID(id cfs.StripeID) { s.stripes.settle(id.Counter) }
+
 // floorTold notes that the cluster knows of a floor, and lowered of a low-water mark.
 func (s *session) floorTold(floor uint64) { raise(&s.told, floor) }
 func (s *session) lowered(low uint64)     { raise(&s.low, low) }
@@ -176,17 +173,19 @@ func New(ctx context.Context, cfg Config) (*Client, error) {
 		cfg: cfg, log: cfg.Logger,
 		cache: newCache(), memory: newMemory(cfg.MemoryBytes), leases: newLeases(cfg.Boot), crowded: make(chan struct{}, 1),
 		commands: make(chan struct{}, maxCommands), puts: make(chan struct{}, maxPuts),
-		mapping: newTurn(), opening: newTurn(), locks: newLockTable(), behind: newBehind(cfg.WriteBehind),
+		opening: newTurn(), locks: newLockTable(), behind: newBehind(cfg.WriteBehind),
 		closed:   closedFiles{delay: commitClosedAfter, added: make(chan struct{}, 1)},
-		accesses: accesses{many: make(chan struct{}, 1)}, wholes: wholes{forSmall: cfg.ReadBytes}, hedging: newHedging(), patience: maxUnreadable, forSpace: spaceWait, reports: newReports(),
+		accesses: accesses{many: make(chan struct{}, 1)},
 	}
 	dial := wire.DialConfig{Hello: wire.Identity{ClusterID: cfg.ClusterID, Name: cfg.Name}, Metrics: cfg.WireMetrics, TLS: c.TLS()}
 	c.meta, c.data = wire.NewPool(dial, 1), wire.NewPool(dial, dataConns)
 	c.leader.Store(&cfg.Servers[0])
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.maps.Fetch = c.fetchMap
+	c.maps.OnUpdate = func(prev, next *cfs.Map) { c.revoke(prev.Revoked, next.Revoked) }
 	err := c.openSession(ctx)
 	if err == nil {
-		err = c.refreshMap(ctx)
+		err = c.maps.Refresh(ctx)
 	}
 	if err != nil {
 		c.stop()
@@ -198,6 +197,10 @@ func New(ctx context.Context, cfg Config) (*Client, error) {
 		dial.Hello.ClusterID = c.ClusterID()
 		c.meta, c.data = wire.NewPool(dial, 1), wire.NewPool(dial, dataConns)
 	}
+	c.stripes = stripeio.New(c.ctx, stripeio.Config{
+		Maps: &c.maps, Pool: c.data, CacheBytes: cfg.ReadBytes, NoHedge: cfg.NoHedge,
+		OnStall: c.logPutStall, Stats: &c.stats.stripes, Logger: c.log,
+	})
 	if cfg.WriteBehind {
 		c.peekIno(c.session.Load()) // asks for some
 	}
@@ -205,7 +208,6 @@ func New(ctx context.Context, cfg Config) (*Client, error) {
 	c.wg.Go(c.watchLeases)
 	c.wg.Go(c.commitOld)
 	c.wg.Go(c.commitClosed)
-	c.wg.Go(c.sendReports)
 	c.wg.Go(c.tellAccessesOften)
 	if cfg.Traces != nil {
 		c.wg.Go(c.tellSlow)
@@ -236,13 +238,27 @@ func (c *Client) Flush(ctx context.Context) error { return c.flushAll(ctx, false
 func (c *Client) stop() {
 	c.cancel()
 	c.wg.Wait()
-	c.wholes.close()
+	if c.stripes != nil { // nil if New failed
+		c.stripes.Close()
+	}
 	c.meta.Close()
 	c.data.Close()
 }
 
 // ClusterID is the id of the cluster that the client is connected to.
-func (c *Client) ClusterID() string { return c.layout.get().ClusterID }
+func (c *Client) ClusterID() string { return c.maps.Current().ClusterID }
+
+// fetchMap requests the cluster map from the leader.
+func (c *Client) fetchMap(ctx context.Context) (*cfs.Map, error) {
+	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryMap})
+	if err != nil {
+		return nil, err
+	}
+	if a.Map == nil {
+		return nil, cfs.Errorf("fetch cluster map", cfs.BadRequest, "the response has no map")
+	}
+	return a.Map, nil
+}
 
 // openSession makes this client known to the cluster and takes the session in use.
 func (c *Client) openSession(ctx context.Context) error {

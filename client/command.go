@@ -365,7 +365,7 @@ func (c *Client) rotate(addr string) {
 // Servers are those that are known: as configured, then the map's.
 func (c *Client) Servers() []string {
 	known := slices.Clone(c.cfg.Servers)
-	for _, a := range c.layout.get().addrs {
+	for _, a := range c.maps.Current().Addrs {
 		if !slices.Contains(known, a) {
 			known = append(known, a)
 		}

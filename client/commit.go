@@ -271,7 +271,7 @@ func (n *inode) batchDoneLocked(batch []*chunk, err error) bool {
 		}
 		return true
 	case cfs.StaleEpoch:
-		n.c.stats.putRetries.Add(uint64(len(live)))
+		n.c.stats.stripes.PutRetries.Add(uint64(len(live)))
 		n.putAgainLocked(live)
 		return true
 	}
@@ -291,8 +291,8 @@ func (n *inode) putAgainLocked(batch []*chunk) {
 	for _, ks := range together(batch) {
 		n.c.wg.Go(func() {
 			// The map that made the epoch pass may be newer than ours.
-			if err := n.c.refreshMap(n.c.ctx); err != nil {
-				n.c.log.Debug("map not refreshed", "err", err)
+			if err := n.c.maps.Refresh(n.c.ctx); err != nil {
+				n.c.log.Debug("cluster map refresh failed", "err", err)
 			}
 			n.put(ks)
 		})

@@ -49,7 +49,7 @@ func TestCopyRange(t *testing.T) {
 		t.Fatalf("%d bytes copied of %d", n, len(want.b))
 	}
 	have.write(want.b, 0)
-	put := c.Stats().bytesPut.Load()
+	put := c.Stats().stripes.BytesPut.Load()
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 60 {
 		from, to, n := rng.IntN(len(want.b)+1000), rng.IntN(9<<20), 1+rng.IntN(1<<(1+rng.IntN(22)))
@@ -79,8 +79,8 @@ func TestCopyRange(t *testing.T) {
 			have.write(append([]byte(nil), have.b[from:from+n]...), to)
 		}
 	}
-	if c.Stats().bytesPut.Load() != put || c.Stats().BytesFetched() != 0 {
-		t.Errorf("%d bytes were put and %d fetched", c.Stats().bytesPut.Load()-put, c.Stats().BytesFetched())
+	if c.Stats().stripes.BytesPut.Load() != put || c.Stats().BytesFetched() != 0 {
+		t.Errorf("%d bytes were put and %d fetched", c.Stats().stripes.BytesPut.Load()-put, c.Stats().BytesFetched())
 	}
 	have.holes(t, dst)
 	same(t, "the copy", readAll(t, dst, 1<<20), have.b)

@@ -74,7 +74,7 @@ func (c *Client) AtHand(i cfs.Ino, size uint64) bool {
 		return false
 	}
 	for k := range x.rows {
-		if row := &x.rows[k]; row.Kind == cfs.ExtentStripe && !c.wholes.has(row.Stripe) {
+		if row := &x.rows[k]; row.Kind == cfs.ExtentStripe && !c.stripes.Cached(row.Stripe) {
 			return false
 		}
 	}
@@ -131,7 +131,7 @@ func (c *Client) keepAhead(a *cfs.Answer, g grant) {
 		}
 		c.cache.putOpened(o.Attr.Ino, cachedOpen{o.Attr.Gen, o.Extents, g})
 		if o.Attr.Size <= uint64(left) {
-			left = c.fetchAhead(o.Extents, left)
+			left = c.stripes.Prefetch(o.Extents, left)
 		}
 	}
 }

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/stripeio"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -29,7 +30,7 @@ func TestNodeKilledDuringWrites(t *testing.T) {
 	dead.stop()
 	writeIn(t, f, data[third:2*third], uint64(third), 256<<10)
 	f.n.sealAll()
-	for c.Stats().putRetries.Load() == 0 { // nothing can be put anywhere: every group has a shard there
+	for c.Stats().stripes.PutRetries.Load() == 0 { // nothing can be put anywhere: every group has a shard there
 		time.Sleep(time.Millisecond)
 	}
 	b.setState(dead, cfs.StateDown)
@@ -142,7 +143,7 @@ func TestFreedStripe(t *testing.T) {
 				b.nodes[gone-1].stop()
 			}
 			got := make([]byte, 1<<20)
-			ctx, cancel := context.WithTimeout(t.Context(), maxUnreadable*3/4) // it does not try the old stripe until it gives up
+			ctx, cancel := context.WithTimeout(t.Context(), stripeio.DefaultReadTimeout*3/4) // it does not try the old stripe until it gives up
 			defer cancel()
 			_, err = held.Read(ctx, got, 0)
 			must(t, err)
@@ -246,8 +247,8 @@ func TestStaleEpochs(t *testing.T) {
 		}
 	})
 	put(t, c, "commit", data)
-	if c.Stats().putRetries.Load() < 2 {
-		t.Errorf("%d stripes put again", c.Stats().putRetries.Load())
+	if c.Stats().stripes.PutRetries.Load() < 2 {
+		t.Errorf("%d stripes put again", c.Stats().stripes.PutRetries.Load())
 	}
 	m := b.mount(t)
 	check(t, m, "node", data)
@@ -272,7 +273,7 @@ func TestNodesBehindTheMap(t *testing.T) {
 	f := create(t, c, "new")
 	write(t, f, data, 0)
 	f.n.sealAll()
-	for c.Stats().putRetries.Load() == 0 {
+	for c.Stats().stripes.PutRetries.Load() == 0 {
 		time.Sleep(time.Millisecond)
 	}
 	check(t, c, "old", data)
@@ -315,8 +316,8 @@ func TestNoSpace(t *testing.T) {
 	wantKind(t, f.Sync(ctx), cfs.NoSpace)
 	wantKind(t, g.Close(ctx), cfs.NoSpace)
 	check(t, c, "there", data) // full devices can be read
-	if c.Stats().ShardsReconstructed() != 0 || c.suspects.n.Load() != 0 {
-		t.Errorf("%d shards of full devices reconstructed, %d devices suspected", c.Stats().ShardsReconstructed(), c.suspects.n.Load())
+	if c.Stats().ShardsReconstructed() != 0 || c.stripes.AnyFailed() {
+		t.Errorf("%d shards of full devices reconstructed, devices marked failed: %v", c.Stats().ShardsReconstructed(), c.stripes.AnyFailed())
 	}
 	for _, n := range b.nodes {
 		n.noSpace.Store(false)
@@ -626,9 +627,9 @@ func TestSilentNode(t *testing.T) {
 	write(t, f, data, 0)
 	f.n.sealAll()
 	deadline := time.Now().Add(10 * time.Second)
-	for c.stats.shardsPut.Load() < 8 { // of two stripes, on the nodes that answer
+	for c.stats.stripes.ShardsPut.Load() < 8 { // of two stripes, on the nodes that answer
 		if time.Now().After(deadline) {
-			t.Fatalf("%d shards put", c.stats.shardsPut.Load())
+			t.Fatalf("%d shards put", c.stats.stripes.ShardsPut.Load())
 		}
 		time.Sleep(time.Millisecond)
 	}
@@ -637,7 +638,7 @@ func TestSilentNode(t *testing.T) {
 	if err := f.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if took := time.Since(start); took > putAttempt/2 {
+	if took := time.Since(start); took > stripeio.PutTimeout/2 {
 		t.Errorf("%v after the node was down: the write waited for its attempt", took)
 	}
 	check(t, b.mount(t), "f", data)

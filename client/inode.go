@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
 // maxOpenChunks bounds the chunks of an inode that take writes; one more seals all.
@@ -227,7 +228,7 @@ func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool, fro
 	if off > cfs.MaxFileSize || uint64(len(p)) > cfs.MaxFileSize-off {
 		return 0, cfs.E("write", cfs.TooLarge, nil)
 	}
-	l := n.c.layout.get()
+	l := n.c.maps.Current()
 	at := spot{off: off, atEnd: atEnd, from: from}
 	var spare supplies
 	defer func() {
@@ -284,10 +285,10 @@ func (n *inode) aimLocked(at *spot) {
 
 // fill copies the start of p into a chunk and advances at. If spare is not enough for that, it
 // copies nothing and returns what is lacking.
-func (n *inode) fill(p []byte, at *spot, l *layout, spare *supplies) (took int, lacks shortage, err error) {
+func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (took int, lacks shortage, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	sess, limit := n.c.session.Load(), l.stripeBytes()
+	sess, limit := n.c.session.Load(), l.StripeBytes()
 	if err := n.fencedLocked(at.from, sess); err != nil {
 		return 0, lacks, err
 	}
@@ -314,7 +315,7 @@ func (n *inode) fill(p []byte, at *spot, l *layout, spare *supplies) (took int, 
 	if grows && (spare.slab == nil || spare.slab.size() < lacks.slab) {
 		return 0, lacks, nil
 	}
-	more := max(l.shardBytes(size), reserved) - reserved
+	more := max(l.RawBytes(size), reserved) - reserved // Inline data moves to stripes later.
 	if !n.c.cover(&spare.space, sess, more) {
 		return 0, shortage{space: more}, nil
 	}

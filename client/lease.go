@@ -188,7 +188,6 @@ func (c *Client) heartbeats() {
 		if err != nil && c.ctx.Err() == nil {
 			c.log.Debug("heartbeat failed", "err", err)
 		}
-		c.wholes.forget(time.Now())
 		select {
 		case <-c.ctx.Done():
 			return
@@ -203,7 +202,7 @@ func (c *Client) heartbeat() error {
 	ctx, cancel := context.WithTimeout(c.ctx, 4*heartbeatEvery)
 	defer cancel()
 	s, st := c.session.Load(), c.leases.state.Load()
-	req := &wirepb.Heartbeat{Session: uint64(s.id), MapVersion: c.layout.get().Version, Epoch: st.epoch, Space: s.space.request()}
+	req := &wirepb.Heartbeat{Session: uint64(s.id), MapVersion: c.maps.Current().Version, Epoch: st.epoch, Space: s.space.request()}
 	if st.epoch != 0 && s.attached != st.epoch {
 		opens, written := c.inodes.opens()
 		req.Opens, req.Written = opens, uint32(written)
@@ -228,8 +227,8 @@ func (c *Client) heartbeat() error {
 		c.spaceLowNS.Store(time.Now().UnixNano())
 	}
 	s.space.grant(reply.Space)
-	if reply.MapVersion > c.layout.get().Version {
-		return c.refreshMap(ctx)
+	if reply.MapVersion > c.maps.Current().Version {
+		return c.maps.Refresh(ctx)
 	}
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
 // memory bounds the bytes of written data that are held until they are committed.
@@ -27,14 +28,10 @@ var slabSizes = [...]int{16 << 10, 128 << 10, 1 << 20, 4 * cfs.MaxShardSize}
 // be sealed: others may have opened some since.
 const pressAgain = 100 * time.Millisecond
 
-// slabPad is room after a slab's data for the zeros that fill its last blocks:
-// each of at most K shards is rounded up to a block.
-const slabPad = 5 * cfs.BlockSize
-
 // slab is the buffer of a chunk.
 type slab struct {
 	class int
-	b     []byte // slabSizes[class] + slabPad
+	b     []byte // slabSizes[class] + stripeio.Padding
 }
 
 func (s *slab) size() int { return slabSizes[s.class] }
@@ -60,7 +57,7 @@ func (m *memory) get(ctx context.Context, n int) (*slab, error) {
 			if s, ok := m.pools[class].Get().(*slab); ok {
 				return s, nil
 			}
-			return &slab{class, make([]byte, slabSizes[class]+slabPad)}, nil
+			return &slab{class, make([]byte, slabSizes[class]+stripeio.Padding)}, nil
 		}
 		m.mu.Unlock()
 		select {

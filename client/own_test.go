@@ -280,7 +280,7 @@ func TestDeletedBeforeCommit(t *testing.T) {
 	if n := c.inodes.owned.Load(); n != 0 {
 		t.Errorf("%d inodes are owned", n)
 	}
-	if n := c.Stats().shardsPut.Load(); n != 0 {
+	if n := c.Stats().stripes.ShardsPut.Load(); n != 0 {
 		t.Errorf("%d shards were put", n)
 	}
 }

@@ -25,7 +25,7 @@ func TestDamageIsReported(t *testing.T) {
 	c := b.mount(t)
 	f := open(t, c, "f", unix.O_RDONLY)
 	p := make([]byte, len(data))
-	c.hedgeAfter(time.Hour)
+	c.stripes.SetHedgeDelay(time.Hour)
 	read := func() {
 		t.Helper()
 		clear(p)
@@ -57,37 +57,6 @@ func TestDamageIsReported(t *testing.T) {
 	must(t, f.Close(t.Context()))
 }
 
-func TestReportsAreBounded(t *testing.T) {
-	r := newReports()
-	now := time.Now()
-	d := func(i int) damage { return damage{stripe: cfs.StripeID{Counter: uint64(i)}} }
-	for i := range maxReports {
-		if !r.add(d(i), now) {
-			t.Fatalf("report %d refused", i)
-		}
-	}
-	if r.add(d(maxReports), now) || len(r.seen) != maxReports {
-		t.Error("a report for which there is no room is remembered")
-	}
-	if r.add(d(0), now.Add(reportAgain/2)) {
-		t.Error("a report twice")
-	}
-	<-r.queue
-	if !r.add(d(0), now.Add(2*reportAgain)) {
-		t.Error("a shard that is still damaged is not reported again")
-	}
-	for i := 0; len(r.seen) < maxReported; i++ {
-		r.seen[d(10_000+i)] = now
-	}
-	<-r.queue
-	if r.add(d(1_000_000), now) {
-		t.Error("more are remembered than the bound")
-	}
-	if !r.add(d(1_000_000), now.Add(2*reportAgain)) || len(r.seen) > 2 {
-		t.Errorf("%d old reports are still remembered", len(r.seen))
-	}
-}
-
 // TestFillingSlots: the device that a slot is moving from is asked, the new one only
 // when all else has failed.
 func TestFillingSlots(t *testing.T) {
@@ -112,7 +81,7 @@ func TestFillingSlots(t *testing.T) {
 	g.Writable = false
 	b.apply(0, cfs.Op{Kind: cfs.OpSetGroups, Groups: []cfs.PG{g}, MapVersion: b.cmap.Load().Version})
 	c := b.mount(t)
-	c.hedgeAfter(time.Hour)
+	c.stripes.SetHedgeDelay(time.Hour)
 	f := open(t, c, "f", unix.O_RDONLY)
 	p := make([]byte, len(data))
 	read := func() {
@@ -160,7 +129,7 @@ func TestSuspectsAreAskedLast(t *testing.T) {
 	put(t, b.mount(t), "f", data)
 	b.apply(0, cfs.Op{Kind: cfs.OpSetNode, Node: cfs.Node{ID: b.nodes[0].node, Addr: b.nodes[0].addr, State: cfs.StateSuspect}})
 	c := b.mount(t)
-	c.hedgeAfter(time.Hour)
+	c.stripes.SetHedgeDelay(time.Hour)
 	check(t, c, "f", data)
 	if n := b.askedOf(b.nodes[0]); n != 0 {
 		t.Errorf("the suspect was asked %d times", n)
@@ -206,7 +175,7 @@ func TestOneFullDevice(t *testing.T) {
 	f := create(t, c, "f")
 	write(t, f, data, 0)
 	f.n.sealAll()
-	wait(t, "a put meets the full node", func() bool { return c.Stats().putRetries.Load() > 0 })
+	wait(t, "a put meets the full node", func() bool { return c.Stats().stripes.PutRetries.Load() > 0 })
 	b.setState(b.nodes[1], cfs.StateDown) // as the cluster plans without what is full
 	b.apply(0, cfs.Op{Kind: cfs.OpSetNode, Node: cfs.Node{ID: b.nodes[1].node, Addr: b.nodes[1].addr, State: cfs.StateUp}})
 	must(t, f.Sync(t.Context()))
@@ -220,25 +189,25 @@ func TestOneFullDevice(t *testing.T) {
 func TestFullForAMoment(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
-	c.forSpace = 100 * time.Millisecond
+	c.stripes.SpaceTimeout = 100 * time.Millisecond
 	full := b.nodes[1]
 	data := randomBytes(2, 1<<20)
 	begin := func(name string) *File {
 		t.Helper()
 		full.noSpace.Store(true)
-		before := c.Stats().putRetries.Load()
+		before := c.Stats().stripes.PutRetries.Load()
 		f := create(t, c, name)
 		write(t, f, data, 0)
 		f.n.sealAll()
-		wait(t, "a put meets the full node", func() bool { return c.Stats().putRetries.Load() > before })
+		wait(t, "a put meets the full node", func() bool { return c.Stats().stripes.PutRetries.Load() > before })
 		return f
 	}
 	f := begin("f")
 	full.blind.Store(true)
 	full.noSpace.Store(false)
-	tries := c.Stats().putRetries.Load()
-	time.Sleep(2 * c.forSpace)
-	wait(t, "another failure", func() bool { return c.Stats().putRetries.Load() > tries })
+	tries := c.Stats().stripes.PutRetries.Load()
+	time.Sleep(2 * c.stripes.SpaceTimeout)
+	wait(t, "another failure", func() bool { return c.Stats().stripes.PutRetries.Load() > tries })
 	full.blind.Store(false)
 	must(t, f.Sync(t.Context()))
 	must(t, f.Close(t.Context()))
@@ -274,46 +243,5 @@ func TestFullForGood(t *testing.T) {
 	defer b.mu.Unlock()
 	if len(b.shards) != 0 {
 		t.Errorf("%d shards of stripes that were given up", len(b.shards))
-	}
-}
-
-func TestSpaceless(t *testing.T) {
-	dev := func(i int) cfs.DeviceID { return cfs.MakeDeviceID(cfs.NodeID(i), 0) }
-	group := func(id int, devs ...int) cfs.PG {
-		g := cfs.PG{ID: cfs.PGID(id), Geometry: cfs.Geo1p2, Writable: true}
-		for _, d := range devs {
-			g.Slots = append(g.Slots, cfs.Slot{Device: dev(d)})
-		}
-		return g
-	}
-	build := func(full ...int) *layout {
-		m := &cfs.Map{Groups: []cfs.PG{group(1, 1, 2, 3), group(2, 2, 3, 4)}}
-		for i := 1; i <= 4; i++ {
-			m.Nodes = append(m.Nodes, cfs.Node{ID: cfs.NodeID(i), State: cfs.StateUp})
-			d := cfs.Device{ID: dev(i), State: cfs.StateUp}
-			for _, x := range full {
-				d.Full = d.Full || x == i
-			}
-			m.Devices = append(m.Devices, d)
-		}
-		return newLayout(m)
-	}
-	c := &Client{}
-	for _, x := range []struct {
-		full []int
-		want bool
-	}{{nil, false}, {[]int{1}, false}, {[]int{2}, true}, {[]int{1, 4}, true}} {
-		if got := c.spaceless(build(x.full...)); got != x.want {
-			t.Errorf("devices %v full: %v", x.full, got)
-		}
-	}
-	for i := 1; i <= 4; i++ {
-		c.full.add(dev(i))
-		if got := c.spaceless(build()); got != (i == 4) {
-			t.Errorf("%d devices have said that they are full: %v", i, got)
-		}
-	}
-	if c.spaceless(&layout{}) {
-		t.Error("no groups at all are taken for full ones")
 	}
 }

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/claudefs/claudefs/cfs"
 )
 
@@ -54,7 +56,7 @@ func (c *Client) Restripe(ctx context.Context, cfg RestripeConfig) error {
 	if cfg.Logger == nil {
 		cfg.Logger = c.log
 	}
-	r := &restriper{c: c, cfg: cfg, log: cfg.Logger, pace: pace{rateBytes: cfg.RateBytes, urgent: c.spaceWasLow}, told: map[cfs.Kind]bool{}}
+	r := &restriper{c: c, cfg: cfg, log: cfg.Logger, pace: newPace(cfg.RateBytes, c.spaceWasLow), told: map[cfs.Kind]bool{}}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	defer context.AfterFunc(c.ctx, cancel)()
@@ -216,28 +218,32 @@ func (r *restriper) failed(err error) {
 	r.log.Debug("restriping fails", "err", err)
 }
 
-// pace bounds bytes in a second. The zero value bounds nothing.
+// pace limits the restriper's bytes per second. The zero value is unlimited.
 type pace struct {
-	rateBytes int64
-	urgent    func() bool // lifts the bound; may be nil
-	mu        sync.Mutex
-	next      time.Time // when what is allowed already has had its time
+	limiter *rate.Limiter
+	urgent  func() bool // lifts the limit while it returns true; may be nil
+}
+
+// paceBurst is the number of bytes that may be moved at once after an idle period.
+const paceBurst = 64 << 10
+
+func newPace(bytesPerSecond int64, urgent func() bool) pace {
+	if bytesPerSecond <= 0 {
+		return pace{}
+	}
+	return pace{rate.NewLimiter(rate.Limit(bytesPerSecond), paceBurst), urgent}
 }
 
 // take waits until n more bytes may be moved.
 func (p *pace) take(ctx context.Context, n int) error {
-	if p.rateBytes > 0 && (p.urgent == nil || !p.urgent()) {
-		p.mu.Lock()
+	if p.limiter != nil && (p.urgent == nil || !p.urgent()) {
+		// Only the first reservation is waited for: the rest of n delays the next caller.
 		now := time.Now()
-		if p.next.Before(now) {
-			p.next = now
+		delay := p.limiter.ReserveN(now, min(n, paceBurst)).DelayFrom(now)
+		for n -= paceBurst; n > 0; n -= paceBurst {
+			p.limiter.ReserveN(now, min(n, paceBurst))
 		}
-		wait := p.next.Sub(now)
-		p.next = p.next.Add(time.Duration(float64(n) / float64(p.rateBytes) * float64(time.Second)))
-		p.mu.Unlock()
-		if wait > 0 {
-			sleep(ctx, wait)
-		}
+		sleep(ctx, delay)
 	}
 	if ctx.Err() != nil {
 		return ctxError("restripe", ctx)

@@ -294,7 +294,7 @@ func TestRestripeDegraded(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	b.setState(b.nodes[2], cfs.StateDown)
-	must(t, c.refreshMap(t.Context()))
+	must(t, c.maps.Refresh(t.Context()))
 	data := randomBytes(1, testWindow)
 	ino := put(t, c, "f", data)
 	if x := b.extents(ino); b.group(x[0].PG).Geometry != cfs.Geo2p2 {
@@ -306,7 +306,7 @@ func TestRestripeDegraded(t *testing.T) {
 		}
 	}
 	b.setState(b.nodes[2], cfs.StateUp)
-	must(t, c.refreshMap(t.Context()))
+	must(t, c.maps.Refresh(t.Context()))
 	for _, id := range b.dataShards(ino) {
 		b.drop(id) // one of each stripe
 		break
@@ -332,7 +332,7 @@ func TestRestripeHurt(t *testing.T) {
 	shards := b.dataShards(ino)
 	b.spoil(shards[0])
 	b.drop(shards[len(shards)-1])
-	c.hedgeAfter(time.Hour) // a hedge that wins does not see what is wrong
+	c.stripes.SetHedgeDelay(time.Hour) // a hedge that wins does not see what is wrong
 	mustRestripe(t, c, ino, 0, testWindow)
 	if s := c.Stats(); s.ShardsReconstructed() < 2 || s.CRCFailures() == 0 {
 		t.Errorf("%d shards reconstructed, %d checksums wrong", s.ShardsReconstructed(), s.CRCFailures())
@@ -384,7 +384,7 @@ func TestRestripeMeets(t *testing.T) {
 				t.Errorf("%d rows became %d; error %v", rows, n, err)
 			}
 			check(t, other, "f", data)
-			must(t, r.refreshMap(t.Context()))
+			must(t, r.maps.Refresh(t.Context()))
 			if n, err := restripe(t, r, ino, 0); err != nil || n == 0 {
 				t.Fatalf("once more: %d bytes, %v", n, err)
 			}
@@ -435,7 +435,7 @@ func TestRestripeNoSpace(t *testing.T) {
 	for _, n := range b.nodes {
 		n.noSpace.Store(false)
 	}
-	c.full = suspects{}
+	eventually(t, "the devices are tried again", func() bool { return !c.stripes.AnyFull() })
 	mustRestripe(t, c, ino, 0, testWindow)
 	check(t, c, "f", data)
 	b.checkStripes(t, c)
@@ -607,13 +607,13 @@ func TestRestripeGoesOn(t *testing.T) {
 }
 
 func TestRestripePace(t *testing.T) {
-	p := &pace{rateBytes: 1000}
+	p := newPace(1000, nil)
 	must(t, p.take(t.Context(), 10_000_000))
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
 	wantKind(t, p.take(ctx, 1), cfs.Timeout) // ten thousand seconds are not over
 	start := time.Now()
-	p = &pace{rateBytes: 1 << 20}
+	p = newPace(1<<20, nil)
 	for range 5 {
 		must(t, p.take(t.Context(), 64<<10))
 	}
@@ -739,7 +739,7 @@ func TestRestripeSettles(t *testing.T) {
 	write(t, random, []byte("the e"), 2*testWindow-5)
 	must(t, random.Close(t.Context()))
 	b.setState(b.nodes[2], cfs.StateDown)
-	must(t, c.refreshMap(t.Context()))
+	must(t, c.maps.Refresh(t.Context()))
 	data["degraded"] = randomBytes(7, testWindow+99)
 	put(t, c, "degraded", data["degraded"])
 	b.setState(b.nodes[2], cfs.StateUp)

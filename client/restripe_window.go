@@ -3,16 +3,18 @@ package client
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
 const (
 	// maxWindowRows bounds the extents that are replaced at a time: a window with more is cut
 	// there, and what is left of it comes again.
 	maxWindowRows = 16 << 10
-	// maxWindowReads bounds the shard reads in flight for a window.
+	// maxWindowReads bounds the extents of a window that are read at a time.
 	maxWindowReads = 64
 	// maxSwapExtents bounds the extents that one swap names, old and new.
 	maxSwapExtents = cfs.MaxCommandExtents
@@ -43,7 +45,7 @@ func (c *Client) restripeWindow(ctx context.Context, win cfs.Window, p *pace) (b
 		return 0, cfs.Errorf("restripe", cfs.BadRequest, "the window [%d, %d) of inode %d", win.Off, win.End, uint64(win.Ino))
 	}
 	w, buf, err := c.readWindow(ctx, win, p, false)
-	if errors.Is(err, errGone) { // freed since, or lost: extents that were asked for again are certain
+	if errors.Is(err, stripeio.ErrShardMissing) { // freed since, or lost: extents that were asked for again are certain
 		w, buf, err = c.readWindow(ctx, win, p, true)
 	}
 	if err != nil || w == nil {
@@ -77,7 +79,7 @@ func (c *Client) readWindow(ctx context.Context, win cfs.Window, p *pace, certai
 		return nil, nil, err
 	}
 	w := planRewrite(win.Ino, rows, win.Off, hi, c.inlineFull.Load())
-	if w.n == 0 || w.asGoodAsNew(c.layout.get()) {
+	if w.n == 0 || w.asGoodAsNew(c.maps.Current()) {
 		return nil, nil, nil
 	}
 	buf, err := c.memory.get(ctx, w.n)
@@ -163,7 +165,7 @@ func (w *rewrite) add(x cfs.Extent) {
 
 // asGoodAsNew reports that the rewritten window would look as it does now: one
 // stripe of the right shape in a writable group, with these bytes and no others.
-func (w *rewrite) asGoodAsNew(l *layout) bool {
+func (w *rewrite) asGoodAsNew(l *stripeio.Layout) bool {
 	if w.inline || len(w.old) != len(w.runs) {
 		return false
 	}
@@ -174,34 +176,26 @@ func (w *rewrite) asGoodAsNew(l *layout) bool {
 			return false
 		}
 	}
-	g := l.groups[first.PG]
-	return g != nil && g.Writable && g.Geometry == l.shape(w.n)
+	g := l.Group(first.PG)
+	return g != nil && g.Writable && g.Geometry == l.Geometry(w.n)
 }
 
-// shape is the geometry that a stripe of n bytes would have now.
-func (l *layout) shape(n int) cfs.Geometry {
-	if n <= cfs.SmallStripe && len(l.small) > 0 || len(l.large) == 0 {
-		return cfs.Geo1p2
-	}
-	return l.large[0].Geometry
-}
-
-// readRewrite reads the bytes of w into buf, packed.
-func (c *Client) readRewrite(ctx context.Context, w *rewrite, buf []byte, certain bool) error {
+// readRewrite reads the bytes of w into buf, without the holes between them.
+func (c *Client) readRewrite(ctx context.Context, w *rewrite, buf []byte, confirmed bool) error {
 	return attempt(ctx, func(ctx context.Context) error {
-		n := &inode{c: c, ino: w.ino}
-		var jobs []shardRead
-		for i := range w.old {
-			s := w.span(&w.old[i])
-			size := int(s.end - s.off)
-			jobs = n.readExtent(jobs, &w.old[i], s.off, buf[:size:size])
-			buf = buf[size:]
-			if len(jobs) >= maxWindowReads || i == len(w.old)-1 {
-				if err := c.readShards(ctx, jobs, certain); err != nil {
-					return err
-				}
-				jobs = jobs[:0]
+		packed := make([]cfs.Extent, 0, maxWindowReads)
+		for rows := range slices.Chunk(w.old, maxWindowReads) {
+			size := uint64(0)
+			for i := range rows {
+				s := w.span(&rows[i])
+				x := rows[i].Slice(s.off, s.end)
+				x.Off = size
+				packed, size = append(packed, x), size+x.Len
 			}
+			if err := c.stripes.Read(ctx, packed, 0, buf[:size:size], confirmed); err != nil {
+				return err
+			}
+			packed, buf = packed[:0], buf[size:]
 		}
 		return nil
 	})
@@ -216,7 +210,7 @@ func (c *Client) putWindow(ctx context.Context, s *session, w *rewrite, buf []by
 		return []cfs.Extent{{Len: uint64(w.n), Kind: cfs.ExtentInline, Inline: buf[:w.n]}}, nil, nil
 	}
 	for at := 0; at < w.n; {
-		g := c.layout.get().shape(w.n - at)
+		g := c.maps.Current().Geometry(w.n - at)
 		raw := int(g.ShardSize(uint32(min(w.n-at, int(g.MaxData()))))) * g.Total()
 		if err := p.take(ctx, raw); err != nil {
 			return blobs, epochs, err
@@ -228,14 +222,14 @@ func (c *Client) putWindow(ctx context.Context, s *session, w *rewrite, buf []by
 				return ctxError("put", ctx)
 			}
 			defer func() { <-c.puts }()
-			x, epoch, err := c.putStripe(ctx, s, buf[at:], w.n-at)
+			x, epoch, err := c.stripes.Put(ctx, s, buf[at:], w.n-at)
 			if err != nil {
 				return err
 			}
 			x.Off = uint64(at)
 			blobs, epochs = append(blobs, x), append(epochs, epoch)
-			if l := c.layout.get(); l.groups[x.PG] == nil || l.groups[x.PG].Geometry != l.shape(w.n-at) {
-				return cfs.Errorf("restripe", cfs.Unavailable, "no group of %v takes stripes now", l.shape(w.n-at))
+			if l := c.maps.Current(); l.Group(x.PG) == nil || l.Group(x.PG).Geometry != l.Geometry(w.n-at) {
+				return cfs.Errorf("restripe", cfs.Unavailable, "no group of %v takes stripes now", l.Geometry(w.n-at))
 			}
 			at += int(x.Len)
 			return nil

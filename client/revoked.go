@@ -31,7 +31,7 @@ func (c *Client) checkRevoked(key string) error {
 	return nil
 }
 
-// revoke refuses what a new map does, and ends the connections that there are to it. The caller holds c.mapping.
+// revoke refuses what a new map does, and ends the connections that there are to it.
 func (c *Client) revoke(old, now []string) {
 	if slices.Equal(old, now) {
 		return

@@ -104,16 +104,6 @@ func (s *credit) blocked() bool {
 	return len(s.needs) > 0
 }
 
-// shardBytes returns the most that n bytes of one chunk can take on devices. It never falls as n
-// rises. Inline data counts too, because it moves to stripes later.
-func (l *layout) shardBytes(n int) uint64 {
-	if n == 0 {
-		return 0
-	}
-	cost := func(g cfs.Geometry, n int) uint64 { return uint64(g.ShardSize(uint32(n))) * uint64(g.Total()) }
-	return max(cost(l.shape(1), min(n, cfs.SmallStripe)), cost(l.shape(cfs.SmallStripe+1), n))
-}
-
 // reserve returns n bytes of credit, waiting for the leader if necessary. It returns cfs.NoSpace if
 // the cluster is full.
 func (c *Client) reserve(ctx context.Context, n uint64) (reservation, error) {

@@ -64,7 +64,7 @@ func (c *Client) tellSlow() {
 			return
 		}
 		addrs := map[cfs.NodeID]string{}
-		for _, n := range c.layout.get().Nodes {
+		for _, n := range c.maps.Current().Nodes {
 			addrs[n.ID] = n.Addr
 		}
 		told := map[string][]optrace.Trace{}

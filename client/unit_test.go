@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
 func TestWindow(t *testing.T) {
@@ -93,7 +94,7 @@ func TestCut(t *testing.T) {
 }
 
 func TestChunk(t *testing.T) {
-	k := &chunk{off: 100, slab: &slab{0, make([]byte, slabSizes[0]+slabPad)}}
+	k := &chunk{off: 100, slab: &slab{0, make([]byte, slabSizes[0]+stripeio.Padding)}}
 	k.fill([]byte("abcdef"), 100)
 	k.fill([]byte("XY"), 104)
 	k.fill([]byte("Z"), 106)
@@ -330,7 +331,7 @@ func TestMemoryWaits(t *testing.T) {
 	go m.put(all[0])
 	s, err := m.get(t.Context(), 17<<10)
 	must(t, err)
-	if s.size() != 128<<10 || len(s.b) != s.size()+slabPad {
+	if s.size() != 128<<10 || len(s.b) != s.size()+stripeio.Padding {
 		t.Errorf("slab of %d, %d", s.size(), len(s.b))
 	}
 	m.put(s)
@@ -347,7 +348,7 @@ func TestStatsRegister(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	var s Stats
 	s.Register(reg)
-	s.crcFailures.Add(3)
+	s.stripes.CRCFailures.Add(3)
 	got, err := reg.Gather()
 	must(t, err)
 	for _, f := range got {

@@ -1,0 +1,120 @@
+package stripeio
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+func stripeID(i int) cfs.StripeID { return cfs.StripeID{Session: 1, Counter: uint64(i)} }
+
+func completeLoad(t *testing.T, c *stripeCache, id cfs.StripeID, e *cacheEntry) {
+	t.Helper()
+	data, err := allocStripe(stripeSize)
+	must(t, err)
+	c.finishLoad(id, e, data, nil)
+}
+
+func TestRepeatedSmallReadsLoadTheStripe(t *testing.T) {
+	f := newFixture(t, Config{CacheBytes: 1})
+	for range hotReads {
+		f.verify(t, 100)
+	}
+	eventually(t, "the stripe is cached", func() bool { return f.Cached(f.extent.Stripe) })
+	fetched := f.stats.BytesFetched.Load()
+	if f.verify(t, stripeSize); f.stats.BytesFetched.Load() != fetched {
+		t.Error("a cached stripe was fetched again")
+	}
+	if f.cache.expire(time.Now().Add(2 * hotTTL)); f.Cached(f.extent.Stripe) {
+		t.Error("an idle stripe stays cached")
+	}
+}
+
+func TestCacheIsBounded(t *testing.T) {
+	var c stripeCache
+	var held []*cacheEntry
+	for i := range minCacheBytes / stripeSize {
+		e, added := c.getOrAdd(stripeID(i), stripeSize)
+		if !added {
+			t.Fatalf("stripe %d was not added", i)
+		}
+		completeLoad(t, &c, stripeID(i), e)
+		held = append(held, e)
+	}
+	if e, _ := c.getOrAdd(stripeID(99), stripeSize); e != nil {
+		t.Error("the capacity was exceeded")
+	}
+	if e, added := c.getOrAdd(stripeID(3), stripeSize); e != held[3] || added {
+		t.Error("a cached stripe is loaded again")
+	}
+	c.release(held[3])
+	c.release(held[7])
+	if _, added := c.getOrAdd(stripeID(99), stripeSize); !added || c.entries[stripeID(7)] != nil || held[7].data != nil {
+		t.Error("the unused stripe was not evicted")
+	}
+	for i, e := range held {
+		if i != 7 {
+			c.release(e)
+		}
+	}
+	if c.expire(time.Now().Add(time.Hour)); len(c.entries) != 1 || c.bytes != stripeSize {
+		t.Errorf("%d entries and %d bytes are left, want only the stripe in use", len(c.entries), c.bytes)
+	}
+}
+
+func TestFailedLoads(t *testing.T) {
+	var c stripeCache
+	id := stripeID(1)
+	e, _ := c.getOrAdd(id, stripeSize)
+	c.finishLoad(id, e, nil, ErrShardMissing)
+	if c.release(e); c.entries[id] != nil {
+		t.Error("a missing shard is cached")
+	}
+	e, _ = c.getOrAdd(id, stripeSize)
+	c.finishLoad(id, e, nil, cfs.Unavailable)
+	c.release(e)
+	failedAt := e.usedAt
+	if _, added := c.getOrAdd(id, stripeSize); added || e.usedAt != failedAt {
+		t.Error("a failure is not cached, or a read prolongs it")
+	}
+	c.release(e)
+	if c.expire(failedAt.Add(idleTTL + time.Second)); len(c.entries) != 0 || c.bytes != 0 {
+		t.Error("a failure does not expire")
+	}
+}
+
+func TestCacheDoesNotThrash(t *testing.T) {
+	const stripes, reads = 64, 100_000 // 16 stripes fit
+	c := stripeCache{limit: 1}
+	defer c.close()
+	rng := rand.New(rand.NewPCG(3, 4))
+	hits, loads := 0, 0
+	read := func(id cfs.StripeID) {
+		if e := c.get(id); e != nil {
+			hits++
+			c.release(e)
+		} else if e := c.countMiss(id, stripeSize); e != nil {
+			loads++
+			completeLoad(t, &c, id, e)
+		}
+	}
+	for range reads {
+		read(stripeID(rng.IntN(stripes)))
+	}
+	if hits < reads/5 || loads > reads/1000 {
+		t.Errorf("%d hits and %d loads in %d reads", hits, loads, reads)
+	}
+	// A hotter stripe gets in once the counts of the others have aged.
+	hot := stripeID(stripes)
+	for i := 0; !c.has(hot); i++ {
+		if i == 10_000 {
+			t.Fatal("the hot stripe is never cached")
+		}
+		if i%100 == 0 {
+			c.ageLocked()
+		}
+		read(hot)
+	}
+}

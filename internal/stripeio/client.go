@@ -1,0 +1,157 @@
+package stripeio
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/wire"
+)
+
+const (
+	// DefaultReadTimeout is long enough for a node to restart.
+	DefaultReadTimeout = 10 * time.Second
+	// DefaultSpaceTimeout is long enough for the leader to plan groups without a full device.
+	DefaultSpaceTimeout = 3 * time.Second
+
+	minBackoff = 5 * time.Millisecond
+	maxBackoff = 200 * time.Millisecond
+	// expireInterval is how often idle stripes are evicted from the cache.
+	expireInterval = 500 * time.Millisecond
+)
+
+// Config configures a Client. Maps and Pool are required.
+type Config struct {
+	Maps *MapCache
+	Pool *wire.Pool // The caller closes it after the Client.
+	// CacheBytes is the size of the stripe cache for repeated small reads. With 0, the cache serves
+	// only prefetching and degraded reads.
+	CacheBytes int64
+	// NoHedge disables hedged reads. A fetch that fails or times out is still reconstructed.
+	NoHedge bool
+	// OnStall, if set, is called with the cause at each retry of a Put that has been blocked for
+	// several seconds, and with nil when that Put succeeds.
+	OnStall func(error)
+	Stats   *Stats       // nil allocates new counters
+	Logger  *slog.Logger // nil means slog.Default
+}
+
+// Stats counts the work of a Client.
+type Stats struct {
+	ShardsFetched, BytesFetched atomic.Uint64 // verified parts
+	ShardsReconstructed         atomic.Uint64 // parts that could not be read, excluding hedge wins
+	CRCFailures                 atomic.Uint64
+	Hedges, HedgeWins           atomic.Uint64
+	ShardsReported              atomic.Uint64
+	StripesCached               atomic.Uint64
+	ShardsPut, BytesPut         atomic.Uint64
+	PutRetries                  atomic.Uint64
+}
+
+// Client reads and writes stripes. It is safe for concurrent use.
+type Client struct {
+	// ReadTimeout is how long Read retries a stripe of which fewer than K shards respond.
+	// SpaceTimeout is how long Put waits for a group without a full device. They may be changed
+	// only while no call is in progress.
+	ReadTimeout, SpaceTimeout time.Duration
+
+	cfg   Config
+	maps  *MapCache
+	stats *Stats
+	log   *slog.Logger
+
+	failed  deviceSet // devices that recently failed a request
+	full    deviceSet // devices that recently had no space; they can still be read
+	slow    slowDevices
+	hedging *hedging
+	cache   stripeCache
+	reports *reports
+	codecs  ec.Codecs
+	parity  BufferPool
+	scratch BufferPool // parts that cannot be received in place
+
+	ctx    context.Context // of background work
+	cancel context.CancelFunc
+	wg     sync.WaitGroup
+}
+
+// New returns a Client. Its background work ends with ctx or with Close.
+func New(ctx context.Context, cfg Config) *Client {
+	c := &Client{
+		ReadTimeout: DefaultReadTimeout, SpaceTimeout: DefaultSpaceTimeout,
+		cfg: cfg, maps: cfg.Maps, stats: cfg.Stats, log: cfg.Logger,
+		hedging: newHedging(), cache: stripeCache{limit: cfg.CacheBytes}, reports: newReports(),
+	}
+	if c.stats == nil {
+		c.stats = &Stats{}
+	}
+	if c.log == nil {
+		c.log = slog.Default()
+	}
+	c.ctx, c.cancel = context.WithCancel(ctx)
+	c.wg.Go(c.sendReports)
+	c.wg.Go(c.expireCache)
+	return c
+}
+
+// Close stops the background work and frees the stripe cache.
+func (c *Client) Close() {
+	c.cancel()
+	c.wg.Wait()
+	c.cache.close()
+}
+
+func (c *Client) expireCache() {
+	tick := time.NewTicker(expireInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-c.ctx.Done():
+			return
+		case now := <-tick.C:
+			c.cache.expire(now)
+		}
+	}
+}
+
+// refreshMap refreshes the map before a retry, which goes ahead even if that fails.
+func (c *Client) refreshMap(ctx context.Context) {
+	if err := c.maps.Refresh(ctx); err != nil {
+		c.log.Debug("cluster map refresh failed", "err", err)
+	}
+}
+
+// BufferPool recycles buffers. It is unbounded: its users limit how many they hold at a time. The
+// zero value is ready for use.
+type BufferPool struct{ pool sync.Pool }
+
+// Get returns a buffer of n bytes with undefined contents.
+func (p *BufferPool) Get(n int) []byte {
+	if b, ok := p.pool.Get().(*[]byte); ok && cap(*b) >= n {
+		return (*b)[:n]
+	}
+	return make([]byte, n, max(n, cfs.MaxShardSize))
+}
+
+// Put returns a buffer to the pool.
+func (p *BufferPool) Put(b []byte) { p.pool.Put(&b) }
+
+func sleep(ctx context.Context, d time.Duration) {
+	select {
+	case <-ctx.Done():
+	case <-time.After(d):
+	}
+}
+
+// contextError returns the error of an operation whose context has ended.
+func contextError(ctx context.Context, op string) error {
+	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return cfs.E(op, cfs.Timeout, ctx.Err())
+	}
+	return cfs.E(op, cfs.Canceled, ctx.Err())
+}

@@ -1,0 +1,33 @@
+// Package stripeio reads and writes erasure-coded stripes on the storage nodes. It needs only the
+// cluster map and a connection pool, and knows nothing of inodes, leases or sessions.
+//
+//	maps := &stripeio.MapCache{Fetch: fetchMap}
+//	if err := maps.Refresh(ctx); err != nil {
+//		return err
+//	}
+//	c := stripeio.New(ctx, stripeio.Config{Maps: maps, Pool: pool})
+//	defer c.Close()
+//	extent, epoch, err := c.Put(ctx, ids, buf, n) // The caller commits the extent under the epoch.
+//	err = c.Read(ctx, []cfs.Extent{extent}, 0, p, false)
+//
+// # Terms
+//
+// A stripe has K data shards and M parity shards, one on each device of a placement group. It never
+// changes after it is written. A part is a block-aligned range of one shard, the unit of a fetch. A
+// hedge is a reconstruction from K other shards that races with a slow fetch.
+//
+// # Buffers
+//
+// Whole blocks are received directly into the caller's buffer. A fetch or hedge that loses its race
+// is canceled, and Read waits for it to return, so nothing writes to the buffer after Read returns.
+//
+// # Lock order
+//
+//	MapCache.refreshing (held across a request)
+//	  MapCache.mu
+//	hedge.mu
+//	  stripeRead.mu
+//	    deviceSet.mu, slowDevices.mu
+//
+// The other locks are leaves.
+package stripeio

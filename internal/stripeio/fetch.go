@@ -1,0 +1,139 @@
+package stripeio
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// fetchTimeout bounds one attempt to fetch a part.
+const fetchTimeout = 2 * time.Second
+
+// errFetchTimeout distinguishes an attempt that timed out from one that the reader canceled.
+var errFetchTimeout = errors.New("the node did not respond in time")
+
+func fetchContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeoutCause(ctx, fetchTimeout, errFetchTimeout)
+}
+
+// fetch reads a part from the slot's holder. With opts.anyDevice it also tries the target of a
+// backfill.
+func (c *Client) fetch(ctx context.Context, g *cfs.PG, id cfs.StripeID, p *part, opts gatherOptions) error {
+	slot := g.Slots[p.shard]
+	attempt, cancel := fetchContext(ctx)
+	defer cancel()
+	err := c.fetchFrom(attempt, holder(slot), id, p, opts.confirmed && !slot.Filling)
+	if err == nil || !opts.anyDevice || !slot.Filling {
+		return err
+	}
+	attempt, cancel = fetchContext(ctx)
+	defer cancel()
+	return c.fetchFrom(attempt, slot.Device, id, p, false)
+}
+
+// fetchFrom reads a part from a device and verifies each block's CRC32C. It reports a corrupt
+// shard to the device's node, and a missing one if the device must have it.
+func (c *Client) fetchFrom(attempt context.Context, device cfs.DeviceID, id cfs.StripeID, p *part, mustExist bool) error {
+	const op = "read shard"
+	addr, err := c.maps.Current().addr(device)
+	if err != nil {
+		return err
+	}
+	var m struct { // one allocation
+		req   wirepb.GetShard
+		key   wirepb.ShardKey
+		reply wirepb.GetShardReply
+	}
+	m.key.StripeSession, m.key.StripeCounter, m.key.Shard = uint64(id.Session), id.Counter, uint32(p.shard)
+	m.req.Device, m.req.Key, m.req.Off, m.req.Len = uint32(device), &m.key, p.off, uint32(len(p.buf))
+	n, err := c.cfg.Pool.Call(attempt, addr, wire.OpGetShard, &m.req, nil, &m.reply, p.buf)
+	crcs := m.reply.Crcs
+	switch {
+	case errors.Is(err, cfs.NotFound):
+		if mustExist {
+			c.report(device, id, p.shard)
+		}
+		return cfs.E(op, cfs.NotFound, ErrShardMissing)
+	case errors.Is(err, cfs.Corrupt):
+		c.report(device, id, p.shard)
+		return err
+	case err != nil:
+		if attempt.Err() == nil || context.Cause(attempt) == errFetchTimeout {
+			c.noteFailure(device, err)
+		}
+		return err
+	case n != len(p.buf) || len(crcs) != 4*n/cfs.BlockSize:
+		return cfs.Errorf(op, cfs.BadRequest, "requested %d bytes, received %d with %d bytes of checksums", len(p.buf), n, len(crcs))
+	}
+	first := p.off / cfs.BlockSize
+	if bad := ec.CheckBlockCRCs(crcs, id, uint8(p.shard), first, p.buf); bad >= 0 {
+		block := first + uint32(bad)
+		c.stats.CRCFailures.Add(1)
+		c.log.Warn("shard is corrupt", "device", device, "stripe", id, "shard", p.shard, "block", block)
+		c.report(device, id, p.shard)
+		return cfs.Errorf(op, cfs.Corrupt, "checksum mismatch in stripe %v, shard %d, block %d on device %v", id, p.shard, block, device)
+	}
+	c.stats.ShardsFetched.Add(1)
+	c.stats.BytesFetched.Add(uint64(n))
+	return nil
+}
+
+// reconstruct computes a part whose fetch failed with cause from K other shards. If fewer respond,
+// it retries for ReadTimeout, including on devices that are marked down: a node may be restarting,
+// or unreachable only for the leader.
+func (c *Client) reconstruct(ctx context.Context, rd *shardRead, cause error, confirmed bool) error {
+	deadline := time.Now().Add(c.ReadTimeout)
+	backoff := minBackoff
+	if rd.stripe == nil {
+		newStripeRead(ctx, c, nil).add(rd)
+	}
+	for opts := (gatherOptions{confirmed: confirmed}); ; {
+		err := c.tryReconstruct(rd, rd.part.buf, opts)
+		switch {
+		case err == nil:
+			c.stats.ShardsReconstructed.Add(1)
+			return nil
+		case errors.Is(err, ErrShardMissing) && !confirmed:
+			return err
+		case ctx.Err() != nil:
+			return contextError(ctx, "read")
+		case rd.cacheFill || time.Now().After(deadline):
+			return cfs.E("read", cfs.IO, errors.Join(cause, err))
+		}
+		sleep(ctx, backoff)
+		backoff = min(2*backoff, maxBackoff)
+		// Time without a leader does not count: reads then block like every other operation.
+		start := time.Now()
+		c.refreshMap(ctx)
+		deadline = deadline.Add(time.Since(start))
+		if g := c.maps.Current().groups[rd.extent.PG]; g != nil {
+			rd.group = g
+		}
+		opts.anyDevice = true
+		if c.fetch(ctx, rd.group, rd.extent.Stripe, &rd.part, opts) == nil {
+			return nil
+		}
+	}
+}
+
+// tryReconstruct makes one attempt to compute the blocks of rd into dst.
+func (c *Client) tryReconstruct(rd *shardRead, dst []byte, opts gatherOptions) error {
+	geo := rd.group.Geometry
+	codec, err := c.codecs.For(geo)
+	if err != nil {
+		return err
+	}
+	shards := make([][]byte, geo.Total())
+	if err := rd.stripe.gather(rd, shards, opts); err != nil {
+		return err
+	}
+	want := make([]bool, geo.Total())
+	want[rd.r.Shard] = true
+	shards[rd.r.Shard] = dst[:0]
+	return codec.Reconstruct(shards, want)
+}

@@ -1,0 +1,240 @@
+package stripeio
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// A fetch that takes longer than the 99th percentile of recent fetches is hedged.
+const (
+	// MinHedgeDelay is the shortest wait before a hedge, which costs K times the bytes of the
+	// fetch. Fetching one block from an idle cluster takes about this long.
+	MinHedgeDelay = 300 * time.Microsecond
+	// initialHedgeDelay applies until enough latencies have been sampled.
+	initialHedgeDelay = 50 * time.Millisecond
+	// latencySamples is the size of the sample window. The delay is recomputed after every
+	// latencyInterval samples.
+	latencySamples, latencyInterval = 512, 64
+	// maxSmallFetch is the largest fetch, in bytes, whose latency does not depend on its size.
+	maxSmallFetch = 64 << 10
+	// immediateHedgeLosses is the number of consecutive losses after which a device's fetches are
+	// hedged from the start. The device is still used, and one win ends the streak.
+	immediateHedgeLosses = 3
+	// maxHedges bounds the hedges in flight. Beyond it, reads wait for slow shards.
+	maxHedges = 32
+)
+
+// hedging is the state that all hedges share.
+type hedging struct {
+	small, large latencies
+	slots        chan struct{}
+	pool         sync.Pool // of *hedge
+}
+
+func newHedging() *hedging {
+	h := &hedging{slots: make(chan struct{}, maxHedges)}
+	h.setDelay(initialHedgeDelay)
+	return h
+}
+
+func (h *hedging) setDelay(d time.Duration) {
+	h.small.delayNS.Store(int64(d))
+	h.large.delayNS.Store(int64(d))
+}
+
+// SetHedgeDelay sets the wait before a hedge, until it is next recomputed from measured latencies.
+func (c *Client) SetHedgeDelay(d time.Duration) { c.hedging.setDelay(d) }
+
+// class returns the latencies of fetches of n bytes.
+func (h *hedging) class(n uint32) *latencies {
+	if n <= maxSmallFetch {
+		return &h.small
+	}
+	return &h.large
+}
+
+// latencies samples the recent successful fetches of one size class. A fetch that wins after its
+// hedge has started counts too, so the delay adapts if the whole cluster is slow.
+type latencies struct {
+	delayNS atomic.Int64 // the 99th percentile, at least MinHedgeDelay
+
+	mu     sync.Mutex
+	n      uint64
+	ring   [latencySamples]int64 // nanoseconds
+	sorted [latencySamples]int64
+}
+
+func (l *latencies) add(d time.Duration) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.ring[l.n%latencySamples] = int64(d)
+	l.n++
+	if l.n%latencyInterval != 0 {
+		return
+	}
+	all := l.sorted[:copy(l.sorted[:], l.ring[:min(l.n, latencySamples)])]
+	slices.Sort(all)
+	l.delayNS.Store(max(all[(len(all)*99-1)/100], int64(MinHedgeDelay)))
+}
+
+// hedge races a reconstruction against one fetch. Hedges are pooled.
+type hedge struct {
+	timer     *time.Timer // calls run
+	immediate bool        // run was started without the timer
+	done      chan struct{}
+	canceled  atomic.Bool // the fetch has succeeded
+
+	c           *Client
+	ctx         context.Context
+	rd          *shardRead
+	cancelFetch context.CancelFunc
+
+	mu  sync.Mutex // guards rd.stripe while both the fetch and the hedge run
+	buf []byte     // the reconstructed blocks, if err is nil
+	err error
+}
+
+var errNotHedged = errors.New("hedge not started")
+
+// armHedge starts a hedge of rd after delay. If the hedge wins, it calls cancelFetch.
+func (c *Client) armHedge(ctx context.Context, rd *shardRead, cancelFetch context.CancelFunc, delay time.Duration) *hedge {
+	h, ok := c.hedging.pool.Get().(*hedge)
+	if !ok {
+		h = &hedge{done: make(chan struct{}, 1)}
+	}
+	h.c, h.ctx, h.rd, h.cancelFetch, h.err = c, ctx, rd, cancelFetch, errNotHedged
+	h.canceled.Store(false)
+	switch h.immediate = delay <= 0; {
+	case h.immediate:
+		go h.run()
+	case h.timer == nil:
+		h.timer = time.AfterFunc(delay, h.run)
+	default:
+		h.timer.Reset(delay)
+	}
+	return h
+}
+
+func (h *hedge) run() {
+	if h.err = h.reconstruct(); h.err == nil {
+		h.cancelFetch()
+	}
+	h.done <- struct{}{}
+}
+
+func (h *hedge) reconstruct() error {
+	rd := h.rd
+	if !h.attach() {
+		return errHedgeCanceled
+	}
+	rd.stripe.markLate(&rd.part)
+	select {
+	case h.c.hedging.slots <- struct{}{}:
+	default:
+		return errNotHedged
+	}
+	defer func() { <-h.c.hedging.slots }()
+	h.c.stats.Hedges.Add(1)
+	h.buf = h.c.scratch.Get(int(rd.r.Len))
+	return h.c.tryReconstruct(rd, h.buf, gatherOptions{canceled: &h.canceled})
+}
+
+// attach gives a lone read a stripeRead. It returns false if the hedge has been canceled.
+func (h *hedge) attach() bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.canceled.Load() {
+		return false
+	}
+	if h.rd.stripe == nil {
+		newStripeRead(h.ctx, h.c, nil).add(h.rd)
+	}
+	return true
+}
+
+// finish releases the hedge after its fetch has returned err, and returns the combined result: nil
+// if either succeeded. preempted means that the hedge canceled the fetch. Neither of them writes to
+// the part afterwards.
+func (h *hedge) finish(err error, preempted bool) error {
+	if h.immediate || !h.timer.Stop() {
+		if err == nil {
+			h.cancel()
+		} else if !preempted {
+			h.failPart(err)
+		}
+		<-h.done
+		if err != nil && h.err == nil {
+			copy(h.rd.part.buf, h.buf)
+			if preempted {
+				h.c.stats.HedgeWins.Add(1)
+			} else {
+				h.c.stats.ShardsReconstructed.Add(1)
+			}
+			err = nil
+		}
+		if h.buf != nil {
+			h.c.scratch.Put(h.buf)
+		}
+	}
+	c := h.c
+	h.c, h.ctx, h.rd, h.cancelFetch, h.buf = nil, nil, nil, nil, nil
+	c.hedging.pool.Put(h)
+	return err
+}
+
+// failPart marks the part as failed before finish waits for the hedge. Otherwise two hedges could
+// wait for each other's parts forever.
+func (h *hedge) failPart(err error) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.rd.finish(partFailed, err)
+}
+
+func (h *hedge) cancel() {
+	h.mu.Lock()
+	h.canceled.Store(true)
+	s := h.rd.stripe
+	h.mu.Unlock()
+	if s != nil {
+		s.wake()
+	}
+}
+
+// fetchHedged fetches the part of rd, and races a reconstruction against the fetch if it is slow.
+// It fails at once if the device is unlikely to respond.
+func (c *Client) fetchHedged(ctx context.Context, rd *shardRead, confirmed bool) error {
+	slot := rd.group.Slots[rd.r.Shard]
+	device := holder(slot)
+	if c.health(c.maps.Current(), device) > healthSlow {
+		return cfs.Errorf("read shard", cfs.Unavailable, "device %v is not up", device)
+	}
+	attempt, cancel := fetchContext(ctx)
+	defer cancel()
+	latencies := c.hedging.class(rd.r.Len)
+	start := time.Now()
+	delay := time.Duration(latencies.delayNS.Load())
+	switch {
+	case c.cfg.NoHedge:
+		delay = fetchTimeout
+	case c.slow.losses(device) >= immediateHedgeLosses:
+		delay = 0
+	}
+	h := c.armHedge(ctx, rd, cancel, delay)
+	err := c.fetchFrom(attempt, device, rd.extent.Stripe, &rd.part, confirmed && !slot.Filling)
+	if err == nil {
+		latencies.add(time.Since(start))
+		c.slow.won(device)
+		return h.finish(nil, false)
+	}
+	preempted := errors.Is(attempt.Err(), context.Canceled) && ctx.Err() == nil
+	if err = h.finish(err, preempted); err == nil && preempted {
+		c.slow.lost(device)
+	}
+	return err
+}

@@ -1,0 +1,134 @@
+package stripeio
+
+import (
+	"context"
+	"errors"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/ec"
+)
+
+const (
+	// maxSmallRead is the largest read, in bytes, that counts towards caching its stripe.
+	maxSmallRead = 64 << 10
+	// A read of at least 1/degradedFraction of a degraded stripe loads the whole stripe.
+	degradedFraction = 4
+)
+
+// Cached reports whether a stripe can be read without a request.
+func (c *Client) Cached(id cfs.StripeID) bool { return c.cache.has(id) }
+
+// Prefetch loads the stripes of extents into the cache in the background, up to budget bytes. It
+// returns the unused budget.
+func (c *Client) Prefetch(extents []cfs.Extent, budget int) int {
+	for i := range extents {
+		x := &extents[i]
+		g := c.maps.Current().groups[x.PG]
+		if x.Kind != cfs.ExtentStripe || g == nil {
+			continue
+		}
+		if int(x.StripeLen) > budget {
+			break
+		}
+		budget -= int(x.StripeLen)
+		if e := c.cache.addPrefetch(x.Stripe, ec.StripeBytes(g.Geometry, x.StripeLen)); e != nil {
+			c.startLoad(*x, g, e)
+		}
+	}
+	return budget
+}
+
+// readCached serves the reads of one stripe from the cache, loading the stripe if that pays off. It
+// returns false if the caller has to fetch the shards. total is the size of the whole request.
+func (c *Client) readCached(ctx context.Context, reads []shardRead, total int) bool {
+	rd := &reads[0]
+	if rd.group == nil || rd.cacheFill {
+		return false
+	}
+	e := c.cache.get(rd.extent.Stripe)
+	if e == nil && rd.extent.StripeLen > cfs.SmallStripe {
+		e = c.onMiss(reads, total)
+	}
+	if e == nil {
+		return false
+	}
+	defer c.cache.release(e)
+	select {
+	case <-e.ready:
+	case <-ctx.Done():
+		rd.err = contextError(ctx, "read")
+		return true
+	}
+	if e.err != nil {
+		rd.err = e.err
+		return errors.Is(e.err, ErrShardMissing) // Otherwise the requested shards may be readable.
+	}
+	size := rd.group.Geometry.ShardSize(rd.extent.StripeLen)
+	for i := range reads {
+		r := &reads[i].r
+		copy(reads[i].dst, e.data[uint32(r.Shard)*size+r.DataOff:][:r.DataLen])
+	}
+	return true
+}
+
+// onMiss decides whether to load an uncached stripe. For a large but partial read of a degraded
+// stripe it returns an entry, which the caller waits for and releases. Small reads never wait: the
+// stripe is loaded for later ones.
+func (c *Client) onMiss(reads []shardRead, total int) *cacheEntry {
+	x, g := reads[0].extent, reads[0].group
+	size := ec.StripeBytes(g.Geometry, x.StripeLen)
+	if total <= maxSmallRead {
+		if e := c.cache.countMiss(x.Stripe, size); e != nil {
+			c.startLoad(*x, g, e)
+		}
+		return nil
+	}
+	wanted := 0
+	for i := range reads {
+		wanted += len(reads[i].dst)
+	}
+	if total < int(x.StripeLen)/degradedFraction || wanted >= int(x.StripeLen) || !c.degraded(c.maps.Current(), g) {
+		return nil
+	}
+	e, added := c.cache.getOrAdd(x.Stripe, size)
+	if added {
+		c.startLoad(*x, g, e)
+	}
+	return e
+}
+
+// startLoad loads a stripe in the background. It does not use a reader's context, because other
+// readers may wait for the same load.
+func (c *Client) startLoad(x cfs.Extent, g *cfs.PG, e *cacheEntry) {
+	c.wg.Go(func() {
+		data, err := c.load(&x, g, e.size)
+		if err == nil {
+			c.stats.StripesCached.Add(1)
+		}
+		c.cache.finishLoad(x.Stripe, e, data, err)
+	})
+}
+
+// load reads the data shards of a stripe. It makes one attempt, because the shards that a reader
+// needs may be available even if others are not.
+func (c *Client) load(x *cfs.Extent, g *cfs.PG, size int) ([]byte, error) {
+	ranges := ec.Cover(g.Geometry, x.StripeLen, 0, x.StripeLen)
+	if len(ranges) == 0 { // The map is stale: the stripe does not fit the group's geometry.
+		return nil, ErrShardMissing
+	}
+	data, err := allocStripe(size)
+	if err != nil {
+		return nil, err
+	}
+	shardSize := g.Geometry.ShardSize(x.StripeLen)
+	reads := make([]shardRead, len(ranges))
+	for i, r := range ranges {
+		r.DataOff, r.DataLen = 0, r.Len // Include the padding, to receive in place.
+		reads[i] = shardRead{extent: x, group: g, r: r, dst: data[uint32(r.Shard)*shardSize:][:r.Len], cacheFill: true}
+	}
+	if err := c.readShards(c.ctx, reads, false); err != nil {
+		freeStripe(data)
+		return nil, err
+	}
+	return data, nil
+}

@@ -1,0 +1,242 @@
+package stripeio
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+const (
+	// Padding is the spare room that Put needs after the data: each of the data shards is rounded
+	// up to a block.
+	Padding = 5 * cfs.BlockSize
+	// PutTimeout bounds one attempt to write a shard.
+	PutTimeout = 5 * time.Second
+
+	// rollbackTimeout bounds the deletion of the shards of a failed attempt.
+	rollbackTimeout = time.Second
+	// stallAfter is how long a Put is blocked before Config.OnStall is called.
+	stallAfter = 5 * time.Second
+)
+
+// errNoGroup means that too few devices are up, or that every group has a recently failed device.
+var errNoGroup = errors.New("no writable placement group")
+
+// IDSource allocates stripe IDs.
+type IDSource interface {
+	// NextStripeID returns an unused ID.
+	NextStripeID() cfs.StripeID
+	// AbandonStripeID declares that the stripe will never be committed.
+	AbandonStripeID(cfs.StripeID)
+}
+
+// Put writes up to n bytes of buf as one stripe, and returns when all its shards are durable. The
+// extent's Len is the number of bytes written, and the epoch is the one to commit it under. Put
+// overwrites up to Padding bytes of buf after the first n.
+//
+// Put tries other groups until ctx ends. It returns cfs.NoSpace if the devices are full. The caller
+// limits the number of concurrent calls, each of which holds a parity buffer.
+func (c *Client) Put(ctx context.Context, ids IDSource, buf []byte, n int) (cfs.Extent, cfs.PGEpoch, error) {
+	start := time.Now()
+	var fullSince time.Time
+	var fullVersion uint64 // of the map at fullSince
+	backoff := minBackoff
+	for try := 0; ; try++ {
+		l := c.maps.Current()
+		g := c.pickGroup(l, n)
+		err := error(cfs.E("write", cfs.Unavailable, errNoGroup))
+		if g != nil {
+			id, size := ids.NextStripeID(), uint32(min(n, int(g.Geometry.MaxData())))
+			if err = c.putShards(ctx, g, id, buf, size); err == nil {
+				c.noteStall(start, nil)
+				x := cfs.Extent{Len: uint64(size), Kind: cfs.ExtentStripe, Stripe: id, PG: g.ID, StripeLen: size}
+				return x, cfs.PGEpoch{PG: g.ID, Epoch: g.Epoch}, nil
+			}
+			ids.AbandonStripeID(id)
+			c.stats.PutRetries.Add(1)
+		}
+		if ctx.Err() != nil {
+			return cfs.Extent{}, cfs.PGEpoch{}, cfs.E("write", cfs.Closed, ctx.Err())
+		}
+		if errors.Is(err, cfs.NoSpace) {
+			if fullSince.IsZero() || fullVersion != l.Version { // A new map may have other groups.
+				fullSince, fullVersion = time.Now(), l.Version
+			}
+			if time.Since(fullSince) > c.SpaceTimeout || c.outOfSpace(l) {
+				return cfs.Extent{}, cfs.PGEpoch{}, err
+			}
+		}
+		c.noteStall(start, err)
+		if try > 0 || g == nil {
+			sleep(ctx, backoff)
+			backoff = min(2*backoff, maxBackoff)
+		}
+		c.refreshMap(ctx)
+	}
+}
+
+func (c *Client) noteStall(start time.Time, err error) {
+	if c.cfg.OnStall != nil && time.Since(start) > stallAfter {
+		c.cfg.OnStall(err)
+	}
+}
+
+// pickGroup returns a random group for a stripe of up to n bytes, or nil if every group has a
+// failed or full device.
+func (c *Client) pickGroup(l *Layout, n int) *cfs.PG {
+	classes := [2][]*cfs.PG{l.large, l.small}
+	if n <= cfs.SmallStripe {
+		classes = [2][]*cfs.PG{l.small, l.large}
+	}
+	avoided := func(s cfs.Slot) bool { return c.failed.has(s.Device) || c.full.has(s.Device) }
+	for _, groups := range classes {
+		if len(groups) == 0 {
+			continue
+		}
+		start := rand.IntN(len(groups))
+		for i := range groups {
+			if g := groups[(start+i)%len(groups)]; !slices.ContainsFunc(g.Slots, avoided) {
+				return g
+			}
+		}
+	}
+	return nil
+}
+
+// outOfSpace reports whether waiting for other groups is pointless: either the leader already knows
+// of a full device in every writable group, or all devices are full.
+func (c *Client) outOfSpace(l *Layout) bool {
+	everyGroup, everyDevice := true, true
+	for _, g := range slices.Concat(l.large, l.small) {
+		hasFull := false
+		for _, s := range g.Slots {
+			info := l.devices[s.Device]
+			hasFull = hasFull || info != nil && info.full
+			everyDevice = everyDevice && (info == nil || info.full || c.full.has(s.Device))
+		}
+		everyGroup = everyGroup && hasFull
+	}
+	return (everyGroup || everyDevice) && len(l.large)+len(l.small) > 0
+}
+
+// putShards encodes a stripe and writes its shards in parallel. It waits for all requests, so the
+// caller may reuse buf afterwards.
+func (c *Client) putShards(ctx context.Context, g *cfs.PG, id cfs.StripeID, buf []byte, n uint32) error {
+	began := time.Now()
+	codec, err := c.codecs.For(g.Geometry)
+	if err != nil {
+		return err
+	}
+	shards := make([][]byte, 0, g.Geometry.Total())
+	if shards, err = ec.Split(shards, g.Geometry, n, buf[:ec.StripeBytes(g.Geometry, n)]); err != nil {
+		return err
+	}
+	if g.Geometry.K == 1 { // Replicas share the data shard's memory.
+		for range g.Geometry.M {
+			shards = append(shards, shards[0])
+		}
+	} else {
+		size := len(shards[0])
+		parity := c.parity.Get(int(g.Geometry.M) * size)
+		defer c.parity.Put(parity)
+		for i := range int(g.Geometry.M) {
+			shards = append(shards, parity[i*size:(i+1)*size])
+		}
+		if err := codec.Encode(shards); err != nil {
+			return err
+		}
+	}
+	optrace.From(ctx).Since(optrace.Coding, began)
+	ctx, end := c.maps.beginPut(ctx, g)
+	defer end()
+	errs := make([]error, len(shards))
+	put := func(i int) {
+		errs[i] = c.putShard(ctx, g, id, i, shards[i])
+		// The whole stripe will be written again, so cancel the other shards. After NoSpace let
+		// them finish, to learn of every full device.
+		if errs[i] != nil && !errors.Is(errs[i], cfs.NoSpace) {
+			end()
+		}
+	}
+	var wg sync.WaitGroup
+	for i := range shards[1:] {
+		wg.Go(func() { put(i + 1) })
+	}
+	put(0)
+	wg.Wait()
+	if err = rootCause(errs); err != nil {
+		c.rollBack(g, id, errs)
+	}
+	return err
+}
+
+func (c *Client) putShard(ctx context.Context, g *cfs.PG, id cfs.StripeID, shard int, data []byte) error {
+	device := g.Slots[shard].Device
+	addr, err := c.maps.Current().addr(device)
+	if err != nil {
+		return err
+	}
+	req := &wirepb.PutShard{
+		Device: uint32(device), Pg: uint32(g.ID), Epoch: uint32(g.Epoch), Key: shardKey(id, shard),
+		Crcs: ec.BlockCRCs(make([]byte, 0, 4*len(data)/cfs.BlockSize), id, uint8(shard), 0, data),
+	}
+	ctx, cancel := context.WithTimeout(ctx, PutTimeout)
+	defer cancel()
+	if _, err := c.cfg.Pool.Call(ctx, addr, wire.OpPutShard, req, [][]byte{data}, nil, nil); err != nil {
+		c.noteFailure(device, err)
+		return err
+	}
+	c.stats.ShardsPut.Add(1)
+	c.stats.BytesPut.Add(uint64(len(data)))
+	return nil
+}
+
+// rollBack deletes the shards that a failed attempt did write. Otherwise a writer that keeps
+// retrying would fill the healthy devices faster than garbage collection frees them.
+func (c *Client) rollBack(g *cfs.PG, id cfs.StripeID, errs []error) {
+	ctx, cancel := context.WithTimeout(c.ctx, rollbackTimeout)
+	defer cancel()
+	l := c.maps.Current()
+	var wg sync.WaitGroup
+	for i, s := range g.Slots[:len(errs)] {
+		addr, err := l.addr(s.Device)
+		if errs[i] != nil || err != nil {
+			continue
+		}
+		wg.Go(func() {
+			req := &wirepb.DeleteShards{Device: uint32(s.Device), Keys: []*wirepb.ShardKey{shardKey(id, i)}}
+			if _, err := c.cfg.Pool.Call(ctx, addr, wire.OpDeleteShards, req, nil, &wirepb.Empty{}, nil); err != nil {
+				c.log.Debug("failed to delete a shard of an abandoned stripe", "device", s.Device, "stripe", id, "shard", i, "err", err)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// rootCause returns the most significant of the shards' errors: NoSpace first, because retrying may
+// not help, and a cancellation last, because another failure caused it.
+func rootCause(errs []error) error {
+	var first error
+	for _, err := range errs {
+		if errors.Is(err, cfs.NoSpace) {
+			return err
+		}
+		if err != nil && (first == nil || errors.Is(first, cfs.Canceled)) {
+			first = err
+		}
+	}
+	return first
+}
+
+func shardKey(id cfs.StripeID, shard int) *wirepb.ShardKey {
+	return &wirepb.ShardKey{StripeSession: uint64(id.Session), StripeCounter: id.Counter, Shard: uint32(shard)}
+}
