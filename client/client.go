@@ -75,7 +75,7 @@ type Client struct {
 	meta *wire.Pool // commands and queries: one connection to each node
 	data *wire.Pool // shards
 
-	leader   atomic.Pointer[string]
+	leader   *wire.Leader
 	session  atomic.Pointer[session]
 	maps     stripeio.MapCache
 	stripes  *stripeio.Client
@@ -179,8 +179,8 @@ func New(ctx context.Context, cfg Config) (*Client, error) {
 	}
 	dial := wire.DialConfig{Hello: wire.Identity{ClusterID: cfg.ClusterID, Name: cfg.Name}, Metrics: cfg.WireMetrics, TLS: c.TLS()}
 	c.meta, c.data = wire.NewPool(dial, 1), wire.NewPool(dial, dataConns)
-	c.leader.Store(&cfg.Servers[0])
 	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.leader = c.newLeader()
 	c.maps.Fetch = c.fetchMap
 	c.maps.OnUpdate = func(prev, next *cfs.Map) { c.revoke(prev.Revoked, next.Revoked) }
 	err := c.openSession(ctx)
@@ -196,6 +196,9 @@ func New(ctx context.Context, cfg Config) (*Client, error) {
 		c.data.Close()
 		dial.Hello.ClusterID = c.ClusterID()
 		c.meta, c.data = wire.NewPool(dial, 1), wire.NewPool(dial, dataConns)
+		leader := c.leader.Addr()
+		c.leader = c.newLeader()
+		c.leader.SetAddr(leader)
 	}
 	c.stripes = stripeio.New(c.ctx, stripeio.Config{
 		Maps: &c.maps, Pool: c.data, CacheBytes: cfg.ReadBytes, NoHedge: cfg.NoHedge,

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/wire"
 )
 
 // Bounds of the commits that nobody waits for.
@@ -106,7 +107,7 @@ func (c *Client) commitGroup(group []*combined) {
 	ctx, end := c.began(optrace.Commit, 0)
 	res, _, err := c.doIn(ctx, group[0].sess, cfs.Cred{}, ops)
 	end(err)
-	alone := err != nil && len(group) > 1 && !again(err) && cfs.KindOf(err) != cfs.NoSession
+	alone := err != nil && len(group) > 1 && !wire.Transient(err) && cfs.KindOf(err) != cfs.NoSession
 	for _, k := range group {
 		switch {
 		case alone:

@@ -172,7 +172,7 @@ func (c *Client) reread(i cfs.Ino) {
 		if err == nil {
 			n.observe(a.Attr)
 		}
-		if err == nil || !again(err) {
+		if err == nil || !wire.Transient(err) {
 			return
 		}
 		sleep(c.ctx, fenceAfter)
@@ -228,90 +228,26 @@ func (c *Client) ask(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	return a, nil
 }
 
-// toLeader sends a request to the leader, wherever it is, until one answers.
-// It gives up when ctx or the client ends, and on errors that another attempt cannot mend. One server's Denied is not everybody's: its clock may be wrong, or
-// its certificate old; it counts when every known server has said so, one after the other. unsure says that
-// an attempt whose outcome is unknown came before.
+// newLeader returns the route to the leader over c.meta.
+func (c *Client) newLeader() *wire.Leader {
+	return wire.NewLeader(wire.LeaderConfig{
+		Pool: c.meta, Servers: c.Servers, AttemptTimeout: metaAttempt, Done: c.ctx.Done(),
+		Retry: func(a wire.Attempt) error {
+			if a.Elapsed > complainAfter {
+				c.complain("waiting for the cluster", a.Err)
+			}
+			return nil
+		},
+	})
+}
+
+// toLeader calls wire.Leader.Call, and logs the end of an outage.
 func (c *Client) toLeader(ctx context.Context, op wire.Op, req, resp proto.Message) (unsure bool, err error) {
 	start := time.Now()
-	followed := false
-	backoff := minBackoff
-	refused := refusals{}
-	for {
-		addr := *c.leader.Load()
-		err := c.attempt(ctx, metaAttempt, op, req, resp)
-		if err == nil {
-			if time.Since(start) > complainAfter {
-				c.relieved()
-			}
-			return unsure, nil
-		}
-		switch denied := cfs.KindOf(err) == cfs.Denied; {
-		case denied && refused.note(addr) && !refused.all(c.Servers()):
-			continue // at once: another server may have nothing against this client
-		case denied && refused.all(c.Servers()) || !denied && !again(err):
-			return unsure, err
-		case !denied:
-			clear(refused)
-			unsure = true // one that has just ceased to lead may have passed it on
-		}
-		// At once where another leader is named, but not twice: two that name each other lead nowhere.
-		if followed = cfs.KindOf(err) == cfs.NotLeader && named(addr, err) != nil && !followed; followed {
-			continue
-		}
-		if time.Since(start) > complainAfter {
-			c.complain("waiting for the cluster", err)
-		}
-		select {
-		case <-ctx.Done():
-			return unsure, cfs.E(op.String(), ctxKind(ctx), err)
-		case <-c.ctx.Done():
-			return unsure, cfs.E(op.String(), cfs.Closed, err)
-		case <-time.After(backoff):
-		}
-		backoff = min(2*backoff, maxBackoff)
+	if unsure, err = c.leader.Call(ctx, op, req, resp); err == nil && time.Since(start) > complainAfter {
+		c.relieved()
 	}
-}
-
-// refusals are the servers that have refused in a row.
-type refusals map[string]bool
-
-// note adds one, and reports that it is new.
-func (r refusals) note(addr string) bool {
-	known := r[addr]
-	r[addr] = true
-	return !known
-}
-
-// all reports that every one of some servers has refused.
-func (r refusals) all(addrs []string) bool {
-	return !slices.ContainsFunc(addrs, func(a string) bool { return !r[a] })
-}
-
-// again reports an error that another attempt may mend.
-func again(err error) bool {
-	switch cfs.KindOf(err) {
-	case cfs.NotLeader, cfs.Unavailable, cfs.Timeout, cfs.Overloaded, cfs.Closed, cfs.Canceled:
-		return true
-	}
-	return false
-}
-
-// attempt sends a request to the server that is taken for the leader, once. If it does not lead or
-// does not answer, another is taken for the leader from then on.
-func (c *Client) attempt(ctx context.Context, within time.Duration, op wire.Op, req, resp proto.Message) error {
-	ctx, cancel := context.WithTimeout(ctx, within)
-	defer cancel()
-	addr := *c.leader.Load()
-	_, err := c.meta.Call(ctx, addr, op, req, nil, resp, nil)
-	switch {
-	case err == nil || !again(err) && cfs.KindOf(err) != cfs.Denied:
-	case cfs.KindOf(err) == cfs.NotLeader:
-		c.follow(addr, err)
-	default:
-		c.rotate(addr)
-	}
-	return err
+	return unsure, err
 }
 
 // complain logs what operations wait for, once for all that wait.
@@ -327,39 +263,6 @@ func (c *Client) relieved() {
 	if c.complained.Swap(0) != 0 {
 		c.log.Info("the cluster answers again")
 	}
-}
-
-// named is the leader that a voter names, nil when it names none or itself.
-func named(addr string, err error) *string {
-	var re *wire.RemoteError
-	if errors.As(err, &re) && re.Leader != "" && re.Leader != addr {
-		return &re.Leader
-	}
-	return nil
-}
-
-// follow takes the leader that a voter names.
-func (c *Client) follow(addr string, err error) {
-	if leader := named(addr, err); leader != nil {
-		c.leader.Store(leader)
-		return
-	}
-	c.rotate(addr)
-}
-
-// rotate moves from a server that does not answer to the next of those known.
-func (c *Client) rotate(addr string) {
-	if *c.leader.Load() != addr {
-		return // somebody has moved already
-	}
-	known := c.Servers()
-	next := known[0]
-	for i, a := range known {
-		if a == addr {
-			next = known[(i+1)%len(known)]
-		}
-	}
-	c.leader.Store(&next)
 }
 
 // Servers are those that are known: as configured, then the map's.

@@ -42,7 +42,7 @@ func TestDeniedByOne(t *testing.T) {
 	pool := wire.NewPool(wire.DialConfig{}, 1)
 	defer pool.Close()
 	c := &Client{cfg: Config{Servers: servers}, meta: pool, ctx: t.Context()}
-	c.leader.Store(&servers[0])
+	c.leader = c.newLeader()
 	if _, err := c.toLeader(t.Context(), wire.OpQuery, &wirepb.Query{}, &wirepb.Answer{}); cfs.KindOf(err) != cfs.Denied || asked.Load() != 3 {
 		t.Errorf("refused by all: %v after %d servers", err, asked.Load())
 	}

@@ -309,7 +309,9 @@ func (l *leases) takeAcks(now bool) (*leaseState, []*wirepb.Ack) {
 func (c *Client) watchOnce(st *leaseState, acks []*wirepb.Ack) error {
 	req := &wirepb.Watch{Session: uint64(st.session), Epoch: st.epoch, Acks: acks}
 	var reply wirepb.WatchReply
-	if err := c.attempt(c.ctx, watchAttempt, wire.OpWatch, req, &reply); err != nil {
+	ctx, cancel := context.WithTimeout(c.ctx, watchAttempt)
+	defer cancel()
+	if err := c.leader.Try(ctx, wire.OpWatch, req, &reply); err != nil {
 		if errors.Is(err, cfs.NoSession) {
 			signal(c.leases.beat) // which finds the same, and acts on it
 		}

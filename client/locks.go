@@ -313,7 +313,7 @@ func (c *Client) takePlace(ctx context.Context, i cfs.Ino, l cfs.Lock) (locked b
 
 // waitAtLeader waits there until a lock may be free, or for about a second: then it is still locked.
 func (c *Client) waitAtLeader(ctx context.Context, i cfs.Ino, l cfs.Lock) (locked bool, err error) {
-	addr := *c.leader.Load()
+	addr := c.leader.Addr()
 	attempt, cancel := context.WithTimeout(ctx, metaAttempt)
 	req := &wirepb.WaitLock{Session: uint64(c.session.Load().id), Ino: uint64(i), Lock: wire.LockToPB(l)}
 	_, err = c.meta.Call(attempt, addr, wire.OpWaitLock, req, nil, &wirepb.Empty{}, nil)
@@ -329,7 +329,7 @@ func (c *Client) waitAtLeader(ctx context.Context, i cfs.Ino, l cfs.Lock) (locke
 	case cfs.Deadlock, cfs.Stale, cfs.Invalid, cfs.BadRequest, cfs.Unsupported, cfs.WrongCluster:
 		return false, err
 	case cfs.NotLeader:
-		c.follow(addr, err)
+		c.leader.Failover(addr, err)
 	}
 	return false, c.pauseLock(ctx, lockPause) // the next attempt finds the leader
 }

@@ -73,7 +73,7 @@ func (c *Client) tellSlow() {
 			for _, node := range servers {
 				told[addrs[cfs.NodeID(node)]] = append(told[addrs[cfs.NodeID(node)]], t)
 			}
-			if leader := *c.leader.Load(); len(servers) == 0 { // the time went in this process
+			if leader := c.leader.Addr(); len(servers) == 0 { // the time went in this process
 				told[leader] = append(told[leader], t)
 			}
 		}
