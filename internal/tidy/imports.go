@@ -94,7 +94,7 @@ var moduleTable = []module{
 	{"github.com/prometheus/procfs", []string{"fuse", "cluster", "perf", "bpf"}, "parsers for the files in /proc"},
 	{"github.com/prometheus", []string{"wire", "store", "raftmeta", "client", "node", "cluster", "perf", "fuse", "internal/scrape"}, "services and front ends count; mechanisms return their numbers"},
 	{"google.golang.org/protobuf", []string{"admin", "wire", "raftmeta", "store", "client", "node", "cluster"}, "protobuf is for the wire: state and disk formats are fixed little-endian, and the machine takes Go structs"},
-	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "node", "cluster", "perf", "bpf", "internal/boottime", "internal/rawdisk", "internal/seccomptest"}, "system calls belong to what does I/O"},
+	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "node", "cluster", "perf", "bpf", "internal/boottime", "internal/rawdisk", "internal/seccomptest", "internal/stripeio"}, "system calls belong to what does I/O"},
 	{"golang.org/x/time", []string{"store", "client"}, "rate limits for background I/O"},
 	{"golang.org/x/sync", []string{"admin", "wire", "store", "raftmeta", "client", "fuse", "node", "cluster", "perf"}, "concurrency belongs to what does I/O"},
 }
