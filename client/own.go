@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // Bounds of what a session owns.
@@ -73,7 +74,7 @@ func (f *folded) size() uint64 {
 // later change.
 func (f *folded) apply(a *cfs.Attr) {
 	if f.mask&cfs.SetKillPriv != 0 {
-		a.Mode = withoutPriv(a.Mode)
+		a.Mode = perm.ClearSetID(a.Mode, true)
 	}
 	set(f.mask, cfs.SetMode, &a.Mode, a.Mode&cfs.ModeType|f.attr.Mode&cfs.ModePerm)
 	set(f.mask, cfs.SetUID, &a.UID, f.attr.UID)
@@ -90,27 +91,18 @@ func set[T any](mask, bit cfs.SetMask, to *T, v T) {
 	}
 }
 
-// withoutPriv is a mode without what a change by another than the owner takes away.
-func withoutPriv(mode uint32) uint32 {
-	mode &^= cfs.ModeSetuid
-	if mode&0o010 != 0 {
-		mode &^= cfs.ModeSetgid
-	}
-	return mode
-}
-
 // add makes a later change part of f. mode is the inode's before it.
 func (f *folded) add(mask cfs.SetMask, a *cfs.Attr, mode uint32, now int64) {
 	if mask&cfs.SetKillPriv != 0 { // of the modes of now; what it removes besides it removes whenever
 		f.mask |= cfs.SetKillPriv
 		if mask&cfs.SetMode == 0 && f.mask&cfs.SetMode != 0 {
-			f.attr.Mode = withoutPriv(mode)
+			f.attr.Mode = perm.ClearSetID(mode, true)
 		}
 	}
 	if mask&cfs.SetMode != 0 {
 		f.attr.Mode = a.Mode & cfs.ModePerm
 		if mask&cfs.SetKillPriv != 0 {
-			f.attr.Mode = withoutPriv(f.attr.Mode)
+			f.attr.Mode = perm.ClearSetID(f.attr.Mode, true)
 		}
 	}
 	set(mask, cfs.SetUID, &f.attr.UID, a.UID)
@@ -136,7 +128,7 @@ func (f folded) under(later folded) folded {
 	a := f.attr
 	later.apply(&a)
 	if later.mask&cfs.SetKillPriv != 0 && later.mask&cfs.SetMode == 0 && f.mask&cfs.SetMode != 0 {
-		a.Mode = withoutPriv(f.attr.Mode)
+		a.Mode = perm.ClearSetID(f.attr.Mode, true)
 	}
 	return folded{f.mask | later.mask, a}
 }

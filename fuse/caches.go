@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/perm"
 )
 
 const (
@@ -80,7 +81,7 @@ func (fs *fileSystem) leasedTTL(a *cfs.Attr) time.Duration {
 	if l.TTL > 0 {
 		*a = leased
 	}
-	if a.IsRegular() && privileged(a.Mode) { // a write takes that away here, and the kernel does not ask for the mode after it
+	if a.IsRegular() && perm.HasSetID(a.Mode) { // a write takes that away here, and the kernel does not ask for the mode after it
 		return 0
 	}
 	return min(l.TTL, maxKernelTTL)

@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // openFile is a file that a process has open.
@@ -287,9 +288,9 @@ func (fs *fileSystem) dropCapability(r *request, ino cfs.Ino) error {
 		return nil
 	}
 	mark := fs.mark(ino)
-	_, err := fs.xattrs.GetXattr(r, ino, capabilityXattr)
+	_, err := fs.xattrs.GetXattr(r, ino, perm.CapabilityXattr)
 	if err == nil {
-		err = fs.xattrs.RemoveXattr(r, cfs.Cred{}, ino, capabilityXattr)
+		err = fs.xattrs.RemoveXattr(r, cfs.Cred{}, ino, perm.CapabilityXattr)
 	}
 	if cfs.KindOf(err) == cfs.NoAttr {
 		fs.setAbsent(&fs.bare, ino, mark)

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // GetAttr is stat(2).
@@ -58,7 +59,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 	if h, ok := fs.files.get(in.Fh); ok && in.Valid&gofuse.FATTR_FH != 0 && mask&cfs.SetSize != 0 {
 		r.origin.Opened = h.opened
 	}
-	if err == nil && mask&cfs.SetMode != 0 && privileged(want.Mode) {
+	if err == nil && mask&cfs.SetMode != 0 && perm.HasSetID(want.Mode) {
 		err = fs.privilege(r, ino, false)
 	}
 	set := func() (cfs.Attr, error) { return fs.inodes.SetAttr(r, cred(&in.InHeader), ino, mask, want) }
@@ -144,14 +145,11 @@ func checkXattr(name string) error {
 	return cfs.Errorf("xattr", cfs.Unsupported, "namespace of %q", name)
 }
 
-// capabilityXattr holds the capabilities of a program file; a write removes it.
-const capabilityXattr = "security.capability"
-
 // absence is the table of the inodes that are known not to have an attribute, which the
 // kernel asks for over and over; nil for other attributes.
 func (fs *fileSystem) absence(name string) *inoTable {
 	switch name {
-	case capabilityXattr:
+	case perm.CapabilityXattr:
 		return &fs.bare
 	case cfs.XattrACLAccess:
 		return &fs.plain
@@ -224,7 +222,7 @@ func (fs *fileSystem) ListXAttr(cancel <-chan struct{}, h *gofuse.InHeader, dest
 	}
 	var list []byte
 	for _, name := range names {
-		if h.Uid != 0 && strings.HasPrefix(name, "trusted.") {
+		if !perm.XattrVisible(cfs.Cred{UID: h.Uid}, name) {
 			continue // nor could this user read it: xattr(7)
 		}
 		list = append(append(list, name...), 0)
@@ -245,7 +243,7 @@ func (fs *fileSystem) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, na
 	if lacking := fs.absence(name); lacking != nil {
 		lacking.forget(cfs.Ino(in.NodeId))
 	}
-	if name == capabilityXattr {
+	if name == perm.CapabilityXattr {
 		if err := fs.privilege(r, cfs.Ino(in.NodeId), true); err != nil {
 			return r.end(gone(err))
 		}

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // localTime tracks when the kernel last wrote to a backing file under write passthrough.
@@ -73,7 +74,7 @@ func (n *pin) finishPush(ctx context.Context, writtenNS int64, pushedData bool) 
 		return err
 	}
 	var mask cfs.SetMask
-	if withoutPriv(a.Mode) != a.Mode || n.capable.Load() {
+	if perm.ClearSetID(a.Mode, true) != a.Mode || n.capable.Load() {
 		mask |= cfs.SetKillPriv
 	}
 	if !pushedData {

@@ -7,30 +7,19 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
 )
-
-// privileged reports whether a write may have to clear bits of mode.
-func privileged(mode uint32) bool { return mode&(cfs.ModeSetuid|cfs.ModeSetgid) != 0 }
-
-// withoutPriv returns mode after cfs.SetKillPriv, which keeps set-group-ID if the group may not
-// execute the file.
-func withoutPriv(mode uint32) uint32 {
-	if mode&unix.S_IXGRP != 0 {
-		mode &^= cfs.ModeSetgid
-	}
-	return mode &^ cfs.ModeSetuid
-}
 
 // killPriv clears the set-ID bits of a file that a caller without CAP_FSETID modifies. The client's
 // cache provides the mode.
 func (fs *fileSystem) killPriv(r *request, h *gofuse.InHeader, ino cfs.Ino) error {
 	a, err := fs.inodes.GetAttr(r, ino)
-	if err != nil || !privileged(a.Mode) {
+	if err != nil || !perm.HasSetID(a.Mode) {
 		return err
 	}
 	var want cfs.Attr
 	mask := fs.killSetgid(r, h, &a, &want)
-	if mask == 0 && withoutPriv(a.Mode) == a.Mode {
+	if mask == 0 && perm.ClearSetID(a.Mode, true) == a.Mode {
 		return nil
 	}
 	_, err = fs.inodes.SetAttr(r, cred(h), ino, mask|cfs.SetKillPriv, want)
@@ -41,7 +30,7 @@ func (fs *fileSystem) killPriv(r *request, h *gofuse.InHeader, ino cfs.Ino) erro
 // CAP_FSETID.
 func (fs *fileSystem) killPrivUnlessCapable(r *request, h *gofuse.InHeader, ino cfs.Ino) error {
 	a, err := fs.inodes.GetAttr(r, ino)
-	if err != nil || !privileged(a.Mode) || hasFsetid(r.pid, h.Uid) {
+	if err != nil || !perm.HasSetID(a.Mode) || hasFsetid(r.pid, h.Uid) {
 		return err
 	}
 	return fs.killPriv(r, h, ino)
@@ -51,7 +40,7 @@ func (fs *fileSystem) killPrivUnlessCapable(r *request, h *gofuse.InHeader, ino 
 // set-group-ID too, unless the caller is in its group or has CAP_FSETID. In that case it stores
 // the new mode in want and returns cfs.SetMode. Otherwise it returns 0.
 func (fs *fileSystem) killSetgid(r *request, h *gofuse.InHeader, a, want *cfs.Attr) cfs.SetMask {
-	if a.Mode&(cfs.ModeSetgid|unix.S_IXGRP) != cfs.ModeSetgid {
+	if perm.ClearSetID(a.Mode, true) == perm.ClearSetID(a.Mode, false) {
 		return 0
 	}
 	_, gid := fs.owners.show(a.UID, a.GID)

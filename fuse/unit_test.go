@@ -74,14 +74,6 @@ func TestSetAttrMask(t *testing.T) {
 	}
 }
 
-func TestPrivileged(t *testing.T) {
-	for mode, want := range map[uint32]bool{0o777: false, 0o4000: true, 0o2000: true, 0o2010: true, 0o2767: true, 0o1777: false} {
-		if privileged(mode) != want {
-			t.Errorf("%o: %v", mode, !want)
-		}
-	}
-}
-
 func TestKillPending(t *testing.T) {
 	for status, want := range map[string]bool{
 		"": false,

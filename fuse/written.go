@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/perm"
 )
 
 const (
@@ -82,7 +83,7 @@ func (p *passthrough) mayWrite(n *inodeIO, flags, mode uint32) passReason {
 	switch {
 	case !p.writes || flags&slowFlags != 0:
 		return passWriting
-	case privileged(mode):
+	case perm.HasSetID(mode):
 		return passPrivileged
 	case p.fs.SpaceLow():
 		return passRoom
@@ -220,7 +221,7 @@ func (p *passthrough) overlay(a *cfs.Attr) (local bool) {
 			a.MtimeNS, a.CtimeNS = writtenNS, max(a.CtimeNS, writtenNS)
 		}
 		if pin.times.unpushed(writtenNS) {
-			a.Mode = withoutPriv(a.Mode)
+			a.Mode = perm.ClearSetID(a.Mode, true)
 		}
 	})
 	return local

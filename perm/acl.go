@@ -1,7 +1,9 @@
 package perm
 
 import (
+	"cmp"
 	"encoding/binary"
+	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -142,6 +144,25 @@ func (a ACL) Chmod(mode uint32) {
 func (a ACL) Inherit(mode uint32) uint32 {
 	a.Chmod(mode & a.Mode())
 	return mode&^0o777 | a.Mode()
+}
+
+// MapIDs replaces the IDs of the named users and groups in place, and sorts the entries again. It
+// returns false if user or group does, and the ACL is then unusable.
+func (a ACL) MapIDs(user, group func(uint32) (uint32, bool)) bool {
+	for i := range a {
+		ok := true
+		switch e := &a[i]; e.tag {
+		case aclUser:
+			e.id, ok = user(e.id)
+		case aclGroup:
+			e.id, ok = group(e.id)
+		}
+		if !ok {
+			return false
+		}
+	}
+	slices.SortStableFunc(a, func(x, y aclEntry) int { return cmp.Or(cmp.Compare(x.tag, y.tag), cmp.Compare(x.id, y.id)) })
+	return true
 }
 
 // allows reports whether the ACL of an inode in group gid grants want to a caller who is not its

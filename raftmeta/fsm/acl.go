@@ -50,28 +50,22 @@ func (t *tx) storeACL(n *inode, name string, a perm.ACL) {
 	t.set(xattrKey(n.Ino, name), encodeBytes(a.Encode()))
 }
 
-// setACL is setXattr of an ACL. That of access sets the mode too, and is not kept where
-// the mode says as much.
+// setACL sets an ACL. An access ACL also sets the mode, and is not stored if it is equivalent to
+// the mode.
 func (t *tx) setACL(n *inode, op *cfs.Op) cfs.Kind {
 	a, k := perm.ParseACL(op.Value)
+	if k == cfs.KindOK {
+		k = perm.CheckSetACL(t.caller(), &n.Attr, op.Name, a)
+	}
 	switch {
-	case k != cfs.KindOK:
+	case k != cfs.KindOK, op.Name == cfs.XattrACLDefault && !n.IsDir():
 		return k
-	case n.Mode&cfs.ModeType == cfs.ModeSymlink:
-		return cfs.Unsupported
-	case op.Name == cfs.XattrACLDefault && !n.IsDir():
-		if a == nil {
-			return cfs.KindOK
-		}
-		return cfs.Access
-	case !t.owns(n):
-		return cfs.Permission
 	case n.flags&aclFlag(op.Name) == 0 && a != nil && !t.xattrFits(n.Ino, op.Name, len(op.Value)):
 		return cfs.NoSpace
 	}
 	if op.Name == cfs.XattrACLAccess && a != nil {
-		n.Mode = n.Mode&^0o777 | a.Mode()
-		if op.Flags&cfs.XattrKillSgid != 0 || !t.inGroup(n.GID) {
+		n.Mode = perm.ChmodMode(t.caller(), n.GID, n.Mode&^0o777|a.Mode())
+		if op.Flags&cfs.XattrKillSgid != 0 {
 			n.Mode &^= cfs.ModeSetgid
 		}
 		if a.IsMode() {

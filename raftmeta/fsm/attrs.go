@@ -2,11 +2,8 @@ package fsm
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
 )
-
-// capabilityXattr is the file capability, which a write or a change of owner
-// takes away as it does the set-id bits (capabilities(7)).
-const capabilityXattr = "security.capability"
 
 func (t *tx) setAttr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if op.Mask == cfs.SetRelatime {
@@ -22,7 +19,7 @@ func (t *tx) setAttr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 			return k
 		}
 	}
-	if k := t.maySetAttr(n, op.Mask, a); k != cfs.KindOK {
+	if k := perm.CheckSetAttr(t.caller(), &n.Attr, t.accessACL(n), op.Mask, a); k != cfs.KindOK {
 		return k
 	}
 	if op.Mask&cfs.SetSize != 0 {
@@ -77,21 +74,16 @@ func (t *tx) setOwner(n *inode, op *cfs.Op) cfs.Kind {
 	if op.Mask&cfs.SetMode == 0 {
 		return cfs.KindOK
 	}
-	mode := op.Attr.Mode
-	if !t.inGroup(n.GID) {
-		mode &^= cfs.ModeSetgid
-	}
-	return t.chmod(n, mode)
+	return t.chmod(n, perm.ChmodMode(t.caller(), n.GID, op.Attr.Mode))
 }
 
-// killPriv clears what a change by another than the owner must: set-user-ID,
-// set-group-ID where group execute makes it one, and the file capability.
+// killPriv clears the set-ID bits and the file capabilities of a non-directory.
 func (t *tx) killPriv(n *inode) {
 	if n.IsDir() {
 		return
 	}
-	t.dropSetID(n)
-	t.del(xattrKey(n.Ino, capabilityXattr))
+	n.Mode = perm.ClearSetID(n.Mode, perm.ActsAsMember(t.caller(), n.GID))
+	t.del(xattrKey(n.Ino, perm.CapabilityXattr))
 }
 
 // sizeable refuses to give an inode a size that it cannot have.
@@ -190,7 +182,7 @@ func (t *tx) removeXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.Stale
 	}
 	k := t.mayXattr(n, op.Name, mayWrite)
-	if k == cfs.KindOK && aclFlag(op.Name) != 0 && !t.owns(n) {
+	if k == cfs.KindOK && aclFlag(op.Name) != 0 && !perm.ActsAsOwner(t.caller(), &n.Attr) {
 		k = cfs.Permission
 	}
 	if k != cfs.KindOK {

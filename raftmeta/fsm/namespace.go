@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // checkName refuses what cannot be a name in a directory.
@@ -124,17 +125,11 @@ func (t *tx) tmpfile(op *cfs.Op, res *cfs.Result) cfs.Kind {
 func (t *tx) ownNew(n, dir *inode, umask uint32) cfs.Kind {
 	if t.enforced() {
 		n.UID, n.GID = t.cred.UID, t.cred.GID
-		if n.IsDir() { // as mkdir(2) has it
-			n.Mode &^= cfs.ModeSetuid | cfs.ModeSetgid
-		}
 	}
+	n.Mode = perm.CreateMode(t.caller(), &dir.Attr, n.Mode)
 	if dir.Mode&cfs.ModeSetgid != 0 { // BSD group semantics: the new inode takes the directory's group
-		n.GID = dir.GID
-		switch {
-		case n.IsDir():
+		if n.GID = dir.GID; n.IsDir() {
 			n.Mode |= cfs.ModeSetgid
-		case n.Mode&0o010 != 0 && !t.inGroup(n.GID):
-			n.Mode &^= cfs.ModeSetgid
 		}
 	}
 	return t.inheritACL(n, dir, umask)
@@ -431,35 +426,10 @@ func (t *tx) mayMove(op *cfs.Op, mv move) cfs.Kind {
 			return k
 		}
 	}
-	if mv.dst != nil && mv.dst.Ino == mv.src.Ino {
-		return cfs.KindOK
-	}
-	k := t.mayRemove(mv.from, mv.src)
-	if k == cfs.KindOK && mv.dst == nil {
-		k = t.mayChange(mv.to)
-	} else if k == cfs.KindOK {
-		k = t.mayRemove(mv.to, mv.dst)
-	}
-	switch {
-	case k != cfs.KindOK:
-		return k
-	case mv.dst == nil || exchange:
-	case mv.src.IsDir() && !mv.dst.IsDir():
-		return cfs.NotDir
-	case !mv.src.IsDir() && mv.dst.IsDir():
-		return cfs.IsDir
-	}
-	if mv.from == mv.to {
-		return cfs.KindOK
-	}
-	// A directory that moves gets another "..", which is a change of it.
-	if mv.src.IsDir() {
-		k = t.may(mv.src, mayWrite)
-	}
-	if k == cfs.KindOK && exchange && mv.dst.IsDir() {
-		k = t.may(mv.dst, mayWrite)
-	}
-	return k
+	return perm.CheckRename(t.caller(), &perm.Rename{
+		FromDir: t.permInode(mv.from), ToDir: t.permInode(mv.to),
+		Source: t.permInode(mv.src), Target: t.permInode(mv.dst), Exchange: exchange,
+	})
 }
 
 // replace gives the source its new name; what had it loses it.

@@ -1,8 +1,6 @@
 package fsm
 
 import (
-	"strings"
-
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
 )
@@ -13,128 +11,55 @@ const (
 	mayRead  = perm.Read
 )
 
-// enforced reports that the namespace checks permissions and that they bind the
-// caller: user 0 has every capability.
-func (t *tx) enforced() bool { return t.cred.Enforce && t.cred.UID != 0 }
+// caller returns the credentials that permissions are checked against. Without Enforce the front
+// end has checked them, and the command acts as user 0.
+func (t *tx) caller() cfs.Cred {
+	if !t.cred.Enforce {
+		return cfs.Cred{}
+	}
+	return t.cred
+}
 
-// owns reports that the caller may do what an inode's owner may.
-func (t *tx) owns(n *inode) bool { return !t.enforced() || t.cred.UID == n.UID }
+// enforced reports whether permissions restrict the caller.
+func (t *tx) enforced() bool { return t.caller().UID != 0 }
 
-// inGroup reports that the caller may do what a member of a group may.
-func (t *tx) inGroup(gid uint32) bool {
-	return !t.enforced() || perm.InGroup(t.cred, gid)
+// accessACL returns the inode's access ACL, or nil if it cannot affect the caller. A corrupt ACL
+// sets t.err, which discards the result of the command.
+func (t *tx) accessACL(n *inode) perm.ACL {
+	if n.flags&hasACL == 0 || !perm.NeedsACL(t.caller(), &n.Attr) {
+		return nil
+	}
+	acl, _ := t.acl(n.Ino, cfs.XattrACLAccess)
+	return acl
+}
+
+// permInode returns n, which may be nil, in the form that package perm takes.
+func (t *tx) permInode(n *inode) perm.Inode {
+	if n == nil {
+		return perm.Inode{}
+	}
+	return perm.Inode{Attr: &n.Attr, ACL: t.accessACL(n)}
 }
 
 // may checks that the caller has all the wanted permissions on an inode.
 func (t *tx) may(n *inode, want uint32) cfs.Kind {
-	if !t.enforced() {
-		return cfs.KindOK
-	}
-	var acl perm.ACL
-	if n.flags&hasACL != 0 {
-		var k cfs.Kind
-		if acl, k = t.acl(n.Ino, cfs.XattrACLAccess); k != cfs.KindOK {
-			return k
-		}
-	}
-	if !perm.Allowed(t.cred, &n.Attr, acl, want) {
-		return cfs.Access
-	}
-	return cfs.KindOK
+	return perm.Check(t.caller(), &n.Attr, t.accessACL(n), want)
 }
 
-// mayChange checks that the caller may change the names in a directory.
+// mayChange checks that the caller may add entries to a directory.
 func (t *tx) mayChange(dir *inode) cfs.Kind { return t.may(dir, mayWrite|mayExec) }
 
-// mayRemove checks that the caller may take the name of n from a directory: in a
-// sticky one it must own the directory or what it removes.
+// mayRemove checks that the caller may remove the entry of n from a directory.
 func (t *tx) mayRemove(dir, n *inode) cfs.Kind {
-	if k := t.mayChange(dir); k != cfs.KindOK {
-		return k
-	}
-	if dir.Mode&cfs.ModeSticky != 0 && !t.owns(n) && !t.owns(dir) {
-		return cfs.Permission
-	}
-	return cfs.KindOK
+	return perm.CheckRemove(t.caller(), &dir.Attr, t.accessACL(dir), &n.Attr)
 }
 
-// maySetAttr checks what setattr_prepare and notify_change of Linux check.
-func (t *tx) maySetAttr(n *inode, mask cfs.SetMask, a *cfs.Attr) cfs.Kind {
-	if !t.enforced() {
-		return cfs.KindOK
-	}
-	owner := t.cred.UID == n.UID
-	set := func(bits cfs.SetMask) bool { return mask&bits != 0 }
-	switch {
-	case set(cfs.SetUID) && !(owner && a.UID == n.UID):
-		return cfs.Permission
-	case set(cfs.SetGID) && !(owner && (a.GID == n.GID || t.inGroup(a.GID))):
-		return cfs.Permission
-	case set(cfs.SetMode|cfs.SetAtime|cfs.SetMtime|cfs.SetCtime) && !owner:
-		return cfs.Permission
-	}
-	if set(cfs.SetKillPriv) && !owner { // as a write does
-		if k := t.may(n, mayWrite); k != cfs.KindOK {
-			return k
-		}
-	}
-	now := mask & (cfs.SetAtimeNow | cfs.SetMtimeNow)
-	if set(cfs.SetSize) {
-		now &^= cfs.SetMtimeNow // a new size makes that time new anyway
-		if k := t.may(n, mayWrite); k != cfs.KindOK {
-			return k
-		}
-	}
-	switch {
-	case owner || now == 0:
-	case now == cfs.SetAtimeNow|cfs.SetMtimeNow: // touching needs no more than writing
-		return t.may(n, mayWrite)
-	default:
-		return cfs.Permission
-	}
-	return cfs.KindOK
-}
-
-// mayXattr checks what xattr_permission of Linux checks: want is mayRead or mayWrite.
+// mayXattr checks access to an extended attribute; want is mayRead or mayWrite.
 func (t *tx) mayXattr(n *inode, name string, want uint32) cfs.Kind {
-	refusal := cfs.Permission
-	if want == mayRead {
-		refusal = cfs.NoAttr
-	}
-	switch {
-	case strings.HasPrefix(name, "trusted."):
-		if t.enforced() {
-			return refusal
-		}
-	case strings.HasPrefix(name, "security."):
-		if t.enforced() && want == mayWrite {
-			return cfs.Permission
-		}
-	case strings.HasPrefix(name, "user."):
-		switch {
-		case !n.IsRegular() && !n.IsDir():
-			return refusal
-		case n.IsDir() && n.Mode&cfs.ModeSticky != 0 && want == mayWrite && !t.owns(n):
-			return cfs.Permission
-		}
-		return t.may(n, want)
-	}
-	return cfs.KindOK
+	return perm.CheckXattr(t.caller(), &n.Attr, t.accessACL(n), name, want)
 }
 
-// dropSetID takes set-user-ID away from what is no directory, and set-group-ID where
-// group execute makes it one or the caller is not in the group.
-func (t *tx) dropSetID(n *inode) {
-	if n.IsDir() {
-		return
-	}
-	n.Mode &^= cfs.ModeSetuid
-	if n.Mode&0o010 != 0 || !t.inGroup(n.GID) {
-		n.Mode &^= cfs.ModeSetgid
-	}
-}
-
-// wrote clears what a write by this caller clears, if nobody else sees to that.
+// wrote clears the set-ID bits and capabilities of a file that an unprivileged caller has written.
 func (t *tx) wrote(n *inode) {
 	if t.enforced() {
 		t.killPriv(n)

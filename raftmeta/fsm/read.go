@@ -2,10 +2,10 @@ package fsm
 
 import (
 	"encoding/binary"
-	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // MaxListing bounds the entries, extents, stripes, windows and feed rows of one answer, and is
@@ -177,7 +177,7 @@ func (t *tx) listXattr(i cfs.Ino, a *cfs.Answer) cfs.Kind {
 	}
 	prefix := key1(prefixXattr, uint64(i))
 	t.scan(prefix, after(prefix), func(k, _ []byte) bool {
-		if name := string(k[len(prefix):]); !t.enforced() || !strings.HasPrefix(name, "trusted.") {
+		if name := string(k[len(prefix):]); perm.XattrVisible(t.caller(), name) {
 			a.Names = append(a.Names, name)
 		}
 		return true
