@@ -38,7 +38,7 @@ func TestMountLockOfWhoDies(t *testing.T) {
 	if err := daemon.f.Close(); err != nil {
 		t.Fatal(err)
 	}
-	if err := waiter.wait(t.Context()); err == nil || !strings.Contains(err.Error(), "died") {
+	if err := waiter.wait(t.Context()); err == nil || !strings.Contains(err.Error(), "exited before the final flush") {
 		t.Errorf("the wait ends with %v", err)
 	}
 	if openMountLock("test-dies") != nil {

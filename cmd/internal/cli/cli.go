@@ -41,7 +41,11 @@ func Main(root *cobra.Command) int {
 	ctx, stop := signal.NotifyContext(context.Background(), ends...)
 	defer stop()
 	context.AfterFunc(ctx, func() { time.AfterFunc(impatientAfter, stop) })
-	return run(ctx, root, os.Stderr, func() { _ = os.Setenv(NoConfigEnv, "1") })
+	return run(ctx, root, os.Stderr, func() {
+		if root.HasSubCommands() { // Other programs call ApplySettings in their action.
+			_ = os.Setenv(NoConfigEnv, "1")
+		}
+	})
 }
 
 // PauseBySignal pauses something at each SIGUSR1, and lets it go on at each SIGUSR2, until ctx ends.
