@@ -40,7 +40,7 @@ const (
 
 // NewAuthority makes the authority of a cluster.
 func NewAuthority(clusterID string, now time.Time) (cfs.CA, error) {
-	const op = "make the cluster's authority"
+	const op = "create the cluster's CA"
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return cfs.CA{}, cfs.E(op, cfs.IO, err)
@@ -74,7 +74,7 @@ type Request struct {
 
 // Sign makes a certificate, DER. What cannot be signed is Invalid.
 func Sign(ca *cfs.CA, r Request, now time.Time) ([]byte, error) {
-	const op = "sign a certificate"
+	const op = "sign certificate"
 	issuer, err := parseCert(ca.Cert)
 	if err != nil {
 		return nil, err
@@ -136,15 +136,15 @@ func Printable(name string) string {
 }
 
 func (r *Request) check() error {
-	const op = "sign a certificate"
+	const op = "sign certificate"
 	w := r.Who
 	switch {
 	case w.Role < cfs.RoleStorage || w.Role > cfs.RoleMonitor:
-		return cfs.Errorf(op, cfs.Invalid, "for role %d", w.Role)
+		return cfs.Errorf(op, cfs.Invalid, "invalid role %d", w.Role)
 	case (w.Role == cfs.RoleStorage) != (w.Node != 0):
-		return cfs.Errorf(op, cfs.Invalid, "for node %d as %s: servers have a number, and nobody else", w.Node, w.Role)
+		return cfs.Errorf(op, cfs.Invalid, "invalid node ID %d for role %s: servers must have an ID, and other roles must not", w.Node, w.Role)
 	case w.ClusterID == "" || strings.ContainsAny(w.ClusterID, "/?#%"):
-		return cfs.Errorf(op, cfs.Invalid, "for cluster %q", w.ClusterID)
+		return cfs.Errorf(op, cfs.Invalid, "invalid cluster ID %q", w.ClusterID)
 	}
 	return nil
 }
@@ -152,7 +152,7 @@ func (r *Request) check() error {
 func newSerial() (*big.Int, error) {
 	b := make([]byte, serialBytes)
 	if _, err := rand.Read(b); err != nil {
-		return nil, cfs.E("make a serial number", cfs.IO, err)
+		return nil, cfs.E("generate serial number", cfs.IO, err)
 	}
 	b[0] = b[0]&0x7f | 0x40 // positive, and always as long
 	return new(big.Int).SetBytes(b), nil
@@ -165,20 +165,20 @@ func uriOf(w cfs.Principal) *url.URL {
 
 // principalOf is the holder of a certificate, by its one URI.
 func principalOf(c *x509.Certificate) (cfs.Principal, error) {
-	const op = "read a certificate"
+	const op = "certificate"
 	if c.IsCA || len(c.URIs) != 1 {
-		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "it is not one of a ClaudeFS cluster: it has %d URIs", len(c.URIs))
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "not issued by a ClaudeFS cluster: %d URIs, want 1", len(c.URIs))
 	}
 	u := c.URIs[0]
 	parts := strings.Split(u.Path, "/")
 	if u.Scheme != scheme || u.Host != "" || len(parts) != 4 {
-		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "it is not one of a ClaudeFS cluster: it says %q", u.String())
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "not issued by a ClaudeFS cluster: unexpected URI %q", u.String())
 	}
 	w := cfs.Principal{ClusterID: parts[1], Role: ParseRole(parts[2]), Serial: SerialOf(c), Key: keyID(c.RawSubjectPublicKeyInfo)}
 	n, err := strconv.ParseUint(parts[3], 10, 16)
 	w.Node = cfs.NodeID(n)
 	if err != nil || w.ClusterID == "" || (w.Role == cfs.RoleStorage) != (n != 0) || w.Role == cfs.RoleNone || uriOf(w).String() != u.String() {
-		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "it is of nobody: it says %q", u.String())
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "invalid role or node in URI %q", u.String())
 	}
 	return w, nil
 }
@@ -201,7 +201,7 @@ func KeyID(public []byte) (string, error) {
 	}
 	der, err := x509.MarshalPKIXPublicKey(key) // as it is in certificates
 	if err != nil {
-		return "", cfs.E("read a public key", cfs.Invalid, err)
+		return "", cfs.E("parse public key", cfs.Invalid, err)
 	}
 	return keyID(der), nil
 }
@@ -216,18 +216,18 @@ func SerialOf(c *x509.Certificate) string { return hex.EncodeToString(c.SerialNu
 func Judge(c, authority *x509.Certificate, clusterID string, now time.Time) (cfs.Principal, error) {
 	const op = "certificate"
 	if err := c.CheckSignatureFrom(authority); err != nil {
-		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "it was not signed by this cluster's authority (fingerprint %s)", Fingerprint(authority.Raw))
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "not signed by this cluster's CA (fingerprint %s)", Fingerprint(authority.Raw))
 	}
 	w, err := principalOf(c)
 	switch {
 	case err != nil:
 		return cfs.Principal{}, err
 	case clusterID != "" && w.ClusterID != clusterID:
-		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "it is of cluster %q, this one is %q", w.ClusterID, clusterID)
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "issued for cluster %q, but this is cluster %q", w.ClusterID, clusterID)
 	case now.After(c.NotAfter):
-		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "it expired at %s (key %s): enrol anew with a token", c.NotAfter.UTC().Format(time.RFC3339), w.Key)
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "expired at %s (key %s); enrol again with a token", c.NotAfter.UTC().Format(time.RFC3339), w.Key)
 	case now.Before(c.NotBefore):
-		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "it is valid from %s on: the clocks of the two machines differ", c.NotBefore.UTC().Format(time.RFC3339))
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "not valid before %s; check the clocks of both machines", c.NotBefore.UTC().Format(time.RFC3339))
 	}
 	return w, nil
 }
@@ -246,42 +246,42 @@ func pinOf(der []byte) (pin [pinBytes]byte) {
 
 // parseCert reads a certificate, DER.
 func parseCert(der []byte) (*x509.Certificate, error) {
-	const op = "read a certificate"
+	const op = "certificate"
 	if len(der) == 0 || len(der) > maxDER {
-		return nil, cfs.Errorf(op, cfs.Corrupt, "%d bytes", len(der))
+		return nil, cfs.Errorf(op, cfs.Corrupt, "invalid length %d", len(der))
 	}
 	c, err := x509.ParseCertificate(der)
 	if err != nil {
 		return nil, cfs.E(op, cfs.Corrupt, err)
 	}
 	if _, ok := c.PublicKey.(*ecdsa.PublicKey); !ok {
-		return nil, cfs.Errorf(op, cfs.Corrupt, "its key is not of the kind that is used here")
+		return nil, cfs.Errorf(op, cfs.Corrupt, "unsupported key type, want ECDSA P-256")
 	}
 	return c, nil
 }
 
 // parseKey reads a private key, PKCS #8.
 func parseKey(der []byte) (*ecdsa.PrivateKey, error) {
-	const op = "read a private key"
+	const op = "parse private key"
 	if len(der) == 0 || len(der) > maxDER {
-		return nil, cfs.Errorf(op, cfs.Corrupt, "%d bytes", len(der))
+		return nil, cfs.Errorf(op, cfs.Corrupt, "invalid length %d", len(der))
 	}
 	k, err := x509.ParsePKCS8PrivateKey(der)
 	if err != nil {
-		return nil, cfs.Errorf(op, cfs.Corrupt, "it is damaged") // the cause might tell of the key
+		return nil, cfs.Errorf(op, cfs.Corrupt, "invalid encoding") // the cause might tell of the key
 	}
 	key, ok := k.(*ecdsa.PrivateKey)
 	if !ok || key.Curve != elliptic.P256() {
-		return nil, cfs.Errorf(op, cfs.Corrupt, "it is not of the kind that is used here")
+		return nil, cfs.Errorf(op, cfs.Corrupt, "unsupported key type, want ECDSA P-256")
 	}
 	return key, nil
 }
 
 // parsePublic reads a public key that a certificate is asked for.
 func parsePublic(der []byte) (*ecdsa.PublicKey, error) {
-	const op = "read a public key"
+	const op = "parse public key"
 	if len(der) == 0 || len(der) > maxDER {
-		return nil, cfs.Errorf(op, cfs.Invalid, "%d bytes", len(der))
+		return nil, cfs.Errorf(op, cfs.Invalid, "invalid length %d", len(der))
 	}
 	k, err := x509.ParsePKIXPublicKey(der)
 	if err != nil {
@@ -289,7 +289,7 @@ func parsePublic(der []byte) (*ecdsa.PublicKey, error) {
 	}
 	key, ok := k.(*ecdsa.PublicKey)
 	if !ok || key.Curve != elliptic.P256() {
-		return nil, cfs.Errorf(op, cfs.Invalid, "it is not of the kind that is used here: ECDSA on P-256")
+		return nil, cfs.Errorf(op, cfs.Invalid, "unsupported key type, want ECDSA P-256")
 	}
 	return key, nil
 }

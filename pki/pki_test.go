@@ -52,8 +52,8 @@ func TestJudge(t *testing.T) {
 		{"a server", &ca, server, now, ""},
 		{"a mount", &ca, cfs.Principal{ClusterID: "lab", Role: cfs.RoleClient}, now, ""},
 		{"an administrator in a cluster with dots", &ca, cfs.Principal{ClusterID: "lab", Role: cfs.RoleAdmin}, now.Add(30 * time.Minute), ""},
-		{"another authority's", &other, server, now, "not signed by this cluster's authority"},
-		{"another cluster's", &ca, cfs.Principal{ClusterID: "other", Role: cfs.RoleClient}, now, `of cluster "other"`},
+		{"another authority's", &other, server, now, "not signed by this cluster's CA"},
+		{"another cluster's", &ca, cfs.Principal{ClusterID: "other", Role: cfs.RoleClient}, now, `for cluster "other"`},
 		{"an expired one", &ca, server, now.Add(-48 * time.Hour), "expired at"},
 		{"one of the future", &ca, server, now.Add(2 * time.Hour), "clocks"},
 	} {

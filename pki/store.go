@@ -103,7 +103,7 @@ func (s *Store) Lock(ctx context.Context) (unlock func(), err error) {
 		case <-time.After(lockPause):
 			continue
 		case <-ctx.Done():
-			err = cfs.Errorf(op, cfs.Busy, "somebody else has been enrolling there for long")
+			err = cfs.Errorf(op, cfs.Busy, "timed out waiting for another process that is enrolling")
 		}
 		break
 	}
@@ -161,10 +161,10 @@ func newIdentity(cert, authority, key []byte) (*Identity, error) {
 		return nil, err
 	}
 	if !id.key.PublicKey.Equal(id.Cert.PublicKey) {
-		return nil, cfs.Errorf("", cfs.Corrupt, "the certificate is of another key")
+		return nil, cfs.Errorf("", cfs.Corrupt, "the certificate does not match the key")
 	}
 	if err := id.Cert.CheckSignatureFrom(id.Authority); err != nil {
-		return nil, cfs.Errorf("", cfs.Corrupt, "the certificate is of another authority")
+		return nil, cfs.Errorf("", cfs.Corrupt, "the certificate was signed by another CA")
 	}
 	if id.Who, err = principalOf(id.Cert); err != nil {
 		return nil, cfs.E("", cfs.Corrupt, err)
@@ -207,7 +207,7 @@ func (s *Store) FreshKey() ([]byte, error) {
 
 // newKey makes a private key, PKCS #8.
 func newKey() ([]byte, error) {
-	const op = "make a key"
+	const op = "generate key"
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, cfs.E(op, cfs.IO, err)
@@ -330,7 +330,7 @@ func Anonymous() *tls.Config {
 func (s *Store) Judge(certs []*x509.Certificate, now time.Time) (cfs.Principal, error) {
 	id := s.Identity()
 	if id == nil {
-		return cfs.Principal{}, cfs.Errorf("certificate", cfs.Denied, "this machine has no identity to judge it by")
+		return cfs.Principal{}, cfs.Errorf("certificate", cfs.Denied, "cannot be verified, because this machine has no identity")
 	}
 	return Judge(certs[0], id.Authority, id.Who.ClusterID, now)
 }
@@ -360,7 +360,7 @@ func (s *Store) read(name, blockType string) ([]byte, error) {
 func parsePEM(raw []byte, blockType string) ([]byte, error) {
 	b, rest := pem.Decode(raw)
 	if b == nil || b.Type != blockType || len(rest) > 0 || len(b.Bytes) == 0 || len(b.Bytes) > maxDER {
-		return nil, cfs.Errorf("", cfs.Corrupt, "it is not one PEM block %q", blockType)
+		return nil, cfs.Errorf("", cfs.Corrupt, "want exactly one PEM block of type %q", blockType)
 	}
 	return b.Bytes, nil
 }

@@ -33,7 +33,7 @@ func NewToken(ca *cfs.CA, role cfs.Role, expires time.Time) (Token, cfs.Token, e
 	t := Token{pin: pinOf(ca.Cert)}
 	for _, b := range [][]byte{id[:], t.secret[:]} {
 		if _, err := rand.Read(b); err != nil {
-			return Token{}, cfs.Token{}, cfs.E("make a token", cfs.IO, err)
+			return Token{}, cfs.Token{}, cfs.E("generate token", cfs.IO, err)
 		}
 	}
 	t.ID = hex.EncodeToString(id[:])
@@ -54,20 +54,20 @@ func (t Token) String() string {
 
 // ParseToken reads a token. The error does not repeat it.
 func ParseToken(text string) (Token, error) {
-	const op = "token"
+	const op = "invalid token"
 	body, ok := strings.CutPrefix(strings.TrimSpace(text), tokenPrefix)
 	if !ok {
-		return Token{}, cfs.Errorf(op, cfs.Denied, "it is none: one begins with %q", tokenPrefix)
+		return Token{}, cfs.Errorf(op, cfs.Denied, "must start with %q", tokenPrefix)
 	}
 	b, err := encoding().DecodeString(strings.ToUpper(body))
 	if err != nil || len(b) != tokenBytes {
-		return Token{}, cfs.Errorf(op, cfs.Denied, "it is damaged, or not whole")
+		return Token{}, cfs.Errorf(op, cfs.Denied, "truncated or mistyped")
 	}
 	t := Token{ID: hex.EncodeToString(b[:idBytes])}
 	copy(t.secret[:], b[idBytes:])
 	copy(t.pin[:], b[idBytes+secretBytes:])
 	if !strings.EqualFold(t.String(), tokenPrefix+body) {
-		return Token{}, cfs.Errorf(op, cfs.Denied, "it is damaged") // bits that mean nothing are set
+		return Token{}, cfs.Errorf(op, cfs.Denied, "mistyped") // bits that mean nothing are set
 	}
 	return t, nil
 }
@@ -80,11 +80,11 @@ func (t Token) Hash() []byte {
 
 // Trusts checks that certs, as a server shows them, end at the authority that the token names, and is that.
 func (t Token) Trusts(certs []*x509.Certificate) (*x509.Certificate, error) {
-	const op = "server"
+	const op = "certificate"
 	for _, c := range certs {
 		if c.IsCA && pinOf(c.Raw) == t.pin {
 			return c, nil
 		}
 	}
-	return nil, cfs.Errorf(op, cfs.Denied, "it is not of the cluster that the token is for")
+	return nil, cfs.Errorf(op, cfs.Denied, "does not belong to the token's cluster")
 }

@@ -47,12 +47,12 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 		return wire.Response{Body: reply}, nil
 	}
 	if m.Node > math.MaxUint16 || m.Other > math.MaxUint16 {
-		return wire.Response{}, cfs.Errorf("admin", cfs.BadRequest, "node %d, %d", m.Node, m.Other)
+		return wire.Response{}, cfs.Errorf("admin", cfs.BadRequest, "node ID %d or %d is out of range", m.Node, m.Other)
 	}
 	c := &adminCall{verb: wire.Verb(m.Verb), id: cfs.DeviceID(m.Device), rate: m.RateBytes, force: m.Force, text: m.Text,
 		node: cfs.NodeID(m.Node), other: cfs.NodeID(m.Other), done: make(chan adminOutcome, 1)}
 	if (c.verb < wire.VerbDeviceRemove || c.verb > wire.VerbJobRate) && !ofMembers(c.verb) && c.verb != wire.VerbUpgradeFinish && c.verb != wire.VerbRedundancySet && c.verb != wire.VerbReclaimRelease {
-		return wire.Response{}, cfs.Errorf("admin", cfs.Unsupported, "verb %d is not one of the leader's", m.Verb)
+		return wire.Response{}, cfs.Errorf("", cfs.Unsupported, "the leader does not support admin verb %d", m.Verb)
 	}
 	d := n.duties.Load()
 	if d == nil {
@@ -98,7 +98,7 @@ func (c *adminCall) serve(ctx context.Context, d *duties) {
 		err = d.n.notLeader("admin")
 	}
 	if err == nil {
-		d.n.log.Info("administrator", "did", text)
+		d.n.log.Info("admin command executed", "result", text)
 	}
 	c.done <- adminOutcome{text, err}
 }
@@ -121,7 +121,7 @@ func (c *adminCall) changeDevice(ctx context.Context, d *duties) (string, error)
 func (c *adminCall) plan(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage) ([]cfs.Op, string, error) {
 	at := slices.IndexFunc(m.Devices, func(v cfs.Device) bool { return v.ID == c.id })
 	if at < 0 {
-		return nil, "", cfs.Errorf("admin", cfs.NotFound, "no device %s", c.id)
+		return nil, "", cfs.Errorf("", cfs.NotFound, "the cluster has no device %s", c.id)
 	}
 	v, j := m.Devices[at], jobOf(m, c.id)
 	if c.verb == wire.VerbDeviceRemove {
@@ -133,11 +133,11 @@ func (c *adminCall) plan(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage) ([]cfs
 // remove drains a device that is there, and gives up one that is not.
 func (c *adminCall) remove(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage, v cfs.Device, j *cfs.Job) ([]cfs.Op, string, error) {
 	if j != nil && v.Draining && j.Kind != cfs.JobRebalance && j.State != cfs.JobCancelled {
-		return nil, fmt.Sprintf("device %s leaves already: its %s is %s", v.ID, j.Kind, j.State), nil
+		return nil, fmt.Sprintf("the %s of device %s is already %s", j.Kind, v.ID, j.State), nil
 	}
 	if !v.Leaving() && !c.force && !fsm.CanSpare(m, v.ID) {
-		return nil, "", cfs.Errorf("device remove", cfs.Invalid, "without device %s too few devices are left for redundancy %q: "+
-			`add a device first, lower the minimum with "cfs admin redundancy set", or force the removal`, v.ID, m.Settings.Redundancy)
+		return nil, "", cfs.Errorf("", cfs.Invalid, "removing device %s would leave too few devices for redundancy %q: "+
+			`add a device first, lower the minimum with "cfs admin redundancy set", or use --force`, v.ID, m.Settings.Redundancy)
 	}
 	job := cfs.Job{Device: v.ID, Kind: cfs.JobDrain, State: cfs.JobRunning}
 	text := fmt.Sprintf("drain started for device %s", v.ID)
@@ -152,7 +152,7 @@ func (c *adminCall) remove(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage, v cf
 	ops := []cfs.Op{{Kind: cfs.OpSetDevice, Device: v}}
 	// One that was given up before is being rebuilt, or has been.
 	if j != nil && j.Kind == cfs.JobRebuild && (j.State == cfs.JobRunning || j.State == cfs.JobPaused || j.State == cfs.JobDone && !holds(m, v.ID, usage)) {
-		return ops, fmt.Sprintf("device %s is out for good: its %s is %s", v.ID, j.Kind, j.State), nil
+		return ops, fmt.Sprintf("device %s is now permanently out, and its %s is %s", v.ID, j.Kind, j.State), nil
 	}
 	return append(ops, cfs.Op{Kind: cfs.OpSetJob, Job: job}), text, nil
 }
@@ -160,7 +160,7 @@ func (c *adminCall) remove(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage, v cf
 // change changes a job that has not ended.
 func (c *adminCall) change(v cfs.Device, j *cfs.Job) ([]cfs.Op, string, error) {
 	if j == nil {
-		return nil, "", cfs.Errorf("admin", cfs.NotFound, "device %s has no job", c.id)
+		return nil, "", cfs.Errorf("", cfs.NotFound, "device %s has no job", c.id)
 	}
 	next := *j
 	switch may := j.State == cfs.JobRunning || j.State == cfs.JobPaused; {
@@ -173,7 +173,7 @@ func (c *adminCall) change(v cfs.Device, j *cfs.Job) ([]cfs.Op, string, error) {
 	case c.verb == wire.VerbJobRate && may:
 		next.RateBytes = c.rate
 	default:
-		return nil, "", cfs.Errorf("admin", cfs.Invalid, "the %s of device %s is %s", j.Kind, c.id, j.State)
+		return nil, "", cfs.Errorf("", cfs.Invalid, "the %s of device %s is already %s", j.Kind, c.id, j.State)
 	}
 	ops := []cfs.Op{{Kind: cfs.OpSetJob, Job: next}}
 	if next.State == cfs.JobCancelled && v.Draining {
@@ -182,9 +182,9 @@ func (c *adminCall) change(v cfs.Device, j *cfs.Job) ([]cfs.Op, string, error) {
 	}
 	text := fmt.Sprintf("the %s of device %s is %s", next.Kind, c.id, next.State)
 	if c.verb == wire.VerbJobRate {
-		text = fmt.Sprintf("each server moves at most %d bytes a second for the %s of device %s", next.RateBytes, next.Kind, c.id)
+		text = fmt.Sprintf("the %s of device %s is limited to %d bytes/s per server", next.Kind, c.id, next.RateBytes)
 		if next.RateBytes == 0 {
-			text = fmt.Sprintf("the %s of device %s has no bound", next.Kind, c.id)
+			text = fmt.Sprintf("the %s of device %s has no rate limit", next.Kind, c.id)
 		}
 	}
 	return ops, text, nil

@@ -25,7 +25,7 @@ const (
 // has no state yet. Their tables are the same files where the file system has links.
 func BulkLoad(dirs []string, clusterID string, tree fsm.BulkTree) error {
 	if len(dirs) == 0 {
-		return cfs.Errorf("load a namespace", cfs.Usage, "no directory given")
+		return cfs.Errorf("load namespace", cfs.Usage, "no directory given")
 	}
 	cur := &current{kv: kvName(1), index: 1, term: bulkTerm, conf: &pb.ConfState{}}
 	for i, dir := range dirs {
@@ -34,7 +34,7 @@ func BulkLoad(dirs []string, clusterID string, tree fsm.BulkTree) error {
 			return cfs.E("load "+dir, cfs.KindOf(err), err)
 		}
 		if have, err := readCurrent(dir); err != nil || have != nil {
-			return errors.Join(err, cfs.Errorf("load "+dir, cfs.Exists, "it has a state"))
+			return errors.Join(err, cfs.Errorf("load "+dir, cfs.Exists, "the directory already holds metadata"))
 		}
 	}
 	store, err := kv.OpenPebble(filepath.Join(dirs[0], cur.kv), kv.Options{})

@@ -13,9 +13,9 @@ import (
 // at a time. It sees the state of one moment and is in nobody's way: where the
 // state is to be replaced, or the node ends, it gives up.
 func (n *Node) checkState(ctx context.Context) (*wirepb.CheckReply, error) {
-	const op = "check state"
+	const op = "check metadata"
 	if !n.checking.TryLock() {
-		return nil, cfs.Errorf(op, cfs.Busy, "a check is under way")
+		return nil, cfs.Errorf(op, cfs.Busy, "another check is running")
 	}
 	defer n.checking.Unlock()
 	var r *fsm.CheckReport
@@ -25,7 +25,7 @@ func (n *Node) checkState(ctx context.Context) (*wirepb.CheckReply, error) {
 			case ctx.Err() != nil:
 				return cfs.E(op, contextKind(ctx), ctx.Err())
 			case n.state.replacing.Load():
-				return cfs.Errorf(op, cfs.Unavailable, "the state is being replaced")
+				return cfs.Errorf(op, cfs.Unavailable, "a snapshot is being installed")
 			}
 			return nil
 		}})

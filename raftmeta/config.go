@@ -152,11 +152,11 @@ func (c *Config) complete() error {
 	const op = "open metadata service"
 	switch {
 	case c.ClusterID == "" || len(c.ClusterID) > 63:
-		return cfs.Errorf(op, cfs.Usage, "cluster id of %d characters, want 1 to 63", len(c.ClusterID))
+		return cfs.Errorf(op, cfs.Usage, "the cluster ID has %d characters, want 1 to 63", len(c.ClusterID))
 	case c.NodeID == 0:
-		return cfs.Errorf(op, cfs.Usage, "no node id")
+		return cfs.Errorf(op, cfs.Usage, "no node ID given")
 	case c.Dir == "":
-		return cfs.Errorf(op, cfs.Usage, "no directory")
+		return cfs.Errorf(op, cfs.Usage, "no directory given")
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.DiscardHandler)

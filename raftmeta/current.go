@@ -34,7 +34,7 @@ func HasState(dir string) (bool, error) {
 			return true, nil
 		}
 		if !errors.Is(err, fs.ErrNotExist) {
-			return false, cfs.E("look into "+dir, cfs.KindOf(err), err)
+			return false, cfs.E("read directory "+dir, cfs.KindOf(err), err)
 		}
 	}
 	return false, nil
@@ -59,7 +59,7 @@ func decodeCurrent(b []byte) (*current, error) {
 	body, crc, ok := strings.Cut(string(b), "crc ")
 	var sum uint32
 	if _, err := fmt.Sscanf(crc, "%08x\n", &sum); !ok || err != nil || sum != crc32.Checksum([]byte(body), crc32.MakeTable(crc32.Castagnoli)) {
-		return nil, errors.New("checksum does not match")
+		return nil, errors.New("checksum mismatch")
 	}
 	if !strings.HasPrefix(body, currentHeader+"\n") {
 		return nil, errors.New("unknown version")
@@ -70,7 +70,7 @@ func decodeCurrent(b []byte) (*current, error) {
 		return nil, err
 	}
 	if !isKVName(c.kv) {
-		return nil, fmt.Errorf("state directory %q", c.kv)
+		return nil, fmt.Errorf("invalid state directory %q", c.kv)
 	}
 	raw, err := hex.DecodeString(conf)
 	if err != nil {

@@ -153,7 +153,7 @@ func (d *duties) round(ctx context.Context, work []func(context.Context) error) 
 			return
 		}
 		if err != nil {
-			d.n.log.Warn("leader's duty put off", "err", err)
+			d.n.log.Warn("leader task failed and will be retried", "err", err)
 		}
 		switch cfs.KindOf(err) {
 		case cfs.NotLeader, cfs.Unavailable, cfs.Closed:
@@ -165,7 +165,7 @@ func (d *duties) round(ctx context.Context, work []func(context.Context) error) 
 // hearAnew restarts every timer after this process itself was held up: what it did not
 // hear meanwhile says nothing of the others. Devices were not down for that time either.
 func (d *duties) hearAnew(late time.Duration) {
-	d.n.log.Warn("leader was held up: nodes and sessions get their time anew", "late", late)
+	d.n.log.Warn("leader stalled; restarting the timeouts of nodes and sessions", "stall", late)
 	for id, since := range d.down {
 		d.down[id] = since.Add(late)
 	}
@@ -183,7 +183,7 @@ func (d *duties) silentLocked(t time.Time) time.Duration {
 func (d *duties) propose(ctx context.Context, ops ...cfs.Op) error {
 	r, err := d.n.own(ctx, ops...)
 	if err == nil && r.Kind != cfs.KindOK {
-		err = cfs.Errorf("propose", r.Kind, "operation %d of %d refused", r.Failed+1, len(ops))
+		err = cfs.Errorf("propose", r.Kind, "operation %d of %d was rejected: %v", r.Failed+1, len(ops), r.Kind)
 	}
 	return err
 }
@@ -234,7 +234,7 @@ func (d *duties) expireSessions(ctx context.Context) error {
 	d.silent = silent
 	d.mu.Unlock()
 	for _, op := range ops {
-		d.n.log.Info("session expires", "session", op.Sess)
+		d.n.log.Info("expiring session", "session", op.Sess)
 	}
 	if len(ops) == 0 {
 		return nil
@@ -249,10 +249,10 @@ func decodeBeat(m *wirepb.Heartbeat, from *wire.Peer) (*beat, error) {
 		return nil, err
 	}
 	if from == nil || from.NodeID != node.ID {
-		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "of node %d, which the connection's node is not", node.ID)
+		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "node %d does not match the connection's node", node.ID)
 	}
 	if len(m.Devices) > maxBeatDevices {
-		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "%d devices, at most %d", len(m.Devices), maxBeatDevices)
+		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "%d devices exceed the limit of %d", len(m.Devices), maxBeatDevices)
 	}
 	b := &beat{heard: time.Now(), node: node, bound: m.Identity, overhead: map[cfs.DeviceID]uint64{}}
 	for _, pb := range m.Devices {
@@ -284,10 +284,10 @@ func (d *duties) hearNode(b *beat) error {
 	for _, known := range d.n.Map().Devices {
 		for _, dev := range b.devices {
 			if dev.ID == known.ID && dev.UUID != known.UUID {
-				return cfs.Errorf("heartbeat", cfs.Conflict, "device %s has uuid %s, the cluster knows it as %s", dev.ID, dev.UUID, known.UUID)
+				return cfs.Errorf("heartbeat", cfs.Conflict, "device %s has UUID %s, but the cluster map records %s", dev.ID, dev.UUID, known.UUID)
 			}
 			if dev.ID != known.ID && dev.UUID == known.UUID {
-				return cfs.Errorf("heartbeat", cfs.Conflict, "device %s has uuid %s, which is that of device %s", dev.ID, dev.UUID, known.ID)
+				return cfs.Errorf("heartbeat", cfs.Conflict, "device %s has UUID %s, which belongs to device %s", dev.ID, dev.UUID, known.ID)
 			}
 		}
 	}
@@ -424,9 +424,9 @@ func (d *duties) updateNodes(ctx context.Context) error {
 	}
 	for _, op := range ops {
 		if op.Kind == cfs.OpSetNode {
-			d.n.log.Info("node", "id", op.Node.ID, "addr", op.Node.Addr, "state", op.Node.State.String())
+			d.n.log.Info("node changed", "id", op.Node.ID, "addr", op.Node.Addr, "state", op.Node.State.String())
 		} else {
-			d.n.log.Info("device", "id", op.Device.ID.String(), "state", op.Device.State.String(), "capacity_bytes", op.Device.Capacity)
+			d.n.log.Info("device changed", "id", op.Device.ID.String(), "state", op.Device.State.String(), "capacity_bytes", op.Device.Capacity)
 		}
 	}
 	if !fsm.Formed(d.n.Map().Nodes) {
@@ -467,7 +467,7 @@ func (d *duties) planGroups(ctx context.Context) error {
 		case r.Kind == cfs.KindOK:
 			d.n.log.Info("placement groups changed", "groups", len(groups), "map_version", r.Index)
 		case r.Kind != cfs.Conflict: // the map has changed: plan again
-			return cfs.Errorf("set placement groups", r.Kind, "planned from map version %d", m.Version)
+			return cfs.Errorf("set placement groups", r.Kind, "the plan for map version %d was rejected: %v", m.Version, r.Kind)
 		}
 	}
 	return nil

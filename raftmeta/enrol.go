@@ -50,9 +50,9 @@ func (n *Node) serveEnrol(ctx context.Context, r *wire.Request) (wire.Response, 
 	case err != nil:
 		return wire.Response{}, err
 	case ca == nil:
-		return wire.Response{}, cfs.Errorf(op, cfs.Unavailable, "the cluster has no authority yet: it is recorded when every seed node has been started")
+		return wire.Response{}, cfs.Errorf(op, cfs.Unavailable, "the cluster has no CA yet: start every seed node first")
 	case ca.Off:
-		return wire.Response{}, cfs.Errorf(op, cfs.Unsupported, "the cluster was made without certificates (--tls off)")
+		return wire.Response{}, cfs.Errorf(op, cfs.Unsupported, "the cluster was created with --tls off and issues no certificates")
 	}
 	key, err := pki.KeyID(m.PublicKey)
 	if err != nil {
@@ -84,9 +84,9 @@ func (n *Node) renewal(p *wire.Peer, key string) (cfs.Principal, error) {
 	const op = "enrol"
 	switch {
 	case p.Key == "":
-		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "it has no certificate, and the cluster has begun: it needs a token (cfs admin token create)")
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "the cluster has already formed, so a machine without a certificate needs a token from \"cfs admin token create\"")
 	case p.Key != key:
-		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "a renewal is for the certificate's own key (%s), and not for %s, which takes a token", p.Key, key)
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "a renewal must keep the certificate's own key %s; enrolling key %s needs a token", p.Key, key)
 	case p.Role == cfs.RoleStorage && !n.Knows(p.Certified):
 		return cfs.Principal{}, unknownNode(op, p.Certified)
 	}
@@ -102,14 +102,14 @@ func (n *Node) Knows(id cfs.NodeID) bool {
 
 // unknownNode is what a server is told that has no part in the cluster.
 func unknownNode(op string, id cfs.NodeID) error {
-	return cfs.Errorf(op, cfs.Denied, "node %d has no part in this cluster, or was removed from it: join it with a token (cfs admin token create --role storage)", id)
+	return cfs.Errorf(op, cfs.Denied, "node %d is not in this cluster, or was removed: join it with a token from \"cfs admin token create --role storage\"", id)
 }
 
 // useToken spends a token, and says whom it makes the peer. What is wrong with the request
 // besides is said before: a token is spent for nothing only where the reply is lost.
 func (n *Node) useToken(ctx context.Context, ca *cfs.CA, m *wirepb.Enrol, key string) (cfs.Principal, error) {
 	const op = "enrol"
-	unusable := cfs.Errorf(op, cfs.Denied, "the token is unknown, was used already, or has expired")
+	unusable := cfs.Errorf(op, cfs.Denied, "the token is unknown, was already used, or has expired")
 	t, err := pki.ParseToken(m.Token)
 	if err != nil {
 		return cfs.Principal{}, err
@@ -154,14 +154,14 @@ func (n *Node) useToken(ctx context.Context, ca *cfs.CA, m *wirepb.Enrol, key st
 func (n *Node) newcomer(id uint32) (cfs.NodeID, error) {
 	const op = "enrol"
 	if id == 0 || id > 1<<16-1 {
-		return 0, cfs.Errorf(op, cfs.Invalid, "a server's number is 1 to 65535, not %d", id)
+		return 0, cfs.Errorf(op, cfs.Invalid, "invalid node ID %d: want 1 to 65535", id)
 	}
 	known := nodeOf(n.Map(), cfs.NodeID(id))
 	switch {
 	case n.roster.Load().find(cfs.NodeID(id)) != nil:
-		return 0, cfs.Errorf(op, cfs.Conflict, "node %d has a vote: run \"cfs admin voter remove %d\" first", id, id)
+		return 0, cfs.Errorf(op, cfs.Conflict, "node %d is a voter: run \"cfs admin voter remove %d\" first", id, id)
 	case known != nil && known.State != cfs.StateDown && known.State != cfs.StateOut:
-		return 0, cfs.Errorf(op, cfs.Conflict, "node %d is a server that is %s: take another number, or stop it first", id, known.State)
+		return 0, cfs.Errorf(op, cfs.Conflict, "node %d already exists and is %s: choose another ID, or stop that server first", id, known.State)
 	}
 	return cfs.NodeID(id), nil
 }
@@ -187,9 +187,9 @@ func (n *Node) createToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminR
 	}
 	switch {
 	case m.Role < uint32(cfs.RoleStorage) || m.Role > uint32(cfs.RoleMonitor):
-		return nil, cfs.Errorf(op, cfs.Invalid, "role %d: want storage, client, admin or monitor", m.Role)
+		return nil, cfs.Errorf("", cfs.Invalid, "invalid role %d: want storage, client, admin or monitor", m.Role)
 	case ttl > maxTokenTTL:
-		return nil, cfs.Errorf(op, cfs.Invalid, "a token is valid for %s at most", maxTokenTTL)
+		return nil, cfs.Errorf("", cfs.Invalid, "a token's lifetime must not exceed %s", maxTokenTTL)
 	}
 	if err := n.confirm(ctx, op); err != nil {
 		return nil, err
@@ -199,43 +199,37 @@ func (n *Node) createToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminR
 	case err != nil:
 		return nil, err
 	case ca == nil:
-		return nil, cfs.Errorf(op, cfs.Unavailable, "the cluster has no authority yet: it is recorded when every seed node has been started")
+		return nil, cfs.Errorf("", cfs.Unavailable, "the cluster has no CA yet: start every seed node first")
 	case ca.Off:
-		return nil, cfs.Errorf(op, cfs.Unsupported, "the cluster was made without certificates (--tls off): nobody needs a token")
+		return nil, cfs.Errorf("", cfs.Unsupported, "the cluster was created with --tls off and needs no tokens")
 	}
 	expires := n.cfg.Clock.Now().Add(ttl)
 	t, kept, err := pki.NewToken(ca, role, expires)
 	if err != nil {
 		return nil, err
 	}
-	if err := n.change(ctx, op, cfs.Op{Kind: cfs.OpAddToken, Token: kept}); err != nil {
+	if err := n.ownKind(ctx, op, cfs.Op{Kind: cfs.OpAddToken, Token: kept}); err != nil {
 		return nil, err
 	}
-	text := fmt.Sprintf("token %s for one %s is valid until %s", t.ID, role, expires.UTC().Format(time.RFC3339))
-	n.log.Info("administrator", "did", text)
+	text := fmt.Sprintf("created token %s with role %s, valid until %s", t.ID, role, expires.UTC().Format(time.RFC3339))
+	n.log.Info("admin command executed", "result", text)
 	return &wirepb.AdminReply{Text: text, Token: t.String()}, nil
 }
 
 func (n *Node) removeToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminReply, error) {
-	if err := n.change(ctx, "token remove", cfs.Op{Kind: cfs.OpUseToken, Token: cfs.Token{ID: string(m.Text)}}); err != nil {
+	switch err := n.ownKind(ctx, "token remove", cfs.Op{Kind: cfs.OpUseToken, Token: cfs.Token{ID: m.Text}}); {
+	case cfs.KindOf(err) == cfs.NotFound:
+		return nil, cfs.Errorf("", cfs.NotFound, `no unused token has the ID %q: see "cfs admin token list"`, m.Text)
+	case err != nil:
 		return nil, err
 	}
-	return &wirepb.AdminReply{Text: fmt.Sprintf("token %s is gone", m.Text)}, nil
+	return &wirepb.AdminReply{Text: fmt.Sprintf("removed token %s", m.Text)}, nil
 }
 
 func (n *Node) revoke(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminReply, error) {
-	if err := n.change(ctx, "revoke", cfs.Op{Kind: cfs.OpRevoke, Name: string(m.Text)}); err != nil {
+	if err := n.ownKind(ctx, "revoke", cfs.Op{Kind: cfs.OpRevoke, Name: string(m.Text)}); err != nil {
 		return nil, err
 	}
-	n.log.Info("administrator", "did", "revoked key "+m.Text)
-	return &wirepb.AdminReply{Text: fmt.Sprintf("key %s is refused from now on, with every certificate that it has", m.Text)}, nil
-}
-
-// change proposes an operation; a refusal is an error.
-func (n *Node) change(ctx context.Context, what string, op cfs.Op) error {
-	r, err := n.own(ctx, op)
-	if err == nil && r.Kind != cfs.KindOK {
-		err = cfs.E(what, r.Kind, nil)
-	}
-	return err
+	n.log.Info("admin command executed", "result", "revoked key "+m.Text)
+	return &wirepb.AdminReply{Text: fmt.Sprintf("revoked key %s and all its certificates", m.Text)}, nil
 }

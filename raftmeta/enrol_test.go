@@ -25,7 +25,7 @@ func TestEnrolment(t *testing.T) {
 	}
 	for _, op := range []cfs.Op{{Kind: cfs.OpSetCA, CA: ca}, {Kind: cfs.OpSetNode, Node: cfs.Node{ID: 5, Addr: "n5:1", State: cfs.StateUp}},
 		{Kind: cfs.OpSetNode, Node: cfs.Node{ID: 6, Addr: "n6:1", State: cfs.StateOut}}} {
-		if err := n.change(t.Context(), "test", op); err != nil {
+		if err := n.ownKind(t.Context(), "test", op); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -79,7 +79,7 @@ func TestEnrolment(t *testing.T) {
 		want("a number that is taken", enrol(&wire.Peer{}, &wirepb.Enrol{Token: storage, PublicKey: key, NodeId: bad.node}), map[bool]cfs.Kind{true: cfs.Invalid, false: cfs.Conflict}[bad.node == 0], bad.why)
 	}
 	want("a server", enrol(&wire.Peer{}, &wirepb.Enrol{Token: storage, PublicKey: key, NodeId: 4, Name: "host\nname"}), cfs.KindOK, "")
-	want("its token again", enrol(&wire.Peer{}, &wirepb.Enrol{Token: storage, PublicKey: key, NodeId: 4}), cfs.Denied, "used already")
+	want("its token again", enrol(&wire.Peer{}, &wirepb.Enrol{Token: storage, PublicKey: key, NodeId: 4}), cfs.Denied, "already used")
 	want("one that is out", enrol(&wire.Peer{}, &wirepb.Enrol{Token: tokenOf(cfs.RoleStorage), PublicKey: other, NodeId: 6}), cfs.KindOK, "")
 	if k := nodeOf(n.Map(), 4); k == nil || k.State != cfs.StateDown {
 		t.Errorf("its number is not in the map: %+v", k)

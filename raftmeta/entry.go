@@ -37,10 +37,10 @@ func encodeEntry(e entry) []byte {
 
 func decodeEntry(data []byte) (entry, error) {
 	if len(data) < entryHeaderBytes {
-		return entry{}, cfs.Errorf("decode log entry", cfs.Corrupt, "%d bytes, its header has %d", len(data), entryHeaderBytes)
+		return entry{}, cfs.Errorf("decode log entry", cfs.Corrupt, "%d bytes is shorter than the %d-byte header", len(data), entryHeaderBytes)
 	}
 	if data[0] != entryVersion {
-		return entry{}, cfs.Errorf("decode log entry", cfs.Unsupported, "version %d, this program knows %d", data[0], entryVersion)
+		return entry{}, cfs.Errorf("decode log entry", cfs.Unsupported, "unsupported version %d, want %d", data[0], entryVersion)
 	}
 	return entry{
 		node:    cfs.NodeID(binary.LittleEndian.Uint16(data[1:])),

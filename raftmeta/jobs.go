@@ -38,7 +38,7 @@ func (d *duties) retire(ctx context.Context) error {
 		case !known:
 			d.down[v.ID] = time.Now()
 		case time.Since(since) > d.n.cfg.OutAfter && len(ops) < fsm.MaxOps:
-			d.n.log.Warn("device is given up: it has been down for long", "id", v.ID.String(), "down", time.Since(since))
+			d.n.log.Warn("device marked out because it has been down too long", "id", v.ID.String(), "down", time.Since(since))
 			ops = append(ops, cfs.Op{Kind: cfs.OpSetDevice, Device: gone(v)})
 		}
 	}
@@ -82,10 +82,10 @@ func (d *duties) workJobs(ctx context.Context) error {
 		j := jobOf(m, v.ID)
 		if next := begun(m, v, j, usage, slices.Contains(added, v.ID)); next != nil {
 			next.TotalBytes = fsm.JobBytes(m, usage, next, filled)
-			d.n.log.Info("job begins", "device", v.ID.String(), "kind", next.Kind.String(), "bytes", next.TotalBytes)
+			d.n.log.Info("job started", "device", v.ID.String(), "kind", next.Kind.String(), "bytes", next.TotalBytes)
 			ops = append(ops, cfs.Op{Kind: cfs.OpSetJob, Job: *next})
 		} else if j != nil && j.Kind == cfs.JobRebuild && j.State != cfs.JobDone && v.State != cfs.StateOut {
-			d.n.log.Info("job is done: the device came back", "device", v.ID.String(), "kind", j.Kind.String())
+			d.n.log.Info("job finished because the device returned", "device", v.ID.String(), "kind", j.Kind.String())
 			done := *j // the map is everybody's
 			done.State, done.TotalBytes = cfs.JobDone, done.DoneBytes
 			ops = append(ops, cfs.Op{Kind: cfs.OpSetJob, Job: done})
@@ -149,14 +149,14 @@ func holds(m *cfs.Map, id cfs.DeviceID, usage func(cfs.PGID) cfs.GroupUsage) boo
 func (d *duties) progress(m *cfs.Map, v *cfs.Device, j cfs.Job, usage func(cfs.PGID) cfs.GroupUsage, filled func(cfs.PGID, int) uint64) []cfs.Op {
 	switch {
 	case j.Kind == cfs.JobRebalance && v.Leaving():
-		d.n.log.Info("job is called off: the device leaves", "device", v.ID.String(), "kind", j.Kind.String())
+		d.n.log.Info("job cancelled because the device is being removed", "device", v.ID.String(), "kind", j.Kind.String())
 		j.State = cfs.JobCancelled
 		return []cfs.Op{{Kind: cfs.OpSetJob, Job: j}}
 	case j.Kind == cfs.JobRebalance && v.State == cfs.StateDown:
 		return nil // it is waited for
 	}
 	if fsm.JobOver(m, usage, &j) && (j.Kind != cfs.JobRebalance || j.State == cfs.JobRunning) {
-		d.n.log.Info("job is done", "device", v.ID.String(), "kind", j.Kind.String())
+		d.n.log.Info("job finished", "device", v.ID.String(), "kind", j.Kind.String())
 		delete(d.recorded, v.ID)
 		j.State, j.DoneBytes = cfs.JobDone, j.TotalBytes
 		ops := []cfs.Op{{Kind: cfs.OpSetJob, Job: j}}

@@ -50,7 +50,7 @@ func (n *Node) journal(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 			return nil, err
 		}
 		if a.Kind == cfs.Stale {
-			return nil, cfs.Errorf("journal", cfs.Stale, "the journal starts at index %d", a.Next.Off)
+			return nil, cfs.Errorf("", cfs.Stale, "the requested changes were dropped: the journal starts at index %d", a.Next.Off)
 		}
 		if a.Kind != cfs.KindOK || len(a.Changes) > 0 || wait == 0 {
 			return a, nil
@@ -116,7 +116,7 @@ func (n *Node) serveOwn(ctx context.Context, m *wirepb.Admin) (r wire.Response, 
 		text, err = n.addConsumer(ctx, m.Text)
 	case wire.VerbConsumerRemove:
 		if err = n.ownKind(ctx, "journal remove "+m.Text, cfs.Op{Kind: cfs.OpDropConsumer, Name: m.Text}); err == nil {
-			text = "the journal has no consumer " + m.Text + " any more"
+			text = fmt.Sprintf("removed consumer %q", m.Text)
 		}
 	default:
 		return wire.Response{}, false, nil
@@ -124,7 +124,7 @@ func (n *Node) serveOwn(ctx context.Context, m *wirepb.Admin) (r wire.Response, 
 	if err != nil {
 		return wire.Response{}, true, err
 	}
-	n.log.Info("administrator", "did", text)
+	n.log.Info("admin command executed", "result", text)
 	return wire.Response{Body: &wirepb.AdminReply{Text: text}}, true, nil
 }
 
@@ -162,14 +162,14 @@ func (d *duties) dismiss(ctx context.Context, id cfs.SessionID) error {
 
 func (n *Node) expireSession(ctx context.Context, id cfs.SessionID) (string, error) {
 	if id == 0 {
-		return "", cfs.Errorf("session expire", cfs.Invalid, "0 is no session")
+		return "", cfs.Errorf("", cfs.Invalid, "invalid session ID 0")
 	}
 	a, err := n.query(ctx, &cfs.Query{Kind: cfs.QuerySessions, Session: id - 1, Limit: 1})
 	if err != nil {
 		return "", err
 	}
 	if len(a.Sessions) == 0 || a.Sessions[0].ID != id {
-		return "", cfs.Errorf("session expire", cfs.NotFound, "there is no session %d", id)
+		return "", cfs.Errorf("", cfs.NotFound, "session %d does not exist", id)
 	}
 	d := n.duties.Load()
 	if d == nil {
@@ -181,13 +181,13 @@ func (n *Node) expireSession(ctx context.Context, id cfs.SessionID) (string, err
 	if err := n.ownKind(ctx, "session expire", cfs.Op{Kind: cfs.OpExpireSession, Sess: id}); err != nil {
 		return "", err
 	}
-	return "session " + fmt.Sprint(id) + " (" + a.Sessions[0].Name + ") has ended", nil
+	return fmt.Sprintf("session %d (%q) has ended", id, a.Sessions[0].Name), nil
 }
 
 func (n *Node) addConsumer(ctx context.Context, name string) (string, error) {
 	const op = "journal add"
 	if name == "" || len(name) > cfs.MaxName {
-		return "", cfs.Errorf(op, cfs.Invalid, "a name of %d bytes, want 1 to %d", len(name), cfs.MaxName)
+		return "", cfs.Errorf("", cfs.Invalid, "the consumer name has %d bytes, want 1 to %d", len(name), cfs.MaxName)
 	}
 	find := func() (*cfs.Consumer, error) {
 		a, err := n.query(ctx, &cfs.Query{Kind: cfs.QueryConsumers})
@@ -205,9 +205,9 @@ func (n *Node) addConsumer(ctx context.Context, name string) (string, error) {
 		switch {
 		case err != nil:
 		case c.Lost:
-			err = cfs.Errorf(op, cfs.Exists, "%s is a consumer that has lost changes: remove it first", name)
+			err = cfs.Errorf("", cfs.Exists, "consumer %q already exists and has lost changes: remove it first", name)
 		default:
-			err = cfs.Errorf(op, cfs.Exists, "%s is a consumer already, from index %d on", name, c.Index)
+			err = cfs.Errorf("", cfs.Exists, "consumer %q already exists, at index %d", name, c.Index)
 		}
 		return "", err
 	}
@@ -219,9 +219,9 @@ func (n *Node) addConsumer(ctx context.Context, name string) (string, error) {
 		return "", err
 	}
 	if c == nil {
-		return "", cfs.Errorf(op, cfs.NotFound, "%s was removed at once", name)
+		return "", cfs.Errorf("", cfs.NotFound, "consumer %q was removed while it was being added", name)
 	}
-	return "the journal is kept for " + name + " from index " + fmt.Sprint(c.Index) + " on", nil
+	return fmt.Sprintf("added consumer %q at index %d", name, c.Index), nil
 }
 
 // journalMetrics tell of the journal whoever scrapes the leader. They are read from the state
@@ -237,11 +237,11 @@ func newJournalMetrics() *journalMetrics {
 		return prometheus.NewDesc("claudefs_raft_journal_"+name, help, labels, nil)
 	}
 	return &journalMetrics{
-		entries:     desc("entries", "Changes in the journal; on the leader."),
-		bytes:       desc("bytes", "Bytes of the changes in the journal; on the leader."),
-		behind:      desc("consumer_behind", "Changes that a consumer of the journal has before it; on the leader.", "consumer"),
-		behindBytes: desc("consumer_behind_bytes", "Bytes of them; on the leader.", "consumer"),
-		lost:        desc("consumer_lost", "1 where a consumer of the journal needed changes that are gone; on the leader.", "consumer"),
+		entries:     desc("entries", "Changes in the journal. Leader only."),
+		bytes:       desc("bytes", "Size of the journal in bytes. Leader only."),
+		behind:      desc("consumer_behind", "Changes that a journal consumer has not acknowledged. Leader only.", "consumer"),
+		behindBytes: desc("consumer_behind_bytes", "Bytes of changes that a journal consumer has not acknowledged. Leader only.", "consumer"),
+		lost:        desc("consumer_lost", "1 if the journal dropped changes that a consumer needed. Leader only.", "consumer"),
 	}
 }
 

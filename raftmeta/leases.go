@@ -99,7 +99,7 @@ func (l *leases) tellHolds(id cfs.SessionID, after cfs.Ino) {
 		return err
 	})
 	if err != nil {
-		l.n.log.Warn("a session is not told yet what is kept for it", "session", uint64(id), "err", err)
+		l.n.log.Warn("cannot read the unlinked inodes that a session holds; will retry", "session", uint64(id), "err", err)
 		return
 	}
 	l.mu.Lock()
@@ -121,7 +121,7 @@ func (l *leases) settle(ctx context.Context) error {
 	case <-l.attached:
 	case <-timer.C:
 	case <-ctx.Done():
-		return cfs.E("wait for sessions of an earlier leader", contextKind(ctx), ctx.Err())
+		return cfs.E("wait for the previous leader's leases to expire", contextKind(ctx), ctx.Err())
 	case <-l.ended:
 		return l.n.notLeader("command")
 	}
@@ -139,7 +139,7 @@ func (l *leases) wait(ctx context.Context, id cfs.SessionID, w *lease.Wait, read
 		return nil
 	}
 	if l.waits[id] >= maxRecallWaits || l.waiting >= maxAllRecallWaits {
-		return cfs.Errorf("wait for recalls", cfs.Overloaded, "%d requests of session %d wait for recalls", l.waits[id], id)
+		return cfs.Errorf("wait for recalls", cfs.Overloaded, "%d requests of session %d are already waiting", l.waits[id], id)
 	}
 	if w.Wake == nil {
 		w.Wake = make(chan struct{}, 1)
@@ -278,7 +278,7 @@ func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*chang
 	}
 	body, err := proto.Marshal(wire.CommandToPB(c))
 	if err == nil && len(body) > maxEntryBytes {
-		err = cfs.Errorf("command", cfs.TooBig, "%d bytes with the sessions that have its files open, at most %d", len(body), maxEntryBytes)
+		err = cfs.Errorf("command", cfs.TooBig, "%d bytes, including the sessions that have its files open, exceed the limit of %d", len(body), maxEntryBytes)
 	}
 	if err != nil {
 		ch.end(nil, 0)

@@ -102,7 +102,7 @@ func (n *Node) askVersion(ctx context.Context, id cfs.NodeID, addr string) upgra
 		_, err = conn.Call(ctx, wire.OpPing, &wirepb.Empty{}, nil, nil, nil)
 	}
 	if err == nil && conn.Peer().NodeID != id {
-		err = cfs.Errorf("ping "+addr, cfs.Conflict, "node %d listens there", conn.Peer().NodeID)
+		err = cfs.Errorf("ping "+addr, cfs.Conflict, "the address belongs to node %d", conn.Peer().NodeID)
 	}
 	if err != nil {
 		return upgrade.Server{ID: id, Err: err}

@@ -250,7 +250,7 @@ func (n *Node) judgeLock(ctx context.Context, w *lockWaits, e *lockWait) (entere
 	}
 	defer func() { <-w.turn }()
 	if !w.enter(e) {
-		return false, cfs.Errorf(op, cfs.Overloaded, "%d wait for locks", maxLockWaits)
+		return false, cfs.Errorf(op, cfs.Overloaded, "%d requests are already waiting for locks", maxLockWaits)
 	}
 	var judged error
 	err = n.state.view(func(v kv.View) error {

@@ -139,10 +139,10 @@ func (l *loop) run() {
 	switch {
 	case errors.Is(err, ErrRemoved):
 		l.n.failure.Store(&err)
-		l.n.log.Info("the cluster has removed this replica", "node", l.n.cfg.NodeID)
+		l.n.log.Info("this replica was removed from the voters", "node", l.n.cfg.NodeID)
 	case err != nil:
 		l.n.failure.Store(&err)
-		l.n.log.Error("metadata service has stopped", "node", l.n.cfg.NodeID, "err", err)
+		l.n.log.Error("metadata service stopped", "node", l.n.cfg.NodeID, "err", err)
 	}
 	l.endDuties()
 	l.endStreams()
@@ -244,7 +244,7 @@ func (l *loop) step(m *pb.Message) {
 	}
 	l.noteCatchUp(m)
 	if err := l.raft.Step(m); err != nil {
-		l.n.log.Debug("raft refuses a message", "type", m.GetType(), "from", m.GetFrom(), "err", err)
+		l.n.log.Debug("raft rejected a message", "type", m.GetType(), "from", m.GetFrom(), "err", err)
 	}
 }
 
@@ -261,11 +261,11 @@ func (l *loop) softState(s *raft.SoftState) {
 	l.n.hold.offered = false
 	if mine {
 		l.n.metrics.isLeader.Set(1)
-		l.n.log.Info("this node leads", "node", l.n.cfg.NodeID, "term", term)
+		l.n.log.Info("became leader", "node", l.n.cfg.NodeID, "term", term)
 		return
 	}
 	l.n.metrics.isLeader.Set(0)
-	l.n.log.Info("this node no longer leads", "node", l.n.cfg.NodeID, "term", term, "leader", s.Lead)
+	l.n.log.Info("lost leadership", "node", l.n.cfg.NodeID, "term", term, "leader", s.Lead)
 	l.endDuties()
 	l.streams, l.endStreams = renew(l.endStreams) // as a leader again it begins others, which these would disturb
 	clear(l.catchingUp)

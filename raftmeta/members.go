@@ -26,7 +26,7 @@ const (
 
 // ErrRemoved is the failure of a replica that the cluster has removed: its directory
 // means nothing any more.
-var ErrRemoved = cfs.Errorf("replica", cfs.NotFound, "the cluster has removed it from the voters")
+var ErrRemoved = cfs.Errorf("replica", cfs.NotFound, "removed from the voters")
 
 // roster is the membership as this node has applied it, and where to reach everybody.
 type roster struct {
@@ -164,21 +164,21 @@ func (c *memberChange) encode() (*pb.ConfChangeV2, error) {
 
 // decodeChange reads the log entry of a change.
 func decodeChange(e *pb.Entry) (*memberChange, *pb.ConfChangeV2, error) {
-	const op = "decode change of the membership"
+	const op = "decode membership change"
 	var cc pb.ConfChangeV2
 	if err := proto.Unmarshal(e.GetData(), &cc); err != nil {
 		return nil, nil, cfs.E(op, cfs.Corrupt, err)
 	}
 	if len(cc.Changes) != 1 {
-		return nil, nil, cfs.Errorf(op, cfs.Unsupported, "%d changes in one step", len(cc.Changes))
+		return nil, nil, cfs.Errorf(op, cfs.Unsupported, "%d changes in one step are not supported", len(cc.Changes))
 	}
 	m, ok := fsm.DecodeMember(cc.Context)
 	if !ok || uint64(m.ID) != cc.Changes[0].GetNodeId() {
-		return nil, nil, cfs.Errorf(op, cfs.Corrupt, "its member cannot be read")
+		return nil, nil, cfs.Errorf(op, cfs.Corrupt, "invalid member record")
 	}
 	c := &memberChange{member: *m, gone: cc.Changes[0].GetType() == pb.ConfChangeRemoveNode}
 	if learner := cc.Changes[0].GetType() == pb.ConfChangeAddLearnerNode; !c.gone && learner != m.Learner {
-		return nil, nil, cfs.Errorf(op, cfs.Corrupt, "it contradicts itself")
+		return nil, nil, cfs.Errorf(op, cfs.Corrupt, "the member record does not match the Raft change")
 	}
 	return c, &cc, nil
 }
@@ -198,7 +198,7 @@ func (l *loop) applyChange(b kv.Batch, e *pb.Entry, eff *effects) error {
 	l.n.hold.unsure()
 	eff.mapChanged, eff.members = true, true
 	eff.removed = eff.removed || c.gone && c.member.ID == l.n.cfg.NodeID
-	l.n.log.Info("membership changed", "member", c.member.ID, "addr", c.member.Addr, "learner", c.member.Learner, "gone", c.gone,
+	l.n.log.Info("membership changed", "member", c.member.ID, "addr", c.member.Addr, "learner", c.member.Learner, "removed", c.gone,
 		"voters", l.conf.GetVoters(), "learners", l.conf.GetLearners())
 	return nil
 }
@@ -264,7 +264,7 @@ func (d *duties) changeMembers(ctx context.Context, c *memberChange, done func(*
 				return cfs.E("membership", cfs.Unavailable, err)
 			}
 		case <-ctx.Done():
-			return cfs.Errorf("membership", contextKind(ctx), "the change has not come into effect; it still may")
+			return cfs.Errorf("", contextKind(ctx), "the membership change has not taken effect yet, but still may: check \"cfs admin nodes\"")
 		}
 	}
 }
@@ -285,7 +285,7 @@ func (d *duties) workMembers(ctx context.Context) error {
 		switch p := of[m.ID]; {
 		case m.Learner && m.Replica != (cfs.UUID{}) && p.active && p.match+maxLag >= commit && p.match > 0:
 			m.Learner = false
-			d.n.log.Info("a learner has caught up and becomes a voter", "node", m.ID)
+			d.n.log.Info("promoting a learner that has caught up", "node", m.ID)
 			return d.changeMembers(ctx, &memberChange{member: m}, func(r *roster) bool {
 				now := r.find(m.ID)
 				return now == nil || !now.Learner
@@ -305,7 +305,7 @@ func (d *duties) removeMember(ctx context.Context, id cfs.NodeID) error {
 		defer cancel()
 		for d.n.lead.Load().mine {
 			if ctx.Err() != nil {
-				return cfs.Errorf("voter remove", cfs.Unavailable, "node %d leads, and no other voter has taken over", id)
+				return cfs.Errorf("", cfs.Unavailable, "node %d is the leader and could not transfer leadership: try again", id)
 			}
 			d.n.transfer()
 			sleepOr(ctx, d.n.cfg.TickInterval)

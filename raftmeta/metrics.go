@@ -58,30 +58,30 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		proposals: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "claudefs_raft_proposals_total", Help: "Commands proposed on this node, by outcome."}, []string{"outcome"}),
 		reads:      counter("reads_total", "Queries served."),
-		readRounds: counter("read_rounds_total", "ReadIndex rounds; each serves all queries that waited."),
+		readRounds: counter("read_rounds_total", "ReadIndex rounds. Each serves all waiting queries."),
 		commitSeconds: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "claudefs_raft_commit_seconds", Help: "From a command's arrival to its answer.", Buckets: buckets}),
+			Name: "claudefs_raft_commit_seconds", Help: "Time from a command's arrival to its response.", Buckets: buckets}),
 		stageSeconds: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "claudefs_raft_stage_seconds", Help: "Stages of a commit: on the leader queue (until it is given to Raft) and replicate (until a majority has it); on every voter sync (its own fdatasync) and apply.", Buckets: buckets}, []string{"stage"}),
+			Name: "claudefs_raft_stage_seconds", Help: "Duration of commit stages. On the leader: queue (until proposed) and replicate (until a majority has stored it). On every voter: sync (fdatasync) and apply.", Buckets: buckets}, []string{"stage"}),
 		syncs:   counter("log_syncs_total", "Calls of fdatasync on the Raft log."),
 		dropped: counter("messages_dropped_total", "Messages dropped because a queue was full."),
 		snapshots: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "claudefs_raft_snapshots_total", Help: "Snapshots by outcome: sent, send_failed, resumed (once for each break), installed, discarded."}, []string{"outcome"}),
 		compactions: counter("log_compactions_total", "Truncations of the Raft log."),
-		term:        gauge("term", "Raft's term."),
-		isLeader:    gauge("is_leader", "1 on the leader."),
-		applied:     gauge("applied_index", "Index of the last entry in the state."),
+		term:        gauge("term", "Current Raft term."),
+		isLeader:    gauge("is_leader", "1 if this node is the leader."),
+		applied:     gauge("applied_index", "Index of the last applied log entry."),
 		journal:     newJournalMetrics(),
-		leases:      gauge("leases", "Read leases that sessions have of this leader."),
+		leases:      gauge("leases", "Read leases that this leader has granted."),
 		recalls: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "claudefs_raft_recalls_total", Help: "Leases recalled, by kind: attr, name, list, open, report, exclusive."}, []string{"kind"}),
-		lapses:  counter("lease_lapses_total", "Times that a session's leases lapsed while somebody waited for them."),
-		refused: counter("lease_grants_refused_total", "Answers without a lease that was asked for."),
+		lapses:  counter("lease_lapses_total", "Times that a session's leases expired during a recall."),
+		refused: counter("lease_grants_refused_total", "Responses that did not grant a requested lease."),
 		recallWait: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "claudefs_raft_recall_wait_seconds", Help: "Waits of commands and queries for recalls, of those that waited.", Buckets: buckets}),
-		slowSyncs: counter("log_slow_syncs_total", "Calls of fdatasync on the Raft log that took longer than the bound."),
-		diskFree:  gauge("disk_free_bytes", "Free bytes of the disk under the log and the state."),
-		diskFull:  gauge("disk_full", "1 while the replica takes no part because that disk is full."),
+			Name: "claudefs_raft_recall_wait_seconds", Help: "Time that blocked commands and queries waited for recalls.", Buckets: buckets}),
+		slowSyncs: counter("log_slow_syncs_total", "Calls of fdatasync on the Raft log that exceeded the slow-disk threshold."),
+		diskFree:  gauge("disk_free_bytes", "Free bytes on the metadata disk."),
+		diskFull:  gauge("disk_full", "1 while the replica is suspended because the metadata disk is full."),
 	}
 	m.stages = map[string]prometheus.Observer{}
 	for _, name := range stageNames {

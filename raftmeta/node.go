@@ -168,7 +168,7 @@ func (n *Node) addrOf(id cfs.NodeID) string {
 func (n *Node) notLeader(op string) error {
 	l := n.lead.Load()
 	if l.mine {
-		return cfs.Errorf(op, cfs.Unavailable, "this node has just been elected and catches up")
+		return cfs.Errorf(op, cfs.Unavailable, "the new leader is still applying its log")
 	}
 	return wire.NotLeaderError(op, n.addrOf(l.leader))
 }
@@ -221,7 +221,7 @@ func (n *Node) Status() *wirepb.StatusReply {
 		return nil
 	})
 	if err != nil {
-		n.log.Warn("status without the state", "err", err)
+		n.log.Warn("cannot read the metadata for a status request", "err", err)
 	}
 	return r
 }

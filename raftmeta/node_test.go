@@ -457,7 +457,7 @@ func TestCommandRefusals(t *testing.T) {
 		want string
 	}{
 		{wire.OpRaft, &wirepb.Raft{Messages: [][]byte{{1, 2, 3}}}, "raft message"},
-		{wire.OpRaft, &wirepb.Raft{Messages: [][]byte{{}}}, "from node 0"},
+		{wire.OpRaft, &wirepb.Raft{Messages: [][]byte{{}}}, "sender 0"},
 		{wire.OpCommand, &wirepb.Raft{}, "receive command"},
 	} {
 		conn, err := wire.Dial(t.Context(), c.seeds[0], wire.DialConfig{})

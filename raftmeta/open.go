@@ -29,7 +29,7 @@ func Open(cfg Config) (*Node, error) {
 		return nil, err
 	}
 	if cfg.Pool == nil && len(cfg.Seeds) != 1 {
-		return nil, cfs.Errorf("open metadata service", cfs.Usage, "no connection pool")
+		return nil, cfs.Errorf("open metadata service", cfs.Usage, "no connection pool given")
 	}
 	n, err := loadNode(cfg)
 	if err != nil {
@@ -110,7 +110,7 @@ func (n *Node) open() error {
 		return cfs.E("open "+n.cfg.Dir, cfs.KindOf(err), err)
 	}
 	if got := n.Map().ClusterID; got != n.cfg.ClusterID {
-		return cfs.Errorf("open "+n.cfg.Dir, cfs.WrongCluster, "it belongs to cluster %q, this server to %q", got, n.cfg.ClusterID)
+		return cfs.Errorf("open "+n.cfg.Dir, cfs.WrongCluster, "the directory belongs to cluster %q, but this server is in cluster %q", got, n.cfg.ClusterID)
 	}
 	n.recoveries = n.Map().Settings.Recoveries
 	if len(n.roster.Load().members) == 0 { // A new learner has no state to take the count from.
@@ -128,7 +128,7 @@ func (n *Node) openState() (*current, error) {
 	}
 	if cur == nil {
 		if _, err := os.Lstat(filepath.Join(dir, walName)); err == nil {
-			return nil, cfs.Errorf("open "+dir, cfs.Corrupt, "there is a log but no %s: the state is lost", currentName)
+			return nil, cfs.Errorf("open "+dir, cfs.Corrupt, "the Raft log exists but %s is missing, so the metadata is lost", currentName)
 		}
 		if cur, err = n.bootstrap(); err != nil {
 			return nil, err
@@ -178,7 +178,7 @@ func (n *Node) openStore(name string) (kv.Store, error) {
 func (n *Node) bootstrap() (*current, error) {
 	dir := n.cfg.Dir
 	if len(n.cfg.Seeds) > 0 && int(n.cfg.NodeID) > len(n.cfg.Seeds) {
-		return nil, cfs.Errorf("open "+dir, cfs.Usage, "node %d is none of the %d seed nodes", n.cfg.NodeID, len(n.cfg.Seeds))
+		return nil, cfs.Errorf("open "+dir, cfs.Usage, "node %d is not among the %d seed nodes", n.cfg.NodeID, len(n.cfg.Seeds))
 	}
 	if err := removeOtherKVs(dir, ""); err != nil {
 		return nil, cfs.E("bootstrap "+dir, cfs.KindOf(err), err)
@@ -241,10 +241,10 @@ func (l *loop) restore(rec *wal.Recovered, applied uint64) error {
 	dir := l.n.cfg.Dir
 	last := rec.Mark.Index + uint64(len(rec.Entries))
 	if applied < rec.Mark.Index {
-		return cfs.Errorf("open "+dir, cfs.Corrupt, "the state ends at index %d, the log starts after %d", applied, rec.Mark.Index)
+		return cfs.Errorf("open "+dir, cfs.Corrupt, "the metadata ends at index %d, but the Raft log only starts after %d", applied, rec.Mark.Index)
 	}
 	if applied > last {
-		return cfs.Errorf("open "+dir, cfs.Corrupt, "the state is at index %d, the log ends at %d: it is lost", applied, last)
+		return cfs.Errorf("open "+dir, cfs.Corrupt, "the metadata is at index %d, but the Raft log ends at %d, so log entries are lost", applied, last)
 	}
 	l.conf = l.n.roster.Load().conf()
 	l.applied, l.compacted, l.looked.index = applied, rec.Mark.Index, rec.Mark.Index
@@ -284,7 +284,7 @@ func (n *Node) adoptMembers(b kv.Batch, cur *current) error {
 	}
 	founders := n.cfg.foundMembers()
 	if got, want := (&roster{members: founders}).conf().GetVoters(), slices.Sorted(slices.Values(cur.conf.GetVoters())); !slices.Equal(got, want) {
-		return cfs.Errorf("members", cfs.Conflict, "the seed nodes are %v, and the directory's voters %v: give the seed nodes that the cluster was made with", got, want)
+		return cfs.Errorf("", cfs.Conflict, "the seed nodes %v differ from the voters %v in the data directory: use the seed nodes that the cluster was created with", got, want)
 	}
 	applied, err := fsm.AppliedIndex(b)
 	if err != nil {

@@ -217,11 +217,11 @@ func (n *Node) checkMessage(m *pb.Message, from *wire.Peer, snapshot bool) error
 	id := leaderID(m.GetFrom())
 	switch {
 	case id == 0 || from == nil || from.NodeID != id:
-		return cfs.Errorf("raft message", cfs.BadRequest, "from node %d, which the connection's node is not", m.GetFrom())
+		return cfs.Errorf("raft message", cfs.BadRequest, "sender %d does not match the connection's node", m.GetFrom())
 	case m.GetTo() != uint64(n.cfg.NodeID):
-		return cfs.Errorf("raft message", cfs.BadRequest, "for node %d, this is node %d", m.GetTo(), n.cfg.NodeID)
+		return cfs.Errorf("raft message", cfs.BadRequest, "addressed to node %d, but this is node %d", m.GetTo(), n.cfg.NodeID)
 	case snapshot && (m.GetType() != pb.MsgSnap || raft.IsEmptySnap(m.GetSnapshot())) || !snapshot && !acceptable(m.GetType()):
-		return cfs.Errorf("raft message", cfs.BadRequest, "type %s", m.GetType())
+		return cfs.Errorf("raft message", cfs.BadRequest, "unexpected type %s", m.GetType())
 	}
 	return nil
 }
@@ -230,7 +230,7 @@ func (n *Node) checkMessage(m *pb.Message, from *wire.Peer, snapshot bool) error
 // connection. A node that has ended, or whose loop is behind, drops them.
 func (n *Node) Receive(r *wire.Request) error {
 	if r.Op != wire.OpRaft {
-		return cfs.Errorf("", cfs.Unsupported, "not taken one-way")
+		return cfs.Errorf("", cfs.Unsupported, "the operation cannot be sent one-way")
 	}
 	if err := n.checkPeerLevel(r); err != nil {
 		return err

@@ -61,7 +61,7 @@ func (p *proposal) fail(n *Node, err error) {
 // may have no operations: it then only raises the session's floor and low-water mark.
 func checkCommand(c *cfs.Command, from *wire.Peer) error {
 	if len(c.Ops) > fsm.MaxOps {
-		return cfs.Errorf("command", cfs.BadRequest, "%d operations, at most %d", len(c.Ops), fsm.MaxOps)
+		return cfs.Errorf("command", cfs.BadRequest, "%d operations exceed the limit of %d", len(c.Ops), fsm.MaxOps)
 	}
 	if c.Session == 0 {
 		if len(c.Ops) != 1 {
@@ -74,10 +74,10 @@ func checkCommand(c *cfs.Command, from *wire.Peer) error {
 	}
 	for i := range c.Ops {
 		if c.Ops[i].Kind.OfLeader() {
-			return cfs.Errorf("command", cfs.BadRequest, "operation %d is the leader's own", c.Ops[i].Kind)
+			return cfs.Errorf("command", cfs.BadRequest, "only the leader may propose operation %d", c.Ops[i].Kind)
 		}
 		if c.Ops[i].Kind == cfs.OpAcquire && c.Ops[i].Exclusive {
-			return cfs.Errorf("command", cfs.BadRequest, "operation %d says that nobody else uses directory %d", i, c.Ops[i].Ino)
+			return cfs.Errorf("command", cfs.BadRequest, "operation %d claims exclusive use of directory %d, which only the leader may set", i, c.Ops[i].Ino)
 		}
 		if len(c.Ops[i].Holds) > 0 {
 			return cfs.Errorf("command", cfs.BadRequest, "operation %d holds inodes for other sessions", i)
@@ -158,13 +158,13 @@ func (n *Node) openSession(ctx context.Context, name string, p *wire.Peer) (*cfs
 func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.Reply, error) {
 	arrived := time.Now()
 	if len(body) > maxEntryBytes {
-		return nil, cfs.Errorf("command", cfs.TooBig, "%d bytes, at most %d", len(body), maxEntryBytes)
+		return nil, cfs.Errorf("command", cfs.TooBig, "%d bytes exceed the limit of %d", len(body), maxEntryBytes)
 	}
 	if !n.lead.Load().mine {
 		return nil, n.notLeader("command")
 	}
 	if n.disk.full.Load() {
-		return nil, cfs.Errorf("command", cfs.NoSpace, "the disk under the leader's log is full")
+		return nil, cfs.Errorf("command", cfs.NoSpace, "the leader's metadata disk is full")
 	}
 	d := n.duties.Load()
 	if err := checkLevel(c, n.Map().Level); err != nil {
@@ -192,7 +192,7 @@ func (n *Node) propose(ctx context.Context, p *proposal, body []byte) (*cfs.Repl
 	if n.waiting.Add(1) > int64(n.cfg.MaxProposals) {
 		p.drop(n)
 		n.metrics.proposals.WithLabelValues("overloaded").Inc()
-		return nil, cfs.Errorf("command", cfs.Overloaded, "%d commands are waiting", n.cfg.MaxProposals)
+		return nil, cfs.Errorf("command", cfs.Overloaded, "%d commands are already queued", n.cfg.MaxProposals)
 	}
 	p.data = encodeEntry(entry{node: n.cfg.NodeID, token: p.token, stampNS: n.cfg.Clock.Now().UnixNano(), body: body})
 	select {
@@ -293,7 +293,7 @@ func (l *loop) proposeBatch(ps []*proposal) {
 			l.unsynced = append(l.unsynced, p)
 			p.data = nil
 		case l.mine:
-			p.fail(l.n, cfs.Errorf("command", cfs.Overloaded, "raft takes no more now: %w", err))
+			p.fail(l.n, cfs.Errorf("command", cfs.Overloaded, "too many uncommitted entries: %w", err))
 		default:
 			p.fail(l.n, l.n.notLeader("command"))
 		}

@@ -117,7 +117,7 @@ func (n *Node) confirm(ctx context.Context, op string) error {
 	select {
 	case n.loop.reads <- r:
 	default:
-		return cfs.Errorf(op, cfs.Overloaded, "%d queries are waiting", maxReads)
+		return cfs.Errorf(op, cfs.Overloaded, "%d queries are already queued", maxReads)
 	}
 	select {
 	case err := <-r.ready:

@@ -173,7 +173,7 @@ func (l *loop) applyTo(b kv.Batch, entries []*pb.Entry, now time.Time, eff *effe
 			continue
 		}
 		if e.GetType() != pb.EntryNormal {
-			return fatal(i, cfs.Errorf("decode log entry", cfs.Unsupported, "entry of type %s, which this program does not know", e.GetType()))
+			return fatal(i, cfs.Errorf("decode log entry", cfs.Unsupported, "unsupported entry type %s", e.GetType()))
 		}
 		if len(e.GetData()) == 0 { // a new leader's first
 			if err := fsm.SetApplied(b, i); err != nil {
@@ -200,7 +200,7 @@ func (l *loop) applyTo(b kv.Batch, entries []*pb.Entry, now time.Time, eff *effe
 		reply, err := l.machine.Apply(b, i, ent.stampNS, cmd)
 		if err != nil {
 			if p != nil {
-				p.fail(l.n, cfs.Errorf("command", cfs.Unavailable, "the state is broken"))
+				p.fail(l.n, cfs.Errorf("command", cfs.Unavailable, "the metadata replica has failed"))
 			}
 			return fatal(i, err)
 		}

@@ -21,7 +21,7 @@ func (n *Node) serveWatch(ctx context.Context, r *wire.Request) (wire.Response, 
 		return wire.Response{}, err
 	}
 	if len(m.Acks) > maxAcks {
-		return wire.Response{}, cfs.Errorf("watch", cfs.BadRequest, "%d answers, at most %d", len(m.Acks), maxAcks)
+		return wire.Response{}, cfs.Errorf("watch", cfs.BadRequest, "%d acknowledgements exceed the limit of %d", len(m.Acks), maxAcks)
 	}
 	d := n.duties.Load()
 	if d == nil {
@@ -64,7 +64,7 @@ func (l *leases) watch(ctx context.Context, m *wirepb.Watch) (*wirepb.WatchReply
 		}
 		epoch, ok := l.t.Notify(id, m.Epoch, wake)
 		if !ok {
-			return nil, cfs.Errorf("watch", cfs.NoSession, "session %d", id)
+			return nil, cfs.Errorf("watch", cfs.NoSession, "session %d is unknown or expired", id)
 		}
 		now := l.now()
 		due, next := l.t.Due(id, nil, maxWatchRecalls, now)

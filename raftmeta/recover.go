@@ -64,7 +64,7 @@ func Recover(cfg Config, opts RecoverOptions) (_ *Recovered, err error) {
 	case err != nil:
 		return nil, err
 	case !found:
-		return nil, cfs.Errorf(op, cfs.NotFound, "there is no replica")
+		return nil, cfs.Errorf(op, cfs.NotFound, "no replica found")
 	}
 	n, err := loadNode(cfg)
 	if err != nil {

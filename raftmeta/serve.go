@@ -128,7 +128,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 	}
 	if m.Replica != nil {
 		if r.Peer == nil {
-			return wire.Response{}, cfs.Errorf("heartbeat", cfs.BadRequest, "a replica of no node")
+			return wire.Response{}, cfs.Errorf("heartbeat", cfs.BadRequest, "replica record without a node ID")
 		}
 		return wire.Response{Body: &wirepb.HeartbeatReply{}}, n.recordReplica(ctx, r.Peer.NodeID, m.Replica)
 	}
@@ -142,11 +142,11 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 			return wire.Response{}, err
 		}
 		if m.Last {
-			return wire.Response{Body: reply}, n.ownKind(ctx, "end a session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
+			return wire.Response{Body: reply}, n.ownKind(ctx, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
 		}
 		epoch, known := d.leases.beat(id, m.Epoch, m.Opens, int(m.Written), arrived)
 		if !known {
-			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d", id)
+			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
 		}
 		grant, err := d.ledger.report(id, m.Space, time.Now())
 		if err != nil {
@@ -186,7 +186,7 @@ func (n *Node) renewSession(ctx context.Context, d *duties, id cfs.SessionID, p 
 	}
 	if !heard {
 		if heard, err = hear(); !heard && err == nil {
-			err = cfs.Errorf("heartbeat", cfs.NoSession, "session %d", id)
+			err = cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
 		}
 	}
 	return err

@@ -44,7 +44,7 @@ const (
 func (l *loop) present() *pb.Snapshot {
 	term, err := l.storage.Term(l.applied)
 	if err != nil {
-		panic(raftPanic("no term of the applied index: " + err.Error()))
+		panic(raftPanic("cannot read the term of the applied index: " + err.Error()))
 	}
 	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{ConfState: l.conf, Index: new(l.applied), Term: new(term)}}
 }
@@ -70,7 +70,7 @@ func (l *loop) sendSnapshot(p *peer, m *pb.Message) {
 			outcome, label = raft.SnapshotFailure, "send_failed"
 		}
 		l.n.metrics.snapshots.WithLabelValues(label).Inc()
-		l.n.log.Info("snapshot sent", "to", p.id, "index", index, "pieces", s.head.Piece, "took", time.Since(start), "err", err)
+		l.n.log.Info("snapshot transfer ended", "to", p.id, "index", index, "pieces", s.head.Piece, "took", time.Since(start), "err", err)
 		l.do(func() error {
 			if ctx.Err() != nil { // Raft no longer tracks this transfer.
 				return nil
@@ -210,7 +210,7 @@ func (n *Node) serveSnapshot(ctx context.Context, r *wire.Request) error {
 		return err
 	}
 	if r.Peer == nil || r.Peer.NodeID == 0 {
-		return cfs.Errorf(op, cfs.BadRequest, "from no server")
+		return cfs.Errorf(op, cfs.BadRequest, "the sender is not a server")
 	}
 	if err := n.checkRecoveries(op, req.Recoveries); err != nil {
 		return err
@@ -221,7 +221,7 @@ func (n *Node) serveSnapshot(ctx context.Context, r *wire.Request) error {
 		return n.unavailable(op)
 	}
 	if n.disk.full.Load() {
-		return errors.Join(cfs.Errorf(op, cfs.NoSpace, "the disk of node %d is full", n.cfg.NodeID), n.drop())
+		return errors.Join(cfs.Errorf(op, cfs.NoSpace, "the metadata disk of node %d is full", n.cfg.NodeID), n.drop())
 	}
 	if a := n.in; a != nil && !req.Last && a.from == r.Peer.NodeID && a.index == req.Index && a.term == req.Term && a.next == req.Piece+1 {
 		return nil // its answer was lost
@@ -233,7 +233,7 @@ func (n *Node) serveSnapshot(ctx context.Context, r *wire.Request) error {
 	}
 	a := n.in
 	if a == nil || a.from != r.Peer.NodeID || a.index != req.Index || a.term != req.Term || a.next != req.Piece {
-		return cfs.Errorf(op, cfs.Conflict, "piece %d of index %d does not follow what has been received", req.Piece, req.Index)
+		return cfs.Errorf(op, cfs.Conflict, "piece %d of index %d is out of sequence", req.Piece, req.Index)
 	}
 	var payload []byte
 	if r.Payload != nil {
@@ -281,7 +281,7 @@ func (n *Node) receiveFirst(from cfs.NodeID, req *wirepb.Snapshot) error {
 func (a *arrived) add(payload []byte) error {
 	n := len(payload) - sumBytes
 	if n < 0 || binary.LittleEndian.Uint32(payload[n:]) != crc32.Checksum(payload[:n], crc32.MakeTable(crc32.Castagnoli)) {
-		return cfs.Errorf("read piece", cfs.Corrupt, "piece %d: checksum does not match", a.next)
+		return cfs.Errorf("read piece", cfs.Corrupt, "checksum mismatch in piece %d", a.next)
 	}
 	a.next++
 	a.heard = time.Now()
@@ -345,10 +345,10 @@ func (a *arrived) check(m *pb.SnapshotMetadata) error {
 		return err
 	}
 	if len(a.cut) > 0 {
-		return cfs.Errorf("check snapshot", cfs.Corrupt, "the last pair is not whole")
+		return cfs.Errorf("check snapshot", cfs.Corrupt, "the last key-value pair is truncated")
 	}
 	if got != a.index || m.GetIndex() != a.index || m.GetTerm() != a.term || len(m.GetConfState().GetVoters()) == 0 {
-		return cfs.Errorf("check snapshot", cfs.Corrupt, "state at index %d, its message says %d, its pieces %d", got, m.GetIndex(), a.index)
+		return cfs.Errorf("check snapshot", cfs.Corrupt, "index mismatch: %d in the state, %d in the Raft message, %d in the pieces", got, m.GetIndex(), a.index)
 	}
 	return nil
 }
@@ -380,7 +380,7 @@ func (l *loop) unclaimed() {
 func (l *loop) discard(a *arrived) {
 	l.n.metrics.snapshots.WithLabelValues("discarded").Inc()
 	if err := a.remove(); err != nil {
-		l.n.log.Warn("received snapshot not removed", "dir", a.name, "err", err)
+		l.n.log.Warn("cannot remove a received snapshot", "dir", a.name, "err", err)
 	}
 	a.done <- false
 }
@@ -391,7 +391,7 @@ func (l *loop) discard(a *arrived) {
 func (l *loop) install(snap *pb.Snapshot) error {
 	a, meta := l.arrived, snap.GetMetadata()
 	if a == nil || meta.GetIndex() != a.index || meta.GetTerm() != a.term {
-		return cfs.Errorf("install snapshot", cfs.Corrupt, "raft asks for index %d, which was not received", meta.GetIndex())
+		return cfs.Errorf("install snapshot", cfs.Corrupt, "no snapshot was received for index %d", meta.GetIndex())
 	}
 	l.arrived = nil
 	n := l.n

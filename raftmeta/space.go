@@ -43,7 +43,7 @@ type disk struct {
 func freeSpace(dir string) (free, total uint64, err error) {
 	var s unix.Statfs_t
 	if err := unix.Statfs(dir, &s); err != nil {
-		return 0, 0, cfs.E("look at the disk of "+dir, cfs.KindOf(err), err)
+		return 0, 0, cfs.E("statfs "+dir, cfs.KindOf(err), err)
 	}
 	return s.Bavail * uint64(s.Bsize), s.Blocks * uint64(s.Bsize), nil
 }
@@ -77,16 +77,16 @@ func (n *Node) watchDisk() {
 
 func (n *Node) lookAtDisk() {
 	if n.disk.slow.Load() >= slowSyncs && n.lead.Load().mine {
-		n.log.Warn("the disk under the log is slow: leadership is handed over", "dir", n.cfg.Dir, "bound", n.cfg.SlowSync)
+		n.log.Warn("metadata disk is slow; transferring leadership", "dir", n.cfg.Dir, "threshold", n.cfg.SlowSync)
 		n.disk.slow.Store(0)
 		n.transfer()
 	}
 	if err := n.dropAbandoned(); err != nil {
-		n.log.Warn("a part of a snapshot is not removed", "dir", n.cfg.Dir, "err", err)
+		n.log.Warn("cannot remove a partial snapshot", "dir", n.cfg.Dir, "err", err)
 	}
 	free, total, err := n.cfg.FreeSpace(n.cfg.Dir)
 	if err != nil {
-		n.log.Warn("the disk cannot be looked at", "err", err)
+		n.log.Warn("cannot read the free space of the metadata disk", "err", err)
 		return
 	}
 	reserve := min(uint64(2*n.cfg.SegmentBytes+reserveState), total/reserveShare)
@@ -94,12 +94,12 @@ func (n *Node) lookAtDisk() {
 	n.disk.nearly.Store(free < nearlyFull*reserve)
 	switch full := n.disk.full.Load(); {
 	case !full && free < reserve:
-		n.log.Error("the disk under the log is full: this replica takes no part until there is room", "dir", n.cfg.Dir, "free_bytes", free, "needed_bytes", reserve)
+		n.log.Error("metadata disk is full; this replica is suspended until space is freed", "dir", n.cfg.Dir, "free_bytes", free, "needed_bytes", reserve)
 		n.transfer()
 		n.disk.full.Store(true)
 		n.metrics.diskFull.Set(1)
 	case full && free > reserve+reserve/4:
-		n.log.Info("there is room on the disk again", "dir", n.cfg.Dir, "free_bytes", free)
+		n.log.Info("metadata disk has free space again", "dir", n.cfg.Dir, "free_bytes", free)
 		n.disk.full.Store(false)
 		n.metrics.diskFull.Set(0)
 	case full:
@@ -111,9 +111,9 @@ func (n *Node) lookAtDisk() {
 func (n *Node) DiskHealth() error {
 	switch {
 	case n.disk.full.Load():
-		return cfs.Errorf("disk of "+n.cfg.Dir, cfs.NoSpace, "it is full: the replica takes no part")
+		return cfs.Errorf(n.cfg.Dir, cfs.NoSpace, "the metadata disk is full, so the replica is suspended: free some space")
 	case n.disk.nearly.Load():
-		return cfs.Errorf("disk of "+n.cfg.Dir, cfs.NoSpace, "it is nearly full")
+		return cfs.Errorf(n.cfg.Dir, cfs.NoSpace, "the metadata disk is nearly full")
 	}
 	return nil
 }

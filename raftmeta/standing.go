@@ -72,7 +72,7 @@ func (s *standing) decode(b []byte) error {
 	body, crc, ok := strings.Cut(string(b), "crc ")
 	var sum uint32
 	if _, err := fmt.Sscanf(crc, "%08x\n", &sum); !ok || err != nil || sum != crc32.Checksum([]byte(body), crc32.MakeTable(crc32.Castagnoli)) {
-		return errors.New("checksum does not match")
+		return errors.New("checksum mismatch")
 	}
 	var acked, next string
 	if _, err := fmt.Sscanf(body, replicaHeader+"\nacked %s\nnext %s\n", &acked, &next); err != nil {
@@ -84,7 +84,7 @@ func (s *standing) decode(b []byte) error {
 	}{{acked, &s.acked}, {next, &s.next}} {
 		raw, err := hex.DecodeString(f.text)
 		if err != nil || len(raw) != len(f.to) {
-			return fmt.Errorf("name %q", f.text)
+			return fmt.Errorf("invalid incarnation ID %q", f.text)
 		}
 		copy(f.to[:], raw)
 	}
@@ -145,7 +145,7 @@ func (n *Node) stand() {
 			pause = strayAfter
 		} else if !s.admitted.Load() && !told && time.Since(s.since) > standPatience {
 			told = true
-			n.log.Warn("this replica's directory is empty, and it takes no part before a leader or a majority of the seeds has been heard", "dir", n.cfg.Dir)
+			n.log.Warn("replica directory is empty; waiting for a leader or a majority of the seed nodes", "dir", n.cfg.Dir)
 		}
 		select {
 		case <-time.After(pause):
@@ -192,7 +192,7 @@ func (n *Node) askStanding(ctx context.Context) error {
 
 func (n *Node) untrusted(err error) error {
 	return cfs.Errorf("replica in "+n.cfg.Dir, cfs.Conflict,
-		"%w: it is not trusted; on another server run \"cfs admin voter remove %d\", empty the directory and start again, then \"cfs admin voter add %d\"",
+		"%w; to rejoin, run \"cfs admin voter remove %d\" on another server, empty this directory, restart, and run \"cfs admin voter add %d\"",
 		err, n.cfg.NodeID, n.cfg.NodeID)
 }
 
@@ -210,7 +210,7 @@ func (n *Node) askKnown(ctx context.Context) error {
 		}
 		others := slices.ContainsFunc(m.Nodes, func(v *wirepb.Node) bool { return v.Voter && cfs.NodeID(v.Id) != n.cfg.NodeID })
 		if others && m.Version > n.indexes.last {
-			return n.untrusted(cfs.Errorf("", cfs.Conflict, "the server at %s knows other voters, since index %d, and this log ends at %d: the directory is an older copy", addr, m.Version, n.indexes.last))
+			return n.untrusted(cfs.Errorf("", cfs.Conflict, "the directory is an older copy: the server at %s has known other voters since index %d, but this log ends at %d", addr, m.Version, n.indexes.last))
 		}
 		s.agree[addr] = struct{}{}
 	}
@@ -242,7 +242,7 @@ func (n *Node) askEach(ctx context.Context, addrs []string, took func(i int, r *
 
 func (n *Node) admit() {
 	if !n.standing.admitted.Swap(true) {
-		n.log.Debug("this replica takes part", "node", n.cfg.NodeID)
+		n.log.Debug("replica admitted", "node", n.cfg.NodeID)
 	}
 }
 
@@ -274,7 +274,7 @@ func (n *Node) record(ctx context.Context) error {
 			errs <- err
 		}()
 	}
-	var err error = cfs.Errorf("replica", cfs.NotLeader, "no leader answers")
+	var err error = cfs.Errorf("replica", cfs.NotLeader, "no leader responded")
 	for range peers {
 		e := <-errs
 		if kind := cfs.KindOf(e); e == nil || kind == cfs.NotFound || kind == cfs.Conflict {
@@ -288,7 +288,7 @@ func (n *Node) record(ctx context.Context) error {
 func (n *Node) recordReplica(ctx context.Context, id cfs.NodeID, r *wirepb.Replica) error {
 	const op = "replica"
 	if len(r.Next) != len(cfs.UUID{}) || len(r.Had) > maxHad || id == 0 {
-		return cfs.Errorf(op, cfs.BadRequest, "it has no proper name")
+		return cfs.Errorf(op, cfs.BadRequest, "invalid incarnation ID")
 	}
 	if err := n.checkRecoveries(op, r.Recoveries); err != nil {
 		return err
@@ -301,7 +301,7 @@ func (n *Node) recordReplica(ctx context.Context, id cfs.NodeID, r *wirepb.Repli
 		return err
 	}
 	if p := of[id]; p.match > r.LastIndex {
-		return cfs.Errorf(op, cfs.Conflict, "its log ends at index %d, and it has acknowledged %d: the directory of node %d is empty or an older copy", r.LastIndex, p.match, id)
+		return cfs.Errorf(op, cfs.Conflict, "the directory of node %d is empty or an older copy: its log ends at index %d, but it has acknowledged %d", id, r.LastIndex, p.match)
 	}
 	// An earlier request may have been committed after its sender timed out. Proposing it again
 	// would repeat for as long as commits are slower than standTimeout.
@@ -313,9 +313,9 @@ func (n *Node) recordReplica(ctx context.Context, id cfs.NodeID, r *wirepb.Repli
 	case err != nil:
 		return err
 	case reply.Kind == cfs.Conflict:
-		return cfs.Errorf(op, cfs.Conflict, "the cluster knows node %d by another directory: this one is empty, or an older copy", id)
+		return cfs.Errorf(op, cfs.Conflict, "the directory of node %d is empty or an older copy: the cluster has recorded a different one", id)
 	case reply.Kind != cfs.KindOK:
-		return cfs.Errorf(op, reply.Kind, "node %d is neither voter nor learner", id)
+		return cfs.Errorf(op, reply.Kind, "node %d is neither a voter nor a learner", id)
 	}
 	return nil
 }

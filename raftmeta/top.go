@@ -77,7 +77,7 @@ func (n *Node) Top() *wirepb.TopReply {
 	}
 	for _, name := range stageNames {
 		if f, err := figures(n.metrics.stages[name]); err != nil {
-			n.log.Warn("stage of a commit", "stage", name, "err", err)
+			n.log.Warn("cannot read the histogram of a commit stage", "stage", name, "err", err)
 		} else {
 			r.Stages = appendStats(r.Stages, name, f)
 		}
@@ -98,7 +98,7 @@ func figures(o prometheus.Observer) (top.Figures, error) {
 	var m dto.Metric
 	h, ok := o.(prometheus.Histogram)
 	if !ok {
-		return top.Figures{}, cfs.Errorf("top", cfs.Unsupported, "%T is no histogram", o)
+		return top.Figures{}, cfs.Errorf("top", cfs.Unsupported, "%T is not a histogram", o)
 	}
 	if err := h.Write(&m); err != nil {
 		return top.Figures{}, cfs.E("top", cfs.Unsupported, err)

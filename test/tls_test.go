@@ -163,11 +163,11 @@ func TestTLS(t *testing.T) {
 		fresh := t.TempDir()
 		_, errs, err := cfsSays(t, "server", "--cluster-id", c.ClusterID(), "--node-id", "3", "--listen", c.Addrs()[2], "--log-level", "error",
 			"--data-dir", filepath.Join(fresh, "data"), "--device", deviceFile(t), "--seed-nodes", strings.Join(c.Addrs(), ","), "--tls", "off")
-		if err == nil || !strings.Contains(errs, "connections are encrypted") {
+		if err == nil || !strings.Contains(errs, "TLS is required") {
 			t.Errorf("a new node without certificates: %v, %q", err, errs)
 		}
 		// A wiped one is not trusted either: its number is taken.
-		refused(t, "it needs a token", "server", "--cluster-id", c.ClusterID(), "--node-id", "3", "--listen", c.Addrs()[2], "--log-level", "error",
+		refused(t, "needs a token", "server", "--cluster-id", c.ClusterID(), "--node-id", "3", "--listen", c.Addrs()[2], "--log-level", "error",
 			"--data-dir", filepath.Join(fresh, "wiped"), "--device", deviceFile(t), "--seed-nodes", strings.Join(c.Addrs(), ","))
 	})
 	if got, err := os.ReadFile(filepath.Join(m.Point, "file")); err != nil || string(got) != "by TLS" {
@@ -195,7 +195,7 @@ func tokensWork(t *testing.T, c *cluster.Cluster, sock string) {
 	done(t, "admin", "enrol", "--token", token, "--identity-dir", dir, "--server", server)
 	done(t, "admin", "status", "--identity-dir", dir, "--server", server)
 	enrolledIsListed(t, dir, sock)
-	refused(t, "used already", "admin", "enrol", "--token", token, "--identity-dir", filepath.Join(t.TempDir(), "id"), "--server", server)
+	refused(t, "already used", "admin", "enrol", "--token", token, "--identity-dir", filepath.Join(t.TempDir(), "id"), "--server", server)
 	for path, mode := range map[string]os.FileMode{dir: 0o700, filepath.Join(dir, "key.pem"): 0o600, filepath.Join(dir, "cert.pem"): 0o600} {
 		if fi, err := os.Stat(path); err != nil || fi.Mode().Perm() != mode {
 			t.Errorf("%s: %v %v, want mode %o", path, fi.Mode(), err, mode)
@@ -232,7 +232,7 @@ func tokensWork(t *testing.T, c *cluster.Cluster, sock string) {
 	}
 	done(t, "admin", "token", "remove", parsed.ID, "--server", sock)
 	refused(t, "unknown", "admin", "enrol", "--token", kept, "--identity-dir", filepath.Join(t.TempDir(), "id"), "--server", server)
-	refused(t, "connections are encrypted", "admin", "nodes", "--server", server)
+	refused(t, "TLS is required", "admin", "nodes", "--server", server)
 }
 
 // enrolledIsListed wants the key in an administrator's directory to be known by the cluster.
@@ -288,14 +288,14 @@ func badCertificates(t *testing.T, c *cluster.Cluster, ca cfs.CA) {
 	}{
 		{"a good certificate", client.Secured(pkitest.Signed(t, &ca, who, now, 0), time.Now), ""},
 		{"an expired certificate", secured(pkitest.Signed(t, &ca, who, now.Add(-48*time.Hour), time.Hour)), "expired"},
-		{"a certificate of another authority", secured(pkitest.Signed(t, &foreign, who, now, 0)), "not signed by this cluster's authority"},
-		{"a certificate of another cluster", secured(pkitest.Signed(t, &ca, other, now, 0)), `of cluster "other"`},
+		{"a certificate of another authority", secured(pkitest.Signed(t, &foreign, who, now, 0)), "not signed by this cluster's CA"},
+		{"a certificate of another cluster", secured(pkitest.Signed(t, &ca, other, now, 0)), `for cluster "other"`},
 		{"no certificate", &wire.TLS{Config: pki.Anonymous, Judge: anyServer}, "client certificate required"},
 	} {
 		statusBy(t, c, by.what, by.security, by.want)
 		metricsBy(t, c, by.what, by.security, by.want)
 	}
-	statusBy(t, c, "no TLS", nil, "connections are encrypted")
+	statusBy(t, c, "no TLS", nil, "TLS is required")
 	metricsBy(t, c, "no TLS", nil, "HTTPS server")
 	statusBy(t, c, "a server that is another cluster's", client.Secured(pkitest.Signed(t, &foreign, who, now, 0), time.Now), "the server's")
 }
@@ -472,5 +472,5 @@ func TestTLSOff(t *testing.T) {
 	args := []string{"server", "--cluster-id", c.ClusterID(), "--node-id", "3", "--listen", c.Addrs()[2], "--log-level", "error",
 		"--seed-nodes", strings.Join(c.Addrs(), ",")}
 	refused(t, "pass --tls off", append(args, "--device", c.DevicePath(3, 0), "--data-dir", filepath.Join(c.Dir(), "node-3", "data"))...)
-	refused(t, "not encrypted", append(args, "--device", deviceFile(t), "--data-dir", filepath.Join(t.TempDir(), "data"))...)
+	refused(t, "does not use TLS", append(args, "--device", deviceFile(t), "--data-dir", filepath.Join(t.TempDir(), "data"))...)
 }

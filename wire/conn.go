@@ -89,7 +89,7 @@ func Dial(ctx context.Context, addr string, cfg DialConfig) (*Conn, error) {
 	case ctx.Err() != nil:
 		return nil, contextError(ctx, "connect to "+addr)
 	case dctx.Err() != nil:
-		return nil, cfs.Errorf("connect to "+addr, cfs.Unavailable, "no answer within %v", timeout)
+		return nil, cfs.Errorf("connect to "+addr, cfs.Unavailable, "no response within %v", timeout)
 	}
 	return nil, err
 }
@@ -204,7 +204,7 @@ func (c *Conn) register(ctx context.Context, f *outFrame, into []byte) (*pending
 		select {
 		case c.slots <- struct{}{}:
 		case <-ctx.Done():
-			return nil, contextError(ctx, "wait for a place")
+			return nil, contextError(ctx, "wait for a request slot")
 		case <-c.done:
 			return nil, c.failure()
 		}
@@ -319,7 +319,7 @@ func (c *Conn) reply(h *header) error {
 	delete(c.pending, h.id)
 	c.mu.Unlock()
 	if !ok {
-		return c.r.refuse("request id", fmt.Sprintf("a reply to %d, which is no call in flight", h.id))
+		return c.r.refuse("request id", fmt.Sprintf("reply to unknown request %d", h.id))
 	}
 	var err error
 	if p == nil {
@@ -347,7 +347,7 @@ func (c *Conn) receive(h *header, p *pending) error {
 	p.n = int(h.payloadLen)
 	if p.n > len(p.into) {
 		if p.flags&flagError == 0 {
-			p.err = cfs.Errorf("read reply", cfs.BadRequest, "payload of %d bytes where at most %d were asked for", p.n, len(p.into))
+			p.err = cfs.Errorf("read reply", cfs.BadRequest, "payload of %d bytes exceeds the %d requested", p.n, len(p.into))
 		}
 		return c.r.skip(p.n, "payload")
 	}

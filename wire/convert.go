@@ -74,27 +74,27 @@ func list[A, B any](in []A, f func(A) B) []B {
 
 // narrow8 and narrow16 refuse numbers that do not fit.
 func (r *refusal) narrow8(what string, v uint32) uint8 {
-	r.check(v <= math.MaxUint8, "%s %d does not fit 8 bits", what, v)
+	r.check(v <= math.MaxUint8, "%s %d does not fit in 8 bits", what, v)
 	return uint8(v)
 }
 
 func (r *refusal) narrow16(what string, v uint32) uint16 {
-	r.check(v <= math.MaxUint16, "%s %d does not fit 16 bits", what, v)
+	r.check(v <= math.MaxUint16, "%s %d does not fit in 16 bits", what, v)
 	return uint16(v)
 }
 
 // names are bytes: Linux allows any but '/' and NUL.
 func (r *refusal) entry(what string, b []byte) string {
 	r.check(len(b) >= 1, "%s is empty", what)
-	r.checkAs(cfs.NameTooLong, len(b) <= cfs.MaxName, "%s of %d bytes, at most %d", what, len(b), cfs.MaxName)
-	r.checkAs(cfs.Invalid, bytes.IndexByte(b, '/') < 0 && bytes.IndexByte(b, 0) < 0, "%s %q has a slash or a NUL", what, b)
+	r.checkAs(cfs.NameTooLong, len(b) <= cfs.MaxName, "%s of %d bytes exceeds the limit of %d", what, len(b), cfs.MaxName)
+	r.checkAs(cfs.Invalid, bytes.IndexByte(b, '/') < 0 && bytes.IndexByte(b, 0) < 0, "%s %q contains a slash or a NUL byte", what, b)
 	return string(b)
 }
 
 // label is a name that is no directory entry: of an attribute or a session.
 func (r *refusal) label(what string, b []byte) string {
-	r.check(len(b) <= cfs.MaxXattrName, "%s of %d bytes, at most %d", what, len(b), cfs.MaxXattrName)
-	r.check(bytes.IndexByte(b, 0) < 0, "%s %q has a NUL", what, b)
+	r.check(len(b) <= cfs.MaxXattrName, "%s of %d bytes exceeds the limit of %d", what, len(b), cfs.MaxXattrName)
+	r.check(bytes.IndexByte(b, 0) < 0, "%s %q contains a NUL byte", what, b)
 	return string(b)
 }
 
@@ -136,19 +136,19 @@ func (r *refusal) extent(m *wirepb.Extent) cfs.Extent {
 		Stripe: cfs.StripeID{Session: cfs.SessionID(m.GetStripeSession()), Counter: m.GetStripeCounter()}, PG: cfs.PGID(m.GetPg()),
 		StripeOff: m.GetStripeOff(), StripeLen: m.GetStripeLen(),
 	}
-	r.check(m.GetKind() <= uint32(cfs.ExtentDigest), "extent kind %d", m.GetKind())
-	r.check(e.Off <= cfs.MaxFileSize && e.Len <= cfs.MaxFileSize-e.Off, "extent of %d bytes at %d ends beyond the largest file", e.Len, e.Off)
+	r.check(m.GetKind() <= uint32(cfs.ExtentDigest), "unknown extent kind %d", m.GetKind())
+	r.check(e.Off <= cfs.MaxFileSize && e.Len <= cfs.MaxFileSize-e.Off, "extent of %d bytes at %d ends beyond the maximum file size", e.Len, e.Off)
 	switch e.Kind {
 	case cfs.ExtentInline:
-		r.check(len(e.Inline) <= cfs.MaxInline && uint64(len(e.Inline)) == e.Len, "inline extent of %d bytes carries %d (at most %d)", e.Len, len(e.Inline), cfs.MaxInline)
+		r.check(len(e.Inline) <= cfs.MaxInline && uint64(len(e.Inline)) == e.Len, "inline extent of %d bytes carries %d bytes (limit %d)", e.Len, len(e.Inline), cfs.MaxInline)
 	case cfs.ExtentDigest:
-		r.check(len(e.Inline) == cfs.DigestSize && e.Len <= cfs.MaxInline, "digest of %d bytes for %d", len(e.Inline), e.Len)
+		r.check(len(e.Inline) == cfs.DigestSize && e.Len <= cfs.MaxInline, "invalid digest of %d bytes for an extent of %d bytes", len(e.Inline), e.Len)
 	default:
-		r.check(len(e.Inline) == 0, "extent of kind %d carries bytes", e.Kind)
+		r.check(len(e.Inline) == 0, "extent of kind %d has inline data", e.Kind)
 	}
 	if e.Kind == cfs.ExtentStripe {
-		r.check(e.StripeLen <= MaxSlots*cfs.MaxShardSize, "stripe of %d bytes", e.StripeLen)
-		r.check(uint64(e.StripeOff)+e.Len <= uint64(e.StripeLen), "extent [%d, +%d) of a stripe of %d bytes", e.StripeOff, e.Len, e.StripeLen)
+		r.check(e.StripeLen <= MaxSlots*cfs.MaxShardSize, "invalid stripe length %d", e.StripeLen)
+		r.check(uint64(e.StripeOff)+e.Len <= uint64(e.StripeLen), "extent [%d, +%d) exceeds its stripe of %d bytes", e.StripeOff, e.Len, e.StripeLen)
 	}
 	return e
 }
@@ -175,15 +175,15 @@ func CommandToPB(c *cfs.Command) *wirepb.Command {
 // left it out would make another state than one that does not. It shares the message's byte slices.
 func CommandFromPB(m *wirepb.Command) (*cfs.Command, error) {
 	r := refusal{op: "decode command"}
-	r.check(!hasUnknown(m.ProtoReflect()), "it has fields of a newer version: "+upgradeHint)
-	r.check(len(m.GetOps()) <= MaxOps, "%d operations, at most %d", len(m.GetOps()), MaxOps)
-	r.check(len(m.GetGroups()) <= MaxCredGroups, "%d groups, at most %d", len(m.GetGroups()), MaxCredGroups)
+	r.check(!hasUnknown(m.ProtoReflect()), "unknown fields from a newer version: "+upgradeHint)
+	r.check(len(m.GetOps()) <= MaxOps, "%d operations exceed the limit of %d", len(m.GetOps()), MaxOps)
+	r.check(len(m.GetGroups()) <= MaxCredGroups, "%d groups exceed the limit of %d", len(m.GetGroups()), MaxCredGroups)
 	rows := 0
 	for _, op := range m.GetOps() {
 		rows += len(op.GetExtents())
-		r.check(len(op.GetExpect()) <= cfs.MaxCommandExtents && len(op.GetEpochs()) <= cfs.MaxCommandExtents, "an operation that expects %d extents in %d groups, at most %d", len(op.GetExpect()), len(op.GetEpochs()), cfs.MaxCommandExtents)
+		r.check(len(op.GetExpect()) <= cfs.MaxCommandExtents && len(op.GetEpochs()) <= cfs.MaxCommandExtents, "%d expected extents or %d groups exceed the limit of %d", len(op.GetExpect()), len(op.GetEpochs()), cfs.MaxCommandExtents)
 	}
-	r.check(rows <= cfs.MaxCommandExtents, "%d extents, at most %d", rows, cfs.MaxCommandExtents)
+	r.check(rows <= cfs.MaxCommandExtents, "%d extents exceed the limit of %d", rows, cfs.MaxCommandExtents)
 	if r.err != nil {
 		return nil, r.err
 	}
@@ -266,7 +266,7 @@ func (r *refusal) operation(m *wirepb.Op) cfs.Op {
 		o.Name, o.NewName = r.entry("name", m.GetName()), r.entry("new name", m.GetNewName())
 	default:
 		if o.Kind == cfs.OpSetXattr {
-			r.checkAs(cfs.Range, len(m.GetName()) <= cfs.MaxXattrName, "name of %d bytes, at most %d", len(m.GetName()), cfs.MaxXattrName)
+			r.checkAs(cfs.Range, len(m.GetName()) <= cfs.MaxXattrName, "name of %d bytes exceeds the limit of %d", len(m.GetName()), cfs.MaxXattrName)
 		}
 		o.Name, o.NewName = r.label("name", m.GetName()), r.label("new name", m.GetNewName())
 	}
@@ -274,8 +274,8 @@ func (r *refusal) operation(m *wirepb.Op) cfs.Op {
 	if o.Kind == cfs.OpCreate {
 		limit, kind = cfs.MaxSymlink, cfs.NameTooLong
 	}
-	r.checkAs(kind, len(o.Value) <= limit, "value of %d bytes, at most %d", len(o.Value), limit)
-	r.check(o.Mask&^cfs.SetAll == 0, "attributes %#x are of a newer version", o.Mask&^cfs.SetAll)
+	r.checkAs(kind, len(o.Value) <= limit, "value of %d bytes exceeds the limit of %d", len(o.Value), limit)
+	r.check(o.Mask&^cfs.SetAll == 0, "unknown attributes %#x from a newer version", o.Mask&^cfs.SetAll)
 	if m.GetNode() != nil {
 		o.Node = r.node(m.GetNode())
 	}
@@ -304,7 +304,7 @@ func ReplyFromPB(m *wirepb.Reply) (*cfs.Reply, error) {
 	p := &cfs.Reply{
 		Kind: cfs.Kind(r.narrow8("kind", m.GetKind())), Failed: r.narrow16("failed operation", m.GetFailed()), Index: m.GetIndex(), Leased: m.GetLeased(),
 	}
-	r.check(len(m.GetResults()) <= MaxOps, "%d results, at most %d", len(m.GetResults()), MaxOps)
+	r.check(len(m.GetResults()) <= MaxOps, "%d results exceed the limit of %d", len(m.GetResults()), MaxOps)
 	if r.err != nil {
 		return nil, r.err
 	}

@@ -26,14 +26,14 @@ func NodeFromPB(m *wirepb.Node) (cfs.Node, error) {
 }
 
 func (r *refusal) node(m *wirepb.Node) cfs.Node {
-	r.check(m.GetId() != 0, "node id 0")
-	r.check(len(m.GetAddr()) <= maxAddr, "address of %d bytes, at most %d", len(m.GetAddr()), maxAddr)
+	r.check(m.GetId() != 0, "invalid node id 0")
+	r.check(len(m.GetAddr()) <= maxAddr, "address of %d bytes exceeds the limit of %d", len(m.GetAddr()), maxAddr)
 	return cfs.Node{ID: cfs.NodeID(r.narrow16("node id", m.GetId())), Addr: m.GetAddr(), State: r.state(m.GetState()), Voter: m.GetVoter(), Learner: m.GetLearner()}
 }
 
 // state takes 0 for one that is not known.
 func (r *refusal) state(v uint32) cfs.State {
-	r.check(v <= uint32(cfs.StateOut), "state %d", v)
+	r.check(v <= uint32(cfs.StateOut), "unknown state %d", v)
 	return cfs.State(v)
 }
 
@@ -56,8 +56,8 @@ func DeviceFromPB(m *wirepb.Device) (cfs.Device, error) {
 func (r *refusal) device(m *wirepb.Device) cfs.Device {
 	d := cfs.Device{ID: cfs.DeviceID(m.GetId()), State: r.state(m.GetState()), Capacity: m.GetCapacity(), Used: m.GetUsed(), FeedPos: m.GetFeedPos(),
 		Draining: m.GetDraining(), Full: m.GetFull()}
-	r.check(d.ID.Node() != 0, "device %v of node 0", d.ID)
-	r.check(len(m.GetUuid()) == 0 || len(m.GetUuid()) == len(d.UUID), "uuid of %d bytes", len(m.GetUuid()))
+	r.check(d.ID.Node() != 0, "invalid device ID %v", d.ID)
+	r.check(len(m.GetUuid()) == 0 || len(m.GetUuid()) == len(d.UUID), "invalid uuid length %d", len(m.GetUuid()))
 	copy(d.UUID[:], m.GetUuid())
 	return d
 }
@@ -76,7 +76,7 @@ func (r *refusal) group(m *wirepb.PG) cfs.PG {
 		ID: cfs.PGID(m.GetId()), Geometry: cfs.Geometry{K: r.narrow8("data shards", m.GetK()), M: r.narrow8("parity shards", m.GetM())},
 		Epoch: cfs.Epoch(m.GetEpoch()), Writable: m.GetWritable(),
 	}
-	r.check(g.Geometry.K > 0 && g.Geometry.Total() <= MaxSlots && len(m.GetSlots()) == g.Geometry.Total(), "group %d: geometry %v with %d slots", g.ID, g.Geometry, len(m.GetSlots()))
+	r.check(g.Geometry.K > 0 && g.Geometry.Total() <= MaxSlots && len(m.GetSlots()) == g.Geometry.Total(), "group %d: invalid geometry %v with %d slots", g.ID, g.Geometry, len(m.GetSlots()))
 	g.Slots = list(m.GetSlots(), func(s *wirepb.Slot) cfs.Slot {
 		return cfs.Slot{Device: cfs.DeviceID(s.GetDevice()), Filling: s.GetFilling(), Source: cfs.DeviceID(s.GetSource())}
 	})
@@ -108,10 +108,10 @@ func MapFromPB(m *wirepb.Map) (*cfs.Map, error) {
 }
 
 func (r *refusal) clusterMap(m *wirepb.Map) *cfs.Map {
-	r.check(len(m.GetNodes()) <= math.MaxUint16, "%d nodes", len(m.GetNodes()))
-	r.check(len(m.GetClusterId()) <= maxHelloName, "cluster id of %d bytes", len(m.GetClusterId()))
+	r.check(len(m.GetNodes()) <= math.MaxUint16, "too many nodes: %d", len(m.GetNodes()))
+	r.check(len(m.GetClusterId()) <= maxHelloName, "invalid cluster id length %d", len(m.GetClusterId()))
 	var identity cfs.UUID
-	r.check(len(m.GetIdentity()) == 0 || len(m.GetIdentity()) == len(identity), "cluster identity of %d bytes", len(m.GetIdentity()))
+	r.check(len(m.GetIdentity()) == 0 || len(m.GetIdentity()) == len(identity), "invalid cluster identity length %d", len(m.GetIdentity()))
 	copy(identity[:], m.GetIdentity())
 	return &cfs.Map{
 		Identity: identity, Settings: r.settings(m.GetSettings()),
@@ -147,9 +147,9 @@ func jobToPB(j cfs.Job) *wirepb.Job {
 }
 
 func (r *refusal) job(m *wirepb.Job) cfs.Job {
-	r.check(cfs.DeviceID(m.GetDevice()).Node() != 0, "job of device %v", cfs.DeviceID(m.GetDevice()))
-	r.check(m.GetKind() >= uint32(cfs.JobRebuild) && m.GetKind() <= uint32(cfs.JobRebalance), "job kind %d", m.GetKind())
-	r.check(m.GetState() >= uint32(cfs.JobRunning) && m.GetState() <= uint32(cfs.JobCancelled), "job state %d", m.GetState())
+	r.check(cfs.DeviceID(m.GetDevice()).Node() != 0, "job for invalid device %v", cfs.DeviceID(m.GetDevice()))
+	r.check(m.GetKind() >= uint32(cfs.JobRebuild) && m.GetKind() <= uint32(cfs.JobRebalance), "unknown job kind %d", m.GetKind())
+	r.check(m.GetState() >= uint32(cfs.JobRunning) && m.GetState() <= uint32(cfs.JobCancelled), "unknown job state %d", m.GetState())
 	return cfs.Job{
 		Device: cfs.DeviceID(m.GetDevice()), Kind: cfs.JobKind(m.GetKind()), State: cfs.JobState(m.GetState()), RateBytes: m.GetRateBytes(),
 		DoneBytes: m.GetDoneBytes(), TotalBytes: m.GetTotalBytes(), StartedNS: m.GetStartedNs(), ChangedNS: m.GetChangedNs(),
@@ -164,7 +164,7 @@ func ShardKeyToPB(s cfs.StripeID, shard uint8) *wirepb.ShardKey {
 // ShardKeyFromPB checks a shard's name and is its stripe and number.
 func ShardKeyFromPB(m *wirepb.ShardKey) (cfs.StripeID, uint8, error) {
 	r := refusal{op: "decode shard key"}
-	r.check(m != nil, "no key")
+	r.check(m != nil, "missing key")
 	s := cfs.StripeID{Session: cfs.SessionID(m.GetStripeSession()), Counter: m.GetStripeCounter()}
 	shard := r.narrow8("shard", m.GetShard())
 	return s, shard, r.err

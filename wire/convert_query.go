@@ -22,9 +22,9 @@ func QueryToPB(q *cfs.Query) *wirepb.Query {
 // QueryFromPB checks a message and is the query in it.
 func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 	r := refusal{op: "decode query"}
-	r.check(len(m.GetStripes()) <= cfs.MaxFates, "%d stripes, at most %d", len(m.GetStripes()), cfs.MaxFates)
-	r.check(len(m.GetAhead()) <= cfs.MaxAhead, "%d inodes ahead, at most %d", len(m.GetAhead()), cfs.MaxAhead)
-	r.check(len(m.GetNames()) <= cfs.MaxQueryNames, "%d names, at most %d", len(m.GetNames()), cfs.MaxQueryNames)
+	r.check(len(m.GetStripes()) <= cfs.MaxFates, "%d stripes exceed the limit of %d", len(m.GetStripes()), cfs.MaxFates)
+	r.check(len(m.GetAhead()) <= cfs.MaxAhead, "%d inodes to prefetch exceed the limit of %d", len(m.GetAhead()), cfs.MaxAhead)
+	r.check(len(m.GetNames()) <= cfs.MaxQueryNames, "%d names exceed the limit of %d", len(m.GetNames()), cfs.MaxQueryNames)
 	if r.err != nil {
 		return nil, r.err
 	}
@@ -39,8 +39,8 @@ func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 		Ahead: list(m.GetAhead(), func(i uint64) cfs.Ino { return cfs.Ino(i) }), OpenListed: m.GetOpenListed(),
 		Names: list(m.GetNames(), func(b []byte) string { return r.entry("name", b) }),
 	}
-	r.check(len(q.Cred.Groups) <= MaxCredGroups, "%d groups, at most %d", len(q.Cred.Groups), MaxCredGroups)
-	r.check(q.Kind.Valid(), "query kind %d", q.Kind)
+	r.check(len(q.Cred.Groups) <= MaxCredGroups, "%d groups exceed the limit of %d", len(q.Cred.Groups), MaxCredGroups)
+	r.check(q.Kind.Valid(), "unknown query kind %d", q.Kind)
 	if q.Kind == cfs.QueryLookup || q.Kind == cfs.QueryReadDir && len(m.GetName()) > 0 {
 		q.Name = r.entry("name", m.GetName())
 	} else {
@@ -90,7 +90,7 @@ func AnswerToPB(a *cfs.Answer) *wirepb.Answer {
 // AnswerFromPB checks a message and is the answer in it. It shares the
 // message's byte slices.
 func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
-	r := refusal{op: "decode answer"}
+	r := refusal{op: "decode query response"}
 	a := &cfs.Answer{
 		Kind: cfs.Kind(r.narrow8("kind", m.GetKind())), Attr: AttrFromPB(m.GetAttr()), Dir: AttrFromPB(m.GetDir()), Value: some(m.GetValue()),
 		Names:   list(m.GetNames(), func(b []byte) string { return r.label("attribute name", b) }),
@@ -133,7 +133,7 @@ func direntToPB(d cfs.Dirent) *wirepb.Dirent {
 }
 
 func (r *refusal) dirent(m *wirepb.Dirent) cfs.Dirent {
-	d := cfs.Dirent{Name: r.entry("entry's name", m.GetName()), Ino: cfs.Ino(m.GetIno()), Mode: m.GetMode(), NoXattrs: m.GetNoXattrs()}
+	d := cfs.Dirent{Name: r.entry("entry name", m.GetName()), Ino: cfs.Ino(m.GetIno()), Mode: m.GetMode(), NoXattrs: m.GetNoXattrs()}
 	if m.GetAttr() != nil {
 		a := AttrFromPB(m.GetAttr())
 		d.Attr = &a
@@ -154,7 +154,7 @@ func stripeRefFromPB(m *wirepb.StripeRef) cfs.StripeRef {
 }
 
 func (r *refusal) fate(v uint32) cfs.Fate {
-	r.check(v >= uint32(cfs.FateLive) && v <= uint32(cfs.FateDead), "fate %d", v)
+	r.check(v >= uint32(cfs.FateLive) && v <= uint32(cfs.FateDead), "unknown stripe liveness %d", v)
 	return cfs.Fate(v)
 }
 
@@ -165,7 +165,7 @@ func windowToPB(w cfs.Window) *wirepb.Window {
 // window takes the zero Window for nil.
 func (r *refusal) window(m *wirepb.Window) cfs.Window {
 	w := cfs.Window{Ino: cfs.Ino(m.GetIno()), Off: m.GetOff(), End: m.GetEnd()}
-	r.check(w.Off <= cfs.MaxFileSize && w.End <= cfs.MaxFileSize, "window [%d, %d) ends beyond the largest file", w.Off, w.End)
+	r.check(w.Off <= cfs.MaxFileSize && w.End <= cfs.MaxFileSize, "window [%d, %d) ends beyond the maximum file size", w.Off, w.End)
 	return w
 }
 

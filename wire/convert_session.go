@@ -21,16 +21,16 @@ func (r *refusal) lock(m *wirepb.Lock) cfs.Lock {
 	if m == nil {
 		return cfs.Lock{}
 	}
-	r.check(m.Kind >= uint32(cfs.LockPosix) && m.Kind <= uint32(cfs.LockFlock), "lock of kind %d", m.Kind)
-	r.check(m.Type <= uint32(cfs.LockWrite), "lock of type %d", m.Type)
-	r.check(m.Start <= m.End, "lock of the bytes %d to %d", m.Start, m.End)
+	r.check(m.Kind >= uint32(cfs.LockPosix) && m.Kind <= uint32(cfs.LockFlock), "unknown lock kind %d", m.Kind)
+	r.check(m.Type <= uint32(cfs.LockWrite), "unknown lock type %d", m.Type)
+	r.check(m.Start <= m.End, "invalid lock range %d to %d", m.Start, m.End)
 	return cfs.Lock{Kind: cfs.LockKind(m.Kind), Type: cfs.LockType(m.Type), Owner: m.Owner, Start: m.Start, End: m.End, PID: m.Pid, Session: cfs.SessionID(m.Session)}
 }
 
 // LockFromPB checks a message and is the lock in it.
 func LockFromPB(m *wirepb.Lock) (cfs.Lock, error) {
 	r := refusal{op: "decode lock"}
-	r.check(m != nil, "no lock")
+	r.check(m != nil, "missing lock")
 	l := r.lock(m)
 	return l, r.err
 }
@@ -89,7 +89,7 @@ func caToPB(c *cfs.CA) *wirepb.CA {
 }
 
 func (r *refusal) ca(m *wirepb.CA) cfs.CA {
-	r.check(len(m.GetCert()) <= MaxSecret && len(m.GetKey()) <= MaxSecret, "a certificate of %d and a key of %d bytes, at most %d", len(m.GetCert()), len(m.GetKey()), MaxSecret)
+	r.check(len(m.GetCert()) <= MaxSecret && len(m.GetKey()) <= MaxSecret, "certificate of %d bytes or key of %d bytes exceeds the limit of %d", len(m.GetCert()), len(m.GetKey()), MaxSecret)
 	return cfs.CA{Cert: some(m.GetCert()), Key: some(m.GetKey()), Off: m.GetOff()}
 }
 
@@ -110,13 +110,13 @@ func enrolledToPB(e cfs.Enrolled) *wirepb.Enrolled {
 }
 
 func (r *refusal) enrolled(m *wirepb.Enrolled) cfs.Enrolled {
-	r.check(m.GetRole() <= uint32(cfs.RoleMonitor), "role %d", m.GetRole())
+	r.check(m.GetRole() <= uint32(cfs.RoleMonitor), "unknown role %d", m.GetRole())
 	return cfs.Enrolled{Key: r.label("key", m.GetKey()), Role: cfs.Role(m.GetRole()), Node: cfs.NodeID(r.narrow16("node id", m.GetNode())),
 		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs()}
 }
 
 func (r *refusal) token(m *wirepb.Token) cfs.Token {
-	r.check(m.GetRole() <= uint32(cfs.RoleMonitor), "role %d", m.GetRole())
-	r.check(len(m.GetHash()) <= MaxSecret, "hash of %d bytes", len(m.GetHash()))
+	r.check(m.GetRole() <= uint32(cfs.RoleMonitor), "unknown role %d", m.GetRole())
+	r.check(len(m.GetHash()) <= MaxSecret, "invalid hash length %d", len(m.GetHash()))
 	return cfs.Token{ID: r.label("token", m.GetId()), Hash: some(m.GetHash()), Role: cfs.Role(m.GetRole()), ExpiresNS: m.GetExpiresNs()}
 }

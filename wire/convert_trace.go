@@ -31,13 +31,13 @@ func SlowFromPB(m *wirepb.Slow) ([]optrace.Trace, error) { return slowFromPB(m, 
 // slowFromPB takes so many operations at most. They are counted first: each is hundreds of times as large as the shortest message
 // of one.
 func slowFromPB(m *wirepb.Slow, most int) ([]optrace.Trace, error) {
-	r := refusal{op: "decode operations"}
-	if r.check(len(m.Ops) <= most, "%d operations, at most %d", len(m.Ops), most); r.err != nil {
+	r := refusal{op: "decode traces"}
+	if r.check(len(m.Ops) <= most, "%d operations exceed the limit of %d", len(m.Ops), most); r.err != nil {
 		return nil, r.err
 	}
 	ops := list(m.Ops, func(o *wirepb.SlowOp) (t optrace.Trace) {
 		n := len(o.GetRecords())
-		r.check(n >= 1 && n <= 1+optrace.MaxWith, "%d records of an operation, want 1 to %d", n, 1+optrace.MaxWith)
+		r.check(n >= 1 && n <= 1+optrace.MaxWith, "an operation has %d records, want 1 to %d", n, 1+optrace.MaxWith)
 		if r.err == nil {
 			all := list(o.Records, r.record)
 			t = optrace.Trace{Record: all[0], Client: r.label("client", []byte(o.Client)), With: all[1:]}
@@ -50,12 +50,12 @@ func slowFromPB(m *wirepb.Slow, most int) ([]optrace.Trace, error) {
 func (r *refusal) record(m *wirepb.OpRecord) optrace.Record {
 	rec := optrace.Record{ID: m.GetId(), Kind: r.shortName(m.GetKind()), Node: r.narrow16("node", m.GetNode()), Ino: m.GetIno(), StartNS: m.GetStartNs(),
 		Took: time.Duration(m.GetTookNs()), Outcome: r.shortName(m.GetOutcome())}
-	r.check(rec.ID != 0 && m.GetKind() != "", "a record without an id or a kind")
-	r.check(m.GetTookNs() <= uint64(optrace.MaxTook), "an operation of %d ns, at most %d", m.GetTookNs(), optrace.MaxTook)
-	r.check(len(m.GetStages()) <= optrace.MaxStages, "%d stages, at most %d", len(m.GetStages()), optrace.MaxStages)
+	r.check(rec.ID != 0 && m.GetKind() != "", "record without an ID or a kind")
+	r.check(m.GetTookNs() <= uint64(optrace.MaxTook), "duration of %d ns exceeds the limit of %d", m.GetTookNs(), optrace.MaxTook)
+	r.check(len(m.GetStages()) <= optrace.MaxStages, "%d stages exceed the limit of %d", len(m.GetStages()), optrace.MaxStages)
 	for _, s := range m.GetStages() {
 		r.check(-int64(optrace.MaxTook) <= s.GetFromNs() && s.GetFromNs() <= s.GetToNs() && s.GetToNs() <= int64(optrace.MaxTook),
-			"a stage from %d to %d ns", s.GetFromNs(), s.GetToNs())
+			"invalid stage from %d to %d ns", s.GetFromNs(), s.GetToNs())
 		rec.Add(optrace.Stage{Name: r.shortName(s.GetName()), Node: r.narrow16("node", s.GetNode()), ID: s.GetId(),
 			From: time.Duration(s.GetFromNs()), To: time.Duration(s.GetToNs())})
 	}
@@ -64,9 +64,9 @@ func (r *refusal) record(m *wirepb.OpRecord) optrace.Record {
 
 // shortName takes what our names are made of alone: they are shown on terminals.
 func (r *refusal) shortName(s string) optrace.Name {
-	r.check(len(s) <= optrace.MaxName, "a name of %d bytes, at most %d", len(s), optrace.MaxName)
+	r.check(len(s) <= optrace.MaxName, "name of %d bytes exceeds the limit of %d", len(s), optrace.MaxName)
 	for _, c := range []byte(s) {
-		r.check(c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '_', "the name %q", s)
+		r.check(c >= 'a' && c <= 'z' || c >= '0' && c <= '9' || c == '_', "invalid name %q", s)
 	}
 	return optrace.NameOf(s)
 }
@@ -77,10 +77,10 @@ func SlowOfClient(m *wirepb.Slow) ([]optrace.Trace, error) {
 	if err != nil {
 		return nil, err
 	}
-	r := refusal{op: "decode operations"}
+	r := refusal{op: "decode traces"}
 	for i := range ops {
 		for _, rec := range append([]optrace.Record{ops[i].Record}, ops[i].With...) {
-			r.check(!rec.Served(), "a client tells of a server's work")
+			r.check(!rec.Served(), "a client sent a server's trace record")
 		}
 	}
 	return ops, r.err

@@ -27,7 +27,7 @@ func TestOperationsOverTheWire(t *testing.T) {
 	if err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v became %+v, %v", want, got, err)
 	}
-	if _, err := SlowOfClient(SlowToPB(want)); !errors.Is(err, cfs.BadRequest) || !strings.Contains(err.Error(), "a server's work") {
+	if _, err := SlowOfClient(SlowToPB(want)); !errors.Is(err, cfs.BadRequest) || !strings.Contains(err.Error(), "a server's trace") {
 		t.Errorf("a client tells of a server's work: %v", err)
 	}
 	want[0].With = nil
@@ -35,19 +35,19 @@ func TestOperationsOverTheWire(t *testing.T) {
 		t.Error(err)
 	}
 	for what, spoil := range map[string]func(o *wirepb.SlowOp){
-		"0 records":                    func(o *wirepb.SlowOp) { o.Records = nil },
-		"34 records":                   func(o *wirepb.SlowOp) { o.Records = append(make([]*wirepb.OpRecord, 33), o.Records...) },
-		"without an id":                func(o *wirepb.SlowOp) { o.Records[0].Id = 0 },
-		`the name "\x1b[2J"`:           func(o *wirepb.SlowOp) { o.Records[0].Kind = "\x1b[2J" },
-		"a name of 17 bytes":           func(o *wirepb.SlowOp) { o.Records[0].Outcome = strings.Repeat("a", 17) },
-		"18446744073709551615 ns":      func(o *wirepb.SlowOp) { o.Records[0].TookNs = 1<<64 - 1 },
-		"of 86400000000001 ns":         func(o *wirepb.SlowOp) { o.Records[0].TookNs = uint64(optrace.MaxTook) + 1 },
-		"to 86400000000001 ns":         func(o *wirepb.SlowOp) { o.Records[0].Stages[0].ToNs = int64(optrace.MaxTook) + 1 },
-		"from -86400000000001":         func(o *wirepb.SlowOp) { o.Records[0].Stages[0].FromNs = -int64(optrace.MaxTook) - 1 },
-		"15 stages":                    func(o *wirepb.SlowOp) { o.Records[0].Stages = make([]*wirepb.OpStage, 15) },
-		"a stage from 2 to 1 ns":       func(o *wirepb.SlowOp) { o.Records[0].Stages[0] = &wirepb.OpStage{Name: "a", FromNs: 2, ToNs: 1} },
-		"node 65536 does not fit":      func(o *wirepb.SlowOp) { o.Records[0].Node = 1 << 16 },
-		"client of 256 bytes, at most": func(o *wirepb.SlowOp) { o.Client = strings.Repeat("a", 256) },
+		"0 records":                   func(o *wirepb.SlowOp) { o.Records = nil },
+		"34 records":                  func(o *wirepb.SlowOp) { o.Records = append(make([]*wirepb.OpRecord, 33), o.Records...) },
+		"without an ID":               func(o *wirepb.SlowOp) { o.Records[0].Id = 0 },
+		`invalid name "\x1b[2J"`:      func(o *wirepb.SlowOp) { o.Records[0].Kind = "\x1b[2J" },
+		"name of 17 bytes":            func(o *wirepb.SlowOp) { o.Records[0].Outcome = strings.Repeat("a", 17) },
+		"18446744073709551615 ns":     func(o *wirepb.SlowOp) { o.Records[0].TookNs = 1<<64 - 1 },
+		"of 86400000000001 ns":        func(o *wirepb.SlowOp) { o.Records[0].TookNs = uint64(optrace.MaxTook) + 1 },
+		"to 86400000000001 ns":        func(o *wirepb.SlowOp) { o.Records[0].Stages[0].ToNs = int64(optrace.MaxTook) + 1 },
+		"from -86400000000001":        func(o *wirepb.SlowOp) { o.Records[0].Stages[0].FromNs = -int64(optrace.MaxTook) - 1 },
+		"15 stages":                   func(o *wirepb.SlowOp) { o.Records[0].Stages = make([]*wirepb.OpStage, 15) },
+		"stage from 2 to 1 ns":        func(o *wirepb.SlowOp) { o.Records[0].Stages[0] = &wirepb.OpStage{Name: "a", FromNs: 2, ToNs: 1} },
+		"node 65536 does not fit":     func(o *wirepb.SlowOp) { o.Records[0].Node = 1 << 16 },
+		"client of 256 bytes exceeds": func(o *wirepb.SlowOp) { o.Client = strings.Repeat("a", 256) },
 	} {
 		m := SlowToPB(want)
 		spoil(m.Ops[0])
@@ -65,7 +65,7 @@ func TestTooManyOperations(t *testing.T) {
 			t.Errorf("%d operations, %v", len(ops), err)
 		}
 	}
-	if _, err := SlowOfClient(&wirepb.Slow{Ops: make([]*wirepb.SlowOp, optrace.MaxTold+1)}); !errors.Is(err, cfs.BadRequest) || !strings.Contains(err.Error(), "65 operations, at most 64") {
+	if _, err := SlowOfClient(&wirepb.Slow{Ops: make([]*wirepb.SlowOp, optrace.MaxTold+1)}); !errors.Is(err, cfs.BadRequest) || !strings.Contains(err.Error(), "65 operations exceed the limit of 64") {
 		t.Errorf("of a client: %v", err)
 	}
 }

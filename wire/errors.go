@@ -77,7 +77,7 @@ func errorToPB(err error) *wirepb.Error {
 func errorFromPB(body []byte) *RemoteError {
 	var m wirepb.Error
 	if err := proto.Unmarshal(body, &m); err != nil {
-		return &RemoteError{Kind: cfs.BadRequest, Text: "error reply: " + err.Error()}
+		return &RemoteError{Kind: cfs.BadRequest, Text: "malformed error reply: " + err.Error()}
 	}
 	kind := cfs.Kind(m.Kind)
 	if m.Kind == 0 || m.Kind > 255 {

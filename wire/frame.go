@@ -146,7 +146,7 @@ func (h *header) decode(b []byte) *fault {
 		return &fault{cfs.BadRequest, "magic", offMagic, fmt.Sprintf("%#08x, want %#08x: the peer does not speak this protocol", v, uint32(frameMagic))}
 	}
 	if v := b[offVersion]; v != Version {
-		return &fault{cfs.Unsupported, "version", offVersion, fmt.Sprintf("%d, this side speaks %d", v, Version)}
+		return &fault{cfs.Unsupported, "version", offVersion, fmt.Sprintf("%d is not supported, want %d", v, Version)}
 	}
 	if got, want := le.Uint32(b[offHeaderCRC:]), crc32.Checksum(b[:offHeaderCRC], castagnoli); got != want {
 		return &fault{cfs.Corrupt, "header CRC", offHeaderCRC, fmt.Sprintf("%#08x, computed %#08x", got, want)}
@@ -168,19 +168,19 @@ func (h *header) decode(b []byte) *fault {
 func (h *header) check(reserved uint32) *fault {
 	switch {
 	case h.op == 0:
-		return &fault{cfs.BadRequest, "op", offOp, "0 is no operation"}
+		return &fault{cfs.BadRequest, "op", offOp, "invalid operation 0"}
 	case h.flags&^uint16(flagsKnown) != 0:
 		return &fault{cfs.BadRequest, "flags", offFlags, fmt.Sprintf("%#x has unknown bits", h.flags)}
 	case h.flags&flagError != 0 && h.flags&flagReply == 0:
-		return &fault{cfs.BadRequest, "flags", offFlags, "an error that is no reply"}
+		return &fault{cfs.BadRequest, "flags", offFlags, "error flag without the reply flag"}
 	case h.flags&flagCancel != 0 && (h.flags != flagCancel || h.bodyLen|h.payloadLen != 0):
-		return &fault{cfs.BadRequest, "flags", offFlags, "a cancellation with something else"}
+		return &fault{cfs.BadRequest, "flags", offFlags, "cancellation with other flags or data"}
 	case h.flags&flagOneWay != 0 && (h.flags != flagOneWay || h.id|uint64(h.timeoutMS)|uint64(h.payloadLen) != 0):
-		return &fault{cfs.BadRequest, "flags", offFlags, "a one-way frame with something else"}
+		return &fault{cfs.BadRequest, "flags", offFlags, "one-way frame with other flags or fields"}
 	case h.bodyLen > MaxBody:
-		return &fault{cfs.BadRequest, "body length", offBodyLen, fmt.Sprintf("%d, at most %d", h.bodyLen, MaxBody)}
+		return &fault{cfs.BadRequest, "body length", offBodyLen, fmt.Sprintf("%d exceeds the limit of %d", h.bodyLen, MaxBody)}
 	case h.payloadLen > MaxPayload:
-		return &fault{cfs.BadRequest, "payload length", offPayloadLen, fmt.Sprintf("%d, at most %d", h.payloadLen, MaxPayload)}
+		return &fault{cfs.BadRequest, "payload length", offPayloadLen, fmt.Sprintf("%d exceeds the limit of %d", h.payloadLen, MaxPayload)}
 	case reserved != 0:
 		return &fault{cfs.BadRequest, "reserved", offReserved, fmt.Sprintf("%#x, want 0", reserved)}
 	}

@@ -92,17 +92,17 @@ func helloFromPB(body []byte, own Identity, addr string) (*Peer, error) {
 	}
 	switch {
 	case m.NodeId > math.MaxUint16:
-		return nil, cfs.Errorf(op, cfs.BadRequest, "node id %d", m.NodeId)
+		return nil, cfs.Errorf(op, cfs.BadRequest, "invalid node id %d", m.NodeId)
 	case len(m.ClusterId) > maxHelloName || len(m.Name) > maxHelloName:
-		return nil, cfs.Errorf(op, cfs.BadRequest, "name of more than %d bytes", maxHelloName)
+		return nil, cfs.Errorf(op, cfs.BadRequest, "name is longer than %d bytes", maxHelloName)
 	case len(m.Version) > maxHelloName || strings.ContainsFunc(m.Version, func(r rune) bool { return r <= ' ' || r > '~' }):
 		return nil, cfs.Errorf(op, cfs.BadRequest, "invalid version: want at most %d printable ASCII characters", maxHelloName)
 	case len(m.ClusterIdentity) != 0 && len(m.ClusterIdentity) != len(cfs.UUID{}):
-		return nil, cfs.Errorf(op, cfs.BadRequest, "cluster identity of %d bytes", len(m.ClusterIdentity))
+		return nil, cfs.Errorf(op, cfs.BadRequest, "invalid cluster identity length %d", len(m.ClusterIdentity))
 	case m.ClusterId != "" && own.ClusterID != "" && m.ClusterId != own.ClusterID:
-		return nil, cfs.Errorf(op, cfs.WrongCluster, "it belongs to cluster %q, this side to %q", m.ClusterId, own.ClusterID)
+		return nil, cfs.Errorf(op, cfs.WrongCluster, "the sender belongs to cluster %q, but the receiver to %q", m.ClusterId, own.ClusterID)
 	case m.Features&requiredFeatures != requiredFeatures:
-		return nil, cfs.Errorf(op, cfs.Unsupported, "it lacks feature bits %#x", requiredFeatures&^m.Features)
+		return nil, cfs.Errorf(op, cfs.Unsupported, "the peer lacks required feature bits %#x", requiredFeatures&^m.Features)
 	}
 	p := &Peer{
 		NodeID: cfs.NodeID(m.NodeId), ClusterID: m.ClusterId, Name: m.Name, Addr: addr,
@@ -124,10 +124,10 @@ func readHello(r *frameReader, wantFlags uint16) ([]byte, error) {
 		return nil, err
 	}
 	if h.op != OpHello || h.id != 0 || h.flags&^flagError != wantFlags || h.payloadLen != 0 {
-		return nil, r.refuse("op", fmt.Sprintf("%s with flags %#x where a hello was due", h.op, h.flags))
+		return nil, r.refuse("op", fmt.Sprintf("got %s with flags %#x, want a hello", h.op, h.flags))
 	}
 	if h.bodyLen > maxHello {
-		return nil, r.refuse("body length", fmt.Sprintf("%d for a hello, at most %d", h.bodyLen, maxHello))
+		return nil, r.refuse("body length", fmt.Sprintf("%d exceeds the limit of %d for a hello", h.bodyLen, maxHello))
 	}
 	body := make([]byte, h.bodyLen)
 	if err := r.body(body, &h); err != nil {
@@ -151,7 +151,7 @@ func connFrame(op Op, flags uint16, body proto.Message) ([]byte, error) {
 	return f.buf, nil
 }
 
-// greet is the client's side of the hello, within ctx.
+// greet performs the client's side of the hello exchange, until ctx ends.
 func greet(ctx context.Context, nc net.Conn, r *frameReader, own Identity) (*Peer, error) {
 	frame, err := connFrame(OpHello, 0, helloToPB(own, 0))
 	if err != nil {
@@ -164,6 +164,9 @@ func greet(ctx context.Context, nc net.Conn, r *frameReader, own Identity) (*Pee
 			return nil, err
 		}
 		body, err := readHello(r, flagReply)
+		if remote, ok := err.(*RemoteError); ok && remote.Kind == cfs.Denied {
+			remote.Op = "rejected by the server" // Its own words only name this side's address.
+		}
 		if err != nil {
 			return nil, err
 		}

@@ -38,8 +38,8 @@ type Metrics struct {
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	f := promauto.With(reg)
 	conns := f.NewGaugeVec(prometheus.GaugeOpts{Name: "claudefs_wire_connections", Help: "Open connections."}, []string{"side"})
-	flight := f.NewGaugeVec(prometheus.GaugeOpts{Name: "claudefs_wire_in_flight", Help: "Calls that wait for a reply (client), requests being served (server)."}, []string{"side"})
-	bytes := f.NewCounterVec(prometheus.CounterOpts{Name: "claudefs_wire_bytes_total", Help: "Bytes of frames."}, []string{"side", "direction"})
+	flight := f.NewGaugeVec(prometheus.GaugeOpts{Name: "claudefs_wire_in_flight", Help: "Calls awaiting a reply (client) and requests being served (server)."}, []string{"side"})
+	bytes := f.NewCounterVec(prometheus.CounterOpts{Name: "claudefs_wire_bytes_total", Help: "Bytes sent and received in frames."}, []string{"side", "direction"})
 	seconds := f.NewHistogramVec(prometheus.HistogramOpts{
 		Name: "claudefs_wire_seconds", Help: "Time from request to reply, failures included.",
 		Buckets: prometheus.ExponentialBuckets(20e-6, 2, 20), // 20 us to 10 s
@@ -47,7 +47,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	ways := f.NewCounterVec(prometheus.CounterOpts{Name: "claudefs_wire_one_way_total", Help: "One-way frames sent (client) and received (server), lost ones included."}, []string{"side", "op"})
 	m := &Metrics{
 		errors:       f.NewCounterVec(prometheus.CounterOpts{Name: "claudefs_wire_errors_total", Help: "Calls and requests that failed, by kind."}, []string{"side", "op", "kind"}),
-		dialFailures: f.NewCounter(prometheus.CounterOpts{Name: "claudefs_wire_dial_failures_total", Help: "Connections that could not be made."}),
+		dialFailures: f.NewCounter(prometheus.CounterOpts{Name: "claudefs_wire_dial_failures_total", Help: "Failed connection attempts."}),
 	}
 	for s, name := range sideNames {
 		m.conns[s] = conns.WithLabelValues(name)

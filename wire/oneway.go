@@ -91,7 +91,7 @@ func (b *backlog) add(n int) bool {
 }
 
 func overloaded() error {
-	return cfs.Errorf("", cfs.Overloaded, "%d frames or %d bytes wait for the peer to read", maxOneWay, maxOneWayBytes)
+	return cfs.Errorf("", cfs.Overloaded, "the send queue is full (limit: %d frames or %d bytes)", maxOneWay, maxOneWayBytes)
 }
 
 // post writes a one-way frame from the calling goroutine as far as that does not
@@ -204,7 +204,7 @@ func (w *frameWriter) try(b []byte) (int, error) {
 // receive takes in a one-way frame and hands it to the handler, here and now.
 func (c *serverConn) receive(h *header) error {
 	if c.s.receiver == nil || h.op >= opEnd || h.op == OpHello || h.op == OpPing {
-		return c.r.refuse("op", fmt.Sprintf("%s is not taken one-way", h.op))
+		return c.r.refuse("op", fmt.Sprintf("%s cannot be sent one-way", h.op))
 	}
 	if err := c.allow(h.op); err != nil {
 		return err

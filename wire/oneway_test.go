@@ -198,9 +198,9 @@ func TestOneWayRefusals(t *testing.T) {
 		body []byte
 		want string
 	}{
-		"no receiver":      {echo(t), OpRaft, nil, "raft is not taken one-way"},
-		"an op of the two": {newCollector(nil), OpPing, nil, "ping is not taken one-way"},
-		"unknown op":       {newCollector(nil), Op(99), nil, "op_99 is not taken one-way"},
+		"no receiver":      {echo(t), OpRaft, nil, "raft cannot be sent one-way"},
+		"an op of the two": {newCollector(nil), OpPing, nil, "ping cannot be sent one-way"},
+		"unknown op":       {newCollector(nil), Op(99), nil, "op_99 cannot be sent one-way"},
 		"another op":       {newCollector(nil), OpCommand, nil, "command"},
 		"garbage":          {newCollector(nil), OpRaft, []byte{0xff, 0xff, 0xff}, "decode raft"},
 	} {
@@ -240,7 +240,7 @@ func TestOneWayRefusedSenderIsTold(t *testing.T) {
 	if err := c.Send(OpRaft, nil); !errors.Is(err, cfs.Unavailable) {
 		t.Errorf("afterwards: %v", err)
 	}
-	if err := c.failure(); !strings.Contains(err.Error(), "raft is not taken one-way") {
+	if err := c.failure(); !strings.Contains(err.Error(), "raft cannot be sent one-way") {
 		t.Errorf("the connection ended with: %v", err)
 	}
 	if err := c.Send(OpRaft, numbered(0, MaxBody)); !errors.Is(err, cfs.TooLarge) {

@@ -183,18 +183,18 @@ func (p *Pool) conn(ctx context.Context, addr string, s *poolSlot) (*Conn, error
 	case s.err != nil:
 		return nil, s.err
 	}
-	return nil, cfs.Errorf("connect to "+addr, cfs.Unavailable, "connection lost at once")
+	return nil, cfs.Errorf("connect to "+addr, cfs.Unavailable, "connection closed immediately")
 }
 
 // addr is the address's connections. The caller holds p.mu.
 func (p *Pool) addr(addr string) (*poolAddr, error) {
 	if p.closed {
-		return nil, cfs.E("pool", cfs.Closed, nil)
+		return nil, cfs.E("connection pool", cfs.Closed, nil)
 	}
 	a := p.addrs[addr]
 	if a == nil {
 		if len(p.addrs) >= maxPoolAddrs {
-			return nil, cfs.Errorf("pool", cfs.Overloaded, "%d addresses", maxPoolAddrs)
+			return nil, cfs.Errorf("connection pool", cfs.Overloaded, "limit of %d addresses reached", maxPoolAddrs)
 		}
 		a = &poolAddr{slots: make([]poolSlot, p.perAddr)}
 		p.addrs[addr] = a
@@ -229,7 +229,7 @@ func (p *Pool) dial(addr string, s *poolSlot) {
 	s.dialing = nil
 	if p.closed && err == nil {
 		c.Close()
-		c, err = nil, cfs.E("pool", cfs.Closed, nil)
+		c, err = nil, cfs.E("connection pool", cfs.Closed, nil)
 	}
 	if err == nil && p.gone != nil {
 		if err = p.gone(c.peer); err != nil {

@@ -147,7 +147,7 @@ func (f *frameReader) cut(field string, err error) error {
 	case errors.Is(err, os.ErrDeadlineExceeded):
 		kind = cfs.Timeout
 	}
-	return cfs.Errorf("read frame from "+f.peer, kind, "%s cut short at stream offset %d: %w", field, f.pos+uint64(f.w-f.r), err)
+	return cfs.Errorf("read frame from "+f.peer, kind, "%s truncated at stream offset %d: %w", field, f.pos+uint64(f.w-f.r), err)
 }
 
 // fault is the error of a header that says what it may not.

@@ -30,8 +30,8 @@ const (
 
 // Texts of refusals that both sides must understand.
 const (
-	textPlain = "this server's connections are encrypted, and this one is not: the cluster was made with certificates (enrol with a token, or use the unix socket of a server on its machine)"
-	textTLS   = "the connection is encrypted, and this server's cluster was made without certificates (--tls off)"
+	textPlain = "TLS is required: enrol with a token, or use the unix socket on a server's machine"
+	textTLS   = "the server does not accept TLS: its cluster was created with --tls off"
 )
 
 // TLS is how the connections of one side are encrypted, and how it knows whom it talks to.
@@ -170,13 +170,13 @@ func secureClient(ctx context.Context, nc net.Conn, cfg *TLS) (net.Conn, cfs.Pri
 	if err := s.HandshakeContext(ctx); err != nil {
 		var record tls.RecordHeaderError
 		if errors.As(err, &record) {
-			return nil, cfs.Principal{}, cfs.Errorf("", cfs.Denied, "the server's connections are not encrypted: its cluster was made without certificates (--tls off), and this side has one")
+			return nil, cfs.Principal{}, cfs.Errorf("", cfs.Denied, "the server does not use TLS: its cluster was created with --tls off")
 		}
 		return nil, cfs.Principal{}, cfs.E("", cfs.Unavailable, err)
 	}
 	who, err := cfg.Judge(s.ConnectionState().PeerCertificates)
 	if err == nil && who.Role != cfs.RoleStorage && who.Role != cfs.RoleNone {
-		err = cfs.Errorf("", cfs.Denied, "it is of a %s, and not of a server", who.Role)
+		err = cfs.Errorf("certificate", cfs.Denied, "has role %s, want storage", who.Role)
 	}
 	if err != nil {
 		return nil, who, cfs.Errorf("", cfs.Denied, "the server's %w", err)
@@ -248,10 +248,10 @@ func socketPeer(nc net.Conn) cfs.Principal {
 // is refuses a hello that says what the connection's certificate does not, and gives the peer its role.
 func (p *Peer) is(who cfs.Principal) error {
 	if p.NodeID != 0 && p.NodeID != who.Node {
-		return cfs.Errorf("hello from "+p.Addr, cfs.Denied, "it says to be node %d, its certificate does not", p.NodeID)
+		return cfs.Errorf("hello from "+p.Addr, cfs.Denied, "the hello claims to be node %d, which does not match the certificate", p.NodeID)
 	}
 	if p.ClusterID != "" && who.ClusterID != "" && p.ClusterID != who.ClusterID {
-		return cfs.Errorf("hello from "+p.Addr, cfs.Denied, "it says to be of cluster %q, its certificate of %q", p.ClusterID, who.ClusterID)
+		return cfs.Errorf("hello from "+p.Addr, cfs.Denied, "the hello claims cluster %q, but the certificate is for %q", p.ClusterID, who.ClusterID)
 	}
 	p.Role, p.Key, p.Certified = who.Role, who.Key, who.Node
 	return nil

@@ -147,13 +147,13 @@ func TestTLSRefusals(t *testing.T) {
 		{"a server", addr, 2, identified(t, ca, storageOf(2)), ""},
 		{"a server as a client", addr, 0, identified(t, ca, storageOf(2)), ""},
 		{"a stranger, who can only enrol", addr, 0, blind(&TLS{Config: pki.Anonymous}), ""},
-		{"a stranger as a server", addr, 2, blind(&TLS{Config: pki.Anonymous}), "says to be node 2"},
-		{"a client as a server", addr, 2, identified(t, ca, clientOf()), "says to be node 2"},
-		{"a server as another", addr, 3, identified(t, ca, storageOf(2)), "says to be node 3"},
-		{"another authority's", addr, 0, blind(identified(t, foreign, clientOf())), "not signed by this cluster's authority"},
+		{"a stranger as a server", addr, 2, blind(&TLS{Config: pki.Anonymous}), "claims to be node 2"},
+		{"a client as a server", addr, 2, identified(t, ca, clientOf()), "claims to be node 2"},
+		{"a server as another", addr, 3, identified(t, ca, storageOf(2)), "claims to be node 3"},
+		{"another authority's", addr, 0, blind(identified(t, foreign, clientOf())), "not signed by this cluster's CA"},
 		{"a server of another authority", addr, 0, identified(t, foreign, clientOf()), "the server's"},
-		{"no TLS", addr, 0, nil, "this server's connections are encrypted"},
-		{"TLS to a server without", plain, 0, identified(t, ca, clientOf()), "not encrypted"},
+		{"no TLS", addr, 0, nil, "rejected by the server: TLS is required"},
+		{"TLS to a server without", plain, 0, identified(t, ca, clientOf()), "does not use TLS"},
 	} {
 		conn, err := dialAs(t, c.addr, c.node, c.security)
 		if c.why != "" {
@@ -169,7 +169,7 @@ func TestTLSRefusals(t *testing.T) {
 	}
 	_, notServer := serve(t, "tcp", ServerConfig{Hello: Identity{ClusterID: "test", Name: "x"}, Handler: echo(t), TLS: identified(t, ca, clientOf())})
 	_, err := dialAs(t, notServer, 0, identified(t, ca, clientOf()))
-	deniedIn(t, "a client's certificate as a server's", err, "not of a server")
+	deniedIn(t, "a client's certificate as a server's", err, "has role client")
 }
 
 // TestAllow: what a peer may not do costs no memory and reaches no handler, and the connection goes on.
@@ -277,7 +277,7 @@ func TestUnixPeer(t *testing.T) {
 		t.Errorf("this process is a %s to itself", got)
 	}
 	_, err = dialAs(t, addr, 1, nil)
-	deniedIn(t, "a unix socket's peer as a server", err, "says to be node 1")
+	deniedIn(t, "a unix socket's peer as a server", err, "claims to be node 1")
 }
 
 // stalling says its part of a handshake, and after the server's first answer, which it tells of, nothing any more.

@@ -112,9 +112,9 @@ func (c *serverConn) run() {
 	c.w.writing.Wait()
 	switch {
 	case errors.Is(err, io.EOF) || errors.Is(err, net.ErrClosed) || errors.Is(err, context.Canceled):
-		log.Debug("connection ended")
+		log.Debug("connection closed")
 	default:
-		log.Warn("connection ended", "err", err)
+		log.Warn("connection closed", "err", err)
 	}
 }
 
@@ -256,7 +256,7 @@ func (c *serverConn) acquire() error {
 	case c.slots <- struct{}{}:
 		return nil
 	case <-c.ctx.Done():
-		return cfs.E("wait for a place", cfs.Unavailable, c.ctx.Err())
+		return cfs.E("wait for a request slot", cfs.Unavailable, c.ctx.Err())
 	}
 }
 
@@ -295,11 +295,11 @@ func (c *serverConn) accept(h *header) (*call, error) {
 func (k *call) receive(h *header) error {
 	c := k.c
 	if k.err = c.allow(h.op); k.err != nil {
-		return c.r.skip(int(h.bodyLen)+int(h.payloadLen), "request that is not allowed")
+		return c.r.skip(int(h.bodyLen)+int(h.payloadLen), "denied request")
 	}
 	if c.stranger != nil && h.bodyLen > maxStrangerBody {
-		k.err = cfs.Errorf("", cfs.TooBig, "a body of %d bytes without a certificate, at most %d", h.bodyLen, maxStrangerBody)
-		return c.r.skip(int(h.bodyLen)+int(h.payloadLen), "request that is too big")
+		k.err = cfs.Errorf("", cfs.TooBig, "body of %d bytes exceeds the limit of %d for a peer without a certificate", h.bodyLen, maxStrangerBody)
+		return c.r.skip(int(h.bodyLen)+int(h.payloadLen), "oversized request")
 	}
 	k.body, _ = c.s.bodies.Get().(*[]byte)
 	if k.body == nil {
@@ -315,7 +315,7 @@ func (k *call) receive(h *header) error {
 		return nil
 	}
 	if h.op >= opEnd || h.op == OpPing {
-		k.err = cfs.Errorf("", cfs.Unsupported, "payload with %s", h.op)
+		k.err = cfs.Errorf("", cfs.Unsupported, "%s takes no payload", h.op)
 		return c.r.skip(n, "payload")
 	}
 	c.blocked.Store(true)
@@ -323,7 +323,7 @@ func (k *call) receive(h *header) error {
 	c.blocked.Store(false)
 	if err == nil && len(buf.Bytes()) != n {
 		buf.Release()
-		err = cfs.Errorf("allocate payload", cfs.Invalid, "memory of %d bytes for %d", len(buf.Bytes()), n)
+		err = cfs.Errorf("allocate payload", cfs.Invalid, "got a buffer of %d bytes, want %d", len(buf.Bytes()), n)
 	}
 	if err != nil {
 		k.err = err
@@ -345,7 +345,7 @@ func (c *serverConn) allow(op Op) error {
 func (k *call) serve() {
 	defer k.c.wg.Done()
 	if k.Op >= opEnd || k.Op == OpHello {
-		k.reply(Response{}, cfs.Errorf("", cfs.Unsupported, "%s is no operation of this version", k.Op))
+		k.reply(Response{}, cfs.Errorf("", cfs.Unsupported, "this version does not support %s", k.Op))
 		return
 	}
 	if k.Payload != nil {

@@ -52,7 +52,7 @@ func (c *serverConn) strange() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.strangers >= maxStrangers {
-		return cfs.Errorf("hello from "+c.r.peer, cfs.Overloaded, "there are %d connections without a certificate", s.strangers)
+		return cfs.Errorf("hello from "+c.r.peer, cfs.Overloaded, "too many connections without a certificate (%d)", s.strangers)
 	}
 	s.strangers++
 	c.stranger = time.AfterFunc(strangerTime, c.end)
@@ -86,7 +86,7 @@ func (p *place) take(h *tls.ClientHelloInfo) (*tls.Config, error) {
 		p.held = true
 		return nil, nil
 	case <-h.Context().Done():
-		return nil, cfs.Errorf("", cfs.Overloaded, "%d others are being made: %w", maxHandshakes, context.Cause(h.Context()))
+		return nil, cfs.Errorf("", cfs.Overloaded, "%d other handshakes are in progress: %w", maxHandshakes, context.Cause(h.Context()))
 	}
 }
 

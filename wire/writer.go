@@ -69,7 +69,7 @@ func (p *framePool) make(body proto.Message, payload [][]byte) (*outFrame, heade
 	}
 	if n := len(f.buf) - HeaderSize; n > MaxBody || size > MaxPayload {
 		p.free(f)
-		return nil, h, cfs.Errorf("encode frame", cfs.TooLarge, "body of %d bytes (at most %d), payload of %d (at most %d)", n, MaxBody, size, MaxPayload)
+		return nil, h, cfs.Errorf("encode frame", cfs.TooLarge, "too large: body of %d bytes (limit %d), payload of %d bytes (limit %d)", n, MaxBody, size, MaxPayload)
 	}
 	f.payload = append(f.payload[:0], payload...)
 	h.bodyLen = uint32(len(f.buf) - HeaderSize)

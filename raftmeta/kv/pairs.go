@@ -48,7 +48,7 @@ func part(b []byte) (p, after []byte, err error) {
 	}
 	n := binary.LittleEndian.Uint32(b)
 	if n > MaxPairBytes {
-		return nil, nil, cfs.Errorf("", cfs.Corrupt, "length %d", n)
+		return nil, nil, cfs.Errorf("", cfs.Corrupt, "invalid length %d", n)
 	}
 	if int(n) > len(b)-4 {
 		return nil, nil, nil

@@ -369,7 +369,7 @@ func (b *pebbleBatch) Close() error {
 // without a listener Pebble would end the process.
 func (q quiet) events() *pebble.EventListener {
 	return &pebble.EventListener{DataCorruption: func(i pebble.DataCorruptionInfo) {
-		q.log.Error("state store is damaged", "dir", q.dir, "file", i.Path, "err", i.Details)
+		q.log.Error("metadata store is corrupt", "dir", q.dir, "file", i.Path, "err", i.Details)
 	}}
 }
 
@@ -381,15 +381,15 @@ type quiet struct {
 }
 
 func (q quiet) Infof(format string, args ...any) {
-	q.log.Debug("state store", "dir", q.dir, "event", fmt.Sprintf(format, args...))
+	q.log.Debug("metadata store event", "dir", q.dir, "event", fmt.Sprintf(format, args...))
 }
 
 func (q quiet) Errorf(format string, args ...any) {
-	q.log.Error("state store", "dir", q.dir, "err", fmt.Sprintf(format, args...))
+	q.log.Error("metadata store error", "dir", q.dir, "err", fmt.Sprintf(format, args...))
 }
 
 func (q quiet) Fatalf(format string, args ...any) {
 	msg := fmt.Sprintf(format, args...)
-	q.log.Error("state store cannot go on", "dir", q.dir, "err", msg)
-	panic("state store " + q.dir + ": " + msg)
+	q.log.Error("fatal metadata store error", "dir", q.dir, "err", msg)
+	panic("metadata store " + q.dir + ": " + msg)
 }

@@ -105,7 +105,7 @@ func recRoom(n int) int { return 2*recHeaderBytes + n + recAlign }
 // one has none, and says where in the buffer the record goes.
 func (l *Log) room(n int) (at int, err error) {
 	if n > maxRecordBytes {
-		return 0, cfs.Errorf("append a record", cfs.TooLarge, "%d bytes, at most %d", n, maxRecordBytes)
+		return 0, cfs.Errorf("append raft log record", cfs.TooLarge, "%d bytes exceed the limit of %d", n, maxRecordBytes)
 	}
 	if int64(l.off+len(l.buf)+recRoom(n)) > l.last().bytes {
 		err = l.roll(n)

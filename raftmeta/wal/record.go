@@ -113,7 +113,7 @@ func appendHardState(b []byte, hs *pb.HardState) []byte {
 
 func decodeHardState(b []byte) (*pb.HardState, error) {
 	if len(b) != hardStateBytes {
-		return nil, fmt.Errorf("hard state of %d bytes", len(b))
+		return nil, fmt.Errorf("hard state has invalid length %d", len(b))
 	}
 	return &pb.HardState{
 		Term:   new(binary.LittleEndian.Uint64(b[0:])),
@@ -134,10 +134,10 @@ func appendEntry(b []byte, e *pb.Entry) []byte {
 // decodeEntry copies the data, so that an entry does not keep its whole segment in memory.
 func decodeEntry(b []byte) (*pb.Entry, error) {
 	if len(b) < entryHeaderBytes {
-		return nil, fmt.Errorf("entry of %d bytes", len(b))
+		return nil, fmt.Errorf("entry has invalid length %d", len(b))
 	}
 	if b[16] > byte(pb.EntryConfChangeV2) {
-		return nil, fmt.Errorf("entry of unknown type %d", b[16])
+		return nil, fmt.Errorf("unknown entry type %d", b[16])
 	}
 	e := &pb.Entry{
 		Index: new(binary.LittleEndian.Uint64(b[0:])),
@@ -161,7 +161,7 @@ func markBytes(m *Mark) int { return 16 + len(EncodeConf(m.Conf)) }
 
 func decodeMark(b []byte) (*Mark, error) {
 	if len(b) < 16 {
-		return nil, fmt.Errorf("mark of %d bytes", len(b))
+		return nil, fmt.Errorf("marker has invalid length %d", len(b))
 	}
 	conf, err := DecodeConf(b[16:])
 	if err != nil {
@@ -206,7 +206,7 @@ func DecodeConf(b []byte) (*pb.ConfState, error) {
 		}
 		n := int(binary.LittleEndian.Uint16(b))
 		if b = b[2:]; n > maxConfIDs || len(b) < 8*n {
-			return bad("bad count")
+			return bad("invalid member count")
 		}
 		for ; n > 0; n-- {
 			lists[i] = append(lists[i], binary.LittleEndian.Uint64(b))
@@ -214,7 +214,7 @@ func DecodeConf(b []byte) (*pb.ConfState, error) {
 		}
 	}
 	if len(b) != 1 || b[0] > 1 {
-		return bad("bad end")
+		return bad("invalid trailer")
 	}
 	c := &pb.ConfState{Voters: lists[0], Learners: lists[1], VotersOutgoing: lists[2], LearnersNext: lists[3]}
 	if b[0] == 1 {

@@ -30,7 +30,7 @@ func Open(dir string, opt Options) (*Log, *Recovered, error) {
 		opt.SegmentBytes = DefaultSegmentBytes
 	}
 	if opt.SegmentBytes < MinSegmentBytes || len(opt.ClusterID) > maxClusterID {
-		return nil, nil, cfs.Errorf("open raft log "+dir, cfs.Usage, "segments of %d bytes, cluster id of %d", opt.SegmentBytes, len(opt.ClusterID))
+		return nil, nil, cfs.Errorf("open raft log "+dir, cfs.Usage, "invalid segment size %d or cluster ID length %d", opt.SegmentBytes, len(opt.ClusterID))
 	}
 	err := os.MkdirAll(dir, 0o700)
 	if err == nil {
@@ -103,11 +103,11 @@ func (l *Log) readSegment(seq uint64, isLast bool, r *replay) error {
 	}
 	switch {
 	case cluster != l.opt.ClusterID:
-		return cfs.Errorf("open raft log "+path, cfs.WrongCluster, "it belongs to cluster %q, this server to %q", cluster, l.opt.ClusterID)
+		return cfs.Errorf("open raft log "+path, cfs.WrongCluster, "the log belongs to cluster %q, but this server is in cluster %q", cluster, l.opt.ClusterID)
 	case node != l.opt.NodeID:
-		return cfs.Errorf("open raft log "+path, cfs.Conflict, "it belongs to node %d, this server is node %d", node, l.opt.NodeID)
+		return cfs.Errorf("open raft log "+path, cfs.Conflict, "the log belongs to node %d, but this server is node %d", node, l.opt.NodeID)
 	case p.seq != seq:
-		return cfs.Errorf("read raft log "+path+" at offset 0", cfs.Corrupt, "header of segment %d", p.seq)
+		return cfs.Errorf("read raft log "+path+" at offset 0", cfs.Corrupt, "the header belongs to segment %d", p.seq)
 	}
 	s := &segment{place: p, path: path, bytes: int64(len(b))}
 	l.segs = append(l.segs, s)
@@ -130,11 +130,11 @@ func (l *Log) readSegment(seq uint64, isLast bool, r *replay) error {
 		off = rec.next
 	}
 	if !isLast {
-		return cfs.Errorf(fmt.Sprintf("read raft log %s at offset %d", path, off), cfs.Corrupt, "no valid record, and a later segment exists")
+		return cfs.Errorf(fmt.Sprintf("read raft log %s at offset %d", path, off), cfs.Corrupt, "invalid record before the last segment")
 	}
 	if later, ok := p.laterRecord(b, off); ok {
 		return cfs.Errorf(fmt.Sprintf("read raft log %s at offset %d", path, off), cfs.Corrupt,
-			"no valid record, and the one at offset %d was written when this was durable", later)
+			"invalid record, although the record at offset %d shows that it had been synced", later)
 	}
 	l.off, l.remnant = off, !allZero(b[off:])
 	return nil
@@ -211,7 +211,7 @@ func (r *replay) add(rec record, s *segment) (err error) {
 		}
 		return err
 	}
-	return fmt.Errorf("record of type %d", rec.kind)
+	return fmt.Errorf("unknown record type %d", rec.kind)
 }
 
 // addMark keeps what follows the mark if the log agrees with it, and nothing if
@@ -256,7 +256,7 @@ func (r *replay) check(dir string) error {
 		start = r.Mark.Index
 	}
 	if len(r.Entries) > 0 && r.Entries[0].GetIndex() != start+1 {
-		return cfs.Errorf("read raft log "+dir, cfs.Corrupt, "entries start at %d, the log's mark is at %d", r.Entries[0].GetIndex(), start)
+		return cfs.Errorf("read raft log "+dir, cfs.Corrupt, "entries start at index %d, but the truncation marker is at %d", r.Entries[0].GetIndex(), start)
 	}
 	return nil
 }

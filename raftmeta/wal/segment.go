@@ -74,14 +74,14 @@ func decodeSegHeader(path string, b []byte) (p place, clusterID string, node cfs
 		return bad("not a raft log segment")
 	}
 	if binary.LittleEndian.Uint32(b[segUsedBytes-4:]) != crc32.Checksum(b[:segUsedBytes-4], castagnoli()) {
-		return bad("segment header checksum does not match")
+		return bad("segment header checksum mismatch")
 	}
 	if v := binary.LittleEndian.Uint32(b[8:]); v != segVersion {
-		return bad("segment version %d, this program knows %d", v, segVersion)
+		return bad("unsupported segment version %d, want %d", v, segVersion)
 	}
 	n := int(b[14])
 	if n > maxClusterID {
-		return bad("cluster id of %d bytes", n)
+		return bad("invalid cluster ID length %d", n)
 	}
 	p = place{seq: binary.LittleEndian.Uint64(b[79:]), salt: binary.LittleEndian.Uint64(b[87:])}
 	return p, string(b[15 : 15+n]), cfs.NodeID(binary.LittleEndian.Uint16(b[12:])), nil
