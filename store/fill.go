@@ -280,7 +280,7 @@ func (f *fill) next(ctx context.Context, size uint32) (bool, error) {
 		if k := cfs.KindOf(last); fails >= maxFillFailures || fails > 0 && (k == cfs.NoSpace || k == cfs.Closed) {
 			return false, cfs.E("fill", k, last)
 		}
-		if f.s.rates.of(job).take(time.Now(), uint64(size), rate) {
+		if f.s.rates.allow(job, time.Now(), uint64(size), rate) {
 			break
 		}
 		select {

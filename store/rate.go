@@ -4,53 +4,38 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/time/rate"
+
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// rates bounds the bytes that this node moves for each job.
-type rates struct {
-	mu  sync.Mutex
-	job map[cfs.DeviceID]*bucket // as many as there are devices
+// maxTransferBytes is the size of a job's token bucket. It exceeds every single transfer.
+const maxTransferBytes = 1 << 30
+
+// jobLimiters limits the bytes per second that this node transfers for each job.
+type jobLimiters struct {
+	mu    sync.Mutex
+	byJob map[cfs.DeviceID]*rate.Limiter // at most one for each device
 }
 
-// of is the bucket of a device's job.
-func (r *rates) of(job cfs.DeviceID) *bucket {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	b := r.job[job]
-	if b == nil {
-		if r.job == nil {
-			r.job = map[cfs.DeviceID]*bucket{}
-		}
-		b = &bucket{}
-		r.job[job] = b
-	}
-	return b
-}
-
-// bucket bounds a rate: who takes runs into debt, and others wait until it is paid off.
-// The debt is in bytes, so that a rate which is raised counts at once.
-type bucket struct {
-	mu   sync.Mutex
-	debt float64 // bytes
-	at   time.Time
-}
-
-// take takes n bytes at now, if what was taken before is paid off at the rate; a rate of 0 is no bound.
-func (b *bucket) take(now time.Time, n, rateBytes uint64) bool {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	if rateBytes == 0 {
-		b.debt, b.at = 0, now
+// allow reports whether a job may transfer n bytes now, and charges them if so. A limit of 0 means
+// no limit. A changed limit also applies to the bytes that are still being paid off.
+func (j *jobLimiters) allow(job cfs.DeviceID, now time.Time, n, bytesPerSecond uint64) bool {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if bytesPerSecond == 0 {
+		delete(j.byJob, job)
 		return true
 	}
-	if b.debt > 0 {
-		b.debt = max(0, b.debt-now.Sub(b.at).Seconds()*float64(rateBytes))
+	l := j.byJob[job]
+	if l == nil {
+		if j.byJob == nil {
+			j.byJob = map[cfs.DeviceID]*rate.Limiter{}
+		}
+		l = rate.NewLimiter(rate.Limit(bytesPerSecond), maxTransferBytes)
+		j.byJob[job] = l
 	}
-	b.at = now
-	if b.debt > 0 {
-		return false
-	}
-	b.debt = float64(n)
-	return true
+	l.SetLimitAt(now, rate.Limit(bytesPerSecond))
+	// Waiting for a full bucket prevents bursts, and small transfers cannot starve large ones.
+	return l.TokensAt(now) >= maxTransferBytes && l.AllowN(now, int(min(n, maxTransferBytes)))
 }

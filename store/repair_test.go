@@ -84,24 +84,27 @@ func TestReclaimAfter(t *testing.T) {
 	}
 }
 
-// A bucket lets through what its rate allows; one that is raised counts for what was taken before.
-func TestBucket(t *testing.T) {
-	var b bucket
-	now := time.Unix(1000, 0)
-	if !b.take(now, 1000, 100) {
-		t.Fatal("the first is refused")
-	}
-	if b.take(now.Add(9*time.Second), 1, 100) {
-		t.Error("the debt is not paid off")
-	}
-	if !b.take(now.Add(10*time.Second), 1000, 100) {
-		t.Error("the debt is paid off")
-	}
-	if b.take(now.Add(10*time.Second), 1, 1000) || !b.take(now.Add(11*time.Second), 1, 1000) {
-		t.Error("a raised rate does not count")
-	}
-	if !b.take(now.Add(11*time.Second), 1<<40, 0) || !b.take(now.Add(11*time.Second), 1, 1) {
-		t.Error("no rate is a bound")
+func TestJobLimiters(t *testing.T) {
+	var limiters jobLimiters
+	for _, c := range []struct {
+		what     string
+		job      cfs.DeviceID
+		second   int64
+		n, limit uint64
+		want     bool
+	}{
+		{"first transfer", 1, 0, 1000, 100, true},
+		{"before it is paid off", 1, 9, 1, 100, false},
+		{"another job", 2, 9, 1, 100, true},
+		{"after it is paid off", 1, 10, 1000, 100, true},
+		{"limit raised", 1, 10, 1, 1000, false},
+		{"paid off at the raised limit", 1, 11, 1, 1000, true},
+		{"no limit", 1, 11, 1 << 40, 0, true},
+		{"limit set again", 1, 11, 1, 1, true},
+	} {
+		if got := limiters.allow(c.job, time.Unix(1000+c.second, 0), c.n, c.limit); got != c.want {
+			t.Errorf("%s: allowed = %v", c.what, got)
+		}
 	}
 }
 

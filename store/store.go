@@ -55,7 +55,7 @@ type Store struct {
 	codecs  ec.Codecs
 	stripes chan struct{} // one token for each stripe that is being mended
 	layouts atomic.Pointer[layout]
-	rates   rates
+	rates   jobLimiters
 	owners  sessionKeys
 
 	mu      sync.RWMutex
