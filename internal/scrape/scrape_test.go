@@ -23,6 +23,11 @@ store_requests_total{op="get"} 7
 store_requests_total{op="put",kind="a}b {"} 2e3
 store_requests_total_more 5
 plain 3 1700000000
+# TYPE wait_seconds histogram
+wait_seconds_bucket{stage="queue",le="0.5"} 1
+wait_seconds_bucket{stage="queue",le="+Inf"} 4
+wait_seconds_sum{stage="queue"} 2.5
+wait_seconds_count{stage="queue"} 4
 `
 
 func TestSum(t *testing.T) {
@@ -38,6 +43,9 @@ func TestSum(t *testing.T) {
 		{"store_requests_total", `op="get"`, 7, 0},
 		{"store_requests_total", "", 2007, 0},
 		{"plain", "", 3, 0},
+		{"wait_seconds_sum", `stage="queue"`, 2.5, 0},
+		{"wait_seconds_count", "", 4, 0},
+		{"wait_seconds_bucket", `le="0.5"`, 1, 0},
 		{"store_requests", "", 0, cfs.NotFound},
 		{"store_requests_total", `op="list"`, 0, cfs.NotFound},
 	} {
