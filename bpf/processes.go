@@ -4,41 +4,32 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 
 	"github.com/cilium/ebpf"
 	"github.com/cilium/ebpf/btf"
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// Processes are those that run under one of the names, as /proc/PID/comm has them, by
-// their ids in ascending order.
+// Processes returns the IDs of the running processes with one of the given names, in ascending
+// order. A name is the content of /proc/PID/comm.
 func Processes(programs ...string) ([]int, error) {
-	const op = "look for processes"
-	files, err := filepath.Glob("/proc/[0-9]*/comm")
+	procs, err := procfs.AllProcs()
 	if err != nil {
-		return nil, cfs.E(op, cfs.KindOf(err), err)
+		return nil, cfs.E("list processes", cfs.KindOf(err), err)
 	}
 	var pids []int
-	for _, f := range files {
-		comm, err1 := os.ReadFile(f)
-		cmdline, err2 := os.ReadFile(filepath.Join(filepath.Dir(f), "cmdline"))
-		if errors.Join(err1, err2) != nil || len(cmdline) == 0 {
-			continue // it has ended, and its parent may not have heard of it
-		}
-		if !slices.Contains(programs, strings.TrimSuffix(string(comm), "\n")) {
+	for _, p := range procs {
+		// An error or an empty command line means that the process has exited.
+		if comm, err := p.Comm(); err != nil || !slices.Contains(programs, comm) {
 			continue
 		}
-		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(f)))
-		if err != nil {
-			return nil, cfs.E(op, cfs.Corrupt, err)
+		if args, err := p.CmdLine(); err == nil && len(args) > 0 {
+			pids = append(pids, p.PID)
 		}
-		pids = append(pids, pid)
 	}
 	slices.Sort(pids)
 	return pids, nil

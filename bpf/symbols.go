@@ -15,6 +15,8 @@ import (
 	"strings"
 	"sync"
 
+	"github.com/prometheus/procfs"
+
 	"github.com/claudefs/claudefs/cfs"
 )
 
@@ -46,20 +48,16 @@ type mapping struct {
 	name               string // of the file, for people
 }
 
-// parseMappings reads /proc/PID/maps, of which it takes files and what the kernel has lent.
-func parseMappings(text []byte) []mapping {
+// codeMappings returns the executable mappings that have a name: files, and areas such as [vdso].
+func codeMappings(maps []*procfs.ProcMap) []mapping {
 	var all []mapping
-	for line := range strings.Lines(string(text)) {
-		f := strings.Fields(line) // start-end, permissions, offset, device, inode, path
-		if len(f) < 6 || !strings.Contains(f[1], "x") {
-			continue
-		}
-		first, last, _ := strings.Cut(f[0], "-")
-		start, err1 := strconv.ParseUint(first, 16, 64)
-		end, err2 := strconv.ParseUint(last, 16, 64)
-		offset, err3 := strconv.ParseUint(f[2], 16, 64)
-		if errors.Join(err1, err2, err3) == nil {
-			all = append(all, mapping{start, end, offset, f[3] + " " + f[4], filepath.Base(f[5])})
+	for _, m := range maps {
+		if m.Perms.Execute && m.Pathname != "" {
+			all = append(all, mapping{
+				start: uint64(m.StartAddr), end: uint64(m.EndAddr), offset: uint64(m.Offset),
+				file: fmt.Sprint(m.Dev, m.Inode),
+				name: filepath.Base(strings.TrimSuffix(m.Pathname, " (deleted)")),
+			})
 		}
 	}
 	return all
@@ -183,12 +181,16 @@ func (s *symbols) know(pids []int) {
 		if s.processes[pid] != nil {
 			continue
 		}
-		command, err1 := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-		text, err2 := os.ReadFile(fmt.Sprintf("/proc/%d/maps", pid))
-		if errors.Join(err1, err2) != nil {
-			continue // it has ended
+		proc, err := procfs.NewProc(pid)
+		if err != nil {
+			continue // the process has exited
 		}
-		s.commands[pid], s.processes[pid] = command, parseMappings(text)
+		command, err1 := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
+		maps, err2 := proc.ProcMaps()
+		if errors.Join(err1, err2) != nil {
+			continue
+		}
+		s.commands[pid], s.processes[pid] = command, codeMappings(maps)
 		for _, m := range s.processes[pid] {
 			if _, known := s.files[m.file]; !known {
 				s.files[m.file] = openExecutable(pid, m)

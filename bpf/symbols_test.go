@@ -4,25 +4,23 @@ import (
 	"bytes"
 	"debug/elf"
 	"encoding/binary"
-	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
+
+	"github.com/prometheus/procfs"
 )
 
-func TestParseMappings(t *testing.T) {
-	const text = `00400000-0108a000 r-xp 00001000 fe:00 1234 /usr/bin/a program
-0108a000-0208a000 r--p 00c8a000 fe:00 1234 /usr/bin/a program
-7ffd1000-7ffd3000 r-xp 00000000 00:00 0 [vdso]
-7f000000-7f001000 rwxp 00000000 00:00 0
-what is this
-x-y r-xp 0 fe:00 1 /bin/x
-`
-	want := []mapping{
-		{0x400000, 0x108a000, 0x1000, "fe:00 1234", "a"},
-		{0x7ffd1000, 0x7ffd3000, 0, "00:00 0", "[vdso]"},
-	}
-	if got := parseMappings([]byte(text)); fmt.Sprint(got) != fmt.Sprint(want) {
+func TestCodeMappings(t *testing.T) {
+	code, data := &procfs.ProcMapPermissions{Execute: true}, &procfs.ProcMapPermissions{}
+	got := codeMappings([]*procfs.ProcMap{
+		{StartAddr: 10, EndAddr: 20, Offset: 5, Dev: 3, Inode: 4, Perms: code, Pathname: "/bin/a program (deleted)"},
+		{StartAddr: 20, EndAddr: 30, Dev: 3, Inode: 4, Perms: data, Pathname: "/bin/a program (deleted)"},
+		{StartAddr: 30, EndAddr: 40, Perms: code, Pathname: "[vdso]"},
+		{StartAddr: 40, EndAddr: 50, Perms: code},
+	})
+	if want := []mapping{{10, 20, 5, "3 4", "a program"}, {30, 40, 0, "0 0", "[vdso]"}}; !slices.Equal(got, want) {
 		t.Errorf("got  %v\nwant %v", got, want)
 	}
 }

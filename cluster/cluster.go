@@ -175,11 +175,11 @@ func (c *Cluster) firstStart(ctx context.Context) error {
 		for _, n := range c.st.Nodes {
 			n.wanted = false
 			n.Process.kill()
-			if err := os.RemoveAll(c.dataDir(n.ID)); err != nil {
-				return cfs.E("clear "+c.dataDir(n.ID), cfs.KindOf(err), err)
+			if err := os.RemoveAll(c.DataDir(n.ID)); err != nil {
+				return cfs.E("clear "+c.DataDir(n.ID), cfs.KindOf(err), err)
 			}
-			if err := os.Mkdir(c.dataDir(n.ID), 0o700); err != nil {
-				return cfs.E("make "+c.dataDir(n.ID), cfs.KindOf(err), err)
+			if err := os.Mkdir(c.DataDir(n.ID), 0o700); err != nil {
+				return cfs.E("make "+c.DataDir(n.ID), cfs.KindOf(err), err)
 			}
 		}
 	}
@@ -240,7 +240,7 @@ func (c *Cluster) spawnNode(n *node, wrapper ...string) (*process, error) {
 	devices := c.deviceFiles(n)
 	argv := []string{
 		c.st.Binary, "server", "--cluster-id", c.st.ClusterID, "--node-id", strconv.Itoa(n.ID),
-		"--listen", n.Listen, "--data-dir", c.dataDir(n.ID), "--device", strings.Join(devices, ","),
+		"--listen", n.Listen, "--data-dir", c.DataDir(n.ID), "--device", strings.Join(devices, ","),
 		"--seed-nodes", strings.Join(c.Addrs(), ","), "--metrics", n.Metrics,
 	}
 	if n.Advertise != n.Listen {
@@ -306,8 +306,16 @@ func (c *Cluster) stopNode(nodeID int, verb, logText string, stop func(*process)
 	return nil
 }
 
-// Restart starts a node again that is dead and returns when the cluster is usable with it.
+// Restart starts a stopped node and returns when the cluster is usable with it.
 func (c *Cluster) Restart(ctx context.Context, nodeID int) error {
+	if err := c.Launch(nodeID); err != nil {
+		return err
+	}
+	return c.WaitUsable(ctx)
+}
+
+// Launch starts a stopped node and returns without waiting for it to serve requests.
+func (c *Cluster) Launch(nodeID int) error {
 	n, err := c.node(nodeID)
 	if err != nil {
 		return err
@@ -315,10 +323,7 @@ func (c *Cluster) Restart(ctx context.Context, nodeID int) error {
 	if n.Process.alive() {
 		return cfs.Errorf(fmt.Sprintf("restart node %d", nodeID), cfs.Invalid, "it is running")
 	}
-	if err := c.startNode(n); err != nil {
-		return err
-	}
-	return c.WaitUsable(ctx)
+	return c.startNode(n)
 }
 
 // KillAll ends every process at the same moment, mount daemons included, and
@@ -438,7 +443,10 @@ func (c *Cluster) node(id int) (*node, error) {
 
 func nodeName(id int) string { return "node-" + strconv.Itoa(id) }
 
-func (c *Cluster) dataDir(id int) string { return filepath.Join(c.spec.Dir, nodeName(id), "data") }
+// DataDir returns the data directory of a node.
+func (c *Cluster) DataDir(nodeID int) string {
+	return filepath.Join(c.spec.Dir, nodeName(nodeID), "data")
+}
 
 // DevicePath is the device file in a slot (from 0) of a node (from 1).
 func (c *Cluster) DevicePath(nodeID, slot int) string {
@@ -484,6 +492,14 @@ func (c *Cluster) MetricsAddrs() []string {
 func (c *Cluster) Alive(nodeID int) bool {
 	n, err := c.node(nodeID)
 	return err == nil && n.Process.alive()
+}
+
+// PID returns the process ID of a node, or 0 if the node is not running.
+func (c *Cluster) PID(nodeID int) int {
+	if !c.Alive(nodeID) {
+		return 0
+	}
+	return c.st.Nodes[nodeID-1].Process.PID
 }
 
 // Proxy is the proxy in front of a node; nil without Spec.Proxies.

@@ -117,8 +117,8 @@ func (c *Cluster) file(at DevicePlace) (*file, *node, error) {
 
 // makeDevicesOf makes the directory and the device files of a node.
 func (c *Cluster) makeDevicesOf(n *node) error {
-	if err := os.MkdirAll(c.dataDir(n.ID), 0o700); err != nil {
-		return cfs.E("make "+c.dataDir(n.ID), cfs.KindOf(err), err)
+	if err := os.MkdirAll(c.DataDir(n.ID), 0o700); err != nil {
+		return cfs.E("make "+c.DataDir(n.ID), cfs.KindOf(err), err)
 	}
 	for slot := range n.Files {
 		if err := makeDevice(c.DevicePath(n.ID, slot), c.spec.deviceSize(DevicePlace{n.ID, slot})); err != nil {

@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bufio"
 	"context"
 	"os"
 	"os/exec"
@@ -14,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/scrape"
 )
 
@@ -184,21 +184,15 @@ func (m *Mount) Counters(ctx context.Context) (map[string]float64, error) {
 	return scrape.Sums(samples), err
 }
 
-// mounted reports that the kernel has a file system of ours at the mount point.
+// mounted reports whether a file system is mounted at the mount point.
 func (m *Mount) mounted() bool {
-	f, err := os.Open("/proc/self/mountinfo")
+	// The mount table has no symbolic links. The mount point itself may not respond.
+	dir, err := filepath.EvalSymlinks(filepath.Dir(m.Point))
 	if err != nil {
 		return false
 	}
-	defer f.Close()
-	// Spaces and the like are escaped in octal (proc_pid_mountinfo(5)).
-	want := strings.NewReplacer(" ", `\040`, "\t", `\011`, "\n", `\012`, `\`, `\134`).Replace(m.Point)
-	for s := bufio.NewScanner(f); s.Scan(); {
-		if f := strings.Fields(s.Text()); len(f) > 4 && f[4] == want {
-			return true
-		}
-	}
-	return false
+	_, found, _ := mountinfo.At(filepath.Join(dir, filepath.Base(m.Point)))
+	return found
 }
 
 // detach takes a mount off whose daemon is dead.

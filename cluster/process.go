@@ -1,7 +1,6 @@
 package cluster
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -9,11 +8,12 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
-	"strconv"
 	"strings"
 	"sync"
 	"syscall"
 	"time"
+
+	"github.com/prometheus/procfs"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -90,20 +90,15 @@ func (s *spawner) start(argv, env []string, logPath string, dieWithParent syscal
 	return p, nil
 }
 
-// procStat reads when a process started, in clock ticks since boot, and whether it has
-// ended: it is a zombie, and none of its threads is left, which could hold its sockets.
+// procStat returns the start time of a process in clock ticks since boot, and whether it has
+// exited. A zombie counts only when its other threads are gone, because they keep its sockets open.
 func procStat(pid int) (startTicks uint64, ended bool, err error) {
-	raw, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	proc, err := procfs.NewProc(pid)
 	if err != nil {
 		return 0, false, err
 	}
-	i := bytes.LastIndexByte(raw, ')') // the name before it may hold anything
-	f := strings.Fields(string(raw[i+1:]))
-	if i < 0 || len(f) < 20 {
-		return 0, false, cfs.Errorf(fmt.Sprintf("read /proc/%d/stat", pid), cfs.Corrupt, "%q", raw)
-	}
-	startTicks, err = strconv.ParseUint(f[19], 10, 64)
-	return startTicks, f[0] == "X" || f[0] == "Z" && (f[17] == "0" || f[17] == "1"), err
+	s, err := proc.Stat()
+	return s.Starttime, s.State == "X" || s.State == "Z" && s.NumThreads <= 1, err
 }
 
 // alive reports that the process runs. It is safe on nil.

@@ -17,7 +17,7 @@ const tokenTTL = 10 * time.Minute
 
 // SocketAddr is the unix socket of a node: who is root there may do everything.
 func (c *Cluster) SocketAddr(nodeID int) string {
-	return "unix:" + filepath.Join(c.dataDir(nodeID), "node.sock")
+	return "unix:" + filepath.Join(c.DataDir(nodeID), "node.sock")
 }
 
 // AdminAddr is where root on this machine administers the cluster: a node's socket where others need a certificate.
@@ -116,7 +116,7 @@ func (m *Mount) identityArgs(ctx context.Context) ([]string, error) {
 }
 
 // nodeIdentityDir is where a node keeps its certificate.
-func (c *Cluster) nodeIdentityDir(id int) string { return filepath.Join(c.dataDir(id), "identity") }
+func (c *Cluster) nodeIdentityDir(id int) string { return filepath.Join(c.DataDir(id), "identity") }
 
 // identityOf is a directory with an identity; "" where the cluster has no certificates.
 func (c *Cluster) identityOf(dir string) string {

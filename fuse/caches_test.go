@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
 // TestKernelForgets: what the kernel was given to keep it answers by itself until it is told, and then asks.
@@ -117,7 +118,7 @@ func TestMountsBelowStay(t *testing.T) {
 	s.fs.caches.ForgetAll()
 	_, err = os.Stat(on)
 	check(t, err)
-	if found, ok, err := mountedAt(on); err != nil || !ok || found.fsType != "tmpfs" {
+	if found, ok, err := mountinfo.At(on); err != nil || !ok || found.Type != "tmpfs" {
 		t.Errorf("after names were taken back there is %+v on it, %v, %v", found, ok, err)
 	}
 }

@@ -31,7 +31,6 @@
 //	caches.go     what the kernel is given to keep, and how it is taken back; entries.go directory entries
 //	pageio.go     which requests the kernel has pages locked for
 //	inotable.go   small bounded memories: generations at open, absent capabilities and ACLs
-//	mountinfo.go  /proc/self/mountinfo
 //	metrics.go    claudefs_fuse_*
 //
 // # Node ids

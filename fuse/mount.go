@@ -19,6 +19,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
 const (
@@ -230,11 +231,11 @@ func prepare(mountpoint string, log *slog.Logger) (string, error) {
 	if parent, err := filepath.EvalSymlinks(filepath.Dir(point)); err == nil {
 		point = filepath.Join(parent, filepath.Base(point))
 	}
-	found, mounted, err := mountedAt(point)
+	found, mounted, err := mountinfo.At(point)
 	if err != nil {
 		return "", cfs.E(op, cfs.KindOf(err), err)
 	}
-	if mounted && found.isFUSE() {
+	if mounted && found.IsFUSE() {
 		if err := clearDead(op, found, log); err != nil {
 			return "", err
 		}
@@ -258,16 +259,16 @@ func prepare(mountpoint string, log *slog.Logger) (string, error) {
 
 // clearDead takes a mount away that is ours and whose daemon has died; any other
 // FUSE mount is an error.
-func clearDead(op string, found mountEntry, log *slog.Logger) error {
-	switch err := probe(found.point); {
+func clearDead(op string, found mountinfo.Mount, log *slog.Logger) error {
+	switch err := probe(found.Point); {
 	case !errors.Is(err, syscall.ENOTCONN):
-		return cfs.Errorf(op, cfs.Busy, "%s (%s) is mounted there already", found.source, found.fsType)
-	case found.fsType != fsType:
-		return cfs.Errorf(op, cfs.Busy, "the daemon of %s (%s), mounted there, has died: clear it by umount -l %s", found.source, found.fsType, found.point)
+		return cfs.Errorf(op, cfs.Busy, "%s (%s) is mounted there already", found.Source, found.Type)
+	case found.Type != fsType:
+		return cfs.Errorf(op, cfs.Busy, "the daemon of %s (%s), mounted there, has died: clear it by umount -l %s", found.Source, found.Type, found.Point)
 	}
-	log.Warn("taking away a mount whose daemon has died", "mountpoint", found.point, "source", found.source)
-	if err := unmount(found.point, true); err != nil {
-		return cfs.Errorf(op, cfs.Busy, "the daemon of %s, mounted there, has died: clear it by umount -l %s: %w", found.source, found.point, err)
+	log.Warn("taking away a mount whose daemon has died", "mountpoint", found.Point, "source", found.Source)
+	if err := unmount(found.Point, true); err != nil {
+		return cfs.Errorf(op, cfs.Busy, "the daemon of %s, mounted there, has died: clear it by umount -l %s: %w", found.Source, found.Point, err)
 	}
 	return nil
 }
@@ -305,13 +306,13 @@ func (s *Server) setReadAhead(n int) {
 	if n == 0 {
 		n = DefaultReadAheadBytes
 	}
-	m, ok, err := mountedAt(s.point)
+	m, ok, err := mountinfo.At(s.point)
 	if err == nil && !ok {
 		err = errors.New("the mount is not listed")
 	}
 	if err == nil {
-		s.dev = m.dev
-		path := "/sys/class/bdi/" + m.dev + "/read_ahead_kb"
+		s.dev = m.Dev
+		path := "/sys/class/bdi/" + m.Dev + "/read_ahead_kb"
 		err = os.WriteFile(path, []byte(strconv.Itoa(n/1024)), 0o644)
 	}
 	if err != nil {

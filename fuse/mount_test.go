@@ -18,6 +18,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
 // needFUSE skips the test where the kernel or the user cannot mount.
@@ -119,15 +120,15 @@ func wantErrno(t testing.TB, what string, err error, want syscall.Errno) {
 
 func TestMountShowsSourceAndType(t *testing.T) {
 	dir, s := mounted(t, newMemFS())
-	m, ok, err := mountedAt(dir)
+	m, ok, err := mountinfo.At(dir)
 	check(t, err)
-	if !ok || m.source != "host-a:9400,host-b:9400" || m.fsType != "fuse.cfs" {
+	if !ok || m.Source != "host-a:9400,host-b:9400" || m.Type != "fuse.cfs" {
 		t.Errorf("mounted as %+v (%v)", m, ok)
 	}
 	if s.Mountpoint() != dir {
 		t.Errorf("mount point %s, want %s", s.Mountpoint(), dir)
 	}
-	kb, err := os.ReadFile("/sys/class/bdi/" + m.dev + "/read_ahead_kb")
+	kb, err := os.ReadFile("/sys/class/bdi/" + m.Dev + "/read_ahead_kb")
 	check(t, err)
 	if got := strings.TrimSpace(string(kb)); got != strconv.Itoa(DefaultReadAheadBytes>>10) {
 		t.Errorf("readahead of %s KiB", got)
@@ -186,7 +187,7 @@ func TestUnmountOfABusyMountDetaches(t *testing.T) {
 		t.Errorf("unmounting a busy mount: %v, want it to name this process and its file", err)
 	}
 	check(t, s.Unmount())
-	if _, ok, err := mountedAt(dir); ok || err != nil {
+	if _, ok, err := mountinfo.At(dir); ok || err != nil {
 		t.Errorf("still mounted (%v)", err)
 	}
 	_, err = f.WriteString("an open file goes on")
@@ -279,41 +280,6 @@ func serveHung(dir string) error {
 	time.Sleep(200 * time.Millisecond) // it waits now
 	os.Stdout.Write([]byte("."))
 	select {}
-}
-
-func TestParseMountinfo(t *testing.T) {
-	text := `22 1 252:0 / / rw,relatime shared:1 - ext4 /dev/vda rw
-91 22 0:43 / /mnt/with\040blank rw,nosuid - fuse.cfs a:1,b:2 rw,user_id=0
-92 22 0:44 / /short rw
-93 22 0:45 / /many rw shared:1 master:2 - fuse.x src\134y rw
-`
-	want := []mountEntry{
-		{"252:0", "/", "ext4", "/dev/vda", "rw"},
-		{"0:43", "/mnt/with blank", "fuse.cfs", "a:1,b:2", "rw,user_id=0"},
-		{"0:45", "/many", "fuse.x", `src\y`, "rw"},
-	}
-	got := parseMountinfo([]byte(text))
-	if len(got) != len(want) {
-		t.Fatalf("got %+v", got)
-	}
-	for i := range want {
-		if got[i] != want[i] {
-			t.Errorf("line %d: %+v, want %+v", i, got[i], want[i])
-		}
-	}
-}
-
-func FuzzParseMountinfo(f *testing.F) {
-	f.Add([]byte("22 1 252:0 / / rw,relatime shared:1 - ext4 /dev/vda rw\n"))
-	f.Add([]byte("1 2 0:1 / /a\\040b rw -"))
-	f.Add([]byte("1 2 0:1 / /a\\04 rw - x \\\n\n - - - - - - - -"))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		for _, e := range parseMountinfo(text) {
-			if e.dev == "" || e.fsType == "" {
-				t.Errorf("empty field in %+v", e)
-			}
-		}
-	})
 }
 
 // serveForever is the child of TestMountOverADeadDaemon.

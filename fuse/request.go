@@ -13,6 +13,7 @@ import (
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"github.com/prometheus/procfs"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
@@ -154,8 +155,7 @@ func (r *request) Value(key any) any {
 		if r.op == opRelease {
 			return true
 		}
-		stat, err := statusOf(r.pid, "stat")
-		return r.pid != 0 && (err != nil || flagged(stat, exiting))
+		return r.pid != 0 && goneOrFlagged(r.pid, exiting)
 	}
 	return nil
 }
@@ -274,25 +274,20 @@ func inspectable(tid uint32) bool {
 // procIsForeign reports whether /proc is missing or belongs to another PID namespace. The thread
 // IDs in requests, which are those of the daemon's namespace, then name other threads there.
 func procIsForeign() bool {
-	status, err := os.ReadFile("/proc/self/status")
-	for line := range bytes.Lines(status) {
-		// NSpid has one ID for each namespace from that of /proc down to that of the process.
-		if ids, ok := bytes.CutPrefix(line, []byte("NSpid:")); ok {
-			return len(bytes.Fields(ids)) > 1
-		}
+	self, err := procfs.Self()
+	if err != nil {
+		return true
 	}
-	return err != nil
+	// NSpid has one ID for each namespace from that of /proc down to that of the process.
+	status, err := self.NewStatus()
+	return err != nil || len(status.NSpids) > 1
 }
 
 // dying reports whether a thread is gone, has SIGKILL pending, or is exiting because of a signal.
 // In the last case the kernel has already dequeued SIGKILL.
 func dying(tid uint32) bool {
 	status, err := statusOf(tid, "status")
-	if err != nil || killPending(status) {
-		return true
-	}
-	stat, err := statusOf(tid, "stat")
-	return err != nil || flagged(stat, signaled)
+	return err != nil || killPending(status) || goneOrFlagged(tid, signaled)
 }
 
 // Flags of a thread, of linux/sched.h.
@@ -301,15 +296,14 @@ const (
 	signaled = 0x400 // PF_SIGNALED
 )
 
-// flagged finds a flag in a /proc/PID/stat.
-func flagged(stat []byte, flag uint64) bool {
-	const flagsAt = 6 // the field's place behind the name, which is in parentheses and may hold anything
-	rest := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
-	if len(rest) <= flagsAt {
-		return false
+// goneOrFlagged reports whether a thread no longer exists or has one of the flags.
+func goneOrFlagged(tid uint32, flags uint) bool {
+	thread, err := procfs.NewProc(int(tid))
+	if err != nil {
+		return true
 	}
-	flags, err := strconv.ParseUint(string(rest[flagsAt]), 10, 64)
-	return err == nil && flags&flag != 0
+	stat, err := thread.Stat()
+	return err != nil || stat.Flags&flags != 0
 }
 
 // pending reports that a thread has a signal pending that it does not block.

@@ -5,11 +5,14 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"os"
+	"os/exec"
 	"syscall"
 	"testing"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -88,17 +91,21 @@ func TestKillPending(t *testing.T) {
 	}
 }
 
-func TestFlagged(t *testing.T) {
-	for stat, want := range map[string]bool{
-		"":                                   false,
-		"12 (a) b) S 1 12 12 0 -1 4195328 0": true,
-		"12 (a) 9 9 9 9 9 1024) S 1 12 12 0 -1 4194304 0": false,
-		"12 (a) S 1 12 12 0 -1":                           false,
-		"12 (a) S 1 12 12 0 -1 x":                         false,
-	} {
-		if flagged([]byte(stat), signaled) != want {
-			t.Errorf("%q: %v", stat, !want)
-		}
+func TestGoneOrFlagged(t *testing.T) {
+	if goneOrFlagged(uint32(os.Getpid()), exiting|signaled) {
+		t.Error("this process counts as exiting")
+	}
+	child := exec.Command("sleep", "1000")
+	check(t, child.Start())
+	pid := child.Process.Pid
+	check(t, child.Process.Kill())
+	check(t, unix.Waitid(unix.P_PID, pid, nil, unix.WEXITED|unix.WNOWAIT, nil))
+	if !goneOrFlagged(uint32(pid), signaled) || goneOrFlagged(uint32(pid), 0) {
+		t.Error("a killed zombie must exist and have the flag")
+	}
+	_ = child.Wait() // it was killed
+	if !goneOrFlagged(uint32(pid), 0) {
+		t.Error("a reaped process still exists")
 	}
 }
 
@@ -121,7 +128,6 @@ func FuzzKillPending(f *testing.F) {
 	f.Fuzz(func(_ *testing.T, status []byte) {
 		killPending(status)
 		signalPending(status)
-		flagged(status, exiting)
 	})
 }
 

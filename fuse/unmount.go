@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
 const (
@@ -97,11 +98,18 @@ func (s *Server) retry() error {
 	}
 }
 
+// Mounted reports whether the file system with the device number dev (MAJOR:MINOR) is mounted
+// anywhere in this process's mount namespace.
+func Mounted(dev string) (bool, error) {
+	all, err := mountinfo.Read()
+	return slices.ContainsFunc(all, func(m mountinfo.Mount) bool { return m.Dev == dev }), err
+}
+
 // gone reports that nothing of ours is mounted there any more.
 func (s *Server) gone() bool {
-	all, err := mounts()
-	return err == nil && !slices.ContainsFunc(all, func(m mountEntry) bool {
-		return m.point == s.point && m.fsType == fsType && (m.dev == s.dev || s.dev == "")
+	all, err := mountinfo.Read()
+	return err == nil && !slices.ContainsFunc(all, func(m mountinfo.Mount) bool {
+		return m.Point == s.point && m.Type == fsType && (m.Dev == s.dev || s.dev == "")
 	})
 }
 
@@ -142,11 +150,11 @@ func Unmount(mountpoint string, lazy bool) error {
 // Remount fails with cfs.Busy if it sets ReadOnly while files are open for writing.
 func Remount(mountpoint string, o *Options) error {
 	return atMount("remount", mountpoint, func(point string) error {
-		m, _, err := mountedAt(point)
+		m, _, err := mountinfo.At(point)
 		if err != nil {
 			return err
 		}
-		has := func(name string) bool { return slices.Contains(strings.Split(m.superOptions, ","), name) }
+		has := func(name string) bool { return slices.Contains(strings.Split(m.SuperOptions, ","), name) }
 		if !has("sync") && (o.Sync || o.DirSync && !has("dirsync")) {
 			return cfs.Errorf("options sync and dirsync", cfs.Invalid, "unmount and mount again to add them")
 		}
@@ -166,11 +174,11 @@ func atMount(what, mountpoint string, change func(point string) error) error {
 		point = filepath.Join(parent, filepath.Base(point))
 	}
 	op := what + " " + point
-	m, ok, err := mountedAt(point)
+	m, ok, err := mountinfo.At(point)
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
-	if !ok || m.fsType != fsType {
+	if !ok || m.Type != fsType {
 		return cfs.Errorf(op, cfs.NotFound, "no ClaudeFS is mounted there")
 	}
 	if err := change(point); err != nil {

@@ -16,6 +16,9 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
+// stopTimeout limits the wait for a mount daemon to exit.
+const stopTimeout = 30 * time.Second
+
 // childMount is a mount whose daemon is a child of this process. It can be mounted again after
 // unmount, and then starts with empty caches.
 type childMount struct {
@@ -32,7 +35,7 @@ func (m *childMount) mount(ctx context.Context, servers *voterSet, env []string,
 		return cfs.E("create a mount point", cfs.KindOf(err), err)
 	}
 	args := []string{"mount", m.point, "--foreground", "--server", strings.Join(servers.addrs, ","), "--tls", "off", "--log-level", "warn"}
-	cmd := exec.Command(servers.cfs, append(args, flags...)...)
+	cmd := exec.Command(servers.program, append(args, flags...)...)
 	cmd.Env = append(os.Environ(), env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	m.output.Reset()

@@ -70,11 +70,11 @@ func (s spending) add(ctx context.Context, addr, identityDir string, sums []stag
 }
 
 // layers are those of a mount and its servers.
-func (c *ownCluster) layers(ctx context.Context) (spending, error) {
+func (c *mountedCluster) layers(ctx context.Context) (spending, error) {
 	s := spending{}
-	s.add(ctx, c.state.Mounts[0].Metrics, "", mountSums)
-	for _, n := range c.state.Nodes {
-		s.add(ctx, n.Metrics, "", serverSums)
+	s.add(ctx, c.mount.Metrics, "", mountSums)
+	for _, addr := range c.MetricsAddrs()[:c.Nodes()] {
+		s.add(ctx, addr, "", serverSums)
 	}
 	return s, nil
 }
@@ -82,10 +82,8 @@ func (c *ownCluster) layers(ctx context.Context) (spending, error) {
 // layers are those of the servers; what clients wait for besides, they count themselves.
 func (v *voterSet) layers(ctx context.Context) spending {
 	s := spending{}
-	for i, n := range v.nodes {
-		if n != nil {
-			s.add(ctx, v.metrics[i], v.identityDir(i), serverSums[1:])
-		}
+	for i, addr := range v.MetricsAddrs() {
+		s.add(ctx, addr, v.identityDir(i), serverSums[1:])
 	}
 	return s
 }

@@ -5,12 +5,11 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/wire/wirepb"
+	"github.com/claudefs/claudefs/internal/ports"
 )
 
 const (
@@ -71,7 +70,8 @@ type countBench struct {
 	transport    string
 	servers      *voterSet
 	mount        childMount
-	other        childMount // for countWorkload.prepare
+	other        childMount         // for countWorkload.prepare
+	metricsPort  *ports.Reservation // for mount
 	mountSource  counterSource
 	serverSource counterSource
 	rounds       int // started so far, of all workloads
@@ -79,22 +79,14 @@ type countBench struct {
 
 // open starts the cluster, calibrates the counters and writes the files that workloads read.
 func (b *countBench) open(ctx context.Context, program, dir string) (err error) {
-	if b.servers, err = newVoters(program, dir, countDevices); err != nil {
+	if b.servers, err = startVoters(ctx, program, dir, countDevices, false); err != nil {
 		return err
 	}
-	if err := b.servers.startAll(ctx); err != nil {
-		return err
+	if b.metricsPort, err = ports.Reserve(); err != nil {
+		return cfs.E("reserve a port for metrics", cfs.KindOf(err), err)
 	}
-	b.mountSource.terms = mountCounters
-	b.serverSource = counterSource{addrs: b.servers.metrics, terms: serverCounters}
-	err = poll(ctx, "wait for a writable 4+2 placement group", stateTimeout, func() (bool, error) {
-		status, err := askLeader(ctx, b.servers.addrs[0])
-		full := func(g *wirepb.PG) bool { return g.Writable && g.K+g.M == voters*countDevices }
-		return slices.ContainsFunc(status.GetMap().GetGroups(), full), err
-	})
-	if err != nil {
-		return err
-	}
+	b.mountSource = counterSource{addrs: []string{b.metricsPort.Addr}, terms: mountCounters}
+	b.serverSource = counterSource{addrs: b.servers.MetricsAddrs(), terms: serverCounters}
 	if err := b.remount(ctx); err != nil {
 		return err
 	}
@@ -112,9 +104,9 @@ func (b *countBench) open(ctx context.Context, program, dir string) (err error) 
 
 // close stops all processes and removes dir, unless something may still be mounted in it.
 func (b *countBench) close(dir string) error {
-	err := errors.Join(b.mount.unmount(), b.other.unmount())
-	if b.servers != nil {
-		err = errors.Join(err, b.servers.stop())
+	err := errors.Join(b.mount.unmount(), b.other.unmount(), b.servers.close())
+	if b.metricsPort != nil {
+		b.metricsPort.Release()
 	}
 	for _, m := range []*childMount{&b.mount, &b.other} {
 		if mounted, _ := m.mounted(); mounted {
@@ -129,13 +121,8 @@ func (b *countBench) remount(ctx context.Context) error {
 	if err := b.mount.unmount(); err != nil {
 		return err
 	}
-	addr, err := freeAddr()
-	if err != nil {
-		return cfs.E("find a port for metrics", cfs.KindOf(err), err)
-	}
-	b.mountSource.addrs = []string{addr}
 	// The stripe cache is off because it loads in the background: its hit rate depends on timing.
-	err = b.mount.mount(ctx, b.servers, []string{noHedgeEnv + "=1"}, "--metrics", addr, "--read-memory", "0", "--transport", b.transport)
+	err := b.mount.mount(ctx, b.servers, []string{noHedgeEnv + "=1"}, "--metrics", b.metricsPort.Addr, "--read-memory", "0", "--transport", b.transport)
 	if err != nil {
 		return err
 	}

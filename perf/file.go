@@ -185,7 +185,7 @@ func BenchFile(ctx context.Context, cfg FileConfig) (rep *Report, err error) {
 		return nil, err
 	}
 	defer func() {
-		if cerr := b.close(ctx); cerr != nil {
+		if cerr := b.close(); cerr != nil {
 			rep, err = nil, errors.Join(err, cerr)
 		}
 	}()
@@ -205,7 +205,7 @@ type fileBench struct {
 	fio     string // the program
 	scratch string // directory on the disk, ours
 	disk    string // file in it, for fio
-	cluster *ownCluster
+	cluster *mountedCluster
 	server  string
 	dir     string // in the mount, ours
 }
@@ -247,7 +247,7 @@ func (b *fileBench) open(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		point, b.server = b.cluster.point(), b.cluster.server()
+		point, b.server = b.cluster.mount.Point, b.cluster.server()
 	}
 	if b.dir, err = os.MkdirTemp(point, "cfs-perf-"); err != nil {
 		return cfs.E("make a directory in the mount", cfs.KindOf(err), err)
@@ -262,10 +262,10 @@ func (b *fileBench) open(ctx context.Context) error {
 }
 
 // close leaves nothing behind: not of ours in a mount, and no cluster of ours.
-func (b *fileBench) close(ctx context.Context) error {
+func (b *fileBench) close() error {
 	var err error
 	if b.cluster != nil {
-		err = b.cluster.close(ctx)
+		err = b.cluster.close()
 	} else if b.dir != "" {
 		err = os.RemoveAll(b.dir)
 	}

@@ -103,32 +103,6 @@ func TestFileConfig(t *testing.T) {
 	}
 }
 
-const goodState = `{"version":2,"cluster_id":"c","nodes":[{"id":1,"advertise":"a:1","metrics":"a:2","process":{"pid":3}}],"mounts":[{"point":"/m","metrics":"a:4"}]}`
-
-func TestParseState(t *testing.T) {
-	s, err := parseState([]byte(goodState))
-	if err != nil || s.Nodes[0].Addr != "a:1" || s.Mounts[0].Point != "/m" {
-		t.Errorf("%+v, %v", s, err)
-	}
-	for _, c := range [][2]string{
-		{`"version":2`, `"version":1`}, {`"id":1`, `"id":2`}, {`"advertise":"a:1"`, `"advertise":""`}, {`"metrics":"a:2"`, `"metrics":""`},
-		{`"point":"/m"`, `"point":""`}, {`"mounts"`, `"points"`}, {`"nodes"`, `"servers"`}, {`}]}`, ``},
-	} {
-		if s, err := parseState([]byte(strings.Replace(goodState, c[0], c[1], 1))); cfs.KindOf(err) != cfs.Corrupt {
-			t.Errorf("%s: %+v, %v", c[1], s, err)
-		}
-	}
-}
-
-func FuzzParseState(f *testing.F) {
-	f.Add([]byte(goodState))
-	f.Fuzz(func(t *testing.T, text []byte) {
-		if s, err := parseState(text); err == nil && (len(s.Nodes) == 0 || len(s.Mounts) != 1) {
-			t.Errorf("took %q for %+v", text, s)
-		}
-	})
-}
-
 func TestSettle(t *testing.T) {
 	busy := 5
 	f, _, rested, err := settle(t.Context(), 30*time.Millisecond, time.Millisecond, time.Minute, func() (deviceFigures, error) {
@@ -285,72 +259,19 @@ func TestFileBenchFails(t *testing.T) {
 	nothingLeft(t, cfg.Disk)
 }
 
-// fakeCfs is a program that stands for cfs: it keeps a log of how it was called, leaves a
-// state file, and fails at one verb.
-func fakeCfs(t *testing.T, failing string) (program, log string) {
-	t.Helper()
+func TestClusterIsRemovedAfterFailedStart(t *testing.T) {
 	dir := t.TempDir()
-	program, log = filepath.Join(dir, "cfs"), filepath.Join(dir, "log")
-	script := `#!/bin/sh
-verb=$2; dir=$4
-echo "$verb" >> ` + log + `
-case $verb in
-up) mkdir -p "$dir/m" && printf '%s' '` + strings.Replace(goodState, "/m", "'\"$dir\"'/m", 1) + `' > "$dir/cluster.json";;
-down) rm -rf "$dir";;
-esac
-[ "$verb" != "` + failing + `" ] || { echo "cannot $verb" >&2; exit 1; }
-`
-	if err := os.WriteFile(program, []byte(script), 0o700); err != nil {
+	failing := filepath.Join(dir, "cfs")
+	if err := os.WriteFile(failing, []byte("#!/bin/sh\necho cannot start >&2; exit 1\n"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	return program, log
-}
-
-func TestClusterIsRemovedAfterFailures(t *testing.T) {
-	for _, failing := range []string{"up", "remount", "none"} {
+	for program, want := range map[string]string{failing: "cannot start", filepath.Join(dir, "none"): "--cfs"} {
 		cfg := mountedFile(t)
-		program, log := fakeCfs(t, failing)
-		cfg.Cfs, cfg.Dir, cfg.Mount, cfg.Disk, cfg.DeviceBytes = program, cfg.Disk, "", "", deviceUnit
-		cfg.Shapes = []string{ShapeRead}
-		// Where nothing fails, the metrics that prove a cold read are missing: a:4 is no address.
-		_, err := BenchFile(t.Context(), cfg)
-		if err == nil || failing != "none" && !strings.Contains(err.Error(), "cannot "+failing) {
-			t.Errorf("%s: %v", failing, err)
-		}
-		said, err := os.ReadFile(log)
-		if verbs := strings.Fields(string(said)); err != nil || verbs[len(verbs)-1] != "down" {
-			t.Errorf("%s: called %q, %v", failing, said, err)
+		cfg.Cfs, cfg.Dir, cfg.Mount, cfg.Disk = program, cfg.Disk, "", ""
+		cfg.DeviceBytes, cfg.Shapes = deviceUnit, []string{ShapeRead}
+		if _, err := BenchFile(t.Context(), cfg); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want an error with %q", program, err, want)
 		}
 		nothingLeft(t, cfg.Dir)
 	}
-
-	// A cluster that cannot be ended keeps its files, and that is an error.
-	cfg := mountedFile(t)
-	cfg.Cfs, _ = fakeCfs(t, "down")
-	cfg.Dir, cfg.Mount, cfg.Disk, cfg.DeviceBytes, cfg.Shapes = cfg.Disk, "", "", deviceUnit, []string{ShapeSyncWrite}
-	if rep, err := BenchFile(t.Context(), cfg); err == nil || rep != nil || !strings.Contains(err.Error(), "cannot down") {
-		t.Errorf("no end: %+v, %v", rep, err)
-	}
-
-	cfg.Cfs = filepath.Join(cfg.Dir, "none")
-	if _, err := BenchFile(t.Context(), cfg); cfs.KindOf(err) != cfs.NotFound || !strings.Contains(err.Error(), "--cfs") {
-		t.Errorf("no program: %v", err)
-	}
-}
-
-func TestReadsAreDelayed(t *testing.T) {
-	c := &ownCluster{delays: t.TempDir()}
-	path := filepath.Join(c.delays, "node-2-read")
-	if err := c.delay(t.Context(), 2, slowBy); err != nil {
-		t.Fatal(err)
-	}
-	if text, err := os.ReadFile(path); err != nil || string(text) != "200ms" {
-		t.Errorf("%q, %v", text, err)
-	}
-	for range 2 {
-		if err := c.delay(t.Context(), 2, 0); err != nil {
-			t.Fatal(err)
-		}
-	}
-	nothingLeft(t, c.delays)
 }

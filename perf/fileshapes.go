@@ -136,10 +136,10 @@ func (b *fileBench) degradedRead(ctx context.Context, path string) (Values, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := b.cluster.restart(ctx, node); err != nil {
+	if err := b.cluster.Restart(ctx, node); err != nil {
 		return nil, err
 	}
-	return v, b.cluster.remount(ctx)
+	return v, b.cluster.mount.Remount(ctx)
 }
 
 // coldRead reads a file whole, of which nothing is cached.
@@ -150,7 +150,7 @@ func (b *fileBench) coldRead(ctx context.Context, path string) (Values, error) {
 		}
 		return readFile(ctx, path)
 	}
-	if err := b.cluster.remount(ctx); err != nil {
+	if err := b.cluster.mount.Remount(ctx); err != nil {
 		return nil, err
 	}
 	v, err := readFile(ctx, path)
@@ -183,7 +183,7 @@ func (b *fileBench) randReadTurns(ctx context.Context) ([]turn, error) {
 	job.SizeBytes, job.Seed = int64(b.cfg.FileBytes), b.cfg.Seed
 	labels := Labels{"op": ShapeRandRead, "bs": sizeText(smallBytes), "depth": strconv.Itoa(randDepth)}
 	if b.cluster != nil {
-		if job.Path, err = b.cluster.asking(ctx, path); err != nil {
+		if job.Path, err = b.cluster.uncachedPath(ctx, path); err != nil {
 			return nil, err
 		}
 		run, err := fioTurn(job, b.rep)
@@ -208,7 +208,7 @@ func (b *fileBench) randReadTurns(ctx context.Context) ([]turn, error) {
 func (b *fileBench) slowTurns(ctx context.Context) ([]turn, error) {
 	path, err := b.data(ctx)
 	if err == nil {
-		path, err = b.cluster.asking(ctx, path)
+		path, err = b.cluster.uncachedPath(ctx, path)
 	}
 	if err != nil {
 		return nil, err
@@ -226,11 +226,11 @@ func (b *fileBench) slowTurns(ctx context.Context) ([]turn, error) {
 		return b.sharedReads(ctx, path, node, seed)
 	}
 	return []turn{{healthy, reads}, {slowed, func(ctx context.Context) (Values, error) {
-		if err := b.cluster.delay(ctx, node, slowBy); err != nil {
+		if err := b.cluster.delayReads(ctx, node, slowBy); err != nil {
 			return nil, err
 		}
 		v, err := reads(ctx)
-		return v, errors.Join(err, b.cluster.delay(ctx, node, 0))
+		return v, errors.Join(err, b.cluster.delayReads(ctx, node, 0))
 	}}}, nil
 }
 

@@ -55,7 +55,7 @@ func BenchFuse(ctx context.Context, cfg FuseConfig) (rep *Report, err error) {
 	}
 	b := &fuseBench{cfg: &cfg, rep: newReport("fuse", "a small cluster in "+cfg.Dir)}
 	defer func() {
-		if cerr := b.close(ctx); cerr != nil {
+		if cerr := b.close(); cerr != nil {
 			rep, err = nil, errors.Join(err, cerr)
 		}
 	}()
@@ -73,7 +73,7 @@ type fuseBench struct {
 	cfg     *FuseConfig
 	rep     *Report
 	scratch string
-	cluster *ownCluster
+	cluster *mountedCluster
 	dirs    []fuseDir
 	made    int // files
 }
@@ -98,18 +98,15 @@ func (b *fuseBench) open(ctx context.Context) error {
 		return err
 	}
 	for _, engine := range fuseTransports {
-		point := filepath.Join(b.scratch, engine)
-		if err := os.Mkdir(point, 0o755); err != nil {
-			return cfs.E("make a mount point", cfs.KindOf(err), err)
-		}
-		if err := b.cluster.run(ctx, "cfs mount", "mount", point, "--server", b.cluster.server(), "--tls", "off", "--cache-ttl", "0s", "--transport", engine, "--log-file", os.DevNull); err != nil {
+		m, err := b.cluster.Mount(ctx, engine, "--cache-ttl", "0s", "--transport", engine)
+		if err != nil {
 			if ctx.Err() != nil {
 				return err
 			}
-			b.rep.note("%s is left out: %v", engine, err)
+			b.rep.note("%s is left out: %s", engine, strings.Join(strings.Fields(err.Error()), " "))
 			continue
 		}
-		b.dirs = append(b.dirs, fuseDir{engine, point})
+		b.dirs = append(b.dirs, fuseDir{engine, m.Point})
 	}
 	if len(b.dirs) == 0 {
 		return cfs.Errorf("mount", cfs.Unsupported, "%s", strings.Join(b.rep.Notes, "; "))
@@ -127,11 +124,9 @@ func (b *fuseBench) open(ctx context.Context) error {
 	return nil
 }
 
-func (b *fuseBench) close(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), downTimeout)
-	defer cancel()
+func (b *fuseBench) close() error {
 	if b.cluster != nil {
-		if err := errors.Join(b.unmount(ctx), b.cluster.close(ctx)); err != nil {
+		if err := b.cluster.close(); err != nil {
 			return err // what is still mounted is not to be removed
 		}
 	}
@@ -139,19 +134,6 @@ func (b *fuseBench) close(ctx context.Context) error {
 		return nil
 	}
 	return os.RemoveAll(b.scratch)
-}
-
-// unmount takes away what is mounted, also by a command that was interrupted.
-func (b *fuseBench) unmount(ctx context.Context) error {
-	var err error
-	for _, engine := range fuseTransports {
-		point := filepath.Join(b.scratch, engine)
-		// A directory that can be removed has nothing mounted on it.
-		if rerr := os.Remove(point); rerr != nil && !errors.Is(rerr, os.ErrNotExist) {
-			err = errors.Join(err, b.cluster.run(ctx, "cfs umount", "umount", point))
-		}
-	}
-	return err
 }
 
 // turns has every directory take its turn at one operation before the next one begins.

@@ -9,6 +9,8 @@ import (
 	"strings"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
 // Fields of /sys/block/*/stat (Documentation/block/stat.rst), from 0.
@@ -83,18 +85,14 @@ func mountedAt(path string) string {
 	if err != nil {
 		return ""
 	}
-	table, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := mountinfo.Read()
 	if err != nil {
 		return ""
 	}
-	for line := range strings.Lines(string(table)) {
-		fields := strings.Fields(line) // id, parent, major:minor, root, mount point
-		if len(fields) < 5 {
-			continue
-		}
-		dir, err := filepath.EvalSymlinks("/sys/dev/block/" + fields[2])
+	for _, m := range mounts {
+		dir, err := filepath.EvalSymlinks("/sys/dev/block/" + m.Dev)
 		if err == nil && (dir == own || strings.HasPrefix(dir, own+"/")) {
-			return fields[4]
+			return m.Point
 		}
 	}
 	return ""

@@ -145,13 +145,9 @@ type metaBench struct {
 func (b *metaBench) close() error {
 	err := b.users.close()
 	if b.secure != nil {
-		err = errors.Join(err, b.secure.users.close(), b.secure.cluster.stop())
+		err = errors.Join(err, b.secure.users.close(), b.secure.cluster.close())
 	}
-	for _, v := range []*voterSet{b.cluster, b.bulk} {
-		if v != nil {
-			err = errors.Join(err, v.stop())
-		}
-	}
+	err = errors.Join(err, b.cluster.close(), b.bulk.close())
 	if b.tracer != nil {
 		err = errors.Join(err, b.tracer.Close())
 	}
@@ -165,13 +161,10 @@ func (b *metaBench) close() error {
 func (b *metaBench) run(ctx context.Context) error {
 	b.cfg.Progress.say("starting %d servers", voters)
 	var err error
-	if b.cluster, err = newVoters(b.cfg.Cfs, filepath.Join(b.dir, "empty"), 1); err != nil {
-		return err
-	}
 	if b.tracer, err = traceSyncs(b.cfg.Cfs); err != nil {
 		b.rep.note("syncs are not counted: %v", err)
 	}
-	if err := b.cluster.startAll(ctx); err != nil {
+	if b.cluster, err = startVoters(ctx, b.cfg.Cfs, filepath.Join(b.dir, "empty"), 1, false); err != nil {
 		return err
 	}
 	b.users.servers = b.cluster.addrs

@@ -68,15 +68,15 @@ func (b *metaBench) load(ctx context.Context) (err error) {
 	if b.cfg.Load == nil {
 		return cfs.Errorf("load a namespace", cfs.Usage, "nobody to do it")
 	}
-	if b.bulk, err = newVoters(b.cfg.Cfs, filepath.Join(b.dir, "loaded"), 1); err != nil {
+	if b.bulk, err = startVoters(ctx, b.cfg.Cfs, filepath.Join(b.dir, "loaded"), 1, false); err != nil {
 		return err
 	}
-	if err := errors.Join(b.bulk.startAll(ctx), b.bulk.stop()); err != nil {
+	if err := b.bulk.Stop(ctx); err != nil {
 		return err
 	}
 	n := BulkNamespace{ClusterID: votersID, Voters: voters, Files: b.cfg.Inodes - b.cfg.Entries, Listed: b.cfg.Entries}
 	for i := range voters {
-		dir := b.bulk.raftDir(i)
+		dir := filepath.Join(b.bulk.DataDir(i+1), "raft")
 		if err := os.RemoveAll(dir); err != nil {
 			return cfs.E("remove "+dir, cfs.KindOf(err), err)
 		}
@@ -90,7 +90,7 @@ func (b *metaBench) load(ctx context.Context) (err error) {
 // answer to a lookup.
 func (b *metaBench) startBulk(ctx context.Context) (Values, error) {
 	begun := time.Now()
-	if err := b.bulk.startAll(ctx); err != nil {
+	if err := b.bulk.launchAll(ctx); err != nil {
 		return nil, err
 	}
 	b.bulkFew = b.bulkFew[:0]
@@ -99,7 +99,7 @@ func (b *metaBench) startBulk(ctx context.Context) (Values, error) {
 		if err != nil {
 			return false, err
 		}
-		err = question(ctx, b.bulk.addrs[lead], func(ctx context.Context, conn *wire.Conn) error {
+		err = withConn(ctx, b.bulk.addrs[lead], func(ctx context.Context, conn *wire.Conn) error {
 			_, err := lookUp(ctx, conn, cfs.RootIno, BulkDir(0))
 			return err
 		})
@@ -195,7 +195,7 @@ func (b *metaBench) lookups(ctx context.Context, v *voterSet, pick func(*rand.Ra
 
 // list reads the large directory from its begin to its end, and ends the servers.
 func (b *metaBench) list(ctx context.Context) (_ Values, err error) {
-	defer func() { err = errors.Join(err, b.bulk.stop()) }()
+	defer func() { err = errors.Join(err, b.bulk.Stop(ctx)) }()
 	c, err := dialUser(ctx, b.bulk.addrs, nil)
 	if err != nil {
 		return nil, err

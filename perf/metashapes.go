@@ -247,11 +247,12 @@ func (b *metaBench) syncs() ([]uint64, error) {
 		return nil, err
 	}
 	var all []uint64
-	for _, n := range b.cluster.nodes {
-		if n == nil {
+	for i := range voters {
+		pid := b.cluster.PID(i + 1)
+		if pid == 0 {
 			return nil, nil
 		}
-		all = append(all, now.Merged(func(k bpf.Key) bool { return k.PID == n.cmd.Process.Pid && k.Object == logDir }).Count())
+		all = append(all, now.Merged(func(k bpf.Key) bool { return k.PID == pid && k.Object == logDir }).Count())
 	}
 	return all, nil
 }
@@ -341,7 +342,7 @@ func (b *metaBench) failover(ctx context.Context, all []*user) (Values, error) {
 		if err := pause(ctx, failoverBefore); err != nil {
 			return err
 		}
-		err := b.cluster.kill(leader)
+		err := b.cluster.Kill(leader + 1)
 		killed.Store(time.Now().UnixNano())
 		return err
 	}
@@ -369,7 +370,7 @@ func (b *metaBench) failover(ctx context.Context, all []*user) (Values, error) {
 	for _, g := range gaps {
 		longest = max(longest, g)
 	}
-	if err := b.cluster.start(leader); err != nil {
+	if err := b.cluster.Launch(leader + 1); err != nil {
 		return nil, err
 	}
 	return Values{GapSeconds: longest.Seconds()}, b.cluster.caughtUp(ctx, leader)

@@ -10,7 +10,6 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // tlsTurns are those of ShapeCreate, and the same of a cluster with certificates beside them.
@@ -22,15 +21,11 @@ func (b *metaBench) tlsTurns(ctx context.Context) ([]turn, error) {
 			return nil, err
 		}
 	}
-	set, err := newVoters(b.cfg.Cfs, filepath.Join(b.dir, "tls"), 1)
+	set, err := startVoters(ctx, b.cfg.Cfs, filepath.Join(b.dir, "tls"), 1, true)
 	if err != nil {
 		return nil, err
 	}
-	set.tls = true
 	b.secure = &metaBench{cfg: b.cfg, rep: b.rep, cluster: set, tracer: b.tracer}
-	if err := set.startAll(ctx); err != nil {
-		return nil, err
-	}
 	tls, err := set.enrol(ctx, filepath.Join(b.dir, "tls", "identity"))
 	if err != nil {
 		return nil, err
@@ -49,15 +44,12 @@ func (b *metaBench) tlsTurns(ctx context.Context) ([]turn, error) {
 	return turns, nil
 }
 
-// enrol gets a certificate for clients from server 1, and is how they connect with it.
+// enrol obtains a client certificate, stores it in dir and returns the TLS settings that use it.
 func (v *voterSet) enrol(ctx context.Context, dir string) (*wire.TLS, error) {
-	reply := new(wirepb.AdminReply)
-	err := poll(ctx, "make a token", stateTimeout, func() (bool, error) { // the cluster may just be founding its authority
-		err := question(ctx, v.askAddr(0), func(ctx context.Context, conn *wire.Conn) error {
-			req := &wirepb.Admin{Verb: uint32(wire.VerbTokenCreate), Role: uint32(cfs.RoleClient), TtlMs: uint64(time.Minute.Milliseconds())}
-			_, err := conn.Call(ctx, wire.OpAdmin, req, nil, reply, nil)
-			return err
-		})
+	var token string
+	// This fails until the new cluster has recorded its certificate authority.
+	err := poll(ctx, "create a token", stateTimeout, func() (ok bool, err error) {
+		token, err = v.Token(ctx, cfs.RoleClient, time.Minute)
 		return err == nil, err
 	})
 	if err != nil {
@@ -69,7 +61,7 @@ func (v *voterSet) enrol(ctx context.Context, dir string) (*wire.TLS, error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, stateTimeout)
 	defer cancel()
-	if err := client.Identify(ctx, client.Enrolment{Store: store, Servers: v.addrs, Token: reply.Token, Name: "cfs-perf"}); err != nil {
+	if err := client.Identify(ctx, client.Enrolment{Store: store, Servers: v.addrs, Token: token, Name: "cfs-perf"}); err != nil {
 		return nil, err
 	}
 	return client.Secured(store, time.Now), nil

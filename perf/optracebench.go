@@ -115,8 +115,12 @@ const traceRest = 100 * time.Millisecond
 // signal turns the traces of all processes on or off.
 func (m *tracedMount) signal(ctx context.Context, s syscall.Signal) error {
 	err := m.daemon.Process.Signal(s)
-	for _, n := range m.servers.nodes {
-		err = errors.Join(err, n.cmd.Process.Signal(s))
+	for i := range voters {
+		pid := m.servers.PID(i + 1)
+		if pid == 0 {
+			return cfs.Errorf("switch tracing", cfs.Unavailable, "server %d exited", i+1)
+		}
+		err = errors.Join(err, syscall.Kill(pid, s))
 	}
 	if err != nil {
 		return cfs.E("turn traces on or off", cfs.KindOf(err), err)
@@ -133,10 +137,7 @@ type tracedMount struct {
 
 func (m *tracedMount) open(ctx context.Context, program, dir string) error {
 	var err error
-	if m.servers, err = newVoters(program, dir, 1); err != nil {
-		return err
-	}
-	if err := m.servers.startAll(ctx); err != nil {
+	if m.servers, err = startVoters(ctx, program, dir, 1, false); err != nil {
 		return err
 	}
 	return m.mount(ctx, m.servers, nil, "--cache-ttl", "0s")
@@ -144,11 +145,7 @@ func (m *tracedMount) open(ctx context.Context, program, dir string) error {
 
 // close unmounts and ends the servers, in this order: what was written goes to them.
 func (m *tracedMount) close() error {
-	err := m.unmount()
-	if m.servers != nil {
-		err = errors.Join(err, m.servers.stop())
-	}
-	return err
+	return errors.Join(m.unmount(), m.servers.close())
 }
 
 // cpu is the processor time of the mount and its servers.

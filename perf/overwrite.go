@@ -42,7 +42,7 @@ func inspect(ctx context.Context, server string) (deviceFigures, error) {
 	}
 	for _, node := range status.GetMap().GetNodes() {
 		reply := &wirepb.InspectReply{}
-		err := question(ctx, node.Addr, func(ctx context.Context, conn *wire.Conn) error {
+		err := withConn(ctx, node.Addr, func(ctx context.Context, conn *wire.Conn) error {
 			_, err := conn.Call(ctx, wire.OpInspect, &wirepb.Empty{}, nil, reply, nil)
 			return err
 		})

@@ -1,40 +1,33 @@
 package perf
 
 import (
-	"bytes"
 	"fmt"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// statFields are the fields of /proc/PID/stat from the state on: the name before it may
-// hold anything.
-func statFields(text []byte) []string {
-	return strings.Fields(string(text[bytes.LastIndexByte(text, ')')+1:]))
-}
-
-// processorTime is the user and system time that a process has had. Unavailable when it has ended
-// and its parent has not heard of it.
+// processorTime returns the user and system CPU time of a process. It fails if the process has
+// exited, even if it has not been reaped.
 func processorTime(pid int) (time.Duration, error) {
-	op := fmt.Sprintf("read the times of process %d", pid)
-	text, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", pid))
+	op := fmt.Sprintf("read the CPU time of process %d", pid)
+	proc, err := procfs.NewProc(pid)
 	if err != nil {
 		return 0, cfs.E(op, cfs.KindOf(err), err)
 	}
-	f := statFields(text)
-	if len(f) == 0 {
-		return 0, cfs.Errorf(op, cfs.Corrupt, "%q", text)
+	stat, err := proc.Stat()
+	if err != nil {
+		return 0, cfs.E(op, cfs.KindOf(err), err)
 	}
-	if f[0] == "Z" {
-		return 0, cfs.Errorf(op, cfs.Unavailable, "it has ended")
+	if stat.State == "Z" {
+		return 0, cfs.Errorf(op, cfs.Unavailable, "the process has exited")
 	}
-	// The process's own clock (clock_getcpuclockid(3)): what the file above has is in ticks of 10 ms.
+	// The times in /proc have a resolution of 10 ms, so use clock_getcpuclockid(3).
 	const sched = 2 // CPUCLOCK_SCHED
 	var ts unix.Timespec
 	if err := unix.ClockGettime(int32(^pid<<3|sched), &ts); err != nil {
@@ -70,15 +63,15 @@ func processName(pid int, cmdline []byte) string {
 	return name
 }
 
-// mountPoints are where file systems are mounted, by their device numbers ("0:53"), as
-// /proc/PID/mountinfo has them.
-func mountPoints(mountinfo []byte) map[string]string {
-	points := map[string]string{}
-	for line := range strings.Lines(string(mountinfo)) {
-		fields := strings.Fields(line) // id, parent, major:minor, root, mount point
-		if len(fields) >= 5 {
-			points[fields[2]] = fields[4]
-		}
+// peakMemory returns the largest resident set size that a process has had, in bytes.
+func peakMemory(pid int) (int64, error) {
+	var status procfs.ProcStatus
+	proc, err := procfs.NewProc(pid)
+	if err == nil {
+		status, err = proc.NewStatus()
 	}
-	return points
+	if err != nil {
+		return 0, cfs.E(fmt.Sprintf("read the memory usage of process %d", pid), cfs.KindOf(err), err)
+	}
+	return int64(status.VmHWM), nil
 }

@@ -3,11 +3,11 @@ package perf
 import (
 	"context"
 	"errors"
-	"fmt"
 	"path/filepath"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -45,9 +45,9 @@ func (b *fileBench) rebuildTurns(ctx context.Context) (_ []turn, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, c.close(ctx)) }()
+	defer func() { err = errors.Join(err, c.close()) }()
 	write := func(name string) (Values, error) {
-		return writeFile(ctx, filepath.Join(c.point(), name), int64(b.cfg.FileBytes), b.cfg.Seed)
+		return writeFile(ctx, filepath.Join(c.mount.Point, name), int64(b.cfg.FileBytes), b.cfg.Seed)
 	}
 	if _, err := write(dataFile); err != nil {
 		return nil, err
@@ -113,14 +113,14 @@ func (b *fileBench) diskMoves(ctx context.Context) (float64, error) {
 func lostDevice(node int) cfs.DeviceID { return cfs.MakeDeviceID(cfs.NodeID(node), 1) }
 
 // lose loses a device of a node, and has what it held rebuilt at most at a rate.
-func (c *ownCluster) lose(ctx context.Context, node int, rate uint64) error {
-	if err := c.demo(ctx, "lose", "--node", fmt.Sprint(node), "--slot", fmt.Sprint(lostDevice(node).Slot())); err != nil {
+func (c *mountedCluster) lose(ctx context.Context, node int, rate uint64) error {
+	if err := c.LoseDevice(cluster.DevicePlace{Node: node, Slot: int(lostDevice(node).Slot())}); err != nil {
 		return err
 	}
 	if err := c.kill(ctx, node); err != nil {
 		return err
 	}
-	if err := c.restart(ctx, node); err != nil {
+	if err := c.Restart(ctx, node); err != nil {
 		return err
 	}
 	if err := c.admin(ctx, &wirepb.Admin{Verb: uint32(wire.VerbDeviceRemove), Device: uint32(lostDevice(node))}); err != nil || rate == 0 {
@@ -130,19 +130,19 @@ func (c *ownCluster) lose(ctx context.Context, node int, rate uint64) error {
 }
 
 // admin asks the leader for a change.
-func (c *ownCluster) admin(ctx context.Context, req *wirepb.Admin) error {
+func (c *mountedCluster) admin(ctx context.Context, req *wirepb.Admin) error {
 	status, err := askLeader(ctx, c.server())
 	if err != nil {
 		return err
 	}
-	return question(ctx, status.LeaderAddr, func(ctx context.Context, conn *wire.Conn) error {
+	return withConn(ctx, status.LeaderAddr, func(ctx context.Context, conn *wire.Conn) error {
 		_, err := conn.Call(ctx, wire.OpAdmin, req, nil, &wirepb.AdminReply{}, nil)
 		return err
 	})
 }
 
 // job is the job of a node's lost device, nil while there is none.
-func (c *ownCluster) job(ctx context.Context, node int) (*wirepb.Job, error) {
+func (c *mountedCluster) job(ctx context.Context, node int) (*wirepb.Job, error) {
 	status, err := askLeader(ctx, c.server())
 	if err != nil {
 		return nil, err
@@ -156,14 +156,14 @@ func (c *ownCluster) job(ctx context.Context, node int) (*wirepb.Job, error) {
 }
 
 // rebuilt reports that the rebuild is over.
-func (c *ownCluster) rebuilt(ctx context.Context, node int) (bool, error) {
+func (c *mountedCluster) rebuilt(ctx context.Context, node int) (bool, error) {
 	j, err := c.job(ctx, node)
 	return j != nil && cfs.JobState(j.State) == cfs.JobDone, err
 }
 
 // rebuild loses a device and is what the rebuild of it moves in a second: for each byte that
 // is written K are read.
-func (c *ownCluster) rebuild(ctx context.Context, node int, rate uint64) (float64, error) {
+func (c *mountedCluster) rebuild(ctx context.Context, node int, rate uint64) (float64, error) {
 	if err := c.lose(ctx, node, rate); err != nil {
 		return 0, err
 	}

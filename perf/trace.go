@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/bpf"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
@@ -107,11 +108,15 @@ func (t *Trace) Next() (*Activity, error) {
 	if err := t.addProcesses(a); err != nil {
 		return nil, err
 	}
-	mountinfo, err := os.ReadFile("/proc/self/mountinfo")
+	mounts, err := mountinfo.Read()
 	if err != nil {
 		return nil, cfs.E("read where file systems are mounted", cfs.KindOf(err), err)
 	}
-	a.add(diff, mountPoints(mountinfo))
+	points := map[string]string{}
+	for _, m := range mounts {
+		points[m.Dev] = m.Point
+	}
+	a.add(diff, points)
 	return a, nil
 }
 

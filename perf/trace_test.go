@@ -42,7 +42,7 @@ func TestActivityTables(t *testing.T) {
 		{Series: bpf.OffCPU, PID: 7, Op: bpf.DiskSleep}:                     histogram(2*time.Millisecond, 60),
 		{Series: bpf.OffCPU, PID: 7, Op: "sleep"}:                           histogram(time.Second, 9),
 		{Series: bpf.Block, Op: "write", Object: "vda", SizeBytes: 4 << 10}: histogram(0, 4),
-	}}, mountPoints([]byte("45 27 0:41 / /mnt rw - fuse.cfs host:9400 rw\nshort\n")))
+	}}, map[string]string{"0:41": "/mnt"})
 	processes, latencies := a.Tables()
 	for _, c := range []struct {
 		table [][]string

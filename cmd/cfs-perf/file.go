@@ -1,8 +1,6 @@
 package main
 
 import (
-	"fmt"
-	"os"
 	"strings"
 	"time"
 
@@ -11,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/perf"
 )
 
@@ -102,15 +101,15 @@ once in full, mounts and measures it, breaks it where a shape says so, and remov
 func checkMount(dir string) error {
 	var st unix.Statx_t
 	err := unix.Statx(unix.AT_FDCWD, dir, 0, unix.STATX_MNT_ID, &st)
-	var mounts []byte
+	var mounts []mountinfo.Mount
 	if err == nil {
-		mounts, err = os.ReadFile("/proc/self/mountinfo")
+		mounts, err = mountinfo.Read()
 	}
 	if err != nil {
 		return cfs.E("--mount "+dir, cfs.KindOf(err), err)
 	}
-	for line := range strings.Lines(string(mounts)) {
-		if strings.HasPrefix(line, fmt.Sprintf("%d ", st.Mnt_id)) && strings.Contains(line, " - fuse.cfs ") {
+	for _, m := range mounts {
+		if uint64(m.ID) == st.Mnt_id && m.Type == "fuse.cfs" {
 			return nil
 		}
 	}

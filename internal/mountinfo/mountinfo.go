@@ -1,0 +1,66 @@
+// Package mountinfo reads the mount table of this process. See proc_pid_mountinfo(5).
+//
+// Other users and file systems control parts of the table, so a line that cannot be parsed is
+// skipped. It never hides the remaining mounts.
+package mountinfo
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/moby/sys/mountinfo"
+)
+
+// Mount is an entry of the mount table. Paths are unescaped.
+type Mount struct {
+	ID           int
+	Dev          string // st_dev, as MAJOR:MINOR
+	Point        string
+	Type         string
+	Source       string
+	SuperOptions string // comma-separated
+}
+
+// IsFUSE reports whether a FUSE daemon serves the mount.
+func (m Mount) IsFUSE() bool { return m.Type == "fuse" || strings.HasPrefix(m.Type, "fuse.") }
+
+// Read returns all mounts. A later entry covers an earlier one with the same mount point.
+func Read() ([]Mount, error) {
+	text, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return nil, err
+	}
+	return parse(text), nil
+}
+
+// At returns the topmost mount at an absolute path without symbolic links, if there is one.
+func At(point string) (m Mount, found bool, err error) {
+	mounts, err := Read()
+	for _, m := range slices.Backward(mounts) {
+		if m.Point == point {
+			return m, true, nil
+		}
+	}
+	return Mount{}, false, err
+}
+
+func parse(text []byte) []Mount {
+	var mounts []Mount
+	for line := range bytes.Lines(text) {
+		// The library stops at the first malformed line, so it gets one line at a time.
+		infos, err := mountinfo.GetMountsFromReader(bytes.NewReader(line), nil)
+		if err != nil {
+			continue
+		}
+		for _, in := range infos {
+			mounts = append(mounts, Mount{
+				ID: in.ID, Dev: fmt.Sprintf("%d:%d", in.Major, in.Minor), Point: in.Mountpoint,
+				Type: in.FSType, Source: in.Source, SuperOptions: in.VFSOptions,
+			})
+		}
+	}
+	return mounts
+}

@@ -1,0 +1,90 @@
+package perf
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/scrape"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+const (
+	// stateTimeout limits the wait for a cluster to reach a state.
+	stateTimeout = 60 * time.Second
+	// askTimeout limits one request.
+	askTimeout  = 5 * time.Second
+	clusterPoll = 100 * time.Millisecond
+)
+
+// counter returns the sum of a metric's samples with the given label, as served at addr.
+func counter(ctx context.Context, addr, name, label string) (float64, error) {
+	samples, err := scrape.Read(ctx, addr, "")
+	if err != nil {
+		return 0, err
+	}
+	return scrape.Sum(samples, name, label)
+}
+
+// withConn calls fn with a new connection to a server.
+func withConn(ctx context.Context, addr string, fn func(ctx context.Context, conn *wire.Conn) error) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	conn, err := wire.Dial(ctx, addr, wire.DialConfig{Hello: wire.Identity{Name: "cfs-perf"}})
+	if err != nil {
+		return err
+	}
+	return errors.Join(fn(ctx, conn), conn.Close())
+}
+
+// askStatus returns a server's view of the cluster.
+func askStatus(ctx context.Context, addr string) (*wirepb.StatusReply, error) {
+	reply := &wirepb.StatusReply{}
+	return reply, withConn(ctx, addr, func(ctx context.Context, conn *wire.Conn) error {
+		_, err := conn.Call(ctx, wire.OpStatus, &wirepb.Empty{}, nil, reply, nil)
+		return err
+	})
+}
+
+// askLeader returns the leader's view of the cluster. It finds the leader through addr.
+func askLeader(ctx context.Context, addr string) (*wirepb.StatusReply, error) {
+	reply, err := askStatus(ctx, addr)
+	if err != nil || reply.LeaderId == reply.NodeId {
+		return reply, err
+	}
+	if reply.LeaderAddr == "" {
+		return nil, cfs.Errorf("ask "+addr, cfs.Unavailable, "the cluster has no leader")
+	}
+	return askStatus(ctx, reply.LeaderAddr)
+}
+
+// poll calls done until it returns true or limit has passed. It retries errors and returns the last
+// one on timeout.
+func poll(ctx context.Context, op string, limit time.Duration, done func() (bool, error)) error {
+	for deadline := time.Now().Add(limit); ; {
+		ok, err := done()
+		switch {
+		case err == nil && ok:
+			return nil
+		case err == nil && time.Now().After(deadline):
+			return cfs.Errorf(op, cfs.Timeout, "not within %s", limit)
+		case time.Now().After(deadline):
+			return cfs.Errorf(op, cfs.Timeout, "not within %s: %w", limit, err)
+		}
+		if err := pause(ctx, clusterPoll); err != nil {
+			return err
+		}
+	}
+}
+
+// pause sleeps for d or until ctx is done.
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-ctx.Done():
+		return cfs.E("measure", cfs.Canceled, context.Cause(ctx))
+	case <-time.After(d):
+		return nil
+	}
+}
