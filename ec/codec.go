@@ -25,7 +25,7 @@ type Codec struct {
 // computes matrices: keep the codec, or use Codecs.
 func New(g cfs.Geometry) (*Codec, error) {
 	if g.K == 0 || g.M == 0 && g != cfs.Geo1p0 || g.Total() > maxShards {
-		return nil, cfs.Errorf("make codec", cfs.Invalid, "geometry %v", g)
+		return nil, cfs.Errorf("create codec", cfs.Invalid, "invalid geometry %v", g)
 	}
 	c := &Codec{geo: g}
 	if g.K == 1 {
@@ -33,7 +33,7 @@ func New(g cfs.Geometry) (*Codec, error) {
 	}
 	rs, err := reedsolomon.New(int(g.K), int(g.M), reedsolomon.WithMaxGoroutines(1), reedsolomon.WithInversionCache(true))
 	if err != nil {
-		return nil, cfs.E("make codec "+g.String(), cfs.Invalid, err)
+		return nil, cfs.E("create codec "+g.String(), cfs.Invalid, err)
 	}
 	c.rs = rs
 	return c, nil
@@ -63,7 +63,7 @@ func (c *Codec) Encode(shards [][]byte) error {
 // new memory is taken. Fewer than k shards are cfs.Unavailable.
 func (c *Codec) Reconstruct(shards [][]byte, want []bool) error {
 	if want != nil && len(want) != c.geo.Total() {
-		return cfs.Errorf("reconstruct", cfs.Invalid, "%d wanted of %d shards", len(want), c.geo.Total())
+		return cfs.Errorf("reconstruct", cfs.Invalid, "the selection has %d entries, want %d", len(want), c.geo.Total())
 	}
 	size, source, err := c.survey("reconstruct", shards, true)
 	if err != nil {
@@ -108,7 +108,7 @@ func (c *Codec) Verify(shards [][]byte) (bool, error) {
 // survey checks the shards and is their size and the first that is present.
 func (c *Codec) survey(op string, shards [][]byte, missing bool) (size, source int, err error) {
 	if len(shards) != c.geo.Total() {
-		return 0, 0, cfs.Errorf(op, cfs.Invalid, "%d shards for geometry %v", len(shards), c.geo)
+		return 0, 0, cfs.Errorf(op, cfs.Invalid, "wrong number of shards (%d) for geometry %v", len(shards), c.geo)
 	}
 	have := 0
 	for i, s := range shards {
@@ -119,12 +119,12 @@ func (c *Codec) survey(op string, shards [][]byte, missing bool) (size, source i
 			size, source = len(s), i
 		}
 		if len(s) != size || size == 0 {
-			return 0, 0, cfs.Errorf(op, cfs.Invalid, "shard %d has %d bytes, shard %d has %d", i, len(s), source, size)
+			return 0, 0, cfs.Errorf(op, cfs.Invalid, "shard sizes differ: shard %d has %d bytes, shard %d has %d", i, len(s), source, size)
 		}
 		have++
 	}
 	if have < int(c.geo.K) {
-		return 0, 0, cfs.Errorf(op, cfs.Unavailable, "%d shards left, %d needed", have, c.geo.K)
+		return 0, 0, cfs.Errorf(op, cfs.Unavailable, "only %d shards are available, %d are required", have, c.geo.K)
 	}
 	return size, source, nil
 }

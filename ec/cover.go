@@ -59,7 +59,7 @@ func StripeBytes(g cfs.Geometry, stripeLen uint32) int {
 // dst; they share its memory. The padding after stripeLen is zeroed.
 func Split(dst [][]byte, g cfs.Geometry, stripeLen uint32, buf []byte) ([][]byte, error) {
 	if stripeLen == 0 || stripeLen > g.MaxData() || len(buf) != StripeBytes(g, stripeLen) {
-		return dst, cfs.Errorf("split stripe", cfs.Invalid, "a buffer of %d bytes for %d in geometry %v", len(buf), stripeLen, g)
+		return dst, cfs.Errorf("split stripe", cfs.Invalid, "a buffer of %d bytes does not match a stripe of %d bytes in geometry %v", len(buf), stripeLen, g)
 	}
 	clear(buf[stripeLen:])
 	size := int(g.ShardSize(stripeLen))

@@ -97,7 +97,7 @@ func (fs *fileSystem) give(r *request, h *openFile) bool {
 		return false
 	}
 	if err := fs.kernel.store(h.ino, buf[:n]); err != nil {
-		fs.log.Debug("the kernel does not take pages", "ino", uint64(h.ino), "err", err)
+		fs.log.Debug("cannot store prefetched pages in the page cache", "ino", uint64(h.ino), "err", err)
 		return false
 	}
 	fs.caches.pagesFilled(h.ino)

@@ -208,7 +208,7 @@ func (k *caches) writeBack(ctx context.Context) error {
 func (k *caches) tell(what tell, err error) {
 	k.fs.metrics.told[what].Inc()
 	if err != nil && !errors.Is(err, unix.ENOENT) && !errors.Is(err, unix.ENODEV) && !errors.Is(err, unix.ENOTCONN) {
-		k.fs.log.Warn("the kernel does not take a notification", "err", err)
+		k.fs.log.Warn("kernel cache invalidation failed", "err", err)
 	}
 }
 

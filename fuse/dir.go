@@ -61,7 +61,7 @@ func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out
 func (fs *fileSystem) list(r *request, in *gofuse.ReadIn, add func(*gofuse.DirEntry, *cfs.Attr) bool) error {
 	d, ok := fs.dirs.get(in.Fh)
 	if !ok {
-		return cfs.Errorf("readdir", cfs.Closed, "handle %d", in.Fh)
+		return cfs.Errorf("readdir", cfs.Closed, "handle %d is not open", in.Fh)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -105,7 +105,7 @@ func (fs *fileSystem) FsyncDir(cancel <-chan struct{}, in *gofuse.FsyncIn) gofus
 	r := fs.begin(opFsyncDir, cancel, &in.InHeader)
 	d, ok := fs.dirs.get(in.Fh)
 	if !ok {
-		return r.end(cfs.Errorf("fsyncdir", cfs.Closed, "handle %d", in.Fh))
+		return r.end(cfs.Errorf("fsyncdir", cfs.Closed, "handle %d is not open", in.Fh))
 	}
 	return r.end(gone(cmp.Or(fs.SyncDir(r, d.ino), d.names.lost(r, d.ino))))
 }

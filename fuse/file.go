@@ -96,7 +96,7 @@ func (fs *fileSystem) install(r *request, ino cfs.Ino, f file, flags uint32, out
 // abandon closes a file that could not be opened in full, because of err.
 func (fs *fileSystem) abandon(r *request, h *openFile, err error) error {
 	if err2 := h.close(r); err2 != nil {
-		fs.log.Warn("closing a file after a failed open", "ino", uint64(h.ino), "err", err2)
+		fs.log.Warn("cannot close a file after a failed open", "ino", uint64(h.ino), "err", err2)
 	}
 	fs.leave(h)
 	return err
@@ -344,7 +344,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	fs.leave(h)
 	fs.distrust(h, err)
 	if err != nil {
-		fs.log.Error("closing a file", "ino", uint64(h.ino), "err", err)
+		fs.log.Error("cannot close a file", "ino", uint64(h.ino), "err", err)
 	}
 	r.end(err)
 }
@@ -356,7 +356,7 @@ func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *gofuse.FallocateIn) 
 	switch {
 	case err != nil:
 	case in.Offset > cfs.MaxFileSize || in.Length > cfs.MaxFileSize-in.Offset:
-		err = cfs.Errorf("fallocate", cfs.TooLarge, "%d bytes at %d", in.Length, in.Offset)
+		err = cfs.Errorf("fallocate", cfs.TooLarge, "%d bytes at offset %d exceed the maximum file size", in.Length, in.Offset)
 	default:
 		err = fs.killPrivUnlessCapable(r, &in.InHeader, h.ino)
 	}
@@ -383,12 +383,12 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileR
 		return 0, r.end(err)
 	}
 	if in.Flags != 0 {
-		return 0, r.end(cfs.Errorf("copy_file_range", cfs.Invalid, "flags %#x", in.Flags))
+		return 0, r.end(cfs.Errorf("copy_file_range", cfs.Invalid, "unsupported flags %#x", in.Flags))
 	}
 	if pin := src.use.pin; pin != nil && pin.written == nil {
 		if a, err := fs.inodes.GetAttr(r, src.ino); err != nil || pin.key != filecache.KeyOf(&a) {
 			// What is read here is not what the cluster has: the kernel copies what it reads.
-			return 0, r.end(errors.Join(err, cfs.Errorf("copy_file_range", cfs.Unsupported, "another version is read here")))
+			return 0, r.end(errors.Join(err, cfs.Errorf("copy_file_range", cfs.Unsupported, "the source is open at an older cached version")))
 		}
 	}
 	var mask cfs.SetMask
@@ -421,7 +421,7 @@ func (fs *fileSystem) Lseek(cancel <-chan struct{}, in *gofuse.LseekIn, out *gof
 		return r.end(err)
 	}
 	if in.Whence != unix.SEEK_DATA && in.Whence != unix.SEEK_HOLE {
-		return r.end(cfs.Errorf("lseek", cfs.Invalid, "whence %d", in.Whence))
+		return r.end(cfs.Errorf("lseek", cfs.Invalid, "unsupported whence %d", in.Whence))
 	}
 	if err := h.stored(r, 0, cfs.MaxFileSize); err != nil {
 		return r.end(err)

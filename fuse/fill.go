@@ -58,7 +58,7 @@ func (p *passthrough) startFilling() {
 		p.wg.Go(func() {
 			for i, ok := f.next(); ok; i, ok = f.next() {
 				if err := p.fill(i); err != nil && p.ctx.Err() == nil {
-					p.log.Debug("a file is not fetched into the cache directory", "ino", uint64(i), "err", err)
+					p.log.Debug("cannot fetch a file into the cache directory", "ino", uint64(i), "err", err)
 				}
 			}
 		})
@@ -100,7 +100,7 @@ func (p *passthrough) consider(h *openFile) {
 }
 
 // errChanged says that a file has changed while it was fetched.
-var errChanged = errors.New("the file is being changed")
+var errChanged = errors.New("the file is being modified")
 
 // fill fetches an inode's content into the cache directory, unless it is there.
 func (p *passthrough) fill(i cfs.Ino) error {
@@ -118,7 +118,7 @@ func (p *passthrough) fill(i cfs.Ino) error {
 	}
 	defer func() {
 		if err := f.Close(context.WithoutCancel(p.ctx)); err != nil {
-			p.log.Debug("closing a file that was fetched", "ino", uint64(i), "err", err)
+			p.log.Debug("cannot close a fetched file", "ino", uint64(i), "err", err)
 		}
 	}()
 	// The key is of what is committed: what is not, and was written here, would be lost with this client and live on there.

@@ -127,7 +127,7 @@ func (fs *fileSystem) OnUnmount() {
 	for _, h := range fs.files.drain() {
 		fs.metrics.open.Dec()
 		if err := h.close(ctx); err != nil {
-			fs.log.Error("closing a file at unmount", "ino", uint64(h.ino), "err", err)
+			fs.log.Error("cannot close a file at unmount", "ino", uint64(h.ino), "err", err)
 		}
 		fs.leave(h)
 	}
@@ -150,7 +150,7 @@ func maker(h *gofuse.InHeader, umask uint32) cfs.Cred {
 // checkName refuses names that the kernel lets through and we do not store.
 func checkName(name string) error {
 	if len(name) > cfs.MaxName {
-		return cfs.Errorf("name", cfs.NameTooLong, "%d bytes", len(name))
+		return cfs.Errorf("name", cfs.NameTooLong, "too long: %d bytes", len(name))
 	}
 	return nil
 }

@@ -54,7 +54,7 @@ func (s *Server) guard() error {
 	s.unguard = func() {
 		_ = input.Close() // unless the guard has ended before
 		if err := <-ended; err != nil {
-			s.log.Warn("the guard of the mount", "err", err)
+			s.log.Warn("the mount's guard process failed", "err", err)
 		}
 	}
 	return nil

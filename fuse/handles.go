@@ -29,7 +29,7 @@ type handles[T any] struct {
 func (h *handles[T]) add(v T) (uint64, error) {
 	if h.count.Add(1) > maxHandles {
 		h.count.Add(-1)
-		return 0, cfs.Errorf("open", cfs.Overloaded, "%d handles are open", maxHandles)
+		return 0, cfs.Errorf("open", cfs.Overloaded, "too many open handles (limit %d)", maxHandles)
 	}
 	fh := h.last.Add(1)
 	s := &h.shard[fh%handleShards]

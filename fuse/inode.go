@@ -137,12 +137,12 @@ func checkXattr(name string) error {
 	for _, prefix := range [...]string{"user.", "trusted.", "security."} {
 		if strings.HasPrefix(name, prefix) {
 			if len(name) > cfs.MaxXattrName {
-				return cfs.Errorf("xattr", cfs.Range, "name of %d bytes", len(name))
+				return cfs.Errorf("xattr", cfs.Range, "invalid name length %d", len(name))
 			}
 			return nil
 		}
 	}
-	return cfs.Errorf("xattr", cfs.Unsupported, "namespace of %q", name)
+	return cfs.Errorf("xattr", cfs.Unsupported, "unsupported namespace in %q", name)
 }
 
 // absence is the table of the inodes that are known not to have an attribute, which the
@@ -238,7 +238,7 @@ func (fs *fileSystem) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, na
 		return r.end(err)
 	}
 	if len(value) > cfs.MaxXattrValue {
-		return r.end(cfs.Errorf("xattr", cfs.TooBig, "value of %d bytes", len(value)))
+		return r.end(cfs.Errorf("xattr", cfs.TooBig, "value too large: %d bytes", len(value)))
 	}
 	if lacking := fs.absence(name); lacking != nil {
 		lacking.forget(cfs.Ino(in.NodeId))

@@ -41,7 +41,7 @@ func (k *kernelConn) closeBacking(id int32) error {
 		return nil // all ids went with the connection
 	}
 	if _, _, errno := unix.Syscall(unix.SYS_IOCTL, uintptr(k.fd), iocBackingClose, uintptr(unsafe.Pointer(&id))); errno != 0 {
-		return os.NewSyscallError("give up a backing file", errno)
+		return os.NewSyscallError("unregister a backing file", errno)
 	}
 	return nil
 }

@@ -169,10 +169,10 @@ func lockOf(in *gofuse.LkIn) (cfs.Lock, error) {
 	case unix.F_UNLCK:
 		l.Type = cfs.LockNone
 	default:
-		return l, cfs.Errorf("lock", cfs.Invalid, "type %d", in.Lk.Typ)
+		return l, cfs.Errorf("lock", cfs.Invalid, "invalid lock type %d", in.Lk.Typ)
 	}
 	if l.Start > l.End {
-		return l, cfs.Errorf("lock", cfs.Invalid, "the bytes %d to %d", l.Start, l.End)
+		return l, cfs.Errorf("lock", cfs.Invalid, "invalid byte range %d to %d", l.Start, l.End)
 	}
 	return l, nil
 }
@@ -221,7 +221,7 @@ func (fs *fileSystem) SetLkw(cancel <-chan struct{}, in *gofuse.LkIn) gofuse.Sta
 	}
 	err := fs.setLock(r, in, false)
 	if cfs.KindOf(err) == cfs.Locked {
-		err = cfs.Errorf("lock", cfs.TooManyLocks, "%d wait for locks", maxLockWaits)
+		err = cfs.Errorf("lock", cfs.TooManyLocks, "too many lock waiters (limit %d)", maxLockWaits)
 	}
 	return r.end(err)
 }
@@ -261,7 +261,7 @@ func (fs *fileSystem) freshen(r *request, ino cfs.Ino) {
 		return
 	}
 	if err := fs.caches.dropInode(ino); err != nil {
-		fs.log.Warn("the kernel keeps old pages of a file", "ino", uint64(ino), "err", err)
+		fs.log.Warn("cannot invalidate the page cache of a file", "ino", uint64(ino), "err", err)
 	}
 }
 

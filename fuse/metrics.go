@@ -80,25 +80,25 @@ type Metrics struct {
 // registers them nowhere. It panics if reg has them already, as MustRegister does.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "claudefs_fuse_requests_total", Help: "Requests of the kernel, answered."}, []string{"op"})
+		Name: "claudefs_fuse_requests_total", Help: "FUSE requests completed."}, []string{"op"})
 	seconds := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "claudefs_fuse_request_seconds", Help: "Time from reading a request to its answer.",
+		Name: "claudefs_fuse_request_seconds", Help: "Time from reading a FUSE request to replying.",
 		// 5 us to 20 s by fours: from an answer out of memory to a cluster that has just lost a node.
 		Buckets: prometheus.ExponentialBuckets(5e-6, 4, 12)}, []string{"op"})
 	bytes := prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "claudefs_fuse_bytes_total", Help: "Bytes read and written through the daemon."}, []string{"direction"})
 	opens := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "claudefs_fuse_opens_total", Help: "Opens of files, by what became of the kernel's pages."}, []string{"pages"})
+		Name: "claudefs_fuse_opens_total", Help: "File opens, by whether the page cache was kept or invalidated."}, []string{"pages"})
 	passed := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "claudefs_fuse_passthrough_opens_total", Help: "Opens of files with a cache directory, passed through, or why not."}, []string{"how"})
+		Name: "claudefs_fuse_passthrough_opens_total", Help: "File opens on a mount with a cache directory, by passthrough mode or the reason for not using passthrough."}, []string{"how"})
 	m := &Metrics{
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "claudefs_fuse_errors_total", Help: "Requests answered with an error."}, []string{"op", "errno"}),
+			Name: "claudefs_fuse_errors_total", Help: "FUSE requests that returned an error."}, []string{"op", "errno"}),
 		open: prometheus.NewGauge(prometheus.GaugeOpts{
-			Name: "claudefs_fuse_open_files", Help: "Files that the kernel holds open."}),
+			Name: "claudefs_fuse_open_files", Help: "Open file handles."}),
 	}
 	told := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "claudefs_fuse_notifications_total", Help: "Times that the kernel was told to forget something."}, []string{"what"})
+		Name: "claudefs_fuse_notifications_total", Help: "Cache invalidations sent to the kernel."}, []string{"what"})
 	for i, name := range tellNamed {
 		m.told[i] = told.WithLabelValues(name)
 	}

@@ -98,7 +98,7 @@ func Mount(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	if err := s.guard(); err != nil {
-		s.log.Info("the mount has no guard: should it hang after its daemon was killed, umount -f ends that", "why", err)
+		s.log.Info("cannot start the guard process: if the mount hangs after its daemon is killed, run umount -f", "why", err)
 	}
 	return s, nil
 }
@@ -147,7 +147,7 @@ func mount(cfg Config, b backend) (*Server, error) {
 		defer close(s.done)
 		link.serve()
 		if err := s.fs.kernel.Close(); err != nil {
-			s.log.Warn("ending the connection to the kernel", "err", err)
+			s.log.Warn("cannot close the FUSE connection", "err", err)
 		}
 	}()
 	s.setReadAhead(cfg.ReadAheadBytes)
@@ -201,7 +201,7 @@ func mountOptions(cfg Config) *gofuse.MountOptions {
 		ExtraCapabilities:       capabilities,
 		Logger:                  slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 		PanicHandler: func(cause any) gofuse.Status {
-			log.Error("panic while answering the kernel", "cause", cause, "stack", string(debug.Stack()))
+			log.Error("panic while serving a FUSE request", "cause", cause, "stack", string(debug.Stack()))
 			return gofuse.EIO
 		},
 	}
@@ -211,9 +211,9 @@ func mountOptions(cfg Config) *gofuse.MountOptions {
 func mountHint(err error) error {
 	switch {
 	case errors.Is(err, syscall.EPERM):
-		return fmt.Errorf("%w (mounting takes root, or fusermount3)", err)
+		return fmt.Errorf("%w: mounting requires root or fusermount3", err)
 	case errors.Is(err, syscall.ENODEV), errors.Is(err, syscall.ENOENT):
-		return fmt.Errorf("%w (is there a /dev/fuse? modprobe fuse)", err)
+		return fmt.Errorf("%w: if /dev/fuse is missing, run modprobe fuse", err)
 	}
 	return err
 }
@@ -262,13 +262,13 @@ func prepare(mountpoint string, log *slog.Logger) (string, error) {
 func clearDead(op string, found mountinfo.Mount, log *slog.Logger) error {
 	switch err := probe(found.Point); {
 	case !errors.Is(err, syscall.ENOTCONN):
-		return cfs.Errorf(op, cfs.Busy, "%s (%s) is mounted there already", found.Source, found.Type)
+		return cfs.Errorf(op, cfs.Busy, "%s (%s) is already mounted there", found.Source, found.Type)
 	case found.Type != fsType:
-		return cfs.Errorf(op, cfs.Busy, "the daemon of %s (%s), mounted there, has died: clear it by umount -l %s", found.Source, found.Type, found.Point)
+		return cfs.Errorf(op, cfs.Busy, "the daemon of the existing mount %s (%s) has exited: run umount -l %s", found.Source, found.Type, found.Point)
 	}
-	log.Warn("taking away a mount whose daemon has died", "mountpoint", found.Point, "source", found.Source)
+	log.Warn("removing a stale mount whose daemon has exited", "mountpoint", found.Point, "source", found.Source)
 	if err := unmount(found.Point, true); err != nil {
-		return cfs.Errorf(op, cfs.Busy, "the daemon of %s, mounted there, has died: clear it by umount -l %s: %w", found.Source, found.Point, err)
+		return cfs.Errorf(op, cfs.Busy, "cannot remove the stale mount of %s (run umount -l %s): %w", found.Source, found.Point, err)
 	}
 	return nil
 }
@@ -308,7 +308,7 @@ func (s *Server) setReadAhead(n int) {
 	}
 	m, ok, err := mountinfo.At(s.point)
 	if err == nil && !ok {
-		err = errors.New("the mount is not listed")
+		err = errors.New("the mount is not in the mount table")
 	}
 	if err == nil {
 		s.dev = m.Dev
@@ -316,7 +316,7 @@ func (s *Server) setReadAhead(n int) {
 		err = os.WriteFile(path, []byte(strconv.Itoa(n/1024)), 0o644)
 	}
 	if err != nil {
-		s.log.Warn("readahead stays at the kernel's default", "mountpoint", s.point, "err", err)
+		s.log.Warn("cannot set readahead: using the kernel's default", "mountpoint", s.point, "err", err)
 	}
 }
 
@@ -330,7 +330,7 @@ func (s *Server) watchRequests() {
 		requests, err = bpf.OpenRequests(major, minor)
 	}
 	if err != nil {
-		s.log.Info("traces do not show how long requests wait in the kernel", "err", err)
+		s.log.Info("traces will not include kernel queue time", "err", err)
 		return
 	}
 	s.fs.requests.Store(requests)

@@ -72,7 +72,7 @@ func (fs *fileSystem) Mkdir(cancel <-chan struct{}, in *gofuse.MkdirIn, name str
 func (fs *fileSystem) Symlink(cancel <-chan struct{}, h *gofuse.InHeader, target, name string, out *gofuse.EntryOut) gofuse.Status {
 	r := fs.begin(opSymlink, cancel, h)
 	if len(target) > cfs.MaxSymlink {
-		return r.end(cfs.Errorf("symlink", cfs.NameTooLong, "target of %d bytes", len(target)))
+		return r.end(cfs.Errorf("symlink", cfs.NameTooLong, "target too long: %d bytes", len(target)))
 	}
 	return fs.make(r, h, name, cfs.ModeSymlink|0o777, 0, 0, target, out)
 }
@@ -123,7 +123,7 @@ func (fs *fileSystem) removed(h *gofuse.InHeader, name string, err error) error 
 func (fs *fileSystem) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, name, newName string) gofuse.Status {
 	r := fs.begin(opRename, cancel, &in.InHeader)
 	if in.Flags&^(cfs.RenameNoreplace|cfs.RenameExchange) != 0 {
-		return r.end(cfs.Errorf("rename", cfs.Invalid, "flags %#x", in.Flags))
+		return r.end(cfs.Errorf("rename", cfs.Invalid, "unsupported flags %#x", in.Flags))
 	}
 	if err := checkName(newName); err != nil {
 		return r.end(err)

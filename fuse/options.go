@@ -46,7 +46,7 @@ type Options struct {
 // check refuses what the kernel would drop without a word.
 func (o *Options) check() error {
 	if os.Geteuid() != 0 && (o.Suid || o.Dev) {
-		return cfs.Errorf("options suid and dev", cfs.Permission, "root alone may mount so")
+		return cfs.Errorf("options suid and dev", cfs.Permission, "require root")
 	}
 	return nil
 }
@@ -114,7 +114,7 @@ func findRoot(ctx context.Context, names namespace, name string) (cfs.Ino, error
 		case err != nil:
 			return 0, cfs.E("directory "+at+" of the cluster", cfs.KindOf(err), nil)
 		case a.Mode&cfs.ModeType == cfs.ModeSymlink:
-			return 0, cfs.Errorf("directory "+at+" of the cluster", cfs.NotDir, "it is a symbolic link, which is not followed")
+			return 0, cfs.Errorf("directory "+at+" of the cluster", cfs.NotDir, "symbolic links are not allowed in the path")
 		case !a.IsDir():
 			return 0, cfs.E("directory "+at+" of the cluster", cfs.NotDir, nil)
 		}
@@ -149,7 +149,7 @@ func (o owners) chown(mask cfs.SetMask, want *cfs.Attr) (cfs.SetMask, error) {
 			continue
 		}
 		if *id.shown != id.want {
-			return 0, cfs.Errorf("chown", cfs.Permission, "the mount shows %d as every file's owner", *id.shown)
+			return 0, cfs.Errorf("chown", cfs.Permission, "not permitted: the mount shows all files as owned by ID %d", *id.shown)
 		}
 		mask &^= id.bit
 	}

@@ -96,12 +96,12 @@ func (p *passthrough) probe() {
 	}
 	switch {
 	case errors.Is(err, syscall.EPERM), errors.Is(err, syscall.ENOTTY):
-		err = fmt.Errorf("it takes Linux 6.9 and root: %w", err)
+		err = fmt.Errorf("passthrough requires Linux 6.9 or later, and root: %w", err)
 	case errors.Is(err, syscall.ELOOP):
-		err = fmt.Errorf("the cache directory is on a stacked file system (overlayfs, FUSE): %w", err)
+		err = fmt.Errorf("the cache directory must not be on a stacked file system such as overlayfs or FUSE: %w", err)
 	}
 	if err != nil {
-		p.log.Warn("cached files are not passed through: the cache directory is not used", "err", err)
+		p.log.Warn("passthrough is unavailable: the cache directory is disabled", "err", err)
 		return
 	}
 	p.startFilling()
@@ -184,7 +184,7 @@ func (p *passthrough) pinLocked(n *inodeIO, key filecache.Key) passReason {
 func (p *passthrough) registerLocked(n *inodeIO, f *filecache.File, key filecache.Key) passReason {
 	id, err := p.fs.kernel.openBacking(int(f.Fd()))
 	if err != nil {
-		p.log.Warn("a cached file is not passed through", "ino", uint64(n.ino), "err", errors.Join(err, f.Close()))
+		p.log.Warn("cannot use passthrough for a cached file", "ino", uint64(n.ino), "err", errors.Join(err, f.Close()))
 		return passFailed
 	}
 	p.pins.Add(1)
@@ -238,7 +238,7 @@ func (p *passthrough) linger(n *inodeIO, pin *pin) {
 		// After the look: what was written before it is in the file.
 		err := pin.push(context.WithoutCancel(p.ctx), 0, cfs.MaxFileSize)
 		if kind := cfs.KindOf(err); err != nil && (idle || !failed) && kind != cfs.Stale && kind != cfs.NotFound { // of a file that is gone nothing is lost
-			p.log.Error("what was written to a local file does not reach the cluster", "ino", uint64(n.ino), "last", idle, "err", err)
+			p.log.Error("cannot write back a passthrough file", "ino", uint64(n.ino), "last", idle, "err", err)
 		}
 		failed = err != nil
 		if idle && p.unpinUnused(n, pin, entries) {

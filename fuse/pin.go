@@ -96,7 +96,7 @@ func (n *pin) close() {
 		err = errors.Join(err, s.Close())
 	}
 	if err = errors.Join(err, n.closeWriter(context.WithoutCancel(n.p.ctx)), n.file.Close()); err != nil {
-		n.p.log.Error("ending a pinned version", "ino", uint64(n.ino), "err", err)
+		n.p.log.Error("cannot close a passthrough file", "ino", uint64(n.ino), "err", err)
 	}
 }
 
@@ -121,7 +121,7 @@ func (n *pin) write(r *request, f file, data []byte, off uint64, appending bool)
 	if appending {
 		a, err2 := n.p.fs.inodes.GetAttr(r, n.ino)
 		if err2 != nil || a.Size < uint64(done) {
-			n.p.log.Warn("an append is not seen by who has the file open", "ino", uint64(n.ino), "err", err2)
+			n.p.log.Warn("cannot apply an append to the cached copy: open handles will not see it", "ino", uint64(n.ino), "err", err2)
 			return done, cmp.Or(err, err2)
 		}
 		off = a.Size - uint64(done)
@@ -151,7 +151,7 @@ func (n *pin) unmirrored(err error) error {
 	if err == nil || n.written != nil {
 		return err
 	}
-	n.p.log.Error("a change is not seen by who has the file open", "ino", uint64(n.ino), "err", err)
+	n.p.log.Error("cannot apply a change to the cached copy: open handles will not see it", "ino", uint64(n.ino), "err", err)
 	return nil
 }
 
@@ -168,7 +168,7 @@ func (n *pin) resize(ctx context.Context, do func() (cfs.Attr, error)) (cfs.Attr
 		n.localSince = time.Now()
 	}
 	if a.Size == 0 && n.lostLocked() != nil {
-		n.p.log.Info("a file that had lost writes is emptied", "ino", uint64(n.ino), "err", n.closeWriter(ctx))
+		n.p.log.Info("truncation cleared a file's write-back error", "ino", uint64(n.ino), "err", n.closeWriter(ctx))
 	}
 	return a, n.trim(a.Size)
 }

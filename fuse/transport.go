@@ -22,7 +22,7 @@ const (
 const uringParam = "/sys/module/fuse/parameters/enable_uring"
 
 // errNoURing says that FUSE over io_uring is not to be had here.
-var errNoURing = errors.New("no FUSE over io_uring")
+var errNoURing = errors.New("FUSE over io_uring is unavailable")
 
 // transport carries the kernel's requests to the file system, and the answers back.
 type transport interface {
@@ -39,7 +39,7 @@ func CheckTransport(name string) error {
 	case "", TransportURing, TransportDev:
 		return nil
 	}
-	return cfs.Errorf("transport", cfs.Invalid, "%q is none: want %s or %s", name, TransportURing, TransportDev)
+	return cfs.Errorf("transport", cfs.Invalid, "invalid value %q: want %s or %s", name, TransportURing, TransportDev)
 }
 
 // connect mounts, by the transport that is asked for, or else by the better one that is to be had.
@@ -59,7 +59,7 @@ func connect(fs *fileSystem, point string, cfg Config) (transport, error) {
 		if err == nil || cfg.Transport == TransportURing || !errors.Is(err, errNoURing) {
 			return t, err
 		}
-		cfg.Logger.Info("requests come by /dev/fuse", "why", err)
+		cfg.Logger.Info("using the /dev/fuse transport", "why", err)
 	}
 	t := &dev{cfg: cfg}
 	fs.losesSignals = false
@@ -74,9 +74,9 @@ func enableURing() error {
 	}
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return fmt.Errorf("%w: the kernel does not know it (Linux 6.14)", errNoURing)
+		return fmt.Errorf("%w: it requires Linux 6.14 or later", errNoURing)
 	case err != nil:
-		return fmt.Errorf("%w: it is turned off, and turning it on takes root: %w", errNoURing, err)
+		return fmt.Errorf("%w: it is disabled, and enabling it requires root: %w", errNoURing, err)
 	}
 	return nil
 }

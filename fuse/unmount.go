@@ -45,7 +45,7 @@ func (s *Server) Unmount() error {
 		err = s.retry()
 	}
 	if errors.Is(err, syscall.EBUSY) {
-		s.log.Warn("in use: detaching the mount", "mountpoint", s.point)
+		s.log.Warn("the mount is busy: detaching it", "mountpoint", s.point)
 		detached = true
 		err = unmount(s.point, true)
 	}
@@ -58,14 +58,14 @@ func (s *Server) Unmount() error {
 		return s.Flush(flushing)
 	}
 	if !s.wait(drainTimeout) {
-		s.log.Warn("giving up requests that do not end", "mountpoint", s.point)
+		s.log.Warn("aborting requests that did not finish", "mountpoint", s.point)
 		s.Abort()
 		last := drainTimeout
 		if s.fs.pass != nil { // which compares what may have been written through mappings
 			last = flushTimeout
 		}
 		if !s.wait(last) {
-			return cfs.Errorf("unmount "+s.point, cfs.Timeout, "requests are still being served")
+			return cfs.Errorf("unmount "+s.point, cfs.Timeout, "timed out waiting for requests to finish")
 		}
 	}
 	return nil
@@ -141,7 +141,7 @@ func Unmount(mountpoint string, lazy bool) error {
 		if len(users) == 0 {
 			return err
 		}
-		return fmt.Errorf("%w: used by %s", err, strings.Join(users, ", "))
+		return fmt.Errorf("%w: in use by %s", err, strings.Join(users, ", "))
 	})
 }
 
@@ -156,7 +156,7 @@ func Remount(mountpoint string, o *Options) error {
 		}
 		has := func(name string) bool { return slices.Contains(strings.Split(m.SuperOptions, ","), name) }
 		if !has("sync") && (o.Sync || o.DirSync && !has("dirsync")) {
-			return cfs.Errorf("options sync and dirsync", cfs.Invalid, "unmount and mount again to add them")
+			return cfs.Errorf("options sync and dirsync", cfs.Invalid, "cannot be added by a remount: unmount and mount again")
 		}
 		next := *o
 		next.NoAtime, next.Sync = false, has("sync")
@@ -179,7 +179,7 @@ func atMount(what, mountpoint string, change func(point string) error) error {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
 	if !ok || m.Type != fsType {
-		return cfs.Errorf(op, cfs.NotFound, "no ClaudeFS is mounted there")
+		return cfs.Errorf(op, cfs.NotFound, "not a ClaudeFS mount point")
 	}
 	if err := change(point); err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
@@ -226,7 +226,7 @@ func (s *Server) livesElsewhere() bool {
 	if !s.fs.kernel.connected() {
 		return false
 	}
-	s.log.Warn("unmounted, and still in use elsewhere: in another mount namespace (a container?), a bind mount, or open files", "mountpoint", s.point)
+	s.log.Warn("unmounted, but still in use by another mount namespace (such as a container), a bind mount or open files", "mountpoint", s.point)
 	return true
 }
 
@@ -239,7 +239,7 @@ func (s *Server) Departed() <-chan struct{} { return s.departed }
 func (s *Server) watchDeparture() {
 	table, err := unix.Open("/proc/self/mountinfo", unix.O_RDONLY|unix.O_CLOEXEC, 0)
 	if err != nil {
-		s.log.Warn("the table of mounts cannot be watched", "err", err)
+		s.log.Warn("cannot watch the mount table", "err", err)
 		return
 	}
 	defer unix.Close(table)

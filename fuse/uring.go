@@ -123,15 +123,15 @@ func (u *uring) init() error {
 		return err
 	}
 	if settings.Flags64()&gofuse.CAP_OVER_IO_URING == 0 {
-		return fmt.Errorf("%w: the kernel does not offer it", errNoURing)
+		return fmt.Errorf("%w: the kernel does not support it", errNoURing)
 	}
 	m, status := u.all.HandleRequest([][]byte{in[:n]}, [][]byte{out})
 	if m < outHeaderBytes || !status.Ok() || binary.LittleEndian.Uint32(out[opcodeAt:]) != 0 {
-		return errors.New("the kernel speaks another version of FUSE")
+		return errors.New("unsupported FUSE protocol version")
 	}
 	u.fs.learn(settings)
 	_, err = unix.Write(u.fd, out[:m])
-	return os.NewSyscallError("answer INIT", err)
+	return os.NewSyscallError("reply to INIT", err)
 }
 
 // gofuseBlock is more than an answer without data has.
@@ -169,7 +169,7 @@ func (u *uring) serve() {
 		}
 	}
 	if err := unix.Close(u.fd); err != nil {
-		u.log.Warn("closing /dev/fuse", "err", err)
+		u.log.Warn("cannot close /dev/fuse", "err", err)
 	}
 	u.fs.OnUnmount()
 }
@@ -199,7 +199,7 @@ func (u *uring) read() {
 		n, err := u.readRequest(buf)
 		if err != nil {
 			if err != unix.ENODEV && err != unix.ECONNABORTED {
-				u.log.Error("reading /dev/fuse", "err", err)
+				u.log.Error("cannot read /dev/fuse", "err", err)
 			}
 			return
 		}
@@ -228,7 +228,7 @@ func (u *uring) stray(in []byte) {
 	out := make([]byte, u.readBytes())
 	n := u.handle(unique, [][]byte{in}, out, nil)
 	if _, err := unix.Write(u.fd, out[:n]); err != nil && err != unix.ENOENT && err != unix.ENODEV {
-		u.log.Warn("answering a request", "err", err)
+		u.log.Warn("cannot reply to a FUSE request", "err", err)
 	}
 }
 

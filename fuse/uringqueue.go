@@ -108,7 +108,7 @@ func (s *uringServer) run() {
 	case s.first && !s.begun:
 		s.q.u.made <- err
 	case err != nil && !errors.Is(err, errNoURing):
-		s.q.u.log.Error("a thread of FUSE over io_uring has ended", "queue", s.q.id, "err", err)
+		s.q.u.log.Error("a FUSE io_uring thread exited", "queue", s.q.id, "err", err)
 	}
 }
 
@@ -137,7 +137,7 @@ func (s *uringServer) begin(l *iopath.Loop) (iopath.LoopHandler, error) {
 // that wait already only to one that is given back. So a request is made, which takes the entry. node is a file's.
 func (s *uringServer) stir(node uint64) {
 	if err := s.q.u.fs.kernel.stir(firstStir+s.q.u.stirred.Add(2), node); err != nil {
-		s.q.u.log.Warn("a queue may wait for its next request", "queue", s.q.id, "err", err)
+		s.q.u.log.Warn("cannot wake a FUSE queue: pending requests may be delayed", "queue", s.q.id, "err", err)
 	}
 }
 
@@ -193,7 +193,7 @@ func (s *uringServer) Answered(tag uint32, res int32) {
 // lost notes that an entry is gone. Without any the thread ends.
 func (s *uringServer) lost(errno unix.Errno) {
 	if errno != unix.ENOTCONN && errno != unix.ECONNABORTED && errno != unix.ECANCELED {
-		s.q.u.log.Error("the kernel refuses an entry of a queue", "queue", s.q.id, "err", errno)
+		s.q.u.log.Error("the kernel rejected a FUSE queue entry", "queue", s.q.id, "err", errno)
 	}
 	if s.live--; s.live == 0 {
 		s.loop.Stop()
@@ -214,7 +214,7 @@ func (s *uringServer) lend(e *uringEntry) {
 		return
 	}
 	if err := s.register(); err != nil {
-		s.q.u.log.Warn("a queue has fewer entries while locks are waited for", "queue", s.q.id, "err", err)
+		s.q.u.log.Warn("cannot add a FUSE queue entry for a lock waiter", "queue", s.q.id, "err", err)
 		return
 	}
 	s.loop.Flush()
@@ -229,7 +229,7 @@ func (s *uringServer) work(e *uringEntry) {
 	e.answer = u.handle(e.unique, e.in[:], e.head[:outHeaderBytes], e.payload)
 	u.land(e.unique)
 	if err := s.loop.Post(e.tag); err != nil {
-		u.log.Error("an answer is lost", "queue", s.q.id, "err", err)
+		u.log.Error("cannot reply to a FUSE request", "queue", s.q.id, "err", err)
 	}
 }
 

@@ -64,7 +64,7 @@ func (p *passthrough) pinWrittenLocked(n *inodeIO) passReason {
 	}
 	f, err := p.cache.Write(n.ino)
 	if err != nil {
-		p.log.Debug("a file is not written in the cache directory", "ino", uint64(n.ino), "err", err)
+		p.log.Debug("cannot use write passthrough for a file", "ino", uint64(n.ino), "err", err)
 		return passRoom
 	}
 	why := p.registerLocked(n, f, filecache.Key{Ino: n.ino})
@@ -210,7 +210,7 @@ func (p *passthrough) overlay(a *cfs.Attr) (local bool) {
 		}
 		var st unix.Stat_t
 		if err := unix.Fstat(int(pin.file.Fd()), &st); err != nil {
-			p.log.Warn("the size of a file that is being written is not known", "ino", uint64(a.Ino), "err", err)
+			p.log.Warn("cannot read the size of a passthrough file", "ino", uint64(a.Ino), "err", err)
 			return
 		}
 		a.Size, local = uint64(st.Size), true
@@ -302,7 +302,7 @@ func (p *passthrough) writeBackAll() {
 	}
 	for _, i := range p.inodes.all() {
 		if err := p.pushInode(p.ctx, i, nil); err != nil && p.ctx.Err() == nil { // fsync and close tell of it
-			p.log.Warn("what is written to an open file does not reach the cluster yet", "ino", uint64(i), "err", err)
+			p.log.Warn("cannot write back an open passthrough file yet", "ino", uint64(i), "err", err)
 		}
 	}
 }

@@ -57,9 +57,9 @@ type arenaWaiter struct {
 func NewArena(sizeBytes int) (*Arena, error) { return newArena(sizeBytes, MaxChunkBytes) }
 
 func newArena(sizeBytes, chunkBytes int) (*Arena, error) {
-	const op = "make arena"
+	const op = "create arena"
 	if sizeBytes < MinArenaBytes {
-		return nil, cfs.Errorf(op, cfs.Invalid, "%d bytes are fewer than the least, %d", sizeBytes, MinArenaBytes)
+		return nil, cfs.Errorf(op, cfs.Invalid, "invalid size %d: want at least %d bytes", sizeBytes, MinArenaBytes)
 	}
 	const unit = pagesInWord * pageBytes
 	sizeBytes = (sizeBytes + unit - 1) / unit * unit
@@ -91,7 +91,7 @@ func (a *Arena) InUse() int {
 func (a *Arena) Get(ctx context.Context, n int) (*Buf, error) {
 	const op = "get buffer"
 	if n < 1 || n > cfs.MaxShardSize {
-		return nil, cfs.Errorf(op, cfs.Invalid, "%d bytes, want 1 to %d", n, cfs.MaxShardSize)
+		return nil, cfs.Errorf(op, cfs.Invalid, "invalid size %d: want 1 to %d bytes", n, cfs.MaxShardSize)
 	}
 	a.mu.Lock()
 	if a.closed {
@@ -106,7 +106,7 @@ func (a *Arena) Get(ctx context.Context, n int) (*Buf, error) {
 	}
 	if len(a.waiters) >= maxArenaWaiters {
 		a.mu.Unlock()
-		return nil, cfs.Errorf(op, cfs.Overloaded, "%d others wait for memory", maxArenaWaiters)
+		return nil, cfs.Errorf(op, cfs.Overloaded, "too many requests are waiting for memory (limit %d)", maxArenaWaiters)
 	}
 	w := &arenaWaiter{bytes: n, granted: make(chan *Buf, 1)}
 	a.waiters = append(a.waiters, w)
@@ -130,7 +130,7 @@ func (a *Arena) Close() error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.inUse > 0 {
-		return cfs.Errorf("close arena", cfs.Busy, "%d bytes are in use", a.inUse*pageBytes)
+		return cfs.Errorf("close arena", cfs.Busy, "%d bytes are still in use", a.inUse*pageBytes)
 	}
 	if a.closed {
 		return nil

@@ -89,7 +89,7 @@ func (b *Blocking) RegisterFile(f *os.File) (File, error) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if len(b.fds) == maxFiles {
-		return File{}, cfs.Errorf(op, cfs.Overloaded, "an engine takes at most %d files", maxFiles)
+		return File{}, cfs.Errorf(op, cfs.Overloaded, "too many registered files (limit %d)", maxFiles)
 	}
 	var dup int
 	var dupErr error

@@ -56,7 +56,7 @@ var _ Commander = (*Ring)(nil)
 // ring's arena is not pinned anew.
 func (r *Ring) Commands(f File, set CommandSet, cmds []Command) error {
 	if !r.commands {
-		return cfs.Errorf("NVMe commands on "+f.name, cfs.Unsupported, "the ring was not made for commands")
+		return cfs.Errorf("NVMe commands on "+f.name, cfs.Unsupported, "the ring does not support passthrough commands")
 	}
 	if len(cmds) == 0 {
 		return nil

@@ -181,7 +181,7 @@ func TestPollFallsBack(t *testing.T) {
 		if err := r.Close(); err != nil {
 			t.Error(err)
 		}
-		if n := strings.Count(text.String(), "without polling"); n != 1 {
+		if n := strings.Count(text.String(), "polling is unavailable"); n != 1 {
 			t.Errorf("%d lines say that there is no polling:\n%s", n, &text)
 		}
 	}

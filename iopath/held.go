@@ -15,7 +15,7 @@ type Held struct {
 
 // String is the Buf in a line, and its stack in those that follow.
 func (h Held) String() string {
-	return fmt.Sprintf("a Buf of %d bytes with %d references\n%s", h.Bytes, h.Refs, h.Taken)
+	return fmt.Sprintf("a buffer of %d bytes with %d references\n%s", h.Bytes, h.Refs, h.Taken)
 }
 
 // Trace keeps, from now on, the stack of each Get with its Buf, for Held. It

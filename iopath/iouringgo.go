@@ -41,14 +41,14 @@ func NewIouringGo(cfg RingConfig) (*IouringGo, error) {
 	}
 	ring, err := iouring.New(uint(cfg.Entries))
 	if err != nil {
-		return nil, cfs.Errorf("make iouring-go", cfs.Unsupported, "%w", err)
+		return nil, cfs.Errorf("set up iouring-go", cfs.Unsupported, "%w", err)
 	}
 	e := &IouringGo{ring: ring, entries: ring.Size(), room: make(chan struct{}, ring.Size())}
 	if cfg.Arena != nil {
 		if err := ring.RegisterBuffers(cfg.Arena.chunks()); err == nil {
 			e.arena = cfg.Arena
 		} else if cfg.Logger != nil {
-			cfg.Logger.Warn("iouring-go without fixed buffers", "bytes", cfg.Arena.SizeBytes(), "err", err)
+			cfg.Logger.Warn("cannot register buffers with iouring-go: continuing without them", "bytes", cfg.Arena.SizeBytes(), "err", err)
 		}
 	}
 	return e, nil
@@ -67,7 +67,7 @@ func (e *IouringGo) RegisterFile(f *os.File) (File, error) {
 		return File{}, cfs.E(op, cfs.Closed, nil)
 	}
 	if e.files == maxFiles {
-		return File{}, cfs.Errorf(op, cfs.Overloaded, "a ring takes %d files", maxFiles)
+		return File{}, cfs.Errorf(op, cfs.Overloaded, "too many registered files (limit %d)", maxFiles)
 	}
 	out := File{name: f.Name(), slot: -1, polled: -1}
 	var regErr error

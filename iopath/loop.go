@@ -78,7 +78,7 @@ func RunLoop(cfg LoopConfig, begin func(*Loop) (LoopHandler, error)) error {
 	var set unix.CPUSet
 	set.Set(cfg.CPU)
 	if err := unix.SchedSetaffinity(0, &set); err != nil {
-		cfg.Logger.Debug("a thread is not bound to its CPU", "cpu", cfg.CPU, "err", err)
+		cfg.Logger.Debug("cannot bind a thread to its CPU", "cpu", cfg.CPU, "err", err)
 	}
 	l := &Loop{}
 	var err error
@@ -90,7 +90,7 @@ func RunLoop(cfg LoopConfig, begin func(*Loop) (LoopHandler, error)) error {
 	// for good, whatever is aborted.
 	optional := slices.DeleteFunc(optionalFlags(RingConfig{SingleIssuer: true}), func(o optionalFlag) bool { return o.flag == setupDeferTaskrun })
 	if l.q, err = setupNewest(uint32(cfg.Entries), setupSQE128, optional, cfg.Logger); err != nil {
-		return cfs.Errorf("make io_uring", cfs.Unsupported, "%w", err)
+		return cfs.Errorf("set up io_uring", cfs.Unsupported, "%w", err)
 	}
 	defer l.close()
 	h, err := begin(l)
@@ -164,7 +164,7 @@ func (l *Loop) Post(tag uint32) error {
 		return nil
 	}
 	if len(l.posted) >= maxPosted {
-		return cfs.Errorf("post", cfs.Overloaded, "%d are posted", maxPosted)
+		return cfs.Errorf("post", cfs.Overloaded, "too many queued calls (limit %d)", maxPosted)
 	}
 	l.posted = append(l.posted, tag)
 	if !l.asleep {
@@ -173,7 +173,7 @@ func (l *Loop) Post(tag uint32) error {
 	l.asleep = false
 	one := [8]byte{1} // nonzero in either byte order
 	if _, err := unix.Write(l.wakeFD, one[:]); err != nil {
-		return cfs.Errorf("wake a loop", cfs.KindOf(err), "%w", err)
+		return cfs.Errorf("wake an event loop", cfs.KindOf(err), "%w", err)
 	}
 	return nil
 }

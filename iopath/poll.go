@@ -14,7 +14,7 @@ import (
 // not polled: a polled read across the end of one finds nothing (seen with ext4, Linux 6.1).
 func (r *Ring) registerPolled(f *os.File) (int32, error) {
 	if st, err := f.Stat(); err != nil || st.Mode().IsRegular() {
-		return -1, cfs.Errorf("register "+f.Name(), cfs.Unsupported, "only devices are polled")
+		return -1, cfs.Errorf("register "+f.Name(), cfs.Unsupported, "polling requires a device")
 	}
 	return r.probe(f)
 }
@@ -27,7 +27,7 @@ func (r *Ring) probe(f *os.File) (int32, error) {
 	mem := make([]byte, 2*pageBytes)
 	at := -address(mem) % pageBytes
 	if _, err = r.Read(file, mem[at:at+pageBytes], 0); err == nil && file.slot < 0 {
-		err = cfs.Errorf("register "+f.Name(), cfs.Unsupported, "there is no file table")
+		err = cfs.Errorf("register "+f.Name(), cfs.Unsupported, "the ring has no registered file table")
 	}
 	if err != nil {
 		_ = r.UnregisterFile(file) // it holds nothing else

@@ -97,7 +97,7 @@ func NewRing(cfg RingConfig) (*Ring, error) {
 		cfg.Entries = DefaultRingEntries
 	}
 	if cfg.Entries < 1 || cfg.Entries > maxRingEntries {
-		return nil, cfs.Errorf("make io_uring", cfs.Invalid, "%d entries, want 1 to %d", cfg.Entries, maxRingEntries)
+		return nil, cfs.Errorf("set up io_uring", cfs.Invalid, "invalid queue size %d: want 1 to %d", cfg.Entries, maxRingEntries)
 	}
 	r, err := newRing(cfg, 0, false)
 	if err != nil || !cfg.Poll {
@@ -105,7 +105,7 @@ func NewRing(cfg RingConfig) (*Ring, error) {
 	}
 	r.polled, err = newRing(RingConfig{Entries: cfg.Entries, Arena: cfg.Arena, SingleIssuer: true, Logger: cfg.Logger}, setupIOPoll, true)
 	if err != nil {
-		cfg.Logger.Info("io_uring without polling", "err", err)
+		cfg.Logger.Info("io_uring polling is unavailable: using interrupts", "err", err)
 		r.polled = nil
 	}
 	return r, nil
@@ -130,7 +130,7 @@ func newRing(cfg RingConfig, flags uint32, polling bool) (*Ring, error) {
 	}
 	if err != nil {
 		r.release()
-		return nil, cfs.Errorf("make io_uring", cfs.Unsupported, "%w", err)
+		return nil, cfs.Errorf("set up io_uring", cfs.Unsupported, "%w", err)
 	}
 	if cfg.Timeout > 0 && !r.polling {
 		go r.sweepLoop(cfg.Timeout)
@@ -149,13 +149,13 @@ func (r *Ring) setup(cfg RingConfig, flags uint32) (err error) {
 	}
 	if cfg.Arena != nil {
 		if err := r.q.registerMemory(cfg.Arena.chunks()); err != nil {
-			cfg.Logger.Warn("io_uring without fixed buffers", "bytes", cfg.Arena.SizeBytes(), "err", err)
+			cfg.Logger.Warn("cannot register buffers with io_uring: continuing without them", "bytes", cfg.Arena.SizeBytes(), "err", err)
 		} else {
 			r.arena = cfg.Arena
 		}
 	}
 	if err := r.q.registerFileTable(maxFiles); err != nil {
-		cfg.Logger.Warn("io_uring without fixed files", "err", err)
+		cfg.Logger.Warn("cannot register files with io_uring: continuing without them", "err", err)
 	} else {
 		r.hasTable = true
 	}
@@ -201,7 +201,7 @@ func setupNewest(entries, flags uint32, optional []optionalFlag, log *slog.Logge
 			continue
 		}
 		if err == nil && len(lacking) > 0 {
-			log.Info("io_uring of an older kernel", "without", lacking)
+			log.Info("this kernel lacks some io_uring features", "without", lacking)
 		}
 		return q, err
 	}
@@ -233,7 +233,7 @@ func (r *Ring) RegisterFile(f *os.File) (File, error) {
 		return file, err
 	}
 	if file.polled, err = r.polled.registerPolled(f); err != nil && !r.unpolled.Swap(true) {
-		r.log.Info("io_uring without polling", "file", f.Name(), "err", err)
+		r.log.Info("io_uring polling is unavailable: using interrupts", "file", f.Name(), "err", err)
 	}
 	return file, nil
 }
@@ -277,7 +277,7 @@ func (r *Ring) takeFileLocked(fd int32) (int32, error) {
 		r.files[i] = true
 		return int32(i), nil
 	}
-	return -1, cfs.Errorf("", cfs.Overloaded, "a ring takes %d files", maxFiles)
+	return -1, cfs.Errorf("", cfs.Overloaded, "too many registered files (limit %d)", maxFiles)
 }
 
 // UnregisterFile frees f's slot; see Engine.

@@ -30,7 +30,7 @@ var (
 // NewShards makes n rings, 1 to 64, each as NewRing would with cfg.
 func NewShards(n int, cfg RingConfig) (*Shards, error) {
 	if n < 1 || n > maxShards {
-		return nil, cfs.Errorf("make io_urings", cfs.Invalid, "%d of them, want 1 to %d", n, maxShards)
+		return nil, cfs.Errorf("set up io_uring", cfs.Invalid, "invalid number of rings %d: want 1 to %d", n, maxShards)
 	}
 	s := &Shards{}
 	s.cores.New = func() any { return s.rings[int(s.next.Add(1))%len(s.rings)] }
@@ -61,7 +61,7 @@ func (s *Shards) RegisterFile(f *os.File) (File, error) {
 	for i, r := range s.rings {
 		one, err := r.RegisterFile(f)
 		if err == nil && i > 0 && one != file {
-			err = cfs.Errorf("register "+f.Name(), cfs.IO, "the rings differ in their slots: %d and %d", file.slot, one.slot)
+			err = cfs.Errorf("register "+f.Name(), cfs.IO, "the rings assigned different slots: %d and %d", file.slot, one.slot)
 			_ = r.UnregisterFile(one)
 		}
 		if err != nil {

@@ -44,7 +44,7 @@ func decodeBinding(blk []byte, formatting cfs.UUID, off int64) (cfs.UUID, error)
 		return cfs.UUID{}, cfs.Errorf("cluster binding", cfs.Corrupt, "checksum mismatch at offset %d", off)
 	}
 	if v := binary.LittleEndian.Uint16(blk[8:]); v != bindingVersion {
-		return cfs.UUID{}, cfs.Errorf("cluster binding", cfs.Unsupported, "version %d at offset %d, want %d", v, off, bindingVersion)
+		return cfs.UUID{}, cfs.Errorf("cluster binding", cfs.Unsupported, "unsupported version %d at offset %d, want %d", v, off, bindingVersion)
 	}
 	return cfs.UUID(blk[32:48]), nil
 }

@@ -84,11 +84,11 @@ func decodeBitmap(blks []byte, seg *segmentHeader, m bitmap, off int64) (bitmapH
 		}
 		at := off + int64(part)*cfs.BlockSize
 		if !blockSealed(blk[:cfs.BlockSize], at) {
-			return bitmapHeader{}, cfs.Errorf("bitmap", cfs.Corrupt, "at %d: checksum does not match", at)
+			return bitmapHeader{}, cfs.Errorf("bitmap", cfs.Corrupt, "checksum mismatch at offset %d", at)
 		}
 		this := bitmapHeader{generation: le.Uint64(blk[24:]), covered: le.Uint32(blk[32:])}
 		if le.Uint16(blk[4:]) != logVersion || int(le.Uint16(blk[6:])) != part || part > 0 && this != h {
-			return bitmapHeader{}, cfs.Errorf("bitmap", cfs.Corrupt, "at %d: its parts do not belong together", at)
+			return bitmapHeader{}, cfs.Errorf("bitmap", cfs.Corrupt, "inconsistent parts at offset %d", at)
 		}
 		h = this
 		n := min(len(m), bitmapBlockBits/64)

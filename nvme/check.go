@@ -165,7 +165,7 @@ func check(ctx context.Context, dev Device, opt CheckOptions) (*checker, error) 
 		return nil, err
 	}
 	if size := dev.Info().SizeBytes; size < sb.SizeBytes {
-		return nil, cfs.Errorf("check "+c.report.Path, cfs.Corrupt, "the device ends at offset %d, it was formatted with %d bytes", size, sb.SizeBytes)
+		return nil, cfs.Errorf("check "+c.report.Path, cfs.Corrupt, "the device has shrunk to %d bytes, but was formatted with %d", size, sb.SizeBytes)
 	}
 	_, err = ReadSuperblock(dev) // which refuses more than the bytes of a superblock say
 	c.startFails(err)
@@ -211,7 +211,7 @@ func (c *checker) startFails(err error) {
 func (c *checker) readSuperblocks(dev Device) (Superblock, error) {
 	op := "check " + c.report.Path
 	if size := dev.Info().SizeBytes; size < HeaderAreaBytes {
-		return Superblock{}, cfs.Errorf(op, cfs.NotFound, "a device of %d bytes is not formatted", size)
+		return Superblock{}, cfs.Errorf(op, cfs.NotFound, "not formatted: the device has only %d bytes", size)
 	}
 	mem, err := newScratch(cfs.BlockSize)
 	if err != nil {
@@ -229,7 +229,7 @@ func (c *checker) readSuperblocks(dev Device) (Superblock, error) {
 		first, second := cfs.KindOf(errs[0]), cfs.KindOf(errs[1])
 		switch {
 		case first == cfs.NotFound && second == cfs.NotFound:
-			return Superblock{}, cfs.Errorf(op, cfs.NotFound, "it is not formatted")
+			return Superblock{}, cfs.Errorf(op, cfs.NotFound, "not formatted")
 		case first == cfs.Corrupt || second == cfs.Corrupt:
 			first = cfs.Corrupt
 		}
@@ -243,9 +243,9 @@ func (c *checker) readSuperblocks(dev Device) (Superblock, error) {
 		p := Problem{Kind: ProblemSuperblock, Segment: none, Offset: superOffsets()[other]}
 		switch kind := cfs.KindOf(errs[other]); {
 		case errs[other] == nil:
-			p.Text = fmt.Sprintf("the copies differ: generation %d here, %d in the other", copies[other].Generation, copies[best].Generation)
+			p.Text = fmt.Sprintf("the copies differ: this one has generation %d, the other %d", copies[other].Generation, copies[best].Generation)
 		case kind == cfs.NotFound:
-			p.Text = "a copy is not there"
+			p.Text = "one copy is missing"
 		case kind == cfs.Corrupt:
 			p.Text = errs[other].Error()
 		default:
@@ -314,7 +314,7 @@ func (c *checker) visit(s *segmentCheck) {
 	f := s.found
 	if f != nil {
 		if other, used := c.sequences[f.header.seq]; used {
-			s.add(ProblemSequence, 0, false, "sequence %d is that of segment %d too", f.header.seq, other)
+			s.add(ProblemSequence, 0, false, "sequence number %d is also used by segment %d", f.header.seq, other)
 		}
 		c.sequences[f.header.seq] = s.seg
 		c.headers[s.seg] = f.header
@@ -376,9 +376,9 @@ func (c *checker) take(s *segmentCheck, i int) {
 		c.report.Copies++
 	case int(old.seg) == s.seg && s.found.header.stream == putStream:
 		// A move that was interrupted and began again can leave two copies in one segment; a put cannot.
-		s.addKey(ProblemKey, uint32(line.payload), line.key, "it lives at offset %d of the same segment too", there)
+		s.addKey(ProblemKey, uint32(line.payload), line.key, "duplicate live record at offset %d in the same segment", there)
 	case !c.equal(&old, &rec, s.found.crcs[i]):
-		s.addKey(ProblemKey, uint32(line.payload), line.key, "it lives at offset %d too, and is another there", there)
+		s.addKey(ProblemKey, uint32(line.payload), line.key, "a different live record with the same key is at offset %d", there)
 	default:
 		c.report.Copies++
 	}

@@ -54,7 +54,7 @@ func (s *segmentCheck) lose(off int64, err error) error {
 		return err
 	}
 	if n := s.c.lostCount.Add(1); n > maxLostBlocks {
-		return cfs.Errorf("check "+s.c.report.Path, cfs.IO, "given up, more than %d blocks cannot be read: %w", maxLostBlocks, err)
+		return cfs.Errorf("check "+s.c.report.Path, cfs.IO, "aborted after more than %d unreadable blocks: %w", maxLostBlocks, err)
 	}
 	if s.starting && s.c.startLost.Add(1) == maxLostAtStart+1 {
 		s.c.tooMany.Store(&err)
@@ -186,7 +186,7 @@ func (s *segmentCheck) readHeaderless(mem []byte) error {
 		}
 		if len(f.lines) > 0 {
 			s.unexplain(ProblemHeader)
-			s.add(ProblemHeader, 0, false, "no copy is whole: the segment's %d records are lost", len(f.lines))
+			s.add(ProblemHeader, 0, false, "all copies are damaged: the segment's %d records are lost", len(f.lines))
 			return nil
 		}
 	}
@@ -228,7 +228,7 @@ func (s *segmentCheck) compareFooter(at map[uint16]int) (listed []bool) {
 		return nil
 	}
 	if own := s.footer.fill.tail; f.fill.tail > own {
-		s.add(ProblemFooter, s.segBlocks-1, false, "it ends the batches at block %d, they go on to block %d", own, f.fill.tail)
+		s.add(ProblemFooter, s.segBlocks-1, false, "the footer says that batches end at block %d, but they continue to block %d", own, f.fill.tail)
 	}
 	listed = make([]bool, len(f.lines))
 	for i := range s.footer.lines {
@@ -236,12 +236,12 @@ func (s *segmentCheck) compareFooter(at map[uint16]int) (listed []bool) {
 		n, ok := at[line.payload]
 		switch {
 		case !ok || f.lines[n] != *line:
-			s.addKey(ProblemLine, uint32(line.payload), line.key, "the footer's record is under no batch header at block %d", line.header)
+			s.addKey(ProblemLine, uint32(line.payload), line.key, "the footer lists a record that is missing from the batch header at block %d", line.header)
 			if f.lives(line) {
 				s.extra = append(s.extra, line.key)
 			}
 		case listed[n]:
-			s.addKey(ProblemLine, uint32(line.payload), line.key, "the footer lists it twice")
+			s.addKey(ProblemLine, uint32(line.payload), line.key, "the footer lists the record twice")
 		default:
 			listed[n] = true
 		}
@@ -254,7 +254,7 @@ func (s *segmentCheck) compareBitmap(at map[uint16]int) {
 	f := s.found
 	slot := segHeaderBlocks + uint32(f.bitmap.generation%bitmapSlots)*bitmapBlocks(s.segBlocks)
 	if f.bitmap.covered < s.firstData || f.bitmap.covered > s.segBlocks {
-		s.add(ProblemBitmap, slot, false, "it covers what is in front of block %d of %d", f.bitmap.covered, s.segBlocks)
+		s.add(ProblemBitmap, slot, false, "invalid coverage: it ends at block %d of %d", f.bitmap.covered, s.segBlocks)
 	}
 	inFooter := make(map[uint16]bool, len(s.footer.lines))
 	for i := range s.footer.lines {
@@ -267,9 +267,9 @@ func (s *segmentCheck) compareBitmap(at map[uint16]int) {
 		_, ok := at[uint16(b)]
 		switch {
 		case b <= s.firstData || b >= s.segBlocks || b >= f.bitmap.covered:
-			s.add(ProblemBit, slot, false, "bit %d is set, outside of blocks %d to %d", b, s.firstData+1, min(s.segBlocks, f.bitmap.covered)-1)
+			s.add(ProblemBit, slot, false, "bit %d is set, outside blocks %d to %d", b, s.firstData+1, min(s.segBlocks, f.bitmap.covered)-1)
 		case !ok && !inFooter[uint16(b)]:
-			s.add(ProblemBit, b, false, "a live record should start here, and no batch header has it")
+			s.add(ProblemBit, b, false, "the bitmap marks a live record here, but no batch header lists it")
 		}
 	}
 }
@@ -298,7 +298,7 @@ func (s *segmentCheck) compareBroken() {
 			s.tornHeaders++
 			continue
 		}
-		s.add(ProblemBatch, b, !known, "it is damaged, its records are not found by it")
+		s.add(ProblemBatch, b, !known, "damaged: it cannot be used to locate its records")
 	}
 }
 
@@ -335,10 +335,10 @@ func (s *segmentCheck) verify(mem []byte) error {
 			s.fates[i] = fateTorn
 			s.torn++
 			if f := s.found; f.bitmap.generation > 0 && block < f.bitmap.covered {
-				s.addKey(ProblemPayload, block, line.key, "block %d of %d does not fit its checksum, though a bitmap says that it was durable; a start takes it for torn", bad, line.blocks)
+				s.addKey(ProblemPayload, block, line.key, "checksum mismatch in block %d of %d of a durable record: startup will drop it as a torn write", bad, line.blocks)
 			}
 		default:
-			s.addKey(ProblemPayload, block, line.key, "block %d of %d does not fit its checksum", bad, line.blocks)
+			s.addKey(ProblemPayload, block, line.key, "checksum mismatch in block %d of %d", bad, line.blocks)
 		}
 	}
 	return nil

@@ -59,7 +59,7 @@ func (l *Log) clean() {
 			sp.stuck = true
 		case err == nil && gaveWay: // what was not moved yet stays for the next time
 		case !l.stopping && l.broken == nil:
-			l.log.Error("segment not cleaned", "segment", seg, "left", s.live, "err", err)
+			l.log.Error("cannot clean a segment", "segment", seg, "left", s.live, "err", err)
 			s.unreaped = s.unreaped || err == nil // its records are not where it says
 		}
 		l.changed.Broadcast()
@@ -283,12 +283,12 @@ func (l *Log) readForMove(h *segmentHeader, lines []footerLine) (puts []*put, da
 			headers++
 			off := l.segOffset(seg, uint32(f.header))
 			if _, entries, err = decodeBatch(headerMem[headers*cfs.BlockSize:][:cfs.BlockSize], h, uint32(f.header), off, entries[:0]); err != nil {
-				return nil, damaged, cfs.Errorf("device "+l.info.Path, cfs.Corrupt, "batch header at %d: %w", off, err)
+				return nil, damaged, cfs.Errorf("device "+l.info.Path, cfs.Corrupt, "batch header at offset %d: %w", off, err)
 			}
 		}
 		j := slices.IndexFunc(entries, func(e batchEntry) bool { return e.block == uint32(f.payload) && e.rec == f.record() })
 		if j < 0 {
-			return nil, damaged, cfs.Errorf("device "+l.info.Path, cfs.Corrupt, "batch header at %d does not have record %s", l.segOffset(seg, uint32(f.header)), f.key)
+			return nil, damaged, cfs.Errorf("device "+l.info.Path, cfs.Corrupt, "the batch header at offset %d does not list record %s", l.segOffset(seg, uint32(f.header)), f.key)
 		}
 		p := &put{rec: f.record(), crcs: bytes.Clone(entries[j].crcs), revision: entries[j].revision, from: location{uint32(seg), uint32(f.header), uint32(f.payload)}}
 		if !payloadWhole(f.key, 0, mem[at:at+int(p.rec.Len)], p.crcs) {

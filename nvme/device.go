@@ -134,7 +134,7 @@ func openDevice(path string, eng iopath.Engine, wait time.Duration) (Device, err
 func DeviceKind(path string) (Kind, error) {
 	_, kind, err := lookAt(path)
 	if err != nil {
-		return 0, cfs.E("look at device "+path, cfs.KindOf(err), err)
+		return 0, cfs.E("inspect device "+path, cfs.KindOf(err), err)
 	}
 	return kind, nil
 }
@@ -147,7 +147,7 @@ func lookAt(path string) (*syscall.Stat_t, Kind, error) {
 	}
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
-		return nil, 0, cfs.Errorf("", cfs.Unsupported, "not a file of Linux")
+		return nil, 0, cfs.Errorf("", cfs.Unsupported, "cannot determine the file type")
 	}
 	switch st.Mode & syscall.S_IFMT {
 	case syscall.S_IFREG:
@@ -159,10 +159,10 @@ func lookAt(path string) (*syscall.Stat_t, Kind, error) {
 		case "nvme-generic":
 			return st, KindPassthrough, nil
 		case "nvme":
-			return nil, 0, cfs.Errorf("", cfs.Invalid, "an NVMe controller: name one of its namespaces, /dev/ngXnY")
+			return nil, 0, cfs.Errorf("", cfs.Invalid, "this is an NVMe controller: use one of its namespaces, /dev/ngXnY")
 		}
 	}
-	return nil, 0, cfs.Errorf("", cfs.Invalid, "neither a regular file nor a block device nor an NVMe character device")
+	return nil, 0, cfs.Errorf("", cfs.Invalid, "not a regular file, block device or NVMe character device")
 }
 
 // openLocked opens and locks path, waiting a little for another holder to go.
@@ -197,10 +197,10 @@ func bareCause(err error) error {
 // checkRange refuses what is not whole blocks of the device.
 func (i *Info) checkRange(what string, off, n int64) error {
 	if off < 0 || n < 0 || off > i.SizeBytes-n {
-		return cfs.Errorf("device "+i.Path, cfs.Invalid, "%s of %d bytes at %d is beyond the end, %d", what, n, off, i.SizeBytes)
+		return cfs.Errorf("device "+i.Path, cfs.Invalid, "%s of %d bytes at offset %d exceeds the device size of %d", what, n, off, i.SizeBytes)
 	}
 	if (off|n)%cfs.BlockSize != 0 {
-		return cfs.Errorf("device "+i.Path, cfs.Invalid, "%s of %d bytes at %d is not of whole blocks", what, n, off)
+		return cfs.Errorf("device "+i.Path, cfs.Invalid, "%s of %d bytes at offset %d is not block-aligned", what, n, off)
 	}
 	return nil
 }

@@ -68,7 +68,7 @@ func (d *hostDevice) describe(sys sysfs, number uint64) error {
 		return err
 	}
 	if b.logicalBlockBytes > cfs.BlockSize {
-		return cfs.Errorf("", cfs.Invalid, "its logical blocks are of %d bytes; at most %d can be used", b.logicalBlockBytes, cfs.BlockSize)
+		return cfs.Errorf("", cfs.Invalid, "unsupported logical block size %d: the maximum is %d bytes", b.logicalBlockBytes, cfs.BlockSize)
 	}
 	d.nvme = b.nvme
 	i := &d.info
@@ -102,7 +102,7 @@ func (d *hostDevice) Read(p []byte, off int64) error {
 	}
 	n, err := d.eng.Read(d.file, p, off)
 	if err == io.EOF {
-		err = cfs.Errorf("", cfs.IO, "the device ends at %d: %w", off+int64(n), io.ErrUnexpectedEOF)
+		err = cfs.Errorf("", cfs.IO, "the device ends at offset %d: %w", off+int64(n), io.ErrUnexpectedEOF)
 	}
 	return d.info.failed("read", err)
 }
@@ -127,7 +127,7 @@ func (d *hostDevice) Write(ops []iopath.WriteOp) error {
 	if err != nil && d.info.Kind == KindBlock && cfs.KindOf(err) == cfs.NoSpace {
 		// What the kernel says of writes behind a block device's end.
 		if end, endErr := d.end(); endErr != nil || end < d.info.SizeBytes {
-			err = cfs.Errorf("", cfs.IO, "the device now ends at %d, it ended at %d: %w", end, d.info.SizeBytes, err)
+			err = cfs.Errorf("", cfs.IO, "the device has shrunk to %d bytes from %d: %w", end, d.info.SizeBytes, err)
 		}
 	}
 	return d.info.failed("write", err)
@@ -145,7 +145,7 @@ func (d *hostDevice) Discard(off, n int64) error {
 		return nil
 	}
 	if d.info.DiscardBytes == 0 {
-		return d.info.failed("discard", cfs.Errorf("", cfs.Unsupported, "the device discards nothing"), cfs.Unsupported)
+		return d.info.failed("discard", cfs.Errorf("", cfs.Unsupported, "not supported by the device"), cfs.Unsupported)
 	}
 	return d.info.failed("discard", control(d.f, func(fd uintptr) error { return discard(fd, off, n) }), cfs.Unsupported)
 }

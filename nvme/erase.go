@@ -26,7 +26,7 @@ func CheckBlank(dev Device) error {
 	for off, c := range mem.p {
 		if fill := mem.p[off-off%cfs.BlockSize]; c != fill || fill != 0 && fill != 0xff {
 			return cfs.Errorf("device "+path, cfs.Exists,
-				"it holds other data (at offset %d); to erase it, run \"cfs-storaged format %s\"", off, path)
+				"contains other data at offset %d: to erase it, run \"cfs-storaged format %s\"", off, path)
 		}
 	}
 	return nil
@@ -72,7 +72,7 @@ func CheckUnused(path string) error {
 	// The kernel grants a write lease only to the sole opener. Any other error means that leases
 	// are unavailable here, which says nothing about the file.
 	if _, err := unix.FcntlInt(f.Fd(), unix.F_SETLEASE, unix.F_WRLCK); errors.Is(err, syscall.EAGAIN) {
-		return cfs.Errorf(op, cfs.Busy, "it is in use by another process or a loop device")
+		return cfs.Errorf(op, cfs.Busy, "in use by another process or a loop device")
 	}
 	return nil
 }

@@ -28,7 +28,7 @@ func (f *flusher) flush(since uint64) error {
 		return err
 	}
 	if f.failed.Load() != since {
-		return cfs.Errorf("flush "+f.dev.Info().Path, cfs.IO, "a flush has failed since the write: it may be lost")
+		return cfs.Errorf("flush "+f.dev.Info().Path, cfs.IO, "an earlier flush failed, so the write may be lost")
 	}
 	return nil
 }

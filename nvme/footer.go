@@ -98,18 +98,18 @@ func decodeFooterPart(blk []byte, h *segmentHeader, off int64, lines []footerLin
 	n, segBlocks := int(le.Uint16(blk[6:])), h.bytes/cfs.BlockSize
 	switch {
 	case !blockSealed(blk, off):
-		return damaged("at %d: checksum does not match", off)
+		return damaged("checksum mismatch at offset %d", off)
 	case le.Uint16(blk[4:]) != logVersion:
-		return damaged("at %d: version %d, this program knows %d", off, le.Uint16(blk[4:]), logVersion)
+		return damaged("offset %d: unsupported version %d, want %d", off, le.Uint16(blk[4:]), logVersion)
 	case n > footerLines, p.total > segBlocks, p.parts != footerBlocks(p.total), p.part >= p.parts, p.parts >= segBlocks,
 		p.fill.tail > segBlocks, p.fill.payload > p.fill.tail:
-		return damaged("at %d: part %d of %d with %d of %d records", off, p.part, p.parts, n, p.total)
+		return damaged("offset %d: inconsistent counts: part %d of %d with %d of %d records", off, p.part, p.parts, n, p.total)
 	}
 	out := lines
 	for i := range n {
 		f, ok := decodeFooterLine(blk[footerFixedBytes+i*footerLineBytes:], segBlocks)
 		if !ok {
-			return damaged("at %d: record %d lies outside the segment", off, i)
+			return damaged("offset %d: record %d is outside the segment", off, i)
 		}
 		out = append(out, f)
 	}

@@ -62,14 +62,14 @@ func decodeSegmentCopy(blk []byte, off int64) (segmentHeader, error) {
 		return segmentHeader{}, cfs.NotFound
 	}
 	if !blockSealed(blk, off) {
-		return segmentHeader{}, cfs.Errorf("", cfs.Corrupt, "segment header at %d: checksum does not match", off)
+		return segmentHeader{}, cfs.Errorf("", cfs.Corrupt, "segment header at offset %d: checksum mismatch", off)
 	}
 	le := binary.LittleEndian
 	if v := le.Uint16(blk[8:]); v != logVersion {
-		return segmentHeader{}, cfs.Errorf("", cfs.Corrupt, "segment header at %d: version %d, this program knows %d", off, v, logVersion)
+		return segmentHeader{}, cfs.Errorf("", cfs.Corrupt, "segment header at offset %d: unsupported version %d, want %d", off, v, logVersion)
 	}
 	if blk[10] >= streams {
-		return segmentHeader{}, cfs.Errorf("", cfs.Corrupt, "segment header at %d: stream %d", off, blk[10])
+		return segmentHeader{}, cfs.Errorf("", cfs.Corrupt, "segment header at offset %d: unknown stream %d", off, blk[10])
 	}
 	return segmentFields(blk), nil
 }
@@ -166,22 +166,22 @@ func decodeBatch(blk []byte, seg *segmentHeader, block uint32, off int64, entrie
 	}
 	switch segBlocks := seg.bytes / cfs.BlockSize; {
 	case !blockSealed(blk, off):
-		return damaged("at %d: checksum does not match", off)
+		return damaged("checksum mismatch at offset %d", off)
 	case le.Uint16(blk[4:]) != logVersion:
-		return damaged("at %d: version %d, this program knows %d", off, le.Uint16(blk[4:]), logVersion)
+		return damaged("offset %d: unsupported version %d, want %d", off, le.Uint16(blk[4:]), logVersion)
 	case h.seq != seg.seq || h.block != block:
-		return damaged("at %d: it says segment %d, block %d", off, h.seq, h.block)
+		return damaged("offset %d: misplaced header for segment %d, block %d", off, h.seq, h.block)
 	case uint64(block)+1+uint64(h.payloadBlocks) > uint64(segBlocks):
-		return damaged("at %d: %d blocks reach beyond the segment", off, h.payloadBlocks)
+		return damaged("offset %d: %d blocks extend beyond the segment", off, h.payloadBlocks)
 	}
 	out, at, next := entries, batchFixedBytes, block+1
 	for range le.Uint16(blk[6:]) {
 		if at+entryFixedBytes > crcAt {
-			return damaged("at %d: too many entries", off)
+			return damaged("offset %d: too many entries", off)
 		}
 		e, err := decodeEntry(blk, at)
 		if err != nil {
-			return damaged("at %d: %w", off, err)
+			return damaged("offset %d: %w", off, err)
 		}
 		e.block = next
 		next += e.rec.Len / cfs.BlockSize
@@ -189,7 +189,7 @@ func decodeBatch(blk []byte, seg *segmentHeader, block uint32, off int64, entrie
 		out = append(out, e)
 	}
 	if next != block+1+h.payloadBlocks || h.payloadBlocks == 0 {
-		return damaged("at %d: the entries have %d blocks, not %d", off, next-block-1, h.payloadBlocks)
+		return damaged("offset %d: the entries cover %d blocks, want %d", off, next-block-1, h.payloadBlocks)
 	}
 	return h, out, nil
 }
@@ -206,7 +206,7 @@ func decodeEntry(blk []byte, at int) (batchEntry, error) {
 	}, revision: le.Uint16(p[30:])}
 	n := e.rec.Len
 	if n == 0 || n > cfs.MaxShardSize || n%cfs.BlockSize != 0 || entryBytes(n) > len(p) || e.revision > maxRevision {
-		return batchEntry{}, cfs.Errorf("", cfs.Corrupt, "a record of %d bytes, revision %d", n, e.revision)
+		return batchEntry{}, cfs.Errorf("", cfs.Corrupt, "invalid record: %d bytes, revision %d", n, e.revision)
 	}
 	e.crcs = p[entryFixedBytes:entryBytes(n):entryBytes(n)]
 	return e, nil

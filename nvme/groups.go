@@ -61,7 +61,7 @@ func (t *groupTable) take(g group) (slot uint32, err error) {
 		}
 	}
 	if t.live >= t.maximum {
-		return 0, cfs.Errorf("index", cfs.Overloaded, "the records have %d different placement groups and epochs, there is no room for more", t.live)
+		return 0, cfs.Errorf("index", cfs.Overloaded, "too many combinations of placement group and epoch (%d)", t.live)
 	}
 	if t.free != 0 {
 		slot = t.free - 1

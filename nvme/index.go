@@ -68,7 +68,7 @@ func packKey(k Key) uint64 {
 func packPlace(at location) (key, val uint64, err error) {
 	distance := at.payload - at.header
 	if at.seg >= maxIndexSegments || at.payload >= 1<<payloadBits || at.header >= at.payload || distance > maxHeaderDistance {
-		return 0, 0, cfs.Errorf("index", cfs.Invalid, "no room for segment %d (at most %d), payload block %d (at most %d) under a header at %d (at most %d in front)",
+		return 0, 0, cfs.Errorf("index", cfs.Invalid, "location out of range: segment %d (limit %d), payload block %d (limit %d), header block %d (maximum distance %d)",
 			at.seg, maxIndexSegments-1, at.payload, 1<<payloadBits-1, at.header, maxHeaderDistance)
 	}
 	return uint64(at.seg), uint64(at.payload) | uint64(distance)<<distanceShift, nil
@@ -242,7 +242,7 @@ func (x *index) get(k Key) (entry, bool) {
 func (x *index) put(rec *Record, revision uint16, at location) (old entry, replaced bool, err error) {
 	blocks := rec.Len / cfs.BlockSize
 	if blocks == 0 || blocks > 1<<blocksBits || revision > maxRevision {
-		return entry{}, false, cfs.Errorf("index", cfs.Invalid, "no room for a record of %d blocks, revision %d", blocks, revision)
+		return entry{}, false, cfs.Errorf("index", cfs.Invalid, "record out of range: %d blocks, revision %d", blocks, revision)
 	}
 	key, val, err := packPlace(at)
 	if err != nil {
@@ -309,7 +309,7 @@ func (x *index) revise(k Key) (uint16, error) {
 	}
 	p := &x.branches[bi].leaves[li].recs[ri]
 	if p.revision() == maxRevision {
-		return 0, cfs.Errorf("index", cfs.Overloaded, "the record was replaced %d times", maxRevision)
+		return 0, cfs.Errorf("index", cfs.Overloaded, "the record has reached the limit of %d replacements", maxRevision)
 	}
 	p.val += 1 << revisionShift
 	return p.revision(), nil

@@ -174,10 +174,10 @@ func OpenLog(dev Device, arena *iopath.Arena, opt LogOptions) (*Log, error) {
 	}
 	op := "open log on " + info.Path
 	if info.SizeBytes < sb.SizeBytes {
-		return nil, cfs.Errorf(op, cfs.Corrupt, "the device ends at offset %d, it was formatted with %d bytes", info.SizeBytes, sb.SizeBytes)
+		return nil, cfs.Errorf(op, cfs.Corrupt, "the device has shrunk to %d bytes, but was formatted with %d", info.SizeBytes, sb.SizeBytes)
 	}
 	if arena.SizeBytes() < LogArenaBytes+iopath.MinArenaBytes {
-		return nil, cfs.Errorf(op, cfs.Invalid, "an arena of %d bytes is too small", arena.SizeBytes())
+		return nil, cfs.Errorf(op, cfs.Invalid, "the buffer arena is too small: %d bytes", arena.SizeBytes())
 	}
 	l := newLog(dev, sb, opt)
 	if err := l.takeMemory(arena); err != nil {
@@ -253,7 +253,7 @@ func (l *Log) Health() (Health, error) {
 	if r, ok := l.watched.Device.(HealthReader); ok {
 		return r.Health()
 	}
-	return Health{}, cfs.Errorf("health of "+l.info.Path, cfs.Unsupported, "a %s does not say", l.info.Kind)
+	return Health{}, cfs.Errorf("health of "+l.info.Path, cfs.Unsupported, "not available for a %s", l.info.Kind)
 }
 
 // Superblock says whose device the log is on.
@@ -385,7 +385,7 @@ func (l *Log) beginGetLocked(key Key, off, n uint32, dst *iopath.Buf) (entry, er
 	}
 	if off%cfs.BlockSize != 0 || n%cfs.BlockSize != 0 || n == 0 ||
 		uint64(off)+uint64(n) > uint64(e.sizeBytes()) || int(n) > len(dst.Bytes()) {
-		return entry{}, cfs.Errorf(l.opOn("get", key), cfs.Invalid, "%d bytes at %d of %d into a buffer of %d", n, off, e.sizeBytes(), len(dst.Bytes()))
+		return entry{}, cfs.Errorf(l.opOn("get", key), cfs.Invalid, "invalid range: %d bytes at offset %d of a %d-byte record, into a %d-byte buffer", n, off, e.sizeBytes(), len(dst.Bytes()))
 	}
 	l.space.segs[e.seg].readers++
 	l.active++
@@ -452,7 +452,7 @@ func (l *Log) readBoth(key Key, e *entry, seg *segmentHeader, off, n uint32, dst
 		}
 	}
 	if err == nil || cfs.KindOf(err) == cfs.NotFound {
-		err = cfs.Errorf("", cfs.Corrupt, "batch header at %d is not the record's", headerOff)
+		err = cfs.Errorf("", cfs.Corrupt, "the batch header at offset %d does not match the record", headerOff)
 	}
 	return nil, cfs.E("device "+l.info.Path, cfs.Corrupt, err)
 }

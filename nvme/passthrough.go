@@ -75,7 +75,7 @@ func openPassthrough(path string, st *syscall.Stat_t, eng iopath.Engine, wait ti
 	op := "open device " + path
 	cmdr, ok := eng.(iopath.Commander)
 	if !ok {
-		return nil, cfs.Errorf(op, cfs.Unsupported, "the I/O engine sends no NVMe commands")
+		return nil, cfs.Errorf(op, cfs.Unsupported, "the I/O engine does not support NVMe passthrough")
 	}
 	f, err := openLocked(path, os.O_RDWR, wait)
 	if err != nil {
@@ -110,7 +110,7 @@ func (d *passthrough) holdSibling(sys sysfs, number uint64, wait time.Duration) 
 	}
 	path := filepath.Join("/dev", name)
 	if d.block, err = openLocked(path, os.O_RDWR|os.O_EXCL, wait); err != nil {
-		return blockInfo{}, cfs.Errorf("hold its block device "+path, cfs.KindOf(err), "%w", err)
+		return blockInfo{}, cfs.Errorf("claim block device "+path, cfs.KindOf(err), "%w", err)
 	}
 	var st syscall.Stat_t
 	err = control(d.block, func(fd uintptr) error {
@@ -119,12 +119,12 @@ func (d *passthrough) holdSibling(sys sysfs, number uint64, wait time.Duration) 
 		}
 		held, err := namespaceID(fd)
 		if st.Mode&syscall.S_IFMT != syscall.S_IFBLK || st.Rdev != block || err != nil || held != d.adm.nsid {
-			return cfs.Errorf("", cfs.Invalid, "it is not the device that it should be")
+			return cfs.Errorf("", cfs.Invalid, "the block device belongs to a different NVMe namespace")
 		}
 		return dropCache(fd)
 	})
 	if err != nil {
-		return blockInfo{}, cfs.Errorf("hold its block device "+path, cfs.KindOf(err), "%w", err)
+		return blockInfo{}, cfs.Errorf("claim block device "+path, cfs.KindOf(err), "%w", err)
 	}
 	return info, nil
 }
@@ -254,7 +254,7 @@ func (d *passthrough) Discard(off, n int64) error {
 		return err
 	}
 	if d.info.DiscardBytes == 0 {
-		return d.info.failed("discard", cfs.Errorf("", cfs.Unsupported, "the device discards nothing"), cfs.Unsupported)
+		return d.info.failed("discard", cfs.Errorf("", cfs.Unsupported, "not supported by the device"), cfs.Unsupported)
 	}
 	b := d.take()
 	defer d.give(b)
@@ -393,7 +393,7 @@ func (d *passthrough) failedAt(cmd *iopath.Command, what string, err error) erro
 	default:
 		return d.info.failed(what, err)
 	}
-	err = cfs.Errorf("", cfs.KindOf(err), "%d bytes at %d: %w", n, block<<d.shift, err)
+	err = cfs.Errorf("", cfs.KindOf(err), "%d bytes at offset %d: %w", n, block<<d.shift, err)
 	if cmd.Opcode == opDataset {
 		return d.info.failed(what, err, cfs.Unsupported)
 	}

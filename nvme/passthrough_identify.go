@@ -96,7 +96,7 @@ func decodeNamespace(p []byte) (namespace, error) {
 	lbaf := p[128+4*format:]
 	shift := lbaf[2]
 	if shift < 9 || shift > 30 {
-		return namespace{}, cfs.Errorf("", cfs.Corrupt, "identify namespace: logical blocks of 2^%d bytes", shift)
+		return namespace{}, cfs.Errorf("", cfs.Corrupt, "identify namespace: invalid logical block size 2^%d", shift)
 	}
 	ns := namespace{
 		blocks:         le.Uint64(p),
@@ -105,7 +105,7 @@ func decodeNamespace(p []byte) (namespace, error) {
 		writeProtected: p[99]&1 != 0,
 	}
 	if ns.blocks > math.MaxInt64>>shift {
-		return namespace{}, cfs.Errorf("", cfs.Corrupt, "identify namespace: %d logical blocks of %d bytes", ns.blocks, ns.blockBytes)
+		return namespace{}, cfs.Errorf("", cfs.Corrupt, "identify namespace: invalid size of %d logical blocks of %d bytes", ns.blocks, ns.blockBytes)
 	}
 	ns.deallocateBytes = ns.blockBytes
 	if p[24]&(1<<4) != 0 { // the optional performance fields are there
@@ -126,7 +126,7 @@ func decodeDescriptors(p []byte, ns *namespace) error {
 	for len(p) >= 4 && p[1] != 0 {
 		kind, n := p[0], int(p[1])
 		if n > len(p)-4 || kind == descEUI64 && n != 8 || kind == descNGUID && n != 16 || kind == descCommands && n != 1 {
-			return cfs.Errorf("", cfs.Corrupt, "namespace descriptors: one of type %d and %d bytes", kind, n)
+			return cfs.Errorf("", cfs.Corrupt, "invalid namespace descriptor: type %d, %d bytes", kind, n)
 		}
 		value := p[4 : 4+n]
 		switch {
@@ -149,15 +149,15 @@ func decodeDescriptors(p []byte, ns *namespace) error {
 func (ns *namespace) usable() error {
 	switch {
 	case ns.commandSet != 0:
-		return cfs.Errorf("", cfs.Invalid, "its command set is %d: only the one of block storage, 0, can be used", ns.commandSet)
+		return cfs.Errorf("", cfs.Invalid, "unsupported command set %d: want the NVM command set (0)", ns.commandSet)
 	case ns.blocks == 0:
 		return cfs.Errorf("", cfs.Invalid, "the namespace is not active")
 	case ns.blockBytes > cfs.BlockSize:
-		return cfs.Errorf("", cfs.Invalid, "its logical blocks are of %d bytes; at most %d can be used", ns.blockBytes, cfs.BlockSize)
+		return cfs.Errorf("", cfs.Invalid, "unsupported logical block size %d: the maximum is %d bytes", ns.blockBytes, cfs.BlockSize)
 	case ns.metadataBytes != 0:
-		return cfs.Errorf("", cfs.Invalid, "it is formatted with %d bytes of metadata beside each block: format it without", ns.metadataBytes)
+		return cfs.Errorf("", cfs.Invalid, "the namespace has %d bytes of metadata per block: reformat it without metadata", ns.metadataBytes)
 	case ns.writeProtected:
-		return cfs.Errorf("", cfs.ReadOnly, "the namespace is write protected")
+		return cfs.Errorf("", cfs.ReadOnly, "the namespace is write-protected")
 	}
 	return nil
 }

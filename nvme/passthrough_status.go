@@ -76,7 +76,7 @@ func statusError(raw int32) error {
 	}
 	s, known := statuses[code]
 	if !known {
-		s = status{name: "a status that is not known here", kind: cfs.IO}
+		s = status{name: "unknown status", kind: cfs.IO}
 	}
 	return cfs.Errorf(fmt.Sprintf("NVMe status %#03x", code), s.kind, "%s", s.name)
 }

@@ -444,7 +444,7 @@ func TestPassthroughRefusals(t *testing.T) {
 		"large blocks":     {func(n *fakeNamespace) { n.namespace[128+4+2] = 13 }, cfs.Invalid, "8192"},
 		"metadata":         {func(n *fakeNamespace) { n.namespace[128+4] = 8 }, cfs.Invalid, "8 bytes of metadata"},
 		"not active":       {func(n *fakeNamespace) { clear(n.namespace[:8]) }, cfs.Invalid, "not active"},
-		"zoned":            {func(n *fakeNamespace) { n.list = []byte{4, 1, 0, 0, 2, 0, 0, 0, 0} }, cfs.Invalid, "command set is 2"},
+		"zoned":            {func(n *fakeNamespace) { n.list = []byte{4, 1, 0, 0, 2, 0, 0, 0, 0} }, cfs.Invalid, "unsupported command set 2"},
 		"write protected":  {func(n *fakeNamespace) { n.namespace[99] = 1 }, cfs.ReadOnly, "write protected"},
 		"nonsense":         {func(n *fakeNamespace) { n.namespace[128+4+2] = 200 }, cfs.Corrupt, "2^200"},
 		"bad list":         {func(n *fakeNamespace) { n.list = []byte{2, 15, 0, 0} }, cfs.Corrupt, "type 2 and 15 bytes"},

@@ -123,13 +123,13 @@ func (l *Log) checkPut(p *put) error {
 	n := p.rec.Len
 	switch {
 	case n == 0 || n > cfs.MaxShardSize || n%cfs.BlockSize != 0:
-		return cfs.Errorf(l.opOn(p.what(), p.rec.Key), cfs.Invalid, "%d bytes, want whole blocks, at most %d", n, cfs.MaxShardSize)
+		return cfs.Errorf(l.opOn(p.what(), p.rec.Key), cfs.Invalid, "invalid size %d: want whole blocks, at most %d bytes", n, cfs.MaxShardSize)
 	case len(p.crcs) != int(n)/cfs.BlockSize*crcBytes:
-		return cfs.Errorf(l.opOn(p.what(), p.rec.Key), cfs.Invalid, "%d bytes of checksums for %d of payload", len(p.crcs), n)
+		return cfs.Errorf(l.opOn(p.what(), p.rec.Key), cfs.Invalid, "%d bytes of checksums do not match a payload of %d bytes", len(p.crcs), n)
 	case len(p.buf.Bytes()) < int(n):
-		return cfs.Errorf(l.opOn(p.what(), p.rec.Key), cfs.Invalid, "a buffer of %d bytes for %d", len(p.buf.Bytes()), n)
+		return cfs.Errorf(l.opOn(p.what(), p.rec.Key), cfs.Invalid, "a buffer of %d bytes is too small for %d", len(p.buf.Bytes()), n)
 	case l.firstData+1+n/cfs.BlockSize+footerBlocks(1) > l.segBlocks:
-		return cfs.Errorf(l.opOn(p.what(), p.rec.Key), cfs.TooLarge, "%d bytes do not fit a segment", n)
+		return cfs.Errorf(l.opOn(p.what(), p.rec.Key), cfs.TooLarge, "%d bytes do not fit in a segment", n)
 	}
 	return nil
 }
@@ -145,7 +145,7 @@ func (l *Log) admit(ctx context.Context, p *put) (here bool, err error) {
 		}
 		if e, ok := l.index.get(p.rec.Key); ok && !p.replace {
 			if old := l.index.record(&e); old != p.rec {
-				return false, cfs.Errorf(l.opOn("put", p.rec.Key), cfs.Exists, "it is there with group %d, epoch %d, %d bytes", old.PG, old.Epoch, old.Len)
+				return false, cfs.Errorf(l.opOn("put", p.rec.Key), cfs.Exists, "already exists with placement group %d, epoch %d, %d bytes", old.PG, old.Epoch, old.Len)
 			}
 			return true, nil
 		}

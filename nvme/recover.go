@@ -122,9 +122,9 @@ func (r *recovery) lose(off int64, err error) error {
 	}
 	r.lost[off] = true
 	if len(r.lost) > maxLostAtStart {
-		return cfs.Errorf("open log on "+r.l.info.Path, cfs.IO, "given up, more than %d blocks cannot be read: %w", maxLostAtStart, err)
+		return cfs.Errorf("open log on "+r.l.info.Path, cfs.IO, "aborted after more than %d unreadable blocks: %w", maxLostAtStart, err)
 	}
-	r.l.log.Error("block cannot be read at the start", "offset", off, "err", err)
+	r.l.log.Error("cannot read a block during recovery", "offset", off, "err", err)
 	return nil
 }
 
@@ -163,7 +163,7 @@ func (r *recovery) readHeaders() ([]*foundSegment, error) {
 			continue
 		}
 		segs[i].state = segBad
-		r.l.log.Error("segment left out: its header or bitmap cannot be read", "segment", i, "offset", r.segOffset(i, 0))
+		r.l.log.Error("skipping a segment whose header or bitmap is unreadable", "segment", i, "offset", r.segOffset(i, 0))
 		if all[i] != nil {
 			r.l.space.lastSeq = max(r.l.space.lastSeq, all[i].header.seq)
 			all[i] = nil
@@ -191,7 +191,7 @@ func (r *recovery) adopt(f *foundSegment) error {
 	s.readers++ // until all are adopted
 	for _, off := range f.gaps {
 		l.stats.CRCFailures++
-		l.log.Warn("no batch header where one should be", "segment", seg, "offset", off)
+		l.log.Warn("missing batch header", "segment", seg, "offset", off)
 	}
 	dirty := false
 	w := scanner{l: &r.layout, seg: seg, buf: r.mem}
@@ -236,7 +236,7 @@ func (r *recovery) adopt(f *foundSegment) error {
 	switch {
 	case r.incomplete(f): // of its payloads too
 		s.state = segKept
-		l.log.Error("segment is neither filled nor cleaned until the next start: a block of it cannot be read", "segment", seg, "records", len(f.lines))
+		l.log.Error("a segment has an unreadable block: it will not be written or cleaned until the next start", "segment", seg, "records", len(f.lines))
 	case !f.footed:
 		r.unfooted[s.stream] = append(r.unfooted[s.stream], seg)
 	}
@@ -254,7 +254,7 @@ func (r *recovery) whole(w *scanner, line *footerLine, crcs []byte) (bool, error
 	}
 	r.torn = true
 	r.l.stats.TornRecords++
-	r.l.log.Warn("record torn by a crash", "key", line.key.String(), "offset", r.l.segOffset(w.seg, uint32(line.payload)))
+	r.l.log.Warn("dropping a record that a crash left incomplete", "key", line.key.String(), "offset", r.l.segOffset(w.seg, uint32(line.payload)))
 	return false, nil
 }
 

@@ -89,7 +89,7 @@ func (l *Log) verify(key Key, buf *iopath.Buf) (rec Record, stale bool, err erro
 	l.mu.Lock()
 	e, err := l.findLocked("verify", key)
 	if err == nil && int(e.sizeBytes()) > len(buf.Bytes()) {
-		err = cfs.Errorf("", cfs.Invalid, "%d bytes into a buffer of %d", e.sizeBytes(), len(buf.Bytes()))
+		err = cfs.Errorf("", cfs.Invalid, "%d bytes do not fit in a buffer of %d", e.sizeBytes(), len(buf.Bytes()))
 	}
 	if err != nil {
 		l.mu.Unlock()
@@ -103,7 +103,7 @@ func (l *Log) verify(key Key, buf *iopath.Buf) (rec Record, stale bool, err erro
 
 	crcs, err := l.readBoth(key, &e, &seg, 0, rec.Len, buf)
 	if err == nil && !payloadWhole(key, 0, buf.Bytes()[:rec.Len], crcs) {
-		err = cfs.Errorf("device "+l.info.Path, cfs.Corrupt, "the payload at %d does not fit its checksums", l.segOffset(int(e.seg), e.payload))
+		err = cfs.Errorf("device "+l.info.Path, cfs.Corrupt, "checksum mismatch in the payload at offset %d", l.segOffset(int(e.seg), e.payload))
 	}
 
 	l.mu.Lock()

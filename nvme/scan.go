@@ -157,14 +157,14 @@ func (l *layout) readFooter(f *foundSegment, mem []byte) error {
 		var p footerPart
 		if p, lines, err = decodeFooterPart(blk, &f.header, l.segOffset(seg, block), lines); err != nil || p.part != part || p.parts != end.parts || p.total != end.total || p.fill != end.fill {
 			if err == nil || err == cfs.NotFound {
-				err = cfs.Errorf("footer", cfs.Corrupt, "part %d of %d is not there", part, end.parts)
+				err = cfs.Errorf("footer", cfs.Corrupt, "part %d of %d is missing", part, end.parts)
 			}
 			l.damaged(flaw{partFooter, seg, l.segOffset(seg, block), err})
 			return nil
 		}
 	}
 	if uint32(len(lines)) != end.total {
-		err := cfs.Errorf("footer", cfs.Corrupt, "%d records, not %d", len(lines), end.total)
+		err := cfs.Errorf("footer", cfs.Corrupt, "found %d records, want %d", len(lines), end.total)
 		l.damaged(flaw{partFooter, seg, l.segOffset(seg, l.segBlocks-1), err})
 		return nil
 	}

@@ -11,7 +11,7 @@ type scratch struct{ p []byte }
 func newScratch(sizeBytes int) (scratch, error) {
 	p, err := unix.Mmap(-1, 0, sizeBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
 	if err != nil {
-		return scratch{}, cfs.E("take memory", cfs.KindOf(err), err)
+		return scratch{}, cfs.E("allocate memory", cfs.KindOf(err), err)
 	}
 	return scratch{p}, nil
 }

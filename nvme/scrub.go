@@ -78,7 +78,7 @@ func (l *Log) Scrub(ctx context.Context, opt ScrubOptions) (ScrubTotals, error) 
 		return ScrubTotals{}, cfs.E(op, cfs.Closed, nil)
 	case l.scrubEnd != nil:
 		l.mu.Unlock()
-		return ScrubTotals{}, cfs.Errorf(op, cfs.Busy, "a scrub goes on")
+		return ScrubTotals{}, cfs.Errorf(op, cfs.Busy, "a scrub is already running")
 	}
 	l.scrubEnd = cancel
 	l.active++
@@ -141,7 +141,7 @@ func (s *scrub) segment(seg int) error {
 	l.endReadLocked(seg)
 	l.mu.Unlock()
 	if !whole { // the footer is damaged, and a batch header too
-		l.log.Warn("segment does not say all that it holds", "segment", seg, "err", err)
+		l.log.Warn("cannot list all records of a segment: its metadata is damaged", "segment", seg, "err", err)
 		lines = l.linesOfIndex(seg)
 	}
 	s.totals.Segments++
@@ -353,7 +353,7 @@ func (r *scrubRead) read(lines []footerLine) (damaged []foundDamage) {
 			d.What = Unreadable
 		case headerErr != nil || j < 0:
 			d.What = DamagedHeader
-			d.Err = cmp.Or(headerErr, error(cfs.Errorf("batch header", cfs.Corrupt, "it does not have the record")))
+			d.Err = cmp.Or(headerErr, error(cfs.Errorf("batch header", cfs.Corrupt, "does not list the record")))
 		default:
 			d.What, d.Block = r.compare(f, p, entries[j].crcs)
 			if d.What == "" {

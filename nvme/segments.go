@@ -175,7 +175,7 @@ func (l *Log) roomLocked(to uint8, blocks, records uint32) error {
 		case st.open != none && l.deadPartLocked(st.open) >= leastWin:
 			l.sealLocked(st.open) // the cleaner, or nothing, stands between it and a new life
 		default:
-			return cfs.Errorf("device "+l.info.Path, cfs.NoSpace, "%d segments hold live records, the rest is the cleaner's reserve", len(sp.segs)-len(sp.free))
+			return cfs.Errorf("device "+l.info.Path, cfs.NoSpace, "no space left: %d segments hold live records, and the rest are reserved for the cleaner", len(sp.segs)-len(sp.free))
 		}
 	}
 }
@@ -381,13 +381,13 @@ func (l *Log) failedLocked(inRow *int, err error) {
 	l.stats.WriteErrors++
 	if cfs.KindOf(err) == cfs.NoSpace {
 		if !l.space.hostFull {
-			l.log.Warn("the file system below is full", "err", err)
+			l.log.Warn("the file system that holds the device file is full", "err", err)
 		}
 		l.space.hostFull = true
 		return
 	}
 	*inRow++
-	l.log.Error("device failed", "failures", *inRow, "err", err)
+	l.log.Error("device I/O failed", "failures", *inRow, "err", err)
 	if *inRow >= maxFailures {
 		l.giveUpLocked(*inRow, err)
 	}
@@ -397,8 +397,8 @@ func (l *Log) giveUpLocked(failures int, err error) {
 	if l.broken != nil {
 		return
 	}
-	l.broken = cfs.Errorf("device "+l.info.Path, cfs.IO, "given up after %d failures: %w", failures, err)
-	l.log.Error("device given up", "err", err)
+	l.broken = cfs.Errorf("device "+l.info.Path, cfs.IO, "marked failed after %d errors: %w", failures, err)
+	l.log.Error("device marked failed after repeated I/O errors", "err", err)
 	l.changed.Broadcast()
 }
 

@@ -47,11 +47,11 @@ func decodeState(blk []byte, uuid cfs.UUID, off int64) (deviceState, error) {
 	st := deviceState{generation: le.Uint64(blk[32:]), feedPosition: le.Uint64(blk[40:])}
 	switch {
 	case !blockSealed(blk, off):
-		return deviceState{}, cfs.Errorf("device state", cfs.Corrupt, "at %d: checksum does not match", off)
+		return deviceState{}, cfs.Errorf("device state", cfs.Corrupt, "checksum mismatch at offset %d", off)
 	case le.Uint16(blk[8:]) != logVersion:
-		return deviceState{}, cfs.Errorf("device state", cfs.Corrupt, "at %d: version %d, this program knows %d", off, le.Uint16(blk[8:]), logVersion)
+		return deviceState{}, cfs.Errorf("device state", cfs.Corrupt, "offset %d: unsupported version %d, want %d", off, le.Uint16(blk[8:]), logVersion)
 	case stateOffset(st.generation) != off:
-		return deviceState{}, cfs.Errorf("device state", cfs.Corrupt, "at %d: generation %d belongs elsewhere", off, st.generation)
+		return deviceState{}, cfs.Errorf("device state", cfs.Corrupt, "offset %d: generation %d is in the wrong slot", off, st.generation)
 	}
 	return st, nil
 }

@@ -103,14 +103,14 @@ func decodeSuper(blk []byte, off int64) (Superblock, error) {
 	}
 	le := binary.LittleEndian
 	if !blockSealed(blk, off) {
-		return Superblock{}, cfs.Errorf("", cfs.Corrupt, "superblock at %d: checksum does not match", off)
+		return Superblock{}, cfs.Errorf("", cfs.Corrupt, "superblock at offset %d: checksum mismatch", off)
 	}
 	if v := le.Uint16(blk[8:]); v != superVersion {
-		return Superblock{}, cfs.Errorf("", cfs.Corrupt, "superblock at %d: version %d, this program knows %d", off, v, superVersion)
+		return Superblock{}, cfs.Errorf("", cfs.Corrupt, "superblock at offset %d: unsupported version %d, want %d", off, v, superVersion)
 	}
 	n := int(blk[52])
 	if n > maxClusterID {
-		return Superblock{}, cfs.Errorf("", cfs.Corrupt, "superblock at %d: cluster id of %d bytes", off, n)
+		return Superblock{}, cfs.Errorf("", cfs.Corrupt, "superblock at offset %d: invalid cluster ID length %d", off, n)
 	}
 	sb := Superblock{
 		ClusterID:    string(blk[56 : 56+n]),
@@ -122,7 +122,7 @@ func decodeSuper(blk []byte, off int64) (Superblock, error) {
 		Identity:     Identity(blk[identityAt:]),
 	}
 	if err := sb.check(); err != nil {
-		return Superblock{}, cfs.Errorf("", cfs.Corrupt, "superblock at %d: %w", off, err)
+		return Superblock{}, cfs.Errorf("", cfs.Corrupt, "superblock at offset %d: %w", off, err)
 	}
 	return sb, nil
 }
@@ -130,13 +130,13 @@ func decodeSuper(blk []byte, off int64) (Superblock, error) {
 // check validates what a superblock says about the device.
 func (sb *Superblock) check() error {
 	if n := len(sb.ClusterID); n < 1 || n > maxClusterID {
-		return cfs.Errorf("", cfs.Invalid, "cluster id of %d bytes, want 1 to %d", n, maxClusterID)
+		return cfs.Errorf("", cfs.Invalid, "invalid cluster ID length %d: want 1 to %d bytes", n, maxClusterID)
 	}
 	if n := sb.SegmentBytes; n < MinSegmentBytes || n > MaxSegmentBytes || n%cfs.BlockSize != 0 {
-		return cfs.Errorf("", cfs.Invalid, "segments of %d bytes, want whole blocks, %d to %d", n, MinSegmentBytes, MaxSegmentBytes)
+		return cfs.Errorf("", cfs.Invalid, "invalid segment size %d: want whole blocks, %d to %d bytes", n, MinSegmentBytes, MaxSegmentBytes)
 	}
 	if least := sb.leastSize(); sb.SizeBytes < least {
-		return cfs.Errorf("", cfs.Invalid, "%d bytes are too small, the least is %d", sb.SizeBytes, least)
+		return cfs.Errorf("", cfs.Invalid, "too small: %d bytes, want at least %d", sb.SizeBytes, least)
 	}
 	return nil
 }
@@ -166,7 +166,7 @@ func Format(dev Device, sb Superblock, force bool) error {
 		return oldErr
 	}
 	if oldErr == nil && old.UUID == sb.UUID {
-		return cfs.Errorf(op, cfs.Invalid, "it already has the UUID %s: each formatting needs its own", sb.UUID)
+		return cfs.Errorf(op, cfs.Invalid, "the device already has UUID %s: reformatting requires a new one", sb.UUID)
 	}
 	if !force {
 		if err := formatAllowed(dev, op, old, oldErr, sb.ClusterID); err != nil {
@@ -198,9 +198,9 @@ func Format(dev Device, sb Superblock, force bool) error {
 func formatAllowed(dev Device, op string, old Superblock, oldErr error, clusterID string) error {
 	switch {
 	case oldErr == nil && old.ClusterID != clusterID:
-		return cfs.Errorf(op, cfs.WrongCluster, "it is formatted for cluster %q, not %q", old.ClusterID, clusterID)
+		return cfs.Errorf(op, cfs.WrongCluster, "formatted for cluster %q, not %q", old.ClusterID, clusterID)
 	case oldErr == nil:
-		return cfs.Errorf(op, cfs.Exists, "it is already device %s of cluster %q", old.Device, old.ClusterID)
+		return cfs.Errorf(op, cfs.Exists, "already formatted as device %s of cluster %q", old.Device, old.ClusterID)
 	case cfs.KindOf(oldErr) != cfs.NotFound:
 		return oldErr
 	}
@@ -220,7 +220,7 @@ func ReadSuperblock(dev Device) (Superblock, error) {
 	// Nothing is known of what was formatted without an identity.
 	if here := dev.Info().Identity; sb.Identity != (Identity{}) && sb.Identity != here {
 		return Superblock{}, cfs.Errorf(op, cfs.Invalid,
-			"device %s of cluster %q was formatted as NVMe namespace %s, and the identity of this one is %s: it is a copy, or another device at this path",
+			"device %s of cluster %q was formatted on NVMe namespace %s, but this is namespace %s: it is a copy, or the path now refers to another device",
 			sb.Device, sb.ClusterID, sb.Identity, here)
 	}
 	return sb, nil
@@ -229,7 +229,7 @@ func ReadSuperblock(dev Device) (Superblock, error) {
 // readSuper is ReadSuperblock for whichever device it is.
 func readSuper(dev blockReader, op string) (Superblock, error) {
 	if dev.Info().SizeBytes < HeaderAreaBytes {
-		return Superblock{}, cfs.Errorf(op, cfs.NotFound, "a device of %d bytes has none", dev.Info().SizeBytes)
+		return Superblock{}, cfs.Errorf(op, cfs.NotFound, "not formatted: the device has only %d bytes", dev.Info().SizeBytes)
 	}
 	mem, err := newScratch(cfs.BlockSize)
 	if err != nil {
@@ -260,7 +260,7 @@ func readSuper(dev blockReader, op string) (Superblock, error) {
 	case bad != nil:
 		return Superblock{}, cfs.E(op, cfs.Corrupt, bad)
 	}
-	return Superblock{}, cfs.Errorf(op, cfs.NotFound, "it is not formatted")
+	return Superblock{}, cfs.Errorf(op, cfs.NotFound, "not formatted")
 }
 
 // newUUID makes a random UUID (RFC 9562, version 4).

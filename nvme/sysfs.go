@@ -101,7 +101,7 @@ func (s sysfs) sibling(number uint64, nsid uint32) (name string, block uint64, e
 			continue
 		}
 		if name != "" {
-			return "", 0, cfs.Errorf("", cfs.Unsupported, "two block devices say that they are its namespace: %s and %s", name, e.Name())
+			return "", 0, cfs.Errorf("", cfs.Unsupported, "two block devices match the namespace: %s and %s", name, e.Name())
 		}
 		if block, err = deviceNumber(text(at, "dev")); err != nil {
 			return "", 0, err
@@ -114,7 +114,7 @@ func (s sysfs) sibling(number uint64, nsid uint32) (name string, block uint64, e
 		}
 	}
 	if name == "" {
-		return "", 0, cfs.Errorf("", cfs.Unsupported, "the namespace has no block device, by which one could see whether it is in use")
+		return "", 0, cfs.Errorf("", cfs.Unsupported, "the namespace has no block device, which is required to check whether it is in use")
 	}
 	return name, block, nil
 }
@@ -129,7 +129,7 @@ func deviceNumber(s string) (uint64, error) {
 			return unix.Mkdev(uint32(ma), uint32(mi)), nil
 		}
 	}
-	return 0, cfs.Errorf("", cfs.Invalid, "device number %q: %w", s, err)
+	return 0, cfs.Errorf("", cfs.Invalid, "invalid device number %q: %w", s, err)
 }
 
 // device is the directory of a device number, with links resolved.
@@ -137,7 +137,7 @@ func (s sysfs) device(class string, number uint64) (string, error) {
 	name := strconv.Itoa(int(unix.Major(number))) + ":" + strconv.Itoa(int(unix.Minor(number)))
 	dir, err := filepath.EvalSymlinks(filepath.Join(string(s), "dev", class, name))
 	if err != nil {
-		return "", cfs.Errorf("", cfs.Unsupported, "nothing is known of %s device %s: %w", class, name, err)
+		return "", cfs.Errorf("", cfs.Unsupported, "cannot find %s device %s in sysfs: %w", class, name, err)
 	}
 	return dir, nil
 }

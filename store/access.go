@@ -56,7 +56,7 @@ func (s *Store) checkOwner(ctx context.Context, p *wire.Peer, id cfs.SessionID) 
 		return false, err
 	}
 	if s.owners.bind(id, a.Sessions[0].Key, p.Key) != p.Key {
-		return true, cfs.Errorf("", cfs.Denied, "session %d belongs to another key", id)
+		return true, cfs.Errorf("", cfs.Denied, "session %d belongs to another client", id)
 	}
 	return true, nil
 }
@@ -79,7 +79,7 @@ func (s *Store) authorizeDelete(ctx context.Context, p *wire.Peer, d *device, ke
 		return keys, nil
 	}
 	if len(keys) > cfs.MaxFates {
-		return nil, cfs.Errorf(op, cfs.BadRequest, "%d keys, at most %d", len(keys), cfs.MaxFates)
+		return nil, cfs.Errorf(op, cfs.BadRequest, "too many keys: %d (limit %d)", len(keys), cfs.MaxFates)
 	}
 	var present []nvme.Key
 	var refs []cfs.StripeRef
@@ -105,7 +105,7 @@ func (s *Store) authorizeDelete(ctx context.Context, p *wire.Peer, d *device, ke
 		return nil, cfs.Errorf(op, cfs.Unavailable, "the leader returned %d results for %d stripes", len(a.Fates), len(refs))
 	}
 	if i := slices.Index(a.Fates, cfs.FateLive); i >= 0 {
-		return nil, cfs.Errorf(op, cfs.Denied, "stripe %v is committed", refs[i].Stripe)
+		return nil, cfs.Errorf(op, cfs.Denied, "stripe %v is already committed", refs[i].Stripe)
 	}
 	return present, nil
 }

@@ -108,7 +108,7 @@ func (s *Store) AddDevice(id cfs.DeviceID, log *nvme.Log) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.devices[id] != nil {
-		return cfs.Errorf("add device "+id.String(), cfs.Exists, "it is served already")
+		return cfs.Errorf("add device "+id.String(), cfs.Exists, "already in use by this server")
 	}
 	s.devices[id] = d
 	close(s.added)

@@ -158,7 +158,7 @@ func (s *Store) gather(ctx context.Context, w *wanted, shards [][]byte) ([]*iopa
 	case ctx.Err() != nil:
 		return bufs, contextError("read stripe "+w.key.Stripe.String(), ctx)
 	case int(got.Load()) < k:
-		return bufs, cfs.Errorf("read stripe "+w.key.Stripe.String(), cfs.Unavailable, "%d of %d shards: %w", got.Load(), k, first)
+		return bufs, cfs.Errorf("read stripe "+w.key.Stripe.String(), cfs.Unavailable, "only %d of %d required shards are readable: %w", got.Load(), k, first)
 	}
 	return bufs, nil
 }
@@ -189,7 +189,7 @@ func (s *Store) fetch(ctx context.Context, w *wanted, id cfs.DeviceID, key nvme.
 		return crcs, nil
 	}
 	s.reportTo(ctx, w, id, key)
-	return nil, cfs.Errorf("read shard "+key.String()+" from "+id.String(), cfs.Corrupt, "block %d does not fit its checksum", bad)
+	return nil, cfs.Errorf("read shard "+key.String()+" from "+id.String(), cfs.Corrupt, "checksum mismatch in block %d", bad)
 }
 
 func (s *Store) read(ctx context.Context, w *wanted, id cfs.DeviceID, key nvme.Key, buf *iopath.Buf) ([]byte, error) {
@@ -210,7 +210,7 @@ func (s *Store) read(ctx context.Context, w *wanted, id cfs.DeviceID, key nvme.K
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
 	if n != int(w.size) {
-		return nil, cfs.Errorf(op, cfs.Corrupt, "%d bytes, not %d", n, w.size)
+		return nil, cfs.Errorf(op, cfs.Corrupt, "got %d bytes, want %d", n, w.size)
 	}
 	return reply.Crcs, nil
 }
@@ -229,7 +229,7 @@ func (s *Store) reportTo(ctx context.Context, w *wanted, id cfs.DeviceID, key nv
 	defer cancel()
 	req := &wirepb.ReportShard{Device: uint32(id), Key: keyToPB(key)}
 	if _, err := s.cfg.Pool.Call(ctx, node.Addr, wire.OpReportShard, req, nil, &wirepb.Empty{}, nil); err != nil {
-		s.cfg.Logger.Debug("a damaged shard could not be reported", "key", key.String(), "device", id.String(), "err", err)
+		s.cfg.Logger.Debug("cannot report a damaged shard", "key", key.String(), "device", id.String(), "err", err)
 	}
 }
 
@@ -237,7 +237,7 @@ func (s *Store) reportTo(ctx context.Context, w *wanted, id cfs.DeviceID, key nv
 func (s *Store) query(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	ans, err := s.cfg.Ask(ctx, q)
 	if err == nil && ans.Kind != cfs.KindOK {
-		err = cfs.E("ask the namespace", ans.Kind, nil)
+		err = cfs.E("query metadata", ans.Kind, nil)
 	}
 	return ans, err
 }

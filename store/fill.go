@@ -221,11 +221,11 @@ func (s *Store) fillSlot(ctx context.Context, d *device, ref slotRef) {
 	}
 	d.endFill(ref, err)
 	if err != nil {
-		logger.Warn("a slot could not be filled: put off", "shards", f.fails, "err", err)
+		logger.Warn("backfill failed: will retry", "shards", f.fails, "err", err)
 		return
 	}
 	ask(d.reconcileNow)
-	logger.Info("slot filled", "took", time.Since(began))
+	logger.Info("backfill complete", "took", time.Since(began))
 }
 
 // walk goes through the group's stripes and has those made that are not there. whole is false when

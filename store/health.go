@@ -43,7 +43,7 @@ func newHealthCollector(m *Metrics) *healthCollector {
 		c.figures = append(c.figures, healthFigure{desc, kind, value})
 	}
 	gauge, counter := prometheus.GaugeValue, prometheus.CounterValue
-	add(gauge, "critical", "Bits of what is wrong, 0 for nothing: 1 spare low, 2 temperature, 4 reliability, 8 read only, 16 backup, 32 persistent memory.",
+	add(gauge, "critical", "Critical warning bits, 0 if healthy: 1 low spare capacity, 2 temperature, 4 reliability, 8 read-only, 16 volatile memory backup, 32 persistent memory.",
 		func(h *nvme.Health) float64 { return float64(h.Critical) })
 	add(gauge, "temperature_celsius", "Temperature of the device.", func(h *nvme.Health) float64 {
 		if h.TemperatureCelsius == math.MinInt {
@@ -51,12 +51,12 @@ func newHealthCollector(m *Metrics) *healthCollector {
 		}
 		return float64(h.TemperatureCelsius)
 	})
-	add(gauge, "spare_percent", "Spare blocks that are left.", func(h *nvme.Health) float64 { return float64(h.SparePercent) })
-	add(gauge, "used_percent", "Part of the rated endurance that is used; may exceed 100.", func(h *nvme.Health) float64 { return float64(h.UsedPercent) })
-	add(counter, "written_bytes_total", "Bytes that hosts have written in the device's life.", func(h *nvme.Health) float64 { return float64(h.BytesWritten) })
-	add(counter, "media_errors_total", "Integrity errors that the device could not mend.", func(h *nvme.Health) float64 { return float64(h.MediaErrors) })
-	add(counter, "unsafe_shutdowns_total", "Times that the power went without notice.", func(h *nvme.Health) float64 { return float64(h.UnsafeShutdowns) })
-	add(counter, "power_on_hours_total", "Hours that the device has been on.", func(h *nvme.Health) float64 { return float64(h.PowerOnHours) })
+	add(gauge, "spare_percent", "Remaining spare capacity.", func(h *nvme.Health) float64 { return float64(h.SparePercent) })
+	add(gauge, "used_percent", "Share of the rated endurance that is used; may exceed 100.", func(h *nvme.Health) float64 { return float64(h.UsedPercent) })
+	add(counter, "written_bytes_total", "Bytes written by hosts over the device's lifetime.", func(h *nvme.Health) float64 { return float64(h.BytesWritten) })
+	add(counter, "media_errors_total", "Unrecovered data integrity errors.", func(h *nvme.Health) float64 { return float64(h.MediaErrors) })
+	add(counter, "unsafe_shutdowns_total", "Power losses without a shutdown notification.", func(h *nvme.Health) float64 { return float64(h.UnsafeShutdowns) })
+	add(counter, "power_on_hours_total", "Power-on hours.", func(h *nvme.Health) float64 { return float64(h.PowerOnHours) })
 	return c
 }
 
@@ -83,7 +83,7 @@ func (c *healthCollector) Collect(out chan<- prometheus.Metric) {
 			r.at = time.Now()
 			c.last[id] = r
 			if r.err != nil && cfs.KindOf(r.err) != cfs.Unsupported {
-				s.cfg.Logger.Warn("device health unknown", "device", id.String(), "err", r.err)
+				s.cfg.Logger.Warn("cannot read device health", "device", id.String(), "err", r.err)
 			}
 		}
 		if r.err != nil {

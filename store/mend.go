@@ -60,7 +60,7 @@ func (s *Store) Reclaim(ctx context.Context, id cfs.DeviceID) error {
 // served no more needs nothing.
 func (s *Store) Settle(ctx context.Context, id cfs.DeviceID) error {
 	if s.cfg.Ask == nil {
-		return cfs.Errorf("reconcile", cfs.Unsupported, "there is no namespace to compare with")
+		return cfs.Errorf("reconcile", cfs.Unsupported, "no metadata service is configured")
 	}
 	devices := s.selected(id)
 	if len(devices) == 0 {
@@ -101,7 +101,7 @@ func (s *Store) walkDevice(ctx context.Context, d *device) {
 			if ctx.Err() != nil {
 				return
 			}
-			s.cfg.Logger.Warn("missing shards were not looked for: put off", "device", d.id.String(), "err", err)
+			s.cfg.Logger.Warn("cannot scan for missing shards: will retry", "device", d.id.String(), "err", err)
 			wait = walkRetry
 			ask(d.walkNow)
 		}
@@ -151,7 +151,7 @@ func (s *Store) walk(ctx context.Context, d *device, pause time.Duration) error 
 			select {
 			case <-time.After(pause):
 			case <-ctx.Done():
-				return contextError("look for missing shards", ctx)
+				return contextError("scan for missing shards", ctx)
 			}
 		}
 	}

@@ -49,15 +49,15 @@ func latencyBuckets() []float64 { return prometheus.ExponentialBuckets(20e-6, 2,
 // NewMetrics makes the metrics and registers them with reg; nil leaves them unregistered.
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "claudefs_store_requests_total", Help: "Shard requests served, failed ones included."}, []string{"op"})
+		Name: "claudefs_store_requests_total", Help: "Shard requests served, including failed ones."}, []string{"op"})
 	bytes := prometheus.NewCounterVec(prometheus.CounterOpts{
-		Name: "claudefs_store_bytes_total", Help: "Bytes of shards put and got."}, []string{"op"})
+		Name: "claudefs_store_bytes_total", Help: "Shard bytes written (put) and read (get)."}, []string{"op"})
 	latency := prometheus.NewHistogramVec(prometheus.HistogramOpts{
-		Name: "claudefs_store_latency_seconds", Help: "Time from a shard request's arrival to its answer.",
+		Name: "claudefs_store_latency_seconds", Help: "Time from receiving a shard request to replying.",
 		Buckets: latencyBuckets()}, []string{"op"})
 	m := &Metrics{
 		errors: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "claudefs_store_errors_total", Help: "Shard requests refused or failed, by kind of error."}, []string{"op", "kind"}),
+			Name: "claudefs_store_errors_total", Help: "Shard requests that were rejected or failed, by error kind."}, []string{"op", "kind"}),
 		deleted: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "claudefs_store_deleted_shards_total", Help: "Shards deleted, by request or by the delete feed."}),
 	}
@@ -87,12 +87,12 @@ func newMendMetrics(reg prometheus.Registerer) mendMetrics {
 		return c
 	}
 	return mendMetrics{
-		damaged:     counter("damaged_shards_total", "Shards found damaged, by scrubs and readers."),
-		missing:     counter("missing_shards_total", "Shards found missing."),
-		repaired:    counter("repaired_shards_total", "Damaged and missing shards that were computed anew."),
-		failed:      counter("repairs_failed_total", "Attempts to compute a shard anew that failed."),
-		reclaimed:   counter("reclaimed_shards_total", "Shards deleted that no stripe has any use for."),
-		filledBytes: counter("filled_bytes_total", "Bytes of shards put into filling slots."),
+		damaged:     counter("damaged_shards_total", "Damaged shards found by scrubs and reads."),
+		missing:     counter("missing_shards_total", "Missing shards found."),
+		repaired:    counter("repaired_shards_total", "Damaged or missing shards that were reconstructed."),
+		failed:      counter("repairs_failed_total", "Failed attempts to reconstruct a shard."),
+		reclaimed:   counter("reclaimed_shards_total", "Unreferenced shards deleted by reclaim."),
+		filledBytes: counter("filled_bytes_total", "Shard bytes written by backfill."),
 	}
 }
 
@@ -133,31 +133,31 @@ func newDeviceCollector(m *Metrics) *deviceCollector {
 		c.figures = append(c.figures, deviceFigure{desc, kind, value})
 	}
 	gauge, counter := prometheus.GaugeValue, prometheus.CounterValue
-	add(gauge, "capacity_bytes", "Bytes that the device can hold.", func(s *nvme.LogStats) float64 { return float64(s.CapacityBytes) })
-	add(gauge, "used_bytes", "Bytes of shards and what lies around them.", func(s *nvme.LogStats) float64 { return float64(s.UsedBytes) })
-	add(gauge, "live_bytes", "Bytes of shards that are not deleted.", func(s *nvme.LogStats) float64 { return float64(s.LiveBytes) })
-	add(gauge, "index_bytes", "Memory for the index of shards and the bitmaps of segments.", func(s *nvme.LogStats) float64 { return float64(s.IndexBytes + s.BitmapBytes) })
-	add(counter, "put_bytes_total", "Bytes of shards put.", func(s *nvme.LogStats) float64 { return float64(s.PutBytes) })
-	add(counter, "copied_bytes_total", "Bytes of shards that the cleaner moved to free segments.", func(s *nvme.LogStats) float64 { return float64(s.CopiedBytes) })
+	add(gauge, "capacity_bytes", "Device capacity in bytes.", func(s *nvme.LogStats) float64 { return float64(s.CapacityBytes) })
+	add(gauge, "used_bytes", "Bytes used by shards and their on-disk metadata.", func(s *nvme.LogStats) float64 { return float64(s.UsedBytes) })
+	add(gauge, "live_bytes", "Bytes of live shards.", func(s *nvme.LogStats) float64 { return float64(s.LiveBytes) })
+	add(gauge, "index_bytes", "Memory used by the shard index and segment bitmaps.", func(s *nvme.LogStats) float64 { return float64(s.IndexBytes + s.BitmapBytes) })
+	add(counter, "put_bytes_total", "Shard bytes written.", func(s *nvme.LogStats) float64 { return float64(s.PutBytes) })
+	add(counter, "copied_bytes_total", "Shard bytes that the cleaner moved to free up segments.", func(s *nvme.LogStats) float64 { return float64(s.CopiedBytes) })
 	add(counter, "cleaned_segments_total", "Segments that the cleaner emptied.", func(s *nvme.LogStats) float64 { return float64(s.Cleaned) })
-	add(counter, "checkpoints_total", "Times that changed bitmaps were written.", func(s *nvme.LogStats) float64 { return float64(s.Checkpoints) })
+	add(counter, "checkpoints_total", "Checkpoints of the segment bitmaps.", func(s *nvme.LogStats) float64 { return float64(s.Checkpoints) })
 	add(gauge, "records", "Shards on the device.", func(s *nvme.LogStats) float64 { return float64(s.Records) })
 	add(counter, "writes_total", "Writes to the device.", func(s *nvme.LogStats) float64 { return float64(s.Writes) })
 	add(counter, "flushes_total", "Flushes of the device.", func(s *nvme.LogStats) float64 { return float64(s.Flushes) })
-	add(counter, "crc_failures_total", "Damaged headers and payloads met.", func(s *nvme.LogStats) float64 { return float64(s.CRCFailures) })
-	add(counter, "torn_records_total", "Shards that a crash tore before they were acknowledged, dropped at the start.", func(s *nvme.LogStats) float64 { return float64(s.TornRecords) })
-	add(counter, "write_errors_total", "Writes and flushes that failed.", func(s *nvme.LogStats) float64 { return float64(s.WriteErrors) })
-	add(counter, "read_errors_total", "Reads that failed.", func(s *nvme.LogStats) float64 { return float64(s.ReadErrors) })
-	add(counter, "scrubbed_bytes_total", "Bytes read to compare shards with their checksums.", func(s *nvme.LogStats) float64 { return float64(s.ScrubbedBytes) })
-	add(counter, "scrub_damaged_total", "Damaged shards found by comparing all of them; each pass counts them again.", func(s *nvme.LogStats) float64 { return float64(s.ScrubDamaged) })
-	add(gauge, "scrub_completed_timestamp_seconds", "When all shards were last compared with their checksums, in seconds since 1970; 0 for never.", func(s *nvme.LogStats) float64 {
+	add(counter, "crc_failures_total", "Headers and payloads that failed their checksum.", func(s *nvme.LogStats) float64 { return float64(s.CRCFailures) })
+	add(counter, "torn_records_total", "Unacknowledged shards that a crash left incomplete, dropped at startup.", func(s *nvme.LogStats) float64 { return float64(s.TornRecords) })
+	add(counter, "write_errors_total", "Failed writes and flushes.", func(s *nvme.LogStats) float64 { return float64(s.WriteErrors) })
+	add(counter, "read_errors_total", "Failed reads.", func(s *nvme.LogStats) float64 { return float64(s.ReadErrors) })
+	add(counter, "scrubbed_bytes_total", "Bytes read by scrubs.", func(s *nvme.LogStats) float64 { return float64(s.ScrubbedBytes) })
+	add(counter, "scrub_damaged_total", "Damaged shards found by scrubs; each pass counts them again.", func(s *nvme.LogStats) float64 { return float64(s.ScrubDamaged) })
+	add(gauge, "scrub_completed_timestamp_seconds", "Unix time at which the last scrub completed; 0 if none has.", func(s *nvme.LogStats) float64 {
 		if s.LastScrub.IsZero() {
 			return 0
 		}
 		return float64(s.LastScrub.UnixNano()) / 1e9
 	})
-	add(gauge, "free_segments", "Segments that nothing is in.", func(s *nvme.LogStats) float64 { return float64(s.FreeSegments) })
-	add(gauge, "given_up", "1 when too many reads or writes have failed: nothing is put any more.", func(s *nvme.LogStats) float64 {
+	add(gauge, "free_segments", "Free segments.", func(s *nvme.LogStats) float64 { return float64(s.FreeSegments) })
+	add(gauge, "given_up", "1 if the device is marked failed after repeated I/O errors and accepts no more writes.", func(s *nvme.LogStats) float64 {
 		if s.Failed {
 			return 1
 		}

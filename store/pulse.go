@@ -49,7 +49,7 @@ func (d *device) leave(n int) {
 }
 
 func (d *device) hanging(op string) error {
-	return cfs.Errorf(op, cfs.Unavailable, "device %s does not answer", d.id)
+	return cfs.Errorf(op, cfs.Unavailable, "device %s is not responding", d.id)
 }
 
 // Hangs reports a device that has answered nothing for a while though it was asked.

@@ -65,7 +65,7 @@ func (s *Store) reconcileDevice(ctx context.Context, d *device) {
 		}
 		last, never, asked = time.Now(), false, err != nil
 		if err != nil && ctx.Err() == nil {
-			s.cfg.Logger.Warn("the comparison with the stripe table is put off", "device", d.id.String(), "err", err)
+			s.cfg.Logger.Warn("cannot compare shards with the stripe table: will retry", "device", d.id.String(), "err", err)
 		}
 	}
 }
@@ -82,7 +82,7 @@ func (s *Store) agreed(ctx context.Context) (*cfs.Map, error) {
 		return nil, err
 	}
 	if ans.Map == nil {
-		return nil, cfs.Errorf("ask for the map", cfs.BadRequest, "none is in the answer")
+		return nil, cfs.Errorf("fetch the cluster map", cfs.BadRequest, "the response contains no map")
 	}
 	return ans.Map, nil
 }
@@ -107,7 +107,7 @@ func (s *Store) reaches(ctx context.Context, version uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, catchUpPatience)
 	defer cancel()
 	if until(ctx, func() bool { return s.cfg.Map().Version >= version }) != nil {
-		return cfs.Errorf("catch up", cfs.Unavailable, "this node's map is of version %d, the cluster's of %d", s.cfg.Map().Version, version)
+		return cfs.Errorf("catch up", cfs.Unavailable, "this node has cluster map version %d, the leader has %d", s.cfg.Map().Version, version)
 	}
 	return nil
 }
@@ -257,7 +257,7 @@ func (s *Store) fates(ctx context.Context, refs []cfs.StripeRef) ([]cfs.Fate, er
 		return nil, err
 	}
 	if len(ans.Fates) != len(refs) {
-		return nil, cfs.Errorf("ask for fates", cfs.BadRequest, "%d of %d stripes", len(ans.Fates), len(refs))
+		return nil, cfs.Errorf("query the stripe table", cfs.BadRequest, "got %d results for %d stripes", len(ans.Fates), len(refs))
 	}
 	return ans.Fates, nil
 }

@@ -139,7 +139,7 @@ func (s *Store) reported(r *wire.Request) error {
 		return err
 	}
 	if !s.suspect(cfs.DeviceID(req.Device), key) {
-		return cfs.Errorf("report shard "+key.String(), cfs.Overloaded, "%d others wait to be looked at", maxRepairs)
+		return cfs.Errorf("report shard "+key.String(), cfs.Overloaded, "the repair queue is full (limit %d)", maxRepairs)
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ func (s *Store) repairDevice(ctx context.Context, d *device) {
 			d.repairs.end(r, err != nil)
 			if err != nil && ctx.Err() == nil {
 				s.cfg.Metrics.mended.failed.Inc()
-				s.cfg.Logger.Error("a shard could not be repaired", "device", d.id.String(), "key", r.key.String(), "err", err)
+				s.cfg.Logger.Error("cannot repair a shard", "device", d.id.String(), "key", r.key.String(), "err", err)
 			}
 		})
 	}

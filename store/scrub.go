@@ -48,7 +48,7 @@ func (s *Store) scrubDevice(ctx context.Context, d *device) {
 			if ctx.Err() != nil || cfs.KindOf(err) == cfs.Closed {
 				return
 			}
-			logger.Error("a scrub failed", "err", err)
+			logger.Error("scrub failed", "err", err)
 			if soonest := time.Now().Add(scrubRetry); next.Before(soonest) {
 				next = soonest
 			}
@@ -91,7 +91,7 @@ func (s *Store) scrubOnce(ctx context.Context, d *device, logger *slog.Logger) e
 		return err
 	}
 	if totals.Damaged > maxDamageLogged {
-		logger.Error("more damaged shards than are logged", "damaged", totals.Damaged, "logged", maxDamageLogged)
+		logger.Error("too many damaged shards to log them all", "damaged", totals.Damaged, "logged", maxDamageLogged)
 	}
 	logger.Info("scrubbed", "shards", totals.Records, "bytes", totals.Bytes, "damaged", totals.Damaged, "took", time.Since(began))
 	return nil

@@ -72,11 +72,11 @@ func (s *Store) put(ctx context.Context, r *wire.Request) (int, error) {
 	// The payload came from Alloc, so it is an arena buffer; anything else is a frame without one.
 	buf, _ := r.Payload.(*iopath.Buf)
 	if buf == nil {
-		return 0, cfs.Errorf("put", cfs.BadRequest, "no payload")
+		return 0, cfs.Errorf("put", cfs.BadRequest, "missing payload")
 	}
 	n := len(buf.Bytes())
 	if n == 0 || n%cfs.BlockSize != 0 || n > cfs.MaxShardSize || len(req.Crcs) != n/cfs.BlockSize*crcBytes {
-		return 0, cfs.Errorf("put", cfs.BadRequest, "payload of %d bytes with %d bytes of checksums", n, len(req.Crcs))
+		return 0, cfs.Errorf("put", cfs.BadRequest, "a payload of %d bytes does not match %d bytes of checksums", n, len(req.Crcs))
 	}
 	d, err := s.device("put shard ", req.Device, key)
 	if err != nil {
@@ -105,9 +105,9 @@ func (s *Store) checkEpoch(id cfs.PGID, epoch cfs.Epoch) error {
 	pg := s.layout().groups[id]
 	switch {
 	case pg == nil:
-		return cfs.Errorf("put", cfs.Unavailable, "node %d has not heard of group %d yet", s.cfg.Node, id)
+		return cfs.Errorf("put", cfs.Unavailable, "node %d does not know placement group %d yet", s.cfg.Node, id)
 	case epoch < pg.Epoch:
-		return cfs.Errorf("put", cfs.StaleEpoch, "group %d is at epoch %d, the put says %d", id, pg.Epoch, epoch)
+		return cfs.Errorf("put", cfs.StaleEpoch, "placement group %d is at epoch %d, but the request has epoch %d", id, pg.Epoch, epoch)
 	}
 	return nil
 }
@@ -124,7 +124,7 @@ func (s *Store) get(ctx context.Context, r *wire.Request) (wire.Response, int, e
 	}
 	if req.Len == 0 || req.Len > cfs.MaxShardSize || req.Len%cfs.BlockSize != 0 ||
 		req.Off > cfs.MaxShardSize || req.Off%cfs.BlockSize != 0 {
-		return wire.Response{}, 0, cfs.Errorf("get", cfs.BadRequest, "%d bytes at %d are not whole blocks of a shard", req.Len, req.Off)
+		return wire.Response{}, 0, cfs.Errorf("get", cfs.BadRequest, "invalid range: %d bytes at offset %d must be whole blocks within a shard", req.Len, req.Off)
 	}
 	d, err := s.device("get shard ", req.Device, key)
 	if err != nil {
@@ -165,7 +165,7 @@ func (s *Store) deleteShards(ctx context.Context, r *wire.Request) error {
 		return err
 	}
 	if len(req.Keys) > maxDeleteKeys {
-		return cfs.Errorf("delete", cfs.BadRequest, "%d keys, at most %d", len(req.Keys), maxDeleteKeys)
+		return cfs.Errorf("delete", cfs.BadRequest, "too many keys: %d (limit %d)", len(req.Keys), maxDeleteKeys)
 	}
 	keys := make([]nvme.Key, len(req.Keys))
 	for i, k := range req.Keys {

@@ -90,7 +90,7 @@ func New(cfg Config) *Store {
 // length that no shard has, otherwise as ctx does.
 func (s *Store) Alloc(ctx context.Context, op wire.Op, n int) (wire.Buffer, error) {
 	if op != wire.OpPutShard || n > cfs.MaxShardSize {
-		return nil, cfs.Errorf("receive", cfs.BadRequest, "a payload of %d bytes does not belong to %v", n, op)
+		return nil, cfs.Errorf("receive", cfs.BadRequest, "unexpected payload of %d bytes for %v", n, op)
 	}
 	return s.cfg.Arena.Get(ctx, n)
 }

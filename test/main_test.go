@@ -214,7 +214,7 @@ func cachingMount(t *testing.T, c *cluster.Cluster, name string, args ...string)
 }
 
 // cannotPass finds the machine's reasons in a mount's log: any other is a failure.
-var cannotPass = regexp.MustCompile(`it takes Linux 6\.9 and root|the cache directory is on a stacked file system`)
+var cannotPass = regexp.MustCompile(`passthrough requires Linux 6\.9|the cache directory must not be on a stacked file system`)
 
 // passingMount has the kernel read and write files by itself, and makes sure that it does.
 func passingMount(t *testing.T, c *cluster.Cluster, name string, args ...string) *cluster.Mount {

@@ -194,7 +194,7 @@ echo done
 		"ro,noexec,relatime ro,*", "status 1", "*Read-only file system",
 		"rw,nosuid,noexec,relatime rw,*",
 		"status 32", "mount.fuse.cfs: remount *busy*",
-		"status 32", "mount.fuse.cfs: remount *no ClaudeFS is mounted there",
+		"status 32", "mount.fuse.cfs: remount *not a ClaudeFS mount point",
 		"done",
 	})
 }
@@ -336,8 +336,8 @@ echo done
 	sameLines(t, got, []string{
 		"1", "ADDR:/ fuse.cfs rw,nosuid,nodev,noatime,*user_id=65534,group_id=65534,default_permissions*", "mine",
 		"status *", "*Permission denied*",
-		"status 1", "*options suid and dev*root alone may mount so",
-		"status 1", "*options suid and dev*root alone may mount so",
+		"status 1", "*options suid and dev*require root",
+		"status 1", "*options suid and dev*require root",
 		"status 1", "*user_allow_other*/etc/fuse.conf*",
 		"mine",
 		"status *", "*Read-only file system",
@@ -370,8 +370,8 @@ mounts --transport uring 2>&1 || echo "status $?"
 	sameLines(t, inNamespaces(t, script, bin, s.addr, mountDir(t), param), []string{
 		"works", "silent",
 		"works", "silent", "Y",
-		"works", "*come by /dev/fuse*it is turned off*",
-		"*no FUSE over io_uring*", "status 1",
+		"works", "*using the /dev/fuse transport*it is disabled*",
+		"*FUSE over io_uring is unavailable*", "status 1",
 	})
 }
 
@@ -472,7 +472,7 @@ func TestMountCopiedByANamespace(t *testing.T) {
 			}
 		}
 		ends(t, cmd, log, 0)
-		if n := strings.Count(log.String(), "in use elsewhere"); n != 1 || strings.Contains(log.String(), "giving up") {
+		if n := strings.Count(log.String(), "still in use by"); n != 1 || strings.Contains(log.String(), "aborting requests") {
 			t.Errorf("%s: %d lines about the copy in\n%s", how, n, log)
 		}
 		_ = in.Close()

@@ -70,8 +70,8 @@ as $bin/cfs umount $point
 		"rw,relatime,nosymfollow,sync,dirsync,*",
 		"*Too many levels of symbolic links",
 		"ro,relatime,sync,dirsync,*",
-		"*mount again to add them", "status 32",
-		"*mount again to add them", "status 32",
+		"*unmount and mount again", "status 32",
+		"*unmount and mount again", "status 32",
 		"*option sync: cannot be combined with --write-passthrough", "status 1",
 		"rw,nosuid,nodev,relatime,sync,dirsync,user_id=65534,*",
 	})

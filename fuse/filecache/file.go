@@ -29,7 +29,7 @@ func (c *Cache) Get(k Key) *File {
 	}
 	f, err := os.OpenFile(c.path(k), os.O_RDWR, 0)
 	if err != nil { // somebody has tidied up
-		c.log.Warn("a file of the cache is lost", "err", err)
+		c.log.Warn("cannot open a cached file", "err", err)
 		c.unnameLocked(e)
 		return nil
 	}
@@ -38,7 +38,7 @@ func (c *Cache) Get(k Key) *File {
 	if now := time.Now(); now.Sub(e.noted) > minUseAge {
 		e.noted = now
 		if err := os.Chtimes(f.Name(), now, now); err != nil {
-			c.log.Debug("the time of use is not noted", "err", err)
+			c.log.Debug("cannot update the access time of a cached file", "err", err)
 		}
 	}
 	return &File{File: f, c: c, e: e}
@@ -74,7 +74,7 @@ func (f *File) InUse() bool {
 		return errors.Is(err, unix.EAGAIN)
 	}
 	if _, err := unix.FcntlInt(fd, unix.F_SETLEASE, unix.F_UNLCK); err != nil {
-		f.c.log.Warn("a lease of a file of the cache is not given back", "err", err)
+		f.c.log.Warn("cannot release the lease on a cached file", "err", err)
 	}
 	return false
 }

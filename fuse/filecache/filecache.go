@@ -123,7 +123,7 @@ func claim(op, dir, cluster string) (*os.File, error) {
 	}
 	err = unix.Flock(int(lock.Fd()), unix.LOCK_EX|unix.LOCK_NB)
 	if errors.Is(err, unix.EWOULDBLOCK) {
-		return nil, errors.Join(cfs.Errorf(op, cfs.Busy, "another mount uses it"), lock.Close())
+		return nil, errors.Join(cfs.Errorf(op, cfs.Busy, "in use by another mount"), lock.Close())
 	}
 	if err == nil {
 		err = checkOwner(op, dir, cluster) // again, now that nobody else can make it one
@@ -147,10 +147,10 @@ func checkOwner(op, dir, cluster string) error {
 	if err == nil {
 		got, ok := strings.CutPrefix(string(owner), format)
 		if got = strings.TrimSuffix(got, "\n"); !ok {
-			return cfs.Errorf(op, cfs.Exists, "its %q is not of this version: empty the directory or give another", clusterFile)
+			return cfs.Errorf(op, cfs.Exists, "%q has an unsupported format: empty the directory or choose another", clusterFile)
 		}
 		if got != cluster {
-			return cfs.Errorf(op, cfs.WrongCluster, "it belongs to cluster %q, not %q: empty the directory or give another", got, cluster)
+			return cfs.Errorf(op, cfs.WrongCluster, "belongs to cluster %q, not %q: empty the directory or choose another", got, cluster)
 		}
 		return nil
 	}
@@ -163,7 +163,7 @@ func checkOwner(op, dir, cluster string) error {
 	}
 	for _, n := range names {
 		if n.Name() != lockFile && !strings.HasPrefix(n.Name(), durable.TempPrefix) { // what a crash here leaves
-			return cfs.Errorf(op, cfs.Exists, "it is no cache and not empty (%q): give another", n.Name())
+			return cfs.Errorf(op, cfs.Exists, "not empty (contains %q) and not a ClaudeFS cache: choose another directory", n.Name())
 		}
 	}
 	return nil
@@ -260,7 +260,7 @@ func (c *Cache) addLocked(e *entry) {
 // unnameLocked takes e's name away; its room is given back once nobody uses it.
 func (c *Cache) unnameLocked(e *entry) {
 	if err := c.removeLocked(e.key); err != nil {
-		c.log.Warn("a file of the cache is not removed", "err", err)
+		c.log.Warn("cannot remove a cached file", "err", err)
 	}
 	c.forgetLocked(e)
 }
@@ -290,5 +290,5 @@ func (c *Cache) makeRoomLocked(want int64) bool {
 
 // errString says what a bound is.
 func (c *Cache) errString() string {
-	return fmt.Sprintf("%d bytes and %d files are the bound", c.limit, c.max)
+	return fmt.Sprintf("the limit is %d bytes and %d files", c.limit, c.max)
 }

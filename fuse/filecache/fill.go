@@ -43,11 +43,11 @@ func (c *Cache) reserve(op string, e *entry) error {
 	case c.closed:
 		return cfs.E(op, cfs.Closed, nil)
 	case c.filling[e.key.Ino]:
-		return cfs.Errorf(op, cfs.Busy, "inode %d is being filled", uint64(e.key.Ino))
+		return cfs.Errorf(op, cfs.Busy, "inode %d is already being fetched", uint64(e.key.Ino))
 	case time.Now().Before(c.paused):
-		return cfs.Errorf(op, cfs.NoSpace, "the local file system was full a short while ago")
+		return cfs.Errorf(op, cfs.NoSpace, "paused because the local file system was full")
 	case e.bytes > c.limit || !c.makeRoomLocked(e.bytes):
-		return cfs.Errorf(op, cfs.NoSpace, "no room for %d bytes: %s", e.bytes, c.errString())
+		return cfs.Errorf(op, cfs.NoSpace, "no space for %d bytes: %s", e.bytes, c.errString())
 	}
 	c.filling[e.key.Ino] = true
 	c.bytes += e.bytes
@@ -84,7 +84,7 @@ func (w *Fill) Write(p []byte) (int, error) {
 // Sync makes the bytes durable, which Commit relies on.
 func (w *Fill) Sync() error {
 	if w.done != w.e.key.SizeBytes {
-		return cfs.Errorf("fill the cache", cfs.Invalid, "%d bytes of %d", w.done, w.e.key.SizeBytes)
+		return cfs.Errorf("fill the cache", cfs.Invalid, "incomplete: got %d of %d bytes", w.done, w.e.key.SizeBytes)
 	}
 	err := unix.Fdatasync(int(w.f.Fd()))
 	w.c.noteNoSpace(err)

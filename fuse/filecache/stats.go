@@ -42,10 +42,10 @@ func (c *Cache) Register(reg prometheus.Registerer) {
 		reg.MustRegister(prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "claudefs_filecache_" + name, Help: help},
 			func() float64 { return value(c.Stats()) }))
 	}
-	gauge("files", "Files that are complete in the cache directory.", func(s Stats) float64 { return float64(s.Files) })
-	gauge("bytes", "Room that files take in the cache directory.", func(s Stats) float64 { return float64(s.Bytes) })
-	counter("filled_total", "Files that were fetched into the cache directory.", func(s Stats) float64 { return float64(s.Filled) })
-	counter("filled_bytes_total", "Bytes that were fetched into the cache directory.", func(s Stats) float64 { return float64(s.FilledBytes) })
-	counter("evicted_total", "Files that were evicted for lack of room.", func(s Stats) float64 { return float64(s.Evicted) })
+	gauge("files", "Complete files in the cache directory.", func(s Stats) float64 { return float64(s.Files) })
+	gauge("bytes", "Bytes used by files in the cache directory.", func(s Stats) float64 { return float64(s.Bytes) })
+	counter("filled_total", "Files fetched into the cache directory.", func(s Stats) float64 { return float64(s.Filled) })
+	counter("filled_bytes_total", "Bytes fetched into the cache directory.", func(s Stats) float64 { return float64(s.FilledBytes) })
+	counter("evicted_total", "Files evicted to free space.", func(s Stats) float64 { return float64(s.Evicted) })
 	counter("no_space_total", "Times that the local file system was full.", func(s Stats) float64 { return float64(s.NoSpace) })
 }

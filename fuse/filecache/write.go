@@ -21,7 +21,7 @@ const (
 
 // Write makes an empty file for an inode that is to be written here; it is gone with its Close. cfs.NoSpace where there is little room.
 func (c *Cache) Write(i cfs.Ino) (*File, error) {
-	const op = "write in the cache"
+	const op = "write to the cache"
 	var st unix.Statfs_t
 	if err := unix.Statfs(c.dir, &st); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
@@ -32,7 +32,7 @@ func (c *Cache) Write(i cfs.Ino) (*File, error) {
 	case c.closed:
 		return nil, cfs.E(op, cfs.Closed, nil)
 	case free < writeRoomBytes || time.Now().Before(c.paused):
-		return nil, cfs.Errorf(op, cfs.NoSpace, "%d bytes are free, %d are wanted", free, writeRoomBytes)
+		return nil, cfs.Errorf(op, cfs.NoSpace, "not enough space: %d bytes free, %d required", free, writeRoomBytes)
 	}
 	c.writes++ // the file of an earlier write may be there still
 	f, err := os.OpenFile(filepath.Join(c.dir, fmt.Sprintf("%x-%d%s", uint64(i), c.writes, writtenSuffix)), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
@@ -52,6 +52,6 @@ func (c *Cache) lost(names []os.DirEntry) {
 		}
 	}
 	if files > 0 {
-		c.log.Warn("files were being written when the last mount ended: what was neither synced nor closed is discarded", "files", files, "bytes", bytes)
+		c.log.Warn("discarding data that was neither synced nor closed when the previous mount ended", "files", files, "bytes", bytes)
 	}
 }
