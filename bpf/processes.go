@@ -42,10 +42,10 @@ func watch(cfg Config, processes, programs *ebpf.Map) ([]int, error) {
 	for _, name := range cfg.Programs {
 		var comm [16]byte
 		if copy(comm[:len(comm)-1], name) < len(name) || name == "" {
-			return nil, cfs.Errorf("look at processes", cfs.Invalid, "%q: the name of a process has 1 to %d bytes", name, len(comm)-1)
+			return nil, cfs.Errorf("trace processes", cfs.Invalid, "invalid process name %q: want 1 to %d bytes", name, len(comm)-1)
 		}
 		if err := programs.Put(comm, yes); err != nil {
-			return nil, refused("look at processes of the name "+name, err)
+			return nil, refused("trace processes named "+name, err)
 		}
 	}
 	running, err := Processes(cfg.Programs...)
@@ -54,13 +54,13 @@ func watch(cfg Config, processes, programs *ebpf.Map) ([]int, error) {
 	}
 	for _, pid := range cfg.PIDs {
 		if _, err := os.Stat(fmt.Sprintf("/proc/%d", pid)); err != nil {
-			return nil, cfs.E(fmt.Sprintf("look at process %d", pid), cfs.KindOf(unix.ESRCH), unix.ESRCH)
+			return nil, cfs.E(fmt.Sprintf("trace process %d", pid), cfs.KindOf(unix.ESRCH), unix.ESRCH)
 		}
 	}
 	pids := slices.Concat(cfg.PIDs, running)
 	for _, pid := range pids {
 		if err := processes.Put(uint32(pid), yes); err != nil {
-			return nil, refused(fmt.Sprintf("look at process %d", pid), err)
+			return nil, refused(fmt.Sprintf("trace process %d", pid), err)
 		}
 	}
 	return pids, nil
@@ -73,7 +73,7 @@ func kernelTypes() (*btf.Spec, *btf.Cache, error) {
 	cache := btf.NewCache()
 	kernel, err := cache.Kernel()
 	if err != nil {
-		return nil, nil, cfs.Errorf(op, cfs.Unsupported, "the kernel does not tell its types (BTF): %w", err)
+		return nil, nil, cfs.Errorf(op, cfs.Unsupported, "the kernel has no BTF type information: %w", err)
 	}
 	return kernel, cache, nil
 }
@@ -83,11 +83,11 @@ func refused(op string, err error) error {
 	var verifier *ebpf.VerifierError
 	switch {
 	case errors.As(err, &verifier) && len(verifier.Log) > 0: // its errno speaks of permission, too
-		return cfs.Errorf(op, cfs.Unsupported, "this kernel's verifier says no: %w", err)
+		return cfs.Errorf(op, cfs.Unsupported, "rejected by the kernel's verifier: %w", err)
 	case errors.Is(err, os.ErrPermission) && os.Geteuid() != 0:
-		return cfs.Errorf(op, cfs.Permission, "only root may do that")
+		return cfs.Errorf(op, cfs.Permission, "requires root")
 	case errors.Is(err, ebpf.ErrNotSupported), errors.Is(err, btf.ErrNotFound):
-		return cfs.Errorf(op, cfs.Unsupported, "this kernel lacks it: %w", err)
+		return cfs.Errorf(op, cfs.Unsupported, "not supported by this kernel: %w", err)
 	}
 	return cfs.E(op, cfs.KindOf(err), err)
 }

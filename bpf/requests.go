@@ -28,7 +28,7 @@ const slotBytes = 16
 
 // OpenRequests looks at the connection of the mount with a device number, from now on. That takes root, and Linux 6.18.
 func OpenRequests(major, minor uint32) (*Requests, error) {
-	const op = "look at when requests are made"
+	const op = "trace FUSE request creation"
 	spec, err := loadRequests()
 	if err != nil {
 		return nil, cfs.E(op, cfs.Corrupt, err)
@@ -42,7 +42,7 @@ func OpenRequests(major, minor uint32) (*Requests, error) {
 		return nil, err
 	}
 	if !numbersFirst(kernel, types) {
-		return nil, cfs.Errorf(op, cfs.Unsupported, "this kernel does not number a request when it makes it (Linux 6.18 does)")
+		return nil, cfs.Errorf(op, cfs.Unsupported, "requires Linux 6.18 or later, which assigns request IDs at creation")
 	}
 	loaded, err := ebpf.NewCollectionWithOptions(spec, ebpf.CollectionOptions{Cache: types})
 	if err != nil {
@@ -79,7 +79,7 @@ func sameClock() error {
 		return fmt.Errorf("read /proc/self/timens_offsets: %w", err)
 	}
 	if offset != 0 {
-		return fmt.Errorf("the clock of this time namespace is %d s off", offset)
+		return fmt.Errorf("the monotonic clock of this time namespace is offset by %d s", offset)
 	}
 	return nil
 }
@@ -110,7 +110,7 @@ func (r *Requests) MadeAt(unique uint64) (time.Time, bool) {
 // Close looks no longer.
 func (r *Requests) Close() error {
 	if err := r.hook.Close(); err != nil {
-		return cfs.E("stop looking at when requests are made", cfs.KindOf(err), err)
+		return cfs.E("stop tracing FUSE request creation", cfs.KindOf(err), err)
 	}
 	return nil
 }

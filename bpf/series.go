@@ -64,7 +64,7 @@ func (s *Series) UnmarshalText(text []byte) error {
 			return nil
 		}
 	}
-	return cfs.Errorf("read a series", cfs.Invalid, "there is none of the name %q", text)
+	return cfs.Errorf("parse series", cfs.Invalid, "unknown series %q", text)
 }
 
 // names are those of operations, by their numbers.

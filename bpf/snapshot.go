@@ -71,7 +71,7 @@ func (s *Snapshot) Merged(match func(Key) bool) *latency.Histogram {
 // Snapshot reads what was counted since the tracer was opened. What a process has
 // counted is in one snapshot after its end, and then makes room for others.
 func (t *Tracer) Snapshot() (*Snapshot, error) {
-	const op = "read the latencies that the kernel has counted"
+	const op = "read latency histograms from the kernel"
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := &Snapshot{At: time.Now(), Latencies: map[Key]*latency.Histogram{}, ended: map[int]bool{}}

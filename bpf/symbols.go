@@ -218,7 +218,7 @@ func (s *symbols) frames(pid int, kernel, user []uint64) ([]Frame, error) {
 	if s.kernel == nil && len(kernel) > 0 {
 		text, err := os.ReadFile("/proc/kallsyms")
 		if err != nil {
-			return nil, cfs.E("read the kernel's symbols", cfs.KindOf(err), err)
+			return nil, cfs.E("read kernel symbols", cfs.KindOf(err), err)
 		}
 		s.kernel = parseKernelSymbols(text)
 	}

@@ -101,7 +101,7 @@ func open(cfg Config, spec *ebpf.CollectionSpec) (_ *Tracer, err error) {
 	for _, name := range []string{traceMapProcesses, traceMapPrograms, traceMapLatencies, traceMapUnderway} {
 		m, err := ebpf.NewMap(spec.Maps[name])
 		if err != nil {
-			return nil, refused("make the eBPF map "+name, err)
+			return nil, refused("create eBPF map "+name, err)
 		}
 		shared[name] = m
 		t.closers = append(t.closers, m.Close)
@@ -109,7 +109,7 @@ func open(cfg Config, spec *ebpf.CollectionSpec) (_ *Tracer, err error) {
 	t.processes, t.latencies = shared[traceMapProcesses], shared[traceMapLatencies]
 	// The table may be full when something is lost, so the count of that has its place from the start.
 	if err := t.latencies.Put(traceKey{Series: traceSeriesLOST}, []traceHistogram{}); err != nil {
-		return nil, refused("make room for what is lost", err)
+		return nil, refused("allocate the counters of dropped events", err)
 	}
 	counts := false
 	for _, th := range themes {
@@ -127,7 +127,7 @@ func open(cfg Config, spec *ebpf.CollectionSpec) (_ *Tracer, err error) {
 	case len(t.missing) > 0:
 		return nil, t.missing[len(t.missing)-1].Err
 	default:
-		return nil, cfs.Errorf("load eBPF programs", cfs.Invalid, "there are no such series: %v", cfg.Series)
+		return nil, cfs.Errorf("load eBPF programs", cfs.Invalid, "unknown series: %v", cfg.Series)
 	}
 	if _, err := watch(cfg, shared[traceMapProcesses], shared[traceMapPrograms]); err != nil {
 		return nil, err
@@ -160,7 +160,7 @@ func (th theme) wanted(cfg Config) bool {
 // load gives a theme's programs to the kernel, all or none, with the maps that they share with others.
 func (t *Tracer) load(th theme, spec *ebpf.CollectionSpec, shared map[string]*ebpf.Map, types *btf.Cache) error {
 	if th.arch != "" && th.arch != runtime.GOARCH {
-		return cfs.Errorf("load "+th.String(), cfs.Unsupported, "that is for %s, and this is %s", th.arch, runtime.GOARCH)
+		return cfs.Errorf("load "+th.String(), cfs.Unsupported, "requires %s, but this machine is %s", th.arch, runtime.GOARCH)
 	}
 	spec = spec.Copy()
 	used := map[string]bool{}
@@ -198,13 +198,13 @@ func (t *Tracer) load(th theme, spec *ebpf.CollectionSpec, shared map[string]*eb
 // String names a theme by its series.
 func (th theme) String() string {
 	if th.series == nil {
-		return "what sees processes start and end"
+		return "the process lifecycle probe"
 	}
 	var names []string
 	for _, s := range th.series {
 		names = append(names, s.String())
 	}
-	return "what times " + strings.Join(names, " and ")
+	return "the probe for " + strings.Join(names, " and ")
 }
 
 // Missing is what does not run, and why.
@@ -215,7 +215,7 @@ func (t *Tracer) Close() error {
 	err := closeAll(t.closers)
 	t.closers = nil
 	if err != nil {
-		return cfs.E("take the eBPF programs out of the kernel", cfs.KindOf(err), err)
+		return cfs.E("unload the eBPF programs", cfs.KindOf(err), err)
 	}
 	return nil
 }

@@ -227,7 +227,7 @@ func TestMissingTracepoint(t *testing.T) {
 	if len(missing) != 1 || !slices.Equal(missing[0].Series, []Series{Block}) {
 		t.Fatalf("missing is %v", missing)
 	}
-	const want = "load what times block: this kernel lacks it: "
+	const want = "load the probe for block: not supported by this kernel: "
 	if text := missing[0].Err.Error(); !strings.HasPrefix(text, want) || !strings.Contains(text, "no_such_tracepoint") || strings.Contains(text, "\n") {
 		t.Errorf("the error is %q", text)
 	}
@@ -244,7 +244,7 @@ func TestMissingTracepoint(t *testing.T) {
 // Programs that read registers are not tried where these have other names.
 func TestOtherArchitecture(t *testing.T) {
 	err := new(Tracer).load(theme{series: []Series{Sync}, arch: "pdp11"}, nil, nil, nil)
-	want := "load what times sync: that is for pdp11, and this is " + runtime.GOARCH
+	want := "load the probe for sync: requires pdp11, but this machine is " + runtime.GOARCH
 	if !errors.Is(err, cfs.Unsupported) || err.Error() != want {
 		t.Errorf("the error is %v, want %s", err, want)
 	}
@@ -252,10 +252,10 @@ func TestOtherArchitecture(t *testing.T) {
 
 func TestBadConfig(t *testing.T) {
 	for want, cfg := range map[string]Config{
-		"load eBPF programs: there are no such series: [series 99]":                      {Series: []Series{99}},
-		"look at process 2147483647: no such process":                                    {PIDs: []int{math.MaxInt32}},
-		`look at processes: "": the name of a process has 1 to 15 bytes`:                 {Programs: []string{""}},
-		`look at processes: "sixteen-bytes-it": the name of a process has 1 to 15 bytes`: {Programs: []string{"sixteen-bytes-it"}},
+		"load eBPF programs: unknown series: [series 99]":                              {Series: []Series{99}},
+		"trace process 2147483647: no such process":                                    {PIDs: []int{math.MaxInt32}},
+		`trace processes: invalid process name "": want 1 to 15 bytes`:                 {Programs: []string{""}},
+		`trace processes: invalid process name "sixteen-bytes-it": want 1 to 15 bytes`: {Programs: []string{"sixteen-bytes-it"}},
 	} {
 		if cfg.Series == nil {
 			cfg.Series = []Series{OffCPU}
@@ -286,7 +286,7 @@ func TestNotRoot(t *testing.T) {
 		_, err := Open(Config{})
 		result <- err
 	}()
-	const want = "only root may do that"
+	const want = "requires root"
 	if err := <-result; err == nil || !strings.HasSuffix(err.Error(), want) {
 		t.Errorf("the error is %v, want %s", err, want)
 	}

@@ -61,7 +61,7 @@ func Start(ctx context.Context, spec Spec) (c *Cluster, err error) {
 		return nil, err
 	}
 	if spec.Detach && spec.Proxies {
-		return nil, cfs.Errorf("declare a cluster", cfs.Usage, "proxies live in the process that starts them: they exclude Detach")
+		return nil, cfs.Errorf("cluster configuration", cfs.Usage, "Proxies cannot be combined with Detach: they run in the calling process")
 	}
 	if err := claimDir(spec.Dir, spec.Nodes); err != nil {
 		return nil, err
@@ -89,7 +89,7 @@ func Start(ctx context.Context, spec Spec) (c *Cluster, err error) {
 	}
 	if spec.Faults {
 		if err := os.Mkdir(c.faultDir(), 0o700); err != nil {
-			return c, cfs.E("make "+c.faultDir(), cfs.KindOf(err), err)
+			return c, cfs.E("create "+c.faultDir(), cfs.KindOf(err), err)
 		}
 	}
 	if spec.Namespaces {
@@ -124,7 +124,7 @@ func claimDir(dir string, nodes int) error {
 	}
 	for _, name := range names {
 		if _, err := os.Lstat(filepath.Join(dir, name)); err == nil {
-			return cfs.Errorf(op, cfs.Exists, "%s is there already (cfs demo down --dir %s removes a cluster)", name, dir)
+			return cfs.Errorf(op, cfs.Exists, "%s already exists: remove the old cluster with \"cfs demo down --dir %s\"", name, dir)
 		}
 	}
 	return nil
@@ -171,7 +171,7 @@ func (c *Cluster) firstStart(ctx context.Context) error {
 		if err == nil || try == maxPortClashes || !strings.Contains(err.Error(), "in use") {
 			return err
 		}
-		c.log.Warn("a port is taken: starting again with others", "err", err)
+		c.log.Warn("a port is in use: retrying with other ports", "err", err)
 		for _, n := range c.st.Nodes {
 			n.wanted = false
 			n.Process.kill()
@@ -179,7 +179,7 @@ func (c *Cluster) firstStart(ctx context.Context) error {
 				return cfs.E("clear "+c.DataDir(n.ID), cfs.KindOf(err), err)
 			}
 			if err := os.Mkdir(c.DataDir(n.ID), 0o700); err != nil {
-				return cfs.E("make "+c.DataDir(n.ID), cfs.KindOf(err), err)
+				return cfs.E("create "+c.DataDir(n.ID), cfs.KindOf(err), err)
 			}
 		}
 	}
@@ -298,7 +298,7 @@ func (c *Cluster) stopNode(nodeID int, verb, logText string, stop func(*process)
 		return err
 	}
 	if !n.Process.alive() {
-		return cfs.Errorf(fmt.Sprintf("%s node %d", verb, nodeID), cfs.Invalid, "it is not running")
+		return cfs.Errorf(fmt.Sprintf("%s node %d", verb, nodeID), cfs.Invalid, "not running")
 	}
 	n.wanted = false
 	stop(n.Process)
@@ -321,7 +321,7 @@ func (c *Cluster) Launch(nodeID int) error {
 		return err
 	}
 	if n.Process.alive() {
-		return cfs.Errorf(fmt.Sprintf("restart node %d", nodeID), cfs.Invalid, "it is running")
+		return cfs.Errorf(fmt.Sprintf("restart node %d", nodeID), cfs.Invalid, "already running")
 	}
 	return c.startNode(n)
 }
@@ -397,7 +397,7 @@ func (c *Cluster) removeFiles() error {
 	var errs []error
 	for _, m := range c.st.Mounts {
 		if m.mounted() {
-			errs = append(errs, cfs.Errorf("remove "+m.Point, cfs.Busy, "it is still mounted"))
+			errs = append(errs, cfs.Errorf("remove "+m.Point, cfs.Busy, "still mounted"))
 			continue
 		}
 		errs = append(errs, gone(os.Remove(m.Point)), gone(os.Remove(c.mountLog(m.Name))), gone(os.RemoveAll(m.identityDir()))) // Remove alone: never what is below
@@ -436,7 +436,7 @@ func (c *Cluster) save() error { return c.st.save(c.spec.Dir) }
 
 func (c *Cluster) node(id int) (*node, error) {
 	if id < 1 || id > len(c.st.Nodes) {
-		return nil, cfs.Errorf(fmt.Sprintf("find node %d", id), cfs.NotFound, "the cluster has nodes 1 to %d", len(c.st.Nodes))
+		return nil, cfs.Errorf(fmt.Sprintf("find node %d", id), cfs.NotFound, "no such node: the cluster has nodes 1 to %d", len(c.st.Nodes))
 	}
 	return c.st.Nodes[id-1], nil
 }

@@ -75,17 +75,17 @@ func TestSpecIsChecked(t *testing.T) {
 		want   string
 	}{
 		{func(s *Spec) {}, ""},
-		{func(s *Spec) { s.Dir = "" }, "no directory"},
-		{func(s *Spec) { s.Binary = "" }, "no binary"},
-		{func(s *Spec) { s.Nodes = -1 }, "-1 nodes"},
+		{func(s *Spec) { s.Dir = "" }, "directory is required"},
+		{func(s *Spec) { s.Binary = "" }, "binary is required"},
+		{func(s *Spec) { s.Nodes = -1 }, "number of nodes -1"},
 		{func(s *Spec) { s.Nodes = 1 }, ""},
-		{func(s *Spec) { s.Devices = 65 }, "65 devices"},
-		{func(s *Spec) { s.DeviceSizeBytes = 4096 }, "4096 bytes"},
-		{func(s *Spec) { s.PrewriteBytes = 1 << 40 }, "to prewrite"},
+		{func(s *Spec) { s.Devices = 65 }, "devices per node 65"},
+		{func(s *Spec) { s.DeviceSizeBytes = 4096 }, "size 4096"},
+		{func(s *Spec) { s.PrewriteBytes = 1 << 40 }, "cannot prewrite"},
 		{func(s *Spec) { s.OtherSizeBytes = map[DevicePlace]int64{{3, 1}: 64 << 20} }, ""},
 		{func(s *Spec) { s.OtherSizeBytes = map[DevicePlace]int64{{3, 2}: 64 << 20} }, "device 2 of node 3"},
-		{func(s *Spec) { s.OtherSizeBytes = map[DevicePlace]int64{{3, 1}: 4096} }, "4096 bytes"},
-		{func(s *Spec) { s.ClockOffsets = map[int]time.Duration{4: 1} }, "node 4 of 3"},
+		{func(s *Spec) { s.OtherSizeBytes = map[DevicePlace]int64{{3, 1}: 4096} }, "size 4096"},
+		{func(s *Spec) { s.ClockOffsets = map[int]time.Duration{4: 1} }, "node 4, but there are 3"},
 	} {
 		s := Spec{Dir: "x", Binary: "cfs"}
 		c.change(&s)
@@ -170,7 +170,7 @@ func TestFailedStartLeavesNothing(t *testing.T) {
 		t.Fatal(err)
 	}
 	_, err = Start(context.Background(), Spec{Dir: dir, Binary: falseBinary})
-	if err == nil || !strings.Contains(err.Error(), "the process ended") {
+	if err == nil || !strings.Contains(err.Error(), "the process exited") {
 		t.Fatalf("start of a binary that ends: %v", err)
 	}
 	if _, err := os.Stat(dir); !errors.Is(err, os.ErrNotExist) {
@@ -257,8 +257,8 @@ func TestMapNotUsable(t *testing.T) {
 		{"a device is full and takes no writes", func(m *wirepb.Map) {
 			m.Devices[0].Full, m.Groups[0].K, m.Groups[0].Slots = true, 3, m.Groups[0].Slots[1:]
 		}, all, ""},
-		{"no group takes writes", func(m *wirepb.Map) { m.Groups[0].Writable = false }, all, "no group of 4+2"},
-		{"the group is narrow", func(m *wirepb.Map) { m.Groups[0].K, m.Groups[0].Slots = 2, m.Groups[0].Slots[:4] }, all, "no group of 4+2"},
+		{"no group takes writes", func(m *wirepb.Map) { m.Groups[0].Writable = false }, all, "no 4+2 group"},
+		{"the group is narrow", func(m *wirepb.Map) { m.Groups[0].K, m.Groups[0].Slots = 2, m.Groups[0].Slots[:4] }, all, "no 4+2 group"},
 		{"a group writes to a device that is not there", func(m *wirepb.Map) { m.Groups[0].Slots[0].Device = 77 }, all, "not up"},
 	} {
 		m := testMap()

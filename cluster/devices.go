@@ -16,7 +16,7 @@ const maxPrewriters = 2
 
 // makeDevice makes a sparse file of sizeBytes; an existing one is refused.
 func makeDevice(path string, sizeBytes int64) error {
-	op := "make the device file " + path
+	op := "create device file " + path
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
@@ -85,10 +85,10 @@ func (c *Cluster) LoseDevice(at DevicePlace) error {
 	}
 	path := c.DevicePath(at.Node, at.Slot)
 	if err := os.Remove(path); err != nil {
-		return cfs.E("lose "+path, cfs.KindOf(err), err)
+		return cfs.E("remove "+path, cfs.KindOf(err), err)
 	}
 	f.Lost = true
-	c.log.Info("lost a device file", "path", path)
+	c.log.Info("removed a device file", "path", path)
 	return c.save()
 }
 
@@ -110,7 +110,7 @@ func (c *Cluster) file(at DevicePlace) (*file, *node, error) {
 		return nil, nil, err
 	}
 	if at.Slot < 0 || at.Slot >= len(n.Files) {
-		return nil, nil, cfs.Errorf("find a device", cfs.NotFound, "node %d has %d device files, and none in slot %d", at.Node, len(n.Files), at.Slot)
+		return nil, nil, cfs.Errorf("find a device", cfs.NotFound, "node %d has %d device files and none in slot %d", at.Node, len(n.Files), at.Slot)
 	}
 	return &n.Files[at.Slot], n, nil
 }
@@ -118,7 +118,7 @@ func (c *Cluster) file(at DevicePlace) (*file, *node, error) {
 // makeDevicesOf makes the directory and the device files of a node.
 func (c *Cluster) makeDevicesOf(n *node) error {
 	if err := os.MkdirAll(c.DataDir(n.ID), 0o700); err != nil {
-		return cfs.E("make "+c.DataDir(n.ID), cfs.KindOf(err), err)
+		return cfs.E("create "+c.DataDir(n.ID), cfs.KindOf(err), err)
 	}
 	for slot := range n.Files {
 		if err := makeDevice(c.DevicePath(n.ID, slot), c.spec.deviceSize(DevicePlace{n.ID, slot})); err != nil {

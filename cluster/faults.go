@@ -42,7 +42,7 @@ func (c *Cluster) Fault(nodeID int, kind FaultKind, d time.Duration) error {
 		err = os.WriteFile(path, []byte(d.String()), 0o600)
 	}
 	if err != nil {
-		return cfs.E("set a fault of node "+nodeName(nodeID), cfs.KindOf(err), err)
+		return cfs.E("inject a fault into "+nodeName(nodeID), cfs.KindOf(err), err)
 	}
 	return nil
 }
@@ -68,7 +68,7 @@ func (c *Cluster) Cut(ctx context.Context, nodeID int, from ...int) error {
 
 // Mend ends what Cut has done to a node.
 func (c *Cluster) Mend(ctx context.Context, nodeID int) error {
-	c.log.Info("network mended", "node", nodeID)
+	c.log.Info("network restored", "node", nodeID)
 	return c.nft(ctx, nodeID, fmt.Sprintf("add table ip %[1]s; delete table ip %[1]s", cutTable))
 }
 
@@ -78,7 +78,7 @@ func (c *Cluster) nft(ctx context.Context, nodeID int, rules string) error {
 		return err
 	}
 	if c.st.Network == nil {
-		return cfs.Errorf(fmt.Sprintf("cut the network of node %d", nodeID), cfs.Invalid, "it has no network namespace")
+		return cfs.Errorf(fmt.Sprintf("cut the network of node %d", nodeID), cfs.Invalid, "the node has no network namespace")
 	}
 	out, err := exec.CommandContext(ctx, "ip", "netns", "exec", c.st.Network.Namespaces[nodeID-1], "nft", rules).CombinedOutput()
 	if err != nil {

@@ -42,7 +42,7 @@ type Mount struct {
 func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Mount, error) {
 	op := "mount " + name
 	if name == "" || name != filepath.Base(name) || strings.HasPrefix(name, "node-") {
-		return nil, cfs.Errorf(op, cfs.Invalid, "the name of a mount is one path element, and not a node's")
+		return nil, cfs.Errorf(op, cfs.Invalid, "invalid name: must be a single path element that does not start with \"node-\"")
 	}
 	m := c.MountOf(name)
 	if m == nil {
@@ -53,7 +53,7 @@ func (c *Cluster) Mount(ctx context.Context, name string, args ...string) (*Moun
 		c.st.Mounts = append(c.st.Mounts, m)
 	}
 	if m.Process.alive() {
-		return nil, cfs.Errorf(op, cfs.Busy, "it is mounted already")
+		return nil, cfs.Errorf(op, cfs.Busy, "already mounted")
 	}
 	m.Args = args
 	return m, m.start(ctx)
@@ -114,7 +114,7 @@ func (m *Mount) start(ctx context.Context) error {
 		case <-ctx.Done():
 			m.Process.kill() // which ends a call that the mount does not answer
 			m.detach()
-			return cfs.Errorf(op, cfs.Timeout, "%w; the log of the daemon ends:\n%s", ctx.Err(), Tail(m.LogPath(), 8))
+			return cfs.Errorf(op, cfs.Timeout, "%w; last lines of the daemon's log:\n%s", ctx.Err(), Tail(m.LogPath(), 8))
 		case <-time.After(pollInterval):
 		}
 		if !m.Process.alive() {

@@ -60,7 +60,7 @@ func planNetwork(nodes int) (*network, error) {
 			return n, nil
 		}
 	}
-	return nil, cfs.Errorf("find a free subnet", cfs.Busy, "all %d that were tried are in use", maxSubnetTries)
+	return nil, cfs.Errorf("find a free subnet", cfs.Busy, "all %d candidates are in use", maxSubnetTries)
 }
 
 // up makes the bridge and the namespaces; what a failure leaves is for down.
@@ -119,7 +119,7 @@ func (c *Cluster) link(ctx context.Context, nodeID int, state string) error {
 		return err
 	}
 	if c.st.Network == nil {
-		return cfs.Errorf(fmt.Sprintf("set the link of node %d %s", nodeID, state), cfs.Invalid, "it has no network namespace")
+		return cfs.Errorf(fmt.Sprintf("set the link of node %d %s", nodeID, state), cfs.Invalid, "the node has no network namespace")
 	}
 	c.log.Info("network", "node", nodeID, "link", state)
 	return ip(ctx, "link set "+c.st.Network.veth(nodeID)+" "+state)

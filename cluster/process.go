@@ -140,7 +140,7 @@ func (p *process) wait(ctx context.Context) error {
 	for p.alive() {
 		select {
 		case <-ctx.Done():
-			return cfs.E(fmt.Sprintf("wait for process %d to end", p.PID), cfs.Timeout, ctx.Err())
+			return cfs.E(fmt.Sprintf("wait for process %d to exit", p.PID), cfs.Timeout, ctx.Err())
 		case <-p.reaped: // nil, so never, for another's child
 		case <-tick.C:
 		}
@@ -174,7 +174,7 @@ func (p *process) terminate(grace time.Duration) {
 
 // died is the error of a process that ended unasked, with the end of its log.
 func (p *process) died(op string) error {
-	return cfs.Errorf(op, cfs.Unavailable, "the process ended; its log %s ends:\n%s", filepath.Base(p.Log), Tail(p.Log, 8))
+	return cfs.Errorf(op, cfs.Unavailable, "the process exited; last lines of %s:\n%s", filepath.Base(p.Log), Tail(p.Log, 8))
 }
 
 // Tail is the last n lines of a file, indented; what cannot be read is empty.

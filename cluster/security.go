@@ -43,7 +43,7 @@ func (c *Cluster) giveAuthority() error {
 	}
 	dir := c.nodeIdentityDir(1)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return cfs.E("make "+dir, cfs.KindOf(err), err)
+		return cfs.E("create "+dir, cfs.KindOf(err), err)
 	}
 	for _, name := range []string{"ca.pem", "ca-key.pem"} {
 		from := filepath.Join(c.spec.Authority, name)
@@ -60,8 +60,8 @@ func (c *Cluster) giveAuthority() error {
 
 // Token makes a token by one of the nodes that run.
 func (c *Cluster) Token(ctx context.Context, role cfs.Role, ttl time.Duration) (string, error) {
-	const op = "make a token"
-	last := cfs.Errorf(op, cfs.Unavailable, "no node runs")
+	const op = "create a token"
+	last := cfs.Errorf(op, cfs.Unavailable, "no node is running")
 	for _, n := range c.st.Nodes {
 		if !n.Process.alive() {
 			continue

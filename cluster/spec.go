@@ -88,7 +88,7 @@ func (s *Spec) deviceSize(at DevicePlace) int64 {
 
 // complete fills the defaults in and refuses what cannot be.
 func (s *Spec) complete() error {
-	const op = "declare a cluster"
+	const op = "cluster configuration"
 	if s.Nodes == 0 {
 		s.Nodes = 3
 	}
@@ -106,29 +106,29 @@ func (s *Spec) complete() error {
 	}
 	switch {
 	case s.Dir == "":
-		return cfs.Errorf(op, cfs.Usage, "no directory is named")
+		return cfs.Errorf(op, cfs.Usage, "a directory is required")
 	case s.Binary == "":
-		return cfs.Errorf(op, cfs.Usage, "no binary is named")
+		return cfs.Errorf(op, cfs.Usage, "the path of the cfs binary is required")
 	case s.Nodes < 1 || s.Nodes > MaxNodes:
-		return cfs.Errorf(op, cfs.Usage, "%d nodes: between 1 and %d are possible", s.Nodes, MaxNodes)
+		return cfs.Errorf(op, cfs.Usage, "invalid number of nodes %d: want 1 to %d", s.Nodes, MaxNodes)
 	case s.Devices < 1 || s.Devices > MaxDevices:
-		return cfs.Errorf(op, cfs.Usage, "%d devices a node: between 1 and %d are possible", s.Devices, MaxDevices)
+		return cfs.Errorf(op, cfs.Usage, "invalid number of devices per node %d: want 1 to %d", s.Devices, MaxDevices)
 	case s.DeviceSizeBytes < MinDeviceSizeBytes:
-		return cfs.Errorf(op, cfs.Usage, "devices of %d bytes: at least %d are needed", s.DeviceSizeBytes, int64(MinDeviceSizeBytes))
+		return cfs.Errorf(op, cfs.Usage, "device size %d is too small: want at least %d bytes", s.DeviceSizeBytes, int64(MinDeviceSizeBytes))
 	case s.PrewriteBytes < 0 || s.PrewriteBytes > s.DeviceSizeBytes:
-		return cfs.Errorf(op, cfs.Usage, "%d bytes to prewrite on devices of %d", s.PrewriteBytes, s.DeviceSizeBytes)
+		return cfs.Errorf(op, cfs.Usage, "cannot prewrite %d bytes on devices of %d bytes", s.PrewriteBytes, s.DeviceSizeBytes)
 	}
 	for at, n := range s.OtherSizeBytes {
 		if at.Node < 1 || at.Node > s.Nodes || at.Slot < 0 || at.Slot >= s.Devices {
-			return cfs.Errorf(op, cfs.Usage, "a size for device %d of node %d, which there is not", at.Slot, at.Node)
+			return cfs.Errorf(op, cfs.Usage, "a size is given for device %d of node %d, which does not exist", at.Slot, at.Node)
 		}
 		if n < MinDeviceSizeBytes {
-			return cfs.Errorf(op, cfs.Usage, "a device of %d bytes: at least %d are needed", n, int64(MinDeviceSizeBytes))
+			return cfs.Errorf(op, cfs.Usage, "device size %d is too small: want at least %d bytes", n, int64(MinDeviceSizeBytes))
 		}
 	}
 	for n := range s.ClockOffsets {
 		if n < 1 || n > s.Nodes {
-			return cfs.Errorf(op, cfs.Usage, "a clock offset for node %d of %d", n, s.Nodes)
+			return cfs.Errorf(op, cfs.Usage, "a clock offset is given for node %d, but there are %d nodes", n, s.Nodes)
 		}
 	}
 	dir, err := filepath.Abs(s.Dir)

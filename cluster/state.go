@@ -64,7 +64,7 @@ func loadState(dir string) (*state, error) {
 		return nil, cfs.E(op, cfs.Corrupt, err)
 	}
 	if s.Version != stateVersion {
-		return nil, cfs.Errorf(op, cfs.Corrupt, "version %d; this program knows %d", s.Version, stateVersion)
+		return nil, cfs.Errorf(op, cfs.Corrupt, "unsupported version %d, want %d", s.Version, stateVersion)
 	}
 	for i, n := range s.Nodes {
 		if n == nil || n.ID != i+1 {
@@ -73,7 +73,7 @@ func loadState(dir string) (*state, error) {
 	}
 	for _, m := range s.Mounts {
 		if m == nil || m.Name == "" || m.Name != filepath.Base(m.Name) {
-			return nil, cfs.Errorf(op, cfs.Corrupt, "a mount has no proper name")
+			return nil, cfs.Errorf(op, cfs.Corrupt, "invalid mount name")
 		}
 	}
 	return s, nil

@@ -85,7 +85,7 @@ func (c *Cluster) WaitUsable(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return cfs.Errorf(op, cfs.Timeout, "%w; at last: %w", ctx.Err(), why)
+			return cfs.Errorf(op, cfs.Timeout, "%w; last error: %w", ctx.Err(), why)
 		case <-time.After(usablePoll):
 		}
 	}
@@ -113,7 +113,7 @@ func agreedLeader(replies map[int]*wirepb.StatusReply) (int, error) {
 	for id, r := range replies {
 		l := int(r.GetLeaderId())
 		if l == 0 || leader != 0 && l != leader {
-			return 0, cfs.Errorf("find the leader", cfs.Unavailable, "node %d follows %d, another %d", id, l, leader)
+			return 0, cfs.Errorf("find the leader", cfs.Unavailable, "node %d reports leader %d, but another node reports %d", id, l, leader)
 		}
 		leader = l
 	}
@@ -143,7 +143,7 @@ func (c *Cluster) notUsable(ctx context.Context) error {
 // mapNotUsable is why writes to the running nodes, each with devices in those slots, would
 // not be as redundant as they can be.
 func mapNotUsable(m *wirepb.Map, running map[int][]int) error {
-	const op = "look at the cluster's map"
+	const op = "check the cluster map"
 	up := 0
 	for _, n := range m.GetNodes() {
 		isUp := cfs.State(n.GetState()) == cfs.StateUp
@@ -177,7 +177,7 @@ func mapNotUsable(m *wirepb.Map, running map[int][]int) error {
 
 // groupsNotUsable is why groups do not take writes as the usable devices of each node allow.
 func groupsNotUsable(m *wirepb.Map, upDevices map[cfs.DeviceID]bool) error {
-	const op = "look at the cluster's groups"
+	const op = "check the placement groups"
 	decoded, err := wire.MapFromPB(m)
 	if err != nil {
 		return err
@@ -190,13 +190,13 @@ func groupsNotUsable(m *wirepb.Map, upDevices map[cfs.DeviceID]bool) error {
 		}
 		for _, s := range g.GetSlots() {
 			if !upDevices[cfs.DeviceID(s.GetDevice())] {
-				return cfs.Errorf(op, cfs.Unavailable, "group %d takes writes to device %v, which is not up", g.GetId(), cfs.DeviceID(s.GetDevice()))
+				return cfs.Errorf(op, cfs.Unavailable, "writable group %d includes device %v, which is not up", g.GetId(), cfs.DeviceID(s.GetDevice()))
 			}
 		}
 		found = found || cfs.Geometry{K: uint8(g.GetK()), M: uint8(g.GetM())} == best
 	}
 	if !found {
-		return cfs.Errorf(op, cfs.Unavailable, "no group of %v takes writes", best)
+		return cfs.Errorf(op, cfs.Unavailable, "no %v group is writable", best)
 	}
 	return nil
 }

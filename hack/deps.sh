@@ -31,7 +31,7 @@ elif [[ ${1:-} == programs ]]; then
   needs+=(pgbench:postgresql pgrep:procps)
 fi
 
-command -v go >/dev/null || { echo "deps: no go on the PATH: install Go $(awk '$1 == "go" {print $2}' go.mod) or later (https://go.dev/dl)" >&2; exit 1; }
+command -v go >/dev/null || { echo "deps: go is not on the PATH: install Go $(awk '$1 == "go" {print $2}' go.mod) or later (https://go.dev/dl)" >&2; exit 1; }
 
 missing=()
 for need in "${needs[@]}"; do
@@ -44,8 +44,8 @@ for need in "${needs[@]}"; do
 done
 ((${#missing[@]})) || exit 0
 
-command -v apt-get >/dev/null || { echo "deps: no apt-get here: install these yourself: ${missing[*]}" >&2; exit 1; }
-((EUID == 0)) || { echo "deps: run as root, or install these yourself: ${missing[*]}" >&2; exit 1; }
+command -v apt-get >/dev/null || { echo "deps: apt-get not found: install these packages manually: ${missing[*]}" >&2; exit 1; }
+((EUID == 0)) || { echo "deps: run as root, or install these packages manually: ${missing[*]}" >&2; exit 1; }
 
 echo "deps: installing ${missing[*]}"
 export DEBIAN_FRONTEND=noninteractive

@@ -27,8 +27,8 @@ inmount_down() {
 }
 
 inmount_up() {
-  ((EUID == 0)) || { echo "$0: mounting needs root" >&2; exit 1; }
-  [[ -x $cfs ]] || { echo "$0: no $cfs: run make build" >&2; exit 1; }
+  ((EUID == 0)) || { echo "$0: mounting requires root" >&2; exit 1; }
+  [[ -x $cfs ]] || { echo "$0: $cfs not found: run make build" >&2; exit 1; }
   trap inmount_down EXIT
   trap 'exit 130' INT
   trap 'exit 143' TERM HUP

@@ -9,7 +9,7 @@ source "$(dirname "$0")/inmount.sh"
 command -v prove >/dev/null || { echo "pjdfstest: no prove: install perl" >&2; exit 1; }
 
 if [[ ! -x $suite/pjdfstest ]]; then
-  command -v autoreconf >/dev/null || { echo "pjdfstest: no autoreconf: install autoconf, automake and gcc, or build $suite/pjdfstest yourself" >&2; exit 1; }
+  command -v autoreconf >/dev/null || { echo "pjdfstest: autoreconf not found: install autoconf, automake and gcc, or build $suite/pjdfstest yourself" >&2; exit 1; }
   (cd "$suite" && autoreconf -ifs && ./configure && make pjdfstest) >"$suite/build.log" 2>&1 || { tail -n 20 "$suite/build.log" >&2; exit 1; }
 fi
 

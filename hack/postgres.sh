@@ -7,7 +7,7 @@ pg_clients=4
 pg_seconds=$((${short:+1} + 0 ? 4 : 15))
 
 as_pg() { runuser -u "$pg_user" -- "$@"; }
-pg_start() { (cd / && as_pg pg_ctl -s -w -t 120 -D "$work/data" -l "$pg_run/log" -o "-k $pg_run -c listen_addresses=" start) || fail "PostgreSQL does not start: $(tail -n 5 "$pg_run/log")"; }
+pg_start() { (cd / && as_pg pg_ctl -s -w -t 120 -D "$work/data" -l "$pg_run/log" -o "-k $pg_run -c listen_addresses=" start) || fail "PostgreSQL failed to start: $(tail -n 5 "$pg_run/log")"; }
 sql() { (cd / && as_pg psql -XAtq -h "$pg_run" -d postgres -c "$1"); }
 
 # pg_kill ends every process of the server at once, as a loss of power does.
@@ -34,11 +34,11 @@ pg_load() { (cd "$pg_run/acks" && as_pg pgbench -h "$pg_run" -n -c "$pg_clients"
 pg_check() {
   local told there sums
   told=$(cat "$pg_run"/acks/* | wc -l)
-  ((told > 0)) || fail "$1: pgbench has committed nothing"
+  ((told > 0)) || fail "$1: pgbench committed no transactions"
   there=$(sql 'select count(*) from pgbench_history')
-  ((there >= told && there <= told + pg_lost)) || fail "$1: $told transactions were committed, $there are there"
+  ((there >= told && there <= told + pg_lost)) || fail "$1: $told transactions were committed, but the database has $there"
   sums=$(sql 'select (select sum(abalance) from pgbench_accounts) = s and (select sum(bbalance) from pgbench_branches) = s and (select sum(tbalance) from pgbench_tellers) = s from (select coalesce(sum(delta), 0) s from pgbench_history) h')
-  [[ $sums == t ]] || fail "$1: the books do not balance"
+  [[ $sums == t ]] || fail "$1: the account, teller and branch balances differ"
   echo "postgres: $1: $told transactions, none lost"
 }
 
@@ -67,7 +67,7 @@ postgres_run() {
     sleep 5
     leader=$(inmount_leader) || fail "nobody leads"
     "$cfs" demo kill --dir "$base/c" --node "$leader"
-    wait "$bench" || fail "pgbench did not survive the death of node $leader: $(tail -n 3 "$pg_run/leader.out")"
+    wait "$bench" || fail "pgbench failed after node $leader was killed: $(tail -n 3 "$pg_run/leader.out")"
     "$cfs" demo restart --dir "$base/c" --node "$leader"
     pg_check "the leading node killed"
     pg_kill # what is there is on the mount, not in PostgreSQL's memory

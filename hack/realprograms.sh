@@ -23,7 +23,7 @@ need() {
   for c; do
     command -v "$c" >/dev/null && continue
     [[ -z $short ]] || { echo "skip $step: no $c"; return 1; }
-    fail "no $c: make programs installs it"
+    fail "$c not found: run make programs"
   done
 }
 
@@ -42,7 +42,7 @@ git_step() {
   git "${as[@]}" -C "$work/clone" gc -q
   local repo
   for repo in source clone linked; do
-    git "${as[@]}" -C "$work/$repo" fsck --full --strict --no-progress || fail "git fsck of $repo"
+    git "${as[@]}" -C "$work/$repo" fsck --full --strict --no-progress || fail "git fsck of $repo failed"
     [[ -z $(git "${as[@]}" -C "$work/$repo" status --porcelain) ]] || fail "git status of $repo is not clean"
   done
   diff -r "$root/fuse" "$work/linked/b/fuse" >/dev/null || fail "the second clone differs"
@@ -55,12 +55,12 @@ gobuild_step() {
   printf 'package main\n\nimport "fmt"\n\nfunc main() { fmt.Println("built") }\n' >"$work/m/main.go"
   export GOCACHE=$work/cache GOTMPDIR=$work/tmp GOFLAGS=-modcacherw CGO_ENABLED=0
   (cd "$work/m" && go build -o "$work/m/prog" . && go vet . && go build -o "$work/m/prog2" .)
-  [[ $("$work/m/prog") == built ]] || fail "the program says something else"
+  [[ $("$work/m/prog") == built ]] || fail "the compiled program printed the wrong output"
   cmp "$work/m/prog" "$work/m/prog2" || fail "two builds differ"
   [[ -n $short ]] || {
     # The modules stay where they are: what is built here is this repository.
     (cd "$root" && HOME=/root go build -o "$work/cfs" ./cmd/cfs)
-    "$work/cfs" --help >/dev/null || fail "the cfs that was built does not run"
+    "$work/cfs" --help >/dev/null || fail "the compiled cfs does not run"
   }
   unset GOCACHE GOTMPDIR GOFLAGS CGO_ENABLED
 }
@@ -77,8 +77,8 @@ sqlite_step() {
   done
   for i in "${pids[@]}"; do wait "$i" || fail "a writer failed"; done
   [[ $(sqlite3 "$db" 'pragma integrity_check; select count(*), count(distinct who), max(n) from t;' | tr '\n' ' ') == "ok $((4 * n))|4|$((n - 1)) " ]] ||
-    fail "what the writers committed is not what is there"
-  sqlite3 "$db" 'pragma wal_checkpoint(truncate); vacuum; pragma journal_mode=delete; pragma integrity_check;' | tail -n 1 | grep -qx ok || fail "after a vacuum"
+    fail "the database does not match the committed transactions"
+  sqlite3 "$db" 'pragma wal_checkpoint(truncate); vacuum; pragma journal_mode=delete; pragma integrity_check;' | tail -n 1 | grep -qx ok || fail "the integrity check failed after a vacuum"
 }
 
 # A tree to copy: Go's own source has many small files and some large ones.
@@ -99,8 +99,8 @@ tar_step() {
   tar -C "$from" -cf "$work/all.tar" .
   mkdir "$work/x"
   tar -C "$work/x" -xpf "$work/all.tar"
-  diff -r "$from" "$work/x" >/dev/null || fail "what was unpacked differs"
-  tar -C "$work/x" -df "$work/all.tar" || fail "tar finds differences of times, modes or owners"
+  diff -r "$from" "$work/x" >/dev/null || fail "the unpacked files differ from the originals"
+  tar -C "$work/x" -df "$work/all.tar" || fail "tar reports different times, modes or owners"
 }
 
 rsync_step() {
@@ -108,7 +108,7 @@ rsync_step() {
   local from
   from=$(tree)
   rsync -aHAX "$from/" "$work/to/"
-  [[ -z $(rsync -aHAXi --checksum "$from/" "$work/to/") ]] || fail "a second rsync finds something to do"
+  [[ -z $(rsync -aHAXi --checksum "$from/" "$work/to/") ]] || fail "a second rsync found differences"
   rsync -aH --delete --inplace "$root/fuse/" "$work/to/"
   diff -r "$root/fuse" "$work/to" >/dev/null || fail "after rsync --delete --inplace"
 }
@@ -124,11 +124,11 @@ dpkg_step() {
     dpkg-deb -b "$work/p" "$work/$i.deb" >/dev/null
     dpkg --root="$r" --force-script-chrootless -i "$work/$i.deb" >/dev/null 2>"$work/log" || fail "dpkg: $(cat "$work/log")"
   done
-  diff -r "$root/docs" "$r/usr/share/cfs-docs" >/dev/null || fail "what was unpacked differs"
+  diff -r "$root/docs" "$r/usr/share/cfs-docs" >/dev/null || fail "the unpacked files differ from the originals"
   [[ -n $short ]] && return
   (cd "$work" && apt-get download -qq coreutils) || fail "apt-get download"
   dpkg --root="$r" --force-depends --unpack "$work"/coreutils_*.deb >/dev/null
-  "$r/bin/ls" / >/dev/null || "$r/usr/bin/ls" / >/dev/null || fail "the program that was unpacked does not run"
+  "$r/bin/ls" / >/dev/null || "$r/usr/bin/ls" / >/dev/null || fail "the unpacked program does not run"
 }
 
 dbench_step() {

@@ -27,11 +27,11 @@ for series in ${CFS_VM_KERNELS:-6.1 6.12}; do
 done
 ((${#missing[@]} + ${#kernels[@]})) || exit 0
 
-command -v apt-get >/dev/null || { echo "vm-deps: no apt-get here: install what it is for yourself (${missing[*]:-no command is missing}), and unpack a linux-image package of Debian into $cache" >&2; exit 1; }
+command -v apt-get >/dev/null || { echo "vm-deps: apt-get not found: install the missing packages manually (${missing[*]:-none}), and unpack a Debian linux-image package into $cache" >&2; exit 1; }
 export DEBIAN_FRONTEND=noninteractive
 ((EUID)) || apt-get update -qq # else what it names may be gone
 if ((${#missing[@]})); then
-  ((EUID == 0)) || { echo "vm-deps: run as root, or install these yourself: ${missing[*]}" >&2; exit 1; }
+  ((EUID == 0)) || { echo "vm-deps: run as root, or install these packages manually: ${missing[*]}" >&2; exit 1; }
   echo "vm-deps: installing ${missing[*]}"
   apt-get install -y -qq --no-install-recommends "${missing[@]}"
 fi

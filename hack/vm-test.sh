@@ -31,7 +31,7 @@ if [[ ${1:-} == guest ]]; then
     shift 2
     (cd "$dir" && timeout -k 10 630 "$bin/$binary" -test.v -test.timeout 10m "$@") >/tmp/vm-test.log 2>&1 && local code=0 || local code=$?
     if ! ((code)) && ! grep -q '^--- PASS' /tmp/vm-test.log; then
-      echo "no test has run"
+      echo "no tests ran"
       code=1
     fi
     if ((code)); then
@@ -45,16 +45,16 @@ if [[ ${1:-} == guest ]]; then
     run "devices" tests nvme nvme.test -test.run '^TestDevicePaths$' -device.path=/dev/nvme0n1,/dev/ng0n1,/dev/nvme1n1,/dev/ng1n1
     run "a log on each device" tests nvme nvme.test -test.run '^TestDeviceLog$' -device.path=/dev/nvme0n1,/dev/ng0n1,/dev/ng1n1
     # Emulated, a seed takes seconds; on the host they take their full number.
-    run "a log through crashes" tests nvme nvme.test -test.run '^TestCrashes$' -crash.seeds=20
-    run "controllers that are reset" tests nvme nvme.test -test.run '^TestDeviceReset$' -device.reset=/dev/ng0n1,/dev/nvme1n1
-    run "a device that is lost" tests nvme nvme.test -test.run '^TestDeviceVanishes$' -device.vanish=/dev/ng2n1,/dev/nvme1n1
+    run "log crash recovery" tests nvme nvme.test -test.run '^TestCrashes$' -crash.seeds=20
+    run "controller reset" tests nvme nvme.test -test.run '^TestDeviceReset$' -device.reset=/dev/ng0n1,/dev/nvme1n1
+    run "device removal" tests nvme nvme.test -test.run '^TestDeviceVanishes$' -device.vanish=/dev/ng2n1,/dev/nvme1n1
     run "engines on a block device" tests iopath iopath.test -test.run '^TestDevice$' -engine.path=/dev/nvme0n1 -engine.poll
     run "engines on a character device" tests iopath iopath.test -test.run '^TestDeviceCommands$' -engine.path=/dev/ng0n1
     # Everything of the engines, with their files on the device.
     mkdir -p /run/vm/nvme
-    run "make a file system" mkfs.ext4 -q -F /dev/nvme0n1
+    run "create a file system" mkfs.ext4 -q -F /dev/nvme0n1
     run "mount it" mount -t ext4 /dev/nvme0n1 /run/vm/nvme
-    run "a device that is mounted" tests nvme nvme.test -test.run '^TestDeviceBusy$' -device.busy=/dev/nvme0n1,/dev/ng0n1
+    run "refusing a mounted device" tests nvme nvme.test -test.run '^TestDeviceBusy$' -device.busy=/dev/nvme0n1,/dev/ng0n1
     TMPDIR=/run/vm/nvme run "engines on files" tests iopath iopath.test
     umount /run/vm/nvme || true # the failure to mount it has been told
   }

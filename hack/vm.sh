@@ -2,14 +2,14 @@
 # Runs a command in a virtual machine: Debian's kernel with NVMe devices, under
 # software emulation, on this machine's root.
 #   usage: hack/vm.sh [OPTIONS] -- COMMAND [ARG..]
-#     --kernel SERIES       the kernel to boot, such as 6.12 (the first of CFS_VM_KERNELS, or 6.1)
-#     --nvme N              NVMe controllers with a namespace each, /dev/nvme0n1 and /dev/ng0n1 and so on (1)
-#     --nvme-size SIZE      of each namespace, as truncate(1) takes it (1G)
-#     --nvme-block B[,B..]  its logical block size, in turn: 512 or 4096 (512)
+#     --kernel SERIES       kernel to boot, such as 6.12 (default: the first of CFS_VM_KERNELS, or 6.1)
+#     --nvme N              NVMe controllers, each with one namespace: /dev/nvme0n1, /dev/ng0n1, ... (default: 1)
+#     --nvme-size SIZE      size of each namespace, in the syntax of truncate(1) (default: 1G)
+#     --nvme-block B[,B..]  logical block size of each namespace: 512 or 4096 (default: 512)
 #     --modules M[,M..]     kernel modules to load before the command; modprobe works in the guest too
-#     --memory MIB          of the guest (3072); what it writes to its root is in there
-#     --timeout SECONDS     for the whole run (300)
-#     --check               only say whether the machine can be started here, and why not
+#     --memory MIB          guest memory, which also holds writes to its root file system (default: 3072)
+#     --timeout SECONDS     time limit for the whole run (default: 300)
+#     --check               only check whether the VM can start, and print the reason if not
 # The command runs as root in the working directory and with the environment of
 # the caller. It sees the files of the host, and what it writes goes to a tmpfs over them.
 # Its output comes live, both streams as one; its exit status is that of vm.sh,
@@ -27,7 +27,7 @@ while (($#)); do
   --check) check=yes; shift; continue ;;
   --) shift; break ;;
   --kernel | --nvme | --nvme-size | --nvme-block | --modules | --memory | --timeout) (($# > 1)) || fail "$1 needs a value" ;;
-  *) sed -n '4,/^set /{/^set /!s/^# \{0,1\}//p}' "${BASH_SOURCE[0]}" >&2; fail "no option $1" ;;
+  *) sed -n '4,/^set /{/^set /!s/^# \{0,1\}//p}' "${BASH_SOURCE[0]}" >&2; fail "unknown option $1" ;;
   esac
   case $1 in
   --kernel) series=$2 ;;
@@ -43,14 +43,14 @@ done
 
 # What is needed, and the newest kernel of the series that make deps-vm unpacked.
 for tool in qemu-system-x86_64 busybox cpio modprobe; do
-  command -v "$tool" >/dev/null || fail "no $tool here: make deps-vm installs it"
+  command -v "$tool" >/dev/null || fail "$tool not found: run make deps-vm"
 done
 kernel=
 while read -r dir; do
   [[ -e $dir/ready ]] && kernel=$dir
 done < <(find "$cache" -mindepth 1 -maxdepth 1 -name "linux-image-$series.*" 2>/dev/null | sort -V)
-[[ -n $kernel ]] || fail "no Linux $series in $cache: make deps-vm unpacks it there"
-((EUID == 0)) || fail "run as root: the guest reads the host's root with the caller's rights"
+[[ -n $kernel ]] || fail "Linux $series not found in $cache: run make deps-vm"
+((EUID == 0)) || fail "run as root: the guest accesses the host's file system with the caller's permissions"
 [[ -z $check ]] || exit 0
 (($#)) || fail "no command: hack/vm.sh [OPTIONS] -- COMMAND [ARG..]"
 
@@ -137,7 +137,7 @@ wait "$printer" || true
 children=()
 # What the guest's kernel had to say is of use only when something is wrong.
 story() {
-  echo "vm: the end of the guest's console:" >&2
+  echo "vm: last lines of the guest's console:" >&2
   tail -n 40 "$run/console" >&2 || true
   grep -v '^$' "$run/stderr" >&2 || true
 }
@@ -146,5 +146,5 @@ if [[ -s $run/status ]]; then
   exit "$status"
 fi
 story
-((code == 124 || code == 137)) && { echo "vm: the command had not ended after $seconds s (--timeout), so the machine was stopped" >&2; exit 124; }
-fail "the machine stopped before the command ended (emulator status $code)"
+((code == 124 || code == 137)) && { echo "vm: timed out after $seconds s (--timeout): the VM was stopped" >&2; exit 124; }
+fail "the VM stopped before the command finished (emulator status $code)"

@@ -16,10 +16,10 @@ shift
 limit=${XFSTESTS_LIMIT:-600}
 source "$(dirname "$0")/inmount.sh"
 [[ -x $suite/ltp/fsstress && -x $suite/src/lstat64 ]] || { echo "xfstests: $suite is not built: run make there" >&2; exit 1; }
-[[ $suite != *[[:space:]]* ]] || { echo "xfstests: no white space in $suite" >&2; exit 1; }
+[[ $suite != *[[:space:]]* ]] || { echo "xfstests: the path $suite must not contain white space" >&2; exit 1; }
 command -v xfs_io >/dev/null || { echo "xfstests: no xfs_io: install xfsprogs" >&2; exit 1; }
 for user in fsgqa fsgqa2 123456-fsgqa; do
-  id "$user" >/dev/null 2>&1 || echo "xfstests: no user $user: tests that want it do not run" >&2
+  id "$user" >/dev/null 2>&1 || echo "xfstests: user $user does not exist: tests that need it are skipped" >&2
 done
 
 # mount -t fuse.cfs and umount run these. What is installed is used as it is.
@@ -55,7 +55,7 @@ watch() {
     test=$(ps -o pid=,etimes=,args= -p "$(family "$1" | paste -sd,)" |
       awk -v limit="$limit" '$2 > limit && / \/.*\/tests\/[a-z0-9]+\/[0-9]+$/ { print $1; exit }')
     [[ -n $test ]] || continue
-    echo "== $(ps -o args= -p "$test") takes longer than $limit s"
+    echo "== $(ps -o args= -p "$test") timed out after $limit s"
     for task in $(family "$test"); do
       ps -o pid=,stat=,args= -p "$task" && cat "/proc/$task/stack" || true
     done

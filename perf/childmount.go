@@ -81,7 +81,7 @@ func (m *childMount) unmount() error {
 	select {
 	case <-m.ended:
 	case <-time.After(stopTimeout):
-		return cfs.Errorf("unmount "+m.point, cfs.Timeout, "not within %s", stopTimeout)
+		return cfs.Errorf("unmount "+m.point, cfs.Timeout, "timed out after %s", stopTimeout)
 	}
 	state := m.daemon.ProcessState
 	m.daemon = nil

@@ -51,20 +51,20 @@ type CleanConfig struct {
 func (c *CleanConfig) check() error {
 	for _, s := range c.Skews {
 		if s != SkewUniform && s != SkewHot {
-			return cfs.Errorf("--skew", cfs.Usage, "%q is neither %s nor %s", s, SkewUniform, SkewHot)
+			return cfs.Errorf("--skew", cfs.Usage, "invalid value %q: want %s or %s", s, SkewUniform, SkewHot)
 		}
 	}
 	switch {
 	case len(c.Skews) == 0:
-		return cfs.Errorf("--skew", cfs.Usage, "names neither %s nor %s", SkewUniform, SkewHot)
+		return cfs.Errorf("--skew", cfs.Usage, "required: want %s or %s", SkewUniform, SkewHot)
 	case c.Segments < leastCleanSegments:
-		return cfs.Errorf("--segments", cfs.Usage, "%d, want at least %d", c.Segments, leastCleanSegments)
+		return cfs.Errorf("--segments", cfs.Usage, "invalid value %d: want at least %d", c.Segments, leastCleanSegments)
 	case !(c.Live > 0 && c.Live < 1):
-		return cfs.Errorf("--live", cfs.Usage, "%g, want more than 0 and less than 1", c.Live)
+		return cfs.Errorf("--live", cfs.Usage, "invalid value %g: want more than 0 and less than 1", c.Live)
 	case !(c.Warmup >= 0 && c.Warmup <= maxRounds):
-		return cfs.Errorf("--warmup", cfs.Usage, "%g, want 0 to %d", c.Warmup, maxRounds)
+		return cfs.Errorf("--warmup", cfs.Usage, "invalid value %g: want 0 to %d", c.Warmup, maxRounds)
 	case c.SegmentBytes == 0:
-		return cfs.Errorf("--segment-size", cfs.Usage, "is not given")
+		return cfs.Errorf("--segment-size", cfs.Usage, "required")
 	}
 	return errors.Join(checkSegment(c.SegmentBytes), checkRecord(int(c.RecordBytes)), checkRounds(c.Rounds))
 }
@@ -167,7 +167,7 @@ func (c *cleaning) begin(ctx context.Context) error {
 		return err
 	}
 	c.live = c.live[:c.rig.log.Stats().Records] // places were taken in order
-	c.cfg.Progress.say("overwriting until it is steady")
+	c.cfg.Progress.say("overwriting until the cleaner reaches a steady state")
 	return c.overwrite(ctx, c.cfg.Warmup)
 }
 

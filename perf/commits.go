@@ -54,7 +54,7 @@ func (c *committer) do(ctx context.Context) (*cfs.Reply, error) {
 	}
 	reply, err := wire.ReplyFromPB(&pb)
 	if err == nil && (reply.Kind != cfs.KindOK || len(reply.Results) != 1) {
-		err = cfs.Errorf("commit", reply.Kind, "it should have been, with one result")
+		err = cfs.Errorf("commit", reply.Kind, "unexpected reply: want success with one result")
 	}
 	return reply, err
 }

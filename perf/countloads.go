@@ -83,7 +83,7 @@ func withFile(path string, flags int, use func(fd int) error) error {
 func transferAll(transfer func(int, []byte, int64) (int, error), fd int, p []byte, off int) error {
 	n, err := transfer(fd, p, int64(off))
 	if err == nil && n != len(p) {
-		return fmt.Errorf("%d of %d bytes at offset %d: %w", n, len(p), off, io.ErrUnexpectedEOF)
+		return fmt.Errorf("read %d of %d bytes at offset %d: %w", n, len(p), off, io.ErrUnexpectedEOF)
 	}
 	return err
 }

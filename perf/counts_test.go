@@ -105,7 +105,7 @@ func TestLimitsAndSummary(t *testing.T) {
 	}
 	runs := []float64{1, 6, 1}
 	recorded := Baseline{"count": {Attempts: runs, Samples: runs}}
-	want := "bench failed: floor, goal; limits missed: count (6, want <= 5)"
+	want := "benchmark failed: floor, goal; limits missed: count (6, want <= 5)"
 	if got := recorded.Judge("", []*TargetFile{f}, nil).Summary(); got != want {
 		t.Errorf("recorded runs: got %q, want %q", got, want)
 	}

@@ -64,7 +64,7 @@ const (
 // Force; Busy when another process uses it, whatever Force says.
 func openDisk(ctx context.Context, cfg DiskConfig, use diskUse, progress Progress) (*disk, error) {
 	if cfg.SizeBytes < cfs.BlockSize {
-		return nil, cfs.Errorf("--size", cfs.Usage, "%d bytes are less than a block", cfg.SizeBytes)
+		return nil, cfs.Errorf("--size", cfs.Usage, "%d bytes is smaller than one block", cfg.SizeBytes)
 	}
 	path, err := filepath.Abs(cfg.Path)
 	if err != nil {
@@ -76,7 +76,7 @@ func openDisk(ctx context.Context, cfg DiskConfig, use diskUse, progress Progres
 	case errors.Is(err, os.ErrNotExist):
 		err = d.make(ctx, cfg.Sparse, progress)
 	case err != nil:
-		err = cfs.E("look at "+path, cfs.KindOf(err), err)
+		err = cfs.E("stat "+path, cfs.KindOf(err), err)
 	default:
 		err = d.take(st, use, cfg.Force)
 	}
@@ -93,17 +93,17 @@ func openDisk(ctx context.Context, cfg DiskConfig, use diskUse, progress Progres
 func roomFor(flag, dir string, size int64) error {
 	var st unix.Statfs_t
 	if err := unix.Statfs(dir, &st); err != nil {
-		return cfs.E("look at "+dir, cfs.KindOf(err), err)
+		return cfs.E("stat "+dir, cfs.KindOf(err), err)
 	}
 	if free := int64(st.Bavail) * st.Bsize; size > free {
-		return cfs.Errorf(flag, cfs.NoSpace, "that takes %s in %s, where %s are free", units.Bytes(size>>20<<20), dir, units.Bytes(free>>20<<20))
+		return cfs.Errorf(flag, cfs.NoSpace, "needs %s in %s, but only %s is free", units.Bytes(size>>20<<20), dir, units.Bytes(free>>20<<20))
 	}
 	return nil
 }
 
 // make makes the file.
 func (d *disk) make(ctx context.Context, sparse bool, progress Progress) error {
-	op := "make " + d.path
+	op := "create " + d.path
 	if err := roomFor("--size", filepath.Dir(d.path), d.sizeBytes); err != nil {
 		return err
 	}
@@ -121,7 +121,7 @@ func (d *disk) make(ctx context.Context, sparse bool, progress Progress) error {
 	if sparse {
 		return nil
 	}
-	progress.say("writing %s once, %s", d.path, units.Bytes(d.sizeBytes))
+	progress.say("prewriting %s (%s)", d.path, units.Bytes(d.sizeBytes))
 	return rawdisk.Prewrite(ctx, d.path, d.sizeBytes)
 }
 
@@ -131,10 +131,10 @@ func (d *disk) take(st os.FileInfo, use diskUse, force bool) error {
 	mode := st.Mode()
 	d.passthrough = mode&os.ModeCharDevice != 0
 	if !mode.IsRegular() && mode&os.ModeDevice == 0 || d.passthrough && use != forLog {
-		return cfs.Errorf(op, cfs.Invalid, "neither a regular file nor a block device")
+		return cfs.Errorf(op, cfs.Invalid, "not a regular file or block device")
 	}
 	if use != toRead && !force {
-		return cfs.Errorf(op, cfs.Exists, "a bench that writes would destroy %s (--force lets it)", whatIsThere(d.path))
+		return cfs.Errorf(op, cfs.Exists, "this benchmark would destroy %s: add --force to allow it", whatIsThere(d.path))
 	}
 	if d.passthrough {
 		return nil
@@ -161,11 +161,11 @@ func (d *disk) take(st os.FileInfo, use diskUse, force bool) error {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
 	if end &^= cfs.BlockSize - 1; end < d.sizeBytes {
-		d.notes = append(d.notes, fmt.Sprintf("%s has %s: that much is used", d.path, units.Bytes(end)))
+		d.notes = append(d.notes, fmt.Sprintf("%s is only %s: using that size", d.path, units.Bytes(end)))
 		d.sizeBytes = end
 	}
 	if sys, ok := st.Sys().(*syscall.Stat_t); ok && mode.IsRegular() && sys.Blocks*512 < end {
-		d.notes = append(d.notes, fmt.Sprintf("%s is sparse: where it was never written no rate is the disk's", d.path))
+		d.notes = append(d.notes, fmt.Sprintf("%s is sparse: reads of its holes do not reach the disk", d.path))
 	}
 	return nil
 }
@@ -180,7 +180,7 @@ func (d *disk) close() error {
 		err = errors.Join(err, os.Remove(d.path))
 	}
 	if err != nil {
-		return cfs.E("give up "+d.path, cfs.KindOf(err), err)
+		return cfs.E("release "+d.path, cfs.KindOf(err), err)
 	}
 	return nil
 }
@@ -190,7 +190,7 @@ func (d *disk) probeDirect() error {
 	f, err := os.OpenFile(d.path, os.O_RDONLY|unix.O_DIRECT, 0)
 	if errors.Is(err, unix.EINVAL) {
 		d.buffered = true
-		d.notes = append(d.notes, fmt.Sprintf("the file system of %s has no direct I/O: everything goes through the page cache", d.path))
+		d.notes = append(d.notes, fmt.Sprintf("the file system of %s does not support direct I/O: all I/O goes through the page cache", d.path))
 		return nil
 	}
 	if err != nil {
@@ -212,9 +212,9 @@ func lockFile(f *os.File, wait time.Duration) error {
 
 // whatIsThere describes an existing file or block device, for a refusal.
 func whatIsThere(path string) string {
-	const unknown = "what it holds"
+	const unknown = "its contents"
 	if where := mountedAt(path); where != "" {
-		return "what is mounted at " + where
+		return "the file system mounted at " + where
 	}
 	ring, err := iopath.NewRing(ringConfig(1, nil))
 	if err != nil {
@@ -230,7 +230,7 @@ func whatIsThere(path string) string {
 	case err == nil:
 		return fmt.Sprintf("ClaudeFS device %s of cluster %q", sb.Device, sb.ClusterID)
 	case cfs.KindOf(err) == cfs.Corrupt:
-		return "a ClaudeFS device, which is damaged"
+		return "a damaged ClaudeFS device"
 	}
 	return unknown
 }

@@ -42,9 +42,9 @@ func (c *ECConfig) check() error {
 	one := units.Bytes(ecGeometry().MaxData())
 	switch {
 	case c.WorkingSetBytes < one || c.WorkingSetBytes > maxWorkingSet:
-		return cfs.Errorf("--working-set", cfs.Usage, "%s, want a stripe (%s) to %s", c.WorkingSetBytes, one, units.Bytes(maxWorkingSet))
+		return cfs.Errorf("--working-set", cfs.Usage, "invalid size %s: want between one stripe (%s) and %s", c.WorkingSetBytes, one, units.Bytes(maxWorkingSet))
 	case c.Runtime <= 0:
-		return cfs.Errorf("--runtime", cfs.Usage, "%s is no time to measure", time.Duration(c.Runtime))
+		return cfs.Errorf("--runtime", cfs.Usage, "invalid duration %s: must be positive", time.Duration(c.Runtime))
 	}
 	return checkRounds(c.Rounds)
 }
@@ -87,7 +87,7 @@ type ecBench struct {
 }
 
 func newECBench(cfg *ECConfig) (*ecBench, error) {
-	const op = "make stripes"
+	const op = "create stripes"
 	var codecs ec.Codecs
 	g := ecGeometry()
 	codec, err := codecs.For(g)
@@ -174,7 +174,7 @@ func (b *ecBench) verify() error {
 	i := (b.next + len(b.stripes) - 1) % len(b.stripes)
 	ok, err := b.codec.Verify(b.stripes[i])
 	if err == nil && !ok {
-		err = cfs.Errorf("verify a stripe", cfs.Corrupt, "its parity does not belong to its data")
+		err = cfs.Errorf("verify a stripe", cfs.Corrupt, "the parity does not match the data")
 	}
 	return err
 }

@@ -55,14 +55,14 @@ func DefaultEngines() []string {
 
 func checkEngines(names []string) error {
 	if len(names) == 0 {
-		return cfs.Errorf("--engine", cfs.Usage, "names none of %s", strings.Join(EngineNames(), ", "))
+		return cfs.Errorf("--engine", cfs.Usage, "required: want any of %s", strings.Join(EngineNames(), ", "))
 	}
 	for i, name := range names {
 		if !slices.Contains(EngineNames(), name) {
-			return cfs.Errorf("--engine", cfs.Usage, "%q is none of %s", name, strings.Join(EngineNames(), ", "))
+			return cfs.Errorf("--engine", cfs.Usage, "unknown engine %q: want any of %s", name, strings.Join(EngineNames(), ", "))
 		}
 		if slices.Contains(names[:i], name) {
-			return cfs.Errorf("--engine", cfs.Usage, "%s stands there twice", name)
+			return cfs.Errorf("--engine", cfs.Usage, "%s is listed twice", name)
 		}
 	}
 	return nil

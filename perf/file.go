@@ -149,11 +149,11 @@ func (c *FileConfig) check() error {
 		i := slices.IndexFunc(shapeTable, func(s shapeInfo) bool { return s.name == name })
 		switch {
 		case i < 0:
-			return cfs.Errorf("--shape", cfs.Usage, "%q is none of %s", name, strings.Join(ShapeNames(), ", "))
+			return cfs.Errorf("--shape", cfs.Usage, "unknown workload %q: want any of %s", name, strings.Join(ShapeNames(), ", "))
 		case c.Mount != "" && shapeTable[i].own:
-			return cfs.Errorf("--shape", cfs.Usage, "%s breaks the cluster: it needs one of its own, not --mount", name)
+			return cfs.Errorf("--shape", cfs.Usage, "%s injects failures, so it cannot be used with --mount", name)
 		case c.Mount != "" && shapeTable[i].asks && c.Server == "":
-			return cfs.Errorf("--shape", cfs.Usage, "%s asks the cluster's devices: with --mount it needs --server", name)
+			return cfs.Errorf("--shape", cfs.Usage, "%s queries the cluster's devices, so --mount requires --server", name)
 		}
 	}
 	for _, size := range []struct {
@@ -162,11 +162,11 @@ func (c *FileConfig) check() error {
 		least units.Bytes
 	}{{"--file", c.FileBytes, minFileBytes}, {"--overwrite", c.OverwriteBytes, minFileBytes}, {"--device-size", c.DeviceBytes, deviceUnit}} {
 		if size.bytes < size.least || size.bytes%largeBytes != 0 {
-			return cfs.Errorf(size.flag, cfs.Usage, "%s: want whole MiB, at least %s", size.bytes, size.least)
+			return cfs.Errorf(size.flag, cfs.Usage, "invalid size %s: want a whole number of MiB, at least %s", size.bytes, size.least)
 		}
 	}
 	if c.Runtime <= 0 || c.Settle <= 0 {
-		return cfs.Errorf("--runtime, --settle", cfs.Usage, "want positive durations")
+		return cfs.Errorf("--runtime, --settle", cfs.Usage, "must be positive")
 	}
 	return checkRounds(c.Rounds)
 }
@@ -230,19 +230,19 @@ func (b *fileBench) open(ctx context.Context) error {
 	}
 	b.server = b.cfg.Server
 	if b.scratch, err = os.MkdirTemp(b.cfg.Disk, "cfs-perf-"); err != nil {
-		return cfs.E("make a directory on the disk", cfs.KindOf(err), err)
+		return cfs.E("create a temporary directory", cfs.KindOf(err), err)
 	}
 	if b.scratch, err = filepath.Abs(b.scratch); err != nil {
 		return cfs.E("find "+b.scratch, cfs.KindOf(err), err)
 	}
 	b.disk = filepath.Join(b.scratch, "fio")
-	b.cfg.Progress.say("writing %s once, %s", b.disk, b.cfg.FileBytes)
+	b.cfg.Progress.say("prewriting %s (%s)", b.disk, b.cfg.FileBytes)
 	if err := rawdisk.Prewrite(ctx, b.disk, int64(b.cfg.FileBytes)); err != nil {
 		return err
 	}
 	if point == "" {
 		total := b.cfg.DeviceBytes * fileNodes * fileDevices
-		b.cfg.Progress.say("starting %d nodes of %d devices, which are written once, %s in all", fileNodes, fileDevices, total)
+		b.cfg.Progress.say("starting %d nodes with %d devices each, and prewriting %s in total", fileNodes, fileDevices, total)
 		b.cluster, err = startCluster(ctx, b.cfg.Cfs, filepath.Join(b.scratch, "cluster"), fileNodes, fileDevices, int64(b.cfg.DeviceBytes))
 		if err != nil {
 			return err
@@ -250,13 +250,13 @@ func (b *fileBench) open(ctx context.Context) error {
 		point, b.server = b.cluster.mount.Point, b.cluster.server()
 	}
 	if b.dir, err = os.MkdirTemp(point, "cfs-perf-"); err != nil {
-		return cfs.E("make a directory in the mount", cfs.KindOf(err), err)
+		return cfs.E("create a directory in the mount", cfs.KindOf(err), err)
 	}
 	b.rep = newReport("file", point)
 	if b.cluster != nil {
-		b.rep.Device = fmt.Sprintf("%d nodes of %d devices of %s in files in %s", fileNodes, fileDevices, b.cfg.DeviceBytes, b.cfg.Disk)
+		b.rep.Device = fmt.Sprintf("%d nodes with %d device files of %s each, in %s", fileNodes, fileDevices, b.cfg.DeviceBytes, b.cfg.Disk)
 	} else {
-		b.rep.note("cold is what the kernel's cache does not have: the mount is not made anew for each read")
+		b.rep.note("cold reads drop only the kernel's page cache: the mount is not restarted")
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func (b *fileBench) data(ctx context.Context) (string, error) {
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
-	b.cfg.Progress.say("writing %s, %s", path, b.cfg.FileBytes)
+	b.cfg.Progress.say("writing %s (%s)", path, b.cfg.FileBytes)
 	_, err := writeFile(ctx, path, int64(b.cfg.FileBytes), b.cfg.Seed)
 	return path, err
 }
@@ -110,7 +110,7 @@ func (b *fileBench) degradedTurns(ctx context.Context) ([]turn, error) {
 	}
 	healthy, ok := b.rep.find(Labels{"op": ShapeRead, "state": StateHealthy})
 	if !ok {
-		return nil, cfs.Errorf("compare", cfs.Invalid, "there is no healthy read")
+		return nil, cfs.Errorf("compare", cfs.Invalid, "no healthy read to compare with")
 	}
 	row := b.row(Labels{"op": ShapeRead, "bs": sizeText(largeBytes), "state": StateDegraded}, healthy, BytesPerSecond)
 	return append(turns, turn{row, func(ctx context.Context) (Values, error) { return b.degradedRead(ctx, b.path(dataFile)) }}), nil
@@ -131,7 +131,7 @@ func (b *fileBench) degradedRead(ctx context.Context, path string) (Values, erro
 	}
 	rebuilt, err := b.cluster.mountCounter(ctx, "shards_reconstructed_total")
 	if err == nil && rebuilt == 0 {
-		err = cfs.Errorf("read with a node dead", cfs.Invalid, "nothing was reconstructed: the node had no shard that was read")
+		err = cfs.Errorf("degraded read", cfs.Invalid, "no shard was reconstructed: the killed node held none of the data")
 	}
 	if err != nil {
 		return nil, err
@@ -163,7 +163,7 @@ func (b *fileBench) coldRead(ctx context.Context, path string) (Values, error) {
 	}
 	fetched, err := b.cluster.mountCounter(ctx, "bytes_fetched_total")
 	if err == nil && fetched < float64(st.Size()) {
-		err = cfs.Errorf("read "+path, cfs.Invalid, "%.0f bytes came from devices, it has %d: the read was not cold", fetched, st.Size())
+		err = cfs.Errorf("read "+path, cfs.Invalid, "only %.0f of %d bytes came from the devices: the read was not cold", fetched, st.Size())
 	}
 	return v, err
 }
@@ -217,7 +217,7 @@ func (b *fileBench) slowTurns(ctx context.Context) ([]turn, error) {
 	if err != nil {
 		return nil, err
 	}
-	b.rep.note("%s: node %d answers reads of shards %s late; its share is counted by itself, healthy it is that of the reads whose bytes it holds", StateSlow, node, slowBy)
+	b.rep.note("%s: node %d delays shard reads by %s; its share is the measured fraction of reads that it serves, and in the healthy row the fraction of the data that it holds", StateSlow, node, slowBy)
 	labels := Labels{"op": ShapeSlow, "bs": sizeText(smallBytes), "depth": "1"}
 	healthy := b.row(labels.with("state", StateHealthy), nil, P99)
 	slowed := b.row(labels.with("state", StateSlow), healthy, P99)
@@ -327,7 +327,7 @@ func dropCached(path string) error {
 	}
 	defer f.Close()
 	if err := unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED); err != nil {
-		return cfs.E("drop what is cached of "+path, cfs.KindOf(err), err)
+		return cfs.E("drop the page cache of "+path, cfs.KindOf(err), err)
 	}
 	return nil
 }

@@ -60,13 +60,13 @@ var referenceJobs = []struct {
 // check refuses what cannot be run. The kind is Usage.
 func (c *FioConfig) check() error {
 	if (c.Dir == "") == (c.Disk.Path == "") {
-		return cfs.Errorf("--dir, --device", cfs.Usage, "want one of the two")
+		return cfs.Errorf("--dir, --device", cfs.Usage, "exactly one is required")
 	}
 	if c.JobFile != "" && c.Beside != "" && c.Dir == "" {
-		return cfs.Errorf("--beside", cfs.Usage, "a job file that works on a device has its like nowhere: it needs --dir")
+		return cfs.Errorf("--beside", cfs.Usage, "with a job file, it requires --dir instead of --device")
 	}
 	if c.JobFile != "" && c.Dir != "" && c.ReadOnly {
-		return cfs.Errorf("--read-only", cfs.Usage, "what a job file reads in a directory has to be written first: it needs --device")
+		return cfs.Errorf("--read-only", cfs.Usage, "with a job file, it requires --device: files in a directory must be written first")
 	}
 	return checkRounds(c.Rounds)
 }
@@ -95,7 +95,7 @@ func BenchFio(ctx context.Context, cfg FioConfig) (rep *Report, err error) {
 		}
 	}()
 	if cfg.Beside != "" {
-		b.rep.Device += ", beside it " + cfg.Beside
+		b.rep.Device += ", compared with " + cfg.Beside
 	}
 	run := b.ownJobs
 	if cfg.JobFile != "" {
@@ -145,7 +145,7 @@ func (b *fioBench) scratchDir(dir string) (string, error) {
 		path, err = filepath.Abs(path)
 	}
 	if err != nil {
-		return "", cfs.E("make a directory in "+dir, cfs.KindOf(err), err)
+		return "", cfs.E("create a directory in "+dir, cfs.KindOf(err), err)
 	}
 	return path, nil
 }
@@ -217,7 +217,7 @@ func (b *fioBench) fileJobs(ctx context.Context) error {
 	if err := file.Check(ctx); err != nil {
 		return err
 	}
-	b.rep.note("jobs of %s", b.cfg.JobFile)
+	b.rep.note("job file: %s", b.cfg.JobFile)
 	var files []rawdisk.JobFile
 	for _, place := range b.places() {
 		there := file

@@ -54,7 +54,7 @@ func (r *FlameRecorder) Stop() (*Flame, error) {
 		profile.Stacks = slices.DeleteFunc(profile.Stacks, idle)
 	}
 	if len(profile.Stacks) == 0 {
-		return nil, cfs.Errorf("", cfs.Unavailable, "none of the processes that were looked at %s", what)
+		return nil, cfs.Errorf("", cfs.Unavailable, "no samples: none of the selected processes %s", what)
 	}
 	f := newFlame(fmt.Sprintf("Where threads %s in %s", what, length.Round(time.Second/10)), profile)
 	f.waits = r.cfg.OffCPU
@@ -139,7 +139,7 @@ func newFlame(title string, profile *bpf.Profile) *Flame {
 	}
 	if profile.Lost > 0 {
 		root.time += profile.Lost
-		root.call("stacks for which there was no room", kindProcess, profile.Lost).own = profile.Lost
+		root.call("dropped stacks (table full)", kindProcess, profile.Lost).own = profile.Lost
 	}
 	return &Flame{title: title, root: root}
 }

@@ -70,16 +70,16 @@ func TestFlame(t *testing.T) {
 		"all\n100ms, 100.0 %",
 		"cfs server 2\n90ms, 90.0 %",
 		"runtime.goexit\n90ms, 90.0 %",
-		"wire.(*Conn).serve\n70ms, 70.0 %; itself 40ms, 40.0 %",
+		"wire.(*Conn).serve\n70ms, 70.0 %; self 40ms, 40.0 %",
 		"vfs_read\n30ms, 30.0 %",
 		"pebble.(*iter[…]).Next\n20ms, 20.0 %",
-		"stacks for which there was no room\n10ms, 10.0 %",
+		"dropped stacks (table full)\n10ms, 10.0 %",
 	}
 	if got := strings.Join(found["title"], "\n\n"); got != strings.Join(want, "\n\n") {
 		t.Errorf("the functions are\n%s", got)
 	}
 	all := strings.Join(found["text"], "|")
-	for _, text := range []string{"Where <threads> ran", "ClaudeFS 40.0 %", "libraries 20.0 %", "kernel 30.0 %", "|vfs_read|", "|stacks for which…"} {
+	for _, text := range []string{"Where <threads> ran", "ClaudeFS 40.0 %", "libraries 20.0 %", "kernel 30.0 %", "|vfs_read|", "|dropped stacks ("} {
 		if !strings.Contains(all, text) {
 			t.Errorf("there is no %q in %q", text, all)
 		}

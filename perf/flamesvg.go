@@ -67,7 +67,7 @@ func (f *Flame) WriteSVG(w io.Writer) error {
 	fmt.Fprintf(b, `<svg class="flame" xmlns="http://www.w3.org/2000/svg" viewBox="0 0 %g %g" width="100%%" preserveAspectRatio="xMidYMin" tabindex="0">`+"\n<style>%s</style>\n", flameWidth, height, flameStyle)
 	fmt.Fprintf(b, `<rect class="ground" width="%g" height="%g"/><text class="head" x="8" y="20">%s</text>`+"\n", flameWidth, height, html.EscapeString(f.title))
 	d.legend()
-	fmt.Fprintf(b, `<text class="about" x="8" y="%g">Click a function to spread it, the top row to see all. Type to look for names; Esc forgets them.</text>`+"\n<g class=\"frames\">\n", flameHead-9)
+	fmt.Fprintf(b, `<text class="about" x="8" y="%g">Click a function to zoom in, or the top row to zoom out. Type to search; press Esc to clear.</text>`+"\n<g class=\"frames\">\n", flameHead-9)
 	d.draw(f.root, 0, 0)
 	fmt.Fprintf(b, "</g>\n<script><![CDATA[\n%s]]></script>\n</svg>\n", flameScript)
 	return b.Flush()
@@ -115,7 +115,7 @@ func (d flameDrawing) draw(n *flameNode, x float64, row int) {
 func (d flameDrawing) about(n *flameNode) string {
 	text := fmt.Sprintf("%s, %s", brief(int64(n.time)), d.percent(n.time))
 	if n.own > 0 && n.own < n.time {
-		text += fmt.Sprintf("; itself %s, %s", brief(int64(n.own)), d.percent(n.own))
+		text += fmt.Sprintf("; self %s, %s", brief(int64(n.own)), d.percent(n.own))
 	}
 	return text
 }

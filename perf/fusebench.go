@@ -40,7 +40,7 @@ type FuseConfig struct {
 
 func (c *FuseConfig) check() error {
 	if c.Runtime <= 0 {
-		return cfs.Errorf("--runtime", cfs.Usage, "want a positive duration")
+		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
 	}
 	return checkRounds(c.Rounds)
 }
@@ -90,7 +90,7 @@ func (b *fuseBench) open(ctx context.Context) error {
 		b.scratch, err = filepath.Abs(b.scratch)
 	}
 	if err != nil {
-		return cfs.E("make a directory on the disk", cfs.KindOf(err), err)
+		return cfs.E("create a temporary directory", cfs.KindOf(err), err)
 	}
 	b.cfg.Progress.say("starting %d nodes", fuseNodes)
 	b.cluster, err = startCluster(ctx, b.cfg.Cfs, filepath.Join(b.scratch, "cluster"), fuseNodes, fuseDevices, fuseDeviceBytes)
@@ -103,7 +103,7 @@ func (b *fuseBench) open(ctx context.Context) error {
 			if ctx.Err() != nil {
 				return err
 			}
-			b.rep.note("%s is left out: %s", engine, strings.Join(strings.Fields(err.Error()), " "))
+			b.rep.note("skipping %s: %s", engine, strings.Join(strings.Fields(err.Error()), " "))
 			continue
 		}
 		b.dirs = append(b.dirs, fuseDir{engine, m.Point})
@@ -118,7 +118,7 @@ func (b *fuseBench) open(ctx context.Context) error {
 			err = os.WriteFile(filepath.Join(d.path, dataFile), make([]byte, smallBytes), 0o644)
 		}
 		if err != nil {
-			return cfs.E("make a file", cfs.KindOf(err), err)
+			return cfs.E("create a file", cfs.KindOf(err), err)
 		}
 	}
 	return nil
@@ -192,7 +192,7 @@ func readStep(dir string) (step, func() error, error) {
 	read := func() (int, error) {
 		n, err := unix.Pread(fd, p, 0)
 		if err == nil && n != smallBytes {
-			err = cfs.Errorf("read", cfs.Corrupt, "%d bytes of %d", n, smallBytes)
+			err = cfs.Errorf("read", cfs.Corrupt, "got %d of %d bytes", n, smallBytes)
 		}
 		return 1, err
 	}

@@ -236,7 +236,7 @@ type gateRun struct {
 func RunGate(ctx context.Context, cfg GateConfig) (rep *GateReport, err error) {
 	dir, err := os.MkdirTemp(cfg.Dir, "cfs-perf-")
 	if err != nil {
-		return nil, cfs.E("make a directory for the gate", cfs.KindOf(err), err)
+		return nil, cfs.E("create a temporary directory", cfs.KindOf(err), err)
 	}
 	g := &gateRun{cfg: &cfg, dir: dir, progress: cfg.Progress}
 	defer func() {
@@ -248,7 +248,7 @@ func RunGate(ctx context.Context, cfg GateConfig) (rep *GateReport, err error) {
 	rep = &GateReport{Profile: cfg.Name, Machine: thisMachine()}
 	o, err := openObserver(cfg.Files, cfg.Histograms)
 	if err != nil {
-		rep.Notes = append(rep.Notes, "the kernel's histograms are not complete: "+err.Error())
+		rep.Notes = append(rep.Notes, "the kernel histograms are incomplete: "+err.Error())
 	}
 	defer func() { err = errors.Join(err, o.close()) }()
 	for i, f := range cfg.Files {

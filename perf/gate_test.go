@@ -114,15 +114,15 @@ func TestBadTargetFileNamesFileAndField(t *testing.T) {
 		{`"op": ">="`, `"op": ">"`, "targets[0].op"},
 		{`"kind": "report"`, `"kind": "soft"`, "targets[1].kind"},
 		{`"value": 1,`, `"value": "one",`, "value"},
-		{`"value": 1,`, ``, "targets[0].value: rate: everything is at least 0"},
-		{`"unit": "/s"`, `"unit": ""`, "targets[0].unit: rate: 1 has none: want one of /s"},
-		{`"unit": "us"`, `"unit": "MB"`, `targets[1].unit: latency: "MB" is none of ms, s, us`},
-		{`"unit": "/s"`, `"unit": "/s", "over": {"engine": "fio"}`, "targets[0].unit: rate: a ratio has none"},
+		{`"value": 1,`, ``, "targets[0].value: rate: a minimum of 0"},
+		{`"unit": "/s"`, `"unit": ""`, "targets[0].unit: rate: 1 needs a unit: want one of /s"},
+		{`"unit": "us"`, `"unit": "MB"`, `targets[1].unit: latency: invalid unit "MB": want one of ms, s, us`},
+		{`"unit": "/s"`, `"unit": "/s", "over": {"engine": "fio"}`, "targets[0].unit: rate: a ratio takes no unit"},
 		{`"unit": "/s"`, `"unit": "/s", "change": -1`, "targets[0].change"},
 		{`"name": "latency"`, `"name": "rate"`, `"rate"`},
 		{`  ]
 }`, `  ]
-} {}`, "follows"},
+} {}`, "unexpected data"},
 		{`"bench": "io"`, `"bench" "io"`, "at byte"},
 	} {
 		text := strings.Replace(ioTargets, c.replace, c.by, 1)

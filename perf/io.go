@@ -42,7 +42,7 @@ func (c *IOConfig) check() error {
 		return err
 	}
 	if len(c.Depths) == 0 {
-		return cfs.Errorf("--depth", cfs.Usage, "there is none")
+		return cfs.Errorf("--depth", cfs.Usage, "at least one value is required")
 	}
 	for _, depth := range c.Depths {
 		job := c.job(&disk{sizeBytes: c.Disk.SizeBytes}, depth)

@@ -13,5 +13,5 @@ const hasIouringGo = false
 
 func openIouringGo(context.Context, *Job) (*loaded, error) {
 	return nil, cfs.Errorf("--engine iouring-go", cfs.Unsupported,
-		"it is not in this program: build with CGO_ENABLED=0 go build -tags iouringgo -ldflags=-checklinkname=0 -o bin/ ./cmd/cfs-perf")
+		"not included in this binary: build with CGO_ENABLED=0 go build -tags iouringgo -ldflags=-checklinkname=0 -o bin/ ./cmd/cfs-perf")
 }

@@ -31,7 +31,7 @@ type Duration time.Duration
 func (d *Duration) UnmarshalText(text []byte) error {
 	v, err := time.ParseDuration(string(text))
 	if err != nil {
-		return fmt.Errorf("%q is no duration, such as 500ms or 10s", text)
+		return fmt.Errorf("invalid duration %q: want a number with a unit, such as 500ms or 10s", text)
 	}
 	*d = Duration(v)
 	return nil
@@ -67,17 +67,17 @@ func (j *Job) blocks() int64 { return j.SizeBytes / int64(j.BlockBytes) }
 func (j *Job) check() error {
 	switch {
 	case !slices.Contains(directions, j.RW):
-		return cfs.Errorf("--rw", cfs.Usage, "%q is none of %s", j.RW, strings.Join(directions, ", "))
+		return cfs.Errorf("--rw", cfs.Usage, "invalid value %q: want one of %s", j.RW, strings.Join(directions, ", "))
 	case j.BlockBytes < cfs.BlockSize || j.BlockBytes > cfs.MaxShardSize || j.BlockBytes%cfs.BlockSize != 0:
-		return cfs.Errorf("--bs", cfs.Usage, "%d bytes: want whole blocks of %d, at most %d", j.BlockBytes, cfs.BlockSize, cfs.MaxShardSize)
+		return cfs.Errorf("--bs", cfs.Usage, "invalid size %d: want a multiple of %d bytes, at most %d", j.BlockBytes, cfs.BlockSize, cfs.MaxShardSize)
 	case j.Depth < 1 || j.Depth > maxDepth:
-		return cfs.Errorf("--depth", cfs.Usage, "%d, want 1 to %d", j.Depth, maxDepth)
+		return cfs.Errorf("--depth", cfs.Usage, "invalid value %d: want 1 to %d", j.Depth, maxDepth)
 	case j.Runtime <= 0:
-		return cfs.Errorf("--runtime", cfs.Usage, "%s is no time to measure", j.Runtime)
+		return cfs.Errorf("--runtime", cfs.Usage, "invalid duration %s: must be positive", j.Runtime)
 	case j.blocks() < 1:
-		return cfs.Errorf("--size", cfs.Usage, "%d bytes have no room for a block of %d", j.SizeBytes, j.BlockBytes)
+		return cfs.Errorf("--size", cfs.Usage, "%d bytes is smaller than the block size %d", j.SizeBytes, j.BlockBytes)
 	case j.Sync && !j.writes():
-		return cfs.Errorf("--sync", cfs.Usage, "it says when a write is answered, and %s writes nothing", j.RW)
+		return cfs.Errorf("--sync", cfs.Usage, "applies only to writes, not to %s", j.RW)
 	}
 	return nil
 }

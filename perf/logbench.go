@@ -26,7 +26,7 @@ const (
 // checkSegment refuses a size that segments cannot have; 0 is the default.
 func checkSegment(n units.Bytes) error {
 	if n != 0 && (n < nvme.MinSegmentBytes || n > nvme.MaxSegmentBytes) {
-		return cfs.Errorf("--segment-size", cfs.Usage, "%s, want %s to %s", n, units.Bytes(nvme.MinSegmentBytes), units.Bytes(nvme.MaxSegmentBytes))
+		return cfs.Errorf("--segment-size", cfs.Usage, "invalid size %s: want %s to %s", n, units.Bytes(nvme.MinSegmentBytes), units.Bytes(nvme.MaxSegmentBytes))
 	}
 	return nil
 }
@@ -55,11 +55,11 @@ type LogConfig struct {
 // check refuses what cannot be run. The kind is Usage.
 func (c *LogConfig) check() error {
 	if len(c.Jobs) == 0 {
-		return cfs.Errorf("jobs", cfs.Usage, "there is none")
+		return cfs.Errorf("jobs", cfs.Usage, "at least one is required")
 	}
 	for _, j := range c.Jobs {
 		if j.Op != OpPut && j.Op != OpGet {
-			return cfs.Errorf("op", cfs.Usage, "%q is neither %s nor %s", j.Op, OpPut, OpGet)
+			return cfs.Errorf("op", cfs.Usage, "invalid value %q: want %s or %s", j.Op, OpPut, OpGet)
 		}
 		job := c.diskJob(&disk{sizeBytes: c.Disk.SizeBytes}, j)
 		if err := job.check(); err != nil {
@@ -118,7 +118,7 @@ func benchLog(ctx context.Context, cfg LogConfig, d *disk) (rep *Report, err err
 	}
 	deepest := 0
 	if d.passthrough {
-		b.rep.note("fio has no such job for an NVMe character device: there are no ratios")
+		b.rep.note("no ratios: fio cannot run this job on an NVMe character device")
 	}
 	for _, j := range cfg.Jobs {
 		deepest = max(deepest, max(j.Depth, fillDepth)*(iopath.Headroom+int(j.BlockBytes)))
@@ -141,7 +141,7 @@ func benchLog(ctx context.Context, cfg LogConfig, d *disk) (rep *Report, err err
 		return nil, err
 	}
 	if st := b.rig.log.Stats(); st.CopiedBytes > 0 {
-		b.rep.note("the cleaner moved %s meanwhile: the rates of puts include that", units.Bytes(st.CopiedBytes))
+		b.rep.note("put rates include the %s that the cleaner moved during the run", units.Bytes(st.CopiedBytes))
 	}
 	return b.rep.finish(), nil
 }
@@ -152,9 +152,9 @@ func (b *logBench) describe() {
 		b.rep.note("%s reports write-through: a write is durable without a flush", b.disk.path)
 	}
 	if b.kernel, b.counted = kernelDiskOf(b.disk.path); b.counted {
-		b.rep.note("disk flushes and bytes are the kernel's counts of %s, with those of others and of the file system", b.kernel.name)
+		b.rep.note("disk flushes and bytes are the kernel's counters for %s, which include the file system and other processes", b.kernel.name)
 	} else {
-		b.rep.note("the kernel does not count flushes of what is below %s", b.disk.path)
+		b.rep.note("the kernel does not count flushes for the disk under %s", b.disk.path)
 	}
 }
 

@@ -260,7 +260,7 @@ func TestBenchOpenSeesALoss(t *testing.T) {
 			return Fill(ctx, fill)
 		},
 	}
-	if _, err := BenchOpen(t.Context(), cfg); cfs.KindOf(err) != cfs.Corrupt || !strings.Contains(err.Error(), "1.500/0 was acknowledged") {
+	if _, err := BenchOpen(t.Context(), cfg); cfs.KindOf(err) != cfs.Corrupt || !strings.Contains(err.Error(), "1.500/0 was lost") {
 		t.Errorf("got %v", err)
 	}
 }

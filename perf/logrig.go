@@ -217,7 +217,7 @@ func (s *stream) getStep(ctx context.Context, buf *iopath.Buf, rng *rand.Rand) s
 			return 0, err
 		}
 		if !stamped(buf.Bytes(), n) {
-			return 0, cfs.Errorf("get", cfs.Corrupt, "record %s has other bytes than were put", keyOf(n))
+			return 0, cfs.Errorf("get", cfs.Corrupt, "record %s differs from what was written", keyOf(n))
 		}
 		return 1, nil
 	}
@@ -233,7 +233,7 @@ func (r *logRig) verify(ctx context.Context, records []nvme.Record) error {
 		crcs, err := r.log.Get(ctx, rec.Key, 0, rec.Len, buf)
 		if err == nil {
 			if bad := ec.CheckBlockCRCs(slices.Clone(crcs), rec.Key.Stripe, rec.Key.Shard, 0, buf.Bytes()); bad >= 0 {
-				err = cfs.Errorf("verify", cfs.Corrupt, "block %d of record %s has other bytes than were put", bad, rec.Key)
+				err = cfs.Errorf("verify", cfs.Corrupt, "block %d of record %s differs from what was written", bad, rec.Key)
 			}
 		}
 		buf.Release()

@@ -21,7 +21,7 @@ type memoryDevice struct {
 func newMemoryDevice(sizeBytes int64) (*memoryDevice, error) {
 	mem, err := unix.Mmap(-1, 0, int(sizeBytes), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
 	if err != nil {
-		return nil, cfs.E("make a device in memory", cfs.KindOf(err), err)
+		return nil, cfs.E("create an in-memory device", cfs.KindOf(err), err)
 	}
 	return &memoryDevice{mem: mem}, nil
 }
@@ -34,7 +34,7 @@ func (d *memoryDevice) Info() nvme.Info {
 // piece is n bytes at off.
 func (d *memoryDevice) piece(off int64, n int) ([]byte, error) {
 	if off < 0 || off+int64(n) > int64(len(d.mem)) {
-		return nil, cfs.Errorf("device memory", cfs.IO, "%d bytes at %d are beyond the end", n, off)
+		return nil, cfs.Errorf("in-memory device", cfs.IO, "%d bytes at offset %d are out of range", n, off)
 	}
 	return d.mem[off:][:n], nil
 }

@@ -87,15 +87,15 @@ func (c *MetaConfig) has(shape string) bool {
 func (c *MetaConfig) check() error {
 	for _, name := range c.Shapes {
 		if !slices.Contains(MetaShapeNames(), name) {
-			return cfs.Errorf("--shape", cfs.Usage, "%q is none of %s", name, strings.Join(MetaShapeNames(), ", "))
+			return cfs.Errorf("--shape", cfs.Usage, "unknown workload %q: want any of %s", name, strings.Join(MetaShapeNames(), ", "))
 		}
 	}
 	if c.has(ShapeNamespace) && (c.Entries < leastInodes || c.Inodes < c.Entries+leastInodes || c.Inodes > maxInodes) {
-		return cfs.Errorf("--inodes, --entries", cfs.Usage, "%d, %d of them in one directory: want at least %d in it and besides, at most %d",
+		return cfs.Errorf("--inodes, --entries", cfs.Usage, "invalid values %d and %d: want at least %d inodes both inside and outside the listed directory, and at most %d in total",
 			c.Inodes, c.Entries, leastInodes, maxInodes)
 	}
 	if c.Runtime <= 0 {
-		return cfs.Errorf("--runtime", cfs.Usage, "want a positive duration")
+		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
 	}
 	return checkRounds(c.Rounds)
 }
@@ -110,7 +110,7 @@ func BenchMeta(ctx context.Context, cfg MetaConfig) (rep *Report, err error) {
 	}
 	b := &metaBench{cfg: &cfg}
 	if b.dir, err = os.MkdirTemp(cfg.Dir, "cfs-perf-"); err != nil {
-		return nil, cfs.E("make a directory on the disk", cfs.KindOf(err), err)
+		return nil, cfs.E("create a temporary directory", cfs.KindOf(err), err)
 	}
 	if b.dir, err = filepath.Abs(b.dir); err != nil {
 		return nil, cfs.E("find "+b.dir, cfs.KindOf(err), err)
@@ -120,7 +120,7 @@ func BenchMeta(ctx context.Context, cfg MetaConfig) (rep *Report, err error) {
 			rep, err = nil, errors.Join(err, cerr)
 		}
 	}()
-	b.rep = newReport("meta", fmt.Sprintf("%d voters as processes over TCP, logs synced, in %s", voters, cfg.Dir))
+	b.rep = newReport("meta", fmt.Sprintf("%d voter processes over TCP with synced logs, in %s", voters, cfg.Dir))
 	if err := b.run(ctx); err != nil {
 		return nil, err
 	}
@@ -162,7 +162,7 @@ func (b *metaBench) run(ctx context.Context) error {
 	b.cfg.Progress.say("starting %d servers", voters)
 	var err error
 	if b.tracer, err = traceSyncs(b.cfg.Cfs); err != nil {
-		b.rep.note("syncs are not counted: %v", err)
+		b.rep.note("cannot count syncs: %v", err)
 	}
 	if b.cluster, err = startVoters(ctx, b.cfg.Cfs, filepath.Join(b.dir, "empty"), 1, false); err != nil {
 		return err

@@ -66,7 +66,7 @@ func (b *metaBench) fewNames(ctx context.Context) (func(*rand.Rand) (cfs.Ino, st
 // what else a server has, and then get their state.
 func (b *metaBench) load(ctx context.Context) (err error) {
 	if b.cfg.Load == nil {
-		return cfs.Errorf("load a namespace", cfs.Usage, "nobody to do it")
+		return cfs.Errorf("load a namespace", cfs.Usage, "no loader is configured")
 	}
 	if b.bulk, err = startVoters(ctx, b.cfg.Cfs, filepath.Join(b.dir, "loaded"), 1, false); err != nil {
 		return err
@@ -94,7 +94,7 @@ func (b *metaBench) startBulk(ctx context.Context) (Values, error) {
 		return nil, err
 	}
 	b.bulkFew = b.bulkFew[:0]
-	err := poll(ctx, "look a name up", stateTimeout, func() (bool, error) {
+	err := poll(ctx, "wait for the first lookup", stateTimeout, func() (bool, error) {
 		lead, err := b.bulk.leader(ctx)
 		if err != nil {
 			return false, err
@@ -150,7 +150,7 @@ func lookUp(ctx context.Context, conn *wire.Conn, dir cfs.Ino, name string) (cfs
 	}
 	a, err := wire.AnswerFromPB(&pb)
 	if err == nil && a.Kind != cfs.KindOK {
-		err = cfs.Errorf("look up "+name, a.Kind, "it should be there")
+		err = cfs.Errorf("look up "+name, a.Kind, "the file is missing")
 	}
 	if err != nil {
 		return 0, err
@@ -237,12 +237,12 @@ func (b *metaBench) listed(ctx context.Context, c *client.Client) (Values, error
 			break
 		}
 		if want := BulkFile(n); e.Name != want {
-			return nil, cfs.Errorf("list "+BulkList, cfs.Corrupt, "entry %d is %q, not %q", n, e.Name, want)
+			return nil, cfs.Errorf("list "+BulkList, cfs.Corrupt, "entry %d is %q, want %q", n, e.Name, want)
 		}
 	}
 	took := time.Since(begun)
 	if n != b.cfg.Entries {
-		return nil, cfs.Errorf("list "+BulkList, cfs.Corrupt, "%d entries, want %d", n, b.cfg.Entries)
+		return nil, cfs.Errorf("list "+BulkList, cfs.Corrupt, "got %d entries, want %d", n, b.cfg.Entries)
 	}
 	return Values{IOPS: float64(n) / took.Seconds(), ClientMemory: float64(max(most-start, 0))}, nil
 }

@@ -272,7 +272,7 @@ func (b *metaBench) judgeSyncs(v Values, leader int, before, after []uint64, com
 	for i := range after {
 		n := after[i] - before[i]
 		if n < max(1, commits/commitsPerSync) {
-			return cfs.Errorf("count syncs", cfs.Corrupt, "server %d has synced its log %d times for %d commits: they are not durable", i+1, n, commits)
+			return cfs.Errorf("count syncs", cfs.Corrupt, "server %d synced its log only %d times for %d commits: the commits are not durable", i+1, n, commits)
 		}
 		least = min(least, n)
 	}

@@ -127,7 +127,7 @@ func (o *observer) watch(ctx context.Context, f *TargetFile, run func(context.Co
 		return nil, err
 	}
 	if rep.flame = flame; why != nil {
-		rep.note("there is no flame graph: %v", why)
+		rep.note("no flame graph: %v", why)
 	}
 	return rep, nil
 }

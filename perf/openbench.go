@@ -73,7 +73,7 @@ func Fill(ctx context.Context, cfg FillConfig) (err error) {
 
 func checkRecord(size int) error {
 	if size < cfs.BlockSize || size > cfs.MaxShardSize || size%cfs.BlockSize != 0 {
-		return cfs.Errorf("--bs", cfs.Usage, "records of %d bytes: want whole blocks of %d, at most %d", size, cfs.BlockSize, cfs.MaxShardSize)
+		return cfs.Errorf("--bs", cfs.Usage, "invalid size %d: want a multiple of %d bytes, at most %d", size, cfs.BlockSize, cfs.MaxShardSize)
 	}
 	return nil
 }
@@ -103,7 +103,7 @@ func (f *filling) work(ctx context.Context, buf *iopath.Buf, stop *atomic.Bool) 
 		}
 		if i < f.cfg.Records {
 			if n := f.put.Add(1); n%(f.cfg.Records/100+1) == 0 {
-				f.cfg.Progress.say("putting records: %d of %d", n, f.cfg.Records)
+				f.cfg.Progress.say("writing records: %d of %d", n, f.cfg.Records)
 			}
 		} else if f.put.Load() == f.cfg.Records && f.more.Add(1) == fillWorkers {
 			f.cfg.Abandon()
@@ -140,7 +140,7 @@ type OpenConfig struct {
 // check refuses what cannot be run. The kind is Usage.
 func (c *OpenConfig) check() error {
 	if c.Records < 1 || c.Records > maxOpenRecords {
-		return cfs.Errorf("--records", cfs.Usage, "%d, want 1 to %d", c.Records, maxOpenRecords)
+		return cfs.Errorf("--records", cfs.Usage, "invalid value %d: want 1 to %d", c.Records, maxOpenRecords)
 	}
 	if err := errors.Join(checkRecord(int(c.RecordBytes)), checkSegment(c.SegmentBytes)); err != nil {
 		return err
@@ -256,7 +256,7 @@ func (b *openBench) allThere(log *nvme.Log) error {
 	for _, r := range b.acked {
 		for i := range r.n {
 			if _, ok := log.Has(keyOf(r.first + i)); !ok {
-				return cfs.Errorf("open "+b.disk.path, cfs.Corrupt, "record %s was acknowledged and is gone", keyOf(r.first+i))
+				return cfs.Errorf("open "+b.disk.path, cfs.Corrupt, "acknowledged record %s was lost", keyOf(r.first+i))
 			}
 		}
 	}

@@ -28,7 +28,7 @@ type OptraceConfig struct {
 
 func (c *OptraceConfig) check() error {
 	if c.Runtime <= 0 {
-		return cfs.Errorf("--runtime", cfs.Usage, "want a positive duration")
+		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
 	}
 	return checkRounds(c.Rounds)
 }
@@ -42,7 +42,7 @@ func BenchOptrace(ctx context.Context, cfg OptraceConfig) (rep *Report, err erro
 	}
 	dir, err := os.MkdirTemp(cfg.Dir, "cfs-perf-")
 	if err != nil {
-		return nil, cfs.E("make a directory on the disk", cfs.KindOf(err), err)
+		return nil, cfs.E("create a temporary directory", cfs.KindOf(err), err)
 	}
 	m := &tracedMount{childMount: childMount{point: filepath.Join(dir, "mount")}}
 	defer func() {
@@ -123,7 +123,7 @@ func (m *tracedMount) signal(ctx context.Context, s syscall.Signal) error {
 		err = errors.Join(err, syscall.Kill(pid, s))
 	}
 	if err != nil {
-		return cfs.E("turn traces on or off", cfs.KindOf(err), err)
+		return cfs.E("switch tracing", cfs.KindOf(err), err)
 	}
 	return pause(ctx, traceRest)
 }

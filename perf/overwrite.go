@@ -81,10 +81,10 @@ func settle(ctx context.Context, quiet, every, limit time.Duration, figures func
 
 // settled waits for the devices.
 func (b *fileBench) settled(ctx context.Context, what string) (deviceFigures, time.Duration, error) {
-	b.cfg.Progress.say("%s: waiting until devices are at rest, at most %s", what, time.Duration(b.cfg.Settle))
+	b.cfg.Progress.say("%s: waiting up to %s for the devices to become idle", what, time.Duration(b.cfg.Settle))
 	f, took, rested, err := settle(ctx, b.cfg.quiet, min(settlePoll, b.cfg.quiet), time.Duration(b.cfg.Settle), func() (deviceFigures, error) { return inspect(ctx, b.server) })
 	if err == nil && !rested {
-		b.rep.note("%s: devices were not at rest after %s: the figures are those of that moment", what, time.Duration(b.cfg.Settle))
+		b.rep.note("%s: the devices were still busy after %s, so the results are not final", what, time.Duration(b.cfg.Settle))
 	}
 	return f, took, err
 }

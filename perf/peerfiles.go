@@ -23,7 +23,7 @@ func (b *peerBench) fileWorks() []peerWork {
 	works := []peerWork{
 		{large.with("op", ShapeWrite), BytesPerSecond, func(ctx context.Context, d *peerDir) (Values, error) {
 			if err := os.RemoveAll(d.join(dataFile)); err != nil {
-				return nil, cfs.E("remove the file of before", cfs.KindOf(err), err)
+				return nil, cfs.E("remove the previous file", cfs.KindOf(err), err)
 			}
 			return writeFile(ctx, d.join(dataFile), int64(b.cfg.FileBytes), b.cfg.Seed+uint64(d.round))
 		}},
@@ -102,11 +102,11 @@ func (b *peerBench) nameWorks() []peerWork {
 // made anew. With a block, each file gets it and is fsynced.
 func createFiles(ctx context.Context, dir string, threads, dirs, n int, block []byte) (Values, error) {
 	if err := os.RemoveAll(dir); err != nil {
-		return nil, cfs.E("remove the files of before", cfs.KindOf(err), err)
+		return nil, cfs.E("remove the previous files", cfs.KindOf(err), err)
 	}
 	for t := range dirs {
 		if err := os.MkdirAll(filepath.Join(dir, strconv.Itoa(t)), 0o755); err != nil {
-			return nil, cfs.E("make "+dir, cfs.KindOf(err), err)
+			return nil, cfs.E("create "+dir, cfs.KindOf(err), err)
 		}
 	}
 	return eachFile(ctx, threads, n, func(t, i int) error {

@@ -27,7 +27,7 @@ func ParsePeer(text string) (Peer, error) {
 		name, dir = filepath.Base(text), text
 	}
 	if name == "" || dir == "" || strings.ContainsFunc(name, notOfName) {
-		return Peer{}, cfs.Errorf(text, cfs.Usage, "want DIR or NAME=DIR, the name of letters, digits and .-_")
+		return Peer{}, cfs.Errorf(text, cfs.Usage, "want DIR or NAME=DIR, where NAME consists of letters, digits and .-_")
 	}
 	return Peer{name, dir}, nil
 }
@@ -59,21 +59,21 @@ const maxPeerFiles = 1_000_000
 // check refuses what cannot be run. The kind is Usage.
 func (c *PeersConfig) check() error {
 	if len(c.Peers) == 0 {
-		return cfs.Errorf("", cfs.Usage, "name the directories to compare")
+		return cfs.Errorf("", cfs.Usage, "at least one directory is required")
 	}
 	for i, p := range c.Peers {
 		if slices.ContainsFunc(c.Peers[:i], func(o Peer) bool { return o.Name == p.Name }) {
-			return cfs.Errorf(p.Name, cfs.Usage, "two directories have this name: give them others, NAME=DIR")
+			return cfs.Errorf(p.Name, cfs.Usage, "duplicate name: use NAME=DIR to tell the directories apart")
 		}
 	}
 	if c.FileBytes < minFileBytes || c.FileBytes%largeBytes != 0 {
-		return cfs.Errorf("--file", cfs.Usage, "%s: want whole MiB, at least %s", c.FileBytes, units.Bytes(minFileBytes))
+		return cfs.Errorf("--file", cfs.Usage, "invalid size %s: want a whole number of MiB, at least %s", c.FileBytes, units.Bytes(minFileBytes))
 	}
 	if c.Files < 1 || c.Files > maxPeerFiles {
-		return cfs.Errorf("--files", cfs.Usage, "%d, want 1 to %d", c.Files, maxPeerFiles)
+		return cfs.Errorf("--files", cfs.Usage, "invalid value %d: want 1 to %d", c.Files, maxPeerFiles)
 	}
 	if c.Runtime <= 0 {
-		return cfs.Errorf("--runtime", cfs.Usage, "want a positive duration")
+		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
 	}
 	return checkRounds(c.Rounds)
 }
@@ -138,28 +138,28 @@ func (b *peerBench) open(ctx context.Context) error {
 			path, err = filepath.Abs(path)
 		}
 		if err != nil {
-			return cfs.E("make a directory in "+p.Name, cfs.KindOf(err), err)
+			return cfs.E("create a directory in "+p.Name, cfs.KindOf(err), err)
 		}
 		b.dirs = append(b.dirs, &peerDir{path: path})
 		where = append(where, p.Name+" at "+p.Dir)
 	}
 	b.rep.Device = strings.Join(where, ", ")
-	b.rep.note("cold is what the kernel has no pages of; what a file system's own processes keep they keep")
+	b.rep.note("cold reads drop only the kernel's page cache, not the caches of a file system's own processes")
 	var err error
 	if b.scratch, err = os.MkdirTemp(b.cfg.Scratch, "cfs-perf-"); err == nil {
 		b.scratch, err = filepath.Abs(b.scratch)
 	}
 	if err != nil {
-		return cfs.E("make a local directory", cfs.KindOf(err), err)
+		return cfs.E("create a temporary directory", cfs.KindOf(err), err)
 	}
 	if b.fio, err = rawdisk.FindFio(); err != nil {
-		b.rep.note("random reads and writes are left out: %v", err)
+		b.rep.note("skipping random reads and writes: %v", err)
 	}
 	if b.tree, err = b.prepareTree(ctx); err != nil {
 		if ctx.Err() != nil || b.cfg.Tree != "" {
 			return err
 		}
-		b.rep.note("work on a source tree is left out: %v", err)
+		b.rep.note("skipping the source tree workloads: %v", err)
 	}
 	return nil
 }

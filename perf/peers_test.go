@@ -103,7 +103,7 @@ func TestPeersWithout(t *testing.T) {
 		t.Fatal(err)
 	}
 	notes := strings.Join(rep.Notes, "\n")
-	for _, want := range []string{"fio", "clone and build are left out: git", "op=find in one failed: find"} {
+	for _, want := range []string{"fio", "skipping clone and build: git", "op=find in one failed: find"} {
 		if !strings.Contains(notes, want) {
 			t.Errorf("no word of %q in\n%s", want, notes)
 		}

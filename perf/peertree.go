@@ -47,7 +47,7 @@ func (b *peerBench) prepareTree(ctx context.Context) (*sourceTree, error) {
 		t.dir, err = filepath.Abs(t.dir)
 	}
 	if err != nil {
-		return nil, cfs.E("find the tree", cfs.KindOf(err), err)
+		return nil, cfs.E("find the source tree", cfs.KindOf(err), err)
 	}
 	b.cfg.Progress.say("packing %s", t.dir)
 	if err := t.pack(ctx, b.scratch); err != nil {
@@ -57,13 +57,13 @@ func (b *peerBench) prepareTree(ctx context.Context) (*sourceTree, error) {
 		if ctx.Err() != nil {
 			return nil, err
 		}
-		b.rep.note("clone and build are left out: %v", err)
+		b.rep.note("skipping clone and build: %v", err)
 		return t, nil
 	}
 	if t.planBuild(); t.build == nil {
-		b.rep.note("build is left out: %s has no go.mod", t.dir)
+		b.rep.note("skipping build: %s has no go.mod", t.dir)
 	} else if noGo != nil {
-		b.rep.note("build is left out: %v", noGo)
+		b.rep.note("skipping build: %v", noGo)
 		t.build = nil
 	}
 	return t, nil
@@ -73,7 +73,7 @@ func (b *peerBench) prepareTree(ctx context.Context) (*sourceTree, error) {
 func (t *sourceTree) pack(ctx context.Context, scratch string) error {
 	st, err := os.Stat(t.dir)
 	if err != nil {
-		return cfs.E("find the tree", cfs.KindOf(err), err)
+		return cfs.E("find the source tree", cfs.KindOf(err), err)
 	}
 	if !st.IsDir() {
 		t.archive, t.dir = t.dir, filepath.Join(scratch, "tree")
@@ -234,7 +234,7 @@ func program(ctx context.Context, dir string, env []string, name string, args ..
 	case ctx.Err() != nil:
 		return "", cfs.E(name, cfs.Canceled, context.Cause(ctx))
 	case errors.Is(err, exec.ErrNotFound):
-		return "", cfs.Errorf(name, cfs.NotFound, "it is not installed")
+		return "", cfs.Errorf(name, cfs.NotFound, "not installed")
 	case err != nil:
 		text := bytes.TrimSpace(append(said.Bytes(), out.Bytes()...))
 		return "", cfs.Errorf(name, cfs.IO, "%w: %s", err, text[max(0, len(text)-maxSaid):])

@@ -63,7 +63,7 @@ func preadStep(job *Job, fd int, p []byte, place func() int64) step {
 				err = io.ErrUnexpectedEOF
 			}
 			if err != nil {
-				return 0, cfs.E(fmt.Sprintf("%s %s at %d", name, job.Path, off), cfs.IO, err)
+				return 0, cfs.E(fmt.Sprintf("%s %s at offset %d", name, job.Path, off), cfs.IO, err)
 			}
 			return 1, nil
 		}

@@ -55,7 +55,7 @@ func askLeader(ctx context.Context, addr string) (*wirepb.StatusReply, error) {
 		return reply, err
 	}
 	if reply.LeaderAddr == "" {
-		return nil, cfs.Errorf("ask "+addr, cfs.Unavailable, "the cluster has no leader")
+		return nil, cfs.Errorf("query "+addr, cfs.Unavailable, "the cluster has no leader")
 	}
 	return askStatus(ctx, reply.LeaderAddr)
 }
@@ -69,9 +69,9 @@ func poll(ctx context.Context, op string, limit time.Duration, done func() (bool
 		case err == nil && ok:
 			return nil
 		case err == nil && time.Now().After(deadline):
-			return cfs.Errorf(op, cfs.Timeout, "not within %s", limit)
+			return cfs.Errorf(op, cfs.Timeout, "timed out after %s", limit)
 		case time.Now().After(deadline):
-			return cfs.Errorf(op, cfs.Timeout, "not within %s: %w", limit, err)
+			return cfs.Errorf(op, cfs.Timeout, "timed out after %s: %w", limit, err)
 		}
 		if err := pause(ctx, clusterPoll); err != nil {
 			return err

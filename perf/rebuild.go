@@ -40,7 +40,7 @@ func (c *FileConfig) rebuildDeviceBytes() int64 {
 // done, and what a limited one takes from a writer. One round, since a device is lost only once.
 func (b *fileBench) rebuildTurns(ctx context.Context) (_ []turn, err error) {
 	each := b.cfg.rebuildDeviceBytes()
-	b.cfg.Progress.say("%s: starting %d nodes of %d devices of %s", ShapeRebuild, fileNodes, rebuildDevices, units.Bytes(each))
+	b.cfg.Progress.say("%s: starting %d nodes with %d devices of %s each", ShapeRebuild, fileNodes, rebuildDevices, units.Bytes(each))
 	c, err := startCluster(ctx, b.cfg.Cfs, filepath.Join(b.scratch, ShapeRebuild), fileNodes, rebuildDevices, each)
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func (b *fileBench) rebuildTurns(ctx context.Context) (_ []turn, err error) {
 	if err != nil {
 		return nil, err
 	}
-	b.cfg.Progress.say("%s: a device is lost, nothing else is done", ShapeRebuild)
+	b.cfg.Progress.say("%s: rebuilding a lost device on an idle cluster", ShapeRebuild)
 	moved, err := c.rebuild(ctx, 2, 0)
 	if err != nil {
 		return nil, err
@@ -71,7 +71,7 @@ func (b *fileBench) rebuildTurns(ctx context.Context) (_ []turn, err error) {
 		return nil, err
 	}
 	rate := b.cfg.FileBytes / rebuildShare
-	b.cfg.Progress.say("%s: another is lost, the rebuild limited to %s a second and node", ShapeRebuild, rate)
+	b.cfg.Progress.say("%s: rebuilding a second device, limited to %s per second per node", ShapeRebuild, rate)
 	if err := c.lose(ctx, 3, uint64(rate)); err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (b *fileBench) rebuildTurns(ctx context.Context) (_ []turn, err error) {
 	if done, err := c.rebuilt(ctx, 3); err != nil {
 		return nil, err
 	} else if done {
-		return nil, cfs.Errorf("write beside a rebuild", cfs.Invalid, "the rebuild was over before the writer: the file is too small")
+		return nil, cfs.Errorf("write during a rebuild", cfs.Invalid, "the rebuild finished before the writer: use a larger --file")
 	}
 	labels = Labels{"op": "foreground", "bs": sizeText(largeBytes)}
 	base = b.row(labels.with("state", StateHealthy), nil, BytesPerSecond)
@@ -175,11 +175,11 @@ func (c *mountedCluster) rebuild(ctx context.Context, node int, rate uint64) (fl
 			return 0, err
 		case j != nil && cfs.JobState(j.State) == cfs.JobDone:
 			if j.TotalBytes == 0 {
-				return 0, cfs.Errorf("rebuild", cfs.Invalid, "the lost device held nothing")
+				return 0, cfs.Errorf("rebuild", cfs.Invalid, "the lost device held no data")
 			}
 			return float64(j.TotalBytes) * float64(cfs.Geo4p2.K+1) / time.Since(begun).Seconds(), nil
 		case time.Since(begun) > rebuildTimeout:
-			return 0, cfs.Errorf("rebuild", cfs.Timeout, "not within %s", rebuildTimeout)
+			return 0, cfs.Errorf("rebuild", cfs.Timeout, "timed out after %s", rebuildTimeout)
 		}
 		if err := pause(ctx, rebuildPoll); err != nil {
 			return 0, err

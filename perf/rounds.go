@@ -73,7 +73,7 @@ func interleave(ctx context.Context, rounds int, turns []turn, progress Progress
 
 func checkRounds(rounds int) error {
 	if rounds < 1 || rounds > maxRounds {
-		return cfs.Errorf("--rounds", cfs.Usage, "%d, want 1 to %d", rounds, maxRounds)
+		return cfs.Errorf("--rounds", cfs.Usage, "invalid value %d: want 1 to %d", rounds, maxRounds)
 	}
 	return nil
 }

@@ -50,7 +50,7 @@ func (r *GateReport) Summary() string {
 			parts = append(parts, title+": "+strings.Join(list, ", "))
 		}
 	}
-	add("bench failed", func(v *Verdict) (string, bool) { return v.Name, v.Failed != "" && !v.Unmeasurable })
+	add("benchmark failed", func(v *Verdict) (string, bool) { return v.Name, v.Failed != "" && !v.Unmeasurable })
 	for _, k := range boundKinds {
 		add(k.noun+"s missed", func(v *Verdict) (string, bool) {
 			if v.missedAs(k.kind) && v.fails() {

@@ -85,7 +85,7 @@ func Profiles() []string {
 // such as ci.
 func Profile(name string) (fs.FS, error) {
 	if names := Profiles(); !slices.Contains(names, name) {
-		return nil, cfs.Errorf("--profile", cfs.Usage, "%q is none of %s", name, strings.Join(names, ", "))
+		return nil, cfs.Errorf("--profile", cfs.Usage, "unknown profile %q: want one of %s", name, strings.Join(names, ", "))
 	}
 	return fs.Sub(embedded, path.Join("targets", name))
 }
@@ -95,14 +95,14 @@ func Profile(name string) (fs.FS, error) {
 func ReadTargets(dir fs.FS) ([]*TargetFile, error) {
 	names, err := fs.Glob(dir, "*.json")
 	if err != nil {
-		return nil, cfs.E("read the targets", cfs.IO, err)
+		return nil, cfs.E("load targets", cfs.IO, err)
 	}
 	var files []*TargetFile
 	where := map[string]string{} // target: file
 	for _, name := range names {
 		text, err := fs.ReadFile(dir, name)
 		if err != nil {
-			return nil, cfs.E("read the targets", cfs.KindOf(err), err)
+			return nil, cfs.E("load targets", cfs.KindOf(err), err)
 		}
 		f, err := parseTargets(name, text)
 		if err != nil {
@@ -110,14 +110,14 @@ func ReadTargets(dir fs.FS) ([]*TargetFile, error) {
 		}
 		for _, t := range f.Targets {
 			if other, twice := where[t.Name]; twice {
-				return nil, cfs.Errorf(name, cfs.Invalid, "targets: the name %q is in %s too", t.Name, other)
+				return nil, cfs.Errorf(name, cfs.Invalid, "targets: the name %q is also used in %s", t.Name, other)
 			}
 			where[t.Name] = name
 		}
 		files = append(files, f)
 	}
 	if len(files) == 0 {
-		return nil, cfs.Errorf("read the targets", cfs.NotFound, "there is no *.json")
+		return nil, cfs.Errorf("load targets", cfs.NotFound, "no *.json files found")
 	}
 	return files, nil
 }
@@ -130,7 +130,7 @@ func parseTargets(name string, text []byte) (*TargetFile, error) {
 	}
 	kind, ok := benchTable[f.Bench]
 	if !ok {
-		return nil, cfs.Errorf(name, cfs.Invalid, "bench: %q is none of %s", f.Bench, strings.Join(benchNames(), ", "))
+		return nil, cfs.Errorf(name, cfs.Invalid, "bench: unknown benchmark %q: want one of %s", f.Bench, strings.Join(benchNames(), ", "))
 	}
 	f.plan = kind.plan()
 	if err := strictJSON(f.Params, f.plan); err != nil {
@@ -141,7 +141,7 @@ func parseTargets(name string, text []byte) (*TargetFile, error) {
 		return nil, cfs.Errorf(name, cfs.Invalid, "params: %s", strings.ReplaceAll(err.Error(), "--", ""))
 	}
 	if len(f.Targets) == 0 {
-		return nil, cfs.Errorf(name, cfs.Invalid, "targets: there is none")
+		return nil, cfs.Errorf(name, cfs.Invalid, "targets: at least one is required")
 	}
 	for i := range f.Targets {
 		if err := f.Targets[i].check(); err != nil {
@@ -163,7 +163,7 @@ func strictJSON(text []byte, into any) error {
 		return err
 	}
 	if dec.More() {
-		return errors.New("something follows the document")
+		return errors.New("unexpected data after the JSON document")
 	}
 	return nil
 }
@@ -172,21 +172,21 @@ func strictJSON(text []byte, into any) error {
 func (t *Target) check() error {
 	switch {
 	case t.Name == "":
-		return errors.New("name: it has none")
+		return errors.New("name: required")
 	case t.What == "":
-		return fmt.Errorf("what: %s has none", t.Name)
+		return fmt.Errorf("what: %s: required", t.Name)
 	case infoOf(t.Metric) == nil:
-		return fmt.Errorf("metric: %s: there is no metric %q", t.Name, t.Metric)
+		return fmt.Errorf("metric: %s: unknown metric %q", t.Name, t.Metric)
 	case len(t.Of) == 0:
-		return fmt.Errorf("of: %s: it says no row", t.Name)
+		return fmt.Errorf("of: %s: at least one label is required", t.Name)
 	case t.Op != AtLeast && t.Op != AtMost:
-		return fmt.Errorf("op: %s: %q is neither %s nor %s", t.Name, t.Op, AtLeast, AtMost)
+		return fmt.Errorf("op: %s: invalid value %q: want %s or %s", t.Name, t.Op, AtLeast, AtMost)
 	case t.Kind != KindHard && t.Kind != KindReport && t.Kind != KindLimit:
 		return fmt.Errorf("kind: %s: invalid kind %q: want %s, %s or %s", t.Name, t.Kind, KindLimit, KindHard, KindReport)
 	case t.Op == AtLeast && t.Value <= 0:
-		return fmt.Errorf("value: %s: everything is at least %g", t.Name, t.Value)
+		return fmt.Errorf("value: %s: a minimum of %g is always met", t.Name, t.Value)
 	case t.Change < 0:
-		return fmt.Errorf("change: %s: %g is no part of anything", t.Name, t.Change)
+		return fmt.Errorf("change: %s: invalid fraction %g", t.Name, t.Change)
 	}
 	for _, labels := range []struct {
 		field string
@@ -194,7 +194,7 @@ func (t *Target) check() error {
 	}{{"of", t.Of}, {"over", t.Over}} {
 		for k := range labels.of {
 			if !slices.Contains(labelOrder, k) {
-				return fmt.Errorf("%s: %s: rows have no label %q", labels.field, t.Name, k)
+				return fmt.Errorf("%s: %s: unknown label %q", labels.field, t.Name, k)
 			}
 		}
 	}
@@ -206,15 +206,15 @@ func (t *Target) checkUnit() error {
 	in := infoOf(t.Metric).in
 	switch {
 	case t.Over != nil && t.Unit != "":
-		return fmt.Errorf("unit: %s: a ratio has none", t.Name)
+		return fmt.Errorf("unit: %s: a ratio takes no unit", t.Name)
 	case t.Over != nil || t.Unit == in:
 		return nil
 	case in == "":
-		return fmt.Errorf("unit: %s: %s is a plain number", t.Name, t.Metric)
+		return fmt.Errorf("unit: %s: %s takes no unit", t.Name, t.Metric)
 	case t.Unit == "":
-		return fmt.Errorf("unit: %s: %g has none: want one of %s", t.Name, t.Value, unitsLike(in))
+		return fmt.Errorf("unit: %s: %g needs a unit: want one of %s", t.Name, t.Value, unitsLike(in))
 	case unitTable[t.Unit].of != unitTable[in].of:
-		return fmt.Errorf("unit: %s: %q is none of %s", t.Name, t.Unit, unitsLike(in))
+		return fmt.Errorf("unit: %s: invalid unit %q: want one of %s", t.Name, t.Unit, unitsLike(in))
 	}
 	return nil
 }
@@ -235,7 +235,7 @@ func (t *Target) row(r *Report, labels Labels) (*Row, error) {
 	if slices.ContainsFunc(r.absent, labels.has) {
 		return nil, cfs.Errorf("target "+t.Name, cfs.Unsupported, "no %s: %s", labels, strings.Join(r.Notes, "; "))
 	}
-	return nil, cfs.Errorf("target "+t.Name, cfs.Invalid, "not one row of the bench has %s", labels)
+	return nil, cfs.Errorf("target "+t.Name, cfs.Invalid, "want exactly one benchmark row with %s", labels)
 }
 
 // samples are the target's number in each round, in its unit: at least one.
@@ -256,10 +256,10 @@ func (t *Target) samples(r *Report) ([]float64, error) {
 		all = row.ratios(base, t.Metric)
 	}
 	if len(all) == 0 && t.fromKernel() {
-		return nil, cfs.Errorf("target "+t.Name, cfs.Unsupported, "the kernel's histograms have nothing of it")
+		return nil, cfs.Errorf("target "+t.Name, cfs.Unsupported, "the kernel histograms have no samples for it")
 	}
 	if len(all) == 0 {
-		return nil, cfs.Errorf("target "+t.Name, cfs.Invalid, "the bench does not measure %s of %s", t.Metric, row.Labels)
+		return nil, cfs.Errorf("target "+t.Name, cfs.Invalid, "the benchmark does not measure %s for %s", t.Metric, row.Labels)
 	}
 	return all, nil
 }

@@ -110,7 +110,7 @@ func (t *Trace) Next() (*Activity, error) {
 	}
 	mounts, err := mountinfo.Read()
 	if err != nil {
-		return nil, cfs.E("read where file systems are mounted", cfs.KindOf(err), err)
+		return nil, cfs.E("read the mount table", cfs.KindOf(err), err)
 	}
 	points := map[string]string{}
 	for _, m := range mounts {
@@ -149,9 +149,9 @@ func (t *Trace) addProcesses(a *Activity) error {
 	case len(a.Processes) > 0:
 		return nil
 	case len(t.pids) == 0:
-		return cfs.Errorf("", cfs.Unavailable, "no process of the name %s runs here", strings.Join(ourPrograms, " or "))
+		return cfs.Errorf("", cfs.Unavailable, "no %s process is running", strings.Join(ourPrograms, " or "))
 	}
-	return cfs.Errorf("", cfs.Unavailable, "process %s has ended", strings.Trim(fmt.Sprint(t.pids), "[]"))
+	return cfs.Errorf("", cfs.Unavailable, "process %s has exited", strings.Trim(fmt.Sprint(t.pids), "[]"))
 }
 
 // add adds what was counted. points are where file systems are mounted, by their device numbers.

@@ -150,7 +150,7 @@ func (v *Verdict) blame(baseline *Verdict) string {
 	}
 	text := fmt.Sprintf("%s, %.0f %% of the %s", worst, 100*v.Layers[worst], v.resource())
 	if before != nil {
-		text += fmt.Sprintf(" (it was %.0f %%)", 100*before[worst])
+		text += fmt.Sprintf(" (baseline: %.0f %%)", 100*before[worst])
 	}
 	return text
 }
@@ -174,9 +174,9 @@ func (v *Verdict) text() string {
 	case v.Worse == nil:
 		return text
 	case *v.Worse < 0:
-		return fmt.Sprintf("%s, %.0f %% better than before", text, -100**v.Worse)
+		return fmt.Sprintf("%s, %.0f %% better than the baseline", text, -100**v.Worse)
 	}
-	return fmt.Sprintf("%s, %.0f %% worse than before", text, 100**v.Worse)
+	return fmt.Sprintf("%s, %.0f %% worse than the baseline", text, 100**v.Worse)
 }
 
 // Table is the verdicts as rows of cells, titles first.
@@ -234,7 +234,7 @@ func (b Baseline) Judge(name string, files []*TargetFile, baseline Baseline) *Ga
 			case ok && old.Failed != "":
 				v.Failed, v.Unmeasurable = old.Failed, old.Unmeasurable
 			case !ok || len(old.Samples) == 0:
-				v.Failed = "nothing was recorded of " + t.Name
+				v.Failed = "no recorded results for " + t.Name
 			default:
 				v.Attempts, v.Samples, v.Layers = old.Attempts, old.Samples, old.Layers
 				v.Measured, _ = Median(v.Samples)
@@ -274,7 +274,7 @@ func ReadBaseline(docs ...[]byte) (Baseline, error) {
 		}
 	}
 	if len(b) == 0 {
-		return nil, cfs.Errorf("read a baseline", cfs.Corrupt, "it has no verdict of a gate")
+		return nil, cfs.Errorf("read a baseline", cfs.Corrupt, "the file contains no gate results")
 	}
 	return b, nil
 }

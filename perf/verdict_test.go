@@ -38,7 +38,7 @@ func TestBlame(t *testing.T) {
 		{"most of the time", rate, logReport(0.9, 50), nil, "device, 90 % of the time"},
 		{"less than half of it", rate, logReport(0.3, 50), nil, "nvme, 70 % of the time"},
 		{"allocations", allocs, logReport(0.9, 50), nil, "wire, 90 % of the allocations"},
-		{"more than before", rate, logReport(0.6, 50), before, "nvme, 40 % of the time (it was 20 %)"},
+		{"more than before", rate, logReport(0.6, 50), before, "nvme, 40 % of the time (baseline: 20 %)"},
 		{"all is well", rate, logReport(0.9, 100), nil, ""},
 	} {
 		v := Verdict{Target: c.target, Bench: "log"}
@@ -63,10 +63,10 @@ func TestCompareWithBaseline(t *testing.T) {
 		{"the same", []float64{97, 99.5, 100.5, 101.5, 103}, "met"},
 		{"a single round says nothing", []float64{10}, "met, not compared: too few rounds"},
 		{"nor do two", []float64{10, 11}, "met, not compared: too few rounds"},
-		{"three do", []float64{10, 11, 12}, "MISSED, 89 % worse than before"},
-		{"within what is allowed", []float64{79, 80.5, 81, 81.5, 82}, "met, 19 % worse than before"},
-		{"more than that", []float64{48, 49, 50, 51, 52}, "MISSED, 50 % worse than before"},
-		{"better", []float64{196, 198, 200, 202, 204}, "met, 100 % better than before"},
+		{"three do", []float64{10, 11, 12}, "MISSED, 89 % worse than the baseline"},
+		{"within what is allowed", []float64{79, 80.5, 81, 81.5, 82}, "met, 19 % worse than the baseline"},
+		{"more than that", []float64{48, 49, 50, 51, 52}, "MISSED, 50 % worse than the baseline"},
+		{"better", []float64{196, 198, 200, 202, 204}, "met, 100 % better than the baseline"},
 	} {
 		v := Verdict{Target: target, Bench: "log"}
 		if err := v.take(logReport(0.5, c.rates...), before); err != nil || v.text() != c.text {
@@ -142,7 +142,7 @@ func TestJudgeFailedOnce(t *testing.T) {
 		{[]string{broken, good}, "rate latency", "", "broken"},
 		{[]string{lacking, broken, lacking}, "rate latency", "", "broken"},
 		{[]string{good, lacking}, "latency", "rate", "no fio"},
-		{[]string{`{"name": "rate"}`}, "rate latency", "", "nothing was recorded of rate"},
+		{[]string{`{"name": "rate"}`}, "rate latency", "", "no recorded results for rate"},
 	} {
 		var docs [][]byte
 		for _, run := range c.runs {

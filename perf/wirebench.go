@@ -57,7 +57,7 @@ const maxCallers = 128
 // check refuses what cannot be run. The kind is Usage.
 func (c *WireConfig) check() error {
 	if len(c.Jobs) == 0 {
-		return cfs.Errorf("jobs", cfs.Usage, "there is none")
+		return cfs.Errorf("jobs", cfs.Usage, "at least one is required")
 	}
 	for _, j := range c.Jobs {
 		least, most := units.Bytes(1), units.Bytes(wire.MaxPayload)
@@ -66,15 +66,15 @@ func (c *WireConfig) check() error {
 		}
 		switch {
 		case j.Op != OpCall && j.Op != OpPut && j.Op != OpGet:
-			return cfs.Errorf("--op", cfs.Usage, "%q is none of %s, %s, %s", j.Op, OpCall, OpPut, OpGet)
+			return cfs.Errorf("--op", cfs.Usage, "invalid value %q: want %s, %s or %s", j.Op, OpCall, OpPut, OpGet)
 		case j.BlockBytes < least || j.BlockBytes > most:
-			return cfs.Errorf("--bs", cfs.Usage, "%s: a %s carries %s to %s", j.BlockBytes, j.Op, least, most)
+			return cfs.Errorf("--bs", cfs.Usage, "invalid size %s: a %s takes %s to %s", j.BlockBytes, j.Op, least, most)
 		case j.Depth < 1 || j.Depth > maxCallers:
-			return cfs.Errorf("--depth", cfs.Usage, "%d, want 1 to %d", j.Depth, maxCallers)
+			return cfs.Errorf("--depth", cfs.Usage, "invalid value %d: want 1 to %d", j.Depth, maxCallers)
 		}
 	}
 	if c.Runtime <= 0 {
-		return cfs.Errorf("--runtime", cfs.Usage, "want a positive duration")
+		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
 	}
 	return checkRounds(c.Rounds)
 }
@@ -206,7 +206,7 @@ func (b *wireBench) callStep(ctx context.Context, j WireJob, caller uint64) step
 		return func() (int, error) {
 			got, err := b.conn.Call(ctx, wire.OpGetShard, req, nil, nil, into)
 			if err == nil && got != n {
-				err = cfs.Errorf("get", cfs.Corrupt, "%d bytes came, want %d", got, n)
+				err = cfs.Errorf("get", cfs.Corrupt, "got %d bytes, want %d", got, n)
 			}
 			return 1, err
 		}

@@ -98,7 +98,7 @@ func TestTimeInTheKernelsQueue(t *testing.T) {
 	m := mount(t, c, "mnt")
 	var out string
 	eventually(t, "a request that has waited in the kernel is found", func() bool {
-		if log := cluster.Tail(m.LogPath(), 5); strings.Contains(log, "this kernel does not number a request") {
+		if log := cluster.Tail(m.LogPath(), 5); strings.Contains(log, "requires Linux 6.18") {
 			t.Skip("this takes Linux 6.18: ", log) // any other reason is a failure
 		}
 		m.Pause()

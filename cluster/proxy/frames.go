@@ -84,7 +84,7 @@ func readFrame(r io.Reader) ([]byte, error) {
 	le := binary.LittleEndian
 	body, payload := le.Uint32(head[atBody:]), le.Uint32(head[atPayload:])
 	if le.Uint32(head[atMagic:]) != magic || body > wire.MaxBody || payload > wire.MaxPayload {
-		return nil, cfs.Errorf("read a frame", cfs.Corrupt, "the header is none: % x", head)
+		return nil, cfs.Errorf("read a frame", cfs.Corrupt, "invalid header: % x", head)
 	}
 	frame := make([]byte, len(head)+int(body)+int(payload))
 	copy(frame, head[:])

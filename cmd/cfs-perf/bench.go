@@ -26,18 +26,18 @@ type benchFlags struct {
 func (f *benchFlags) add(fl *pflag.FlagSet, rounds int) {
 	f.out.add(fl)
 	f.out.addProfile(fl)
-	fl.IntVar(&f.rounds, "rounds", rounds, "how often each is measured, in turns; the median counts")
-	fl.Uint64Var(&f.seed, "seed", 1, "of everything random")
+	fl.IntVar(&f.rounds, "rounds", rounds, "number of interleaved rounds; the median is reported")
+	fl.Uint64Var(&f.seed, "seed", 1, "random seed")
 }
 
 // addDevice adds those of a bench on a file or block device.
 func (f *benchFlags) addDevice(cmd *cobra.Command, size units.Bytes, runtime time.Duration) {
 	fl := cmd.Flags()
 	f.size = size
-	fl.StringVar(&f.device, "device", "", "a block device, a file, or a file to be made, written once in full and removed at the end")
-	fl.Var(&f.size, "size", "how much of it is used, at most")
-	fl.BoolVar(&f.force, "force", false, "write to what exists: what it holds is lost")
-	fl.DurationVar(&f.runtime, "runtime", runtime, "of each round")
+	fl.StringVar(&f.device, "device", "", "block device or file to test; a missing file is created, prewritten and removed afterwards")
+	fl.Var(&f.size, "size", "maximum amount of the device to use")
+	fl.BoolVar(&f.force, "force", false, "allow writing to an existing device or file, which destroys its contents")
+	fl.DurationVar(&f.runtime, "runtime", runtime, "duration of each round")
 	// It fails only for a name that is not a flag.
 	_ = cmd.MarkFlagRequired("device")
 }
@@ -47,7 +47,7 @@ func (f *benchFlags) disk() perf.DiskConfig {
 }
 
 func benchCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "bench", Short: "measure one mechanism"}
+	cmd := &cobra.Command{Use: "bench", Short: "benchmark one component"}
 	cmd.AddCommand(benchIOCommand(), benchLogCommand(), benchOpenCommand(), benchCleanCommand(), benchECCommand(), benchWireCommand(), benchRaftCommand(), benchFuseCommand(),
 		benchFileCommand(), benchMetaCommand())
 	return cmd
@@ -58,7 +58,7 @@ func benchIOCommand() *cobra.Command {
 	cfg := perf.IOConfig{BlockBytes: 4 << 10}
 	cmd := &cobra.Command{
 		Use:   "io",
-		Short: "the same job through each I/O engine and through fio",
+		Short: "compare the I/O engines and fio on the same job",
 		Example: `  cfs-perf bench io --device /var/tmp/perf.dat --depth 1,32,128
   cfs-perf bench io --device /dev/nvme1n1 --rw write --bs 1MiB --depth 8 --force --format benchfmt | benchstat -col /engine -`,
 		Args: cobra.NoArgs,
@@ -76,11 +76,11 @@ func benchIOCommand() *cobra.Command {
 	f.add(cmd.Flags(), 5)
 	f.addDevice(cmd, 1<<30, 2*time.Second)
 	fl := cmd.Flags()
-	fl.StringSliceVar(&cfg.Engines, "engine", nil, "of "+strings.Join(perf.EngineNames(), ", ")+" (default: those that can run here)")
+	fl.StringSliceVar(&cfg.Engines, "engine", nil, "engines to test: "+strings.Join(perf.EngineNames(), ", ")+" (default: all available)")
 	fl.StringVar(&cfg.RW, "rw", perf.RandRead, "read, write, randread or randwrite")
-	fl.Var(&cfg.BlockBytes, "bs", "bytes of each operation")
-	fl.IntSliceVar(&cfg.Depths, "depth", []int{32}, "operations in flight; several run one after the other")
-	fl.BoolVar(&cfg.Sync, "sync", false, "answer a write when it is durable (O_DSYNC)")
+	fl.Var(&cfg.BlockBytes, "bs", "size of each operation")
+	fl.IntSliceVar(&cfg.Depths, "depth", []int{32}, "queue depths to test")
+	fl.BoolVar(&cfg.Sync, "sync", false, "make each write durable before it completes (O_DSYNC)")
 	return cmd
 }
 
@@ -90,12 +90,12 @@ func benchLogCommand() *cobra.Command {
 	var depths []int
 	cmd := &cobra.Command{
 		Use:   "log",
-		Short: "puts and gets through the log on a device, beside fio",
-		Long: `Puts records durably and gets them at random, on a log on the first half of the
-device, beside fio's direct write (which is not durable when it is answered) and
-random read on the second half. Then puts of 4 KiB from 1 and from 16 goroutines:
-their ratio is what the group commit wins. The device's writes and syncs are
-counted between the log and the device, and by the kernel on the disk.`,
+		Short: "benchmark puts and gets on a device's log, compared with fio",
+		Long: `Measures durable puts and random gets on a log in the first half of the device. For
+comparison, fio runs direct (not durable) writes and random reads on the second half.
+
+It then measures 4 KiB puts from 1 and from 16 goroutines; their ratio shows the gain from
+group commit. Writes and flushes are counted both by the log and by the kernel.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg := perf.LogConfig{Disk: f.disk(), SegmentBytes: segment, Runtime: perf.Duration(f.runtime), Rounds: f.rounds, Seed: f.seed}
@@ -116,9 +116,9 @@ counted between the log and the device, and by the kernel on the disk.`,
 	f.add(cmd.Flags(), 5)
 	f.addDevice(cmd, 4<<30, 2*time.Second)
 	fl := cmd.Flags()
-	fl.Var(&bs, "bs", "bytes of each record")
-	fl.IntSliceVar(&depths, "depth", []int{8}, "goroutines; several take turns")
-	fl.Var(&segment, "segment-size", "bytes of a segment; 0 for the log's default")
+	fl.Var(&bs, "bs", "size of each record")
+	fl.IntSliceVar(&depths, "depth", []int{8}, "numbers of concurrent goroutines to test")
+	fl.Var(&segment, "segment-size", "segment size (0: the log's default)")
 	return cmd
 }
 
@@ -127,10 +127,9 @@ func benchOpenCommand() *cobra.Command {
 	cfg := perf.OpenConfig{RecordBytes: 4 << 10}
 	cmd := &cobra.Command{
 		Use:   "open",
-		Short: "the start of a log with many records",
-		Long: `Fills a log and measures how long it takes to open it; with --unclean also after
-the process that was filling it was ended under load. Fails when a start loses an
-acknowledged record.`,
+		Short: "measure the time to open a log with many records",
+		Long: `Fills a log and measures the time to open it. With --unclean, it also measures recovery
+after the writer is killed under load. Fails if an acknowledged record is lost.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Disk = perf.DiskConfig{Path: f.device, Force: f.force}
@@ -143,12 +142,12 @@ acknowledged record.`,
 	}
 	f.add(cmd.Flags(), 3)
 	fl := cmd.Flags()
-	fl.StringVar(&f.device, "device", "", "a block device, a file, or a file to be made and removed at the end")
-	fl.BoolVar(&f.force, "force", false, "write to what exists: what it holds is lost")
+	fl.StringVar(&f.device, "device", "", "block device or file to test; a missing file is created and removed afterwards")
+	fl.BoolVar(&f.force, "force", false, "allow writing to an existing device or file, which destroys its contents")
 	fl.Uint64Var(&cfg.Records, "records", 1_000_000, "records")
-	fl.Var(&cfg.RecordBytes, "bs", "bytes of each record")
-	fl.Var(&cfg.SegmentBytes, "segment-size", "bytes of a segment; 0 for the log's default")
-	fl.BoolVar(&cfg.Unclean, "unclean", false, "open it after a kill, too")
+	fl.Var(&cfg.RecordBytes, "bs", "size of each record")
+	fl.Var(&cfg.SegmentBytes, "segment-size", "segment size (0: the log's default)")
+	fl.BoolVar(&cfg.Unclean, "unclean", false, "also measure recovery after the writer is killed")
 	// It fails only for a name that is not a flag.
 	_ = cmd.MarkFlagRequired("device")
 	return cmd
@@ -159,10 +158,10 @@ func benchCleanCommand() *cobra.Command {
 	cfg := perf.CleanConfig{SegmentBytes: 1 << 20, RecordBytes: 4 << 10}
 	cmd := &cobra.Command{
 		Use:   "clean",
-		Short: "what the cleaner writes for each byte that is put",
-		Long: `Fills a log, overwrites records until the cleaner's work is steady, then counts
-what is written for each byte that is put. Nothing is timed: by default the device is
-in memory.`,
+		Short: "measure the cleaner's write amplification",
+		Long: `Fills a log, overwrites records until the cleaner reaches a steady state, and then counts
+the bytes written to the device per byte put. Nothing is timed, so the device is in memory
+by default.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Disk = perf.DiskConfig{Path: f.device, Force: f.force}
@@ -175,13 +174,13 @@ in memory.`,
 	}
 	f.add(cmd.Flags(), 3)
 	fl := cmd.Flags()
-	fl.StringVar(&f.device, "device", "", "a block device, a file, or a file to be made and removed at the end (default: memory)")
-	fl.BoolVar(&f.force, "force", false, "write to what exists: what it holds is lost")
-	fl.StringSliceVar(&cfg.Skews, "skew", []string{perf.SkewUniform, perf.SkewHot}, "which records are overwritten: "+perf.SkewNames())
-	fl.IntVar(&cfg.Segments, "segments", 200, "segments of the device")
-	fl.Var(&cfg.SegmentBytes, "segment-size", "bytes of a segment")
-	fl.Var(&cfg.RecordBytes, "bs", "bytes of each record")
-	fl.Float64Var(&cfg.Live, "live", 0.8, "part of the segments, less the log's reserve, that live records take")
-	fl.Float64Var(&cfg.Warmup, "warmup", 2, "overwritten before the first round, in sizes of the device")
+	fl.StringVar(&f.device, "device", "", "block device or file to test; a missing file is created and removed afterwards (default: memory)")
+	fl.BoolVar(&f.force, "force", false, "allow writing to an existing device or file, which destroys its contents")
+	fl.StringSliceVar(&cfg.Skews, "skew", []string{perf.SkewUniform, perf.SkewHot}, "overwrite patterns: "+perf.SkewNames())
+	fl.IntVar(&cfg.Segments, "segments", 200, "number of segments on the device")
+	fl.Var(&cfg.SegmentBytes, "segment-size", "segment size")
+	fl.Var(&cfg.RecordBytes, "bs", "size of each record")
+	fl.Float64Var(&cfg.Live, "live", 0.8, "fraction of the segments, excluding the reserve, that holds live records")
+	fl.Float64Var(&cfg.Warmup, "warmup", 2, "amount to overwrite before the first round, in multiples of the device size")
 	return cmd
 }

@@ -13,9 +13,9 @@ func benchRaftCommand() *cobra.Command {
 	var cfg perf.MetaConfig
 	cmd := &cobra.Command{
 		Use:   "raft",
-		Short: "commits by three voters as processes, beside one log on the same disk",
-		Long: `Has commands that change nothing committed, by 1, 8 and 64 sessions that speak to the
-leader without the client library, and says which stage of a commit takes how much.`,
+		Short: "benchmark Raft commits on three servers, compared with a single log on the same disk",
+		Long: `Commits no-op commands from 1, 8 and 64 sessions that call the leader directly, without
+the client library. Reports the share of the time that each stage of a commit takes.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Runtime, cfg.Rounds = perf.Duration(f.runtime), f.rounds
@@ -35,9 +35,9 @@ func benchFuseCommand() *cobra.Command {
 	var cfg perf.FuseConfig
 	cmd := &cobra.Command{
 		Use:   "fuse",
-		Short: "the kernel's requests to a mount, over each transport",
-		Long: `Mounts a small cluster of its own once over /dev/fuse and once over io_uring, with the
-kernel's caches off, and asks for what the mounts have in memory (as root).`,
+		Short: "benchmark FUSE requests over each transport",
+		Long: `Starts a small cluster and mounts it twice, over /dev/fuse and over io_uring, with the
+kernel's caches disabled. Measures requests that the mounts serve from memory. Requires root.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Runtime, cfg.Rounds = perf.Duration(f.runtime), f.rounds
@@ -55,7 +55,7 @@ kernel's caches off, and asks for what the mounts have in memory (as root).`,
 // addCluster adds those of a bench that starts servers.
 func (f *benchFlags) addCluster(cmd *cobra.Command, program, dir *string) {
 	fl := cmd.Flags()
-	fl.StringVar(program, "cfs", besideSelf("cfs"), "the program that servers are started with")
-	fl.StringVar(dir, "dir", defaultDir(), "where the cluster is made, and removed at the end: the disk that counts")
-	fl.DurationVar(&f.runtime, "runtime", 2*time.Second, "of each round")
+	fl.StringVar(program, "cfs", besideSelf("cfs"), "path of the cfs binary")
+	fl.StringVar(dir, "dir", defaultDir(), "directory for the temporary cluster, on the disk to measure")
+	fl.DurationVar(&f.runtime, "runtime", 2*time.Second, "duration of each round")
 }

@@ -18,10 +18,9 @@ func benchECCommand() *cobra.Command {
 	cfg := perf.ECConfig{WorkingSetBytes: 256 << 20}
 	cmd := &cobra.Command{
 		Use:   "ec",
-		Short: "the arithmetic of full 4+2 stripes on one goroutine over cold memory",
-		Long: `Encodes stripes and sums the blocks of all six shards, and reconstructs one and two
-data shards, each stripe in memory that the caches have forgotten. Rates are those
-of the stripes' data.`,
+		Short: "benchmark erasure coding of full 4+2 stripes on one goroutine",
+		Long: `Encodes stripes and checksums all six shards, then reconstructs one and two data shards.
+Each stripe starts outside the CPU caches. Rates count data bytes only.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
@@ -33,8 +32,8 @@ of the stripes' data.`,
 	}
 	f.add(cmd.Flags(), 5)
 	fl := cmd.Flags()
-	fl.Var(&cfg.WorkingSetBytes, "working-set", "data that is gone through again and again")
-	fl.DurationVar(&f.runtime, "runtime", time.Second, "of each round")
+	fl.Var(&cfg.WorkingSetBytes, "working-set", "amount of data to cycle through")
+	fl.DurationVar(&f.runtime, "runtime", time.Second, "duration of each round")
 	return cmd
 }
 
@@ -44,21 +43,21 @@ func benchFileCommand() *cobra.Command {
 	var settle time.Duration
 	cmd := &cobra.Command{
 		Use:   "file",
-		Short: "files in a mounted cluster, beside fio on the disk below it",
-		Long: `Starts a cluster of three nodes of two devices below --dir, whose devices are written
-once in full, mounts and measures it, breaks it where a shape says so, and removes it
-(needs root); or with --mount measures a cluster that is mounted. The shapes:
+		Short: "benchmark file I/O on a mounted cluster, compared with fio on the underlying disk",
+		Long: `Starts a temporary cluster of three nodes with two prewritten devices each under --dir,
+mounts it and runs the workloads. Requires root. With --mount, it measures an existing
+mount instead. Select workloads with --shape:
 
-  write      in order, 1 MiB each, fsync at the end
-  read       in order, cold
-  degraded   the same with a node killed
-  randread   4 KiB, direct, 16 at a time
-  slow       4 KiB, direct, one at a time, a node answering 200 ms late
-  syncwrite  4 KiB at random, each with its fsync
-  overwrite  as many bytes as the file at random, 4 KiB each: what devices hold once
-             they are at rest, and the file read back
-  rebuild    a device is lost in a cluster of three devices a node: what the rebuild
-             moves when nothing else is done, and what a limited one takes from a writer`,
+  write      sequential 1 MiB writes, with one fsync at the end
+  read       sequential reads with cold caches
+  degraded   the same reads with one node killed
+  randread   random 4 KiB direct reads, queue depth 16
+  slow       random 4 KiB direct reads, queue depth 1, with one node delayed by 200 ms
+  syncwrite  random 4 KiB writes, each followed by fsync
+  overwrite  random 4 KiB overwrites that add up to the file size; reports the space used
+             once the devices are idle, and the read rate afterwards
+  rebuild    loss of a device in a cluster with three devices per node; reports the idle
+             rebuild rate, and the effect of a rate-limited rebuild on a writer`,
 		Example: `  cfs-perf bench file
   cfs-perf bench file --shape write,read --file 256MiB --rounds 5
   cfs-perf bench file --mount /mnt/claudefs --disk /var/lib/cfs --server 10.0.0.1:9400`,
@@ -83,17 +82,17 @@ once in full, mounts and measures it, breaks it where a shape says so, and remov
 	}
 	f.add(cmd.Flags(), 3)
 	fl := cmd.Flags()
-	fl.StringVar(&cfg.Cfs, "cfs", besideSelf("cfs"), "the program that the cluster is started with")
-	fl.StringVar(&cfg.Dir, "dir", defaultDir(), "where the cluster is made, and removed at the end: the disk that counts")
-	fl.StringVar(&cfg.Mount, "mount", "", "a directory of a mounted cluster, to be measured instead")
-	fl.StringVar(&cfg.Disk, "disk", "", "with --mount: a directory on the disk of its devices, for fio (default: --dir)")
-	fl.StringVar(&cfg.Server, "server", "", "with --mount: HOST:PORT of one of its servers, for overwrite")
-	fl.StringSliceVar(&cfg.Shapes, "shape", nil, "of "+strings.Join(perf.ShapeNames(), ", ")+" (default: all that can be)")
-	fl.Var(&cfg.FileBytes, "file", "bytes of each file that a rate is taken of")
-	fl.Var(&cfg.OverwriteBytes, "overwrite", "bytes of the file that is overwritten; 0 for those of --file")
-	fl.Var(&cfg.DeviceBytes, "device-size", "bytes of each device; 0 for what is needed")
-	fl.DurationVar(&f.runtime, "runtime", 2*time.Second, "of each round of small operations")
-	fl.DurationVar(&settle, "settle", 5*time.Minute, "how long devices may take to come to rest")
+	fl.StringVar(&cfg.Cfs, "cfs", besideSelf("cfs"), "path of the cfs binary")
+	fl.StringVar(&cfg.Dir, "dir", defaultDir(), "directory for the temporary cluster, on the disk to measure")
+	fl.StringVar(&cfg.Mount, "mount", "", "measure this directory in an existing mount instead of starting a cluster")
+	fl.StringVar(&cfg.Disk, "disk", "", "with --mount: directory for fio, on the disk that holds the devices (default: --dir)")
+	fl.StringVar(&cfg.Server, "server", "", "with --mount: HOST:PORT of a server, required for the overwrite workload")
+	fl.StringSliceVar(&cfg.Shapes, "shape", nil, "workloads to run: "+strings.Join(perf.ShapeNames(), ", ")+" (default: all that apply)")
+	fl.Var(&cfg.FileBytes, "file", "size of each test file")
+	fl.Var(&cfg.OverwriteBytes, "overwrite", "size of the file for the overwrite workload (0: same as --file)")
+	fl.Var(&cfg.DeviceBytes, "device-size", "size of each device (0: as large as needed)")
+	fl.DurationVar(&f.runtime, "runtime", 2*time.Second, "duration of each round of small operations")
+	fl.DurationVar(&settle, "settle", 5*time.Minute, "maximum time to wait for the devices to become idle")
 	return cmd
 }
 
@@ -113,5 +112,5 @@ func checkMount(dir string) error {
 			return nil
 		}
 	}
-	return cli.Usage("--mount", "no ClaudeFS is mounted at %s", dir)
+	return cli.Usage("--mount", "%s is not in a ClaudeFS mount", dir)
 }

@@ -20,7 +20,7 @@ func fillCommand() *cobra.Command {
 	cfg := perf.FillConfig{RecordBytes: 4 << 10}
 	cmd := &cobra.Command{
 		Use:    "fill",
-		Short:  "put records into a log and die, with more on their way",
+		Short:  "write records to a log and exit abruptly with writes in flight",
 		Hidden: true,
 		Args:   cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -29,10 +29,10 @@ func fillCommand() *cobra.Command {
 		},
 	}
 	fl := cmd.Flags()
-	fl.StringVar(&cfg.Path, "device", "", "a file or block device")
-	fl.BoolVar(&cfg.Format, "format", false, "format it first, whatever it holds")
-	fl.Var(&cfg.SegmentBytes, "segment-size", "bytes of a segment; 0 for the log's default")
-	fl.Var(&cfg.RecordBytes, "bs", "bytes of each record")
+	fl.StringVar(&cfg.Path, "device", "", "file or block device")
+	fl.BoolVar(&cfg.Format, "format", false, "format the device first, which destroys its contents")
+	fl.Var(&cfg.SegmentBytes, "segment-size", "segment size (0: the log's default)")
+	fl.Var(&cfg.RecordBytes, "bs", "size of each record")
 	fl.Uint64Var(&cfg.First, "first", 1, "number of the first record")
 	fl.Uint64Var(&cfg.Records, "records", 0, "records")
 	// They fail only for a name that is not a flag.
@@ -43,7 +43,7 @@ func fillCommand() *cobra.Command {
 
 // fillAndDie runs this program's fill.
 func fillAndDie(ctx context.Context, cfg perf.FillConfig) error {
-	op := "fill " + cfg.Path + " in a process of its own"
+	op := "fill " + cfg.Path + " in a child process"
 	self, err := os.Executable()
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)

@@ -14,11 +14,13 @@ func fioCommand() *cobra.Command {
 	f.size = 1 << 30
 	cmd := &cobra.Command{
 		Use:   "fio [JOBFILE]",
-		Short: "what fio measures in a mount or on a disk, beside another directory",
-		Long: `Runs fio in a new directory in --dir, or on --device, and prints medians over the rounds.
-Without a job file these are jobs of our own: bulk writes and reads, small random ones and
-durable small writes. With --beside the same runs in that directory too, in turns, and
-ratios are to it: a local directory there says what the disk would give without ClaudeFS.`,
+		Short: "run fio on a mount or disk, optionally compared with another directory",
+		Long: `Runs fio in a new subdirectory of --dir, or on --device, and prints the median of the rounds.
+Without a job file it runs built-in jobs: sequential writes and reads, small random I/O and
+small durable writes.
+
+With --beside, the same jobs also run in that directory, interleaved, and it is the baseline
+for the ratios. Use a local directory to see what the disk delivers without ClaudeFS.`,
 		Example: `  cfs-perf fio --dir /mnt/claudefs --beside /var/tmp
   cfs-perf fio mine.fio --dir /mnt/claudefs --beside /var/tmp --json
   cfs-perf fio --device /dev/nvme1n1 --read-only`,
@@ -36,12 +38,12 @@ ratios are to it: a local directory there says what the disk would give without 
 	}
 	f.add(cmd.Flags(), 3)
 	fl := cmd.Flags()
-	fl.StringVar(&cfg.Dir, "dir", "", "a directory, of a mount or not: files are made in it, and removed at the end")
-	fl.StringVar(&f.device, "device", "", "a block device or a file, instead of --dir")
-	fl.StringVar(&cfg.Beside, "beside", "", "a directory to compare with in the same run, such as one of the local file system")
-	fl.Var(&f.size, "size", "of our jobs: how much of it is used, at most")
-	fl.BoolVar(&f.force, "force", false, "write to what exists: what it holds is lost")
-	fl.DurationVar(&f.runtime, "runtime", time.Second, "of our jobs: of each in a round")
-	fl.BoolVar(&cfg.ReadOnly, "read-only", false, "write nothing: only those of our jobs that read, or with --device a job file that does nothing else")
+	fl.StringVar(&cfg.Dir, "dir", "", "directory to test; the files are removed afterwards")
+	fl.StringVar(&f.device, "device", "", "block device or file to test instead of --dir")
+	fl.StringVar(&cfg.Beside, "beside", "", "baseline directory to test in the same run, such as one on a local file system")
+	fl.Var(&f.size, "size", "built-in jobs: maximum amount of space to use")
+	fl.BoolVar(&f.force, "force", false, "allow writing to an existing device or file, which destroys its contents")
+	fl.DurationVar(&f.runtime, "runtime", time.Second, "built-in jobs: duration of each job in a round")
+	fl.BoolVar(&cfg.ReadOnly, "read-only", false, "do not write: run only the built-in read jobs, or with --device a job file that only reads")
 	return cmd
 }

@@ -19,10 +19,10 @@ func flameCommand() *cobra.Command {
 	var path string
 	cmd := &cobra.Command{
 		Use:   "flame",
-		Short: "where our processes spend their time, as a flame graph",
-		Long: `Looks a thousand times a second at what the processes run, or with --offcpu times what
-they wait for, and draws the functions of Go and of the kernel as a file that a browser shows.
-Needs root; nothing else has to be installed, and binaries may be stripped.`,
+		Short: "draw a flame graph of ClaudeFS processes",
+		Long: `Samples the stacks of the processes 1,000 times per second, or with --offcpu records where
+they wait. Writes a flame graph of Go and kernel functions as SVG or HTML. Requires root,
+but no other tools, and works with stripped binaries.`,
 		Example: "  cfs-perf flame -o flame.html\n  cfs-perf flame --pid 4711 --offcpu --duration 30s -o waits.svg",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -32,10 +32,10 @@ Needs root; nothing else has to be installed, and binaries may be stripped.`,
 			case ".html":
 				write = (*perf.Flame).WriteHTML
 			default:
-				return cli.Usage("-o", "%q is neither .svg nor .html", path)
+				return cli.Usage("-o", "invalid file name %q: must end in .svg or .html", path)
 			}
 			if duration <= 0 {
-				return cli.Usage("--duration", "want a positive duration")
+				return cli.Usage("--duration", "must be positive")
 			}
 			return intoFile(path, func(w io.Writer) error {
 				recorder, err := perf.StartFlame(cfg)
@@ -56,10 +56,10 @@ Needs root; nothing else has to be installed, and binaries may be stripped.`,
 	}
 	fl := cmd.Flags()
 	fl.IntSliceVar(&cfg.PIDs, "pid", nil, "processes")
-	fl.Bool("cluster", true, "all processes of cfs and cfs-storaged: so it is without --pid")
-	fl.BoolVar(&cfg.OffCPU, "offcpu", false, "the time in which threads wait, instead of that in which they run")
-	fl.DurationVar(&duration, "duration", 10*time.Second, "how long it looks")
-	fl.StringVarP(&path, "output", "o", "", "the file: .svg or .html")
+	fl.Bool("cluster", true, "profile all cfs and cfs-storaged processes, unless --pid is given")
+	fl.BoolVar(&cfg.OffCPU, "offcpu", false, "profile waiting time instead of CPU time")
+	fl.DurationVar(&duration, "duration", 10*time.Second, "how long to record")
+	fl.StringVarP(&path, "output", "o", "", "output file (.svg or .html)")
 	cmd.MarkFlagsMutuallyExclusive("pid", "cluster")
 	// It fails only for a name that is not a flag.
 	_ = cmd.MarkFlagRequired("output")

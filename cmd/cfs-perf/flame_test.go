@@ -53,8 +53,8 @@ func TestFlameFailures(t *testing.T) {
 	dir := t.TempDir()
 	nowhere := filepath.Join(dir, "none", "x.svg")
 	for _, c := range []struct{ args, want string }{
-		{"--pid 1073741824 -o " + filepath.Join(dir, "x.svg"), "look at process 1073741824: no such process"},
-		{fmt.Sprintf("--pid %d --offcpu --duration 10ms -o %s/x.svg", asleep.Process.Pid, dir), "none of the processes that were looked at waited"},
+		{"--pid 1073741824 -o " + filepath.Join(dir, "x.svg"), "trace process 1073741824: no such process"},
+		{fmt.Sprintf("--pid %d --offcpu --duration 10ms -o %s/x.svg", asleep.Process.Pid, dir), "none of the selected processes waited"},
 		{"-o " + nowhere, "write " + nowhere + ": "},
 	} {
 		code, stdout, stderr := run(t, append([]string{"flame"}, strings.Fields(c.args)...)...)

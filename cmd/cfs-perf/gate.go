@@ -37,8 +37,8 @@ func gateCommand() *cobra.Command {
 	var f gateFlags
 	cmd := &cobra.Command{
 		Use:   "gate",
-		Short: "measure what there are targets for, and fail on a miss",
-		Long: `Runs the benches that a profile names and checks three kinds of bounds:
+		Short: "run benchmarks and check them against performance targets",
+		Long: `Runs the benchmarks of a profile and checks three kinds of bounds:
 
   limit   a count per operation; a miss fails the gate and is not retried
   hard    a floor for speed; a miss fails the gate, but the best of three attempts counts
@@ -47,11 +47,11 @@ func gateCommand() *cobra.Command {
 The last line lists every miss, and every bound that was met in only some attempts.
 A bound that this machine cannot measure fails the gate unless --allow-unmeasured is given.
 
-With --baseline, targets are also compared with what a gate wrote by --out before: one that
-allows a change is missed when it has become worse by more, and that is no chance (as
-benchstat says: by the Mann-Whitney test over all rounds). Several documents are joined:
-one alone may have too few rounds for the test, which the table says; and made in turns
-with what is compared, they take a machine's moods out of it.`,
+With --baseline, results are also compared with files that earlier runs wrote with --out.
+A target with a regression limit is missed if it is worse by more than that limit and the
+difference is significant (Mann-Whitney test over all rounds, as in benchstat). Several files
+are merged. One file may have too few rounds for the test, which the table reports. Alternate
+baseline and new runs to cancel out changes in machine load.`,
 		Example: `  cfs-perf gate --bench counts
   cfs-perf gate --out before1.json
   cfs-perf gate --baseline before1.json,before2.json,before3.json,before4.json
@@ -61,16 +61,16 @@ with what is compared, they take a machine's moods out of it.`,
 	}
 	fl := cmd.Flags()
 	f.out.add(fl)
-	fl.StringVar(&f.profile, "profile", "ci", "the targets that are built in under this name: "+strings.Join(perf.Profiles(), ", "))
-	fl.StringVar(&f.targets, "targets", "", "a directory of target files, instead of those that are built in")
-	fl.StringSliceVar(&f.benches, "bench", nil, "run only the target files of these benches, such as counts (default: all)")
-	fl.StringVar(&f.dir, "dir", defaultDir(), "where the files to measure on are made, and removed at the end: the disk that counts")
-	fl.StringVar(&f.cfs, "cfs", besideSelf("cfs"), "the program that clusters are started with")
-	fl.StringSliceVar(&f.baseline, "baseline", nil, "documents that gates have written by --out, to compare with")
-	fl.StringSliceVar(&f.recorded, "recorded", nil, "judge these documents of gates, all together, instead of measuring")
-	fl.BoolVar(&f.lenient, "allow-unmeasured", false, "what this machine lacks something for (fio, a kernel's feature) is no miss")
-	fl.StringVar(&f.report, "report", "", "write a page to this file, too, with histograms and flame graphs")
-	fl.StringVar(&f.file, "out", "", "write the JSON document to this file, too")
+	fl.StringVar(&f.profile, "profile", "ci", "built-in set of targets: "+strings.Join(perf.Profiles(), ", "))
+	fl.StringVar(&f.targets, "targets", "", "directory of target files to use instead of the built-in ones")
+	fl.StringSliceVar(&f.benches, "bench", nil, "run only the target files of these benchmarks, such as counts (default: all)")
+	fl.StringVar(&f.dir, "dir", defaultDir(), "directory for temporary files, on the disk to measure")
+	fl.StringVar(&f.cfs, "cfs", besideSelf("cfs"), "path of the cfs binary")
+	fl.StringSliceVar(&f.baseline, "baseline", nil, "result files of earlier runs (--out) to compare with")
+	fl.StringSliceVar(&f.recorded, "recorded", nil, "evaluate these result files together instead of running benchmarks")
+	fl.BoolVar(&f.lenient, "allow-unmeasured", false, "do not fail on targets that need something this machine lacks, such as fio or a kernel feature")
+	fl.StringVar(&f.report, "report", "", "also write an HTML report with histograms and flame graphs to this file")
+	fl.StringVar(&f.file, "out", "", "also write the results as JSON to this file")
 	return cmd
 }
 
@@ -97,7 +97,7 @@ func (f *gateFlags) run(cmd *cobra.Command, _ []string) error {
 		return err
 	}
 	if f.file != "" && f.file == f.report {
-		return cli.Usage("--out, --report", "both are %s", f.file)
+		return cli.Usage("--out, --report", "must be different files, but both are %s", f.file)
 	}
 	name, dir := f.targets, fs.FS(nil)
 	if f.targets != "" {
@@ -111,7 +111,7 @@ func (f *gateFlags) run(cmd *cobra.Command, _ []string) error {
 	}
 	files, err := perf.ReadTargets(dir)
 	if err != nil {
-		return cfs.E("the targets of "+name, cfs.KindOf(err), err)
+		return cfs.E("load targets from "+name, cfs.KindOf(err), err)
 	}
 	if files, err = f.selectBenches(files); err != nil {
 		return err
@@ -146,7 +146,7 @@ func (f *gateFlags) conclude(cmd *cobra.Command, rep *perf.GateReport) error {
 func (f *gateFlags) selectBenches(files []*perf.TargetFile) ([]*perf.TargetFile, error) {
 	for _, name := range f.benches {
 		if !slices.ContainsFunc(files, func(t *perf.TargetFile) bool { return t.Bench == name }) {
-			return nil, cli.Usage("--bench", "no target file has the bench %q", name)
+			return nil, cli.Usage("--bench", "no target file uses the benchmark %q", name)
 		}
 	}
 	return slices.DeleteFunc(files, func(t *perf.TargetFile) bool {

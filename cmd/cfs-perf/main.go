@@ -18,9 +18,9 @@ func main() {
 func newRoot() *cobra.Command {
 	root := &cobra.Command{
 		Use:   "cfs-perf",
-		Short: "measure the I/O engines, the log on a device and files in a cluster, beside fio",
-		Long: `Measures beside fio on the same disk, in turns, and prints medians over the rounds.
-A ratio means something on any machine, a rate on this one.`,
+		Short: "benchmark and profile ClaudeFS",
+		Long: `Benchmarks run interleaved with fio on the same disk and report the median of their rounds.
+Ratios are comparable across machines; absolute rates are not.`,
 	}
 	root.AddCommand(benchCommand(), fioCommand(), gateCommand(), peersCommand(), traceCommand(), flameCommand(), fillCommand())
 	return root

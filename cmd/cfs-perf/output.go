@@ -35,21 +35,21 @@ type output struct {
 }
 
 func (o *output) add(fl *pflag.FlagSet) {
-	fl.BoolVar(&o.json, "json", false, "print one JSON document, with every round")
-	fl.StringVar(&o.format, "format", formatTable, "table, or benchfmt: Go's benchmark format, for benchstat")
+	fl.BoolVar(&o.json, "json", false, "print the results of all rounds as JSON")
+	fl.StringVar(&o.format, "format", formatTable, "output format: table, or benchfmt for benchstat")
 }
 
 func (o *output) addProfile(fl *pflag.FlagSet) {
 	fl.StringVar(&o.profile, "profile", "", "write a profile of this process: "+cli.ProfileHelp)
-	fl.StringVar(&o.profileDir, "profile-dir", ".", "where the profile goes")
+	fl.StringVar(&o.profileDir, "profile-dir", ".", "directory for the profile")
 }
 
 func (o *output) check() error {
 	if o.format != formatTable && o.format != formatBench {
-		return cli.Usage("--format", "%q is neither %s nor %s", o.format, formatTable, formatBench)
+		return cli.Usage("--format", "invalid format %q: want %s or %s", o.format, formatTable, formatBench)
 	}
 	if o.json && o.format != formatTable {
-		return cli.Usage("--json", "it is a format of its own: leave out --format")
+		return cli.Usage("--json", "cannot be combined with --format")
 	}
 	return nil
 }
@@ -92,7 +92,7 @@ func printReport(w io.Writer, rep *perf.Report, table [][]string) error {
 		return err
 	}
 	if lines := rep.LayerLines(); lines != nil {
-		fmt.Fprintln(w, "\nwhere the time goes:")
+		fmt.Fprintln(w, "\ntime by layer:")
 		for _, line := range lines {
 			fmt.Fprintln(w, " ", line)
 		}

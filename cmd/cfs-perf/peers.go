@@ -21,19 +21,19 @@ func peersCommand() *cobra.Command {
 	cfg := perf.PeersConfig{FileBytes: 1 << 30}
 	cmd := &cobra.Command{
 		Use:   "peers [NAME=]DIR...",
-		Short: "the same work on any mounted file systems, side by side",
-		Long: `Does the same work in each of the directories, in turns, and prints a column for each:
+		Short: "compare mounted file systems on the same workloads",
+		Long: `Runs the same workloads in each directory, interleaved, and prints one column per directory:
 
-  write, read      a large file, 1 MiB each: fsync at the end; then cold
-  randread, -write 4 KiB of it, direct, 16 at a time, by fio
-  syncwrite        4 KiB of it at random, each with its fsync
-  create to unlink small files, by one thread; create also by 8, each in a directory of
-                   its own, without and with 4 KiB and an fsync
-  untar to rm      a source tree: unpacked, listed (find), searched (grep -r, cold), compared
-                   (diff -r), cloned by git, built by go with nothing cached, removed
+  write, read      one large file in 1 MiB blocks: written with a final fsync, then read cold
+  randread, -write random 4 KiB direct I/O on that file with fio, queue depth 16
+  syncwrite        random 4 KiB writes, each followed by fsync
+  create to unlink small files on one thread; create also on 8 threads in separate directories,
+                   with and without a 4 KiB write and fsync
+  untar to rm      a source tree: unpack, list (find), search (grep -r, cold), compare
+                   (diff -r), git clone, go build with an empty cache, and remove
 
-The tree is Go's own source unless --tree names another. What the machine lacks (fio, git,
-go) is left out, and what fails in a directory has no figure there; a line says so.`,
+The tree is the Go source tree unless --tree is given. Workloads that need a missing tool (fio,
+git, go) are skipped, and a workload that fails has no result. The output notes both.`,
 		Example: `  cfs-perf peers /var/tmp /mnt/claudefs
   cfs-perf peers --quick --json cfs=/mnt/claudefs gluster=/mnt/gluster
   cfs-perf peers --tree ~/src/linux.tar cfs=/mnt/claudefs nfs=/home`,
@@ -59,12 +59,12 @@ go) is left out, and what fails in a directory has no figure there; a line says 
 	}
 	f.add(cmd.Flags(), 3)
 	fl := cmd.Flags()
-	fl.BoolVar(&cfg.Quick, "quick", false, "a first look: small files, few names, one round, a part of Go's source")
-	fl.StringVar(&cfg.Tree, "tree", "", "a directory, a git repository or an archive, instead of Go's own source")
-	fl.StringVar(&cfg.Scratch, "scratch", defaultDir(), "a local directory for the archive and the repository")
-	fl.Var(&cfg.FileBytes, "file", "bytes of the large file")
-	fl.IntVar(&cfg.Files, "files", 1000, "small files that each thread makes")
-	fl.DurationVar(&f.runtime, "runtime", 5*time.Second, "of each round of random operations")
+	fl.BoolVar(&cfg.Quick, "quick", false, "quick run: small files, fewer entries, one round, and part of the Go source tree")
+	fl.StringVar(&cfg.Tree, "tree", "", "directory, git repository or archive to use instead of the Go source tree")
+	fl.StringVar(&cfg.Scratch, "scratch", defaultDir(), "local directory for the temporary archive and repository")
+	fl.Var(&cfg.FileBytes, "file", "size of the large file")
+	fl.IntVar(&cfg.Files, "files", 1000, "number of small files per thread")
+	fl.DurationVar(&f.runtime, "runtime", 5*time.Second, "duration of each round of random operations")
 	return cmd
 }
 

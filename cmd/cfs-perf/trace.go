@@ -27,31 +27,31 @@ func traceCommand() *cobra.Command {
 	var f traceFlags
 	cmd := &cobra.Command{
 		Use:   "trace",
-		Short: "what our processes do and wait for, live",
-		Long: `Times in the kernel what the processes of clusters on this machine wait for: the disk,
-io_uring, syncs, processors and the network; and what the kernel waits for a mount.
-Needs root. A part that this kernel cannot time is named, and left out.
+		Short: "show live CPU usage and wait times of ClaudeFS processes",
+		Long: `Uses eBPF to measure how long the ClaudeFS processes on this machine wait for the disk,
+io_uring, syncs, CPUs and the network, and how long the kernel waits for a mount. Requires root.
+Anything that this kernel cannot trace is listed and skipped.
 
-CPU % is of one processor. QUEUED % is the time for which threads could have run and
-had no processor, DISK % that for which they waited as for a disk, each added up.
-UNDERWAY is how many of a kind there were at a time.`,
+CPU % is relative to one CPU. QUEUED % is the time that runnable threads waited for a CPU, and
+DISK % is the time in uninterruptible sleep; both are summed over all threads. UNDERWAY is the
+average number of operations in flight.`,
 		Args: cobra.NoArgs,
 		RunE: f.run,
 	}
 	fl := cmd.Flags()
-	fl.IntSliceVar(&f.pids, "pid", nil, "processes (default: all of cfs and cfs-storaged)")
-	fl.DurationVar(&f.interval, "interval", time.Second, "how long each round counts")
-	fl.IntVar(&f.count, "count", 0, "how many rounds; 0 for until it is interrupted on a terminal, and for one elsewhere")
-	fl.BoolVar(&f.json, "json", false, "print one JSON document for each round")
+	fl.IntSliceVar(&f.pids, "pid", nil, "IDs of the processes to trace (default: all cfs and cfs-storaged processes)")
+	fl.DurationVar(&f.interval, "interval", time.Second, "time between reports")
+	fl.IntVar(&f.count, "count", 0, "number of reports (0: until interrupted on a terminal, otherwise one)")
+	fl.BoolVar(&f.json, "json", false, "print each report as JSON")
 	return cmd
 }
 
 func (f *traceFlags) run(cmd *cobra.Command, _ []string) (err error) {
 	if f.interval <= 0 {
-		return cli.Usage("--interval", "want a positive duration")
+		return cli.Usage("--interval", "must be positive")
 	}
 	if f.count < 0 {
-		return cli.Usage("--count", "want 0 or more")
+		return cli.Usage("--count", "must not be negative")
 	}
 	trace, err := perf.StartTrace(f.pids)
 	if err != nil {
@@ -115,7 +115,7 @@ func showActivity(w io.Writer, screen *os.File, a *perf.Activity, missing string
 		fmt.Fprintln(&text, "ended:", a.Ended)
 	}
 	if a.Lost > 0 {
-		fmt.Fprintln(&text, "not counted, for want of room:", a.Lost)
+		fmt.Fprintln(&text, "events dropped because the tables were full:", a.Lost)
 	}
 	fmt.Fprintln(&text, missing)
 	if err := printTable(&text, latencies); err != nil {

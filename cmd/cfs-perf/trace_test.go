@@ -49,7 +49,7 @@ func TestTrace(t *testing.T) {
 // A process that is not there is one line.
 func TestTraceOfNobody(t *testing.T) {
 	needTrace(t)
-	const want = "cfs-perf trace: look at process 1073741824: no such process\n"
+	const want = "cfs-perf trace: trace process 1073741824: no such process\n"
 	if code, stdout, stderr := run(t, "trace", "--pid", "1073741824"); code != 1 || stdout != "" || stderr != want {
 		t.Errorf("exit %d, %q, %q, want %q", code, stdout, stderr, want)
 	}
@@ -90,7 +90,7 @@ func TestTraceUntilTheEnd(t *testing.T) {
 	if err != io.EOF {
 		t.Error(err)
 	}
-	want := fmt.Sprintf("cfs-perf trace: process %d has ended\n", reader.Process.Pid)
+	want := fmt.Sprintf("cfs-perf trace: process %d has exited\n", reader.Process.Pid)
 	if err := trace.Wait(); err == nil || stderr.String() != want {
 		t.Errorf("%v, %q, want %q", err, stderr.String(), want)
 	}

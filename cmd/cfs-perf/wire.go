@@ -13,9 +13,10 @@ func benchWireCommand() *cobra.Command {
 	job := perf.WireJob{Op: perf.OpCall, Depth: 1}
 	cmd := &cobra.Command{
 		Use:   "wire",
-		Short: "requests and payloads over one connection, beside bare TCP",
-		Long: `Both ends are in this process, and the server has nothing to do: what is measured are
-frames and connections. Bare TCP carries the same bytes, on a connection for each caller.`,
+		Short: "benchmark requests over one connection, compared with plain TCP",
+		Long: `Runs client and server in this process with a handler that does no work, so only framing and
+connection handling are measured. The baseline sends the same bytes over plain TCP, with one
+connection per caller.`,
 		Example: `  cfs-perf bench wire
   cfs-perf bench wire --op get --bs 4KiB --depth 16`,
 		Args: cobra.NoArgs,
@@ -32,9 +33,9 @@ frames and connections. Bare TCP carries the same bytes, on a connection for eac
 	}
 	f.add(cmd.Flags(), 5)
 	fl := cmd.Flags()
-	fl.StringVar(&job.Op, "op", job.Op, "call, put or get; without --op, --bs and --depth these are several jobs")
-	fl.Var(&job.BlockBytes, "bs", "bytes of each payload")
-	fl.IntVar(&job.Depth, "depth", job.Depth, "callers that share the connection")
-	fl.DurationVar(&f.runtime, "runtime", time.Second, "of each round")
+	fl.StringVar(&job.Op, "op", job.Op, "call, put or get; without --op, --bs and --depth, a standard set of jobs runs")
+	fl.Var(&job.BlockBytes, "bs", "payload size")
+	fl.IntVar(&job.Depth, "depth", job.Depth, "number of callers that share the connection")
+	fl.DurationVar(&f.runtime, "runtime", time.Second, "duration of each round")
 	return cmd
 }

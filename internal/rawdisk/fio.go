@@ -43,7 +43,7 @@ type Result struct {
 func FindFio() (string, error) {
 	path, err := exec.LookPath("fio")
 	if err != nil {
-		return "", cfs.Errorf("look for fio", cfs.Unsupported, "it is not installed (apt-get install fio)")
+		return "", cfs.Errorf("find fio", cfs.Unsupported, "not installed: run apt-get install fio")
 	}
 	return path, nil
 }
@@ -118,7 +118,7 @@ func withWords(err error, said []byte) error {
 	if len(said) == 0 {
 		return err
 	}
-	return fmt.Errorf("%w (fio said: %s)", err, said)
+	return fmt.Errorf("%w (fio output: %s)", err, said)
 }
 
 // report is the part of fio's document that is read.
@@ -168,7 +168,7 @@ func Parse(out []byte, rw string) (Result, error) {
 		return Result{}, err
 	}
 	if len(r.Jobs) != 1 {
-		return Result{}, cfs.Errorf("read fio's report", cfs.Corrupt, "it has %d jobs, want 1", len(r.Jobs))
+		return Result{}, cfs.Errorf("read fio's report", cfs.Corrupt, "got %d jobs, want 1", len(r.Jobs))
 	}
 	job := &r.Jobs[0]
 	s := &job.Read
@@ -201,12 +201,12 @@ func (j *jobReport) result(version string, s *side) (Result, error) {
 		{"lat_ns 99.9", latency["99.900000"], &res.P999},
 	} {
 		if !(v.ns >= 0 && v.ns < math.MaxInt64/2) {
-			return Result{}, cfs.Errorf("read fio's report", cfs.Corrupt, "%s gives %g ns", v.name, v.ns)
+			return Result{}, cfs.Errorf("read fio's report", cfs.Corrupt, "invalid %s: %g ns", v.name, v.ns)
 		}
 		*v.into = time.Duration(v.ns)
 	}
 	if res.Ops <= 0 || !(res.BytesPerSecond > 0) || !(res.OpsPerSecond > 0) {
-		return Result{}, cfs.Errorf("read fio's report", cfs.Corrupt, "it names no rate")
+		return Result{}, cfs.Errorf("read fio's report", cfs.Corrupt, "no throughput is reported")
 	}
 	return res, nil
 }

@@ -56,7 +56,7 @@ func (f *JobFile) Check(ctx context.Context) error {
 		name, value, _ := strings.Cut(option, "=")
 		value = strings.TrimSpace(value)
 		if name == "directory" || name == "filename" && (f.File != "" || strings.HasPrefix(value, "/")) {
-			return cfs.Errorf(f.Path, cfs.Usage, "it says itself where it works (%s=%s): leave that out", name, value)
+			return cfs.Errorf(f.Path, cfs.Usage, "the job file sets its own target (%s=%s): remove that option", name, value)
 		}
 	}
 	return nil
@@ -83,7 +83,7 @@ func ParseJobs(out []byte) ([]JobResult, error) {
 		return nil, err
 	}
 	if len(r.Jobs) > maxFileJobs {
-		return nil, cfs.Errorf("read fio's report", cfs.Corrupt, "it has %d jobs, at most %d are read", len(r.Jobs), maxFileJobs)
+		return nil, cfs.Errorf("read fio's report", cfs.Corrupt, "too many jobs: %d (limit %d)", len(r.Jobs), maxFileJobs)
 	}
 	var results []JobResult
 	seen := map[string]int{}
@@ -108,7 +108,7 @@ func ParseJobs(out []byte) ([]JobResult, error) {
 		}
 	}
 	if len(results) == 0 {
-		return nil, cfs.Errorf("read fio's report", cfs.Corrupt, "no job has read or written")
+		return nil, cfs.Errorf("read fio's report", cfs.Corrupt, "no job performed any I/O")
 	}
 	return results, nil
 }

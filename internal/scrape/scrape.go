@@ -73,7 +73,7 @@ func identity(dir string) (*tls.Config, error) {
 	}
 	roots := x509.NewCertPool()
 	if !roots.AppendCertsFromPEM(authority) {
-		return nil, cfs.Errorf("identity in "+dir, cfs.Corrupt, "%s has no certificate", pki.AuthorityFile)
+		return nil, cfs.Errorf("identity in "+dir, cfs.Corrupt, "%s contains no certificate", pki.AuthorityFile)
 	}
 	return &tls.Config{MinVersion: tls.VersionTLS13, Certificates: []tls.Certificate{cert}, RootCAs: roots, ServerName: pki.ServerName}, nil
 }

@@ -14,9 +14,9 @@ import (
 // The errors of a Disk, which its messages wrap with the operation and the offset.
 var (
 	ErrStopped = errors.New("the machine has stopped")
-	ErrGone    = errors.New("the disk is gone")
+	ErrGone    = errors.New("the disk was removed")
 	ErrIO      = errors.New("input/output error")
-	ErrBounds  = errors.New("beyond the end of the disk, or not in whole sectors")
+	ErrBounds  = errors.New("out of range or not sector-aligned")
 )
 
 // DiskConfig describes a Disk.
