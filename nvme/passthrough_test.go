@@ -326,7 +326,7 @@ func TestPassthroughStatuses(t *testing.T) {
 		}
 	}
 	status = 0x4001
-	if err := dev.Discard(4096, 8192); cfs.KindOf(err) != cfs.Unsupported || !strings.Contains(err.Error(), "8192 bytes at 4096") {
+	if err := dev.Discard(4096, 8192); cfs.KindOf(err) != cfs.Unsupported || !strings.Contains(err.Error(), "8192 bytes at offset 4096") {
 		t.Errorf("discard: %v", err)
 	}
 	if err := dev.Flush(); cfs.KindOf(err) != cfs.IO || !strings.Contains(err.Error(), "flush") {
@@ -374,7 +374,7 @@ func TestPassthroughRetries(t *testing.T) {
 	} {
 		n.batches, n.paused = [][]iopath.Command{}, nil
 		n.onCommand = func(*iopath.Command) (int32, error) { return answer() }
-		if err := dev.Write(ops[1:]); cfs.KindOf(err) != cfs.IO || !strings.Contains(err.Error(), "at 8192") {
+		if err := dev.Write(ops[1:]); cfs.KindOf(err) != cfs.IO || !strings.Contains(err.Error(), "at offset 8192") {
 			t.Errorf("%s without end: %v", name, err)
 		}
 		if len(n.batches) != maxTries {
@@ -445,9 +445,9 @@ func TestPassthroughRefusals(t *testing.T) {
 		"metadata":         {func(n *fakeNamespace) { n.namespace[128+4] = 8 }, cfs.Invalid, "8 bytes of metadata"},
 		"not active":       {func(n *fakeNamespace) { clear(n.namespace[:8]) }, cfs.Invalid, "not active"},
 		"zoned":            {func(n *fakeNamespace) { n.list = []byte{4, 1, 0, 0, 2, 0, 0, 0, 0} }, cfs.Invalid, "unsupported command set 2"},
-		"write protected":  {func(n *fakeNamespace) { n.namespace[99] = 1 }, cfs.ReadOnly, "write protected"},
+		"write protected":  {func(n *fakeNamespace) { n.namespace[99] = 1 }, cfs.ReadOnly, "write-protected"},
 		"nonsense":         {func(n *fakeNamespace) { n.namespace[128+4+2] = 200 }, cfs.Corrupt, "2^200"},
-		"bad list":         {func(n *fakeNamespace) { n.list = []byte{2, 15, 0, 0} }, cfs.Corrupt, "type 2 and 15 bytes"},
+		"bad list":         {func(n *fakeNamespace) { n.list = []byte{2, 15, 0, 0} }, cfs.Corrupt, "type 2, 15 bytes"},
 		"no permission":    {func(n *fakeNamespace) { n.noAdmin = syscall.EACCES }, cfs.Access, "identify"},
 		"no commands":      {func(n *fakeNamespace) { n.onCommand = refuse(cfs.E("", cfs.Unsupported, nil)) }, cfs.IO, "read"},
 		"read error":       {func(n *fakeNamespace) { n.onCommand = answer(0x4281) }, cfs.IO, "unrecovered"},

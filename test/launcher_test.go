@@ -148,7 +148,7 @@ func TestDemoRefuses(t *testing.T) {
 		{"demo --dir DIR --device-size 256MiB", "too small"},
 		{"demo up", "dir"},
 		{"demo down", "dir"},
-		{"demo up --dir DIR --nodes 99", "99 nodes"},
+		{"demo up --dir DIR --nodes 99", "number of nodes 99"},
 		{"demo up --dir DIR --device-size 1MiB", "1048576"},
 		{"demo sideways", "sideways"},
 	} {

@@ -99,7 +99,7 @@ func TestWritePassthrough(t *testing.T) {
 	f.Close()
 	mountWith(t, c.Addrs(), "--write-passthrough", "--cache-dir", cache, "--log-file", log)
 	text, err := os.ReadFile(log)
-	if err != nil || strings.Count(string(text), "discarded") != 1 {
+	if err != nil || strings.Count(string(text), "discarding data") != 1 {
 		t.Errorf("the next mount says %s, %v", text, err)
 	}
 }

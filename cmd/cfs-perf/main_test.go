@@ -81,7 +81,7 @@ func needRing(t *testing.T) {
 func TestUsage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "data")
 	for _, c := range []struct{ args, want string }{
-		{"", "missing command: one of bench, fio, flame, gate, peers, trace"},
+		{"", "missing command: one of bench, completion, fio, flame, gate, peers, trace"},
 		{"bench", "missing command: one of clean, ec, file, fuse, io, log, meta, open, raft, wire"},
 		{"bench io", `required flag(s) "device" not set`},
 		{"bench io --device PATH --engine libaio", "--engine: unknown engine \"libaio\": want any of native"},
@@ -92,7 +92,7 @@ func TestUsage(t *testing.T) {
 		{"bench io --device PATH --rounds 0", "--rounds"},
 		{"bench io --device PATH --format xml", "--format"},
 		{"bench io --device PATH --json --format benchfmt", "--json"},
-		{"bench io --device PATH --profile heat", "--profile: \"heat\" is none of cpu, mem, block, trace"},
+		{"bench io --device PATH --profile heat", "--profile: invalid profile \"heat\""},
 		{"bench log --device PATH --depth 0", "--depth"},
 		{"bench open --device PATH --records 0", "--records"},
 		{"bench clean --live 2", "--live"},

@@ -122,7 +122,7 @@ func TestFsckRefusals(t *testing.T) {
 		{[]string{"fsck", blank, "--loud"}, cli.ExitUsage, "--loud"},
 		{[]string{"fsck", blank}, cli.ExitFailed, "not formatted"},
 		{[]string{"fsck", filepath.Join(t.TempDir(), "none")}, cli.ExitFailed, "none"},
-		{[]string{"fsck", t.TempDir()}, cli.ExitFailed, "neither"},
+		{[]string{"fsck", t.TempDir()}, cli.ExitFailed, "not a regular file"},
 		{[]string{"fsck", path}, cli.ExitFailed, "in use"},
 		{[]string{"surplus"}, cli.ExitUsage, "surplus"},
 	} {

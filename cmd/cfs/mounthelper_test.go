@@ -316,7 +316,7 @@ fails() { if "$@" 2>$dir/err; then echo "succeeded"; else echo "status $?"; fi; 
 $bin/cfs mount $point --tls=off --server $addr; mkdir -m 777 $point/open; $bin/cfs umount $point
 chown 65534:65534 $dir $point
 mounts -o noatime --cache-dir $dir/cache --log-file $dir/log
-grep -c 'not passed through' $dir/log
+grep -c 'passthrough is unavailable' $dir/log
 findmnt -n -o SOURCE,FSTYPE,OPTIONS --mountpoint $point
 as sh -c "echo mine >$point/open/f; cat $point/open/f"
 fails ls $point
@@ -358,7 +358,7 @@ func TestTransportIsChosen(t *testing.T) {
 	const script = `bin=$1 addr=$2 point=$3 param=$4; dir=$(dirname $point)
 export XDG_RUNTIME_DIR=$dir
 mounts() { rm -f $dir/log; $bin/cfs mount $point --tls=off --server $addr --log-file $dir/log "$@"; }
-works() { mounts; echo works >$point/f; cat $point/f; $bin/cfs umount $point; grep 'come by /dev/fuse' $dir/log || echo silent; }
+works() { mounts; echo works >$point/f; cat $point/f; $bin/cfs umount $point; grep 'using the /dev/fuse transport' $dir/log || echo silent; }
 works
 echo N >$dir/param; mount --bind $dir/param $param
 works
