@@ -22,7 +22,7 @@ ARCHES ?= amd64 arm64
 # memory between goroutines, or only drive other processes.
 PLAIN_DIRS := bpf cfs cluster cluster/demo cluster/proxy cmd/cfs cmd/cfs-perf cmd/cfs-storaged cmd/internal/cli \
   cmd/internal/mountspec cmd/internal/servercmd ec identity internal/boottime internal/durable internal/hostport internal/latency \
-  internal/optrace internal/planted internal/ports internal/ports/porttest internal/printable \
+  internal/mountinfo internal/optrace internal/planted internal/ports internal/ports/porttest internal/printable \
   internal/rawdisk internal/scrape internal/sim internal/tidy internal/top \
   internal/units perf perm pki pki/pkitest raftmeta/fsm raftmeta/lease test test/install test/linear
 ALL_PKGS    = $(eval ALL_PKGS := $(patsubst $(shell $(GO) list -m)/%,./%,$(shell $(GO) list ./...)))$(ALL_PKGS)
@@ -72,15 +72,15 @@ MODEL_OPS  ?= 1000000
 TEST := CFS_NO_CONFIG=1 $(GO) test -vet=off -count=1 -ldflags='-s -w'
 
 .PHONY: help
-help: ## print this
+help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo
 	@echo "  DEMO=short    a shorter demo                FUZZCOUNT=N   inputs for each fuzz target"
-	@echo "  BENCH=regexp  which benchmarks              PKG=./ec      benchmarks of which packages"
+	@echo "  BENCH=regexp  benchmarks to run             PKG=./ec      packages to benchmark"
 	@echo "  ACCEPTANCE=short  the acceptance tests as CI runs them"
 
 .PHONY: deps
-deps: ## install what the build, the tests and the demo need from Debian (nothing when all is there)
+deps: ## install missing Debian packages for the build, the tests and the demo
 	@hack/deps.sh
 
 .PHONY: build
@@ -92,7 +92,7 @@ package: ## build deb, rpm and tar packages for ARCHES into dist/
 	hack/package.sh $(ARCHES)
 
 .PHONY: generate
-generate: ## regenerate the committed generated code, that of the eBPF programs too (installs clang)
+generate: ## regenerate the committed generated code, including eBPF programs (installs clang)
 	@hack/deps.sh generate
 	hack/generate.sh .
 	hack/generate-bpf.sh
@@ -105,7 +105,7 @@ test: deps build ## lint, unit and compatibility tests, the race detector, quick
 units: deps ## test the packages that run without the race detector, and count allocations
 	@echo "== tests"
 	CGO_ENABLED=0 $(TEST) -p $(JOBS) -timeout 4m $(filter-out $(WHOLE),$(PLAIN_PKGS))
-	@echo "== tests that count allocations, which the race detector would add to"
+	@echo "== allocation tests, without the race detector"
 	CGO_ENABLED=0 $(TEST) -timeout 2m -run '(?i)alloc' $(filter-out $(WHOLE),$(RACE_PKGS))
 
 .PHONY: race
@@ -136,8 +136,8 @@ faults: deps ## the whole-cluster tests that make test skips
 	CGO_ENABLED=0 $(TEST) -timeout 60m -p 1 -run '$(LONG_TESTS)' ./test/linear ./fuse
 
 .PHONY: log
-log: ## test a device's log through crashes and damage, of which the race detector sees a part
-	@echo "== the log's crashes and damage"
+log: ## run the full crash and corruption tests of the device log
+	@echo "== device log crashes and corruption"
 	CGO_ENABLED=0 $(TEST) -tags invariants -timeout 4m -run '$(DAMAGE_TESTS)' ./nvme
 
 .PHONY: devices
@@ -149,7 +149,7 @@ devices: deps-vm ## test the reference I/O engine, and NVMe devices and older ke
 	@hack/vm-test.sh
 
 .PHONY: soak
-soak: deps build ## long runs: SEEDS crashes of a device's log, MODEL_OPS operations against the model, RUNS of SOAK for each fault of linearizability, CHAOS for each fault of a cluster, long fuzzing
+soak: deps build ## long runs: device log crashes (SEEDS), the namespace model (MODEL_OPS), linearizability (RUNS, SOAK), cluster faults (CHAOS) and fuzzing
 	@echo "== crashes"
 	cd nvme && CGO_ENABLED=0 $(TEST) -timeout 60m -run '^TestCrashes$$' -args -crash.seeds $(SEEDS)
 	@echo "== the namespace against its model"
@@ -159,40 +159,40 @@ soak: deps build ## long runs: SEEDS crashes of a device's log, MODEL_OPS operat
 	@echo "== clusters under faults"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '$(CHAOS_TESTS)' -args -chaos.time $(CHAOS)
 	@$(MAKE) fsx FSX_OPS=$(SOAK_FSX_OPS)
-	@echo "== system calls at random, beside a local disk"
+	@echo "== random system calls, compared with a local disk"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestLikeALocalDisk$$' -args -local.calls $(CALLS) -chaos.time 60m
-	@echo "== two mounts in one place"
+	@echo "== two mounts on the same names"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^Test(MountsAreCoherent|TwoMountsInOnePlace)$$' -args -coherence.all -stress.time $(STRESS)
-	@echo "== the memory of a mount"
+	@echo "== mount memory usage"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestMemoryOfAMount$$' -args -tree.files $(TREE_FILES) -chaos.time 30m
 	@echo "== large directories"
 	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 120m -run '^TestLargeDirectory$$' -args -dir.files 100000,$(TREE_FILES) -chaos.time 60m
 	@$(MAKE) fuzz FUZZCOUNT=100000
 
 .PHONY: fsx
-fsx: deps ## FSX_OPS operations on one file at random, through one mount and through two, over both transports (as root)
-	@echo "== one file at random, through one mount and through two"
+fsx: deps ## run FSX_OPS random operations on a file, through one and two mounts, over both transports (as root)
+	@echo "== random operations on a file, through one and two mounts"
 	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 24h -run '^TestFSX$$' -args -fsx.ops $(FSX_OPS) -chaos.time 12h
 
 .PHONY: posix
-posix: deps ## go-fuse's posixtest, fio --verify and our own tests of POSIX, over both transports (as root)
+posix: deps ## run go-fuse's posixtest, fio --verify and this project's POSIX tests over both transports (as root)
 	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 12m -run '^Test(Posix|FioVerify|Semantics|LikeALocalDisk)$$'
 
 .PHONY: pjdfstest
-pjdfstest: deps build ## run pjdfstest, whose source is in the directory PJDFSTEST, over both transports (as root)
-	@hack/pjdfstest.sh "$(or $(PJDFSTEST),$(error pjdfstest: say where the suite is: PJDFSTEST=dir))"
+pjdfstest: deps build ## run pjdfstest from the source directory PJDFSTEST, over both transports (as root)
+	@hack/pjdfstest.sh "$(or $(PJDFSTEST),$(error pjdfstest: set PJDFSTEST to the directory of the suite))"
 
 .PHONY: xfstests
-xfstests: deps build ## run xfstests, built in the directory XFSTESTS, over two mounts (as root); TESTS="generic/001 -g quick" says which
-	@hack/xfstests.sh "$(or $(XFSTESTS),$(error xfstests: say where the suite is: XFSTESTS=dir))" $(TESTS)
+xfstests: deps build ## run xfstests, built in the directory XFSTESTS, on two mounts (as root); select with TESTS="generic/001 -g quick"
+	@hack/xfstests.sh "$(or $(XFSTESTS),$(error xfstests: set XFSTESTS to the directory of the suite))" $(TESTS)
 
 .PHONY: programs
-programs: deps build ## let git, go, sqlite, tar, rsync, dpkg, dbench and PostgreSQL work inside a mount (as root; installs them)
+programs: deps build ## install and run git, go, sqlite, tar, rsync, dpkg, dbench and PostgreSQL in a mount (as root)
 	@hack/deps.sh programs
 	@hack/realprograms.sh $(PROGRAMS)
 
 .PHONY: deps-vm
-deps-vm: ## install what make vmtest needs: an emulator, and kernels that are only unpacked
+deps-vm: ## install QEMU and unpack the guest kernels for make vmtest
 	@hack/vm-deps.sh
 
 .PHONY: vmtest
@@ -204,15 +204,15 @@ gate: deps build ## measure against perf/targets/ci: fail on a missed limit or f
 	bin/cfs-perf gate --profile ci
 
 .PHONY: compare
-compare: deps ## hold this tree against the commit BASE: the gate with each in turns, TURNS times (TARGETS=dir for others than ci's)
-	@TURNS=$(TURNS) hack/compare.sh "$(or $(BASE),$(error compare: say with what: BASE=commit))" $(TARGETS)
+compare: deps ## compare performance with the commit BASE in TURNS alternating gate runs (TARGETS=dir selects other targets)
+	@TURNS=$(TURNS) hack/compare.sh "$(or $(BASE),$(error compare: set BASE to the commit to compare with))" $(TARGETS)
 
 .PHONY: planted
-planted: deps ## prove that the gate sees planted slowdowns, and names their layers
+planted: deps ## check that the gate detects injected slowdowns and names their layers
 	@hack/planted-gate.sh
 
 .PHONY: reference
-reference: ## build bin/cfs-perf with the reference I/O engine in it, for bench io
+reference: ## build bin/cfs-perf with the reference I/O engine, for bench io
 	CGO_ENABLED=0 $(GO) build $(REFERENCE) -o bin/ ./cmd/cfs-perf
 
 .PHONY: lint
@@ -226,13 +226,13 @@ fuzz: ## fuzz every target with FUZZCOUNT inputs
 	@CGO_ENABLED=0 hack/fuzz.sh $(FUZZCOUNT)
 
 .PHONY: bench
-bench: ## benchmarks, in the form that benchstat reads
+bench: ## run the Go benchmarks, with output for benchstat
 	CGO_ENABLED=0 $(GO) test -vet=off -run '^$$' -bench '$(BENCH)' -benchmem -timeout 30m $(PKG)
 
 .PHONY: demo
-demo: deps build ## start a three-node cluster here, mount it, work on it, break it, verify it (as root)
+demo: deps build ## start a local three-node cluster, mount it, inject failures and verify the data (as root)
 	bin/cfs demo $(if $(filter short,$(DEMO)),--short)
 
 .PHONY: clean
-clean: ## remove what was built
+clean: ## remove build outputs
 	rm -rf bin dist
