@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
@@ -50,19 +51,20 @@ func (c *Client) locateDevice(ctx context.Context, id cfs.DeviceID) (*conn.State
 	return s, n, err
 }
 
-// callNode asks one server to execute a verb. An error names the node instead of the request.
+// callNode asks one server to execute a verb. A rejection names the node instead of the request.
 func (c *Client) callNode(ctx context.Context, n cfs.Node, verb wire.Verb, req *wirepb.Admin) (*wirepb.AdminReply, error) {
 	req.Verb = uint32(verb)
 	reply := &wirepb.AdminReply{}
-	if err := c.conn().Call(ctx, n.Addr, wire.OpAdmin, req, reply); err != nil {
-		return nil, cfs.E(fmt.Sprintf("node %d", n.ID), cfs.KindOf(err), conn.Cause(err))
+	err := c.conn().Call(ctx, n.Addr, wire.OpAdmin, req, reply)
+	if conn.IsRemote(err) {
+		err = cfs.E(fmt.Sprintf("node %d", n.ID), cfs.KindOf(err), conn.Cause(err))
 	}
-	return reply, nil
+	return reply, err
 }
 
 func checkDevicePath(name string) error {
-	if !path.IsAbs(name) {
-		return cfs.Errorf("", cfs.Usage, "invalid path %q: want an absolute path on the server", name)
+	if !path.IsAbs(name) || !utf8.ValidString(name) {
+		return cfs.Errorf("", cfs.Usage, "invalid path %q: want an absolute path on the server, in valid UTF-8", name)
 	}
 	return nil
 }

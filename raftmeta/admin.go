@@ -137,7 +137,7 @@ func (c *adminCall) remove(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage, v cf
 	}
 	if !v.Leaving() && !c.force && !fsm.CanSpare(m, v.ID) {
 		return nil, "", cfs.Errorf("", cfs.Invalid, "removing device %s would leave too few devices for redundancy %q: "+
-			`add a device first, lower the minimum with "cfs admin redundancy set", or use --force`, v.ID, m.Settings.Redundancy)
+			`add a device first, lower the minimum with "cfs admin redundancy set", or remove it with --force`, v.ID, m.Settings.Redundancy)
 	}
 	job := cfs.Job{Device: v.ID, Kind: cfs.JobDrain, State: cfs.JobRunning}
 	text := fmt.Sprintf("drain started for device %s", v.ID)

@@ -74,7 +74,7 @@ func (n *Node) serveEnrol(ctx context.Context, r *wire.Request) (wire.Response, 
 	if err != nil {
 		return wire.Response{}, err
 	}
-	n.log.Info("signed a certificate", "key", key, "role", who.Role.String(), "node", uint16(who.Node), "name", pki.MachineName(m.Name), "renewal", m.Token == "", "peer", r.Peer.Addr)
+	n.log.Info("signed a certificate", "key", key, "role", who.Role.String(), "for_node", uint16(who.Node), "name", pki.MachineName(m.Name), "renewal", m.Token == "", "peer", r.Peer.Addr)
 	return wire.Response{Body: &wirepb.EnrolReply{Cert: cert, Ca: ca.Cert, ClusterId: n.cfg.ClusterID}}, nil
 }
 
@@ -189,7 +189,7 @@ func (n *Node) createToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminR
 	case m.Role < uint32(cfs.RoleStorage) || m.Role > uint32(cfs.RoleMonitor):
 		return nil, cfs.Errorf("", cfs.Invalid, "invalid role %d: want storage, client, admin or monitor", m.Role)
 	case ttl > maxTokenTTL:
-		return nil, cfs.Errorf("", cfs.Invalid, "a token's lifetime must not exceed %s", maxTokenTTL)
+		return nil, cfs.Errorf("", cfs.Invalid, "a token's lifetime must not exceed %d days", maxTokenTTL/(24*time.Hour))
 	}
 	if err := n.confirm(ctx, op); err != nil {
 		return nil, err

@@ -105,7 +105,7 @@ func (l *loop) newRaft() (err error) {
 		ReadOnlyOption:            raft.ReadOnlySafe,
 		DisableProposalForwarding: true,
 		StepDownOnRemoval:         true,
-		Logger:                    raftLogger{l.n.log.With("node", l.n.cfg.NodeID)},
+		Logger:                    raftLogger{l.n.log},
 	})
 	if err != nil {
 		return cfs.E(op, cfs.Corrupt, err)
@@ -139,10 +139,10 @@ func (l *loop) run() {
 	switch {
 	case errors.Is(err, ErrRemoved):
 		l.n.failure.Store(&err)
-		l.n.log.Info("this replica was removed from the voters", "node", l.n.cfg.NodeID)
+		l.n.log.Info("this replica was removed from the voters")
 	case err != nil:
 		l.n.failure.Store(&err)
-		l.n.log.Error("metadata service stopped", "node", l.n.cfg.NodeID, "err", err)
+		l.n.log.Error("metadata service stopped", "err", err)
 	}
 	l.endDuties()
 	l.endStreams()
@@ -261,11 +261,11 @@ func (l *loop) softState(s *raft.SoftState) {
 	l.n.hold.offered = false
 	if mine {
 		l.n.metrics.isLeader.Set(1)
-		l.n.log.Info("became leader", "node", l.n.cfg.NodeID, "term", term)
+		l.n.log.Info("became leader", "term", term)
 		return
 	}
 	l.n.metrics.isLeader.Set(0)
-	l.n.log.Info("lost leadership", "node", l.n.cfg.NodeID, "term", term, "leader", s.Lead)
+	l.n.log.Info("lost leadership", "term", term, "leader", s.Lead)
 	l.endDuties()
 	l.streams, l.endStreams = renew(l.endStreams) // as a leader again it begins others, which these would disturb
 	clear(l.catchingUp)

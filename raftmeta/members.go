@@ -285,7 +285,7 @@ func (d *duties) workMembers(ctx context.Context) error {
 		switch p := of[m.ID]; {
 		case m.Learner && m.Replica != (cfs.UUID{}) && p.active && p.match+maxLag >= commit && p.match > 0:
 			m.Learner = false
-			d.n.log.Info("promoting a learner that has caught up", "node", m.ID)
+			d.n.log.Info("promoting a learner that has caught up", "learner", m.ID)
 			return d.changeMembers(ctx, &memberChange{member: m}, func(r *roster) bool {
 				now := r.find(m.ID)
 				return now == nil || !now.Learner

@@ -242,7 +242,7 @@ func (n *Node) askEach(ctx context.Context, addrs []string, took func(i int, r *
 
 func (n *Node) admit() {
 	if !n.standing.admitted.Swap(true) {
-		n.log.Debug("replica admitted", "node", n.cfg.NodeID)
+		n.log.Debug("replica admitted")
 	}
 }
 

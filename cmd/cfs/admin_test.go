@@ -478,6 +478,8 @@ func TestAdminRefuses(t *testing.T) {
 		{"device replace 2/1", 2, "arg"},
 		{"device replace 2/9 /dev/x", 1, "no device 2/9"},
 		{"device replace 2/1 x", 2, "want an absolute path"},
+		{"device replace 2/1 /dev/\xff", 2, "valid UTF-8"},
+		{"journal add \xff", 2, "valid UTF-8"},
 		{"job pause 2/9", 1, "no device 2/9"},
 		{"job pause 2/1", 1, "no job"},
 		{"job rate 2/1", 2, "arg"},

@@ -72,3 +72,18 @@ func TestAdminQuotesNames(t *testing.T) {
 		}
 	}
 }
+
+func TestAdminWithoutLeader(t *testing.T) {
+	f := newFake(t)
+	f.leader = 0
+	// On a slow machine, the timeout may end the first request instead of the search.
+	for timeout := 100 * time.Millisecond; ; timeout *= 2 {
+		code, _, stderr := f.run("sessions", "--timeout", timeout.String())
+		if code == 1 && strings.Contains(stderr, "found no leader within "+timeout.String()) {
+			return
+		}
+		if code != 1 || timeout > 10*time.Second {
+			t.Fatalf("exit %d: %s", code, stderr)
+		}
+	}
+}

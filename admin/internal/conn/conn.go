@@ -1,11 +1,13 @@
 package conn
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
 	"sync"
 	"time"
+	"unicode/utf8"
 
 	"golang.org/x/sync/errgroup"
 	"google.golang.org/protobuf/proto"
@@ -154,7 +156,10 @@ func (c *Conn) CallLeader(ctx context.Context, op wire.Op, req, resp proto.Messa
 	}
 	switch {
 	case cfs.KindOf(err) == cfs.Timeout && attempts.Err() != nil && ctx.Err() == nil:
-		return cfs.Errorf("", cfs.Timeout, "no response from a leader within %v (%w)", c.cfg.Timeout, errors.Unwrap(err))
+		if errors.Is(err, cfs.NotLeader) {
+			return cfs.Errorf("", cfs.Timeout, `found no leader within %v: check "cfs admin status"`, c.cfg.Timeout)
+		}
+		return cfs.Errorf("", cfs.Timeout, "no leader responded within %v; last error: %w", c.cfg.Timeout, Cause(cmp.Or(errors.Unwrap(err), err)))
 	case !wire.Transient(err): // Any leader would have said the same, so omit the address.
 		return Cause(err)
 	}
@@ -163,6 +168,9 @@ func (c *Conn) CallLeader(ctx context.Context, op wire.Op, req, resp proto.Messa
 
 // Admin asks the leader to execute a verb, at most once.
 func (c *Conn) Admin(ctx context.Context, verb wire.Verb, req *wirepb.Admin) (*wirepb.AdminReply, error) {
+	if !utf8.ValidString(req.Text) {
+		return nil, cfs.Errorf("", cfs.Usage, "invalid argument %q: want valid UTF-8", req.Text)
+	}
 	req.Verb = uint32(verb)
 	reply := &wirepb.AdminReply{}
 	if err := c.CallLeader(ctx, wire.OpAdmin, req, reply); err != nil {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -33,6 +34,11 @@ func (c *Conn) State(ctx context.Context) (*State, error) {
 	}
 	for _, u := range reply.Usage {
 		s.Usage[cfs.PGID(u.Pg)] = wire.UsageFromPB(u)
+	}
+	// A unix socket takes the caller's role from its user ID, which may allow less than its
+	// certificate does.
+	if n, err := s.Node(cfs.NodeID(reply.NodeId)); err == nil && s.FromLeader && strings.HasPrefix(addr, "unix:") {
+		addr = n.Addr
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
