@@ -1,0 +1,109 @@
+#!/usr/bin/env bash
+# Creates a cluster with the commands of the deployment guide, on hosts with their own names, network
+# stacks and disks. The sandbox itself is the client. Then a fourth server joins from its
+# configuration file, as under systemd.
+go build -o /usr/local/bin/ ./cmd/cfs
+cd /
+mkdir -p /data /mnt/cfs-fuse
+ip link add lan type bridge
+ip addr add 10.77.0.100/24 dev lan
+ip link set lan up
+echo "127.0.0.1 localhost" >/etc/hosts
+echo "hosts: files" >/etc/nsswitch.conf
+
+# await repeats a command until it succeeds, for at most two minutes.
+await() {
+  local end=$((SECONDS + 120))
+  until "$@"; do
+    ((SECONDS < end)) || return 1
+    sleep 0.2
+  done
+}
+declare -a host
+on() { nsenter -t "${host[$1]}" -n -u -m "${@:2}"; }
+for n in 1 2 3 4; do
+  echo "10.77.0.$n storage-a-$n" >>/etc/hosts
+  mkdir -p /var/tmp/host$n/{data,cfs,etc}
+  unshare -n -u -m sh -c "hostname storage-a-$n && touch /var/tmp/host$n/up && exec sleep infinity" &
+  host[n]=$!
+  await test -e /var/tmp/host$n/up
+  ip link add "port$n" type veth peer name eth0 netns "${host[n]}"
+  ip link set "port$n" master lan up
+  on "$n" sh -ec "ip addr add 10.77.0.$n/24 dev eth0; ip link set eth0 up; ip link set lo up; cd /var/tmp/host$n
+    mount --bind data /data; mount --bind cfs /var/lib/cfs; mount --bind etc /etc/claudefs"
+done
+
+CLUSTER_SECRET=$(od -An -N16 -tx1 /dev/urandom | tr -d ' ')
+first() {
+  CFS_BOOTSTRAP_TOKEN=$CLUSTER_SECRET exec nsenter -t "${host[1]}" -n -u -m \
+    cfs server --cluster-id "claudefs-phase2" --node-id "storage-a-1" --listen 0.0.0.0:9400 --data-dir /data/nvme0 \
+    --seed-nodes "storage-a-1:9400,storage-a-2:9400,storage-a-3:9400" --site-id "site-a"
+}
+join() {
+  CFS_DEVICE_SIZE=1GB exec nsenter -t "${host[$1]}" -n -u -m \
+    cfs server join --seed storage-a-1:9400 --token "$CLUSTER_SECRET"
+}
+admin() { on 1 cfs admin "$@" --server unix:/data/nvme0/node.sock; }
+shows() { [[ $(admin status) =~ $1 ]]; }
+new_token() { admin token create --role "$1" | grep -o 'cfs1\.[a-z0-9]*' | sed -n 1p >"$2"; }
+
+join 3 & # It waits for the first server.
+pids=($!)
+first &
+pids+=($!)
+join 2 &
+pids+=($!)
+await shows 'nodes +3 of 3 up'
+await shows 'HEALTH +healthy'
+shows 'share a disk'
+[[ $(admin nodes --json | grep -c '"voter": true') == 3 ]]
+
+await new_token client /var/tmp/token
+CFS_TOKEN=$(</var/tmp/token) cfs mount /mnt/cfs-fuse --server storage-a-1:9400 --cache-ttl 5s
+grep -r 'cache-ttl is capped' /var/log/claudefs*
+head -c 8M /dev/urandom >/var/tmp/data
+cp /var/tmp/data /mnt/cfs-fuse/private-name
+cfs umount /mnt/cfs-fuse
+
+curl --noproxy '*' http://storage-a-1:9800/metrics | grep claudefs >/var/tmp/metrics
+if grep -E 'private-name|nvme0' /var/tmp/metrics; then exit 1; fi
+for n in 1 2 3; do
+  await curl --noproxy '*' -fs "http://storage-a-$n:9800/healthz"
+done
+
+# The secret admits no further server.
+if (join 4) 2>/var/tmp/refusal; then exit 1; fi
+grep 'no longer accepts the bootstrap secret' /var/tmp/refusal
+[[ -z $(ls -A /var/tmp/host4/cfs) ]]
+
+# The same commands restart the cluster.
+kill "${pids[@]}"
+for pid in "${pids[@]}"; do wait "$pid"; done
+first &
+join 2 &
+join 3 &
+await shows 'HEALTH +healthy'
+
+# The test records the messages to NOTIFY_SOCKET in a file next to it.
+service() { NOTIFY_SOCKET=/var/tmp/$1.sock WATCHDOG_USEC=2000000 exec "${@:2}"; }
+stop_service() {
+  await grep WATCHDOG=1 "/var/tmp/$1.log"
+  kill "$2"
+  wait "$2"
+  await grep STOPPING=1 "/var/tmp/$1.log"
+}
+await new_token storage /var/tmp/host4/etc/token
+printf '%s\r\n' $'\xef\xbb\xbf'"data-dir = '/var/lib/cfs'" 'seed = "storage-a-2, storage-a-1,"' \
+  'token = "@/etc/claudefs/token"' 'device_size = "0.5Gi"' >/var/tmp/host4/etc/server.toml
+service server nsenter -t "${host[4]}" -n -u -m cfs server &
+server=$!
+await grep READY=1 /var/tmp/server.log
+await shows 'nodes +4 of 4 up'
+admin nodes | grep -E '^4 +10.77.0.4:9400 '
+
+echo 'server = ["storage-a-2", "storage-a-3"]' >/etc/claudefs/mount.toml
+service mount cfs mount --foreground /mnt/cfs-fuse &
+await grep READY=1 /var/tmp/mount.log
+cmp /var/tmp/data /mnt/cfs-fuse/private-name
+stop_service mount $!
+stop_service server $server

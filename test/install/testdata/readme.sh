@@ -1,0 +1,64 @@
+#!/usr/bin/env bash
+# Runs the commands of the README, which build and install the deb. Then it checks the installation
+# and the other packages, and runs the installed demo from another directory.
+ARCHES=$(go env GOHOSTARCH)
+export ARCHES DEMO=short PACKAGE_FLAGS='' GOBIN=/var/tmp/gobin
+umount /etc/claudefs
+rm -rf /etc/claudefs
+
+# The continuous integration runs these two targets as steps of its own, so they are only planned.
+make() {
+  case $* in
+  test | demo) command make --dry-run "$@" >/dev/null ;;
+  *) command make "$@" ;;
+  esac
+}
+sed -n 's/^    //p' README.md >/var/tmp/readme-commands
+# shellcheck source=/dev/null
+(source /var/tmp/readme-commands) | tee /var/tmp/readme-output
+grep -E '^HEALTH +healthy' /var/tmp/readme-output
+[[ ! -e /var/tmp/lab ]]
+
+[[ $(od -An -N4 -tx1 dist/*.rpm) == " ed ab ee db" ]]
+mkdir /var/tmp/tar
+tar -xf dist/*.tar.gz -C /var/tmp/tar --strip-components=1
+cmp /var/tmp/tar/sbin/mount.fuse.cfs /usr/bin/cfs
+dpkg-deb -x dist/*.deb /var/tmp/deb # Some systems exclude manuals from the installation.
+zgrep -F 'seed-nodes' /var/tmp/deb/usr/share/man/man8/cfs-server.8.gz
+zgrep -F 'cfs-admin-status' /var/tmp/deb/usr/share/man/man8/cfs-admin.8.gz
+
+# Nothing may depend on the source tree from here on.
+repo=$PWD
+cd /
+export PATH=/usr/bin:$PATH
+mount -t tmpfs tmpfs "$repo"
+bash -c 'source /usr/share/bash-completion/completions/cfs && complete -p cfs'
+cfs __complete server j | grep '^join'
+if command -v systemd-analyze; then
+  [[ -z $(systemd-analyze verify --man=no claudefs-server.service claudefs-mount@mnt-cfs.service 2>&1 | sed -n /claudefs/p) ]]
+fi
+# Every key in the packaged configuration files is valid.
+mkdir /var/tmp/etc
+for name in server mount; do
+  sed -E 's/^#([a-z])/\1/; s/"@[^"]*"/"x"/' "/etc/claudefs/$name.toml" >"/var/tmp/etc/$name.toml"
+done
+{ CFS_CONFIG_DIR=/var/tmp/etc cfs server --log-level x 2>&1 || true; } | grep -e --log-level
+{ CFS_CONFIG_DIR=/var/tmp/etc cfs mount /mnt --transport x 2>&1 || true; } | grep -e --transport
+
+dir=$(mktemp -d -p /var/tmp)
+cfs demo up --dir "$dir" --device-size 1GB
+(
+  # shellcheck source=/dev/null
+  source "$dir/env"
+  setpriv --reuid 65534 --regid 65534 --clear-groups sh -c "echo mine >$CFS_MOUNT/file"
+  mount -t fuse.cfs "$CFS_SERVER:/" /mnt
+  [[ $(</mnt/file) == mine ]]
+  umount /mnt
+  if grep -a 'cfs1[.][a-z0-9]' /proc/[0-9]*/cmdline; then exit 1; fi
+)
+cfs demo down --dir "$dir"
+cfs demo --short | tee /var/tmp/demo-output
+grep 'All data verified' /var/tmp/demo-output
+
+dpkg --purge claudefs
+[[ ! -e /usr/bin/cfs && ! -L /usr/sbin/mount.fuse.cfs && ! -e /etc/claudefs ]]
