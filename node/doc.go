@@ -33,6 +33,13 @@
 // (join.go) asks a server of the cluster what it is called and whether the node id is free; its data
 // directory remembers that and all else that a start needs.
 //
+// # Defaults
+//
+// With [Config.UseDefaults], a server needs neither a node ID nor a device. defaults.go finds its
+// position among the seeds, and joinquery.go asks the cluster for the seed list or a free ID.
+// devicefile.go creates a device file at the first start, and publicmetrics.go serves metrics over
+// plain HTTP.
+//
 // # Devices that come and go
 //
 // A device is added while the node runs ([wire.VerbDeviceAdd]) by the functions and under the rules

@@ -125,7 +125,7 @@ func (c *Config) queryJoin(ctx context.Context, judge certJudge, query func() *w
 			}
 			return offer, nil
 		case cfs.NotLeader, cfs.Unavailable, cfs.Timeout, cfs.Canceled, cfs.Closed, cfs.Overloaded:
-		case cfs.Invalid, cfs.BadRequest: // An older server sees a request without a public key.
+		case cfs.Invalid, cfs.BadRequest, cfs.Unsupported: // An older server takes it for an enrolment.
 			return nil, cfs.Errorf("join through "+addr, cfs.Unsupported, "the server runs an older version: pass a storage token and a numeric --node-id")
 		default:
 			return nil, err

@@ -81,7 +81,12 @@ func newMountCmd() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "mount MOUNTPOINT --server HOST[:PORT][,HOST[:PORT]..]",
 		Short: "mount the file system and wait until it is usable",
-		Args:  cobra.ExactArgs(1),
+		Long: `Mounts the cluster at MOUNTPOINT, and returns when the mount is usable. A daemon then serves it
+until "cfs umount". The first mount on a machine needs a client token in --token or CFS_TOKEN.
+
+"mount -t fuse.cfs HOST[,HOST..]:/[PATH] MOUNTPOINT" and fstab do the same. There, a flag is an
+option with underscores, such as cache_dir=/ssd.`,
+		Args: cobra.ExactArgs(1),
 	}
 	fl := cmd.Flags()
 	f.add(fl)

@@ -3,6 +3,7 @@ package servercmd
 import (
 	"os"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -43,7 +44,10 @@ type flags struct {
 
 // New returns the server command with the given name.
 func New(use string) *cobra.Command {
-	f := newFlags()
+	f, path := newFlags(), use
+	if !strings.HasPrefix(use, "cfs") { // a subcommand, not a program
+		path = "cfs " + use
+	}
 	cmd := &cobra.Command{
 		Use:   use,
 		Short: "run a server",
@@ -58,7 +62,7 @@ device file in the data directory.
 
 The data directory records the server's identity, addresses and devices, including those that were
 added at run time, so a restart needs only --data-dir.`,
-		Example: "  " + use + ` --cluster-id lab --node-id storage-1 --data-dir /var/lib/cfs \
+		Example: "  " + path + ` --cluster-id lab --node-id storage-1 --data-dir /var/lib/cfs \
       --device /dev/nvme0n1,/dev/nvme1n1 --seed-nodes storage-1,storage-2,storage-3`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
@@ -69,7 +73,7 @@ added at run time, so a restart needs only --data-dir.`,
 	fl.StringVar(&f.cfg.ClusterID, "cluster-id", "", "name of the cluster: 1 to 63 characters of A-Z a-z 0-9 . _ -")
 	fl.StringSliceVar(&f.cfg.Seeds, "seed-nodes", nil, "HOST[:PORT] of each initial voter, in the order of their node IDs (default: only this server)")
 	_ = cmd.MarkFlagRequired("data-dir") // It fails only for an unknown flag.
-	cmd.AddCommand(newJoin(use), newRecover(use))
+	cmd.AddCommand(newJoin(path), newRecover(path))
 	return cmd
 }
 
