@@ -62,6 +62,10 @@ func (l *opList) add(op string, innermost bool) {
 	if op == "" || l.mentions(op) {
 		return
 	}
+	if last := len(*l) - 1; last >= 0 && strings.HasPrefix(op, (*l)[last]+" ") {
+		(*l)[last] = op // the same operation, with more detail
+		return
+	}
 	objects := objectsOf(op)
 	newObject := slices.ContainsFunc(objects, func(o string) bool { return !l.mentions(o) })
 	if len(*l) == 0 || newObject || innermost && len(objects) == 0 {

@@ -39,6 +39,7 @@ func TestErrorText(t *testing.T) {
 		{wrap("start", wrap("open /d", wrap("lock /d", Errorf("device /d", Busy, "in use")))), "start: open /d: in use"},
 		{wrap("drain node 2", E("inode 2", Stale, nil)), "drain node 2: inode 2: stale file handle"},
 		{wrap("open /d/1", E("read /d/10", IO, nil)), "open /d/1: read /d/10: input/output error"},
+		{wrap("query", E("query to h:1", Timeout, nil)), "query to h:1: timed out"},
 		{wrap("", wrap("token", Errorf("", Denied, "expired"))), "token: expired"},
 		{wrap("start", wrap("token", Errorf("", Denied, "expired"))), "start: token: expired"},
 
