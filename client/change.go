@@ -143,16 +143,23 @@ func (ch *change) end(results []cfs.Result, leased bool) (lost bool) {
 // empty reports that the command changes nothing that is cached.
 func (ch *change) empty() bool { return len(ch.inos) == 0 && len(ch.names) == 0 && !ch.blind }
 
-// alone reports that what was behind the names is known, and that no other command has changed them meanwhile.
-func (ch *change) alone() (alone bool) {
-	alone = true
-	for _, n := range ch.names {
-		s, sl := ch.c.nameAt(n.dir, n.name)
-		s.mu.Lock()
-		alone = alone && n.known && n.alone && sl.changing == 1 && sl.changed == n.mark
-		s.mu.Unlock()
+// alone reports whether isCertain holds for all names of the command.
+func (ch *change) alone() bool {
+	for i := range ch.names {
+		if !ch.isCertain(&ch.names[i]) {
+			return false
+		}
 	}
-	return alone
+	return true
+}
+
+// isCertain reports whether n.ino is the inode that the name resolved to when the command took
+// effect: it was cached, and no other command of this client has changed the name meanwhile.
+func (ch *change) isCertain(n *changedName) bool {
+	s, sl := ch.c.nameAt(n.dir, n.name)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return n.known && n.alone && sl.changing == 1 && sl.changed == n.mark
 }
 
 // endRest ends the marks.
@@ -287,8 +294,12 @@ func (ch *change) renamed(op *cfs.Op, r *cfs.Result, g grant, certain bool) {
 	}
 	c.forgetAttr(from.ino) // its change time is new
 	if op.Dir != op.NewDir {
-		c.dropListing(from.ino) // its parent, if it is a directory
-		c.dropListing(to.ino)
+		ch.dropMovedListing(&from)
+		if op.Flags == cfs.RenameExchange {
+			ch.dropMovedListing(&to)
+		} else {
+			c.dropListing(to.ino)
+		}
 	}
 	if op.Flags == cfs.RenameExchange || r.Attr.Ino == 0 {
 		c.forgetAttr(to.ino)
@@ -303,6 +314,26 @@ func (ch *change) renamed(op *cfs.Op, r *cfs.Result, g grant, certain bool) {
 	}
 	ch.entryNow(from.dir, from.name, 0, 0, r.Dir.Gen, g)
 	ch.entryNow(to.dir, to.name, from.ino, mode, toGen, g)
+}
+
+// dropMovedListing drops the listing of the inode that has left n's directory, because a listing
+// records its parent. If that inode is uncertain, it drops the listings of all subdirectories:
+// those under an exclusive lease would outlive the read leases.
+func (ch *change) dropMovedListing(n *changedName) {
+	if ch.isCertain(n) {
+		ch.c.dropListing(n.ino)
+		return
+	}
+	for i := range ch.c.shard {
+		s := &ch.c.shard[i]
+		s.mu.Lock()
+		for dir, l := range s.listings {
+			if l.parent == n.dir {
+				ch.c.dropListingLocked(s, dir)
+			}
+		}
+		s.mu.Unlock()
+	}
 }
 
 // modeOf is the type of what is behind a name, as far as a listing needs it.

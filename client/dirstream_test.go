@@ -214,3 +214,22 @@ func TestRemovalOfAChangingEntry(t *testing.T) {
 	must(t, f.Close(t.Context()))
 	b.gone(f.n.ino)
 }
+
+// The moved directory is under an exclusive lease, and the client does not know which inode the old
+// name resolves to.
+func TestParentAfterRenameOfUncachedName(t *testing.T) {
+	ctx, c := t.Context(), newBed(t, 3).mount(t)
+	mkdir := func(dir cfs.Ino, name string) cfs.Ino {
+		a, err := c.Create(ctx, me, dir, name, cfs.ModeDir|0o755, 0, "", true)
+		must(t, err)
+		return a.Ino
+	}
+	from, to := mkdir(cfs.RootIno, "from"), mkdir(cfs.RootIno, "to")
+	moved := mkdir(from, "moved")
+	c.cache.dropListing(from)
+	c.cache.forgetName(from, "moved")
+	must(t, c.Rename(ctx, me, from, "moved", to, "moved", 0))
+	if parent, err := c.OpenDirStream(moved).Parent(ctx); parent != to {
+		t.Errorf("Parent = %d, %v; want %d", parent, err, to)
+	}
+}
