@@ -30,6 +30,9 @@ type inode struct {
 	registered atomic.Bool
 	// reallocated is set if an operation other than a write may have changed the allocation.
 	reallocated atomic.Bool
+	// noXattrs is set from a write-behind create until an extended attribute is set or the
+	// exclusive lease ends.
+	noXattrs atomic.Bool
 
 	// order is held shared while bytes are added, alone while they are added at the end, which is where the write before
 	// ends, and while an operation needs everything before it to be committed and nothing to come between.

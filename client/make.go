@@ -84,6 +84,7 @@ func (c *Client) unborn(i cfs.Ino, s *session, isDir bool) *inode {
 	defer n.mu.Unlock()
 	n.own, n.ownSess, n.isDir, n.used = ownHeld, s, isDir, time.Now()
 	n.naming.plain = isDir
+	n.noXattrs.Store(true)
 	n.extents = extentCache{version: n.extents.version, valid: true, hi: math.MaxUint64}
 	c.nowOwned()
 	return n
@@ -101,7 +102,7 @@ func (c *Client) queueCreate(d, n *inode, s *session, cred cfs.Cred, op cfs.Op) 
 	if dir.Nlink >= cfs.MaxDirLinks || !d.naming.plain {
 		return a, false
 	}
-	op.AtNS = max(time.Now().UnixNano(), dir.CtimeNS) // what was done later is not older, whatever clocks say
+	op.AtNS = changeTime(dir.CtimeNS)
 	op.Exclusive = true
 	a = made(&op, &dir, s.id)
 	p := &pending{sess: s, cred: cred, op: op, on: []pendingOn{{ino: op.Dir, n: d, isDir: true}, {ino: op.Ino, n: n}}}
@@ -130,6 +131,10 @@ func (c *Client) queueCreate(d, n *inode, s *session, cred cfs.Cred, op cfs.Op) 
 	return a, true
 }
 
+// changeTime returns the timestamp for a queued change to inodes with the given ctimes. It is later
+// than all of them, even if they come from a clock that is ahead of this one.
+func changeTime(ctimes ...int64) int64 { return max(time.Now().UnixNano(), slices.Max(ctimes)+1) }
+
 // behindAttr is what may change of a directory before the cluster knows it.
 const behindAttr = foldable &^ (cfs.SetSize | cfs.SetKillPriv)
 
@@ -151,7 +156,7 @@ func (c *Client) setAttrBehind(ctx context.Context, cred cfs.Cred, d *inode, mas
 		return out, false, nil
 	}
 	dir := d.overlayLocked()
-	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: d.ino, Lease: true, Mask: mask, Attr: *a, AtNS: max(time.Now().UnixNano(), dir.CtimeNS)}
+	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: d.ino, Lease: true, Mask: mask, Attr: *a, AtNS: changeTime(dir.CtimeNS)}
 	p := &pending{sess: s, cred: cred, op: op, on: []pendingOn{{ino: d.ino, n: d, isDir: true}}}
 	if !c.push(p, func() bool { c.cache.outdate(d.ino); return true }) {
 		return out, false, nil

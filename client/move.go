@@ -4,7 +4,6 @@ import (
 	"context"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -61,7 +60,7 @@ func (c *Client) renameBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 	}
 	i, known := c.cachedName(op.Dir, op.Name)
 	j, knownToo := c.cachedName(op.NewDir, op.NewName)
-	if !known || !knownToo || i == 0 || i == j || j != 0 && op.Flags != 0 || j == op.Dir || j == op.NewDir {
+	if !known || !knownToo || i == 0 || i == j || op.Ino != 0 && op.Ino != j || j != 0 && op.Flags != 0 || j == op.Dir || j == op.NewDir {
 		return false, nil
 	}
 	a, known := c.cachedAttr(i)
@@ -157,7 +156,7 @@ func (c *Client) queueRename(from, to, n *inode, cred cfs.Cred, op cfs.Op, moved
 	if !from.mayNameLocked(s, st) || !to.mayNameLocked(s, st) {
 		return 0, false
 	}
-	op.AtNS = max(time.Now().UnixNano(), op.AtNS, from.overlayLocked().CtimeNS, to.overlayLocked().CtimeNS)
+	op.AtNS = changeTime(op.AtNS, from.overlayLocked().CtimeNS, to.overlayLocked().CtimeNS)
 	p := &pending{sess: s, cred: cred, op: op, on: []pendingOn{{ino: op.Dir, n: from, isDir: true}, {ino: moved.ino, moves: true}}}
 	if from != to {
 		p.on = append(p.on, pendingOn{ino: op.NewDir, n: to, isDir: true})

@@ -350,7 +350,19 @@ func (c *Client) removal(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
 
 // Rename moves a name; flags are RENAME_NOREPLACE or RENAME_EXCHANGE.
 func (c *Client) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, newDir cfs.Ino, newName string, flags uint32) error {
-	op := cfs.Op{Kind: cfs.OpRename, Dir: dir, Name: name, NewDir: newDir, NewName: newName, Flags: flags}
+	return c.rename(ctx, cred, cfs.Op{Kind: cfs.OpRename, Dir: dir, Name: name, NewDir: newDir, NewName: newName, Flags: flags})
+}
+
+// RenameIf is like Rename without flags, but returns cfs.Conflict unless the new name currently
+// resolves to target, which must not be 0. The comparison and the rename are atomic.
+func (c *Client) RenameIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, newDir cfs.Ino, newName string, target cfs.Ino) error {
+	if target == 0 {
+		return cfs.Errorf("rename", cfs.Invalid, "no target inode given")
+	}
+	return c.rename(ctx, cred, cfs.Op{Kind: cfs.OpRename, Dir: dir, Name: name, NewDir: newDir, NewName: newName, Ino: target})
+}
+
+func (c *Client) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
 	if err := c.replacing(ctx, &op); err != nil {
 		return err
 	}
@@ -362,7 +374,8 @@ func (c *Client) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 
 // doHolding runs an operation that may remove the last link of the inode that dir's name resolves to.
 // The session holds that inode if this client has it open. The operation names the inode for which
-// that was decided, and fails if another client has changed the entry since.
+// that was decided, and is retried if another client has changed the entry since, unless the caller
+// has named the inode in op.Ino.
 func (c *Client) doHolding(ctx context.Context, cred cfs.Cred, op cfs.Op, dir cfs.Ino, name string) (*cfs.Result, error) {
 	guarded := op
 	release := c.holdTarget(ctx, &guarded, dir, name)
@@ -371,7 +384,7 @@ func (c *Client) doHolding(ctx context.Context, cred cfs.Cred, op cfs.Op, dir cf
 		c.lostName(&res.Attr, guarded.Hold)
 	}
 	release()
-	if errors.Is(err, cfs.Conflict) || guarded.Flags != op.Flags && errors.Is(err, cfs.Exists) {
+	if op.Ino == 0 && errors.Is(err, cfs.Conflict) || guarded.Flags != op.Flags && errors.Is(err, cfs.Exists) {
 		return c.doHoldingAny(ctx, cred, op)
 	}
 	return res, err
@@ -434,11 +447,15 @@ func (c *Client) Readlink(ctx context.Context, i cfs.Ino) (string, error) {
 	return string(v.value), err
 }
 
-// hasNoXattrs reports whether a listing has shown that an inode has no extended attributes, and the
-// inode has not changed since.
+// hasNoXattrs reports whether an inode is known to have no extended attributes: a listing has shown
+// that, or this client has created the inode without any and still has its exclusive lease.
 func (c *Client) hasNoXattrs(i cfs.Ino) bool {
 	a, ok := c.cachedAttr(i)
-	return ok && c.cache.hasNoXattrs(&a)
+	if !ok {
+		return false
+	}
+	n := c.find(i)
+	return n != nil && n.noXattrs.Load() || c.cache.hasNoXattrs(&a)
 }
 
 // GetXattr is the value of an extended attribute; NoAttr when there is none.
@@ -461,9 +478,11 @@ func (c *Client) RemoveXattr(ctx context.Context, cred cfs.Cred, i cfs.Ino, name
 }
 
 func (c *Client) changeXattr(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
-	if n := c.find(op.Ino); n != nil && n.folding() {
-		if err := n.flush(ctx); err != nil {
-			return err
+	if n := c.find(op.Ino); n != nil {
+		if n.noXattrs.Store(false); n.folding() {
+			if err := n.flush(ctx); err != nil {
+				return err
+			}
 		}
 	}
 	defer c.changesACL(op.Ino, op.Name)()

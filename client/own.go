@@ -188,6 +188,7 @@ func (n *inode) disownLocked() {
 		n.c.inodes.leaving.Add(-1)
 	}
 	n.own, n.ownSess, n.hush, n.batchRecalled = ownNone, nil, hushing{}, false
+	n.noXattrs.Store(false)
 	n.dropExtentsLocked()
 	n.c.inodes.owned.Add(-1)
 	n.c.cache.disowned(n.ino)
@@ -296,6 +297,7 @@ func (n *inode) leave() {
 		return
 	}
 	n.own, n.leaveSeq = ownLeaving, n.seq
+	n.noXattrs.Store(false)
 	n.c.inodes.leaving.Add(1)
 	n.sealLocked(func(*chunk) bool { return true })
 	n.dueLocked()

@@ -55,8 +55,8 @@ func (m *removals) wait(ctx context.Context, i cfs.Ino) error {
 // nobody is the number of no inode: an operation that is for it alone meets Conflict where there is one.
 const nobody = ^cfs.Ino(0)
 
-// holdTarget sets op.Ino, and op.Hold where this client has that inode open, and
-// keeps it as it is, open or not, until the returned function is called.
+// holdTarget sets op.Ino if it is 0, and op.Hold if this client has that inode open. The inode
+// stays open, or stays closed, until release is called.
 func (c *Client) holdTarget(ctx context.Context, op *cfs.Op, dir cfs.Ino, name string) (release func()) {
 	if op.Kind == cfs.OpRmdir {
 		return func() {} // directories are not held
@@ -68,20 +68,22 @@ func (c *Client) holdTarget(ctx context.Context, op *cfs.Op, dir cfs.Ino, name s
 		}
 		over()
 	}
-	a, err := c.Lookup(ctx, dir, name)
-	if cfs.KindOf(err) == cfs.NotFound && op.Flags == 0 { // something that is open here may get there before
-		if op.Kind == cfs.OpRename {
-			op.Flags = cfs.RenameNoreplace
-		} else {
-			op.Ino = nobody
+	if op.Ino == 0 {
+		a, err := c.Lookup(ctx, dir, name)
+		if cfs.KindOf(err) == cfs.NotFound && op.Flags == 0 { // An open file may get the name first.
+			if op.Kind == cfs.OpRename {
+				op.Flags = cfs.RenameNoreplace
+			} else {
+				op.Ino = nobody
+			}
 		}
+		if err != nil {
+			return c.removals.begin(0) // The operation will report the error.
+		}
+		op.Ino = a.Ino
 	}
-	if err != nil {
-		return c.removals.begin(0) // the operation itself will say why
-	}
-	op.Ino = a.Ino
-	over := c.removals.begin(a.Ino)
-	n := c.find(a.Ino)
+	over := c.removals.begin(op.Ino)
+	n := c.find(op.Ino)
 	if n == nil || !c.retain(n) {
 		return over
 	}

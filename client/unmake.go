@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -46,7 +45,7 @@ func (c *Client) queueRemoval(d, n *inode, cred cfs.Cred, op cfs.Op) bool {
 	}
 	dir := d.overlayLocked()
 	op.Hold = lost.held
-	op.AtNS = max(time.Now().UnixNano(), dir.CtimeNS, lost.CtimeNS)
+	op.AtNS = changeTime(dir.CtimeNS, lost.CtimeNS)
 	p := &pending{sess: s, cred: cred, op: op, on: []pendingOn{{ino: op.Dir, n: d, isDir: true}, lost.on()}}
 	if lost.IsDir() {
 		p.on[0].links = -1
