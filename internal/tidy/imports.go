@@ -24,8 +24,8 @@ var importTable = []row{
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
 	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/mountinfo", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
-	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/...", "cfs"}, "a path layer over vfs, which connects by itself"},
-	{"vfs", []string{"client", "perm", "cfs"}, "a front end's checks, over the client alone"},
+	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/hostport", "cfs"}, "a path layer over vfs, which connects by itself"},
+	{"vfs", []string{"client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},
 	{"fuse/filecache", []string{"internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"node", []string{"store", "raftmeta", "client", "identity", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/durable", "internal/hostport", "internal/optrace", "internal/scrape", "internal/top", "internal/units", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},
 	{"cluster", []string{"identity", "wire", "wire/wirepb", "internal/layout", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
@@ -57,6 +57,7 @@ var importTable = []row{
 	{"internal/rawdisk", []string{"cfs"}, "what the demo and perf both measure a disk with"},
 	{"internal/layout", []string{"cfs"}, "the planner, the leader and status judge a layout by the same rule"},
 	{"internal/stripeio", []string{"wire", "wire/wirepb", "ec", "iopath", "internal/invariants", "internal/optrace", "cfs"}, "stripe I/O needs the cluster map and connections, and no metadata"},
+	{"internal/nodetest", []string{"node"}, "a real server for the tests of libraries"},
 	{"internal/upgrade", []string{"cfs"}, "the leader and cfs admin judge an upgrade by the same rule"},
 	{"internal/scrape", []string{"wire", "pki", "internal/version", "cfs"}, "the metrics port, which servers and mounts have, and the demo and perf read"},
 }
