@@ -112,7 +112,7 @@ func (c *Client) tellAccesses(ctx context.Context) {
 			return
 		}
 		if _, err := c.do(ctx, cfs.Cred{}, ops...); err != nil {
-			c.log.Debug("the times of readings are not told", "files", len(ops), "err", err)
+			c.log.Debug("failed to update access times", "files", len(ops), "err", err)
 			return
 		}
 		c.accesses.told(ops)

@@ -258,9 +258,9 @@ func (c *Client) awaitBehind(ctx context.Context, ready func(*behind) bool) erro
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return ctxError("wait for names", ctx)
+			return ctxError("wait for queued directory changes", ctx)
 		case <-c.ctx.Done():
-			return cfs.E("wait for names", cfs.Closed, nil)
+			return cfs.E("wait for queued directory changes", cfs.Closed, nil)
 		}
 	}
 }
@@ -432,7 +432,7 @@ func (c *Client) carryBehind(batch []*pending) {
 	reply, err := c.issueNames(s, batch[0].cred, ops)
 	if err == nil && reply.Kind == cfs.NoSession {
 		if err := c.sessionLost(c.ctx, s); err != nil {
-			c.log.Warn("no session after one has expired", "err", err)
+			c.log.Warn("failed to open a new session after the previous one expired", "err", err)
 		}
 	}
 	b := &c.behind
@@ -450,7 +450,7 @@ func (c *Client) carryBehind(batch []*pending) {
 		c.failed(batch[0], cfs.E(opName(ops, int(reply.Failed)), reply.Kind, nil))
 	default:
 		if err == nil {
-			err = cfs.E("commit names", cfs.NoSession, nil)
+			err = cfs.E("commit directory changes", cfs.NoSession, nil)
 		}
 		for _, p := range batch {
 			c.failed(p, err)

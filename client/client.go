@@ -155,13 +155,13 @@ func raise(v *atomic.Uint64, to uint64) {
 // before ctx ends, and at once when one belongs to another cluster.
 func New(ctx context.Context, cfg Config) (*Client, error) {
 	if len(cfg.Servers) == 0 {
-		return nil, cfs.Errorf("connect", cfs.Usage, "no server given")
+		return nil, cfs.Errorf("connect", cfs.Usage, "no server address given")
 	}
 	if cfg.MemoryBytes == 0 {
 		cfg.MemoryBytes = DefaultMemoryBytes
 	}
 	if cfg.MemoryBytes < MinMemoryBytes {
-		return nil, cfs.Errorf("connect", cfs.Usage, "memory of %d bytes is below the least, %d", cfg.MemoryBytes, MinMemoryBytes)
+		return nil, cfs.Errorf("connect", cfs.Usage, "write buffer of %d bytes is below the minimum of %d", cfg.MemoryBytes, MinMemoryBytes)
 	}
 	if cfg.CacheTTL > MaxCacheTTL {
 		cfg.CacheTTL = MaxCacheTTL
@@ -308,7 +308,7 @@ func (c *Client) sessionLost(ctx context.Context, old *session) error {
 	if c.ctx.Err() != nil { // Close has ended it
 		return cfs.E("open session", cfs.Closed, nil)
 	}
-	c.log.Warn("session expired: writes that were not committed are lost", "session", uint64(old.id))
+	c.log.Warn("session expired; uncommitted writes are lost", "session", uint64(old.id))
 	c.locksLost(old) // before a write can use the new session
 	// First, so that what is written after its owner has been told goes into the new one.
 	if err := c.openSession(ctx); err != nil {

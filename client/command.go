@@ -89,7 +89,7 @@ func (c *Client) issue(ctx context.Context, s *session, cred cfs.Cred, ops []cfs
 	s.sent.Store(time.Now().UnixNano())
 	reply, unsure, err = c.send(ctx, cmd)
 	for cfs.KindOf(err) == cfs.NoSpace && ctx.Err() == nil && slices.ContainsFunc(ops, isWriteBack) {
-		c.complain("waiting for space for the metadata log", err)
+		c.complain("waiting for disk space for the Raft log", err)
 		sleep(ctx, maxBackoff)
 		reply, _, err = c.send(ctx, cmd)
 	}
@@ -137,7 +137,7 @@ func (c *Client) fence(s *session, seq uint64, ch *change, leave func()) {
 			sleep(c.ctx, fenceAfter)
 			ctx, cancel := context.WithTimeout(c.ctx, metaAttempt)
 			if _, _, err := c.doIn(ctx, s, cfs.Cred{}, nil); err != nil {
-				c.log.Debug("a command that was given up is not fenced yet", "err", err)
+				c.log.Debug("failed to fence a canceled command; retrying", "err", err)
 			}
 			cancel()
 		}
@@ -190,7 +190,7 @@ func (c *Client) send(ctx context.Context, cmd *cfs.Command) (reply *cfs.Reply, 
 		err = cfs.Errorf("command", cfs.BadRequest, "%d results for %d operations", len(reply.Results), len(cmd.Ops))
 	}
 	if err == nil && int(reply.Failed) >= max(len(cmd.Ops), 1) {
-		err = cfs.Errorf("command", cfs.BadRequest, "operation %d of %d failed", reply.Failed, len(cmd.Ops))
+		err = cfs.Errorf("command", cfs.BadRequest, "the reply blames operation %d, but the command has %d", reply.Failed, len(cmd.Ops))
 	}
 	return reply, unsure, err
 }
@@ -261,7 +261,7 @@ func (c *Client) complain(what string, err error) {
 // relieved logs that what was complained of is over.
 func (c *Client) relieved() {
 	if c.complained.Swap(0) != 0 {
-		c.log.Info("the cluster answers again")
+		c.log.Info("the cluster is available again")
 	}
 }
 
@@ -288,14 +288,14 @@ func ctxError(op string, ctx context.Context) error { return cfs.E(op, ctxKind(c
 var opNames = map[cfs.OpKind]string{
 	cfs.OpCreate: "create", cfs.OpLink: "link", cfs.OpUnlink: "unlink", cfs.OpRmdir: "rmdir", cfs.OpRename: "rename",
 	cfs.OpSetAttr: "set attributes", cfs.OpSetXattr: "set xattr", cfs.OpRemoveXattr: "remove xattr",
-	cfs.OpWrite: "commit extents", cfs.OpSwap: "swap extents", cfs.OpRelease: "release", cfs.OpSurrender: "surrender",
+	cfs.OpWrite: "commit extents", cfs.OpSwap: "swap extents", cfs.OpRelease: "release", cfs.OpSurrender: "return exclusive lease",
 	cfs.OpLock: "lock",
 }
 
 // opName is what a command does that meets a failure at operation i.
 func opName(ops []cfs.Op, i int) string {
 	if len(ops) == 0 {
-		return "raise floor"
+		return "update session"
 	}
 	return opNames[ops[i].Kind]
 }

@@ -112,7 +112,7 @@ func (c *Client) askExtents(ctx context.Context, i cfs.Ino, off uint64, open, wr
 		return nil, g, err
 	}
 	if a.More && (len(a.Extents) == 0 || a.Extents[len(a.Extents)-1].End() <= off) {
-		return nil, g, cfs.Errorf("extents", cfs.BadRequest, "an answer that goes on without getting beyond %d", off)
+		return nil, g, cfs.Errorf("extents", cfs.BadRequest, "the extent listing makes no progress at offset %d", off)
 	}
 	c.stats.inlineBytesFetched.Add(inlineOf(a.Extents))
 	c.keepAhead(a, g)

@@ -90,7 +90,7 @@ func (c *Client) OpenNew(a cfs.Attr, flags int) *File {
 // register tells the leader that an inode is open. That it does not is no failure: with the next epoch it hears of all.
 func (n *inode) register(ctx context.Context) {
 	if _, err := n.loadExtents(ctx, 0, true); err != nil && ctx.Err() == nil {
-		n.c.log.Debug("the leader does not know that an inode is open", "ino", uint64(n.ino), "err", err)
+		n.c.log.Debug("failed to register an open file with the leader", "ino", uint64(n.ino), "err", err)
 	}
 }
 

@@ -43,7 +43,7 @@ func (c *Client) tellHolds() {
 			ops[i] = cfs.Op{Kind: cfs.OpRelease, Ino: batch[i].ino}
 		}
 		if _, err := c.do(c.ctx, cfs.Cred{}, ops...); err != nil && c.ctx.Err() == nil {
-			c.log.Warn("inodes without a name are not released: they go with the session", "inodes", len(ops), "err", err)
+			c.log.Warn("failed to release unlinked files; their space is freed when the session ends", "inodes", len(ops), "err", err)
 		}
 		for i := range batch {
 			batch[i].over()

@@ -85,7 +85,7 @@ func (o order) take(ctx context.Context, how int64) error {
 	if o.TryAcquire(how) || o.Acquire(ctx, how) == nil {
 		return nil
 	}
-	return ctxError("wait for others at the file", ctx)
+	return ctxError("wait for other operations on the file", ctx)
 }
 
 // find is the shared state of an inode that is open or owned here, or nil.

@@ -82,7 +82,7 @@ func (c *Client) failed(p *pending, err error) {
 		return
 	}
 	if c.ctx.Err() == nil {
-		c.log.Error("a change of a directory is not durable", "dir", uint64(p.op.Dir), "name", p.op.Name, "op", p.op.Kind.String(), "err", err)
+		c.log.Error("a directory change was lost", "dir", uint64(p.op.Dir), "name", p.op.Name, "op", p.op.Kind.String(), "err", err)
 	}
 	for _, on := range p.on {
 		c.lostNames.add(on.ino, err)

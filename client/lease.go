@@ -243,7 +243,7 @@ func (c *Client) endSession(ctx context.Context) {
 	defer cancel()
 	last := &wirepb.Heartbeat{Session: uint64(c.session.Load().id), Last: true}
 	if _, err := c.toLeader(ctx, wire.OpHeartbeat, last, nil); err != nil {
-		c.log.Debug("the session is left to expire", "err", err)
+		c.log.Debug("failed to close the session; it will expire", "err", err)
 	}
 }
 

@@ -242,7 +242,7 @@ func (c *Client) undoLock(o *lockOwner, l cfs.Lock, before lockedRanges) {
 		was := l
 		was.Start, was.End, was.Type = r.Start, r.End, r.Type
 		if err := c.carryLock(o, was); err != nil && cfs.KindOf(err) != cfs.Locked {
-			c.log.Warn("a lock that was given up is not undone: it goes with its owner", "ino", uint64(o.ino), "err", err)
+			c.log.Warn("failed to undo a canceled lock request; the lock is released when its owner closes the file", "ino", uint64(o.ino), "err", err)
 		}
 	}
 }
@@ -255,7 +255,7 @@ func (c *Client) carryLock(o *lockOwner, l cfs.Lock) error {
 		switch {
 		case len(locked) > 0 && in != s:
 			c.locks.forget(o)
-			return cfs.Errorf("lock", cfs.NoSession, "the locks of this owner went with session %d", in.id)
+			return cfs.Errorf("lock", cfs.NoSession, "this owner's locks were lost when session %d expired", in.id)
 		case len(locked) == 0 && l.Type == cfs.LockNone:
 			return nil
 		}

@@ -278,7 +278,7 @@ func (c *Client) askInos() {
 	s := c.session.Load()
 	res, _, err := c.doIn(c.ctx, s, cfs.Cred{}, []cfs.Op{{Kind: cfs.OpGrantInos, Dir: cfs.RootIno, Index: inosAhead}})
 	if err != nil && c.ctx.Err() == nil {
-		c.log.Debug("no inode numbers ahead", "err", err)
+		c.log.Debug("failed to preallocate inode numbers", "err", err)
 	}
 	b := &c.behind
 	b.mu.Lock()

@@ -61,7 +61,7 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		c.surrenderFor(epoch, i, ack)
 		return
 	default:
-		c.log.Warn("a recall of a kind that this client does not know", "kind", r.Kind)
+		c.log.Warn("ignoring a lease recall of an unknown kind", "kind", r.Kind)
 	}
 	if above == nil || c.observer.Load() == nil {
 		c.leases.acknowledge(epoch, ack)
@@ -108,7 +108,7 @@ func (c *Client) surrenderFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 	c.wg.Go(func() {
 		c.hushForRecall(i)
 		if err := c.surrender(c.ctx, i); err != nil {
-			c.log.Warn("an exclusive lease is not given up", "ino", uint64(i), "err", err)
+			c.log.Warn("failed to return an exclusive lease", "ino", uint64(i), "err", err)
 		}
 		c.leases.acknowledge(epoch, ack)
 	})

@@ -135,7 +135,7 @@ func (r *restriper) pass(ctx context.Context) (rewritten int, err error) {
 			return rewritten, err
 		}
 		if a.Next.Ino < q.Ino || a.Next.Ino == q.Ino && a.Next.Off <= q.Off {
-			return rewritten, cfs.Errorf("restripe", cfs.BadRequest, "an answer that goes on without getting beyond inode %d at %d", uint64(q.Ino), q.Off)
+			return rewritten, cfs.Errorf("restripe", cfs.BadRequest, "the listing makes no progress at inode %d, offset %d", uint64(q.Ino), q.Off)
 		}
 		q.Ino, q.Off, q.Index = a.Next.Ino, a.Next.Off, 0
 		if n == 0 {
@@ -192,7 +192,7 @@ func (r *restriper) window(ctx context.Context, w cfs.Window) (rewritten bool, e
 	case cfs.Conflict, cfs.BelowFloor, cfs.StaleEpoch, cfs.NoSession, cfs.Stale:
 		// Somebody has written there or deleted the file, a group has changed, or our session has ended.
 		stats.restripeConflicts.Add(1)
-		r.log.Debug("not restriped", "ino", uint64(w.Ino), "off", w.Off, "err", err)
+		r.log.Debug("restriping skipped a range", "ino", uint64(w.Ino), "off", w.Off, "err", err)
 		return false, nil
 	case cfs.NoSpace: // the pass reports it
 		return false, err
@@ -212,10 +212,10 @@ func (r *restriper) failed(err error) {
 	r.told[kind] = true
 	r.mu.Unlock()
 	if first {
-		r.log.Warn("restriping fails; more of this kind are only counted", "kind", kind.Error(), "err", err)
+		r.log.Warn("restriping failed; further errors of this kind are only counted", "kind", kind.Error(), "err", err)
 		return
 	}
-	r.log.Debug("restriping fails", "err", err)
+	r.log.Debug("restriping failed", "err", err)
 }
 
 // pace limits the restriper's bytes per second. The zero value is unlimited.

@@ -42,7 +42,7 @@ func (w *rewrite) span(x *cfs.Extent) span { return span{max(x.Off, w.lo), min(x
 // would be better for it. Holes, and what is allocated and not written, stay.
 func (c *Client) restripeWindow(ctx context.Context, win cfs.Window, p *pace) (bytes uint64, err error) {
 	if win.Off >= win.End || win.End-win.Off > uint64(slabSizes[len(slabSizes)-1]) {
-		return 0, cfs.Errorf("restripe", cfs.BadRequest, "the window [%d, %d) of inode %d", win.Off, win.End, uint64(win.Ino))
+		return 0, cfs.Errorf("restripe", cfs.BadRequest, "invalid range [%d, %d) of inode %d", win.Off, win.End, uint64(win.Ino))
 	}
 	w, buf, err := c.readWindow(ctx, win, p, false)
 	if errors.Is(err, stripeio.ErrShardMissing) { // freed since, or lost: extents that were asked for again are certain
@@ -107,7 +107,7 @@ func (c *Client) windowRows(ctx context.Context, win cfs.Window) (rows []cfs.Ext
 		for i := range a.Extents {
 			x := &a.Extents[i]
 			if x.End() <= at || x.Off >= win.End || at > win.Off && x.Off < at {
-				return nil, 0, cfs.Errorf("restripe", cfs.Conflict, "the extents have changed while they were listed")
+				return nil, 0, cfs.Errorf("restripe", cfs.Conflict, "the extents changed while they were being listed")
 			}
 			at = x.End()
 		}
@@ -116,7 +116,7 @@ func (c *Client) windowRows(ctx context.Context, win cfs.Window) (rows []cfs.Ext
 		case !a.More:
 			return rows, win.End, nil
 		case len(a.Extents) == 0:
-			return nil, 0, cfs.Errorf("restripe", cfs.BadRequest, "an answer that goes on without getting beyond %d", at)
+			return nil, 0, cfs.Errorf("restripe", cfs.BadRequest, "the extent listing makes no progress at offset %d", at)
 		case len(rows) >= maxWindowRows:
 			return rows, min(at, win.End), nil
 		}
@@ -229,7 +229,7 @@ func (c *Client) putWindow(ctx context.Context, s *session, w *rewrite, buf []by
 			x.Off = uint64(at)
 			blobs, epochs = append(blobs, x), append(epochs, epoch)
 			if l := c.maps.Current(); l.Group(x.PG) == nil || l.Group(x.PG).Geometry != l.Geometry(w.n-at) {
-				return cfs.Errorf("restripe", cfs.Unavailable, "no group of %v takes stripes now", l.Geometry(w.n-at))
+				return cfs.Errorf("restripe", cfs.Unavailable, "no %v placement group is writable", l.Geometry(w.n-at))
 			}
 			at += int(x.Len)
 			return nil

@@ -138,7 +138,7 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 		}
 		// Writes that arrive meanwhile already see that the file is shared.
 		if err := untilRoom(func() error { return n.flush(c.ctx) }); err != nil {
-			c.log.Debug("what was written to a file that another client opens is not committed", "ino", uint64(i), "err", err)
+			c.log.Debug("failed to commit dirty data for another client's open", "ino", uint64(i), "err", err)
 		}
 		n.mu.Lock()
 		n.settling--

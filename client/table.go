@@ -112,7 +112,7 @@ func (t *inodeTable) settleLocked(m map[cfs.Ino]*inode, n *inode) {
 		if n.mourned {
 			return
 		}
-		n.c.log.Error("a write failed after its file was closed: who opens it next is told", "ino", uint64(n.ino), "err", err)
+		n.c.log.Error("write-back failed after the file was closed; its next fsync will report the error", "ino", uint64(n.ino), "err", err)
 		if t.mourned.Load() < maxMourned {
 			t.mourned.Add(1)
 			n.mourned = true
@@ -187,7 +187,7 @@ func (c *Client) release(n *inode) {
 		// It may have a name yet: the cluster is told that it can go when it has all.
 		c.wg.Go(func() {
 			if err := n.flush(c.ctx); err != nil {
-				c.log.Warn("what was written before a close is lost", "ino", uint64(n.ino), "err", err)
+				c.log.Warn("data written before a close was lost", "ino", uint64(n.ino), "err", err)
 			}
 			c.release(n)
 		})

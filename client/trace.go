@@ -88,6 +88,6 @@ func (c *Client) tellSlowTo(addr string, ops []optrace.Trace) {
 	ctx, cancel := context.WithTimeout(c.ctx, tellSlowAttempt)
 	defer cancel()
 	if _, err := c.meta.Call(ctx, addr, wire.OpSlow, wire.SlowToPB(ops), nil, &wirepb.Empty{}, nil); err != nil {
-		c.log.Debug("a server does not hear what was slow", "addr", addr, "err", err)
+		c.log.Debug("failed to send slow-operation traces to a server", "addr", addr, "err", err)
 	}
 }

@@ -52,7 +52,7 @@ func BulkLoad(r Reader, b BulkTree, set func(key, val []byte) error) error {
 		return t.err
 	}
 	if !ok || t.mark(markApplied) != 0 {
-		return cfs.Errorf("load a namespace", cfs.Conflict, "the state is not a new one")
+		return cfs.Errorf("load a namespace", cfs.Conflict, "the state is not empty")
 	}
 	root.Nlink += uint32(b.Dirs + 1)
 	t.putInode(root)

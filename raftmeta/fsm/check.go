@@ -83,7 +83,7 @@ func (c *checker) each(prefix byte, fn func(k, v []byte)) {
 func (c *checker) sized(prefix byte, size int, fn func(k, v []byte)) {
 	c.each(prefix, func(k, v []byte) {
 		if len(k) != size {
-			c.bad("key %q of %d bytes, want %d", k, len(k), size)
+			c.bad("key %q has %d bytes, want %d", k, len(k), size)
 			return
 		}
 		fn(k, v)
@@ -120,7 +120,7 @@ func (c *checker) strays() {
 		}
 		if hi == nil || string(lo) < string(hi) {
 			c.t.scan(lo, hi, func(k, _ []byte) bool {
-				c.bad("key %q of an unknown prefix", k)
+				c.bad("key %q has an unknown prefix", k)
 				return c.t.err == nil
 			})
 		}
@@ -137,7 +137,7 @@ func (c *checker) cluster() {
 		case name == markCluster, name == markIdentity && len(v) == len(cfs.UUID{}):
 		case name == markUnindexed && len(v) > 9 && v[0] == prefixDirent:
 		case len(v) != 8:
-			c.bad("mark %s of %d bytes", name, len(v))
+			c.bad("counter %s has an invalid length of %d bytes", name, len(v))
 		default:
 			c.marks[name] = binary.LittleEndian.Uint64(v)
 		}
@@ -146,40 +146,40 @@ func (c *checker) cluster() {
 	c.sized(prefixSession, 9, func(k, v []byte) {
 		s, ok := decodeSession(v)
 		if !ok || u64of(k[1:]) >= c.marks[markNextSession] {
-			c.bad("session record %x", k)
+			c.bad("invalid session record %x", k)
 			return
 		}
 		c.sessions[cfs.SessionID(u64of(k[1:]))] = s
 	})
 	c.sized(prefixNode, 3, func(k, v []byte) {
 		if n, ok := decodeNode(v); !ok || n.ID != cfs.NodeID(binary.BigEndian.Uint16(k[1:])) {
-			c.bad("node record %x", k)
+			c.bad("invalid node record %x", k)
 		}
 	})
 	c.sized(prefixMember, 3, func(k, v []byte) {
 		if m, ok := DecodeMember(v); !ok || m.ID != cfs.NodeID(binary.BigEndian.Uint16(k[1:])) {
-			c.bad("member record %x", k)
+			c.bad("invalid member record %x", k)
 		}
 	})
 	c.sized(prefixDevice, 5, func(k, v []byte) {
 		if d, ok := decodeDevice(v); !ok || uint32(d.ID) != u32of(k[1:]) || d.FeedPos >= c.marks[markFeedNext] {
-			c.bad("device record %x", k)
+			c.bad("invalid device record %x", k)
 		}
 	})
 	c.sized(prefixGroup, 5, func(k, v []byte) {
 		g, ok := decodePG(v)
 		if !ok || uint32(g.ID) != u32of(k[1:]) || uint64(g.ID) >= c.marks[markNextPG] {
-			c.bad("group record %x", k)
+			c.bad("invalid group record %x", k)
 			return
 		}
 		c.groups[g.ID] = &groupCount{geometry: g.Geometry}
 		if c.t.checkGroup(g) != cfs.KindOK {
-			c.bad("group %+v breaks the rule of placement", *g)
+			c.bad("group %+v violates the placement rule", *g)
 		}
 	})
 	c.sized(prefixJob, 5, func(k, v []byte) {
 		if j, ok := decodeJob(v); !ok || uint32(j.Device) != u32of(k[1:]) || !validJob(j) || !c.has(deviceKey(j.Device)) {
-			c.bad("job record %x", k)
+			c.bad("invalid job record %x", k)
 		}
 	})
 }
@@ -227,23 +227,23 @@ func (c *checker) names() {
 func (c *checker) inode(k, v []byte) *inode {
 	n, ok := decodeInode(v)
 	if !ok || len(k) != 9 || uint64(n.Ino) != u64of(k[1:]) {
-		c.bad("inode record %x", k)
+		c.bad("invalid inode record %x", k)
 		return nil
 	}
 	c.report.Inodes++
 	c.stored += n.stored
 	if n.Ino.Counter() >= c.marks[markNextIno] {
-		c.bad("inode %d: the next is %d", n.Ino, c.marks[markNextIno])
+		c.bad("inode %d is not below the next inode number %d", n.Ino, c.marks[markNextIno])
 	}
 	if n.Mode&cfs.ModeType == cfs.ModeSymlink && !c.has(targetKey(n.Ino)) {
 		c.bad("symbolic link %d has no target", n.Ino)
 	}
 	if queued := c.has(mapKey(prefixQueue, n.Ino, n.Map)); queued != (n.cut > 0) {
-		c.bad("inode %d: cut at %d and queued for deletion %v", n.Ino, n.cut, queued)
+		c.bad("inode %d: pending truncation at %d is inconsistent with the deletion queue (queued: %v)", n.Ino, n.cut, queued)
 	}
 	for _, name := range [...]string{cfs.XattrACLAccess, cfs.XattrACLDefault} {
 		if n.flags&aclFlag(name) != 0 && !c.has(xattrKey(n.Ino, name)) {
-			c.bad("inode %d has no %s, which it says it has", n.Ino, name)
+			c.bad("inode %d is flagged as having %s, which is missing", n.Ino, name)
 		}
 	}
 	return n
@@ -267,14 +267,14 @@ func (c *checker) entries(part []counted, lo, hi cfs.Ino, first bool) {
 		d, ok := decodeDirent(v)
 		if !ok || len(k) < 10 {
 			if first {
-				c.bad("entry record %q", k)
+				c.bad("invalid entry record %q", k)
 			}
 			return
 		}
 		dir := cfs.Ino(u64of(k[1:]))
 		if first && dir != last {
 			if n, ok := look(c, inodeKey(dir), decodeInode); !ok || !n.IsDir() {
-				c.bad("entry %q: in inode %d, which is no directory", k, dir)
+				c.bad("entry %q: parent inode %d is not a directory", k, dir)
 			}
 			last = dir
 		}
@@ -287,10 +287,10 @@ func (c *checker) entries(part []counted, lo, hi cfs.Ino, first bool) {
 		n := find(d.ino)
 		switch {
 		case n == nil:
-			c.bad("entry %q: there is no inode %d", k, d.ino)
+			c.bad("entry %q: inode %d does not exist", k, d.ino)
 			return
 		case d.mode != n.mode&cfs.ModeType:
-			c.bad("entry %q: type %o of inode %o", k, d.mode, n.mode)
+			c.bad("entry %q has type %o, but its inode has %o", k, d.mode, n.mode)
 		case d.mode == cfs.ModeDir && n.parent != dir:
 			c.bad("entry %q: directory %d has parent %d", k, n.ino, n.parent)
 		}
@@ -308,7 +308,7 @@ func (c *checker) links(part []counted) {
 		want := n.names
 		if n.mode&cfs.ModeType == cfs.ModeDir {
 			if want != 1 {
-				c.bad("directory %d has %d names", n.ino, want)
+				c.bad("directory %d is referenced by %d entries", n.ino, want)
 			}
 			want = 2 + n.subdirs
 		}
@@ -322,7 +322,7 @@ func (c *checker) links(part []counted) {
 				return false
 			})
 			if !held {
-				c.bad("inode %d has neither name nor hold", n.ino)
+				c.bad("inode %d has no name and is not held open", n.ino)
 			}
 		}
 	}
@@ -333,7 +333,7 @@ func (c *checker) holds() {
 	c.sized(prefixHold, 17, func(k, _ []byte) {
 		i, s := cfs.Ino(u64of(k[1:])), cfs.SessionID(u64of(k[9:]))
 		if n, ok := look(c, inodeKey(i), decodeInode); !ok || n.Nlink != 0 || c.sessions[s] == nil && !c.ended(s) {
-			c.bad("hold of inode %d by session %d: inode gone or named, or session gone", i, s)
+			c.bad("hold of inode %d by session %d: the inode is missing or linked, or the session is missing", i, s)
 		}
 		if !c.has(heldByKey(s, i)) {
 			c.bad("hold of inode %d by session %d is not in the session's list", i, s)
@@ -342,7 +342,7 @@ func (c *checker) holds() {
 	c.sized(prefixHeldBy, 17, func(k, _ []byte) {
 		s, i := cfs.SessionID(u64of(k[1:])), cfs.Ino(u64of(k[9:]))
 		if !c.has(holdKey(i, s)) {
-			c.bad("session %d lists a hold of inode %d, which it has not", s, i)
+			c.bad("session %d lists a hold of inode %d that does not exist", s, i)
 		}
 	})
 }
@@ -353,7 +353,7 @@ func (c *checker) belongings() {
 		target, ok := decodeBytes(v)
 		n, known := look(c, inodeKey(cfs.Ino(u64of(k[1:]))), decodeInode)
 		if !ok || !known || n.Mode&cfs.ModeType != cfs.ModeSymlink || n.Size != uint64(len(target)) {
-			c.bad("target %x is of no symbolic link of its length", k)
+			c.bad("link target %x does not match a symbolic link", k)
 		}
 	})
 	last, known := cfs.Ino(0), false
@@ -367,7 +367,7 @@ func (c *checker) belongings() {
 		}
 		b, ok := decodeBytes(v)
 		if !ok || !known {
-			c.bad("attribute %q is broken or of no inode", k)
+			c.bad("extended attribute %q is invalid or has no inode", k)
 		}
 		if flag := aclFlag(string(k[9:])); ok && flag != 0 {
 			c.acl(last, flag, b)
@@ -375,21 +375,21 @@ func (c *checker) belongings() {
 	})
 	c.sized(prefixEnded, 9, func(k, _ []byte) {
 		if u64of(k[1:]) >= c.marks[markNextSession] {
-			c.bad("session %d has ended before it began", u64of(k[1:]))
+			c.bad("session %d is marked as ended but was never opened", u64of(k[1:]))
 		}
 	})
 	c.sized(prefixInos, 9, func(k, v []byte) {
 		id := cfs.SessionID(u64of(k[1:]))
 		rs, ok := decodeInos(v)
 		if !ok || c.sessions[id] == nil || rs[len(rs)-1].end.Counter() > c.marks[markNextIno] {
-			c.bad("numbers %x of session %d are broken, of no session, or not given yet", v, id)
+			c.bad("inode number grant %x of session %d is invalid, orphaned or not yet allocated", v, id)
 		}
 	})
 	c.sized(prefixReply, 17, func(k, v []byte) {
 		id := cfs.SessionID(u64of(k[1:]))
 		s := c.sessions[id]
 		if _, ok := decodeReply(v); !ok || s == nil && !c.ended(id) || s != nil && u64of(k[9:]) < s.lowWater {
-			c.bad("reply %x is broken, of no session, or forgotten by it", k)
+			c.bad("saved reply %x is invalid, orphaned or below its session's low-water mark", k)
 		}
 	})
 }
@@ -403,7 +403,7 @@ func (c *checker) acl(i cfs.Ino, flag uint8, b []byte) {
 	}
 	n, ok := look(c, inodeKey(i), decodeInode)
 	if ok && (n.flags&flag == 0 || flag == hasACL && a.Mode() != n.Mode&0o777 || flag == hasDefaultACL && !n.IsDir()) {
-		c.bad("inode %d: mode %o and flags %d do not go with its ACL %x", i, n.Mode, n.flags, b)
+		c.bad("inode %d: mode %o and flags %d do not match its ACL %x", i, n.Mode, n.flags, b)
 	}
 }
 
@@ -414,7 +414,7 @@ func (c *checker) counters() {
 		u, ok := decodeUsage(v)
 		g := c.groups[id]
 		if !ok || g == nil || u != g.usage {
-			c.bad("group %d is said to hold %+v, counted %+v", id, u, g)
+			c.bad("group %d has recorded usage %+v, counted %+v", id, u, g)
 		}
 		if g != nil {
 			g.stripes = 0 // seen
@@ -437,7 +437,7 @@ func (c *checker) counters() {
 		want uint64
 	}{{markInodes, c.report.Inodes}, {markSessions, uint64(len(c.sessions))}, {markInline, c.inline}, {markRaw, raw}, {markLocks, c.lockRows}} {
 		if c.marks[m.name] != m.want {
-			c.bad("mark %s is %d, counted %d", m.name, c.marks[m.name], m.want)
+			c.bad("counter %s is %d, counted %d", m.name, c.marks[m.name], m.want)
 		}
 	}
 }

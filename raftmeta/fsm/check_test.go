@@ -200,80 +200,80 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 		plant func(*tx)
 		want  string
 	}{
-		{"a reference too many", changeStripe(2, func(s *stripe) { s.refs++ }), "1 references of 0 bytes that no extent makes"},
+		{"a reference too many", changeStripe(2, func(s *stripe) { s.refs++ }), "1 references (0 bytes) without an extent"},
 		{"numbers that were not given", func(x *tx) {
 			x.set(inosKey(1), encodeInos([]inoRange{{1, cfs.MakeIno(0, 0, x.mark(markNextIno)+1)}}))
-		}, "are broken, of no session, or not given yet"},
+		}, "is invalid, orphaned or not yet allocated"},
 		{"a reference too few", changeStripe(2, func(s *stripe) { s.refs-- }), "-1 references"},
-		{"live bytes", changeStripe(2, func(s *stripe) { s.live += 7 }), "0 references of 7 bytes"},
-		{"length", changeStripe(2, func(s *stripe) { s.len++ }), "says 4096 bytes of stripe"},
+		{"live bytes", changeStripe(2, func(s *stripe) { s.live += 7 }), "0 references (7 bytes)"},
+		{"length", changeStripe(2, func(s *stripe) { s.len++ }), "records 4096 bytes for stripe"},
 		{"extent of no stripe", func(x *tx) {
 			n := inodeOf("a")(x)
 			x.set(extentKey(n.Ino, n.Map, 1<<20), encodeExtent(&cfs.Extent{Off: 1<<20 - 1, Len: 1, Kind: cfs.ExtentStripe, PG: 2, Stripe: cfs.StripeID{Session: 1, Counter: 77}, StripeLen: 1}))
-		}, "names stripe 1.77 of group 2, which has no row"},
+		}, "references stripe 1.77 of group 2, which does not exist"},
 		{"rows that meet", func(x *tx) {
 			n := inodeOf("a")(x)
 			x.set(extentKey(n.Ino, n.Map, 4100), encodeExtent(&cfs.Extent{Off: 4000, Len: 100, Kind: cfs.ExtentUnwritten}))
-		}, "meets the one that ends at 4096"},
+		}, "overlaps the previous one, which ends at 4096"},
 		{"rows of a directory", func(x *tx) {
 			x.set(extentKey(1, 0, 100), encodeExtent(&cfs.Extent{Len: 100, Kind: cfs.ExtentUnwritten}))
-		}, "has extents but mode"},
+		}, "has extents, but mode"},
 		{"rows of no inode", func(x *tx) {
 			x.set(extentKey(999, 1, 100), encodeExtent(&cfs.Extent{Len: 100, Kind: cfs.ExtentUnwritten}))
-		}, "inode 999 map 1: live false and queued for deletion false"},
+		}, "inode 999 map 1 must be either live (false) or queued for deletion (false)"},
 		{"part beyond the stripe", func(x *tx) {
 			n := inodeOf("a")(x)
 			row, _ := load(x, extentKey(n.Ino, n.Map, 4096), func(b []byte) (cfs.Extent, bool) { return decodeExtent(4096, b) })
 			row.StripeOff = 1
 			x.set(extentKey(n.Ino, n.Map, 4096), encodeExtent(&row))
-		}, "goes beyond its stripe"},
-		{"stored bytes", changeInode("a", func(n *inode) { n.stored++ }), "stored 8199, rows cover 8198"},
+		}, "exceeds its stripe"},
+		{"stored bytes", changeInode("a", func(n *inode) { n.stored++ }), "records 8199 stored bytes, but its extents cover 8198"},
 		{"stored bytes of a file without rows", func(x *tx) {
 			x.set(inodeKey(500), encodeInode(&inode{Attr: cfs.Attr{Ino: 500, Mode: cfs.ModeRegular, Nlink: 1, Map: 1}, stored: 3}))
 			x.set(direntKey(1, "z"), encodeDirent(dirent{500, cfs.ModeRegular}))
 			x.addMark(markInodes, 1)
 			x.setMark(markNextIno, 501)
-		}, "inodes say that 12297 bytes are stored, rows cover 12294"},
+		}, "inodes record 12297 stored bytes, but extents cover 12294"},
 		{"links", changeInode("a", func(n *inode) { n.Nlink++ }), "nlink 2, want 1"},
 		{"links of a directory", changeInode("d", func(n *inode) { n.Nlink++ }), "nlink 3, want 2"},
 		{"parent", changeInode("d", func(n *inode) { n.parent = 99 }), "has parent 99"},
-		{"type", changeInode("d", func(n *inode) { n.Mode = cfs.ModeFIFO }), "type 40000 of inode 10000"},
-		{"size of a link", changeInode("l", func(n *inode) { n.Size++ }), "is of no symbolic link of its length"},
-		{"a name of nothing", func(x *tx) { x.set(direntKey(1, "zz"), encodeDirent(dirent{888, cfs.ModeRegular})) }, "there is no inode 888"},
+		{"type", changeInode("d", func(n *inode) { n.Mode = cfs.ModeFIFO }), "has type 40000, but its inode has 10000"},
+		{"size of a link", changeInode("l", func(n *inode) { n.Size++ }), "does not match a symbolic link"},
+		{"a name of nothing", func(x *tx) { x.set(direntKey(1, "zz"), encodeDirent(dirent{888, cfs.ModeRegular})) }, "inode 888 does not exist"},
 		{"a name in a file", func(x *tx) {
 			x.set(direntKey(2, "zz"), encodeDirent(dirent{2, cfs.ModeRegular}))
-		}, "in inode 2, which is no directory"},
-		{"an attribute of nothing", func(x *tx) { x.set(xattrKey(777, "user.y"), encodeBytes(nil)) }, "is broken or of no inode"},
-		{"a reply of no session", func(x *tx) { x.set(replyKey(9, 1), encodeReply(&cfs.Reply{})) }, "of no session"},
+		}, "parent inode 2 is not a directory"},
+		{"an attribute of nothing", func(x *tx) { x.set(xattrKey(777, "user.y"), encodeBytes(nil)) }, "is invalid or has no inode"},
+		{"a reply of no session", func(x *tx) { x.set(replyKey(9, 1), encodeReply(&cfs.Reply{})) }, "is invalid, orphaned or below"},
 		{"a hold of a name", func(x *tx) {
 			x.set(holdKey(2, 1), []byte{recordVersion})
 			x.set(heldByKey(1, 2), []byte{recordVersion})
-		}, "hold of inode 2 by session 1: inode gone or named"},
+		}, "hold of inode 2 by session 1: the inode is missing or linked"},
 		{"a stripe below its floor", func(x *tx) {
 			s, _ := load(x, sessionKey(1), decodeSession)
 			s.floor = 2
 			x.set(sessionKey(1), encodeSession(s))
-		}, "is neither referenced nor at or above its floor"},
+		}, "is unreferenced and below its session's stripe floor"},
 		{"a stripe of no group", func(x *tx) {
 			x.set(stripeKey(9999, cfs.StripeID{Session: 1, Counter: 50}), encodeStripe(&stripe{len: 1}))
-		}, "in group 9999, which there is not"},
-		{"zero row of a stripe in use", func(x *tx) { x.set(zeroKey(cfs.StripeID{Session: 1, Counter: 2}, 1), []byte{recordVersion}) }, "is listed without references"},
-		{"use of a group", func(x *tx) { x.set(usageKey(1), encodeUsage(usage{9, 9})) }, "group 1 is said to hold {stripes:9 raw:9}"},
-		{"use of no group", func(x *tx) { x.set(usageKey(9999), encodeUsage(usage{1, 9})) }, "group 9999 is said to hold"},
-		{"raw bytes", func(x *tx) { x.addMark(markRaw, 1) }, "mark raw-bytes is"},
-		{"inline bytes", func(x *tx) { x.addMark(markInline, 1) }, "mark inline-bytes is"},
-		{"inodes", func(x *tx) { x.addMark(markInodes, 1) }, "mark inodes is"},
-		{"sessions", func(x *tx) { x.addMark(markSessions, 1) }, "mark sessions is"},
-		{"next inode", func(x *tx) { x.setMark(markNextIno, 3) }, "the next is 3"},
-		{"feed", func(x *tx) { x.addMark(markFeedNext, 1) }, "the feed ends at"},
+		}, "in group 9999, which does not exist"},
+		{"zero row of a stripe in use", func(x *tx) { x.set(zeroKey(cfs.StripeID{Session: 1, Counter: 2}, 1), []byte{recordVersion}) }, "is listed as unreferenced, but"},
+		{"use of a group", func(x *tx) { x.set(usageKey(1), encodeUsage(usage{9, 9})) }, "group 1 has recorded usage {stripes:9 raw:9}"},
+		{"use of no group", func(x *tx) { x.set(usageKey(9999), encodeUsage(usage{1, 9})) }, "group 9999 has recorded usage"},
+		{"raw bytes", func(x *tx) { x.addMark(markRaw, 1) }, "counter raw-bytes is"},
+		{"inline bytes", func(x *tx) { x.addMark(markInline, 1) }, "counter inline-bytes is"},
+		{"inodes", func(x *tx) { x.addMark(markInodes, 1) }, "counter inodes is"},
+		{"sessions", func(x *tx) { x.addMark(markSessions, 1) }, "counter sessions is"},
+		{"next inode", func(x *tx) { x.setMark(markNextIno, 3) }, "not below the next inode number 3"},
+		{"feed", func(x *tx) { x.addMark(markFeedNext, 1) }, "the garbage-collection queue ends at"},
 		{"a freed stripe in use", func(x *tx) {
 			x.set(feedKey(x.mark(markFeedFirst)), encodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 1, Counter: 2}}))
-		}, "is freed and has a row"},
+		}, "is queued as freed but still exists"},
 		{"three shards on a device", func(x *tx) {
 			g, _ := load(x, groupKey(3), decodePG)
 			g.Slots[1], g.Slots[2] = g.Slots[0], g.Slots[0]
 			x.set(groupKey(3), encodePG(g))
-		}, "breaks the rule of placement"},
+		}, "violates the placement rule"},
 		{"a job of no device", func(x *tx) {
 			x.set(jobKey(5), encodeJob(&cfs.Job{Device: 5, Kind: cfs.JobDrain, State: cfs.JobDone}))
 		}, "job record"},

@@ -45,7 +45,7 @@ func (c *checker) data() {
 		c.extents(part, lo, hi, !more, first)
 		for i := range part {
 			if s := &part[i]; s.refs != 0 || s.live != 0 {
-				c.bad("stripe %v of group %d has %d references of %d bytes that no extent makes", s.ref.Stripe, s.ref.PG, int32(s.refs), int64(s.live))
+				c.bad("stripe %v of group %d has %d references (%d bytes) without an extent", s.ref.Stripe, s.ref.PG, int32(s.refs), int64(s.live))
 			}
 		}
 		if !more {
@@ -56,7 +56,7 @@ func (c *checker) data() {
 	c.sized(prefixZero, 21, func(k, _ []byte) {
 		id := cfs.StripeID{Session: cfs.SessionID(u64of(k[1:])), Counter: u64of(k[9:])}
 		if s, ok := look(c, stripeKey(cfs.PGID(u32of(k[17:])), id), decodeStripe); !ok || s.refs != 0 {
-			c.bad("stripe %v of group %d is listed without references, and has some or no row", id, u32of(k[17:]))
+			c.bad("stripe %v of group %d is listed as unreferenced, but is referenced or missing", id, u32of(k[17:]))
 		}
 	})
 }
@@ -66,7 +66,7 @@ func (c *checker) stripe(k, v []byte) *stripeCount {
 	s, ok := decodeStripe(v)
 	ref, whole := stripeOfKey(k)
 	if !ok || !whole {
-		c.bad("stripe record %x", k)
+		c.bad("invalid stripe record %x", k)
 		return nil
 	}
 	c.report.Stripes++
@@ -74,14 +74,14 @@ func (c *checker) stripe(k, v []byte) *stripeCount {
 		g.stripes++
 		g.raw += uint64(g.geometry.ShardSize(s.len)) * uint64(g.geometry.Total())
 	} else {
-		c.bad("stripe %v is in group %d, which there is not", ref.Stripe, ref.PG)
+		c.bad("stripe %v is in group %d, which does not exist", ref.Stripe, ref.PG)
 	}
 	if s.refs == 0 {
 		if sess := c.sessions[ref.Stripe.Session]; (sess == nil || ref.Stripe.Counter < sess.floor) && !c.has(endedKey(ref.Stripe.Session)) {
-			c.bad("stripe %v of group %d is neither referenced nor at or above its floor", ref.Stripe, ref.PG)
+			c.bad("stripe %v of group %d is unreferenced and below its session's stripe floor", ref.Stripe, ref.PG)
 		}
 		if !c.has(zeroKey(ref.Stripe, ref.PG)) {
-			c.bad("stripe %v of group %d is not listed among those without references", ref.Stripe, ref.PG)
+			c.bad("stripe %v of group %d is not listed as unreferenced", ref.Stripe, ref.PG)
 		}
 	}
 	return &stripeCount{ref: ref, live: s.live, refs: s.refs, len: s.len}
@@ -106,14 +106,14 @@ func (c *checker) extents(part []stripeCount, lo, hi cfs.StripeRef, last, first 
 		if file != nil && file.node != nil {
 			live += file.bytes
 			if file.node.stored != file.bytes {
-				c.bad("inode %d: stored %d, rows cover %d", file.ino, file.node.stored, file.bytes)
+				c.bad("inode %d records %d stored bytes, but its extents cover %d", file.ino, file.node.stored, file.bytes)
 			}
 		}
 	}
 	c.each(prefixExtent, func(k, v []byte) {
 		if len(k) != 21 {
 			if first {
-				c.bad("extent key %x", k)
+				c.bad("invalid extent key %x", k)
 			}
 			return
 		}
@@ -121,7 +121,7 @@ func (c *checker) extents(part []stripeCount, lo, hi cfs.StripeRef, last, first 
 		x, ok := extentRecord(u64of(k[13:]), v)
 		if !ok {
 			if first {
-				c.bad("extent row %x", k)
+				c.bad("invalid extent row %x", k)
 			}
 			return
 		}
@@ -148,7 +148,7 @@ func (c *checker) extents(part []stripeCount, lo, hi cfs.StripeRef, last, first 
 	}
 	leave()
 	if live != c.stored {
-		c.bad("inodes say that %d bytes are stored, rows cover %d", c.stored, live)
+		c.bad("inodes record %d stored bytes, but extents cover %d", c.stored, live)
 	}
 }
 
@@ -158,11 +158,11 @@ func (c *checker) file(ino cfs.Ino, m uint32) *fileCount {
 	if n, ok := look(c, inodeKey(ino), decodeInode); ok && (n.Map == m || n.cut > 0 && n.high == m) {
 		f.node = n
 		if !n.IsRegular() {
-			c.bad("inode %d has extents but mode %o", ino, n.Mode)
+			c.bad("inode %d has extents, but mode %o is not a regular file", ino, n.Mode)
 		}
 	}
 	if queued := c.has(mapKey(prefixQueue, ino, m)); queued != (f.node == nil || f.node.cut > 0 && m == f.node.Map) {
-		c.bad("inode %d map %d: live %v and queued for deletion %v", ino, m, f.node != nil, queued)
+		c.bad("inode %d map %d must be either live (%v) or queued for deletion (%v)", ino, m, f.node != nil, queued)
 	}
 	return f
 }
@@ -171,10 +171,10 @@ func (c *checker) file(ino cfs.Ino, m uint32) *fileCount {
 func (c *checker) row(f *fileCount, x *cfs.Extent) {
 	c.report.Extents++
 	if x.Off < f.end {
-		c.bad("inode %d map %d: row [%d, %d) meets the one that ends at %d", f.ino, f.m, x.Off, x.End(), f.end)
+		c.bad("inode %d map %d: extent [%d, %d) overlaps the previous one, which ends at %d", f.ino, f.m, x.Off, x.End(), f.end)
 	}
 	if n := f.node; n != nil && n.cut > 0 && (x.Off < n.cut && x.End() > n.cut || f.m == n.high && x.Off < n.cut) {
-		c.bad("inode %d map %d: row [%d, %d), cut at %d", f.ino, f.m, x.Off, x.End(), n.cut)
+		c.bad("inode %d map %d: extent [%d, %d) is inconsistent with the truncation at %d", f.ino, f.m, x.Off, x.End(), n.cut)
 	}
 	f.end = x.End()
 	f.bytes += x.Len
@@ -183,7 +183,7 @@ func (c *checker) row(f *fileCount, x *cfs.Extent) {
 		c.inline += x.Len
 	case cfs.ExtentStripe:
 		if uint64(x.StripeOff)+x.Len > uint64(x.StripeLen) {
-			c.bad("inode %d: row [%d, %d) goes beyond its stripe %v", f.ino, x.Off, x.End(), x.Stripe)
+			c.bad("inode %d: extent [%d, %d) exceeds its stripe %v", f.ino, x.Off, x.End(), x.Stripe)
 		}
 	}
 }
@@ -196,14 +196,14 @@ func (c *checker) unref(part []stripeCount, x *cfs.Extent, ino cfs.Ino, lo, hi c
 	}
 	at, ok := slices.BinarySearchFunc(part, ref, func(s stripeCount, r cfs.StripeRef) int { return compareStripes(s.ref, r) })
 	if !ok {
-		c.bad("inode %d: row [%d, %d) names stripe %v of group %d, which has no row", ino, x.Off, x.End(), x.Stripe, x.PG)
+		c.bad("inode %d: extent [%d, %d) references stripe %v of group %d, which does not exist", ino, x.Off, x.End(), x.Stripe, x.PG)
 		return
 	}
 	s := &part[at]
 	s.refs--
 	s.live -= x.Len
 	if s.len != x.StripeLen {
-		c.bad("inode %d: row [%d, %d) says %d bytes of stripe %v, which has %d", ino, x.Off, x.End(), x.StripeLen, x.Stripe, s.len)
+		c.bad("inode %d: extent [%d, %d) records %d bytes for stripe %v, which has %d", ino, x.Off, x.End(), x.StripeLen, x.Stripe, s.len)
 	}
 }
 
@@ -213,13 +213,13 @@ func (c *checker) feed() {
 	c.sized(prefixFeed, 9, func(k, v []byte) {
 		f, ok := decodeFreed(u64of(k[1:]), v)
 		if !ok || f.Pos != next {
-			c.bad("feed row %x, want position %d", k, next)
+			c.bad("garbage-collection queue record %x is invalid or not at position %d", k, next)
 		}
 		if next = u64of(k[1:]) + 1; c.has(stripeKey(f.PG, f.Stripe)) {
-			c.bad("stripe %v of group %d is freed and has a row", f.Stripe, f.PG)
+			c.bad("stripe %v of group %d is queued as freed but still exists", f.Stripe, f.PG)
 		}
 	})
 	if next != c.marks[markFeedNext] {
-		c.bad("the feed ends at %d, mark %d", next, c.marks[markFeedNext])
+		c.bad("the garbage-collection queue ends at %d, but its counter is %d", next, c.marks[markFeedNext])
 	}
 }

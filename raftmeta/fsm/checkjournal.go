@@ -11,7 +11,7 @@ func (c *checker) journal() {
 		r, ok := decodeChange(k, v)
 		switch {
 		case !ok:
-			c.bad("journal record %x", k)
+			c.bad("invalid journal record %x", k)
 			return
 		case r.Index < tail || r.Index > c.marks[markApplied]:
 			c.bad("journal record %x is not between the indexes %d and %d", k, tail, c.marks[markApplied])
@@ -19,7 +19,7 @@ func (c *checker) journal() {
 			c.bad("journal record %x has number %d at byte %d, want %d at %d", k, r.seq, r.pos, next, pos)
 		}
 		if next == c.marks[markJournalTailSeq] && r.Index != tail {
-			c.bad("the journal's first record is of index %d, not %d", r.Index, tail)
+			c.bad("the journal's first record has index %d, want %d", r.Index, tail)
 		}
 		next, pos = r.seq+1, r.pos+uint64(len(k)+len(v))
 	})
@@ -30,7 +30,7 @@ func (c *checker) journal() {
 	c.each(prefixReader, func(k, v []byte) {
 		r, ok := decodeReader(k, v)
 		if !ok || r.Index > c.marks[markApplied]+1 {
-			c.bad("consumer record %q", k)
+			c.bad("invalid consumer record %q", k)
 			return
 		}
 		all = append(all, r)

@@ -90,7 +90,7 @@ func (c *checker) dirIndex() {
 	leveled := c.t.level() >= cfs.LevelDirectories
 	c.each(prefixCookie, func(k, v []byte) {
 		if !leveled || len(k) <= cookieKeyPrefix {
-			c.bad("index row %q", k)
+			c.bad("invalid index row %q", k)
 			return
 		}
 		dir, name := cfs.Ino(u64of(k[1:])), string(k[cookieKeyPrefix:])

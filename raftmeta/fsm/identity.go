@@ -370,10 +370,10 @@ func (c *checker) identity() {
 			ok = ok && cfs.ValidKey(string(k[2:]))
 		}
 		if !ok {
-			c.bad("identity record %x", k)
+			c.bad("invalid identity record %x", k)
 		}
 	})
 	if tokens > MaxTokens || revoked > MaxRevoked || enrolled > maxEnrolled {
-		c.bad("%d tokens, %d revoked and %d enrolled keys, at most %d, %d and %d", tokens, revoked, enrolled, MaxTokens, MaxRevoked, maxEnrolled)
+		c.bad("%d tokens, %d revoked keys and %d enrolled keys; the limits are %d, %d and %d", tokens, revoked, enrolled, MaxTokens, MaxRevoked, maxEnrolled)
 	}
 }

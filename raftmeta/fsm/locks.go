@@ -326,34 +326,34 @@ func (c *checker) locks() {
 	c.each(prefixLock, func(k, v []byte) {
 		i, l, ok := decodeLock(k, v)
 		if !ok {
-			c.bad("lock record %x", k)
+			c.bad("invalid lock record %x", k)
 			return
 		}
 		c.lockRows++
 		if c.sessions[l.Session] == nil && !c.has(lockQueueKey(locksOfSession, uint64(l.Session))) {
-			c.bad("lock of inode %d by session %d, which is gone", i, l.Session)
+			c.bad("lock of inode %d belongs to session %d, which does not exist", i, l.Session)
 		}
 		if !c.has(inodeKey(i)) && !c.has(lockQueueKey(locksOfInode, uint64(i))) {
-			c.bad("lock by session %d of inode %d, which is gone", l.Session, i)
+			c.bad("lock of session %d is on inode %d, which does not exist", l.Session, i)
 		}
 		if !c.has(lockedByKey(i, &l)) {
 			c.bad("lock of inode %d by session %d is not in the session's list", i, l.Session)
 		}
 		if i == lastIno && l.Kind == last.Kind && sameOwner(&l, &last) && (meets(&l, &last) || l.Type == last.Type && beside(&l, &last)) {
-			c.bad("locks of inode %d by session %d meet at %d", i, l.Session, l.Start)
+			c.bad("locks of inode %d by session %d overlap at %d", i, l.Session, l.Start)
 		}
 		last, lastIno = l, i
 	})
 	c.sized(prefixLockedBy, lockKeyBytes, func(k, _ []byte) {
 		if i, l := lockOfListKey(k); !c.has(lockKey(i, &l)) {
-			c.bad("session %d lists a lock of inode %d, which it has not", l.Session, i)
+			c.bad("session %d lists a lock of inode %d that does not exist", l.Session, i)
 		}
 	})
 	c.sized(prefixLockQueue, lockQueueKeyBytes, func(k, _ []byte) {
 		id := u64of(k[2:])
 		gone := k[1] == locksOfSession && c.sessions[cfs.SessionID(id)] == nil || k[1] == locksOfInode && !c.has(inodeKey(cfs.Ino(id)))
 		if !gone {
-			c.bad("locks of %x are to be removed, which is not gone", k)
+			c.bad("locks of %x are queued for removal, but it still exists", k)
 		}
 	})
 }

@@ -235,7 +235,7 @@ var carriers = [...]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	// An unknown operation halts before anything else is said of it: a newer replica would carry it out.
 	if int(op.Kind) >= len(carriers) || carriers[op.Kind] == nil {
-		t.fail(cfs.Errorf("apply", cfs.BadRequest, "operation %d at index %d is of a newer version", op.Kind, t.index))
+		t.fail(cfs.Errorf("apply", cfs.BadRequest, "operation %d at index %d requires a newer version; upgrade this server", op.Kind, t.index))
 		return cfs.BadRequest
 	}
 	if op.Kind.OfLeader() != (t.sess == 0) {
