@@ -59,16 +59,14 @@ func New(cfg Config) (*Client, error) {
 			return nil, cfs.E("", cfs.Usage, err)
 		}
 	}
-	return (*Client)(conn.New(conn.Config{
-		Servers:         servers,
-		TLS:             cfg.TLS,
-		Name:            cmp.Or(cfg.Name, "admin"),
-		Timeout:         cmp.Or(cfg.Timeout, DefaultTimeout),
-		PollInterval:    cmp.Or(cfg.PollInterval, time.Second),
-		SettleTime:      cmp.Or(cfg.SettleTime, time.Second),
-		JobStartTimeout: cmp.Or(cfg.JobStartTimeout, 10*time.Second),
-		OutageTimeout:   cmp.Or(cfg.OutageTimeout, time.Minute),
-	})), nil
+	cfg.Servers = servers
+	cfg.Name = cmp.Or(cfg.Name, "admin")
+	cfg.Timeout = cmp.Or(cfg.Timeout, DefaultTimeout)
+	cfg.PollInterval = cmp.Or(cfg.PollInterval, time.Second)
+	cfg.SettleTime = cmp.Or(cfg.SettleTime, time.Second)
+	cfg.JobStartTimeout = cmp.Or(cfg.JobStartTimeout, 10*time.Second)
+	cfg.OutageTimeout = cmp.Or(cfg.OutageTimeout, time.Minute)
+	return (*Client)(conn.New(conn.Config(cfg))), nil
 }
 
 // Dial is like [New], but fails unless a server responds. It does not require a leader.

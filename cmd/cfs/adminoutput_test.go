@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"path/filepath"
 	"strconv"
 	"strings"
@@ -84,6 +85,46 @@ func TestAdminWithoutLeader(t *testing.T) {
 		}
 		if code != 1 || timeout > 10*time.Second {
 			t.Fatalf("exit %d: %s", code, stderr)
+		}
+	}
+}
+
+func TestJournalFollowSurvivesElection(t *testing.T) {
+	f := newFake(t)
+	f.consumers = []cfs.Consumer{{Name: "backup"}}
+	add := func(n int) {
+		for range n {
+			i := len(f.changes)
+			f.changes = append(f.changes, cfs.Change{Index: uint64(1 + i/2), N: uint32(i % 2), Kind: cfs.OpCreate, Ino: 2})
+		}
+	}
+	add(5) // The first page ends inside a log entry.
+	queries := 0
+	f.onAsk = func(_ cfs.NodeID, op wire.Op) error {
+		if op != wire.OpQuery {
+			return nil
+		}
+		switch queries++; queries {
+		case 2:
+			f.leader = 0
+			return cfs.Unavailable
+		case 5:
+			f.leader = 3
+		case 10:
+			add(4)
+		case 15:
+			return cfs.Errorf("", cfs.Stale, "dropped")
+		}
+		return nil
+	}
+	code, out, stderr := f.run("journal", "tail", "--follow")
+	lines := strings.Split(strings.TrimSpace(out), "\n")
+	if code != 1 || !strings.Contains(stderr, "dropped") || len(lines) != 9 {
+		t.Fatalf("exit %d after %d changes, want 1 after 9: %s", code, len(lines), stderr)
+	}
+	for i, line := range lines {
+		if want := fmt.Sprintf(`{"index":%d,"n":%d,`, 1+i/2, i%2); !strings.HasPrefix(line, want) {
+			t.Errorf("line %d is %s, want %s", i, line, want)
 		}
 	}
 }
