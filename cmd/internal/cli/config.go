@@ -23,8 +23,10 @@ const (
 	configDirEnv     = "CFS_CONFIG_DIR"
 	// maxConfigBytes bounds one configuration file.
 	maxConfigBytes = 64 << 10
-	// maxConfigBrackets bounds the nesting, whose cost in the TOML parser is more than linear.
+	// maxConfigBrackets and maxLineDots bound the nesting, whose cost in the TOML parser is more
+	// than linear.
 	maxConfigBrackets = 1024
+	maxLineDots       = 512
 )
 
 // programScopes are the top-level scopes of all programs. A file with such a name, like
@@ -84,6 +86,11 @@ func loadConfig(cmd *cobra.Command) (config, error) {
 func parseConfig(path, scope string, raw []byte) (config, error) {
 	if bytes.Count(raw, []byte("["))+bytes.Count(raw, []byte("{")) > maxConfigBrackets {
 		return nil, fmt.Errorf("%s: more than %d tables and arrays", path, maxConfigBrackets)
+	}
+	for line := range bytes.Lines(raw) {
+		if bytes.Count(line, []byte(".")) > maxLineDots {
+			return nil, fmt.Errorf("%s: a line has more than %d dots: write a long list as an array on several lines", path, maxLineDots)
+		}
 	}
 	var top map[string]any
 	if err := toml.Unmarshal(raw, &top); err != nil {

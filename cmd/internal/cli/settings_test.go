@@ -77,6 +77,8 @@ func TestSettings(t *testing.T) {
 		{"misplaced table", "", "cfs mount", files{"mount.toml": "[server]\ntoken = 1"},
 			`cfs mount: mount.toml: key "server.token": this file is read only by mount: move the table to another file`},
 		{"duplicate", "", "cfs mount", files{"a.toml": "cache-ttl = 0\ncache_ttl = 0"}, `cfs mount: a.toml: key "cache_ttl": set twice`},
+		{"deep nesting", "", "cfs mount", files{"a.toml": strings.Repeat("a.", 30000) + "a = 1"},
+			"cfs mount: a.toml: a line has more than 512 dots: write a long list as an array on several lines"},
 		{"syntax", "", "cfs mount", files{"a.toml": "\ntoken = abc"},
 			`cfs mount: a.toml:2: invalid TOML: expected value but found "abc" instead; lines have the form key = "value"`},
 	} {
