@@ -268,7 +268,8 @@ func TestBehindBarriers(t *testing.T) {
 			return c.SetXattr(ctx, me, i, "user.x", []byte("v"), 0)
 		},
 		"getxattr": func(ctx context.Context, i, _ cfs.Ino) error {
-			_, err := c.GetXattr(ctx, i, "user.x")
+			// GetXattr itself knows that a new file has none, and sends no query.
+			_, err := c.cachedValue(ctx, valueKey{ino: i, kind: cfs.QueryGetXattr, name: "user.x"})
 			if cfs.KindOf(err) == cfs.NoAttr {
 				return nil
 			}
