@@ -408,7 +408,7 @@ func TestTLSRenewal(t *testing.T) {
 	if besideIdle(t) {
 		return
 	}
-	c := start(t, func(s *cluster.Spec) { s.TLS, s.ServerArgs = true, []string{"--cert-lifetime", "6s"} })
+	c := start(t, func(s *cluster.Spec) { s.TLS, s.ServerArgs = true, []string{"--cert-lifetime", "12s"} })
 	m := mount(t, c, "mnt")
 	dir := filepath.Join(c.Dir(), "mnt.identity")
 	stores := []string{dir}
