@@ -75,11 +75,10 @@ func (c *Client) stat(ctx context.Context, op, name string, flags vfs.ResolveFla
 }
 
 func (c *Client) setAttr(ctx context.Context, op, name string, mask cfs.SetMask, to cfs.Attr) error {
-	a, err := c.vfs.Resolve(ctx, c.cred, name, 0)
-	if err == nil {
-		_, err = c.vfs.SetAttr(ctx, c.cred, a.Ino, mask, to)
-	}
-	return pathError(op, name, err)
+	return pathError(op, name, c.withInode(ctx, name, 0, func(a cfs.Attr) error {
+		_, err := c.vfs.SetAttr(ctx, c.cred, a.Ino, mask, to)
+		return err
+	}))
 }
 
 // Chmod sets the permission bits, and the set-ID and sticky bits.

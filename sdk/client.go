@@ -133,7 +133,8 @@ func credentials(u *User) (cfs.Cred, error) {
 	return cred, err
 }
 
-// Sync makes all changes of this client durable.
+// Sync makes all changes of this client durable. If changes have been lost, only one call returns
+// the error, so concurrent writers should sync their own files and directories.
 func (c *Client) Sync(ctx context.Context) error { return c.conn.Flush(ctx) }
 
 // Close makes all changes durable and disconnects, even if it returns an error. Open files must not

@@ -1,10 +1,12 @@
 package sdk
 
 import (
+	"cmp"
 	"io"
 	"io/fs"
 	"path"
 	"syscall"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -51,6 +53,16 @@ func (f *File) fetchEntries() error {
 		}
 	}
 	return nil
+}
+
+// syncDir commits the directory's entries, and reports changes lost since the last call.
+func (f *File) syncDir() error {
+	err := f.c.conn.SyncDir(f.ctx, f.dir)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	since := f.synced
+	f.synced = time.Now()
+	return cmp.Or(err, f.c.conn.NamesLost(f.dir, since))
 }
 
 // dirEntry implements fs.DirEntry. It stays usable after its directory is closed.

@@ -11,6 +11,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/vfs"
@@ -33,6 +34,7 @@ type File struct {
 	off     int64
 	after   string       // the last name fetched from the directory
 	pending []cfs.Dirent // fetched, but not yet returned
+	synced  time.Time    // earlier losses of directory changes have been reported
 }
 
 var (
@@ -171,7 +173,7 @@ func (f *File) Sync() error {
 	case f.closed.Load():
 		return pathError("sync", f.name, fs.ErrClosed)
 	case f.file == nil:
-		return pathError("sync", f.name, f.c.conn.SyncDir(f.ctx, f.dir))
+		return pathError("sync", f.name, f.syncDir())
 	}
 	return pathError("sync", f.name, f.file.Sync(f.ctx))
 }

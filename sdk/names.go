@@ -22,6 +22,23 @@ func splitPath(name string) (dir, base string) {
 
 func isDot(base string) bool { return base == "." || base == ".." }
 
+// maxRetries bounds how often a call starts over because its path has changed.
+const maxRetries = 100
+
+// withInode calls fn with the inode at a path. It starts over if another client has deleted that
+// inode meanwhile, because the path may lead to a replacement.
+func (c *Client) withInode(ctx context.Context, name string, flags vfs.ResolveFlags, fn func(cfs.Attr) error) error {
+	for try := 0; ; try++ {
+		a, err := c.vfs.Resolve(ctx, c.cred, name, flags)
+		if err == nil {
+			err = fn(a)
+		}
+		if !errors.Is(err, cfs.Stale) || try == maxRetries {
+			return err
+		}
+	}
+}
+
 // parent returns the directory that holds the last component of name, and that component.
 func (c *Client) parent(ctx context.Context, name string) (cfs.Ino, string, error) {
 	if name == "" {
@@ -172,15 +189,13 @@ func (c *Client) rename(ctx context.Context, oldname, newname string) error {
 
 // Link creates newname as a hard link to oldname.
 func (c *Client) Link(ctx context.Context, oldname, newname string) error {
-	a, err := c.vfs.Resolve(ctx, c.cred, oldname, vfs.NoFollow)
-	if err != nil {
-		return linkError("link", oldname, newname, err)
-	}
-	dir, base, err := c.parentOfNew(ctx, newname)
-	if err == nil {
-		_, err = c.vfs.Link(ctx, c.cred, a.Ino, dir, base)
-	}
-	return linkError("link", oldname, newname, err)
+	return linkError("link", oldname, newname, c.withInode(ctx, oldname, vfs.NoFollow, func(a cfs.Attr) error {
+		dir, base, err := c.parentOfNew(ctx, newname)
+		if err == nil {
+			_, err = c.vfs.Link(ctx, c.cred, a.Ino, dir, base)
+		}
+		return err
+	}))
 }
 
 // Symlink creates newname as a symbolic link to target.
@@ -194,9 +209,9 @@ func (c *Client) Symlink(ctx context.Context, target, newname string) error {
 
 // Readlink returns the target of a symbolic link.
 func (c *Client) Readlink(ctx context.Context, name string) (target string, err error) {
-	a, err := c.vfs.Resolve(ctx, c.cred, name, vfs.NoFollow)
-	if err == nil {
+	err = c.withInode(ctx, name, vfs.NoFollow, func(a cfs.Attr) (err error) {
 		target, err = c.vfs.Readlink(ctx, a.Ino)
-	}
+		return err
+	})
 	return target, pathError("readlink", name, err)
 }

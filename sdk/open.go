@@ -9,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"syscall"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
@@ -32,7 +33,7 @@ func (c *Client) Create(ctx context.Context, name string) (*File, error) {
 // OpenFile opens a file with the flags of os.OpenFile, and syscall.O_NOFOLLOW. The File's methods
 // use ctx.
 func (c *Client) OpenFile(ctx context.Context, name string, flag int, mode fs.FileMode) (*File, error) {
-	f := &File{c: c, ctx: ctx, name: name, flag: flag}
+	f := &File{c: c, ctx: ctx, name: name, flag: flag, synced: time.Now()}
 	var err error
 	if flag&os.O_CREATE != 0 {
 		f.file, err = c.create(ctx, name, flag, mode)
@@ -46,30 +47,24 @@ func (c *Client) OpenFile(ctx context.Context, name string, flag int, mode fs.Fi
 }
 
 // openExisting returns either an open regular file or a readable directory.
-func (c *Client) openExisting(ctx context.Context, name string, flag int) (*vfs.File, cfs.Ino, error) {
+func (c *Client) openExisting(ctx context.Context, name string, flag int) (f *vfs.File, dir cfs.Ino, err error) {
 	var how vfs.ResolveFlags
 	if flag&syscall.O_NOFOLLOW != 0 {
 		how = vfs.NoFollow
 	}
-	for try := 0; ; try++ {
-		a, err := c.vfs.Resolve(ctx, c.cred, name, how)
-		switch {
-		case err != nil:
-			return nil, 0, err
+	err = c.withInode(ctx, name, how, func(a cfs.Attr) (err error) {
+		switch dir = 0; {
 		case a.Mode&cfs.ModeType == cfs.ModeSymlink:
-			return nil, 0, syscall.ELOOP
+			return syscall.ELOOP
 		case a.IsDir() && flag&(syscall.O_ACCMODE|os.O_TRUNC) == os.O_RDONLY:
-			return nil, a.Ino, c.vfs.Access(ctx, c.cred, a.Ino, perm.Read)
+			dir = a.Ino
+			return c.vfs.Access(ctx, c.cred, a.Ino, perm.Read)
 		}
-		// Stale means that another client has replaced or removed the file since the lookup.
-		if f, err := c.vfs.Open(ctx, c.cred, a.Ino, flag); cfs.KindOf(err) != cfs.Stale || try == maxOpenRetries {
-			return f, 0, err
-		}
-	}
+		f, err = c.vfs.Open(ctx, c.cred, a.Ino, flag)
+		return err
+	})
+	return f, dir, err
 }
-
-// maxOpenRetries bounds how often an open starts over because the name has changed.
-const maxOpenRetries = 100
 
 // create opens name with O_CREATE. Like open(2), it creates the target of a dangling symbolic link.
 func (c *Client) create(ctx context.Context, name string, flag int, mode fs.FileMode) (*vfs.File, error) {
@@ -91,6 +86,8 @@ func (c *Client) create(ctx context.Context, name string, flag int, mode fs.File
 		}
 		target, err := c.vfs.Readlink(ctx, a.Ino) // EINVAL for a device, FIFO or socket
 		switch {
+		case errors.Is(err, cfs.Stale):
+			continue
 		case err != nil:
 			return nil, err
 		case flag&syscall.O_NOFOLLOW != 0:

@@ -226,6 +226,27 @@ func TestErrorsMatchPackageOS(t *testing.T) {
 	}
 }
 
+func TestPathCallsSurviveAtomicReplacement(t *testing.T) {
+	ctx, cfg := t.Context(), newRoot(t)
+	writer, c := connect(t, cfg), connect(t, cfg)
+	must(t, writer.WriteFile(ctx, "f", []byte("x"), 0o644))
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		for i := 0; i < 50 && err == nil; i++ {
+			err = errors.Join(writer.WriteFile(ctx, "new", []byte("x"), 0o644), writer.Rename(ctx, "new", "f"))
+		}
+		done <- err
+	}()
+	for len(done) == 0 {
+		must(t, c.Chmod(ctx, "f", 0o600))
+		if data, err := c.ReadFile(ctx, "f"); string(data) != "x" {
+			t.Fatalf("ReadFile = %q, %v", data, err)
+		}
+	}
+	must(t, <-done)
+}
+
 func TestAttributes(t *testing.T) {
 	ctx, c := t.Context(), connect(t, newRoot(t))
 	must(t, c.WriteFile(ctx, "f", []byte("abc"), 0o666))

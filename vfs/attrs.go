@@ -27,7 +27,8 @@ func (fs *FS) GetAttr(ctx context.Context, ino cfs.Ino) (cfs.Attr, error) {
 // ChangeAttr returns a cache validator for an inode, such as the NFSv4 change attribute. It changes
 // with every write, even a buffered one, and with every change of the attributes or directory
 // entries. It does not change when buffered data is committed or the file is restriped, as
-// cfs.Attr.Gen does. Values are comparable across gateways, but only for equality.
+// cfs.Attr.Gen does. Values are comparable across gateways, but only for equality. Like the ctime,
+// it can miss changes while the leader's clock is behind that of an earlier leader.
 func ChangeAttr(a *cfs.Attr) uint64 {
 	// The ctime alone would miss a change by a client whose clock is behind the last writer's.
 	var h uint64
@@ -92,52 +93,70 @@ func (fs *FS) setAttr(ctx context.Context, cred cfs.Cred, a *cfs.Attr, mask cfs.
 	if cred.Enforce { // The state machine applies those effects.
 		return fs.c.SetAttr(ctx, cred, a.Ino, mask, to)
 	}
-	kill := !a.IsDir() && (mask&(cfs.SetUID|cfs.SetGID) != 0 || mask&cfs.SetSize != 0 && cred.UID != 0)
-	switch {
-	case mask&cfs.SetMode != 0:
+	if mask&cfs.SetMode != 0 {
 		gid := a.GID
 		if mask&cfs.SetGID != 0 {
 			gid = to.GID
 		}
 		to.Mode = perm.ChmodMode(cred, gid, to.Mode)
-		if kill { // Separately, because cfs.SetKillPriv would clear bits of the new mode.
+	}
+	if !a.IsDir() && (mask&(cfs.SetUID|cfs.SetGID) != 0 || mask&cfs.SetSize != 0 && cred.UID != 0) {
+		// cfs.SetKillPriv cannot be combined with a new mode, because it would clear bits of that.
+		if mask&cfs.SetMode != 0 || clearsForNonMember(cred, a) {
 			if err := fs.dropPrivileges(ctx, cred, a); err != nil {
 				return cfs.Attr{}, err
 			}
 		}
-	case kill:
-		mask |= killMask(cred, a, &to)
+		if mask&cfs.SetMode == 0 {
+			mask |= cfs.SetKillPriv
+		}
 	}
 	return fs.c.SetAttr(ctx, cred, a.Ino, mask, to)
 }
 
-// killMask returns the mask that clears a file's set-ID bits and capabilities on behalf of the
-// caller. It sets to.Mode if cfs.SetKillPriv alone would keep set-group-ID.
-func killMask(cred cfs.Cred, a, to *cfs.Attr) cfs.SetMask {
-	mode := perm.ClearSetID(a.Mode, perm.ActsAsMember(cred, a.GID))
-	if mode == perm.ClearSetID(a.Mode, true) {
-		return cfs.SetKillPriv
-	}
-	to.Mode = mode & cfs.ModePerm
-	return cfs.SetKillPriv | cfs.SetMode
+// clearsForNonMember reports whether a change by the caller clears set-group-ID only because the
+// caller is not in the file's group.
+func clearsForNonMember(cred cfs.Cred, a *cfs.Attr) bool {
+	return perm.ClearSetID(a.Mode, perm.ActsAsMember(cred, a.GID)) != perm.ClearSetID(a.Mode, true)
 }
 
-// dropPrivileges clears the set-ID bits and capabilities of a file, if it has any.
+// dropPrivileges clears the set-ID bits and capabilities of a file, if it has any. It never sends a
+// mode, which could undo a concurrent chmod.
 func (fs *FS) dropPrivileges(ctx context.Context, cred cfs.Cred, a *cfs.Attr) error {
-	if perm.ClearSetID(a.Mode, perm.ActsAsMember(cred, a.GID)) == a.Mode {
+	kill := func(as cfs.Cred) error {
+		_, err := fs.c.SetAttr(ctx, as, a.Ino, cfs.SetKillPriv, cfs.Attr{})
+		return err
+	}
+	switch {
+	case clearsForNonMember(cred, a):
+		// Only the enforcing state machine considers the caller's groups. It denies a caller who has
+		// lost write permission since the open; the bit then stays, but it grants nothing.
+		enforced := cred
+		enforced.Enforce = true
+		if err := kill(enforced); !errors.Is(err, cfs.Access) {
+			return err
+		}
+	case perm.ClearSetID(a.Mode, true) == a.Mode:
 		if _, err := fs.c.GetXattr(ctx, a.Ino, perm.CapabilityXattr); errors.Is(err, cfs.NoAttr) {
 			return nil
 		} else if err != nil {
 			return err
 		}
 	}
-	// The caller need not be the owner, so the change is made as user 0 if it is checked again.
-	by, to := cred, cfs.Attr{}
 	if cred.Enforce {
-		by = cfs.Cred{Enforce: true}
+		cred = cfs.Cred{Enforce: true} // The caller's permission must not be checked again.
 	}
-	mask := killMask(cred, a, &to)
-	_, err := fs.c.SetAttr(ctx, by, a.Ino, mask, to)
+	return kill(cred)
+}
+
+// truncate sets the size of a file for a caller whose permission the state machine must not check
+// again. It leaves the commit to the caller.
+func (fs *FS) truncate(ctx context.Context, cred cfs.Cred, a *cfs.Attr, size uint64) error {
+	if err := checkSize("truncate", a, size); err != nil {
+		return err
+	}
+	cred.Enforce = false
+	_, err := fs.setAttr(ctx, cred, a, cfs.SetSize, cfs.Attr{Size: size})
 	return err
 }
 

@@ -25,10 +25,12 @@
 //
 // # Inode numbers
 //
-// Inode numbers are never reused. Lookups never return an inode outside the export, but an FS does
-// not check that an inode number given to it lies inside. A gateway must therefore authenticate
-// the file handles that it hands out. A file that has lost its last name is cfs.Stale, except
-// through a [File] that was already open.
+// Inode numbers are never reused. An FS does not check that an inode number given to it lies inside
+// the export, so a gateway must authenticate its file handles, and reject a link or rename between
+// exports. If a directory is moved out of the export, its number still gives access to its subtree,
+// but not to its new parent.
+//
+// A file that has lost its last name is cfs.Stale, except through a [File] that was already open.
 //
 // # Errors
 //

@@ -7,6 +7,7 @@ import (
 	"os"
 	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
@@ -29,6 +30,13 @@ type File struct {
 	cred   cfs.Cred
 	mode   uint32 // perm.Read, perm.Write or both
 	closed atomic.Bool
+	synced atomic.Pointer[time.Time] // earlier losses of its name have been reported
+}
+
+func (fs *FS) newFile(file *client.File, ino cfs.Ino, cred cfs.Cred, flags int, opened time.Time) *File {
+	f := &File{fs: fs, file: file, ino: ino, cred: cred, mode: openMode(flags)}
+	f.synced.Store(&opened)
+	return f
 }
 
 // openMode returns the permissions that the access mode in flags grants, or 0 if it is invalid.
@@ -77,7 +85,7 @@ func (fs *FS) open(ctx context.Context, cred cfs.Cred, a *cfs.Attr, flags int) (
 			return nil, cmp.Or(err, file.Close(ctx))
 		}
 	}
-	return &File{fs: fs, file: file, ino: a.Ino, cred: cred, mode: openMode(flags)}, nil
+	return fs.newFile(file, a.Ino, cred, flags, time.Now()), nil
 }
 
 // Create opens the regular file of a name, and creates it if the name does not exist. With O_EXCL
@@ -88,10 +96,10 @@ func (fs *FS) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name strin
 		return nil, r, fail("open", cfs.Invalid)
 	}
 	cred = fs.export.storedCred(cred)
-	for try := 0; ; try++ {
+	for try, start := 0, time.Now(); ; try++ {
 		var a cfs.Attr
 		if a, err = fs.newInode(ctx, cred, dir, name, cfs.ModeRegular|mode&cfs.ModePerm, 0, ""); err == nil {
-			f = &File{fs: fs, file: fs.c.OpenNew(a, flags&clientFlags), ino: a.Ino, cred: cred, mode: openMode(flags)}
+			f = fs.newFile(fs.c.OpenNew(a, flags&clientFlags), a.Ino, cred, flags, start)
 			return f, Result{Attr: fs.export.callerAttr(a), Dir: fs.dirAttr(ctx, dir)}, nil
 		}
 		if !errors.Is(err, cfs.Exists) || flags&os.O_EXCL != 0 {
@@ -175,30 +183,28 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off uint64) (int, error) {
 
 // Truncate sets the size of a file that is open for writing.
 func (f *File) Truncate(ctx context.Context, size uint64) error {
-	const op = "truncate"
-	if err := f.checkMode(op, perm.Write); err != nil {
+	if err := f.checkMode("truncate", perm.Write); err != nil {
 		return err
 	}
 	a, err := f.file.Attr(ctx)
-	if err = cmp.Or(err, checkSize(op, &a, size)); err != nil {
-		return err
+	if err == nil {
+		err = f.fs.truncate(ctx, f.cred, &a, size)
 	}
-	// The open mode permits this, so the state machine must not check the file's mode again.
-	cred := f.cred
-	cred.Enforce = false
-	if _, err := f.fs.setAttr(ctx, cred, &a, cfs.SetSize, cfs.Attr{Size: size}); err != nil || !f.fs.export.Sync {
+	if err != nil || !f.fs.export.Sync {
 		return err
 	}
 	return f.file.Sync(ctx)
 }
 
-// Sync commits the file's data, attributes and name. It returns an error if a write to the file has
-// been lost since the last Sync.
+// Sync commits the file's data, attributes and name. It returns an error if a write to the file, or
+// a change of its name, has been lost since the last Sync.
 func (f *File) Sync(ctx context.Context) error {
 	if err := f.checkMode("sync", 0); err != nil {
 		return err
 	}
-	return f.file.Sync(ctx)
+	err := f.file.Sync(ctx)
+	now := time.Now()
+	return cmp.Or(err, f.fs.c.NamesLost(f.ino, *f.synced.Swap(&now)))
 }
 
 // Close closes the file, even if it returns an error. Like close(2), it does not wait until the

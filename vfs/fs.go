@@ -133,6 +133,13 @@ type directory struct {
 	acl perm.ACL
 }
 
+// isStickyFor reports whether the caller may remove only its own entries. That depends on the inode
+// that a name resolves to, which another user can change after a check, so the state machine has to
+// check such an operation again.
+func (d *directory) isStickyFor(cred cfs.Cred) bool {
+	return d.Mode&cfs.ModeSticky != 0 && !perm.ActsAsOwner(cred, &d.Attr)
+}
+
 // openDir returns a directory on which the caller has the wanted permissions.
 func (fs *FS) openDir(ctx context.Context, op string, cred cfs.Cred, ino cfs.Ino, want uint32) (d directory, err error) {
 	if d.Attr, err = fs.attr(ctx, ino); err == nil && d.IsDir() {

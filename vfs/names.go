@@ -152,6 +152,7 @@ func (fs *FS) remove(ctx context.Context, op string, cred cfs.Cred, dir cfs.Ino,
 	if err := fail(op, perm.CheckRemove(cred, &d.Attr, d.acl, &victim)); err != nil {
 		return Result{}, err
 	}
+	cred.Enforce = cred.Enforce || d.isStickyFor(cred)
 	if err := do(ctx, cred, dir, name); err != nil {
 		return Result{}, err
 	}
@@ -181,7 +182,7 @@ func (fs *FS) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name strin
 		return Result{}, fail("rename", cfs.Invalid)
 	}
 	cred = fs.export.storedCred(cred)
-	err := fs.checkRename(ctx, cred, dir, name, newDir, newName, opts)
+	err := fs.checkRename(ctx, &cred, dir, name, newDir, newName, opts)
 	switch {
 	case err != nil:
 	case opts.IfTarget != 0:
@@ -195,8 +196,10 @@ func (fs *FS) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name strin
 	return Result{Dir: fs.dirAttr(ctx, dir), NewDir: fs.dirAttr(ctx, newDir)}, nil
 }
 
-func (fs *FS) checkRename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, newDir cfs.Ino, newName string, opts RenameOptions) error {
+// checkRename checks a rename, and sets caller.Enforce if the state machine must check it again.
+func (fs *FS) checkRename(ctx context.Context, caller *cfs.Cred, dir cfs.Ino, name string, newDir cfs.Ino, newName string, opts RenameOptions) error {
 	const op = "rename"
+	cred := *caller
 	if err := checkName(op, newName); err != nil {
 		return err
 	}
@@ -208,6 +211,7 @@ func (fs *FS) checkRename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 	if err = cmp.Or(err, fs.checkWritable(op)); err != nil {
 		return err
 	}
+	caller.Enforce = cred.Enforce || from.isStickyFor(cred) || to.isStickyFor(cred)
 	r := &perm.Rename{
 		FromDir: perm.Inode{Attr: &from.Attr, ACL: from.acl}, ToDir: perm.Inode{Attr: &to.Attr, ACL: to.acl},
 		Exchange: opts.Exchange,

@@ -3,6 +3,7 @@ package vfs
 import (
 	"cmp"
 	"context"
+	"os"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
@@ -73,6 +74,23 @@ func (fs *FS) WriteAt(ctx context.Context, cred cfs.Cred, ino cfs.Ino, p []byte,
 		fs.files.noteLoss(f)
 	}
 	return n, verifier, err
+}
+
+// Truncate sets the size of a file by inode number, with the permission check of WriteAt.
+func (fs *FS) Truncate(ctx context.Context, cred cfs.Cred, ino cfs.Ino, size uint64) error {
+	cred = fs.export.storedCred(cred)
+	a, err := fs.checkIO(ctx, "truncate", cred, ino, perm.Write)
+	if err != nil {
+		return err
+	}
+	file, err := fs.c.Open(ctx, ino, os.O_WRONLY)
+	if err != nil {
+		return err
+	}
+	if err = fs.truncate(ctx, cred, &a, size); err == nil && fs.export.Sync {
+		err = file.Sync(ctx)
+	}
+	return cmp.Or(err, file.Close(ctx))
 }
 
 // Commit makes the earlier WriteAt calls on a file durable. It needs no permission, because the

@@ -32,7 +32,10 @@ func TestIOPermissions(t *testing.T) {
 	ctx, fs := t.Context(), newFS(t)
 	ino, p := mkfile(t, fs, alice, "f", 0), make([]byte, 1)
 	writeAt(t, fs, alice, ino, "owner", 0)
+	must(t, fs.Truncate(ctx, alice, ino, 3))
+	wantContent(t, fs, ino, "own")
 	value(fs.ReadAt(ctx, alice, ino, p, 0))
+	wantKind(t, fs.Truncate(ctx, bob, ino, 0), cfs.Access)
 	wantKind(t, errOf(fs.ReadAt(ctx, bob, ino, p, 0)), cfs.Access) // although the file is cached open
 
 	value(fs.SetAttr(ctx, alice, ino, cfs.SetMode, cfs.Attr{Mode: 0o4711}))
@@ -120,9 +123,14 @@ func TestVerifierChangesWhenWritesAreLost(t *testing.T) {
 		t.Error("two instances have the same verifier")
 	}
 	for round, lost := 0, 0; lost == 0; round++ { // An expiry loses nothing if it follows a commit.
+		if round == 10 {
+			t.Fatal("no write was lost")
+		}
 		ino := mkfile(t, fs, root, fmt.Sprint(round), 0o644)
 		must(t, c.SyncAll(ctx))
 		other := value(fs.Open(ctx, root, ino, os.O_WRONLY))
+		// Without this reference the entry would be evicted, which also changes the verifier.
+		pinned := value(fs.files.acquire(ctx, fileKey{ino: ino, write: true}, true))
 		accepted := map[uint64]Verifier{}
 		expired := startExpiry(t, t.Name())
 		for off := uint64(0); len(expired) == 0; off++ {
@@ -137,6 +145,7 @@ func TestVerifierChangesWhenWritesAreLost(t *testing.T) {
 		if err != nil {
 			v = value(fs.Commit(ctx, ino))
 		}
+		fs.files.release(pinned)
 		data := make([]byte, 1<<20)
 		value(fs.ReadAt(ctx, root, ino, data, 0))
 		for off, written := range accepted {
@@ -230,6 +239,7 @@ func TestSyncExportLeavesNothingPending(t *testing.T) {
 	committed("Truncate", f.Truncate(ctx, 100))
 	committed("SetAttr of a file", errOf(fs.SetAttr(ctx, alice, r.Attr.Ino, cfs.SetMode|cfs.SetMtimeNow, cfs.Attr{Mode: 0o600})))
 	committed("Close", f.Close(ctx))
+	committed("Truncate by number", fs.Truncate(ctx, alice, r.Attr.Ino, 200))
 	committed("SetAttr of a directory", errOf(fs.SetAttr(ctx, alice, d, cfs.SetMode, cfs.Attr{Mode: 0o700})))
 	committed("Symlink", errOf(fs.Symlink(ctx, alice, d, "s", "f")))
 	committed("Rename", errOf(fs.Rename(ctx, alice, d, "f", d, "s", RenameOptions{})))

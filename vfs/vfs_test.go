@@ -235,6 +235,36 @@ func TestConditionalRenameHasOneWinner(t *testing.T) {
 	wantKind(t, first.c.RenameIf(ctx, root, first.Root(), "late", first.Root(), "object", old), cfs.Conflict)
 }
 
+// A write that saw the old mode must not bring it back.
+func TestClearingSetGIDKeepsANewerMode(t *testing.T) {
+	ctx, fs := t.Context(), newFS(t)
+	for i, newMode := range []uint32{0o2606, 0o2600} { // bob may still write, or no longer
+		ino := mkfile(t, fs, alice, fmt.Sprint(i), 0o2666)
+		seen := value(fs.attr(ctx, ino))
+		value(fs.SetAttr(ctx, alice, ino, cfs.SetMode, cfs.Attr{Mode: newMode}))
+		must(t, fs.dropPrivileges(ctx, bob, &seen))
+		if mode := value(fs.GetAttr(ctx, ino)).Mode; mode&0o777 != newMode&0o777 {
+			t.Errorf("mode = %o after a chmod to %o", mode, newMode)
+		}
+	}
+}
+
+// Bob renames onto a name while alice creates it. Only one of them can succeed.
+func TestStickyDirectoryRace(t *testing.T) {
+	ctx, fs := t.Context(), newFS(t)
+	dir := value(fs.Mkdir(ctx, root, fs.Root(), "tmp", cfs.ModeSticky|0o777)).Attr.Ino
+	for i := range 300 {
+		from, to := fmt.Sprint("from", i), fmt.Sprint("to", i)
+		value(fs.Mknod(ctx, bob, dir, from, cfs.ModeRegular|0o644, 0))
+		created := make(chan error)
+		go func() { created <- errOf(fs.Mknod(ctx, alice, dir, to, cfs.ModeRegular|0o644, 0)) }()
+		renameErr := errOf(fs.Rename(ctx, bob, dir, from, dir, to, RenameOptions{}))
+		if createErr := <-created; (createErr == nil) == (renameErr == nil) {
+			t.Fatalf("create = %v, rename = %v", createErr, renameErr)
+		}
+	}
+}
+
 func TestResultsHaveParentAttributes(t *testing.T) {
 	ctx, fs := t.Context(), newFS(t)
 	seen := map[uint64]bool{}
