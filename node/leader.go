@@ -65,8 +65,14 @@ func (l *leader) retry(a wire.Attempt) error {
 	case a.Denied != nil: // Only some voters deny this node, but that is the most useful cause.
 		return cfs.E("", cfs.Unavailable, a.Denied)
 	}
-	return hideRevoked(a.Err)
+	return noLeaderError{hideRevoked(a.Err)}
 }
+
+// noLeaderError wraps the last error of a call that has tried every voter.
+type noLeaderError struct{ error }
+
+// Unwrap returns the last error.
+func (e noLeaderError) Unwrap() error { return e.error }
 
 // hideRevoked turns this node's rejection of a former voter's revoked key into cfs.Unavailable.
 // Callers take cfs.Denied to mean that the cluster rejects this node.
@@ -81,12 +87,20 @@ func hideRevoked(err error) error {
 // denies this node.
 func (l *leader) call(ctx context.Context, op wire.Op, req, resp proto.Message) error {
 	_, err := l.Call(ctx, op, req, resp)
+	if last, ok := err.(noLeaderError); ok {
+		return last.error
+	}
 	return err
 }
 
-// callOnce sends a request that must not be executed twice.
+// callOnce sends a request that must not be executed twice. If no voter accepted it, the error is
+// of kind cfs.NotLeader, which lets the client whose request is forwarded send it again.
 func (l *leader) callOnce(ctx context.Context, op wire.Op, req, resp proto.Message) error {
-	return l.CallOnce(ctx, op, req, resp)
+	err := l.CallOnce(ctx, op, req, resp)
+	if last, ok := err.(noLeaderError); ok {
+		return cfs.E("", cfs.NotLeader, last.error)
+	}
+	return err
 }
 
 // ask asks the namespace, linearizably.
