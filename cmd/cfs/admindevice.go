@@ -12,11 +12,18 @@ import (
 // deviceCommand returns "cfs admin device".
 func (f *adminFlags) deviceCommand() *cobra.Command {
 	var opt admin.Options
-	var node uint16
+	node := cli.ID{Least: 1, Bits: 16}
 	add := f.command("add PATH --node ID", "add a device to a server", 1, func(r *adminRun) error {
-		return r.printDeviceChange(r.AddDevice(r.ctx, cfs.NodeID(node), r.args[0], r.withProgress(opt)))
+		id, err := r.ResolveNode(r.ctx, node.String())
+		if cfs.KindOf(err) == cfs.Usage {
+			return cli.Usage("--node", "%v", err)
+		}
+		if err != nil {
+			return err
+		}
+		return r.printDeviceChange(r.AddDevice(r.ctx, id, r.args[0], r.withProgress(opt)))
 	})
-	add.Flags().Uint16Var(&node, "node", 0, "ID of the server that has the device")
+	add.Flags().Var(&node, "node", "number or host name (`ID`) of the server that has the device")
 	_ = add.MarkFlagRequired("node") // It fails only for an unknown flag.
 	remove := f.deviceChange("remove DEVICE", "move a device's data to other devices, or rebuild it if the device is lost", 1,
 		func(r *adminRun, id cfs.DeviceID) (*admin.DeviceChange, error) {
@@ -63,7 +70,7 @@ directories. Check this first: the command deletes those shards permanently.`
 // deviceChange returns a command that changes the device named by its first argument.
 func (f *adminFlags) deviceChange(use, short string, nargs int, change func(*adminRun, cfs.DeviceID) (*admin.DeviceChange, error)) *cobra.Command {
 	return f.command(use, short, nargs, func(r *adminRun) error {
-		id, err := admin.ParseDeviceID(r.args[0])
+		id, err := r.ResolveDevice(r.ctx, r.args[0])
 		if err != nil {
 			return err
 		}

@@ -1,14 +1,10 @@
 package main
 
 import (
-	"strconv"
-	"strings"
-
 	"github.com/spf13/cobra"
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/cmd/internal/cli"
 )
 
 // voterCommand returns "cfs admin voter".
@@ -53,14 +49,14 @@ func (f *adminFlags) nodeCommand() *cobra.Command {
 
 // nodeChange returns a command whose arguments are all nodes.
 func (f *adminFlags) nodeChange(use, short string, nargs int, change func(*adminRun, []cfs.NodeID) (*admin.NodeChange, error)) *cobra.Command {
-	return f.command(use, short, nargs, func(r *adminRun) error {
+	cmd := f.command(use, short, nargs, func(r *adminRun) error {
 		var ids []cfs.NodeID
 		for _, arg := range r.args {
-			id, err := strconv.ParseUint(strings.TrimSpace(arg), 10, 16)
-			if err != nil || id == 0 {
-				return cli.Usage("", `invalid node %q: want a number from 1 to 65535, as shown by "cfs admin nodes"`, arg)
+			id, err := r.ResolveNode(r.ctx, arg)
+			if err != nil {
+				return err
 			}
-			ids = append(ids, cfs.NodeID(id))
+			ids = append(ids, id)
 		}
 		result, err := change(r, ids)
 		if err != nil {
@@ -68,4 +64,6 @@ func (f *adminFlags) nodeChange(use, short string, nargs int, change func(*admin
 		}
 		return r.printLine(result, result.Text)
 	})
+	cmd.Long = short + "\n\n" + `A node is given by its number or its host name, as "cfs admin nodes" shows them.`
+	return cmd
 }

@@ -20,7 +20,7 @@ func (f *adminFlags) scrubCommand() *cobra.Command {
 	cmd = f.command("scrub", "verify the checksums of all shards now, and repair damaged ones", 0, func(r *adminRun) (err error) {
 		var id cfs.DeviceID
 		if cmd.Flags().Changed("device") {
-			if id, err = admin.ParseDeviceID(device); err != nil {
+			if id, err = r.ResolveDevice(r.ctx, device); err != nil {
 				return err
 			}
 		}

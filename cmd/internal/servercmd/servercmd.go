@@ -31,8 +31,8 @@ const defaultOutAfter = 10 * time.Minute
 // flags holds the values of the command line.
 type flags struct {
 	cfg        node.Config
-	nodeID     idFlag
-	siteID     idFlag
+	nodeID     cli.ID
+	siteID     cli.ID
 	deviceSize units.Bytes
 	scrub      units.Bytes
 	restripe   units.Bytes
@@ -79,7 +79,7 @@ added at run time, so a restart needs only --data-dir.`,
 
 func newFlags() *flags {
 	return &flags{
-		nodeID: idFlag{least: 1, bits: 16}, siteID: idFlag{bits: 8},
+		nodeID: cli.ID{Least: 1, Bits: 16}, siteID: cli.ID{Bits: 8},
 		scrub: defaultScrubRate, restripe: defaultRestripeRate, tls: true, trace: true,
 	}
 }
@@ -126,7 +126,7 @@ func (f *flags) run(cmd *cobra.Command) error {
 	if cmd.Flags().Changed("device") && len(f.cfg.Devices) == 0 {
 		return cli.Usage("--device", "the list is empty")
 	}
-	id := uint16(f.nodeID.number)
+	id := uint16(f.nodeID.Number)
 	faults := os.Getenv(faultDirEnv)
 	f.cfg.ReadDelay = fault(cmd.Context(), faults, faultRead, id)
 	f.cfg.SyncDelay = fault(cmd.Context(), faults, faultSync, id)
@@ -134,8 +134,8 @@ func (f *flags) run(cmd *cobra.Command) error {
 	f.cfg.TLS, f.cfg.NoTraces = bool(f.tls), !bool(f.trace)
 	f.cfg.ScrubBytesPerSecond = int64(f.scrub)
 	f.cfg.RestripeBytesPerSecond = int64(f.restripe)
-	f.cfg.NodeID, f.cfg.NodeName = cfs.NodeID(id), f.nodeID.name
-	f.cfg.Site, f.cfg.SiteName = uint8(f.siteID.number), f.siteID.name
+	f.cfg.NodeID, f.cfg.NodeName = cfs.NodeID(id), f.nodeID.Name
+	f.cfg.Site, f.cfg.SiteName = uint8(f.siteID.Number), f.siteID.Name
 	f.cfg.UseDefaults, f.cfg.DeviceFileBytes = true, int64(f.deviceSize)
 	if f.cfg.Logger = log; cmd.Flags().Changed("node-id") {
 		f.cfg.Logger = log.With("node", f.nodeID.String())
