@@ -139,6 +139,7 @@ func (m *Mount) Unmount(ctx context.Context) error {
 	defer cancel()
 	umount := func() ([]byte, error) {
 		cmd := exec.CommandContext(ctx, m.c.st.Binary, "umount", m.Point)
+		cmd.Env = childEnv()
 		cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 		cmd.WaitDelay = time.Second
 		return cmd.CombinedOutput()

@@ -57,6 +57,12 @@ func newSpawner() *spawner {
 // close ends the spawner's thread; it may be called again.
 func (s *spawner) close() { s.once.Do(func() { close(s.work) }) }
 
+// childEnv returns the environment of a cfs process, with extra added. The process must not take
+// flags from the machine's configuration, or report to the caller's systemd unit.
+func childEnv(extra ...string) []string {
+	return append(append(os.Environ(), "CFS_NO_CONFIG=1", "NOTIFY_SOCKET="), extra...)
+}
+
 // start runs argv with its output appended to logPath.
 func (s *spawner) start(argv, env []string, logPath string, dieWithParent syscall.Signal) (*process, error) {
 	op := "start " + strings.Join(argv, " ")
@@ -67,7 +73,7 @@ func (s *spawner) start(argv, env []string, logPath string, dieWithParent syscal
 	defer log.Close()
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Stdout, cmd.Stderr = log, log
-	cmd.Env = append(os.Environ(), env...)
+	cmd.Env = childEnv(env...)
 	// A group of its own keeps a terminal's Ctrl-C from reaching it: the owner decides the order of death.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: dieWithParent}
 	if dieWithParent == 0 {

@@ -60,9 +60,10 @@ func startDaemon(ctx context.Context, command string, args []string, log *os.Fil
 	}
 	defer report.Close()
 	cmd := exec.Command(self, append([]string{command, fmt.Sprintf("--ready-fd=%d", readyFD)}, args...)...)
-	cmd.Args[0] = programName                            // this program may have been started as mount(8)'s helper
-	cmd.Dir = "/"                                        // keeps no other mount busy
-	cmd.Env = append(os.Environ(), cli.NoConfigEnv+"=1") // args already has the settings.
+	cmd.Args[0] = programName // this program may have been started as mount(8)'s helper
+	cmd.Dir = "/"             // keeps no other mount busy
+	// args already has the settings, and a systemd socket belongs to the caller's unit.
+	cmd.Env = append(os.Environ(), cli.NoConfigEnv+"=1", "NOTIFY_SOCKET=")
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.ExtraFiles = []*os.File{child}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}

@@ -33,8 +33,11 @@ var ownScopeOnly = []string{
 }
 
 // notGlobal lists the flags that are not read in the global scope, where their name has another
-// meaning. For example, a mount's timeout makes I/O fail, and its metrics port is not the server's.
-var notGlobal = []string{"mount.timeout", "umount.timeout", "mount.metrics", "mount.path"}
+// meaning. For example, a mount's timeout makes I/O fail, and a client's "tls = off" must not
+// create a cluster without TLS. An entry also covers the subcommands.
+var notGlobal = []string{
+	"mount.timeout", "umount.timeout", "mount.metrics", "mount.path", "server.tls", "demo.tls",
+}
 
 // SetScope gives cmd a scope that does not follow from its position in the command tree.
 func SetScope(cmd *cobra.Command, scope string) { cmd.Annotations = map[string]string{scopeKey: scope} }
@@ -66,12 +69,13 @@ func enclosing(scope string) []string {
 // scopesFor returns the scopes in which a command's flag is looked up, narrowest first.
 func scopesFor(scope string, f *pflag.Flag) []string {
 	scopes, path := enclosing(scope), qualify(scope, f.Name)
+	listed := func(s string) bool { return slices.Contains(notGlobal, qualify(s, f.Name)) }
 	switch {
 	case f.Name == "help" || f.Name == "version":
 		return nil
 	case f.Hidden || slices.Contains(ownScopeOnly, f.Name) || slices.Contains(ownScopeOnly, path):
 		return scopes[:1]
-	case slices.Contains(notGlobal, path) || slices.Contains(scopes, "perf"):
+	case slices.ContainsFunc(scopes, listed) || slices.Contains(scopes, "perf"):
 		// A benchmark must never take the device or the mount that a server or a user works on.
 		return scopes[:len(scopes)-1]
 	}
@@ -141,30 +145,63 @@ func lookUp(conf config, scopes []string, flag string) (setting, bool) {
 	return setting{}, false
 }
 
-// exclusions lists flag values, and the flags that cannot be combined with them.
+// exclusions lists flag values, and the configured flags that they override.
 var exclusions = []struct {
 	flag, value string // An empty value stands for any.
 	excludes    []string
+	// always applies the entry even if the flag is itself configured.
+	always bool
 }{
-	{"tls", "off", []string{"token", "bootstrap-token", "identity-dir"}},
-	{"syslog", "true", []string{"log-file"}},
-	{"log-file", "", []string{"syslog"}},
+	{"token", "", []string{"tls"}, false},
+	{"bootstrap-token", "", []string{"tls"}, false},
+	{"identity-dir", "", []string{"tls"}, false},
+	{"tls", "off", []string{"token", "bootstrap-token", "identity-dir"}, true},
+	{"syslog", "true", []string{"log-file"}, true},
+	{"log-file", "", []string{"syslog"}, true},
+	{"seed", "", []string{"seed-nodes"}, false},
+	{"seed-nodes", "", []string{"seed"}, false},
+	{"coherence", "strict", []string{"cache-dir", "write-passthrough"}, false},
 }
 
 // DropOverridden resets the configured flags that contradict another flag, so that "--tls off"
-// works in a shell that has CFS_TOKEN set.
+// works in a shell that has CFS_TOKEN set, and "--token" in one that has CFS_TLS=off.
 func DropOverridden(fl *pflag.FlagSet) {
 	for _, e := range exclusions {
-		if f := fl.Lookup(e.flag); f == nil || !f.Changed || e.value != "" && f.Value.String() != e.value {
+		f := fl.Lookup(e.flag)
+		if f == nil || !f.Changed || isConfigured(f) && !e.always {
+			continue
+		}
+		if value := f.Value.String(); value == "" || e.value != "" && value != e.value {
 			continue
 		}
 		for _, name := range e.excludes {
 			if f := fl.Lookup(name); f != nil && isConfigured(f) {
-				_ = f.Value.Set(f.DefValue) // A default is valid.
-				f.Changed = false
+				reset(f)
 			}
 		}
 	}
+}
+
+// reset gives a configured flag its default.
+func reset(f *pflag.Flag) {
+	value := f.Value
+	if wrapper, ok := value.(normalized); ok {
+		value = wrapper.Value
+	}
+	// A default is valid, so neither call fails.
+	if list, ok := value.(pflag.SliceValue); ok {
+		_ = list.Replace(nil) // Set would append.
+	} else {
+		_ = value.Set(f.DefValue)
+	}
+	f.Changed = false
+	delete(f.Annotations, configuredKey)
+}
+
+// Override sets a flag as the command line would, replacing a configured value.
+func Override(fl *pflag.FlagSet, f *pflag.Flag, value string) error {
+	delete(f.Annotations, configuredKey)
+	return fl.Set(f.Name, value)
 }
 
 func isConfigured(f *pflag.Flag) bool {

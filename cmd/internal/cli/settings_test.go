@@ -17,7 +17,7 @@ func settingsTree(program string) *cobra.Command {
 	command := func(name string, strs ...string) *cobra.Command {
 		cmd := &cobra.Command{Use: name, RunE: func(cmd *cobra.Command, _ []string) error {
 			cmd.Flags().VisitAll(func(f *pflag.Flag) {
-				if f.Changed {
+				if f.Changed || f.Name == "seed" && f.Value.String() != "[]" {
 					fmt.Fprintf(cmd.OutOrStdout(), "%s=%s ", f.Name, f.Value)
 				}
 			})
@@ -29,8 +29,10 @@ func settingsTree(program string) *cobra.Command {
 		cmd.Flags().Bool("force", false, "")
 		return cmd
 	}
-	server, mount := command("server", "data-dir", "token", "metrics"), command("mount", "token", "metrics", "tls")
-	server.AddCommand(command("join", "data-dir", "token"))
+	server, mount := command("server", "data-dir", "token", "metrics", "tls"), command("mount", "token", "metrics", "tls")
+	server.AddCommand(command("join", "data-dir", "token", "tls"))
+	server.Flags().StringSlice("seed", nil, "")
+	server.Flags().StringSlice("seed-nodes", nil, "")
 	mount.Flags().StringSlice("server", nil, "")
 	mount.Flags().Duration("cache-ttl", 0, "")
 	_ = server.MarkFlagRequired("data-dir")
@@ -60,6 +62,11 @@ func TestSettings(t *testing.T) {
 		{"a joiner's token", "CFS_TOKEN=t", "cfs server join", nil, "token=t"},
 		{"a server's metrics port", "CFS_METRICS=a", "cfs mount", nil, ""},
 		{"TLS off", "CFS_TOKEN=t", "cfs mount --tls off", nil, "tls=off"},
+		{"a token on the command line", "CFS_TLS=off", "cfs mount --token t", nil, "token=t"},
+		{"a client without TLS", "CFS_TLS=off", "cfs server --data-dir /d", nil, "data-dir=/d"},
+		{"a joiner beside a client without TLS", "CFS_TLS=off", "cfs server join", nil, ""},
+		{"servers without TLS", "CFS_SERVER_TLS=off", "cfs server join", nil, "tls=off"},
+		{"seed nodes on the command line", "CFS_SEED=a CFS_DATA_DIR=/d", "cfs server --seed-nodes b", nil, "data-dir=/d seed-nodes=[b:9400]"},
 		{"an inherited confirmation", "CFS_FORCE=1 CFS_SERVER_FORCE=1", "cfs server join", files{"server.toml": "force = true"}, ""},
 		{"an exact confirmation", "CFS_SERVER_JOIN_FORCE=1", "cfs server join", nil, "force=true"},
 		{"benchmarks", "CFS_TOKEN=t CFS_PERF_CACHE_TTL=1s", "cfs-perf mount", files{"a.toml": "other = 1\ntls = 'on'"}, "cache-ttl=1s"},
