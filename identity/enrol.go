@@ -236,6 +236,9 @@ func (e *Enrolment) request(ctx context.Context, addr string) (*wirepb.EnrolRepl
 	}
 	reply := &wirepb.EnrolReply{}
 	if _, err = conn.Call(ctx, wire.OpEnrol, req, nil, reply, nil); err != nil {
+		if remote, ok := errors.AsType[*wire.RemoteError](err); ok && remote.Kind == cfs.Denied {
+			err = cfs.E("", cfs.Denied, remote) // The request's name and address add nothing.
+		}
 		return nil, err
 	}
 	if e.Secret != "" && !pki.SameProof(reply.Proof, pki.AuthorityProof(e.Secret, e.ca.Raw, e.key)) {

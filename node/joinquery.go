@@ -152,5 +152,8 @@ func (c *Config) sendJoinQuery(ctx context.Context, addr string, judge certJudge
 	defer conn.Close()
 	reply := &wirepb.EnrolReply{}
 	_, err = conn.Call(ctx, wire.OpEnrol, &wirepb.Enrol{Join: query()}, nil, reply, nil)
+	if remote, ok := errors.AsType[*wire.RemoteError](err); ok && remote.Kind == cfs.Denied {
+		err = cfs.E("", cfs.Denied, remote) // The request's name and address add nothing.
+	}
 	return reply, err
 }

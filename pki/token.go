@@ -86,5 +86,5 @@ func (t Token) Trusts(certs []*x509.Certificate) (*x509.Certificate, error) {
 			return c, nil
 		}
 	}
-	return nil, cfs.Errorf(op, cfs.Denied, "does not belong to the token's cluster")
+	return nil, cfs.Errorf(op, cfs.Denied, "does not belong to the token's cluster; check the token and the server's address")
 }

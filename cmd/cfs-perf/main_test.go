@@ -83,7 +83,7 @@ func TestUsage(t *testing.T) {
 	for _, c := range []struct{ args, want string }{
 		{"", "missing command: one of bench, completion, fio, flame, gate, peers, trace"},
 		{"bench", "missing command: one of clean, ec, file, fuse, io, log, meta, open, raft, wire"},
-		{"bench io", `required flag(s) "device" not set`},
+		{"bench io", `missing --device`},
 		{"bench io --device PATH --engine libaio", "--engine: unknown engine \"libaio\": want any of native"},
 		{"bench io --device PATH --bs 5", "--bs: invalid size 5"},
 		{"bench io --device PATH --bs big", "invalid size"},
@@ -113,7 +113,7 @@ func TestUsage(t *testing.T) {
 		{"peers /", "want DIR or NAME=DIR"},
 		{"peers /mnt/a /srv/a", "a: duplicate name"},
 		{"peers a=/tmp --files 0", "--files"},
-		{"flame", `required flag(s) "output" not set`},
+		{"flame", `missing --output`},
 		{"flame -o x.png", "-o: invalid file name \"x.png\""},
 		{"flame -o x.svg --duration 0s", "--duration"},
 		{"flame -o x.svg --pid 1 --cluster", "[cluster pid]"},

@@ -55,7 +55,7 @@ The exit status is 0 for a clean device, 1 for problems or a failure, and 2 for 
 			switch {
 			case err != nil:
 			case !report.Clean():
-				err = cfs.Errorf(report.Path, cfs.Corrupt, "%d problems", report.Found)
+				err = cfs.Errorf(report.Path, cfs.Corrupt, "%s", units.Count(report.Found, "problem"))
 			case report.StartError != "":
 				err = cfs.Errorf(report.Path, cfs.Invalid, "a server cannot open the device: %s", report.StartError)
 			}

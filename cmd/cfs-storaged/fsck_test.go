@@ -75,7 +75,7 @@ func TestFsck(t *testing.T) {
 	if err = errors.Join(err, f.Close()); err != nil {
 		t.Fatal(err)
 	}
-	if code, out, stderr := run("fsck", path); code != cli.ExitFailed || !strings.Contains(stderr, path) || !strings.Contains(stderr, "1 problems") || strings.Count(stderr, "\n") != 1 ||
+	if code, out, stderr := run("fsck", path); code != cli.ExitFailed || !strings.Contains(stderr, path) || !strings.Contains(stderr, "1 problem\n") || strings.Count(stderr, "\n") != 1 ||
 		!strings.Contains(out, "payload") || !strings.Contains(out, "1.1/0") {
 		t.Errorf("exit %d, stderr %q:\n%s", code, stderr, out)
 	}

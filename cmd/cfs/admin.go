@@ -81,7 +81,7 @@ type adminRun struct {
 
 // command returns a command that takes nargs arguments and runs with a client.
 func (f *adminFlags) command(use, short string, nargs int, run func(*adminRun) error) *cobra.Command {
-	return &cobra.Command{Use: use, Short: short, Args: exactArgs(nargs), RunE: func(c *cobra.Command, args []string) error {
+	return &cobra.Command{Use: use, Short: short, Args: cobra.ExactArgs(nargs), RunE: func(c *cobra.Command, args []string) error {
 		servers, store, err := f.openIdentity(c.Context())
 		if err != nil {
 			return err
@@ -95,21 +95,8 @@ func (f *adminFlags) command(use, short string, nargs int, run func(*adminRun) e
 		defer client.Close()
 		r := &adminRun{Client: client, ctx: c.Context(), args: args, out: c.OutOrStdout(), json: f.json, progress: cli.NewProgress(c.ErrOrStderr())}
 		defer r.progress.Clear()
-		return run(r)
+		return explainDial(run(r))
 	}}
-}
-
-// exactArgs is cobra.ExactArgs with an error that shows the usage.
-func exactArgs(n int) cobra.PositionalArgs {
-	return func(c *cobra.Command, args []string) error {
-		switch {
-		case len(args) > n:
-			return cli.Usage("", "unexpected argument %q; usage: %s %s", args[n], c.Parent().CommandPath(), c.Use)
-		case len(args) < n:
-			return cli.Usage("", "missing argument; usage: %s %s", c.Parent().CommandPath(), c.Use)
-		}
-		return nil
-	}
 }
 
 // print prints doc with --json, and otherwise calls plain.

@@ -86,7 +86,7 @@ func (f *adminFlags) revokeCommand() *cobra.Command {
 
 // enrolCommand returns "cfs admin enrol".
 func (f *adminFlags) enrolCommand() *cobra.Command {
-	cmd := &cobra.Command{Use: "enrol [--token TOKEN]", Short: "get a certificate for this machine, or renew it if no token is given", Args: exactArgs(0)}
+	cmd := &cobra.Command{Use: "enrol [--token TOKEN]", Short: "get a certificate for this machine, or renew it if no token is given", Args: cobra.NoArgs}
 	cmd.RunE = func(c *cobra.Command, _ []string) error {
 		servers, store, err := f.openIdentity(c.Context()) // It enrols if there is a token.
 		switch {
@@ -98,7 +98,7 @@ func (f *adminFlags) enrolCommand() *cobra.Command {
 			ctx, cancel := context.WithTimeout(c.Context(), f.config.Timeout)
 			defer cancel()
 			if err := identity.Enrol(ctx, identity.Enrolment{Store: store, Servers: servers, Name: pki.ThisMachine()}); err != nil {
-				return err
+				return explainDial(err)
 			}
 		}
 		id := store.Identity()

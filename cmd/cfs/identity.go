@@ -51,7 +51,7 @@ func (f *identityFlags) open(ctx context.Context, servers []string, clusterID st
 	case errors.Is(err, identity.ErrNotEncrypted):
 		err = fmt.Errorf("%w; pass --tls off if the cluster was created without TLS", err)
 	}
-	return store, err
+	return store, explainDial(err)
 }
 
 // tlsOf returns the connection settings for an identity, or nil if store is nil.

@@ -341,7 +341,7 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 		Logger: log.With("part", "client"), WireMetrics: wire.NewMetrics(reg), TLS: tlsOf(f.store), Traces: traces,
 	})
 	if err != nil {
-		return err
+		return explainConnect(err)
 	}
 	cl.Stats().Register(reg)
 	if metrics != nil {

@@ -186,7 +186,7 @@ echo done
 		"deep", "7:8",
 		"status 1", "*Read-only file system",
 		"status *", "*not mounted*",
-		"status 1", `mount.fuse.cfs: option "frob": unknown`,
+		"status 1", `mount.fuse.cfs: option "frob": unknown: see "cfs mount --help"`,
 		"status 32", "mount.fuse.cfs: directory /a/none of the cluster: no such file or directory",
 		"status 32", "mount.fuse.cfs: directory /a/b/c of the cluster: not a directory",
 		"status 1", "mount.fuse.cfs: source nowhere: want HOST[:PORT][,HOST[:PORT]..]:/[PATH]",

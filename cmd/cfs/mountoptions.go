@@ -85,7 +85,7 @@ func (f *mountFlags) apply(fl *pflag.FlagSet, text string, sloppy bool) error {
 		case !known && name == "remount":
 			return cli.Usage("option remount", "works only with mount(8)")
 		case !known && !sloppy:
-			return cli.Usage("option "+strconv.Quote(name), "unknown")
+			return cli.Usage("option "+strconv.Quote(name), `unknown: see "cfs mount --help"`)
 		}
 	}
 	return nil
@@ -145,7 +145,7 @@ func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool
 			return true, cli.Usage("option "+name, "requires a value")
 		}
 	}
-	if err := fl.Set(flag.Name, value); err != nil {
+	if err := cli.Override(fl, flag, value); err != nil {
 		return true, cli.Usage("option "+name, "%v", cli.ValueError(err))
 	}
 	return true, nil

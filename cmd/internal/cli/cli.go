@@ -88,7 +88,7 @@ func run(ctx context.Context, root *cobra.Command, stderr io.Writer, beforeActio
 	if err == nil {
 		return ExitOK
 	}
-	fmt.Fprintf(stderr, "%s: %s\n", cmd.CommandPath(), OneLine(err))
+	fmt.Fprintf(stderr, "%s: %s\n", cmd.CommandPath(), strings.TrimPrefix(OneLine(err), cmd.Name()+": "))
 	var remote *wire.RemoteError
 	if !started || cfs.KindOf(err) == cfs.Usage && !errors.As(err, &remote) { // a server's refusal is no fault of the command line
 		return ExitUsage
@@ -97,7 +97,7 @@ func run(ctx context.Context, root *cobra.Command, stderr io.Writer, beforeActio
 }
 
 // prepare normalizes the flags of cmd and its subcommands, makes each command without an action
-// require a subcommand, and calls start before any action.
+// require a subcommand, rewords cobra's usage errors, and calls start before any action.
 func prepare(cmd *cobra.Command, start func()) {
 	NormalizeFlags(cmd.Flags())
 	NormalizeFlags(cmd.PersistentFlags())
@@ -105,10 +105,22 @@ func prepare(cmd *cobra.Command, start func()) {
 		cmd.Args = cobra.ArbitraryArgs
 		cmd.RunE = func(c *cobra.Command, args []string) error {
 			if len(args) > 0 {
-				return cfs.Errorf("", cfs.Usage, "unknown command %q: want one of %s", args[0], childNames(c))
+				return unknownCommand(c, args[0])
 			}
 			return cfs.Errorf("", cfs.Usage, "missing command: one of %s", childNames(c))
 		}
+	}
+	if cmd.Args != nil {
+		cmd.Args = explainArgs(cmd.Args)
+	}
+	applySettings := cmd.PreRunE
+	cmd.PreRunE = func(c *cobra.Command, args []string) error {
+		if applySettings != nil {
+			if err := applySettings(c, args); err != nil {
+				return err
+			}
+		}
+		return checkRequired(c)
 	}
 	if action := cmd.RunE; action != nil {
 		cmd.RunE = func(c *cobra.Command, args []string) error {

@@ -23,6 +23,8 @@ func testTree() *cobra.Command {
 			err = Usage("--fail", "a wrong %s", "value")
 		case "io":
 			err = cfs.E("read", cfs.Corrupt, errors.New("line one\nline two"))
+		case "named":
+			err = cfs.Errorf("leaf", cfs.IO, "cause")
 		case "plain":
 			err = fmt.Errorf("plain")
 		}
@@ -49,11 +51,12 @@ func TestExitStatusAndOneLine(t *testing.T) {
 		{"nonesuch", ExitUsage, `tool: unknown command "nonesuch": want one of completion, group, version`},
 		{"group", ExitUsage, "tool group: missing command: one of leaf"},
 		{"group nonesuch", ExitUsage, `tool group: unknown command "nonesuch": want one of leaf`},
-		{"group leaf", ExitUsage, `tool group leaf: required flag(s) "must" not set`},
+		{"group leaf", ExitUsage, `tool group leaf: missing --must`},
 		{"group leaf --must x --bogus", ExitUsage, "tool group leaf: unknown flag: --bogus"},
-		{"group leaf --must x surplus", ExitUsage, `tool group leaf: unknown command "surplus" for "tool group leaf"`},
+		{"group leaf --must x surplus", ExitUsage, `tool group leaf: unexpected argument "surplus"; usage: tool group leaf`},
 		{"group leaf --must x --fail usage", ExitUsage, "tool group leaf: --fail: a wrong value"},
 		{"group leaf --must x --fail io", ExitFailed, "tool group leaf: read: corrupt data: line one; line two"},
+		{"group leaf --must x --fail named", ExitFailed, "tool group leaf: cause"},
 		{"group leaf --must x --fail plain", ExitFailed, "tool group leaf: plain"},
 	} {
 		root := testTree()
