@@ -430,7 +430,7 @@ func (n *inode) flush(ctx context.Context) error {
 	clean := func() bool { return (len(n.chunks) == 0 || n.chunks[0].seq > upTo) && n.foldsDone >= folds }
 	err := n.waitLocked(ctx, func() bool { return clean() || n.stalls != stalls })
 	if err == nil && !clean() {
-		err = cfs.Errorf("flush", cfs.NoSpace, "the devices are full; the data stays in memory until they have room")
+		err = cfs.Errorf("flush", cfs.NoSpace, "the devices are full; the data stays in memory until space is freed")
 	}
 	return err
 }

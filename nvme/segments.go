@@ -272,7 +272,7 @@ func (l *Log) prepareLocked(to int) error {
 	seg := sp.free[0]
 	sp.free = slices.Delete(sp.free, 0, 1)
 	s := &sp.segs[seg]
-	invariants.Check(s.state == segFree && s.idle(), "segment %d is used anew in state %d with %d live records, %d readers, %d writers", seg, s.state, s.live, s.readers, s.writers)
+	invariants.Check(s.state == segFree && s.idle(), "segment %d is reused in state %d with %d live records, %d readers, %d writers", seg, s.state, s.live, s.readers, s.writers)
 	bits := s.bits
 	if bits == nil {
 		bits = newBitmap(l.segBlocks)
