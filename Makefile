@@ -23,7 +23,7 @@ ARCHES ?= amd64 arm64
 PLAIN_DIRS := bpf cfs cluster cluster/demo cluster/proxy cmd/cfs cmd/cfs-perf cmd/cfs-storaged cmd/internal/cli \
   cmd/internal/mountspec cmd/internal/servercmd ec identity internal/boottime internal/durable internal/hostport internal/latency \
   internal/mountinfo internal/optrace internal/planted internal/ports internal/ports/porttest internal/printable \
-  internal/rawdisk internal/scrape internal/sim internal/tidy internal/top \
+  internal/ceiling internal/rawdisk internal/scrape internal/sim internal/tidy internal/top \
   internal/units perf perm pki pki/pkitest raftmeta/fsm raftmeta/lease test test/install test/linear
 ALL_PKGS    = $(eval ALL_PKGS := $(patsubst $(shell $(GO) list -m)/%,./%,$(shell $(GO) list ./...)))$(ALL_PKGS)
 PLAIN_PKGS  = $(addprefix ./,$(PLAIN_DIRS))

@@ -37,6 +37,8 @@ var serverCounters = []counterTerm{
 type counterSource struct {
 	addrs []string // of /metrics
 	terms []counterTerm
+	// identityDir holds the certificate for reading /metrics. It is empty without TLS.
+	identityDir string
 
 	// The counters also advance without a workload. calibrate measures by how much.
 	perRead   Values // serving /metrics allocates
@@ -53,7 +55,7 @@ type counterReading struct {
 func (s *counterSource) read(ctx context.Context) (counterReading, error) {
 	r := counterReading{time.Now(), Values{}}
 	for _, addr := range s.addrs {
-		samples, err := scrape.Read(ctx, addr, "")
+		samples, err := scrape.Read(ctx, addr, s.identityDir)
 		if err != nil {
 			return r, err
 		}

@@ -49,6 +49,7 @@ var benchTable = map[string]benchKind{
 	"optrace": {func() benchPlan { return &OptraceConfig{} }, "optrace", false, true},
 	"meta":    {func() benchPlan { return &MetaConfig{} }, "", true, true},
 	"counts":  {func() benchPlan { return &countsConfig{} }, "", false, true},
+	"ceiling": {func() benchPlan { return &CeilingConfig{} }, "", true, true},
 }
 
 func benchNames() []string { return sortedKeys(benchTable) }
@@ -182,6 +183,8 @@ type GateConfig struct {
 	Kill func(ctx context.Context, cfg FillConfig) error
 	// Load is MetaConfig's.
 	Load func(ctx context.Context, b BulkNamespace) error
+	// CeilingNodeCommand is CeilingConfig.NodeCommand.
+	CeilingNodeCommand []string
 	// Histograms has latencies kept for GateReport.WriteHTML, those of the kernel too.
 	Histograms bool
 	// Baseline is what targets that allow a change are compared with; nil for nothing.

@@ -67,6 +67,9 @@ const (
 	WireBytes     Metric = "wire_bytes_per_op"     // between the client and the servers, both ways
 	MountAllocs   Metric = "mount_allocs_per_op"   // heap allocations of the mount's daemon
 	ServerAllocs  Metric = "server_allocs_per_op"  // heap allocations, summed over the servers
+
+	ServerCorePerGB Metric = "server_core_s_per_gb" // CPU seconds of all servers per 10^9 bytes
+	WirePerByte     Metric = "wire_bytes_per_byte"  // wire bytes, both ways, per byte read
 )
 
 // metricInfo says how a metric is shown.
@@ -107,6 +110,7 @@ var metricTable = []metricInfo{
 	{DeviceWritten, "with headers", "%.3f", 1, "device-amplification", 1, "lower", ""},
 	{RecordsPerHead, "records/write", "%.1f", 1, "records/write", 1, "", ""},
 	{CorePerGB, "core s/GB", "%.3f", 1, "core-ns/GB", 1e9, "lower", "s/GB"},
+	{ServerCorePerGB, "server core s/GB", "%.3f", 1, "server-core-ns/GB", 1e9, "lower", "s/GB"},
 	{Reads, "reads", "%.0f", 1, "reads", 1, "", ""},
 	{SlowShare, "slow node share", "%.2f", 1, "", 0, "", ""},
 	{OccupiedBytes, "occupied/byte", "%.2f", 1, "occupied/B", 1, "lower", ""},
@@ -126,6 +130,7 @@ var metricTable = []metricInfo{
 	{DeviceFlushes, "flushes/op", "%.3f", 1, "flushes/op", 1, "lower", ""},
 	{FuseRequests, "FUSE requests/op", "%.3f", 1, "fuse-requests/op", 1, "lower", ""},
 	{WireBytes, "wire B/op", "%.0f", 1, "wire-B/op", 1, "lower", "B"},
+	{WirePerByte, "wire B/B", "%.2f", 1, "wire-B/B", 1, "lower", ""},
 	{MountAllocs, "mount allocs/op", "%.1f", 1, "mount-allocs/op", 1, "lower", ""},
 	{ServerAllocs, "server allocs/op", "%.1f", 1, "server-allocs/op", 1, "lower", ""},
 }

@@ -176,7 +176,7 @@ func (f *gateFlags) outcome(cmd *cobra.Command, name string, files []*perf.Targe
 	defer clear()
 	return perf.RunGate(cmd.Context(), perf.GateConfig{
 		Name: name, Files: files, Dir: f.dir, Cfs: f.cfs, Kill: fillAndDie, Load: loadBulk, Baseline: baseline,
-		Histograms: f.report != "", Progress: progress,
+		CeilingNodeCommand: ceilingNodeArgv(), Histograms: f.report != "", Progress: progress,
 	})
 }
 

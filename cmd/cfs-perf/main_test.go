@@ -82,7 +82,7 @@ func TestUsage(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "data")
 	for _, c := range []struct{ args, want string }{
 		{"", "missing command: one of bench, completion, fio, flame, gate, peers, trace"},
-		{"bench", "missing command: one of clean, ec, file, fuse, io, log, meta, open, raft, wire"},
+		{"bench", "missing command: one of ceiling, clean, ec, file, fuse, io, log, meta, open, raft, wire"},
 		{"bench io", `missing --device`},
 		{"bench io --device PATH --engine libaio", "--engine: unknown engine \"libaio\": want any of native"},
 		{"bench io --device PATH --bs 5", "--bs: invalid size 5"},
@@ -95,6 +95,10 @@ func TestUsage(t *testing.T) {
 		{"bench io --device PATH --profile heat", "--profile: invalid profile \"heat\""},
 		{"bench log --device PATH --depth 0", "--depth"},
 		{"bench open --device PATH --records 0", "--records"},
+		{"bench ceiling --shape trim", "--shape: unknown workload \"trim\": want any of write, read"},
+		{"bench ceiling --engine nfs", "--engine: unknown engine \"nfs\""},
+		{"bench ceiling --file 1MiB", "--file: invalid size"},
+		{"bench ceiling --runtime 0s", "--runtime"},
 		{"bench clean --live 2", "--live"},
 		{"bench ec --working-set 1MiB", "--working-set"},
 		{"bench wire --depth 0", "--depth"},

@@ -29,7 +29,7 @@ var importTable = []row{
 	{"fuse/filecache", []string{"internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"node", []string{"store", "raftmeta", "client", "identity", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/durable", "internal/hostport", "internal/optrace", "internal/scrape", "internal/top", "internal/units", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},
 	{"cluster", []string{"identity", "wire", "wire/wirepb", "internal/layout", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
-	{"perf", []string{"client", "identity", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "cluster", "internal/latency", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool starts servers with package cluster and measures the client and the mechanisms"},
+	{"perf", []string{"sdk", "client", "identity", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "cluster", "internal/ceiling", "internal/latency", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool starts servers with package cluster and measures the client and the mechanisms"},
 	{"admin", []string{"wire", "wire/wirepb", "pki", "internal/hostport", "internal/layout", "internal/optrace", "internal/printable", "internal/top", "internal/units", "internal/upgrade", "cfs"}, "administration needs no session, so replication and management can use it without a client"},
 	{"admin/internal/testnode", []string{"admin", "client", "node", "cfs"}, "the real server that admin's tests and examples run against"},
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
@@ -54,6 +54,7 @@ var importTable = []row{
 	{"cfs", nil, "the vocabulary is a leaf: everybody imports it"},
 	{"internal", nil, "internal packages are leaves"},
 	{"internal/ports", nil, "port reservations for clusters, and their helper for tests"},
+	{"internal/ceiling", nil, "the baseline for the data path shares no code with it"},
 	{"internal/rawdisk", []string{"cfs"}, "what the demo and perf both measure a disk with"},
 	{"internal/layout", []string{"cfs"}, "the planner, the leader and status judge a layout by the same rule"},
 	{"internal/stripeio", []string{"wire", "wire/wirepb", "ec", "iopath", "internal/invariants", "internal/optrace", "cfs"}, "stripe I/O needs the cluster map and connections, and no metadata"},
@@ -95,9 +96,9 @@ var moduleTable = []module{
 	{"github.com/prometheus/procfs", []string{"fuse", "cluster", "perf", "bpf"}, "parsers for the files in /proc"},
 	{"github.com/prometheus", []string{"wire", "store", "raftmeta", "client", "node", "cluster", "perf", "fuse", "internal/scrape"}, "services and front ends count; mechanisms return their numbers"},
 	{"google.golang.org/protobuf", []string{"admin", "wire", "raftmeta", "store", "client", "node", "cluster"}, "protobuf is for the wire: state and disk formats are fixed little-endian, and the machine takes Go structs"},
-	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "node", "cluster", "perf", "bpf", "internal/boottime", "internal/rawdisk", "internal/seccomptest", "internal/stripeio"}, "system calls belong to what does I/O"},
+	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "node", "cluster", "perf", "bpf", "internal/boottime", "internal/ceiling", "internal/rawdisk", "internal/seccomptest", "internal/stripeio"}, "system calls belong to what does I/O"},
 	{"golang.org/x/time", []string{"store", "client"}, "rate limits for background I/O"},
-	{"golang.org/x/sync", []string{"admin", "wire", "store", "raftmeta", "client", "fuse", "node", "cluster", "perf"}, "concurrency belongs to what does I/O"},
+	{"golang.org/x/sync", []string{"admin", "wire", "store", "raftmeta", "client", "fuse", "node", "cluster", "perf", "internal/ceiling"}, "concurrency belongs to what does I/O"},
 }
 
 // modulesBarred are packages that a directory which moduleTable allows still
