@@ -70,7 +70,9 @@ func Start(ctx context.Context, cfg Config) (_ *Cluster, err error) {
 
 func (c *Cluster) startNode(ctx context.Context, argv []string, config nodeConfig) (err error) {
 	n := &child{cmd: exec.Command(argv[0], argv[1:]...)}
-	n.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // Ctrl-C goes to the parent only
+	// The servers under test have a session each, which the kernel may schedule as a group. Without
+	// the same for these nodes, other load would slow the ceiling more, and inflate the ratios.
+	n.cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	n.cmd.Stderr = &n.stderr
 	if n.stdin, err = n.cmd.StdinPipe(); err != nil {
 		return err
