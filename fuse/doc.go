@@ -74,8 +74,9 @@
 // # Passthrough
 //
 // With a cache directory, a file of 64 KiB or more that is whole there opens for reading so that the kernel reads it by itself,
-// without a request (Linux 6.9, root). It is whole there after a handle has read it, or much of it in sequence, and was
-// closed: then it is fetched in the background. What is there counts only if the cluster's attributes of now, at the open, name it.
+// without a request (Linux 6.9, root). The data of the first READs is copied there (fill.go), and the next open waits for
+// that copy and for pending RELEASEs (reopen.go). "cfs cache" controls the directory by ioctl (cachectl.go).
+// What is there counts only if the cluster's attributes of now, at the open, name it.
 //
 //   - Such an inode is pinned: who has it open reads that version to the last close, whatever other mounts do. It cannot be taken back: what
 //     locks, O_DIRECT and a recall do elsewhere does not reach it.

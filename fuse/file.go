@@ -30,8 +30,7 @@ type openFile struct {
 
 	// Where files are passed through; see passthrough.
 	use  use
-	size uint64 // at the open, of a file for reading
-	run  readRun
+	fill atomic.Pointer[fill] // receives the data of READs; nil if the file is not being cached
 	// changed: something was written through this handle, which is not of a pinned inode.
 	changed atomic.Bool
 
@@ -218,11 +217,13 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 	if in.ReadFlags&gofuse.READ_LOCKOWNER != 0 { // Only direct reads name an owner.
 		fs.evictBypassedPages(h, in.Offset, len(buf))
 	}
+	fill := h.fill.Load()
+	fill.start()
 	n, err := h.file.Read(r, buf, in.Offset)
 	if err != nil {
 		return nil, r.end(err)
 	}
-	h.run.note(in.Offset, uint64(n))
+	fill.store(buf[:n], in.Offset)
 	fs.metrics.bytes.read.Add(float64(n))
 	fs.caches.pagesFilled(h.ino)
 	return gofuse.ReadResultData(buf[:n]), r.end(nil)
@@ -313,6 +314,7 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 		if h.locks.any() {
 			fs.unlocking.expect(h)
 		}
+		fs.noteClosing(h, false)
 	}
 	return r.end(err)
 }
@@ -338,6 +340,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 		r.end(cfs.Errorf("release", cfs.Closed, "handle %d is not open", in.Fh))
 		return
 	}
+	fs.noteClosing(h, true)
 	fs.metrics.open.Dec()
 	defer fs.unlocking.release(h)()
 	err := errors.Join(h.close(r), fs.unlockHandle(r, h))

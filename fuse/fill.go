@@ -3,181 +3,355 @@ package fuse
 import (
 	"context"
 	"errors"
+	"os"
 	"sync"
-	"sync/atomic"
 	"syscall"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
 )
 
 const (
-	// fillWorkers is how many files are fetched into the cache directory at a time, and fillBytes what each has in memory.
-	fillWorkers = 2
-	fillBytes   = 4 << 20
-	// maxFills bounds the files that wait to be fetched; more are not.
+	// fillBytes is the size of one read that the daemon makes to fill the cache.
+	fillBytes = 4 << 20
+	// maxFetches limits such reads in flight, and so their buffers. Background fetches may use
+	// maxBackgroundFills of them, which leaves the rest to "cfs cache warm".
+	maxFetches         = 8
+	maxBackgroundFills = 2
+	// maxFills limits the partial files. Each takes a descriptor and at most 16 KiB of memory.
 	maxFills = 1024
-	// fillAfterBytes is how much of a large file a handle must have read in sequence for it to be fetched.
-	fillAfterBytes = 8 << 20
-	// runSlackBytes is how far a READ may be from the end of the one before it and still be in sequence: the kernel
-	// reads ahead, and its requests overtake each other.
-	runSlackBytes = 2 * DefaultReadAheadBytes
+	// maxFillSyncs limits the threads that wait for the cache disk.
+	maxFillSyncs = 16
+	// completeAfterBytes is the length of a contiguous read after which the rest of a file is
+	// fetched in the background.
+	completeAfterBytes = 8 << 20
+	// awaitedGapBytes is the most that may be missing for an open to wait for a background fetch.
+	awaitedGapBytes = 8 << 20
+	// fillStartTimeout limits how long the first READ waits for the file's cache key.
+	fillStartTimeout = 5 * time.Second
 )
 
-// readRun is how much of a file a handle has read in sequence. It is not exact.
-type readRun struct{ end, bytes atomic.Uint64 }
+var (
+	errFillChanged   = cfs.Errorf("fill the cache", cfs.Busy, "the file is being modified")
+	errFillAbandoned = cfs.Errorf("fill the cache", cfs.Busy, "the file was closed or dropped")
+)
 
-// note takes note of a READ.
-func (x *readRun) note(off, n uint64) {
-	end := x.end.Swap(off + n)
-	if off > end+runSlackBytes || off+runSlackBytes < end {
-		x.bytes.Store(0)
-	}
-	x.bytes.Add(n)
+// fillState is the stage of a fill. It only increases.
+type fillState uint8
+
+const (
+	fillIdle    fillState = iota // nothing has been read, and there is no partial file
+	fillActive                   // READs are copied to the partial file
+	fillSyncing                  // all bytes are stored, and the file is being synced
+	fillDone                     // committed or aborted
+)
+
+// fill collects one version of a file in the cache directory. All handles that read the inode share
+// it, and copy the data of their READs into it.
+//
+// The cache key is read before the first stored READ starts, and checked after the last one ends.
+// If it is unchanged and this mount had no writer in between, all bytes are of that version.
+//
+// Lock order:
+//
+//	fill.fetching
+//	  fill.mu
+//	    inodeIO.mu
+//	      the cache's lock
+type fill struct {
+	p        *passthrough
+	n        *inodeIO      // referenced until the fill is done
+	opened   filecache.Key // at the first open, possibly with uncommitted writes
+	fetching chan struct{} // held during a fetch, so that no range is fetched twice
+	done     chan struct{} // closed in fillDone
+
+	mu      sync.Mutex
+	file    *filecache.Fill // owned by commit in fillSyncing
+	key     filecache.Key
+	changes uint64 // inodeIO.changes when key was read
+	err     error  // the result, in fillDone
+
+	// Written with both mu and inodeIO.mu held, so either suffices to read them.
+	state    fillState
+	progress filecache.Progress
+
+	// Guarded by inodeIO.mu.
+	users      int  // handles, and the background fetch
+	background bool // a background fetch has been started
+	explicit   bool // "cfs cache warm" drives the fill, so it stops with the command
 }
 
-// filler fetches files into the cache directory in the background.
-type filler struct {
-	mu    sync.Mutex
-	queue []cfs.Ino
-	more  *sync.Cond
-	ended bool
-}
-
-// startFilling starts the workers.
-func (p *passthrough) startFilling() {
-	f := &p.filler
-	f.more = sync.NewCond(&f.mu)
-	context.AfterFunc(p.ctx, func() {
-		f.mu.Lock()
-		defer f.mu.Unlock()
-		f.ended = true
-		f.more.Broadcast()
-	})
-	for range fillWorkers {
-		p.wg.Go(func() {
-			for i, ok := f.next(); ok; i, ok = f.next() {
-				if err := p.fill(i); err != nil && p.ctx.Err() == nil {
-					p.log.Debug("cannot fetch a file into the cache directory", "ino", uint64(i), "err", err)
-				}
+// joinFill returns the inode's fill for the version in a, and creates it if necessary. The caller
+// must call leave.
+func (p *passthrough) joinFill(a *cfs.Attr) *fill {
+	n, key := p.inodes.hold(a.Ino), filecache.KeyOf(a)
+	defer p.inodes.release(n)
+	for {
+		n.mu.Lock()
+		if n.fill == nil {
+			n.fill = &fill{
+				p: p, n: p.inodes.hold(a.Ino), opened: key,
+				fetching: make(chan struct{}, 1), done: make(chan struct{}),
 			}
-		})
+		}
+		f := n.fill
+		if f.state == fillSyncing || sameContent(f.opened, key) {
+			f.users++
+			n.mu.Unlock()
+			return f
+		}
+		n.mu.Unlock()
+		f.abort(errFillChanged)
 	}
 }
 
-// next waits for a file that is to be fetched; false when the mount ends.
-func (f *filler) next() (cfs.Ino, bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	for len(f.queue) == 0 && !f.ended {
-		f.more.Wait()
-	}
-	if f.ended {
-		return 0, false
-	}
-	i := f.queue[0]
-	f.queue = f.queue[1:]
-	return i, true
+// sameContent reports whether two keys differ at most in the generation, which a commit raises.
+func sameContent(a, b filecache.Key) bool {
+	a.Gen = b.Gen
+	return a == b
 }
 
-// consider has a file fetched if h, which is being closed, has read it from one end to the other, or much of it.
-func (p *passthrough) consider(h *openFile) {
-	if read := h.run.bytes.Load(); !p.able.Load() || h.use.mode != ioCached || h.use.write || read < min(h.size, fillAfterBytes) || h.size < p.least {
+// unmodifiedLocked reports whether this mount has had no writer since n.changes had this value.
+func (n *inodeIO) unmodifiedLocked(changes uint64) bool {
+	return n.writers == 0 && n.changes == changes && (n.pinned == nil || !n.pinned.changed)
+}
+
+// start must precede each read whose data is passed to store. The first call creates the partial
+// file. f may be nil.
+func (f *fill) start() {
+	if f == nil {
 		return
 	}
-	f := &p.filler
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	for _, i := range f.queue {
-		if i == h.ino {
-			return
-		}
+	if f.state != fillIdle {
+		return
 	}
-	if len(f.queue) < maxFills {
-		f.queue = append(f.queue, h.ino)
-		f.more.Signal()
+	if err := f.createLocked(); err != nil {
+		f.endLocked(err)
+		return
 	}
+	f.publishLocked(fillActive)
 }
 
-// errChanged says that a file has changed while it was fetched.
-var errChanged = errors.New("the file is being modified")
-
-// fill fetches an inode's content into the cache directory, unless it is there.
-func (p *passthrough) fill(i cfs.Ino) error {
-	n := p.inodes.hold(i)
-	defer p.inodes.release(n)
+func (f *fill) createLocked() error {
+	p, n := f.p, f.n
+	ctx, cancel := context.WithTimeout(p.ctx, fillStartTimeout)
+	defer cancel()
+	p.awaitReleases(ctx, n, true)
 	n.mu.Lock()
-	changes, busy := n.changes, n.writers > 0 || n.pinned != nil
+	f.changes = n.changes
+	unmodified := n.unmodifiedLocked(f.changes)
 	n.mu.Unlock()
-	if busy {
-		return errChanged
+	if !unmodified || p.fs.Shared(n.ino) {
+		return errFillChanged
 	}
-	f, err := p.fs.inodes.Open(p.ctx, i, syscall.O_RDONLY)
+	// Only committed data may be cached: a copy of dirty data would survive the loss of that data.
+	if err := p.fs.Commit(ctx, n.ino); err != nil {
+		return err
+	}
+	a, err := p.fs.inodes.GetAttr(ctx, n.ino)
 	if err != nil {
 		return err
 	}
-	defer func() {
-		if err := f.Close(context.WithoutCancel(p.ctx)); err != nil {
-			p.log.Debug("cannot close a fetched file", "ino", uint64(i), "err", err)
-		}
-	}()
-	// The key is of what is committed: what is not, and was written here, would be lost with this client and live on there.
-	if err := p.fs.Commit(p.ctx, i); err != nil {
-		return err
+	if f.key = filecache.KeyOf(&a); !sameContent(f.key, f.opened) {
+		return errFillChanged
 	}
-	a, err := p.fs.inodes.GetAttr(p.ctx, i)
-	if err != nil {
-		return err
+	if !p.fills.TryAcquire(1) {
+		return cfs.Errorf("fill the cache", cfs.Overloaded, "too many files are being cached")
 	}
-	key := filecache.KeyOf(&a)
-	if p.fallback(&a) != passedOpen || p.cache.Has(key) {
-		return nil
+	if f.file, err = p.cache.CreateSparse(f.key); err != nil {
+		p.fills.Release(1)
 	}
-	w, err := p.cache.Create(key)
-	if err != nil {
-		return err
-	}
-	if err = p.copyIn(f, w, a.Size); err == nil {
-		err = w.Sync()
-	}
-	if err != nil {
-		return errors.Join(err, w.Abort())
-	}
-	return p.commitFill(n, w, key, changes)
+	return err
 }
 
-// copyIn reads a file of size bytes into w.
-func (p *passthrough) copyIn(f file, w *filecache.Fill, size uint64) error {
-	buf := make([]byte, min(fillBytes, size))
-	for off := uint64(0); off < size; {
-		n, err := f.Read(p.ctx, buf[:min(fillBytes, size-off)], off)
-		if err != nil {
-			return err
-		}
-		if n == 0 {
-			return errChanged
-		}
-		if _, err := w.Write(buf[:n]); err != nil {
-			return err
-		}
-		off += uint64(n)
-	}
-	return nil
+// publishLocked sets the state, and makes it and the progress visible to holders of inodeIO.mu.
+func (f *fill) publishLocked(state fillState) {
+	f.n.mu.Lock()
+	defer f.n.mu.Unlock()
+	f.state, f.progress = state, f.file.Progress()
 }
 
-// commitFill ends a fetch: what was read is key's content if it is the file's key still and nobody here has changed the file since.
-func (p *passthrough) commitFill(n *inodeIO, w *filecache.Fill, key filecache.Key, changes uint64) error {
-	a, err := p.fs.inodes.GetAttr(p.ctx, n.ino)
-	if err == nil && filecache.KeyOf(&a) != key {
-		err = errChanged
+// store copies the result of a read into the partial file. A failure aborts the fill, and does not
+// affect the read. f may be nil.
+func (f *fill) store(data []byte, off uint64) {
+	if f == nil {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.state != fillActive {
+		return
+	}
+	switch err := f.file.Store(data, off); {
+	case err != nil:
+		f.endLocked(err)
+	case f.file.Progress().MissingBytes > 0:
+		f.publishLocked(fillActive)
+	default:
+		f.publishLocked(fillSyncing)
+		f.p.wg.Go(f.commit)
+	}
+}
+
+// commit syncs the complete file, and adds it to the cache if it is still the current version.
+func (f *fill) commit() {
+	p, n := f.p, f.n
+	p.syncs <- struct{}{}
+	err := f.file.Sync()
+	<-p.syncs
+	if err == nil {
+		var a cfs.Attr
+		if a, err = p.fs.inodes.GetAttr(p.ctx, n.ino); err == nil && filecache.KeyOf(&a) != f.key {
+			err = errFillChanged
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	n.mu.Lock()
+	if err == nil && !n.unmodifiedLocked(f.changes) {
+		err = errFillChanged
+	}
+	if err == nil {
+		err, f.file = f.file.Commit(), nil
+		p.fills.Release(1)
+	}
+	n.mu.Unlock()
+	f.endLocked(err)
+}
+
+// abort ends a fill that is still incomplete.
+func (f *fill) abort(err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.state < fillSyncing {
+		f.endLocked(err)
+	}
+}
+
+// endLocked records the result, and removes the partial file if there is one.
+func (f *fill) endLocked(err error) {
+	p, n := f.p, f.n
+	if f.file != nil {
+		if err := f.file.Abort(); err != nil {
+			p.log.Warn("cannot remove a partial file from the cache directory", "err", err)
+		}
+		p.fills.Release(1)
+	}
+	if _, local := errors.AsType[*os.PathError](err); local {
+		p.diskWarning.Do(func() { p.log.Warn("cannot write to the cache directory", "err", err) })
+	}
+	if err != nil && f.state != fillIdle {
+		p.log.Debug("cannot cache a file", "ino", uint64(n.ino), "err", err)
 	}
 	n.mu.Lock()
-	defer n.mu.Unlock()
-	if n.writers > 0 || n.changes != changes {
-		err = errors.Join(err, errChanged)
+	f.state, f.file, f.err, n.fill = fillDone, nil, err, nil
+	n.mu.Unlock()
+	close(f.done)
+	p.inodes.release(n)
+}
+
+// leave undoes joinFill. If the last user leaves an incomplete fill, the rest of the file is either
+// fetched in the background or the fill is aborted. f may be nil.
+func (f *fill) leave() {
+	if f == nil {
+		return
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.n.mu.Lock()
+	f.users--
+	last := f.users == 0 && f.state < fillSyncing
+	complete := last && !f.background && f.worthCompletingLocked()
+	if complete {
+		f.users, f.background = 1, true
+	}
+	f.n.mu.Unlock()
+	if complete {
+		f.p.wg.Go(f.complete)
+	} else if last {
+		f.endLocked(errFillAbandoned)
+	}
+}
+
+// worthCompletingLocked reports whether readers used enough of the file to justify fetching the
+// rest. The caller holds inodeIO.mu.
+func (f *fill) worthCompletingLocked() bool {
+	read := f.progress
+	return f.state == fillActive && !f.explicit &&
+		(read.LongestRunBytes >= completeAfterBytes || read.StoredBytes >= read.MissingBytes)
+}
+
+// nearlyDoneLocked reports whether the fill will end soon once its handles are closed. The caller
+// holds inodeIO.mu.
+func (f *fill) nearlyDoneLocked() bool {
+	return f.state == fillSyncing || f.worthCompletingLocked() && f.progress.MissingBytes <= awaitedGapBytes
+}
+
+// complete fetches the ranges that the readers skipped or found in the page cache.
+func (f *fill) complete() {
+	p := f.p
+	defer f.leave()
+	f.n.mu.Lock()
+	awaited := f.nearlyDoneLocked()
+	f.n.mu.Unlock()
+	if !awaited { // An open must not wait for the fetches of other, large files.
+		p.backgroundFills <- struct{}{}
+		defer func() { <-p.backgroundFills }()
+	}
+	src, err := p.fs.inodes.Open(p.ctx, f.n.ino, syscall.O_RDONLY)
+	if err != nil {
+		f.abort(err)
+		return
+	}
+	for more := true; more && err == nil; {
+		more, err = f.fetch(p.ctx, src)
 	}
 	if err != nil {
-		return errors.Join(err, w.Abort())
+		f.abort(err)
 	}
-	return w.Commit()
+	if err := src.Close(context.WithoutCancel(p.ctx)); err != nil {
+		p.log.Debug("cannot close a fetched file", "ino", uint64(f.n.ino), "err", err)
+	}
+}
+
+// fetch reads up to fillBytes of the first missing range from src. It reports whether the fill
+// needs more data.
+func (f *fill) fetch(ctx context.Context, src file) (more bool, err error) {
+	for _, slots := range []chan struct{}{f.fetching, f.p.fetches} {
+		select {
+		case slots <- struct{}{}:
+			defer func() { <-slots }()
+		case <-ctx.Done():
+			return false, ctx.Err()
+		}
+	}
+	var off, length uint64
+	f.mu.Lock()
+	if f.state == fillActive {
+		off, length = f.file.FirstGap()
+	}
+	f.mu.Unlock()
+	if length == 0 {
+		return false, nil
+	}
+	buf, ok := f.p.fetchBuffers.Get().(*[fillBytes]byte)
+	if !ok {
+		buf = new([fillBytes]byte)
+	}
+	defer f.p.fetchBuffers.Put(buf)
+	data := buf[:min(length, fillBytes-off%fillBytes)]
+	n, err := src.Read(ctx, data, off)
+	if err != nil {
+		return false, err
+	}
+	if n < len(data) {
+		f.abort(errFillChanged)
+	}
+	f.store(data[:n], off)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.state == fillActive, nil
 }

@@ -21,7 +21,7 @@ const (
 
 // fileSystem is the kernel's requests as calls of the client. What it does not
 // implement answers ENOSYS, which the kernel remembers: access (the kernel checks
-// permissions) and ioctl.
+// permissions).
 type fileSystem struct {
 	gofuse.RawFileSystem
 	backend

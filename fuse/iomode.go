@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/internal/notify"
 )
 
 // ioMode is how a handle is read and written.
@@ -49,6 +50,10 @@ type inodeIO struct {
 	writers int    // those of cached that may write
 	changes uint64 // rises when one of writers ends
 	pinned  *pin   // nil where nothing is
+	fill    *fill  // nil unless the file is being cached
+
+	closing map[*openFile]closing // the handles in cached that have had a FLUSH or RELEASE
+	left    notify.Notifier       // fires if cached falls or closing changes
 }
 
 // ioTable has the inodes that are open, or being filled, by number.
@@ -148,8 +153,11 @@ func (n *inodeIO) enterLocked(mode ioMode, write bool) use {
 	return u
 }
 
-// leave ends a use.
-func (p *passthrough) leave(u use) {
+// leave ends a use that has no handle.
+func (p *passthrough) leave(u use) { p.leaveHandle(u, nil) }
+
+// leaveHandle ends the use of a handle.
+func (p *passthrough) leaveHandle(u use, h *openFile) {
 	n := u.inode
 	if n == nil {
 		return
@@ -157,6 +165,8 @@ func (p *passthrough) leave(u use) {
 	n.mu.Lock()
 	if u.pin == nil {
 		n.cached--
+		delete(n.closing, h)
+		n.left.Notify()
 		if u.write {
 			n.writers--
 			n.changes++
@@ -194,15 +204,18 @@ func (p *passthrough) enterWriter(i cfs.Ino, flags uint32) (use, error) {
 	return u, nil
 }
 
-// enterReader decides how an open for reading goes about it: passed through if the content of now is in the cache. exec says
-// that the file is to be run.
-func (p *passthrough) enterReader(r *request, h *openFile, exec bool) use {
+// enterReader chooses the I/O mode of a read-only open, which is passthrough if the current version
+// is cached. It also returns the file's attributes, or zero attributes if they are unavailable.
+// exec is set if the file is opened for execution.
+func (p *passthrough) enterReader(r *request, h *openFile, exec bool) (use, cfs.Attr) {
 	n := p.inodes.hold(h.ino)
 	n.mu.Lock()
 	changes := n.changes
 	n.mu.Unlock()
 	a, err := p.fs.inodes.GetAttr(r, h.ino)
-	h.size = a.Size
+	if err != nil {
+		a = cfs.Attr{}
+	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	p.unpinIdleLocked(n)
@@ -210,10 +223,10 @@ func (p *passthrough) enterReader(r *request, h *openFile, exec bool) use {
 		// A program that is half of one version and half of another runs into the ground.
 		if exec || pin.written != nil || err == nil && !pin.changed && pin.key == filecache.KeyOf(&a) {
 			p.count(passedOpen)
-			return n.enterLocked(ioPassed, false)
+			return n.enterLocked(ioPassed, false), a
 		}
 		p.count(passDirect)
-		return n.enterLocked(ioDirect, false)
+		return n.enterLocked(ioDirect, false), a
 	}
 	mode, why := p.fs.unpinned(h.ino, h.flags), passFailed
 	if err == nil {
@@ -230,9 +243,9 @@ func (p *passthrough) enterReader(r *request, h *openFile, exec bool) use {
 	}
 	p.count(why)
 	if why == passedOpen {
-		return n.enterLocked(ioPassed, false)
+		return n.enterLocked(ioPassed, false), a
 	}
-	return n.enterLocked(mode, false)
+	return n.enterLocked(mode, false), a
 }
 
 // enterNew is the use of a file that has just been made.

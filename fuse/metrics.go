@@ -50,6 +50,7 @@ const (
 	opSetLk
 	opSetLkw
 	opSyncFS
+	opIoctl
 	opEnd
 )
 
@@ -58,7 +59,7 @@ var opNames = [opEnd]string{
 	"lookup", "getattr", "setattr", "statx", "mknod", "mkdir", "unlink", "rmdir", "rename", "link", "symlink", "readlink",
 	"getxattr", "listxattr", "setxattr", "removexattr", "create", "open", "read", "write", "flush", "fsync", "release",
 	"fallocate", "copy_file_range", "lseek", "opendir", "readdir", "readdirplus", "releasedir", "fsyncdir", "statfs", "tmpfile",
-	"getlk", "setlk", "setlkw", "syncfs",
+	"getlk", "setlk", "setlkw", "syncfs", "ioctl",
 }
 
 // Operations are the kinds of requests that a mount answers, as metrics and traces call them.

@@ -11,16 +11,19 @@ import (
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/sys/unix"
+	"golang.org/x/time/rate"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/internal/cachectl"
 )
 
 const (
 	// minPassBytes is the size below which the kernel's own pages serve better: see docs/decisions/017-passthrough.md.
-	minPassBytes = 64 << 10
+	minPassBytes = cachectl.MinFileBytes
 	// maxPins bounds the backing files that are registered, and pinShare their part of the file descriptors that this process may have.
 	maxPins  = 1 << 16
 	pinShare = 4
@@ -68,7 +71,13 @@ type passthrough struct {
 	most    int64        // pins
 	least   uint64       // bytes of a file that is passed through
 	inodes  ioTable
-	filler  filler
+
+	// Limits and buffers of fills.
+	fills                           *semaphore.Weighted
+	syncs, fetches, backgroundFills chan struct{}
+	fetchBuffers                    sync.Pool // *[fillBytes]byte
+	diskWarning                     rate.Sometimes
+	releaseGrace                    time.Duration // the constant, except in tests
 
 	ctx    context.Context // until the mount ends
 	cancel context.CancelFunc
@@ -82,6 +91,10 @@ func newPassthrough(fs *fileSystem, cache *filecache.Cache) *passthrough {
 	if err := unix.Getrlimit(unix.RLIMIT_NOFILE, &lim); err == nil {
 		p.most = int64(min(lim.Cur/pinShare, maxPins))
 	}
+	p.fills = semaphore.NewWeighted(min(p.most, maxFills))
+	p.syncs, p.fetches = make(chan struct{}, maxFillSyncs), make(chan struct{}, maxFetches)
+	p.backgroundFills = make(chan struct{}, maxBackgroundFills)
+	p.diskWarning.Interval, p.releaseGrace = time.Minute, releaseGrace
 	return p
 }
 
@@ -104,7 +117,6 @@ func (p *passthrough) probe() {
 		p.log.Warn("passthrough is unavailable: the cache directory is disabled", "err", err)
 		return
 	}
-	p.startFilling()
 	if p.writes {
 		p.wg.Go(p.writeBack)
 	}
@@ -137,11 +149,22 @@ func (p *passthrough) open(r *request, h *openFile, flags uint32) (err error) {
 		return err
 	}
 	if !h.writes() {
-		h.use = p.enterReader(r, h, flags&flagExec != 0)
+		p.openReader(r, h, flags&flagExec != 0)
 	} else {
 		h.use, err = p.openWriter(r, h.ino, flags)
 	}
 	return err
+}
+
+// openReader sets the I/O mode of a read-only handle. If the file belongs in the cache and is not
+// there, the handle's READs fill it.
+func (p *passthrough) openReader(r *request, h *openFile, exec bool) {
+	p.awaitCopy(r, h.ino)
+	var a cfs.Attr
+	h.use, a = p.enterReader(r, h, exec)
+	if h.use.mode == ioCached && p.fallback(&a) == passedOpen && p.cache.Fits(a.Size) && !p.cache.Has(filecache.KeyOf(&a)) {
+		h.fill.Store(p.joinFill(&a))
+	}
 }
 
 // awaitEnding waits until an inode has no pin that is ending. A comparison that gets on is no reason for a timeout.
@@ -209,6 +232,8 @@ func (p *passthrough) unpinLocked(n *inodeIO) {
 		p.written.Add(-1)
 	}
 	if pin.changed {
+		n.changes++
+		p.cache.Drop(n.ino) // The file may have been warmed again while it was pinned.
 		p.fs.distrustPages(n.ino)
 	}
 	p.wg.Go(pin.close)
@@ -317,8 +342,8 @@ func (fs *fileSystem) enterNew(h *openFile, mode uint32, out *gofuse.OpenOut) {
 // leave ends what enter began, when the file is closed.
 func (fs *fileSystem) leave(h *openFile) {
 	if fs.pass != nil {
-		fs.pass.consider(h)
-		fs.pass.leave(h.use)
+		h.fill.Load().leave()
+		fs.pass.leaveHandle(h.use, h)
 	}
 }
 

@@ -582,17 +582,18 @@ func TestPassthroughFillMeetsAChange(t *testing.T) {
 			check(t, os.WriteFile(b.path("f"), want, 0o644))
 			b.idle("f")
 			ino := b.attr("f").Ino
-			// The fetch alone syncs it, reads it, and looks at its attributes again.
+			// The fill commits the file, stores the READs, and checks the attributes in the background.
 			reached, goOn := make(chan struct{}), make(chan struct{})
 			var step atomic.Int32
-			hook := func(_ context.Context, call string, i cfs.Ino) error {
+			hook := func(ctx context.Context, call string, i cfs.Ino) error {
+				_, requested := ctx.(*request)
 				switch {
 				case i != ino:
 				case call == "commit":
 					step.CompareAndSwap(0, 1)
 				case call == "read":
 					step.CompareAndSwap(1, 2)
-				case call == "getattr" && step.CompareAndSwap(2, 3):
+				case call == "getattr" && !requested && step.CompareAndSwap(2, 3):
 					close(reached)
 					<-goOn
 				}

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/cachectl"
 	"github.com/claudefs/claudefs/internal/durable"
 )
 
@@ -25,7 +26,7 @@ const (
 	// maxFiles bounds the files of a cache.
 	maxFiles = 1 << 17
 	// blockBytes is what the size of a file is rounded up to.
-	blockBytes = 4 << 10
+	blockBytes = cachectl.BlockBytes
 	// noSpacePause is how long nothing is filled after the local file system was full.
 	noSpacePause = time.Minute
 	// minUseAge is how old the noted time of the last use must be to be noted anew.
@@ -199,7 +200,7 @@ func (c *Cache) load() error {
 		c.bytes += e.bytes
 		c.addLocked(e)
 	}
-	c.makeRoomLocked(0)
+	c.makeRoomLocked(0, 1)
 	return nil
 }
 
@@ -220,6 +221,13 @@ func (c *Cache) Has(k Key) bool {
 	defer c.mu.Unlock()
 	e := c.files[k.Ino]
 	return e != nil && e.key == k
+}
+
+// HasInode reports whether any version of an inode is cached.
+func (c *Cache) HasInode(i cfs.Ino) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.files[i] != nil
 }
 
 // Drop forgets whatever is here of an inode.
@@ -274,9 +282,10 @@ func (c *Cache) forgetLocked(e *entry) {
 	}
 }
 
-// makeRoomLocked evicts what was used longest ago until want more bytes fit; false if they do not. What is in use stays.
-func (c *Cache) makeRoomLocked(want int64) bool {
-	fits := func() bool { return c.bytes+want <= c.limit && len(c.files)+len(c.filling) < c.max }
+// makeRoomLocked evicts the least recently used files until the given bytes and files fit, and
+// reports whether they do. It does not evict open files.
+func (c *Cache) makeRoomLocked(bytes int64, files int) bool {
+	fits := func() bool { return c.bytes+bytes <= c.limit && len(c.files)+len(c.filling)+files <= c.max }
 	for elem := c.used.Back(); elem != nil && !fits(); {
 		e := elem.Value.(*entry)
 		elem = elem.Prev()

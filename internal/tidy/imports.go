@@ -23,12 +23,12 @@ var importTable = []row{
 	{"cmd", []string{"..."}, "commands wire everything together, and nobody imports them"},
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
-	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/mountinfo", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
+	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/cachectl", "internal/mountinfo", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
 	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/hostport", "cfs"}, "a path layer over vfs, which connects by itself"},
 	{"vfs", []string{"client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},
-	{"fuse/filecache", []string{"internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
+	{"fuse/filecache", []string{"internal/cachectl", "internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"node", []string{"store", "raftmeta", "client", "identity", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/durable", "internal/hostport", "internal/optrace", "internal/scrape", "internal/top", "internal/units", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},
-	{"cluster", []string{"identity", "wire", "wire/wirepb", "internal/layout", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units", "cfs"}, "a cluster drives the binaries by exec, as a user does"},
+	{"cluster", []string{"identity", "wire", "wire/wirepb", "bpf", "internal/cachectl", "internal/layout", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units", "cfs"}, "a cluster drives the binaries by exec, as a user does; the demo also observes them"},
 	{"perf", []string{"sdk", "client", "identity", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "cluster", "internal/ceiling", "internal/latency", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool starts servers with package cluster and measures the client and the mechanisms"},
 	{"admin", []string{"wire", "wire/wirepb", "pki", "internal/hostport", "internal/layout", "internal/optrace", "internal/printable", "internal/top", "internal/units", "internal/upgrade", "cfs"}, "administration needs no session, so replication and management can use it without a client"},
 	{"admin/internal/testnode", []string{"admin", "client", "node", "cfs"}, "the real server that admin's tests and examples run against"},
@@ -97,7 +97,7 @@ var moduleTable = []module{
 	{"github.com/prometheus", []string{"wire", "store", "raftmeta", "client", "node", "cluster", "perf", "fuse", "internal/scrape"}, "services and front ends count; mechanisms return their numbers"},
 	{"google.golang.org/protobuf", []string{"admin", "wire", "raftmeta", "store", "client", "node", "cluster"}, "protobuf is for the wire: state and disk formats are fixed little-endian, and the machine takes Go structs"},
 	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "node", "cluster", "perf", "bpf", "internal/boottime", "internal/ceiling", "internal/rawdisk", "internal/seccomptest", "internal/stripeio"}, "system calls belong to what does I/O"},
-	{"golang.org/x/time", []string{"store", "client"}, "rate limits for background I/O"},
+	{"golang.org/x/time", []string{"store", "client", "fuse"}, "rate limits for background I/O and log messages"},
 	{"golang.org/x/sync", []string{"admin", "wire", "store", "raftmeta", "client", "fuse", "node", "cluster", "perf", "internal/ceiling"}, "concurrency belongs to what does I/O"},
 }
 
