@@ -185,6 +185,16 @@ func (m *Mount) Counters(ctx context.Context) (map[string]float64, error) {
 	return scrape.Sums(samples), err
 }
 
+// Counter returns the sum of the daemon's samples that have a name and a label, such as op="read".
+// An empty label matches all samples. It returns cfs.NotFound if no sample matches.
+func (m *Mount) Counter(ctx context.Context, name, label string) (float64, error) {
+	samples, err := scrape.Read(ctx, m.Metrics, m.c.identityOf(m.identityDir()))
+	if err != nil {
+		return 0, err
+	}
+	return scrape.Sum(samples, name, label)
+}
+
 // mounted reports whether a file system is mounted at the mount point.
 func (m *Mount) mounted() bool {
 	// The mount table has no symbolic links. The mount point itself may not respond.

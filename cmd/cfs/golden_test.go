@@ -59,6 +59,8 @@ func TestGolden(t *testing.T) {
 			"admin upgrade status":    admin.UpgradeStatus{},
 			"version":                 cli.VersionDoc{},
 
+			"cache drop, cache status, cache warm": cacheReport{},
+
 			"admin device reclaim": admin.DeviceChange{},
 			"admin device add, admin device remove, admin device replace":         admin.DeviceChange{},
 			"admin job cancel, admin job pause, admin job rate, admin job resume": admin.DeviceChange{},
