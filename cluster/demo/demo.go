@@ -20,6 +20,10 @@ const (
 	abortGrace = 20 * time.Second
 	// stopTimeout bounds the orderly stop at the end.
 	stopTimeout = 90 * time.Second
+
+	// bigName is the large file in the mount, and cacheDirName the cache in the demo's directory.
+	bigName      = "big"
+	cacheDirName = "cache"
 )
 
 // demo is one run.
@@ -91,6 +95,7 @@ func (d *demo) steps() []step {
 		{"Build a Go program inside the mount and run it", d.build},
 		{"Measure sequential throughput, alternating with fio on this disk", d.sequentialRates},
 		{"Write a large file, remount and check its SHA-256", d.bigFile},
+		{"Read it twice through a cache directory", d.passthrough},
 		{"Create and close files from one thread", d.createRate},
 		{"Fsync every file and directory", d.syncAll},
 		{"Kill the leader with SIGKILL under load", d.killOne},
@@ -192,7 +197,7 @@ func (d *demo) remount(ctx context.Context) error { return d.mount.Remount(ctx) 
 
 // bigFile writes the big file and checks its sum through a new mount.
 func (d *demo) bigFile(ctx context.Context) error {
-	const rel = "big"
+	const rel = bigName
 	path := filepath.Join(d.point, rel)
 	sum, err := writePattern(path, 2, d.sizes.bigBytes)
 	if err != nil {
@@ -275,6 +280,7 @@ func (d *demo) cleanUp(ctx context.Context, orderly bool) error {
 	// What is below the directory now is what failed to go, or somebody else's: it stays.
 	os.Remove(filepath.Join(d.dir, "fio.dat"))
 	os.Remove(filepath.Join(d.dir, "fresh"))
+	os.RemoveAll(filepath.Join(d.dir, cacheDirName))
 	if rerr := os.Remove(d.dir); rerr != nil && !errors.Is(rerr, os.ErrNotExist) && err == nil {
 		err = cfs.E("remove "+d.dir, cfs.KindOf(rerr), rerr)
 	}

@@ -8,6 +8,9 @@
 // anew, so that the bytes come from the devices and not from a cache. The
 // counters of the mount's daemon prove that they did.
 //
+// One step mounts with a cache directory to show passthrough (cache.go), and traces a cold read
+// with eBPF (latency.go). If the kernel lacks either, the step prints the reason and continues.
+//
 // Rates are taken beside fio on the same disk in the same run (rates.go). A rate
 // below its target is printed as missed; only wrong bytes, errors and operations
 // that never end fail the demo.
