@@ -28,8 +28,8 @@ const (
 	completeAfterBytes = 8 << 20
 	// awaitedGapBytes is the most that may be missing for an open to wait for a background fetch.
 	awaitedGapBytes = 8 << 20
-	// fillStartTimeout limits how long the first READ waits for the file's cache key.
-	fillStartTimeout = 5 * time.Second
+	// fillKeyTimeout limits how long the first READ, or an unmount, waits for a file's cache key.
+	fillKeyTimeout = 5 * time.Second
 )
 
 var (
@@ -137,7 +137,7 @@ func (f *fill) start() {
 
 func (f *fill) createLocked() error {
 	p, n := f.p, f.n
-	ctx, cancel := context.WithTimeout(p.ctx, fillStartTimeout)
+	ctx, cancel := context.WithTimeout(p.ctx, fillKeyTimeout)
 	defer cancel()
 	p.awaitReleases(ctx, n, true)
 	n.mu.Lock()
@@ -203,8 +203,11 @@ func (f *fill) commit() {
 	err := f.file.Sync()
 	<-p.syncs
 	if err == nil {
+		// An unmount right after the read must not discard the copy.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(p.ctx), fillKeyTimeout)
+		defer cancel()
 		var a cfs.Attr
-		if a, err = p.fs.inodes.GetAttr(p.ctx, n.ino); err == nil && filecache.KeyOf(&a) != f.key {
+		if a, err = p.fs.inodes.GetAttr(ctx, n.ino); err == nil && filecache.KeyOf(&a) != f.key {
 			err = errFillChanged
 		}
 	}
