@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
 // File is an open handle of a regular file. Its methods may be called from any
@@ -25,6 +26,7 @@ type File struct {
 	synced uint64        // that Sync need not return; guarded by inode.mu
 
 	accessNoted atomic.Bool // something was read
+	streams     stripeio.Streams
 }
 
 // handle makes a handle of an inode that is referenced for it.

@@ -11,8 +11,14 @@ import (
 // has shrunk.
 const maxRefetch = 2
 
-// Read reads into p from off; it is short only at the end of the file.
+// Read reads into p from off. It returns fewer bytes only at the end of the file. Sequential reads
+// start read-ahead.
 func (f *File) Read(ctx context.Context, p []byte, off uint64) (int, error) {
+	if w := f.streams.Advance(off, uint64(len(p))); !w.Empty() {
+		if x, ok := f.n.knownExtents(off); ok {
+			f.c.stripes.ReadAhead(x.rows, w)
+		}
+	}
 	k, err := f.n.read(ctx, p, off)
 	if err == nil {
 		f.accessed()

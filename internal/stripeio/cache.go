@@ -3,6 +3,7 @@ package stripeio
 import (
 	"errors"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -18,9 +19,15 @@ const (
 	// loaded for small reads.
 	idleTTL = 5 * time.Second
 	hotTTL  = time.Minute
-	// hotReads is the number of small reads after which a stripe is loaded. A load costs about as
-	// much as 20 reads of 4 KiB.
+	// hotReads is the least number of small reads after which a stripe is loaded.
 	hotReads = 8
+	// Small reads earn the credit that their loads spend, in percent of their size. Together with
+	// the fetch of a miss, that keeps the traffic below twice the bytes read.
+	missCredit, hitCredit = 75, 175
+	// maxCredit bounds the credit in bytes, so that one workload cannot save up for the next.
+	maxCredit = 16 << 20
+	// maxSpares bounds the buffers kept for reuse. The first touch of a new one is expensive.
+	maxSpares = 8
 	// maxHotLoads bounds the concurrent loads for small reads, which delay other fetches.
 	maxHotLoads = 4
 	// maxTracked bounds the uncached stripes whose reads are counted.
@@ -38,6 +45,8 @@ const (
 // A degraded stripe is loaded for a sequential reader, which would otherwise fetch most shards
 // twice: once for themselves and once to reconstruct the lost one.
 //
+// Read-ahead loads stripes into up to half of the cache, and evicts them once they have been read.
+//
 // A stripe is also loaded after repeated small reads. It evicts only a stripe that is read less
 // than half as often, so random reads of a working set that does not fit cause no thrashing.
 type stripeCache struct {
@@ -45,7 +54,11 @@ type stripeCache struct {
 
 	mu       sync.Mutex
 	entries  map[cfs.StripeID]*cacheEntry
-	bytes    int64                   // of entries, and of evicted entries that are still in use
+	bytes    int64                   // of entries, evicted entries that are still in use, and spares
+	streamed int64                   // the part of bytes that read-ahead holds
+	spares   [][]byte                // buffers of recently evicted entries
+	freedAt  time.Time               // when the last spare was added
+	credit   int64                   // bytes that loads for small reads may fetch
 	misses   map[cfs.StripeID]uint32 // recent small reads of uncached stripes
 	hotLoads int                     // in flight
 	minHits  uint32                  // a lower bound of the hits of evictable entries
@@ -59,6 +72,7 @@ type cacheEntry struct {
 	ready chan struct{} // closed when data or err is set
 	data  []byte        // the data shards, concatenated
 	err   error
+	spare []byte // a used buffer for the loader, or nil
 
 	// Guarded by stripeCache.mu.
 	refs       int // readers and the loader
@@ -67,6 +81,8 @@ type cacheEntry struct {
 	hits       uint32
 	hot        bool // loaded for small reads
 	prefetched bool // readers wait for the load
+	streamed   bool // loaded by read-ahead
+	unread     int  // bytes that the stream has yet to read
 }
 
 // allocStripe allocates outside the Go heap, because the garbage collector would keep as much
@@ -113,11 +129,41 @@ func (e *cacheEntry) acquire() {
 	}
 }
 
-func (c *stripeCache) release(e *cacheEntry) {
+// release drops a reference after n bytes of the entry have been read.
+func (c *stripeCache) release(id cfs.StripeID, e *cacheEntry, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e.refs--
+	if e.hot && n <= maxSmallRead {
+		c.earnLocked(n, hitCredit)
+	}
+	if e.unread -= n; e.streamed && e.unread <= 0 && !e.evicted {
+		c.evictLocked(id, e)
+		return
+	}
 	c.freeLocked(e)
+}
+
+func (c *stripeCache) earnLocked(n, percent int) {
+	c.credit = min(c.credit+int64(n*percent/100), maxCredit)
+}
+
+func (c *stripeCache) capacity() int64 { return max(c.limit, minCacheBytes) }
+
+// addStreamed is addPrefetch for read-ahead of unread bytes. It may evict stripes that were loaded
+// for small reads.
+func (c *stripeCache) addStreamed(id cfs.StripeID, size, unread int) *cacheEntry {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.entries[id] != nil || c.streamed+int64(size) > c.capacity()/2 {
+		return nil
+	}
+	e := c.addLocked(id, size, urgent)
+	if e != nil {
+		e.prefetched, e.streamed, e.unread = true, true, unread
+		c.streamed += int64(size)
+	}
+	return e
 }
 
 // addPrefetch returns a new entry for the caller to load. It returns nil if the stripe already has
@@ -149,28 +195,32 @@ func (c *stripeCache) getOrAdd(id cfs.StripeID, size int) (e *cacheEntry, added 
 	return e, added
 }
 
-// countMiss counts a small read of an uncached stripe. If the stripe is now worth caching, it
+// countMiss counts a small read of n bytes of an uncached stripe. If the stripe is now worth caching, it
 // returns a new entry for the caller to load.
-func (c *stripeCache) countMiss(id cfs.StripeID, size int) *cacheEntry {
+func (c *stripeCache) countMiss(id cfs.StripeID, size, n int) *cacheEntry {
+	if c.limit == 0 {
+		return nil
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.limit == 0 || c.entries[id] != nil {
+	if c.earnLocked(n, missCredit); c.entries[id] != nil {
 		return nil
 	}
 	if c.misses == nil {
 		c.misses = map[cfs.StripeID]uint32{}
 	}
 	c.misses[id]++
-	n := c.misses[id]
+	misses := c.misses[id]
 	if len(c.misses) > maxTracked {
 		c.ageLocked()
 	}
-	if n < hotReads || c.hotLoads >= maxHotLoads {
+	if misses < hotReads || c.hotLoads >= maxHotLoads || c.credit < int64(size) {
 		return nil
 	}
-	e := c.addLocked(id, size, n)
+	e := c.addLocked(id, size, misses)
 	if e != nil {
-		e.hot, e.hits = true, n
+		e.hot, e.hits = true, misses
+		c.credit -= int64(size)
 		c.hotLoads++
 		delete(c.misses, id)
 	}
@@ -183,7 +233,12 @@ func (c *stripeCache) addLocked(id cfs.StripeID, size int, hits uint32) *cacheEn
 	if c.closed {
 		return nil
 	}
-	for c.bytes+int64(size) > max(c.limit, minCacheBytes) {
+	spare := c.takeSpareLocked(size)
+	for ; spare == nil && c.bytes+int64(size) > c.capacity(); spare = c.takeSpareLocked(size) {
+		if len(c.spares) > 0 {
+			c.freeSparesLocked()
+			continue
+		}
 		if hits == 0 || hits != urgent && c.minHits > hits/2 {
 			return nil
 		}
@@ -200,16 +255,37 @@ func (c *stripeCache) addLocked(id cfs.StripeID, size int, hits uint32) *cacheEn
 	if c.entries == nil {
 		c.entries = map[cfs.StripeID]*cacheEntry{}
 	}
-	e := &cacheEntry{size: size, ready: make(chan struct{}), refs: 1, usedAt: time.Now()}
+	e := &cacheEntry{size: size, spare: spare, ready: make(chan struct{}), refs: 1, usedAt: time.Now()}
 	c.entries[id] = e
 	c.bytes += int64(size)
 	return e
 }
 
-// coldestLocked returns the unreferenced entry with the fewest hits, or nil.
+// takeSpareLocked returns a spare buffer of the given size, or nil.
+func (c *stripeCache) takeSpareLocked(size int) []byte {
+	for i, b := range slices.Backward(c.spares) { // The newest is the most likely to be in a CPU cache.
+		if len(b) == size {
+			c.spares = slices.Delete(c.spares, i, i+1)
+			c.bytes -= int64(size)
+			return b
+		}
+	}
+	return nil
+}
+
+func (c *stripeCache) freeSparesLocked() {
+	for _, b := range c.spares {
+		c.bytes -= int64(len(b))
+		freeStripe(b)
+	}
+	c.spares = nil
+}
+
+// coldestLocked returns the unreferenced entry with the fewest hits, or nil. It passes over
+// read-ahead, whose stripes are about to be read.
 func (c *stripeCache) coldestLocked() (coldestID cfs.StripeID, coldest *cacheEntry) {
 	for id, e := range c.entries {
-		if e.refs == 0 && (coldest == nil || e.hits < coldest.hits || e.hits == coldest.hits && e.usedAt.Before(coldest.usedAt)) {
+		if e.refs == 0 && !e.streamed && (coldest == nil || e.hits < coldest.hits || e.hits == coldest.hits && e.usedAt.Before(coldest.usedAt)) {
 			coldestID, coldest = id, e
 		}
 	}
@@ -227,11 +303,19 @@ func (c *stripeCache) freeLocked(e *cacheEntry) {
 	if !e.evicted || e.refs > 0 {
 		return
 	}
-	c.bytes -= int64(e.size)
-	if e.data != nil {
+	if e.streamed {
+		c.streamed -= int64(e.size)
+	}
+	switch {
+	case e.data == nil:
+	case e.streamed && !c.closed && len(c.spares) < maxSpares:
+		c.spares, c.freedAt, e.data = append(c.spares, e.data), time.Now(), nil
+		return
+	default:
 		freeStripe(e.data)
 		e.data = nil
 	}
+	c.bytes -= int64(e.size)
 }
 
 // finishLoad publishes the result of a load and drops the loader's reference. A failure stays
@@ -245,8 +329,10 @@ func (c *stripeCache) finishLoad(id cfs.StripeID, e *cacheEntry, data []byte, er
 	if e.hot {
 		c.hotLoads--
 	}
-	if errors.Is(err, ErrShardMissing) {
+	if errors.Is(err, ErrShardMissing) && !e.evicted {
 		c.evictLocked(id, e)
+	} else {
+		c.freeLocked(e) // in case it was evicted during the load
 	}
 	close(e.ready)
 }
@@ -263,6 +349,9 @@ func (c *stripeCache) expire(now time.Time) {
 		if e.refs == 0 && now.Sub(e.usedAt) > ttl {
 			c.evictLocked(id, e)
 		}
+	}
+	if now.Sub(c.freedAt) > idleTTL {
+		c.freeSparesLocked()
 	}
 	if now.Sub(c.agedAt) > hitsHalfLife {
 		c.agedAt = now
@@ -288,6 +377,7 @@ func (c *stripeCache) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.closed = true
+	c.freeSparesLocked()
 	for id, e := range c.entries {
 		c.evictLocked(id, e)
 	}

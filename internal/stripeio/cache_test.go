@@ -19,8 +19,8 @@ func completeLoad(t *testing.T, c *stripeCache, id cfs.StripeID, e *cacheEntry) 
 
 func TestRepeatedSmallReadsLoadTheStripe(t *testing.T) {
 	f := newFixture(t, Config{CacheBytes: 1})
-	for range hotReads {
-		f.verify(t, 100)
+	for range stripeSize/maxSmallRead*100/missCredit + 1 {
+		f.verify(t, maxSmallRead)
 	}
 	eventually(t, "the stripe is cached", func() bool { return f.Cached(f.extent.Stripe) })
 	fetched := f.stats.BytesFetched.Load()
@@ -49,14 +49,14 @@ func TestCacheIsBounded(t *testing.T) {
 	if e, added := c.getOrAdd(stripeID(3), stripeSize); e != held[3] || added {
 		t.Error("a cached stripe is loaded again")
 	}
-	c.release(held[3])
-	c.release(held[7])
+	c.release(stripeID(3), held[3], 0)
+	c.release(stripeID(7), held[7], 0)
 	if _, added := c.getOrAdd(stripeID(99), stripeSize); !added || c.entries[stripeID(7)] != nil || held[7].data != nil {
 		t.Error("the unused stripe was not evicted")
 	}
 	for i, e := range held {
 		if i != 7 {
-			c.release(e)
+			c.release(stripeID(i), e, 0)
 		}
 	}
 	if c.expire(time.Now().Add(time.Hour)); len(c.entries) != 1 || c.bytes != stripeSize {
@@ -69,17 +69,17 @@ func TestFailedLoads(t *testing.T) {
 	id := stripeID(1)
 	e, _ := c.getOrAdd(id, stripeSize)
 	c.finishLoad(id, e, nil, ErrShardMissing)
-	if c.release(e); c.entries[id] != nil {
+	if c.release(id, e, 0); c.entries[id] != nil {
 		t.Error("a missing shard is cached")
 	}
 	e, _ = c.getOrAdd(id, stripeSize)
 	c.finishLoad(id, e, nil, cfs.Unavailable)
-	c.release(e)
+	c.release(id, e, 0)
 	failedAt := e.usedAt
 	if _, added := c.getOrAdd(id, stripeSize); added || e.usedAt != failedAt {
 		t.Error("a failure is not cached, or a read prolongs it")
 	}
-	c.release(e)
+	c.release(id, e, 0)
 	if c.expire(failedAt.Add(idleTTL + time.Second)); len(c.entries) != 0 || c.bytes != 0 {
 		t.Error("a failure does not expire")
 	}
@@ -94,8 +94,8 @@ func TestCacheDoesNotThrash(t *testing.T) {
 	read := func(id cfs.StripeID) {
 		if e := c.get(id); e != nil {
 			hits++
-			c.release(e)
-		} else if e := c.countMiss(id, stripeSize); e != nil {
+			c.release(id, e, maxSmallRead)
+		} else if e := c.countMiss(id, stripeSize, maxSmallRead); e != nil {
 			loads++
 			completeLoad(t, &c, id, e)
 		}
@@ -116,5 +116,32 @@ func TestCacheDoesNotThrash(t *testing.T) {
 			c.ageLocked()
 		}
 		read(hot)
+	}
+}
+
+func TestSmallReadsFetchAtMostTwiceTheirBytes(t *testing.T) {
+	for _, stripes := range []int{1, 3, 16, 64, 2000} {
+		c := stripeCache{limit: 1}
+		rng := rand.New(rand.NewPCG(5, 6))
+		fetched, hits := 0, 0
+		for reads := 1; reads <= 50_000; reads++ {
+			id := stripeID(rng.IntN(stripes))
+			if e := c.get(id); e != nil {
+				hits++
+				c.release(id, e, cfs.BlockSize)
+				continue
+			}
+			fetched += cfs.BlockSize
+			if e := c.countMiss(id, stripeSize, cfs.BlockSize); e != nil {
+				fetched += stripeSize
+				completeLoad(t, &c, id, e)
+			}
+			if fetched > 2*reads*cfs.BlockSize {
+				t.Fatalf("%d stripes: %d bytes fetched for %d reads", stripes, fetched, reads)
+			}
+		}
+		if c.close(); stripes <= 16 && hits < 30_000 {
+			t.Errorf("%d stripes fit, but only %d reads hit", stripes, hits)
+		}
 	}
 }

@@ -45,14 +45,18 @@ func (c *Client) readCached(ctx context.Context, reads []shardRead, total int) b
 	if rd.group == nil || rd.cacheFill {
 		return false
 	}
+	wanted := 0
+	for i := range reads {
+		wanted += len(reads[i].dst)
+	}
 	e := c.cache.get(rd.extent.Stripe)
 	if e == nil && rd.extent.StripeLen > cfs.SmallStripe {
-		e = c.onMiss(reads, total)
+		e = c.onMiss(rd.extent, rd.group, wanted, total)
 	}
 	if e == nil {
 		return false
 	}
-	defer c.cache.release(e)
+	defer c.cache.release(rd.extent.Stripe, e, wanted)
 	select {
 	case <-e.ready:
 	case <-ctx.Done():
@@ -74,18 +78,13 @@ func (c *Client) readCached(ctx context.Context, reads []shardRead, total int) b
 // onMiss decides whether to load an uncached stripe. For a large but partial read of a degraded
 // stripe it returns an entry, which the caller waits for and releases. Small reads never wait: the
 // stripe is loaded for later ones.
-func (c *Client) onMiss(reads []shardRead, total int) *cacheEntry {
-	x, g := reads[0].extent, reads[0].group
+func (c *Client) onMiss(x *cfs.Extent, g *cfs.PG, wanted, total int) *cacheEntry {
 	size := ec.StripeBytes(g.Geometry, x.StripeLen)
 	if total <= maxSmallRead {
-		if e := c.cache.countMiss(x.Stripe, size); e != nil {
+		if e := c.cache.countMiss(x.Stripe, size, wanted); e != nil {
 			c.startLoad(*x, g, e)
 		}
 		return nil
-	}
-	wanted := 0
-	for i := range reads {
-		wanted += len(reads[i].dst)
 	}
 	if total < int(x.StripeLen)/degradedFraction || wanted >= int(x.StripeLen) || !c.degraded(c.maps.Current(), g) {
 		return nil
@@ -101,7 +100,7 @@ func (c *Client) onMiss(reads []shardRead, total int) *cacheEntry {
 // readers may wait for the same load.
 func (c *Client) startLoad(x cfs.Extent, g *cfs.PG, e *cacheEntry) {
 	c.wg.Go(func() {
-		data, err := c.load(&x, g, e.size)
+		data, err := c.load(&x, g, e)
 		if err == nil {
 			c.stats.StripesCached.Add(1)
 		}
@@ -111,14 +110,16 @@ func (c *Client) startLoad(x cfs.Extent, g *cfs.PG, e *cacheEntry) {
 
 // load reads the data shards of a stripe. It makes one attempt, because the shards that a reader
 // needs may be available even if others are not.
-func (c *Client) load(x *cfs.Extent, g *cfs.PG, size int) ([]byte, error) {
+func (c *Client) load(x *cfs.Extent, g *cfs.PG, e *cacheEntry) (data []byte, err error) {
+	if data = e.spare; data == nil {
+		if data, err = allocStripe(e.size); err != nil {
+			return nil, err
+		}
+	}
 	ranges := ec.Cover(g.Geometry, x.StripeLen, 0, x.StripeLen)
 	if len(ranges) == 0 { // The map is stale: the stripe does not fit the group's geometry.
+		freeStripe(data)
 		return nil, ErrShardMissing
-	}
-	data, err := allocStripe(size)
-	if err != nil {
-		return nil, err
 	}
 	shardSize := g.Geometry.ShardSize(x.StripeLen)
 	reads := make([]shardRead, len(ranges))

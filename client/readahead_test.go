@@ -1,0 +1,68 @@
+package client
+
+import (
+	"math/rand/v2"
+	"testing"
+
+	"golang.org/x/sys/unix"
+)
+
+func TestReadAhead(t *testing.T) {
+	const size, mib = 48 << 20, 1 << 20
+	b := newBed(t, 3)
+	data := randomBytes(1, size+12345)
+	put(t, b.mount(t), "f", data)
+	// run reads n bytes at each offset on a new client, and returns the stripes that were read
+	// ahead and the ratio of bytes fetched to bytes read.
+	run := func(n int, offsets ...int) (stripes uint64, ratio float64) {
+		t.Helper()
+		c := b.mount(t, func(cfg *Config) { cfg.NoHedge = true })
+		f := open(t, c, "f", unix.O_RDONLY)
+		p, total := make([]byte, n), 0
+		for _, off := range offsets {
+			got, err := f.Read(t.Context(), p, uint64(off))
+			must(t, err)
+			same(t, "read", p[:got], data[off:min(off+n, len(data))])
+			total += got
+		}
+		must(t, f.Close(t.Context()))
+		return c.Stats().stripes.StripesCached.Load(), float64(c.Stats().BytesFetched()) / float64(total)
+	}
+	sequence := func(from, to, step int) (offsets []int) {
+		for off := from; off < to; off += step {
+			offsets = append(offsets, off)
+		}
+		return offsets
+	}
+	swapped := sequence(0, size, mib)
+	for i := 2; i < len(swapped); i += 2 {
+		swapped[i], swapped[i+1] = swapped[i+1], swapped[i]
+	}
+	var interleaved []int
+	for _, off := range sequence(0, size/2, 64<<10) {
+		interleaved = append(interleaved, off, off+size/2)
+	}
+	for name, test := range map[string]struct {
+		n       int
+		offsets []int
+	}{
+		"small reads": {16 << 10, sequence(0, len(data), 16<<10)}, "large reads": {5 * mib, sequence(0, len(data), 5*mib)},
+		"reordered": {mib, swapped}, "two streams": {64 << 10, interleaved},
+	} {
+		// The first of two streams also reads ahead into the second one's half.
+		if stripes, ratio := run(test.n, test.offsets...); stripes < 5 || ratio > 1.01 && name != "two streams" || ratio > 1.35 {
+			t.Errorf("%s: %d stripes read ahead, %.2f bytes fetched for each byte read", name, stripes, ratio)
+		}
+	}
+	if _, ratio := run(mib, sequence(0, 9*mib, mib)...); ratio > 2 {
+		t.Errorf("a reader that stops early fetched %.2f bytes for each byte", ratio)
+	}
+	rng := rand.New(rand.NewPCG(1, 2))
+	var random []int
+	for range 500 {
+		random = append(random, rng.IntN(size/4096)*4096)
+	}
+	if stripes, ratio := run(4096, random...); stripes != 0 || ratio != 1 {
+		t.Errorf("random reads: %d stripes read ahead, %.2f bytes fetched for each byte read", stripes, ratio)
+	}
+}
