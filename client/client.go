@@ -60,6 +60,9 @@ type Config struct {
 	// NoHedge disables hedged reads, so that the number of requests does not depend on latency.
 	// A fetch that fails or times out is still reconstructed from other shards.
 	NoHedge bool
+	// BlockThreads makes a small read block its thread in the kernel instead of parking its
+	// goroutine. That is faster if the callers have threads of their own, as a mount's do.
+	BlockThreads bool
 	// Traces keeps where the time of operations goes, whose contexts have one (optrace.With); the servers that took part are told of
 	// the slow ones. nil: nothing does.
 	Traces *optrace.Recorder
@@ -201,7 +204,7 @@ func New(ctx context.Context, cfg Config) (*Client, error) {
 		c.leader.SetAddr(leader)
 	}
 	c.stripes = stripeio.New(c.ctx, stripeio.Config{
-		Maps: &c.maps, Pool: c.data, CacheBytes: cfg.ReadBytes, NoHedge: cfg.NoHedge,
+		Maps: &c.maps, Pool: c.data, CacheBytes: cfg.ReadBytes, NoHedge: cfg.NoHedge, BlockThreads: cfg.BlockThreads,
 		OnStall: c.logPutStall, Stats: &c.stats.stripes, Logger: c.log,
 	})
 	if cfg.WriteBehind {

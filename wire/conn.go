@@ -102,33 +102,37 @@ func connect(ctx context.Context, addr string, cfg DialConfig) (*Conn, error) {
 	return newClient(ctx, nc, addr, cfg)
 }
 
-// newClient is the client's side of a connection that has been made, after the hello.
-func newClient(ctx context.Context, nc net.Conn, addr string, cfg DialConfig) (*Conn, error) {
-	socket := nc
-	nc, who, err := secureClient(ctx, nc, cfg.TLS)
-	if err != nil {
-		socket.Close()
-		return nil, cfs.E("connect to "+addr, cfs.KindOf(err), err)
+// handshake secures a new connection and exchanges hellos, and sets up r to read from it. It closes
+// socket if that fails.
+func handshake(ctx context.Context, socket net.Conn, r *frameReader, addr string, cfg DialConfig, serial bool) (net.Conn, *Peer, error) {
+	var peer *Peer
+	nc, who, err := secureClient(ctx, socket, cfg.TLS)
+	if err == nil {
+		*r = frameReader{conn: nc, peer: addr, buf: make([]byte, readBufferBytes)}
+		peer, err = greet(ctx, nc, r, cfg.Hello, serial)
 	}
-	c := &Conn{
-		nc: nc, metrics: cfg.Metrics,
-		r:       frameReader{conn: nc, peer: addr, buf: make([]byte, readBufferBytes)},
-		pending: map[uint64]*pending{},
-		done:    make(chan struct{}),
+	if err == nil && who.Role != cfs.RoleNone {
+		err = peer.is(who)
 	}
-	c.w = frameWriter{conn: nc, frames: &c.frames, broken: c.fail}
-	c.w.attempt.prepare(nc)
-	if c.peer, err = greet(ctx, nc, &c.r, cfg.Hello); err == nil && who.Role != cfs.RoleNone {
-		err = c.peer.is(who)
+	if err == nil {
+		return nc, peer, nil
 	}
-	if err != nil {
-		nc.Close()
-		kind := cfs.KindOf(err)
-		if kind == cfs.IO || errors.Is(err, io.EOF) {
-			kind = cfs.Unavailable
-		}
-		return nil, cfs.E("connect to "+addr, kind, err)
+	socket.Close()
+	kind := cfs.KindOf(err)
+	if kind == cfs.IO || errors.Is(err, io.EOF) {
+		kind = cfs.Unavailable
 	}
+	return nil, nil, cfs.E("connect to "+addr, kind, err)
+}
+
+// newClient returns the client's side of a new connection, after the handshake.
+func newClient(ctx context.Context, socket net.Conn, addr string, cfg DialConfig) (_ *Conn, err error) {
+	c := &Conn{metrics: cfg.Metrics, pending: map[uint64]*pending{}, done: make(chan struct{})}
+	if c.nc, c.peer, err = handshake(ctx, socket, &c.r, addr, cfg, false); err != nil {
+		return nil, err
+	}
+	c.w = frameWriter{conn: c.nc, frames: &c.frames, broken: c.fail}
+	c.w.attempt.prepare(c.nc)
 	c.slots = make(chan struct{}, c.peer.maxInFlight)
 	c.w.slots = c.slots
 	c.metrics.connOpened(sideClient)
@@ -325,7 +329,7 @@ func (c *Conn) reply(h *header) error {
 	if p == nil {
 		err = c.r.skip(int(h.bodyLen)+int(h.payloadLen), "abandoned reply")
 	} else {
-		err = c.receive(h, p)
+		err = p.receive(&c.r, h)
 	}
 	if err != nil && p != nil {
 		p.err = c.broken(err)
@@ -338,10 +342,10 @@ func (c *Conn) reply(h *header) error {
 }
 
 // receive reads the reply's body and payload to where the caller wants them.
-func (c *Conn) receive(h *header, p *pending) error {
+func (p *pending) receive(r *frameReader, h *header) error {
 	p.flags = h.flags
 	p.body = sized(p.body, int(h.bodyLen))
-	if err := c.r.body(p.body, h); err != nil {
+	if err := r.body(p.body, h); err != nil {
 		return err
 	}
 	p.n = int(h.payloadLen)
@@ -349,9 +353,9 @@ func (c *Conn) receive(h *header, p *pending) error {
 		if p.flags&flagError == 0 {
 			p.err = cfs.Errorf("read reply", cfs.BadRequest, "payload of %d bytes exceeds the %d requested", p.n, len(p.into))
 		}
-		return c.r.skip(p.n, "payload")
+		return r.skip(p.n, "payload")
 	}
-	return c.r.full(p.into[:p.n], "payload")
+	return r.full(p.into[:p.n], "payload")
 }
 
 // farewell is the server's reason for ending the connection.

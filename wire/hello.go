@@ -62,7 +62,8 @@ type Peer struct {
 	Key       string     // the id of the certificate's key, "" without one
 	Certified cfs.NodeID // the server that the certificate is of, 0 for none
 
-	maxInFlight int // of a server
+	maxInFlight int  // of a server
+	serial      bool // the hello asks for, or agrees to, a serial connection
 }
 
 // String is the form for logs and errors: the address, and who says to be there.
@@ -109,7 +110,7 @@ func helloFromPB(body []byte, own Identity, addr string) (*Peer, error) {
 		Features: m.Features & features, maxInFlight: int(min(m.MaxInFlight, maxPending)),
 		Version: cmp.Or(m.Version, version.Release), Levels: cfs.LevelRange{Min: levelFromPB(m.MinLevel), Max: levelFromPB(m.MaxLevel)},
 	}
-	p.Recoveries = m.Recoveries
+	p.Recoveries, p.serial = m.Recoveries, m.Serial
 	copy(p.ClusterIdentity[:], m.ClusterIdentity)
 	if p.maxInFlight == 0 {
 		p.maxInFlight = defaultInFlight
@@ -152,8 +153,10 @@ func connFrame(op Op, flags uint16, body proto.Message) ([]byte, error) {
 }
 
 // greet performs the client's side of the hello exchange, until ctx ends.
-func greet(ctx context.Context, nc net.Conn, r *frameReader, own Identity) (*Peer, error) {
-	frame, err := connFrame(OpHello, 0, helloToPB(own, 0))
+func greet(ctx context.Context, nc net.Conn, r *frameReader, own Identity, serial bool) (*Peer, error) {
+	hello := helloToPB(own, 0)
+	hello.Serial = serial
+	frame, err := connFrame(OpHello, 0, hello)
 	if err != nil {
 		return nil, err
 	}

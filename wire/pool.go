@@ -39,14 +39,19 @@ type Pool struct {
 	cancel  context.CancelFunc
 	frames  framePool
 
-	mu     sync.Mutex
-	closed bool
-	gone   func(*Peer) error // of the last Cut; nil for none
-	addrs  map[string]*poolAddr
+	mu      sync.Mutex
+	closed  bool
+	gone    func(*Peer) error // of the last Cut; nil for none
+	addrs   map[string]*poolAddr
+	serials int         // serial connections to all addresses
+	sweep   *time.Timer // closes idle ones; nil if there are none
 }
 
 // poolAddr is the connections to one address.
-type poolAddr struct{ slots []poolSlot }
+type poolAddr struct {
+	slots  []poolSlot
+	serial serialConns
+}
 
 // poolSlot is one connection, or the want of one.
 type poolSlot struct {
@@ -253,6 +258,7 @@ func (p *Pool) Close() error {
 	defer p.mu.Unlock()
 	p.closed = true
 	p.cancel()
+	p.closeIdleSerialLocked(func(*serialConn) bool { return true })
 	for _, a := range p.addrs {
 		for i := range a.slots {
 			if c := a.slots[i].conn; c != nil {

@@ -283,6 +283,7 @@ func (p *Pool) Cut(gone func(*Peer) error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.gone = gone
+	p.closeIdleSerialLocked(func(c *serialConn) bool { return gone(c.peer) != nil })
 	for _, a := range p.addrs {
 		for i := range a.slots {
 			if c := a.slots[i].conn; c != nil {

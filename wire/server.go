@@ -248,6 +248,13 @@ func (s *Server) work(k *call) {
 	}
 }
 
+// crowded reports whether the remaining connections are reserved for those that are not serial.
+func (s *Server) crowded() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return len(s.conns) > maxServerConns/2
+}
+
 func (s *Server) isClosed() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -31,7 +31,7 @@ type serverConn struct {
 	slots  chan struct{} // one for each request, until its reply is written
 	// answers has the bytes that answers may still take up.
 	answers *semaphore.Weighted
-	// blocked: the reader waits for a slot or for memory, and so does not see the
+	// blocked: the reader waits for a slot, for memory or for a handler, and so does not see the
 	// connection end; the server's watchdog looks for it.
 	blocked     atomic.Bool
 	greetedPeer atomic.Pointer[Peer]
@@ -150,7 +150,11 @@ func (c *serverConn) greeted() error {
 			}
 		}
 	}
+	if peer.serial && c.s.crowded() {
+		return cfs.Errorf("hello from "+c.r.peer, cfs.Overloaded, "too many connections for a serial one")
+	}
 	hello := helloToPB(own, c.s.cfg.MaxInFlight)
+	hello.Serial = peer.serial
 	if c.s.cfg.Recoveries != nil {
 		identity, count := c.s.cfg.Recoveries()
 		hello.ClusterIdentity, hello.Recoveries = identity[:], count
@@ -235,6 +239,11 @@ func (c *serverConn) frame(h *header) error {
 		k.reply(Response{}, k.err)
 	case k.Op == OpPing:
 		k.reply(Response{}, nil)
+	case c.peer.serial:
+		c.wg.Add(1)
+		c.blocked.Store(true)
+		k.serve()
+		c.blocked.Store(false)
 	default:
 		c.wg.Add(1)
 		c.s.hand(k)

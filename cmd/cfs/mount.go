@@ -337,7 +337,7 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 	go cli.PauseBySignal(ctx, traces.Pause)
 	cl, err := client.New(connect, client.Config{
 		Servers: f.servers, ClusterID: f.clusterID, Name: pki.ThisMachine() + ":" + point, CacheTTL: f.cacheTTL, MemoryBytes: writtenBytes(), ReadBytes: int64(f.readMemory),
-		NoAtime: f.options.NoAtime || f.options.ReadOnly, WriteBehind: !f.syncNames && !f.options.Sync && !f.options.DirSync, Strict: f.options.Strict, NoHedge: os.Getenv(noHedgeEnv) != "",
+		NoAtime: f.options.NoAtime || f.options.ReadOnly, WriteBehind: !f.syncNames && !f.options.Sync && !f.options.DirSync, Strict: f.options.Strict, NoHedge: os.Getenv(noHedgeEnv) != "", BlockThreads: true,
 		Logger: log.With("part", "client"), WireMetrics: wire.NewMetrics(reg), TLS: tlsOf(f.store), Traces: traces,
 	})
 	if err != nil {

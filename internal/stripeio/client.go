@@ -34,6 +34,8 @@ type Config struct {
 	CacheBytes int64
 	// NoHedge disables hedged reads. A fetch that fails or times out is still reconstructed.
 	NoHedge bool
+	// BlockThreads makes small reads wait in the kernel; see wire.SerialCall.
+	BlockThreads bool
 	// OnStall, if set, is called with the cause at each retry of a Put that has been blocked for
 	// several seconds, and with nil when that Put succeeds.
 	OnStall func(error)

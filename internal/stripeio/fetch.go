@@ -36,26 +36,49 @@ func (c *Client) fetch(ctx context.Context, g *cfs.PG, id cfs.StripeID, p *part,
 	return c.fetchFrom(attempt, slot.Device, id, p, false)
 }
 
-// fetchFrom reads a part from a device and verifies each block's CRC32C. It reports a corrupt
-// shard to the device's node, and a missing one if the device must have it.
-func (c *Client) fetchFrom(attempt context.Context, device cfs.DeviceID, id cfs.StripeID, p *part, mustExist bool) error {
-	const op = "read shard"
+// partRequest is a request for one part. It is one allocation.
+type partRequest struct {
+	device    cfs.DeviceID
+	id        cfs.StripeID
+	part      *part
+	mustExist bool // a missing shard is reported
+
+	call  wire.SerialCall
+	req   wirepb.GetShard
+	key   wirepb.ShardKey
+	reply wirepb.GetShardReply
+}
+
+func (c *Client) newPartRequest(device cfs.DeviceID, id cfs.StripeID, p *part, mustExist bool) (*partRequest, error) {
 	addr, err := c.maps.Current().addr(device)
+	if err != nil {
+		return nil, err
+	}
+	q := &partRequest{device: device, id: id, part: p, mustExist: mustExist}
+	q.key.StripeSession, q.key.StripeCounter, q.key.Shard = uint64(id.Session), id.Counter, uint32(p.shard)
+	q.req.Device, q.req.Key, q.req.Off, q.req.Len = uint32(device), &q.key, p.off, uint32(len(p.buf))
+	q.call = wire.SerialCall{Pool: c.cfg.Pool, Addr: addr, Op: wire.OpGetShard, Req: &q.req, Resp: &q.reply, Into: p.buf}
+	return q, nil
+}
+
+// fetchFrom reads a part from a device.
+func (c *Client) fetchFrom(attempt context.Context, device cfs.DeviceID, id cfs.StripeID, p *part, mustExist bool) error {
+	q, err := c.newPartRequest(device, id, p, mustExist)
 	if err != nil {
 		return err
 	}
-	var m struct { // one allocation
-		req   wirepb.GetShard
-		key   wirepb.ShardKey
-		reply wirepb.GetShardReply
-	}
-	m.key.StripeSession, m.key.StripeCounter, m.key.Shard = uint64(id.Session), id.Counter, uint32(p.shard)
-	m.req.Device, m.req.Key, m.req.Off, m.req.Len = uint32(device), &m.key, p.off, uint32(len(p.buf))
-	n, err := c.cfg.Pool.Call(attempt, addr, wire.OpGetShard, &m.req, nil, &m.reply, p.buf)
-	crcs := m.reply.Crcs
+	return c.complete(attempt, q)
+}
+
+// complete sends q unless it has been started, waits for the reply and verifies each block's
+// CRC32C. It reports a corrupt or missing shard to the device's node.
+func (c *Client) complete(attempt context.Context, q *partRequest) error {
+	const op = "read shard"
+	n, err := q.call.Wait(attempt)
+	device, id, p, crcs := q.device, q.id, q.part, q.reply.Crcs
 	switch {
 	case errors.Is(err, cfs.NotFound):
-		if mustExist {
+		if q.mustExist {
 			c.report(device, id, p.shard)
 		}
 		return cfs.E(op, cfs.NotFound, ErrShardMissing)

@@ -28,6 +28,8 @@ const (
 	immediateHedgeLosses = 3
 	// maxHedges bounds the hedges in flight. Beyond it, reads wait for slow shards.
 	maxHedges = 32
+	// maxPoll bounds how long a fetch blocks its thread, during which it cannot be canceled.
+	maxPoll = 10 * time.Millisecond
 )
 
 // hedging is the state that all hedges share.
@@ -214,22 +216,26 @@ func (c *Client) fetchHedged(ctx context.Context, rd *shardRead, confirmed bool)
 	if c.health(c.maps.Current(), device) > healthSlow {
 		return cfs.Errorf("read shard", cfs.Unavailable, "device %v is not up", device)
 	}
+	q, err := c.newPartRequest(device, rd.extent.Stripe, &rd.part, confirmed && !slot.Filling)
+	if err != nil {
+		return err
+	}
+	start, delay := time.Now(), c.hedgeDelay(device, rd.r.Len)
+	if c.cfg.BlockThreads && rd.alone && rd.r.Len <= maxSmallFetch {
+		// A reply in time needs neither a timer nor another goroutine.
+		if q.call.Start(ctx); q.call.Poll(min(delay, maxPoll)) {
+			if err = c.complete(ctx, q); err == nil {
+				c.noteWin(device, rd.r.Len, start)
+			}
+			return err
+		}
+		delay -= time.Since(start)
+	}
 	attempt, cancel := fetchContext(ctx)
 	defer cancel()
-	latencies := c.hedging.class(rd.r.Len)
-	start := time.Now()
-	delay := time.Duration(latencies.delayNS.Load())
-	switch {
-	case c.cfg.NoHedge:
-		delay = fetchTimeout
-	case c.slow.losses(device) >= immediateHedgeLosses:
-		delay = 0
-	}
 	h := c.armHedge(ctx, rd, cancel, delay)
-	err := c.fetchFrom(attempt, device, rd.extent.Stripe, &rd.part, confirmed && !slot.Filling)
-	if err == nil {
-		latencies.add(time.Since(start))
-		c.slow.won(device)
+	if err = c.complete(attempt, q); err == nil {
+		c.noteWin(device, rd.r.Len, start)
 		return h.finish(nil, false)
 	}
 	preempted := errors.Is(attempt.Err(), context.Canceled) && ctx.Err() == nil
@@ -237,4 +243,21 @@ func (c *Client) fetchHedged(ctx context.Context, rd *shardRead, confirmed bool)
 		c.slow.lost(device)
 	}
 	return err
+}
+
+// hedgeDelay returns how long a fetch of n bytes from a device may take before it is hedged.
+func (c *Client) hedgeDelay(device cfs.DeviceID, n uint32) time.Duration {
+	switch {
+	case c.cfg.NoHedge:
+		return fetchTimeout
+	case c.slow.losses(device) >= immediateHedgeLosses:
+		return 0
+	}
+	return time.Duration(c.hedging.class(n).delayNS.Load())
+}
+
+// noteWin records a fetch of n bytes that succeeded before any hedge.
+func (c *Client) noteWin(device cfs.DeviceID, n uint32, start time.Time) {
+	c.hedging.class(n).add(time.Since(start))
+	c.slow.won(device)
 }

@@ -21,6 +21,7 @@ type shardRead struct {
 	dst    []byte
 
 	cacheFill bool        // the read loads the stripe cache, and is not retried
+	alone     bool        // it is the only read of its request
 	part      part        // the blocks that cover r
 	stripe    *stripeRead // shared with the stripe's other reads; nil until a lone read needs it
 	err       error
@@ -85,6 +86,7 @@ func (c *Client) readShards(ctx context.Context, reads []shardRead, confirmed bo
 		}
 		wg.Wait()
 	} else if n > 0 {
+		reads[0].alone = n == 1 && !reads[0].cacheFill
 		c.readStripe(ctx, reads, total, confirmed)
 	}
 	for i := range reads {

@@ -37,8 +37,10 @@ type Hello struct {
 	MaxLevel        uint32                 `protobuf:"varint,8,opt,name=max_level,json=maxLevel,proto3" json:"max_level,omitempty"`
 	Recoveries      uint32                 `protobuf:"varint,9,opt,name=recoveries,proto3" json:"recoveries,omitempty"`                                  // from a server: the cluster's recovery count, as far as it knows
 	ClusterIdentity []byte                 `protobuf:"bytes,10,opt,name=cluster_identity,json=clusterIdentity,proto3" json:"cluster_identity,omitempty"` // from a server: Map.identity; empty or all zero if unknown
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// From a client: it sends one request at a time and never cancels. From a server: it agrees.
+	Serial        bool `protobuf:"varint,11,opt,name=serial,proto3" json:"serial,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
@@ -139,6 +141,13 @@ func (x *Hello) GetClusterIdentity() []byte {
 		return x.ClusterIdentity
 	}
 	return nil
+}
+
+func (x *Hello) GetSerial() bool {
+	if x != nil {
+		return x.Serial
+	}
+	return false
 }
 
 // Error is the body of a reply frame whose error flag is set.
@@ -6567,7 +6576,7 @@ var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
-	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\xb2\x02\n" +
+	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\xca\x02\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -6582,7 +6591,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"recoveries\x18\t \x01(\rR\n" +
 	"recoveries\x12)\n" +
 	"\x10cluster_identity\x18\n" +
-	" \x01(\fR\x0fclusterIdentity\"W\n" +
+	" \x01(\fR\x0fclusterIdentity\x12\x16\n" +
+	"\x06serial\x18\v \x01(\bR\x06serial\"W\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
