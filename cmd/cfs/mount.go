@@ -23,6 +23,7 @@ import (
 	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/scrape"
+	"github.com/claudefs/claudefs/internal/sysmon"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/node"
 	"github.com/claudefs/claudefs/pki"
@@ -320,6 +321,7 @@ func tuneRuntime() {
 // ctx ends, then write everything back.
 func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, rep *reporter) error {
 	tuneRuntime()
+	go sysmon.Relax(ctx, log)
 	reg := prometheus.NewRegistry()
 	metrics, err := f.listenMetrics()
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/sysmon"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/node"
 	"github.com/claudefs/claudefs/store"
@@ -141,6 +142,7 @@ func (f *flags) run(cmd *cobra.Command) error {
 		f.cfg.Logger = log.With("node", f.nodeID.String())
 	}
 	tuneCollector()
+	go sysmon.Relax(cmd.Context(), log)
 	srv, err := node.Start(cmd.Context(), f.cfg)
 	if err != nil {
 		return err
