@@ -93,23 +93,24 @@ type Client struct {
 	opening  turn // to replace a lost session
 	locks    lockTable
 
-	leases    *leases
-	observer  atomic.Pointer[Observer] // nil: nothing is kept above
-	inodes    inodeTable
-	nameless  atomic.Int32 // files that are being made without a name
-	combiner  combiner
-	closed    closedFiles
-	removals  removals
-	holds     holds
-	behind    behind
-	lostNames lostNames
-	acquiring acquiring
-	crowded   chan struct{} // more inodes are owned than may stay so
-	disowning atomic.Bool   // some of them are being picked to be given up
-	accesses  accesses
-	openAhead openAhead
-	dirAhead  dirAhead
-	statAhead statAhead
+	leases     *leases
+	observer   atomic.Pointer[Observer] // nil: nothing is kept above
+	inodes     inodeTable
+	nameless   atomic.Int32 // files that are being made without a name
+	combiner   combiner
+	closed     closedFiles
+	removals   removals
+	holds      holds
+	behind     behind
+	lostNames  lostNames
+	acquiring  acquiring
+	crowded    chan struct{} // more inodes are owned than may stay so
+	disowning  atomic.Bool   // some of them are being picked to be given up
+	accesses   accesses
+	extentRuns extentRuns
+	openAhead  openAhead
+	dirAhead   dirAhead
+	statAhead  statAhead
 
 	inlineFull atomic.Bool
 	spaceLow   atomic.Bool

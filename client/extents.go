@@ -55,7 +55,9 @@ func (n *inode) knownExtents(off uint64) (x extentCache, ok bool) {
 	n.mu.Unlock()
 	current := n.c.leases.boot() < until
 	if current && !x.covers(off) && !doubtful {
-		if brought, ok := n.broughtExtents(st.era); ok {
+		if earlier, ok := n.c.extentRuns.find(n, &x, off); ok {
+			x = earlier
+		} else if brought, ok := n.broughtExtents(st.era); ok {
 			x = brought
 		}
 	}
@@ -150,6 +152,9 @@ func (n *inode) install(a *cfs.Answer, g grant, off, version uint64) extentCache
 	n.observeLocked(a.Attr)
 	if current {
 		x.version = n.extents.version
+		if old := n.extents; old.sameState(&x) && (old.lo < x.lo || old.hi > x.hi) {
+			n.c.extentRuns.add(n, old)
+		}
 		n.extents = x
 		if n.writers > 0 && len(n.chunks) == 0 {
 			n.resetAllocationLocked() // any later change of attributes drops the extents
