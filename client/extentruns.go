@@ -3,19 +3,16 @@ package client
 import (
 	"slices"
 	"sync"
-	"unsafe"
-
-	"github.com/claudefs/claudefs/cfs"
 )
 
-// maxRunBytes and maxRuns bound the runs that a client keeps besides each inode's latest.
 const (
+	// maxRunBytes and maxRuns bound the runs that a client keeps besides each inode's latest.
 	maxRunBytes = 32 << 20
 	maxRuns     = 1024
 )
 
-// extentRuns keeps earlier runs of extents of files whose extents do not fit into one reply. Without
-// it, nearly every random read of such a file would fetch a run.
+// extentRuns keeps earlier runs of extents of files whose extents do not fit into one reply.
+// Without it, nearly every random read of such a file would fetch a run.
 type extentRuns struct {
 	mu    sync.Mutex
 	runs  []keptRun // oldest first
@@ -30,7 +27,7 @@ type keptRun struct {
 
 // add keeps a run that has been replaced as the latest of n. It evicts the oldest runs.
 func (r *extentRuns) add(n *inode, x extentCache) {
-	run := keptRun{n, uint64(len(x.rows))*uint64(unsafe.Sizeof(cfs.Extent{})) + inlineOf(x.rows), x}
+	run := keptRun{n, uint64(len(x.rows))*extentBytes + inlineOf(x.rows), x}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.runs = append(r.runs, run)
@@ -42,8 +39,8 @@ func (r *extentRuns) add(n *inode, x extentCache) {
 	r.runs = slices.Delete(r.runs, 0, evict)
 }
 
-// find returns a run of n that covers off. The run was fetched under the same leases as latest, with
-// no change of the file in between, so it is valid for as long as latest is.
+// find returns a run of n that covers off. The run was fetched under the same leases as latest,
+// with no change of the file in between, so it is valid for as long as latest is.
 func (r *extentRuns) find(n *inode, latest *extentCache, off uint64) (extentCache, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

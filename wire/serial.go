@@ -90,7 +90,8 @@ func (c *serialConn) receive(m *Metrics, into []byte) error {
 
 // SerialCall is an idempotent request without a payload, whose caller blocks its thread while it
 // waits. That is the cheapest way for a thread that has nothing else to do, such as one of a FUSE
-// queue. The caller sets the exported fields, and calls Start, Poll and Wait. Only Wait is required.
+// queue. The caller sets the exported fields, and calls Start, Poll and Wait. Only Wait is
+// required.
 type SerialCall struct {
 	Pool *Pool
 	Addr string

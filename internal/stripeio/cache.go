@@ -195,8 +195,8 @@ func (c *stripeCache) getOrAdd(id cfs.StripeID, size int) (e *cacheEntry, added 
 	return e, added
 }
 
-// countMiss counts a small read of n bytes of an uncached stripe. If the stripe is now worth caching, it
-// returns a new entry for the caller to load.
+// countMiss counts a small read of n bytes of an uncached stripe. If the stripe is now worth
+// caching, it returns a new entry for the caller to load.
 func (c *stripeCache) countMiss(id cfs.StripeID, size, n int) *cacheEntry {
 	if c.limit == 0 {
 		return nil
@@ -263,7 +263,7 @@ func (c *stripeCache) addLocked(id cfs.StripeID, size int, hits uint32) *cacheEn
 
 // takeSpareLocked returns a spare buffer of the given size, or nil.
 func (c *stripeCache) takeSpareLocked(size int) []byte {
-	for i, b := range slices.Backward(c.spares) { // The newest is the most likely to be in a CPU cache.
+	for i, b := range slices.Backward(c.spares) { // The newest may still be in a CPU cache.
 		if len(b) == size {
 			c.spares = slices.Delete(c.spares, i, i+1)
 			c.bytes -= int64(size)

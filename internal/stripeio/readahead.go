@@ -24,7 +24,8 @@ const (
 // Streams detects sequential reads on one file handle. The zero value is ready for use.
 //
 // A stream is never read further ahead than it has been read after its first request. Read-ahead
-// therefore costs random reads nothing, and at most doubles the bytes fetched for a reader that stops.
+// therefore costs random reads nothing, and at most doubles the bytes fetched for a reader that
+// stops.
 type Streams struct {
 	mu      sync.Mutex
 	streams [maxStreams]stream // most recently used first
@@ -40,8 +41,8 @@ func (s *stream) continues(off, n uint64) bool {
 	return s.end > 0 && (off == s.end || n >= minReorderedRead && off+maxReorder >= s.end && off <= s.end+maxReorder)
 }
 
-// Window selects the extents to read ahead: those that the reader has not reached, and that end in a
-// range. Successive ranges of a stream do not overlap.
+// Window selects the extents to read ahead: those that the reader has not reached, and that end in
+// a range. Successive ranges of a stream do not overlap.
 type Window struct {
 	pos      uint64
 	from, to uint64

@@ -12,9 +12,8 @@ import (
 	"io/fs"
 	"log/slog"
 	"os"
+	"syscall"
 	"time"
-
-	"golang.org/x/sys/unix"
 )
 
 // monitorSlack, in ns, is added to each sleep of the monitor. The runtime itself lets it sleep for
@@ -79,7 +78,7 @@ func (t *threads) restoreWorkers() error {
 			continue
 		}
 		// The thread may have exited.
-		if err := setSlack(tid, t.normal); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, unix.ESRCH) {
+		if err := setSlack(tid, t.normal); err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.ESRCH) {
 			return err
 		}
 	}
