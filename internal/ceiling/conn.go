@@ -65,13 +65,18 @@ func decodeRequest(b []byte, deviceBytes int64) (request, error) {
 // precedes it, so that one write sends both.
 type buffer []byte
 
+// hugePageBytes is the size of a buffer. In one huge page a shard is a single segment of a disk
+// request, as it is on a server. Some disks are much slower with 256 segments.
+const hugePageBytes = 2 << 20
+
 // newBuffer returns a buffer of random bytes, which a disk cannot compress.
 func newBuffer() (buffer, error) {
-	b, err := unix.Mmap(-1, 0, BlockBytes+shardBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
+	b, err := unix.Mmap(-1, 0, hugePageBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
 	if err != nil {
 		return nil, fmt.Errorf("allocate a buffer: %w", err)
 	}
-	rand.Read(b) // never fails
+	_ = unix.Madvise(b, unix.MADV_HUGEPAGE) // only a hint
+	rand.Read(b[:BlockBytes+shardBytes])    // never fails
 	return b, nil
 }
 
