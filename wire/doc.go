@@ -14,6 +14,9 @@
 // Finding the leader: a [Leader] sends requests to the Raft leader over a Pool. Call retries
 // until a leader responds. CallOnce never resends a request that may have been executed.
 //
+// Serial calls: a [SerialCall] blocks its thread on a connection of its own, which is the
+// cheapest way to make a small request.
+//
 // One-way: Send writes a frame that nobody answers, from the calling goroutine
 // where the socket takes it, and never waits; the server's reader hands it to
 // the handler's Receive in order. It costs neither side a goroutine or a reply,
