@@ -195,10 +195,14 @@ func (b *fileBench) randReadTurns(ctx context.Context) ([]turn, error) {
 	job.Path = path
 	run, err := fioTurn(job, b.rep)
 	return append(turns, turn{b.row(labels.with("state", StateKept), base.row, IOPS), func(ctx context.Context) (Values, error) {
-		for range 2 { // other turns mount anew
-			if _, err := run(ctx); err != nil {
+		// Other turns remount. The stripe cache loads at least 0.75 bytes for each byte read.
+		const maxWarmUps = 20
+		for i, read := 0, 0.0; i < maxWarmUps && 0.75*read < float64(job.SizeBytes); i++ {
+			v, err := run(ctx)
+			if err != nil {
 				return nil, err
 			}
+			read += v[IOPS] * job.Runtime.Seconds() * smallBytes
 		}
 		return run(ctx)
 	}}), err
