@@ -37,8 +37,8 @@ type pin struct {
 	key  filecache.Key
 	file *filecache.File
 
-	// Between linger and who waits for the pin's end:
-	awaited chan struct{}   // somebody does
+	// These coordinate linger with callers that wait for the pin to end.
+	awaited chan struct{}   // signals that a caller is waiting
 	moved   notify.Notifier // fires if the pin ends, its handles change or a comparison advances
 
 	// Guarded by inodeIO.mu:
