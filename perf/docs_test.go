@@ -35,16 +35,21 @@ func figures(t *testing.T, path string, titles ...string) []string {
 	return rows
 }
 
-// What README says is an excerpt of docs/performance.md.
+// The README's tables are excerpts of those in docs/performance.md.
 func TestReadmeSaysTheSame(t *testing.T) {
-	titles := []string{"what", "target", "measured"}
-	all, some := figures(t, "../docs/performance.md", titles...), figures(t, "../README.md", titles...)
-	if len(some) < 5 || len(all) <= len(some) {
-		t.Fatalf("%d figures in README.md, %d in docs/performance.md", len(some), len(all))
-	}
-	for _, row := range some {
-		if !slices.Contains(all, row) {
-			t.Errorf("docs/performance.md does not say: %s", row)
+	for _, titles := range [][]string{
+		{"workload", "target ratio", "ratio: TLS off; on", "rate; ceiling, TLS off"},
+		{"what", "target", "measured"},
+	} {
+		all := figures(t, "../docs/performance.md", titles...)
+		some := figures(t, "../README.md", titles...)
+		if len(some) < 3 || len(all) <= len(some) {
+			t.Fatalf("table %q: %d rows in README.md, %d in docs/performance.md", titles, len(some), len(all))
+		}
+		for _, row := range some {
+			if !slices.Contains(all, row) {
+				t.Errorf("docs/performance.md lacks the row %s", row)
+			}
 		}
 	}
 }
