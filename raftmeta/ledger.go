@@ -25,7 +25,10 @@ const (
 	measureEvery = 250 * time.Millisecond
 	measureSoon  = 5 * time.Millisecond
 	// fullAfter is how long a writer waits for space after the last sign that some may be freed.
-	fullAfter = 2 * time.Second
+	// reclaimTimeout replaces it while space is known to be reclaimable, because a slow disk or a
+	// change of layout can stall reclaiming for longer.
+	fullAfter      = 2 * time.Second
+	reclaimTimeout = 30 * time.Second
 )
 
 // space is a measurement of the cluster, in bytes of shards.
@@ -33,6 +36,7 @@ type space struct {
 	capacity uint64
 	free     uint64 // not taken by committed stripes
 	freeing  bool   // deleted files are still being reaped
+	garbage  bool   // a device is full only because it has not deleted freed shards yet
 }
 
 // account is the reservation of a session: it may still write limit - spent bytes.
@@ -57,6 +61,9 @@ type ledger struct {
 	promised uint64
 	hope     time.Time // the last sign that space may be freed
 	squeezed time.Time // when a need was last refused only because other credit was outstanding
+	// wasted is true if the restriper's current or last complete scan has found work, and
+	// scanFound if the current one has.
+	wasted, scanFound bool
 }
 
 func newLedger(inherited []cfs.SessionID, measure func() (space, error), isOpen func(cfs.SessionID) bool) *ledger {
@@ -128,7 +135,7 @@ func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, now time.Time)
 	case limit >= r.Used+r.Need:
 		l.hope = now
 	default: // Part of a need would only keep the space from other sessions.
-		limit, g.Full = a.limit, r.Need > l.space.free && now.Sub(l.hope) > fullAfter
+		limit, g.Full = a.limit, r.Need > l.space.free && now.Sub(l.hope) > l.timeout()
 		if r.Need <= l.space.free && r.Used+r.Need <= ceiling {
 			l.squeezed = now
 		}
@@ -144,6 +151,23 @@ func (l *ledger) expect(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.hope = now
+}
+
+// timeout returns how long a writer waits after the last sign that space may be freed.
+func (l *ledger) timeout() time.Duration {
+	if l.wasted || l.space.garbage {
+		return reclaimTimeout
+	}
+	return fullAfter
+}
+
+// noteScan records one page of the restriper's scan for windows to rewrite.
+func (l *ledger) noteScan(q *cfs.Query, a *cfs.Answer) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	continued := q.Ino != 0 || q.Off != 0
+	l.scanFound = len(a.Windows) > 0 || continued && l.scanFound
+	l.wasted = l.scanFound || a.More && l.wasted
 }
 
 func (d *duties) isOpen(id cfs.SessionID) bool {
@@ -185,12 +209,14 @@ func (d *duties) measureSpace() (space, error) {
 		room[id] = free[id]
 	}
 	d.mu.Unlock()
+	s := space{freeing: counters.Reapable}
 	for i := range m.Devices {
 		if v := &m.Devices[i]; v.Full {
+			s.garbage = s.garbage || layout.WorthNarrowing(free[v.ID], v.Capacity)
 			delete(room, v.ID)
 		}
 	}
-	s := space{capacity: l.Room(capacity), free: l.Room(room), freeing: counters.Reapable}
+	s.capacity, s.free = l.Room(capacity), l.Room(room)
 	if !l.OK() { // Too few devices have joined. Writers wait for them instead of failing.
 		s.capacity, s.free = maxHeld*heldParts, maxHeld*heldParts
 	}

@@ -116,3 +116,43 @@ func TestLedgerWaitsBeforeItRefuses(t *testing.T) {
 		t.Errorf("a request that has spent more than it used: %v", err)
 	}
 }
+
+// A writer outlasts a stall of the restriper or of a device's deletes, but not without bound.
+func TestLedgerWaitsForReclaimableSpace(t *testing.T) {
+	work := []cfs.Window{{Ino: 7, End: 1}}
+	first, next := &cfs.Query{}, &cfs.Query{Ino: 7, Off: 1}
+	for _, tc := range []struct {
+		name  string
+		setup func(*ledgerBed)
+		wait  time.Duration
+	}{
+		{"nothing to reclaim", func(*ledgerBed) {}, fullAfter},
+		{"undeleted shards", func(b *ledgerBed) { b.cluster.garbage = true }, reclaimTimeout},
+		{"work on an earlier page", func(b *ledgerBed) {
+			b.noteScan(first, &cfs.Answer{Windows: work, More: true})
+			b.noteScan(next, &cfs.Answer{})
+		}, reclaimTimeout},
+		{"the next scan is incomplete", func(b *ledgerBed) {
+			b.noteScan(first, &cfs.Answer{Windows: work})
+			b.noteScan(first, &cfs.Answer{More: true})
+		}, reclaimTimeout},
+		{"the next scan found nothing", func(b *ledgerBed) {
+			b.noteScan(first, &cfs.Answer{Windows: work})
+			b.noteScan(first, &cfs.Answer{More: true})
+			b.noteScan(next, &cfs.Answer{})
+		}, fullAfter},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			b := newLedgerBed(t, 64<<20)
+			b.cluster.free = 0
+			tc.setup(b)
+			need := &wirepb.SpaceRequest{Need: 4096}
+			if b.ask(0, 1, need).Full || b.ask(tc.wait, 1, need).Full {
+				t.Errorf("the cluster is reported full within %v", tc.wait)
+			}
+			if !b.ask(time.Millisecond, 1, need).Full {
+				t.Errorf("the cluster is not reported full after %v", tc.wait)
+			}
+		})
+	}
+}

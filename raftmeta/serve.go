@@ -108,6 +108,9 @@ func (n *Node) serveQuery(ctx context.Context, r *wire.Request) (wire.Response, 
 	if err != nil {
 		return wire.Response{}, err
 	}
+	if d := n.duties.Load(); d != nil && q.Kind == cfs.QueryWindows {
+		d.ledger.noteScan(q, a)
+	}
 	n.activity.query(q, came)
 	return wire.Response{Body: wire.AnswerToPB(a)}, nil
 }
