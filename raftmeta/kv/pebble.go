@@ -91,7 +91,7 @@ func OpenPebble(dir string, opt Options) (Store, error) {
 		DisableWAL:         true,
 		EventListener:      quiet{opt.Logger, dir}.events(),
 		FormatMajorVersion: formatVersion,
-		FS:                 r.fs(),
+		FS:                 bufferedTables{r.fs()},
 		Logger:             quiet{opt.Logger, dir},
 		MaxOpenFiles:       maxOpenFiles,
 		MemTableSize:       memtableBytes,
@@ -154,7 +154,7 @@ func (s *pebbleStore) Close() error {
 	return errors.Join(s.current(), wrap("close state", s.dir, s.room.try(s.db.Close)))
 }
 
-// source is what batches and snapshots of Pebble have in common.
+// source is a Pebble database or one of its snapshots.
 type source interface {
 	NewIter(o *pebble.IterOptions) (*pebble.Iterator, error)
 }
@@ -236,12 +236,12 @@ func (v *pebbleView) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) err
 
 func (v *pebbleView) Close() error { return v.s.Close() }
 
-// pebbleBatch writes to the cells of recent, which show it to nobody else before Commit. A
-// scan needs an indexed batch of Pebble, which is made then.
+// pebbleBatch writes to the cells of recent. Views do not see its writes before Commit.
 type pebbleBatch struct {
-	s     *pebbleStore
-	own   []*cell       // what it has written
-	index *pebble.Batch // all of own, once there was a scan
+	s      *pebbleStore
+	own    []*cell // the cells that it has written
+	sorted int     // own[:sorted] is in key order
+	scans  int     // in progress
 	getter
 }
 
@@ -269,32 +269,13 @@ func (b *pebbleBatch) Get(key []byte) ([]byte, bool, error) {
 	return v, ok, err
 }
 
-func (b *pebbleBatch) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) error {
-	if b.index == nil {
-		if err := b.s.current(); err != nil {
-			return err
-		}
-		b.index = b.s.db.NewIndexedBatch()
-		for _, c := range b.own {
-			if err := write(b.index, c.key, c.next); err != nil {
-				return wrap("write state", b.dir, err)
-			}
-		}
-	}
-	return b.scan(b.index, lo, hi, fn)
-}
-
-// put writes a value that is the cell's from now on, nil for a deletion.
-func (b *pebbleBatch) put(c *cell, val []byte) error {
+// put writes val to c, which takes ownership of it. A nil val deletes the key.
+func (b *pebbleBatch) put(c *cell, val []byte) {
 	if !c.written {
 		c.written = true
 		b.own = append(b.own, c)
 	}
 	c.next = val
-	if b.index == nil {
-		return nil
-	}
-	return wrap("write state", b.dir, write(b.index, c.key, val))
 }
 
 func (b *pebbleBatch) Set(key, val []byte) error {
@@ -304,7 +285,11 @@ func (b *pebbleBatch) Set(key, val []byte) error {
 		c.absent = fsm.SetOnce(key)
 	}
 	b.s.names.wrote(key)
-	return b.put(c, c.room(val))
+	if b.scans > 0 {
+		c.next = nil // A scan may refer to that memory, so room must not reuse it.
+	}
+	b.put(c, c.room(val))
+	return nil
 }
 
 func (b *pebbleBatch) Delete(key []byte) error {
@@ -312,7 +297,8 @@ func (b *pebbleBatch) Delete(key []byte) error {
 	if c == nil {
 		c = b.s.recent.add(key)
 	}
-	return b.put(c, nil)
+	b.put(c, nil)
+	return nil
 }
 
 func (b *pebbleBatch) Commit() error {
@@ -347,7 +333,7 @@ func (s *pebbleStore) checkLacks(key []byte) {
 // emptyOwn keeps the memory, not the cells.
 func (b *pebbleBatch) emptyOwn() {
 	clear(b.own)
-	b.own = b.own[:0]
+	b.own, b.sorted = b.own[:0], 0
 }
 
 func (b *pebbleBatch) Close() error {
@@ -359,10 +345,7 @@ func (b *pebbleBatch) Close() error {
 		b.s.own = b.own
 	}
 	b.own = nil
-	if b.index == nil {
-		return nil
-	}
-	return wrap("close batch", b.dir, b.index.Close())
+	return nil
 }
 
 // events are what Pebble tells of. Damage found by a read is the reader's error:

@@ -165,7 +165,7 @@ func (s *pebbleStore) settle() error {
 	if len(r.pending) == 0 {
 		return nil
 	}
-	slices.SortFunc(r.pending, func(a, b *cell) int { return strings.Compare(a.key, b.key) })
+	slices.SortFunc(r.pending, byKey)
 	if err := s.write(r.pending); err != nil {
 		return wrap("commit state", s.dir, err)
 	}
