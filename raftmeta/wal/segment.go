@@ -87,6 +87,10 @@ func decodeSegHeader(path string, b []byte) (p place, clusterID string, node cfs
 	return p, string(b[15 : 15+n]), cfs.NodeID(binary.LittleEndian.Uint16(b[12:])), nil
 }
 
+// zeroWriteBytes is the size of the writes that zero a segment. Larger writes leave large folios in
+// the page cache, and every append then has to walk all of a folio's blocks.
+const zeroWriteBytes = 16 << 10
+
 // zeroFile makes a file of n zero bytes, written and synced: an append that
 // neither extends a file nor allocates blocks is a third cheaper to sync.
 func zeroFile(path string, n int64) error {
@@ -94,7 +98,7 @@ func zeroFile(path string, n int64) error {
 	if err != nil {
 		return err
 	}
-	zeros := make([]byte, 1<<20)
+	zeros := make([]byte, zeroWriteBytes)
 	for left := n; left > 0 && err == nil; left -= int64(len(zeros)) {
 		_, err = f.Write(zeros[:min(left, int64(len(zeros)))])
 	}
