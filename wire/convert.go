@@ -40,22 +40,20 @@ func (r *refusal) checkAs(kind cfs.Kind, ok bool, format string, args ...any) {
 	}
 }
 
-// hasUnknown reports fields of a newer version, in what a message holds too.
+// hasUnknown reports whether m, or a message within it, has fields of a newer version.
 func hasUnknown(m protoreflect.Message) bool {
 	found := len(m.GetUnknown()) > 0
-	if !found {
-		m.Range(func(f protoreflect.FieldDescriptor, v protoreflect.Value) bool {
-			switch {
-			case f.Message() == nil:
-			case f.IsList():
-				for i, l := 0, v.List(); i < l.Len() && !found; i++ {
-					found = hasUnknown(l.Get(i).Message())
-				}
-			default:
-				found = hasUnknown(v.Message())
+	fields := m.Descriptor().Fields()
+	for i := 0; i < fields.Len() && !found; i++ {
+		switch f := fields.Get(i); {
+		case f.Kind() != protoreflect.MessageKind || !m.Has(f):
+		case f.IsList():
+			for j, l := 0, m.Get(f).List(); j < l.Len() && !found; j++ {
+				found = hasUnknown(l.Get(j).Message())
 			}
-			return !found
-		})
+		default:
+			found = hasUnknown(m.Get(f).Message())
+		}
 	}
 	return found
 }

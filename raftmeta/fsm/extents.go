@@ -70,7 +70,7 @@ func (t *tx) putRow(n *inode, x *cfs.Extent) {
 		t.unref(x)
 		return
 	}
-	t.set(extentKey(n.Ino, n.mapAt(x.Off), x.End()), encodeExtent(x))
+	t.set(extentKey(n.Ino, n.mapAt(x.Off), x.End()), t.encode().extent(x))
 	n.stored += x.Len
 }
 

@@ -201,8 +201,9 @@ func decodeBytes(b []byte) ([]byte, bool) {
 }
 
 // An extent's offset follows from its key (its end) and its length.
-func encodeExtent(x *cfs.Extent) []byte {
-	e := newEnc(48 + len(x.Inline))
+func encodeExtent(x *cfs.Extent) []byte { return newEnc(48 + len(x.Inline)).extent(x) }
+
+func (e *enc) extent(x *cfs.Extent) []byte {
 	e.u8(uint8(x.Kind))
 	e.u64(x.Len)
 	switch x.Kind {
