@@ -10,7 +10,8 @@
 // with what Raft makes ready (ready.go): one write and one fdatasync for all
 // new entries, messages to the other voters before that sync on the leader and
 // after it on a follower, and one batch of the state store for all entries that
-// are committed. So commits batch by themselves under load and wait for nobody
+// are committed (apply.go). During the sync, a second goroutine applies the next entries to a batch
+// that stays invisible until they are committed (stage.go). So commits batch by themselves under load and wait for nobody
 // without. The state store has no log of its own: the Raft log is replayed over
 // the applied index that the store holds, and is truncated (compact.go) only
 // below an applied index that has been flushed.
@@ -43,7 +44,7 @@
 //
 // # Who waits for whom
 //
-// The loop never waits for a goroutine, except for a state store that is being
+// The loop never waits for a goroutine, except for the stager and for a state store that is being
 // replaced by a snapshot (queries that run finish first). It writes messages to
 // the other voters' sockets itself, as one-way frames, which never wait for the
 // peer; a connection's reader puts those that come into the loop's inbox, and

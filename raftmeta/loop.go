@@ -54,7 +54,7 @@ type loop struct {
 	// streams ends the snapshots that are being sent.
 	streams    context.Context
 	endStreams context.CancelFunc
-	answers    []answer // scratch of apply
+	stager     stager
 }
 
 // looked is how far a log had grown, and up to where it would have gone but for members that needed it; 0 for nothing.
@@ -135,7 +135,9 @@ func (l *loop) do(fn func() error) bool {
 }
 
 func (l *loop) run() {
+	stopStager := l.startStager()
 	err := l.serve()
+	stopStager()
 	switch {
 	case errors.Is(err, ErrRemoved):
 		l.n.failure.Store(&err)
@@ -256,6 +258,7 @@ func (l *loop) softState(s *raft.SoftState) {
 	if mine == l.mine {
 		return
 	}
+	l.discardStaged()
 	l.mine, l.caughtUp = mine, false
 	l.n.hold.unsure()
 	l.n.hold.offered = false

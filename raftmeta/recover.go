@@ -6,7 +6,6 @@ import (
 	"math"
 	"math/rand/v2"
 	"path/filepath"
-	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
@@ -162,7 +161,7 @@ func (n *Node) applyWholeLog() error {
 		if err != nil {
 			return err
 		}
-		err = n.updateState(func(b kv.Batch) error { return l.applyTo(b, entries, time.Now(), &effects{}) })
+		err = n.updateState(func(b kv.Batch) error { return l.applyTo(b, entries, &effects{}) })
 		if err != nil {
 			return err
 		}
