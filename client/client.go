@@ -60,8 +60,8 @@ type Config struct {
 	// NoHedge disables hedged reads, so that the number of requests does not depend on latency.
 	// A fetch that fails or times out is still reconstructed from other shards.
 	NoHedge bool
-	// BlockThreads makes a small read block its thread in the kernel instead of parking its
-	// goroutine. That is faster if the callers have threads of their own, as a mount's do.
+	// BlockThreads makes a small read or flush block its thread in the kernel instead of parking
+	// its goroutine. That is faster if the callers have threads of their own, as a mount's do.
 	BlockThreads bool
 	// Traces keeps where the time of operations goes, whose contexts have one (optrace.With); the servers that took part are told of
 	// the slow ones. nil: nothing does.
@@ -269,8 +269,8 @@ func (c *Client) fetchMap(ctx context.Context) (*cfs.Map, error) {
 
 // openSession makes this client known to the cluster and takes the session in use.
 func (c *Client) openSession(ctx context.Context) error {
-	cmd := &cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpOpenSession, Name: c.cfg.Name}}}
-	reply, _, err := c.send(ctx, cmd)
+	cmd := cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpOpenSession, Name: c.cfg.Name}}}
+	reply, _, err := c.send(ctx, &command{Command: cmd})
 	if err != nil {
 		return err
 	}

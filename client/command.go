@@ -39,66 +39,105 @@ func (c *Client) do(ctx context.Context, cred cfs.Cred, ops ...cfs.Op) ([]cfs.Re
 	}
 }
 
-// doIn carries out a command in a session, and replaces the session when it is
-// gone. unsure says that an attempt before the last may have been carried out too.
+// doIn executes a command in a session, and replaces the session if it has expired. unsure reports
+// that an attempt before the last may have been executed too.
 func (c *Client) doIn(ctx context.Context, s *session, cred cfs.Cred, ops []cfs.Op) (res []cfs.Result, unsure bool, err error) {
-	if err := c.checkFence(ctx, s, ops); err != nil {
+	k, err := c.beginCommand(ctx, s, cred, ops)
+	if err != nil {
 		return nil, false, err
+	}
+	return c.finishCommand(ctx, k)
+}
+
+// command is a command that has a sequence number and one of the client's command slots.
+type command struct {
+	cfs.Command
+	sess  *session
+	call  *wire.LeaderCall // nil unless the first attempt was started in advance
+	reply wirepb.Reply
+
+	// Set by beginCommand.
+	change *change
+	leave  func()
+}
+
+// beginCommand orders a command after the queued operations that it depends on, and tells the cache
+// about it. If it succeeds, the caller must call finishCommand.
+func (c *Client) beginCommand(ctx context.Context, s *session, cred cfs.Cred, ops []cfs.Op) (*command, error) {
+	if err := c.checkFence(ctx, s, ops); err != nil {
+		return nil, err
 	}
 	leave, err := c.enter(ctx, ops)
 	if err != nil {
-		return nil, false, err
+		return nil, err
 	}
-	defer func() { leave() }()
-	var ch *change
-	cmd, reply, unsure, err := c.issue(ctx, s, cred, ops, func() { ch = c.cache.begin(c.grantOf(s), ops, c.cachedName) })
+	k, err := c.newCommand(ctx, s, cred, ops)
 	if err != nil {
-		if ch != nil {
-			c.fence(s, cmd.Seq, ch, leave)
-			leave = func() {}
-		}
+		leave()
+		return nil, err
+	}
+	k.change, k.leave = c.cache.begin(c.grantOf(s), ops, c.cachedName), leave
+	return k, nil
+}
+
+// finishCommand is the rest of doIn.
+func (c *Client) finishCommand(ctx context.Context, k *command) (res []cfs.Result, unsure bool, err error) {
+	reply, unsure, err := c.issue(ctx, k)
+	if err != nil {
+		c.fence(k.sess, k.Seq, k.change, k.leave)
 		return nil, unsure, err
 	}
-	c.ended(ch, reply)
+	defer k.leave()
+	c.ended(k.change, reply)
 	if reply.Kind == cfs.NoSession {
-		if err = c.sessionLost(ctx, s); err != nil {
+		if err = c.sessionLost(ctx, k.sess); err != nil {
 			return nil, unsure, err
 		}
 	}
 	if reply.Kind != cfs.KindOK {
-		return nil, unsure, cfs.E(opName(ops, int(reply.Failed)), reply.Kind, nil)
+		return nil, unsure, cfs.E(opName(k.Ops, int(reply.Failed)), reply.Kind, nil)
 	}
 	return reply.Results, unsure, nil
 }
 
-// issue sends operations as the next command of a session until it is answered, or ctx ends. begun is called before it can take
-// effect. unsure is that of doIn.
-func (c *Client) issue(ctx context.Context, s *session, cred cfs.Cred, ops []cfs.Op, begun func()) (cmd *cfs.Command, reply *cfs.Reply, unsure bool, err error) {
+// newCommand returns the next command of a session. If it succeeds, the caller must call issue. It
+// looks at ctx only if it has to wait.
+func (c *Client) newCommand(ctx context.Context, s *session, cred cfs.Cred, ops []cfs.Op) (*command, error) {
 	select {
 	case c.commands <- struct{}{}:
-	case <-ctx.Done():
-		return nil, nil, false, ctxError(opName(ops, 0), ctx)
+	default:
+		select {
+		case c.commands <- struct{}{}:
+		case <-ctx.Done():
+			return nil, ctxError(opName(ops, 0), ctx)
+		}
 	}
-	defer func() { <-c.commands }()
 	seq, err := s.seqs.takeWithin(ctx, maxOutstanding)
 	if err != nil {
-		return nil, nil, false, err
+		<-c.commands
+		return nil, err
 	}
-	begun()
-	cmd = &cfs.Command{Session: s.id, Seq: seq, LowWater: s.seqs.lowest(), Floor: s.stripes.lowest(), Cred: cred, Ops: ops}
+	k := &command{sess: s}
+	k.Command = cfs.Command{Session: s.id, Seq: seq, LowWater: s.seqs.lowest(), Floor: s.stripes.lowest(), Cred: cred, Ops: ops}
 	s.sent.Store(time.Now().UnixNano())
-	reply, unsure, err = c.send(ctx, cmd)
-	for cfs.KindOf(err) == cfs.NoSpace && ctx.Err() == nil && slices.ContainsFunc(ops, isWriteBack) {
+	return k, nil
+}
+
+// issue sends a command until it is answered or ctx ends. unsure is that of doIn.
+func (c *Client) issue(ctx context.Context, k *command) (reply *cfs.Reply, unsure bool, err error) {
+	defer func() { <-c.commands }()
+	reply, unsure, err = c.send(ctx, k)
+	for cfs.KindOf(err) == cfs.NoSpace && ctx.Err() == nil && slices.ContainsFunc(k.Ops, isWriteBack) {
 		c.complain("waiting for disk space for the Raft log", err)
 		sleep(ctx, maxBackoff)
-		reply, _, err = c.send(ctx, cmd)
+		reply, _, err = c.send(ctx, k)
 	}
-	s.seqs.settle(seq)
+	k.sess.seqs.settle(k.Seq)
 	if err == nil && reply.Kind != cfs.NoSession { // a refused command raises the floor too
-		s.floorTold(cmd.Floor)
-		s.lowered(cmd.LowWater)
+		k.sess.floorTold(k.Floor)
+		k.sess.lowered(k.LowWater)
 	}
-	return cmd, reply, unsure, err
+	return reply, unsure, err
 }
 
 // isWriteBack reports whether op commits a change that the application has already seen succeed.
@@ -179,13 +218,19 @@ func (c *Client) reread(i cfs.Ino) {
 	}
 }
 
-func (c *Client) send(ctx context.Context, cmd *cfs.Command) (reply *cfs.Reply, unsure bool, err error) {
-	var pb wirepb.Reply
-	unsure, err = c.toLeader(ctx, wire.OpCommand, wire.CommandToPB(cmd), &pb)
-	if err != nil {
+// send sends a command, or completes the call that was started for it, and checks the reply.
+func (c *Client) send(ctx context.Context, k *command) (reply *cfs.Reply, unsure bool, err error) {
+	cmd, start := &k.Command, time.Now()
+	if k.call != nil {
+		unsure, err = k.call.Wait(ctx)
+		k.call = nil
+	} else {
+		unsure, err = c.leader.Call(ctx, wire.OpCommand, wire.CommandToPB(cmd), &k.reply)
+	}
+	if c.answered(start, err); err != nil {
 		return nil, unsure, err
 	}
-	reply, err = wire.ReplyFromPB(&pb)
+	reply, err = wire.ReplyFromPB(&k.reply)
 	if err == nil && reply.Kind == cfs.KindOK && len(reply.Results) != len(cmd.Ops) {
 		err = cfs.Errorf("command", cfs.BadRequest, "%d results for %d operations", len(reply.Results), len(cmd.Ops))
 	}
@@ -244,10 +289,16 @@ func (c *Client) newLeader() *wire.Leader {
 // toLeader calls wire.Leader.Call, and logs the end of an outage.
 func (c *Client) toLeader(ctx context.Context, op wire.Op, req, resp proto.Message) (unsure bool, err error) {
 	start := time.Now()
-	if unsure, err = c.leader.Call(ctx, op, req, resp); err == nil && time.Since(start) > complainAfter {
+	unsure, err = c.leader.Call(ctx, op, req, resp)
+	c.answered(start, err)
+	return unsure, err
+}
+
+// answered logs the end of an outage, if a request that began at start has outlasted one.
+func (c *Client) answered(start time.Time, err error) {
+	if err == nil && time.Since(start) > complainAfter {
 		c.relieved()
 	}
-	return unsure, err
 }
 
 // complain logs what operations wait for, once for all that wait.

@@ -16,11 +16,20 @@ const (
 
 // kickLocked starts the inode's committer goroutine if it is not running.
 func (n *inode) kickLocked() {
-	if !n.committing {
-		n.committing = true
-		n.c.wg.Add(1)
-		go n.commitPut()
+	if n.becomeCommitterLocked() {
+		go n.commitPut(nil)
 	}
+}
+
+// becomeCommitterLocked makes the caller the inode's committer, unless there is one. The role ends
+// when takeWork returns nil.
+func (n *inode) becomeCommitterLocked() bool {
+	if n.committing {
+		return false
+	}
+	n.committing = true
+	n.c.wg.Add(1)
+	return true
 }
 
 // work is the content of one commit of an inode.
@@ -31,33 +40,49 @@ type work struct {
 	folded    bool // includes the attribute changes in n.sent
 	surrender bool
 	lazy      bool // may wait to be combined with others
+
+	// Set if a flush has sent the command itself.
+	sent     *command
+	traceCtx context.Context
+	traceEnd func(error)
 }
 
-// commitPut commits the chunks that have been put, oldest first, until none is left.
-func (n *inode) commitPut() {
-	defer n.c.wg.Done()
-	for {
-		n.mu.Lock()
-		w := n.nextWorkLocked()
-		if w == nil {
-			n.committing = false
-			n.mu.Unlock()
-			n.c.inodes.settle(n)
-			return
-		}
-		n.away = true
-		n.awayGen = n.attr.Gen
-		isDir := n.isDir
-		n.mu.Unlock()
-		if w.surrender && !isDir && !n.c.ending.Load() && n.c.inodes.isOpen(n) {
-			n.register(n.c.ctx) // before another client can unlink it
-		}
-		res, err := n.c.carry(n, w)
-		n.mu.Lock()
-		n.away = false
-		n.doneLocked(w, res, err)
-		n.mu.Unlock()
+// commitPut commits w, if it is not nil, and then the chunks that have been put, oldest first.
+func (n *inode) commitPut(w *work) {
+	if w == nil {
+		w = n.takeWork()
 	}
+	for ; w != nil; w = n.takeWork() {
+		n.commitWork(w)
+	}
+}
+
+// takeWork returns the committer's next commit. If there is none, the caller is no longer the
+// committer.
+func (n *inode) takeWork() *work {
+	n.mu.Lock()
+	w := n.nextWorkLocked()
+	if w == nil {
+		n.committing = false
+		n.mu.Unlock()
+		n.c.inodes.settle(n)
+		n.c.wg.Done()
+		return nil
+	}
+	n.away, n.awayGen = true, n.attr.Gen
+	n.mu.Unlock()
+	return w
+}
+
+func (n *inode) commitWork(w *work) {
+	if w.surrender && !n.isDirectory() && !n.c.ending.Load() && n.c.inodes.isOpen(n) {
+		n.register(n.c.ctx) // before another client can unlink it
+	}
+	res, err := n.c.carry(n, w)
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.away = false
+	n.doneLocked(w, res, err)
 }
 
 // overtaken reports whether a commit is in flight that was built from a state older than gen. The
@@ -153,9 +178,14 @@ func (n *inode) nextBatchLocked() []*chunk {
 // carry sends a commit. It batches the commit with others if no caller waits for it, and splits it
 // if it replaces too many extents for one command.
 func (c *Client) carry(n *inode, w *work) (res []cfs.Result, err error) {
-	ctx, end := c.beganCommit(n, w)
+	ctx, end := w.traceCtx, w.traceEnd
+	if w.sent == nil {
+		ctx, end = c.beganCommit(n, w)
+	}
 	defer func() { end(err) }()
-	if w.lazy {
+	if w.sent != nil {
+		res, _, err = c.finishCommand(ctx, w.sent)
+	} else if w.lazy {
 		res, err = c.combiner.carry(c, w.sess, w.ops)
 	} else if rode, ok, err2 := c.ride(ctx, n, w); ok {
 		res, err = rode, err2

@@ -396,7 +396,7 @@ func (n *inode) openChunks() int {
 	return open
 }
 
-// sealLocked ends the open chunks that which picks and sends them on their way.
+// sealLocked closes the open chunks that match which, and starts to write them back.
 func (n *inode) sealLocked(which func(*chunk) bool) {
 	var sealed []*chunk
 	for _, k := range n.chunks {
@@ -405,8 +405,16 @@ func (n *inode) sealLocked(which func(*chunk) bool) {
 			sealed = append(sealed, k)
 		}
 	}
+	stale := func(k *chunk) bool { return k.sess != n.c.session.Load() }
 	for _, ks := range together(sealed) {
-		n.c.wg.Go(func() { n.put(ks) })
+		if slices.ContainsFunc(ks, stale) || !n.c.putInline(ks) {
+			n.c.wg.Go(func() { n.put(ks) })
+			continue
+		}
+		for _, k := range ks {
+			k.state = chunkPut
+		}
+		n.kickLocked()
 	}
 }
 
@@ -424,9 +432,13 @@ func (n *inode) sealOlder(t time.Time) {
 func (n *inode) flush(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
+	direct := n.c.cfg.BlockThreads && len(n.chunks) > 0 && n.becomeCommitterLocked()
 	n.sealLocked(func(*chunk) bool { return true })
 	n.dueLocked()
 	upTo, folds, stalls := n.seq, n.folds, n.stalls
+	if direct {
+		n.commitDirectLocked(ctx)
+	}
 	clean := func() bool { return (len(n.chunks) == 0 || n.chunks[0].seq > upTo) && n.foldsDone >= folds }
 	err := n.waitLocked(ctx, func() bool { return clean() || n.stalls != stalls })
 	if err == nil && !clean() {

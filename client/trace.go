@@ -43,7 +43,11 @@ func (c *Client) beganCommit(n *inode, w *work) (ctx context.Context, end func(e
 // issueNames is issue for what is pending of names, as an operation by itself, which others wait for.
 func (c *Client) issueNames(s *session, cred cfs.Cred, ops []cfs.Op) (*cfs.Reply, error) {
 	ctx, end := c.began(optrace.Names, 0)
-	_, reply, _, err := c.issue(ctx, s, cred, ops, func() {})
+	var reply *cfs.Reply
+	k, err := c.newCommand(ctx, s, cred, ops)
+	if err == nil {
+		reply, _, err = c.issue(ctx, k)
+	}
 	end(err)
 	return reply, err
 }

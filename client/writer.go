@@ -55,6 +55,22 @@ func (n *inode) stall(ks []*chunk) bool {
 	return slices.ContainsFunc(ks, func(k *chunk) bool { return k.state != chunkDropped })
 }
 
+// putInline turns chunks into inline extents, which needs no I/O. It returns false if they have to
+// be written as stripes instead.
+func (c *Client) putInline(ks []*chunk) bool {
+	n := 0
+	for _, k := range ks {
+		n += k.n
+	}
+	if ks[0].n > cfs.MaxInline || n > maxInlineTogether || c.inlineFull.Load() {
+		return false
+	}
+	for _, k := range ks {
+		k.extents = []cfs.Extent{{Off: k.off, Len: uint64(k.n), Kind: cfs.ExtentInline, Inline: k.data()}}
+	}
+	return true
+}
+
 // putChunks turns the bytes of chunks, a set of together's, into extents: inline where they are few, else as
 // many stripes as the groups of the moment need, which the chunks share.
 func (c *Client) putChunks(ctx context.Context, sess *session, ks []*chunk) error {
@@ -65,10 +81,7 @@ func (c *Client) putChunks(ctx context.Context, sess *session, ks []*chunk) erro
 		}
 		n += k.n
 	}
-	if ks[0].n <= cfs.MaxInline && n <= maxInlineTogether && !c.inlineFull.Load() {
-		for _, k := range ks {
-			k.extents = []cfs.Extent{{Off: k.off, Len: uint64(k.n), Kind: cfs.ExtentInline, Inline: k.data()}}
-		}
+	if c.putInline(ks) {
 		return nil
 	}
 	select {

@@ -97,7 +97,7 @@ func (l *Leader) Failover(addr string, err error) {
 // Try sends a request to the presumed leader and does not retry. It fails over if the error
 // suggests that another server would do better.
 func (l *Leader) Try(ctx context.Context, op Op, req, resp proto.Message) error {
-	_, err := l.try(ctx, l.Addr(), false, op, req, resp)
+	_, err := l.try(ctx, l.Addr(), leaderRequest{op: op, req: req, resp: resp})
 	return err
 }
 
@@ -110,59 +110,74 @@ func (l *Leader) Try(ctx context.Context, op Op, req, resp proto.Message) error 
 // The result unsure reports that an attempt failed with a transient error, so the request may have
 // taken effect regardless of the final result.
 func (l *Leader) Call(ctx context.Context, op Op, req, resp proto.Message) (unsure bool, err error) {
-	return l.call(ctx, false, op, req, resp)
+	return l.call(ctx, leaderRequest{op: op, req: req, resp: resp})
 }
 
 // CallOnce is like Call for a request that must not be executed twice. After sending the request,
 // it retries only if the server rejected it with cfs.NotLeader or cfs.Overloaded. After any other
 // transient error, the outcome is unknown. AttemptTimeout does not apply.
 func (l *Leader) CallOnce(ctx context.Context, op Op, req, resp proto.Message) error {
-	_, err := l.call(ctx, true, op, req, resp)
+	_, err := l.call(ctx, leaderRequest{op: op, req: req, resp: resp, once: true})
 	return err
 }
 
-func (l *Leader) call(ctx context.Context, once bool, op Op, req, resp proto.Message) (unsure bool, err error) {
+// leaderRequest is the argument of a call.
+type leaderRequest struct {
+	op        Op
+	req, resp proto.Message
+	once      bool        // see CallOnce
+	started   *SerialCall // if not nil, the next attempt, which is already in flight
+}
+
+func (l *Leader) call(ctx context.Context, q leaderRequest) (unsure bool, err error) {
 	start := time.Now()
 	r := leaderRetry{pause: minLeaderPause}
 	for {
 		addr := l.Addr()
+		if q.started != nil {
+			addr = q.started.Addr
+		}
 		attempt, cancel := ctx, context.CancelFunc(func() {})
-		if !once && l.cfg.AttemptTimeout > 0 {
+		if !q.once && l.cfg.AttemptTimeout > 0 {
 			attempt, cancel = context.WithTimeout(ctx, l.cfg.AttemptTimeout)
 		}
-		sent, err := l.try(attempt, addr, once, op, req, resp)
+		sent, err := l.try(attempt, addr, q)
 		cancel()
+		q.started = nil
 		kind := cfs.KindOf(err)
 		if !Transient(err) && kind != cfs.Denied {
 			return unsure, err
 		}
-		if once && sent && kind != cfs.NotLeader && kind != cfs.Overloaded {
+		if q.once && sent && kind != cfs.NotLeader && kind != cfs.Overloaded {
 			return unsure, err
 		}
 		unsure = unsure || kind != cfs.Denied
 		r.Elapsed = time.Since(start)
-		if err := l.prepareRetry(ctx, &r, op, addr, err); err != nil {
+		if err := l.prepareRetry(ctx, &r, q.op, addr, err); err != nil {
 			return unsure, err
 		}
 	}
 }
 
-// try makes one attempt. The result sent is false only if the request certainly was not sent; set
-// precise to get that for every connection failure.
-func (l *Leader) try(ctx context.Context, addr string, precise bool, op Op, req, resp proto.Message) (sent bool, err error) {
+// try makes one attempt. The result sent is false only if the request certainly was not sent. If
+// q.once is set, that holds for every connection failure.
+func (l *Leader) try(ctx context.Context, addr string, q leaderRequest) (sent bool, err error) {
 	var conn *Conn
 	switch {
+	case q.started != nil:
+		sent = true
+		_, err = q.started.Wait(ctx)
 	case l.cfg.Connect != nil:
 		conn, err = l.cfg.Connect(ctx, addr)
-	case precise:
+	case q.once:
 		conn, err = l.cfg.Pool.Conn(ctx, addr)
 	default: // Pool.Call spreads the load over the pool's connections.
 		sent = true
-		_, err = l.cfg.Pool.Call(ctx, addr, op, req, nil, resp, nil)
+		_, err = l.cfg.Pool.Call(ctx, addr, q.op, q.req, nil, q.resp, nil)
 	}
 	if !sent && err == nil {
 		sent = true
-		_, err = conn.Call(ctx, op, req, nil, resp, nil)
+		_, err = conn.Call(ctx, q.op, q.req, nil, q.resp, nil)
 	}
 	if kind := cfs.KindOf(err); Transient(err) || kind == cfs.Denied || kind == cfs.IO {
 		if !errors.Is(ctx.Err(), context.Canceled) { // A cancellation says nothing about the server.
