@@ -20,6 +20,8 @@ const (
 	LevelLayouts
 	// LevelDirectories adds the index of directory entries by cookie.
 	LevelDirectories
+	// LevelGateways adds the gateway role, and the transfer of a lock to a restarted gateway.
+	LevelGateways
 
 	// MaxLevel is the highest level that this build supports.
 	MaxLevel = LevelDirectories

@@ -252,6 +252,9 @@ func (c *Client) stop() {
 	c.data.Close()
 }
 
+// Session returns the ID of the client's current session. It changes when a session has expired.
+func (c *Client) Session() cfs.SessionID { return c.session.Load().id }
+
 // ClusterID is the id of the cluster that the client is connected to.
 func (c *Client) ClusterID() string { return c.maps.Current().ClusterID }
 

@@ -249,7 +249,12 @@ func (c *Client) undoLock(o *lockOwner, l cfs.Lock, before lockedRanges) {
 
 // carryLock has a lock set or removed, and tells an owner of locks that are lost.
 func (c *Client) carryLock(o *lockOwner, l cfs.Lock) error {
-	for {
+	return c.sendLock(o, cfs.Op{Kind: cfs.OpLock, Ino: o.ino, Lock: l})
+}
+
+// sendLock commits a lock operation and records its result. The caller has the owner's turn.
+func (c *Client) sendLock(o *lockOwner, op cfs.Op) error {
+	for l := op.Lock; ; {
 		s := c.session.Load()
 		in, locked := c.locks.has(o)
 		switch {
@@ -259,7 +264,7 @@ func (c *Client) carryLock(o *lockOwner, l cfs.Lock) error {
 		case len(locked) == 0 && l.Type == cfs.LockNone:
 			return nil
 		}
-		_, _, err := c.doIn(c.ctx, s, cfs.Cred{}, []cfs.Op{{Kind: cfs.OpLock, Ino: o.ino, Lock: l}})
+		_, _, err := c.doIn(c.ctx, s, cfs.Cred{}, []cfs.Op{op})
 		if errors.Is(err, cfs.NoSession) && c.session.Load() != s {
 			continue // whatever it did has gone with the session
 		}
