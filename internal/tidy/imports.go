@@ -24,6 +24,7 @@ var importTable = []row{
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
 	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/cachectl", "internal/mountinfo", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
+	{"gateway/nfs", []string{"vfs", "perm", "client", "internal/optrace", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/hostport", "cfs"}, "a path layer over vfs, which connects by itself"},
 	{"vfs", []string{"client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},
 	{"fuse/filecache", []string{"internal/cachectl", "internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
@@ -94,11 +95,11 @@ var moduleTable = []module{
 	{"github.com/pkg/profile", nil, "profiling flags belong to cmd"},
 	{"github.com/moby/sys/mountinfo", []string{"internal/mountinfo"}, "the mount table is parsed in one place"},
 	{"github.com/prometheus/procfs", []string{"fuse", "cluster", "perf", "bpf"}, "parsers for the files in /proc"},
-	{"github.com/prometheus", []string{"wire", "store", "raftmeta", "client", "node", "cluster", "perf", "fuse", "internal/scrape"}, "services and front ends count; mechanisms return their numbers"},
+	{"github.com/prometheus", []string{"wire", "store", "raftmeta", "client", "node", "cluster", "perf", "fuse", "gateway", "internal/scrape"}, "services and front ends count; mechanisms return their numbers"},
 	{"google.golang.org/protobuf", []string{"admin", "wire", "raftmeta", "store", "client", "node", "cluster"}, "protobuf is for the wire: state and disk formats are fixed little-endian, and the machine takes Go structs"},
-	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "node", "cluster", "perf", "bpf", "internal/boottime", "internal/ceiling", "internal/rawdisk", "internal/seccomptest", "internal/stripeio"}, "system calls belong to what does I/O"},
-	{"golang.org/x/time", []string{"store", "client", "fuse"}, "rate limits for background I/O and log messages"},
-	{"golang.org/x/sync", []string{"admin", "wire", "store", "raftmeta", "client", "fuse", "node", "cluster", "perf", "internal/ceiling"}, "concurrency belongs to what does I/O"},
+	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "gateway", "node", "cluster", "perf", "bpf", "internal/boottime", "internal/ceiling", "internal/rawdisk", "internal/seccomptest", "internal/stripeio"}, "system calls belong to what does I/O"},
+	{"golang.org/x/time", []string{"store", "client", "fuse", "gateway"}, "rate limits for background I/O and log messages"},
+	{"golang.org/x/sync", []string{"admin", "wire", "store", "raftmeta", "client", "fuse", "gateway", "node", "cluster", "perf", "internal/ceiling"}, "concurrency belongs to what does I/O"},
 }
 
 // modulesBarred are packages that a directory which moduleTable allows still

@@ -1,0 +1,137 @@
+package export
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"net/netip"
+	"os"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/nodetest"
+)
+
+func TestMain(m *testing.M) {
+	if err := nodetest.Main(m.Run); err != nil {
+		log.Fatal(err)
+	}
+}
+
+const testKey = "0123456789abcdef"
+
+var (
+	loopback = netip.MustParseAddrPort("127.0.0.1:2000")
+	remote   = netip.MustParseAddrPort("[::ffff:192.0.2.7]:2000")
+	network  = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
+)
+
+// newDir returns a client and the path of a new directory.
+func newDir(t *testing.T) (*client.Client, string) {
+	c, err := client.New(t.Context(), client.Config{Servers: []string{os.Getenv("CFS_SERVER")}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { c.Close(context.Background()) })
+	name := fmt.Sprint("d", rand.Uint64())
+	if _, err := c.Create(t.Context(), cfs.Cred{}, cfs.RootIno, name, cfs.ModeDir|0o755, 0, "", true); err != nil {
+		t.Fatal(err)
+	}
+	return c, "/" + name
+}
+
+func newTable(t *testing.T, c *client.Client, key string, configs ...Config) *Table {
+	table, err := NewTable(t.Context(), c, []byte(key), configs)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { table.Close(context.Background()) })
+	return table
+}
+
+func TestResolve(t *testing.T) {
+	c, dir := newDir(t)
+	issuer := newTable(t, c, testKey, Config{Path: dir})
+	handle := issuer.All()[0].AppendHandle(nil, 42)
+	twice := newTable(t, c, testKey, Config{Path: dir + "/"}, Config{Path: dir, Clients: network, ReadOnly: true})
+	for name, tc := range map[string]struct {
+		table    *Table
+		from     netip.AddrPort
+		err      error
+		readOnly bool
+	}{
+		"another gateway":      {table: twice, from: loopback},
+		"the client's export":  {table: twice, from: remote, readOnly: true},
+		"loopback by default":  {table: issuer, from: remote, err: ErrNotAdmitted},
+		"an unprivileged port": {table: newTable(t, c, testKey, Config{Path: dir, Secure: true}), from: loopback, err: ErrNotAdmitted},
+		"another export":       {table: newTable(t, c, testKey, Config{Path: "/"}), from: loopback, err: ErrNotExported},
+		"another cluster":      {table: newTable(t, c, testKey+"x", Config{Path: dir}), from: loopback, err: ErrBadHandle},
+	} {
+		o, err := tc.table.Resolve(handle, tc.from)
+		if !errors.Is(err, tc.err) || err == nil && (o.Ino != 42 || o.ReadOnly != tc.readOnly) {
+			t.Errorf("%s: inode %d, error %v; want error %v", name, o.Ino, err, tc.err)
+		}
+	}
+	for bit := range 8 * len(handle) {
+		forged := slices.Clone(handle)
+		forged[bit/8] ^= 1 << (bit % 8)
+		if _, err := issuer.Resolve(forged, loopback); err != ErrBadHandle {
+			t.Errorf("a handle with bit %d flipped: %v", bit, err)
+		}
+	}
+}
+
+func TestMatch(t *testing.T) {
+	c, dir := newDir(t)
+	table := newTable(t, c, testKey, Config{Path: "/"}, Config{Path: dir, Clients: network})
+	for _, tc := range []struct {
+		path         string
+		from         netip.AddrPort
+		export, rest string
+	}{
+		{dir, remote, dir, ""}, {dir + "//a/b/", remote, dir, "a/b"}, {dir + "/a", loopback, "/", dir[1:] + "/a"},
+		{"", loopback, "/", ""}, {dir + "x", remote, "", ""}, {dir + "/..", remote, "", ""},
+	} {
+		e, rest := table.Match(tc.path, tc.from)
+		if (e == nil) != (tc.export == "") || e != nil && e.Path != tc.export || rest != tc.rest {
+			t.Errorf("Match(%q, %v) = %v, %q; want %q, %q", tc.path, tc.from, e, rest, tc.export, tc.rest)
+		}
+	}
+}
+
+func TestResolveGroups(t *testing.T) {
+	if groups, known := systemGroups(0); !known || !slices.Contains(groups, 0) {
+		t.Errorf("the groups of root are %v, %v", groups, known)
+	}
+	synctest.Test(t, func(t *testing.T) {
+		lookups := 0
+		cache := newGroupCache(func(uid uint32) ([]uint32, bool) { lookups++; return make([]uint32, 40), uid == 1 })
+		e := &Export{Config: Config{ResolveGroups: true}, table: &Table{groups: cache}}
+		count := func(uid uint32) int { return len(e.Cred(cfs.Cred{UID: uid, Groups: []uint32{7}}).Groups) }
+		if known, again, unknown := count(1), count(1), count(2); known != 40 || again != 40 || unknown != 1 || lookups != 2 {
+			t.Errorf("%d, %d and %d groups after %d lookups", known, again, unknown, lookups)
+		}
+		time.Sleep(groupsTTL + 1)
+		if count(1); lookups != 3 {
+			t.Errorf("%d lookups after the entry has expired, want 3", lookups)
+		}
+	})
+}
+
+func FuzzUnseal(f *testing.F) {
+	table := &Table{signer: newSigner([]byte(testKey))}
+	valid := table.Seal(nil, KindFile, []byte("body"))
+	f.Add(valid)
+	f.Fuzz(func(t *testing.T, handle []byte) {
+		if _, ok := table.Unseal(KindFile, handle); ok != bytes.Equal(handle, valid) {
+			t.Errorf("Unseal(%x) reports %v", handle, ok)
+		}
+	})
+}
