@@ -34,6 +34,7 @@ type Status struct {
 	Nodes        []Node     `json:"nodes"`
 	Devices      []Device   `json:"devices"`
 	Groups       []Group    `json:"groups"`
+	Gateways     []Gateway  `json:"gateways"` // by protocol and address; only the leader knows them
 	Security     string     `json:"security"` // a summary for people
 	Level        cfs.Level  `json:"feature_level"`
 	Layout       Layout     `json:"layout"`
@@ -67,6 +68,15 @@ type Node struct {
 	Version  string    `json:"version,omitempty"`
 	MinLevel cfs.Level `json:"min_level,omitempty"`
 	MaxLevel cfs.Level `json:"max_level,omitempty"`
+}
+
+// Gateway describes a running protocol gateway.
+type Gateway struct {
+	Protocol    string        `json:"protocol"`
+	Addr        string        `json:"addr"`
+	MetricsAddr string        `json:"metrics_addr,omitempty"`
+	Name        string        `json:"name"` // of its session
+	Session     cfs.SessionID `json:"session"`
 }
 
 // Device describes a device as the cluster map records it.
@@ -145,6 +155,12 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 		Nodes: newNodes(v.State, v.servers), Devices: newDevices(v.State, v.servers), Groups: newGroups(v.State),
 	}
 	s.Space, s.Notes = newSpace(r.Statfs, s.Devices, s.Groups), newNotes(s.Devices)
+	s.Gateways = []Gateway{}
+	for _, g := range r.Gateways {
+		s.Gateways = append(s.Gateways, Gateway{
+			Protocol: g.Protocol, Addr: g.Addr, MetricsAddr: g.MetricsAddr, Name: string(g.Name), Session: cfs.SessionID(g.Session),
+		})
+	}
 	return s, nil
 }
 

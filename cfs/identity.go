@@ -10,7 +10,25 @@ const (
 	RoleClient              // mounts
 	RoleAdmin               // changes the cluster
 	RoleMonitor             // reads status and metrics; needs LevelLayouts
+	RoleGateway             // a client that may also read the gateways' keys; needs LevelGateways
+
+	// MaxRole is the highest role that this build knows.
+	MaxRole = RoleGateway
 )
+
+// MinLevel returns the lowest feature level at which a cluster may store the role.
+func (r Role) MinLevel() Level {
+	switch r {
+	case RoleMonitor:
+		return LevelLayouts
+	case RoleGateway:
+		return LevelGateways
+	}
+	return LevelBase
+}
+
+// IsClient reports whether the role reads and writes files without being trusted like a server.
+func (r Role) IsClient() bool { return r == RoleClient || r == RoleGateway }
 
 // String is the form that people see and type.
 func (r Role) String() string {
@@ -23,6 +41,8 @@ func (r Role) String() string {
 		return "admin"
 	case RoleMonitor:
 		return "monitor"
+	case RoleGateway:
+		return "gateway"
 	}
 	return "none"
 }

@@ -24,7 +24,7 @@ const (
 	LevelGateways
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelDirectories
+	MaxLevel = LevelGateways
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

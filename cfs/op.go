@@ -65,6 +65,8 @@ const (
 	// OpSurrender gives up this session's exclusive lease of an inode {Ino}; without one it does nothing.
 	OpSurrender
 	// OpLock sets a lock of this session, or removes one {Ino, Lock}. Another's in the way is Locked.
+	// With Exclusive, from LevelGateways on, it takes the lock over from an earlier session of the same
+	// key and name, and is NoLease if that does not hold it.
 	OpLock
 	// OpSetConsumer makes a consumer of the journal {Name}, which needs what comes after, or records how far one is
 	// {Name, Index: the first log index that it still needs}. It never goes back.

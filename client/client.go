@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/stripeio"
 	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // Bounds and times of a client.
@@ -114,10 +115,11 @@ type Client struct {
 
 	inlineFull atomic.Bool
 	spaceLow   atomic.Bool
-	spaceLowNS atomic.Int64    // when it last was, Unix ns
-	ending     atomic.Bool     // nothing stays open
-	complained atomic.Int64    // when the log last said that operations wait, Unix ns; 0: not
-	ctx        context.Context // ends with Close
+	gateway    atomic.Pointer[wirepb.Gateway] // announced in heartbeats; nil for none
+	spaceLowNS atomic.Int64                   // when it last was, Unix ns
+	ending     atomic.Bool                    // nothing stays open
+	complained atomic.Int64                   // when the log last said that operations wait, Unix ns; 0: not
+	ctx        context.Context                // ends with Close
 	cancel     context.CancelFunc
 	wg         sync.WaitGroup
 }

@@ -203,6 +203,7 @@ func (c *Client) heartbeat() error {
 	defer cancel()
 	s, st := c.session.Load(), c.leases.state.Load()
 	req := &wirepb.Heartbeat{Session: uint64(s.id), MapVersion: c.maps.Current().Version, Epoch: st.epoch, Space: s.space.request()}
+	req.Gateway = c.gateway.Load()
 	if st.epoch != 0 && s.attached != st.epoch {
 		opens, written := c.inodes.opens()
 		req.Opens, req.Written = opens, uint32(written)

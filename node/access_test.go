@@ -124,113 +124,114 @@ func (p peer) openSession(op cfs.Op) cfs.SessionID {
 }
 
 // accessTable has a row for every request, and a column for every role. A letter means that the
-// role may send the request: No certificate, Monitor, Client, Administrator, Server.
+// role may send the request: No certificate, Monitor, Client, Gateway, Administrator, Server.
 const accessTable = `
-	wire hello              NMCAS
-	wire ping               NMCAS
-	wire enrol              NMCAS
-	wire status             -MCAS
-	wire query              -MCAS
-	wire inspect            -M-AS
-	wire top                -M-AS
-	wire put_shard          --CAS
-	wire get_shard          --CAS
-	wire delete_shards      --CAS
-	wire report_shard       --CAS
-	wire command            --CAS
-	wire heartbeat          --CAS
-	wire watch              --CAS
-	wire wait_lock          --CAS
-	wire slow               --CAS
-	wire list_shards        ---AS
-	wire admin              ---AS
-	wire check_state        ---AS
-	wire trace              ---AS
-	wire raft               ----S
-	wire snapshot           ----S
+	wire hello              NMCGAS
+	wire ping               NMCGAS
+	wire enrol              NMCGAS
+	wire status             -MCGAS
+	wire query              -MCGAS
+	wire inspect            -M--AS
+	wire top                -M--AS
+	wire put_shard          --CGAS
+	wire get_shard          --CGAS
+	wire delete_shards      --CGAS
+	wire report_shard       --CGAS
+	wire command            --CGAS
+	wire heartbeat          --CGAS
+	wire watch              --CGAS
+	wire wait_lock          --CGAS
+	wire slow               --CGAS
+	wire gateways           ---GAS
+	wire list_shards        ----AS
+	wire admin              ----AS
+	wire check_state        ----AS
+	wire trace              ----AS
+	wire raft               -----S
+	wire snapshot           -----S
 
-	heartbeat node          ----S
-	heartbeat replica       ----S
+	heartbeat node          -----S
+	heartbeat replica       -----S
 
-	verb 1                  ---AS   device add
-	verb 2                  ---AS   device remove
-	verb 3                  ---AS   job pause
-	verb 4                  ---AS   job resume
-	verb 5                  ---AS   job cancel
-	verb 6                  ---AS   job rate
-	verb 7                  ---AS   scrub
-	verb 8                  ---AS   reconcile
-	verb 9                  ---AS   node drain
-	verb 10                 ---AS   node remove
-	verb 11                 ---AS   voter add
-	verb 12                 ---AS   voter remove
-	verb 13                 ---AS   voter replace
-	verb 14                 ---AS   token create
-	verb 15                 ---AS   token remove
-	verb 16                 ---AS   revoke
-	verb 17                 ---AS   session expire
-	verb 18                 ---AS   journal add
-	verb 19                 ---AS   journal remove
-	verb 20                 ---AS   upgrade finish
-	verb 21                 ---AS   redundancy set
-	verb 22                 ---AS   release reclaim
+	verb 1                  ----AS   device add
+	verb 2                  ----AS   device remove
+	verb 3                  ----AS   job pause
+	verb 4                  ----AS   job resume
+	verb 5                  ----AS   job cancel
+	verb 6                  ----AS   job rate
+	verb 7                  ----AS   scrub
+	verb 8                  ----AS   reconcile
+	verb 9                  ----AS   node drain
+	verb 10                 ----AS   node remove
+	verb 11                 ----AS   voter add
+	verb 12                 ----AS   voter remove
+	verb 13                 ----AS   voter replace
+	verb 14                 ----AS   token create
+	verb 15                 ----AS   token remove
+	verb 16                 ----AS   revoke
+	verb 17                 ----AS   session expire
+	verb 18                 ----AS   journal add
+	verb 19                 ----AS   journal remove
+	verb 20                 ----AS   upgrade finish
+	verb 21                 ----AS   redundancy set
+	verb 22                 ----AS   release reclaim
 
-	query statfs            -MCAS
-	query map               -MCAS
-	query usage             -M-AS
-	query consumers         -M-AS
-	query lookup            --CAS
-	query getattr           --CAS
-	query readdir           --CAS
-	query readlink          --CAS
-	query getxattr          --CAS
-	query listxattr         --CAS
-	query extents           --CAS
-	query getlock           --CAS
-	query feed              ---AS
-	query stripes           ---AS
-	query fates             ---AS
-	query windows           ---AS
-	query journal           ---AS
-	query sessions          ---AS
-	query tokens            ---AS
-	query enrolled          ---AS
+	query statfs            -MCGAS
+	query map               -MCGAS
+	query usage             -M--AS
+	query consumers         -M--AS
+	query lookup            --CGAS
+	query getattr           --CGAS
+	query readdir           --CGAS
+	query readlink          --CGAS
+	query getxattr          --CGAS
+	query listxattr         --CGAS
+	query extents           --CGAS
+	query getlock           --CGAS
+	query feed              ----AS
+	query stripes           ----AS
+	query fates             ----AS
+	query windows           ----AS
+	query journal           ----AS
+	query sessions          ----AS
+	query tokens            ----AS
+	query enrolled          ----AS
 
-	op open_session         --CAS
-	op create               --CAS
-	op link                 --CAS
-	op unlink               --CAS
-	op rmdir                --CAS
-	op rename               --CAS
-	op setattr              --CAS
-	op setxattr             --CAS
-	op removexattr          --CAS
-	op write                --CAS
-	op release              --CAS
-	op surrender            --CAS
-	op lock                 --CAS
-	op grant_inos           --CAS
-	op acquire              --CAS
-	op swap                 ---AS
-	op set_consumer         ---AS
-	op feed_done            ----S
-	op fill_done            ----S
-	op set_ca               ----S
-	op reap                 -----
-	op expire_session       -----
-	op set_node             -----
-	op set_device           -----
-	op set_groups           -----
-	op drop_groups          -----
-	op set_job              -----
-	op drop_consumer        -----
-	op remove_node          -----
-	op add_token            -----
-	op use_token            -----
-	op revoke               -----
-	op set_replica          -----
-	op set_level            -----
-	op set_settings         -----
+	op open_session         --CGAS
+	op create               --CGAS
+	op link                 --CGAS
+	op unlink               --CGAS
+	op rmdir                --CGAS
+	op rename               --CGAS
+	op setattr              --CGAS
+	op setxattr             --CGAS
+	op removexattr          --CGAS
+	op write                --CGAS
+	op release              --CGAS
+	op surrender            --CGAS
+	op lock                 --CGAS
+	op grant_inos           --CGAS
+	op acquire              --CGAS
+	op swap                 ----AS
+	op set_consumer         ----AS
+	op feed_done            -----S
+	op fill_done            -----S
+	op set_ca               -----S
+	op reap                 ------
+	op expire_session       ------
+	op set_node             ------
+	op set_device           ------
+	op set_groups           ------
+	op drop_groups          ------
+	op set_job              ------
+	op drop_consumer        ------
+	op remove_node          ------
+	op add_token            ------
+	op use_token            ------
+	op revoke               ------
+	op set_replica          ------
+	op set_level            ------
+	op set_settings         ------
 `
 
 // request is a row of accessTable. Its body lacks valid arguments, so it changes nothing.
@@ -269,11 +270,12 @@ func TestAccessTable(t *testing.T) {
 	c := startTLSCluster(t, 1)
 	n := c.leader()
 	trustAny := func([]*x509.Certificate) (cfs.Principal, error) { return cfs.Principal{}, nil }
-	const columns = "NMCAS"
+	const columns = "NMCGAS"
 	peers := [len(columns)]peer{
 		{t, n.cfg.Listen, wire.DialConfig{TLS: &wire.TLS{Config: pki.Anonymous, Judge: trustAny}}},
 		c.as(c.enrol(cfs.RoleMonitor), n),
 		c.as(c.enrol(cfs.RoleClient), n),
+		c.as(c.enrol(cfs.RoleGateway), n),
 		c.as(c.enrol(cfs.RoleAdmin), n),
 		c.as(n.trust.store, n),
 	}

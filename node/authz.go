@@ -14,8 +14,9 @@ const (
 	clients  roles = 1 << cfs.RoleClient
 	admins   roles = 1 << cfs.RoleAdmin
 	monitors roles = 1 << cfs.RoleMonitor
+	gateways roles = 1 << cfs.RoleGateway
 
-	dataRoles = servers | clients | admins // may read and write files
+	dataRoles = servers | clients | gateways | admins // may read and write files
 	everyone  = dataRoles | monitors
 )
 
@@ -45,6 +46,7 @@ var permissions = map[wire.Op]roles{
 	wire.OpTop:          admins | servers | monitors,
 	wire.OpTrace:        admins | servers,
 	wire.OpSlow:         dataRoles,
+	wire.OpGateways:     gateways | admins | servers,
 }
 
 // ofStrangers is what a server may still ask for whose number this one does not know: it may have been removed, or have

@@ -139,7 +139,7 @@ func (r *Request) check() error {
 	const op = "sign certificate"
 	w := r.Who
 	switch {
-	case w.Role < cfs.RoleStorage || w.Role > cfs.RoleMonitor:
+	case w.Role < cfs.RoleStorage || w.Role > cfs.MaxRole:
 		return cfs.Errorf(op, cfs.Invalid, "invalid role %d", w.Role)
 	case (w.Role == cfs.RoleStorage) != (w.Node != 0):
 		return cfs.Errorf(op, cfs.Invalid, "invalid node ID %d for role %s: servers must have an ID, and other roles must not", w.Node, w.Role)
@@ -185,7 +185,7 @@ func principalOf(c *x509.Certificate) (cfs.Principal, error) {
 
 // ParseRole is the role of that name, RoleNone for another.
 func ParseRole(text string) cfs.Role {
-	for r := cfs.RoleStorage; r <= cfs.RoleMonitor; r++ {
+	for r := cfs.RoleStorage; r <= cfs.MaxRole; r++ {
 		if r.String() == text {
 			return r
 		}

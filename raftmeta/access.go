@@ -21,7 +21,7 @@ func mayQuery(role cfs.Role, kind cfs.QueryKind) bool {
 		return true
 	case cfs.QueryLookup, cfs.QueryGetAttr, cfs.QueryReadDir, cfs.QueryReadlink, cfs.QueryGetXattr,
 		cfs.QueryListXattr, cfs.QueryExtents, cfs.QueryLock:
-		return role == cfs.RoleClient
+		return role.IsClient()
 	case cfs.QueryUsage, cfs.QueryConsumers:
 		return role == cfs.RoleMonitor
 	}
@@ -34,7 +34,7 @@ func mayPropose(role cfs.Role, kind cfs.OpKind) bool {
 	switch kind.Proposer() {
 	case cfs.BySession, cfs.ByAnyPeer:
 		// Only the restriper swaps extents. A swap changes neither mtime nor the journal.
-		return trusted || role == cfs.RoleClient && kind != cfs.OpSwap
+		return trusted || role.IsClient() && kind != cfs.OpSwap
 	case cfs.ByConsumer:
 		return trusted
 	case cfs.ByDeviceOwner, cfs.ByFirstNode:

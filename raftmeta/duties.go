@@ -41,6 +41,7 @@ type duties struct {
 	leases     *leases
 	keys       *sessionKeys
 	ledger     *ledger
+	gateways   gatewayTable
 
 	mu       sync.Mutex
 	hearing  time.Time                   // since when without a break: silence before it is ours (monotonic, as all times here)
@@ -204,6 +205,7 @@ func (d *duties) noteSessions(changes []sessionChange) {
 	if len(changes) > 0 {
 		d.keys.note(changes)
 		d.leases.note(changes)
+		d.gateways.forget(changes)
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()

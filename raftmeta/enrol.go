@@ -186,8 +186,8 @@ func (n *Node) createToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminR
 		ttl = time.Duration(min(m.TtlMs, uint64(maxTokenTTL/time.Millisecond)+1)) * time.Millisecond
 	}
 	switch {
-	case m.Role < uint32(cfs.RoleStorage) || m.Role > uint32(cfs.RoleMonitor):
-		return nil, cfs.Errorf("", cfs.Invalid, "invalid role %d: want storage, client, admin or monitor", m.Role)
+	case m.Role < uint32(cfs.RoleStorage) || m.Role > uint32(cfs.MaxRole):
+		return nil, cfs.Errorf("", cfs.Invalid, "invalid role %d: want storage, client, gateway, admin or monitor", m.Role)
 	case ttl > maxTokenTTL:
 		return nil, cfs.Errorf("", cfs.Invalid, "a token's lifetime must not exceed %d days", maxTokenTTL/(24*time.Hour))
 	}

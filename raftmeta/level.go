@@ -31,9 +31,12 @@ func checkLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Kind == cfs.OpSetLevel {
 			level = max(level, op.Level)
 		}
-		need := op.Kind.MinLevel()
-		if op.Settings != (cfs.Settings{}) || op.Token.Role == cfs.RoleMonitor || op.Enrolled.Role == cfs.RoleMonitor {
+		need := max(op.Kind.MinLevel(), op.Token.Role.MinLevel(), op.Enrolled.Role.MinLevel())
+		if op.Settings != (cfs.Settings{}) {
 			need = max(need, cfs.LevelLayouts)
+		}
+		if op.Kind == cfs.OpLock && op.Exclusive {
+			need = max(need, cfs.LevelGateways)
 		}
 		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,

@@ -197,7 +197,7 @@ func (n *Node) Status() *wirepb.StatusReply {
 		Voter:        n.votes(),
 	}
 	if d := n.duties.Load(); d != nil {
-		m = d.withReported(m)
+		m, r.Gateways = d.withReported(m), d.gateways.list(time.Now())
 	}
 	r.Map = wire.MapToPB(m)
 	err := n.state.view(func(v kv.View) error {

@@ -34,6 +34,8 @@ func (n *Node) Serve(ctx context.Context, r *wire.Request) (wire.Response, error
 		return n.serveQuery(ctx, r)
 	case wire.OpHeartbeat:
 		return n.serveHeartbeat(ctx, r)
+	case wire.OpGateways:
+		return n.serveGateways(r)
 	case wire.OpTop:
 		return n.serveTop(ctx, r)
 	case wire.OpWaitLock:
@@ -150,6 +152,11 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		epoch, known := d.leases.beat(id, m.Epoch, m.Opens, int(m.Written), arrived)
 		if !known {
 			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
+		}
+		if m.Gateway != nil {
+			if err := d.hearGateway(id, m.Gateway, r.Peer); err != nil {
+				return wire.Response{}, err
+			}
 		}
 		grant, err := d.ledger.report(id, m.Space, time.Now())
 		if err != nil {

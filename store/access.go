@@ -43,7 +43,7 @@ func (c *sessionKeys) bind(id cfs.SessionID, reported, user string) string {
 }
 
 // restricted reports whether a peer may change only the shards of its own sessions.
-func restricted(p *wire.Peer) bool { return p != nil && p.Role == cfs.RoleClient && p.Key != "" }
+func restricted(p *wire.Peer) bool { return p != nil && p.Role.IsClient() && p.Key != "" }
 
 // checkOwner returns a permission error if a session belongs to a key other than the peer's. It
 // returns false if the session is not open.

@@ -110,13 +110,13 @@ func enrolledToPB(e cfs.Enrolled) *wirepb.Enrolled {
 }
 
 func (r *refusal) enrolled(m *wirepb.Enrolled) cfs.Enrolled {
-	r.check(m.GetRole() <= uint32(cfs.RoleMonitor), "unknown role %d", m.GetRole())
+	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	return cfs.Enrolled{Key: r.label("key", m.GetKey()), Role: cfs.Role(m.GetRole()), Node: cfs.NodeID(r.narrow16("node id", m.GetNode())),
 		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs()}
 }
 
 func (r *refusal) token(m *wirepb.Token) cfs.Token {
-	r.check(m.GetRole() <= uint32(cfs.RoleMonitor), "unknown role %d", m.GetRole())
+	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	r.check(len(m.GetHash()) <= MaxSecret, "invalid hash length %d", len(m.GetHash()))
 	return cfs.Token{ID: r.label("token", m.GetId()), Hash: some(m.GetHash()), Role: cfs.Role(m.GetRole()), ExpiresNS: m.GetExpiresNs()}
 }

@@ -60,6 +60,7 @@ const (
 	OpEnrol                      // Enrol, EnrolReply
 	OpTrace                      // Trace, Slow
 	OpSlow                       // Slow, Empty: a mount tells what was slow
+	OpGateways                   // Gateways, GatewaysReply
 
 	opEnd
 )
@@ -71,7 +72,7 @@ var opNames = [opEnd]string{
 	OpRaft: "raft", OpSnapshot: "snapshot",
 	OpAdmin: "admin", OpInspect: "inspect", OpReportShard: "report_shard", OpCheckState: "check_state",
 	OpWatch: "watch", OpWaitLock: "wait_lock", OpTop: "top", OpEnrol: "enrol",
-	OpTrace: "trace", OpSlow: "slow",
+	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways",
 }
 
 // String is the operation's name in errors and metric labels.

@@ -21,10 +21,10 @@ const defaultTokenTTL = time.Hour
 func (f *adminFlags) tokenCommand() *cobra.Command {
 	var roleName string
 	var ttl time.Duration
-	create := f.command("create --role storage|client|admin|monitor", "create a token for one machine; it is shown only once", 0, func(r *adminRun) error {
+	create := f.command("create --role storage|client|gateway|admin|monitor", "create a token for one machine; it is shown only once", 0, func(r *adminRun) error {
 		role := pki.ParseRole(roleName)
 		if role == cfs.RoleNone {
-			return cli.Usage("--role", "invalid role %q: want storage, client, admin or monitor", roleName)
+			return cli.Usage("--role", "invalid role %q: want storage, client, gateway, admin or monitor", roleName)
 		}
 		if ttl < time.Millisecond {
 			return cli.Usage("--ttl", "want a positive duration")
@@ -35,7 +35,7 @@ func (f *adminFlags) tokenCommand() *cobra.Command {
 		}
 		return r.printLine(token, token.Token)
 	})
-	create.Flags().StringVar(&roleName, "role", "", "the machine's role: storage (a server), client (mounts), admin, or monitor (status and metrics only)")
+	create.Flags().StringVar(&roleName, "role", "", "the machine's role: storage (a server), client (mounts), gateway (NFS), admin, or monitor (status and metrics only)")
 	create.Flags().DurationVar(&ttl, "ttl", defaultTokenTTL, "time until the token expires")
 	_ = create.MarkFlagRequired("role") // It fails only for an unknown flag.
 	list := f.command("list", "list the unused tokens", 0, func(r *adminRun) error {

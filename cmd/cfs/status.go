@@ -70,6 +70,9 @@ func printStatus(w io.Writer, s *admin.Status) error {
 		size(space.RawLive), size(space.RawUsed), size(space.RawOccupied), size(space.RawCapacity)))
 	t.Row("inodes", space.Inodes)
 	t.Row("sessions", s.Sessions)
+	for _, g := range s.Gateways {
+		t.Row("gateway", fmt.Sprintf("%s at %s (%s)", g.Protocol, g.Addr, g.Name))
+	}
 	t.Row("map", fmt.Sprintf("version %d", s.MapVersion))
 	t.Row("log", fmt.Sprintf("%d committed, %d applied, oldest entry %d", s.CommitIndex, s.AppliedIndex, s.FirstIndex))
 	for _, j := range s.Jobs {

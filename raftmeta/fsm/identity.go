@@ -80,7 +80,7 @@ func decodeToken(id string, b []byte) (*cfs.Token, bool) {
 }
 
 func validToken(k *cfs.Token) bool {
-	return k.ID != "" && len(k.ID) <= maxTokenID && len(k.Hash) == tokenHash && k.Role >= cfs.RoleStorage && k.Role <= cfs.RoleMonitor
+	return k.ID != "" && len(k.ID) <= maxTokenID && len(k.Hash) == tokenHash && k.Role >= cfs.RoleStorage && k.Role <= cfs.MaxRole
 }
 
 // encodeEnrolled is for whom a key was enrolled; its id is in the row's key.
@@ -100,7 +100,7 @@ func decodeEnrolled(key string, b []byte) (*cfs.Enrolled, bool) {
 }
 
 func validEnrolled(k *cfs.Enrolled) bool {
-	return cfs.ValidKey(k.Key) && len(k.Name) <= cfs.MaxName && k.Role >= cfs.RoleStorage && k.Role <= cfs.RoleMonitor && (k.Role == cfs.RoleStorage) == (k.Node != 0)
+	return cfs.ValidKey(k.Key) && len(k.Name) <= cfs.MaxName && k.Role >= cfs.RoleStorage && k.Role <= cfs.MaxRole && (k.Role == cfs.RoleStorage) == (k.Node != 0)
 }
 
 // encodeRevoked is when a key was revoked; its id is in the row's key.
@@ -137,7 +137,7 @@ func (t *tx) setCA(c *cfs.CA, founder cfs.Enrolled) cfs.Kind {
 
 // addToken records a token; those that have expired make room for it.
 func (t *tx) addToken(k *cfs.Token) cfs.Kind {
-	if !validToken(k) || k.Role == cfs.RoleMonitor && t.level() < cfs.LevelLayouts {
+	if !validToken(k) || t.level() < k.Role.MinLevel() {
 		return cfs.Invalid
 	}
 	if ca, ok := load(t, authorityKey(), decodeCA); !ok || ca.Off {

@@ -134,10 +134,19 @@ func (t *tx) setLock(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	}
 	res.Attr = n.Attr
 	live := t.liveLocks(op.Ino, l.Kind)
+	var earlier map[cfs.SessionID]bool
+	if op.Exclusive && t.level() >= cfs.LevelGateways {
+		if earlier = t.earlierHolders(live, &l); earlier == nil {
+			return cfs.NoLease
+		}
+	}
 	var old, now []cfs.Lock
 	whole := l
 	for i := range live {
 		switch o := &live[i]; {
+		case earlier[o.Session] && o.Owner == l.Owner && meets(o, &l):
+			old = append(old, *o)
+			now = append(now, o.Without(&l)...)
 		case !sameOwner(o, &l):
 			if bars(o, &l) {
 				return cfs.Locked

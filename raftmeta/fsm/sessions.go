@@ -47,3 +47,12 @@ func (t *tx) count(lo, hi []byte) (n uint64) {
 	})
 	return n
 }
+
+// SessionName returns the name of a session, or "" if it is not open.
+func SessionName(r Reader, id cfs.SessionID) (string, error) {
+	t := &tx{kv: r}
+	if s, ok := load(t, sessionKey(id), decodeSession); ok {
+		return s.name, nil
+	}
+	return "", t.err
+}

@@ -1,0 +1,55 @@
+package client
+
+import (
+	"context"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// GatewayKey returns a 32-byte secret that is the same for all gateways of the cluster, and differs
+// for each purpose. It needs the gateway, admin or storage role.
+func (c *Client) GatewayKey(ctx context.Context, purpose string) ([]byte, error) {
+	if purpose == "" {
+		return nil, cfs.Errorf("get gateway key", cfs.Usage, "the purpose is empty")
+	}
+	var reply wirepb.GatewaysReply
+	if _, err := c.toLeader(ctx, wire.OpGateways, &wirepb.Gateways{KeyPurpose: purpose}, &reply); err != nil {
+		return nil, err
+	}
+	return reply.Key, nil
+}
+
+// Announce lists the client as a gateway for as long as it sends heartbeats. The leader fills in
+// g.Session and g.Name. Like GatewayKey, it needs a suitable role.
+func (c *Client) Announce(ctx context.Context, g cfs.Gateway) error {
+	m := wire.GatewayToPB(g)
+	if _, err := wire.GatewayFromPB(m); err != nil {
+		return err
+	}
+	// The role is checked first, because a rejected announcement would fail every heartbeat.
+	if _, err := c.Gateways(ctx); err != nil {
+		return err
+	}
+	c.gateway.Store(m)
+	signal(c.leases.beat)
+	return nil
+}
+
+// Gateways returns the live gateways, ordered by protocol and address. The list is incomplete for a
+// moment after a change of leader. Like GatewayKey, it needs a suitable role.
+func (c *Client) Gateways(ctx context.Context) ([]cfs.Gateway, error) {
+	var reply wirepb.GatewaysReply
+	_, err := c.toLeader(ctx, wire.OpGateways, &wirepb.Gateways{}, &reply)
+	if err != nil {
+		return nil, err
+	}
+	list := make([]cfs.Gateway, len(reply.Gateways))
+	for i, m := range reply.Gateways {
+		if list[i], err = wire.GatewayFromPB(m); err != nil {
+			return nil, err
+		}
+	}
+	return list, nil
+}

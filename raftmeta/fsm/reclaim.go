@@ -1,0 +1,41 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// earlierHolders returns the earlier sessions of the same client in which l's owner holds parts of
+// l. It returns nil unless those parts, and those that the owner has reclaimed already, cover all
+// of l with at least its strength. No other client can then have held a conflicting lock.
+func (t *tx) earlierHolders(live []cfs.Lock, l *cfs.Lock) map[cfs.SessionID]bool {
+	mine, ok := load(t, sessionKey(l.Session), decodeSession)
+	if !ok || l.Type == cfs.LockNone {
+		return nil
+	}
+	earlier := map[cfs.SessionID]bool{}
+	var parts []cfs.Lock
+	for _, o := range live {
+		if o.Owner != l.Owner || o.Session > l.Session || o.Type < l.Type || !meets(&o, l) {
+			continue
+		}
+		if s, ok := load(t, sessionKey(o.Session), decodeSession); ok && s.name == mine.name && s.key == mine.key {
+			earlier[o.Session] = o.Session != l.Session
+			parts = append(parts, o)
+		}
+	}
+	slices.SortStableFunc(parts, func(a, b cfs.Lock) int { return cmp.Compare(a.Start, b.Start) })
+	next := l.Start // the first byte that is not covered yet
+	for _, p := range parts {
+		switch {
+		case p.Start > next:
+			return nil
+		case p.End >= l.End:
+			return earlier
+		}
+		next = max(next, p.End+1)
+	}
+	return nil
+}

@@ -1,0 +1,41 @@
+package vfs
+
+import (
+	"os"
+	"testing"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+)
+
+func TestLocks(t *testing.T) {
+	ctx, first := t.Context(), connect(t, client.Config{Name: "gateway"})
+	e := Export{Path: newDir(t, first), Sync: true}
+	fs, restarted := export(t, first, e), export(t, connect(t, client.Config{Name: "gateway"}), e)
+	ino := mkfile(t, fs, alice, "f", 0o644)
+	lock := func(owner string, typ cfs.LockType) cfs.Lock {
+		return cfs.Lock{Kind: cfs.LockPosix, Type: typ, Owner: LockOwner([]byte(owner)), End: 9}
+	}
+
+	wantKind(t, fs.SetLock(ctx, bob, ino, lock("bob", cfs.LockWrite), false), cfs.Access)
+	f := value(fs.Open(ctx, alice, ino, os.O_RDONLY))
+	wantKind(t, f.SetLock(ctx, lock("alice", cfs.LockWrite), false), cfs.Closed)
+	must(t, f.Close(ctx))
+
+	held := lock("alice", cfs.LockWrite)
+	wantKind(t, restarted.ReclaimLock(ctx, alice, ino, held), cfs.NoLease)
+	must(t, fs.SetLock(ctx, alice, ino, held, false))
+	wantKind(t, restarted.SetLock(ctx, bob, ino, lock("bob", cfs.LockRead), false), cfs.Locked)
+	must(t, restarted.ReclaimLock(ctx, alice, ino, held))
+	if got := value(fs.TestLock(ctx, bob, ino, lock("bob", cfs.LockRead))); got.Session != restarted.Session() {
+		t.Errorf("the lock is in session %d, want %d", got.Session, restarted.Session())
+	}
+	must(t, restarted.ReleaseLocks(ctx, ino, held.Owner))
+	must(t, fs.SetLock(ctx, bob, ino, lock("bob", cfs.LockRead), false))
+}
+
+func TestLockOwnerSeparatesItsParts(t *testing.T) {
+	if LockOwner([]byte("ab"), []byte("c")) == LockOwner([]byte("a"), []byte("bc")) {
+		t.Error("different owners have the same ID")
+	}
+}
