@@ -42,7 +42,7 @@ func TestGatewayKeysAndAnnouncements(t *testing.T) {
 		t.Errorf("a client announces a gateway: %v", err)
 	}
 	raw := c.as(c.enrol(cfs.RoleClient), c.leader())
-	beat := &wirepb.Heartbeat{Session: uint64(raw.openSession()), Gateway: wire.GatewayToPB(announced)}
+	beat := &wirepb.Heartbeat{Session: uint64(raw.openSession(cfs.Op{Kind: cfs.OpOpenSession})), Gateway: wire.GatewayToPB(announced)}
 	if err := raw.call(wire.OpHeartbeat, beat, nil); cfs.KindOf(err) != cfs.Denied {
 		t.Errorf("a client's heartbeat announces a gateway: %v", err)
 	}
