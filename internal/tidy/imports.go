@@ -24,13 +24,13 @@ var importTable = []row{
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
 	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/cachectl", "internal/mountinfo", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
-	{"gateway/nfs", []string{"vfs", "perm", "client", "internal/optrace", "cfs"}, "a gateway translates its protocol into calls of vfs"},
+	{"gateway/nfs", []string{"vfs", "perm", "client", "internal/optrace", "internal/xdr", "internal/durable", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/hostport", "cfs"}, "a path layer over vfs, which connects by itself"},
 	{"vfs", []string{"client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},
 	{"fuse/filecache", []string{"internal/cachectl", "internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
 	{"node", []string{"store", "raftmeta", "client", "identity", "wire", "wire/wirepb", "nvme", "iopath", "pki", "internal/durable", "internal/hostport", "internal/optrace", "internal/scrape", "internal/top", "internal/units", "cfs"}, "a node joins the services of a server; its restriper is a client of its own cluster"},
 	{"cluster", []string{"identity", "wire", "wire/wirepb", "bpf", "internal/cachectl", "internal/layout", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units", "cfs"}, "a cluster drives the binaries by exec, as a user does; the demo also observes them"},
-	{"perf", []string{"sdk", "client", "identity", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "cluster", "internal/ceiling", "internal/latency", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool starts servers with package cluster and measures the client and the mechanisms"},
+	{"perf", []string{"sdk", "internal/nfsclient", "client", "identity", "pki", "wire", "wire/wirepb", "nvme", "iopath", "ec", "cfs", "bpf", "cluster", "internal/ceiling", "internal/latency", "internal/mountinfo", "internal/ports", "internal/rawdisk", "internal/scrape", "internal/units"}, "a load tool starts servers with package cluster and measures the client and the mechanisms"},
 	{"admin", []string{"wire", "wire/wirepb", "pki", "internal/hostport", "internal/layout", "internal/optrace", "internal/printable", "internal/top", "internal/units", "internal/upgrade", "cfs"}, "administration needs no session, so replication and management can use it without a client"},
 	{"admin/internal/testnode", []string{"admin", "client", "node", "cfs"}, "the real server that admin's tests and examples run against"},
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
@@ -60,6 +60,7 @@ var importTable = []row{
 	{"internal/layout", []string{"cfs"}, "the planner, the leader and status judge a layout by the same rule"},
 	{"internal/stripeio", []string{"wire", "wire/wirepb", "ec", "iopath", "internal/invariants", "internal/optrace", "cfs"}, "stripe I/O needs the cluster map and connections, and no metadata"},
 	{"internal/nodetest", []string{"node"}, "a real server for the tests of libraries"},
+	{"internal/nfsclient", []string{"internal/xdr"}, "one NFSv3 client tests the gateway and measures it and its peers"},
 	{"internal/upgrade", []string{"cfs"}, "the leader and cfs admin judge an upgrade by the same rule"},
 	{"internal/scrape", []string{"wire", "pki", "internal/version", "cfs"}, "the metrics port, which servers and mounts have, and the demo and perf read"},
 }
