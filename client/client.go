@@ -226,7 +226,13 @@ func New(ctx context.Context, cfg Config) (*Client, error) {
 
 // Close commits what is written and ends the client and its session. The error is the first
 // that a commit met.
-func (c *Client) Close(ctx context.Context) error {
+func (c *Client) Close(ctx context.Context) error { return c.close(ctx, false) }
+
+// Detach is like Close, but if the session holds locks, it is left to expire. A new process can
+// then take them over with ReclaimLock.
+func (c *Client) Detach(ctx context.Context) error { return c.close(ctx, true) }
+
+func (c *Client) close(ctx context.Context, keepLocks bool) error {
 	err := c.flushAll(ctx, true)
 	if err == nil {
 		telling, cancel := context.WithTimeout(ctx, lastAccessesWithin) // nobody waits for long for these
@@ -236,7 +242,9 @@ func (c *Client) Close(ctx context.Context) error {
 	c.holds.wait(ctx)
 	c.cancel()
 	c.wg.Wait()
-	c.endSession(ctx)
+	if !keepLocks || len(c.locks.lostWith(c.session.Load())) == 0 {
+		c.endSession(ctx)
+	}
 	c.stop()
 	return err
 }

@@ -34,6 +34,25 @@ func TestLocks(t *testing.T) {
 	must(t, fs.SetLock(ctx, bob, ino, lock("bob", cfs.LockRead), false))
 }
 
+func TestDetachKeepsLocksForReclaim(t *testing.T) {
+	ctx, c := t.Context(), connect(t, client.Config{Name: "gateway"})
+	e := Export{Path: newDir(t, c), Sync: true}
+	fs := export(t, c, e)
+	ino := mkfile(t, fs, alice, "f", 0o644)
+	for owner, want := range []cfs.Kind{cfs.NoLease, cfs.KindOK} {
+		old := value(client.New(ctx, client.Config{Servers: c.Servers(), Name: "restarting"}))
+		l := cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, Owner: uint64(owner), End: 9}
+		must(t, old.SetLock(ctx, ino, l, false))
+		restarted := export(t, connect(t, client.Config{Name: "restarting"}), e)
+		if want == cfs.KindOK {
+			must(t, old.Detach(ctx))
+		} else {
+			must(t, old.Close(ctx))
+		}
+		wantKind(t, restarted.ReclaimLock(ctx, alice, ino, l), want)
+	}
+}
+
 func TestLockOwnerSeparatesItsParts(t *testing.T) {
 	if LockOwner([]byte("ab"), []byte("c")) == LockOwner([]byte("a"), []byte("bc")) {
 		t.Error("different owners have the same ID")
