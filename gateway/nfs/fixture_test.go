@@ -1,0 +1,171 @@
+package nfs
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log"
+	"math/rand/v2"
+	"net"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/vfs"
+)
+
+func TestMain(m *testing.M) {
+	if err := nodetest.Main(m.Run); err != nil {
+		log.Fatal(err)
+	}
+}
+
+const testKey = "0123456789abcdef"
+
+var (
+	alice = nfsclient.Cred{UID: 1000, GID: 1000}
+	bob   = nfsclient.Cred{UID: 1001, GID: 1001}
+)
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// value returns the result of a call that must succeed.
+func value[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func errOf[T any](_ T, err error) error { return err }
+
+func errOf2[T, U any](_ T, _ U, err error) error { return err }
+
+func wantErr(t testing.TB, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Errorf("error = %v, want %v", err, want)
+	}
+}
+
+func eventually(t testing.TB, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+// connect returns a client of the cluster, with write-behind.
+func connect(t testing.TB, cfg client.Config) *client.Client {
+	t.Helper()
+	cfg.Servers, cfg.WriteBehind = []string{os.Getenv("CFS_SERVER")}, true
+	c, err := client.New(t.Context(), cfg)
+	must(t, err)
+	t.Cleanup(func() { c.Close(context.Background()) })
+	return c
+}
+
+// newDir creates a world-writable directory and returns its path.
+func newDir(t testing.TB, c *client.Client) string {
+	t.Helper()
+	name := fmt.Sprintf("test-%x", rand.Uint64())
+	must(t, errOf(c.Create(t.Context(), cfs.Cred{Enforce: true}, cfs.RootIno, name, cfs.ModeDir|0o777, 0, "", true)))
+	return "/" + name
+}
+
+// gateway is a Server with an NFS client that has mounted its first export as root.
+type gateway struct {
+	*nfsclient.Client
+	t       testing.TB
+	server  *Server
+	metrics *prometheus.Registry
+	root    nfsclient.Handle
+}
+
+// start starts a gateway. By default it has a new client and exports a new directory unsquashed.
+func start(t testing.TB, cfg Config) *gateway {
+	t.Helper()
+	if cfg.Client == nil {
+		cfg.Client = connect(t, client.Config{})
+	}
+	if cfg.Exports == nil {
+		cfg.Exports = []Export{{Path: newDir(t, cfg.Client), Squash: vfs.SquashNone}}
+	}
+	if cfg.Key == nil {
+		cfg.Key = []byte(testKey)
+	}
+	g := &gateway{t: t, metrics: prometheus.NewRegistry()}
+	cfg.Listen, cfg.Registerer = "127.0.0.1:0", g.metrics
+	var err error
+	g.server, err = Start(t.Context(), cfg)
+	must(t, err)
+	t.Cleanup(func() { must(t, g.server.Close(context.Background())) })
+	g.Client = g.dial("127.0.0.1")
+	g.root = value(g.Mount(t.Context(), cfg.Exports[0].Path))
+	return g
+}
+
+// another starts a second gateway with the same exports.
+func (g *gateway) another() *gateway { return start(g.t, Config{Exports: g.server.cfg.Exports}) }
+
+func (g *gateway) path() string { return g.server.cfg.Exports[0].Path }
+
+// dialRaw connects from a loopback address.
+func (g *gateway) dialRaw(source string) net.Conn {
+	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(source)}}
+	nc := value(d.Dial("tcp", g.server.Addr().String()))
+	g.t.Cleanup(func() { nc.Close() })
+	return nc
+}
+
+func (g *gateway) dial(source string) *nfsclient.Client { return nfsclient.New(g.dialRaw(source)) }
+
+// file creates a world-writable file in the root.
+func (g *gateway) file(name, content string) nfsclient.Handle {
+	h := value(g.Create(g.t.Context(), g.root, name, nfsclient.Mode(0o666), true)).Handle
+	if content != "" {
+		value(g.Write(g.t.Context(), h, []byte(content), 0, nfsclient.FileSync))
+	}
+	return h
+}
+
+func (g *gateway) wantContent(h nfsclient.Handle, want string) {
+	g.t.Helper()
+	p := make([]byte, len(want)+1)
+	if n, eof, err := g.Read(g.t.Context(), h, p, 0); err != nil || !eof || string(p[:n]) != want {
+		g.t.Errorf("Read = %.40q, %v, %v; want %.40q", p[:n], eof, err, want)
+	}
+}
+
+// metric returns the sum of a metric's series that have all the given label values.
+func (g *gateway) metric(name string, labels ...string) (sum float64) {
+	for _, family := range value(g.metrics.Gather()) {
+		for _, m := range family.Metric {
+			matches := 0
+			for _, l := range m.Label {
+				for _, want := range labels {
+					if l.GetValue() == want {
+						matches++
+					}
+				}
+			}
+			if family.GetName() == name && matches == len(labels) {
+				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
+			}
+		}
+	}
+	return sum
+}

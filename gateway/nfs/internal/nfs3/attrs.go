@@ -1,0 +1,169 @@
+package nfs3
+
+import (
+	"errors"
+	"math"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/perm"
+)
+
+func (r *request) getAttr() error {
+	_, a, err := r.resolveAttr(r.handle())
+	if err == nil {
+		r.putAttr(&a)
+	}
+	return err
+}
+
+func (r *request) setAttr() error {
+	handle, n := r.handle(), r.newAttrs()
+	var ctime uint64
+	guarded := r.args.Bool()
+	if guarded {
+		ctime = r.args.Uint64()
+	}
+	o, before, err := r.resolveAttr(handle)
+	switch {
+	case err != nil:
+		return err
+	case n.invalid:
+		return errInval
+	case guarded && ctime != wireTime(before.CtimeNS):
+		return errNotSync
+	case before.Mode&cfs.ModeType == cfs.ModeSymlink:
+		n.mask &^= cfs.SetMode
+	}
+	after, err := r.apply(o, n)
+	if err == nil {
+		r.putWCC(&before, &after)
+	}
+	return err
+}
+
+// apply sets attributes. The owner of a file may set its size whatever the mode is, because the
+// client may have opened it before the mode changed.
+func (r *request) apply(o export.Object, n newAttrs) (cfs.Attr, error) {
+	a, err := o.FS.SetAttr(r.ctx, r.cred, o.Ino, n.mask, n.to)
+	if n.mask&cfs.SetSize == 0 || !errors.Is(err, cfs.Access) {
+		return a, err
+	}
+	if err := o.FS.Truncate(r.ctx, r.cred, o.Ino, n.to.Size); err != nil {
+		return a, err
+	}
+	return o.FS.SetAttr(r.ctx, r.cred, o.Ino, n.mask&^cfs.SetSize, n.to)
+}
+
+// The bits of ACCESS.
+const (
+	accessRead = 1 << iota
+	accessLookup
+	accessModify
+	accessExtend
+	accessDelete
+	accessExecute
+)
+
+// accessRule gives the permissions that some bits of ACCESS need.
+type accessRule struct{ bits, want uint32 }
+
+var (
+	fileRules = []accessRule{{accessRead, perm.Read}, {accessModify | accessExtend, perm.Write}, {accessExecute, perm.Exec}}
+	dirRules  = []accessRule{{accessRead, perm.Read}, {accessModify | accessExtend | accessDelete, perm.Write}, {accessLookup, perm.Exec}}
+)
+
+func (r *request) access() error {
+	handle, asked := r.handle(), r.args.Uint32()
+	o, a, err := r.resolveAttr(handle)
+	if err != nil {
+		return err
+	}
+	rules := fileRules
+	if a.IsDir() {
+		rules = dirRules
+	}
+	var granted uint32
+	for _, rule := range rules {
+		if asked&rule.bits == 0 {
+			continue
+		}
+		switch err := o.FS.Access(r.ctx, r.cred, o.Ino, rule.want); cfs.KindOf(err) {
+		case cfs.KindOK:
+			granted |= asked & rule.bits
+		case cfs.Access, cfs.ReadOnly:
+		default:
+			return err
+		}
+	}
+	r.putPostOp(&a)
+	r.reply.Uint32(granted)
+	return nil
+}
+
+// beginInfo decodes the only argument of a procedure, and writes the attributes with which its
+// results begin.
+func (r *request) beginInfo() (export.Object, error) {
+	o, a, err := r.resolveAttr(r.handle())
+	r.putPostOp(&a)
+	return o, err
+}
+
+func (r *request) readlink() error {
+	o, err := r.beginInfo()
+	if err != nil {
+		return err
+	}
+	target, err := o.FS.Readlink(r.ctx, o.Ino)
+	if err != nil {
+		return err
+	}
+	if err := r.call.Reserve(r.ctx, 8+len(target)); err != nil {
+		return err
+	}
+	r.reply.String(target)
+	return nil
+}
+
+// freeInodes is reported by FSSTAT. Only space limits the number of inodes.
+const freeInodes = math.MaxInt32
+
+func (r *request) fsStat() error {
+	o, err := r.beginInfo()
+	if err != nil {
+		return err
+	}
+	s, err := o.FS.Statfs(r.ctx)
+	for _, v := range [...]uint64{s.TotalBytes, s.FreeBytes, s.FreeBytes, s.Inodes + freeInodes, freeInodes, freeInodes} {
+		r.reply.Uint64(v)
+	}
+	r.reply.Uint32(0) // The numbers may change at any time.
+	return err
+}
+
+func (r *request) fsInfo() error {
+	const (
+		multiple = 4096
+		// Hard links, symbolic links, the same PATHCONF for all files, and settable times.
+		properties = 0x01 | 0x02 | 0x08 | 0x10
+	)
+	_, err := r.beginInfo()
+	for _, v := range [...]uint32{maxIO, maxIO, multiple, maxIO, maxIO, multiple, maxListing} {
+		r.reply.Uint32(v)
+	}
+	r.reply.Uint64(cfs.MaxFileSize)
+	r.reply.Uint64(wireTime(1)) // the resolution of times
+	r.reply.Uint32(properties)
+	return err
+}
+
+func (r *request) pathConf() error {
+	_, err := r.beginInfo()
+	r.reply.Uint32(cfs.MaxLinks)
+	r.reply.Uint32(cfs.MaxName)
+	r.reply.Bool(true)  // no_trunc
+	r.reply.Bool(true)  // chown_restricted
+	r.reply.Bool(false) // case_insensitive
+	r.reply.Bool(true)  // case_preserving
+	return err
+}

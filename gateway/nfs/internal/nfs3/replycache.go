@@ -1,0 +1,122 @@
+package nfs3
+
+import (
+	"context"
+	"hash/maphash"
+	"net/netip"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
+)
+
+// replayPolicy says what happens to a retransmitted call.
+type replayPolicy uint8
+
+const (
+	repeatable replayPolicy = iota // It is executed again.
+	// oneAtATime executes it again after the original has ended. Otherwise a delayed WRITE could
+	// overwrite data that the client sent after the reply to its retransmission.
+	oneAtATime
+	once // It gets the reply of the original.
+)
+
+const (
+	// maxCachedReplies bounds the cache, at about 600 bytes for each reply.
+	maxCachedReplies = 32 << 10
+	// replyLifetime covers several of the Linux client's retransmission timeouts of one minute.
+	replyLifetime = 10 * time.Minute
+	// checksumBytes is the length of the arguments that identify a call. It covers any two handles
+	// with valid names, and little of a WRITE's data.
+	checksumBytes = 1024
+)
+
+// replyKey identifies a call. It has no port, because a client may reconnect from another one.
+type replyKey struct {
+	client         netip.Addr
+	privileged     bool
+	xid, proc, uid uint32
+	size           int
+	checksum       uint64
+}
+
+// cachedReply is a call in progress, or its results.
+type cachedReply struct {
+	key  replyKey
+	done chan struct{}
+	// Set before done is closed.
+	results []byte // nil if they were not kept
+	expires time.Time
+}
+
+// replyCache is the duplicate request cache. The RPC server bounds the calls in progress.
+type replyCache struct {
+	seed maphash.Seed
+	hits atomic.Uint64
+
+	mu      sync.Mutex
+	entries map[replyKey]*cachedReply
+	ring    []*cachedReply // the entries with results
+	oldest  int            // index in ring
+}
+
+func newReplyCache(size int) *replyCache {
+	return &replyCache{seed: maphash.MakeSeed(), entries: map[replyKey]*cachedReply{}, ring: make([]*cachedReply, size)}
+}
+
+// begin returns an entry if the caller must execute the call, and then call end. Otherwise it has
+// written the reply or returns an error. It waits while the same call is in progress, because the
+// original's reply may go to a connection that is gone.
+func (rc *replyCache) begin(ctx context.Context, c *rpc.Call) (*cachedReply, error) {
+	args := c.Args.Rest()
+	key := replyKey{
+		client: c.From.Addr(), privileged: c.From.Port() < 1024, xid: c.XID, proc: c.Proc, uid: c.Cred.UID,
+		size: len(args), checksum: maphash.Bytes(rc.seed, args[:min(len(args), checksumBytes)]),
+	}
+	for {
+		e, isNew := rc.findOrAdd(key)
+		if isNew {
+			return e, nil
+		}
+		select {
+		case <-e.done:
+		case <-ctx.Done():
+			return nil, rpc.ErrDrop
+		}
+		if e.results != nil {
+			rc.hits.Add(1)
+			c.Reply.Fixed(e.results)
+			return nil, nil
+		}
+	}
+}
+
+func (rc *replyCache) findOrAdd(key replyKey) (e *cachedReply, isNew bool) {
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if e = rc.entries[key]; e != nil && (e.results == nil || time.Now().Before(e.expires)) {
+		return e, false
+	}
+	e = &cachedReply{key: key, done: make(chan struct{})}
+	rc.entries[key] = e
+	return e, true
+}
+
+// end completes a call and, with keep set, caches its results in place of the oldest.
+func (rc *replyCache) end(e *cachedReply, c *rpc.Call, keep bool) {
+	defer close(e.done)
+	rc.mu.Lock()
+	defer rc.mu.Unlock()
+	if !keep {
+		delete(rc.entries, e.key)
+		return
+	}
+	e.results, e.expires = slices.Clone(c.Reply.B[rpc.ReplyHeaderBytes:]), time.Now().Add(replyLifetime)
+	if old := rc.ring[rc.oldest]; old != nil && rc.entries[old.key] == old {
+		delete(rc.entries, old.key)
+	}
+	rc.ring[rc.oldest] = e
+	rc.oldest = (rc.oldest + 1) % len(rc.ring)
+}

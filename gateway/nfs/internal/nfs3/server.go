@@ -1,0 +1,228 @@
+package nfs3
+
+import (
+	"context"
+	"errors"
+	"net/netip"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
+	"github.com/claudefs/claudefs/internal/xdr"
+)
+
+// The RPC program.
+const (
+	Program = 100003
+	Version = 3
+)
+
+// The procedures that a pNFS data server has, besides NULL.
+const procRead, procWrite, procCommit = 6, 7, 21
+
+// procedure describes an NFS procedure.
+type procedure struct {
+	name string
+	run  func(*request) error
+	// failure has a letter for each file handle whose attributes follow an error status: 'a' for
+	// post_op_attr and 'w' for wcc_data.
+	failure string
+	replay  replayPolicy
+}
+
+// procedures is indexed by procedure number.
+var procedures = [...]procedure{
+	{"null", nil, "", repeatable},
+	{"getattr", (*request).getAttr, "", repeatable},
+	{"setattr", (*request).setAttr, "w", once},
+	{"lookup", (*request).lookup, "a", repeatable},
+	{"access", (*request).access, "a", repeatable},
+	{"readlink", (*request).readlink, "a", repeatable},
+	procRead:  {"read", (*request).read, "a", repeatable},
+	procWrite: {"write", (*request).write, "w", oneAtATime},
+	{"create", (*request).create, "w", once},
+	{"mkdir", (*request).mkdir, "w", once},
+	{"symlink", (*request).symlink, "w", once},
+	{"mknod", (*request).mknod, "w", once},
+	{"remove", (*request).remove, "w", once},
+	{"rmdir", (*request).rmdir, "w", once},
+	{"rename", (*request).rename, "ww", once},
+	{"link", (*request).link, "aw", once},
+	{"readdir", (*request).readDir, "a", repeatable},
+	{"readdirplus", (*request).readDirPlus, "a", repeatable},
+	{"fsstat", (*request).fsStat, "a", repeatable},
+	{"fsinfo", (*request).fsInfo, "a", repeatable},
+	{"pathconf", (*request).pathConf, "a", repeatable},
+	procCommit: {"commit", (*request).commit, "w", repeatable},
+}
+
+// Operations returns the names of the procedures, by number.
+func Operations() []string {
+	names := make([]string, len(procedures))
+	for i, p := range procedures {
+		names[i] = p.name
+	}
+	return names
+}
+
+// Config configures a Server.
+type Config struct {
+	Exports  *export.Table
+	Observer *observe.Observer
+	// Capability checks a handle of kind export.KindCapability for READ or, with write set, for
+	// WRITE or COMMIT. It returns the file, and the credentials to pass to its FS. If it is nil,
+	// such handles are invalid.
+	Capability func(ctx context.Context, handle []byte, from netip.AddrPort, write bool) (export.Object, cfs.Cred, error)
+}
+
+// Server is the rpc.Handler of NFS version 3.
+type Server struct {
+	cfg        Config
+	nfs3, pnfs *observe.Protocol
+	replies    *replyCache
+}
+
+// New returns a Server.
+func New(cfg Config) *Server {
+	return &Server{
+		cfg: cfg, replies: newReplyCache(maxCachedReplies),
+		nfs3: cfg.Observer.Protocol("nfs3", Operations()),
+		pnfs: cfg.Observer.Protocol("pnfs", []string{procRead: "read", procWrite: "write", procCommit: "commit"}),
+	}
+}
+
+// Replays returns the number of calls that were answered from the duplicate request cache.
+func (s *Server) Replays() uint64 { return s.replies.hits.Load() }
+
+// ServeRPC implements rpc.Handler.
+func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) error {
+	switch {
+	case !s.nfs3.Has(c.Proc):
+		return rpc.ErrProcUnavail
+	case c.Proc == 0:
+		s.nfs3.Begin(ctx, 0).End("", nil)
+		return nil
+	}
+	p := &procedures[c.Proc]
+	if p.replay == repeatable {
+		_, err := s.execute(ctx, c, p)
+		return err
+	}
+	entry, err := s.replies.begin(ctx, c)
+	if entry == nil {
+		return err
+	}
+	st, err := s.execute(ctx, c, p)
+	s.replies.end(entry, c, err == nil && p.replay == once && st != errJukebox)
+	return err
+}
+
+// execute runs a procedure. It returns an error only if the call gets no NFS status.
+func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (status, error) {
+	r := &request{server: s, call: c, args: &c.Args, reply: &c.Reply, protocol: s.nfs3}
+	if s.cfg.Capability != nil && s.pnfs.Has(c.Proc) && startsWithCapability(c.Args) {
+		r.protocol = s.pnfs
+	}
+	r.ctx = r.protocol.Begin(ctx, c.Proc)
+	r.reply.Uint32(uint32(statusOK))
+	err := p.run(r)
+	switch {
+	case err == nil:
+		r.ctx.End("", nil)
+		return statusOK, nil
+	case c.Args.Err() != nil:
+		r.ctx.End("garbage_args", nil)
+		return statusOK, c.Args.Err()
+	}
+	st := statusOf(err)
+	r.putFailure(st, p.failure)
+	r.ctx.End(st.Error(), err)
+	return st, nil
+}
+
+func startsWithCapability(args xdr.Reader) bool {
+	handle := args.Opaque(export.MaxHandle)
+	return len(handle) > 0 && export.Kind(handle[0]) == export.KindCapability
+}
+
+// request is a procedure in progress.
+type request struct {
+	server   *Server
+	call     *rpc.Call
+	args     *xdr.Reader
+	reply    *xdr.Writer
+	protocol *observe.Protocol
+	ctx      *observe.Op
+
+	// Set by resolve.
+	cred    cfs.Cred
+	objects [2]export.Object // in the order of the arguments
+}
+
+func (r *request) handle() []byte { return r.args.Opaque(export.MaxHandle) }
+
+// resolve checks that the arguments were well-formed, and returns the object of the first handle.
+func (r *request) resolve(handle []byte) (o export.Object, err error) {
+	if err := r.args.Err(); err != nil {
+		return o, err
+	}
+	if cfg := &r.server.cfg; r.protocol == r.server.pnfs {
+		o, r.cred, err = cfg.Capability(r.ctx, handle, r.call.From, r.call.Proc != procRead)
+	} else if o, err = cfg.Exports.Resolve(handle, r.call.From); err == nil {
+		r.cred = o.Cred(r.call.Caller())
+	}
+	if err == nil {
+		r.objects[0] = o
+		r.ctx.Trace(o.Ino)
+	}
+	return o, err
+}
+
+// resolveAttr is like resolve, and also returns the object's attributes.
+func (r *request) resolveAttr(handle []byte) (export.Object, cfs.Attr, error) {
+	o, err := r.resolve(handle)
+	if err != nil {
+		return o, cfs.Attr{}, err
+	}
+	a, err := r.attr(o)
+	return o, a, err
+}
+
+// resolveSecond returns the object of a second handle, which must be in the export of the first.
+func (r *request) resolveSecond(handle []byte) (export.Object, cfs.Attr, error) {
+	o, err := r.server.cfg.Exports.Resolve(handle, r.call.From)
+	if err != nil {
+		return o, cfs.Attr{}, err
+	}
+	if r.objects[1] = o; o.Export != r.objects[0].Export {
+		return o, cfs.Attr{}, errXDev
+	}
+	a, err := r.attr(o)
+	return o, a, err
+}
+
+// attr returns an object's attributes. They are zero if there is an error.
+func (r *request) attr(o export.Object) (cfs.Attr, error) {
+	a, err := o.FS.GetAttr(r.ctx, o.Ino)
+	if errors.Is(err, cfs.NotFound) {
+		err = errStale
+	}
+	return a, err
+}
+
+// putFailure replaces the results with an error status and its attributes.
+func (r *request) putFailure(st status, layout string) {
+	r.reply.Truncate(rpc.ReplyHeaderBytes)
+	r.reply.Uint32(uint32(st))
+	for i, kind := range []byte(layout) {
+		if kind == 'w' {
+			r.reply.Bool(false)
+		}
+		var a cfs.Attr
+		if o := r.objects[i]; o.Export != nil && st != errStale && st != errJukebox {
+			a, _ = r.attr(o) // The attributes are optional.
+		}
+		r.putPostOp(&a)
+	}
+}

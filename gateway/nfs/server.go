@@ -1,0 +1,111 @@
+package nfs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"net"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/mount"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs3"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
+)
+
+// drainTimeout bounds how long Close waits for the calls in flight.
+const drainTimeout = 5 * time.Second
+
+// Server is a running gateway.
+type Server struct {
+	cfg      Config
+	listener net.Listener
+	exports  *export.Table
+	observer *observe.Observer
+	rpc      *rpc.Server
+	nfs3     *nfs3.Server
+
+	mu      sync.Mutex
+	closers []func(context.Context) error // run in reverse order
+}
+
+// Start starts a gateway. ctx bounds only the start.
+func Start(ctx context.Context, cfg Config) (*Server, error) {
+	if err := cfg.check(); err != nil {
+		return nil, err
+	}
+	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
+	s := &Server{cfg: cfg, observer: observe.New(cfg.Client.Traces(), cfg.Logger)}
+	for _, step := range []func(context.Context) error{s.openExports, s.listen, s.addPrograms, s.registerMetrics, s.serve} {
+		if err := step(ctx); err != nil {
+			return nil, errors.Join(err, s.Close(ctx))
+		}
+	}
+	return s, nil
+}
+
+// onClose adds a function that Close runs before those added earlier.
+func (s *Server) onClose(f func(context.Context) error) { s.closers = append(s.closers, f) }
+
+// onStop is like onClose, for a function that cannot fail.
+func (s *Server) onStop(f func()) { s.onClose(func(context.Context) error { f(); return nil }) }
+
+func (s *Server) openExports(ctx context.Context) (err error) {
+	configs := make([]export.Config, len(s.cfg.Exports))
+	for i, e := range s.cfg.Exports {
+		configs[i] = export.Config(e)
+	}
+	if s.exports, err = export.NewTable(ctx, s.cfg.Client, s.cfg.Key, configs); err == nil {
+		s.onClose(s.exports.Close)
+	}
+	return err
+}
+
+func (s *Server) listen(ctx context.Context) (err error) {
+	if s.listener, err = new(net.ListenConfig).Listen(ctx, "tcp", cmp.Or(s.cfg.Listen, DefaultListen)); err != nil {
+		return cfs.E("start NFS gateway", cfs.Unavailable, err)
+	}
+	s.onStop(func() { _ = s.listener.Close() }) // The RPC server may have closed it.
+	s.rpc = rpc.NewServer(rpc.Config{MemoryBytes: s.cfg.MemoryBytes, Logger: s.cfg.Logger})
+	s.onStop(s.rpc.Close)
+	return nil
+}
+
+// addPrograms creates the servers of the protocols.
+func (s *Server) addPrograms(context.Context) error {
+	s.nfs3 = nfs3.New(nfs3.Config{Exports: s.exports, Observer: s.observer})
+	s.rpc.Register(nfs3.Program, nfs3.Version, s.nfs3)
+	s.rpc.Register(mount.Program, mount.Version, mount.New(s.exports, s.observer))
+	return nil
+}
+
+func (s *Server) serve(context.Context) error {
+	go s.rpc.Serve(s.listener)
+	s.onClose(func(ctx context.Context) error {
+		ctx, cancel := context.WithTimeout(ctx, drainTimeout)
+		defer cancel()
+		s.rpc.Shutdown(ctx)
+		return nil
+	})
+	return nil
+}
+
+// Addr returns the address on which the gateway listens.
+func (s *Server) Addr() net.Addr { return s.listener.Addr() }
+
+// Close answers the calls in flight, closes all connections and commits buffered writes. It leaves
+// the clients' locks with the session of Config.Client.
+func (s *Server) Close(ctx context.Context) (err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range slices.Backward(s.closers) {
+		err = errors.Join(err, f(ctx))
+	}
+	s.closers = nil
+	return err
+}
