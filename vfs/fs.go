@@ -17,6 +17,8 @@ type FS struct {
 	export Export
 	root   cfs.Ino
 	files  *fileCache
+
+	preauthorized bool // see Preauthorized
 }
 
 // New returns an FS for an export, which the caller closes before the client. The export's path is

@@ -17,6 +17,15 @@ type Verifier uint64
 // Verifier returns the current write verifier.
 func (fs *FS) Verifier() Verifier { return Verifier(fs.files.verifier.Load()) }
 
+// Preauthorized returns a view of fs whose ReadAt, WriteAt, Truncate and lock methods do not check
+// the file's permissions. It is for a protocol that has checked them when the file was opened. The
+// view shares the open files and the verifier of fs, and a read-only export stays read-only.
+func (fs *FS) Preauthorized() *FS {
+	view := *fs
+	view.preauthorized = true
+	return &view
+}
+
 // checkIO returns the attributes of a regular file that the caller may read or write by number.
 //
 // A stateless server cannot know what the mode was when the application opened the file. So, as in
@@ -26,7 +35,7 @@ func (fs *FS) checkIO(ctx context.Context, op string, cred cfs.Cred, ino cfs.Ino
 	if err == nil && want == perm.Write {
 		err = fs.checkWritable(op)
 	}
-	if err = cmp.Or(err, checkRegular(op, &a)); err != nil || perm.ActsAsOwner(cred, &a) {
+	if err = cmp.Or(err, checkRegular(op, &a)); err != nil || fs.preauthorized || perm.ActsAsOwner(cred, &a) {
 		return a, err
 	}
 	acl, err := fs.acl(ctx, cred, &a)
