@@ -1,0 +1,212 @@
+package nfs4
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
+	"github.com/claudefs/claudefs/internal/xdr"
+)
+
+const (
+	maxTagBytes = 256
+	// markBytes precede the RPC message in a reply buffer.
+	markBytes = 4
+	// changeReplyBytes holds the results of any operation that changes something.
+	changeReplyBytes = 96
+	// trailerBytes is the room that a large result leaves for the operations after it.
+	trailerBytes = 1024
+)
+
+// compound is a COMPOUND in progress.
+type compound struct {
+	*Server
+	call *rpc.Call
+	args *xdr.Reader
+	res  *xdr.Writer
+
+	index, count   int // of the current operation, and of all
+	current, saved filehandle
+
+	// SEQUENCE sets these.
+	session *state.Session
+	client  *state.Client
+	request state.Request
+	retry   bool
+	cached  []byte // the first reply to a request that is now retried
+
+	// An operation may set these before it fails.
+	cause       error
+	keepResults bool
+}
+
+// run executes operations until one fails.
+func (c *compound) run(ctx context.Context) error {
+	tag, minor, count := c.args.Opaque(maxTagBytes), c.args.Uint32(), c.args.Uint32()
+	if err := c.args.Err(); err != nil {
+		return err
+	}
+	start := c.res.Placeholder()
+	c.res.Opaque(tag)
+	countAt := c.res.Placeholder()
+	c.count = int(min(count, state.MaxOps+1)) // SEQUENCE rejects the excess.
+	st := proto.OK
+	if minor != proto.MinorVersion {
+		st = proto.ErrMinorVersMismatch
+	}
+	for ; st == proto.OK && c.index < c.count; c.index++ {
+		if st = c.step(ctx); len(c.cached) > 0 {
+			c.res.B = append(c.res.B[:start], c.cached...)
+			return nil
+		}
+	}
+	c.res.SetUint32(start, uint32(st))
+	c.res.SetUint32(countAt, uint32(c.index))
+	if c.session != nil && !c.retry {
+		c.table.End(c.session, c.request.Slot, c.res.B[start:])
+	}
+	return nil
+}
+
+// step executes the next operation and appends its result.
+func (c *compound) step(ctx context.Context) proto.Status {
+	number := proto.Op(c.args.Uint32())
+	index := uint32(number)
+	if !c.observed.Has(index) || index == illegalOp {
+		number, index = proto.OpIllegal, illegalOp
+	}
+	c.res.Uint32(uint32(number))
+	statusAt := c.res.Placeholder()
+	c.cause, c.keepResults = nil, false
+
+	op, observed := &c.ops[index], c.observed.Begin(ctx, index)
+	observed.Trace(c.current.Ino)
+	st := c.admit(number, op)
+	if st == proto.OK {
+		st = op.run(c, observed)
+	}
+	if c.session != nil && (st == proto.OK || c.keepResults) {
+		if tooBig := c.checkReply(0); tooBig != proto.OK {
+			st, c.keepResults = tooBig, false
+		}
+	}
+	c.res.SetUint32(statusAt, uint32(st))
+	if st == proto.OK {
+		observed.End("", nil)
+		return st
+	}
+	if !c.keepResults {
+		if c.res.Truncate(statusAt + 4); number == proto.OpSetAttr {
+			proto.Bitmap{}.Write(c.res)
+		}
+	}
+	observed.End(st.String(), c.cause)
+	return st
+}
+
+// admit checks that an operation may run at this point of the COMPOUND.
+func (c *compound) admit(number proto.Op, op *operation) proto.Status {
+	switch first := c.index == 0; {
+	case c.args.Err() != nil:
+		return proto.ErrBadXDR
+	case c.retry:
+		return proto.ErrRetryUncachedRep
+	case number == proto.OpIllegal:
+		return proto.ErrOpIllegal
+	case first && !c.admitted():
+		return proto.ErrAccess
+	case number == proto.OpSequence && !first:
+		return proto.ErrSequencePos
+	case number == proto.OpSequence:
+	case first && op.flags&sessionless == 0:
+		return proto.ErrOpNotInSession
+	case first && c.count > 1:
+		return proto.ErrNotOnlyOp
+	case op.run == nil:
+		return proto.ErrNotSupp
+	case op.flags&needsHandle != 0 && !c.current.valid():
+		return proto.ErrNoFileHandle
+	case op.flags&changes != 0:
+		return c.checkReply(changeReplyBytes) // It is too late to fail once the change is made.
+	}
+	return proto.OK
+}
+
+// admitted reports whether any export admits the caller. Others may not even create state.
+func (c *compound) admitted() bool {
+	for _, e := range c.cfg.Exports.All() {
+		if e.Admits(c.call.From) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *compound) replyBytes() int { return c.res.Len() - markBytes }
+
+// checkReply reports whether the reply may grow by n bytes.
+func (c *compound) checkReply(n int) proto.Status {
+	return c.session.CheckReply(c.replyBytes()+n, c.request.Cache)
+}
+
+// replyRoom returns the number of bytes by which the reply may still grow.
+func (c *compound) replyRoom() int {
+	limit := c.session.Fore.ReplyBytes
+	if c.request.Cache {
+		limit = min(limit, c.session.Fore.CachedBytes)
+	}
+	return max(int(limit)-c.replyBytes(), 0)
+}
+
+// reserve makes room for a result of n bytes.
+func (c *compound) reserve(ctx context.Context, n int) proto.Status {
+	if st := c.checkReply(n); st != proto.OK {
+		return st
+	}
+	if c.call.Reserve(ctx, n+trailerBytes) != nil {
+		return proto.ErrDelay
+	}
+	return proto.OK
+}
+
+// decoded returns ErrBadXDR if the arguments read so far are malformed.
+func (c *compound) decoded() proto.Status {
+	if c.args.Err() != nil {
+		return proto.ErrBadXDR
+	}
+	return proto.OK
+}
+
+// cred returns the caller's credentials for the export of the current file handle.
+func (c *compound) cred() cfs.Cred { return c.current.Cred(c.call.Caller()) }
+
+// statuses translates the kinds of errors. All others are ErrIO.
+var statuses = map[cfs.Kind]proto.Status{
+	cfs.NotFound: proto.ErrNoEnt, cfs.Exists: proto.ErrExist, cfs.NotDir: proto.ErrNotDir,
+	cfs.IsDir: proto.ErrIsDir, cfs.NotEmpty: proto.ErrNotEmpty, cfs.Invalid: proto.ErrInval,
+	cfs.Permission: proto.ErrPerm, cfs.Access: proto.ErrAccess, cfs.Denied: proto.ErrAccess,
+	cfs.NameTooLong: proto.ErrNameTooLong, cfs.TooManyLinks: proto.ErrMLink, cfs.TooLarge: proto.ErrFBig,
+	cfs.NoSpace: proto.ErrNoSpc, cfs.InlineFull: proto.ErrNoSpc, cfs.TooManyLocks: proto.ErrNoSpc,
+	cfs.Unsupported: proto.ErrNotSupp, cfs.CrossDevice: proto.ErrXDev, cfs.Loop: proto.ErrSymlink,
+	cfs.ReadOnly: proto.ErrROFS, cfs.Deadlock: proto.ErrDeadlock,
+
+	// The client should outlast a failover or a restart.
+	cfs.Unavailable: proto.ErrDelay, cfs.NotLeader: proto.ErrDelay, cfs.Timeout: proto.ErrDelay,
+	cfs.Overloaded: proto.ErrDelay, cfs.Canceled: proto.ErrDelay, cfs.Closed: proto.ErrDelay,
+	cfs.NoSession: proto.ErrDelay,
+}
+
+// status translates the result of a call of vfs.
+func (c *compound) status(err error) proto.Status {
+	if err == nil {
+		return proto.OK
+	}
+	if c.cause = err; errors.Is(err, cfs.Stale) {
+		return proto.ErrStale
+	}
+	return cmp.Or(statuses[cfs.KindOf(err)], proto.ErrIO)
+}

@@ -1,0 +1,314 @@
+package nfs4
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"path"
+	"strings"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
+	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/vfs"
+)
+
+// filehandle is the current or saved file of a COMPOUND: an object of an export, a pseudo
+// directory, or neither.
+type filehandle struct {
+	export.Object
+	pseudo  *pseudoDir
+	stateID proto.StateID // the last one that an operation on the file has returned
+}
+
+func (f *filehandle) valid() bool { return f.Export != nil || f.pseudo != nil }
+
+func (s *Server) appendHandle(dst []byte, f *filehandle) []byte {
+	if f.pseudo != nil {
+		return s.cfg.Exports.Seal(dst, export.KindPseudo, binary.BigEndian.AppendUint64(nil, f.pseudo.id))
+	}
+	return f.AppendHandle(dst, f.Ino)
+}
+
+func (c *compound) writeHandle(f *filehandle) {
+	var buf [export.MaxHandle]byte
+	c.res.Opaque(c.appendHandle(buf[:0], f))
+}
+
+// attrOf returns the attributes of a file or of a pseudo directory.
+func (c *compound) attrOf(ctx context.Context, f *filehandle) (cfs.Attr, proto.Status) {
+	if f.pseudo != nil {
+		return f.pseudo.attr(c.started.UnixNano()), proto.OK
+	}
+	a, err := f.FS.GetAttr(ctx, f.Ino)
+	return a, c.status(err)
+}
+
+// dirAttr is like attrOf, but requires a directory.
+func (c *compound) dirAttr(ctx context.Context, f *filehandle) (cfs.Attr, proto.Status) {
+	a, st := c.attrOf(ctx, f)
+	switch {
+	case st != proto.OK || a.IsDir():
+		return a, st
+	case a.Mode&cfs.ModeType == cfs.ModeSymlink:
+		return a, proto.ErrSymlink
+	}
+	return a, proto.ErrNotDir
+}
+
+// regularAttr returns the attributes of the current file, which must be a regular one.
+func (c *compound) regularAttr(ctx context.Context) (cfs.Attr, proto.Status) {
+	a, st := c.attrOf(ctx, &c.current)
+	return a, cmp.Or(st, checkRegular(&a))
+}
+
+func checkRegular(a *cfs.Attr) proto.Status {
+	switch a.Mode & cfs.ModeType {
+	case cfs.ModeRegular:
+		return proto.OK
+	case cfs.ModeDir:
+		return proto.ErrIsDir
+	case cfs.ModeSymlink:
+		return proto.ErrSymlink
+	}
+	return proto.ErrWrongType
+}
+
+// readName decodes a directory entry's name, which may hold any bytes but a slash and NUL.
+func (c *compound) readName() (string, proto.Status) {
+	b := c.args.Opaque(rpc.MaxRecord)
+	if len(b) > cfs.MaxName {
+		return "", proto.ErrNameTooLong
+	}
+	switch name := string(b); {
+	case name == "":
+		return "", cmp.Or(c.decoded(), proto.ErrInval)
+	case name == "." || name == ".." || strings.ContainsAny(name, "/\x00"):
+		return "", proto.ErrBadName
+	default:
+		return name, proto.OK
+	}
+}
+
+// enter returns the file that the caller sees at a pseudo directory's path.
+func (c *compound) enter(ctx context.Context, d *pseudoDir) (filehandle, proto.Status) {
+	e, rest := c.cfg.Exports.Match(d.path, c.call.From)
+	switch {
+	case e == nil && !d.visible(c.call.From):
+		return filehandle{}, proto.ErrNoEnt
+	case e == nil:
+		return filehandle{pseudo: d}, proto.OK
+	case rest == "":
+		return c.reach(e, e.FS.Root(), cfs.ModeDir), proto.OK
+	}
+	a, err := e.FS.Resolve(ctx, e.Cred(c.call.Caller()), rest, 0)
+	return c.reach(e, a.Ino, a.Mode), c.status(err)
+}
+
+// reach returns the handle of an inode that was found in e. If it is the root of another export
+// that admits the caller, that export applies from there on.
+func (c *compound) reach(e *export.Export, ino cfs.Ino, mode uint32) filehandle {
+	if mode&cfs.ModeType == cfs.ModeDir {
+		if nested, err := c.cfg.Exports.ByRoot(ino, c.call.From); err == nil {
+			e = nested
+		}
+	}
+	return filehandle{Object: export.Object{Export: e, Ino: ino}}
+}
+
+// child looks up a name in the current directory.
+func (c *compound) child(ctx context.Context, name string) (filehandle, proto.Status) {
+	if dir := c.current.pseudo; dir != nil {
+		if d := c.pseudo.at(path.Join(dir.path, name)); d != nil {
+			return c.enter(ctx, d)
+		}
+		return filehandle{}, proto.ErrNoEnt
+	}
+	a, err := c.current.FS.Lookup(ctx, c.cred(), c.current.Ino, name)
+	if errors.Is(err, cfs.NotDir) {
+		_, st := c.dirAttr(ctx, &c.current)
+		return filehandle{}, cmp.Or(st, proto.ErrNotDir)
+	}
+	return c.reach(c.current.Export, a.Ino, a.Mode), c.status(err)
+}
+
+// parent returns the directory above the current one.
+func (c *compound) parent(ctx context.Context) (filehandle, proto.Status) {
+	if _, st := c.dirAttr(ctx, &c.current); st != proto.OK {
+		return filehandle{}, st
+	}
+	d := c.current.pseudo
+	if d == nil && c.current.Ino != c.current.FS.Root() {
+		return c.child(ctx, "..")
+	}
+	if d == nil {
+		d = c.pseudo.at(c.current.Path)
+	}
+	if d.parent == nil {
+		return filehandle{}, proto.ErrNoEnt
+	}
+	return c.enter(ctx, d.parent)
+}
+
+func (c *compound) putRootFH(ctx context.Context) (st proto.Status) {
+	c.current, st = c.enter(ctx, c.pseudo.at("/"))
+	return st
+}
+
+// putFH does not check that the file exists, so that a client can close a deleted one.
+func (c *compound) putFH(context.Context) proto.Status {
+	handle := c.args.Opaque(proto.MaxHandle)
+	if c.args.Err() != nil {
+		return proto.ErrBadXDR
+	}
+	if id, ok := c.cfg.Exports.Unseal(export.KindPseudo, handle); ok && len(id) == 8 {
+		d := c.pseudo[binary.BigEndian.Uint64(id)]
+		if d == nil || !d.visible(c.call.From) {
+			return proto.ErrStale
+		}
+		c.current = filehandle{pseudo: d}
+		return proto.OK
+	}
+	o, err := c.cfg.Exports.Resolve(handle, c.call.From)
+	switch c.current = (filehandle{Object: o}); {
+	case err == nil:
+		return proto.OK
+	case errors.Is(err, export.ErrBadHandle):
+		return proto.ErrBadHandle
+	case errors.Is(err, export.ErrNotAdmitted):
+		return proto.ErrAccess
+	}
+	return proto.ErrStale
+}
+
+func (c *compound) getFH(context.Context) proto.Status {
+	c.writeHandle(&c.current)
+	return proto.OK
+}
+
+func (c *compound) saveFH(context.Context) proto.Status {
+	c.saved = c.current
+	return proto.OK
+}
+
+func (c *compound) restoreFH(context.Context) proto.Status {
+	if c.current = c.saved; !c.saved.valid() {
+		return proto.ErrNoFileHandle
+	}
+	return proto.OK
+}
+
+func (c *compound) lookup(ctx context.Context) proto.Status {
+	name, st := c.readName()
+	if st == proto.OK {
+		c.current, st = c.child(ctx, name)
+	}
+	return st
+}
+
+func (c *compound) lookupParent(ctx context.Context) (st proto.Status) {
+	c.current, st = c.parent(ctx)
+	return st
+}
+
+func (c *compound) secInfo(ctx context.Context) proto.Status {
+	return c.writeFlavors(c.lookup(ctx))
+}
+
+func (c *compound) secInfoNoName(ctx context.Context) proto.Status {
+	if ofParent := c.args.Bool(); ofParent {
+		return c.writeFlavors(c.lookupParent(ctx))
+	}
+	return c.writeFlavors(c.decoded())
+}
+
+// writeFlavors completes both SECINFO operations, which consume the current file handle.
+func (c *compound) writeFlavors(st proto.Status) proto.Status {
+	c.current = filehandle{}
+	for _, v := range [...]uint32{2, proto.AuthSys, proto.AuthNone} {
+		c.res.Uint32(v)
+	}
+	if st == proto.ErrSymlink {
+		return proto.ErrNotDir
+	}
+	return st
+}
+
+// The rights of ACCESS.
+const (
+	accessRead = 1 << iota
+	accessLookup
+	accessModify
+	accessExtend
+	accessDelete
+	accessExecute
+)
+
+// accessCheck is the permissions that some rights need.
+type accessCheck struct{ rights, want uint32 }
+
+var (
+	fileChecks = [...]accessCheck{
+		{accessRead, perm.Read}, {accessModify | accessExtend, perm.Write}, {accessExecute, perm.Exec},
+	}
+	dirChecks = [...]accessCheck{
+		{accessRead, perm.Read}, {accessModify | accessExtend | accessDelete, perm.Write | perm.Exec}, {accessLookup, perm.Exec},
+	}
+)
+
+func (c *compound) access(ctx context.Context) proto.Status {
+	asked := c.args.Uint32()
+	a, st := c.attrOf(ctx, &c.current)
+	if st = cmp.Or(c.decoded(), st); st != proto.OK {
+		return st
+	}
+	checks := fileChecks
+	if a.IsDir() {
+		checks = dirChecks
+	}
+	var supported, allowed uint32
+	for _, check := range checks {
+		if check.rights&asked == 0 {
+			continue
+		}
+		supported |= check.rights & asked
+		switch st := c.permitted(ctx, check.want); st {
+		case proto.OK:
+			allowed |= check.rights & asked
+		case proto.ErrAccess, proto.ErrROFS:
+		default:
+			return st
+		}
+	}
+	c.res.Uint32(supported)
+	c.res.Uint32(allowed)
+	return proto.OK
+}
+
+// permitted checks the caller's permissions on the current file.
+func (c *compound) permitted(ctx context.Context, want uint32) proto.Status {
+	switch {
+	case c.current.pseudo == nil:
+		return c.status(c.current.FS.Access(ctx, c.cred(), c.current.Ino, want))
+	case want&perm.Write != 0:
+		return proto.ErrROFS
+	}
+	return proto.OK
+}
+
+// fileIO returns the file system through which the caller may read or write the current file with
+// a stateid.
+func (c *compound) fileIO(ctx context.Context, id proto.StateID, want proto.Share) (*vfs.FS, proto.Status) {
+	if c.current.pseudo != nil {
+		return nil, proto.ErrIsDir
+	}
+	granted, st := c.table.CheckIO(c.client, c.current.Ino, id, want)
+	if granted {
+		return c.current.FS.Preauthorized(), proto.OK
+	}
+	_, typeStatus := c.regularAttr(ctx)
+	return c.current.FS, cmp.Or(typeStatus, st)
+}

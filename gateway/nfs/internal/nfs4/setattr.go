@@ -1,0 +1,123 @@
+package nfs4
+
+import (
+	"cmp"
+	"context"
+	"math"
+	"strconv"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/internal/xdr"
+	"github.com/claudefs/claudefs/vfs"
+)
+
+// attrChange is the attributes that a client wants to set.
+type attrChange struct {
+	set  proto.Bitmap
+	mask cfs.SetMask
+	to   cfs.Attr
+}
+
+// readAttrChange decodes attributes. It consumes them even if they are unacceptable.
+func (c *compound) readAttrChange() (ch attrChange, st proto.Status) {
+	ch.set = proto.ReadBitmap(c.args)
+	r := xdr.NewReader(c.args.Opaque(maxMessageBytes))
+	switch {
+	case !ch.set.Without(c.attrs.supported).Empty():
+		return ch, proto.ErrAttrNotSupp
+	case !ch.set.Without(c.attrs.settable).Empty():
+		return ch, proto.ErrInval
+	}
+	for a := range ch.set.All() {
+		st = cmp.Or(st, ch.read(a, &r))
+	}
+	if r.Err() != nil || len(r.Rest()) > 0 {
+		return ch, proto.ErrBadXDR
+	}
+	return ch, cmp.Or(c.decoded(), st)
+}
+
+func (ch *attrChange) read(a proto.Attr, r *xdr.Reader) proto.Status {
+	switch a {
+	case proto.AttrSize:
+		if ch.mask, ch.to.Size = ch.mask|cfs.SetSize, r.Uint64(); ch.to.Size > cfs.MaxFileSize {
+			return proto.ErrFBig
+		}
+	case proto.AttrMode:
+		ch.mask, ch.to.Mode = ch.mask|cfs.SetMode, r.Uint32()&cfs.ModePerm
+	case proto.AttrOwner:
+		return ch.readID(r, cfs.SetUID, &ch.to.UID)
+	case proto.AttrOwnerGroup:
+		return ch.readID(r, cfs.SetGID, &ch.to.GID)
+	case proto.AttrTimeAccessSet:
+		return ch.readTime(r, cfs.SetAtime, cfs.SetAtimeNow, &ch.to.AtimeNS)
+	case proto.AttrTimeModifySet:
+		return ch.readTime(r, cfs.SetMtime, cfs.SetMtimeNow, &ch.to.MtimeNS)
+	}
+	return proto.OK
+}
+
+func (ch *attrChange) readID(r *xdr.Reader, bit cfs.SetMask, id *uint32) proto.Status {
+	text := r.String(proto.MaxOpaque)
+	n, err := strconv.ParseUint(text, 10, 32)
+	switch {
+	case text == "":
+		return proto.ErrInval
+	case err != nil || n == math.MaxUint32:
+		return proto.ErrBadOwner
+	}
+	ch.mask, *id = ch.mask|bit, uint32(n)
+	return proto.OK
+}
+
+// readTime clamps a time to the range that an inode can hold, as local file systems do.
+func (ch *attrChange) readTime(r *xdr.Reader, given, now cfs.SetMask, ns *int64) proto.Status {
+	const second, maxSeconds = int64(time.Second), math.MaxInt64/int64(time.Second) - 1
+	if fromClient := r.Bool(); !fromClient {
+		ch.mask |= now
+		return proto.OK
+	}
+	seconds, nanos := int64(r.Uint64()), int64(r.Uint32())
+	if nanos >= second {
+		return proto.ErrInval
+	}
+	ch.mask, *ns = ch.mask|given, min(max(seconds, -maxSeconds), maxSeconds)*second+nanos
+	return proto.OK
+}
+
+func (c *compound) setAttr(ctx context.Context) proto.Status {
+	id := c.readStateID()
+	ch, st := c.readAttrChange()
+	if st != proto.OK || c.current.pseudo != nil {
+		return cmp.Or(st, proto.ErrROFS)
+	}
+	var io *vfs.FS
+	if ch.mask&cfs.SetSize != 0 {
+		if io, st = c.fileIO(ctx, id, proto.ShareWrite); st != proto.OK {
+			return st
+		}
+	}
+	if ch.mask&(cfs.SetSize|cfs.SetMode|cfs.SetUID|cfs.SetGID) != 0 {
+		if st := c.recallLayouts(ctx); st != proto.OK {
+			return st
+		}
+	}
+	// The size is set apart if the stateid, and not the file's mode, is what permits that.
+	var done proto.Bitmap
+	if io != nil && !id.Anonymous() {
+		if err := io.Truncate(ctx, c.cred(), c.current.Ino, ch.to.Size); err != nil {
+			return c.status(err)
+		}
+		ch.mask &^= cfs.SetSize | cfs.SetMtimeNow
+		done.Add(proto.AttrSize)
+	}
+	_, err := c.current.FS.SetAttr(ctx, c.cred(), c.current.Ino, ch.mask, ch.to)
+	if err == nil {
+		done = ch.set
+	}
+	done.Write(c.res)
+	c.keepResults = true
+	return c.status(err)
+}

@@ -1,0 +1,99 @@
+package pnfs
+
+import (
+	"context"
+	"net/netip"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/internal/xdr"
+	"github.com/claudefs/claudefs/vfs"
+)
+
+// CapabilityTTL is how long data servers accept a capability. It bounds the access of a client that
+// ignores a recall. The metadata server recalls a layout after half of it, which leaves the other
+// half for clock differences.
+const CapabilityTTL = 2 * time.Minute
+
+// The rights in a sealed capability.
+const (
+	mayRead = 1 << iota
+	mayWrite
+)
+
+// Capability is the right to read or write a file through any data server.
+type Capability struct {
+	Read, Write bool
+	Issued      time.Time
+}
+
+// Seal returns the capability as a handle for a file of e. The handle includes the file's mode and
+// owners, so a change of those through any gateway or mount invalidates it.
+func (c Capability) Seal(t *export.Table, e *export.Export, a *cfs.Attr) []byte {
+	var rights uint32
+	if c.Read {
+		rights |= mayRead
+	}
+	if c.Write {
+		rights |= mayWrite
+	}
+	var w xdr.Writer
+	w.Uint64(uint64(e.FS.Root()))
+	w.Uint64(uint64(a.Ino))
+	w.Uint64(uint64(c.Issued.Add(CapabilityTTL).Unix()))
+	for _, v := range [...]uint32{rights, a.Mode, a.UID, a.GID} {
+		w.Uint32(v)
+	}
+	return t.Seal(nil, export.KindCapability, w.B)
+}
+
+// Checker admits capabilities at a data server.
+type Checker struct {
+	table *export.Table
+	now   func() time.Time
+	views map[*export.Export]*export.Export // without permission checks
+}
+
+// NewChecker returns a Checker for the exports of a gateway.
+func NewChecker(t *export.Table, now func() time.Time) *Checker {
+	c := &Checker{t, now, map[*export.Export]*export.Export{}}
+	for _, e := range t.All() {
+		view := *e
+		view.FS = e.FS.Preauthorized()
+		c.views[e] = &view
+	}
+	return c
+}
+
+// Check returns the file that a capability allows a client to read or write, and the credentials
+// with which to do so. The error is cfs.Access if a new layout may help, and export.ErrBadHandle or
+// cfs.Stale if the client should avoid this data server.
+func (c *Checker) Check(ctx context.Context, handle []byte, from netip.AddrPort, write bool) (o export.Object, _ cfs.Cred, _ error) {
+	const op = "check layout"
+	cred := cfs.Cred{UID: vfs.Nobody, GID: vfs.Nobody}
+	body, ok := c.table.Unseal(export.KindCapability, handle)
+	r := xdr.NewReader(body)
+	root, ino, expires := cfs.Ino(r.Uint64()), cfs.Ino(r.Uint64()), int64(r.Uint64())
+	rights, mode, uid, gid := r.Uint32(), r.Uint32(), r.Uint32(), r.Uint32()
+	if !ok || r.Err() != nil {
+		return o, cred, export.ErrBadHandle
+	}
+	e, err := c.table.ByRoot(root, from)
+	switch {
+	case err != nil:
+		return o, cred, cfs.E(op, cfs.Stale, err)
+	case c.now().Unix() >= expires:
+		return o, cred, cfs.Errorf(op, cfs.Stale, "the layout has expired")
+	case write && rights&mayWrite == 0 || !write && rights&mayRead == 0:
+		return o, cred, cfs.Errorf(op, cfs.Access, "the layout does not allow this access")
+	}
+	a, err := e.FS.GetAttr(ctx, ino)
+	if err != nil {
+		return o, cred, err
+	}
+	if a.Mode != mode || a.UID != uid || a.GID != gid {
+		return o, cred, cfs.Errorf(op, cfs.Access, "the file's permissions have changed")
+	}
+	return export.Object{Export: c.views[e], Ino: ino}, cred, nil
+}
