@@ -60,6 +60,7 @@ type cacheShard struct {
 type slot struct {
 	recalled uint64 // last, by the cluster
 	changed  uint64 // last, by a command of this client that has ended
+	begun    uint64 // commands that have changed attributes, including those in flight
 	changing int    // commands on their way
 	doubts   int    // of those, that were given up
 	disowned uint64 // when an exclusive lease was last given up

@@ -66,6 +66,7 @@ func (ch *change) ino(i cfs.Ino) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	sl.changing++
+	sl.begun++
 }
 
 // entry marks a name, its directory, and what is behind it, if behind is to say that.

@@ -2,11 +2,21 @@ package nfs
 
 import (
 	"context"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs3"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nlm"
 )
+
+// Operations returns the names of a gateway's operations, as metrics and traces show them.
+func Operations() []string {
+	names := slices.Concat(nfs3.Operations(), nlm.Operations())
+	slices.Sort(names)
+	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" || name == "null" })
+}
 
 // registerMetrics registers the metrics of the operations and of the transport.
 func (s *Server) registerMetrics(context.Context) error {

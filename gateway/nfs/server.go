@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/mount"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs3"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nlm"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 )
@@ -29,6 +30,7 @@ type Server struct {
 	observer *observe.Observer
 	rpc      *rpc.Server
 	nfs3     *nfs3.Server
+	nlm      *nlm.Server
 
 	mu      sync.Mutex
 	closers []func(context.Context) error // run in reverse order
@@ -41,7 +43,9 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{cfg: cfg, observer: observe.New(cfg.Client.Traces(), cfg.Logger)}
-	for _, step := range []func(context.Context) error{s.openExports, s.listen, s.addPrograms, s.registerMetrics, s.serve} {
+	for _, step := range []func(context.Context) error{
+		s.openExports, s.listen, s.addPrograms, s.addLockManager, s.registerMetrics, s.serve, s.publish,
+	} {
 		if err := step(ctx); err != nil {
 			return nil, errors.Join(err, s.Close(ctx))
 		}
@@ -78,14 +82,14 @@ func (s *Server) listen(ctx context.Context) (err error) {
 
 // addPrograms creates the servers of the protocols.
 func (s *Server) addPrograms(context.Context) error {
-	s.nfs3 = nfs3.New(nfs3.Config{Exports: s.exports, Observer: s.observer})
+	s.nfs3 = nfs3.New(nfs3.Config{Client: s.cfg.Client, Exports: s.exports, Observer: s.observer})
 	s.rpc.Register(nfs3.Program, nfs3.Version, s.nfs3)
 	s.rpc.Register(mount.Program, mount.Version, mount.New(s.exports, s.observer))
 	return nil
 }
 
 func (s *Server) serve(context.Context) error {
-	go s.rpc.Serve(s.listener)
+	s.rpc.Serve(s.listener)
 	s.onClose(func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 		defer cancel()

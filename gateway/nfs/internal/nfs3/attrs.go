@@ -24,15 +24,15 @@ func (r *request) setAttr() error {
 	if guarded {
 		ctime = r.args.Uint64()
 	}
-	o, before, err := r.resolveAttr(handle)
+	o, before, err := r.resolveForChange(handle)
 	switch {
 	case err != nil:
 		return err
 	case n.invalid:
 		return errInval
-	case guarded && ctime != wireTime(before.CtimeNS):
+	case guarded && ctime != wireTime(before.attr.CtimeNS):
 		return errNotSync
-	case before.Mode&cfs.ModeType == cfs.ModeSymlink:
+	case before.attr.Mode&cfs.ModeType == cfs.ModeSymlink:
 		n.mask &^= cfs.SetMode
 	}
 	after, err := r.apply(o, n)

@@ -61,8 +61,8 @@ func (r *request) putPostOp(a *cfs.Attr) {
 
 // putWCC writes the wcc_data of a committed change. It leaves out the earlier attributes if there
 // may have been another change as well.
-func (r *request) putWCC(before, after *cfs.Attr) {
-	r.putPreOp(before, after.Ino != 0 && after.Gen == before.Gen+1)
+func (r *request) putWCC(before *preOp, after *cfs.Attr) {
+	r.putPreOp(&before.attr, after.Ino != 0 && r.server.cfg.Client.ChangedOnce(after.Ino, before.mark))
 	r.putPostOp(after)
 }
 

@@ -43,7 +43,7 @@ func (n *newAttrs) mode(fallback uint32) uint32 {
 
 // add runs a procedure that adds a name. create returns the inode with all its attributes set.
 func (r *request) add(handle []byte, name string, n *newAttrs, create func(dir export.Object) (vfs.Result, error)) error {
-	dir, before, err := r.resolveAttr(handle)
+	dir, before, err := r.resolveForChange(handle)
 	switch {
 	case err != nil:
 		return err
@@ -188,7 +188,7 @@ func (r *request) rmdir() error { return r.removeWith((*vfs.FS).Rmdir) }
 
 func (r *request) removeWith(remove func(*vfs.FS, context.Context, cfs.Cred, cfs.Ino, string) (vfs.Result, error)) error {
 	handle, name := r.handle(), r.name()
-	dir, before, err := r.resolveAttr(handle)
+	dir, before, err := r.resolveForChange(handle)
 	if err = cmp.Or(err, checkNotDots(name)); err != nil {
 		return err
 	}
@@ -206,7 +206,7 @@ func checkNotDots(name string) error {
 
 func (r *request) rename() error {
 	fromHandle, fromName, toHandle, toName := r.handle(), r.name(), r.handle(), r.name()
-	from, fromBefore, err := r.resolveAttr(fromHandle)
+	from, fromBefore, err := r.resolveForChange(fromHandle)
 	if err != nil {
 		return err
 	}

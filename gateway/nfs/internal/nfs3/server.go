@@ -6,6 +6,7 @@ import (
 	"net/netip"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
@@ -68,6 +69,7 @@ func Operations() []string {
 
 // Config configures a Server.
 type Config struct {
+	Client   *client.Client // of the exports
 	Exports  *export.Table
 	Observer *observe.Observer
 	// Capability checks a handle of kind export.KindCapability for READ or, with write set, for
@@ -189,17 +191,30 @@ func (r *request) resolveAttr(handle []byte) (export.Object, cfs.Attr, error) {
 	return o, a, err
 }
 
-// resolveSecond returns the object of a second handle, which must be in the export of the first.
-func (r *request) resolveSecond(handle []byte) (export.Object, cfs.Attr, error) {
+// preOp is the state of an inode before a change.
+type preOp struct {
+	attr cfs.Attr
+	mark client.ChangeMark
+}
+
+// resolveForChange is like resolve, and also returns the object's state.
+func (r *request) resolveForChange(handle []byte) (export.Object, preOp, error) {
+	o, a, err := r.resolveAttr(handle)
+	return o, preOp{a, r.server.cfg.Client.MarkChanges(&a)}, err
+}
+
+// resolveSecond is like resolveForChange, for a handle that must be in the export of the first.
+func (r *request) resolveSecond(handle []byte) (export.Object, preOp, error) {
 	o, err := r.server.cfg.Exports.Resolve(handle, r.call.From)
 	if err != nil {
-		return o, cfs.Attr{}, err
+		return o, preOp{}, err
 	}
-	if r.objects[1] = o; o.Export != r.objects[0].Export {
-		return o, cfs.Attr{}, errXDev
+	if o.Export != r.objects[0].Export {
+		return o, preOp{}, errXDev
 	}
+	r.objects[1] = o
 	a, err := r.attr(o)
-	return o, a, err
+	return o, preOp{a, r.server.cfg.Client.MarkChanges(&a)}, err
 }
 
 // attr returns an object's attributes. They are zero if there is an error.

@@ -24,18 +24,17 @@ type datagram struct {
 	control []byte // makes the reply come from the address that was called
 }
 
-// ServePacket serves calls on a UDP socket until it or the server is closed. Closing the server
-// closes the socket. A call has at most 4 KiB, and a reply that is much longer than its call is
-// replaced by SYSTEM_ERR.
+// ServePacket serves calls on a UDP socket in the background. Closing the server closes the socket.
+// A call has at most 4 KiB, and a reply that is much longer than its call becomes SYSTEM_ERR.
 func (s *Server) ServePacket(socket *net.UDPConn) {
-	if !s.addListener(socket) {
-		return
-	}
-	defer s.wg.Done()
 	local := addrPort(socket.LocalAddr())
 	if err := requestDestinations(socket, local.Addr().Is4()); err != nil {
 		s.warn("cannot learn the destination addresses of datagrams", "error", err)
 	}
+	s.addListener(socket, func() { s.readDatagrams(socket, local) })
+}
+
+func (s *Server) readDatagrams(socket *net.UDPConn, local netip.AddrPort) {
 	slots := s.slots.share(1, MaxConnCalls)
 	var creds credCache
 	message := make([]byte, smallBytes)

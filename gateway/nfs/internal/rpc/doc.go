@@ -3,7 +3,7 @@
 //
 //	s := rpc.NewServer(rpc.Config{})
 //	s.Register(program, version, handler)
-//	go s.Serve(listener)
+//	s.Serve(listener)
 //	defer s.Close()
 //
 // # Limits

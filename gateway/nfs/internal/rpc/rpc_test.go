@@ -66,7 +66,7 @@ func newServer(t testing.TB, cfg Config) *Server {
 func listen(t *testing.T, s *Server) string {
 	l := value(net.Listen("tcp", "127.0.0.1:0"))
 	t.Cleanup(func() { l.Close() })
-	go s.Serve(l)
+	s.Serve(l)
 	return l.Addr().String()
 }
 
@@ -283,7 +283,7 @@ func TestShutdownAnswersCallsInFlight(t *testing.T) {
 
 func TestDatagrams(t *testing.T) {
 	socket := value(net.ListenUDP("udp", net.UDPAddrFromAddrPort(netip.MustParseAddrPort("127.0.0.2:0"))))
-	go newServer(t, Config{}).ServePacket(socket)
+	newServer(t, Config{}).ServePacket(socket)
 	nc := value(net.Dial("udp", socket.LocalAddr().String()))
 	defer nc.Close()
 	call := func(proc uint32, args []byte) ([]byte, error) {

@@ -117,12 +117,10 @@ func (s *Server) Register(prog, vers uint32, h Handler) {
 	s.programs[prog][vers] = h
 }
 
-// Serve accepts connections until l or the server is closed. Closing the server closes l.
-func (s *Server) Serve(l net.Listener) {
-	if !s.addListener(l) {
-		return
-	}
-	defer s.wg.Done()
+// Serve accepts connections in the background. Closing the server closes l.
+func (s *Server) Serve(l net.Listener) { s.addListener(l, func() { s.accept(l) }) }
+
+func (s *Server) accept(l net.Listener) {
 	for {
 		nc, err := l.Accept()
 		switch {
@@ -137,17 +135,16 @@ func (s *Server) Serve(l net.Listener) {
 	}
 }
 
-// addListener reports whether the server is open. If so, the caller must call s.wg.Done.
-func (s *Server) addListener(l io.Closer) bool {
+// addListener starts serve, which must return when l is closed.
+func (s *Server) addListener(l io.Closer, serve func()) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
 		_ = l.Close() // A listener has nothing to flush.
-		return false
+		return
 	}
 	s.listeners = append(s.listeners, l)
-	s.wg.Add(1)
-	return true
+	s.wg.Go(serve)
 }
 
 // Dial connects to HOST:PORT or unix:PATH. The server's programs are served on that connection too.

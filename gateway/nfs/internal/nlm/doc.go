@@ -1,0 +1,30 @@
+// Package nlm serves the byte-range locks of NFSv3: version 4 of the Network Lock Manager, and the
+// part of the Network Status Monitor (NSM) by which both sides announce restarts.
+//
+//	s, err := nlm.New(nlm.Config{Exports: table, RPC: server, Observer: o, Logger: log})
+//	if err != nil {
+//		return err
+//	}
+//	defer s.Close()
+//	server.Register(nlm.Program, nlm.Version, s)
+//	server.Register(nlm.StatusProgram, nlm.StatusVersion, s.Status())
+//	s.Start()
+//
+// # Locks
+//
+// A lock is a cluster lock of the gateway's session, so the cluster decides all conflicts. Its
+// owner is a process: a client's address, its host name and a process ID. The server records what
+// each process holds, in order to release it when the host restarts.
+//
+// A blocked request waits in a goroutine. The client learns of the grant from a callback, or when
+// it repeats the request. If it no longer wants the lock, the server restores what the process held
+// before.
+//
+// # Restarts
+//
+// The server stores the address of a client before it grants it a lock. After a restart or the loss
+// of the session, it notifies those clients, and they reclaim their locks. There is no grace
+// period: a reclaim succeeds only if the earlier session still holds the lock.
+//
+// No mutex is held across a request to the cluster or to a client.
+package nlm
