@@ -18,6 +18,9 @@ needs=(
   sqlite3:sqlite3
   rsync:rsync
   dbench:dbench
+  nfs-cp:libnfs-utils              # an independent NFSv3 client
+  showmount:nfs-common
+  rpcbind:rpcbind                  # the NFS gateway registers with it
   shellcheck:shellcheck            # make lint
   gcc:gcc                          # the race detector
   /usr/include/stdlib.h:libc6-dev  # the race detector
