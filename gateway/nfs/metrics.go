@@ -8,12 +8,13 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs3"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nlm"
 )
 
 // Operations returns the names of a gateway's operations, as metrics and traces show them.
 func Operations() []string {
-	names := slices.Concat(nfs3.Operations(), nlm.Operations())
+	names := slices.Concat(nfs3.Operations(), nfs4.Operations(), nlm.Operations())
 	slices.Sort(names)
 	return slices.DeleteFunc(slices.Compact(names), func(name string) bool { return name == "" || name == "null" })
 }

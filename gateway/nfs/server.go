@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs3"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nlm"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 )
 
@@ -44,7 +45,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	s := &Server{cfg: cfg, observer: observe.New(cfg.Client.Traces(), cfg.Logger)}
 	for _, step := range []func(context.Context) error{
-		s.openExports, s.listen, s.addPrograms, s.addLockManager, s.registerMetrics, s.serve, s.publish,
+		s.openExports, s.listen, s.addPrograms, s.addNFS4, s.addLockManager, s.registerMetrics, s.serve, s.publish,
 	} {
 		if err := step(ctx); err != nil {
 			return nil, errors.Join(err, s.Close(ctx))
@@ -82,7 +83,10 @@ func (s *Server) listen(ctx context.Context) (err error) {
 
 // addPrograms creates the servers of the protocols.
 func (s *Server) addPrograms(context.Context) error {
-	s.nfs3 = nfs3.New(nfs3.Config{Client: s.cfg.Client, Exports: s.exports, Observer: s.observer})
+	s.nfs3 = nfs3.New(nfs3.Config{
+		Client: s.cfg.Client, Exports: s.exports, Observer: s.observer,
+		Capability: pnfs.NewChecker(s.exports, time.Now).Check,
+	})
 	s.rpc.Register(nfs3.Program, nfs3.Version, s.nfs3)
 	s.rpc.Register(mount.Program, mount.Version, mount.New(s.exports, s.observer))
 	return nil

@@ -26,6 +26,14 @@ const (
 // illegalOp is the index that stands for all undefined operation numbers.
 const illegalOp = 0
 
+// Operations returns the names of the operations, by number.
+func Operations() (names []string) {
+	for _, op := range operations() {
+		names = append(names, op.name)
+	}
+	return names
+}
+
 // operations returns the operations by number.
 func operations() []operation {
 	return []operation{

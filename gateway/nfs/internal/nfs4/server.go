@@ -93,11 +93,7 @@ func New(cfg Config) (*Server, error) {
 	s.table = state.New(state.Config{
 		Now: cfg.Now, ClusterSession: cfg.Session, Lease: cfg.LeaseTime, Records: records, Grace: graceLeases * s.lease,
 	})
-	names := make([]string, len(s.ops))
-	for i, op := range s.ops {
-		names[i] = op.name
-	}
-	s.observed = cfg.Observer.Protocol("nfs4", names)
+	s.observed = cfg.Observer.Protocol("nfs4", Operations())
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.repeat(nil, s.expire)
 	s.repeat(nil, func() { s.release(s.ctx, s.table.TakeDeadLocks()) })

@@ -1,0 +1,28 @@
+package nfs
+
+import (
+	"context"
+	"time"
+
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
+)
+
+// addNFS4 creates the NFSv4.1 server.
+func (s *Server) addNFS4(context.Context) error {
+	cfg := nfs4.Config{
+		Exports: s.exports, Session: s.cfg.Client.Session, StateDir: s.cfg.StateDir,
+		LeaseTime: s.cfg.LeaseTime, Observer: s.observer, Logger: s.cfg.Logger,
+	}
+	if s.cfg.Gateways != nil {
+		cfg.Devices = &pnfs.Devices{Gateways: s.cfg.Gateways, Session: cfg.Session, Now: time.Now, Logger: cfg.Logger}
+	}
+	server, err := nfs4.New(cfg)
+	if err != nil {
+		return err
+	}
+	s.onStop(server.Close)
+	s.rpc.Register(proto.Program, proto.Version, server)
+	return s.register(server)
+}
