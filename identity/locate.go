@@ -23,6 +23,8 @@ const (
 
 	// adminSuffix follows the cluster ID in the name of an administrator's directory.
 	adminSuffix = "-admin"
+	// gatewaySuffix does the same for a gateway.
+	gatewaySuffix = "-gateway"
 	// queryTimeout bounds one request for a server's cluster ID.
 	queryTimeout = 3 * time.Second
 )
@@ -49,6 +51,8 @@ type Locator struct {
 	Admin bool
 	// Logger receives the progress of an enrolment. Nil discards it.
 	Logger *slog.Logger
+	// Gateway is like Admin, but prefers a gateway's identity. Admin takes precedence.
+	Gateway bool
 }
 
 // Open returns the identity for the cluster to which servers belong. If clusterID is empty, Open
@@ -80,8 +84,15 @@ func (l Locator) Open(ctx context.Context, servers []string, clusterID string) (
 // identities.
 func (l Locator) findDir(ctx context.Context, servers []string, clusterID string) (string, error) {
 	root := cmp.Or(l.Root, DefaultRoot)
+	suffix := ""
+	switch {
+	case l.Admin:
+		suffix = adminSuffix
+	case l.Gateway:
+		suffix = gatewaySuffix
+	}
 	if l.Token == "" {
-		if l.Admin && len(servers) == 1 {
+		if suffix != "" && len(servers) == 1 {
 			if dir, ok := serverDir(servers[0]); ok && pki.Exists(dir) {
 				return dir, nil
 			}
@@ -102,8 +113,8 @@ func (l Locator) findDir(ctx context.Context, servers []string, clusterID string
 		return "", cfs.Errorf("cluster id", cfs.Usage, "%q is not a valid directory name", clusterID)
 	}
 	dir := filepath.Join(root, clusterID)
-	if l.Admin && (l.Token != "" || pki.Exists(dir+adminSuffix)) {
-		return dir + adminSuffix, nil
+	if l.Token != "" || pki.Exists(dir+suffix) {
+		return dir + suffix, nil
 	}
 	return dir, nil
 }

@@ -88,14 +88,9 @@ func (r *restriper) lead(ctx context.Context, tick <-chan time.Time) {
 // restripe is the life of one client.
 func (r *restriper) restripe(ctx context.Context) {
 	log := r.n.log.With("part", "restriper")
-	servers := r.n.leader.servers()
-	if !r.n.cfg.TLS { // A session that is opened through the socket is not bound to this node's key.
-		servers = append([]string{"unix:" + r.n.dir.file(socketFile)}, servers...)
-	}
-	c, err := client.New(ctx, client.Config{
-		Servers: servers, ClusterID: r.n.cfg.ClusterID, Name: fmt.Sprint(cfs.RestriperName, r.n.cfg.NodeID),
-		MemoryBytes: client.MinMemoryBytes, Logger: log, TLS: r.n.trust.tls(),
-	})
+	cfg := r.n.ClientConfig()
+	cfg.Name, cfg.MemoryBytes, cfg.Logger = fmt.Sprint(cfs.RestriperName, r.n.cfg.NodeID), client.MinMemoryBytes, log
+	c, err := client.New(ctx, cfg)
 	if err != nil {
 		if ctx.Err() == nil {
 			log.Warn("cannot open a session for restriping", "err", err)

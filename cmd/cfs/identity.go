@@ -16,11 +16,12 @@ import (
 
 // identityFlags select the certificate with which a command connects to a cluster.
 type identityFlags struct {
-	dir   string
-	token string
-	tls   cli.OnOff
-	admin bool   // prefer an administrator's certificate
-	root  string // overrides identity.DefaultRoot in tests
+	dir     string
+	token   string
+	tls     cli.OnOff
+	admin   bool   // prefer an administrator's certificate
+	gateway bool   // prefer a gateway's certificate
+	root    string // overrides identity.DefaultRoot in tests
 }
 
 func (f *identityFlags) add(fl *pflag.FlagSet) {
@@ -41,7 +42,7 @@ func (f *identityFlags) open(ctx context.Context, servers []string, clusterID st
 		}
 		return nil, nil
 	}
-	locator := identity.Locator{Dir: f.dir, Root: f.root, Token: f.token, Admin: f.admin, Logger: log}
+	locator := identity.Locator{Dir: f.dir, Root: f.root, Token: f.token, Admin: f.admin, Gateway: f.gateway, Logger: log}
 	store, err := locator.Open(ctx, servers, clusterID)
 	switch {
 	case errors.Is(err, identity.ErrNotFound) && f.dir != "":

@@ -37,6 +37,7 @@ var ownScopeOnly = []string{
 // create a cluster without TLS. An entry also covers the subcommands.
 var notGlobal = []string{
 	"mount.timeout", "umount.timeout", "mount.metrics", "mount.path", "server.tls", "demo.tls",
+	"nfs.listen", "nfs.advertise", "nfs.metrics", "nfs.export", "server.export",
 }
 
 // SetScope gives cmd a scope that does not follow from its position in the command tree.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/cmd/internal/nfscmd"
 	"github.com/claudefs/claudefs/internal/sysmon"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/node"
@@ -41,6 +42,7 @@ type flags struct {
 	profile    string
 	tls        cli.OnOff
 	trace      cli.OnOff
+	nfs        nfscmd.Flags
 }
 
 // New returns the server command with the given name.
@@ -62,7 +64,10 @@ erase a used device with "cfs-storaged format" first. Without --device, the firs
 device file in the data directory.
 
 The data directory records the server's identity, addresses and devices, including those that were
-added at run time, so a restart needs only --data-dir.`,
+added at run time, so a restart needs only --data-dir.
+
+With --export, the server also runs an NFS gateway; "cfs nfs --help" describes the syntax. Exports
+are not recorded in the data directory, so put them in server.toml.`,
 		Example: "  " + path + ` --cluster-id lab --node-id storage-1 --data-dir /var/lib/cfs \
       --device /dev/nvme0n1,/dev/nvme1n1 --seed-nodes storage-1,storage-2,storage-3`,
 		Args: cobra.NoArgs,
@@ -106,6 +111,7 @@ func (f *flags) common(cmd *cobra.Command, dataDir string) {
 	fl.DurationVar(&f.cfg.OutAfter, "out-after", defaultOutAfter, "how long a device may be down before its shards are rebuilt on other devices")
 	fl.Var(&f.trace, "trace", "record request latencies for \"cfs admin trace\"")
 	f.addSecurity(fl)
+	f.nfs.Add(fl, "nfs-")
 	fl.StringVar(&f.profile, "profile", "", "write a profile to the data directory: "+cli.ProfileHelp)
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 }
@@ -126,6 +132,9 @@ func (f *flags) run(cmd *cobra.Command) error {
 	}
 	if cmd.Flags().Changed("device") && len(f.cfg.Devices) == 0 {
 		return cli.Usage("--device", "the list is empty")
+	}
+	if err := f.nfs.Check(); err != nil {
+		return err
 	}
 	id := uint16(f.nodeID.Number)
 	faults := os.Getenv(faultDirEnv)
@@ -153,6 +162,9 @@ func (f *flags) run(cmd *cobra.Command) error {
 		dir := filepath.Join(f.cfg.DataDir, "profile")
 		log.Info("profiling", "kind", f.profile, "dir", dir)
 		defer prof.Start(dir)()
+	}
+	if f.nfs.Enabled() {
+		return f.waitWithNFS(cmd.Context(), srv)
 	}
 	return srv.Wait(cmd.Context())
 }

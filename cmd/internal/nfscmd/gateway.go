@@ -1,0 +1,174 @@
+package nfscmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strconv"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/gateway/nfs"
+	"github.com/claudefs/claudefs/pki"
+)
+
+const (
+	protocol = "nfs"
+	// abortTimeout bounds the end of the session after a failed start.
+	abortTimeout = 2 * time.Second
+	// retryInterval separates the attempts of Keep.
+	retryInterval = time.Second
+	// attemptTimeout bounds one attempt of Keep.
+	attemptTimeout = 30 * time.Second
+	// keepCloseTimeout bounds the shutdown in Keep. It is short because the rest of the cluster may
+	// be stopping too, and NFS clients send uncommitted writes again.
+	keepCloseTimeout = 5 * time.Second
+)
+
+// Host is what the surrounding process provides to a gateway.
+type Host struct {
+	// Client configures the session with the cluster. Its Logger must be set. Start sets the name.
+	Client client.Config
+	// StateDir holds the records of NFS clients that may reclaim locks.
+	StateDir string
+	// Registerer receives the gateway's metrics after a successful start.
+	Registerer prometheus.Registerer
+	// MetricsAddr is the HOST:PORT at which the process serves them, if it does.
+	MetricsAddr string
+}
+
+// Gateway is a running NFS gateway with its own session.
+type Gateway struct {
+	Client *client.Client
+	server *nfs.Server
+}
+
+// Start connects to the cluster and serves the exports. ctx bounds only the start.
+func (f *Flags) Start(ctx context.Context, h Host) (*Gateway, error) {
+	// Reclaiming locks needs the same name after a restart, and different ones for two gateways.
+	h.Client.Name = pki.ThisMachine() + ":" + protocol + "@" + f.Listen()
+	c, err := client.New(ctx, h.Client)
+	if err != nil {
+		return nil, err
+	}
+	g := &Gateway{Client: c}
+	if err := f.serve(ctx, g, h); err != nil {
+		closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortTimeout)
+		defer cancel()
+		_ = g.Close(closing) // Nothing has been written, and the session expires by itself.
+		return nil, err
+	}
+	return g, nil
+}
+
+func (f *Flags) serve(ctx context.Context, g *Gateway, h Host) error {
+	key, err := g.Client.GatewayKey(ctx, protocol)
+	if err != nil {
+		return err
+	}
+	host, err := f.advertisedHost(ctx, g.Client.Servers())
+	if err != nil {
+		return err
+	}
+	reg, log := prometheus.NewRegistry(), h.Client.Logger
+	g.Client.Stats().Register(reg)
+	cfg := nfs.Config{
+		Client: g.Client, Key: key, Exports: f.exports.exports(), Listen: f.Listen(),
+		Portmap: f.portmap.enabled(f.listen.port), StateDir: h.StateDir, MemoryBytes: int64(f.memory),
+		LeaseTime: f.leaseTime, Registerer: reg, Logger: log,
+	}
+	if f.pnfs {
+		cfg.Gateways = g.Client.Gateways
+	}
+	if g.server, err = nfs.Start(ctx, cfg); errors.Is(err, cfs.NotFound) {
+		return fmt.Errorf("%w; an export is a directory of the cluster, so create it through a mount", err)
+	} else if err != nil {
+		return err
+	}
+	if err := h.Registerer.Register(reg); err != nil {
+		return cfs.E("register the NFS metrics", cfs.Invalid, err)
+	}
+	port := cmp.Or(f.advertise.port, g.server.Addr().(*net.TCPAddr).Port)
+	self := cfs.Gateway{Protocol: protocol, Addr: net.JoinHostPort(host, strconv.Itoa(port)), MetricsAddr: h.MetricsAddr}
+	if metricsHost, port, err := net.SplitHostPort(h.MetricsAddr); err == nil && isWildcard(metricsHost) {
+		self.MetricsAddr = net.JoinHostPort(host, port)
+	}
+	if err := g.Client.Announce(ctx, self); err != nil {
+		return err
+	}
+	log.Info("serving NFS", "listen", g.server.Addr().String(), "advertise", self.Addr, "exports", f.exports.String())
+	return nil
+}
+
+// advertisedHost returns the IP address at which clients reach the gateway. pNFS layouts cannot
+// carry host names.
+func (f *Flags) advertisedHost(ctx context.Context, servers []string) (string, error) {
+	if host := cmp.Or(f.advertise.host, f.listen.host); !isWildcard(host) {
+		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+		if err != nil {
+			return "", cfs.E("resolve the NFS address", cfs.NotFound, err)
+		}
+		for _, addr := range addrs {
+			if addr.Unmap().Is4() { // net.Listen prefers IPv4 too.
+				return addr.Unmap().String(), nil
+			}
+		}
+		return addrs[0].String(), nil
+	}
+	for _, server := range servers {
+		// Connecting a UDP socket selects a route and sends nothing.
+		conn, err := new(net.Dialer).DialContext(ctx, "udp", server)
+		if err != nil {
+			continue
+		}
+		local := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
+		_ = conn.Close()
+		if !local.IsLoopback() {
+			return local.WithZone("").String(), nil
+		}
+	}
+	return "127.0.0.1", nil
+}
+
+// Close stops serving, commits buffered writes and closes the client. Locks stay until the session
+// expires, so that their owners can reclaim them from the next process.
+func (g *Gateway) Close(ctx context.Context) (err error) {
+	if g.server != nil {
+		err = g.server.Close(ctx)
+	}
+	return errors.Join(err, g.Client.Detach(ctx))
+}
+
+// Keep runs a gateway until ctx ends. It retries a failed start and logs each new cause, because a
+// server starts before its cluster has a leader and before the exported directories exist.
+func (f *Flags) Keep(ctx context.Context, host func() Host) {
+	for lastCause := ""; ; {
+		h := host()
+		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+		g, err := f.Start(attempt, h)
+		cancel()
+		if err == nil {
+			<-ctx.Done()
+			closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepCloseTimeout)
+			defer cancel()
+			if err := g.Close(closing); err != nil {
+				h.Client.Logger.Warn("the NFS gateway did not stop cleanly", "err", err)
+			}
+			return
+		}
+		if cause := err.Error(); cause != lastCause && ctx.Err() == nil {
+			h.Client.Logger.Warn("cannot start the NFS gateway; retrying", "err", err)
+			lastCause = cause
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(retryInterval):
+		}
+	}
+}

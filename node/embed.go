@@ -1,0 +1,20 @@
+package node
+
+import (
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/claudefs/claudefs/client"
+)
+
+// ClientConfig returns the configuration for a client in the server's process, which connects with
+// the server's identity.
+func (n *Node) ClientConfig() client.Config {
+	servers := n.leader.servers()
+	if !n.cfg.TLS { // A session that is opened through the socket is not bound to this node's key.
+		servers = append([]string{"unix:" + n.dir.file(socketFile)}, servers...)
+	}
+	return client.Config{Servers: servers, ClusterID: n.cfg.ClusterID, TLS: n.trust.tls()}
+}
+
+// Registerer returns the registry that the server's metrics ports serve.
+func (n *Node) Registerer() prometheus.Registerer { return n.registry }
