@@ -154,6 +154,9 @@ func Load(dir string, logger *slog.Logger) (*Cluster, error) {
 	for _, m := range st.Mounts {
 		m.c = c
 	}
+	for _, g := range st.Gateways {
+		g.c = c
+	}
 	return c, nil
 }
 
@@ -326,9 +329,11 @@ func (c *Cluster) Launch(nodeID int) error {
 	return c.startNode(n)
 }
 
-// KillAll ends every process at the same moment, mount daemons included, and
-// takes the dead mounts off.
+// KillAll kills all servers, gateways and mount daemons at once, and detaches the mounts.
 func (c *Cluster) KillAll() error {
+	for _, g := range c.st.Gateways {
+		g.Process.signal(syscall.SIGKILL)
+	}
 	for _, m := range c.st.Mounts {
 		m.Process.signal(syscall.SIGKILL)
 	}
@@ -344,6 +349,9 @@ func (c *Cluster) KillAll() error {
 	for _, n := range c.st.Nodes {
 		n.Process.kill()
 	}
+	for _, g := range c.st.Gateways {
+		g.Kill()
+	}
 	c.log.Info("killed every process")
 	return errors.Join(errs...)
 }
@@ -356,6 +364,11 @@ func (c *Cluster) Stop(ctx context.Context) error {
 		if m.mounted() || m.Process.alive() {
 			errs = append(errs, m.Unmount(ctx))
 		}
+	}
+	for _, g := range c.st.Gateways {
+		g.Process.signal(syscall.SIGTERM)
+		errs = append(errs, g.Process.wait(ctx))
+		g.Kill()
 	}
 	for _, n := range c.st.Nodes {
 		n.wanted = false
@@ -404,6 +417,9 @@ func (c *Cluster) removeFiles() error {
 	}
 	for _, n := range c.st.Nodes {
 		errs = append(errs, gone(os.RemoveAll(filepath.Join(c.spec.Dir, nodeName(n.ID)))), gone(os.Remove(c.LogPath(n.ID))))
+	}
+	for _, g := range c.st.Gateways {
+		errs = append(errs, g.removeFiles())
 	}
 	errs = append(errs, gone(os.RemoveAll(c.faultDir())))
 	if err := errors.Join(errs...); err != nil {

@@ -29,6 +29,8 @@ type state struct {
 	Nodes           []*node  `json:"nodes"`
 	Mounts          []*Mount `json:"mounts,omitempty"`
 	Network         *network `json:"network,omitempty"`
+
+	Gateways []*NFSGateway `json:"gateways,omitempty"`
 }
 
 // save replaces the state file whole: a reader sees the old or the new one.
@@ -74,6 +76,11 @@ func loadState(dir string) (*state, error) {
 	for _, m := range s.Mounts {
 		if m == nil || m.Name == "" || m.Name != filepath.Base(m.Name) {
 			return nil, cfs.Errorf(op, cfs.Corrupt, "invalid mount name")
+		}
+	}
+	for _, g := range s.Gateways {
+		if g == nil || !validGatewayName(g.Name) {
+			return nil, cfs.Errorf(op, cfs.Corrupt, "invalid gateway name")
 		}
 	}
 	return s, nil

@@ -2,6 +2,7 @@ package demo
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"os"
@@ -41,6 +42,8 @@ type demo struct {
 	want  manifest
 	rates rates
 	dead  int // the node that was killed
+
+	bigSum [sha256.Size]byte // of the file bigName
 }
 
 // Run runs the demo: nil only if every byte was right. Without opt.Keep nothing
@@ -96,6 +99,7 @@ func (d *demo) steps() []step {
 		{"Measure sequential throughput, alternating with fio on this disk", d.sequentialRates},
 		{"Write a large file, remount and check its SHA-256", d.bigFile},
 		{"Read it twice through a cache directory", d.passthrough},
+		{"Read it over NFS", d.readOverNFS},
 		{"Create and close files from one thread", d.createRate},
 		{"Fsync every file and directory", d.syncAll},
 		{"Kill the leader with SIGKILL under load", d.killOne},
@@ -213,6 +217,7 @@ func (d *demo) bigFile(ctx context.Context) error {
 		return err
 	}
 	d.want.add(e)
+	d.bigSum = sum
 	d.out.result("%s, SHA-256 %x matches; %v", units.Format(e.size), sum[:8], fetched)
 	return nil
 }

@@ -43,6 +43,11 @@ func publish(ctx context.Context, c *cluster.Cluster, m *cluster.Mount, tls bool
 	} else {
 		text += export("CFS_TLS", "off") + "unset CFS_IDENTITY_DIR\n"
 	}
+	if port := nfsPort(c); port != "" {
+		text += export("CFS_NFS_PORT", port)
+	} else {
+		text += "unset CFS_NFS_PORT\n"
+	}
 	if err := os.WriteFile(filepath.Join(c.Dir(), envFile), []byte(text), 0o644); err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
@@ -82,6 +87,9 @@ func shellQuote(text string) string {
 func instructions(c *cluster.Cluster, m *cluster.Mount, binary string) string {
 	text := fmt.Sprintf("mounted:   %s\nservers:   %s\nuse it:    source %s; %s admin status\nstop it:   %[4]s demo down --dir %s\n",
 		m.Point, c.AdminAddr(1), shellQuote(filepath.Join(c.Dir(), envFile)), shellQuote(binary), shellQuote(c.Dir()))
+	if port := nfsPort(c); port != "" {
+		text += fmt.Sprintf("NFS:       mount -t nfs -o vers=4.1,port=%s 127.0.0.1:/ MOUNTPOINT\n", port)
+	}
 	for dir := c.Dir(); dir != "/"; dir = filepath.Dir(dir) {
 		if info, err := os.Stat(dir); err == nil && info.Mode()&0o001 == 0 {
 			return text + fmt.Sprintf("note:      other users cannot reach the mount, because they cannot enter %s\n", dir)

@@ -32,6 +32,8 @@ type Options struct {
 	Out      io.Writer
 	Terminal bool
 	Logger   *slog.Logger
+	// NFS makes Up start an NFS gateway too.
+	NFS bool
 }
 
 // MountName is the name of the mount point in the demo's directory.

@@ -31,6 +31,9 @@ func Up(ctx context.Context, opt Options) error {
 		return err
 	}
 	m, err := c.Mount(ctx, MountName)
+	if err == nil && opt.NFS {
+		_, err = startNFS(ctx, c)
+	}
 	if err == nil {
 		err = publish(ctx, c, m, opt.TLS)
 	}

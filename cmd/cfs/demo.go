@@ -90,6 +90,7 @@ func (f *demoFlags) complete(cmd *cobra.Command) error {
 }
 
 func (f *demoFlags) upCommand() *cobra.Command {
+	var with []string
 	cmd := &cobra.Command{
 		Use:   "up",
 		Short: "start a local cluster, mount it at DIR/" + demo.MountName + " and write DIR/env",
@@ -98,11 +99,18 @@ func (f *demoFlags) upCommand() *cobra.Command {
 			if err := f.complete(cmd); err != nil {
 				return err
 			}
+			for _, part := range with {
+				if part != "nfs" {
+					return cli.Usage("--with", "unknown part %q: want nfs", part)
+				}
+				f.opt.NFS = true
+			}
 			return demo.Up(cmd.Context(), f.opt)
 		},
 	}
 	f.add(cmd)
 	cmd.Flags().StringVar(&f.opt.Dir, "dir", "", "directory for the cluster")
+	cmd.Flags().StringSliceVar(&with, "with", nil, "further parts to start: nfs (a gateway on loopback that exports / without root squash)")
 	cmd.Flags().Var(&f.prewrite, "prewrite", "write this much of each device before the start, for stable benchmark results")
 	// It fails only for a name that is not a flag.
 	_ = cmd.MarkFlagRequired("dir")
