@@ -11,7 +11,9 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 
@@ -188,13 +190,21 @@ func TestNamesAreBytes(t *testing.T) {
 }
 
 func TestWeakCacheConsistency(t *testing.T) {
+	// The earlier attributes may be left out, for example if the gateway's lease has lapsed.
+	eventually(t, "every change has its earlier attributes", func() bool { return checkWCC(t) })
+}
+
+func checkWCC(t *testing.T) (complete bool) {
 	g, ctx := start(t, Config{}), t.Context()
+	complete = true
 	h := g.file("f", "")
 	cached := value(g.GetAttr(ctx, g.root))
 	check := func(what string, w nc.WCC) {
 		t.Helper()
 		now := value(g.GetAttr(ctx, g.root))
-		if w.Before.Ctime != cached.Ctime || w.Before.Mtime != cached.Mtime || w.After != now || now.Ctime == cached.Ctime {
+		present := !w.Before.Ctime.IsZero()
+		complete = complete && present
+		if present && (w.Before.Ctime != cached.Ctime || w.Before.Mtime != cached.Mtime) || w.After != now || now.Ctime == cached.Ctime {
 			t.Errorf("%s: %+v, want from %+v to %+v", what, w, cached, now)
 		}
 		cached = now
@@ -210,6 +220,7 @@ func TestWeakCacheConsistency(t *testing.T) {
 	if w, err := g.Remove(ctx, g.root, "missing"); err != nc.ErrNoEnt || w.After != cached {
 		t.Errorf("failed remove = %+v, %v", w, err)
 	}
+	return complete
 }
 
 // If two changes claimed the same earlier state, a client would miss one of them.
@@ -294,6 +305,17 @@ func TestFileSystemInformation(t *testing.T) {
 	if p := value(g.PathConf(ctx, g.root)); p != want {
 		t.Errorf("PathConf = %+v", p)
 	}
+}
+
+func TestCallsAreTraced(t *testing.T) {
+	traces := optrace.New(0, 64)
+	g := start(t, Config{Client: connect(t, client.Config{Traces: traces})})
+	eventually(t, "a slow MKDIR is recorded", func() bool {
+		value(g.Mkdir(t.Context(), g.root, fmt.Sprint(rand.Uint64()), nc.Mode(0o700)))
+		return slices.ContainsFunc(traces.Take(), func(tr optrace.Trace) bool {
+			return tr.Kind.String() == "mkdir" && tr.Ino == value(g.GetAttr(t.Context(), g.root)).FileID && len(tr.Stages()) > 0
+		})
+	})
 }
 
 func TestTruncatedArguments(t *testing.T) {

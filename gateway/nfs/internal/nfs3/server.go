@@ -115,13 +115,14 @@ func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) error {
 	if entry == nil {
 		return err
 	}
-	st, err := s.execute(ctx, c, p)
-	s.replies.end(entry, c, err == nil && p.replay == once && st != errJukebox)
+	final, err := s.execute(ctx, c, p)
+	s.replies.end(entry, c, final && p.replay == once)
 	return err
 }
 
-// execute runs a procedure. It returns an error only if the call gets no NFS status.
-func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (status, error) {
+// execute runs a procedure. It returns an error only if the call gets no NFS status. final reports
+// whether the reply is worth caching, which one to a caller without a valid handle is not.
+func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (final bool, _ error) {
 	r := &request{server: s, call: c, args: &c.Args, reply: &c.Reply, protocol: s.nfs3}
 	if s.cfg.Capability != nil && s.pnfs.Has(c.Proc) && startsWithCapability(c.Args) {
 		r.protocol = s.pnfs
@@ -132,15 +133,15 @@ func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (status
 	switch {
 	case err == nil:
 		r.ctx.End("", nil)
-		return statusOK, nil
+		return true, nil
 	case c.Args.Err() != nil:
 		r.ctx.End("garbage_args", nil)
-		return statusOK, c.Args.Err()
+		return false, c.Args.Err()
 	}
 	st := statusOf(err)
 	r.putFailure(st, p.failure)
 	r.ctx.End(st.Error(), err)
-	return st, nil
+	return r.objects[0].Export != nil && st != errJukebox, nil
 }
 
 func startsWithCapability(args xdr.Reader) bool {

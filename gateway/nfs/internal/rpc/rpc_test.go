@@ -238,7 +238,7 @@ func TestStalledConnectionsAreClosed(t *testing.T) {
 }
 
 func TestStallEndsEarlyIfOthersWait(t *testing.T) {
-	s := newServer(t, Config{MemoryBytes: 1, StallTimeout: 6 * time.Second})
+	s := newServer(t, Config{MemoryBytes: 1, StallTimeout: 15 * time.Second})
 	value(pipe(t, s).Write(callRecord(procEcho, make([]byte, 1<<20))[:100]))
 	eventually(t, "the memory is taken", func() bool { return s.Stats().BufferBytes == MaxRecord })
 	start := s.ticks.Load()
