@@ -112,7 +112,7 @@ func (f *nfsFlags) run(cmd *cobra.Command) error {
 		return err
 	}
 	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(heapBytes())
+		debug.SetMemoryLimit(heapBytes() + f.gateway.MemoryBytes())
 	}
 	reg := prometheus.NewRegistry()
 	host := f.host(reg, log)

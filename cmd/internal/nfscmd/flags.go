@@ -52,6 +52,9 @@ func (f *Flags) Enabled() bool { return len(f.exports.rules) > 0 }
 // Listen returns the HOST:PORT to listen on.
 func (f *Flags) Listen() string { return f.listen.String() }
 
+// MemoryBytes returns the limit of the buffers for requests and replies.
+func (f *Flags) MemoryBytes() int64 { return int64(f.memory) }
+
 // Check returns a usage error if a flag is out of range.
 func (f *Flags) Check() error {
 	if f.leaseTime != 0 && (f.leaseTime < minLeaseTime || f.leaseTime > maxLeaseTime) {

@@ -79,7 +79,7 @@ func (f *Flags) serve(ctx context.Context, g *Gateway, h Host) error {
 	g.Client.Stats().Register(reg)
 	cfg := nfs.Config{
 		Client: g.Client, Key: key, Exports: f.exports.exports(), Listen: f.Listen(),
-		Portmap: f.portmap.enabled(f.listen.port), StateDir: h.StateDir, MemoryBytes: int64(f.memory),
+		Portmap: f.portmap.enabled(f.listen.port), StateDir: h.StateDir, MemoryBytes: f.MemoryBytes(),
 		LeaseTime: f.leaseTime, Registerer: reg, Logger: log,
 	}
 	if f.pnfs {
