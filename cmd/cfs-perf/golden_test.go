@@ -21,6 +21,7 @@ func TestGolden(t *testing.T) {
 			"bench log, bench meta, bench open, bench raft, bench wire": perf.Report{},
 
 			"bench ceiling": perf.Report{},
+			"bench nfs":     perf.Report{},
 			"fio, peers":    perf.Report{},
 			"gate":          perf.GateReport{},
 			"trace":         perf.Activity{},
