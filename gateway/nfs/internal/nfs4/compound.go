@@ -194,10 +194,10 @@ var statuses = map[cfs.Kind]proto.Status{
 	cfs.Unsupported: proto.ErrNotSupp, cfs.CrossDevice: proto.ErrXDev, cfs.Loop: proto.ErrSymlink,
 	cfs.ReadOnly: proto.ErrROFS, cfs.Deadlock: proto.ErrDeadlock,
 
-	// The client should outlast a failover or a restart.
+	// The client should outlast a failover or a restart. If writes were lost, the verifier says so.
 	cfs.Unavailable: proto.ErrDelay, cfs.NotLeader: proto.ErrDelay, cfs.Timeout: proto.ErrDelay,
 	cfs.Overloaded: proto.ErrDelay, cfs.Canceled: proto.ErrDelay, cfs.Closed: proto.ErrDelay,
-	cfs.NoSession: proto.ErrDelay,
+	cfs.NoSession: proto.ErrDelay, cfs.NoLease: proto.ErrDelay,
 }
 
 // status translates the result of a call of vfs.

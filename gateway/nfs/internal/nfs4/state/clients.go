@@ -7,7 +7,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 )
 
-// maxNameBytes bounds the part of a client's owner string that is kept for log messages.
+// maxNameBytes bounds the names of clients and lock owners that are kept to describe them.
 const maxNameBytes = 128
 
 // OwnerID is the digest of the string by which a client or an open owner identifies itself.

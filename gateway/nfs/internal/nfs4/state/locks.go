@@ -21,7 +21,7 @@ type lockKey struct {
 type Lock struct {
 	Ino   cfs.Ino
 	Owner uint64 // in the cluster
-	Name  []byte // the client's name for the owner
+	Name  []byte // the client's name for the owner; empty if it exceeds maxNameBytes
 
 	// Guarded by Table.mu.
 	entry
@@ -99,7 +99,10 @@ func (t *Table) lockOf(c *Client, r *LockRequest) (*Lock, proto.Status) {
 		if st := t.checkRoom(c); st != proto.OK {
 			return nil, st
 		}
-		l = &Lock{Ino: r.Ino, Owner: key.owner, Name: slices.Clone(r.Owner)}
+		l = &Lock{Ino: r.Ino, Owner: key.owner}
+		if len(r.Owner) <= maxNameBytes {
+			l.Name = slices.Clone(r.Owner)
+		}
 		t.locks[key] = l
 		t.addState(o.holder, l)
 	case l.dead || l.holder != o.holder:
@@ -120,9 +123,11 @@ func (t *Table) EndLock(l *Lock, change cfs.Lock, err error) (proto.StateID, pro
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l.busy = false
-	if err == nil {
+	switch cfs.KindOf(err) {
+	case cfs.KindOK:
 		l.ranges = l.ranges.with(change)
-	} else if cfs.KindOf(err) != cfs.Locked {
+	case cfs.Locked, cfs.NoLease, cfs.TooManyLocks: // The cluster has refused the change.
+	default:
 		l.unsure = true
 	}
 	if t.checkClusterSession(); l.session != t.clusterSession {
@@ -137,7 +142,8 @@ func (t *Table) EndLock(l *Lock, change cfs.Lock, err error) (proto.StateID, pro
 	case err == nil:
 		return l.bump(), proto.OK
 	}
-	if l.id.Seq == 0 && l.holder.client.states[l.id.Other] != nil { // The client never saw this stateid.
+	// The client has never seen a stateid whose first lock fails.
+	if l.id.Seq == 0 && l.holder.client.states[l.id.Other] != nil {
 		if t.removeLock(l); st != proto.OK {
 			st = proto.ErrDelay
 		}

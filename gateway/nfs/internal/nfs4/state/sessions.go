@@ -15,8 +15,9 @@ const (
 	MaxCachedBytes    = 2048
 	MaxOps            = 64 // in a COMPOUND
 
-	// A new session gets at most this fraction of the free slots, so that later ones get some too.
-	slotShare = 64
+	// A new session gets at most this fraction of the free slots, not counting a reserve of one for
+	// each possible client.
+	slotShare = 128
 	// minMessageBytes is the size of a message that holds only SEQUENCE.
 	minMessageBytes = 80
 )
@@ -78,7 +79,7 @@ func (t *Table) CreateSession(clientID uint64, seq uint32, p Principal, want Cre
 		t.confirm(c)
 	}
 	fore := &want.Fore
-	fore.Slots = min(max(fore.Slots, 1), MaxSessionSlots, uint32(max((MaxSlots-t.slots)/slotShare, 1)))
+	fore.Slots = min(max(fore.Slots, 1), MaxSessionSlots, uint32(max((MaxSlots-MaxClients-t.slots)/slotShare, 1)))
 	fore.CachedBytes, fore.Ops = min(fore.CachedBytes, MaxCachedBytes), min(fore.Ops, MaxOps)
 	rand.Read(want.ID[:])
 	s := &Session{ID: want.ID, Client: c, Fore: *fore, Back: back, slots: make([]slot, fore.Slots)}

@@ -1,0 +1,194 @@
+package nfs4_test
+
+import (
+	"context"
+	"fmt"
+	"log"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
+	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/vfs"
+)
+
+func TestMain(m *testing.M) {
+	if err := nodetest.Main(m.Run); err != nil {
+		log.Fatal(err)
+	}
+}
+
+const testKey = "0123456789abcdef"
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// value returns the result of a call that must succeed.
+func value[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+func wantStatus(t testing.TB, got, want proto.Status) {
+	t.Helper()
+	if got != want {
+		t.Fatalf("status = %v, want %v", got, want)
+	}
+}
+
+func eventually(t testing.TB, what string, ok func() bool) {
+	t.Helper()
+	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
+		if time.Now().After(deadline) {
+			t.Fatalf("timed out waiting until %s", what)
+		}
+	}
+}
+
+func connect(t testing.TB, name string) *client.Client {
+	c := value(client.New(t.Context(), client.Config{Servers: []string{os.Getenv("CFS_SERVER")}, Name: name, WriteBehind: true}))
+	t.Cleanup(func() { c.Close(context.Background()) })
+	return c
+}
+
+// newDir creates a world-writable directory and returns its name and inode.
+func newDir(t testing.TB, c *client.Client, parent cfs.Ino) (string, cfs.Ino) {
+	name := fmt.Sprintf("test-%x", rand.Uint64())
+	return name, value(c.Create(t.Context(), cfs.Cred{Enforce: true}, parent, name, cfs.ModeDir|0o777, 0, "", true)).Ino
+}
+
+type options struct {
+	exports  []export.Config // by default a new directory, unsquashed
+	name     string          // of the cluster session
+	stateDir string
+	gateways func(context.Context) ([]cfs.Gateway, error)
+}
+
+// server is an NFSv4.1 server on a real cluster, with a clock that only the test advances.
+type server struct {
+	options
+	t       testing.TB
+	cluster *client.Client
+	addr    string
+	metrics *prometheus.Registry
+	nowNS   atomic.Int64
+	stop    func()
+}
+
+func start(t testing.TB, o options) *server {
+	s := &server{options: o, t: t, cluster: connect(t, o.name), metrics: prometheus.NewRegistry()}
+	// The clock is ahead, so that data servers with real clocks accept its layouts.
+	s.nowNS.Store(time.Now().Add(time.Hour).UnixNano())
+	if s.exports == nil {
+		name, _ := newDir(t, s.cluster, cfs.RootIno)
+		s.exports = []export.Config{{Path: "/" + name, Squash: vfs.SquashNone}}
+	}
+	logger := slog.New(slog.DiscardHandler)
+	cfg := nfs4.Config{
+		Exports: value(export.NewTable(t.Context(), s.cluster, []byte(testKey), s.exports)), Session: s.cluster.Session,
+		StateDir: o.stateDir, Observer: observe.New(nil, logger), Logger: logger,
+		Now: func() time.Time { return time.Unix(0, s.nowNS.Load()) },
+	}
+	if o.gateways != nil {
+		cfg.Devices = &pnfs.Devices{Gateways: o.gateways, Session: cfg.Session, Now: cfg.Now, Logger: logger}
+	}
+	handler, transport, l := value(nfs4.New(cfg)), rpc.NewServer(rpc.Config{}), value(net.Listen("tcp", "127.0.0.1:0"))
+	s.metrics.MustRegister(handler, cfg.Observer)
+	transport.Register(proto.Program, proto.Version, handler)
+	transport.Serve(l)
+	s.addr = l.Addr().String()
+	s.stop = sync.OnceFunc(func() {
+		transport.Close()
+		handler.Close()
+		cfg.Exports.Close(context.Background())
+	})
+	t.Cleanup(s.stop)
+	return s
+}
+
+// restart replaces the server. With keepLocks, its cluster session outlives it, as after a crash.
+func (s *server) restart(keepLocks bool) *server {
+	if s.stop(); keepLocks {
+		must(s.t, s.cluster.Detach(s.t.Context()))
+	} else {
+		must(s.t, s.cluster.Close(s.t.Context()))
+	}
+	return start(s.t, s.options)
+}
+
+func (s *server) advance(d time.Duration) { s.nowNS.Add(int64(d)) }
+
+// reconnect returns a client with a session that has not sent RECLAIM_COMPLETE.
+func (s *server) reconnect(name string) *nfsClient {
+	return dial(s.t, "127.0.0.1", s.addr).establish(name)
+}
+
+// mount returns a client that is ready for use, and the root of the first export.
+func (s *server) mount(name string) (*nfsClient, []byte) {
+	c := s.reconnect(name)
+	c.ok(reclaimComplete())
+	return c, c.walk(s.exports[0].Path)
+}
+
+func (s *server) count(kind string) float64 { return metric(s.metrics, "claudefs_nfs4_state", kind) }
+
+// metric returns the sum of a metric's series that have all the given label values.
+func metric(g prometheus.Gatherer, name string, labels ...string) (sum float64) {
+	for _, family := range value(g.Gather()) {
+		for _, m := range family.Metric {
+			matches := 0
+			for _, l := range m.Label {
+				if slices.Contains(labels, l.GetValue()) {
+					matches++
+				}
+			}
+			if family.GetName() == name && matches == len(labels) {
+				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
+			}
+		}
+	}
+	return sum
+}
+
+func (c *nfsClient) ino(h []byte) cfs.Ino {
+	var id uint64
+	c.ok(putFH(h), getAttr(proto.AttrFileID, &id))
+	return cfs.Ino(id)
+}
+
+// nextCallback waits for a callback of a kind.
+func (c *nfsClient) nextCallback(code proto.Op) *callback {
+	c.t.Helper()
+	select {
+	case cb := <-c.callbacks:
+		if cb.code != code {
+			c.t.Fatalf("got callback %d, want %d", cb.code, code)
+		}
+		return &cb
+	case <-time.After(time.Minute):
+		c.t.Fatalf("timed out waiting for callback %d", code)
+		return nil
+	}
+}
