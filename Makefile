@@ -182,6 +182,10 @@ posix: deps ## run go-fuse's posixtest, fio --verify and this project's POSIX te
 pjdfstest: deps build ## run pjdfstest from the source directory PJDFSTEST, over both transports (as root)
 	@hack/pjdfstest.sh "$(or $(PJDFSTEST),$(error pjdfstest: set PJDFSTEST to the directory of the suite))"
 
+.PHONY: pynfs
+pynfs: deps build ## run the NFSv4.1 tests of pynfs, built in the directory PYNFS, against a gateway (as root)
+	@hack/pynfs.sh "$(or $(PYNFS),$(error pynfs: set PYNFS to the directory of the suite))" $(TESTS)
+
 .PHONY: xfstests
 xfstests: deps build ## run xfstests, built in the directory XFSTESTS, on two mounts (as root); select with TESTS="generic/001 -g quick"
 	@hack/xfstests.sh "$(or $(XFSTESTS),$(error xfstests: set XFSTESTS to the directory of the suite))" $(TESTS)
