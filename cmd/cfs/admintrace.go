@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/gateway/nfs"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -47,9 +48,9 @@ func (f *adminFlags) traceCommand() *cobra.Command {
 	return cmd
 }
 
-// traceKinds returns the kinds of operations that mounts and servers record.
+// traceKinds returns the kinds of operations that mounts, gateways and servers record.
 func traceKinds() []string {
-	kinds := append(fuse.Operations(), optrace.Names, optrace.Commit)
+	kinds := slices.Concat(fuse.Operations(), nfs.Operations(), []string{optrace.Names, optrace.Commit})
 	for k := cfs.OpKind(1); k.Valid(); k++ {
 		kinds = append(kinds, k.String())
 	}
