@@ -69,6 +69,9 @@ type Config struct {
 	Traces *optrace.Recorder
 	Boot   func() int64 // CLOCK_BOOTTIME in nanoseconds, by which leases lapse; nil: the system's
 	TLS    *wire.TLS    // of TCP connections; nil: they are not encrypted
+	// NoExclusiveLeases keeps the client from holding exclusive leases. After a crash, those block
+	// reads until the session expires, which is too late for ReclaimLock.
+	NoExclusiveLeases bool
 }
 
 // Client is a session with a cluster. Its methods may be called from any

@@ -234,8 +234,11 @@ func (c *Client) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 	return a, err
 }
 
-// mayOwn reports that what is created with mode is to be owned.
+// mayOwn reports whether the client may take an exclusive lease on an inode with this mode.
 func (c *Client) mayOwn(mode uint32) bool {
+	if c.cfg.NoExclusiveLeases {
+		return false
+	}
 	t := mode & cfs.ModeType
 	return (t == cfs.ModeRegular || t == cfs.ModeDir) && !c.shares.Load() && c.leases.state.Load().epoch != 0 && c.inodes.owned.Load() < maxOwned
 }

@@ -42,7 +42,8 @@ type Export struct {
 // Config configures a gateway. Client, Key and Exports are required.
 type Config struct {
 	// Client is the connection to the cluster. The caller closes it after the Server. Its recorder
-	// receives the gateway's traces.
+	// receives the gateway's traces. Locks can be reclaimed after a crash only if it has a stable
+	// Name and NoExclusiveLeases.
 	Client *client.Client
 	// Key authenticates file handles. All gateways of a cluster use the one that
 	// Client.GatewayKey returns for the purpose "nfs".

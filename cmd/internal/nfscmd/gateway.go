@@ -52,6 +52,7 @@ type Gateway struct {
 func (f *Flags) Start(ctx context.Context, h Host) (*Gateway, error) {
 	// Reclaiming locks needs the same name after a restart, and different ones for two gateways.
 	h.Client.Name = pki.ThisMachine() + ":" + protocol + "@" + f.Listen()
+	h.Client.NoExclusiveLeases = true
 	c, err := client.New(ctx, h.Client)
 	if err != nil {
 		return nil, err
