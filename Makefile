@@ -33,7 +33,7 @@ WHOLE      := ./cluster ./cluster/% ./test ./test/%
 # Tests that `make test` skips and `make acceptance` runs, in the packages test, test/install, test/linear and fuse.
 LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FSX FilesSurviveEveryDeath \
   FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Install.* Layouts LeaderKilledUnderWrites LargeDirectory LikeALocalDisk \
-  Linearizable LocksAcrossMounts LostWritesAreTold NoSpace OpenRaces OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
+  Linearizable LocksAcrossMounts LostWritesAreTold NFSBench NFSGatewayKilled NFSLockReclaim NoSpace OpenRaces OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
   RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryDataDirectoryNotMounted RecoveryLost.* \
   ReleasedDevicesAreBound Restriping RollingUpgrade ServersJoinAndLeave SleepingMount SyncMountOptions Transport \
   TwoDevicesLost TwoMountsInOnePlace UpgradedClusterKeepsItsRedundancy VoterElectsWhoJoinedMeanwhile WritePassthrough
@@ -190,6 +190,11 @@ pynfs: deps build ## run the NFSv4.1 tests of pynfs, built in the directory PYNF
 xfstests: deps build ## run xfstests, built in the directory XFSTESTS, on two mounts (as root); select with TESTS="generic/001 -g quick"
 	@hack/xfstests.sh "$(or $(XFSTESTS),$(error xfstests: set XFSTESTS to the directory of the suite))" $(TESTS)
 
+.PHONY: connectathon
+connectathon: deps deps-vm ## run Connectathon, built in the directory CTHON, over NFSv3, NFSv4.1 and pNFS in a virtual machine (as root)
+	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 60m -run '^TestNFSLinuxClient$$' -args -nfs.kernel $(firstword $(CFS_VM_KERNELS) 6.1) \
+	  -nfs.cthon "$(abspath $(or $(CTHON),$(error connectathon: set CTHON to the directory of the suite)))"
+
 .PHONY: programs
 programs: deps build ## install and run git, go, sqlite, tar, rsync, dpkg, dbench and PostgreSQL in a mount (as root)
 	@hack/deps.sh programs
@@ -200,7 +205,7 @@ deps-vm: ## install QEMU and unpack the guest kernels for make vmtest
 	@hack/vm-deps.sh
 
 .PHONY: vmtest
-vmtest: ## test NVMe devices, and two mounts on Linux 6.1 and 6.12, in a virtual machine (make deps-vm installs it)
+vmtest: ## test NVMe devices, two mounts on Linux 6.1 and 6.12, and the NFS client in a virtual machine (make deps-vm installs it)
 	@hack/vm-test.sh
 
 .PHONY: gate

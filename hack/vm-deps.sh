@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs what hack/vm.sh needs: an emulator and its tools from Debian, and
-# Debian's kernels, which are only unpacked into a cache directory and never
+# Debian's kernels and NFS client tools, which are only unpacked into a cache directory and never
 # installed on this machine. Does nothing when all is there.
 # CFS_VM_KERNELS lists the kernel series. The default is the two that Debian 12 ships.
 set -euo pipefail
@@ -25,7 +25,10 @@ kernels=()
 for series in ${CFS_VM_KERNELS:-6.1 6.12}; do
   compgen -G "$cache/linux-image-$series.*/ready" >/dev/null || kernels+=("$series")
 done
-((${#missing[@]} + ${#kernels[@]})) || exit 0
+# Installing these would start rpcbind on this machine.
+nfs=(nfs-common rpcbind libtirpc3 libtirpc-common libwrap0 libnsl2 netbase)
+[[ ! -e $cache/nfs-client.tar ]] || nfs=()
+((${#missing[@]} + ${#kernels[@]} + ${#nfs[@]})) || exit 0
 
 command -v apt-get >/dev/null || { echo "vm-deps: apt-get not found: install the missing packages manually (${missing[*]:-none}), and unpack a Debian linux-image package into $cache" >&2; exit 1; }
 export DEBIAN_FRONTEND=noninteractive
@@ -35,11 +38,20 @@ if ((${#missing[@]})); then
   echo "vm-deps: installing ${missing[*]}"
   apt-get install -y -qq --no-install-recommends "${missing[@]}"
 fi
-((${#kernels[@]})) || exit 0
+((${#kernels[@]} + ${#nfs[@]})) || exit 0
 
 mkdir -p "$cache"
 work=$(mktemp -d "$cache/unpack.XXXXXX")
 trap 'rm -rf "$work"' EXIT
+if ((${#nfs[@]})); then
+  echo "vm-deps: unpacking ${nfs[*]} into $cache"
+  (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "${nfs[@]}")
+  for deb in "$work"/*.deb; do
+    dpkg-deb -x "$deb" "$work/tree"
+  done
+  tar -C "$work/tree" --exclude=./usr/share --exclude=systemd --exclude=udev -cf "$work/nfs-client.tar" .
+  mv "$work/nfs-client.tar" "$cache"
+fi
 for series in "${kernels[@]}"; do
   # The default kernel and each newer series have a metapackage that names the current build.
   package=$(apt-cache depends --important linux-image-amd64 "linux-image-$series-amd64" 2>/dev/null |

@@ -1,10 +1,11 @@
 #!/usr/bin/env bash
 # Runs the tests that need an NVMe device or an older kernel in the guest of hack/vm.sh. Builds
 # the test binaries here and boots the kernel series of CFS_VM_KERNELS (6.1 and 6.12).
-#   usage: hack/vm-test.sh [nvme] [posix]      (default: both)
+#   usage: hack/vm-test.sh [nvme] [posix] [nfs]      (default: all)
 #     nvme    device tests, on the first kernel: three controllers with logical blocks of 512,
 #             4096 and 512 bytes
 #     posix   two mounts of a cluster, on every kernel
+#     nfs     the NFS client of the first kernel, against gateways on this machine
 # It fails if the machine cannot be started; make deps-vm installs what it needs.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -70,13 +71,14 @@ if [[ ${1:-} == guest ]]; then
   exit 1
 fi
 
-nvme= posix=
-(($#)) || set -- nvme posix
+nvme= posix= nfs=
+(($#)) || set -- nvme posix nfs
 for suite; do
   case $suite in
   nvme) nvme=nvme ;;
   posix) posix=posix ;;
-  *) echo "usage: hack/vm-test.sh [nvme] [posix]" >&2; exit 2 ;;
+  nfs) nfs=nfs ;;
+  *) echo "usage: hack/vm-test.sh [nvme] [posix] [nfs]" >&2; exit 2 ;;
   esac
 done
 read -ra kernels <<<"${CFS_VM_KERNELS:-6.1 6.12}"
@@ -85,10 +87,11 @@ for series in "${kernels[@]}"; do
   hack/vm.sh --kernel "$series" --check
 done
 mkdir -p "$bin"
-for package in ${nvme:+nvme iopath} ${posix:+test}; do
+clusters=$posix$nfs
+for package in ${nvme:+nvme iopath} ${clusters:+test}; do
   CGO_ENABLED=0 go test -vet=off -c -ldflags='-s -w' -o "$bin/$package.test" "./$package"
 done
-[[ -z $posix ]] || CGO_ENABLED=0 go build -ldflags='-s -w' -o "$bin/cfs" ./cmd/cfs
+[[ -z $clusters ]] || CGO_ENABLED=0 go build -ldflags='-s -w' -o "$bin/cfs" ./cmd/cfs
 
 # Each suite gets a fresh guest, so that it does not inherit the other's dirty pages or memory use.
 status=0
@@ -99,4 +102,9 @@ fi
 for series in ${posix:+"${kernels[@]}"}; do
   hack/vm.sh --kernel "$series" --modules ext4,fuse --timeout 900 -- hack/vm-test.sh guest posix || status=$?
 done
+if [[ -n $nfs ]]; then
+  echo "== the NFS client of Linux ${kernels[0]}"
+  (cd test && CFS_NO_CONFIG=1 CLAUDEFS_TEST_BINARY=$bin/cfs "$bin/test.test" -test.run '^TestNFSLinuxClient$' -nfs.kernel "${kernels[0]}") |
+    grep -vE '^=== (RUN|NAME)|^ {8}--- PASS' || status=$?
+fi
 exit $status

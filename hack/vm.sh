@@ -7,6 +7,7 @@
 #     --nvme-size SIZE      size of each namespace, in the syntax of truncate(1) (default: 1G)
 #     --nvme-block B[,B..]  logical block size of each namespace: 512 or 4096 (default: 512)
 #     --modules M[,M..]     kernel modules to load before the command; modprobe works in the guest too
+#     --tap DEVICE          connect the guest's eth0 to this existing tap device (default: no network)
 #     --memory MIB          guest memory, which also holds writes to its root file system (default: 3072)
 #     --timeout SECONDS     time limit for the whole run (default: 300)
 #     --check               only check whether the VM can start, and print the reason if not
@@ -21,12 +22,12 @@ cache=${CFS_VM_CACHE:-${XDG_CACHE_HOME:-${HOME:-/root}/.cache}/claudefs/vm}
 fail() { echo "vm: $*" >&2; exit 125; }
 
 read -r series _ <<<"${CFS_VM_KERNELS:-6.1}"
-controllers=1 size=1G blocks=512 modules= memory=3072 seconds=300 check=
+controllers=1 size=1G blocks=512 modules= tap= memory=3072 seconds=300 check=
 while (($#)); do
   case $1 in
   --check) check=yes; shift; continue ;;
   --) shift; break ;;
-  --kernel | --nvme | --nvme-size | --nvme-block | --modules | --memory | --timeout) (($# > 1)) || fail "$1 needs a value" ;;
+  --kernel | --nvme | --nvme-size | --nvme-block | --modules | --tap | --memory | --timeout) (($# > 1)) || fail "$1 needs a value" ;;
   *) sed -n '4,/^set /{/^set /!s/^# \{0,1\}//p}' "${BASH_SOURCE[0]}" >&2; fail "unknown option $1" ;;
   esac
   case $1 in
@@ -35,6 +36,7 @@ while (($#)); do
   --nvme-size) size=$2 ;;
   --nvme-block) blocks=$2 ;;
   --modules) modules=$2 ;;
+  --tap) tap=$2 ;;
   --memory) memory=$2 ;;
   --timeout) seconds=$2 ;;
   esac
@@ -77,7 +79,7 @@ cp "$(command -v busybox)" "$root/bin/busybox"
 cp "$here/vm-init.sh" "$root/init"
 echo "$tree/lib/modules/$version" >"$root/modules.dir"
 : >"$root/mods.list"
-for module in virtio_pci virtio_console 9p 9pnet_virtio overlay nvme ${modules//,/ }; do
+for module in virtio_pci virtio_console 9p 9pnet_virtio overlay nvme ${tap:+virtio_net} ${modules//,/ }; do
   dependencies=$(modprobe -d "$tree" -S "$version" --show-depends "$module") || fail "the kernel $version has no module $module"
   while read -r how file _; do
     [[ $how == insmod ]] || continue
@@ -115,6 +117,9 @@ for ((i = 0; i < controllers; i++)); do
   )
 done
 
+network=()
+[[ -z $tap ]] || network=(-netdev "tap,id=net,ifname=$tap,script=no,downscript=no" -device "virtio-net-pci,netdev=net,romfile=")
+
 mkfifo "$run/out"
 cat "$run/out" &
 printer=$!
@@ -127,7 +132,7 @@ timeout --foreground -k 10 "$seconds" qemu-system-x86_64 \
   -chardev "file,id=out,path=$run/out" -device virtserialport,chardev=out,name=out \
   -chardev "file,id=status,path=$run/status" -device virtserialport,chardev=status,name=status \
   -fsdev local,id=root,path=/,security_model=none,multidevs=remap,readonly=on -device virtio-9p-pci,fsdev=root,mount_tag=hostroot \
-  "${nvme[@]}" </dev/null >"$run/stderr" 2>&1 &
+  "${nvme[@]}" "${network[@]}" </dev/null >"$run/stderr" 2>&1 &
 emulator=$!
 children+=("$emulator")
 code=0

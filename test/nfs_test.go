@@ -1,0 +1,277 @@
+package test
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/nfsclient"
+)
+
+const exportAll = "--export=/(no_root_squash)"
+
+// startForNFS starts a small cluster with TLS, so that its gateways need their role.
+func startForNFS(t *testing.T) *cluster.Cluster {
+	return start(t, func(s *cluster.Spec) { s.Nodes, s.Devices, s.TLS = 1, 1, true })
+}
+
+// nfsUser is a connection of the user-space client. Its methods fail the test on an error.
+type nfsUser struct {
+	*nfsclient.Client
+	t    *testing.T
+	root nfsclient.Handle
+}
+
+func dialNFS(t *testing.T, addr, export string) *nfsUser {
+	t.Helper()
+	c, err := nfsclient.Dial(t.Context(), addr)
+	must(t, err)
+	t.Cleanup(func() { c.Close() })
+	root, err := c.Mount(t.Context(), export)
+	must(t, err)
+	return &nfsUser{c, t, root}
+}
+
+func (u *nfsUser) create(dir nfsclient.Handle, name string) nfsclient.Handle {
+	u.t.Helper()
+	file, err := u.Create(u.t.Context(), dir, name, nfsclient.Mode(0o644), true)
+	must(u.t, err)
+	return file.Handle
+}
+
+// write sends an UNSTABLE write and returns the verifier.
+func (u *nfsUser) write(file nfsclient.Handle, data []byte) uint64 {
+	u.t.Helper()
+	res, err := u.Write(u.t.Context(), file, data, 0, nfsclient.Unstable)
+	must(u.t, err)
+	return res.Verifier
+}
+
+func (u *nfsUser) commit(file nfsclient.Handle) uint64 {
+	u.t.Helper()
+	verifier, err := u.Commit(u.t.Context(), file)
+	must(u.t, err)
+	return verifier
+}
+
+// check compares a file's size and content, as a client sees them after open.
+func (u *nfsUser) check(what string, file nfsclient.Handle, want []byte) {
+	u.t.Helper()
+	attr, err := u.GetAttr(u.t.Context(), file)
+	must(u.t, err)
+	got := make([]byte, len(want)+1)
+	n, eof, err := u.Read(u.t.Context(), file, got, 0)
+	if err != nil || !eof || attr.Size != uint64(len(want)) || !bytes.Equal(got[:n], want) {
+		u.t.Errorf("%s: size %d, read %d bytes (eof %v, %v) that differ at %d; want %d",
+			what, attr.Size, n, eof, err, firstDifference(got[:n], want), len(want))
+	}
+}
+
+// restartNFS stops a gateway with the given method, starts it and connects again.
+func restartNFS(t *testing.T, g *cluster.NFSGateway, stop func()) *nfsUser {
+	t.Helper()
+	stop()
+	must(t, g.Start(t.Context()))
+	return dialNFS(t, g.Addr, "/")
+}
+
+// Each of a mount and two gateways sees what any other has written and closed. One handle serves on
+// both gateways, also after a rename.
+func TestNFSCloseToOpen(t *testing.T) {
+	if inNFSNamespaces(t) {
+		return
+	}
+	c := startForNFS(t)
+	m := mount(t, c, "fuse")
+	a, b := dialNFS(t, startNFS(t, c, "a", "", exportAll).Addr, "/"), dialNFS(t, startNFS(t, c, "b", "", exportAll).Addr, "/")
+	file := a.create(a.root, "first")
+	path := filepath.Join(m.Point, "f")
+	must(t, os.Rename(filepath.Join(m.Point, "first"), path))
+	writers := []func([]byte){
+		func(data []byte) { must(t, os.WriteFile(path, data, 0)) },
+		func(data []byte) { a.write(file, data); a.commit(file) },
+		func(data []byte) { b.write(file, data); b.commit(file) },
+	}
+	for round, writer := range []int{0, 1, 2, 0, 2, 1, 0} {
+		// Every other round keeps the size, so that only the times show the change.
+		data, what := content(uint64(round), 1000+100_000*(round/2)), fmt.Sprint("round ", round)
+		writers[writer](data)
+		a.check(what+" on gateway a", file, data)
+		b.check(what+" on gateway b", file, data)
+		sameBytes(t, what+" on the mount", path, data)
+	}
+	must(t, os.Remove(path))
+	if _, err := b.GetAttr(t.Context(), file); !errors.Is(err, nfsclient.ErrStale) {
+		t.Errorf("the handle of a removed file: %v, want %v", err, nfsclient.ErrStale)
+	}
+}
+
+// A gateway inside a server waits for its directory, and a standalone one explains why it fails.
+func TestNFSStart(t *testing.T) {
+	if inNFSNamespaces(t) {
+		return
+	}
+	c := start(t, func(s *cluster.Spec) {
+		s.Nodes, s.Devices, s.TLS, s.ServerArgs = 1, 1, true, []string{"--export", "/data", "--nfs-listen", "127.0.0.1"}
+	})
+	m := mount(t, c, "fuse")
+	for role, want := range map[cfs.Role]string{cfs.RoleClient: "--role gateway", cfs.RoleGateway: "/data"} {
+		token, err := c.Token(t.Context(), role, time.Minute)
+		must(t, err)
+		out, err := exec.CommandContext(t.Context(), binary, "nfs", "--server", c.Addrs()[0], "--export", "/data", "--listen", "127.0.0.1:0",
+			"--token", token, "--identity-dir", t.TempDir(), "--state-dir", t.TempDir()).CombinedOutput()
+		if t.Logf("%s", out); err == nil || !strings.Contains(string(out), want) {
+			t.Errorf("role %v: %v, want a failure that names %q", role, err, want)
+		}
+	}
+	must(t, errors.Join(os.Mkdir(m.Point+"/data", 0o755), writeFile(m.Point+"/data/f", []byte("text"))))
+	eventually(t, "the gateway is announced", func() bool { return strings.Contains(admin(t, c, "status"), "127.0.0.1:2049") })
+	u := dialNFS(t, "127.0.0.1:2049", "/data")
+	file, _, err := u.Lookup(t.Context(), u.root, "f")
+	must(t, err)
+	u.check("a file from the mount", file, []byte("text"))
+	if _, err := u.Remove(t.Context(), u.root, "f"); !errors.Is(err, nfsclient.ErrAcces) {
+		t.Errorf("root removes a file although it is squashed: %v", err)
+	}
+	metrics, err := c.NodeMetrics(t.Context(), 1)
+	if got := metrics["claudefs_nfs_bytes_total"]; err != nil || got != 4 {
+		t.Errorf("the server's metrics count %v bytes over NFS (%v), want 4", got, err)
+	}
+}
+
+func TestNFSDemoUp(t *testing.T) {
+	if inNFSNamespaces(t) {
+		return
+	}
+	dir := filepath.Join(newDir(t), "up")
+	commandOutput(t, binary, "demo", "up", "--dir", dir, "--with", "nfs", "--nodes", "1", "--devices", "1", "--device-size", "1GiB")
+	c, err := cluster.Load(dir, nil)
+	must(t, err)
+	defer c.Destroy()
+	env, err := os.ReadFile(dir + "/env")
+	port := regexp.MustCompile(`export CFS_NFS_PORT=(\d+)\n`).FindSubmatch(env)
+	if err != nil || port == nil {
+		t.Fatalf("no CFS_NFS_PORT (%v) in:\n%s", err, env)
+	}
+	u := dialNFS(t, "127.0.0.1:"+string(port[1]), "/")
+	u.create(u.root, "f")
+	if st := stat(t, dir+"/mnt/f"); st.Uid != 0 {
+		t.Errorf("root's file belongs to %d", st.Uid)
+	}
+	commandOutput(t, binary, "demo", "down", "--dir", dir)
+	if _, err := os.Lstat(dir); !errors.Is(err, os.ErrNotExist) || c.NFSGateway("nfs").Alive() {
+		t.Errorf("the directory or the gateway remains: %v", err)
+	}
+}
+
+// Whatever a killed gateway has acknowledged is committed, except UNSTABLE writes, whose loss the
+// verifier shows. Handles and directory cookies stay valid.
+func TestNFSGatewayKilled(t *testing.T) {
+	if inNFSNamespaces(t) {
+		return
+	}
+	ctx, c := t.Context(), startForNFS(t)
+	m := mount(t, c, "fuse")
+	g := startNFS(t, c, "a", "", exportAll)
+	u := dialNFS(t, g.Addr, "/")
+	made, err := u.Mkdir(ctx, u.root, "d", nfsclient.Mode(0o755))
+	must(t, err)
+	const files = 40
+	dir, unseen := made.Handle, map[string]bool{}
+	for i := range files {
+		u.create(dir, fmt.Sprint(i))
+		unseen[fmt.Sprint(i)] = true
+	}
+	var cursor nfsclient.Cursor
+	listMore := func() {
+		entries, err := u.ReadDir(ctx, dir, &cursor, 512, false)
+		must(t, err)
+		for _, e := range entries {
+			if !unseen[e.Name] && e.Name != "." && e.Name != ".." {
+				t.Fatalf("%q is listed twice", e.Name)
+			}
+			delete(unseen, e.Name)
+		}
+	}
+	if listMore(); cursor.EOF {
+		t.Fatal("the first reply has the whole listing")
+	}
+	data := content(1, 300_000)
+	committed, unstable := u.create(u.root, "committed"), u.create(u.root, "unstable")
+	u.write(committed, data)
+	u.commit(committed)
+	verifier := u.write(unstable, data)
+	_, err = u.SetAttr(ctx, dir, nfsclient.Mode(0o700))
+	must(t, err)
+	_, err = u.Rename(ctx, u.root, "d", u.root, "renamed")
+	must(t, err)
+
+	killed := time.Now()
+	u = restartNFS(t, g, g.Kill)
+	u.check("committed data", committed, data) // This fails on any error, such as a grace period's.
+	t.Logf("first read %v after the kill", time.Since(killed))
+	if u.commit(unstable) == verifier {
+		t.Error("the verifier is unchanged, so the client would not send its writes again")
+	}
+	if u.write(unstable, data) != u.commit(unstable) {
+		t.Error("the verifier changes without a restart")
+	}
+	for !cursor.EOF {
+		listMore()
+	}
+	if len(unseen) > 0 {
+		t.Errorf("the listing has skipped %v", unseen)
+	}
+	sameBytes(t, "the repeated write", m.Point+"/unstable", data)
+	if st := stat(t, m.Point+"/renamed"); st.Mode&0o777 != 0o700 {
+		t.Errorf("the directory has mode %o, want 700", st.Mode&0o777)
+	}
+}
+
+// A lock can be reclaimed after a crash and after a clean restart, but not once it has been free.
+func TestNFSLockReclaim(t *testing.T) {
+	if inNFSNamespaces(t) {
+		return
+	}
+	ctx, c := t.Context(), startForNFS(t)
+	m := mount(t, c, "fuse")
+	g := startNFS(t, c, "a", "", exportAll)
+	u := dialNFS(t, g.Addr, "/")
+	lock := nfsclient.Lock{Host: "127.0.0.1", File: u.create(u.root, "f"), PID: 1, Exclusive: true, State: 1}
+	must(t, u.Lock(ctx, lock))
+	tryFUSE := func() error {
+		f := open(t, m.Point+"/f", unix.O_RDWR, 0)
+		defer f.Close()
+		return setLock(f, unix.F_OFD_SETLK, unix.F_WRLCK)
+	}
+	lock.Reclaim = true
+	for _, stop := range []func(){g.Kill, g.Stop} {
+		u = restartNFS(t, g, stop)
+		must(t, u.Lock(ctx, lock))
+		wantErrno(t, "locking through FUSE after a reclaim", tryFUSE(), unix.EAGAIN)
+	}
+	eventually(t, "the old sessions have ended", func() bool { return strings.Count(admin(t, c, "sessions"), "nfs@") == 1 })
+	wantErrno(t, "locking through FUSE after the old sessions have ended", tryFUSE(), unix.EAGAIN)
+
+	u = restartNFS(t, g, func() {
+		g.Kill()
+		eventually(t, "FUSE gets the killed gateway's lock", func() bool { return tryFUSE() == nil })
+	})
+	var status nfsclient.LockStatus
+	if err := u.Lock(ctx, lock); !errors.As(err, &status) {
+		t.Errorf("reclaiming a lock that another client has held: %v, want a refusal", err)
+	}
+	lock.Reclaim = false
+	must(t, u.Lock(ctx, lock)) // A new lock does not wait for a grace period.
+}

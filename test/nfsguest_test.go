@@ -1,0 +1,261 @@
+package test
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"errors"
+	"net/rpc"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"github.com/hanwen/go-fuse/v2/posixtest"
+	"golang.org/x/sys/unix"
+)
+
+// nfsFsxOps is the default length of each fsx run under emulation.
+const nfsFsxOps = 400
+
+// nfsFsxMoves are fsxMoves without fallocate, which needs NFSv4.2.
+var nfsFsxMoves = []func(*fsx) error{
+	(*fsx).read, (*fsx).read, (*fsx).write, (*fsx).write, (*fsx).mapRead, (*fsx).mapWrite, (*fsx).directRead,
+	(*fsx).directWrite, (*fsx).truncate, (*fsx).append, (*fsx).sync, (*fsx).drop, (*fsx).reopen,
+}
+
+// nfsPosixTests is a sample of posixtest. It omits the cases about unlinked open files, which an
+// NFS client renames instead.
+var nfsPosixTests = []string{
+	"AppendWrite", "FileBasic", "Link", "LinkUnlinkRename", "MkdirRmdir", "OpenAt", "ParallelFileOpen",
+	"RenameOverwriteDestExist", "RenameOverwriteDestNoExist", "SymlinkReadlink", "TruncateFile", "TruncateNoFile",
+}
+
+// nfsGuest is the third process of TestNFSLinuxClient.
+type nfsGuest struct{ host *rpc.Client }
+
+// nfsMount is a kernel mount of the export.
+type nfsMount struct{ name, point, options string }
+
+func runNFSGuest(t *testing.T) {
+	*fsxOpsFlag = cmp.Or(*fsxOpsFlag, nfsFsxOps)
+	host, err := rpc.Dial("tcp", nfsHostControl)
+	must(t, err)
+	defer host.Close()
+	g := nfsGuest{host}
+	v3 := nfsMount{"v3", "/mnt/cfs-nfs", "vers=3,proto=tcp"}
+	v41 := nfsMount{"v4.1", "/mnt/v4.1", "vers=4.1,port=" + nfsPlainPort}
+	pnfs := nfsMount{"pnfs", "/mnt/pnfs", "vers=4.1"}
+	var mounts []nfsMount
+	for _, m := range []nfsMount{v3, v41, pnfs} {
+		t.Run(m.name, func(t *testing.T) {
+			must(t, os.MkdirAll(m.point, 0o755))
+			commandOutput(t, "mount", "-t", "nfs", "-o", m.options, nfsHostName+":/data", m.point)
+			mounts = append(mounts, m)
+			if *nfsCthon != "" {
+				runConnectathon(t, m)
+				return
+			}
+			g.checkMount(t, m)
+			if m == pnfs {
+				t.Run("data servers", func(t *testing.T) { g.checkDataServers(t, m) })
+			}
+		})
+	}
+	if *nfsCthon == "" && !t.Failed() {
+		g.checkTogether(t, mounts)
+	}
+	for _, m := range mounts {
+		commandOutput(t, "umount", m.point)
+	}
+	if t.Failed() {
+		t.Logf("kernel log:\n%s", commandOutput(t, "sh", "-c", "dmesg | tail -n 20"))
+	}
+}
+
+func (g nfsGuest) call(t *testing.T, method string, arg, reply any) {
+	t.Helper()
+	must(t, g.host.Call("Host."+method, arg, reply))
+}
+
+func (g nfsGuest) checkMount(t *testing.T, m nfsMount) {
+	inDir := func(name string, check func(t *testing.T, dir string)) {
+		t.Run(name, func(t *testing.T) {
+			dir := filepath.Join(m.point, m.name+"-"+name)
+			must(t, errors.Join(os.Mkdir(dir, 0o777), os.Chmod(dir, 0o777)))
+			check(t, dir)
+		})
+	}
+	inDir("fsx", func(t *testing.T, dir string) { exercise(t, nfsFsxMoves, dir) })
+	for _, name := range nfsPosixTests {
+		inDir(name, posixtest.All[name])
+	}
+	for _, name := range []string{"mmap", "O_DIRECT", "special files", "permission"} {
+		inDir(name, func(t *testing.T, dir string) { semantics[name](t, dir, dir) })
+	}
+	inDir("user", checkCopyAsUser)
+	t.Run("locks", func(t *testing.T) { g.checkLocks(t, m) })
+}
+
+// checkCopyAsUser copies a read-only file with its attributes, as a user that neither side knows.
+func checkCopyAsUser(t *testing.T, dir string) {
+	const uid, gid = 1234, 5678
+	want := content(7, 100_000)
+	must(t, os.WriteFile(dir+"/from", want, 0o444))
+	cp := exec.Command("cp", "-p", dir+"/from", dir+"/caf\xe9")
+	cp.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: uid, Gid: gid}}
+	if out, err := cp.CombinedOutput(); err != nil {
+		t.Fatalf("cp -p: %v: %s", err, out)
+	}
+	sameBytes(t, "the copy", dir+"/caf\xe9", want)
+	from, to := stat(t, dir+"/from"), stat(t, dir+"/caf\xe9")
+	if to.Uid != uid || to.Gid != gid || to.Mode != from.Mode || to.Mtim != from.Mtim {
+		t.Errorf("the copy has %+v, want %d:%d and the mode and mtime of %+v", to, uid, gid, from)
+	}
+}
+
+// fuseCanLock reports whether the host's FUSE mount could lock a file. It keeps the lock.
+func (g nfsGuest) fuseCanLock(t *testing.T, name string) (locked bool) {
+	t.Helper()
+	g.call(t, "Lock", name, &locked)
+	return locked
+}
+
+func (g nfsGuest) checkLocks(t *testing.T, m nfsMount) {
+	name := m.name + "-locked"
+	f := open(t, filepath.Join(m.point, name), unix.O_RDWR|unix.O_CREAT, 0o644)
+	must(t, setLock(f, unix.F_SETLK, unix.F_WRLCK))
+	if g.fuseCanLock(t, name) {
+		t.Fatal("FUSE got a lock that NFS holds")
+	}
+	must(t, setLock(f, unix.F_SETLK, unix.F_UNLCK))
+	if !g.fuseCanLock(t, name) {
+		t.Fatal("FUSE did not get a lock that NFS has released")
+	}
+	wantErrno(t, "a lock that FUSE holds", setLock(f, unix.F_SETLK, unix.F_RDLCK), unix.EAGAIN)
+	granted := make(chan error, 1)
+	go func() { granted <- setLock(f, unix.F_SETLKW, unix.F_WRLCK) }()
+	select {
+	case err := <-granted:
+		t.Fatalf("a blocking lock did not wait for FUSE: %v", err)
+	case <-time.After(300 * time.Millisecond):
+	}
+	g.call(t, "Unlock", name, nil)
+	must(t, <-granted)
+	if g.fuseCanLock(t, name) {
+		t.Error("FUSE got a lock that was granted to NFS")
+	}
+}
+
+// checkDataServers checks that the I/O of a pNFS mount goes to the data servers: writes to one of
+// them, and reads to several.
+func (g nfsGuest) checkDataServers(t *testing.T, m nfsMount) {
+	// during returns how many gateways moved data in each role while f ran.
+	during := func(direction string, f func()) (ds, mds int) {
+		read := func(protocol string) (bytes []float64) {
+			g.call(t, "Counter", []string{"claudefs_nfs_bytes_total", `"` + protocol + `"`, direction}, &bytes)
+			return bytes
+		}
+		dsBefore, mdsBefore := read("pnfs"), read("nfs4")
+		f()
+		dsAfter, mdsAfter := read("pnfs"), read("nfs4")
+		for i := range dsAfter {
+			viaDS, viaMDS := int(dsAfter[i]-dsBefore[i]), int(mdsAfter[i]-mdsBefore[i])
+			t.Logf("gateway %d: %d bytes %s as data server, %d as metadata server", i, viaDS, direction, viaMDS)
+			ds, mds = ds+min(viaDS, 1), mds+min(viaMDS, 1)
+		}
+		return ds, mds
+	}
+	const name, pieceBytes, pieces, strideBytes = "spread", 1 << 20, 4, 8 << 20
+	path, piece := filepath.Join(m.point, name), content(9, pieceBytes)
+	ds, mds := during("written", func() {
+		f := open(t, path, unix.O_WRONLY|unix.O_CREAT, 0o644)
+		for i := range int64(pieces) {
+			_, err := f.WriteAt(piece, i*strideBytes)
+			must(t, err)
+		}
+		must(t, f.Close())
+	})
+	if ds != 1 || mds != 0 {
+		t.Errorf("%d data servers and %d metadata servers got writes, want 1 and 0", ds, mds)
+	}
+	ds, mds = during("read", func() {
+		f, got := open(t, path, unix.O_RDONLY|unix.O_DIRECT, 0), make([]byte, pieceBytes)
+		for i := range int64(pieces) {
+			if _, err := f.ReadAt(got, i*strideBytes); err != nil || !slices.Equal(got, piece) {
+				t.Errorf("piece %d differs at %d: %v", i, firstDifference(got, piece), err)
+			}
+		}
+	})
+	if ds < 2 || mds != 0 {
+		t.Errorf("%d data servers and %d metadata servers got reads, want at least 2 and 0", ds, mds)
+	}
+}
+
+// checkTogether runs the checks that involve all mounts.
+func (g nfsGuest) checkTogether(t *testing.T, mounts []nfsMount) {
+	t.Run("showmount", func(t *testing.T) {
+		if out := commandOutput(t, "showmount", "-e", nfsHostName); !strings.Contains(out, "/data "+nfsGuestIP) {
+			t.Errorf("showmount -e does not list the export:\n%s", out)
+		}
+	})
+	if len(mounts) == 0 {
+		return // -test.run has excluded them.
+	}
+	t.Run("close-to-open", func(t *testing.T) {
+		var points []string
+		for _, m := range mounts {
+			points = append(points, m.point)
+		}
+		exercise(t, nfsFsxMoves, points...)
+	})
+	t.Run("restart", func(t *testing.T) { g.checkRestart(t, mounts) })
+}
+
+// checkRestart kills the server's gateway while each mount has a locked file with dirty data.
+func (g nfsGuest) checkRestart(t *testing.T, mounts []nfsMount) {
+	want := content(11, 3<<20)
+	var files []*os.File
+	for _, m := range mounts {
+		f := open(t, filepath.Join(m.point, m.name+"-restart"), unix.O_RDWR|unix.O_CREAT, 0o644)
+		must(t, setLock(f, unix.F_SETLK, unix.F_WRLCK))
+		_, err := f.Write(want[:2<<20])
+		must(t, err)
+		// This sends UNSTABLE writes, and no COMMIT.
+		must(t, unix.SyncFileRange(int(f.Fd()), 0, 0, unix.SYNC_FILE_RANGE_WRITE|unix.SYNC_FILE_RANGE_WAIT_AFTER))
+		files = append(files, f)
+	}
+	g.call(t, "Crash", time.Duration(0), nil)
+	for _, f := range files {
+		_, err := f.Write(want[2<<20:])
+		must(t, errors.Join(err, f.Sync()))
+	}
+	// Until then, the old session holds the locks whether or not they have been reclaimed.
+	eventually(t, "the killed gateway's session has ended", func() bool {
+		var sessions int
+		g.call(t, "Sessions", "nfs@:2049", &sessions)
+		return sessions == 1
+	})
+	for _, f := range files {
+		name := filepath.Base(f.Name())
+		if g.fuseCanLock(t, name) {
+			t.Errorf("%s: the lock was not reclaimed", name)
+		}
+		var got [sha256.Size]byte
+		if g.call(t, "Sum", name, &got); got != sha256.Sum256(want) {
+			t.Errorf("%s: FUSE reads other data than NFS has written", name)
+		}
+	}
+}
+
+func runConnectathon(t *testing.T, m nfsMount) {
+	for _, suite := range []string{"basic", "general", "special", "lock"} {
+		t.Run(suite, func(t *testing.T) {
+			t.Chdir(*nfsCthon)
+			commandOutput(t, "sh", "runtests", "-"+suite[:1], "-f", filepath.Join(m.point, "cthon-"+m.name))
+		})
+	}
+}
