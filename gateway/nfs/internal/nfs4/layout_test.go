@@ -55,7 +55,12 @@ type dataServer struct {
 // startPNFS starts a metadata server and two gateways, which it returns by universal address.
 func startPNFS(t *testing.T) (*server, map[string]dataServer) {
 	var gateways []cfs.Gateway
-	s := start(t, options{gateways: func(context.Context) ([]cfs.Gateway, error) { return gateways, nil }})
+	ready := make(chan struct{})
+	defer close(ready)
+	s := start(t, options{gateways: func(context.Context) ([]cfs.Gateway, error) {
+		<-ready
+		return gateways, nil
+	}})
 	servers := map[string]dataServer{}
 	for range 2 {
 		metrics := prometheus.NewRegistry()
