@@ -59,7 +59,7 @@ type conn struct {
 
 	mu      sync.Mutex
 	lastXID uint32
-	pending map[uint32]chan *[]byte
+	pending map[uint32]*pendingCall
 }
 
 // Dial connects to a TCP address. The client acts as root.
@@ -73,7 +73,7 @@ func Dial(ctx context.Context, addr string) (*Client, error) {
 
 // New returns a client that acts as root on an existing connection, which it takes over.
 func New(nc net.Conn) *Client {
-	c := &conn{nc: nc, done: make(chan struct{}), lastXID: rand.Uint32(), pending: map[uint32]chan *[]byte{}}
+	c := &conn{nc: nc, done: make(chan struct{}), lastXID: rand.Uint32(), pending: map[uint32]*pendingCall{}}
 	c.buffers.New = func() any { return new([]byte) }
 	go func() {
 		c.err = fmt.Errorf("connection to %s lost: %w", nc.RemoteAddr(), c.readReplies())
@@ -96,18 +96,59 @@ func (c *Client) Close() error {
 	return err
 }
 
+// pendingCall is a call that waits for its reply.
+type pendingCall struct {
+	sink  []byte // receives the data of a READ reply directly
+	sunk  int    // bytes in sink, which the reply then lacks
+	reply chan *[]byte
+}
+
 func (c *conn) readReplies() error {
 	r := bufio.NewReader(c.nc)
 	for {
-		buf := c.buffers.Get().(*[]byte)
-		if err := readRecord(r, buf); err != nil {
+		head, err := r.Peek(8)
+		if err != nil {
 			return err
 		}
-		reply := xdr.NewReader(*buf)
-		if waiter := c.take(reply.Uint32()); waiter != nil {
-			waiter <- buf
+		mark, call := binary.BigEndian.Uint32(head), c.take(binary.BigEndian.Uint32(head[4:]))
+		buf := c.buffers.Get().(*[]byte)
+		if call != nil && call.sink != nil && mark > lastFragment|uint32(r.Size()) {
+			err = readInto(r, int(mark&^lastFragment), buf, call)
+		} else {
+			err = readRecord(r, buf)
+		}
+		if err != nil {
+			return err
+		}
+		if call != nil {
+			call.reply <- buf
 		}
 	}
+}
+
+// readInto reads a long READ reply of one fragment, and its data straight into the call's sink.
+func readInto(r *bufio.Reader, length int, buf *[]byte, call *pendingCall) error {
+	const maxHeader = 4 + 24 + maxAuthBytes + 104
+	head, err := r.Peek(maxHeader)
+	if err != nil {
+		return err
+	}
+	in := xdr.NewReader(head[4+12:]) // after the XID and the types of the message and reply
+	in.Uint32()
+	in.Opaque(maxAuthBytes)
+	in.Fixed(8) // the statuses of RPC and NFS
+	readPostOp(&in)
+	in.Fixed(8) // count and EOF
+	n, end := int(in.Uint32()), len(head)-len(in.Rest())
+	if in.Err() != nil || n > len(call.sink) || end-4+n+xdr.Pad(n) != length {
+		return readRecord(r, buf)
+	}
+	*buf = append(append((*buf)[:0], head[4:end-4]...), 0, 0, 0, 0)
+	_, _ = r.Discard(end) // Peek has buffered them.
+	if call.sunk, err = io.ReadFull(r, call.sink[:n]); err == nil {
+		_, err = r.Discard(xdr.Pad(n))
+	}
+	return err
 }
 
 func readRecord(r *bufio.Reader, buf *[]byte) error {
@@ -135,23 +176,24 @@ func readRecord(r *bufio.Reader, buf *[]byte) error {
 }
 
 // expect registers a call under xid, or under a new XID if that is 0.
-func (c *conn) expect(xid uint32) (uint32, chan *[]byte) {
+func (c *conn) expect(xid uint32, call *pendingCall) uint32 {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	for xid == 0 {
 		c.lastXID++
 		xid = c.lastXID
 	}
-	c.pending[xid] = make(chan *[]byte, 1)
-	return xid, c.pending[xid]
+	call.reply = make(chan *[]byte, 1)
+	c.pending[xid] = call
+	return xid
 }
 
-func (c *conn) take(xid uint32) chan *[]byte {
+func (c *conn) take(xid uint32) *pendingCall {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	waiter := c.pending[xid]
+	call := c.pending[xid]
 	delete(c.pending, xid)
-	return waiter
+	return call
 }
 
 // Proc identifies a remote procedure.
@@ -160,12 +202,12 @@ type Proc struct{ Prog, Vers, Number uint32 }
 // Call calls any procedure. encode appends the arguments, and decode reads the results, which are
 // valid only until it returns. Either may be nil.
 func (c *Client) Call(ctx context.Context, p Proc, encode func(*xdr.Writer), decode func(*xdr.Reader) error) error {
-	return c.call(ctx, p, encode, nil, decode)
+	return c.call(ctx, p, encode, nil, new(pendingCall), decode)
 }
 
 // call is like Call, and sends payload after the arguments without copying it.
-func (c *Client) call(ctx context.Context, p Proc, encode func(*xdr.Writer), payload []byte, decode func(*xdr.Reader) error) error {
-	xid, waiter := c.conn.expect(c.xid)
+func (c *Client) call(ctx context.Context, p Proc, encode func(*xdr.Writer), payload []byte, call *pendingCall, decode func(*xdr.Reader) error) error {
+	xid := c.conn.expect(c.xid, call)
 	defer c.conn.take(xid)
 	w := c.header(xid, p)
 	if encode != nil {
@@ -176,14 +218,17 @@ func (c *Client) call(ctx context.Context, p Proc, encode func(*xdr.Writer), pay
 	}
 	var buf *[]byte
 	select {
-	case buf = <-waiter:
+	case buf = <-call.reply:
 	case <-ctx.Done():
+		if call.sink != nil && c.conn.take(xid) == nil && len(call.reply) == 0 {
+			_ = c.Close() // The sink must not change after the call has returned.
+		}
 		return ctx.Err()
 	case <-c.conn.done:
-		if len(waiter) == 0 {
+		if len(call.reply) == 0 {
 			return c.conn.err
 		}
-		buf = <-waiter
+		buf = <-call.reply
 	}
 	defer c.conn.buffers.Put(buf)
 	return decodeReply(*buf, decode)

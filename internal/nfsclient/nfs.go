@@ -117,19 +117,21 @@ func (c *Client) Readlink(ctx context.Context, h Handle) (target string, err err
 	return target, err
 }
 
-// Read makes one READ call.
+// Read makes one READ call. If ctx ends while the data arrives, the connection is closed.
 func (c *Client) Read(ctx context.Context, h Handle, p []byte, offset uint64) (n int, eof bool, err error) {
-	err = c.query(ctx, procRead, func(w *xdr.Writer) {
+	call := &pendingCall{sink: p}
+	err = c.call(ctx, NFS(procRead), func(w *xdr.Writer) {
 		h.put(w)
 		w.Uint64(offset)
 		w.Uint32(uint32(len(p)))
-	}, func(r *xdr.Reader) {
+	}, nil, call, results(func(r *xdr.Reader) {
+		readPostOp(r)
 		count := r.Uint32()
 		eof = r.Bool()
-		if n = copy(p, r.Opaque(len(p))); uint32(n) != count {
+		if n = call.sunk + copy(p, r.Opaque(len(p))); uint32(n) != count {
 			r.Fail()
 		}
-	})
+	}, skipPostOp))
 	return n, eof, err
 }
 
@@ -157,7 +159,7 @@ func (c *Client) Write(ctx context.Context, h Handle, p []byte, offset uint64, h
 		h.put(w)
 		w.Uint64(offset)
 		put(w, uint32(len(p)), uint32(how), uint32(len(p)))
-	}, p, results(func(r *xdr.Reader) {
+	}, p, new(pendingCall), results(func(r *xdr.Reader) {
 		res = Written{WCC: readWCC(r), Count: int(r.Uint32()), Committed: Stability(r.Uint32()), Verifier: r.Uint64()}
 	}, skipWCC))
 	return res, err
