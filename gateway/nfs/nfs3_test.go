@@ -195,7 +195,7 @@ func TestWeakCacheConsistency(t *testing.T) {
 }
 
 func checkWCC(t *testing.T) (complete bool) {
-	g, ctx := start(t, Config{}), t.Context()
+	g, ctx := start(t, Config{Client: connect(t, client.Config{NoExclusiveLeases: true})}), t.Context()
 	complete = true
 	h := g.file("f", "")
 	cached := value(g.GetAttr(ctx, g.root))
