@@ -176,7 +176,8 @@ type bed struct {
 	// stuck are shards whose gets wait for the channel, or to be given up, and fail; guarded by mu
 	stuck      map[shardID]chan struct{}
 	inlineFull atomic.Bool
-	requests   atomic.Uint64 // that metadata servers have seen
+	grant      atomic.Pointer[wirepb.SpaceGrant] // of every heartbeat; nil: no space is reserved
+	requests   atomic.Uint64                     // that metadata servers have seen
 	// before is called with a client's command before it is applied, after with it
 	// afterwards: true loses the reply and every connection. answered is called with
 	// a query that has been answered and not sent. Each may block.

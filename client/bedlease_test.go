@@ -130,7 +130,7 @@ func (l *bedLeases) heartbeat(m *wirepb.Heartbeat) *wirepb.HeartbeatReply {
 		}
 		l.wakeLocked()
 	}
-	return &wirepb.HeartbeatReply{Epoch: s.epoch, LeaseMs: uint32(leaseTime.Milliseconds())}
+	return &wirepb.HeartbeatReply{Epoch: s.epoch, LeaseMs: uint32(leaseTime.Milliseconds()), Space: l.b.grant.Load()}
 }
 
 func (l *bedLeases) watch(ctx context.Context, m *wirepb.Watch) *wirepb.WatchReply {

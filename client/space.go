@@ -97,6 +97,13 @@ func (s *credit) grant(g *wirepb.SpaceGrant) {
 	}
 }
 
+// isEnforced reports whether the leader reserves space for this session.
+func (s *credit) isEnforced() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.enforced
+}
+
 // blocked reports whether a writer is waiting for credit.
 func (s *credit) blocked() bool {
 	s.mu.Lock()

@@ -3,6 +3,7 @@ package client
 import (
 	"context"
 	"slices"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
@@ -13,12 +14,17 @@ import (
 // written three times and synced once for each MiB, while one stripe takes as many small writes.
 const maxInlineTogether = 64 << 10
 
+// reservedWait is how long a flush waits for full devices if the leader has reserved the space. The
+// devices are then probably full of freed shards, which they are about to delete.
+const reservedWait = 10 * time.Second
+
 // put makes the bytes of chunks that were sealed together durable and hands them to the committer.
 func (n *inode) put(ks []*chunk) {
 	sess := n.c.session.Load()
 	ctx, end := n.c.began(optrace.Commit, n.ino)
+	start := time.Now()
 	err := n.c.putChunks(ctx, sess, ks)
-	for cfs.KindOf(err) == cfs.NoSpace && n.stall(ks) {
+	for cfs.KindOf(err) == cfs.NoSpace && n.stall(ks, !sess.space.isEnforced() || time.Since(start) > reservedWait) {
 		sleep(ctx, maxBackoff)
 		err = n.c.putChunks(ctx, n.c.session.Load(), ks)
 	}
@@ -42,16 +48,19 @@ func (n *inode) put(ks []*chunk) {
 	n.kickLocked() // after a failure too: what is put already may have waited for these chunks
 }
 
-// stall fails the flushes that wait for a put that found no space, and reports whether the put is to
-// be retried. Accepted data is kept until there is room, unless its file is deleted.
-func (n *inode) stall(ks []*chunk) bool {
+// stall handles a put that found no space, and reports whether the put is to be retried. Accepted
+// data is kept until there is room, unless its file is deleted. If report is true, the flushes that
+// wait for the put fail.
+func (n *inode) stall(ks []*chunk, report bool) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for _, k := range ks {
 		k.settle()
 	}
-	n.stalls++
-	n.movedLocked()
+	if report {
+		n.stalls++
+		n.movedLocked()
+	}
 	return slices.ContainsFunc(ks, func(k *chunk) bool { return k.state != chunkDropped })
 }
 
