@@ -104,7 +104,7 @@ for series in ${posix:+"${kernels[@]}"}; do
 done
 if [[ -n $nfs ]]; then
   echo "== the NFS client of Linux ${kernels[0]}"
-  (cd test && CFS_NO_CONFIG=1 CLAUDEFS_TEST_BINARY=$bin/cfs "$bin/test.test" -test.run '^TestNFSLinuxClient$' -nfs.kernel "${kernels[0]}") |
-    grep -vE '^=== (RUN|NAME)|^ {8}--- PASS' || status=$?
+  (cd test && CFS_NO_CONFIG=1 CLAUDEFS_TEST_BINARY=$bin/cfs "$bin/test.test" -test.v -test.run '^TestNFSLinuxClient$' -nfs.kernel "${kernels[0]}") |
+    grep -vE '^ *=== |--- PASS: .*/.*/' || status=$?
 fi
 exit $status
