@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the NFSv4.1 server tests of pynfs against the gateway of a demo cluster. Its argument is the suite's directory
+# Runs the NFSv4.1 and NFSv4.2 server tests of pynfs against the gateway of a demo cluster. Its argument is the suite's directory
 # (https://github.com/kofemann/pynfs), after `./setup.py build`. Further arguments replace the selection of tests.
 # PYTHON names an interpreter that has the modules ply and gssapi.
 set -euo pipefail
@@ -17,7 +17,8 @@ CFS_DEMO_ARGS="--with nfs ${CFS_DEMO_ARGS:-}" inmount_up
 source "${base:?}/c/env"
 mkdir "${mnt:?}/pynfs"
 cd "$suite/nfs4.1"
-"${PYTHON:-/usr/bin/python3}" testserver.py "127.0.0.1:${CFS_NFS_PORT:?}/pynfs" --minorversion 1 --maketree --rundeps --hidepass "$@" 2>&1 |
+"${PYTHON:-/usr/bin/python3}" testserver.py "127.0.0.1:${CFS_NFS_PORT:?}/pynfs" --minorversion 2 --maketree --rundeps --hidepass "$@" 2>&1 |
   grep -v '^INFO ' | tee "$base/out"
-# The suite's exit status does not reflect failed tests.
-grep -qE '^Of those: [0-9]+ Skipped, 0 Failed, [0-9]+ Warned, [1-9][0-9]* Passed' "$base/out"
+# The suite's exit status does not reflect failed tests. ALLOC1 to ALLOC3 fail because ALLOCATE is not supported.
+grep -qE '^Of those: .* [1-9][0-9]* Passed' "$base/out"
+! grep -E ': FAILURE$' "$base/out" | grep -qvE '^ALLOC[123] '

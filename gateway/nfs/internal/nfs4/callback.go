@@ -21,6 +21,7 @@ type callbackTarget struct {
 
 // backChannel carries a session's callbacks, one at a time. It implements state.BackChannel.
 type backChannel struct {
+	minor  uint32                   // the session's minor version
 	conn   atomic.Pointer[rpc.Conn] // the last one bound
 	target atomic.Pointer[callbackTarget]
 
@@ -29,8 +30,8 @@ type backChannel struct {
 	unsure bool          // it may have accepted the next one too
 }
 
-func newBackChannel(target *callbackTarget) *backChannel {
-	b := &backChannel{slot: make(chan struct{}, 1)}
+func newBackChannel(minor uint32, target *callbackTarget) *backChannel {
+	b := &backChannel{minor: minor, slot: make(chan struct{}, 1)}
 	b.target.Store(target)
 	return b
 }
@@ -80,7 +81,7 @@ func (s *Server) callback(ctx context.Context, c *state.Client, op proto.Op, arg
 func (b *backChannel) send(ctx context.Context, id proto.SessionID, seq uint32, op proto.Op, args []byte) (proto.Status, error) {
 	var w xdr.Writer
 	// An empty tag, the minor version, an unused identifier and the number of operations.
-	for _, v := range [...]uint32{0, proto.MinorVersion, 0, 2, uint32(proto.CBSequence)} {
+	for _, v := range [...]uint32{0, b.minor, 0, 2, uint32(proto.CBSequence)} {
 		w.Uint32(v)
 	}
 	w.Fixed(id[:])

@@ -105,9 +105,9 @@ func decode(r *xdr.Reader, out ...any) {
 	}
 }
 
-func encodeCompound(ops ...op) []byte {
+func encodeCompound(minor int, ops ...op) []byte {
 	var w xdr.Writer
-	encode(&w, "", proto.MinorVersion, len(ops))
+	encode(&w, "", minor, len(ops))
 	for _, o := range ops {
 		encode(&w, uint32(o.code), o.args)
 	}
@@ -126,6 +126,7 @@ type nfsClient struct {
 	conn      *rpc.Conn
 	cred      rpc.Cred
 	name      string
+	minor     int
 	verifier  uint64
 	id        uint64
 	session   [16]byte
@@ -139,7 +140,7 @@ type nfsClient struct {
 // dial connects from a loopback address, as root and without a session.
 func dial(t testing.TB, source, addr string) *nfsClient {
 	c := &nfsClient{
-		t: t, cred: rpc.Cred{Flavor: proto.AuthSys}, verifier: 1,
+		t: t, cred: rpc.Cred{Flavor: proto.AuthSys}, verifier: 1, minor: 1,
 		callbacks: make(chan callback, 64), callbackStatus: new(atomic.Uint32),
 	}
 	s := rpc.NewServer(rpc.Config{})
@@ -163,7 +164,7 @@ func (c *nfsClient) ServeRPC(_ context.Context, call *rpc.Call) error {
 // send runs a COMPOUND as it is given.
 func (c *nfsClient) send(ops ...op) proto.Status {
 	c.t.Helper()
-	reply, err := c.conn.Call(c.t.Context(), proto.Program, proto.Version, proto.ProcCompound, c.cred, encodeCompound(ops...))
+	reply, err := c.conn.Call(c.t.Context(), proto.Program, proto.Version, proto.ProcCompound, c.cred, encodeCompound(c.minor, ops...))
 	must(c.t, err)
 	r := xdr.NewReader(reply)
 	var status, count uint32

@@ -29,6 +29,7 @@ type compound struct {
 	args *xdr.Reader
 	res  *xdr.Writer
 
+	minor          uint32
 	index, count   int // of the current operation, and of all
 	current, saved filehandle
 
@@ -55,7 +56,7 @@ func (c *compound) run(ctx context.Context) error {
 	countAt := c.res.Placeholder()
 	c.count = int(min(count, state.MaxOps+1)) // SEQUENCE rejects the excess.
 	st := proto.OK
-	if minor != proto.MinorVersion {
+	if c.minor = minor; minor < proto.MinMinorVersion || minor > proto.MaxMinorVersion {
 		st = proto.ErrMinorVersMismatch
 	}
 	for ; st == proto.OK && c.index < c.count; c.index++ {
@@ -76,14 +77,14 @@ func (c *compound) run(ctx context.Context) error {
 func (c *compound) step(ctx context.Context) proto.Status {
 	number := proto.Op(c.args.Uint32())
 	index := uint32(number)
-	if !c.observed.Has(index) || index == illegalOp {
+	if !c.observed.Has(index) || index == illegalOp || c.minor == 1 && number >= proto.OpAllocate {
 		number, index = proto.OpIllegal, illegalOp
 	}
 	c.res.Uint32(uint32(number))
 	statusAt := c.res.Placeholder()
 	c.cause, c.keepResults = nil, false
 
-	op, observed := &c.ops[index], c.observed.Begin(ctx, index)
+	op, observed := operations[index], c.observed.Begin(ctx, index)
 	observed.Trace(c.current.Ino)
 	st := c.admit(number, op)
 	if st == proto.OK {
@@ -109,7 +110,7 @@ func (c *compound) step(ctx context.Context) proto.Status {
 }
 
 // admit checks that an operation may run at this point of the COMPOUND.
-func (c *compound) admit(number proto.Op, op *operation) proto.Status {
+func (c *compound) admit(number proto.Op, op operation) proto.Status {
 	switch first := c.index == 0; {
 	case c.args.Err() != nil:
 		return proto.ErrBadXDR
@@ -193,6 +194,7 @@ var statuses = map[cfs.Kind]proto.Status{
 	cfs.NoSpace: proto.ErrNoSpc, cfs.InlineFull: proto.ErrNoSpc, cfs.TooManyLocks: proto.ErrNoSpc,
 	cfs.Unsupported: proto.ErrNotSupp, cfs.CrossDevice: proto.ErrXDev, cfs.Loop: proto.ErrSymlink,
 	cfs.ReadOnly: proto.ErrROFS, cfs.Deadlock: proto.ErrDeadlock,
+	cfs.NoAttr: proto.ErrNoXattr, cfs.TooBig: proto.ErrXattr2Big,
 
 	// The client should outlast a failover or a restart. If writes were lost, the verifier says so.
 	cfs.Unavailable: proto.ErrDelay, cfs.NotLeader: proto.ErrDelay, cfs.Timeout: proto.ErrDelay,

@@ -1,5 +1,6 @@
 // Package nfs4 is an NFSv4.1 server (RFC 8881) and a pNFS metadata server for flexible file layouts
-// (RFC 8435). It has no delegations, named attributes, NFSv4 ACLs or RPCSEC_GSS.
+// (RFC 8435). It has no delegations, named attributes, NFSv4 ACLs or RPCSEC_GSS. Of minor version
+// 2, whose features are all optional, it has only extended attributes (RFC 8276).
 //
 //	s, err := nfs4.New(nfs4.Config{Exports: table, ...})
 //	if err != nil {

@@ -245,6 +245,9 @@ const (
 	accessExtend
 	accessDelete
 	accessExecute
+	accessXattrRead
+	accessXattrWrite
+	accessXattrList
 )
 
 // accessCheck is the permissions that some rights need.
@@ -253,14 +256,19 @@ type accessCheck struct{ rights, want uint32 }
 var (
 	fileChecks = [...]accessCheck{
 		{accessRead, perm.Read}, {accessModify | accessExtend, perm.Write}, {accessExecute, perm.Exec},
+		{accessXattrRead | accessXattrList, perm.Read}, {accessXattrWrite, perm.Write},
 	}
 	dirChecks = [...]accessCheck{
 		{accessRead, perm.Read}, {accessModify | accessExtend | accessDelete, perm.Write | perm.Exec}, {accessLookup, perm.Exec},
+		{accessXattrRead | accessXattrList, perm.Read}, {accessXattrWrite, perm.Write},
 	}
 )
 
 func (c *compound) access(ctx context.Context) proto.Status {
 	asked := c.args.Uint32()
+	if c.minor == 1 {
+		asked &= accessXattrRead - 1
+	}
 	a, st := c.attrOf(ctx, &c.current)
 	if st = cmp.Or(c.decoded(), st); st != proto.OK {
 		return st

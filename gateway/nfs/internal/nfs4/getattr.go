@@ -52,6 +52,14 @@ func newAttrTable() attrTable {
 	return t
 }
 
+// supportedAttrs returns the attributes of the request's minor version.
+func (c *compound) supportedAttrs() proto.Bitmap {
+	if c.minor == 1 {
+		return c.attrs.supported.Without(proto.BitmapOf(proto.AttrXattrSupport))
+	}
+	return c.attrs.supported
+}
+
 // attrSource is what the attributes of a file are taken from.
 type attrSource struct {
 	cfs.Attr
@@ -67,7 +75,7 @@ func constant64(v uint64) attrEncoder { return func(w *xdr.Writer, _ *attrSource
 
 // attrEncoders has an entry for every attribute that can be read.
 var attrEncoders = [...]attrEncoder{
-	proto.AttrSupportedAttrs:    func(w *xdr.Writer, s *attrSource) { s.c.attrs.supported.Write(w) },
+	proto.AttrSupportedAttrs:    func(w *xdr.Writer, s *attrSource) { s.c.supportedAttrs().Write(w) },
 	proto.AttrType:              func(w *xdr.Writer, s *attrSource) { w.Uint32(fileTypes[s.Mode&cfs.ModeType]) },
 	proto.AttrFHExpireType:      constant32(0), // persistent
 	proto.AttrChange:            func(w *xdr.Writer, s *attrSource) { w.Uint64(vfs.ChangeAttr(&s.Attr)) },
@@ -113,6 +121,7 @@ var attrEncoders = [...]attrEncoder{
 	proto.AttrMountedOnFileID:   func(w *xdr.Writer, s *attrSource) { w.Uint64(uint64(s.Ino)) },
 	proto.AttrFSLayoutTypes:     writeLayoutTypes,
 	proto.AttrSuppAttrExclCreat: func(w *xdr.Writer, s *attrSource) { s.c.attrs.exclusive.Write(w) },
+	proto.AttrXattrSupport:      constant32(1),
 }
 
 // fileTypes translates the type bits of a mode.
@@ -189,7 +198,7 @@ func (c *compound) sourceOf(ctx context.Context, want proto.Bitmap) (*attrSource
 }
 
 func (c *compound) getAttr(ctx context.Context) proto.Status {
-	want := proto.ReadBitmap(c.args).And(c.attrs.supported)
+	want := proto.ReadBitmap(c.args).And(c.supportedAttrs())
 	s, st := c.sourceOf(ctx, want)
 	if st == proto.OK {
 		s.writeAttrs(want)
@@ -203,7 +212,7 @@ func (c *compound) verify(ctx context.Context) proto.Status {
 	switch {
 	case st != proto.OK:
 		return st
-	case !want.Without(c.attrs.supported).Empty():
+	case !want.Without(c.supportedAttrs()).Empty():
 		return proto.ErrAttrNotSupp
 	case want.Has(proto.AttrRdAttrError):
 		return proto.ErrInval

@@ -32,7 +32,7 @@ func (c *compound) readDir(ctx context.Context) proto.Status {
 	cookie := r.Uint64()
 	r.Uint64() // the cookie verifier
 	r.Uint32() // a hint for the size of the names alone
-	maxBytes, want := int(min(r.Uint32(), maxListingBytes)), proto.ReadBitmap(r).And(c.attrs.supported)
+	maxBytes, want := int(min(r.Uint32(), maxListingBytes)), proto.ReadBitmap(r).And(c.supportedAttrs())
 	source, st := c.sourceOf(ctx, want)
 	switch {
 	case st != proto.OK:

@@ -61,7 +61,6 @@ type Server struct {
 	table    *state.Table
 	records  *recordFile
 	pseudo   pseudoFS
-	ops      []operation
 	attrs    attrTable
 	waiters  lockWaiters
 	observed *observe.Protocol
@@ -87,7 +86,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s := &Server{
 		cfg: cfg, lease: min(cfg.LeaseTime, maxAdvertisedLease).Truncate(time.Second), records: file, started: cfg.Now(),
-		pseudo: newPseudoFS(cfg.Exports), ops: operations(), attrs: newAttrTable(), metrics: newMetrics(),
+		pseudo: newPseudoFS(cfg.Exports), attrs: newAttrTable(), metrics: newMetrics(),
 		waiters: lockWaiters{waiting: map[waiterKey]*lockWaiter{}, wake: make(chan struct{}, 1)},
 	}
 	s.table = state.New(state.Config{

@@ -90,7 +90,7 @@ func (c *compound) createSession(context.Context) proto.Status {
 	want.Fore.RequestBytes = min(want.Fore.RequestBytes, maxMessageBytes)
 	want.Fore.ReplyBytes = min(want.Fore.ReplyBytes, maxMessageBytes)
 	want.Back.Slots = min(want.Back.Slots, 1)
-	back := newBackChannel(target)
+	back := newBackChannel(c.minor, target)
 	if want.Flags = flags & proto.SessionBackChannel; want.Flags != 0 {
 		back.conn.Store(c.call.Conn)
 	}

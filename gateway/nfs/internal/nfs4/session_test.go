@@ -44,7 +44,7 @@ func TestBadCompounds(t *testing.T) {
 	wantStatus(t, c.send(putFH(root)), proto.ErrOpNotInSession)
 	wantStatus(t, c.onSlot(4).do(), proto.ErrBadSlot)
 	wantStatus(t, c.onSlot(1).do(make([]op, 1000)...), proto.ErrTooManyOps)
-	for _, minor := range []int{0, 2} {
+	for _, minor := range []int{0, 3} {
 		reply := value(c.conn.Call(t.Context(), proto.Program, proto.Version, proto.ProcCompound, c.cred, encoded("tag", minor, 1, 24)))
 		if !bytes.Equal(reply, encoded(uint32(proto.ErrMinorVersMismatch), "tag", 0)) {
 			t.Errorf("minor version %d: reply %x", minor, reply)
@@ -97,16 +97,17 @@ func FuzzCompound(f *testing.F) {
 		{restore, newOp(proto.OpReadDir, uint64(0), uint64(0), 999, 999, all), newOp(proto.OpSecInfo, "f")},
 		{newOp(proto.OpPutRootFH), newOp(proto.OpReadDir, uint64(0), uint64(0), 999, 999, all), newOp(proto.OpVerify, attrs{})},
 		{layoutGet(current, proto.IOModeRW, 0, new(layout)), layoutReturn(current, [16]byte{1}, proto.ErrNXIO)},
+		{newOp(proto.OpSetXattr, 0, "k", "v"), newOp(proto.OpListXattrs, uint64(0), 99), newOp(proto.OpGetXattr, "k")},
 		{c.exchangeID(nil), newOp(proto.OpTestStateID, 1, current), newOp(proto.OpBackchannelCtl, 1, 1, 0)},
 	} {
-		f.Add(uint8(len(ops)), encodeCompound(ops...)[12:])
+		f.Add(uint8(len(ops)), encodeCompound(2, ops...)[12:])
 	}
 	f.Fuzz(func(t *testing.T, count uint8, ops []byte) {
 		c.t, c.verifier = t, c.verifier+1 // A new incarnation has no state.
 		c.establish("fuzz").ok(reclaimComplete())
 		c.seq++
 		open := seedFile.open("owner", proto.ShareBoth, 0, true, proto.CreateUnchecked, attrs{}, proto.ClaimNull, "f")
-		request := xdr.Writer{B: append(encodeCompound(c.sequence(), putFH(root), newOp(proto.OpSaveFH), open), ops...)}
+		request := xdr.Writer{B: append(encodeCompound(2, c.sequence(), putFH(root), newOp(proto.OpSaveFH), open), ops...)}
 		request.SetUint32(8, 4+uint32(count))
 		reply, err := c.conn.Call(t.Context(), proto.Program, proto.Version, proto.ProcCompound, c.cred, request.B)
 		if err != nil || len(reply) < 12 || len(reply)%4 != 0 {

@@ -25,7 +25,7 @@ func (c *compound) readAttrChange() (ch attrChange, st proto.Status) {
 	ch.set = proto.ReadBitmap(c.args)
 	r := xdr.NewReader(c.args.Opaque(maxMessageBytes))
 	switch {
-	case !ch.set.Without(c.attrs.supported).Empty():
+	case !ch.set.Without(c.supportedAttrs()).Empty():
 		return ch, proto.ErrAttrNotSupp
 	case !ch.set.Without(c.attrs.settable).Empty():
 		return ch, proto.ErrInval

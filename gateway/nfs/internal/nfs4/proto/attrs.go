@@ -61,6 +61,7 @@ const (
 	AttrMountedOnFileID   Attr = 55
 	AttrFSLayoutTypes     Attr = 62
 	AttrSuppAttrExclCreat Attr = 75
+	AttrXattrSupport      Attr = 82 // in minor version 2
 )
 
 // maxBitmapWords bounds a bitmap on the wire.

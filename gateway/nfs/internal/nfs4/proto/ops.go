@@ -64,6 +64,27 @@ const (
 	OpIllegal            Op = 10044
 )
 
+// The operations that minor version 2 adds.
+const (
+	OpAllocate      Op = 59
+	OpCopy          Op = 60
+	OpCopyNotify    Op = 61
+	OpDeallocate    Op = 62
+	OpIOAdvise      Op = 63
+	OpLayoutError   Op = 64
+	OpLayoutStats   Op = 65
+	OpOffloadCancel Op = 66
+	OpOffloadStatus Op = 67
+	OpReadPlus      Op = 68
+	OpSeek          Op = 69
+	OpWriteSame     Op = 70
+	OpClone         Op = 71
+	OpGetXattr      Op = 72
+	OpSetXattr      Op = 73
+	OpListXattrs    Op = 74
+	OpRemoveXattr   Op = 75
+)
+
 // The callback operations that the server sends.
 const (
 	CBLayoutRecall Op = 5

@@ -80,6 +80,8 @@ const (
 	ErrEncrAlgUnsupp     Status = 10079
 	ErrNotOnlyOp         Status = 10081
 	ErrWrongType         Status = 10083
+	ErrNoXattr           Status = 10095
+	ErrXattr2Big         Status = 10096
 )
 
 var statusNames = map[Status]string{
@@ -156,6 +158,8 @@ var statusNames = map[Status]string{
 	ErrEncrAlgUnsupp:     "encr_alg_unsupp",
 	ErrNotOnlyOp:         "not_only_op",
 	ErrWrongType:         "wrong_type",
+	ErrNoXattr:           "noxattr",
+	ErrXattr2Big:         "xattr2big",
 }
 
 // String returns the name of the status in lower case and without its prefix.

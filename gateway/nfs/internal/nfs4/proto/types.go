@@ -10,7 +10,8 @@ import (
 const (
 	Program         = 100003
 	Version         = 4
-	MinorVersion    = 1
+	MinMinorVersion = 1
+	MaxMinorVersion = 2
 	CallbackVersion = 1
 	ProcNull        = 0
 	ProcCompound    = 1
