@@ -183,7 +183,7 @@ pjdfstest: deps build ## run pjdfstest from the source directory PJDFSTEST, over
 	@hack/pjdfstest.sh "$(or $(PJDFSTEST),$(error pjdfstest: set PJDFSTEST to the directory of the suite))"
 
 .PHONY: pynfs
-pynfs: deps build ## run the NFSv4.1 tests of pynfs, built in the directory PYNFS, against a gateway (as root)
+pynfs: deps build ## run the NFSv4.1 and 4.2 tests of pynfs, built in the directory PYNFS, against a gateway (as root)
 	@hack/pynfs.sh "$(or $(PYNFS),$(error pynfs: set PYNFS to the directory of the suite))" $(TESTS)
 
 .PHONY: xfstests

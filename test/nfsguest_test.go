@@ -66,6 +66,7 @@ func runNFSGuest(t *testing.T) {
 		})
 	}
 	if *nfsCthon == "" && !t.Failed() {
+		t.Run("v4.2", checkDefaultNFSMount)
 		g.checkTogether(t, mounts)
 	}
 	for _, m := range mounts {
@@ -98,6 +99,30 @@ func (g nfsGuest) checkMount(t *testing.T, m nfsMount) {
 	}
 	inDir("user", checkCopyAsUser)
 	t.Run("locks", func(t *testing.T) { g.checkLocks(t, m) })
+}
+
+// checkDefaultNFSMount checks the version that Linux chooses, and what that adds to NFSv4.1.
+func checkDefaultNFSMount(t *testing.T) {
+	const point, path = "/mnt/default", "/mnt/default/v4.2"
+	must(t, os.MkdirAll(point, 0o755))
+	commandOutput(t, "mount", "-t", "nfs", nfsHostName+":/data", point)
+	commandOutput(t, "grep", point+" .*vers=4.2", "/proc/mounts")
+	want := content(3, 100_000)
+	must(t, os.WriteFile(path, want, 0o644))
+	must(t, syscall.Setxattr(path, "user.key", []byte("value"), 0))
+	commandOutput(t, "umount", point) // This drops the client's caches.
+
+	commandOutput(t, "mount", "-t", "nfs", nfsHostName+":/data", point)
+	defer commandOutput(t, "umount", point)
+	sameBytes(t, "the file", path, want)
+	buf := make([]byte, 64)
+	if n, err := syscall.Listxattr(path, buf); err != nil || string(buf[:n]) != "user.key\x00" {
+		t.Errorf("listxattr = %q, %v", buf, err)
+	}
+	if n, err := syscall.Getxattr(path, "user.key", buf); err != nil || string(buf[:n]) != "value" {
+		t.Errorf("getxattr = %q, %v", buf, err)
+	}
+	must(t, syscall.Removexattr(path, "user.key"))
 }
 
 // checkCopyAsUser copies a read-only file with its attributes, as a user that neither side knows.
