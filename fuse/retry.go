@@ -36,6 +36,7 @@ type retries struct {
 	mu      sync.Mutex
 	threads map[uint32]*retry // Threads outside the daemon's PID namespace share ID 0.
 	held    map[cfs.Ino]*heldInode
+	open    sync.WaitGroup // the held files, including replaced ones that are being closed
 	// dirs are the directories that the kernel has used recently. A directory cannot be held, and the
 	// working directory is not looked up at all, so a retry that finds one removed fails with ENOENT.
 	dirs inoTable
@@ -149,12 +150,14 @@ func (fs *fileSystem) holdInode(i cfs.Ino, f file) {
 		t.held = map[cfs.Ino]*heldInode{}
 	}
 	h := &heldInode{file: f}
+	t.open.Add(1)
 	h.end = time.AfterFunc(lifetime, func() { fs.releaseInode(i, h) })
 	t.held[i] = h
 }
 
 func (fs *fileSystem) releaseInode(i cfs.Ino, h *heldInode) {
 	t := &fs.retries
+	defer t.open.Done()
 	t.mu.Lock()
 	if t.held[i] == h {
 		delete(t.held, i)
@@ -177,4 +180,5 @@ func (fs *fileSystem) releaseInodes() {
 			fs.releaseInode(i, h)
 		}
 	}
+	t.open.Wait()
 }
