@@ -184,7 +184,7 @@ func TestClusterSessionLoss(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		must(t, <-expired)
-		eventually(t, "the client is told", func() bool { c.ok(); return c.flags&proto.SeqStateRevoked != 0 })
+		eventually(t, "the client is notified", func() bool { c.ok(); return c.flags&proto.SeqStateRevoked != 0 })
 		c.want(proto.ErrAdminRevoked, f.put(), write(held, 0, "y", proto.Unstable, nil))
 		c.ok(newOp(proto.OpFreeStateID, held))
 

@@ -287,7 +287,7 @@ func TestDeadlock(t *testing.T) {
 	f, ctx := newFixture(t), t.Context()
 	want(t, f.Lock(ctx, f.lockOf(1, 0, 1)), nil)
 	want(t, f.Lock(ctx, f.lockOf(2, 1, 1)), nil)
-	eventually(t, "one process is told", func() bool {
+	eventually(t, "one process is notified", func() bool {
 		return f.Lock(ctx, blocking(f.lockOf(1, 1, 1))) == nc.LockDeadlock || f.Lock(ctx, blocking(f.lockOf(2, 0, 1))) == nc.LockDeadlock
 	})
 }
