@@ -25,6 +25,7 @@ var importTable = []row{
 
 	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/cachectl", "internal/mountinfo", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
 	{"gateway/nfs", []string{"vfs", "perm", "client", "internal/optrace", "internal/xdr", "internal/durable", "cfs"}, "a gateway translates its protocol into calls of vfs"},
+	{"gateway/s3", []string{"vfs", "perm", "client", "internal/optrace", "internal/printable", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/hostport", "cfs"}, "a path layer over vfs, which connects by itself"},
 	{"vfs", []string{"client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},
 	{"fuse/filecache", []string{"internal/cachectl", "internal/durable", "cfs"}, "whole files in a local directory, whoever brings and reads them"},
@@ -86,6 +87,10 @@ var moduleTable = []module{
 	{"github.com/klauspost/reedsolomon", []string{"ec"}, "coding stays in ec"},
 	{"github.com/iceber/iouring-go", []string{"iopath"}, "the reference engine stays behind iopath.Engine"},
 	{"github.com/cilium/ebpf", []string{"bpf"}, "loading programs stays in bpf"},
+	{"github.com/versity/versitygw", []string{"gateway/s3"}, "S3 signatures, policies and XML; only cfs-s3 links it"},
+	{"github.com/gofiber/fiber/v3", []string{"gateway/s3"}, "versitygw's router, which its middleware API exposes"},
+	{"github.com/valyala/fasthttp", []string{"gateway/s3"}, "versitygw's HTTP server"},
+	{"github.com/aws", []string{"gateway/s3"}, "versitygw's Backend takes the AWS SDK's request types"},
 	{"github.com/cockroachdb/datadriven", nil, "for tests"},
 	{"github.com/anishathalye/porcupine", nil, "for tests"},
 	{"github.com/aclements/go-moremath", []string{"perf"}, "the test by which benchstat tells a change from chance"},
