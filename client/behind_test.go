@@ -367,11 +367,12 @@ func TestBehindRecall(t *testing.T) {
 	}
 	close(stop)
 	wg.Wait()
-	if b.attr(dir).Owner != 0 {
-		t.Error("still owned")
-	}
 	if n := len(names(t, other, dir)); n != int(made.Load()) {
 		t.Errorf("%d names of %d", n, made.Load())
+	}
+	// The creator may reacquire the directory after any listing but the last.
+	if b.attr(dir).Owner != 0 {
+		t.Error("still owned")
 	}
 }
 
