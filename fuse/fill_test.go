@@ -20,7 +20,7 @@ import (
 // RELEASE however late it is.
 func newFillBed(t *testing.T, cacheBytes int64, size int) (*passBed, []byte) {
 	b := newPassBed(t, cacheBytes)
-	b.s.fs.pass.releaseGrace = time.Minute
+	b.s.fs.pass.releaseGrace.set(time.Minute)
 	return b, b.uncached("f", size)
 }
 
@@ -174,7 +174,7 @@ func TestOpenThatOvertakesReleaseIsPassedThrough(t *testing.T) {
 
 func TestOpenDoesNotWaitForADuplicatedDescriptor(t *testing.T) {
 	b, want := newFillBed(t, 1<<20, passBytes)
-	b.s.fs.pass.releaseGrace = time.Millisecond
+	b.s.fs.pass.releaseGrace.set(time.Millisecond)
 	f := b.openDirect()
 	b.readBlocks(f, want, 1<<20, []int{0})
 	until(t, "the file is cached", func() bool { return b.cached("f") })

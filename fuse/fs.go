@@ -54,7 +54,7 @@ type fileSystem struct {
 	// learned is called when it is known what the kernel can, before it is given anything to keep.
 	learned func()
 	owners  owners
-	timeout time.Duration     // of an operation; 0: none
+	timeout tunable           // of an operation; 0: none
 	traces  *optrace.Recorder // nil: off
 	// requests knows for traces how long a request has waited in the kernel; nil where the kernel does not let it.
 	requests atomic.Pointer[bpf.Requests]

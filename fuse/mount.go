@@ -130,7 +130,8 @@ func mount(cfg Config, b backend) (*Server, error) {
 		fs:    newFileSystem(rootedAt(b, cfg.Root), cfg.Logger, cfg.Metrics),
 		point: point, log: cfg.Logger, done: make(chan struct{}), departed: make(chan struct{}),
 	}
-	s.fs.owners, s.fs.timeout, s.fs.strict = owners{cfg.UID, cfg.GID}, cfg.Timeout, cfg.Strict
+	s.fs.owners, s.fs.strict = owners{cfg.UID, cfg.GID}, cfg.Strict
+	s.fs.timeout.set(cfg.Timeout)
 	if cfg.Client != nil {
 		s.fs.traces = cfg.Client.Traces()
 		s.fs.learned = func() { cfg.Client.Observe(observerAt(s.fs.caches, cfg.Root)) }

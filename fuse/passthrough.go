@@ -77,7 +77,7 @@ type passthrough struct {
 	syncs, fetches, backgroundFills chan struct{}
 	fetchBuffers                    sync.Pool // *[fillBytes]byte
 	diskWarning                     rate.Sometimes
-	releaseGrace                    time.Duration // the constant, except in tests
+	releaseGrace                    tunable
 
 	ctx    context.Context // until the mount ends
 	cancel context.CancelFunc
@@ -94,7 +94,8 @@ func newPassthrough(fs *fileSystem, cache *filecache.Cache) *passthrough {
 	p.fills = semaphore.NewWeighted(min(p.most, maxFills))
 	p.syncs, p.fetches = make(chan struct{}, maxFillSyncs), make(chan struct{}, maxFetches)
 	p.backgroundFills = make(chan struct{}, maxBackgroundFills)
-	p.diskWarning.Interval, p.releaseGrace = time.Minute, releaseGrace
+	p.diskWarning.Interval = time.Minute
+	p.releaseGrace.set(releaseGrace)
 	return p
 }
 

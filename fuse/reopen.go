@@ -39,7 +39,7 @@ func (fs *fileSystem) noteClosing(h *openFile, released bool) {
 	}
 	c := n.closing[h]
 	if c.released = released; !c.outlived {
-		c.deadline = time.Now().Add(fs.pass.releaseGrace)
+		c.deadline = time.Now().Add(fs.pass.releaseGrace.get())
 	}
 	n.closing[h] = c
 	n.left.Notify()
@@ -97,8 +97,8 @@ func (p *passthrough) awaitCopy(r *request, ino cfs.Ino) {
 		return
 	}
 	limit := reopenTimeout
-	if p.fs.timeout > 0 {
-		limit = min(limit, p.fs.timeout/2) // The open must not fail because of the cache.
+	if timeout := p.fs.timeout.get(); timeout > 0 {
+		limit = min(limit, timeout/2) // The open must not fail because of the cache.
 	}
 	ctx, cancel := context.WithTimeout(r, limit)
 	defer cancel()

@@ -220,7 +220,7 @@ func (r *request) AfterFunc(f func()) (stop func() bool) {
 
 // wait reports that the request is to be given up; false when it is finished.
 func (r *request) wait(finished <-chan struct{}) bool {
-	limit := r.fs.timeout
+	limit := r.fs.timeout.get()
 	timeout := time.NewTimer(limit - time.Since(r.start))
 	defer timeout.Stop()
 	expired := timeout.C
