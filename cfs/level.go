@@ -22,9 +22,11 @@ const (
 	LevelDirectories
 	// LevelGateways adds the gateway role, and the transfer of a lock to a restarted gateway.
 	LevelGateways
+	// LevelObjects adds S3 access keys and content digests.
+	LevelObjects
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelGateways
+	MaxLevel = LevelObjects
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

@@ -100,6 +100,11 @@ const (
 	// OpSetSettings replaces the cluster's settings {Settings, Value: the identity of a cluster that
 	// is forming, or empty}.
 	OpSetSettings
+	// OpAddAccessKey stores an S3 access key {Name: its ID, Value: its state record}. Another key with
+	// that ID is Exists.
+	OpAddAccessKey
+	// OpRemoveAccessKey deletes an S3 access key {Name: its ID}.
+	OpRemoveAccessKey
 
 	opKindEnd
 )
@@ -128,6 +133,11 @@ const (
 	XattrACLAccess  = "system.posix_acl_access"
 	XattrACLDefault = "system.posix_acl_default"
 )
+
+// XattrDigest names a file's content digest, which is stored like an extended attribute from
+// LevelObjects on. It can be set only before the file's first link, is never listed, and is removed
+// by any write or change of size. CheckXattrName rejects it.
+const XattrDigest = "cfs.digest"
 
 // PGEpoch says under which epoch of a group shards were put.
 type PGEpoch struct {

@@ -81,6 +81,9 @@ var opRules = [opKindEnd]opRule{
 	OpAcquire:       {"acquire", BySession, LevelBase, recallsInode},
 	OpSetLevel:      {"set_level", ByLeader, LevelStored, RecallsNothing},
 	OpSetSettings:   {"set_settings", ByLeader, LevelLayouts, RecallsNothing},
+
+	OpAddAccessKey:    {"add_access_key", ByLeader, LevelObjects, RecallsNothing},
+	OpRemoveAccessKey: {"remove_access_key", ByLeader, LevelObjects, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

@@ -53,3 +53,25 @@ func (c *Client) Gateways(ctx context.Context) ([]cfs.Gateway, error) {
 	}
 	return list, nil
 }
+
+// AccessKey returns an S3 access key with its secret, or cfs.NotFound. The result is not cached. It
+// needs the gateway or admin role.
+func (c *Client) AccessKey(ctx context.Context, id string) (cfs.AccessKey, error) {
+	const op = "get access key"
+	if !cfs.ValidAccessKeyID(id) {
+		return cfs.AccessKey{}, cfs.E(op, cfs.NotFound, nil)
+	}
+	var reply wirepb.AccessKeysReply
+	req := &wirepb.AccessKeys{Action: wirepb.AccessKeys_GET, Key: &wirepb.AccessKey{Id: id}}
+	if _, err := c.toLeader(ctx, wire.OpAccessKeys, req, &reply); err != nil {
+		return cfs.AccessKey{}, err
+	}
+	if len(reply.Keys) != 1 {
+		return cfs.AccessKey{}, cfs.Errorf(op, cfs.BadRequest, "the reply has %d keys", len(reply.Keys))
+	}
+	k := wire.AccessKeyFromPB(reply.Keys[0])
+	return k, k.Check()
+}
+
+// Level returns the cluster's feature level, as of the client's last map update.
+func (c *Client) Level() cfs.Level { return c.maps.Current().Level }

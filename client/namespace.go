@@ -311,20 +311,22 @@ func (c *Client) entryOp(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Att
 	return c.overlay(ctx, res.Attr, before)
 }
 
-// doNaming carries out a change of a directory's names, and acquires the directory with it where that is worth it.
-func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op) (*cfs.Result, error) {
-	ops := []cfs.Op{op}
+// doNaming executes a change of a directory's entries, followed by the operations in then, as one
+// command. The command also acquires the directory if that pays. The result is that of op.
+func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ...cfs.Op) (*cfs.Result, error) {
+	ops := append([]cfs.Op{op}, then...)
 	s := c.session.Load()
 	g := c.grantOf(s)
-	if op.Kind != cfs.OpRename && c.mayAcquire(ctx, &op) {
+	acquire := op.Kind != cfs.OpRename && c.mayAcquire(ctx, &op)
+	if acquire {
 		ops = append(ops, cfs.Op{Kind: cfs.OpAcquire, Ino: op.Dir})
 	}
 	res, err := c.do(ctx, cred, ops...)
 	if err != nil {
 		return nil, err
 	}
-	if len(res) > 1 {
-		c.adopt(s, &res[1].Attr, 0, g, false)
+	if acquire {
+		c.adopt(s, &res[len(res)-1].Attr, 0, g, false)
 	}
 	return &res[0], nil
 }
@@ -378,27 +380,27 @@ func (c *Client) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
 // doHolding runs an operation that may remove the last link of the inode that dir's name resolves to.
 // The session holds that inode if this client has it open. The operation names the inode for which
 // that was decided, and is retried if another client has changed the entry since, unless the caller
-// has named the inode in op.Ino.
-func (c *Client) doHolding(ctx context.Context, cred cfs.Cred, op cfs.Op, dir cfs.Ino, name string) (*cfs.Result, error) {
+// has named the inode in op.Ino. The operations in then follow in the same command.
+func (c *Client) doHolding(ctx context.Context, cred cfs.Cred, op cfs.Op, dir cfs.Ino, name string, then ...cfs.Op) (*cfs.Result, error) {
 	guarded := op
 	release := c.holdTarget(ctx, &guarded, dir, name)
-	res, err := c.doNaming(ctx, cred, guarded)
+	res, err := c.doNaming(ctx, cred, guarded, then...)
 	if err == nil {
 		c.lostName(&res.Attr, guarded.Hold)
 	}
 	release()
 	if op.Ino == 0 && errors.Is(err, cfs.Conflict) || guarded.Flags != op.Flags && errors.Is(err, cfs.Exists) {
-		return c.doHoldingAny(ctx, cred, op)
+		return c.doHoldingAny(ctx, cred, op, then)
 	}
 	return res, err
 }
 
 // doHoldingAny is doHolding for an entry that other clients keep changing. It holds whichever inode
 // loses its last link, and releases it afterwards unless it is open.
-func (c *Client) doHoldingAny(ctx context.Context, cred cfs.Cred, op cfs.Op) (*cfs.Result, error) {
+func (c *Client) doHoldingAny(ctx context.Context, cred cfs.Cred, op cfs.Op, then []cfs.Op) (*cfs.Result, error) {
 	defer c.removals.begin(0)()
 	op.Hold = true
-	res, err := c.doNaming(ctx, cred, op)
+	res, err := c.doNaming(ctx, cred, op, then...)
 	if err == nil && res.Attr.Ino != 0 && res.Attr.Nlink == 0 && !res.Attr.IsDir() {
 		n := c.open(res.Attr.Ino) // The last reference releases the hold.
 		n.vanish(true)

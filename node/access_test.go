@@ -143,6 +143,7 @@ const accessTable = `
 	wire wait_lock          --CGAS
 	wire slow               --CGAS
 	wire gateways           ---GAS
+	wire access_keys        ----AS
 	wire list_shards        ----AS
 	wire admin              ----AS
 	wire check_state        ----AS
@@ -152,6 +153,10 @@ const accessTable = `
 
 	heartbeat node          -----S
 	heartbeat replica       -----S
+
+	access_keys GET         ---GA-
+	access_keys ADD         ----AS
+	access_keys REMOVE      ----AS
 
 	verb 1                  ----AS   device add
 	verb 2                  ----AS   device remove
@@ -232,6 +237,8 @@ const accessTable = `
 	op set_replica          ------
 	op set_level            ------
 	op set_settings         ------
+	op add_access_key       ------
+	op remove_access_key    ------
 `
 
 // request is a row of accessTable. Its body lacks valid arguments, so it changes nothing.
@@ -248,6 +255,9 @@ func allRequests(admin peer) map[string]request {
 	}
 	for op := wire.Op(1); !strings.HasPrefix(op.String(), "op_"); op++ {
 		all["wire "+op.String()] = request{op, &wirepb.Empty{}}
+	}
+	for _, action := range []wirepb.AccessKeys_Action{wirepb.AccessKeys_GET, wirepb.AccessKeys_ADD, wirepb.AccessKeys_REMOVE} {
+		all["access_keys "+action.String()] = request{wire.OpAccessKeys, &wirepb.AccessKeys{Action: action}}
 	}
 	for verb := uint32(1); verb < 64; verb++ {
 		req := &wirepb.Admin{Verb: verb}

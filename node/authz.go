@@ -47,6 +47,7 @@ var permissions = map[wire.Op]roles{
 	wire.OpTrace:        admins | servers,
 	wire.OpSlow:         dataRoles,
 	wire.OpGateways:     gateways | admins | servers,
+	wire.OpAccessKeys:   gateways | admins | servers,
 }
 
 // ofStrangers is what a server may still ask for whose number this one does not know: it may have been removed, or have

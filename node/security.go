@@ -373,18 +373,24 @@ func (n *Node) fail(err error) {
 	}
 }
 
-// fromHere reports a request that came by the unix socket, from who may do everything and has no certificate to
-// go to the leader with.
+// fromHere reports whether a request came over the unix socket and is one that passOn forwards. Its
+// sender is an administrator, but has no certificate to reach the leader with.
 func (n *Node) fromHere(r *wire.Request) bool {
-	return n.cfg.TLS && r.Peer.Key == "" && r.Peer.Role == cfs.RoleAdmin && (r.Op == wire.OpAdmin || r.Op == wire.OpQuery)
+	forwarded := r.Op == wire.OpAdmin || r.Op == wire.OpQuery || r.Op == wire.OpAccessKeys
+	return n.cfg.TLS && r.Peer.Key == "" && r.Peer.Role == cfs.RoleAdmin && forwarded
 }
 
-// passOn asks the leader in the peer's stead.
+// passOn forwards a request to the leader.
 func (n *Node) passOn(ctx context.Context, r *wire.Request) (wire.Response, error) {
-	var req, reply proto.Message = &wirepb.Admin{}, &wirepb.AdminReply{}
-	call := n.leader.callOnce // a token that was made is not made again
-	if r.Op == wire.OpQuery {
-		req, reply, call = &wirepb.Query{}, &wirepb.Answer{}, n.leader.call
+	var req, reply proto.Message
+	call := n.leader.call
+	switch r.Op {
+	case wire.OpQuery:
+		req, reply = &wirepb.Query{}, &wirepb.Answer{}
+	case wire.OpAccessKeys:
+		req, reply = &wirepb.AccessKeys{}, &wirepb.AccessKeysReply{}
+	default: // A retry could create a second token.
+		req, reply, call = &wirepb.Admin{}, &wirepb.AdminReply{}, n.leader.callOnce
 	}
 	if err := r.Decode(req); err != nil {
 		return wire.Response{}, err

@@ -135,6 +135,14 @@ func (fs *FS) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name strin
 	return fs.remove(ctx, "unlink", fs.export.storedCred(cred), dir, name, fs.c.Unlink)
 }
 
+// UnlinkIf is like Unlink, but returns cfs.Conflict unless the name resolves to target. The
+// comparison and the removal are atomic.
+func (fs *FS) UnlinkIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, target cfs.Ino) (Result, error) {
+	return fs.remove(ctx, "unlink", fs.export.storedCred(cred), dir, name, func(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
+		return fs.c.UnlinkIf(ctx, cred, dir, name, target)
+	})
+}
+
 // Rmdir removes an empty directory.
 func (fs *FS) Rmdir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) (Result, error) {
 	return fs.remove(ctx, "rmdir", fs.export.storedCred(cred), dir, name, fs.c.Rmdir)

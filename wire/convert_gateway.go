@@ -33,3 +33,19 @@ func GatewayFromPB(m *wirepb.Gateway) (cfs.Gateway, error) {
 	r.check(g.MetricsAddr == "" || isAddr(g.MetricsAddr), "invalid metrics address %.64q: want HOST:PORT", g.MetricsAddr)
 	return g, r.err
 }
+
+// AccessKeyToPB converts an access key for the wire.
+func AccessKeyToPB(k cfs.AccessKey) *wirepb.AccessKey {
+	return &wirepb.AccessKey{
+		Id: k.ID, Secret: k.Secret, Name: []byte(k.Name), Uid: k.UID, Gid: k.GID, Groups: k.Groups, CreatedNs: k.CreatedNS,
+	}
+}
+
+// AccessKeyFromPB converts an access key from the wire. Requests and listings carry partial keys,
+// so a receiver that needs a whole one calls its Check method.
+func AccessKeyFromPB(m *wirepb.AccessKey) cfs.AccessKey {
+	return cfs.AccessKey{
+		ID: m.GetId(), Secret: m.GetSecret(), Name: string(m.GetName()),
+		UID: m.GetUid(), GID: m.GetGid(), Groups: m.GetGroups(), CreatedNS: m.GetCreatedNs(),
+	}
+}

@@ -61,6 +61,7 @@ const (
 	OpTrace                      // Trace, Slow
 	OpSlow                       // Slow, Empty: a mount tells what was slow
 	OpGateways                   // Gateways, GatewaysReply
+	OpAccessKeys                 // AccessKeys, AccessKeysReply
 
 	opEnd
 )
@@ -72,7 +73,7 @@ var opNames = [opEnd]string{
 	OpRaft: "raft", OpSnapshot: "snapshot",
 	OpAdmin: "admin", OpInspect: "inspect", OpReportShard: "report_shard", OpCheckState: "check_state",
 	OpWatch: "watch", OpWaitLock: "wait_lock", OpTop: "top", OpEnrol: "enrol",
-	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways",
+	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways", OpAccessKeys: "access_keys",
 }
 
 // String is the operation's name in errors and metric labels.

@@ -35,7 +35,7 @@ func (f *adminFlags) tokenCommand() *cobra.Command {
 		}
 		return r.printLine(token, token.Token)
 	})
-	create.Flags().StringVar(&roleName, "role", "", "the machine's role: storage (a server), client (mounts), gateway (NFS), admin, or monitor (status and metrics only)")
+	create.Flags().StringVar(&roleName, "role", "", "the machine's role: storage (a server), client (mounts), gateway (NFS, S3), admin, or monitor (status and metrics only)")
 	create.Flags().DurationVar(&ttl, "ttl", defaultTokenTTL, "time until the token expires")
 	_ = create.MarkFlagRequired("role") // It fails only for an unknown flag.
 	list := f.command("list", "list the unused tokens", 0, func(r *adminRun) error {

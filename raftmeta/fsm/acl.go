@@ -12,8 +12,10 @@ const (
 	hasDefaultACL
 	// linkable: made without a name, and may still get its first one.
 	linkable
+	// hasDigest marks a file with a cfs.XattrDigest row.
+	hasDigest
 
-	inodeFlags = hasACL | hasDefaultACL | linkable
+	inodeFlags = hasACL | hasDefaultACL | linkable | hasDigest
 )
 
 // aclFlag is the flag of an ACL's attribute, 0 for another attribute.

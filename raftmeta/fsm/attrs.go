@@ -116,7 +116,8 @@ func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if op.Flags&^(cfs.XattrCreate|cfs.XattrReplace|cfs.XattrKillSgid) != 0 {
 		return cfs.Invalid
 	}
-	if k := cfs.CheckXattrName(op.Name); k != cfs.KindOK {
+	digest := t.isDigest(op.Name)
+	if k := cfs.CheckXattrName(op.Name); k != cfs.KindOK && !digest {
 		return k
 	}
 	if len(op.Value) > cfs.MaxXattrValue {
@@ -127,12 +128,14 @@ func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.Stale
 	}
 	k := t.mayXattr(n, op.Name, mayWrite)
-	if k == cfs.KindOK {
-		if aclFlag(op.Name) != 0 {
-			k = t.setACL(n, op)
-		} else {
-			k = t.setValue(n, op)
-		}
+	switch {
+	case k != cfs.KindOK:
+	case digest:
+		k = t.setDigest(n, op)
+	case aclFlag(op.Name) != 0:
+		k = t.setACL(n, op)
+	default:
+		k = t.setValue(n, op)
 	}
 	if k != cfs.KindOK {
 		return k

@@ -246,6 +246,9 @@ func (c *checker) inode(k, v []byte) *inode {
 			c.bad("inode %d is flagged as having %s, which is missing", n.Ino, name)
 		}
 	}
+	if n.flags&hasDigest != 0 && !c.has(xattrKey(n.Ino, cfs.XattrDigest)) {
+		c.bad("inode %d is flagged as having a digest, which is missing", n.Ino)
+	}
 	return n
 }
 
@@ -371,6 +374,9 @@ func (c *checker) belongings() {
 		}
 		if flag := aclFlag(string(k[9:])); ok && flag != 0 {
 			c.acl(last, flag, b)
+		}
+		if string(k[9:]) == cfs.XattrDigest {
+			c.digest(last)
 		}
 	})
 	c.sized(prefixEnded, 9, func(k, _ []byte) {

@@ -361,6 +361,8 @@ func (c *checker) identity() {
 		case len(k) > 2 && k[1] == identityToken:
 			tokens++
 			_, ok = decodeToken(string(k[2:]), v)
+		case len(k) > 2 && k[1] == identityAccessKey:
+			_, ok = decodeAccessKey(string(k[2:]), v)
 		case len(k) > 2 && k[1] == identityEnrolled:
 			enrolled++
 			_, ok = decodeEnrolled(string(k[2:]), v)

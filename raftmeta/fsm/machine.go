@@ -230,6 +230,9 @@ var carriers = [...]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpSetLevel:      (*tx).setLevel,
 	cfs.OpSetSettings:   (*tx).setSettings,
 	cfs.OpRevoke:        func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return t.revoke(op.Name) },
+
+	cfs.OpAddAccessKey:    (*tx).addAccessKey,
+	cfs.OpRemoveAccessKey: (*tx).removeAccessKey,
 }
 
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {

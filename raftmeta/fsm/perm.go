@@ -59,8 +59,10 @@ func (t *tx) mayXattr(n *inode, name string, want uint32) cfs.Kind {
 	return perm.CheckXattr(t.caller(), &n.Attr, t.accessACL(n), name, want)
 }
 
-// wrote clears the set-ID bits and capabilities of a file that an unprivileged caller has written.
+// wrote removes what a change of a file's content invalidates: its digest and, if the caller is
+// unprivileged, its set-ID bits and capabilities.
 func (t *tx) wrote(n *inode) {
+	t.dropDigest(n)
 	if t.enforced() {
 		t.killPriv(n)
 	}

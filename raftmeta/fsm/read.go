@@ -152,7 +152,7 @@ func (t *tx) readlink(i cfs.Ino, a *cfs.Answer) cfs.Kind {
 }
 
 func (t *tx) getXattr(q *cfs.Query, a *cfs.Answer) cfs.Kind {
-	if k := cfs.CheckXattrName(q.Name); k != cfs.KindOK {
+	if k := cfs.CheckXattrName(q.Name); k != cfs.KindOK && !t.isDigest(q.Name) {
 		return k
 	}
 	n, ok := t.inode(q.Ino)
@@ -177,7 +177,7 @@ func (t *tx) listXattr(i cfs.Ino, a *cfs.Answer) cfs.Kind {
 	}
 	prefix := key1(prefixXattr, uint64(i))
 	t.scan(prefix, after(prefix), func(k, _ []byte) bool {
-		if name := string(k[len(prefix):]); perm.XattrVisible(t.caller(), name) {
+		if name := string(k[len(prefix):]); name != cfs.XattrDigest && perm.XattrVisible(t.caller(), name) {
 			a.Names = append(a.Names, name)
 		}
 		return true

@@ -57,6 +57,8 @@ func forms() []form {
 			encodeChange(&changeRow{Change: cfs.Change{Kind: cfs.OpRename, Ino: 5, Dir: 1, Name: "old", NewDir: 2, NewName: "new", Other: 6, Value: []byte("v")}})}},
 		{"consumer", recoder(func(b []byte) (cfs.Consumer, bool) { return decodeReader(readerKey("x"), b) }, func(c cfs.Consumer) []byte { return encodeReader(&c) }),
 			[][]byte{encodeReader(&cfs.Consumer{Index: 7, Lost: true})}},
+		{"access key", recoder(func(b []byte) (*cfs.AccessKey, bool) { return decodeAccessKey("ID", b) }, encodeAccessKey),
+			[][]byte{encodeAccessKey(&cfs.AccessKey{Secret: "secret", Name: "name", UID: 1, GID: 2, Groups: []uint32{3, 4}, CreatedNS: 5})}},
 		{"lock", recoder(decodeLocked, encodeLocked), [][]byte{encodeLocked(locked{end: cfs.MaxLockEnd, typ: cfs.LockWrite, pid: 7})}},
 		{"authority", recoder(decodeCA, encodeCA), [][]byte{encodeCA(&cfs.CA{Cert: []byte("cert"), Key: []byte("key")}), encodeCA(&cfs.CA{Off: true})}},
 		{"token", recoder(func(b []byte) (*cfs.Token, bool) { return decodeToken("id", b) }, encodeToken),

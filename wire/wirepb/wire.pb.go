@@ -24,6 +24,58 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type AccessKeys_Action int32
+
+const (
+	AccessKeys_LIST   AccessKeys_Action = 0 // some of the keys after key.id, without secrets; none at the end
+	AccessKeys_GET    AccessKeys_Action = 1 // the key with key.id, and its secret
+	AccessKeys_ADD    AccessKeys_Action = 2
+	AccessKeys_REMOVE AccessKeys_Action = 3 // the key with key.id
+)
+
+// Enum value maps for AccessKeys_Action.
+var (
+	AccessKeys_Action_name = map[int32]string{
+		0: "LIST",
+		1: "GET",
+		2: "ADD",
+		3: "REMOVE",
+	}
+	AccessKeys_Action_value = map[string]int32{
+		"LIST":   0,
+		"GET":    1,
+		"ADD":    2,
+		"REMOVE": 3,
+	}
+)
+
+func (x AccessKeys_Action) Enum() *AccessKeys_Action {
+	p := new(AccessKeys_Action)
+	*p = x
+	return p
+}
+
+func (x AccessKeys_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (AccessKeys_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_wirepb_wire_proto_enumTypes[0].Descriptor()
+}
+
+func (AccessKeys_Action) Type() protoreflect.EnumType {
+	return &file_wire_wirepb_wire_proto_enumTypes[0]
+}
+
+func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use AccessKeys_Action.Descriptor instead.
+func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48, 0}
+}
+
 // Hello opens every connection, in both directions.
 type Hello struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -4417,6 +4469,196 @@ func (x *GatewaysReply) GetKey() []byte {
 	return nil
 }
 
+// AccessKey is an S3 access key.
+type AccessKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            string                 `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	Secret        string                 `protobuf:"bytes,2,opt,name=secret,proto3" json:"secret,omitempty"`
+	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	Uid           uint32                 `protobuf:"varint,4,opt,name=uid,proto3" json:"uid,omitempty"`
+	Gid           uint32                 `protobuf:"varint,5,opt,name=gid,proto3" json:"gid,omitempty"`
+	Groups        []uint32               `protobuf:"varint,6,rep,packed,name=groups,proto3" json:"groups,omitempty"`
+	CreatedNs     int64                  `protobuf:"fixed64,7,opt,name=created_ns,json=createdNs,proto3" json:"created_ns,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessKey) Reset() {
+	*x = AccessKey{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessKey) ProtoMessage() {}
+
+func (x *AccessKey) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
+func (*AccessKey) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *AccessKey) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *AccessKey) GetSecret() string {
+	if x != nil {
+		return x.Secret
+	}
+	return ""
+}
+
+func (x *AccessKey) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *AccessKey) GetUid() uint32 {
+	if x != nil {
+		return x.Uid
+	}
+	return 0
+}
+
+func (x *AccessKey) GetGid() uint32 {
+	if x != nil {
+		return x.Gid
+	}
+	return 0
+}
+
+func (x *AccessKey) GetGroups() []uint32 {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *AccessKey) GetCreatedNs() int64 {
+	if x != nil {
+		return x.CreatedNs
+	}
+	return 0
+}
+
+// AccessKeys reads or changes the access keys at the leader.
+type AccessKeys struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Action        AccessKeys_Action      `protobuf:"varint,1,opt,name=action,proto3,enum=claudefs.wire.AccessKeys_Action" json:"action,omitempty"`
+	Key           *AccessKey             `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessKeys) Reset() {
+	*x = AccessKeys{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessKeys) ProtoMessage() {}
+
+func (x *AccessKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
+func (*AccessKeys) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *AccessKeys) GetAction() AccessKeys_Action {
+	if x != nil {
+		return x.Action
+	}
+	return AccessKeys_LIST
+}
+
+func (x *AccessKeys) GetKey() *AccessKey {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+type AccessKeysReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Keys          []*AccessKey           `protobuf:"bytes,1,rep,name=keys,proto3" json:"keys,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessKeysReply) Reset() {
+	*x = AccessKeysReply{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessKeysReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessKeysReply) ProtoMessage() {}
+
+func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
+func (*AccessKeysReply) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *AccessKeysReply) GetKeys() []*AccessKey {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
 // SpaceRequest reports and extends a session's space reservation. Spent, limit and need count the
 // bytes of shards since the session began, so requests may be lost, repeated or reordered.
 type SpaceRequest struct {
@@ -4431,7 +4673,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4443,7 +4685,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4456,7 +4698,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -4499,7 +4741,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4511,7 +4753,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4524,7 +4766,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -4568,7 +4810,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4580,7 +4822,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4593,7 +4835,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -4636,7 +4878,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4648,7 +4890,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4661,7 +4903,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -4698,7 +4940,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4710,7 +4952,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4723,7 +4965,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -4784,7 +5026,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4796,7 +5038,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4809,7 +5051,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -4938,7 +5180,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4950,7 +5192,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4963,7 +5205,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -5055,7 +5297,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5067,7 +5309,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5080,7 +5322,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -5126,7 +5368,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5138,7 +5380,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5151,7 +5393,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -5209,7 +5451,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5221,7 +5463,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5234,7 +5476,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *OpStats) GetName() string {
@@ -5275,7 +5517,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5287,7 +5529,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5300,7 +5542,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -5330,7 +5572,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5342,7 +5584,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5355,7 +5597,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -5396,7 +5638,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5408,7 +5650,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5421,7 +5663,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -5441,7 +5683,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5453,7 +5695,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5466,7 +5708,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -5500,7 +5742,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5512,7 +5754,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5525,7 +5767,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -5598,7 +5840,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5610,7 +5852,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5623,7 +5865,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *OpStage) GetName() string {
@@ -5674,7 +5916,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5686,7 +5928,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5699,7 +5941,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -5742,7 +5984,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5754,7 +5996,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5767,7 +6009,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -5819,7 +6061,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5831,7 +6073,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5844,7 +6086,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -5998,7 +6240,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6010,7 +6252,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6023,7 +6265,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -6055,7 +6297,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6067,7 +6309,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6080,7 +6322,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -6137,7 +6379,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6149,7 +6391,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6162,7 +6404,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -6203,7 +6445,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6215,7 +6457,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6228,7 +6470,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -6291,7 +6533,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6303,7 +6545,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6316,7 +6558,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -6354,7 +6596,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6366,7 +6608,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6379,7 +6621,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -6430,7 +6672,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6442,7 +6684,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6455,7 +6697,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -6495,7 +6737,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6507,7 +6749,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6520,7 +6762,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -6540,7 +6782,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6552,7 +6794,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6565,7 +6807,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -6593,7 +6835,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6605,7 +6847,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6618,7 +6860,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -6654,7 +6896,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6666,7 +6908,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6679,7 +6921,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -6720,7 +6962,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6732,7 +6974,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6745,7 +6987,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -7188,7 +7430,28 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"keyPurpose\"U\n" +
 	"\rGatewaysReply\x122\n" +
 	"\bgateways\x18\x01 \x03(\v2\x16.claudefs.wire.GatewayR\bgateways\x12\x10\n" +
-	"\x03key\x18\x02 \x01(\fR\x03key\"b\n" +
+	"\x03key\x18\x02 \x01(\fR\x03key\"\xa2\x01\n" +
+	"\tAccessKey\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
+	"\x06secret\x18\x02 \x01(\tR\x06secret\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\x12\x10\n" +
+	"\x03uid\x18\x04 \x01(\rR\x03uid\x12\x10\n" +
+	"\x03gid\x18\x05 \x01(\rR\x03gid\x12\x16\n" +
+	"\x06groups\x18\x06 \x03(\rR\x06groups\x12\x1d\n" +
+	"\n" +
+	"created_ns\x18\a \x01(\x10R\tcreatedNs\"\xa4\x01\n" +
+	"\n" +
+	"AccessKeys\x128\n" +
+	"\x06action\x18\x01 \x01(\x0e2 .claudefs.wire.AccessKeys.ActionR\x06action\x12*\n" +
+	"\x03key\x18\x02 \x01(\v2\x18.claudefs.wire.AccessKeyR\x03key\"0\n" +
+	"\x06Action\x12\b\n" +
+	"\x04LIST\x10\x00\x12\a\n" +
+	"\x03GET\x10\x01\x12\a\n" +
+	"\x03ADD\x10\x02\x12\n" +
+	"\n" +
+	"\x06REMOVE\x10\x03\"?\n" +
+	"\x0fAccessKeysReply\x12,\n" +
+	"\x04keys\x18\x01 \x03(\v2\x18.claudefs.wire.AccessKeyR\x04keys\"b\n" +
 	"\fSpaceRequest\x12\x14\n" +
 	"\x05spent\x18\x01 \x01(\x04R\x05spent\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x12\n" +
@@ -7411,177 +7674,185 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wirepb_wire_proto_rawDescData
 }
 
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 78)
+var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
 var file_wire_wirepb_wire_proto_goTypes = []any{
-	(*Hello)(nil),           // 0: claudefs.wire.Hello
-	(*Error)(nil),           // 1: claudefs.wire.Error
-	(*Empty)(nil),           // 2: claudefs.wire.Empty
-	(*Attr)(nil),            // 3: claudefs.wire.Attr
-	(*Extent)(nil),          // 4: claudefs.wire.Extent
-	(*PGEpoch)(nil),         // 5: claudefs.wire.PGEpoch
-	(*Op)(nil),              // 6: claudefs.wire.Op
-	(*Command)(nil),         // 7: claudefs.wire.Command
-	(*Result)(nil),          // 8: claudefs.wire.Result
-	(*Reply)(nil),           // 9: claudefs.wire.Reply
-	(*Query)(nil),           // 10: claudefs.wire.Query
-	(*StripeRef)(nil),       // 11: claudefs.wire.StripeRef
-	(*StripeInfo)(nil),      // 12: claudefs.wire.StripeInfo
-	(*Window)(nil),          // 13: claudefs.wire.Window
-	(*GroupUsage)(nil),      // 14: claudefs.wire.GroupUsage
-	(*Dirent)(nil),          // 15: claudefs.wire.Dirent
-	(*Statfs)(nil),          // 16: claudefs.wire.Statfs
-	(*Freed)(nil),           // 17: claudefs.wire.Freed
-	(*Answer)(nil),          // 18: claudefs.wire.Answer
-	(*Opened)(nil),          // 19: claudefs.wire.Opened
-	(*Lock)(nil),            // 20: claudefs.wire.Lock
-	(*Change)(nil),          // 21: claudefs.wire.Change
-	(*Consumer)(nil),        // 22: claudefs.wire.Consumer
-	(*SessionInfo)(nil),     // 23: claudefs.wire.SessionInfo
-	(*Watch)(nil),           // 24: claudefs.wire.Watch
-	(*Ack)(nil),             // 25: claudefs.wire.Ack
-	(*WatchReply)(nil),      // 26: claudefs.wire.WatchReply
-	(*Recall)(nil),          // 27: claudefs.wire.Recall
-	(*WaitLock)(nil),        // 28: claudefs.wire.WaitLock
-	(*CA)(nil),              // 29: claudefs.wire.CA
-	(*Token)(nil),           // 30: claudefs.wire.Token
-	(*Enrolled)(nil),        // 31: claudefs.wire.Enrolled
-	(*Enrol)(nil),           // 32: claudefs.wire.Enrol
-	(*EnrolReply)(nil),      // 33: claudefs.wire.EnrolReply
-	(*JoinQuery)(nil),       // 34: claudefs.wire.JoinQuery
-	(*JoinOffer)(nil),       // 35: claudefs.wire.JoinOffer
-	(*Node)(nil),            // 36: claudefs.wire.Node
-	(*Device)(nil),          // 37: claudefs.wire.Device
-	(*Slot)(nil),            // 38: claudefs.wire.Slot
-	(*PG)(nil),              // 39: claudefs.wire.PG
-	(*Map)(nil),             // 40: claudefs.wire.Map
-	(*Settings)(nil),        // 41: claudefs.wire.Settings
-	(*Job)(nil),             // 42: claudefs.wire.Job
-	(*Heartbeat)(nil),       // 43: claudefs.wire.Heartbeat
-	(*Gateway)(nil),         // 44: claudefs.wire.Gateway
-	(*Gateways)(nil),        // 45: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),   // 46: claudefs.wire.GatewaysReply
-	(*SpaceRequest)(nil),    // 47: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),      // 48: claudefs.wire.SpaceGrant
-	(*Replica)(nil),         // 49: claudefs.wire.Replica
-	(*Fill)(nil),            // 50: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),  // 51: claudefs.wire.HeartbeatReply
-	(*StatusReply)(nil),     // 52: claudefs.wire.StatusReply
-	(*Admin)(nil),           // 53: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 54: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 55: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 56: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 57: claudefs.wire.HotDir
-	(*Trace)(nil),           // 58: claudefs.wire.Trace
-	(*Slow)(nil),            // 59: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 60: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 61: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 62: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 63: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),    // 64: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),      // 65: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 66: claudefs.wire.ReportShard
-	(*CheckReply)(nil),      // 67: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 68: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 69: claudefs.wire.Snapshot
-	(*ShardKey)(nil),        // 70: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 71: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 72: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 73: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 74: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 75: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 76: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 77: claudefs.wire.ListShardsReply
+	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
+	(*Hello)(nil),           // 1: claudefs.wire.Hello
+	(*Error)(nil),           // 2: claudefs.wire.Error
+	(*Empty)(nil),           // 3: claudefs.wire.Empty
+	(*Attr)(nil),            // 4: claudefs.wire.Attr
+	(*Extent)(nil),          // 5: claudefs.wire.Extent
+	(*PGEpoch)(nil),         // 6: claudefs.wire.PGEpoch
+	(*Op)(nil),              // 7: claudefs.wire.Op
+	(*Command)(nil),         // 8: claudefs.wire.Command
+	(*Result)(nil),          // 9: claudefs.wire.Result
+	(*Reply)(nil),           // 10: claudefs.wire.Reply
+	(*Query)(nil),           // 11: claudefs.wire.Query
+	(*StripeRef)(nil),       // 12: claudefs.wire.StripeRef
+	(*StripeInfo)(nil),      // 13: claudefs.wire.StripeInfo
+	(*Window)(nil),          // 14: claudefs.wire.Window
+	(*GroupUsage)(nil),      // 15: claudefs.wire.GroupUsage
+	(*Dirent)(nil),          // 16: claudefs.wire.Dirent
+	(*Statfs)(nil),          // 17: claudefs.wire.Statfs
+	(*Freed)(nil),           // 18: claudefs.wire.Freed
+	(*Answer)(nil),          // 19: claudefs.wire.Answer
+	(*Opened)(nil),          // 20: claudefs.wire.Opened
+	(*Lock)(nil),            // 21: claudefs.wire.Lock
+	(*Change)(nil),          // 22: claudefs.wire.Change
+	(*Consumer)(nil),        // 23: claudefs.wire.Consumer
+	(*SessionInfo)(nil),     // 24: claudefs.wire.SessionInfo
+	(*Watch)(nil),           // 25: claudefs.wire.Watch
+	(*Ack)(nil),             // 26: claudefs.wire.Ack
+	(*WatchReply)(nil),      // 27: claudefs.wire.WatchReply
+	(*Recall)(nil),          // 28: claudefs.wire.Recall
+	(*WaitLock)(nil),        // 29: claudefs.wire.WaitLock
+	(*CA)(nil),              // 30: claudefs.wire.CA
+	(*Token)(nil),           // 31: claudefs.wire.Token
+	(*Enrolled)(nil),        // 32: claudefs.wire.Enrolled
+	(*Enrol)(nil),           // 33: claudefs.wire.Enrol
+	(*EnrolReply)(nil),      // 34: claudefs.wire.EnrolReply
+	(*JoinQuery)(nil),       // 35: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),       // 36: claudefs.wire.JoinOffer
+	(*Node)(nil),            // 37: claudefs.wire.Node
+	(*Device)(nil),          // 38: claudefs.wire.Device
+	(*Slot)(nil),            // 39: claudefs.wire.Slot
+	(*PG)(nil),              // 40: claudefs.wire.PG
+	(*Map)(nil),             // 41: claudefs.wire.Map
+	(*Settings)(nil),        // 42: claudefs.wire.Settings
+	(*Job)(nil),             // 43: claudefs.wire.Job
+	(*Heartbeat)(nil),       // 44: claudefs.wire.Heartbeat
+	(*Gateway)(nil),         // 45: claudefs.wire.Gateway
+	(*Gateways)(nil),        // 46: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),   // 47: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),       // 48: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),      // 49: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil), // 50: claudefs.wire.AccessKeysReply
+	(*SpaceRequest)(nil),    // 51: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),      // 52: claudefs.wire.SpaceGrant
+	(*Replica)(nil),         // 53: claudefs.wire.Replica
+	(*Fill)(nil),            // 54: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),  // 55: claudefs.wire.HeartbeatReply
+	(*StatusReply)(nil),     // 56: claudefs.wire.StatusReply
+	(*Admin)(nil),           // 57: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 58: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 59: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 60: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 61: claudefs.wire.HotDir
+	(*Trace)(nil),           // 62: claudefs.wire.Trace
+	(*Slow)(nil),            // 63: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 64: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 65: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 66: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 67: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),    // 68: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 69: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 70: claudefs.wire.ReportShard
+	(*CheckReply)(nil),      // 71: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 72: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 73: claudefs.wire.Snapshot
+	(*ShardKey)(nil),        // 74: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 75: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 76: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 77: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 78: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 79: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 80: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 81: claudefs.wire.ListShardsReply
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
-	3,  // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
-	4,  // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
-	4,  // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
-	5,  // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	36, // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	37, // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	39, // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	42, // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
-	20, // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
-	29, // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
-	30, // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
-	31, // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	41, // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
-	6,  // 13: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
-	3,  // 14: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
-	3,  // 15: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
-	3,  // 16: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
-	8,  // 17: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
-	11, // 18: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
-	20, // 19: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
-	11, // 20: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
-	3,  // 21: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
-	3,  // 22: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
-	3,  // 23: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
-	15, // 24: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
-	4,  // 25: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
-	16, // 26: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	40, // 27: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
-	17, // 28: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
-	12, // 29: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
-	13, // 30: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
-	13, // 31: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
-	14, // 32: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
-	20, // 33: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
-	21, // 34: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
-	22, // 35: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
-	23, // 36: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	30, // 37: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	31, // 38: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
-	19, // 39: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
-	3,  // 40: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	4,  // 41: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	3,  // 42: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	4,  // 43: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	25, // 44: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	3,  // 45: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	27, // 46: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	20, // 47: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	34, // 48: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	35, // 49: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	38, // 50: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	36, // 51: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	37, // 52: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	39, // 53: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	42, // 54: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	41, // 55: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	36, // 56: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	37, // 57: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	50, // 58: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	49, // 59: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	47, // 60: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	44, // 61: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	44, // 62: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	48, // 63: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	40, // 64: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	16, // 65: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	14, // 66: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	44, // 67: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	56, // 68: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	57, // 69: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	56, // 70: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	60, // 71: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	61, // 72: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	62, // 73: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	65, // 74: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	50, // 75: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	64, // 76: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	70, // 77: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	70, // 78: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	70, // 79: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	70, // 80: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	70, // 81: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	70, // 82: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	76, // 83: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	84, // [84:84] is the sub-list for method output_type
-	84, // [84:84] is the sub-list for method input_type
-	84, // [84:84] is the sub-list for extension type_name
-	84, // [84:84] is the sub-list for extension extendee
-	0,  // [0:84] is the sub-list for field type_name
+	4,  // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
+	5,  // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
+	5,  // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
+	6,  // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
+	37, // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	38, // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	40, // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	43, // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	21, // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
+	30, // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
+	31, // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
+	32, // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
+	42, // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	7,  // 13: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
+	4,  // 14: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
+	4,  // 15: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
+	4,  // 16: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
+	9,  // 17: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
+	12, // 18: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
+	21, // 19: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
+	12, // 20: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
+	4,  // 21: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
+	4,  // 22: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
+	4,  // 23: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
+	16, // 24: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
+	5,  // 25: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
+	17, // 26: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
+	41, // 27: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	18, // 28: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
+	13, // 29: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
+	14, // 30: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
+	14, // 31: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
+	15, // 32: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
+	21, // 33: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
+	22, // 34: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
+	23, // 35: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
+	24, // 36: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
+	31, // 37: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	32, // 38: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	20, // 39: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
+	4,  // 40: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	5,  // 41: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	4,  // 42: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	5,  // 43: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	26, // 44: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	4,  // 45: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	28, // 46: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	21, // 47: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	35, // 48: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	36, // 49: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	39, // 50: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	37, // 51: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	38, // 52: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	40, // 53: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	43, // 54: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	42, // 55: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	37, // 56: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	38, // 57: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	54, // 58: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	53, // 59: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	51, // 60: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	45, // 61: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	45, // 62: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,  // 63: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	48, // 64: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	48, // 65: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	52, // 66: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	41, // 67: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	17, // 68: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	15, // 69: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	45, // 70: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	60, // 71: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	61, // 72: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	60, // 73: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	64, // 74: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	65, // 75: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	66, // 76: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	69, // 77: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	54, // 78: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	68, // 79: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	74, // 80: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	74, // 81: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	74, // 82: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	74, // 83: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	74, // 84: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	74, // 85: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	80, // 86: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	87, // [87:87] is the sub-list for method output_type
+	87, // [87:87] is the sub-list for method input_type
+	87, // [87:87] is the sub-list for extension type_name
+	87, // [87:87] is the sub-list for extension extendee
+	0,  // [0:87] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -7594,13 +7865,14 @@ func file_wire_wirepb_wire_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   78,
+			NumEnums:      1,
+			NumMessages:   81,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
 		GoTypes:           file_wire_wirepb_wire_proto_goTypes,
 		DependencyIndexes: file_wire_wirepb_wire_proto_depIdxs,
+		EnumInfos:         file_wire_wirepb_wire_proto_enumTypes,
 		MessageInfos:      file_wire_wirepb_wire_proto_msgTypes,
 	}.Build()
 	File_wire_wirepb_wire_proto = out.File

@@ -1,0 +1,108 @@
+package client
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// maxPublishXattrs bounds Publication.Xattrs, well below the operations of one command.
+const maxPublishXattrs = 128
+
+// Publication describes how Publish names a file. At most one condition may be set.
+type Publication struct {
+	// Xattrs are the file's extended attributes.
+	Xattrs map[string][]byte
+	// Digest, unless nil, describes the content. Client.Digest returns it until the content changes.
+	// It needs cfs.LevelObjects.
+	Digest []byte
+	// NoReplace returns cfs.Exists if the name exists.
+	NoReplace bool
+	// IfTarget, unless 0, returns cfs.Conflict if the name does not resolve to this inode.
+	IfTarget cfs.Ino
+}
+
+// Publish commits the data of a file from Tmpfile. Then, in one command, it sets the attributes and
+// gives the file its first name, replacing a non-directory of that name. If it fails, the file
+// stays unnamed and Publish may be called again.
+func (f *File) Publish(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, p Publication) error {
+	const op = "publish"
+	switch {
+	case !f.n.orphan.Load():
+		return cfs.Errorf(op, cfs.Invalid, "the file already has a name")
+	case p.NoReplace && p.IfTarget != 0:
+		return cfs.Errorf(op, cfs.Invalid, "NoReplace and IfTarget exclude each other")
+	case len(p.Xattrs) > maxPublishXattrs:
+		return cfs.Errorf(op, cfs.TooBig, "%d extended attributes exceed the limit of %d", len(p.Xattrs), maxPublishXattrs)
+	}
+	if err := f.Sync(ctx); err != nil {
+		return err
+	}
+	var ops []cfs.Op
+	for _, name := range slices.Sorted(maps.Keys(p.Xattrs)) {
+		if k := cfs.CheckXattrName(name); k != cfs.KindOK {
+			return cfs.Errorf(op, k, "invalid extended attribute name %q", name)
+		}
+		defer f.c.changesACL(f.n.ino, name)()
+		ops = append(ops, cfs.Op{Kind: cfs.OpSetXattr, Ino: f.n.ino, Name: name, Value: p.Xattrs[name]})
+	}
+	if p.Digest != nil {
+		ops = append(ops, cfs.Op{Kind: cfs.OpSetXattr, Ino: f.n.ino, Name: cfs.XattrDigest, Value: p.Digest})
+	}
+	ops = append(ops, cfs.Op{Kind: cfs.OpLink, Ino: f.n.ino, Dir: dir, Name: name})
+	if err := f.c.linkOrReplace(ctx, cred, dir, name, &p, ops); err != nil {
+		return err
+	}
+	f.n.appear()
+	if n := f.c.find(dir); n != nil {
+		n.touch()
+	}
+	return nil
+}
+
+// linkOrReplace executes ops, which add a name. If the name exists and p allows it, the same
+// command first removes it. Each retry follows another client's change of the name.
+func (c *Client) linkOrReplace(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, p *Publication, ops []cfs.Op) (err error) {
+	cached, _ := c.cachedName(dir, name)
+	for replace := p.IfTarget != 0 || cached != 0 && !p.NoReplace; ; replace = !replace {
+		if !replace {
+			if _, err = c.do(ctx, cred, ops...); p.NoReplace || !errors.Is(err, cfs.Exists) {
+				return err
+			}
+			continue
+		}
+		_, err = c.doHolding(ctx, cred, cfs.Op{Kind: cfs.OpUnlink, Dir: dir, Name: name, Ino: p.IfTarget}, dir, name, ops...)
+		if !errors.Is(err, cfs.NotFound) {
+			return err
+		}
+		if p.IfTarget != 0 {
+			return cfs.E("publish", cfs.Conflict, nil)
+		}
+	}
+}
+
+// Digest returns the Publication.Digest of a file, or cfs.NoAttr if it has none or its content has
+// changed since.
+func (c *Client) Digest(ctx context.Context, i cfs.Ino) ([]byte, error) {
+	if n := c.find(i); n != nil && c.writes(i) {
+		if err := n.flush(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if c.hasNoXattrs(i) {
+		return nil, cfs.E("get digest", cfs.NoAttr, nil)
+	}
+	return c.GetXattr(ctx, i, cfs.XattrDigest)
+}
+
+// UnlinkIf is like Unlink, but returns cfs.Conflict unless the name currently resolves to target,
+// which must not be 0. The comparison and the removal are atomic.
+func (c *Client) UnlinkIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, target cfs.Ino) error {
+	if target == 0 {
+		return cfs.Errorf("unlink", cfs.Invalid, "no target inode given")
+	}
+	return c.removal(ctx, cred, cfs.Op{Kind: cfs.OpUnlink, Dir: dir, Name: name, Ino: target})
+}

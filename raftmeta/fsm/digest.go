@@ -1,0 +1,37 @@
+package fsm
+
+import (
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
+)
+
+// isDigest reports whether an extended attribute's name is that of the content digest. Below
+// cfs.LevelObjects the name is unsupported like any other outside the POSIX namespaces.
+func (t *tx) isDigest(name string) bool {
+	return name == cfs.XattrDigest && t.level() >= cfs.LevelObjects
+}
+
+// setDigest stores the digest of a file that has never had a name, so no other client can have
+// changed the content since the caller computed it.
+func (t *tx) setDigest(n *inode, op *cfs.Op) cfs.Kind {
+	if n.flags&linkable == 0 || !perm.ActsAsOwner(t.caller(), &n.Attr) {
+		return cfs.Permission
+	}
+	n.flags |= hasDigest
+	return t.setValue(n, op)
+}
+
+// dropDigest removes the digest of a file whose content changes. The caller stores the inode.
+func (t *tx) dropDigest(n *inode) {
+	if n.flags&hasDigest != 0 {
+		n.flags &^= hasDigest
+		t.del(xattrKey(n.Ino, cfs.XattrDigest))
+	}
+}
+
+// digest checks that the inode of a digest row is flagged, unless it has been deleted.
+func (c *checker) digest(i cfs.Ino) {
+	if n, ok := c.t.inode(i); ok && n.flags&hasDigest == 0 {
+		c.bad("inode %d has a digest, but is not flagged", i)
+	}
+}

@@ -1,0 +1,99 @@
+package vfs
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/perm"
+)
+
+// copyBufferBytes is the size of the reads and writes of a copy that cannot go by reference.
+const copyBufferBytes = 256 << 10
+
+// CreateTemp creates a file without a name, open for reading and writing, as O_TMPFILE does. It
+// inherits the group and the default ACL of dir. Unless it is published, it is deleted on Close or
+// when the client's session ends.
+func (fs *FS) CreateTemp(ctx context.Context, cred cfs.Cred, dir cfs.Ino, mode uint32) (*File, error) {
+	const op = "create"
+	cred = fs.export.storedCred(cred)
+	d, err := fs.openDir(ctx, op, cred, dir, perm.Write|perm.Exec)
+	if err = cmp.Or(fs.checkWritable(op), err); err != nil {
+		return nil, err
+	}
+	start := time.Now()
+	file, a, err := fs.c.Tmpfile(ctx, cred, dir, perm.CreateMode(cred, &d.Attr, cfs.ModeRegular|mode&cfs.ModePerm), false, os.O_RDWR)
+	if err != nil {
+		return nil, err
+	}
+	return fs.newFile(file, a.Ino, cred, os.O_RDWR, start), nil
+}
+
+// PublishOptions are the attributes and conditions of File.Publish. Xattrs must be in the "user."
+// namespace.
+type PublishOptions = client.Publication
+
+// Publish makes the data of a file from CreateTemp durable. Then it atomically sets the attributes
+// in opts and gives the file a name, replacing a non-directory of that name. If it fails, the file
+// stays unnamed and Publish may be called again, with any directory.
+func (f *File) Publish(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, opts PublishOptions) (cfs.Attr, error) {
+	const op = "publish"
+	if err := cmp.Or(f.checkMode(op, perm.Write), checkName(op, name)); err != nil {
+		return cfs.Attr{}, err
+	}
+	for xattr := range opts.Xattrs {
+		if !strings.HasPrefix(xattr, "user.") {
+			return cfs.Attr{}, cfs.Errorf(op, cfs.Unsupported, "extended attribute %q is not in the user namespace", xattr)
+		}
+	}
+	cred = f.fs.export.storedCred(cred)
+	cred.Enforce = true // Only the state machine knows which inode is replaced.
+	if err := f.file.Publish(ctx, cred, dir, name, opts); err != nil {
+		return cfs.Attr{}, err
+	}
+	return f.Attr(ctx)
+}
+
+// Digest returns the digest that a file was published with, or cfs.NoAttr if it has none. The
+// metadata servers delete a digest in the same command as any write or truncation, and no extended
+// attribute call lists, sets or copies it. It needs no permission.
+func (fs *FS) Digest(ctx context.Context, ino cfs.Ino) ([]byte, error) { return fs.c.Digest(ctx, ino) }
+
+// CopyRange copies n bytes from srcOff to dstOff of dst, by reference where possible. It copies
+// fewer, without an error, only at the end of the source.
+func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint64) (done uint64, err error) {
+	const op = "copy range"
+	if err := cmp.Or(f.checkMode(op, perm.Read), dst.checkMode(op, perm.Write)); err != nil {
+		return 0, err
+	}
+	var mask cfs.SetMask
+	if dst.cred.UID != 0 {
+		mask = cfs.SetKillPriv
+	}
+	for done < n {
+		copied, err := f.file.CopyRange(ctx, dst.file, srcOff+done, dstOff+done, n-done, mask)
+		if errors.Is(err, cfs.InlineFull) {
+			copied, err = f.copyBytes(ctx, dst, srcOff+done, dstOff+done, n-done)
+		}
+		if done += copied; copied == 0 || err != nil {
+			return done, err
+		}
+	}
+	return done, nil
+}
+
+// copyBytes reads and writes the start of a range, and returns its length.
+func (f *File) copyBytes(ctx context.Context, dst *File, srcOff, dstOff, n uint64) (uint64, error) {
+	buf := make([]byte, min(n, copyBufferBytes))
+	count, err := f.ReadAt(ctx, buf, srcOff)
+	if err != nil {
+		return 0, err
+	}
+	count, err = dst.WriteAt(ctx, buf[:count], dstOff)
+	return uint64(count), err
+}
