@@ -15,6 +15,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 )
@@ -43,16 +44,15 @@ const (
 	maxHostBytes = 72
 )
 
-// status is a mountstat3 and its name in metrics.
-type status struct {
-	code uint32
-	name string
-}
-
-var statuses = map[cfs.Kind]status{
-	cfs.KindOK: {}, cfs.NotFound: {2, "noent"}, cfs.Stale: {2, "noent"}, cfs.Access: {13, "acces"},
-	cfs.NotDir: {20, "notdir"}, cfs.Invalid: {22, "inval"}, cfs.Loop: {22, "inval"},
-	cfs.NameTooLong: {63, "nametoolong"},
+// statusOf returns the status for an error. MOUNT has only a few of those of NFS.
+func statusOf(err error) nfsstat.Status {
+	switch st := nfsstat.Of(err); st {
+	case nfsstat.OK, nfsstat.ErrNoEnt, nfsstat.ErrAccess, nfsstat.ErrNotDir, nfsstat.ErrInval, nfsstat.ErrNameTooLong:
+		return st
+	case nfsstat.ErrStale:
+		return nfsstat.ErrNoEnt
+	}
+	return nfsstat.ErrIO
 }
 
 type mounted struct {
@@ -90,9 +90,10 @@ func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) (err error) {
 	switch c.Proc {
 	case procNull:
 	case procMnt:
-		st, cause := s.mount(op, c, m)
-		op.End(st.name, cause)
-		return nil
+		if cause := s.mount(op, c, m); cause != nil {
+			op.End(statusOf(cause).String(), cause)
+			return nil
+		}
 	case procDump:
 		err = s.dump(op, c)
 	case procUmnt, procUmntAll:
@@ -108,14 +109,10 @@ func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) (err error) {
 	return err
 }
 
-func (s *Server) mount(ctx context.Context, c *rpc.Call, m mounted) (status, error) {
+func (s *Server) mount(ctx context.Context, c *rpc.Call, m mounted) error {
 	dir, err := s.resolve(ctx, c, m.path)
-	st, known := statuses[cfs.KindOf(err)]
-	if !known {
-		st = status{5, "io"}
-	}
-	if c.Reply.Uint32(st.code); err != nil {
-		return st, err
+	if c.Reply.Uint32(uint32(statusOf(err))); err != nil {
+		return err
 	}
 	c.Reply.Opaque(dir.AppendHandle(nil, dir.Ino))
 	c.Reply.Uint32(1) // the number of flavors
@@ -125,7 +122,7 @@ func (s *Server) mount(ctx context.Context, c *rpc.Call, m mounted) (status, err
 	if len(s.mounts) < maxMounts {
 		s.mounts[m] = struct{}{}
 	}
-	return st, nil
+	return nil
 }
 
 // resolve returns the directory at a path. Below the export, the caller needs search permission.

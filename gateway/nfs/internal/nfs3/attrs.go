@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -29,9 +30,9 @@ func (r *request) setAttr() error {
 	case err != nil:
 		return err
 	case n.invalid:
-		return errInval
+		return nfsstat.ErrInval
 	case guarded && ctime != wireTime(before.attr.CtimeNS):
-		return errNotSync
+		return nfsstat.ErrNotSync
 	case before.attr.Mode&cfs.ModeType == cfs.ModeSymlink:
 		n.mask &^= cfs.SetMode
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/vfs"
 )
@@ -57,9 +58,9 @@ func (r *request) write() error {
 	case err != nil:
 		return err
 	case uint64(count) > uint64(len(data)):
-		return errInval
+		return nfsstat.ErrInval
 	case offset > cfs.MaxFileSize-uint64(count):
-		return errFBig
+		return nfsstat.ErrFBig
 	}
 	var n int
 	var verifier vfs.Verifier
@@ -94,7 +95,7 @@ func (r *request) writeStable(o export.Object, data []byte, offset uint64) (int,
 			return n, committed, err
 		}
 	}
-	return 0, 0, errJukebox
+	return 0, 0, nfsstat.ErrDelay
 }
 
 // sync commits a file. Writes that were lost with the gateway's session are not an error: the

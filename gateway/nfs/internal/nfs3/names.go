@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -48,9 +49,9 @@ func (r *request) add(handle []byte, name string, n *newAttrs, create func(dir e
 	case err != nil:
 		return err
 	case n.invalid:
-		return errInval
+		return nfsstat.ErrInval
 	case name == "." || name == "..":
-		return errExist
+		return nfsstat.ErrExist
 	}
 	result, err := create(dir)
 	if err != nil {
@@ -110,7 +111,7 @@ func (r *request) create() error {
 				return r.initialize(n, result, err)
 			}
 			// If the name has been removed meanwhile, the next attempt can create it.
-			if result.Attr, err = r.reuse(dir, name, how, n); statusOf(err) != errNoEnt {
+			if result.Attr, err = r.reuse(dir, name, how, n); nfsstat.Of(err) != nfsstat.ErrNoEnt {
 				return result, err
 			}
 		}
@@ -124,7 +125,7 @@ func (r *request) reuse(dir export.Object, name string, how uint32, n newAttrs) 
 	case err != nil:
 		return a, err
 	case !a.IsRegular(), how == createExclusive && (a.AtimeNS != n.to.AtimeNS || a.MtimeNS != n.to.MtimeNS || a.Size != 0):
-		return a, errExist
+		return a, nfsstat.ErrExist
 	case n.mask&cfs.SetSize == 0:
 		return a, nil
 	}
@@ -145,9 +146,9 @@ func (r *request) symlink() error {
 	return r.add(handle, name, &n, func(dir export.Object) (vfs.Result, error) {
 		switch {
 		case len(target) > cfs.MaxSymlink:
-			return vfs.Result{}, errNameTooLong
+			return vfs.Result{}, nfsstat.ErrNameTooLong
 		case strings.ContainsRune(target, 0): // The kernel of a mount could not return it.
-			return vfs.Result{}, errInval
+			return vfs.Result{}, nfsstat.ErrInval
 		}
 		result, err := dir.FS.Symlink(r.ctx, r.cred, dir.Ino, name, target)
 		return r.initialize(n, result, err)
@@ -172,9 +173,9 @@ func (r *request) mknod() error {
 	return r.add(handle, name, &n, func(dir export.Object) (vfs.Result, error) {
 		switch {
 		case typeBits == 0:
-			return vfs.Result{}, errBadType
+			return vfs.Result{}, nfsstat.ErrBadType
 		case major >= 1<<12 || minor >= 1<<20:
-			return vfs.Result{}, errInval
+			return vfs.Result{}, nfsstat.ErrInval
 		}
 		rdev := minor&0xff | major<<8 | minor&^0xff<<12
 		result, err := dir.FS.Mknod(r.ctx, r.cred, dir.Ino, name, typeBits|n.mode(defaultFileMode), rdev)
@@ -199,7 +200,7 @@ func (r *request) removeWith(remove func(*vfs.FS, context.Context, cfs.Cred, cfs
 
 func checkNotDots(name string) error {
 	if name == "." || name == ".." {
-		return errInval
+		return nfsstat.ErrInval
 	}
 	return nil
 }

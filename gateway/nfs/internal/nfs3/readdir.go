@@ -3,6 +3,7 @@ package nfs3
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 const (
@@ -42,7 +43,7 @@ func (r *request) list(plus bool) error {
 	case err != nil:
 		return err
 	case !a.IsDir():
-		return errNotDir
+		return nfsstat.ErrNotDir
 	}
 	if err := r.call.Reserve(r.ctx, size+maxEntryBytes); err != nil {
 		return err
@@ -54,7 +55,7 @@ func (r *request) list(plus bool) error {
 		return err
 	}
 	if l.full && l.entries == 0 || r.reply.Len() > l.limit {
-		return errTooSmall
+		return nfsstat.ErrTooSmall
 	}
 	r.reply.Bool(false)
 	r.reply.Bool(!l.full)

@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/xdr"
@@ -128,7 +129,7 @@ func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (final 
 		r.protocol = s.pnfs
 	}
 	r.ctx = r.protocol.Begin(ctx, c.Proc)
-	r.reply.Uint32(uint32(statusOK))
+	r.reply.Uint32(uint32(nfsstat.OK))
 	err := p.run(r)
 	switch {
 	case err == nil:
@@ -138,10 +139,10 @@ func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (final 
 		r.ctx.End("garbage_args", nil)
 		return false, c.Args.Err()
 	}
-	st := statusOf(err)
+	st := nfsstat.Of(err)
 	r.putFailure(st, p.failure)
-	r.ctx.End(st.Error(), err)
-	return r.objects[0].Export != nil && st != errJukebox, nil
+	r.ctx.End(st.String(), err)
+	return r.objects[0].Export != nil && st != nfsstat.ErrDelay, nil
 }
 
 func startsWithCapability(args xdr.Reader) bool {
@@ -211,7 +212,7 @@ func (r *request) resolveSecond(handle []byte) (export.Object, preOp, error) {
 		return o, preOp{}, err
 	}
 	if o.Export != r.objects[0].Export {
-		return o, preOp{}, errXDev
+		return o, preOp{}, nfsstat.ErrXDev
 	}
 	r.objects[1] = o
 	a, err := r.attr(o)
@@ -222,13 +223,13 @@ func (r *request) resolveSecond(handle []byte) (export.Object, preOp, error) {
 func (r *request) attr(o export.Object) (cfs.Attr, error) {
 	a, err := o.FS.GetAttr(r.ctx, o.Ino)
 	if errors.Is(err, cfs.NotFound) {
-		err = errStale
+		err = nfsstat.ErrStale
 	}
 	return a, err
 }
 
 // putFailure replaces the results with an error status and its attributes.
-func (r *request) putFailure(st status, layout string) {
+func (r *request) putFailure(st nfsstat.Status, layout string) {
 	r.reply.Truncate(rpc.ReplyHeaderBytes)
 	r.reply.Uint32(uint32(st))
 	for i, kind := range []byte(layout) {
@@ -236,7 +237,7 @@ func (r *request) putFailure(st status, layout string) {
 			r.reply.Bool(false)
 		}
 		var a cfs.Attr
-		if o := r.objects[i]; o.Export != nil && st != errStale && st != errJukebox {
+		if o := r.objects[i]; o.Export != nil && st != nfsstat.ErrStale && st != nfsstat.ErrDelay {
 			a, _ = r.attr(o) // The attributes are optional.
 		}
 		r.putPostOp(&a)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
@@ -56,7 +57,7 @@ func (b *backChannel) Up() bool {
 }
 
 // callback sends one operation to a client, and returns its status. ctx must have a deadline.
-func (s *Server) callback(ctx context.Context, c *state.Client, op proto.Op, args []byte) (proto.Status, error) {
+func (s *Server) callback(ctx context.Context, c *state.Client, op proto.Op, args []byte) (nfsstat.Status, error) {
 	session := s.table.CallbackSession(c)
 	if session == nil {
 		return 0, errNoBackChannel
@@ -71,14 +72,14 @@ func (s *Server) callback(ctx context.Context, c *state.Client, op proto.Op, arg
 	// After a lost reply, the client may take this call for a retry. The next number is right if it
 	// has seen the lost call, and is rejected without harm if it has not.
 	if b.unsure {
-		if st, err := b.send(ctx, session.ID, b.seq+2, op, args); err != nil || st != proto.ErrSeqMisordered {
+		if st, err := b.send(ctx, session.ID, b.seq+2, op, args); err != nil || st != nfsstat.ErrSeqMisordered {
 			return st, err
 		}
 	}
 	return b.send(ctx, session.ID, b.seq+1, op, args)
 }
 
-func (b *backChannel) send(ctx context.Context, id proto.SessionID, seq uint32, op proto.Op, args []byte) (proto.Status, error) {
+func (b *backChannel) send(ctx context.Context, id proto.SessionID, seq uint32, op proto.Op, args []byte) (nfsstat.Status, error) {
 	var w xdr.Writer
 	// An empty tag, the minor version, an unused identifier and the number of operations.
 	for _, v := range [...]uint32{0, b.minor, 0, 2, uint32(proto.CBSequence)} {
@@ -99,9 +100,9 @@ func (b *backChannel) send(ctx context.Context, id proto.SessionID, seq uint32, 
 		return 0, err
 	}
 	r := xdr.NewReader(reply)
-	st := proto.Status(r.Uint32())
+	st := nfsstat.Status(r.Uint32())
 	r.Opaque(maxTagBytes)
-	if r.Uint32() > 0 && proto.Op(r.Uint32()) == proto.CBSequence && proto.Status(r.Uint32()) == proto.OK {
+	if r.Uint32() > 0 && proto.Op(r.Uint32()) == proto.CBSequence && nfsstat.Status(r.Uint32()) == nfsstat.OK {
 		b.seq, b.unsure = seq, false
 	}
 	return st, r.Err()

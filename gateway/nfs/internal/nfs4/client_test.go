@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
@@ -20,7 +21,7 @@ type op struct {
 	code      proto.Op
 	args, out []any
 	// outIf is the error status that also has the results in out.
-	outIf proto.Status
+	outIf nfsstat.Status
 }
 
 func newOp(code proto.Op, args ...any) op { return op{code: code, args: args} }
@@ -162,7 +163,7 @@ func (c *nfsClient) ServeRPC(_ context.Context, call *rpc.Call) error {
 }
 
 // send runs a COMPOUND as it is given.
-func (c *nfsClient) send(ops ...op) proto.Status {
+func (c *nfsClient) send(ops ...op) nfsstat.Status {
 	c.t.Helper()
 	reply, err := c.conn.Call(c.t.Context(), proto.Program, proto.Version, proto.ProcCompound, c.cred, encodeCompound(c.minor, ops...))
 	must(c.t, err)
@@ -171,14 +172,14 @@ func (c *nfsClient) send(ops ...op) proto.Status {
 	decode(&r, &status, new(string), &count)
 	for _, o := range ops[:count] {
 		r.Uint32()
-		if st := proto.Status(r.Uint32()); st == proto.OK || st == o.outIf {
+		if st := nfsstat.Status(r.Uint32()); st == nfsstat.OK || st == o.outIf {
 			decode(&r, o.out...)
 		}
 	}
 	if r.Err() != nil || status == 0 && len(r.Rest()) > 0 {
 		c.t.Fatalf("malformed reply %x", reply)
 	}
-	return proto.Status(status)
+	return nfsstat.Status(status)
 }
 
 func (c *nfsClient) sequence() op {
@@ -186,20 +187,20 @@ func (c *nfsClient) sequence() op {
 }
 
 // do runs operations after a SEQUENCE.
-func (c *nfsClient) do(ops ...op) proto.Status {
+func (c *nfsClient) do(ops ...op) nfsstat.Status {
 	c.t.Helper()
 	c.seq++
 	return c.send(append([]op{c.sequence()}, ops...)...)
 }
 
-func (c *nfsClient) want(want proto.Status, ops ...op) {
+func (c *nfsClient) want(want nfsstat.Status, ops ...op) {
 	c.t.Helper()
 	wantStatus(c.t, c.do(ops...), want)
 }
 
 func (c *nfsClient) ok(ops ...op) {
 	c.t.Helper()
-	c.want(proto.OK, ops...)
+	c.want(nfsstat.OK, ops...)
 }
 
 func (c *nfsClient) exchangeID(seq *uint32) op {
@@ -211,10 +212,10 @@ func (c *nfsClient) establish(name string) *nfsClient {
 	c.t.Helper()
 	var seq uint32
 	c.name, c.seq = name, 0
-	wantStatus(c.t, c.send(c.exchangeID(&seq)), proto.OK)
+	wantStatus(c.t, c.send(c.exchangeID(&seq)), nfsstat.OK)
 	channel := proto.Channel{RequestBytes: 2 << 20, ReplyBytes: 2 << 20, CachedBytes: 4096, Ops: 16, Slots: 4}
 	create := newOp(proto.OpCreateSession, c.id, seq, proto.SessionBackChannel, channel, channel, callbackProgram, 1, proto.AuthNone)
-	wantStatus(c.t, c.send(create.into(&c.session, 64)), proto.OK)
+	wantStatus(c.t, c.send(create.into(&c.session, 64)), nfsstat.OK)
 	return c
 }
 

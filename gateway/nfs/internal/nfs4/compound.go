@@ -1,13 +1,12 @@
 package nfs4
 
 import (
-	"cmp"
 	"context"
-	"errors"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
@@ -55,11 +54,11 @@ func (c *compound) run(ctx context.Context) error {
 	c.res.Opaque(tag)
 	countAt := c.res.Placeholder()
 	c.count = int(min(count, state.MaxOps+1)) // SEQUENCE rejects the excess.
-	st := proto.OK
+	st := nfsstat.OK
 	if c.minor = minor; minor < proto.MinMinorVersion || minor > proto.MaxMinorVersion {
-		st = proto.ErrMinorVersMismatch
+		st = nfsstat.ErrMinorVersMismatch
 	}
-	for ; st == proto.OK && c.index < c.count; c.index++ {
+	for ; st == nfsstat.OK && c.index < c.count; c.index++ {
 		if st = c.step(ctx); len(c.cached) > 0 {
 			c.res.B = append(c.res.B[:start], c.cached...)
 			return nil
@@ -74,7 +73,7 @@ func (c *compound) run(ctx context.Context) error {
 }
 
 // step executes the next operation and appends its result.
-func (c *compound) step(ctx context.Context) proto.Status {
+func (c *compound) step(ctx context.Context) nfsstat.Status {
 	number := proto.Op(c.args.Uint32())
 	index := uint32(number)
 	if !c.observed.Has(index) || index == illegalOp || c.minor == 1 && number >= proto.OpAllocate {
@@ -87,16 +86,16 @@ func (c *compound) step(ctx context.Context) proto.Status {
 	op, observed := operations[index], c.observed.Begin(ctx, index)
 	observed.Trace(c.current.Ino)
 	st := c.admit(number, op)
-	if st == proto.OK {
+	if st == nfsstat.OK {
 		st = op.run(c, observed)
 	}
-	if c.session != nil && (st == proto.OK || c.keepResults) {
-		if tooBig := c.checkReply(0); tooBig != proto.OK {
+	if c.session != nil && (st == nfsstat.OK || c.keepResults) {
+		if tooBig := c.checkReply(0); tooBig != nfsstat.OK {
 			st, c.keepResults = tooBig, false
 		}
 	}
 	c.res.SetUint32(statusAt, uint32(st))
-	if st == proto.OK {
+	if st == nfsstat.OK {
 		observed.End("", nil)
 		return st
 	}
@@ -110,31 +109,31 @@ func (c *compound) step(ctx context.Context) proto.Status {
 }
 
 // admit checks that an operation may run at this point of the COMPOUND.
-func (c *compound) admit(number proto.Op, op operation) proto.Status {
+func (c *compound) admit(number proto.Op, op operation) nfsstat.Status {
 	switch first := c.index == 0; {
 	case c.args.Err() != nil:
-		return proto.ErrBadXDR
+		return nfsstat.ErrBadXDR
 	case c.retry:
-		return proto.ErrRetryUncachedRep
+		return nfsstat.ErrRetryUncachedRep
 	case number == proto.OpIllegal:
-		return proto.ErrOpIllegal
+		return nfsstat.ErrOpIllegal
 	case first && !c.admitted():
-		return proto.ErrAccess
+		return nfsstat.ErrAccess
 	case number == proto.OpSequence && !first:
-		return proto.ErrSequencePos
+		return nfsstat.ErrSequencePos
 	case number == proto.OpSequence:
 	case first && op.flags&sessionless == 0:
-		return proto.ErrOpNotInSession
+		return nfsstat.ErrOpNotInSession
 	case first && c.count > 1:
-		return proto.ErrNotOnlyOp
+		return nfsstat.ErrNotOnlyOp
 	case op.run == nil:
-		return proto.ErrNotSupp
+		return nfsstat.ErrNotSupp
 	case op.flags&needsHandle != 0 && !c.current.valid():
-		return proto.ErrNoFileHandle
+		return nfsstat.ErrNoFileHandle
 	case op.flags&changes != 0:
 		return c.checkReply(changeReplyBytes) // It is too late to fail once the change is made.
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 // admitted reports whether any export admits the caller. Others may not even create state.
@@ -150,7 +149,7 @@ func (c *compound) admitted() bool {
 func (c *compound) replyBytes() int { return c.res.Len() - markBytes }
 
 // checkReply reports whether the reply may grow by n bytes.
-func (c *compound) checkReply(n int) proto.Status {
+func (c *compound) checkReply(n int) nfsstat.Status {
 	return c.session.CheckReply(c.replyBytes()+n, c.request.Cache)
 }
 
@@ -164,51 +163,31 @@ func (c *compound) replyRoom() int {
 }
 
 // reserve makes room for a result of n bytes.
-func (c *compound) reserve(ctx context.Context, n int) proto.Status {
-	if st := c.checkReply(n); st != proto.OK {
+func (c *compound) reserve(ctx context.Context, n int) nfsstat.Status {
+	if st := c.checkReply(n); st != nfsstat.OK {
 		return st
 	}
 	if c.call.Reserve(ctx, n+trailerBytes) != nil {
-		return proto.ErrDelay
+		return nfsstat.ErrDelay
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 // decoded returns ErrBadXDR if the arguments read so far are malformed.
-func (c *compound) decoded() proto.Status {
+func (c *compound) decoded() nfsstat.Status {
 	if c.args.Err() != nil {
-		return proto.ErrBadXDR
+		return nfsstat.ErrBadXDR
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 // cred returns the caller's credentials for the export of the current file handle.
 func (c *compound) cred() cfs.Cred { return c.current.Cred(c.call.Caller()) }
 
-// statuses translates the kinds of errors. All others are ErrIO.
-var statuses = map[cfs.Kind]proto.Status{
-	cfs.NotFound: proto.ErrNoEnt, cfs.Exists: proto.ErrExist, cfs.NotDir: proto.ErrNotDir,
-	cfs.IsDir: proto.ErrIsDir, cfs.NotEmpty: proto.ErrNotEmpty, cfs.Invalid: proto.ErrInval,
-	cfs.Permission: proto.ErrPerm, cfs.Access: proto.ErrAccess, cfs.Denied: proto.ErrAccess,
-	cfs.NameTooLong: proto.ErrNameTooLong, cfs.TooManyLinks: proto.ErrMLink, cfs.TooLarge: proto.ErrFBig,
-	cfs.NoSpace: proto.ErrNoSpc, cfs.InlineFull: proto.ErrNoSpc, cfs.TooManyLocks: proto.ErrNoSpc,
-	cfs.Unsupported: proto.ErrNotSupp, cfs.CrossDevice: proto.ErrXDev, cfs.Loop: proto.ErrSymlink,
-	cfs.ReadOnly: proto.ErrROFS, cfs.Deadlock: proto.ErrDeadlock,
-	cfs.NoAttr: proto.ErrNoXattr, cfs.TooBig: proto.ErrXattr2Big,
-
-	// The client should outlast a failover or a restart. If writes were lost, the verifier says so.
-	cfs.Unavailable: proto.ErrDelay, cfs.NotLeader: proto.ErrDelay, cfs.Timeout: proto.ErrDelay,
-	cfs.Overloaded: proto.ErrDelay, cfs.Canceled: proto.ErrDelay, cfs.Closed: proto.ErrDelay,
-	cfs.NoSession: proto.ErrDelay, cfs.NoLease: proto.ErrDelay,
-}
-
 // status translates the result of a call of vfs.
-func (c *compound) status(err error) proto.Status {
-	if err == nil {
-		return proto.OK
+func (c *compound) status(err error) nfsstat.Status {
+	if err != nil {
+		c.cause = err
 	}
-	if c.cause = err; errors.Is(err, cfs.Stale) {
-		return proto.ErrStale
-	}
-	return cmp.Or(statuses[cfs.KindOf(err)], proto.ErrIO)
+	return nfsstat.Of(err)
 }

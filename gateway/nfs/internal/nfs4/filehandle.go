@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/vfs"
@@ -39,70 +40,70 @@ func (c *compound) writeHandle(f *filehandle) {
 }
 
 // attrOf returns the attributes of a file or of a pseudo directory.
-func (c *compound) attrOf(ctx context.Context, f *filehandle) (cfs.Attr, proto.Status) {
+func (c *compound) attrOf(ctx context.Context, f *filehandle) (cfs.Attr, nfsstat.Status) {
 	if f.pseudo != nil {
-		return f.pseudo.attr(c.started.UnixNano()), proto.OK
+		return f.pseudo.attr(c.started.UnixNano()), nfsstat.OK
 	}
 	a, err := f.FS.GetAttr(ctx, f.Ino)
 	return a, c.status(err)
 }
 
 // dirAttr is like attrOf, but requires a directory.
-func (c *compound) dirAttr(ctx context.Context, f *filehandle) (cfs.Attr, proto.Status) {
+func (c *compound) dirAttr(ctx context.Context, f *filehandle) (cfs.Attr, nfsstat.Status) {
 	a, st := c.attrOf(ctx, f)
 	switch {
-	case st != proto.OK || a.IsDir():
+	case st != nfsstat.OK || a.IsDir():
 		return a, st
 	case a.Mode&cfs.ModeType == cfs.ModeSymlink:
-		return a, proto.ErrSymlink
+		return a, nfsstat.ErrSymlink
 	}
-	return a, proto.ErrNotDir
+	return a, nfsstat.ErrNotDir
 }
 
 // regularAttr returns the attributes of the current file, which must be a regular one.
-func (c *compound) regularAttr(ctx context.Context) (cfs.Attr, proto.Status) {
+func (c *compound) regularAttr(ctx context.Context) (cfs.Attr, nfsstat.Status) {
 	a, st := c.attrOf(ctx, &c.current)
 	return a, cmp.Or(st, checkRegular(&a))
 }
 
-func checkRegular(a *cfs.Attr) proto.Status {
+func checkRegular(a *cfs.Attr) nfsstat.Status {
 	switch a.Mode & cfs.ModeType {
 	case cfs.ModeRegular:
-		return proto.OK
+		return nfsstat.OK
 	case cfs.ModeDir:
-		return proto.ErrIsDir
+		return nfsstat.ErrIsDir
 	case cfs.ModeSymlink:
-		return proto.ErrSymlink
+		return nfsstat.ErrSymlink
 	}
-	return proto.ErrWrongType
+	return nfsstat.ErrWrongType
 }
 
 // readName decodes a directory entry's name, which may hold any bytes but a slash and NUL.
-func (c *compound) readName() (string, proto.Status) {
+func (c *compound) readName() (string, nfsstat.Status) {
 	b := c.args.Opaque(rpc.MaxRecord)
 	if len(b) > cfs.MaxName {
-		return "", proto.ErrNameTooLong
+		return "", nfsstat.ErrNameTooLong
 	}
 	switch name := string(b); {
 	case name == "":
-		return "", cmp.Or(c.decoded(), proto.ErrInval)
+		return "", cmp.Or(c.decoded(), nfsstat.ErrInval)
 	case name == "." || name == ".." || strings.ContainsAny(name, "/\x00"):
-		return "", proto.ErrBadName
+		return "", nfsstat.ErrBadName
 	default:
-		return name, proto.OK
+		return name, nfsstat.OK
 	}
 }
 
 // enter returns the file that the caller sees at a pseudo directory's path.
-func (c *compound) enter(ctx context.Context, d *pseudoDir) (filehandle, proto.Status) {
+func (c *compound) enter(ctx context.Context, d *pseudoDir) (filehandle, nfsstat.Status) {
 	e, rest := c.cfg.Exports.Match(d.path, c.call.From)
 	switch {
 	case e == nil && !d.visible(c.call.From):
-		return filehandle{}, proto.ErrNoEnt
+		return filehandle{}, nfsstat.ErrNoEnt
 	case e == nil:
-		return filehandle{pseudo: d}, proto.OK
+		return filehandle{pseudo: d}, nfsstat.OK
 	case rest == "":
-		return c.reach(e, e.FS.Root(), cfs.ModeDir), proto.OK
+		return c.reach(e, e.FS.Root(), cfs.ModeDir), nfsstat.OK
 	}
 	a, err := e.FS.Resolve(ctx, e.Cred(c.call.Caller()), rest, 0)
 	return c.reach(e, a.Ino, a.Mode), c.status(err)
@@ -120,24 +121,24 @@ func (c *compound) reach(e *export.Export, ino cfs.Ino, mode uint32) filehandle 
 }
 
 // child looks up a name in the current directory.
-func (c *compound) child(ctx context.Context, name string) (filehandle, proto.Status) {
+func (c *compound) child(ctx context.Context, name string) (filehandle, nfsstat.Status) {
 	if dir := c.current.pseudo; dir != nil {
 		if d := c.pseudo.at(path.Join(dir.path, name)); d != nil {
 			return c.enter(ctx, d)
 		}
-		return filehandle{}, proto.ErrNoEnt
+		return filehandle{}, nfsstat.ErrNoEnt
 	}
 	a, err := c.current.FS.Lookup(ctx, c.cred(), c.current.Ino, name)
 	if errors.Is(err, cfs.NotDir) {
 		_, st := c.dirAttr(ctx, &c.current)
-		return filehandle{}, cmp.Or(st, proto.ErrNotDir)
+		return filehandle{}, cmp.Or(st, nfsstat.ErrNotDir)
 	}
 	return c.reach(c.current.Export, a.Ino, a.Mode), c.status(err)
 }
 
 // parent returns the directory above the current one.
-func (c *compound) parent(ctx context.Context) (filehandle, proto.Status) {
-	if _, st := c.dirAttr(ctx, &c.current); st != proto.OK {
+func (c *compound) parent(ctx context.Context) (filehandle, nfsstat.Status) {
+	if _, st := c.dirAttr(ctx, &c.current); st != nfsstat.OK {
 		return filehandle{}, st
 	}
 	d := c.current.pseudo
@@ -148,77 +149,70 @@ func (c *compound) parent(ctx context.Context) (filehandle, proto.Status) {
 		d = c.pseudo.at(c.current.Path)
 	}
 	if d.parent == nil {
-		return filehandle{}, proto.ErrNoEnt
+		return filehandle{}, nfsstat.ErrNoEnt
 	}
 	return c.enter(ctx, d.parent)
 }
 
-func (c *compound) putRootFH(ctx context.Context) (st proto.Status) {
+func (c *compound) putRootFH(ctx context.Context) (st nfsstat.Status) {
 	c.current, st = c.enter(ctx, c.pseudo.at("/"))
 	return st
 }
 
 // putFH does not check that the file exists, so that a client can close a deleted one.
-func (c *compound) putFH(context.Context) proto.Status {
+func (c *compound) putFH(context.Context) nfsstat.Status {
 	handle := c.args.Opaque(proto.MaxHandle)
 	if c.args.Err() != nil {
-		return proto.ErrBadXDR
+		return nfsstat.ErrBadXDR
 	}
 	if id, ok := c.cfg.Exports.Unseal(export.KindPseudo, handle); ok && len(id) == 8 {
 		d := c.pseudo[binary.BigEndian.Uint64(id)]
 		if d == nil || !d.visible(c.call.From) {
-			return proto.ErrStale
+			return nfsstat.ErrStale
 		}
 		c.current = filehandle{pseudo: d}
-		return proto.OK
+		return nfsstat.OK
 	}
 	o, err := c.cfg.Exports.Resolve(handle, c.call.From)
-	switch c.current = (filehandle{Object: o}); {
-	case err == nil:
-		return proto.OK
-	case errors.Is(err, export.ErrBadHandle):
-		return proto.ErrBadHandle
-	case errors.Is(err, export.ErrNotAdmitted):
-		return proto.ErrAccess
-	}
-	return proto.ErrStale
+	c.current = filehandle{Object: o}
+	return c.status(err)
 }
 
-func (c *compound) getFH(context.Context) proto.Status {
+func (c *compound) getFH(context.Context) nfsstat.Status {
 	c.writeHandle(&c.current)
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (c *compound) saveFH(context.Context) proto.Status {
+func (c *compound) saveFH(context.Context) nfsstat.Status {
 	c.saved = c.current
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (c *compound) restoreFH(context.Context) proto.Status {
+func (c *compound) restoreFH(context.Context) nfsstat.Status {
 	if c.current = c.saved; !c.saved.valid() {
-		return proto.ErrNoFileHandle
+		return nfsstat.ErrNoFileHandle
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (c *compound) lookup(ctx context.Context) proto.Status {
+func (c *compound) lookup(ctx context.Context) nfsstat.Status {
 	name, st := c.readName()
-	if st == proto.OK {
+	if st == nfsstat.OK {
 		c.current, st = c.child(ctx, name)
 	}
 	return st
 }
 
-func (c *compound) lookupParent(ctx context.Context) (st proto.Status) {
+func (c *compound) lookupParent(ctx context.Context) (st nfsstat.Status) {
 	c.current, st = c.parent(ctx)
 	return st
 }
 
-func (c *compound) secInfo(ctx context.Context) proto.Status {
+func (c *compound) secInfo(ctx context.Context) nfsstat.Status {
 	return c.writeFlavors(c.lookup(ctx))
 }
 
-func (c *compound) secInfoNoName(ctx context.Context) proto.Status {
+func (c *compound) secInfoNoName(ctx context.Context) nfsstat.Status {
 	if ofParent := c.args.Bool(); ofParent {
 		return c.writeFlavors(c.lookupParent(ctx))
 	}
@@ -226,13 +220,13 @@ func (c *compound) secInfoNoName(ctx context.Context) proto.Status {
 }
 
 // writeFlavors completes both SECINFO operations, which consume the current file handle.
-func (c *compound) writeFlavors(st proto.Status) proto.Status {
+func (c *compound) writeFlavors(st nfsstat.Status) nfsstat.Status {
 	c.current = filehandle{}
 	for _, v := range [...]uint32{2, proto.AuthSys, proto.AuthNone} {
 		c.res.Uint32(v)
 	}
-	if st == proto.ErrSymlink {
-		return proto.ErrNotDir
+	if st == nfsstat.ErrSymlink {
+		return nfsstat.ErrNotDir
 	}
 	return st
 }
@@ -264,13 +258,13 @@ var (
 	}
 )
 
-func (c *compound) access(ctx context.Context) proto.Status {
+func (c *compound) access(ctx context.Context) nfsstat.Status {
 	asked := c.args.Uint32()
 	if c.minor == 1 {
 		asked &= accessXattrRead - 1
 	}
 	a, st := c.attrOf(ctx, &c.current)
-	if st = cmp.Or(c.decoded(), st); st != proto.OK {
+	if st = cmp.Or(c.decoded(), st); st != nfsstat.OK {
 		return st
 	}
 	checks := fileChecks
@@ -284,38 +278,38 @@ func (c *compound) access(ctx context.Context) proto.Status {
 		}
 		supported |= check.rights & asked
 		switch st := c.permitted(ctx, check.want); st {
-		case proto.OK:
+		case nfsstat.OK:
 			allowed |= check.rights & asked
-		case proto.ErrAccess, proto.ErrROFS:
+		case nfsstat.ErrAccess, nfsstat.ErrROFS:
 		default:
 			return st
 		}
 	}
 	c.res.Uint32(supported)
 	c.res.Uint32(allowed)
-	return proto.OK
+	return nfsstat.OK
 }
 
 // permitted checks the caller's permissions on the current file.
-func (c *compound) permitted(ctx context.Context, want uint32) proto.Status {
+func (c *compound) permitted(ctx context.Context, want uint32) nfsstat.Status {
 	switch {
 	case c.current.pseudo == nil:
 		return c.status(c.current.FS.Access(ctx, c.cred(), c.current.Ino, want))
 	case want&perm.Write != 0:
-		return proto.ErrROFS
+		return nfsstat.ErrROFS
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 // fileIO returns the file system through which the caller may read or write the current file with
 // a stateid.
-func (c *compound) fileIO(ctx context.Context, id proto.StateID, want proto.Share) (*vfs.FS, proto.Status) {
+func (c *compound) fileIO(ctx context.Context, id proto.StateID, want proto.Share) (*vfs.FS, nfsstat.Status) {
 	if c.current.pseudo != nil {
-		return nil, proto.ErrIsDir
+		return nil, nfsstat.ErrIsDir
 	}
 	granted, st := c.table.CheckIO(c.client, c.current.Ino, id, want)
 	if granted {
-		return c.current.FS.Preauthorized(), proto.OK
+		return c.current.FS.Preauthorized(), nfsstat.OK
 	}
 	_, typeStatus := c.regularAttr(ctx)
 	return c.current.FS, cmp.Or(typeStatus, st)

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -30,7 +31,7 @@ func TestWriteCommitRead(t *testing.T) {
 	if c.ok(f.put(), read(f.id, 1<<64-2, 10, &tail)); tail != "" {
 		t.Errorf("read %q beyond the end", tail)
 	}
-	c.want(proto.ErrFBig, f.put(), write(f.id, cfs.MaxFileSize, "x", proto.Unstable, &opened))
+	c.want(nfsstat.ErrFBig, f.put(), write(f.id, cfs.MaxFileSize, "x", proto.Unstable, &opened))
 
 	c, root = s.restart(false).mount("a")
 	c.wantContent(&file{handle: f.handle}, data)
@@ -49,7 +50,7 @@ func TestOpenKeepsAccessAfterChmod(t *testing.T) {
 	var verifier uint64
 	user := &file{handle: f.handle}
 	c.ok(f.put(), user.reopen("user", proto.ShareBoth, 0))
-	c.want(proto.ErrPerm, f.put(), setAttr(user.id, attr(proto.AttrMode, 0)))
+	c.want(nfsstat.ErrPerm, f.put(), setAttr(user.id, attr(proto.AttrMode, 0)))
 	c.cred.UID = 0
 	c.ok(f.put(), setAttr(f.id, attr(proto.AttrMode, 0o600)))
 	c.cred.UID = 1000
@@ -59,15 +60,15 @@ func TestOpenKeepsAccessAfterChmod(t *testing.T) {
 		write(proto.StateID{}, 0, "x", proto.Unstable, &verifier), read(proto.StateID{}, 0, 1, new(string)),
 		setAttr(proto.StateID{}, attr(proto.AttrSize, uint64(0))), new(file).reopen("late", proto.ShareRead, 0),
 	} {
-		c.want(proto.ErrAccess, f.put(), o)
+		c.want(nfsstat.ErrAccess, f.put(), o)
 	}
 	// A stateid is good for one file and one open mode.
 	other := c.create(root, "other")
-	c.want(proto.ErrBadStateID, f.put(), read(other.id, 0, 1, new(string)))
+	c.want(nfsstat.ErrBadStateID, f.put(), read(other.id, 0, 1, new(string)))
 	c.ok(f.put(), newOp(proto.OpOpenDowngrade, user.id, 0, proto.ShareRead, 0).into(&user.id))
-	c.want(proto.ErrOpenMode, f.put(), write(user.id, 0, "x", proto.Unstable, &verifier))
+	c.want(nfsstat.ErrOpenMode, f.put(), write(user.id, 0, "x", proto.Unstable, &verifier))
 	c.ok(f.put(), user.close())
-	c.want(proto.ErrBadStateID, f.put(), read(user.id, 0, 1, new(string)))
+	c.want(nfsstat.ErrBadStateID, f.put(), read(user.id, 0, 1, new(string)))
 }
 
 func TestExclusiveCreate(t *testing.T) {
@@ -82,9 +83,9 @@ func TestExclusiveCreate(t *testing.T) {
 
 	c, _ = s.restart(false).mount("a")
 	c.cred.UID = 1001 // The verifier is readable, so it must not stand in for permission.
-	c.want(proto.ErrAccess, putFH(root), create(1<<64-2))
+	c.want(nfsstat.ErrAccess, putFH(root), create(1<<64-2))
 	c.cred.UID = 1000
-	c.want(proto.ErrExist, putFH(root), create(7))
+	c.want(nfsstat.ErrExist, putFH(root), create(7))
 	var owner string
 	c.ok(putFH(root), create(1<<64-2), write(proto.CurrentStateID(), 0, "x", proto.FileSync, new(uint64)), getAttr(proto.AttrOwner, &owner))
 	if owner != "1000" {
@@ -98,12 +99,12 @@ func TestShareReservations(t *testing.T) {
 	b, _ := s.mount("b")
 	f, g := a.create(root, "f"), new(file)
 	a.ok(f.put(), write(f.id, 0, "kept", proto.FileSync, new(uint64)))
-	b.want(proto.ErrShareDenied, f.put(), g.reopen("owner", proto.ShareRead, proto.ShareWrite))
+	b.want(nfsstat.ErrShareDenied, f.put(), g.reopen("owner", proto.ShareRead, proto.ShareWrite))
 	a.ok(f.put(), f.reopen("owner", proto.ShareRead, proto.ShareWrite))
-	b.want(proto.ErrShareDenied, putFH(root),
+	b.want(nfsstat.ErrShareDenied, putFH(root),
 		g.open("owner", proto.ShareRead, 0, true, proto.CreateUnchecked, attr(proto.AttrSize, uint64(0)), proto.ClaimNull, "f"))
-	b.want(proto.ErrLocked, f.put(), write(proto.StateID{}, 0, "x", proto.Unstable, new(uint64)))
-	b.want(proto.ErrBadStateID, f.put(), f.close())
+	b.want(nfsstat.ErrLocked, f.put(), write(proto.StateID{}, 0, "x", proto.Unstable, new(uint64)))
+	b.want(nfsstat.ErrBadStateID, f.put(), f.close())
 	a.wantContent(f, "kept")
 	a.ok(f.put(), f.close())
 	b.ok(f.put(), g.reopen("owner", proto.ShareBoth, proto.ShareBoth))
@@ -126,16 +127,16 @@ func TestNamespace(t *testing.T) {
 		t.Errorf("parent %x, %d links, target %q, device %d:%d, mtime %d", parent, links, target, major, minor, int64(seconds))
 	}
 	c.ok(putFH(dir), save, putFH(root), newOp(proto.OpRename, "g", "h").into(40), remove("h"))
-	c.want(proto.ErrNotEmpty, putFH(root), remove("d"))
-	c.want(proto.ErrSymlink, putFH(dir), lookup("l"), lookup("x"))
-	c.want(proto.ErrBadName, putFH(root), lookup(".."))
-	c.want(proto.ErrBadName, putFH(root), mkdir("a/b"))
-	c.want(proto.ErrNameTooLong, putFH(root), mkdir(strings.Repeat("x", 256)))
-	c.want(proto.ErrBadOwner, f.put(), setAttr(f.id, attr(proto.AttrOwner, "alice@example")))
-	c.want(proto.ErrAttrNotSupp, f.put(), setAttr(f.id, attr(proto.AttrACL, 0)))
-	c.want(proto.ErrNotSame, f.put(), newOp(proto.OpVerify, attr(proto.AttrSize, uint64(1))))
+	c.want(nfsstat.ErrNotEmpty, putFH(root), remove("d"))
+	c.want(nfsstat.ErrSymlink, putFH(dir), lookup("l"), lookup("x"))
+	c.want(nfsstat.ErrBadName, putFH(root), lookup(".."))
+	c.want(nfsstat.ErrBadName, putFH(root), mkdir("a/b"))
+	c.want(nfsstat.ErrNameTooLong, putFH(root), mkdir(strings.Repeat("x", 256)))
+	c.want(nfsstat.ErrBadOwner, f.put(), setAttr(f.id, attr(proto.AttrOwner, "alice@example")))
+	c.want(nfsstat.ErrAttrNotSupp, f.put(), setAttr(f.id, attr(proto.AttrACL, 0)))
+	c.want(nfsstat.ErrNotSame, f.put(), newOp(proto.OpVerify, attr(proto.AttrSize, uint64(1))))
 	c.ok(putFH(root), remove("f"), f.put(), f.close())
-	c.want(proto.ErrStale, f.put(), getAttr(proto.AttrSize, 8))
+	c.want(nfsstat.ErrStale, f.put(), getAttr(proto.AttrSize, 8))
 }
 
 func TestDeleteWhileListing(t *testing.T) {
@@ -144,7 +145,7 @@ func TestDeleteWhileListing(t *testing.T) {
 	for i := range files {
 		c.ok(putFH(root), mkdir(fmt.Sprint(i)))
 	}
-	c.want(proto.ErrTooSmall, putFH(root), newOp(proto.OpReadDir, uint64(0), uint64(0), 20, 20, proto.Bitmap{}))
+	c.want(nfsstat.ErrTooSmall, putFH(root), newOp(proto.OpReadDir, uint64(0), uint64(0), 20, 20, proto.Bitmap{}))
 	var names []string
 	var removed int
 	for cookie, eof := uint64(0), false; !eof; removed += len(names) {
@@ -180,15 +181,15 @@ func TestPseudoFileSystemConfinesClients(t *testing.T) {
 	if c.ok(putFH(root), newOp(proto.OpLookupP), getFH(&parent)); !bytes.Equal(parent, above) {
 		t.Error("the export's parent is not the pseudo directory")
 	}
-	c.want(proto.ErrNoEnt, putFH(above), lookup(private))
-	c.want(proto.ErrROFS, putFH(above), mkdir("d"))
-	c.want(proto.ErrROFS, putFH(root), lookup(nested), mkdir("d"))
-	c.want(proto.ErrXDev, c.create(root, "f").put(), newOp(proto.OpSaveFH), putFH(root), lookup(nested), newOp(proto.OpLink, "g"))
+	c.want(nfsstat.ErrNoEnt, putFH(above), lookup(private))
+	c.want(nfsstat.ErrROFS, putFH(above), mkdir("d"))
+	c.want(nfsstat.ErrROFS, putFH(root), lookup(nested), mkdir("d"))
+	c.want(nfsstat.ErrXDev, c.create(root, "f").put(), newOp(proto.OpSaveFH), putFH(root), lookup(nested), newOp(proto.OpLink, "g"))
 	forged := slices.Clone(root)
 	forged[19] ^= 1
-	c.want(proto.ErrBadHandle, putFH(forged))
+	c.want(nfsstat.ErrBadHandle, putFH(forged))
 
-	dial(t, "127.0.0.2", s.addr).establish("b").want(proto.ErrAccess, putFH(root))
+	dial(t, "127.0.0.2", s.addr).establish("b").want(nfsstat.ErrAccess, putFH(root))
 	stranger := dial(t, "127.0.0.3", s.addr)
-	wantStatus(t, stranger.send(stranger.exchangeID(nil)), proto.ErrAccess)
+	wantStatus(t, stranger.send(stranger.exchangeID(nil)), nfsstat.ErrAccess)
 }

@@ -21,6 +21,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
@@ -51,7 +52,7 @@ func value[T any](v T, err error) T {
 	return v
 }
 
-func wantStatus(t testing.TB, got, want proto.Status) {
+func wantStatus(t testing.TB, got, want nfsstat.Status) {
 	t.Helper()
 	if got != want {
 		t.Fatalf("status = %v, want %v", got, want)

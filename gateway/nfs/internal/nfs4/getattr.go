@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/xdr"
 	"github.com/claudefs/claudefs/vfs"
 )
@@ -183,13 +184,13 @@ func (s *attrSource) writeValues(want proto.Bitmap) {
 }
 
 // sourceOf returns the source for the wanted attributes of the current file.
-func (c *compound) sourceOf(ctx context.Context, want proto.Bitmap) (*attrSource, proto.Status) {
+func (c *compound) sourceOf(ctx context.Context, want proto.Bitmap) (*attrSource, nfsstat.Status) {
 	if c.args.Err() != nil || !want.And(c.attrs.writeOnly).Empty() {
-		return nil, cmp.Or(c.decoded(), proto.ErrInval)
+		return nil, cmp.Or(c.decoded(), nfsstat.ErrInval)
 	}
 	a, st := c.attrOf(ctx, &c.current)
 	s := &attrSource{Attr: a, c: c, file: c.current}
-	if st == proto.OK && !want.And(c.attrs.space).Empty() {
+	if st == nfsstat.OK && !want.And(c.attrs.space).Empty() {
 		var err error
 		s.space, err = c.cfg.Exports.All()[0].FS.Statfs(ctx) // All exports share the cluster's space.
 		st = c.status(err)
@@ -197,40 +198,40 @@ func (c *compound) sourceOf(ctx context.Context, want proto.Bitmap) (*attrSource
 	return s, st
 }
 
-func (c *compound) getAttr(ctx context.Context) proto.Status {
+func (c *compound) getAttr(ctx context.Context) nfsstat.Status {
 	want := proto.ReadBitmap(c.args).And(c.supportedAttrs())
 	s, st := c.sourceOf(ctx, want)
-	if st == proto.OK {
+	if st == nfsstat.OK {
 		s.writeAttrs(want)
 	}
 	return st
 }
 
-func (c *compound) verify(ctx context.Context) proto.Status {
+func (c *compound) verify(ctx context.Context) nfsstat.Status {
 	want, values := proto.ReadBitmap(c.args), c.args.Opaque(maxMessageBytes)
 	s, st := c.sourceOf(ctx, want)
 	switch {
-	case st != proto.OK:
+	case st != nfsstat.OK:
 		return st
 	case !want.Without(c.supportedAttrs()).Empty():
-		return proto.ErrAttrNotSupp
+		return nfsstat.ErrAttrNotSupp
 	case want.Has(proto.AttrRdAttrError):
-		return proto.ErrInval
+		return nfsstat.ErrInval
 	}
 	start := c.res.Len()
 	defer c.res.Truncate(start)
 	if s.writeValues(want); !bytes.Equal(c.res.B[start:], values) {
-		return proto.ErrNotSame
+		return nfsstat.ErrNotSame
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (c *compound) verifyChanged(ctx context.Context) proto.Status {
+func (c *compound) verifyChanged(ctx context.Context) nfsstat.Status {
 	switch st := c.verify(ctx); st {
-	case proto.OK:
-		return proto.ErrSame
-	case proto.ErrNotSame:
-		return proto.OK
+	case nfsstat.OK:
+		return nfsstat.ErrSame
+	case nfsstat.ErrNotSame:
+		return nfsstat.OK
 	default:
 		return st
 	}

@@ -6,22 +6,23 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 // maxIOBytes bounds the data of a READ or WRITE.
 const maxIOBytes = 1 << 20
 
-func (c *compound) read(ctx context.Context) proto.Status {
+func (c *compound) read(ctx context.Context) nfsstat.Status {
 	const headerBytes = 8 // the end-of-file flag and the length
 	id, off, asked := c.readStateID(), c.args.Uint64(), c.args.Uint32()
 	fs, st := c.fileIO(ctx, id, proto.ShareRead)
-	if st = cmp.Or(c.decoded(), st); st != proto.OK {
+	if st = cmp.Or(c.decoded(), st); st != nfsstat.OK {
 		return st
 	}
 	// A short read is allowed, but an empty one would make the client loop.
 	count := int(min(asked, maxIOBytes))
 	count = min(count, max((c.replyRoom()-headerBytes)&^3, 4))
-	if st := c.reserve(ctx, headerBytes+count); st != proto.OK {
+	if st := c.reserve(ctx, headerBytes+count); st != nfsstat.OK {
 		return st
 	}
 	off = min(off, cfs.MaxFileSize)
@@ -40,17 +41,17 @@ func (c *compound) read(ctx context.Context) proto.Status {
 	return st
 }
 
-func (c *compound) write(ctx context.Context) proto.Status {
+func (c *compound) write(ctx context.Context) nfsstat.Status {
 	id, off, stable, data := c.readStateID(), c.args.Uint64(), c.args.Uint32(), c.args.Opaque(maxMessageBytes)
 	if stable > proto.FileSync {
 		c.args.Fail()
 	}
 	fs, st := c.fileIO(ctx, id, proto.ShareWrite)
-	if st = cmp.Or(c.decoded(), st); st != proto.OK {
+	if st = cmp.Or(c.decoded(), st); st != nfsstat.OK {
 		return st
 	}
 	if off > cfs.MaxFileSize-uint64(len(data)) {
-		return proto.ErrFBig
+		return nfsstat.ErrFBig
 	}
 	n, verifier, err := fs.WriteAt(ctx, c.cred(), c.current.Ino, data, off)
 	if err != nil {
@@ -59,22 +60,22 @@ func (c *compound) write(ctx context.Context) proto.Status {
 	if stable != proto.Unstable {
 		stable = proto.FileSync
 		if committed, err := fs.Commit(ctx, c.current.Ino); err != nil || committed != verifier {
-			return cmp.Or(c.status(err), proto.ErrDelay) // The write may be lost, so it must be repeated.
+			return cmp.Or(c.status(err), nfsstat.ErrDelay) // The write may be lost, so it must be repeated.
 		}
 	}
 	c.observed.WrittenBytes.Add(float64(n))
 	c.res.Uint32(uint32(n))
 	c.res.Uint32(stable)
 	c.res.Uint64(uint64(verifier))
-	return proto.OK
+	return nfsstat.OK
 }
 
 // commit ignores the range, and commits the whole file.
-func (c *compound) commit(ctx context.Context) proto.Status {
+func (c *compound) commit(ctx context.Context) nfsstat.Status {
 	off, count := c.args.Uint64(), c.args.Uint32()
 	_, st := c.regularAttr(ctx)
-	if st = cmp.Or(c.decoded(), st); st != proto.OK || off+uint64(count) < off {
-		return cmp.Or(st, proto.ErrInval)
+	if st = cmp.Or(c.decoded(), st); st != nfsstat.OK || off+uint64(count) < off {
+		return cmp.Or(st, nfsstat.ErrInval)
 	}
 	verifier, err := c.current.FS.Commit(ctx, c.current.Ino)
 	c.res.Uint64(uint64(verifier))

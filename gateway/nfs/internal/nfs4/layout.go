@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
 	"github.com/claudefs/claudefs/perm"
 )
@@ -23,14 +24,14 @@ func spanOf(off, length uint64) (state.Span, bool) {
 }
 
 // checkLayoutType checks the arguments read so far, and that the server has layouts of a type.
-func (c *compound) checkLayoutType(typ uint32) proto.Status {
+func (c *compound) checkLayoutType(typ uint32) nfsstat.Status {
 	if typ != proto.LayoutFlexFiles {
-		return cmp.Or(c.decoded(), proto.ErrUnknownLayoutType)
+		return cmp.Or(c.decoded(), nfsstat.ErrUnknownLayoutType)
 	}
 	return c.decoded()
 }
 
-func (c *compound) layoutGet(ctx context.Context) proto.Status {
+func (c *compound) layoutGet(ctx context.Context) nfsstat.Status {
 	r := c.args
 	r.Bool() // The server never signals that a layout has become available.
 	typ, ioMode, off, length, minLength := r.Uint32(), r.Uint32(), r.Uint64(), r.Uint64(), r.Uint64()
@@ -39,36 +40,36 @@ func (c *compound) layoutGet(ctx context.Context) proto.Status {
 	needed, _ := spanOf(off, minLength)
 	a, st := c.attrOf(ctx, &c.current)
 	switch st = cmp.Or(c.checkLayoutType(typ), st); {
-	case st != proto.OK:
+	case st != nfsstat.OK:
 		return st
 	case ioMode != proto.IOModeRead && ioMode != proto.IOModeRW:
-		return proto.ErrBadIOMode
+		return nfsstat.ErrBadIOMode
 	case !valid || length == 0 || minLength > length:
-		return proto.ErrInval
+		return nfsstat.ErrInval
 	case !a.IsRegular():
-		return proto.ErrWrongType
+		return nfsstat.ErrWrongType
 	case maxBytes < layoutBytes:
-		return proto.ErrTooSmall
+		return nfsstat.ErrTooSmall
 	case c.cfg.Devices == nil || !c.session.Back.Expected():
-		return proto.ErrLayoutUnavailable
+		return nfsstat.ErrLayoutUnavailable
 	}
 	write := ioMode == proto.IOModeRW
 	segment, ok := pnfs.Place(c.cfg.Devices.Reachable(ctx, c.call.From.Addr()), &a, write, needed.Start, needed.End)
 	if !ok {
-		return proto.ErrLayoutUnavailable
+		return nfsstat.ErrLayoutUnavailable
 	}
 	id, access, st := c.table.GrantLayout(c.client, state.LayoutRequest{
 		Ino: a.Ino, FSID: c.current.FS.Root(), Handle: c.appendHandle(nil, &c.current), ID: id, IOMode: ioMode,
 		Span: state.Span{Start: segment.Start, End: segment.End}, Device: segment.Device.ID,
 	})
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return st
 	}
 	// A client also reads through a layout for writing, perhaps for an open that is yet to come.
-	read := access&proto.ShareRead != 0 || c.permitted(ctx, perm.Read) == proto.OK
+	read := access&proto.ShareRead != 0 || c.permitted(ctx, perm.Read) == nfsstat.OK
 	capability := pnfs.Capability{Read: read, Write: write, Issued: c.cfg.Now()}
 	c.writeLayout(id, ioMode, segment, capability.Seal(c.cfg.Exports, c.current.Export, &a))
-	return proto.OK
+	return nfsstat.OK
 }
 
 func (c *compound) writeLayout(id proto.StateID, ioMode uint32, segment pnfs.Segment, handle []byte) {
@@ -86,11 +87,11 @@ func (c *compound) writeLayout(id proto.StateID, ioMode uint32, segment pnfs.Seg
 	w.Opaque(pnfs.EncodeLayout(segment.Device.ID, handle))
 }
 
-func (c *compound) getDeviceInfo(ctx context.Context) proto.Status {
+func (c *compound) getDeviceInfo(ctx context.Context) nfsstat.Status {
 	id, typ, maxBytes := proto.ReadID(c.args), c.args.Uint32(), c.args.Uint32()
 	proto.ReadBitmap(c.args) // the wanted notifications
-	if st := c.checkLayoutType(typ); st != proto.OK || c.cfg.Devices == nil {
-		return cmp.Or(st, proto.ErrNoEnt)
+	if st := c.checkLayoutType(typ); st != nfsstat.OK || c.cfg.Devices == nil {
+		return cmp.Or(st, nfsstat.ErrNoEnt)
 	}
 	for _, d := range c.cfg.Devices.Reachable(ctx, c.call.From.Addr()) {
 		if d.ID != id {
@@ -102,18 +103,18 @@ func (c *compound) getDeviceInfo(ctx context.Context) proto.Status {
 		} else if maxBytes < size {
 			c.res.Uint32(size)
 			c.keepResults = true
-			return proto.ErrTooSmall
+			return nfsstat.ErrTooSmall
 		}
 		c.res.Uint32(typ)
 		c.res.Opaque(address)
 		proto.Bitmap{}.Write(c.res) // An ID always stands for the same address.
-		return proto.OK
+		return nfsstat.OK
 	}
-	return proto.ErrNoEnt
+	return nfsstat.ErrNoEnt
 }
 
 // layoutCommit changes nothing, because a data server commits the size and times with the data.
-func (c *compound) layoutCommit(ctx context.Context) proto.Status {
+func (c *compound) layoutCommit(ctx context.Context) nfsstat.Status {
 	r := c.args
 	r.Fixed(16) // the range
 	reclaim, id := r.Bool(), c.readStateID()
@@ -126,14 +127,14 @@ func (c *compound) layoutCommit(ctx context.Context) proto.Status {
 	typ := r.Uint32()
 	r.Opaque(maxMessageBytes)
 	a, st := c.regularAttr(ctx)
-	if st = cmp.Or(c.checkLayoutType(typ), st); st == proto.OK && !reclaim {
+	if st = cmp.Or(c.checkLayoutType(typ), st); st == nfsstat.OK && !reclaim {
 		st = c.table.CheckLayout(c.client, a.Ino, id)
 	}
 	c.res.Bool(false) // The size has not changed.
 	return st
 }
 
-func (c *compound) layoutReturn(context.Context) proto.Status {
+func (c *compound) layoutReturn(context.Context) nfsstat.Status {
 	r := c.args
 	reclaim, typ, ioMode, scope := r.Bool(), r.Uint32(), r.Uint32(), r.Uint32()
 	var id proto.StateID
@@ -145,16 +146,16 @@ func (c *compound) layoutReturn(context.Context) proto.Status {
 	}
 	st, remains := c.checkLayoutType(typ), false
 	switch {
-	case st != proto.OK:
+	case st != nfsstat.OK:
 	case !valid || ioMode == 0 || ioMode > proto.IOModeAny || scope == 0 || scope > proto.ScopeAll:
-		st = proto.ErrInval
+		st = nfsstat.ErrInval
 	case reclaim: // Layouts do not survive a restart.
 	case scope == proto.ScopeAll:
 		c.table.ReturnLayouts(c.client, 0, ioMode)
 	case !c.current.valid():
-		st = proto.ErrNoFileHandle
+		st = nfsstat.ErrNoFileHandle
 	case c.current.pseudo != nil:
-		st = proto.ErrWrongType
+		st = nfsstat.ErrWrongType
 	case scope == proto.ScopeFSID:
 		c.table.ReturnLayouts(c.client, c.current.FS.Root(), ioMode)
 	default:
@@ -172,7 +173,7 @@ func (c *compound) noteFailures(ino cfs.Ino, report []byte) {
 	for _, f := range pnfs.DecodeFailures(report) {
 		c.metrics.dataErrors.Inc()
 		c.cfg.Logger.Debug("pNFS client reports a data server error", "client", c.call.From, "ino", uint64(ino), "status", f.Status)
-		if f.Status != proto.ErrAccess { // That only means that the file's permissions have changed.
+		if f.Status != nfsstat.ErrAccess { // That only means that the file's permissions have changed.
 			c.table.DeviceFailed(c.client, f.Device)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
 	"github.com/claudefs/claudefs/internal/nfsclient"
 )
@@ -37,9 +38,9 @@ func layoutGet(id proto.StateID, ioMode int, off uint64, l *layout) op {
 }
 
 // layoutReturn returns all layouts of a file, and reports a failure unless st is OK.
-func layoutReturn(id proto.StateID, device [16]byte, st proto.Status) op {
+func layoutReturn(id proto.StateID, device [16]byte, st nfsstat.Status) op {
 	report := encoded(0, 0)
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		report = encoded(1, uint64(0), uint64(1), id, 1, device, uint32(st), uint32(proto.OpWrite), 0)
 	}
 	return newOp(proto.OpLayoutReturn, false, proto.LayoutFlexFiles, proto.IOModeAny, proto.ScopeFile,
@@ -136,7 +137,7 @@ func TestPermissionChangeElsewhereFencesLayout(t *testing.T) {
 		t.Fatalf("write after chmod: %v", err)
 	}
 	// The open keeps its access, so the client gets a new layout.
-	c.ok(f.put(), layoutReturn(l.id, l.device, proto.ErrAccess), layoutGet(f.id, proto.IOModeRW, 0, &l))
+	c.ok(f.put(), layoutReturn(l.id, l.device, nfsstat.ErrAccess), layoutGet(f.id, proto.IOModeRW, 0, &l))
 	must(t, write())
 
 	s.advance(-2 * time.Hour)
@@ -154,10 +155,10 @@ func TestLayoutRecall(t *testing.T) {
 	var l layout
 	for _, change := range []attrs{attr(proto.AttrSize, uint64(1)), attr(proto.AttrMode, 0o644), attr(proto.AttrOwner, "7")} {
 		a.ok(f.put(), layoutGet(f.id, proto.IOModeRW, 0, &l))
-		done := make(chan proto.Status)
+		done := make(chan nfsstat.Status)
 		go func() {
-			st := proto.ErrDelay
-			for st == proto.ErrDelay {
+			st := nfsstat.ErrDelay
+			for st == nfsstat.ErrDelay {
 				st = b.do(f.put(), setAttr(proto.StateID{}, change))
 			}
 			done <- st
@@ -167,13 +168,13 @@ func TestLayoutRecall(t *testing.T) {
 		if recalled.Other != l.id.Other || recalled.Seq != l.id.Seq+1 {
 			t.Errorf("recalled %v after granting %v", recalled, l.id)
 		}
-		a.want(proto.ErrRecallConflict, f.put(), layoutGet(f.id, proto.IOModeRead, 0, &l))
-		a.ok(f.put(), layoutReturn(recalled, l.device, proto.OK))
-		wantStatus(t, <-done, proto.OK)
+		a.want(nfsstat.ErrRecallConflict, f.put(), layoutGet(f.id, proto.IOModeRead, 0, &l))
+		a.ok(f.put(), layoutReturn(recalled, l.device, nfsstat.OK))
+		wantStatus(t, <-done, nfsstat.OK)
 	}
 
 	// A layout is recalled before its capability expires, and a client may just forget it.
-	a.callbackStatus.Store(uint32(proto.ErrNoMatchingLayout))
+	a.callbackStatus.Store(uint32(nfsstat.ErrNoMatchingLayout))
 	a.ok(f.put(), layoutGet(f.id, proto.IOModeRW, 0, &l))
 	for range 2 {
 		s.advance(pnfs.CapabilityTTL / 3)
@@ -189,8 +190,8 @@ func TestFallbackToMetadataServer(t *testing.T) {
 	f, reader := c.create(root, "f"), new(file)
 	var l layout
 	c.ok(f.put(), layoutGet(f.id, proto.IOModeRW, 0, &l))
-	c.ok(f.put(), layoutReturn(l.id, l.device, proto.ErrNXIO))
-	c.want(proto.ErrLayoutUnavailable, f.put(), layoutGet(f.id, proto.IOModeRW, 0, &l))
+	c.ok(f.put(), layoutReturn(l.id, l.device, nfsstat.ErrNXIO))
+	c.want(nfsstat.ErrLayoutUnavailable, f.put(), layoutGet(f.id, proto.IOModeRW, 0, &l))
 	c.ok(f.put(), write(f.id, 0, "data", proto.FileSync, new(uint64)))
 	for range 2 {
 		s.advance(state.DeviceBackoff / 2)
@@ -199,6 +200,6 @@ func TestFallbackToMetadataServer(t *testing.T) {
 	c.ok(f.put(), layoutGet(f.id, proto.IOModeRW, 0, &l))
 
 	b, _ := s.mount("b")
-	b.want(proto.ErrOpenMode, f.put(), reader.reopen("owner", proto.ShareRead, 0), layoutGet(proto.CurrentStateID(), proto.IOModeRW, 0, &l))
-	b.want(proto.ErrBadStateID, f.put(), layoutGet(proto.StateID{}, proto.IOModeRead, 0, &l))
+	b.want(nfsstat.ErrOpenMode, f.put(), reader.reopen("owner", proto.ShareRead, 0), layoutGet(proto.CurrentStateID(), proto.IOModeRW, 0, &l))
+	b.want(nfsstat.ErrBadStateID, f.put(), layoutGet(proto.StateID{}, proto.IOModeRead, 0, &l))
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 // maxLockAttempts bounds how often LOCK tries again because a conflicting lock has gone before it
@@ -26,19 +27,19 @@ func (c *compound) readLockType() (_ cfs.LockType, waits bool) {
 	return cfs.LockNone, false
 }
 
-func (c *compound) readLockRange(typ cfs.LockType) (cfs.Lock, proto.Status) {
+func (c *compound) readLockRange(typ cfs.LockType) (cfs.Lock, nfsstat.Status) {
 	off, length := c.args.Uint64(), c.args.Uint64()
 	l := cfs.Lock{Kind: cfs.LockPosix, Type: typ, Start: off, End: off + length - 1}
 	switch {
 	case length == proto.ToEnd:
 		l.End = cfs.MaxLockEnd
 	case length == 0 || off+length < off:
-		return l, proto.ErrInval
+		return l, nfsstat.ErrInval
 	}
-	return l, proto.OK
+	return l, nfsstat.OK
 }
 
-func (c *compound) lock(ctx context.Context) proto.Status {
+func (c *compound) lock(ctx context.Context) nfsstat.Status {
 	r := c.args
 	typ, waits := c.readLockType()
 	req := state.LockRequest{Ino: c.current.Ino, Type: typ, Reclaim: r.Bool()}
@@ -52,18 +53,18 @@ func (c *compound) lock(ctx context.Context) proto.Status {
 		req.ID = c.readStateID()
 		r.Uint32()
 	}
-	if st := cmp.Or(c.stateFile(), rangeStatus); st != proto.OK {
+	if st := cmp.Or(c.stateFile(), rangeStatus); st != nfsstat.OK {
 		return st
 	}
 	l, st := c.table.BeginLock(c.client, req)
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return st
 	}
 	want.Owner = l.Owner
 	conflict, err := c.acquire(ctx, want, req.Reclaim)
 	id, st := c.table.EndLock(l, want, err)
 	switch {
-	case st != proto.OK:
+	case st != nfsstat.OK:
 		return st
 	case conflict.Type != cfs.LockNone:
 		if waits {
@@ -71,9 +72,9 @@ func (c *compound) lock(ctx context.Context) proto.Status {
 		}
 		return c.denied(conflict)
 	case errors.Is(err, cfs.Locked):
-		return proto.ErrDelay
+		return nfsstat.ErrDelay
 	case errors.Is(err, cfs.NoLease): // Another client may have held the lock in the meantime.
-		return proto.ErrReclaimBad
+		return nfsstat.ErrReclaimBad
 	}
 	c.waiters.remove(l)
 	c.writeStateID(id)
@@ -98,7 +99,7 @@ func (c *compound) acquire(ctx context.Context, l cfs.Lock, reclaim bool) (confl
 }
 
 // denied describes a conflicting lock. Its owner is empty unless it is a client of this server.
-func (c *compound) denied(l cfs.Lock) proto.Status {
+func (c *compound) denied(l cfs.Lock) nfsstat.Status {
 	length, typ := l.End-l.Start+1, uint32(proto.LockWrite)
 	if l.End >= cfs.MaxFileSize { // A mount's locks end there.
 		length = proto.ToEnd
@@ -113,16 +114,16 @@ func (c *compound) denied(l cfs.Lock) proto.Status {
 	c.res.Uint64(clientID)
 	c.res.Opaque(owner)
 	c.keepResults = true
-	return proto.ErrDenied
+	return nfsstat.ErrDenied
 }
 
-func (c *compound) lockTest(ctx context.Context) proto.Status {
+func (c *compound) lockTest(ctx context.Context) nfsstat.Status {
 	typ, _ := c.readLockType()
 	l, rangeStatus := c.readLockRange(typ)
 	c.args.Uint64() // The session determines the client.
 	l.Owner = c.client.LockOwner(c.args.Opaque(proto.MaxOpaque))
 	_, st := c.regularAttr(ctx)
-	if st = cmp.Or(c.decoded(), st, rangeStatus); st != proto.OK {
+	if st = cmp.Or(c.decoded(), st, rangeStatus); st != nfsstat.OK {
 		return st
 	}
 	conflict, err := c.current.FS.TestLock(ctx, c.cred(), c.current.Ino, l)
@@ -132,16 +133,16 @@ func (c *compound) lockTest(ctx context.Context) proto.Status {
 	return c.denied(conflict)
 }
 
-func (c *compound) unlock(ctx context.Context) proto.Status {
+func (c *compound) unlock(ctx context.Context) nfsstat.Status {
 	c.readLockType()
 	c.args.Uint32() // the sequence number of NFSv4.0
 	id := c.readStateID()
 	change, rangeStatus := c.readLockRange(cfs.LockNone)
-	if st := cmp.Or(c.stateFile(), rangeStatus); st != proto.OK {
+	if st := cmp.Or(c.stateFile(), rangeStatus); st != nfsstat.OK {
 		return st
 	}
 	l, st := c.table.BeginLock(c.client, state.LockRequest{Ino: c.current.Ino, ID: id, Type: cfs.LockNone})
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return st
 	}
 	change.Owner = l.Owner

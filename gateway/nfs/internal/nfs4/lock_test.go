@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/nfsclient"
 )
 
@@ -34,21 +35,21 @@ func TestLocksConflictWithClientsAndMounts(t *testing.T) {
 	var off, length, holder uint64
 	var owner string
 	denied := fb.lock(proto.LockRead, false, 0, 11, nil).into(&off, &length, 4, &holder, &owner)
-	denied.outIf = proto.ErrDenied
-	if b.want(proto.ErrDenied, fb.put(), denied); off != 10 || length != 10 || holder != a.id || owner != "locker" {
+	denied.outIf = nfsstat.ErrDenied
+	if b.want(nfsstat.ErrDenied, fb.put(), denied); off != 10 || length != 10 || holder != a.id || owner != "locker" {
 		t.Errorf("conflict at %d+%d of %x %q", off, length, holder, owner)
 	}
-	b.want(proto.ErrDenied, fb.put(), newOp(proto.OpLockT, proto.LockRead, uint64(19), uint64(1), uint64(0), "locker"))
-	b.want(proto.ErrInval, fb.put(), fb.lock(proto.LockRead, false, 5, proto.ToEnd-1, nil))
+	b.want(nfsstat.ErrDenied, fb.put(), newOp(proto.OpLockT, proto.LockRead, uint64(19), uint64(1), uint64(0), "locker"))
+	b.want(nfsstat.ErrInval, fb.put(), fb.lock(proto.LockRead, false, 5, proto.ToEnd-1, nil))
 
 	a.ok(fa.put(), unlock(&held, 10, 1))
 	b.ok(fb.put(), fb.lock(proto.LockRead, false, 0, 11, &other), fb.close())
-	a.want(proto.ErrLocksHeld, newOp(proto.OpFreeStateID, held))
+	a.want(nfsstat.ErrLocksHeld, newOp(proto.OpFreeStateID, held))
 	a.ok(fa.put(), unlock(&held, 0, proto.ToEnd))
 	a.ok(newOp(proto.OpFreeStateID, held))
 	must(t, mount.SetLock(t.Context(), ino, wholeFile, false))
 
-	a.want(proto.ErrDenied, fa.put(), fa.lock(proto.LockWriteWait, false, 0, 1, nil))
+	a.want(nfsstat.ErrDenied, fa.put(), fa.lock(proto.LockWriteWait, false, 0, 1, nil))
 	must(t, mount.ReleaseOwner(t.Context(), ino, cfs.LockPosix, wholeFile.Owner))
 	if decode(&a.nextCallback(proto.CBNotifyLock).args, new([]byte), &holder, &owner); holder != a.id || owner != "locker" {
 		t.Errorf("notified %x %q", holder, owner)
@@ -63,14 +64,14 @@ func TestSilentAndRestartedClientsLoseLocks(t *testing.T) {
 	fa, fb := a.create(root, "f"), b.create(root, "f")
 	a.ok(fa.put(), fa.lock(proto.LockWrite, false, 0, 1, new(proto.StateID)))
 	take := func() bool {
-		return b.do(fb.put(), fb.lock(proto.LockWrite, false, 0, 1, new(proto.StateID))) == proto.OK
+		return b.do(fb.put(), fb.lock(proto.LockWrite, false, 0, 1, new(proto.StateID))) == nfsstat.OK
 	}
 	if s.advance(nfs4.DefaultLeaseTime); take() {
 		t.Fatal("the lock was released within the lease")
 	}
 	s.advance(time.Second)
 	eventually(t, "the silent client's lock is free", take)
-	a.want(proto.ErrBadSession)
+	a.want(nfsstat.ErrBadSession)
 
 	b.verifier++
 	b.establish("b").ok(reclaimComplete())
@@ -93,13 +94,13 @@ func TestReclaimAfterCrash(t *testing.T) {
 	s = s.restart(true)
 	b, root := s.mount("b")
 	fb := b.create(root, "f") // Only deny modes make others wait.
-	b.want(proto.ErrGrace, f.put(), fb.reopen("owner", proto.ShareRead, proto.ShareWrite))
-	b.want(proto.ErrDenied, f.put(), fb.lock(proto.LockWrite, false, 0, 1, nil))
-	s.reconnect("stranger").want(proto.ErrNoGrace, f.put(), f.reclaim(0))
+	b.want(nfsstat.ErrGrace, f.put(), fb.reopen("owner", proto.ShareRead, proto.ShareWrite))
+	b.want(nfsstat.ErrDenied, f.put(), fb.lock(proto.LockWrite, false, 0, 1, nil))
+	s.reconnect("stranger").want(nfsstat.ErrNoGrace, f.put(), f.reclaim(0))
 
 	a := s.reconnect("a")
 	a.ok(f.put(), f.reclaim(0))
-	a.want(proto.ErrReclaimBad, f.put(), f.lock(proto.LockWrite, true, 0, 11, nil))
+	a.want(nfsstat.ErrReclaimBad, f.put(), f.lock(proto.LockWrite, true, 0, 11, nil))
 	var held proto.StateID
 	a.ok(f.put(), f.lock(proto.LockWrite, true, 0, 10, &held), reclaimComplete())
 	if n := s.count("reclaimer"); n != 0 {
@@ -113,19 +114,19 @@ func TestNoReclaimAfterGap(t *testing.T) {
 	s, f := locked(t, 0)
 	a := s.restart(false).reconnect("a")
 	a.ok(f.put(), f.reclaim(0))
-	a.want(proto.ErrReclaimBad, f.put(), f.lock(proto.LockWrite, true, 0, 10, nil))
+	a.want(nfsstat.ErrReclaimBad, f.put(), f.lock(proto.LockWrite, true, 0, 10, nil))
 }
 
 func TestGraceProtectsDenyModesUntilItExpires(t *testing.T) {
 	s, f := locked(t, proto.ShareWrite)
 	s = s.restart(false)
 	b, _ := s.mount("b")
-	b.want(proto.ErrGrace, f.put(), write(proto.StateID{}, 0, "x", proto.Unstable, nil))
-	b.want(proto.ErrGrace, f.put(), f.reopen("owner", proto.ShareWrite, 0))
+	b.want(nfsstat.ErrGrace, f.put(), write(proto.StateID{}, 0, "x", proto.Unstable, nil))
+	b.want(nfsstat.ErrGrace, f.put(), f.reopen("owner", proto.ShareWrite, 0))
 	s.advance(nfs4.DefaultLeaseTime / 2)
-	eventually(t, "the grace period ends", func() bool { return b.do(f.put(), f.reopen("owner", proto.ShareWrite, 0)) == proto.OK })
+	eventually(t, "the grace period ends", func() bool { return b.do(f.put(), f.reopen("owner", proto.ShareWrite, 0)) == nfsstat.OK })
 	// The absent client has missed its turn, also after another restart.
-	s.restart(false).reconnect("a").want(proto.ErrNoGrace, f.put(), f.reclaim(proto.ShareWrite))
+	s.restart(false).reconnect("a").want(nfsstat.ErrNoGrace, f.put(), f.reclaim(proto.ShareWrite))
 }
 
 func TestDamagedRecordsDenyReclaims(t *testing.T) {
@@ -134,7 +135,7 @@ func TestDamagedRecordsDenyReclaims(t *testing.T) {
 	content := value(os.ReadFile(path))
 	content[8] ^= 1
 	must(t, os.WriteFile(path, content, 0o600))
-	s.restart(false).reconnect("a").want(proto.ErrNoGrace, f.put(), f.reclaim(0))
+	s.restart(false).reconnect("a").want(nfsstat.ErrNoGrace, f.put(), f.reclaim(0))
 }
 
 func TestLocksConflictWithNLM(t *testing.T) {
@@ -149,7 +150,7 @@ func TestLocksConflictWithNLM(t *testing.T) {
 	f := c.create(c.walk(name), "f")
 	l := nfsclient.Lock{Host: "localhost", File: nfsclient.Handle(f.handle), Exclusive: true}
 	must(t, v3.Lock(t.Context(), l))
-	c.want(proto.ErrDenied, f.put(), f.lock(proto.LockRead, false, 0, 1, nil))
+	c.want(nfsstat.ErrDenied, f.put(), f.lock(proto.LockRead, false, 0, 1, nil))
 	must(t, v3.Unlock(t.Context(), l))
 	c.ok(f.put(), f.lock(proto.LockRead, false, 0, 1, new(proto.StateID)))
 	if err := v3.Lock(t.Context(), l); !errors.Is(err, nfsclient.LockDenied) {
@@ -178,14 +179,14 @@ func TestClusterSessionLoss(t *testing.T) {
 		accepted := map[uint64]uint64{}
 		var verifier uint64
 		for off := uint64(0); len(expired) == 0; off++ {
-			if c.do(f.put(), write(f.id, off, "x", proto.Unstable, &verifier)) == proto.OK {
+			if c.do(f.put(), write(f.id, off, "x", proto.Unstable, &verifier)) == nfsstat.OK {
 				accepted[off] = verifier
 			}
 			time.Sleep(time.Millisecond)
 		}
 		must(t, <-expired)
 		eventually(t, "the client is notified", func() bool { c.ok(); return c.flags&proto.SeqStateRevoked != 0 })
-		c.want(proto.ErrAdminRevoked, f.put(), write(held, 0, "y", proto.Unstable, nil))
+		c.want(nfsstat.ErrAdminRevoked, f.put(), write(held, 0, "y", proto.Unstable, nil))
 		c.ok(newOp(proto.OpFreeStateID, held))
 
 		var data string

@@ -8,7 +8,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -19,13 +19,13 @@ const (
 )
 
 // changeableDir returns the attributes of a directory that is about to be changed.
-func (c *compound) changeableDir(ctx context.Context, f *filehandle) (cfs.Attr, proto.Status) {
+func (c *compound) changeableDir(ctx context.Context, f *filehandle) (cfs.Attr, nfsstat.Status) {
 	a, st := c.dirAttr(ctx, f)
 	switch {
-	case st == proto.ErrSymlink:
-		return a, proto.ErrNotDir
+	case st == nfsstat.ErrSymlink:
+		return a, nfsstat.ErrNotDir
 	case f.pseudo != nil:
-		return a, proto.ErrROFS
+		return a, nfsstat.ErrROFS
 	}
 	return a, st
 }
@@ -67,7 +67,7 @@ type newNode struct {
 	target     string
 }
 
-func (c *compound) readNewNode() (n newNode, _ proto.Status) {
+func (c *compound) readNewNode() (n newNode, _ nfsstat.Status) {
 	typ := c.args.Uint32()
 	for mode, t := range fileTypes {
 		if t == typ {
@@ -76,33 +76,33 @@ func (c *compound) readNewNode() (n newNode, _ proto.Status) {
 	}
 	switch n.mode {
 	case 0, cfs.ModeRegular:
-		return n, proto.ErrBadType
+		return n, nfsstat.ErrBadType
 	case cfs.ModeBlock, cfs.ModeChar:
 		rdev := unix.Mkdev(c.args.Uint32(), c.args.Uint32())
 		if n.rdev = uint32(rdev); rdev > math.MaxUint32 {
-			return n, proto.ErrInval
+			return n, nfsstat.ErrInval
 		}
 	case cfs.ModeSymlink:
 		target := c.args.Opaque(maxMessageBytes)
 		if len(target) > cfs.MaxSymlink {
-			return n, proto.ErrNameTooLong
+			return n, nfsstat.ErrNameTooLong
 		}
 		if n.target = string(target); n.target == "" {
-			return n, proto.ErrInval
+			return n, nfsstat.ErrInval
 		}
 	}
-	return n, proto.OK
+	return n, nfsstat.OK
 }
 
-func (c *compound) create(ctx context.Context) proto.Status {
+func (c *compound) create(ctx context.Context) nfsstat.Status {
 	node, nodeStatus := c.readNewNode()
 	name, nameStatus := c.readName()
 	ch, st := c.readAttrChange()
 	if ch.to.Size > 0 {
-		st = proto.ErrInval
+		st = nfsstat.ErrInval
 	}
 	before, dirStatus := c.changeableDir(ctx, &c.current)
-	if st = cmp.Or(c.decoded(), dirStatus, nodeStatus, nameStatus, st); st != proto.OK {
+	if st = cmp.Or(c.decoded(), dirStatus, nodeStatus, nameStatus, st); st != nfsstat.OK {
 		return st
 	}
 	var r vfs.Result
@@ -124,10 +124,10 @@ func (c *compound) create(ctx context.Context) proto.Status {
 	return c.status(err)
 }
 
-func (c *compound) remove(ctx context.Context) proto.Status {
+func (c *compound) remove(ctx context.Context) nfsstat.Status {
 	name, nameStatus := c.readName()
 	before, st := c.changeableDir(ctx, &c.current)
-	if st = cmp.Or(st, nameStatus); st != proto.OK {
+	if st = cmp.Or(st, nameStatus); st != nfsstat.OK {
 		return st
 	}
 	fs := c.current.FS
@@ -145,39 +145,39 @@ func (c *compound) remove(ctx context.Context) proto.Status {
 }
 
 // checkSameExport checks that the saved and the current file lie in one export.
-func (c *compound) checkSameExport() proto.Status {
+func (c *compound) checkSameExport() nfsstat.Status {
 	switch {
 	case !c.saved.valid():
-		return proto.ErrNoFileHandle
+		return nfsstat.ErrNoFileHandle
 	case c.saved.Export != c.current.Export:
-		return proto.ErrXDev
+		return nfsstat.ErrXDev
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (c *compound) link(ctx context.Context) proto.Status {
+func (c *compound) link(ctx context.Context) nfsstat.Status {
 	name, nameStatus := c.readName()
 	before, st := c.changeableDir(ctx, &c.current)
-	if st = cmp.Or(c.checkSameExport(), st, nameStatus); st != proto.OK {
+	if st = cmp.Or(c.checkSameExport(), st, nameStatus); st != nfsstat.OK {
 		return st
 	}
-	if source, st := c.attrOf(ctx, &c.saved); st != proto.OK || source.IsDir() {
-		return cmp.Or(st, proto.ErrIsDir)
+	if source, st := c.attrOf(ctx, &c.saved); st != nfsstat.OK || source.IsDir() {
+		return cmp.Or(st, nfsstat.ErrIsDir)
 	}
 	r, err := c.current.FS.Link(ctx, c.cred(), c.saved.Ino, c.current.Ino, name)
 	c.writeChangeInfo(&before, &r.Dir)
 	return c.status(err)
 }
 
-func (c *compound) rename(ctx context.Context) proto.Status {
+func (c *compound) rename(ctx context.Context) nfsstat.Status {
 	oldName, oldStatus := c.readName()
 	newName, newStatus := c.readName()
-	if st := c.checkSameExport(); st != proto.OK {
+	if st := c.checkSameExport(); st != nfsstat.OK {
 		return st
 	}
 	from, fromStatus := c.changeableDir(ctx, &c.saved)
 	to, toStatus := c.changeableDir(ctx, &c.current)
-	if st := cmp.Or(fromStatus, toStatus, oldStatus, newStatus); st != proto.OK {
+	if st := cmp.Or(fromStatus, toStatus, oldStatus, newStatus); st != nfsstat.OK {
 		return st
 	}
 	r, err := c.current.FS.Rename(ctx, c.cred(), from.Ino, oldName, to.Ino, newName, vfs.RenameOptions{})
@@ -186,16 +186,16 @@ func (c *compound) rename(ctx context.Context) proto.Status {
 	return c.status(err)
 }
 
-func (c *compound) readLink(ctx context.Context) proto.Status {
-	if a, st := c.attrOf(ctx, &c.current); st != proto.OK || a.Mode&cfs.ModeType != cfs.ModeSymlink {
-		return cmp.Or(st, proto.ErrWrongType)
+func (c *compound) readLink(ctx context.Context) nfsstat.Status {
+	if a, st := c.attrOf(ctx, &c.current); st != nfsstat.OK || a.Mode&cfs.ModeType != cfs.ModeSymlink {
+		return cmp.Or(st, nfsstat.ErrWrongType)
 	}
 	target, err := c.current.FS.Readlink(ctx, c.current.Ino)
 	if err != nil {
 		return c.status(err)
 	}
 	st := c.reserve(ctx, 4+len(target))
-	if st == proto.OK {
+	if st == nfsstat.OK {
 		c.res.String(target)
 	}
 	return st

@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -58,7 +59,7 @@ type opened struct {
 	own                 bool // The client has created or opened it before, whatever its mode is now.
 }
 
-func (c *compound) readOpenArgs() (a openArgs, st proto.Status) {
+func (c *compound) readOpenArgs() (a openArgs, st nfsstat.Status) {
 	r := c.args
 	r.Uint32() // the sequence number of NFSv4.0
 	access := r.Uint32()
@@ -76,7 +77,7 @@ func (c *compound) readOpenArgs() (a openArgs, st proto.Status) {
 			a.attrs, st = c.readAttrChange()
 		}
 	}
-	var claimStatus proto.Status
+	var claimStatus nfsstat.Status
 	switch a.claim = r.Uint32(); {
 	case a.claim == proto.ClaimNull:
 		a.name, claimStatus = c.readName()
@@ -85,30 +86,30 @@ func (c *compound) readOpenArgs() (a openArgs, st proto.Status) {
 	case a.claim > proto.ClaimLast:
 		r.Fail()
 	case a.claim != proto.ClaimFH:
-		claimStatus = proto.ErrNotSupp
+		claimStatus = nfsstat.ErrNotSupp
 	}
 	if a.Access == 0 || a.Access > proto.ShareBoth || a.Deny > proto.ShareBoth || a.want > wantCancel ||
 		a.create && a.claim != proto.ClaimNull || a.exclusive() && !a.attrs.set.Without(c.attrs.exclusive).Empty() {
-		st = cmp.Or(st, proto.ErrInval)
+		st = cmp.Or(st, nfsstat.ErrInval)
 	}
 	return a, cmp.Or(c.decoded(), claimStatus, st)
 }
 
-func (c *compound) open(ctx context.Context) proto.Status {
+func (c *compound) open(ctx context.Context) nfsstat.Status {
 	a, st := c.readOpenArgs()
 	reclaim := a.claim == proto.ClaimPrevious
-	if st == proto.OK {
+	if st == nfsstat.OK {
 		st = c.table.AdmitOpen(c.client, a.Deny, reclaim)
 	}
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return st
 	}
 	// Without its record a client merely cannot reclaim, but a deny mode would lapse unnoticed.
 	if !c.records.sync(c.table) && a.Deny != 0 {
-		return proto.ErrServerFault
+		return nfsstat.ErrServerFault
 	}
 	f, st := c.findOrCreate(ctx, &a)
-	if st = cmp.Or(st, checkRegular(&f.Attr)); st != proto.OK {
+	if st = cmp.Or(st, checkRegular(&f.Attr)); st != nfsstat.OK {
 		return st
 	}
 	a.Ino = f.Ino
@@ -121,11 +122,11 @@ func (c *compound) open(ctx context.Context) proto.Status {
 		st = c.prepareExisting(ctx, &a, f.own, &set)
 	}
 	var id proto.StateID
-	if st == proto.OK {
+	if st == nfsstat.OK {
 		id, st = c.table.Open(c.client, a.OpenRequest)
 	}
-	if st == proto.ErrShareDenied && reclaim {
-		return proto.ErrReclaimConflict
+	if st == nfsstat.ErrShareDenied && reclaim {
+		return nfsstat.ErrReclaimConflict
 	}
 	c.writeStateID(id)
 	c.writeChangeInfo(&f.dirBefore, &f.dirAfter)
@@ -159,19 +160,19 @@ func (c *compound) writeOpenResults(a *openArgs, set proto.Bitmap) {
 }
 
 // findOrCreate returns the file that an OPEN names.
-func (c *compound) findOrCreate(ctx context.Context, a *openArgs) (f opened, st proto.Status) {
+func (c *compound) findOrCreate(ctx context.Context, a *openArgs) (f opened, st nfsstat.Status) {
 	if a.claim != proto.ClaimNull {
 		f.own = a.claim == proto.ClaimPrevious
 		f.Attr, st = c.attrOf(ctx, &c.current)
 		return f, st
 	}
 	if c.current.pseudo != nil {
-		if _, st = c.child(ctx, a.name); st == proto.ErrNoEnt && a.create {
-			st = proto.ErrROFS
+		if _, st = c.child(ctx, a.name); st == nfsstat.ErrNoEnt && a.create {
+			st = nfsstat.ErrROFS
 		}
-		return f, cmp.Or(st, proto.ErrIsDir)
+		return f, cmp.Or(st, nfsstat.ErrIsDir)
 	}
-	if f.dirBefore, st = c.dirAttr(ctx, &c.current); st != proto.OK {
+	if f.dirBefore, st = c.dirAttr(ctx, &c.current); st != nfsstat.OK {
 		return f, st
 	}
 	f.dirAfter = f.dirBefore
@@ -185,10 +186,10 @@ func (c *compound) findOrCreate(ctx context.Context, a *openArgs) (f opened, st 
 	f.Attr, err = c.current.FS.Lookup(ctx, c.cred(), c.current.Ino, a.name)
 	switch atime, mtime := verifierTimes(a.verifier); {
 	case a.create && errors.Is(err, cfs.NotFound): // Another client has removed it in between.
-		return f, proto.ErrDelay
+		return f, nfsstat.ErrDelay
 	case err == nil && a.exclusive():
 		if f.own = f.IsRegular() && f.Size == a.attrs.to.Size && f.AtimeNS == atime && f.MtimeNS == mtime; !f.own {
-			return f, proto.ErrExist
+			return f, nfsstat.ErrExist
 		}
 	}
 	return f, c.status(err)
@@ -215,17 +216,17 @@ func verifierTimes(verifier uint64) (atimeNS, mtimeNS int64) {
 }
 
 // prepareExisting checks that the caller may open the current file, and truncates it if asked to.
-func (c *compound) prepareExisting(ctx context.Context, a *openArgs, own bool, set *proto.Bitmap) proto.Status {
+func (c *compound) prepareExisting(ctx context.Context, a *openArgs, own bool, set *proto.Bitmap) nfsstat.Status {
 	truncate := a.create && !a.exclusive() && a.attrs.mask&cfs.SetSize != 0 && a.attrs.to.Size == 0
 	needed := a.OpenRequest
 	if truncate {
 		needed.Access |= proto.ShareWrite
 	}
 	st := cmp.Or(c.mayOpen(ctx, needed.Access, own), c.table.CheckOpen(c.client, needed))
-	if st == proto.OK && (truncate || a.Deny != 0) {
+	if st == nfsstat.OK && (truncate || a.Deny != 0) {
 		st = c.recallLayouts(ctx)
 	}
-	if st != proto.OK || !truncate {
+	if st != nfsstat.OK || !truncate {
 		return st
 	}
 	set.Add(proto.AttrSize)
@@ -234,19 +235,19 @@ func (c *compound) prepareExisting(ctx context.Context, a *openArgs, own bool, s
 
 // mayOpen checks the caller's permission to open the current file. With own, the rules of stateless
 // I/O apply, which admit the file's owner whatever the mode is.
-func (c *compound) mayOpen(ctx context.Context, access proto.Share, own bool) (st proto.Status) {
+func (c *compound) mayOpen(ctx context.Context, access proto.Share, own bool) (st nfsstat.Status) {
 	fs, ino := c.current.FS, c.current.Ino
 	if access&proto.ShareWrite != 0 {
-		if st = c.permitted(ctx, perm.Write); st == proto.ErrAccess && own {
+		if st = c.permitted(ctx, perm.Write); st == nfsstat.ErrAccess && own {
 			_, _, err := fs.WriteAt(ctx, c.cred(), ino, nil, 0)
 			st = c.status(err)
 		}
 	}
-	if st != proto.OK || access&proto.ShareRead == 0 {
+	if st != nfsstat.OK || access&proto.ShareRead == 0 {
 		return st
 	}
 	switch st = c.permitted(ctx, perm.Read); {
-	case st != proto.ErrAccess:
+	case st != nfsstat.ErrAccess:
 		return st
 	case own:
 		_, err := fs.ReadAt(ctx, c.cred(), ino, nil, 0)
@@ -258,18 +259,18 @@ func (c *compound) mayOpen(ctx context.Context, access proto.Share, own bool) (s
 }
 
 // stateFile checks the arguments read so far, and that the current file can have state.
-func (c *compound) stateFile() proto.Status {
+func (c *compound) stateFile() nfsstat.Status {
 	if c.current.pseudo != nil {
-		return cmp.Or(c.decoded(), proto.ErrBadStateID)
+		return cmp.Or(c.decoded(), nfsstat.ErrBadStateID)
 	}
 	return c.decoded()
 }
 
-func (c *compound) openDowngrade(context.Context) proto.Status {
+func (c *compound) openDowngrade(context.Context) nfsstat.Status {
 	id := c.readStateID()
 	c.args.Uint32() // the sequence number of NFSv4.0
 	access, deny := proto.Share(c.args.Uint32()&^(wantMask|wantSignals)), proto.Share(c.args.Uint32())
-	if st := c.stateFile(); st != proto.OK {
+	if st := c.stateFile(); st != nfsstat.OK {
 		return st
 	}
 	id, st := c.table.Downgrade(c.client, c.current.Ino, id, access, deny)
@@ -277,10 +278,10 @@ func (c *compound) openDowngrade(context.Context) proto.Status {
 	return st
 }
 
-func (c *compound) close(ctx context.Context) proto.Status {
+func (c *compound) close(ctx context.Context) nfsstat.Status {
 	c.args.Uint32() // the sequence number of NFSv4.0
 	id := c.readStateID()
-	if st := c.stateFile(); st != proto.OK {
+	if st := c.stateFile(); st != nfsstat.OK {
 		return st
 	}
 	locks, st := c.table.Close(c.client, c.current.Ino, id)

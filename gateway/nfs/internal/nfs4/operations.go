@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 // operation describes one operation of COMPOUND.
@@ -11,7 +12,7 @@ type operation struct {
 	name string
 	// run reads the arguments and, if it succeeds, appends the results. It is nil if the operation
 	// is not supported.
-	run   func(*compound, context.Context) proto.Status
+	run   func(*compound, context.Context) nfsstat.Status
 	flags opFlags
 }
 

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 const (
@@ -27,7 +28,7 @@ type listing struct {
 }
 
 // readDir uses cookies that never expire, so its cookie verifier is always zero.
-func (c *compound) readDir(ctx context.Context) proto.Status {
+func (c *compound) readDir(ctx context.Context) nfsstat.Status {
 	r, w := c.args, c.res
 	cookie := r.Uint64()
 	r.Uint64() // the cookie verifier
@@ -35,18 +36,18 @@ func (c *compound) readDir(ctx context.Context) proto.Status {
 	maxBytes, want := int(min(r.Uint32(), maxListingBytes)), proto.ReadBitmap(r).And(c.supportedAttrs())
 	source, st := c.sourceOf(ctx, want)
 	switch {
-	case st != proto.OK:
+	case st != nfsstat.OK:
 		return st
 	case !source.IsDir():
-		return proto.ErrNotDir
+		return nfsstat.ErrNotDir
 	case cookie > 0 && cookie < cfs.MinCookie:
-		return proto.ErrBadCookie
+		return nfsstat.ErrBadCookie
 	case maxBytes < 8+listingEndBytes:
-		return proto.ErrTooSmall
+		return nfsstat.ErrTooSmall
 	}
 	maxBytes = min(maxBytes, c.replyRoom())
 	if c.call.Reserve(ctx, maxBytes+maxEntryBytes+trailerBytes) != nil {
-		return proto.ErrDelay
+		return nfsstat.ErrDelay
 	}
 	l := listing{attrSource: source, want: want, end: w.Len() + maxBytes - listingEndBytes}
 	if w.Uint64(0); c.current.pseudo != nil {
@@ -55,7 +56,7 @@ func (c *compound) readDir(ctx context.Context) proto.Status {
 		st = l.list(ctx, cookie)
 	}
 	if l.full && l.entries == 0 {
-		return cmp.Or(st, proto.ErrTooSmall)
+		return cmp.Or(st, nfsstat.ErrTooSmall)
 	}
 	w.Bool(false)
 	w.Bool(!l.full)
@@ -78,7 +79,7 @@ func (l *listing) add(name string, want proto.Bitmap) bool {
 	return true
 }
 
-func (l *listing) list(ctx context.Context, cookie uint64) proto.Status {
+func (l *listing) list(ctx context.Context, cookie uint64) nfsstat.Status {
 	c := l.c
 	dir, cred, withAttrs := &c.current, c.cred(), !l.want.Without(c.attrs.inEntry).Empty()
 	for e, err := range dir.FS.ReadDirByCookie(ctx, cred, dir.Ino, cookie, withAttrs) {
@@ -104,22 +105,22 @@ func (l *listing) list(ctx context.Context, cookie uint64) proto.Status {
 			break
 		}
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (l *listing) listPseudo(ctx context.Context, cookie uint64) (st proto.Status) {
+func (l *listing) listPseudo(ctx context.Context, cookie uint64) (st nfsstat.Status) {
 	for _, d := range l.c.current.pseudo.children {
 		if d.cookie() <= cookie {
 			continue
 		}
-		if l.file, st = l.c.enter(ctx, d); st == proto.OK {
+		if l.file, st = l.c.enter(ctx, d); st == nfsstat.OK {
 			l.Attr, st = l.c.attrOf(ctx, &l.file)
 		}
 		switch {
-		case st == proto.ErrNoEnt || st == proto.ErrStale: // It is hidden or has been removed.
-		case st != proto.OK || !l.add(d.name(), l.want):
+		case st == nfsstat.ErrNoEnt || st == nfsstat.ErrStale: // It is hidden or has been removed.
+		case st != nfsstat.OK || !l.add(d.name(), l.want):
 			return st
 		}
 	}
-	return proto.OK
+	return nfsstat.OK
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 
@@ -22,10 +23,10 @@ const (
 )
 
 // recallLayouts recalls the layouts of the current file, and waits until they are gone.
-func (c *compound) recallLayouts(ctx context.Context) proto.Status {
+func (c *compound) recallLayouts(ctx context.Context) nfsstat.Status {
 	layouts, recalls := c.table.RecallFile(c.current.Ino)
 	if len(layouts) == 0 {
-		return proto.OK
+		return nfsstat.OK
 	}
 	c.sendRecalls(recalls)
 	ctx, cancel := context.WithTimeout(ctx, recallWait)
@@ -34,10 +35,10 @@ func (c *compound) recallLayouts(ctx context.Context) proto.Status {
 		select {
 		case <-l.Gone:
 		case <-ctx.Done():
-			return proto.ErrDelay
+			return nfsstat.ErrDelay
 		}
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 // sendRecalls recalls layouts in the background, and revokes those that are not returned in time.
@@ -69,10 +70,10 @@ func (s *Server) recall(ctx context.Context, r state.Recall) bool {
 	for pause := recallRetry; ; pause = min(2*pause, maxRecallRetry) {
 		var again <-chan time.Time
 		switch st, err := s.callback(ctx, r.Client, proto.CBLayoutRecall, args.B); {
-		case err != nil || st == proto.ErrDelay:
+		case err != nil || st == nfsstat.ErrDelay:
 			again = time.After(pause)
-		case st != proto.OK: // The client does not know the layout, so it will not return it.
-			return st == proto.ErrNoMatchingLayout
+		case st != nfsstat.OK: // The client does not know the layout, so it will not return it.
+			return st == nfsstat.ErrNoMatchingLayout
 		}
 		select {
 		case <-r.Gone:

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
@@ -38,15 +39,15 @@ func (c *compound) principal() state.Principal {
 	return state.Principal{Flavor: c.call.Cred.Flavor, UID: c.call.Cred.UID}
 }
 
-func (c *compound) exchangeID(context.Context) proto.Status {
+func (c *compound) exchangeID(context.Context) nfsstat.Status {
 	r, w := c.args, c.res
 	verifier, owner, flags := r.Uint64(), r.Opaque(proto.MaxOpaque), r.Uint32()
 	switch r.Uint32() {
 	case protectNone:
 	case protectMachine:
-		return proto.ErrInval
+		return nfsstat.ErrInval
 	case protectSSV:
-		return proto.ErrEncrAlgUnsupp
+		return nfsstat.ErrEncrAlgUnsupp
 	default:
 		r.Fail()
 	}
@@ -56,10 +57,10 @@ func (c *compound) exchangeID(context.Context) proto.Status {
 		r.Fixed(12)
 	}
 	if r.Err() != nil || flags&^proto.ExchangeArgFlags != 0 {
-		return cmp.Or(c.decoded(), proto.ErrInval)
+		return cmp.Or(c.decoded(), nfsstat.ErrInval)
 	}
 	e, st := c.table.ExchangeID(owner, verifier, c.principal(), flags&proto.ExchangeUpdate != 0)
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return st
 	}
 	if flags = proto.ExchangeNonPNFS; c.cfg.Devices != nil {
@@ -76,16 +77,16 @@ func (c *compound) exchangeID(context.Context) proto.Status {
 	w.Opaque(c.records.identity[:]) // its major ID
 	w.Opaque(c.records.identity[:]) // the scope
 	w.Uint32(0)                     // no implementation ID
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (c *compound) createSession(context.Context) proto.Status {
+func (c *compound) createSession(context.Context) nfsstat.Status {
 	r, w := c.args, c.res
 	clientID, seq, flags := r.Uint64(), r.Uint32(), r.Uint32()
 	want := state.Created{Fore: proto.ReadChannel(r), Back: proto.ReadChannel(r)}
 	target := readCallbackTarget(r)
 	if r.Err() != nil || flags&^proto.SessionArgFlags != 0 {
-		return cmp.Or(c.decoded(), proto.ErrInval)
+		return cmp.Or(c.decoded(), nfsstat.ErrInval)
 	}
 	want.Fore.RequestBytes = min(want.Fore.RequestBytes, maxMessageBytes)
 	want.Fore.ReplyBytes = min(want.Fore.ReplyBytes, maxMessageBytes)
@@ -95,7 +96,7 @@ func (c *compound) createSession(context.Context) proto.Status {
 		back.conn.Store(c.call.Conn)
 	}
 	created, st := c.table.CreateSession(clientID, seq, c.principal(), want, back)
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return st
 	}
 	w.Fixed(created.ID[:])
@@ -103,7 +104,7 @@ func (c *compound) createSession(context.Context) proto.Status {
 	w.Uint32(created.Flags)
 	created.Fore.Write(w)
 	created.Back.Write(w)
-	return proto.OK
+	return nfsstat.OK
 }
 
 // readCallbackTarget decodes a callback program and the credentials that it accepts, of which it
@@ -133,18 +134,18 @@ func readCallbackTarget(r *xdr.Reader) *callbackTarget {
 	return t
 }
 
-func (c *compound) sequence(context.Context) proto.Status {
+func (c *compound) sequence(context.Context) nfsstat.Status {
 	r, w := c.args, c.res
 	req := state.Request{Session: proto.ReadID(r), Seq: r.Uint32(), Slot: r.Uint32()}
 	r.Uint32() // the highest slot in use
 	if req.Cache = r.Bool(); r.Err() != nil {
-		return proto.ErrBadXDR
+		return nfsstat.ErrBadXDR
 	}
 	next := *r
 	req.Signature = state.Signature{Principal: c.principal(), Ops: uint32(c.count), SecondOp: proto.Op(next.Uint32())}
 	req.Bytes, req.ReplyBytes = c.call.Size, c.replyBytes()+sequenceReplyBytes
 	a, st := c.table.Begin(req)
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return st
 	}
 	c.session, c.client, c.request = a.Session, a.Session.Client, req
@@ -156,24 +157,24 @@ func (c *compound) sequence(context.Context) proto.Status {
 	for _, v := range [...]uint32{req.Seq, req.Slot, highest, highest, a.Flags} {
 		w.Uint32(v)
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (c *compound) bindConn(context.Context) proto.Status {
+func (c *compound) bindConn(context.Context) nfsstat.Status {
 	id, direction := proto.ReadID(c.args), c.args.Uint32()
 	c.args.Bool() // RDMA mode
 	session := c.table.Session(id)
 	switch {
 	case c.args.Err() != nil:
-		return proto.ErrBadXDR
+		return nfsstat.ErrBadXDR
 	case c.count > 1:
-		return proto.ErrNotOnlyOp
+		return nfsstat.ErrNotOnlyOp
 	case session == nil:
-		return proto.ErrBadSession
+		return nfsstat.ErrBadSession
 	case direction == bindBackOrBoth:
 		direction = bindBoth
 	case direction < bindFore || direction > bindBoth:
-		return proto.ErrInval
+		return nfsstat.ErrInval
 	}
 	// Without state protection, any connection may use the fore channel.
 	if direction&bindBack != 0 {
@@ -182,48 +183,48 @@ func (c *compound) bindConn(context.Context) proto.Status {
 	c.res.Fixed(id[:])
 	c.res.Uint32(direction)
 	c.res.Bool(false)
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (c *compound) backchannelCtl(context.Context) proto.Status {
+func (c *compound) backchannelCtl(context.Context) nfsstat.Status {
 	if target := readCallbackTarget(c.args); c.args.Err() == nil {
 		backOf(c.session).target.Store(target)
 	}
 	return c.decoded()
 }
 
-func (c *compound) destroySession(context.Context) proto.Status {
+func (c *compound) destroySession(context.Context) nfsstat.Status {
 	switch id := proto.ReadID(c.args); {
 	case c.args.Err() != nil:
-		return proto.ErrBadXDR
+		return nfsstat.ErrBadXDR
 	case c.session != nil && c.session.ID == id && c.index != c.count-1:
-		return proto.ErrNotOnlyOp
+		return nfsstat.ErrNotOnlyOp
 	default:
 		return c.table.DestroySession(id)
 	}
 }
 
-func (c *compound) destroyClientID(context.Context) proto.Status {
+func (c *compound) destroyClientID(context.Context) nfsstat.Status {
 	id := c.args.Uint64()
 	if c.args.Err() != nil {
-		return proto.ErrBadXDR
+		return nfsstat.ErrBadXDR
 	}
 	return c.table.DestroyClient(id)
 }
 
-func (c *compound) reclaimComplete(context.Context) proto.Status {
+func (c *compound) reclaimComplete(context.Context) nfsstat.Status {
 	switch oneFS := c.args.Bool(); {
 	case c.args.Err() != nil:
-		return proto.ErrBadXDR
+		return nfsstat.ErrBadXDR
 	case !oneFS:
 		return c.table.ReclaimComplete(c.client)
 	case !c.current.valid():
-		return proto.ErrNoFileHandle
+		return nfsstat.ErrNoFileHandle
 	}
-	return proto.OK // File systems do not migrate, so none has a grace period of its own.
+	return nfsstat.OK // File systems do not migrate, so none has a grace period of its own.
 }
 
-func (c *compound) testStateID(context.Context) proto.Status {
+func (c *compound) testStateID(context.Context) nfsstat.Status {
 	n := c.args.Count(maxTestedStateIDs)
 	c.res.Uint32(uint32(n))
 	for range n {
@@ -232,10 +233,10 @@ func (c *compound) testStateID(context.Context) proto.Status {
 	return c.decoded()
 }
 
-func (c *compound) freeStateID(context.Context) proto.Status {
+func (c *compound) freeStateID(context.Context) nfsstat.Status {
 	id := c.readStateID()
 	if c.args.Err() != nil {
-		return proto.ErrBadXDR
+		return nfsstat.ErrBadXDR
 	}
 	return c.table.Free(c.client, id)
 }

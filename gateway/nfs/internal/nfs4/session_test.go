@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
@@ -18,17 +19,17 @@ func TestRetryAfterReconnectRunsOnce(t *testing.T) {
 	c.ok(putFH(root), mkdir("d"))
 	c.conn.Close()
 	c.conn = dial(t, "127.0.0.1", s.addr).conn
-	wantStatus(t, c.send(c.sequence(), putFH(root), mkdir("d")), proto.OK)
-	wantStatus(t, c.send(c.sequence(), putFH(root)), proto.ErrSeqFalseRetry)
-	c.want(proto.ErrExist, putFH(root), mkdir("d"))
+	wantStatus(t, c.send(c.sequence(), putFH(root), mkdir("d")), nfsstat.OK)
+	wantStatus(t, c.send(c.sequence(), putFH(root)), nfsstat.ErrSeqFalseRetry)
+	c.want(nfsstat.ErrExist, putFH(root), mkdir("d"))
 
 	c.ok(f.put(), write(f.id, 0, strings.Repeat("x", 8192), proto.Unstable, new(uint64)))
 	large := read(f.id, 0, 8192, new(string))
 	c.ok(f.put(), large)
-	wantStatus(t, c.send(c.sequence(), f.put(), large), proto.ErrRetryUncachedRep)
+	wantStatus(t, c.send(c.sequence(), f.put(), large), nfsstat.ErrRetryUncachedRep)
 
 	eventually(t, "the server misses the back channel", func() bool { c.ok(); return c.flags&proto.SeqPathDown != 0 })
-	wantStatus(t, c.send(newOp(proto.OpBindConnToSession, c.session, 3, false).into(24)), proto.OK)
+	wantStatus(t, c.send(newOp(proto.OpBindConnToSession, c.session, 3, false).into(24)), nfsstat.OK)
 	if c.ok(); c.flags != 0 {
 		t.Errorf("flags = %#x after BIND_CONN_TO_SESSION", c.flags)
 	}
@@ -36,17 +37,17 @@ func TestRetryAfterReconnectRunsOnce(t *testing.T) {
 
 func TestBadCompounds(t *testing.T) {
 	c, root := start(t, options{}).mount("a")
-	c.want(proto.ErrOpIllegal, newOp(72))
-	c.want(proto.ErrNotSupp, newOp(proto.OpRenew, c.id))
-	c.want(proto.ErrBadXDR, putFH(root), newOp(proto.OpWrite, proto.StateID{}, uint64(0), 0, 1<<30))
-	c.want(proto.ErrNoFileHandle, lookup("x"))
-	c.want(proto.ErrSequencePos, c.sequence())
-	wantStatus(t, c.send(putFH(root)), proto.ErrOpNotInSession)
-	wantStatus(t, c.onSlot(4).do(), proto.ErrBadSlot)
-	wantStatus(t, c.onSlot(1).do(make([]op, 1000)...), proto.ErrTooManyOps)
+	c.want(nfsstat.ErrOpIllegal, newOp(72))
+	c.want(nfsstat.ErrNotSupp, newOp(proto.OpRenew, c.id))
+	c.want(nfsstat.ErrBadXDR, putFH(root), newOp(proto.OpWrite, proto.StateID{}, uint64(0), 0, 1<<30))
+	c.want(nfsstat.ErrNoFileHandle, lookup("x"))
+	c.want(nfsstat.ErrSequencePos, c.sequence())
+	wantStatus(t, c.send(putFH(root)), nfsstat.ErrOpNotInSession)
+	wantStatus(t, c.onSlot(4).do(), nfsstat.ErrBadSlot)
+	wantStatus(t, c.onSlot(1).do(make([]op, 1000)...), nfsstat.ErrTooManyOps)
 	for _, minor := range []int{0, 3} {
 		reply := value(c.conn.Call(t.Context(), proto.Program, proto.Version, proto.ProcCompound, c.cred, encoded("tag", minor, 1, 24)))
-		if !bytes.Equal(reply, encoded(uint32(proto.ErrMinorVersMismatch), "tag", 0)) {
+		if !bytes.Equal(reply, encoded(uint32(nfsstat.ErrMinorVersMismatch), "tag", 0)) {
 			t.Errorf("minor version %d: reply %x", minor, reply)
 		}
 	}
@@ -73,7 +74,7 @@ func TestIOAllocationsDoNotGrow(t *testing.T) {
 	}
 	slack := uint64(len(data) / 4)
 	rejected := least(func() {
-		c.want(proto.ErrBadStateID, f.put(), write(proto.InvalidStateID(), 0, data, proto.Unstable, nil))
+		c.want(nfsstat.ErrBadStateID, f.put(), write(proto.InvalidStateID(), 0, data, proto.Unstable, nil))
 	})
 	written := least(func() { c.ok(f.put(), write(f.id, 0, data, proto.Unstable, new(uint64))) })
 	// The client makes two copies of a request and one of a reply.
@@ -96,7 +97,7 @@ func FuzzCompound(f *testing.F) {
 		{restore, mkdir("d"), newOp(proto.OpLookupP), newOp(proto.OpRename, "d", "e"), remove("e")},
 		{restore, newOp(proto.OpReadDir, uint64(0), uint64(0), 999, 999, all), newOp(proto.OpSecInfo, "f")},
 		{newOp(proto.OpPutRootFH), newOp(proto.OpReadDir, uint64(0), uint64(0), 999, 999, all), newOp(proto.OpVerify, attrs{})},
-		{layoutGet(current, proto.IOModeRW, 0, new(layout)), layoutReturn(current, [16]byte{1}, proto.ErrNXIO)},
+		{layoutGet(current, proto.IOModeRW, 0, new(layout)), layoutReturn(current, [16]byte{1}, nfsstat.ErrNXIO)},
 		{newOp(proto.OpSetXattr, 0, "k", "v"), newOp(proto.OpListXattrs, uint64(0), 99), newOp(proto.OpGetXattr, "k")},
 		{c.exchangeID(nil), newOp(proto.OpTestStateID, 1, current), newOp(proto.OpBackchannelCtl, 1, 1, 0)},
 	} {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/xdr"
 	"github.com/claudefs/claudefs/vfs"
 )
@@ -21,29 +22,29 @@ type attrChange struct {
 }
 
 // readAttrChange decodes attributes. It consumes them even if they are unacceptable.
-func (c *compound) readAttrChange() (ch attrChange, st proto.Status) {
+func (c *compound) readAttrChange() (ch attrChange, st nfsstat.Status) {
 	ch.set = proto.ReadBitmap(c.args)
 	r := xdr.NewReader(c.args.Opaque(maxMessageBytes))
 	switch {
 	case !ch.set.Without(c.supportedAttrs()).Empty():
-		return ch, proto.ErrAttrNotSupp
+		return ch, nfsstat.ErrAttrNotSupp
 	case !ch.set.Without(c.attrs.settable).Empty():
-		return ch, proto.ErrInval
+		return ch, nfsstat.ErrInval
 	}
 	for a := range ch.set.All() {
 		st = cmp.Or(st, ch.read(a, &r))
 	}
 	if r.Err() != nil || len(r.Rest()) > 0 {
-		return ch, proto.ErrBadXDR
+		return ch, nfsstat.ErrBadXDR
 	}
 	return ch, cmp.Or(c.decoded(), st)
 }
 
-func (ch *attrChange) read(a proto.Attr, r *xdr.Reader) proto.Status {
+func (ch *attrChange) read(a proto.Attr, r *xdr.Reader) nfsstat.Status {
 	switch a {
 	case proto.AttrSize:
 		if ch.mask, ch.to.Size = ch.mask|cfs.SetSize, r.Uint64(); ch.to.Size > cfs.MaxFileSize {
-			return proto.ErrFBig
+			return nfsstat.ErrFBig
 		}
 	case proto.AttrMode:
 		ch.mask, ch.to.Mode = ch.mask|cfs.SetMode, r.Uint32()&cfs.ModePerm
@@ -56,51 +57,51 @@ func (ch *attrChange) read(a proto.Attr, r *xdr.Reader) proto.Status {
 	case proto.AttrTimeModifySet:
 		return ch.readTime(r, cfs.SetMtime, cfs.SetMtimeNow, &ch.to.MtimeNS)
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (ch *attrChange) readID(r *xdr.Reader, bit cfs.SetMask, id *uint32) proto.Status {
+func (ch *attrChange) readID(r *xdr.Reader, bit cfs.SetMask, id *uint32) nfsstat.Status {
 	text := r.String(proto.MaxOpaque)
 	n, err := strconv.ParseUint(text, 10, 32)
 	switch {
 	case text == "":
-		return proto.ErrInval
+		return nfsstat.ErrInval
 	case err != nil || n == math.MaxUint32:
-		return proto.ErrBadOwner
+		return nfsstat.ErrBadOwner
 	}
 	ch.mask, *id = ch.mask|bit, uint32(n)
-	return proto.OK
+	return nfsstat.OK
 }
 
 // readTime clamps a time to the range that an inode can hold, as local file systems do.
-func (ch *attrChange) readTime(r *xdr.Reader, given, now cfs.SetMask, ns *int64) proto.Status {
+func (ch *attrChange) readTime(r *xdr.Reader, given, now cfs.SetMask, ns *int64) nfsstat.Status {
 	const second, maxSeconds = int64(time.Second), math.MaxInt64/int64(time.Second) - 1
 	if fromClient := r.Bool(); !fromClient {
 		ch.mask |= now
-		return proto.OK
+		return nfsstat.OK
 	}
 	seconds, nanos := int64(r.Uint64()), int64(r.Uint32())
 	if nanos >= second {
-		return proto.ErrInval
+		return nfsstat.ErrInval
 	}
 	ch.mask, *ns = ch.mask|given, min(max(seconds, -maxSeconds), maxSeconds)*second+nanos
-	return proto.OK
+	return nfsstat.OK
 }
 
-func (c *compound) setAttr(ctx context.Context) proto.Status {
+func (c *compound) setAttr(ctx context.Context) nfsstat.Status {
 	id := c.readStateID()
 	ch, st := c.readAttrChange()
-	if st != proto.OK || c.current.pseudo != nil {
-		return cmp.Or(st, proto.ErrROFS)
+	if st != nfsstat.OK || c.current.pseudo != nil {
+		return cmp.Or(st, nfsstat.ErrROFS)
 	}
 	var io *vfs.FS
 	if ch.mask&cfs.SetSize != 0 {
-		if io, st = c.fileIO(ctx, id, proto.ShareWrite); st != proto.OK {
+		if io, st = c.fileIO(ctx, id, proto.ShareWrite); st != nfsstat.OK {
 			return st
 		}
 	}
 	if ch.mask&(cfs.SetSize|cfs.SetMode|cfs.SetUID|cfs.SetGID) != 0 {
-		if st := c.recallLayouts(ctx); st != proto.OK {
+		if st := c.recallLayouts(ctx); st != nfsstat.OK {
 			return st
 		}
 	}

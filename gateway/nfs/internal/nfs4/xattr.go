@@ -7,7 +7,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/xdr"
 	"github.com/claudefs/claudefs/perm"
 )
@@ -16,33 +16,33 @@ import (
 const userPrefix = "user."
 
 // readXattrName returns the full name of an extended attribute.
-func (c *compound) readXattrName() (string, proto.Status) {
+func (c *compound) readXattrName() (string, nfsstat.Status) {
 	switch name := c.args.Opaque(maxMessageBytes); {
 	case len(userPrefix)+len(name) > cfs.MaxXattrName:
-		return "", proto.ErrNameTooLong
+		return "", nfsstat.ErrNameTooLong
 	case len(name) == 0 || slices.Contains(name, 0):
-		return "", cmp.Or(c.decoded(), proto.ErrInval)
+		return "", cmp.Or(c.decoded(), nfsstat.ErrInval)
 	default:
-		return userPrefix + string(name), proto.OK
+		return userPrefix + string(name), nfsstat.OK
 	}
 }
 
-func (c *compound) getXattr(ctx context.Context) proto.Status {
+func (c *compound) getXattr(ctx context.Context) nfsstat.Status {
 	name, st := c.readXattrName()
-	if st != proto.OK || c.current.pseudo != nil {
-		return cmp.Or(st, proto.ErrNoXattr)
+	if st != nfsstat.OK || c.current.pseudo != nil {
+		return cmp.Or(st, nfsstat.ErrNoXattr)
 	}
 	value, err := c.current.FS.GetXattr(ctx, c.cred(), c.current.Ino, name)
 	if err != nil {
 		return c.status(err)
 	}
-	if st = c.reserve(ctx, 4+len(value)); st == proto.OK {
+	if st = c.reserve(ctx, 4+len(value)); st == nfsstat.OK {
 		c.res.Opaque(value)
 	}
 	return st
 }
 
-func (c *compound) setXattr(ctx context.Context) proto.Status {
+func (c *compound) setXattr(ctx context.Context) nfsstat.Status {
 	flags, option := [...]uint32{0, cfs.XattrCreate, cfs.XattrReplace}, c.args.Uint32()
 	name, st := c.readXattrName()
 	value := c.args.Opaque(maxMessageBytes)
@@ -55,18 +55,18 @@ func (c *compound) setXattr(ctx context.Context) proto.Status {
 	})
 }
 
-func (c *compound) removeXattr(ctx context.Context) proto.Status {
+func (c *compound) removeXattr(ctx context.Context) nfsstat.Status {
 	name, st := c.readXattrName()
 	return c.changeXattr(ctx, st, func() error { return c.current.FS.RemoveXattr(ctx, c.cred(), c.current.Ino, name) })
 }
 
 // changeXattr makes a change, unless st says that its arguments are invalid.
-func (c *compound) changeXattr(ctx context.Context, st proto.Status, change func() error) proto.Status {
-	if st != proto.OK || c.current.pseudo != nil {
-		return cmp.Or(st, proto.ErrROFS)
+func (c *compound) changeXattr(ctx context.Context, st nfsstat.Status, change func() error) nfsstat.Status {
+	if st != nfsstat.OK || c.current.pseudo != nil {
+		return cmp.Or(st, nfsstat.ErrROFS)
 	}
 	before, st := c.attrOf(ctx, &c.current)
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return st
 	}
 	if err := change(); err != nil {
@@ -74,13 +74,13 @@ func (c *compound) changeXattr(ctx context.Context, st proto.Status, change func
 	}
 	after, _ := c.attrOf(ctx, &c.current) // After a failure, the client merely drops its cache.
 	c.writeChangeInfo(&before, &after)
-	return proto.OK
+	return nfsstat.OK
 }
 
 // listXattrs orders names by their cookies, as a directory listing does.
-func (c *compound) listXattrs(ctx context.Context) proto.Status {
+func (c *compound) listXattrs(ctx context.Context) nfsstat.Status {
 	cookie, maxBytes := c.args.Uint64(), int(min(c.args.Uint32(), maxListingBytes))
-	if st := cmp.Or(c.decoded(), c.permitted(ctx, perm.Read)); st != proto.OK {
+	if st := cmp.Or(c.decoded(), c.permitted(ctx, perm.Read)); st != nfsstat.OK {
 		return st
 	}
 	var names []string
@@ -110,9 +110,9 @@ func (c *compound) listXattrs(ctx context.Context) proto.Status {
 		size, cookie, n = next, e.cookie, n+1
 	}
 	if size > maxBytes || n == 0 && len(entries) > 0 {
-		return proto.ErrTooSmall
+		return nfsstat.ErrTooSmall
 	}
-	if st := c.reserve(ctx, size); st != proto.OK {
+	if st := c.reserve(ctx, size); st != nfsstat.OK {
 		return st
 	}
 	c.res.Uint64(cookie)
@@ -121,5 +121,5 @@ func (c *compound) listXattrs(ctx context.Context) proto.Status {
 		c.res.String(e.name)
 	}
 	c.res.Bool(n == len(entries))
-	return proto.OK
+	return nfsstat.OK
 }

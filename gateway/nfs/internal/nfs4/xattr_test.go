@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 func TestExtendedAttributes(t *testing.T) {
@@ -12,9 +13,9 @@ func TestExtendedAttributes(t *testing.T) {
 	c, root := s.mount("a")
 	f := c.create(root, "f")
 	set := func(option int, name, value string) op { return newOp(proto.OpSetXattr, option, name, value).into(20) }
-	c.want(proto.ErrOpIllegal, f.put(), set(0, "a", "1"))
+	c.want(nfsstat.ErrOpIllegal, f.put(), set(0, "a", "1"))
 	c.minor = 2
-	c.want(proto.ErrNotSupp, f.put(), newOp(proto.OpAllocate))
+	c.want(nfsstat.ErrNotSupp, f.put(), newOp(proto.OpAllocate))
 	var got string
 	c.ok(f.put(), set(1, "a", "1"), set(0, "b\xff", "2"), newOp(proto.OpGetXattr, "a").into(&got))
 	if stored := value(s.cluster.GetXattr(t.Context(), c.ino(f.handle), "user.a")); got != "1" || string(stored) != "1" {
@@ -27,10 +28,10 @@ func TestExtendedAttributes(t *testing.T) {
 	if slices.Sort(names); !slices.Equal(names, []string{"a", "b\xff"}) {
 		t.Errorf("names = %q", names)
 	}
-	c.want(proto.ErrExist, f.put(), set(1, "a", "3"))
-	c.want(proto.ErrXattr2Big, f.put(), set(0, "a", string(make([]byte, 1<<17))))
-	c.want(proto.ErrNoXattr, f.put(), newOp(proto.OpRemoveXattr, "a").into(20), set(2, "a", "3"))
+	c.want(nfsstat.ErrExist, f.put(), set(1, "a", "3"))
+	c.want(nfsstat.ErrXattr2Big, f.put(), set(0, "a", string(make([]byte, 1<<17))))
+	c.want(nfsstat.ErrNoXattr, f.put(), newOp(proto.OpRemoveXattr, "a").into(20), set(2, "a", "3"))
 	c.ok(f.put(), setAttr(f.id, attr(proto.AttrMode, 0o600)))
 	c.cred.UID = 1000
-	c.want(proto.ErrAccess, f.put(), newOp(proto.OpGetXattr, "b\xff"))
+	c.want(nfsstat.ErrAccess, f.put(), newOp(proto.OpGetXattr, "b\xff"))
 }

@@ -5,6 +5,7 @@ import (
 	"strconv"
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/xdr"
 	"github.com/claudefs/claudefs/vfs"
 )
@@ -54,7 +55,7 @@ func (d Device) EncodeAddress(ioBytes uint32) []byte {
 // Failure is an error that a client has had with a data server.
 type Failure struct {
 	Device proto.DeviceID
-	Status proto.Status
+	Status nfsstat.Status
 }
 
 // DecodeFailures returns the errors in the body of a LAYOUTRETURN, as far as it is well formed.
@@ -63,7 +64,7 @@ func DecodeFailures(body []byte) (failures []Failure) {
 	for range r.Count(len(body)) {
 		r.Fixed(8 + 8 + 16) // the range and the stateid
 		for range r.Count(len(body)) {
-			f := Failure{proto.ReadID(&r), proto.Status(r.Uint32())}
+			f := Failure{proto.ReadID(&r), nfsstat.Status(r.Uint32())}
 			if r.Uint32(); r.Err() != nil || len(failures) == maxFailures { // after the operation's number
 				return failures
 			}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 // maxNameBytes bounds the names of clients and lock owners that are kept to describe them.
@@ -47,23 +48,23 @@ type Exchanged struct {
 }
 
 // ExchangeID finds or adds a client, by the cases of RFC 8881, section 18.35.4.
-func (t *Table) ExchangeID(name []byte, verifier uint64, p Principal, update bool) (Exchanged, proto.Status) {
+func (t *Table) ExchangeID(name []byte, verifier uint64, p Principal, update bool) (Exchanged, nfsstat.Status) {
 	owner := OwnerID(sha256.Sum256(name))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch c := t.confirmed[owner]; {
 	case update && c == nil:
-		return Exchanged{}, proto.ErrNoEnt
+		return Exchanged{}, nfsstat.ErrNoEnt
 	case update && c.principal != p:
-		return Exchanged{}, proto.ErrPerm
+		return Exchanged{}, nfsstat.ErrPerm
 	case update && c.verifier != verifier:
-		return Exchanged{}, proto.ErrNotSame
+		return Exchanged{}, nfsstat.ErrNotSame
 	case c == nil:
 	case c.principal == p && c.verifier == verifier:
-		return Exchanged{c.ID, c.createSeq + 1, true}, proto.OK
+		return Exchanged{c.ID, c.createSeq + 1, true}, nfsstat.OK
 	case c.principal == p: // The client has restarted. Its state stays until CreateSession.
 	case c.busy():
-		return Exchanged{}, proto.ErrClidInUse
+		return Exchanged{}, nfsstat.ErrClidInUse
 	default:
 		t.removeClient(c)
 	}
@@ -71,7 +72,7 @@ func (t *Table) ExchangeID(name []byte, verifier uint64, p Principal, update boo
 		t.removeClient(c)
 	}
 	if len(t.clients) >= MaxClients && !t.evictUnconfirmed() {
-		return Exchanged{}, proto.ErrDelay
+		return Exchanged{}, nfsstat.ErrDelay
 	}
 	t.lastID++
 	c := &Client{
@@ -79,7 +80,7 @@ func (t *Table) ExchangeID(name []byte, verifier uint64, p Principal, update boo
 		name: string(name[:min(len(name), maxNameBytes)]), renewed: t.cfg.Now(), states: map[[12]byte]stateful{},
 	}
 	t.clients[c.ID], t.unconfirmed[owner] = c, c
-	return Exchanged{ClientID: c.ID, CreateSeq: 1}, proto.OK
+	return Exchanged{ClientID: c.ID, CreateSeq: 1}, nfsstat.OK
 }
 
 func (c *Client) busy() bool { return len(c.sessions) > 0 || len(c.states) > 0 }
@@ -109,17 +110,17 @@ func (t *Table) confirm(c *Client) {
 }
 
 // DestroyClient removes a client that has neither sessions nor state.
-func (t *Table) DestroyClient(id uint64) proto.Status {
+func (t *Table) DestroyClient(id uint64) nfsstat.Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch c := t.clients[id]; {
 	case c == nil:
-		return proto.ErrStaleClientID
+		return nfsstat.ErrStaleClientID
 	case c.busy():
-		return proto.ErrClientIDBusy
+		return nfsstat.ErrClientIDBusy
 	default:
 		t.removeClient(c)
-		return proto.OK
+		return nfsstat.OK
 	}
 }
 

@@ -1,6 +1,9 @@
 package state
 
-import "github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+import (
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
+)
 
 // Record names a client that may reclaim its state after a restart of the server.
 type Record struct {
@@ -33,57 +36,57 @@ func (t *Table) Records() (records []Record) {
 
 // ReclaimComplete notes that a client has no more state to reclaim. The grace period ends when all
 // recorded clients have said so.
-func (t *Table) ReclaimComplete(c *Client) proto.Status {
+func (t *Table) ReclaimComplete(c *Client) nfsstat.Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if c.reclaimComplete {
-		return proto.ErrCompleteAlready
+		return nfsstat.ErrCompleteAlready
 	}
 	c.reclaimComplete = true
 	if _, ok := t.reclaimers[c.owner]; ok {
 		delete(t.reclaimers, c.owner)
 		t.recordsVersion++
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 // checkClaim reports whether a client may reclaim state, or acquire new state.
-func (t *Table) checkClaim(c *Client, reclaim bool) proto.Status {
+func (t *Table) checkClaim(c *Client, reclaim bool) nfsstat.Status {
 	_, recorded := t.reclaimers[c.owner]
 	switch {
 	case reclaim && (!recorded || c.reclaimComplete):
-		return proto.ErrNoGrace
+		return nfsstat.ErrNoGrace
 	case !reclaim && !c.reclaimComplete:
-		return proto.ErrGrace
+		return nfsstat.ErrGrace
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 // checkGrace delays new access that could conflict with an open that is yet to be reclaimed. That
 // takes a deny mode on one side or the other. Locks need no such care, because the cluster keeps
 // them across a restart.
-func (t *Table) checkGrace(deny proto.Share) proto.Status {
+func (t *Table) checkGrace(deny proto.Share) nfsstat.Status {
 	for _, r := range t.reclaimers {
 		if deny != 0 || r.Denies {
-			return proto.ErrGrace
+			return nfsstat.ErrGrace
 		}
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 // AdmitOpen checks that a client may open a file now, and adds it to the records. The server stores
 // them before it calls Open.
-func (t *Table) AdmitOpen(c *Client, deny proto.Share, reclaim bool) proto.Status {
+func (t *Table) AdmitOpen(c *Client, deny proto.Share, reclaim bool) nfsstat.Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	st := t.checkClaim(c, reclaim)
-	if st == proto.OK && !reclaim {
+	if st == nfsstat.OK && !reclaim {
 		st = t.checkGrace(deny)
 	}
-	if st == proto.OK {
+	if st == nfsstat.OK {
 		st = t.checkRoom(c)
 	}
-	if st == proto.OK && (c.record == nil || deny != 0 && !c.record.Denies) {
+	if st == nfsstat.OK && (c.record == nil || deny != 0 && !c.record.Denies) {
 		c.record = &Record{Owner: c.owner, Denies: deny != 0}
 		t.recordsVersion++
 	}

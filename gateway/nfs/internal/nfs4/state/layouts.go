@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 const (
@@ -45,11 +46,11 @@ type LayoutRequest struct {
 
 // GrantLayout records a segment. It returns the layout stateid and the access that the client's
 // opens of the file have.
-func (t *Table) GrantLayout(c *Client, r LayoutRequest) (_ proto.StateID, access proto.Share, _ proto.Status) {
+func (t *Table) GrantLayout(c *Client, r LayoutRequest) (_ proto.StateID, access proto.Share, _ nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s, st := t.find(c, r.Ino, proto.StateID{Other: r.ID.Other})
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return r.ID, 0, st
 	}
 	h, now := s.base().holder, t.cfg.Now()
@@ -58,13 +59,13 @@ func (t *Table) GrantLayout(c *Client, r LayoutRequest) (_ proto.StateID, access
 	}
 	switch l := h.layout; {
 	case r.IOMode == proto.IOModeRW && access&proto.ShareWrite == 0:
-		return r.ID, 0, proto.ErrOpenMode
+		return r.ID, 0, nfsstat.ErrOpenMode
 	case l != nil && l.recalled:
-		return r.ID, 0, proto.ErrRecallConflict
-	case now.Before(c.failedDevices[r.Device]), l == nil && t.checkRoom(c) != proto.OK:
-		return r.ID, 0, proto.ErrLayoutUnavailable
+		return r.ID, 0, nfsstat.ErrRecallConflict
+	case now.Before(c.failedDevices[r.Device]), l == nil && t.checkRoom(c) != nfsstat.OK:
+		return r.ID, 0, nfsstat.ErrLayoutUnavailable
 	case h.file.deny != shareCounts{}: // Data servers do not know of share reservations.
-		return r.ID, 0, proto.ErrLayoutUnavailable
+		return r.ID, 0, nfsstat.ErrLayoutUnavailable
 	case l == nil:
 		gone := make(chan struct{})
 		h.layout = &Layout{Client: c, Handle: r.Handle, Gone: gone, gone: gone, fsid: r.FSID, granted: now}
@@ -76,32 +77,32 @@ func (t *Table) GrantLayout(c *Client, r LayoutRequest) (_ proto.StateID, access
 		r.Span = Span{min(span.Start, r.Span.Start), max(span.End, r.Span.End)}
 	}
 	*span = r.Span
-	return h.layout.bump(), access, proto.OK
+	return h.layout.bump(), access, nfsstat.OK
 }
 
 // CheckLayout checks that a stateid names a layout of the file that allows writing.
-func (t *Table) CheckLayout(c *Client, ino cfs.Ino, id proto.StateID) proto.Status {
+func (t *Table) CheckLayout(c *Client, ino cfs.Ino, id proto.StateID) nfsstat.Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l, st := findAs[*Layout](t, c, ino, id)
-	if st == proto.OK && l.spans[proto.IOModeRW-1] == (Span{}) {
-		return proto.ErrBadIOMode
+	if st == nfsstat.OK && l.spans[proto.IOModeRW-1] == (Span{}) {
+		return nfsstat.ErrBadIOMode
 	}
 	return st
 }
 
 // ReturnLayout removes the segments in a range. If others may remain, it returns the new stateid.
-func (t *Table) ReturnLayout(c *Client, ino cfs.Ino, id proto.StateID, ioMode uint32, returned Span) (_ proto.StateID, remains bool, _ proto.Status) {
+func (t *Table) ReturnLayout(c *Client, ino cfs.Ino, id proto.StateID, ioMode uint32, returned Span) (_ proto.StateID, remains bool, _ nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l, st := findAs[*Layout](t, c, ino, id)
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return id, false, st
 	}
 	if !t.trimLayout(l, ioMode, returned) {
-		return id, false, proto.OK
+		return id, false, nfsstat.OK
 	}
-	return l.bump(), true, proto.OK
+	return l.bump(), true, nfsstat.OK
 }
 
 // ReturnLayouts removes a client's layouts in one file system, or in all if fsid is 0.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -52,51 +53,51 @@ type LockRequest struct {
 
 // BeginLock returns the state that a request is about to change. The caller asks the cluster and
 // then calls EndLock.
-func (t *Table) BeginLock(c *Client, r LockRequest) (l *Lock, st proto.Status) {
+func (t *Table) BeginLock(c *Client, r LockRequest) (l *Lock, st nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if r.Type != cfs.LockNone {
-		if st := t.checkClaim(c, r.Reclaim); st != proto.OK {
+		if st := t.checkClaim(c, r.Reclaim); st != nfsstat.OK {
 			return nil, st
 		}
 	}
 	t.checkClusterSession()
 	if r.NewOwner {
 		l, st = t.lockOf(c, &r)
-	} else if l, st = findAs[*Lock](t, c, r.Ino, r.ID); st == proto.OK {
+	} else if l, st = findAs[*Lock](t, c, r.Ino, r.ID); st == nfsstat.OK {
 		st = l.open.checkLock(r.Type)
 	}
 	switch {
-	case st != proto.OK:
+	case st != nfsstat.OK:
 		return nil, st
 	case l.busy:
-		return nil, proto.ErrDelay
+		return nil, nfsstat.ErrDelay
 	}
 	l.busy, l.session = true, t.clusterSession
-	return l, proto.OK
+	return l, nfsstat.OK
 }
 
-func (o *open) checkLock(typ cfs.LockType) proto.Status {
+func (o *open) checkLock(typ cfs.LockType) nfsstat.Status {
 	if typ == cfs.LockRead && o.access&proto.ShareRead == 0 || typ == cfs.LockWrite && o.access&proto.ShareWrite == 0 {
-		return proto.ErrOpenMode
+		return nfsstat.ErrOpenMode
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 // lockOf finds or adds the state of a lock owner, and attaches it to the request's open.
-func (t *Table) lockOf(c *Client, r *LockRequest) (*Lock, proto.Status) {
+func (t *Table) lockOf(c *Client, r *LockRequest) (*Lock, nfsstat.Status) {
 	o, st := findAs[*open](t, c, r.Ino, r.ID)
-	if st == proto.OK {
+	if st == nfsstat.OK {
 		st = o.checkLock(r.Type)
 	}
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return nil, st
 	}
 	key := lockKey{r.Ino, c.LockOwner(r.Owner)}
 	l := t.locks[key]
 	switch {
 	case l == nil:
-		if st := t.checkRoom(c); st != proto.OK {
+		if st := t.checkRoom(c); st != nfsstat.OK {
 			return nil, st
 		}
 		l = &Lock{Ino: r.Ino, Owner: key.owner}
@@ -106,7 +107,7 @@ func (t *Table) lockOf(c *Client, r *LockRequest) (*Lock, proto.Status) {
 		t.locks[key] = l
 		t.addState(o.holder, l)
 	case l.dead || l.holder != o.holder:
-		return nil, proto.ErrDelay
+		return nil, nfsstat.ErrDelay
 	default:
 		delete(l.open.locks, l)
 	}
@@ -114,12 +115,12 @@ func (t *Table) lockOf(c *Client, r *LockRequest) (*Lock, proto.Status) {
 		o.locks = map[*Lock]struct{}{}
 	}
 	l.open, o.locks[l] = o, struct{}{}
-	return l, proto.OK
+	return l, nfsstat.OK
 }
 
 // EndLock records the cluster's answer to a change. If err is nil, it returns the new stateid, or
 // the reason why the lock has been lost in the meantime.
-func (t *Table) EndLock(l *Lock, change cfs.Lock, err error) (proto.StateID, proto.Status) {
+func (t *Table) EndLock(l *Lock, change cfs.Lock, err error) (proto.StateID, nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	l.busy = false
@@ -133,19 +134,19 @@ func (t *Table) EndLock(l *Lock, change cfs.Lock, err error) (proto.StateID, pro
 	if t.checkClusterSession(); l.session != t.clusterSession {
 		t.revoke(l)
 	}
-	st := proto.OK
+	st := nfsstat.OK
 	switch {
 	case l.revoked:
-		st = proto.ErrAdminRevoked
+		st = nfsstat.ErrAdminRevoked
 	case l.dead:
-		return l.id, proto.ErrBadStateID
+		return l.id, nfsstat.ErrBadStateID
 	case err == nil:
-		return l.bump(), proto.OK
+		return l.bump(), nfsstat.OK
 	}
 	// The client has never seen a stateid whose first lock fails.
 	if l.id.Seq == 0 && l.holder.client.states[l.id.Other] != nil {
-		if t.removeLock(l); st != proto.OK {
-			st = proto.ErrDelay
+		if t.removeLock(l); st != nfsstat.OK {
+			st = nfsstat.ErrDelay
 		}
 	}
 	return l.id, st

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 // file is a file that some client has open.
@@ -72,10 +73,10 @@ type OpenRequest struct {
 }
 
 // findOpen returns the owner's open of the file, or nil, and whether r conflicts with the others.
-func (t *Table) findOpen(c *Client, owner OwnerID, r *OpenRequest) (*open, proto.Status) {
+func (t *Table) findOpen(c *Client, owner OwnerID, r *OpenRequest) (*open, nfsstat.Status) {
 	f := t.files[r.Ino]
 	if f == nil {
-		return nil, proto.OK
+		return nil, nfsstat.OK
 	}
 	var own *open
 	var access, deny proto.Share
@@ -87,13 +88,13 @@ func (t *Table) findOpen(c *Client, owner OwnerID, r *OpenRequest) (*open, proto
 		}
 	}
 	if r.Access&f.deny.without(deny) != 0 || r.Deny&f.access.without(access) != 0 {
-		return nil, proto.ErrShareDenied
+		return nil, nfsstat.ErrShareDenied
 	}
-	return own, proto.OK
+	return own, nfsstat.OK
 }
 
 // CheckOpen reports whether an open conflicts with a share reservation.
-func (t *Table) CheckOpen(c *Client, r OpenRequest) proto.Status {
+func (t *Table) CheckOpen(c *Client, r OpenRequest) nfsstat.Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	_, st := t.findOpen(c, sha256.Sum256(r.Owner), &r)
@@ -101,15 +102,15 @@ func (t *Table) CheckOpen(c *Client, r OpenRequest) proto.Status {
 }
 
 // Open adds an open, or widens the one that the owner has.
-func (t *Table) Open(c *Client, r OpenRequest) (proto.StateID, proto.Status) {
+func (t *Table) Open(c *Client, r OpenRequest) (proto.StateID, nfsstat.Status) {
 	owner := OwnerID(sha256.Sum256(r.Owner))
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	o, st := t.findOpen(c, owner, &r)
-	if st == proto.OK && o == nil {
+	if st == nfsstat.OK && o == nil {
 		st = t.checkRoom(c)
 	}
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return proto.StateID{}, st
 	}
 	if o == nil {
@@ -120,7 +121,7 @@ func (t *Table) Open(c *Client, r OpenRequest) (proto.StateID, proto.Status) {
 		c.opens++
 	}
 	o.set(o.access|r.Access, o.deny|r.Deny)
-	return o.bump(), proto.OK
+	return o.bump(), nfsstat.OK
 }
 
 // holderOf finds or adds a holder.
@@ -137,31 +138,31 @@ func (t *Table) holderOf(c *Client, ino cfs.Ino) *holder {
 }
 
 // Downgrade narrows an open.
-func (t *Table) Downgrade(c *Client, ino cfs.Ino, id proto.StateID, access, deny proto.Share) (proto.StateID, proto.Status) {
+func (t *Table) Downgrade(c *Client, ino cfs.Ino, id proto.StateID, access, deny proto.Share) (proto.StateID, nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	o, st := findAs[*open](t, c, ino, id)
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return id, st
 	}
 	if access == 0 || access&^o.access != 0 || deny&^o.deny != 0 {
-		return id, proto.ErrInval
+		return id, nfsstat.ErrInval
 	}
 	o.set(access, deny)
-	return o.bump(), proto.OK
+	return o.bump(), nfsstat.OK
 }
 
 // Close removes an open and its locks. It returns the locks that the caller must release, as
 // TakeDeadLocks does.
-func (t *Table) Close(c *Client, ino cfs.Ino, id proto.StateID) ([]*Lock, proto.Status) {
+func (t *Table) Close(c *Client, ino cfs.Ino, id proto.StateID) ([]*Lock, nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	o, st := findAs[*open](t, c, ino, id)
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return nil, st
 	}
 	t.removeOpen(o)
-	return t.takeDeadLocks(func(l *Lock) bool { return l.open == o }), proto.OK
+	return t.takeDeadLocks(func(l *Lock) bool { return l.open == o }), nfsstat.OK
 }
 
 func (t *Table) removeOpen(o *open) {
@@ -185,7 +186,7 @@ func (t *Table) removeOpen(o *open) {
 
 // CheckIO checks the stateid of a READ, a WRITE or a change of size. It reports whether an open
 // grants the access. If none does, the caller must check the user's permissions.
-func (t *Table) CheckIO(c *Client, ino cfs.Ino, id proto.StateID, want proto.Share) (granted bool, _ proto.Status) {
+func (t *Table) CheckIO(c *Client, ino cfs.Ino, id proto.StateID, want proto.Share) (granted bool, _ nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var ownDeny proto.Share
@@ -197,16 +198,16 @@ func (t *Table) CheckIO(c *Client, ino cfs.Ino, id proto.StateID, want proto.Sha
 		}
 		switch {
 		case !ok:
-			return false, cmp.Or(st, proto.ErrBadStateID)
+			return false, cmp.Or(st, nfsstat.ErrBadStateID)
 		case o.access&want != 0:
-			return true, proto.OK
+			return true, nfsstat.OK
 		case want == proto.ShareWrite:
-			return false, proto.ErrOpenMode
+			return false, nfsstat.ErrOpenMode
 		}
 		ownDeny = o.deny // A writer may have to read in order to fill a page.
 	}
 	if f := t.files[ino]; f != nil && f.deny.without(ownDeny)&want != 0 {
-		return false, proto.ErrLocked
+		return false, nfsstat.ErrLocked
 	}
 	return false, t.checkGrace(0)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 // The limits of sessions. The reply caches take at most MaxSlots times MaxCachedBytes, 32 MiB.
@@ -57,23 +58,23 @@ type Created struct {
 
 // CreateSession adds a session to a client, and confirms the client. want holds the flags and the
 // limits that the server offers; the table may lower the latter. A retry gets the first result.
-func (t *Table) CreateSession(clientID uint64, seq uint32, p Principal, want Created, back BackChannel) (Created, proto.Status) {
+func (t *Table) CreateSession(clientID uint64, seq uint32, p Principal, want Created, back BackChannel) (Created, nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	c := t.clients[clientID]
 	switch {
 	case c == nil:
-		return Created{}, proto.ErrStaleClientID
+		return Created{}, nfsstat.ErrStaleClientID
 	case !c.confirmed && c.principal != p:
-		return Created{}, proto.ErrClidInUse
+		return Created{}, nfsstat.ErrClidInUse
 	case seq == c.createSeq && c.created != nil:
-		return *c.created, proto.OK
+		return *c.created, nfsstat.OK
 	case seq != c.createSeq+1:
-		return Created{}, proto.ErrSeqMisordered
+		return Created{}, nfsstat.ErrSeqMisordered
 	case tooSmall(want.Fore) || tooSmall(want.Back):
-		return Created{}, proto.ErrTooSmall
+		return Created{}, nfsstat.ErrTooSmall
 	case len(c.sessions) >= MaxClientSessions || t.slots >= MaxSlots:
-		return Created{}, proto.ErrNoSpc
+		return Created{}, nfsstat.ErrNoSpc
 	}
 	if !c.confirmed {
 		t.confirm(c)
@@ -86,7 +87,7 @@ func (t *Table) CreateSession(clientID uint64, seq uint32, p Principal, want Cre
 	t.sessions[s.ID], c.sessions = s, append(c.sessions, s)
 	t.slots += len(s.slots)
 	c.createSeq, c.created, c.renewed = seq, &want, t.cfg.Now()
-	return want, proto.OK
+	return want, nfsstat.OK
 }
 
 func tooSmall(c proto.Channel) bool { return min(c.RequestBytes, c.ReplyBytes) < minMessageBytes }
@@ -115,15 +116,15 @@ func (c *Client) callbackSession() *Session {
 }
 
 // DestroySession removes a session. Its client keeps its state.
-func (t *Table) DestroySession(id proto.SessionID) proto.Status {
+func (t *Table) DestroySession(id proto.SessionID) nfsstat.Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[id]
 	if s == nil {
-		return proto.ErrBadSession
+		return nfsstat.ErrBadSession
 	}
 	t.removeSession(s)
-	return proto.OK
+	return nfsstat.OK
 }
 
 func (t *Table) removeSession(s *Session) {
@@ -160,58 +161,58 @@ type Admission struct {
 
 // Begin renews a client's lease and occupies a slot. Unless it fails or detects a retry, the caller
 // must call End.
-func (t *Table) Begin(r Request) (Admission, proto.Status) {
+func (t *Table) Begin(r Request) (Admission, nfsstat.Status) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.sessions[r.Session]
 	if s == nil {
-		return Admission{}, proto.ErrBadSession
+		return Admission{}, nfsstat.ErrBadSession
 	}
-	if st := s.checkLimits(&r); st != proto.OK {
+	if st := s.checkLimits(&r); st != nfsstat.OK {
 		return Admission{}, st
 	}
 	t.checkClusterSession()
 	a, sl := Admission{Session: s, Flags: s.flags()}, &s.slots[r.Slot]
 	switch retry := sl.used && r.Seq == sl.seq; {
 	case retry && sl.busy:
-		return Admission{}, proto.ErrDelay
+		return Admission{}, nfsstat.ErrDelay
 	case retry && sl.signature != r.Signature:
-		return Admission{}, proto.ErrSeqFalseRetry
+		return Admission{}, nfsstat.ErrSeqFalseRetry
 	case retry:
 		a.Retry, a.Reply = true, slices.Clone(sl.reply)
 	case r.Seq != sl.seq+1:
-		return Admission{}, proto.ErrSeqMisordered
+		return Admission{}, nfsstat.ErrSeqMisordered
 	case sl.busy: // The client has abandoned the previous request.
-		return Admission{}, proto.ErrDelay
+		return Admission{}, nfsstat.ErrDelay
 	default:
 		*sl = slot{seq: r.Seq, used: true, busy: true, signature: r.Signature, reply: sl.reply[:0]}
 		s.Client.requests++
 	}
 	s.Client.renewed = t.cfg.Now()
-	return a, proto.OK
+	return a, nfsstat.OK
 }
 
-func (s *Session) checkLimits(r *Request) proto.Status {
+func (s *Session) checkLimits(r *Request) nfsstat.Status {
 	switch {
 	case r.Slot >= s.Fore.Slots:
-		return proto.ErrBadSlot
+		return nfsstat.ErrBadSlot
 	case r.Signature.Ops > s.Fore.Ops:
-		return proto.ErrTooManyOps
+		return nfsstat.ErrTooManyOps
 	case r.Bytes > int(s.Fore.RequestBytes):
-		return proto.ErrReqTooBig
+		return nfsstat.ErrReqTooBig
 	}
 	return s.CheckReply(r.ReplyBytes, r.Cache)
 }
 
 // CheckReply reports whether a reply of this size is within the session's limits.
-func (s *Session) CheckReply(bytes int, cache bool) proto.Status {
+func (s *Session) CheckReply(bytes int, cache bool) nfsstat.Status {
 	switch {
 	case bytes > int(s.Fore.ReplyBytes):
-		return proto.ErrRepTooBig
+		return nfsstat.ErrRepTooBig
 	case cache && bytes > int(s.Fore.CachedBytes):
-		return proto.ErrRepTooBigToCache
+		return nfsstat.ErrRepTooBigToCache
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 func (s *Session) flags() (flags uint32) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 // The limits of a table.
@@ -130,14 +131,14 @@ func (e *entry) bump() proto.StateID {
 }
 
 // checkRoom reports whether a client may have another stateid.
-func (t *Table) checkRoom(c *Client) proto.Status {
+func (t *Table) checkRoom(c *Client) nfsstat.Status {
 	switch {
 	case c.removed:
-		return proto.ErrExpired
+		return nfsstat.ErrExpired
 	case t.states >= MaxStates || len(c.states) >= MaxClientStates:
-		return proto.ErrNoSpc
+		return nfsstat.ErrNoSpc
 	}
-	return proto.OK
+	return nfsstat.OK
 }
 
 func (t *Table) addState(h *holder, s stateful) {
@@ -161,38 +162,38 @@ func (t *Table) removeState(e *entry) {
 
 // find returns the state that a stateid names. It checks that the state belongs to ino, unless that
 // is 0.
-func (t *Table) find(c *Client, ino cfs.Ino, id proto.StateID) (stateful, proto.Status) {
+func (t *Table) find(c *Client, ino cfs.Ino, id proto.StateID) (stateful, nfsstat.Status) {
 	s := c.states[id.Other]
 	if s == nil {
-		return nil, proto.ErrBadStateID
+		return nil, nfsstat.ErrBadStateID
 	}
 	e := s.base()
 	_, isLayout := s.(*Layout) // Layout operations run in parallel, so they may lag.
 	switch age := int32(e.id.Seq - id.Seq); {
 	case ino != 0 && e.holder.file.ino != ino:
-		return nil, proto.ErrBadStateID
+		return nil, nfsstat.ErrBadStateID
 	case e.revoked:
-		return nil, proto.ErrAdminRevoked
+		return nil, nfsstat.ErrAdminRevoked
 	case id.Seq != 0 && age < 0:
-		return nil, proto.ErrBadStateID
+		return nil, nfsstat.ErrBadStateID
 	case id.Seq != 0 && age > 0 && !isLayout:
-		return nil, proto.ErrOldStateID
+		return nil, nfsstat.ErrOldStateID
 	}
-	return s, proto.OK
+	return s, nfsstat.OK
 }
 
 // findAs is like find, but also checks the kind of the state.
-func findAs[T stateful](t *Table, c *Client, ino cfs.Ino, id proto.StateID) (T, proto.Status) {
+func findAs[T stateful](t *Table, c *Client, ino cfs.Ino, id proto.StateID) (T, nfsstat.Status) {
 	s, st := t.find(c, ino, id)
 	typed, ok := s.(T)
-	if st == proto.OK && !ok {
-		st = proto.ErrBadStateID
+	if st == nfsstat.OK && !ok {
+		st = nfsstat.ErrBadStateID
 	}
 	return typed, st
 }
 
 // Test returns the status that the use of a stateid would have.
-func (t *Table) Test(c *Client, id proto.StateID) proto.Status {
+func (t *Table) Test(c *Client, id proto.StateID) nfsstat.Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	_, st := t.find(c, 0, id)
@@ -200,16 +201,16 @@ func (t *Table) Test(c *Client, id proto.StateID) proto.Status {
 }
 
 // Free removes a lock stateid that has been revoked or has no locks.
-func (t *Table) Free(c *Client, id proto.StateID) proto.Status {
+func (t *Table) Free(c *Client, id proto.StateID) nfsstat.Status {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if _, st := t.find(c, 0, id); st != proto.OK && st != proto.ErrAdminRevoked {
+	if _, st := t.find(c, 0, id); st != nfsstat.OK && st != nfsstat.ErrAdminRevoked {
 		return st
 	}
 	l, ok := c.states[id.Other].(*Lock)
 	if !ok || !l.revoked && (len(l.ranges) > 0 || l.busy) {
-		return proto.ErrLocksHeld
+		return nfsstat.ErrLocksHeld
 	}
 	t.removeLock(l)
-	return proto.OK
+	return nfsstat.OK
 }

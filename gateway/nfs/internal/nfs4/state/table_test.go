@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 )
 
 type noBackChannel struct{}
@@ -37,9 +38,9 @@ func newFixture(t *testing.T) *fixture {
 	return f
 }
 
-func (f *fixture) newSession(name string) (*Session, proto.Status) {
+func (f *fixture) newSession(name string) (*Session, nfsstat.Status) {
 	e, st := f.ExchangeID([]byte(name), 1, Principal{}, false)
-	if st != proto.OK {
+	if st != nfsstat.OK {
 		return nil, st
 	}
 	channel := proto.Channel{RequestBytes: 4096, ReplyBytes: 4096, Ops: 8, Slots: 1000}
@@ -50,29 +51,29 @@ func (f *fixture) newSession(name string) (*Session, proto.Status) {
 func (f *fixture) connect() {
 	f.session, _ = f.newSession("client")
 	f.client = f.session.Client
-	f.want(f.ReclaimComplete(f.client), proto.OK)
+	f.want(f.ReclaimComplete(f.client), nfsstat.OK)
 	f.open, _ = f.Open(f.client, OpenRequest{Ino: ino, Access: proto.ShareBoth})
 }
 
-func (f *fixture) want(got, want proto.Status) {
+func (f *fixture) want(got, want nfsstat.Status) {
 	f.t.Helper()
 	if got != want {
 		f.t.Fatalf("status = %v, want %v", got, want)
 	}
 }
 
-func (f *fixture) beginLock() (*Lock, proto.Status) {
+func (f *fixture) beginLock() (*Lock, nfsstat.Status) {
 	return f.BeginLock(f.client, LockRequest{Ino: ino, ID: f.open, NewOwner: true, Type: cfs.LockWrite})
 }
 
 func (f *fixture) flags(seq uint32) uint32 {
 	a, st := f.Begin(Request{Session: f.session.ID, Seq: seq})
-	f.want(st, proto.OK)
+	f.want(st, nfsstat.OK)
 	f.End(f.session, 0, nil)
 	return a.Flags
 }
 
-func status[T any](_ T, st proto.Status) proto.Status { return st }
+func status[T any](_ T, st nfsstat.Status) nfsstat.Status { return st }
 
 func TestLostClusterSessionRevokesLocks(t *testing.T) {
 	f := newFixture(t)
@@ -81,9 +82,9 @@ func TestLostClusterSessionRevokesLocks(t *testing.T) {
 	if f.cluster++; f.flags(1) != proto.SeqStateRevoked {
 		t.Fatal("the client is not told")
 	}
-	f.want(status(f.CheckIO(f.client, ino, id, proto.ShareWrite)), proto.ErrAdminRevoked)
-	f.want(f.Test(f.client, f.open), proto.OK)
-	if f.want(f.Free(f.client, id), proto.OK); f.flags(2) != 0 {
+	f.want(status(f.CheckIO(f.client, ino, id, proto.ShareWrite)), nfsstat.ErrAdminRevoked)
+	f.want(f.Test(f.client, f.open), nfsstat.OK)
+	if f.want(f.Free(f.client, id), nfsstat.OK); f.flags(2) != 0 {
 		t.Fatal("the flag stays after FREE_STATEID")
 	}
 	f.Released(f.TakeDeadLocks()[0], true)
@@ -91,7 +92,7 @@ func TestLostClusterSessionRevokesLocks(t *testing.T) {
 	// A lock that is granted while the session changes may belong to either.
 	l, _ = f.beginLock()
 	f.cluster++
-	f.want(status(f.EndLock(l, cfs.Lock{Type: cfs.LockWrite}, nil)), proto.ErrDelay)
+	f.want(status(f.EndLock(l, cfs.Lock{Type: cfs.LockWrite}, nil)), nfsstat.ErrDelay)
 	if len(f.TakeDeadLocks()) != 1 || f.flags(3) != 0 {
 		t.Fatal("the lock is not released silently")
 	}
@@ -104,42 +105,42 @@ func TestLockInFlightAtExpiryIsReleasedBeforeReuse(t *testing.T) {
 	if len(f.Expire()) != 1 || len(f.TakeDeadLocks()) != 0 {
 		t.Fatal("want an expired client whose lock is still busy")
 	}
-	f.want(status(f.EndLock(l, cfs.Lock{Type: cfs.LockWrite}, nil)), proto.ErrBadStateID)
+	f.want(status(f.EndLock(l, cfs.Lock{Type: cfs.LockWrite}, nil)), nfsstat.ErrBadStateID)
 	f.connect()
 	for _, released := range []bool{false, true} {
-		f.want(status(f.beginLock()), proto.ErrDelay)
+		f.want(status(f.beginLock()), nfsstat.ErrDelay)
 		f.Released(f.TakeDeadLocks()[0], released)
 	}
-	f.want(status(f.beginLock()), proto.OK)
+	f.want(status(f.beginLock()), nfsstat.OK)
 }
 
 func TestRequestInProgressHoldsSlotAndLease(t *testing.T) {
 	f := newFixture(t)
 	r := Request{Session: f.session.ID, Seq: 1}
-	f.want(status(f.Begin(r)), proto.OK)
+	f.want(status(f.Begin(r)), nfsstat.OK)
 	f.now = f.now.Add(time.Hour)
 	f.Expire()
-	f.want(status(f.Begin(r)), proto.ErrDelay)
+	f.want(status(f.Begin(r)), nfsstat.ErrDelay)
 	f.End(f.session, 0, []byte("reply"))
 	if a, _ := f.Begin(r); !a.Retry || string(a.Reply) != "reply" {
 		t.Errorf("retry = %+v", a)
 	}
 	r.Seq = 3
-	f.want(status(f.Begin(r)), proto.ErrSeqMisordered)
+	f.want(status(f.Begin(r)), nfsstat.ErrSeqMisordered)
 }
 
 func TestLimits(t *testing.T) {
 	f := newFixture(t)
 	for i := range MaxClients + 10 { // Clients that never create a session displace each other.
-		f.want(status(f.ExchangeID(fmt.Append(nil, "idle", i), 1, Principal{}, false)), proto.OK)
+		f.want(status(f.ExchangeID(fmt.Append(nil, "idle", i), 1, Principal{}, false)), nfsstat.OK)
 	}
 	for i := range MaxClients - 1 {
 		f.newSession(fmt.Sprint(i))
 	}
 	for i := range cfs.Ino(MaxClientStates - 1) {
-		f.want(status(f.Open(f.client, OpenRequest{Ino: 100 + i, Access: proto.ShareRead})), proto.OK)
+		f.want(status(f.Open(f.client, OpenRequest{Ino: 100 + i, Access: proto.ShareRead})), nfsstat.OK)
 	}
-	f.want(status(f.beginLock()), proto.ErrNoSpc)
+	f.want(status(f.beginLock()), nfsstat.ErrNoSpc)
 	if s := f.Stats(); s.Sessions != MaxClients || len(f.clients) > MaxClients || f.slots > MaxSlots {
 		t.Errorf("%+v with %d slots", s, f.slots)
 	}

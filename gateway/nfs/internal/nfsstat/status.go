@@ -1,8 +1,8 @@
-package proto
+package nfsstat
 
 import "strconv"
 
-// Status is the result of an operation.
+// Status is an nfsstat3, an nfsstat4 or a mountstat3.
 type Status uint32
 
 // The statuses that the server sends or interprets.
@@ -27,12 +27,13 @@ const (
 	ErrDQuot             Status = 69
 	ErrStale             Status = 70
 	ErrBadHandle         Status = 10001
+	ErrNotSync           Status = 10002 // only in NFSv3
 	ErrBadCookie         Status = 10003
 	ErrNotSupp           Status = 10004
 	ErrTooSmall          Status = 10005
 	ErrServerFault       Status = 10006
 	ErrBadType           Status = 10007
-	ErrDelay             Status = 10008
+	ErrDelay             Status = 10008 // JUKEBOX in NFSv3
 	ErrSame              Status = 10009
 	ErrDenied            Status = 10010
 	ErrExpired           Status = 10011
@@ -105,6 +106,7 @@ var statusNames = map[Status]string{
 	ErrDQuot:             "dquot",
 	ErrStale:             "stale",
 	ErrBadHandle:         "badhandle",
+	ErrNotSync:           "not_sync",
 	ErrBadCookie:         "bad_cookie",
 	ErrNotSupp:           "notsupp",
 	ErrTooSmall:          "toosmall",
@@ -169,3 +171,6 @@ func (s Status) String() string {
 	}
 	return strconv.FormatUint(uint64(s), 10)
 }
+
+// Error is like String. It lets a function return a status other than OK as its error.
+func (s Status) Error() string { return s.String() }
