@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/internal/hostport"
 	"github.com/claudefs/claudefs/internal/units"
@@ -29,7 +30,7 @@ type adminFlags struct {
 	config   admin.Config
 	servers  string
 	json     bool
-	identity identityFlags
+	identity clientcmd.Identity
 }
 
 // newAdminCmd returns "cfs admin".
@@ -37,13 +38,13 @@ func newAdminCmd() *cobra.Command { return adminCommand(admin.Config{}) }
 
 // adminCommand returns "cfs admin" with the polling intervals of config, which tests shorten.
 func adminCommand(config admin.Config) *cobra.Command {
-	f := &adminFlags{config: config, identity: identityFlags{admin: true}}
+	f := &adminFlags{config: config, identity: clientcmd.Identity{Admin: true}}
 	cmd := &cobra.Command{Use: "admin", Short: "inspect and manage a cluster"}
 	pf := cmd.PersistentFlags()
 	pf.StringVar(&f.servers, "server", defaultServer, "comma-separated addresses of any servers: HOST[:PORT] or unix:PATH")
 	pf.DurationVar(&f.config.Timeout, "timeout", defaultTimeout, "timeout for each request")
 	pf.BoolVar(&f.json, "json", false, "print the result as JSON")
-	f.identity.add(pf)
+	f.identity.Add(pf)
 	cmd.AddCommand(f.statusCommands()...)
 	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.upgradeCommand(), f.redundancyCommand())
 	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand())
@@ -65,7 +66,7 @@ func (f *adminFlags) openIdentity(ctx context.Context) ([]string, *pki.Store, er
 	}
 	ctx, cancel := context.WithTimeout(ctx, f.config.Timeout)
 	defer cancel()
-	store, err := f.identity.open(ctx, servers, "", slog.New(slog.DiscardHandler))
+	store, err := f.identity.Open(ctx, servers, "", slog.New(slog.DiscardHandler))
 	return servers, store, err
 }
 
@@ -95,7 +96,7 @@ func (f *adminFlags) command(use, short string, nargs int, run func(*adminRun) e
 		defer client.Close()
 		r := &adminRun{Client: client, ctx: c.Context(), args: args, out: c.OutOrStdout(), json: f.json, progress: cli.NewProgress(c.ErrOrStderr())}
 		defer r.progress.Clear()
-		return explainDial(run(r))
+		return clientcmd.ExplainDial(run(r))
 	}}
 }
 

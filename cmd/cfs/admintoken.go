@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/pki"
 )
@@ -94,11 +95,11 @@ func (f *adminFlags) enrolCommand() *cobra.Command {
 			return err
 		case store == nil:
 			return cli.Usage("--token", "required, because this machine has no certificate to renew")
-		case f.identity.token == "":
+		case f.identity.Token == "":
 			ctx, cancel := context.WithTimeout(c.Context(), f.config.Timeout)
 			defer cancel()
 			if err := identity.Enrol(ctx, identity.Enrolment{Store: store, Servers: servers, Name: pki.ThisMachine()}); err != nil {
-				return explainDial(err)
+				return clientcmd.ExplainDial(err)
 			}
 		}
 		id := store.Identity()
@@ -111,6 +112,6 @@ func (f *adminFlags) enrolCommand() *cobra.Command {
 		return cli.PrintLines(c.OutOrStdout(),
 			fmt.Sprintf("%s certificate for cluster %s is in %s (key %s, expires %s)", role, id.Who.ClusterID, store.Dir(), id.Who.Key, expires))
 	}
-	f.identity.addToken(cmd.Flags())
+	f.identity.AddToken(cmd.Flags())
 	return cmd
 }

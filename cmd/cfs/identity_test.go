@@ -8,18 +8,19 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/pki"
 )
 
 // keeper is a machine that keeps an identity for a cluster.
-func keeper(t *testing.T, clusterID string) *identityFlags {
+func keeper(t *testing.T, clusterID string) *clientcmd.Identity {
 	t.Helper()
-	f := &identityFlags{tls: true, root: t.TempDir()}
+	f := &clientcmd.Identity{TLS: true, Root: t.TempDir()}
 	ca, err := pki.NewAuthority(clusterID, time.Now())
 	if err != nil {
 		t.Fatal(err)
 	}
-	store, err := pki.OpenStore(filepath.Join(f.root, clusterID))
+	store, err := pki.OpenStore(filepath.Join(f.Root, clusterID))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -43,22 +44,22 @@ func TestNeverPlainByItself(t *testing.T) {
 	log := slog.New(slog.DiscardHandler)
 	for _, clusterID := range []string{"", "fake", "other"} { // as --cluster-id says
 		f := keeper(t, "lab")
-		store, err := f.open(t.Context(), server, clusterID, log)
+		store, err := f.Open(t.Context(), server, clusterID, log)
 		if store != nil || cfs.KindOf(err) != cfs.Denied || !strings.Contains(err.Error(), "--tls off") {
 			t.Errorf("with cluster id %q: %v", clusterID, err)
 		}
-		f.tls = false
-		if store, err := f.open(t.Context(), server, clusterID, log); store != nil || err != nil {
+		f.TLS = false
+		if store, err := f.Open(t.Context(), server, clusterID, log); store != nil || err != nil {
 			t.Errorf("with --tls off and cluster id %q: %v", clusterID, err)
 		}
 	}
 	f := keeper(t, "lab")
-	f.tls, f.token = false, "cfs1."
-	if _, err := f.open(t.Context(), server, "", log); cfs.KindOf(err) != cfs.Usage {
+	f.TLS, f.Token = false, "cfs1."
+	if _, err := f.Open(t.Context(), server, "", log); cfs.KindOf(err) != cfs.Usage {
 		t.Errorf("a token and --tls off: %v", err)
 	}
-	f = &identityFlags{tls: true, root: t.TempDir()}
-	if store, err := f.open(t.Context(), server, "", log); store != nil || err != nil {
+	f = &clientcmd.Identity{TLS: true, Root: t.TempDir()}
+	if store, err := f.Open(t.Context(), server, "", log); store != nil || err != nil {
 		t.Errorf("a machine without identities: %v", err)
 	}
 }

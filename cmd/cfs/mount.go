@@ -20,7 +20,9 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/scrape"
 	"github.com/claudefs/claudefs/internal/sysmon"
@@ -33,12 +35,8 @@ import (
 const (
 	// defaultCacheTTL bounds how long the kernel answers from what it knows without asking the daemon.
 	defaultCacheTTL = time.Second
-	// closeTimeout bounds the last flush of a daemon that is told to end.
-	closeTimeout = time.Minute
 	// timeoutFlag means more where it is given than by its default.
 	timeoutFlag = "timeout"
-	// newestOps is how many of the newest operations that have waited for something a mount knows the stages of, in some 3 MB.
-	newestOps = 4096
 	// maxSpareProcs bounds what GOMAXPROCS is raised by: the collector takes a quarter of all.
 	maxSpareProcs = 8
 	// goMaxThreads is the default thread limit of the Go runtime.
@@ -72,7 +70,7 @@ type mountFlags struct {
 	trace      cli.OnOff
 	readMemory units.Bytes
 	cache      cacheFlags
-	identity   identityFlags
+	identity   clientcmd.Identity
 	store      *pki.Store // nil without certificates
 }
 
@@ -124,11 +122,11 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.StringVar(&f.coherence, "coherence", closeToOpen, "data consistency between mounts: "+closeToOpen+", or "+strict+" as on a local disk")
 	f.trace = true
 	fl.Var(&f.trace, "trace", "record operation latencies for \"cfs admin trace\"")
-	f.readMemory = defaultReadMemory()
+	f.readMemory = clientcmd.DefaultReadMemory()
 	fl.Var(&f.readMemory, "read-memory", "size of the in-memory stripe cache for small reads; 0 disables it")
 	f.cache.add(fl)
-	f.identity.add(fl)
-	f.identity.addToken(fl)
+	f.identity.Add(fl)
+	f.identity.AddToken(fl)
 	fl.IntVar(&f.readyFD, "ready-fd", 0, "file descriptor on which the daemon reports its start")
 	// They fail only for a name that is not a flag.
 	_ = fl.MarkHidden("ready-fd")
@@ -252,18 +250,18 @@ func (f *mountFlags) identify(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	if f.identity.dir != "" {
-		if f.identity.dir, err = filepath.Abs(f.identity.dir); err != nil {
+	if f.identity.Dir != "" {
+		if f.identity.Dir, err = filepath.Abs(f.identity.Dir); err != nil {
 			return cfs.E("--identity-dir", cfs.KindOf(err), err)
 		}
 	}
 	ctx, cancel := context.WithTimeout(cmd.Context(), f.timeout)
 	defer cancel()
-	if f.store, err = f.identity.open(ctx, f.servers, f.clusterID, log); err != nil {
+	if f.store, err = f.identity.Open(ctx, f.servers, f.clusterID, log); err != nil {
 		return err
 	}
-	if f.identity.tls = f.store != nil; f.identity.tls {
-		f.identity.dir = f.store.Dir()
+	if f.identity.TLS = f.store != nil; f.identity.TLS {
+		f.identity.Dir = f.store.Dir()
 	}
 	return nil
 }
@@ -306,7 +304,7 @@ func mountpoint(path string) (string, error) {
 // tuneRuntime fits Go's runtime to a mount, unless the environment says otherwise.
 func tuneRuntime() {
 	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(heapBytes())
+		debug.SetMemoryLimit(clientcmd.HeapBytes())
 	}
 	// The io_uring transport may start a thread for each MiB of request memory.
 	debug.SetMaxThreads(goMaxThreads + requestBytes()>>20)
@@ -334,13 +332,13 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 	defer cancel()
 	var traces *optrace.Recorder
 	if f.trace {
-		traces = optrace.New(0, newestOps)
+		traces = optrace.New(0, clientcmd.RecentTraces)
 	}
 	go cli.PauseBySignal(ctx, traces.Pause)
 	cl, err := client.New(connect, client.Config{
-		Servers: f.servers, ClusterID: f.clusterID, Name: pki.ThisMachine() + ":" + point, CacheTTL: f.cacheTTL, MemoryBytes: writtenBytes(), ReadBytes: int64(f.readMemory),
+		Servers: f.servers, ClusterID: f.clusterID, Name: pki.ThisMachine() + ":" + point, CacheTTL: f.cacheTTL, MemoryBytes: clientcmd.DirtyBytes(), ReadBytes: int64(f.readMemory),
 		NoAtime: f.options.NoAtime || f.options.ReadOnly, WriteBehind: !f.syncNames && !f.options.Sync && !f.options.DirSync, Strict: f.options.Strict, NoHedge: os.Getenv(noHedgeEnv) != "", BlockThreads: true,
-		Logger: log.With("part", "client"), WireMetrics: wire.NewMetrics(reg), TLS: tlsOf(f.store), Traces: traces,
+		Logger: log.With("part", "client"), WireMetrics: wire.NewMetrics(reg), TLS: identity.TLS(f.store), Traces: traces,
 	})
 	if err != nil {
 		return explainConnect(err)
@@ -351,7 +349,7 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 	}
 	renewing, endRenewing := context.WithCancel(context.WithoutCancel(ctx))
 	defer endRenewing()
-	go keepIdentity(renewing, f.store, cl.Servers, log)
+	go clientcmd.KeepIdentity(renewing, f.store, cl.Servers, log)
 	var srv *fuse.Server
 	var lock *mountLock
 	if f.options.Root, err = fuse.FindRoot(connect, cl, f.path); err == nil {
@@ -370,11 +368,11 @@ func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, 
 }
 
 // closeClient commits the dirty data and ends the session. After an unmount it waits for the
-// cluster indefinitely, as write(2) would; once ctx ends, it waits for at most closeTimeout more.
+// cluster indefinitely, as write(2) would; once ctx ends, it waits for at most CloseTimeout more.
 func closeClient(ctx context.Context, cl *client.Client, srv *fuse.Server, lock *mountLock, log *slog.Logger) error {
 	closing, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
-	startTimeout := func() { time.AfterFunc(closeTimeout, cancel) }
+	startTimeout := func() { time.AfterFunc(clientcmd.CloseTimeout, cancel) }
 	if srv == nil || !unmounted(srv) {
 		startTimeout()
 		return cl.Close(closing)
@@ -460,4 +458,9 @@ func lockMount(point string) (*mountLock, error) {
 		return nil, err
 	}
 	return holdMountLock(dev)
+}
+
+// requestBytes returns the memory limit of the requests in flight.
+func requestBytes() int {
+	return int(min(int64(fuse.MaxRequestBytes()), clientcmd.AvailableMemory()/8))
 }

@@ -41,7 +41,7 @@ func TestMountOptions(t *testing.T) {
 	if want := (fuse.Options{ReadOnly: true, NoAtime: true, NoExec: true, Dev: true, AllowOther: true}); o != want {
 		t.Errorf("options %+v, want %+v", o, want)
 	}
-	if f.cacheTTL != 2*time.Second || f.identity.token != "secret" || bool(f.identity.tls) || f.timeout != 3*time.Second {
+	if f.cacheTTL != 2*time.Second || f.identity.Token != "secret" || bool(f.identity.TLS) || f.timeout != 3*time.Second {
 		t.Errorf("flags %+v", f)
 	}
 	f.servers = []string{"a:1", "b:2"}
@@ -56,7 +56,7 @@ func TestMountOptions(t *testing.T) {
 	if err := errors.Join(fl2.Parse(args), again.apply(fl2, *words, false)); err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(again.servers, f.servers) || again.cacheTTL != f.cacheTTL || bool(again.identity.tls) || !fl2.Changed(timeoutFlag) ||
+	if !slices.Equal(again.servers, f.servers) || again.cacheTTL != f.cacheTTL || bool(again.identity.TLS) || !fl2.Changed(timeoutFlag) ||
 		*again.options.UID != 7 || !again.options.ReadOnly || !again.options.NoExec || again.options.Suid || !slices.Equal(fl2.Args(), []string{"/mnt/--x"}) {
 		t.Errorf("%q became %+v", args, again)
 	}

@@ -11,7 +11,6 @@ import (
 
 // addManual adds the commands that generate shell completion and, for packaging, man pages.
 func addManual(root *cobra.Command) {
-	root.InitDefaultCompletionCmd()
 	root.AddCommand(&cobra.Command{
 		Use: "man-pages DIR", Short: "write a man page for each command into DIR", Hidden: true, Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error {
@@ -20,6 +19,7 @@ func addManual(root *cobra.Command) {
 			return doc.GenManTree(root, header, args[0])
 		},
 	})
+	root.InitDefaultCompletionCmd()
 }
 
 // escapeMarkdown protects the help texts from the generator, which treats them as Markdown.

@@ -4,7 +4,7 @@
 //	var f nfscmd.Flags
 //	f.Add(cmd.Flags(), "")
 //	...
-//	g, err := f.Start(ctx, nfscmd.Host{Client: clientConfig, StateDir: dir, Registerer: reg})
+//	g, err := f.Start(ctx, nfscmd.Host{Host: host, StateDir: dir})
 //	...
 //	err = g.Close(ctx)
 package nfscmd

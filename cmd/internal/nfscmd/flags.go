@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/gateway/nfs"
 	"github.com/claudefs/claudefs/internal/hostport"
 	"github.com/claudefs/claudefs/internal/units"
@@ -60,7 +61,7 @@ func (f *Flags) Check() error {
 	if f.leaseTime != 0 && (f.leaseTime < minLeaseTime || f.leaseTime > maxLeaseTime) {
 		return cli.Usage("--"+f.prefix+"lease-time", "want a duration from 1s to 1h")
 	}
-	if isWildcard(f.advertise.host) && f.advertise.host != "" {
+	if clientcmd.IsWildcard(f.advertise.host) && f.advertise.host != "" {
 		return cli.Usage("--"+f.prefix+"advertise", "clients cannot connect to %s: want an address of this machine", f.advertise.host)
 	}
 	return nil
@@ -100,8 +101,6 @@ func (a *address) Set(text string) error {
 
 // Type returns the name of the value in the help text.
 func (a *address) Type() string { return "address" }
-
-func isWildcard(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
 
 // portmapMode is "on", "off" or portmapAuto.
 type portmapMode string

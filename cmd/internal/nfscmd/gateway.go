@@ -6,13 +6,13 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"strconv"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/gateway/nfs"
 	"github.com/claudefs/claudefs/pki"
 )
@@ -32,14 +32,9 @@ const (
 
 // Host is what the surrounding process provides to a gateway.
 type Host struct {
-	// Client configures the session with the cluster. Its Logger must be set. Start sets the name.
-	Client client.Config
+	clientcmd.Host
 	// StateDir holds the records of NFS clients that may reclaim locks.
 	StateDir string
-	// Registerer receives the gateway's metrics after a successful start.
-	Registerer prometheus.Registerer
-	// MetricsAddr is the HOST:PORT at which the process serves them, if it does.
-	MetricsAddr string
 }
 
 // Gateway is a running NFS gateway with its own session.
@@ -95,21 +90,18 @@ func (f *Flags) serve(ctx context.Context, g *Gateway, h Host) error {
 		return cfs.E("register the NFS metrics", cfs.Invalid, err)
 	}
 	port := cmp.Or(f.advertise.port, g.server.Addr().(*net.TCPAddr).Port)
-	self := cfs.Gateway{Protocol: protocol, Addr: net.JoinHostPort(host, strconv.Itoa(port)), MetricsAddr: h.MetricsAddr}
-	if metricsHost, port, err := net.SplitHostPort(h.MetricsAddr); err == nil && isWildcard(metricsHost) {
-		self.MetricsAddr = net.JoinHostPort(host, port)
-	}
-	if err := g.Client.Announce(ctx, self); err != nil {
+	addr, err := h.Announce(ctx, g.Client, protocol, host, port)
+	if err != nil {
 		return err
 	}
-	log.Info("serving NFS", "listen", g.server.Addr().String(), "advertise", self.Addr, "exports", f.exports.String())
+	log.Info("serving NFS", "listen", g.server.Addr().String(), "advertise", addr, "exports", f.exports.String())
 	return nil
 }
 
 // advertisedHost returns the IP address at which clients reach the gateway. pNFS layouts cannot
 // carry host names.
 func (f *Flags) advertisedHost(ctx context.Context, servers []string) (string, error) {
-	if host := cmp.Or(f.advertise.host, f.listen.host); !isWildcard(host) {
+	if host := cmp.Or(f.advertise.host, f.listen.host); !clientcmd.IsWildcard(host) {
 		addrs, err := net.DefaultResolver.LookupNetIP(ctx, "ip", host)
 		if err != nil {
 			return "", cfs.E("resolve the NFS address", cfs.NotFound, err)
@@ -121,19 +113,7 @@ func (f *Flags) advertisedHost(ctx context.Context, servers []string) (string, e
 		}
 		return addrs[0].String(), nil
 	}
-	for _, server := range servers {
-		// Connecting a UDP socket selects a route and sends nothing.
-		conn, err := new(net.Dialer).DialContext(ctx, "udp", server)
-		if err != nil {
-			continue
-		}
-		local := conn.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
-		_ = conn.Close()
-		if !local.IsLoopback() {
-			return local.WithZone("").String(), nil
-		}
-	}
-	return "127.0.0.1", nil
+	return clientcmd.LocalAddress(ctx, servers), nil
 }
 
 // Close stops serving, commits buffered writes and closes the client. Locks stay until the session

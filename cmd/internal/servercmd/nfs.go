@@ -5,17 +5,14 @@ import (
 	"path/filepath"
 	"sync"
 
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/cmd/internal/nfscmd"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/node"
 )
 
-const (
-	// nfsStateDir is the gateway's state directory inside the data directory.
-	nfsStateDir = "nfs"
-	// nfsTraces is the number of recent operations whose stages the gateway remembers.
-	nfsTraces = 4096
-)
+// nfsStateDir is the gateway's state directory inside the data directory.
+const nfsStateDir = "nfs"
 
 // waitWithNFS is like srv.Wait, but also runs the NFS gateway. The gateway stops first, because its
 // final commit may need this server.
@@ -24,11 +21,11 @@ func (f *flags) waitWithNFS(ctx context.Context, srv *node.Node) error {
 		cfg := srv.ClientConfig()
 		cfg.Logger = f.cfg.Logger.With("part", "nfs")
 		if f.trace {
-			cfg.Traces = optrace.New(0, nfsTraces)
+			cfg.Traces = optrace.New(0, clientcmd.RecentTraces)
 		}
 		return nfscmd.Host{
-			Client: cfg, StateDir: filepath.Join(f.cfg.DataDir, nfsStateDir),
-			Registerer: srv.Registerer(), MetricsAddr: srv.MetricsAddr(),
+			Host:     clientcmd.Host{Client: cfg, Registerer: srv.Registerer(), MetricsAddr: srv.MetricsAddr()},
+			StateDir: filepath.Join(f.cfg.DataDir, nfsStateDir),
 		}
 	}
 	serverCtx, stopServer := context.WithCancel(context.WithoutCancel(ctx))

@@ -1,4 +1,4 @@
-package main
+package clientcmd
 
 import (
 	"math"
@@ -13,37 +13,35 @@ import (
 	"github.com/prometheus/procfs"
 
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
-// What a mount takes at most where nothing else is said. Where there is little memory it is less: at most three quarters of it together.
+// The default memory limits of a client. They shrink on a small machine, so that together they stay
+// below three quarters of its memory.
 const (
-	// maxReadMemory is for small reads that come again: an eighth of what there is.
+	// maxReadMemory bounds the stripe cache, which otherwise gets an eighth of the memory.
 	maxReadMemory = 1 << 30
-	// maxHeapBytes is what the heap should not grow beyond. Written data may be a quarter of it, and
-	// as much again is garbage before it is collected.
+	// maxHeapBytes bounds the heap. Dirty data may take a quarter of it, and its garbage another.
 	maxHeapBytes = 1 << 30
 )
 
-func defaultReadMemory() units.Bytes {
-	return units.Bytes(min(maxReadMemory, availableMemory()/8>>20<<20))
+// DefaultReadMemory returns the default size of the stripe cache.
+func DefaultReadMemory() units.Bytes {
+	return units.Bytes(min(maxReadMemory, AvailableMemory()/8>>20<<20))
 }
 
-// heapBytes is not below what a mount knows of a large tree, 256 MiB, unless that is half of all: the collector would have no rest.
-func heapBytes() int64 {
-	have := availableMemory()
+// HeapBytes returns the soft limit of the heap. The metadata cache of a large tree needs 256 MiB,
+// and a lower limit would keep the garbage collector running.
+func HeapBytes() int64 {
+	have := AvailableMemory()
 	return min(maxHeapBytes, max(have/4, min(256<<20, have/2)))
 }
 
-// requestBytes is for requests that are being served: an eighth as well.
-func requestBytes() int { return int(min(int64(fuse.MaxRequestBytes()), availableMemory()/8)) }
+// DirtyBytes returns the limit of buffered writes.
+func DirtyBytes() int64 { return max(client.MinMemoryBytes, HeapBytes()/4) }
 
-// writtenBytes is how much written data waits in memory at most.
-func writtenBytes() int64 { return max(client.MinMemoryBytes, heapBytes()/4) }
-
-// availableMemory is how many bytes this process may use: the machine's, or what its control group is limited to.
-func availableMemory() int64 {
+// AvailableMemory returns the bytes of memory of the machine, or the limit of the process's cgroup.
+func AvailableMemory() int64 {
 	limit := int64(math.MaxInt64)
 	var info syscall.Sysinfo_t
 	if err := syscall.Sysinfo(&info); err == nil {

@@ -1,0 +1,76 @@
+package clientcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+
+	"github.com/spf13/pflag"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/identity"
+	"github.com/claudefs/claudefs/pki"
+)
+
+// Identity holds the flags that select the certificate with which a command connects to a cluster.
+type Identity struct {
+	Dir     string
+	Token   string
+	TLS     cli.OnOff
+	Admin   bool   // prefer an administrator's certificate
+	Gateway bool   // prefer a gateway's certificate
+	Root    string // overrides identity.DefaultRoot in tests
+}
+
+// Add declares --identity-dir and --tls.
+func (f *Identity) Add(fl *pflag.FlagSet) {
+	f.TLS = true
+	fl.StringVar(&f.Dir, "identity-dir", "", "directory of this machine's certificate and key (default: "+identity.DefaultRoot+"/CLUSTER)")
+	fl.Var(&f.TLS, "tls", "off: connect without TLS, even if this machine has certificates for other clusters")
+}
+
+// AddToken declares --token.
+func (f *Identity) AddToken(fl *pflag.FlagSet) {
+	fl.StringVar(&f.Token, "token", "", "enrolment token from \"cfs admin token create\", or @FILE; used if this machine has no valid certificate")
+}
+
+// Open returns the identity for the cluster of servers, or nil for plain text.
+func (f *Identity) Open(ctx context.Context, servers []string, clusterID string, log *slog.Logger) (*pki.Store, error) {
+	if !f.TLS {
+		if f.Token != "" || f.Dir != "" {
+			return nil, cli.Usage("--tls", "off cannot be combined with --token or --identity-dir")
+		}
+		return nil, nil
+	}
+	locator := identity.Locator{Dir: f.Dir, Root: f.Root, Token: f.Token, Admin: f.Admin, Gateway: f.Gateway, Logger: log}
+	store, err := locator.Open(ctx, servers, clusterID)
+	switch {
+	case errors.Is(err, identity.ErrNotFound) && f.Dir != "":
+		err = fmt.Errorf("%w; enrol with --token", err)
+	case errors.Is(err, identity.ErrNotFound):
+		err = fmt.Errorf("%w; enrol with --token, or pass --tls off if the cluster does not use TLS", err)
+	case errors.Is(err, identity.ErrNotEncrypted):
+		err = fmt.Errorf("%w; pass --tls off if the cluster was created without TLS", err)
+	}
+	return store, ExplainDial(err)
+}
+
+// KeepIdentity renews the certificate in store, if there is one, until ctx ends.
+func KeepIdentity(ctx context.Context, store *pki.Store, servers func() []string, log *slog.Logger) {
+	identity.KeepRenewed(ctx, identity.Enrolment{Store: store, Name: pki.ThisMachine(), Logger: log}, servers)
+}
+
+// ExplainDial adds the remedy to a failure to open a connection. It returns other errors unchanged.
+func ExplainDial(err error) error {
+	switch op, ok := errors.AsType[*net.OpError](err); {
+	case !ok || op.Op != "dial" || cfs.KindOf(err) == cfs.Canceled:
+		return err
+	case errors.Is(op, fs.ErrPermission):
+		return fmt.Errorf("%w; run the command as root", err)
+	}
+	return fmt.Errorf("%w; check the address, and that the server is running", err)
+}
