@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/vfs"
 )
@@ -85,7 +86,7 @@ func TestSquashAndReadOnly(t *testing.T) {
 }
 
 func TestHandlesAreAuthenticatedAndConfined(t *testing.T) {
-	ctx, c := t.Context(), connect(t, client.Config{})
+	ctx, c := t.Context(), nfstest.Connect(t, client.Config{})
 	second := []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}
 	exports := []Export{{Path: newDir(t, c)}, {Path: newDir(t, c)}, {Path: newDir(t, c), Clients: second}, {Path: newDir(t, c), Secure: true}}
 	g := start(t, Config{Client: c, Exports: exports})

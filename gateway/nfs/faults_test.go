@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"log/slog"
 	"net"
-	"os"
 	"reflect"
 	"runtime"
 	"testing"
@@ -13,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/invariants"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
@@ -52,7 +52,7 @@ func TestRetransmissionIsExecutedOnce(t *testing.T) {
 		if second := value(tc.call(g.dial("127.0.0.1").WithXID(xid))); !reflect.DeepEqual(first, second) {
 			t.Errorf("%s: replies differ: %+v and %+v", tc.op, first, second)
 		}
-		eventually(t, "both are replayed", func() bool { return g.metric("claudefs_nfs_replayed_total") == float64(2*xid) })
+		nfstest.Eventually(t, "both are replayed", func() bool { return g.metric("claudefs_nfs_replayed_total") == float64(2*xid) })
 		if n := executed() - before; n != 1 {
 			t.Errorf("%s was executed %v times", tc.op, n)
 		}
@@ -77,9 +77,9 @@ func TestRestartKeepsHandlesAndChangesVerifier(t *testing.T) {
 // A client that follows the protocol sees no error and loses nothing if the gateway's session ends.
 func TestSessionEndsBetweenWriteAndCommit(t *testing.T) {
 	t.Parallel()
-	ctx, c := t.Context(), connect(t, client.Config{Logger: slog.New(slog.DiscardHandler)})
+	ctx, c := t.Context(), nfstest.Connect(t, client.Config{Logger: slog.New(slog.DiscardHandler)})
 	g := start(t, Config{Client: c})
-	a := value(admin.Dial(ctx, admin.Config{Servers: []string{os.Getenv("CFS_SERVER")}}))
+	a := value(admin.Dial(ctx, admin.Config{Servers: nfstest.Servers()}))
 	defer a.Close()
 	for round, lost := 0, 0; lost == 0; round++ { // An expiry loses nothing if it follows a commit.
 		if round == 10 {
@@ -121,7 +121,7 @@ func TestClientThatNeverReadsReplies(t *testing.T) {
 	for range 4 * rpc.MaxConnCalls {
 		go deaf.Read(ctx, h, sink, 0)
 	}
-	eventually(t, "the connection has used its slots", func() bool {
+	nfstest.Eventually(t, "the connection has used its slots", func() bool {
 		return g.metric("claudefs_nfs_requests_in_flight") == rpc.MaxConnCalls
 	})
 	g.wantContent(h, content)
@@ -129,7 +129,7 @@ func TestClientThatNeverReadsReplies(t *testing.T) {
 		t.Errorf("the client holds %v bytes", used)
 	}
 	raw.Close()
-	eventually(t, "its memory is released", func() bool {
+	nfstest.Eventually(t, "its memory is released", func() bool {
 		return g.metric("claudefs_nfs_buffer_bytes") == 0 && g.metric("claudefs_nfs_requests_in_flight") == 0
 	})
 }
@@ -138,7 +138,7 @@ func TestAllocationDoesNotGrowWithPayload(t *testing.T) {
 	if invariants.Race {
 		t.Skip("the race detector allocates")
 	}
-	g, ctx := start(t, Config{Client: connect(t, client.Config{ReadBytes: 16 << 20})}), t.Context()
+	g, ctx := start(t, Config{Client: nfstest.Connect(t, client.Config{ReadBytes: 16 << 20})}), t.Context()
 	h, p := g.file("f", ""), make([]byte, 1<<20)
 	for _, call := range []struct {
 		name string

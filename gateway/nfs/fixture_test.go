@@ -3,30 +3,19 @@ package nfs
 import (
 	"context"
 	"errors"
-	"fmt"
-	"log"
-	"math/rand/v2"
 	"net"
-	"os"
 	"testing"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/internal/nfsclient"
-	"github.com/claudefs/claudefs/internal/nodetest"
 	"github.com/claudefs/claudefs/vfs"
 )
 
-func TestMain(m *testing.M) {
-	if err := nodetest.Main(m.Run); err != nil {
-		log.Fatal(err)
-	}
-}
-
-const testKey = "0123456789abcdef"
+func TestMain(m *testing.M) { nfstest.Main(m) }
 
 var (
 	alice = nfsclient.Cred{UID: 1000, GID: 1000}
@@ -59,31 +48,10 @@ func wantErr(t testing.TB, err, want error) {
 	}
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
-// connect returns a client of the cluster, with write-behind.
-func connect(t testing.TB, cfg client.Config) *client.Client {
-	t.Helper()
-	cfg.Servers, cfg.WriteBehind = []string{os.Getenv("CFS_SERVER")}, true
-	c, err := client.New(t.Context(), cfg)
-	must(t, err)
-	t.Cleanup(func() { c.Close(context.Background()) })
-	return c
-}
-
-// newDir creates a world-writable directory and returns its path.
+// newDir returns the path of a new directory.
 func newDir(t testing.TB, c *client.Client) string {
-	t.Helper()
-	name := fmt.Sprintf("test-%x", rand.Uint64())
-	must(t, errOf(c.Create(t.Context(), cfs.Cred{Enforce: true}, cfs.RootIno, name, cfs.ModeDir|0o777, 0, "", true)))
-	return "/" + name
+	path, _ := nfstest.NewDir(t, c, cfs.RootIno)
+	return path
 }
 
 // gateway is a Server with an NFS client that has mounted its first export as root.
@@ -99,13 +67,13 @@ type gateway struct {
 func start(t testing.TB, cfg Config) *gateway {
 	t.Helper()
 	if cfg.Client == nil {
-		cfg.Client = connect(t, client.Config{})
+		cfg.Client = nfstest.Connect(t, client.Config{})
 	}
 	if cfg.Exports == nil {
 		cfg.Exports = []Export{{Path: newDir(t, cfg.Client), Squash: vfs.SquashNone}}
 	}
 	if cfg.Key == nil {
-		cfg.Key = []byte(testKey)
+		cfg.Key = []byte(nfstest.Key)
 	}
 	g := &gateway{t: t, metrics: prometheus.NewRegistry()}
 	cfg.Listen, cfg.Registerer = "127.0.0.1:0", g.metrics
@@ -150,22 +118,6 @@ func (g *gateway) wantContent(h nfsclient.Handle, want string) {
 	}
 }
 
-// metric returns the sum of a metric's series that have all the given label values.
-func (g *gateway) metric(name string, labels ...string) (sum float64) {
-	for _, family := range value(g.metrics.Gather()) {
-		for _, m := range family.Metric {
-			matches := 0
-			for _, l := range m.Label {
-				for _, want := range labels {
-					if l.GetValue() == want {
-						matches++
-					}
-				}
-			}
-			if family.GetName() == name && matches == len(labels) {
-				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
-			}
-		}
-	}
-	return sum
+func (g *gateway) metric(name string, labels ...string) float64 {
+	return nfstest.Metric(g.t, g.metrics, name, labels...)
 }

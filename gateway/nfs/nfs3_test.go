@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/xdr"
@@ -191,11 +192,11 @@ func TestNamesAreBytes(t *testing.T) {
 
 func TestWeakCacheConsistency(t *testing.T) {
 	// The earlier attributes may be left out, for example if the gateway's lease has lapsed.
-	eventually(t, "every change has its earlier attributes", func() bool { return checkWCC(t) })
+	nfstest.Eventually(t, "every change has its earlier attributes", func() bool { return checkWCC(t) })
 }
 
 func checkWCC(t *testing.T) (complete bool) {
-	g, ctx := start(t, Config{Client: connect(t, client.Config{NoExclusiveLeases: true})}), t.Context()
+	g, ctx := start(t, Config{Client: nfstest.Connect(t, client.Config{NoExclusiveLeases: true})}), t.Context()
 	complete = true
 	h := g.file("f", "")
 	cached := value(g.GetAttr(ctx, g.root))
@@ -309,8 +310,8 @@ func TestFileSystemInformation(t *testing.T) {
 
 func TestCallsAreTraced(t *testing.T) {
 	traces := optrace.New(0, 64)
-	g := start(t, Config{Client: connect(t, client.Config{Traces: traces})})
-	eventually(t, "a slow MKDIR is recorded", func() bool {
+	g := start(t, Config{Client: nfstest.Connect(t, client.Config{Traces: traces})})
+	nfstest.Eventually(t, "a slow MKDIR is recorded", func() bool {
 		value(g.Mkdir(t.Context(), g.root, fmt.Sprint(rand.Uint64()), nc.Mode(0o700)))
 		return slices.ContainsFunc(traces.Take(), func(tr optrace.Trace) bool {
 			return tr.Kind.String() == "mkdir" && tr.Ino == value(g.GetAttr(t.Context(), g.root)).FileID && len(tr.Stages()) > 0

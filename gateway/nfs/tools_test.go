@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
 )
 
@@ -98,7 +99,7 @@ func TestRegistrationWithRpcbind(t *testing.T) {
 	rpcbind := exec.CommandContext(t.Context(), "rpcbind", "-f")
 	must(t, rpcbind.Start())
 	t.Cleanup(func() { rpcbind.Wait() })
-	eventually(t, "rpcbind answers", func() bool { return exec.Command("rpcinfo", "-p", "127.0.0.1").Run() == nil })
+	nfstest.Eventually(t, "rpcbind answers", func() bool { return exec.Command("rpcinfo", "-p", "127.0.0.1").Run() == nil })
 
 	killed := start(t, Config{Portmap: true})
 	cfg := killed.server.cfg

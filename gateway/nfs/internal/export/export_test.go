@@ -4,11 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
-	"log"
-	"math/rand/v2"
 	"net/netip"
-	"os"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -16,36 +12,16 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 )
 
-func TestMain(m *testing.M) {
-	if err := nodetest.Main(m.Run); err != nil {
-		log.Fatal(err)
-	}
-}
-
-const testKey = "0123456789abcdef"
+func TestMain(m *testing.M) { nfstest.Main(m) }
 
 var (
 	loopback = netip.MustParseAddrPort("127.0.0.1:2000")
 	remote   = netip.MustParseAddrPort("[::ffff:192.0.2.7]:2000")
 	network  = []netip.Prefix{netip.MustParsePrefix("192.0.2.0/24")}
 )
-
-// newDir returns a client and the path of a new directory.
-func newDir(t *testing.T) (*client.Client, string) {
-	c, err := client.New(t.Context(), client.Config{Servers: []string{os.Getenv("CFS_SERVER")}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { c.Close(context.Background()) })
-	name := fmt.Sprint("d", rand.Uint64())
-	if _, err := c.Create(t.Context(), cfs.Cred{}, cfs.RootIno, name, cfs.ModeDir|0o755, 0, "", true); err != nil {
-		t.Fatal(err)
-	}
-	return c, "/" + name
-}
 
 func newTable(t *testing.T, c *client.Client, key string, configs ...Config) *Table {
 	table, err := NewTable(t.Context(), c, []byte(key), configs)
@@ -57,10 +33,11 @@ func newTable(t *testing.T, c *client.Client, key string, configs ...Config) *Ta
 }
 
 func TestResolve(t *testing.T) {
-	c, dir := newDir(t)
-	issuer := newTable(t, c, testKey, Config{Path: dir})
+	c := nfstest.Connect(t, client.Config{})
+	dir, _ := nfstest.NewDir(t, c, cfs.RootIno)
+	issuer := newTable(t, c, nfstest.Key, Config{Path: dir})
 	handle := issuer.All()[0].AppendHandle(nil, 42)
-	twice := newTable(t, c, testKey, Config{Path: dir + "/"}, Config{Path: dir, Clients: network, ReadOnly: true})
+	twice := newTable(t, c, nfstest.Key, Config{Path: dir + "/"}, Config{Path: dir, Clients: network, ReadOnly: true})
 	for name, tc := range map[string]struct {
 		table    *Table
 		from     netip.AddrPort
@@ -70,9 +47,9 @@ func TestResolve(t *testing.T) {
 		"another gateway":      {table: twice, from: loopback},
 		"the client's export":  {table: twice, from: remote, readOnly: true},
 		"loopback by default":  {table: issuer, from: remote, err: ErrNotAdmitted},
-		"an unprivileged port": {table: newTable(t, c, testKey, Config{Path: dir, Secure: true}), from: loopback, err: ErrNotAdmitted},
-		"another export":       {table: newTable(t, c, testKey, Config{Path: "/"}), from: loopback, err: ErrNotExported},
-		"another cluster":      {table: newTable(t, c, testKey+"x", Config{Path: dir}), from: loopback, err: ErrBadHandle},
+		"an unprivileged port": {table: newTable(t, c, nfstest.Key, Config{Path: dir, Secure: true}), from: loopback, err: ErrNotAdmitted},
+		"another export":       {table: newTable(t, c, nfstest.Key, Config{Path: "/"}), from: loopback, err: ErrNotExported},
+		"another cluster":      {table: newTable(t, c, nfstest.Key+"x", Config{Path: dir}), from: loopback, err: ErrBadHandle},
 	} {
 		o, err := tc.table.Resolve(handle, tc.from)
 		if !errors.Is(err, tc.err) || err == nil && (o.Ino != 42 || o.ReadOnly != tc.readOnly) {
@@ -89,8 +66,9 @@ func TestResolve(t *testing.T) {
 }
 
 func TestMatch(t *testing.T) {
-	c, dir := newDir(t)
-	table := newTable(t, c, testKey, Config{Path: "/"}, Config{Path: dir, Clients: network})
+	c := nfstest.Connect(t, client.Config{})
+	dir, _ := nfstest.NewDir(t, c, cfs.RootIno)
+	table := newTable(t, c, nfstest.Key, Config{Path: "/"}, Config{Path: dir, Clients: network})
 	for _, tc := range []struct {
 		path         string
 		from         netip.AddrPort
@@ -126,7 +104,7 @@ func TestResolveGroups(t *testing.T) {
 }
 
 func FuzzUnseal(f *testing.F) {
-	table := &Table{signer: newSigner([]byte(testKey))}
+	table := &Table{signer: newSigner([]byte(nfstest.Key))}
 	valid := table.Seal(nil, KindFile, []byte("body"))
 	f.Add(valid)
 	f.Fuzz(func(t *testing.T, handle []byte) {

@@ -9,9 +9,11 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -160,31 +162,31 @@ func TestDeleteWhileListing(t *testing.T) {
 }
 
 func TestPseudoFileSystemConfinesClients(t *testing.T) {
-	admin := connect(t, "")
-	top, topIno := newDir(t, admin, cfs.RootIno)
-	open, openIno := newDir(t, admin, topIno)
-	private, _ := newDir(t, admin, topIno)
-	nested, _ := newDir(t, admin, openIno)
+	admin := nfstest.Connect(t, client.Config{})
+	top, topIno := nfstest.NewDir(t, admin, cfs.RootIno)
+	open, openIno := nfstest.NewDir(t, admin, topIno)
+	private, _ := nfstest.NewDir(t, admin, topIno)
+	nested, _ := nfstest.NewDir(t, admin, openIno)
 	first := []netip.Prefix{netip.MustParsePrefix("127.0.0.1/32")}
 	second := []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}
 	s := start(t, options{exports: []export.Config{
-		{Path: "/" + top + "/" + open, Clients: first, Squash: vfs.SquashNone},
-		{Path: "/" + top + "/" + open + "/" + nested, Clients: first, ReadOnly: true},
-		{Path: "/" + top + "/" + private, Clients: second},
+		{Path: top + open, Clients: first, Squash: vfs.SquashNone},
+		{Path: top + open + nested, Clients: first, ReadOnly: true},
+		{Path: top + private, Clients: second},
 	}})
 	c, root := s.mount("a")
 	above := c.walk(top)
-	if names, _, _ := c.list(above, 0, 4096); !slices.Equal(names, []string{open}) {
+	if names, _, _ := c.list(above, 0, 4096); !slices.Equal(names, []string{open[1:]}) {
 		t.Errorf("names = %q, want only %q", names, open)
 	}
 	var parent []byte
 	if c.ok(putFH(root), newOp(proto.OpLookupP), getFH(&parent)); !bytes.Equal(parent, above) {
 		t.Error("the export's parent is not the pseudo directory")
 	}
-	c.want(nfsstat.ErrNoEnt, putFH(above), lookup(private))
+	c.want(nfsstat.ErrNoEnt, putFH(above), lookup(private[1:]))
 	c.want(nfsstat.ErrROFS, putFH(above), mkdir("d"))
-	c.want(nfsstat.ErrROFS, putFH(root), lookup(nested), mkdir("d"))
-	c.want(nfsstat.ErrXDev, c.create(root, "f").put(), newOp(proto.OpSaveFH), putFH(root), lookup(nested), newOp(proto.OpLink, "g"))
+	c.want(nfsstat.ErrROFS, putFH(root), lookup(nested[1:]), mkdir("d"))
+	c.want(nfsstat.ErrXDev, c.create(root, "f").put(), newOp(proto.OpSaveFH), putFH(root), lookup(nested[1:]), newOp(proto.OpLink, "g"))
 	forged := slices.Clone(root)
 	forged[19] ^= 1
 	c.want(nfsstat.ErrBadHandle, putFH(forged))

@@ -2,13 +2,8 @@ package nfs4_test
 
 import (
 	"context"
-	"fmt"
-	"log"
 	"log/slog"
-	"math/rand/v2"
 	"net"
-	"os"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -22,20 +17,14 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
-	"github.com/claudefs/claudefs/internal/nodetest"
 	"github.com/claudefs/claudefs/vfs"
 )
 
-func TestMain(m *testing.M) {
-	if err := nodetest.Main(m.Run); err != nil {
-		log.Fatal(err)
-	}
-}
-
-const testKey = "0123456789abcdef"
+func TestMain(m *testing.M) { nfstest.Main(m) }
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -59,27 +48,6 @@ func wantStatus(t testing.TB, got, want nfsstat.Status) {
 	}
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
-func connect(t testing.TB, name string) *client.Client {
-	c := value(client.New(t.Context(), client.Config{Servers: []string{os.Getenv("CFS_SERVER")}, Name: name, WriteBehind: true}))
-	t.Cleanup(func() { c.Close(context.Background()) })
-	return c
-}
-
-// newDir creates a world-writable directory and returns its name and inode.
-func newDir(t testing.TB, c *client.Client, parent cfs.Ino) (string, cfs.Ino) {
-	name := fmt.Sprintf("test-%x", rand.Uint64())
-	return name, value(c.Create(t.Context(), cfs.Cred{Enforce: true}, parent, name, cfs.ModeDir|0o777, 0, "", true)).Ino
-}
-
 type options struct {
 	exports  []export.Config // by default a new directory, unsquashed
 	name     string          // of the cluster session
@@ -99,16 +67,16 @@ type server struct {
 }
 
 func start(t testing.TB, o options) *server {
-	s := &server{options: o, t: t, cluster: connect(t, o.name), metrics: prometheus.NewRegistry()}
+	s := &server{options: o, t: t, cluster: nfstest.Connect(t, client.Config{Name: o.name}), metrics: prometheus.NewRegistry()}
 	// The clock is ahead, so that data servers with real clocks accept its layouts.
 	s.nowNS.Store(time.Now().Add(time.Hour).UnixNano())
 	if s.exports == nil {
-		name, _ := newDir(t, s.cluster, cfs.RootIno)
-		s.exports = []export.Config{{Path: "/" + name, Squash: vfs.SquashNone}}
+		name, _ := nfstest.NewDir(t, s.cluster, cfs.RootIno)
+		s.exports = []export.Config{{Path: name, Squash: vfs.SquashNone}}
 	}
 	logger := slog.New(slog.DiscardHandler)
 	cfg := nfs4.Config{
-		Exports: value(export.NewTable(t.Context(), s.cluster, []byte(testKey), s.exports)), Session: s.cluster.Session,
+		Exports: value(export.NewTable(t.Context(), s.cluster, []byte(nfstest.Key), s.exports)), Session: s.cluster.Session,
 		StateDir: o.stateDir, Observer: observe.New(nil, logger), Logger: logger,
 		Now: func() time.Time { return time.Unix(0, s.nowNS.Load()) },
 	}
@@ -153,24 +121,8 @@ func (s *server) mount(name string) (*nfsClient, []byte) {
 	return c, c.walk(s.exports[0].Path)
 }
 
-func (s *server) count(kind string) float64 { return metric(s.metrics, "claudefs_nfs4_state", kind) }
-
-// metric returns the sum of a metric's series that have all the given label values.
-func metric(g prometheus.Gatherer, name string, labels ...string) (sum float64) {
-	for _, family := range value(g.Gather()) {
-		for _, m := range family.Metric {
-			matches := 0
-			for _, l := range m.Label {
-				if slices.Contains(labels, l.GetValue()) {
-					matches++
-				}
-			}
-			if family.GetName() == name && matches == len(labels) {
-				sum += m.GetCounter().GetValue() + m.GetGauge().GetValue()
-			}
-		}
-	}
-	return sum
+func (s *server) count(kind string) float64 {
+	return nfstest.Metric(s.t, s.metrics, "claudefs_nfs4_state", kind)
 }
 
 func (c *nfsClient) ino(h []byte) cfs.Ino {

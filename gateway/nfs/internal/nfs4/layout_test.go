@@ -12,10 +12,12 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
 	"github.com/claudefs/claudefs/internal/nfsclient"
 )
@@ -66,7 +68,7 @@ func startPNFS(t *testing.T) (*server, map[string]dataServer) {
 	for range 2 {
 		metrics := prometheus.NewRegistry()
 		g := value(nfs.Start(t.Context(), nfs.Config{
-			Client: connect(t, ""), Key: []byte(testKey), Exports: []nfs.Export{nfs.Export(s.exports[0])},
+			Client: nfstest.Connect(t, client.Config{}), Key: []byte(nfstest.Key), Exports: []nfs.Export{nfs.Export(s.exports[0])},
 			Listen: "127.0.0.1:0", Registerer: metrics,
 		}))
 		t.Cleanup(func() { must(t, g.Close(context.Background())) })
@@ -111,7 +113,7 @@ func TestLayoutsSpreadReadsAndKeepOneWriter(t *testing.T) {
 		}
 	}
 	for addr, ds := range servers {
-		if n := metric(ds.metrics, "claudefs_nfs_bytes_total", "pnfs", "read"); n != 1 {
+		if n := nfstest.Metric(t, ds.metrics, "claudefs_nfs_bytes_total", "pnfs", "read"); n != 1 {
 			t.Errorf("%s served %v bytes, want 1", addr, n)
 		}
 	}
@@ -132,7 +134,7 @@ func TestPermissionChangeElsewhereFencesLayout(t *testing.T) {
 		return err
 	}
 	must(t, write())
-	value(connect(t, "").SetAttr(t.Context(), cfs.Cred{Enforce: true}, c.ino(f.handle), cfs.SetMode, cfs.Attr{}))
+	value(nfstest.Connect(t, client.Config{}).SetAttr(t.Context(), cfs.Cred{Enforce: true}, c.ino(f.handle), cfs.SetMode, cfs.Attr{}))
 	if err := write(); !errors.Is(err, nfsclient.ErrAcces) {
 		t.Fatalf("write after chmod: %v", err)
 	}
@@ -181,7 +183,7 @@ func TestLayoutRecall(t *testing.T) {
 		a.ok()
 	}
 	a.nextCallback(proto.CBLayoutRecall)
-	eventually(t, "the layout is gone", func() bool { return s.count("layout") == 0 })
+	nfstest.Eventually(t, "the layout is gone", func() bool { return s.count("layout") == 0 })
 }
 
 func TestFallbackToMetadataServer(t *testing.T) {

@@ -11,10 +11,12 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/internal/nfsclient"
 )
 
@@ -22,7 +24,7 @@ import (
 var wholeFile = cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, Owner: 1, End: cfs.MaxLockEnd}
 
 func TestLocksConflictWithClientsAndMounts(t *testing.T) {
-	s, mount := start(t, options{}), connect(t, "")
+	s, mount := start(t, options{}), nfstest.Connect(t, client.Config{})
 	a, root := s.mount("a")
 	b, _ := s.mount("b")
 	fa, fb := a.create(root, "f"), b.create(root, "f")
@@ -70,13 +72,13 @@ func TestSilentAndRestartedClientsLoseLocks(t *testing.T) {
 		t.Fatal("the lock was released within the lease")
 	}
 	s.advance(time.Second)
-	eventually(t, "the silent client's lock is free", take)
+	nfstest.Eventually(t, "the silent client's lock is free", take)
 	a.want(nfsstat.ErrBadSession)
 
 	b.verifier++
 	b.establish("b").ok(reclaimComplete())
 	fb = b.create(root, "f")
-	eventually(t, "the previous incarnation's lock is free", take)
+	nfstest.Eventually(t, "the previous incarnation's lock is free", take)
 }
 
 // locked returns a server with a state directory, on which client "a" has locked a file.
@@ -124,7 +126,7 @@ func TestGraceProtectsDenyModesUntilItExpires(t *testing.T) {
 	b.want(nfsstat.ErrGrace, f.put(), write(proto.StateID{}, 0, "x", proto.Unstable, nil))
 	b.want(nfsstat.ErrGrace, f.put(), f.reopen("owner", proto.ShareWrite, 0))
 	s.advance(nfs4.DefaultLeaseTime / 2)
-	eventually(t, "the grace period ends", func() bool { return b.do(f.put(), f.reopen("owner", proto.ShareWrite, 0)) == nfsstat.OK })
+	nfstest.Eventually(t, "the grace period ends", func() bool { return b.do(f.put(), f.reopen("owner", proto.ShareWrite, 0)) == nfsstat.OK })
 	// The absent client has missed its turn, also after another restart.
 	s.restart(false).reconnect("a").want(nfsstat.ErrNoGrace, f.put(), f.reclaim(proto.ShareWrite))
 }
@@ -139,10 +141,10 @@ func TestDamagedRecordsDenyReclaims(t *testing.T) {
 }
 
 func TestLocksConflictWithNLM(t *testing.T) {
-	cluster := connect(t, "")
-	name, _ := newDir(t, cluster, cfs.RootIno)
+	cluster := nfstest.Connect(t, client.Config{})
+	name, _ := nfstest.NewDir(t, cluster, cfs.RootIno)
 	g := value(nfs.Start(t.Context(), nfs.Config{
-		Client: cluster, Key: []byte(testKey), Exports: []nfs.Export{{Path: "/" + name}}, Listen: "127.0.0.1:0",
+		Client: cluster, Key: []byte(nfstest.Key), Exports: []nfs.Export{{Path: name}}, Listen: "127.0.0.1:0",
 	}))
 	t.Cleanup(func() { must(t, g.Close(context.Background())) })
 	v3, c := nfsclient.New(value(net.Dial("tcp", g.Addr().String()))), dial(t, "127.0.0.1", g.Addr().String()).establish("a")
@@ -162,7 +164,7 @@ func TestLocksConflictWithNLM(t *testing.T) {
 func TestClusterSessionLoss(t *testing.T) {
 	s := start(t, options{})
 	c, root := s.mount("a")
-	a := value(admin.Dial(t.Context(), admin.Config{Servers: []string{os.Getenv("CFS_SERVER")}}))
+	a := value(admin.Dial(t.Context(), admin.Config{Servers: nfstest.Servers()}))
 	defer a.Close()
 	for round, lost := 0, 0; lost == 0; round++ { // An expiry loses no write if it follows a commit.
 		if round == 10 {
@@ -185,7 +187,7 @@ func TestClusterSessionLoss(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		must(t, <-expired)
-		eventually(t, "the client is notified", func() bool { c.ok(); return c.flags&proto.SeqStateRevoked != 0 })
+		nfstest.Eventually(t, "the client is notified", func() bool { c.ok(); return c.flags&proto.SeqStateRevoked != 0 })
 		c.want(nfsstat.ErrAdminRevoked, f.put(), write(held, 0, "y", proto.Unstable, nil))
 		c.ok(newOp(proto.OpFreeStateID, held))
 

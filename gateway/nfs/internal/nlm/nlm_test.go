@@ -4,14 +4,12 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"log"
 	"log/slog"
 	"maps"
 	"math"
 	"math/rand/v2"
 	"net"
 	"net/netip"
-	"os"
 	"slices"
 	"sync"
 	"testing"
@@ -21,20 +19,16 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/portmap"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
-	"github.com/claudefs/claudefs/internal/nodetest"
 	"github.com/claudefs/claudefs/internal/xdr"
 	"github.com/claudefs/claudefs/vfs"
 )
 
-func TestMain(m *testing.M) {
-	if err := nodetest.Main(m.Run); err != nil {
-		log.Fatal(err)
-	}
-}
+func TestMain(m *testing.M) { nfstest.Main(m) }
 
 func value[T any](v T, err error) T {
 	if err != nil {
@@ -50,22 +44,7 @@ func want(t *testing.T, err, wanted error) {
 	}
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 var quiet = slog.New(slog.DiscardHandler)
-
-func connect(t testing.TB, name string) *client.Client {
-	c := value(client.New(t.Context(), client.Config{Servers: []string{os.Getenv("CFS_SERVER")}, Name: name, Logger: quiet}))
-	t.Cleanup(func() { c.Close(context.Background()) })
-	return c
-}
 
 // callback is a call from the server to the client machine.
 type callback struct {
@@ -130,7 +109,7 @@ func (f *fixture) receive(ctx context.Context, c *rpc.Call) error {
 
 // start starts a server process with a new session.
 func (f *fixture) start() {
-	f.cluster = connect(f.t, f.name)
+	f.cluster = nfstest.Connect(f.t, client.Config{Name: f.name, Logger: quiet})
 	exports := value(export.NewTable(f.t.Context(), f.cluster, make([]byte, 16), []export.Config{{Path: "/", Squash: vfs.SquashNone}}))
 	transport := rpc.NewServer(rpc.Config{})
 	f.cfg.Exports, f.cfg.RPC, f.cfg.Observer = exports, transport, observe.New(nil, quiet)
@@ -184,7 +163,7 @@ func TestLocksConflictAcrossTheCluster(t *testing.T) {
 	if h := f.holder(15); h.PID != 1 || h.Offset != 10 || h.Length != 0 || !h.Exclusive {
 		t.Errorf("holder = %+v", h)
 	}
-	mount := connect(t, "")
+	mount := nfstest.Connect(t, client.Config{})
 	theirs := cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockRead, Owner: 1, Start: 12, End: 13}
 	if err := mount.SetLock(ctx, f.ino, theirs, false); cfs.KindOf(err) != cfs.Locked {
 		t.Errorf("a mount's lock: %v", err)
@@ -208,7 +187,7 @@ func TestLocksConflictAcrossTheCluster(t *testing.T) {
 
 func TestBlockedLockIsGranted(t *testing.T) {
 	f, ctx := newFixture(t), t.Context()
-	mount := connect(t, "")
+	mount := nfstest.Connect(t, client.Config{})
 	theirs := cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, Owner: 1, End: 99}
 	want(t, mount.SetLock(ctx, f.ino, theirs, false), nil)
 	byCallback, byPolling := blocking(f.lockOf(1, 0, 1)), blocking(f.lockOf(2, 50, 1))
@@ -262,7 +241,7 @@ func TestUnwantedLockIsGivenBack(t *testing.T) {
 			case "refuse":
 				(<-f.callbacks).answer <- denied
 			}
-			eventually(t, "only the read lock is left", func() bool {
+			nfstest.Eventually(t, "only the read lock is left", func() bool {
 				h := f.holder(3)
 				return h.PID == 1 && !h.Exclusive && h.Offset == 2 && h.Length == 3 && f.holder(0).PID == 0 && f.holder(9).PID == 0
 			})
@@ -287,7 +266,7 @@ func TestDeadlock(t *testing.T) {
 	f, ctx := newFixture(t), t.Context()
 	want(t, f.Lock(ctx, f.lockOf(1, 0, 1)), nil)
 	want(t, f.Lock(ctx, f.lockOf(2, 1, 1)), nil)
-	eventually(t, "one process is notified", func() bool {
+	nfstest.Eventually(t, "one process is notified", func() bool {
 		return f.Lock(ctx, blocking(f.lockOf(1, 1, 1))) == nc.LockDeadlock || f.Lock(ctx, blocking(f.lockOf(2, 0, 1))) == nc.LockDeadlock
 	})
 }
@@ -362,7 +341,7 @@ func TestLostSessionIsAnnounced(t *testing.T) {
 	f, ctx := newFixture(t), t.Context()
 	l := f.lockOf(1, 0, 10)
 	want(t, f.Lock(ctx, l), nil)
-	a := value(admin.Dial(ctx, admin.Config{Servers: []string{os.Getenv("CFS_SERVER")}}))
+	a := value(admin.Dial(ctx, admin.Config{Servers: nfstest.Servers()}))
 	defer a.Close()
 	value(a.ExpireSession(ctx, f.cluster.Session()))
 	f.awaitNotification()
