@@ -1,6 +1,8 @@
 package nfs3
 
 import (
+	"container/heap"
+	"container/list"
 	"context"
 	"hash/maphash"
 	"net/netip"
@@ -24,7 +26,7 @@ const (
 )
 
 const (
-	// maxCachedReplies bounds the cache, at about 600 bytes for each reply.
+	// maxCachedReplies bounds the cache, at about 800 bytes for each reply.
 	maxCachedReplies = 32 << 10
 	// replyLifetime covers several of the Linux client's retransmission timeouts of one minute.
 	replyLifetime = 10 * time.Minute
@@ -52,18 +54,54 @@ type cachedReply struct {
 }
 
 // replyCache is the duplicate request cache. The RPC server bounds the calls in progress.
+//
+// If the cache is full, it evicts an expired reply, or else the oldest reply of the client that has
+// the most. A busy client therefore cannot push out the replies of a quiet one.
 type replyCache struct {
-	seed maphash.Seed
-	hits atomic.Uint64
+	seed  maphash.Seed
+	limit int
+	hits  atomic.Uint64
 
 	mu      sync.Mutex
 	entries map[replyKey]*cachedReply
-	ring    []*cachedReply // the entries with results
-	oldest  int            // index in ring
+	byAge   list.List // of the *cachedReply that have results, oldest first
+	clients map[netip.Addr]*clientReplies
+	bySize  clientHeap
 }
 
-func newReplyCache(size int) *replyCache {
-	return &replyCache{seed: maphash.MakeSeed(), entries: map[replyKey]*cachedReply{}, ring: make([]*cachedReply, size)}
+func newReplyCache(limit int) *replyCache {
+	return &replyCache{
+		seed: maphash.MakeSeed(), limit: limit,
+		entries: map[replyKey]*cachedReply{}, clients: map[netip.Addr]*clientReplies{},
+	}
+}
+
+// clientReplies is one client's part of replyCache.byAge. It is never empty.
+type clientReplies struct {
+	queue []*list.Element
+	index int // in the clientHeap
+}
+
+// clientHeap is a heap.Interface whose first client has the most replies.
+type clientHeap []*clientReplies
+
+func (h clientHeap) Len() int           { return len(h) }
+func (h clientHeap) Less(i, j int) bool { return len(h[i].queue) > len(h[j].queue) }
+
+func (h clientHeap) Swap(i, j int) {
+	h[i], h[j] = h[j], h[i]
+	h[i].index, h[j].index = i, j
+}
+
+func (h *clientHeap) Push(c any) {
+	c.(*clientReplies).index = len(*h)
+	*h = append(*h, c.(*clientReplies))
+}
+
+func (h *clientHeap) Pop() any {
+	last := (*h)[len(*h)-1]
+	*h = slices.Delete(*h, len(*h)-1, len(*h))
+	return last
 }
 
 // begin returns an entry if the caller must execute the call, and then call end. Otherwise it has
@@ -104,7 +142,7 @@ func (rc *replyCache) findOrAdd(key replyKey) (e *cachedReply, isNew bool) {
 	return e, true
 }
 
-// end completes a call and, with keep set, caches its results in place of the oldest.
+// end completes a call and, with keep set, caches its results.
 func (rc *replyCache) end(e *cachedReply, c *rpc.Call, keep bool) {
 	defer close(e.done)
 	rc.mu.Lock()
@@ -114,9 +152,31 @@ func (rc *replyCache) end(e *cachedReply, c *rpc.Call, keep bool) {
 		return
 	}
 	e.results, e.expires = slices.Clone(c.Reply.B[rpc.ReplyHeaderBytes:]), time.Now().Add(replyLifetime)
-	if old := rc.ring[rc.oldest]; old != nil && rc.entries[old.key] == old {
-		delete(rc.entries, old.key)
+	client := rc.clients[e.key.client]
+	if client == nil {
+		client = new(clientReplies)
+		rc.clients[e.key.client] = client
+		heap.Push(&rc.bySize, client)
 	}
-	rc.ring[rc.oldest] = e
-	rc.oldest = (rc.oldest + 1) % len(rc.ring)
+	client.queue = append(client.queue, rc.byAge.PushBack(e))
+	if heap.Fix(&rc.bySize, client.index); rc.byAge.Len() > rc.limit {
+		rc.evictLocked()
+	}
+}
+
+func (rc *replyCache) evictLocked() {
+	client := rc.bySize[0]
+	if oldest := rc.byAge.Front().Value.(*cachedReply); time.Now().After(oldest.expires) {
+		client = rc.clients[oldest.key.client]
+	}
+	e := rc.byAge.Remove(client.queue[0]).(*cachedReply)
+	if rc.entries[e.key] == e { // A new call may have replaced an expired reply.
+		delete(rc.entries, e.key)
+	}
+	if client.queue[0], client.queue = nil, client.queue[1:]; len(client.queue) > 0 {
+		heap.Fix(&rc.bySize, client.index)
+		return
+	}
+	heap.Remove(&rc.bySize, client.index)
+	delete(rc.clients, e.key.client)
 }

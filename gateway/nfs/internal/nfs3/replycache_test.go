@@ -2,6 +2,7 @@ package nfs3
 
 import (
 	"context"
+	"net/netip"
 	"testing"
 	"time"
 
@@ -9,8 +10,12 @@ import (
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 
+// xidsPerClient is the number of consecutive XIDs that newCall gives to one client.
+const xidsPerClient = 1000
+
 func newCall(xid uint32) *rpc.Call {
-	return &rpc.Call{XID: xid, Reply: xdr.Writer{B: make([]byte, rpc.ReplyHeaderBytes)}}
+	from := netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, byte(xid / xidsPerClient)}), 1)
+	return &rpc.Call{XID: xid, From: from, Reply: xdr.Writer{B: make([]byte, rpc.ReplyHeaderBytes)}}
 }
 
 // run sends a call through the cache, and reports whether it was executed.
@@ -40,6 +45,43 @@ func TestReplyCacheIsBounded(t *testing.T) {
 	}
 	if !run(t, rc, 6, true) || run(t, rc, 6, true) {
 		t.Error("an expired reply was not replaced")
+	}
+}
+
+func TestBusyClientEvictsOnlyItsOwnReplies(t *testing.T) {
+	const limit, quiet, busy, late = 9, 0, xidsPerClient, 2 * xidsPerClient
+	rc := newReplyCache(limit)
+	send := func(first, count uint32) {
+		for xid := range count {
+			run(t, rc, first+xid, true)
+		}
+	}
+	want := func(counts [3]int) {
+		t.Helper()
+		var got [3]int
+		for key := range rc.entries {
+			got[key.xid/xidsPerClient]++
+		}
+		if got != counts {
+			t.Errorf("replies by client = %v, want %v", got, counts)
+		}
+	}
+	send(quiet, 1)
+	send(busy, 100)
+	want([3]int{1, 8, 0})
+	send(late, 100)
+	want([3]int{1, 4, 4})
+	if run(t, rc, quiet, true) {
+		t.Error("the quiet client's retransmission was executed")
+	}
+
+	// Clients that have left do not keep their shares.
+	for _, e := range rc.entries {
+		e.expires = time.Time{}
+	}
+	send(busy+100, limit)
+	if want([3]int{0, limit, 0}); len(rc.clients) != 1 || len(rc.bySize) != 1 {
+		t.Errorf("%d clients remain, and %d in the heap", len(rc.clients), len(rc.bySize))
 	}
 }
 
