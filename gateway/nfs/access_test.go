@@ -2,8 +2,12 @@ package nfs
 
 import (
 	"bytes"
+	"log/slog"
 	"net/netip"
+	"os"
+	"path/filepath"
 	"reflect"
+	"regexp"
 	"slices"
 	"testing"
 	"time"
@@ -118,6 +122,22 @@ func TestHandlesAreAuthenticatedAndConfined(t *testing.T) {
 	want[exports[2].Path] = []string{"127.0.0.2/32"}
 	if got := value(g.Exports(ctx)); !reflect.DeepEqual(got, want) {
 		t.Errorf("exports = %v, want %v", got, want)
+	}
+}
+
+func TestRefusalIsLoggedWithItsReason(t *testing.T) {
+	c, path := nfstest.Connect(t, client.Config{}), filepath.Join(t.TempDir(), "log")
+	log := value(os.Create(path))
+	defer log.Close()
+	only := func(addr string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(addr + "/32")} }
+	g := start(t, Config{Client: c, Logger: slog.New(slog.NewTextHandler(log, nil)), Exports: []Export{
+		{Path: "/", Clients: only("127.0.0.1")}, {Path: "/", Clients: only("127.0.0.2"), Secure: true},
+	}})
+	for source, reason := range map[string]string{"127.0.0.2": "insecure", "127.0.0.3": "not exported to its address"} {
+		wantErr(t, errOf(g.dial(source).Mount(t.Context(), "/")), nc.ErrAcces)
+		if text := value(os.ReadFile(path)); !regexp.MustCompile(source + ":.*" + reason).Match(text) {
+			t.Errorf("no line with %s and %q in:\n%s", source, reason, text)
+		}
 	}
 }
 

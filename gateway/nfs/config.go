@@ -20,15 +20,16 @@ const (
 	DefaultMemoryBytes = rpc.DefaultMemoryBytes
 )
 
-// Export is an exported directory. Several may have the same path; a client gets the first that
-// admits it.
+// Export is an exported directory. Several may have the same path; only the first that lists a
+// client's address applies to that client.
 type Export struct {
 	// Path is the absolute path of the directory in the cluster, and the path that clients mount.
 	Path string
 	// Clients are the addresses that may use the export. Empty means loopback only.
 	Clients  []netip.Prefix
 	ReadOnly bool
-	// Secure admits only source ports below 1024, which need privileges on the client.
+	// Secure admits only source ports below 1024, which need privileges on the client. Without
+	// it, any user of an admitted machine can act as any other.
 	Secure bool
 	// Squash selects the callers who act as the anonymous user. The default is root.
 	Squash vfs.Squash

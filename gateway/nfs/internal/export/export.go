@@ -13,22 +13,14 @@ import (
 	"github.com/claudefs/claudefs/vfs"
 )
 
-// Config describes an export. Several may have the same path; a client gets the first that admits
-// it.
+// Config describes an export. It is converted from nfs.Export, which documents the fields.
 type Config struct {
-	// Path is the absolute path of the exported directory, and the path that clients mount.
-	Path string
-	// Clients are the addresses that may use the export. Empty means loopback only.
-	Clients  []netip.Prefix
-	ReadOnly bool
-	// Secure admits only source ports below 1024, which need privileges on the client.
-	Secure bool
-	Squash vfs.Squash
-	// AnonUID and AnonGID are the IDs of squashed callers. Zero means vfs.Nobody.
+	Path             string
+	Clients          []netip.Prefix
+	ReadOnly, Secure bool
+	Squash           vfs.Squash
 	AnonUID, AnonGID uint32
-	// ResolveGroups replaces a caller's supplementary groups, of which NFS carries at most 16, with
-	// those in the gateway's user database.
-	ResolveGroups bool
+	ResolveGroups    bool
 }
 
 // Export is an exported directory.
@@ -36,7 +28,8 @@ type Export struct {
 	Config
 	FS *vfs.FS // commits every namespace and attribute change before it returns
 
-	table *Table
+	table   *Table
+	earlier []*Export // the exports of the same directory that take precedence
 }
 
 // Table is the set of a gateway's exports.
@@ -53,6 +46,7 @@ func NewTable(ctx context.Context, c *client.Client, key []byte, configs []Confi
 		return nil, cfs.Errorf("export", cfs.Usage, "the file handle key has %d bytes, want at least %d", len(key), minKeyBytes)
 	}
 	t := &Table{signer: newSigner(key), groups: newGroupCache(systemGroups)}
+	byRoot := map[cfs.Ino][]*Export{}
 	for _, cfg := range configs {
 		if !path.IsAbs(cfg.Path) {
 			err := cfs.Errorf("export", cfs.Usage, "invalid path %q: must start with /", cfg.Path)
@@ -66,7 +60,8 @@ func NewTable(ctx context.Context, c *client.Client, key []byte, configs []Confi
 		if err != nil {
 			return nil, errors.Join(err, t.Close(ctx))
 		}
-		t.exports = append(t.exports, &Export{Config: cfg, FS: fs, table: t})
+		e := &Export{Config: cfg, FS: fs, table: t, earlier: byRoot[fs.Root()]}
+		t.exports, byRoot[fs.Root()] = append(t.exports, e), append(e.earlier, e)
 	}
 	return t, nil
 }
@@ -95,13 +90,30 @@ func (t *Table) Match(p string, from netip.AddrPort) (best *Export, rest string)
 	return best, rest
 }
 
-// Admits reports whether a client may use the export.
+// Admits reports whether a client may use any export.
+func (t *Table) Admits(from netip.AddrPort) bool {
+	return slices.ContainsFunc(t.exports, func(e *Export) bool { return e.Admits(from) })
+}
+
+// ExplainRefusal returns the likely reason why a client has been refused.
+func (t *Table) ExplainRefusal(from netip.AddrPort) string {
+	if slices.ContainsFunc(t.exports, func(e *Export) bool { return e.lists(from.Addr()) && !e.acceptsPort(from) }) {
+		return `its source port is not below 1024: mount with the option "resvport", or export with "insecure"`
+	}
+	return "the path is not exported to its address"
+}
+
+// Admits reports whether a client may use the export. Only the first export of a directory that
+// lists the client's address applies, so a client cannot get other options by changing its port.
 func (e *Export) Admits(from netip.AddrPort) bool {
-	addr := from.Addr().Unmap().WithZone("")
-	switch {
-	case e.Secure && from.Port() >= 1024:
-		return false
-	case len(e.Clients) == 0:
+	lists := func(e *Export) bool { return e.lists(from.Addr()) }
+	return e.acceptsPort(from) && lists(e) && !slices.ContainsFunc(e.earlier, lists)
+}
+
+func (e *Export) acceptsPort(from netip.AddrPort) bool { return !e.Secure || from.Port() < 1024 }
+
+func (e *Export) lists(addr netip.Addr) bool {
+	if addr = addr.Unmap().WithZone(""); len(e.Clients) == 0 {
 		return addr.IsLoopback()
 	}
 	return slices.ContainsFunc(e.Clients, func(p netip.Prefix) bool { return p.Contains(addr) })

@@ -38,6 +38,8 @@ func TestResolve(t *testing.T) {
 	issuer := newTable(t, c, nfstest.Key, Config{Path: dir})
 	handle := issuer.All()[0].AppendHandle(nil, 42)
 	twice := newTable(t, c, nfstest.Key, Config{Path: dir + "/"}, Config{Path: dir, Clients: network, ReadOnly: true})
+	narrow := []netip.Prefix{netip.MustParsePrefix("192.0.2.7/32")}
+	limited := newTable(t, c, nfstest.Key, Config{Path: dir, Clients: narrow, ReadOnly: true, Secure: true}, Config{Path: dir, Clients: network})
 	for name, tc := range map[string]struct {
 		table    *Table
 		from     netip.AddrPort
@@ -48,6 +50,9 @@ func TestResolve(t *testing.T) {
 		"the client's export":  {table: twice, from: remote, readOnly: true},
 		"loopback by default":  {table: issuer, from: remote, err: ErrNotAdmitted},
 		"an unprivileged port": {table: newTable(t, c, nfstest.Key, Config{Path: dir, Secure: true}), from: loopback, err: ErrNotAdmitted},
+		"a narrow entry":       {table: limited, from: netip.AddrPortFrom(remote.Addr(), 700), readOnly: true},
+		"no way around it":     {table: limited, from: remote, err: ErrNotAdmitted},
+		"the wide entry":       {table: limited, from: netip.MustParseAddrPort("192.0.2.8:2000")},
 		"another export":       {table: newTable(t, c, nfstest.Key, Config{Path: "/"}), from: loopback, err: ErrNotExported},
 		"another cluster":      {table: newTable(t, c, nfstest.Key+"x", Config{Path: dir}), from: loopback, err: ErrBadHandle},
 	} {

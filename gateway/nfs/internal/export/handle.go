@@ -73,7 +73,7 @@ func (t *Table) Resolve(handle []byte, from netip.AddrPort) (Object, error) {
 	return Object{e, cfs.Ino(binary.BigEndian.Uint64(body[8:]))}, nil
 }
 
-// ByRoot returns the first export of a directory that admits the client.
+// ByRoot returns the export of a directory that admits the client.
 func (t *Table) ByRoot(root cfs.Ino, from netip.AddrPort) (*Export, error) {
 	err := ErrNotExported
 	for _, e := range t.exports {

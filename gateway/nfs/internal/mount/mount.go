@@ -129,6 +129,7 @@ func (s *Server) mount(ctx context.Context, c *rpc.Call, m mounted) error {
 func (s *Server) resolve(ctx context.Context, c *rpc.Call, p string) (export.Object, error) {
 	e, rest := s.exports.Match(p, c.From)
 	if e == nil {
+		s.protocol.Refused(c.From, s.exports.ExplainRefusal(c.From))
 		return export.Object{}, cfs.Access
 	}
 	a, err := e.FS.Resolve(ctx, e.Cred(c.Caller()), rest+"/", 0)

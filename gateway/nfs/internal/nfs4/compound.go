@@ -117,7 +117,8 @@ func (c *compound) admit(number proto.Op, op operation) nfsstat.Status {
 		return nfsstat.ErrRetryUncachedRep
 	case number == proto.OpIllegal:
 		return nfsstat.ErrOpIllegal
-	case first && !c.admitted():
+	case first && !c.cfg.Exports.Admits(c.call.From): // It may not even create state.
+		c.observed.Refused(c.call.From, c.cfg.Exports.ExplainRefusal(c.call.From))
 		return nfsstat.ErrAccess
 	case number == proto.OpSequence && !first:
 		return nfsstat.ErrSequencePos
@@ -134,16 +135,6 @@ func (c *compound) admit(number proto.Op, op operation) nfsstat.Status {
 		return c.checkReply(changeReplyBytes) // It is too late to fail once the change is made.
 	}
 	return nfsstat.OK
-}
-
-// admitted reports whether any export admits the caller. Others may not even create state.
-func (c *compound) admitted() bool {
-	for _, e := range c.cfg.Exports.All() {
-		if e.Admits(c.call.From) {
-			return true
-		}
-	}
-	return false
 }
 
 func (c *compound) replyBytes() int { return c.res.Len() - markBytes }

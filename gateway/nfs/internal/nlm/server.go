@@ -271,7 +271,7 @@ func statusOf(err error) status {
 func (s *Server) sendResults(c *rpc.Call, proc uint32) {
 	to, results := peer{c.From.Addr(), c.To.Addr()}, slices.Clone(c.Reply.B[rpc.ReplyHeaderBytes:])
 	c.Reply.Truncate(rpc.ReplyHeaderBytes)
-	if !slices.ContainsFunc(s.cfg.Exports.All(), func(e *export.Export) bool { return e.Admits(c.From) }) {
+	if !s.cfg.Exports.Admits(c.From) {
 		return
 	}
 	select {

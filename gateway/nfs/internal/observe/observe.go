@@ -11,6 +11,7 @@ package observe
 import (
 	"context"
 	"log/slog"
+	"net/netip"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -26,7 +27,7 @@ type Observer struct {
 	seconds                 *prometheus.HistogramVec
 	traces                  *optrace.Recorder
 	log                     *slog.Logger
-	warnings                rate.Sometimes
+	warnings, refusals      rate.Sometimes
 }
 
 // New returns an Observer. traces may be nil.
@@ -43,6 +44,7 @@ func New(traces *optrace.Recorder, log *slog.Logger) *Observer {
 			Buckets: prometheus.ExponentialBuckets(5e-6, 4, 12), // from a cache hit to a failover
 		}, []string{"protocol", "op"}),
 		traces: traces, log: log, warnings: rate.Sometimes{First: 10, Interval: time.Second},
+		refusals: rate.Sometimes{First: 10, Interval: time.Minute},
 	}
 }
 
@@ -97,6 +99,12 @@ func (o *Observer) Protocol(name string, ops []string) *Protocol {
 
 // Has reports whether an operation number is in use.
 func (p *Protocol) Has(op uint32) bool { return op < uint32(len(p.ops)) && p.ops[op].name != "" }
+
+// Refused logs, at a limited rate, why a client may not mount. The client learns no reason.
+func (p *Protocol) Refused(client netip.AddrPort, reason string) {
+	o := p.observer
+	o.refusals.Do(func() { o.log.Warn("refused an NFS client", "protocol", p.name, "client", client, "reason", reason) })
+}
 
 // Op is an operation in progress, and the context for its calls of vfs.
 type Op struct {
