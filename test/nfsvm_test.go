@@ -34,7 +34,7 @@ const (
 	nfsHostIP, nfsGuestIP = "192.0.2.1", "192.0.2.2"
 	nfsHostName           = "storage-a-1"
 	nfsHostControl        = nfsHostIP + ":7000"
-	nfsExport             = "/data " + nfsGuestIP + "(no_root_squash,secure)"
+	nfsExport             = "/data " + nfsGuestIP + "(no_root_squash)"
 	// The gateway inside the server has port 2049. The one on nfsPlainPort grants no layouts.
 	nfsPlainPort, nfsThirdPort = "2050", "2051"
 )

@@ -40,12 +40,12 @@ Options follow a client in parentheses, or follow the path and apply to all of i
 
   ro, rw (default)
   root_squash (default), no_root_squash, all_squash, anonuid=N, anongid=N
-  secure: accept only source ports below 1024; insecure (default)
+  secure: accept only source ports below 1024 (default, except for loopback clients); insecure
   resolve_groups: look up a user's groups on the gateway, for more than 16 groups
 
 "cfs server --export" runs the same gateway inside a server.`,
 		Example: `  cfs nfs --server storage-1 --export /data
-  cfs nfs --server storage-1 --export '/data(secure) 10.0.0.0/24 10.0.1.7(ro)' --export '/pub *(ro)'`,
+  cfs nfs --server storage-1 --export '/data 10.0.0.0/24 10.0.1.7(ro)' --export '/pub *(ro)'`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error { return f.run(cmd) },
 	}

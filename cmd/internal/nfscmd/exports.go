@@ -61,7 +61,7 @@ func (l *exportList) Set(text string) error {
 	return nil
 }
 
-// exports returns the gateway's configuration. The gateway uses the first entry that admits a
+// exports returns the gateway's configuration. The gateway uses the first entry that lists a
 // client, so narrower networks come first.
 func (l *exportList) exports() []nfs.Export {
 	rules := slices.Clone(l.rules)
@@ -163,10 +163,6 @@ func (p *parser) addExport(dir word, clients []word) error {
 	if strings.ContainsFunc(dir.name, unicode.IsControl) {
 		return errors.New("the path contains a control character")
 	}
-	defaults, err := parseOptions(options{}, dir.options)
-	if err != nil {
-		return err
-	}
 	if len(clients) == 0 {
 		clients = []word{{name: "localhost"}}
 	}
@@ -175,11 +171,15 @@ func (p *parser) addExport(dir word, clients []word) error {
 		if err != nil {
 			return err
 		}
-		opts, err := parseOptions(defaults, client.options)
-		if err != nil {
-			return err
-		}
 		for _, network := range networks {
+			// As in exports(5), users of another machine must not choose their own IDs. Loopback
+			// clients are usually user-space programs, which cannot bind a low port.
+			opts := options{secure: !network.Addr().IsLoopback()}
+			for _, text := range []string{dir.options, client.options} {
+				if opts, err = parseOptions(opts, text); err != nil {
+					return err
+				}
+			}
 			if err := p.add(rule{path.Clean(dir.name), network, opts}); err != nil {
 				return err
 			}
