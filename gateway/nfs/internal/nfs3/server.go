@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/xdr"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // The RPC program.
@@ -22,6 +23,9 @@ const (
 
 // The procedures that a pNFS data server has, besides NULL.
 const procRead, procWrite, procCommit = 6, 7, 21
+
+// capabilityNeeds holds the permissions that those procedures need.
+var capabilityNeeds = [...]uint32{procRead: perm.Read, procWrite: perm.Write, procCommit: 0}
 
 // procedure describes an NFS procedure.
 type procedure struct {
@@ -73,10 +77,10 @@ type Config struct {
 	Client   *client.Client // of the exports
 	Exports  *export.Table
 	Observer *observe.Observer
-	// Capability checks a handle of kind export.KindCapability for READ or, with write set, for
-	// WRITE or COMMIT. It returns the file, and the credentials to pass to its FS. If it is nil,
-	// such handles are invalid.
-	Capability func(ctx context.Context, handle []byte, from netip.AddrPort, write bool) (export.Object, cfs.Cred, error)
+	// Capability checks a handle of kind export.KindCapability. want is perm.Read for READ,
+	// perm.Write for WRITE and 0 for COMMIT. It returns the file, and the credentials to pass to its
+	// FS. If it is nil, such handles are invalid.
+	Capability func(ctx context.Context, handle []byte, from netip.AddrPort, want uint32) (export.Object, cfs.Cred, error)
 }
 
 // Server is the rpc.Handler of NFS version 3.
@@ -172,7 +176,7 @@ func (r *request) resolve(handle []byte) (o export.Object, err error) {
 		return o, err
 	}
 	if cfg := &r.server.cfg; r.protocol == r.server.pnfs {
-		o, r.cred, err = cfg.Capability(r.ctx, handle, r.call.From, r.call.Proc != procRead)
+		o, r.cred, err = cfg.Capability(r.ctx, handle, r.call.From, capabilityNeeds[r.call.Proc])
 	} else if o, err = cfg.Exports.Resolve(handle, r.call.From); err == nil {
 		r.cred = o.Cred(r.call.Caller())
 	}

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"strings"
 	"testing"
 	"time"
 
@@ -138,6 +139,9 @@ func TestPermissionChangeElsewhereFencesLayout(t *testing.T) {
 	if err := write(); !errors.Is(err, nfsclient.ErrAcces) {
 		t.Fatalf("write after chmod: %v", err)
 	}
+	if _, err := servers[c.address(&l)].Commit(t.Context(), nfsclient.Handle(l.handle)); err != nil {
+		t.Errorf("commit of the earlier writes: %v", err)
+	}
 	// The open keeps its access, so the client gets a new layout.
 	c.ok(f.put(), layoutReturn(l.id, l.device, nfsstat.ErrAccess), layoutGet(f.id, proto.IOModeRW, 0, &l))
 	must(t, write())
@@ -146,6 +150,34 @@ func TestPermissionChangeElsewhereFencesLayout(t *testing.T) {
 	c.ok(f.put(), layoutGet(f.id, proto.IOModeRW, 0, &l))
 	if err := write(); !errors.Is(err, nfsclient.ErrStale) {
 		t.Fatalf("write with an expired layout: %v", err)
+	}
+}
+
+// No recall follows a truncation by a mount or another gateway, so the data server must notice it.
+func TestTruncateElsewhereIsSeenThroughLayout(t *testing.T) {
+	s, servers := startPNFS(t)
+	c, root := s.mount("a")
+	f, ctx := c.create(root, "f"), t.Context()
+	var l layout
+	c.ok(f.put(), layoutGet(f.id, proto.IOModeRW, 0, &l))
+	ds, h, mount := servers[c.address(&l)], nfsclient.Handle(l.handle), nfstest.Connect(t, client.Config{})
+	want := func(content string) {
+		t.Helper()
+		p := make([]byte, len(content)+1)
+		if n, eof, err := ds.Read(ctx, h, p, 0); err != nil || !eof || string(p[:n]) != content {
+			t.Errorf("the data server reads %d bytes, %.20q, %v, %v; want %.20q", n, p[:n], eof, err, content)
+		}
+		c.wantContent(f, content)
+	}
+	for _, size := range []int{10, 300_000} { // inline and in stripes
+		old := strings.Repeat("x", size)
+		value(ds.Write(ctx, h, []byte(old), 0, nfsclient.FileSync))
+		want(old)
+		value(mount.SetAttr(ctx, cfs.Cred{Enforce: true}, c.ino(f.handle), cfs.SetSize, cfs.Attr{Size: 2}))
+		want("xx")
+		value(ds.Write(ctx, h, []byte("y"), 4, nfsclient.Unstable))
+		value(ds.Commit(ctx, h))
+		want("xx\x00\x00y")
 	}
 }
 

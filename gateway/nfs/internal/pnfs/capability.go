@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/internal/xdr"
+	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -15,12 +16,6 @@ import (
 // ignores a recall. The metadata server recalls a layout after half of it, which leaves the other
 // half for clock differences.
 const CapabilityTTL = 2 * time.Minute
-
-// The rights in a sealed capability.
-const (
-	mayRead = 1 << iota
-	mayWrite
-)
 
 // Capability is the right to read or write a file through any data server.
 type Capability struct {
@@ -33,10 +28,10 @@ type Capability struct {
 func (c Capability) Seal(t *export.Table, e *export.Export, a *cfs.Attr) []byte {
 	var rights uint32
 	if c.Read {
-		rights |= mayRead
+		rights |= perm.Read
 	}
 	if c.Write {
-		rights |= mayWrite
+		rights |= perm.Write
 	}
 	var w xdr.Writer
 	w.Uint64(uint64(e.FS.Root()))
@@ -66,10 +61,13 @@ func NewChecker(t *export.Table, now func() time.Time) *Checker {
 	return c
 }
 
-// Check returns the file that a capability allows a client to read or write, and the credentials
-// with which to do so. The error is cfs.Access if a new layout may help, and export.ErrBadHandle or
-// cfs.Stale if the client should avoid this data server.
-func (c *Checker) Check(ctx context.Context, handle []byte, from netip.AddrPort, write bool) (o export.Object, _ cfs.Cred, _ error) {
+// Check returns the file on which a capability allows perm.Read or perm.Write, and the credentials
+// to use. The error is cfs.Access if a new layout may help, and export.ErrBadHandle or cfs.Stale if
+// the client should avoid this data server.
+//
+// want is 0 for COMMIT, which an outdated capability still allows. If it failed, the client would
+// repeat its writes elsewhere while the buffered copies here could still overwrite newer data.
+func (c *Checker) Check(ctx context.Context, handle []byte, from netip.AddrPort, want uint32) (o export.Object, _ cfs.Cred, _ error) {
 	const op = "check layout"
 	cred := cfs.Cred{UID: vfs.Nobody, GID: vfs.Nobody}
 	body, ok := c.table.Unseal(export.KindCapability, handle)
@@ -83,9 +81,11 @@ func (c *Checker) Check(ctx context.Context, handle []byte, from netip.AddrPort,
 	switch {
 	case err != nil:
 		return o, cred, cfs.E(op, cfs.Stale, err)
+	case want == 0:
+		return export.Object{Export: c.views[e], Ino: ino}, cred, nil
 	case c.now().Unix() >= expires:
 		return o, cred, cfs.Errorf(op, cfs.Stale, "the layout has expired")
-	case write && rights&mayWrite == 0 || !write && rights&mayRead == 0:
+	case rights&want == 0:
 		return o, cred, cfs.Errorf(op, cfs.Access, "the layout does not allow this access")
 	}
 	a, err := e.FS.GetAttr(ctx, ino)
