@@ -145,19 +145,31 @@ func (s *Server) lock(ctx context.Context, r *request) (status, error) {
 	if st, ok := s.poll(r); ok {
 		return st, nil
 	}
-	err := s.setLock(ctx, r, r.lock, false)
+	err := s.setLock(ctx, r, r.lock)
 	if r.block && errors.Is(err, cfs.Locked) {
 		return s.wait(r), nil
 	}
 	return granted, err
 }
 
-func (s *Server) setLock(ctx context.Context, r *request, l cfs.Lock, wait bool) error {
-	err := r.file.FS.SetLock(ctx, r.cred, r.ino, l, wait)
+func (s *Server) setLock(ctx context.Context, r *request, l cfs.Lock) error {
+	session, err := inOneSession(r.file.FS.Session, func() error { return r.file.FS.SetLock(ctx, r.cred, r.ino, l, false) })
 	if err == nil {
-		s.locks.set(r, l, r.file.FS.Session())
+		s.locks.set(r, l, session)
 	}
 	return err
+}
+
+// inOneSession repeats a successful request until the gateway's session is the same before and
+// after it, and returns that session. A lock that was recorded for a later session than the one
+// that got it could be reclaimed although it has been lost.
+func inOneSession(current func() cfs.SessionID, request func() error) (cfs.SessionID, error) {
+	for {
+		session := current()
+		if err := request(); err != nil || current() == session {
+			return session, err
+		}
+	}
 }
 
 func (s *Server) reclaim(ctx context.Context, r *request, held []cfs.Lock) error {
@@ -165,13 +177,14 @@ func (s *Server) reclaim(ctx context.Context, r *request, held []cfs.Lock) error
 	if slices.ContainsFunc(held, func(h cfs.Lock) bool { return h.Type == l.Type && h.Start <= l.Start && l.End <= h.End }) {
 		return nil // The client was notified twice.
 	}
-	if err := r.file.FS.ReclaimLock(ctx, r.cred, r.ino, l); err != nil {
+	session, err := inOneSession(r.file.FS.Session, func() error { return r.file.FS.ReclaimLock(ctx, r.cred, r.ino, l) })
+	if err != nil {
 		s.monitor.warnings.Do(func() {
 			s.cfg.Logger.Warn("an NFSv3 client has lost a lock", "client", r.peer.client, "ino", uint64(r.ino), "err", err)
 		})
 		return cfs.E("reclaim lock", cfs.NoLease, err)
 	}
-	s.locks.set(r, l, r.file.FS.Session())
+	s.locks.set(r, l, session)
 	return nil
 }
 
@@ -199,7 +212,7 @@ func (s *Server) restore(ctx context.Context, r *request, before []cfs.Lock) (er
 		added = without(added, old)
 		old.Start, old.End = max(old.Start, r.lock.Start), min(old.End, r.lock.End)
 		if old.Start <= old.End && old.Type != r.lock.Type {
-			err = errors.Join(err, s.setLock(ctx, r, old, false))
+			err = errors.Join(err, s.setLock(ctx, r, old))
 		}
 	}
 	for _, l := range added {

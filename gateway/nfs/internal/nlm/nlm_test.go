@@ -350,6 +350,22 @@ func TestLostSessionIsAnnounced(t *testing.T) {
 	want(t, f.Lock(ctx, l), nil)
 }
 
+func TestLockIsRepeatedIfTheSessionEndsMeanwhile(t *testing.T) {
+	for _, again := range []error{nil, cfs.Locked} {
+		current, calls := cfs.SessionID(1), 0
+		session, err := inOneSession(func() cfs.SessionID { return current }, func() error {
+			if calls++; calls > 1 {
+				return again
+			}
+			current++
+			return nil
+		})
+		if session != 2 || err != again || calls != 2 {
+			t.Errorf("session %d and error %v after %d calls, want 2 and %v after 2", session, err, calls, again)
+		}
+	}
+}
+
 func lockArgs(l nc.Lock) []byte {
 	var w xdr.Writer
 	w.String("id")

@@ -135,10 +135,11 @@ func (s *Server) abandon(match func(h host, state uint32) bool) (matching []*wai
 
 func (s *Server) runWaiter(w *waiter) {
 	defer close(w.settled)
-	err := w.file.FS.SetLock(w.ctx, w.cred, w.ino, w.lock, true)
+	fs := w.file.FS
+	session, err := inOneSession(fs.Session, func() error { return fs.SetLock(w.ctx, w.cred, w.ino, w.lock, true) })
 	before, _ := s.locks.held(w.request)
 	if err == nil {
-		s.locks.set(w.request, w.lock, w.file.FS.Session())
+		s.locks.set(w.request, w.lock, session)
 	}
 	w.outcome = statusOf(err)
 	close(w.decided)
