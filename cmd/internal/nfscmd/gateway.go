@@ -92,6 +92,7 @@ func (f *Flags) serve(ctx context.Context, g *Gateway, h Host) error {
 	port := cmp.Or(f.advertise.port, g.server.Addr().(*net.TCPAddr).Port)
 	addr, err := h.Announce(ctx, g.Client, protocol, host, port)
 	if err != nil {
+		h.Registerer.Unregister(reg) // The next attempt registers the same names.
 		return err
 	}
 	log.Info("serving NFS", "listen", g.server.Addr().String(), "advertise", addr, "exports", f.exports.String())

@@ -1,0 +1,56 @@
+package nfscmd
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/spf13/pflag"
+
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
+	"github.com/claudefs/claudefs/internal/nodetest"
+)
+
+// notifyingRegistry calls a function after each registration.
+type notifyingRegistry struct {
+	*prometheus.Registry
+	registered func()
+}
+
+func (r notifyingRegistry) Register(c prometheus.Collector) error {
+	defer r.registered()
+	return r.Registry.Register(c)
+}
+
+// The gateway inside a server repeats its start with the server's registry.
+func TestStartAfterLateFailure(t *testing.T) {
+	server, err := nodetest.Start(t.Context(), false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer server.Close()
+	var f Flags
+	fl := pflag.NewFlagSet("", pflag.ContinueOnError)
+	if f.Add(fl, ""); fl.Parse([]string{"--export", "/", "--listen", "127.0.0.1:0"}) != nil {
+		t.Fatal("the flags are invalid")
+	}
+	first, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	h := Host{Host: clientcmd.Host{
+		Client:     client.Config{Servers: server.ClientConfig().Servers, Logger: slog.New(slog.DiscardHandler)},
+		Registerer: notifyingRegistry{prometheus.NewRegistry(), cancel},
+	}}
+	if _, err := f.Start(first, h); !errors.Is(err, context.Canceled) {
+		t.Fatalf("the first start: %v, want it canceled", err)
+	}
+	g, err := f.Start(t.Context(), h)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := g.Close(t.Context()); err != nil {
+		t.Error(err)
+	}
+}
