@@ -22,7 +22,7 @@ const (
 	LevelDirectories
 	// LevelGateways adds the gateway role, and the transfer of a lock to a restarted gateway.
 	LevelGateways
-	// LevelObjects adds S3 access keys and content digests.
+	// LevelObjects adds S3 access keys, content digests, and initial times in OpCreate.
 	LevelObjects
 
 	// MaxLevel is the highest level that this build supports.

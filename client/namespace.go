@@ -213,9 +213,8 @@ func (c *Client) change(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr
 	return c.overlay(ctx, res[0].Attr, before)
 }
 
-// Create makes an inode of mode's type: a file, directory, device, FIFO, socket,
-// or a symbolic link to target. Without exclusive an existing regular file is
-// returned as it is.
+// Create creates an inode of mode's type: a file, directory, device, FIFO, socket, or a symbolic
+// link to target. If exclusive is false, it returns an existing regular file unchanged.
 func (c *Client) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode, rdev uint32, target string, exclusive bool) (cfs.Attr, error) {
 	op := cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: name, Exclusive: exclusive, Flags: cred.Umask, Lease: c.mayOwn(mode),
 		Attr: cfs.Attr{Mode: mode, UID: cred.UID, GID: cred.GID, Rdev: rdev}}
@@ -225,11 +224,27 @@ func (c *Client) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 	if a, ok, err := c.createBehind(ctx, cred, op); ok || err != nil {
 		return a, err
 	}
+	return c.commitCreate(ctx, cred, op)
+}
+
+// CreateWithTimes creates a regular file under a name that must not exist, and sets its access and
+// modification times in the same command. Below cfs.LevelObjects the times are ignored.
+func (c *Client) CreateWithTimes(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode uint32, atimeNS, mtimeNS int64) (cfs.Attr, error) {
+	mode = cfs.ModeRegular | mode&cfs.ModePerm
+	return c.commitCreate(ctx, cred, cfs.Op{
+		Kind: cfs.OpCreate, Dir: dir, Name: name, Exclusive: true, Flags: cred.Umask, Lease: c.mayOwn(mode),
+		Mask: cfs.SetAtime | cfs.SetMtime,
+		Attr: cfs.Attr{Mode: mode, UID: cred.UID, GID: cred.GID, AtimeNS: atimeNS, MtimeNS: mtimeNS},
+	})
+}
+
+// commitCreate sends an OpCreate and waits for its result.
+func (c *Client) commitCreate(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr, error) {
 	s := c.session.Load()
 	g := c.grantOf(s)
 	a, err := c.entryOp(ctx, cred, op)
 	if err == nil {
-		c.adopt(s, &a, dir, g, exclusive)
+		c.adopt(s, &a, op.Dir, g, op.Exclusive)
 	}
 	return a, err
 }

@@ -84,6 +84,21 @@ func (fs *FS) Mknod(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string
 	return fs.create(ctx, fs.export.storedCred(cred), dir, name, mode, rdev, "")
 }
 
+// CreateWithTimes creates a regular file under a name that must not exist, and sets its access and
+// modification times atomically with that. Below cfs.LevelObjects the times are ignored.
+func (fs *FS) CreateWithTimes(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode uint32, atimeNS, mtimeNS int64) (Result, error) {
+	cred = fs.export.storedCred(cred)
+	mode, err := fs.checkCreate(ctx, cred, dir, name, cfs.ModeRegular|mode&cfs.ModePerm)
+	if err != nil {
+		return Result{}, err
+	}
+	a, err := fs.c.CreateWithTimes(ctx, cred, dir, name, mode, atimeNS, mtimeNS)
+	if err != nil {
+		return Result{}, err
+	}
+	return Result{Attr: fs.export.callerAttr(a), Dir: fs.dirAttr(ctx, dir)}, nil
+}
+
 func (fs *FS) create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode, rdev uint32, target string) (Result, error) {
 	a, err := fs.newInode(ctx, cred, dir, name, mode, rdev, target)
 	if err != nil {
@@ -94,19 +109,25 @@ func (fs *FS) create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name strin
 
 // newInode creates an inode under a name that must not exist.
 func (fs *FS) newInode(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode, rdev uint32, target string) (cfs.Attr, error) {
+	mode, err := fs.checkCreate(ctx, cred, dir, name, mode)
+	if err != nil {
+		return cfs.Attr{}, err
+	}
+	return fs.c.Create(ctx, cred, dir, name, mode, rdev, target, true)
+}
+
+// checkCreate checks that the caller may create an inode, and returns the mode to give it.
+func (fs *FS) checkCreate(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode uint32) (uint32, error) {
 	const op = "create"
 	d, err := fs.parentFor(ctx, op, cred, dir, name)
 	if err != nil {
-		return cfs.Attr{}, err
+		return 0, err
 	}
 	var denied error
 	if t := mode & cfs.ModeType; (t == cfs.ModeChar || t == cfs.ModeBlock) && cred.UID != 0 {
 		denied = fail(op, cfs.Permission)
 	}
-	if err := fs.checkAdd(ctx, op, cred, &d, name, denied); err != nil {
-		return cfs.Attr{}, err
-	}
-	return fs.c.Create(ctx, cred, dir, name, perm.CreateMode(cred, &d.Attr, mode), rdev, target, true)
+	return perm.CreateMode(cred, &d.Attr, mode), fs.checkAdd(ctx, op, cred, &d, name, denied)
 }
 
 // Link gives an inode another name.

@@ -135,11 +135,19 @@ func (t *tx) ownNew(n, dir *inode, umask uint32) cfs.Kind {
 	return t.inheritACL(n, dir, umask)
 }
 
-// newInode makes the inode that op describes, in dir, which it may change.
+// newInode returns the inode that op creates in dir. It may change the link count of dir.
 func (t *tx) newInode(op *cfs.Op, dir *inode) (*inode, cfs.Kind) {
 	n := &inode{}
 	n.Attr = cfs.Attr{Mode: op.Attr.Mode & (cfs.ModeType | cfs.ModePerm), Nlink: 1, UID: op.Attr.UID, GID: op.Attr.GID,
 		Map: 1, AtimeNS: t.now, MtimeNS: t.now, CtimeNS: t.now, BtimeNS: t.now}
+	if op.Mask != 0 && t.level() >= cfs.LevelObjects {
+		if op.Mask&cfs.SetAtime != 0 {
+			n.AtimeNS = op.Attr.AtimeNS
+		}
+		if op.Mask&cfs.SetMtime != 0 {
+			n.MtimeNS = op.Attr.MtimeNS
+		}
+	}
 	if op.Lease && (n.IsDir() || n.IsRegular()) {
 		n.Owner = t.sess
 	}
