@@ -118,6 +118,17 @@ func TestCreate(t *testing.T) {
 	wantErr(t, errOf(other.CreateExclusive(ctx, g.root, "x", verifier+1)), nc.ErrExist)
 }
 
+// If a second commit stored the verifier, a crash before it would make the client's retransmission
+// fail with EEXIST, and leave a lock file that has no holder.
+func TestExclusiveCreateIsOneCommit(t *testing.T) {
+	g, ctx := start(t, Config{}), t.Context()
+	created := value(g.As(alice).CreateExclusive(ctx, g.root, "x", 7<<32|9)).Attr
+	a := value(nfstest.Connect(t, client.Config{}).GetAttr(ctx, cfs.Ino(created.FileID)))
+	if a.CtimeNS != a.BtimeNS || a.AtimeNS != 7e9 || a.MtimeNS != 9e9 {
+		t.Errorf("the file has %+v, want the verifier and no change since its creation", a)
+	}
+}
+
 func TestNamespace(t *testing.T) {
 	g, ctx := start(t, Config{}), t.Context()
 	dir := value(g.Mkdir(ctx, g.root, "d", nc.Mode(0o750)))

@@ -1,5 +1,5 @@
 // Package export holds what all NFS protocols of a gateway share: the exported directories, who may
-// use them, and the file handles that name their files.
+// use them, the file handles that name their files, and the rules of ACCESS and of creating files.
 //
 // A file handle holds the inode numbers of a file and of its export's root, and a MAC under a key
 // that all gateways of a cluster have. It is therefore valid on every gateway that exports the same

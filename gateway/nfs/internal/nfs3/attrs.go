@@ -1,13 +1,11 @@
 package nfs3
 
 import (
-	"errors"
 	"math"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
-	"github.com/claudefs/claudefs/perm"
 )
 
 func (r *request) getAttr() error {
@@ -34,45 +32,14 @@ func (r *request) setAttr() error {
 	case guarded && ctime != wireTime(before.attr.CtimeNS):
 		return nfsstat.ErrNotSync
 	case before.attr.Mode&cfs.ModeType == cfs.ModeSymlink:
-		n.mask &^= cfs.SetMode
+		n.Mask &^= cfs.SetMode
 	}
-	after, err := r.apply(o, n)
+	after, err := o.Apply(r.ctx, r.cred, n.Change)
 	if err == nil {
 		r.putWCC(&before, &after)
 	}
 	return err
 }
-
-// apply sets attributes. The owner of a file may set its size whatever the mode is, because the
-// client may have opened it before the mode changed.
-func (r *request) apply(o export.Object, n newAttrs) (cfs.Attr, error) {
-	a, err := o.FS.SetAttr(r.ctx, r.cred, o.Ino, n.mask, n.to)
-	if n.mask&cfs.SetSize == 0 || !errors.Is(err, cfs.Access) {
-		return a, err
-	}
-	if err := o.FS.Truncate(r.ctx, r.cred, o.Ino, n.to.Size); err != nil {
-		return a, err
-	}
-	return o.FS.SetAttr(r.ctx, r.cred, o.Ino, n.mask&^cfs.SetSize, n.to)
-}
-
-// The bits of ACCESS.
-const (
-	accessRead = 1 << iota
-	accessLookup
-	accessModify
-	accessExtend
-	accessDelete
-	accessExecute
-)
-
-// accessRule gives the permissions that some bits of ACCESS need.
-type accessRule struct{ bits, want uint32 }
-
-var (
-	fileRules = []accessRule{{accessRead, perm.Read}, {accessModify | accessExtend, perm.Write}, {accessExecute, perm.Exec}}
-	dirRules  = []accessRule{{accessRead, perm.Read}, {accessModify | accessExtend | accessDelete, perm.Write}, {accessLookup, perm.Exec}}
-)
 
 func (r *request) access() error {
 	handle, asked := r.handle(), r.args.Uint32()
@@ -80,26 +47,12 @@ func (r *request) access() error {
 	if err != nil {
 		return err
 	}
-	rules := fileRules
-	if a.IsDir() {
-		rules = dirRules
-	}
-	var granted uint32
-	for _, rule := range rules {
-		if asked&rule.bits == 0 {
-			continue
-		}
-		switch err := o.FS.Access(r.ctx, r.cred, o.Ino, rule.want); cfs.KindOf(err) {
-		case cfs.KindOK:
-			granted |= asked & rule.bits
-		case cfs.Access, cfs.ReadOnly:
-		default:
-			return err
-		}
-	}
+	_, granted, err := export.Access(&a, asked&export.FileRights, func(want uint32) error {
+		return o.FS.Access(r.ctx, r.cred, o.Ino, want)
+	})
 	r.putPostOp(&a)
 	r.reply.Uint32(granted)
-	return nil
+	return err
 }
 
 // beginInfo decodes the only argument of a procedure, and writes the attributes with which its

@@ -83,39 +83,38 @@ func (r *request) putHandle(ino cfs.Ino) {
 
 // newAttrs is a decoded sattr3.
 type newAttrs struct {
-	mask    cfs.SetMask
-	to      cfs.Attr
+	export.Change
 	invalid bool // a time is out of range
 }
 
 func (r *request) newAttrs() (n newAttrs) {
 	isSet := func(bit cfs.SetMask) bool {
 		if r.args.Bool() {
-			n.mask |= bit
+			n.Mask |= bit
 		}
-		return n.mask&bit != 0
+		return n.Mask&bit != 0
 	}
 	if isSet(cfs.SetMode) {
-		n.to.Mode = r.args.Uint32() & cfs.ModePerm
+		n.To.Mode = r.args.Uint32() & cfs.ModePerm
 	}
 	if isSet(cfs.SetUID) {
-		n.to.UID = r.args.Uint32()
+		n.To.UID = r.args.Uint32()
 	}
 	if isSet(cfs.SetGID) {
-		n.to.GID = r.args.Uint32()
+		n.To.GID = r.args.Uint32()
 	}
 	if isSet(cfs.SetSize) {
-		n.to.Size = r.args.Uint64()
+		n.To.Size = r.args.Uint64()
 	}
 	// As for chown(2), an ID of -1 changes nothing.
-	if n.to.UID == math.MaxUint32 {
-		n.mask &^= cfs.SetUID
+	if n.To.UID == math.MaxUint32 {
+		n.Mask &^= cfs.SetUID
 	}
-	if n.to.GID == math.MaxUint32 {
-		n.mask &^= cfs.SetGID
+	if n.To.GID == math.MaxUint32 {
+		n.Mask &^= cfs.SetGID
 	}
-	n.to.AtimeNS = r.newTime(&n, cfs.SetAtime, cfs.SetAtimeNow)
-	n.to.MtimeNS = r.newTime(&n, cfs.SetMtime, cfs.SetMtimeNow)
+	n.To.AtimeNS = r.newTime(&n, cfs.SetAtime, cfs.SetAtimeNow)
+	n.To.MtimeNS = r.newTime(&n, cfs.SetMtime, cfs.SetMtimeNow)
 	return n
 }
 
@@ -123,10 +122,10 @@ func (r *request) newTime(n *newAttrs, given, now cfs.SetMask) (ns int64) {
 	switch r.args.Uint32() {
 	case dontChange:
 	case serverTime:
-		n.mask |= now
+		n.Mask |= now
 	case clientTime:
 		seconds, fraction := int64(r.args.Uint32()), int64(r.args.Uint32())
-		n.mask |= given
+		n.Mask |= given
 		n.invalid = n.invalid || fraction >= nsPerSecond
 		return seconds*nsPerSecond + fraction
 	default:

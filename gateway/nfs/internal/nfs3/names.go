@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
@@ -14,9 +13,6 @@ import (
 
 // The values of createmode3.
 const createUnchecked, createGuarded, createExclusive = 0, 1, 2
-
-// The modes of files for which the client gives none.
-const defaultFileMode, defaultDirMode = 0o600, 0o700
 
 func (r *request) lookup() error {
 	handle, name := r.handle(), r.name()
@@ -32,14 +28,6 @@ func (r *request) lookup() error {
 	r.putPostOp(&a)
 	r.putPostOp(&dirAttr)
 	return nil
-}
-
-// mode returns the mode to create an inode with.
-func (n *newAttrs) mode(fallback uint32) uint32 {
-	if n.mask&cfs.SetMode == 0 {
-		return fallback
-	}
-	return n.to.Mode
 }
 
 // add runs a procedure that adds a name. create returns the inode with all its attributes set.
@@ -64,95 +52,62 @@ func (r *request) add(handle []byte, name string, n *newAttrs, create func(dir e
 	return nil
 }
 
-// initialize sets the attributes of a new inode other than its mode, unless err is set. As in other
-// servers, an owner or group that the caller may not set is ignored.
-func (r *request) initialize(n newAttrs, result vfs.Result, err error) (vfs.Result, error) {
-	if err != nil {
-		return result, err
-	}
-	a := &result.Attr
-	n.mask &^= cfs.SetMode | cfs.SetAtimeNow | cfs.SetMtimeNow
-	if n.to.Size == 0 || !a.IsRegular() {
-		n.mask &^= cfs.SetSize
-	}
-	if n.to.UID == a.UID {
-		n.mask &^= cfs.SetUID
-	}
-	if n.to.GID == a.GID {
-		n.mask &^= cfs.SetGID
-	}
-	if n.mask == 0 {
-		return result, nil
-	}
-	o := export.Object{Export: r.objects[0].Export, Ino: a.Ino}
-	if *a, err = r.apply(o, n); errors.Is(err, cfs.Permission) {
-		n.mask &^= cfs.SetUID | cfs.SetGID
-		*a, err = r.apply(o, n)
-	}
-	return result, err
+// addNode runs a procedure that creates an inode under a name that must not exist.
+func (r *request) addNode(handle []byte, name string, n *newAttrs, node export.Node) error {
+	node.Change = n.Change
+	return r.add(handle, name, n, func(dir export.Object) (vfs.Result, error) { return dir.Create(r.ctx, r.cred, name, node) })
 }
 
 func (r *request) create() error {
 	handle, name, how := r.handle(), r.name(), r.args.Uint32()
-	var n newAttrs
-	switch how {
-	case createUnchecked, createGuarded:
-		n = r.newAttrs()
-	case createExclusive: // The verifier is stored in the times, which the client then sets.
-		n.mask = cfs.SetAtime | cfs.SetMtime
-		n.to.AtimeNS, n.to.MtimeNS = int64(r.args.Uint32())*nsPerSecond, int64(r.args.Uint32())*nsPerSecond
-	default:
+	if how == createExclusive {
+		verifier := r.args.Uint64()
+		return r.add(handle, name, new(newAttrs), func(dir export.Object) (vfs.Result, error) {
+			result, _, err := dir.CreateExclusive(r.ctx, r.cred, name, export.Change{}, verifier)
+			return result, err
+		})
+	}
+	if how != createUnchecked && how != createGuarded {
 		r.args.Fail()
 	}
+	n := r.newAttrs()
 	return r.add(handle, name, &n, func(dir export.Object) (vfs.Result, error) {
 		for {
-			result, err := dir.FS.Mknod(r.ctx, r.cred, dir.Ino, name, cfs.ModeRegular|n.mode(defaultFileMode), 0)
+			result, err := dir.Create(r.ctx, r.cred, name, export.Node{Type: cfs.ModeRegular, Change: n.Change})
 			if how == createGuarded || !errors.Is(err, cfs.Exists) {
-				return r.initialize(n, result, err)
+				return result, err
 			}
 			// If the name has been removed meanwhile, the next attempt can create it.
-			if result.Attr, err = r.reuse(dir, name, how, n); nfsstat.Of(err) != nfsstat.ErrNoEnt {
+			if result.Attr, err = r.reuse(dir, name, n); nfsstat.Of(err) != nfsstat.ErrNoEnt {
 				return result, err
 			}
 		}
 	})
 }
 
-// reuse returns the existing file that satisfies an unchecked or exclusive CREATE.
-func (r *request) reuse(dir export.Object, name string, how uint32, n newAttrs) (cfs.Attr, error) {
+// reuse returns the existing file that satisfies an unchecked CREATE.
+func (r *request) reuse(dir export.Object, name string, n newAttrs) (cfs.Attr, error) {
 	a, err := dir.FS.Lookup(r.ctx, r.cred, dir.Ino, name)
 	switch {
 	case err != nil:
 		return a, err
-	case !a.IsRegular(), how == createExclusive && (a.AtimeNS != n.to.AtimeNS || a.MtimeNS != n.to.MtimeNS || a.Size != 0):
+	case !a.IsRegular():
 		return a, nfsstat.ErrExist
-	case n.mask&cfs.SetSize == 0:
+	case n.Mask&cfs.SetSize == 0:
 		return a, nil
 	}
 	// This is open(2) with O_TRUNC, so even the owner needs write permission.
-	return dir.FS.SetAttr(r.ctx, r.cred, a.Ino, cfs.SetSize, n.to)
+	return dir.FS.SetAttr(r.ctx, r.cred, a.Ino, cfs.SetSize, n.To)
 }
 
 func (r *request) mkdir() error {
 	handle, name, n := r.handle(), r.name(), r.newAttrs()
-	return r.add(handle, name, &n, func(dir export.Object) (vfs.Result, error) {
-		result, err := dir.FS.Mkdir(r.ctx, r.cred, dir.Ino, name, n.mode(defaultDirMode))
-		return r.initialize(n, result, err)
-	})
+	return r.addNode(handle, name, &n, export.Node{Type: cfs.ModeDir})
 }
 
 func (r *request) symlink() error {
 	handle, name, n, target := r.handle(), r.name(), r.newAttrs(), r.name()
-	return r.add(handle, name, &n, func(dir export.Object) (vfs.Result, error) {
-		switch {
-		case len(target) > cfs.MaxSymlink:
-			return vfs.Result{}, nfsstat.ErrNameTooLong
-		case strings.ContainsRune(target, 0): // The kernel of a mount could not return it.
-			return vfs.Result{}, nfsstat.ErrInval
-		}
-		result, err := dir.FS.Symlink(r.ctx, r.cred, dir.Ino, name, target)
-		return r.initialize(n, result, err)
-	})
+	return r.addNode(handle, name, &n, export.Node{Type: cfs.ModeSymlink, Target: target})
 }
 
 func (r *request) mknod() error {
@@ -178,8 +133,7 @@ func (r *request) mknod() error {
 			return vfs.Result{}, nfsstat.ErrInval
 		}
 		rdev := minor&0xff | major<<8 | minor&^0xff<<12
-		result, err := dir.FS.Mknod(r.ctx, r.cred, dir.Ino, name, typeBits|n.mode(defaultFileMode), rdev)
-		return r.initialize(n, result, err)
+		return dir.Create(r.ctx, r.cred, name, export.Node{Type: typeBits, Rdev: rdev, Change: n.Change})
 	})
 }
 

@@ -231,74 +231,35 @@ func (c *compound) writeFlavors(st nfsstat.Status) nfsstat.Status {
 	return st
 }
 
-// The rights of ACCESS.
-const (
-	accessRead = 1 << iota
-	accessLookup
-	accessModify
-	accessExtend
-	accessDelete
-	accessExecute
-	accessXattrRead
-	accessXattrWrite
-	accessXattrList
-)
-
-// accessCheck is the permissions that some rights need.
-type accessCheck struct{ rights, want uint32 }
-
-var (
-	fileChecks = [...]accessCheck{
-		{accessRead, perm.Read}, {accessModify | accessExtend, perm.Write}, {accessExecute, perm.Exec},
-		{accessXattrRead | accessXattrList, perm.Read}, {accessXattrWrite, perm.Write},
-	}
-	dirChecks = [...]accessCheck{
-		{accessRead, perm.Read}, {accessModify | accessExtend | accessDelete, perm.Write | perm.Exec}, {accessLookup, perm.Exec},
-		{accessXattrRead | accessXattrList, perm.Read}, {accessXattrWrite, perm.Write},
-	}
-)
-
 func (c *compound) access(ctx context.Context) nfsstat.Status {
 	asked := c.args.Uint32()
 	if c.minor == 1 {
-		asked &= accessXattrRead - 1
+		asked &= export.FileRights
 	}
 	a, st := c.attrOf(ctx, &c.current)
 	if st = cmp.Or(c.decoded(), st); st != nfsstat.OK {
 		return st
 	}
-	checks := fileChecks
-	if a.IsDir() {
-		checks = dirChecks
-	}
-	var supported, allowed uint32
-	for _, check := range checks {
-		if check.rights&asked == 0 {
-			continue
-		}
-		supported |= check.rights & asked
-		switch st := c.permitted(ctx, check.want); st {
-		case nfsstat.OK:
-			allowed |= check.rights & asked
-		case nfsstat.ErrAccess, nfsstat.ErrROFS:
-		default:
-			return st
-		}
-	}
+	supported, allowed, err := export.Access(&a, asked, func(want uint32) error { return c.checkAccess(ctx, want) })
 	c.res.Uint32(supported)
 	c.res.Uint32(allowed)
-	return nfsstat.OK
+	return c.status(err)
 }
 
-// permitted checks the caller's permissions on the current file.
-func (c *compound) permitted(ctx context.Context, want uint32) nfsstat.Status {
+// checkAccess checks the caller's permissions on the current file.
+func (c *compound) checkAccess(ctx context.Context, want uint32) error {
 	switch {
 	case c.current.pseudo == nil:
-		return c.status(c.current.FS.Access(ctx, c.cred(), c.current.Ino, want))
+		return c.current.FS.Access(ctx, c.cred(), c.current.Ino, want)
 	case want&perm.Write != 0:
-		return nfsstat.ErrROFS
+		return cfs.ReadOnly
 	}
-	return nfsstat.OK
+	return nil
+}
+
+// permitted is like checkAccess, but returns a status.
+func (c *compound) permitted(ctx context.Context, want uint32) nfsstat.Status {
+	return c.status(c.checkAccess(ctx, want))
 }
 
 // fileIO returns the file system through which the caller may read or write the current file with

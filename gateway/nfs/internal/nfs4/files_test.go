@@ -95,6 +95,34 @@ func TestExclusiveCreate(t *testing.T) {
 	}
 }
 
+// The gateway has crashed after the commit that creates the file, and before the one for its size.
+func TestExclusiveCreateResumes(t *testing.T) {
+	s := start(t, options{})
+	c, root := s.mount("a")
+	value(s.cluster.CreateWithTimes(t.Context(), cfs.Cred{}, c.ino(root), "f", 0o600, 7e9, 9e9))
+	for range 2 {
+		var size uint64
+		open := new(file).open("owner", proto.ShareWrite, 0, true, proto.CreateExclusive41, uint64(7<<32|9),
+			attr(proto.AttrSize, uint64(5)), proto.ClaimNull, "f")
+		if c.ok(putFH(root), open, getAttr(proto.AttrSize, &size)); size != 5 {
+			t.Errorf("size = %d, want 5", size)
+		}
+	}
+}
+
+// A create that has taken effect must not report an error.
+func TestCreateIgnoresForbiddenOwner(t *testing.T) {
+	c, root := start(t, options{}).mount("a")
+	c.cred.UID = 1000
+	var set proto.Bitmap
+	var owner string
+	given := attrs{proto.BitmapOf(proto.AttrMode, proto.AttrOwner), []any{0o755, "7"}}
+	c.ok(putFH(root), newOp(proto.OpCreate, proto.TypeDir, "d", given).into(20, &set), getAttr(proto.AttrOwner, &owner))
+	if owner != "1000" || set != proto.BitmapOf(proto.AttrMode) {
+		t.Errorf("owner %q, attributes set %x", owner, set)
+	}
+}
+
 func TestShareReservations(t *testing.T) {
 	s := start(t, options{})
 	a, root := s.mount("a")
@@ -133,6 +161,7 @@ func TestNamespace(t *testing.T) {
 	c.want(nfsstat.ErrSymlink, putFH(dir), lookup("l"), lookup("x"))
 	c.want(nfsstat.ErrBadName, putFH(root), lookup(".."))
 	c.want(nfsstat.ErrBadName, putFH(root), mkdir("a/b"))
+	c.want(nfsstat.ErrInval, putFH(root), newOp(proto.OpCreate, proto.TypeSymlink, "a\x00b", "nul", attrs{}))
 	c.want(nfsstat.ErrNameTooLong, putFH(root), mkdir(strings.Repeat("x", 256)))
 	c.want(nfsstat.ErrBadOwner, f.put(), setAttr(f.id, attr(proto.AttrOwner, "alice@example")))
 	c.want(nfsstat.ErrAttrNotSupp, f.put(), setAttr(f.id, attr(proto.AttrACL, 0)))

@@ -8,14 +8,10 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/vfs"
-)
-
-// The modes of new files for which the client gives none.
-const (
-	defaultFileMode = 0o600
-	defaultDirMode  = 0o700
 )
 
 // changeableDir returns the attributes of a directory that is about to be changed.
@@ -38,56 +34,37 @@ func (c *compound) writeChangeInfo(before, after *cfs.Attr) {
 	c.res.Uint64(vfs.ChangeAttr(after))
 }
 
-// modeOr returns the requested mode, or a default.
-func (ch *attrChange) modeOr(mode uint32) uint32 {
-	if ch.mask&cfs.SetMode != 0 {
-		return ch.to.Mode
+// appliedTo returns the attributes that a new inode has been given. An owner or group that the
+// caller may not set has been ignored.
+func (ch *attrChange) appliedTo(a *cfs.Attr) proto.Bitmap {
+	var ignored proto.Bitmap
+	if a.UID != ch.To.UID {
+		ignored.Add(proto.AttrOwner)
 	}
-	return mode
+	if a.GID != ch.To.GID {
+		ignored.Add(proto.AttrOwnerGroup)
+	}
+	return ch.set.Without(ignored)
 }
 
-// initAttrs sets the attributes that the creation of an inode has not set.
-func (c *compound) initAttrs(ctx context.Context, ino cfs.Ino, ch *attrChange) error {
-	mask := ch.mask &^ (cfs.SetMode | cfs.SetSize | cfs.SetAtimeNow | cfs.SetMtimeNow)
-	if ch.to.Size > 0 {
-		if err := c.current.FS.Truncate(ctx, c.cred(), ino, ch.to.Size); err != nil {
-			return err
-		}
-	}
-	if mask == 0 {
-		return nil
-	}
-	_, err := c.current.FS.SetAttr(ctx, c.cred(), ino, mask, ch.to)
-	return err
-}
-
-// newNode is the type of the inode that CREATE is to make.
-type newNode struct {
-	mode, rdev uint32
-	target     string
-}
-
-func (c *compound) readNewNode() (n newNode, _ nfsstat.Status) {
+// readNode decodes the type of the inode that CREATE is to create.
+func (c *compound) readNode() (n export.Node, _ nfsstat.Status) {
 	typ := c.args.Uint32()
 	for mode, t := range fileTypes {
 		if t == typ {
-			n.mode = mode
+			n.Type = mode
 		}
 	}
-	switch n.mode {
+	switch n.Type {
 	case 0, cfs.ModeRegular:
 		return n, nfsstat.ErrBadType
 	case cfs.ModeBlock, cfs.ModeChar:
 		rdev := unix.Mkdev(c.args.Uint32(), c.args.Uint32())
-		if n.rdev = uint32(rdev); rdev > math.MaxUint32 {
+		if n.Rdev = uint32(rdev); rdev > math.MaxUint32 {
 			return n, nfsstat.ErrInval
 		}
 	case cfs.ModeSymlink:
-		target := c.args.Opaque(maxMessageBytes)
-		if len(target) > cfs.MaxSymlink {
-			return n, nfsstat.ErrNameTooLong
-		}
-		if n.target = string(target); n.target == "" {
+		if n.Target = c.args.String(maxMessageBytes); n.Target == "" {
 			return n, nfsstat.ErrInval
 		}
 	}
@@ -95,32 +72,21 @@ func (c *compound) readNewNode() (n newNode, _ nfsstat.Status) {
 }
 
 func (c *compound) create(ctx context.Context) nfsstat.Status {
-	node, nodeStatus := c.readNewNode()
+	node, nodeStatus := c.readNode()
 	name, nameStatus := c.readName()
 	ch, st := c.readAttrChange()
-	if ch.to.Size > 0 {
+	if ch.To.Size > 0 {
 		st = nfsstat.ErrInval
 	}
 	before, dirStatus := c.changeableDir(ctx, &c.current)
 	if st = cmp.Or(c.decoded(), dirStatus, nodeStatus, nameStatus, st); st != nfsstat.OK {
 		return st
 	}
-	var r vfs.Result
-	var err error
-	switch fs, dir := c.current.FS, c.current.Ino; node.mode {
-	case cfs.ModeDir:
-		r, err = fs.Mkdir(ctx, c.cred(), dir, name, ch.modeOr(defaultDirMode))
-	case cfs.ModeSymlink:
-		r, err = fs.Symlink(ctx, c.cred(), dir, name, node.target)
-	default:
-		r, err = fs.Mknod(ctx, c.cred(), dir, name, node.mode|ch.modeOr(defaultFileMode), node.rdev)
-	}
-	if err == nil {
-		err = c.initAttrs(ctx, r.Attr.Ino, &ch)
-	}
+	node.Change = ch.Change
+	r, err := c.current.Create(ctx, c.cred(), name, node)
 	c.current = c.reach(c.current.Export, r.Attr.Ino, r.Attr.Mode)
 	c.writeChangeInfo(&before, &r.Dir)
-	ch.set.Write(c.res)
+	ch.appliedTo(&r.Attr).Write(c.res)
 	return c.status(err)
 }
 

@@ -4,14 +4,14 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"math"
-	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/vfs"
 )
 
 // The bits of a share access that concern delegations.
@@ -116,7 +116,7 @@ func (c *compound) open(ctx context.Context) nfsstat.Status {
 	c.current = c.reach(c.current.Export, f.Ino, f.Mode)
 	var set proto.Bitmap
 	if f.created || a.exclusive() {
-		set = a.attrs.set
+		set = a.attrs.appliedTo(&f.Attr)
 	}
 	if !f.created {
 		st = c.prepareExisting(ctx, &a, f.own, &set)
@@ -178,46 +178,35 @@ func (c *compound) findOrCreate(ctx context.Context, a *openArgs) (f opened, st 
 	f.dirAfter = f.dirBefore
 	if a.create {
 		err := c.createFile(ctx, a, &f)
-		if !errors.Is(err, cfs.Exists) || a.how == proto.CreateGuarded {
+		if !errors.Is(err, cfs.Exists) || a.how != proto.CreateUnchecked {
 			return f, c.status(err)
 		}
 	}
 	var err error
 	f.Attr, err = c.current.FS.Lookup(ctx, c.cred(), c.current.Ino, a.name)
-	switch atime, mtime := verifierTimes(a.verifier); {
-	case a.create && errors.Is(err, cfs.NotFound): // Another client has removed it in between.
+	if a.create && errors.Is(err, cfs.NotFound) { // Another client has removed it in between.
 		return f, nfsstat.ErrDelay
-	case err == nil && a.exclusive():
-		if f.own = f.IsRegular() && f.Size == a.attrs.to.Size && f.AtimeNS == atime && f.MtimeNS == mtime; !f.own {
-			return f, nfsstat.ErrExist
-		}
 	}
 	return f, c.status(err)
 }
 
-func (c *compound) createFile(ctx context.Context, a *openArgs, f *opened) error {
-	ch := a.attrs
-	r, err := c.current.FS.Mknod(ctx, c.cred(), c.current.Ino, a.name, cfs.ModeRegular|ch.modeOr(defaultFileMode), 0)
-	if err != nil {
-		return err
-	}
-	f.Attr, f.dirAfter, f.created = r.Attr, r.Dir, true
+func (c *compound) createFile(ctx context.Context, a *openArgs, f *opened) (err error) {
+	var r vfs.Result
 	if a.exclusive() {
-		ch.mask |= cfs.SetAtime | cfs.SetMtime
-		ch.to.AtimeNS, ch.to.MtimeNS = verifierTimes(a.verifier)
+		r, f.created, err = c.current.CreateExclusive(ctx, c.cred(), a.name, a.attrs.Change, a.verifier)
+	} else {
+		r, err = c.current.Create(ctx, c.cred(), a.name, export.Node{Type: cfs.ModeRegular, Change: a.attrs.Change})
+		f.created = err == nil
 	}
-	return c.initAttrs(ctx, f.Ino, &ch)
-}
-
-// verifierTimes returns the times in which a file keeps the verifier of an exclusive create, so
-// that a retry can be recognized after a restart.
-func verifierTimes(verifier uint64) (atimeNS, mtimeNS int64) {
-	return int64(verifier>>32) * int64(time.Second), int64(verifier&math.MaxUint32) * int64(time.Second)
+	if f.Attr, f.own = r.Attr, err == nil; f.created {
+		f.dirAfter = r.Dir
+	}
+	return err
 }
 
 // prepareExisting checks that the caller may open the current file, and truncates it if asked to.
 func (c *compound) prepareExisting(ctx context.Context, a *openArgs, own bool, set *proto.Bitmap) nfsstat.Status {
-	truncate := a.create && !a.exclusive() && a.attrs.mask&cfs.SetSize != 0 && a.attrs.to.Size == 0
+	truncate := a.create && !a.exclusive() && a.attrs.Mask&cfs.SetSize != 0 && a.attrs.To.Size == 0
 	needed := a.OpenRequest
 	if truncate {
 		needed.Access |= proto.ShareWrite

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/xdr"
@@ -16,9 +17,8 @@ import (
 
 // attrChange is the attributes that a client wants to set.
 type attrChange struct {
-	set  proto.Bitmap
-	mask cfs.SetMask
-	to   cfs.Attr
+	set proto.Bitmap
+	export.Change
 }
 
 // readAttrChange decodes attributes. It consumes them even if they are unacceptable.
@@ -43,19 +43,19 @@ func (c *compound) readAttrChange() (ch attrChange, st nfsstat.Status) {
 func (ch *attrChange) read(a proto.Attr, r *xdr.Reader) nfsstat.Status {
 	switch a {
 	case proto.AttrSize:
-		if ch.mask, ch.to.Size = ch.mask|cfs.SetSize, r.Uint64(); ch.to.Size > cfs.MaxFileSize {
+		if ch.Mask, ch.To.Size = ch.Mask|cfs.SetSize, r.Uint64(); ch.To.Size > cfs.MaxFileSize {
 			return nfsstat.ErrFBig
 		}
 	case proto.AttrMode:
-		ch.mask, ch.to.Mode = ch.mask|cfs.SetMode, r.Uint32()&cfs.ModePerm
+		ch.Mask, ch.To.Mode = ch.Mask|cfs.SetMode, r.Uint32()&cfs.ModePerm
 	case proto.AttrOwner:
-		return ch.readID(r, cfs.SetUID, &ch.to.UID)
+		return ch.readID(r, cfs.SetUID, &ch.To.UID)
 	case proto.AttrOwnerGroup:
-		return ch.readID(r, cfs.SetGID, &ch.to.GID)
+		return ch.readID(r, cfs.SetGID, &ch.To.GID)
 	case proto.AttrTimeAccessSet:
-		return ch.readTime(r, cfs.SetAtime, cfs.SetAtimeNow, &ch.to.AtimeNS)
+		return ch.readTime(r, cfs.SetAtime, cfs.SetAtimeNow, &ch.To.AtimeNS)
 	case proto.AttrTimeModifySet:
-		return ch.readTime(r, cfs.SetMtime, cfs.SetMtimeNow, &ch.to.MtimeNS)
+		return ch.readTime(r, cfs.SetMtime, cfs.SetMtimeNow, &ch.To.MtimeNS)
 	}
 	return nfsstat.OK
 }
@@ -69,7 +69,7 @@ func (ch *attrChange) readID(r *xdr.Reader, bit cfs.SetMask, id *uint32) nfsstat
 	case err != nil || n == math.MaxUint32:
 		return nfsstat.ErrBadOwner
 	}
-	ch.mask, *id = ch.mask|bit, uint32(n)
+	ch.Mask, *id = ch.Mask|bit, uint32(n)
 	return nfsstat.OK
 }
 
@@ -77,14 +77,14 @@ func (ch *attrChange) readID(r *xdr.Reader, bit cfs.SetMask, id *uint32) nfsstat
 func (ch *attrChange) readTime(r *xdr.Reader, given, now cfs.SetMask, ns *int64) nfsstat.Status {
 	const second, maxSeconds = int64(time.Second), math.MaxInt64/int64(time.Second) - 1
 	if fromClient := r.Bool(); !fromClient {
-		ch.mask |= now
+		ch.Mask |= now
 		return nfsstat.OK
 	}
 	seconds, nanos := int64(r.Uint64()), int64(r.Uint32())
 	if nanos >= second {
 		return nfsstat.ErrInval
 	}
-	ch.mask, *ns = ch.mask|given, min(max(seconds, -maxSeconds), maxSeconds)*second+nanos
+	ch.Mask, *ns = ch.Mask|given, min(max(seconds, -maxSeconds), maxSeconds)*second+nanos
 	return nfsstat.OK
 }
 
@@ -95,12 +95,12 @@ func (c *compound) setAttr(ctx context.Context) nfsstat.Status {
 		return cmp.Or(st, nfsstat.ErrROFS)
 	}
 	var io *vfs.FS
-	if ch.mask&cfs.SetSize != 0 {
+	if ch.Mask&cfs.SetSize != 0 {
 		if io, st = c.fileIO(ctx, id, proto.ShareWrite); st != nfsstat.OK {
 			return st
 		}
 	}
-	if ch.mask&(cfs.SetSize|cfs.SetMode|cfs.SetUID|cfs.SetGID) != 0 {
+	if ch.Mask&(cfs.SetSize|cfs.SetMode|cfs.SetUID|cfs.SetGID) != 0 {
 		if st := c.recallLayouts(ctx); st != nfsstat.OK {
 			return st
 		}
@@ -108,13 +108,13 @@ func (c *compound) setAttr(ctx context.Context) nfsstat.Status {
 	// The size is set apart if the stateid, and not the file's mode, is what permits that.
 	var done proto.Bitmap
 	if io != nil && !id.Anonymous() {
-		if err := io.Truncate(ctx, c.cred(), c.current.Ino, ch.to.Size); err != nil {
+		if err := io.Truncate(ctx, c.cred(), c.current.Ino, ch.To.Size); err != nil {
 			return c.status(err)
 		}
-		ch.mask &^= cfs.SetSize | cfs.SetMtimeNow
+		ch.Mask &^= cfs.SetSize | cfs.SetMtimeNow
 		done.Add(proto.AttrSize)
 	}
-	_, err := c.current.FS.SetAttr(ctx, c.cred(), c.current.Ino, ch.mask, ch.to)
+	_, err := c.current.FS.SetAttr(ctx, c.cred(), c.current.Ino, ch.Mask, ch.To)
 	if err == nil {
 		done = ch.set
 	}
