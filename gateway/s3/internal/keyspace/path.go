@@ -27,9 +27,21 @@ func (b *Bucket) Walk(ctx context.Context, key string) (*Path, error) {
 	if err := CheckKey(key); err != nil {
 		return nil, err
 	}
-	p := &Path{bucket: b}
-	p.names, p.Name = splitKey(key)
-	p.dirs = append(make([]cfs.Ino, 0, len(p.names)+1), b.Attr.Ino)
+	dirs, name := splitKey(key)
+	return b.walk(ctx, dirs, name)
+}
+
+// WalkInto is like Walk for the key of a directory, but counts that directory among the parents.
+func (b *Bucket) WalkInto(ctx context.Context, key string) (*Path, error) {
+	if err := CheckKey(key); err != nil {
+		return nil, err
+	}
+	dirs, name := splitKey(key)
+	return b.walk(ctx, append(dirs, name), ".")
+}
+
+func (b *Bucket) walk(ctx context.Context, dirs []string, name string) (*Path, error) {
+	p := &Path{Name: name, bucket: b, names: dirs, dirs: append(make([]cfs.Ino, 0, len(dirs)+1), b.Attr.Ino)}
 	for !p.Complete() {
 		if err := p.descend(ctx); IsMissing(err) {
 			break

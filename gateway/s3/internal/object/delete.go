@@ -1,0 +1,152 @@
+package object
+
+import (
+	"context"
+	"errors"
+	"net/http"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3err"
+	"github.com/versity/versitygw/s3response"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+)
+
+// maxConcurrentDeletes bounds the keys of one request that are being deleted. Concurrent commands
+// share Raft commits.
+const maxConcurrentDeletes = 32
+
+type deleteConditions = backend.ObjectDeletePreconditions
+
+// DeleteObject deletes an object, and then the unmarked directories that this leaves empty. It
+// succeeds if there is no such object.
+func (s *Store) DeleteObject(ctx context.Context, in *s3.DeleteObjectInput) (*s3.DeleteObjectOutput, error) {
+	b, err := s.openBucket(ctx, in.Bucket, in.VersionId)
+	if err != nil {
+		return nil, err
+	}
+	path, err := remove(ctx, b, aws.ToString(in.Key), deleteConditions{
+		IfMatch: in.IfMatch, IfMatchLastModTime: in.IfMatchLastModifiedTime, IfMatchSize: in.IfMatchSize,
+	})
+	if err != nil {
+		return nil, err
+	}
+	if path != nil {
+		s.warn("prune directories", path.PruneParents(ctx))
+	}
+	return &s3.DeleteObjectOutput{}, nil
+}
+
+// DeleteObjects deletes up to 1,000 objects and reports the outcome for each.
+func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (out s3response.DeleteResult, err error) {
+	b, err := s.openBucket(ctx, in.Bucket, nil)
+	if err != nil {
+		return out, err
+	}
+	objects := in.Delete.Objects
+	if len(objects) > maxPage {
+		return out, keyspace.BadRequest("MalformedXML", "One request can delete at most %d objects.", maxPage)
+	}
+	paths, errs := make([]*keyspace.Path, len(objects)), make([]error, len(objects))
+	var g errgroup.Group
+	g.SetLimit(maxConcurrentDeletes)
+	for i, o := range objects {
+		g.Go(func() error {
+			if errs[i] = checkVersion(o.VersionId); errs[i] == nil {
+				paths[i], errs[i] = remove(ctx, b, aws.ToString(o.Key), deleteConditions{
+					IfMatch: o.ETag, IfMatchLastModTime: o.LastModifiedTime, IfMatchSize: o.Size,
+				})
+			}
+			return nil
+		})
+	}
+	if err := g.Wait(); err != nil {
+		return out, err
+	}
+	pruned := map[cfs.Ino]bool{}
+	for i, o := range objects {
+		if errs[i] != nil {
+			response := keyspace.S3Error(errs[i])
+			if response.StatusCode() == http.StatusInternalServerError {
+				s.cfg.Logger.Error("S3 delete failed", "bucket", b.Name, "key", aws.ToString(o.Key), "err", errs[i])
+			}
+			out.Error = append(out.Error, s3err.ObjectDeleteError(o.Key, o.VersionId, response))
+			continue
+		}
+		out.Deleted = append(out.Deleted, types.DeletedObject{Key: o.Key, VersionId: o.VersionId})
+		if path := paths[i]; path != nil && !pruned[path.Dir()] {
+			pruned[path.Dir()] = true
+			g.Go(func() error { return path.PruneParents(ctx) })
+		}
+	}
+	s.warn("prune directories", g.Wait())
+	return out, nil
+}
+
+// remove deletes one object. It returns the path whose directories the caller prunes, or nil.
+func remove(ctx context.Context, b *keyspace.Bucket, key string, c deleteConditions) (path *keyspace.Path, err error) {
+	attempt := removeFile
+	if keyspace.IsDirKey(key) {
+		attempt = removeMarker
+	}
+	err = retry(ctx, b, func() (err error) {
+		path, err = attempt(ctx, b, key, c)
+		return err
+	})
+	if kind := cfs.KindOf(err); kind == cfs.NotFound || kind == cfs.NotDir || kind == cfs.IsDir {
+		return nil, nil
+	}
+	return path, err
+}
+
+func checkDelete(e *keyspace.Entry, c deleteConditions) error {
+	c.IfMatch = matchValue(c.IfMatch, e.Digest.ETag)
+	return backend.EvaluateObjectDeletePreconditions(e.Digest.ETag, e.ModTime(), e.Size(), c)
+}
+
+func removeFile(ctx context.Context, b *keyspace.Bucket, key string, c deleteConditions) (*keyspace.Path, error) {
+	path, err := b.Walk(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	attr, err := path.Attr(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if attr.IsRegular() && c == (deleteConditions{}) {
+		_, err = b.FS.Unlink(ctx, b.Cred, path.Dir(), path.Name)
+		return path, err
+	}
+	entry, err := b.Describe(ctx, key, attr)
+	if err == nil {
+		err = checkDelete(&entry, c)
+	}
+	if err == nil {
+		_, err = b.FS.UnlinkIf(ctx, b.Cred, path.Dir(), path.Name, attr.Ino)
+	}
+	return path, err
+}
+
+// removeMarker removes a directory's marker and metadata. The directory is pruned even if it has no
+// marker, so that clients can remove an empty directory that was made through a mount.
+func removeMarker(ctx context.Context, b *keyspace.Bucket, key string, c deleteConditions) (*keyspace.Path, error) {
+	path, err := b.WalkInto(ctx, key)
+	if err != nil || !path.Complete() {
+		return nil, err
+	}
+	entry, err := b.Lookup(ctx, key)
+	if err == nil {
+		if err = checkDelete(&entry, c); err == nil {
+			err = b.FS.RemoveXattr(ctx, b.Cred, entry.Attr.Ino, keyspace.MarkerXattr)
+		}
+	}
+	if err != nil && !errors.Is(err, cfs.NotFound) && !errors.Is(err, cfs.NoAttr) {
+		return nil, err
+	}
+	return path, keyspace.WriteMetadata(ctx, b.FS, b.Cred, path.Dir(), keyspace.Metadata{})
+}

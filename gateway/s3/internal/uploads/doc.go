@@ -1,0 +1,11 @@
+// Package uploads stores unfinished multipart uploads in the file system, so that any gateway can
+// continue any upload.
+//
+// An upload is the directory .s3-uploads/<bucket inode>/<upload ID> in the export's root. That name
+// is not a valid bucket name, so no key leads there. The directory's extended attributes hold the
+// upload's [Record] and the future object's metadata, and each part is a file with a digest. An
+// upload exists exactly as long as its record does. A directory without a record is garbage, which
+// [Store.Expire] removes if nothing else has.
+//
+// Everything here belongs to user 0 and is hidden from other users. The caller checks permissions.
+package uploads

@@ -1,0 +1,193 @@
+package uploads
+
+import (
+	"context"
+	"errors"
+	"iter"
+	"net/url"
+	"strconv"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/google/uuid"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/s3/internal/checksum"
+	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/vfs"
+)
+
+const (
+	// DirName is the name of the directory that holds all uploads.
+	DirName = ".s3-uploads"
+
+	recordXattr = "user.s3.upload"
+	// maxRequests bounds the concurrent requests of one call.
+	maxRequests = 32
+)
+
+// root returns the credentials that own all uploads.
+func root() cfs.Cred { return cfs.Cred{} }
+
+// Store holds the uploads of an export, which must not squash user 0.
+type Store struct{ FS *vfs.FS }
+
+// Record holds the parameters of an upload.
+type Record struct {
+	Key       string
+	UID       uint32             // the initiator
+	Algorithm checksum.Algorithm // may be empty
+	Type      types.ChecksumType
+}
+
+func (r *Record) encode() []byte {
+	return []byte(url.Values{
+		"key": {r.Key}, "uid": {strconv.FormatUint(uint64(r.UID), 10)},
+		"algorithm": {string(r.Algorithm)}, "type": {string(r.Type)},
+	}.Encode())
+}
+
+func parseRecord(b []byte) (Record, bool) {
+	v, err := url.ParseQuery(string(b))
+	uid, uidErr := strconv.ParseUint(v.Get("uid"), 10, 32)
+	r := Record{v.Get("key"), uint32(uid), checksum.Algorithm(v.Get("algorithm")), types.ChecksumType(v.Get("type"))}
+	return r, err == nil && uidErr == nil && keyspace.CheckKey(r.Key) == nil &&
+		(r.Algorithm == "" || checksum.NewHash(r.Algorithm) != nil)
+}
+
+// Upload is one upload. Its methods return errors for which keyspace.IsMissing is true after it has
+// been removed.
+type Upload struct {
+	Record
+	ID        string
+	Initiated time.Time
+
+	fs          *vfs.FS
+	parent, dir cfs.Ino
+}
+
+// IsID reports whether id has the form of an upload ID. IDs sort by their time of creation.
+func IsID(id string) bool {
+	u, err := uuid.Parse(id)
+	return err == nil && u.Version() == 7 && u.String() == id
+}
+
+func errNoUpload() error { return cfs.E("open upload", cfs.NotFound, nil) }
+
+// subdir looks up a directory, and creates it if it is missing and create is set.
+func (s Store) subdir(ctx context.Context, parent cfs.Ino, name string, create bool) (cfs.Attr, error) {
+	attr, err := s.FS.Lookup(ctx, root(), parent, name)
+	if create && errors.Is(err, cfs.NotFound) {
+		var r vfs.Result
+		r, err = s.FS.Mkdir(ctx, root(), parent, name, 0o700)
+		if attr = r.Attr; errors.Is(err, cfs.Exists) {
+			return s.subdir(ctx, parent, name, false)
+		}
+	}
+	// A user who could write here could have the gateway read or delete any linked file.
+	if err == nil && (!attr.IsDir() || attr.UID != 0 || attr.Mode&0o022 != 0) {
+		err = cfs.Errorf("open upload directory", cfs.Corrupt, "%q must be a directory that only user 0 can write: remove it", name)
+	}
+	return attr, err
+}
+
+func bucketName(bucket cfs.Ino) string { return strconv.FormatUint(uint64(bucket), 10) }
+
+func (s Store) bucketDir(ctx context.Context, bucket cfs.Ino, create bool) (cfs.Ino, error) {
+	attr, err := s.subdir(ctx, s.FS.Root(), DirName, create)
+	if err == nil {
+		attr, err = s.subdir(ctx, attr.Ino, bucketName(bucket), create)
+	}
+	return attr.Ino, err
+}
+
+// Create starts an upload and returns its ID. If keyspace.IsMissing is true of the error, Expire
+// has removed an empty directory at the same time, and the caller tries again.
+func (s Store) Create(ctx context.Context, bucket cfs.Ino, r Record, m keyspace.Metadata) (string, error) {
+	id, err := uuid.NewV7()
+	if err != nil {
+		return "", err
+	}
+	parent, err := s.bucketDir(ctx, bucket, true)
+	if err != nil {
+		return "", err
+	}
+	made, err := s.FS.Mkdir(ctx, root(), parent, id.String(), 0o700)
+	if err != nil {
+		return "", err
+	}
+	for name, value := range m.Xattrs() {
+		if err := s.FS.SetXattr(ctx, root(), made.Attr.Ino, name, value, 0); err != nil {
+			return "", err
+		}
+	}
+	return id.String(), s.FS.SetXattr(ctx, root(), made.Attr.Ino, recordXattr, r.encode(), 0)
+}
+
+// Open returns an upload, or an error for which keyspace.IsMissing is true.
+func (s Store) Open(ctx context.Context, bucket cfs.Ino, id string) (*Upload, error) {
+	parent, err := s.bucketDir(ctx, bucket, false)
+	if err != nil {
+		return nil, err
+	}
+	return s.open(ctx, parent, id)
+}
+
+func (s Store) open(ctx context.Context, parent cfs.Ino, id string) (*Upload, error) {
+	if !IsID(id) {
+		return nil, errNoUpload()
+	}
+	attr, err := s.subdir(ctx, parent, id, false)
+	if err != nil {
+		return nil, err
+	}
+	u := &Upload{ID: id, Initiated: time.Unix(0, attr.BtimeNS).UTC(), fs: s.FS, parent: parent, dir: attr.Ino}
+	if u.Record, err = u.readRecord(ctx); err != nil {
+		return nil, err
+	}
+	return u, nil
+}
+
+func (u *Upload) readRecord(ctx context.Context) (Record, error) {
+	value, err := u.fs.GetXattr(ctx, root(), u.dir, recordXattr)
+	if err != nil && !errors.Is(err, cfs.NoAttr) {
+		return Record{}, err
+	}
+	if r, ok := parseRecord(value); ok {
+		return r, nil
+	}
+	return Record{}, errNoUpload()
+}
+
+// CheckExists returns an error if the upload has ended since it was opened.
+func (u *Upload) CheckExists(ctx context.Context) error {
+	_, err := u.readRecord(ctx)
+	return err
+}
+
+// Metadata returns the metadata that was given to Create.
+func (u *Upload) Metadata(ctx context.Context) (keyspace.Metadata, error) {
+	return keyspace.ReadMetadata(ctx, u.fs, root(), u.dir)
+}
+
+// All yields the uploads of a bucket in the order of their IDs. An error ends the sequence.
+func (s Store) All(ctx context.Context, bucket cfs.Ino) iter.Seq2[*Upload, error] {
+	return func(yield func(*Upload, error) bool) {
+		parent, err := s.bucketDir(ctx, bucket, false)
+		if err != nil {
+			if !keyspace.IsMissing(err) {
+				yield(nil, err)
+			}
+			return
+		}
+		for e, err := range s.FS.ReadDir(ctx, root(), parent, "") {
+			var u *Upload
+			if err == nil {
+				u, err = s.open(ctx, parent, e.Name)
+			}
+			if !keyspace.IsMissing(err) && (!yield(u, err) || err != nil) {
+				return
+			}
+		}
+	}
+}
