@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -85,10 +86,30 @@ func (c *Cluster) WaitUsable(ctx context.Context) error {
 		}
 		select {
 		case <-ctx.Done():
-			return cfs.Errorf(op, cfs.Timeout, "%w; last error: %w", ctx.Err(), why)
+			return cfs.Errorf(op, cfs.Timeout, "%w; last error: %w%s", ctx.Err(), why, c.describeNodes(ctx))
 		case <-time.After(usablePoll):
 		}
 	}
+}
+
+// describeNodes returns the Raft state and the last log lines of each running node. It is for an
+// error message, because callers often delete the cluster's files after a failure.
+func (c *Cluster) describeNodes(ctx context.Context) string {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), time.Second)
+	defer cancel()
+	var text strings.Builder
+	for _, n := range c.st.Nodes {
+		if !n.Process.alive() {
+			continue
+		}
+		if r, err := c.Status(ctx, n.ID); err != nil {
+			fmt.Fprintf(&text, "\nnode %d: %v", n.ID, err)
+		} else {
+			fmt.Fprintf(&text, "\nnode %d: leader %d, term %d, last index %d, applied %d", n.ID, r.LeaderId, r.Term, r.LastIndex, r.AppliedIndex)
+		}
+		fmt.Fprintf(&text, "; its log ends:\n%s", Tail(n.Process.Log, 8))
+	}
+	return text.String()
 }
 
 // statuses asks every node that runs.
