@@ -21,7 +21,8 @@ const (
 	// OpUnlink removes a name that is not a directory {Dir, Name, Hold, Ino: what the session takes the name
 	// for, 0 for anything; another is Conflict, since Hold was decided for it}.
 	OpUnlink
-	// OpRmdir removes an empty directory {Dir, Name}.
+	// OpRmdir removes an empty directory {Dir, Name}. With Exclusive, from LevelObjects on, it is
+	// Conflict if the name does not resolve to Ino or the directory has an attribute named "user.*".
 	OpRmdir
 	// OpRename moves a name {Dir, Name, NewDir, NewName, Flags: RENAME_*, Hold and Ino: of the replaced inode}.
 	OpRename

@@ -106,3 +106,13 @@ func (c *Client) UnlinkIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 	}
 	return c.removal(ctx, cred, cfs.Op{Kind: cfs.OpUnlink, Dir: dir, Name: name, Ino: target})
 }
+
+// PruneDir is like Rmdir, but returns cfs.Conflict if the name does not resolve to target, which
+// must not be 0, or if that has an extended attribute in the user namespace. The checks and the
+// removal are atomic. It needs cfs.LevelObjects.
+func (c *Client) PruneDir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, target cfs.Ino) error {
+	if target == 0 {
+		return cfs.Errorf("rmdir", cfs.Invalid, "no target inode given")
+	}
+	return c.removal(ctx, cred, cfs.Op{Kind: cfs.OpRmdir, Dir: dir, Name: name, Ino: target, Exclusive: true})
+}

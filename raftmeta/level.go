@@ -38,6 +38,9 @@ func checkLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Kind == cfs.OpLock && op.Exclusive {
 			need = max(need, cfs.LevelGateways)
 		}
+		if op.Kind == cfs.OpRmdir && op.Exclusive {
+			need = max(need, cfs.LevelObjects)
+		}
 		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)

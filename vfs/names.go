@@ -169,6 +169,14 @@ func (fs *FS) Rmdir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string
 	return fs.remove(ctx, "rmdir", fs.export.storedCred(cred), dir, name, fs.c.Rmdir)
 }
 
+// PruneDir is like Rmdir, but returns cfs.Conflict if the name does not resolve to target, or if
+// that has an extended attribute in the user namespace. It needs cfs.LevelObjects.
+func (fs *FS) PruneDir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, target cfs.Ino) (Result, error) {
+	return fs.remove(ctx, "rmdir", fs.export.storedCred(cred), dir, name, func(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
+		return fs.c.PruneDir(ctx, cred, dir, name, target)
+	})
+}
+
 func (fs *FS) remove(ctx context.Context, op string, cred cfs.Cred, dir cfs.Ino, name string, do func(context.Context, cfs.Cred, cfs.Ino, string) error) (Result, error) {
 	d, err := fs.openDir(ctx, op, cred, dir, perm.Exec)
 	if err = cmp.Or(err, fs.checkWritable(op)); err != nil {

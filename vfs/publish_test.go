@@ -161,3 +161,16 @@ func TestCopyRange(t *testing.T) {
 	wantFileContent(t, dst, "ab"+content[5:])
 	wantKind(t, errOf(export(t, fs.c, Export{ReadOnly: true}).CreateTemp(ctx, root, fs.Root(), 0o644)), cfs.ReadOnly)
 }
+
+func TestPruneDir(t *testing.T) {
+	a, b := twoGateways(t)
+	ctx, dir := t.Context(), a.Root()
+	ino := value(a.Mkdir(ctx, alice, dir, "d", 0o755)).Attr.Ino
+	wantKind(t, errOf(a.PruneDir(ctx, alice, dir, "d", ino+1)), cfs.Conflict)
+	must(t, b.SetXattr(ctx, root, ino, "trusted.x", nil, 0))
+	must(t, b.SetXattr(ctx, alice, ino, "user.marker", nil, 0))
+	wantKind(t, errOf(a.PruneDir(ctx, alice, dir, "d", ino)), cfs.Conflict)
+	must(t, b.RemoveXattr(ctx, alice, ino, "user.marker"))
+	value(a.PruneDir(ctx, alice, dir, "d", ino))
+	wantKind(t, errOf(b.Lookup(ctx, alice, dir, "d")), cfs.NotFound)
+}

@@ -48,14 +48,15 @@ func (t *tx) entry(dir cfs.Ino, name string) (*inode, cfs.Kind) {
 	return n, cfs.KindOK
 }
 
-func (t *tx) isEmpty(dir cfs.Ino) bool {
-	empty := true
-	prefix := key1(prefixDirent, uint64(dir))
+func (t *tx) isEmpty(dir cfs.Ino) bool { return !t.anyKey(key1(prefixDirent, uint64(dir))) }
+
+// anyKey reports whether a row has the prefix.
+func (t *tx) anyKey(prefix []byte) (found bool) {
 	t.scan(prefix, after(prefix), func(_, _ []byte) bool {
-		empty = false
+		found = true
 		return false
 	})
-	return empty
+	return found
 }
 
 func (t *tx) create(op *cfs.Op, res *cfs.Result) cfs.Kind {
@@ -318,6 +319,8 @@ func (t *tx) rmdir(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.NotDir
 	case !t.isEmpty(n.Ino):
 		return cfs.NotEmpty
+	case op.Exclusive && t.level() >= cfs.LevelObjects && (n.Ino != op.Ino || t.anyKey(xattrKey(n.Ino, "user."))):
+		return cfs.Conflict
 	}
 	t.deleteEntry(op.Dir, op.Name)
 	dir.Nlink--
