@@ -96,7 +96,7 @@ func (p *Path) MakeParents(ctx context.Context) error {
 	return nil
 }
 
-// PruneParents removes parent directories, deepest first, until PruneDir keeps one. A parent that
+// PruneParents removes parent directories, deepest first, until one has to stay. A parent that
 // is already gone does not stop it.
 func (p *Path) PruneParents(ctx context.Context) error { return p.prune(ctx, 1) }
 
@@ -105,26 +105,18 @@ func (p *Path) UndoMakeParents(ctx context.Context) error { return p.prune(ctx, 
 
 func (p *Path) prune(ctx context.Context, keep int) error {
 	for i := len(p.dirs) - 1; i >= keep; i-- {
-		if gone, err := p.bucket.PruneDir(ctx, p.dirs[i-1], p.names[i-1], p.dirs[i]); !gone {
+		if gone, err := p.bucket.pruneDir(ctx, p.dirs[i-1], p.names[i-1], p.dirs[i]); !gone {
 			return err
 		}
 	}
 	return nil
 }
 
-// PruneDir removes the directory ino, which has a name in parent, and reports whether it is gone.
+// pruneDir removes the directory ino, which has a name in parent, and reports whether it is gone.
 // It keeps a directory that has entries, a marker or another user attribute, or that the caller may
 // not remove.
-func (b *Bucket) PruneDir(ctx context.Context, parent cfs.Ino, name string, ino cfs.Ino) (gone bool, err error) {
-	xattrs, err := b.FS.ListXattr(ctx, b.Cred, ino)
-	for _, x := range xattrs {
-		if strings.HasPrefix(x, "user.") {
-			return false, nil
-		}
-	}
-	if err == nil {
-		_, err = b.FS.Rmdir(ctx, b.Cred, parent, name)
-	}
+func (b *Bucket) pruneDir(ctx context.Context, parent cfs.Ino, name string, ino cfs.Ino) (gone bool, err error) {
+	_, err = b.FS.PruneDir(ctx, b.Cred, parent, name, ino)
 	switch cfs.KindOf(err) {
 	case cfs.KindOK, cfs.NotFound, cfs.Stale:
 		return true, nil
