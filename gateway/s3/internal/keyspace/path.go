@@ -105,17 +105,17 @@ func (p *Path) UndoMakeParents(ctx context.Context) error { return p.prune(ctx, 
 
 func (p *Path) prune(ctx context.Context, keep int) error {
 	for i := len(p.dirs) - 1; i >= keep; i-- {
-		if gone, err := p.bucket.pruneDir(ctx, p.dirs[i-1], p.names[i-1], p.dirs[i]); !gone {
+		if gone, err := p.bucket.PruneDir(ctx, p.dirs[i-1], p.names[i-1], p.dirs[i]); !gone {
 			return err
 		}
 	}
 	return nil
 }
 
-// pruneDir removes the directory ino, which has a name in parent, and reports whether it is gone.
+// PruneDir removes the directory ino, which has a name in parent, and reports whether it is gone.
 // It keeps a directory that has entries, a marker or another user attribute, or that the caller may
 // not remove.
-func (b *Bucket) pruneDir(ctx context.Context, parent cfs.Ino, name string, ino cfs.Ino) (gone bool, err error) {
+func (b *Bucket) PruneDir(ctx context.Context, parent cfs.Ino, name string, ino cfs.Ino) (gone bool, err error) {
 	_, err = b.FS.PruneDir(ctx, b.Cred, parent, name, ino)
 	switch cfs.KindOf(err) {
 	case cfs.KindOK, cfs.NotFound, cfs.Stale:
