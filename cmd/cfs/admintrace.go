@@ -50,7 +50,7 @@ func (f *adminFlags) traceCommand() *cobra.Command {
 
 // traceKinds returns the kinds of operations that mounts, gateways and servers record.
 func traceKinds() []string {
-	kinds := slices.Concat(fuse.Operations(), nfs.Operations(), []string{optrace.Names, optrace.Commit})
+	kinds := slices.Concat(fuse.Operations(), nfs.Operations(), optrace.S3Kinds(), []string{optrace.Names, optrace.Commit})
 	for k := cfs.OpKind(1); k.Valid(); k++ {
 		kinds = append(kinds, k.String())
 	}

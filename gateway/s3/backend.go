@@ -1,0 +1,177 @@
+package s3
+
+import (
+	"bytes"
+	"context"
+	"log/slog"
+
+	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	vgwbackend "github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3err"
+	"github.com/versity/versitygw/s3response"
+
+	"github.com/claudefs/claudefs/gateway/s3/internal/bucket"
+	"github.com/claudefs/claudefs/gateway/s3/internal/listing"
+	"github.com/claudefs/claudefs/gateway/s3/internal/object"
+	"github.com/claudefs/claudefs/vfs"
+)
+
+// backend implements versitygw's Backend. Every method goes through call or do. The bucket methods
+// are in this file, and the object methods in backendobjects.go.
+type backend struct {
+	// BackendUnsupported answers NotImplemented for versioning, object lock and websites.
+	vgwbackend.BackendUnsupported
+	buckets *bucket.Store
+	lister  *listing.Lister
+	objects *object.Store
+}
+
+func newBackend(fs *vfs.FS, log *slog.Logger) *backend {
+	buckets := bucket.New(fs, ownerID)
+	return &backend{
+		buckets: buckets, lister: listing.New(fs, ownerID),
+		objects: object.New(object.Config{FS: fs, Logger: log, Owner: ownerID, BucketOwner: buckets.Owner}),
+	}
+}
+
+// asksFor reports whether a request is for a subresource, such as "policy". versitygw also reads
+// some of them to serve other requests, which must not depend on the caller's permissions.
+func asksFor(ctx context.Context, subresource string) bool {
+	return httpOf(ctx).QueryArgs().Has(subresource)
+}
+
+func (b *backend) ListBuckets(ctx context.Context, in s3response.ListBucketsInput) (s3response.ListAllMyBucketsResult, error) {
+	return call(ctx, in, b.buckets.List)
+}
+
+func (b *backend) CreateBucket(ctx context.Context, in *awss3.CreateBucketInput, acl []byte) error {
+	return do(ctx, in, func(ctx context.Context, in *awss3.CreateBucketInput) error { return b.buckets.Create(ctx, in, acl) })
+}
+
+func (b *backend) HeadBucket(ctx context.Context, in *awss3.HeadBucketInput) (*awss3.HeadBucketOutput, error) {
+	if asksFor(ctx, "location") { // Clients ask before an upload, which needs no read permission.
+		return &awss3.HeadBucketOutput{}, nil
+	}
+	return &awss3.HeadBucketOutput{}, do(ctx, *in.Bucket, b.buckets.CheckReadable)
+}
+
+func (b *backend) DeleteBucket(ctx context.Context, name string) error {
+	return do(ctx, name, func(ctx context.Context, name string) error {
+		dir, err := b.buckets.Delete(ctx, name)
+		if err != nil {
+			return err
+		}
+		return b.objects.RemoveUploads(ctx, dir)
+	})
+}
+
+func (b *backend) GetBucketAcl(ctx context.Context, in *awss3.GetBucketAclInput) ([]byte, error) {
+	if httpOf(ctx).IsGet() && (asksFor(ctx, "acl") || asksFor(ctx, "cors") || asksFor(ctx, "ownershipControls")) {
+		// versitygw reads the ACL for every request, after it has authenticated the caller.
+		if err := do(ctx, *in.Bucket, b.buckets.CheckReadable); err != nil {
+			return nil, err
+		}
+	}
+	return call(ctx, *in.Bucket, b.buckets.ACL)
+}
+
+func (b *backend) PutBucketAcl(ctx context.Context, name string, acl []byte) error {
+	return do(ctx, name, func(ctx context.Context, name string) error { return b.buckets.PutACL(ctx, name, acl) })
+}
+
+func (b *backend) getSetting(ctx context.Context, name string, s bucket.Setting, absent s3err.ErrorCode) ([]byte, error) {
+	return call(ctx, name, func(ctx context.Context, name string) ([]byte, error) { return b.buckets.Get(ctx, name, s, absent) })
+}
+
+func (b *backend) putSetting(ctx context.Context, name string, s bucket.Setting, value []byte) error {
+	value = bytes.Clone(value)
+	return do(ctx, name, func(ctx context.Context, name string) error { return b.buckets.Put(ctx, name, s, value) })
+}
+
+func (b *backend) GetBucketPolicy(ctx context.Context, name string) ([]byte, error) {
+	// A policy's conditions may hold secrets. versitygw never shows it to an anonymous caller.
+	if asksFor(ctx, "policy") && accountOf(httpOf(ctx)) != "" {
+		if _, err := call(ctx, name, b.buckets.OpenOwned); err != nil {
+			return nil, err
+		}
+	}
+	return b.getSetting(ctx, name, bucket.Policy, s3err.ErrNoSuchBucketPolicy)
+}
+
+func (b *backend) PutBucketPolicy(ctx context.Context, name string, policy []byte) error {
+	return b.putSetting(ctx, name, bucket.Policy, policy)
+}
+
+func (b *backend) DeleteBucketPolicy(ctx context.Context, name string) error {
+	return b.putSetting(ctx, name, bucket.Policy, nil)
+}
+
+func (b *backend) GetBucketCors(ctx context.Context, name string) ([]byte, error) {
+	return b.getSetting(ctx, name, bucket.CORS, s3err.ErrNoSuchCORSConfiguration)
+}
+
+func (b *backend) PutBucketCors(ctx context.Context, name string, cors []byte) error {
+	return b.putSetting(ctx, name, bucket.CORS, cors)
+}
+
+func (b *backend) DeleteBucketCors(ctx context.Context, name string) error {
+	return b.putSetting(ctx, name, bucket.CORS, nil)
+}
+
+func (b *backend) GetBucketTagging(ctx context.Context, name string) (map[string]string, error) {
+	return call(ctx, name, b.buckets.Tags)
+}
+
+func (b *backend) PutBucketTagging(ctx context.Context, name string, tags map[string]string) error {
+	return do(ctx, name, func(ctx context.Context, name string) error { return b.buckets.PutTags(ctx, name, tags) })
+}
+
+func (b *backend) DeleteBucketTagging(ctx context.Context, name string) error {
+	return b.PutBucketTagging(ctx, name, nil)
+}
+
+func (b *backend) GetBucketOwnershipControls(ctx context.Context, name string) (types.ObjectOwnership, error) {
+	return call(ctx, name, b.buckets.Ownership)
+}
+
+func (b *backend) PutBucketOwnershipControls(ctx context.Context, name string, o types.ObjectOwnership) error {
+	return do(ctx, name, func(ctx context.Context, name string) error { return b.buckets.PutOwnership(ctx, name, o) })
+}
+
+func (b *backend) DeleteBucketOwnershipControls(ctx context.Context, name string) error {
+	return b.PutBucketOwnershipControls(ctx, name, "")
+}
+
+// GetBucketVersioning reports that versioning has never been enabled.
+func (b *backend) GetBucketVersioning(context.Context, string) (s3response.GetBucketVersioningOutput, error) {
+	return s3response.GetBucketVersioningOutput{}, nil
+}
+
+// GetObjectLockConfiguration is also called for each write, which needs to hear that there is none.
+func (b *backend) GetObjectLockConfiguration(ctx context.Context, _ string) ([]byte, error) {
+	if asksFor(ctx, "object-lock") {
+		return nil, s3err.GetAPIError(s3err.ErrNotImplemented)
+	}
+	return nil, s3err.GetAPIError(s3err.ErrObjectLockConfigurationNotFound)
+}
+
+// encodingOf returns the encoding that a listing asks for, which versitygw does not pass on.
+func encodingOf(ctx context.Context) types.EncodingType {
+	return types.EncodingType(httpOf(ctx).QueryArgs().Peek("encoding-type"))
+}
+
+func (b *backend) ListObjects(ctx context.Context, in *awss3.ListObjectsInput) (s3response.ListObjectsResult, error) {
+	in.EncodingType = encodingOf(ctx)
+	return call(ctx, in, b.lister.ListObjects)
+}
+
+func (b *backend) ListObjectsV2(ctx context.Context, in *awss3.ListObjectsV2Input) (s3response.ListObjectsV2Result, error) {
+	in.EncodingType = encodingOf(ctx)
+	return call(ctx, in, b.lister.ListObjectsV2)
+}
+
+func (b *backend) ListObjectVersions(ctx context.Context, in *awss3.ListObjectVersionsInput) (s3response.ListVersionsResult, error) {
+	in.EncodingType = encodingOf(ctx)
+	return call(ctx, in, b.lister.ListObjectVersions)
+}

@@ -1,0 +1,102 @@
+package s3
+
+import (
+	"context"
+
+	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/versity/versitygw/s3response"
+
+	"github.com/claudefs/claudefs/gateway/s3/internal/object"
+)
+
+func (b *backend) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3response.PutObjectOutput, error) {
+	return call(ctx, in, b.objects.PutObject)
+}
+
+func (b *backend) HeadObject(ctx context.Context, in *awss3.HeadObjectInput) (*awss3.HeadObjectOutput, error) {
+	return call(ctx, in, b.objects.HeadObject)
+}
+
+func (b *backend) GetObject(ctx context.Context, in *awss3.GetObjectInput) (*awss3.GetObjectOutput, error) {
+	return call(ctx, in, b.objects.GetObject)
+}
+
+func (b *backend) GetObjectAttributes(ctx context.Context, in *awss3.GetObjectAttributesInput) (s3response.GetObjectAttributesResponse, error) {
+	return call(ctx, in, b.objects.GetObjectAttributes)
+}
+
+func (b *backend) DeleteObject(ctx context.Context, in *awss3.DeleteObjectInput) (*awss3.DeleteObjectOutput, error) {
+	return call(ctx, in, b.objects.DeleteObject)
+}
+
+func (b *backend) DeleteObjects(ctx context.Context, in *awss3.DeleteObjectsInput) (s3response.DeleteResult, error) {
+	return call(ctx, in, b.objects.DeleteObjects)
+}
+
+func (b *backend) CreateMultipartUpload(ctx context.Context, in s3response.CreateMultipartUploadInput) (s3response.InitiateMultipartUploadResult, error) {
+	return call(ctx, in, b.objects.CreateMultipartUpload)
+}
+
+func (b *backend) UploadPart(ctx context.Context, in *awss3.UploadPartInput) (*awss3.UploadPartOutput, error) {
+	return call(ctx, in, b.objects.UploadPart)
+}
+
+func (b *backend) UploadPartCopy(ctx context.Context, in *awss3.UploadPartCopyInput) (s3response.CopyPartResult, error) {
+	return call(ctx, in, b.objects.UploadPartCopy)
+}
+
+func (b *backend) ListParts(ctx context.Context, in *awss3.ListPartsInput) (s3response.ListPartsResult, error) {
+	return call(ctx, in, b.objects.ListParts)
+}
+
+func (b *backend) ListMultipartUploads(ctx context.Context, in *awss3.ListMultipartUploadsInput) (s3response.ListMultipartUploadsResult, error) {
+	return call(ctx, in, b.objects.ListMultipartUploads)
+}
+
+func (b *backend) AbortMultipartUpload(ctx context.Context, in *awss3.AbortMultipartUploadInput) error {
+	return do(ctx, in, b.objects.AbortMultipartUpload)
+}
+
+func (b *backend) CompleteMultipartUpload(ctx context.Context, in *awss3.CompleteMultipartUploadInput) (out s3response.CompleteMultipartUploadResult, version string, _ error) {
+	err := do(ctx, in, func(ctx context.Context, in *awss3.CompleteMultipartUploadInput) (err error) {
+		out, version, err = b.objects.CompleteMultipartUpload(ctx, in)
+		return err
+	})
+	return out, version, err
+}
+
+func (b *backend) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (s3response.CopyObjectOutput, error) {
+	// versitygw does not pass on the conditions for the destination.
+	header := func(name string) *string {
+		if value := httpOf(ctx).Request.Header.Peek(name); len(value) > 0 {
+			return new(string(value))
+		}
+		return nil
+	}
+	conditions := object.Conditions{IfMatch: header("If-Match"), IfNoneMatch: header("If-None-Match")}
+	return call(ctx, in, func(ctx context.Context, in s3response.CopyObjectInput) (s3response.CopyObjectOutput, error) {
+		return b.objects.CopyObject(ctx, in, conditions)
+	})
+}
+
+// tagging holds the arguments of the object tagging methods.
+type tagging struct {
+	Bucket, Key, Version string
+	Tags                 map[string]string
+}
+
+func (b *backend) GetObjectTagging(ctx context.Context, bucket, key, version string) (map[string]string, error) {
+	return call(ctx, tagging{bucket, key, version, nil}, func(ctx context.Context, in tagging) (map[string]string, error) {
+		return b.objects.GetObjectTagging(ctx, in.Bucket, in.Key, in.Version)
+	})
+}
+
+func (b *backend) PutObjectTagging(ctx context.Context, bucket, key, version string, tags map[string]string) error {
+	return do(ctx, tagging{bucket, key, version, tags}, func(ctx context.Context, in tagging) error {
+		return b.objects.PutObjectTagging(ctx, in.Bucket, in.Key, in.Version, in.Tags)
+	})
+}
+
+func (b *backend) DeleteObjectTagging(ctx context.Context, bucket, key, version string) error {
+	return b.PutObjectTagging(ctx, bucket, key, version, nil)
+}

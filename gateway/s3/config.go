@@ -1,0 +1,73 @@
+package s3
+
+import (
+	"crypto/tls"
+	"log/slog"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+)
+
+// The defaults of Config.
+const (
+	DefaultListen       = ":9000"
+	DefaultRegion       = "us-east-1"
+	DefaultMaxRequests  = 256
+	DefaultUploadExpiry = 7 * 24 * time.Hour
+)
+
+// Config configures a gateway. Only Client is required.
+type Config struct {
+	// Client is the connection to the cluster, with the role gateway or admin. The caller closes it
+	// after the Server. Its recorder receives the gateway's traces.
+	Client *client.Client
+	// Root is the absolute path of the directory that holds the buckets. Empty means "/".
+	Root string
+	// Listen is the TCP address. Empty means DefaultListen.
+	Listen string
+	// TLS, if set, makes the gateway serve HTTPS instead of HTTP.
+	TLS *tls.Config
+	// Region is the region for which clients sign requests. Empty means DefaultRegion.
+	Region string
+	// Domain, if set, also accepts requests that name their bucket in the host, as BUCKET.Domain.
+	Domain string
+	// Umask holds the permission bits that new files and directories lack, unless their parent has
+	// a default ACL. Most callers want 0o022.
+	Umask uint32
+	// ReadOnly rejects every change.
+	ReadOnly bool
+	// MaxRequests bounds the requests in flight. Others get SlowDown. Zero means
+	// DefaultMaxRequests.
+	MaxRequests int
+	// UploadExpiry is the time after which an abandoned multipart upload is removed. Zero means
+	// DefaultUploadExpiry.
+	UploadExpiry time.Duration
+	// Registerer, if set, has the claudefs_s3_* metrics until the Server is closed.
+	Registerer prometheus.Registerer
+	Logger     *slog.Logger
+}
+
+func (c *Config) check() error {
+	var problem string
+	switch {
+	case c.Client == nil:
+		problem = "no client is configured"
+	case c.Root != "" && !strings.HasPrefix(c.Root, "/"):
+		problem = "the root must start with /"
+	case strings.ContainsAny(c.Region, "/, "):
+		problem = "the region must not contain a slash, comma or space"
+	case c.Umask > 0o777:
+		problem = "the umask has bits outside 0777"
+	case c.MaxRequests < 0:
+		problem = "the request limit is negative"
+	case c.UploadExpiry < 0:
+		problem = "the upload expiry is negative"
+	default:
+		return nil
+	}
+	return cfs.Errorf(startOp, cfs.Usage, "%s", problem)
+}

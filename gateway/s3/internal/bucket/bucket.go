@@ -1,0 +1,179 @@
+package bucket
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"time"
+
+	"github.com/aws/aws-sdk-go-v2/aws"
+	"github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3err"
+	"github.com/versity/versitygw/s3response"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/vfs"
+)
+
+// maxDepth is the number of directories that the longest key can have.
+const maxDepth = keyspace.MaxKeyBytes / 2
+
+// Store manages the buckets in the root of a file system.
+type Store struct {
+	fs    *vfs.FS
+	owner func(ctx context.Context, uid uint32) string
+}
+
+// New returns a Store. owner returns the ID that a response shows for a user.
+func New(fs *vfs.FS, owner func(ctx context.Context, uid uint32) string) *Store {
+	return &Store{fs, owner}
+}
+
+// Create creates a bucket for the caller. acl is versitygw's encoding of its ACL.
+func (s *Store) Create(ctx context.Context, in *s3.CreateBucketInput, acl []byte) error {
+	name, cred := *in.Bucket, keyspace.Cred(ctx)
+	if !keyspace.IsBucketName(name) {
+		return s3err.GetBucketErr(s3err.ErrInvalidBucketName, name)
+	}
+	if aws.ToBool(in.ObjectLockEnabledForBucket) {
+		return s3err.GetAPIError(s3err.ErrNotImplemented)
+	}
+	tags, err := backend.ParseCreateBucketTags(in.CreateBucketConfiguration.Tags)
+	if err != nil {
+		return err
+	}
+	settings := map[Setting][]byte{tagsSetting: keyspace.Pairs(tags).Encode()}
+	if settings[grantsSetting], err = encodeGrants(acl); err != nil {
+		return err
+	}
+	if in.ObjectOwnership != types.ObjectOwnershipBucketOwnerEnforced {
+		settings[ownershipSetting] = []byte(in.ObjectOwnership)
+	}
+	made, err := s.fs.Mkdir(ctx, cred, s.fs.Root(), name, 0o777)
+	if err != nil {
+		return s.explainCreate(ctx, name, err)
+	}
+	for setting, value := range settings {
+		if len(value) == 0 {
+			continue
+		}
+		if err := s.write(ctx, made.Attr.Ino, setting, value); err != nil {
+			_, undoErr := s.fs.Rmdir(ctx, cred, s.fs.Root(), name)
+			return errors.Join(err, undoErr)
+		}
+	}
+	return nil
+}
+
+// explainCreate returns the error for a failed mkdir. Clients such as rclone create a bucket before
+// each upload, and must learn that it exists even if they could not have created it.
+func (s *Store) explainCreate(ctx context.Context, name string, cause error) error {
+	cred := keyspace.Cred(ctx)
+	attr, err := s.fs.Lookup(ctx, cred, s.fs.Root(), name)
+	switch {
+	case err == nil && attr.IsDir() && attr.UID == cred.UID:
+		return s3err.GetBucketErr(s3err.ErrBucketAlreadyOwnedByYou, name)
+	case err == nil || errors.Is(cause, cfs.Exists):
+		return s3err.GetBucketErr(s3err.ErrBucketAlreadyExists, name)
+	}
+	return cause
+}
+
+// CheckReadable returns an error unless the caller may list a bucket.
+func (s *Store) CheckReadable(ctx context.Context, name string) error {
+	b, err := keyspace.OpenBucket(ctx, s.fs, name)
+	if err != nil {
+		return err
+	}
+	return s.fs.Access(ctx, b.Cred, b.Attr.Ino, perm.Read)
+}
+
+// List returns the buckets that the caller may enter.
+func (s *Store) List(ctx context.Context, in s3response.ListBucketsInput) (s3response.ListAllMyBucketsResult, error) {
+	cred := keyspace.Cred(ctx)
+	out := s3response.ListAllMyBucketsResult{Owner: s3response.CanonicalUser{ID: in.Owner}, Prefix: in.Prefix}
+	list := &out.Buckets.Bucket
+	if in.ContinuationToken != "" && !keyspace.IsBucketName(in.ContinuationToken) {
+		return out, keyspace.BadRequest("InvalidArgument", "The continuation token is invalid.")
+	}
+	for e, err := range s.fs.ReadDir(ctx, cred, s.fs.Root(), in.ContinuationToken) {
+		if err != nil {
+			return out, err
+		}
+		if e.Mode&cfs.ModeType != cfs.ModeDir || !strings.HasPrefix(e.Name, in.Prefix) || !keyspace.IsBucketName(e.Name) {
+			continue
+		}
+		attr, err := s.fs.Lookup(ctx, cred, s.fs.Root(), e.Name)
+		if err == nil {
+			err = s.fs.Access(ctx, cred, attr.Ino, perm.Exec)
+		}
+		switch {
+		case keyspace.IsMissing(err) || errors.Is(err, cfs.Access):
+		case err != nil:
+			return out, err
+		case len(*list) > 0 && len(*list) == int(in.MaxBuckets):
+			out.ContinuationToken = (*list)[len(*list)-1].Name
+			return out, nil
+		default:
+			*list = append(*list, s3response.ListAllMyBucketsEntry{Name: e.Name, CreationDate: time.Unix(0, attr.BtimeNS)})
+		}
+	}
+	return out, nil
+}
+
+// Delete removes a bucket that holds at most empty directories, which are not objects and which an
+// S3 client could not delete. It returns the bucket's inode number.
+func (s *Store) Delete(ctx context.Context, name string) (cfs.Ino, error) {
+	b, err := keyspace.OpenBucket(ctx, s.fs, name)
+	if err != nil {
+		return 0, err
+	}
+	_, err = s.fs.Rmdir(ctx, b.Cred, s.fs.Root(), name)
+	if errors.Is(err, cfs.NotEmpty) {
+		// The first pass changes nothing, so that a refused request leaves the tree alone.
+		if err = emptyTree(ctx, b, b.Attr.Ino, 0, false); err == nil {
+			err = emptyTree(ctx, b, b.Attr.Ino, 0, true)
+		}
+		if err == nil {
+			_, err = s.fs.Rmdir(ctx, b.Cred, s.fs.Root(), name)
+		}
+	}
+	switch {
+	case errors.Is(err, cfs.NotEmpty):
+		return 0, s3err.GetBucketErr(s3err.ErrBucketNotEmpty, name)
+	case keyspace.IsMissing(err):
+		return 0, s3err.GetBucketErr(s3err.ErrNoSuchBucket, name)
+	}
+	return b.Attr.Ino, err
+}
+
+// emptyTree returns cfs.NotEmpty if there is anything but unmarked directories below dir. If prune
+// is set, it removes those.
+func emptyTree(ctx context.Context, b *keyspace.Bucket, dir cfs.Ino, depth int, prune bool) error {
+	notEmpty := cfs.E("delete bucket", cfs.NotEmpty, nil)
+	for e, err := range b.FS.ReadDir(ctx, b.Cred, dir, "") {
+		switch {
+		case keyspace.IsMissing(err):
+			return nil
+		case errors.Is(err, cfs.Access), err == nil && (e.Mode&cfs.ModeType != cfs.ModeDir || depth == maxDepth):
+			return notEmpty
+		case err != nil:
+			return err
+		}
+		if _, err := b.FS.GetXattr(ctx, cfs.Cred{}, e.Ino, keyspace.MarkerXattr); err == nil {
+			return notEmpty
+		}
+		err := emptyTree(ctx, b, e.Ino, depth+1, prune)
+		if err == nil && prune {
+			_, err = b.PruneDir(ctx, dir, e.Name, e.Ino)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,147 @@
+// Package keys gives versitygw the access keys that a cluster stores.
+//
+//	store := keys.New(ctx, client, log)
+//	api, err := s3api.New(backend, root, region, store, ...)
+//	...
+//	key, err := store.Get(account.Access) // The signature has been verified.
+package keys
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/versity/versitygw/auth"
+	"github.com/versity/versitygw/s3err"
+	"golang.org/x/sync/singleflight"
+	"golang.org/x/time/rate"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+)
+
+const (
+	// TTL is how long a key is cached, and so how long a removed key may still work.
+	TTL = 2 * time.Second
+	// maxCached bounds the cache.
+	maxCached = 4096
+	// lookupTimeout bounds a lookup. It outlasts the election of a leader.
+	lookupTimeout = 20 * time.Second
+)
+
+// Store is a cache of access keys. It implements auth.IAMService and auth.PolicyEvaluator.
+type Store struct {
+	// IAMServiceSingle refuses to manage accounts, which is done with "cfs admin s3key".
+	auth.IAMServiceSingle
+
+	ctx      context.Context
+	client   *client.Client
+	log      *slog.Logger
+	warnings rate.Sometimes
+	lookups  singleflight.Group
+
+	mu     sync.RWMutex
+	cached map[string]entry // A missing key is not cached, so a new one works at once.
+}
+
+type entry struct {
+	key     cfs.AccessKey
+	expires time.Time
+}
+
+var (
+	_ auth.IAMService      = (*Store)(nil)
+	_ auth.PolicyEvaluator = (*Store)(nil)
+)
+
+// New returns a Store whose lookups end with ctx.
+func New(ctx context.Context, c *client.Client, log *slog.Logger) *Store {
+	return &Store{ctx: ctx, client: c, log: log, warnings: rate.Sometimes{Interval: time.Second}, cached: map[string]entry{}}
+}
+
+// Get returns the key with an ID. The error is auth.ErrNoSuchUser or an S3 error.
+func (s *Store) Get(id string) (cfs.AccessKey, error) {
+	s.mu.RLock()
+	e, ok := s.cached[id]
+	s.mu.RUnlock()
+	if ok && time.Now().Before(e.expires) {
+		return e.key, nil
+	}
+	id = strings.Clone(id) // It points into the request's buffer.
+	key, err, _ := s.lookups.Do(id, func() (any, error) { return s.fetch(id) })
+	return key.(cfs.AccessKey), err
+}
+
+func (s *Store) fetch(id string) (cfs.AccessKey, error) {
+	ctx, cancel := context.WithTimeout(s.ctx, lookupTimeout)
+	defer cancel()
+	expires := time.Now().Add(TTL)
+	key, err := s.client.AccessKey(ctx, id)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.cached, id)
+	switch {
+	case errors.Is(err, cfs.NotFound):
+		return key, auth.ErrNoSuchUser
+	case err != nil:
+		s.warnings.Do(func() { s.log.Warn("cannot look up an access key", "err", err) })
+		return key, s3err.APIError{
+			Code: "ServiceUnavailable", HTTPStatusCode: http.StatusServiceUnavailable,
+			Description: "The gateway cannot look up the access key in the cluster.",
+		}
+	case len(s.cached) == maxCached:
+		clear(s.cached)
+	}
+	s.cached[id] = entry{key, expires}
+	return key, nil
+}
+
+// GetUserAccount implements auth.IAMService. Bucket policies do not apply to user 0, who can
+// therefore repair one that locks everyone out.
+func (s *Store) GetUserAccount(id string) (auth.Account, error) {
+	key, err := s.Get(id)
+	if err != nil {
+		return auth.Account{}, err
+	}
+	account := auth.Account{Access: key.ID, Secret: key.Secret, Role: auth.RoleUserPlus, UserID: int(key.UID), GroupID: int(key.GID)}
+	if key.UID == 0 {
+		account.Role = auth.RoleAdmin
+	}
+	return account, nil
+}
+
+// ResolveAccounts implements auth.IAMService. It returns the IDs that do not exist.
+func (s *Store) ResolveAccounts(ids []string) (missing []string, _ error) {
+	for _, id := range ids {
+		if _, err := s.Get(id); errors.Is(err, auth.ErrNoSuchUser) {
+			missing = append(missing, id)
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	return missing, nil
+}
+
+// EvaluatePolicy implements auth.PolicyEvaluator. It allows every action, which leaves the decision
+// to POSIX permissions unless a bucket policy denies the request.
+func (s *Store) EvaluatePolicy(_, _ string, actions []auth.Action, resources []string, _ map[string][]string) (auth.PolicyEvaluation, error) {
+	var result auth.PolicyEvaluation
+	allowAll(&result.Decisions, len(resources), len(actions))
+	return result, nil
+}
+
+// allowAll fills a matrix of decisions, whose type and constants versitygw does not export.
+func allowAll[Decision ~int](matrix *[][]Decision, rows, columns int) {
+	const allow = 1
+	row := make([]Decision, columns)
+	for i := range row {
+		row[i] = allow
+	}
+	for range rows {
+		*matrix = append(*matrix, row)
+	}
+}

@@ -1,0 +1,100 @@
+package transport
+
+import (
+	"io"
+	"net"
+	"sync"
+	"sync/atomic"
+	"time"
+)
+
+// lingerTimeout bounds how long a connection discards a rejected body before it closes.
+const lingerTimeout = 2 * time.Second
+
+// listener tracks its open connections.
+type listener struct {
+	net.Listener
+	stallTimeout time.Duration
+
+	mu    sync.Mutex
+	conns map[*conn]struct{}
+	open  sync.WaitGroup
+}
+
+// Accept implements net.Listener.
+func (l *listener) Accept() (net.Conn, error) {
+	nc, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	c := &conn{Conn: nc, listener: l}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.conns[c] = struct{}{}
+	l.open.Add(1)
+	return c, nil
+}
+
+// abort makes the reads and writes of all connections fail.
+func (l *listener) abort() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for c := range l.conns {
+		_ = c.Conn.Close() // It fails only if the connection is closed.
+	}
+}
+
+// conn fails a read or write that makes no progress. A transfer may take any time in total.
+type conn struct {
+	net.Conn
+	listener *listener
+	// hasDeadline is set while a caller's read deadline replaces the stall timeout.
+	hasDeadline atomic.Bool
+	// linger is set if the client may still be sending a body that will not be read.
+	linger atomic.Bool
+	closed atomic.Bool
+}
+
+// Read implements net.Conn.
+func (c *conn) Read(p []byte) (int, error) {
+	if !c.hasDeadline.Load() {
+		_ = c.Conn.SetReadDeadline(time.Now().Add(c.listener.stallTimeout)) // Read fails too.
+	}
+	return c.Conn.Read(p)
+}
+
+// Write implements net.Conn.
+func (c *conn) Write(p []byte) (written int, _ error) {
+	for {
+		_ = c.Conn.SetWriteDeadline(time.Now().Add(c.listener.stallTimeout)) // Write fails too.
+		n, err := c.Conn.Write(p[written:])
+		written += n
+		if timeout, ok := err.(net.Error); n == 0 || !ok || !timeout.Timeout() {
+			return written, err
+		}
+	}
+}
+
+// SetReadDeadline implements net.Conn.
+func (c *conn) SetReadDeadline(t time.Time) error {
+	c.hasDeadline.Store(!t.IsZero())
+	return c.Conn.SetReadDeadline(t)
+}
+
+// Close implements net.Conn. Closing a socket with unread data resets the connection, which can
+// destroy the response before the client has read it.
+func (c *conn) Close() error {
+	if c.closed.Swap(true) {
+		return nil
+	}
+	if tcp, ok := c.Conn.(*net.TCPConn); ok && c.linger.Load() && tcp.CloseWrite() == nil {
+		_ = tcp.SetReadDeadline(time.Now().Add(lingerTimeout))
+		_, _ = io.Copy(io.Discard, tcp)
+	}
+	l := c.listener
+	defer l.open.Done()
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.conns, c)
+	return c.Conn.Close()
+}

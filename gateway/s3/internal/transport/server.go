@@ -1,0 +1,141 @@
+package transport
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"time"
+
+	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
+)
+
+const (
+	// maxConnections bounds the open connections. Further ones get status 503.
+	maxConnections = 8192
+	// maxHeaderBytes bounds the request line and the headers together, as in AWS.
+	maxHeaderBytes = 8 << 10
+	// writeBufferBytes lets a small object leave with its headers in one system call.
+	writeBufferBytes = 16 << 10
+	// idleTimeout is how long a connection is kept between requests.
+	idleTimeout = 2 * time.Minute
+)
+
+// Config configures a Server.
+type Config struct {
+	TLS *tls.Config // nil for plain HTTP
+	// Handler is versitygw's router.
+	Handler fasthttp.RequestHandler
+	// Domain is the suffix of the hosts that name a bucket, or empty.
+	Domain string
+	// StallTimeout bounds the arrival of a request's headers, and every pause in a body.
+	StallTimeout time.Duration
+	Logger       *slog.Logger
+}
+
+// Server is a running HTTP server.
+type Server struct {
+	cfg      Config
+	listener *listener
+	http     *fasthttp.Server
+	served   chan struct{}
+}
+
+// Serve serves connections from l, which the Server closes.
+func Serve(l net.Listener, cfg Config) *Server {
+	s := &Server{cfg: cfg, served: make(chan struct{})}
+	s.listener = &listener{Listener: l, stallTimeout: cfg.StallTimeout, conns: map[*conn]struct{}{}}
+	s.http = &fasthttp.Server{
+		Handler: s.handle, ErrorHandler: rejectMalformed, Name: "ClaudeFS", Logger: logger{cfg.Logger},
+		Concurrency: maxConnections, ReadBufferSize: maxHeaderBytes, WriteBufferSize: writeBufferBytes,
+		ReadTimeout: cfg.StallTimeout, IdleTimeout: idleTimeout, CloseOnShutdown: true,
+		StreamRequestBody: true,
+		// Otherwise a form is spooled to local files before its sender is authenticated.
+		DisablePreParseMultipartForm: true,
+		// Otherwise errors quote the request, which may hold a signature.
+		SecureErrorLogMessage: true,
+	}
+	l = s.listener
+	if cfg.TLS != nil {
+		l = tls.NewListener(l, cfg.TLS)
+	}
+	go func() {
+		defer close(s.served)
+		if err := s.http.Serve(l); err != nil {
+			cfg.Logger.Error("the S3 port accepts no more connections", "err", err)
+		}
+	}()
+	return s
+}
+
+func (s *Server) handle(rc *fasthttp.RequestCtx) {
+	_ = rc.Conn().SetReadDeadline(time.Time{}) // The deadline was for the headers.
+	b, err := openBody(rc, s.cfg.Domain)
+	if err != nil {
+		reject(rc, err)
+		return
+	}
+	s.cfg.Handler(rc)
+	if !b.finish(rc) {
+		closeAfterResponse(rc)
+	}
+}
+
+// rejectMalformed responds to a request that could not be read.
+func rejectMalformed(rc *fasthttp.RequestCtx, err error) {
+	if _, ok := errors.AsType[*fasthttp.ErrSmallBuffer](err); ok {
+		reject(rc, s3err.GetRequestHeaderSectionTooLargeErr(maxHeaderBytes))
+	} else if errors.Is(err, os.ErrDeadlineExceeded) {
+		reject(rc, errTimeout)
+	} else {
+		reject(rc, s3err.GetAPIError(s3err.ErrCannotParseHTTPRequest))
+	}
+}
+
+func reject(rc *fasthttp.RequestCtx, err s3err.S3Error) {
+	rc.SetStatusCode(err.StatusCode())
+	rc.SetContentType("application/xml")
+	rc.SetBody(err.XMLBody(utils.NewS3RequestID(), utils.NewS3HostID()))
+	closeAfterResponse(rc)
+}
+
+// closeAfterResponse ends a connection on which a part of the request may be unread.
+func closeAfterResponse(rc *fasthttp.RequestCtx) {
+	rc.SetConnectionClose()
+	nc := rc.Conn()
+	if secure, ok := nc.(*tls.Conn); ok {
+		nc = secure.NetConn()
+	}
+	nc.(*conn).linger.Store(true)
+}
+
+// Connections returns the number of open connections.
+func (s *Server) Connections() int {
+	s.listener.mu.Lock()
+	defer s.listener.mu.Unlock()
+	return len(s.listener.conns)
+}
+
+// Close stops accepting requests, and waits for those in flight. When ctx ends, it breaks their
+// connections, calls cancel, which must make their handlers return, and waits again.
+func (s *Server) Close(ctx context.Context, cancel func()) {
+	_ = s.listener.Close() // Shutdown does not close it if Serve has not started yet.
+	<-s.served
+	_ = s.http.ShutdownWithContext(ctx) // It reports the closed listener, or the end of ctx.
+	s.listener.abort()
+	cancel()
+	s.listener.open.Wait()
+}
+
+// logger receives fasthttp's messages, which are about the faults of clients.
+type logger struct{ log *slog.Logger }
+
+// Printf implements fasthttp.Logger.
+func (l logger) Printf(format string, args ...any) {
+	l.log.Debug("HTTP server", "message", fmt.Sprintf(format, args...))
+}

@@ -1,0 +1,159 @@
+package s3
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"strconv"
+	"time"
+
+	"github.com/gofiber/fiber/v3"
+	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/auth"
+	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/vfs"
+)
+
+// requestKey is the key of a request, both in fasthttp's user values and in its own context.
+type requestKey struct{}
+
+// request is the state of an HTTP request, and the context for its calls of vfs. fasthttp's own
+// context is unfit for that: it is reused, and it ends as soon as a shutdown begins.
+type request struct {
+	context.Context
+	server *Server
+	start  time.Time
+	trace  optrace.Op
+
+	key cfs.AccessKey // zero until the caller is authenticated
+	// The outcome, which observer.Send sets.
+	action string
+	err    error
+	cause  error // the backend's error behind err
+}
+
+// traceKinds maps HTTP methods to the kinds of their traces.
+var traceKinds = map[string]string{
+	http.MethodGet: optrace.S3Get, http.MethodHead: optrace.S3Head, http.MethodPut: optrace.S3Put,
+	http.MethodPost: optrace.S3Post, http.MethodDelete: optrace.S3Delete,
+}
+
+// admit is the first handler of a request.
+func (s *Server) admit(c fiber.Ctx) error {
+	r := &request{Context: s.ctx, server: s, start: time.Now()}
+	r.trace.Begin(s.cfg.Client.Traces(), 0, r.start)
+	r.trace.Is(traceKinds[c.Method()], 0)
+	c.RequestCtx().SetUserValue(requestKey{}, r)
+	var refusal s3err.APIError
+	// versitygw's own limit ends with the handler, before an object's data is sent.
+	if s.inFlight.Add(1) > int64(s.cfg.MaxRequests) {
+		refusal = s3err.GetAPIError(s3err.ErrSlowDown)
+	} else if feature := unsupported(c); feature != "" {
+		refusal = s3err.GetAPIError(s3err.ErrNotImplemented)
+		refusal.Description = feature + " is not implemented."
+	} else {
+		return c.Next()
+	}
+	r.err = refusal
+	c.Response().Header.SetContentType(fiber.MIMEApplicationXML)
+	return c.Status(refusal.StatusCode()).Send(refusal.XMLBody(utils.EnsureRequestIDs(c)))
+}
+
+// unsupported returns the name of a feature that a request asks for and that versitygw would
+// ignore, or "". Ignoring one would store unencrypted data, or replace an object with a fragment.
+func unsupported(c fiber.Ctx) string {
+	switch {
+	case c.Get("X-Amz-Server-Side-Encryption-Customer-Algorithm") != "" || c.Get("X-Amz-Server-Side-Encryption") != "":
+		return "Server-side encryption"
+	case c.Get("X-Amz-Write-Offset-Bytes") != "":
+		return "Appending to an object"
+	case c.Get("X-Amz-Rename-Source") != "":
+		return "Renaming an object"
+	}
+	return ""
+}
+
+// Value implements context.Context.
+func (r *request) Value(key any) any {
+	switch key {
+	case optrace.Key{}:
+		return &r.trace
+	case requestKey{}:
+		return r
+	}
+	return r.Context.Value(key)
+}
+
+// Close ends the request. fasthttp calls it after it has sent the response.
+func (r *request) Close() error {
+	r.server.inFlight.Add(-1)
+	r.server.observer.end(r)
+	return nil
+}
+
+// httpOf returns the HTTP request behind a context that versitygw has passed to the backend.
+func httpOf(ctx context.Context) *fasthttp.RequestCtx { return ctx.(*fasthttp.RequestCtx) }
+
+// accountOf returns the ID of the access key that has signed a request, or "".
+func accountOf(rc *fasthttp.RequestCtx) string {
+	account, _ := rc.UserValue(string(utils.ContextKeyAccount)).(auth.Account)
+	return account.Access
+}
+
+// authenticate returns a context with the credentials of the account that versitygw has verified,
+// or with those of vfs.Nobody if there is none.
+func (r *request) authenticate(rc *fasthttp.RequestCtx) (context.Context, error) {
+	cred := cfs.Cred{UID: vfs.Nobody, GID: vfs.Nobody, Umask: r.server.cfg.Umask}
+	id := accountOf(rc)
+	if id == "" {
+		return keyspace.WithCred(r, cred), nil
+	}
+	if r.key.ID != id { // An account has no supplementary groups.
+		key, err := r.server.keys.Get(id)
+		if errors.Is(err, auth.ErrNoSuchUser) {
+			err = s3err.GetInvalidAccessKeyIdErr(id)
+		}
+		if err != nil {
+			return nil, err
+		}
+		r.key = key
+	}
+	cred.UID, cred.GID, cred.Groups = r.key.UID, r.key.GID, r.key.Groups
+	return keyspace.WithCred(r, cred), nil
+}
+
+// ownerID returns the ID that a response shows for a user. Clients expect to own what they have
+// created, so the caller's own user has the ID of the caller's key.
+func ownerID(ctx context.Context, uid uint32) string {
+	if r, ok := ctx.Value(requestKey{}).(*request); ok && r.key.ID != "" && r.key.UID == uid {
+		return r.key.ID
+	}
+	return "uid-" + strconv.FormatUint(uint64(uid), 10)
+}
+
+// call runs a backend method for versitygw. It gives the method a copy of its input and the
+// request's own context, and converts its error.
+func call[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (out Out, err error) {
+	rc := httpOf(ctx)
+	r := rc.UserValue(requestKey{}).(*request)
+	if ctx, err = r.authenticate(rc); err != nil {
+		return out, err
+	}
+	cloneStrings(&in)
+	if out, err = method(ctx, in); err != nil {
+		r.cause = err
+		return out, keyspace.S3Error(err)
+	}
+	return out, nil
+}
+
+// do is like call for a method without a result.
+func do[In any](ctx context.Context, in In, method func(context.Context, In) error) error {
+	_, err := call(ctx, in, func(ctx context.Context, in In) (struct{}, error) { return struct{}{}, method(ctx, in) })
+	return err
+}
