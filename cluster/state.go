@@ -30,7 +30,7 @@ type state struct {
 	Mounts          []*Mount `json:"mounts,omitempty"`
 	Network         *network `json:"network,omitempty"`
 
-	Gateways []*NFSGateway `json:"gateways,omitempty"`
+	Gateways []*Gateway `json:"gateways,omitempty"`
 }
 
 // save replaces the state file whole: a reader sees the old or the new one.

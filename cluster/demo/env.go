@@ -48,7 +48,11 @@ func publish(ctx context.Context, c *cluster.Cluster, m *cluster.Mount, tls bool
 	} else {
 		text += "unset CFS_NFS_PORT\n"
 	}
-	if err := os.WriteFile(filepath.Join(c.Dir(), envFile), []byte(text), 0o644); err != nil {
+	s3, err := s3Env(ctx, c)
+	if err != nil {
+		return err
+	}
+	if err := os.WriteFile(filepath.Join(c.Dir(), envFile), []byte(text+s3), 0o644); err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
 	return nil
@@ -89,6 +93,9 @@ func instructions(c *cluster.Cluster, m *cluster.Mount, binary string) string {
 		m.Point, c.AdminAddr(1), shellQuote(filepath.Join(c.Dir(), envFile)), shellQuote(binary), shellQuote(c.Dir()))
 	if port := nfsPort(c); port != "" {
 		text += fmt.Sprintf("NFS:       mount -t nfs -o vers=4.1,port=%s 127.0.0.1:/ MOUNTPOINT\n", port)
+	}
+	if g := c.Gateway(s3Name); g != nil {
+		text += fmt.Sprintf("S3:        http://%s, with the keys in env; buckets are the directories in %s\n", g.Addr, filepath.Join(m.Point, s3Name))
 	}
 	for dir := c.Dir(); dir != "/"; dir = filepath.Dir(dir) {
 		if info, err := os.Stat(dir); err == nil && info.Mode()&0o001 == 0 {

@@ -34,6 +34,8 @@ type Options struct {
 	Logger   *slog.Logger
 	// NFS makes Up start an NFS gateway too.
 	NFS bool
+	// S3 makes Up start an S3 gateway too.
+	S3 bool
 }
 
 // MountName is the name of the mount point in the demo's directory.

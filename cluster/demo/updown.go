@@ -22,6 +22,11 @@ func Up(ctx context.Context, opt Options) error {
 	if err := checkEnvFile(opt.Dir); err != nil {
 		return err
 	}
+	if opt.S3 {
+		if _, err := cluster.S3Binary(opt.Binary); err != nil {
+			return err
+		}
+	}
 	// cluster.Start would create private parents. It also reports why this fails.
 	_ = os.MkdirAll(filepath.Dir(filepath.Clean(opt.Dir)), 0o755)
 	spec := opt.spec(opt.Dir)
@@ -33,6 +38,9 @@ func Up(ctx context.Context, opt Options) error {
 	m, err := c.Mount(ctx, MountName)
 	if err == nil && opt.NFS {
 		_, err = startNFS(ctx, c)
+	}
+	if err == nil && opt.S3 {
+		err = startS3(ctx, c, m)
 	}
 	if err == nil {
 		err = publish(ctx, c, m, opt.TLS)

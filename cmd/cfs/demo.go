@@ -100,17 +100,21 @@ func (f *demoFlags) upCommand() *cobra.Command {
 				return err
 			}
 			for _, part := range with {
-				if part != "nfs" {
-					return cli.Usage("--with", "unknown part %q: want nfs", part)
+				switch part {
+				case "nfs":
+					f.opt.NFS = true
+				case "s3":
+					f.opt.S3 = true
+				default:
+					return cli.Usage("--with", "unknown part %q: want nfs or s3", part)
 				}
-				f.opt.NFS = true
 			}
 			return demo.Up(cmd.Context(), f.opt)
 		},
 	}
 	f.add(cmd)
 	cmd.Flags().StringVar(&f.opt.Dir, "dir", "", "directory for the cluster")
-	cmd.Flags().StringSliceVar(&with, "with", nil, "further parts to start: nfs (a gateway on loopback that exports / without root squash)")
+	cmd.Flags().StringSliceVar(&with, "with", nil, "further parts to start: nfs (a gateway on loopback that exports / without root squash), s3 (a gateway on loopback for the buckets in /s3)")
 	cmd.Flags().Var(&f.prewrite, "prewrite", "write this much of each device before the start, for stable benchmark results")
 	// It fails only for a name that is not a flag.
 	_ = cmd.MarkFlagRequired("dir")

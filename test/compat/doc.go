@@ -13,7 +13,7 @@
 // A test fails if a listed item is removed or changed. It also fails if an item is not listed yet,
 // so that additions are guarded too. This command appends new items and never drops a line:
 //
-//	go test ./test/compat ./cmd/cfs{,-perf,-storaged} -run 'Golden|RecordedClusters' -update
+//	go test ./test/compat ./cmd/cfs{,-perf,-s3,-storaged} -run 'Golden|RecordedClusters' -update
 //
 // Edit a line by hand only if no release has included it. A new command with --json also needs a
 // row in its binary's golden_test.go. The Go API may grow freely between releases.

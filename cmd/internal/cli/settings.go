@@ -38,7 +38,7 @@ var ownScopeOnly = []string{
 var notGlobal = []string{
 	"mount.timeout", "umount.timeout", "mount.metrics", "mount.path", "server.tls", "demo.tls",
 	"nfs.listen", "nfs.advertise", "nfs.metrics", "nfs.export", "server.export",
-	"s3.listen", "s3.advertise", "s3.metrics", "s3.read-only",
+	"s3.listen", "s3.advertise", "s3.metrics", "s3.export", "s3.read-only",
 }
 
 // SetScope gives cmd a scope that does not follow from its position in the command tree.

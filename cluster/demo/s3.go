@@ -1,0 +1,38 @@
+package demo
+
+import (
+	"context"
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/s3client"
+)
+
+// s3Name is the name of the demo's S3 gateway, and of the directory that holds its buckets.
+const s3Name = "s3"
+
+func startS3(ctx context.Context, c *cluster.Cluster, m *cluster.Mount) error {
+	dir := filepath.Join(m.Point, s3Name)
+	if err := errors.Join(os.Mkdir(dir, 0o755), os.Chmod(dir, fs.ModeSticky|0o777)); err != nil {
+		return cfs.E("create the directory for buckets", cfs.KindOf(err), err)
+	}
+	_, err := c.StartS3(ctx, s3Name, "", "--export", "/"+s3Name)
+	return err
+}
+
+// s3Env creates an access key for root and returns the lines of envFile for AWS clients. It returns
+// "" if there is no S3 gateway.
+func s3Env(ctx context.Context, c *cluster.Cluster) (string, error) {
+	g := c.Gateway(s3Name)
+	if g == nil {
+		return "", nil
+	}
+	id, secret, err := c.CreateAccessKey(ctx, 0, 0)
+	return export("AWS_ENDPOINT_URL", "http://"+g.Addr) + export("AWS_ACCESS_KEY_ID", id) + export("AWS_SECRET_ACCESS_KEY", secret) +
+		export("AWS_REGION", s3client.Region) + export("AWS_DEFAULT_REGION", s3client.Region) +
+		"unset AWS_SESSION_TOKEN AWS_ENDPOINT_URL_S3\n", err
+}
