@@ -3,7 +3,9 @@
 # word "generate" or "programs" those for that target of make, too.
 # Looks for the things themselves first and calls apt only for what is missing.
 set -euo pipefail
-export PATH="$PATH:/usr/sbin:/sbin"
+# Programs that are unpacked instead of installed. gateway/nfs/tools_test.go looks here too.
+unpacked=/usr/local/libexec/claudefs-tests
+export PATH="$PATH:/usr/sbin:/sbin:$unpacked"
 
 # command or file : Debian package
 needs=(
@@ -19,8 +21,6 @@ needs=(
   rsync:rsync
   dbench:dbench
   nfs-cp:libnfs-utils              # an independent NFSv3 client
-  showmount:nfs-common
-  rpcbind:rpcbind                  # the NFS gateway registers with it
   shellcheck:shellcheck            # make lint
   gcc:gcc                          # the race detector
   /usr/include/stdlib.h:libc6-dev  # the race detector
@@ -45,12 +45,31 @@ for need in "${needs[@]}"; do
     command -v "$what" >/dev/null || missing+=("$package")
   fi
 done
+# The NFS tests run these in namespaces. Installing their packages would start rpcbind and the NFS
+# client's services on this machine, so only the libraries are installed.
+unpack=()
+for program in rpcbind rpcinfo showmount; do
+  command -v "$program" >/dev/null || unpack+=("$program")
+done
+((${#unpack[@]} == 0)) || missing+=(libtirpc3 libwrap0 netbase)
 ((${#missing[@]})) || exit 0
 
-command -v apt-get >/dev/null || { echo "deps: apt-get not found: install these packages manually: ${missing[*]}" >&2; exit 1; }
-((EUID == 0)) || { echo "deps: run as root, or install these packages manually: ${missing[*]}" >&2; exit 1; }
+command -v apt-get >/dev/null || { echo "deps: apt-get not found: install these packages manually: ${missing[*]}${unpack:+ rpcbind nfs-common}" >&2; exit 1; }
+((EUID == 0)) || { echo "deps: run as root, or install these packages manually: ${missing[*]}${unpack:+ rpcbind nfs-common}" >&2; exit 1; }
 
 echo "deps: installing ${missing[*]}"
 export DEBIAN_FRONTEND=noninteractive
 apt-get update -qq
 apt-get install -y -qq --no-install-recommends "${missing[@]}"
+((${#unpack[@]})) || exit 0
+
+echo "deps: unpacking ${unpack[*]} into $unpacked"
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+(cd "$work" && apt-get download -qq -o APT::Sandbox::User=root rpcbind nfs-common)
+for deb in "$work"/*.deb; do
+  dpkg-deb -x "$deb" "$work/tree"
+done
+for program in "${unpack[@]}"; do
+  install -D -t "$unpacked" "$(find "$work/tree" -type f -path "*bin/$program")"
+done

@@ -22,7 +22,8 @@ func isolate(t *testing.T) bool {
 	if os.Getenv(isolatedEnv) != "" {
 		return true
 	}
-	t.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin")
+	// hack/deps.sh unpacks some of the tools into the last directory.
+	t.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin:/sbin:/usr/local/libexec/claudefs-tests")
 	for _, tool := range []string{"unshare", "ip", "rpcbind", "rpcinfo", "showmount", "nfs-cp"} {
 		if _, err := exec.LookPath(tool); err != nil {
 			t.Skipf("%s is not installed: run hack/deps.sh", tool)
@@ -31,7 +32,10 @@ func isolate(t *testing.T) bool {
 	if os.Geteuid() != 0 {
 		t.Skip("namespaces need root")
 	}
-	const script = `ip link set lo up && mount -t tmpfs none /run && exec "$@"`
+	// Debian's rpcbind needs its user, who exists only if the package is installed.
+	const script = `ip link set lo up && mount -t tmpfs none /run &&
+		{ cat /etc/passwd; echo _rpc:x:65533:65534::/run/rpcbind:/bin/false; } >/run/passwd &&
+		mount --bind /run/passwd /etc/passwd && exec "$@"`
 	cmd := exec.CommandContext(t.Context(), "unshare", "--net", "--mount", "--pid", "--kill-child", "--mount-proc",
 		"sh", "-c", script, "sh", os.Args[0], "-test.v", "-test.run", "^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), isolatedEnv+"=1")
