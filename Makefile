@@ -35,7 +35,7 @@ WHOLE      := ./cluster ./cluster/% ./test ./test/%
 # Tests that `make test` skips and `make acceptance` runs, in the packages test, test/install, test/linear and fuse.
 LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FSX FilesSurviveEveryDeath \
   FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Install.* Layouts LeaderKilledUnderWrites LargeDirectory LikeALocalDisk \
-  Linearizable LocksAcrossMounts LostWritesAreTold NFSBench NFSGatewayKilled NFSLockReclaim NoSpace OpenRaces OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
+  Linearizable LocksAcrossMounts LostWritesAreTold NFSBench NFSGatewayKilled NFSLockReclaim NFSWalkMemory NoSpace OpenRaces OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
   RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryDataDirectoryNotMounted RecoveryLost.* \
   ReleasedDevicesAreBound Restriping RollingUpgrade ServersJoinAndLeave SleepingMount SyncMountOptions Transport \
   TwoDevicesLost TwoMountsInOnePlace UpgradedClusterKeepsItsRedundancy VoterElectsWhoJoinedMeanwhile WritePassthrough
@@ -167,6 +167,8 @@ soak: deps build ## long runs: device log crashes (SEEDS), the namespace model (
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^Test(MountsAreCoherent|TwoMountsInOnePlace)$$' -args -coherence.all -stress.time $(STRESS)
 	@echo "== mount memory usage"
 	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestMemoryOfAMount$$' -args -tree.files $(TREE_FILES) -chaos.time 30m
+	@echo "== NFS gateway memory usage"
+	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 120m -run '^TestNFSWalkMemory$$' -args -tree.files $(TREE_FILES)
 	@echo "== large directories"
 	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 120m -run '^TestLargeDirectory$$' -args -dir.files 100000,$(TREE_FILES) -chaos.time 60m
 	@$(MAKE) fuzz FUZZCOUNT=100000

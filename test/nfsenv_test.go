@@ -42,7 +42,10 @@ func nfsStage(t *testing.T, stage string, wrapper ...string) *exec.Cmd {
 	if _, subtests, ok := strings.Cut(flag.Lookup("test.run").Value.String(), "/"); ok {
 		run += "/" + subtests
 	}
-	argv := append(wrapper, self, "-test.v", "-test.run="+run, "-nfs.kernel="+*nfsKernel, "-nfs.cthon="+*nfsCthon, fmt.Sprint("-fsx.ops=", *fsxOpsFlag))
+	argv := append(wrapper, self, "-test.v", "-test.run="+run)
+	for _, name := range []string{"nfs.kernel", "nfs.cthon", "fsx.ops", "tree.files"} {
+		argv = append(argv, fmt.Sprint("-", name, "=", flag.Lookup(name).Value))
+	}
 	cmd := exec.Command(argv[0], argv[1:]...)
 	cmd.Env = append(os.Environ(), nfsStageEnv+"="+stage, binaryEnv+"="+binary)
 	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
