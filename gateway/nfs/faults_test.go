@@ -98,7 +98,11 @@ func TestSessionEndsBetweenWriteAndCommit(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		must(t, <-expired)
-		committed := value(g.Commit(ctx, h))
+		committed, err := g.Commit(ctx, h)
+		for err == nc.ErrJukebox {
+			committed, err = g.Commit(ctx, h)
+		}
+		must(t, err)
 		data := make([]byte, 1<<20)
 		must(t, errOf2(g.Read(ctx, h, data, 0)))
 		for off, verifier := range accepted {
