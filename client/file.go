@@ -27,6 +27,7 @@ type File struct {
 
 	accessNoted atomic.Bool // something was read
 	streams     stripeio.Streams
+	reading     atomic.Uint64 // bytes of the reads in progress
 }
 
 // handle makes a handle of an inode that is referenced for it.

@@ -14,7 +14,10 @@ const maxRefetch = 2
 // Read reads into p from off. It returns fewer bytes only at the end of the file. Sequential reads
 // start read-ahead.
 func (f *File) Read(ctx context.Context, p []byte, off uint64) (int, error) {
-	if w := f.streams.Advance(off, uint64(len(p))); !w.Empty() {
+	size := uint64(len(p))
+	others := f.reading.Add(size) - size
+	defer f.reading.Add(-size)
+	if w := f.streams.Advance(off, size, others); !w.Empty() {
 		if x, ok := f.n.knownExtents(off); ok {
 			f.c.stripes.ReadAhead(x.rows, w)
 		}

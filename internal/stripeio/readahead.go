@@ -19,6 +19,8 @@ const (
 	// bytes from its end, because the kernel and parallel readers issue large reads out of order.
 	minReorderedRead = 128 << 10
 	maxReorder       = 16 << 20
+	// parallelBytes is how much a reader must have in flight to be left without read-ahead.
+	parallelBytes = 3 << 20
 )
 
 // Streams detects sequential reads on one file handle. The zero value is ready for use.
@@ -26,6 +28,9 @@ const (
 // A stream is never read further ahead than it has been read after its first request. Read-ahead
 // therefore costs random reads nothing, and at most doubles the bytes fetched for a reader that
 // stops.
+//
+// A reader that keeps enough requests in flight, such as an NFS client, reads ahead by itself. Its
+// data goes straight into its buffers, which saves the copy out of the cache.
 type Streams struct {
 	mu      sync.Mutex
 	streams [maxStreams]stream // most recently used first
@@ -35,6 +40,7 @@ type stream struct {
 	end     uint64 // the highest offset read; 0 for an unused stream
 	run     uint64 // bytes read after the first request
 	fetched uint64 // the end of the last Window
+	resume  uint64 // no read-ahead until end reaches this offset
 }
 
 func (s *stream) continues(off, n uint64) bool {
@@ -52,7 +58,8 @@ type Window struct {
 func (w Window) Empty() bool { return w.from >= w.to }
 
 // Advance records a read of n bytes at off, and returns the Window to pass to Client.ReadAhead.
-func (s *Streams) Advance(off, n uint64) (w Window) {
+// The handle's other reads in progress have inFlight bytes.
+func (s *Streams) Advance(off, n, inFlight uint64) (w Window) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := 0
@@ -66,8 +73,11 @@ func (s *Streams) Advance(off, n uint64) (w Window) {
 	} else if off+n > cur.end { // Bytes that are read again or skipped do not lengthen the run.
 		cur.run += min(n, off+n-cur.end)
 		cur.end = off + n
+		if inFlight >= parallelBytes {
+			cur.resume = cur.end + maxWindow
+		}
 		// Whole steps spare most small reads the search for extents.
-		if to := (cur.end + min(cur.run, maxWindow)) &^ (windowStep - 1); to > max(cur.fetched, cur.end) {
+		if to := (cur.end + min(cur.run, maxWindow)) &^ (windowStep - 1); to > max(cur.fetched, cur.end) && cur.end >= cur.resume {
 			w, cur.fetched = Window{cur.end, max(cur.fetched, cur.end), to}, to
 		}
 	}
