@@ -41,7 +41,13 @@ func (s *Store) CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMult
 	var digest keyspace.Digest
 	u, err := s.openUpload(ctx, b, in.Key, in.UploadId)
 	if err == nil {
-		digest, err = s.complete(ctx, b, u, in, etag)
+		err = retry(ctx, b, func() (err error) {
+			if digest, err = s.complete(ctx, b, u, in, etag); err != nil {
+				// Parts go missing when the upload ends, and when a client uploads one again.
+				return cmp.Or(orNoSuchUpload(u.CheckExists(ctx), u.ID), vanished(err))
+			}
+			return nil
+		})
 	}
 	if err != nil {
 		// Whatever failed, the cause may be that another request has completed the upload.
@@ -85,7 +91,7 @@ func (s *Store) purge(ctx context.Context, u *uploads.Upload) {
 func (s *Store) complete(ctx context.Context, b *keyspace.Bucket, u *uploads.Upload, in *s3.CompleteMultipartUploadInput, etag string) (digest keyspace.Digest, err error) {
 	stored, err := u.Parts(ctx, 0, keyspace.MaxParts)
 	if err != nil {
-		return digest, orNoSuchUpload(err, u.ID)
+		return digest, err
 	}
 	parts, err := selectParts(u, stored, in.MultipartUpload.Parts)
 	if err != nil {
@@ -97,7 +103,7 @@ func (s *Store) complete(ctx context.Context, b *keyspace.Bucket, u *uploads.Upl
 	digest.ETag = etag
 	m, err := u.Metadata(ctx)
 	if err != nil {
-		return digest, orNoSuchUpload(err, u.ID)
+		return digest, err
 	}
 	// An upload ends before its completion is acknowledged. If it still exists after the key has been
 	// looked up, this request cannot overwrite a write that follows another completion.
@@ -112,9 +118,7 @@ func (s *Store) complete(ctx context.Context, b *keyspace.Bucket, u *uploads.Upl
 		return digest, err
 	}
 	defer s.closeFile(ctx, f)
-	if err := u.Concatenate(ctx, f, parts); keyspace.IsMissing(err) {
-		return digest, cmp.Or[error](orNoSuchUpload(u.CheckExists(ctx), u.ID), s3err.GetAPIError(s3err.ErrInvalidPart))
-	} else if err != nil {
+	if err := u.Concatenate(ctx, f, parts); err != nil {
 		return digest, err
 	}
 	_, err = s.publish(ctx, d, f, &digest, m)
