@@ -147,6 +147,31 @@ func TestCompletionIsRepeatable(t *testing.T) {
 	}
 }
 
+// A request that its client has given up on and repeated may still be running.
+func TestCompletionSurvivesLateDuplicatePart(t *testing.T) {
+	g := start(t, Config{})
+	b, gateways := g.bucket(), [2]*gateway{g, g.another()}
+	for range 10 {
+		u := g.startUpload(b, "key")
+		in := u.completion(u.part(g, 1, u.id))
+		errs := race(4, gateways, func(g *gateway, i int) error {
+			if i == 0 {
+				return errOf(g.CompleteMultipartUpload(t.Context(), in))
+			}
+			return errOf(u.tryPart(g, 1, u.id))
+		})
+		must(t, errs[0])
+		for _, err := range errs[1:] {
+			if err != nil {
+				wantCode(t, err, "NoSuchUpload")
+			}
+		}
+		if got := g.get(b, "key"); got != u.id {
+			t.Fatalf("object = %q, want %q", got, u.id)
+		}
+	}
+}
+
 // Fault 7: completing a large upload times out. The parts are sparse files that bypass the gateway,
 // because 5 GiB of data would take too long.
 func TestCompletionOfManyPartsMovesNoData(t *testing.T) {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"maps"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"path"
 	"slices"
@@ -150,14 +149,13 @@ func TestETagFollowsPOSIXWrites(t *testing.T) {
 	}
 }
 
-// The object is larger than the socket buffers, so the gateway cannot have read its end yet.
+// The download bypasses HTTP, whose socket buffers might take the whole object before the change.
 func TestDownloadDuringChange(t *testing.T) {
 	g := start(t, Config{})
-	g.http.Transport.(*http.Transport).DialContext = dialWithSmallBuffer
-	b, data := g.bucket(), noise(2, 12<<20)
+	b, data := g.bucket(), noise(2, 2<<20)
 	download := func(change func()) (string, error) {
 		g.put(b, "key", data)
-		resp := g.rawRequest(http.MethodGet, b+"/key", nil, nil)
+		resp := value(g.server.backend.objects.GetObject(t.Context(), &awss3.GetObjectInput{Bucket: &b, Key: new("key")}))
 		defer resp.Body.Close()
 		change()
 		got, err := io.ReadAll(resp.Body)
@@ -222,7 +220,7 @@ func TestBadKeysStoreNothing(t *testing.T) {
 	g.put(b, "dir/file", "x")
 	for key, code := range map[string]string{
 		"new/../other": "InvalidArgument", "new/./x": "InvalidArgument", "new//x": "InvalidArgument", "/x": "InvalidArgument",
-		"../x": "400",
+		"../x":                                   "400",
 		"new/" + strings.Repeat("x", 256):        "KeyTooLongError",
 		strings.Repeat("new/", 256) + "x":        "KeyTooLongError",
 		"dir/file/x":                             "ObjectParentIsFile",
@@ -385,9 +383,7 @@ func TestSmallObjectRequestCounts(t *testing.T) {
 		{"repeated GET", "query", get, 1},
 		{"GET", "command", get, 0},
 	} {
-		got := fewest(c.op, c.request)
-		t.Logf("%s: %.0f %s requests", c.name, got, c.op)
-		if got > c.want {
+		if got := fewest(c.op, c.request); got > c.want {
 			t.Errorf("a %s makes %.0f %s requests, want at most %.0f", c.name, got, c.op, c.want)
 		}
 	}

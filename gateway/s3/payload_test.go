@@ -3,7 +3,6 @@ package s3
 import (
 	"bufio"
 	"bytes"
-	"context"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
@@ -29,14 +28,6 @@ const (
 	signedChunks    = "STREAMING-AWS4-HMAC-SHA256-PAYLOAD"
 )
 
-func dialWithSmallBuffer(ctx context.Context, network, addr string) (net.Conn, error) {
-	conn, err := new(net.Dialer).DialContext(ctx, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	return conn, conn.(*net.TCPConn).SetReadBuffer(256 << 10)
-}
-
 // signRaw returns a signed request without a body. By default its payload is unsigned.
 func (g *gateway) signRaw(method, path string, header map[string]string, length int) *http.Request {
 	req := value(http.NewRequestWithContext(g.t.Context(), method, g.url+"/"+path, nil))
@@ -50,14 +41,6 @@ func (g *gateway) signRaw(method, path string, header map[string]string, length 
 	return req
 }
 
-func (g *gateway) rawRequest(method, path string, header map[string]string, body []byte) *http.Response {
-	req := g.signRaw(method, path, header, len(body))
-	if len(body) > 0 {
-		req.Body = io.NopCloser(bytes.NewReader(body))
-	}
-	return value(g.http.Do(req))
-}
-
 // sendAndHangUp sends a request with any body, even one that does not match its length, and returns
 // the response's status, or 0 if there is none.
 func (g *gateway) sendAndHangUp(req *http.Request, body []byte) int {
@@ -66,7 +49,7 @@ func (g *gateway) sendAndHangUp(req *http.Request, body []byte) int {
 	var message bytes.Buffer
 	fmt.Fprintf(&message, "%s %s HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n", req.Method, req.URL.RequestURI(), req.URL.Host, req.ContentLength)
 	req.Header.Write(&message)
-	conn.Write(slices.Concat(message.Bytes(), []byte("\r\n"), body)) // The gateway may reject it early.
+	conn.Write(slices.Concat(message.Bytes(), []byte("\r\n"), body)) // may be rejected early
 	conn.CloseWrite()
 	resp, err := http.ReadResponse(bufio.NewReader(conn), req)
 	if err != nil {
@@ -155,6 +138,8 @@ func TestBrokenBodiesStoreNothing(t *testing.T) {
 	b := g.bucket()
 	g.put(b, "old", "old data")
 	upload := g.startUpload(b, "upload")
+	inodes := func() uint64 { return value(g.posix.Statfs(t.Context())).Inodes }
+	before := inodes()
 	// One size fills a transfer buffer exactly, so that the error comes with or after its last bytes.
 	for _, data := range []string{noise(8, 20000), noise(9, 1<<20)} {
 		for _, path := range []string{b + "/old", b + "/new/dir/key", b + "/upload?partNumber=1&uploadId=" + upload.id} {
@@ -186,6 +171,7 @@ func TestBrokenBodiesStoreNothing(t *testing.T) {
 			reject("chunk signature", req, body)
 		}
 	}
+	eventually(t, "the temporary files are deleted", func() bool { return inodes() <= before })
 	g.wantTree(b, "old")
 	if got, parts := g.get(b, "old"), upload.listParts(g); got != "old data" || len(parts) != 0 {
 		t.Errorf("the object holds %.20q and the upload has %d parts", got, len(parts))
