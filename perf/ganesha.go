@@ -3,14 +3,11 @@ package perf
 import (
 	"bytes"
 	"context"
-	"errors"
 	"fmt"
 	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
-	"syscall"
-	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
@@ -57,29 +54,12 @@ func (b *nfsBench) startGanesha(ctx context.Context) (s nfsServer, err error) {
 		return s, err
 	}
 	cmd := exec.Command(b.cfg.Ganesha, "-F", "-f", config, "-L", log, "-p", filepath.Join(dir, "pid"))
-	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
-		return s, cfs.E("--ganesha", cfs.KindOf(err), err)
-	}
-	running, exited := context.WithTimeout(ctx, stateTimeout)
-	done := make(chan struct{})
-	go func() {
-		_ = cmd.Wait() // The log has the reason.
-		exited()
-		close(done)
-	}()
-	stop := func() error {
-		_ = cmd.Process.Kill() // It fails if the process has exited.
-		<-done
-		return m.Unmount(context.WithoutCancel(ctx))
-	}
-	for text := []byte(nil); !bytes.Contains(text, []byte(ganeshaReady)); text, _ = os.ReadFile(log) {
-		select {
-		case <-running.Done():
-			err := cfs.Errorf("start NFS-Ganesha", cfs.Unavailable, "it needs its VFS module and a running rpcbind; its log ends with:\n%s", cluster.Tail(log, 4))
-			return s, errors.Join(err, stop())
-		case <-time.After(20 * time.Millisecond):
-		}
+	stop, err := startPeer(ctx, cmd, m, func() bool {
+		text, _ := os.ReadFile(log) // It may not exist yet.
+		return bytes.Contains(text, []byte(ganeshaReady))
+	})
+	if err != nil {
+		return s, cfs.Errorf("start NFS-Ganesha", cfs.KindOf(err), "%w; it needs its VFS module and a running rpcbind; its log ends with:\n%s", err, cluster.Tail(log, 4))
 	}
 	return nfsServer{addr: addrs[0], mountAddr: addrs[1], path: m.Point, pids: []int{cmd.Process.Pid, m.Process.PID}, stop: stop}, nil
 }

@@ -7,11 +7,9 @@ import (
 	"log/slog"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/sdk"
 )
@@ -67,24 +65,18 @@ func BenchNFS(ctx context.Context, cfg NFSConfig) (rep *Report, err error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
+	const engines = 3
 	b := &nfsBench{cfg: cfg}
-	if err := roomFor("--file", cfg.Dir, b.prewriteBytes()*fileNodes*fileDevices); err != nil {
+	if err := b.open(cfg.Cfs, cfg.Dir, "--file", int64(cfg.FileBytes), engines); err != nil {
 		return nil, err
 	}
-	if b.scratch, err = os.MkdirTemp(cfg.Dir, "cfs-perf-"); err != nil {
-		return nil, cfs.E("create a temporary directory", cfs.KindOf(err), err)
-	}
 	defer func() {
-		closeErr := b.stopCluster()
-		if closeErr == nil { // Nothing is mounted below the directory.
-			closeErr = os.RemoveAll(b.scratch)
-		}
-		if err = errors.Join(err, closeErr); err != nil {
+		if err = errors.Join(err, b.close()); err != nil {
 			rep = nil
 		}
 	}()
 	rep = newReport("nfs", fmt.Sprintf("NFSv3 with %d calls in flight, a file of %s on %d nodes in %s", cfg.Depth, cfg.FileBytes, fileNodes, cfg.Dir))
-	if err := interleave(ctx, cfg.Rounds, b.turns(rep), cfg.Progress); err != nil {
+	if err := interleave(ctx, cfg.Rounds, b.withNewCluster(b.turns(rep)), cfg.Progress); err != nil {
 		return nil, err
 	}
 	for _, op := range []string{ShapeWrite, ShapeRead} {
@@ -98,9 +90,8 @@ func BenchNFS(ctx context.Context, cfg NFSConfig) (rep *Report, err error) {
 
 // nfsBench is the state of a running BenchNFS.
 type nfsBench struct {
-	cfg     NFSConfig
-	scratch string
-	cluster *cluster.Cluster
+	roundClusters
+	cfg NFSConfig
 }
 
 // nfsServer is a running server.
@@ -138,40 +129,7 @@ func (b *nfsBench) turns(rep *Report) []turn {
 		}
 		add(engineGateway, base, b.startGateway)
 	}
-	first := turns[0].run
-	turns[0].run = func(ctx context.Context) (Values, error) {
-		if err := b.newCluster(ctx); err != nil {
-			return nil, err
-		}
-		return first(ctx)
-	}
 	return turns
-}
-
-// prewriteBytes returns how much of each device a round may write: a quarter of each engine's file,
-// and a margin.
-func (b *nfsBench) prewriteBytes() int64 {
-	const engines = 3
-	return engines*int64(b.cfg.FileBytes)*5/16 + min(prewriteMarginBytes, int64(b.cfg.FileBytes))
-}
-
-func (b *nfsBench) newCluster(ctx context.Context) (err error) {
-	if err := b.stopCluster(); err != nil {
-		return err
-	}
-	b.cluster, err = launch(ctx, cluster.Spec{
-		Dir: filepath.Join(b.scratch, "cluster"), Binary: b.cfg.Cfs, Nodes: fileNodes, Devices: fileDevices, Detach: true,
-		DeviceSizeBytes: cluster.DefaultDeviceSizeBytes + b.prewriteBytes()/deviceUnit*deviceUnit, PrewriteBytes: b.prewriteBytes(),
-	})
-	return err
-}
-
-func (b *nfsBench) stopCluster() error {
-	c := b.cluster
-	if b.cluster = nil; c == nil {
-		return nil
-	}
-	return teardown(c)
 }
 
 func (b *nfsBench) startGateway(ctx context.Context) (s nfsServer, err error) {
@@ -220,14 +178,7 @@ func (b *nfsBench) nfsJob(ctx context.Context, s nfsServer, w nfsWorkload, engin
 	if bytes := calls * largeBytes; w.large() {
 		v = Values{BytesPerSecond: bytes / seconds, ServerCorePerGB: (cpuAfter - cpuBefore).Seconds() / bytes * 1e9}
 	}
-	for _, pid := range s.pids {
-		peak, err := peakMemory(pid)
-		if err != nil {
-			return nil, err
-		}
-		v[ServerMemory] += float64(peak)
-	}
-	return v, nil
+	return v, addPeakMemory(v, s.pids)
 }
 
 func (b *nfsBench) sdkJob(ctx context.Context, w nfsWorkload) (_ Values, err error) {

@@ -22,6 +22,7 @@ func TestGolden(t *testing.T) {
 
 			"bench ceiling": perf.Report{},
 			"bench nfs":     perf.Report{},
+			"bench s3":      perf.Report{},
 			"fio, peers":    perf.Report{},
 			"gate":          perf.GateReport{},
 			"trace":         perf.Activity{},
