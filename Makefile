@@ -24,7 +24,7 @@ PLAIN_DIRS := bpf cfs cluster cluster/demo cluster/proxy cmd/cfs cmd/cfs-perf cm
   cmd/internal/mountspec cmd/internal/nfscmd cmd/internal/servercmd ec identity internal/boottime internal/durable internal/hostport internal/latency \
   internal/mountinfo internal/optrace internal/planted internal/ports internal/ports/porttest internal/printable \
   internal/ceiling internal/rawdisk internal/scrape internal/sim internal/tidy internal/top \
-  internal/units perf perm pki pki/pkitest raftmeta/fsm raftmeta/lease test test/install test/linear
+  internal/units perf perm pki pki/pkitest raftmeta/fsm raftmeta/lease test test/install test/linear test/s3suite
 # The S3 libraries take minutes to compile once more for the race detector.
 PLAIN_DIRS += gateway/s3 $(patsubst %/,%,$(wildcard gateway/s3/internal/*/))
 ALL_PKGS    = $(eval ALL_PKGS := $(patsubst $(shell $(GO) list -m)/%,./%,$(shell $(GO) list ./...)))$(ALL_PKGS)
@@ -37,7 +37,7 @@ LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FSX File
   FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Install.* Layouts LeaderKilledUnderWrites LargeDirectory LikeALocalDisk \
   Linearizable LocksAcrossMounts LostWritesAreTold NFSBench NFSGatewayKilled NFSLockReclaim NFSWalkMemory NoSpace OpenRaces OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
   RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryDataDirectoryNotMounted RecoveryLost.* \
-  ReleasedDevicesAreBound Restriping RollingUpgrade ServersJoinAndLeave SleepingMount SyncMountOptions Transport \
+  ReleasedDevicesAreBound Restriping RollingUpgrade S3AndOtherFrontEnds S3Bench ServersJoinAndLeave SleepingMount SyncMountOptions Transport \
   TwoDevicesLost TwoMountsInOnePlace UpgradedClusterKeepsItsRedundancy VoterElectsWhoJoinedMeanwhile WritePassthrough
 LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(LONG_NAMES)'))$$
 # Packages that are tested at once. This is more than two cores' worth because many tests wait on timers.
@@ -75,7 +75,7 @@ TEST := CFS_NO_CONFIG=1 $(GO) test -vet=off -count=1 -ldflags='-s -w'
 
 .PHONY: help
 help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo
 	@echo "  DEMO=short    a shorter demo                FUZZCOUNT=N   inputs for each fuzz target"
 	@echo "  BENCH=regexp  benchmarks to run             PKG=./ec      packages to benchmark"
@@ -118,12 +118,24 @@ race: deps ## test the other packages under the race detector
 .PHONY: clusters
 clusters: deps ## test whole clusters, without the long tests
 	@echo "== whole clusters"
-	CGO_ENABLED=0 $(TEST) -timeout 10m -p 1 -skip '$(LONG_TESTS)' $(filter $(WHOLE),$(PLAIN_PKGS))
+	CGO_ENABLED=0 $(TEST) -timeout 10m -p 1 -skip '$(LONG_TESTS)' $(filter-out ./test/s3suite,$(filter $(WHOLE),$(PLAIN_PKGS)))
 	CGO_ENABLED=1 $(TEST) -race -timeout 10m -p 1 $(filter $(WHOLE),$(RACE_PKGS))
 
 .PHONY: acceptance
 acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
-	@$(MAKE) faults log devices install-test
+	@$(MAKE) faults log devices install-test s3-suite $(if $(filter short,$(ACCEPTANCE)),,s3-clients)
+
+.PHONY: s3-suite
+s3-suite: ## run versitygw's test suite against the S3 gateway
+	@echo "== versitygw's S3 tests"
+	CGO_ENABLED=0 $(TEST) -v -timeout 15m ./test/s3suite
+
+.PHONY: s3-clients
+s3-clients: deps ## run awscli, boto3 and rclone from conda-forge against the S3 gateway (as root; skipped without micromamba)
+	@echo "== S3 clients"
+	@command -v micromamba >/dev/null || { echo "skipped: micromamba is not installed, and Debian's clients are too old"; exit 0; }; \
+	  [[ -x bin/s3-clients/bin/rclone ]] || micromamba create -q -y -p "$(CURDIR)/bin/s3-clients" --override-channels -c conda-forge awscli boto3 rclone; \
+	  cd test && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestS3Clients$$' -args -s3.clients "$(CURDIR)/bin/s3-clients/bin"
 
 .PHONY: install-test
 install-test: deps ## test the packages, go install, and the commands of the README and the manual (as root)
@@ -189,6 +201,10 @@ pjdfstest: deps build ## run pjdfstest from the source directory PJDFSTEST, over
 .PHONY: pynfs
 pynfs: deps build ## run the NFSv4.1 and 4.2 tests of pynfs, built in the directory PYNFS, against a gateway (as root)
 	@hack/pynfs.sh "$(or $(PYNFS),$(error pynfs: set PYNFS to the directory of the suite))" $(TESTS)
+
+.PHONY: s3-tests
+s3-tests: deps build ## run ceph/s3-tests from the directory S3TESTS against an S3 gateway (as root)
+	@hack/s3-tests.sh "$(or $(S3TESTS),$(error s3-tests: set S3TESTS to the directory of the suite))" $(TESTS)
 
 .PHONY: xfstests
 xfstests: deps build ## run xfstests, built in the directory XFSTESTS, on two mounts (as root); select with TESTS="generic/001 -g quick"

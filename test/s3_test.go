@@ -1,0 +1,184 @@
+package test
+
+import (
+	"bytes"
+	"flag"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/s3client"
+	"github.com/claudefs/claudefs/perf"
+	"github.com/claudefs/claudefs/sdk"
+)
+
+var s3Clients = flag.String("s3.clients", "", "directory with aws, rclone and a python that has boto3, for TestS3Clients")
+
+// buildS3 builds cfs-s3 beside cfs, unless another test has.
+func buildS3(t *testing.T) {
+	t.Helper()
+	dir, err := os.Open(filepath.Dir(binary))
+	must(t, err)
+	defer dir.Close()
+	must(t, unix.Flock(int(dir.Fd()), unix.LOCK_EX))
+	path := filepath.Join(dir.Name(), "cfs-s3")
+	if _, err := os.Stat(path); err != nil {
+		commandOutput(t, "env", "CGO_ENABLED=0", "go", "build", "-o", path, "../cmd/cfs-s3")
+	}
+}
+
+// s3Demo runs "cfs demo up" with both gateways, and returns the variables that its env file sets.
+func s3Demo(t *testing.T) map[string]string {
+	t.Helper()
+	buildS3(t)
+	dir := filepath.Join(newDir(t), "c")
+	commandOutput(t, binary, "demo", "up", "--dir", dir, "--with", "nfs,s3", "--device-size", "2GiB")
+	t.Cleanup(func() {
+		if out, err := exec.Command(binary, "demo", "down", "--dir", dir).CombinedOutput(); err != nil {
+			t.Errorf("demo down: %v\n%s", err, out)
+		}
+	})
+	env := map[string]string{}
+	for line := range strings.Lines(commandOutput(t, "env", "-i", "/bin/sh", "-c", `. "$0" && /usr/bin/env`, filepath.Join(dir, "env"))) {
+		name, value, _ := strings.Cut(strings.TrimSpace(line), "=")
+		env[name] = value
+	}
+	return env
+}
+
+// frontEnd replaces and reads the files of one directory.
+type frontEnd struct {
+	name  string
+	write func(file string, data []byte) error
+	read  func(file string) ([]byte, error)
+}
+
+func nfsFrontEnd(u *nfsUser) frontEnd {
+	ctx := u.t.Context()
+	const blockBytes = 1 << 20
+	return frontEnd{"NFS", func(file string, data []byte) error {
+		created, err := u.Create(ctx, u.root, file, nfsclient.Mode(0o644), false)
+		for off := 0; off < len(data) && err == nil; off += blockBytes {
+			_, err = u.Write(ctx, created.Handle, data[off:min(off+blockBytes, len(data))], uint64(off), nfsclient.Unstable)
+		}
+		if err == nil {
+			u.commit(created.Handle)
+		}
+		return err
+	}, func(file string) (data []byte, _ error) {
+		h, _, err := u.Lookup(ctx, u.root, file)
+		for n, eof, buf := 0, false, make([]byte, blockBytes); err == nil && !eof; data = append(data, buf[:n]...) {
+			n, eof, err = u.Read(ctx, h, buf, uint64(len(data)))
+		}
+		return data, err
+	}}
+}
+
+// Every front end reads what every other has written, also over a file that it has read before.
+func TestS3AndOtherFrontEnds(t *testing.T) {
+	if beside(t) {
+		return
+	}
+	env, ctx := s3Demo(t), t.Context()
+	addr := strings.TrimPrefix(env["AWS_ENDPOINT_URL"], "http://")
+	s3 := s3client.New(addr, env["AWS_ACCESS_KEY_ID"], env["AWS_SECRET_ACCESS_KEY"])
+	defer s3.Close()
+	_, err := s3.Do(ctx, s3client.Request{Method: http.MethodPut, Path: "/shared"})
+	must(t, err)
+	library, err := sdk.Dial(ctx, sdk.Config{Servers: []string{env["CFS_SERVER"]}, IdentityDir: env["CFS_IDENTITY_DIR"], Root: "/s3/shared"})
+	must(t, err)
+	defer library.Close(ctx)
+	dir, etags := filepath.Join(env["CFS_MOUNT"], "s3/shared"), map[string]bool{}
+	frontEnds := []frontEnd{
+		{"FUSE",
+			func(file string, data []byte) error { return os.WriteFile(filepath.Join(dir, file), data, 0o644) },
+			func(file string) ([]byte, error) { return os.ReadFile(filepath.Join(dir, file)) }},
+		nfsFrontEnd(dialNFS(t, "127.0.0.1:"+env["CFS_NFS_PORT"], "/s3/shared")),
+		{"SDK",
+			func(file string, data []byte) error { return library.WriteFile(ctx, file, data, 0o644) },
+			func(file string) ([]byte, error) { return library.ReadFile(ctx, file) }},
+		{"S3", func(file string, data []byte) error {
+			_, err := s3.Do(ctx, s3client.Request{Method: http.MethodPut, Path: "/shared/" + file, Body: bytes.NewReader(data), Size: int64(len(data))})
+			return err
+		}, func(file string) ([]byte, error) {
+			var body bytes.Buffer
+			header, err := s3.Do(ctx, s3client.Request{Method: http.MethodGet, Path: "/shared/" + file, Response: &body})
+			etags[header.Get("ETag")] = true
+			return body.Bytes(), err
+		}},
+	}
+	random, writes := rand.NewChaCha8([32]byte{}), 0
+	for _, size := range []int{100, 70_000, 5<<20 + 1} {
+		file, data := fmt.Sprint("file ", size), make([]byte, size)
+		// The second pass changes in place what S3 has written.
+		for _, writer := range append(frontEnds, frontEnds[2], frontEnds[3], frontEnds[1], frontEnds[3], frontEnds[0]) {
+			io.ReadFull(random, data)
+			must(t, writer.write(file, data))
+			writes++
+			for _, reader := range frontEnds {
+				if got, err := reader.read(file); err != nil || !bytes.Equal(got, data) {
+					t.Errorf("%s wrote %d bytes; %s read %d that differ at %d: %v", writer.name, size, reader.name, len(got), firstDifference(got, data), err)
+				}
+			}
+		}
+	}
+	if len(etags) != writes {
+		t.Errorf("%d ETags for %d versions", len(etags), writes)
+	}
+	if status := commandOutput(t, binary, "admin", "status", "--server", env["CFS_SERVER"], "--identity-dir", env["CFS_IDENTITY_DIR"]); !strings.Contains(status, addr) {
+		t.Errorf("the status does not list the gateway at %s:\n%s", addr, status)
+	}
+	for deadline := time.Now().Add(patience); ; time.Sleep(100 * time.Millisecond) {
+		traces := commandOutput(t, binary, "admin", "trace", "--filter", "s3_put", "--json", "--server", env["CFS_SERVER"], "--identity-dir", env["CFS_IDENTITY_DIR"])
+		if strings.Contains(traces, `"s3_put"`) && strings.Contains(traces, `"spans"`) {
+			break
+		}
+		if time.Now().After(deadline) {
+			t.Fatalf("no trace of a PUT:\n%s", traces)
+		}
+	}
+}
+
+func TestS3Bench(t *testing.T) {
+	if beside(t) {
+		return
+	}
+	buildS3(t)
+	rep, err := perf.BenchS3(t.Context(), perf.S3Config{
+		Cfs: binary, Dir: newDir(t), ObjectBytes: 4 << 20, Depth: 2, Keys: 1000, Parts: 3, Runtime: perf.Duration(20 * time.Millisecond), Rounds: 1,
+	})
+	must(t, err)
+	if len(rep.Rows) != 7 {
+		t.Errorf("%d rows, want 7", len(rep.Rows))
+	}
+	for _, row := range rep.Rows {
+		if m := row.Median; m[perf.IOPS]+m[perf.BytesPerSecond]+m[perf.Seconds]+m[perf.P50] <= 0 {
+			t.Errorf("%v has no result: %v", row.Labels, m)
+		}
+	}
+}
+
+func TestS3Clients(t *testing.T) {
+	if *s3Clients == "" {
+		t.Skip(`needs current awscli, boto3 and rclone: run "make s3-clients"`)
+	}
+	need(t)
+	home := newDir(t)
+	cmd := exec.CommandContext(t.Context(), "bash", "testdata/s3clients.sh", strings.TrimSpace(commandOutput(t, "go", "env", "GOROOT"))+"/src/")
+	cmd.Env = []string{"PATH=" + *s3Clients + ":/usr/bin:/bin", "HOME=" + home, "AWS_EC2_METADATA_DISABLED=true", "LC_ALL=C.UTF-8"}
+	for name, value := range s3Demo(t) {
+		cmd.Env = append(cmd.Env, name+"="+value)
+	}
+	cmd.Stdout, cmd.Stderr = t.Output(), t.Output()
+	must(t, cmd.Run())
+}

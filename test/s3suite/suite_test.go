@@ -1,0 +1,129 @@
+package s3suite
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/versity/versitygw/tests/integration"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/gateway/s3"
+	"github.com/claudefs/claudefs/node"
+)
+
+// minPassed keeps a suite that stops early from passing.
+const minPassed = 546
+
+// unsupported matches the tests of versioning, object lock and websites. They must fail with
+// NotImplemented, if they fail.
+var unsupported = regexp.MustCompile(`(?i)version|lock|retention|retain_until|legal_?hold|worm|website`)
+
+// adminTool is in the message of a test that needs versitygw's admin API to create users.
+const adminTool = "./versitygw"
+
+// differences lists the other tests that fail, and why.
+var differences = map[string]string{
+	"ListObjects_list_all_objs":   "wants no Marker element; AWS and the gateway send an empty one",
+	"ListObjectsV2_list_all_objs": "wants no Prefix element; AWS and the gateway send an empty one",
+
+	"ListMultipartUploads_keyMarker_not_from_list": "wants the upload ID marker of another key accepted",
+	"ListMultipartUploads_delimiter_truncated":     "wants a common prefix repeated on the next page",
+
+	"PutObject_racey_success":           "creates its bucket with object lock",
+	"PublicBucket_public_bucket_policy": "creates its bucket with object lock",
+	"PublicBucket_public_object_policy": "creates its bucket with object lock",
+
+	"IAM_CreateBucket_empty_owner_header": "calls the admin API",
+	"IAM_CreateBucket_non_existing_user":  "calls the admin API",
+	"ListBuckets_empty_success":           "finds the buckets that failed tests of the admin API have left",
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// startGateway starts a node and a gateway, and returns the suite's configuration for them.
+func startGateway(t *testing.T) *integration.S3Conf {
+	ctx, dir := t.Context(), t.TempDir()
+	device := filepath.Join(dir, "device")
+	must(t, os.WriteFile(device, nil, 0o600))
+	must(t, os.Truncate(device, 8<<30))
+	n, err := node.Start(ctx, node.Config{ClusterID: "test", NodeID: 1, Listen: "127.0.0.1:0", DataDir: filepath.Join(dir, "data"), Devices: []string{device}})
+	must(t, err)
+	t.Cleanup(func() { must(t, n.Close()) })
+	c, err := client.New(ctx, client.Config{Servers: []string{n.Addr()}, NoExclusiveLeases: true})
+	must(t, err)
+	t.Cleanup(func() { must(t, c.Close(context.Background())) })
+	a, err := admin.New(admin.Config{Servers: []string{n.Addr()}})
+	must(t, err)
+	defer a.Close()
+	key, err := a.CreateAccessKey(ctx, cfs.AccessKey{})
+	must(t, err)
+	// Anonymous callers write into public buckets, which needs a umask of 0.
+	g, err := s3.Start(ctx, s3.Config{Client: c, Listen: "127.0.0.1:0"})
+	must(t, err)
+	t.Cleanup(func() { must(t, g.Close(context.Background())) })
+	return integration.NewS3Conf(integration.WithEndpoint("http://"+g.Addr().String()), integration.WithRegion(s3.DefaultRegion),
+		integration.WithAccess(key.ID), integration.WithSecret(key.Secret))
+}
+
+// runSuite returns the output of the suite, which reports only on standard output.
+func runSuite(t *testing.T, conf *integration.S3Conf) string {
+	out, err := os.Create(filepath.Join(t.TempDir(), "output"))
+	must(t, err)
+	defer out.Close()
+	defer func(stdout *os.File) { os.Stdout = stdout }(os.Stdout)
+	os.Stdout = out
+	// In parallel the suite runs 100 tests at once, which miss its timeouts on a small machine.
+	state := integration.NewTestState(t.Context(), conf, false)
+	integration.TestFullFlow(state)
+	state.Wait()
+	text, err := os.ReadFile(out.Name())
+	must(t, err)
+	return regexp.MustCompile("\x1b\\[[0-9]+m").ReplaceAllString(string(text), "")
+}
+
+func TestVersitygwSuite(t *testing.T) {
+	for _, variable := range os.Environ() {
+		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
+			t.Setenv(name, "")
+		}
+	}
+	t.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	t.Setenv("AWS_CONFIG_FILE", os.DevNull)
+	t.Setenv("AWS_SHARED_CREDENTIALS_FILE", os.DevNull)
+	counts, failed := map[string]int{}, map[string]bool{}
+	for line := range strings.Lines(runSuite(t, startGateway(t))) {
+		verdict, rest, _ := strings.Cut(strings.TrimSpace(line), " ")
+		name, message, _ := strings.Cut(rest, ":")
+		switch {
+		case verdict == "PASS" && differences[name] != "":
+			t.Errorf("%s passes: remove it from the differences", name)
+		case verdict == "PASS":
+			counts["passed"]++
+		case verdict != "FAIL" || failed[name]:
+		case differences[name] != "":
+			counts["listed differences"]++
+		case strings.Contains(message, adminTool):
+			counts["admin API"]++
+		case unsupported.MatchString(name) && strings.Contains(message, "NotImplemented"):
+			counts["versioning, object lock and websites"]++
+		default:
+			t.Errorf("%s:%s", name, message)
+		}
+		failed[name] = failed[name] || verdict == "FAIL"
+	}
+	t.Logf("%d tests: %v", integration.RunCount.Load(), counts)
+	if counts["passed"] < minPassed {
+		t.Errorf("%d tests passed, want at least %d", counts["passed"], minPassed)
+	}
+}
