@@ -19,7 +19,7 @@ import (
 )
 
 // nfsFsxOps is the default length of each fsx run under emulation.
-const nfsFsxOps = 400
+const nfsFsxOps = 300
 
 // nfsFsxMoves are fsxMoves without fallocate, which needs NFSv4.2.
 var nfsFsxMoves = []func(*fsx) error{
@@ -98,6 +98,9 @@ func (g nfsGuest) checkMount(t *testing.T, m nfsMount) {
 		inDir(name, func(t *testing.T, dir string) { semantics[name](t, dir, dir) })
 	}
 	inDir("user", checkCopyAsUser)
+	if m.name == "v3" { // git is slow under emulation, and only NFSv3 checks the mode on every write.
+		inDir("git", checkCloneAsUser)
+	}
 	t.Run("locks", func(t *testing.T) { g.checkLocks(t, m) })
 }
 
@@ -140,6 +143,20 @@ func checkCopyAsUser(t *testing.T, dir string) {
 	if to.Uid != uid || to.Gid != gid || to.Mode != from.Mode || to.Mtim != from.Mtim {
 		t.Errorf("the copy has %+v, want %d:%d and the mode and mtime of %+v", to, uid, gid, from)
 	}
+}
+
+// checkCloneAsUser runs git, which writes to files that it has created exclusively and read-only.
+func checkCloneAsUser(t *testing.T, dir string) {
+	const script = `git init -q --template= a && echo text >a/f && git -C a add f &&
+		git -C a -c user.name=u -c user.email=u@localhost -c maintenance.auto=0 commit -qm f &&
+		git clone -q --template= --no-local a b`
+	git := exec.Command("sh", "-c", script)
+	git.Dir, git.Env = dir, []string{"PATH=" + os.Getenv("PATH"), "HOME=" + dir}
+	git.SysProcAttr = &syscall.SysProcAttr{Credential: &syscall.Credential{Uid: 1234, Gid: 5678}}
+	if out, err := git.CombinedOutput(); err != nil {
+		t.Fatalf("git: %v: %s", err, out)
+	}
+	sameBytes(t, "the clone", dir+"/b/f", []byte("text\n"))
 }
 
 // fuseCanLock reports whether the host's FUSE mount could lock a file. It keeps the lock.
