@@ -16,10 +16,12 @@ import (
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/versity/versitygw/s3api/utils"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/checksum"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/gateway/s3/internal/uploads"
 )
 
 // noise returns n bytes that depend on seed.
@@ -232,6 +234,18 @@ func TestBadKeysStoreNothing(t *testing.T) {
 	}
 	wantCode(t, errOf(g.tryPut(b, "new/", "data")), "DirectoryObjectContainsData")
 	g.wantTree(b, "dir/", "dir/file")
+}
+
+// The library checks the names in requests, and keyspace those of directories.
+func TestBucketNameRulesAgree(t *testing.T) {
+	for _, name := range []string{
+		"", "ab", "abc", "a-b.c", "a..b", "-ab", "ab.", "aBc", "a_c", "a/c", "aéc", "...", uploads.DirName,
+		"1.2.3.4", "999.2.3.04", "1.2.3", "1.2.3.4444", "1..3.4", "1.2.3.a", strings.Repeat("a", 63), strings.Repeat("a", 64),
+	} {
+		if got, want := keyspace.IsBucketName(name), utils.IsValidBucketName(name); got != want {
+			t.Errorf("IsBucketName(%q) = %v, want %v", name, got, want)
+		}
+	}
 }
 
 func TestLinksStayInTheirBucket(t *testing.T) {

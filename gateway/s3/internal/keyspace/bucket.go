@@ -2,9 +2,9 @@ package keyspace
 
 import (
 	"context"
+	"slices"
 	"strings"
 
-	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -34,10 +34,18 @@ type Bucket struct {
 	Attr cfs.Attr // of the directory
 }
 
-// IsBucketName reports whether a directory of this name is a bucket.
+// IsBucketName reports whether a directory of this name is a bucket: it has 3 to 63 lowercase
+// letters, digits, inner dots and inner hyphens, and does not look like an IPv4 address.
 func IsBucketName(name string) bool {
-	// The library's rule can be switched off for the process, so hidden names are checked here too.
-	return !strings.HasPrefix(name, ".") && utils.IsValidBucketName(name)
+	const digits, punctuation = "0123456789", ".-"
+	if len(name) < 3 || len(name) > 63 || strings.Trim(name, punctuation) != name ||
+		strings.Trim(name, "abcdefghijklmnopqrstuvwxyz"+digits+punctuation) != "" {
+		return false
+	}
+	labels := strings.Split(name, ".")
+	return len(labels) != 4 || slices.ContainsFunc(labels, func(l string) bool {
+		return l == "" || len(l) > 3 || strings.Trim(l, digits) != ""
+	})
 }
 
 // OpenBucket looks up a bucket for the caller in ctx. A symbolic link is not a bucket.
