@@ -1,38 +1,64 @@
 package transport
 
 import (
+	"errors"
 	"io"
+	"log/slog"
 	"net"
 	"sync"
 	"sync/atomic"
 	"time"
 )
 
-// lingerTimeout bounds how long a connection discards a rejected body before it closes.
-const lingerTimeout = 2 * time.Second
+const (
+	// maxConnections bounds the open connections. Further ones are closed at once.
+	maxConnections = 8192
+	// lingerTimeout bounds how long a connection discards a rejected body before it closes.
+	lingerTimeout = 2 * time.Second
+	// acceptRetryInterval is the pause after a failed accept.
+	acceptRetryInterval = time.Second
+)
 
 // listener tracks its open connections.
 type listener struct {
 	net.Listener
 	stallTimeout time.Duration
+	log          *slog.Logger
 
 	mu    sync.Mutex
 	conns map[*conn]struct{}
 	open  sync.WaitGroup
 }
 
-// Accept implements net.Listener.
+// Accept implements net.Listener. It fails only when the listener is closed, because fasthttp stops
+// at the first error, even at a passing lack of file descriptors.
 func (l *listener) Accept() (net.Conn, error) {
-	nc, err := l.Listener.Accept()
-	if err != nil {
-		return nil, err
+	for {
+		nc, err := l.Listener.Accept()
+		if errors.Is(err, net.ErrClosed) {
+			return nil, err
+		}
+		if err != nil {
+			l.log.Warn("cannot accept a connection", "err", err)
+			time.Sleep(acceptRetryInterval)
+		} else if c := (&conn{Conn: nc, listener: l}); l.add(c) {
+			return c, nil
+		} else {
+			_ = nc.Close() // A response would need a TLS handshake, which could stall this loop.
+		}
 	}
-	c := &conn{Conn: nc, listener: l}
+}
+
+// add tracks a connection, and reports whether the limit allows it.
+func (l *listener) add(c *conn) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if len(l.conns) == maxConnections {
+		return false
+	}
 	l.conns[c] = struct{}{}
 	l.open.Add(1)
-	return c, nil
+	return true
 }
 
 // abort makes the reads and writes of all connections fail.

@@ -16,8 +16,6 @@ import (
 )
 
 const (
-	// maxConnections bounds the open connections. Further ones get status 503.
-	maxConnections = 8192
 	// maxHeaderBytes bounds the request line and the headers together, as in AWS.
 	maxHeaderBytes = 8 << 10
 	// writeBufferBytes lets a small object leave with its headers in one system call.
@@ -49,10 +47,10 @@ type Server struct {
 // Serve serves connections from l, which the Server closes.
 func Serve(l net.Listener, cfg Config) *Server {
 	s := &Server{cfg: cfg, served: make(chan struct{})}
-	s.listener = &listener{Listener: l, stallTimeout: cfg.StallTimeout, conns: map[*conn]struct{}{}}
+	s.listener = &listener{Listener: l, stallTimeout: cfg.StallTimeout, log: cfg.Logger, conns: map[*conn]struct{}{}}
 	s.http = &fasthttp.Server{
 		Handler: s.handle, ErrorHandler: rejectMalformed, Name: "ClaudeFS", Logger: logger{cfg.Logger},
-		Concurrency: maxConnections, ReadBufferSize: maxHeaderBytes, WriteBufferSize: writeBufferBytes,
+		ReadBufferSize: maxHeaderBytes, WriteBufferSize: writeBufferBytes,
 		ReadTimeout: cfg.StallTimeout, IdleTimeout: idleTimeout, CloseOnShutdown: true,
 		StreamRequestBody: true,
 		// Otherwise a form is spooled to local files before its sender is authenticated.
