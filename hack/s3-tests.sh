@@ -12,9 +12,10 @@ export PATH="$PATH:/usr/sbin:/sbin"
 ip link set lo up
 suite=$(cd "$1" && pwd)
 shift
-# Left out: tests of features that neither server has, and those that AWS fails.
-(($#)) || set -- -m "not (fails_on_aws or encryption or bucket_encryption or sse_s3 or lifecycle or bucket_logging or appendobject \
-  or cloud_transition or cloud_restore or storage_class or versioning or delete_marker or object_lock)"
+# Left out: tests of features that the gateway lacks, and those that AWS fails.
+(($#)) || set -- -k "not (version or object_lock or current)" \
+  -m "not (fails_on_aws or encryption or bucket_encryption or sse_s3 or lifecycle or bucket_logging or appendobject \
+  or cloud_transition or cloud_restore or storage_class or delete_marker)"
 # shellcheck source=/dev/null
 source "$(dirname "$0")/inmount.sh"
 
