@@ -31,6 +31,10 @@ type File struct {
 	mode   uint32 // perm.Read, perm.Write or both
 	closed atomic.Bool
 	synced atomic.Pointer[time.Time] // earlier losses of its name have been reported
+
+	// unprivileged is set while the file has no name and no set-ID bits, so a write has no
+	// privileges to clear.
+	unprivileged atomic.Bool
 }
 
 func (fs *FS) newFile(file *client.File, ino cfs.Ino, cred cfs.Cred, flags int, opened time.Time) *File {
@@ -169,7 +173,7 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off uint64) (int, error) {
 	if err := f.checkMode("write", perm.Write); err != nil || len(p) == 0 {
 		return 0, err
 	}
-	if f.cred.UID != 0 {
+	if f.cred.UID != 0 && !f.unprivileged.Load() {
 		a, err := f.file.Attr(ctx)
 		if err == nil {
 			err = f.fs.dropPrivileges(ctx, f.cred, &a)

@@ -31,7 +31,9 @@ func (fs *FS) CreateTemp(ctx context.Context, cred cfs.Cred, dir cfs.Ino, mode u
 	if err != nil {
 		return nil, err
 	}
-	return fs.newFile(file, a.Ino, cred, os.O_RDWR, start), nil
+	f := fs.newFile(file, a.Ino, cred, os.O_RDWR, start)
+	f.unprivileged.Store(a.Mode&(cfs.ModeSetuid|cfs.ModeSetgid) == 0)
+	return f, nil
 }
 
 // PublishOptions are the attributes and conditions of File.Publish. Xattrs must be in the "user."
@@ -53,6 +55,7 @@ func (f *File) Publish(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name str
 	}
 	cred = f.fs.export.storedCred(cred)
 	cred.Enforce = true // Only the state machine knows which inode is replaced.
+	f.unprivileged.Store(false)
 	if err := f.file.Publish(ctx, cred, dir, name, opts); err != nil {
 		return cfs.Attr{}, err
 	}

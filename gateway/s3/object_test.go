@@ -392,7 +392,7 @@ func TestSmallObjectRequestCounts(t *testing.T) {
 	}{
 		{"PUT", "command", put, 3},
 		{"overwriting PUT", "command", put, 3},
-		{"PUT", "query", put, 2},
+		{"PUT", "query", put, 1},
 		{"first GET", "query", get, 4},
 		{"repeated GET", "query", get, 1},
 		{"GET", "command", get, 0},
