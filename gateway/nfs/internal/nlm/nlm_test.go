@@ -287,6 +287,21 @@ func TestClientRestartReleasesItsLocks(t *testing.T) {
 	if f.holder(0).PID != 1 {
 		t.Error("another address released the lock")
 	}
+	// With a secure export, an ordinary user of the client's machine cannot release its locks.
+	entry := f.cfg.Exports.All()[0]
+	unprivileged := &rpc.Call{From: netip.MustParseAddrPort("127.0.0.1:1024")}
+	entry.Secure = true
+	for proc, handler := range map[uint32]rpc.Handler{procFreeAll: f.server, procNotify: f.server.Status()} {
+		var args xdr.Writer
+		args.String("box")
+		args.Uint32(3)
+		unprivileged.Proc, unprivileged.Args = proc, xdr.NewReader(args.B)
+		want(t, handler.ServeRPC(ctx, unprivileged), nil)
+	}
+	entry.Secure = false
+	if f.holder(0).PID != 1 {
+		t.Error("an unprivileged port released the lock")
+	}
 	want(t, f.NotifyReboot(ctx, "Box.example", 3), nil)
 	if got := [...]uint32{f.holder(0).PID, f.holder(1).PID, f.holder(2).PID}; got != [...]uint32{0, 2, 3} {
 		t.Errorf("holders = %v", got)

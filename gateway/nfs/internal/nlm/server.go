@@ -152,7 +152,7 @@ func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) error {
 	switch c.Proc {
 	case procNull, procGranted + asResult:
 	case procFreeAll:
-		if name, _ := c.Args.String(maxHostName), c.Args.Uint32(); c.Args.Err() == nil {
+		if name, _ := c.Args.String(maxHostName), c.Args.Uint32(); c.Args.Err() == nil && s.cfg.Exports.Admits(c.From) {
 			s.release(op, func(h host, _ uint32) bool { return h == host{c.From.Addr(), name} })
 		}
 	case procTest, procLock, procCancel, procUnlock:

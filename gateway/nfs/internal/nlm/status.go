@@ -43,7 +43,7 @@ func (s *Server) serveStatus(ctx context.Context, c *rpc.Call) error {
 		c.Reply.Uint32(state)
 	case procNotify:
 		name, newState := c.Args.String(maxObject), c.Args.Uint32()
-		if c.Args.Err() == nil {
+		if c.Args.Err() == nil && s.cfg.Exports.Admits(c.From) {
 			s.release(op, func(h host, state uint32) bool {
 				return h.addr == c.From.Addr() && sameHost(h.name, name) && state != newState
 			})
