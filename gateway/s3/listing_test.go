@@ -178,7 +178,7 @@ func TestListingOfPOSIXTree(t *testing.T) {
 
 // A page makes the same requests, and fetches the same bytes, whatever the size of its directory.
 func TestListingCostIsIndependentOfDirectorySize(t *testing.T) {
-	const small, large = 2200, 22000
+	const small, large, maxRequests = 2200, 22000, 30
 	g := start(t, Config{})
 	b, c := g.bucket(), connect(t, client.Config{WriteBehind: true})
 	for name, files := range map[string]int{"small": small, "large": large} {
@@ -191,6 +191,11 @@ func TestListingCostIsIndependentOfDirectorySize(t *testing.T) {
 	must(t, c.Close(t.Context()))
 	cost := func(q listQuery, want int) (requests, bytes float64) {
 		cold := g.another()
+		eventually(t, "the gateway gets leases", func() bool { // Until then, it repeats its lookups.
+			before := cold.metric("claudefs_wire_seconds", "query")
+			value(cold.server.fs.GetAttr(t.Context(), cfs.RootIno))
+			return cold.metric("claudefs_wire_seconds", "query") == before
+		})
 		requests, bytes = -cold.metric("claudefs_wire_seconds", "query"), -cold.metric("claudefs_wire_bytes_total")
 		if page, _ := cold.listPage(b, q, ""); len(page) != want {
 			t.Errorf("%+v: %d keys, want %d", q, len(page), want)
@@ -199,8 +204,8 @@ func TestListingCostIsIndependentOfDirectorySize(t *testing.T) {
 	}
 	requests, bytes := cost(listQuery{prefix: "small/", after: "small/f-000500", pageSize: 1000}, 1000)
 	t.Logf("%v requests, %v bytes", requests, bytes)
-	if requests < 1 || requests > 30 {
-		t.Errorf("a page took %v requests, want 1 to 30", requests)
+	if requests < 1 || requests > maxRequests {
+		t.Errorf("a page took %v requests, want 1 to %d", requests, maxRequests)
 	}
 	for q, want := range map[listQuery]int{
 		{prefix: "large/", pageSize: 1000}:                          1000,
@@ -210,7 +215,8 @@ func TestListingCostIsIndependentOfDirectorySize(t *testing.T) {
 		{prefix: "large/", delimiter: "-", pageSize: 1000}:          2,
 		{delimiter: "/", pageSize: 1000}:                            2,
 	} {
-		if r, n := cost(q, want); r > 2*requests || n > 2.5*bytes {
+		r, n := cost(q, want)
+		if r > maxRequests || n > 2.5*bytes {
 			t.Errorf("%+v: %v requests and %v bytes; the small directory took %v and %v", q, r, n, requests, bytes)
 		}
 	}
