@@ -73,5 +73,20 @@ func (c *Client) AccessKey(ctx context.Context, id string) (cfs.AccessKey, error
 	return k, k.Check()
 }
 
-// Level returns the cluster's feature level, as of the client's last map update.
-func (c *Client) Level() cfs.Level { return c.maps.Current().Level }
+// RequireLevel returns cfs.Unavailable if the cluster is below a feature level. It waits for a new
+// cluster, which chooses its level when it forms.
+func (c *Client) RequireLevel(ctx context.Context, level cfs.Level) error {
+	for c.maps.Current().Level < level {
+		if err := c.maps.Refresh(ctx); err != nil {
+			return err
+		}
+		switch m := c.maps.Current(); {
+		case len(m.Addrs) == 0:
+			sleep(ctx, maxBackoff)
+		case m.Level < level:
+			return cfs.Errorf("", cfs.Unavailable,
+				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, level, m.Level)
+		}
+	}
+	return nil
+}

@@ -141,10 +141,12 @@ func (n *Node) gatewayKey(purpose string) ([]byte, error) {
 	switch m := n.Map(); {
 	case ca != nil && !ca.Off:
 		secret = ca.Key
-	case m.Level < cfs.LevelLayouts && ca != nil:
+	case ca == nil || !fsm.Formed(m.Nodes):
+		return nil, stillForming(op)
+	case m.Level < cfs.LevelLayouts:
 		return nil, cfs.Errorf(op, cfs.Unsupported, `the cluster is at feature level %d: upgrade every server, then run "cfs admin upgrade finish"`, m.Level)
-	case ca == nil || m.Identity == cfs.UUID{}:
-		return nil, cfs.Errorf(op, cfs.Unavailable, "the cluster is still forming")
+	case m.Identity == cfs.UUID{}:
+		return nil, stillForming(op)
 	default:
 		secret = m.Identity[:]
 	}

@@ -49,6 +49,12 @@ func checkLevel(c *cfs.Command, level cfs.Level) error {
 	return nil
 }
 
+// stillForming is the error for a request that depends on the level before a new cluster has chosen
+// one. Clients retry it.
+func stillForming(op string) error {
+	return cfs.Errorf(op, cfs.Unavailable, "the cluster is still forming")
+}
+
 // checkPeerLevel rejects a server that does not support the cluster's level, and a client that does
 // not support its layout. Every replica checks, because a starting server exits only if all voters
 // deny it.

@@ -76,6 +76,13 @@ func TestNewClusterStartsAtHighestLevel(t *testing.T) {
 	if err := c.leader().node.ownKind(t.Context(), "enrol", cfs.Op{Kind: cfs.OpSetNode, Node: cfs.Node{ID: 2, State: cfs.StateDown}}); err != nil {
 		t.Fatal(err)
 	}
+	c.wait("a request to retry", func() bool {
+		_, err := c.leader().node.own(t.Context(), cfs.Op{Kind: cfs.OpRemoveAccessKey, Name: "ID"})
+		if !wire.Transient(err) {
+			t.Fatalf("before the level is chosen: %v, want a transient error", err)
+		}
+		return cfs.KindOf(err) == cfs.Unavailable
+	})
 	c.beat(c.members[0])
 	c.waitLevel(cfs.MaxLevel)
 	c.converge()

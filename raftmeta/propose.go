@@ -167,9 +167,13 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 		return nil, cfs.Errorf("command", cfs.NoSpace, "the leader's metadata disk is full")
 	}
 	d := n.duties.Load()
-	if err := checkLevel(c, n.Map().Level); err != nil {
+	m := n.Map()
+	if err := checkLevel(c, m.Level); err != nil {
 		if d == nil { // A new leader may not have applied the current level yet.
 			return nil, n.notLeader("command")
+		}
+		if !fsm.Formed(m.Nodes) {
+			return nil, stillForming("command")
 		}
 		return nil, err
 	}

@@ -57,9 +57,8 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	if err := cfg.check(); err != nil {
 		return nil, err
 	}
-	if level := cfg.Client.Level(); level < cfs.LevelObjects {
-		return nil, cfs.Errorf(startOp, cfs.Unavailable,
-			`the cluster is at feature level %d, and S3 needs %d: upgrade all servers and run "cfs admin upgrade finish"`, level, cfs.LevelObjects)
+	if err := cfg.Client.RequireLevel(ctx, cfs.LevelObjects); err != nil {
+		return nil, cfs.E(startOp, cfs.KindOf(err), err)
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.UploadExpiry = cmp.Or(cfg.UploadExpiry, DefaultUploadExpiry)
