@@ -50,6 +50,7 @@ func TestRecord(t *testing.T) {
 		a.run("revoke", strings.Repeat("0", cfs.KeyDigits))
 		a.run("token create", "--role", "client")
 		exerciseFiles(t, c, m)
+		exerciseObjects(t, c, a)
 		a.run("journal remove", "removed")
 		exerciseMembership(t, c, a, m)
 		must(t, c.Stop(ctx))
