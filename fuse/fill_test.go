@@ -97,10 +97,11 @@ func (b *passBed) control(name string, cmd cachectl.Command) (cachectl.Reply, er
 func (b *passBed) wantEmptyCache() {
 	b.Helper()
 	b.idle("f")
-	names, err := os.ReadDir(b.keep + "/files")
-	if st := b.cache.Stats(); err != nil || len(names) != 0 || st.Bytes != 0 {
-		b.Errorf("the cache has %d bytes in %v, %v", st.Bytes, names, err)
-	}
+	until(b, "the cache is empty", func() bool { // An unpinned file is closed in the background.
+		names, err := os.ReadDir(b.keep + "/files")
+		check(b, err)
+		return len(names) == 0 && b.cache.Stats().Bytes == 0
+	})
 }
 
 func TestFirstReadFillsTheCache(t *testing.T) {
