@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"sync"
 	"testing"
@@ -79,6 +80,17 @@ func TestFillFromThreeMounts(t *testing.T) {
 	must(t, os.RemoveAll(filepath.Join(a.Point, a.Name)))
 	must(t, os.RemoveAll(filepath.Join(b.Point, b.Name)))
 	must(t, writeFile(b.Point+"/again", content(1, 1<<20)))
+	// On devices this small, the writes in flight at the restart can be enough to stop reclaim.
+	eventually(t, "fsck is clean", func() bool {
+		run := func(args ...string) error {
+			return exec.Command(binary, append(args, "--server", c.Addrs()[0])...).Run()
+		}
+		for slot := range 2 {
+			// This fails unless reclaim has stopped.
+			_ = run("admin", "device", "reclaim", fmt.Sprintf("%d/%d", leader, slot), "--yes")
+		}
+		return run("admin", "fsck", "--wait", "5s") == nil
+	})
 	settle(t, c, a)
 }
 
