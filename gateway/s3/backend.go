@@ -143,7 +143,7 @@ func (b *backend) DeleteBucketOwnershipControls(ctx context.Context, name string
 	return b.PutBucketOwnershipControls(ctx, name, "")
 }
 
-// GetBucketVersioning reports that versioning has never been enabled.
+// GetBucketVersioning returns the empty status of an unversioned bucket.
 func (b *backend) GetBucketVersioning(context.Context, string) (s3response.GetBucketVersioningOutput, error) {
 	return s3response.GetBucketVersioningOutput{}, nil
 }
