@@ -36,6 +36,11 @@ type Attr struct {
 	MtimeNS int64
 	CtimeNS int64
 	BtimeNS int64
+
+	// Volume may change without a recall; see VolumeSummary.
+	Volume VolumeID
+	// HasSnapshots marks a directory that cannot be removed because it has snapshots.
+	HasSnapshots bool
 }
 
 // IsDir reports a directory.

@@ -140,6 +140,10 @@ type PG struct {
 	Slots    []Slot
 	Epoch    Epoch
 	Writable bool
+	// The group's stripes are encrypted with keys derived from Key, Salt and their IDs. Key and Salt
+	// never change, and are zero for plain text.
+	Key  KeyID
+	Salt [16]byte
 }
 
 // Map is the cluster's layout at a version. Version is the index of the last
@@ -157,12 +161,16 @@ type Map struct {
 	Level     Level    // the cluster's feature level
 	Identity  UUID     // distinguishes clusters of the same name; zero until the cluster has formed
 	Settings  Settings
+
+	Encryption Encryption
+	Volumes    VolumeSummary
 }
 
-// Statfs is the space of the file system, in bytes and inodes. Total and Free
+// Statfs is the space of the file system, or of a volume with a quota. TotalBytes and FreeBytes
 // count file data in full stripes of the cluster's layout.
 type Statfs struct {
 	TotalBytes uint64
 	FreeBytes  uint64
-	Inodes     uint64
+	Inodes     uint64 // in use
+	MaxInodes  uint64 // 0 if there is no inode quota
 }

@@ -78,6 +78,8 @@ const (
 	Denied
 	// TooManyLocks is a bound of the table of locks: ENOLCK.
 	TooManyLocks
+	// QuotaExceeded is a volume that has no room: EDQUOT.
+	QuotaExceeded
 
 	kindEnd
 )
@@ -134,6 +136,8 @@ var kinds = [kindEnd]kindInfo{
 	NoLease:      {"no_lease", "exclusive lease lost", syscall.EIO},
 	Denied:       {"denied", "access denied", syscall.EACCES},
 	TooManyLocks: {"too_many_locks", "too many locks", syscall.ENOLCK},
+
+	QuotaExceeded: {"quota_exceeded", "disk quota exceeded", syscall.EDQUOT},
 }
 
 // Valid reports that k is a kind of this version.

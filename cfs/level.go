@@ -24,9 +24,12 @@ const (
 	LevelGateways
 	// LevelObjects adds S3 access keys, content digests, and initial times in OpCreate.
 	LevelObjects
+	// LevelVolumes adds volumes, quotas, snapshots, backups, encryption, each inode's links, and the
+	// versions that replication compares.
+	LevelVolumes
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelObjects
+	MaxLevel = LevelVolumes
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

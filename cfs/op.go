@@ -107,6 +107,38 @@ const (
 	OpAddAccessKey
 	// OpRemoveAccessKey deletes an S3 access key {Name: its ID}.
 	OpRemoveAccessKey
+	// OpSetVolume sets the quota of the volume whose root is {Ino, Quota}; another directory is
+	// NotFound. With Exclusive it makes the directory a volume, and an existing one is Exists.
+	// NoSpace is MaxVolumes, and Loop is MaxVolumeDepth.
+	//
+	// This and the next two operations are Busy while the state is being upgraded to LevelVolumes.
+	// Creating a non-empty volume or removing one is also Busy while another is not VolumeReady.
+	OpSetVolume
+	// OpRemoveVolume returns a volume's tree to its parent {Ino}. It is NotEmpty if the volume has
+	// snapshots, and Invalid for the root.
+	OpRemoveVolume
+	// OpCreateSnapshot takes a snapshot of a directory {Ino, Name, NewName: its schedule or empty}. It
+	// is Busy unless the volume is VolumeReady, Conflict if the directory has an entry named
+	// SnapshotsDirName, and NoSpace at MaxSnapshots. Result.Attr.Ino is Snapshot.Root.
+	OpCreateSnapshot
+	// OpDeleteSnapshot deletes a snapshot {Ino, Name}. OpReap frees its data. Result.Attr.Ino is
+	// Snapshot.Root.
+	OpDeleteSnapshot
+	// OpSetSchedule stores a schedule {Ino, Name, Index: Every, Flags: Keep}, or removes it if Flags is
+	// 0. NoSpace is MaxSchedules.
+	OpSetSchedule
+	// OpRelocate points an extent row, and its copies in snapshots, at a copy of its stripe {Ino,
+	// Flags: the row's map, Expect: the row, Extents: the whole copy by stripe offset, Epochs}.
+	// Versions of the row that name another stripe are left alone.
+	OpRelocate
+	// OpSetBackup starts a backup {Name, Exclusive: it is scheduled}, whose ID is Reply.Index, or
+	// raises the state of one {Index: its ID, Flags: a BackupState}. NoSpace is MaxBackups.
+	OpSetBackup
+	// OpDropBackup forgets a backup {Index: its ID}. OpReap frees the stripes that only it retained.
+	OpDropBackup
+	// OpAddDataKey stores a key and makes it the current one {Value: DataKey.Secret}. NoSpace is
+	// MaxDataKeys.
+	OpAddDataKey
 
 	opKindEnd
 )
@@ -176,6 +208,9 @@ type Op struct {
 	// The leader fills it in.
 	Holds []SessionID
 	Lock  Lock
+	// CheckQuota makes OpWrite fail if it adds bytes beyond a quota, and OpCreate if no bytes are left.
+	// It must not be set for a change that the application has already seen succeed.
+	CheckQuota bool
 
 	// Of the operations that the leader proposes (OpKind.OfLeader).
 	Sess       SessionID
@@ -190,6 +225,7 @@ type Op struct {
 	Enrolled   Enrolled
 	Level      Level
 	Settings   Settings
+	Quota      Quota
 }
 
 // Cred is on whose behalf a command acts. With Enforce the namespace checks
@@ -266,7 +302,8 @@ const (
 	QueryListXattr
 	// QueryExtents lists the extents that meet [Off, End), at most Limit {Ino, Off, End, Limit}.
 	QueryExtents
-	// QueryStatfs.
+	// QueryStatfs is the space of the file system. With {Ino} it is limited by the quotas of the inode's
+	// volume, and Room and Attr.Volume are set.
 	QueryStatfs
 	// QueryMap is the cluster's layout.
 	QueryMap
@@ -298,6 +335,25 @@ const (
 	QueryTokens
 	// QueryEnrolled lists the keys that were enrolled after {Name: key id, Limit}: Enrolled, in the order of their ids.
 	QueryEnrolled
+	// QueryVolumes lists volumes by ID from {Off, Limit}: Volumes. It is Busy while the state is being
+	// upgraded to LevelVolumes, like QueryScan.
+	QueryVolumes
+	// QuerySnapshots lists snapshots by directory and name after {Dir, Name, Limit}: Snapshots. With
+	// {Ino} it lists only those of that directory.
+	QuerySnapshots
+	// QuerySchedules is like QuerySnapshots: Schedules.
+	QuerySchedules
+	// QueryBackups lists all backups, oldest first: Backups.
+	QueryBackups
+	// QueryScan lists the inodes that have a name, by number: Inodes. It recalls no lease. {Ino, Dir,
+	// Name} is the position: zero at first, then Next.Ino, Dir.Ino and Value of the last answer while
+	// More is set. {Index} leaves out inodes whose Gen is not above it, and {Snapshot} reads the tree
+	// of the snapshot with that ID, under its live numbers. An answer may be empty though More is set.
+	QueryScan
+	// QueryRelocations lists extent rows whose stripes should be copied for OpRelocate: Rows. {Ino,
+	// Index: the map, Off} is the position: zero at first, then Next.Ino, Next.End and Next.Off while
+	// More is set.
+	QueryRelocations
 
 	queryKindEnd
 )
@@ -353,6 +409,8 @@ type Query struct {
 	// Names restricts QueryReadDir to those of these entries that exist, in this order. An older
 	// server ignores it.
 	Names []string
+
+	Snapshot uint64
 }
 
 // Next is the inodes that the session may read next: Ahead, or the first OpenListed regular files of the answer.
@@ -461,4 +519,12 @@ type Answer struct {
 
 	// ByCookie is set if Entries are in the order that Query.ByCookie asks for.
 	ByCookie bool
+
+	Room      Room
+	Volumes   []Volume
+	Snapshots []Snapshot
+	Schedules []Schedule
+	Backups   []Backup
+	Inodes    []ScannedInode
+	Rows      []ExtentRow
 }

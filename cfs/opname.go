@@ -6,6 +6,8 @@ var queryNames = [queryKindEnd]string{
 	QueryListXattr: "listxattr", QueryExtents: "extents", QueryStatfs: "statfs", QueryMap: "map", QueryFeed: "feed", QueryStripes: "stripes",
 	QueryFates: "fates", QueryWindows: "windows", QueryUsage: "usage", QueryLock: "getlock", QueryJournal: "journal",
 	QueryConsumers: "consumers", QuerySessions: "sessions", QueryTokens: "tokens", QueryEnrolled: "enrolled",
+	QueryVolumes: "volumes", QuerySnapshots: "snapshots", QuerySchedules: "schedules", QueryBackups: "backups", QueryScan: "scan",
+	QueryRelocations: "relocations",
 }
 
 // String is the query's name, "unknown" for none of this version.

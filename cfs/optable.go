@@ -32,6 +32,8 @@ const (
 	RecallsAttr
 	// RecallsExclusive covers the exclusive lease of Op.Ino.
 	RecallsExclusive
+	// RecallsSnapshots covers the SnapshotsDirName directory of Op.Ino, and its entry Op.Name.
+	RecallsSnapshots
 
 	recallsInode = RecallsAttr | RecallsExclusive
 )
@@ -84,6 +86,17 @@ var opRules = [opKindEnd]opRule{
 
 	OpAddAccessKey:    {"add_access_key", ByLeader, LevelObjects, RecallsNothing},
 	OpRemoveAccessKey: {"remove_access_key", ByLeader, LevelObjects, RecallsNothing},
+
+	OpSetVolume:      {"set_volume", ByLeader, LevelVolumes, recallsInode},
+	OpRemoveVolume:   {"remove_volume", ByLeader, LevelVolumes, recallsInode},
+	OpCreateSnapshot: {"create_snapshot", ByLeader, LevelVolumes, recallsInode | RecallsSnapshots},
+	OpDeleteSnapshot: {"delete_snapshot", ByLeader, LevelVolumes, recallsInode | RecallsSnapshots},
+	OpSetSchedule:    {"set_schedule", ByLeader, LevelVolumes, RecallsNothing},
+	OpSetBackup:      {"set_backup", ByLeader, LevelVolumes, RecallsNothing},
+	OpDropBackup:     {"drop_backup", ByLeader, LevelVolumes, RecallsNothing},
+	OpAddDataKey:     {"add_data_key", ByLeader, LevelVolumes, RecallsNothing},
+	// A cached extent stays correct until its stripe is deleted. The reader then fetches it again.
+	OpRelocate: {"relocate", BySession, LevelVolumes, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

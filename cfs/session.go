@@ -123,7 +123,8 @@ type Change struct {
 	Attr    Attr
 	Was     uint64 // Gen of the inode before the operation, 0 for one that is new
 	Extents []Extent
-	Other   Ino // OpRename: what had the new name before, 0 for none
+	Other   Ino   // OpRename: what had the new name before, 0 for none
+	Origin  uint8 // the site at which the change was made
 }
 
 // Consumer is a registered reader of the journal. Entries before Index are done with.

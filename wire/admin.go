@@ -70,6 +70,9 @@ const (
 	// RecallShare: another session opens {Ino}, and it or this one may write: what is written from now on is committed at once. Is
 	// it open? AckDropped, AckOpen for reading alone, or AckWrites.
 	RecallShare
+	// RecallSync asks the session to commit everything that it has buffered, and to fetch the cluster
+	// map: AckSynced. An older client answers AckDropped and does nothing.
+	RecallSync
 )
 
 // AckKind is how a recall is answered. The numbers are stable.
@@ -81,4 +84,5 @@ const (
 	AckOpen                       // the inode is open
 	AckReport                     // with the attributes
 	AckWrites                     // the inode is open, for writing too
+	AckSynced                     // everything is committed
 )

@@ -105,6 +105,7 @@ func AttrToPB(a *cfs.Attr) *wirepb.Attr {
 		Ino: uint64(a.Ino), Mode: a.Mode, Nlink: a.Nlink, Uid: a.UID, Gid: a.GID, Rdev: a.Rdev,
 		Size: a.Size, Blocks: a.Blocks, Map: a.Map, Gen: a.Gen, Owner: uint64(a.Owner),
 		AtimeNs: a.AtimeNS, MtimeNs: a.MtimeNS, CtimeNs: a.CtimeNS, BtimeNs: a.BtimeNS,
+		Volume: uint32(a.Volume), HasSnapshots: a.HasSnapshots,
 	}
 }
 
@@ -117,6 +118,7 @@ func AttrFromPB(m *wirepb.Attr) cfs.Attr {
 		Ino: cfs.Ino(m.Ino), Mode: m.Mode, Nlink: m.Nlink, UID: m.Uid, GID: m.Gid, Rdev: m.Rdev,
 		Size: m.Size, Blocks: m.Blocks, Map: m.Map, Gen: m.Gen, Owner: cfs.SessionID(m.Owner),
 		AtimeNS: m.AtimeNs, MtimeNS: m.MtimeNs, CtimeNS: m.CtimeNs, BtimeNS: m.BtimeNs,
+		Volume: cfs.VolumeID(m.Volume), HasSnapshots: m.HasSnapshots,
 	}
 }
 
@@ -213,7 +215,7 @@ func opToPB(o cfs.Op) *wirepb.Op {
 		Groups: list(o.Groups, groupToPB), MapVersion: o.MapVersion,
 		Lease: o.Lease, AtNs: o.AtNS, Holds: list(o.Holds, func(s cfs.SessionID) uint64 { return uint64(s) }), Lock: lockToPB(o.Lock),
 		Index: o.Index, Ca: caToPB(&o.CA), Token: TokenToPB(&o.Token), Enrolled: enrolledToPB(o.Enrolled), Level: uint32(o.Level),
-		Settings: settingsToPB(o.Settings),
+		Settings: settingsToPB(o.Settings), Quota: quotaToPB(o.Quota), CheckQuota: o.CheckQuota,
 	}
 	m.Name, m.NewName = nameToPB(o.Name), nameToPB(o.NewName)
 	if o.Node != (cfs.Node{}) {
@@ -248,7 +250,7 @@ func (r *refusal) operation(m *wirepb.Op) cfs.Op {
 		Groups: list(m.GetGroups(), r.group), MapVersion: m.GetMapVersion(),
 		Lease: m.GetLease(), AtNS: m.GetAtNs(), Holds: list(m.GetHolds(), func(s uint64) cfs.SessionID { return cfs.SessionID(s) }), Lock: r.lock(m.GetLock()),
 		Index: m.GetIndex(), CA: r.ca(m.GetCa()), Token: r.token(m.GetToken()), Enrolled: r.enrolled(m.GetEnrolled()), Level: cfs.Level(m.GetLevel()),
-		Settings: r.settings(m.GetSettings()),
+		Settings: r.settings(m.GetSettings()), Quota: quotaFromPB(m.GetQuota()), CheckQuota: m.GetCheckQuota(),
 	}
 	o.Kind = cfs.OpKind(r.narrow8("operation kind", m.GetKind()))
 	r.check(o.Kind.Valid(), "operation kind %d is unknown: "+upgradeHint, o.Kind)

@@ -63,7 +63,12 @@ func (r *refusal) device(m *wirepb.Device) cfs.Device {
 }
 
 func groupToPB(g cfs.PG) *wirepb.PG {
+	var salt []byte
+	if g.Salt != [len(g.Salt)]byte{} {
+		salt = g.Salt[:]
+	}
 	return &wirepb.PG{
+		Key: uint32(g.Key), Salt: salt,
 		Id: uint32(g.ID), K: uint32(g.Geometry.K), M: uint32(g.Geometry.M), Epoch: uint32(g.Epoch), Writable: g.Writable,
 		Slots: list(g.Slots, func(s cfs.Slot) *wirepb.Slot {
 			return &wirepb.Slot{Device: uint32(s.Device), Filling: s.Filling, Source: uint32(s.Source)}
@@ -74,8 +79,10 @@ func groupToPB(g cfs.PG) *wirepb.PG {
 func (r *refusal) group(m *wirepb.PG) cfs.PG {
 	g := cfs.PG{
 		ID: cfs.PGID(m.GetId()), Geometry: cfs.Geometry{K: r.narrow8("data shards", m.GetK()), M: r.narrow8("parity shards", m.GetM())},
-		Epoch: cfs.Epoch(m.GetEpoch()), Writable: m.GetWritable(),
+		Epoch: cfs.Epoch(m.GetEpoch()), Writable: m.GetWritable(), Key: cfs.KeyID(m.GetKey()),
 	}
+	r.check(len(m.GetSalt()) == 0 || len(m.GetSalt()) == len(g.Salt), "group %d: invalid salt length %d", g.ID, len(m.GetSalt()))
+	copy(g.Salt[:], m.GetSalt())
 	r.check(g.Geometry.K > 0 && g.Geometry.Total() <= MaxSlots && len(m.GetSlots()) == g.Geometry.Total(), "group %d: invalid geometry %v with %d slots", g.ID, g.Geometry, len(m.GetSlots()))
 	g.Slots = list(m.GetSlots(), func(s *wirepb.Slot) cfs.Slot {
 		return cfs.Slot{Device: cfs.DeviceID(s.GetDevice()), Filling: s.GetFilling(), Source: cfs.DeviceID(s.GetSource())}
@@ -91,6 +98,8 @@ func MapToPB(m *cfs.Map) *wirepb.Map {
 	}
 	return &wirepb.Map{
 		Identity: identity, Settings: settingsToPB(m.Settings),
+		DataKey: uint32(m.Encryption.Key), FirstWritableGroup: uint32(m.Encryption.FirstGroup),
+		VolumesVersion: m.Volumes.Version, Quotas: m.Volumes.Quotas,
 		ClusterId: validUTF8(m.ClusterID), Version: m.Version,
 		Nodes: list(m.Nodes, NodeToPB), Devices: list(m.Devices, DeviceToPB), Groups: list(m.Groups, groupToPB),
 		Jobs: list(m.Jobs, jobToPB), TlsOff: m.TLSOff, Revoked: list(m.Revoked, nameToPB), Ca: nameToPB(m.CA), Level: uint32(m.Level),
@@ -115,7 +124,9 @@ func (r *refusal) clusterMap(m *wirepb.Map) *cfs.Map {
 	copy(identity[:], m.GetIdentity())
 	return &cfs.Map{
 		Identity: identity, Settings: r.settings(m.GetSettings()),
-		ClusterID: m.GetClusterId(), Version: m.GetVersion(), Level: levelFromPB(m.GetLevel()),
+		Encryption: cfs.Encryption{Key: cfs.KeyID(m.GetDataKey()), FirstGroup: cfs.PGID(m.GetFirstWritableGroup())},
+		Volumes:    cfs.VolumeSummary{Version: m.GetVolumesVersion(), Quotas: m.GetQuotas()},
+		ClusterID:  m.GetClusterId(), Version: m.GetVersion(), Level: levelFromPB(m.GetLevel()),
 		Nodes: list(m.GetNodes(), r.node), Devices: list(m.GetDevices(), r.device), Groups: list(m.GetGroups(), r.group),
 		Jobs: list(m.GetJobs(), r.job), TLSOff: m.GetTlsOff(), CA: r.label("fingerprint", m.GetCa()), Revoked: list(m.GetRevoked(), func(b []byte) string { return r.label("key", b) }),
 	}
@@ -126,13 +137,17 @@ func settingsToPB(s cfs.Settings) *wirepb.Settings {
 	if s == (cfs.Settings{}) {
 		return nil
 	}
-	return &wirepb.Settings{Redundancy: uint32(s.Redundancy), AutoRedundancy: s.AutoRedundancy, ReclaimHeld: s.ReclaimHeld, Recoveries: s.Recoveries}
+	return &wirepb.Settings{
+		Redundancy: uint32(s.Redundancy), AutoRedundancy: s.AutoRedundancy, ReclaimHeld: s.ReclaimHeld, Recoveries: s.Recoveries,
+		Replicated: s.Replicated, Site: uint32(s.Site),
+	}
 }
 
 func (r *refusal) settings(m *wirepb.Settings) cfs.Settings {
 	return cfs.Settings{
 		Redundancy: cfs.Redundancy(r.narrow8("redundancy", m.GetRedundancy())), AutoRedundancy: m.GetAutoRedundancy(),
 		ReclaimHeld: m.GetReclaimHeld(), Recoveries: m.GetRecoveries(),
+		Replicated: m.GetReplicated(), Site: r.narrow8("site", m.GetSite()),
 	}
 }
 

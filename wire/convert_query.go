@@ -15,7 +15,7 @@ func QueryToPB(q *cfs.Query) *wirepb.Query {
 		Session: uint64(q.Session), Epoch: q.Epoch, Open: q.Open, Write: q.Write, Lock: lockToPB(q.Lock), Index: q.Index, WaitMs: q.WaitMS,
 		Uid: q.Cred.UID, Gid: q.Cred.GID, Groups: q.Cred.Groups, Enforce: q.Cred.Enforce,
 		Ahead: list(q.Ahead, func(i cfs.Ino) uint64 { return uint64(i) }), OpenListed: q.OpenListed,
-		Names: list(q.Names, nameToPB),
+		Names: list(q.Names, nameToPB), Snapshot: q.Snapshot,
 	}
 }
 
@@ -37,7 +37,7 @@ func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 		Index: m.GetIndex(), WaitMS: m.GetWaitMs(),
 		Cred:  credFromPB(m.GetUid(), m.GetGid(), m.GetGroups(), m.GetEnforce()),
 		Ahead: list(m.GetAhead(), func(i uint64) cfs.Ino { return cfs.Ino(i) }), OpenListed: m.GetOpenListed(),
-		Names: list(m.GetNames(), func(b []byte) string { return r.entry("name", b) }),
+		Names: list(m.GetNames(), func(b []byte) string { return r.entry("name", b) }), Snapshot: m.GetSnapshot(),
 	}
 	r.check(len(q.Cred.Groups) <= MaxCredGroups, "%d groups exceed the limit of %d", len(q.Cred.Groups), MaxCredGroups)
 	r.check(q.Kind.Valid(), "unknown query kind %d", q.Kind)
@@ -77,6 +77,9 @@ func AnswerToPB(a *cfs.Answer) *wirepb.Answer {
 		Ahead: list(a.Ahead, func(o cfs.Opened) *wirepb.Opened {
 			return &wirepb.Opened{Attr: AttrToPB(&o.Attr), Extents: list(o.Extents, extentToPB)}
 		}),
+		Room: quotaToPB(cfs.Quota(a.Room)), Volumes: list(a.Volumes, volumeToPB), Snapshots: list(a.Snapshots, snapshotToPB),
+		Schedules: list(a.Schedules, scheduleToPB), Backups: list(a.Backups, backupToPB),
+		Inodes: list(a.Inodes, scannedToPB), Rows: list(a.Rows, extentRowToPB),
 	}
 	if a.Next != (cfs.Window{}) {
 		m.Next = windowToPB(a.Next)
@@ -114,6 +117,9 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 		Ahead: list(m.GetAhead(), func(o *wirepb.Opened) cfs.Opened {
 			return cfs.Opened{Attr: AttrFromPB(o.GetAttr()), Extents: list(o.GetExtents(), r.extent)}
 		}),
+		Room: cfs.Room(quotaFromPB(m.GetRoom())), Volumes: list(m.GetVolumes(), r.volume), Snapshots: list(m.GetSnapshots(), r.snapshot),
+		Schedules: list(m.GetSchedules(), r.schedule), Backups: list(m.GetBackups(), r.backup),
+		Inodes: list(m.GetInodes(), r.scanned), Rows: list(m.GetRows(), r.extentRow),
 	}
 	if m.GetMap() != nil {
 		a.Map = r.clusterMap(m.GetMap())
@@ -184,10 +190,10 @@ func StatfsToPB(s *cfs.Statfs) *wirepb.Statfs {
 	if *s == (cfs.Statfs{}) {
 		return nil
 	}
-	return &wirepb.Statfs{TotalBytes: s.TotalBytes, FreeBytes: s.FreeBytes, Inodes: s.Inodes}
+	return &wirepb.Statfs{TotalBytes: s.TotalBytes, FreeBytes: s.FreeBytes, Inodes: s.Inodes, MaxInodes: s.MaxInodes}
 }
 
 // StatfsFromPB is the zero Statfs for nil.
 func StatfsFromPB(m *wirepb.Statfs) cfs.Statfs {
-	return cfs.Statfs{TotalBytes: m.GetTotalBytes(), FreeBytes: m.GetFreeBytes(), Inodes: m.GetInodes()}
+	return cfs.Statfs{TotalBytes: m.GetTotalBytes(), FreeBytes: m.GetFreeBytes(), Inodes: m.GetInodes(), MaxInodes: m.GetMaxInodes()}
 }

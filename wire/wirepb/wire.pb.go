@@ -73,7 +73,7 @@ func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessKeys_Action.Descriptor instead.
 func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58, 0}
 }
 
 // Hello opens every connection, in both directions.
@@ -324,6 +324,8 @@ type Attr struct {
 	CtimeNs       int64                  `protobuf:"fixed64,13,opt,name=ctime_ns,json=ctimeNs,proto3" json:"ctime_ns,omitempty"`
 	BtimeNs       int64                  `protobuf:"fixed64,14,opt,name=btime_ns,json=btimeNs,proto3" json:"btime_ns,omitempty"`
 	Owner         uint64                 `protobuf:"varint,15,opt,name=owner,proto3" json:"owner,omitempty"`
+	Volume        uint32                 `protobuf:"varint,16,opt,name=volume,proto3" json:"volume,omitempty"`
+	HasSnapshots  bool                   `protobuf:"varint,17,opt,name=has_snapshots,json=hasSnapshots,proto3" json:"has_snapshots,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -461,6 +463,20 @@ func (x *Attr) GetOwner() uint64 {
 		return x.Owner
 	}
 	return 0
+}
+
+func (x *Attr) GetVolume() uint32 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *Attr) GetHasSnapshots() bool {
+	if x != nil {
+		return x.HasSnapshots
+	}
+	return false
 }
 
 type Extent struct {
@@ -657,6 +673,8 @@ type Op struct {
 	AtNs          int64                  `protobuf:"fixed64,30,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"`
 	Level         uint32                 `protobuf:"varint,31,opt,name=level,proto3" json:"level,omitempty"`
 	Settings      *Settings              `protobuf:"bytes,32,opt,name=settings,proto3" json:"settings,omitempty"`
+	Quota         *Quota                 `protobuf:"bytes,33,opt,name=quota,proto3" json:"quota,omitempty"`
+	CheckQuota    bool                   `protobuf:"varint,34,opt,name=check_quota,json=checkQuota,proto3" json:"check_quota,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -913,6 +931,20 @@ func (x *Op) GetSettings() *Settings {
 		return x.Settings
 	}
 	return nil
+}
+
+func (x *Op) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+func (x *Op) GetCheckQuota() bool {
+	if x != nil {
+		return x.CheckQuota
+	}
+	return false
 }
 
 type Command struct {
@@ -1206,6 +1238,7 @@ type Query struct {
 	ByCookie      bool                   `protobuf:"varint,27,opt,name=by_cookie,json=byCookie,proto3" json:"by_cookie,omitempty"`
 	RecallIdle    bool                   `protobuf:"varint,28,opt,name=recall_idle,json=recallIdle,proto3" json:"recall_idle,omitempty"`
 	Names         [][]byte               `protobuf:"bytes,29,rep,name=names,proto3" json:"names,omitempty"`
+	Snapshot      uint64                 `protobuf:"varint,30,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1441,6 +1474,13 @@ func (x *Query) GetNames() [][]byte {
 		return x.Names
 	}
 	return nil
+}
+
+func (x *Query) GetSnapshot() uint64 {
+	if x != nil {
+		return x.Snapshot
+	}
+	return 0
 }
 
 type StripeRef struct {
@@ -1772,6 +1812,7 @@ type Statfs struct {
 	TotalBytes    uint64                 `protobuf:"varint,1,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	FreeBytes     uint64                 `protobuf:"varint,2,opt,name=free_bytes,json=freeBytes,proto3" json:"free_bytes,omitempty"`
 	Inodes        uint64                 `protobuf:"varint,3,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	MaxInodes     uint64                 `protobuf:"varint,4,opt,name=max_inodes,json=maxInodes,proto3" json:"max_inodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1823,6 +1864,13 @@ func (x *Statfs) GetFreeBytes() uint64 {
 func (x *Statfs) GetInodes() uint64 {
 	if x != nil {
 		return x.Inodes
+	}
+	return 0
+}
+
+func (x *Statfs) GetMaxInodes() uint64 {
+	if x != nil {
+		return x.MaxInodes
 	}
 	return 0
 }
@@ -1923,6 +1971,13 @@ type Answer struct {
 	Shared        bool                   `protobuf:"varint,24,opt,name=shared,proto3" json:"shared,omitempty"`
 	Ahead         []*Opened              `protobuf:"bytes,25,rep,name=ahead,proto3" json:"ahead,omitempty"`
 	ByCookie      bool                   `protobuf:"varint,26,opt,name=by_cookie,json=byCookie,proto3" json:"by_cookie,omitempty"`
+	Room          *Quota                 `protobuf:"bytes,27,opt,name=room,proto3" json:"room,omitempty"`
+	Volumes       []*Volume              `protobuf:"bytes,28,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	Snapshots     []*DirSnapshot         `protobuf:"bytes,29,rep,name=snapshots,proto3" json:"snapshots,omitempty"`
+	Schedules     []*Schedule            `protobuf:"bytes,30,rep,name=schedules,proto3" json:"schedules,omitempty"`
+	Backups       []*BackupRecord        `protobuf:"bytes,31,rep,name=backups,proto3" json:"backups,omitempty"`
+	Inodes        []*ScannedInode        `protobuf:"bytes,32,rep,name=inodes,proto3" json:"inodes,omitempty"`
+	Rows          []*ExtentRow           `protobuf:"bytes,33,rep,name=rows,proto3" json:"rows,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2139,6 +2194,833 @@ func (x *Answer) GetByCookie() bool {
 	return false
 }
 
+func (x *Answer) GetRoom() *Quota {
+	if x != nil {
+		return x.Room
+	}
+	return nil
+}
+
+func (x *Answer) GetVolumes() []*Volume {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *Answer) GetSnapshots() []*DirSnapshot {
+	if x != nil {
+		return x.Snapshots
+	}
+	return nil
+}
+
+func (x *Answer) GetSchedules() []*Schedule {
+	if x != nil {
+		return x.Schedules
+	}
+	return nil
+}
+
+func (x *Answer) GetBackups() []*BackupRecord {
+	if x != nil {
+		return x.Backups
+	}
+	return nil
+}
+
+func (x *Answer) GetInodes() []*ScannedInode {
+	if x != nil {
+		return x.Inodes
+	}
+	return nil
+}
+
+func (x *Answer) GetRows() []*ExtentRow {
+	if x != nil {
+		return x.Rows
+	}
+	return nil
+}
+
+type Quota struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Inodes        uint64                 `protobuf:"varint,2,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Quota) Reset() {
+	*x = Quota{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Quota) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Quota) ProtoMessage() {}
+
+func (x *Quota) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Quota.ProtoReflect.Descriptor instead.
+func (*Quota) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *Quota) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Quota) GetInodes() uint64 {
+	if x != nil {
+		return x.Inodes
+	}
+	return 0
+}
+
+type Volume struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Parent        uint32                 `protobuf:"varint,2,opt,name=parent,proto3" json:"parent,omitempty"`
+	Root          uint64                 `protobuf:"fixed64,3,opt,name=root,proto3" json:"root,omitempty"`
+	Path          []byte                 `protobuf:"bytes,4,opt,name=path,proto3" json:"path,omitempty"`
+	State         uint32                 `protobuf:"varint,5,opt,name=state,proto3" json:"state,omitempty"`
+	Quota         *Quota                 `protobuf:"bytes,6,opt,name=quota,proto3" json:"quota,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,7,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Inodes        uint64                 `protobuf:"varint,8,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	Snapshots     uint32                 `protobuf:"varint,9,opt,name=snapshots,proto3" json:"snapshots,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Volume) Reset() {
+	*x = Volume{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Volume) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Volume) ProtoMessage() {}
+
+func (x *Volume) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Volume.ProtoReflect.Descriptor instead.
+func (*Volume) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *Volume) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Volume) GetParent() uint32 {
+	if x != nil {
+		return x.Parent
+	}
+	return 0
+}
+
+func (x *Volume) GetRoot() uint64 {
+	if x != nil {
+		return x.Root
+	}
+	return 0
+}
+
+func (x *Volume) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *Volume) GetState() uint32 {
+	if x != nil {
+		return x.State
+	}
+	return 0
+}
+
+func (x *Volume) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+func (x *Volume) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *Volume) GetInodes() uint64 {
+	if x != nil {
+		return x.Inodes
+	}
+	return 0
+}
+
+func (x *Volume) GetSnapshots() uint32 {
+	if x != nil {
+		return x.Snapshots
+	}
+	return 0
+}
+
+// DirSnapshot is a cfs.Snapshot.
+type DirSnapshot struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Root          uint64                 `protobuf:"fixed64,2,opt,name=root,proto3" json:"root,omitempty"`
+	Path          []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
+	Name          []byte                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
+	Schedule      []byte                 `protobuf:"bytes,5,opt,name=schedule,proto3" json:"schedule,omitempty"`
+	CreatedNs     int64                  `protobuf:"fixed64,6,opt,name=created_ns,json=createdNs,proto3" json:"created_ns,omitempty"`
+	HeldBytes     uint64                 `protobuf:"varint,7,opt,name=held_bytes,json=heldBytes,proto3" json:"held_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DirSnapshot) Reset() {
+	*x = DirSnapshot{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DirSnapshot) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DirSnapshot) ProtoMessage() {}
+
+func (x *DirSnapshot) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DirSnapshot.ProtoReflect.Descriptor instead.
+func (*DirSnapshot) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *DirSnapshot) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *DirSnapshot) GetRoot() uint64 {
+	if x != nil {
+		return x.Root
+	}
+	return 0
+}
+
+func (x *DirSnapshot) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *DirSnapshot) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *DirSnapshot) GetSchedule() []byte {
+	if x != nil {
+		return x.Schedule
+	}
+	return nil
+}
+
+func (x *DirSnapshot) GetCreatedNs() int64 {
+	if x != nil {
+		return x.CreatedNs
+	}
+	return 0
+}
+
+func (x *DirSnapshot) GetHeldBytes() uint64 {
+	if x != nil {
+		return x.HeldBytes
+	}
+	return 0
+}
+
+type Schedule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Dir           uint64                 `protobuf:"fixed64,1,opt,name=dir,proto3" json:"dir,omitempty"`
+	Path          []byte                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	Name          []byte                 `protobuf:"bytes,3,opt,name=name,proto3" json:"name,omitempty"`
+	EveryNs       int64                  `protobuf:"varint,4,opt,name=every_ns,json=everyNs,proto3" json:"every_ns,omitempty"`
+	Keep          uint32                 `protobuf:"varint,5,opt,name=keep,proto3" json:"keep,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Schedule) Reset() {
+	*x = Schedule{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Schedule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Schedule) ProtoMessage() {}
+
+func (x *Schedule) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
+func (*Schedule) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *Schedule) GetDir() uint64 {
+	if x != nil {
+		return x.Dir
+	}
+	return 0
+}
+
+func (x *Schedule) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *Schedule) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Schedule) GetEveryNs() int64 {
+	if x != nil {
+		return x.EveryNs
+	}
+	return 0
+}
+
+func (x *Schedule) GetKeep() uint32 {
+	if x != nil {
+		return x.Keep
+	}
+	return 0
+}
+
+// BackupRecord is a cfs.Backup.
+type BackupRecord struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	State         uint32                 `protobuf:"varint,3,opt,name=state,proto3" json:"state,omitempty"`
+	Scheduled     bool                   `protobuf:"varint,4,opt,name=scheduled,proto3" json:"scheduled,omitempty"`
+	CreatedNs     int64                  `protobuf:"fixed64,5,opt,name=created_ns,json=createdNs,proto3" json:"created_ns,omitempty"`
+	HeldBytes     uint64                 `protobuf:"varint,6,opt,name=held_bytes,json=heldBytes,proto3" json:"held_bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupRecord) Reset() {
+	*x = BackupRecord{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupRecord) ProtoMessage() {}
+
+func (x *BackupRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupRecord.ProtoReflect.Descriptor instead.
+func (*BackupRecord) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *BackupRecord) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *BackupRecord) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *BackupRecord) GetState() uint32 {
+	if x != nil {
+		return x.State
+	}
+	return 0
+}
+
+func (x *BackupRecord) GetScheduled() bool {
+	if x != nil {
+		return x.Scheduled
+	}
+	return false
+}
+
+func (x *BackupRecord) GetCreatedNs() int64 {
+	if x != nil {
+		return x.CreatedNs
+	}
+	return 0
+}
+
+func (x *BackupRecord) GetHeldBytes() uint64 {
+	if x != nil {
+		return x.HeldBytes
+	}
+	return 0
+}
+
+type Version struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Time          uint64                 `protobuf:"fixed64,1,opt,name=time,proto3" json:"time,omitempty"`
+	Site          uint32                 `protobuf:"varint,2,opt,name=site,proto3" json:"site,omitempty"`
+	Repairs       uint32                 `protobuf:"varint,3,opt,name=repairs,proto3" json:"repairs,omitempty"`
+	RepairSite    uint32                 `protobuf:"varint,4,opt,name=repair_site,json=repairSite,proto3" json:"repair_site,omitempty"`
+	Seen0         uint64                 `protobuf:"fixed64,5,opt,name=seen0,proto3" json:"seen0,omitempty"`
+	Seen1         uint64                 `protobuf:"fixed64,6,opt,name=seen1,proto3" json:"seen1,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Version) Reset() {
+	*x = Version{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Version) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Version) ProtoMessage() {}
+
+func (x *Version) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Version.ProtoReflect.Descriptor instead.
+func (*Version) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{24}
+}
+
+func (x *Version) GetTime() uint64 {
+	if x != nil {
+		return x.Time
+	}
+	return 0
+}
+
+func (x *Version) GetSite() uint32 {
+	if x != nil {
+		return x.Site
+	}
+	return 0
+}
+
+func (x *Version) GetRepairs() uint32 {
+	if x != nil {
+		return x.Repairs
+	}
+	return 0
+}
+
+func (x *Version) GetRepairSite() uint32 {
+	if x != nil {
+		return x.RepairSite
+	}
+	return 0
+}
+
+func (x *Version) GetSeen0() uint64 {
+	if x != nil {
+		return x.Seen0
+	}
+	return 0
+}
+
+func (x *Version) GetSeen1() uint64 {
+	if x != nil {
+		return x.Seen1
+	}
+	return 0
+}
+
+type Link struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Dir           uint64                 `protobuf:"fixed64,1,opt,name=dir,proto3" json:"dir,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Id            uint64                 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
+	Version       *Version               `protobuf:"bytes,4,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Link) Reset() {
+	*x = Link{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Link) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Link) ProtoMessage() {}
+
+func (x *Link) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Link.ProtoReflect.Descriptor instead.
+func (*Link) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *Link) GetDir() uint64 {
+	if x != nil {
+		return x.Dir
+	}
+	return 0
+}
+
+func (x *Link) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Link) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Link) GetVersion() *Version {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
+type Xattr struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
+	Value         []byte                 `protobuf:"bytes,2,opt,name=value,proto3" json:"value,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Xattr) Reset() {
+	*x = Xattr{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Xattr) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Xattr) ProtoMessage() {}
+
+func (x *Xattr) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Xattr.ProtoReflect.Descriptor instead.
+func (*Xattr) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *Xattr) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Xattr) GetValue() []byte {
+	if x != nil {
+		return x.Value
+	}
+	return nil
+}
+
+type ScannedInode struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`
+	Born          uint64                 `protobuf:"varint,2,opt,name=born,proto3" json:"born,omitempty"`
+	Content       *Version               `protobuf:"bytes,3,opt,name=content,proto3" json:"content,omitempty"`
+	Permissions   *Version               `protobuf:"bytes,4,opt,name=permissions,proto3" json:"permissions,omitempty"`
+	Times         *Version               `protobuf:"bytes,5,opt,name=times,proto3" json:"times,omitempty"`
+	Links         []*Link                `protobuf:"bytes,6,rep,name=links,proto3" json:"links,omitempty"`
+	Target        []byte                 `protobuf:"bytes,7,opt,name=target,proto3" json:"target,omitempty"`
+	Xattrs        []*Xattr               `protobuf:"bytes,8,rep,name=xattrs,proto3" json:"xattrs,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScannedInode) Reset() {
+	*x = ScannedInode{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScannedInode) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScannedInode) ProtoMessage() {}
+
+func (x *ScannedInode) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScannedInode.ProtoReflect.Descriptor instead.
+func (*ScannedInode) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *ScannedInode) GetAttr() *Attr {
+	if x != nil {
+		return x.Attr
+	}
+	return nil
+}
+
+func (x *ScannedInode) GetBorn() uint64 {
+	if x != nil {
+		return x.Born
+	}
+	return 0
+}
+
+func (x *ScannedInode) GetContent() *Version {
+	if x != nil {
+		return x.Content
+	}
+	return nil
+}
+
+func (x *ScannedInode) GetPermissions() *Version {
+	if x != nil {
+		return x.Permissions
+	}
+	return nil
+}
+
+func (x *ScannedInode) GetTimes() *Version {
+	if x != nil {
+		return x.Times
+	}
+	return nil
+}
+
+func (x *ScannedInode) GetLinks() []*Link {
+	if x != nil {
+		return x.Links
+	}
+	return nil
+}
+
+func (x *ScannedInode) GetTarget() []byte {
+	if x != nil {
+		return x.Target
+	}
+	return nil
+}
+
+func (x *ScannedInode) GetXattrs() []*Xattr {
+	if x != nil {
+		return x.Xattrs
+	}
+	return nil
+}
+
+type ExtentRow struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ino           uint64                 `protobuf:"fixed64,1,opt,name=ino,proto3" json:"ino,omitempty"`
+	Map           uint32                 `protobuf:"varint,2,opt,name=map,proto3" json:"map,omitempty"`
+	Extent        *Extent                `protobuf:"bytes,3,opt,name=extent,proto3" json:"extent,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExtentRow) Reset() {
+	*x = ExtentRow{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExtentRow) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExtentRow) ProtoMessage() {}
+
+func (x *ExtentRow) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExtentRow.ProtoReflect.Descriptor instead.
+func (*ExtentRow) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{28}
+}
+
+func (x *ExtentRow) GetIno() uint64 {
+	if x != nil {
+		return x.Ino
+	}
+	return 0
+}
+
+func (x *ExtentRow) GetMap() uint32 {
+	if x != nil {
+		return x.Map
+	}
+	return 0
+}
+
+func (x *ExtentRow) GetExtent() *Extent {
+	if x != nil {
+		return x.Extent
+	}
+	return nil
+}
+
 type Opened struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attr          *Attr                  `protobuf:"bytes,1,opt,name=attr,proto3" json:"attr,omitempty"`
@@ -2149,7 +3031,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2161,7 +3043,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2174,7 +3056,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{19}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Opened) GetAttr() *Attr {
@@ -2206,7 +3088,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2218,7 +3100,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2231,7 +3113,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{20}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *Lock) GetKind() uint32 {
@@ -2304,13 +3186,14 @@ type Change struct {
 	Was           uint64                 `protobuf:"varint,17,opt,name=was,proto3" json:"was,omitempty"`
 	Extents       []*Extent              `protobuf:"bytes,18,rep,name=extents,proto3" json:"extents,omitempty"`
 	Other         uint64                 `protobuf:"fixed64,19,opt,name=other,proto3" json:"other,omitempty"`
+	Origin        uint32                 `protobuf:"varint,20,opt,name=origin,proto3" json:"origin,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2322,7 +3205,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2335,7 +3218,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{21}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Change) GetIndex() uint64 {
@@ -2471,6 +3354,13 @@ func (x *Change) GetOther() uint64 {
 	return 0
 }
 
+func (x *Change) GetOrigin() uint32 {
+	if x != nil {
+		return x.Origin
+	}
+	return 0
+}
+
 type Consumer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Name          []byte                 `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
@@ -2484,7 +3374,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2496,7 +3386,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2509,7 +3399,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{22}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -2567,7 +3457,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2579,7 +3469,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2592,7 +3482,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{23}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *SessionInfo) GetId() uint64 {
@@ -2691,7 +3581,7 @@ type Watch struct {
 
 func (x *Watch) Reset() {
 	*x = Watch{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2703,7 +3593,7 @@ func (x *Watch) String() string {
 func (*Watch) ProtoMessage() {}
 
 func (x *Watch) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2716,7 +3606,7 @@ func (x *Watch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watch.ProtoReflect.Descriptor instead.
 func (*Watch) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{24}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Watch) GetSession() uint64 {
@@ -2751,7 +3641,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2763,7 +3653,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2776,7 +3666,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{25}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *Ack) GetId() uint64 {
@@ -2810,7 +3700,7 @@ type WatchReply struct {
 
 func (x *WatchReply) Reset() {
 	*x = WatchReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2822,7 +3712,7 @@ func (x *WatchReply) String() string {
 func (*WatchReply) ProtoMessage() {}
 
 func (x *WatchReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2835,7 +3725,7 @@ func (x *WatchReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReply.ProtoReflect.Descriptor instead.
 func (*WatchReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{26}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *WatchReply) GetEpoch() uint64 {
@@ -2868,7 +3758,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2880,7 +3770,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2893,7 +3783,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{27}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Recall) GetId() uint64 {
@@ -2965,7 +3855,7 @@ type WaitLock struct {
 
 func (x *WaitLock) Reset() {
 	*x = WaitLock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2977,7 +3867,7 @@ func (x *WaitLock) String() string {
 func (*WaitLock) ProtoMessage() {}
 
 func (x *WaitLock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2990,7 +3880,7 @@ func (x *WaitLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitLock.ProtoReflect.Descriptor instead.
 func (*WaitLock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{28}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WaitLock) GetSession() uint64 {
@@ -3025,7 +3915,7 @@ type CA struct {
 
 func (x *CA) Reset() {
 	*x = CA{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3037,7 +3927,7 @@ func (x *CA) String() string {
 func (*CA) ProtoMessage() {}
 
 func (x *CA) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3050,7 +3940,7 @@ func (x *CA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CA.ProtoReflect.Descriptor instead.
 func (*CA) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{29}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *CA) GetCert() []byte {
@@ -3086,7 +3976,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3098,7 +3988,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3111,7 +4001,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{30}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *Token) GetId() []byte {
@@ -3156,7 +4046,7 @@ type Enrolled struct {
 
 func (x *Enrolled) Reset() {
 	*x = Enrolled{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3168,7 +4058,7 @@ func (x *Enrolled) String() string {
 func (*Enrolled) ProtoMessage() {}
 
 func (x *Enrolled) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3181,7 +4071,7 @@ func (x *Enrolled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrolled.ProtoReflect.Descriptor instead.
 func (*Enrolled) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Enrolled) GetKey() []byte {
@@ -3235,7 +4125,7 @@ type Enrol struct {
 
 func (x *Enrol) Reset() {
 	*x = Enrol{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3247,7 +4137,7 @@ func (x *Enrol) String() string {
 func (*Enrol) ProtoMessage() {}
 
 func (x *Enrol) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3260,7 +4150,7 @@ func (x *Enrol) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrol.ProtoReflect.Descriptor instead.
 func (*Enrol) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Enrol) GetToken() string {
@@ -3318,7 +4208,7 @@ type EnrolReply struct {
 
 func (x *EnrolReply) Reset() {
 	*x = EnrolReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3330,7 +4220,7 @@ func (x *EnrolReply) String() string {
 func (*EnrolReply) ProtoMessage() {}
 
 func (x *EnrolReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3343,7 +4233,7 @@ func (x *EnrolReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolReply.ProtoReflect.Descriptor instead.
 func (*EnrolReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *EnrolReply) GetCert() []byte {
@@ -3394,7 +4284,7 @@ type JoinQuery struct {
 
 func (x *JoinQuery) Reset() {
 	*x = JoinQuery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3406,7 +4296,7 @@ func (x *JoinQuery) String() string {
 func (*JoinQuery) ProtoMessage() {}
 
 func (x *JoinQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3419,7 +4309,7 @@ func (x *JoinQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinQuery.ProtoReflect.Descriptor instead.
 func (*JoinQuery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *JoinQuery) GetNonce() []byte {
@@ -3463,7 +4353,7 @@ type JoinOffer struct {
 
 func (x *JoinOffer) Reset() {
 	*x = JoinOffer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3475,7 +4365,7 @@ func (x *JoinOffer) String() string {
 func (*JoinOffer) ProtoMessage() {}
 
 func (x *JoinOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3488,7 +4378,7 @@ func (x *JoinOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinOffer.ProtoReflect.Descriptor instead.
 func (*JoinOffer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *JoinOffer) GetSeeds() []string {
@@ -3539,7 +4429,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3551,7 +4441,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3564,7 +4454,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *Node) GetId() uint32 {
@@ -3619,7 +4509,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3631,7 +4521,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3644,7 +4534,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Device) GetId() uint32 {
@@ -3721,7 +4611,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3733,7 +4623,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3746,7 +4636,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *Slot) GetDevice() uint32 {
@@ -3778,13 +4668,15 @@ type PG struct {
 	Slots         []*Slot                `protobuf:"bytes,4,rep,name=slots,proto3" json:"slots,omitempty"`
 	Epoch         uint32                 `protobuf:"varint,5,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Writable      bool                   `protobuf:"varint,6,opt,name=writable,proto3" json:"writable,omitempty"`
+	Key           uint32                 `protobuf:"varint,7,opt,name=key,proto3" json:"key,omitempty"`
+	Salt          []byte                 `protobuf:"bytes,8,opt,name=salt,proto3" json:"salt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3796,7 +4688,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3809,7 +4701,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *PG) GetId() uint32 {
@@ -3854,27 +4746,45 @@ func (x *PG) GetWritable() bool {
 	return false
 }
 
+func (x *PG) GetKey() uint32 {
+	if x != nil {
+		return x.Key
+	}
+	return 0
+}
+
+func (x *PG) GetSalt() []byte {
+	if x != nil {
+		return x.Salt
+	}
+	return nil
+}
+
 type Map struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	Nodes         []*Node                `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
-	Devices       []*Device              `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
-	Groups        []*PG                  `protobuf:"bytes,5,rep,name=groups,proto3" json:"groups,omitempty"`
-	Jobs          []*Job                 `protobuf:"bytes,6,rep,name=jobs,proto3" json:"jobs,omitempty"`
-	TlsOff        bool                   `protobuf:"varint,7,opt,name=tls_off,json=tlsOff,proto3" json:"tls_off,omitempty"`
-	Revoked       [][]byte               `protobuf:"bytes,8,rep,name=revoked,proto3" json:"revoked,omitempty"`
-	Ca            []byte                 `protobuf:"bytes,9,opt,name=ca,proto3" json:"ca,omitempty"`
-	Level         uint32                 `protobuf:"varint,10,opt,name=level,proto3" json:"level,omitempty"` // feature level; 0 means 1
-	Identity      []byte                 `protobuf:"bytes,11,opt,name=identity,proto3" json:"identity,omitempty"`
-	Settings      *Settings              `protobuf:"bytes,12,opt,name=settings,proto3" json:"settings,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId          string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	Version            uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Nodes              []*Node                `protobuf:"bytes,3,rep,name=nodes,proto3" json:"nodes,omitempty"`
+	Devices            []*Device              `protobuf:"bytes,4,rep,name=devices,proto3" json:"devices,omitempty"`
+	Groups             []*PG                  `protobuf:"bytes,5,rep,name=groups,proto3" json:"groups,omitempty"`
+	Jobs               []*Job                 `protobuf:"bytes,6,rep,name=jobs,proto3" json:"jobs,omitempty"`
+	TlsOff             bool                   `protobuf:"varint,7,opt,name=tls_off,json=tlsOff,proto3" json:"tls_off,omitempty"`
+	Revoked            [][]byte               `protobuf:"bytes,8,rep,name=revoked,proto3" json:"revoked,omitempty"`
+	Ca                 []byte                 `protobuf:"bytes,9,opt,name=ca,proto3" json:"ca,omitempty"`
+	Level              uint32                 `protobuf:"varint,10,opt,name=level,proto3" json:"level,omitempty"` // feature level; 0 means 1
+	Identity           []byte                 `protobuf:"bytes,11,opt,name=identity,proto3" json:"identity,omitempty"`
+	Settings           *Settings              `protobuf:"bytes,12,opt,name=settings,proto3" json:"settings,omitempty"`
+	DataKey            uint32                 `protobuf:"varint,13,opt,name=data_key,json=dataKey,proto3" json:"data_key,omitempty"`
+	FirstWritableGroup uint32                 `protobuf:"varint,14,opt,name=first_writable_group,json=firstWritableGroup,proto3" json:"first_writable_group,omitempty"`
+	VolumesVersion     uint64                 `protobuf:"varint,15,opt,name=volumes_version,json=volumesVersion,proto3" json:"volumes_version,omitempty"`
+	Quotas             bool                   `protobuf:"varint,16,opt,name=quotas,proto3" json:"quotas,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3886,7 +4796,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3899,7 +4809,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Map) GetClusterId() string {
@@ -3986,19 +4896,49 @@ func (x *Map) GetSettings() *Settings {
 	return nil
 }
 
+func (x *Map) GetDataKey() uint32 {
+	if x != nil {
+		return x.DataKey
+	}
+	return 0
+}
+
+func (x *Map) GetFirstWritableGroup() uint32 {
+	if x != nil {
+		return x.FirstWritableGroup
+	}
+	return 0
+}
+
+func (x *Map) GetVolumesVersion() uint64 {
+	if x != nil {
+		return x.VolumesVersion
+	}
+	return 0
+}
+
+func (x *Map) GetQuotas() bool {
+	if x != nil {
+		return x.Quotas
+	}
+	return false
+}
+
 type Settings struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	Redundancy     uint32                 `protobuf:"varint,1,opt,name=redundancy,proto3" json:"redundancy,omitempty"`
 	AutoRedundancy bool                   `protobuf:"varint,2,opt,name=auto_redundancy,json=autoRedundancy,proto3" json:"auto_redundancy,omitempty"`
 	ReclaimHeld    bool                   `protobuf:"varint,3,opt,name=reclaim_held,json=reclaimHeld,proto3" json:"reclaim_held,omitempty"`
 	Recoveries     uint32                 `protobuf:"varint,4,opt,name=recoveries,proto3" json:"recoveries,omitempty"`
+	Replicated     bool                   `protobuf:"varint,5,opt,name=replicated,proto3" json:"replicated,omitempty"`
+	Site           uint32                 `protobuf:"varint,6,opt,name=site,proto3" json:"site,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4010,7 +4950,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4023,7 +4963,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Settings) GetRedundancy() uint32 {
@@ -4054,6 +4994,20 @@ func (x *Settings) GetRecoveries() uint32 {
 	return 0
 }
 
+func (x *Settings) GetReplicated() bool {
+	if x != nil {
+		return x.Replicated
+	}
+	return false
+}
+
+func (x *Settings) GetSite() uint32 {
+	if x != nil {
+		return x.Site
+	}
+	return 0
+}
+
 type Job struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Device        uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"`
@@ -4070,7 +5024,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4082,7 +5036,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4095,7 +5049,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -4176,7 +5130,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4188,7 +5142,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4201,7 +5155,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -4309,7 +5263,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4321,7 +5275,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4334,7 +5288,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Gateway) GetSession() uint64 {
@@ -4382,7 +5336,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4394,7 +5348,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4407,7 +5361,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Gateways) GetKeyPurpose() string {
@@ -4427,7 +5381,7 @@ type GatewaysReply struct {
 
 func (x *GatewaysReply) Reset() {
 	*x = GatewaysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4439,7 +5393,7 @@ func (x *GatewaysReply) String() string {
 func (*GatewaysReply) ProtoMessage() {}
 
 func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4452,7 +5406,7 @@ func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewaysReply.ProtoReflect.Descriptor instead.
 func (*GatewaysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *GatewaysReply) GetGateways() []*Gateway {
@@ -4485,7 +5439,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4497,7 +5451,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4510,7 +5464,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AccessKey) GetId() string {
@@ -4573,7 +5527,7 @@ type AccessKeys struct {
 
 func (x *AccessKeys) Reset() {
 	*x = AccessKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4585,7 +5539,7 @@ func (x *AccessKeys) String() string {
 func (*AccessKeys) ProtoMessage() {}
 
 func (x *AccessKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4598,7 +5552,7 @@ func (x *AccessKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
 func (*AccessKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AccessKeys) GetAction() AccessKeys_Action {
@@ -4624,7 +5578,7 @@ type AccessKeysReply struct {
 
 func (x *AccessKeysReply) Reset() {
 	*x = AccessKeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4636,7 +5590,7 @@ func (x *AccessKeysReply) String() string {
 func (*AccessKeysReply) ProtoMessage() {}
 
 func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4649,7 +5603,7 @@ func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
 func (*AccessKeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *AccessKeysReply) GetKeys() []*AccessKey {
@@ -4673,7 +5627,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4685,7 +5639,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4698,7 +5652,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -4741,7 +5695,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4753,7 +5707,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4766,7 +5720,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -4810,7 +5764,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4822,7 +5776,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4835,7 +5789,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -4878,7 +5832,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4890,7 +5844,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4903,7 +5857,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -4940,7 +5894,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4952,7 +5906,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4965,7 +5919,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -5026,7 +5980,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5038,7 +5992,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5051,7 +6005,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -5180,7 +6134,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5192,7 +6146,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5205,7 +6159,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -5297,7 +6251,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5309,7 +6263,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5322,7 +6276,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -5368,7 +6322,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5380,7 +6334,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5393,7 +6347,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -5451,7 +6405,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5463,7 +6417,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5476,7 +6430,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *OpStats) GetName() string {
@@ -5517,7 +6471,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5529,7 +6483,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5542,7 +6496,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -5572,7 +6526,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5584,7 +6538,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5597,7 +6551,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -5638,7 +6592,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5650,7 +6604,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5663,7 +6617,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -5683,7 +6637,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5695,7 +6649,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5708,7 +6662,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -5742,7 +6696,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5754,7 +6708,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5767,7 +6721,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -5840,7 +6794,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5852,7 +6806,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5865,7 +6819,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *OpStage) GetName() string {
@@ -5916,7 +6870,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5928,7 +6882,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5941,7 +6895,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -5984,7 +6938,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5996,7 +6950,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6009,7 +6963,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -6061,7 +7015,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6073,7 +7027,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6086,7 +7040,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -6240,7 +7194,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6252,7 +7206,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6265,7 +7219,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -6297,7 +7251,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6309,7 +7263,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6322,7 +7276,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -6379,7 +7333,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6391,7 +7345,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6404,7 +7358,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -6445,7 +7399,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6457,7 +7411,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6470,7 +7424,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -6533,7 +7487,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6545,7 +7499,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6558,7 +7512,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -6596,7 +7550,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6608,7 +7562,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6621,7 +7575,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -6672,7 +7626,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6684,7 +7638,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6697,7 +7651,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -6737,7 +7691,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6749,7 +7703,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6762,7 +7716,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -6782,7 +7736,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6794,7 +7748,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6807,7 +7761,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -6835,7 +7789,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6847,7 +7801,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6860,7 +7814,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -6896,7 +7850,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6908,7 +7862,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6921,7 +7875,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -6962,7 +7916,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6974,7 +7928,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6987,7 +7941,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -7030,7 +7984,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\tR\x04text\x12\x16\n" +
 	"\x06leader\x18\x04 \x01(\tR\x06leader\"\a\n" +
-	"\x05Empty\"\xcc\x02\n" +
+	"\x05Empty\"\x89\x03\n" +
 	"\x04Attr\x12\x10\n" +
 	"\x03ino\x18\x01 \x01(\x06R\x03ino\x12\x12\n" +
 	"\x04mode\x18\x02 \x01(\rR\x04mode\x12\x14\n" +
@@ -7047,7 +8001,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bmtime_ns\x18\f \x01(\x10R\amtimeNs\x12\x19\n" +
 	"\bctime_ns\x18\r \x01(\x10R\actimeNs\x12\x19\n" +
 	"\bbtime_ns\x18\x0e \x01(\x10R\abtimeNs\x12\x14\n" +
-	"\x05owner\x18\x0f \x01(\x04R\x05owner\"\xf4\x01\n" +
+	"\x05owner\x18\x0f \x01(\x04R\x05owner\x12\x16\n" +
+	"\x06volume\x18\x10 \x01(\rR\x06volume\x12#\n" +
+	"\rhas_snapshots\x18\x11 \x01(\bR\fhasSnapshots\"\xf4\x01\n" +
 	"\x06Extent\x12\x10\n" +
 	"\x03off\x18\x01 \x01(\x04R\x03off\x12\x10\n" +
 	"\x03len\x18\x02 \x01(\x04R\x03len\x12\x12\n" +
@@ -7062,7 +8018,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"stripe_len\x18\t \x01(\rR\tstripeLen\"/\n" +
 	"\aPGEpoch\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x14\n" +
-	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xf9\a\n" +
+	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xc6\b\n" +
 	"\x02Op\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -7097,7 +8053,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\benrolled\x18\x1d \x01(\v2\x17.claudefs.wire.EnrolledR\benrolled\x12\x13\n" +
 	"\x05at_ns\x18\x1e \x01(\x10R\x04atNs\x12\x14\n" +
 	"\x05level\x18\x1f \x01(\rR\x05level\x123\n" +
-	"\bsettings\x18  \x01(\v2\x17.claudefs.wire.SettingsR\bsettings\"\xe3\x01\n" +
+	"\bsettings\x18  \x01(\v2\x17.claudefs.wire.SettingsR\bsettings\x12*\n" +
+	"\x05quota\x18! \x01(\v2\x14.claudefs.wire.QuotaR\x05quota\x12\x1f\n" +
+	"\vcheck_quota\x18\" \x01(\bR\n" +
+	"checkQuota\"\xe3\x01\n" +
 	"\aCommand\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03seq\x18\x02 \x01(\x04R\x03seq\x12\x1b\n" +
@@ -7119,7 +8078,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xee\x05\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\x8a\x06\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -7153,7 +8112,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\tby_cookie\x18\x1b \x01(\bR\bbyCookie\x12\x1f\n" +
 	"\vrecall_idle\x18\x1c \x01(\bR\n" +
 	"recallIdle\x12\x14\n" +
-	"\x05names\x18\x1d \x03(\fR\x05names\"i\n" +
+	"\x05names\x18\x1d \x03(\fR\x05names\x12\x1a\n" +
+	"\bsnapshot\x18\x1e \x01(\x04R\bsnapshot\"i\n" +
 	"\tStripeRef\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x02 \x01(\x04R\rstripeSession\x12%\n" +
@@ -7178,18 +8138,21 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x12\n" +
 	"\x04mode\x18\x03 \x01(\rR\x04mode\x12'\n" +
 	"\x04attr\x18\x04 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12\x1b\n" +
-	"\tno_xattrs\x18\x05 \x01(\bR\bnoXattrs\"`\n" +
+	"\tno_xattrs\x18\x05 \x01(\bR\bnoXattrs\"\x7f\n" +
 	"\x06Statfs\x12\x1f\n" +
 	"\vtotal_bytes\x18\x01 \x01(\x04R\n" +
 	"totalBytes\x12\x1d\n" +
 	"\n" +
 	"free_bytes\x18\x02 \x01(\x04R\tfreeBytes\x12\x16\n" +
-	"\x06inodes\x18\x03 \x01(\x04R\x06inodes\"w\n" +
+	"\x06inodes\x18\x03 \x01(\x04R\x06inodes\x12\x1d\n" +
+	"\n" +
+	"max_inodes\x18\x04 \x01(\x04R\tmaxInodes\"w\n" +
 	"\x05Freed\x12\x10\n" +
 	"\x03pos\x18\x01 \x01(\x04R\x03pos\x12\x0e\n" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x03 \x01(\x04R\rstripeSession\x12%\n" +
-	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\x8d\b\n" +
+	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xf3\n" +
+	"\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12'\n" +
 	"\x04attr\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
@@ -7217,7 +8180,81 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\benrolled\x18\x17 \x03(\v2\x17.claudefs.wire.EnrolledR\benrolled\x12\x16\n" +
 	"\x06shared\x18\x18 \x01(\bR\x06shared\x12+\n" +
 	"\x05ahead\x18\x19 \x03(\v2\x15.claudefs.wire.OpenedR\x05ahead\x12\x1b\n" +
-	"\tby_cookie\x18\x1a \x01(\bR\bbyCookie\"b\n" +
+	"\tby_cookie\x18\x1a \x01(\bR\bbyCookie\x12(\n" +
+	"\x04room\x18\x1b \x01(\v2\x14.claudefs.wire.QuotaR\x04room\x12/\n" +
+	"\avolumes\x18\x1c \x03(\v2\x15.claudefs.wire.VolumeR\avolumes\x128\n" +
+	"\tsnapshots\x18\x1d \x03(\v2\x1a.claudefs.wire.DirSnapshotR\tsnapshots\x125\n" +
+	"\tschedules\x18\x1e \x03(\v2\x17.claudefs.wire.ScheduleR\tschedules\x125\n" +
+	"\abackups\x18\x1f \x03(\v2\x1b.claudefs.wire.BackupRecordR\abackups\x123\n" +
+	"\x06inodes\x18  \x03(\v2\x1b.claudefs.wire.ScannedInodeR\x06inodes\x12,\n" +
+	"\x04rows\x18! \x03(\v2\x18.claudefs.wire.ExtentRowR\x04rows\"5\n" +
+	"\x05Quota\x12\x14\n" +
+	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x16\n" +
+	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\xe6\x01\n" +
+	"\x06Volume\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x12\x16\n" +
+	"\x06parent\x18\x02 \x01(\rR\x06parent\x12\x12\n" +
+	"\x04root\x18\x03 \x01(\x06R\x04root\x12\x12\n" +
+	"\x04path\x18\x04 \x01(\fR\x04path\x12\x14\n" +
+	"\x05state\x18\x05 \x01(\rR\x05state\x12*\n" +
+	"\x05quota\x18\x06 \x01(\v2\x14.claudefs.wire.QuotaR\x05quota\x12\x14\n" +
+	"\x05bytes\x18\a \x01(\x04R\x05bytes\x12\x16\n" +
+	"\x06inodes\x18\b \x01(\x04R\x06inodes\x12\x1c\n" +
+	"\tsnapshots\x18\t \x01(\rR\tsnapshots\"\xb3\x01\n" +
+	"\vDirSnapshot\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
+	"\x04root\x18\x02 \x01(\x06R\x04root\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\fR\x04path\x12\x12\n" +
+	"\x04name\x18\x04 \x01(\fR\x04name\x12\x1a\n" +
+	"\bschedule\x18\x05 \x01(\fR\bschedule\x12\x1d\n" +
+	"\n" +
+	"created_ns\x18\x06 \x01(\x10R\tcreatedNs\x12\x1d\n" +
+	"\n" +
+	"held_bytes\x18\a \x01(\x04R\theldBytes\"s\n" +
+	"\bSchedule\x12\x10\n" +
+	"\x03dir\x18\x01 \x01(\x06R\x03dir\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\x12\x12\n" +
+	"\x04name\x18\x03 \x01(\fR\x04name\x12\x19\n" +
+	"\bevery_ns\x18\x04 \x01(\x03R\aeveryNs\x12\x12\n" +
+	"\x04keep\x18\x05 \x01(\rR\x04keep\"\xa4\x01\n" +
+	"\fBackupRecord\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\rR\x05state\x12\x1c\n" +
+	"\tscheduled\x18\x04 \x01(\bR\tscheduled\x12\x1d\n" +
+	"\n" +
+	"created_ns\x18\x05 \x01(\x10R\tcreatedNs\x12\x1d\n" +
+	"\n" +
+	"held_bytes\x18\x06 \x01(\x04R\theldBytes\"\x98\x01\n" +
+	"\aVersion\x12\x12\n" +
+	"\x04time\x18\x01 \x01(\x06R\x04time\x12\x12\n" +
+	"\x04site\x18\x02 \x01(\rR\x04site\x12\x18\n" +
+	"\arepairs\x18\x03 \x01(\rR\arepairs\x12\x1f\n" +
+	"\vrepair_site\x18\x04 \x01(\rR\n" +
+	"repairSite\x12\x14\n" +
+	"\x05seen0\x18\x05 \x01(\x06R\x05seen0\x12\x14\n" +
+	"\x05seen1\x18\x06 \x01(\x06R\x05seen1\"n\n" +
+	"\x04Link\x12\x10\n" +
+	"\x03dir\x18\x01 \x01(\x06R\x03dir\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\x04R\x02id\x120\n" +
+	"\aversion\x18\x04 \x01(\v2\x16.claudefs.wire.VersionR\aversion\"1\n" +
+	"\x05Xattr\x12\x12\n" +
+	"\x04name\x18\x01 \x01(\fR\x04name\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\fR\x05value\"\xd6\x02\n" +
+	"\fScannedInode\x12'\n" +
+	"\x04attr\x18\x01 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12\x12\n" +
+	"\x04born\x18\x02 \x01(\x04R\x04born\x120\n" +
+	"\acontent\x18\x03 \x01(\v2\x16.claudefs.wire.VersionR\acontent\x128\n" +
+	"\vpermissions\x18\x04 \x01(\v2\x16.claudefs.wire.VersionR\vpermissions\x12,\n" +
+	"\x05times\x18\x05 \x01(\v2\x16.claudefs.wire.VersionR\x05times\x12)\n" +
+	"\x05links\x18\x06 \x03(\v2\x13.claudefs.wire.LinkR\x05links\x12\x16\n" +
+	"\x06target\x18\a \x01(\fR\x06target\x12,\n" +
+	"\x06xattrs\x18\b \x03(\v2\x14.claudefs.wire.XattrR\x06xattrs\"^\n" +
+	"\tExtentRow\x12\x10\n" +
+	"\x03ino\x18\x01 \x01(\x06R\x03ino\x12\x10\n" +
+	"\x03map\x18\x02 \x01(\rR\x03map\x12-\n" +
+	"\x06extent\x18\x03 \x01(\v2\x15.claudefs.wire.ExtentR\x06extent\"b\n" +
 	"\x06Opened\x12'\n" +
 	"\x04attr\x18\x01 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12/\n" +
 	"\aextents\x18\x02 \x03(\v2\x15.claudefs.wire.ExtentR\aextents\"\x98\x01\n" +
@@ -7228,7 +8265,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05start\x18\x04 \x01(\x04R\x05start\x12\x10\n" +
 	"\x03end\x18\x05 \x01(\x04R\x03end\x12\x10\n" +
 	"\x03pid\x18\x06 \x01(\rR\x03pid\x12\x18\n" +
-	"\asession\x18\a \x01(\x04R\asession\"\xc5\x03\n" +
+	"\asession\x18\a \x01(\x04R\asession\"\xdd\x03\n" +
 	"\x06Change\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\f\n" +
 	"\x01n\x18\x02 \x01(\rR\x01n\x12\x12\n" +
@@ -7249,7 +8286,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04attr\x18\x10 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12\x10\n" +
 	"\x03was\x18\x11 \x01(\x04R\x03was\x12/\n" +
 	"\aextents\x18\x12 \x03(\v2\x15.claudefs.wire.ExtentR\aextents\x12\x14\n" +
-	"\x05other\x18\x13 \x01(\x06R\x05other\"\x83\x01\n" +
+	"\x05other\x18\x13 \x01(\x06R\x05other\x12\x16\n" +
+	"\x06origin\x18\x14 \x01(\rR\x06origin\"\x83\x01\n" +
 	"\bConsumer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x14\n" +
 	"\x05index\x18\x02 \x01(\x04R\x05index\x12\x16\n" +
@@ -7357,14 +8395,16 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04Slot\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x18\n" +
 	"\afilling\x18\x02 \x01(\bR\afilling\x12\x16\n" +
-	"\x06source\x18\x03 \x01(\rR\x06source\"\x8d\x01\n" +
+	"\x06source\x18\x03 \x01(\rR\x06source\"\xb3\x01\n" +
 	"\x02PG\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\f\n" +
 	"\x01k\x18\x02 \x01(\rR\x01k\x12\f\n" +
 	"\x01m\x18\x03 \x01(\rR\x01m\x12)\n" +
 	"\x05slots\x18\x04 \x03(\v2\x13.claudefs.wire.SlotR\x05slots\x12\x14\n" +
 	"\x05epoch\x18\x05 \x01(\rR\x05epoch\x12\x1a\n" +
-	"\bwritable\x18\x06 \x01(\bR\bwritable\"\x97\x03\n" +
+	"\bwritable\x18\x06 \x01(\bR\bwritable\x12\x10\n" +
+	"\x03key\x18\a \x01(\rR\x03key\x12\x12\n" +
+	"\x04salt\x18\b \x01(\fR\x04salt\"\xa5\x04\n" +
 	"\x03Map\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -7379,7 +8419,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05level\x18\n" +
 	" \x01(\rR\x05level\x12\x1a\n" +
 	"\bidentity\x18\v \x01(\fR\bidentity\x123\n" +
-	"\bsettings\x18\f \x01(\v2\x17.claudefs.wire.SettingsR\bsettings\"\x96\x01\n" +
+	"\bsettings\x18\f \x01(\v2\x17.claudefs.wire.SettingsR\bsettings\x12\x19\n" +
+	"\bdata_key\x18\r \x01(\rR\adataKey\x120\n" +
+	"\x14first_writable_group\x18\x0e \x01(\rR\x12firstWritableGroup\x12'\n" +
+	"\x0fvolumes_version\x18\x0f \x01(\x04R\x0evolumesVersion\x12\x16\n" +
+	"\x06quotas\x18\x10 \x01(\bR\x06quotas\"\xca\x01\n" +
 	"\bSettings\x12\x1e\n" +
 	"\n" +
 	"redundancy\x18\x01 \x01(\rR\n" +
@@ -7388,7 +8432,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\freclaim_held\x18\x03 \x01(\bR\vreclaimHeld\x12\x1e\n" +
 	"\n" +
 	"recoveries\x18\x04 \x01(\rR\n" +
-	"recoveries\"\xe4\x01\n" +
+	"recoveries\x12\x1e\n" +
+	"\n" +
+	"replicated\x18\x05 \x01(\bR\n" +
+	"replicated\x12\x12\n" +
+	"\x04site\x18\x06 \x01(\rR\x04site\"\xe4\x01\n" +
 	"\x03Job\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x14\n" +
@@ -7675,7 +8723,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 81)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(*Hello)(nil),           // 1: claudefs.wire.Hello
@@ -7697,162 +8745,189 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Statfs)(nil),          // 17: claudefs.wire.Statfs
 	(*Freed)(nil),           // 18: claudefs.wire.Freed
 	(*Answer)(nil),          // 19: claudefs.wire.Answer
-	(*Opened)(nil),          // 20: claudefs.wire.Opened
-	(*Lock)(nil),            // 21: claudefs.wire.Lock
-	(*Change)(nil),          // 22: claudefs.wire.Change
-	(*Consumer)(nil),        // 23: claudefs.wire.Consumer
-	(*SessionInfo)(nil),     // 24: claudefs.wire.SessionInfo
-	(*Watch)(nil),           // 25: claudefs.wire.Watch
-	(*Ack)(nil),             // 26: claudefs.wire.Ack
-	(*WatchReply)(nil),      // 27: claudefs.wire.WatchReply
-	(*Recall)(nil),          // 28: claudefs.wire.Recall
-	(*WaitLock)(nil),        // 29: claudefs.wire.WaitLock
-	(*CA)(nil),              // 30: claudefs.wire.CA
-	(*Token)(nil),           // 31: claudefs.wire.Token
-	(*Enrolled)(nil),        // 32: claudefs.wire.Enrolled
-	(*Enrol)(nil),           // 33: claudefs.wire.Enrol
-	(*EnrolReply)(nil),      // 34: claudefs.wire.EnrolReply
-	(*JoinQuery)(nil),       // 35: claudefs.wire.JoinQuery
-	(*JoinOffer)(nil),       // 36: claudefs.wire.JoinOffer
-	(*Node)(nil),            // 37: claudefs.wire.Node
-	(*Device)(nil),          // 38: claudefs.wire.Device
-	(*Slot)(nil),            // 39: claudefs.wire.Slot
-	(*PG)(nil),              // 40: claudefs.wire.PG
-	(*Map)(nil),             // 41: claudefs.wire.Map
-	(*Settings)(nil),        // 42: claudefs.wire.Settings
-	(*Job)(nil),             // 43: claudefs.wire.Job
-	(*Heartbeat)(nil),       // 44: claudefs.wire.Heartbeat
-	(*Gateway)(nil),         // 45: claudefs.wire.Gateway
-	(*Gateways)(nil),        // 46: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),   // 47: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),       // 48: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),      // 49: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil), // 50: claudefs.wire.AccessKeysReply
-	(*SpaceRequest)(nil),    // 51: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),      // 52: claudefs.wire.SpaceGrant
-	(*Replica)(nil),         // 53: claudefs.wire.Replica
-	(*Fill)(nil),            // 54: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),  // 55: claudefs.wire.HeartbeatReply
-	(*StatusReply)(nil),     // 56: claudefs.wire.StatusReply
-	(*Admin)(nil),           // 57: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 58: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 59: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 60: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 61: claudefs.wire.HotDir
-	(*Trace)(nil),           // 62: claudefs.wire.Trace
-	(*Slow)(nil),            // 63: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 64: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 65: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 66: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 67: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),    // 68: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),      // 69: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 70: claudefs.wire.ReportShard
-	(*CheckReply)(nil),      // 71: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 72: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 73: claudefs.wire.Snapshot
-	(*ShardKey)(nil),        // 74: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 75: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 76: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 77: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 78: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 79: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 80: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 81: claudefs.wire.ListShardsReply
+	(*Quota)(nil),           // 20: claudefs.wire.Quota
+	(*Volume)(nil),          // 21: claudefs.wire.Volume
+	(*DirSnapshot)(nil),     // 22: claudefs.wire.DirSnapshot
+	(*Schedule)(nil),        // 23: claudefs.wire.Schedule
+	(*BackupRecord)(nil),    // 24: claudefs.wire.BackupRecord
+	(*Version)(nil),         // 25: claudefs.wire.Version
+	(*Link)(nil),            // 26: claudefs.wire.Link
+	(*Xattr)(nil),           // 27: claudefs.wire.Xattr
+	(*ScannedInode)(nil),    // 28: claudefs.wire.ScannedInode
+	(*ExtentRow)(nil),       // 29: claudefs.wire.ExtentRow
+	(*Opened)(nil),          // 30: claudefs.wire.Opened
+	(*Lock)(nil),            // 31: claudefs.wire.Lock
+	(*Change)(nil),          // 32: claudefs.wire.Change
+	(*Consumer)(nil),        // 33: claudefs.wire.Consumer
+	(*SessionInfo)(nil),     // 34: claudefs.wire.SessionInfo
+	(*Watch)(nil),           // 35: claudefs.wire.Watch
+	(*Ack)(nil),             // 36: claudefs.wire.Ack
+	(*WatchReply)(nil),      // 37: claudefs.wire.WatchReply
+	(*Recall)(nil),          // 38: claudefs.wire.Recall
+	(*WaitLock)(nil),        // 39: claudefs.wire.WaitLock
+	(*CA)(nil),              // 40: claudefs.wire.CA
+	(*Token)(nil),           // 41: claudefs.wire.Token
+	(*Enrolled)(nil),        // 42: claudefs.wire.Enrolled
+	(*Enrol)(nil),           // 43: claudefs.wire.Enrol
+	(*EnrolReply)(nil),      // 44: claudefs.wire.EnrolReply
+	(*JoinQuery)(nil),       // 45: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),       // 46: claudefs.wire.JoinOffer
+	(*Node)(nil),            // 47: claudefs.wire.Node
+	(*Device)(nil),          // 48: claudefs.wire.Device
+	(*Slot)(nil),            // 49: claudefs.wire.Slot
+	(*PG)(nil),              // 50: claudefs.wire.PG
+	(*Map)(nil),             // 51: claudefs.wire.Map
+	(*Settings)(nil),        // 52: claudefs.wire.Settings
+	(*Job)(nil),             // 53: claudefs.wire.Job
+	(*Heartbeat)(nil),       // 54: claudefs.wire.Heartbeat
+	(*Gateway)(nil),         // 55: claudefs.wire.Gateway
+	(*Gateways)(nil),        // 56: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),   // 57: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),       // 58: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),      // 59: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil), // 60: claudefs.wire.AccessKeysReply
+	(*SpaceRequest)(nil),    // 61: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),      // 62: claudefs.wire.SpaceGrant
+	(*Replica)(nil),         // 63: claudefs.wire.Replica
+	(*Fill)(nil),            // 64: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),  // 65: claudefs.wire.HeartbeatReply
+	(*StatusReply)(nil),     // 66: claudefs.wire.StatusReply
+	(*Admin)(nil),           // 67: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 68: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 69: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 70: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 71: claudefs.wire.HotDir
+	(*Trace)(nil),           // 72: claudefs.wire.Trace
+	(*Slow)(nil),            // 73: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 74: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 75: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 76: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 77: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),    // 78: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 79: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 80: claudefs.wire.ReportShard
+	(*CheckReply)(nil),      // 81: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 82: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 83: claudefs.wire.Snapshot
+	(*ShardKey)(nil),        // 84: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 85: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 86: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 87: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 88: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 89: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 90: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 91: claudefs.wire.ListShardsReply
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
-	4,  // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
-	5,  // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
-	5,  // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
-	6,  // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	37, // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	38, // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	40, // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	43, // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
-	21, // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
-	30, // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
-	31, // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
-	32, // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	42, // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
-	7,  // 13: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
-	4,  // 14: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
-	4,  // 15: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
-	4,  // 16: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
-	9,  // 17: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
-	12, // 18: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
-	21, // 19: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
-	12, // 20: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
-	4,  // 21: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
-	4,  // 22: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
-	4,  // 23: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
-	16, // 24: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
-	5,  // 25: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
-	17, // 26: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	41, // 27: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
-	18, // 28: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
-	13, // 29: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
-	14, // 30: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
-	14, // 31: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
-	15, // 32: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
-	21, // 33: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
-	22, // 34: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
-	23, // 35: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
-	24, // 36: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	31, // 37: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	32, // 38: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
-	20, // 39: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
-	4,  // 40: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	5,  // 41: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	4,  // 42: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	5,  // 43: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	26, // 44: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	4,  // 45: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	28, // 46: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	21, // 47: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	35, // 48: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	36, // 49: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	39, // 50: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	37, // 51: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	38, // 52: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	40, // 53: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	43, // 54: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	42, // 55: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	37, // 56: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	38, // 57: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	54, // 58: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	53, // 59: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	51, // 60: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	45, // 61: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	45, // 62: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,  // 63: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	48, // 64: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	48, // 65: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	52, // 66: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	41, // 67: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	17, // 68: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	15, // 69: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	45, // 70: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	60, // 71: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	61, // 72: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	60, // 73: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	64, // 74: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	65, // 75: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	66, // 76: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	69, // 77: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	54, // 78: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	68, // 79: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	74, // 80: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	74, // 81: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	74, // 82: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	74, // 83: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	74, // 84: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	74, // 85: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	80, // 86: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	87, // [87:87] is the sub-list for method output_type
-	87, // [87:87] is the sub-list for method input_type
-	87, // [87:87] is the sub-list for extension type_name
-	87, // [87:87] is the sub-list for extension extendee
-	0,  // [0:87] is the sub-list for field type_name
+	4,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
+	5,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
+	5,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
+	6,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
+	47,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	48,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	50,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	53,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	31,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
+	40,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
+	41,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
+	42,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
+	52,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	20,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
+	7,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
+	4,   // 15: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
+	4,   // 16: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
+	4,   // 17: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
+	9,   // 18: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
+	12,  // 19: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
+	31,  // 20: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
+	12,  // 21: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
+	4,   // 22: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
+	4,   // 23: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
+	4,   // 24: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
+	16,  // 25: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
+	5,   // 26: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
+	17,  // 27: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
+	51,  // 28: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	18,  // 29: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
+	13,  // 30: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
+	14,  // 31: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
+	14,  // 32: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
+	15,  // 33: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
+	31,  // 34: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
+	32,  // 35: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
+	33,  // 36: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
+	34,  // 37: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
+	41,  // 38: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	42,  // 39: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	30,  // 40: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
+	20,  // 41: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
+	21,  // 42: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
+	22,  // 43: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
+	23,  // 44: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
+	24,  // 45: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
+	28,  // 46: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
+	29,  // 47: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
+	20,  // 48: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
+	25,  // 49: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
+	4,   // 50: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
+	25,  // 51: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
+	25,  // 52: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
+	25,  // 53: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
+	26,  // 54: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
+	27,  // 55: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
+	5,   // 56: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
+	4,   // 57: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	5,   // 58: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	4,   // 59: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	5,   // 60: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	36,  // 61: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	4,   // 62: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	38,  // 63: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	31,  // 64: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	45,  // 65: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	46,  // 66: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	49,  // 67: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	47,  // 68: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	48,  // 69: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	50,  // 70: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	53,  // 71: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	52,  // 72: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	47,  // 73: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	48,  // 74: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	64,  // 75: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	63,  // 76: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	61,  // 77: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	55,  // 78: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	55,  // 79: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 80: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	58,  // 81: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	58,  // 82: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	62,  // 83: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	51,  // 84: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	17,  // 85: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	15,  // 86: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	55,  // 87: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	70,  // 88: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	71,  // 89: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	70,  // 90: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	74,  // 91: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	75,  // 92: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	76,  // 93: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	79,  // 94: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	64,  // 95: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	78,  // 96: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	84,  // 97: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	84,  // 98: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	84,  // 99: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	84,  // 100: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	84,  // 101: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	84,  // 102: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	90,  // 103: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	104, // [104:104] is the sub-list for method output_type
+	104, // [104:104] is the sub-list for method input_type
+	104, // [104:104] is the sub-list for extension type_name
+	104, // [104:104] is the sub-list for extension extendee
+	0,   // [0:104] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -7866,7 +8941,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   81,
+			NumMessages:   91,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
