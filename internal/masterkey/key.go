@@ -1,0 +1,74 @@
+package masterkey
+
+import (
+	"crypto/aes"
+	"crypto/cipher"
+	"crypto/hkdf"
+	"crypto/sha256"
+	"encoding/hex"
+)
+
+// KeyBytes is the size of a derived key, and the minimum size of a master key.
+const KeyBytes = 32
+
+// FingerprintBytes is the size of a Fingerprint.
+const FingerprintBytes = 8
+
+// Fingerprint identifies a master key and is not secret. The zero value means no key.
+type Fingerprint [FingerprintBytes]byte
+
+// String returns the fingerprint in hexadecimal.
+func (f Fingerprint) String() string { return hex.EncodeToString(f[:]) }
+
+// Key is a master key. It prints as its fingerprint.
+type Key struct {
+	// derive hides the secret in a closure, where neither fmt nor a logger can reach it.
+	derive      func(info string, salt []byte) []byte
+	fingerprint Fingerprint
+}
+
+func newKey(material []byte) *Key {
+	secret := sha256.Sum256(material)
+	k := &Key{derive: func(info string, salt []byte) []byte {
+		return must(hkdf.Key(sha256.New, secret[:], salt, info, KeyBytes))
+	}}
+	k.fingerprint = Fingerprint(k.Derive("fingerprint", nil))
+	return k
+}
+
+// Fingerprint returns the key's fingerprint, or zero if k is nil.
+func (k *Key) Fingerprint() Fingerprint {
+	if k == nil {
+		return Fingerprint{}
+	}
+	return k.fingerprint
+}
+
+// String names the key by its fingerprint.
+func (k *Key) String() string { return "master key " + k.Fingerprint().String() }
+
+// Derive returns a key of KeyBytes bytes. Keys that differ in purpose or salt are independent.
+func (k *Key) Derive(purpose string, salt []byte) []byte { return k.derive("claudefs "+purpose, salt) }
+
+// Block returns AES-256 under a derived key.
+func (k *Key) Block(purpose string, salt []byte) cipher.Block {
+	return must(aes.NewCipher(k.Derive(purpose, salt)))
+}
+
+// AEAD returns AES-256-GCM under a derived key. The caller chooses the nonces.
+func (k *Key) AEAD(purpose string, salt []byte) cipher.AEAD {
+	return must(cipher.NewGCM(k.Block(purpose, salt)))
+}
+
+// RandomNonceAEAD is like AEAD, but Seal prepends a random nonce, and the nonce argument is nil.
+func (k *Key) RandomNonceAEAD(purpose string, salt []byte) cipher.AEAD {
+	return must(cipher.NewGCMWithRandomNonce(k.Block(purpose, salt)))
+}
+
+// must unwraps the result of a constructor that fails only for invalid sizes.
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
