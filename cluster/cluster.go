@@ -92,6 +92,9 @@ func Start(ctx context.Context, spec Spec) (c *Cluster, err error) {
 			return c, cfs.E("create "+c.faultDir(), cfs.KindOf(err), err)
 		}
 	}
+	if err := c.prepareMasterKey(); err != nil {
+		return c, err
+	}
 	if spec.Namespaces {
 		if c.st.Network, err = planNetwork(spec.Nodes); err != nil {
 			return c, err
@@ -251,6 +254,9 @@ func (c *Cluster) spawnNode(n *node, wrapper ...string) (*process, error) {
 	}
 	if !c.st.TLS {
 		argv = append(argv, "--tls", "off")
+	}
+	if c.st.MasterKeyFile != "" {
+		argv = append(argv, "--master-key-file", c.st.MasterKeyFile)
 	}
 	argv = append(argv, c.st.ServerArgs...)
 	if c.st.Network != nil {
@@ -421,7 +427,7 @@ func (c *Cluster) removeFiles() error {
 	for _, g := range c.st.Gateways {
 		errs = append(errs, g.removeFiles())
 	}
-	errs = append(errs, gone(os.RemoveAll(c.faultDir())))
+	errs = append(errs, gone(os.RemoveAll(c.faultDir())), gone(os.Remove(c.ownKeyFile())))
 	if err := errors.Join(errs...); err != nil {
 		return err
 	}

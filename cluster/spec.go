@@ -62,6 +62,10 @@ type Spec struct {
 	TLS bool
 	// Authority is a directory with the ca.pem and ca-key.pem that node 1 begins with; where empty it makes its own.
 	Authority string
+	// MasterKeyFile is passed to the servers as --master-key-file.
+	MasterKeyFile string
+	// Encrypt is like MasterKeyFile, with a random key that is created in Dir.
+	Encrypt bool
 	// Detach lets the processes live on when this one ends.
 	Detach bool
 	// ServerArgs and MountArgs are appended to the command lines.

@@ -30,7 +30,8 @@ type state struct {
 	Mounts          []*Mount `json:"mounts,omitempty"`
 	Network         *network `json:"network,omitempty"`
 
-	Gateways []*Gateway `json:"gateways,omitempty"`
+	Gateways      []*Gateway `json:"gateways,omitempty"`
+	MasterKeyFile string     `json:"master_key_file,omitempty"`
 }
 
 // save replaces the state file whole: a reader sees the old or the new one.

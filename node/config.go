@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/pki"
 )
@@ -98,6 +99,8 @@ type Config struct {
 	UseDefaults bool
 	// DeviceFileBytes is the size of that device file. Zero means DefaultDeviceFileBytes.
 	DeviceFileBytes int64
+	// MasterKeys turn on encryption at rest. All servers of a cluster need the same key.
+	MasterKeys *masterkey.Ring
 
 	joinedAsSeed bool // the node got its Seeds from node 1
 	createDevice bool // Devices names a device file that does not exist yet

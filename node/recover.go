@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta"
 	"github.com/claudefs/claudefs/wire"
@@ -19,6 +20,8 @@ type Survivor struct {
 	TLS        bool
 	Level      cfs.Level // the feature level before the recovery
 	Recoveries uint32    // the number of the last recovery that the server has seen
+	// MasterKeys must be set before Recover if the replica is encrypted.
+	MasterKeys *masterkey.Ring
 
 	dir *dataDir
 }
@@ -63,6 +66,7 @@ func (s *Survivor) Recover(opts raftmeta.RecoverOptions, log *slog.Logger) (*raf
 	done, err := raftmeta.Recover(raftmeta.Config{
 		ClusterID: s.ClusterID, NodeID: s.NodeID, Dir: filepath.Join(s.dir.path, raftDir),
 		Seeds: s.dir.state.Seeds, Recoveries: s.dir.state.Recoveries, OnLevel: s.dir.enterLevel, Logger: log,
+		MasterKeys: s.MasterKeys,
 	}, opts)
 	if err != nil {
 		return nil, err

@@ -157,6 +157,7 @@ func (r *replica) open(seeds []string, peers map[cfs.NodeID]string) error {
 		SegmentBytes: n.cfg.RaftSegmentBytes, SyncDelay: n.cfg.SyncDelay,
 		OutAfter: n.cfg.OutAfter, CertLifetime: n.cfg.CertLifetime, OnLevel: n.dir.enterLevel,
 		Logger: n.log.With("part", "raft"), Metrics: n.raftMetrics, Recoveries: n.dir.recoveries(), OnLoad: n.noteStartHellos,
+		MasterKeys: n.cfg.MasterKeys,
 	})
 	if err != nil {
 		return n.explainSuperseded(err)

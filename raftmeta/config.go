@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/raftmeta/wal"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -144,6 +145,8 @@ type Config struct {
 	// OnLevel, if set, is called with the feature level before the replica stores state of that
 	// level. It may be called repeatedly with the same level. An error stops the replica.
 	OnLevel func(cfs.Level) error
+	// MasterKeys encrypt the log and the state, and wrap the data keys. Nil means plain text.
+	MasterKeys *masterkey.Ring
 
 	ticks <-chan time.Time // if set, replaces the ticker that drives Raft; for tests
 }

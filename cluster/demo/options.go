@@ -36,6 +36,8 @@ type Options struct {
 	NFS bool
 	// S3 makes Up start an S3 gateway too.
 	S3 bool
+	// MasterKeyFile turns on encryption at rest.
+	MasterKeyFile string
 }
 
 // MountName is the name of the mount point in the demo's directory.
@@ -63,5 +65,6 @@ func (o *Options) spec(dir string) cluster.Spec {
 	return cluster.Spec{
 		Dir: dir, Binary: o.Binary, Nodes: o.Nodes, Devices: o.Devices, MountArgs: o.MountArgs,
 		DeviceSizeBytes: o.DeviceSizeBytes, PrewriteBytes: o.PrewriteBytes, Logger: o.Logger, TLS: o.TLS,
+		MasterKeyFile: o.MasterKeyFile,
 	}
 }

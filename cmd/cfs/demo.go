@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/demo"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
@@ -61,6 +62,7 @@ func (f *demoFlags) add(cmd *cobra.Command) {
 	fl.IntVar(&f.opt.Devices, "devices", 2, "number of devices per node")
 	fl.Var(&f.deviceSize, "device-size", "size of each device, a sparse file")
 	fl.StringVar(&f.tls, "tls", "on", "encrypt and authenticate all connections: on or off")
+	fl.StringVar(&f.opt.MasterKeyFile, "master-key-file", "", "encrypt data and metadata at rest with the master key in `FILE`: 32 random bytes")
 	addTransport(fl, &f.transport)
 	fl.StringVar(&f.logLevel, "log-level", "warn", "log level of the launcher: debug, info, warn or error")
 }
@@ -76,6 +78,10 @@ func (f *demoFlags) complete(cmd *cobra.Command) error {
 	}
 	if err := checkTransport(f.transport); err != nil {
 		return err
+	}
+	key := masterkey.Options{Source: masterkey.Source{File: f.opt.MasterKeyFile}}
+	if _, err := key.Load(cmd.Context(), ""); err != nil {
+		return cli.Usage("", "%v", err)
 	}
 	f.opt.MountArgs = []string{"--transport=" + f.transport}
 	self, err := os.Executable()

@@ -163,6 +163,9 @@ var exclusions = []struct {
 	{"seed", "", []string{"seed-nodes"}, false},
 	{"seed-nodes", "", []string{"seed"}, false},
 	{"coherence", "strict", []string{"cache-dir", "write-passthrough"}, false},
+	{"master-key-file", "", []string{"master-key-credential", "master-key-command"}, false},
+	{"master-key-credential", "", []string{"master-key-file", "master-key-command"}, false},
+	{"master-key-command", "", []string{"master-key-file", "master-key-credential"}, false},
 }
 
 // DropOverridden resets the configured flags that contradict another flag, so that "--tls off"

@@ -17,6 +17,7 @@ import (
 func newRecover(parent string) *cobra.Command {
 	var dataDir string
 	var yes bool
+	var masterKey cli.MasterKeyFlags
 	var opts raftmeta.RecoverOptions
 	cmd := &cobra.Command{
 		Use:   "recover",
@@ -35,6 +36,9 @@ If it is interrupted, run it again.`,
 				return err
 			}
 			defer func() { err = errors.Join(err, survivor.Close()) }()
+			if survivor.MasterKeys, err = masterKey.Load(cmd.Context(), dataDir); err != nil {
+				return err
+			}
 			warnRecovery(cmd.ErrOrStderr(), survivor)
 			if !yes {
 				return cli.Usage("--yes", "required to proceed; nothing was changed")
@@ -44,6 +48,7 @@ If it is interrupted, run it again.`,
 	}
 	fl := cmd.Flags()
 	fl.StringVar(&dataDir, "data-dir", "", "data directory of the surviving voter")
+	masterKey.Add(fl)
 	fl.BoolVar(&yes, "yes", false, "accept that the latest commits may be lost")
 	fl.BoolVar(&opts.Force, "force", false, "recover even if this replica predates another recovery; everything written since then is lost")
 	fl.Uint32Var(&opts.After, "after", 0, "number `N` of the cluster's last recovery, if this server was down during it")

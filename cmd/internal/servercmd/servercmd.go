@@ -43,6 +43,7 @@ type flags struct {
 	tls        cli.OnOff
 	trace      cli.OnOff
 	nfs        nfscmd.Flags
+	masterKey  cli.MasterKeyFlags
 }
 
 // New returns the server command with the given name.
@@ -65,6 +66,9 @@ device file in the data directory.
 
 The data directory records the server's identity, addresses and devices, including those that were
 added at run time, so a restart needs only --data-dir.
+
+With a master key, the cluster encrypts all data and metadata at rest. Give the same key to every
+server at every start, and keep a copy: without it, the data is lost.
 
 With --export, the server also runs an NFS gateway; "cfs nfs --help" describes the syntax. Exports
 are not recorded in the data directory, so put them in server.toml.`,
@@ -111,6 +115,7 @@ func (f *flags) common(cmd *cobra.Command, dataDir string) {
 	fl.DurationVar(&f.cfg.OutAfter, "out-after", defaultOutAfter, "how long a device may be down before its shards are rebuilt on other devices")
 	fl.Var(&f.trace, "trace", "record request latencies for \"cfs admin trace\"")
 	f.addSecurity(fl)
+	f.masterKey.Add(fl)
 	f.nfs.Add(fl, "nfs-")
 	fl.StringVar(&f.profile, "profile", "", "write a profile to the data directory: "+cli.ProfileHelp)
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
@@ -134,6 +139,9 @@ func (f *flags) run(cmd *cobra.Command) error {
 		return cli.Usage("--device", "the list is empty")
 	}
 	if err := f.nfs.Check(); err != nil {
+		return err
+	}
+	if f.cfg.MasterKeys, err = f.masterKey.Load(cmd.Context(), f.cfg.DataDir); err != nil {
 		return err
 	}
 	id := uint16(f.nodeID.Number)
