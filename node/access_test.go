@@ -144,6 +144,7 @@ const accessTable = `
 	wire slow               --CGAS
 	wire gateways           ---GAS
 	wire access_keys        ----AS
+	wire backup             ----AS
 	wire list_shards        ----AS
 	wire admin              ----AS
 	wire check_state        ----AS

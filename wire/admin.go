@@ -46,6 +46,9 @@ const (
 	VerbRedundancySet
 	// VerbReclaimRelease ends the hold on reclaim that a recovery sets; the leader.
 	VerbReclaimRelease
+	// VerbSlotAssign gives a slot to the device that already holds its shards, while reclaim is held;
+	// the leader {Group, Slot, Source: the slot's present device, Device}.
+	VerbSlotAssign
 )
 
 // RecallKind is what a session is to give back, or to tell. The numbers are stable.

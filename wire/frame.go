@@ -62,6 +62,7 @@ const (
 	OpSlow                       // Slow, Empty: a mount tells what was slow
 	OpGateways                   // Gateways, GatewaysReply
 	OpAccessKeys                 // AccessKeys, AccessKeysReply
+	OpBackup                     // Backup, BackupReply
 
 	opEnd
 )
@@ -74,6 +75,7 @@ var opNames = [opEnd]string{
 	OpAdmin: "admin", OpInspect: "inspect", OpReportShard: "report_shard", OpCheckState: "check_state",
 	OpWatch: "watch", OpWaitLock: "wait_lock", OpTop: "top", OpEnrol: "enrol",
 	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways", OpAccessKeys: "access_keys",
+	OpBackup: "backup",
 }
 
 // String is the operation's name in errors and metric labels.

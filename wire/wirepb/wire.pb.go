@@ -76,6 +76,61 @@ func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
 	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58, 0}
 }
 
+type Backup_Action int32
+
+const (
+	Backup_INVALID  Backup_Action = 0
+	Backup_READ     Backup_Action = 1 // a piece of the file; piece 0 starts the backup
+	Backup_COMPLETE Backup_Action = 2 // the file of backup id is durable
+	Backup_ABORT    Backup_Action = 3 // ends the stream, and removes backup id unless it is 0
+	Backup_REMOVE   Backup_Action = 4 // backup id
+)
+
+// Enum value maps for Backup_Action.
+var (
+	Backup_Action_name = map[int32]string{
+		0: "INVALID",
+		1: "READ",
+		2: "COMPLETE",
+		3: "ABORT",
+		4: "REMOVE",
+	}
+	Backup_Action_value = map[string]int32{
+		"INVALID":  0,
+		"READ":     1,
+		"COMPLETE": 2,
+		"ABORT":    3,
+		"REMOVE":   4,
+	}
+)
+
+func (x Backup_Action) Enum() *Backup_Action {
+	p := new(Backup_Action)
+	*p = x
+	return p
+}
+
+func (x Backup_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Backup_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_wirepb_wire_proto_enumTypes[1].Descriptor()
+}
+
+func (Backup_Action) Type() protoreflect.EnumType {
+	return &file_wire_wirepb_wire_proto_enumTypes[1]
+}
+
+func (x Backup_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Backup_Action.Descriptor instead.
+func (Backup_Action) EnumDescriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60, 0}
+}
+
 // Hello opens every connection, in both directions.
 type Hello struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -5613,6 +5668,169 @@ func (x *AccessKeysReply) GetKeys() []*AccessKey {
 	return nil
 }
 
+// Backup takes or removes a metadata backup at the leader. Every request may be repeated.
+type Backup struct {
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	Action Backup_Action          `protobuf:"varint,1,opt,name=action,proto3,enum=claudefs.wire.Backup_Action" json:"action,omitempty"`
+	Stream uint64                 `protobuf:"fixed64,2,opt,name=stream,proto3" json:"stream,omitempty"` // chosen at random by the caller
+	Piece  uint64                 `protobuf:"varint,3,opt,name=piece,proto3" json:"piece,omitempty"`
+	Id     uint64                 `protobuf:"varint,4,opt,name=id,proto3" json:"id,omitempty"`
+	// These fields are read with piece 0.
+	Name          []byte `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
+	Key           []byte `protobuf:"bytes,6,opt,name=key,proto3" json:"key,omitempty"`                                     // encrypts the file if the cluster has no master key
+	KeyRequired   bool   `protobuf:"varint,7,opt,name=key_required,json=keyRequired,proto3" json:"key_required,omitempty"` // fail if the cluster has a master key
+	Scheduled     bool   `protobuf:"varint,8,opt,name=scheduled,proto3" json:"scheduled,omitempty"`                        // fail as exists if a scheduled backup above id is complete
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Backup) Reset() {
+	*x = Backup{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Backup) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Backup) ProtoMessage() {}
+
+func (x *Backup) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Backup.ProtoReflect.Descriptor instead.
+func (*Backup) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+}
+
+func (x *Backup) GetAction() Backup_Action {
+	if x != nil {
+		return x.Action
+	}
+	return Backup_INVALID
+}
+
+func (x *Backup) GetStream() uint64 {
+	if x != nil {
+		return x.Stream
+	}
+	return 0
+}
+
+func (x *Backup) GetPiece() uint64 {
+	if x != nil {
+		return x.Piece
+	}
+	return 0
+}
+
+func (x *Backup) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Backup) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Backup) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *Backup) GetKeyRequired() bool {
+	if x != nil {
+		return x.KeyRequired
+	}
+	return false
+}
+
+func (x *Backup) GetScheduled() bool {
+	if x != nil {
+		return x.Scheduled
+	}
+	return false
+}
+
+// BackupReply is empty if the result is not ready yet.
+type BackupReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Data          []byte                 `protobuf:"bytes,1,opt,name=data,proto3" json:"data,omitempty"`
+	Done          bool                   `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"` // the file has no more pieces, or the action has been executed
+	Id            uint64                 `protobuf:"varint,3,opt,name=id,proto3" json:"id,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *BackupReply) Reset() {
+	*x = BackupReply{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *BackupReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*BackupReply) ProtoMessage() {}
+
+func (x *BackupReply) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
+func (*BackupReply) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *BackupReply) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
+func (x *BackupReply) GetDone() bool {
+	if x != nil {
+		return x.Done
+	}
+	return false
+}
+
+func (x *BackupReply) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
 // SpaceRequest reports and extends a session's space reservation. Spent, limit and need count the
 // bytes of shards since the session began, so requests may be lost, repeated or reordered.
 type SpaceRequest struct {
@@ -5627,7 +5845,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5639,7 +5857,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5652,7 +5870,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -5695,7 +5913,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5707,7 +5925,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5720,7 +5938,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -5764,7 +5982,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5776,7 +5994,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5789,7 +6007,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -5832,7 +6050,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5844,7 +6062,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5857,7 +6075,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -5894,7 +6112,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5906,7 +6124,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5919,7 +6137,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -5958,29 +6176,32 @@ func (x *HeartbeatReply) GetSpace() *SpaceGrant {
 }
 
 type StatusReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	ClusterId     string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
-	NodeId        uint32                 `protobuf:"varint,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
-	LeaderId      uint32                 `protobuf:"varint,3,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
-	LeaderAddr    string                 `protobuf:"bytes,4,opt,name=leader_addr,json=leaderAddr,proto3" json:"leader_addr,omitempty"`
-	Term          uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`
-	CommitIndex   uint64                 `protobuf:"varint,6,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
-	AppliedIndex  uint64                 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
-	FirstIndex    uint64                 `protobuf:"varint,8,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
-	Sessions      uint64                 `protobuf:"varint,9,opt,name=sessions,proto3" json:"sessions,omitempty"`
-	Map           *Map                   `protobuf:"bytes,10,opt,name=map,proto3" json:"map,omitempty"`
-	Statfs        *Statfs                `protobuf:"bytes,11,opt,name=statfs,proto3" json:"statfs,omitempty"`
-	Usage         []*GroupUsage          `protobuf:"bytes,12,rep,name=usage,proto3" json:"usage,omitempty"`
-	Voter         bool                   `protobuf:"varint,13,opt,name=voter,proto3" json:"voter,omitempty"`                          // it has a replica that votes
-	LastIndex     uint64                 `protobuf:"varint,14,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"` // of that replica's log
-	Gateways      []*Gateway             `protobuf:"bytes,15,rep,name=gateways,proto3" json:"gateways,omitempty"`                     // only from the leader
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state           protoimpl.MessageState `protogen:"open.v1"`
+	ClusterId       string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
+	NodeId          uint32                 `protobuf:"varint,2,opt,name=node_id,json=nodeId,proto3" json:"node_id,omitempty"`
+	LeaderId        uint32                 `protobuf:"varint,3,opt,name=leader_id,json=leaderId,proto3" json:"leader_id,omitempty"`
+	LeaderAddr      string                 `protobuf:"bytes,4,opt,name=leader_addr,json=leaderAddr,proto3" json:"leader_addr,omitempty"`
+	Term            uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`
+	CommitIndex     uint64                 `protobuf:"varint,6,opt,name=commit_index,json=commitIndex,proto3" json:"commit_index,omitempty"`
+	AppliedIndex    uint64                 `protobuf:"varint,7,opt,name=applied_index,json=appliedIndex,proto3" json:"applied_index,omitempty"`
+	FirstIndex      uint64                 `protobuf:"varint,8,opt,name=first_index,json=firstIndex,proto3" json:"first_index,omitempty"`
+	Sessions        uint64                 `protobuf:"varint,9,opt,name=sessions,proto3" json:"sessions,omitempty"`
+	Map             *Map                   `protobuf:"bytes,10,opt,name=map,proto3" json:"map,omitempty"`
+	Statfs          *Statfs                `protobuf:"bytes,11,opt,name=statfs,proto3" json:"statfs,omitempty"`
+	Usage           []*GroupUsage          `protobuf:"bytes,12,rep,name=usage,proto3" json:"usage,omitempty"`
+	Voter           bool                   `protobuf:"varint,13,opt,name=voter,proto3" json:"voter,omitempty"`                                              // it has a replica that votes
+	LastIndex       uint64                 `protobuf:"varint,14,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`                     // of that replica's log
+	Gateways        []*Gateway             `protobuf:"bytes,15,rep,name=gateways,proto3" json:"gateways,omitempty"`                                         // only from the leader
+	Backups         uint32                 `protobuf:"varint,16,opt,name=backups,proto3" json:"backups,omitempty"`                                          // complete ones
+	LastBackupNs    int64                  `protobuf:"fixed64,17,opt,name=last_backup_ns,json=lastBackupNs,proto3" json:"last_backup_ns,omitempty"`         // when the newest of them was started
+	BackupHeldBytes uint64                 `protobuf:"varint,18,opt,name=backup_held_bytes,json=backupHeldBytes,proto3" json:"backup_held_bytes,omitempty"` // freed data that backups retain
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5992,7 +6213,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6005,7 +6226,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -6113,6 +6334,27 @@ func (x *StatusReply) GetGateways() []*Gateway {
 	return nil
 }
 
+func (x *StatusReply) GetBackups() uint32 {
+	if x != nil {
+		return x.Backups
+	}
+	return 0
+}
+
+func (x *StatusReply) GetLastBackupNs() int64 {
+	if x != nil {
+		return x.LastBackupNs
+	}
+	return 0
+}
+
+func (x *StatusReply) GetBackupHeldBytes() uint64 {
+	if x != nil {
+		return x.BackupHeldBytes
+	}
+	return 0
+}
+
 // Admin asks for a change. Which server carries it out is part of the verb: the one that
 // is asked, or the leader.
 type Admin struct {
@@ -6128,13 +6370,16 @@ type Admin struct {
 	TtlMs         uint64                 `protobuf:"varint,9,opt,name=ttl_ms,json=ttlMs,proto3" json:"ttl_ms,omitempty"`
 	Text          string                 `protobuf:"bytes,10,opt,name=text,proto3" json:"text,omitempty"`
 	Session       uint64                 `protobuf:"varint,11,opt,name=session,proto3" json:"session,omitempty"`
+	Group         uint32                 `protobuf:"varint,12,opt,name=group,proto3" json:"group,omitempty"`
+	Slot          uint32                 `protobuf:"varint,13,opt,name=slot,proto3" json:"slot,omitempty"`
+	Source        uint32                 `protobuf:"varint,14,opt,name=source,proto3" json:"source,omitempty"` // a device
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6146,7 +6391,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6159,7 +6404,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -6239,6 +6484,27 @@ func (x *Admin) GetSession() uint64 {
 	return 0
 }
 
+func (x *Admin) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *Admin) GetSlot() uint32 {
+	if x != nil {
+		return x.Slot
+	}
+	return 0
+}
+
+func (x *Admin) GetSource() uint32 {
+	if x != nil {
+		return x.Source
+	}
+	return 0
+}
+
 type AdminReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Device        uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"` // that was added
@@ -6251,7 +6517,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6263,7 +6529,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6276,7 +6542,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -6322,7 +6588,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6334,7 +6600,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6347,7 +6613,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -6405,7 +6671,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6417,7 +6683,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6430,7 +6696,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *OpStats) GetName() string {
@@ -6471,7 +6737,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6483,7 +6749,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6496,7 +6762,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -6526,7 +6792,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6538,7 +6804,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6551,7 +6817,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -6592,7 +6858,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6604,7 +6870,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6617,7 +6883,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -6637,7 +6903,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6649,7 +6915,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6662,7 +6928,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -6696,7 +6962,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6708,7 +6974,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6721,7 +6987,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -6794,7 +7060,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6806,7 +7072,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6819,7 +7085,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *OpStage) GetName() string {
@@ -6864,13 +7130,14 @@ type InspectReply struct {
 	Devices       []*DeviceInfo          `protobuf:"bytes,2,rep,name=devices,proto3" json:"devices,omitempty"`
 	Fills         []*Fill                `protobuf:"bytes,3,rep,name=fills,proto3" json:"fills,omitempty"`
 	FailedDevices []*FailedDevice        `protobuf:"bytes,4,rep,name=failed_devices,json=failedDevices,proto3" json:"failed_devices,omitempty"`
+	BackupError   string                 `protobuf:"bytes,5,opt,name=backup_error,json=backupError,proto3" json:"backup_error,omitempty"` // why the server's last scheduled backup failed
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6882,7 +7149,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6895,7 +7162,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -6926,6 +7193,13 @@ func (x *InspectReply) GetFailedDevices() []*FailedDevice {
 	return nil
 }
 
+func (x *InspectReply) GetBackupError() string {
+	if x != nil {
+		return x.BackupError
+	}
+	return ""
+}
+
 // FailedDevice is a device that a server is running without.
 type FailedDevice struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6938,7 +7212,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6950,7 +7224,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6963,7 +7237,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -7015,7 +7289,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7027,7 +7301,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7040,7 +7314,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -7194,7 +7468,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7206,7 +7480,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7219,7 +7493,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -7251,7 +7525,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7263,7 +7537,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7276,7 +7550,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -7333,7 +7607,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7345,7 +7619,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7358,7 +7632,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -7399,7 +7673,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7411,7 +7685,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7424,7 +7698,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -7487,7 +7761,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7499,7 +7773,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7512,7 +7786,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -7550,7 +7824,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7562,7 +7836,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7575,7 +7849,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -7626,7 +7900,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7638,7 +7912,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7651,7 +7925,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -7691,7 +7965,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7703,7 +7977,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7716,7 +7990,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -7736,7 +8010,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7748,7 +8022,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7761,7 +8035,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -7789,7 +8063,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7801,7 +8075,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7814,7 +8088,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -7850,7 +8124,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7862,7 +8136,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7875,7 +8149,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -7916,7 +8190,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7928,7 +8202,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7941,7 +8215,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -8499,7 +8773,27 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"\x06REMOVE\x10\x03\"?\n" +
 	"\x0fAccessKeysReply\x12,\n" +
-	"\x04keys\x18\x01 \x03(\v2\x18.claudefs.wire.AccessKeyR\x04keys\"b\n" +
+	"\x04keys\x18\x01 \x03(\v2\x18.claudefs.wire.AccessKeyR\x04keys\"\xa9\x02\n" +
+	"\x06Backup\x124\n" +
+	"\x06action\x18\x01 \x01(\x0e2\x1c.claudefs.wire.Backup.ActionR\x06action\x12\x16\n" +
+	"\x06stream\x18\x02 \x01(\x06R\x06stream\x12\x14\n" +
+	"\x05piece\x18\x03 \x01(\x04R\x05piece\x12\x0e\n" +
+	"\x02id\x18\x04 \x01(\x04R\x02id\x12\x12\n" +
+	"\x04name\x18\x05 \x01(\fR\x04name\x12\x10\n" +
+	"\x03key\x18\x06 \x01(\fR\x03key\x12!\n" +
+	"\fkey_required\x18\a \x01(\bR\vkeyRequired\x12\x1c\n" +
+	"\tscheduled\x18\b \x01(\bR\tscheduled\"D\n" +
+	"\x06Action\x12\v\n" +
+	"\aINVALID\x10\x00\x12\b\n" +
+	"\x04READ\x10\x01\x12\f\n" +
+	"\bCOMPLETE\x10\x02\x12\t\n" +
+	"\x05ABORT\x10\x03\x12\n" +
+	"\n" +
+	"\x06REMOVE\x10\x04\"E\n" +
+	"\vBackupReply\x12\x12\n" +
+	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
+	"\x04done\x18\x02 \x01(\bR\x04done\x12\x0e\n" +
+	"\x02id\x18\x03 \x01(\x04R\x02id\"b\n" +
 	"\fSpaceRequest\x12\x14\n" +
 	"\x05spent\x18\x01 \x01(\x04R\x05spent\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x12\n" +
@@ -8531,7 +8825,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"inlineFull\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x19\n" +
 	"\blease_ms\x18\x04 \x01(\rR\aleaseMs\x12/\n" +
-	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\"\x8b\x04\n" +
+	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\"\xf7\x04\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -8552,7 +8846,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05voter\x18\r \x01(\bR\x05voter\x12\x1d\n" +
 	"\n" +
 	"last_index\x18\x0e \x01(\x04R\tlastIndex\x122\n" +
-	"\bgateways\x18\x0f \x03(\v2\x16.claudefs.wire.GatewayR\bgateways\"\xff\x01\n" +
+	"\bgateways\x18\x0f \x03(\v2\x16.claudefs.wire.GatewayR\bgateways\x12\x18\n" +
+	"\abackups\x18\x10 \x01(\rR\abackups\x12$\n" +
+	"\x0elast_backup_ns\x18\x11 \x01(\x10R\flastBackupNs\x12*\n" +
+	"\x11backup_held_bytes\x18\x12 \x01(\x04R\x0fbackupHeldBytes\"\xc1\x02\n" +
 	"\x05Admin\x12\x12\n" +
 	"\x04verb\x18\x01 \x01(\rR\x04verb\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\rR\x06device\x12\x12\n" +
@@ -8566,7 +8863,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06ttl_ms\x18\t \x01(\x04R\x05ttlMs\x12\x12\n" +
 	"\x04text\x18\n" +
 	" \x01(\tR\x04text\x12\x18\n" +
-	"\asession\x18\v \x01(\x04R\asession\"d\n" +
+	"\asession\x18\v \x01(\x04R\asession\x12\x14\n" +
+	"\x05group\x18\f \x01(\rR\x05group\x12\x12\n" +
+	"\x04slot\x18\r \x01(\rR\x04slot\x12\x16\n" +
+	"\x06source\x18\x0e \x01(\rR\x06source\"d\n" +
 	"\n" +
 	"AdminReply\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
@@ -8612,12 +8912,13 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x17\n" +
 	"\afrom_ns\x18\x04 \x01(\x12R\x06fromNs\x12\x13\n" +
-	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xcb\x01\n" +
+	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xee\x01\n" +
 	"\fInspectReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\rR\x06nodeId\x123\n" +
 	"\adevices\x18\x02 \x03(\v2\x19.claudefs.wire.DeviceInfoR\adevices\x12)\n" +
 	"\x05fills\x18\x03 \x03(\v2\x13.claudefs.wire.FillR\x05fills\x12B\n" +
-	"\x0efailed_devices\x18\x04 \x03(\v2\x1b.claudefs.wire.FailedDeviceR\rfailedDevices\"H\n" +
+	"\x0efailed_devices\x18\x04 \x03(\v2\x1b.claudefs.wire.FailedDeviceR\rfailedDevices\x12!\n" +
+	"\fbackup_error\x18\x05 \x01(\tR\vbackupError\"H\n" +
 	"\fFailedDevice\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
@@ -8722,212 +9023,216 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wirepb_wire_proto_rawDescData
 }
 
-var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 91)
+var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
-	(*Hello)(nil),           // 1: claudefs.wire.Hello
-	(*Error)(nil),           // 2: claudefs.wire.Error
-	(*Empty)(nil),           // 3: claudefs.wire.Empty
-	(*Attr)(nil),            // 4: claudefs.wire.Attr
-	(*Extent)(nil),          // 5: claudefs.wire.Extent
-	(*PGEpoch)(nil),         // 6: claudefs.wire.PGEpoch
-	(*Op)(nil),              // 7: claudefs.wire.Op
-	(*Command)(nil),         // 8: claudefs.wire.Command
-	(*Result)(nil),          // 9: claudefs.wire.Result
-	(*Reply)(nil),           // 10: claudefs.wire.Reply
-	(*Query)(nil),           // 11: claudefs.wire.Query
-	(*StripeRef)(nil),       // 12: claudefs.wire.StripeRef
-	(*StripeInfo)(nil),      // 13: claudefs.wire.StripeInfo
-	(*Window)(nil),          // 14: claudefs.wire.Window
-	(*GroupUsage)(nil),      // 15: claudefs.wire.GroupUsage
-	(*Dirent)(nil),          // 16: claudefs.wire.Dirent
-	(*Statfs)(nil),          // 17: claudefs.wire.Statfs
-	(*Freed)(nil),           // 18: claudefs.wire.Freed
-	(*Answer)(nil),          // 19: claudefs.wire.Answer
-	(*Quota)(nil),           // 20: claudefs.wire.Quota
-	(*Volume)(nil),          // 21: claudefs.wire.Volume
-	(*DirSnapshot)(nil),     // 22: claudefs.wire.DirSnapshot
-	(*Schedule)(nil),        // 23: claudefs.wire.Schedule
-	(*BackupRecord)(nil),    // 24: claudefs.wire.BackupRecord
-	(*Version)(nil),         // 25: claudefs.wire.Version
-	(*Link)(nil),            // 26: claudefs.wire.Link
-	(*Xattr)(nil),           // 27: claudefs.wire.Xattr
-	(*ScannedInode)(nil),    // 28: claudefs.wire.ScannedInode
-	(*ExtentRow)(nil),       // 29: claudefs.wire.ExtentRow
-	(*Opened)(nil),          // 30: claudefs.wire.Opened
-	(*Lock)(nil),            // 31: claudefs.wire.Lock
-	(*Change)(nil),          // 32: claudefs.wire.Change
-	(*Consumer)(nil),        // 33: claudefs.wire.Consumer
-	(*SessionInfo)(nil),     // 34: claudefs.wire.SessionInfo
-	(*Watch)(nil),           // 35: claudefs.wire.Watch
-	(*Ack)(nil),             // 36: claudefs.wire.Ack
-	(*WatchReply)(nil),      // 37: claudefs.wire.WatchReply
-	(*Recall)(nil),          // 38: claudefs.wire.Recall
-	(*WaitLock)(nil),        // 39: claudefs.wire.WaitLock
-	(*CA)(nil),              // 40: claudefs.wire.CA
-	(*Token)(nil),           // 41: claudefs.wire.Token
-	(*Enrolled)(nil),        // 42: claudefs.wire.Enrolled
-	(*Enrol)(nil),           // 43: claudefs.wire.Enrol
-	(*EnrolReply)(nil),      // 44: claudefs.wire.EnrolReply
-	(*JoinQuery)(nil),       // 45: claudefs.wire.JoinQuery
-	(*JoinOffer)(nil),       // 46: claudefs.wire.JoinOffer
-	(*Node)(nil),            // 47: claudefs.wire.Node
-	(*Device)(nil),          // 48: claudefs.wire.Device
-	(*Slot)(nil),            // 49: claudefs.wire.Slot
-	(*PG)(nil),              // 50: claudefs.wire.PG
-	(*Map)(nil),             // 51: claudefs.wire.Map
-	(*Settings)(nil),        // 52: claudefs.wire.Settings
-	(*Job)(nil),             // 53: claudefs.wire.Job
-	(*Heartbeat)(nil),       // 54: claudefs.wire.Heartbeat
-	(*Gateway)(nil),         // 55: claudefs.wire.Gateway
-	(*Gateways)(nil),        // 56: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),   // 57: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),       // 58: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),      // 59: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil), // 60: claudefs.wire.AccessKeysReply
-	(*SpaceRequest)(nil),    // 61: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),      // 62: claudefs.wire.SpaceGrant
-	(*Replica)(nil),         // 63: claudefs.wire.Replica
-	(*Fill)(nil),            // 64: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),  // 65: claudefs.wire.HeartbeatReply
-	(*StatusReply)(nil),     // 66: claudefs.wire.StatusReply
-	(*Admin)(nil),           // 67: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 68: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 69: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 70: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 71: claudefs.wire.HotDir
-	(*Trace)(nil),           // 72: claudefs.wire.Trace
-	(*Slow)(nil),            // 73: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 74: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 75: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 76: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 77: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),    // 78: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),      // 79: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 80: claudefs.wire.ReportShard
-	(*CheckReply)(nil),      // 81: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 82: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 83: claudefs.wire.Snapshot
-	(*ShardKey)(nil),        // 84: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 85: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 86: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 87: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 88: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 89: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 90: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 91: claudefs.wire.ListShardsReply
+	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
+	(*Hello)(nil),           // 2: claudefs.wire.Hello
+	(*Error)(nil),           // 3: claudefs.wire.Error
+	(*Empty)(nil),           // 4: claudefs.wire.Empty
+	(*Attr)(nil),            // 5: claudefs.wire.Attr
+	(*Extent)(nil),          // 6: claudefs.wire.Extent
+	(*PGEpoch)(nil),         // 7: claudefs.wire.PGEpoch
+	(*Op)(nil),              // 8: claudefs.wire.Op
+	(*Command)(nil),         // 9: claudefs.wire.Command
+	(*Result)(nil),          // 10: claudefs.wire.Result
+	(*Reply)(nil),           // 11: claudefs.wire.Reply
+	(*Query)(nil),           // 12: claudefs.wire.Query
+	(*StripeRef)(nil),       // 13: claudefs.wire.StripeRef
+	(*StripeInfo)(nil),      // 14: claudefs.wire.StripeInfo
+	(*Window)(nil),          // 15: claudefs.wire.Window
+	(*GroupUsage)(nil),      // 16: claudefs.wire.GroupUsage
+	(*Dirent)(nil),          // 17: claudefs.wire.Dirent
+	(*Statfs)(nil),          // 18: claudefs.wire.Statfs
+	(*Freed)(nil),           // 19: claudefs.wire.Freed
+	(*Answer)(nil),          // 20: claudefs.wire.Answer
+	(*Quota)(nil),           // 21: claudefs.wire.Quota
+	(*Volume)(nil),          // 22: claudefs.wire.Volume
+	(*DirSnapshot)(nil),     // 23: claudefs.wire.DirSnapshot
+	(*Schedule)(nil),        // 24: claudefs.wire.Schedule
+	(*BackupRecord)(nil),    // 25: claudefs.wire.BackupRecord
+	(*Version)(nil),         // 26: claudefs.wire.Version
+	(*Link)(nil),            // 27: claudefs.wire.Link
+	(*Xattr)(nil),           // 28: claudefs.wire.Xattr
+	(*ScannedInode)(nil),    // 29: claudefs.wire.ScannedInode
+	(*ExtentRow)(nil),       // 30: claudefs.wire.ExtentRow
+	(*Opened)(nil),          // 31: claudefs.wire.Opened
+	(*Lock)(nil),            // 32: claudefs.wire.Lock
+	(*Change)(nil),          // 33: claudefs.wire.Change
+	(*Consumer)(nil),        // 34: claudefs.wire.Consumer
+	(*SessionInfo)(nil),     // 35: claudefs.wire.SessionInfo
+	(*Watch)(nil),           // 36: claudefs.wire.Watch
+	(*Ack)(nil),             // 37: claudefs.wire.Ack
+	(*WatchReply)(nil),      // 38: claudefs.wire.WatchReply
+	(*Recall)(nil),          // 39: claudefs.wire.Recall
+	(*WaitLock)(nil),        // 40: claudefs.wire.WaitLock
+	(*CA)(nil),              // 41: claudefs.wire.CA
+	(*Token)(nil),           // 42: claudefs.wire.Token
+	(*Enrolled)(nil),        // 43: claudefs.wire.Enrolled
+	(*Enrol)(nil),           // 44: claudefs.wire.Enrol
+	(*EnrolReply)(nil),      // 45: claudefs.wire.EnrolReply
+	(*JoinQuery)(nil),       // 46: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),       // 47: claudefs.wire.JoinOffer
+	(*Node)(nil),            // 48: claudefs.wire.Node
+	(*Device)(nil),          // 49: claudefs.wire.Device
+	(*Slot)(nil),            // 50: claudefs.wire.Slot
+	(*PG)(nil),              // 51: claudefs.wire.PG
+	(*Map)(nil),             // 52: claudefs.wire.Map
+	(*Settings)(nil),        // 53: claudefs.wire.Settings
+	(*Job)(nil),             // 54: claudefs.wire.Job
+	(*Heartbeat)(nil),       // 55: claudefs.wire.Heartbeat
+	(*Gateway)(nil),         // 56: claudefs.wire.Gateway
+	(*Gateways)(nil),        // 57: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),   // 58: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),       // 59: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),      // 60: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil), // 61: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),          // 62: claudefs.wire.Backup
+	(*BackupReply)(nil),     // 63: claudefs.wire.BackupReply
+	(*SpaceRequest)(nil),    // 64: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),      // 65: claudefs.wire.SpaceGrant
+	(*Replica)(nil),         // 66: claudefs.wire.Replica
+	(*Fill)(nil),            // 67: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),  // 68: claudefs.wire.HeartbeatReply
+	(*StatusReply)(nil),     // 69: claudefs.wire.StatusReply
+	(*Admin)(nil),           // 70: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 71: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 72: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 73: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 74: claudefs.wire.HotDir
+	(*Trace)(nil),           // 75: claudefs.wire.Trace
+	(*Slow)(nil),            // 76: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 77: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 78: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 79: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 80: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),    // 81: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 82: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 83: claudefs.wire.ReportShard
+	(*CheckReply)(nil),      // 84: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 85: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 86: claudefs.wire.Snapshot
+	(*ShardKey)(nil),        // 87: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 88: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 89: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 90: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 91: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 92: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 93: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 94: claudefs.wire.ListShardsReply
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
-	4,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
-	5,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
-	5,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
-	6,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	47,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	48,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	50,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	53,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
-	31,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
-	40,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
-	41,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
-	42,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	52,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
-	20,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
-	7,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
-	4,   // 15: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
-	4,   // 16: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
-	4,   // 17: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
-	9,   // 18: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
-	12,  // 19: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
-	31,  // 20: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
-	12,  // 21: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
-	4,   // 22: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
-	4,   // 23: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
-	4,   // 24: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
-	16,  // 25: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
-	5,   // 26: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
-	17,  // 27: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	51,  // 28: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
-	18,  // 29: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
-	13,  // 30: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
-	14,  // 31: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
-	14,  // 32: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
-	15,  // 33: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
-	31,  // 34: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
-	32,  // 35: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
-	33,  // 36: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
-	34,  // 37: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	41,  // 38: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	42,  // 39: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
-	30,  // 40: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
-	20,  // 41: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
-	21,  // 42: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
-	22,  // 43: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
-	23,  // 44: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
-	24,  // 45: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
-	28,  // 46: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
-	29,  // 47: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
-	20,  // 48: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
-	25,  // 49: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
-	4,   // 50: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
-	25,  // 51: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
-	25,  // 52: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
-	25,  // 53: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
-	26,  // 54: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
-	27,  // 55: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
-	5,   // 56: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
-	4,   // 57: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	5,   // 58: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	4,   // 59: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	5,   // 60: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	36,  // 61: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	4,   // 62: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	38,  // 63: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	31,  // 64: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	45,  // 65: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	46,  // 66: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	49,  // 67: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	47,  // 68: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	48,  // 69: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	50,  // 70: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	53,  // 71: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	52,  // 72: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	47,  // 73: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	48,  // 74: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	64,  // 75: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	63,  // 76: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	61,  // 77: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	55,  // 78: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	55,  // 79: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	5,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
+	6,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
+	6,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
+	7,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
+	48,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	49,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	51,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	54,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	32,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
+	41,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
+	42,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
+	43,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
+	53,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	21,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
+	8,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
+	5,   // 15: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
+	5,   // 16: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
+	5,   // 17: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
+	10,  // 18: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
+	13,  // 19: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
+	32,  // 20: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
+	13,  // 21: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
+	5,   // 22: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
+	5,   // 23: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
+	5,   // 24: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
+	17,  // 25: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
+	6,   // 26: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
+	18,  // 27: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
+	52,  // 28: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	19,  // 29: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
+	14,  // 30: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
+	15,  // 31: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
+	15,  // 32: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
+	16,  // 33: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
+	32,  // 34: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
+	33,  // 35: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
+	34,  // 36: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
+	35,  // 37: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
+	42,  // 38: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	43,  // 39: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	31,  // 40: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
+	21,  // 41: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
+	22,  // 42: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
+	23,  // 43: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
+	24,  // 44: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
+	25,  // 45: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
+	29,  // 46: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
+	30,  // 47: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
+	21,  // 48: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
+	26,  // 49: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
+	5,   // 50: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
+	26,  // 51: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
+	26,  // 52: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
+	26,  // 53: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
+	27,  // 54: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
+	28,  // 55: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
+	6,   // 56: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
+	5,   // 57: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	6,   // 58: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	5,   // 59: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	6,   // 60: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	37,  // 61: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	5,   // 62: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	39,  // 63: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	32,  // 64: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	46,  // 65: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	47,  // 66: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	50,  // 67: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	48,  // 68: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	49,  // 69: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	51,  // 70: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	54,  // 71: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	53,  // 72: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	48,  // 73: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	49,  // 74: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	67,  // 75: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	66,  // 76: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	64,  // 77: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	56,  // 78: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	56,  // 79: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
 	0,   // 80: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	58,  // 81: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	58,  // 82: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	62,  // 83: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	51,  // 84: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	17,  // 85: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	15,  // 86: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	55,  // 87: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	70,  // 88: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	71,  // 89: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	70,  // 90: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	74,  // 91: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	75,  // 92: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	76,  // 93: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	79,  // 94: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	64,  // 95: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	78,  // 96: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	84,  // 97: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	84,  // 98: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	84,  // 99: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	84,  // 100: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	84,  // 101: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	84,  // 102: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	90,  // 103: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	104, // [104:104] is the sub-list for method output_type
-	104, // [104:104] is the sub-list for method input_type
-	104, // [104:104] is the sub-list for extension type_name
-	104, // [104:104] is the sub-list for extension extendee
-	0,   // [0:104] is the sub-list for field type_name
+	59,  // 81: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	59,  // 82: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 83: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	65,  // 84: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	52,  // 85: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	18,  // 86: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	16,  // 87: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	56,  // 88: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	73,  // 89: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	74,  // 90: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	73,  // 91: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	77,  // 92: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	78,  // 93: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	79,  // 94: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	82,  // 95: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	67,  // 96: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	81,  // 97: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	87,  // 98: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	87,  // 99: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	87,  // 100: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	87,  // 101: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	87,  // 102: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	87,  // 103: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	93,  // 104: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	105, // [105:105] is the sub-list for method output_type
+	105, // [105:105] is the sub-list for method input_type
+	105, // [105:105] is the sub-list for extension type_name
+	105, // [105:105] is the sub-list for extension extendee
+	0,   // [0:105] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -8940,8 +9245,8 @@ func file_wire_wirepb_wire_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   91,
+			NumEnums:      2,
+			NumMessages:   93,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
