@@ -17,6 +17,8 @@
 //   - Devices: [Client.AddDevice], [Client.RemoveDevice], [Client.ReplaceDevice], [Client.Scrub].
 //     A job moves a device's shards; see [Client.PauseJob] and the methods next to it.
 //   - Membership: [Client.AddVoter], [Client.RemoveVoter], [Client.DrainNode], [Client.RemoveNode].
+//   - Volumes and snapshots: [Client.CreateVolume], [Client.SetQuota], [Client.CreateSnapshot],
+//     [Client.SetSchedule], [Client.Scan].
 //   - Settings: [Client.SetRedundancy], [Client.FinishUpgrade].
 //   - Access: [Client.CreateToken], [Client.Identities], [Client.Revoke].
 //   - The change journal: [Client.AddConsumer], [Client.Journal], [Client.FollowJournal],
@@ -39,7 +41,7 @@
 // Use errors.Is or cfs.KindOf to classify an error. Kind cfs.Usage means an invalid argument, and
 // cfs.Denied that the certificate's role does not allow the operation.
 //
-// Reads are retried until [Config].Timeout. A change is never sent again if it may have been
-// executed. If a change fails with cfs.Unavailable, cfs.Timeout or cfs.Canceled, its outcome is
-// unknown: check the cluster's state before you repeat it.
+// Reads are retried until [Config].Timeout. A change is never executed twice. If it fails with
+// cfs.Unavailable, cfs.Timeout or cfs.Canceled, its outcome is unknown: check the cluster's state
+// before you repeat it.
 package admin

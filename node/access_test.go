@@ -145,6 +145,7 @@ const accessTable = `
 	wire gateways           ---GAS
 	wire access_keys        ----AS
 	wire backup             ----AS
+	wire volumes            ----AS
 	wire list_shards        ----AS
 	wire admin              ----AS
 	wire check_state        ----AS

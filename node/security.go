@@ -376,7 +376,7 @@ func (n *Node) fail(err error) {
 // fromHere reports whether a request came over the unix socket and is one that passOn forwards. Its
 // sender is an administrator, but has no certificate to reach the leader with.
 func (n *Node) fromHere(r *wire.Request) bool {
-	forwarded := r.Op == wire.OpAdmin || r.Op == wire.OpQuery || r.Op == wire.OpAccessKeys || r.Op == wire.OpBackup
+	forwarded := r.Op == wire.OpAdmin || r.Op == wire.OpQuery || r.Op == wire.OpAccessKeys || r.Op == wire.OpBackup || r.Op == wire.OpVolumes
 	return n.cfg.TLS && r.Peer.Key == "" && r.Peer.Role == cfs.RoleAdmin && forwarded
 }
 
@@ -391,6 +391,8 @@ func (n *Node) passOn(ctx context.Context, r *wire.Request) (wire.Response, erro
 		req, reply = &wirepb.AccessKeys{}, &wirepb.AccessKeysReply{}
 	case wire.OpBackup:
 		req, reply = &wirepb.Backup{}, &wirepb.BackupReply{}
+	case wire.OpVolumes: // Only the sender can tell whether a repeated request has succeeded.
+		req, reply, call = &wirepb.Command{}, &wirepb.Reply{}, n.leader.callOnce
 	default: // A retry could create a second token.
 		req, reply, call = &wirepb.Admin{}, &wirepb.AdminReply{}, n.leader.callOnce
 	}

@@ -63,6 +63,7 @@ const (
 	OpGateways                   // Gateways, GatewaysReply
 	OpAccessKeys                 // AccessKeys, AccessKeysReply
 	OpBackup                     // Backup, BackupReply
+	OpVolumes                    // Command, Reply
 
 	opEnd
 )
@@ -75,7 +76,7 @@ var opNames = [opEnd]string{
 	OpAdmin: "admin", OpInspect: "inspect", OpReportShard: "report_shard", OpCheckState: "check_state",
 	OpWatch: "watch", OpWaitLock: "wait_lock", OpTop: "top", OpEnrol: "enrol",
 	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways", OpAccessKeys: "access_keys",
-	OpBackup: "backup",
+	OpBackup: "backup", OpVolumes: "volumes",
 }
 
 // String is the operation's name in errors and metric labels.

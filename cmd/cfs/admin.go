@@ -47,6 +47,7 @@ func adminCommand(config admin.Config) *cobra.Command {
 	f.identity.Add(pf)
 	cmd.AddCommand(f.statusCommands()...)
 	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.upgradeCommand(), f.redundancyCommand())
+	cmd.AddCommand(f.volumeCommand(), f.snapshotCommand(), f.scanCommand())
 	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand())
 	cmd.AddCommand(f.tokenCommand(), f.identityCommand(), f.revokeCommand(), f.enrolCommand(), f.s3KeyCommand())
 	return cmd
@@ -73,6 +74,7 @@ func (f *adminFlags) openIdentity(ctx context.Context) ([]string, *pki.Store, er
 // adminRun is one run of an admin command.
 type adminRun struct {
 	*admin.Client
+	config   admin.Config
 	ctx      context.Context
 	args     []string
 	out      io.Writer
@@ -94,7 +96,7 @@ func (f *adminFlags) command(use, short string, nargs int, run func(*adminRun) e
 			return err
 		}
 		defer client.Close()
-		r := &adminRun{Client: client, ctx: c.Context(), args: args, out: c.OutOrStdout(), json: f.json, progress: cli.NewProgress(c.ErrOrStderr())}
+		r := &adminRun{Client: client, config: config, ctx: c.Context(), args: args, out: c.OutOrStdout(), json: f.json, progress: cli.NewProgress(c.ErrOrStderr())}
 		defer r.progress.Clear()
 		return clientcmd.ExplainDial(run(r))
 	}}

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clitest"
+	"github.com/claudefs/claudefs/cmd/internal/treecopy"
 )
 
 var update = flag.Bool("update", false, "append new items to the golden lists")
@@ -63,6 +64,16 @@ func TestGolden(t *testing.T) {
 			"version":                 cli.VersionDoc{},
 
 			"cache drop, cache status, cache warm": cacheReport{},
+
+			"admin scan": scanLine{},
+			"admin snapshot create, admin snapshot delete":               admin.Snapshot{},
+			"admin snapshot list":                                        object{"snapshots": []admin.Snapshot{}},
+			"admin snapshot restore":                                     treecopy.Result{},
+			"admin snapshot schedule, admin snapshot schedule list":      object{"schedules": []admin.Schedule{}},
+			"admin snapshot schedule remove":                             text,
+			"admin snapshot schedule set":                                admin.Schedule{},
+			"admin volume create, admin volume remove, admin volume set": admin.Volume{},
+			"admin volume list":                                          object{"volumes": []admin.Volume{}},
 
 			"admin device reclaim": admin.DeviceChange{},
 			"admin device add, admin device remove, admin device replace":         admin.DeviceChange{},

@@ -22,6 +22,7 @@ type Mount struct {
 	Type         string
 	Source       string
 	SuperOptions string // comma-separated
+	Root         string // the mounted directory of the file system; "/" except for a bind mount
 }
 
 // IsFUSE reports whether a FUSE daemon serves the mount.
@@ -47,6 +48,18 @@ func At(point string) (m Mount, found bool, err error) {
 	return Mount{}, false, err
 }
 
+// Containing returns the mount with the longest mount point that holds an absolute path without
+// symbolic links, and the rest of the path.
+func Containing(path string) (best Mount, rest string, found bool, err error) {
+	mounts, err := Read()
+	for _, m := range mounts {
+		if below, ok := strings.CutPrefix(path+"/", strings.TrimSuffix(m.Point, "/")+"/"); ok && len(m.Point) >= len(best.Point) {
+			best, rest, found = m, strings.TrimSuffix(below, "/"), true
+		}
+	}
+	return best, rest, found, err
+}
+
 func parse(text []byte) []Mount {
 	var mounts []Mount
 	for line := range bytes.Lines(text) {
@@ -58,7 +71,7 @@ func parse(text []byte) []Mount {
 		for _, in := range infos {
 			mounts = append(mounts, Mount{
 				ID: in.ID, Dev: fmt.Sprintf("%d:%d", in.Major, in.Minor), Point: in.Mountpoint,
-				Type: in.FSType, Source: in.Source, SuperOptions: in.VFSOptions,
+				Type: in.FSType, Source: in.Source, SuperOptions: in.VFSOptions, Root: in.Root,
 			})
 		}
 	}

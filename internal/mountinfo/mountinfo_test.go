@@ -19,12 +19,12 @@ func TestParse(t *testing.T) {
 		"96 22 0:48 / /no\u00a0break rw - fuse.cfs a:1 rw",
 	}, "\n")
 	want := []Mount{
-		{22, "252:0", "/", "ext4", "/dev/vda", "rw"},
-		{91, "0:43", "/a b\tc\nd\\040", "fuse.cfs", "a:1,b:2", "rw,user_id=0"},
-		{93, "0:45", "/tags", "fuse.x", `src\y`, "rw"},
-		{94, "0:46", "/no-source", "tmpfs", "", "rw"},
-		{95, "0:47", "/space-in-options", "9p", "drvfs", `rw,path=C:\Program`},
-		{96, "0:48", "/no\u00a0break", "fuse.cfs", "a:1", "rw"},
+		{22, "252:0", "/", "ext4", "/dev/vda", "rw", "/"},
+		{91, "0:43", "/a b\tc\nd\\040", "fuse.cfs", "a:1,b:2", "rw,user_id=0", "/"},
+		{93, "0:45", "/tags", "fuse.x", `src\y`, "rw", "/"},
+		{94, "0:46", "/no-source", "tmpfs", "", "rw", "/"},
+		{95, "0:47", "/space-in-options", "9p", "drvfs", `rw,path=C:\Program`, "/"},
+		{96, "0:48", "/no\u00a0break", "fuse.cfs", "a:1", "rw", "/"},
 	}
 	if got := parse([]byte(text)); !slices.Equal(got, want) {
 		t.Errorf("got  %+v\nwant %+v", got, want)
@@ -37,6 +37,15 @@ func TestAt(t *testing.T) {
 	}
 	if m, found, err := At(t.TempDir()); err != nil || found {
 		t.Errorf("At(a new directory) = %+v, %v, %v", m, found, err)
+	}
+}
+
+func TestContaining(t *testing.T) {
+	if m, rest, found, err := Containing("/proc/1/none"); err != nil || !found || m.Point != "/proc" || rest != "1/none" {
+		t.Errorf("Containing(/proc/1/none) = %+v, %q, %v, %v", m, rest, found, err)
+	}
+	if m, _, _, err := Containing("/processes"); err != nil || m.Point == "/proc" {
+		t.Errorf("Containing(/processes) = %+v, %v", m, err)
 	}
 }
 

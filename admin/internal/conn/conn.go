@@ -138,32 +138,38 @@ func (c *Conn) CallWithin(ctx context.Context, timeout time.Duration, addr strin
 // CallLeader sends a request to the leader, and retries until the timeout. It does not resend a
 // wire.OpAdmin request that may have been executed; all others must be idempotent.
 func (c *Conn) CallLeader(ctx context.Context, op wire.Op, req, resp proto.Message) error {
+	_, err := c.CallLeaderWithin(ctx, c.cfg.Timeout, op, req, resp)
+	return err
+}
+
+// CallLeaderWithin is CallLeader with its own timeout. It also reports whether an earlier attempt
+// failed, and so may have taken effect.
+func (c *Conn) CallLeaderWithin(ctx context.Context, timeout time.Duration, op wire.Op, req, resp proto.Message) (retried bool, err error) {
 	c.mu.Lock()
 	fetched := c.fetched
 	c.mu.Unlock()
 	if !fetched { // Learn the other servers, and fail at once if none responds.
 		if _, err := c.State(ctx); err != nil {
-			return err
+			return false, err
 		}
 	}
-	attempts, cancel := context.WithTimeout(ctx, c.cfg.Timeout)
+	attempts, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var err error
 	if op == wire.OpAdmin {
 		err = c.leader.CallOnce(attempts, op, req, resp)
 	} else {
-		_, err = c.leader.Call(attempts, op, req, resp)
+		retried, err = c.leader.Call(attempts, op, req, resp)
 	}
 	switch {
 	case cfs.KindOf(err) == cfs.Timeout && attempts.Err() != nil && ctx.Err() == nil:
 		if errors.Is(err, cfs.NotLeader) {
-			return cfs.Errorf("", cfs.Timeout, `found no leader within %v: check "cfs admin status"`, c.cfg.Timeout)
+			return retried, cfs.Errorf("", cfs.Timeout, `found no leader within %v: check "cfs admin status"`, timeout)
 		}
-		return cfs.Errorf("", cfs.Timeout, "no leader responded within %v; last error: %w", c.cfg.Timeout, Cause(cmp.Or(errors.Unwrap(err), err)))
+		return retried, cfs.Errorf("", cfs.Timeout, "no leader responded within %v; last error: %w", timeout, Cause(cmp.Or(errors.Unwrap(err), err)))
 	case !wire.Transient(err): // Any leader would have said the same, so omit the address.
-		return Cause(err)
+		return retried, Cause(err)
 	}
-	return err
+	return retried, err
 }
 
 // Admin asks the leader to execute a verb, at most once.

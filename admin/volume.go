@@ -1,0 +1,237 @@
+package admin
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"path"
+	"slices"
+	"time"
+
+	"github.com/claudefs/claudefs/admin/internal/conn"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// sessionSyncTime is added to the timeout of a request that waits for all sessions. A dead session
+// delays such a request until it expires, and an election starts that wait again.
+const sessionSyncTime = 30 * time.Second
+
+// Volume describes a volume. Its usage and its quota include nested volumes.
+type Volume struct {
+	ID          cfs.VolumeID `json:"id"`
+	Parent      cfs.VolumeID `json:"parent"` // 0 for the root volume too
+	Path        string       `json:"path"`
+	State       string       `json:"state"` // "ready", "converting", "removing" or "removed"
+	UsedBytes   uint64       `json:"used_bytes"`
+	UsedInodes  uint64       `json:"used_inodes"`
+	QuotaBytes  uint64       `json:"quota_bytes"`  // 0 if there is no limit
+	QuotaInodes uint64       `json:"quota_inodes"` // 0 if there is no limit
+	Snapshots   uint32       `json:"snapshots"`    // of its own directories
+}
+
+func newVolume(v *cfs.Volume) *Volume {
+	return &Volume{
+		ID: v.ID, Parent: v.Parent, Path: v.Path, State: v.State.String(), UsedBytes: v.Bytes, UsedInodes: v.Inodes,
+		QuotaBytes: v.Quota.Bytes, QuotaInodes: v.Quota.Inodes, Snapshots: v.Snapshots,
+	}
+}
+
+// awaitVolumes returns an error unless the cluster supports volumes. Just after an upgrade it waits
+// until the servers have indexed the existing files, or until the timeout.
+func (c *Client) awaitVolumes(ctx context.Context) error {
+	m, err := c.conn().Map(ctx)
+	if err != nil {
+		return err
+	}
+	if m.Level < cfs.LevelVolumes {
+		return cfs.Errorf("", cfs.Unsupported, "volumes, snapshots and scans need feature level %d, but the cluster is at level %d: "+
+			`upgrade every server, then run "cfs admin upgrade finish"`, cfs.LevelVolumes, m.Level)
+	}
+	for start := time.Now(); ; {
+		if _, err := c.volumeByID(ctx, 0); !errors.Is(err, cfs.Busy) {
+			return err
+		}
+		if time.Since(start) > c.conn().Config().Timeout {
+			return cfs.Errorf("", cfs.Busy, "the cluster is still indexing its files after the upgrade: try again later, or raise the timeout")
+		}
+		if err := conn.Sleep(ctx, conn.RetryPause); err != nil {
+			return err
+		}
+	}
+}
+
+// volumeByID returns nil if there is no such volume.
+func (c *Client) volumeByID(ctx context.Context, id cfs.VolumeID) (*cfs.Volume, error) {
+	a, err := c.conn().Query(ctx, &cfs.Query{Kind: cfs.QueryVolumes, Off: uint64(id), Limit: 1})
+	if err != nil || len(a.Volumes) == 0 || a.Volumes[0].ID != id {
+		return nil, err
+	}
+	return &a.Volumes[0], nil
+}
+
+// volumeAt returns the volume whose root is at a path. The error is of kind cfs.Invalid for any
+// other directory.
+func (c *Client) volumeAt(ctx context.Context, name string) (*cfs.Volume, error) {
+	dir, err := c.liveDir(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	v, err := c.volumeByID(ctx, dir.Volume)
+	if err == nil && (v == nil || v.Root != dir.Ino) {
+		return nil, cfs.Errorf("", cfs.Invalid, `%q is not a volume: see "cfs admin volume list"`, name)
+	}
+	return v, err
+}
+
+// Volume returns the volume whose root is at a path. The error is of kind cfs.Invalid if the
+// directory is not a volume.
+func (c *Client) Volume(ctx context.Context, dir string) (*Volume, error) {
+	v, err := c.volumeAt(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	return newVolume(v), nil
+}
+
+// Volumes returns the volume that contains a directory and all volumes below that directory,
+// ordered by path. For "/" that is every volume.
+func (c *Client) Volumes(ctx context.Context, dir string) ([]Volume, error) {
+	attr, err := c.liveDir(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	volumes := []Volume{}
+	for q := (&cfs.Query{Kind: cfs.QueryVolumes}); ; {
+		a, err := c.conn().Query(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		for _, v := range a.Volumes {
+			if q.Off = uint64(v.ID) + 1; v.ID == attr.Volume || isBelow(v.Path, path.Clean(dir)) {
+				volumes = append(volumes, *newVolume(&v))
+			}
+		}
+		if !a.More || len(a.Volumes) == 0 {
+			slices.SortFunc(volumes, func(a, b Volume) int { return cmp.Compare(a.Path, b.Path) })
+			return volumes, nil
+		}
+	}
+}
+
+// CreateVolume makes a directory a volume. It creates a missing directory, but not its parent, with
+// owner root and mode 0755. An existing tree is converted in the background, and its usage is
+// complete once the state is "ready". If the directory is a volume, the error is of kind
+// cfs.Exists.
+func (c *Client) CreateVolume(ctx context.Context, dir string, quota cfs.Quota, opt Options) (*Volume, error) {
+	exists := cfs.Errorf("", cfs.Exists, `%q is already a volume: change its quota with "cfs admin volume set"`, dir)
+	op := cfs.Op{Kind: cfs.OpSetVolume, Exclusive: true, Quota: quota}
+	attr, err := c.liveDir(ctx, dir)
+	if errors.Is(err, cfs.NotFound) {
+		attr, err = c.liveDir(ctx, path.Dir(path.Clean(dir)))
+		op.Dir, op.Name = attr.Ino, path.Base(path.Clean(dir))
+	} else {
+		op.Ino = attr.Ino
+	}
+	if err != nil {
+		return nil, err
+	}
+	if v, err := c.volumeByID(ctx, attr.Volume); err != nil {
+		return nil, err
+	} else if v != nil && v.Root == op.Ino {
+		return nil, exists
+	}
+	if err := c.changeVolumes(ctx, dir, exists, op); err != nil {
+		return nil, err
+	}
+	v, err := c.volumeAt(ctx, dir)
+	if err == nil && opt.Wait && v.State != cfs.VolumeReady {
+		if err = c.waitVolume(ctx, v, opt); err == nil {
+			v, err = c.volumeAt(ctx, dir)
+		}
+	}
+	if err != nil {
+		return nil, err
+	}
+	return newVolume(v), nil
+}
+
+// SetQuota replaces both limits of a volume's quota. All clients apply it when the call returns. A
+// quota below the usage deletes nothing, and only stops growth.
+func (c *Client) SetQuota(ctx context.Context, dir string, quota cfs.Quota) (*Volume, error) {
+	v, err := c.volumeAt(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.changeVolumes(ctx, dir, nil, cfs.Op{Kind: cfs.OpSetVolume, Ino: v.Root, Quota: quota}); err != nil {
+		return nil, err
+	}
+	return c.Volume(ctx, dir)
+}
+
+// RemoveVolume makes a volume an ordinary directory of its parent volume, in the background. It
+// keeps all files. The volume must have no snapshots.
+func (c *Client) RemoveVolume(ctx context.Context, dir string, opt Options) (*Volume, error) {
+	v, err := c.volumeAt(ctx, dir)
+	if err != nil {
+		return nil, err
+	}
+	if v.State != cfs.VolumeRemoving {
+		if err := c.changeVolumes(ctx, dir, nil, cfs.Op{Kind: cfs.OpRemoveVolume, Ino: v.Root}); err != nil {
+			return nil, err
+		}
+	}
+	left, err := c.volumeByID(ctx, v.ID)
+	switch {
+	case err != nil:
+		return nil, err
+	case left != nil && !opt.Wait:
+		return newVolume(left), nil
+	case left != nil:
+		if err := c.waitVolume(ctx, left, opt); err != nil {
+			return nil, err
+		}
+	}
+	removed := newVolume(v)
+	removed.State = "removed"
+	return removed, nil
+}
+
+// waitVolume waits until a volume is ready or gone, and all clients know that.
+func (c *Client) waitVolume(ctx context.Context, v *cfs.Volume, opt Options) error {
+	outage := c.conn().NewOutage()
+	for pause := 10 * time.Millisecond; ; pause = min(2*pause, c.conn().Config().PollInterval) {
+		switch now, err := c.volumeByID(ctx, v.ID); {
+		case err != nil:
+			if err := outage.Pause(ctx, err); err != nil {
+				return err
+			}
+		case now == nil || now.State == cfs.VolumeReady:
+			return c.changeVolumes(ctx, v.Path, nil)
+		default:
+			outage.Reset()
+			opt.report(Progress{Text: fmt.Sprintf("%v %q: %d inodes in the volume", now.State, now.Path, now.Inodes)})
+			if err := conn.Sleep(ctx, pause); err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// changeVolumes sends at most one operation on the directory at a path to the leader. The caller
+// has checked that its effect is not there yet. If the leader finds the effect, changeVolumes
+// returns lostRace, unless an earlier attempt may have caused it.
+func (c *Client) changeVolumes(ctx context.Context, dir string, lostRace error, ops ...cfs.Op) error {
+	var reply wirepb.Reply
+	timeout := c.conn().Config().Timeout + sessionSyncTime
+	retried, err := c.conn().CallLeaderWithin(ctx, timeout, wire.OpVolumes, wire.CommandToPB(&cfs.Command{Ops: ops}), &reply)
+	switch {
+	case err != nil:
+		return cfs.Errorf("", cfs.KindOf(err), "%q: %w", dir, err)
+	case cfs.Kind(reply.Kind) != cfs.KindOK && !retried:
+		return lostRace
+	}
+	return nil
+}
