@@ -6,6 +6,7 @@ import (
 	"crypto/hkdf"
 	"crypto/sha256"
 	"encoding/hex"
+	"fmt"
 )
 
 // KeyBytes is the size of a derived key, and the minimum size of a master key.
@@ -19,6 +20,38 @@ type Fingerprint [FingerprintBytes]byte
 
 // String returns the fingerprint in hexadecimal.
 func (f Fingerprint) String() string { return hex.EncodeToString(f[:]) }
+
+// FingerprintOf reverses Fingerprint.Bytes. It returns zero unless b has the right length.
+func FingerprintOf(b []byte) Fingerprint {
+	if len(b) != FingerprintBytes {
+		return Fingerprint{}
+	}
+	return Fingerprint(b)
+}
+
+// IsZero reports whether f stands for no key.
+func (f Fingerprint) IsZero() bool { return f == Fingerprint{} }
+
+// Bytes returns the fingerprint as a slice, or nil if it is zero.
+func (f Fingerprint) Bytes() []byte {
+	if f.IsZero() {
+		return nil
+	}
+	return f[:]
+}
+
+// MarshalText implements encoding.TextMarshaler.
+func (f Fingerprint) MarshalText() ([]byte, error) { return []byte(f.String()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (f *Fingerprint) UnmarshalText(text []byte) error {
+	b, err := hex.DecodeString(string(text))
+	if err != nil || len(b) != FingerprintBytes {
+		return fmt.Errorf("invalid master key fingerprint %.32q", text)
+	}
+	*f = Fingerprint(b)
+	return nil
+}
 
 // Key is a master key. It prints as its fingerprint.
 type Key struct {

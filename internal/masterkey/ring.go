@@ -3,6 +3,7 @@ package masterkey
 import (
 	"errors"
 	"fmt"
+	"slices"
 )
 
 // Errors of Ring.Find and Ring.Unwrap.
@@ -44,10 +45,28 @@ func (r *Ring) Find(f Fingerprint) (*Key, error) {
 			return k, nil
 		}
 	}
-	if r == nil {
-		return nil, fmt.Errorf("encrypted with master key %s, but %w: pass --master-key-file, --master-key-credential or --master-key-command", f, ErrMissing)
+	return nil, Mismatch(f, r.Current().Fingerprint())
+}
+
+// Has reports whether the ring has the key with the given fingerprint.
+func (r *Ring) Has(f Fingerprint) bool {
+	return slices.ContainsFunc(r.Keys(), func(k *Key) bool { return k.fingerprint == f })
+}
+
+// Previous returns the key that the current one replaces, or nil.
+func (r *Ring) Previous() *Key {
+	if len(r.Keys()) < 2 {
+		return nil
 	}
-	return nil, fmt.Errorf("%w: encrypted with master key %s, but the given key has fingerprint %s", ErrWrong, f, r.Current().fingerprint)
+	return r.keys[1]
+}
+
+// Mismatch returns the error for data under the key want, if the key given was offered instead.
+func Mismatch(want, given Fingerprint) error {
+	if given.IsZero() {
+		return fmt.Errorf("encrypted with master key %s, but %w: pass --master-key-file, --master-key-credential or --master-key-command", want, ErrMissing)
+	}
+	return fmt.Errorf("encrypted with master key %s, but the %w was given (%s)", want, ErrWrong, given)
 }
 
 // Wrap encrypts and authenticates a secret. The result starts with the key's fingerprint.

@@ -49,7 +49,7 @@ func TestPebble(t *testing.T) {
 	suite(t, func(t *testing.T) Store { return openPebble(t, t.TempDir()) })
 }
 
-func must(t *testing.T, err error) {
+func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)

@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
@@ -54,6 +55,8 @@ type Options struct {
 	// OnFull is told, once, that the disk has no room for what the store writes by itself; nil: nobody is. From
 	// then on all that the store does is cfs.NoSpace: it is to be closed, and opened again when there is room.
 	OnFull func(error)
+	// Keys encrypt a new store, and must fit an existing one; see Rekey. Nil means plain text.
+	Keys *masterkey.Ring
 }
 
 type pebbleStore struct {
@@ -80,6 +83,9 @@ func OpenPebble(dir string, opt Options) (Store, error) {
 	if opt.OnFull == nil {
 		opt.OnFull = func(error) {}
 	}
+	if _, err := keysFor(dir, opt.Keys); err != nil {
+		return nil, err
+	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
@@ -91,7 +97,7 @@ func OpenPebble(dir string, opt Options) (Store, error) {
 		DisableWAL:         true,
 		EventListener:      quiet{opt.Logger, dir}.events(),
 		FormatMajorVersion: formatVersion,
-		FS:                 bufferedTables{r.fs()},
+		FS:                 bufferedTables{withKeys(r.fs(), opt.Keys)},
 		Logger:             quiet{opt.Logger, dir},
 		MaxOpenFiles:       maxOpenFiles,
 		MemTableSize:       memtableBytes,

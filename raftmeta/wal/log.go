@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
 // DefaultSegmentBytes is the size of a segment unless Options say otherwise.
@@ -27,6 +28,9 @@ type Options struct {
 	OnSync func(time.Duration)
 	// SyncDelay says how much longer each takes, for tests; nil: no longer.
 	SyncDelay func() time.Duration
+	// Keys encrypt the entries. Open rewrites the segments that are not under the current key. Nil
+	// means plain text.
+	Keys *masterkey.Ring
 }
 
 // Log is an open log. Its methods are for one goroutine.
@@ -78,11 +82,11 @@ func (l *Log) append(hs *pb.HardState, mark *Mark, entries []*pb.Entry, sync boo
 		}
 	}
 	for _, e := range entries {
-		at, err := l.room(entryHeaderBytes + len(e.GetData()))
+		at, err := l.room(entryHeaderBytes + len(e.GetData()) + l.last().overhead())
 		if err != nil {
 			return err
 		}
-		l.buf = appendEntry(begin(l.buf), e)
+		l.buf = l.last().seal(appendEntry(begin(l.buf), e), at)
 		l.put(at, recEntry)
 		if s := l.last(); e.GetIndex() > s.maxIndex {
 			s.maxIndex = e.GetIndex()
@@ -227,7 +231,7 @@ func (l *Log) begin(seq uint64, n int) error {
 	if err != nil {
 		return err
 	}
-	s, f, err := newSegment(l.dir, path, seq, l.opt.ClusterID, l.opt.NodeID)
+	s, f, err := newSegment(l.dir, path, newPlace(seq, l.opt.Keys.Current()), l.opt.ClusterID, l.opt.NodeID)
 	if err != nil {
 		return err
 	}

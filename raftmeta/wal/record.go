@@ -1,6 +1,8 @@
 package wal
 
 import (
+	"crypto/cipher"
+	"crypto/rand"
 	"encoding/binary"
 	"fmt"
 	"hash/crc32"
@@ -8,6 +10,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
 // Record types. The numbers are on disk.
@@ -33,6 +36,18 @@ type place struct {
 	seq  uint64
 	salt uint64
 	seed [28]byte // scratch of checksum
+
+	key  masterkey.Fingerprint // zero for plain text
+	aead cipher.AEAD           // seals entries; nil for plain text
+}
+
+// newPlace returns the place of a new segment, with a random salt. key may be nil.
+func newPlace(seq uint64, key *masterkey.Key) place {
+	var salt [8]byte
+	rand.Read(salt[:]) // It never fails.
+	p := place{seq: seq, salt: binary.LittleEndian.Uint64(salt[:])}
+	p.setKey(key)
+	return p
 }
 
 // record is a decoded record; body lies in the buffer that it was decoded from.

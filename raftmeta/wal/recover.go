@@ -62,6 +62,9 @@ func Open(dir string, opt Options) (*Log, *Recovered, error) {
 	if err := r.check(dir); err != nil {
 		return nil, nil, err
 	}
+	if err := l.rekey(); err != nil {
+		return nil, nil, err
+	}
 	if err := l.reopen(); err != nil {
 		return nil, nil, cfs.E("open raft log "+l.last().path, cfs.KindOf(err), err)
 	}
@@ -108,6 +111,9 @@ func (l *Log) readSegment(seq uint64, isLast bool, r *replay) error {
 		return cfs.Errorf("open raft log "+path, cfs.Conflict, "the log belongs to node %d, but this server is node %d", node, l.opt.NodeID)
 	case p.seq != seq:
 		return cfs.Errorf("read raft log "+path+" at offset 0", cfs.Corrupt, "the header belongs to segment %d", p.seq)
+	}
+	if err := p.findKey(l.opt.Keys); err != nil {
+		return cfs.E("open raft log "+path, cfs.Denied, err)
 	}
 	s := &segment{place: p, path: path, bytes: int64(len(b))}
 	l.segs = append(l.segs, s)
@@ -193,6 +199,9 @@ func (l *Log) reopen() error {
 type replay struct{ Recovered }
 
 func (r *replay) add(rec record, s *segment) (err error) {
+	if err := s.unseal(&rec); err != nil {
+		return err
+	}
 	switch rec.kind {
 	case recHardState:
 		r.HardState, err = decodeHardState(rec.body)

@@ -2,18 +2,17 @@ package wal
 
 import (
 	"bytes"
-	"crypto/rand"
 	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/crc32"
-	"io"
 	"os"
 	"path/filepath"
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
 // The segment header, one block. Little-endian: magic 8, version u32, node u16,
@@ -29,6 +28,13 @@ const (
 	spareName      = "spare"
 	// MinSegmentBytes is the smallest segment: the header and something to write.
 	MinSegmentBytes = 2 * cfs.BlockSize
+)
+
+// The header of an encrypted segment continues with the master key's fingerprint and another CRC32C
+// of everything before it.
+const (
+	segEncryptedVersion = 2
+	segKeyEnd           = segUsedBytes + masterkey.FingerprintBytes
 )
 
 // segment is one file of the log.
@@ -54,12 +60,19 @@ func encodeSegHeader(p place, clusterID string, node cfs.NodeID) []byte {
 	b := make([]byte, segHeaderBytes)
 	copy(b, segMagic)
 	binary.LittleEndian.PutUint32(b[8:], segVersion)
+	if !p.key.IsZero() {
+		binary.LittleEndian.PutUint32(b[8:], segEncryptedVersion)
+	}
 	binary.LittleEndian.PutUint16(b[12:], uint16(node))
 	b[14] = byte(len(clusterID))
 	copy(b[15:15+maxClusterID], clusterID)
 	binary.LittleEndian.PutUint64(b[79:], p.seq)
 	binary.LittleEndian.PutUint64(b[87:], p.salt)
 	binary.LittleEndian.PutUint32(b[segUsedBytes-4:], crc32.Checksum(b[:segUsedBytes-4], castagnoli()))
+	if !p.key.IsZero() {
+		copy(b[segUsedBytes:], p.key[:])
+		binary.LittleEndian.PutUint32(b[segKeyEnd:], crc32.Checksum(b[:segKeyEnd], castagnoli()))
+	}
 	return b
 }
 
@@ -76,14 +89,21 @@ func decodeSegHeader(path string, b []byte) (p place, clusterID string, node cfs
 	if binary.LittleEndian.Uint32(b[segUsedBytes-4:]) != crc32.Checksum(b[:segUsedBytes-4], castagnoli()) {
 		return bad("segment header checksum mismatch")
 	}
-	if v := binary.LittleEndian.Uint32(b[8:]); v != segVersion {
-		return bad("unsupported segment version %d, want %d", v, segVersion)
+	switch v := binary.LittleEndian.Uint32(b[8:]); v {
+	case segVersion:
+	case segEncryptedVersion:
+		if binary.LittleEndian.Uint32(b[segKeyEnd:]) != crc32.Checksum(b[:segKeyEnd], castagnoli()) {
+			return bad("segment header checksum mismatch")
+		}
+		p.key = masterkey.Fingerprint(b[segUsedBytes:])
+	default:
+		return bad("unsupported segment version %d, want %d or %d", v, segVersion, segEncryptedVersion)
 	}
 	n := int(b[14])
 	if n > maxClusterID {
 		return bad("invalid cluster ID length %d", n)
 	}
-	p = place{seq: binary.LittleEndian.Uint64(b[79:]), salt: binary.LittleEndian.Uint64(b[87:])}
+	p.seq, p.salt = binary.LittleEndian.Uint64(b[79:]), binary.LittleEndian.Uint64(b[87:])
 	return p, string(b[15 : 15+n]), cfs.NodeID(binary.LittleEndian.Uint16(b[12:])), nil
 }
 
@@ -105,15 +125,10 @@ func zeroFile(path string, n int64) error {
 	return errors.Join(err, f.Sync(), f.Close())
 }
 
-// newSegment turns the spare file at path into the segment seq of the log and
-// opens it. It is renamed once its header is durable, so a segment that has a
-// segment's name has a whole header.
-func newSegment(dir, spare string, seq uint64, clusterID string, node cfs.NodeID) (*segment, *os.File, error) {
-	var salt [8]byte
-	if _, err := io.ReadFull(rand.Reader, salt[:]); err != nil {
-		return nil, nil, err
-	}
-	s := &segment{place: place{seq: seq, salt: binary.LittleEndian.Uint64(salt[:])}, path: filepath.Join(dir, segName(seq))}
+// newSegment turns the spare file into a segment and opens it. It renames the file only after the
+// header is durable, so every segment has a complete header.
+func newSegment(dir, spare string, p place, clusterID string, node cfs.NodeID) (*segment, *os.File, error) {
+	s := &segment{place: p, path: filepath.Join(dir, segName(p.seq))}
 	f, err := os.OpenFile(spare, os.O_RDWR, 0)
 	if err != nil {
 		return nil, nil, err
