@@ -50,6 +50,7 @@ var permissions = map[wire.Op]roles{
 	wire.OpAccessKeys:   gateways | admins | servers,
 	wire.OpBackup:       admins | servers,
 	wire.OpVolumes:      admins | servers,
+	wire.OpKeys:         everyone,
 }
 
 // ofStrangers is what a server may still ask for whose number this one does not know: it may have been removed, or have

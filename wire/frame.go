@@ -64,6 +64,7 @@ const (
 	OpAccessKeys                 // AccessKeys, AccessKeysReply
 	OpBackup                     // Backup, BackupReply
 	OpVolumes                    // Command, Reply
+	OpKeys                       // Keys, KeysReply
 
 	opEnd
 )
@@ -76,7 +77,7 @@ var opNames = [opEnd]string{
 	OpAdmin: "admin", OpInspect: "inspect", OpReportShard: "report_shard", OpCheckState: "check_state",
 	OpWatch: "watch", OpWaitLock: "wait_lock", OpTop: "top", OpEnrol: "enrol",
 	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways", OpAccessKeys: "access_keys",
-	OpBackup: "backup", OpVolumes: "volumes",
+	OpBackup: "backup", OpVolumes: "volumes", OpKeys: "keys",
 }
 
 // String is the operation's name in errors and metric labels.

@@ -41,6 +41,8 @@ type Identity struct {
 	Name      string // for logs: a host name or a mount point
 	// Levels is the range of feature levels to announce. The default is cfs.SupportedLevels.
 	Levels cfs.LevelRange
+	// MasterKey and PreviousMasterKey are the fingerprints of a server's master keys, or zero.
+	MasterKey, PreviousMasterKey [8]byte
 }
 
 // Peer is the other side of a connection.
@@ -56,6 +58,9 @@ type Peer struct {
 	Recoveries uint32
 	// ClusterIdentity is the cfs.Map.Identity of a server's cluster, or zero if it announced none.
 	ClusterIdentity cfs.UUID
+	// MasterKey and PreviousMasterKey are those of the peer's Identity. RequiredMasterKey is the
+	// result of a server's ServerConfig.RequiredMasterKey.
+	MasterKey, PreviousMasterKey, RequiredMasterKey [8]byte
 
 	// Of the certificate, or of the process at the other end of a unix socket.
 	Role      cfs.Role
@@ -81,7 +86,16 @@ func helloToPB(id Identity, maxInFlight int) *wirepb.Hello {
 		Version: version.String(), MinLevel: uint32(levels.Min), MaxLevel: uint32(levels.Max),
 		ClusterId: id.ClusterID, NodeId: uint32(id.NodeID), Features: features,
 		Name: validUTF8(id.Name[:min(len(id.Name), maxHelloName/2)]), MaxInFlight: uint32(maxInFlight),
+		MasterKey: fingerprintToPB(id.MasterKey), PreviousMasterKey: fingerprintToPB(id.PreviousMasterKey),
 	}
+}
+
+// fingerprintToPB returns nil for the zero fingerprint.
+func fingerprintToPB(f [8]byte) []byte {
+	if f == [8]byte{} {
+		return nil
+	}
+	return f[:]
 }
 
 // helloFromPB checks a hello from addr against this side's identity.
@@ -112,6 +126,9 @@ func helloFromPB(body []byte, own Identity, addr string) (*Peer, error) {
 	}
 	p.Recoveries, p.serial = m.Recoveries, m.Serial
 	copy(p.ClusterIdentity[:], m.ClusterIdentity)
+	copy(p.MasterKey[:], m.MasterKey)
+	copy(p.PreviousMasterKey[:], m.PreviousMasterKey)
+	copy(p.RequiredMasterKey[:], m.RequiredMasterKey)
 	if p.maxInFlight == 0 {
 		p.maxInFlight = defaultInFlight
 	}

@@ -118,6 +118,9 @@ type ServerConfig struct {
 	// Recoveries, if set, returns the cluster's identity and its recovery count, to announce in
 	// each hello. The identity is zero if it is unknown.
 	Recoveries func() (identity cfs.UUID, count uint32)
+	// RequiredMasterKey, if set, returns the fingerprint of the master key that a new server must
+	// have, to announce in each hello.
+	RequiredMasterKey func() [8]byte
 }
 
 // Server accepts connections and serves their requests.

@@ -159,6 +159,9 @@ func (c *serverConn) greeted() error {
 		identity, count := c.s.cfg.Recoveries()
 		hello.ClusterIdentity, hello.Recoveries = identity[:], count
 	}
+	if c.s.cfg.RequiredMasterKey != nil {
+		hello.RequiredMasterKey = fingerprintToPB(c.s.cfg.RequiredMasterKey())
+	}
 	frame, err := connFrame(OpHello, flagReply, hello)
 	if err != nil {
 		return err

@@ -131,6 +131,55 @@ func (Backup_Action) EnumDescriptor() ([]byte, []int) {
 	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60, 0}
 }
 
+type Keys_Action int32
+
+const (
+	Keys_STATUS Keys_Action = 0 // all fields of the reply but groups
+	Keys_GROUPS Keys_Action = 1 // only groups, which are secret
+	Keys_ROTATE Keys_Action = 2 // adds a data key if replaces is the current one; the reply is that of STATUS
+)
+
+// Enum value maps for Keys_Action.
+var (
+	Keys_Action_name = map[int32]string{
+		0: "STATUS",
+		1: "GROUPS",
+		2: "ROTATE",
+	}
+	Keys_Action_value = map[string]int32{
+		"STATUS": 0,
+		"GROUPS": 1,
+		"ROTATE": 2,
+	}
+)
+
+func (x Keys_Action) Enum() *Keys_Action {
+	p := new(Keys_Action)
+	*p = x
+	return p
+}
+
+func (x Keys_Action) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Keys_Action) Descriptor() protoreflect.EnumDescriptor {
+	return file_wire_wirepb_wire_proto_enumTypes[2].Descriptor()
+}
+
+func (Keys_Action) Type() protoreflect.EnumType {
+	return &file_wire_wirepb_wire_proto_enumTypes[2]
+}
+
+func (x Keys_Action) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Keys_Action.Descriptor instead.
+func (Keys_Action) EnumDescriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62, 0}
+}
+
 // Hello opens every connection, in both directions.
 type Hello struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -145,9 +194,13 @@ type Hello struct {
 	Recoveries      uint32                 `protobuf:"varint,9,opt,name=recoveries,proto3" json:"recoveries,omitempty"`                                  // from a server: the cluster's recovery count, as far as it knows
 	ClusterIdentity []byte                 `protobuf:"bytes,10,opt,name=cluster_identity,json=clusterIdentity,proto3" json:"cluster_identity,omitempty"` // from a server: Map.identity; empty or all zero if unknown
 	// From a client: it sends one request at a time and never cancels. From a server: it agrees.
-	Serial        bool `protobuf:"varint,11,opt,name=serial,proto3" json:"serial,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Serial bool `protobuf:"varint,11,opt,name=serial,proto3" json:"serial,omitempty"`
+	// From a server that dials: the fingerprints of its master keys, 8 bytes each or empty.
+	MasterKey         []byte `protobuf:"bytes,12,opt,name=master_key,json=masterKey,proto3" json:"master_key,omitempty"`
+	PreviousMasterKey []byte `protobuf:"bytes,13,opt,name=previous_master_key,json=previousMasterKey,proto3" json:"previous_master_key,omitempty"`
+	RequiredMasterKey []byte `protobuf:"bytes,14,opt,name=required_master_key,json=requiredMasterKey,proto3" json:"required_master_key,omitempty"` // from a server that accepts: the one that a new server must have
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
@@ -255,6 +308,27 @@ func (x *Hello) GetSerial() bool {
 		return x.Serial
 	}
 	return false
+}
+
+func (x *Hello) GetMasterKey() []byte {
+	if x != nil {
+		return x.MasterKey
+	}
+	return nil
+}
+
+func (x *Hello) GetPreviousMasterKey() []byte {
+	if x != nil {
+		return x.PreviousMasterKey
+	}
+	return nil
+}
+
+func (x *Hello) GetRequiredMasterKey() []byte {
+	if x != nil {
+		return x.RequiredMasterKey
+	}
+	return nil
 }
 
 // Error is the body of a reply frame whose error flag is set.
@@ -5179,6 +5253,7 @@ type Heartbeat struct {
 	Space         *SpaceRequest          `protobuf:"bytes,11,opt,name=space,proto3" json:"space,omitempty"`         // absent from a client that does not reserve space
 	Identity      []byte                 `protobuf:"bytes,12,opt,name=identity,proto3" json:"identity,omitempty"`   // of the cluster that a server's devices are bound to; empty if unbound
 	Gateway       *Gateway               `protobuf:"bytes,13,opt,name=gateway,proto3" json:"gateway,omitempty"`     // announces that the session is a gateway's
+	Keys          *KeyReport             `protobuf:"bytes,14,opt,name=keys,proto3" json:"keys,omitempty"`           // from a server
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5300,6 +5375,13 @@ func (x *Heartbeat) GetIdentity() []byte {
 func (x *Heartbeat) GetGateway() *Gateway {
 	if x != nil {
 		return x.Gateway
+	}
+	return nil
+}
+
+func (x *Heartbeat) GetKeys() *KeyReport {
+	if x != nil {
+		return x.Keys
 	}
 	return nil
 }
@@ -5831,6 +5913,370 @@ func (x *BackupReply) GetId() uint64 {
 	return 0
 }
 
+// Keys reads or rotates the encryption keys at the leader. Every request may be repeated.
+type Keys struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Action        Keys_Action            `protobuf:"varint,1,opt,name=action,proto3,enum=claudefs.wire.Keys_Action" json:"action,omitempty"`
+	Replaces      uint32                 `protobuf:"varint,2,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Keys) Reset() {
+	*x = Keys{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Keys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Keys) ProtoMessage() {}
+
+func (x *Keys) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Keys.ProtoReflect.Descriptor instead.
+func (*Keys) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+}
+
+func (x *Keys) GetAction() Keys_Action {
+	if x != nil {
+		return x.Action
+	}
+	return Keys_STATUS
+}
+
+func (x *Keys) GetReplaces() uint32 {
+	if x != nil {
+		return x.Replaces
+	}
+	return 0
+}
+
+type KeysReply struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Groups        []*GroupKey            `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
+	Keys          []*DataKey             `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	Servers       []*ServerKeys          `protobuf:"bytes,3,rep,name=servers,proto3" json:"servers,omitempty"`
+	Blockers      []string               `protobuf:"bytes,4,rep,name=blockers,proto3" json:"blockers,omitempty"` // why the cluster cannot rely on the leader's master key yet
+	Leader        uint32                 `protobuf:"varint,5,opt,name=leader,proto3" json:"leader,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeysReply) Reset() {
+	*x = KeysReply{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeysReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeysReply) ProtoMessage() {}
+
+func (x *KeysReply) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeysReply.ProtoReflect.Descriptor instead.
+func (*KeysReply) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+}
+
+func (x *KeysReply) GetGroups() []*GroupKey {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
+func (x *KeysReply) GetKeys() []*DataKey {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *KeysReply) GetServers() []*ServerKeys {
+	if x != nil {
+		return x.Servers
+	}
+	return nil
+}
+
+func (x *KeysReply) GetBlockers() []string {
+	if x != nil {
+		return x.Blockers
+	}
+	return nil
+}
+
+func (x *KeysReply) GetLeader() uint32 {
+	if x != nil {
+		return x.Leader
+	}
+	return 0
+}
+
+// GroupKey is the key from which the keys of a placement group's stripes are derived.
+type GroupKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint32                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Salt          []byte                 `protobuf:"bytes,2,opt,name=salt,proto3" json:"salt,omitempty"`
+	Key           []byte                 `protobuf:"bytes,3,opt,name=key,proto3" json:"key,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GroupKey) Reset() {
+	*x = GroupKey{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GroupKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GroupKey) ProtoMessage() {}
+
+func (x *GroupKey) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GroupKey.ProtoReflect.Descriptor instead.
+func (*GroupKey) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+}
+
+func (x *GroupKey) GetGroup() uint32 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *GroupKey) GetSalt() []byte {
+	if x != nil {
+		return x.Salt
+	}
+	return nil
+}
+
+func (x *GroupKey) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+// DataKey describes a data key without its secret.
+type DataKey struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	CreatedNs     int64                  `protobuf:"fixed64,2,opt,name=created_ns,json=createdNs,proto3" json:"created_ns,omitempty"`
+	MasterKey     []byte                 `protobuf:"bytes,3,opt,name=master_key,json=masterKey,proto3" json:"master_key,omitempty"` // fingerprint of the key that wraps it
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DataKey) Reset() {
+	*x = DataKey{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DataKey) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DataKey) ProtoMessage() {}
+
+func (x *DataKey) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
+func (*DataKey) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+}
+
+func (x *DataKey) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *DataKey) GetCreatedNs() int64 {
+	if x != nil {
+		return x.CreatedNs
+	}
+	return 0
+}
+
+func (x *DataKey) GetMasterKey() []byte {
+	if x != nil {
+		return x.MasterKey
+	}
+	return nil
+}
+
+type ServerKeys struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          uint32                 `protobuf:"varint,1,opt,name=node,proto3" json:"node,omitempty"`
+	Report        *KeyReport             `protobuf:"bytes,2,opt,name=report,proto3" json:"report,omitempty"` // absent if the server is silent
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerKeys) Reset() {
+	*x = ServerKeys{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerKeys) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerKeys) ProtoMessage() {}
+
+func (x *ServerKeys) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerKeys.ProtoReflect.Descriptor instead.
+func (*ServerKeys) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+}
+
+func (x *ServerKeys) GetNode() uint32 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
+}
+
+func (x *ServerKeys) GetReport() *KeyReport {
+	if x != nil {
+		return x.Report
+	}
+	return nil
+}
+
+// KeyReport is the part of a server's heartbeat that concerns encryption.
+type KeyReport struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	MasterKey     []byte                 `protobuf:"bytes,1,opt,name=master_key,json=masterKey,proto3" json:"master_key,omitempty"`           // fingerprint; empty if it has none
+	PlainReplica  bool                   `protobuf:"varint,2,opt,name=plain_replica,json=plainReplica,proto3" json:"plain_replica,omitempty"` // it has a replica that is not encrypted
+	NoRestriper   bool                   `protobuf:"varint,3,opt,name=no_restriper,json=noRestriper,proto3" json:"no_restriper,omitempty"`    // it rewrites no stripes while it leads
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *KeyReport) Reset() {
+	*x = KeyReport{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *KeyReport) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*KeyReport) ProtoMessage() {}
+
+func (x *KeyReport) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
+func (*KeyReport) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+}
+
+func (x *KeyReport) GetMasterKey() []byte {
+	if x != nil {
+		return x.MasterKey
+	}
+	return nil
+}
+
+func (x *KeyReport) GetPlainReplica() bool {
+	if x != nil {
+		return x.PlainReplica
+	}
+	return false
+}
+
+func (x *KeyReport) GetNoRestriper() bool {
+	if x != nil {
+		return x.NoRestriper
+	}
+	return false
+}
+
 // SpaceRequest reports and extends a session's space reservation. Spent, limit and need count the
 // bytes of shards since the session began, so requests may be lost, repeated or reordered.
 type SpaceRequest struct {
@@ -5845,7 +6291,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5857,7 +6303,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5870,7 +6316,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -5913,7 +6359,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5925,7 +6371,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5938,7 +6384,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -5982,7 +6428,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5994,7 +6440,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6007,7 +6453,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -6050,7 +6496,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6062,7 +6508,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6075,7 +6521,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -6112,7 +6558,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6124,7 +6570,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6137,7 +6583,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -6195,13 +6641,14 @@ type StatusReply struct {
 	Backups         uint32                 `protobuf:"varint,16,opt,name=backups,proto3" json:"backups,omitempty"`                                          // complete ones
 	LastBackupNs    int64                  `protobuf:"fixed64,17,opt,name=last_backup_ns,json=lastBackupNs,proto3" json:"last_backup_ns,omitempty"`         // when the newest of them was started
 	BackupHeldBytes uint64                 `protobuf:"varint,18,opt,name=backup_held_bytes,json=backupHeldBytes,proto3" json:"backup_held_bytes,omitempty"` // freed data that backups retain
+	MasterKey       []byte                 `protobuf:"bytes,19,opt,name=master_key,json=masterKey,proto3" json:"master_key,omitempty"`                      // fingerprint of the key that encrypts the replica
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6213,7 +6660,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6226,7 +6673,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -6355,6 +6802,13 @@ func (x *StatusReply) GetBackupHeldBytes() uint64 {
 	return 0
 }
 
+func (x *StatusReply) GetMasterKey() []byte {
+	if x != nil {
+		return x.MasterKey
+	}
+	return nil
+}
+
 // Admin asks for a change. Which server carries it out is part of the verb: the one that
 // is asked, or the leader.
 type Admin struct {
@@ -6379,7 +6833,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6391,7 +6845,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6404,7 +6858,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -6517,7 +6971,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6529,7 +6983,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6542,7 +6996,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -6588,7 +7042,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6600,7 +7054,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6613,7 +7067,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -6671,7 +7125,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6683,7 +7137,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6696,7 +7150,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *OpStats) GetName() string {
@@ -6737,7 +7191,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6749,7 +7203,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6762,7 +7216,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -6792,7 +7246,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6804,7 +7258,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6817,7 +7271,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -6858,7 +7312,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6870,7 +7324,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6883,7 +7337,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -6903,7 +7357,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6915,7 +7369,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6928,7 +7382,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -6962,7 +7416,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6974,7 +7428,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6987,7 +7441,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -7060,7 +7514,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7072,7 +7526,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7085,7 +7539,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *OpStage) GetName() string {
@@ -7137,7 +7591,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7149,7 +7603,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7162,7 +7616,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -7212,7 +7666,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7224,7 +7678,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7237,7 +7691,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -7289,7 +7743,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7301,7 +7755,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7314,7 +7768,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -7468,7 +7922,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7480,7 +7934,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7493,7 +7947,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -7525,7 +7979,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7537,7 +7991,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7550,7 +8004,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -7601,13 +8055,14 @@ type Raft struct {
 	Messages      [][]byte               `protobuf:"bytes,1,rep,name=messages,proto3" json:"messages,omitempty"`
 	Addr          string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"`              // at which the sender is reached: the receiver may not know it yet
 	Recoveries    uint32                 `protobuf:"varint,3,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // the recovery count of the sender's state
+	Encrypted     bool                   `protobuf:"varint,4,opt,name=encrypted,proto3" json:"encrypted,omitempty"`   // only an encrypted replica may accept the messages
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7619,7 +8074,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7632,7 +8087,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -7656,6 +8111,13 @@ func (x *Raft) GetRecoveries() uint32 {
 	return 0
 }
 
+func (x *Raft) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
 // Snapshot is one piece of a state being sent to a voter; pairs of key and
 // value are in the payload, each a 4-byte little-endian length and the bytes.
 type Snapshot struct {
@@ -7667,13 +8129,14 @@ type Snapshot struct {
 	Message       []byte                 `protobuf:"bytes,5,opt,name=message,proto3" json:"message,omitempty"`        // with last: the raft message that the snapshot belongs to
 	Addr          string                 `protobuf:"bytes,6,opt,name=addr,proto3" json:"addr,omitempty"`              // with last: at which the sender is reached
 	Recoveries    uint32                 `protobuf:"varint,7,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // the recovery count of the state
+	Encrypted     bool                   `protobuf:"varint,8,opt,name=encrypted,proto3" json:"encrypted,omitempty"`   // only an encrypted replica may accept the state
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7685,7 +8148,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7698,7 +8161,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -7750,6 +8213,13 @@ func (x *Snapshot) GetRecoveries() uint32 {
 	return 0
 }
 
+func (x *Snapshot) GetEncrypted() bool {
+	if x != nil {
+		return x.Encrypted
+	}
+	return false
+}
+
 type ShardKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	StripeSession uint64                 `protobuf:"varint,1,opt,name=stripe_session,json=stripeSession,proto3" json:"stripe_session,omitempty"`
@@ -7761,7 +8231,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7773,7 +8243,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7786,7 +8256,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -7824,7 +8294,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7836,7 +8306,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7849,7 +8319,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -7900,7 +8370,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7912,7 +8382,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7925,7 +8395,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -7965,7 +8435,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7977,7 +8447,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7990,7 +8460,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -8010,7 +8480,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8022,7 +8492,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8035,7 +8505,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -8063,7 +8533,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8075,7 +8545,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8088,7 +8558,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -8124,7 +8594,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8136,7 +8606,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8149,7 +8619,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -8190,7 +8660,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8202,7 +8672,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8215,7 +8685,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -8236,7 +8706,7 @@ var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
-	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\xca\x02\n" +
+	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\xc9\x03\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -8252,7 +8722,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"recoveries\x12)\n" +
 	"\x10cluster_identity\x18\n" +
 	" \x01(\fR\x0fclusterIdentity\x12\x16\n" +
-	"\x06serial\x18\v \x01(\bR\x06serial\"W\n" +
+	"\x06serial\x18\v \x01(\bR\x06serial\x12\x1d\n" +
+	"\n" +
+	"master_key\x18\f \x01(\fR\tmasterKey\x12.\n" +
+	"\x13previous_master_key\x18\r \x01(\fR\x11previousMasterKey\x12.\n" +
+	"\x13required_master_key\x18\x0e \x01(\fR\x11requiredMasterKey\"W\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
@@ -8724,7 +9198,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xd8\x03\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\x86\x04\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -8740,7 +9214,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	" \x01(\bR\x04last\x121\n" +
 	"\x05space\x18\v \x01(\v2\x1b.claudefs.wire.SpaceRequestR\x05space\x12\x1a\n" +
 	"\bidentity\x18\f \x01(\fR\bidentity\x120\n" +
-	"\agateway\x18\r \x01(\v2\x16.claudefs.wire.GatewayR\agateway\"\x8a\x01\n" +
+	"\agateway\x18\r \x01(\v2\x16.claudefs.wire.GatewayR\agateway\x12,\n" +
+	"\x04keys\x18\x0e \x01(\v2\x18.claudefs.wire.KeyReportR\x04keys\"\x8a\x01\n" +
 	"\aGateway\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +
@@ -8793,7 +9268,42 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\vBackupReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\x04R\x02id\"b\n" +
+	"\x02id\x18\x03 \x01(\x04R\x02id\"\x84\x01\n" +
+	"\x04Keys\x122\n" +
+	"\x06action\x18\x01 \x01(\x0e2\x1a.claudefs.wire.Keys.ActionR\x06action\x12\x1a\n" +
+	"\breplaces\x18\x02 \x01(\rR\breplaces\",\n" +
+	"\x06Action\x12\n" +
+	"\n" +
+	"\x06STATUS\x10\x00\x12\n" +
+	"\n" +
+	"\x06GROUPS\x10\x01\x12\n" +
+	"\n" +
+	"\x06ROTATE\x10\x02\"\xd1\x01\n" +
+	"\tKeysReply\x12/\n" +
+	"\x06groups\x18\x01 \x03(\v2\x17.claudefs.wire.GroupKeyR\x06groups\x12*\n" +
+	"\x04keys\x18\x02 \x03(\v2\x16.claudefs.wire.DataKeyR\x04keys\x123\n" +
+	"\aservers\x18\x03 \x03(\v2\x19.claudefs.wire.ServerKeysR\aservers\x12\x1a\n" +
+	"\bblockers\x18\x04 \x03(\tR\bblockers\x12\x16\n" +
+	"\x06leader\x18\x05 \x01(\rR\x06leader\"F\n" +
+	"\bGroupKey\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\rR\x05group\x12\x12\n" +
+	"\x04salt\x18\x02 \x01(\fR\x04salt\x12\x10\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"W\n" +
+	"\aDataKey\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
+	"\n" +
+	"created_ns\x18\x02 \x01(\x10R\tcreatedNs\x12\x1d\n" +
+	"\n" +
+	"master_key\x18\x03 \x01(\fR\tmasterKey\"R\n" +
+	"\n" +
+	"ServerKeys\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\rR\x04node\x120\n" +
+	"\x06report\x18\x02 \x01(\v2\x18.claudefs.wire.KeyReportR\x06report\"r\n" +
+	"\tKeyReport\x12\x1d\n" +
+	"\n" +
+	"master_key\x18\x01 \x01(\fR\tmasterKey\x12#\n" +
+	"\rplain_replica\x18\x02 \x01(\bR\fplainReplica\x12!\n" +
+	"\fno_restriper\x18\x03 \x01(\bR\vnoRestriper\"b\n" +
 	"\fSpaceRequest\x12\x14\n" +
 	"\x05spent\x18\x01 \x01(\x04R\x05spent\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x12\n" +
@@ -8825,7 +9335,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"inlineFull\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x19\n" +
 	"\blease_ms\x18\x04 \x01(\rR\aleaseMs\x12/\n" +
-	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\"\xf7\x04\n" +
+	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\"\x96\x05\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -8849,7 +9359,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bgateways\x18\x0f \x03(\v2\x16.claudefs.wire.GatewayR\bgateways\x12\x18\n" +
 	"\abackups\x18\x10 \x01(\rR\abackups\x12$\n" +
 	"\x0elast_backup_ns\x18\x11 \x01(\x10R\flastBackupNs\x12*\n" +
-	"\x11backup_held_bytes\x18\x12 \x01(\x04R\x0fbackupHeldBytes\"\xc1\x02\n" +
+	"\x11backup_held_bytes\x18\x12 \x01(\x04R\x0fbackupHeldBytes\x12\x1d\n" +
+	"\n" +
+	"master_key\x18\x13 \x01(\fR\tmasterKey\"\xc1\x02\n" +
 	"\x05Admin\x12\x12\n" +
 	"\x04verb\x18\x01 \x01(\rR\x04verb\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\rR\x06device\x12\x12\n" +
@@ -8960,13 +9472,14 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\aextents\x18\x03 \x01(\x04R\aextents\x12\x18\n" +
 	"\astripes\x18\x04 \x01(\x04R\astripes\x12\x16\n" +
 	"\x06faults\x18\x05 \x01(\x04R\x06faults\x12\x1a\n" +
-	"\bexamples\x18\x06 \x03(\tR\bexamples\"V\n" +
+	"\bexamples\x18\x06 \x03(\tR\bexamples\"t\n" +
 	"\x04Raft\x12\x1a\n" +
 	"\bmessages\x18\x01 \x03(\fR\bmessages\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1e\n" +
 	"\n" +
 	"recoveries\x18\x03 \x01(\rR\n" +
-	"recoveries\"\xac\x01\n" +
+	"recoveries\x12\x1c\n" +
+	"\tencrypted\x18\x04 \x01(\bR\tencrypted\"\xca\x01\n" +
 	"\bSnapshot\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
@@ -8976,7 +9489,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04addr\x18\x06 \x01(\tR\x04addr\x12\x1e\n" +
 	"\n" +
 	"recoveries\x18\a \x01(\rR\n" +
-	"recoveries\"n\n" +
+	"recoveries\x12\x1c\n" +
+	"\tencrypted\x18\b \x01(\bR\tencrypted\"n\n" +
 	"\bShardKey\x12%\n" +
 	"\x0estripe_session\x18\x01 \x01(\x04R\rstripeSession\x12%\n" +
 	"\x0estripe_counter\x18\x02 \x01(\x04R\rstripeCounter\x12\x14\n" +
@@ -9023,216 +9537,229 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 	return file_wire_wirepb_wire_proto_rawDescData
 }
 
-var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 93)
+var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 99)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
-	(*Hello)(nil),           // 2: claudefs.wire.Hello
-	(*Error)(nil),           // 3: claudefs.wire.Error
-	(*Empty)(nil),           // 4: claudefs.wire.Empty
-	(*Attr)(nil),            // 5: claudefs.wire.Attr
-	(*Extent)(nil),          // 6: claudefs.wire.Extent
-	(*PGEpoch)(nil),         // 7: claudefs.wire.PGEpoch
-	(*Op)(nil),              // 8: claudefs.wire.Op
-	(*Command)(nil),         // 9: claudefs.wire.Command
-	(*Result)(nil),          // 10: claudefs.wire.Result
-	(*Reply)(nil),           // 11: claudefs.wire.Reply
-	(*Query)(nil),           // 12: claudefs.wire.Query
-	(*StripeRef)(nil),       // 13: claudefs.wire.StripeRef
-	(*StripeInfo)(nil),      // 14: claudefs.wire.StripeInfo
-	(*Window)(nil),          // 15: claudefs.wire.Window
-	(*GroupUsage)(nil),      // 16: claudefs.wire.GroupUsage
-	(*Dirent)(nil),          // 17: claudefs.wire.Dirent
-	(*Statfs)(nil),          // 18: claudefs.wire.Statfs
-	(*Freed)(nil),           // 19: claudefs.wire.Freed
-	(*Answer)(nil),          // 20: claudefs.wire.Answer
-	(*Quota)(nil),           // 21: claudefs.wire.Quota
-	(*Volume)(nil),          // 22: claudefs.wire.Volume
-	(*DirSnapshot)(nil),     // 23: claudefs.wire.DirSnapshot
-	(*Schedule)(nil),        // 24: claudefs.wire.Schedule
-	(*BackupRecord)(nil),    // 25: claudefs.wire.BackupRecord
-	(*Version)(nil),         // 26: claudefs.wire.Version
-	(*Link)(nil),            // 27: claudefs.wire.Link
-	(*Xattr)(nil),           // 28: claudefs.wire.Xattr
-	(*ScannedInode)(nil),    // 29: claudefs.wire.ScannedInode
-	(*ExtentRow)(nil),       // 30: claudefs.wire.ExtentRow
-	(*Opened)(nil),          // 31: claudefs.wire.Opened
-	(*Lock)(nil),            // 32: claudefs.wire.Lock
-	(*Change)(nil),          // 33: claudefs.wire.Change
-	(*Consumer)(nil),        // 34: claudefs.wire.Consumer
-	(*SessionInfo)(nil),     // 35: claudefs.wire.SessionInfo
-	(*Watch)(nil),           // 36: claudefs.wire.Watch
-	(*Ack)(nil),             // 37: claudefs.wire.Ack
-	(*WatchReply)(nil),      // 38: claudefs.wire.WatchReply
-	(*Recall)(nil),          // 39: claudefs.wire.Recall
-	(*WaitLock)(nil),        // 40: claudefs.wire.WaitLock
-	(*CA)(nil),              // 41: claudefs.wire.CA
-	(*Token)(nil),           // 42: claudefs.wire.Token
-	(*Enrolled)(nil),        // 43: claudefs.wire.Enrolled
-	(*Enrol)(nil),           // 44: claudefs.wire.Enrol
-	(*EnrolReply)(nil),      // 45: claudefs.wire.EnrolReply
-	(*JoinQuery)(nil),       // 46: claudefs.wire.JoinQuery
-	(*JoinOffer)(nil),       // 47: claudefs.wire.JoinOffer
-	(*Node)(nil),            // 48: claudefs.wire.Node
-	(*Device)(nil),          // 49: claudefs.wire.Device
-	(*Slot)(nil),            // 50: claudefs.wire.Slot
-	(*PG)(nil),              // 51: claudefs.wire.PG
-	(*Map)(nil),             // 52: claudefs.wire.Map
-	(*Settings)(nil),        // 53: claudefs.wire.Settings
-	(*Job)(nil),             // 54: claudefs.wire.Job
-	(*Heartbeat)(nil),       // 55: claudefs.wire.Heartbeat
-	(*Gateway)(nil),         // 56: claudefs.wire.Gateway
-	(*Gateways)(nil),        // 57: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),   // 58: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),       // 59: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),      // 60: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil), // 61: claudefs.wire.AccessKeysReply
-	(*Backup)(nil),          // 62: claudefs.wire.Backup
-	(*BackupReply)(nil),     // 63: claudefs.wire.BackupReply
-	(*SpaceRequest)(nil),    // 64: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),      // 65: claudefs.wire.SpaceGrant
-	(*Replica)(nil),         // 66: claudefs.wire.Replica
-	(*Fill)(nil),            // 67: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),  // 68: claudefs.wire.HeartbeatReply
-	(*StatusReply)(nil),     // 69: claudefs.wire.StatusReply
-	(*Admin)(nil),           // 70: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 71: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 72: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 73: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 74: claudefs.wire.HotDir
-	(*Trace)(nil),           // 75: claudefs.wire.Trace
-	(*Slow)(nil),            // 76: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 77: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 78: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 79: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 80: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),    // 81: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),      // 82: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 83: claudefs.wire.ReportShard
-	(*CheckReply)(nil),      // 84: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 85: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 86: claudefs.wire.Snapshot
-	(*ShardKey)(nil),        // 87: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 88: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 89: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 90: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 91: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 92: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 93: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 94: claudefs.wire.ListShardsReply
+	(Keys_Action)(0),        // 2: claudefs.wire.Keys.Action
+	(*Hello)(nil),           // 3: claudefs.wire.Hello
+	(*Error)(nil),           // 4: claudefs.wire.Error
+	(*Empty)(nil),           // 5: claudefs.wire.Empty
+	(*Attr)(nil),            // 6: claudefs.wire.Attr
+	(*Extent)(nil),          // 7: claudefs.wire.Extent
+	(*PGEpoch)(nil),         // 8: claudefs.wire.PGEpoch
+	(*Op)(nil),              // 9: claudefs.wire.Op
+	(*Command)(nil),         // 10: claudefs.wire.Command
+	(*Result)(nil),          // 11: claudefs.wire.Result
+	(*Reply)(nil),           // 12: claudefs.wire.Reply
+	(*Query)(nil),           // 13: claudefs.wire.Query
+	(*StripeRef)(nil),       // 14: claudefs.wire.StripeRef
+	(*StripeInfo)(nil),      // 15: claudefs.wire.StripeInfo
+	(*Window)(nil),          // 16: claudefs.wire.Window
+	(*GroupUsage)(nil),      // 17: claudefs.wire.GroupUsage
+	(*Dirent)(nil),          // 18: claudefs.wire.Dirent
+	(*Statfs)(nil),          // 19: claudefs.wire.Statfs
+	(*Freed)(nil),           // 20: claudefs.wire.Freed
+	(*Answer)(nil),          // 21: claudefs.wire.Answer
+	(*Quota)(nil),           // 22: claudefs.wire.Quota
+	(*Volume)(nil),          // 23: claudefs.wire.Volume
+	(*DirSnapshot)(nil),     // 24: claudefs.wire.DirSnapshot
+	(*Schedule)(nil),        // 25: claudefs.wire.Schedule
+	(*BackupRecord)(nil),    // 26: claudefs.wire.BackupRecord
+	(*Version)(nil),         // 27: claudefs.wire.Version
+	(*Link)(nil),            // 28: claudefs.wire.Link
+	(*Xattr)(nil),           // 29: claudefs.wire.Xattr
+	(*ScannedInode)(nil),    // 30: claudefs.wire.ScannedInode
+	(*ExtentRow)(nil),       // 31: claudefs.wire.ExtentRow
+	(*Opened)(nil),          // 32: claudefs.wire.Opened
+	(*Lock)(nil),            // 33: claudefs.wire.Lock
+	(*Change)(nil),          // 34: claudefs.wire.Change
+	(*Consumer)(nil),        // 35: claudefs.wire.Consumer
+	(*SessionInfo)(nil),     // 36: claudefs.wire.SessionInfo
+	(*Watch)(nil),           // 37: claudefs.wire.Watch
+	(*Ack)(nil),             // 38: claudefs.wire.Ack
+	(*WatchReply)(nil),      // 39: claudefs.wire.WatchReply
+	(*Recall)(nil),          // 40: claudefs.wire.Recall
+	(*WaitLock)(nil),        // 41: claudefs.wire.WaitLock
+	(*CA)(nil),              // 42: claudefs.wire.CA
+	(*Token)(nil),           // 43: claudefs.wire.Token
+	(*Enrolled)(nil),        // 44: claudefs.wire.Enrolled
+	(*Enrol)(nil),           // 45: claudefs.wire.Enrol
+	(*EnrolReply)(nil),      // 46: claudefs.wire.EnrolReply
+	(*JoinQuery)(nil),       // 47: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),       // 48: claudefs.wire.JoinOffer
+	(*Node)(nil),            // 49: claudefs.wire.Node
+	(*Device)(nil),          // 50: claudefs.wire.Device
+	(*Slot)(nil),            // 51: claudefs.wire.Slot
+	(*PG)(nil),              // 52: claudefs.wire.PG
+	(*Map)(nil),             // 53: claudefs.wire.Map
+	(*Settings)(nil),        // 54: claudefs.wire.Settings
+	(*Job)(nil),             // 55: claudefs.wire.Job
+	(*Heartbeat)(nil),       // 56: claudefs.wire.Heartbeat
+	(*Gateway)(nil),         // 57: claudefs.wire.Gateway
+	(*Gateways)(nil),        // 58: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),   // 59: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),       // 60: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),      // 61: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil), // 62: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),          // 63: claudefs.wire.Backup
+	(*BackupReply)(nil),     // 64: claudefs.wire.BackupReply
+	(*Keys)(nil),            // 65: claudefs.wire.Keys
+	(*KeysReply)(nil),       // 66: claudefs.wire.KeysReply
+	(*GroupKey)(nil),        // 67: claudefs.wire.GroupKey
+	(*DataKey)(nil),         // 68: claudefs.wire.DataKey
+	(*ServerKeys)(nil),      // 69: claudefs.wire.ServerKeys
+	(*KeyReport)(nil),       // 70: claudefs.wire.KeyReport
+	(*SpaceRequest)(nil),    // 71: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),      // 72: claudefs.wire.SpaceGrant
+	(*Replica)(nil),         // 73: claudefs.wire.Replica
+	(*Fill)(nil),            // 74: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),  // 75: claudefs.wire.HeartbeatReply
+	(*StatusReply)(nil),     // 76: claudefs.wire.StatusReply
+	(*Admin)(nil),           // 77: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 78: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 79: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 80: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 81: claudefs.wire.HotDir
+	(*Trace)(nil),           // 82: claudefs.wire.Trace
+	(*Slow)(nil),            // 83: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 84: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 85: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 86: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 87: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),    // 88: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 89: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 90: claudefs.wire.ReportShard
+	(*CheckReply)(nil),      // 91: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 92: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 93: claudefs.wire.Snapshot
+	(*ShardKey)(nil),        // 94: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 95: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 96: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 97: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 98: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 99: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 100: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 101: claudefs.wire.ListShardsReply
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
-	5,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
-	6,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
-	6,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
-	7,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	48,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	49,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	51,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	54,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
-	32,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
-	41,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
-	42,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
-	43,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	53,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
-	21,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
-	8,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
-	5,   // 15: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
-	5,   // 16: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
-	5,   // 17: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
-	10,  // 18: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
-	13,  // 19: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
-	32,  // 20: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
-	13,  // 21: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
-	5,   // 22: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
-	5,   // 23: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
-	5,   // 24: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
-	17,  // 25: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
-	6,   // 26: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
-	18,  // 27: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	52,  // 28: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
-	19,  // 29: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
-	14,  // 30: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
-	15,  // 31: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
-	15,  // 32: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
-	16,  // 33: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
-	32,  // 34: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
-	33,  // 35: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
-	34,  // 36: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
-	35,  // 37: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	42,  // 38: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	43,  // 39: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
-	31,  // 40: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
-	21,  // 41: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
-	22,  // 42: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
-	23,  // 43: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
-	24,  // 44: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
-	25,  // 45: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
-	29,  // 46: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
-	30,  // 47: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
-	21,  // 48: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
-	26,  // 49: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
-	5,   // 50: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
-	26,  // 51: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
-	26,  // 52: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
-	26,  // 53: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
-	27,  // 54: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
-	28,  // 55: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
-	6,   // 56: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
-	5,   // 57: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	6,   // 58: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	5,   // 59: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	6,   // 60: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	37,  // 61: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	5,   // 62: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	39,  // 63: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	32,  // 64: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	46,  // 65: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	47,  // 66: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	50,  // 67: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	48,  // 68: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	49,  // 69: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	51,  // 70: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	54,  // 71: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	53,  // 72: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	48,  // 73: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	49,  // 74: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	67,  // 75: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	66,  // 76: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	64,  // 77: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	56,  // 78: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	56,  // 79: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 80: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	59,  // 81: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	59,  // 82: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 83: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	65,  // 84: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	52,  // 85: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	18,  // 86: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	16,  // 87: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	56,  // 88: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	73,  // 89: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	74,  // 90: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	73,  // 91: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	77,  // 92: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	78,  // 93: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	79,  // 94: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	82,  // 95: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	67,  // 96: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	81,  // 97: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	87,  // 98: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	87,  // 99: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	87,  // 100: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	87,  // 101: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	87,  // 102: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	87,  // 103: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	93,  // 104: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	105, // [105:105] is the sub-list for method output_type
-	105, // [105:105] is the sub-list for method input_type
-	105, // [105:105] is the sub-list for extension type_name
-	105, // [105:105] is the sub-list for extension extendee
-	0,   // [0:105] is the sub-list for field type_name
+	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
+	7,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
+	7,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
+	8,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
+	49,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	50,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	52,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	55,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	33,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
+	42,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
+	43,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
+	44,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
+	54,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	22,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
+	9,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
+	6,   // 15: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
+	6,   // 16: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
+	6,   // 17: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
+	11,  // 18: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
+	14,  // 19: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
+	33,  // 20: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
+	14,  // 21: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
+	6,   // 22: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
+	6,   // 23: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
+	6,   // 24: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
+	18,  // 25: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
+	7,   // 26: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
+	19,  // 27: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
+	53,  // 28: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	20,  // 29: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
+	15,  // 30: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
+	16,  // 31: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
+	16,  // 32: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
+	17,  // 33: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
+	33,  // 34: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
+	34,  // 35: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
+	35,  // 36: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
+	36,  // 37: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
+	43,  // 38: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	44,  // 39: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	32,  // 40: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
+	22,  // 41: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
+	23,  // 42: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
+	24,  // 43: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
+	25,  // 44: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
+	26,  // 45: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
+	30,  // 46: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
+	31,  // 47: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
+	22,  // 48: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
+	27,  // 49: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
+	6,   // 50: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
+	27,  // 51: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
+	27,  // 52: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
+	27,  // 53: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
+	28,  // 54: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
+	29,  // 55: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
+	7,   // 56: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
+	6,   // 57: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	7,   // 58: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	6,   // 59: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	7,   // 60: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	38,  // 61: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	6,   // 62: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	40,  // 63: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	33,  // 64: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	47,  // 65: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	48,  // 66: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	51,  // 67: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	49,  // 68: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	50,  // 69: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	52,  // 70: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	55,  // 71: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	54,  // 72: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	49,  // 73: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	50,  // 74: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	74,  // 75: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	73,  // 76: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	71,  // 77: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	57,  // 78: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	70,  // 79: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
+	57,  // 80: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 81: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	60,  // 82: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	60,  // 83: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 84: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 85: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	67,  // 86: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	68,  // 87: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	69,  // 88: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	70,  // 89: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	72,  // 90: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	53,  // 91: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	19,  // 92: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	17,  // 93: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	57,  // 94: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	80,  // 95: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	81,  // 96: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	80,  // 97: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	84,  // 98: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	85,  // 99: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	86,  // 100: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	89,  // 101: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	74,  // 102: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	88,  // 103: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	94,  // 104: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	94,  // 105: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	94,  // 106: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	94,  // 107: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	94,  // 108: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	94,  // 109: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	100, // 110: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	111, // [111:111] is the sub-list for method output_type
+	111, // [111:111] is the sub-list for method input_type
+	111, // [111:111] is the sub-list for extension type_name
+	111, // [111:111] is the sub-list for extension extendee
+	0,   // [0:111] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -9245,8 +9772,8 @@ func file_wire_wirepb_wire_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
-			NumEnums:      2,
-			NumMessages:   93,
+			NumEnums:      3,
+			NumMessages:   99,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
