@@ -29,6 +29,8 @@ const (
 type Config struct {
 	Maps *MapCache
 	Pool *wire.Pool // The caller closes it after the Client.
+	// FetchKeys requests the keys of all encrypted groups from the leader.
+	FetchKeys func(context.Context) (GroupKeys, error)
 	// CacheBytes is the size of the stripe cache for repeated small reads. With 0, the cache serves
 	// only prefetching and degraded reads.
 	CacheBytes int64
@@ -74,6 +76,8 @@ type Client struct {
 	cache   stripeCache
 	reports *reports
 	codecs  ec.Codecs
+	keys    keyCache
+	sealed  BufferPool // encrypted copies of the stripes that are being written
 	parity  BufferPool
 	scratch BufferPool // parts that cannot be received in place
 
@@ -88,6 +92,7 @@ func New(ctx context.Context, cfg Config) *Client {
 		ReadTimeout: DefaultReadTimeout, SpaceTimeout: DefaultSpaceTimeout,
 		cfg: cfg, maps: cfg.Maps, stats: cfg.Stats, log: cfg.Logger,
 		hedging: newHedging(), cache: stripeCache{limit: cfg.CacheBytes}, reports: newReports(),
+		keys: keyCache{fetching: make(chan struct{}, 1)},
 	}
 	if c.stats == nil {
 		c.stats = &Stats{}

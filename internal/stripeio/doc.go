@@ -16,6 +16,12 @@
 // changes after it is written. A part is a block-aligned range of one shard, the unit of a fetch. A
 // hedge is a reconstruction from K other shards that races with a slow fetch.
 //
+// # Encryption
+//
+// A stripe in an encrypted group is encrypted before it is encoded, with AES-256-CTR under a key
+// derived from the group's key and the stripe's ID. Put takes a new ID for every attempt, so each
+// key encrypts one plain text. Everything below Read, including the cache, handles cipher text.
+//
 // # Buffers
 //
 // Whole blocks are received directly into the caller's buffer. A fetch or hedge that loses its race
@@ -23,8 +29,9 @@
 //
 // # Lock order
 //
-//	MapCache.refreshing (held across a request)
-//	  MapCache.mu
+//	keyCache.fetching (held across a request)
+//	  MapCache.refreshing (held across a request)
+//	    MapCache.mu
 //	hedge.mu
 //	  stripeRead.mu
 //	    deviceSet.mu, slowDevices.mu

@@ -41,6 +41,9 @@ func newFixture(t *testing.T, cfg Config) *fixture {
 	go srv.Serve(ln)
 	t.Cleanup(func() { srv.Close() })
 	m := &cfs.Map{Groups: []cfs.PG{{ID: 1, Epoch: 1, Geometry: cfs.Geometry{K: 4, M: 2}, Writable: true}}}
+	if cfg.FetchKeys != nil {
+		m.Groups[0].Key = 1
+	}
 	for i := range 6 {
 		m.Nodes = append(m.Nodes, cfs.Node{ID: device(i).Node(), Addr: ln.Addr().String(), State: cfs.StateUp})
 		m.Devices = append(m.Devices, cfs.Device{ID: device(i), State: cfs.StateUp})

@@ -40,7 +40,7 @@ func (c *Client) Prefetch(extents []cfs.Extent, budget int) int {
 
 // readCached serves the reads of one stripe from the cache, loading the stripe if that pays off. It
 // returns false if the caller has to fetch the shards. total is the size of the whole request.
-func (c *Client) readCached(ctx context.Context, reads []shardRead, total int) bool {
+func (c *Client) readCached(ctx context.Context, reads []shardRead, total int, key *stripeCipher) bool {
 	rd := &reads[0]
 	if rd.group == nil || rd.cacheFill {
 		return false
@@ -67,10 +67,11 @@ func (c *Client) readCached(ctx context.Context, reads []shardRead, total int) b
 		rd.err = e.err
 		return errors.Is(e.err, ErrShardMissing) // Otherwise the requested shards may be readable.
 	}
-	size := rd.group.Geometry.ShardSize(rd.extent.StripeLen)
 	for i := range reads {
-		r := &reads[i].r
-		copy(reads[i].dst, e.data[uint32(r.Shard)*size+r.DataOff:][:r.DataLen])
+		if r := &reads[i]; r.group != nil {
+			off := r.stripeOff()
+			key.apply(r.dst, e.data[off:][:r.r.DataLen], off)
+		}
 	}
 	return true
 }

@@ -44,7 +44,7 @@ type IDSource interface {
 // overwrites up to Padding bytes of buf after the first n.
 //
 // Put tries other groups until ctx ends. It returns cfs.NoSpace if the devices are full. The caller
-// limits the number of concurrent calls, each of which holds a parity buffer.
+// limits the number of concurrent calls, each of which holds a parity buffer and an encrypted copy.
 func (c *Client) Put(ctx context.Context, ids IDSource, buf []byte, n int) (cfs.Extent, cfs.PGEpoch, error) {
 	start := time.Now()
 	var fullSince time.Time
@@ -135,6 +135,16 @@ func (c *Client) putShards(ctx context.Context, g *cfs.PG, id cfs.StripeID, buf 
 	codec, err := c.codecs.For(g.Geometry)
 	if err != nil {
 		return err
+	}
+	key, err := c.cipherFor(ctx, g, id)
+	if err != nil {
+		return err
+	}
+	if key != nil { // buf stays in plain text, for readers and for a retry under another ID.
+		sealed := c.sealed.Get(ec.StripeBytes(g.Geometry, n))
+		defer c.sealed.Put(sealed)
+		key.apply(sealed, buf[:n], 0)
+		buf = sealed
 	}
 	shards := make([][]byte, 0, g.Geometry.Total())
 	if shards, err = ec.Split(shards, g.Geometry, n, buf[:ec.StripeBytes(g.Geometry, n)]); err != nil {

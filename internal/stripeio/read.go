@@ -109,9 +109,26 @@ func sameExtent(reads []shardRead) int {
 // readStripe runs the reads of one stripe and stores each one's error in it. total is the size of
 // the request to which they belong.
 func (c *Client) readStripe(ctx context.Context, reads []shardRead, total int, confirmed bool) {
-	if !confirmed && c.readCached(ctx, reads, total) {
+	var key *stripeCipher
+	if rd := &reads[0]; !rd.cacheFill { // The cache holds cipher text.
+		if key, rd.err = c.cipherFor(ctx, rd.group, rd.extent.Stripe); rd.err != nil {
+			return
+		}
+	}
+	if !confirmed && c.readCached(ctx, reads, total, key) {
 		return
 	}
+	// Until all fetches have ended, a reconstruction may need the cipher text in any destination.
+	c.fetchStripe(ctx, reads, confirmed)
+	for i := range reads {
+		if rd := &reads[i]; key != nil && rd.err == nil {
+			key.apply(rd.dst, rd.dst, rd.stripeOff())
+		}
+	}
+}
+
+// fetchStripe fetches or reconstructs the stored bytes for the reads of one stripe.
+func (c *Client) fetchStripe(ctx context.Context, reads []shardRead, confirmed bool) {
 	for i := range reads {
 		c.allocPart(&reads[i])
 	}
