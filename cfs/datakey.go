@@ -21,12 +21,12 @@ type DataKey struct {
 type Encryption struct {
 	// Key is the key of all writable groups.
 	Key KeyID
-	// FirstGroup is the lowest ID of an encrypted group that may be writable. A recovery raises it,
-	// so that its stripes never share a key stream with those of another history.
+	// FirstGroup is the lowest ID of a group that may be writable. A recovery raises it, so that new
+	// stripes never share a group or a key stream with those of another history.
 	FirstGroup PGID
 }
 
 // MayWrite reports whether a group may take new stripes.
 func (e Encryption) MayWrite(g *PG) bool {
-	return g.Key == e.Key && (g.Key == 0 || g.ID == 0 || g.ID >= e.FirstGroup)
+	return g.Key == e.Key && g.ID >= e.FirstGroup
 }

@@ -137,7 +137,7 @@ const (
 	// OpDropBackup forgets a backup {Index: its ID}. OpReap frees the stripes that only it retained.
 	OpDropBackup
 	// OpAddDataKey stores a key and makes it the current one {Value: DataKey.Secret}. NoSpace is
-	// MaxDataKeys.
+	// MaxDataKeys. With {Index: a KeyID} it only replaces the secret of that key.
 	OpAddDataKey
 
 	opKindEnd

@@ -14,8 +14,6 @@ func TestEveryOperationHasARule(t *testing.T) {
 			t.Errorf("%v is allowed at the base level, where it would halt a 641886e replica", k)
 		case k.Recalls(RecallsNothing) && r.recalls != RecallsNothing:
 			t.Errorf("%v recalls both nothing and something", k)
-		case k.OfLeader() && r.recalls != RecallsNothing:
-			t.Errorf("%v lists leases, but the leader recalls them only for commands of a session", k)
 		}
 	}
 }

@@ -11,7 +11,7 @@ func (t *tx) accessed(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	}
 	if n.AtimeDue(op.Attr.AtimeNS) {
 		n.AtimeNS = op.Attr.AtimeNS
-		t.set(inodeKey(n.Ino), t.encode().inode(n))
+		t.storeInode(n)
 	}
 	res.Attr = n.Attr
 	return cfs.KindOK

@@ -140,6 +140,7 @@ func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
+	t.changedXattr(n, op.Name)
 	t.touch(n)
 	res.Attr = n.Attr
 	return cfs.KindOK
@@ -201,6 +202,7 @@ func (t *tx) removeXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	}
 	t.del(key)
 	n.flags &^= aclFlag(op.Name)
+	t.changedXattr(n, op.Name)
 	t.touch(n)
 	res.Attr = n.Attr
 	return cfs.KindOK

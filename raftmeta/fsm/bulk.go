@@ -60,7 +60,8 @@ func BulkLoad(r Reader, b BulkTree, set func(key, val []byte) error) error {
 	t.addMark(markInodes, inodes)
 	t.addMark(markNextIno, inodes)
 	t.setMark(markApplied, bulkIndex)
-	t.setMark(markLevel, uint64(cfs.MaxLevel))
+	t.raiseLevel(cfs.MaxLevel)
+	t.addVolumeUsage(0, 0, inodes)
 	if t.err != nil {
 		return t.err
 	}
@@ -80,13 +81,13 @@ func (b *BulkTree) entries(set func(key, val []byte) error) error {
 		return cmp.Or(set(direntKey(dir, name), val), set(indexKey(dir, name), val))
 	}
 	for i := range b.Dirs + 1 {
-		if err := entry(cfs.RootIno, b.dirName(i), dirent{b.dirIno(i), cfs.ModeDir}); err != nil {
+		if err := entry(cfs.RootIno, b.dirName(i), dirent{ino: b.dirIno(i), mode: cfs.ModeDir}); err != nil {
 			return err
 		}
 	}
 	for d := range b.Dirs + 1 {
 		for i := range b.files(d) {
-			if err := entry(b.dirIno(d), b.File(i), dirent{b.fileIno(d, i), cfs.ModeRegular}); err != nil {
+			if err := entry(b.dirIno(d), b.File(i), dirent{ino: b.fileIno(d, i), mode: cfs.ModeRegular}); err != nil {
 				return err
 			}
 		}
@@ -97,7 +98,7 @@ func (b *BulkTree) entries(set func(key, val []byte) error) error {
 // inodes sets the rows of all inodes but the root's.
 func (b *BulkTree) inodes(set func(key, val []byte) error) error {
 	for i := range b.Dirs + 1 {
-		n := &inode{parent: cfs.RootIno}
+		n := &inode{parent: cfs.RootIno, extended: true, born: bulkIndex, link: cfs.Link{Dir: cfs.RootIno, Name: b.dirName(i)}}
 		n.Attr = cfs.Attr{Ino: b.dirIno(i), Mode: cfs.ModeDir | 0o755, Nlink: 2, Size: cfs.BlockSize, Map: 1, Gen: bulkIndex}
 		if err := set(inodeKey(n.Ino), encodeInode(n)); err != nil {
 			return err
@@ -105,7 +106,7 @@ func (b *BulkTree) inodes(set func(key, val []byte) error) error {
 	}
 	for d := range b.Dirs + 1 {
 		for i := range b.files(d) {
-			n := &inode{}
+			n := &inode{extended: true, born: bulkIndex, link: cfs.Link{Dir: b.dirIno(d), Name: b.File(i)}}
 			n.Attr = cfs.Attr{Ino: b.fileIno(d, i), Mode: cfs.ModeRegular | 0o644, Nlink: 1, Map: 1, Gen: bulkIndex}
 			if err := set(inodeKey(n.Ino), encodeInode(n)); err != nil {
 				return err

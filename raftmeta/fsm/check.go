@@ -36,7 +36,11 @@ func Check(r Reader) (*CheckReport, error) { return check(r, checkSlice) }
 
 func check(r Reader, slice int) (*CheckReport, error) {
 	c := &checker{t: &tx{kv: r}, slice: slice, marks: map[string]uint64{}, sessions: map[cfs.SessionID]*session{}, groups: map[cfs.PGID]*groupCount{}}
-	for _, part := range []func(){c.strays, c.cluster, c.identity, c.names, c.dirIndex, c.holds, c.locks, c.belongings, c.data, c.feed, c.counters, c.journal} {
+	c.volumeCounts, c.snapshotDirs = map[cfs.VolumeID]*volumeCount{}, map[cfs.Ino]bool{}
+	for _, part := range []func(){
+		c.strays, c.cluster, c.identity, c.names, c.dirIndex, c.linkRows, c.holds, c.locks, c.belongings,
+		c.snapshots, c.volumes, c.data, c.backups, c.feed, c.counters, c.journal,
+	} {
 		if part(); c.t.err != nil {
 			return nil, c.t.err
 		}
@@ -57,6 +61,10 @@ type checker struct {
 	inline   uint64 // bytes in inline extents
 	stored   uint64 // bytes in extents, as the inodes say
 	lockRows uint64
+
+	volumeCounts map[cfs.VolumeID]*volumeCount
+	snapshotDirs map[cfs.Ino]bool // inodes that are marked as having snapshots
+	parked       uint64           // stripes
 }
 
 // groupCount is a group and what was counted in it.
@@ -108,7 +116,7 @@ func u64of(b []byte) uint64 { return binary.BigEndian.Uint64(b) }
 func u32of(b []byte) uint32 { return binary.BigEndian.Uint32(b) }
 
 // prefixes are all there are, in order.
-const prefixes = "ACDEFGHIJKLMNPQRSTUVXZcdhiklq"
+const prefixes = "ACDEFGHIJKLMNPQRSTUVXYZbcdhiklnqsvwy"
 
 // strays looks for keys that nothing reads.
 func (c *checker) strays() {
@@ -135,7 +143,7 @@ func (c *checker) cluster() {
 	c.each(prefixMark, func(k, v []byte) {
 		switch name := string(k[1:]); {
 		case name == markCluster, name == markIdentity && len(v) == len(cfs.UUID{}):
-		case name == markUnindexed && len(v) > 9 && v[0] == prefixDirent:
+		case (name == markUnindexed || name == markUnlinked) && len(v) > 9 && v[0] == prefixDirent:
 		case len(v) != 8:
 			c.bad("counter %s has an invalid length of %d bytes", name, len(v))
 		default:
@@ -175,6 +183,9 @@ func (c *checker) cluster() {
 		c.groups[g.ID] = &groupCount{geometry: g.Geometry}
 		if c.t.checkGroup(g) != cfs.KindOK {
 			c.bad("group %+v violates the placement rule", *g)
+		}
+		if g.Key != 0 && !c.has(dataKeyKey(g.Key)) {
+			c.bad("group %d is encrypted with key %d, which does not exist", g.ID, g.Key)
 		}
 	})
 	c.sized(prefixJob, 5, func(k, v []byte) {
@@ -232,6 +243,7 @@ func (c *checker) inode(k, v []byte) *inode {
 	}
 	c.report.Inodes++
 	c.stored += n.stored
+	c.extension(n)
 	if n.Ino.Counter() >= c.marks[markNextIno] {
 		c.bad("inode %d is not below the next inode number %d", n.Ino, c.marks[markNextIno])
 	}
@@ -442,8 +454,6 @@ func (c *checker) counters() {
 		name string
 		want uint64
 	}{{markInodes, c.report.Inodes}, {markSessions, uint64(len(c.sessions))}, {markInline, c.inline}, {markRaw, raw}, {markLocks, c.lockRows}} {
-		if c.marks[m.name] != m.want {
-			c.bad("counter %s is %d, counted %d", m.name, c.marks[m.name], m.want)
-		}
+		c.counter(m.name, m.want)
 	}
 }

@@ -230,7 +230,7 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 		{"stored bytes", changeInode("a", func(n *inode) { n.stored++ }), "records 8199 stored bytes, but its extents cover 8198"},
 		{"stored bytes of a file without rows", func(x *tx) {
 			x.set(inodeKey(500), encodeInode(&inode{Attr: cfs.Attr{Ino: 500, Mode: cfs.ModeRegular, Nlink: 1, Map: 1}, stored: 3}))
-			x.set(direntKey(1, "z"), encodeDirent(dirent{500, cfs.ModeRegular}))
+			x.set(direntKey(1, "z"), encodeDirent(dirent{ino: 500, mode: cfs.ModeRegular}))
 			x.addMark(markInodes, 1)
 			x.setMark(markNextIno, 501)
 		}, "inodes record 12297 stored bytes, but extents cover 12294"},
@@ -239,9 +239,9 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 		{"parent", changeInode("d", func(n *inode) { n.parent = 99 }), "has parent 99"},
 		{"type", changeInode("d", func(n *inode) { n.Mode = cfs.ModeFIFO }), "has type 40000, but its inode has 10000"},
 		{"size of a link", changeInode("l", func(n *inode) { n.Size++ }), "does not match a symbolic link"},
-		{"a name of nothing", func(x *tx) { x.set(direntKey(1, "zz"), encodeDirent(dirent{888, cfs.ModeRegular})) }, "inode 888 does not exist"},
+		{"a name of nothing", func(x *tx) { x.set(direntKey(1, "zz"), encodeDirent(dirent{ino: 888, mode: cfs.ModeRegular})) }, "inode 888 does not exist"},
 		{"a name in a file", func(x *tx) {
-			x.set(direntKey(2, "zz"), encodeDirent(dirent{2, cfs.ModeRegular}))
+			x.set(direntKey(2, "zz"), encodeDirent(dirent{ino: 2, mode: cfs.ModeRegular}))
 		}, "parent inode 2 is not a directory"},
 		{"an attribute of nothing", func(x *tx) { x.set(xattrKey(777, "user.y"), encodeBytes(nil)) }, "is invalid or has no inode"},
 		{"a reply of no session", func(x *tx) { x.set(replyKey(9, 1), encodeReply(&cfs.Reply{})) }, "is invalid, orphaned or below"},

@@ -9,10 +9,11 @@ import (
 
 // stripeCount is a stripe's row, less the references that were found.
 type stripeCount struct {
-	ref  cfs.StripeRef
-	live uint64
-	refs uint32
-	len  uint32
+	ref   cfs.StripeRef
+	live  uint64
+	refs  uint32
+	len   uint32
+	saved uint32
 }
 
 func compareStripes(a, b cfs.StripeRef) int {
@@ -43,7 +44,15 @@ func (c *checker) data() {
 			hi, _ = stripeOfKey(from)
 		}
 		c.extents(part, lo, hi, !more, first)
+		c.savedExtents(func(ino cfs.Ino, x *cfs.Extent) {
+			if s := c.unref(part, x, ino, lo, hi, !more); s != nil {
+				s.saved--
+			}
+		})
 		for i := range part {
+			if part[i].saved != 0 {
+				c.bad("stripe %v of group %d miscounts its references from snapshots by %d", part[i].ref.Stripe, part[i].ref.PG, int32(part[i].saved))
+			}
 			if s := &part[i]; s.refs != 0 || s.live != 0 {
 				c.bad("stripe %v of group %d has %d references (%d bytes) without an extent", s.ref.Stripe, s.ref.PG, int32(s.refs), int64(s.live))
 			}
@@ -76,7 +85,11 @@ func (c *checker) stripe(k, v []byte) *stripeCount {
 	} else {
 		c.bad("stripe %v is in group %d, which does not exist", ref.Stripe, ref.PG)
 	}
-	if s.refs == 0 {
+	if s.parked {
+		if c.parked++; s.refs != 0 {
+			c.bad("stripe %v of group %d is parked for a backup, but is referenced", ref.Stripe, ref.PG)
+		}
+	} else if s.refs == 0 {
 		if sess := c.sessions[ref.Stripe.Session]; (sess == nil || ref.Stripe.Counter < sess.floor) && !c.has(endedKey(ref.Stripe.Session)) {
 			c.bad("stripe %v of group %d is unreferenced and below its session's stripe floor", ref.Stripe, ref.PG)
 		}
@@ -84,7 +97,7 @@ func (c *checker) stripe(k, v []byte) *stripeCount {
 			c.bad("stripe %v of group %d is not listed as unreferenced", ref.Stripe, ref.PG)
 		}
 	}
-	return &stripeCount{ref: ref, live: s.live, refs: s.refs, len: s.len}
+	return &stripeCount{ref: ref, live: s.live, refs: s.refs, len: s.len, saved: s.saved}
 }
 
 // fileCount is the file whose rows are being gone through.
@@ -188,16 +201,16 @@ func (c *checker) row(f *fileCount, x *cfs.Extent) {
 	}
 }
 
-// unref takes a row's reference from its stripe, if that is from lo up to hi.
-func (c *checker) unref(part []stripeCount, x *cfs.Extent, ino cfs.Ino, lo, hi cfs.StripeRef, last bool) {
+// unref takes a row's reference from its stripe and returns that, if it is from lo up to hi.
+func (c *checker) unref(part []stripeCount, x *cfs.Extent, ino cfs.Ino, lo, hi cfs.StripeRef, last bool) *stripeCount {
 	ref := cfs.StripeRef{PG: x.PG, Stripe: x.Stripe}
 	if compareStripes(ref, lo) < 0 || !last && compareStripes(ref, hi) >= 0 {
-		return
+		return nil
 	}
 	at, ok := slices.BinarySearchFunc(part, ref, func(s stripeCount, r cfs.StripeRef) int { return compareStripes(s.ref, r) })
 	if !ok {
 		c.bad("inode %d: extent [%d, %d) references stripe %v of group %d, which does not exist", ino, x.Off, x.End(), x.Stripe, x.PG)
-		return
+		return nil
 	}
 	s := &part[at]
 	s.refs--
@@ -205,6 +218,7 @@ func (c *checker) unref(part []stripeCount, x *cfs.Extent, ino cfs.Ino, lo, hi c
 	if s.len != x.StripeLen {
 		c.bad("inode %d: extent [%d, %d) records %d bytes for stripe %v, which has %d", ino, x.Off, x.End(), x.StripeLen, x.Stripe, s.len)
 	}
+	return s
 }
 
 // feed checks that freed stripes are in order, and gone.

@@ -7,7 +7,10 @@ import (
 )
 
 // changeMap notes that the cluster's layout has changed.
-func (t *tx) changeMap() { t.setMark(markMapVersion, t.index) }
+func (t *tx) changeMap() {
+	t.setMark(markMapVersion, t.index)
+	t.mapChanged = true
+}
 
 func (t *tx) setNode(n *cfs.Node) cfs.Kind {
 	if n.ID == 0 || n.State < cfs.StateUp || n.State > cfs.StateOut || len(n.Addr) > cfs.MaxName {
@@ -73,7 +76,7 @@ func (t *tx) setGroups(op *cfs.Op) cfs.Kind {
 			if slices.ContainsFunc(g.Slots, func(s cfs.Slot) bool { return s.Filling }) {
 				return cfs.Invalid // nobody had what it lacks
 			}
-			if !t.checkSpread(nil, &g) {
+			if !t.checkSpread(nil, &g) || !t.mayEncrypt(nil, &g) {
 				return cfs.Invalid
 			}
 			g.ID = cfs.PGID(t.mark(markNextPG))
@@ -81,7 +84,7 @@ func (t *tx) setGroups(op *cfs.Op) cfs.Kind {
 			g.Epoch = 1
 		} else {
 			old, ok := load(t, groupKey(g.ID), decodePG)
-			if !ok || old.Geometry != g.Geometry || !t.checkSpread(old, &g) {
+			if !ok || old.Geometry != g.Geometry || !t.checkSpread(old, &g) || !t.mayEncrypt(old, &g) {
 				return cfs.Invalid
 			}
 			for i := range g.Slots {
@@ -211,6 +214,7 @@ func (t *tx) dropGroups(groups []cfs.PG) cfs.Kind {
 			t.changeMap()
 		}
 	}
+	t.dropDataKeys()
 	return cfs.KindOK
 }
 

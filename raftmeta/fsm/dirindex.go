@@ -31,23 +31,30 @@ func indexKey(dir cfs.Ino, name string) []byte { return cookieKey(dir, cfs.Cooki
 
 // setEntry makes a name resolve to n.
 func (t *tx) setEntry(dir cfs.Ino, name string, n *inode) {
-	t.writeEntry(dir, name, t.encode().dirent(dirent{n.Ino, n.Mode & cfs.ModeType}))
+	d := dirent{ino: n.Ino, mode: n.Mode & cfs.ModeType}
+	if t.features().snapshot != 0 {
+		d.added = t.index
+	}
+	t.writeEntry(dir, name, t.encode().dirent(d))
 }
 
 // deleteEntry removes a name from a directory.
 func (t *tx) deleteEntry(dir cfs.Ino, name string) { t.writeEntry(dir, name, nil) }
 
 func (t *tx) writeEntry(dir cfs.Ino, name string, val []byte) {
+	if t.features().snapshot != 0 {
+		t.preserveEntry(dir, name)
+	}
 	t.set(direntKey(dir, name), val)
 	if t.level() >= cfs.LevelDirectories {
 		t.set(indexKey(dir, name), val)
 	}
 }
 
-// startIndexing queues the existing entries for indexing.
-func (t *tx) startIndexing() {
+// markFirstEntry starts a migration of all entries, by storing the first key in a mark.
+func (t *tx) markFirstEntry(mark string) {
 	if first, _ := t.take([]byte{prefixDirent}, []byte{prefixDirent + 1}, 1); len(first) > 0 {
-		t.set(markKey(markUnindexed), first[0])
+		t.set(markKey(mark), first[0])
 	}
 }
 

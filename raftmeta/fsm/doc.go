@@ -33,17 +33,20 @@
 //	M node                   member: a voter or a learner, its address and its replica's data
 //	N node                   node
 //	P a                      the authority that signs certificates, or that there is none
+//	P d ID                   a key that stripes are encrypted with
 //	P e KEY                  a key that was enrolled with a token, for whom and when
 //	P r KEY                  a key that is refused, and since when
 //	P t ID                   a token that has not been used
 //	Q ino map                extent rows to be deleted in the background; map 0: attributes
 //	R session seq            reply of a command, for its retries
-//	S pg session counter     stripe table: live bytes, references, length, key
+//	S pg session counter     stripe table: live bytes, references, length
 //	T session                session: floor, low-water mark, when it was opened, name
 //	U pg                     what a placement group holds: stripes and bytes of shards
 //	V device                 device
 //	X ino name               extended attribute
+//	Y key 0 snapshot         before-image of a row, for snapshots
 //	Z session counter pg     stripe without references, at or above its session's floor
+//	b                        backups, and the freed stripes that they retain
 //	c name                   consumer of the journal: what it still needs
 //	d dir cookie name        the directory entry again, in the order of cookies
 //	h session ino            the holds of a session
@@ -52,7 +55,12 @@
 //	                         the locks of a session
 //	l what id                locks of a session (1) or inode (2) that is gone, to be removed
 //	                         in the background
+//	n ino dir name           a name of an inode, besides the one in its record
 //	q session                what a session has left, to be deleted in the background
+//	s                        snapshots and their schedules
+//	v volume                 volume: parent, quota, usage
+//	w dir                    directory whose entries are to be moved to its volume
+//	y snapshot key           the images of a snapshot
 //
 // # Invariants
 //
@@ -87,6 +95,13 @@
 // A file of many extents that is made shorter is cut: rows of its map at and above the cut are dead, and
 // later writes there go to a second map. OpReap deletes the dead rows, moves those of the second map into
 // the first, and so raises the cut until it is gone. What the file reads is the same all along.
+//
+// # Volumes and snapshots
+//
+// storeInode keeps each volume's usage current (volumes.go). tx.set saves the old value of a row
+// that a snapshot needs (images.go), and a Reader that overlays those images answers every query
+// about a snapshot with the ordinary code (snapshotread.go). A saved extent references its stripe.
+// A freed stripe stays in S for as long as a backup may name it (backups.go).
 //
 // # Plans
 //

@@ -82,7 +82,9 @@ func (t *tx) ref(x *cfs.Extent) {
 	case cfs.ExtentStripe:
 		s, ok := load(t, stripeKey(x.PG, x.Stripe), decodeStripe)
 		if !ok {
-			s = &stripe{len: x.StripeLen}
+			if s = (&stripe{len: x.StripeLen}); t.features().backups {
+				s.born = t.index
+			}
 			t.addUsage(x.PG, 1, t.rawBytes(x.PG, x.StripeLen))
 		} else if s.refs == 0 {
 			t.del(zeroKey(x.Stripe, x.PG))
@@ -109,7 +111,7 @@ func (t *tx) unref(x *cfs.Extent) {
 		s.refs--
 		s.live -= x.Len
 		if s.refs == 0 && x.Stripe.Counter < t.floor(x.Stripe.Session) {
-			t.freeStripe(x.PG, x.Stripe, s.len)
+			t.freeStripe(refOf(x), s)
 			return
 		}
 		t.set(stripeKey(x.PG, x.Stripe), encodeStripe(s))
@@ -192,10 +194,16 @@ func (t *tx) floor(s cfs.SessionID) uint64 {
 	return ^uint64(0)
 }
 
-// freeStripe moves a stripe from the stripe table to the delete feed.
-func (t *tx) freeStripe(pg cfs.PGID, s cfs.StripeID, n uint32) {
+// freeStripe disposes of a stripe that can never be referenced again.
+func (t *tx) freeStripe(ref cfs.StripeRef, s *stripe) {
+	t.del(zeroKey(ref.Stripe, ref.PG))
+	t.parkOrDelete(ref, s, forever)
+}
+
+// deleteStripe moves a stripe of n data bytes from the stripe table to the delete feed.
+func (t *tx) deleteStripe(ref cfs.StripeRef, n uint32) {
+	pg, s := ref.PG, ref.Stripe
 	t.del(stripeKey(pg, s))
-	t.del(zeroKey(s, pg))
 	t.addUsage(pg, ^uint64(0), -t.rawBytes(pg, n))
 	pos := t.mark(markFeedNext)
 	t.set(feedKey(pos), encodeFreed(&cfs.Freed{PG: pg, Stripe: s}))
@@ -264,6 +272,9 @@ func (t *tx) checkStripe(op *cfs.Op, x *cfs.Extent) cfs.Kind {
 		return cfs.Invalid
 	}
 	if s, ok := load(t, stripeKey(x.PG, x.Stripe), decodeStripe); ok {
+		if s.parked {
+			return cfs.BelowFloor
+		}
 		if s.len != x.StripeLen {
 			return cfs.Invalid
 		}
@@ -328,6 +339,9 @@ func (t *tx) write(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		if x.Kind != cfs.ExtentHole {
 			size = max(size, x.End())
 		}
+	}
+	if k := t.mayGrow(n, op); k != cfs.KindOK {
+		return k
 	}
 	if !op.KeepSize {
 		n.Size = size

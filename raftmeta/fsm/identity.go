@@ -363,6 +363,8 @@ func (c *checker) identity() {
 			_, ok = decodeToken(string(k[2:]), v)
 		case len(k) > 2 && k[1] == identityAccessKey:
 			_, ok = decodeAccessKey(string(k[2:]), v)
+		case len(k) > 2 && k[1] == identityDataKey:
+			_, ok = decodeDataKey(k, v)
 		case len(k) > 2 && k[1] == identityEnrolled:
 			enrolled++
 			_, ok = decodeEnrolled(string(k[2:]), v)

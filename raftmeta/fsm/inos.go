@@ -23,8 +23,7 @@ func (t *tx) grantInos(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.Overloaded
 	}
 	counter := t.mark(markNextIno)
-	number := func(c uint64) cfs.Ino { return cfs.MakeIno(op.Dir.Site(), op.Dir.Partition(), c) }
-	r := inoRange{number(counter), number(counter + op.Index)}
+	r := inoRange{t.newIno(op.Dir, counter), t.newIno(op.Dir, counter+op.Index)}
 	if r.first >= r.end || len(have) > 0 && r.first < have[len(have)-1].end { // the client says for which directory
 		return cfs.Invalid
 	}

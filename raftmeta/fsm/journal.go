@@ -185,7 +185,7 @@ func (t *tx) recordXattr(row *notedRow) {
 // record adds a change to the journal.
 func (t *tx) record(c *cfs.Change) {
 	c.Index, c.N, c.TimeNS, c.Session, c.UID, c.GID = t.index, t.notes.n, t.now, t.sess, t.cred.UID, t.cred.GID
-	c.Attr.Owner = 0
+	c.Attr.Owner, c.Attr.HasSnapshots, c.Origin = 0, false, t.features().site
 	t.notes.n++
 	r := changeRow{Change: *c, seq: t.mark(markJournalNext), pos: t.mark(markJournalEnd)}
 	key, val := changeKey(c.Index, c.N), encodeChange(&r)
@@ -453,6 +453,10 @@ func encodeChange(r *changeRow) []byte {
 		e.u64(x.End())
 		e.bytes(encodeExtent(x))
 	}
+	if r.Attr.Volume != 0 || r.Origin != 0 {
+		e.u32(uint32(r.Attr.Volume))
+		e.u8(r.Origin)
+	}
 	return e.b
 }
 
@@ -476,6 +480,10 @@ func decodeChange(k, v []byte) (*changeRow, bool) {
 		x, ok := decodeRange(d.u64(), d.bytes())
 		d.bad = d.bad || !ok
 		r.Extents = append(r.Extents, x)
+	}
+	if len(d.b) > 0 {
+		r.Attr.Volume, r.Origin = cfs.VolumeID(d.u32()), d.u8()
+		d.bad = d.bad || r.Attr.Volume == 0 && r.Origin == 0
 	}
 	return r, d.ok() && r.Ino != 0 && r.Kind.Valid()
 }

@@ -8,35 +8,42 @@ import (
 
 // Key prefixes; doc.go explains each.
 const (
-	prefixMark      = 'A'
-	prefixChange    = 'C'
-	prefixDirent    = 'D'
-	prefixExtent    = 'E'
-	prefixFeed      = 'F'
-	prefixGroup     = 'G'
-	prefixHold      = 'H'
-	prefixInode     = 'I'
-	prefixJob       = 'J'
-	prefixLink      = 'L'
-	prefixLock      = 'K'
-	prefixMember    = 'M'
-	prefixNode      = 'N'
-	prefixTrust     = 'P'
-	prefixQueue     = 'Q'
-	prefixReply     = 'R'
-	prefixStripe    = 'S'
-	prefixSession   = 'T'
-	prefixUsage     = 'U'
-	prefixDevice    = 'V'
-	prefixXattr     = 'X'
-	prefixZero      = 'Z'
-	prefixReader    = 'c'
-	prefixCookie    = 'd'
-	prefixHeldBy    = 'h'
-	prefixInos      = 'i'
-	prefixLockedBy  = 'k'
-	prefixLockQueue = 'l'
-	prefixEnded     = 'q'
+	prefixMark       = 'A'
+	prefixChange     = 'C'
+	prefixDirent     = 'D'
+	prefixExtent     = 'E'
+	prefixFeed       = 'F'
+	prefixGroup      = 'G'
+	prefixHold       = 'H'
+	prefixInode      = 'I'
+	prefixJob        = 'J'
+	prefixLink       = 'L'
+	prefixLock       = 'K'
+	prefixMember     = 'M'
+	prefixNode       = 'N'
+	prefixTrust      = 'P'
+	prefixQueue      = 'Q'
+	prefixReply      = 'R'
+	prefixStripe     = 'S'
+	prefixSession    = 'T'
+	prefixUsage      = 'U'
+	prefixDevice     = 'V'
+	prefixXattr      = 'X'
+	prefixImage      = 'Y'
+	prefixZero       = 'Z'
+	prefixBackup     = 'b'
+	prefixReader     = 'c'
+	prefixCookie     = 'd'
+	prefixHeldBy     = 'h'
+	prefixInos       = 'i'
+	prefixLockedBy   = 'k'
+	prefixLockQueue  = 'l'
+	prefixName       = 'n'
+	prefixEnded      = 'q'
+	prefixSnapshot   = 's'
+	prefixVolume     = 'v'
+	prefixWalk       = 'w'
+	prefixImageIndex = 'y'
 )
 
 // The marks: names under prefixMark, each an 8-byte number but markCluster.
@@ -108,6 +115,8 @@ func xattrKey(i cfs.Ino, name string) []byte {
 func mapKey(p byte, i cfs.Ino, m uint32) []byte {
 	return binary.BigEndian.AppendUint32(key1(p, uint64(i)), m)
 }
+
+const extentKeyBytes = 1 + 8 + 4 + 8
 
 func extentKey(i cfs.Ino, m uint32, end uint64) []byte {
 	return binary.BigEndian.AppendUint64(mapKey(prefixExtent, i, m), end)

@@ -32,8 +32,13 @@ func (t *tx) setLevel(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 
 // raiseLevel stores a higher feature level, and starts the migrations that it needs.
 func (t *tx) raiseLevel(level cfs.Level) {
-	if t.level() < cfs.LevelDirectories && level >= cfs.LevelDirectories {
-		t.startIndexing()
-	}
+	old := t.level()
 	t.setMark(markLevel, uint64(level))
+	t.forgetFeatures()
+	if old < cfs.LevelDirectories && level >= cfs.LevelDirectories {
+		t.markFirstEntry(markUnindexed)
+	}
+	if old < cfs.LevelVolumes && level >= cfs.LevelVolumes {
+		t.startVolumes()
+	}
 }

@@ -75,6 +75,7 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 	t := m.begin(kv)
 	t.index, t.sess, t.cred = index, cmd.Session, cmd.Cred
 	t.now = max(stampNS, int64(t.mark(markStamp)))
+	t.stamp = t.now
 	base := func() {
 		t.setMark(markApplied, index)
 		t.setMark(markStamp, uint64(t.now))
@@ -92,7 +93,8 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 	reply.Kind, reply.Failed = t.run(cmd, reply)
 	if reply.Kind != cfs.KindOK {
 		t.over.reset() // nothing of a failed command remains
-		reply.Results = nil
+		t.forgetFeatures()
+		t.mapChanged, reply.Results = false, nil
 	}
 	if sess != nil {
 		t.settle(cmd, sess, reply)
@@ -103,6 +105,9 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 	base()
 	return finish(t, kv, reply)
 }
+
+// ChangedMap reports whether the last command raised the version of the map.
+func (m *Machine) ChangedMap() bool { return m.t.mapChanged }
 
 // begin is a tx in the memory of the one before.
 func (m *Machine) begin(kv KV) *tx {
@@ -233,6 +238,16 @@ var carriers = [...]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 
 	cfs.OpAddAccessKey:    (*tx).addAccessKey,
 	cfs.OpRemoveAccessKey: (*tx).removeAccessKey,
+
+	cfs.OpSetVolume:      (*tx).setVolume,
+	cfs.OpRemoveVolume:   (*tx).removeVolume,
+	cfs.OpCreateSnapshot: (*tx).createSnapshot,
+	cfs.OpDeleteSnapshot: (*tx).deleteSnapshot,
+	cfs.OpSetSchedule:    (*tx).setSchedule,
+	cfs.OpRelocate:       (*tx).relocate,
+	cfs.OpSetBackup:      (*tx).setBackup,
+	cfs.OpDropBackup:     (*tx).dropBackup,
+	cfs.OpAddDataKey:     (*tx).addDataKey,
 }
 
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {
@@ -243,6 +258,9 @@ func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	}
 	if op.Kind.OfLeader() != (t.sess == 0) {
 		return cfs.Permission
+	}
+	if k := t.checkWritable(op); k != cfs.KindOK {
+		return k
 	}
 	if k := t.fenced(op); k != cfs.KindOK {
 		return k

@@ -77,7 +77,7 @@ func (t *tx) create(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.KindOK
 	case k == cfs.KindOK && open && old.IsDir():
 		return cfs.IsDir
-	case k == cfs.KindOK:
+	case k == cfs.KindOK, hidesSnapshots(dir, op.Name, op):
 		return cfs.Exists
 	case k != cfs.NotFound:
 		return k
@@ -90,6 +90,7 @@ func (t *tx) create(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	}
 	t.setEntry(op.Dir, op.Name, n)
+	t.addLink(n, op.Dir, op.Name)
 	t.touch(n)
 	t.changedDir(dir, res)
 	res.Attr = n.Attr
@@ -138,9 +139,12 @@ func (t *tx) ownNew(n, dir *inode, umask uint32) cfs.Kind {
 
 // newInode returns the inode that op creates in dir. It may change the link count of dir.
 func (t *tx) newInode(op *cfs.Op, dir *inode) (*inode, cfs.Kind) {
-	n := &inode{}
+	if k := t.mayCreateIn(dir, op); k != cfs.KindOK {
+		return nil, k
+	}
+	n := &inode{born: t.index}
 	n.Attr = cfs.Attr{Mode: op.Attr.Mode & (cfs.ModeType | cfs.ModePerm), Nlink: 1, UID: op.Attr.UID, GID: op.Attr.GID,
-		Map: 1, AtimeNS: t.now, MtimeNS: t.now, CtimeNS: t.now, BtimeNS: t.now}
+		Volume: dir.Volume, Map: 1, AtimeNS: t.now, MtimeNS: t.now, CtimeNS: t.now, BtimeNS: t.now}
 	if op.Mask != 0 && t.level() >= cfs.LevelObjects {
 		if op.Mask&cfs.SetAtime != 0 {
 			n.AtimeNS = op.Attr.AtimeNS
@@ -154,9 +158,9 @@ func (t *tx) newInode(op *cfs.Op, dir *inode) (*inode, cfs.Kind) {
 	}
 	counter := t.mark(markNextIno)
 	if n.Ino = op.Ino; n.Ino == 0 {
-		n.Ino = cfs.MakeIno(dir.Ino.Site(), dir.Ino.Partition(), counter)
+		n.Ino = t.newIno(dir.Ino, counter)
 		counter++
-	} else if n.Ino.Site() != dir.Ino.Site() || n.Ino.Partition() != dir.Ino.Partition() || !t.takeIno(n.Ino) {
+	} else if !t.mayNumber(n.Ino, dir.Ino) || !t.takeIno(n.Ino) {
 		return nil, cfs.Conflict
 	}
 	if k := t.ownNew(n, dir, op.Flags); k != cfs.KindOK {
@@ -204,7 +208,7 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if !ok {
 		return cfs.NotFound
 	}
-	if _, exists := t.get(direntKey(op.Dir, op.Name)); exists {
+	if _, exists := t.get(direntKey(op.Dir, op.Name)); exists || hidesSnapshots(dir, op.Name, op) {
 		return cfs.Exists
 	}
 	switch k := t.mayChange(dir); {
@@ -217,12 +221,17 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	case n.Nlink >= cfs.MaxLinks:
 		return cfs.TooManyLinks
 	}
+	if k := t.mayLinkIn(n, dir); k != cfs.KindOK {
+		return k
+	}
+	t.moved(n, n.Volume, dir)
 	if n.Nlink == 0 {
 		n.flags &^= linkable
 		t.dropHolds(n.Ino)
 	}
 	n.Nlink++
 	t.setEntry(op.Dir, op.Name, n)
+	t.addLink(n, op.Dir, op.Name)
 	t.touch(n)
 	t.changedDir(dir, res)
 	res.Attr = n.Attr
@@ -248,6 +257,7 @@ func (t *tx) unlink(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.IsDir
 	}
 	t.deleteEntry(op.Dir, op.Name)
+	t.removeLink(n, op.Dir, op.Name)
 	t.changedDir(dir, res)
 	t.dropLink(n, op)
 	res.Attr = n.Attr
@@ -317,7 +327,7 @@ func (t *tx) rmdir(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	case !n.IsDir():
 		return cfs.NotDir
-	case !t.isEmpty(n.Ino):
+	case n.HasSnapshots || !t.isEmpty(n.Ino):
 		return cfs.NotEmpty
 	case op.Exclusive && t.level() >= cfs.LevelObjects && (n.Ino != op.Ino || t.anyKey(xattrKey(n.Ino, "user."))):
 		return cfs.Conflict
@@ -352,10 +362,13 @@ func (t *tx) rename(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	switch {
 	case op.Ino != 0 && (mv.dst == nil || mv.dst.Ino != op.Ino):
 		return cfs.Conflict
-	case mv.dst != nil && op.Flags == cfs.RenameNoreplace:
+	case mv.dst != nil && op.Flags == cfs.RenameNoreplace, mv.dst == nil && hidesSnapshots(mv.to, op.NewName, op):
 		return cfs.Exists
 	case mv.dst == nil && op.Flags == cfs.RenameExchange:
 		return cfs.NotFound
+	}
+	if k := t.mayCross(op, mv); k != cfs.KindOK {
+		return k
 	}
 	if k := t.mayMove(op, mv); k != cfs.KindOK {
 		return k
@@ -445,7 +458,7 @@ func (t *tx) mayMove(op *cfs.Op, mv move) cfs.Kind {
 
 // replace gives the source its new name; what had it loses it.
 func (t *tx) replace(op *cfs.Op, mv move) cfs.Kind {
-	if d := mv.dst; d != nil && d.IsDir() && !t.isEmpty(d.Ino) {
+	if d := mv.dst; d != nil && d.IsDir() && (d.HasSnapshots || !t.isEmpty(d.Ino)) {
 		return cfs.NotEmpty
 	}
 	if mv.src.IsDir() {
@@ -458,6 +471,8 @@ func (t *tx) replace(op *cfs.Op, mv move) cfs.Kind {
 	}
 	t.deleteEntry(op.Dir, op.Name)
 	t.setEntry(op.NewDir, op.NewName, mv.src)
+	t.moveLink(mv.src, op.Dir, op.Name, op.NewDir, op.NewName)
+	t.moved(mv.src, mv.from.Volume, mv.to)
 	t.touch(mv.src)
 	if d := mv.dst; d != nil {
 		if d.IsDir() {
@@ -465,6 +480,7 @@ func (t *tx) replace(op *cfs.Op, mv move) cfs.Kind {
 			t.destroy(d)
 			d.Nlink = 0
 		} else {
+			t.removeLink(d, op.NewDir, op.NewName)
 			t.dropLink(d, op)
 		}
 	}
@@ -490,6 +506,10 @@ func (t *tx) exchange(op *cfs.Op, mv move) cfs.Kind {
 	}
 	t.setEntry(op.Dir, op.Name, mv.dst)
 	t.setEntry(op.NewDir, op.NewName, mv.src)
+	t.moveLink(mv.src, op.Dir, op.Name, op.NewDir, op.NewName)
+	t.moveLink(mv.dst, op.NewDir, op.NewName, op.Dir, op.Name)
+	t.moved(mv.src, mv.from.Volume, mv.to)
+	t.moved(mv.dst, mv.to.Volume, mv.from)
 	if mv.src.IsDir() {
 		mv.src.parent = mv.to.Ino
 	}

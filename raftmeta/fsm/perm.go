@@ -63,6 +63,7 @@ func (t *tx) mayXattr(n *inode, name string, want uint32) cfs.Kind {
 // unprivileged, its set-ID bits and capabilities.
 func (t *tx) wrote(n *inode) {
 	t.dropDigest(n)
+	t.advance(&n.versions.Content)
 	if t.enforced() {
 		t.killPriv(n)
 	}

@@ -12,16 +12,21 @@ import (
 // the best data geometry that the devices allow, and groups of 1+2 for small
 // writes; and so that the slots of devices that leave are filled elsewhere. Nil
 // means that nothing is to change. It is pure: the leader calls it after each
-// change of the map, or of what groups hold.
+// change of the map, or of what groups hold. The caller gives each new encrypted group a random Salt.
 func PlanGroups(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage) []cfs.PG {
 	wanted := wantedGroups(layout.Current(m))
+	for i := range wanted {
+		wanted[i].Key = m.Encryption.Key
+	}
 	f := newFilling(m)
 	f.loads = f.load(m, usage)
 	var change []cfs.PG
 	for _, g := range m.Groups {
 		old := g
 		g.Slots = f.plan(g, usage(g.ID))
-		at := slices.IndexFunc(wanted, func(w cfs.PG) bool { return w.Geometry == g.Geometry && sameDevices(w.Slots, g.Slots) })
+		at := slices.IndexFunc(wanted, func(w cfs.PG) bool {
+			return w.Geometry == g.Geometry && sameDevices(w.Slots, g.Slots) && m.Encryption.MayWrite(&g)
+		})
 		if at >= 0 {
 			wanted = slices.Delete(wanted, at, at+1)
 		}

@@ -26,7 +26,8 @@ var (
 // TestModel runs random commands through the machine and the model and compares
 // every outcome, errno for errno and byte for byte, and the invariants of the
 // state. The log of each run is then replayed, in other batches and with crashes
-// in between, and must give the same state.
+// in between, and must give the same state. After a quarter of a run the feature level rises, and
+// snapshots are taken, compared with a copy of their moment, and deleted.
 func TestModel(t *testing.T) {
 	seeds := []uint64{1, 2, 3, 4, uint64(time.Now().UnixNano())}
 	if *flagSeed != 0 {
@@ -53,9 +54,19 @@ func runModel(t *testing.T, seed uint64) (ops int) {
 			}
 		}()
 		r.start()
-		for range *flagSteps {
-			r.step()
+		r.moments = moments{harness: r.harness, rng: r.rng}
+		for i := range *flagSteps {
+			if i == *flagSteps/4 {
+				r.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelVolumes})
+			}
+			if r.step(); i >= *flagSteps/4 {
+				r.snapshotSome()
+			}
 		}
+		for len(r.moments.taken) > 0 {
+			r.dropSnapshot()
+		}
+		r.reap(0)
 		r.finish()
 		r.replay()
 		if testing.Verbose() {
@@ -110,6 +121,7 @@ type random struct {
 	low     map[cfs.SessionID]uint64
 	counter map[cfs.SessionID]uint64 // last stripe id
 	past    []answered
+	moments moments
 	kinds   map[string]int // outcomes seen
 	several bool           // the command being made has several operations
 	who     cfs.Cred       // of the command being made
@@ -289,6 +301,21 @@ func (r *random) step() {
 	if r.one(40) {
 		r.compareAll()
 	}
+}
+
+// snapshotSome sometimes takes or deletes a snapshot of the root.
+func (r *random) snapshotSome() {
+	switch n := r.rng.IntN(100); {
+	case n < 3 && r.moments.take(cfs.RootIno):
+		r.m.nodes[cfs.RootIno].ctime = r.now
+	case n >= 98 && len(r.moments.taken) > 0:
+		r.dropSnapshot()
+	}
+}
+
+func (r *random) dropSnapshot() {
+	r.moments.drop()
+	r.m.nodes[cfs.RootIno].ctime = r.now
 }
 
 // command applies operations and compares the outcome with the model's. swap is
@@ -639,7 +666,7 @@ func (r *random) sure() func(stripeAt) bool {
 	used := r.m.referenced()
 	return func(at stripeAt) bool {
 		_, once := r.m.stripes[at]
-		return !once || !r.several && (!u.Reapable || used[at])
+		return !once || !r.several && (!u.Reapable && len(r.moments.taken) == 0 || used[at])
 	}
 }
 
@@ -953,7 +980,7 @@ func (r *random) finish() {
 	r.reap(0)
 	r.compareAll()
 	r.kv.each("", func(k, v []byte) {
-		if !strings.ContainsRune("AFGIJNV", rune(k[0])) && !bytes.HasPrefix(k, key1(prefixXattr, uint64(cfs.RootIno))) {
+		if !strings.ContainsRune("AFGIJNVv", rune(k[0])) && !bytes.HasPrefix(k, key1(prefixXattr, uint64(cfs.RootIno))) {
 			r.t.Errorf("left over: %s", describe(k, v))
 		}
 	})

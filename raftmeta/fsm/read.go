@@ -21,32 +21,14 @@ func Read(r Reader, q *cfs.Query) (*cfs.Answer, error) {
 	t := &tx{kv: r, cred: q.Cred}
 	a := &cfs.Answer{}
 	switch q.Kind {
-	case cfs.QueryLookup:
-		a.Kind = t.lookup(q, a)
-	case cfs.QueryGetAttr:
-		a.Kind = t.getAttr(q.Ino, a)
-	case cfs.QueryReadDir:
-		a.Kind = t.readDir(q, a)
-	case cfs.QueryReadlink:
-		a.Kind = t.readlink(q.Ino, a)
-	case cfs.QueryGetXattr:
-		a.Kind = t.getXattr(q, a)
-	case cfs.QueryListXattr:
-		a.Kind = t.listXattr(q.Ino, a)
-	case cfs.QueryExtents:
-		a.Kind = t.extents(q, a)
-	case cfs.QueryStatfs:
+	case cfs.QueryLookup, cfs.QueryGetAttr, cfs.QueryReadDir, cfs.QueryReadlink, cfs.QueryGetXattr, cfs.QueryListXattr, cfs.QueryExtents:
+		a.Kind = t.readLiveOrSnapshot(q, a)
+	case cfs.QueryStatfs, cfs.QueryMap, cfs.QueryWindows, cfs.QueryRelocations:
 		m, err := ReadMap(r)
 		if err != nil {
 			return nil, err
 		}
-		a.Statfs = t.statfs(m)
-	case cfs.QueryMap:
-		m, err := ReadMap(r)
-		if err != nil {
-			return nil, err
-		}
-		a.Map = m
+		t.readWithMap(q, m, a)
 	case cfs.QueryFeed:
 		t.feed(q, a)
 	case cfs.QueryStripes:
@@ -67,16 +49,68 @@ func Read(r Reader, q *cfs.Query) (*cfs.Answer, error) {
 		t.listTokens(a)
 	case cfs.QueryEnrolled:
 		t.listEnrolled(q, a)
-	case cfs.QueryWindows:
-		m, err := ReadMap(r)
-		if err != nil {
-			return nil, err
-		}
-		t.windows(q, m, a)
+	case cfs.QueryVolumes:
+		a.Kind = t.listVolumes(q, a)
+	case cfs.QuerySnapshots:
+		t.listSnapshots(q, a)
+	case cfs.QuerySchedules:
+		t.listSchedules(q, a)
+	case cfs.QueryBackups:
+		a.Backups = t.listBackups()
+	case cfs.QueryScan:
+		a.Kind = t.scanInodes(q, a)
 	default:
 		a.Kind = cfs.BadRequest
 	}
 	return a, t.err
+}
+
+func (t *tx) readLiveOrSnapshot(q *cfs.Query, a *cfs.Answer) cfs.Kind {
+	if subject(q).IsSnapshot() {
+		return t.readSnapshot(q, a)
+	}
+	k := t.readNamespace(q, a)
+	if q.Kind == cfs.QueryLookup && k == cfs.NotFound && a.Dir.HasSnapshots && q.Name == cfs.SnapshotsDirName {
+		a.Attr, k = snapshotsDirAttr(&a.Dir), cfs.KindOK
+	}
+	return k
+}
+
+// readNamespace answers a query about one inode or directory.
+func (t *tx) readNamespace(q *cfs.Query, a *cfs.Answer) cfs.Kind {
+	switch q.Kind {
+	case cfs.QueryLookup:
+		return t.lookup(q, a)
+	case cfs.QueryGetAttr:
+		return t.getAttr(q.Ino, a)
+	case cfs.QueryReadDir:
+		return t.readDir(q, a)
+	case cfs.QueryReadlink:
+		return t.readlink(q.Ino, a)
+	case cfs.QueryGetXattr:
+		return t.getXattr(q, a)
+	case cfs.QueryListXattr:
+		return t.listXattr(q.Ino, a)
+	case cfs.QueryExtents:
+		return t.extents(q, a)
+	}
+	return cfs.BadRequest
+}
+
+// readWithMap answers a query that depends on the cluster's layout.
+func (t *tx) readWithMap(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
+	switch q.Kind {
+	case cfs.QueryStatfs:
+		if a.Statfs = t.statfs(m); q.Ino != 0 {
+			t.volumeStatfs(q.Ino, a)
+		}
+	case cfs.QueryMap:
+		a.Map = m
+	case cfs.QueryWindows:
+		t.windows(q, m, a)
+	case cfs.QueryRelocations:
+		t.relocations(q, m, a)
+	}
 }
 
 func listLimit(n uint32) int {
@@ -309,6 +343,8 @@ func ReadMap(r Reader) (*cfs.Map, error) {
 	list(t, prefixJob, decodeJob, func(j *cfs.Job) { m.Jobs = append(m.Jobs, *j) })
 	t.identity(m)
 	m.Identity, m.Settings = t.clusterIdentity(m), t.settings()
+	m.Encryption = t.encryption()
+	m.Volumes = cfs.VolumeSummary{Version: t.mark(markVolumesVersion), Quotas: t.features().quotas}
 	return m, t.err
 }
 
@@ -340,13 +376,9 @@ func ReadUsage(r Reader) (Usage, error) {
 	t := &tx{kv: r}
 	u := Usage{InlineBytes: t.mark(markInline), RawBytes: t.mark(markRaw), Inodes: t.mark(markInodes), Sessions: t.mark(markSessions)}
 	u.InlineFull = u.InlineBytes > MaxInlineBytes/8*7
-	_, indexing := t.get(markKey(markUnindexed))
-	u.Reapable = indexing || t.journalTrims()
-	for _, p := range [...]byte{prefixQueue, prefixEnded, prefixLockQueue} {
-		t.scan([]byte{p}, []byte{p + 1}, func(_, _ []byte) bool {
-			u.Reapable = true
-			return false
-		})
+	u.Reapable = t.upgrading() || t.journalTrims() || t.mark(markRelabelling) != 0
+	for _, queue := range [...][]byte{{prefixQueue}, {prefixEnded}, {prefixLockQueue}, {prefixSnapshot, snapshotDeleted}, {prefixBackup, backupDropped}} {
+		u.Reapable = u.Reapable || t.anyKey(queue)
 	}
 	return u, t.err
 }

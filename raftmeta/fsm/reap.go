@@ -39,6 +39,13 @@ func (t *tx) take(lo, hi []byte, limit int) (keys [][]byte, all bool) {
 
 // destroy removes an inode and all that belongs to it; many rows are left to OpReap.
 func (t *tx) destroy(n *inode) {
+	t.dying.ino, t.dying.cover = n.Ino, n.cover()
+	t.preserveInode(n)
+	if n.isVolumeRoot {
+		v := t.volume(n.Volume)
+		t.retireVolume(&v, volumeRemoved)
+	}
+	t.discharge(n)
 	t.del(inodeKey(n.Ino))
 	t.del(targetKey(n.Ino))
 	t.addMark(markInodes, ^uint64(0))
@@ -84,7 +91,7 @@ func (t *tx) dropXattrs(i cfs.Ino, limit int) bool {
 }
 
 func (t *tx) queueMap(i cfs.Ino, m uint32) {
-	t.set(mapKey(prefixQueue, i, m), []byte{recordVersion})
+	t.set(mapKey(prefixQueue, i, m), t.encodeCover(t.coverOf(i)))
 }
 
 // dropMap deletes the extent rows of a map that no inode uses any more.
@@ -110,6 +117,10 @@ func (t *tx) reap() cfs.Kind {
 	t.reaped += t.trimJournal(t.reapable() / 2)
 	t.reapLocks()
 	t.indexEntries()
+	t.linkEntries()
+	t.relabelNext()
+	t.reapImages()
+	t.reapParked()
 	maps, _ := t.take([]byte{prefixQueue}, []byte{prefixQueue + 1}, reapLooks)
 	for _, k := range maps {
 		if len(k) != 13 {
@@ -145,11 +156,14 @@ func k2session(k []byte) []byte { return sessionKey(cfs.SessionID(binary.BigEndi
 
 // reapMap works off a place in the queue of maps, and says whether it is done.
 func (t *tx) reapMap(i cfs.Ino, m uint32) bool {
-	if m == xattrMap {
-		return t.dropXattrs(i, t.reapable())
-	}
 	if n, ok := t.inode(i); ok && n.cut > 0 && n.Map == m {
 		return t.heal(n)
+	}
+	t.dying.ino = i
+	t.dying.cover, _ = load(t, mapKey(prefixQueue, i, m), decodeCover)
+	defer func() { t.dying.ino = 0 }()
+	if m == xattrMap {
+		return t.dropXattrs(i, t.reapable())
 	}
 	return t.dropRows(i, m, t.reapable())
 }
@@ -207,7 +221,7 @@ func (t *tx) heal(n *inode) (done bool) {
 			n.cut, n.high = 0, 0
 		}
 	}
-	t.set(inodeKey(n.Ino), t.encode().inode(n))
+	t.storeInode(n)
 	return !more
 }
 
@@ -262,7 +276,7 @@ func (t *tx) freeBelow(s cfs.SessionID, floor uint64) bool {
 			t.corrupt(stripeKey(pg, id))
 			return true
 		}
-		t.freeStripe(pg, id, st.len)
+		t.freeStripe(cfs.StripeRef{PG: pg, Stripe: id}, st)
 	}
 	return all
 }

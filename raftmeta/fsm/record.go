@@ -84,20 +84,6 @@ func (d *dec) bytes() []byte {
 // ok reports that the record had every field and nothing after them.
 func (d *dec) ok() bool { return !d.bad && len(d.b) == 0 }
 
-// inode is the state of an inode: what stat tells, less what is derived.
-type inode struct {
-	cfs.Attr
-	parent cfs.Ino // of a directory
-	stored uint64  // bytes that extent rows cover, dead ones above the cut included; Blocks follows from it
-
-	flags uint8  // hasACL and so on
-	high  uint32 // map of the rows at and above the cut
-	cut   uint64 // where a truncation that is still at work cuts the map; 0 for none
-}
-
-// isCut in the flags of a record says that high and cut follow.
-const isCut uint8 = 1 << 7
-
 func (e *enc) attr(a *cfs.Attr) {
 	e.u64(uint64(a.Ino))
 	e.u32(a.Mode)
@@ -135,45 +121,12 @@ func (d *dec) attr() (a cfs.Attr) {
 	return a
 }
 
-// blocks is what Attr.Blocks follows from: 512-byte units of what extent rows cover.
-func (i *inode) blocks() uint64 { return (i.stored + 511) / 512 }
-
-func encodeInode(i *inode) []byte { return newEnc(112).inode(i) }
-
-func (e *enc) inode(i *inode) []byte {
-	i.Blocks = i.blocks()
-	e.attr(&i.Attr)
-	e.u64(uint64(i.parent))
-	e.u64(i.stored)
-	switch {
-	case i.cut > 0:
-		e.u8(i.flags | isCut)
-		e.u32(i.high)
-		e.u64(i.cut)
-	case i.flags != 0:
-		e.u8(i.flags)
-	}
-	return e.b
-}
-
-func decodeInode(b []byte) (*inode, bool) {
-	d := newDec(b)
-	i := &inode{Attr: d.attr(), parent: cfs.Ino(d.u64()), stored: d.u64()}
-	if len(d.b) > 0 { // the rare
-		flags := d.u8()
-		if i.flags = flags &^ isCut; flags&isCut != 0 {
-			i.high, i.cut = d.u32(), d.u64()
-			d.bad = d.bad || i.cut == 0
-		}
-		d.bad = d.bad || flags == 0 || i.flags > inodeFlags
-	}
-	return i, d.ok() && i.Blocks == i.blocks()
-}
-
 // dirent is the value of a directory entry.
 type dirent struct {
 	ino  cfs.Ino
 	mode uint32 // type bits
+	// added is the log index at which the entry was written, or 0 if no snapshot existed then.
+	added uint64
 }
 
 func encodeDirent(v dirent) []byte { return newEnc(12).dirent(v) }
@@ -181,12 +134,19 @@ func encodeDirent(v dirent) []byte { return newEnc(12).dirent(v) }
 func (e *enc) dirent(v dirent) []byte {
 	e.u64(uint64(v.ino))
 	e.u32(v.mode)
+	if v.added != 0 {
+		e.u64(v.added)
+	}
 	return e.b
 }
 
 func decodeDirent(b []byte) (dirent, bool) {
 	d := newDec(b)
-	v := dirent{cfs.Ino(d.u64()), d.u32()}
+	v := dirent{ino: cfs.Ino(d.u64()), mode: d.u32()}
+	if len(d.b) > 0 {
+		v.added = d.u64()
+		d.bad = d.bad || v.added == 0
+	}
 	return v, d.ok()
 }
 
@@ -256,7 +216,10 @@ type stripe struct {
 	live  uint64 // bytes that extents reference, a byte that two reference counted twice
 	refs  uint32 // extent rows
 	len   uint32 // data bytes of the stripe
-	keyID uint32 // of the key that its bytes are encrypted with, 0 for none
+	saved uint32 // of refs, those from the images of snapshots
+
+	born   uint64 // log index of its first commit, or 0 if no backup existed then
+	parked bool   // it is freed, but a backup retains it
 }
 
 func encodeStripe(s *stripe) []byte {
@@ -264,13 +227,21 @@ func encodeStripe(s *stripe) []byte {
 	e.u64(s.live)
 	e.u32(s.refs)
 	e.u32(s.len)
-	e.u32(s.keyID)
+	e.u32(s.saved)
+	if s.born != 0 || s.parked {
+		e.u64(s.born)
+		e.bool(s.parked)
+	}
 	return e.b
 }
 
 func decodeStripe(b []byte) (*stripe, bool) {
 	d := newDec(b)
-	s := &stripe{d.u64(), d.u32(), d.u32(), d.u32()}
+	s := &stripe{live: d.u64(), refs: d.u32(), len: d.u32(), saved: d.u32()}
+	if len(d.b) > 0 {
+		s.born, s.parked = d.u64(), d.bool()
+		d.bad = d.bad || s.born == 0 && !s.parked
+	}
 	return s, d.ok()
 }
 
@@ -415,6 +386,10 @@ func encodePG(g *cfs.PG) []byte {
 		e.bool(s.Filling)
 		e.u32(uint32(s.Source))
 	}
+	if g.Key != 0 {
+		e.u32(uint32(g.Key))
+		e.b = append(e.b, g.Salt[:]...)
+	}
 	return e.b
 }
 
@@ -423,6 +398,11 @@ func decodePG(b []byte) (*cfs.PG, bool) {
 	g := &cfs.PG{ID: cfs.PGID(d.u32()), Geometry: cfs.Geometry{K: d.u8(), M: d.u8()}, Epoch: cfs.Epoch(d.u32()), Writable: d.bool()}
 	for n := d.u8(); n > 0 && !d.bad; n-- {
 		g.Slots = append(g.Slots, cfs.Slot{Device: cfs.DeviceID(d.u32()), Filling: d.bool(), Source: cfs.DeviceID(d.u32())})
+	}
+	if len(d.b) > 0 {
+		g.Key = cfs.KeyID(d.u32())
+		copy(g.Salt[:], d.take(len(g.Salt)))
+		d.bad = d.bad || g.Key == 0
 	}
 	return g, d.ok()
 }
@@ -441,6 +421,41 @@ func decodeFreed(pos uint64, b []byte) (cfs.Freed, bool) {
 	return f, d.ok()
 }
 
+// The forms of the attributes in a saved reply.
+const (
+	attrAbsent = iota
+	attrPlain
+	attrWithVolume
+)
+
+func (e *enc) resultAttr(a *cfs.Attr) {
+	switch {
+	case a.Ino == 0:
+		e.u8(attrAbsent)
+	case a.Volume == 0 && !a.HasSnapshots:
+		e.u8(attrPlain)
+		e.attr(a)
+	default:
+		e.u8(attrWithVolume)
+		e.attr(a)
+		e.u32(uint32(a.Volume))
+		e.bool(a.HasSnapshots)
+	}
+}
+
+func (d *dec) resultAttr() (a cfs.Attr) {
+	form := d.u8()
+	if form == attrAbsent {
+		return a
+	}
+	if a = d.attr(); form == attrWithVolume {
+		a.Volume, a.HasSnapshots = cfs.VolumeID(d.u32()), d.bool()
+		d.bad = d.bad || a.Volume == 0 && !a.HasSnapshots
+	}
+	d.bad = d.bad || a.Ino == 0 || form > attrWithVolume
+	return a
+}
+
 func (e *enc) reply(r *cfs.Reply) []byte {
 	e.u8(uint8(r.Kind))
 	e.u16(r.Failed)
@@ -449,9 +464,7 @@ func (e *enc) reply(r *cfs.Reply) []byte {
 	for i := range r.Results {
 		res := &r.Results[i]
 		for _, a := range [...]*cfs.Attr{&res.Attr, &res.Dir, &res.NewDir} {
-			if e.bool(a.Ino != 0); a.Ino != 0 {
-				e.attr(a)
-			}
+			e.resultAttr(a)
 		}
 		e.u64(uint64(res.Session))
 		e.u64(res.DirWas)
@@ -465,10 +478,7 @@ func decodeReply(b []byte) (*cfs.Reply, bool) {
 	for n := d.u16(); n > 0 && !d.bad; n-- {
 		var res cfs.Result
 		for _, a := range []*cfs.Attr{&res.Attr, &res.Dir, &res.NewDir} {
-			if d.bool() {
-				*a = d.attr()
-				d.bad = d.bad || a.Ino == 0
-			}
+			*a = d.resultAttr()
 		}
 		res.Session = cfs.SessionID(d.u64())
 		res.DirWas = d.u64()

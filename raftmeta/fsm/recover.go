@@ -34,7 +34,7 @@ type Recovery struct {
 //   - makes the survivor the only member, and marks the other voters as down and revokes their keys
 //   - ends all sessions, deletes all tokens, and marks all journal consumers as lost
 //   - moves the session, inode, group and feed counters past anything that lost entries used
-//   - closes all placement groups and raises their epochs, until the leader plans them again
+//   - closes all placement groups for good and raises their epochs; the leader plans new ones
 //   - sets Settings.ReclaimHeld and increments Settings.Recoveries
 //
 // It empties the delete feed, which from then on names only stripes that the recovered state frees.
@@ -145,6 +145,7 @@ func (t *tx) closeGroups() {
 		g.Writable, g.Epoch = false, g.Epoch+skipEpochs
 		t.set(groupKey(g.ID), encodePG(g))
 	}
+	t.setMark(markFirstGroup, t.mark(markNextPG))
 }
 
 // forgetGrants deletes the tokens, which lost entries may have spent, and marks the journal

@@ -18,7 +18,10 @@ const (
 )
 
 func (t *tx) settings() cfs.Settings {
+	replicated, site := t.site()
 	return cfs.Settings{
+		Replicated:     replicated,
+		Site:           site,
 		Redundancy:     cfs.Redundancy(t.mark(markRedundancy)),
 		AutoRedundancy: t.mark(markAutoRedundancy) != 0,
 		ReclaimHeld:    t.mark(markReclaimHeld) != 0,
@@ -48,6 +51,9 @@ func (t *tx) setSettings(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 			return cfs.Conflict
 		}
 		t.set(markKey(markIdentity), op.Value)
+	}
+	if k := t.setSite(s); k != cfs.KindOK {
+		return k
 	}
 	t.setMark(markRedundancy, uint64(s.Redundancy))
 	t.setFlag(markAutoRedundancy, s.AutoRedundancy)

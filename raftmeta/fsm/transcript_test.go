@@ -599,7 +599,7 @@ func (s *script) query(a args) string {
 	case cfs.QueryMap:
 		return "\n" + showMap(ans.Map)
 	case cfs.QueryStatfs:
-		return fmt.Sprintf(" %+v\n", ans.Statfs)
+		return fmt.Sprintf(" {TotalBytes:%d FreeBytes:%d Inodes:%d}\n", ans.Statfs.TotalBytes, ans.Statfs.FreeBytes, ans.Statfs.Inodes)
 	case cfs.QueryReadlink, cfs.QueryGetXattr:
 		return fmt.Sprintf(" %q\n", ans.Value)
 	case cfs.QueryListXattr:

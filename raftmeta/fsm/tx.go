@@ -29,6 +29,7 @@ type tx struct {
 	kv    Reader
 	index uint64
 	now   int64 // ns: the command's time
+	stamp int64 // the same, even while now is the time of a write-back
 	sess  cfs.SessionID
 	cred  cfs.Cred
 	over  overlay
@@ -36,6 +37,14 @@ type tx struct {
 	key   []byte // where the keys that kv is asked for are copied, so that callers' stay on their stacks
 	err   error
 	notes *notes // what an operation changes, for the journal; nil: nobody reads it
+
+	cached     features
+	mapChanged bool
+	// dying is the inode whose rows are being deleted, and which snapshots may contain them.
+	dying struct {
+		ino   cfs.Ino
+		cover cover
+	}
 
 	// noXattrs is a range [from, to) of inodes that are known to have no extended attributes.
 	noXattrs struct{ from, to cfs.Ino }
@@ -51,8 +60,10 @@ func (t *tx) fail(err error) {
 	}
 }
 
-func (t *tx) corrupt(key []byte) {
-	t.fail(cfs.Errorf("apply", cfs.Corrupt, "state record %q", string(key)))
+func (t *tx) corrupt(key []byte) { t.fail(corruptRecord(key)) }
+
+func corruptRecord(key []byte) error {
+	return cfs.Errorf("apply", cfs.Corrupt, "state record %q", string(key))
 }
 
 func (t *tx) get(key []byte) ([]byte, bool) {
@@ -79,6 +90,7 @@ func (t *tx) encode() *enc {
 
 func (t *tx) set(key, val []byte) {
 	t.note(key)
+	t.preserveRow(key, val == nil)
 	if key[0] == prefixXattr && val != nil {
 		t.noXattrs.to = 0
 	}
@@ -179,32 +191,4 @@ func load[T any](t *tx, key []byte, decode func([]byte) (T, bool)) (rec T, ok bo
 		return rec, false
 	}
 	return rec, true
-}
-
-func (t *tx) inode(i cfs.Ino) (*inode, bool) { return load(t, inodeKey(i), decodeInode) }
-
-// putInode stores a changed inode; Gen tells caches that it has changed.
-func (t *tx) putInode(n *inode) {
-	n.Gen = t.index
-	t.set(inodeKey(n.Ino), t.encode().inode(n))
-}
-
-// touch stores a changed inode with a new change time.
-func (t *tx) touch(n *inode) {
-	n.CtimeNS = t.now
-	t.putInode(n)
-}
-
-// changedDir stores the one directory whose entries an operation has changed,
-// and says so in its result.
-func (t *tx) changedDir(n *inode, res *cfs.Result) {
-	res.DirWas = n.Gen
-	t.touchDir(n)
-	res.Dir = n.Attr
-}
-
-// touchDir stores a directory whose entries have changed.
-func (t *tx) touchDir(n *inode) {
-	n.MtimeNS = t.now
-	t.touch(n)
 }

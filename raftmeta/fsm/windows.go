@@ -97,15 +97,17 @@ type windowScan struct {
 	stranded   map[cfs.PGID]bool // a slot has to move and cannot: the data must
 	small      cfs.Geometry      // of the small stripes that can be written now
 	lesser     map[cfs.PGID]bool // new stripes would be safer, or as safe and smaller
+	weakest    cfs.Protection    // of the writable groups
 	degraded   bool              // new stripes are less safe than with all devices up
 	tolerated  uint64            // hundredths by which a window may exceed its ideal size
 	cramped    bool              // there is no room for windows to grow
 
-	node *inode  // of the file that the scan is in, nil where its rows do not count
-	busy bool    // it has changed lately, or has no name any more
-	ino  cfs.Ino // its number
-	from uint64  // windows begin there at the earliest
-	open *window // that the scan is in; rows come in order, so there is one at most
+	node     *inode  // of the file that the scan is in, nil where its rows do not count
+	busy     bool    // it has changed lately, or has no name any more
+	snapshot uint64  // the newest one that covers it, or 0
+	ino      cfs.Ino // its number
+	from     uint64  // windows begin there at the earliest
+	open     *window // that the scan is in; rows come in order, so there is one at most
 
 	lastRef cfs.StripeRef
 	last    *stripe
@@ -124,6 +126,7 @@ type window struct {
 	dataEnd  uint64 // of the last of them
 	lesser   bool   // a stripe is of a lesser shape than could be written now
 	stranded bool
+	shared   bool // a snapshot or a backup holds some of the data; device leaves that out
 }
 
 // prepare learns the cluster's layout; false when no group takes stripes.
@@ -146,7 +149,7 @@ func (s *windowScan) prepare(m *cfs.Map) bool {
 			s.stranded[g.ID] = s.stranded[g.ID] || f.stranded(&g, i)
 		}
 	}
-	s.small = cmp.Or(s.small, s.best)
+	s.small, s.weakest = cmp.Or(s.small, s.best), weakest
 	s.degraded = weakest.Less(layout.Target(m).Protection())
 	for _, g := range m.Groups {
 		p := g.Protection()
@@ -191,6 +194,7 @@ func (s *windowScan) enter(ino cfs.Ino) {
 	s.ino, s.node, s.from = ino, nil, 0
 	if ok && n.IsRegular() {
 		s.node, s.busy = n, n.Nlink == 0 || n.CtimeNS >= s.q.BeforeNS
+		s.snapshot = s.t.newestIn(n.cover())
 	}
 }
 
@@ -286,8 +290,20 @@ func (s *windowScan) add(w *window, x *cfs.Extent, off, end uint64) {
 		}
 		s.last, s.lastRef = row, ref
 	}
+	if s.isShared(x) {
+		w.shared = true
+		return
+	}
 	// What nobody names any more in the stripe is shared by those that name the rest.
 	w.device += uint64(g.ShardSize(s.last.len)) * uint64(g.Total()) * (end - off) / s.last.live
+}
+
+// isShared reports whether rewriting a row, whose stripe is s.last, would not free its space.
+func (s *windowScan) isShared(x *cfs.Extent) bool {
+	if s.t.retainer(s.last, forever) != nil {
+		return true
+	}
+	return s.snapshot != 0 && (s.last.saved > 0 || !s.t.hasImage(extentKey(s.ino, s.node.Map, x.End()), s.snapshot, forever))
 }
 
 // finish judges the window that the scan is in and leaves it; false when the answer
@@ -312,6 +328,8 @@ func (s *windowScan) finish() bool {
 func (s *windowScan) worth(w *window) bool {
 	ideal := s.ideal(w.data)
 	switch {
+	case w.shared: // If it has to move, it is relocated.
+		return w.inline > 0 && s.inlineFull || !s.degraded && w.device > ideal+windowExcess && w.device*100 > ideal*windowRatio
 	case w.stranded: // however little it is: it keeps the group from being dropped
 		return true
 	case s.cramped && ideal > w.device:

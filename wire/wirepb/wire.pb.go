@@ -3878,9 +3878,10 @@ type Recall struct {
 	Ino           uint64                 `protobuf:"fixed64,3,opt,name=ino,proto3" json:"ino,omitempty"`
 	Dir           uint64                 `protobuf:"fixed64,4,opt,name=dir,proto3" json:"dir,omitempty"`
 	Name          []byte                 `protobuf:"bytes,5,opt,name=name,proto3" json:"name,omitempty"`
-	Held          bool                   `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`   // an inode that may have been open: a hold was made for the session, to be released if it is not
-	Flush         bool                   `protobuf:"varint,7,opt,name=flush,proto3" json:"flush,omitempty"` // a share: do not answer until the dirty data is committed
-	Idle          bool                   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`   // a report: return the exclusive lease instead, unless the inode is open
+	Held          bool                   `protobuf:"varint,6,opt,name=held,proto3" json:"held,omitempty"`                               // an inode that may have been open: a hold was made for the session, to be released if it is not
+	Flush         bool                   `protobuf:"varint,7,opt,name=flush,proto3" json:"flush,omitempty"`                             // a share: do not answer until the dirty data is committed
+	Idle          bool                   `protobuf:"varint,8,opt,name=idle,proto3" json:"idle,omitempty"`                               // a report: return the exclusive lease instead, unless the inode is open
+	MapVersion    uint64                 `protobuf:"varint,9,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"` // a sync: the least version that the session must have when it answers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3969,6 +3970,13 @@ func (x *Recall) GetIdle() bool {
 		return x.Idle
 	}
 	return false
+}
+
+func (x *Recall) GetMapVersion() uint64 {
+	if x != nil {
+		return x.MapVersion
+	}
+	return 0
 }
 
 // WaitLock waits until what is in the way of a lock has changed. A wait that would never
@@ -9067,7 +9075,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"WatchReply\x12\x14\n" +
 	"\x05epoch\x18\x01 \x01(\x04R\x05epoch\x12/\n" +
-	"\arecalls\x18\x02 \x03(\v2\x15.claudefs.wire.RecallR\arecalls\"\xa2\x01\n" +
+	"\arecalls\x18\x02 \x03(\v2\x15.claudefs.wire.RecallR\arecalls\"\xc3\x01\n" +
 	"\x06Recall\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x10\n" +
@@ -9076,7 +9084,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04name\x18\x05 \x01(\fR\x04name\x12\x12\n" +
 	"\x04held\x18\x06 \x01(\bR\x04held\x12\x14\n" +
 	"\x05flush\x18\a \x01(\bR\x05flush\x12\x12\n" +
-	"\x04idle\x18\b \x01(\bR\x04idle\"_\n" +
+	"\x04idle\x18\b \x01(\bR\x04idle\x12\x1f\n" +
+	"\vmap_version\x18\t \x01(\x04R\n" +
+	"mapVersion\"_\n" +
 	"\bWaitLock\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12'\n" +

@@ -1,0 +1,51 @@
+package fsm
+
+import "github.com/claudefs/claudefs/cfs"
+
+// features caches the marks of cfs.LevelVolumes that nearly every command consults. An operation
+// that changes one of them calls forgetFeatures.
+type features struct {
+	loaded     bool
+	volumes    bool   // the level is cfs.LevelVolumes or above
+	quotas     bool   // a volume has a quota
+	backups    bool   // a backup retains stripes
+	snapshot   uint64 // the newest one, or 0
+	replicated bool
+	site       uint8
+
+	backupList []*backup // see tx.backups
+}
+
+func (t *tx) features() *features {
+	f := &t.cached
+	if f.loaded {
+		return f
+	}
+	f.loaded = true
+	if f.volumes = t.level() >= cfs.LevelVolumes; f.volumes {
+		f.quotas, f.backups, f.snapshot = t.mark(markQuotas) != 0, t.mark(markBackups) != 0, t.mark(markNewestSnapshot)
+		f.replicated, f.site = t.site()
+	}
+	return f
+}
+
+func (t *tx) forgetFeatures() { t.cached = features{} }
+
+// upgraded returns Unsupported below cfs.LevelVolumes, and Busy until OpReap has brought all older
+// rows to that level.
+func (t *tx) upgraded() cfs.Kind {
+	switch {
+	case !t.features().volumes:
+		return cfs.Unsupported
+	case t.upgrading():
+		return cfs.Busy
+	}
+	return cfs.KindOK
+}
+
+// upgrading reports whether OpReap still has rows of a lower level to convert.
+func (t *tx) upgrading() bool {
+	_, indexing := t.get(markKey(markUnindexed))
+	_, linking := t.get(markKey(markUnlinked))
+	return indexing || linking
+}

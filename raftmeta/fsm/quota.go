@@ -1,0 +1,95 @@
+package fsm
+
+import "github.com/claudefs/claudefs/cfs"
+
+// room returns what the quotas of a volume and those above it leave.
+func (t *tx) room(id cfs.VolumeID) cfs.Room {
+	r := cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}
+	if !t.features().quotas {
+		return r
+	}
+	t.lineage(id, func(v volume) bool {
+		r.Bytes, r.Inodes = min(r.Bytes, left(v.quota.Bytes, v.bytes)), min(r.Inodes, left(v.quota.Inodes, v.inodes))
+		return true
+	})
+	return r
+}
+
+func left(quota, used uint64) uint64 {
+	if quota == 0 {
+		return cfs.NoLimit
+	}
+	return quota - min(quota, used)
+}
+
+// mayCreateIn checks the quotas for a new inode. The write-back of a create, which brings its own
+// inode number, is never refused.
+func (t *tx) mayCreateIn(dir *inode, op *cfs.Op) cfs.Kind {
+	if op.Ino != 0 {
+		return cfs.KindOK
+	}
+	if r := t.room(dir.Volume); r.Inodes == 0 || op.CheckQuota && r.Bytes == 0 {
+		return cfs.QuotaExceeded
+	}
+	return cfs.KindOK
+}
+
+// mayGrow checks the quotas for the bytes that a write has added to n.
+func (t *tx) mayGrow(n *inode, op *cfs.Op) cfs.Kind {
+	if op.CheckQuota && n.stored > n.was.stored && n.stored-n.was.stored > t.room(n.Volume).Bytes {
+		return cfs.QuotaExceeded
+	}
+	return cfs.KindOK
+}
+
+// mayLinkIn checks that n may get a name in the volume of dir. Only its first name may be in
+// another volume, which must have room for it.
+func (t *tx) mayLinkIn(n, dir *inode) cfs.Kind {
+	switch {
+	case t.sameVolume(n.Volume, dir.Volume), n.isShared && n.Nlink > 0:
+		return cfs.KindOK
+	case n.Nlink > 0:
+		return cfs.CrossDevice
+	}
+	fits := true
+	t.lineage(dir.Volume, func(v volume) bool {
+		fits = t.contains(v.id, n.Volume) || left(v.quota.Inodes, v.inodes) > 0 && left(v.quota.Bytes, v.bytes) >= n.stored
+		return fits
+	})
+	if !fits {
+		return cfs.QuotaExceeded
+	}
+	return cfs.KindOK
+}
+
+// volumeStatfs limits a.Statfs to the quotas that apply to an inode. The sizes are those of the
+// innermost quota, and the free space is the least that any leaves.
+func (t *tx) volumeStatfs(i cfs.Ino, a *cfs.Answer) {
+	n, ok := t.inode(i.Live())
+	a.Room = cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}
+	if !ok || !t.features().volumes {
+		return
+	}
+	a.Attr.Volume, a.Room = n.Volume, t.room(n.Volume)
+	s, sized := &a.Statfs, false
+	t.lineage(n.Volume, func(v volume) bool {
+		if v.quota.Bytes != 0 && !sized {
+			sized = true
+			s.FreeBytes = min(s.FreeBytes, a.Room.Bytes)
+			s.TotalBytes = min(v.quota.Bytes, v.bytes+s.FreeBytes)
+		}
+		if v.quota.Inodes != 0 && s.MaxInodes == 0 {
+			s.Inodes, s.MaxInodes = v.inodes, max(1, min(v.quota.Inodes, v.inodes+a.Room.Inodes))
+		}
+		return true
+	})
+}
+
+// Room returns what the quotas leave in a volume. It is zero for an unknown one.
+func Room(r Reader, id cfs.VolumeID) (cfs.Room, error) {
+	t := &tx{kv: r}
+	if _, ok := t.get(volumeKey(id)); !ok {
+		return cfs.Room{}, t.err
+	}
+	return t.room(id), t.err
+}

@@ -1,0 +1,271 @@
+package fsm
+
+import (
+	"bytes"
+	"cmp"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// Rewriting a window would give a file its own copy of data that snapshots share, and cannot reach
+// data that only they hold. Relocation instead copies a whole stripe once, and points every version
+// of each row at the copy.
+const (
+	// maxRelocationLooks bounds the live rows, and the images, that one query examines.
+	maxRelocationLooks = 2048
+	// maxPieces bounds the stripes that one stripe is copied to.
+	maxPieces = 16
+)
+
+// urgency says which references to a group's stripes are relocated.
+type urgency uint8
+
+const (
+	stays urgency = iota
+	// movesIfFrozen leaves the files that no snapshot or backup covers to cfs.QueryWindows.
+	movesIfFrozen
+	moves
+)
+
+// groupsToLeave returns the groups whose stripes should be relocated.
+func (t *tx) groupsToLeave(m *cfs.Map) map[cfs.PGID]urgency {
+	s := &windowScan{t: t, geometry: map[cfs.PGID]cfs.Geometry{}}
+	if f := t.features(); !f.volumes || !s.prepare(m) {
+		return nil
+	}
+	frozen := t.features().snapshot != 0 || t.features().backups
+	leave := map[cfs.PGID]urgency{}
+	for _, g := range m.Groups {
+		switch {
+		case g.Writable && !m.Encryption.MayWrite(&g):
+			return nil // The groups of a new key are not planned yet.
+		case g.Writable:
+		case g.Key != m.Encryption.Key && !s.degraded && !s.cramped:
+			leave[g.ID] = moves
+		case frozen && (s.stranded[g.ID] || !s.cramped && g.Protection().Less(s.weakest)):
+			leave[g.ID] = movesIfFrozen
+		}
+	}
+	return leave
+}
+
+// frozen reports whether a snapshot or a backup may hold data of a file.
+func (t *tx) frozen(n *inode) bool { return t.features().backups || t.newestIn(n.cover()) != 0 }
+
+// holds reports whether a row of a map, at an offset, is a part of the file.
+func (n *inode) holds(m uint32, off uint64) bool { return n.mapAt(off) == m }
+
+func (t *tx) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
+	leave := t.groupsToLeave(m)
+	if len(leave) == 0 {
+		return
+	}
+	from, end := extentKey(q.Ino, uint32(q.Index), q.Off), []byte{prefixExtent + 1}
+	saved, end := t.savedRowsIn(leave, from, end)
+	live, end := t.liveRowsIn(leave, from, end)
+	var n *inode
+	a.Rows = slices.DeleteFunc(live, func(r cfs.ExtentRow) bool {
+		if n == nil || n.Ino != r.Ino {
+			n, _ = t.inode(r.Ino)
+		}
+		// A dead row is deleted soon, or becomes an image.
+		return n == nil || !n.holds(r.Map, r.Extent.Off) || leave[r.Extent.PG] != moves && !t.frozen(n)
+	})
+	for _, r := range saved {
+		if bytes.Compare(extentKey(r.Ino, r.Map, r.Extent.End()), end) < 0 {
+			a.Rows = append(a.Rows, r)
+		}
+	}
+	slices.SortFunc(a.Rows, compareRows)
+	a.Rows = slices.CompactFunc(a.Rows, func(x, y cfs.ExtentRow) bool { return compareRows(x, y) == 0 })
+	if a.More = len(end) == extentKeyBytes; a.More {
+		a.Next = cfs.Window{Ino: cfs.Ino(u64of(end[1:])), End: uint64(u32of(end[9:])), Off: u64of(end[13:])}
+	}
+}
+
+func compareRows(a, b cfs.ExtentRow) int {
+	return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Map, b.Map), cmp.Compare(a.Extent.End(), b.Extent.End()),
+		compareStripes(refOf(&a.Extent), refOf(&b.Extent)))
+}
+
+func refOf(x *cfs.Extent) cfs.StripeRef { return cfs.StripeRef{PG: x.PG, Stripe: x.Stripe} }
+
+// rowOf describes the stripe extent x as a version of the row with a key.
+func rowOf(key []byte, x cfs.Extent) cfs.ExtentRow {
+	x.Off = u64of(key[13:]) - x.Len // A piece of an image takes the place of its row.
+	return cfs.ExtentRow{Ino: cfs.Ino(u64of(key[1:])), Map: u32of(key[9:]), Extent: x}
+}
+
+// liveRowsIn returns the extent rows in [from, to) that name one of the groups, and where it stopped.
+func (t *tx) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
+	looks, end := 0, to
+	t.scan(from, to, func(k, v []byte) bool {
+		if len(k) != extentKeyBytes {
+			t.corrupt(k)
+			return false
+		}
+		if looks++; looks > maxRelocationLooks {
+			end = bytes.Clone(k)
+			return false
+		}
+		x, ok := extentRecord(u64of(k[13:]), v)
+		if !ok {
+			t.corrupt(k)
+		} else if x.Kind == cfs.ExtentStripe && groups[x.PG] != stays {
+			rows = append(rows, rowOf(k, x))
+		}
+		return ok
+	})
+	return rows, end
+}
+
+// savedRowsIn is like liveRowsIn for the images of those rows.
+func (t *tx) savedRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
+	looks, end := 0, to
+	var last []byte
+	t.scan(append([]byte{prefixImage}, from...), append([]byte{prefixImage}, to...), func(k, v []byte) bool {
+		key, _, xs, ok := decodeSavedExtents(k, v)
+		if !ok {
+			t.corrupt(k)
+			return false
+		}
+		if looks++; looks > maxRelocationLooks && !bytes.Equal(key, last) {
+			end = bytes.Clone(key)
+			return false
+		}
+		last = append(last[:0], key...)
+		for _, x := range xs {
+			if x.Kind == cfs.ExtentStripe && groups[x.PG] != stays {
+				rows = append(rows, rowOf(key, x))
+			}
+		}
+		return true
+	})
+	return rows, end
+}
+
+// decodeSavedExtents decodes an image. It returns the key of its row and, for an extent row, its
+// extents.
+func decodeSavedExtents(k, v []byte) (key []byte, m *image, xs []cfs.Extent, ok bool) {
+	if key, _, ok = splitImageKey(k); !ok {
+		return nil, nil, nil, false
+	}
+	if m, ok = decodeImage(v); ok {
+		xs, ok = m.extents(key)
+	}
+	return key, m, xs, ok
+}
+
+// relocation is a stripe and its copy.
+type relocation struct {
+	old    cfs.StripeRef
+	size   uint32
+	pieces []cfs.Extent // Off is the offset in the old stripe
+}
+
+// apply returns what an extent becomes, or nil if it names another stripe.
+func (r *relocation) apply(x *cfs.Extent) (parts []cfs.Extent) {
+	if x.Kind != cfs.ExtentStripe || refOf(x) != r.old || x.StripeLen != r.size {
+		return nil
+	}
+	lo, hi := uint64(x.StripeOff), uint64(x.StripeOff)+x.Len
+	for _, p := range r.pieces {
+		if p.Off < hi && p.End() > lo {
+			part := p.Slice(max(p.Off, lo), min(p.End(), hi))
+			part.Off += x.Off - lo
+			parts = append(parts, part)
+		}
+	}
+	return parts
+}
+
+func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
+	if !t.features().volumes {
+		return cfs.Unsupported
+	}
+	if len(op.Expect) != 1 || len(op.Extents) > maxPieces {
+		return cfs.Invalid
+	}
+	want := &op.Expect[0]
+	at := uint64(0)
+	for i := range op.Extents {
+		if x := &op.Extents[i]; x.Kind != cfs.ExtentStripe || x.Off != at {
+			return cfs.Invalid
+		}
+		at += op.Extents[i].Len
+	}
+	if at != uint64(want.StripeLen) {
+		return cfs.Invalid
+	}
+	if k := t.takeExtents(op); k != cfs.KindOK {
+		return k
+	}
+	r := &relocation{refOf(want), want.StripeLen, op.Extents}
+	t.relocateRow(op.Ino, op.Flags, want.End(), r)
+	t.relocateImages(extentKey(op.Ino, op.Flags, want.End()), r)
+	for i := range op.Extents {
+		t.unref(&op.Extents[i])
+	}
+	return cfs.KindOK
+}
+
+// relocateRow changes a live row. The inode stays as it is, because its bytes do.
+func (t *tx) relocateRow(i cfs.Ino, m uint32, end uint64, r *relocation) {
+	key := extentKey(i, m, end)
+	x, ok := load(t, key, func(b []byte) (cfs.Extent, bool) { return decodeExtent(end, b) })
+	parts := r.apply(&x)
+	if n, alive := t.inode(i); !ok || parts == nil || !alive || !n.holds(m, x.Off) {
+		return
+	}
+	for j := range parts {
+		t.ref(&parts[j])
+		if len(parts) == 1 { // Snapshots go on sharing the row.
+			t.over.put(key, t.encode().extent(&parts[j]))
+		} else {
+			t.set(extentKey(i, m, parts[j].End()), t.encode().extent(&parts[j]))
+		}
+	}
+	t.unref(&x)
+}
+
+func (t *tx) relocateImages(key []byte, r *relocation) {
+	type change struct {
+		key      []byte
+		image    *image
+		old, now []cfs.Extent
+	}
+	var changes []change
+	t.scan(imageKey(key, 0), imageKey(key, forever), func(k, v []byte) bool {
+		_, m, xs, ok := decodeSavedExtents(k, v)
+		if !ok {
+			t.corrupt(k)
+			return false
+		}
+		c := change{key: bytes.Clone(k), image: &image{volume: m.volume, born: m.born}}
+		for i := range xs {
+			parts := r.apply(&xs[i])
+			if parts == nil {
+				c.image.values = append(c.image.values, m.values[i])
+				continue
+			}
+			c.old, c.now = append(c.old, xs[i]), append(c.now, parts...)
+			for j := range parts {
+				c.image.values = append(c.image.values, encodeExtent(&parts[j]))
+			}
+		}
+		if c.old != nil {
+			changes = append(changes, c)
+		}
+		return true
+	})
+	for _, c := range changes {
+		t.set(c.key, encodeImage(c.image))
+		for i := range c.now {
+			t.refSaved(&c.now[i])
+		}
+		for i := range c.old {
+			t.unrefSaved(&c.old[i])
+		}
+	}
+}

@@ -1,0 +1,165 @@
+package fsm
+
+import "github.com/claudefs/claudefs/cfs"
+
+const (
+	// maxScanLooks bounds the inodes that one cfs.QueryScan examines.
+	maxScanLooks = 16 << 10
+	// maxScanLinks bounds the link rows that it examines for one inode.
+	maxScanLinks = 1024
+	// scannedBytes is about the size of a scanned inode or link without its names and values.
+	scannedBytes = 128
+)
+
+// inodeScan is one cfs.QueryScan.
+type inodeScan struct {
+	t    *tx // of the live state or the snapshot
+	q    *cfs.Query
+	a    *cfs.Answer
+	size int
+
+	// Of a snapshot: the newest generation in it, its root, and which directories are below that.
+	newest uint64
+	root   cfs.Ino
+	inside map[cfs.Ino]bool
+}
+
+func (t *tx) scanInodes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
+	if k := t.upgraded(); k != cfs.KindOK {
+		return k
+	}
+	s := &inodeScan{t: t, q: q, a: a, newest: forever, root: cfs.RootIno, inside: map[cfs.Ino]bool{}}
+	a.Next.End = t.mark(markApplied)
+	if q.Snapshot != 0 {
+		snap, ok := t.snapshot(q.Snapshot)
+		if !ok {
+			return cfs.Stale
+		}
+		s.t, s.newest, s.root, a.Next.End = t.at(snap), snap.id, snap.dir, snap.id
+	}
+	for _, n := range s.candidates() {
+		if s.size > maxListingInline {
+			a.More, a.Next.Ino = true, n.Ino
+			break
+		}
+		if !s.add(n) {
+			break
+		}
+	}
+	t.fail(s.t.err)
+	return cfs.KindOK
+}
+
+// candidates returns the next inodes that have a name and a generation in the range.
+func (s *inodeScan) candidates() (found []*inode) {
+	looks := 0
+	s.t.scan(inodeKey(s.q.Ino), []byte{prefixInode + 1}, func(k, v []byte) bool {
+		n, ok := decodeInode(v)
+		switch looks++; {
+		case !ok:
+			s.t.corrupt(k)
+		case looks > maxScanLooks || len(found) == listLimit(s.q.Limit):
+			s.a.More, s.a.Next.Ino = true, n.Ino
+		case n.Nlink > 0 && (n.Gen > s.q.Index || s.q.Index == 0) && n.Gen <= s.newest:
+			found = append(found, n)
+		}
+		return !s.a.More && s.t.err == nil
+	})
+	return found
+}
+
+// add appends an inode to the answer if it is in the scanned tree. It returns false if the answer
+// ends among the inode's links.
+func (s *inodeScan) add(n *inode) bool {
+	resumed := n.Ino == s.q.Ino && s.q.Dir != 0
+	links, more := s.links(n, resumed)
+	if more {
+		last := links[len(links)-1]
+		s.a.More, s.a.Next.Ino, s.a.Dir.Ino, s.a.Value = true, n.Ino, last.Dir, []byte(last.Name)
+	}
+	out := cfs.ScannedInode{Attr: n.Attr, Born: n.born, Versions: n.versions}
+	out.Attr.Owner = 0
+	for _, l := range links {
+		if s.contains(l.Dir) {
+			out.Links = append(out.Links, l)
+			s.size += scannedBytes + len(l.Name)
+		}
+	}
+	if len(out.Links) == 0 && n.Ino != s.root {
+		return !more
+	}
+	if n.Mode&cfs.ModeType == cfs.ModeSymlink {
+		target, _ := load(s.t, targetKey(n.Ino), decodeBytes)
+		out.Target = string(target)
+	}
+	if s.q.WithAttrs {
+		out.Xattrs = s.xattrs(n.Ino)
+	}
+	s.size += scannedBytes + len(out.Target)
+	s.a.Inodes = append(s.a.Inodes, out)
+	return !more
+}
+
+// links returns the names of an inode from the query's position on.
+func (s *inodeScan) links(n *inode, resumed bool) (links []cfs.Link, more bool) {
+	prefix := key1(prefixName, uint64(n.Ino))
+	from := prefix
+	switch {
+	case resumed:
+		from = append(linkKey(n.Ino, s.q.Dir, s.q.Name), 0)
+	case n.link.Dir != 0:
+		links = append(links, n.link)
+	}
+	if n.link.Dir != 0 && (n.IsDir() || n.Nlink == 1) || n.Ino == cfs.RootIno {
+		return links, false
+	}
+	s.t.scan(from, after(prefix), func(k, v []byte) bool {
+		if l, ok := decodeLink(k, v); !ok {
+			s.t.corrupt(k)
+		} else if more = len(links) == maxScanLinks; !more {
+			links = append(links, l)
+		}
+		return !more && s.t.err == nil
+	})
+	return links, more
+}
+
+func (s *inodeScan) xattrs(i cfs.Ino) (all []cfs.Xattr) {
+	if !s.t.hasXattrs(i, i+xattrLookahead) {
+		return nil
+	}
+	prefix := key1(prefixXattr, uint64(i))
+	s.t.scan(prefix, after(prefix), func(k, v []byte) bool {
+		value, ok := decodeBytes(v)
+		if !ok {
+			s.t.corrupt(k)
+		} else if name := string(k[len(prefix):]); name != cfs.XattrDigest {
+			all = append(all, cfs.Xattr{Name: name, Value: value})
+			s.size += len(name) + len(value)
+		}
+		return ok
+	})
+	return all
+}
+
+// contains reports whether a directory is the scan's root or lies below it.
+func (s *inodeScan) contains(dir cfs.Ino) bool {
+	if s.root == cfs.RootIno {
+		return true
+	}
+	var path []cfs.Ino
+	inside, known := s.inside[dir]
+	for ; !known; inside, known = s.inside[dir] {
+		path = append(path, dir)
+		s.inside[dir] = false // Directories outside the snapshot can appear to form a cycle.
+		n, ok := s.t.inode(dir)
+		if inside = dir == s.root; inside || !ok || n.Gen > s.newest {
+			break
+		}
+		dir = n.parent
+	}
+	for _, i := range path {
+		s.inside[i] = inside
+	}
+	return inside
+}

@@ -1,0 +1,108 @@
+package fsm
+
+import (
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
+)
+
+const (
+	// markSite is the site number plus one, and absent unless the cluster is replicated.
+	markSite = "site"
+	// markHybridClock is the Time of the last version. It is apart from markStamp, which sets ctimes
+	// and expires tokens, so that another site's clock cannot affect those.
+	markHybridClock = "hybrid-clock"
+)
+
+func (t *tx) site() (replicated bool, site uint8) {
+	v := t.mark(markSite)
+	return v != 0, uint8(max(v, 1) - 1)
+}
+
+// setSite applies the replication settings.
+func (t *tx) setSite(s cfs.Settings) cfs.Kind {
+	replicated, site := t.site()
+	switch {
+	case s.Replicated == replicated && s.Site == site:
+		return cfs.KindOK
+	case replicated:
+		return cfs.Conflict
+	case !s.Replicated || s.Site > 1:
+		return cfs.Invalid
+	}
+	if k := t.upgraded(); k != cfs.KindOK {
+		return k
+	}
+	t.setMark(markSite, uint64(s.Site)+1)
+	t.forgetFeatures()
+	return cfs.KindOK
+}
+
+// newIno returns the number of a new inode in dir.
+func (t *tx) newIno(dir cfs.Ino, counter uint64) cfs.Ino {
+	if f := t.features(); f.replicated {
+		return cfs.MakeIno(f.site, 0, counter)
+	}
+	return cfs.MakeIno(dir.Site(), dir.Partition(), counter)
+}
+
+// mayNumber reports whether a new inode in dir may have a number that its session was granted.
+func (t *tx) mayNumber(i, dir cfs.Ino) bool {
+	return i.Partition() == dir.Partition() && (i.Site() == dir.Site() || t.features().replicated && i.Site() <= 1)
+}
+
+// advance replaces v with the version of a local change that is based on it.
+func (t *tx) advance(v *cfs.Version) {
+	f := t.features()
+	if !f.replicated {
+		return
+	}
+	now := max(t.mark(markHybridClock)+1, uint64(max(t.stamp, 0)))
+	t.setMark(markHybridClock, now)
+	*v = cfs.Version{Time: now, Site: f.site, Seen: v.Seen}
+	v.Seen[f.site] = now
+}
+
+// advanceChanged advances the versions of the parts in which n differs from its stored row.
+func (t *tx) advanceChanged(n *inode) {
+	if !t.features().replicated {
+		return
+	}
+	old, existed := t.inode(n.Ino)
+	if !existed {
+		t.advance(&n.versions.Content)
+	}
+	if !existed || n.Mode != old.Mode || n.UID != old.UID || n.GID != old.GID {
+		t.advance(&n.versions.Permissions)
+	}
+	if !existed || n.MtimeNS != old.MtimeNS {
+		t.advance(&n.versions.Times)
+	}
+}
+
+// changedXattr advances the version of the permissions if the attribute is a part of them.
+func (t *tx) changedXattr(n *inode, name string) {
+	if aclFlag(name) != 0 || name == perm.CapabilityXattr {
+		t.advance(&n.versions.Permissions)
+	}
+}
+
+// version appends a presence byte and, unless it is zero, the version.
+func (e *enc) version(v *cfs.Version) {
+	if e.bool(*v != cfs.Version{}); *v == (cfs.Version{}) {
+		return
+	}
+	e.u64(v.Time)
+	e.u8(v.Site)
+	e.u8(v.Repairs)
+	e.u8(v.RepairSite)
+	e.u64(v.Seen[0])
+	e.u64(v.Seen[1])
+}
+
+func (d *dec) version() (v cfs.Version) {
+	if d.bool() {
+		v = cfs.Version{Time: d.u64(), Site: d.u8(), Repairs: d.u8(), RepairSite: d.u8(), Seen: [2]uint64{d.u64(), d.u64()}}
+		d.bad = d.bad || v == cfs.Version{}
+	}
+	return v
+}
