@@ -33,8 +33,8 @@ func mayPropose(role cfs.Role, kind cfs.OpKind) bool {
 	trusted := role == cfs.RoleStorage || role == cfs.RoleAdmin
 	switch kind.Proposer() {
 	case cfs.BySession, cfs.ByAnyPeer:
-		// Only the restriper swaps extents. A swap changes neither mtime nor the journal.
-		return trusted || role.IsClient() && kind != cfs.OpSwap
+		// Only the restriper swaps and relocates extents, which changes neither mtime nor the journal.
+		return trusted || role.IsClient() && kind != cfs.OpSwap && kind != cfs.OpRelocate
 	case cfs.ByConsumer:
 		return trusted
 	case cfs.ByDeviceOwner, cfs.ByFirstNode:

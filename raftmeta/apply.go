@@ -152,6 +152,7 @@ func (l *loop) applyCommand(b kv.Batch, e *pb.Entry, eff *effects) error {
 		return err
 	}
 	eff.note(cmd, reply)
+	eff.mapChanged = eff.mapChanged || l.machine.ChangedMap()
 	if p != nil {
 		eff.answers = append(eff.answers, answer{p, reply, e.GetIndex()})
 	}
@@ -173,8 +174,7 @@ func (f *effects) note(cmd *cfs.Command, reply *cfs.Reply) {
 	}
 	for i := range cmd.Ops {
 		switch op := &cmd.Ops[i]; op.Kind {
-		case cfs.OpSetNode, cfs.OpRemoveNode, cfs.OpSetReplica, cfs.OpSetDevice, cfs.OpSetGroups, cfs.OpFillDone, cfs.OpDropGroups, cfs.OpSetJob,
-			cfs.OpSetCA, cfs.OpUseToken, cfs.OpRevoke, cfs.OpSetLevel, cfs.OpSetSettings:
+		case cfs.OpSetReplica, cfs.OpSetJob: // They may change the map or the members, but not its version.
 			f.mapChanged = true
 		case cfs.OpOpenSession:
 			f.sessions = append(f.sessions, sessionChange{id: reply.Results[i].Session, key: op.Enrolled.Key})

@@ -427,6 +427,8 @@ func (ch *change) end(reply *cfs.Reply, index uint64) {
 				if gone := &reply.Results[i].Attr; gone.Nlink == 0 && !op.Hold {
 					l.t.Closed(ch.cmd.Session, gone.Ino)
 				}
+			case op.Kind == cfs.OpDeleteSnapshot:
+				l.t.ForgetSnapshot(reply.Results[i].Attr.Ino.SnapshotSlot(), l.now())
 			case op.Kind == cfs.OpAcquire && op.Exclusive:
 				l.acquired++
 				l.learnLocked([]owned{{ino: op.Ino, owner: reply.Results[i].Attr.Owner}})
@@ -471,6 +473,10 @@ func changeKeys(keys []lease.Key, c *cfs.Command) (all []lease.Key, look bool) {
 		}
 		if op.Kind.Recalls(cfs.RecallsAttr) {
 			keys = append(keys, lease.Key{Kind: lease.Attr, Ino: op.Ino})
+		}
+		if op.Kind.Recalls(cfs.RecallsSnapshots) {
+			keys = append(keys, lease.Key{Kind: lease.Name, Ino: op.Ino, Name: cfs.SnapshotsDirName})
+			name(op.Ino.SnapshotsDir(), op.Name)
 		}
 		look = look || op.Kind.Recalls(cfs.RecallsTargets)
 	}

@@ -41,12 +41,21 @@ func checkLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Kind == cfs.OpRmdir && op.Exclusive {
 			need = max(need, cfs.LevelObjects)
 		}
+		if usesVolumes(op) {
+			need = max(need, cfs.LevelVolumes)
+		}
 		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)
 		}
 	}
 	return nil
+}
+
+// usesVolumes reports whether an operation has a field of cfs.LevelVolumes.
+func usesVolumes(op *cfs.Op) bool {
+	return op.CheckQuota || op.Quota != cfs.Quota{} || op.Attr.Volume != 0 || op.Attr.HasSnapshots ||
+		op.Settings.Replicated || op.Settings.Site != 0 || slices.ContainsFunc(op.Groups, func(g cfs.PG) bool { return g.Key != 0 })
 }
 
 // stillForming is the error for a request that depends on the level before a new cluster has chosen

@@ -24,7 +24,7 @@ type proposal struct {
 	arrived  time.Time
 	proposed time.Time
 	of       *optrace.Op  // nil for the leader's own
-	change   *change      // nil for the leader's own
+	change   *change      // nil if it recalls no lease
 	done     chan outcome // room for one
 }
 
@@ -103,18 +103,18 @@ func mayProposeWithoutSession(op *cfs.Op, from *wire.Peer) bool {
 }
 
 // peerCommand runs a command from the wire, if its session belongs to the peer.
-func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, r *wire.Request) (*cfs.Reply, error) {
+func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, p *wire.Peer, body []byte) (*cfs.Reply, error) {
 	if c.Session == 0 && c.Ops[0].Kind == cfs.OpOpenSession {
-		return n.openSession(ctx, c.Ops[0].Name, r.Peer)
+		return n.openSession(ctx, c.Ops[0].Name, p)
 	}
-	if c.Session == 0 || keyOf(r.Peer) == "" {
-		return n.command(ctx, c, r.Body)
+	if c.Session == 0 || keyOf(p) == "" {
+		return n.command(ctx, c, body)
 	}
 	d := n.duties.Load()
 	if d == nil {
 		return nil, n.notLeader("command")
 	}
-	open, err := d.keys.check(c.Session, r.Peer)
+	open, err := d.keys.check(c.Session, p)
 	if !open {
 		// Proposing the command is not safe: another key could open the session before it is applied.
 		if err := n.confirm(ctx, "command"); err != nil {
@@ -123,14 +123,14 @@ func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, r *wire.Request)
 		if n.duties.Load() != d {
 			return nil, n.notLeader("command")
 		}
-		if open, err = d.keys.check(c.Session, r.Peer); !open {
+		if open, err = d.keys.check(c.Session, p); !open {
 			return &cfs.Reply{Kind: cfs.NoSession}, nil
 		}
 	}
 	if err != nil {
 		return nil, err
 	}
-	return n.command(ctx, c, r.Body)
+	return n.command(ctx, c, body)
 }
 
 // openSession opens a session for the key of the peer's connection.
@@ -177,7 +177,7 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 		}
 		return nil, err
 	}
-	if c.Session == 0 {
+	if c.Session == 0 && !slices.ContainsFunc(c.Ops, recallsLeases) {
 		return n.propose(ctx, &proposal{cmd: c, arrived: arrived}, body)
 	}
 	if d == nil {
@@ -189,6 +189,8 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 	}
 	return n.propose(ctx, &proposal{cmd: c, arrived: arrived, change: ch}, body)
 }
+
+func recallsLeases(op cfs.Op) bool { return !op.Kind.Recalls(cfs.RecallsNothing) }
 
 // propose hands p, whose command's encoding is body, to the loop, which ends its change.
 func (n *Node) propose(ctx context.Context, p *proposal, body []byte) (*cfs.Reply, error) {

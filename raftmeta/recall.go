@@ -42,6 +42,11 @@ func (n *Node) serveWatch(ctx context.Context, r *wire.Request) (wire.Response, 
 	if err != nil {
 		return wire.Response{}, err
 	}
+	for _, recall := range reply.Recalls {
+		if lease.Kind(recall.Kind) == lease.Sync {
+			recall.MapVersion = n.Map().Version
+		}
+	}
 	return wire.Response{Body: reply}, nil
 }
 
@@ -106,7 +111,7 @@ func (d *duties) measureLeases(context.Context) error {
 	l.counted = now
 	m.leases.Set(float64(l.t.Leases()))
 	l.mu.Unlock()
-	for k := lease.Attr; k <= lease.Share; k++ {
+	for k := lease.Attr; k <= lease.Sync; k++ {
 		m.recalls.WithLabelValues(k.String()).Add(float64(now.Recalls[k] - was.Recalls[k]))
 	}
 	m.lapses.Add(float64(now.Lapses - was.Lapses))

@@ -81,7 +81,12 @@ func (n *Node) serveCommand(ctx context.Context, r *wire.Request) (wire.Response
 	if len(c.Ops) > 0 {
 		optrace.From(ctx).Is(c.Ops[0].Kind.String(), uint64(c.Ops[0].Ino))
 	}
-	reply, err := n.peerCommand(ctx, c, r)
+	var reply *cfs.Reply
+	if n.ignoresQuotas(c, r.Peer) {
+		reply, err = n.legacyCommand(ctx, c, r.Peer)
+	} else {
+		reply, err = n.peerCommand(ctx, c, r.Peer, r.Body)
+	}
 	if err != nil {
 		return wire.Response{}, err
 	}

@@ -45,6 +45,8 @@ type Wait struct {
 	Holds  []Held   // of open inodes, as far as they have been answered
 	Report cfs.Attr // that a Report was answered with; Ino 0 for none
 	Shared bool     // a session of which it is not known whether it has the inode open may have it
+	// Unsynced is set if a session has answered a Sync without committing anything.
+	Unsynced bool
 
 	recalls []*Recall
 	made    []*Recall // from which it has holds
@@ -82,7 +84,7 @@ func remove[T comparable](list []T, x T) []T {
 // for the same recall; but a report that is on its way, or who has an inode open, may be older than the question.
 func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
 	r := s.recalls[k]
-	if r == nil || (k.Kind == Report || k.Kind == Share) && r.isSent {
+	if r == nil || (k.Kind == Report || k.Kind == Share || k.Kind == Sync) && r.isSent {
 		r = &Recall{ID: t.next(), Key: k, s: s, at: now, sooner: s.last}
 		if s.last != nil {
 			s.last.later = r
@@ -270,6 +272,7 @@ const (
 	StaysOpen
 	Reported
 	Writes // the inode stays open, and the session may write to it
+	Synced
 )
 
 // Ack takes a session's answer to a recall. One that does not fit, or is of a recall that has
@@ -282,6 +285,10 @@ func (t *Table) Ack(id cfs.SessionID, recall uint64, a Answer, attr *cfs.Attr) {
 	switch {
 	case r.Key.Kind == Share:
 		t.shared(r, a)
+	case r.Key.Kind == Sync:
+		for _, w := range r.waits {
+			w.Unsynced = w.Unsynced || a != Synced
+		}
 	case a == Dropped:
 		if h := r.s.of(r.Key.Kind)[t.keys[r.Key]]; h != nil && (r.Key.Kind != Open || h.seq <= r.seq) {
 			t.drop(h)

@@ -24,12 +24,13 @@ const (
 	Exclusive
 	Names
 	Share
+	Sync // asks a session to commit all that it has buffered
 
 	kindEnd
 )
 
 // kindNames are the kinds as metrics and transcripts say them.
-var kindNames = [kindEnd]string{"", "attr", "name", "list", "open", "report", "exclusive", "names", "share"}
+var kindNames = [kindEnd]string{"", "attr", "name", "list", "open", "report", "exclusive", "names", "share", "sync"}
 
 // String is the kind's name.
 func (k Kind) String() string { return kindNames[k] }
@@ -39,7 +40,7 @@ type Key struct {
 	Name string
 	Ino  cfs.Ino
 	Kind Kind
-	// Flush marks a Share between two writers. It ends only with an answer or with the session.
+	// Flush marks a Sync, or a Share between two writers. It ends only with an answer or with the session.
 	Flush bool
 	// Idle marks a Report that asks for the exclusive lease itself, unless the inode is open.
 	Idle bool
@@ -101,6 +102,8 @@ type session struct {
 	untold bool
 	toldTo cfs.Ino
 	notify chan struct{}
+	// readsSnapshots is set if it may have leases on inodes of snapshots.
+	readsSnapshots bool
 }
 
 // entry is a key that somebody holds or changes.
@@ -343,6 +346,7 @@ func (s *session) of(k Kind) map[*entry]*hold {
 }
 
 func (t *Table) addHold(s *session, e *entry) *hold {
+	s.readsSnapshots = s.readsSnapshots || e.key.Ino.IsSnapshot()
 	t.seq++
 	h := &hold{s: s, e: e, at: len(e.holders), seq: t.seq}
 	e.holders = append(e.holders, h)

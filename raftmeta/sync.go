@@ -1,0 +1,61 @@
+package raftmeta
+
+import (
+	"context"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/kv"
+	"github.com/claudefs/claudefs/raftmeta/lease"
+)
+
+// legacySyncTime is how long a client that ignores wire.RecallSync needs to commit a closed file by
+// itself. Release 641886e starts the commit within 6 s.
+const legacySyncTime = 7500 * time.Millisecond
+
+// syncSessions returns when every session has committed what it had buffered at the call, and has
+// the current map. A session that does not answer delays it until the session expires.
+func (n *Node) syncSessions(ctx context.Context) error {
+	const op = "wait for the clients to commit"
+	if err := n.confirm(ctx, op); err != nil {
+		return err
+	}
+	d := n.duties.Load()
+	if d == nil {
+		return n.notLeader(op)
+	}
+	var open []fsm.Session
+	err := n.state.view(func(v kv.View) (err error) {
+		open, err = fsm.Sessions(v)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	l, start := d.leases, time.Now()
+	var w lease.Wait
+	defer l.cancel(&w)
+	l.mu.Lock()
+	for _, s := range open {
+		if !isRestriper(s) {
+			l.t.Sync(&w, s.ID, l.now())
+		}
+	}
+	l.mu.Unlock()
+	if err := l.wait(ctx, 0, &w, func() bool { return !w.Waiting() }); err != nil {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if late := w.Awaited(); ctx.Err() != nil && len(late) > 0 {
+			return cfs.Errorf(op, contextKind(ctx), `%d sessions have not answered, among them %d: see "cfs admin sessions"`, len(late), late[0])
+		}
+		return err
+	}
+	if w.Unsynced {
+		sleepOr(ctx, legacySyncTime-time.Since(start))
+	}
+	if ctx.Err() != nil {
+		return cfs.E(op, contextKind(ctx), ctx.Err())
+	}
+	return nil
+}
