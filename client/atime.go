@@ -93,7 +93,7 @@ func (s *accesses) told(ops []cfs.Op) {
 
 // accessed takes note that a file was read through f, the first time, where relatime wants it known.
 func (f *File) accessed() {
-	if f.c.cfg.NoAtime || f.flags&unix.O_NOATIME != 0 || f.accessNoted.Load() || f.accessNoted.Swap(true) {
+	if f.c.cfg.NoAtime || f.n.ino.IsSnapshot() || f.flags&unix.O_NOATIME != 0 || f.accessNoted.Load() || f.accessNoted.Swap(true) {
 		return
 	}
 	f.n.mu.Lock()

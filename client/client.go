@@ -105,6 +105,7 @@ type Client struct {
 	closed     closedFiles
 	removals   removals
 	holds      holds
+	budgets    budgets
 	behind     behind
 	lostNames  lostNames
 	acquiring  acquiring

@@ -39,12 +39,9 @@ func (n *inode) commitSoonLocked() {
 // first write-back error that no handle has reported, and leaves it for the file's next Sync.
 func (c *Client) SyncAll(ctx context.Context) error {
 	all := c.inodes.all()
+	err := c.commitAll(ctx, all)
 	for _, n := range all {
-		n.sealAll()
-	}
-	err := c.await(ctx, true)
-	for _, n := range all {
-		err = cmp.Or(err, n.flush(ctx), n.secret())
+		err = cmp.Or(err, n.secret())
 	}
 	return err
 }

@@ -42,6 +42,7 @@ func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint6
 		return err
 	})
 	f.c.stats.bytesCopied.Add(done)
+	dst.n.spend(cfs.Room{Bytes: done})
 	if done > 0 {
 		err = nil // what stopped it meets the next copy
 	}
@@ -94,6 +95,7 @@ func copyAgain(err error) bool {
 // part of it that one command carries, and returns how many bytes that was.
 func (f *File) copyRows(ctx context.Context, dst *File, a *cfs.Answer, at, end, to uint64, mask cfs.SetMask) (uint64, error) {
 	op := cfs.Op{Kind: cfs.OpWrite, Ino: dst.n.ino, Mask: mask, Attr: cfs.Attr{MtimeNS: time.Now().UnixNano()}}
+	op.CheckQuota = f.c.hasQuotas()
 	pos, inline := at, uint64(0)
 	rows := a.Extents
 	for ; len(rows) > 0 && rows[0].Off < end; rows = rows[1:] {

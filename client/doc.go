@@ -37,16 +37,16 @@
 //
 // # Files
 //
-//	session      client.go, command.go, lease.go, recall.go, observer.go, fence.go, revoked.go
+//	session      client.go, command.go, lease.go, recall.go, observer.go, fence.go, revoked.go, sync.go
 //	caches       cache.go, listing.go, change.go (the effects of this client's own commands)
 //	namespace    namespace.go, removal.go, hold.go (open files without a name)
 //	listings     dirpage.go, dirstream.go (by cookie), dir.go (by name)
 //	write-behind behind.go, make.go, unmake.go, move.go, ride.go, landed.go, lostnames.go, acquire.go
 //	open files   file.go, inode.go, table.go, own.go, share.go, locks.go, atime.go
 //	reading      reader.go, extents.go
-//	writing      chunk.go, memory.go, space.go, writer.go, commit.go, combine.go, closed.go, copy.go
+//	writing      chunk.go, memory.go, space.go, quota.go, writer.go, commit.go, combine.go, closed.go, copy.go
 //	prefetching  ahead.go, walk.go, statahead.go, predict.go
-//	restriping   restripe.go, restripe_window.go, restripe_retry.go
+//	restriping   restripe.go, restripe_window.go, restripe_retry.go, relocate.go
 //
 // # Coherence
 //
@@ -98,13 +98,14 @@
 //	      inode.mu
 //	        behind.mu
 //	          one cache shard
-//	        acquiring, leases, combiner, memory, credit, closedFiles, removals, lostNames, lockTable
+//	        acquiring, leases, combiner, memory, credit, budgets, closedFiles, removals, lostNames, lockTable
 //
 // Only the holder of behind.making may lock several inodes, a directory before its entries.
 //
-// Three locks are held across requests. inode.order serializes appends, truncation and allocation
+// Four locks are held across requests. inode.order serializes appends, truncation and allocation
 // with the inode's writes. Client.opening lets one goroutine replace an expired session.
 // lockOwner.turn serializes the lock commands of one owner, and is taken with no other lock held.
+// So is budget.refilling, which lets one writer fetch the room in a volume.
 //
 // # Deadlock freedom
 //

@@ -89,10 +89,12 @@ func (n *inode) loadExtents(ctx context.Context, off uint64, open bool, next ...
 	version := n.extents.version
 	n.mu.Unlock()
 	asked, write := n.c.grantOf(n.c.session.Load()), open && n.c.writes(n.ino)
+	volumes := n.c.maps.Current().Volumes.Version
 	a, g, err := n.c.askExtents(ctx, n.ino, off, open, write, next...)
 	if err != nil {
 		return extentCache{}, err
 	}
+	n.noteVolume(volumeSeen{a.Attr.Volume, volumes})
 	if open {
 		n.registered.Store(true)
 		n.noteShared(a.Shared, asked.leased(write))

@@ -43,6 +43,9 @@ func (c *Client) handle(n *inode, flags int) *File {
 
 // Open opens a regular file as the cluster has it now; O_TRUNC empties it.
 func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) {
+	if i.IsSnapshot() && (flags&unix.O_ACCMODE != unix.O_RDONLY || flags&unix.O_TRUNC != 0) {
+		return nil, cfs.E("open", cfs.ReadOnly, nil)
+	}
 	// Known as open before the leader is asked: what this client commits while the
 	// answer is on its way makes the answer old.
 	f := c.handle(c.open(i), flags)
@@ -109,7 +112,16 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	if err := f.failure(ctx); err != nil {
 		return 0, err
 	}
-	n, err := f.n.write(ctx, p, off, f.flags&unix.O_APPEND != 0, f.origin(ctx))
+	if f.n.ino.IsSnapshot() {
+		return 0, cfs.E("write", cfs.ReadOnly, nil)
+	}
+	from := f.origin(ctx)
+	if f.c.hasQuotas() {
+		if err := f.admitWrite(ctx, min(off, cfs.MaxFileSize), uint64(len(p)), from); err != nil {
+			return 0, err
+		}
+	}
+	n, err := f.n.write(ctx, p, off, f.appends(), from)
 	switch {
 	case err != nil:
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
@@ -246,6 +258,8 @@ func (f *File) Close(ctx context.Context) error {
 
 func (f *File) writes() bool { return f.flags&unix.O_ACCMODE != unix.O_RDONLY }
 
+func (f *File) appends() bool { return f.flags&unix.O_APPEND != 0 }
+
 // end gives back what the handle has of its inode.
 func (f *File) end() {
 	if f.writes() {
@@ -288,6 +302,7 @@ func (f *File) Allocate(ctx context.Context, mode uint32, off, n uint64) error {
 			}
 		}
 		defer f.n.dropExtents()
+		defer f.n.spend(cfs.Room{Bytes: n})
 		return f.allocate(ctx, kinds, mode&unix.FALLOC_FL_KEEP_SIZE != 0, off, n)
 	})
 }
@@ -310,7 +325,7 @@ func (f *File) room(ctx context.Context, n uint64) error {
 
 // allocate splits a range that has too many extents for one command.
 func (f *File) allocate(ctx context.Context, kinds []cfs.ExtentKind, keep bool, off, n uint64) error {
-	op := cfs.Op{Kind: cfs.OpWrite, Ino: f.n.ino, KeepSize: keep}
+	op := cfs.Op{Kind: cfs.OpWrite, Ino: f.n.ino, KeepSize: keep, CheckQuota: f.c.hasQuotas()}
 	for _, k := range kinds {
 		op.Extents = append(op.Extents, cfs.Extent{Off: off, Len: n, Kind: k})
 	}

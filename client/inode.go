@@ -65,6 +65,7 @@ type inode struct {
 	extents     extentCache
 	allocation  allocation
 	naming      naming
+	volumeSeen  volumeSeen
 	owning
 	sharing
 }

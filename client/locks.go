@@ -124,7 +124,12 @@ func (t *lockTable) lostWith(s *session) (inodes []cfs.Ino) {
 // would both upgrade do not wait for each other.
 //
 // An owner whose locks went with the session is told so once, by cfs.NoSession (EIO).
+//
+// Locks in a snapshot are always granted, because they have no change to exclude.
 func (c *Client) SetLock(ctx context.Context, i cfs.Ino, l cfs.Lock, wait bool) error {
+	if i.IsSnapshot() {
+		return nil
+	}
 	if l.Kind == cfs.LockFlock {
 		l.Start, l.End = 0, cfs.MaxLockEnd
 	}
@@ -183,6 +188,9 @@ func (c *Client) ReleaseOwner(ctx context.Context, i cfs.Ino, kind cfs.LockKind,
 // GetLock finds a lock that is in the way of l, of type LockNone if there is none. The
 // process is told only of this client's own: another machine's numbers mean nothing here.
 func (c *Client) GetLock(ctx context.Context, i cfs.Ino, l cfs.Lock) (cfs.Lock, error) {
+	if i.IsSnapshot() {
+		return cfs.Lock{}, nil
+	}
 	s := c.session.Load()
 	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryLock, Ino: i, Session: s.id, Lock: l})
 	if err != nil {

@@ -11,7 +11,7 @@ import (
 
 // mayBehind reports that what op makes need not be durable at once, as far as the operation says.
 func (c *Client) mayBehind(cred cfs.Cred, op *cfs.Op) bool {
-	if !c.behind.on || cred.Enforce || !isName(op.Name) {
+	if !c.behind.on || cred.Enforce || !cfs.ValidName(op.Name) {
 		return false
 	}
 	switch op.Attr.Mode & cfs.ModeType {
@@ -47,6 +47,9 @@ func (c *Client) createBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 	d := c.find(op.Dir)
 	if d == nil || !d.isOwned() || !c.isPlain(ctx, d) {
 		return a, false, nil
+	}
+	if c.hasQuotas() && d.admit(ctx, cfs.Room{Inodes: 1}, nil) != nil {
+		return a, false, nil // The leader decides.
 	}
 	if err := c.awaitBehind(ctx, (*behind).mayCreateLocked); err != nil {
 		return a, false, err
@@ -105,13 +108,14 @@ func (c *Client) queueCreate(d, n *inode, s *session, cred cfs.Cred, op cfs.Op) 
 	op.AtNS = changeTime(dir.CtimeNS)
 	op.Exclusive = true
 	a = made(&op, &dir, s.id)
+	a.Volume, _ = d.volumeLocked(0)
 	p := &pending{sess: s, cred: cred, op: op, on: []pendingOn{{ino: op.Dir, n: d, isDir: true}, {ino: op.Ino, n: n}}}
 	if a.IsDir() {
 		p.on[0].links = 1
 	}
 	if n != nil { // its lock is taken in another's: that of an inode which nobody else knows yet
 		n.mu.Lock()
-		n.attr = a
+		n.attr, n.volumeSeen = a, volumeSeen{a.Volume, max(d.attr.Gen, d.volumeSeen.version)}
 		n.naming.queued = 1
 		n.mu.Unlock()
 	}

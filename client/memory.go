@@ -73,6 +73,13 @@ func (m *memory) get(ctx context.Context, n int) (*slab, error) {
 	}
 }
 
+// inUse returns the size of the slabs that have been handed out.
+func (m *memory) inUse() uint64 {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return uint64(m.used)
+}
+
 func (m *memory) put(s *slab) {
 	if s == nil {
 		return

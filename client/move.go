@@ -3,15 +3,9 @@ package client
 import (
 	"context"
 	"slices"
-	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
 )
-
-// isName reports that a name can be given to something.
-func isName(s string) bool {
-	return s != "" && s != "." && s != ".." && len(s) <= cfs.MaxName && !strings.ContainsAny(s, "/\x00")
-}
 
 // replacing commits what is written to a file that is about to take the place of another: who writes a new version and renames it over
 // the old one finds one of them whole after a crash, without fsync too. Where it cannot be committed the old one stays, and the
@@ -55,7 +49,7 @@ func (n *inode) incomplete() bool {
 // renameBehind moves a name that is not a directory's between directories that this session owns, or within one, in memory, and
 // queues that; false where it must be done at once. An error is ctx's.
 func (c *Client) renameBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok bool, err error) {
-	if !c.behind.on || cred.Enforce || op.Flags&^cfs.RenameNoreplace != 0 || !isName(op.NewName) {
+	if !c.behind.on || cred.Enforce || op.Flags&^cfs.RenameNoreplace != 0 || !cfs.ValidName(op.NewName) {
 		return false, nil
 	}
 	i, known := c.cachedName(op.Dir, op.Name)
@@ -66,6 +60,9 @@ func (c *Client) renameBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 	a, known := c.cachedAttr(i)
 	from, to := c.find(op.Dir), c.find(op.NewDir)
 	if !known || a.IsDir() || a.Owner != 0 && a.Owner != c.session.Load().id || from == nil || to == nil || !from.isOwned() || !to.isOwned() {
+		return false, nil
+	}
+	if !inOneVolume(ctx, from, to) {
 		return false, nil
 	}
 	if err := c.roomBehind(ctx); err != nil {

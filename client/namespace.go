@@ -58,6 +58,8 @@ func (c *Client) keptName(dir cfs.Ino, name string) (i cfs.Ino, until int64) {
 	}
 	i, ok := c.cache.listed(dir, name, st.era, owned)
 	switch {
+	case i == 0 && name == cfs.SnapshotsDirName: // It may exist without being listed.
+		return 0, 0
 	case ok && owned && c.owns(dir):
 		return i, st.alive
 	case !ok || owned:
@@ -245,6 +247,9 @@ func (c *Client) commitCreate(ctx context.Context, cred cfs.Cred, op cfs.Op) (cf
 	a, err := c.entryOp(ctx, cred, op)
 	if err == nil {
 		c.adopt(s, &a, op.Dir, g, op.Exclusive)
+		if c.hasQuotas() {
+			c.budgets.spend(a.Volume, cfs.Room{Inodes: 1})
+		}
 	}
 	return a, err
 }
@@ -519,11 +524,5 @@ func (c *Client) ListXattr(ctx context.Context, i cfs.Ino) ([]string, error) {
 	return slices.Clone(v.names), err
 }
 
-// Statfs is the space of the file system.
-func (c *Client) Statfs(ctx context.Context) (cfs.Statfs, error) {
-	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryStatfs})
-	if err != nil {
-		return cfs.Statfs{}, err
-	}
-	return a.Statfs, nil
-}
+// Statfs returns the space of the whole file system.
+func (c *Client) Statfs(ctx context.Context) (cfs.Statfs, error) { return c.StatfsAt(ctx, 0) }

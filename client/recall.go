@@ -60,6 +60,9 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	case wire.RecallExclusive:
 		c.surrenderFor(epoch, i, ack)
 		return
+	case wire.RecallSync:
+		c.wg.Go(func() { c.syncFor(epoch, r.MapVersion, ack) })
+		return
 	default:
 		c.log.Warn("ignoring a lease recall of an unknown kind", "kind", r.Kind)
 	}

@@ -20,6 +20,9 @@ func (c *Client) ReclaimLock(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
 	if l.Kind != cfs.LockPosix || l.Type == cfs.LockNone {
 		return cfs.Errorf(op, cfs.Invalid, "only a byte-range lock can be reclaimed")
 	}
+	if i.IsSnapshot() {
+		return nil
+	}
 	o := c.locks.use(lockKey{i, l.Kind, l.Owner}, true)
 	if err := o.turn.take(ctx); err != nil {
 		c.locks.leave(o)

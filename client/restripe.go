@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"sync"
 	"time"
@@ -128,6 +127,11 @@ func (r *restriper) pass(ctx context.Context) (rewritten int, err error) {
 		found += len(a.Windows)
 		n, err := r.work(ctx, a.Windows)
 		rewritten += n
+		if err == nil && !a.More && !(first && a.Next.End == q.Index) {
+			var rows int
+			rows, n, err = r.relocate(ctx)
+			found, rewritten = found+rows, rewritten+n
+		}
 		if err != nil || !a.More {
 			if err == nil && found == 0 && began.Sub(r.since) > r.cfg.MinAge && (anew || r.still != r.index) {
 				r.still, r.looked = r.index, began
@@ -169,7 +173,7 @@ func (r *restriper) work(ctx context.Context, windows []cfs.Window) (rewritten i
 			if ok {
 				rewritten++
 			}
-			if errors.Is(failure, cfs.NoSpace) {
+			if failure != nil {
 				err = failure
 			}
 		})
@@ -178,29 +182,33 @@ func (r *restriper) work(ctx context.Context, windows []cfs.Window) (rewritten i
 	return rewritten, err
 }
 
-// window rewrites a window and counts what came of it.
+// window rewrites a window. It returns an error only if the cluster is full.
 func (r *restriper) window(ctx context.Context, w cfs.Window) (rewritten bool, err error) {
 	bytes, err := r.c.restripeWindow(ctx, w, &r.pace)
-	stats := &r.c.stats
+	if bytes > 0 {
+		r.c.stats.restripedWindows.Add(1)
+		r.c.stats.restripedBytes.Add(bytes)
+	}
+	return bytes > 0, r.counted(ctx, w.Ino, err)
+}
+
+// counted counts a failure to rewrite a part of a file, which is left for a later pass. It returns
+// only cfs.NoSpace, which ends the pass.
+func (r *restriper) counted(ctx context.Context, i cfs.Ino, err error) error {
 	switch cfs.KindOf(err) {
 	case cfs.KindOK:
-		if bytes > 0 {
-			stats.restripedWindows.Add(1)
-			stats.restripedBytes.Add(bytes)
-		}
-		return bytes > 0, nil
 	case cfs.Conflict, cfs.BelowFloor, cfs.StaleEpoch, cfs.NoSession, cfs.Stale:
-		// Somebody has written there or deleted the file, a group has changed, or our session has ended.
-		stats.restripeConflicts.Add(1)
-		r.log.Debug("restriping skipped a range", "ino", uint64(w.Ino), "off", w.Off, "err", err)
-		return false, nil
-	case cfs.NoSpace: // the pass reports it
-		return false, err
+		// The file or a group has changed, or the session has ended.
+		r.c.stats.restripeConflicts.Add(1)
+		r.log.Debug("restriping skipped a range", "ino", uint64(i), "err", err)
+	case cfs.NoSpace:
+		return err
+	default:
+		if ctx.Err() == nil {
+			r.failed(err)
+		}
 	}
-	if ctx.Err() == nil {
-		r.failed(err)
-	}
-	return false, err
+	return nil
 }
 
 // failed counts a failure; the log has the first of each kind.

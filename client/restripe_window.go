@@ -54,14 +54,7 @@ func (c *Client) restripeWindow(ctx context.Context, win cfs.Window, p *pace) (b
 	defer c.memory.put(buf)
 	s := c.session.Load()
 	blobs, epochs, err := c.putWindow(ctx, s, w, buf.b, p)
-	// Committed or not, nobody commits them after this.
-	defer func() {
-		for i := range blobs {
-			if blobs[i].Kind == cfs.ExtentStripe {
-				s.stripes.settle(blobs[i].Stripe.Counter)
-			}
-		}
-	}()
+	defer settleStripes(s, blobs)
 	if err == nil {
 		err = c.swapUnchanged(ctx, s, w, lay(w.runs, blobs), epochs)
 	}
@@ -69,6 +62,15 @@ func (c *Client) restripeWindow(ctx context.Context, win cfs.Window, p *pace) (b
 		return 0, err
 	}
 	return uint64(w.n), nil
+}
+
+// settleStripes lets the session's floor pass stripes that are committed or abandoned.
+func settleStripes(s *session, blobs []cfs.Extent) {
+	for i := range blobs {
+		if blobs[i].Kind == cfs.ExtentStripe {
+			s.stripes.settle(blobs[i].Stripe.Counter)
+		}
+	}
 }
 
 // readWindow asks what a window consists of and reads it, packed. It returns nil when

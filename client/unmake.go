@@ -78,7 +78,7 @@ func (c *Client) losing(d, n *inode, s *session, st *leaseState, i cfs.Ino) (l l
 	}
 	n.mu.Lock()
 	l = losing{Attr: n.overlayLocked(), n: n, held: n.refs > 0 && !n.isDir}
-	ok = n.mayNameLocked(s, st) && !n.dirtyAwayLocked() && (l.Nlink == 1 || n.isDir && c.cache.isEmpty(i))
+	ok = n.mayNameLocked(s, st) && !n.dirtyAwayLocked() && !l.HasSnapshots && (l.Nlink == 1 || n.isDir && c.cache.isEmpty(i))
 	if !ok {
 		n.mu.Unlock()
 	}

@@ -1,0 +1,275 @@
+package client
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// The cluster never refuses a write-back, so the client enforces quotas before it accepts a change.
+// It charges each one to a budget: a part of the room that the leader last reported for the volume.
+const (
+	maxBudgetBytes  = 64 << 20
+	maxBudgetInodes = 1024
+	// budgetTTL is how long a budget lasts, and so how late other clients' usage is noticed.
+	budgetTTL = time.Second
+)
+
+// budgets has a budget for each volume that this client has written to. The zero value is empty.
+type budgets struct {
+	mu sync.Mutex // no other lock is taken under it
+	of map[cfs.VolumeID]*budget
+}
+
+// budget is guarded by budgets.mu.
+type budget struct {
+	refilling  turn
+	left       cfs.Room
+	mapVersion uint64 // a change of any quota changes the map
+	expires    time.Time
+}
+
+// take charges need to a volume's budget. If that is too small or too old, it returns the budget to
+// refill.
+func (q *budgets) take(v cfs.VolumeID, need cfs.Room, mapVersion uint64) (short *budget) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	b := q.of[v]
+	if b == nil {
+		if q.of == nil || len(q.of) >= cfs.MaxVolumes {
+			q.of = map[cfs.VolumeID]*budget{}
+		}
+		b = &budget{refilling: newTurn()}
+		q.of[v] = b
+	}
+	unlimited := b.left == cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}
+	if b.mapVersion != mapVersion || b.left.Bytes < need.Bytes || b.left.Inodes < need.Inodes || !unlimited && time.Now().After(b.expires) {
+		return b
+	}
+	q.spendLocked(b, need)
+	return nil
+}
+
+// spend charges a change that was not, or could not be, refused.
+func (q *budgets) spend(v cfs.VolumeID, used cfs.Room) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.spendLocked(q.of[v], used)
+}
+
+// spendLocked charges the budgets of all volumes that have a quota, because they may be nested in
+// the same one. It charges nothing if b is unlimited.
+func (q *budgets) spendLocked(b *budget, used cfs.Room) {
+	if b != nil && b.left == (cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}) {
+		return
+	}
+	for _, o := range q.of {
+		o.left = subtract(o.left, used)
+	}
+}
+
+func subtract(r, used cfs.Room) cfs.Room {
+	minus := func(a, b uint64) uint64 {
+		if a == cfs.NoLimit {
+			return a
+		}
+		return a - min(a, b)
+	}
+	return cfs.Room{Bytes: minus(r.Bytes, used.Bytes), Inodes: minus(r.Inodes, used.Inodes)}
+}
+
+// fill gives a budget a part of room, and charges need, which must fit.
+func (q *budgets) fill(b *budget, room, need cfs.Room, mapVersion uint64) {
+	if room.Bytes != cfs.NoLimit {
+		room.Bytes = min(room.Bytes, need.Bytes+maxBudgetBytes)
+	}
+	if room.Inodes != cfs.NoLimit {
+		room.Inodes = min(room.Inodes, need.Inodes+maxBudgetInodes)
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	b.left, b.mapVersion, b.expires = room, mapVersion, time.Now().Add(budgetTTL)
+	q.spendLocked(b, need)
+}
+
+// hasQuotas reports whether any volume has a quota.
+func (c *Client) hasQuotas() bool { return c.maps.Current().Volumes.Quotas }
+
+// admit returns cfs.QuotaExceeded unless the volume of n has room for need. growth, if not nil,
+// returns the exact bytes for a need that is only an upper bound.
+func (n *inode) admit(ctx context.Context, need cfs.Room, growth func() (uint64, error)) error {
+	c := n.c
+	v, err := n.volume(ctx)
+	if err != nil {
+		return err
+	}
+	b := c.budgets.take(v, need, c.maps.Current().Version)
+	if b == nil {
+		return nil
+	}
+	if err := b.refilling.take(ctx); err != nil {
+		return err
+	}
+	defer b.refilling.done()
+	if c.budgets.take(v, need, c.maps.Current().Version) == nil {
+		return nil
+	}
+	return n.refill(ctx, b, need, growth)
+}
+
+// refill is the slow path of admit. It commits this client's dirty data only if the answer depends
+// on it.
+func (n *inode) refill(ctx context.Context, b *budget, need cfs.Room, growth func() (uint64, error)) error {
+	c := n.c
+	for committed := false; ; {
+		var dirty cfs.Room
+		if !committed {
+			dirty.Bytes = c.memory.inUse()
+		}
+		c.holds.wait(ctx)
+		version := c.maps.Current().Version
+		a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryStatfs, Ino: n.ino})
+		if err != nil {
+			return err
+		}
+		switch room := subtract(a.Room, dirty); {
+		case room.Bytes >= need.Bytes && room.Inodes >= need.Inodes:
+			c.budgets.fill(b, room, need, version)
+			return nil
+		case growth != nil:
+			need.Bytes, err = growth()
+			growth = nil
+		case a.Room.Bytes < need.Bytes || a.Room.Inodes < need.Inodes:
+			return cfs.E("write", cfs.QuotaExceeded, nil)
+		default:
+			committed, err = true, c.commitAll(ctx, c.inodes.all())
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// admitWrite checks the quotas for a write. Data that the application has already stored is only
+// counted.
+func (f *File) admitWrite(ctx context.Context, off, size uint64, from Origin) error {
+	need := cfs.Room{Bytes: size}
+	switch {
+	case from.Deferred:
+		f.n.spend(need)
+		return nil
+	case f.appends():
+		return f.n.admit(ctx, need, nil)
+	}
+	return f.n.admit(ctx, need, func() (uint64, error) { return f.n.unallocated(ctx, off, off+size) })
+}
+
+// spend is budgets.spend for the volume that the inode was last seen in.
+func (n *inode) spend(used cfs.Room) {
+	if n.c.hasQuotas() {
+		n.mu.Lock()
+		v, _ := n.volumeLocked(0)
+		n.mu.Unlock()
+		n.c.budgets.spend(v, used)
+	}
+}
+
+// unallocated commits the inode's dirty data, and returns how many bytes of [off, end) no extent
+// covers.
+func (n *inode) unallocated(ctx context.Context, off, end uint64) (uint64, error) {
+	if err := n.flush(ctx); err != nil {
+		return 0, err
+	}
+	holes := end - off
+	for off < end {
+		x, err := n.extentsAt(ctx, off)
+		if err != nil {
+			return 0, err
+		}
+		for i := range x.rows {
+			if lo, hi := max(x.rows[i].Off, off), min(x.rows[i].End(), end, x.hi); lo < hi {
+				holes -= hi - lo
+			}
+		}
+		off = x.hi
+	}
+	return holes, nil
+}
+
+// volumeSeen is the volume of an inode as of a cfs.VolumeSummary.Version.
+type volumeSeen struct {
+	id      cfs.VolumeID
+	version uint64
+}
+
+// volumeLocked returns the newest known volume of the inode, and whether that is as new as version.
+func (n *inode) volumeLocked(version uint64) (cfs.VolumeID, bool) {
+	if n.attr.Gen > n.volumeSeen.version {
+		return n.attr.Volume, n.attr.Gen >= version
+	}
+	return n.volumeSeen.id, n.volumeSeen.version >= version
+}
+
+func (n *inode) noteVolume(seen volumeSeen) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if seen.version >= n.volumeSeen.version {
+		n.volumeSeen = seen
+	}
+}
+
+// volume returns the inode's volume. It asks the leader once after volumes have changed, because
+// relabelling recalls no lease.
+func (n *inode) volume(ctx context.Context) (cfs.VolumeID, error) {
+	version := n.c.maps.Current().Volumes.Version
+	n.mu.Lock()
+	v, current := n.volumeLocked(version)
+	n.mu.Unlock()
+	if current {
+		return v, nil
+	}
+	a, err := n.c.ask(ctx, &cfs.Query{Kind: cfs.QueryStatfs, Ino: n.ino})
+	if err != nil {
+		return 0, err
+	}
+	n.noteVolume(volumeSeen{a.Attr.Volume, version})
+	return a.Attr.Volume, nil
+}
+
+// inOneVolume reports whether two directories are known to be in the same volume.
+func inOneVolume(ctx context.Context, a, b *inode) bool {
+	if a == b {
+		return true
+	}
+	va, errA := a.volume(ctx)
+	vb, errB := b.volume(ctx)
+	return errA == nil && errB == nil && va == vb
+}
+
+// HasQuota reports whether a byte quota may apply to an inode. A front end must then not accept data
+// without passing it to Write.
+func (c *Client) HasQuota(ctx context.Context, i cfs.Ino) bool {
+	if !c.hasQuotas() {
+		return false
+	}
+	n := c.find(i)
+	if n == nil || n.admit(ctx, cfs.Room{}, nil) != nil {
+		return true
+	}
+	v, err := n.volume(ctx)
+	c.budgets.mu.Lock()
+	defer c.budgets.mu.Unlock()
+	b := c.budgets.of[v]
+	return err != nil || b == nil || b.left.Bytes != cfs.NoLimit
+}
+
+// StatfsAt is like Statfs, but limited to the quotas of an inode's volume.
+func (c *Client) StatfsAt(ctx context.Context, i cfs.Ino) (cfs.Statfs, error) {
+	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryStatfs, Ino: i})
+	if err != nil {
+		return cfs.Statfs{}, err
+	}
+	return a.Statfs, nil
+}

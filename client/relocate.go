@@ -1,0 +1,171 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/stripeio"
+)
+
+const (
+	// maxCopies bounds each generation of the stripes whose copies a pass remembers. A stripe that
+	// is met again after it was forgotten is copied again.
+	maxCopies = 128 << 10
+	// relocateOps bounds the rows of one command. Each may name up to 16 stripes.
+	relocateOps = 48
+)
+
+// stripeCopy is what a stripe has been copied to.
+type stripeCopy struct {
+	pieces []cfs.Extent // Off is the offset in the original
+	epochs []cfs.PGEpoch
+}
+
+// relocator is one pass over the extents whose stripes must leave their groups. Unlike a rewritten
+// window, a relocated stripe stays shared by the snapshots and files that shared it.
+type relocator struct {
+	*restriper
+
+	copiesMu sync.Mutex
+	copies   twoGen[cfs.StripeRef, stripeCopy]
+	rows     int // relocated so far
+}
+
+// relocate runs a pass, and returns how many rows it found and how many it relocated.
+func (r *restriper) relocate(ctx context.Context) (found, relocated int, err error) {
+	if r.c.maps.Current().Level < cfs.LevelVolumes {
+		return 0, 0, nil
+	}
+	p := &relocator{restriper: r}
+	for q := (&cfs.Query{Kind: cfs.QueryRelocations}); ; {
+		start := time.Now()
+		a, err := r.c.ask(ctx, q)
+		if err != nil {
+			return found, p.rows, err
+		}
+		found += len(a.Rows)
+		if err := p.page(ctx, a.Rows); err != nil || !a.More {
+			return found, p.rows, err
+		}
+		if cmp.Or(cmp.Compare(a.Next.Ino, q.Ino), cmp.Compare(a.Next.End, q.Index), cmp.Compare(a.Next.Off, q.Off)) <= 0 {
+			return found, p.rows, cfs.Errorf("relocate", cfs.BadRequest, "the listing makes no progress at inode %d", uint64(q.Ino))
+		}
+		q.Ino, q.Index, q.Off = a.Next.Ino, a.Next.End, a.Next.Off
+		if len(a.Rows) == 0 {
+			sleep(ctx, min((restripeShare-1)*time.Since(start), r.cfg.Idle))
+		}
+	}
+}
+
+// page relocates rows, a few stripes at a time. It stops only if the cluster is full or ctx ends.
+func (p *relocator) page(ctx context.Context, rows []cfs.ExtentRow) error {
+	var order []cfs.StripeRef
+	byStripe := map[cfs.StripeRef][]cfs.ExtentRow{}
+	for _, row := range rows {
+		ref := cfs.StripeRef{PG: row.Extent.PG, Stripe: row.Extent.Stripe}
+		if byStripe[ref] == nil {
+			order = append(order, ref)
+		}
+		byStripe[ref] = append(byStripe[ref], row)
+	}
+	workers, stop := errgroup.WithContext(ctx)
+	workers.SetLimit(restripeWorkers)
+	for _, ref := range order {
+		if stop.Err() != nil {
+			break
+		}
+		workers.Go(func() error { return p.counted(ctx, byStripe[ref][0].Ino, p.stripe(ctx, ref, byStripe[ref])) })
+	}
+	if err := workers.Wait(); err != nil {
+		return err
+	}
+	if ctx.Err() != nil {
+		return ctxError("relocate", ctx)
+	}
+	return nil
+}
+
+// stripe points rows at a copy of their stripe. It makes the copy unless this pass already has.
+func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.ExtentRow) error {
+	s := p.c.session.Load()
+	p.copiesMu.Lock()
+	to, known := p.copies.get(ref, maxCopies)
+	p.copiesMu.Unlock()
+	var err error
+	if !known {
+		to, err = p.copy(ctx, s, rows[0])
+		defer settleStripes(s, to.pieces)
+	}
+	for batch := range slices.Chunk(rows, relocateOps) {
+		if err != nil {
+			break
+		}
+		ops := make([]cfs.Op, len(batch))
+		for i, row := range batch {
+			ops[i] = cfs.Op{Kind: cfs.OpRelocate, Ino: row.Ino, Flags: row.Map, Expect: []cfs.Extent{row.Extent}, Extents: to.pieces, Epochs: to.epochs}
+		}
+		p.c.stats.commits.Add(1)
+		_, _, err = p.c.doIn(ctx, s, cfs.Cred{}, ops)
+	}
+	p.copiesMu.Lock()
+	defer p.copiesMu.Unlock()
+	if err != nil {
+		p.copies.drop(ref)
+		return err
+	}
+	p.copies.put(ref, to, maxCopies)
+	p.rows += len(rows)
+	return nil
+}
+
+// copy reads the whole stripe of a row and writes it anew. It returns what it has put with an error
+// too.
+func (p *relocator) copy(ctx context.Context, s *session, row cfs.ExtentRow) (to stripeCopy, err error) {
+	c, whole := p.c, row.Extent
+	whole.Off, whole.StripeOff, whole.Len = 0, 0, uint64(whole.StripeLen)
+	if whole.Len > uint64(slabSizes[len(slabSizes)-1]) {
+		return to, cfs.Errorf("relocate", cfs.BadRequest, "stripe %v has an invalid length of %d", whole.Stripe, whole.Len)
+	}
+	w := &rewrite{ino: row.Ino, hi: whole.Len}
+	w.add(whole)
+	buf, err := c.memory.get(ctx, w.n)
+	if err != nil {
+		return to, err
+	}
+	defer c.memory.put(buf)
+	if err := p.pace.take(ctx, w.n); err != nil {
+		return to, err
+	}
+	err = c.readRewrite(ctx, w, buf.b, false)
+	if errors.Is(err, stripeio.ErrShardMissing) {
+		err = p.readIfLive(ctx, w, buf.b)
+	}
+	if err != nil {
+		return to, err
+	}
+	if to.pieces, to.epochs, err = c.putWindow(ctx, s, w, buf.b, &p.pace); err == nil {
+		c.stats.restripedWindows.Add(1)
+		c.stats.restripedBytes.Add(whole.Len)
+	}
+	return to, err
+}
+
+// readIfLive reconstructs a stripe that lacks a shard. It returns cfs.Stale if the stripe was freed.
+func (p *relocator) readIfLive(ctx context.Context, w *rewrite, buf []byte) error {
+	ref := cfs.StripeRef{PG: w.old[0].PG, Stripe: w.old[0].Stripe}
+	a, err := p.c.ask(ctx, &cfs.Query{Kind: cfs.QueryFates, Stripes: []cfs.StripeRef{ref}})
+	if err != nil {
+		return err
+	}
+	if !slices.Equal(a.Fates, []cfs.Fate{cfs.FateLive}) {
+		return cfs.E("relocate", cfs.Stale, nil)
+	}
+	return p.c.readRewrite(ctx, w, buf, true)
+}

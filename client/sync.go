@@ -1,0 +1,59 @@
+package client
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// Drainer is an Observer that may still hold data of files that the application has closed.
+type Drainer interface {
+	Observer
+	// Drain returns when all such data has been passed to the client. It is called before a snapshot
+	// or a backup.
+	Drain(ctx context.Context) error
+}
+
+// commitAll commits all dirty data and queued namespace operations. It leaves write-back errors to
+// the files' handles.
+func (c *Client) commitAll(ctx context.Context, all []*inode) error {
+	for _, n := range all {
+		n.sealAll()
+	}
+	err := c.await(ctx, true)
+	for _, n := range all {
+		err = cmp.Or(err, n.flush(ctx))
+	}
+	return err
+}
+
+// syncFor serves a wire.RecallSync. While the devices are full, it does not answer.
+func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
+	if o := c.observer.Load(); o != nil {
+		if d, ok := (*o).(Drainer); ok {
+			if err := d.Drain(c.ctx); err != nil && c.ctx.Err() == nil {
+				c.log.Warn("failed to write back closed files for a snapshot or backup", "err", err)
+			}
+		}
+	}
+	err := untilRoom(func() error { return c.commitAll(c.ctx, c.inodes.all()) })
+	for err == nil && c.maps.Current().Version < mapVersion {
+		err = c.maps.Refresh(c.ctx)
+	}
+	if err != nil {
+		c.log.Debug("failed to commit for a snapshot or backup; the leader will ask again", "err", err)
+		c.leases.unclaim(ack.Id)
+		return
+	}
+	ack.Kind = uint32(wire.AckSynced)
+	c.leases.acknowledge(epoch, ack)
+}
+
+// unclaim lets a recall be served again when it is next delivered.
+func (l *leases) unclaim(id uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.serving, id)
+}
