@@ -37,11 +37,11 @@ type Options struct {
 // Load reads the keys. It returns nil if no source is set. Key files must lie outside dataDir,
 // unless that is empty.
 func (o Options) Load(ctx context.Context, dataDir string) (*Ring, error) {
-	current, err := o.load(ctx, "master key", dataDir)
+	current, err := o.Source.Load(ctx, "master key", dataDir)
 	if err != nil {
 		return nil, err
 	}
-	previous, err := o.Previous.load(ctx, "previous master key", dataDir)
+	previous, err := o.Previous.Load(ctx, "previous master key", dataDir)
 	switch {
 	case err != nil:
 		return nil, err
@@ -55,7 +55,8 @@ func (o Options) Load(ctx context.Context, dataDir string) (*Ring, error) {
 	return NewRing(current, previous), nil
 }
 
-func (s Source) load(ctx context.Context, what, dataDir string) (*Key, error) {
+// Load reads one key, or returns nil if s is empty. Errors call the key what.
+func (s Source) Load(ctx context.Context, what, dataDir string) (*Key, error) {
 	var data []byte
 	var err error
 	switch s {
