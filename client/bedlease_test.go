@@ -247,6 +247,9 @@ func (l *bedLeases) keysOf(cmd *cfs.Command) *bedChange {
 			entry(at, op.Dir, op.Name)
 			c.last[at] = 0
 			entry(at, op.NewDir, op.NewName)
+		case cfs.OpCreateSnapshot:
+			c.attr(op.Ino)
+			c.keys[nameKeyOf(op.Ino, cfs.SnapshotsDirName)] = &wirepb.Recall{Kind: uint32(wire.RecallName), Dir: uint64(op.Ino), Name: []byte(cfs.SnapshotsDirName)}
 		case cfs.OpSurrender:
 		default:
 			c.attr(op.Ino)

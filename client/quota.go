@@ -248,8 +248,8 @@ func inOneVolume(ctx context.Context, a, b *inode) bool {
 	return errA == nil && errB == nil && va == vb
 }
 
-// HasQuota reports whether a byte quota may apply to an inode. A front end must then not accept data
-// without passing it to Write.
+// HasQuota reports whether a byte quota may apply to an inode. A front end must then not accept
+// data without passing it to Write.
 func (c *Client) HasQuota(ctx context.Context, i cfs.Ino) bool {
 	if !c.hasQuotas() {
 		return false

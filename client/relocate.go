@@ -157,7 +157,8 @@ func (p *relocator) copy(ctx context.Context, s *session, row cfs.ExtentRow) (to
 	return to, err
 }
 
-// readIfLive reconstructs a stripe that lacks a shard. It returns cfs.Stale if the stripe was freed.
+// readIfLive reconstructs a stripe that lacks a shard. It returns cfs.Stale if the stripe was
+// freed.
 func (p *relocator) readIfLive(ctx context.Context, w *rewrite, buf []byte) error {
 	ref := cfs.StripeRef{PG: w.old[0].PG, Stripe: w.old[0].Stripe}
 	a, err := p.c.ask(ctx, &cfs.Query{Kind: cfs.QueryFates, Stripes: []cfs.StripeRef{ref}})

@@ -174,7 +174,7 @@ func (f *effects) note(cmd *cfs.Command, reply *cfs.Reply) {
 	}
 	for i := range cmd.Ops {
 		switch op := &cmd.Ops[i]; op.Kind {
-		case cfs.OpSetReplica, cfs.OpSetJob: // They may change the map or the members, but not its version.
+		case cfs.OpSetReplica, cfs.OpSetJob: // They may change the map without its version.
 			f.mapChanged = true
 		case cfs.OpOpenSession:
 			f.sessions = append(f.sessions, sessionChange{id: reply.Results[i].Session, key: op.Enrolled.Key})

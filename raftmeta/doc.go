@@ -22,6 +22,7 @@
 //	leases.go    commands wait for other sessions' leases (package lease), behind.go says of what
 //	grant.go     queries get leases, and ask those who own what they see
 //	recall.go    recalls on their way to sessions, and their answers
+//	sync.go      making every session commit, for snapshots and backups
 //	peer.go      messages to and from the other voters
 //	snapshot.go  the whole state to a voter that the log no longer helps
 //	current.go   which state directory is the valid one, across crashes

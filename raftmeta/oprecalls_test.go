@@ -117,7 +117,8 @@ func (f *recallFixture) sample(kind cfs.OpKind) cfs.Op {
 // every cacheable row that it changes or deletes, and of every directory entry that it adds.
 func TestOperationsRecallWhatTheyChange(t *testing.T) {
 	for kind := cfs.OpCreate; kind.Valid(); kind++ {
-		if kind.Proposer() != cfs.BySession {
+		// Extents that were cached before a relocation read the same bytes, or are fetched again.
+		if kind.Proposer() != cfs.BySession || kind == cfs.OpRelocate {
 			continue
 		}
 		t.Run(kind.String(), func(t *testing.T) {

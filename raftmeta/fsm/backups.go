@@ -137,7 +137,8 @@ func (t *tx) retainer(s *stripe, below uint64) *backup {
 	return nil
 }
 
-// parkOrDelete disposes of a stripe without references, which only the backups below an ID may name.
+// parkOrDelete disposes of a stripe without references, which only the backups below an ID may
+// name.
 func (t *tx) parkOrDelete(ref cfs.StripeRef, s *stripe, below uint64) {
 	b := t.retainer(s, below)
 	if b == nil {
@@ -187,9 +188,9 @@ func (t *tx) reapParked() {
 	}
 }
 
-// Restored makes the state that was loaded from a backup consistent with the devices. It forgets all
-// parked stripes, which may have been deleted since, and the other backups. kv must read its own
-// writes.
+// Restored makes the state that was loaded from a backup consistent with the devices. It forgets
+// all parked stripes, which may have been deleted since, and the other backups. kv must read its
+// own writes.
 func Restored(kv KV, id uint64) error {
 	for all := false; !all; {
 		t := &tx{kv: kv}

@@ -48,8 +48,8 @@ func (c *checker) link(i cfs.Ino, l cfs.Link) {
 	}
 }
 
-// linkRows checks that the entries and the inodes' links agree, and that inodes are in the volumes of
-// their directories.
+// linkRows checks that the entries and the inodes' links agree, and that inodes are in the volumes
+// of their directories.
 func (c *checker) linkRows() {
 	c.each(prefixName, func(k, v []byte) {
 		if l, ok := decodeLink(k, v); !ok {

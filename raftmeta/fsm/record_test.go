@@ -33,7 +33,7 @@ func forms() []form {
 	attr := cfs.Attr{Ino: 7, Mode: cfs.ModeRegular | 0o644, Nlink: 2, UID: 3, GID: 4, Rdev: 5, Size: 6, Map: 8, Gen: 9, AtimeNS: -1, MtimeNS: 1, CtimeNS: 2, BtimeNS: 3}
 	stripeExtent := cfs.Extent{Off: fuzzEnd - 4096, Len: 4096, Kind: cfs.ExtentStripe, Stripe: cfs.StripeID{Session: 1, Counter: 2}, PG: 3, StripeOff: 4, StripeLen: 5}
 	inlineExtent := inline(fuzzEnd-5, "hello")
-	return []form{
+	return append([]form{
 		{"inode", recoder(decodeInode, encodeInode), [][]byte{encodeInode(&inode{Attr: attr, parent: 1, stored: 513})}},
 		{"inode with more", recoder(decodeInode, encodeInode), [][]byte{encodeInode(&inode{Attr: attr, flags: inodeFlags})}},
 		{"inode that is cut", recoder(decodeInode, encodeInode), [][]byte{encodeInode(&inode{Attr: attr, flags: hasACL, high: 9, cut: 4096}), encodeInode(&inode{Attr: attr, high: 9, cut: 1})}},
@@ -73,7 +73,41 @@ func forms() []form {
 			[][]byte{encodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 2, Counter: 3}})}},
 		{"reply", recoder(decodeReply, encodeReply), [][]byte{encodeReply(&cfs.Reply{Kind: cfs.NotEmpty, Failed: 3, Index: 99}),
 			encodeReply(&cfs.Reply{Index: 1, Results: []cfs.Result{{}, {Attr: attr, NewDir: attr, Session: 5}}})}},
+	}, volumeForms(attr)...)
+}
+
+// volumeForms returns the records that cfs.LevelVolumes adds or extends.
+func volumeForms(attr cfs.Attr) []form {
+	attr.Volume, attr.HasSnapshots = 3, true
+	version := cfs.Version{Time: 9, Site: 1, Seen: [2]uint64{4, 9}}
+	return []form{
+		{"extended inode", recoder(decodeInode, encodeInode), [][]byte{
+			encodeInode(&inode{Attr: attr, extended: true}),
+			encodeInode(&inode{Attr: attr, extended: true, isVolumeRoot: true, isShared: true, born: 4, high: 9, cut: 1,
+				link: cfs.Link{Dir: 1, Name: "name", ID: 5, Version: version}, versions: cfs.Versions{Times: version}}),
+		}},
+		{"extended dirent", recoder(decodeDirent, encodeDirent), [][]byte{encodeDirent(dirent{ino: 7, mode: cfs.ModeDir, added: 8})}},
+		{"extended stripe", recoder(decodeStripe, encodeStripe), [][]byte{encodeStripe(&stripe{len: 3, born: 5}), encodeStripe(&stripe{len: 3, parked: true})}},
+		{"extended group", recoder(decodePG, encodePG), [][]byte{encodePG(&cfs.PG{ID: 1, Key: 2, Salt: [16]byte{3, 15: 4}})}},
+		{"extended change", recoder(func(b []byte) (*changeRow, bool) { return decodeChange(changeKey(3, 1), b) }, encodeChange),
+			[][]byte{encodeChange(&changeRow{Change: cfs.Change{Kind: cfs.OpWrite, Ino: 5, Attr: attr, Origin: 1}})}},
+		{"reply with a volume", recoder(decodeReply, encodeReply), [][]byte{encodeReply(&cfs.Reply{Results: []cfs.Result{{Attr: attr}}})}},
+		{"volume", recoder(decodeVolume, func(v volume) []byte { return newEnc(0).volume(&v) }),
+			[][]byte{newEnc(0).volume(&volume{1, 2, 3, cfs.VolumeReady, cfs.Quota{Bytes: 4, Inodes: 5}, 6, 7, 8, 9})}},
+		{"snapshot", recoder(decodeSnapshot, encodeSnapshot), [][]byte{encodeSnapshot(&snapshot{id: 1, dir: 2, slot: 3, volume: 4, name: "n", schedule: "daily"})}},
+		{"backup", recoder(decodeBackup, encodeBackup), [][]byte{encodeBackup(&backup{cfs.Backup{ID: 1, State: cfs.BackupComplete, Scheduled: true, Name: "n"}, 2})}},
+		{"extended image", recoder(decodeImage, encodeImage), [][]byte{encodeImage(&image{volume: 1, born: 2}), encodeImage(&image{values: [][]byte{[]byte("row")}})}},
 	}
+}
+
+// shortForms gives the length of each extended record without its extension.
+var shortForms = map[string]int{
+	"extended inode":  len(encodeInode(&inode{})),
+	"extended dirent": len(encodeDirent(dirent{})),
+	"extended stripe": len(encodeStripe(&stripe{})),
+	"extended group":  len(encodePG(&cfs.PG{})),
+	"extended change": len(encodeChange(&changeRow{})),
+	"extended image":  len(encodeImage(&image{})),
 }
 
 // TestRecordsRoundTrip: what the machine writes it reads, and no prefix, no
@@ -97,7 +131,7 @@ func TestRecordsRoundTrip(t *testing.T) {
 				if f.name == "device with flags" && n == len(seed)-1 || f.name == "inode with more" && n == len(seed)-1 || f.name == "inode that is cut" && n == len(seed)-13 {
 					continue // the record as it is where there are no flags
 				}
-				if _, ok := f.recode(seed[:n]); ok {
+				if _, ok := f.recode(seed[:n]); ok && (n == 0 || n != shortForms[f.name]) {
 					t.Errorf("%s cut to %d of %d bytes was read", f.name, n, len(seed))
 				}
 			}
@@ -112,6 +146,7 @@ func TestRecordsRoundTrip(t *testing.T) {
 func TestRecordValues(t *testing.T) {
 	want := &inode{Attr: cfs.Attr{Ino: 1, Mode: 2, Nlink: 3, UID: 4, GID: 5, Rdev: 6, Size: 7, Blocks: 3, Map: 9, Gen: 10, AtimeNS: 11, MtimeNS: 12, CtimeNS: -13, BtimeNS: 14},
 		parent: 15, stored: 1025, flags: hasDefaultACL, high: 16, cut: 17}
+	want.remember()
 	if got, ok := decodeInode(encodeInode(want)); !ok || *got != *want {
 		t.Errorf("inode %+v, want %+v", got, want)
 	}

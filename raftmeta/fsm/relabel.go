@@ -77,8 +77,8 @@ func (t *tx) finishRelabelling(id cfs.VolumeID) {
 	t.putVolume(&v)
 }
 
-// relabel puts an inode into the volume of a directory that has a name of it. It reports whether the
-// caller must store the inode.
+// relabel puts an inode into the volume of a directory that has a name of it. It reports whether
+// the caller must store the inode.
 func (t *tx) relabel(n *inode, to cfs.VolumeID) bool {
 	switch {
 	case n.isVolumeRoot:

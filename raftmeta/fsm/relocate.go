@@ -97,7 +97,8 @@ func rowOf(key []byte, x cfs.Extent) cfs.ExtentRow {
 	return cfs.ExtentRow{Ino: cfs.Ino(u64of(key[1:])), Map: u32of(key[9:]), Extent: x}
 }
 
-// liveRowsIn returns the extent rows in [from, to) that name one of the groups, and where it stopped.
+// liveRowsIn returns the extent rows in [from, to) that name one of the groups, and where it
+// stopped.
 func (t *tx) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
 	looks, end := 0, to
 	t.scan(from, to, func(k, v []byte) bool {

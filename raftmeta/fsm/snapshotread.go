@@ -195,16 +195,16 @@ func (t *tx) readSnapshot(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	return k
 }
 
-// renumber turns the attributes of a live inode into those of its copy. The generation is above that
-// of any earlier snapshot in the slot.
+// renumber turns the attributes of a live inode into those of its copy. The generation is above
+// that of any earlier snapshot in the slot.
 func (s *snapshot) renumber(a *cfs.Attr) {
 	if a.Ino != 0 {
 		a.Ino, a.Gen, a.Owner, a.HasSnapshots = a.Ino.InSnapshot(s.slot), s.id, 0, false
 	}
 }
 
-// snapshotsDirAttr returns the attributes of a directory's cfs.SnapshotsDirName. Its link count of 1
-// says that the number of subdirectories is unknown.
+// snapshotsDirAttr returns the attributes of a directory's cfs.SnapshotsDirName. Its link count of
+// 1 says that the number of subdirectories is unknown.
 func snapshotsDirAttr(dir *cfs.Attr) cfs.Attr {
 	return cfs.Attr{
 		Ino: dir.Ino.SnapshotsDir(), Mode: cfs.ModeDir | 0o555, Nlink: 1, Size: cfs.BlockSize, Map: 1, Gen: dir.Gen, Volume: dir.Volume,

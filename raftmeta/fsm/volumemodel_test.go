@@ -8,8 +8,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// TestVolumeModel changes a tree at random while volumes come and go, keys rotate and backups retain
-// stripes. Every snapshot must stay as it was, and the state must stay consistent.
+// TestVolumeModel changes a tree at random while volumes come and go, keys rotate and backups
+// retain stripes. Every snapshot must stay as it was, and the state must stay consistent.
 func TestVolumeModel(t *testing.T) {
 	seeds := []uint64{1, 2, 3}
 	for i := range *flagOps / *flagSteps {

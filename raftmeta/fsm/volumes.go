@@ -100,7 +100,8 @@ func (t *tx) effective(id cfs.VolumeID) cfs.VolumeID {
 	return id
 }
 
-// addVolumeUsage changes the usage of a volume and those above it. A decrease is a two's complement.
+// addVolumeUsage changes the usage of a volume and those above it. A decrease is a two's
+// complement.
 func (t *tx) addVolumeUsage(id cfs.VolumeID, bytes, inodes uint64) {
 	t.lineage(id, func(v volume) bool {
 		v.bytes, v.inodes = v.bytes+bytes, v.inodes+inodes

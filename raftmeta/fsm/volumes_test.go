@@ -67,7 +67,8 @@ func TestExistingTreeBecomesVolume(t *testing.T) {
 	h.wantKind(cfs.Unsupported, 0, create)
 	h.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelVolumes}, cfs.Op{Kind: cfs.OpReap})
 	h.wantKind(cfs.Busy, 0, create)
-	h.do(s, cfs.Op{Kind: cfs.OpRename, Dir: dir, Name: "f1500", NewDir: dir, NewName: "a"}) // behind the cursor
+	// Move a name behind the cursor.
+	h.do(s, cfs.Op{Kind: cfs.OpRename, Dir: dir, Name: "f1500", NewDir: dir, NewName: "a"})
 	h.wantSound()
 	h.reapAll()
 
@@ -171,7 +172,8 @@ func TestDataKeys(t *testing.T) {
 	current := func() *cfs.Map { return h.read(&cfs.Query{Kind: cfs.QueryMap}).Map }
 	h.do(0, cfs.Op{Kind: cfs.OpAddDataKey, Value: []byte("one")})
 	m := current()
-	h.wantKind(cfs.Invalid, 0, cfs.Op{Kind: cfs.OpSetGroups, Groups: PlanGroups(m, h.usage()), MapVersion: m.Version}) // no salts
+	unsalted := PlanGroups(m, h.usage())
+	h.wantKind(cfs.Invalid, 0, cfs.Op{Kind: cfs.OpSetGroups, Groups: unsalted, MapVersion: m.Version})
 	h.planEncrypted()
 	h.do(0, cfs.Op{Kind: cfs.OpAddDataKey, Value: []byte("two")})
 	h.planEncrypted()
