@@ -39,6 +39,10 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 	if resp, ours, err := n.serveOwn(ctx, &m); ours || err != nil {
 		return resp, err
 	}
+	if wire.Verb(m.Verb) == wire.VerbSlotAssign {
+		reply, err := n.assignSlot(ctx, &m)
+		return wire.Response{Body: reply}, err
+	}
 	if carry := n.identityVerb(wire.Verb(m.Verb)); carry != nil {
 		reply, err := carry(ctx, &m)
 		if err != nil {

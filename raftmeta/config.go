@@ -147,6 +147,10 @@ type Config struct {
 	OnLevel func(cfs.Level) error
 	// MasterKeys encrypt the log and the state, and wrap the data keys. Nil means plain text.
 	MasterKeys *masterkey.Ring
+	// Site is the server's site, which backups record.
+	Site uint8
+
+	backupReadTimeout time.Duration // if set, replaces the constant; for tests
 
 	ticks <-chan time.Time // if set, replaces the ticker that drives Raft; for tests
 }

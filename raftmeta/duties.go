@@ -42,6 +42,7 @@ type duties struct {
 	keys       *sessionKeys
 	ledger     *ledger
 	gateways   gatewayTable
+	backups    *backupStreams
 
 	mu       sync.Mutex
 	hearing  time.Time                   // since when without a break: silence before it is ours (monotonic, as all times here)
@@ -98,7 +99,9 @@ func (l *loop) beginDuties() error {
 		cancel()
 		return err
 	}
+	d.backups = newBackupStreams(&n.cfg)
 	n.duties.Store(d)
+	n.background.Go(func() { d.runBackups(ctx) })
 	work := []func(context.Context) error{d.expireSessions, d.updateNodes, d.raiseRedundancy, d.retire, d.workJobs, d.planGroups, d.dropGroups, d.workMembers, d.reap, d.measureLeases}
 	n.background.Go(func() { d.run(ctx, work) })
 	return nil

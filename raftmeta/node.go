@@ -206,6 +206,9 @@ func (n *Node) Status() *wirepb.StatusReply {
 			return err
 		}
 		r.Sessions = u.Sessions
+		if err := addBackupStatus(v, r); err != nil {
+			return err
+		}
 		a, err := fsm.Read(v, &cfs.Query{Kind: cfs.QueryStatfs})
 		if err != nil {
 			return err

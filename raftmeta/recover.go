@@ -77,29 +77,32 @@ func Recover(cfg Config, opts RecoverOptions) (_ *Recovered, err error) {
 		return nil, cfs.E(op, cfs.Conflict, ErrSuperseded)
 	}
 	seen := max(n.recoveries, cfg.Recoveries)
-	if opts.After > seen+maxMissedRecoveries {
-		return nil, cfs.Errorf(op, cfs.Invalid, "recovery number %d is more than %d above %d, the last one that this server has seen",
-			opts.After, maxMissedRecoveries, seen)
+	if err := checkAfter(opts.After, seen); err != nil {
+		return nil, cfs.E(op, cfs.Invalid, err)
 	}
-	if err := n.switchToCopy(); err != nil {
-		return nil, cfs.E(op, cfs.KindOf(err), err)
+	if err = n.switchToCopy(); err == nil {
+		err = n.applyWholeLog()
 	}
-	done := &Recovered{LastIndex: n.indexes.last}
-	next, err := n.rewrite(max(seen, opts.After), done)
-	if err == nil {
-		err = n.state.store.Flush()
+	if err == nil && n.Map().Identity == (cfs.UUID{}) {
+		err = cfs.Errorf("", cfs.Invalid, "the replica is empty: recover from another server")
 	}
 	if err == nil {
-		err = durable.SyncDir(cfg.Dir)
-	}
-	if err == nil {
-		// The next start truncates the log at this index and removes the old state.
-		err = writeCurrent(cfg.Dir, next)
+		r := fsm.Recovery{Survivor: fsm.Member{ID: cfg.NodeID, Addr: n.ownAddr()}, Index: n.indexes.last}
+		err = n.rewrite(r, n.loop.hard.GetTerm(), max(seen, opts.After))
 	}
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	return done, nil
+	return &Recovered{Recoveries: n.Map().Settings.Recoveries, LastIndex: n.indexes.last}, nil
+}
+
+// checkAfter rejects a recovery number that lies too far above the last one that is known.
+func checkAfter(after, seen uint32) error {
+	if after > seen+maxMissedRecoveries {
+		return cfs.Errorf("", cfs.Invalid, "recovery number %d is more than %d above %d, the last one that this server has seen",
+			after, maxMissedRecoveries, seen)
+	}
+	return nil
 }
 
 // switchToCopy replaces the open store with a checkpoint of it. CURRENT still names the original.
@@ -118,38 +121,32 @@ func (n *Node) switchToCopy() error {
 	return n.state.replace(store, name)
 }
 
-// rewrite turns the open store into the recovered state and returns its log position. last is the
-// number of the cluster's last recovery.
-func (n *Node) rewrite(last uint32, done *Recovered) (*current, error) {
-	if err := n.applyWholeLog(); err != nil {
-		return nil, err
-	}
-	if n.Map().Identity == (cfs.UUID{}) {
-		return nil, cfs.Errorf("", cfs.Invalid, "the replica is empty: recover from another server")
-	}
-	survivor := fsm.Member{ID: n.cfg.NodeID, Addr: n.ownAddr()}
-	next := &current{kv: n.state.name, index: n.indexes.last, term: n.loop.hard.GetTerm(),
-		conf: &pb.ConfState{Voters: []uint64{uint64(survivor.ID)}}}
-	for done.Recoveries <= last {
+// rewrite turns the open store into the recovered state, and makes CURRENT name it. r.Index and
+// term are the store's log position, and last is the number of the cluster's last recovery.
+func (n *Node) rewrite(r fsm.Recovery, term uint64, last uint32) error {
+	for final := false; !final; {
 		// Each missed recovery is repeated with the largest steps that it can have taken, so the
 		// final round starts above it. All step sizes are powers of two.
-		random := uint64(math.MaxUint64)
-		if n.Map().Settings.Recoveries >= last {
-			random = rand.Uint64()
+		round := fsm.Recovery{Survivor: r.Survivor, Random: math.MaxUint64}
+		if final = n.Map().Settings.Recoveries >= last; final {
+			round.Random, round.Restore = rand.Uint64(), r.Restore
 		}
-		next.index += skipIndexes + random%skipIndexes
-		next.term += skipTerms + random%skipTerms
-		err := n.updateState(func(b kv.Batch) error {
-			return fsm.Recover(b, fsm.Recovery{
-				Survivor: survivor, Index: next.index, StampNS: n.cfg.Clock.Now().UnixNano(), Random: random,
-			})
-		})
-		if err != nil {
-			return nil, err
+		r.Index += skipIndexes + round.Random%skipIndexes
+		term += skipTerms + round.Random%skipTerms
+		round.Index, round.StampNS = r.Index, n.cfg.Clock.Now().UnixNano()
+		if err := n.updateInSteps(func(state kv.Batch) error { return fsm.Recover(state, round) }); err != nil {
+			return err
 		}
-		done.Recoveries = n.Map().Settings.Recoveries
 	}
-	return next, nil
+	if err := n.state.store.Flush(); err != nil {
+		return err
+	}
+	if err := durable.SyncDir(n.cfg.Dir); err != nil {
+		return err
+	}
+	// The next start truncates the log at this index and removes the old state.
+	conf := &pb.ConfState{Voters: []uint64{uint64(r.Survivor.ID)}}
+	return writeCurrent(n.cfg.Dir, &current{kv: n.state.name, index: r.Index, term: term, conf: conf})
 }
 
 // applyWholeLog applies every entry that the state lacks. The lost voters may have committed an
@@ -161,29 +158,13 @@ func (n *Node) applyWholeLog() error {
 		if err != nil {
 			return err
 		}
-		err = n.updateState(func(b kv.Batch) error { return l.applyTo(b, entries, &effects{}) })
+		err = n.updateInSteps(func(b kv.Batch) error { return l.applyTo(b, entries, &effects{}) })
 		if err != nil {
 			return err
 		}
 		l.applied = entries[len(entries)-1].GetIndex()
 	}
 	return nil
-}
-
-// updateState commits one batch and reloads the map. The loop must not be running.
-func (n *Node) updateState(change func(kv.Batch) error) error {
-	b := n.state.store.NewBatch()
-	err := change(b)
-	if err == nil {
-		err = n.enterLevel(b)
-	}
-	if err == nil {
-		err = b.Commit()
-	}
-	if err = errors.Join(err, b.Close()); err != nil {
-		return err
-	}
-	return n.state.view(func(v kv.View) error { return n.loadMap(v) })
 }
 
 // NoteRecoveries tells the replica the cluster's recovery count. If the replica predates the last

@@ -38,6 +38,8 @@ func (n *Node) Serve(ctx context.Context, r *wire.Request) (wire.Response, error
 		return n.serveGateways(r)
 	case wire.OpAccessKeys:
 		return n.serveAccessKeys(ctx, r)
+	case wire.OpBackup:
+		return n.serveBackup(ctx, r)
 	case wire.OpTop:
 		return n.serveTop(ctx, r)
 	case wire.OpWaitLock:

@@ -25,10 +25,12 @@ type Recovery struct {
 	// Random moves the counters by up to as much again, so that two recoveries from the same
 	// state do not issue the same IDs.
 	Random uint64
+	// Restore is set if the state was loaded from a backup.
+	Restore *Restore
 }
 
 // Recover rewrites a state so that one surviving replica continues the cluster alone. kv must read
-// its own writes, and the caller must commit it atomically. Recover:
+// its own writes, and the caller must discard it after an error. Recover:
 //
 //   - raises the feature level to cfs.MaxLevel
 //   - makes the survivor the only member, and marks the other voters as down and revokes their keys
@@ -67,8 +69,13 @@ func Recover(kv KV, r Recovery) error {
 	return step(func(t *tx) {
 		t.raiseLevel(cfs.MaxLevel)
 		t.keepOnly(r.Survivor)
-		t.skipCounters(r.Random)
-		t.closeGroups()
+		steps := recoverySteps(r.Random)
+		if r.Restore != nil {
+			steps = t.restoreSteps(&r)
+			t.replaceSurvivorKey(r.Survivor.ID, r.Restore.NodeKey)
+		}
+		t.skipCounters(r.Random, steps)
+		t.closeGroups(steps)
 		t.forgetGrants()
 		t.setFlag(markReclaimHeld, true)
 		t.addMark(markRecoveries, 1)
@@ -122,14 +129,26 @@ func (t *tx) devices() (all []*cfs.Device) {
 	return all
 }
 
-func (t *tx) skipCounters(random uint64) {
+// counterSteps map the old values of the counters that devices store to their new ones.
+type counterSteps struct{ session, feed, epoch func(old uint64) uint64 }
+
+func recoverySteps(random uint64) counterSteps {
+	return counterSteps{
+		session: func(old uint64) uint64 { return old + skipSessions + random%skipSessions },
+		feed:    func(old uint64) uint64 { return old + skipFeed + random%skipFeed },
+		epoch:   func(old uint64) uint64 { return old + skipEpochs },
+	}
+}
+
+func (t *tx) skipCounters(random uint64, steps counterSteps) {
 	skip := func(name string, by uint64) uint64 { return t.addMark(name, by+random%by) }
-	skip(markNextSession, skipSessions)
+	t.setMark(markNextSession, steps.session(t.mark(markNextSession)))
 	inodes, groups := skip(markNextIno, skipInodes), skip(markNextPG, skipGroups)
 	if inodes > cfs.MaxInoCounter/2 || groups > 1<<31 {
 		t.fail(cfs.Errorf("recover", cfs.TooBig, "the inode or group numbers are exhausted"))
 	}
-	next := skip(markFeedNext, skipFeed)
+	next := steps.feed(t.mark(markFeedNext))
+	t.setMark(markFeedNext, next)
 	t.setMark(markFeedFirst, next)
 	for _, d := range t.devices() {
 		d.FeedPos = next - 1
@@ -138,11 +157,11 @@ func (t *tx) skipCounters(random uint64) {
 }
 
 // closeGroups makes every group read-only, at an epoch above any that lost entries used.
-func (t *tx) closeGroups() {
+func (t *tx) closeGroups(steps counterSteps) {
 	var groups []*cfs.PG
 	list(t, prefixGroup, decodePG, func(g *cfs.PG) { groups = append(groups, g) })
 	for _, g := range groups {
-		g.Writable, g.Epoch = false, g.Epoch+skipEpochs
+		g.Writable, g.Epoch = false, cfs.Epoch(steps.epoch(uint64(g.Epoch)))
 		t.set(groupKey(g.ID), encodePG(g))
 	}
 	t.setMark(markFirstGroup, t.mark(markNextPG))
