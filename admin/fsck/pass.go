@@ -119,12 +119,27 @@ func (p *pass) run(ctx context.Context, s *conn.State, progress func(admin.Progr
 	return p.checker.finish(), nil
 }
 
-// checkStripes merges the stripe table with the shard lists of all available devices.
+// checkStripes classifies every stripe.
 func (p *pass) checkStripes(ctx context.Context, s *conn.State, progress func(admin.Progress)) error {
+	k := p.checker
+	err := p.mergeAll(ctx, s, "checking stripes", progress, func(o *observation) error {
+		if k.full() {
+			return errTooManyFaults
+		}
+		return k.visit(ctx, o)
+	})
+	if err != nil {
+		return err
+	}
+	return k.confirm(ctx)
+}
+
+// mergeAll merges the stripe table with the shard lists of all available devices.
+func (p *pass) mergeAll(ctx context.Context, s *conn.State, activity string, progress func(admin.Progress), visit func(*observation) error) error {
 	ctx, cancel := context.WithCancel(ctx) // stops the lists
 	defer cancel()
 	k := p.checker
-	status := admin.Progress{Text: "checking stripes"}
+	status := admin.Progress{Text: activity}
 	var lists []*list
 	pageSize := uint32(min(max(rowBudget/max(len(s.Map.Groups), 1), minRowPageSize), maxRowPageSize))
 	for _, g := range s.Map.Groups {
@@ -141,18 +156,11 @@ func (p *pass) checkStripes(ctx context.Context, s *conn.State, progress func(ad
 			k.layout.listed[d.ID] = false
 		}))
 	}
-	err := merge(lists, func(o *observation) error {
+	return merge(lists, func(o *observation) error {
 		status.Done += uint64(len(o.rows))
 		progress(status)
-		if k.full() {
-			return errTooManyFaults
-		}
-		return k.visit(ctx, o)
+		return visit(o)
 	})
-	if err != nil {
-		return err
-	}
-	return k.confirm(ctx)
 }
 
 // checkReplica makes a voter check its tables. It returns an error only if ctx has ended.

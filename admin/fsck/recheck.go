@@ -111,6 +111,9 @@ func (c *checker) confirm(ctx context.Context) error {
 		remaining := c.suspects[:0]
 		for i, o := range c.suspects {
 			switch v := &verdicts[i]; {
+			case c.reclaimHeld && len(o.rows) == 0 && !v.changed:
+				// A recovery leaves many dead stripes, and they stay dead.
+				c.record(o, v)
 			case v.suspect() && round < rechecks:
 				remaining = append(remaining, o)
 			case v.changed:

@@ -87,7 +87,8 @@ const (
 	ReclaimReleased ReclaimState = "released"
 )
 
-// Report is the result of a check. Except for Passes and Reclaim, it covers the last pass.
+// Report is the result of a check. Except for Passes, Reclaim and MovedSlots, it covers the last
+// pass.
 type Report struct {
 	Clean     bool         `json:"clean"`
 	Complete  bool         `json:"complete"` // false if the check stopped at MaxFaults
@@ -104,6 +105,8 @@ type Report struct {
 	Reclaim   ReclaimState `json:"reclaim,omitempty"`
 	Faults    []Fault      `json:"faults"`
 	Notes     []string     `json:"notes"` // servers that were skipped and are not needed
+	// MovedSlots counts the slots that were given to the device that holds their shards.
+	MovedSlots int `json:"moved_slots,omitempty"`
 }
 
 // Err returns nil if the cluster is clean. Otherwise the error is of kind cfs.Corrupt only if data

@@ -26,8 +26,9 @@ type Options struct {
 // Run checks the cluster. It returns an error only if the check could not run; faults are in the
 // report.
 //
-// If reclaim is held after a recovery, and the check finds all data readable, Run releases the
-// hold. With zero options it changes nothing else.
+// If reclaim is held after a recovery or a restore, Run first gives each slot that has moved to the
+// device that holds its shards. If the check then finds all data readable, Run releases the hold.
+// With zero options it changes nothing else.
 func Run(ctx context.Context, client *admin.Client, opt Options) (*Report, error) {
 	if opt.Wait < 0 {
 		return nil, cfs.Errorf("", cfs.Usage, "invalid wait %v: must not be negative", opt.Wait)
@@ -38,13 +39,23 @@ func Run(ctx context.Context, client *admin.Client, opt Options) (*Report, error
 	c := (*conn.Conn)(client)
 	deadline := time.Now().Add(opt.Wait)
 	var reclaim ReclaimState
+	movedSlots := 0
 	for passes := 1; ; passes++ {
 		s, err := c.State(ctx)
 		if err != nil {
 			return nil, err
 		}
 		held := s.Map.Settings.ReclaimHeld
-		if opt.Wait > 0 && !held {
+		if held {
+			moved, err := relocate(ctx, c, s, opt.Progress)
+			if err != nil {
+				return nil, err
+			}
+			if s, err = c.State(ctx); err != nil {
+				return nil, err
+			}
+			movedSlots += moved
+		} else if opt.Wait > 0 {
 			opt.Progress(admin.Progress{Text: "reclaiming unreferenced shards"})
 			reconcile(ctx, c, s.Map.Nodes, max(time.Until(deadline), c.Config().Timeout))
 		}
@@ -57,7 +68,8 @@ func Run(ctx context.Context, client *admin.Client, opt Options) (*Report, error
 				return nil, err
 			}
 		}
-		if report.Passes, report.Reclaim = passes, reclaim; report.Clean || !time.Now().Before(deadline) {
+		report.Passes, report.Reclaim, report.MovedSlots = passes, reclaim, movedSlots
+		if report.Clean || !time.Now().Before(deadline) {
 			return report, nil
 		}
 		if err := conn.Sleep(ctx, c.Config().PollInterval); err != nil {

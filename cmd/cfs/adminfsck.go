@@ -20,8 +20,9 @@ A readable stripe that lacks shards on devices that are down, out or being backf
 reduced redundancy, which is not a fault. Nor is an unreachable server that is not a voter
 and whose devices are all out.
 
-After "cfs server recover", no space is reclaimed until fsck has checked everything and
-found all data readable. That release is the only change that it makes without --wait.
+After "cfs server recover" or "restore", no space is reclaimed until fsck has checked
+everything and found all data readable. Until then, it also corrects the cluster map where
+shards have moved to another device. It makes no other changes without --wait.
 
 Exit status: 0 if the cluster is clean, 1 for faults or a failure, 2 for a usage error.`
 
@@ -63,6 +64,9 @@ func printFsck(w io.Writer, r *fsck.Report) error {
 	if d := r.Reduced; d.Stripes > 0 {
 		t.Row("reduced redundancy", fmt.Sprintf("%s, %s of data, up to %s unavailable per stripe",
 			units.Count(d.Stripes, "stripe"), units.Format(d.DataBytes), units.Count(d.MostMissing, "shard")))
+	}
+	if r.MovedSlots > 0 {
+		t.Row("moved", units.Count(r.MovedSlots, "slot")+", to the devices that hold the shards")
 	}
 	switch r.Reclaim {
 	case fsck.ReclaimReleased:
