@@ -73,6 +73,7 @@ func (v *survey) health() Health {
 		h.checkDamage(v.State, server)
 	}
 	h.checkJournal(v)
+	h.checkBackups(v)
 	h.checkRisks(v.State)
 	return h
 }

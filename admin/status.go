@@ -39,6 +39,8 @@ type Status struct {
 	Level        cfs.Level  `json:"feature_level"`
 	Layout       Layout     `json:"layout"`
 	Notes        []string   `json:"notes"` // facts about the setup that do not affect Health
+
+	Backups BackupSummary `json:"backups"`
 }
 
 // Space holds the figures of statfs(2), and the raw figures, which include parity.
@@ -155,6 +157,7 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 		Nodes: newNodes(v.State, v.servers), Devices: newDevices(v.State, v.servers), Groups: newGroups(v.State),
 	}
 	s.Space, s.Notes = newSpace(r.Statfs, s.Devices, s.Groups), newNotes(s.Devices)
+	s.Backups = BackupSummary{Count: int(r.Backups), LastNS: r.LastBackupNs, HeldBytes: r.BackupHeldBytes}
 	s.Gateways = []Gateway{}
 	for _, g := range r.Gateways {
 		s.Gateways = append(s.Gateways, Gateway{

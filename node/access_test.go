@@ -182,6 +182,7 @@ const accessTable = `
 	verb 20                 ----AS   upgrade finish
 	verb 21                 ----AS   redundancy set
 	verb 22                 ----AS   release reclaim
+	verb 23                 ----AS   assign slot
 
 	query statfs            -MCGAS
 	query map               -MCGAS

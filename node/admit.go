@@ -47,6 +47,7 @@ func checkBootstrap(cfg *Config, dir *dataDir) error {
 		return errors.Join(cfs.Errorf("data directory "+cfg.DataDir, cfs.Usage,
 			"it has no cluster state, but %s is already device %s of cluster %q, so no new cluster is created: "+
 				"check --data-dir and that its volume is mounted. If the directory is lost, rejoin the other servers with --token or \"cfs server join\". "+
+				"If every server's is lost, run \"cfs server restore\". "+
 				"To discard the data instead, run \"cfs-storaged format --yes\" on each device",
 			path, sb.Device, sb.ClusterID), disk.Close())
 	}
@@ -79,9 +80,13 @@ func (c *candidate) checkRegistered(m *cfs.Map) error {
 }
 
 // mayRegister reports whether the device can enter the cluster as a new one: it holds no shards and
-// is not bound to another cluster.
+// is not bound to another cluster. While reclaim is held, so can one of the cluster's own devices
+// that was added in commits that a recovery or a restore has lost.
 func (c *candidate) mayRegister(m *cfs.Map) bool {
 	bound := c.identity()
+	if m.Settings.ReclaimHeld && bound == m.Identity && mapDevice(m, c.sb.Device) == nil {
+		return true
+	}
 	return c.log.Stats().Records == 0 && (bound == cfs.UUID{} || bound == m.Identity)
 }
 

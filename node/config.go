@@ -101,6 +101,8 @@ type Config struct {
 	DeviceFileBytes int64
 	// MasterKeys turn on encryption at rest. All servers of a cluster need the same key.
 	MasterKeys *masterkey.Ring
+	// Backups makes the server take metadata backups on a schedule.
+	Backups BackupSchedule
 
 	joinedAsSeed bool // the node got its Seeds from node 1
 	createDevice bool // Devices names a device file that does not exist yet

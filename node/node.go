@@ -53,6 +53,7 @@ type Node struct {
 	trust       *security
 	feed        *feed
 	stripes     *restriper
+	backups     *backupScheduler
 	heardNS     atomic.Int64          // when the leader last took a heartbeat
 	recoveries  atomic.Uint32         // the cluster's recovery count, as announced in hellos
 	startHellos map[string]*wire.Peer // from probeAtStart, until the replica opens
@@ -105,6 +106,9 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 }
 
 func (n *Node) start(ctx context.Context) (err error) {
+	if n.backups, err = newBackupScheduler(ctx, n); err != nil {
+		return err
+	}
 	if err := n.listen(); err != nil {
 		return err
 	}
@@ -244,7 +248,7 @@ func (n *Node) serve() {
 	}
 	n.serveMetrics()
 	for _, f := range []func(context.Context){n.heartbeats, n.keepPart, n.followFeed, n.store.Scrub, n.store.Mend, n.bindDevices, n.retireDevices, n.stripes.run,
-		n.probeMissing, n.trust.guard, n.trust.record, n.trust.renew, n.trust.keepMode} {
+		n.backups.run, n.probeMissing, n.trust.guard, n.trust.record, n.trust.renew, n.trust.keepMode} {
 		n.group.Add(1)
 		go func() {
 			defer n.group.Done()

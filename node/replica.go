@@ -152,7 +152,7 @@ func (r *replica) Top() *wirepb.TopReply {
 func (r *replica) open(seeds []string, peers map[cfs.NodeID]string) error {
 	n := r.n
 	raft, err := raftmeta.Open(raftmeta.Config{
-		ClusterID: n.cfg.ClusterID, NodeID: n.cfg.NodeID, Dir: n.raftDir(),
+		ClusterID: n.cfg.ClusterID, NodeID: n.cfg.NodeID, Site: n.cfg.Site, Dir: n.raftDir(),
 		Seeds: seeds, Peers: peers, Addr: n.addr, Known: n.dir.servers(), Pool: n.pools[0], Clock: offsetClock{n.cfg.ClockOffset, n.cfg.ClockJump},
 		SegmentBytes: n.cfg.RaftSegmentBytes, SyncDelay: n.cfg.SyncDelay,
 		OutAfter: n.cfg.OutAfter, CertLifetime: n.cfg.CertLifetime, OnLevel: n.dir.enterLevel,

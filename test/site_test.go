@@ -34,6 +34,7 @@ type site struct {
 	servers  map[int]*siteServer
 	admin    int // the node whose socket takes admin commands
 	files    map[string][]byte
+	flags    []string // for every server
 }
 
 type siteServer struct {
@@ -117,7 +118,7 @@ func (s *site) args(id int) []string {
 	if !s.tls {
 		args = append(args, "--tls", "off")
 	}
-	return args
+	return append(args, s.flags...)
 }
 
 // start runs a node's usual command line with further flags.

@@ -32,6 +32,10 @@ func TestGolden(t *testing.T) {
 		Roots: []*cobra.Command{newRoot(), newMountHelper(), newUmountHelper()},
 		Extra: options,
 		Documents: map[string]any{
+			"admin backup":            admin.BackupFile{},
+			"admin backup list":       object{"backups": []admin.Backup{}},
+			"admin backup remove":     text,
+			"admin backup verify":     verifiedBackup{},
 			"admin devices":           object{"devices": []admin.Device{}},
 			"admin enrol":             enrolled,
 			"admin fsck":              fsck.Report{},

@@ -70,6 +70,7 @@ func printStatus(w io.Writer, s *admin.Status) error {
 		size(space.RawLive), size(space.RawUsed), size(space.RawOccupied), size(space.RawCapacity)))
 	t.Row("inodes", space.Inodes)
 	t.Row("sessions", s.Sessions)
+	t.Row("backup", backupSummary(s.Backups))
 	for _, g := range s.Gateways {
 		t.Row("gateway", fmt.Sprintf("%s at %s (%s)", g.Protocol, g.Addr, g.Name))
 	}

@@ -83,7 +83,7 @@ are not recorded in the data directory, so put them in server.toml.`,
 	fl.StringVar(&f.cfg.ClusterID, "cluster-id", "", "name of the cluster: 1 to 63 characters of A-Z a-z 0-9 . _ -")
 	fl.StringSliceVar(&f.cfg.Seeds, "seed-nodes", nil, "HOST[:PORT] of each initial voter, in the order of their node IDs (default: only this server)")
 	_ = cmd.MarkFlagRequired("data-dir") // It fails only for an unknown flag.
-	cmd.AddCommand(newJoin(path), newRecover(path))
+	cmd.AddCommand(newJoin(path), newRecover(path), newRestore(path))
 	return cmd
 }
 
@@ -116,6 +116,7 @@ func (f *flags) common(cmd *cobra.Command, dataDir string) {
 	fl.Var(&f.trace, "trace", "record request latencies for \"cfs admin trace\"")
 	f.addSecurity(fl)
 	f.masterKey.Add(fl)
+	f.addBackupSchedule(fl)
 	f.nfs.Add(fl, "nfs-")
 	fl.StringVar(&f.profile, "profile", "", "write a profile to the data directory: "+cli.ProfileHelp)
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")

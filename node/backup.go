@@ -1,0 +1,301 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/backup"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// The defaults of BackupSchedule.
+const (
+	DefaultBackupEvery = 6 * time.Hour
+	DefaultBackupKeep  = 4
+)
+
+const (
+	minBackupEvery = time.Second
+	// maxBackupKeep leaves half of the cluster's records for manual backups.
+	maxBackupKeep = cfs.MaxBackups / 2
+	// maxBackupPoll bounds the time between two checks of the schedule, and so between retries.
+	maxBackupPoll = 30 * time.Second
+	// backupStopTimeout bounds how long a stopping server waits for the backup directory's disk.
+	backupStopTimeout = 3 * time.Second
+	// stalePartialAge is the age from which an incomplete file is the remains of a crash.
+	stalePartialAge = 24 * time.Hour
+	backupSuffix    = ".cfsbackup"
+)
+
+// BackupSchedule makes a server take metadata backups. Any number of a cluster's servers may have
+// one: whichever first finds that a backup is due takes it.
+type BackupSchedule struct {
+	Dir   string        // for the files; empty turns the schedule off
+	Every time.Duration // 0 for DefaultBackupEvery
+	Keep  int           // scheduled backups in the whole cluster; 0 for DefaultBackupKeep
+	// KeyFile holds the key that encrypts them, if the cluster has no master key.
+	KeyFile string
+}
+
+// backupScheduler runs a server's BackupSchedule.
+type backupScheduler struct {
+	BackupSchedule
+	n        *Node
+	key      *backup.Key
+	failure  atomic.Pointer[string] // of the last round
+	failures prometheus.Counter
+
+	// newest is the ID of the newest scheduled backup, first seen at newestSeen.
+	newest     uint64
+	newestSeen time.Time
+}
+
+// newBackupScheduler checks the schedule and loads its key.
+func newBackupScheduler(ctx context.Context, n *Node) (*backupScheduler, error) {
+	b := &backupScheduler{BackupSchedule: n.cfg.Backups, n: n, failures: prometheus.NewCounter(prometheus.CounterOpts{
+		Name: "claudefs_backup_failures_total", Help: "Failed attempts of this server's backup schedule."})}
+	n.registry.MustRegister(b.failures, backupAge{n, prometheus.NewDesc("claudefs_backup_age_seconds",
+		"Age of the newest complete metadata backup, or +Inf if there is none. Only voters export it.", nil, nil)})
+	if b.Every == 0 {
+		b.Every = DefaultBackupEvery
+	}
+	if b.Keep == 0 {
+		b.Keep = DefaultBackupKeep
+	}
+	var err error
+	switch master := n.cfg.MasterKeys != nil; {
+	case b.Dir == "" && n.cfg.Backups != BackupSchedule{}:
+		return nil, cfs.Errorf("--backup-dir", cfs.Usage, "required with the other --backup flags")
+	case b.Dir == "":
+	case b.Every < minBackupEvery:
+		return nil, cfs.Errorf("--backup-every", cfs.Usage, "%s is too short, want at least %s", b.Every, minBackupEvery)
+	case b.Keep < 1 || b.Keep > maxBackupKeep:
+		return nil, cfs.Errorf("--backup-keep", cfs.Usage, "%d is out of range, want 1 to %d", b.Keep, maxBackupKeep)
+	case isBelow(b.Dir, n.cfg.DataDir):
+		return nil, cfs.Errorf("--backup-dir", cfs.Usage, "%s is inside the data directory, and would be lost with it", b.Dir)
+	case master && b.KeyFile != "":
+		return nil, cfs.Errorf("--backup-key-file", cfs.Usage, "cannot be used with a master key, which encrypts the backups")
+	case !master && b.KeyFile == "":
+		return nil, cfs.Errorf("--backup-key-file", cfs.Usage, `required without a master key: create one with "head -c 32 /dev/urandom > FILE"`)
+	case !master:
+		b.key, err = backup.LoadKey(ctx, b.KeyFile, n.cfg.DataDir)
+	}
+	return b, err
+}
+
+// isBelow reports whether path is dir or lies in it, going by their names.
+func isBelow(path, dir string) bool {
+	path, errPath := filepath.Abs(path)
+	dir, errDir := filepath.Abs(dir)
+	return errPath == nil && errDir == nil && strings.HasPrefix(path+"/", dir+"/")
+}
+
+// lastFailure returns the reason why the schedule is failing, or "".
+func (b *backupScheduler) lastFailure() string {
+	if text := b.failure.Load(); text != nil {
+		return *text
+	}
+	return ""
+}
+
+// run follows the schedule until ctx ends. It does not wait long for a directory that hangs.
+func (b *backupScheduler) run(ctx context.Context) {
+	if b.Dir == "" {
+		return
+	}
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(min(b.Every/10, maxBackupPoll)):
+		}
+		done := make(chan error, 1)
+		go func() { done <- b.round(ctx) }()
+		for waiting := true; waiting; {
+			select {
+			case err := <-done:
+				b.report(ctx, err)
+				waiting = false
+			case <-time.After(max(b.Every, time.Hour)):
+				b.report(ctx, errors.New("the backup takes longer than its interval"))
+			case <-ctx.Done():
+				select {
+				case <-done:
+				case <-time.After(backupStopTimeout):
+				}
+				return
+			}
+		}
+	}
+}
+
+func (b *backupScheduler) report(ctx context.Context, err error) {
+	if err == nil || ctx.Err() != nil {
+		b.failure.Store(nil)
+		return
+	}
+	b.failures.Inc()
+	text := strings.ToValidUTF8(err.Error(), "?")
+	if old := b.failure.Swap(&text); old == nil {
+		b.n.log.Error("scheduled backup failed; will retry", "err", err)
+	}
+}
+
+// round takes a backup if one is due, and applies the retention.
+func (b *backupScheduler) round(ctx context.Context) error {
+	m, err := b.n.leaderMap(ctx)
+	// The lack of a leader is reported elsewhere. After a restore, an administrator may still need
+	// the other files.
+	if err != nil || m.Settings.ReclaimHeld || m.Identity == (cfs.UUID{}) {
+		return nil
+	}
+	if m.Level < cfs.LevelVolumes {
+		return fmt.Errorf(`backups need feature level %d: run "cfs admin upgrade finish"`, cfs.LevelVolumes)
+	}
+	records, err := b.records(ctx)
+	if err != nil {
+		return err
+	}
+	if b.due(records) {
+		if err := b.take(ctx, m); err != nil {
+			return err
+		}
+	}
+	return b.prune(ctx, m)
+}
+
+// records returns the complete scheduled backups, oldest first.
+func (b *backupScheduler) records(ctx context.Context) ([]cfs.Backup, error) {
+	a, err := b.n.ask(ctx, &cfs.Query{Kind: cfs.QueryBackups})
+	if err != nil {
+		return nil, err
+	}
+	if a.Kind != cfs.KindOK {
+		return nil, cfs.E("list the backups", a.Kind, nil)
+	}
+	return slices.DeleteFunc(a.Backups, func(r cfs.Backup) bool { return !r.Scheduled || r.State != cfs.BackupComplete }), nil
+}
+
+// due reports whether the newest backup is too old. It also consults the monotonic clock, because
+// a record's time may lie in the future.
+func (b *backupScheduler) due(records []cfs.Backup) bool {
+	if len(records) == 0 {
+		return true
+	}
+	last := records[len(records)-1]
+	if last.ID != b.newest {
+		b.newest, b.newestSeen = last.ID, time.Now()
+	}
+	return max(b.n.cfg.now().Sub(time.Unix(0, last.CreatedNS)), time.Since(b.newestSeen)) >= b.Every
+}
+
+func (b *backupScheduler) call(ctx context.Context, req *wirepb.Backup, reply *wirepb.BackupReply) error {
+	return b.n.leader.call(ctx, wire.OpBackup, req, reply)
+}
+
+// take takes a backup, unless another server does so first. It does not create the directory, which
+// may be missing because its volume is not mounted.
+func (b *backupScheduler) take(ctx context.Context, m *cfs.Map) error {
+	name := fmt.Sprintf("%s-%s-node%d%s", m.ClusterID, b.n.cfg.now().UTC().Format("20060102T150405.000Z"), b.n.cfg.NodeID, backupSuffix)
+	path := filepath.Join(b.Dir, name)
+	_, err := backup.Take(ctx, b.call, backup.Request{
+		Path: path, Name: fmt.Sprintf("node %d:%s", b.n.cfg.NodeID, path), Key: b.key, Scheduled: true, After: b.newest,
+	})
+	if cfs.KindOf(err) == cfs.Exists {
+		return nil
+	}
+	return err
+}
+
+// prune removes the oldest records beyond Keep, and then the files that have no record.
+func (b *backupScheduler) prune(ctx context.Context, m *cfs.Map) error {
+	// A file gets its name after its record is complete, so the directory is read first.
+	entries, err := os.ReadDir(b.Dir)
+	if err != nil {
+		return err
+	}
+	records, err := b.records(ctx)
+	if err != nil {
+		return err
+	}
+	kept := map[uint64]bool{}
+	for i, r := range records {
+		if kept[r.ID] = i >= len(records)-b.Keep; kept[r.ID] {
+			continue
+		}
+		err := b.call(ctx, &wirepb.Backup{Action: wirepb.Backup_REMOVE, Id: r.ID}, &wirepb.BackupReply{})
+		if err != nil && cfs.KindOf(err) != cfs.NotFound {
+			return err
+		}
+	}
+	for _, e := range entries {
+		path := filepath.Join(b.Dir, e.Name())
+		if !isStalePartial(e) && !(strings.HasSuffix(path, backupSuffix) && isExpired(path, m, kept)) {
+			continue
+		}
+		if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+func isStalePartial(e os.DirEntry) bool {
+	if partial, _ := filepath.Match(backup.TempPattern, e.Name()); !partial {
+		return false
+	}
+	info, err := e.Info()
+	return err == nil && time.Since(info.ModTime()) > stalePartialAge
+}
+
+// isExpired reports whether a file is a scheduled backup of this cluster that is not to be kept.
+// An unknown file from before a recovery is left alone, because it may belong to another history.
+func isExpired(path string, m *cfs.Map, kept map[uint64]bool) bool {
+	f, err := backup.Open(path)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	keep, known := kept[f.ID]
+	return f.Scheduled && f.Identity == m.Identity && !keep && (known || f.Recoveries == m.Settings.Recoveries)
+}
+
+// backupAge exports the age of the newest backup that the server's replica knows.
+type backupAge struct {
+	n    *Node
+	desc *prometheus.Desc
+}
+
+// Describe implements prometheus.Collector.
+func (a backupAge) Describe(out chan<- *prometheus.Desc) { out <- a.desc }
+
+// Collect implements prometheus.Collector.
+func (a backupAge) Collect(out chan<- prometheus.Metric) {
+	raft := a.n.raft.raft.Load()
+	if raft == nil {
+		return
+	}
+	records, err := raft.Backups()
+	if err != nil {
+		return
+	}
+	age := math.Inf(1)
+	for _, r := range records {
+		if r.State == cfs.BackupComplete {
+			age = max(0, a.n.cfg.now().Sub(time.Unix(0, r.CreatedNS)).Seconds())
+		}
+	}
+	out <- prometheus.MustNewConstMetric(a.desc, prometheus.GaugeValue, age)
+}
