@@ -32,6 +32,7 @@ func newApplier(b *testing.B, lag int) *applier {
 			b.Fatal(err)
 		}
 		a.apply(kvb, &cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpOpenSession, Name: "x"}}})
+		a.apply(kvb, &cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpSetLevel, Level: cfs.MaxLevel}, {Kind: cfs.OpReap}}})
 	})
 	return a
 }
