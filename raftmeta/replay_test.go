@@ -17,6 +17,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/boottime"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/wal"
@@ -79,12 +80,13 @@ func replayRecorded(t *testing.T, fixture string, kinds map[cfs.OpKind]bool) []s
 	text, err := os.ReadFile(filepath.Join(dir, "node.json"))
 	replayMust(t, err)
 	replayMust(t, json.Unmarshal(text, &node))
+	keys := recordedMasterKey(t, fixture)
 	log, rec, err := wal.Open(filepath.Join(dir, "raft", walName),
-		wal.Options{ClusterID: node.ClusterID, NodeID: 1})
+		wal.Options{ClusterID: node.ClusterID, NodeID: 1, Keys: keys})
 	replayMust(t, err)
 	replayMust(t, log.Close())
 	if *replayRecord != "" {
-		checkLogTail(t, filepath.Join(dir, "raft"), rec.HardState.GetCommit())
+		checkLogTail(t, filepath.Join(dir, "raft"), rec.HardState.GetCommit(), keys)
 	}
 
 	l := openIdleLoop(t, node.ClusterID, node.Seeds)
@@ -113,12 +115,23 @@ func replayRecorded(t *testing.T, fixture string, kinds map[cfs.OpKind]bool) []s
 	return lines
 }
 
+// recordedMasterKey returns the key of a recorded cluster, or nil if its archive has none.
+func recordedMasterKey(t *testing.T, fixture string) *masterkey.Ring {
+	text, err := exec.Command("tar", "-xzOf", filepath.Join(fixture, "cluster.tar.gz"), "generated-compat.key").Output()
+	if err != nil {
+		return nil
+	}
+	key, err := masterkey.Parse(text)
+	replayMust(t, err)
+	return masterkey.NewRing(key)
+}
+
 // checkLogTail verifies that a recorded replica has much of its state in Pebble's tables, and a
 // tail that is only in its log.
-func checkLogTail(t *testing.T, dir string, commit uint64) {
+func checkLogTail(t *testing.T, dir string, commit uint64, keys *masterkey.Ring) {
 	cur, err := readCurrent(dir)
 	replayMust(t, err)
-	store, err := kv.OpenPebble(filepath.Join(dir, cur.kv), kv.Options{})
+	store, err := kv.OpenPebble(filepath.Join(dir, cur.kv), kv.Options{Keys: keys})
 	replayMust(t, err)
 	defer store.Close()
 	view := store.View()

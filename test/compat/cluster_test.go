@@ -57,6 +57,9 @@ func testRecordedCluster(t *testing.T, fixture, dir string, checkLists bool) {
 	must(t, c.Restart(t.Context(), 3))
 	m = mount(t, c, "--cache-dir", dir+"-cache")
 	checkManifest(t, m.Point, want)
+	if _, err := os.Stat(filepath.Join(fixture, "snapshot.txt")); err == nil {
+		checkManifest(t, filepath.Join(m.Point, recordedSnapshot), ReadList(t, filepath.Join(fixture, "snapshot.txt")))
+	}
 
 	if checkLists {
 		checkMetrics(t, c, m, a.identity)

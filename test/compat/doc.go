@@ -24,17 +24,19 @@
 //
 //	cluster.tar.gz   data directories and devices of three servers
 //	manifest.txt     the files, as the recording binaries reported them
+//	snapshot.txt     from level 7, the files in a snapshot
 //	replay.txt       state hashes of node 1's Raft log, as the recording code computed them
 //
 // TestRecordedClusters starts today's servers on the cluster and verifies the manifest. It needs
 // root and /dev/fuse. TestReplayRecordedLogs in package raftmeta replays the log. The certificates
-// and keys in the archive were made for these tests and are valid from 2000 to 2200.
+// and keys in the archive were made for these tests and are valid from 2000 to 2200. The
+// archive of an encrypted cluster includes its master key.
 //
 // # Adding a level or a release
 //
 // Record a feature level from a commit whose new clusters start at that level, as root:
 //
-//	test/compat/record.sh LEVEL COMMIT
+//	test/compat/record.sh LEVEL[-encrypted] COMMIT
 //
 // The logs together must contain every operation kind. If the workload in record_test.go does not
 // produce a new kind, extend it. Never record a released level again to make a test pass.

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Usage: test/compat/record.sh LEVEL COMMIT
+# Usage: test/compat/record.sh LEVEL[-encrypted] COMMIT
 #
 # Records testdata/levelLEVEL with the binaries of COMMIT, and has COMMIT's code compute the state
 # hashes of the recorded Raft log. Needs root and /dev/fuse.
@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/../.."
 
 if (($# != 2)); then
-  echo "usage: $0 LEVEL COMMIT" >&2
+  echo "usage: $0 LEVEL[-encrypted] COMMIT" >&2
   exit 2
 fi
 fixture=$PWD/test/compat/testdata/level$1
@@ -22,7 +22,9 @@ mkdir "$tmp/out" "$tmp/src"
 export CGO_ENABLED=0
 
 hack/release-build.sh "$tmp/bin" "$2"
-go test ./test/compat -count=1 -run '^TestRecord$' -record "$tmp/out" -record.bin "$tmp/bin"
+encrypted=false
+[[ $1 == *-encrypted ]] && encrypted=true
+go test ./test/compat -count=1 -run '^TestRecord$' -record "$tmp/out" -record.bin "$tmp/bin" -record.encrypted=$encrypted
 
 git archive "$2" | tar -x -C "$tmp/src"
 # The first release predates the replay test.

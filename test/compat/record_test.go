@@ -22,7 +22,9 @@ import (
 
 var (
 	recordDir = flag.String("record", "", "record a cluster into this directory; see record.sh")
-	recordBin = flag.String("record.bin", "", "directory of the binaries to record with")
+	// Ciphertext does not compress, so an encrypted cluster gets a much smaller workload.
+	recordEncrypted = flag.Bool("record.encrypted", false, "record a small, encrypted cluster")
+	recordBin       = flag.String("record.bin", "", "directory of the binaries to record with")
 )
 
 const (
@@ -41,44 +43,60 @@ func TestRecord(t *testing.T) {
 	inSandbox(t, *recordBin, func(dir string) {
 		ctx := t.Context()
 		authority := t.TempDir()
-		ca := newAuthority(t, authority)
+		ca, volumes := newAuthority(t, authority), hasVolumes(t)
 		c, err := cluster.Start(ctx, cluster.Spec{Dir: dir, Binary: "cfs", ClusterID: "compat",
-			DeviceSizeBytes: deviceBytes, TLS: true, Authority: authority})
+			DeviceSizeBytes: deviceBytes, TLS: true, Authority: authority, Encrypt: *recordEncrypted})
 		must(t, err)
 		a, m := enrolAdmin(t, c), mount(t, c)
 		a.run("journal add", "removed")
 		a.run("revoke", strings.Repeat("0", cfs.KeyDigits))
 		a.run("token create", "--role", "client")
-		exerciseFiles(t, c, m)
-		exerciseObjects(t, c, a)
-		a.run("journal remove", "removed")
-		exerciseMembership(t, c, a, m)
+		if volumes {
+			exerciseVolumes(t, a, m)
+		}
+		write, members := writeTree, []string{cluster.StateFile, "node-1", "node-2", "node-3"}
+		if *recordEncrypted {
+			write, members = writeSmallTree, append(members, masterKeyFile)
+		} else {
+			exerciseFiles(t, c, m)
+			exerciseObjects(t, c, a)
+			a.run("journal remove", "removed")
+			exerciseMembership(t, c, a, m)
+		}
 		must(t, c.Stop(ctx))
 		extendCertificates(t, dir, ca)
 		editState(t, dir)
 
 		c = startCluster(t, dir)
-		writeTree(t, filepath.Join(mount(t, c).Point, "tables"), 1000)
+		write(t, filepath.Join(mount(t, c).Point, "tables"), 1000)
 		must(t, c.Stop(ctx))
 
 		c = startCluster(t, dir)
 		a.run("journal add", recordedConsumer)
 		m = mount(t, c)
-		writeTree(t, filepath.Join(m.Point, "log"), 2000)
+		if volumes {
+			a.run("snapshot create", "cfs:/tables", filepath.Base(recordedSnapshot))
+			a.run("backup", "--out", filepath.Join(t.TempDir(), "backup"))
+			writeManifest(t, "snapshot.txt", filepath.Join(m.Point, recordedSnapshot))
+		}
+		write(t, filepath.Join(m.Point, "log"), 2000)
 		writeAt(t, filepath.Join(m.Point, "tables/overwritten"), 300_000, pattern(3000, 90_000))
 		must(t, os.Rename(filepath.Join(m.Point, "tables/inline-max"), filepath.Join(m.Point, "max")))
 		must(t, m.Remount(ctx))
-		manifest := strings.Join(scan(t, m.Point), "\n") + "\n"
+		writeManifest(t, "manifest.txt", m.Point)
 		must(t, m.Unmount(ctx))
 		a.run("fsck", "--wait", "30s")
 		must(t, c.KillAll())
 		editState(t, dir)
 
-		must(t, os.WriteFile(filepath.Join(*recordDir, "manifest.txt"), []byte(manifest), 0o644))
-		run(t, "tar", "-C", dir, "--sparse", "--hole-detection=raw", "--sort=name", "-I", "gzip -9",
-			"-cf", filepath.Join(*recordDir, "cluster.tar.gz"),
-			cluster.StateFile, "node-1", "node-2", "node-3")
+		run(t, "tar", append([]string{"-C", dir, "--sparse", "--hole-detection=raw", "--sort=name",
+			"-I", "gzip -9", "-cf", filepath.Join(*recordDir, "cluster.tar.gz")}, members...)...)
 	})
+}
+
+func writeManifest(t *testing.T, name, root string) {
+	text := strings.Join(scan(t, root), "\n") + "\n"
+	must(t, os.WriteFile(filepath.Join(*recordDir, name), []byte(text), 0o644))
 }
 
 // newAuthority writes a certificate authority that is valid for certLifetime into dir.
@@ -123,6 +141,7 @@ func editState(t *testing.T, dir string) {
 	var state map[string]json.RawMessage
 	must(t, json.Unmarshal(text, &state))
 	delete(state, "mounts")
+	delete(state, "master_key_file") // an absolute path
 	state["server_args"] = json.RawMessage(`["--restripe-rate=0"]`)
 	text, err = json.Marshal(state)
 	must(t, err)

@@ -74,6 +74,9 @@ func startCluster(t *testing.T, dir string) *cluster.Cluster {
 	t.Helper()
 	c, err := cluster.Load(dir, nil)
 	must(t, err)
+	if _, err := os.Stat(filepath.Join(dir, masterKeyFile)); err == nil {
+		must(t, c.SetMasterKeyFile(filepath.Join(dir, masterKeyFile)))
+	}
 	t.Cleanup(func() {
 		for n := 1; t.Failed() && n <= c.Nodes(); n++ {
 			t.Logf("node %d:\n%s", n, cluster.Tail(c.LogPath(n), 8))
