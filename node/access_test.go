@@ -131,6 +131,7 @@ const accessTable = `
 	wire enrol              NMCGAS
 	wire status             -MCGAS
 	wire query              -MCGAS
+	wire keys               -MCGAS
 	wire inspect            -M--AS
 	wire top                -M--AS
 	wire put_shard          --CGAS
@@ -155,6 +156,9 @@ const accessTable = `
 
 	heartbeat node          -----S
 	heartbeat replica       -----S
+
+	keys GROUPS             --CGAS
+	keys ROTATE             ----AS
 
 	access_keys GET         ---GA-
 	access_keys ADD         ----AS
@@ -261,6 +265,9 @@ func allRequests(admin peer) map[string]request {
 	}
 	for _, action := range []wirepb.AccessKeys_Action{wirepb.AccessKeys_GET, wirepb.AccessKeys_ADD, wirepb.AccessKeys_REMOVE} {
 		all["access_keys "+action.String()] = request{wire.OpAccessKeys, &wirepb.AccessKeys{Action: action}}
+	}
+	for _, action := range []wirepb.Keys_Action{wirepb.Keys_GROUPS, wirepb.Keys_ROTATE} {
+		all["keys "+action.String()] = request{wire.OpKeys, &wirepb.Keys{Action: action}}
 	}
 	for verb := uint32(1); verb < 64; verb++ {
 		req := &wirepb.Admin{Verb: verb}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
 const (
@@ -53,6 +54,8 @@ type state struct {
 	Level cfs.Level `json:"feature_level,omitempty"`
 	// Recoveries is the highest recovery count of the cluster that the node has seen.
 	Recoveries uint32 `json:"recoveries,omitempty"`
+	// MasterKey is the fingerprint of the server's master key, once the cluster is encrypted.
+	MasterKey masterkey.Fingerprint `json:"master_key,omitzero"`
 
 	// The remaining fields record Config's. Release 641886e ignores them, and drops them on a save.
 	NodeName     string `json:"node_name,omitempty"`

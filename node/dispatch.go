@@ -20,6 +20,9 @@ type dispatch struct {
 
 // Serve hands a request to the service whose it is.
 func (d *dispatch) Serve(ctx context.Context, r *wire.Request) (wire.Response, error) {
+	if err := d.node.checkClientEncryption(r); err != nil {
+		return wire.Response{}, err
+	}
 	switch r.Op {
 	case wire.OpGetShard:
 		resp, err := d.serveStore(ctx, r)

@@ -38,6 +38,9 @@ func (n *Node) heartbeats(ctx context.Context) {
 		if err == nil {
 			err = n.followMap(ctx, reply.MapVersion)
 		}
+		if err == nil {
+			err = n.recordMasterKey()
+		}
 		switch {
 		case ctx.Err() != nil:
 			return
@@ -72,6 +75,7 @@ func (n *Node) heartbeat() *wirepb.Heartbeat {
 		MapVersion: n.raft.Map().Version,
 		Fills:      n.store.Fills(),
 		Identity:   n.devices.identity(),
+		Keys:       n.keyReport(),
 	}
 	for _, id := range n.store.Devices() {
 		stats, _ := n.store.Stats(id)

@@ -123,7 +123,7 @@ func (s *security) obtain(ctx context.Context) error {
 
 // begin makes the authority, unless there is one, and node 1's own certificate.
 func (s *security) begin(ctx context.Context) error {
-	ca, err := s.store.Authority()
+	ca, err := s.authority()
 	if err != nil {
 		return err
 	}
@@ -134,7 +134,7 @@ func (s *security) begin(ctx context.Context) error {
 		if ca, err = pki.NewAuthority(s.n.cfg.ClusterID, s.n.cfg.now()); err != nil {
 			return err
 		}
-		if err := s.store.SaveAuthority(&ca); err != nil {
+		if err := s.saveAuthority(ca); err != nil {
 			return err
 		}
 		s.n.log.Info("created the cluster's CA", "fingerprint", pki.Fingerprint(ca.Cert))

@@ -150,6 +150,9 @@ func (c *Config) joinCluster(ctx context.Context) error {
 	if err := c.preflight(ctx); err != nil {
 		return err
 	}
+	if err := c.probeRequiredKey(ctx); err != nil {
+		return err
+	}
 	// The leader takes a moment to notice that this server's last run has ended.
 	for deadline := time.Now().Add(takeoverTimeout); ; time.Sleep(partEvery) {
 		err := c.join(ctx)

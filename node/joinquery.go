@@ -150,6 +150,9 @@ func (c *Config) sendJoinQuery(ctx context.Context, addr string, judge certJudge
 		return nil, err
 	}
 	defer conn.Close()
+	if err := c.checkRequiredKey(conn.Peer()); err != nil {
+		return nil, err
+	}
 	reply := &wirepb.EnrolReply{}
 	_, err = conn.Call(ctx, wire.OpEnrol, &wirepb.Enrol{Join: query()}, nil, reply, nil)
 	if remote, ok := errors.AsType[*wire.RemoteError](err); ok && remote.Kind == cfs.Denied {

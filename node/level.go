@@ -32,9 +32,12 @@ func (s *state) level() cfs.Level { return max(cfs.LevelBase, s.Level) }
 func (d *dataDir) registerLevel(reg prometheus.Registerer) {
 	reg.MustRegister(prometheus.NewGaugeFunc(
 		prometheus.GaugeOpts{Name: "claudefs_feature_level", Help: "Feature level of the cluster."},
-		func() float64 {
-			d.mu.Lock()
-			defer d.mu.Unlock()
-			return float64(d.state.level())
-		}))
+		func() float64 { return float64(d.level()) }))
+}
+
+// level is like state.level, and safe for concurrent use.
+func (d *dataDir) level() cfs.Level {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.state.level()
 }

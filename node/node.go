@@ -115,6 +115,9 @@ func (n *Node) start(ctx context.Context) (err error) {
 	if n.dir, err = openDataDir(&n.cfg); err != nil {
 		return err
 	}
+	if err := n.checkMasterKey(); err != nil {
+		return err
+	}
 	if err := checkBootstrap(&n.cfg, n.dir); err != nil {
 		return err
 	}
@@ -193,8 +196,10 @@ func (n *Node) startServices() (err error) {
 		n.metrics.deviceFailed.WithLabelValues(path).Set(1)
 	}
 	hello := wire.Identity{ClusterID: n.cfg.ClusterID, NodeID: n.cfg.NodeID, Name: fmt.Sprintf("node %d", n.cfg.NodeID)}
+	dialHello := hello
+	dialHello.MasterKey, dialHello.PreviousMasterKey = n.cfg.MasterKeys.Current().Fingerprint(), n.cfg.MasterKeys.Previous().Fingerprint()
 	for i := range n.pools {
-		n.pools[i] = wire.NewPool(wire.DialConfig{Hello: hello, DialTimeout: dialTimeout, Metrics: wireMetrics, TLS: n.trust.tls()}, connsPerPeer)
+		n.pools[i] = wire.NewPool(wire.DialConfig{Hello: dialHello, DialTimeout: dialTimeout, Metrics: wireMetrics, TLS: n.trust.tls()}, connsPerPeer)
 	}
 	n.raftMetrics = raftmeta.NewMetrics(n.registry)
 	known := n.configuredServers()
@@ -223,7 +228,8 @@ func (n *Node) startServices() (err error) {
 	sc := wire.ServerConfig{
 		Hello: hello, Handler: d, Alloc: d.alloc, MaxInFlight: maxInFlight,
 		Logger: n.log.With("part", "wire"), Metrics: wireMetrics, Trace: n.traces, TLS: n.trust.tls(),
-		Recoveries: func() (cfs.UUID, uint32) { return n.clusterIdentity(), n.recoveries.Load() },
+		Recoveries:        func() (cfs.UUID, uint32) { return n.clusterIdentity(), n.recoveries.Load() },
+		RequiredMasterKey: n.requiredKey,
 	}
 	if n.cfg.TLS {
 		sc.Allow = n.trust.allow

@@ -151,13 +151,17 @@ func (r *replica) Top() *wirepb.TopReply {
 // where there is no state yet.
 func (r *replica) open(seeds []string, peers map[cfs.NodeID]string) error {
 	n := r.n
+	keys, err := n.replicaKeys(len(seeds) > 0)
+	if err != nil {
+		return err
+	}
 	raft, err := raftmeta.Open(raftmeta.Config{
 		ClusterID: n.cfg.ClusterID, NodeID: n.cfg.NodeID, Site: n.cfg.Site, Dir: n.raftDir(),
 		Seeds: seeds, Peers: peers, Addr: n.addr, Known: n.dir.servers(), Pool: n.pools[0], Clock: offsetClock{n.cfg.ClockOffset, n.cfg.ClockJump},
 		SegmentBytes: n.cfg.RaftSegmentBytes, SyncDelay: n.cfg.SyncDelay,
 		OutAfter: n.cfg.OutAfter, CertLifetime: n.cfg.CertLifetime, OnLevel: n.dir.enterLevel,
 		Logger: n.log.With("part", "raft"), Metrics: n.raftMetrics, Recoveries: n.dir.recoveries(), OnLoad: n.noteStartHellos,
-		MasterKeys: n.cfg.MasterKeys,
+		MasterKeys: keys,
 	})
 	if err != nil {
 		return n.explainSuperseded(err)
@@ -188,10 +192,16 @@ func (n *Node) startPart() error {
 		return err
 	case !here && s.Replica:
 		return n.lostPart()
-	case !s.Joined:
-		return n.raft.open(n.cfg.Seeds, nil)
-	case !here:
+	case s.Joined && !here:
 		return nil
+	}
+	return n.openPart()
+}
+
+// openPart opens the replica of a founder, or the existing one of a server that has joined.
+func (n *Node) openPart() error {
+	if !n.dir.state.Joined {
+		return n.raft.open(n.cfg.Seeds, nil)
 	}
 	return n.raft.open(nil, n.dir.state.Members) // it has become a member since it joined
 }
@@ -252,6 +262,10 @@ func (n *Node) keepPart(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
+			if err := n.encryptReplica(ctx, raft); err != nil {
+				n.fail(err)
+				return
+			}
 		case <-ended:
 			if ctx.Err() != nil {
 				return

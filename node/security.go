@@ -102,7 +102,7 @@ func (n *Node) enrol(ctx context.Context, r *wire.Request) (wire.Response, error
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	ca, err := s.store.Authority()
+	ca, err := s.authority()
 	if err != nil {
 		return wire.Response{}, err
 	}
@@ -331,7 +331,7 @@ func (s *security) tryRecord(ctx context.Context) error {
 	if enrolled < len(s.n.cfg.Seeds) {
 		return cfs.Errorf(what, cfs.Unavailable, "%d of %d seed nodes have enrolled", enrolled, len(s.n.cfg.Seeds))
 	}
-	ca, err := s.store.Authority()
+	ca, err := s.authority()
 	if err != nil {
 		return err
 	}
@@ -376,7 +376,7 @@ func (n *Node) fail(err error) {
 // fromHere reports whether a request came over the unix socket and is one that passOn forwards. Its
 // sender is an administrator, but has no certificate to reach the leader with.
 func (n *Node) fromHere(r *wire.Request) bool {
-	forwarded := r.Op == wire.OpAdmin || r.Op == wire.OpQuery || r.Op == wire.OpAccessKeys || r.Op == wire.OpBackup || r.Op == wire.OpVolumes
+	forwarded := r.Op == wire.OpAdmin || r.Op == wire.OpQuery || r.Op == wire.OpAccessKeys || r.Op == wire.OpBackup || r.Op == wire.OpVolumes || r.Op == wire.OpKeys
 	return n.cfg.TLS && r.Peer.Key == "" && r.Peer.Role == cfs.RoleAdmin && forwarded
 }
 
@@ -393,6 +393,8 @@ func (n *Node) passOn(ctx context.Context, r *wire.Request) (wire.Response, erro
 		req, reply = &wirepb.Backup{}, &wirepb.BackupReply{}
 	case wire.OpVolumes: // Only the sender can tell whether a repeated request has succeeded.
 		req, reply, call = &wirepb.Command{}, &wirepb.Reply{}, n.leader.callOnce
+	case wire.OpKeys:
+		req, reply = &wirepb.Keys{}, &wirepb.KeysReply{}
 	default: // A retry could create a second token.
 		req, reply, call = &wirepb.Admin{}, &wirepb.AdminReply{}, n.leader.callOnce
 	}

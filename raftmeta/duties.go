@@ -43,6 +43,7 @@ type duties struct {
 	ledger     *ledger
 	gateways   gatewayTable
 	backups    *backupStreams
+	keyChange  sync.Mutex // held while a data key is added or wrapped
 
 	mu       sync.Mutex
 	hearing  time.Time                   // since when without a break: silence before it is ours (monotonic, as all times here)
@@ -68,6 +69,7 @@ type beat struct {
 	bound   []byte            // cluster identity of the devices; empty if they are unbound
 	// overhead is the bytes of each device that record headers take.
 	overhead map[cfs.DeviceID]uint64
+	keys     *wirepb.KeyReport // nil from an older server
 }
 
 // slotOf names a slot of a group.
@@ -102,7 +104,7 @@ func (l *loop) beginDuties() error {
 	d.backups = newBackupStreams(&n.cfg)
 	n.duties.Store(d)
 	n.background.Go(func() { d.runBackups(ctx) })
-	work := []func(context.Context) error{d.expireSessions, d.updateNodes, d.raiseRedundancy, d.retire, d.workJobs, d.planGroups, d.dropGroups, d.workMembers, d.reap, d.measureLeases}
+	work := []func(context.Context) error{d.expireSessions, d.updateNodes, d.adoptMasterKey, d.raiseRedundancy, d.retire, d.workJobs, d.planGroups, d.dropGroups, d.workMembers, d.reap, d.measureLeases}
 	n.background.Go(func() { d.run(ctx, work) })
 	return nil
 }
@@ -259,7 +261,7 @@ func decodeBeat(m *wirepb.Heartbeat, from *wire.Peer) (*beat, error) {
 	if len(m.Devices) > maxBeatDevices {
 		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "%d devices exceed the limit of %d", len(m.Devices), maxBeatDevices)
 	}
-	b := &beat{heard: time.Now(), node: node, bound: m.Identity, overhead: map[cfs.DeviceID]uint64{}}
+	b := &beat{heard: time.Now(), node: node, bound: m.Identity, keys: m.Keys, overhead: map[cfs.DeviceID]uint64{}}
 	for _, pb := range m.Devices {
 		dev, err := wire.DeviceFromPB(pb)
 		if err != nil {
@@ -435,7 +437,8 @@ func (d *duties) updateNodes(ctx context.Context) error {
 		}
 	}
 	if !fsm.Formed(d.n.Map().Nodes) {
-		ops = append(d.initialLevel(ctx), ops...)
+		level := d.initialLevel(ctx)
+		ops = slices.Concat(level, d.firstDataKey(level), ops)
 		ops = ops[:min(len(ops), fsm.MaxOps)]
 	}
 	return d.propose(ctx, ops...)
@@ -465,6 +468,7 @@ func (d *duties) planGroups(ctx context.Context) error {
 		if len(groups) == 0 {
 			return nil
 		}
+		saltGroups(groups)
 		r, err := d.n.own(ctx, cfs.Op{Kind: cfs.OpSetGroups, Groups: groups, MapVersion: m.Version})
 		switch {
 		case err != nil:

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
@@ -68,6 +69,8 @@ type leadership struct {
 type mapState struct {
 	m       *cfs.Map
 	changed chan struct{} // closed when there is a newer one
+	// masterKey wraps the data keys. It is zero if there are none.
+	masterKey masterkey.Fingerprint
 }
 
 // state is the store, which an installed snapshot replaces.
@@ -119,7 +122,11 @@ func (n *Node) loadMap(r fsm.Reader) error {
 	if err := n.loadRoster(m, r); err != nil {
 		return err
 	}
-	old := n.mapNow.Swap(&mapState{m: m, changed: make(chan struct{})})
+	key, err := wrappingKey(m, r)
+	if err != nil {
+		return err
+	}
+	old := n.mapNow.Swap(&mapState{m: m, changed: make(chan struct{}), masterKey: key})
 	if old != nil {
 		close(old.changed)
 	}
@@ -195,6 +202,7 @@ func (n *Node) Status() *wirepb.StatusReply {
 		FirstIndex:   n.indexes.first.Load(),
 		LastIndex:    n.indexes.end.Load(),
 		Voter:        n.votes(),
+		MasterKey:    n.MasterKey().Bytes(),
 	}
 	if d := n.duties.Load(); d != nil {
 		m, r.Gateways = d.withReported(m), d.gateways.list(time.Now())

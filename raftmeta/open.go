@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/boottime"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/wal"
@@ -84,7 +85,7 @@ func (n *Node) open() error {
 	}
 	log, rec, err := wal.Open(filepath.Join(n.cfg.Dir, walName), wal.Options{
 		ClusterID: n.cfg.ClusterID, NodeID: n.cfg.NodeID, SegmentBytes: n.cfg.SegmentBytes,
-		Logger: n.log, OnSync: n.noteSync, SyncDelay: n.cfg.SyncDelay,
+		Logger: n.log, OnSync: n.noteSync, SyncDelay: n.cfg.SyncDelay, Keys: n.cfg.MasterKeys,
 	})
 	if err != nil {
 		return err
@@ -111,6 +112,9 @@ func (n *Node) open() error {
 	}
 	if got := n.Map().ClusterID; got != n.cfg.ClusterID {
 		return cfs.Errorf("open "+n.cfg.Dir, cfs.WrongCluster, "the directory belongs to cluster %q, but this server is in cluster %q", got, n.cfg.ClusterID)
+	}
+	if key := n.mapNow.Load().masterKey; !key.IsZero() && n.cfg.MasterKeys == nil {
+		return cfs.E("open "+n.cfg.Dir, cfs.Denied, masterkey.Mismatch(key, n.MasterKey()))
 	}
 	n.recoveries = n.Map().Settings.Recoveries
 	if len(n.roster.Load().members) == 0 { // A new learner has no state to take the count from.
@@ -141,6 +145,9 @@ func (n *Node) openState() (*current, error) {
 	if _, err := os.Stat(path); err != nil {
 		return nil, cfs.E("open state "+path, cfs.Corrupt, err)
 	}
+	if err := n.rekeyState(cur); err != nil {
+		return nil, err
+	}
 	store, err := n.openStore(cur.kv)
 	if err != nil {
 		return nil, err
@@ -165,7 +172,7 @@ func (n *Node) openState() (*current, error) {
 
 // openStore opens a store that is the node's state, or will be.
 func (n *Node) openStore(name string) (kv.Store, error) {
-	return kv.OpenPebble(filepath.Join(n.cfg.Dir, name), kv.Options{CacheBytes: n.cfg.CacheBytes, Logger: n.log, OnFull: func(err error) {
+	return kv.OpenPebble(filepath.Join(n.cfg.Dir, name), kv.Options{CacheBytes: n.cfg.CacheBytes, Keys: n.cfg.MasterKeys, Logger: n.log, OnFull: func(err error) {
 		select {
 		case n.noRoom <- err:
 		default: // another store has said so
@@ -188,7 +195,7 @@ func (n *Node) bootstrap() (*current, error) {
 	if len(founders) > 0 {
 		c.index, c.conf = firstIndex, (&roster{members: founders}).conf()
 	}
-	store, err := kv.OpenPebble(filepath.Join(dir, c.kv), kv.Options{Logger: n.log})
+	store, err := kv.OpenPebble(filepath.Join(dir, c.kv), kv.Options{Keys: n.cfg.MasterKeys, Logger: n.log})
 	if err != nil {
 		return nil, err
 	}

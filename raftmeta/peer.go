@@ -117,7 +117,7 @@ func (l *loop) flush(p *peer, late bool) {
 	if len(p.frame.Messages) == 0 {
 		return
 	}
-	p.frame.Addr, p.frame.Recoveries = l.n.ownAddr(), l.n.recoveries
+	p.frame.Addr, p.frame.Recoveries, p.frame.Encrypted = l.n.ownAddr(), l.n.recoveries, l.n.encrypted()
 	if err := l.n.cfg.Pool.Send(p.addr, wire.OpRaft, &p.frame); err != nil {
 		l.lost(p, err)
 	}
@@ -240,6 +240,9 @@ func (n *Node) Receive(r *wire.Request) error {
 		return err
 	}
 	if err := n.checkRecoveries("raft message", req.Recoveries); err != nil {
+		return err
+	}
+	if err := n.checkPlainReplica("raft message", req.Encrypted); err != nil {
 		return err
 	}
 	for _, b := range req.Messages {

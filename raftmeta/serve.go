@@ -40,6 +40,8 @@ func (n *Node) Serve(ctx context.Context, r *wire.Request) (wire.Response, error
 		return n.serveAccessKeys(ctx, r)
 	case wire.OpBackup:
 		return n.serveBackup(ctx, r)
+	case wire.OpKeys:
+		return n.serveKeys(ctx, r)
 	case wire.OpTop:
 		return n.serveTop(ctx, r)
 	case wire.OpWaitLock:
@@ -137,6 +139,9 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 	}
 	if m.Replica != nil || m.Node != nil {
 		if err := n.checkRole(r.Peer, "server heartbeat", func(r cfs.Role) bool { return r == cfs.RoleStorage }); err != nil {
+			return wire.Response{}, err
+		}
+		if err := n.checkPeerKey(r.Peer); err != nil {
 			return wire.Response{}, err
 		}
 	}

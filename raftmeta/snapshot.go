@@ -62,7 +62,7 @@ func (l *loop) sendSnapshot(p *peer, m *pb.Message) {
 	l.catchingUp[uint64(p.id)] = time.Now()
 	l.n.background.Go(func() {
 		start := time.Now()
-		s := &stream{n: l.n, addr: p.addr, ctx: ctx, head: wirepb.Snapshot{Index: index, Term: term, Recoveries: l.n.recoveries}}
+		s := &stream{n: l.n, addr: p.addr, ctx: ctx, head: wirepb.Snapshot{Index: index, Term: term, Recoveries: l.n.recoveries, Encrypted: l.n.encrypted()}}
 		err := errors.Join(s.run(view, m), view.Close())
 		st.mu.RUnlock()
 		outcome, label := raft.SnapshotFinish, "sent"
@@ -213,6 +213,9 @@ func (n *Node) serveSnapshot(ctx context.Context, r *wire.Request) error {
 		return cfs.Errorf(op, cfs.BadRequest, "the sender is not a server")
 	}
 	if err := n.checkRecoveries(op, req.Recoveries); err != nil {
+		return err
+	}
+	if err := n.checkPlainReplica(op, req.Encrypted); err != nil {
 		return err
 	}
 	n.inMu.Lock()

@@ -1,6 +1,7 @@
 package raftmeta
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/hex"
@@ -18,6 +19,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -59,8 +61,9 @@ type standing struct {
 	next     cfs.UUID    // the name of this start
 
 	// Of the goroutine that asks.
-	since time.Time           // when it began to
-	agree map[string]struct{} // who knows no other voters than this one
+	since    time.Time           // when it began to
+	agree    map[string]struct{} // who knows no other voters than this one
+	otherKey cfs.NodeID          // a seed that has another master key, or 0
 }
 
 func (s *standing) encode() []byte {
@@ -146,6 +149,9 @@ func (n *Node) stand() {
 		} else if !s.admitted.Load() && !told && time.Since(s.since) > standPatience {
 			told = true
 			n.log.Warn("replica directory is empty; waiting for a leader or a majority of the seed nodes", "dir", n.cfg.Dir)
+			if s.otherKey != 0 {
+				n.log.Warn("a seed node lacks this server's master key; all seed nodes need the same one", "seed", s.otherKey)
+			}
 		}
 		select {
 		case <-time.After(pause):
@@ -181,7 +187,10 @@ func (n *Node) askStanding(ctx context.Context) error {
 	case ctx.Err() != nil && n.stopping():
 	case !s.blank:
 		n.admit()
-	case n.allBlank(ctx):
+	default:
+		if forming, err := n.allBlank(ctx); !forming {
+			return err
+		}
 		n.admit()
 		if n.roster.Load().members[0].ID == n.cfg.NodeID { // somebody has to be the first
 			n.loop.do(n.loop.raft.Campaign)
@@ -326,9 +335,10 @@ const maxHad = 16 * len(cfs.UUID{})
 // allBlank reports that the cluster is being made: a majority of its seeds, with this one, has never
 // voted, and none that answers has; or every one of them answers, and none has anything in its log (the
 // first election of a cluster may have been cut off), so nothing was ever committed.
-func (n *Node) allBlank(ctx context.Context) bool {
+// A seed with another master key does not count.
+func (n *Node) allBlank(ctx context.Context) (_ bool, err error) {
 	if !n.votes() {
-		return false // a learner has no say
+		return false, nil // a learner has no say
 	}
 	var addrs []string
 	for _, m := range n.roster.Load().members {
@@ -341,6 +351,9 @@ func (n *Node) allBlank(ctx context.Context) bool {
 		switch {
 		case !isEmpty(r):
 			used++
+		case masterkey.FingerprintOf(r.MasterKey) != n.MasterKey():
+			n.standing.otherKey = cfs.NodeID(r.NodeId)
+			err = cmp.Or(err, n.checkSeedKey(r))
 		case r.Term == 0:
 			blank++
 			empty++
@@ -349,7 +362,7 @@ func (n *Node) allBlank(ctx context.Context) bool {
 		}
 	})
 	all := len(addrs) + 1
-	return used == 0 && (empty == blank && blank > all/2 || empty == all)
+	return err == nil && used == 0 && (empty == blank && blank > all/2 || empty == all), err
 }
 
 // isEmpty reports that a server says of itself that it votes and that its log has nothing.

@@ -136,7 +136,7 @@ type Keys_Action int32
 const (
 	Keys_STATUS Keys_Action = 0 // all fields of the reply but groups
 	Keys_GROUPS Keys_Action = 1 // only groups, which are secret
-	Keys_ROTATE Keys_Action = 2 // adds a data key if replaces is the current one; the reply is that of STATUS
+	Keys_ROTATE Keys_Action = 2 // adds a data key if replaces is the current one
 )
 
 // Enum value maps for Keys_Action.
@@ -5977,7 +5977,7 @@ func (x *Keys) GetReplaces() uint32 {
 type KeysReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Groups        []*GroupKey            `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
-	Keys          []*DataKey             `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	Keys          []*DataKey             `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"` // key 0, which stands for plain text, to the current key
 	Servers       []*ServerKeys          `protobuf:"bytes,3,rep,name=servers,proto3" json:"servers,omitempty"`
 	Blockers      []string               `protobuf:"bytes,4,rep,name=blockers,proto3" json:"blockers,omitempty"` // why the cluster cannot rely on the leader's master key yet
 	Leader        uint32                 `protobuf:"varint,5,opt,name=leader,proto3" json:"leader,omitempty"`
@@ -6117,6 +6117,12 @@ type DataKey struct {
 	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
 	CreatedNs     int64                  `protobuf:"fixed64,2,opt,name=created_ns,json=createdNs,proto3" json:"created_ns,omitempty"`
 	MasterKey     []byte                 `protobuf:"bytes,3,opt,name=master_key,json=masterKey,proto3" json:"master_key,omitempty"` // fingerprint of the key that wraps it
+	Stripes       uint64                 `protobuf:"varint,4,opt,name=stripes,proto3" json:"stripes,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,5,opt,name=bytes,proto3" json:"bytes,omitempty"` // of their data shards
+	RawBytes      uint64                 `protobuf:"varint,6,opt,name=raw_bytes,json=rawBytes,proto3" json:"raw_bytes,omitempty"`
+	BackupStripes uint64                 `protobuf:"varint,7,opt,name=backup_stripes,json=backupStripes,proto3" json:"backup_stripes,omitempty"` // those that only backups retain
+	BackupBytes   uint64                 `protobuf:"varint,8,opt,name=backup_bytes,json=backupBytes,proto3" json:"backup_bytes,omitempty"`       // estimated from their number
+	Writable      bool                   `protobuf:"varint,9,opt,name=writable,proto3" json:"writable,omitempty"`                                // one of its groups takes new stripes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6170,6 +6176,48 @@ func (x *DataKey) GetMasterKey() []byte {
 		return x.MasterKey
 	}
 	return nil
+}
+
+func (x *DataKey) GetStripes() uint64 {
+	if x != nil {
+		return x.Stripes
+	}
+	return 0
+}
+
+func (x *DataKey) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *DataKey) GetRawBytes() uint64 {
+	if x != nil {
+		return x.RawBytes
+	}
+	return 0
+}
+
+func (x *DataKey) GetBackupStripes() uint64 {
+	if x != nil {
+		return x.BackupStripes
+	}
+	return 0
+}
+
+func (x *DataKey) GetBackupBytes() uint64 {
+	if x != nil {
+		return x.BackupBytes
+	}
+	return 0
+}
+
+func (x *DataKey) GetWritable() bool {
+	if x != nil {
+		return x.Writable
+	}
+	return false
 }
 
 type ServerKeys struct {
@@ -9298,13 +9346,19 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bGroupKey\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x12\n" +
 	"\x04salt\x18\x02 \x01(\fR\x04salt\x12\x10\n" +
-	"\x03key\x18\x03 \x01(\fR\x03key\"W\n" +
+	"\x03key\x18\x03 \x01(\fR\x03key\"\x8a\x02\n" +
 	"\aDataKey\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x1d\n" +
 	"\n" +
 	"created_ns\x18\x02 \x01(\x10R\tcreatedNs\x12\x1d\n" +
 	"\n" +
-	"master_key\x18\x03 \x01(\fR\tmasterKey\"R\n" +
+	"master_key\x18\x03 \x01(\fR\tmasterKey\x12\x18\n" +
+	"\astripes\x18\x04 \x01(\x04R\astripes\x12\x14\n" +
+	"\x05bytes\x18\x05 \x01(\x04R\x05bytes\x12\x1b\n" +
+	"\traw_bytes\x18\x06 \x01(\x04R\brawBytes\x12%\n" +
+	"\x0ebackup_stripes\x18\a \x01(\x04R\rbackupStripes\x12!\n" +
+	"\fbackup_bytes\x18\b \x01(\x04R\vbackupBytes\x12\x1a\n" +
+	"\bwritable\x18\t \x01(\bR\bwritable\"R\n" +
 	"\n" +
 	"ServerKeys\x12\x12\n" +
 	"\x04node\x18\x01 \x01(\rR\x04node\x120\n" +
