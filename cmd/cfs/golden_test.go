@@ -79,6 +79,8 @@ func TestGolden(t *testing.T) {
 			"admin volume create, admin volume remove, admin volume set": admin.Volume{},
 			"admin volume list":                                          object{"volumes": []admin.Volume{}},
 
+			"admin key rotate, admin key status": admin.KeyStatus{},
+
 			"admin device reclaim": admin.DeviceChange{},
 			"admin device add, admin device remove, admin device replace":         admin.DeviceChange{},
 			"admin job cancel, admin job pause, admin job rate, admin job resume": admin.DeviceChange{},

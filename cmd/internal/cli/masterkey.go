@@ -25,7 +25,8 @@ func (f *MasterKeyFlags) Add(fl *pflag.FlagSet) {
 // Load reads the keys, and returns nil if none was given. It refuses a key file inside dataDir.
 func (f *MasterKeyFlags) Load(ctx context.Context, dataDir string) (*masterkey.Ring, error) {
 	ring, err := f.options.Load(ctx, dataDir)
-	if err != nil && ctx.Err() == nil {
+	// A key server may be back soon, and systemd does not restart a server after a usage error.
+	if err != nil && ctx.Err() == nil && f.options.Command == "" && f.options.Previous.Command == "" {
 		return nil, Usage("", "%v", err)
 	}
 	return ring, err
