@@ -1,0 +1,41 @@
+package tidy
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+)
+
+// TestUnsafeUsesAreDocumented compares the files that import unsafe with the table in
+// docs/security.md.
+func TestUnsafeUsesAreDocumented(t *testing.T) {
+	doc, err := os.ReadFile(filepath.Join(root, "docs/security.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, section, _ := strings.Cut(string(doc), "\n## Uses of unsafe\n")
+	var listed, found []string
+	for _, row := range regexp.MustCompile("(?m)^\\| `(\\S+\\.go)` \\| \\S").FindAllStringSubmatch(section, -1) {
+		listed = append(listed, row[1])
+	}
+	tree, err := Load(root)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range tree {
+		for _, f := range p.Files {
+			for _, spec := range f.AST.Imports {
+				if importPath(spec.Path.Value) == "unsafe" {
+					found = append(found, f.Path)
+				}
+			}
+		}
+	}
+	slices.Sort(found)
+	if len(found) == 0 || !slices.Equal(found, listed) {
+		t.Errorf("these files import unsafe:\n%v\ndocs/security.md lists:\n%v", found, listed)
+	}
+}
