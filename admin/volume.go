@@ -39,28 +39,35 @@ func newVolume(v *cfs.Volume) *Volume {
 	}
 }
 
-// awaitVolumes returns an error unless the cluster supports volumes. Just after an upgrade it waits
-// until the servers have indexed the existing files, or until the timeout.
+// awaitVolumes returns an error unless the cluster supports volumes. It waits up to the timeout for
+// a new cluster to form, or for an upgraded one to index its files.
 func (c *Client) awaitVolumes(ctx context.Context) error {
-	m, err := c.conn().Map(ctx)
-	if err != nil {
-		return err
-	}
-	if m.Level < cfs.LevelVolumes {
-		return cfs.Errorf("", cfs.Unsupported, "volumes, snapshots and scans need feature level %d, but the cluster is at level %d: "+
-			`upgrade every server, then run "cfs admin upgrade finish"`, cfs.LevelVolumes, m.Level)
-	}
 	for start := time.Now(); ; {
-		if _, err := c.volumeByID(ctx, 0); !errors.Is(err, cfs.Busy) {
+		err := c.checkVolumes(ctx)
+		if !errors.Is(err, cfs.Busy) || time.Since(start) > c.conn().Config().Timeout {
 			return err
-		}
-		if time.Since(start) > c.conn().Config().Timeout {
-			return cfs.Errorf("", cfs.Busy, "the cluster is still indexing its files after the upgrade: try again later, or raise the timeout")
 		}
 		if err := conn.Sleep(ctx, conn.RetryPause); err != nil {
 			return err
 		}
 	}
+}
+
+func (c *Client) checkVolumes(ctx context.Context) error {
+	switch m, err := c.conn().Map(ctx); {
+	case err != nil:
+		return err
+	case !slices.ContainsFunc(m.Nodes, func(n cfs.Node) bool { return n.Addr != "" }):
+		return cfs.Errorf("", cfs.Busy, "the cluster is still forming")
+	case m.Level < cfs.LevelVolumes:
+		return cfs.Errorf("", cfs.Unsupported, "volumes, snapshots and scans need feature level %d, but the cluster is at level %d: "+
+			`upgrade every server, then run "cfs admin upgrade finish"`, cfs.LevelVolumes, m.Level)
+	}
+	_, err := c.volumeByID(ctx, 0)
+	if errors.Is(err, cfs.Busy) {
+		return cfs.Errorf("", cfs.Busy, "the cluster is still indexing its files after the upgrade: try again later, or raise the timeout")
+	}
+	return err
 }
 
 // volumeByID returns nil if there is no such volume.

@@ -45,6 +45,8 @@ type duties struct {
 	backups    *backupStreams
 	keyChange  sync.Mutex // held while a data key is added or wrapped
 
+	schedulesChanged atomic.Bool // since maintainVolumes last read them
+
 	mu       sync.Mutex
 	hearing  time.Time                   // since when without a break: silence before it is ours (monotonic, as all times here)
 	sessions map[cfs.SessionID]time.Time // when last heard
@@ -106,6 +108,7 @@ func (l *loop) beginDuties() error {
 	n.background.Go(func() { d.runBackups(ctx) })
 	work := []func(context.Context) error{d.expireSessions, d.updateNodes, d.adoptMasterKey, d.raiseRedundancy, d.retire, d.workJobs, d.planGroups, d.dropGroups, d.workMembers, d.reap, d.measureLeases}
 	n.background.Go(func() { d.run(ctx, work) })
+	n.background.Go(func() { d.maintainVolumes(ctx) })
 	return nil
 }
 

@@ -38,6 +38,7 @@ type Metrics struct {
 	diskFull      prometheus.Gauge
 	stages        map[string]prometheus.Observer // of stageSeconds, by name
 	journal       *journalMetrics
+	volumes       *volumeMetrics
 	leases        prometheus.Gauge       // read leases that sessions have
 	recalls       *prometheus.CounterVec // by kind
 	lapses        prometheus.Counter
@@ -72,6 +73,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		isLeader:    gauge("is_leader", "1 if this node is the leader."),
 		applied:     gauge("applied_index", "Index of the last applied log entry."),
 		journal:     newJournalMetrics(),
+		volumes:     newVolumeMetrics(),
 		leases:      gauge("leases", "Read leases that this leader has granted."),
 		recalls: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "claudefs_raft_recalls_total", Help: "Leases recalled, by kind: attr, name, list, open, report, exclusive."}, []string{"kind"}),
@@ -90,7 +92,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	if reg != nil {
 		reg.MustRegister(m.proposals, m.reads, m.readRounds, m.commitSeconds, m.stageSeconds, m.syncs, m.dropped,
 			m.snapshots, m.compactions, m.term, m.isLeader, m.applied, m.slowSyncs, m.diskFree, m.diskFull,
-			m.journal, m.leases, m.recalls, m.lapses, m.refused, m.recallWait)
+			m.journal, m.volumes, m.leases, m.recalls, m.lapses, m.refused, m.recallWait)
 	}
 	return m
 }

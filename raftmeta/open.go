@@ -66,6 +66,7 @@ func loadNode(cfg Config) (*Node, error) {
 	n.hold.clock = boottime.New()
 	n.activity.began = time.Now()
 	n.metrics.journal.node.Store(n)
+	n.metrics.volumes.node.Store(n)
 	if err := n.open(); err != nil {
 		return nil, errors.Join(err, n.release())
 	}

@@ -42,6 +42,8 @@ func (n *Node) Serve(ctx context.Context, r *wire.Request) (wire.Response, error
 		return n.serveBackup(ctx, r)
 	case wire.OpKeys:
 		return n.serveKeys(ctx, r)
+	case wire.OpVolumes:
+		return n.serveVolumes(ctx, r)
 	case wire.OpTop:
 		return n.serveTop(ctx, r)
 	case wire.OpWaitLock:

@@ -94,11 +94,11 @@ func (f *adminFlags) scanCommand() *cobra.Command {
 		}
 		return out.Flush()
 	})
-	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if len(args) != 0 && len(args) != 2 {
-			return cli.Usage("scan", "want no arguments, or the PATH and NAME of a snapshot")
+	cmd.Args = func(c *cobra.Command, args []string) error {
+		if len(args) == 0 {
+			return nil
 		}
-		return nil
+		return cobra.ExactArgs(2)(c, args)
 	}
 	cmd.Flags().Uint64Var(&opt.AboveGen, "above-gen", 0, "print only inodes that changed after this generation or snapshot ID")
 	cmd.Flags().BoolVar(&opt.Xattrs, "xattrs", false, "include extended attributes")

@@ -10,7 +10,6 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
@@ -66,12 +65,6 @@ func (f *adminFlags) scheduleCommand() *cobra.Command {
 	cmd := f.command("schedule", "take snapshots at an interval; without a command, list the schedules", 0, func(r *adminRun) error {
 		return listSchedules(r, "")
 	})
-	cmd.Args = func(_ *cobra.Command, args []string) error {
-		if len(args) > 0 {
-			return cli.Usage("snapshot schedule", `unknown command %q: want "set PATH NAME --every DURATION --keep N", "list" or "remove PATH NAME"`, args[0])
-		}
-		return nil
-	}
 	cmd.AddCommand(set, f.listCommand("list all schedules, or those of PATH", listSchedules), remove)
 	return cmd
 }

@@ -50,9 +50,6 @@ func (l *limit) Set(text string) error {
 		if err := size.Set(text); err != nil {
 			return err
 		}
-		if size == 0 && strings.ContainsAny(word, "123456789") {
-			return fmt.Errorf("invalid size %q: it is less than one byte", text)
-		}
 	default:
 		count, err := parseCount(word)
 		if err != nil {
@@ -142,9 +139,9 @@ func listVolumes(r *adminRun, dir string) error {
 	if err != nil {
 		return err
 	}
-	titles := []string{"PATH", "STATE", "USED", "QUOTA", "INODES", "INODE QUOTA", "SNAPSHOTS"}
+	titles := []string{"PATH", "STATE", "USED", "QUOTA", "INODES", "INODE QUOTA", "SNAPSHOTS", "ID"}
 	return printTable(r, "volumes", volumes, titles, func(v admin.Volume) []any {
-		row := []any{v.Path, v.State, units.Format(v.UsedBytes), "-", v.UsedInodes, "-", v.Snapshots}
+		row := []any{v.Path, v.State, units.Format(v.UsedBytes), "-", v.UsedInodes, "-", v.Snapshots, v.ID}
 		if v.QuotaBytes != 0 {
 			row[3] = units.Format(v.QuotaBytes)
 		}
