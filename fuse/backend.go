@@ -26,7 +26,7 @@ type namespace interface {
 type inodes interface {
 	GetAttr(ctx context.Context, ino cfs.Ino) (cfs.Attr, error)
 	SetAttr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, mask cfs.SetMask, attr cfs.Attr) (cfs.Attr, error)
-	Statfs(ctx context.Context) (cfs.Statfs, error)
+	StatfsAt(ctx context.Context, ino cfs.Ino) (cfs.Statfs, error)
 	Open(ctx context.Context, ino cfs.Ino, flags int) (file, error)
 	OpenNew(a cfs.Attr, flags int) file
 	OpenDir(ino cfs.Ino) directory
@@ -44,6 +44,8 @@ type syncer interface {
 	SyncAll(ctx context.Context) error
 	// SpaceLow reports whether the cluster is nearly full.
 	SpaceLow() bool
+	// HasQuota reports whether a quota limits the inode, so that each write needs admission.
+	HasQuota(ctx context.Context, ino cfs.Ino) bool
 }
 
 // leases is what the kernel may keep, of what this front end has asked for: an inode's attributes, and what is behind a name

@@ -59,7 +59,7 @@ func (fs *fileSystem) openCreated(r *request, k entryKey, f file, a *cfs.Attr, f
 	if err != nil {
 		return err
 	}
-	fs.enterNew(h, a.Mode, &out.OpenOut)
+	fs.enterNew(r, h, a.Mode, &out.OpenOut)
 	fs.pagesOf(a)
 	fs.setBare(a.Ino)
 	fs.fillEntry(r, &out.EntryOut, k, a)

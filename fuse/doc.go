@@ -42,6 +42,8 @@
 // what the kernel has forgotten it looks up by that (CAP_EXPORT_SUPPORT), so that a handle is good on
 // every mount, for NFS's server as well.
 //
+// An inode in a snapshot has its own number, so it is a separate node with its own pages.
+//
 // # Caches of the kernel
 //
 // The kernel keeps what the client has a lease of, for as long as that lasts, at most maxKernelTTL, and

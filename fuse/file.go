@@ -306,6 +306,9 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 	r := fs.begin(opFlush, cancel, &in.InHeader)
 	h, err := fs.handle(in.Fh)
 	if err == nil && h.writes() {
+		if h.use.pin != nil {
+			h.use.pin.closed.Store(true)
+		}
 		err = cmp.Or(h.stored(r, 0, cfs.MaxFileSize), h.file.Flush(r), h.lost())
 		fs.distrust(h, err)
 	}

@@ -114,16 +114,18 @@ func setAttrMask(in *gofuse.SetAttrIn) (cfs.SetMask, cfs.Attr) {
 	return mask, want
 }
 
-// StatFs is statfs(2). There are as many free inodes as blocks: nothing else limits them.
+// StatFs reports the space of an inode's volume. Without an inode quota, it reports one free inode
+// for each free block.
 func (fs *fileSystem) StatFs(cancel <-chan struct{}, h *gofuse.InHeader, out *gofuse.StatfsOut) gofuse.Status {
 	r := fs.begin(opStatfs, cancel, h)
-	st, err := fs.inodes.Statfs(r)
+	st, err := fs.inodes.StatfsAt(r, r.node)
 	if err == nil {
 		out.Bsize, out.Frsize, out.NameLen = cfs.BlockSize, cfs.BlockSize, cfs.MaxName
 		out.Blocks = st.TotalBytes / cfs.BlockSize
 		out.Bfree = st.FreeBytes / cfs.BlockSize
 		out.Bavail = out.Bfree
-		out.Files, out.Ffree = st.Inodes+out.Bfree, out.Bfree
+		out.Ffree = st.FreeInodes(out.Bfree)
+		out.Files = st.Inodes + out.Ffree
 	}
 	return r.end(err)
 }

@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"context"
 	"sync"
 	"syscall"
 
@@ -248,14 +249,15 @@ func (p *passthrough) enterReader(r *request, h *openFile, exec bool) (use, cfs.
 	return n.enterLocked(mode, false), a
 }
 
-// enterNew is the use of a file that has just been made.
-func (p *passthrough) enterNew(h *openFile, mode uint32) use {
+// enterNew chooses the I/O mode of a file that has just been created.
+func (p *passthrough) enterNew(ctx context.Context, h *openFile, mode uint32) use {
 	p.start()
+	hasQuota := h.writes() && p.writes && p.fs.HasQuota(ctx, h.ino)
 	n := p.inodes.hold(h.ino)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if h.writes() && p.writes {
-		why := p.pinEmptyLocked(n, h.flags, mode)
+		why := p.pinEmptyLocked(n, h.flags, mode, hasQuota)
 		if p.count(why); why == passedWriting {
 			return n.enterLocked(ioPassed, true)
 		}

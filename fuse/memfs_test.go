@@ -392,7 +392,7 @@ func (m *memFS) SetAttr(ctx context.Context, _ cfs.Cred, ino cfs.Ino, mask cfs.S
 	return n.attr, nil
 }
 
-func (m *memFS) Statfs(context.Context) (cfs.Statfs, error) {
+func (m *memFS) StatfsAt(context.Context, cfs.Ino) (cfs.Statfs, error) {
 	return cfs.Statfs{TotalBytes: 4 << 30, FreeBytes: 1 << 30, Inodes: 10}, nil
 }
 
@@ -777,3 +777,5 @@ func (m *memFS) SyncAll(context.Context) error {
 }
 
 func (*memFS) SpaceLow() bool { return false }
+
+func (*memFS) HasQuota(context.Context, cfs.Ino) bool { return false }

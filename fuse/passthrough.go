@@ -53,10 +53,11 @@ const (
 	passPrivileged            // a write would have to take set-user-ID or set-group-ID away
 	passFailed                // the backing file could not be registered
 	passUnable                // the kernel or the user is not able to, or there are too many
+	passQuota                 // writes need admission against a quota
 	passEnd
 )
 
-var passNames = [passEnd]string{"passed", "written", "direct", "writing", "absent", "small", "mode", "shared", "room", "privileged", "failed", "unable"}
+var passNames = [passEnd]string{"passed", "written", "direct", "writing", "absent", "small", "mode", "shared", "room", "privileged", "failed", "unable", "quota"}
 
 // passthrough lets the kernel read files that are whole in the cache directory by itself.
 type passthrough struct {
@@ -330,11 +331,11 @@ func (fs *fileSystem) enter(r *request, h *openFile, flags uint32, out *gofuse.O
 }
 
 // enterNew is enter for a file that has just been made.
-func (fs *fileSystem) enterNew(h *openFile, mode uint32, out *gofuse.OpenOut) {
+func (fs *fileSystem) enterNew(r *request, h *openFile, mode uint32, out *gofuse.OpenOut) {
 	if fs.pass == nil {
 		h.use = use{mode: fs.unpinned(h.ino, h.flags)}
 	} else {
-		h.use = fs.pass.enterNew(h, mode)
+		h.use = fs.pass.enterNew(r, h, mode)
 	}
 	h.use.countHandle(1)
 	h.use.tell(out)

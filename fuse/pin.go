@@ -55,6 +55,7 @@ type pin struct {
 	written  *sums       // of one that the kernel writes by itself; else nil
 	times    localTime   // used if written is set
 	capable  atomic.Bool // it has been given capabilities since
+	closed   atomic.Bool // a descriptor that could write has been closed
 	writer   file        // guarded by order: what push writes through
 	opened   time.Time   // guarded by order: when writer was, which keeps losses known
 	// localSince is when the file began to take data that the daemon does not see. Guarded by order.

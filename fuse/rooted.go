@@ -97,8 +97,10 @@ func (r rooted) SetAttr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, mask cf
 	return r.answer(r.b.inodes.SetAttr(ctx, cred, r.in(ino), mask, attr))
 }
 
-// Statfs is the whole cluster's: a directory has no limit of its own.
-func (r rooted) Statfs(ctx context.Context) (cfs.Statfs, error) { return r.b.inodes.Statfs(ctx) }
+// StatfsAt implements inodes.
+func (r rooted) StatfsAt(ctx context.Context, ino cfs.Ino) (cfs.Statfs, error) {
+	return r.b.inodes.StatfsAt(ctx, r.in(ino))
+}
 
 // LeasedAttr is that of leases.
 func (r rooted) LeasedAttr(ino cfs.Ino) (cfs.Attr, client.Lease) {
@@ -118,25 +120,31 @@ func (r rooted) LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration) {
 	return r.b.leases.LeasedName(r.in(dir), name)
 }
 
+// observer is the state that a mount keeps above its client.
+type observer interface {
+	client.EntryObserver
+	client.Drainer
+}
+
 // rootedObserver is told of the root by the number that the kernel has for it.
 type rootedObserver struct {
-	client.EntryObserver
+	observer
 	r rooted
 }
 
 // ForgetInode is that of client.Observer.
-func (o rootedObserver) ForgetInode(i cfs.Ino) { o.EntryObserver.ForgetInode(o.r.out(i)) }
+func (o rootedObserver) ForgetInode(i cfs.Ino) { o.observer.ForgetInode(o.r.out(i)) }
 
 // ForgetNames is that of client.Observer.
-func (o rootedObserver) ForgetNames(dir cfs.Ino) { o.EntryObserver.ForgetNames(o.r.out(dir)) }
+func (o rootedObserver) ForgetNames(dir cfs.Ino) { o.observer.ForgetNames(o.r.out(dir)) }
 
 // ForgetEntry implements client.EntryObserver.
 func (o rootedObserver) ForgetEntry(dir cfs.Ino, name string) {
-	o.EntryObserver.ForgetEntry(o.r.out(dir), name)
+	o.observer.ForgetEntry(o.r.out(dir), name)
 }
 
 // observerAt is an observer of a mount whose root is a directory; 0 for the namespace's.
-func observerAt(o client.EntryObserver, root cfs.Ino) client.Observer {
+func observerAt(o observer, root cfs.Ino) client.Observer {
 	if root == 0 || root == cfs.RootIno {
 		return o
 	}
@@ -169,6 +177,11 @@ func (r rooted) SyncAll(ctx context.Context) error { return r.b.syncer.SyncAll(c
 
 // SpaceLow implements syncer.
 func (r rooted) SpaceLow() bool { return r.b.syncer.SpaceLow() }
+
+// HasQuota implements syncer.
+func (r rooted) HasQuota(ctx context.Context, ino cfs.Ino) bool {
+	return r.b.syncer.HasQuota(ctx, r.in(ino))
+}
 
 // WritesLost is that of syncer: the root is no file.
 func (r rooted) WritesLost(ino cfs.Ino, since time.Time) error {

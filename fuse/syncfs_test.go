@@ -51,7 +51,7 @@ func TestFirstOpenProbesPassthrough(t *testing.T) {
 	defer fs.kernel.Close()
 	p := newPassthrough(fs, cache)
 	defer p.stop()
-	for _, step := range []func(){func() { p.leave(p.enterNew(&openFile{ino: 2}, 0o644)) }, p.start} {
+	for _, step := range []func(){func() { p.leave(p.enterNew(t.Context(), &openFile{ino: 2}, 0o644)) }, p.start} {
 		if step(); strings.Count(log.String(), "\n") != 1 {
 			t.Fatalf("want one probe, got %q", log.String())
 		}

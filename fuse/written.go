@@ -78,13 +78,16 @@ func (p *passthrough) pinWrittenLocked(n *inodeIO) passReason {
 	return passedWriting
 }
 
-// mayWrite is why the kernel is not to write a file by itself that h opens, which is empty; passedWriting if it may.
-func (p *passthrough) mayWrite(n *inodeIO, flags, mode uint32) passReason {
+// mayWrite returns passedWriting if an open of an empty file may use write passthrough, or else the
+// reason. The kernel cannot enforce a quota.
+func (p *passthrough) mayWrite(n *inodeIO, flags, mode uint32, hasQuota bool) passReason {
 	switch {
 	case !p.writes || flags&slowFlags != 0:
 		return passWriting
 	case perm.HasSetID(mode):
 		return passPrivileged
+	case hasQuota:
+		return passQuota
 	case p.fs.SpaceLow():
 		return passRoom
 	case n.cached > 0:
@@ -103,12 +106,13 @@ func (p *passthrough) openWriter(r *request, i cfs.Ino, flags uint32) (use, erro
 		if err != nil {
 			return use{}, err
 		}
+		hasQuota := p.fs.HasQuota(r, i)
 		n := p.inodes.hold(i)
 		defer p.inodes.release(n)
 		n.mu.Lock()
 		p.unpinIdleLocked(n)
 		if n.pinned == nil {
-			why = p.pinEmptyLocked(n, flags, a.Mode)
+			why = p.pinEmptyLocked(n, flags, a.Mode, hasQuota)
 		}
 		n.mu.Unlock()
 	}
@@ -120,9 +124,10 @@ func (p *passthrough) openWriter(r *request, i cfs.Ino, flags uint32) (use, erro
 	return u, err
 }
 
-// pinEmptyLocked has the kernel write an empty file by itself, if it may; passedWriting if it does.
-func (p *passthrough) pinEmptyLocked(n *inodeIO, flags, mode uint32) passReason {
-	why := p.mayWrite(n, flags, mode)
+// pinEmptyLocked starts write passthrough for an empty file. It returns passedWriting, or the reason
+// why it did not.
+func (p *passthrough) pinEmptyLocked(n *inodeIO, flags, mode uint32, hasQuota bool) passReason {
+	why := p.mayWrite(n, flags, mode, hasQuota)
 	if why == passedWriting {
 		why = p.pinWrittenLocked(n)
 	}
@@ -307,13 +312,35 @@ func (p *passthrough) writeBackAll() {
 	}
 }
 
-// pushAll brings all that the kernel has written by itself, or that was stored through mappings, to the cluster.
+// pushAll writes all data that exists only in backing files to the client.
 func (p *passthrough) pushAll(ctx context.Context) error {
+	return p.pushEach(ctx, func(*pin) bool { return true })
+}
+
+// Drain implements client.Drainer. A close has pushed its file already, but a mapping outlives the
+// descriptor, and later stores through it are only in the backing file.
+func (c *caches) Drain(ctx context.Context) error {
+	p := c.fs.pass
+	if p == nil {
+		return nil
+	}
+	// A file that cannot be written back must not hold up the cluster. Its fsync reports the error.
+	if err := p.pushEach(ctx, func(n *pin) bool { return n.closed.Load() }); err != nil && ctx.Err() == nil {
+		p.log.Warn("cannot write back a closed passthrough file", "err", err)
+	}
+	return ctx.Err()
+}
+
+// pushEach is like pushAll for the selected pins.
+func (p *passthrough) pushEach(ctx context.Context, selected func(*pin) bool) error {
 	var err error
 	for _, i := range p.inodes.all() {
 		n := p.inodes.hold(i)
 		n.mu.Lock()
 		pin := n.pinned
+		if pin != nil && !selected(pin) {
+			pin = nil
+		}
 		if pin != nil { // it stays until it is pushed
 			pin.users++
 			pin.entries++

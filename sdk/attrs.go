@@ -74,6 +74,16 @@ func (c *Client) stat(ctx context.Context, op, name string, flags vfs.ResolveFla
 	return &fileInfo{path.Base(name), a}, nil
 }
 
+// Statfs returns the space that is available at a path: that of the cluster, limited by the quotas
+// of the path's volume.
+func (c *Client) Statfs(ctx context.Context, name string) (st cfs.Statfs, err error) {
+	err = c.withInode(ctx, name, 0, func(a cfs.Attr) (err error) {
+		st, err = c.vfs.StatfsAt(ctx, a.Ino)
+		return err
+	})
+	return st, pathError("statfs", name, err)
+}
+
 func (c *Client) setAttr(ctx context.Context, op, name string, mask cfs.SetMask, to cfs.Attr) error {
 	return pathError(op, name, c.withInode(ctx, name, 0, func(a cfs.Attr) error {
 		_, err := c.vfs.SetAttr(ctx, c.cred, a.Ino, mask, to)

@@ -155,7 +155,7 @@ func osError(err error) error {
 	switch k := cfs.KindOf(err); {
 	case errors.Is(err, fs.ErrClosed):
 		return fs.ErrClosed
-	case k != cfs.KindOK && k < cfs.IO:
+	case k != cfs.KindOK && k < cfs.IO, k == cfs.QuotaExceeded:
 		if errno, ok := err.(syscall.Errno); ok {
 			return errno
 		}

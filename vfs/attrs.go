@@ -54,7 +54,7 @@ func (fs *FS) SetAttr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, mask cfs.
 		return cfs.Attr{}, fail(op, cfs.Invalid)
 	}
 	a, err := fs.attr(ctx, ino)
-	if err = cmp.Or(err, fs.checkWritable(op)); err != nil {
+	if err = cmp.Or(err, fs.checkWritable(op, ino)); err != nil {
 		return cfs.Attr{}, err
 	}
 	if mask&cfs.SetSize != 0 {
@@ -170,7 +170,7 @@ func (fs *FS) checkXattr(ctx context.Context, op string, cred cfs.Cred, ino cfs.
 	}
 	a, err := fs.attr(ctx, ino)
 	if err == nil && want == perm.Write {
-		err = fs.checkWritable(op)
+		err = fs.checkWritable(op, ino)
 	}
 	if err != nil {
 		return a, err

@@ -25,10 +25,15 @@
 //
 // # Inode numbers
 //
-// Inode numbers are never reused. An FS does not check that an inode number given to it lies inside
-// the export, so a gateway must authenticate its file handles, and reject a link or rename between
-// exports. If a directory is moved out of the export, its number still gives access to its subtree,
-// but not to its new parent.
+// Live inode numbers are never reused. An FS does not check that an inode number given to it lies
+// inside the export, so a gateway must authenticate its file handles, and reject a link or rename
+// between exports.
+//
+// If a directory is moved out of the export, its number still gives access to its subtree, but not
+// to its new parent.
+//
+// An inode in a snapshot has its own number, and a change to it is cfs.ReadOnly. It is cfs.Stale
+// after the snapshot's deletion.
 //
 // A file that has lost its last name is cfs.Stale, except through a [File] that was already open.
 //

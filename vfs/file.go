@@ -72,7 +72,7 @@ func (fs *FS) open(ctx context.Context, cred cfs.Cred, a *cfs.Attr, flags int) (
 	}
 	err := checkRegular(op, a)
 	if err == nil && want&perm.Write != 0 {
-		err = fs.checkWritable(op)
+		err = fs.checkWritable(op, a.Ino)
 	}
 	if err == nil {
 		err = fs.check(ctx, op, cred, a, want)

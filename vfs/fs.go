@@ -42,8 +42,14 @@ func (fs *FS) Close(ctx context.Context) error { return fs.files.close(ctx) }
 // Root returns the inode number of the exported directory.
 func (fs *FS) Root() cfs.Ino { return fs.root }
 
-// Statfs returns the capacity and usage of the cluster.
-func (fs *FS) Statfs(ctx context.Context) (cfs.Statfs, error) { return fs.c.Statfs(ctx) }
+// Statfs is StatfsAt for the exported directory.
+func (fs *FS) Statfs(ctx context.Context) (cfs.Statfs, error) { return fs.StatfsAt(ctx, fs.root) }
+
+// StatfsAt returns the capacity and usage of the cluster, limited by the quotas that apply to an
+// inode.
+func (fs *FS) StatfsAt(ctx context.Context, ino cfs.Ino) (cfs.Statfs, error) {
+	return fs.c.StatfsAt(ctx, ino)
+}
 
 // Access checks that the caller has the wanted permissions, a sum of perm.Read, perm.Write and
 // perm.Exec, as access(2) does.
@@ -56,7 +62,7 @@ func (fs *FS) Access(ctx context.Context, cred cfs.Cred, ino cfs.Ino, want uint3
 	switch t := a.Mode & cfs.ModeType; {
 	case want&^(perm.Read|perm.Write|perm.Exec) != 0:
 		return fail(op, cfs.Invalid)
-	case want&perm.Write != 0 && fs.export.ReadOnly && (t == cfs.ModeRegular || t == cfs.ModeDir || t == cfs.ModeSymlink):
+	case want&perm.Write != 0 && fs.isReadOnly(ino) && (t == cfs.ModeRegular || t == cfs.ModeDir || t == cfs.ModeSymlink):
 		return fail(op, cfs.ReadOnly)
 	case want&perm.Exec != 0 && !a.IsDir() && a.Mode&0o111 == 0: // This applies to user 0 too.
 		return fail(op, cfs.Access)
@@ -72,9 +78,12 @@ func fail(op string, k cfs.Kind) error {
 	return cfs.E(op, k, nil)
 }
 
-// checkWritable rejects changes to a read-only export.
-func (fs *FS) checkWritable(op string) error {
-	if fs.export.ReadOnly {
+func (fs *FS) isReadOnly(ino cfs.Ino) bool { return fs.export.ReadOnly || ino.IsSnapshot() }
+
+// checkWritable rejects a change to an inode of a read-only export or a snapshot. That error takes
+// precedence over missing permissions.
+func (fs *FS) checkWritable(op string, ino cfs.Ino) error {
+	if fs.isReadOnly(ino) {
 		return fail(op, cfs.ReadOnly)
 	}
 	return nil

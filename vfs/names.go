@@ -52,7 +52,7 @@ func (fs *FS) parentFor(ctx context.Context, op string, cred cfs.Cred, dir cfs.I
 // be nil. An existing name takes precedence over these errors. Otherwise the name is looked up only
 // if the cache suggests that it exists, because the operation itself detects that.
 func (fs *FS) checkAdd(ctx context.Context, op string, cred cfs.Cred, d *directory, name string, denied error) error {
-	denied = cmp.Or(fs.checkWritable(op), fail(op, perm.Check(cred, &d.Attr, d.acl, perm.Write|perm.Exec)), denied)
+	denied = cmp.Or(fs.checkWritable(op, d.Ino), fail(op, perm.Check(cred, &d.Attr, d.acl, perm.Write|perm.Exec)), denied)
 	if cached, _ := fs.c.LeasedName(d.Ino, name); denied == nil && cached == 0 {
 		return nil
 	}
@@ -170,16 +170,23 @@ func (fs *FS) Rmdir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string
 }
 
 // PruneDir is like Rmdir, but returns cfs.Conflict if the name does not resolve to target, or if
-// that has an extended attribute in the user namespace. It needs cfs.LevelObjects.
+// that is a volume or has an extended attribute in the user namespace. It needs cfs.LevelObjects.
 func (fs *FS) PruneDir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, target cfs.Ino) (Result, error) {
 	return fs.remove(ctx, "rmdir", fs.export.storedCred(cred), dir, name, func(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
+		parent, err := fs.attr(ctx, dir)
+		if err != nil {
+			return err
+		}
+		if a, err := fs.entry(ctx, dir, name); err == nil && a.Volume != parent.Volume {
+			return fail("rmdir", cfs.Conflict) // Its quota would go with it.
+		}
 		return fs.c.PruneDir(ctx, cred, dir, name, target)
 	})
 }
 
 func (fs *FS) remove(ctx context.Context, op string, cred cfs.Cred, dir cfs.Ino, name string, do func(context.Context, cfs.Cred, cfs.Ino, string) error) (Result, error) {
 	d, err := fs.openDir(ctx, op, cred, dir, perm.Exec)
-	if err = cmp.Or(err, fs.checkWritable(op)); err != nil {
+	if err = cmp.Or(err, fs.checkWritable(op, dir)); err != nil {
 		return Result{}, err
 	}
 	victim, err := fs.entry(ctx, dir, name)
@@ -245,7 +252,7 @@ func (fs *FS) checkRename(ctx context.Context, caller *cfs.Cred, dir cfs.Ino, na
 		return err
 	}
 	to, err := fs.openDir(ctx, op, cred, newDir, perm.Exec)
-	if err = cmp.Or(err, fs.checkWritable(op)); err != nil {
+	if err = cmp.Or(err, fs.checkWritable(op, dir), fs.checkWritable(op, newDir)); err != nil {
 		return err
 	}
 	caller.Enforce = cred.Enforce || from.isStickyFor(cred) || to.isStickyFor(cred)

@@ -23,7 +23,7 @@ func (fs *FS) CreateTemp(ctx context.Context, cred cfs.Cred, dir cfs.Ino, mode u
 	const op = "create"
 	cred = fs.export.storedCred(cred)
 	d, err := fs.openDir(ctx, op, cred, dir, perm.Write|perm.Exec)
-	if err = cmp.Or(fs.checkWritable(op), err); err != nil {
+	if err = cmp.Or(fs.checkWritable(op, dir), err); err != nil {
 		return nil, err
 	}
 	start := time.Now()

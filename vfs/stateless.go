@@ -33,7 +33,7 @@ func (fs *FS) Preauthorized() *FS {
 func (fs *FS) checkIO(ctx context.Context, op string, cred cfs.Cred, ino cfs.Ino, want uint32) (cfs.Attr, error) {
 	a, err := fs.attr(ctx, ino)
 	if err == nil && want == perm.Write {
-		err = fs.checkWritable(op)
+		err = fs.checkWritable(op, ino)
 	}
 	if err = cmp.Or(err, checkRegular(op, &a)); err != nil || fs.preauthorized || perm.ActsAsOwner(cred, &a) {
 		return a, err
