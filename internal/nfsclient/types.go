@@ -27,6 +27,7 @@ const (
 	ErrROFS        Status = 30
 	ErrNameTooLong Status = 63
 	ErrNotEmpty    Status = 66
+	ErrDQuot       Status = 69
 	ErrStale       Status = 70
 	ErrBadHandle   Status = 10001
 	ErrNotSync     Status = 10002
@@ -38,7 +39,7 @@ const (
 var statusTexts = map[Status]string{
 	ErrPerm: "operation not permitted", ErrNoEnt: "no such file or directory", ErrIO: "I/O error",
 	ErrAcces: "permission denied", ErrExist: "file exists", ErrNoSpc: "no space left",
-	ErrROFS: "read-only file system", ErrStale: "stale file handle", ErrBadHandle: "invalid file handle",
+	ErrROFS: "read-only file system", ErrDQuot: "disk quota exceeded", ErrStale: "stale file handle", ErrBadHandle: "invalid file handle",
 	ErrJukebox: "try again later",
 }
 

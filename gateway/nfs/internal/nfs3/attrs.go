@@ -79,7 +79,7 @@ func (r *request) readlink() error {
 	return nil
 }
 
-// freeInodes is reported by FSSTAT. Only space limits the number of inodes.
+// freeInodes is reported by FSSTAT if there is no inode quota.
 const freeInodes = math.MaxInt32
 
 func (r *request) fsStat() error {
@@ -87,8 +87,9 @@ func (r *request) fsStat() error {
 	if err != nil {
 		return err
 	}
-	s, err := o.FS.Statfs(r.ctx)
-	for _, v := range [...]uint64{s.TotalBytes, s.FreeBytes, s.FreeBytes, s.Inodes + freeInodes, freeInodes, freeInodes} {
+	s, err := o.FS.StatfsAt(r.ctx, o.Ino)
+	free := s.FreeInodes(freeInodes)
+	for _, v := range [...]uint64{s.TotalBytes, s.FreeBytes, s.FreeBytes, s.Inodes + free, free, free} {
 		r.reply.Uint64(v)
 	}
 	r.reply.Uint32(0) // The numbers may change at any time.

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/xdr"
@@ -20,7 +21,7 @@ import (
 const (
 	// maxAttrBytes holds all attributes of a file, with their bitmap.
 	maxAttrBytes = 512
-	// maxInodes is the number of files that clients are told the file system can hold.
+	// maxInodes is the number of files that clients are told a volume without a quota can hold.
 	maxInodes = math.MaxInt64
 )
 
@@ -30,7 +31,7 @@ type attrTable struct {
 	writeOnly proto.Bitmap
 	settable  proto.Bitmap
 	exclusive proto.Bitmap // settable by an exclusive create, whose verifier occupies the times
-	space     proto.Bitmap // need the cluster's usage
+	space     proto.Bitmap // need the volume's usage
 	inEntry   proto.Bitmap // known from a directory entry alone
 }
 
@@ -69,6 +70,8 @@ type attrSource struct {
 	space cfs.Statfs
 }
 
+func (s *attrSource) freeInodes() uint64 { return s.space.FreeInodes(maxInodes - s.space.Inodes) }
+
 type attrEncoder func(w *xdr.Writer, s *attrSource)
 
 func constant32(v uint32) attrEncoder { return func(w *xdr.Writer, _ *attrSource) { w.Uint32(v) } }
@@ -95,9 +98,9 @@ var attrEncoders = [...]attrEncoder{
 	proto.AttrChownRestricted:   constant32(1),
 	proto.AttrFileHandle:        func(_ *xdr.Writer, s *attrSource) { s.c.writeHandle(&s.file) },
 	proto.AttrFileID:            func(w *xdr.Writer, s *attrSource) { w.Uint64(uint64(s.Ino)) },
-	proto.AttrFilesAvail:        func(w *xdr.Writer, s *attrSource) { w.Uint64(maxInodes - s.space.Inodes) },
-	proto.AttrFilesFree:         func(w *xdr.Writer, s *attrSource) { w.Uint64(maxInodes - s.space.Inodes) },
-	proto.AttrFilesTotal:        constant64(maxInodes),
+	proto.AttrFilesAvail:        func(w *xdr.Writer, s *attrSource) { w.Uint64(s.freeInodes()) },
+	proto.AttrFilesFree:         func(w *xdr.Writer, s *attrSource) { w.Uint64(s.freeInodes()) },
+	proto.AttrFilesTotal:        func(w *xdr.Writer, s *attrSource) { w.Uint64(s.space.Inodes + s.freeInodes()) },
 	proto.AttrHomogeneous:       constant32(1),
 	proto.AttrMaxFileSize:       constant64(cfs.MaxFileSize),
 	proto.AttrMaxLink:           constant32(cfs.MaxLinks),
@@ -191,8 +194,12 @@ func (c *compound) sourceOf(ctx context.Context, want proto.Bitmap) (*attrSource
 	a, st := c.attrOf(ctx, &c.current)
 	s := &attrSource{Attr: a, c: c, file: c.current}
 	if st == nfsstat.OK && !want.And(c.attrs.space).Empty() {
+		o := c.current.Object
+		if c.current.pseudo != nil { // It has no volume, and shows the space of the root.
+			o = export.Object{Export: c.cfg.Exports.All()[0], Ino: cfs.RootIno}
+		}
 		var err error
-		s.space, err = c.cfg.Exports.All()[0].FS.Statfs(ctx) // All exports share the cluster's space.
+		s.space, err = o.FS.StatfsAt(ctx, o.Ino)
 		st = c.status(err)
 	}
 	return s, st

@@ -16,7 +16,7 @@ var byKind = map[cfs.Kind]Status{
 	cfs.NotEmpty: ErrNotEmpty, cfs.Invalid: ErrInval, cfs.Range: ErrInval, cfs.Loop: ErrInval,
 	cfs.Permission: ErrPerm, cfs.Access: ErrAccess, cfs.Denied: ErrAccess, cfs.Busy: ErrAccess,
 	cfs.NameTooLong: ErrNameTooLong, cfs.TooManyLinks: ErrMLink, cfs.TooLarge: ErrFBig,
-	cfs.NoSpace: ErrNoSpc, cfs.InlineFull: ErrNoSpc, cfs.TooManyLocks: ErrNoSpc,
+	cfs.NoSpace: ErrNoSpc, cfs.InlineFull: ErrNoSpc, cfs.TooManyLocks: ErrNoSpc, cfs.QuotaExceeded: ErrDQuot,
 	cfs.Unsupported: ErrNotSupp, cfs.CrossDevice: ErrXDev, cfs.ReadOnly: ErrROFS,
 
 	// No procedure of NFSv3 causes these.

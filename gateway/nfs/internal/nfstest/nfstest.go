@@ -15,6 +15,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/nodetest"
@@ -42,6 +43,17 @@ func Connect(t testing.TB, cfg client.Config) *client.Client {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = c.Close(context.Background()) }) // The test may have ended the session.
+	return c
+}
+
+// Admin returns an administrator's client of the cluster.
+func Admin(t testing.TB) *admin.Client {
+	t.Helper()
+	c, err := admin.New(admin.Config{Servers: Servers(), Timeout: time.Minute})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _ = c.Close() })
 	return c
 }
 

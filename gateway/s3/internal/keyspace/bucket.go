@@ -63,3 +63,13 @@ func OpenBucket(ctx context.Context, fs *vfs.FS, name string) (*Bucket, error) {
 	}
 	return &Bucket{FS: fs, Cred: cred, Name: name, Attr: attr}, nil
 }
+
+// Child looks up a name in a directory of the bucket. It hides snapshots: a key inside one would
+// evade a bucket policy that names the live key.
+func (b *Bucket) Child(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr, error) {
+	attr, err := b.FS.Lookup(ctx, b.Cred, dir, name)
+	if err == nil && attr.Ino == dir.SnapshotsDir() {
+		return cfs.Attr{}, cfs.E("look up key", cfs.NotFound, nil)
+	}
+	return attr, err
+}

@@ -34,6 +34,8 @@ func S3Error(err error) s3err.S3Error {
 		return s3err.GetAPIError(s3err.ErrKeyTooLong)
 	case cfs.NoSpace:
 		return s3err.GetAPIError(s3err.ErrNoSpaceLeftOnDevice)
+	case cfs.QuotaExceeded:
+		return s3err.GetAPIError(s3err.ErrQuotaExceeded)
 	case cfs.TooLarge:
 		return s3err.GetAPIError(s3err.ErrEntityTooLarge)
 	case cfs.Overloaded, cfs.Busy:

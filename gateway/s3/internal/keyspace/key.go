@@ -1,6 +1,7 @@
 package keyspace
 
 import (
+	"slices"
 	"strings"
 
 	"github.com/versity/versitygw/s3err"
@@ -30,6 +31,15 @@ func CheckKey(key string) error {
 		}
 	}
 	return nil
+}
+
+// CheckNewKey is like CheckKey for a key that is about to be written. It reserves the name of the
+// snapshot directory, because a real entry of that name would prevent snapshots.
+func CheckNewKey(key string) error {
+	if slices.Contains(strings.Split(key, "/"), cfs.SnapshotsDirName) {
+		return BadRequest("InvalidArgument", "The path component '%s' is reserved for snapshots.", cfs.SnapshotsDirName)
+	}
+	return CheckKey(key)
 }
 
 // IsDirKey reports whether key names a directory marker.

@@ -60,7 +60,7 @@ func (p *Path) Complete() bool { return len(p.dirs) > len(p.names) }
 func (p *Path) Dir() cfs.Ino { return p.dirs[len(p.dirs)-1] }
 
 func (p *Path) descend(ctx context.Context) error {
-	attr, err := p.bucket.FS.Lookup(ctx, p.bucket.Cred, p.Dir(), p.names[len(p.dirs)-1])
+	attr, err := p.bucket.Child(ctx, p.Dir(), p.names[len(p.dirs)-1])
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (p *Path) Attr(ctx context.Context) (cfs.Attr, error) {
 	if !p.Complete() {
 		return cfs.Attr{}, cfs.E("look up key", cfs.NotFound, nil)
 	}
-	return p.bucket.FS.Lookup(ctx, p.bucket.Cred, p.Dir(), p.Name)
+	return p.bucket.Child(ctx, p.Dir(), p.Name)
 }
 
 // MakeParents creates the missing parent directories. If another request prunes one of them at the
@@ -113,8 +113,8 @@ func (p *Path) prune(ctx context.Context, keep int) error {
 }
 
 // PruneDir removes the directory ino, which has a name in parent, and reports whether it is gone.
-// It keeps a directory that has entries, a marker or another user attribute, or that the caller may
-// not remove.
+// It keeps a directory that has entries, a marker or another user attribute, that is a volume, or
+// that the caller may not remove.
 func (b *Bucket) PruneDir(ctx context.Context, parent cfs.Ino, name string, ino cfs.Ino) (gone bool, err error) {
 	_, err = b.FS.PruneDir(ctx, b.Cred, parent, name, ino)
 	switch cfs.KindOf(err) {
@@ -154,7 +154,7 @@ func (b *Bucket) followLinks(ctx context.Context, key string) (cfs.Attr, error) 
 		case len(name) > cfs.MaxName:
 			return cfs.Attr{}, errNoObject()
 		}
-		attr, err := b.FS.Lookup(ctx, b.Cred, at.Ino, name)
+		attr, err := b.Child(ctx, at.Ino, name)
 		if err != nil {
 			return cfs.Attr{}, err
 		}

@@ -154,7 +154,7 @@ func (w *walker) entries(ctx context.Context, dir cfs.Ino, from, namePrefix stri
 			if n < len(name) && name[n] >= '/' || !strings.HasPrefix(name, namePrefix) || keyspace.CheckKey(name[:n]) != nil {
 				continue
 			}
-			attr, err := fs.Lookup(ctx, cred, dir, name[:n])
+			attr, err := w.bucket.Child(ctx, dir, name[:n])
 			if !keyspace.IsMissing(err) && !yield(cfs.Dirent{Name: name[:n], Ino: attr.Ino, Mode: attr.Mode, Attr: &attr}, err) {
 				return
 			}

@@ -87,7 +87,7 @@ func (s *Store) CreateMultipartUpload(ctx context.Context, in s3response.CreateM
 		user: in.Metadata, tagging: in.Tagging, lockMode: in.ObjectLockMode, legalHold: in.ObjectLockLegalHoldStatus,
 	}.parse()
 	key := aws.ToString(in.Key)
-	if err = cmp.Or(err, checkMayCreate(ctx, b, key)); err != nil {
+	if err = cmp.Or(err, keyspace.CheckNewKey(key), checkMayCreate(ctx, b, key)); err != nil {
 		return out, err
 	}
 	if keyspace.IsDirKey(key) {

@@ -78,6 +78,9 @@ func (d destination) locate(ctx context.Context) (*keyspace.Path, cfs.Ino, error
 // file inherits its group and ACL from the deepest directory that exists, as new subdirectories
 // will.
 func (d destination) createFile(ctx context.Context) (f *vfs.File, err error) {
+	if err := keyspace.CheckNewKey(d.key); err != nil {
+		return nil, err
+	}
 	err = retry(ctx, d.bucket, func() error {
 		path, _, err := d.locate(ctx)
 		if err != nil {
@@ -121,6 +124,9 @@ func (s *Store) publish(ctx context.Context, d destination, f *vfs.File, digest 
 
 // publishMarker makes a directory the object with the destination's key, creating it if necessary.
 func (s *Store) publishMarker(ctx context.Context, d destination, digest keyspace.Digest, m keyspace.Metadata) (attr cfs.Attr, err error) {
+	if err := keyspace.CheckNewKey(d.key); err != nil {
+		return attr, err
+	}
 	b := d.bucket
 	err = retry(ctx, b, func() error {
 		var flags uint32
