@@ -100,6 +100,7 @@ func (d *demo) steps() []step {
 		{"Write a large file, remount and check its SHA-256", d.bigFile},
 		{"Read it twice through a cache directory", d.passthrough},
 		{"Read it over NFS", d.readOverNFS},
+		{"Take a snapshot, delete the file and restore it", d.restoreFromSnapshot},
 		{"Create and close files from one thread", d.createRate},
 		{"Fsync every file and directory", d.syncAll},
 		{"Kill the leader with SIGKILL under load", d.killOne},
