@@ -21,8 +21,8 @@ ARCHES ?= amd64 arm64
 # Every package is tested under the race detector unless it is listed here. The listed ones share little
 # memory between goroutines, or only drive other processes.
 PLAIN_DIRS := bpf cfs cluster cluster/demo cluster/proxy cmd/cfs cmd/cfs-perf cmd/cfs-s3 cmd/cfs-storaged cmd/internal/cli cmd/internal/clientcmd \
-  cmd/internal/mountspec cmd/internal/nfscmd cmd/internal/servercmd cmd/internal/treecopy ec identity internal/backup internal/boottime internal/durable internal/hostport internal/latency \
-  internal/mountinfo internal/optrace internal/planted internal/ports internal/ports/porttest internal/printable \
+  cmd/internal/mountspec cmd/internal/nfscmd cmd/internal/servercmd cmd/internal/treecopy ec identity internal/backup internal/boottime internal/ctr internal/durable internal/hostport internal/latency \
+  internal/masterkey internal/mountinfo internal/optrace internal/planted internal/ports internal/ports/porttest internal/printable \
   internal/ceiling internal/rawdisk internal/scrape internal/sim internal/tidy internal/top \
   internal/units perf perm pki pki/pkitest raftmeta/fsm raftmeta/lease test test/install test/linear test/s3suite
 # The S3 libraries take minutes to compile once more for the race detector.
@@ -33,7 +33,7 @@ RACE_PKGS   = $(filter-out $(PLAIN_PKGS),$(ALL_PKGS))
 # Packages that start whole clusters run one at a time: on a small machine, other load causes timeouts.
 WHOLE      := ./cluster ./cluster/% ./test ./test/%
 # Tests that `make test` skips and `make acceptance` runs, in the packages test, test/install, test/linear and fuse.
-LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife FSX FilesSurviveEveryDeath \
+LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife EncryptReleasedCluster FSX FilesSurviveEveryDeath \
   FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Install.* Layouts LeaderKilledUnderWrites LargeDirectory LikeALocalDisk \
   Linearizable LocksAcrossMounts LostWritesAreTold NFSBench NFSGatewayKilled NFSLockReclaim NFSWalkMemory NoSpace OpenRaces OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
   RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryDataDirectoryNotMounted RecoveryLost.* \

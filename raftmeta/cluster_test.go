@@ -123,6 +123,7 @@ func (c *cluster) start(m *member, ln net.Listener) {
 		}
 	}
 	id := wire.Identity{ClusterID: "test", NodeID: m.id, Name: fmt.Sprint("node ", m.id)}
+	id.MasterKey = c.config(m).MasterKeys.Current().Fingerprint()
 	m.pool = wire.NewPool(wire.DialConfig{Hello: id}, 1)
 	var err error
 	if m.node, err = c.ticker.open(c.config(m)); err != nil {
