@@ -158,7 +158,7 @@ func (b *backupScheduler) round(ctx context.Context) error {
 	m, err := b.n.leaderMap(ctx)
 	// The lack of a leader is reported elsewhere. After a restore, an administrator may still need
 	// the other files.
-	if err != nil || m.Settings.ReclaimHeld || m.Identity == (cfs.UUID{}) {
+	if err != nil || m.Settings.ReclaimHeld || m.Identity == (cfs.UUID{}) || m.CA == "" && !m.TLSOff {
 		return nil
 	}
 	if m.Level < cfs.LevelVolumes {

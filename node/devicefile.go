@@ -30,9 +30,17 @@ const (
 
 func (c *Config) deviceFile() string { return filepath.Join(c.DataDir, deviceFileName) }
 
+func (c *Config) hasDeviceFile() bool {
+	_, err := os.Lstat(c.deviceFile())
+	return err == nil
+}
+
 // defaultDevice selects the device file if no device is configured and the data directory has never
 // had one. s is nil for a new directory. An existing file is used as it is.
 func (c *Config) defaultDevice(s *state) error {
+	if len(c.Devices) == 0 && s != nil && s.isNew() && c.hasDeviceFile() { // put back after a restore
+		c.Devices = []string{c.deviceFile()}
+	}
 	if len(c.Devices) > 0 || c.DataDir == "" || s != nil && s.NextSlot > 0 {
 		return nil
 	}

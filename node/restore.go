@@ -29,7 +29,7 @@ const stagingDir = "restore.partial"
 // RestoreConfig describes a restore. Only From and DataDir are required.
 type RestoreConfig struct {
 	From    string // the backup file
-	DataDir string // must be empty or absent
+	DataDir string // must be absent, or empty except for the server's device file
 	// KeyFile holds the key of a backup that is not encrypted with a master key. The default is From
 	// with the suffix ".key".
 	KeyFile    string
@@ -38,11 +38,15 @@ type RestoreConfig struct {
 	ClusterID string
 	// NodeID is the server to restore. The default is the owner of Devices, or else the first voter.
 	NodeID cfs.NodeID
+	// NodeName is recorded in the data directory. It needs NodeID or a device.
+	NodeName string
 	// Devices are checked against the backup, and recorded in the data directory.
 	Devices []string
 	// After is the number of the cluster's last recovery or restore, if that followed the backup.
-	After  uint32
-	Logger *slog.Logger // nil discards
+	After uint32
+	// UseDefaults opens the plain HTTP port by default, as Config.UseDefaults does in a new directory.
+	UseDefaults bool
+	Logger      *slog.Logger // nil discards
 }
 
 // Restored describes the result of Restore.
@@ -79,6 +83,9 @@ func Restore(ctx context.Context, cfg RestoreConfig) (_ *Restored, err error) {
 	if err := r.openDevices(); err != nil {
 		return nil, err
 	}
+	if r.cfg.NodeID == 0 && cfg.NodeName != "" {
+		return nil, cfs.Errorf("node id", cfs.Usage, "a backup has no node names: pass the number of %s, or its devices with --device", cfg.NodeName)
+	}
 	r.cfg.NodeID = cmp.Or(r.cfg.NodeID, f.Voter)
 	m, err := r.install(ctx)
 	if err != nil {
@@ -96,9 +103,12 @@ type restore struct {
 	cfg     RestoreConfig
 	opts    raftmeta.RestoreOptions
 	devices deviceSet
+	// deviceFile is the absolute path of the device file in the data directory, if there is one.
+	deviceFile string
 }
 
-// checkEmpty refuses a directory with anything but the remains of an interrupted restore.
+// checkEmpty refuses a directory with anything but a device file and the remains of an interrupted
+// restore.
 func checkEmpty(dir string) error {
 	op := "data directory " + dir
 	entries, err := os.ReadDir(dir)
@@ -106,7 +116,7 @@ func checkEmpty(dir string) error {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
 	for _, e := range entries {
-		if e.Name() != stagingDir && e.Name() != "lost+found" {
+		if !slices.Contains([]string{stagingDir, deviceFileName, "lost+found"}, e.Name()) {
 			return cfs.Errorf(op, cfs.NotEmpty, "not empty (it has %q), and a restore never replaces data: move the contents aside", e.Name())
 		}
 	}
@@ -133,13 +143,18 @@ func (r *restore) checkBackup(ctx context.Context) (err error) {
 
 // openDevices refuses devices that do not belong to the backup's cluster and to one node.
 func (r *restore) openDevices() error {
-	f := r.opts.File
-	for _, path := range r.cfg.Devices {
+	f, server := r.opts.File, &Config{DataDir: r.cfg.DataDir, Devices: slices.Clone(r.cfg.Devices), Logger: r.cfg.Logger}
+	if path, err := filepath.Abs(server.deviceFile()); err == nil && server.hasDeviceFile() {
+		if r.deviceFile = path; !server.names(path) {
+			server.Devices = append(server.Devices, path)
+		}
+	}
+	for _, path := range server.Devices {
 		abs, err := filepath.Abs(path)
 		if err != nil || path == "" {
 			return cfs.Errorf("devices", cfs.Usage, "invalid path %q", path)
 		}
-		c, err := r.devices.open(&Config{Logger: r.cfg.Logger}, abs)
+		c, err := r.devices.open(server, abs)
 		if c != nil {
 			r.devices.opened = append(r.devices.opened, c)
 		}
@@ -257,11 +272,15 @@ func (r *restore) build(ctx context.Context, path string) (*cfs.Map, error) {
 	// Only node 1 can be a cluster without seeds, so any other node counts as one that joined.
 	dir := &dataDir{path: path, state: state{
 		Version: leveledStateVersion, Level: m.Level, ClusterID: m.ClusterID, NodeID: r.cfg.NodeID, Site: r.opts.File.Site,
-		TLS: tlsOn, Joined: r.cfg.NodeID != 1, Replica: true, Recoveries: m.Settings.Recoveries,
+		TLS: tlsOn, Joined: r.cfg.NodeID != 1, Replica: true, Recoveries: m.Settings.Recoveries, DeviceFile: r.deviceFile,
+		NodeName: r.cfg.NodeName,
 	}}
 	s := &dir.state
 	if m.TLSOff {
 		s.TLS = tlsOff
+	}
+	if r.cfg.UseDefaults {
+		s.MetricsHTTP = metricsHTTPDefault
 	}
 	for _, n := range m.Nodes {
 		if n.ID == s.NodeID {

@@ -10,14 +10,24 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// assignSlot executes wire.VerbSlotAssign. It starts and completes a backfill in one command,
-// because the device already has the shards.
+// assignSlot executes wire.VerbSlotAssign. It tries again if the map changes meanwhile.
 func (n *Node) assignSlot(ctx context.Context, req *wirepb.Admin) (*wirepb.AdminReply, error) {
-	const op = "assign slot"
-	if err := n.confirm(ctx, op); err != nil {
-		return nil, err
+	for {
+		if err := n.confirm(ctx, "assign slot"); err != nil {
+			return nil, err
+		}
+		m := n.Map()
+		if reply, err := n.assignSlotIn(ctx, m, req); cfs.KindOf(err) != cfs.Conflict || n.Map() == m || ctx.Err() != nil {
+			return reply, err
+		}
 	}
-	m, from, to := n.Map(), cfs.DeviceID(req.Source), cfs.DeviceID(req.Device)
+}
+
+// assignSlotIn starts and completes a backfill in one command, because the device already has the
+// shards.
+func (n *Node) assignSlotIn(ctx context.Context, m *cfs.Map, req *wirepb.Admin) (*wirepb.AdminReply, error) {
+	const op = "assign slot"
+	from, to := cfs.DeviceID(req.Source), cfs.DeviceID(req.Device)
 	if !m.Settings.ReclaimHeld {
 		return nil, cfs.Errorf(op, cfs.Invalid, "only possible while reclaim is held after a recovery")
 	}

@@ -25,7 +25,7 @@ func (f *flags) addBackupSchedule(fl *pflag.FlagSet) {
 
 // newRestore returns "server restore".
 func newRestore(parent string) *cobra.Command {
-	var cfg node.RestoreConfig
+	cfg := node.RestoreConfig{UseDefaults: true}
 	var masterKey cli.MasterKeyFlags
 	nodeID := cli.ID{Least: 1, Bits: 16}
 	cmd := &cobra.Command{
@@ -40,10 +40,7 @@ backup is verified before anything is changed.`,
 		Example: "  " + parent + " restore --from /backup/lab.cfsbackup --data-dir /var/lib/cfs --device /dev/nvme0n1",
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
-			if nodeID.Name != "" && len(cfg.Devices) == 0 {
-				return cli.Usage("--node-id", "a backup has no node names: pass a number, or the server's devices with --device")
-			}
-			cfg.NodeID = cfs.NodeID(nodeID.Number)
+			cfg.NodeID, cfg.NodeName = cfs.NodeID(nodeID.Number), nodeID.Name
 			if cfg.Logger, err = cli.NewLogger(cmd.ErrOrStderr(), "warn"); err != nil {
 				return err
 			}
@@ -63,7 +60,7 @@ backup is verified before anything is changed.`,
 	fl.StringVar(&cfg.From, "from", "", "the backup `FILE`")
 	fl.StringVar(&cfg.DataDir, "data-dir", "", "the new data directory, which must be empty or absent")
 	fl.StringSliceVar(&cfg.Devices, "device", nil, "this server's old devices, to check them against the backup (recommended)")
-	fl.Var(&nodeID, "node-id", "number (`ID`) of this server (default: that of its devices, or else of the first voter)")
+	fl.Var(&nodeID, "node-id", "name or number (`ID`) of this server (default: that of its devices, or else of the first voter)")
 	fl.StringVar(&cfg.ClusterID, "cluster-id", "", "refuse a backup of a cluster with another name")
 	fl.StringVar(&cfg.KeyFile, "key-file", "", "`FILE` with the key of a backup without a master key (default: the backup's path with .key appended)")
 	masterKey.Add(fl)
@@ -80,7 +77,7 @@ func printRestored(w io.Writer, r *node.Restored) error {
 		for _, n := range r.Others {
 			others = append(others, fmt.Sprint(n.ID))
 		}
-		rejoin := fmt.Sprintf("Start each other server (node %s) with its usual flags, its devices and an empty data directory.", strings.Join(others, ", "))
+		rejoin := fmt.Sprintf("Do not restore the other servers (node %s). Start each with its usual flags, its devices and\n     an empty data directory.", strings.Join(others, ", "))
 		if r.TLS {
 			rejoin += "\n     Add --token with a new token from \"cfs admin token create --role storage\"."
 		}
