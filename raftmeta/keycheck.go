@@ -29,6 +29,20 @@ func wrappingKey(m *cfs.Map, r fsm.Reader) (masterkey.Fingerprint, error) {
 	return masterkey.WrappedBy(keys[0].Secret), err
 }
 
+// checkWrappingKey refuses to open a replica that cannot unwrap its data keys. If the state lags
+// behind the log, the remaining entries may wrap them with a key that the server does have.
+func (n *Node) checkWrappingKey(lagging bool) error {
+	switch key := n.mapNow.Load().masterKey; {
+	case key.IsZero() || n.cfg.MasterKeys.Has(key):
+	case n.cfg.MasterKeys == nil:
+		return cfs.E("open "+n.cfg.Dir, cfs.Denied, masterkey.Mismatch(key, n.MasterKey()))
+	case !lagging:
+		return cfs.Errorf("open "+n.cfg.Dir, cfs.Denied,
+			"the change of the master key is not complete: pass key %s with --previous-master-key-file", key)
+	}
+	return nil
+}
+
 // RequiredKey returns the master key that another server must have, or zero if it needs none.
 func (n *Node) RequiredKey() masterkey.Fingerprint {
 	now := n.mapNow.Load()

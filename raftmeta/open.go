@@ -15,7 +15,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/boottime"
 	"github.com/claudefs/claudefs/internal/durable"
-	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/wal"
@@ -114,8 +113,8 @@ func (n *Node) open() error {
 	if got := n.Map().ClusterID; got != n.cfg.ClusterID {
 		return cfs.Errorf("open "+n.cfg.Dir, cfs.WrongCluster, "the directory belongs to cluster %q, but this server is in cluster %q", got, n.cfg.ClusterID)
 	}
-	if key := n.mapNow.Load().masterKey; !key.IsZero() && n.cfg.MasterKeys == nil {
-		return cfs.E("open "+n.cfg.Dir, cfs.Denied, masterkey.Mismatch(key, n.MasterKey()))
+	if err := n.checkWrappingKey(applied < rec.Mark.Index+uint64(len(rec.Entries))); err != nil {
+		return err
 	}
 	n.recoveries = n.Map().Settings.Recoveries
 	if len(n.roster.Load().members) == 0 { // A new learner has no state to take the count from.

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -110,5 +111,24 @@ func TestPlainReplicaRefusesEncryptedSnapshot(t *testing.T) {
 	_, err := c.members[0].pool.Call(t.Context(), c.members[1].addr, wire.OpSnapshot, &wirepb.Snapshot{Encrypted: true}, nil, nil, nil)
 	if !errors.Is(err, cfs.Denied) {
 		t.Errorf("got %v, want Denied", err)
+	}
+}
+
+func TestPreviousKeyIsNeededUntilDataKeysAreWrapped(t *testing.T) {
+	t.Parallel()
+	old, next := randomRing(t), randomRing(t)
+	c := newCluster(t, 1, func(cfg *Config) { cfg.MasterKeys = old })
+	m := c.members[0]
+	c.startBeats()
+	c.wait("the first data key", m.node.encrypted)
+	c.close(m)
+	cfg := c.config(m)
+	cfg.MasterKeys = masterkey.NewRing(next.Current(), old.Current())
+	if _, err := Recover(cfg, RecoverOptions{}); err != nil { // It applies the whole log.
+		t.Fatal(err)
+	}
+	cfg.MasterKeys = next
+	if _, err := Open(cfg); err == nil || !strings.Contains(err.Error(), "--previous-master-key-file") {
+		t.Errorf("Open without the previous key: %v", err)
 	}
 }
