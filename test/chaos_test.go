@@ -44,12 +44,13 @@ func chaosNodes(t *testing.T, h hardware) {
 	if beside(t) {
 		return
 	}
-	c := h.start(t, "--reclaim-interval", "2s")
+	c := h.startChaos(t, "--reclaim-interval", "2s")
 	mt := mount(t, c, "mnt")
 	seed := newSeed(t)
 	rng := newRand(seed, 100)
 	m := newModel(t, mt.Point, seed)
 	m.run()
+	snapshots := startSnapshotter(t, c)
 	rounds := 0
 	for begun := time.Now(); rounds < 3 || time.Since(begun) < chaosTime(0); rounds++ {
 		goal := m.total() + 20
@@ -68,6 +69,7 @@ func chaosNodes(t *testing.T, h hardware) {
 	t.Logf("%d rounds, %d operations", rounds, m.total())
 	m.remount(mt)
 	m.verify("after the last round")
+	snapshots.finish(t, mt)
 	settle(t, c, mt)
 }
 
@@ -79,12 +81,13 @@ func chaosMounts(t *testing.T, h hardware) {
 	if besideIdle(t) { // Each round waits for the killed mount's session to expire.
 		return
 	}
-	c := h.start(t, "--reclaim-interval", "1s")
+	c := h.startChaos(t, "--reclaim-interval", "1s")
 	mt := mount(t, c, "mnt")
 	seed := newSeed(t)
 	rng := newRand(seed, 100)
 	m := newModel(t, mt.Point, seed)
 	m.bearable = func(error) bool { return true } // of a dead mount
+	snapshots := startSnapshotter(t, c)
 	rounds := 0
 	for begun := time.Now(); rounds < 3 || time.Since(begun) < chaosTime(0); rounds++ {
 		m.run()
@@ -109,6 +112,7 @@ func chaosMounts(t *testing.T, h hardware) {
 		m.verify("after the mount was killed")
 	}
 	t.Logf("%d rounds, %d operations", rounds, m.total())
+	snapshots.finish(t, mt)
 	settle(t, c, mt)
 }
 
@@ -158,7 +162,7 @@ func TestDeviceLife(t *testing.T) {
 	}
 	need(t)
 	c := start(t, func(s *cluster.Spec) {
-		s.Devices, s.DeviceSizeBytes = 3, 192<<20
+		s.Devices, s.DeviceSizeBytes, s.Encrypt = 3, 192<<20, true
 		s.ServerArgs = []string{"--out-after", "1s", "--reclaim-interval", "2s"}
 	})
 	mt := mount(t, c, "mnt")
@@ -166,6 +170,7 @@ func TestDeviceLife(t *testing.T) {
 	rng := newRand(seed, 100)
 	files := newRecord()
 	files.fill(t, mt.Point, "ballast", 20, 8<<20)
+	files.leaveToSnapshot(t, c, mt.Point, "ballast")
 	m := newModel(t, mt.Point, seed)
 	m.pause = 20 * time.Millisecond // the jobs are what is to be seen here
 	check := func(when string) {
@@ -243,6 +248,7 @@ func TestRestriping(t *testing.T) {
 	rng := newRand(seed, 100)
 	files := newRecord()
 	files.fill(t, mt.Point, "ballast", 6, 8<<20)
+	deleteSnapshot := files.leaveToSnapshot(t, c, mt.Point, "ballast")
 	m := newModel(t, mt.Point, seed)
 	m.pause = 20 * time.Millisecond
 	m.run()
@@ -259,6 +265,8 @@ func TestRestriping(t *testing.T) {
 	files.readAll(t, mt.Point, "written anew without a device")
 	settle(t, c, mt)
 	readWithout(t, c, mt, files, lost.Node%c.Nodes()+1, "written anew without a device")
+	admin(t, c, "scrub", "--wait")
+	deleteSnapshot() // Stripes that it shares would not be widened.
 
 	addDevice(t, c, lost.Node, "add", "--node", strconv.Itoa(lost.Node))
 	if err := c.WaitUsable(t.Context()); err != nil {
