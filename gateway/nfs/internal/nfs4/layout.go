@@ -173,7 +173,7 @@ func (c *compound) noteFailures(ino cfs.Ino, report []byte) {
 	for _, f := range pnfs.DecodeFailures(report) {
 		c.metrics.dataErrors.Inc()
 		c.cfg.Logger.Debug("pNFS client reports a data server error", "client", c.call.From, "ino", uint64(ino), "status", f.Status)
-		if f.Status != nfsstat.ErrAccess { // That only means that the file's permissions have changed.
+		if f.Status != nfsstat.ErrAccess && f.Status != nfsstat.ErrDQuot { // Those concern only the file.
 			c.table.DeviceFailed(c.client, f.Device)
 		}
 	}
