@@ -47,7 +47,7 @@ func checkBootstrap(cfg *Config, dir *dataDir) error {
 		return errors.Join(cfs.Errorf("data directory "+cfg.DataDir, cfs.Usage,
 			"it has no cluster state, but %s is already device %s of cluster %q, so no new cluster is created: "+
 				"check --data-dir and that its volume is mounted. If the directory is lost, rejoin the other servers with --token or \"cfs server join\". "+
-				"If every server's is lost, run \"cfs server restore\". "+
+				"If every server's is lost, run \"cfs server restore\" on one server, and start that one first. "+
 				"To discard the data instead, run \"cfs-storaged format --yes\" on each device",
 			path, sb.Device, sb.ClusterID), disk.Close())
 	}
