@@ -208,6 +208,12 @@ const accessTable = `
 	query sessions          ----AS
 	query tokens            ----AS
 	query enrolled          ----AS
+	query volumes           ----AS
+	query snapshots         ----AS
+	query schedules         ----AS
+	query backups           ----AS
+	query scan              ----AS
+	query relocations       ----AS
 
 	op open_session         --CGAS
 	op create               --CGAS
@@ -225,6 +231,7 @@ const accessTable = `
 	op grant_inos           --CGAS
 	op acquire              --CGAS
 	op swap                 ----AS
+	op relocate             ----AS
 	op set_consumer         ----AS
 	op feed_done            -----S
 	op fill_done            -----S
@@ -246,6 +253,14 @@ const accessTable = `
 	op set_settings         ------
 	op add_access_key       ------
 	op remove_access_key    ------
+	op set_volume           ------
+	op remove_volume        ------
+	op create_snapshot      ------
+	op delete_snapshot      ------
+	op set_schedule         ------
+	op set_backup           ------
+	op drop_backup          ------
+	op add_data_key         ------
 `
 
 // request is a row of accessTable. Its body lacks valid arguments, so it changes nothing.
