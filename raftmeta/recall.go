@@ -111,9 +111,10 @@ func (d *duties) measureLeases(context.Context) error {
 	l.counted = now
 	m.leases.Set(float64(l.t.Leases()))
 	l.mu.Unlock()
-	for k := lease.Attr; k <= lease.Sync; k++ {
+	for k := lease.Attr; k <= lease.Share; k++ {
 		m.recalls.WithLabelValues(k.String()).Add(float64(now.Recalls[k] - was.Recalls[k]))
 	}
+	m.recalls.WithLabelValues(lease.Sync.String()).Add(float64(now.Syncs - was.Syncs))
 	m.lapses.Add(float64(now.Lapses - was.Lapses))
 	m.refused.Add(float64(now.Refused - was.Refused))
 	return nil

@@ -98,7 +98,11 @@ func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
 		if k.Kind == Share {
 			s.asks(k.Ino, now, t.cfg.LeaseTime)
 		}
-		t.Stats.Recalls[k.Kind]++
+		if k.Kind == Sync {
+			t.Stats.Syncs++
+		} else {
+			t.Stats.Recalls[k.Kind]++
+		}
 		s.wake()
 	}
 	if w == nil {

@@ -59,7 +59,8 @@ type Config struct {
 
 // Stats count what has happened.
 type Stats struct {
-	Recalls [kindEnd]uint64
+	Recalls [Share + 1]uint64 // by kind
+	Syncs   uint64            // recalls of kind Sync
 	Lapses  uint64
 	Refused uint64 // grants
 }
