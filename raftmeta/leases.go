@@ -475,7 +475,7 @@ func changeKeys(keys []lease.Key, c *cfs.Command) (all []lease.Key, look bool) {
 			keys = append(keys, lease.Key{Kind: lease.Attr, Ino: op.Ino})
 		}
 		if op.Kind.Recalls(cfs.RecallsSnapshots) {
-			keys = append(keys, lease.Key{Kind: lease.Name, Ino: op.Ino, Name: cfs.SnapshotsDirName})
+			name(op.Ino, cfs.SnapshotsDirName)
 			name(op.Ino.SnapshotsDir(), op.Name)
 		}
 		look = look || op.Kind.Recalls(cfs.RecallsTargets)

@@ -126,6 +126,7 @@ func (n *Node) serveQuery(ctx context.Context, r *wire.Request) (wire.Response, 
 	if d := n.duties.Load(); d != nil && q.Kind == cfs.QueryWindows {
 		d.ledger.noteScan(q, a)
 	}
+	exposeSnapshots(q, a, r.Peer)
 	n.activity.query(q, came)
 	return wire.Response{Body: wire.AnswerToPB(a)}, nil
 }

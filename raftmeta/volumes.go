@@ -204,3 +204,11 @@ func (n *Node) readVolumes() (all []cfs.Volume, err error) {
 		}
 	}
 }
+
+// exposeSnapshots withholds the lease on the listing of a directory with snapshots from an older
+// client, which would conclude from the listing that cfs.SnapshotsDirName does not exist.
+func exposeSnapshots(q *cfs.Query, a *cfs.Answer, p *wire.Peer) {
+	if q.Kind == cfs.QueryReadDir && a.Attr.HasSnapshots && p != nil && p.Levels.Max < cfs.LevelVolumes {
+		a.Leased, a.Ahead = false, nil
+	}
+}

@@ -183,7 +183,8 @@ func TestScheduleOutwaitsDeadSession(t *testing.T) {
 func TestVolumeMetrics(t *testing.T) {
 	t.Parallel()
 	reg := prometheus.NewRegistry()
-	c := newVolumeCluster(t, 1, func(cfg *Config) { cfg.Metrics = NewMetrics(reg) })
+	metrics := NewMetrics(reg)
+	c := newVolumeCluster(t, 1, func(cfg *Config) { cfg.Metrics = metrics })
 	dir := c.newVolume("v", cfs.Quota{Bytes: 5000})
 	c.volumeOp(cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: dir, Name: "s"})
 	families, err := reg.Gather()

@@ -218,6 +218,7 @@ func TestRollingUpgrade(t *testing.T) {
 		}
 		t.Logf("writer %s: verified %d files", w.name, w.files.Load())
 	}
+	c.checkVolumes(oldMount, upgradedMount, oldWriter.files.Load())
 	// With --wait, servers first reclaim the shards of stripes that a restart interrupted.
 	for _, path := range []string{release, binary} {
 		if out, err := c.admin(path, "fsck", "--wait", patience.String()); err != nil {
