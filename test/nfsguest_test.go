@@ -102,6 +102,24 @@ func (g nfsGuest) checkMount(t *testing.T, m nfsMount) {
 		inDir("git", checkCloneAsUser)
 	}
 	t.Run("locks", func(t *testing.T) { g.checkLocks(t, m) })
+	t.Run("volume", func(t *testing.T) { g.checkVolume(t, m) })
+}
+
+// checkVolume checks a snapshot and a quota.
+func (g nfsGuest) checkVolume(t *testing.T, m nfsMount) {
+	name, old := "/"+m.name+"-volume", content(5, 100_000)
+	dir, saved := m.point+name, m.point+name+"/.snapshots/s/f"
+	must(t, errors.Join(os.Mkdir(dir, 0o755), os.WriteFile(dir+"/f", old, 0o644)))
+	g.call(t, "Admin", "volume create /data"+name+" --quota-bytes 1MiB", nil)
+	g.call(t, "Admin", "snapshot create /data"+name+" s", nil)
+	must(t, os.WriteFile(dir+"/f", []byte("new"), 0o644))
+	sameBytes(t, "the snapshot", saved, old)
+	wantErrno(t, "a change in the snapshot", unix.Chmod(saved, 0), unix.EROFS)
+	wantErrno(t, "a write beyond the quota", writeFile(dir+"/large", content(6, 2<<20)), unix.EDQUOT)
+	var st unix.Statfs_t
+	if must(t, unix.Statfs(dir, &st)); st.Blocks*uint64(st.Bsize) != 1<<20 {
+		t.Errorf("statfs = %+v", st)
+	}
 }
 
 // checkDefaultNFSMount checks the version that Linux chooses, and what that adds to NFSv4.1.

@@ -165,6 +165,14 @@ func (h *nfsHost) Crash(downtime time.Duration, _ *bool) error {
 	return h.c.Crash(h.t.Context(), 1, downtime)
 }
 
+// Admin runs "cfs admin".
+func (h *nfsHost) Admin(args string, _ *bool) error {
+	if out, err := exec.Command(binary, append(strings.Fields("admin --tls off "+args), "--server", h.c.AdminAddr(1))...).CombinedOutput(); err != nil {
+		return fmt.Errorf("%w: %s", err, out)
+	}
+	return nil
+}
+
 // Sessions returns the number of sessions whose names contain a text.
 func (h *nfsHost) Sessions(text string, n *int) error {
 	out, err := exec.Command(binary, "admin", "sessions", "--tls", "off", "--server", h.c.AdminAddr(1)).Output()

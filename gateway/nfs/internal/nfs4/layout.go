@@ -173,7 +173,8 @@ func (c *compound) noteFailures(ino cfs.Ino, report []byte) {
 	for _, f := range pnfs.DecodeFailures(report) {
 		c.metrics.dataErrors.Inc()
 		c.cfg.Logger.Debug("pNFS client reports a data server error", "client", c.call.From, "ino", uint64(ino), "status", f.Status)
-		if f.Status != nfsstat.ErrAccess && f.Status != nfsstat.ErrDQuot { // Those concern only the file.
+		// A full quota counts too: Linux repeats such a write for as long as it gets a layout.
+		if f.Status != nfsstat.ErrAccess { // That only means that the file's permissions have changed.
 			c.table.DeviceFailed(c.client, f.Device)
 		}
 	}
