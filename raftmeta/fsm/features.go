@@ -14,6 +14,11 @@ type features struct {
 	site       uint8
 
 	backupList []*backup // see tx.backups
+	// searched is the last result of a search by tx.newestIn.
+	searched struct {
+		cover cover
+		id    uint64
+	}
 }
 
 func (t *tx) features() *features {

@@ -61,8 +61,13 @@ func (t *tx) newestIn(c cover) (id uint64) {
 			return true
 		})
 	}
-	if id >= c.died {
-		id = t.newestBelow(c.died, func(v cfs.VolumeID) bool { return above == nil || slices.Contains(above, v) })
+	if f := t.features(); id >= c.died {
+		// The search may pass over all snapshots, and all rows of a deleted file need the same one.
+		if f.searched.cover != c {
+			f.searched.cover = c
+			f.searched.id = t.newestBetween(c.born, c.died, func(v cfs.VolumeID) bool { return above == nil || slices.Contains(above, v) })
+		}
+		id = f.searched.id
 	}
 	if id < c.born {
 		return 0

@@ -221,10 +221,9 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	case n.Nlink >= cfs.MaxLinks:
 		return cfs.TooManyLinks
 	}
-	if k := t.mayLinkIn(n, dir); k != cfs.KindOK {
+	if k := t.linkIn(n, dir); k != cfs.KindOK {
 		return k
 	}
-	t.moved(n, n.Volume, dir)
 	if n.Nlink == 0 {
 		n.flags &^= linkable
 		t.dropHolds(n.Ino)
@@ -268,6 +267,7 @@ func (t *tx) unlink(op *cfs.Op, res *cfs.Result) cfs.Kind {
 // one the inode goes, unless the session, or another, holds it.
 func (t *tx) dropLink(n *inode, op *cfs.Op) {
 	n.Nlink--
+	t.followLinks(n)
 	t.touch(n)
 	if n.Nlink > 0 {
 		return

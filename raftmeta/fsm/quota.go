@@ -1,6 +1,10 @@
 package fsm
 
-import "github.com/claudefs/claudefs/cfs"
+import (
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+)
 
 // room returns what the quotas of a volume and those above it leave.
 func (t *tx) room(id cfs.VolumeID) cfs.Room {
@@ -42,24 +46,33 @@ func (t *tx) mayGrow(n *inode, op *cfs.Op) cfs.Kind {
 	return cfs.KindOK
 }
 
-// mayLinkIn checks that n may get a name in the volume of dir. Only its first name may be in
-// another volume, which must have room for it.
-func (t *tx) mayLinkIn(n, dir *inode) cfs.Kind {
+// linkIn checks that n may get a name in the volume of dir, and relabels it if necessary. A file
+// stays in the volumes that have a name of it. Its first name may be in any volume that has room.
+func (t *tx) linkIn(n, dir *inode) cfs.Kind {
 	switch {
-	case t.sameVolume(n.Volume, dir.Volume), n.isShared && n.Nlink > 0:
+	case t.sameVolume(n.Volume, dir.Volume):
+	case n.Nlink == 0:
+		if !t.fitsIn(n, dir.Volume) {
+			return cfs.QuotaExceeded
+		}
+	case t.anyKey(linkKey(n.Ino, dir.Ino, "")) || slices.Contains(t.linkVolumes(n, dir.Volume), dir.Volume):
+		n.isShared = true
 		return cfs.KindOK
-	case n.Nlink > 0:
+	default:
 		return cfs.CrossDevice
 	}
+	t.moved(n, n.Volume, dir)
+	return cfs.KindOK
+}
+
+// fitsIn reports whether the quotas allow moving n to a volume.
+func (t *tx) fitsIn(n *inode, to cfs.VolumeID) bool {
 	fits := true
-	t.lineage(dir.Volume, func(v volume) bool {
+	t.lineage(to, func(v volume) bool {
 		fits = t.contains(v.id, n.Volume) || left(v.quota.Inodes, v.inodes) > 0 && left(v.quota.Bytes, v.bytes) >= n.stored
 		return fits
 	})
-	if !fits {
-		return cfs.QuotaExceeded
-	}
-	return cfs.KindOK
+	return fits
 }
 
 // volumeStatfs limits a.Statfs to the quotas that apply to an inode. The sizes are those of the
@@ -70,7 +83,7 @@ func (t *tx) volumeStatfs(i cfs.Ino, a *cfs.Answer) {
 	if !ok || !t.features().volumes {
 		return
 	}
-	a.Attr.Volume, a.Room = n.Volume, t.room(n.Volume)
+	a.Attr, a.Room = cfs.Attr{Ino: n.Ino, Gen: n.Gen, Volume: n.Volume}, t.room(n.Volume)
 	s, sized := &a.Statfs, false
 	t.lineage(n.Volume, func(v volume) bool {
 		if v.quota.Bytes != 0 && !sized {

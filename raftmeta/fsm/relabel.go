@@ -1,6 +1,10 @@
 package fsm
 
-import "github.com/claudefs/claudefs/cfs"
+import (
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+)
 
 // When a tree becomes a volume or stops being one, OpReap walks it and gives each inode the volume
 // of its directory. A queue holds the directories that are left, each with the name to resume at.
@@ -139,5 +143,42 @@ func (t *tx) mayCross(op *cfs.Op, mv move) cfs.Kind {
 func (t *tx) moved(n *inode, from cfs.VolumeID, to *inode) {
 	if from != to.Volume || t.features().volumes && t.mark(markRelabelling) != 0 {
 		t.relabel(n, to.Volume)
+	}
+}
+
+// maxLinkLooks bounds the names of a file that are examined for their volumes.
+const maxLinkLooks = 16
+
+// linkVolumes returns the volumes of the directories of n's names, up to the first that is stop. It
+// may omit some.
+func (t *tx) linkVolumes(n *inode, stop cfs.VolumeID) (ids []cfs.VolumeID) {
+	visit := func(i cfs.Ino) (found bool) {
+		dir, ok := t.inode(i)
+		if ok {
+			ids = append(ids, dir.Volume)
+		}
+		return ok && dir.Volume == stop
+	}
+	if n.link.Dir != 0 && visit(n.link.Dir) {
+		return ids
+	}
+	prefix := key1(prefixName, uint64(n.Ino))
+	keys, _ := t.take(prefix, after(prefix), maxLinkLooks)
+	for _, k := range keys {
+		if len(k) <= linkKeyPrefix || visit(cfs.Ino(u64of(k[9:]))) {
+			break
+		}
+	}
+	return ids
+}
+
+// followLinks relabels a file that has lost its last name in its volume, but has others. Such files
+// exist where a tree with hard links to the outside has become a volume.
+func (t *tx) followLinks(n *inode) {
+	if n.Nlink == 0 || n.Nlink > maxLinkLooks || !t.features().volumes || t.mark(markLastVolume) == 0 {
+		return
+	}
+	if ids := t.linkVolumes(n, n.Volume); len(ids) > 0 && !slices.Contains(ids, n.Volume) {
+		t.relabel(n, ids[0])
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
 )
 
 // Rewriting a window would give a file its own copy of data that snapshots share, and cannot reach
@@ -35,13 +36,15 @@ func (t *tx) groupsToLeave(m *cfs.Map) map[cfs.PGID]urgency {
 		return nil
 	}
 	frozen := t.features().snapshot != 0 || t.features().backups
+	// Stripes that snapshots share would stay narrow for good.
+	narrowed := s.best.K < layout.Target(m).Geometry.K
 	leave := map[cfs.PGID]urgency{}
 	for _, g := range m.Groups {
 		switch {
 		case g.Writable && !m.Encryption.MayWrite(&g):
 			return nil // The groups of a new key are not planned yet.
 		case g.Writable:
-		case g.Key != m.Encryption.Key && !s.degraded && !s.cramped:
+		case g.Key != m.Encryption.Key && !s.degraded && !s.cramped && !narrowed:
 			leave[g.ID] = moves
 		case frozen && (s.stranded[g.ID] || !s.cramped && g.Protection().Less(s.weakest)):
 			leave[g.ID] = movesIfFrozen

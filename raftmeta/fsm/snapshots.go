@@ -101,12 +101,12 @@ func (t *tx) snapshotAt(key []byte) (*snapshot, bool) {
 	return s, ok
 }
 
-// newestBelow returns the newest snapshot below an ID whose volume matches, or 0.
-func (t *tx) newestBelow(id uint64, matches func(cfs.VolumeID) bool) (found uint64) {
-	if id == 0 {
+// newestBetween returns the newest snapshot in [from, to) whose volume matches, or 0.
+func (t *tx) newestBetween(from, to uint64, matches func(cfs.VolumeID) bool) (found uint64) {
+	if to <= from {
 		return 0
 	}
-	t.scan(snapshotKey(id-1), []byte{prefixSnapshot, snapshotByID + 1}, func(k, v []byte) bool {
+	t.scan(snapshotKey(to-1), append(snapshotKey(from), 0), func(k, v []byte) bool {
 		if s, ok := decodeSnapshot(v); !ok {
 			t.corrupt(k)
 		} else if matches(s.volume) {
@@ -178,10 +178,10 @@ func (t *tx) deleteSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	t.del(slotKey(s.slot))
 	t.set(subKey(prefixSnapshot, snapshotDeleted, s.id), []byte{recordVersion})
 	v := t.volume(s.volume)
-	v.snapshots, v.newest = v.snapshots-1, t.newestBelow(forever, func(id cfs.VolumeID) bool { return id == s.volume })
+	v.snapshots, v.newest = v.snapshots-1, t.newestBetween(0, forever, func(id cfs.VolumeID) bool { return id == s.volume })
 	t.putVolume(&v)
 	t.addMark(markSnapshots, ^uint64(0))
-	t.setMark(markNewestSnapshot, t.newestBelow(forever, func(cfs.VolumeID) bool { return true }))
+	t.setMark(markNewestSnapshot, t.newestBetween(0, forever, func(cfs.VolumeID) bool { return true }))
 	t.forgetFeatures()
 	dir.HasSnapshots = t.anyKey(snapshotNameKey(s.dir, ""))
 	t.touch(dir)

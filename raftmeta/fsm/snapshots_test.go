@@ -381,3 +381,39 @@ func TestBackupsRetainStripes(t *testing.T) {
 	h.do(0, cfs.Op{Kind: cfs.OpDropBackup, Index: first})
 	wantLive()
 }
+
+// scanCounter counts the rows that scans visit.
+type scanCounter struct {
+	KV
+	rows int
+}
+
+func (c *scanCounter) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) error {
+	return c.KV.Scan(lo, hi, func(k, v []byte) (bool, error) {
+		c.rows++
+		return fn(k, v)
+	})
+}
+
+func TestReapSearchesSnapshotsOnce(t *testing.T) {
+	const snapshots, extents = 100, 1000
+	h, s := newVolumesHarness(t)
+	a, b := h.mkdir(s, cfs.RootIno, "a"), h.mkdir(s, cfs.RootIno, "b")
+	h.makeVolume(a)
+	h.makeVolume(b)
+	write := cfs.Op{Kind: cfs.OpWrite, Ino: h.do(s, createOp(b, "f")).Results[0].Attr.Ino}
+	for i := range uint64(extents) {
+		write.Extents = append(write.Extents, inline(2*i, "x"))
+	}
+	h.do(s, write)
+	for i := range snapshots {
+		h.do(0, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: a, Name: fmt.Sprint(i)})
+	}
+	h.do(s, cfs.Op{Kind: cfs.OpUnlink, Dir: b, Name: "f"})
+	h.do(0, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: b, Name: "s"})
+	kv := &scanCounter{KV: h.kv}
+	_, err := new(Machine).Apply(kv, h.index+1, 1, &cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpReap}}})
+	if err != nil || kv.rows > 2*(snapshots+extents) {
+		t.Errorf("one OpReap scanned %d rows: %v", kv.rows, err)
+	}
+}

@@ -67,8 +67,10 @@ func (t *tx) volume(id cfs.VolumeID) volume {
 	return v
 }
 
+// putVolume stores a volume, or deletes it if it is retired and empty. Every stored volume thus
+// counts an inode, which keeps the ones above it too.
 func (t *tx) putVolume(v *volume) {
-	if v.state == volumeRemoved && v.inodes == 0 {
+	if v.state >= cfs.VolumeRemoving && v.inodes == 0 {
 		t.del(volumeKey(v.id))
 		return
 	}

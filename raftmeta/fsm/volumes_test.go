@@ -201,3 +201,71 @@ func TestDataKeys(t *testing.T) {
 	}
 	h.wantSound()
 }
+
+func (h *harness) makeVolume(dir cfs.Ino) {
+	h.t.Helper()
+	h.do(0, cfs.Op{Kind: cfs.OpSetVolume, Ino: dir, Exclusive: true})
+}
+
+func TestTreeIsDeletedWhileVolumeIsRemoved(t *testing.T) {
+	h, s := newVolumesHarness(t)
+	outer := h.mkdir(s, cfs.RootIno, "outer")
+	h.makeVolume(outer)
+	inner := h.mkdir(s, outer, "inner")
+	h.makeVolume(inner)
+	for i := range relabelBatch + 100 {
+		h.mkdir(s, inner, fmt.Sprint(i))
+	}
+	file := h.do(s, createOp(inner, "open")).Results[0].Attr.Ino
+	h.writeStripe(s, file, 0, 100)
+	h.do(0, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: cfs.RootIno, Name: "s"})
+	h.do(0, cfs.Op{Kind: cfs.OpRemoveVolume, Ino: inner})
+	h.do(s, cfs.Op{Kind: cfs.OpUnlink, Dir: inner, Name: "open", Hold: true})
+	for i := range relabelBatch + 100 {
+		h.do(s, cfs.Op{Kind: cfs.OpRmdir, Dir: inner, Name: fmt.Sprint(i)})
+	}
+	h.do(s, cfs.Op{Kind: cfs.OpRmdir, Dir: outer, Name: "inner"}, cfs.Op{Kind: cfs.OpRmdir, Dir: cfs.RootIno, Name: "outer"})
+	h.do(s, cfs.Op{Kind: cfs.OpRelease, Ino: file})
+	h.reapAll()
+	h.wantSound()
+}
+
+func TestFileWithNamesInTwoVolumes(t *testing.T) {
+	h, s := newVolumesHarness(t)
+	a, b, c := h.mkdir(s, cfs.RootIno, "a"), h.mkdir(s, cfs.RootIno, "b"), h.mkdir(s, cfs.RootIno, "c")
+	file := h.do(s, createOp(a, "f")).Results[0].Attr.Ino
+	h.writeStripe(s, file, 0, 100)
+	link := func(dir cfs.Ino, name string) cfs.Op {
+		return cfs.Op{Kind: cfs.OpLink, Ino: file, Dir: dir, Name: name}
+	}
+	h.do(s, link(b, "f"))
+	for _, dir := range []cfs.Ino{a, b, c} {
+		h.makeVolume(dir)
+	}
+	wantBytes := func(want ...uint64) {
+		t.Helper()
+		if all := h.volumes(); all[1].Bytes != want[0] || all[2].Bytes != want[1] {
+			t.Errorf("volumes %+v, want %d bytes", all[1:], want)
+		}
+	}
+	h.wantKind(cfs.CrossDevice, s, link(c, "f"))
+	h.wantKind(cfs.CrossDevice, s, link(cfs.RootIno, "f"))
+	h.do(s, link(h.mkdir(s, a, "sub"), "f"))
+	wantBytes(0, 100)
+	h.do(s, cfs.Op{Kind: cfs.OpUnlink, Dir: b, Name: "f"})
+	wantBytes(100, 0)
+	h.wantSound()
+}
+
+func TestRotationWaitsForFullWidth(t *testing.T) {
+	h, s := newVolumesHarness(t)
+	h.writeStripe(s, h.create(s, "f"), 0, 100)
+	h.do(0, cfs.Op{Kind: cfs.OpAddDataKey, Value: []byte("key")})
+	for state, want := range map[cfs.State]int{cfs.StateDown: 0, cfs.StateUp: 1} {
+		h.do(0, cfs.Op{Kind: cfs.OpSetNode, Node: cfs.Node{ID: 3, Addr: "n3:9400", State: state}})
+		h.planEncrypted()
+		if rows := h.read(&cfs.Query{Kind: cfs.QueryRelocations}).Rows; len(rows) != want {
+			t.Errorf("node 3 is %v: %d rows to relocate, want %d", state, len(rows), want)
+		}
+	}
+}
