@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -11,13 +12,31 @@ import (
 // commit.
 const commitClosedAfter = 20 * time.Millisecond
 
+// syncGrace is how long close commits a file itself after the leader has asked for a sync. It
+// covers the time to the next heartbeat, or to the snapshot.
+const syncGrace = time.Second
+
 // closedFiles collects the files that were closed with dirty data under an exclusive lease.
 type closedFiles struct {
 	delay time.Duration // commitClosedAfter, except in tests
 	added chan struct{} // signaled when inodes is no longer empty
+	// eagerUntil is the end of the syncGrace, or nil.
+	eagerUntil atomic.Pointer[time.Time]
 
 	mu     sync.Mutex // after inode.mu
 	inodes []*inode
+}
+
+// commitAtClose starts a syncGrace. Otherwise a snapshot could contain what an application did
+// after it closed a file, such as renaming it, but not the file's data.
+func (q *closedFiles) commitAtClose() {
+	until := time.Now().Add(syncGrace)
+	q.eagerUntil.Store(&until)
+}
+
+func (q *closedFiles) eager() bool {
+	until := q.eagerUntil.Load()
+	return until != nil && time.Now().Before(*until)
 }
 
 // commitSoonLocked schedules the commit of the inode's dirty data and attributes. The session keeps

@@ -32,6 +32,15 @@ func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint6
 			return 0, err
 		}
 	}
+	if f.c.hasQuotas() {
+		src, err := f.Attr(ctx)
+		if err == nil {
+			err = dst.n.commitIfShort(ctx, min(n, src.Size))
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
 	var done uint64
 	err := dst.n.settled(ctx, func() (err error) {
 		// Not while nobody knows that the source has lost something since it was opened. This is no telling: the caller takes it for dst's.

@@ -195,7 +195,7 @@ func (c *Client) WritesLost(i cfs.Ino, since time.Time) error {
 // closing commits the inode for a close. Under an exclusive lease it does not wait: the commit starts
 // within commitClosedAfter, or at once if the file was truncated and has no other copy of its data.
 func (n *inode) closing(ctx context.Context) error {
-	deferred := n.mayDefer()
+	deferred := n.mayDefer() && !n.c.closed.eager()
 	n.mu.Lock()
 	cut := n.cut
 	if n.cut = false; deferred {
@@ -294,6 +294,11 @@ func (f *File) Allocate(ctx context.Context, mode uint32, off, n uint64) error {
 		kinds = []cfs.ExtentKind{cfs.ExtentHole, cfs.ExtentUnwritten}
 	default:
 		return cfs.E("fallocate", cfs.Unsupported, nil)
+	}
+	if mode&unix.FALLOC_FL_PUNCH_HOLE == 0 {
+		if err := f.n.commitIfShort(ctx, n); err != nil {
+			return err
+		}
 	}
 	return f.n.settled(ctx, func() error {
 		if mode&^unix.FALLOC_FL_KEEP_SIZE == 0 && n >= minRoomAsked {

@@ -224,6 +224,9 @@ func (c *Client) heartbeat() error {
 		c.newEpoch(st.era, reply.Epoch)
 	}
 	c.inlineFull.Store(reply.InlineFull)
+	if reply.Syncing {
+		c.closed.commitAtClose()
+	}
 	if c.spaceLow.Store(reply.Space.GetLow()); reply.Space.GetLow() {
 		c.spaceLowNS.Store(time.Now().UnixNano())
 	}

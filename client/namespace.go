@@ -272,7 +272,8 @@ func (c *Client) Link(ctx context.Context, cred cfs.Cred, i, dir cfs.Ino, name s
 		defer func() { c.release(n) }()
 	}
 	nameless := retained && n.orphan.Load()
-	if n != nil && n.folding() { // what is kept back is older than the link
+	// Buffered attributes are older than the link, and a first link is checked against quotas.
+	if n != nil && n.folding() || nameless && c.hasQuotas() {
 		if err := n.flush(ctx); err != nil {
 			return cfs.Attr{}, err
 		}

@@ -31,11 +31,7 @@ type budget struct {
 	expires    time.Time
 }
 
-// take charges need to a volume's budget. If that is too small or too old, it returns the budget to
-// refill.
-func (q *budgets) take(v cfs.VolumeID, need cfs.Room, mapVersion uint64) (short *budget) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
+func (q *budgets) getLocked(v cfs.VolumeID) *budget {
 	b := q.of[v]
 	if b == nil {
 		if q.of == nil || len(q.of) >= cfs.MaxVolumes {
@@ -44,6 +40,15 @@ func (q *budgets) take(v cfs.VolumeID, need cfs.Room, mapVersion uint64) (short 
 		b = &budget{refilling: newTurn()}
 		q.of[v] = b
 	}
+	return b
+}
+
+// take charges need to a volume's budget. If that is too small or too old, it returns the budget to
+// refill.
+func (q *budgets) take(v cfs.VolumeID, need cfs.Room, mapVersion uint64) (short *budget) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	b := q.getLocked(v)
 	unlimited := b.left == cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}
 	if b.mapVersion != mapVersion || b.left.Bytes < need.Bytes || b.left.Inodes < need.Inodes || !unlimited && time.Now().After(b.expires) {
 		return b
@@ -80,8 +85,8 @@ func subtract(r, used cfs.Room) cfs.Room {
 	return cfs.Room{Bytes: minus(r.Bytes, used.Bytes), Inodes: minus(r.Inodes, used.Inodes)}
 }
 
-// fill gives a budget a part of room, and charges need, which must fit.
-func (q *budgets) fill(b *budget, room, need cfs.Room, mapVersion uint64) {
+// fill gives a volume's budget a part of room, and charges need, which must fit.
+func (q *budgets) fill(v cfs.VolumeID, room, need cfs.Room, mapVersion uint64) {
 	if room.Bytes != cfs.NoLimit {
 		room.Bytes = min(room.Bytes, need.Bytes+maxBudgetBytes)
 	}
@@ -90,6 +95,7 @@ func (q *budgets) fill(b *budget, room, need cfs.Room, mapVersion uint64) {
 	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	b := q.getLocked(v)
 	b.left, b.mapVersion, b.expires = room, mapVersion, time.Now().Add(budgetTTL)
 	q.spendLocked(b, need)
 }
@@ -116,12 +122,12 @@ func (n *inode) admit(ctx context.Context, need cfs.Room, growth func() (uint64,
 	if c.budgets.take(v, need, c.maps.Current().Version) == nil {
 		return nil
 	}
-	return n.refill(ctx, b, need, growth)
+	return n.refill(ctx, need, growth)
 }
 
 // refill is the slow path of admit. It commits this client's dirty data only if the answer depends
 // on it.
-func (n *inode) refill(ctx context.Context, b *budget, need cfs.Room, growth func() (uint64, error)) error {
+func (n *inode) refill(ctx context.Context, need cfs.Room, growth func() (uint64, error)) error {
 	c := n.c
 	for committed := false; ; {
 		var dirty cfs.Room
@@ -129,14 +135,17 @@ func (n *inode) refill(ctx context.Context, b *budget, need cfs.Room, growth fun
 			dirty.Bytes = c.memory.inUse()
 		}
 		c.holds.wait(ctx)
-		version := c.maps.Current().Version
+		m := c.maps.Current()
 		a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryStatfs, Ino: n.ino})
 		if err != nil {
 			return err
 		}
 		switch room := subtract(a.Room, dirty); {
+		case a.Attr.Ino == 0: // The inode is gone, so the answer is about no volume.
+			return nil
 		case room.Bytes >= need.Bytes && room.Inodes >= need.Inodes:
-			c.budgets.fill(b, room, need, version)
+			n.noteVolume(volumeSeen{a.Attr.Volume, max(m.Volumes.Version, a.Attr.Gen)})
+			c.budgets.fill(a.Attr.Volume, room, need, m.Version)
 			return nil
 		case growth != nil:
 			need.Bytes, err = growth()
@@ -234,6 +243,9 @@ func (n *inode) volume(ctx context.Context) (cfs.VolumeID, error) {
 	if err != nil {
 		return 0, err
 	}
+	if a.Attr.Ino == 0 { // It is gone.
+		return v, nil
+	}
 	n.noteVolume(volumeSeen{a.Attr.Volume, version})
 	return a.Attr.Volume, nil
 }
@@ -255,14 +267,36 @@ func (c *Client) HasQuota(ctx context.Context, i cfs.Ino) bool {
 		return false
 	}
 	n := c.find(i)
-	if n == nil || n.admit(ctx, cfs.Room{}, nil) != nil {
+	if n == nil {
 		return true
 	}
+	left, err := n.budgetBytes(ctx)
+	return err != nil || left != cfs.NoLimit
+}
+
+// budgetBytes returns the bytes in the current budget of the inode's volume.
+func (n *inode) budgetBytes(ctx context.Context) (uint64, error) {
+	if err := n.admit(ctx, cfs.Room{}, nil); err != nil {
+		return 0, err
+	}
 	v, err := n.volume(ctx)
-	c.budgets.mu.Lock()
-	defer c.budgets.mu.Unlock()
-	b := c.budgets.of[v]
-	return err != nil || b == nil || b.left.Bytes != cfs.NoLimit
+	q := &n.c.budgets
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.getLocked(v).left.Bytes, err
+}
+
+// commitIfShort prepares for a change of up to size bytes that the leader checks against the
+// quotas. Unless the budget covers it, the leader must first see this client's dirty data.
+func (n *inode) commitIfShort(ctx context.Context, size uint64) error {
+	c := n.c
+	if !c.hasQuotas() || c.memory.inUse() == 0 {
+		return nil
+	}
+	if left, err := n.budgetBytes(ctx); err != nil || left >= size {
+		return err
+	}
+	return c.commitAll(ctx, c.inodes.all())
 }
 
 // StatfsAt is like Statfs, but limited to the quotas of an inode's volume.

@@ -31,6 +31,7 @@ func (c *Client) commitAll(ctx context.Context, all []*inode) error {
 
 // syncFor serves a wire.RecallSync. While the devices are full, it does not answer.
 func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
+	c.closed.commitAtClose()
 	if o := c.observer.Load(); o != nil {
 		if d, ok := (*o).(Drainer); ok {
 			if err := d.Drain(c.ctx); err != nil && c.ctx.Err() == nil {
@@ -47,6 +48,7 @@ func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
 		c.leases.unclaim(ack.Id)
 		return
 	}
+	c.closed.commitAtClose()
 	ack.Kind = uint32(wire.AckSynced)
 	c.leases.acknowledge(epoch, ack)
 }

@@ -1,13 +1,16 @@
 package client
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // newVolumesBed returns a bed at cfs.LevelVolumes.
@@ -68,6 +71,57 @@ func TestInodeQuotaCountsQueuedCreates(t *testing.T) {
 	}
 	_, err := c.Create(t.Context(), me, dir, "over", cfs.ModeRegular|0o644, 0, "", true)
 	wantKind(t, err, cfs.QuotaExceeded)
+}
+
+func TestAllocateCountsDirtyData(t *testing.T) {
+	b := newVolumesBed(t)
+	b.setRootQuota(cfs.Quota{Bytes: 4 << 20})
+	c, _ := b.mountLeased(t)
+	dirty, other := create(t, c, "dirty"), create(t, c, "other")
+	write(t, dirty, make([]byte, 1<<20), 0)
+	wantKind(t, other.Allocate(t.Context(), 0, 0, 4<<20), cfs.QuotaExceeded)
+	must(t, other.Allocate(t.Context(), 0, 0, 3<<20))
+	must(t, errors.Join(dirty.Close(t.Context()), other.Close(t.Context())))
+}
+
+func TestFirstLinkCountsDirtyData(t *testing.T) {
+	b := newVolumesBed(t)
+	dir := b.existing(t, "volume", cfs.ModeDir|0o777)
+	b.apply(0, cfs.Op{Kind: cfs.OpSetVolume, Ino: dir, Exclusive: true, Quota: cfs.Quota{Bytes: 1000}})
+	c, _ := b.mountLeased(t)
+	f, a, err := c.Tmpfile(t.Context(), me, cfs.RootIno, 0o644, false, unix.O_WRONLY)
+	must(t, err)
+	write(t, f, make([]byte, 1001), 0)
+	_, err = c.Link(t.Context(), me, a.Ino, dir, "f")
+	wantKind(t, err, cfs.QuotaExceeded)
+	must(t, f.Close(t.Context()))
+}
+
+func TestDeletedFileDoesNotLiftQuota(t *testing.T) {
+	b := newVolumesBed(t)
+	b.setRootQuota(cfs.Quota{Bytes: 1000})
+	c, _ := b.mountLeased(t)
+	gone := c.open(b.existing(t, "gone", cfs.ModeRegular))
+	defer c.release(gone)
+	b.apply(b.sess, cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "gone"})
+	must(t, gone.admit(t.Context(), cfs.Room{Bytes: 1}, nil))
+
+	f := create(t, c, "f")
+	_, err := f.Write(t.Context(), make([]byte, 1001), 0)
+	wantKind(t, err, cfs.QuotaExceeded)
+	must(t, f.Close(t.Context()))
+}
+
+// Between its sync and the snapshot, a client must not commit a name ahead of a closed file's data.
+func TestCloseCommitsAfterSync(t *testing.T) {
+	b := newVolumesBed(t)
+	c, _ := b.mountLeased(t)
+	c.syncFor(0, 0, &wirepb.Ack{})
+	until := c.closed.eagerUntil.Load().Add(time.Hour)
+	c.closed.eagerUntil.Store(&until)
+	if a := b.attr(untar(t, c, cfs.RootIno, "f", []byte("data"))); a.Size != 4 {
+		t.Errorf("the cluster has %d bytes of the closed file", a.Size)
+	}
 }
 
 func TestNoQuotaNoQueries(t *testing.T) {

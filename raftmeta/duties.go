@@ -45,7 +45,8 @@ type duties struct {
 	backups    *backupStreams
 	keyChange  sync.Mutex // held while a data key is added or wrapped
 
-	schedulesChanged atomic.Bool // since maintainVolumes last read them
+	syncs            atomic.Int32 // calls of syncSessions that are waiting
+	schedulesChanged atomic.Bool  // since maintainVolumes last read them
 
 	mu       sync.Mutex
 	hearing  time.Time                   // since when without a break: silence before it is ours (monotonic, as all times here)

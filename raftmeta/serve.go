@@ -192,6 +192,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		}
 	}
 	reply.MapVersion, reply.InlineFull = n.Map().Version, d.inlineFull.Load()
+	reply.Syncing = d.syncs.Load() > 0
 	return wire.Response{Body: reply}, nil
 }
 

@@ -25,6 +25,8 @@ func (n *Node) syncSessions(ctx context.Context) error {
 	if d == nil {
 		return n.notLeader(op)
 	}
+	d.syncs.Add(1)
+	defer d.syncs.Add(-1)
 	var open []fsm.Session
 	err := n.state.view(func(v kv.View) (err error) {
 		open, err = fsm.Sessions(v)

@@ -6608,6 +6608,7 @@ type HeartbeatReply struct {
 	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`                             // of the session's leases now: under another one it has none
 	LeaseMs       uint32                 `protobuf:"varint,4,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`          // read leases lapse so long after the heartbeat was sent
 	Space         *SpaceGrant            `protobuf:"bytes,5,opt,name=space,proto3" json:"space,omitempty"`                              // absent from a leader that does not reserve space
+	Syncing       bool                   `protobuf:"varint,6,opt,name=syncing,proto3" json:"syncing,omitempty"`                         // the leader is waiting for sessions to commit, for a snapshot or backup
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6675,6 +6676,13 @@ func (x *HeartbeatReply) GetSpace() *SpaceGrant {
 		return x.Space
 	}
 	return nil
+}
+
+func (x *HeartbeatReply) GetSyncing() bool {
+	if x != nil {
+		return x.Syncing
+	}
+	return false
 }
 
 type StatusReply struct {
@@ -9391,7 +9399,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1d\n" +
 	"\n" +
-	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xb4\x01\n" +
+	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xce\x01\n" +
 	"\x0eHeartbeatReply\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12\x1f\n" +
@@ -9399,7 +9407,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"inlineFull\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x19\n" +
 	"\blease_ms\x18\x04 \x01(\rR\aleaseMs\x12/\n" +
-	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\"\x96\x05\n" +
+	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\x12\x18\n" +
+	"\asyncing\x18\x06 \x01(\bR\asyncing\"\x96\x05\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
