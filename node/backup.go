@@ -34,9 +34,7 @@ const (
 	maxBackupPoll = 30 * time.Second
 	// backupStopTimeout bounds how long a stopping server waits for the backup directory's disk.
 	backupStopTimeout = 3 * time.Second
-	// stalePartialAge is the age from which an incomplete file is the remains of a crash.
-	stalePartialAge = 24 * time.Hour
-	backupSuffix    = ".cfsbackup"
+	backupSuffix      = ".cfsbackup"
 )
 
 // BackupSchedule makes a server take metadata backups. Any number of a cluster's servers may have
@@ -221,6 +219,7 @@ func (b *backupScheduler) take(ctx context.Context, m *cfs.Map) error {
 
 // prune removes the oldest records beyond Keep, and then the files that have no record.
 func (b *backupScheduler) prune(ctx context.Context, m *cfs.Map) error {
+	backup.RemoveAbandoned(b.Dir)
 	// A file gets its name after its record is complete, so the directory is read first.
 	entries, err := os.ReadDir(b.Dir)
 	if err != nil {
@@ -242,7 +241,7 @@ func (b *backupScheduler) prune(ctx context.Context, m *cfs.Map) error {
 	}
 	for _, e := range entries {
 		path := filepath.Join(b.Dir, e.Name())
-		if !isStalePartial(e) && !(strings.HasSuffix(path, backupSuffix) && isExpired(path, m, kept)) {
+		if !strings.HasSuffix(path, backupSuffix) || !isExpired(path, m, kept) {
 			continue
 		}
 		if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
@@ -250,14 +249,6 @@ func (b *backupScheduler) prune(ctx context.Context, m *cfs.Map) error {
 		}
 	}
 	return nil
-}
-
-func isStalePartial(e os.DirEntry) bool {
-	if partial, _ := filepath.Match(backup.TempPattern, e.Name()); !partial {
-		return false
-	}
-	info, err := e.Info()
-	return err == nil && time.Since(info.ModTime()) > stalePartialAge
 }
 
 // isExpired reports whether a file is a scheduled backup of this cluster that is not to be kept.

@@ -14,6 +14,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
@@ -181,6 +182,23 @@ func TestFailedTakeLeavesNothing(t *testing.T) {
 		files, last := must(os.ReadDir(dir)), leader.actions[len(leader.actions)-1]
 		if err == nil || len(files) > 0 || last != wirepb.Backup_ABORT {
 			t.Errorf("%+v: error %v, files %v", leader, err, files)
+		}
+	}
+}
+
+func TestTakeRemovesAbandonedFiles(t *testing.T) {
+	dir, old := t.TempDir(), time.Now().Add(-time.Hour)
+	killed, running, recent := must(createTemp(dir)), must(createTemp(dir)), must(createTemp(dir))
+	defer running.Close()
+	other := must(os.Create(filepath.Join(dir, "other.partial")))
+	must(0, errors.Join(killed.Close(), recent.Close(), other.Close(), os.Chtimes(recent.Name(), old, time.Now().Add(time.Hour))))
+	for _, f := range []*os.File{killed, running, other} {
+		must(0, os.Chtimes(f.Name(), old, old))
+	}
+	must(Take(t.Context(), (&fakeLeader{}).call, Request{Path: filepath.Join(dir, "b")}))
+	for f, want := range map[*os.File]bool{killed: false, running: true, recent: true, other: true} {
+		if _, err := os.Stat(f.Name()); (err == nil) != want {
+			t.Errorf("%s: got %v, want it to exist: %t", f.Name(), err, want)
 		}
 	}
 }

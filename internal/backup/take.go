@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -68,6 +67,9 @@ func Take(ctx context.Context, call Caller, req Request) (*Result, error) {
 			return nil, err
 		}
 	}
+	// The first pass frees space. The second finds the file of a backup that was killed just now.
+	RemoveAbandoned(filepath.Dir(req.Path))
+	defer RemoveAbandoned(filepath.Dir(req.Path))
 	for attempt := 1; ; attempt++ {
 		t.stream, t.id = mathrand.Uint64(), 0
 		result, err := t.run(ctx)
@@ -118,16 +120,16 @@ func (t *transfer) useDefaultKey(ctx context.Context) error {
 
 // run makes one attempt.
 func (t *transfer) run(ctx context.Context) (*Result, error) {
-	temp, err := os.CreateTemp(filepath.Dir(t.Path), TempPattern)
+	temp, err := createTemp(filepath.Dir(t.Path))
 	if err != nil {
 		return nil, fileError(t.op, err)
 	}
 	defer os.Remove(temp.Name())
-	defer temp.Close()
+	defer temp.Close() // The lock lasts until the file has its name.
 	if err := t.download(ctx, temp); err != nil {
 		return nil, err
 	}
-	if err := errors.Join(temp.Sync(), temp.Close()); err != nil {
+	if err := temp.Sync(); err != nil {
 		return nil, fileError(t.op, err)
 	}
 	result, err := t.verify(ctx, temp.Name())
@@ -193,37 +195,4 @@ func (t *transfer) verify(ctx context.Context, path string) (*Result, error) {
 		result.KeyFile = t.Path + KeySuffix
 	}
 	return result, f.Verify(ctx, key)
-}
-
-// TempPattern is the pattern of the names that files have until they are complete.
-const TempPattern = ".cfs-backup-*.partial"
-
-// createFile durably creates a file of mode 0600, which must not exist.
-func createFile(path string, content []byte) error {
-	temp, err := os.CreateTemp(filepath.Dir(path), TempPattern)
-	if err != nil {
-		return err
-	}
-	defer os.Remove(temp.Name())
-	_, err = temp.Write(content)
-	if err = errors.Join(err, temp.Sync(), temp.Close()); err != nil {
-		return err
-	}
-	return publish(temp.Name(), path)
-}
-
-// publish durably gives a file a name that must not exist. The caller removes the temporary name.
-func publish(temp, path string) error {
-	if err := os.Link(temp, path); err != nil {
-		if _, err := os.Lstat(path); err == nil {
-			return syscall.EEXIST
-		}
-		if err := os.Rename(temp, path); err != nil { // The file system may have no hard links.
-			return err
-		}
-	}
-	if err := durable.SyncDir(filepath.Dir(path)); err != nil {
-		return errors.Join(err, os.Remove(path))
-	}
-	return nil
 }
