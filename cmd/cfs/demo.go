@@ -80,6 +80,9 @@ func (f *demoFlags) complete(cmd *cobra.Command) error {
 		return err
 	}
 	key := masterkey.Options{Source: masterkey.Source{File: f.opt.MasterKeyFile}}
+	if err := cli.CheckMasterKeySource(cmd.Flags(), key.Source); err != nil {
+		return err
+	}
 	if _, err := key.Load(cmd.Context(), ""); err != nil {
 		return cli.Usage("", "%v", err)
 	}
