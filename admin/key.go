@@ -1,9 +1,11 @@
 package admin
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
@@ -139,10 +141,15 @@ func (c *Client) RotateKey(ctx context.Context, opt Options) (*KeyStatus, error)
 	return c.waitKeys(ctx, opt)
 }
 
-// WaitForRotation waits like RotateKey for a rotation that is in progress.
+// WaitForRotation waits like RotateKey for a rotation that is in progress. It fails if encryption
+// is off, so a nil error means that all files and snapshots are encrypted.
 func (c *Client) WaitForRotation(ctx context.Context, progress func(Progress)) (*KeyStatus, error) {
-	if _, err := c.settledKeyStatus(ctx); err != nil {
+	s, err := c.settledKeyStatus(ctx)
+	if err != nil {
 		return nil, err
+	}
+	if !s.Encrypted {
+		return nil, cfs.Errorf("", cfs.Busy, "encryption is off: %s", cmp.Or(strings.Join(s.Blockers, "; "), "the leader has not turned it on yet"))
 	}
 	return c.waitKeys(ctx, Options{Wait: true, Progress: progress})
 }

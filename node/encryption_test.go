@@ -185,6 +185,8 @@ func TestEncryptExistingClusterAndRotate(t *testing.T) {
 	check(t, c.Unlink(ctx, cfs.Cred{}, cfs.RootIno, "medium"+before["name"]))
 	_, err = a.RotateKey(ctx, admin.Options{})
 	wantError(t, err, cfs.Busy, "node 1 has no master key")
+	_, err = a.WaitForRotation(ctx, nil)
+	wantError(t, err, cfs.Busy, "encryption is off", "node 1 has no master key")
 
 	first, second := randomKey(t), randomKey(t)
 	for i := range nodes {
