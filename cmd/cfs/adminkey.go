@@ -90,7 +90,11 @@ func keySummary(s *admin.KeyStatus) []string {
 		lines = append(lines, "The rewrite is waiting: "+s.Stalled+".")
 	}
 	for _, k := range s.Keys {
-		if !k.Current && k.BackupStripes > 0 {
+		switch {
+		case k.Current || k.BackupStripes == 0:
+		case k.ID == 0:
+			lines = append(lines, "Backups retain data in plain text. To delete it, take a new backup and remove the older ones.")
+		default:
 			lines = append(lines, fmt.Sprintf("Backups retain data under key %d. To delete it, take a new backup and remove the older ones.", k.ID))
 		}
 	}
