@@ -193,6 +193,7 @@ func TestRestoreRefusesBadInput(t *testing.T) {
 		want string
 	}{
 		{s, []string{"--out", path}, 1, "already exists"},
+		{s, []string{"--out", "-"}, 2, "standard output"},
 		{s, []string{"--out", path + ".missing/b"}, 1, "no such file"},
 		{s, []string{"--out", path + "2", "--key-file", os.DevNull}, 2, "the key is empty"},
 		{other, []string{"--out", path + "2", "--key-file", backupKey}, 1, "master key encrypts"},

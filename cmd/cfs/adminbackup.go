@@ -32,6 +32,9 @@ func (f *adminFlags) backupCommand() *cobra.Command {
 	var opt admin.BackupOptions
 	var cmd *cobra.Command
 	cmd = f.command("backup --out FILE", "back up the metadata, and manage backups", 0, func(r *adminRun) error {
+		if out == "-" {
+			return cli.Usage("--out", "a backup cannot go to standard output, because it is verified after it is stored: name a file")
+		}
 		opt.Progress = r.showProgress
 		b, err := r.CreateBackup(r.ctx, out, opt)
 		if err != nil {
