@@ -76,6 +76,7 @@ func (c *Client) CreateBackup(ctx context.Context, path string, opt BackupOption
 		req.Progress = func(bytes int64) {
 			opt.Progress(Progress{Text: "writing the backup: " + units.Format(bytes), Done: uint64(bytes)})
 		}
+		req.Waiting = func() { opt.Progress(Progress{Text: "waiting for another backup to end or time out"}) }
 	}
 	r, err := backup.Take(ctx, c.callBackup, req)
 	if err != nil {

@@ -203,6 +203,19 @@ func TestTakeRemovesAbandonedFiles(t *testing.T) {
 	}
 }
 
+func TestTakeReportsThatItWaits(t *testing.T) {
+	leader, waited := &fakeLeader{}, false
+	call := func(ctx context.Context, req *wirepb.Backup, reply *wirepb.BackupReply) error {
+		if !waited {
+			return cfs.Errorf("", cfs.Busy, "another backup is in progress")
+		}
+		return leader.call(ctx, req, reply)
+	}
+	if _, err := Take(t.Context(), call, Request{Path: filepath.Join(t.TempDir(), "b"), Waiting: func() { waited = true }}); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestDefaultKeyFile(t *testing.T) {
 	path, leader := filepath.Join(t.TempDir(), "b"), &fakeLeader{}
 	first := must(Take(t.Context(), leader.call, Request{Path: path}))

@@ -43,6 +43,8 @@ type Request struct {
 	After     uint64
 	// Progress, if set, is called with the bytes stored so far.
 	Progress func(bytes int64)
+	// Waiting, if set, is called repeatedly while another backup is in progress.
+	Waiting func()
 }
 
 // Result describes a backup that was taken.
@@ -162,6 +164,9 @@ func (t *transfer) download(ctx context.Context, out *os.File) error {
 		reply := &wirepb.BackupReply{}
 		err := t.call(ctx, req, reply)
 		if cfs.KindOf(err) == cfs.Busy && req.Piece == 0 && time.Now().Before(deadline) {
+			if t.Waiting != nil {
+				t.Waiting()
+			}
 			time.Sleep(busyPause)
 			continue
 		}
