@@ -157,6 +157,20 @@ func TestRestoreKeepsTheDeviceFile(t *testing.T) {
 	}
 }
 
+func TestServerRefusesInterruptedRestore(t *testing.T) {
+	t.Parallel()
+	cfg, path := aloneConfig(t, t.TempDir()), filepath.Join(t.TempDir(), "b")
+	n := start(t, cfg)
+	closeClient(t, dial(t, []string{n.Addr()}))
+	_, err := backupAdmin(t, n.Addr()).CreateBackup(t.Context(), path, admin.BackupOptions{})
+	check(t, errors.Join(err, n.Close(), os.RemoveAll(cfg.DataDir), os.MkdirAll(filepath.Join(cfg.DataDir, stagingDir, raftDir), 0o700)))
+
+	wantError(t, runToFailure(t, cfg), cfs.Usage, "a restore is running or was interrupted")
+	_, err = Restore(t.Context(), RestoreConfig{From: path, DataDir: cfg.DataDir})
+	check(t, err)
+	start(t, cfg)
+}
+
 func TestBackupSchedule(t *testing.T) {
 	t.Parallel()
 	dir, keyFile := filepath.Join(t.TempDir(), "backups"), randomKeyFile(t)

@@ -223,6 +223,9 @@ func (d *dataDir) file(name string) string { return filepath.Join(d.path, name) 
 func (d *dataDir) load(cfg *Config, op string) error {
 	raw, err := os.ReadFile(d.file(stateFile))
 	if errors.Is(err, fs.ErrNotExist) {
+		if err := checkNoRestore(d.path); err != nil {
+			return err
+		}
 		d.state = state{Version: stateVersion, ClusterID: cfg.ClusterID, NodeID: cfg.NodeID, Site: cfg.Site}
 		if cfg.joined {
 			d.state.Joined, d.state.Servers = true, cfg.Join

@@ -123,6 +123,16 @@ func checkEmpty(dir string) error {
 	return nil
 }
 
+// checkNoRestore keeps a server from treating the directory of an unfinished restore as a new one.
+func checkNoRestore(dir string) error {
+	staging := filepath.Join(dir, stagingDir)
+	if _, err := os.Lstat(staging); err != nil {
+		return nil
+	}
+	return cfs.Errorf("data directory "+dir, cfs.Usage,
+		`a restore is running or was interrupted: let it finish, repeat "cfs server restore", or remove %s`, staging)
+}
+
 // checkBackup finds the backup's key, and verifies the whole file.
 func (r *restore) checkBackup(ctx context.Context) (err error) {
 	f, op := r.opts.File, "backup "+r.cfg.From
