@@ -21,9 +21,9 @@ import (
 
 const exportAll = "--export=/(no_root_squash)"
 
-// startForNFS starts a small cluster with TLS, so that its gateways need their role.
+// startForNFS starts a small cluster with TLS and encryption, so that its gateways need their role.
 func startForNFS(t *testing.T) *cluster.Cluster {
-	return start(t, func(s *cluster.Spec) { s.Nodes, s.Devices, s.TLS = 1, 1, true })
+	return start(t, func(s *cluster.Spec) { s.Nodes, s.Devices, s.TLS, s.Encrypt = 1, 1, true, true })
 }
 
 // nfsUser is a connection of the user-space client. Its methods fail the test on an error.

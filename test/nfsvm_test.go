@@ -61,7 +61,7 @@ func serveNFSGuest(t *testing.T) {
 	etc := t.TempDir()
 	must(t, os.WriteFile(etc+"/server.toml", fmt.Appendf(nil, "export = [%q]\nnfs-advertise = %q\n", nfsExport, nfsHostIP), 0o644))
 	c := start(t, func(s *cluster.Spec) {
-		s.Nodes, s.Devices, s.Env = 1, 1, []string{"CFS_NO_CONFIG=", "CFS_CONFIG_DIR=" + etc}
+		s.Nodes, s.Devices, s.Encrypt, s.Env = 1, 1, true, []string{"CFS_NO_CONFIG=", "CFS_CONFIG_DIR=" + etc}
 	})
 	m, err := c.Mount(t.Context(), "fuse", "--sync-names")
 	must(t, err)

@@ -54,7 +54,7 @@ func fileVersions(t *testing.T, dir string) map[string]string {
 // recoverFrom recovers the cluster from a stopped voter and starts that server.
 func (s *site) recoverFrom(id int) {
 	s.t.Helper()
-	out, code := s.run("server", "recover", "--data-dir", s.servers[id].dataDir, "--yes")
+	out, code := s.run(append([]string{"server", "recover", "--data-dir", s.servers[id].dataDir, "--yes"}, s.flags...)...)
 	if code != 0 {
 		s.t.Fatalf("recover: exit status %d\n%s", code, out)
 	}
@@ -92,7 +92,11 @@ func (s *site) awaitRefusal(id int) string {
 // The survivor lacks the last commits, and node 4 has never been a voter.
 func TestRecoveryLostMajority(t *testing.T) {
 	withAndWithoutTLS(t, func(t *testing.T, tls bool) {
-		s := startSite(t, tls, 3, 2)
+		s := newSite(t, tls, 3, 2)
+		if tls {
+			s.flags = []string{"--master-key-file", newKeyFile(t, 1)}
+		}
+		s.found()
 		s.join(4, 1)
 		s.awaitHealthy()
 		s.awaitCaughtUp(3)
@@ -111,6 +115,10 @@ func TestRecoveryLostMajority(t *testing.T) {
 		wantText(t, out, "latest commits may be lost", "--yes")
 		if code != 2 || !maps.Equal(before, fileVersions(t, survivor)) {
 			t.Fatalf("recover without --yes: exit status %d, want 2 and no change", code)
+		}
+		if tls {
+			out, _ = s.run("server", "recover", "--data-dir", survivor, "--yes")
+			wantText(t, out, "no master key was given")
 		}
 		s.recoverFrom(3)
 		out, _ = s.run(s.adminArgs([]string{"fsck"})...)

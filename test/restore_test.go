@@ -101,6 +101,8 @@ func TestRestore(t *testing.T) {
 		s.write("snapshot")
 		inSnapshot := s.files["snapshot"]
 		s.do("snapshot", "create", "/", "kept", "--timeout", patience.String())
+		s.do("volume", "create", "/volume", "--quota-bytes", "7GiB", "--timeout", patience.String())
+		s.do("snapshot", "schedule", "set", "/volume", "daily", "--every", "1d", "--keep", "2")
 
 		// The backup has files that were closed, but not synced.
 		var path, id string
@@ -119,6 +121,9 @@ func TestRestore(t *testing.T) {
 		})
 		s.await("^"+id+` .* manual +complete +([3-9]|\d\d)(\.\d+)? MiB`, "backup", "list")
 		s.await("^backup +last ", "status")
+		if tls { // Only the backup still needs the first data key.
+			s.do("key", "rotate", "--wait")
+		}
 		s.do("fsck", "--wait", "1m") // It deletes whatever the backup does not retain.
 
 		s.loseDataDirs()
@@ -126,6 +131,8 @@ func TestRestore(t *testing.T) {
 		s.addVoter(2)
 		s.addVoter(3)
 		wantText(t, s.do("fsck", "--wait", "1m"), "released")
+		s.await(`^/volume +ready .* 7\.0 GiB`, "volume", "list")
+		s.await("^/volume +daily", "snapshot", "schedule", "list")
 		s.files = atBackup
 		s.write("later") // It fails if the file still exists.
 		s.withClient(func(c *client.Client) {

@@ -38,11 +38,11 @@ func buildS3(t *testing.T) {
 }
 
 // s3Demo runs "cfs demo up" with both gateways, and returns the variables that its env file sets.
-func s3Demo(t *testing.T) map[string]string {
+func s3Demo(t *testing.T, flags ...string) map[string]string {
 	t.Helper()
 	buildS3(t)
 	dir := filepath.Join(newDir(t), "c")
-	commandOutput(t, binary, "demo", "up", "--dir", dir, "--with", "nfs,s3", "--device-size", "2GiB")
+	commandOutput(t, binary, append([]string{"demo", "up", "--dir", dir, "--with", "nfs,s3", "--device-size", "2GiB"}, flags...)...)
 	t.Cleanup(func() {
 		if out, err := exec.Command(binary, "demo", "down", "--dir", dir).CombinedOutput(); err != nil {
 			t.Errorf("demo down: %v\n%s", err, out)
@@ -89,7 +89,7 @@ func TestS3AndOtherFrontEnds(t *testing.T) {
 	if beside(t) {
 		return
 	}
-	env, ctx := s3Demo(t), t.Context()
+	env, ctx := s3Demo(t, "--master-key-file", newKeyFile(t, 1)), t.Context()
 	addr := strings.TrimPrefix(env["AWS_ENDPOINT_URL"], "http://")
 	s3 := s3client.New(addr, env["AWS_ACCESS_KEY_ID"], env["AWS_SECRET_ACCESS_KEY"])
 	defer s3.Close()
