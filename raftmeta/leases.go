@@ -45,6 +45,7 @@ func newLeases(n *Node, term uint64, open []fsm.Session, ended <-chan struct{}) 
 	for _, s := range open {
 		l.t.AddSession(s.ID, isRestriper(s))
 	}
+	l.settleLocked() // Without sessions, no heartbeat would do it.
 	return l
 }
 

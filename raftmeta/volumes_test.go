@@ -85,6 +85,14 @@ func (c *cluster) awaitSnapshots(dir cfs.Ino, want ...string) {
 	})
 }
 
+// Otherwise a snapshot of an idle cluster would wait for the lease time after an election.
+func TestLeaderWithoutSessionsHasNoGracePeriod(t *testing.T) {
+	t.Parallel()
+	if !newCluster(t, 1, nil).leader().node.duties.Load().leases.settled.Load() {
+		t.Error("the leader waits for leases that no session can have")
+	}
+}
+
 func TestRepeatedVolumeRequests(t *testing.T) {
 	t.Parallel()
 	c := newVolumeCluster(t, 1, nil)
