@@ -63,6 +63,8 @@ func runNFSGuest(t *testing.T) {
 			if m == pnfs {
 				t.Run("data servers", func(t *testing.T) { g.checkDataServers(t, m) })
 			}
+			// This comes last, because a pNFS client avoids a data server that has returned EDQUOT.
+			t.Run("volume", func(t *testing.T) { g.checkVolume(t, m) })
 		})
 	}
 	if *nfsCthon == "" && !t.Failed() {
@@ -102,7 +104,6 @@ func (g nfsGuest) checkMount(t *testing.T, m nfsMount) {
 		inDir("git", checkCloneAsUser)
 	}
 	t.Run("locks", func(t *testing.T) { g.checkLocks(t, m) })
-	t.Run("volume", func(t *testing.T) { g.checkVolume(t, m) })
 }
 
 // checkVolume checks a snapshot and a quota.
