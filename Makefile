@@ -37,7 +37,7 @@ LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed DeviceLife EncryptR
   FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Install.* Layouts LeaderKilledUnderWrites LargeDirectory LikeALocalDisk \
   Linearizable LocksAcrossMounts LostWritesAreTold NFSBench NFSGatewayKilled NFSLockReclaim NFSWalkMemory NoSpace OpenRaces OverDev OverwriteAFullCluster PlantedFaultsAreSeen \
   RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryDataDirectoryNotMounted RecoveryLost.* \
-  ReleasedDevicesAreBound Restore RestoreAfterDevicesChanged Restriping RollingUpgrade S3AndOtherFrontEnds S3Bench ServersJoinAndLeave SleepingMount SyncMountOptions Transport \
+  ReleasedDevicesAreBound Restore RestoreAfterDevicesChanged RestoreOfReleasedCluster Restriping RollingUpgrade S3AndOtherFrontEnds S3Bench ServersJoinAndLeave SleepingMount SyncMountOptions Transport \
   TwoDevicesLost TwoMountsInOnePlace UpgradedClusterKeepsItsRedundancy VoterElectsWhoJoinedMeanwhile WritePassthrough
 LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(LONG_NAMES)'))$$
 # Packages that are tested at once. This is more than two cores' worth because many tests wait on timers.

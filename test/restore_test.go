@@ -155,6 +155,30 @@ func TestRestore(t *testing.T) {
 	})
 }
 
+func TestRestoreOfReleasedCluster(t *testing.T) {
+	inParallel(t, idleShare)
+	s := newSite(t, true, 3, 1)
+	s.binary = filepath.Join(buildRelease(t), "cfs")
+	s.found()
+	s.kill(1, 2, 3)
+	s.binary = binary
+	for id := range s.servers {
+		s.start(id)
+	}
+	s.awaitHealthy()
+	eventually(t, "the leader reaches every server and raises the level", func() bool {
+		_, code := s.run(s.adminArgs([]string{"upgrade", "finish"})...)
+		return code == 0
+	})
+	s.await(fmt.Sprint("^level +", cfs.MaxLevel), "status")
+	path, _ := s.backUp()
+
+	s.loseDataDirs()
+	s.restore(1, path)
+	wantText(t, s.do("fsck", "--wait", "1m"), "released")
+	s.verify()
+}
+
 // After the backup, every shard of nodes 2 and 3 moves to a device that the backup does not know.
 func TestRestoreAfterDevicesChanged(t *testing.T) {
 	inParallel(t, idleShare)
