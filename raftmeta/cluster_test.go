@@ -123,10 +123,12 @@ func (c *cluster) start(m *member, ln net.Listener) {
 		}
 	}
 	id := wire.Identity{ClusterID: "test", NodeID: m.id, Name: fmt.Sprint("node ", m.id)}
-	id.MasterKey = c.config(m).MasterKeys.Current().Fingerprint()
+	cfg := c.config(m)
+	id.MasterKey = cfg.MasterKeys.Current().Fingerprint()
 	m.pool = wire.NewPool(wire.DialConfig{Hello: id}, 1)
+	cfg.Pool = m.pool
 	var err error
-	if m.node, err = c.ticker.open(c.config(m)); err != nil {
+	if m.node, err = c.ticker.open(cfg); err != nil {
 		c.t.Fatalf("open node %d: %v", m.id, err)
 	}
 	var h wire.Handler = m.node

@@ -76,7 +76,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		volumes:     newVolumeMetrics(),
 		leases:      gauge("leases", "Read leases that this leader has granted."),
 		recalls: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "claudefs_raft_recalls_total", Help: "Leases recalled, by kind: attr, name, list, open, report, exclusive."}, []string{"kind"}),
+			Name: "claudefs_raft_recalls_total", Help: "Leases recalled, by kind: attr, name, list, open, report, exclusive, names, share, sync."}, []string{"kind"}),
 		lapses:  counter("lease_lapses_total", "Times that a session's leases expired during a recall."),
 		refused: counter("lease_grants_refused_total", "Responses that did not grant a requested lease."),
 		recallWait: prometheus.NewHistogram(prometheus.HistogramOpts{

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"maps"
 	"math/rand/v2"
 	"testing"
 
@@ -57,7 +58,10 @@ func TestStripesShareNoKeyStream(t *testing.T) {
 	for range 2 {
 		_, _, err := f.Put(t.Context(), f, buf, n)
 		must(t, err)
-		for i, s := range f.shards {
+		f.mu.Lock()
+		shards := maps.Clone(f.shards)
+		f.mu.Unlock()
+		for i, s := range shards {
 			if bytes.Contains(s.data, buf[:8]) || seen[string(s.data[:16])] {
 				t.Errorf("shard %d holds plain text or repeats a key stream", i)
 			}
