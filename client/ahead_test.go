@@ -71,7 +71,13 @@ func TestOpensOfATree(t *testing.T) {
 	}
 	root := entries(t, reader, cfs.RootIno)
 	asked := b.queries()
+	// Up to maxStride directories after the first are listed before the client knows that files are
+	// read. How many depends on scheduling, but no later one may need a query.
+	var early int64
 	for d := range root {
+		if d == 1+maxStride {
+			early = asked(cfs.QueryExtents)
+		}
 		for i, e := range entries(t, reader, root[d].Ino) {
 			f, err := reader.Open(t.Context(), e.Ino, unix.O_RDONLY)
 			must(t, err)
@@ -79,8 +85,8 @@ func TestOpensOfATree(t *testing.T) {
 			must(t, f.Close(t.Context()))
 		}
 	}
-	if n := asked(cfs.QueryExtents); n > dirs/2 { // the first were listed before it was known that files are read
-		t.Errorf("%d questions for files in %d directories that are read in turn", n, dirs)
+	if late := asked(cfs.QueryExtents) - early; early > 3+2*maxStride || late != 0 {
+		t.Errorf("%d queries for files in the first %d directories, and %d for the rest", early, 1+maxStride, late)
 	}
 	if n := reader.Stats().stripes.StripesCached.Load(); n < dirs {
 		t.Errorf("%d stripes were fetched before their turn", n)
