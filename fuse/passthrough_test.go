@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -665,6 +666,8 @@ func TestPassthroughModesUnderLoad(t *testing.T) {
 			}
 		})
 	}
+	// On Linux a buffered read can see half of a concurrent write, so they take turns on each page.
+	var pages [size / 4096]sync.RWMutex
 	read := func(flags int) error {
 		f, err := os.OpenFile(b.path(name()), flags, 0)
 		if err != nil {
@@ -673,11 +676,14 @@ func TestPassthroughModesUnderLoad(t *testing.T) {
 		defer f.Close()
 		p := make([]byte, 4096)
 		for off := int64(0); off < size; off += 4096 {
-			if _, err := f.ReadAt(p, off); err != nil {
+			pages[off/4096].RLock()
+			_, err := f.ReadAt(p, off)
+			pages[off/4096].RUnlock()
+			if err != nil {
 				return err
 			}
 			if p[0] < 'a' || p[0] > 'z' || !bytes.Equal(p, bytes.Repeat(p[:1], 4096)) {
-				return fmt.Errorf("at %d: %q and others", off, p[0])
+				return fmt.Errorf("the page at %d has runs of %q", off, slices.Compact(p))
 			}
 		}
 		return nil
@@ -699,7 +705,10 @@ func TestPassthroughModesUnderLoad(t *testing.T) {
 		}
 		defer w.Close()
 		for off := int64(0); off < size; off += 4096 {
-			if _, err := w.WriteAt(bytes.Repeat([]byte{v}, 4096), off); err != nil {
+			pages[off/4096].Lock()
+			_, err := w.WriteAt(bytes.Repeat([]byte{v}, 4096), off)
+			pages[off/4096].Unlock()
+			if err != nil {
 				return err
 			}
 		}
