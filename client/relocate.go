@@ -125,8 +125,8 @@ func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.Ex
 	return nil
 }
 
-// copy reads the whole stripe of a row and writes it anew. It returns what it has put with an error
-// too.
+// copy reads the whole stripe of a row and writes a copy. After an error, the result lists the
+// pieces that were already written.
 func (p *relocator) copy(ctx context.Context, s *session, row cfs.ExtentRow) (to stripeCopy, err error) {
 	c, whole := p.c, row.Extent
 	whole.Off, whole.StripeOff, whole.Len = 0, 0, uint64(whole.StripeLen)

@@ -150,7 +150,7 @@ func (s *backupStream) read(piece uint64) (*wirepb.BackupReply, error) {
 	}
 }
 
-// complete reports that the reader has stored the file, and waits a moment for the record.
+// complete reports that the reader has stored the file, and waits up to backupPoll for the record.
 func (s *backupStream) complete() (*wirepb.BackupReply, error) {
 	select {
 	case s.stored <- struct{}{}:
