@@ -150,7 +150,8 @@ func (s *backupStream) read(piece uint64) (*wirepb.BackupReply, error) {
 	}
 }
 
-// complete reports that the reader has stored the file, and waits up to backupPoll for the record.
+// complete handles the reader's confirmation that the file is durable. It waits up to backupPoll
+// until the backup is committed as complete.
 func (s *backupStream) complete() (*wirepb.BackupReply, error) {
 	select {
 	case s.stored <- struct{}{}:
