@@ -79,6 +79,7 @@ var importTable = []row{
 	{"internal/stripeio", []string{"wire", "wire/wirepb", "ec", "iopath", "internal/ctr", "internal/invariants", "internal/optrace", "cfs"}, "stripe I/O needs the cluster map and connections, and no metadata"},
 	{"internal/backup", []string{"wire/wirepb", "internal/durable", "internal/masterkey", "cfs"}, "the leader writes the file, and cfs admin and the servers' schedule fetch it"},
 	{"internal/linear", []string{"client", "cfs"}, "test/linear and cfs-dev share one workload and its models"},
+	{"internal/verify/nemesis", nil, "the fault schedule knows no kind of cluster: adapters supply the faults"},
 	{"internal/nodetest", []string{"node"}, "a real server for the tests of libraries"},
 	{"internal/nfsclient", []string{"internal/xdr"}, "one NFSv3 client tests the gateway and measures it and its peers"},
 	{"internal/smb2client", nil, "smbclient cannot time single requests, hold locks or clone"},
