@@ -9,7 +9,7 @@ import "fmt"
 // result of applying one needs a new level, and must not take effect below it.
 type Level uint32
 
-// The feature levels. docs/format/levels.md describes each one.
+// The feature levels. docs/dev/format/levels.md describes each one.
 const (
 	// LevelBase is the level of release 641886e, which does not store or report a level.
 	LevelBase Level = iota + 1

@@ -140,7 +140,7 @@ const (
 	// MaxDataKeys. With {Index: a KeyID} it only replaces the secret of that key.
 	OpAddDataKey
 	// OpSetReplication replaces the site's replication configuration {Value}. The Value of this and the
-	// next three operations is described in docs/format/replication.md.
+	// next three operations is described in docs/dev/format/replication.md.
 	OpSetReplication
 	// OpReplicate advances the positions of replication, and records conflicts {Value}.
 	OpReplicate

@@ -271,7 +271,7 @@ func TestSplitRefuses(t *testing.T) {
 	}
 }
 
-// reference is the definition in docs/format, computed the plain way.
+// reference is the definition in docs/dev/format, computed the plain way.
 func reference(id cfs.StripeID, shard uint8, block uint32, data []byte) uint32 {
 	b := binary.LittleEndian.AppendUint64(nil, uint64(id.Session))
 	b = binary.LittleEndian.AppendUint64(b, id.Counter)

@@ -72,7 +72,7 @@
 // What remains: an INVAL_INODE makes the kernel ignore the answer to a GETATTR that is just on its way, and go on with what it had
 // before; a reader that asks while one change after the other is made may be one behind, and whoever maps a file then that another mount has
 // just made and written may meet SIGBUS, since the kernel's size is the old one until an fstat(2) is not overtaken. After a suspension
-// of the machine the kernel goes on with what is left of maxKernelTTL. Deadlocks: docs/decisions/016-kernel-caches.md.
+// of the machine the kernel goes on with what is left of maxKernelTTL. Deadlocks: docs/dev/decisions/016-kernel-caches.md.
 //
 // # Passthrough
 //
@@ -150,7 +150,7 @@
 //
 // Before a daemon ends under a mount that is in use it has the kernel write back what was stored through mappings (Flush). A daemon that is
 // killed may have a thread in a notification that waits for pages, and with it for the daemon: a guard process aborts the connection then
-// (docs/decisions/026-the-guard-of-a-mount.md).
+// (docs/dev/decisions/026-the-guard-of-a-mount.md).
 //
 // # Locks
 //

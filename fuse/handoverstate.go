@@ -11,8 +11,8 @@ import (
 	"github.com/claudefs/claudefs/fuse/filecache"
 )
 
-// The format of Handover.State, which docs/format/takeover.md describes. A later release reads what
-// this one writes: do not change a record without a new version.
+// The format of Handover.State, which docs/dev/format/takeover.md describes. A later release reads
+// what this one writes: do not change a record without a new version.
 const (
 	handoverMagic   = 0x5245564f444e4148 // "HANDOVER"
 	handoverVersion = 1

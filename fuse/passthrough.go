@@ -22,7 +22,7 @@ import (
 )
 
 const (
-	// minPassBytes is the size below which the kernel's own pages serve better: see docs/decisions/017-passthrough.md.
+	// minPassBytes is the size below which the kernel's own pages serve better: see docs/dev/decisions/017-passthrough.md.
 	minPassBytes = cachectl.MinFileBytes
 	// maxPins bounds the backing files that are registered, and pinShare their part of the file descriptors that this process may have.
 	maxPins  = 1 << 16

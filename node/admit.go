@@ -66,6 +66,7 @@ func mapDevice(m *cfs.Map, id cfs.DeviceID) *cfs.Device {
 // bound to. A map without an identity, such as one from release 641886e, is judged by its list.
 func (c *candidate) checkRegistered(m *cfs.Map) error {
 	const remedy = "start the server with the data directory and the cluster that the device belongs to, " +
+		"run \"cfs server restore\" if that cluster lost every data directory, " +
 		"or discard its data with \"cfs-storaged format --yes\""
 	var none cfs.UUID
 	if bound := c.identity(); bound != none && m.Identity != none && bound != m.Identity {

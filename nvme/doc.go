@@ -9,7 +9,7 @@
 // under a header that carries its key and the checksum of each of its blocks.
 // Nothing is ever overwritten in place; deleting clears a bit, a cleaner moves what
 // lives out of segments that are mostly dead, and a segment that holds nothing live
-// is used again under a new salt. docs/format/disk.md describes every byte.
+// is used again under a new salt. docs/dev/format/disk.md describes every byte.
 //
 // # When a put is durable
 //

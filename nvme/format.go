@@ -7,7 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// The bytes of segments: see docs/format/disk.md, which follows this file,
+// The bytes of segments: see docs/dev/format/disk.md, which follows this file,
 // footer.go and bitmap.go.
 const (
 	segMagic        = "CFSSEGMT"

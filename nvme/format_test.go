@@ -120,7 +120,7 @@ func FuzzBatchHeader(f *testing.F) {
 }
 
 func TestBatchHolds(t *testing.T) {
-	// The sizes that docs/format/disk.md states.
+	// The sizes that docs/dev/format/disk.md states.
 	for n, want := range map[uint32]int{4096: 111, 64 << 10: 41, 256 << 10: 13, 1 << 20: 3} {
 		if got := entryRoom / entryBytes(n); got != want {
 			t.Errorf("a header block has room for %d records of %d bytes, want %d", got, n, want)

@@ -137,7 +137,7 @@ func TestSuperblockIdentity(t *testing.T) {
 	}
 }
 
-// TestSuperblockBytes holds the places that docs/format/disk.md names.
+// TestSuperblockBytes holds the places that docs/dev/format/disk.md names.
 func TestSuperblockBytes(t *testing.T) {
 	blk := make([]byte, cfs.BlockSize)
 	sb := Superblock{

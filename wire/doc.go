@@ -1,6 +1,6 @@
 // Package wire is the one protocol that clients, storage nodes and voters
 // speak: frames of a fixed header, a protobuf body and a raw payload,
-// multiplexed over TCP or unix socket connections. docs/format/wire.md has
+// multiplexed over TCP or unix socket connections. docs/dev/format/wire.md has
 // the bytes.
 //
 // Calling: a Pool (or one Conn, made by Dial) sends a request and waits for

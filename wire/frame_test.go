@@ -34,7 +34,7 @@ func TestHeaderRoundTrip(t *testing.T) {
 	}
 }
 
-// The bytes are a format: docs/format/wire.md shows this very header.
+// The bytes are a format: docs/dev/format/wire.md shows this very header.
 func TestHeaderBytesAreStable(t *testing.T) {
 	h := header{op: OpPutShard, flags: flagReply, id: 0x0102030405060708, trace: 0x1112131415161718, timeoutMS: 1500, bodyLen: 5, payloadLen: 4096, bodyCRC: 0xcafebabe}
 	b := make([]byte, HeaderSize)

@@ -12,7 +12,7 @@ import (
 	"github.com/claudefs/claudefs/wire"
 )
 
-// Offsets in a frame's header and its flags; docs/format/wire.md has the whole of it.
+// Offsets in a frame's header and its flags; docs/dev/format/wire.md has the whole of it.
 const (
 	atMagic   = 0
 	atOp      = 5

@@ -1,6 +1,6 @@
 /*
  * The interface between vfs_claudefs and the daemon of a ClaudeFS mount.
- * docs/format/mountctl.md specifies it.
+ * docs/dev/format/mountctl.md specifies it.
  *
  * SPDX-License-Identifier: GPL-3.0-or-later
  */

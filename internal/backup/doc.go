@@ -1,7 +1,8 @@
 // Package backup reads and writes metadata backup files, and fetches them from a cluster's leader.
 //
-// A file is a plain [Header], an encrypted stream of bytes, and a checksum; docs/format/backup.md
-// has the layout. The leader produces it with a [Writer], and [Take] stores it:
+// A file is a plain [Header], an encrypted stream of bytes, and a checksum;
+// docs/dev/format/backup.md has the layout. The leader produces it with a [Writer], and [Take]
+// stores it:
 //
 //	result, err := backup.Take(ctx, callLeader, backup.Request{Path: path, Key: key})
 //

@@ -6,5 +6,5 @@
 // its users change to its outbox, as [Record] values. The other site merges them by [Step]
 // operations, and keeps its position in its [Inbox].
 //
-// docs/format/replication.md describes the encoding.
+// docs/dev/format/replication.md describes the encoding.
 package repl

@@ -1,5 +1,5 @@
 // Package takeover is the protocol by which a mount's daemon hands the mount to a new process over
-// a Unix socket. docs/format/takeover.md specifies it.
+// a Unix socket. docs/dev/format/takeover.md specifies it.
 //
 //	daemon (has a Successor)           new process (has a Daemon)
 //	  offer                    ->        Dial

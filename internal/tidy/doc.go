@@ -1,6 +1,6 @@
 // Package tidy is the repository's own rules, as a test.
 //
-// The rules are those of the import table and of docs/STYLE.md that a
+// The rules are those of the import table and of docs/dev/STYLE.md that a
 // machine can check. Load parses the tree, Check applies every rule to it, and
 // the package's test fails with one line for each Violation: where, which rule,
 // and why the rule is there.

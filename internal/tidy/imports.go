@@ -15,7 +15,7 @@ type row struct {
 	why string
 }
 
-// importTable follows docs/ARCHITECTURE.md: imports point down only. Tests may
+// importTable follows docs/dev/ARCHITECTURE.md: imports point down only. Tests may
 // import anything. A package may always import those below its own row's
 // directory unless they have a row of their own, and everybody but the pure
 // packages may import internal/invariants.

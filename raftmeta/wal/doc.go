@@ -1,6 +1,6 @@
 // Package wal is the durable log of one Raft voter: hard states, entries and
 // marks, appended to prezeroed segment files, each append one write and, where
-// Raft asks for it, one fdatasync. docs/format/raftlog.md has the bytes.
+// Raft asks for it, one fdatasync. docs/dev/format/raftlog.md has the bytes.
 //
 // Open reads everything back and says where writing goes on. It tells a torn
 // tail, which a crash leaves and which no one was promised, from damage to what

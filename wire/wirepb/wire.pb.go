@@ -8624,7 +8624,7 @@ type PutShard struct {
 	Pg            uint32                 `protobuf:"varint,2,opt,name=pg,proto3" json:"pg,omitempty"`
 	Epoch         uint32                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Key           *ShardKey              `protobuf:"bytes,4,opt,name=key,proto3" json:"key,omitempty"`
-	Crcs          []byte                 `protobuf:"bytes,5,opt,name=crcs,proto3" json:"crcs,omitempty"` // CRC32C of each block, little-endian, seeded as docs/format says
+	Crcs          []byte                 `protobuf:"bytes,5,opt,name=crcs,proto3" json:"crcs,omitempty"` // CRC32C of each block, little-endian, seeded as docs/dev/format says
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

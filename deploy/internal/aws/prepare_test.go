@@ -162,7 +162,7 @@ func wantAllowed(t *testing.T, who string, policy []statement, actions []string)
 // operatorPolicy returns the policy in the manual.
 func operatorPolicy(t *testing.T) []statement {
 	var policy struct{ Statement []statement }
-	block := regexp.MustCompile("(?s)```json\n(.*?)```").FindStringSubmatch(readFile(t, "../../../docs/cfs-dev-aws.md"))
+	block := regexp.MustCompile("(?s)```json\n(.*?)```").FindStringSubmatch(readFile(t, "../../../docs/dev/cfs-dev-aws.md"))
 	must(t, json.Unmarshal([]byte(block[1]), &policy))
 	return policy.Statement
 }

@@ -14,5 +14,5 @@
 //
 // The manifest lists the current files and the journal position. It is replaced atomically, before
 // the position is acknowledged, so a crash only repeats work. An index that is damaged or that has
-// missed changes is built again. docs/format/index.md describes the files.
+// missed changes is built again. docs/dev/format/index.md describes the files.
 package index

@@ -17,5 +17,5 @@
 // [Link.Close] waits for the functions in Config, so they must not call it.
 //
 // Reading order: trust.go, link.go, session.go, handshake.go, lane.go, frame.go.
-// docs/format/link.md describes the bytes.
+// docs/dev/format/link.md describes the bytes.
 package link

@@ -1,5 +1,5 @@
 // Package relay implements the protocol between a site and the conduit. Package conduit is its
-// server, and package link its client. docs/format/link.md describes the bytes.
+// server, and package link its client. docs/dev/format/link.md describes the bytes.
 //
 // The conduit has one [Secret], from which it derives its own key and a key for every site name. A
 // [Token] gives a site its key and the conduit's public key, so both ends authenticate each other
