@@ -2,9 +2,9 @@ package client
 
 import (
 	"context"
-	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/chanlock"
 )
 
 // Dir is an open directory whose entries are numbered from 0 in name order, without "." and "..".
@@ -12,7 +12,7 @@ import (
 type Dir struct {
 	c      *Client
 	ino    cfs.Ino
-	mu     sync.Mutex
+	mu     chanlock.Mutex
 	parent cfs.Ino
 	starts []pageStart // of the pages read so far; the last is that of page
 	page   *page       // nil before the first read, and after Rewind

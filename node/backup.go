@@ -16,6 +16,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/backup"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -221,7 +222,7 @@ func (b *backupScheduler) take(ctx context.Context, m *cfs.Map) error {
 func (b *backupScheduler) prune(ctx context.Context, m *cfs.Map) error {
 	backup.RemoveAbandoned(b.Dir)
 	// A file gets its name after its record is complete, so the directory is read first.
-	entries, err := os.ReadDir(b.Dir)
+	entries, err := hostfs.ReadDir(b.Dir)
 	if err != nil {
 		return err
 	}
@@ -244,7 +245,7 @@ func (b *backupScheduler) prune(ctx context.Context, m *cfs.Map) error {
 		if !strings.HasSuffix(path, backupSuffix) || !isExpired(path, m, kept) {
 			continue
 		}
-		if err := os.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
+		if err := hostfs.Remove(path); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return err
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
@@ -166,7 +167,7 @@ func (s *state) takeSlot() (uint16, error) {
 // dataDir is the node's directory, locked while the node runs.
 type dataDir struct {
 	path string
-	lock *os.File
+	lock hostfs.File
 	made bool // by this start
 	// madeLock is set if this start created the lock file.
 	madeLock bool
@@ -198,18 +199,18 @@ func (d *dataDir) servers() []string {
 // directory of another node or cluster is refused.
 func openDataDir(cfg *Config) (*dataDir, error) {
 	op := "data directory " + cfg.DataDir
-	_, err := os.Stat(cfg.DataDir)
+	_, err := hostfs.Stat(cfg.DataDir)
 	d := &dataDir{path: cfg.DataDir, made: errors.Is(err, fs.ErrNotExist)}
-	if err := os.MkdirAll(d.path, 0o700); err != nil {
+	if err := hostfs.MkdirAll(d.path, 0o700); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	_, err = os.Stat(d.file(lockFile))
+	_, err = hostfs.Stat(d.file(lockFile))
 	d.madeLock = errors.Is(err, fs.ErrNotExist)
-	d.lock, err = os.OpenFile(d.file(lockFile), os.O_CREATE|os.O_RDWR, 0o600)
+	d.lock, err = hostfs.OpenFile(d.file(lockFile), os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	if err := syscall.Flock(int(d.lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+	if err := hostfs.Flock(d.lock, syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
 		_ = d.lock.Close()
 		return nil, cfs.Errorf(op, cfs.Busy, "in use by another server")
 	}
@@ -224,7 +225,7 @@ func (d *dataDir) file(name string) string { return filepath.Join(d.path, name) 
 
 // load reads node.json, or starts a new one for cfg.
 func (d *dataDir) load(cfg *Config, op string) error {
-	raw, err := os.ReadFile(d.file(stateFile))
+	raw, err := hostfs.ReadFile(d.file(stateFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		if err := checkNoRestore(d.path); err != nil {
 			return err
@@ -320,10 +321,10 @@ func (d *dataDir) close() error { return d.lock.Close() }
 // if that start created them, so an unmounted mount point stays empty.
 func (d *dataDir) abandon() {
 	if d.madeLock {
-		_ = os.Remove(d.file(lockFile))
+		_ = hostfs.Remove(d.file(lockFile))
 	}
 	if d.made {
-		_ = os.Remove(d.path) // fails unless the directory is empty
+		_ = hostfs.Remove(d.path) // fails unless the directory is empty
 	}
 	_ = d.lock.Close()
 }

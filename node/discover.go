@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/nvme"
 )
 
@@ -84,7 +85,7 @@ func (s *search) visit(path string) bool {
 // locate returns the current path of a device, or "" if it is not found. It returns an error if
 // several paths match, because one of them is a copy.
 func (s *search) locate(e deviceEntry) (string, error) {
-	for _, path := range neighbors(e.Path, os.ReadDir) {
+	for _, path := range neighbors(e.Path, hostfs.ReadDir) {
 		if !s.visit(path) {
 			continue
 		}

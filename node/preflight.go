@@ -76,7 +76,7 @@ func (c *Config) tryListen() error {
 		if addr == "" || addr == metricsHTTPOff || addr == metricsHTTPDefault {
 			continue
 		}
-		ln, err := wire.Listen(addr)
+		ln, err := wire.ListenOn(c.Network, addr)
 		if err != nil {
 			return err
 		}

@@ -30,11 +30,11 @@ func (n *Node) listenHTTP() (err error) {
 	case addr == "" || addr == metricsHTTPOff || addr == metricsHTTPDefault && n.cfg.Metrics != "":
 		return nil
 	case addr != metricsHTTPDefault:
-		n.httpLn, err = wire.Listen(addr)
+		n.httpLn, err = wire.ListenOn(n.cfg.Network, addr)
 		return err
 	}
 	host, _, _ := net.SplitHostPort(n.cfg.Listen)
-	n.httpLn, n.httpErr = wire.Listen(net.JoinHostPort(host, strconv.Itoa(hostport.MetricsPort)))
+	n.httpLn, n.httpErr = wire.ListenOn(n.cfg.Network, net.JoinHostPort(host, strconv.Itoa(hostport.MetricsPort)))
 	return nil
 }
 

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -15,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/backup"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
@@ -111,7 +111,7 @@ type restore struct {
 // restore.
 func checkEmpty(dir string) error {
 	op := "data directory " + dir
-	entries, err := os.ReadDir(dir)
+	entries, err := hostfs.ReadDir(dir)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
@@ -126,7 +126,7 @@ func checkEmpty(dir string) error {
 // checkNoRestore keeps a server from treating the directory of an unfinished restore as a new one.
 func checkNoRestore(dir string) error {
 	staging := filepath.Join(dir, stagingDir)
-	if _, err := os.Lstat(staging); err != nil {
+	if _, err := hostfs.Lstat(staging); err != nil {
 		return nil
 	}
 	return cfs.Errorf("data directory "+dir, cfs.Usage,
@@ -210,25 +210,25 @@ func (r *restore) readMarks(c *candidate) (err error) {
 // install builds the data directory's contents in stagingDir, and moves them into place.
 func (r *restore) install(ctx context.Context) (_ *cfs.Map, err error) {
 	dir, op := r.cfg.DataDir, "data directory "+r.cfg.DataDir
-	_, absent := os.Stat(dir)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	_, absent := hostfs.Stat(dir)
+	if err := hostfs.MkdirAll(dir, 0o700); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	lock, err := os.Open(dir)
+	lock, err := hostfs.Open(dir)
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
 	defer lock.Close()
-	if syscall.Flock(int(lock.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) != nil {
+	if hostfs.Flock(lock, syscall.LOCK_EX|syscall.LOCK_NB) != nil {
 		return nil, cfs.Errorf(op, cfs.Busy, "another restore is using it")
 	}
 	staging := filepath.Join(dir, stagingDir)
 	defer func() {
-		if err = errors.Join(err, os.RemoveAll(staging)); err != nil && absent != nil {
-			_ = os.Remove(dir) // It fails unless the directory is empty.
+		if err = errors.Join(err, hostfs.RemoveAll(staging)); err != nil && absent != nil {
+			_ = hostfs.Remove(dir) // It fails unless the directory is empty.
 		}
 	}()
-	if err := os.RemoveAll(staging); err != nil {
+	if err := hostfs.RemoveAll(staging); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
 	m, err := r.build(ctx, staging)
@@ -244,7 +244,7 @@ func (r *restore) install(ctx context.Context) (_ *cfs.Map, err error) {
 		if name == IdentityDir && m.TLSOff {
 			continue
 		}
-		if err = os.Rename(filepath.Join(staging, name), filepath.Join(dir, name)); err == nil {
+		if err = hostfs.Rename(filepath.Join(staging, name), filepath.Join(dir, name)); err == nil {
 			err = durable.SyncDir(dir)
 		}
 		if err != nil {

@@ -1,10 +1,10 @@
 package nvme
 
 import (
-	"sync"
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/chanlock"
 )
 
 // flusher makes writes durable. A write that the kernel holds in its page cache fails when it goes to the device, and whoever
@@ -12,7 +12,7 @@ import (
 // time, and one that succeeds counts for what was written since the last one that did not.
 type flusher struct {
 	dev    Device
-	mu     sync.Mutex
+	mu     chanlock.Mutex
 	failed atomic.Uint64
 }
 

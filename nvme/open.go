@@ -8,20 +8,32 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/iopath"
 )
 
 // Disk is a Device that owns its I/O engine.
 type Disk struct {
 	Device
-	engine iopath.Engine
+	engine io.Closer
 }
 
 // OpenDisk is OpenDevice with an engine that suits the device. Without io_uring, files and block
 // devices use pread and pwrite, and an NVMe character device is refused with Unsupported.
 // cfg.Commands is ignored.
 func OpenDisk(path string, cfg iopath.RingConfig) (*Disk, error) {
+	if dev := simulatedDevice(path); dev != nil {
+		return &Disk{Device: dev, engine: io.NopCloser(nil)}, nil
+	}
 	return openDisk(path, cfg, lockWait)
+}
+
+// simulatedDevice returns the device that a simulated machine has at path, or nil.
+func simulatedDevice(path string) Device {
+	if m, ok := hostfs.Mounted(path).(interface{ OpenDevice(string) Device }); ok {
+		return m.OpenDevice(path)
+	}
+	return nil
 }
 
 func openDisk(path string, cfg iopath.RingConfig, wait time.Duration) (*Disk, error) {
@@ -60,6 +72,9 @@ func (d *Disk) Close() error { return errors.Join(d.Device.Close(), d.engine.Clo
 // so it is safe on a disk that belongs to another program. Errors are those of ReadSuperblock.
 func Probe(path string) (Superblock, error) {
 	op := "probe " + path
+	if dev := simulatedDevice(path); dev != nil {
+		return readSuper(dev, op)
+	}
 	kind, err := DeviceKind(path)
 	if err != nil {
 		return Superblock{}, err

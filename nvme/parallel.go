@@ -1,6 +1,10 @@
 package nvme
 
-import "sync"
+import (
+	"sync"
+
+	"github.com/claudefs/claudefs/internal/chanlock"
+)
 
 // inParallel calls do for 0 to n-1 from up to maxScanners goroutines that have
 // scanWindow bytes of aligned memory each. They are started in that order,
@@ -9,7 +13,7 @@ import "sync"
 func inParallel(n int, admit func() bool, do func(i int, mem []byte) error) error {
 	var (
 		wg    sync.WaitGroup
-		mu    sync.Mutex // next; held while admit waits, so that the order is kept
+		mu    chanlock.Mutex // next; held while admit waits, so that the order is kept
 		next  int
 		errs  sync.Mutex
 		first error

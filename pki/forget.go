@@ -3,11 +3,11 @@ package pki
 import (
 	"errors"
 	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 // ForgetAuthority removes the authority's key, durably; none is no error. Its certificate stays.
@@ -15,7 +15,7 @@ func (s *Store) ForgetAuthority() error {
 	path := filepath.Join(s.dir, authorityKeyFile)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	err := os.Remove(path)
+	err := hostfs.Remove(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}

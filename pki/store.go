@@ -11,7 +11,6 @@ import (
 	"errors"
 	"io"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -20,6 +19,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 // The files of a store. Each is one PEM block.
@@ -69,7 +69,7 @@ type Store struct {
 // identity that is there, if any. One that is damaged is Corrupt.
 func OpenStore(dir string) (*Store, error) {
 	s := &Store{dir: dir}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := hostfs.MkdirAll(dir, 0o700); err != nil {
 		return nil, cfs.E("identity in "+dir, cfs.KindOf(err), err)
 	}
 	return s, s.Reload()
@@ -77,7 +77,7 @@ func OpenStore(dir string) (*Store, error) {
 
 // Exists reports that a directory has an identity.
 func Exists(dir string) bool {
-	_, err := os.Stat(filepath.Join(dir, CertFile))
+	_, err := hostfs.Stat(filepath.Join(dir, CertFile))
 	return err == nil
 }
 
@@ -91,12 +91,12 @@ func (s *Store) Identity() *Identity { return s.present.Load() }
 // called, and reads it again: somebody else may have enrolled.
 func (s *Store) Lock(ctx context.Context) (unlock func(), err error) {
 	op := "lock the identity in " + s.dir
-	d, err := os.Open(s.dir)
+	d, err := hostfs.Open(s.dir)
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
 	for {
-		if err = syscall.Flock(int(d.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); !errors.Is(err, syscall.EWOULDBLOCK) {
+		if err = hostfs.Flock(d, syscall.LOCK_EX|syscall.LOCK_NB); !errors.Is(err, syscall.EWOULDBLOCK) {
 			break
 		}
 		select {
@@ -256,7 +256,7 @@ func (s *Store) Save(cert, authority []byte) error {
 func (s *Store) replace(id *Identity) error {
 	// The old certificate first, which does not fit the new key: a crash in between leaves no identity.
 	path := filepath.Join(s.dir, CertFile)
-	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := hostfs.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return cfs.E(path, cfs.KindOf(err), err)
 	}
 	if err := s.write(KeyFile, keyType, s.fresh); err != nil {
@@ -338,7 +338,7 @@ func (s *Store) Judge(certs []*x509.Certificate, now time.Time) (cfs.Principal, 
 // read is the bytes in a file; nil if there is none.
 func (s *Store) read(name, blockType string) ([]byte, error) {
 	path := filepath.Join(s.dir, name)
-	f, err := os.Open(path)
+	f, err := hostfs.Open(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -44,7 +45,7 @@ type backupStream struct {
 	ended   chan struct{}
 	err     error // valid once ended is closed
 
-	mu       sync.Mutex // held while a request waits for a piece
+	mu       chanlock.Mutex // held while a request waits for a piece
 	next     uint64
 	previous *wirepb.BackupReply // piece next-1
 }

@@ -2,13 +2,13 @@ package raftmeta
 
 import (
 	"errors"
-	"os"
 	"path/filepath"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
@@ -30,7 +30,7 @@ func BulkLoad(dirs []string, clusterID string, tree fsm.BulkTree) error {
 	cur := &current{kv: kvName(1), index: 1, term: bulkTerm, conf: &pb.ConfState{}}
 	for i, dir := range dirs {
 		cur.conf.Voters = append(cur.conf.Voters, uint64(i+1))
-		if err := os.MkdirAll(dir, 0o700); err != nil {
+		if err := hostfs.MkdirAll(dir, 0o700); err != nil {
 			return cfs.E("load "+dir, cfs.KindOf(err), err)
 		}
 		if have, err := readCurrent(dir); err != nil || have != nil {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/raftmeta/wal"
 )
 
@@ -29,7 +30,7 @@ const (
 // HasState reports that a directory has a replica's state or log, or a part of them.
 func HasState(dir string) (bool, error) {
 	for _, name := range []string{currentName, walName} {
-		_, err := os.Lstat(filepath.Join(dir, name))
+		_, err := hostfs.Lstat(filepath.Join(dir, name))
 		if err == nil {
 			return true, nil
 		}
@@ -91,7 +92,7 @@ func isKVName(s string) bool {
 // readCurrent returns nil when there is none.
 func readCurrent(dir string) (*current, error) {
 	path := filepath.Join(dir, currentName)
-	b, err := os.ReadFile(path)
+	b, err := hostfs.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
@@ -121,7 +122,7 @@ func replaceFile(path string, content []byte) error {
 // nextKV is a name that no state directory in dir has.
 func nextKV(dir string) (string, error) {
 	for n := 1; ; n++ {
-		_, err := os.Lstat(filepath.Join(dir, kvName(n)))
+		_, err := hostfs.Lstat(filepath.Join(dir, kvName(n)))
 		if errors.Is(err, fs.ErrNotExist) {
 			return kvName(n), nil
 		}
@@ -133,26 +134,26 @@ func nextKV(dir string) (string, error) {
 
 // removeOtherKVs removes what interrupted or replaced snapshots have left.
 func removeOtherKVs(dir, keep string) error {
-	names, err := os.ReadDir(dir)
+	names, err := hostfs.ReadDir(dir)
 	if err != nil {
 		return err
 	}
 	for _, e := range names {
 		if isKVName(e.Name()) && e.Name() != keep {
-			err = errors.Join(err, os.RemoveAll(filepath.Join(dir, e.Name())))
+			err = errors.Join(err, hostfs.RemoveAll(filepath.Join(dir, e.Name())))
 		}
 	}
 	return err
 }
 
 // lockDir takes the directory for this process.
-func lockDir(dir string) (*os.File, error) {
+func lockDir(dir string) (hostfs.File, error) {
 	path := filepath.Join(dir, lockName)
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
+	f, err := hostfs.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	if err != nil {
 		return nil, cfs.E("lock "+dir, cfs.KindOf(err), err)
 	}
-	if err := unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
+	if err := hostfs.Flock(f, unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		f.Close()
 		return nil, cfs.Errorf("lock "+dir, cfs.Busy, "in use by another process: %w", err)
 	}

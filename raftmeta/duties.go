@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/mapdelta"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
@@ -47,7 +48,7 @@ type duties struct {
 	mapEncoder mapdelta.Encoder
 	backups    *backupStreams
 	names      *nameindex.Index
-	keyChange  sync.Mutex // held while a data key is added or wrapped
+	keyChange  chanlock.Mutex // held while a data key is added or wrapped
 
 	syncs            atomic.Int32 // calls of syncSessions that are waiting
 	schedulesChanged atomic.Bool  // since maintainVolumes last read them

@@ -3,12 +3,12 @@ package raftmeta
 import (
 	"errors"
 	"log/slog"
-	"os"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -22,7 +22,7 @@ type Node struct {
 	cfg     Config
 	log     *slog.Logger
 	metrics *Metrics
-	lock    *os.File
+	lock    hostfs.File
 	loop    *loop
 	state   state
 	incoming

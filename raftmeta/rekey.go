@@ -2,11 +2,11 @@ package raftmeta
 
 import (
 	"errors"
-	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
@@ -44,12 +44,12 @@ func (n *Node) rekeyState(cur *current) error {
 		return cfs.E("encrypt "+dir, cfs.KindOf(err), err)
 	}
 	if err := kv.Rekey(old, filepath.Join(dir, cur.kv), n.cfg.MasterKeys); err != nil {
-		return errors.Join(err, os.RemoveAll(filepath.Join(dir, cur.kv)))
+		return errors.Join(err, hostfs.RemoveAll(filepath.Join(dir, cur.kv)))
 	}
 	if err := writeCurrent(dir, cur); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(old); err != nil {
+	if err := hostfs.RemoveAll(old); err != nil {
 		return cfs.E("remove "+old, cfs.KindOf(err), err)
 	}
 	n.log.Info("encrypted the metadata", "took", time.Since(start))

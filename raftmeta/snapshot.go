@@ -5,9 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
-	"os"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -16,7 +14,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/wal"
@@ -144,7 +144,7 @@ func (s *stream) send(timeout time.Duration, payload ...[]byte) error {
 
 // incoming is the snapshot that this node is receiving: one at a time.
 type incoming struct {
-	inMu sync.Mutex
+	inMu chanlock.Mutex
 	in   *arrived
 }
 
@@ -164,7 +164,7 @@ type arrived struct {
 }
 
 func (a *arrived) remove() error {
-	return errors.Join(a.store.Close(), os.RemoveAll(filepath.Join(a.dir, a.name)))
+	return errors.Join(a.store.Close(), hostfs.RemoveAll(filepath.Join(a.dir, a.name)))
 }
 
 // discard drops what has been received so far.
@@ -409,7 +409,7 @@ func (l *loop) install(snap *pb.Snapshot) error {
 	if err := n.state.replace(a.store, a.name); err != nil {
 		return err
 	}
-	if err := os.RemoveAll(filepath.Join(n.cfg.Dir, old)); err != nil {
+	if err := hostfs.RemoveAll(filepath.Join(n.cfg.Dir, old)); err != nil {
 		return cfs.E("install snapshot", cfs.KindOf(err), err)
 	}
 	l.conf, l.applied, l.compacted, l.logBytes, l.looked = meta.GetConfState(), a.index, a.index, 0, looked{index: a.index}

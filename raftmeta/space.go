@@ -5,9 +5,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 const (
@@ -43,11 +42,10 @@ type disk struct {
 
 // freeSpace is how many bytes of a directory's disk are free, and how many it has.
 func freeSpace(dir string) (free, total uint64, err error) {
-	var s unix.Statfs_t
-	if err := unix.Statfs(dir, &s); err != nil {
+	if free, total, err = hostfs.Space(dir); err != nil {
 		return 0, 0, cfs.E("statfs "+dir, cfs.KindOf(err), err)
 	}
-	return s.Bavail * uint64(s.Bsize), s.Blocks * uint64(s.Bsize), nil
+	return free, total, nil
 }
 
 // noteSync counts syncs that are too slow; it is called by the loop.

@@ -10,7 +10,6 @@ import (
 	"hash/crc32"
 	"io/fs"
 	"math"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -19,6 +18,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -97,7 +97,7 @@ func (s *standing) decode(b []byte) error {
 // open reads the names that the directory has, and gives this start one.
 func (s *standing) open(dir string) error {
 	path := filepath.Join(dir, replicaName)
-	raw, err := os.ReadFile(path)
+	raw, err := hostfs.ReadFile(path)
 	if err == nil {
 		if err := s.decode(raw); err != nil {
 			return cfs.E("read "+path, cfs.Corrupt, err)

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -41,7 +42,7 @@ type device struct {
 
 	// deleting is held by Reconcile from taking the map to deleting by it. Who has a newer map takes it
 	// once, and what it then finds on the device is not deleted by an older one.
-	deleting    sync.Mutex
+	deleting    chanlock.Mutex
 	reconciling chan struct{} // one token: passes go one after the other
 
 	repaired, damaged, missing, reclaimed atomic.Uint64

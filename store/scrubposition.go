@@ -7,11 +7,11 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"time"
 
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 const (
@@ -53,7 +53,7 @@ func decodeScrubPosition(b []byte) (segment int, ok bool) {
 
 // load sets the position to the stored one, or to zero.
 func (p *scrubPosition) load() {
-	f, err := os.Open(p.path)
+	f, err := hostfs.Open(p.path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return
 	}
@@ -82,8 +82,8 @@ func (p *scrubPosition) save() {
 	}
 	var err error
 	if p.next == 0 {
-		err = os.Remove(p.path)
-	} else if err = os.Mkdir(filepath.Dir(p.path), 0o700); err == nil || errors.Is(err, fs.ErrExist) {
+		err = hostfs.Remove(p.path)
+	} else if err = hostfs.Mkdir(filepath.Dir(p.path), 0o700); err == nil || errors.Is(err, fs.ErrExist) {
 		err = durable.Replace(p.path, encodeScrubPosition(p.next))
 	}
 	if err != nil && (p.next != 0 || !errors.Is(err, fs.ErrNotExist)) {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -192,11 +193,11 @@ func TestTakeRemovesAbandonedFiles(t *testing.T) {
 	defer running.Close()
 	other := must(os.Create(filepath.Join(dir, "other.partial")))
 	must(0, errors.Join(killed.Close(), recent.Close(), other.Close(), os.Chtimes(recent.Name(), old, time.Now().Add(time.Hour))))
-	for _, f := range []*os.File{killed, running, other} {
+	for _, f := range []hostfs.File{killed, running, other} {
 		must(0, os.Chtimes(f.Name(), old, old))
 	}
 	must(Take(t.Context(), (&fakeLeader{}).call, Request{Path: filepath.Join(dir, "b")}))
-	for f, want := range map[*os.File]bool{killed: false, running: true, recent: true, other: true} {
+	for f, want := range map[hostfs.File]bool{killed: false, running: true, recent: true, other: true} {
 		if _, err := os.Stat(f.Name()); (err == nil) != want {
 			t.Errorf("%s: got %v, want it to exist: %t", f.Name(), err, want)
 		}

@@ -6,9 +6,9 @@ import (
 	"io"
 	"io/fs"
 	"math"
-	"os"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 // File is an open backup file. Its header has a valid checksum, but is authenticated only by Read.
@@ -17,21 +17,21 @@ type File struct {
 	Size int64
 
 	op   string
-	file *os.File
+	file hostfs.File
 	raw  []byte // the stored header
 }
 
 // Open opens a backup file and reads its header.
 func Open(path string) (*File, error) {
 	f := &File{op: "backup " + path}
-	info, err := os.Stat(path)
+	info, err := hostfs.Stat(path)
 	if err != nil {
 		return nil, fileError(f.op, err)
 	}
 	if !info.Mode().IsRegular() {
 		return nil, cfs.Errorf(f.op, cfs.Invalid, "not a regular file")
 	}
-	if f.file, err = os.Open(path); err != nil {
+	if f.file, err = hostfs.Open(path); err != nil {
 		return nil, fileError(f.op, err)
 	}
 	h, raw, err := readHeader(f.file)

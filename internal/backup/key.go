@@ -8,10 +8,10 @@ import (
 	"crypto/sha256"
 	"errors"
 	"io/fs"
-	"os"
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
@@ -92,7 +92,7 @@ func (f *File) FindKey(ctx context.Context, masterKeys *masterkey.Ring, keyFile 
 	}
 	if keyFile == "" {
 		keyFile = f.file.Name() + KeySuffix
-		if _, err := os.Stat(keyFile); errors.Is(err, fs.ErrNotExist) {
+		if _, err := hostfs.Stat(keyFile); errors.Is(err, fs.ErrNotExist) {
 			return nil, cfs.Errorf(f.op, cfs.Denied, "%w: it is encrypted with backup key %s, and %s does not exist: pass --key-file",
 				ErrNoKey, f.Fingerprint, keyFile)
 		}

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -59,7 +60,7 @@ type Result struct {
 // the cluster has recorded it as complete. After an error, no file and no record are left.
 func Take(ctx context.Context, call Caller, req Request) (*Result, error) {
 	t := &transfer{Request: req, call: call, op: "backup " + req.Path, key: req.Key}
-	if _, err := os.Lstat(req.Path); err == nil {
+	if _, err := hostfs.Lstat(req.Path); err == nil {
 		return nil, cfs.Errorf(t.op, cfs.Exists, "it already exists, and a backup never replaces a file")
 	} else if !errors.Is(err, fs.ErrNotExist) {
 		return nil, fileError(t.op, err)
@@ -102,7 +103,7 @@ type transfer struct {
 // useDefaultKey loads the default key file, or generates its contents.
 func (t *transfer) useDefaultKey(ctx context.Context) error {
 	path := t.Path + KeySuffix
-	info, err := os.Stat(path)
+	info, err := hostfs.Stat(path)
 	if err == nil {
 		if st, ok := info.Sys().(*syscall.Stat_t); ok && int(st.Uid) != os.Geteuid() {
 			return cfs.Errorf(t.op, cfs.Denied, "%s belongs to another user: remove it, or name it with --key-file", path)
@@ -126,7 +127,7 @@ func (t *transfer) run(ctx context.Context) (*Result, error) {
 	if err != nil {
 		return nil, fileError(t.op, err)
 	}
-	defer os.Remove(temp.Name())
+	defer hostfs.Remove(temp.Name())
 	defer temp.Close() // The lock lasts until the file has its name.
 	if err := t.download(ctx, temp); err != nil {
 		return nil, err
@@ -154,7 +155,7 @@ func (t *transfer) run(ctx context.Context) (*Result, error) {
 }
 
 // download writes the pieces of a new backup to out.
-func (t *transfer) download(ctx context.Context, out *os.File) error {
+func (t *transfer) download(ctx context.Context, out hostfs.File) error {
 	req := &wirepb.Backup{
 		Action: wirepb.Backup_READ, Stream: t.stream, Name: []byte(t.Name[max(0, len(t.Name)-cfs.MaxName):]),
 		Key: t.key.encode(), KeyRequired: t.Key != nil, Scheduled: t.Scheduled, Id: t.After,

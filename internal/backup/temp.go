@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 const (
@@ -21,11 +22,11 @@ const (
 )
 
 // createTemp creates a temporary file, which is locked until it is closed.
-func createTemp(dir string) (*os.File, error) {
-	f, err := os.CreateTemp(dir, tempPattern)
+func createTemp(dir string) (hostfs.File, error) {
+	f, err := hostfs.CreateTemp(dir, tempPattern)
 	if err == nil {
 		// The file system may have no locks.
-		_ = syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB)
+		_ = hostfs.Flock(f, syscall.LOCK_EX|syscall.LOCK_NB)
 	}
 	return f, err
 }
@@ -33,17 +34,17 @@ func createTemp(dir string) (*os.File, error) {
 // RemoveAbandoned removes the temporary files that killed backups have left in dir. It skips those
 // that it cannot remove, which may belong to another user.
 func RemoveAbandoned(dir string) {
-	entries, _ := os.ReadDir(dir) // A backup needs only write access to the directory.
+	entries, _ := hostfs.ReadDir(dir) // A backup needs only write access to the directory.
 	for _, e := range entries {
 		path := filepath.Join(dir, e.Name())
 		if temp, _ := filepath.Match(tempPattern, e.Name()); temp && e.Type().IsRegular() && isAbandoned(path) {
-			_ = os.Remove(path)
+			_ = hostfs.Remove(path)
 		}
 	}
 }
 
 func isAbandoned(path string) bool {
-	f, err := os.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
+	f, err := hostfs.OpenFile(path, os.O_RDONLY|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0)
 	if err != nil {
 		return false
 	}
@@ -52,7 +53,7 @@ func isAbandoned(path string) bool {
 	if err != nil || time.Since(info.ModTime()) < minAbandonedAge {
 		return false
 	}
-	err = syscall.Flock(int(f.Fd()), syscall.LOCK_SH|syscall.LOCK_NB)
+	err = hostfs.Flock(f, syscall.LOCK_SH|syscall.LOCK_NB)
 	return err == nil || !errors.Is(err, syscall.EWOULDBLOCK) && time.Since(info.ModTime()) > locklessAbandonedAge
 }
 
@@ -62,7 +63,7 @@ func createFile(path string, content []byte) error {
 	if err != nil {
 		return err
 	}
-	defer os.Remove(temp.Name())
+	defer hostfs.Remove(temp.Name())
 	_, err = temp.Write(content)
 	if err = errors.Join(err, temp.Sync(), temp.Close()); err != nil {
 		return err
@@ -72,16 +73,16 @@ func createFile(path string, content []byte) error {
 
 // publish durably gives a file a name that must not exist. The caller removes the temporary name.
 func publish(temp, path string) error {
-	if err := os.Link(temp, path); err != nil {
-		if _, err := os.Lstat(path); err == nil {
+	if err := hostfs.Link(temp, path); err != nil {
+		if _, err := hostfs.Lstat(path); err == nil {
 			return syscall.EEXIST
 		}
-		if err := os.Rename(temp, path); err != nil { // The file system may have no hard links.
+		if err := hostfs.Rename(temp, path); err != nil { // The file system may have no hard links.
 			return err
 		}
 	}
 	if err := durable.SyncDir(filepath.Dir(path)); err != nil {
-		return errors.Join(err, os.Remove(path))
+		return errors.Join(err, hostfs.Remove(path))
 	}
 	return nil
 }

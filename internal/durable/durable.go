@@ -3,8 +3,9 @@ package durable
 
 import (
 	"errors"
-	"os"
 	"path/filepath"
+
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 // TempPrefix begins the names that Replace writes under, and that a crash leaves.
@@ -13,7 +14,7 @@ const TempPrefix = ".new-"
 // Replace makes content the file at path, of mode 0600, so that a crash leaves the old or the new, whole.
 // Several processes may do so at once: the last one's stays.
 func Replace(path string, content []byte) error {
-	f, err := os.CreateTemp(filepath.Dir(path), TempPrefix+"*") // mode 0600
+	f, err := hostfs.CreateTemp(filepath.Dir(path), TempPrefix+"*") // mode 0600
 	if err != nil {
 		return err
 	}
@@ -22,17 +23,17 @@ func Replace(path string, content []byte) error {
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
-		err = os.Rename(f.Name(), path)
+		err = hostfs.Rename(f.Name(), path)
 	}
 	if err != nil {
-		return errors.Join(err, os.Remove(f.Name()))
+		return errors.Join(err, hostfs.Remove(f.Name()))
 	}
 	return SyncDir(filepath.Dir(path))
 }
 
 // SyncDir makes the names in a directory durable.
 func SyncDir(dir string) error {
-	d, err := os.Open(dir)
+	d, err := hostfs.Open(dir)
 	if err != nil {
 		return err
 	}

@@ -23,6 +23,7 @@ var rules = []rule{
 	exitsInCommandsOnly,
 	globalsReadOnly,
 	machinePure,
+	hostCallsIndirect,
 }
 
 // Check applies every rule to every package and returns what breaks them, in

@@ -3,13 +3,13 @@ package kv
 import (
 	"bytes"
 	"errors"
-	"os"
 	"path/filepath"
 	"sync"
 
 	"github.com/tidwall/btree"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 type pair struct{ k, v []byte }
@@ -43,10 +43,10 @@ func (m *mem) Flush() error { return nil }
 // Checkpoint writes the pairs to the file "pairs" in dir, each as two lengths and the bytes.
 func (m *mem) Checkpoint(dir string) error {
 	op := "checkpoint " + dir
-	if err := os.Mkdir(dir, 0o700); err != nil {
+	if err := hostfs.Mkdir(dir, 0o700); err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
-	f, err := os.Create(filepath.Join(dir, "pairs"))
+	f, err := hostfs.Create(filepath.Join(dir, "pairs"))
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
-	"os"
 	"path/filepath"
 	"runtime"
 	"sync"
@@ -17,6 +16,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -93,14 +93,14 @@ func OpenPebble(dir string, opt Options) (Store, error) {
 	if _, err := keysFor(dir, opt.Keys); err != nil {
 		return nil, err
 	}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	if err := hostfs.MkdirAll(dir, 0o700); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
 	r := &room{full: make(chan struct{}), tell: func() { opt.OnFull(wrap("write state", dir, unix.ENOSPC)) }}
 	cache := pebble.NewCache(opt.CacheBytes)
 	defer cache.Unref()
 	o := pebbleOptions(quiet{opt.Logger, dir})
-	o.Cache, o.FS = cache, bufferedTables{withKeys(r.fs(), opt.Keys)}
+	o.Cache, o.FS = cache, bufferedTables{withKeys(r.fs(dir), opt.Keys)}
 	var db *pebble.DB
 	err := r.try(func() (err error) { db, err = pebble.Open(dir, o); return err })
 	if err != nil {

@@ -10,13 +10,14 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
 // KeyOf returns the fingerprint of the master key that encrypts the store in dir. It is zero if
 // the store is in plain text or does not exist.
 func KeyOf(dir string) (masterkey.Fingerprint, error) {
-	entries, err := os.ReadDir(dir)
+	entries, err := hostfs.ReadDir(dir)
 	if err != nil && !errors.Is(err, os.ErrNotExist) {
 		return masterkey.Fingerprint{}, cfs.E("read "+dir, cfs.KindOf(err), err)
 	}
@@ -40,7 +41,7 @@ func KeyOf(dir string) (masterkey.Fingerprint, error) {
 }
 
 func peekFileHeader(path string) (*fileHeader, error) {
-	f, err := os.Open(path)
+	f, err := hostfs.Open(path)
 	if err != nil {
 		return nil, err
 	}
@@ -67,11 +68,11 @@ func Rekey(src, dst string, keys *masterkey.Ring) error {
 	if err != nil {
 		return err
 	}
-	names, err := vfs.Default.List(src)
+	names, err := fileSystemOf(src).List(src)
 	if err == nil {
-		err = os.Mkdir(dst, 0o700)
+		err = hostfs.Mkdir(dst, 0o700)
 	}
-	from, to := withKeys(vfs.Default, srcKeys), withKeys(vfs.Default, keys)
+	from, to := withKeys(fileSystemOf(src), srcKeys), withKeys(fileSystemOf(dst), keys)
 	for _, name := range names {
 		if err == nil {
 			err = vfs.CopyAcrossFS(from, filepath.Join(src, name), to, filepath.Join(dst, name))

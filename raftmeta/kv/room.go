@@ -5,6 +5,8 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 // room stands between Pebble and a disk that has none. Pebble would try again for ever, while
@@ -17,12 +19,20 @@ type room struct {
 }
 
 // fs is the disk as Pebble sees it.
-func (r *room) fs() vfs.FS {
-	return unlocked{vfs.OnDiskFull(vfs.Default, func() {
+func (r *room) fs(dir string) vfs.FS {
+	return unlocked{vfs.OnDiskFull(fileSystemOf(dir), func() {
 		close(r.full)
 		r.tell()
 		select {}
 	})}
+}
+
+// fileSystemOf returns the file system that holds dir: the operating system's, or a simulated one.
+func fileSystemOf(dir string) vfs.FS {
+	if m, ok := hostfs.Mounted(dir).(interface{ Pebble() vfs.FS }); ok {
+		return m.Pebble()
+	}
+	return vfs.Default
 }
 
 // unlocked leaves locking to the owner of the directory above, since what is left behind would hold its lock.

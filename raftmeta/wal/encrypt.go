@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
@@ -81,7 +82,7 @@ func (l *Log) rekey() error {
 }
 
 func (l *Log) rekeySegment(s *segment, key *masterkey.Key) error {
-	old, err := os.ReadFile(s.path)
+	old, err := hostfs.ReadFile(s.path)
 	if err != nil {
 		return err
 	}
@@ -115,7 +116,7 @@ func replaceSegment(path string, b []byte, size int64) error {
 	if err := zeroFile(tmp, size); err != nil {
 		return err
 	}
-	f, err := os.OpenFile(tmp, os.O_WRONLY, 0)
+	f, err := hostfs.OpenFile(tmp, os.O_WRONLY, 0)
 	if err != nil {
 		return err
 	}
@@ -123,7 +124,7 @@ func replaceSegment(path string, b []byte, size int64) error {
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	if err := os.Rename(tmp, path); err != nil {
+	if err := hostfs.Rename(tmp, path); err != nil {
 		return err
 	}
 	return durable.SyncDir(dir)

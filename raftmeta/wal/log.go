@@ -3,14 +3,13 @@ package wal
 import (
 	"errors"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
-	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
@@ -36,9 +35,9 @@ type Options struct {
 type Log struct {
 	dir  string
 	opt  Options
-	segs []*segment // oldest first; the last is written to
-	f    *os.File   // of the last segment
-	off  int        // where the next record goes
+	segs []*segment  // oldest first; the last is written to
+	f    hostfs.File // of the last segment
+	off  int         // where the next record goes
 	// durable is the offset in the last segment below which all is synced.
 	durable int
 	remnant bool // while opening: bytes lie behind off that must be wiped
@@ -161,7 +160,7 @@ func (l *Log) write() error {
 
 func (l *Log) sync() error {
 	start := time.Now()
-	if err := unix.Fdatasync(int(l.f.Fd())); err != nil {
+	if err := hostfs.SyncData(l.f); err != nil {
 		return err
 	}
 	if l.opt.SyncDelay != nil {
@@ -196,7 +195,7 @@ func (l *Log) takeSpare(n int64) (string, error) {
 			err = zeroFile(path+".tmp", l.opt.SegmentBytes)
 		}
 		if err == nil {
-			err = os.Rename(path+".tmp", path)
+			err = hostfs.Rename(path+".tmp", path)
 		}
 		if err != nil {
 			return "", err
@@ -292,7 +291,7 @@ func (l *Log) Close() error {
 	err = errors.Join(err, l.f.Close())
 	l.f = nil
 	for _, s := range l.retained {
-		_ = os.Remove(s.path) // Open tries again.
+		_ = hostfs.Remove(s.path) // Open tries again.
 	}
 	l.retained, l.retainedBytes, l.spans = nil, 0, nil
 	if l.err == nil {

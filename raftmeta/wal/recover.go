@@ -10,10 +10,10 @@ import (
 	"strings"
 
 	pb "go.etcd.io/raft/v3/raftpb"
-	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 // Recovered is what a log held when it was opened.
@@ -33,7 +33,7 @@ func Open(dir string, opt Options) (*Log, *Recovered, error) {
 	if opt.SegmentBytes < MinSegmentBytes || len(opt.ClusterID) > maxClusterID {
 		return nil, nil, cfs.Errorf("open raft log "+dir, cfs.Usage, "invalid segment size %d or cluster ID length %d", opt.SegmentBytes, len(opt.ClusterID))
 	}
-	err := os.MkdirAll(dir, 0o700)
+	err := hostfs.MkdirAll(dir, 0o700)
 	if err == nil {
 		err = durable.SyncDir(filepath.Dir(dir)) // dir itself may be new
 	}
@@ -76,7 +76,7 @@ func Open(dir string, opt Options) (*Log, *Recovered, error) {
 // listSegments returns the sequences in dir, ascending, and removes the spare
 // and the retained segments.
 func listSegments(dir string) ([]uint64, error) {
-	names, err := os.ReadDir(dir)
+	names, err := hostfs.ReadDir(dir)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +85,7 @@ func listSegments(dir string) ([]uint64, error) {
 		if seq, ok := parseSegName(n.Name()); ok {
 			seqs = append(seqs, seq)
 		} else if n.Name() == spareName || n.Name() == spareName+".tmp" || strings.HasSuffix(n.Name(), segSuffix+retainedSuffix) {
-			if err := os.Remove(filepath.Join(dir, n.Name())); err != nil {
+			if err := hostfs.Remove(filepath.Join(dir, n.Name())); err != nil {
 				return nil, err
 			}
 		}
@@ -97,7 +97,7 @@ func listSegments(dir string) ([]uint64, error) {
 // readSegment replays one segment. Only the last may end without its closing record.
 func (l *Log) readSegment(seq uint64, isLast bool, r *replay) error {
 	path := filepath.Join(l.dir, segName(seq))
-	b, err := os.ReadFile(path)
+	b, err := hostfs.ReadFile(path)
 	if err != nil {
 		return cfs.E("read raft log "+path, cfs.KindOf(err), err)
 	}
@@ -178,7 +178,7 @@ func (p *place) laterRecord(seg []byte, off int) (at int, ok bool) {
 // record written later.
 func (l *Log) reopen() error {
 	s := l.last()
-	f, err := os.OpenFile(s.path, os.O_RDWR, 0)
+	f, err := hostfs.OpenFile(s.path, os.O_RDWR, 0)
 	if err != nil {
 		return err
 	}
@@ -187,7 +187,7 @@ func (l *Log) reopen() error {
 		_, err = f.WriteAt(zeros[:min(int64(len(zeros)), s.bytes-off)], off)
 	}
 	if err == nil {
-		err = unix.Fdatasync(int(f.Fd()))
+		err = hostfs.SyncData(f)
 	}
 	if err != nil {
 		return errors.Join(err, f.Close())

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 const (
@@ -62,7 +63,7 @@ func (l *Log) Retire(mark *Mark) error {
 	}
 	for len(l.segs) > 1 && l.segs[0].maxIndex <= mark.Index {
 		s := l.segs[0]
-		if err := os.Rename(s.path, s.path+retainedSuffix); err != nil {
+		if err := hostfs.Rename(s.path, s.path+retainedSuffix); err != nil {
 			return l.failTruncate(s, err)
 		}
 		s.path += retainedSuffix
@@ -92,12 +93,12 @@ func (l *Log) releaseOldest() {
 	l.spans = l.spans[sort.Search(len(l.spans), func(i int) bool { return l.spans[i].seg.seq > s.seq }):]
 	var err error
 	if l.spare == nil && !l.haveIt && s.bytes == l.opt.SegmentBytes {
-		err = os.Rename(s.path, filepath.Join(l.dir, spareName))
+		err = hostfs.Rename(s.path, filepath.Join(l.dir, spareName))
 		if l.haveIt = err == nil; l.haveIt { // With a new header, its old name would mean damage.
 			err = durable.SyncDir(l.dir)
 		}
 	} else {
-		err = os.Remove(s.path)
+		err = hostfs.Remove(s.path)
 	}
 	if err != nil && !errors.Is(err, os.ErrNotExist) { // An administrator may delete retained files.
 		_ = l.failTruncate(s, err)
@@ -179,7 +180,7 @@ func (l *Log) readSpan(s span) ([]*pb.Entry, error) {
 }
 
 func (s *span) read() ([]*pb.Entry, error) {
-	f, err := os.Open(s.seg.path)
+	f, err := hostfs.Open(s.seg.path)
 	if err != nil {
 		return nil, err
 	}

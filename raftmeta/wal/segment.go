@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
@@ -114,7 +115,7 @@ const zeroWriteBytes = 16 << 10
 // zeroFile makes a file of n zero bytes, written and synced: an append that
 // neither extends a file nor allocates blocks is a third cheaper to sync.
 func zeroFile(path string, n int64) error {
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
+	f, err := hostfs.OpenFile(path, os.O_CREATE|os.O_TRUNC|os.O_WRONLY, 0o600)
 	if err != nil {
 		return err
 	}
@@ -127,9 +128,9 @@ func zeroFile(path string, n int64) error {
 
 // newSegment turns the spare file into a segment and opens it. It renames the file only after the
 // header is durable, so every segment has a complete header.
-func newSegment(dir, spare string, p place, clusterID string, node cfs.NodeID) (*segment, *os.File, error) {
+func newSegment(dir, spare string, p place, clusterID string, node cfs.NodeID) (*segment, hostfs.File, error) {
 	s := &segment{place: p, path: filepath.Join(dir, segName(p.seq))}
-	f, err := os.OpenFile(spare, os.O_RDWR, 0)
+	f, err := hostfs.OpenFile(spare, os.O_RDWR, 0)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -142,7 +143,7 @@ func newSegment(dir, spare string, p place, clusterID string, node cfs.NodeID) (
 		err = f.Sync()
 	}
 	if err == nil {
-		err = os.Rename(spare, s.path)
+		err = hostfs.Rename(spare, s.path)
 	}
 	if err == nil {
 		err = durable.SyncDir(dir)

@@ -6,6 +6,8 @@ import (
 	"crypto/tls"
 	"net"
 	"sync"
+
+	"github.com/claudefs/claudefs/internal/chanlock"
 )
 
 // BatchBytes is the most ciphertext that a Conn passes on in one system call or gRPC message. A
@@ -71,7 +73,7 @@ type batcher struct {
 	stream  *Stream       // Conn, if it is a Stream
 	reader  *bufio.Reader // of Conn, if it is a socket
 
-	mu  sync.Mutex // The reader writes too, if TLS must send an alert.
+	mu  chanlock.Mutex // The reader writes too, if TLS must send an alert.
 	buf *[]byte
 }
 
