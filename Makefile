@@ -39,6 +39,8 @@ PLAIN_DIRS += deploy/internal/local deploy/internal/providertest deploy/internal
 # So does the EC2 SDK.
 PLAIN_DIRS += cmd/cfs-dev deploy test/dev $(addprefix deploy/internal/,topology aws aws/pricelist cloudinit machinetest sshhost)
 # Without cgo the list lacks cmd/cfs-query, which mgmt/internal/query tests as a program.
+HARNESS_DIRS := $(patsubst %/main_test.go,%,$(shell grep -l harness.Main test/*/main_test.go))
+PLAIN_DIRS += $(HARNESS_DIRS) test/internal/harness
 ALL_PKGS    = $(eval ALL_PKGS := $(patsubst $(shell $(GO) list -m)/%,./%,$(shell CGO_ENABLED=0 $(GO) list ./...)))$(ALL_PKGS)
 PLAIN_PKGS  = $(addprefix ./,$(PLAIN_DIRS))
 RACE_PKGS   = $(filter-out $(PLAIN_PKGS),$(ALL_PKGS))
@@ -188,12 +190,12 @@ churn: ## simulate 2,000 outages and 100 replaced devices against the placement 
 .PHONY: takeovers
 takeovers: deps ## replace a mount's daemon 100 times under fsx and a lock holder, with and without passthrough (as root)
 	@echo "== takeovers"
-	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestTakeoverUnderLoad$$' -args -takeover.count 100
+	cd test/mount && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestTakeoverUnderLoad$$' -args -takeover.count 100
 
 .PHONY: scale-clients
 scale-clients: deps ## run 2,000 library clients through a change of leader, and report their cost to the leader (as root)
 	@echo "== 2,000 clients"
-	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 15m -run '^TestScaleClients$$' -args -scale.clients 2000
+	cd test/faults && CGO_ENABLED=0 $(TEST) -v -timeout 15m -run '^TestScaleClients$$' -args -scale.clients 2000
 
 .PHONY: scale-namespace
 scale-namespace: deps build ## compare lookups among 10,000,000 inodes with an empty namespace (needs an idle machine with 23 GiB of memory)
@@ -215,13 +217,13 @@ dev-chaos: deps build ## run the chaos suite on a local cluster: CHAOS_RUNS runs
 smbtorture: ## run Samba's smbtorture on a mount with the module, and compare with a local directory (as root)
 	@hack/deps.sh smbtorture
 	@echo "== smbtorture"
-	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestSMBTorture$$' -args -smb.torture
+	cd test/smb && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestSMBTorture$$' -args -smb.torture
 
 .PHONY: smb-client
 smb-client: deps-vm ## test the CIFS client of Linux against the Samba module, in a virtual machine (as root)
 	@hack/deps.sh smb
 	@echo "== the CIFS client of Linux"
-	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 20m -run '^TestSMBLinuxClient$$' -args -smb.kernel $(firstword $(CFS_VM_KERNELS) 6.1)
+	cd test/smb && CGO_ENABLED=0 $(TEST) -v -timeout 20m -run '^TestSMBLinuxClient$$' -args -smb.kernel $(firstword $(CFS_VM_KERNELS) 6.1)
 
 .PHONY: s3-suite
 s3-suite: ## run versitygw's test suite against the S3 gateway
@@ -233,7 +235,7 @@ s3-clients: deps ## run awscli, boto3 and rclone from conda-forge against the S3
 	@echo "== S3 clients"
 	@command -v micromamba >/dev/null || { echo "skipped: micromamba is not installed, and Debian's clients are too old"; exit 0; }; \
 	  [[ -x bin/s3-clients/bin/rclone ]] || micromamba create -q -y -p "$(CURDIR)/bin/s3-clients" --override-channels -c conda-forge awscli boto3 rclone; \
-	  cd test && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestS3Clients$$' -args -s3.clients "$(CURDIR)/bin/s3-clients/bin"
+	  cd test/s3 && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestS3Clients$$' -args -s3.clients "$(CURDIR)/bin/s3-clients/bin"
 
 .PHONY: aws-test
 aws-test: deps build smb ## test cfs-dev's AWS provider against moto, cloud-init, sshd and systemd (as root; moto needs micromamba)
@@ -251,7 +253,7 @@ install-test: deps smb ## test the packages, go install, and the commands of the
 faults: deps deps-browser ## the whole-cluster tests that make test skips
 	@hack/deps.sh smb
 	@echo "== clusters under faults and upgrades"
-	CGO_ENABLED=0 $(TEST) -timeout 60m -run '$(LONG_TESTS)' ./test -args $(if $(filter short,$(ACCEPTANCE)),-stress.time 10s -fsx.ops 750,-stress.time 2m -chaos.time 20s)
+	CGO_ENABLED=0 $(TEST) -timeout 60m -run '$(LONG_TESTS)' -p 1 $(HARNESS_DIRS:%=./%) -args $(if $(filter short,$(ACCEPTANCE)),-stress.time 10s -fsx.ops 750,-stress.time 2m -chaos.time 20s)
 	CGO_ENABLED=0 $(TEST) -timeout 60m -p 1 -run '$(LONG_TESTS)' ./test/linear ./fuse
 
 .PHONY: log
@@ -278,32 +280,33 @@ soak: deps build ## long runs: device log crashes (SEEDS), the namespace model (
 	@echo "== linearizability"
 	cd test/linear && CGO_ENABLED=0 $(TEST) -timeout 240m -args -linear.time $(SOAK) -linear.runs $(RUNS)
 	@echo "== clusters under faults"
-	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '$(CHAOS_TESTS)' -args -chaos.time $(CHAOS)
+	CGO_ENABLED=0 $(TEST) -timeout 120m -p 1 -run '$(CHAOS_TESTS)' ./test/faults ./test/sites -args -chaos.time $(CHAOS)
 	@$(MAKE) dev-chaos
 	@$(MAKE) fsx FSX_OPS=$(SOAK_FSX_OPS)
 	@echo "== fsx on two sites"
 	@$(MAKE) smb && hack/deps.sh smb
 	cd test/dev && CGO_ENABLED=0 $(TEST) -v -timeout 0 -run '^TestFSXSoak$$' -args -dev.bin "$(CURDIR)/bin" -dev.fsx-time $(SOAK_FSX_TIME)
 	@echo "== random system calls, compared with a local disk"
-	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestLikeALocalDisk$$' -args -local.calls $(CALLS) -chaos.time 60m
+	cd test/posix && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestLikeALocalDisk$$' -args -local.calls $(CALLS) -chaos.time 60m
 	@echo "== two mounts on the same names"
-	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^Test(MountsAreCoherent|TwoMountsInOnePlace)$$' -args -coherence.all -stress.time $(STRESS)
+	cd test/posix && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestMountsAreCoherent$$' -args -coherence.all
+	cd test/faults && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestTwoMountsInOnePlace$$' -args -stress.time $(STRESS)
 	@echo "== mount memory usage"
-	cd test && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestMemoryOfAMount$$' -args -tree.files $(TREE_FILES) -chaos.time 30m
+	cd test/mount && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestMemoryOfAMount$$' -args -tree.files $(TREE_FILES) -chaos.time 30m
 	@echo "== NFS gateway memory usage"
-	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 120m -run '^TestNFSWalkMemory$$' -args -tree.files $(TREE_FILES)
+	cd test/nfs && CGO_ENABLED=0 $(TEST) -v -timeout 120m -run '^TestNFSWalkMemory$$' -args -tree.files $(TREE_FILES)
 	@echo "== large directories"
-	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 120m -run '^TestLargeDirectory$$' -args -dir.files 100000,$(TREE_FILES) -chaos.time 60m
+	cd test/mount && CGO_ENABLED=0 $(TEST) -v -timeout 120m -run '^TestLargeDirectory$$' -args -dir.files 100000,$(TREE_FILES) -chaos.time 60m
 	@$(MAKE) fuzz FUZZCOUNT=100000
 
 .PHONY: fsx
 fsx: deps ## run FSX_OPS random operations on a file, through one and two mounts, over both transports (as root)
 	@echo "== random operations on a file, through one and two mounts"
-	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 24h -run '^TestFSX$$' -args -fsx.ops $(FSX_OPS) -chaos.time 12h
+	cd test/posix && CGO_ENABLED=0 $(TEST) -v -timeout 24h -run '^TestFSX$$' -args -fsx.ops $(FSX_OPS) -chaos.time 12h
 
 .PHONY: posix
 posix: deps ## run go-fuse's posixtest, fio --verify and this project's POSIX tests over both transports (as root)
-	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 12m -run '^Test(Posix|FioVerify|Semantics|LikeALocalDisk)$$'
+	cd test/posix && CGO_ENABLED=0 $(TEST) -v -timeout 12m -run '^Test(Posix|FioVerify|Semantics|LikeALocalDisk)$$'
 
 .PHONY: pjdfstest
 pjdfstest: deps build ## run pjdfstest from the source directory PJDFSTEST, over both transports (as root)
@@ -323,7 +326,7 @@ xfstests: deps build ## run xfstests, built in the directory XFSTESTS, on two mo
 
 .PHONY: connectathon
 connectathon: deps deps-vm ## run Connectathon, built in the directory CTHON, over NFSv3, NFSv4.1 and pNFS in a virtual machine (as root)
-	cd test && CGO_ENABLED=0 $(TEST) -v -timeout 60m -run '^TestNFSLinuxClient$$' -args -nfs.kernel $(firstword $(CFS_VM_KERNELS) 6.1) \
+	cd test/nfs && CGO_ENABLED=0 $(TEST) -v -timeout 60m -run '^TestNFSLinuxClient$$' -args -nfs.kernel $(firstword $(CFS_VM_KERNELS) 6.1) \
 	  -nfs.cthon "$(abspath $(or $(CTHON),$(error connectathon: set CTHON to the directory of the suite)))"
 
 .PHONY: programs

@@ -60,7 +60,7 @@ if [[ ${1:-} == guest ]]; then
     umount /run/vm/nvme || true # the failure to mount it has been told
   }
   posix_suite() {
-    CLAUDEFS_TEST_BINARY=$bin/cfs run "two mounts" tests test test.test -test.run '^TestKernelSemantics$'
+    CLAUDEFS_TEST_BINARY=$bin/cfs run "two mounts" tests test/posix posix.test -test.run '^TestKernelSemantics$'
   }
   uname -sr
   for suite in "${@:2}"; do
@@ -88,8 +88,8 @@ for series in "${kernels[@]}"; do
 done
 mkdir -p "$bin"
 clusters=$posix$nfs
-for package in ${nvme:+nvme iopath} ${clusters:+test}; do
-  CGO_ENABLED=0 go test -vet=off -c -ldflags='-s -w' -o "$bin/$package.test" "./$package"
+for package in ${nvme:+nvme iopath} ${posix:+test/posix} ${nfs:+test/nfs}; do
+  CGO_ENABLED=0 go test -vet=off -c -ldflags='-s -w' -o "$bin/${package##*/}.test" "./$package"
 done
 [[ -z $clusters ]] || CGO_ENABLED=0 go build -ldflags='-s -w' -o "$bin/cfs" ./cmd/cfs
 
@@ -104,7 +104,7 @@ for series in ${posix:+"${kernels[@]}"}; do
 done
 if [[ -n $nfs ]]; then
   echo "== the NFS client of Linux ${kernels[0]}"
-  (cd test && CFS_NO_CONFIG=1 CLAUDEFS_TEST_BINARY=$bin/cfs "$bin/test.test" -test.v -test.run '^TestNFSLinuxClient$' -nfs.kernel "${kernels[0]}") |
+  (cd test/nfs && CFS_NO_CONFIG=1 CLAUDEFS_TEST_BINARY=$bin/cfs "$bin/nfs.test" -test.v -test.run '^TestNFSLinuxClient$' -nfs.kernel "${kernels[0]}") |
     grep -vE '^ *=== |--- PASS: .*/.*/' || status=$?
 fi
 exit $status

@@ -11,6 +11,9 @@ import (
 // globalsReadOnly holds that package-level variables are errors, tables, embeds
 // and compile-time checks, and that nobody writes to them.
 func globalsReadOnly(p *Package) []Violation {
+	if p.testDriver() {
+		return nil
+	}
 	var found []Violation
 	for _, f := range p.code() {
 		for _, decl := range f.AST.Decls {

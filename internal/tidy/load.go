@@ -137,6 +137,10 @@ func (p *Package) code() []*File {
 // command reports that the package is a main of cmd/.
 func (p *Package) command() bool { return within(p.Dir, "cmd") }
 
+// testDriver reports whether the package does the work of a TestMain or runs tests. Like a test,
+// it may have flags and process-wide state.
+func (p *Package) testDriver() bool { return within(p.Dir, "test/internal") }
+
 // at makes a violation at a position of one of the package's files.
 func (p *Package) at(pos token.Pos, rule, format string, args ...any) Violation {
 	where := p.Fset.Position(pos)

@@ -51,7 +51,7 @@ func noRegistration(p *Package) []Violation {
 // exitsInCommandsOnly holds that a library neither parses flags nor ends the
 // process nor writes to the global log.
 func exitsInCommandsOnly(p *Package) []Violation {
-	if p.command() {
+	if p.command() || p.testDriver() {
 		return nil
 	}
 	var found []Violation

@@ -1,4 +1,4 @@
-// Drives Chromium for TestDashboard in test/dashboard_test.go, which owns the cluster.
+// Drives Chromium for TestDashboard in test/admin/dashboard_test.go, which owns the cluster.
 //
 //   jiti test/browser.ts CHROMIUM SCREENSHOT-DIRECTORY
 //

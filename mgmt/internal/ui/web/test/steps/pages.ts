@@ -1,4 +1,4 @@
-// Steps that use each page. test/dashboard_test.go creates the files that they expect.
+// Steps that use each page. test/admin/dashboard_test.go creates the files that they expect.
 
 import assert from "node:assert/strict";
 import { readFile } from "node:fs/promises";

@@ -1,0 +1,2 @@
+// Package admin tests administration: membership, recovery, backups, snapshots, TLS and monitoring.
+package admin

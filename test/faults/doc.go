@@ -1,0 +1,2 @@
+// Package faults tests clusters under crashes, partitions, corruption and full devices.
+package faults

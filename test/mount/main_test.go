@@ -1,0 +1,23 @@
+package mount
+
+import (
+	"fmt"
+	"os"
+	"testing"
+
+	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/test/internal/harness"
+)
+
+var must = posixcheck.Must
+
+func TestMain(m *testing.M) {
+	if path := os.Getenv(lockerEnv); path != "" {
+		if err := runLocker(path); err != nil {
+			fmt.Fprintln(os.Stderr, "locker:", err)
+			os.Exit(1)
+		}
+		os.Exit(0)
+	}
+	harness.Main(m)
+}

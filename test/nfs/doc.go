@@ -1,0 +1,2 @@
+// Package nfs tests the NFS gateway on a cluster of processes.
+package nfs

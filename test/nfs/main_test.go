@@ -1,0 +1,14 @@
+package nfs
+
+import (
+	"testing"
+
+	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/test/internal/harness"
+)
+
+var must = posixcheck.Must
+
+func TestMain(m *testing.M) {
+	harness.Main(m)
+}

@@ -1,0 +1,2 @@
+// Package posix tests POSIX semantics and cache coherence on kernel mounts.
+package posix

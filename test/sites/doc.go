@@ -1,0 +1,2 @@
+// Package sites tests replication between two sites.
+package sites

@@ -1,0 +1,2 @@
+// Package smb tests the Samba module in a real smbd.
+package smb

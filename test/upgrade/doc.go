@@ -1,0 +1,2 @@
+// Package upgrade tests upgrades of clusters that released binaries created.
+package upgrade
