@@ -42,7 +42,7 @@ type driver struct {
 	kinds  []string
 	plan   plan
 	client provider.Host
-	sites  []*nemesis
+	sites  []*injector
 }
 
 // Run runs the suite. It is a suite.Func.
@@ -131,9 +131,8 @@ func (d *driver) connect(ctx context.Context) (err error) {
 		return fmt.Errorf("read /etc/hosts on %s: %w", clientName, err)
 	}
 	addrs := parseHosts(table)
-	for i, site := range topology.Sites {
-		n := newNemesis(site, d.Options.Seed, uint64(i), d.Log)
-		n.clientAddr, n.conduitAddr = addrs[clientName], addrs[conduitName]
+	for _, site := range topology.Sites {
+		n := &injector{site: site, clientAddr: addrs[clientName], conduitAddr: addrs[conduitName], log: d.Log}
 		for _, node := range d.Topology.Servers(site) {
 			h, err := d.Host(ctx, node.Name)
 			if err != nil {
@@ -215,10 +214,9 @@ func (d *driver) work(ctx context.Context) ([]siteResult, error) {
 
 func (d *driver) injectFaults(ctx context.Context) error {
 	logf(d.Log, "injecting faults for %v: %s", d.limit, strings.Join(d.kinds, ", "))
-	end := time.Now().Add(d.limit)
 	group, ctx := errgroup.WithContext(ctx)
-	for _, n := range d.sites {
-		group.Go(func() error { return n.run(ctx, d.kinds, end) })
+	for i, n := range d.sites {
+		group.Go(func() error { return n.run(ctx, d.kinds, d.Options.Seed+uint64(i), d.limit) })
 	}
 	return group.Wait()
 }

@@ -2,8 +2,10 @@ package chaos
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net/netip"
 	"os"
 	"path/filepath"
@@ -17,6 +19,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/providertest"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/verify/nemesis"
 )
 
 // TestMain lets the test binary stand in for "cfs-dev helper local".
@@ -34,26 +37,15 @@ func must(t *testing.T, err error) {
 	}
 }
 
-func TestSchedule(t *testing.T) {
-	schedule := func(seed uint64) (faults []fault) {
-		n := newNemesis(topology.SiteA, seed, 0, io.Discard)
-		n.servers = make([]*server, 3)
-		for range len(faultKinds) * len(partitionShapes) {
-			faults = append(faults, n.next(faultKinds))
-		}
-		return faults
+func TestEveryTargetIsChosen(t *testing.T) {
+	n, rng := &injector{servers: make([]*server, 3)}, rand.New(rand.NewPCG(1, 0))
+	shapes, victims := map[string]bool{}, map[int]bool{}
+	for _, kind := range slices.Repeat(faultKinds, len(partitionShapes)) {
+		at := n.choose(kind, rng)
+		shapes[kind+at.shape], victims[at.victim] = true, true
 	}
-	faults := schedule(1)
-	if !slices.Equal(faults, schedule(1)) || slices.Equal(faults, schedule(2)) {
-		t.Error("the seed does not determine the faults")
-	}
-	seen, victims := map[string]int{}, map[int]bool{}
-	for _, f := range faults {
-		seen[f.kind+f.shape]++
-		victims[f.victim] = true
-	}
-	if len(seen) != 2+len(partitionShapes) || seen[kill] != seen[pause] || len(victims) != 3 {
-		t.Errorf("got the faults %v on the servers %v, want all of both", seen, victims)
+	if len(shapes) != 2+len(partitionShapes) || len(victims) != 3 {
+		t.Errorf("got the faults %v on the servers %v, want all of both", shapes, victims)
 	}
 }
 
@@ -64,8 +56,8 @@ func TestParseHosts(t *testing.T) {
 	}
 }
 
-// newSite returns a nemesis for three local hosts, whose servers only sleep.
-func newSite(t *testing.T) *nemesis {
+// newSite returns an injector for three local hosts, whose servers only sleep.
+func newSite(t *testing.T) *injector {
 	if os.Geteuid() != 0 {
 		t.Skip("namespaces need root")
 	}
@@ -80,7 +72,7 @@ func newSite(t *testing.T) *nemesis {
 	must(t, err)
 	t.Cleanup(func() { must(t, p.Remove(context.Background())) })
 	must(t, p.Prepare(ctx, func(string) {}))
-	n := newNemesis(topology.SiteA, 1, 0, io.Discard)
+	n := &injector{site: topology.SiteA, log: io.Discard}
 	n.clientAddr, n.conduitAddr = netip.MustParseAddr("10.77.9.1"), netip.MustParseAddr("10.77.9.2")
 	for _, name := range []string{"one", "two", "three"} {
 		inst, err := p.Create(ctx, topology.Node{Name: name})
@@ -96,7 +88,7 @@ func newSite(t *testing.T) *nemesis {
 
 // blocked returns a digit for each other server, the clients and the conduit: 1 if the firewall
 // of s drops a packet to it.
-func blocked(t *testing.T, n *nemesis, s *server) string {
+func blocked(t *testing.T, n *injector, s *server) string {
 	args := []string{`socket(S, AF_INET, SOCK_DGRAM, 0); print send(S, "x", 0, sockaddr_in(9, inet_aton($_))) ? 0 : 1 for @ARGV`}
 	for _, other := range n.servers {
 		if other != s {
@@ -124,40 +116,48 @@ func TestFaults(t *testing.T) {
 	})
 }
 
-func testPartitions(t *testing.T, n *nemesis) {
-	const leader = 2
+func testPartitions(t *testing.T, n *injector) {
+	n.leader = 2
 	victim := n.servers[0]
 	for shape, want := range map[string]string{fromPeers: "1100", fromAll: "1111", fromOne: "0100", fromConduit: "0001", inbound: "0000"} {
-		var during string
-		dropped, err := n.partition(t.Context(), fault{shape: shape}, leader, func() { during = blocked(t, n, victim) })
-		must(t, err)
+		n.injected = nil
+		must(t, n.inject(t.Context(), partition, target{shape: shape}))
+		during := blocked(t, n, victim)
+		must(t, n.heal(t.Context(), partition, target{shape: shape}))
+		dropped := len(n.injected) == 1
 		if after := blocked(t, n, victim); during != want || after != "0000" || !dropped && shape != inbound {
 			t.Errorf("%s: blocked %s, then %s; want %s; dropped a packet: %v", shape, during, after, want, dropped)
 		}
 	}
-	_, err := n.partition(t.Context(), fault{shape: inbound}, leader, func() {
-		providertest.Await(t, "a dropped packet", func() bool {
-			blocked(t, n, n.servers[1])
-			return droppedPackets.MatchString(providertest.Shell(t, victim, "nft list ruleset"))
-		})
+	must(t, n.inject(t.Context(), partition, target{shape: inbound}))
+	providertest.Await(t, "a dropped packet", func() bool {
+		blocked(t, n, n.servers[1])
+		return droppedPackets.MatchString(providertest.Shell(t, victim, "nft list ruleset"))
 	})
-	must(t, err)
+	must(t, n.heal(t.Context(), partition, target{shape: inbound}))
 }
 
 // testInterrupt checks that every fault ends although its context has been cancelled.
-func testInterrupt(t *testing.T, n *nemesis) {
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
+func testInterrupt(t *testing.T, n *injector) {
 	s := n.servers[0]
 	before := s.pid
+	// Every fault hits s, because both entries refer to it.
+	n = &injector{site: n.site, servers: []*server{s, s}, clientAddr: n.clientAddr, conduitAddr: n.conduitAddr, log: n.log}
 	for _, kind := range faultKinds {
-		must(t, n.inject(ctx, fault{kind: kind, shape: map[string]string{partition: fromConduit}[kind], length: time.Hour}, 0))
+		ctx, cancel := context.WithCancel(t.Context())
+		_, err := nemesis.Schedule{
+			Faults: []nemesis.Fault{n.fault(kind)}, Duration: time.Hour, Length: nemesis.Range{Min: time.Hour},
+			Before: func(context.Context) error { cancel(); return nil },
+		}.Run(ctx)
+		if !errors.Is(err, context.Canceled) {
+			t.Errorf("the interrupted %s returned %v", kind, err)
+		}
 		state := providertest.Shell(t, s, `nft list ruleset; cut -d' ' -f3 "/proc/$1/stat"`, fmt.Sprint(s.pid))
 		if len(state) != 1 || state == "T" {
 			t.Errorf("after a %s, the rules and the server's state are %q", kind, state)
 		}
 	}
-	// No packet went to the conduit, so the partition does not count.
+	// No packet was sent, so the partition does not count.
 	if want := []injection{{pause, n.site}, {kill, n.site}}; !slices.Equal(n.injected, want) || s.pid == before {
 		t.Errorf("injected %v, want %v; the PID changed from %d to %d", n.injected, want, before, s.pid)
 	}
