@@ -53,7 +53,7 @@ func (s *Server) admit(c fiber.Ctx) error {
 	// versitygw's own limit ends with the handler, before an object's data is sent.
 	if s.inFlight.Add(1) > int64(s.cfg.MaxRequests) {
 		refusal = s3err.GetAPIError(s3err.ErrSlowDown)
-	} else if feature := unsupported(c); feature != "" {
+	} else if feature := unsupported(c.Request(), s.cfg.Domain); feature != "" {
 		refusal = s3err.GetAPIError(s3err.ErrNotImplemented)
 		refusal.Description = feature + " is not implemented."
 	} else {
@@ -62,20 +62,6 @@ func (s *Server) admit(c fiber.Ctx) error {
 	r.err = refusal
 	c.Response().Header.SetContentType(fiber.MIMEApplicationXML)
 	return c.Status(refusal.StatusCode()).Send(refusal.XMLBody(utils.EnsureRequestIDs(c)))
-}
-
-// unsupported returns the name of a feature that a request asks for and that versitygw would
-// ignore, or "". Ignoring one would store unencrypted data, or replace an object with a fragment.
-func unsupported(c fiber.Ctx) string {
-	switch {
-	case c.Get("X-Amz-Server-Side-Encryption-Customer-Algorithm") != "" || c.Get("X-Amz-Server-Side-Encryption") != "":
-		return "Server-side encryption"
-	case c.Get("X-Amz-Write-Offset-Bytes") != "":
-		return "Appending to an object"
-	case c.Get("X-Amz-Rename-Source") != "":
-		return "Renaming an object"
-	}
-	return ""
 }
 
 // Value implements context.Context.
