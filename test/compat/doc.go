@@ -15,7 +15,8 @@
 //
 //	go test ./test/compat ./cmd/cfs{,-perf,-s3,-storaged} -run 'Golden|RecordedClusters' -update
 //
-// Edit a line by hand only if no release has included it. A new command with --json also needs a
+// Edit a line by hand only if no release has included it: TestReleasedDataIsFrozen compares the
+// lists and the recorded clusters with the last release. A new command with --json also needs a
 // row in its binary's golden_test.go. The Go API may grow freely between releases.
 //
 // # Recorded clusters
@@ -44,4 +45,6 @@
 // At each release, also append the exported names that were added since the last one:
 //
 //	go test ./test/compat -run TestAPI -update
+//
+// Then set lastRelease in released_test.go to the released commit.
 package compat
