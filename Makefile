@@ -13,7 +13,7 @@ FUZZCOUNT ?= $(if $(FUZZTIME),$$(($(FUZZTIME:s=) * 150)),1000)
 # What `make bench` runs, as a regular expression, and where.
 BENCH ?= .
 PKG   ?= ./...
-# DEMO=short makes the demo use a smaller tree and file.
+# DEMO=long runs every step of the demo, and DEMO=short does so with a smaller tree and file.
 DEMO  ?=
 # ACCEPTANCE=short uses the shortest faults and workloads that each test allows.
 ACCEPTANCE ?=
@@ -103,7 +103,7 @@ TEST := CFS_NO_CONFIG=1 $(GO) test -vet=off -count=1 -ldflags='-s -w'
 help: ## list the targets
 	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo
-	@echo "  DEMO=short    a shorter demo                FUZZCOUNT=N   inputs for each fuzz target"
+	@echo "  DEMO=long     a longer demo                 FUZZCOUNT=N   inputs for each fuzz target"
 	@echo "  BENCH=regexp  benchmarks to run             PKG=./ec      packages to benchmark"
 	@echo "  ACCEPTANCE=short  the acceptance tests as CI runs them"
 
@@ -376,9 +376,10 @@ bench: ## run the Go benchmarks, with output for benchstat
 	CGO_ENABLED=0 $(GO) test -vet=off -run '^$$' -bench '$(BENCH)' -benchmem -timeout 30m $(PKG)
 
 .PHONY: demo
-demo: deps ## start a local three-node cluster, mount it, inject failures and verify the data (as root)
+demo: ## start three servers on this machine, use them, kill the leader and verify the data
+	@hack/deps.sh demo $(DEMO)
 	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/cfs
-	bin/cfs demo $(if $(filter short,$(DEMO)),--short)
+	bin/cfs demo $(addprefix --,$(filter short long,$(DEMO)))
 
 .PHONY: clean
 clean: ## remove build outputs

@@ -33,6 +33,13 @@ if [[ ${1:-} == generate ]]; then
     clang:clang                                # the compiler of the eBPF programs
     /usr/include/bpf/bpf_helpers.h:libbpf-dev  # what they include
   )
+elif [[ ${1:-} == demo ]]; then
+  needs=()
+  if ((EUID != 0)) || [[ ! -c /dev/fuse ]]; then
+    echo "demo: without root and /dev/fuse, the demo uses the Go SDK instead of a mount"
+  elif [[ -n ${2:-} ]]; then
+    needs=(fio:fio) # only the longer demos run it
+  fi
 elif [[ ${1:-} == programs ]]; then
   needs+=(pgbench:postgresql pgrep:procps)
 elif [[ ${1:-} == dashboard ]]; then
@@ -72,6 +79,7 @@ done
 # services and Prometheus on this machine, so only the libraries are installed.
 unpack=() sources=()
 for need in rpcbind:rpcbind rpcinfo:rpcbind showmount:nfs-common prometheus:prometheus promtool:prometheus; do
+  [[ ${1:-} != demo ]] || break
   command -v "${need%:*}" >/dev/null && continue
   unpack+=("${need%:*}")
   [[ " ${sources[*]} " == *" ${need#*:} "* ]] || sources+=("${need#*:}")

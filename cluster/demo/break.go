@@ -24,7 +24,7 @@ const (
 
 // killOne kills the leader while the probes work and records the longest operation.
 func (d *demo) killOne(ctx context.Context) error {
-	p, err := startProbe(filepath.Join(d.point, "probe"), filepath.Join(d.point, "big"), d.sizes.bigBytes)
+	p, err := startProbe(d.files, filepath.Join(d.point, "probe"), filepath.Join(d.point, "big"), d.sizes.bigBytes)
 	if err != nil {
 		return err
 	}
@@ -36,7 +36,7 @@ func (d *demo) killOne(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.rates.stall, d.rates.stallOp = longest, which
+	d.rates.stall = longest
 	d.out.result("the slowest of %s operations during the failover took %s (%s)", count(ops), seconds(longest), which)
 	return nil
 }
@@ -77,17 +77,16 @@ func (d *demo) verifyDegraded(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if fetched.reconstructed == 0 {
+	if d.mount != nil && fetched.reconstructed == 0 {
 		return cfs.Errorf("verify with a node dead", cfs.Corrupt, "no shard was reconstructed, although a node is down")
 	}
-	d.rates.degraded = perSecond(d.want.bytes, fetched.took)
 	return nil
 }
 
 // writeDegraded writes files of many sizes.
 func (d *demo) writeDegraded(ctx context.Context) error {
 	const rel = "degraded"
-	if err := os.Mkdir(filepath.Join(d.point, rel), 0o755); err != nil {
+	if err := d.files.Mkdir(filepath.Join(d.point, rel), 0o755); err != nil {
 		return cfs.E("create "+rel, cfs.KindOf(err), err)
 	}
 	d.want.add(entry{rel: rel, mode: os.ModeDir | 0o755&^umask()})
@@ -102,7 +101,7 @@ func (d *demo) writeDegraded(ctx context.Context) error {
 		}
 		e := entry{rel: filepath.Join(rel, fmt.Sprintf("file-%02d", i)), mode: 0o644 &^ umask(), size: n - 1}
 		var err error
-		if e.sum, err = writePattern(filepath.Join(d.point, e.rel), 100+uint64(i), e.size); err != nil {
+		if e.sum, err = writePattern(d.files, filepath.Join(d.point, e.rel), 100+uint64(i), e.size); err != nil {
 			return err
 		}
 		d.want.add(e)

@@ -48,7 +48,7 @@ func (d *demo) build(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	d.rates.build = time.Since(begun)
+	took := time.Since(begun)
 
 	d.out.progress("running the program")
 	got, err := d.command(ctx, dir, nil, filepath.Join(dir, "sum"), filepath.Join(d.point, treeDir))
@@ -67,7 +67,7 @@ func (d *demo) build(ctx context.Context) error {
 		return err
 	}
 	d.want.add(list...)
-	d.out.result("built in %s; the program computed the tree's SHA-256 correctly; its %s files are verified from now on", seconds(d.rates.build), count(len(list)))
+	d.out.result("built in %s; the program computed the tree's SHA-256 correctly; its %s files are verified from now on", seconds(took), count(len(list)))
 	return nil
 }
 

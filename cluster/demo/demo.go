@@ -7,11 +7,13 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/sdk"
 )
 
 const (
@@ -29,19 +31,22 @@ const (
 
 // demo is one run.
 type demo struct {
-	opt   Options
-	out   *printer
-	dir   string
-	tools tools
-	sizes sizes
+	opt     Options
+	out     *printer
+	dir     string
+	tools   tools
+	sizes   sizes
+	noMount string // why the demo uses the SDK, or ""
 
-	cl    *cluster.Cluster
-	mount *cluster.Mount
-	point string // the mount point
-	tree  []entry
-	want  manifest
-	rates rates
-	dead  int // the node that was killed
+	cl     *cluster.Cluster
+	mount  *cluster.Mount
+	client *sdk.Client // instead of mount
+	files  fileSystem
+	point  string // the root of the cluster in files
+	tree   []entry
+	want   manifest
+	rates  rates
+	dead   int // the node that was killed
 
 	bigSum [sha256.Size]byte // of the file bigName
 }
@@ -52,14 +57,16 @@ func Run(ctx context.Context, opt Options) (err error) {
 	if err := opt.check(); err != nil {
 		return err
 	}
-	d := &demo{opt: opt, out: &printer{w: opt.Out, terminal: opt.Terminal}}
+	d := &demo{opt: opt, out: &printer{w: opt.Out, terminal: opt.Terminal}, noMount: whyNoMount()}
+	if opt.Keep && d.noMount != "" {
+		return cfs.Errorf("--keep", cfs.Permission, "cannot leave the cluster mounted: %s", d.noMount)
+	}
 	if d.tools, err = findTools(ctx); err != nil {
 		return err
 	}
 	if d.dir, err = makeDir(opt.Dir); err != nil {
 		return err
 	}
-	d.point = filepath.Join(d.dir, MountName)
 	steps := d.steps()
 	d.out.steps = len(steps)
 	for _, s := range steps {
@@ -74,41 +81,46 @@ func Run(ctx context.Context, opt Options) (err error) {
 	if err != nil {
 		d.explain(err)
 	}
+	err = errors.Join(err, os.RemoveAll(filepath.Join(d.dir, localDirName)))
 	if opt.Keep && d.mount != nil && d.cl.Dir() == d.dir && ctx.Err() == nil {
 		return errors.Join(err, d.keep(ctx))
 	}
 	return errors.Join(err, d.cleanUp(ctx, err == nil))
 }
 
-// step is one of the demo's acts.
+// step is one part of the demo.
 type step struct {
-	title string
-	run   func(context.Context) error
+	enabled bool
+	title   string
+	run     func(context.Context) error
 }
 
-// steps are all of them, in order.
+// steps returns the steps of this run, in order.
 func (d *demo) steps() []step {
-	nodes, devices := d.opt.Nodes, d.opt.Devices
-	return []step{
-		{"Check this machine", d.look},
-		{"Measure writes to sparse device files, in a separate cluster", d.freshRate},
-		{fmt.Sprintf("Start %d nodes of %d devices of %s and mount", nodes, devices, units.Format(d.opt.DeviceSizeBytes)), d.start},
-		{"Copy Go's source tree into the mount", d.copyTree},
-		{"Remount and verify the tree, byte for byte", d.verify},
-		{"Build a Go program inside the mount and run it", d.build},
-		{"Measure sequential throughput, alternating with fio on this disk", d.sequentialRates},
-		{"Write a large file, remount and check its SHA-256", d.bigFile},
-		{"Read it twice through a cache directory", d.passthrough},
-		{"Read it over NFS", d.readOverNFS},
-		{"Take a snapshot, delete the file and restore it", d.restoreFromSnapshot},
-		{"Create and close files from one thread", d.createRate},
-		{"Fsync every file and directory", d.syncAll},
-		{"Kill the leader with SIGKILL under load", d.killOne},
-		{"Remount and read everything while that node is down", d.verifyDegraded},
-		{"Write more while it is down", d.writeDegraded},
-		{"Restart it and fsync everything", d.restartOne},
-		{"Kill every process at once, start the cluster, mount and verify everything", d.killAll},
-	}
+	const always = true
+	long, mount := !d.opt.Quick, d.noMount == ""
+	return slices.DeleteFunc([]step{
+		{always, "Check this machine", d.look},
+		{long, "Measure the disk with fio: direct, 1 MiB, queue depth 8", d.fioRates},
+		{long && mount, "Measure writes to sparse device files, in a separate cluster", d.freshRate},
+		{always, fmt.Sprintf("Start %d nodes of %d devices of %s", d.opt.Nodes, d.opt.Devices, units.Format(d.opt.DeviceSizeBytes)), d.start},
+		{always, "Copy a tree of Go's source into the cluster", d.copyTree},
+		{long, "Verify the tree with empty caches, byte for byte", d.verify},
+		{long && mount, "Build a Go program inside the mount and run it", d.build},
+		{always, "Measure sequential throughput, alternating with the local disk", d.sequentialRates},
+		{always, "Write a large file, and check its SHA-256 with empty caches", d.bigFile},
+		{mount, "Read it twice through a cache directory", d.passthrough},
+		{always, "Read it over NFS", d.readOverNFS},
+		{always, "Take a snapshot, delete the file and restore it", d.restoreFromSnapshot},
+		{always, "Create and close files from one thread", d.createRate},
+		{long, "Fsync every file and directory", d.syncAll},
+		{always, "Kill the leader with SIGKILL under load", d.killOne},
+		{always, "Verify every byte with empty caches while that node is down", d.verifyDegraded},
+		{long, "Write more while it is down", d.writeDegraded},
+		{always, "Restart it and fsync everything", d.restartOne},
+		{long && mount, "Kill every process at once, start the cluster, mount and verify everything", d.killAll},
+		{long && !mount, "Verify everything with empty caches", d.verify},
+	}, func(s step) bool { return !s.enabled })
 }
 
 // runStep runs a step so that a cancelled context ends it even if it waits for
@@ -137,15 +149,15 @@ func (d *demo) runStep(ctx context.Context, run func(context.Context) error) err
 
 func (d *demo) look(context.Context) error {
 	var err error
-	d.sizes, err = planSizes(d.dir, d.opt.Short, d.opt.Nodes*d.opt.Devices, d.opt.DeviceSizeBytes)
+	d.sizes, err = planSizes(d.dir, &d.opt)
 	if err != nil {
 		return err
 	}
 	d.out.result("working in %s; %s of each device is prewritten for the measurements", d.dir, units.Format(d.sizes.prewriteBytes))
-	if d.tools.fio == "" {
-		d.out.result("fio is not installed, so the disk's own throughput is not measured")
+	if d.noMount != "" {
+		d.out.result("%s: using the Go SDK instead of a mount, without passthrough and eBPF", d.noMount)
 	}
-	return nil
+	return os.Mkdir(filepath.Join(d.dir, localDirName), 0o700)
 }
 
 // freshRate measures a write to device files that have never been written to.
@@ -158,11 +170,11 @@ func (d *demo) freshRate(ctx context.Context) (err error) {
 	if d.mount, err = d.cl.Mount(ctx, MountName); err != nil {
 		return err
 	}
-	d.rates.fresh, err = seqWrite(ctx, filepath.Join(d.mount.Point, "fresh"), d.sizes.rateBytes)
+	rate, err := seqWrite(ctx, osFS{}, filepath.Join(d.mount.Point, "fresh"), d.sizes.rateBytes)
 	if err != nil {
 		return err
 	}
-	d.out.result("%s at %s", units.Format(d.sizes.rateBytes), megabytes(d.rates.fresh))
+	d.out.result("%s at %s", units.Format(d.sizes.rateBytes), megabytes(rate))
 	if err := d.cl.Remove(ctx); err != nil {
 		return err
 	}
@@ -179,14 +191,14 @@ func (d *demo) start(ctx context.Context) (err error) {
 	if d.cl, err = cluster.Start(ctx, spec); err != nil {
 		return err
 	}
-	if d.mount, err = d.cl.Mount(ctx, MountName); err != nil {
+	if err := d.connect(ctx); err != nil {
 		return err
 	}
 	leader, err := d.cl.WaitLeader(ctx)
 	if err != nil {
 		return err
 	}
-	d.out.result("usable after %s, led by node %d, mounted at %s; connections: %s", seconds(time.Since(begun)), leader, d.mount.Point, d.security())
+	d.out.result("usable after %s, led by node %d, through %s, with %s", seconds(time.Since(begun)), leader, d.frontEnd(), d.security())
 	return nil
 }
 
@@ -198,13 +210,11 @@ func (d *demo) security() string {
 	return "no TLS"
 }
 
-func (d *demo) remount(ctx context.Context) error { return d.mount.Remount(ctx) }
-
 // bigFile writes the big file and checks its sum through a new mount.
 func (d *demo) bigFile(ctx context.Context) error {
 	const rel = bigName
 	path := filepath.Join(d.point, rel)
-	sum, err := writePattern(path, 2, d.sizes.bigBytes)
+	sum, err := writePattern(d.files, path, 2, d.sizes.bigBytes)
 	if err != nil {
 		return err
 	}
@@ -212,37 +222,21 @@ func (d *demo) bigFile(ctx context.Context) error {
 	big := manifest{}
 	big.add(e)
 	fetched, err := d.throughNewMount(ctx, &big, func() error {
-		return e.verify(path, &[2][]byte{make([]byte, ioBytes), nil})
+		return e.verify(d.files, path, &[2][]byte{make([]byte, ioBytes), nil})
 	})
 	if err != nil {
 		return err
 	}
 	d.want.add(e)
 	d.bigSum = sum
-	d.out.result("%s, SHA-256 %x matches; %v", units.Format(e.size), sum[:8], fetched)
-	return nil
-}
-
-func (d *demo) createRate(ctx context.Context) (err error) {
-	const rel = "created"
-	if d.rates.creates, err = creates(ctx, filepath.Join(d.point, rel), d.sizes.creates); err != nil {
-		return err
-	}
-	list, err := scan(ctx, d.point, rel)
-	if err != nil {
-		return err
-	}
-	if len(list) != d.sizes.creates+1 {
-		return cfs.Errorf("list the created files", cfs.Corrupt, "found %d, want %d", len(list)-1, d.sizes.creates)
-	}
-	d.want.add(list...)
-	d.out.result("%s files, %.0f a second", count(d.sizes.creates), d.rates.creates)
+	d.out.result("%s, SHA-256 %x matches", units.Format(e.size), sum[:8])
+	d.printFetched(fetched)
 	return nil
 }
 
 func (d *demo) syncAll(ctx context.Context) error {
 	begun := time.Now()
-	if err := d.want.syncAll(ctx, d.point); err != nil {
+	if err := d.want.syncAll(ctx, d.files, d.point); err != nil {
 		return err
 	}
 	d.out.result("%s paths in %s", count(len(d.want.entries)), seconds(time.Since(begun)))
@@ -279,13 +273,15 @@ func (d *demo) cleanUp(ctx context.Context, orderly bool) error {
 		ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 		defer cancel()
 		if orderly {
-			err = d.cl.Remove(ctx)
+			err = errors.Join(d.closeClient(ctx), d.cl.Remove(ctx))
 		} else {
+			cancel()
+			_ = d.closeClient(ctx) // Its dirty data is discarded with the cluster.
 			err = d.cl.Destroy()
 		}
 	}
 	// What is below the directory now is what failed to go, or somebody else's: it stays.
-	os.Remove(filepath.Join(d.dir, "fio.dat"))
+	os.RemoveAll(filepath.Join(d.dir, sdkIdentityDir))
 	os.Remove(filepath.Join(d.dir, "fresh"))
 	os.RemoveAll(filepath.Join(d.dir, cacheDirName))
 	if rerr := os.Remove(d.dir); rerr != nil && !errors.Is(rerr, os.ErrNotExist) && err == nil {

@@ -40,7 +40,7 @@ func sourceTree(t *testing.T) string {
 // copied is the tree copied to a plain directory, with its manifest.
 func copied(t *testing.T) (point string, m *manifest) {
 	t.Helper()
-	d := &demo{point: t.TempDir(), out: &printer{w: io.Discard}}
+	d := &demo{files: osFS{}, point: t.TempDir(), out: &printer{w: io.Discard}}
 	d.tools.goSource = sourceTree(t)
 	if err := d.copyTree(context.Background()); err != nil {
 		t.Fatal(err)
@@ -55,13 +55,13 @@ func TestCopiedTreeVerifies(t *testing.T) {
 	}
 	var seen atomic.Int64
 	ctx := context.Background()
-	if err := m.verify(ctx, point, func(int64) { seen.Add(1) }); err != nil {
+	if err := m.verify(ctx, osFS{}, point, func(int64) { seen.Add(1) }); err != nil {
 		t.Fatal(err)
 	}
 	if seen.Load() != int64(len(m.entries)) {
 		t.Errorf("progress was told %d times of %d", seen.Load(), len(m.entries))
 	}
-	if err := m.syncAll(ctx, point); err != nil {
+	if err := m.syncAll(ctx, osFS{}, point); err != nil {
 		t.Error(err)
 	}
 	list, err := scan(ctx, point, treeDir)
@@ -70,7 +70,7 @@ func TestCopiedTreeVerifies(t *testing.T) {
 	}
 	scanned := manifest{}
 	scanned.add(list...)
-	if err := scanned.verify(ctx, point, func(int64) {}); err != nil {
+	if err := scanned.verify(ctx, osFS{}, point, func(int64) {}); err != nil {
 		t.Error(err)
 	}
 }
@@ -109,7 +109,7 @@ func TestVerifyFindsWhatIsWrong(t *testing.T) {
 		if err := c.spoil(filepath.Join(point, treeDir)); err != nil {
 			t.Fatal(err)
 		}
-		err := m.verify(context.Background(), point, func(int64) {})
+		err := m.verify(context.Background(), osFS{}, point, func(int64) {})
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s: %v", c.name, err)
 		}
@@ -137,7 +137,7 @@ func TestPatternFileHasItsSum(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "f")
 	for seed, n := range []int64{0, 1, ioBytes, 3*ioBytes + 5} {
 		os.Remove(path)
-		sum, err := writePattern(path, uint64(seed), n)
+		sum, err := writePattern(osFS{}, path, uint64(seed), n)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -184,10 +184,10 @@ func TestProgramAgrees(t *testing.T) {
 func TestProbe(t *testing.T) {
 	dir := t.TempDir()
 	big := filepath.Join(dir, "big")
-	if _, err := writePattern(big, 1, 4*probeBytes); err != nil {
+	if _, err := writePattern(osFS{}, big, 1, 4*probeBytes); err != nil {
 		t.Fatal(err)
 	}
-	p, err := startProbe(filepath.Join(dir, "probe"), big, 4*probeBytes)
+	p, err := startProbe(osFS{}, filepath.Join(dir, "probe"), big, 4*probeBytes)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -201,7 +201,7 @@ func TestProbe(t *testing.T) {
 		t.Error("the probe's files stay")
 	}
 
-	if p, err = startProbe(filepath.Join(dir, "probe"), filepath.Join(dir, "none"), probeBytes); err != nil {
+	if p, err = startProbe(osFS{}, filepath.Join(dir, "probe"), filepath.Join(dir, "none"), probeBytes); err != nil {
 		t.Fatal(err)
 	}
 	for begun := time.Now(); ; time.Sleep(time.Millisecond) { // until the reader has failed
@@ -234,17 +234,12 @@ func TestPrinting(t *testing.T) {
 	}
 }
 
-func TestVerdicts(t *testing.T) {
-	r := rates{write: 5e8, diskWrite: 1e9, read: 3e8, diskRead: 1e9, creates: 900, stall: 4 * time.Second, stallOp: "fsync"}
-	rows := r.rows()
-	for i, want := range map[int]string{1: "met", 3: "MISSED", 4: "met", 5: "MISSED"} {
-		if got := rows[i][5]; got != want {
-			t.Errorf("%s: %s, want %s", rows[i][0], got, want)
+func TestRatesStandBesideTheLocalDisk(t *testing.T) {
+	r := rates{cluster: speeds{5e8, 3e8, 9000}, local: speeds{1e9, 2e9, 20000}, stall: 4 * time.Second}
+	for i, want := range []string{"CLAUDEFS|LOCAL DISK", "500 MB/s|1000 MB/s", "300 MB/s|2000 MB/s", "9,000 files/s|20,000 files/s", "4.00 s|-"} {
+		if got := strings.Join(r.rows()[i][1:], "|"); got != want {
+			t.Errorf("row %d is %s, want %s", i, got, want)
 		}
-	}
-	r.diskWrite = 0
-	if got := r.rows()[1][5]; got != "not measured" {
-		t.Errorf("without fio: %s", got)
 	}
 }
 
@@ -288,7 +283,7 @@ func TestPlanSizes(t *testing.T) {
 		deviceBytes int64
 		want        cfs.Kind
 	}{{false, 8 << 30, cfs.KindOK}, {true, 1 << 30, cfs.KindOK}, {false, 1 << 30, cfs.Usage}, {true, 256 << 20, cfs.Usage}} {
-		s, err := planSizes(t.TempDir(), c.short, 6, c.deviceBytes)
+		s, err := planSizes(t.TempDir(), &Options{Short: c.short, Nodes: 3, Devices: 2, DeviceSizeBytes: c.deviceBytes})
 		if errors.Is(err, cfs.NoSpace) {
 			t.Skip("this disk is full: ", err)
 		}

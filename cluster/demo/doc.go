@@ -11,9 +11,11 @@
 // One step mounts with a cache directory to show passthrough (cache.go), and traces a cold read
 // with eBPF (latency.go). If the kernel lacks either, the step prints the reason and continues.
 //
-// Rates are taken beside fio on the same disk in the same run (rates.go). A rate
-// below its target is printed as missed; only wrong bytes, errors and operations
-// that never end fail the demo.
+// Rates are printed beside those of the local disk (rates.go). Only wrong bytes, errors and
+// operations that never end fail the demo.
+//
+// A process that cannot mount runs the same workloads through the SDK (connect.go), and leaves out
+// the steps that need the kernel.
 //
 // Up and Down are the cluster alone, for people, tests and benchmarks.
 package demo

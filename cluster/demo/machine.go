@@ -25,6 +25,8 @@ const (
 	shortRateBytes     = 256 << 20
 	fullCreates        = 1000
 	shortCreates       = 400
+	quickPrewriteBytes = 192 << 20
+	quickFileBytes     = 128 << 20 // the big file, and those for rates
 	// otherBytes bound the trees, and what is written while a node is dead.
 	otherBytes = 512 << 20
 	// rawFactor is the room on devices for a byte of a file: parity, and what is removed but not yet free.
@@ -52,12 +54,6 @@ type tools struct {
 func findTools(ctx context.Context) (tools, error) {
 	const op = "check this machine"
 	var t tools
-	if os.Geteuid() != 0 {
-		return t, cfs.Errorf(op, cfs.Permission, "mounting needs root")
-	}
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		return t, cfs.Errorf(op, cfs.NotFound, "FUSE is unavailable (%w): run \"modprobe fuse\"", err)
-	}
 	var err error
 	if t.goCommand, err = exec.LookPath("go"); err != nil {
 		t.goCommand = "/usr/local/go/bin/go" // where the tarball of go.dev goes
@@ -77,9 +73,12 @@ func findTools(ctx context.Context) (tools, error) {
 }
 
 // planSizes fits the demo to the disk: it prewrites less where there is little room.
-func planSizes(dir string, short bool, devices int, deviceBytes int64) (sizes, error) {
+func planSizes(dir string, opt *Options) (sizes, error) {
+	devices, deviceBytes := opt.Nodes*opt.Devices, opt.DeviceSizeBytes
 	s := sizes{fullPrewriteBytes, fullBigBytes, fullRateBytes, fullCreates}
-	if short {
+	if opt.Quick {
+		s = sizes{quickPrewriteBytes, quickFileBytes, quickFileBytes, fullCreates}
+	} else if opt.Short {
 		s = sizes{shortPrewriteBytes, shortBigBytes, shortRateBytes, shortCreates}
 	}
 	if need := rawFactor * (rounds*s.rateBytes + s.bigBytes + otherBytes) / int64(devices); deviceBytes < need {

@@ -138,7 +138,7 @@ func scan(ctx context.Context, point, rel string) ([]entry, error) {
 			return nil
 		}
 		var err error
-		e.sum, err = sumFile(e.source, bufs[0])
+		e.sum, err = sumFile(osFS{}, e.source, bufs[0])
 		e.source = ""
 		return err
 	})
@@ -146,8 +146,8 @@ func scan(ctx context.Context, point, rel string) ([]entry, error) {
 }
 
 // sumFile is the SHA-256 of a file.
-func sumFile(path string, buf []byte) (sum [sha256.Size]byte, err error) {
-	f, err := os.Open(path)
+func sumFile(fsys fileSystem, path string, buf []byte) (sum [sha256.Size]byte, err error) {
+	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return sum, cfs.E("read "+path, cfs.KindOf(err), err)
 	}
@@ -164,7 +164,7 @@ type onlyReader struct{ io.Reader }
 
 // verify compares everything below point with the manifest: the names of every
 // directory, types, modes, sizes, targets and all bytes.
-func (m *manifest) verify(ctx context.Context, point string, done func(files int64)) error {
+func (m *manifest) verify(ctx context.Context, fsys fileSystem, point string, done func(files int64)) error {
 	children := map[string][]string{".": nil}
 	for _, e := range m.entries {
 		parent := filepath.Dir(e.rel)
@@ -178,14 +178,14 @@ func (m *manifest) verify(ctx context.Context, point string, done func(files int
 			e = &m.entries[i-1]
 		}
 		if e.mode.IsDir() {
-			if err := sameNames(filepath.Join(point, e.rel), children[e.rel]); err != nil {
+			if err := sameNames(fsys, filepath.Join(point, e.rel), children[e.rel]); err != nil {
 				return err
 			}
 		}
 		if i == 0 {
 			return nil
 		}
-		if err := e.verify(filepath.Join(point, e.rel), bufs); err != nil {
+		if err := e.verify(fsys, filepath.Join(point, e.rel), bufs); err != nil {
 			return err
 		}
 		progress()
@@ -194,8 +194,8 @@ func (m *manifest) verify(ctx context.Context, point string, done func(files int
 }
 
 // sameNames compares a directory's names with those that it must have.
-func sameNames(dir string, want []string) error {
-	list, err := os.ReadDir(dir)
+func sameNames(fsys fileSystem, dir string, want []string) error {
+	list, err := fsys.ReadDir(dir)
 	if err != nil {
 		return cfs.E("list "+dir, cfs.KindOf(err), err)
 	}
@@ -217,9 +217,9 @@ func sameNames(dir string, want []string) error {
 }
 
 // verify compares one path with its entry.
-func (e *entry) verify(path string, bufs *[2][]byte) error {
+func (e *entry) verify(fsys fileSystem, path string, bufs *[2][]byte) error {
 	op := "verify " + path
-	info, err := os.Lstat(path)
+	info, err := fsys.Lstat(path)
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
@@ -228,7 +228,7 @@ func (e *entry) verify(path string, bufs *[2][]byte) error {
 	}
 	switch {
 	case e.mode&fs.ModeSymlink != 0:
-		target, err := os.Readlink(path)
+		target, err := fsys.Readlink(path)
 		if err != nil {
 			return cfs.E(op, cfs.KindOf(err), err)
 		}
@@ -240,9 +240,9 @@ func (e *entry) verify(path string, bufs *[2][]byte) error {
 			return cfs.Errorf(op, cfs.Corrupt, "it has %d bytes, want %d", info.Size(), e.size)
 		}
 		if e.source != "" {
-			return sameBytes(path, e.source, bufs)
+			return sameBytes(fsys, path, e.source, bufs)
 		}
-		sum, err := sumFile(path, bufs[0])
+		sum, err := sumFile(fsys, path, bufs[0])
 		if err != nil {
 			return err
 		}
@@ -254,9 +254,9 @@ func (e *entry) verify(path string, bufs *[2][]byte) error {
 }
 
 // sameBytes compares two files.
-func sameBytes(path, source string, bufs *[2][]byte) error {
+func sameBytes(fsys fileSystem, path, source string, bufs *[2][]byte) error {
 	op := "verify " + path
-	a, err := os.Open(path)
+	a, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
@@ -294,8 +294,8 @@ func notEOF(err error) error {
 }
 
 // syncAll fsyncs every file and directory of the manifest.
-func (m *manifest) syncAll(ctx context.Context, point string) error {
-	if err := syncPath(point); err != nil {
+func (m *manifest) syncAll(ctx context.Context, fsys fileSystem, point string) error {
+	if err := syncPath(fsys, point); err != nil {
 		return err
 	}
 	return parallel(ctx, len(m.entries), func(i int, _ *[2][]byte) error {
@@ -303,12 +303,12 @@ func (m *manifest) syncAll(ctx context.Context, point string) error {
 		if e.mode&fs.ModeSymlink != 0 {
 			return nil // it is durable with its directory
 		}
-		return syncPath(filepath.Join(point, e.rel))
+		return syncPath(fsys, filepath.Join(point, e.rel))
 	})
 }
 
-func syncPath(path string) error {
-	f, err := os.Open(path)
+func syncPath(fsys fileSystem, path string) error {
+	f, err := fsys.OpenFile(path, os.O_RDONLY, 0)
 	if err != nil {
 		return cfs.E("fsync "+path, cfs.KindOf(err), err)
 	}

@@ -44,6 +44,8 @@ type Options struct {
 	Mgmt bool
 	// SMB makes Up start Samba too.
 	SMB bool
+	// Quick makes Run leave out its longest steps and use the smallest files.
+	Quick bool
 }
 
 // MountName is the name of the mount point in the demo's directory.

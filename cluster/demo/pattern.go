@@ -37,9 +37,9 @@ func (r *pattern) Read(p []byte) (int, error) {
 
 // writePattern makes a file of n bytes of a pattern, fsyncs and closes it, and
 // returns the bytes' SHA-256, computed from the pattern.
-func writePattern(path string, seed uint64, n int64) (sum [sha256.Size]byte, err error) {
+func writePattern(fsys fileSystem, path string, seed uint64, n int64) (sum [sha256.Size]byte, err error) {
 	op := "write " + path
-	f, err := os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
+	f, err := fsys.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o644)
 	if err != nil {
 		return sum, cfs.E(op, cfs.KindOf(err), err)
 	}

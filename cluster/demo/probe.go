@@ -26,6 +26,7 @@ const (
 // goroutine creates, writes, fsyncs, reads and removes small files, another reads
 // a big one at random.
 type probe struct {
+	files   fileSystem
 	dir     string
 	bigFile string
 	stop    chan struct{}
@@ -39,11 +40,11 @@ type probe struct {
 	failed  error
 }
 
-func startProbe(dir, bigFile string, bigBytes int64) (*probe, error) {
-	if err := os.Mkdir(dir, 0o755); err != nil {
+func startProbe(fsys fileSystem, dir, bigFile string, bigBytes int64) (*probe, error) {
+	if err := fsys.Mkdir(dir, 0o755); err != nil {
 		return nil, cfs.E("create "+dir, cfs.KindOf(err), err)
 	}
-	p := &probe{dir: dir, bigFile: bigFile, stop: make(chan struct{}), running: map[string]time.Time{}}
+	p := &probe{files: fsys, dir: dir, bigFile: bigFile, stop: make(chan struct{}), running: map[string]time.Time{}}
 	p.done.Go(func() { p.loop(p.smallFiles) })
 	if bigBytes >= probeBytes {
 		p.done.Go(func() { p.loop(func(int) error { return p.randomRead(bigBytes) }) })
@@ -93,7 +94,7 @@ func (p *probe) timed(name string, op func() error) error {
 // smallFiles is one turn of the writing probe.
 func (p *probe) smallFiles(i int) error {
 	path := filepath.Join(p.dir, fmt.Sprintf("probe-%d", i%probeFiles))
-	var f *os.File
+	var f file
 	buf := make([]byte, probeBytes)
 	newPattern(uint64(i)).Read(buf)
 	got := make([]byte, probeBytes)
@@ -101,15 +102,15 @@ func (p *probe) smallFiles(i int) error {
 		name string
 		op   func() error
 	}{
-		{"create", func() (err error) { f, err = os.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o644); return }},
+		{"create", func() (err error) { f, err = p.files.OpenFile(path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o644); return }},
 		{"write", func() error { _, err := f.Write(buf); return err }},
 		{"fsync", func() error { return f.Sync() }},
 		{"close", func() error { return f.Close() }},
-		{"stat", func() error { _, err := os.Stat(path); return err }},
-		{"open", func() (err error) { f, err = os.Open(path); return }},
+		{"stat", func() error { _, err := p.files.Lstat(path); return err }},
+		{"open", func() (err error) { f, err = p.files.OpenFile(path, os.O_RDONLY, 0); return }},
 		{"read", func() error { dropFromPageCache(f, 0, probeBytes); _, err := f.ReadAt(got, 0); return err }},
 		{"close after read", func() error { return f.Close() }},
-		{"unlink", func() error { return os.Remove(path) }},
+		{"unlink", func() error { return p.files.Remove(path) }},
 	}
 	for _, s := range steps {
 		if err := p.timed(s.name, s.op); err != nil {
@@ -124,8 +125,8 @@ func (p *probe) smallFiles(i int) error {
 
 // randomRead is one turn of the reading probe.
 func (p *probe) randomRead(bigBytes int64) error {
-	var f *os.File
-	if err := p.timed("open the big file", func() (err error) { f, err = os.Open(p.bigFile); return }); err != nil {
+	var f file
+	if err := p.timed("open the big file", func() (err error) { f, err = p.files.OpenFile(p.bigFile, os.O_RDONLY, 0); return }); err != nil {
 		return err
 	}
 	defer f.Close()
@@ -169,7 +170,7 @@ func (p *probe) end(ctx context.Context) (longest time.Duration, which string, o
 	if p.failed != nil {
 		return 0, "", 0, p.failed
 	}
-	if err := os.RemoveAll(p.dir); err != nil {
+	if err := p.files.Remove(p.dir); err != nil {
 		return 0, "", 0, cfs.E("remove "+p.dir, cfs.KindOf(err), err)
 	}
 	return p.longest, p.which, p.counts, nil

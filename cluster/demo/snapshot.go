@@ -2,7 +2,6 @@ package demo
 
 import (
 	"context"
-	"os"
 	"path/filepath"
 	"time"
 
@@ -22,7 +21,7 @@ func (d *demo) restoreFromSnapshot(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if err := os.Remove(filepath.Join(d.point, bigName)); err != nil {
+	if err := d.files.Remove(filepath.Join(d.point, bigName)); err != nil {
 		return cfs.E("delete "+bigName, cfs.KindOf(err), err)
 	}
 	restoring, err := run("restore", root, name, bigName)

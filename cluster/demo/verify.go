@@ -48,6 +48,13 @@ func (f fetched) String() string {
 	return s
 }
 
+// printFetched prints the counters of a verification through a mount.
+func (d *demo) printFetched(f fetched) {
+	if d.mount != nil {
+		d.out.result("%v", f)
+	}
+}
+
 // throughNewMount mounts anew, so that no cache has anything, and does a
 // verification; it fails if fewer bytes came from the cluster than m's files have.
 func (d *demo) throughNewMount(ctx context.Context, m *manifest, verify func() error) (fetched, error) {
@@ -59,6 +66,11 @@ func (d *demo) throughNewMount(ctx context.Context, m *manifest, verify func() e
 
 // counted is throughNewMount for a mount that has just been made.
 func (d *demo) counted(ctx context.Context, m *manifest, verify func() error) (f fetched, err error) {
+	if d.mount == nil { // The SDK has no counters, and a new client has no cache.
+		begun := time.Now()
+		err := verify()
+		return fetched{took: time.Since(begun)}, err
+	}
 	before, err := d.mount.Counters(ctx)
 	if err != nil {
 		return f, err
@@ -97,7 +109,7 @@ func (d *demo) verifyAll(ctx context.Context) (fetched, error) {
 // verifyMounted verifies everything through a mount that has just been made.
 func (d *demo) verifyMounted(ctx context.Context) (fetched, error) {
 	f, err := d.counted(ctx, &d.want, func() error {
-		return d.want.verify(ctx, d.point, func(n int64) {
+		return d.want.verify(ctx, d.files, d.point, func(n int64) {
 			d.out.progress("verified %s of %s paths", count(n), count(len(d.want.entries)))
 		})
 	})
@@ -105,20 +117,19 @@ func (d *demo) verifyMounted(ctx context.Context) (fetched, error) {
 		return f, err
 	}
 	d.out.result("verified all %s files (%s) in %s (%s)", count(d.want.files), units.Format(d.want.bytes), seconds(f.took), megabytes(perSecond(d.want.bytes, f.took)))
-	d.out.result("%v", f)
+	d.printFetched(f)
 	return f, nil
 }
 
 func (d *demo) verify(ctx context.Context) error {
-	f, err := d.verifyAll(ctx)
-	d.rates.verifyFiles = perSecond(int64(d.want.files), f.took)
+	_, err := d.verifyAll(ctx)
 	return err
 }
 
 // copyTree copies Go's src into the mount.
 func (d *demo) copyTree(ctx context.Context) error {
 	var only []string
-	if d.opt.Short {
+	if d.opt.Short || d.opt.Quick {
 		only = shortTree
 	}
 	list, err := listTree(ctx, d.tools.goSource, treeDir, only, umask())
@@ -132,9 +143,9 @@ func (d *demo) copyTree(ctx context.Context) error {
 		path := filepath.Join(d.point, e.rel)
 		switch {
 		case e.mode.IsDir():
-			err = os.Mkdir(path, e.mode.Perm())
+			err = d.files.Mkdir(path, e.mode.Perm())
 		case e.mode&fs.ModeSymlink != 0:
-			err = os.Symlink(e.target, path)
+			err = d.files.Symlink(e.target, path)
 		default:
 			files = append(files, e)
 		}
@@ -148,7 +159,7 @@ func (d *demo) copyTree(ctx context.Context) error {
 	progress := countUp(func(n int64) { d.out.progress("copied %s of %s files", count(n), count(len(files))) })
 	err = parallel(ctx, len(files), func(i int, bufs *[2][]byte) error {
 		defer progress()
-		return copyFile(files[i], d.point, bufs[0])
+		return copyFile(d.files, files[i], d.point, bufs[0])
 	})
 	if err != nil {
 		return err
@@ -156,20 +167,20 @@ func (d *demo) copyTree(ctx context.Context) error {
 	took := time.Since(begun)
 	d.tree = list
 	d.want.add(list...)
-	d.rates.copyFiles = perSecond(int64(len(files)), took)
-	d.out.result("%s files, %s, from %s in %s: %.0f files a second", count(len(files)), units.Format(d.want.bytes), d.tools.goSource, seconds(took), d.rates.copyFiles)
+	rate := perSecond(int64(len(files)), took)
+	d.out.result("%s files, %s, from %s in %s: %.0f files a second", count(len(files)), units.Format(d.want.bytes), d.tools.goSource, seconds(took), rate)
 	return nil
 }
 
 // copyFile copies one regular file to its place below point.
-func copyFile(e *entry, point string, buf []byte) error {
+func copyFile(fsys fileSystem, e *entry, point string, buf []byte) error {
 	op := "copy to " + filepath.Join(point, e.rel)
 	src, err := os.Open(e.source)
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
 	defer src.Close()
-	dst, err := os.OpenFile(filepath.Join(point, e.rel), os.O_CREATE|os.O_EXCL|os.O_WRONLY, e.mode.Perm())
+	dst, err := fsys.OpenFile(filepath.Join(point, e.rel), os.O_CREATE|os.O_EXCL|os.O_WRONLY, e.mode.Perm())
 	if err != nil {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}

@@ -28,14 +28,16 @@ type demoFlags struct {
 // demoCommand is `cfs demo`, with the commands on a cluster that stays below it.
 func demoCommand() *cobra.Command {
 	f := &demoFlags{deviceSize: cluster.DefaultDeviceSizeBytes}
+	var long bool
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "run workloads and failures on a local cluster, and verify the data",
-		Long: `Starts a cluster on this machine with files as devices, and mounts it. It copies Go's source
-tree, builds a program, writes a large file, kills one node and then all processes, and verifies
-the data after each step. It prints the throughput next to that of the disk.
+		Long: `Starts a cluster on this machine with files as devices, and mounts it. It copies a tree, measures
+rates beside the local disk's, reads through a cache directory and over NFS, restores a snapshot,
+kills the leader and verifies every byte. Without root or /dev/fuse, it uses the SDK instead of a
+mount.
 
-Needs root and Go. Removes everything at the end unless --keep is given.`,
+Needs Go, whose source is the tree. Removes everything at the end unless --keep is given.`,
 		Args: cobra.NoArgs,
 		// The demo and its subcommands start servers and mounts that outlive them.
 		PersistentPreRunE: func(*cobra.Command, []string) error { return closeInheritedOnExec() },
@@ -43,13 +45,15 @@ Needs root and Go. Removes everything at the end unless --keep is given.`,
 			if err := f.complete(cmd); err != nil {
 				return err
 			}
+			f.opt.Quick = !long && !f.opt.Short
 			return demo.Run(cmd.Context(), f.opt)
 		},
 	}
 	f.add(cmd)
 	cmd.Flags().StringVar(&f.opt.Dir, "dir", "", "empty or new directory for the cluster (default: a new one in "+demo.DefaultParent()+")")
 	cmd.Flags().BoolVar(&f.opt.Keep, "keep", false, "leave the cluster mounted at the end, and start the dashboard")
-	cmd.Flags().BoolVar(&f.opt.Short, "short", false, "use a smaller tree and smaller files")
+	cmd.Flags().BoolVar(&long, "long", false, "use more data, build a program in the mount and kill all processes too; takes minutes")
+	cmd.Flags().BoolVar(&f.opt.Short, "short", false, "run the steps of --long with a smaller tree and smaller files")
 	cmd.AddCommand(f.upCommand())
 	cmd.AddCommand(demoDirCommands()...)
 	return cmd

@@ -77,7 +77,7 @@ cfs demo up --dir "$dir" --device-size 1GB --with mgmt
   if grep -a 'cfs1[.][a-z0-9]' /proc/[0-9]*/cmdline; then exit 1; fi
 )
 cfs demo down --dir "$dir"
-cfs demo --short | tee /var/tmp/demo-output
+cfs demo | tee /var/tmp/demo-output
 grep 'All data verified' /var/tmp/demo-output
 
 dpkg --purge claudefs-dev claudefs-samba claudefs-query claudefs

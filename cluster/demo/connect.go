@@ -1,0 +1,97 @@
+package demo
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/sdk"
+)
+
+const (
+	// sdkIdentityDir holds the SDK client's certificate, in the demo's directory.
+	sdkIdentityDir = "sdk.identity"
+	// dialTimeout bounds the SDK's attempts to connect.
+	dialTimeout = time.Minute
+)
+
+// whyNoMount returns the reason why this process cannot mount, or "".
+func whyNoMount() string {
+	if os.Geteuid() != 0 {
+		return "not running as root"
+	}
+	dev, err := os.OpenFile("/dev/fuse", os.O_RDWR, 0)
+	if err != nil {
+		return fmt.Sprintf("FUSE is unavailable (%v)", err)
+	}
+	defer dev.Close()
+	var caps [2]unix.CapUserData
+	err = unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &caps[0])
+	if err == nil && caps[0].Effective&(1<<unix.CAP_SYS_ADMIN) == 0 {
+		return "root lacks CAP_SYS_ADMIN here"
+	}
+	return ""
+}
+
+// connect mounts the cluster, or connects an SDK client if the demo cannot mount.
+func (d *demo) connect(ctx context.Context) (err error) {
+	if d.noMount == "" {
+		d.files, d.point = osFS{}, filepath.Join(d.dir, MountName)
+		d.mount, err = d.cl.Mount(ctx, MountName)
+		return err
+	}
+	// The client acts as user 0, who owns the root directory, and buffers changes as a mount does.
+	cfg := sdk.Config{
+		Servers: d.cl.Addrs(), DisableTLS: !d.opt.TLS, Logger: d.opt.Logger,
+		User: &sdk.User{Umask: umask()}, WriteBehind: true,
+	}
+	if d.opt.TLS {
+		cfg.IdentityDir = filepath.Join(d.dir, sdkIdentityDir)
+		if _, err := os.Stat(cfg.IdentityDir); err != nil {
+			if err := d.cl.Enrol(ctx, cfs.RoleClient, cfg.IdentityDir); err != nil {
+				return err
+			}
+		}
+	}
+	dialing, cancel := context.WithTimeout(ctx, dialTimeout)
+	defer cancel()
+	if d.client, err = sdk.Dial(dialing, cfg); err != nil {
+		return err
+	}
+	d.files, d.point = sdkFS{ctx, d.client}, "/"
+	return nil
+}
+
+// remount replaces the mount or the SDK client, which empties its caches.
+func (d *demo) remount(ctx context.Context) error {
+	if d.mount != nil {
+		return d.mount.Remount(ctx)
+	}
+	if err := d.closeClient(ctx); err != nil {
+		return err
+	}
+	return d.connect(ctx)
+}
+
+// closeClient closes the SDK client, if there is one.
+func (d *demo) closeClient(ctx context.Context) error {
+	c := d.client
+	if c == nil {
+		return nil
+	}
+	d.client = nil
+	return c.Close(ctx)
+}
+
+// frontEnd names what the workloads use.
+func (d *demo) frontEnd() string {
+	if d.noMount != "" {
+		return "the SDK"
+	}
+	return "a FUSE mount"
+}
