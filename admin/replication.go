@@ -250,7 +250,7 @@ func agreedFlag(servers []conn.Inspection, flag string, get func(*wirepb.Inspect
 
 // ReplicationConflict describes concurrent changes at the two sites, and how they were resolved.
 type ReplicationConflict struct {
-	// Kind is one of those in docs/replication.md, such as "content", "name" or "dropped".
+	// Kind is one of those in docs/operate/replication.md, such as "content", "name" or "dropped".
 	Kind string `json:"kind"`
 	// Path is where the conflict was. It starts with "..." if its directory is gone.
 	Path string `json:"path"`

@@ -33,7 +33,7 @@
 //
 // An [Observer] is a cache above the client, such as the kernel's.
 //
-// docs/glossary.md maps the older identifiers to standard terms.
+// docs/dev/glossary.md maps the older identifiers to standard terms.
 //
 // # Files
 //

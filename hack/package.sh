@@ -55,7 +55,7 @@ ln -s ../bin/cfs "$common/sbin/umount.fuse.cfs"
 install -D -m 644 -t "$share/claudefs/monitoring" deploy/monitoring/{alerts.yml,grafana.json}
 install -D -m 644 -t "$common/lib/systemd/system" packaging/*.service
 install -D -m 644 -t "$share/doc/claudefs/examples" packaging/*.toml
-cp -r --no-preserve=mode README.md LICENSE docs "$share/doc/claudefs"
+packaging/manual.sh "$share/doc/claudefs"
 install -D -m 644 -t "$dev/lib/systemd/system" packaging/dev/*.service
 install -D -m 644 -t "$dev/share/doc/claudefs-dev/examples" packaging/dev/*.toml
 

@@ -14,5 +14,5 @@
 //	err = s.Run(ctx)
 //
 // A [Client] connects through HTTPS with a token, or through the server's unix socket as the
-// process's own user. docs/management.md describes the API, and docs/openapi.json specifies it.
+// process's own user. docs/reference/api.md describes the API, and docs/openapi.json specifies it.
 package mgmt

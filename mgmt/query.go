@@ -57,7 +57,7 @@ func (c *Client) Query(ctx context.Context, sql string, maxRows int) (*Result, e
 	return result, nil
 }
 
-// Report selects a ready report. Only Name is required; docs/query.md has the defaults.
+// Report selects a ready report. Only Name is required; docs/operate/monitor.md has the defaults.
 type Report struct {
 	Name  string        // "top-users", "top-dirs", "cold", "largest" or "children"
 	Path  string        // the directory whose tree is reported

@@ -35,21 +35,17 @@ func figures(t *testing.T, path string, titles ...string) []string {
 	return rows
 }
 
-// The README's tables are excerpts of those in docs/performance.md.
+// The README's table is an excerpt of the manual's.
 func TestReadmeSaysTheSame(t *testing.T) {
-	for _, titles := range [][]string{
-		{"workload", "target ratio", "ratio: TLS off; on", "rate; ceiling, TLS off"},
-		{"what", "target", "measured"},
-	} {
-		all := figures(t, "../docs/performance.md", titles...)
-		some := figures(t, "../README.md", titles...)
-		if len(some) < 3 || len(all) <= len(some) {
-			t.Fatalf("table %q: %d rows in README.md, %d in docs/performance.md", titles, len(some), len(all))
-		}
-		for _, row := range some {
-			if !slices.Contains(all, row) {
-				t.Errorf("docs/performance.md lacks the row %s", row)
-			}
+	const page = "../docs/reference/limits.md"
+	titles := []string{"workload", "ClaudeFS", "local disk"}
+	all, some := figures(t, page, titles...), figures(t, "../README.md", titles...)
+	if len(some) < 3 || len(all) <= len(some) {
+		t.Fatalf("%d rows in README.md, %d in %s", len(some), len(all), page)
+	}
+	for _, row := range some {
+		if !slices.Contains(all, row) {
+			t.Errorf("%s lacks the row %s", page, row)
 		}
 	}
 }

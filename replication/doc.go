@@ -1,4 +1,5 @@
-// Package replication keeps the namespaces of two sites equal. docs/replication.md is the manual.
+// Package replication keeps the namespaces of two sites equal. docs/operate/replication.md is the
+// manual.
 //
 // A server creates one [Service], runs it during each of its terms as the Raft leader, and passes
 // it the requests of administrators:

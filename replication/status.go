@@ -13,7 +13,7 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// The states of a site. docs/replication.md describes them.
+// The states of a site. docs/operate/replication.md describes them.
 const (
 	stateUnpaired     = "unpaired"
 	statePairing      = "pairing"

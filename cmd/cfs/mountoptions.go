@@ -41,7 +41,7 @@ var plainOptions = map[string]func(*fuse.Options){
 var otherOptions = []string{
 	"defaults", "_netdev", "auto", "noauto", "nofail", "user", "nouser", "users", "nousers", "owner", "noowner", "group",
 	"nogroup", "diratime", "nodiratime", "default_permissions", "comment", "silent", "loud",
-	// These have no effect on a FUSE mount. docs/mounting.md gives the reasons.
+	// These have no effect on a FUSE mount. docs/dev/client.md gives the reasons.
 	"norelatime", "nostrictatime", "lazytime", "nolazytime", "iversion", "noiversion", "mand", "nomand",
 }
 

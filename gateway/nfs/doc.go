@@ -15,5 +15,5 @@
 // same key and export.
 //
 // The gateway trusts the user IDs that a client machine sends, so an export must admit only trusted
-// machines. The manual is docs/nfs.md.
+// machines. The manual is docs/use/nfs.md.
 package nfs

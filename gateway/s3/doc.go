@@ -10,5 +10,5 @@
 // of its access key, which the cluster stores, and POSIX permissions apply. A gateway holds no
 // state, so any gateway with the same root can serve any request.
 //
-// The versitygw library parses and authenticates requests. The manual is docs/s3.md.
+// The versitygw library parses and authenticates requests. The manual is docs/use/s3.md.
 package s3

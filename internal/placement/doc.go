@@ -14,5 +14,5 @@
 //
 // A small cluster without failure domains has one writable group for each position on a ring of
 // its devices (ring.go). Any other cluster has many small groups on pseudo-random devices
-// (scatter.go). docs/layouts.md describes both.
+// (scatter.go). docs/dev/services.md describes both.
 package placement

@@ -10,9 +10,9 @@ import (
 )
 
 // TestUnsafeUsesAreDocumented compares the files that import unsafe with the table in
-// docs/security.md.
+// docs/dev/security-design.md.
 func TestUnsafeUsesAreDocumented(t *testing.T) {
-	doc, err := os.ReadFile(filepath.Join(root, "docs/security.md"))
+	doc, err := os.ReadFile(filepath.Join(root, "docs/dev/security-design.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -36,6 +36,6 @@ func TestUnsafeUsesAreDocumented(t *testing.T) {
 	}
 	slices.Sort(found)
 	if len(found) == 0 || !slices.Equal(found, listed) {
-		t.Errorf("these files import unsafe:\n%v\ndocs/security.md lists:\n%v", found, listed)
+		t.Errorf("these files import unsafe:\n%v\ndocs/dev/security-design.md lists:\n%v", found, listed)
 	}
 }

@@ -1,6 +1,6 @@
 package admin
 
-// These tests follow the procedures of docs/recovery.md, with the commands given there.
+// These tests follow the procedures of docs/operate/recover.md, with the commands given there.
 
 import (
 	"fmt"

@@ -29,6 +29,8 @@ func TestInstallGuide(t *testing.T) {
 
 func TestInstallReadmeAndPackages(t *testing.T) { runScript(t, workDir(t), "readme.sh") }
 
+func TestInstallManual(t *testing.T) { runScript(t, workDir(t), "manual.sh") }
+
 func TestInstallWithGo(t *testing.T) { runScript(t, workDir(t), "goinstall.sh") }
 
 // workDir returns a directory on a disk, which becomes the sandbox's /var/tmp.

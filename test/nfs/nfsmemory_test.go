@@ -23,8 +23,8 @@ import (
 const (
 	// nfsWalkFiles is the default of -tree.files. It exceeds the files that a gateway keeps open.
 	nfsWalkFiles = 2 * vfs.DefaultMaxOpenFiles
-	// nfsWalkCapBytes is the limit that docs/nfs.md states for a walk of any size. A short walk must
-	// also stay within nfsBaseBytes and nfsFileBytes for each file.
+	// nfsWalkCapBytes is the limit that docs/use/nfs.md states for a walk of any size. A short walk
+	// must also stay within nfsBaseBytes and nfsFileBytes for each file.
 	nfsWalkCapBytes            = 512 << 20
 	nfsBaseBytes, nfsFileBytes = 96 << 20, 4 << 10
 	// nfsSpareFDs allows for further connections to the cluster.

@@ -101,7 +101,7 @@ var localCalls = map[string]func(a callArgs) any{
 	"list":       func(a callArgs) any { return harness.DescribeDir(filepath.Dir(a.path)) },
 
 	"open": func(a callArgs) any {
-		// O_CREAT refuses a directory: a removed one that is open differs, as docs/posix.md says.
+		// O_CREAT refuses a directory: a removed one that is open differs, as docs/reference/posix.md says.
 		return a.open(a.path, unix.O_CREAT|harness.OneOf(a.Rand, unix.O_RDONLY, unix.O_RDWR, unix.O_RDWR|unix.O_TRUNC, unix.O_RDWR|unix.O_EXCL, unix.O_RDWR|unix.O_APPEND, unix.O_RDWR|unix.O_DSYNC))
 	},
 	"tmpfile": func(a callArgs) any { return a.open(filepath.Dir(a.path), unix.O_TMPFILE|unix.O_RDWR) },

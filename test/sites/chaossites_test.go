@@ -154,7 +154,7 @@ func unexpected(err error) error {
 func (w *siteWorker) run(ctx context.Context, t *testing.T) {
 	operations := w.operations()
 	names := slices.Sorted(maps.Keys(operations))
-	// The kernel returns ESTALE for a directory that has moved: see docs/posix.md.
+	// The kernel returns ESTALE for a directory that has moved: see docs/reference/posix.md.
 	expected := []error{unix.ENOENT, unix.EEXIST, unix.ENOTEMPTY, unix.EINVAL, unix.ESTALE}
 	for ; ctx.Err() == nil; time.Sleep(3 * time.Millisecond) {
 		name := harness.OneOf(w.rng, names...)

@@ -15,14 +15,14 @@ import (
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
-// manualCommand matches a command of docs/replication.md, and the site that runs it.
+// manualCommand matches a command of docs/operate/replication.md, and the site that runs it.
 var manualCommand = regexp.MustCompile(`(?m)^ +([AB])\$ (.*)$`)
 
-// followManual runs the commands below a heading of docs/replication.md, in dir.
+// followManual runs the commands below a heading of docs/operate/replication.md, in dir.
 func followManual(s *harness.TwoSites, dir, heading string) {
 	t := s.T
 	t.Helper()
-	manual, err := os.ReadFile("../../docs/replication.md")
+	manual, err := os.ReadFile("../../docs/operate/replication.md")
 	must(t, err)
 	_, section, _ := strings.Cut(string(manual), "# "+heading+"\n")
 	section, _, _ = strings.Cut(section, "\n#")

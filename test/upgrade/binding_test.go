@@ -111,7 +111,8 @@ func TestReleasedDevicesAreBound(t *testing.T) {
 }
 
 // TestOutdatedStateStopsReclaim starts a server on an old copy of its data directory, whose stripe
-// table lacks nearly all data. It follows both ways out that docs/devices.md describes.
+// table lacks nearly all data. It follows both ways out that docs/operate/troubleshoot.md
+// describes.
 func TestOutdatedStateStopsReclaim(t *testing.T) {
 	if harness.InIdleChild(t) {
 		return

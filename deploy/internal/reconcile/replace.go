@@ -14,7 +14,7 @@ import (
 )
 
 // A lost storage node keeps its name and number. Its replacement follows the procedures for a lost
-// data directory and a lost device in docs/recovery.md:
+// data directory and a lost device in docs/operate/recover.md:
 //
 //  1. The site's loop records the node in the replacing tag, and the instance loop creates it.
 //  2. The host's loop removes the old voter, and starts the server with a token.

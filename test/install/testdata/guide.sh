@@ -3,36 +3,13 @@
 # stacks and disks. The sandbox itself is the client. Then a fourth server joins from its
 # configuration file, as under systemd.
 go build -o /usr/local/bin/ ./cmd/cfs
+# shellcheck source=/dev/null
+source test/install/testdata/hosts.sh
 cd /
-mkdir -p /data /mnt/cfs-fuse
-ip link add lan type bridge
-ip addr add 10.77.0.100/24 dev lan
-ip link set lan up
-echo "127.0.0.1 localhost" >/etc/hosts
-echo "hosts: files" >/etc/nsswitch.conf
+mkdir -p /mnt/cfs-fuse
+for n in 1 2 3 4; do add_host "$n" "storage-a-$n"; done
 
-# await repeats a command until it succeeds, for at most two minutes.
-await() {
-  local end=$((SECONDS + 120))
-  until "$@"; do
-    ((SECONDS < end)) || return 1
-    sleep 0.2
-  done
-}
 declare -a host
-on() { nsenter -t "${host[$1]}" -n -u -m "${@:2}"; }
-for n in 1 2 3 4; do
-  echo "10.77.0.$n storage-a-$n" >>/etc/hosts
-  mkdir -p /var/tmp/host$n/{data,cfs,etc}
-  unshare -n -u -m sh -c "hostname storage-a-$n && touch /var/tmp/host$n/up && exec sleep infinity" &
-  host[n]=$!
-  await test -e /var/tmp/host$n/up
-  ip link add "port$n" type veth peer name eth0 netns "${host[n]}"
-  ip link set "port$n" master lan up
-  on "$n" sh -ec "ip addr add 10.77.0.$n/24 dev eth0; ip link set eth0 up; ip link set lo up; cd /var/tmp/host$n
-    mount --bind data /data; mount --bind cfs /var/lib/cfs; mount --bind etc /etc/claudefs"
-done
-
 CLUSTER_SECRET=$(od -An -N16 -tx1 /dev/urandom | tr -d ' ')
 first() {
   CFS_BOOTSTRAP_TOKEN=$CLUSTER_SECRET exec nsenter -t "${host[1]}" -n -u -m \

@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the commands of the README, which build and install the deb. Then it checks the installation
+# Runs the commands of the README and the first pages, which install the deb. Then it checks that
 # and the other packages, and runs the installed demo from another directory.
 ARCHES=$(go env GOHOSTARCH)
 export ARCHES DEMO=short GOBIN=/var/tmp/gobin
@@ -13,11 +13,18 @@ make() {
   *) command make "$@" ;;
   esac
 }
-sed -n 's/^    //p' README.md >/var/tmp/readme-commands
+# The commands are the indented lines outside fenced blocks.
+sed -n '/^\x60\{3\}/,//d; s/^    //p' README.md docs/start/{install,demo}.md >/var/tmp/readme-commands
 # shellcheck source=/dev/null
 (source /var/tmp/readme-commands) | tee /var/tmp/readme-output
 grep -E '^HEALTH +healthy' /var/tmp/readme-output
 [[ ! -e /var/tmp/lab ]]
+apt-get install -y ./dist/claudefs-*.deb
+
+version=$(dpkg-query -W -f '${Version}' claudefs)
+for program in /usr/bin/cfs{,-conduit,-dev,-perf,-query,-s3,-storaged}; do
+  [[ $("$program" --version) == *" ${version%%+*}"* ]]
+done
 
 for rpm in dist/claudefs{,-dev,-query}_*.rpm; do
   [[ $(od -An -N4 -tx1 "$rpm") == " ed ab ee db" ]]
