@@ -3,7 +3,7 @@
 # of its own. So does cfs-query, which needs a C++ toolchain, for this machine's architecture only.
 # After "make smb", so does the Samba module: a deb for the installed version of Debian's Samba.
 #   usage: hack/package.sh ARCH...
-# VERSION overrides the version.
+# VERSION overrides the packages' version.
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 (($#)) || { echo "usage: hack/package.sh ARCH..." >&2; exit 2; }
@@ -11,12 +11,11 @@ root=$PWD
 umask 022
 export CGO_ENABLED=0
 
-# A tagged commit has the tag's version. Other commits are numbered, so that newer ones upgrade.
+# In a clone, the commits are numbered, so that newer packages upgrade older ones.
 if [[ -z ${VERSION:-} ]]; then
-  count=$(git rev-list --count HEAD 2>/dev/null) || { echo "package: not a git clone: set VERSION" >&2; exit 1; }
-  tag=$(git describe --tags --abbrev=0 --match 'v[0-9]*' 2>/dev/null) || tag=v0.0.0
-  VERSION=${tag#v}
-  git describe --tags --exact-match --match "$tag" >/dev/null 2>&1 || VERSION+=+$count.g$(git rev-parse --short HEAD)
+  VERSION=$(sed -n 's/^const Current = "\(.*\)"$/\1/p' internal/version/version.go)
+  : "${VERSION:?is missing from internal/version/version.go}"
+  [[ ! -e .git ]] || VERSION+=+$(git rev-list --count HEAD).g$(git rev-parse --short HEAD)
 fi
 export VERSION=${VERSION//-/\~}
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || date +%s)}

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/version"
 )
 
 func TestNodesRecordTheFeatureLevel(t *testing.T) {
@@ -25,7 +26,7 @@ func TestNodesRecordTheFeatureLevel(t *testing.T) {
 	_, metrics := httpGet(t, "http://"+nodes[0].MetricsAddr()+"/metrics")
 	for _, want := range []string{
 		fmt.Sprintf("claudefs_feature_level %d\n", cfs.MaxLevel),
-		fmt.Sprintf(`claudefs_build_info{max_level="%d",min_level="1",version="devel"} 1`, cfs.MaxLevel),
+		fmt.Sprintf(`claudefs_build_info{max_level="%d",min_level="1",version="`+version.Current+`"} 1`, cfs.MaxLevel),
 	} {
 		if !strings.Contains(metrics, want) {
 			t.Errorf("the metrics lack %q", want)

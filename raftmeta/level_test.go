@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/version"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -96,7 +97,7 @@ func TestFinishUpgrade(t *testing.T) {
 	finish := func() (string, error) { return c.admin(&wirepb.Admin{Verb: uint32(wire.VerbUpgradeFinish)}) }
 
 	_, err := finish()
-	wantError(t, err, cfs.Busy, "node 3 runs version devel, which does not support level")
+	wantError(t, err, cfs.Busy, "node 3 runs version "+version.Current+", which does not support level")
 	stopOld()
 	_, err = finish()
 	wantError(t, err, cfs.Busy, "node 3 is unreachable")

@@ -10,9 +10,10 @@ import (
 
 	"github.com/claudefs/claudefs/cmd/cfs-query/internal/worker"
 	"github.com/claudefs/claudefs/internal/queryproto"
+	"github.com/claudefs/claudefs/internal/version"
 )
 
-const usage = `cfs-query is the SQL engine of ClaudeFS, and speaks protocol version %d.
+const usage = `cfs-query is the SQL engine of ClaudeFS %s, and speaks protocol version %d.
 "cfs mgmt" starts it for each query. To run a query, use "cfs query".
 `
 
@@ -24,9 +25,9 @@ func main() {
 			os.Exit(1)
 		}
 	case len(args) == 1 && (args[0] == "--help" || args[0] == "-h" || args[0] == "--version"):
-		fmt.Printf(usage, queryproto.Version)
+		fmt.Printf(usage, version.String(), queryproto.Version)
 	default:
-		fmt.Fprintf(os.Stderr, usage, queryproto.Version)
+		fmt.Fprintf(os.Stderr, usage, version.String(), queryproto.Version)
 		os.Exit(2)
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/version"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -17,7 +18,7 @@ func TestUpgradeCommands(t *testing.T) {
 			t.Errorf("%v: exit %d, want %d and %q:\n%s%s", args, got, code, pattern, stdout, stderr)
 		}
 	}
-	want(0, `VERSION +LEVEL +SUPPORTS.*\n1 .* devel +1 +1-\d+ +yes`, "nodes")
+	want(0, `VERSION +LEVEL +SUPPORTS.*\n1 .* `+version.Current+` +1 +1-\d+ +yes`, "nodes")
 	want(0, `Feature level 1\. Every server supports level \d+: run "cfs admin upgrade finish"`, "upgrade", "status")
 
 	f.onAdmin = func(cfs.NodeID, *wirepb.Admin) (*wirepb.AdminReply, error) {

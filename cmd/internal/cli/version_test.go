@@ -10,10 +10,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/version"
 )
 
 func TestVersion(t *testing.T) {
-	line := fmt.Sprintf("tool devel (feature levels 1-%d, %s)\n", cfs.MaxLevel, runtime.Version())
+	line := fmt.Sprintf("tool "+version.Current+" (feature levels 1-%d, %s)\n", cfs.MaxLevel, runtime.Version())
 	// A mount helper has required arguments and no commands.
 	helper := &cobra.Command{Use: "tool SOURCE DIR", Args: cobra.ExactArgs(2), RunE: func(*cobra.Command, []string) error { return nil }}
 	for _, c := range []struct {
