@@ -296,12 +296,14 @@ func (l *loop) failAll(err error) {
 	l.round.fail(err)
 }
 
-// transfer hands leadership to the voter that has most of the log.
+// transfer offers the leadership to the voter with the longest log, preferably an active one. Raft
+// marks all voters inactive at each quorum check, until their next responses arrive.
 func (l *loop) transfer() error {
-	best, match := uint64(0), uint64(0)
+	best, match, active := uint64(0), uint64(0), false
 	for id, p := range l.raft.Status().Progress {
-		if id != uint64(l.n.cfg.NodeID) && !p.IsLearner && p.RecentActive && p.Match >= match {
-			best, match = id, p.Match
+		better := p.RecentActive && !active || p.RecentActive == active && p.Match >= match
+		if id != uint64(l.n.cfg.NodeID) && !p.IsLearner && better {
+			best, match, active = id, p.Match, p.RecentActive
 		}
 	}
 	if best != 0 {
