@@ -1,6 +1,9 @@
 package client
 
-import "github.com/claudefs/claudefs/cfs"
+import (
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/planted"
+)
 
 // change is what a command of this client changes, from before it is sent until its
 // outcome is known: none of that is answered from the cache meanwhile.
@@ -175,6 +178,9 @@ func (ch *change) isCertain(n *changedName) bool {
 // stillKnown reports whether the name was cached when the command began, under a lease that has
 // not been recalled or returned since. Another client's change may be ordered before the command.
 func (ch *change) stillKnown(n *changedName) bool {
+	if planted.Is(planted.RenameRace) {
+		return n.known
+	}
 	c, since := ch.c, ch.g.asked
 	if !n.known || c.acquiredAt(n.dir).Load() > since {
 		return false

@@ -14,6 +14,10 @@ const (
 	DroppedReply = "dropped-reply"
 	// LeaseIgnored makes changes without waiting for the leases that they conflict with.
 	LeaseIgnored = "lease-ignored"
+	// LogNotSynced acknowledges Raft log entries without syncing them.
+	LogNotSynced = "log-not-synced"
+	// RenameRace makes a client trust the cached source of a rename after its lease was recalled.
+	RenameRace = "rename-race"
 	// SlowDevice makes every write of a device take [Late] longer.
 	SlowDevice = "slow-device"
 	// WireAllocates makes a frame's memory anew for each frame.

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
+	"github.com/claudefs/claudefs/internal/planted"
 )
 
 // DefaultSegmentBytes is the size of a segment unless Options say otherwise.
@@ -159,6 +160,9 @@ func (l *Log) write() error {
 }
 
 func (l *Log) sync() error {
+	if planted.Is(planted.LogNotSynced) {
+		return nil
+	}
 	start := time.Now()
 	if err := hostfs.SyncData(l.f); err != nil {
 		return err

@@ -1,0 +1,14 @@
+#!/usr/bin/env bash
+# Builds test/sim with the deterministic runtime, and runs it with the given arguments.
+set -euo pipefail
+cd -P "$(dirname "${BASH_SOURCE[0]}")/.."
+
+mkdir -p bin/sim
+# Go refuses to overlay files of the module cache, which is where it keeps a downloaded toolchain.
+if [[ $(go env GOROOT) == "$(go env GOMODCACHE)"/* ]]; then
+  ln -sfn "$(go env GOROOT)" bin/sim/.goroot
+  export GOROOT=$PWD/bin/sim/.goroot PATH=$PWD/bin/sim/.goroot/bin:$PATH
+fi
+hack/sim-overlay.sh bin/sim || exit $(($? != 3))
+CGO_ENABLED=0 go test -c -vet=off -ldflags=-w -tags invariants,planted -overlay bin/sim/overlay.json -o bin/sim/sim.test ./test/sim
+exec bin/sim/sim.test "$@"

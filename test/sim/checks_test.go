@@ -1,0 +1,178 @@
+package sim
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/admin/fsck"
+	"github.com/claudefs/claudefs/cfs"
+)
+
+const (
+	// noticeTime is how long a fault may last before the status must show it.
+	noticeTime = 12 * time.Second
+	// progressTime is how long a write and a read may take after that.
+	progressTime = 30 * time.Second
+)
+
+// settle waits until every mount has committed, every site is healthy, and replication is idle.
+func (r *run) settle() {
+	for _, s := range r.sites {
+		for _, v := range s.Servers {
+			_, err := v.Node(within(settleTimeout))
+			r.must(errors.Join(err, v.Err()))
+		}
+		if r.has("fill") {
+			s.releaseSpace()
+		}
+		for _, m := range s.steady {
+			if err := m.client.SyncAll(within(settleTimeout)); err != nil {
+				r.violated("%s lost changes that it had accepted: %v", m.name, err)
+			}
+		}
+		_ = s.fragile.Load().client.SyncAll(within(settleTimeout)) // It may have lost its session.
+		if r.conduit != nil {
+			_, err := s.Admin.ResumeReplication(within(settleTimeout), r.has("clock jump") || r.Lasting == "clock jump")
+			r.must(err)
+		}
+	}
+	for _, s := range r.sites {
+		s.awaitHealthy()
+	}
+	r.drain()
+}
+
+func (s *site) awaitHealthy() *admin.Status {
+	status, err := s.Await(within(settleTimeout), func(status *admin.Status) bool {
+		if s.has("fill") {
+			s.resumeReclaim(status)
+		}
+		return status.Health.State == admin.Healthy
+	})
+	s.must(err)
+	return status
+}
+
+// resumeReclaim approves a stopped reclaim. On the tiny devices of the fill workload, the writes in
+// flight at a crash exceed the share of a device that reclaim deletes without approval.
+func (s *site) resumeReclaim(status *admin.Status) {
+	for _, d := range status.Devices {
+		if strings.Contains(strings.Join(status.Health.Problems, "\n"), "reclaim stopped on device "+d.ID+":") {
+			_, err := s.Admin.ResumeReclaim(within(callTimeout), cfs.MakeDeviceID(d.Node, d.Slot))
+			s.world.Log.Info("COMMAND reclaim", "device", d.ID, "err", err)
+		}
+	}
+}
+
+// drain waits until each site has applied the changes of the other.
+func (r *run) drain() {
+	if r.conduit == nil {
+		return
+	}
+	for _, s := range r.sites {
+		_, err := s.Admin.WaitForReplication(within(2*settleTimeout), settleTimeout, func(admin.Progress) {})
+		r.must(err)
+	}
+}
+
+// checkSessions checks that no client lost its session without being cut off.
+func (s *site) checkSessions() {
+	for _, m := range s.steady {
+		if m.interrupted() {
+			s.violated("%s lost its session although it could reach the cluster", m.name)
+		}
+	}
+}
+
+// checkTrees checks that mounts with warm caches, at both sites, see the same as a new one.
+func (r *run) checkTrees() {
+	fresh := r.sites[0].newMount()
+	want, err := fresh.readTree(within(settleTimeout), "/")
+	r.must(err)
+	for _, s := range r.sites {
+		m := s.anyMount(r.rng)
+		got, err := m.readTree(within(settleTimeout), "/")
+		r.must(err)
+		if diff := want.diff(got); diff != "" {
+			r.violated("%s and %s see different trees:%s", fresh.name, m.name, diff)
+		}
+	}
+}
+
+// survivesNode reports whether the status promises service after the loss of any server.
+func survivesNode(status *admin.Status) bool {
+	voters := 0
+	for _, n := range status.Nodes {
+		if n.Voter {
+			voters++
+		}
+	}
+	return voters >= 3 && status.Layout.SurvivesNodes > 0
+}
+
+// checkLastingFault checks that one fault, however long, neither stops work nor goes unreported.
+func (s *site) checkLastingFault(name string) {
+	f, status := faults[name], s.awaitHealthy()
+	t := s.aim(f, s.rng)
+	if f.maxLength > 0 || !survivesNode(status) || !status.Nodes[t.server.Config.NodeID-1].Voter {
+		return
+	}
+	heal := f.inject(t)
+	if heal == nil {
+		return
+	}
+	defer heal()
+	s.world.Log.Info("lasting fault", "fault", name, "server", t.server.String())
+	time.Sleep(noticeTime)
+	writer := s.fragile.Load()
+	if name == "isolated client" {
+		writer = s.steady[0]
+	}
+	if !excused(blocksProgress(name)) {
+		if err := probe(writer, s.steady[1]); err != nil {
+			s.violated("no progress during %q of %s: %v", name, t.server, err)
+		}
+	}
+	if f.degrades && !excused(goesUnreported(name)) {
+		if status, err := s.Admin.Status(within(callTimeout)); err == nil && status.Health.State == admin.Healthy {
+			s.violated("the status is healthy during %q of %s", name, t.server)
+		}
+	}
+}
+
+// probe writes a stripe on one mount and reads it on another.
+func probe(writer, reader *mount) error {
+	ctx, name, data := within(progressTime), fmt.Sprint("probe-", time.Now().UnixNano()), content(0, 0, 300<<10)
+	if err := writer.writeFile(ctx, cfs.RootIno, name, 0, data); err != nil {
+		return err
+	}
+	got, err := reader.readFile(ctx, cfs.RootIno, name)
+	if err == nil && !bytes.Equal(got, data) {
+		return errWrongContent
+	}
+	return err
+}
+
+// checkConsistency scrubs the device that may be damaged, and runs fsck, which also compares the
+// replicas.
+func (s *site) checkConsistency() {
+	_, err := s.Admin.Scrub(within(settleTimeout), firstDevice(s.weakServer), admin.Options{Wait: true})
+	s.world.Log.Info("COMMAND scrub", "at", s.name, "err", err) // The device may have been replaced.
+	report, err := fsck.Run(within(2*settleTimeout), s.Admin, fsck.Options{Wait: settleTimeout})
+	if s.must(err); report.Err() != nil {
+		s.violated("fsck of site %s: %v: %+v", s.name, report.Err(), report.Faults)
+	}
+}
+
+// loseWhatLayoutAllows takes a server away for good if a healthy status promises to survive that.
+func (s *site) loseWhatLayoutAllows() {
+	if survivesNode(s.awaitHealthy()) {
+		v := pick(s.rng, s.Servers...)
+		s.world.Log.Info("FAULT final loss of " + v.String())
+		v.Kill()
+	}
+}

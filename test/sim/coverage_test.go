@@ -1,0 +1,49 @@
+package sim
+
+import (
+	"context"
+	"log/slog"
+	"slices"
+	"sync"
+)
+
+// rarePaths are log messages that a long search must reach. If it misses one, its faults or
+// workloads have stopped working.
+var rarePaths = []string{
+	"backfill complete",
+	"backup complete",
+	"device marked out because it has been down too long",
+	"expiring session",
+	"lasting fault",
+	"metadata disk has free space again",
+	"power cut during a sync",
+	"promoting a learner that has caught up",
+	"resolved a conflict between the sites",
+	"rotated the data key",
+	"shard repaired",
+	"snapshot installed",
+	"the cluster is full",
+}
+
+// coverage records the rarePaths that a run reaches.
+type coverage struct {
+	mu    sync.Mutex
+	paths []string
+}
+
+func (c *coverage) watch(log *slog.Logger) *slog.Logger {
+	return slog.New(slog.NewMultiHandler(c, log.Handler()))
+}
+
+func (c *coverage) Enabled(_ context.Context, level slog.Level) bool { return level >= slog.LevelInfo }
+func (c *coverage) WithAttrs([]slog.Attr) slog.Handler               { return c }
+func (c *coverage) WithGroup(string) slog.Handler                    { return c }
+
+func (c *coverage) Handle(_ context.Context, r slog.Record) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if slices.Contains(rarePaths, r.Message) && !slices.Contains(c.paths, r.Message) {
+		c.paths = append(c.paths, r.Message)
+	}
+	return nil
+}

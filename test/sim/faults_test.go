@@ -1,0 +1,286 @@
+package sim
+
+import (
+	"context"
+	"math"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/internal/sim"
+	"github.com/claudefs/claudefs/internal/sim/simhost"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+	"github.com/claudefs/claudefs/internal/verify/nemesis"
+)
+
+// target is what a fault acts on.
+type target struct {
+	*site
+	server *testcluster.Server
+	rng    *rand.Rand
+}
+
+// fault is a kind of fault.
+type fault struct {
+	// inject returns the function that ends the fault, or nil if the fault does not apply now.
+	inject func(target) (heal func())
+	// maxLength, if set, limits a fault that the cluster need not outlast.
+	maxLength time.Duration
+	// degrades means that the cluster must not call itself healthy while the fault lasts.
+	degrades bool
+	// damages means that the fault acts only on the weak server.
+	damages bool
+}
+
+var faults = map[string]fault{
+	"restart":               {degrades: true, inject: func(t target) func() { return t.stop(t.shutDown, t.server) }},
+	"kill":                  {degrades: true, inject: func(t target) func() { return t.stop((*testcluster.Server).Kill, t.server) }},
+	"power cut":             {degrades: true, inject: func(t target) func() { return t.stop((*testcluster.Server).CutPower, t.server) }},
+	"power cut at a sync":   {inject: target.cutPowerAtSync},
+	"power cut of the site": {maxLength: 4 * time.Second, inject: func(t target) func() { return t.stop((*testcluster.Server).CutPower, t.Servers...) }},
+	"clock jump":            {inject: target.jumpClock},
+
+	"isolated server":   {degrades: true, inject: func(t target) func() { return t.world.Partition(machines(t.server), t.everyone()) }},
+	"split servers":     {degrades: true, inject: func(t target) func() { return t.world.Partition(machines(t.server), machines(t.Servers...)) }},
+	"one-way partition": {degrades: true, inject: func(t target) func() { return t.oneWay(t.world.Net.Block, t.everyone()) }},
+	"firewall":          {inject: func(t target) func() { return t.oneWay(t.world.Net.Filter, machines(t.Servers...)) }},
+	"broken link": {inject: func(t target) func() {
+		return t.world.Partition(machines(t.server), machines(pick(t.rng, t.Servers...)))
+	}},
+	"lost replies": {maxLength: 200 * time.Millisecond, inject: target.loseReplies},
+	"latency": {inject: func(t target) func() {
+		return t.world.Net.Delay(t.server.Machine.IP, pick[time.Duration](t.rng, 5, 50)*time.Millisecond)
+	}},
+	"narrow link": {inject: func(t target) func() { return t.world.Net.Narrow(t.eitherEnd().IP, pick[int64](t.rng, 10, 50)*1e6/8) }},
+	"split sites": {inject: target.splitSites},
+
+	"client crash":    {inject: target.crashClient},
+	"isolated client": {inject: func(t target) func() { return t.world.Isolate(t.fragile.Load().machine) }},
+	"client misses a server": {inject: func(t target) func() {
+		return t.world.Partition(machines(t.server), []*simhost.Machine{t.fragile.Load().machine})
+	}},
+	"client blip": {maxLength: 3 * time.Second, inject: target.blip},
+
+	"stalled device": {inject: func(t target) func() { return t.stall(pick(t.rng, t.server.Config.Devices...)) }},
+	"device errors": {damages: true, inject: func(t target) func() {
+		return t.damageDevice(sim.Faults{ReadErrors: 10, WriteErrors: 10, FlushErrors: 10})
+	}},
+	"corrupt device":        {damages: true, inject: func(t target) func() { return t.damageDevice(sim.Faults{BitFlips: 4}) }},
+	"stalled metadata disk": {inject: func(t target) func() { return t.stall(t.server.Dir) }},
+	"full metadata disk":    {degrades: true, inject: target.fillMetadataDisk},
+	"corrupt metadata":      {damages: true, inject: target.corruptMetadata},
+}
+
+func (s *site) aim(f fault, rng *rand.Rand) target {
+	if f.damages {
+		return target{s, s.weakServer, rng}
+	}
+	return target{s, s.anyServer(rng), rng}
+}
+
+// schedulable adapts a fault to package nemesis.
+func (s *site) schedulable(name string) nemesis.Fault {
+	f := faults[name]
+	length := nemesis.Range{Max: f.maxLength}
+	if f.maxLength == 0 {
+		length.Max = pick[time.Duration](s.rng, 1, 5, 16) * time.Second
+	}
+	return nemesis.Fault{Name: name, Length: length, Inject: func(_ context.Context, rng *rand.Rand) (nemesis.Injection, error) {
+		t := s.aim(f, rng)
+		heal := f.inject(t)
+		if heal == nil {
+			return nemesis.Injection{}, nemesis.ErrNotApplicable
+		}
+		return nemesis.Injection{Target: t.server.String(), Heal: func(context.Context) error {
+			s.world.Log.Info("HEAL " + name)
+			heal()
+			return nil
+		}}, nil
+	}}
+}
+
+// shutDown stops a server like systemd, which kills one that takes too long.
+func (t target) shutDown(v *testcluster.Server) {
+	defer time.AfterFunc(2*time.Second, v.Kill).Stop()
+	t.must(v.Stop())
+}
+
+func (t target) stop(how func(*testcluster.Server), servers ...*testcluster.Server) func() {
+	release := t.claim(servers...)
+	if release == nil {
+		return nil
+	}
+	for _, v := range servers {
+		t.must(v.Err())
+		how(v)
+	}
+	return func() {
+		defer release()
+		for _, v := range servers {
+			v.Start()
+		}
+	}
+}
+
+// cutPowerAtSync restarts the server half of the time, so that the cut can hit its recovery.
+func (t target) cutPowerAtSync() func() {
+	release := t.claim(t.server)
+	if release == nil {
+		return nil
+	}
+	if t.rng.IntN(2) == 0 {
+		t.server.Kill()
+		t.server.Start()
+	}
+	var cut atomic.Bool
+	t.server.Machine.BeforeSync(1+t.rng.IntN(30), func() {
+		cut.Store(true)
+		t.server.CutPower()
+		t.world.Log.Info("power cut during a sync")
+	})
+	return func() {
+		defer release()
+		if t.server.Machine.BeforeSync(0, nil); cut.Load() {
+			t.server.Start()
+		}
+	}
+}
+
+func (t target) jumpClock() func() {
+	jump, clock := t.rng.Int64N(int64(time.Minute))-int64(30*time.Second), &t.clockJumps[t.server.Config.NodeID]
+	clock.Add(jump)
+	return func() { clock.Add(-jump) }
+}
+
+// everyone returns the machines to cut a server off from. If no other server can take over, that
+// excludes the steady mounts.
+func (t target) everyone() []*simhost.Machine {
+	return slices.DeleteFunc(t.world.Machines(), func(machine *simhost.Machine) bool {
+		return len(t.Addrs) == 1 && slices.ContainsFunc(t.steady, func(m *mount) bool { return m.machine == machine })
+	})
+}
+
+func (t target) oneWay(cut func(from, to string) func(), others []*simhost.Machine) func() {
+	if t.rng.IntN(2) == 0 {
+		return simhost.Cut(cut, machines(t.server), others)
+	}
+	return simhost.Cut(cut, others, machines(t.server))
+}
+
+// loseReplies lets a client's requests through, and then resets its connections.
+func (t target) loseReplies() func() {
+	client := t.anyMount(t.rng).machine
+	heal := simhost.Cut(t.world.Net.Block, machines(t.Servers...), []*simhost.Machine{client})
+	return func() {
+		t.world.Net.Reset(client.IP)
+		heal()
+	}
+}
+
+func (t target) eitherEnd() *simhost.Machine {
+	return pick(t.rng, t.server.Machine, t.fragile.Load().machine)
+}
+
+func (t target) splitSites() func() {
+	if t.conduit == nil {
+		return nil
+	}
+	return t.world.Partition([]*simhost.Machine{t.conduit}, machines(t.Servers...))
+}
+
+// crashClient replaces the fragile mount with a spare one, because a new one could not connect
+// while other faults are active.
+func (t target) crashClient() func() {
+	if len(t.spare) == 0 {
+		return nil
+	}
+	m := t.fragile.Swap(t.spare[0])
+	t.spare = t.spare[1:]
+	m.crashed.Store(true)
+	pick(t.rng, m.machine.Kill, m.machine.CutPower)()
+	_ = m.client.Close(within(0)) // It cannot reach the cluster any more.
+	return func() {}
+}
+
+// blip cuts a steady mount off for longer than its leases last, but not as long as its session.
+func (t target) blip() func() {
+	if time.Since(t.lastBlip) < 15*time.Second {
+		return nil
+	}
+	t.lastBlip = time.Now()
+	return t.world.Isolate(pick(t.rng, t.steady...).machine)
+}
+
+func (t target) stall(path string) func() {
+	return t.server.Machine.Stall(path, pick(t.rng, 50*time.Millisecond, 2*time.Second, time.Hour))
+}
+
+// damageDevice ends with a restart, which is how an administrator returns a failed device.
+func (t target) damageDevice(f sim.Faults) func() {
+	v := t.server
+	release := t.claim(v)
+	if release == nil {
+		return nil
+	}
+	if _, err := v.Node(within(time.Millisecond)); err != nil { // A server refuses to start on a bad disk.
+		release()
+		return nil
+	}
+	disk := v.Machine.Device(v.Config.Devices[0])
+	disk.SetFaults(f)
+	if t.rng.IntN(2) == 0 {
+		_, _ = t.Admin.Scrub(within(100*time.Millisecond), firstDevice(v), admin.Options{}) // It only provokes reads.
+	}
+	return func() {
+		defer release()
+		if disk.Heal(); f.WriteErrors > 0 {
+			v.Kill()
+			v.Start()
+		}
+	}
+}
+
+// fillMetadataDisk restarts the server afterwards if it has exited, as its service would.
+func (t target) fillMetadataDisk() func() {
+	release := t.claim(t.server)
+	if release == nil {
+		return nil
+	}
+	t.server.Machine.Files().Fill(pick[int64](t.rng, 0, 8<<20))
+	return func() {
+		defer release()
+		files := t.server.Machine.Files()
+		if files.Fill(math.MaxInt64); files.RanOutOfSpace() {
+			t.server.Kill()
+			t.server.Start()
+		}
+	}
+}
+
+// corruptMetadata damages a table of the weak server's state store, while that server is down.
+func (t target) corruptMetadata() func() {
+	if len(t.Addrs) < 3 || excused(damagedReplicaStays) {
+		return nil
+	}
+	return t.stop(func(v *testcluster.Server) {
+		t.shutDown(v)
+		if tables := findFiles(v.Machine, v.Config.DataDir, ".sst"); len(tables) > 0 {
+			t.must(v.Machine.Files().FlipBit(pick(t.rng, tables...), t.rng))
+		}
+	}, t.server)
+}
+
+func findFiles(m *simhost.Machine, path, suffix string) (found []string) {
+	if strings.HasSuffix(path, suffix) {
+		return []string{path}
+	}
+	entries, _ := m.Files().ReadDir(path) // It fails for a file.
+	for _, e := range entries {
+		found = append(found, findFiles(m, filepath.Join(path, e.Name()), suffix)...)
+	}
+	return found
+}

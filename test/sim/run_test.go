@@ -1,0 +1,192 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/linear"
+	"github.com/claudefs/claudefs/internal/sim/simhost"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+	"github.com/claudefs/claudefs/internal/verify/nemesis"
+)
+
+const (
+	// callTimeout limits one step of a workload. It outlasts most faults.
+	callTimeout = time.Minute
+	// settleTimeout limits repair and replication after the last fault.
+	settleTimeout = 5 * time.Minute
+)
+
+// A workload prepares its files and starts its workers, which stop when ctx ends. It returns a
+// check of the final state, which is called with a new mount of each site.
+type workload func(ctx context.Context, r *run) (verify func(*mount))
+
+var workloads = map[string]workload{
+	"linearizability": startLinearizability,
+	"regions":         startRegions,
+	"objects":         startObjects,
+	"appends":         startAppends,
+	"scramble":        startScramble,
+	"fill":            startFill,
+}
+
+// run is the execution of a plan.
+type run struct {
+	plan
+	t       *testing.T
+	world   *simhost.World
+	rng     *rand.Rand // for the test's goroutine
+	sites   []*site
+	conduit *simhost.Machine
+	workers sync.WaitGroup
+	checks  []func(*mount)
+	history *history // nil without the linearizability workload
+	reached coverage
+	trace   uint32
+}
+
+// simulate starts the sites of a plan, and calls body.
+func simulate(t *testing.T, p plan, body func(*run)) *run {
+	r := &run{plan: p, rng: rand.New(rand.NewPCG(p.Seed, 2))}
+	simhost.Run(t, p.Seed, func(t *testing.T, w *simhost.World) {
+		r.t, r.world = t, w
+		w.Log, w.DiskLatency = r.reached.watch(w.Log), p.DiskLatency
+		if p.SmallDisk {
+			w.DiskBytes = 512 << 20
+		}
+		r.start()
+		body(r)
+		r.trace = w.Net.Trace()
+	})
+	r.history.check(t, &p)
+	return r
+}
+
+func (r *run) start() {
+	for i, l := range r.Sites {
+		r.sites = append(r.sites, newSite(r, string(rune('a'+i)), l))
+	}
+	if len(r.sites) == 2 {
+		host, err := testcluster.Pair(within(settleTimeout), r.sites[0].Cluster, r.sites[1].Cluster)
+		r.must(err)
+		r.conduit = host.Machine
+		for _, s := range r.sites { // The appends workload looks for every record.
+			_, err := s.Admin.SetReplication(within(callTimeout), admin.ReplicationSettings{ConflictCopies: new(uint32(1000))})
+			r.must(err)
+		}
+	}
+	for _, s := range r.sites {
+		s.mountAll()
+	}
+}
+
+// execute runs the workloads and commands under faults, and then checks the result.
+func (r *run) execute() {
+	r.underFaults()
+	r.world.Log.Info("CHECKS")
+	r.settle()
+	for _, s := range r.sites {
+		s.checkSessions()
+	}
+	r.checkTrees()
+	if s := pick(r.rng, r.sites...); r.Lasting != "" && !r.t.Failed() {
+		s.checkLastingFault(r.Lasting)
+		r.settle()
+	}
+	for _, s := range r.sites {
+		s.checkConsistency()
+	}
+	for _, s := range r.sites {
+		m := s.newMount()
+		s.loseWhatLayoutAllows()
+		for _, check := range r.checks {
+			check(m)
+		}
+		s.checkSnapshots(m)
+	}
+}
+
+func (r *run) underFaults() {
+	ctx, stop := context.WithCancel(r.t.Context())
+	defer r.workers.Wait()
+	defer stop()
+	for _, name := range r.Workloads {
+		r.checks = append(r.checks, workloads[name](ctx, r))
+	}
+	schedule := nemesis.Schedule{
+		Seed: r.Seed, MaxActive: r.Overlap, Duration: r.Duration, Gap: nemesis.Range{Max: 3 * time.Second},
+		Before: r.history.burst,
+		Logf:   func(format string, args ...any) { r.world.Log.Info("FAULT " + fmt.Sprintf(format, args...)) },
+	}
+	for _, s := range r.sites {
+		s.startCommands(ctx)
+		for _, name := range r.Faults {
+			schedule.Faults = append(schedule.Faults, s.schedulable(name))
+		}
+	}
+	_, err := schedule.Run(ctx)
+	r.must(err)
+}
+
+// repeat calls step in a new goroutine, with pauses of about the given length, until ctx ends.
+func (r *run) repeat(ctx context.Context, pause time.Duration, step func(context.Context, *rand.Rand)) {
+	rng := rand.New(rand.NewPCG(r.rng.Uint64(), 0))
+	r.workers.Go(func() {
+		for ctx.Err() == nil && !r.t.Failed() {
+			time.Sleep(time.Duration(rng.Int64N(int64(2 * pause))))
+			step(within(callTimeout), rng)
+		}
+	})
+}
+
+// anyMount returns a random mount of any site.
+func (r *run) anyMount(rng *rand.Rand) *mount { return pick(rng, r.sites...).anyMount(rng) }
+
+// within returns a context that ends after d.
+func within(d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(context.Background(), d)
+	time.AfterFunc(d+1, cancel)
+	return ctx
+}
+
+func (r *run) must(err error) {
+	if r.t.Helper(); err != nil {
+		r.t.Fatalf("%s %v", simhost.Timestamp(), err)
+	}
+}
+
+// violated reports a broken invariant.
+func (r *run) violated(format string, args ...any) {
+	r.t.Helper()
+	r.t.Errorf("%s %s", simhost.Timestamp(), fmt.Sprintf(format, args...))
+}
+
+// note logs a step of a workload, and fails the run if no fault can explain its error.
+func (r *run) note(m *mount, err error, format string, args ...any) {
+	r.t.Helper()
+	step := fmt.Sprintf(format, args...)
+	r.world.Log.Info("STEP "+step, "at", m.name, "err", err)
+	if err != nil && !m.interrupted() && !r.explains(err) {
+		r.violated("%s: %s: unexpected error: %v", m.name, step, err)
+	}
+}
+
+// explains reports whether the plan can cause an error on a mount that keeps its session.
+func (p *plan) explains(err error) bool {
+	switch cfs.KindOf(err) {
+	case cfs.NoSpace:
+		return p.has("fill") || p.has("full metadata disk")
+	case cfs.QuotaExceeded:
+		return p.has("quota")
+	case cfs.IO:
+		return excused(readsFail) && strings.HasPrefix(err.Error(), "read")
+	}
+	return linear.Indefinite(err)
+}

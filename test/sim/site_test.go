@@ -1,0 +1,132 @@
+package sim
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/masterkey"
+	"github.com/claudefs/claudefs/internal/sim/simhost"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+	"github.com/claudefs/claudefs/node"
+)
+
+// site is a cluster and its clients.
+type site struct {
+	*run
+	*testcluster.Cluster
+	name string
+	// steady mounts are never cut off for long, so they must keep their sessions and their data.
+	steady []*mount
+	// fragile is the mount that crashes and is cut off.
+	fragile atomic.Pointer[mount]
+	spare   []*mount // replace it after a crash
+
+	clockJumps [8]atomic.Int64 // by node ID
+	// weakServer has the one device that faults may damage, so that no data is beyond repair.
+	weakServer *testcluster.Server
+	snapshots  map[string]tree
+
+	mu       sync.Mutex
+	claimed  map[*testcluster.Server]bool // a fault or a command may stop and start it
+	lastBlip time.Time
+}
+
+func newSite(r *run, name string, l layout) *site {
+	s := &site{run: r, name: name, claimed: map[*testcluster.Server]bool{}, snapshots: map[string]tree{}}
+	opt := testcluster.Options{World: r.world, Name: name, Servers: l.Servers, Devices: l.Devices, TLS: r.TLS, Configure: s.configure}
+	if r.has("fill") && len(r.sites) == 0 {
+		// A device reserves eight segments of 4 MiB, and the site gets about twelve more.
+		opt.DeviceBytes = int64(2+4*(8+max(2, 12/(l.Servers*l.Devices)))) << 20
+	}
+	s.Cluster = testcluster.New(r.t, opt)
+	if excused(newVoterCounts) {
+		time.Sleep(time.Second)
+	}
+	if r.has("change voters") {
+		_, err := s.Join(within(callTimeout))
+		r.must(err)
+	}
+	s.weakServer = pick(r.rng, s.Servers...)
+	return s
+}
+
+func (s *site) configure(cfg *node.Config) {
+	// The defaults depend on the real machine's memory.
+	cfg.MaxLeases, cfg.MaxConnections, cfg.MetadataCacheBytes = 1<<18, 256, 256<<20
+	cfg.OutAfter = s.OutAfter
+	cfg.ClockJump = func() time.Duration { return time.Duration(s.clockJumps[cfg.NodeID].Load()) }
+	if s.Encrypt {
+		key, err := masterkey.Parse(fmt.Appendf(nil, "%x", content(uint64(s.name[0]), 0, 32)))
+		s.must(err)
+		cfg.MasterKeys = masterkey.NewRing(key)
+	}
+	if s.Restripe {
+		cfg.RestripeBytesPerSecond, cfg.RestripeAge = 16<<20, 3*time.Second
+	}
+	if s.Scrub {
+		cfg.ScrubBytesPerSecond, cfg.ReclaimInterval = 16<<20, 2*time.Second
+	}
+	if s.ShortLog {
+		cfg.RaftCompactEntries, cfg.RaftSegmentBytes = 64, 128<<10
+	}
+}
+
+func (s *site) mountAll() {
+	for range 3 {
+		s.steady = append(s.steady, s.newMount())
+	}
+	s.fragile.Store(s.newMount())
+	if s.has("client crash") || s.Lasting == "client crash" {
+		s.spare = []*mount{s.newMount(), s.newMount()}
+	}
+}
+
+func (s *site) anyMount(rng *rand.Rand) *mount {
+	if i := rng.IntN(len(s.steady) + 1); i < len(s.steady) {
+		return s.steady[i]
+	}
+	return s.fragile.Load()
+}
+
+// anyServer returns the leader half of the time, if there is one.
+func (s *site) anyServer(rng *rand.Rand) *testcluster.Server {
+	if rng.IntN(2) == 0 {
+		if leader, err := s.Leader(within(50 * time.Millisecond)); err == nil {
+			return leader
+		}
+	}
+	return pick(rng, s.Servers...)
+}
+
+// claim reserves the right to stop and start servers. It returns nil if one is reserved already.
+func (s *site) claim(servers ...*testcluster.Server) (release func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if slices.ContainsFunc(servers, func(v *testcluster.Server) bool { return s.claimed[v] }) {
+		return nil
+	}
+	for _, v := range servers {
+		s.claimed[v] = true
+	}
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		for _, v := range servers {
+			delete(s.claimed, v)
+		}
+	}
+}
+
+func firstDevice(v *testcluster.Server) cfs.DeviceID { return cfs.MakeDeviceID(v.Config.NodeID, 0) }
+
+func machines(servers ...*testcluster.Server) (list []*simhost.Machine) {
+	for _, v := range servers {
+		list = append(list, v.Machine)
+	}
+	return list
+}

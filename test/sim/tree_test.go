@@ -1,0 +1,66 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"hash/crc32"
+	"maps"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+const xattrName = "user.test"
+
+// tree maps each path to a description of its inode and content.
+type tree map[string]string
+
+func (m *mount) readTree(ctx context.Context, path string) (tree, error) {
+	top, err := m.Resolve(ctx, root, path, 0)
+	if err != nil {
+		return nil, err
+	}
+	t := tree{}
+	return t, t.read(ctx, m, top.Ino, "")
+}
+
+func (t tree) read(ctx context.Context, m *mount, dir cfs.Ino, path string) error {
+	for e, err := range m.ReadDir(ctx, root, dir, "") {
+		if err == nil {
+			err = t.readEntry(ctx, m, entry{dir, e.Name}, path+"/"+e.Name)
+		}
+		if err != nil {
+			return fmt.Errorf("%s: %w", e.Name, err)
+		}
+	}
+	return nil
+}
+
+func (t tree) readEntry(ctx context.Context, m *mount, e entry, path string) error {
+	a, err := m.Lookup(ctx, root, e.dir, e.name)
+	if err != nil {
+		return err
+	}
+	xattr, err := m.GetXattr(ctx, root, a.Ino, xattrName)
+	if err != nil && cfs.KindOf(err) != cfs.NoAttr {
+		return err
+	}
+	t[path] = fmt.Sprintf("inode %d, mode %o, %d links, owner %d, xattr %x", a.Ino, a.Mode, a.Nlink, a.UID, xattr)
+	if a.IsDir() {
+		return t.read(ctx, m, a.Ino, path)
+	}
+	data, err := m.readFile(ctx, e.dir, e.name)
+	t[path] += fmt.Sprintf(", mtime %d, %d bytes, CRC %08x", a.MtimeNS, a.Size, crc32.ChecksumIEEE(data))
+	return err
+}
+
+// diff returns a line for each path that differs.
+func (t tree) diff(other tree) (lines string) {
+	both := maps.Clone(t)
+	maps.Copy(both, other)
+	for _, path := range names(both) {
+		if t[path] != other[path] {
+			lines += fmt.Sprintf("\n%s: %q and %q", path, t[path], other[path])
+		}
+	}
+	return lines
+}
