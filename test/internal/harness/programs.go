@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/version"
 )
 
 // Binary returns the path of cfs. The commands that testkit.Build builds are beside it.
@@ -56,8 +57,14 @@ var smbModuleBuilt atomic.Bool
 // BuildRelease returns the directory of the first release's binaries.
 func BuildRelease(t *testing.T) string {
 	t.Helper()
+	return BuildCommit(t, version.Release)
+}
+
+// BuildCommit returns the directory of the binaries of a released commit.
+func BuildCommit(t *testing.T, commit string) string {
+	t.Helper()
 	root := testkit.Root(t)
-	dir, script := filepath.Join(root, "bin/release"), filepath.Join(root, "hack/release-build.sh")
-	Output(t, "flock", script, script, dir) // Tests of several packages may build at once.
+	dir, script := filepath.Join(root, "bin/release", commit), filepath.Join(root, "hack/release-build.sh")
+	Output(t, "flock", script, script, dir, commit) // Tests of several packages may build at once.
 	return dir
 }

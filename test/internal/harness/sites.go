@@ -36,7 +36,13 @@ func StartSites(t *testing.T, nodesA, nodesB int) *TwoSites {
 	t.Helper()
 	testkit.Build(t, "cfs-conduit")
 	dir := filepath.Join(TempDir(t), "c")
-	sites, err := cluster.StartSites(t.Context(), cluster.SitesSpec{A: SiteSpec(t, dir, nodesA), B: SiteSpec(t, dir, nodesB), Proxies: true})
+	return StartSitesWith(t, SiteSpec(t, dir, nodesA), SiteSpec(t, dir, nodesB))
+}
+
+// StartSitesWith is like StartSites for the given specs. cfs-conduit must be beside b.Binary.
+func StartSitesWith(t *testing.T, a, b cluster.Spec) *TwoSites {
+	t.Helper()
+	sites, err := cluster.StartSites(t.Context(), cluster.SitesSpec{A: a, B: b, Proxies: true})
 	must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() {
