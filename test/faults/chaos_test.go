@@ -1,6 +1,7 @@
 package faults
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"strconv"
@@ -10,32 +11,29 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/nemesis"
+	"github.com/claudefs/claudefs/test/internal/clusterfault"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
-// between is a duration that rng decides.
-func between(rng *rand.Rand, lo, hi time.Duration) time.Duration {
-	return lo + time.Duration(rng.Int64N(int64(hi-lo)))
+// nodeFaults returns a schedule that crashes or pauses the nodes in order. Some faults end before
+// the cluster marks the node as down, and some after.
+func nodeFaults(t *testing.T, c *cluster.Cluster, seed uint64) nemesis.Schedule {
+	nodes := clusterfault.RoundRobin(c)
+	crash := nodes.Crash(nemesis.Range{Max: 2500 * time.Millisecond})
+	return nemesis.Schedule{
+		Seed: seed, Faults: []nemesis.Fault{crash, crash, nodes.Pause()}, Logf: t.Logf,
+		Length: nemesis.Range{Min: 100 * time.Millisecond, Max: 3 * time.Second},
+	}
 }
 
-// spoil does one thing to a node and undoes it: it dies and starts again, or stands
-// still for a while, shorter or longer than it takes to be given up.
-func spoil(t *testing.T, c *cluster.Cluster, node int, rng *rand.Rand) {
+// runFaults runs a schedule, waits until the cluster is usable, and returns the number of faults.
+func runFaults(t *testing.T, c *cluster.Cluster, s nemesis.Schedule) int {
 	t.Helper()
-	if rng.IntN(3) == 0 {
-		if err := c.Pause(node); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(between(rng, 100*time.Millisecond, 3*time.Second))
-		if err := c.Resume(node); err != nil {
-			t.Fatal(err)
-		}
-		if err := c.WaitUsable(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		return
-	}
-	must(t, c.Crash(t.Context(), node, between(rng, 0, 2500*time.Millisecond)))
+	events, err := s.Run(t.Context())
+	must(t, err)
+	must(t, c.WaitUsable(t.Context()))
+	return len(events)
 }
 
 // Each node in turn dies or stands still, and the mount sleeps a little, while files are
@@ -52,24 +50,23 @@ func chaosNodes(t *testing.T, h hardware) {
 	c := h.startChaos(t, "--reclaim-interval", "2s")
 	mt := harness.Mount(t, c, "mnt")
 	seed := harness.NewSeed(t)
-	rng := harness.NewRand(seed, 100)
 	m := newModel(t, mt.Point, seed)
 	m.run()
 	snapshots := startSnapshotter(t, c)
-	rounds := 0
-	for begun := time.Now(); rounds < 3 || time.Since(begun) < harness.ChaosTime(0); rounds++ {
+	s, pauseMount := nodeFaults(t, c, seed), clusterfault.PauseMount(mt)
+	pauseMount.Length.Max = 2 * time.Second
+	s.Faults, s.Duration = append(s.Faults, pauseMount, pauseMount), harness.ChaosTime(0)
+	s.Until = func(events []nemesis.Event) bool { return len(events) >= len(s.Faults) }
+	s.Before = func(ctx context.Context) error {
 		goal := m.total() + 20
 		testkit.Eventually(t, "the model makes progress", func() bool { return m.total() >= goal || t.Failed() })
-		spoil(t, c, rounds%c.Nodes()+1, rng)
-		if rng.IntN(2) == 0 {
-			mt.Pause()
-			time.Sleep(between(rng, 0, 2*time.Second))
-			mt.Resume()
-		}
 		if t.Failed() {
-			break
+			m.stop()
+			t.FailNow()
 		}
+		return c.WaitUsable(ctx)
 	}
+	rounds := runFaults(t, c, s)
 	m.stop()
 	t.Logf("%d rounds, %d operations", rounds, m.total())
 	m.remount(mt)
@@ -92,14 +89,12 @@ func chaosMounts(t *testing.T, h hardware) {
 	c := h.startChaos(t, "--reclaim-interval", "1s")
 	mt := harness.Mount(t, c, "mnt")
 	seed := harness.NewSeed(t)
-	rng := harness.NewRand(seed, 100)
 	m := newModel(t, mt.Point, seed)
 	m.bearable = func(error) bool { return true } // of a dead mount
 	snapshots := startSnapshotter(t, c)
-	rounds := 0
-	for begun := time.Now(); rounds < 3 || time.Since(begun) < harness.ChaosTime(0); rounds++ {
+	kill := func(ctx context.Context, rng *rand.Rand) (nemesis.Injection, error) {
 		m.run()
-		time.Sleep(between(rng, 500*time.Millisecond, 2*time.Second))
+		time.Sleep(nemesis.Range{Min: 500 * time.Millisecond, Max: 2 * time.Second}.Pick(rng))
 		node := rng.IntN(2*c.Nodes()) + 1
 		if node <= c.Nodes() {
 			if err := c.Kill(node); err != nil {
@@ -112,13 +107,18 @@ func chaosMounts(t *testing.T, h hardware) {
 		m.stop()
 		m.crashed()
 		if node <= c.Nodes() {
-			if err := c.Restart(t.Context(), node); err != nil {
+			if err := c.Restart(ctx, node); err != nil {
 				t.Fatal(err)
 			}
 		}
 		mt = harness.Mount(t, c, "mnt")
 		m.verify("after the mount was killed")
+		return nemesis.Injection{}, nil
 	}
+	rounds := runFaults(t, c, nemesis.Schedule{
+		Seed: seed, Faults: []nemesis.Fault{{Name: "kill the mount", Inject: kill}}, Duration: harness.ChaosTime(0),
+		Until: func(events []nemesis.Event) bool { return len(events) >= 3 },
+	})
 	t.Logf("%d rounds, %d operations", rounds, m.total())
 	snapshots.finish(t, mt)
 	harness.Settle(t, c, mt)
@@ -149,14 +149,16 @@ func whileJob(t *testing.T, c *cluster.Cluster, id cfs.DeviceID, kind cfs.JobKin
 		j, ok := harness.Job(t, c, id)
 		return ok && j.Kind == kind
 	})
-	rounds := 0
-	for node := 1; node <= c.Nodes(); node++ {
-		spoil(t, c, node, rng)
-		rounds++
-		if j, ok := harness.Job(t, c, id); ok && j.State == cfs.JobDone {
-			break
+	s := nodeFaults(t, c, rng.Uint64())
+	s.Until = func(events []nemesis.Event) bool {
+		if len(events) == 0 {
+			return false
 		}
+		must(t, c.WaitUsable(t.Context()))
+		j, ok := harness.Job(t, c, id)
+		return len(events) == c.Nodes() || ok && j.State == cfs.JobDone
 	}
+	rounds := runFaults(t, c, s)
 	t.Logf("%d nodes were broken during the %v", rounds, kind)
 	// A draining device whose node is away for longer than --out-after is rebuilt instead.
 	harness.AwaitJob(t, c, id, kind, cfs.JobRebuild)

@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/cluster/proxy"
 	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/nemesis"
 	"github.com/claudefs/claudefs/test/internal/harness"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -116,7 +117,7 @@ func TestChaosSessions(t *testing.T) {
 		}
 		m.run()
 		for range 4 {
-			time.Sleep(between(rng, 0, 400*time.Millisecond))
+			time.Sleep(nemesis.Range{Max: 400 * time.Millisecond}.Pick(rng))
 			endSessions(t, c)
 		}
 		m.stop()

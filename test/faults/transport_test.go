@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/proxy"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/nemesis"
 	"github.com/claudefs/claudefs/test/internal/harness"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -44,13 +45,13 @@ func TestTransport(t *testing.T) {
 			f.CutReply = true
 		case put && n < 400:
 			delayed++
-			f.Delay = between(rng, 0, 100*time.Millisecond)
+			f.Delay = nemesis.Range{Max: 100 * time.Millisecond}.Pick(rng)
 		case put && n < 700:
 			twice++
-			f.Twice, f.Again = true, between(rng, 0, 3*time.Second)
+			f.Twice, f.Again = true, nemesis.Range{Max: 3 * time.Second}.Pick(rng)
 		case command && n < 100:
 			twice++
-			f.Twice, f.Again = true, between(rng, 0, time.Second)
+			f.Twice, f.Again = true, nemesis.Range{Max: time.Second}.Pick(rng)
 		}
 		return f
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/demo"
 	"github.com/claudefs/claudefs/internal/linear"
+	"github.com/claudefs/claudefs/internal/verify/nemesis"
 )
 
 var (
@@ -120,9 +121,9 @@ func newClient(t *testing.T, c *cluster.Cluster, cfg client.Config) *client.Clie
 	return cl
 }
 
-// run runs the random workload on a new cluster for d while injecting faults of the given kinds,
+// run runs the random workload on a new cluster for d while injecting one of faultMixes,
 // and returns the history.
-func run(t *testing.T, binary string, env []string, seed uint64, kinds []evil, d time.Duration) *linear.Work {
+func run(t *testing.T, binary string, env []string, seed uint64, mix string, d time.Duration) *linear.Work {
 	t.Helper()
 	c := startCluster(t, cluster.Spec{Binary: binary, Env: env, Namespaces: true, Faults: true})
 	all := make([]*client.Client, linear.Clients)
@@ -131,12 +132,19 @@ func run(t *testing.T, binary string, env []string, seed uint64, kinds []evil, d
 		all[i] = newClient(t, c, client.Config{Name: fmt.Sprint("client ", i), WriteBehind: i%2 == 0})
 	}
 	w := linear.NewWork(cfs.RootIno, all)
-	ctx, cancel := context.WithTimeout(t.Context(), d)
+	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
-	n := &nemesis{t: t, c: c, rng: rand.New(rand.NewPCG(seed, 2)), did: map[string]int{}}
 	var wg sync.WaitGroup
 	wg.Go(func() { w.Run(ctx, seed) })
-	wg.Go(func() { n.run(ctx, kinds) })
+	events, err := nemesis.Schedule{
+		Seed: seed, Faults: faultMixes(c)[mix], Duration: d,
+		Gap:    nemesis.Range{Min: 300 * time.Millisecond, Max: 1500 * time.Millisecond},
+		Length: nemesis.Range{Min: 500 * time.Millisecond, Max: 4 * time.Second},
+	}.Run(ctx)
+	if err != nil {
+		t.Error(err)
+	}
+	cancel()
 	wg.Wait()
 	for _, cl := range all {
 		closing, cancel := context.WithTimeout(context.Background(), linear.OpTimeout)
@@ -145,7 +153,7 @@ func run(t *testing.T, binary string, env []string, seed uint64, kinds []evil, d
 		cancel()
 	}
 	settled := w.History().Completed()
-	t.Logf("seed %d: %d requests settled, %d open, in %v; %v", seed, settled, len(w.History())-settled, d, n.did)
+	t.Logf("seed %d: %d requests settled, %d open, in %v; %q", seed, settled, len(w.History())-settled, d, events)
 	return w
 }
 
@@ -182,7 +190,7 @@ func TestLinearizable(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			for range runs {
 				seed := newSeed()
-				w := run(t, binary, nil, seed, evils[kind], *timeFlag)
+				w := run(t, binary, nil, seed, kind, *timeFlag)
 				v := w.History().Check(searchTime)
 				for _, key := range v.Illegal {
 					keep(t, w.History().Parts()[key], key, seed)

@@ -32,7 +32,7 @@ func TestPlantedFaultsAreSeen(t *testing.T) {
 	for _, c := range []struct {
 		fault  string
 		script func(*script)
-		evils  string // the kind of faults under which the random workload finds it
+		mix    string // the kind of faults under which the random workload finds it
 	}{
 		{planted.StaleRead, (*script).readFromLaggingFollower, "leader"},
 		{planted.DroppedReply, (*script).retryCreate, "busy"},
@@ -56,7 +56,7 @@ func TestPlantedFaultsAreSeen(t *testing.T) {
 		}
 		t.Run(c.fault+"/random", func(t *testing.T) {
 			for try := 1; try <= 10; try++ {
-				w := run(t, faulty, env, newSeed(), evils[c.evils], *timeFlag)
+				w := run(t, faulty, env, newSeed(), c.mix, *timeFlag)
 				if v := w.History().Check(searchTime); len(v.Illegal) > 0 {
 					t.Logf("found in run %d: %v", try, v.Illegal)
 					return

@@ -20,9 +20,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/nemesis"
+	"github.com/claudefs/claudefs/test/internal/clusterfault"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
@@ -174,37 +175,6 @@ func addTokens(set map[string]bool, data []byte) {
 	}
 }
 
-// faults returns every kind of fault. Each function returns when its fault has ended.
-func faults(s *harness.TwoSites) map[string]func() {
-	faults := map[string]func(){
-		"kill the conduit": s.CrashConduit,
-		"pause the conduit": func() {
-			s.Conduit.Pause()
-			time.Sleep(siteFaultLength)
-			s.Conduit.Resume()
-		},
-	}
-	for _, site := range []string{cluster.SiteA, cluster.SiteB} {
-		c, link := s.Site(site), s.Conduit.Proxy(site)
-		faults["kill the leader of "+site] = func() { s.CrashLeader(c) }
-		faults["pause the leader of "+site] = func() {
-			leader, err := c.WaitLeader(s.T.Context())
-			must(s.T, errors.Join(err, c.Pause(leader)))
-			time.Sleep(siteFaultLength)
-			must(s.T, c.Resume(leader))
-		}
-		faults["partition "+site] = func() {
-			link.Cut()
-			time.Sleep(siteFaultLength)
-			if site == cluster.SiteB { // Site A's connections survive the partition.
-				link.Drop()
-			}
-			link.Heal()
-		}
-	}
-	return faults
-}
-
 // awaitExchange waits until every worker has progressed and each site has seen a new file of the
 // other.
 func awaitExchange(s *harness.TwoSites, workers []*siteWorker) {
@@ -243,15 +213,14 @@ func TestChaosSites(t *testing.T) {
 		running.Go(func() { w.run(ctx, t) })
 	}
 
-	faults, rng := faults(s), harness.NewRand(seed, 100)
-	names := slices.Sorted(maps.Keys(faults))
-	for begun, first := time.Now(), true; first || time.Since(begun) < harness.ChaosTime(0); first = false {
-		for _, i := range rng.Perm(len(names)) {
-			awaitExchange(s, workers)
-			t.Log(names[i])
-			faults[names[i]]()
-		}
-	}
+	faults := clusterfault.Sites(s.Sites)
+	_, err := nemesis.Schedule{
+		Seed: seed, Faults: faults, Length: nemesis.Range{Min: siteFaultLength}, Logf: t.Logf,
+		Duration: harness.ChaosTime(0),
+		Until:    func(events []nemesis.Event) bool { return len(events) >= len(faults) },
+		Before:   func(context.Context) error { awaitExchange(s, workers); return nil },
+	}.Run(ctx)
+	must(t, err)
 	awaitExchange(s, workers)
 	stop()
 	running.Wait()
