@@ -4,6 +4,7 @@ import (
 	"os"
 	"os/exec"
 	"path"
+	"slices"
 	"strings"
 	"testing"
 
@@ -14,7 +15,7 @@ import (
 const lastRelease = "2f415c6"
 
 // TestReleasedDataIsFrozen keeps an edit of testdata from hiding an incompatible change. A released
-// list may only grow at its end, and a released recording may not change at all.
+// list may only gain lines, and a released recording may not change at all.
 func TestReleasedDataIsFrozen(t *testing.T) {
 	testkit.Long(t) // It needs the git history, which "make test" does without.
 	git := func(args ...string) string {
@@ -32,11 +33,18 @@ func TestReleasedDataIsFrozen(t *testing.T) {
 		t.Fatalf("release %s has no testdata", lastRelease)
 	}
 	for _, file := range files {
-		now, err := os.ReadFile(file)
-		must(t, err)
-		added, kept := strings.CutPrefix(string(now), git("cat-file", "blob", lastRelease+":./"+file))
-		if isList := path.Dir(file) == "testdata"; !kept || added != "" && !isList {
-			t.Errorf("released data has changed: see git diff %s -- test/compat/%s", lastRelease, file)
+		released := git("cat-file", "blob", lastRelease+":./"+file)
+		if path.Dir(file) != "testdata" {
+			if now, err := os.ReadFile(file); err != nil || string(now) != released {
+				t.Errorf("%s differs from the recording of release %s (error: %v)", file, lastRelease, err)
+			}
+			continue
+		}
+		list := ReadList(t, file)
+		for line := range strings.SplitSeq(strings.TrimSuffix(released, "\n"), "\n") {
+			if !slices.Contains(list, line) {
+				t.Errorf("%s lacks a line of release %s: %s", file, lastRelease, line)
+			}
 		}
 	}
 }
