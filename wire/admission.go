@@ -184,7 +184,7 @@ func (s *Server) sweep() {
 	defer s.mu.Unlock()
 	a := s.admission
 	a.idle = slices.Delete(a.idle, 0, len(a.idle))
-	for c := range s.conns {
+	for _, c := range s.conns {
 		if c.blocked.Load() && hungUp(c.raw) {
 			c.end()
 		}

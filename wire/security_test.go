@@ -395,7 +395,7 @@ func TestStrangers(t *testing.T) {
 	count(1 - maxStrangers)
 	ends := 0
 	s.mu.Lock()
-	for sc := range s.conns {
+	for _, sc := range s.conns {
 		if sc.stranger != nil && sc.stranger.Reset(0) { // as if its time were over
 			ends++
 		}

@@ -137,7 +137,7 @@ func TestBrokenSerialConnectionFallsBack(t *testing.T) {
 	p := serialPool(t, nil)
 	wantReply(t, startGet(t, p, addr, 1, 1))
 	s.mu.Lock()
-	for c := range s.conns {
+	for _, c := range s.conns {
 		if c.greetedPeer.Load().serial {
 			c.end()
 		}

@@ -143,7 +143,8 @@ type Server struct {
 	mu        sync.Mutex
 	closed    bool
 	listeners map[net.Listener]struct{}
-	conns     map[*serverConn]struct{}
+	conns     map[uint64]*serverConn // by serial number, since a simulation cannot order pointers
+	accepted  uint64
 	admission *admission
 	strangers int // of conns, those that have said hello without a certificate
 }
@@ -160,7 +161,7 @@ func NewServer(cfg ServerConfig) *Server {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	s := &Server{cfg: cfg, listeners: map[net.Listener]struct{}{}, conns: map[*serverConn]struct{}{},
+	s := &Server{cfg: cfg, listeners: map[net.Listener]struct{}{}, conns: map[uint64]*serverConn{},
 		next: make(chan *call), handshakes: make(chan struct{}, maxHandshakes), helloWithin: helloTimeout}
 	s.admission = newAdmission(max(cmp.Or(cfg.MaxConns, defaultMaxConns), MinConns), cfg.Metrics)
 	s.receiver, _ = cfg.Handler.(Receiver)
@@ -213,14 +214,16 @@ func (s *Server) start(nc net.Conn) {
 		return
 	}
 	s.admission.accept(c, isTCP(nc))
-	s.conns[c] = struct{}{}
+	s.accepted++
+	serial := s.accepted
+	s.conns[serial] = c
 	s.wg.Add(1)
 	go func() {
 		defer s.wg.Done()
 		c.run()
 		s.mu.Lock()
 		s.admission.remove(c)
-		delete(s.conns, c)
+		delete(s.conns, serial)
 		s.mu.Unlock()
 	}()
 }
@@ -281,7 +284,7 @@ func (s *Server) Close() error {
 	for ln := range s.listeners {
 		ln.Close()
 	}
-	for c := range s.conns {
+	for _, c := range s.conns {
 		c.end()
 	}
 	s.mu.Unlock()
