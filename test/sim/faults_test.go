@@ -226,14 +226,14 @@ func (t target) damageDevice(f sim.Faults) func() {
 	if release == nil {
 		return nil
 	}
-	if _, err := v.Node(within(time.Millisecond)); err != nil { // A server refuses to start on a bad disk.
+	if _, err := v.Node(within(time.Millisecond)); err != nil { // It would refuse to start.
 		release()
 		return nil
 	}
 	disk := v.Machine.Device(v.Config.Devices[0])
 	disk.SetFaults(f)
 	if t.rng.IntN(2) == 0 {
-		_, _ = t.Admin.Scrub(within(100*time.Millisecond), firstDevice(v), admin.Options{}) // It only provokes reads.
+		_, _ = t.Admin.Scrub(within(100*time.Millisecond), firstDevice(v), admin.Options{}) // provokes reads
 	}
 	return func() {
 		defer release()

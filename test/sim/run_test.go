@@ -34,6 +34,7 @@ var workloads = map[string]workload{
 	"objects":         startObjects,
 	"appends":         startAppends,
 	"scramble":        startScramble,
+	"races":           startRaces,
 	"fill":            startFill,
 }
 

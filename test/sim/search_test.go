@@ -51,7 +51,15 @@ var summaryLine = regexp.MustCompile(`(?m)^trace .*`)
 
 func (o outcome) summary() string { return summaryLine.FindString(o.output) }
 
-// search runs the seeds, each in a process of its own, and yields their outcomes in any order.
+// runSeed runs TestSeed in a new process.
+func runSeed(seed uint64, env ...string) outcome {
+	cmd := exec.Command(os.Args[0], "-test.run=^TestSeed$", "-test.timeout=5m", fmt.Sprint("-sim.seed=", seed), fmt.Sprint("-sim.strict=", *strict))
+	cmd.Env = append(append(os.Environ(), "GOMAXPROCS=1"), env...)
+	output, err := cmd.CombinedOutput()
+	return outcome{seed, string(output), err}
+}
+
+// search runs the seeds in parallel, and yields their outcomes in any order.
 func search(env ...string) iter.Seq[outcome] {
 	return func(yield func(outcome) bool) {
 		var next atomic.Int64
@@ -60,11 +68,7 @@ func search(env ...string) iter.Seq[outcome] {
 		for range runtime.GOMAXPROCS(0) {
 			workers.Go(func() {
 				for i := next.Add(1); i <= int64(*seedCount); i = next.Add(1) {
-					seed := *firstSeed + uint64(i-1)
-					cmd := exec.Command(os.Args[0], "-test.run=^TestSeed$", "-test.timeout=5m", fmt.Sprint("-sim.seed=", seed), fmt.Sprint("-sim.strict=", *strict))
-					cmd.Env = append(append(os.Environ(), "GOMAXPROCS=1"), env...)
-					output, err := cmd.CombinedOutput()
-					outcomes <- outcome{seed, string(output), err}
+					outcomes <- runSeed(*firstSeed+uint64(i-1), env...)
 				}
 			})
 		}
@@ -110,13 +114,12 @@ func TestSeedsRepeat(t *testing.T) {
 	}
 }
 
-// TestSearchFindsPlantedFaults uses seeds on which TestSearch passes.
 func TestSearchFindsPlantedFaults(t *testing.T) {
 	needOverlay(t)
 	for _, fault := range []string{planted.LogNotSynced, planted.StaleRead, planted.DroppedReply, planted.LeaseIgnored, planted.RenameRace} {
 		t.Run(fault, func(t *testing.T) {
 			for o := range search(planted.Env + "=" + fault) {
-				if o.err != nil {
+				if o.err != nil && runSeed(o.seed).err == nil {
 					_, failure, _ := strings.Cut(o.output, "\n")
 					t.Logf("seed %d finds it: %.300q", o.seed, failure)
 					return
