@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // needURing skips the test where there is no FUSE over io_uring.
@@ -32,6 +33,7 @@ func needURing(t testing.TB) {
 // The tests of this package run over the transport that a mount takes by itself; where
 // that is io_uring, this runs all of them over /dev/fuse too.
 func TestOverDev(t *testing.T) {
+	testkit.Long(t)
 	needURing(t)
 	cmd := exec.Command(os.Args[0], "-test.timeout=2m")
 	cmd.Env = append(os.Environ(), transportEnv+"="+TransportDev)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ports/porttest"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -230,6 +231,7 @@ func snapshot(t *testing.T, dir string) map[string]string {
 }
 
 func TestRefusalsChangeNothing(t *testing.T) {
+	testkit.Bulk(t)
 	t.Parallel()
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {

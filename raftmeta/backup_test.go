@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/backup"
 	"github.com/claudefs/claudefs/internal/masterkey"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
@@ -177,6 +178,7 @@ func restoreFile(t testing.TB, path string, ring *masterkey.Ring) Config {
 
 // The state is large enough for rows to span chunks, and for a restore to take several batches.
 func TestRestoreLargeState(t *testing.T) {
+	testkit.Bulk(t)
 	t.Parallel()
 	const files = 20_000
 	c, ring := newBackupCluster(t, 1, files, time.Hour)

@@ -7,11 +7,13 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
 // Voters start from a state that was made in bulk, and it survives another start of all.
 func TestBulkLoad(t *testing.T) {
+	testkit.Bulk(t)
 	t.Parallel()
 	dir := t.TempDir()
 	var dirs []string

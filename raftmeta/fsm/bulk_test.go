@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func bulkTree() BulkTree {
@@ -15,6 +16,7 @@ func bulkTree() BulkTree {
 
 // A state made in bulk is one that commands could have made, and goes on as such.
 func TestBulkLoad(t *testing.T) {
+	testkit.Bulk(t)
 	h := newHarness(t)
 	if err := BulkLoad(h.kv, bulkTree(), h.kv.Set); err != nil {
 		t.Fatal(err)

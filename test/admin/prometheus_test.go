@@ -37,6 +37,7 @@ func monitoringFile(t *testing.T, name string) string {
 }
 
 func TestAlertRules(t *testing.T) {
+	testkit.Long(t)
 	for _, args := range [][]string{{"check", "rules", "alerts.yml"}, {"test", "rules", "alerts_test.yml"}} {
 		cmd := exec.Command(harness.UnpackedProgram(t, "promtool"), args...)
 		cmd.Dir = monitoringDir

@@ -10,6 +10,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 const (
@@ -20,6 +22,7 @@ const (
 )
 
 func TestInstallGuide(t *testing.T) {
+	testkit.Long(t)
 	work := workDir(t)
 	for _, service := range []string{"server", "mount"} {
 		recordNotifications(t, filepath.Join(work, service))
@@ -27,11 +30,20 @@ func TestInstallGuide(t *testing.T) {
 	runScript(t, work, "guide.sh")
 }
 
-func TestInstallReadmeAndPackages(t *testing.T) { runScript(t, workDir(t), "readme.sh") }
+func TestInstallReadmeAndPackages(t *testing.T) {
+	testkit.Long(t)
+	runScript(t, workDir(t), "readme.sh")
+}
 
-func TestInstallManual(t *testing.T) { runScript(t, workDir(t), "manual.sh") }
+func TestInstallManual(t *testing.T) {
+	testkit.Long(t)
+	runScript(t, workDir(t), "manual.sh")
+}
 
-func TestInstallWithGo(t *testing.T) { runScript(t, workDir(t), "goinstall.sh") }
+func TestInstallWithGo(t *testing.T) {
+	testkit.Long(t)
+	runScript(t, workDir(t), "goinstall.sh")
+}
 
 // workDir returns a directory on a disk, which becomes the sandbox's /var/tmp.
 func workDir(t *testing.T) string {

@@ -21,6 +21,7 @@ import (
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/demo"
 	"github.com/claudefs/claudefs/internal/linear"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/nemesis"
 )
 
@@ -179,6 +180,7 @@ func newSeed() uint64 {
 
 // TestLinearizable: no history without an order, whatever is broken meanwhile.
 func TestLinearizable(t *testing.T) {
+	testkit.Long(t)
 	if why := reason(); why != "" {
 		t.Skip(why)
 	}

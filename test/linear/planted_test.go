@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cluster/proxy"
 	"github.com/claudefs/claudefs/internal/linear"
 	"github.com/claudefs/claudefs/internal/planted"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -22,6 +23,7 @@ import (
 // show. The check must reject that history, and accept the same script's history without the fault.
 // With -linear.runs, the random workload must also find each fault within ten runs.
 func TestPlantedFaultsAreSeen(t *testing.T) {
+	testkit.Long(t)
 	if why := reason(); why != "" {
 		t.Skip(why)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/s3"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/node"
 )
 
@@ -93,6 +94,7 @@ func runSuite(t *testing.T, conf *integration.S3Conf) string {
 }
 
 func TestVersitygwSuite(t *testing.T) {
+	testkit.Long(t)
 	for _, variable := range os.Environ() {
 		if name, _, _ := strings.Cut(variable, "="); strings.HasPrefix(name, "AWS_") {
 			t.Setenv(name, "")

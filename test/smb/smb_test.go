@@ -20,6 +20,7 @@ import (
 	"github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/smb2client"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
@@ -37,6 +38,7 @@ type smbTest struct {
 // TestSMB runs smbclient against real Samba servers. It uses package smb2client for the requests
 // that smbclient cannot send.
 func TestSMB(t *testing.T) {
+	testkit.Long(t)
 	if harness.InChild(t) {
 		return
 	}

@@ -13,6 +13,7 @@ import (
 )
 
 func TestSMBDemo(t *testing.T) {
+	testkit.Long(t)
 	if harness.InIdleChild(t) {
 		return
 	}
@@ -68,6 +69,7 @@ func sambaProcesses(dir string) (commands []string) {
 }
 
 func TestSMBDemoWithoutModule(t *testing.T) {
+	testkit.Long(t)
 	testkit.NeedFUSE(t)
 	if installed, _ := filepath.Glob("/usr/lib/*/samba/vfs/claudefs.so"); len(installed) > 0 {
 		t.Skip("the module is installed on this machine")
