@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 // commitClosedAfter is how long the dirty data of a closed file waits for other files to share its
@@ -74,7 +76,7 @@ func (c *Client) commitClosed() {
 			return
 		case <-q.added:
 		}
-		sleep(c.ctx, c.commitDelay(q.delay))
+		ctxtime.Sleep(c.ctx, c.commitDelay(q.delay))
 		q.mu.Lock()
 		batch := q.inodes
 		q.inodes = nil

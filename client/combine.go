@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -66,7 +67,7 @@ func (m *combiner) carry(c *Client, s *session, ops []cfs.Op) ([]cfs.Result, err
 
 func (m *combiner) work(c *Client) {
 	defer c.wg.Done()
-	sleep(c.ctx, combineAfter)
+	ctxtime.Sleep(c.ctx, combineAfter)
 	for {
 		group := m.take()
 		if len(group) == 0 {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -129,7 +130,7 @@ func (c *Client) issue(ctx context.Context, k *command) (reply *cfs.Reply, unsur
 	reply, unsure, err = c.send(ctx, k)
 	for cfs.KindOf(err) == cfs.NoSpace && ctx.Err() == nil && slices.ContainsFunc(k.Ops, isWriteBack) {
 		c.complain("waiting for disk space for the Raft log", err)
-		sleep(ctx, maxBackoff)
+		ctxtime.Sleep(ctx, maxBackoff)
 		reply, _, err = c.send(ctx, k)
 	}
 	k.sess.seqs.settle(k.Seq)
@@ -176,7 +177,7 @@ func (c *Client) fence(s *session, seq uint64, ch *change, leave func()) {
 	c.wg.Go(func() {
 		defer leave()
 		for s.low.Load() <= seq && c.ctx.Err() == nil && c.session.Load() == s {
-			sleep(c.ctx, fenceAfter)
+			ctxtime.Sleep(c.ctx, fenceAfter)
 			ctx, cancel := context.WithTimeout(c.ctx, metaAttempt)
 			if _, _, err := c.doIn(ctx, s, cfs.Cred{}, nil); err != nil {
 				c.log.Debug("failed to fence a canceled command; retrying", "err", err)
@@ -217,7 +218,7 @@ func (c *Client) reread(i cfs.Ino) {
 		if err == nil || !wire.Transient(err) {
 			return
 		}
-		sleep(c.ctx, fenceAfter)
+		ctxtime.Sleep(c.ctx, fenceAfter)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -82,7 +83,7 @@ func (c *Client) RequireLevel(ctx context.Context, level cfs.Level) error {
 		}
 		switch m := c.maps.Current(); {
 		case len(m.Addrs) == 0:
-			sleep(ctx, maxBackoff)
+			ctxtime.Sleep(ctx, maxBackoff)
 		case m.Level < level:
 			return cfs.Errorf("", cfs.Unavailable,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, level, m.Level)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -509,7 +510,7 @@ func (c *Client) disownOldest() {
 	}
 	c.wg.Go(func() {
 		defer c.disowning.Store(false)
-		sleep(c.ctx, lead)
+		ctxtime.Sleep(c.ctx, lead)
 		for _, k := range oldest {
 			k.n.leave()
 		}

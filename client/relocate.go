@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
@@ -59,7 +60,7 @@ func (r *restriper) relocate(ctx context.Context) (found, relocated int, err err
 		}
 		q.Ino, q.Index, q.Off = a.Next.Ino, a.Next.End, a.Next.Off
 		if len(a.Rows) == 0 {
-			sleep(ctx, min((restripeShare-1)*time.Since(start), r.cfg.Idle))
+			ctxtime.Sleep(ctx, min((restripeShare-1)*time.Since(start), r.cfg.Idle))
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 const (
@@ -86,7 +87,7 @@ func (c *Client) newRestriper(cfg RestripeConfig) *restriper {
 // rest waits for the idle time, or until space is low.
 func (r *restriper) rest(ctx context.Context) {
 	for end := time.Now().Add(r.cfg.Idle); ctx.Err() == nil && time.Now().Before(end); {
-		if sleep(ctx, min(urgentIdle, time.Until(end))); r.c.spaceWasLow() {
+		if ctxtime.Sleep(ctx, min(urgentIdle, time.Until(end))); r.c.spaceWasLow() {
 			return
 		}
 	}
@@ -154,7 +155,7 @@ func (r *restriper) pass(ctx context.Context) (rewritten int, err error) {
 		}
 		q.Ino, q.Off, q.Index = a.Next.Ino, a.Next.Off, 0
 		if n == 0 {
-			sleep(ctx, min((restripeShare-1)*time.Since(start), r.cfg.Idle))
+			ctxtime.Sleep(ctx, min((restripeShare-1)*time.Since(start), r.cfg.Idle))
 		}
 		if ctx.Err() != nil {
 			return rewritten, ctxError("restripe", ctx)
@@ -237,7 +238,7 @@ func (p *pace) take(ctx context.Context, n int) error {
 		for n -= paceBurst; n > 0; n -= paceBurst {
 			p.limiter.ReserveN(now, min(n, paceBurst))
 		}
-		sleep(ctx, delay)
+		ctxtime.Sleep(ctx, delay)
 	}
 	if ctx.Err() != nil {
 		return ctxError("restripe", ctx)

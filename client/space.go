@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -193,7 +194,7 @@ func (c *Client) awaitCredit(ctx context.Context, s *session, n uint64) (bool, e
 			return false, cfs.Errorf("write", cfs.NoSpace, "the cluster is full")
 		default:
 			signal(c.memory.pressure)
-			sleep(ctx, pause)
+			ctxtime.Sleep(ctx, pause)
 			pause = min(2*pause, maxSpacePoll)
 		}
 	}

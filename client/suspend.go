@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 // idlePoll is how often Suspend looks whether background commands have ended.
@@ -49,7 +50,7 @@ func (c *Client) quiesce(ctx context.Context) error {
 			}
 		}
 		c.holds.wait(ctx)
-		if sleep(ctx, idlePoll); ctx.Err() != nil {
+		if ctxtime.Sleep(ctx, idlePoll); ctx.Err() != nil {
 			return ctxError("wait for background commands", ctx)
 		}
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 const tableShards = 64
@@ -246,7 +247,7 @@ func (c *Client) releaseLater(i cfs.Ino) {
 			return
 		}
 		over()
-		if sleep(c.ctx, wait); !making {
+		if ctxtime.Sleep(c.ctx, wait); !making {
 			wait *= 2
 		}
 	}

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"time"
 )
 
 // turn is a mutex that can be waited for with a context, so it may be held across a request.
@@ -20,11 +19,3 @@ func (t turn) take(ctx context.Context) error {
 }
 
 func (t turn) done() { <-t }
-
-// sleep waits for d, or until ctx ends.
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}

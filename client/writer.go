@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/stripeio"
 )
@@ -25,7 +26,7 @@ func (n *inode) put(ks []*chunk) {
 	start := time.Now()
 	err := n.c.putChunks(ctx, sess, ks)
 	for cfs.KindOf(err) == cfs.NoSpace && n.stall(ks, !sess.space.isEnforced() || time.Since(start) > reservedWait) {
-		sleep(ctx, maxBackoff)
+		ctxtime.Sleep(ctx, maxBackoff)
 		err = n.c.putChunks(ctx, n.c.session.Load(), ks)
 	}
 	end(err)

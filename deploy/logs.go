@@ -18,6 +18,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/deploy/internal/suite"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/printable"
 )
 
@@ -132,7 +133,7 @@ func tailFile(ctx context.Context, path string, opts LogOptions, w io.Writer) er
 		case errors.Is(err, fs.ErrNotExist) && !opts.Follow:
 			return cfs.Errorf("", cfs.NotFound, "the suite has not run: %s does not exist", path)
 		case errors.Is(err, fs.ErrNotExist):
-			pause(ctx)
+			ctxtime.Sleep(ctx, followInterval)
 			continue
 		case err != nil:
 			return err
@@ -158,16 +159,9 @@ func copyFile(ctx context.Context, f *os.File, follow bool, w io.Writer) error {
 		if _, err = io.Copy(w, f); !follow || ctx.Err() != nil || statErr != nil || !os.SameFile(opened, current) {
 			break
 		}
-		pause(ctx)
+		ctxtime.Sleep(ctx, followInterval)
 	}
 	return err
-}
-
-func pause(ctx context.Context) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(followInterval):
-	}
 }
 
 func seekToLastLines(f *os.File, n int) error {

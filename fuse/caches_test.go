@@ -15,6 +15,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/mountinfo"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // TestKernelForgets: what the kernel was given to keep it answers by itself until it is told, and then asks.
@@ -162,7 +163,7 @@ func TestSmallFilesComeWithTheOpen(t *testing.T) {
 	metrics := s.fs.metrics
 	asked := count(metrics.requests[opRead])
 	for i, size := range []int{5000, 100, 4096, 9000, 4097, maxGiven - 1, 1} {
-		until(t, "the release", func() bool { // who opens it is to be the only one
+		testkit.Eventually(t, "the release", func() bool { // who opens it is to be the only one
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			return m.nodes[a.Ino].holders == 0

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/cachectl"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // newFillBed returns a mount with an uncached file "f", and the file's content. Opens wait for a
@@ -97,7 +98,8 @@ func (b *passBed) control(name string, cmd cachectl.Command) (cachectl.Reply, er
 func (b *passBed) wantEmptyCache() {
 	b.Helper()
 	b.idle("f")
-	until(b, "the cache is empty", func() bool { // An unpinned file is closed in the background.
+	// An unpinned file is closed in the background.
+	testkit.Eventually(b, "the cache is empty", func() bool {
 		names, err := os.ReadDir(b.keep + "/files")
 		check(b, err)
 		return len(names) == 0 && b.cache.Stats().Bytes == 0
@@ -178,7 +180,7 @@ func TestOpenDoesNotWaitForADuplicatedDescriptor(t *testing.T) {
 	b.s.fs.pass.releaseGrace.set(time.Millisecond)
 	f := b.openDirect()
 	b.readBlocks(f, want, 1<<20, []int{0})
-	until(t, "the file is cached", func() bool { return b.cached("f") })
+	testkit.Eventually(t, "the file is cached", func() bool { return b.cached("f") })
 	dup, err := unix.Dup(int(f.Fd()))
 	check(t, errors.Join(err, unix.Close(dup)))
 	before := b.count(passMode)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // memLocks is a locker in memory: a list, gone through from end to end. It is used
@@ -110,15 +111,6 @@ func (m *memLocks) waiting() int {
 	return m.waits
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("still not: %s", what)
-		}
-	}
-}
-
 // openTwice opens a new file by two handles.
 func openTwice(t testing.TB, dir string) (f, g *os.File, ino cfs.Ino) {
 	t.Helper()
@@ -147,7 +139,7 @@ func TestFlock(t *testing.T) {
 	}
 	got := make(chan error, 1)
 	go func() { got <- unix.Flock(int(g.Fd()), unix.LOCK_EX) }()
-	eventually(t, "a wait", func() bool { return m.locks.waiting() == 1 })
+	testkit.Eventually(t, "a wait", func() bool { return m.locks.waiting() == 1 })
 	check(t, f.Close()) // ends its lock
 	check(t, <-got)
 	if l := m.locks.of(ino); len(l) != 1 || l[0].Kind != cfs.LockFlock || l[0].Type != cfs.LockWrite {
@@ -191,11 +183,11 @@ func TestOpenFileLocks(t *testing.T) {
 	}
 	got := make(chan error, 1)
 	go func() { got <- fcntl(g, unix.F_OFD_SETLKW, unix.F_RDLCK, 15, 1) }()
-	eventually(t, "a wait", func() bool { return m.locks.waiting() == 1 })
+	testkit.Eventually(t, "a wait", func() bool { return m.locks.waiting() == 1 })
 	check(t, f.Close()) // the kernel does not say whose locks end: we know
 	check(t, <-got)
 	check(t, g.Close())
-	eventually(t, "no locks", func() bool { return len(m.locks.of(ino)) == 0 })
+	testkit.Eventually(t, "no locks", func() bool { return len(m.locks.of(ino)) == 0 })
 }
 
 // A close of any descriptor of the file ends the process's fcntl locks, of one for
@@ -207,7 +199,7 @@ func TestProcessLocksEndAtClose(t *testing.T) {
 	check(t, fcntl(f, unix.F_SETLK, unix.F_WRLCK, 0, 1))
 	runChild(t, "closeLocks", f.Name())
 	// Its OFD lock may end with the release of the file, which nobody waits for.
-	eventually(t, "the locks of a child end with it", func() bool {
+	testkit.Eventually(t, "the locks of a child end with it", func() bool {
 		l := m.locks.of(ino)
 		return len(l) == 1 && l[0].Start == 0 && l[0].End == 0
 	})

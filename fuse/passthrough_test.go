@@ -26,6 +26,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // passBed is a mount with a cache directory.
@@ -67,16 +68,6 @@ func (b *passBed) open(t testing.TB, size int64) {
 }
 
 func (b *passBed) path(name string) string { return b.dir + "/" + name }
-
-// until waits for what happens in the background.
-func until(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("in a minute not: %s", what)
-		}
-	}
-}
 
 // node is the inode behind a name of the root.
 func (b *passBed) node(name string) *memNode {
@@ -126,7 +117,7 @@ func (b *passBed) fetch(name string) {
 	drop(b, b.path(name))
 	_, err := os.ReadFile(b.path(name))
 	check(b, err)
-	until(b, name+" is in the cache", func() bool { return b.cached(name) })
+	testkit.Eventually(b, name+" is in the cache", func() bool { return b.cached(name) })
 }
 
 // drop has the kernel forget a file's pages, so that reading it is READ requests.
@@ -149,13 +140,13 @@ func (b *passBed) make(name string, content []byte) {
 func (b *passBed) idle(name string) {
 	b.Helper()
 	n := b.node(name)
-	until(b, name+" is closed", func() bool {
+	testkit.Eventually(b, name+" is closed", func() bool {
 		b.m.mu.Lock()
 		defer b.m.mu.Unlock()
 		return n.holders == 0
 	})
 	ino := b.attr(name).Ino
-	until(b, name+" has no I/O mode", func() bool {
+	testkit.Eventually(b, name+" has no I/O mode", func() bool {
 		s := &b.s.fs.pass.inodes.shard[uint64(ino)%inoTableShards]
 		s.Lock()
 		defer s.Unlock()
@@ -823,7 +814,7 @@ func TestPassthroughMmapThenClose(t *testing.T) {
 	if b.count(passedOpen) != before+1 {
 		t.Fatal("not passed through")
 	}
-	until(t, "the daemon knows of the close", func() bool { return testGauge(t, b.metrics.open) == 0 })
+	testkit.Eventually(t, "the daemon knows of the close", func() bool { return testGauge(t, b.metrics.open) == 0 })
 	if got := m.tell("peek"); got != "A" {
 		t.Errorf("the mapping has %q", got)
 	}
@@ -873,9 +864,9 @@ func TestPassthroughStoresOfAPinnedInode(t *testing.T) {
 	check(t, err)
 	check(t, w.Close())
 	check(t, f.Close())
-	until(t, "the daemon knows of the close", func() bool { return testGauge(t, b.metrics.open) == 0 })
+	testkit.Eventually(t, "the daemon knows of the close", func() bool { return testGauge(t, b.metrics.open) == 0 })
 	m.tell("poke")
-	until(t, "the store is in the cluster", func() bool { return b.cluster("f")[mapByte] == 'Z' })
+	testkit.Eventually(t, "the store is in the cluster", func() bool { return b.cluster("f")[mapByte] == 'Z' })
 	w, err = os.OpenFile(b.path("f"), os.O_WRONLY, 0)
 	check(t, err)
 	_, err = w.WriteAt([]byte("D"), mapByte)

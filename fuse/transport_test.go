@@ -101,7 +101,7 @@ func TestManyWaitForALock(t *testing.T) {
 			failed <- err
 		})
 	}
-	eventually(t, "all wait", func() bool { return m.locks.waiting() == waiters })
+	testkit.Eventually(t, "all wait", func() bool { return m.locks.waiting() == waiters })
 	check(t, os.WriteFile(dir+"/other", []byte("others go on"), 0o644))
 	check(t, unix.Flock(int(holder.Fd()), unix.LOCK_UN))
 	wg.Wait()

@@ -22,6 +22,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // newWriteBed is a mount on which the kernel writes files by itself.
@@ -48,8 +49,8 @@ func (b *passBed) openFile(name string, flags int) *os.File {
 // written waits until nothing of a file is on its way.
 func (b *passBed) written() {
 	b.Helper()
-	until(b, "everything that was written is in the cluster", func() bool { return b.s.fs.pass.written.Load() == 0 })
-	until(b, "its inode to be closed", func() bool { return len(b.s.fs.pass.inodes.all()) == 0 })
+	testkit.Eventually(b, "everything that was written is in the cluster", func() bool { return b.s.fs.pass.written.Load() == 0 })
+	testkit.Eventually(b, "its inode to be closed", func() bool { return len(b.s.fs.pass.inodes.all()) == 0 })
 }
 
 // TestWrittenWithoutRequests: a new file and an emptied one are written without a request; the cluster has them at fsync and at close.
@@ -88,7 +89,7 @@ func TestWrittenWithoutRequests(t *testing.T) {
 	if n := requests.GetCounter().GetValue(); n != 0 {
 		t.Errorf("%v WRITE requests", n)
 	}
-	until(b, "nothing to be left in the directory", func() bool {
+	testkit.Eventually(b, "nothing to be left in the directory", func() bool {
 		left, err := filepath.Glob(b.keep + "/files/*")
 		check(t, err)
 		return len(left) == 0
@@ -213,7 +214,7 @@ func TestWrittenMmapThenClose(t *testing.T) {
 		t.Fatalf("%q", got)
 	}
 	want[mapByte] = 'Z'
-	until(t, "the store is in the cluster", func() bool { return bytes.Equal(b.cluster("f"), want) })
+	testkit.Eventually(t, "the store is in the cluster", func() bool { return bytes.Equal(b.cluster("f"), want) })
 	m.end()
 	b.written()
 }
@@ -246,7 +247,7 @@ func TestOpenAwaitsALongComparison(t *testing.T) {
 	}
 	b.m.before.Store(&slow)
 	check(t, f.Close())
-	until(t, "the release", func() bool { return b.m.count("close") > 0 })
+	testkit.Eventually(t, "the release", func() bool { return b.m.count("close") > 0 })
 	got := b.read("f")
 	b.m.before.Store(nil)
 	if n := bytes.Count(got, []byte("stored")); n != parts {

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -150,7 +151,7 @@ func (l Locator) clusterID(ctx context.Context, servers []string) (string, error
 			}
 			last = err
 		}
-		if !sleep(ctx, retryPause) {
+		if ctxtime.Sleep(ctx, retryPause) != nil {
 			return "", cfs.Errorf("", cfs.Unavailable, "no server responded: %w", last)
 		}
 	}

@@ -3,14 +3,16 @@ package iopath
 import (
 	"bytes"
 	"os"
-	"runtime"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
-	"github.com/claudefs/claudefs/cfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // shapes are the ways in which a ring is driven.
@@ -59,12 +61,6 @@ func load(r *Ring) ringLoad {
 	return ringLoad{r.inFlightLocked(), len(calls)}
 }
 
-func await(condition func() bool) {
-	for !condition() {
-		runtime.Gosched()
-	}
-}
-
 // TestTimeout reads a pipe that nobody writes to.
 func TestTimeout(t *testing.T) {
 	eachShape(t, func(t *testing.T, cfg RingConfig) {
@@ -97,7 +93,7 @@ func TestTimeout(t *testing.T) {
 			defer close(ended)
 			_, _ = r.Read(pipe, make([]byte, 1), 0)
 		}()
-		await(func() bool {
+		testkit.Eventually(t, "the ring has the expected requests", func() bool {
 			select {
 			case <-ended: // timed out before it was seen
 				return true
@@ -125,7 +121,7 @@ func TestCancel(t *testing.T) {
 				t.Errorf("another file's read: %d, %v", n, err)
 			}
 		})
-		await(func() bool { return load(r) == ringLoad{1, 1} })
+		testkit.Eventually(t, "the ring has the expected requests", func() bool { return load(r) == ringLoad{1, 1} })
 		for i := range 2 * engineEntries {
 			wg.Go(func() {
 				var err error
@@ -139,7 +135,7 @@ func TestCancel(t *testing.T) {
 				}
 			})
 		}
-		await(func() bool { return load(r) == ringLoad{engineEntries, 1 + 2*engineEntries} })
+		testkit.Eventually(t, "the ring has the expected requests", func() bool { return load(r) == ringLoad{engineEntries, 1 + 2*engineEntries} })
 		r.Cancel(pipe)
 		wg.Wait()
 		for _, w := range []*os.File{pw, otherW} {
@@ -226,7 +222,7 @@ func TestBackPressure(t *testing.T) {
 				}
 			})
 		}
-		await(func() bool { return load(r) == ringLoad{engineEntries, callers} })
+		testkit.Eventually(t, "the ring has the expected requests", func() bool { return load(r) == ringLoad{engineEntries, callers} })
 		r.mu.Lock()
 		if len(r.slots) != engineEntries || cap(r.free) != engineEntries || cap(r.jobs) > 1 {
 			t.Errorf("room for %d operations, %d free ones, %d jobs", len(r.slots), cap(r.free), cap(r.jobs))

@@ -14,8 +14,11 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/claudefs/claudefs/cfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // engineEntries is small, so that the suite meets a full ring.
@@ -316,7 +319,7 @@ func engineLetsGo(t *testing.T, e Engine, a *Arena) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		await(func() bool { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil })
+		testkit.Eventually(t, "the file is released", func() bool { return unix.Flock(int(f.Fd()), unix.LOCK_EX|unix.LOCK_NB) == nil })
 		return f
 	}
 	first := lock()

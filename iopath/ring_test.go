@@ -9,9 +9,12 @@ import (
 	"testing"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
-	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func testRing(t testing.TB, a *Arena, entries int) *Ring {
@@ -163,12 +166,12 @@ func TestShortTransfers(t *testing.T) {
 			done <- err
 		}()
 		for i := range 4 {
-			await(func() bool { return load(r).inFlight == 1 })
+			testkit.Eventually(t, "the ring has the expected requests", func() bool { return load(r).inFlight == 1 })
 			if _, err := pw.Write(want[1024*i:][:1024]); err != nil {
 				t.Fatal(err)
 			}
 			if i < 3 {
-				await(func() bool { // the part has been taken
+				testkit.Eventually(t, "the pipe is empty", func() bool {
 					n, err := unix.IoctlGetInt(int(pr.Fd()), unix.TIOCINQ)
 					return n == 0 && err == nil
 				})

@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/mgmt"
 )
 
@@ -91,7 +92,7 @@ func TestStateSurvivesRestartAndMayBeLost(t *testing.T) {
 	cfg.CertFile, cfg.KeyFile = filepath.Join(lost, "https-cert.pem"), filepath.Join(lost, "https-key.pem")
 	third := startWith(t, cfg)
 	third.get(first.admin, "whoami").want(t, http.StatusUnauthorized)
-	eventually(t, "a new index", func() bool { return strings.Contains(third.get(third.admin, "index").body, `"state":"ready"`) })
+	testkit.Eventually(t, "a new index", func() bool { return strings.Contains(third.get(third.admin, "index").body, `"state":"ready"`) })
 }
 
 func TestInvalidConfig(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/querytest"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/mgmt"
 )
 
@@ -22,7 +23,7 @@ func TestQueriesRunAsTheTokensUser(t *testing.T) {
 	must(t, fs.WriteFile(ctx, "/q/group\xff/file", []byte("12345"), 0o600))
 	must(t, errors.Join(fs.Chown(ctx, "/q/group\xff", 0, 77), fs.Chmod(ctx, "/q/group\xff", 0o750), fs.Sync(ctx)))
 	s := startWith(t, cfg)
-	eventually(t, "the index", func() bool { return strings.Contains(s.get(s.admin, "index").body, `"state":"ready"`) })
+	testkit.Eventually(t, "the index", func() bool { return strings.Contains(s.get(s.admin, "index").body, `"state":"ready"`) })
 
 	const file = `[["/q/group\\xff/file" 5]]`
 	for _, c := range []struct {

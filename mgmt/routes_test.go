@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/querytest"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/mgmt"
 	"github.com/claudefs/claudefs/mgmt/internal/api"
 	"github.com/claudefs/claudefs/mgmt/internal/load"
@@ -44,7 +45,7 @@ func TestOpenAPIIsValidAndServed(t *testing.T) {
 // awaitDevices waits until a new cluster is healthy and has its last device.
 func (s *server) awaitDevices() {
 	s.t.Helper()
-	eventually(s.t, "a healthy cluster", func() bool {
+	testkit.Eventually(s.t, "a healthy cluster", func() bool {
 		body := s.get(s.admin, "status").body
 		return strings.Contains(body, `"state":"healthy"`) && strings.Contains(body, `"id":"1/2"`)
 	})
@@ -59,7 +60,7 @@ func TestEveryRoute(t *testing.T) {
 	cfg.Connect, cfg.Query.Program = connectTo(addr), querytest.Program(t)
 	s := startWith(t, cfg).connected()
 	s.awaitDevices()
-	eventually(t, "the index", func() bool { return strings.Contains(s.get(s.admin, "index").body, `"state":"ready"`) })
+	testkit.Eventually(t, "the index", func() bool { return strings.Contains(s.get(s.admin, "index").body, `"state":"ready"`) })
 	dir := t.TempDir()
 	for _, name := range []string{"a", "b"} {
 		must(t, os.WriteFile(filepath.Join(dir, name), nil, 0o600))
@@ -168,7 +169,7 @@ func TestJobRoutes(t *testing.T) {
 	s.post(s.admin, "nodes/drain", `{"node":1,"force":true}`).want(t, http.StatusOK, `"node":1`)
 	await := func(state string, rate uint64) {
 		t.Helper()
-		eventually(t, "the state "+state, func() bool {
+		testkit.Eventually(t, "the state "+state, func() bool {
 			return slices.ContainsFunc(decode[struct{ Jobs []admin.Job }](t, s.get(s.admin, "jobs")).Jobs, func(j admin.Job) bool {
 				return j.Device == "1/0" && j.Kind == "drain" && j.State == state && j.RateLimit == rate
 			})
@@ -191,13 +192,13 @@ func TestLoadHistory(t *testing.T) {
 	samples := func() []load.Sample {
 		return decode[struct{ Samples []load.Sample }](t, s.get(s.admin, "load")).Samples
 	}
-	eventually(t, "a sample", func() bool { return len(samples()) > 0 })
+	testkit.Eventually(t, "a sample", func() bool { return len(samples()) > 0 })
 	const size = 4 << 20
 	must(t, fs.WriteFile(t.Context(), "/load", make([]byte, size), 0o644))
 	must(t, fs.Sync(t.Context()))
 	_, err := dialFS(t, os.Getenv("CFS_SERVER")).ReadFile(t.Context(), "/load")
 	must(t, err)
-	eventually(t, "the throughput in the samples", func() bool {
+	testkit.Eventually(t, "the throughput in the samples", func() bool {
 		var read, written, ops float64
 		for _, s := range samples() {
 			read, written = read+s.ReadBytesPerSecond*s.Seconds, written+s.WriteBytesPerSecond*s.Seconds
@@ -241,7 +242,7 @@ func TestUsersSeeOnlyPathsTheyCouldList(t *testing.T) {
 	all := []string{"acl/v", "closed", "closed/deep/v", "closed/v", "group/v", "open/v", "read/v", "search/deep/v", "search/v"}
 	for _, name := range all {
 		s.post(s.admin, "volumes/create", fmt.Sprintf(`{"path":"/see/%s"}`, name)).want(t, http.StatusOK)
-		eventually(t, "the volume", func() bool { return !strings.Contains(s.get(s.admin, "volumes").body, "converting") })
+		testkit.Eventually(t, "the volume", func() bool { return !strings.Contains(s.get(s.admin, "volumes").body, "converting") })
 	}
 	for _, name := range all {
 		s.post(s.admin, "snapshots/create", fmt.Sprintf(`{"path":"/see/%s","name":"s"}`, name)).want(t, http.StatusOK)

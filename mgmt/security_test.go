@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/mgmt"
 	"github.com/claudefs/claudefs/mgmt/internal/api"
 	"github.com/claudefs/claudefs/mgmt/internal/auth"
@@ -185,7 +186,7 @@ func TestSessions(t *testing.T) {
 func TestFailedLoginsAreRateLimited(t *testing.T) {
 	s := start(t)
 	failures := 0
-	eventually(t, "the rate limit", func() bool {
+	testkit.Eventually(t, "the rate limit", func() bool {
 		got := s.post("", "login", `{"token":"cfsapi.guess"}`)
 		if got.status == http.StatusUnauthorized {
 			failures++

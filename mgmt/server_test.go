@@ -20,6 +20,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/mgmt"
 	"github.com/claudefs/claudefs/mgmt/internal/api"
 	"github.com/claudefs/claudefs/sdk"
@@ -38,15 +39,6 @@ func must(t testing.TB, err error) {
 	t.Helper()
 	if err != nil {
 		t.Fatal(err)
-	}
-}
-
-func eventually(t *testing.T, what string, done func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(waitTimeout); !done(); time.Sleep(10 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
 	}
 }
 
@@ -130,7 +122,7 @@ func (s *server) certFile() string {
 
 func (s *server) connected() *server {
 	s.t.Helper()
-	eventually(s.t, "the cluster", func() bool { return s.get(s.admin, "volumes").status == http.StatusOK })
+	testkit.Eventually(s.t, "the cluster", func() bool { return s.get(s.admin, "volumes").status == http.StatusOK })
 	return s
 }
 

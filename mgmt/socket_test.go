@@ -13,6 +13,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/mgmt/internal/api"
 )
 
@@ -89,5 +90,5 @@ func TestOneUserCannotTakeAllConnections(t *testing.T) {
 		t.Fatalf("one user got %d connections, and another user got one: %v", count, other)
 	}
 	must(t, first.Close())
-	eventually(t, "a free connection", func() bool { _, ok := served(1000); return ok })
+	testkit.Eventually(t, "a free connection", func() bool { _, ok := served(1000); return ok })
 }

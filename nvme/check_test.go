@@ -287,7 +287,7 @@ func TestCheckKeys(t *testing.T) {
 		l := r.log(dev, LogOptions{})
 		r.mustPut(l, testKey(1), 8192)
 		e, _ := l.index.get(testKey(1))
-		waitReady(l)
+		waitReady(t, l)
 		l.Close()
 		image := dev.content()
 		p := bytes.Clone(payload(testKey(1), 8192))

@@ -244,7 +244,7 @@ func TestDeletesStayDeleted(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		waitUntil(l, func() bool { return l.state.feedPosition == 17 })
+		waitUntil(t, l, func() bool { return l.state.feedPosition == 17 })
 		again := r.log(newSimDevice(disk.OnlyFlushed().Image()), LogOptions{})
 		if n := again.Stats().Records; n != len(kept) || again.FeedPosition() != 17 {
 			t.Errorf("closed %v: %d records, want %d; feed position %d", closed, n, len(kept), again.FeedPosition())

@@ -157,7 +157,7 @@ func TestLostWritesBetween(t *testing.T) {
 	}
 	l := r.log(dev, LogOptions{})
 	r.mustPut(l, testKey(0), 8192)
-	waitReady(l)
+	waitReady(t, l)
 	l.Close()
 	before := dev.content()
 	l = r.log(dev, LogOptions{})

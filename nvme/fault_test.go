@@ -34,7 +34,7 @@ func TestWriteFailure(t *testing.T) {
 	dev := &faulty{Device: r.device(8)}
 	l := r.log(dev, LogOptions{})
 	r.mustPut(l, testKey(1), 64<<10)
-	waitReady(l)
+	waitReady(t, l)
 	once(dev, func() error { return diskError(dev, "write") })
 	err := r.put(l, testKey(2), 64<<10)
 	if cfs.KindOf(err) != cfs.IO || !strings.Contains(err.Error(), dev.Info().Path) {
@@ -63,7 +63,7 @@ func TestHostFull(t *testing.T) {
 	dev := &faulty{Device: r.device(16)}
 	l := r.log(dev, LogOptions{Checkpoint: 200 * time.Millisecond})
 	r.mustPut(l, testKey(0), 4096)
-	waitReady(l)
+	waitReady(t, l)
 	l.mu.Lock()
 	end := l.segOffset(3, 0)
 	l.mu.Unlock()
@@ -108,7 +108,7 @@ func TestWriteFailureFailsThoseBehind(t *testing.T) {
 	dev := &faulty{Device: r.device(8)}
 	l := r.log(dev, LogOptions{})
 	r.mustPut(l, testKey(0), 4096)
-	waitReady(l)
+	waitReady(t, l)
 	gate, entered := make(chan struct{}), make(chan struct{})
 	once(dev, func() error {
 		close(entered)
@@ -121,7 +121,7 @@ func TestWriteFailureFailsThoseBehind(t *testing.T) {
 	for i := 2; i < 4; i++ {
 		go func() { errs <- r.put(l, testKey(i), 36<<10) }()
 	}
-	waitUntil(l, func() bool {
+	waitUntil(t, l, func() bool {
 		flow := l.flow()
 		return len(flow) == 3 && flow[1].state == batchWritten && flow[2].state == batchWritten
 	})
@@ -144,7 +144,7 @@ func TestFlushFailure(t *testing.T) {
 	dev := &faulty{Device: r.device(8)}
 	l := r.log(dev, LogOptions{})
 	r.mustPut(l, testKey(1), 8192)
-	waitReady(l)
+	waitReady(t, l)
 	var flushes atomic.Int64
 	dev.set(nil, func() error {
 		if flushes.Add(1) > 1 {
@@ -182,7 +182,7 @@ func TestFailedPutIsNotBelieved(t *testing.T) {
 		dev := &faulty{Device: mem}
 		l := r.log(dev, LogOptions{})
 		r.mustPut(l, testKey(1), 8192)
-		waitReady(l)
+		waitReady(t, l)
 		seg := int(l.segmentOf(testKey(1)))
 		var failing atomic.Int64
 		gate := make(chan struct{})
@@ -200,7 +200,7 @@ func TestFailedPutIsNotBelieved(t *testing.T) {
 			t.Fatalf("put: %v", err)
 		}
 		if footed {
-			waitUntil(l, func() bool { return l.space.segs[seg].footed })
+			waitUntil(t, l, func() bool { return l.space.segs[seg].footed })
 		}
 		r.mustPut(l, testKey(3), 8192)
 		r.mustPut(l, testKey(4), 8192)
@@ -231,7 +231,7 @@ func TestUpkeepFailures(t *testing.T) {
 	for i := range 4 * maxFailures {
 		r.mustPut(l, testKey(i), 8192)
 	}
-	waitReady(l)
+	waitReady(t, l)
 	checkpoint := func(fails bool) {
 		var err error
 		if fails {
@@ -244,7 +244,7 @@ func TestUpkeepFailures(t *testing.T) {
 		l.checkpoint = true
 		l.changed.Broadcast()
 		l.mu.Unlock()
-		waitUntil(l, func() bool {
+		waitUntil(t, l, func() bool {
 			return l.stats.Checkpoints > before.Checkpoints && !l.space.preparing && (!fails || l.stats.WriteErrors > before.WriteErrors)
 		})
 	}

@@ -30,8 +30,9 @@ func (d *countWrites) Discard(off, n int64) error {
 }
 
 // settled waits until the idle cleaner has come to rest and what it left is stored.
-func settled(l *Log) {
-	waitUntil(l, func() bool {
+func settled(t testing.TB, l *Log) {
+	t.Helper()
+	waitUntil(t, l, func() bool {
 		if !l.idle.quiet || !l.idle.rested || l.idle.activity != l.idle.seen || l.space.cleaning || l.space.preparing || len(l.space.dead) > 0 || len(l.space.sealed) > 0 {
 			return false
 		}
@@ -48,12 +49,12 @@ func settled(l *Log) {
 // there is to do, and checkpoints, nothing is written.
 func mustRest(t *testing.T, l *Log, dev *countWrites) {
 	t.Helper()
-	settled(l)
+	settled(t, l)
 	n, cleaned := dev.n.Load(), l.Stats().Cleaned
 	l.mu.Lock()
 	looks, checkpoints := l.idle.looks, l.stats.Checkpoints
 	l.mu.Unlock()
-	waitUntil(l, func() bool { return l.idle.looks >= looks+50 && l.stats.Checkpoints >= checkpoints+5 })
+	waitUntil(t, l, func() bool { return l.idle.looks >= looks+50 && l.stats.Checkpoints >= checkpoints+5 })
 	if now := dev.n.Load(); now != n || l.Stats().Cleaned != cleaned {
 		t.Errorf("%d writes and %d segments cleaned when it had come to rest", now-n, l.Stats().Cleaned-cleaned)
 	}
@@ -105,8 +106,8 @@ func TestIdleCleaning(t *testing.T) {
 			for range len(records) / 2 {
 				drop()
 			}
-			l.idleEvery(time.Millisecond)
-			settled(l)
+			l.idleEvery(t, time.Millisecond)
+			settled(t, l)
 			st := l.Stats()
 			t.Logf("occupied %.2f times %d MiB, copied %d MiB", float64(st.OccupiedBytes)/float64(st.LiveBytes), st.LiveBytes>>20, st.CopiedBytes>>20)
 			if most := int64(1.2*float64(st.LiveBytes)) + 2*segmentBytes; st.OccupiedBytes > most || st.LiveBytes == 0 {
@@ -124,8 +125,8 @@ func TestIdleCleaning(t *testing.T) {
 }
 
 // idleEvery changes how often a log looks whether it is idle, which it does not yet.
-func (l *Log) idleEvery(after time.Duration) {
-	waitUntil(l, func() bool { return l.idle.due != nil })
+func (l *Log) idleEvery(t testing.TB, after time.Duration) {
+	waitUntil(t, l, func() bool { return l.idle.due != nil })
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.idle.after = after
@@ -157,7 +158,7 @@ func TestIdleRestsAnyway(t *testing.T) {
 				break
 			}
 			if rng.IntN(60) == 0 {
-				settled(l)
+				settled(t, l)
 			}
 		}
 		mustRest(t, l, dev)
@@ -201,8 +202,8 @@ func idleGivesUp(t *testing.T, deletes bool) {
 		l.Delete(kept[:6])
 		kept = kept[6:]
 	}
-	l.idleEvery(time.Millisecond)
-	waitUntil(l, func() bool { return l.idle.quiet && l.idle.rested })
+	l.idleEvery(t, time.Millisecond)
+	waitUntil(t, l, func() bool { return l.idle.quiet && l.idle.rested })
 	if n := l.Stats().Cleaned; n != 0 {
 		t.Errorf("%d segments were cleaned", n)
 	}
@@ -214,7 +215,7 @@ func idleGivesUp(t *testing.T, deletes bool) {
 			r.mustPut(l, testKey(10_000+i), 36<<10)
 		}
 	}
-	settled(l)
+	settled(t, l)
 	if n := l.Stats().Cleaned; n == 0 {
 		t.Error("no segment was cleaned")
 	}
@@ -231,7 +232,7 @@ func TestIdleGivesWay(t *testing.T) {
 			before := l.Stats().Puts
 			put := make(chan error, 1)
 			go func() { put <- r.put(l, testKey(1000), 256<<10) }()
-			waitUntil(l, func() bool { return l.pending[testKey(1000)] != nil || l.stats.Puts > before })
+			waitUntil(t, l, func() bool { return l.pending[testKey(1000)] != nil || l.stats.Puts > before })
 			resume()
 			if err := <-put; err != nil {
 				t.Error(err)
@@ -274,20 +275,20 @@ func idleGivesWay(t *testing.T, disturb func(r *rig, l *Log, kept []Key, resume 
 		}
 		return nil
 	}, nil)
-	l.idleEvery(time.Millisecond)
+	l.idleEvery(t, time.Millisecond)
 	<-entered
 	l.mu.Lock()
 	l.idle.after = time.Hour // no more looks: it is not to be idle again
 	l.idle.due.Reset(l.idle.after)
 	l.mu.Unlock()
 	disturb(r, l, kept, func() { close(gate) })
-	waitUntil(l, func() bool { return !l.space.cleaning })
+	waitUntil(t, l, func() bool { return !l.space.cleaning })
 	if n := moves.Load(); n != 1 {
 		t.Errorf("the cleaner wrote %d batches, of which one was under way when it was disturbed", n)
 	}
 	dev.set(nil, nil)
-	l.idleEvery(time.Millisecond)
-	waitUntil(l, func() bool { return l.idle.quiet && l.idle.rested })
+	l.idleEvery(t, time.Millisecond)
+	waitUntil(t, l, func() bool { return l.idle.quiet && l.idle.rested })
 	if st := l.Stats(); st.Cleaned == 0 || st.OccupiedBytes > st.LiveBytes*6/5+2*st.SegmentBytes {
 		t.Errorf("stats %+v", st)
 	}
@@ -310,7 +311,7 @@ func TestIdleDespiteReads(t *testing.T) {
 		r.mustPut(l, keys[i], 36<<10)
 	}
 	kept := thin(l, keys)
-	l.idleEvery(5 * time.Millisecond)
+	l.idleEvery(t, 5*time.Millisecond)
 	for deadline := time.Now().Add(time.Minute); l.Stats().Cleaned == 0; {
 		if r.mustCheck(l, kept[0], 36<<10); time.Now().After(deadline) {
 			t.Fatal("nothing was cleaned")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/iopath"
 )
 
@@ -269,7 +270,7 @@ func TestLogSegmentHeldByReader(t *testing.T) {
 	}
 	put := make(chan error, 1)
 	go func() { put <- r.put(l, testKey(n), 60<<10) }()
-	waitUntil(l, func() bool { return l.space.streams[putStream].wanted })
+	waitUntil(t, l, func() bool { return l.space.streams[putStream].wanted })
 	l.mu.Lock()
 	if s := &l.space.segs[seg]; s.state != segFull || len(put) != 0 {
 		t.Errorf("the segment that is read is in state %d", s.state)
@@ -289,7 +290,7 @@ func TestLogGroupCommit(t *testing.T) {
 	dev := &faulty{Device: r.device(16)}
 	l := r.log(dev, LogOptions{})
 	r.mustPut(l, testKey(0), 4096) // a segment is open, and the next prepared
-	waitReady(l)
+	waitReady(t, l)
 	before := l.Stats()
 	gate := make(chan struct{})
 	entered := make(chan struct{}, 100)
@@ -308,7 +309,7 @@ func TestLogGroupCommit(t *testing.T) {
 	for i := range n {
 		put(2 + i)
 	}
-	waitUntil(l, func() bool { return l.active == n+1 && len(l.small) == n })
+	waitUntil(t, l, func() bool { return l.active == n+1 && len(l.small) == n })
 	close(gate)
 	wg.Wait()
 	st := l.Stats()
@@ -324,20 +325,17 @@ func TestLogGroupCommit(t *testing.T) {
 }
 
 // waitUntil polls a condition of the log.
-func waitUntil(l *Log, cond func() bool) {
-	for {
+func waitUntil(t testing.TB, l *Log, cond func() bool) {
+	t.Helper()
+	testkit.Eventually(t, "a state of the log", func() bool {
 		l.mu.Lock()
-		ok := cond()
-		l.mu.Unlock()
-		if ok {
-			return
-		}
-		time.Sleep(100 * time.Microsecond)
-	}
+		defer l.mu.Unlock()
+		return cond()
+	})
 }
 
-func waitReady(l *Log) {
-	waitUntil(l, func() bool { return l.space.streams[putStream].ready != none })
+func waitReady(t testing.TB, l *Log) {
+	waitUntil(t, l, func() bool { return l.space.streams[putStream].ready != none })
 }
 
 // flow is the batches in flight of the segment that puts go to, or went to last.
@@ -360,7 +358,7 @@ func TestLogAckOrder(t *testing.T) {
 	dev := &faulty{Device: r.device(16)}
 	l := r.log(dev, LogOptions{})
 	r.mustPut(l, testKey(0), 64<<10)
-	waitReady(l)
+	waitReady(t, l)
 	gate, entered := make(chan struct{}), make(chan struct{})
 	var writes atomic.Int64
 	dev.set(func(iopath.WriteOp) error {
@@ -380,7 +378,7 @@ func TestLogAckOrder(t *testing.T) {
 	go put(1)
 	<-entered
 	go put(2)
-	waitUntil(l, func() bool { return len(l.flow()) == 2 && l.flow()[1].state == batchWritten })
+	waitUntil(t, l, func() bool { return len(l.flow()) == 2 && l.flow()[1].state == batchWritten })
 	if _, ok := l.Has(testKey(2)); ok || len(done) != 0 {
 		t.Error("a record was acknowledged before the one in front of it")
 	}
@@ -394,7 +392,7 @@ func TestLogCanceledPut(t *testing.T) {
 	dev := &faulty{Device: r.device(16)}
 	l := r.log(dev, LogOptions{})
 	r.mustPut(l, testKey(0), 64<<10)
-	waitReady(l)
+	waitReady(t, l)
 	gate, entered := make(chan struct{}), make(chan struct{}, 10)
 	dev.set(nil, func() error { entered <- struct{}{}; <-gate; return nil })
 	first := make(chan error)

@@ -23,7 +23,7 @@ func lossyImage(t *testing.T, r *rig, records int) (image []byte, seg int, heade
 		headers = append(headers, l.segOffset(int(e.seg), e.header))
 		seg = int(e.seg)
 	}
-	waitReady(l)
+	waitReady(t, l)
 	return dev.content(), seg, headers
 }
 
@@ -62,7 +62,7 @@ func TestLostAtStart(t *testing.T) {
 				}
 			}
 			l.SetFeedPosition(9)
-			waitUntil(l, func() bool { return l.state.feedPosition == 9 && l.idle.quiet && l.idle.rested })
+			waitUntil(t, l, func() bool { return l.state.feedPosition == 9 && l.idle.quiet && l.idle.rested })
 			if st := l.Stats(); st.OccupiedBytes < st.SegmentBytes {
 				t.Errorf("stats %+v", st)
 			}

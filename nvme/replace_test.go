@@ -45,7 +45,7 @@ func TestReplace(t *testing.T) {
 	for i, size := range []int{8192, 72 << 10} {
 		k := testKey(i)
 		r.mustPut(l, k, size)
-		waitReady(l)
+		waitReady(t, l)
 		rec := record(k, size+4096)
 		rec.PG, rec.Epoch = 99, 8
 		p := replacement(k, size+4096)
@@ -103,7 +103,7 @@ func TestReplaceAgain(t *testing.T) {
 	l := r.log(dev, LogOptions{})
 	k := testKey(1)
 	r.mustPut(l, k, 8192)
-	waitReady(l)
+	waitReady(t, l)
 	var failed atomic.Bool
 	dev.set(func(op iopath.WriteOp) error {
 		if failed.CompareAndSwap(false, true) {
@@ -152,21 +152,21 @@ func TestDeleteOfPut(t *testing.T) {
 	l := r.log(dev, LogOptions{Checkpoint: time.Hour})
 	keys := []Key{testKey(0), testKey(1), testKey(2), testKey(3)}
 	r.mustPut(l, keys[3], 8192)
-	waitReady(l)
+	waitReady(t, l)
 	gate, entered := make(chan struct{}), make(chan struct{}, 10)
 	dev.set(nil, func() error { entered <- struct{}{}; <-gate; return nil })
 	errs := make(chan error, 4)
 	start := func(i int, put func() error) {
 		go func() { errs <- put() }()
-		waitUntil(l, func() bool { return l.pending[keys[i]] != nil })
+		waitUntil(t, l, func() bool { return l.pending[keys[i]] != nil })
 	}
 	start(0, func() error { return r.put(l, keys[0], 8192) })
 	<-entered
 	start(1, func() error { return r.put(l, keys[1], 8192) }) // waits for the shared write
-	waitUntil(l, func() bool { return len(l.small) == 1 })
+	waitUntil(t, l, func() bool { return len(l.small) == 1 })
 	start(2, func() error { return r.put(l, keys[2], 72<<10) }) // is written and waits for the flush
 	start(3, func() error { return r.replaceBytes(l, keys[3], replacement(keys[3], 72<<10)) })
-	waitUntil(l, func() bool { return len(l.unflushed) == 2 && l.writing == 0 })
+	waitUntil(t, l, func() bool { return len(l.unflushed) == 2 && l.writing == 0 })
 	if n := l.Delete(keys); n != 4 {
 		t.Errorf("%d records are deleted", n)
 	}
@@ -178,7 +178,7 @@ func TestDeleteOfPut(t *testing.T) {
 	l.checkpoint = true
 	l.changed.Broadcast()
 	l.mu.Unlock()
-	waitUntil(l, func() bool { return l.stats.Checkpoints == 1 })
+	waitUntil(t, l, func() bool { return l.stats.Checkpoints == 1 })
 	if got := l.FeedPosition(); got != 0 {
 		t.Errorf("a checkpoint that does not know of the puts has stored position %d", got)
 	}
@@ -189,7 +189,7 @@ func TestDeleteOfPut(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	waitUntil(l, func() bool { return l.state.feedPosition == 5 })
+	waitUntil(t, l, func() bool { return l.state.feedPosition == 5 })
 	if st := l.Stats(); st.Records != 0 || st.LiveBytes != 0 || l.doomed != 0 || st.Deletes != 4 || st.WrittenBytes != 2*12288+2*(76<<10) {
 		t.Errorf("stats %+v", st)
 	}

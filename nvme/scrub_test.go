@@ -29,7 +29,7 @@ func scrubRig(t *testing.T, r *rig) (*Log, *simDevice, map[Key]entry) {
 	for i := 0; i < 60; i += 10 {
 		l.Delete([]Key{testKey(i)})
 	}
-	waitUntil(l, func() bool {
+	waitUntil(t, l, func() bool {
 		return !slices.ContainsFunc(l.space.segs, func(s segment) bool { return s.state == segFull && !s.footed })
 	})
 	l.mu.Lock()
@@ -207,7 +207,7 @@ func TestScrubEnds(t *testing.T) {
 			_, err := l.Scrub(ctx, ScrubOptions{BytesPerSecond: 1})
 			ended <- err
 		}()
-		waitUntil(l, func() bool { return l.scrubEnd != nil })
+		waitUntil(t, l, func() bool { return l.scrubEnd != nil })
 		return ended
 	}
 	ctx, cancel := context.WithCancel(context.Background())
@@ -216,7 +216,7 @@ func TestScrubEnds(t *testing.T) {
 		t.Errorf("a second scrub: %v", err)
 	}
 	l.Delete(slices.Collect(maps.Keys(entries)))
-	waitUntil(l, func() bool {
+	waitUntil(t, l, func() bool {
 		return !slices.ContainsFunc(l.space.segs, func(s segment) bool { return s.state == segFull || s.state == segDead })
 	})
 	cancel()

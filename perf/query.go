@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/scrape"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -81,10 +82,8 @@ func poll(ctx context.Context, op string, limit time.Duration, done func() (bool
 
 // pause sleeps for d or until ctx is done.
 func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
+	if ctxtime.Sleep(ctx, d) != nil {
 		return cfs.E("measure", cfs.Canceled, context.Cause(ctx))
-	case <-time.After(d):
-		return nil
 	}
+	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/placement"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/wire"
@@ -57,7 +58,7 @@ func (c *adminCall) addVoter(ctx context.Context, d *duties, m *cfs.Map, r *rost
 	n, b := nodeOf(m, id), d.beatOf(id)
 	// One that was removed a moment ago ends its replica, and says so with its next heartbeat.
 	for begun := time.Now(); b != nil && b.node.Voter && r.find(id) == nil && time.Since(begun) < 2*d.n.cfg.NodeTimeout && ctx.Err() == nil; b = d.beatOf(id) {
-		sleepOr(ctx, dutyInterval)
+		ctxtime.Sleep(ctx, dutyInterval)
 	}
 	switch v := r.find(id); {
 	case v != nil && v.Learner && v.Replaces == replaces:

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
@@ -308,7 +309,7 @@ func (d *duties) removeMember(ctx context.Context, id cfs.NodeID) error {
 				return cfs.Errorf("", cfs.Unavailable, "node %d is the leader and could not transfer leadership: try again", id)
 			}
 			d.n.transfer()
-			sleepOr(ctx, d.n.cfg.TickInterval)
+			ctxtime.Sleep(ctx, d.n.cfg.TickInterval)
 		}
 		return d.n.notLeader("voter remove")
 	}
@@ -322,7 +323,7 @@ func (d *duties) live(ctx context.Context, without cfs.NodeID) (live, all int, e
 		return 0, 0, err
 	}
 	// Raft forgets at times whom it has heard, until it hears them again: so it is asked twice.
-	sleepOr(ctx, 3*heartbeatTicks*d.n.cfg.TickInterval)
+	ctxtime.Sleep(ctx, 3*heartbeatTicks*d.n.cfg.TickInterval)
 	again, _, err := d.n.progressOf(ctx)
 	for _, m := range d.n.roster.Load().members {
 		if m.Learner || m.ID == without {

@@ -15,6 +15,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/chanlock"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -115,7 +116,7 @@ func (s *stream) flush(timeout time.Duration) error {
 	sum := binary.LittleEndian.AppendUint32(nil, crc32.Checksum(piece, crc32.MakeTable(crc32.Castagnoli)))
 	err := s.send(timeout, piece, sum)
 	for begun := time.Now(); err != nil && s.resumable(err) && time.Since(begun) < resumeTimeout; {
-		sleepOr(s.ctx, resumePause)
+		ctxtime.Sleep(s.ctx, resumePause)
 		s.n.metrics.snapshots.WithLabelValues("resumed").Inc()
 		err = s.send(timeout, piece, sum)
 	}

@@ -1,7 +1,6 @@
 package raftmeta
 
 import (
-	"context"
 	"sync/atomic"
 	"time"
 
@@ -128,12 +127,4 @@ func (n *Node) DiskHealth() error {
 // with what needs no room.
 func (l *loop) quiet() bool {
 	return !l.n.standing.admitted.Load() || l.n.disk.full.Load() && !l.mine
-}
-
-// sleepOr waits, unless ctx ends first.
-func sleepOr(ctx context.Context, d time.Duration) {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
 }

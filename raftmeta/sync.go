@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/lease"
@@ -54,7 +55,7 @@ func (n *Node) syncSessions(ctx context.Context) error {
 		return err
 	}
 	if w.Unsynced {
-		sleepOr(ctx, legacySyncTime-time.Since(start))
+		ctxtime.Sleep(ctx, legacySyncTime-time.Since(start))
 	}
 	if ctx.Err() != nil {
 		return cfs.E(op, contextKind(ctx), ctx.Err())

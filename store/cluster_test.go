@@ -425,15 +425,6 @@ func (c *testCluster) records(id cfs.DeviceID) int {
 	return c.members[id.Node()].logs[id].Stats().Records
 }
 
-func (c *testCluster) wait(what string, ok func() bool) {
-	c.t.Helper()
-	for deadline := time.Now().Add(clusterPatience); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Fatalf("it never came to this: %s", what)
-		}
-	}
-}
-
 func (c *testCluster) settle(node cfs.NodeID) {
 	c.t.Helper()
 	ctx, cancel := context.WithTimeout(c.t.Context(), clusterPatience)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/nvme"
 )
 
@@ -37,7 +38,7 @@ func TestFillFromADeadDevice(t *testing.T) {
 			c.replan(clusterPG, 0, dev(1, 2))
 			c.mend(1)
 			c.mend(2)
-			c.wait("the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
+			testkit.Eventually(c.t, "the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
 			for _, st := range stripes {
 				if !c.whole(dev(1, 2), st, 0) {
 					t.Errorf("stripe %v is not whole", st.id)
@@ -83,7 +84,7 @@ func TestFillFromALiveSource(t *testing.T) {
 	c.replan(clusterPG, 0, target)
 	c.mend(1)
 	c.mend(3)
-	c.wait("the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
+	testkit.Eventually(c.t, "the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
 	for _, st := range stripes {
 		if !c.whole(target, st, 0) {
 			t.Errorf("stripe %v is not whole", st.id)
@@ -109,7 +110,7 @@ func TestReconcileKeepsWhatAFillMayNeed(t *testing.T) {
 		t.Fatal("it is deleted")
 	}
 	c.mend(2)
-	c.wait("the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
+	testkit.Eventually(c.t, "the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
 	c.settle(3)
 	if c.has(dev(3, 0), id(1), 0) {
 		t.Error("it is still there")
@@ -144,7 +145,7 @@ func TestFillResumes(t *testing.T) {
 	}
 	// Slowly: one shard and then 16 in a second at most.
 	job(func(j *cfs.Job) { j.State, j.RateBytes = cfs.JobRunning, 16*each })
-	c.wait("some are there", func() bool { return c.records(target) >= 5 })
+	testkit.Eventually(c.t, "some are there", func() bool { return c.records(target) >= 5 })
 	// Without a rate, so that one that did not stop would be done soon.
 	job(func(j *cfs.Job) { j.State, j.RateBytes = cfs.JobCancelled, 0 })
 	stopped := c.records(target)
@@ -159,7 +160,7 @@ func TestFillResumes(t *testing.T) {
 		t.Errorf("fills: %v with %d shards", f, stopped)
 	}
 	job(func(j *cfs.Job) { j.State, j.RateBytes = cfs.JobRunning, 16*each })
-	c.wait("more are there", func() bool { return c.records(target) >= stopped+2 })
+	testkit.Eventually(c.t, "more are there", func() bool { return c.records(target) >= stopped+2 })
 	c.rest(1)
 	c.stop(1)
 	c.start(1, 2)
@@ -169,7 +170,7 @@ func TestFillResumes(t *testing.T) {
 	}
 	job(func(j *cfs.Job) { j.RateBytes = 0 })
 	c.mend(1)
-	c.wait("the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
+	testkit.Eventually(c.t, "the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
 	if puts := c.members[1].logs[target].Stats().Puts; puts != uint64(stripes-there) {
 		t.Errorf("%d puts for %d shards, of which %d were there", puts, stripes, there)
 	}
@@ -203,7 +204,7 @@ func TestFillUnderAChangingMap(t *testing.T) {
 	c.table.mu.Unlock()
 	c.replan(clusterPG, 0, target)
 	c.mend(1)
-	c.wait("both slots are planned and this one is full", func() bool {
+	testkit.Eventually(c.t, "both slots are planned and this one is full", func() bool {
 		g := c.group(clusterPG)
 		return g.Slots[2].Device == dev(2, 2) && !g.Slots[0].Filling
 	})
@@ -242,7 +243,7 @@ func TestFillAndReconcileMeet(t *testing.T) {
 	for round := 1; round <= 10; round++ {
 		to := homes[round%2]
 		c.replan(clusterPG, 0, to)
-		c.wait("the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
+		testkit.Eventually(c.t, "the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
 		for _, st := range stripes {
 			if !c.whole(to, st, 0) {
 				t.Fatalf("round %d: stripe %v is not on %v", round, st.id, to)
@@ -281,7 +282,7 @@ func TestFillWaitsForAnOlderReconcile(t *testing.T) {
 	c.mapped.Store(&hook)
 	c.mend(1)
 	c.must(c.members[1].store.Reclaim(t.Context(), dev(1, 0)))
-	c.wait("the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
+	testkit.Eventually(c.t, "the slot is full", func() bool { return !c.group(clusterPG).Slots[0].Filling })
 	for _, st := range stripes {
 		if !c.whole(dev(1, 0), st, 0) {
 			t.Errorf("stripe %v is not whole", st.id)
@@ -354,7 +355,7 @@ func TestNothingIsDoneByAnOldMap(t *testing.T) {
 	c.mend(1)
 	pass := make(chan error, 1)
 	go func() { pass <- c.members[1].store.Reclaim(t.Context(), dev(1, 0)) }()
-	c.wait("the dead shard is gone, or the pass over", func() bool { return !c.has(dev(1, 0), dead.id, 0) || len(pass) > 0 })
+	testkit.Eventually(c.t, "the dead shard is gone, or the pass over", func() bool { return !c.has(dev(1, 0), dead.id, 0) || len(pass) > 0 })
 	if err := <-pass; cfs.KindOf(err) != cfs.Unavailable {
 		t.Errorf("a pass by an old map: %v", err)
 	}
@@ -417,7 +418,7 @@ func TestMissingIsFoundDuringAScrub(t *testing.T) {
 	c.members[1].logs[dev(1, 0)].Delete([]nvme.Key{{Stripe: missing.id}})
 	c.mend(1)
 	c.members[1].store.StartScrub(dev(1, 0))
-	c.wait("the missing shard is made", func() bool { return c.whole(dev(1, 0), missing, 0) })
+	testkit.Eventually(c.t, "the missing shard is made", func() bool { return c.whole(dev(1, 0), missing, 0) })
 	for _, d := range c.members[1].store.Inspect() {
 		if cfs.DeviceID(d.Id) == dev(1, 0) && (!d.Scrubbing || d.LastScrubNs != 0) {
 			t.Errorf("the scrub of %v is over: %v", there.id, d)
@@ -438,7 +439,7 @@ func TestRepair(t *testing.T) {
 	c.damage(clusterPG, stripes[0], 0)
 	c.damage(clusterPG, stripes[1], 3)
 	c.members[1].store.StartScrub(0)
-	c.wait("the scrub's finds are repaired", func() bool {
+	testkit.Eventually(c.t, "the scrub's finds are repaired", func() bool {
 		return c.whole(dev(1, 0), stripes[0], 0) && c.whole(dev(1, 1), stripes[1], 3)
 	})
 	c.damage(clusterPG, stripes[3], 0)
@@ -446,10 +447,10 @@ func TestRepair(t *testing.T) {
 	c.report(dev(1, 0), stripes[2].id, 0) // whole
 	c.report(dev(1, 0), id(77), 0)        // no such stripe
 	c.report(dev(1, 0), stripes[2].id, 5) // not of this device
-	c.wait("what was reported is repaired", func() bool { return c.whole(dev(1, 0), stripes[3], 0) })
+	testkit.Eventually(c.t, "what was reported is repaired", func() bool { return c.whole(dev(1, 0), stripes[3], 0) })
 	c.members[1].logs[dev(1, 0)].Delete([]nvme.Key{{Stripe: stripes[4].id}})
 	c.report(dev(1, 0), stripes[4].id, 0) // a report does not name the group
-	c.wait("a missing shard that was reported is made", func() bool { return c.whole(dev(1, 0), stripes[4], 0) })
+	testkit.Eventually(c.t, "a missing shard that was reported is made", func() bool { return c.whole(dev(1, 0), stripes[4], 0) })
 	c.members[1].logs[dev(1, 0)].Delete([]nvme.Key{{Stripe: stripes[5].id}})
 	c.settle(1)
 	if !c.whole(dev(1, 0), stripes[5], 0) {
@@ -473,7 +474,7 @@ func TestRepairIsTriedAgain(t *testing.T) {
 	c.damage(clusterPG, st, 2)
 	c.mend(1)
 	c.members[1].store.StartScrub(dev(1, 0))
-	c.wait("the attempt has failed", func() bool { return c.info(dev(1, 0)).Unrepaired == 1 })
+	testkit.Eventually(c.t, "the attempt has failed", func() bool { return c.info(dev(1, 0)).Unrepaired == 1 })
 	c.settle(1)
 	if got := c.info(dev(1, 0)); got.Damaged != 1 || got.Unrepaired != 1 || got.Repaired != 0 {
 		t.Errorf("%+v", got)
@@ -502,7 +503,7 @@ func TestDevicesComeAndGo(t *testing.T) {
 		t.Errorf("added twice: %v", err)
 	}
 	c.replan(clusterPG, 0, added)
-	c.wait("the new device is filled", func() bool { return c.whole(added, st, 0) && !c.group(clusterPG).Slots[0].Filling })
+	testkit.Eventually(c.t, "the new device is filled", func() bool { return c.whole(added, st, 0) && !c.group(clusterPG).Slots[0].Filling })
 	n.store.RemoveDevice(added)
 	n.store.RemoveDevice(added)
 	if ids := n.store.Devices(); len(ids) != 2 {

@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -85,7 +86,7 @@ func TestOpenFileCacheIsBounded(t *testing.T) {
 		}
 		wantContent(t, fs, ino, strings.Repeat(string('a'+rune(i)), 3))
 	}
-	eventually(t, "idle files are closed", func() bool { return fs.files.len() == 0 })
+	testkit.Eventually(t, "idle files are closed", func() bool { return fs.files.len() == 0 })
 }
 
 func TestFullCacheWaitsWithContext(t *testing.T) {
@@ -195,7 +196,7 @@ func TestChangeAttr(t *testing.T) {
 	defer wg.Wait()
 	defer stop()
 	wg.Go(func() { other.c.Restripe(restriping, client.RestripeConfig{MinAge: 1, Idle: time.Millisecond}) })
-	eventually(t, "the file is restriped", func() bool { return len(storedExtents(t, ino)) < cfs.ManyExtents })
+	testkit.Eventually(t, "the file is restriped", func() bool { return len(storedExtents(t, ino)) < cfs.ManyExtents })
 	if change(fs) != ChangeAttr(&before) || change(other) != ChangeAttr(&before) {
 		t.Error("restriping changed it")
 	}
@@ -217,7 +218,7 @@ func TestSyncExportLeavesNothingPending(t *testing.T) {
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()
 	n := 0
-	eventually(t, "an export without Sync defers a change", func() bool {
+	testkit.Eventually(t, "an export without Sync defers a change", func() bool {
 		n++
 		mkfile(t, async, alice, fmt.Sprint(n), 0o644)
 		return async.c.SyncAll(canceled) != nil
@@ -265,7 +266,7 @@ func TestChecksUseTheCache(t *testing.T) {
 	}
 	shared := mkfile(t, fs, alice, "shared", 0o666)
 	p, files := make([]byte, 1), 0
-	eventually(t, "100 checked operations send no query", func() bool {
+	testkit.Eventually(t, "100 checked operations send no query", func() bool {
 		files++
 		dir := value(fs.Mkdir(ctx, bob, fs.Root(), fmt.Sprint(files), 0o755)).Attr.Ino
 		before := queries()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -61,6 +62,6 @@ func awaitIdleSerial(t *testing.T, p *Pool, addr string) {
 		t.Fatal(err)
 	}
 	var c *serialConn
-	waitUntil(t, "a serial connection is idle", func() bool { c = p.takeSerial(addr); return c != nil })
+	testkit.Eventually(t, "a serial connection is idle", func() bool { c = p.takeSerial(addr); return c != nil })
 	p.putSerial(addr, c, nil)
 }

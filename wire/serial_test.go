@@ -8,17 +8,9 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
-
-func waitUntil(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
 
 func serialPool(t *testing.T, security *TLS) *Pool {
 	p := NewPool(DialConfig{DialTimeout: time.Minute, TLS: security}, 1)
@@ -47,7 +39,7 @@ func startGet(t *testing.T, p *Pool, addr string, seed uint32, n int) (k *Serial
 	if _, err := p.Conn(t.Context(), addr); err != nil {
 		t.Fatal(err)
 	}
-	waitUntil(t, "a serial connection is idle", func() bool {
+	testkit.Eventually(t, "a serial connection is idle", func() bool {
 		k = newGet(p, addr, seed, n)
 		k.Start(t.Context())
 		return k.conn != nil
@@ -126,7 +118,7 @@ func TestSerialConnectionSurvivesErrorsAndCancellation(t *testing.T) {
 		t.Errorf("Wait = %v, want Canceled", err)
 	}
 	close(release)
-	waitUntil(t, "the late reply is discarded", func() bool { all, idle := serialCounts(p, addr); return all == idle })
+	testkit.Eventually(t, "the late reply is discarded", func() bool { all, idle := serialCounts(p, addr); return all == idle })
 	if wantReply(t, startGet(t, p, addr, 1, 4096)); !bytes.Equal(k.Into, make([]byte, 4096)) {
 		t.Error("the late reply was written to the canceled call's buffer")
 	}

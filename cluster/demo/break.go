@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
@@ -42,8 +43,8 @@ func (d *demo) killOne(ctx context.Context) error {
 }
 
 func (d *demo) killUnderProbe(ctx context.Context, p *probe) error {
-	if err := sleep(ctx, probeLead); err != nil {
-		return err
+	if err := ctxtime.Sleep(ctx, probeLead); err != nil {
+		return cfs.E("wait", cfs.Canceled, err)
 	}
 	leader, err := d.cl.WaitLeader(ctx)
 	if err != nil {
@@ -59,17 +60,10 @@ func (d *demo) killUnderProbe(ctx context.Context, p *probe) error {
 		return err
 	}
 	d.out.result("killed node %d; the cluster accepted redundant writes again after %s", leader, seconds(time.Since(killed)))
-	return sleep(ctx, max(probeLead, probeLeast-time.Since(killed)))
-}
-
-// sleep waits unless ctx ends.
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return cfs.E("wait", cfs.Canceled, ctx.Err())
-	case <-time.After(d):
-		return nil
+	if err := ctxtime.Sleep(ctx, max(probeLead, probeLeast-time.Since(killed))); err != nil {
+		return cfs.E("wait", cfs.Canceled, err)
 	}
+	return nil
 }
 
 func (d *demo) verifyDegraded(ctx context.Context) error {

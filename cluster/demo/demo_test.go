@@ -156,9 +156,6 @@ func TestPatternFileHasItsSum(t *testing.T) {
 
 // The program that is built in the mount and treeSum agree.
 func TestProgramAgrees(t *testing.T) {
-	if testing.Short() {
-		t.Skip("builds a program")
-	}
 	dir := t.TempDir()
 	if err := os.WriteFile(filepath.Join(dir, "main.go"), program, 0o644); err != nil {
 		t.Fatal(err)

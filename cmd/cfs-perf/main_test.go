@@ -5,7 +5,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -14,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/perf"
 )
@@ -21,31 +21,10 @@ import (
 // testPatience bounds every command; a test that reaches it has failed.
 const testPatience = 60 * time.Second
 
-// bin is the command that TestMain has built.
-var bin string
-
-func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
-
-func buildAndRun(m *testing.M) int {
-	dir, err := os.MkdirTemp("", "cfs-perf-test-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	defer os.RemoveAll(dir)
-	bin = filepath.Join(dir, "cfs-perf")
-	build := exec.Command("go", "build", "-o", bin, ".")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "build: %v\n%s", err, out)
-		return 1
-	}
-	return m.Run()
-}
-
 // run runs the command and returns its exit status and output.
 func run(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
+	bin := testkit.Build(t, "cfs-perf")
 	ctx, cancel := context.WithTimeout(t.Context(), testPatience)
 	defer cancel()
 	cmd := exec.CommandContext(ctx, bin, args...)
@@ -207,24 +186,13 @@ func TestUncleanOpen(t *testing.T) {
 func clusterBench(t *testing.T) (program, dir string) {
 	t.Helper()
 	needRing(t)
-	if os.Geteuid() != 0 {
-		t.Skip("mounting needs root")
-	}
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		t.Skip("no FUSE: ", err)
-	}
+	testkit.NeedFUSE(t)
 	dir, err := os.MkdirTemp("/var/tmp", "cfs-perf-test-")
 	if err != nil {
 		t.Skip(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	program = filepath.Join(t.TempDir(), "cfs")
-	build := exec.Command("go", "build", "-o", program, "../cfs")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		t.Fatalf("build: %v\n%s", err, out)
-	}
-	return program, dir
+	return testkit.Build(t, "cfs"), dir
 }
 
 // Both start servers, and leave nothing of them.
@@ -264,7 +232,7 @@ func TestInterruptedFileBench(t *testing.T) {
 	if _, err := exec.LookPath("fio"); err != nil {
 		t.Skip("no fio: ", err)
 	}
-	cmd := exec.Command(bin, "bench", "file", "--cfs", program, "--dir", dir, "--file", "8MiB", "--device-size", "256MiB",
+	cmd := exec.Command(testkit.Build(t, "cfs-perf"), "bench", "file", "--cfs", program, "--dir", dir, "--file", "8MiB", "--device-size", "256MiB",
 		"--shape", "syncwrite", "--rounds", "1000", "--runtime", "100ms")
 	var said bytes.Buffer
 	cmd.Stderr = &said

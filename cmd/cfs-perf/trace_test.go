@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/perf"
 )
 
@@ -66,7 +67,7 @@ func TestTraceUntilTheEnd(t *testing.T) {
 	if err := reader.Start(); err != nil {
 		t.Fatal(err)
 	}
-	trace := exec.CommandContext(t.Context(), bin, "trace", "--pid", fmt.Sprint(reader.Process.Pid), "--interval", "20ms", "--count", "100000", "--json")
+	trace := exec.CommandContext(t.Context(), testkit.Build(t, "cfs-perf"), "trace", "--pid", fmt.Sprint(reader.Process.Pid), "--interval", "20ms", "--count", "100000", "--json")
 	var stderr strings.Builder
 	trace.Stderr = &stderr
 	rounds, err := trace.StdoutPipe()

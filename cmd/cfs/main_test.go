@@ -17,30 +17,21 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/internal/ports/porttest"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // testPatience bounds every wait; a test that reaches it has failed.
 const testPatience = 60 * time.Second
 
-// bin is where TestMain has built the commands.
-var bin string
+func TestMain(m *testing.M) { os.Exit(runTests(m)) }
 
-func TestMain(m *testing.M) { os.Exit(buildAndRun(m)) }
-
-func buildAndRun(m *testing.M) int {
+func runTests(m *testing.M) int {
 	dir, err := os.MkdirTemp("", "cfs-test-")
 	if err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		return 1
 	}
 	defer os.RemoveAll(dir)
-	build := exec.Command("go", "build", "-o", dir+"/", ".", "../cfs-storaged")
-	build.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := build.CombinedOutput(); err != nil {
-		fmt.Fprintf(os.Stderr, "build: %v\n%s", err, out)
-		return 1
-	}
-	bin = dir
 	// Keep the daemons' logs out of the machine's syslog and log directory.
 	os.Setenv(syslogSocketEnv, filepath.Join(dir, "no-syslog"))
 	os.Setenv(logDirEnv, dir)
@@ -50,9 +41,10 @@ func buildAndRun(m *testing.M) int {
 // run runs a command and returns its exit status and output.
 func run(t *testing.T, name string, args ...string) (code int, stdout, stderr string) {
 	t.Helper()
+	program := testkit.Build(t, name)
 	ctx, cancel := context.WithTimeout(t.Context(), testPatience)
 	defer cancel()
-	cmd := exec.CommandContext(ctx, filepath.Join(bin, name), args...)
+	cmd := exec.CommandContext(ctx, program, args...)
 	var out, errOut bytes.Buffer
 	cmd.Stdout, cmd.Stderr = &out, &errOut
 	err := cmd.Run()
@@ -101,7 +93,7 @@ func startServer(t *testing.T, name string, args ...string) *server {
 	a := deviceFile(t, filepath.Join(s.dir, "a"), 160<<20)
 	b := deviceFile(t, filepath.Join(s.dir, "b"), 160<<20)
 	args = append(args, "--cluster-id", "test", "--tls", "off", "--node-id", "1", "--listen", s.addr, "--data-dir", filepath.Join(s.dir, "data"), "--device", a+","+b)
-	s.cmd = exec.Command(filepath.Join(bin, name), args...)
+	s.cmd = exec.Command(testkit.Build(t, name), args...)
 	s.cmd.Stderr = s.log
 	if err := s.cmd.Start(); err != nil {
 		t.Fatal(err)
@@ -333,12 +325,7 @@ func TestProfileIsWritten(t *testing.T) {
 // A mount as a daemon: usable on return, refused twice, busy while in use, and
 // everything is there again after it was unmounted.
 func TestMountAndUmount(t *testing.T) {
-	if os.Geteuid() != 0 {
-		t.Skip("mounting takes root")
-	}
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		t.Skip("no /dev/fuse")
-	}
+	testkit.NeedFUSE(t)
 	s := startServer(t, "cfs", "server")
 	point := filepath.Join(t.TempDir(), "mount point")
 	if err := os.Mkdir(point, 0o755); err != nil {

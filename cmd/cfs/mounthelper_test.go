@@ -19,6 +19,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // applied is what options make of a mount's flags.
@@ -76,12 +77,7 @@ func TestMountOptions(t *testing.T) {
 
 func needMount(t *testing.T) {
 	t.Helper()
-	if os.Geteuid() != 0 {
-		t.Skip("mounting takes root")
-	}
-	if _, err := os.Stat("/dev/fuse"); err != nil {
-		t.Skip("no /dev/fuse")
-	}
+	testkit.NeedFUSE(t)
 }
 
 // needTools skips a test where programs are missing.
@@ -179,7 +175,7 @@ umount $point
 fails /sbin/mount.fuse.cfs $addr:/a $point -o remount,ro
 echo done
 `
-	got := strings.ReplaceAll(inNamespaces(t, script, bin, s.addr, point), s.addr, "ADDR")
+	got := strings.ReplaceAll(inNamespaces(t, script, filepath.Dir(testkit.Install(t, "cfs")), s.addr, point), s.addr, "ADDR")
 	sameLines(t, got, []string{
 		"ADDR:/ fuse.cfs", "ADDR:/", "rw,nosuid,noatime",
 		"ADDR,ADDR:/a/b/ fuse.cfs", "ADDR,ADDR:/a/b/", "ro,noexec,relatime", // what mount(8) strips is the default
@@ -255,7 +251,7 @@ func mountNow(t *testing.T, args ...string) (*exec.Cmd, *syncBuffer) {
 	}
 	defer r.Close()
 	log := &syncBuffer{}
-	cmd := exec.Command(filepath.Join(bin, "cfs"), append([]string{"mount", "--foreground", "--tls=off", "--ready-fd=3"}, args...)...)
+	cmd := exec.Command(testkit.Build(t, "cfs"), append([]string{"mount", "--foreground", "--tls=off", "--ready-fd=3"}, args...)...)
 	cmd.ExtraFiles, cmd.Stderr = []*os.File{w}, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	cmd.Dir = "/"
@@ -302,9 +298,6 @@ func TestMountAsNobody(t *testing.T) {
 	t.Setenv(logDirEnv, logs)
 	needTools(t, "unshare", "setpriv", "findmnt", "fusermount3")
 	s := startServer(t, "cfs", "server")
-	if err := os.Chmod(bin, 0o755); err != nil {
-		t.Fatal(err)
-	}
 	// The device and fuse.conf as they usually are, whatever they are here.
 	const script = `bin=$1 addr=$2 point=$3; dir=$(dirname $point)
 mknod $dir/fuse c 10 229; chmod 666 $dir/fuse; mount --bind $dir/fuse /dev/fuse
@@ -332,7 +325,7 @@ fails as touch $point/open/g
 as $bin/cfs umount $point
 echo done
 `
-	got := strings.ReplaceAll(inNamespaces(t, script, bin, s.addr, mountDir(t)), s.addr, "ADDR")
+	got := strings.ReplaceAll(inNamespaces(t, script, filepath.Dir(testkit.Install(t, "cfs")), s.addr, mountDir(t)), s.addr, "ADDR")
 	sameLines(t, got, []string{
 		"1", "ADDR:/ fuse.cfs rw,nosuid,nodev,noatime,*user_id=65534,group_id=65534,default_permissions*", "mine",
 		"status *", "*Permission denied*",
@@ -367,7 +360,7 @@ echo N >$param; mount -o remount,bind,ro $param
 works
 mounts --transport uring 2>&1 || echo "status $?"
 `
-	sameLines(t, inNamespaces(t, script, bin, s.addr, mountDir(t), param), []string{
+	sameLines(t, inNamespaces(t, script, filepath.Dir(testkit.Install(t, "cfs")), s.addr, mountDir(t), param), []string{
 		"works", "silent",
 		"works", "silent", "Y",
 		"works", "*using the /dev/fuse transport*it is disabled*",

@@ -1,12 +1,13 @@
 package main
 
 import (
-	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestGenericMountOptions(t *testing.T) {
@@ -42,9 +43,6 @@ func TestGenericOptionsReachTheKernel(t *testing.T) {
 	needMount(t)
 	needTools(t, "unshare", "setpriv", "findmnt", "fusermount3")
 	s := startServer(t, "cfs", "server")
-	if err := os.Chmod(bin, 0o755); err != nil {
-		t.Fatal(err)
-	}
 	const script = `bin=$1 addr=$2 point=$3; dir=$(dirname $point)
 ln -s $bin/cfs $dir/mount.fuse.cfs
 helper() { $dir/mount.fuse.cfs $addr:/ $point -o tls=off,log_file=$dir/log,$1 2>&1 || echo "status $?"; }
@@ -66,7 +64,7 @@ as $bin/cfs mount $point --tls=off --server $addr --log-file $dir/user.log \
 show
 as $bin/cfs umount $point
 `
-	sameLines(t, inNamespaces(t, script, bin, s.addr, mountDir(t)), []string{
+	sameLines(t, inNamespaces(t, script, filepath.Dir(testkit.Install(t, "cfs")), s.addr, mountDir(t)), []string{
 		"rw,relatime,nosymfollow,sync,dirsync,*",
 		"*Too many levels of symbolic links",
 		"ro,relatime,sync,dirsync,*",

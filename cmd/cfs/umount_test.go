@@ -16,6 +16,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // freeze stops the server's process until the returned function is called or the test ends.
@@ -127,7 +128,7 @@ func TestDaemonDescriptorsAndLog(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer r.Close()
-		cmd := exec.Command(filepath.Join(bin, "cfs"), "mount", point, "--server", s.addr)
+		cmd := exec.Command(testkit.Build(t, "cfs"), "mount", point, "--server", s.addr)
 		cmd.ExtraFiles = []*os.File{w, w, w}
 		if out, err := cmd.CombinedOutput(); errors.Join(err, w.Close()) != nil {
 			t.Fatalf("mount: %v: %s", err, out)

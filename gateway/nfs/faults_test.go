@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/invariants"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 
@@ -52,7 +53,7 @@ func TestRetransmissionIsExecutedOnce(t *testing.T) {
 		if second := value(tc.call(g.dial("127.0.0.1").WithXID(xid))); !reflect.DeepEqual(first, second) {
 			t.Errorf("%s: replies differ: %+v and %+v", tc.op, first, second)
 		}
-		nfstest.Eventually(t, "both are replayed", func() bool { return g.metric("claudefs_nfs_replayed_total") == float64(2*xid) })
+		testkit.Eventually(t, "both are replayed", func() bool { return g.metric("claudefs_nfs_replayed_total") == float64(2*xid) })
 		if n := executed() - before; n != 1 {
 			t.Errorf("%s was executed %v times", tc.op, n)
 		}
@@ -125,7 +126,7 @@ func TestClientThatNeverReadsReplies(t *testing.T) {
 	for range 4 * rpc.MaxConnCalls {
 		go deaf.Read(ctx, h, sink, 0)
 	}
-	nfstest.Eventually(t, "the connection has used its slots", func() bool {
+	testkit.Eventually(t, "the connection has used its slots", func() bool {
 		return g.metric("claudefs_nfs_requests_in_flight") == rpc.MaxConnCalls
 	})
 	g.wantContent(h, content)
@@ -133,7 +134,7 @@ func TestClientThatNeverReadsReplies(t *testing.T) {
 		t.Errorf("the client holds %v bytes", used)
 	}
 	raw.Close()
-	nfstest.Eventually(t, "its memory is released", func() bool {
+	testkit.Eventually(t, "its memory is released", func() bool {
 		return g.metric("claudefs_nfs_buffer_bytes") == 0 && g.metric("claudefs_nfs_requests_in_flight") == 0
 	})
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 
@@ -203,7 +204,7 @@ func TestNamesAreBytes(t *testing.T) {
 
 func TestWeakCacheConsistency(t *testing.T) {
 	// The earlier attributes may be left out, for example if the gateway's lease has lapsed.
-	nfstest.Eventually(t, "every change has its earlier attributes", func() bool { return checkWCC(t) })
+	testkit.Eventually(t, "every change has its earlier attributes", func() bool { return checkWCC(t) })
 }
 
 func checkWCC(t *testing.T) (complete bool) {
@@ -322,7 +323,7 @@ func TestFileSystemInformation(t *testing.T) {
 func TestCallsAreTraced(t *testing.T) {
 	traces := optrace.New(0, 64)
 	g := start(t, Config{Client: nfstest.Connect(t, client.Config{Traces: traces})})
-	nfstest.Eventually(t, "a slow MKDIR is recorded", func() bool {
+	testkit.Eventually(t, "a slow MKDIR is recorded", func() bool {
 		value(g.Mkdir(t.Context(), g.root, fmt.Sprint(rand.Uint64()), nc.Mode(0o700)))
 		return slices.ContainsFunc(traces.Take(), func(tr optrace.Trace) bool {
 			return tr.Kind.String() == "mkdir" && tr.Ino == value(g.GetAttr(t.Context(), g.root)).FileID && len(tr.Stages()) > 0

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // isolatedEnv is set in a test process that has its own network and /run.
@@ -103,7 +103,7 @@ func TestRegistrationWithRpcbind(t *testing.T) {
 	rpcbind := exec.CommandContext(t.Context(), "rpcbind", "-f")
 	must(t, rpcbind.Start())
 	t.Cleanup(func() { rpcbind.Wait() })
-	nfstest.Eventually(t, "rpcbind answers", func() bool { return exec.Command("rpcinfo", "-p", "127.0.0.1").Run() == nil })
+	testkit.Eventually(t, "rpcbind answers", func() bool { return exec.Command("rpcinfo", "-p", "127.0.0.1").Run() == nil })
 
 	killed := start(t, Config{Portmap: true})
 	cfg := killed.server.cfg

@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func (g *gateway) walk(names ...string) nc.Handle {
@@ -59,7 +60,7 @@ func TestSnapshot(t *testing.T) {
 		t.Error("the mtime of .snapshots is unchanged, so clients would keep its listing")
 	}
 	wantErr(t, errOf2(g.Lookup(ctx, snapshots, "s")), nc.ErrNoEnt)
-	nfstest.Eventually(t, "the handle is stale", func() bool { return errOf(g.GetAttr(ctx, saved)) == nc.ErrStale })
+	testkit.Eventually(t, "the handle is stale", func() bool { return errOf(g.GetAttr(ctx, saved)) == nc.ErrStale })
 }
 
 func TestQuota(t *testing.T) {

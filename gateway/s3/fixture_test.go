@@ -72,15 +72,6 @@ func wantCode(t testing.TB, err error, code string) {
 	}
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 // connect returns a client of the cluster.
 func connect(t testing.TB, cfg client.Config) *client.Client {
 	t.Helper()

@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // listQuery is a listing to read page by page.
@@ -191,7 +192,8 @@ func TestListingCostIsIndependentOfDirectorySize(t *testing.T) {
 	must(t, c.Close(t.Context()))
 	cost := func(q listQuery, want int) (requests, bytes float64) {
 		cold := g.another()
-		eventually(t, "the gateway gets leases", func() bool { // Until then, it repeats its lookups.
+		// Until then, it repeats its lookups.
+		testkit.Eventually(t, "the gateway gets leases", func() bool {
 			before := cold.metric("claudefs_wire_seconds", "query")
 			value(cold.server.fs.GetAttr(t.Context(), cfs.RootIno))
 			return cold.metric("claudefs_wire_seconds", "query") == before

@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/gateway/s3/internal/uploads"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 const minPartBytes = 5 << 20
@@ -61,7 +62,7 @@ func (u testUpload) abort(g *gateway) error {
 // waitForPurge waits until an upload's directory is gone.
 func (u testUpload) waitForPurge(g *gateway) {
 	dir := fmt.Sprintf("%s/%d/%s", uploads.DirName, uint64(value(g.stat(u.bucket)).Ino), u.id)
-	eventually(g.t, "the parts are deleted", func() bool { return keyspace.IsMissing(errOf(g.stat(dir))) })
+	testkit.Eventually(g.t, "the parts are deleted", func() bool { return keyspace.IsMissing(errOf(g.stat(dir))) })
 }
 
 func TestUploadThroughSeveralGateways(t *testing.T) {

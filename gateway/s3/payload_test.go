@@ -21,6 +21,7 @@ import (
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 
 	"github.com/claudefs/claudefs/gateway/s3/internal/checksum"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 const (
@@ -171,7 +172,7 @@ func TestBrokenBodiesStoreNothing(t *testing.T) {
 			reject("chunk signature", req, body)
 		}
 	}
-	eventually(t, "the temporary files are deleted", func() bool { return inodes() <= before })
+	testkit.Eventually(t, "the temporary files are deleted", func() bool { return inodes() <= before })
 	g.wantTree(b, "old")
 	if got, parts := g.get(b, "old"), upload.listParts(g); got != "old data" || len(parts) != 0 {
 		t.Errorf("the object holds %.20q and the upload has %d parts", got, len(parts))

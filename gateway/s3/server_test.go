@@ -24,6 +24,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/transport"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // logBuffer collects a log.
@@ -53,7 +54,7 @@ func TestAccessKeyLifeCycle(t *testing.T) {
 	wantCode(t, errOf(g.with(cfs.AccessKey{}).tryGet(b, "key")), "AccessDenied")
 	must(t, g.admin.RemoveAccessKey(t.Context(), user.key.ID))
 	for _, view := range views {
-		eventually(t, "the removed key is refused", func() bool { return codeOf(errOf(view.tryGet(b, "key"))) == "InvalidAccessKeyId" })
+		testkit.Eventually(t, "the removed key is refused", func() bool { return codeOf(errOf(view.tryGet(b, "key"))) == "InvalidAccessKeyId" })
 	}
 	if got := g.get(b, "key"); got != "data" {
 		t.Errorf("the object is %q", got)
@@ -219,7 +220,7 @@ func TestRequestLimitAndShutdown(t *testing.T) {
 	finished, abandoned := limited.dialRaw(), limited.dialRaw()
 	finished.request("PUT", limited.presignPut(b, "finished").URL, "Content-Length: 40000\r\n", half)
 	abandoned.request("PUT", limited.presignPut(b, "abandoned").URL, "Content-Length: 40000\r\n", half)
-	eventually(t, "both uploads have begun", func() bool { return limited.metric("claudefs_s3_requests_in_flight") == 2 })
+	testkit.Eventually(t, "both uploads have begun", func() bool { return limited.metric("claudefs_s3_requests_in_flight") == 2 })
 	wantCode(t, errOf(limited.tryGet(b, "key")), "SlowDown")
 	limited.http.CloseIdleConnections()
 
@@ -248,7 +249,7 @@ func TestMetrics(t *testing.T) {
 	g.put(b, "key", "12345")
 	g.get(b, "key")
 	wantCode(t, errOf(g.tryGet(b, "missing")), "NoSuchKey")
-	eventually(t, "all requests are counted", func() bool { return g.metric("claudefs_s3_requests_total") == 4 })
+	testkit.Eventually(t, "all requests are counted", func() bool { return g.metric("claudefs_s3_requests_total") == 4 })
 	got := []float64{
 		g.metric("claudefs_s3_request_seconds", "GetObject"), g.metric("claudefs_s3_errors_total", "GetObject", "NoSuchKey"),
 		g.metric("claudefs_s3_bytes_total", "read"), g.metric("claudefs_s3_bytes_total", "written"), g.metric("claudefs_s3_requests_in_flight"),

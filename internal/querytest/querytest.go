@@ -2,22 +2,27 @@
 package querytest
 
 import (
+	"errors"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
+
+// noToolchain is the exit status of build-query.sh without a C++ toolchain.
+const noToolchain = 3
 
 // Program returns the path of bin/cfs-query in the repository, after building it if it is missing
 // or out of date. The check takes a fraction of a second, so a package's tests should share it.
 func Program(t testing.TB) string {
 	t.Helper()
-	mod, err := exec.Command("go", "env", "GOMOD").Output()
-	if err != nil {
-		t.Fatalf("find the repository: %v", err)
+	root := testkit.Root(t)
+	out, err := exec.Command(filepath.Join(root, "hack/build-query.sh")).CombinedOutput()
+	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == noToolchain {
+		t.Skip("needs g++, to build cfs-query")
 	}
-	root := filepath.Dir(strings.TrimSpace(string(mod)))
-	if out, err := exec.Command(filepath.Join(root, "hack/build-query.sh")).CombinedOutput(); err != nil {
+	if err != nil {
 		t.Fatalf("build cfs-query: %v\n%s", err, out)
 	}
 	return filepath.Join(root, "bin/cfs-query")

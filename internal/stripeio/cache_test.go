@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func stripeID(i int) cfs.StripeID { return cfs.StripeID{Session: 1, Counter: uint64(i)} }
@@ -22,7 +23,7 @@ func TestRepeatedSmallReadsLoadTheStripe(t *testing.T) {
 	for range stripeSize/maxSmallRead*100/missCredit + 1 {
 		f.verify(t, maxSmallRead)
 	}
-	eventually(t, "the stripe is cached", func() bool { return f.Cached(f.extent.Stripe) })
+	testkit.Eventually(t, "the stripe is cached", func() bool { return f.Cached(f.extent.Stripe) })
 	fetched := f.stats.BytesFetched.Load()
 	if f.verify(t, stripeSize); f.stats.BytesFetched.Load() != fetched {
 		t.Error("a cached stripe was fetched again")

@@ -148,13 +148,6 @@ func (p *BufferPool) Get(n int) []byte {
 // Put returns a buffer to the pool.
 func (p *BufferPool) Put(b []byte) { p.pool.Put(&b) }
 
-func sleep(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-}
-
 // contextError returns the error of an operation whose context has ended.
 func contextError(ctx context.Context, op string) error {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // encrypted returns a Config that makes newFixture's group an encrypted one.
@@ -26,7 +27,7 @@ func TestEncryptedReads(t *testing.T) {
 		"hedged":   func(t *testing.T, f *fixture) { f.block(t, 1); f.SetHedgeDelay(0) },
 		"cached": func(t *testing.T, f *fixture) {
 			f.Prefetch([]cfs.Extent{f.extent}, stripeSize)
-			eventually(t, "the stripe is cached", func() bool { return f.Cached(f.extent.Stripe) })
+			testkit.Eventually(t, "the stripe is cached", func() bool { return f.Cached(f.extent.Stripe) })
 			f.remove(0, 1, 2, 3, 4, 5)
 		},
 	} {

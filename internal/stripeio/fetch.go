@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -128,7 +129,7 @@ func (c *Client) reconstruct(ctx context.Context, rd *shardRead, cause error, co
 		case rd.cacheFill || time.Now().After(deadline):
 			return cfs.E("read", cfs.IO, errors.Join(cause, err))
 		}
-		sleep(ctx, backoff)
+		ctxtime.Sleep(ctx, backoff)
 		backoff = min(2*backoff, maxBackoff)
 		// Time without a leader does not count: reads then block like every other operation.
 		start := time.Now()

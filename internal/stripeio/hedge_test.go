@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestFetchWinsAgainstItsHedge(t *testing.T) {
@@ -17,7 +18,7 @@ func TestFetchWinsAgainstItsHedge(t *testing.T) {
 	unblock := f.block(t, 0)
 	var wg sync.WaitGroup
 	wg.Go(func() { f.verify(t, cfs.BlockSize) })
-	eventually(t, "the hedge starts", func() bool { return f.stats.Hedges.Load() == 1 })
+	testkit.Eventually(t, "the hedge starts", func() bool { return f.stats.Hedges.Load() == 1 })
 	unblock()
 	wg.Wait()
 	if wins, samples := f.stats.HedgeWins.Load(), f.hedging.small.n; wins != 0 || samples != 1 {

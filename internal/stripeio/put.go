@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -89,7 +90,7 @@ func (c *Client) put(ctx context.Context, ids IDSource, buf []byte, n int, anyGe
 		}
 		c.noteStall(start, err)
 		if try > 0 || g == nil {
-			sleep(ctx, backoff)
+			ctxtime.Sleep(ctx, backoff)
 			backoff = min(2*backoff, maxBackoff)
 		}
 		c.refreshMap(ctx)

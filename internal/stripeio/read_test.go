@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestReadAssemblesExtents(t *testing.T) {
@@ -42,7 +43,7 @@ func TestMissingShardIsReconstructedOnlyIfConfirmed(t *testing.T) {
 	if must(t, f.Read(t.Context(), extents, 0, p, true)); !bytes.Equal(p, f.data[:len(p)]) {
 		t.Error("the reconstructed data is wrong")
 	}
-	eventually(t, "the shard is reported", func() bool { return f.stats.ShardsReported.Load() == 1 })
+	testkit.Eventually(t, "the shard is reported", func() bool { return f.stats.ShardsReported.Load() == 1 })
 }
 
 // The parts that gather waits for belong to other reads, which never finish here.

@@ -63,3 +63,21 @@ func Build(t testing.TB, name string, flags ...string) string {
 	}
 	return path
 }
+
+// Install is like Build, but returns a copy that all users can run, alone in a temporary directory.
+func Install(t testing.TB, name string) string {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "claudefs-bin-")
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	if err := os.Chmod(dir, 0o755); err != nil {
+		t.Fatal(err)
+	}
+	// If this process wrote the copy, a concurrent fork could make its execution fail with ETXTBSY.
+	if out, err := exec.Command("install", Build(t, name), dir).CombinedOutput(); err != nil {
+		t.Fatalf("install %s: %v\n%s", name, err, out)
+	}
+	return filepath.Join(dir, name)
+}

@@ -188,6 +188,10 @@ func mayImport(r *row, dir, target string) bool {
 	if within(target, "cmd") && !within(dir, "cmd") {
 		return false
 	}
+	if target == "internal/ctxtime" || target == "internal/testkit" {
+		// These are leaves. commandsWithoutTestCode keeps the test kit out of the product.
+		return dir != "cfs" && !slices.Contains(pureMachines, dir)
+	}
 	if target == "internal/invariants" {
 		return !slices.ContainsFunc(pureDirs, func(pure string) bool { return within(dir, pure) })
 	}

@@ -19,6 +19,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ports"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/replication/internal/relay"
 )
 
@@ -69,19 +70,9 @@ func (f *fixture) Write(p []byte) (int, error) {
 	return f.log.Write(p)
 }
 
-func (f *fixture) await(what string, done func() bool) {
-	f.t.Helper()
-	for !done() {
-		if f.ctx.Err() != nil {
-			f.t.Fatalf("timed out waiting for %s", what)
-		}
-		time.Sleep(time.Millisecond)
-	}
-}
-
 func (f *fixture) awaitLog(text string) {
 	f.t.Helper()
-	f.await("the log to say "+text, func() bool {
+	testkit.Eventually(f.t, "the log to say "+text, func() bool {
 		f.mu.Lock()
 		defer f.mu.Unlock()
 		return strings.Contains(f.log.String(), text)
@@ -177,7 +168,7 @@ func TestNewStreamReplacesBothLanes(t *testing.T) {
 
 	joined := make(chan error)
 	go func() { joined <- waiting.AwaitPeer() }()
-	f.await("a heartbeat", func() bool { return waiting.Messages() > 0 })
+	testkit.Eventually(f.t, "a heartbeat", func() bool { return waiting.Messages() > 0 })
 	f.dial("b", relay.Claim{})
 	must(t, <-joined)
 }
@@ -212,7 +203,7 @@ func TestRefusalsReachBothEnds(t *testing.T) {
 			t.Errorf("got %v, want %q", err, tc.text)
 		}
 		f.awaitLog(tc.text)
-		f.await("the count of "+tc.reason, func() bool { return f.metric("refusals_total", tc.reason) == before+1 })
+		testkit.Eventually(f.t, "the count of "+tc.reason, func() bool { return f.metric("refusals_total", tc.reason) == before+1 })
 	}
 	if f.metric("connected", "a") != 1 {
 		t.Error("a refused connection displaced the site")
@@ -231,11 +222,11 @@ func TestTargetIsTheMetricsPort(t *testing.T) {
 func TestIdleConnectionsDoNotLockOutASite(t *testing.T) {
 	f := start(t, patience)
 	oldest := f.connect()
-	f.await("the first connection", func() bool { return f.tracked()[0] == 1 })
+	testkit.Eventually(f.t, "the first connection", func() bool { return f.tracked()[0] == 1 })
 	for range maxUnauthenticated - 1 {
 		f.connect()
 	}
-	f.await("all connections", func() bool { return f.tracked()[0] == maxUnauthenticated })
+	testkit.Eventually(f.t, "all connections", func() bool { return f.tracked()[0] == maxUnauthenticated })
 	f.dial("a", relay.Claim{})
 	if _, err := io.ReadAll(oldest); err != nil || f.tracked() != [2]int{maxUnauthenticated - 1, 1} {
 		t.Errorf("the oldest connection: %v; tracked: %v", err, f.tracked())
@@ -246,7 +237,7 @@ func TestUnauthenticatedConnectionExpires(t *testing.T) {
 	f := start(t, 10*time.Millisecond)
 	_, err := io.ReadAll(f.connect())
 	must(t, err)
-	f.await("its removal", func() bool { return f.tracked() == [2]int{} })
+	testkit.Eventually(f.t, "its removal", func() bool { return f.tracked() == [2]int{} })
 }
 
 // A connection can be evicted or expire between its TLS handshake and its promotion.
@@ -284,13 +275,13 @@ func TestSiteConnectionLimit(t *testing.T) {
 	for range maxSiteConns {
 		last = f.secure(f.connect(), secret.Token("a"))
 	}
-	f.await("all connections", func() bool { return f.tracked()[1] == maxSiteConns })
+	testkit.Eventually(f.t, "all connections", func() bool { return f.tracked()[1] == maxSiteConns })
 	if _, err := relay.Dial(f.ctx, f.Addr("a"), secret.Token("a"), relay.Claim{}); !errors.Is(err, cfs.Unavailable) || !strings.Contains(err.Error(), "a already has 16") {
 		t.Error(err)
 	}
 	f.dial("b", relay.Claim{})
 	last.Close()
-	f.await("room", func() bool { return f.tracked()[1] < maxSiteConns })
+	testkit.Eventually(f.t, "room", func() bool { return f.tracked()[1] < maxSiteConns })
 	f.dial("a", relay.Claim{})
 }
 

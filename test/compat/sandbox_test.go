@@ -1,7 +1,6 @@
 package compat
 
 import (
-	"cmp"
 	"flag"
 	"os"
 	"os/exec"
@@ -12,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/demo"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // sandboxEnv passes the working directory to the process in the sandbox.
@@ -27,15 +27,13 @@ func inSandbox(t *testing.T, binDir string, body func(dir string)) {
 		body(dir)
 		return
 	}
-	if _, err := os.Stat("/dev/fuse"); err != nil || os.Geteuid() != 0 {
-		t.Skip("needs root and /dev/fuse")
-	}
+	testkit.NeedFUSE(t)
 	// Devices need direct I/O and sockets need short paths, so t.TempDir does not do.
 	dir, err := os.MkdirTemp(demo.DefaultParent(), "claudefs-compat-")
 	must(t, err)
 	defer os.RemoveAll(dir)
 	if binDir == "" {
-		goCommand(t, "build", "-ldflags=-s -w", "-o", dir, "./cmd/cfs")
+		binDir = filepath.Dir(testkit.Build(t, "cfs"))
 	}
 	args := []string{"-test.v", "-test.timeout=3m", "-test.run=^" + t.Name() + "$"}
 	flag.Visit(func(f *flag.Flag) {
@@ -44,7 +42,7 @@ func inSandbox(t *testing.T, binDir string, body func(dir string)) {
 		}
 	})
 	cmd := exec.CommandContext(t.Context(), os.Args[0], args...)
-	path := cmp.Or(binDir, dir) + ":" + os.Getenv("PATH") + ":/usr/sbin:/sbin"
+	path := binDir + ":" + os.Getenv("PATH") + ":/usr/sbin:/sbin"
 	cmd.Env = append(os.Environ(), "PATH="+path, sandboxEnv+"="+filepath.Join(dir, "c"))
 	cmd.SysProcAttr = &syscall.SysProcAttr{
 		Cloneflags:   syscall.CLONE_NEWNET | syscall.CLONE_NEWPID,

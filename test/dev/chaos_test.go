@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/deploy"
 	"github.com/claudefs/claudefs/internal/planted"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 var (
@@ -37,13 +38,9 @@ func TestChaosFindsPlantedFault(t *testing.T) {
 	}
 	bin := t.TempDir() // must outlive the cluster
 	l := newLab(t)
-	for _, cmd := range []*exec.Cmd{
-		exec.Command("cp", "-t", bin, l.bin+"/cfs-dev", l.bin+"/cfs-conduit", l.bin+"/cfs-s3"),
-		exec.Command("go", "build", "-tags", "planted", "-ldflags=-s -w", "-o", bin, "../../cmd/cfs"),
-	} {
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %v\n%s", cmd, err, out)
-		}
+	cp := exec.Command("cp", "-t", bin, l.bin+"/cfs-dev", l.bin+"/cfs-conduit", l.bin+"/cfs-s3", testkit.Build(t, "cfs", "-tags=planted"))
+	if out, err := cp.CombinedOutput(); err != nil {
+		t.Fatalf("%v: %v\n%s", cp, err, out)
 	}
 	l.bin = bin
 	l.up("--env", planted.Env+"="+planted.LeaseIgnored)

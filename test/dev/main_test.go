@@ -18,6 +18,7 @@ import (
 
 	"github.com/claudefs/claudefs/cluster/demo"
 	"github.com/claudefs/claudefs/deploy"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 var binDir = flag.String("dev.bin", "", "directory with the programs of ClaudeFS and claudefs.so")
@@ -148,18 +149,17 @@ func (l *lab) up(flags ...string) *deploy.Status {
 // await polls the status until it meets a condition, and logs how long that took.
 func (l *lab) await(what string, done func(*deploy.Status) bool) *deploy.Status {
 	l.t.Helper()
-	for start := time.Now(); ; time.Sleep(250 * time.Millisecond) {
-		// The command fails while the cluster is not ready.
-		out, err := l.try("status", "--json")
-		status := new(deploy.Status)
-		if json.Unmarshal([]byte(out), status) == nil && done(status) {
-			l.t.Logf("%s after %.1f s", what, time.Since(start).Seconds())
-			return status
-		}
-		if time.Since(start) > awaitTimeout {
-			l.t.Fatalf("timed out waiting until %s: %v", what, err)
-		}
-	}
+	var status *deploy.Status
+	var err error
+	start := time.Now()
+	testkit.EventuallyWithin(l.t, awaitTimeout, what, func() bool {
+		var out string
+		out, err = l.try("status", "--json") // The command fails while the cluster is not ready.
+		status = new(deploy.Status)
+		return json.Unmarshal([]byte(out), status) == nil && done(status)
+	}, func() string { return fmt.Sprint(err) })
+	l.t.Logf("%s after %.1f s", what, time.Since(start).Seconds())
+	return status
 }
 
 func nodeOf(s *deploy.Status, name string) deploy.NodeStatus {

@@ -35,40 +35,6 @@ var (
 // searchTime bounds the search for an order of one part of a history.
 const searchTime = time.Minute
 
-// binary is cfs, built once.
-var binary string
-
-func TestMain(m *testing.M) { os.Exit(runAll(m)) }
-
-func runAll(m *testing.M) int {
-	flag.Parse()
-	if reason() != "" {
-		return m.Run()
-	}
-	dir, err := os.MkdirTemp("", "claudefs-test-bin-")
-	if err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	defer os.RemoveAll(dir)
-	binary = filepath.Join(dir, "cfs")
-	if err := build(binary, ""); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		return 1
-	}
-	return m.Run()
-}
-
-// build makes cfs at path.
-func build(path, tags string) error {
-	cmd := exec.Command("go", "build", "-tags", tags, "-ldflags=-s -w", "-o", path, "../../cmd/cfs")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("build cfs: %w\n%s", err, out)
-	}
-	return nil
-}
-
 // reason is why these tests cannot run here.
 func reason() string {
 	if os.Geteuid() != 0 {
@@ -192,7 +158,7 @@ func TestLinearizable(t *testing.T) {
 		t.Run(kind, func(t *testing.T) {
 			for range runs {
 				seed := newSeed()
-				w := run(t, binary, nil, seed, kind, *timeFlag)
+				w := run(t, testkit.Build(t, "cfs"), nil, seed, kind, *timeFlag)
 				v := w.History().Check(searchTime)
 				for _, key := range v.Illegal {
 					keep(t, w.History().Parts()[key], key, seed)

@@ -3,7 +3,6 @@ package linear
 import (
 	"context"
 	"errors"
-	"path/filepath"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -27,10 +26,7 @@ func TestPlantedFaultsAreSeen(t *testing.T) {
 	if why := reason(); why != "" {
 		t.Skip(why)
 	}
-	faulty := filepath.Join(t.TempDir(), "cfs")
-	if err := build(faulty, "planted"); err != nil {
-		t.Fatal(err)
-	}
+	faulty := testkit.Build(t, "cfs", "-tags=planted")
 	for _, c := range []struct {
 		fault  string
 		script func(*script)
@@ -49,7 +45,7 @@ func TestPlantedFaultsAreSeen(t *testing.T) {
 		})
 		t.Run(c.fault+"/absent", func(t *testing.T) {
 			t.Parallel()
-			if v := runScript(t, binary, nil, c.script); len(v.Illegal) != 0 || len(v.Judged) != 1 {
+			if v := runScript(t, testkit.Build(t, "cfs"), nil, c.script); len(v.Illegal) != 0 || len(v.Judged) != 1 {
 				t.Errorf("got %+v, want one linearizable history", v)
 			}
 		})

@@ -58,7 +58,7 @@ func TestCacheDirectory(t *testing.T) {
 	})
 
 	// Another user must be able to reach the program and the mount.
-	binary := harness.CopyBinary(t)
+	binary := testkit.Install(t, "cfs")
 	for _, dir := range []string{c.Dir(), filepath.Dir(c.Dir())} {
 		must(t, os.Chmod(dir, 0o755))
 	}

@@ -74,7 +74,7 @@ func TestSMBDemoWithoutModule(t *testing.T) {
 	if installed, _ := filepath.Glob("/usr/lib/*/samba/vfs/claudefs.so"); len(installed) > 0 {
 		t.Skip("the module is installed on this machine")
 	}
-	alone, cluster := harness.CopyBinary(t), filepath.Join(t.TempDir(), "c")
+	alone, cluster := testkit.Install(t, "cfs"), filepath.Join(t.TempDir(), "c")
 	out, err := exec.Command(alone, "demo", "up", "--dir", cluster, "--with", "smb").CombinedOutput()
 	if err == nil || !strings.Contains(string(out), `"make smb" builds it`) {
 		t.Errorf("demo up: %v\n%s", err, out)

@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/providertest"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func run(t *testing.T, args ...string) string {
@@ -128,7 +129,7 @@ func TestMotoBoot(t *testing.T) {
 	}))
 	must(t, orchestrator.Start(ctx, topology.WatchService))
 	watch := func() provider.ServiceStatus { return value(orchestrator.Services(ctx))(t)[topology.WatchService] }
-	providertest.Await(t, "the supervisor", func() bool { return watch().State == provider.Running && len(listIDs(t, p)) == 1 })
+	testkit.Eventually(t, "the supervisor", func() bool { return watch().State == provider.Running && len(listIDs(t, p)) == 1 })
 	providertest.Gone(t, p.Host(inst))
 
 	before := watch()

@@ -110,15 +110,6 @@ func (p *Provider) delete(ctx context.Context, attempt func() error) error {
 	return nil
 }
 
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // errorOf drops the output of a request.
 func errorOf[T any](_ T, err error) error { return err }
 

@@ -25,6 +25,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/sshhost"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 const (
@@ -126,7 +127,7 @@ func newProvider(cfg Config, sdk aws.Config, backoff retry.BackoffDelayer) (*Pro
 		})
 	}
 	p := &Provider{
-		cfg: cfg, sshFrom: sshFrom, sleep: sleep,
+		cfg: cfg, sshFrom: sshFrom, sleep: ctxtime.Sleep,
 		s3:      s3.NewFromConfig(sdk, func(o *s3.Options) { o.UsePathStyle = o.BaseEndpoint != nil }),
 		created: map[string]creation{}, destroyed: map[string]time.Time{}, launches: map[string]*ec2.RunInstancesInput{},
 		secrets: map[string]string{}, prices: map[provider.Instance]quote{}, hosts: map[string]*sshhost.Host{},

@@ -3,6 +3,7 @@ package aws
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"maps"
 	"os"
@@ -23,6 +24,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/providertest"
 	"github.com/claudefs/claudefs/deploy/internal/reconcile"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // lab gives each instance of moto, which boots nothing, a host of the local provider.
@@ -124,11 +126,10 @@ func (s *supervised) watch(stopDollars float64) (stop func()) {
 
 func (s *supervised) await(what string, holds func(*reconcile.Status) bool) {
 	s.t.Helper()
-	for deadline := time.Now().Add(5 * time.Minute); !holds(s.status.Load()); time.Sleep(200 * time.Millisecond) {
-		if status := s.status.Load(); time.Now().After(deadline) {
-			s.t.Fatalf("timed out waiting for %s: %q, alarms %q", what, status.Pending(), status.Alarms)
-		}
-	}
+	testkit.EventuallyWithin(s.t, 5*time.Minute, what, func() bool { return holds(s.status.Load()) }, func() string {
+		status := s.status.Load()
+		return fmt.Sprintf("%q, alarms %q", status.Pending(), status.Alarms)
+	})
 }
 
 func (s *supervised) nodes() (names []string) {

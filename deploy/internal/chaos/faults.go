@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/verify/nemesis"
 )
 
@@ -203,7 +204,7 @@ func (n *injector) awaitLeader(ctx context.Context) (int, error) {
 		if i >= 0 && status.AnsweredBy == status.Leader {
 			return i, nil
 		}
-		if !sleep(bounded, pollInterval) {
+		if ctxtime.Sleep(bounded, pollInterval) != nil {
 			return 0, cmp.Or(ctx.Err(), fmt.Errorf("%s has no leader %v after a fault", n.site, recoveryTimeout))
 		}
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/providertest"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/nemesis"
 )
 
@@ -104,13 +105,13 @@ func TestFaults(t *testing.T) {
 	t.Run("Expiry", func(t *testing.T) {
 		s := n.servers[0]
 		must(t, s.cut(t.Context(), []netip.Addr{n.conduitAddr}, false, 50*time.Millisecond))
-		providertest.Await(t, "the end of the partition", func() bool { return blocked(t, n, s) == "0000" })
+		testkit.Eventually(t, "the end of the partition", func() bool { return blocked(t, n, s) == "0000" })
 	})
 	t.Run("Interrupt", func(t *testing.T) { testInterrupt(t, n) })
 	t.Run("UnexpectedExit", func(t *testing.T) {
 		must(t, n.checkServers(t.Context()))
 		must(t, n.servers[1].Signal(t.Context(), topology.ServerService, syscall.SIGKILL))
-		providertest.Await(t, "the report", func() bool {
+		testkit.Eventually(t, "the report", func() bool {
 			return strings.Contains(fmt.Sprint(n.checkServers(t.Context())), "the server on two exited unexpectedly")
 		})
 	})
@@ -130,7 +131,7 @@ func testPartitions(t *testing.T, n *injector) {
 		}
 	}
 	must(t, n.inject(t.Context(), partition, target{shape: inbound}))
-	providertest.Await(t, "a dropped packet", func() bool {
+	testkit.Eventually(t, "a dropped packet", func() bool {
 		blocked(t, n, n.servers[1])
 		return droppedPackets.MatchString(providertest.Shell(t, victim, "nft list ruleset"))
 	})

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 const (
@@ -83,7 +84,7 @@ func (s *server) restart(ctx context.Context) error {
 			}
 			started = true
 		}
-		if !sleep(ctx, pollInterval) {
+		if ctxtime.Sleep(ctx, pollInterval) != nil {
 			return fmt.Errorf("the server on %s is %s: %w", s.name, status.State, ctx.Err())
 		}
 	}
@@ -114,14 +115,4 @@ func (s *server) heal(ctx context.Context) (dropped bool, err error) {
 	rules, _ := provider.Output(ctx, s, "nft", "list table "+nftTable) // fails if there is no cut
 	_, err = provider.Pipe(ctx, s, []byte(deleteTable), "nft", "-f", "-")
 	return droppedPackets.Match(rules), err
-}
-
-// sleep reports whether d has passed before ctx ended.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

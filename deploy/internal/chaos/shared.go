@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/linear"
 )
 
@@ -88,7 +89,7 @@ var sharedOps = []struct {
 }
 
 func (w *sharedWorker) run(ctx context.Context) {
-	for sleep(ctx, sharedPace) {
+	for ctxtime.Sleep(ctx, sharedPace) == nil {
 		w.step(ctx)
 	}
 }

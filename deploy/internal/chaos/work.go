@@ -15,6 +15,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/linear"
 )
 
@@ -112,7 +113,7 @@ func mkdir(ctx context.Context, c *client.Client, parent cfs.Ino, name string) (
 func awaitName(ctx context.Context, c *client.Client, parent cfs.Ino, name string) (cfs.Ino, error) {
 	for {
 		a, err := c.Lookup(ctx, parent, name)
-		if !errors.Is(err, cfs.NotFound) || !sleep(ctx, pollInterval) {
+		if !errors.Is(err, cfs.NotFound) || ctxtime.Sleep(ctx, pollInterval) != nil {
 			return a.Ino, err
 		}
 	}

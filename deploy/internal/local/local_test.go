@@ -21,6 +21,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/providertest"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
 	"github.com/claudefs/claudefs/internal/mountinfo"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestProvider(t *testing.T) {
@@ -112,7 +113,7 @@ func startHelper(t *testing.T, h provider.Host, helper string) {
 	must(t, h.Install(t.Context(), provider.Service{Name: helper, Args: []string{"cfs-dev", "helper", helper}}))
 	must(t, h.Start(t.Context(), helper))
 	var log strings.Builder
-	providertest.Await(t, helper, func() bool {
+	testkit.Eventually(t, helper, func() bool {
 		must(t, h.Logs(t.Context(), helper, 10, false, &log))
 		return log.Len() > 0
 	})
@@ -152,7 +153,7 @@ func TestLostHost(t *testing.T) {
 	if err := <-done; !errors.Is(err, cfs.Unavailable) {
 		t.Errorf("Run returned %v, want an error of the kind Unavailable", err)
 	}
-	providertest.Await(t, "an empty list", func() bool {
+	testkit.Eventually(t, "an empty list", func() bool {
 		instances, err := p.List(t.Context())
 		return err == nil && len(instances) == 0
 	})
@@ -164,7 +165,7 @@ func TestOrphansAreReaped(t *testing.T) {
 	// Run must return although the orphan keeps its output open.
 	pid := providertest.Shell(t, h, "sleep 600 & echo $!")
 	providertest.Shell(t, h, `kill "$1"`, pid)
-	providertest.Await(t, "the orphan's removal", func() bool {
+	testkit.Eventually(t, "the orphan's removal", func() bool {
 		return providertest.Shell(t, h, `test -e "/proc/$1" || echo gone`, pid) == "gone"
 	})
 }

@@ -14,7 +14,7 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/claudefs/claudefs/deploy/internal/providertest"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 //go:embed machine.sh
@@ -78,7 +78,7 @@ func Start(t *testing.T, addrs ...string) *Machine {
 			t.Logf("output of the machine:\n%s%s", &log, journal)
 		}
 	})
-	providertest.Await(t, "the machine's sshd", func() bool {
+	testkit.Eventually(t, "the machine's sshd", func() bool {
 		// Until systemd runs, the root directory is still that of this machine.
 		name, _ := os.ReadFile("/proc/" + strconv.Itoa(m.init.Process.Pid) + "/comm")
 		if string(name) != "systemd\n" {

@@ -13,12 +13,12 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/deploy/internal/provider"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 const (
 	// waitLimit only keeps a broken implementation from hanging the test.
-	waitLimit    = time.Minute
-	pollInterval = 5 * time.Millisecond
+	waitLimit = time.Minute
 )
 
 // Commands tests Host.Run.
@@ -61,16 +61,6 @@ func Shell(t *testing.T, h provider.Host, script string, args ...string) string 
 	return strings.TrimSuffix(string(out), "\n")
 }
 
-// Await polls until a condition holds.
-func Await(t *testing.T, what string, holds func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(waitLimit); !holds(); time.Sleep(pollInterval) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting for %s", what)
-		}
-	}
-}
-
 func must(t *testing.T, err error) {
 	t.Helper()
 	if err != nil {
@@ -90,7 +80,7 @@ func tempDir(t *testing.T, h provider.Host) string {
 // awaitExit waits until a process has exited. It may still be a zombie.
 func awaitExit(t *testing.T, h provider.Host, pid string) {
 	t.Helper()
-	Await(t, "the exit of process "+pid, func() bool {
+	testkit.Eventually(t, "the exit of process "+pid, func() bool {
 		return Shell(t, h, `cat "/proc/$1/cmdline" 2>/dev/null || true`, pid) == ""
 	})
 }

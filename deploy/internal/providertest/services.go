@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/deploy/internal/provider"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // Services tests the methods of Host that manage services.
@@ -73,7 +74,7 @@ func (s service) want(want provider.ServiceStatus) {
 
 func (s service) await(state provider.State) (status provider.ServiceStatus) {
 	s.t.Helper()
-	Await(s.t, "the state "+string(state), func() bool {
+	testkit.Eventually(s.t, "the state "+string(state), func() bool {
 		status = s.status()
 		return status.State == state
 	})
@@ -90,7 +91,7 @@ func (s service) logs(name string, lines int) string {
 // awaitLine waits for a line of the log that contains marker, and returns the text after it.
 func (s service) awaitLine(marker string) (rest string) {
 	s.t.Helper()
-	Await(s.t, marker+" in the log", func() (found bool) {
+	testkit.Eventually(s.t, marker+" in the log", func() (found bool) {
 		_, rest, found = strings.Cut(s.logs(s.name, 100), marker)
 		return found
 	})
@@ -122,7 +123,7 @@ func testLifecycle(t *testing.T, s service) {
 func testExit(t *testing.T, s service) {
 	for _, exit := range []string{"0", "2"} {
 		s.start(script("exit " + exit))
-		Await(t, "exit status "+exit, func() bool {
+		testkit.Eventually(t, "exit status "+exit, func() bool {
 			return s.status() == provider.ServiceStatus{State: provider.Dead, Exit: "exit status " + exit}
 		})
 	}
@@ -134,7 +135,7 @@ func testExit(t *testing.T, s service) {
 
 func testMissingProgram(t *testing.T, s service) {
 	s.start(provider.Service{Args: []string{"no-such-program"}})
-	Await(t, "the failure", func() bool {
+	testkit.Eventually(t, "the failure", func() bool {
 		status := s.status()
 		return status.State == provider.Dead && status.Exit != ""
 	})
@@ -235,7 +236,7 @@ func testRestart(t *testing.T, s service) {
 	s.start(def)
 	first := s.await(provider.Running)
 	s.signal(syscall.SIGKILL)
-	Await(t, "the restart", func() bool {
+	testkit.Eventually(t, "the restart", func() bool {
 		status := s.status()
 		return status.State == provider.Running && status.PID != first.PID
 	})

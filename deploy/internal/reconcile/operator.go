@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/cost"
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/units"
 )
@@ -108,7 +109,7 @@ func (o Operator) Prepare(ctx context.Context) (provider.Host, error) {
 		if !announced {
 			o.Progress("waiting for the orchestrator to boot")
 		}
-		if sleep(ctx, awaitInterval) != nil {
+		if ctxtime.Sleep(ctx, awaitInterval) != nil {
 			return nil, fmt.Errorf("the orchestrator is not reachable: %w", err)
 		}
 	}
@@ -238,7 +239,7 @@ func (o Operator) Await(ctx context.Context, read func(context.Context) (*Status
 		case ctx.Err() == nil:
 			waitingFor = printable.Error(err)
 		}
-		if err := sleep(ctx, awaitInterval); err != nil {
+		if err := ctxtime.Sleep(ctx, awaitInterval); err != nil {
 			return status, fmt.Errorf("%w; the supervisor continues, and waits for: %s", context.Cause(ctx), waitingFor)
 		}
 	}
@@ -338,7 +339,7 @@ func (o Operator) awaitRequest(ctx context.Context, request int64) {
 			if status.Request >= request {
 				return
 			}
-			err = sleep(ctx, awaitInterval)
+			err = ctxtime.Sleep(ctx, awaitInterval)
 		}
 	}
 }
@@ -370,13 +371,4 @@ func (o Operator) Remove(ctx context.Context) error {
 		o.Progress("cannot terminate the orchestrator first: " + printable.Error(err))
 	}
 	return o.Provider.Remove(ctx)
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }

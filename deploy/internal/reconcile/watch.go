@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/cost"
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 // The intervals between passes. Each loop but that of the instances asks only the hosts.
@@ -99,7 +100,7 @@ func serve(ctx context.Context, cfg Config, tags map[string]string) (next map[st
 
 // repeat calls pass until ctx ends, and waits for the time that it returns between calls.
 func repeat(ctx context.Context, pass func() time.Duration) {
-	for ctx.Err() == nil && sleep(ctx, pass()) == nil {
+	for ctx.Err() == nil && ctxtime.Sleep(ctx, pass()) == nil {
 	}
 }
 

@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/machinetest"
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/providertest"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestMain(m *testing.M) {
@@ -133,7 +134,7 @@ func TestConnections(t *testing.T) {
 		pid, err := bufio.NewReader(r).ReadString('\n')
 		must(t, err)
 		h.Close()
-		providertest.Await(t, "the end of the command's child", func() bool {
+		testkit.Eventually(t, "the end of the command's child", func() bool {
 			_, err := m.Try("", "test -e /proc/"+pid)
 			return err != nil
 		})
@@ -147,7 +148,7 @@ func TestConnections(t *testing.T) {
 			Args: append([]string{"sh", "-c", `printf '%s|' "$@" "$VALUE" >/run/new; mv /run/new /run/args`, "sh"}, args...),
 		}))
 		must(t, h.Start(t.Context(), "escaping"))
-		providertest.Await(t, "the service", func() bool { _, err := m.Try("", "test -e /run/args"); return err == nil })
+		testkit.Eventually(t, "the service", func() bool { _, err := m.Try("", "test -e /run/args"); return err == nil })
 		if got, want := providertest.Shell(t, h, "cat /run/args"), strings.Join(args, "|")+"|"+value+"|"; got != want {
 			t.Errorf("the service got %q, want %q", got, want)
 		}

@@ -14,6 +14,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 // ErrNotApplicable is returned by an Inject that declines, for example because there is no leader
@@ -199,10 +201,7 @@ func (r *run) advance(ctx context.Context, t time.Duration) error {
 }
 
 func (r *run) sleepUntil(ctx context.Context, t time.Duration) error {
-	select {
-	case <-ctx.Done():
-	case <-time.After(t - r.now()):
-	}
+	ctxtime.Sleep(ctx, t-r.now())
 	return ctx.Err()
 }
 

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -87,7 +88,7 @@ type inoRange struct{ next, end cfs.Ino }
 func NewApplier(cfg Config) *Applier {
 	return &Applier{
 		site: newSite(cfg), inFlight: semaphore.NewWeighted(maxInFlight), epochs: epochs{of: map[cfs.StripeID]cfs.PGEpoch{}},
-		progress: make(chan struct{}, 1), pause: sleep,
+		progress: make(chan struct{}, 1), pause: ctxtime.Sleep,
 	}
 }
 
@@ -164,8 +165,8 @@ func (a *Applier) acknowledge(ctx context.Context) error {
 		if err := a.sendAck(ctx); err != nil {
 			return err
 		}
-		if err := sleep(ctx, ackSpacing); err != nil {
-			return err
+		if ctxtime.Sleep(ctx, ackSpacing) != nil {
+			return canceled(ctx)
 		}
 		select {
 		case <-a.progress:

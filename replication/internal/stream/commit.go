@@ -130,8 +130,8 @@ func (a *Applier) commitOps(ctx context.Context, ops []cfs.Op, final repl.Contro
 			limit = refused.op // The operations before it may be the cause.
 		case refused.kind == cfs.Busy && busy < maxBusy:
 			busy++
-			if err := a.pause(ctx, busyPause); err != nil {
-				return 0, err
+			if a.pause(ctx, busyPause) != nil {
+				return 0, canceled(ctx)
 			}
 		default:
 			return 0, err

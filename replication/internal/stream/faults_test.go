@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
@@ -171,11 +172,14 @@ type delayed struct {
 }
 
 func (d delayed) Call(ctx context.Context, bulk bool, request []byte) ([]byte, error) {
-	if err := sleep(ctx, d.delay); err != nil {
-		return nil, err
+	if ctxtime.Sleep(ctx, d.delay) != nil {
+		return nil, canceled(ctx)
 	}
 	response, err := d.Peer.Call(ctx, bulk, request)
-	return response, errors.Join(err, sleep(ctx, d.delay))
+	if ctxtime.Sleep(ctx, d.delay) != nil {
+		err = errors.Join(err, canceled(ctx))
+	}
+	return response, err
 }
 
 // TestRun runs the real loops in virtual time, in which only the path takes any.

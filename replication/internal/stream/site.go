@@ -45,15 +45,4 @@ func (s *site) controlOp(c repl.Control) cfs.Op {
 	return cfs.Op{Kind: cfs.OpReplicate, Value: repl.Encode(&c)}
 }
 
-func sleep(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return canceled(ctx)
-	}
-}
-
 func canceled(ctx context.Context) error { return cfs.E("replicate", cfs.Canceled, context.Cause(ctx)) }

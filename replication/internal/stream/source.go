@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
@@ -51,8 +52,8 @@ func (s *Source) SentBytes() uint64 { return s.sent.Load() }
 // fails.
 func (s *Source) Run(ctx context.Context) error {
 	for last := uint64(0); ; {
-		if err := sleep(ctx, barrierEvery); err != nil {
-			return err
+		if ctxtime.Sleep(ctx, barrierEvery) != nil {
+			return canceled(ctx)
 		}
 		var status repl.Status
 		err := s.view(func(r fsm.Replica) error {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
@@ -85,8 +86,8 @@ func (s *Source) pull(ctx context.Context, req *request, resp *response) error {
 	}
 	defer s.pass(sub)
 	if pause := pullSpacing - time.Since(sub.answered); pause > 0 {
-		if err := sleep(ctx, pause); err != nil {
-			return err
+		if ctxtime.Sleep(ctx, pause) != nil {
+			return canceled(ctx)
 		}
 	}
 	for timer.Reset(time.Until(deadline)); ; {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 func TestUnreadableStripesFailQuickly(t *testing.T) {
@@ -18,8 +19,8 @@ func TestUnreadableStripesFailQuickly(t *testing.T) {
 			t.Helper()
 			begun := time.Now()
 			err := u.read(t.Context(), []cfs.Extent{{Stripe: cfs.StripeID{Counter: stripe}}}, begun, func(ctx context.Context) error {
-				if err := sleep(ctx, readTimeout); err != nil {
-					return err
+				if ctxtime.Sleep(ctx, readTimeout) != nil {
+					return canceled(ctx)
 				}
 				return cfs.E("read", cfs.IO, nil)
 			})

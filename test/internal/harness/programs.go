@@ -20,15 +20,6 @@ func Binary(t *testing.T) string {
 	return testkit.Build(t, "cfs")
 }
 
-// CopyBinary copies cfs to a directory of its own that all users can read, and returns its path.
-func CopyBinary(t *testing.T) string {
-	t.Helper()
-	dir := TempDir(t)
-	must(t, os.Chmod(dir, 0o755))
-	Output(t, "install", "-m", "755", Binary(t), dir)
-	return filepath.Join(dir, "cfs")
-}
-
 // UnpackedProgram returns the path of a program that hack/deps.sh unpacks, such as promtool.
 func UnpackedProgram(t *testing.T, name string) string {
 	for _, candidate := range []string{name, "/usr/local/libexec/claudefs-tests/" + name} {

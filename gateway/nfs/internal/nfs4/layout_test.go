@@ -21,6 +21,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
 	"github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // oneGateway lists a data server that no test connects to.
@@ -215,7 +216,7 @@ func TestLayoutRecall(t *testing.T) {
 		a.ok()
 	}
 	a.nextCallback(proto.CBLayoutRecall)
-	nfstest.Eventually(t, "the layout is gone", func() bool { return s.count("layout") == 0 })
+	testkit.Eventually(t, "the layout is gone", func() bool { return s.count("layout") == 0 })
 }
 
 func TestFallbackToMetadataServer(t *testing.T) {

@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // wholeFile is a mount's lock.
@@ -72,13 +73,13 @@ func TestSilentAndRestartedClientsLoseLocks(t *testing.T) {
 		t.Fatal("the lock was released within the lease")
 	}
 	s.advance(time.Second)
-	nfstest.Eventually(t, "the silent client's lock is free", take)
+	testkit.Eventually(t, "the silent client's lock is free", take)
 	a.want(nfsstat.ErrBadSession)
 
 	b.verifier++
 	b.establish("b").ok(reclaimComplete())
 	fb = b.create(root, "f")
-	nfstest.Eventually(t, "the previous incarnation's lock is free", take)
+	testkit.Eventually(t, "the previous incarnation's lock is free", take)
 }
 
 // locked returns a server with a state directory, on which client "a" has locked a file.
@@ -126,7 +127,7 @@ func TestGraceProtectsDenyModesUntilItExpires(t *testing.T) {
 	b.want(nfsstat.ErrGrace, f.put(), write(proto.StateID{}, 0, "x", proto.Unstable, nil))
 	b.want(nfsstat.ErrGrace, f.put(), f.reopen("owner", proto.ShareWrite, 0))
 	s.advance(nfs4.DefaultLeaseTime / 2)
-	nfstest.Eventually(t, "the grace period ends", func() bool { return b.do(f.put(), f.reopen("owner", proto.ShareWrite, 0)) == nfsstat.OK })
+	testkit.Eventually(t, "the grace period ends", func() bool { return b.do(f.put(), f.reopen("owner", proto.ShareWrite, 0)) == nfsstat.OK })
 	// The absent client has missed its turn, also after another restart.
 	s.restart(false).reconnect("a").want(nfsstat.ErrNoGrace, f.put(), f.reclaim(proto.ShareWrite))
 }
@@ -187,7 +188,7 @@ func TestClusterSessionLoss(t *testing.T) {
 			time.Sleep(time.Millisecond)
 		}
 		must(t, <-expired)
-		nfstest.Eventually(t, "the client is notified", func() bool { c.ok(); return c.flags&proto.SeqStateRevoked != 0 })
+		testkit.Eventually(t, "the client is notified", func() bool { c.ok(); return c.flags&proto.SeqStateRevoked != 0 })
 		c.want(nfsstat.ErrAdminRevoked, f.put(), write(held, 0, "y", proto.Unstable, nil))
 		c.ok(newOp(proto.OpFreeStateID, held))
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
-	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 
@@ -29,7 +29,7 @@ func TestRetryAfterReconnectRunsOnce(t *testing.T) {
 	c.ok(f.put(), large)
 	wantStatus(t, c.send(c.sequence(), f.put(), large), nfsstat.ErrRetryUncachedRep)
 
-	nfstest.Eventually(t, "the server misses the back channel", func() bool { c.ok(); return c.flags&proto.SeqPathDown != 0 })
+	testkit.Eventually(t, "the server misses the back channel", func() bool { c.ok(); return c.flags&proto.SeqPathDown != 0 })
 	wantStatus(t, c.send(newOp(proto.OpBindConnToSession, c.session, 3, false).into(24)), nfsstat.OK)
 	if c.ok(); c.flags != 0 {
 		t.Errorf("flags = %#x after BIND_CONN_TO_SESSION", c.flags)

@@ -68,16 +68,6 @@ func NewDir(t testing.TB, c *client.Client, parent cfs.Ino) (string, cfs.Ino) {
 	return "/" + name, a.Ino
 }
 
-// Eventually waits until ok returns true.
-func Eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 // Metric returns the sum of a metric's series that have all the given label values.
 func Metric(t testing.TB, g prometheus.Gatherer, name string, labels ...string) (sum float64) {
 	t.Helper()

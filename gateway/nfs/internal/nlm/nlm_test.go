@@ -24,6 +24,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/portmap"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/xdr"
 	"github.com/claudefs/claudefs/vfs"
 )
@@ -242,7 +243,7 @@ func TestUnwantedLockIsGivenBack(t *testing.T) {
 			case "refuse":
 				(<-f.callbacks).answer <- denied
 			}
-			nfstest.Eventually(t, "only the read lock is left", func() bool {
+			testkit.Eventually(t, "only the read lock is left", func() bool {
 				h := f.holder(3)
 				return h.PID == 1 && !h.Exclusive && h.Offset == 2 && h.Length == 3 && f.holder(0).PID == 0 && f.holder(9).PID == 0
 			})
@@ -267,7 +268,7 @@ func TestDeadlock(t *testing.T) {
 	f, ctx := newFixture(t), t.Context()
 	want(t, f.Lock(ctx, f.lockOf(1, 0, 1)), nil)
 	want(t, f.Lock(ctx, f.lockOf(2, 1, 1)), nil)
-	nfstest.Eventually(t, "one process is notified", func() bool {
+	testkit.Eventually(t, "one process is notified", func() bool {
 		return f.Lock(ctx, blocking(f.lockOf(1, 1, 1))) == nc.LockDeadlock || f.Lock(ctx, blocking(f.lockOf(2, 0, 1))) == nc.LockDeadlock
 	})
 }

@@ -300,13 +300,3 @@ func (s *Server) call(ctx context.Context, to peer, prog, vers, proc uint32, arg
 	results, err = conn.Call(ctx, prog, vers, proc, rpc.Cred{Flavor: rpc.AuthSys, Machine: to.server.String()}, args)
 	return results, true, err
 }
-
-// sleep reports whether it waited for the whole time.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 
@@ -66,7 +67,7 @@ func (s *Server) Start() {
 	session, stop := fs.Session(), s.notifyAll()
 	s.wg.Go(func() {
 		defer func() { stop() }()
-		for swept := time.Now(); sleep(s.ctx, sessionCheck); {
+		for swept := time.Now(); ctxtime.Sleep(s.ctx, sessionCheck) == nil; {
 			var err error
 			if now := fs.Session(); now != session {
 				stop()
@@ -102,7 +103,7 @@ func (s *Server) notify(ctx context.Context, p peer, state uint32) {
 		if err == nil {
 			return
 		}
-		if !sleep(ctx, pause) {
+		if ctxtime.Sleep(ctx, pause) != nil {
 			if ctx.Err() == context.DeadlineExceeded {
 				s.cfg.Logger.Warn("cannot notify an NFSv3 client to reclaim its locks", "client", p.client, "err", err)
 			}

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 
@@ -177,7 +178,7 @@ func (s *Server) offer(ctx context.Context, w *waiter) (mayHold bool) {
 			return st == granted || mayHold
 		}
 		mayHold = mayHold || sent
-		sleep(ctx, callbackRetry)
+		ctxtime.Sleep(ctx, callbackRetry)
 	}
 	return mayHold
 }

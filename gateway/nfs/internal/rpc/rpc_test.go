@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 
@@ -112,15 +113,6 @@ func readRecord(r io.Reader) []byte {
 	return p
 }
 
-func eventually(t *testing.T, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(time.Minute); !ok(); time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("timed out waiting until %s", what)
-		}
-	}
-}
-
 func wantEcho(t *testing.T, c *Conn, proc uint32, size int) {
 	t.Helper()
 	args := opaque(bytes.Repeat([]byte{byte(size)}, size))
@@ -141,7 +133,7 @@ func TestCallsInBothDirections(t *testing.T) {
 		<-done
 	}
 	wantEcho(t, c, procCallBack, 10)
-	eventually(t, "all is released", func() bool { return s.Stats() == Stats{Conns: 1} })
+	testkit.Eventually(t, "all is released", func() bool { return s.Stats() == Stats{Conns: 1} })
 
 	cred := Cred{Flavor: AuthSys, Machine: "m", UID: 5, GID: 1<<32 - 1, Groups: []uint32{7, 8}}
 	if got := value(c.Call(t.Context(), testProg, 2, procWho, cred, nil)); !bytes.Equal(got, words(5, nobody, 7, 8)) {
@@ -221,12 +213,12 @@ func TestClientThatNeverReadsKeepsToItsShare(t *testing.T) {
 	bad := pipe(t, s)
 	go bad.Write(bytes.Repeat(callRecord(procZeros, words(1<<20)), 1000))
 	want := Stats{Conns: 1, Calls: MaxConnCalls, BufferBytes: 2 * MaxRecord}
-	eventually(t, "the share is used", func() bool { return s.Stats() == want })
+	testkit.Eventually(t, "the share is used", func() bool { return s.Stats() == want })
 	wantEcho(t, value(newServer(t, Config{}).Dial(t.Context(), listen(t, s))), procEcho, 1<<20)
 	want.Conns++
-	eventually(t, "only the share is used", func() bool { return s.Stats() == want })
+	testkit.Eventually(t, "only the share is used", func() bool { return s.Stats() == want })
 	bad.Close()
-	eventually(t, "all is released", func() bool { return s.Stats() == Stats{Conns: 1} })
+	testkit.Eventually(t, "all is released", func() bool { return s.Stats() == Stats{Conns: 1} })
 }
 
 func TestStalledConnectionsAreClosed(t *testing.T) {
@@ -234,13 +226,13 @@ func TestStalledConnectionsAreClosed(t *testing.T) {
 	pipe(t, s) // An idle connection is not stalled.
 	value(pipe(t, s).Write(callRecord(procZeros, words(1<<20))))
 	value(pipe(t, s).Write(callRecord(procEcho, make([]byte, 1<<20))[:100]))
-	eventually(t, "both are closed", func() bool { return s.Stats() == Stats{Conns: 1, Stalled: 2} })
+	testkit.Eventually(t, "both are closed", func() bool { return s.Stats() == Stats{Conns: 1, Stalled: 2} })
 }
 
 func TestStallEndsEarlyIfOthersWait(t *testing.T) {
 	s := newServer(t, Config{MemoryBytes: 1, StallTimeout: 15 * time.Second})
 	value(pipe(t, s).Write(callRecord(procEcho, make([]byte, 1<<20))[:100]))
-	eventually(t, "the memory is taken", func() bool { return s.Stats().BufferBytes == MaxRecord })
+	testkit.Eventually(t, "the memory is taken", func() bool { return s.Stats().BufferBytes == MaxRecord })
 	start := s.ticks.Load()
 	wantEcho(t, value(newServer(t, Config{}).Dial(t.Context(), listen(t, s))), procEcho, 1<<20)
 	if ticks := s.ticks.Load() - start; s.Stats().Stalled != 1 || ticks >= stallTicks {
@@ -273,7 +265,7 @@ func TestShutdownAnswersCallsInFlight(t *testing.T) {
 	go func() { _, err := c.Call(t.Context(), 1, 1, 0, Cred{}, nil); result <- err }()
 	<-started
 	go s.Shutdown(t.Context())
-	eventually(t, "Shutdown waits", func() bool { return s.slots.waiting.Load() == 1 })
+	testkit.Eventually(t, "Shutdown waits", func() bool { return s.slots.waiting.Load() == 1 })
 	close(proceed)
 	if err := <-result; err != nil {
 		t.Error(err)

@@ -1,0 +1,42 @@
+package tidy
+
+import (
+	"maps"
+	"path"
+	"slices"
+	"strings"
+)
+
+// testOnlyDirs hold the packages that no command may link.
+var testOnlyDirs = []string{"internal/testkit", "internal/sim", "test"}
+
+// commandsWithoutTestCode reports each import through which a command reaches testOnlyDirs.
+func commandsWithoutTestCode(tree Tree) []Violation {
+	var found []Violation
+	seen := map[*Package]bool{}
+	var visit func(p *Package, command string)
+	visit = func(p *Package, command string) {
+		if p == nil || seen[p] {
+			return
+		}
+		seen[p] = true
+		for _, f := range p.code() {
+			for _, spec := range f.AST.Imports {
+				target, ours := strings.CutPrefix(importPath(spec.Path.Value), Module+"/")
+				switch {
+				case !ours:
+				case slices.ContainsFunc(testOnlyDirs, func(dir string) bool { return within(target, dir) }):
+					found = append(found, p.at(spec.Pos(), "imports", "%s is only for tests, and %s would link it", target, command))
+				default:
+					visit(tree[target], command)
+				}
+			}
+		}
+	}
+	for _, dir := range slices.Sorted(maps.Keys(tree)) {
+		if path.Dir(dir) == "cmd" {
+			visit(tree[dir], dir)
+		}
+	}
+	return found
+}
