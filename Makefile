@@ -10,8 +10,11 @@ GO ?= go
 export GOFLAGS := $(filter-out -trimpath,$(shell $(GO) env GOFLAGS 2>/dev/null)) -trimpath
 # Inputs for each fuzz target. FUZZTIME, if set, selects a count that takes about that many seconds in all.
 FUZZCOUNT ?= $(if $(FUZZTIME),$$(($(FUZZTIME:s=) * 150)),1000)
-# What `make bench` runs, as a regular expression, and where.
+# The benchmarks of `make bench`, as a regular expression.
 BENCH ?= .
+# The benchmarks of `make gate`, separated by commas. The default is all.
+GATE  ?=
+# The packages of `make bench` and of the targets that use RUNNER.
 PKG   ?= ./...
 # DEMO=long runs every step of the demo, and DEMO=short does so with a smaller tree and file.
 DEMO  ?=
@@ -22,40 +25,6 @@ ARCHES ?= amd64 arm64
 # Where `make install-smb` puts the Samba module: the directory that smbd reports, or else Debian's.
 SAMBA_VFS_DIR ?= $(or $(shell PATH=$$PATH:/usr/sbin; smbd -b 2>/dev/null | sed -n 's/^ *MODULESDIR: //p'),/usr/lib/$(shell gcc -print-multiarch)/samba)/vfs
 
-# Every package is tested under the race detector unless it is listed here. The listed ones share little
-# memory between goroutines, or only drive other processes.
-PLAIN_DIRS := bpf cfs cluster cluster/demo cluster/proxy cmd/cfs cmd/cfs-conduit cmd/cfs-perf cmd/cfs-s3 cmd/cfs-storaged cmd/internal/cli cmd/internal/clientcmd \
-  cmd/internal/mountspec cmd/internal/nfscmd cmd/internal/servercmd cmd/internal/treecopy ec identity internal/backup internal/boottime internal/ctr internal/durable internal/hostport internal/latency \
-  internal/masterkey internal/mountinfo internal/optrace internal/planted internal/ports internal/ports/porttest internal/printable \
-  internal/ceiling internal/rawdisk internal/repl internal/scrape internal/sim internal/smbconf internal/tidy internal/top \
-  internal/units perf perm pki pki/pkitest raftmeta/fsm raftmeta/lease test test/install test/linear test/s3suite
-# The S3 libraries take minutes to compile once more for the race detector.
-PLAIN_DIRS += internal/mapdelta internal/placement internal/sysmem internal/casefold internal/mountctl replication/internal/stream mgmt/internal/index
-PLAIN_DIRS += $(addprefix deploy/internal/,cost report suite) internal/fsx internal/posixcheck
-PLAIN_DIRS += gateway/s3 $(patsubst %/,%,$(wildcard gateway/s3/internal/*/))
-PLAIN_DIRS += cmd/cfs-query/internal/dirtree cmd/cfs-query/internal/worker internal/queryproto internal/querytest internal/sandbox mgmt/internal/query
-PLAIN_DIRS += mgmt $(addprefix mgmt/internal/,api apidoc audit auth httpscert load ui)
-PLAIN_DIRS += deploy/internal/local deploy/internal/providertest deploy/internal/chaos internal/linear
-# So does the EC2 SDK.
-PLAIN_DIRS += cmd/cfs-dev deploy test/dev $(addprefix deploy/internal/,topology aws aws/pricelist cloudinit machinetest sshhost)
-# Without cgo the list lacks cmd/cfs-query, which mgmt/internal/query tests as a program.
-HARNESS_DIRS := $(patsubst %/main_test.go,%,$(shell grep -l harness.Main test/*/main_test.go))
-PLAIN_DIRS += $(HARNESS_DIRS) test/internal/harness
-ALL_PKGS    = $(eval ALL_PKGS := $(patsubst $(shell $(GO) list -m)/%,./%,$(shell CGO_ENABLED=0 $(GO) list ./...)))$(ALL_PKGS)
-PLAIN_PKGS  = $(addprefix ./,$(PLAIN_DIRS))
-RACE_PKGS   = $(filter-out $(PLAIN_PKGS),$(ALL_PKGS))
-# Tests in RACE_PKGS that run without the race detector, because they only process much data in sequence.
-BULK_TESTS := ^Test(BulkLoad|RefusalsChangeNothing|ReplayRecordedLogs|RestoreLargeState)$$
-# Packages that start whole clusters run one at a time: on a small machine, other load causes timeouts.
-WHOLE      := ./cluster ./cluster/% ./test ./test/%
-# Tests that `make test` skips and `make acceptance` runs, in the packages test, test/install, test/linear and fuse.
-LONG_NAMES := BitFlips Chaos.* CorruptShardsAreReconstructed Dashboard DeviceLife EncryptReleasedCluster FSX FilesSurviveEveryDeath \
-  FillFromThreeMounts FioVerify FrozenWriterKeepsOutOfNewerData Install.* Layouts LeaderKilledUnderWrites LargeDirectory LikeALocalDisk \
-  Linearizable LocksAcrossMounts LostWritesAreTold NFSBench NFSGatewayKilled NFSLockReclaim NFSWalkMemory NoSpace OpenRaces OverDev OverwriteAFullCluster PlantedFaultsAreSeen PrometheusAndOTLP IndexEqualsFind \
-  RaceDetector RealPrograms RecoveryChangedAddresses.* RecoveryDataDirectoryNotMounted RecoveryLost.* \
-  ReleasedDevicesAreBound ReplicateReleasedCluster ReplicationRecovers Restore RestoreAfterDevicesChanged RestoreOfReleasedCluster Restriping RollingUpgrade S3AndOtherFrontEnds S3Bench ServersJoinAndLeave SleepingMount SyncMountOptions Transport \
-  SMBBench TwoDevicesLost TwoMountsInOnePlace UpgradedClusterKeepsItsRedundancy VoterElectsWhoJoinedMeanwhile WritePassthrough
-LONG_TESTS := ^Test($(shell tr ' ' '|' <<<'$(LONG_NAMES)'))$$
 # Packages that are tested at once. This is more than two cores' worth because many tests wait on timers.
 JOBS       ?= 4
 # The reference I/O engine links with this only.
@@ -64,8 +33,6 @@ REFERENCE  := -tags iouringgo -ldflags=-checklinkname=0
 SITE_SEEDS ?= 50000
 # How many crashes of a device's log `make soak` survives.
 SEEDS      ?= 10000
-# What does the same again and again: all of it with the invariants, a part under the race detector.
-DAMAGE_TESTS := ^Test(Crashes|CheckOfRandomDamage|HeaderBitFlips|RandomDamage)$$
 # How long each run of the linearizability tests takes; there are RUNS for each kind of fault.
 SOAK       ?= 30s
 RUNS       ?= 10
@@ -73,7 +40,6 @@ RUNS       ?= 10
 TURNS      ?= 3
 # How long it keeps each kind of fault up, in a cluster whose every acknowledged byte is checked.
 CHAOS      ?= 2m
-CHAOS_TESTS := ^Test(Model|ChaosNodes|ChaosMounts|DeviceLife|Restriping|TwoDevicesLost|BitFlips|NoSpace|Transport|SleepingMount|ChaosSessions|ChaosSites)$$
 # The number of runs of 60 s in `make dev-chaos`.
 CHAOS_RUNS ?= 20
 # How many operations `make fsx` does on one file in each of its settings, and how many of a night's soak.
@@ -98,14 +64,99 @@ WEB_DEPS := $(WEB)/node_modules/.package-lock.json
 # binaries that Go's cache of test results does not see. Without the debugger's tables they link sooner.
 # CFS_NO_CONFIG keeps the machine's settings out of the commands that tests run.
 TEST := CFS_NO_CONFIG=1 $(GO) test -vet=off -count=1 -ldflags='-s -w'
+# RUNNER runs suites of tests, which it derives from the sources.
+RUNNER = CGO_ENABLED=0 $(GO) run ./test/internal/runner -go '$(GO)' -jobs $(JOBS) -packages '$(PKG)'
 
 .PHONY: help
-help: ## list the targets
-	@awk -F ':.*## ' '/^[a-z0-9-]+:.*## / {printf "  make %-10s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+help:
+	@awk -F ':.*## ' '/^##@ / {printf "%s%s\n", groups++ ? "\n" : "", substr($$0, 5)} \
+	  /^[a-z0-9-]+:.*## / {printf "  make %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 	@echo
-	@echo "  DEMO=long     a longer demo                 FUZZCOUNT=N   inputs for each fuzz target"
-	@echo "  BENCH=regexp  benchmarks to run             PKG=./ec      packages to benchmark"
-	@echo "  ACCEPTANCE=short  the acceptance tests as CI runs them"
+	@echo "Variables"
+	@echo "  PKG=./ec      packages to test or benchmark    DEMO=long         a longer demo"
+	@echo "  BENCH=regexp  benchmarks to run                ACCEPTANCE=short  the acceptance tests of CI"
+	@echo "  FUZZCOUNT=N   inputs for each fuzz target      GATE=counts,meta  benchmarks of the gate"
+
+##@ Main targets
+
+.PHONY: build
+build: ## build all commands into bin/; cfs-query only if a C++ toolchain is installed
+	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/...
+	@hack/build-query.sh || (($$? == 3))
+
+.PHONY: demo
+demo: ## start three servers on this machine, use them, kill the leader and verify the data
+	@hack/deps.sh demo $(DEMO)
+	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/cfs
+	bin/cfs demo $(addprefix --,$(filter short long,$(DEMO)))
+
+.PHONY: test
+test: ## run the unit tests and the quick cluster tests; those that mount need root
+	@hack/deps.sh test
+	@$(RUNNER) units clusters
+
+.PHONY: package
+package: ## build deb, rpm and tar packages for ARCHES into dist/
+	hack/package.sh $(ARCHES)
+
+.PHONY: clean
+clean: ## remove build outputs
+	rm -rf bin dist $(WEB)/node_modules
+
+##@ Checks of .ci/run, after make test
+
+.PHONY: lint
+lint: deps $(WEB_DEPS) ## go vet, staticcheck and shellcheck on the files added since the first release; the dashboard's checks
+	@echo "== lint"
+	@hack/lint.sh
+	@$(MAKE) check-smb
+	@echo "== dashboard: bundle, tsc, eslint, prettier"
+	@cd $(WEB) && npm run -s check
+
+.PHONY: dashboard-test
+dashboard-test: $(WEB_DEPS) ## run the dashboard's unit tests (installs Node.js)
+	cd $(WEB) && npm -s test
+
+.PHONY: race
+race: ## test the libraries that have goroutines or locks under the race detector
+	@hack/deps.sh test
+	@echo "== the race detector"
+	@$(RUNNER) race
+
+.PHONY: fuzz
+fuzz: ## fuzz every target with FUZZCOUNT inputs
+	@echo "== fuzzing"
+	@CGO_ENABLED=0 hack/fuzz.sh $(FUZZCOUNT)
+
+.PHONY: acceptance
+acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
+	@$(MAKE) faults log devices dev-test $(if $(filter short,$(ACCEPTANCE)),,race-slow takeovers scale-clients scale-namespace s3-clients smbtorture smb-client aws-test churn)
+
+.PHONY: gate
+gate: deps build ## measure against perf/targets/ci: fail on a missed limit or floor, print each missed target
+	bin/cfs-perf gate --profile ci $(if $(GATE),--bench $(GATE))
+
+##@ Building and dependencies
+
+.PHONY: smb
+smb: ## build the Samba module bin/claudefs.so for the installed Samba (or for the tree SAMBA_SOURCE)
+	@$(if $(SAMBA_SOURCE),,hack/deps.sh smb-build)
+	hack/build-smb.sh
+
+.PHONY: install-smb
+install-smb: smb ## install the Samba module and its manual page (as root; DESTDIR and SAMBA_VFS_DIR apply)
+	install -D -m 644 -t "$(DESTDIR)$(SAMBA_VFS_DIR)" bin/claudefs.so
+	install -D -m 644 -t "$(DESTDIR)/usr/local/share/man/man8" gateway/smb/vfs_claudefs.8
+
+.PHONY: generate
+generate: dashboard ## regenerate the committed generated code, including eBPF programs (installs clang)
+	@hack/deps.sh generate
+	hack/generate.sh .
+	hack/generate-bpf.sh
+
+.PHONY: dashboard
+dashboard: $(WEB_DEPS) ## format the dashboard's source and rebuild its committed bundle (installs Node.js)
+	cd $(WEB) && npm run -s format && npm run -s build
 
 .PHONY: deps
 deps: ## install missing Debian packages for the build, the tests and the demo
@@ -119,19 +170,21 @@ $(WEB_DEPS): $(WEB)/package-lock.json
 deps-browser: $(WEB_DEPS) ## install Chromium and the npm packages for the dashboard's browser test
 	@hack/deps.sh browser
 
-.PHONY: dashboard
-dashboard: $(WEB_DEPS) ## format the dashboard's source and rebuild its committed bundle (installs Node.js)
-	cd $(WEB) && npm run -s format && npm run -s build
+.PHONY: deps-vm
+deps-vm: ## install QEMU and unpack the guest kernels for make vmtest
+	@hack/vm-deps.sh
 
-.PHONY: build
-build: ## build all commands into bin/; cfs-query only if a C++ toolchain is installed
-	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/...
-	@hack/build-query.sh || (($$? == 3))
+##@ Parts of test, lint and acceptance
 
-.PHONY: smb
-smb: ## build the Samba module bin/claudefs.so for the installed Samba (or for the tree SAMBA_SOURCE)
-	@$(if $(SAMBA_SOURCE),,hack/deps.sh smb-build)
-	hack/build-smb.sh
+.PHONY: units
+units: ## the first half of make test: libraries and commands
+	@hack/deps.sh test
+	@$(RUNNER) units
+
+.PHONY: clusters
+clusters: ## the second half of make test: clusters of processes with kernel mounts
+	@hack/deps.sh test
+	@$(RUNNER) clusters
 
 .PHONY: check-smb
 check-smb: ## run gcc's analyzer on the Samba module, and test its parsers under sanitizers
@@ -139,53 +192,51 @@ check-smb: ## run gcc's analyzer on the Samba module, and test its parsers under
 	@$(if $(SAMBA_SOURCE),,hack/deps.sh smb-build)
 	@hack/check-smb.sh
 
-.PHONY: install-smb
-install-smb: smb ## install the Samba module and its manual page (as root; DESTDIR and SAMBA_VFS_DIR apply)
-	install -D -m 644 -t "$(DESTDIR)$(SAMBA_VFS_DIR)" bin/claudefs.so
-	install -D -m 644 -t "$(DESTDIR)/usr/local/share/man/man8" gateway/smb/vfs_claudefs.8
-
-.PHONY: package
-package: ## build deb, rpm and tar packages for ARCHES into dist/
-	hack/package.sh $(ARCHES)
-
-.PHONY: generate
-generate: dashboard ## regenerate the committed generated code, including eBPF programs (installs clang)
-	@hack/deps.sh generate
-	hack/generate.sh .
-	hack/generate-bpf.sh
-
-.PHONY: test
-test: deps build ## lint, unit and compatibility tests, the race detector, quick cluster tests, fuzzing
-	@$(MAKE) lint units race clusters fuzz
-
-.PHONY: units
-units: deps $(WEB_DEPS) ## test the packages that run without the race detector, and count allocations
-	@echo "== tests"
-	CGO_ENABLED=0 $(TEST) -p $(JOBS) -timeout 4m $(filter-out $(WHOLE),$(PLAIN_PKGS))
-	cd $(WEB) && npm -s test
-	@echo "== allocation and bulk tests, without the race detector"
-	CGO_ENABLED=0 $(TEST) -timeout 4m -run '(?i:alloc)|$(BULK_TESTS)' $(filter-out $(WHOLE),$(RACE_PKGS))
-
-.PHONY: race
-race: deps ## test the other packages under the race detector
-	@echo "== tests under the race detector"
-	CGO_ENABLED=1 $(TEST) -race -p $(JOBS) -timeout 8m -skip '^TestOverDev$$|$(BULK_TESTS)' $(filter-out $(WHOLE),$(RACE_PKGS))
-
-.PHONY: clusters
-clusters: deps ## test whole clusters, without the long tests
+.PHONY: faults
+faults: deps deps-browser smb ## the long tests that make test skips, including install-test and s3-suite
 	@hack/deps.sh smb
-	@echo "== whole clusters"
-	CGO_ENABLED=0 $(TEST) -timeout 10m -p 1 -skip '$(LONG_TESTS)' $(filter-out ./test/s3suite,$(filter $(WHOLE),$(PLAIN_PKGS)))
-	CGO_ENABLED=1 $(TEST) -race -timeout 10m -p 1 $(filter $(WHOLE),$(RACE_PKGS))
+	@echo "== long tests"
+	$(GO) tool -modfile=packaging/tools.mod -n nfpm >/dev/null
+	@$(RUNNER) -harness-args '$(if $(filter short,$(ACCEPTANCE)),-stress.time 10s -fsx.ops 750,-stress.time 2m -chaos.time 20s)' long
 
-.PHONY: acceptance
-acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
-	@$(MAKE) faults log devices install-test s3-suite dev-test $(if $(filter short,$(ACCEPTANCE)),,takeovers scale-clients scale-namespace s3-clients smbtorture smb-client aws-test churn)
+.PHONY: install-test
+install-test: deps smb ## test the packages, go install, and the commands of the README and the manual (as root)
+	@echo "== installation"
+	$(GO) tool -modfile=packaging/tools.mod -n nfpm >/dev/null
+	CGO_ENABLED=0 $(TEST) -timeout 30m ./test/install
 
-.PHONY: churn
-churn: ## simulate 2,000 outages and 100 replaced devices against the placement planner
-	@echo "== placement under churn"
-	cd internal/placement && CGO_ENABLED=0 $(TEST) -v -timeout 20m -run '^TestChurn' -args -churn 2000
+.PHONY: s3-suite
+s3-suite: ## run versitygw's test suite against the S3 gateway
+	@echo "== versitygw's S3 tests"
+	CGO_ENABLED=0 $(TEST) -v -timeout 15m ./test/s3suite
+
+.PHONY: log
+log: ## test the device log, with its crashes and corruption, under invariant checks
+	@echo "== device log crashes and corruption"
+	CGO_ENABLED=0 $(TEST) -tags invariants -timeout 10m ./nvme
+
+.PHONY: devices
+devices: deps-vm ## test the reference I/O engine, and NVMe devices and older kernels in a virtual machine
+	@echo "== the reference I/O engine, under the same suite"
+	CGO_ENABLED=0 $(TEST) -timeout 2m $(REFERENCE) -run 'IouringGo' ./iopath
+	CGO_ENABLED=0 $(GO) build $(REFERENCE) -o /dev/null ./cmd/cfs-perf
+	@echo "== NVMe devices and older kernels, in a virtual machine"
+	@hack/vm-test.sh
+
+.PHONY: vmtest
+vmtest: ## test NVMe devices, two mounts on Linux 6.1 and 6.12, and the NFS client in a virtual machine (make deps-vm installs it)
+	@hack/vm-test.sh
+
+.PHONY: dev-test
+dev-test: deps build smb ## test cfs-dev on local clusters: up, the short suites, repairs, a budget stop and down (as root)
+	@hack/deps.sh smb
+	@echo "== cfs-dev"
+	cd test/dev && CGO_ENABLED=0 $(TEST) -v -timeout 30m $(if $(filter short,$(ACCEPTANCE)),-run '^TestUpTestDown$$') -args -dev.bin "$(CURDIR)/bin" -dev.planted
+
+.PHONY: race-slow
+race-slow: deps ## the race detector on the libraries that make race leaves out for their build time
+	@echo "== the race detector, slow builds"
+	@$(RUNNER) race-slow
 
 .PHONY: takeovers
 takeovers: deps ## replace a mount's daemon 100 times under fsx and a lock holder, with and without passthrough (as root)
@@ -202,16 +253,12 @@ scale-namespace: deps build ## compare lookups among 10,000,000 inodes with an e
 	@echo "== 10,000,000 inodes"
 	bin/cfs-perf gate --profile scale
 
-.PHONY: dev-test
-dev-test: deps build smb ## test cfs-dev on local clusters: up, the short suites, repairs, a budget stop and down (as root)
-	@hack/deps.sh smb
-	@echo "== cfs-dev"
-	cd test/dev && CGO_ENABLED=0 $(TEST) -v -timeout 30m $(if $(filter short,$(ACCEPTANCE)),-run '^TestUpTestDown$$') -args -dev.bin "$(CURDIR)/bin" -dev.planted
-
-.PHONY: dev-chaos
-dev-chaos: deps build ## run the chaos suite on a local cluster: CHAOS_RUNS runs of 60 s, and one of 300 s (as root)
-	@echo "== cfs-dev test chaos"
-	cd test/dev && CGO_ENABLED=0 $(TEST) -v -timeout 0 -run '^TestChaosSoak$$' -args -dev.bin "$(CURDIR)/bin" -dev.chaos-runs $(CHAOS_RUNS)
+.PHONY: s3-clients
+s3-clients: deps ## run awscli, boto3 and rclone from conda-forge against the S3 gateway (as root; skipped without micromamba)
+	@echo "== S3 clients"
+	@command -v micromamba >/dev/null || { echo "skipped: micromamba is not installed, and Debian's clients are too old"; exit 0; }; \
+	  [[ -x bin/s3-clients/bin/rclone ]] || micromamba create -q -y -p "$(CURDIR)/bin/s3-clients" --override-channels -c conda-forge awscli boto3 rclone; \
+	  cd test/s3 && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestS3Clients$$' -args -s3.clients "$(CURDIR)/bin/s3-clients/bin"
 
 .PHONY: smbtorture
 smbtorture: ## run Samba's smbtorture on a mount with the module, and compare with a local directory (as root)
@@ -225,49 +272,18 @@ smb-client: deps-vm ## test the CIFS client of Linux against the Samba module, i
 	@echo "== the CIFS client of Linux"
 	cd test/smb && CGO_ENABLED=0 $(TEST) -v -timeout 20m -run '^TestSMBLinuxClient$$' -args -smb.kernel $(firstword $(CFS_VM_KERNELS) 6.1)
 
-.PHONY: s3-suite
-s3-suite: ## run versitygw's test suite against the S3 gateway
-	@echo "== versitygw's S3 tests"
-	CGO_ENABLED=0 $(TEST) -v -timeout 15m ./test/s3suite
-
-.PHONY: s3-clients
-s3-clients: deps ## run awscli, boto3 and rclone from conda-forge against the S3 gateway (as root; skipped without micromamba)
-	@echo "== S3 clients"
-	@command -v micromamba >/dev/null || { echo "skipped: micromamba is not installed, and Debian's clients are too old"; exit 0; }; \
-	  [[ -x bin/s3-clients/bin/rclone ]] || micromamba create -q -y -p "$(CURDIR)/bin/s3-clients" --override-channels -c conda-forge awscli boto3 rclone; \
-	  cd test/s3 && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestS3Clients$$' -args -s3.clients "$(CURDIR)/bin/s3-clients/bin"
-
 .PHONY: aws-test
 aws-test: deps build smb ## test cfs-dev's AWS provider against moto, cloud-init, sshd and systemd (as root; moto needs micromamba)
 	@hack/deps.sh smb
 	@echo "== the AWS provider"
 	@hack/aws-test.sh
 
-.PHONY: install-test
-install-test: deps smb ## test the packages, go install, and the commands of the README and the manual (as root)
-	@echo "== installation"
-	$(GO) tool -modfile=packaging/tools.mod -n nfpm >/dev/null
-	CGO_ENABLED=0 $(TEST) -timeout 30m ./test/install
+.PHONY: churn
+churn: ## simulate 2,000 outages and 100 replaced devices against the placement planner
+	@echo "== placement under churn"
+	cd internal/placement && CGO_ENABLED=0 $(TEST) -v -timeout 20m -run '^TestChurn' -args -churn 2000
 
-.PHONY: faults
-faults: deps deps-browser ## the whole-cluster tests that make test skips
-	@hack/deps.sh smb
-	@echo "== clusters under faults and upgrades"
-	CGO_ENABLED=0 $(TEST) -timeout 60m -run '$(LONG_TESTS)' -p 1 $(HARNESS_DIRS:%=./%) -args $(if $(filter short,$(ACCEPTANCE)),-stress.time 10s -fsx.ops 750,-stress.time 2m -chaos.time 20s)
-	CGO_ENABLED=0 $(TEST) -timeout 60m -p 1 -run '$(LONG_TESTS)' ./test/linear ./fuse
-
-.PHONY: log
-log: ## run the full crash and corruption tests of the device log
-	@echo "== device log crashes and corruption"
-	CGO_ENABLED=0 $(TEST) -tags invariants -timeout 4m -run '$(DAMAGE_TESTS)' ./nvme
-
-.PHONY: devices
-devices: deps-vm ## test the reference I/O engine, and NVMe devices and older kernels in a virtual machine
-	@echo "== the reference I/O engine, under the same suite"
-	CGO_ENABLED=0 $(TEST) -timeout 2m $(REFERENCE) -run 'IouringGo' ./iopath
-	CGO_ENABLED=0 $(GO) build $(REFERENCE) -o /dev/null ./cmd/cfs-perf
-	@echo "== NVMe devices and older kernels, in a virtual machine"
-	@hack/vm-test.sh
+##@ Long runs and conformance suites
 
 .PHONY: soak
 soak: deps build ## long runs: device log crashes (SEEDS), the namespace model (MODEL_OPS), the two-site model (SITE_SEEDS), linearizability (RUNS, SOAK), cluster faults (CHAOS) and fuzzing
@@ -280,7 +296,7 @@ soak: deps build ## long runs: device log crashes (SEEDS), the namespace model (
 	@echo "== linearizability"
 	cd test/linear && CGO_ENABLED=0 $(TEST) -timeout 240m -args -linear.time $(SOAK) -linear.runs $(RUNS)
 	@echo "== clusters under faults"
-	CGO_ENABLED=0 $(TEST) -timeout 120m -p 1 -run '$(CHAOS_TESTS)' ./test/faults ./test/sites -args -chaos.time $(CHAOS)
+	CGO_ENABLED=0 $(TEST) -timeout 240m -p 1 ./test/faults ./test/sites -args -chaos.time $(CHAOS)
 	@$(MAKE) dev-chaos
 	@$(MAKE) fsx FSX_OPS=$(SOAK_FSX_OPS)
 	@echo "== fsx on two sites"
@@ -299,6 +315,11 @@ soak: deps build ## long runs: device log crashes (SEEDS), the namespace model (
 	cd test/mount && CGO_ENABLED=0 $(TEST) -v -timeout 120m -run '^TestLargeDirectory$$' -args -dir.files 100000,$(TREE_FILES) -chaos.time 60m
 	@$(MAKE) fuzz FUZZCOUNT=100000
 
+.PHONY: dev-chaos
+dev-chaos: deps build ## run the chaos suite on a local cluster: CHAOS_RUNS runs of 60 s, and one of 300 s (as root)
+	@echo "== cfs-dev test chaos"
+	cd test/dev && CGO_ENABLED=0 $(TEST) -v -timeout 0 -run '^TestChaosSoak$$' -args -dev.bin "$(CURDIR)/bin" -dev.chaos-runs $(CHAOS_RUNS)
+
 .PHONY: fsx
 fsx: deps ## run FSX_OPS random operations on a file, through one and two mounts, over both transports (as root)
 	@echo "== random operations on a file, through one and two mounts"
@@ -308,43 +329,37 @@ fsx: deps ## run FSX_OPS random operations on a file, through one and two mounts
 posix: deps ## run go-fuse's posixtest, fio --verify and this project's POSIX tests over both transports (as root)
 	cd test/posix && CGO_ENABLED=0 $(TEST) -v -timeout 12m -run '^Test(Posix|FioVerify|Semantics|LikeALocalDisk)$$'
 
+.PHONY: programs
+programs: deps build ## install and run git, go, sqlite, tar, rsync, dpkg, dbench and PostgreSQL in a mount (as root)
+	@hack/deps.sh programs
+	@hack/realprograms.sh $(PROGRAMS)
+
 .PHONY: pjdfstest
 pjdfstest: deps build ## run pjdfstest from the source directory PJDFSTEST, over both transports (as root)
 	@hack/pjdfstest.sh "$(or $(PJDFSTEST),$(error pjdfstest: set PJDFSTEST to the directory of the suite))"
 
-.PHONY: pynfs
-pynfs: deps build ## run the NFSv4.1 and 4.2 tests of pynfs, built in the directory PYNFS, against a gateway (as root)
-	@hack/pynfs.sh "$(or $(PYNFS),$(error pynfs: set PYNFS to the directory of the suite))" $(TESTS)
-
-.PHONY: s3-tests
-s3-tests: deps build ## run ceph/s3-tests from the directory S3TESTS against an S3 gateway (as root)
-	@hack/s3-tests.sh "$(or $(S3TESTS),$(error s3-tests: set S3TESTS to the directory of the suite))" $(TESTS)
-
 .PHONY: xfstests
 xfstests: deps build ## run xfstests, built in the directory XFSTESTS, on two mounts (as root); select with TESTS="generic/001 -g quick"
 	@hack/xfstests.sh "$(or $(XFSTESTS),$(error xfstests: set XFSTESTS to the directory of the suite))" $(TESTS)
+
+.PHONY: pynfs
+pynfs: deps build ## run the NFSv4.1 and 4.2 tests of pynfs, built in the directory PYNFS, against a gateway (as root)
+	@hack/pynfs.sh "$(or $(PYNFS),$(error pynfs: set PYNFS to the directory of the suite))" $(TESTS)
 
 .PHONY: connectathon
 connectathon: deps deps-vm ## run Connectathon, built in the directory CTHON, over NFSv3, NFSv4.1 and pNFS in a virtual machine (as root)
 	cd test/nfs && CGO_ENABLED=0 $(TEST) -v -timeout 60m -run '^TestNFSLinuxClient$$' -args -nfs.kernel $(firstword $(CFS_VM_KERNELS) 6.1) \
 	  -nfs.cthon "$(abspath $(or $(CTHON),$(error connectathon: set CTHON to the directory of the suite)))"
 
-.PHONY: programs
-programs: deps build ## install and run git, go, sqlite, tar, rsync, dpkg, dbench and PostgreSQL in a mount (as root)
-	@hack/deps.sh programs
-	@hack/realprograms.sh $(PROGRAMS)
+.PHONY: s3-tests
+s3-tests: deps build ## run ceph/s3-tests from the directory S3TESTS against an S3 gateway (as root)
+	@hack/s3-tests.sh "$(or $(S3TESTS),$(error s3-tests: set S3TESTS to the directory of the suite))" $(TESTS)
 
-.PHONY: deps-vm
-deps-vm: ## install QEMU and unpack the guest kernels for make vmtest
-	@hack/vm-deps.sh
+##@ Performance
 
-.PHONY: vmtest
-vmtest: ## test NVMe devices, two mounts on Linux 6.1 and 6.12, and the NFS client in a virtual machine (make deps-vm installs it)
-	@hack/vm-test.sh
-
-.PHONY: gate
-gate: deps build ## measure against perf/targets/ci: fail on a missed limit or floor, print each missed target
-	bin/cfs-perf gate --profile ci
+.PHONY: bench
+bench: ## run the Go benchmarks, with output for benchstat
+	CGO_ENABLED=0 $(GO) test -vet=off -run '^$$' -bench '$(BENCH)' -benchmem -timeout 30m $(PKG)
 
 .PHONY: compare
 compare: deps ## compare performance with the commit BASE in TURNS alternating gate runs (TARGETS=dir selects other targets)
@@ -357,30 +372,3 @@ planted: deps ## check that the gate detects injected slowdowns and names their 
 .PHONY: reference
 reference: ## build bin/cfs-perf with the reference I/O engine, for bench io
 	CGO_ENABLED=0 $(GO) build $(REFERENCE) -o bin/ ./cmd/cfs-perf
-
-.PHONY: lint
-lint: deps $(WEB_DEPS) ## go vet, staticcheck and shellcheck on the files added since the first release; the dashboard's checks
-	@echo "== lint"
-	@hack/lint.sh
-	@$(MAKE) check-smb
-	@echo "== dashboard: bundle, tsc, eslint, prettier"
-	@cd $(WEB) && npm run -s check
-
-.PHONY: fuzz
-fuzz: ## fuzz every target with FUZZCOUNT inputs
-	@echo "== fuzzing"
-	@CGO_ENABLED=0 hack/fuzz.sh $(FUZZCOUNT)
-
-.PHONY: bench
-bench: ## run the Go benchmarks, with output for benchstat
-	CGO_ENABLED=0 $(GO) test -vet=off -run '^$$' -bench '$(BENCH)' -benchmem -timeout 30m $(PKG)
-
-.PHONY: demo
-demo: ## start three servers on this machine, use them, kill the leader and verify the data
-	@hack/deps.sh demo $(DEMO)
-	CGO_ENABLED=0 $(GO) build -o bin/ ./cmd/cfs
-	bin/cfs demo $(addprefix --,$(filter short long,$(DEMO)))
-
-.PHONY: clean
-clean: ## remove build outputs
-	rm -rf bin dist $(WEB)/node_modules

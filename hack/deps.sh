@@ -3,6 +3,7 @@
 # word "generate", "programs", "dashboard" or "browser" those for that target of make, too.
 # "smb-build" adds what the Samba module's build needs, "smb" also smbd and smbclient, and
 # "smbtorture" also Samba's test suite.
+# "test" installs only what make test uses, and only warns if it lacks root or apt.
 # Looks for the things themselves first and calls apt only for what is missing.
 set -euo pipefail
 # Programs that are unpacked instead of installed. Tests in gateway/nfs and test look here too.
@@ -17,16 +18,18 @@ needs=(
   nft:nftables                     # cutting the network in whole-cluster tests
   ip:iproute2                      # network namespaces for nodes
   mkfs.ext4:e2fsprogs              # a mounted device, which format must refuse
+  nfs-cp:libnfs-utils              # an independent NFSv3 client
+  gcc:gcc                          # the race detector
+  /usr/include/stdlib.h:libc6-dev  # the race detector
+  g++:g++                          # cfs-query
+)
+[[ ${1:-} == test ]] || needs+=(
   curl:curl                        # the manual's commands, in test/install
   git:git                          # programs that tests let work in a mount
   sqlite3:sqlite3
   rsync:rsync
   dbench:dbench
-  nfs-cp:libnfs-utils              # an independent NFSv3 client
   shellcheck:shellcheck            # make lint
-  gcc:gcc                          # the race detector
-  /usr/include/stdlib.h:libc6-dev  # the race detector
-  g++:g++                          # cfs-query
 )
 if [[ ${1:-} == generate ]]; then
   needs+=(
@@ -80,6 +83,7 @@ done
 unpack=() sources=()
 for need in rpcbind:rpcbind rpcinfo:rpcbind showmount:nfs-common prometheus:prometheus promtool:prometheus; do
   [[ ${1:-} != demo ]] || break
+  [[ ${1:-} != test || $need != *:prometheus ]] || continue
   command -v "${need%:*}" >/dev/null && continue
   unpack+=("${need%:*}")
   [[ " ${sources[*]} " == *" ${need#*:} "* ]] || sources+=("${need#*:}")
@@ -147,6 +151,10 @@ unpack_samba() {
   echo "$version" >"$tree/version"
 }
 
+if [[ ${1:-} == test ]] && { ((EUID != 0)) || ! command -v apt-get >/dev/null; }; then
+  ((${#missing[@]} == 0)) || echo "deps: tests that need these packages will be skipped: ${missing[*]} ${sources[*]}"
+  exit 0
+fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 install_missing

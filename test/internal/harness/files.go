@@ -50,8 +50,12 @@ func WithFile(path string, flags int, fn func(*os.File) error) error {
 
 // SetLock applies an fcntl lock command to a whole file.
 func SetLock(f *os.File, cmd int, typ int16) error {
+	return lockRange(f, cmd, unix.Flock_t{Type: typ})
+}
+
+func lockRange(f *os.File, cmd int, lock unix.Flock_t) error {
 	for {
-		if err := unix.FcntlFlock(f.Fd(), cmd, &unix.Flock_t{Type: typ}); err != unix.EINTR {
+		if err := unix.FcntlFlock(f.Fd(), cmd, &lock); err != unix.EINTR {
 			return err
 		}
 	}

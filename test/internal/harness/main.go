@@ -43,12 +43,14 @@ const TreeDirFiles = 1000
 // Main is the TestMain of every package that uses the harness.
 func Main(m *testing.M) {
 	flag.Parse()
-	if err := initCPUBudget(); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
-	if os.Getenv(BinaryEnv) == "" && os.Geteuid() == 0 {
-		removeLeftovers()
+	if os.Getenv(BinaryEnv) == "" {
+		if err := joinCPUBudget(); err != nil {
+			fmt.Fprintln(os.Stderr, "join the CPU budget:", err)
+			os.Exit(1)
+		}
+		if os.Geteuid() == 0 {
+			removeLeftovers()
+		}
 	}
 	os.Exit(m.Run())
 }

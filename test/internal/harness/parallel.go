@@ -4,12 +4,12 @@ import (
 	"flag"
 	"os"
 	"os/exec"
+	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
 	"time"
-
-	"golang.org/x/sync/semaphore"
 
 	"github.com/claudefs/claudefs/internal/testkit"
 )
@@ -23,14 +23,32 @@ const (
 	IdleShare CPUShare = 2 // a test that mostly waits for elections, leases and sessions
 )
 
-// cpuBudget limits the sum of the shares of the running parallel tests.
-var cpuBudget *semaphore.Weighted
+// budgetPath is relative to the directory of a package in test.
+const budgetPath = "../../bin/test/cpu-budget"
 
-// initCPUBudget takes -test.parallel as the number of cores, and lifts that flag's limit on the
-// number of tests.
-func initCPUBudget() error {
+var (
+	// budget limits the running tests of all packages. It is nil in a test's child process, which
+	// runs on its parent's share.
+	budget *cpuBudget
+	// serialShare is held for the package's serial tests, which run before its parallel ones.
+	serialShare *os.File
+)
+
+// joinCPUBudget takes -test.parallel as the number of cores, lifts that flag's limit on the number
+// of tests, and waits for serialShare.
+func joinCPUBudget() error {
 	parallel := flag.Lookup("test.parallel").Value.(flag.Getter)
-	cpuBudget = semaphore.NewWeighted(int64(busyShare) * int64(max(1, parallel.Get().(int))))
+	path, err := filepath.Abs(budgetPath)
+	if err != nil {
+		return err
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o755); err != nil {
+		return err
+	}
+	budget = &cpuBudget{path, busyShare * CPUShare(max(1, parallel.Get().(int)))}
+	if serialShare, err = budget.acquire(busyShare); err != nil {
+		return err
+	}
 	return parallel.Set("1000")
 }
 
@@ -38,8 +56,15 @@ func initCPUBudget() error {
 func Parallel(t *testing.T, share CPUShare) {
 	t.Helper()
 	t.Parallel()
-	must(t, cpuBudget.Acquire(t.Context(), int64(share)))
-	t.Cleanup(func() { cpuBudget.Release(int64(share)) })
+	if budget == nil {
+		return
+	}
+	serialShare.Close() // Only the first call has an effect.
+	start := time.Now()
+	held, err := budget.acquire(share)
+	must(t, err)
+	t.Cleanup(func() { held.Close() })
+	t.Attr("queued", time.Since(start).String()) // The runner subtracts this from the test's time.
 }
 
 // InChild runs the test in parallel in a child process, and returns true. In the child it returns
@@ -81,6 +106,11 @@ func runChild(t *testing.T, share CPUShare) bool {
 	}
 	if err != nil {
 		t.Error(err)
+	} else if m := childSkipped.FindSubmatch(out); m != nil {
+		t.Skipf("%s", m[1])
 	}
 	return true
 }
+
+// childSkipped matches the output of a skipped top-level test, and captures the reason.
+var childSkipped = regexp.MustCompile(`\.go:\d+: (.*)\n--- SKIP: [^/ ]+ `)
