@@ -167,6 +167,9 @@ func (n *Node) askStanding(ctx context.Context) error {
 	defer cancel()
 	s := &n.standing
 	if n.alone() && !s.admitted.Load() {
+		if n.indexes.applied.Load() < n.indexes.committed.Load() {
+			return nil // The entries that are still being replayed may add voters.
+		}
 		return n.askKnown(ctx)
 	}
 	err := n.record(ctx)
