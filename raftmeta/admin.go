@@ -198,7 +198,7 @@ func (c *adminCall) remove(m *cfs.Map, usage func(cfs.PGID) cfs.GroupUsage, v cf
 	job.TotalBytes = placement.JobBytes(m, usage, &job, func(cfs.PGID, int) uint64 { return 0 })
 	ops := []cfs.Op{{Kind: cfs.OpSetDevice, Device: v}}
 	// One that was given up before is being rebuilt, or has been.
-	if j != nil && j.Kind == cfs.JobRebuild && (j.State == cfs.JobRunning || j.State == cfs.JobPaused || j.State == cfs.JobDone && !placement.Holds(m, usage, v.ID)) {
+	if j != nil && j.Kind == cfs.JobRebuild && v.State == cfs.StateOut && (j.State == cfs.JobRunning || j.State == cfs.JobPaused || j.State == cfs.JobDone && !placement.Holds(m, usage, v.ID)) {
 		return ops, fmt.Sprintf("device %s is now permanently out, and its %s is %s", v.ID, j.Kind, j.State), nil
 	}
 	return append(ops, cfs.Op{Kind: cfs.OpSetJob, Job: job}), text, nil

@@ -119,6 +119,8 @@ func (d *device) startJob(b *backlog) JobChange {
 	switch {
 	case d.State == cfs.StateOut && b.leaving.data && (d.idle() || d.job.Kind != cfs.JobRebuild):
 		j.Kind = cfs.JobRebuild
+	case d.idle() && d.Draining && d.State != cfs.StateOut:
+		j.Kind = cfs.JobDrain
 	case d.idle() && b.unstarted > 0:
 		j.Kind = cfs.JobRebalance
 	default:
