@@ -162,6 +162,11 @@ func probe(writer, reader *mount) error {
 func (s *site) checkConsistency() {
 	_, err := s.Admin.Scrub(within(settleTimeout), firstDevice(s.weakServer), admin.Options{Wait: true})
 	s.world.Log.Info("COMMAND scrub", "at", s.name, "err", err) // The device may have been replaced.
+	if s.has("fill") {                                          // A first pass makes any reclaim stop that needs approval.
+		_, err := fsck.Run(within(settleTimeout), s.Admin, fsck.Options{Wait: time.Second})
+		s.must(err)
+		s.awaitHealthy()
+	}
 	report, err := fsck.Run(within(2*settleTimeout), s.Admin, fsck.Options{Wait: settleTimeout})
 	if s.must(err); report.Err() != nil {
 		s.violated("fsck of site %s: %v: %+v", s.name, report.Err(), report.Faults)

@@ -232,8 +232,8 @@ func (t target) damageDevice(f sim.Faults) func() {
 	}
 	disk := v.Machine.Device(v.Config.Devices[0])
 	disk.SetFaults(f)
-	if t.rng.IntN(2) == 0 {
-		_, _ = t.Admin.Scrub(within(100*time.Millisecond), firstDevice(v), admin.Options{}) // provokes reads
+	if t.rng.IntN(2) == 0 { // Provoke reads.
+		_, _ = t.Admin.Scrub(within(100*time.Millisecond), firstDevice(v), admin.Options{})
 	}
 	return func() {
 		defer release()

@@ -47,8 +47,9 @@ func (r *run) race(ctx context.Context, mounts []*mount, dir cfs.Ino, rng *rand.
 		rng := rand.New(rand.NewPCG(rng.Uint64(), 0))
 		racers.Go(func() {
 			time.Sleep(time.Duration(rng.Int64N(int64(time.Millisecond))))
-			action := pick(rng, "rename", "rename", "rename", "rename", "unlink", "link", "chmod", "xattr", "truncate", "write")
-			a, b := entry{dir, pick(rng, racedNames...)}, entry{dir, pick(rng, racedNames...)}
+			action := pick(rng, "rename", "rename", "rename", "exchange", "exchange", "unlink", "link", "chmod", "xattr", "truncate", "write")
+			order := rng.Perm(len(racedNames))
+			a, b := entry{dir, racedNames[order[0]]}, entry{dir, racedNames[order[1]]}
 			errs[i] = m.scramble(ctx, action, a, b, rng)
 			r.world.Log.Info(fmt.Sprint("STEP race: ", action, a, b), "at", m.name, "err", errs[i])
 		})

@@ -56,7 +56,7 @@ func startScramble(ctx context.Context, r *run) func(*mount) {
 		r.repeat(ctx, time.Second, func(ctx context.Context, rng *rand.Rand) {
 			m := r.anyMount(rng)
 			for range 1 + rng.IntN(6) {
-				action := pick(rng, "write", "write", "truncate", "mkdir", "rename", "rename", "link", "clone", "unlink", "rmdir", "chmod", "xattr")
+				action := pick(rng, "write", "write", "truncate", "mkdir", "rename", "rename", "exchange", "link", "clone", "unlink", "rmdir", "chmod", "xattr")
 				a, b := m.anyEntry(ctx, top, rng), m.anyEntry(ctx, top, rng)
 				err := m.scramble(ctx, action, a, b, rng)
 				r.world.Log.Info(fmt.Sprint("STEP ", action, a, b), "at", m.name, "err", err)
@@ -93,6 +93,8 @@ func (m *mount) scramble(ctx context.Context, action string, a, b entry, rng *ra
 		err = m.Truncate(ctx, root, attr.Ino, uint64(anySize(rng)))
 	case action == "rename":
 		_, err = m.Rename(ctx, root, a.dir, a.name, b.dir, b.name, vfs.RenameOptions{})
+	case action == "exchange":
+		err = m.client.Rename(ctx, root, a.dir, a.name, b.dir, b.name, cfs.RenameExchange)
 	case action == "link":
 		err = m.link(ctx, a, b)
 	case action == "clone":

@@ -1,0 +1,49 @@
+package sim
+
+import (
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+)
+
+// The stored state of the first server still names it as the only voter, and only its log has the
+// others. It must not take itself for an older copy.
+func TestFounderRestartsAfterVotersWereAdded(t *testing.T) {
+	p := threeServers()
+	p.Sites = []layout{{1, 3}}
+	simulate(t, p, func(r *run) {
+		s, ctx := r.sites[0], within(settleTimeout)
+		for range 2 {
+			v, err := s.Join(ctx)
+			r.must(err)
+			time.Sleep(time.Second)
+			_, err = s.Admin.AddVoter(ctx, v.Config.NodeID, admin.Options{Wait: true})
+			r.must(err)
+		}
+		time.Sleep(2 * time.Second)
+		s.Servers[0].Kill()
+		time.Sleep(5 * time.Second)
+		s.Servers[0].Start()
+		time.Sleep(time.Second)
+		r.settle()
+	})
+}
+
+func TestRemoveDeviceThatReturnedAfterItsRebuild(t *testing.T) {
+	p := threeServers()
+	p.Sites, p.OutAfter = []layout{{5, 2}}, 2*time.Second
+	simulate(t, p, func(r *run) {
+		s, v := r.sites[0], r.sites[0].Servers[4]
+		for range 8 {
+			r.must(probe(s.steady[0], s.steady[1]))
+		}
+		v.Kill()
+		time.Sleep(10 * time.Second)
+		v.Start()
+		s.awaitHealthy()
+		_, err := s.Admin.RemoveDevice(within(callTimeout), firstDevice(v), admin.Options{})
+		r.must(err)
+		s.awaitHealthy()
+	})
+}
