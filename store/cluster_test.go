@@ -376,11 +376,13 @@ func (c *testCluster) putShard(id cfs.DeviceID, pg cfs.PGID, epoch cfs.Epoch, ke
 	c.must(err)
 	defer buf.Release()
 	copy(buf.Bytes(), p)
+	put := n.logs[id].Put
 	if damaged {
+		put = n.logs[id].Replace // in one step, so that a repair never finds the shard missing
 		buf.Bytes()[len(p)/2] ^= 0x10
 	}
 	crcs := ec.BlockCRCs(nil, key.Stripe, key.Shard, 0, p)
-	c.must(n.logs[id].Put(c.t.Context(), nvme.Record{Key: key, PG: pg, Epoch: epoch, Len: uint32(len(p))}, crcs, buf))
+	c.must(put(c.t.Context(), nvme.Record{Key: key, PG: pg, Epoch: epoch, Len: uint32(len(p))}, crcs, buf))
 }
 
 // damage flips a bit of a shard on its device.
@@ -392,7 +394,6 @@ func (c *testCluster) damage(pg cfs.PGID, st stripe, shard int) {
 	if !ok {
 		c.t.Fatalf("%v is not on %v", key, id)
 	}
-	c.members[id.Node()].logs[id].Delete([]nvme.Key{key})
 	c.putShard(id, pg, rec.Epoch, key, st.shards[shard], true)
 }
 
