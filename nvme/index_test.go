@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // maxRecordBytes is the stated cost of a record in memory, all told.
@@ -159,6 +160,7 @@ func nearlyInOrder(n int) []Key {
 
 // TestIndexMemory holds the stated cost of a record, as the allocator sees it.
 func TestIndexMemory(t *testing.T) {
+	testkit.Long(t)
 	if invariants.Race {
 		t.Skip("millions of records take long under the race detector")
 	}

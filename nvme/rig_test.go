@@ -21,10 +21,9 @@ const (
 	testCluster = "test"
 )
 
-// fewer is how often a test that looks at the same thing again and again does so: all times, or few under
-// the race detector, which makes it ten times as long. `make test` runs those tests without it as well.
+// fewer returns a repeat count: few with -short or the race detector, and all in "make log".
 func fewer(all, few int) int {
-	if invariants.Race {
+	if invariants.Race || testing.Short() {
 		return few
 	}
 	return all

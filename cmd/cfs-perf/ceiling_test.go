@@ -7,10 +7,12 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/internal/rawdisk"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/perf"
 )
 
 func TestCeilingBench(t *testing.T) {
+	testkit.Long(t)
 	if _, err := rawdisk.FindFio(); err != nil {
 		t.Skip(err)
 	}

@@ -197,6 +197,7 @@ func clusterBench(t *testing.T) (program, dir string) {
 
 // Both start servers, and leave nothing of them.
 func TestRaftAndFuseBenches(t *testing.T) {
+	testkit.Long(t)
 	program, dir := clusterBench(t)
 	for bench, want := range map[string]struct {
 		op    string
@@ -228,6 +229,7 @@ func TestRaftAndFuseBenches(t *testing.T) {
 
 // A bench that is told to end while its cluster runs leaves no cluster, mount or file.
 func TestInterruptedFileBench(t *testing.T) {
+	testkit.Long(t)
 	program, dir := clusterBench(t)
 	if _, err := exec.LookPath("fio"); err != nil {
 		t.Skip("no fio: ", err)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/placement"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -17,6 +18,7 @@ var churnRounds = flag.Int("churn", 30, "rounds of TestChurnKeepsTheMapBounded")
 
 // TestFiftyNodes follows a cluster of 50 x 4 x 1.9 TB through a rebuild, growth and a drain.
 func TestFiftyNodes(t *testing.T) {
+	testkit.Long(t)
 	for _, racks := range []int{0, 5} {
 		s := shape{50, 4, racks}
 		t.Run(s.String(), func(t *testing.T) {
@@ -43,6 +45,7 @@ func TestFiftyNodes(t *testing.T) {
 
 // With three racks, every slot must stay in its rack.
 func TestThreeRacks(t *testing.T) {
+	testkit.Long(t)
 	c := newSim(t, cfs.LevelScale, shape{51, 4, 3})
 	c.fillTo(0.4)
 	c.wantWideRebuild(cfs.MakeDeviceID(7, 1))

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 var (
@@ -29,6 +30,7 @@ var (
 // in between, and must give the same state. After a quarter of a run the feature level rises, and
 // snapshots are taken, compared with a copy of their moment, and deleted.
 func TestModel(t *testing.T) {
+	testkit.Long(t)
 	seeds := []uint64{1, 2, 3, 4, uint64(time.Now().UnixNano())}
 	if *flagSeed != 0 {
 		seeds = []uint64{*flagSeed}

@@ -6,11 +6,13 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // TestVolumeModel changes a tree at random while volumes come and go, keys rotate and backups
 // retain stripes. Every snapshot must stay as it was, and the state must stay consistent.
 func TestVolumeModel(t *testing.T) {
+	testkit.Long(t)
 	seeds := []uint64{1, 2, 3}
 	for i := range *flagOps / *flagSteps {
 		seeds = append(seeds, uint64(4+i))

@@ -101,6 +101,7 @@ func TestFillFromThreeMounts(t *testing.T) {
 // TestUnseenWritesNearTheLimit checks the data that the daemon does not see as it is written: write
 // passthrough is off in a nearly full cluster, and mapped stores that do not fit fail msync.
 func TestUnseenWritesNearTheLimit(t *testing.T) {
+	testkit.Long(t)
 	if harness.InIdleChild(t) {
 		return
 	}

@@ -52,6 +52,7 @@ func TestFailureDomains(t *testing.T) {
 }
 
 func TestDrainOfANearlyFullCluster(t *testing.T) {
+	testkit.Long(t)
 	if harness.InChild(t) {
 		return
 	}

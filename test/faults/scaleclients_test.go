@@ -307,6 +307,7 @@ func (f *fleet) measure(run func()) leaderUsage {
 // Clients fill the leader's connections. Servers and administrators still get in, and the clients
 // survive a change of leader.
 func TestClientsFillTheLeader(t *testing.T) {
+	testkit.Long(t)
 	harness.Parallel(t, harness.IdleShare)
 	const clientConns, spare = 44, 8 // of 64
 	f := newFleet(t, "--max-connections", "64", "--max-leases", "5000", "--restripe-rate", "0")

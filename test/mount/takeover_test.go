@@ -144,6 +144,7 @@ func startFSX(t *testing.T, path string, ops []fsx.Op) (stop func() int) {
 // TestTakeoverUnderLoad replaces the daemon while fsx runs, a process holds locks, and others wait
 // for them on the same mount and on a second one.
 func TestTakeoverUnderLoad(t *testing.T) {
+	testkit.Long(t)
 	if harness.InIdleChild(t) {
 		return
 	}
@@ -390,6 +391,7 @@ func TestTakeoverKeepsPassthroughFiles(t *testing.T) {
 
 // TestFailedTakeovers checks that the old daemon goes on serving open files and locks.
 func TestFailedTakeovers(t *testing.T) {
+	testkit.Long(t)
 	if harness.InIdleChild(t) {
 		return
 	}
@@ -461,6 +463,7 @@ func hasGuard(t *testing.T, m *cluster.Mount) bool {
 // TestGuardOutlastsFailedTakeover checks the time in which the daemon waits for the cluster.
 // Without a guard, the mount could hang if the daemon were killed then.
 func TestGuardOutlastsFailedTakeover(t *testing.T) {
+	testkit.Long(t)
 	if harness.InIdleChild(t) {
 		return
 	}

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
@@ -140,6 +141,7 @@ func writeTree(t *testing.T, root string, dirs int) (open []*os.File) {
 // TestTarOfFreshTree archives a tree while its writes are being committed. tar fails with "file
 // changed as we read it" if a ctime or size changes meanwhile.
 func TestTarOfFreshTree(t *testing.T) {
+	testkit.Long(t)
 	c := harness.Start(t, nil)
 	b := harness.Mount(t, c, "b", harness.OverDev)
 	for _, name := range []string{"default", "passthrough"} {

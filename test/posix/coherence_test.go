@@ -16,6 +16,7 @@ import (
 
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
@@ -177,6 +178,7 @@ var coherenceFlag = flag.Bool("coherence.all", false, "test every pair of a chan
 // TestMountsAreCoherent: what a program on one mount has done, when its call has returned, a program on the other
 // sees at once, whatever that one had in its kernel's caches, and whoever made what is looked at.
 func TestMountsAreCoherent(t *testing.T) {
+	testkit.Long(t)
 	c := harness.Start(t, nil)
 	a, b := harness.TwoMounts(t, c)
 	casts := []struct{ changer, looker, maker *cluster.Mount }{{a, b, a}, {a, b, b}, {b, a, b}, {b, a, a}}

@@ -104,6 +104,7 @@ func follow(t *testing.T, writer, reader *cluster.Mount, name string, readerFirs
 
 // TestWritesAreSeenAtOnce: of a file that two mounts have open each write is seen by the other one when write(2) has returned.
 func TestWritesAreSeenAtOnce(t *testing.T) {
+	testkit.Long(t)
 	c := harness.Start(t, nil)
 	a, b := harness.TwoMounts(t, c)
 	for _, first := range []bool{true, false} {

@@ -46,6 +46,7 @@ func followManual(s *harness.TwoSites, dir, heading string) {
 
 // TestFailoverProcedures follows the manual through an outage of site A, and then through its loss.
 func TestFailoverProcedures(t *testing.T) {
+	testkit.Long(t)
 	if harness.InIdleChild(t) {
 		return
 	}

@@ -95,6 +95,7 @@ func wantReadOnly(s *harness.TwoSites, dir string) {
 }
 
 func TestDemoWithTwoSites(t *testing.T) {
+	testkit.Long(t)
 	if harness.InIdleChild(t) {
 		return
 	}

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
@@ -51,6 +52,7 @@ func TestRemovedAttributeOfRevivedInode(t *testing.T) {
 //  5. a name that both sites have is never absent while it is being replaced
 //  6. a removed file returns only if the other site wrote or renamed it concurrently
 func TestModel(t *testing.T) {
+	testkit.Long(t)
 	if *flagSeed >= 0 {
 		newWorld(t, *flagSeed).run()
 		return
