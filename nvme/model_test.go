@@ -2,6 +2,7 @@ package nvme
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"flag"
 	"math/rand/v2"
@@ -15,7 +16,7 @@ import (
 
 var (
 	crashSeed  = flag.Uint64("crash.seed", 0, "replay this seed of TestCrashes alone")
-	crashSeeds = flag.Int("crash.seeds", fewer(300, 60), "number of seeds of TestCrashes")
+	crashSeeds = flag.Int("crash.seeds", 0, "number of seeds of TestCrashes; 0 selects the default")
 )
 
 // model is what the log must hold.
@@ -55,7 +56,7 @@ func TestCrashes(t *testing.T) {
 		runCrashes(t, r, *crashSeed)
 		return
 	}
-	for seed := uint64(1); seed <= uint64(*crashSeeds) && !t.Failed(); seed++ {
+	for seed := uint64(1); seed <= uint64(cmp.Or(*crashSeeds, fewer(300, 60))) && !t.Failed(); seed++ {
 		runCrashes(t, r, seed)
 	}
 }

@@ -26,7 +26,7 @@ type pkg struct {
 	GoFiles, TestGoFiles, XTestGoFiles []string
 	Deps, TestImports, XTestImports    []string
 
-	concurrent bool     // the package or its tests start goroutines or synchronize them
+	concurrent bool     // the package or its tests use goroutines, locks or sockets
 	longTests  []string // the tests that call testkit.Long
 }
 
@@ -51,12 +51,16 @@ func loadPackages(goCommand string, patterns []string) ([]*pkg, error) {
 				return nil, err
 			}
 		}
-		if len(p.TestGoFiles)+len(p.XTestGoFiles) > 0 {
+		if p.testFiles() > 0 {
 			packages = append(packages, p)
 		}
 	}
+	// Large packages start first, so that none of them runs alone at the end.
+	slices.SortStableFunc(packages, func(a, b *pkg) int { return b.testFiles() - a.testFiles() })
 	return packages, nil
 }
+
+func (p *pkg) testFiles() int { return len(p.TestGoFiles) + len(p.XTestGoFiles) }
 
 // scan records the concurrency and the long tests of a source file.
 func (p *pkg) scan(path string) error {
@@ -72,7 +76,7 @@ func (p *pkg) scan(path string) error {
 				p.concurrent = true
 			case *ast.ImportSpec:
 				elements := strings.Split(strings.Trim(n.Path.Value, `"`), "/")
-				p.concurrent = p.concurrent || slices.Contains(elements, "sync")
+				p.concurrent = p.concurrent || slices.Contains(elements, "sync") || n.Path.Value == `"net"`
 			case *ast.SelectorExpr:
 				if n.Sel.Name != "Long" || types.ExprString(n.X) != "testkit" {
 					break
