@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -29,7 +30,7 @@ func startTLSCluster(t *testing.T, size int) *tlsCluster {
 	t.Helper()
 	c := &tlsCluster{t: t}
 	c.addrs, c.nodes = startNodes(t, t.TempDir(), size, func(cfg *Config) { cfg.TLS = true })
-	waitFor(t, "the cluster has formed", func() bool {
+	testkit.Eventually(t, "the cluster has formed", func() bool {
 		for _, n := range c.nodes {
 			if m := n.raft.Map(); m.CA == "" || len(m.Groups) == 0 || len(m.Devices) < 2*size {
 				return false
@@ -42,7 +43,7 @@ func startTLSCluster(t *testing.T, size int) *tlsCluster {
 
 // leader waits until one of the nodes leads and answers queries.
 func (c *tlsCluster) leader() (leader *Node) {
-	waitFor(c.t, "a node leads", func() bool {
+	testkit.Eventually(c.t, "a node leads", func() bool {
 		for _, leader = range c.nodes {
 			query := wire.QueryToPB(&cfs.Query{Kind: cfs.QuerySessions})
 			if leader.raft.Leads() && c.root(leader).call(wire.OpQuery, query, nil) == nil {
@@ -64,7 +65,7 @@ func (c *tlsCluster) enrol(role cfs.Role) *pki.Store {
 	}
 	store, err := pki.OpenStore(c.t.TempDir())
 	if err == nil {
-		err = client.Enrol(c.t.Context(), client.Enrolment{Store: store, Servers: c.addrs, Token: reply.Token, Name: "test"})
+		err = client.Enrol(c.t.Context(), client.Enrolment{Network: testNetwork, Store: store, Servers: c.addrs, Token: reply.Token, Name: "test"})
 	}
 	if err != nil {
 		c.t.Fatal(err)
@@ -91,6 +92,7 @@ func (c *tlsCluster) as(id *pki.Store, n *Node) peer {
 func (p peer) call(op wire.Op, req, resp proto.Message, payload ...[]byte) error {
 	ctx, cancel := context.WithTimeout(p.t.Context(), testPatience)
 	defer cancel()
+	p.cfg.Network = testNetwork
 	conn, err := wire.Dial(ctx, p.addr, p.cfg)
 	if err != nil {
 		p.t.Fatal(err)
@@ -325,7 +327,9 @@ func allRequests(admin peer) map[string]request {
 }
 
 // TestAccessTable sends every request with every role's certificate to a running server.
-func TestAccessTable(t *testing.T) {
+func TestAccessTable(t *testing.T) { inBubble(t, testAccessTable) }
+
+func testAccessTable(t *testing.T) {
 	c := startTLSCluster(t, 1)
 	n := c.leader()
 	trustAny := func([]*x509.Certificate) (cfs.Principal, error) { return cfs.Principal{}, nil }

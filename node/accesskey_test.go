@@ -11,16 +11,18 @@ import (
 	"github.com/claudefs/claudefs/client"
 )
 
-func TestAccessKeys(t *testing.T) {
+func TestAccessKeys(t *testing.T) { inBubble(t, testAccessKeys) }
+
+func testAccessKeys(t *testing.T) {
 	c, ctx := startTLSCluster(t, 3), t.Context()
-	gateway, err := client.New(ctx, client.Config{Servers: c.addrs, TLS: client.Secured(c.enrol(cfs.RoleGateway), time.Now)})
+	gateway, err := client.New(ctx, client.Config{Network: testNetwork, Boot: testBoot, Servers: c.addrs, TLS: client.Secured(c.enrol(cfs.RoleGateway), time.Now)})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer gateway.Close(context.Background())
 	// A follower forwards what arrives on its unix socket.
 	for _, n := range c.nodes {
-		root, err := admin.New(admin.Config{Servers: []string{c.root(n).addr}})
+		root, err := admin.New(admin.Config{Network: testNetwork, Servers: []string{c.root(n).addr}})
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -30,8 +31,9 @@ func inspect(t *testing.T, n *Node) *wirepb.InspectReply {
 
 // A device that is added while the node runs is formatted, served and brought into the cluster, and it is
 // there after the next start though that does not name it.
-func TestDeviceAdd(t *testing.T) {
-	t.Parallel()
+func TestDeviceAdd(t *testing.T) { inBubble(t, testDeviceAdd) }
+
+func testDeviceAdd(t *testing.T) {
 	dir := t.TempDir()
 	cfg := aloneConfig(t, dir)
 	n := start(t, cfg)
@@ -46,7 +48,7 @@ func TestDeviceAdd(t *testing.T) {
 	if info.NodeId != 1 || len(info.Devices) != 3 || info.Devices[2].Id != reply.Device || info.Devices[2].Path != added || info.Devices[2].CapacityBytes == 0 {
 		t.Errorf("inspected: %v", info)
 	}
-	waitFor(t, "the feed knows the device", func() bool { return n.feed.adopt(n.raft.Map()) })
+	testkit.Eventually(t, "the feed knows the device", func() bool { return n.feed.adopt(n.raft.Map()) })
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -92,8 +94,9 @@ func TestDeviceAdd(t *testing.T) {
 }
 
 // What the start refuses is refused while the node runs, and changes nothing.
-func TestDeviceAddRefusals(t *testing.T) {
-	t.Parallel()
+func TestDeviceAddRefusals(t *testing.T) { inBubble(t, testDeviceAddRefusals) }
+
+func testDeviceAddRefusals(t *testing.T) {
 	dir := t.TempDir()
 	foreign := aloneConfig(t, mkdir(t, dir, "foreign"))
 	foreign.ClusterID = "elsewhere"
@@ -145,8 +148,9 @@ func TestDeviceAddRefusals(t *testing.T) {
 }
 
 // A device that the cluster has removed comes back by force alone, and as another.
-func TestDeviceAddOfARemovedOne(t *testing.T) {
-	t.Parallel()
+func TestDeviceAddOfARemovedOne(t *testing.T) { inBubble(t, testDeviceAddOfARemovedOne) }
+
+func testDeviceAddOfARemovedOne(t *testing.T) {
 	dir := t.TempDir()
 	cfg := aloneConfig(t, dir)
 	n := start(t, cfg)
@@ -198,8 +202,9 @@ func TestNeedless(t *testing.T) {
 }
 
 // The verbs that a node carries out itself are known to it; the others go to the leader.
-func TestAdminVerbs(t *testing.T) {
-	t.Parallel()
+func TestAdminVerbs(t *testing.T) { inBubble(t, testAdminVerbs) }
+
+func testAdminVerbs(t *testing.T) {
 	n := start(t, aloneConfig(t, t.TempDir()))
 	waitStatus(t, n.Addr(), devicesUp(2))
 	verb := func(v wire.Verb, id cfs.DeviceID) error {
@@ -208,7 +213,7 @@ func TestAdminVerbs(t *testing.T) {
 	if err := verb(wire.VerbScrub, 0); err != nil {
 		t.Errorf("scrub: %v", err)
 	}
-	waitFor(t, "both devices are scrubbed", func() bool {
+	testkit.Eventually(t, "both devices are scrubbed", func() bool {
 		for _, d := range inspect(t, n).Devices {
 			if d.LastScrubNs == 0 {
 				return false

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -31,7 +32,7 @@ func check(t *testing.T, err error) {
 func startBound(t *testing.T, cfg Config, devices int) *Node {
 	t.Helper()
 	n := start(t, cfg)
-	waitFor(t, "the devices are bound and registered", func() bool {
+	testkit.Eventually(t, "the devices are bound and registered", func() bool {
 		m := n.raft.Map()
 		unfinished := func(c *candidate) bool { return c.identity() != m.Identity || mapDevice(m, c.sb.Device) == nil }
 		return len(n.store.Devices()) == devices && m.Identity != cfs.UUID{} &&
@@ -75,9 +76,12 @@ func unbind(t *testing.T, paths []string) {
 
 // bindingStates runs a test with bound devices, and with devices that prepare unbinds.
 func bindingStates(t *testing.T, test func(t *testing.T, prepare func(paths []string))) {
-	t.Parallel()
-	t.Run("bound", func(t *testing.T) { test(t, func([]string) {}) })
-	t.Run("unbound", func(t *testing.T) { test(t, func(paths []string) { unbind(t, paths) }) })
+	t.Run("bound", func(t *testing.T) {
+		inBubble(t, func(t *testing.T) { test(t, func([]string) {}) })
+	})
+	t.Run("unbound", func(t *testing.T) {
+		inBubble(t, func(t *testing.T) { test(t, func(paths []string) { unbind(t, paths) }) })
+	})
 }
 
 func wantError(t *testing.T, err error, kind cfs.Kind, parts ...string) {
@@ -182,19 +186,22 @@ func namesakeConfigs(t *testing.T, dir string) (cfg, other Config) {
 
 // A voter's only device is replaced by a disk of another cluster with the same name.
 func TestVoterOutlivesItsRejectedDevice(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testVoterOutlivesItsRejectedDevice)
+}
+
+func testVoterOutlivesItsRejectedDevice(t *testing.T) {
 	dir := t.TempDir()
 	cfg, other := namesakeConfigs(t, dir)
 	check(t, startBound(t, cfg, 1).Close())
 
 	cfg.Devices = other.Devices[1:] // slot 1, which the data directory has no entry for
 	n := start(t, cfg)
-	waitFor(t, "the device is rejected", func() bool { return len(n.devices.failures()) == 1 })
+	testkit.Eventually(t, "the device is rejected", func() bool { return len(n.devices.failures()) == 1 })
 	wantError(t, n.devices.failures()[0].err, cfs.WrongCluster, "another cluster")
 	// The cluster learns of the replacement from a heartbeat.
 	_, err := addDevice(t, n, makeDevice(t, filepath.Join(dir, "new"), testDeviceBytes), false)
 	check(t, err)
-	waitFor(t, "the replacement is registered", func() bool { return len(n.failed) > 0 || len(n.raft.Map().Devices) == 2 })
+	testkit.Eventually(t, "the replacement is registered", func() bool { return len(n.failed) > 0 || len(n.raft.Map().Devices) == 2 })
 	if len(n.failed) > 0 {
 		t.Errorf("the voter stopped: %v", <-n.failed)
 	}
@@ -213,7 +220,7 @@ func TestRejoinKeepsDevices(t *testing.T) {
 		prepare(cfg.Devices)
 		check(t, errors.Join(os.RemoveAll(cfg.DataDir), os.Remove(cfg.Devices[1])))
 		makeDevice(t, cfg.Devices[1], testDeviceBytes)
-		waitFor(t, "node 2 is down", func() bool { return leader.raft.Map().Nodes[1].State == cfs.StateDown })
+		testkit.Eventually(t, "node 2 is down", func() bool { return leader.raft.Map().Nodes[1].State == cfs.StateDown })
 
 		n = startBound(t, cfg, 2)
 		want := []cfs.DeviceID{cfs.MakeDeviceID(2, 0), cfs.MakeDeviceID(2, 2)}
@@ -229,7 +236,10 @@ func TestRejoinKeepsDevices(t *testing.T) {
 
 // A new cluster with the same name takes over the leader's address while a storage node runs.
 func TestRunningNodeIgnoresANamesakeCluster(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testRunningNodeIgnoresANamesakeCluster)
+}
+
+func testRunningNodeIgnoresANamesakeCluster(t *testing.T) {
 	dir := t.TempDir()
 	leader := startBound(t, aloneConfig(t, mkdir(t, dir, "old")), 2)
 	n := startBound(t, joinConfig(t, dir, 2, []string{leader.Addr()}), 2)
@@ -244,10 +254,10 @@ func TestRunningNodeIgnoresANamesakeCluster(t *testing.T) {
 	stripe := leader.devices.admitted()[0].log.List(nil, 1)[0].Key.Stripe
 	check(t, c.Unlink(t.Context(), cfs.Cred{}, cfs.RootIno, "file"))
 	closeClient(t, c)
-	waitFor(t, "the stripe is freed", func() bool { return records([]*Node{leader}) == 0 })
+	testkit.Eventually(t, "the stripe is freed", func() bool { return records([]*Node{leader}) == 0 })
 	putShards(t, n, stripe)
 
-	waitFor(t, "the heartbeat is rejected", func() bool {
+	testkit.Eventually(t, "the heartbeat is rejected", func() bool {
 		return errors.Is(n.leader.call(t.Context(), wire.OpHeartbeat, n.heartbeat(), &wirepb.HeartbeatReply{}), cfs.WrongCluster)
 	})
 	wantError(t, n.store.Settle(t.Context(), 0), cfs.WrongCluster, "another cluster")
@@ -271,8 +281,9 @@ func TestBindingOverridesTheMap(t *testing.T) {
 	}
 }
 
-func TestAddRefusesAnUnlistedDevice(t *testing.T) {
-	t.Parallel()
+func TestAddRefusesAnUnlistedDevice(t *testing.T) { inBubble(t, testAddRefusesAnUnlistedDevice) }
+
+func testAddRefusesAnUnlistedDevice(t *testing.T) {
 	dir := t.TempDir()
 	cfg, other := namesakeConfigs(t, dir)
 	n := startBound(t, cfg, 1)

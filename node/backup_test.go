@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/backup"
 	"github.com/claudefs/claudefs/internal/masterkey"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/nvme"
 )
 
@@ -27,7 +28,7 @@ func randomKeyFile(t *testing.T) string {
 }
 
 func backupAdmin(t *testing.T, addrs ...string) *admin.Client {
-	a, err := admin.New(admin.Config{Servers: addrs, Timeout: testPatience})
+	a, err := admin.New(admin.Config{Network: testNetwork, Servers: addrs, Timeout: testPatience})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -58,8 +59,9 @@ func firstBlocks(t *testing.T, n *Node) map[nvme.Record]string {
 
 // The original cluster and two restores of one backup each write the same zeros, so the shards are
 // the key stream itself.
-func TestRestoreTwiceReusesNoKeyStream(t *testing.T) {
-	t.Parallel()
+func TestRestoreTwiceReusesNoKeyStream(t *testing.T) { inBubble(t, testRestoreTwiceReusesNoKeyStream) }
+
+func testRestoreTwiceReusesNoKeyStream(t *testing.T) {
 	cfg := aloneConfig(t, t.TempDir())
 	var err error
 	if cfg.MasterKeys, err = (masterkey.Options{Source: masterkey.Source{File: randomKeyFile(t)}}).Load(t.Context(), ""); err != nil {
@@ -123,8 +125,9 @@ func TestRestoreTwiceReusesNoKeyStream(t *testing.T) {
 }
 
 // The device file is either left in the data directory, or put back after the restore.
-func TestRestoreKeepsTheDeviceFile(t *testing.T) {
-	t.Parallel()
+func TestRestoreKeepsTheDeviceFile(t *testing.T) { inBubble(t, testRestoreKeepsTheDeviceFile) }
+
+func testRestoreKeepsTheDeviceFile(t *testing.T) {
 	dir := t.TempDir()
 	cfg := aloneConfig(t, dir)
 	cfg.Devices, cfg.UseDefaults, cfg.DeviceFileBytes = nil, true, minDeviceFileBytes
@@ -146,7 +149,7 @@ func TestRestoreKeepsTheDeviceFile(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		n = start(t, Config{DataDir: cfg.DataDir, UseDefaults: true})
+		n = start(t, Config{Network: testNetwork, Boot: testBoot, DataDir: cfg.DataDir, UseDefaults: true})
 		c := dial(t, []string{n.Addr()})
 		attr, err := c.Lookup(t.Context(), cfs.RootIno, "f")
 		if err != nil {
@@ -158,7 +161,10 @@ func TestRestoreKeepsTheDeviceFile(t *testing.T) {
 }
 
 func TestServerRefusesInterruptedRestore(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testServerRefusesInterruptedRestore)
+}
+
+func testServerRefusesInterruptedRestore(t *testing.T) {
 	cfg, path := aloneConfig(t, t.TempDir()), filepath.Join(t.TempDir(), "b")
 	n := start(t, cfg)
 	closeClient(t, dial(t, []string{n.Addr()}))
@@ -171,8 +177,9 @@ func TestServerRefusesInterruptedRestore(t *testing.T) {
 	start(t, cfg)
 }
 
-func TestBackupSchedule(t *testing.T) {
-	t.Parallel()
+func TestBackupSchedule(t *testing.T) { inBubble(t, testBackupSchedule) }
+
+func testBackupSchedule(t *testing.T) {
 	dir, keyFile := filepath.Join(t.TempDir(), "backups"), randomKeyFile(t)
 	addrs, nodes := startNodes(t, t.TempDir(), 3, func(cfg *Config) {
 		cfg.Backups = BackupSchedule{Dir: dir, Every: time.Second, Keep: 1, KeyFile: keyFile}
@@ -187,18 +194,18 @@ func TestBackupSchedule(t *testing.T) {
 	failing := func(s *admin.Status) bool {
 		return strings.Contains(strings.Join(s.Health.Problems, "\n"), "scheduled backups are failing")
 	}
-	waitFor(t, "status reports the missing directory", status(failing))
+	testkit.Eventually(t, "status reports the missing directory", status(failing))
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "status reports a backup", status(func(s *admin.Status) bool { return s.Backups.LastNS > 0 && !failing(s) }))
+	testkit.Eventually(t, "status reports a backup", status(func(s *admin.Status) bool { return s.Backups.LastNS > 0 && !failing(s) }))
 	manual, err := a.CreateBackup(t.Context(), filepath.Join(dir, "manual"+backupSuffix), admin.BackupOptions{KeyFile: keyFile})
 	if err != nil {
 		t.Fatal(err)
 	}
 
 	var leader int
-	waitFor(t, "a leader", func() bool {
+	testkit.Eventually(t, "a leader", func() bool {
 		leader = slices.IndexFunc(nodes, func(n *Node) bool { return n.raft.Leads() })
 		return leader >= 0
 	})
@@ -206,7 +213,7 @@ func TestBackupSchedule(t *testing.T) {
 		t.Fatal(err)
 	}
 	lastIndex := nodes[leader].raft.raft.Load().Status().LastIndex
-	waitFor(t, "only the manual backup and one of the new leader are left", func() bool {
+	testkit.Eventually(t, "only the manual backup and one of the new leader are left", func() bool {
 		list, err := a.Backups(t.Context())
 		list = slices.DeleteFunc(list, func(b admin.Backup) bool { return b.State != cfs.BackupComplete.String() })
 		files, _ := filepath.Glob(filepath.Join(dir, "*"+backupSuffix))

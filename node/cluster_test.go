@@ -7,11 +7,10 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
-	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/ports/porttest"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -20,7 +19,7 @@ func freeAddrs(t testing.TB, n int) []string {
 	t.Helper()
 	var addrs []string
 	for range n {
-		addrs = append(addrs, porttest.Addr(t))
+		addrs = append(addrs, freeAddr(t))
 	}
 	return addrs
 }
@@ -35,15 +34,6 @@ func records(nodes []*Node) int {
 		}
 	}
 	return sum
-}
-
-func waitFor(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(testPatience); !ok(); time.Sleep(20 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("it never came to this: %s", what)
-		}
-	}
 }
 
 // startNodes starts a cluster in this process, each node with a directory of its own below dir.
@@ -70,7 +60,7 @@ func connect(t testing.TB, addrs []string) *client.Client {
 // dial is a client of a cluster, to be closed while the cluster can commit.
 func dial(t testing.TB, addrs []string) *client.Client {
 	t.Helper()
-	c, err := client.New(t.Context(), client.Config{Servers: addrs, ClusterID: "one", Name: "test"})
+	c, err := client.New(t.Context(), client.Config{Network: testNetwork, Boot: testBoot, Servers: addrs, ClusterID: "one", Name: "test"})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -111,7 +101,9 @@ func closeChecked(t *testing.T, f *client.File, what string, want []byte) {
 // Three nodes in this process: a file is striped over their devices, its shards
 // go from all of them when it is deleted, and the two that are left find a new
 // leader to live under.
-func TestThreeNodes(t *testing.T) {
+func TestThreeNodes(t *testing.T) { inBubble(t, testThreeNodes) }
+
+func testThreeNodes(t *testing.T) {
 	addrs, nodes := startNodes(t, t.TempDir(), 3, func(*Config) {})
 	writable := func(g cfs.Geometry) func(*wirepb.StatusReply) bool {
 		return func(r *wirepb.StatusReply) bool {
@@ -135,8 +127,8 @@ func TestThreeNodes(t *testing.T) {
 	if err := c.Unlink(t.Context(), cfs.Cred{}, cfs.RootIno, "first"); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "no shard is left", func() bool { return records(nodes) == 0 })
-	waitFor(t, "the cluster knows how far the devices came", func() bool {
+	testkit.Eventually(t, "no shard is left", func() bool { return records(nodes) == 0 })
+	testkit.Eventually(t, "the cluster knows how far the devices came", func() bool {
 		for _, n := range nodes {
 			for _, id := range n.store.Devices() {
 				if pos := n.store.FeedPosition(id); pos == 0 || n.feed.untold(id, pos) {
@@ -155,7 +147,7 @@ func TestThreeNodes(t *testing.T) {
 		return r.LeaderId != 0 && r.LeaderId != led && devicesUp(4)(r) && writable(cfs.Geo2p2)(r)
 	})
 	writeFile(t, c, "second", want)
-	waitFor(t, "the node that is left is healthy", func() bool { return nodes[led%3].healthy() == nil })
+	testkit.Eventually(t, "the node that is left is healthy", func() bool { return nodes[led%3].healthy() == nil })
 }
 
 func writeFile(t *testing.T, c *client.Client, name string, content []byte) {

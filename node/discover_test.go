@@ -13,6 +13,7 @@ import (
 	"testing/fstest"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -26,7 +27,6 @@ type renameFixture struct {
 }
 
 func newRenameFixture(t *testing.T) *renameFixture {
-	t.Parallel()
 	dir := t.TempDir()
 	f := &renameFixture{t: t, disks: mkdir(t, dir, "disks"), cfg: aloneConfig(t, dir)}
 	f.cfg.Devices = []string{f.blank("a"), f.blank("b")}
@@ -93,13 +93,17 @@ func (f *renameFixture) expectUntouched(name string, working, failed map[int]str
 	}
 }
 
-func TestSwappedDeviceNames(t *testing.T) {
+func TestSwappedDeviceNames(t *testing.T) { inBubble(t, testSwappedDeviceNames) }
+
+func testSwappedDeviceNames(t *testing.T) {
 	f := newRenameFixture(t)
 	f.rename("a>x", "b>a", "c>b", "x>c")
 	f.expect(map[int]string{0: "c", 1: "a", 2: "b"}, nil)
 }
 
-func TestShiftedDeviceNames(t *testing.T) {
+func TestShiftedDeviceNames(t *testing.T) { inBubble(t, testShiftedDeviceNames) }
+
+func testShiftedDeviceNames(t *testing.T) {
 	f := newRenameFixture(t)
 	f.rename("c>d", "b>c", "a>b")
 	f.foreign("a")
@@ -117,7 +121,9 @@ func TestShiftedDeviceNames(t *testing.T) {
 	f.expect(shifted, nil)
 }
 
-func TestRenamedDevices(t *testing.T) {
+func TestRenamedDevices(t *testing.T) { inBubble(t, testRenamedDevices) }
+
+func testRenamedDevices(t *testing.T) {
 	f := newRenameFixture(t)
 	f.rename("a>x", "b>y", "c>z")
 	f.expect(map[int]string{0: "x", 1: "y", 2: "z"}, nil)
@@ -126,13 +132,17 @@ func TestRenamedDevices(t *testing.T) {
 	f.expect(map[int]string{0: "a", 1: "y", 2: "z"}, nil)
 }
 
-func TestOmittedDeviceIsNotSearchedFor(t *testing.T) {
+func TestOmittedDeviceIsNotSearchedFor(t *testing.T) { inBubble(t, testOmittedDeviceIsNotSearchedFor) }
+
+func testOmittedDeviceIsNotSearchedFor(t *testing.T) {
 	f := newRenameFixture(t)
 	f.cfg.Devices = f.cfg.Devices[:1]
 	f.expectUntouched("b", map[int]string{0: "a", 2: "c"}, nil)
 }
 
-func TestForeignDiskFailsOnlyItsDevice(t *testing.T) {
+func TestForeignDiskFailsOnlyItsDevice(t *testing.T) { inBubble(t, testForeignDiskFailsOnlyItsDevice) }
+
+func testForeignDiskFailsOnlyItsDevice(t *testing.T) {
 	f := newRenameFixture(t)
 	away := filepath.Join(t.TempDir(), "away")
 	check(t, os.Rename(f.path("a"), away))
@@ -154,6 +164,10 @@ func TestForeignDiskFailsOnlyItsDevice(t *testing.T) {
 }
 
 func TestSearchDoesNotChooseBetweenCopies(t *testing.T) {
+	inBubble(t, testSearchDoesNotChooseBetweenCopies)
+}
+
+func testSearchDoesNotChooseBetweenCopies(t *testing.T) {
 	f := newRenameFixture(t)
 	f.rename("a>x")
 	image, err := os.ReadFile(f.path("x"))
@@ -167,26 +181,32 @@ func TestSearchDoesNotChooseBetweenCopies(t *testing.T) {
 	f.expect(map[int]string{0: "x", 1: "b", 2: "c"}, nil)
 }
 
-func TestRemovedDeviceIsNoLongerFailed(t *testing.T) {
+func TestRemovedDeviceIsNoLongerFailed(t *testing.T) { inBubble(t, testRemovedDeviceIsNoLongerFailed) }
+
+func testRemovedDeviceIsNoLongerFailed(t *testing.T) {
 	f := newRenameFixture(t)
 	check(t, os.Remove(f.path("b")))
 	n := startBound(t, f.cfg, 2)
 	waitStatus(t, n.Addr(), devicesUp(2))
 	check(t, askLeader(t, n.Addr(), &wirepb.Admin{Verb: uint32(wire.VerbDeviceRemove), Device: uint32(cfs.MakeDeviceID(1, 1)), Force: true}))
-	waitFor(t, "the failure is cleared", func() bool { return len(inspect(t, n).FailedDevices) == 0 })
+	testkit.Eventually(t, "the failure is cleared", func() bool { return len(inspect(t, n).FailedDevices) == 0 })
 	check(t, n.Close())
 	f.expect(map[int]string{0: "a", 2: "c"}, nil)
 }
 
 // A crash can leave an entry in node.json for a device that was never formatted or registered.
 func TestUnregisteredDeviceIsNoLongerFailed(t *testing.T) {
+	inBubble(t, testUnregisteredDeviceIsNoLongerFailed)
+}
+
+func testUnregisteredDeviceIsNoLongerFailed(t *testing.T) {
 	f := newRenameFixture(t)
 	dir, err := openDataDir(&f.cfg)
 	check(t, err)
 	dir.state.set(deviceEntry{Slot: 3, UUID: newUUID().String(), Path: f.blank("d"), Added: true})
 	check(t, errors.Join(dir.save(), dir.close()))
 	n := startBound(t, f.cfg, 3)
-	waitFor(t, "the failure is cleared", func() bool { return len(inspect(t, n).FailedDevices) == 0 })
+	testkit.Eventually(t, "the failure is cleared", func() bool { return len(inspect(t, n).FailedDevices) == 0 })
 	check(t, n.Close())
 	f.expect(map[int]string{0: "a", 1: "b", 2: "c"}, nil)
 }

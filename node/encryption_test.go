@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/masterkey"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -98,7 +99,7 @@ func randomKey(t testing.TB) *masterkey.Key {
 }
 
 func dialAdmin(t *testing.T, addrs []string) *admin.Client {
-	a, err := admin.New(admin.Config{Servers: addrs, Timeout: testPatience, PollInterval: 20 * time.Millisecond})
+	a, err := admin.New(admin.Config{Network: testNetwork, Servers: addrs, Timeout: testPatience, PollInterval: 20 * time.Millisecond})
 	check(t, err)
 	t.Cleanup(func() { a.Close() })
 	return a
@@ -111,7 +112,7 @@ func restartWith(t *testing.T, a *admin.Client, n *Node, keys *masterkey.Ring) *
 	cfg := n.cfg
 	cfg.MasterKeys = keys
 	n = start(t, cfg)
-	waitFor(t, "the server reports its key", func() bool {
+	testkit.Eventually(t, "the server reports its key", func() bool {
 		s, err := a.KeyStatus(t.Context())
 		return err == nil && slices.Contains(s.Servers, admin.ServerKeys{
 			Node: cfg.NodeID, MasterKey: keys.Current().Fingerprint().String(), Metadata: "encrypted",
@@ -120,7 +121,9 @@ func restartWith(t *testing.T, a *admin.Client, n *Node, keys *masterkey.Ring) *
 	return n
 }
 
-func TestNewClusterStoresNoPlainText(t *testing.T) {
+func TestNewClusterStoresNoPlainText(t *testing.T) { inBubble(t, testNewClusterStoresNoPlainText) }
+
+func testNewClusterStoresNoPlainText(t *testing.T) {
 	dir, keys, m := t.TempDir(), masterkey.NewRing(randomKey(t)), markers()
 	addrs, nodes := startNodes(t, dir, 3, func(cfg *Config) { cfg.MasterKeys, cfg.SegmentBytes = keys, fullShardSegmentBytes })
 	c := dial(t, addrs)
@@ -141,7 +144,7 @@ func TestNewClusterStoresNoPlainText(t *testing.T) {
 
 	old := wire.DialConfig{Hello: wire.Identity{Levels: cfs.LevelRange{Min: 1, Max: cfs.LevelVolumes - 1}}}
 	for _, n := range nodes {
-		waitFor(t, "the node knows of the key", func() bool { return n.raft.Map().Encryption.Key != 0 })
+		testkit.Eventually(t, "the node knows of the key", func() bool { return n.raft.Map().Encryption.Key != 0 })
 		for _, addr := range []string{n.addr, "unix:" + n.dir.file(socketFile)} {
 			for _, op := range []wire.Op{wire.OpCommand, wire.OpQuery, wire.OpHeartbeat, wire.OpGetShard, wire.OpPutShard} {
 				wantError(t, peer{t, addr, old}.call(op, &wirepb.Empty{}, nil), cfs.Denied, "the cluster is encrypted")
@@ -168,6 +171,10 @@ func TestNewClusterStoresNoPlainText(t *testing.T) {
 }
 
 func TestEncryptExistingClusterAndRotate(t *testing.T) {
+	inBubble(t, testEncryptExistingClusterAndRotate)
+}
+
+func testEncryptExistingClusterAndRotate(t *testing.T) {
 	ctx, dir, before := t.Context(), t.TempDir(), markers()
 	addrs, nodes := startNodes(t, dir, 3, func(cfg *Config) {
 		cfg.SegmentBytes = fullShardSegmentBytes
@@ -210,7 +217,7 @@ func TestEncryptExistingClusterAndRotate(t *testing.T) {
 		t.Fatalf("after a rotation with a backup: %+v", s)
 	}
 	check(t, a.RemoveBackup(ctx, backup.ID))
-	waitFor(t, "key 1 is deleted", func() bool {
+	testkit.Eventually(t, "key 1 is deleted", func() bool {
 		s, err = a.KeyStatus(ctx)
 		return err == nil && len(s.Keys) == 2 && s.Keys[1].ID == 2
 	})
@@ -219,7 +226,7 @@ func TestEncryptExistingClusterAndRotate(t *testing.T) {
 		nodes[i] = restartWith(t, a, nodes[i], masterkey.NewRing(second, first))
 	}
 	for _, n := range nodes {
-		waitFor(t, "the new master key wraps the data key", func() bool { return n.requiredKey() == second.Fingerprint() })
+		testkit.Eventually(t, "the new master key wraps the data key", func() bool { return n.requiredKey() == second.Fingerprint() })
 	}
 	for i := range nodes {
 		nodes[i] = restartWith(t, a, nodes[i], masterkey.NewRing(second))
@@ -231,7 +238,9 @@ func TestEncryptExistingClusterAndRotate(t *testing.T) {
 	}
 }
 
-func TestSeedNeedsTheMasterKey(t *testing.T) {
+func TestSeedNeedsTheMasterKey(t *testing.T) { inBubble(t, testSeedNeedsTheMasterKey) }
+
+func testSeedNeedsTheMasterKey(t *testing.T) {
 	for want, own := range map[string]*masterkey.Ring{"no master key was given": nil, "wrong master key": masterkey.NewRing(randomKey(t))} {
 		dir, keys, addrs, m := t.TempDir(), masterkey.NewRing(randomKey(t)), freeAddrs(t, 3), markers()
 		config := func(id cfs.NodeID, keys *masterkey.Ring) Config {
@@ -252,6 +261,10 @@ func TestSeedNeedsTheMasterKey(t *testing.T) {
 }
 
 func TestMasterKeyWrapsCAKeyWhileForming(t *testing.T) {
+	inBubble(t, testMasterKeyWrapsCAKeyWhileForming)
+}
+
+func testMasterKeyWrapsCAKeyWhileForming(t *testing.T) {
 	cfg := aloneConfig(t, t.TempDir())
 	cfg.Seeds = append([]string{cfg.Listen}, freeAddrs(t, 2)...)
 	cfg.TLS, cfg.MasterKeys = true, masterkey.NewRing(randomKey(t))

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/masterkey"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 const (
@@ -49,7 +50,7 @@ func benchCluster(b *testing.B, tls bool, keys *masterkey.Ring) []*Node {
 			makeDevice(b, path, 4*benchFileBytes)
 		}
 	})
-	waitFor(b, "the cluster writes 4+2", func() bool {
+	testkit.Eventually(b, "the cluster writes 4+2", func() bool {
 		m := nodes[0].raft.Map()
 		wide := func(g cfs.PG) bool { return g.Writable && g.Geometry == cfs.Geo4p2 }
 		return len(m.Nodes) == len(addrs) && (m.CA != "" || m.TLSOff) && slices.ContainsFunc(m.Groups, wide)
@@ -91,6 +92,6 @@ func sequentialRates(b *testing.B, nodes []*Node) (write, read float64) {
 		return benchFileBytes >> 20 / took.Seconds()
 	}
 	write, read = pass(os.O_WRONLY), pass(os.O_RDONLY)
-	waitFor(b, "the file's shards are deleted", func() bool { return records(nodes) == 0 })
+	testkit.Eventually(b, "the file's shards are deleted", func() bool { return records(nodes) == 0 })
 	return write, read
 }

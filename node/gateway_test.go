@@ -3,19 +3,23 @@ package node
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-func TestGatewayKeysAndAnnouncements(t *testing.T) {
+func TestGatewayKeysAndAnnouncements(t *testing.T) { inBubble(t, testGatewayKeysAndAnnouncements) }
+
+func testGatewayKeysAndAnnouncements(t *testing.T) {
 	c, ctx := startTLSCluster(t, 1), t.Context()
 	connect := func(role cfs.Role) *client.Client {
-		cl, err := client.New(ctx, client.Config{Servers: c.addrs, Name: role.String(), TLS: client.Secured(c.enrol(role), time.Now)})
+		cl, err := client.New(ctx, client.Config{Network: testNetwork, Boot: testBoot, Servers: c.addrs, Name: role.String(), TLS: client.Secured(c.enrol(role), time.Now)})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -54,15 +58,13 @@ func TestGatewayKeysAndAnnouncements(t *testing.T) {
 		t.Fatal(err)
 	}
 	announced.Session, announced.Name = gateway.Session(), "gateway"
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Millisecond) {
-		list, err := admin.Gateways(ctx)
-		if len(list) == 1 && list[0] == announced {
-			break
-		}
-		if err != nil || time.Now().After(deadline) {
-			t.Fatalf("the gateways are %+v, error %v", list, err)
-		}
-	}
+	var list []cfs.Gateway
+	testkit.Eventually(t, "the gateway is listed", func() bool {
+		var err error
+		list, err = admin.Gateways(ctx)
+		check(t, err)
+		return len(list) == 1 && list[0] == announced
+	}, func() string { return fmt.Sprintf("%+v", list) })
 	if err := gateway.Close(ctx); err != nil {
 		t.Fatal(err)
 	}

@@ -9,18 +9,21 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // A cluster that was off for longer than its certificates live comes back by itself.
-func TestExpiredServerSignsForItself(t *testing.T) {
+func TestExpiredServerSignsForItself(t *testing.T) { inBubble(t, testExpiredServerSignsForItself) }
+
+func testExpiredServerSignsForItself(t *testing.T) {
 	cfg := aloneConfig(t, t.TempDir())
 	cfg.Listen, cfg.TLS = freeAddrs(t, 1)[0], true
 	n := start(t, cfg)
-	waitFor(t, "the authority is recorded", func() bool { return n.raft.Map().CA != "" })
-	waitFor(t, "the directory knows the mode", func() bool { return readState(t, cfg).TLS == tlsOn })
+	testkit.Eventually(t, "the authority is recorded", func() bool { return n.raft.Map().CA != "" })
+	testkit.Eventually(t, "the directory knows the mode", func() bool { return readState(t, cfg).TLS == tlsOn })
 	before := n.trust.store.Identity()
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
@@ -34,7 +37,9 @@ func TestExpiredServerSignsForItself(t *testing.T) {
 }
 
 // A node 1 that has lost everything makes no second authority.
-func TestNoSecondAuthority(t *testing.T) {
+func TestNoSecondAuthority(t *testing.T) { inBubble(t, testNoSecondAuthority) }
+
+func testNoSecondAuthority(t *testing.T) {
 	addrs := freeAddrs(t, 2)
 	ca, err := pki.NewAuthority("one", time.Now())
 	if err != nil {
@@ -47,7 +52,9 @@ func TestNoSecondAuthority(t *testing.T) {
 }
 
 // Whoever answers at node 1's address without knowing the bootstrap token learns nothing of it, and is not trusted.
-func TestImpostorOfNode1(t *testing.T) {
+func TestImpostorOfNode1(t *testing.T) { inBubble(t, testImpostorOfNode1) }
+
+func testImpostorOfNode1(t *testing.T) {
 	addr := freeAddrs(t, 1)[0]
 	ca, err := pki.NewAuthority("one", time.Now())
 	if err != nil {
@@ -72,7 +79,7 @@ func TestImpostorOfNode1(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), testPatience)
 		defer cancel()
-		return store, client.Enrol(ctx, client.Enrolment{Store: store, Servers: []string{addr}, TrustFirst: true, Secret: secret, NodeID: 2})
+		return store, client.Enrol(ctx, client.Enrolment{Network: testNetwork, Store: store, Servers: []string{addr}, TrustFirst: true, Secret: secret, NodeID: 2})
 	}
 	if store, err := enrol(); cfs.KindOf(err) != cfs.Denied || store.Identity() != nil {
 		t.Errorf("with an impostor: %v, %+v", err, store.Identity())
@@ -105,7 +112,7 @@ func serveAs(t *testing.T, addr string, ca *cfs.CA, id cfs.NodeID, answer enrolH
 	if err := s.signOwn(ca); err != nil {
 		t.Fatal(err)
 	}
-	ln, err := wire.Listen(addr)
+	ln, err := wire.ListenOn(testNetwork, addr)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/ports/porttest"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -21,6 +21,7 @@ func defaultConfig(t *testing.T, listen string) Config {
 	return Config{
 		Listen: listen, DataDir: filepath.Join(t.TempDir(), "data"), UseDefaults: true, MetricsHTTP: metricsHTTPOff,
 		DeviceFileBytes: minDeviceFileBytes, SegmentBytes: testSegmentBytes, RaftSegmentBytes: testSegmentBytes,
+		Network: testNetwork, Boot: testBoot,
 	}
 }
 
@@ -40,7 +41,10 @@ func wantRefusal(t *testing.T, cfg Config, want string) {
 }
 
 func TestJoinWithSecretAndThenWithTokens(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testJoinWithSecretAndThenWithTokens)
+}
+
+func testJoinWithSecretAndThenWithTokens(t *testing.T) {
 	seeds := freeAddrs(t, 3)
 	joiner := func(listen, seed, token string) Config {
 		cfg := defaultConfig(t, listen)
@@ -60,7 +64,7 @@ func TestJoinWithSecretAndThenWithTokens(t *testing.T) {
 	socket := "unix:" + filepath.Join(first.DataDir, socketFile)
 
 	wantRefusal(t, joiner(seeds[1], seeds[0], "wrong"), "secret differs")
-	wantRefusal(t, joiner(porttest.Addr(t), seeds[0], "secret"), "once all seed nodes have started")
+	wantRefusal(t, joiner(freeAddr(t), seeds[0], "secret"), "once all seed nodes have started")
 	otherSite := joiner(seeds[1], seeds[0], "secret")
 	otherSite.SiteName = "site-b"
 	wantRefusal(t, otherSite, `the cluster is site "site-a", but --site-id is "site-b"`)
@@ -75,10 +79,10 @@ func TestJoinWithSecretAndThenWithTokens(t *testing.T) {
 	token := func() string {
 		var reply wirepb.AdminReply
 		req := &wirepb.Admin{Verb: uint32(wire.VerbTokenCreate), Role: uint32(cfs.RoleStorage)}
-		waitFor(t, "a token", func() bool { return call(t, socket, wire.OpAdmin, req, &reply) == nil })
+		testkit.Eventually(t, "a token", func() bool { return call(t, socket, wire.OpAdmin, req, &reply) == nil })
 		return reply.Token
 	}
-	late := []Config{joiner(porttest.Addr(t), seeds[0], token()), joiner(porttest.Addr(t), seeds[1], token())}
+	late := []Config{joiner(freeAddr(t), seeds[0], token()), joiner(freeAddr(t), seeds[1], token())}
 	waitStatus(t, socket, func(r *wirepb.StatusReply) bool { return len(r.GetMap().GetCa()) > 0 })
 
 	if err := n.Close(); err != nil {
@@ -108,11 +112,14 @@ func TestJoinWithSecretAndThenWithTokens(t *testing.T) {
 	}
 	waitStatus(t, socket, devicesUp(5))
 	waitVoters(t, socket, 1, 2, 3)
-	wantRefusal(t, joiner(porttest.Addr(t), seeds[0], late[0].Token), "not an unused storage token")
+	wantRefusal(t, joiner(freeAddr(t), seeds[0], late[0].Token), "not an unused storage token")
 }
 
 func TestJoinWithoutTLSSkipsTheIDsOfSeeds(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testJoinWithoutTLSSkipsTheIDsOfSeeds)
+}
+
+func testJoinWithoutTLSSkipsTheIDsOfSeeds(t *testing.T) {
 	seeds := freeAddrs(t, 3)
 	for _, addr := range seeds[:2] {
 		cfg := defaultConfig(t, addr)
@@ -120,7 +127,7 @@ func TestJoinWithoutTLSSkipsTheIDsOfSeeds(t *testing.T) {
 		start(t, cfg)
 	}
 	waitStatus(t, seeds[0], devicesUp(2))
-	cfg := defaultConfig(t, porttest.Addr(t))
+	cfg := defaultConfig(t, freeAddr(t))
 	cfg.Join = seeds[:1]
 	if id := start(t, cfg).cfg.NodeID; id != 4 {
 		t.Errorf("joined as node %d, want 4", id)
@@ -142,9 +149,10 @@ func TestNodeNames(t *testing.T) {
 	}
 }
 
-func TestDeviceFileIsCreatedOnlyOnce(t *testing.T) {
-	t.Parallel()
-	cfg := defaultConfig(t, porttest.Addr(t))
+func TestDeviceFileIsCreatedOnlyOnce(t *testing.T) { inBubble(t, testDeviceFileIsCreatedOnlyOnce) }
+
+func testDeviceFileIsCreatedOnlyOnce(t *testing.T) {
+	cfg := defaultConfig(t, freeAddr(t))
 	cfg.ClusterID, cfg.NodeName = "one", "alpha"
 	huge := cfg
 	huge.DeviceFileBytes = 1 << 60
@@ -154,7 +162,7 @@ func TestDeviceFileIsCreatedOnlyOnce(t *testing.T) {
 		t.Helper()
 		n := start(t, cfg)
 		waitStatus(t, n.Addr(), devicesUp(up))
-		waitFor(t, "the devices", func() bool { return len(n.inspect().Devices) == up })
+		testkit.Eventually(t, "the devices", func() bool { return len(n.inspect().Devices) == up })
 		reply := n.inspect()
 		if err := errors.Join(n.Ping(t.Context()), n.Close()); err != nil {
 			t.Fatal(err)
@@ -179,7 +187,7 @@ func TestDeviceFileIsCreatedOnlyOnce(t *testing.T) {
 	if err := os.Remove(cfg.deviceFile()); err != nil {
 		t.Fatal(err)
 	}
-	cfg.Devices, cfg.MetricsHTTP = nil, porttest.Addr(t)
+	cfg.Devices, cfg.MetricsHTTP = nil, freeAddr(t)
 	n := start(t, cfg)
 	if _, err := os.Stat(cfg.deviceFile()); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("a restart created the device file again: %v", err)
@@ -196,8 +204,11 @@ func TestDeviceFileIsCreatedOnlyOnce(t *testing.T) {
 }
 
 func TestDeviceFileSurvivesTheLossOfTheState(t *testing.T) {
-	t.Parallel()
-	cfg := defaultConfig(t, porttest.Addr(t))
+	inBubble(t, testDeviceFileSurvivesTheLossOfTheState)
+}
+
+func testDeviceFileSurvivesTheLossOfTheState(t *testing.T) {
+	cfg := defaultConfig(t, freeAddr(t))
 	cfg.ClusterID = "one"
 	n := start(t, cfg)
 	err := errors.Join(n.Close(), os.RemoveAll(n.raftDir()), os.Remove(n.dir.file(stateFile)))
@@ -208,7 +219,10 @@ func TestDeviceFileSurvivesTheLossOfTheState(t *testing.T) {
 }
 
 func TestOnlyNewServersOpenTheDefaultHTTPPort(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testOnlyNewServersOpenTheDefaultHTTPPort)
+}
+
+func testOnlyNewServersOpenTheDefaultHTTPPort(t *testing.T) {
 	for _, upgraded := range []bool{false, true} {
 		cfg := aloneConfig(t, t.TempDir())
 		cfg.Metrics, cfg.UseDefaults = "", !upgraded
@@ -217,7 +231,6 @@ func TestOnlyNewServersOpenTheDefaultHTTPPort(t *testing.T) {
 		}
 		cfg.UseDefaults = true
 		n := start(t, cfg)
-		// Another process may have the port, which is not an error.
 		if tried := n.httpLn != nil || n.httpErr != nil; tried == upgraded {
 			t.Errorf("upgraded: %v, opened the port: %v", upgraded, tried)
 		}

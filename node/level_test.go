@@ -9,16 +9,19 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/version"
 )
 
-func TestNodesRecordTheFeatureLevel(t *testing.T) {
+func TestNodesRecordTheFeatureLevel(t *testing.T) { inBubble(t, testNodesRecordTheFeatureLevel) }
+
+func testNodesRecordTheFeatureLevel(t *testing.T) {
 	dir := t.TempDir()
 	addrs, nodes := startNodes(t, dir, 1, func(c *Config) { c.Metrics = "127.0.0.1:0" })
 	waitStatus(t, addrs[0], devicesUp(len(nodes[0].cfg.Devices)))
 	nodes = append(nodes, start(t, joinConfig(t, dir, 2, addrs))) // This node has no replica.
 	for _, n := range nodes {
-		waitFor(t, "the map has the level", func() bool { return n.raft.Map().Level == cfs.MaxLevel })
+		testkit.Eventually(t, "the map has the level", func() bool { return n.raft.Map().Level == cfs.MaxLevel })
 		if s := readState(t, n.cfg); s.Version != leveledStateVersion || s.Level != cfs.MaxLevel {
 			t.Errorf("node %d: node.json has version %d and level %d", n.cfg.NodeID, s.Version, s.Level)
 		}

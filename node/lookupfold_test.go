@@ -42,10 +42,12 @@ func (t foldTest) want(dir cfs.Ino, name string, want ...string) {
 	}
 }
 
-func TestLookupFold(tt *testing.T) {
+func TestLookupFold(t *testing.T) { inBubble(t, testLookupFold) }
+
+func testLookupFold(tt *testing.T) {
 	addrs, _ := startNodes(tt, tt.TempDir(), 1, func(*Config) {})
 	t, ctx := foldTest{tt, connect(tt, addrs), connect(tt, addrs)}, tt.Context()
-	root, err := admin.New(admin.Config{Servers: addrs})
+	root, err := admin.New(admin.Config{Network: testNetwork, Servers: addrs})
 	t.must(err)
 	defer root.Close()
 
@@ -94,10 +96,12 @@ func TestLookupFold(tt *testing.T) {
 	}
 }
 
-func TestClientSnapshotsFollowChanges(tt *testing.T) {
+func TestClientSnapshotsFollowChanges(t *testing.T) { inBubble(t, testClientSnapshotsFollowChanges) }
+
+func testClientSnapshotsFollowChanges(tt *testing.T) {
 	addrs, _ := startNodes(tt, tt.TempDir(), 1, func(*Config) {})
 	t, ctx := foldTest{T: tt, a: connect(tt, addrs)}, tt.Context()
-	root, err := admin.New(admin.Config{Servers: addrs})
+	root, err := admin.New(admin.Config{Network: testNetwork, Servers: addrs})
 	t.must(err)
 	defer root.Close()
 	dir := t.create(t.a, cfs.RootIno, "dir", cfs.ModeDir)

@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -17,7 +18,7 @@ import (
 func askLeader(t *testing.T, addr string, req *wirepb.Admin) error {
 	t.Helper()
 	var err error
-	waitFor(t, "a leader answers", func() bool {
+	testkit.Eventually(t, "a leader answers", func() bool {
 		led := waitStatus(t, addr, func(r *wirepb.StatusReply) bool { return r.LeaderAddr != "" })
 		err = call(t, led.LeaderAddr, wire.OpAdmin, req, &wirepb.AdminReply{})
 		switch cfs.KindOf(err) {
@@ -63,7 +64,9 @@ func joinConfig(t *testing.T, dir string, id cfs.NodeID, seeds []string) Config 
 
 // A server joins with devices alone, takes the place of a voter, and gives it up; it
 // resumes from its directory. One whose directory was lost does not vote.
-func TestServersComeAndGo(t *testing.T) {
+func TestServersComeAndGo(t *testing.T) { inBubble(t, testServersComeAndGo) }
+
+func testServersComeAndGo(t *testing.T) {
 	dir := t.TempDir()
 	addrs, nodes := startNodes(t, dir, 3, func(*Config) {})
 	for _, addr := range addrs {
@@ -97,7 +100,7 @@ func TestServersComeAndGo(t *testing.T) {
 	if err := four.Close(); err != nil {
 		t.Fatal(err)
 	}
-	again := Config{DataDir: cfg.DataDir, SegmentBytes: cfg.SegmentBytes, RaftSegmentBytes: cfg.RaftSegmentBytes}
+	again := Config{Network: testNetwork, Boot: testBoot, DataDir: cfg.DataDir, SegmentBytes: cfg.SegmentBytes, RaftSegmentBytes: cfg.RaftSegmentBytes}
 	four = start(t, again)
 	if four.Addr() != cfg.Listen {
 		t.Errorf("it came back at %s, and was at %s", four.Addr(), cfg.Listen)
@@ -110,7 +113,7 @@ func TestServersComeAndGo(t *testing.T) {
 	for _, addr := range append(addrs, four.Addr()) {
 		waitVoters(t, addr, 1, 2, 4)
 	}
-	waitFor(t, "the old voter has no replica", func() bool { return nodes[2].raft.raft.Load() == nil })
+	testkit.Eventually(t, "the old voter has no replica", func() bool { return nodes[2].raft.raft.Load() == nil })
 	if _, err := os.Stat(filepath.Join(nodes[2].dir.path, raftDir)); !os.IsNotExist(err) {
 		t.Errorf("its data are still there: %v", err)
 	}
@@ -133,7 +136,7 @@ func TestServersComeAndGo(t *testing.T) {
 	}
 	back := start(t, two) // it only stores, until it is added again
 	waitStatus(t, addrs[0], devicesUp(8))
-	waitFor(t, "it has no replica", func() bool { return back.raft.raft.Load() == nil })
+	testkit.Eventually(t, "it has no replica", func() bool { return back.raft.raft.Load() == nil })
 	if err := askLeader(t, addrs[0], &wirepb.Admin{Verb: uint32(wire.VerbVoterAdd), Node: 2}); err != nil {
 		t.Fatal(err)
 	}
@@ -144,7 +147,7 @@ func TestServersComeAndGo(t *testing.T) {
 	closeClient(t, c)
 
 	// Node 4 joined, and is a voter: without its replica it does not go on silently.
-	waitFor(t, "it is recorded", func() bool { return recorded(four) })
+	testkit.Eventually(t, "it is recorded", func() bool { return recorded(four) })
 	if err := four.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -163,11 +166,13 @@ func recorded(n *Node) bool {
 
 // A cluster that one server founded, and that has grown, is not founded again by it: neither when its replica
 // is lost, nor with a copy of it from when it was the only voter.
-func TestFounderDoesNotFoundAgain(t *testing.T) {
+func TestFounderDoesNotFoundAgain(t *testing.T) { inBubble(t, testFounderDoesNotFoundAgain) }
+
+func testFounderDoesNotFoundAgain(t *testing.T) {
 	dir := t.TempDir()
 	addrs, nodes := startNodes(t, dir, 1, func(*Config) {})
 	waitStatus(t, addrs[0], devicesUp(2))
-	waitFor(t, "it is recorded", func() bool { return recorded(nodes[0]) })
+	testkit.Eventually(t, "it is recorded", func() bool { return recorded(nodes[0]) })
 	one := nodes[0].cfg
 	if err := nodes[0].Close(); err != nil {
 		t.Fatal(err)
@@ -195,7 +200,7 @@ func TestFounderDoesNotFoundAgain(t *testing.T) {
 		want := []cfs.NodeID{1, 2, 3}[:id]
 		waitVoters(t, addrs[0], want...)
 	}
-	waitFor(t, "it knows the others", func() bool { return len(first.dir.servers()) == 2 })
+	testkit.Eventually(t, "it knows the others", func() bool { return len(first.dir.servers()) == 2 })
 	if err := first.Close(); err != nil {
 		t.Fatal(err)
 	}
@@ -215,14 +220,16 @@ func TestFounderDoesNotFoundAgain(t *testing.T) {
 }
 
 // What a server was told by flags is remembered: a founder is not one of a cluster of its own without them.
-func TestSeedsAreRemembered(t *testing.T) {
+func TestSeedsAreRemembered(t *testing.T) { inBubble(t, testSeedsAreRemembered) }
+
+func testSeedsAreRemembered(t *testing.T) {
 	addrs, nodes := startNodes(t, t.TempDir(), 3, func(*Config) {})
 	waitStatus(t, addrs[0], devicesUp(6))
 	three := nodes[2].cfg
 	if err := nodes[2].Close(); err != nil {
 		t.Fatal(err)
 	}
-	again := start(t, Config{DataDir: three.DataDir, SegmentBytes: three.SegmentBytes, RaftSegmentBytes: three.RaftSegmentBytes})
+	again := start(t, Config{Network: testNetwork, Boot: testBoot, DataDir: three.DataDir, SegmentBytes: three.SegmentBytes, RaftSegmentBytes: three.RaftSegmentBytes})
 	if got := again.cfg.Seeds; len(got) != 3 || again.Addr() != addrs[2] {
 		t.Errorf("it came back as one of %v, at %s", got, again.Addr())
 	}
@@ -241,7 +248,9 @@ func TestMapsDoNotGoBack(t *testing.T) {
 }
 
 // What is remembered of the voters does not wait for device work.
-func TestRememberingWaitsForNoDevice(t *testing.T) {
+func TestRememberingWaitsForNoDevice(t *testing.T) { inBubble(t, testRememberingWaitsForNoDevice) }
+
+func testRememberingWaitsForNoDevice(t *testing.T) {
 	n := start(t, aloneConfig(t, t.TempDir()))
 	n.adminMu.Lock()
 	defer n.adminMu.Unlock()

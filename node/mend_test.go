@@ -8,13 +8,16 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // Four nodes: a device is added and another drained, and closed when it is empty; then a node dies for good, and
 // what it had is made anew on the others. The file reads back all the time, and no shard is left over.
-func TestDrainAndRebuild(t *testing.T) {
+func TestDrainAndRebuild(t *testing.T) { inBubble(t, testDrainAndRebuild) }
+
+func testDrainAndRebuild(t *testing.T) {
 	dir := t.TempDir()
 	addrs, nodes := startNodes(t, dir, 4, func(cfg *Config) { cfg.OutAfter = 2 * time.Second })
 	for _, addr := range addrs {
@@ -45,7 +48,7 @@ func TestDrainAndRebuild(t *testing.T) {
 	if err := call(t, lead, wire.OpAdmin, &wirepb.Admin{Verb: uint32(wire.VerbDeviceRemove), Device: uint32(drained)}, &wirepb.AdminReply{}); err != nil {
 		t.Fatal(err)
 	}
-	waitFor(t, "the drained device is closed", func() bool { return nodes[0].devices.find(drained) == nil })
+	testkit.Eventually(t, "the drained device is closed", func() bool { return nodes[0].devices.find(drained) == nil })
 	checkFiles()
 	if stats, _ := nodes[0].store.Stats(cfs.DeviceID(added.Device)); stats.Records == 0 {
 		t.Error("nothing is on the device that was added")
@@ -54,7 +57,7 @@ func TestDrainAndRebuild(t *testing.T) {
 		t.Fatal(err)
 	}
 	checkFiles()
-	waitFor(t, "what the node had is made anew", func() bool {
+	testkit.Eventually(t, "what the node had is made anew", func() bool {
 		m := nodes[0].raft.Map()
 		if len(m.Jobs) < 3 { // of the drained device, and of two that are lost
 			return false

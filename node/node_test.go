@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -18,7 +19,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -47,9 +47,9 @@ func makeDevice(t testing.TB, path string, size int64) string {
 func aloneConfig(t testing.TB, dir string) Config {
 	t.Helper()
 	return Config{
-		ClusterID: "one", NodeID: 1, Listen: porttest.Addr(t), DataDir: filepath.Join(dir, "data"), Metrics: "127.0.0.1:0",
+		ClusterID: "one", NodeID: 1, Listen: freeAddr(t), DataDir: filepath.Join(dir, "data"), Metrics: "127.0.0.1:0",
 		Devices:      []string{makeDevice(t, filepath.Join(dir, "dev-a"), testDeviceBytes), makeDevice(t, filepath.Join(dir, "dev-b"), testDeviceBytes)},
-		SegmentBytes: testSegmentBytes, RaftSegmentBytes: testSegmentBytes,
+		SegmentBytes: testSegmentBytes, RaftSegmentBytes: testSegmentBytes, Network: testNetwork, Boot: testBoot,
 	}
 }
 
@@ -71,7 +71,7 @@ func call(t testing.TB, addr string, op wire.Op, req, resp proto.Message) error 
 	t.Helper()
 	ctx, cancel := context.WithTimeout(t.Context(), testPatience)
 	defer cancel()
-	conn, err := wire.Dial(ctx, addr, wire.DialConfig{Hello: wire.Identity{ClusterID: "one", Name: "test"}})
+	conn, err := wire.Dial(ctx, addr, wire.DialConfig{Network: testNetwork, Hello: wire.Identity{ClusterID: "one", Name: "test"}})
 	if err != nil {
 		return err
 	}
@@ -83,18 +83,14 @@ func call(t testing.TB, addr string, op wire.Op, req, resp proto.Message) error 
 // waitStatus asks until ok says that the answer is as it should be.
 func waitStatus(t testing.TB, addr string, ok func(*wirepb.StatusReply) bool) *wirepb.StatusReply {
 	t.Helper()
-	deadline := time.Now().Add(testPatience)
-	for {
-		reply := &wirepb.StatusReply{}
-		err := call(t, addr, wire.OpStatus, &wirepb.Empty{}, reply)
-		if err == nil && ok(reply) {
-			return reply
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("the status never became right: %v, %v", reply, err)
-		}
-		time.Sleep(20 * time.Millisecond)
-	}
+	var reply *wirepb.StatusReply
+	var err error
+	testkit.Eventually(t, "the expected status", func() bool {
+		reply = &wirepb.StatusReply{}
+		err = call(t, addr, wire.OpStatus, &wirepb.Empty{}, reply)
+		return err == nil && ok(reply)
+	}, func() string { return fmt.Sprint(reply, err) })
+	return reply
 }
 
 func devicesUp(n int) func(*wirepb.StatusReply) bool {
@@ -124,7 +120,11 @@ func readState(t *testing.T, cfg Config) state {
 
 func httpGet(t *testing.T, url string) (int, string) {
 	t.Helper()
-	resp, err := http.Get(url)
+	transport := &http.Transport{DisableKeepAlives: true}
+	if testNetwork != nil {
+		transport.DialContext = func(ctx context.Context, _, addr string) (net.Conn, error) { return testNetwork.Dial(ctx, addr) }
+	}
+	resp, err := (&http.Client{Transport: transport}).Get(url)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -136,6 +136,7 @@ func httpGet(t *testing.T, url string) (int, string) {
 	return resp.StatusCode, string(body)
 }
 
+// This test uses real sockets and io_uring.
 func TestServesAndRestarts(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
@@ -348,7 +349,10 @@ func mkdir(t testing.TB, dir, name string) string {
 }
 
 func TestForceTakesAnotherClustersDevice(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testForceTakesAnotherClustersDevice)
+}
+
+func testForceTakesAnotherClustersDevice(t *testing.T) {
 	dir := t.TempDir()
 	foreign := aloneConfig(t, mkdir(t, dir, "foreign"))
 	foreign.ClusterID = "elsewhere"
@@ -367,7 +371,10 @@ func TestForceTakesAnotherClustersDevice(t *testing.T) {
 }
 
 func TestForceTakesWhatIsDamagedOrForeign(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testForceTakesWhatIsDamagedOrForeign)
+}
+
+func testForceTakesWhatIsDamagedOrForeign(t *testing.T) {
 	dir := t.TempDir()
 	cfg := aloneConfig(t, dir)
 	if err := start(t, cfg).Close(); err != nil {
@@ -393,8 +400,9 @@ func TestForceTakesWhatIsDamagedOrForeign(t *testing.T) {
 	waitStatus(t, start(t, forced).Addr(), devicesUp(2))
 }
 
-func TestGoesOnWithoutADeviceThatItHad(t *testing.T) {
-	t.Parallel()
+func TestGoesOnWithoutADeviceThatItHad(t *testing.T) { inBubble(t, testGoesOnWithoutADeviceThatItHad) }
+
+func testGoesOnWithoutADeviceThatItHad(t *testing.T) {
 	dir := t.TempDir()
 	cfg := aloneConfig(t, dir)
 	n := start(t, cfg)

@@ -70,6 +70,10 @@ func TestRecoveryCountNeedsClusterIdentity(t *testing.T) {
 }
 
 func TestVoterIsFencedOnlyByItsOwnCluster(t *testing.T) {
+	inBubble(t, testVoterIsFencedOnlyByItsOwnCluster)
+}
+
+func testVoterIsFencedOnlyByItsOwnCluster(t *testing.T) {
 	cfg := aloneConfig(t, t.TempDir())
 	n := start(t, cfg)
 	var identity cfs.UUID

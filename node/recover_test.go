@@ -25,7 +25,7 @@ func (f *fakeLeader) Serve(context.Context, *wire.Request) (wire.Response, error
 }
 
 func startFakeLeader(t *testing.T, identity cfs.UUID, recoveries uint32) *fakeLeader {
-	ln, err := wire.Listen("127.0.0.1:0")
+	ln, err := wire.ListenOn(testNetwork, "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -92,7 +92,9 @@ func TestAdvertisedAddressAfterMove(t *testing.T) {
 	}
 }
 
-func TestOpenSurvivorRefusals(t *testing.T) {
+func TestOpenSurvivorRefusals(t *testing.T) { inBubble(t, testOpenSurvivorRefusals) }
+
+func testOpenSurvivorRefusals(t *testing.T) {
 	cfg := aloneConfig(t, t.TempDir())
 	want := func(kind cfs.Kind, when string) {
 		t.Helper()

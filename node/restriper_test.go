@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -55,7 +56,9 @@ func overwrite(t *testing.T, c *client.Client, name string, content []byte, step
 
 // The node that leads restripes what was overwritten, and the next leader goes on. A
 // node that cannot lead any more closes all the same.
-func TestRestriper(t *testing.T) {
+func TestRestriper(t *testing.T) { inBubble(t, testRestriper) }
+
+func testRestriper(t *testing.T) {
 	addrs, nodes := startNodes(t, t.TempDir(), 3, func(cfg *Config) {
 		cfg.RestripeBytesPerSecond, cfg.RestripeAge = 64<<20, 200*time.Millisecond
 	})
@@ -78,12 +81,12 @@ func TestRestriper(t *testing.T) {
 		t.Helper()
 		writeFile(t, c, name, content)
 		ino, want := overwrite(t, c, name, content, 32<<10)
-		waitFor(t, name+" is one stripe", func() bool {
+		testkit.Eventually(t, name+" is one stripe", func() bool {
 			x := extents(t, leader.addr, ino)
 			return len(x) == 1 && x[0].Kind == cfs.ExtentStripe
 		})
 		checkFile(t, c, ino, name, want)
-		waitFor(t, "it is counted", func() bool {
+		testkit.Eventually(t, "it is counted", func() bool {
 			d := leader.stripes.done()
 			return d.windows > 0 && d.bytes >= uint64(len(want))
 		})
@@ -109,7 +112,9 @@ func TestRestriper(t *testing.T) {
 }
 
 // The leader hands a backlog to the other nodes, and rewrites the windows that a node refuses.
-func TestRestripingIsShared(t *testing.T) {
+func TestRestripingIsShared(t *testing.T) { inBubble(t, testRestripingIsShared) }
+
+func testRestripingIsShared(t *testing.T) {
 	const files, optedOut = 24, 4 // That node is not a voter, so it never leads.
 	addrs, nodes := startNodes(t, t.TempDir(), 4, func(cfg *Config) {
 		if cfg.RestripeAge, cfg.Seeds = 200*time.Millisecond, cfg.Seeds[:3]; cfg.NodeID != optedOut {
@@ -123,7 +128,7 @@ func TestRestripingIsShared(t *testing.T) {
 	c, content, written := connect(t, addrs[:3]), bytes.Repeat([]byte("claudefs"), 1<<14), 0
 	idle := func(n *Node) bool { return n.stripes.done().windows == 0 }
 	// The leader shares only a backlog, and a scan may keep up with the writer.
-	waitFor(t, "all voters have restriped", func() bool {
+	testkit.Eventually(t, "all voters have restriped", func() bool {
 		inodes, want := map[string]cfs.Ino{}, content
 		for range files {
 			written++
@@ -132,7 +137,7 @@ func TestRestripingIsShared(t *testing.T) {
 			inodes[name], want = overwrite(t, c, name, content, 16<<10)
 		}
 		for name, ino := range inodes {
-			waitFor(t, "the file is one stripe", func() bool {
+			testkit.Eventually(t, "the file is one stripe", func() bool {
 				answer, q := &wirepb.Answer{}, &cfs.Query{Kind: cfs.QueryExtents, Ino: ino, End: cfs.MaxFileSize}
 				return nodes[0].leader.call(t.Context(), wire.OpQuery, wire.QueryToPB(q), answer) == nil && len(answer.Extents) == 1
 			})

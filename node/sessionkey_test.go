@@ -42,7 +42,9 @@ func (p peer) wantDenied(when string, want bool, requests ...request) {
 	}
 }
 
-func TestSessionIsBoundToItsKey(t *testing.T) {
+func TestSessionIsBoundToItsKey(t *testing.T) { inBubble(t, testSessionIsBoundToItsKey) }
+
+func testSessionIsBoundToItsKey(t *testing.T) {
 	c := startTLSCluster(t, 3)
 	owner, other, admin := c.enrol(cfs.RoleClient), c.enrol(cfs.RoleClient), c.enrol(cfs.RoleAdmin)
 	leader := c.leader()
@@ -68,7 +70,7 @@ func TestSessionIsBoundToItsKey(t *testing.T) {
 	c.nodes = slices.DeleteFunc(c.nodes, func(n *Node) bool { return n == leader })
 	c.root(c.nodes[0]).wantDenied("forwarded", false, requests[4])
 
-	if err := client.Enrol(t.Context(), client.Enrolment{Store: owner, Servers: c.addrs, Name: "test"}); err != nil {
+	if err := client.Enrol(t.Context(), client.Enrolment{Network: testNetwork, Store: owner, Servers: c.addrs, Name: "test"}); err != nil {
 		t.Fatal(err)
 	}
 	if err := leader.Close(); err != nil {
@@ -80,11 +82,15 @@ func TestSessionIsBoundToItsKey(t *testing.T) {
 }
 
 func TestClientChangesOnlyItsUncommittedShards(t *testing.T) {
+	inBubble(t, testClientChangesOnlyItsUncommittedShards)
+}
+
+func testClientChangesOnlyItsUncommittedShards(t *testing.T) {
 	c := startTLSCluster(t, 1)
 	n := c.leader()
 	ownerID := c.enrol(cfs.RoleClient)
 	owner, other := c.as(ownerID, n), c.as(c.enrol(cfs.RoleClient), n)
-	mount, err := client.New(t.Context(), client.Config{Servers: c.addrs, Name: "test", TLS: client.Secured(ownerID, time.Now)})
+	mount, err := client.New(t.Context(), client.Config{Network: testNetwork, Boot: testBoot, Servers: c.addrs, Name: "test", TLS: client.Secured(ownerID, time.Now)})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -126,7 +132,7 @@ func TestClientChangesOnlyItsUncommittedShards(t *testing.T) {
 	closeClient(t, mount)
 	step("another key deletes a shard of an ended session", remove(other, committed), cfs.Denied, 0)
 
-	reader, err := client.New(t.Context(), client.Config{Servers: c.addrs, Name: "test", TLS: other.cfg.TLS, NoHedge: true})
+	reader, err := client.New(t.Context(), client.Config{Network: testNetwork, Boot: testBoot, Servers: c.addrs, Name: "test", TLS: other.cfg.TLS, NoHedge: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -9,8 +9,9 @@ import (
 )
 
 // A node tells what its store has done beside what its replica has.
-func TestTop(t *testing.T) {
-	t.Parallel()
+func TestTop(t *testing.T) { inBubble(t, testTop) }
+
+func testTop(t *testing.T) {
 	n := start(t, aloneConfig(t, t.TempDir()))
 	waitStatus(t, n.Addr(), devicesUp(2))
 	for range 3 {

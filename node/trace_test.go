@@ -7,16 +7,18 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // A node keeps what a client tells of with what it did for it itself.
-func TestTraces(t *testing.T) {
-	t.Parallel()
+func TestTraces(t *testing.T) { inBubble(t, testTraces) }
+
+func testTraces(t *testing.T) {
 	n := start(t, aloneConfig(t, t.TempDir()))
 	waitStatus(t, n.Addr(), devicesUp(2))
-	pool := wire.NewPool(wire.DialConfig{Hello: wire.Identity{Name: "here\x00\x1b[2J"}}, 1)
+	pool := wire.NewPool(wire.DialConfig{Network: testNetwork, Hello: wire.Identity{Name: "here\x00\x1b[2J"}}, 1)
 	defer pool.Close()
 	client, op := optrace.New(0, 8), &optrace.Op{}
 	op.Begin(client, 0, time.Now())
@@ -30,7 +32,7 @@ func TestTraces(t *testing.T) {
 	}
 	op.End(time.Minute, "ok")
 	told := client.Take()
-	waitFor(t, "the requests, which end after their answers", func() bool { return len(optrace.Join(n.traces.Find(told[0].ID))) == 2 })
+	testkit.Eventually(t, "the requests, which end after their answers", func() bool { return len(optrace.Join(n.traces.Find(told[0].ID))) == 2 })
 	if _, err := pool.Call(t.Context(), n.Addr(), wire.OpSlow, wire.SlowToPB(told), nil, &wirepb.Empty{}, nil); err != nil {
 		t.Fatal(err)
 	}

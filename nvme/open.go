@@ -36,13 +36,22 @@ func simulatedDevice(path string) Device {
 	return nil
 }
 
+// newEngine avoids io_uring during a simulation, because a goroutine that waits for a ring stops
+// the simulated clock.
+func newEngine(cfg iopath.RingConfig) (iopath.Engine, error) {
+	if hostfs.AnyMounted() {
+		return iopath.NewBlocking(cfg.Entries), nil
+	}
+	return iopath.NewEngine(cfg)
+}
+
 func openDisk(path string, cfg iopath.RingConfig, wait time.Duration) (*Disk, error) {
 	kind, err := DeviceKind(path)
 	if err != nil {
 		return nil, err
 	}
 	cfg.Commands = kind == KindPassthrough
-	engine, err := iopath.NewEngine(cfg)
+	engine, err := newEngine(cfg)
 	if err != nil && cfg.Commands {
 		return nil, cfs.Errorf("open device "+path, cfs.KindOf(err),
 			"NVMe passthrough requires io_uring, so use the block device (/dev/nvmeXnY) instead: %w", err)

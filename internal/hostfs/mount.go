@@ -44,6 +44,14 @@ func Mounted(path string) FS {
 	return fsys
 }
 
+// AnyMounted reports whether a file system is mounted, which means that a simulation is running.
+func AnyMounted() bool {
+	for range mounts.Range {
+		return true
+	}
+	return false
+}
+
 // topLevel returns the first element of an absolute path, and "" for a relative one.
 func topLevel(path string) string {
 	rest, absolute := strings.CutPrefix(path, "/")

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/sim/simfs"
 	"github.com/claudefs/claudefs/internal/sim/simnet"
 )
@@ -39,6 +40,8 @@ type World struct {
 func Run(t *testing.T, seed uint64, body func(*testing.T, *World)) {
 	w := &World{Net: simnet.New(seed), Log: newLogger(), DiskBytes: 8 << 30, DiskLatency: 100 * time.Microsecond, seed: seed}
 	cryptotest.SetGlobalRandom(t, seed)
+	// This mount tells package nvme of the simulation, even if it has no machine.
+	defer hostfs.Mount("/simulated", simfs.New("/simulated", 0))()
 	emptyPools()
 	defer emptyPools()
 	defer w.close()
