@@ -6,8 +6,9 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/admin"
-	"github.com/claudefs/claudefs/admin/internal/testnode"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/sim/simhost"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
 func wantKind(t *testing.T, what string, err error, want cfs.Kind) {
@@ -15,6 +16,13 @@ func wantKind(t *testing.T, what string, err error, want cfs.Kind) {
 	if cfs.KindOf(err) != want {
 		t.Errorf("%s: got error %v, want kind %s", what, err, want.Name())
 	}
+}
+
+// withCluster runs a test against a simulated server.
+func withCluster(t *testing.T, test func(*testing.T, *testcluster.Cluster)) {
+	simhost.Run(t, 1, func(t *testing.T, w *simhost.World) {
+		test(t, testcluster.New(t, testcluster.Options{World: w}))
+	})
 }
 
 func TestDialErrors(t *testing.T) {
@@ -33,14 +41,14 @@ func TestDialErrors(t *testing.T) {
 	}
 }
 
-func TestClient(t *testing.T) {
-	cluster := testnode.Start()
-	defer cluster.Stop()
+func TestClient(t *testing.T) { withCluster(t, testClient) }
+
+func testClient(t *testing.T, cluster *testcluster.Cluster) {
 	ctx, c := t.Context(), cluster.Admin
 
 	// The leader's rejection is passed on without the request's name and address.
 	_, err := c.RemoveVoter(ctx, 1, admin.Options{})
-	if wantKind(t, "remove the last voter", err, cfs.Invalid); err != nil && strings.Contains(err.Error(), cluster.Addr) {
+	if wantKind(t, "remove the last voter", err, cfs.Invalid); err != nil && strings.Contains(err.Error(), cluster.Addrs[0]) {
 		t.Errorf("the error names the server: %v", err)
 	}
 	_, err = c.PauseJob(ctx, cfs.MakeDeviceID(1, 9))
@@ -48,7 +56,7 @@ func TestClient(t *testing.T) {
 	_, err = c.ResumeReclaim(ctx, cfs.MakeDeviceID(1, 0))
 	wantKind(t, "reclaim that has not stopped", err, cfs.Invalid)
 
-	added, err := c.AddDevice(ctx, 1, cluster.NewDevice("c"), admin.Options{Wait: true})
+	added, err := c.AddDevice(ctx, 1, cluster.Servers[0].MustAddDevice(), admin.Options{Wait: true})
 	if err != nil || added.Device != "1/2" || !added.Ended {
 		t.Fatalf("added %+v, error %v", added, err)
 	}

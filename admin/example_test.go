@@ -6,16 +6,16 @@ import (
 	"log"
 
 	"github.com/claudefs/claudefs/admin"
-	"github.com/claudefs/claudefs/admin/internal/testnode"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
 func Example() {
-	cluster := testnode.Start() // A cluster without TLS, inside this process.
-	defer cluster.Stop()
+	cluster := testcluster.MustStart() // A cluster without TLS, inside this process.
+	defer cluster.MustClose()
 
 	ctx := context.Background()
-	c, err := admin.Dial(ctx, admin.Config{Servers: []string{cluster.Addr}})
+	c, err := admin.Dial(ctx, admin.Config{Servers: cluster.Addrs})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -35,14 +35,14 @@ func Example() {
 }
 
 func ExampleClient_ReplaceDevice() {
-	cluster := testnode.Start()
-	defer cluster.Stop()
+	cluster := testcluster.MustStart()
+	defer cluster.MustClose()
 
 	old, err := admin.ParseDeviceID("1/0")
 	if err != nil {
 		log.Fatal(err)
 	}
-	change, err := cluster.Admin.ReplaceDevice(context.Background(), old, cluster.NewDevice("new"), admin.Options{Wait: true})
+	change, err := cluster.Admin.ReplaceDevice(context.Background(), old, cluster.Servers[0].MustAddDevice(), admin.Options{Wait: true})
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -52,14 +52,14 @@ func ExampleClient_ReplaceDevice() {
 
 // A consumer applies each change, stores its position, and then acknowledges it.
 func ExampleClient_Journal() {
-	cluster := testnode.Start()
-	defer cluster.Stop()
+	cluster := testcluster.MustStart()
+	defer cluster.MustClose()
 	ctx, c := context.Background(), cluster.Admin
 
 	if _, err := c.AddConsumer(ctx, "indexer"); err != nil {
 		log.Fatal(err)
 	}
-	cluster.Mkdir("photos", "music")
+	cluster.MustMkdir("photos", "music")
 
 	var pos admin.Position // After a restart, load it from the consumer's own store.
 	for change, err := range c.Journal(ctx, pos) {

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/admin"
-	"github.com/claudefs/claudefs/admin/internal/testnode"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
 // collect returns the changes up to the end of the sequence, and its error.
@@ -24,8 +24,10 @@ func collect(journal iter.Seq2[cfs.Change, error]) (changes []cfs.Change, last e
 }
 
 func TestJournalResumesAndAcknowledges(t *testing.T) {
-	cluster := testnode.Start()
-	defer cluster.Stop()
+	withCluster(t, testJournalResumesAndAcknowledges)
+}
+
+func testJournalResumesAndAcknowledges(t *testing.T, cluster *testcluster.Cluster) {
 	ctx, c := t.Context(), cluster.Admin
 	_, err := collect(c.Journal(ctx, admin.Position{}))
 	wantKind(t, "journal without a consumer", err, cfs.NotFound)
@@ -36,8 +38,8 @@ func TestJournalResumesAndAcknowledges(t *testing.T) {
 	_, err = c.AddConsumer(ctx, "a")
 	wantKind(t, "second add", err, cfs.Exists)
 
-	cluster.Mkdir("first", "second", "third")
-	cluster.Mkdir("last")
+	cluster.MustMkdir("first", "second", "third")
+	cluster.MustMkdir("last")
 	all, err := collect(c.Journal(ctx, admin.Position{}))
 	if err != nil || len(all) < 4 {
 		t.Fatalf("%d changes, error %v", len(all), err)
@@ -64,23 +66,23 @@ func TestJournalResumesAndAcknowledges(t *testing.T) {
 	wantKind(t, "second remove", err, cfs.NotFound)
 }
 
-func TestFollowJournal(t *testing.T) {
-	cluster := testnode.Start()
-	defer cluster.Stop()
+func TestFollowJournal(t *testing.T) { withCluster(t, testFollowJournal) }
+
+func testFollowJournal(t *testing.T, cluster *testcluster.Cluster) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	_, err := cluster.Admin.AddConsumer(ctx, "a")
 	wantKind(t, "add", err, cfs.KindOK)
 
 	// Each directory is created only after the previous one was read.
-	cluster.Mkdir("0")
+	cluster.MustMkdir("0")
 	var names []string
 	for change, e := range cluster.Admin.FollowJournal(ctx, admin.Position{}) {
 		if err = e; change.Kind != cfs.OpCreate {
 			continue
 		}
 		if names = append(names, change.Name); len(names) < 3 {
-			cluster.Mkdir(fmt.Sprint(len(names)))
+			cluster.MustMkdir(fmt.Sprint(len(names)))
 		} else {
 			cancel()
 		}

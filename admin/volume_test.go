@@ -11,9 +11,9 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/admin"
-	"github.com/claudefs/claudefs/admin/internal/testnode"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -46,22 +46,25 @@ func (l *lossyRelay) Serve(ctx context.Context, r *wire.Request) (wire.Response,
 }
 
 func TestVolumeChangesSurviveLostReplies(t *testing.T) {
-	cluster, ctx := testnode.Start(), t.Context()
-	defer cluster.Stop()
-	server, err := wire.Dial(ctx, cluster.Addr, wire.DialConfig{})
+	withCluster(t, testVolumeChangesSurviveLostReplies)
+}
+
+func testVolumeChangesSurviveLostReplies(t *testing.T, cluster *testcluster.Cluster) {
+	ctx, network := t.Context(), cluster.AdminHost.Network()
+	server, err := wire.Dial(ctx, cluster.Addrs[0], wire.DialConfig{Network: network})
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer server.Close()
-	ln, err := wire.Listen("127.0.0.1:0")
+	ln, err := network.Listen("0.0.0.0:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	lossy := &lossyRelay{server: server}
-	relay := wire.NewServer(wire.ServerConfig{Hello: wire.Identity{ClusterID: "example", NodeID: 1}, Handler: lossy})
+	relay := wire.NewServer(wire.ServerConfig{Hello: wire.Identity{ClusterID: cluster.Options.Name, NodeID: 1}, Handler: lossy})
 	go relay.Serve(ln)
 	defer relay.Close()
-	c, err := admin.New(admin.Config{Servers: []string{ln.Addr().String()}, Timeout: time.Minute})
+	c, err := admin.New(admin.Config{Servers: []string{ln.Addr().String()}, Timeout: time.Minute, Network: network})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -88,18 +91,17 @@ func TestVolumeChangesSurviveLostReplies(t *testing.T) {
 }
 
 // The links of one inode span several answers, and the conversion takes several steps.
-func TestScanAndConvertManyLinks(t *testing.T) {
-	cluster, ctx := testnode.Start(), t.Context()
-	defer cluster.Stop()
+func TestScanAndConvertManyLinks(t *testing.T) { withCluster(t, testScanAndConvertManyLinks) }
+
+func testScanAndConvertManyLinks(t *testing.T, cluster *testcluster.Cluster) {
+	ctx := t.Context()
 	check := func(_ any, err error) {
 		t.Helper()
 		if err != nil {
 			t.Fatal(err)
 		}
 	}
-	fs, err := client.New(ctx, client.Config{Servers: []string{cluster.Addr}})
-	check(nil, err)
-	defer fs.Close(ctx)
+	fs := cluster.NewClient(t, client.Config{})
 	dir, err := fs.Create(ctx, cfs.Cred{}, cfs.RootIno, "d", cfs.ModeDir|0o755, 0, "", true)
 	check(nil, err)
 	file, err := fs.Create(ctx, cfs.Cred{}, dir.Ino, "f", cfs.ModeRegular|0o644, 0, "", true)

@@ -8,25 +8,21 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/nodetest"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/mgmt"
 )
 
 // startCluster starts a cluster that the test may damage or stop.
 func startCluster(t *testing.T) (addr string, stop func()) {
-	node, err := nodetest.Start(t.Context(), false)
-	must(t, err)
-	stop = sync.OnceFunc(func() { must(t, node.Close()) })
-	t.Cleanup(stop)
-	return node.Addr(), stop
+	cluster := testcluster.New(t, testcluster.Options{Devices: 3})
+	return cluster.Addrs[0], func() { must(t, cluster.Servers[0].Stop()) }
 }
 
 func TestServesWithoutCluster(t *testing.T) {

@@ -19,8 +19,8 @@ import (
 	"github.com/getkin/kin-openapi/openapi3"
 
 	"github.com/claudefs/claudefs/admin"
-	"github.com/claudefs/claudefs/internal/nodetest"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/mgmt"
 	"github.com/claudefs/claudefs/mgmt/internal/api"
 	"github.com/claudefs/claudefs/sdk"
@@ -29,7 +29,7 @@ import (
 const waitTimeout = 2 * time.Minute
 
 func TestMain(m *testing.M) {
-	if err := nodetest.Main(m.Run); err != nil {
+	if err := testcluster.Main(m.Run); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}

@@ -3,21 +3,21 @@ package replication_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
-	"log/slog"
 	"os"
-	"path/filepath"
-	"runtime/pprof"
 	"strings"
 	"sync"
 	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/admin"
-	"github.com/claudefs/claudefs/internal/ports/porttest"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/sim/simhost"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/node"
 	"github.com/claudefs/claudefs/replication/conduit"
-	"github.com/claudefs/claudefs/sdk"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -30,9 +30,9 @@ const (
 // site is a single-node cluster in this process.
 type site struct {
 	*admin.Client
-	t    *testing.T
-	cfg  node.Config
-	node *node.Node
+	t       *testing.T
+	cfg     node.Config
+	cluster *testcluster.Cluster
 }
 
 func check(t *testing.T, err error) {
@@ -42,31 +42,27 @@ func check(t *testing.T, err error) {
 	}
 }
 
-func startSite(t *testing.T, name, target string) *site {
-	dir := t.TempDir()
-	device := filepath.Join(dir, "device")
-	check(t, os.WriteFile(device, nil, 0o600))
-	check(t, os.Truncate(device, 128<<20))
-	s := &site{t: t, cfg: node.Config{
-		ClusterID: name, NodeID: 1, Listen: porttest.Addr(t), DataDir: filepath.Join(dir, "data"), Devices: []string{device},
-		SegmentBytes: 4 << 20, RaftSegmentBytes: 4 << 20, SiteName: name, ReplicationTarget: target,
-		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("site", name),
-	}}
-	var err error
-	s.node, err = node.Start(t.Context(), s.cfg)
+func startSite(t *testing.T, w *simhost.World, name, target string) *site {
+	c := testcluster.New(t, testcluster.Options{World: w, Name: name, Devices: 1, Configure: func(cfg *node.Config) {
+		cfg.SiteName, cfg.ReplicationTarget = name, target
+	}})
+	return &site{Client: c.Admin, t: t, cfg: c.Servers[0].Config, cluster: c}
+}
+
+func startConduit(t *testing.T, w *simhost.World) *conduit.Conduit {
+	m := w.NewMachine()
+	c, err := conduit.Start(conduit.Config{Secret: secret, Bind: m.IP, Network: m.Network(), Sites: [2]conduit.Site{{Name: "east"}, {Name: "west"}}})
 	check(t, err)
-	t.Cleanup(func() { check(t, s.node.Close()) })
-	s.Client, err = admin.New(admin.Config{Servers: []string{s.cfg.Listen}, Timeout: timeout})
-	check(t, err)
-	t.Cleanup(func() { s.Close() })
-	return s
+	t.Cleanup(c.Close)
+	return c
 }
 
 func (s *site) restart() {
-	check(s.t, s.node.Close())
-	n, err := node.Start(s.t.Context(), s.cfg)
+	server := s.cluster.Servers[0]
+	check(s.t, server.Stop())
+	server.Start()
+	_, err := server.Node(s.t.Context())
 	check(s.t, err)
-	s.node = n
 }
 
 func (s *site) invite() string {
@@ -82,7 +78,7 @@ func (s *site) invite() string {
 func (s *site) pairAt(target, token string) {
 	conduitToken, err := conduit.Token(secret, s.cfg.SiteName)
 	check(s.t, err)
-	pool := wire.NewPool(wire.DialConfig{Hello: wire.Identity{Name: "test"}}, 1)
+	pool := wire.NewPool(wire.DialConfig{Hello: wire.Identity{Name: "test"}, Network: s.cluster.AdminHost.Network()}, 1)
 	defer pool.Close()
 	req := &wirepb.Replication{Action: wirepb.Replication_PAIR, Site: s.cfg.SiteName, Target: target, ConduitToken: conduitToken, Token: token}
 	_, err = pool.Call(s.t.Context(), s.cfg.Listen, wire.OpReplication, req, nil, &wirepb.ReplicationReply{}, nil)
@@ -95,10 +91,41 @@ func (s *site) drain() {
 	check(s.t, err)
 }
 
-func (s *site) dial() *sdk.Client {
-	fs, err := sdk.Dial(s.t.Context(), sdk.Config{Servers: []string{s.cfg.Listen}, DisableTLS: true, User: &sdk.User{}, Logger: s.cfg.Logger})
-	check(s.t, err)
-	return fs
+func (s *site) dial() rootDir { return rootDir{s.cluster.NewClient(s.t, client.Config{})} }
+
+// rootDir accesses the root directory by name.
+type rootDir struct{ *testcluster.Client }
+
+func (r rootDir) mkdir(ctx context.Context, name string) error {
+	_, err := r.Create(ctx, cfs.Cred{}, cfs.RootIno, name, cfs.ModeDir|0o755, 0, "", true)
+	return err
+}
+
+func (r rootDir) writeFile(ctx context.Context, name string, data []byte) error {
+	a, err := r.Create(ctx, cfs.Cred{}, cfs.RootIno, name, cfs.ModeRegular|0o644, 0, "", true)
+	if err != nil {
+		return err
+	}
+	f, err := r.Open(ctx, a.Ino, os.O_WRONLY)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(ctx, data, 0)
+	return errors.Join(err, f.Close(ctx))
+}
+
+func (r rootDir) readFile(ctx context.Context, name string) ([]byte, error) {
+	a, err := r.Lookup(ctx, cfs.RootIno, name)
+	if err != nil {
+		return nil, err
+	}
+	f, err := r.Open(ctx, a.Ino, os.O_RDONLY)
+	if err != nil {
+		return nil, err
+	}
+	data := make([]byte, a.Size)
+	n, err := f.Read(ctx, data, 0)
+	return data[:n], errors.Join(err, f.Close(ctx))
 }
 
 // content is stored inline for an even i, and in stripes otherwise.
@@ -114,8 +141,8 @@ func (s *site) work(workers *sync.WaitGroup, files int) {
 	}
 	workers.Go(func() {
 		for i := range files {
-			report(nil, fs.WriteFile(ctx, fmt.Sprint("/", s.cfg.SiteName, i), content(s.cfg.SiteName, i), 0o644))
-			report(nil, fs.Mkdir(ctx, fmt.Sprint("/dir-", s.cfg.SiteName, i), 0o755))
+			report(nil, fs.writeFile(ctx, fmt.Sprint(s.cfg.SiteName, i), content(s.cfg.SiteName, i)))
+			report(nil, fs.mkdir(ctx, fmt.Sprint("dir-", s.cfg.SiteName, i)))
 		}
 		report(nil, fs.Close(context.Background()))
 	})
@@ -135,30 +162,15 @@ func (s *site) work(workers *sync.WaitGroup, files int) {
 	})
 }
 
-// wantNoGoroutines fails unless all goroutines of replication end.
-func wantNoGoroutines(t *testing.T) {
-	for start := time.Now(); ; time.Sleep(10 * time.Millisecond) {
-		var stacks strings.Builder
-		check(t, pprof.Lookup("goroutine").WriteTo(&stacks, 1))
-		if text := stacks.String(); !strings.Contains(text, "claudefs/replication.") && !strings.Contains(text, "claudefs/replication/internal") {
-			return
-		} else if time.Since(start) > timeout {
-			t.Fatalf("goroutines remain:\n%s", text)
-		}
-	}
-}
+// TestConcurrentUse runs the service's goroutines under the race detector. The bubble checks that
+// they all end.
+func TestConcurrentUse(t *testing.T) { simhost.Run(t, 1, testConcurrentUse) }
 
-// TestConcurrentUse runs the service's goroutines under the race detector.
-func TestConcurrentUse(t *testing.T) {
+func testConcurrentUse(t *testing.T, w *simhost.World) {
 	const files = 8
-	t.Cleanup(func() { wantNoGoroutines(t) })
-	sites := [2]conduit.Site{{Name: "east"}, {Name: "west"}}
-	c, err := conduit.Start(conduit.Config{Secret: secret, Bind: "127.0.0.1", Sites: sites})
-	check(t, err)
-	t.Cleanup(c.Close)
-	east, west := startSite(t, "east", c.Addr("east")), startSite(t, "west", "")
+	c := startConduit(t, w)
+	east, west := startSite(t, w, "east", c.Addr("east")), startSite(t, w, "west", "")
 	token := east.invite()
-	// This also waits until the cluster has formed.
 	if _, err := west.Pair(t.Context(), admin.PairOptions{Token: token}); err == nil || !strings.Contains(err.Error(), "no conduit") {
 		t.Fatalf("pairing without a target: %v", err)
 	}
@@ -166,12 +178,10 @@ func TestConcurrentUse(t *testing.T) {
 	west.drain()
 
 	// The conduit moves while the streams wait for it.
-	other, err := conduit.Start(conduit.Config{Secret: secret, Bind: "127.0.0.1", Sites: sites})
-	check(t, err)
-	t.Cleanup(other.Close)
+	other := startConduit(t, w)
 	west.pairAt(other.Addr("west"), token)
 	fs := east.dial()
-	check(t, fs.Mkdir(t.Context(), "/moved", 0o755))
+	check(t, fs.mkdir(t.Context(), "moved"))
 	check(t, fs.Close(t.Context()))
 	west.pairAt(c.Addr("west"), token)
 	west.drain()
@@ -187,7 +197,7 @@ func TestConcurrentUse(t *testing.T) {
 	for from, s := range map[string]*site{"west": east, "east": west} {
 		fs := s.dial()
 		for i := range files {
-			if got, err := fs.ReadFile(t.Context(), fmt.Sprint("/", from, i)); err != nil || !bytes.Equal(got, content(from, i)) {
+			if got, err := fs.readFile(t.Context(), fmt.Sprint(from, i)); err != nil || !bytes.Equal(got, content(from, i)) {
 				t.Errorf("file %d of %s: got %d bytes, error %v", i, from, len(got), err)
 			}
 		}

@@ -11,7 +11,6 @@ import (
 	"math/rand/v2"
 	"os"
 	"path"
-	"path/filepath"
 	"sync"
 	"syscall"
 	"testing"
@@ -19,15 +18,14 @@ import (
 	"testing/iotest"
 	"time"
 
-	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/identity"
-	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/sdk"
 )
 
 func TestMain(m *testing.M) {
-	err := nodetest.Main(func() int {
+	err := testcluster.Main(func() int {
 		// The examples create files in the root, whichever user runs them.
 		ctx := context.Background()
 		c, err := sdk.Dial(ctx, config("/"))
@@ -290,20 +288,11 @@ func TestPermissionsAndRoot(t *testing.T) {
 
 func TestDialWithToken(t *testing.T) {
 	ctx := t.Context()
-	server, err := nodetest.Start(ctx, true)
-	must(t, err)
-	t.Cleanup(func() { must(t, server.Close()) })
-	a, err := admin.Dial(ctx, admin.Config{Servers: []string{"unix:" + filepath.Join(server.Dir, "data", "node.sock")}})
-	must(t, err)
-	defer a.Close()
-	token, err := a.CreateToken(ctx, cfs.RoleClient, time.Hour)
-	for deadline := time.Now().Add(time.Minute); err != nil && time.Now().Before(deadline); {
-		time.Sleep(20 * time.Millisecond) // The cluster has no CA until it has formed.
-		token, err = a.CreateToken(ctx, cfs.RoleClient, time.Hour)
-	}
+	cluster := testcluster.New(t, testcluster.Options{TLS: true})
+	token, err := cluster.Admin.CreateToken(ctx, cfs.RoleClient, time.Hour)
 	must(t, err)
 
-	cfg := sdk.Config{Servers: []string{server.Addr() + ", "}, IdentityDir: t.TempDir(), User: &sdk.User{}}
+	cfg := sdk.Config{Servers: []string{cluster.Addrs[0] + ", "}, IdentityDir: t.TempDir(), User: &sdk.User{}}
 	_, err = sdk.Dial(ctx, cfg)
 	wantErr(t, err, identity.ErrNotFound)
 	cfg.Token = token.Token

@@ -10,11 +10,11 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
 func TestMain(m *testing.M) {
-	if err := nodetest.Main(m.Run); err != nil {
+	if err := testcluster.Main(m.Run); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -6,13 +6,13 @@ import (
 	"log"
 
 	"github.com/claudefs/claudefs/admin/fsck"
-	"github.com/claudefs/claudefs/admin/internal/testnode"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
 func ExampleRun() {
-	cluster := testnode.Start() // A cluster inside this process; see admin.Dial for a real one.
-	defer cluster.Stop()
-	cluster.Mkdir("home")
+	cluster := testcluster.MustStart() // A cluster inside this process; see admin.Dial for a real one.
+	defer cluster.MustClose()
+	cluster.MustMkdir("home")
 
 	report, err := fsck.Run(context.Background(), cluster.Admin, fsck.Options{})
 	if err != nil {

@@ -21,7 +21,8 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/ports/porttest"
+	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/node"
 	"github.com/claudefs/claudefs/replication/conduit"
 	"github.com/claudefs/claudefs/sdk"
@@ -32,8 +33,8 @@ const conduitSecret = "0123456789abcdef0123456789abcdef"
 // site is a single-node cluster in this process, with at most one client.
 type site struct {
 	t       *testing.T
-	cfg     node.Config
-	node    *node.Node
+	server  *testcluster.Server
+	cfg     *node.Config // the server's
 	fs      *sdk.Client
 	clockNS atomic.Int64 // added to the node's clock
 }
@@ -49,15 +50,13 @@ func startConduit(t *testing.T) *conduit.Conduit {
 }
 
 func startSite(t *testing.T, c *conduit.Conduit, name string) *site {
-	dir := t.TempDir()
-	s := &site{t: t, cfg: node.Config{
-		ClusterID: name, NodeID: 1, Listen: porttest.Addr(t), Metrics: "127.0.0.1:0", DataDir: filepath.Join(dir, "d"),
-		Devices: []string{deviceFile(t, filepath.Join(dir, "device"), 256<<20)}, SegmentBytes: 4 << 20, RaftSegmentBytes: 4 << 20,
-		SiteName: name, ReplicationTarget: c.Addr(name),
-		Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("site", name),
-	}}
-	s.cfg.ClockJump = func() time.Duration { return time.Duration(s.clockNS.Load()) }
-	s.start()
+	s := &site{t: t}
+	cluster := testcluster.New(t, testcluster.Options{Name: name, Devices: 1, DeviceBytes: 256 << 20, Configure: func(cfg *node.Config) {
+		cfg.Metrics, cfg.SiteName, cfg.ReplicationTarget = "127.0.0.1:0", name, c.Addr(name)
+		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("site", name)
+		cfg.ClockJump = func() time.Duration { return time.Duration(s.clockNS.Load()) }
+	}})
+	s.server, s.cfg = cluster.Servers[0], &cluster.Servers[0].Config
 	t.Cleanup(s.stop)
 	return s
 }
@@ -69,10 +68,11 @@ func (s *site) check(err error) {
 	}
 }
 
-func (s *site) start() {
-	var err error
-	s.node, err = node.Start(s.t.Context(), s.cfg)
+// node waits until the server serves.
+func (s *site) node() *node.Node {
+	n, err := s.server.Node(s.t.Context())
 	s.check(err)
+	return n
 }
 
 func (s *site) connect() {
@@ -86,7 +86,7 @@ func (s *site) stop() {
 		s.check(s.fs.Close(context.Background()))
 		s.fs = nil
 	}
-	s.check(s.node.Close())
+	s.check(s.server.Stop())
 }
 
 // admin runs "cfs admin", and fails unless it has the exit status and prints want.
@@ -111,11 +111,8 @@ func (s *site) status() admin.ReplicationStatus {
 
 func (s *site) awaitState(state admin.ReplicationState) {
 	s.t.Helper()
-	for start := time.Now(); s.status().State != state; time.Sleep(10 * time.Millisecond) {
-		if time.Since(start) > testPatience {
-			s.t.Fatalf("%s: got %+v, want the state %s", s.cfg.ClusterID, s.status(), state)
-		}
-	}
+	testkit.Eventually(s.t, fmt.Sprint(s.cfg.ClusterID, " is ", state), func() bool { return s.status().State == state },
+		func() string { return fmt.Sprintf("%+v", s.status()) })
 }
 
 func (s *site) drain() {
@@ -160,7 +157,7 @@ func (s *site) wantReadOnly() {
 
 func (s *site) wantMetrics(lines ...string) {
 	s.t.Helper()
-	resp, err := http.Get("http://" + s.node.MetricsAddr() + "/metrics")
+	resp, err := http.Get("http://" + s.node().MetricsAddr() + "/metrics")
 	s.check(err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
@@ -255,7 +252,7 @@ func pairSites(east, west *site, idMap string) {
 	token := east.admin(0, "cfsp1.", "replication pair", east.conduitToken(), idMap)
 	east.admin(0, "--token TOKEN", "replication status")
 	west.admin(1, "the ID maps differ", "replication pair --token", token)
-	mount, err := client.New(t.Context(), west.node.ClientConfig())
+	mount, err := client.New(t.Context(), west.node().ClientConfig())
 	west.check(err)
 	// Every mount asks for inode numbers when it connects.
 	_, err = mount.Raw().Submit(t.Context(), []cfs.Op{{Kind: cfs.OpGrantInos, Dir: cfs.RootIno, Index: 1}})
@@ -311,7 +308,8 @@ func pauseAndConflict(east, west *site) {
 	east.admin(0, "paused", "replication pause")
 	east.stop()
 	east.cfg.SiteName, east.cfg.ReplicationTarget = "", "" // The data directory has them.
-	east.start()
+	east.server.Start()
+	east.node()
 	east.connect()
 	west.awaitState(admin.ReplicationPaused)
 	for _, s := range []*site{east, west} {

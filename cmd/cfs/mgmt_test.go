@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cmd/internal/cli"
-	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/mgmt"
 )
 
@@ -93,14 +93,10 @@ func TestMgmtCommands(t *testing.T) {
 
 func TestMgmtExitsWithoutCertificate(t *testing.T) {
 	t.Setenv(cli.NoConfigEnv, "1")
-	node, err := nodetest.Start(t.Context(), true)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer node.Close()
+	cluster := testcluster.New(t, testcluster.Options{TLS: true})
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
 	defer cancel()
-	code, out := runWith(ctx, "mgmt --tls off --socket= --listen 127.0.0.1:0 --state-dir "+t.TempDir()+" --server "+node.Addr())
+	code, out := runWith(ctx, "mgmt --tls off --socket= --listen 127.0.0.1:0 --state-dir "+t.TempDir()+" --server "+cluster.Addrs[0])
 	if code != 1 || !strings.Contains(out, "TLS is required") || !strings.Contains(out, "--role admin") {
 		t.Errorf("exit %d, want 1 and the remedy:\n%s", code, out)
 	}

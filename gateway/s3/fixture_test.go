@@ -25,15 +25,15 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/nodetest"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/vfs"
 	"github.com/claudefs/claudefs/wire"
 )
 
 func TestMain(m *testing.M) {
 	os.Setenv("AWS_EC2_METADATA_DISABLED", "true")
-	if err := nodetest.Main(m.Run); err != nil {
+	if err := testcluster.Main(m.Run); err != nil {
 		log.Fatal(err)
 	}
 }

@@ -10,12 +10,11 @@ import (
 
 	"github.com/versity/versitygw/tests/integration"
 
-	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/s3"
 	"github.com/claudefs/claudefs/internal/testkit"
-	"github.com/claudefs/claudefs/node"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
 // minPassed keeps a suite that stops early from passing.
@@ -54,20 +53,12 @@ func must(t *testing.T, err error) {
 
 // startGateway starts a node and a gateway, and returns the suite's configuration for them.
 func startGateway(t *testing.T) *integration.S3Conf {
-	ctx, dir := t.Context(), t.TempDir()
-	device := filepath.Join(dir, "device")
-	must(t, os.WriteFile(device, nil, 0o600))
-	must(t, os.Truncate(device, 8<<30))
-	n, err := node.Start(ctx, node.Config{ClusterID: "test", NodeID: 1, Listen: "127.0.0.1:0", DataDir: filepath.Join(dir, "data"), Devices: []string{device}})
-	must(t, err)
-	t.Cleanup(func() { must(t, n.Close()) })
-	c, err := client.New(ctx, client.Config{Servers: []string{n.Addr()}, NoExclusiveLeases: true})
+	ctx := t.Context()
+	cluster := testcluster.New(t, testcluster.Options{Devices: 1, DeviceBytes: 8 << 30})
+	c, err := client.New(ctx, client.Config{Servers: cluster.Addrs, NoExclusiveLeases: true})
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Close(context.Background())) })
-	a, err := admin.New(admin.Config{Servers: []string{n.Addr()}})
-	must(t, err)
-	defer a.Close()
-	key, err := a.CreateAccessKey(ctx, cfs.AccessKey{})
+	key, err := cluster.Admin.CreateAccessKey(ctx, cfs.AccessKey{})
 	must(t, err)
 	// Anonymous callers write into public buckets, which needs a umask of 0.
 	g, err := s3.Start(ctx, s3.Config{Client: c, Listen: "127.0.0.1:0"})

@@ -11,7 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
-	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
 // notifyingRegistry calls a function after each registration.
@@ -27,11 +27,7 @@ func (r notifyingRegistry) Register(c prometheus.Collector) error {
 
 // The gateway inside a server repeats its start with the server's registry.
 func TestStartAfterLateFailure(t *testing.T) {
-	server, err := nodetest.Start(t.Context(), false)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer server.Close()
+	cluster := testcluster.New(t, testcluster.Options{})
 	var f Flags
 	fl := pflag.NewFlagSet("", pflag.ContinueOnError)
 	if f.Add(fl, ""); fl.Parse([]string{"--export", "/", "--listen", "127.0.0.1:0"}) != nil {
@@ -40,7 +36,7 @@ func TestStartAfterLateFailure(t *testing.T) {
 	first, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	h := Host{Host: clientcmd.Host{
-		Client:     client.Config{Servers: server.ClientConfig().Servers, Logger: slog.New(slog.DiscardHandler)},
+		Client:     client.Config{Servers: cluster.Addrs, Logger: slog.New(slog.DiscardHandler)},
 		Registerer: notifyingRegistry{prometheus.NewRegistry(), cancel},
 	}}
 	if _, err := f.Start(first, h); !errors.Is(err, context.Canceled) {

@@ -14,15 +14,13 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
 // startSite starts a server that does not replicate.
 func startSite(t *testing.T, name string) (sitePlan, *client.Client) {
-	s, err := nodetest.Start(t.Context(), false)
-	must(t, err)
-	t.Cleanup(func() { must(t, s.Close()) })
-	site := sitePlan{Name: name, Servers: []string{s.Addr()}}
+	cluster := testcluster.New(t, testcluster.Options{Devices: 3})
+	site := sitePlan{Name: name, Servers: cluster.Addrs}
 	c, err := site.connect(t.Context(), false)
 	must(t, err)
 	t.Cleanup(func() { must(t, closeClient(c)) })

@@ -18,12 +18,12 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/sdk"
 )
 
 func TestMain(m *testing.M) {
-	if err := nodetest.Main(m.Run); err != nil {
+	if err := testcluster.Main(m.Run); err != nil {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(1)
 	}

@@ -18,7 +18,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/nodetest"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
 // Key authenticates file handles.
@@ -26,7 +26,7 @@ const Key = "0123456789abcdef"
 
 // Main runs a package's tests with a cluster. It panics if the cluster fails to start or stop.
 func Main(m *testing.M) {
-	if err := nodetest.Main(m.Run); err != nil {
+	if err := testcluster.Main(m.Run); err != nil {
 		panic(err)
 	}
 }
