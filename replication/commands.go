@@ -177,7 +177,7 @@ func (c *command) setConduitToken(ctx context.Context, next *settings, site stri
 	if next.trust, err = next.trust.WithConduit(cmp.Or(site, "0"), c.req.ConduitToken); err != nil {
 		return cfs.E("", cfs.Invalid, err)
 	}
-	if err := link.CheckConduit(ctx, next.Target, next.trust); errors.Is(err, cfs.Denied) {
+	if err := link.CheckConduit(ctx, link.Config{Target: next.Target, Network: c.cfg.Network}, next.trust); errors.Is(err, cfs.Denied) {
 		return cfs.E("", cfs.Invalid, err)
 	}
 	if next.trust != old {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"runtime"
 	"strconv"
 	"strings"
@@ -18,7 +17,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster/proxy"
 	"github.com/claudefs/claudefs/internal/invariants"
-	"github.com/claudefs/claudefs/internal/ports"
 	"github.com/claudefs/claudefs/replication/conduit"
 	"github.com/claudefs/claudefs/replication/internal/relay"
 )
@@ -258,28 +256,25 @@ func TestConduitSeesNoPlaintext(t *testing.T) {
 	}
 }
 
-func TestConduitIsReplaced(t *testing.T) {
-	t.Parallel()
-	port, err := ports.Reserve()
-	must(t, err)
-	defer port.Release()
+func TestConduitIsReplaced(t *testing.T) { inBubble(t, testConduitIsReplaced) }
+
+func testConduitIsReplaced(t *testing.T) {
+	const port, addr = 9401, "127.0.0.1:9401"
 	start := func(secret string) *conduit.Conduit {
 		c, _ := startConduit(t, func(c *conduit.Config) {
-			addr, err := net.ResolveTCPAddr("tcp", port.Addr)
-			must(t, err)
-			c.Secret, c.Sites[0].Port, c.Sites[1].Port = secret, addr.Port, addr.Port
+			c.Secret, c.Sites[0].Port, c.Sites[1].Port = secret, port, port
 		})
 		return c
 	}
 	a, b := invitedSites(t)
-	la := a.start(port.Addr)
+	la := a.start(addr)
 	awaitError(t, la, "connection refused")
-	wantError(t, CheckConduit(t.Context(), port.Addr, a.trust()), cfs.Unavailable, "conduit "+port.Addr)
+	wantError(t, CheckConduit(t.Context(), Config{Target: addr, Network: testNetwork}, a.trust()), cfs.Unavailable, "conduit "+addr)
 	c := start(testSecret)
 	if s := awaitError(t, la, "waiting for b to connect"); s.State != WaitingForPeer || s.Refused {
 		t.Errorf("status: %+v", s)
 	}
-	lb := b.start(port.Addr)
+	lb := b.start(addr)
 	awaitCalls(t, la, lb)
 
 	c.Close()
@@ -300,8 +295,9 @@ func TestConduitIsReplaced(t *testing.T) {
 	awaitCalls(t, la, lb)
 }
 
-func TestNewLeaderReplacesDeposedOne(t *testing.T) {
-	t.Parallel()
+func TestNewLeaderReplacesDeposedOne(t *testing.T) { inBubble(t, testNewLeaderReplacesDeposedOne) }
+
+func testNewLeaderReplacesDeposedOne(t *testing.T) {
 	_, addr := startConduit(t)
 	a, b := invitedSites(t)
 	leader := func(term uint64) *Link {
@@ -322,19 +318,16 @@ func TestNewLeaderReplacesDeposedOne(t *testing.T) {
 	})
 }
 
-func TestSecondClusterWithSameSiteID(t *testing.T) {
-	t.Parallel()
+func TestSecondClusterWithSameSiteID(t *testing.T) { inBubble(t, testSecondClusterWithSameSiteID) }
+
+func testSecondClusterWithSameSiteID(t *testing.T) {
 	_, addr := startConduit(t)
 	a, b := invitedSites(t)
 	la, lb := a.start(addr), b.start(addr)
 	awaitCalls(t, la, lb)
 	awaitRefusal(t, `another cluster is connected with the same site id "a"`, newSite(t, "a").start(addr, func(c *Config) { c.Term = 9 }))
 	probe := func(s *site) error {
-		for deadline := time.Now().Add(patientTimeout); ; { // A starved machine can miss its timeout.
-			if err := CheckConduit(t.Context(), addr, s.trust()); !errors.Is(err, cfs.Unavailable) || time.Now().After(deadline) {
-				return err
-			}
-		}
+		return CheckConduit(t.Context(), Config{Target: addr, Network: testNetwork}, s.trust())
 	}
 	must(t, probe(a))
 	wantError(t, probe(newSite(t, "a")), cfs.Denied, "same site id")
@@ -346,38 +339,35 @@ func TestSecondClusterWithSameSiteID(t *testing.T) {
 }
 
 func TestSilenceIsNoticed(t *testing.T) {
-	t.Parallel()
+	run := func(name string, test func(*testing.T)) { t.Run(name, func(t *testing.T) { inBubble(t, test) }) }
 	impatient := func(c *Config) { c.Timeout = 2 * time.Second }
-	t.Run("by a connected site", func(t *testing.T) {
-		t.Parallel()
+	run("by a connected site", func(t *testing.T) {
 		_, addr := startConduit(t)
 		a, b := invitedSites(t)
-		p := newProxy(t, addr)
-		la, lb := a.start(addr, impatient), b.start(p.Addr())
+		var hole blackHole
+		la, lb := a.start(addr, impatient), b.start(addr, hole.install)
 		awaitCalls(t, la, lb)
-		p.Cut()
+		hole.on.Store(true)
 		_, err := la.Call(t.Context(), false, nil)
 		wantError(t, err, cfs.Unavailable, "not connected")
-		p.Heal()
+		hole.on.Store(false)
 		awaitCalls(t, la, lb)
 	})
-	t.Run("by a waiting site", func(t *testing.T) {
-		t.Parallel()
+	run("by a waiting site", func(t *testing.T) {
 		_, addr := startConduit(t)
-		p := newProxy(t, addr)
-		la := newSite(t, "a").start(p.Addr(), impatient)
+		var hole blackHole
+		la := newSite(t, "a").start(addr, hole.install, impatient)
 		await(t, la, "the conduit", func(s Status) bool { return s.State == WaitingForPeer })
-		p.Cut()
+		hole.on.Store(true)
 		awaitError(t, la, "no response within 2s") // of the next attempt
 	})
-	t.Run("by the conduit", func(t *testing.T) {
-		t.Parallel()
+	run("by the conduit", func(t *testing.T) {
 		_, addr := startConduit(t, func(c *conduit.Config) { c.Timeout = time.Second })
 		a, b := invitedSites(t)
-		p := newProxy(t, addr)
-		la, lb := a.start(addr, func(c *Config) { c.Timeout = time.Hour }), b.start(p.Addr())
+		var hole blackHole
+		la, lb := a.start(addr, func(c *Config) { c.Timeout = time.Hour }), b.start(addr, hole.install)
 		awaitCalls(t, la, lb)
-		p.Cut()
+		hole.on.Store(true)
 		awaitError(t, la, "waiting for b")
 	})
 }

@@ -13,8 +13,9 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-func TestPairingRounds(t *testing.T) {
-	t.Parallel()
+func TestPairingRounds(t *testing.T) { inBubble(t, testPairingRounds) }
+
+func testPairingRounds(t *testing.T) {
 	_, addr := startConduit(t)
 	a, b := invitedSites(t)
 	var mu sync.Mutex
@@ -51,7 +52,10 @@ func TestPairingRounds(t *testing.T) {
 // The connection breaks before or after each callback of a pairing, which is what the other side
 // and the stored state see of a crash.
 func TestPairingSurvivesCrashAtEveryStep(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testPairingSurvivesCrashAtEveryStep)
+}
+
+func testPairingSurvivesCrashAtEveryStep(t *testing.T) {
 	const events = 2*5 + 2*3 + 2*2 // per site: Local and Check; both sides of each Pair
 	for crashAt := int32(1); crashAt <= events; crashAt++ {
 		c, addr := startConduit(t)
@@ -101,8 +105,9 @@ func TestPairingSurvivesCrashAtEveryStep(t *testing.T) {
 	}
 }
 
-func TestRefusedHelloSpendsNothing(t *testing.T) {
-	t.Parallel()
+func TestRefusedHelloSpendsNothing(t *testing.T) { inBubble(t, testRefusedHelloSpendsNothing) }
+
+func testRefusedHelloSpendsNothing(t *testing.T) {
 	for refuser := range 2 {
 		_, addr := startConduit(t)
 		a, b := invitedSites(t)
@@ -201,8 +206,9 @@ func TestPairingRefusals(t *testing.T) {
 	}
 }
 
-func TestReplacePeer(t *testing.T) {
-	t.Parallel()
+func TestReplacePeer(t *testing.T) { inBubble(t, testReplacePeer) }
+
+func testReplacePeer(t *testing.T) {
 	_, addr := startConduit(t)
 	a, b := invitedSites(t)
 	la, lb := a.start(addr), b.start(addr)

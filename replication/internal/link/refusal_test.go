@@ -8,8 +8,9 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-func TestRefusalEndsWhenThePeerLeaves(t *testing.T) {
-	t.Parallel()
+func TestRefusalEndsWhenThePeerLeaves(t *testing.T) { inBubble(t, testRefusalEndsWhenThePeerLeaves) }
+
+func testRefusalEndsWhenThePeerLeaves(t *testing.T) {
 	_, addr := startConduit(t)
 	a, b := invitedSites(t)
 	a.invite(time.Hour) // cancels the token that b has
@@ -21,8 +22,9 @@ func TestRefusalEndsWhenThePeerLeaves(t *testing.T) {
 	}
 }
 
-func TestRefusalEndsWithANewPairing(t *testing.T) {
-	t.Parallel()
+func TestRefusalEndsWithANewPairing(t *testing.T) { inBubble(t, testRefusalEndsWithANewPairing) }
+
+func testRefusalEndsWithANewPairing(t *testing.T) {
 	_, addr := startConduit(t)
 	a, b := invitedSites(t)
 	token := a.invite(time.Hour)

@@ -14,15 +14,19 @@ import (
 func beforeDial(f func(ctx context.Context, address string, count int32) string) func(*Config) {
 	var count atomic.Int32
 	return func(c *Config) {
-		c.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, network, f(ctx, address, count.Add(1)))
+		c.Network = nil
+		c.dial = func(ctx context.Context, _, address string) (net.Conn, error) {
+			return testNetwork.Dial(ctx, f(ctx, address, count.Add(1)))
 		}
 	}
 }
 
 // The surviving site must not wait for the handshake's timeout, which exceeds the test's.
 func TestPeerFailsBeforeItOpensTheBulkLane(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testPeerFailsBeforeItOpensTheBulkLane)
+}
+
+func testPeerFailsBeforeItOpensTheBulkLane(t *testing.T) {
 	_, addr := startConduit(t)
 	a, b := invitedSites(t)
 	atBulk := make(chan bool, 2)
@@ -46,8 +50,9 @@ func TestPeerFailsBeforeItOpensTheBulkLane(t *testing.T) {
 }
 
 // A dead first name server makes every lookup take longer than Config.Timeout.
-func TestSlowNameResolution(t *testing.T) {
-	t.Parallel()
+func TestSlowNameResolution(t *testing.T) { inBubble(t, testSlowNameResolution) }
+
+func testSlowNameResolution(t *testing.T) {
 	const timeout, target = 2 * time.Second, "localhost:1"
 	_, addr := startConduit(t)
 	a, b := invitedSites(t)
@@ -64,8 +69,9 @@ func TestSlowNameResolution(t *testing.T) {
 	awaitCalls(t, la, b.start(addr))
 }
 
-func TestBothLanesUseOneAddress(t *testing.T) {
-	t.Parallel()
+func TestBothLanesUseOneAddress(t *testing.T) { inBubble(t, testBothLanesUseOneAddress) }
+
+func testBothLanesUseOneAddress(t *testing.T) {
 	const target = "localhost:1"
 	_, first := startConduit(t)
 	_, second := startConduit(t)
@@ -82,7 +88,10 @@ func TestBothLanesUseOneAddress(t *testing.T) {
 // A site that was recovered from a backup has its old keys and a lower term. A rebuilt one has new
 // keys and starts at the first terms.
 func TestLowerTermConnectsOnceTheLeaderIsGone(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testLowerTermConnectsOnceTheLeaderIsGone)
+}
+
+func testLowerTermConnectsOnceTheLeaderIsGone(t *testing.T) {
 	_, addr := startConduit(t)
 	a, b := invitedSites(t)
 	term := func(n uint64) func(*Config) { return func(c *Config) { c.Term = n } }

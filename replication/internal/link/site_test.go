@@ -34,7 +34,7 @@ func wantError(t testing.TB, err error, kind cfs.Kind, text string) {
 
 // startConduit starts a conduit for the sites a and b, and returns its address.
 func startConduit(t testing.TB, change ...func(*conduit.Config)) (*conduit.Conduit, string) {
-	cfg := conduit.Config{Secret: testSecret, Bind: "127.0.0.1", Sites: [2]conduit.Site{{Name: "a"}, {Name: "b"}}, Timeout: patientTimeout}
+	cfg := conduit.Config{Secret: testSecret, Bind: "127.0.0.1", Sites: [2]conduit.Site{{Name: "a"}, {Name: "b"}}, Timeout: patientTimeout, Network: testNetwork}
 	for _, f := range change {
 		f(&cfg)
 	}
@@ -109,7 +109,7 @@ func (s *site) pair(_ context.Context, peer Peer, old, next Trust) error {
 // start runs a leader of the site. Its hello is Trust.String, and its handler echoes the request.
 func (s *site) start(target string, change ...func(*Config)) *Link {
 	cfg := Config{
-		Target: target, Timeout: patientTimeout, Pair: s.pair,
+		Target: target, Timeout: patientTimeout, Network: testNetwork, Pair: s.pair,
 		Local: func(context.Context) (Trust, []byte, error) {
 			trust := s.trust()
 			return trust, []byte(trust.String()), nil
