@@ -17,6 +17,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/internal/sim/simhost"
+	"github.com/claudefs/claudefs/internal/sim/simnet"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/store"
@@ -114,7 +116,7 @@ func (tb *table) fillDone(_ context.Context, pg cfs.PGID, device cfs.DeviceID, e
 	return err
 }
 
-// member is one node: real logs on files, behind a real server on loopback.
+// member is one node: real logs on files, behind a real server on a simulated network.
 type member struct {
 	id      cfs.NodeID
 	arena   *iopath.Arena
@@ -130,6 +132,7 @@ type member struct {
 type testCluster struct {
 	t       *testing.T
 	dir     string
+	network wire.Network
 	table   *table
 	rate    int64                          // of scrubs, in bytes a second
 	stale   atomic.Pointer[cfs.Map]        // what the nodes know instead of the table's map; nil for nothing
@@ -139,10 +142,20 @@ type testCluster struct {
 
 const clusterPG = cfs.PGID(5)
 
+// inBubble runs a test with a simulated clock.
+func inBubble(t *testing.T, test func(*testing.T)) {
+	simhost.Run(t, 1, func(t *testing.T, _ *simhost.World) { test(t) })
+}
+
+// runInBubble is t.Run with a simulated clock.
+func runInBubble(t *testing.T, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { inBubble(t, test) })
+}
+
 // newCluster makes nodes 1 to n with so many devices each, all up.
 func newCluster(t *testing.T, nodes, devices int) *testCluster {
 	t.Helper()
-	c := &testCluster{t: t, dir: t.TempDir(), rate: 1 << 30, members: map[cfs.NodeID]*member{},
+	c := &testCluster{t: t, network: simnet.New(1).Host("127.0.0.1"), dir: t.TempDir(), rate: 1 << 30, members: map[cfs.NodeID]*member{},
 		table: &table{rows: map[cfs.PGID]map[cfs.StripeID]uint32{}, floors: map[cfs.SessionID]uint64{}}}
 	c.table.m.Store(&cfs.Map{ClusterID: "t"})
 	for i := range nodes {
@@ -182,14 +195,14 @@ func (c *testCluster) start(id cfs.NodeID, devices int) {
 		n.logs[dev] = c.openLog(n, dev)
 	}
 	n.idle = arena.InUse()
-	pool := wire.NewPool(wire.DialConfig{Hello: wire.Identity{ClusterID: "t", NodeID: id}, DialTimeout: time.Second}, 1)
+	pool := wire.NewPool(wire.DialConfig{Network: c.network, Hello: wire.Identity{ClusterID: "t", NodeID: id}, DialTimeout: time.Second}, 1)
 	n.closers = append(n.closers, pool.Close)
 	n.store = store.New(store.Config{
 		Node: id, Devices: n.logs, Arena: arena, Pool: pool, Ask: c.table.ask, Map: c.takeMap, FillDone: c.table.fillDone,
 		ScrubBytesPerSecond: c.rate,
 	})
 	srv := wire.NewServer(wire.ServerConfig{Hello: wire.Identity{ClusterID: "t", NodeID: id}, Handler: n.store, Alloc: n.store.Alloc})
-	ln, err := wire.Listen("127.0.0.1:0")
+	ln, err := c.network.Listen("127.0.0.1:0")
 	c.must(err)
 	served := make(chan error, 1)
 	go func() { served <- srv.Serve(ln) }()
@@ -221,16 +234,15 @@ func (c *testCluster) openLog(n *member, id cfs.DeviceID) *nvme.Log {
 	f, err := os.OpenFile(path, os.O_CREATE|os.O_RDWR, 0o600)
 	c.must(err)
 	c.must(errors.Join(f.Truncate(clusterDeviceBytes), f.Close()))
-	ring, err := iopath.NewRing(iopath.RingConfig{Arena: n.arena, Entries: 64})
-	c.must(err)
-	dev, err := nvme.OpenDevice(path, ring)
+	engine := iopath.NewBlocking(0)
+	dev, err := nvme.OpenDevice(path, engine)
 	c.must(err)
 	if _, err := nvme.ReadSuperblock(dev); errors.Is(err, cfs.NotFound) {
 		c.must(nvme.Format(dev, nvme.Superblock{ClusterID: "t", Device: id, UUID: cfs.UUID{1}, SegmentBytes: 4 << 20}, false))
 	}
 	log, err := nvme.OpenLog(dev, n.arena, nvme.LogOptions{})
 	c.must(err)
-	n.closers = append(n.closers, ring.Close, dev.Close, log.Close)
+	n.closers = append(n.closers, engine.Close, dev.Close, log.Close)
 	return log
 }
 
@@ -257,12 +269,7 @@ func (c *testCluster) stop(id cfs.NodeID) {
 	c.t.Helper()
 	n := c.members[id]
 	c.rest(id)
-	for deadline := time.Now().Add(clusterPatience); n.arena.InUse() != n.idle; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			c.t.Errorf("node %d: %d bytes of the arena leak", id, n.arena.InUse()-n.idle)
-			break
-		}
-	}
+	awaitIdle(c.t, n.arena, n.idle)
 	for i := len(n.closers) - 1; i >= 0; i-- {
 		if err := n.closers[i](); err != nil && !errors.Is(err, cfs.Closed) {
 			c.t.Errorf("close: %v", err)
@@ -447,7 +454,7 @@ func (c *testCluster) info(id cfs.DeviceID) (got struct{ Damaged, Missing, Repai
 func (c *testCluster) report(d cfs.DeviceID, st cfs.StripeID, shard int) {
 	c.t.Helper()
 	addr := c.table.m.Load().Nodes[0].Addr
-	conn, err := wire.Dial(c.t.Context(), addr, wire.DialConfig{Hello: wire.Identity{ClusterID: "t", Name: "test"}})
+	conn, err := wire.Dial(c.t.Context(), addr, wire.DialConfig{Network: c.network, Hello: wire.Identity{ClusterID: "t", Name: "test"}})
 	c.must(err)
 	defer conn.Close()
 	_, err = conn.Call(c.t.Context(), wire.OpReportShard, &wirepb.ReportShard{Device: uint32(d), Key: key(st, uint8(shard))}, nil, &wirepb.Empty{}, nil)

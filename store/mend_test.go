@@ -22,7 +22,7 @@ func sizes(i int) uint32 { return []uint32{1, 100_000, 1 << 20, 3<<20 + 5}[i%4] 
 // geometries; what is damaged there is left out, and repaired where it is.
 func TestFillFromADeadDevice(t *testing.T) {
 	for _, geo := range []cfs.Geometry{cfs.Geo4p2, cfs.Geo2p2, cfs.Geo1p2} {
-		t.Run(geo.String(), func(t *testing.T) {
+		runInBubble(t, geo.String(), func(t *testing.T) {
 			c := newCluster(t, 3, 3)
 			slots := []cfs.DeviceID{dev(3, 0), dev(1, 0), dev(2, 0), dev(1, 1), dev(2, 1), dev(2, 2)}[:geo.Total()]
 			c.addGroup(clusterPG, geo, slots...)
@@ -58,7 +58,9 @@ func TestFillFromADeadDevice(t *testing.T) {
 
 // A device that is drained is the source of its shards: they are taken from there even when there is no other way, and
 // from the others where it has them damaged or not at all.
-func TestFillFromALiveSource(t *testing.T) {
+func TestFillFromALiveSource(t *testing.T) { inBubble(t, testFillFromALiveSource) }
+
+func testFillFromALiveSource(t *testing.T) {
 	c := newCluster(t, 3, 3)
 	source, target := dev(3, 0), dev(1, 2)
 	c.addGroup(clusterPG, cfs.Geo4p2, source, dev(1, 0), dev(2, 0), dev(1, 1), dev(2, 1), dev(2, 2))
@@ -99,6 +101,10 @@ func TestFillFromALiveSource(t *testing.T) {
 
 // While a slot is being filled, whoever had it keeps what it has, even if it is not the source any more.
 func TestReconcileKeepsWhatAFillMayNeed(t *testing.T) {
+	inBubble(t, testReconcileKeepsWhatAFillMayNeed)
+}
+
+func testReconcileKeepsWhatAFillMayNeed(t *testing.T) {
 	c := newCluster(t, 3, 3)
 	c.addGroup(clusterPG, cfs.Geo1p2, dev(3, 0), dev(1, 0), dev(2, 0))
 	c.put(clusterPG, id(1), 4096)
@@ -118,7 +124,9 @@ func TestReconcileKeepsWhatAFillMayNeed(t *testing.T) {
 }
 
 // A fill that ends in the middle goes on where it was, and one that is paused or cancelled stands still.
-func TestFillResumes(t *testing.T) {
+func TestFillResumes(t *testing.T) { inBubble(t, testFillResumes) }
+
+func testFillResumes(t *testing.T) {
 	c := newCluster(t, 2, 2)
 	source, target := dev(2, 0), dev(1, 1)
 	c.addGroup(clusterPG, cfs.Geo1p2, source, dev(1, 0), dev(2, 1))
@@ -185,7 +193,9 @@ func TestFillResumes(t *testing.T) {
 const maxParallel = 8
 
 // When the group changes in the middle of a fill, the fill begins anew under the new epoch.
-func TestFillUnderAChangingMap(t *testing.T) {
+func TestFillUnderAChangingMap(t *testing.T) { inBubble(t, testFillUnderAChangingMap) }
+
+func testFillUnderAChangingMap(t *testing.T) {
 	c := newCluster(t, 2, 3)
 	target := dev(1, 1)
 	c.addGroup(clusterPG, cfs.Geo1p2, dev(2, 0), dev(1, 0), dev(2, 1))
@@ -215,6 +225,7 @@ func TestFillUnderAChangingMap(t *testing.T) {
 
 // A slot goes to and fro between two devices while both are reconciled all the time: whoever has it when it is
 // full has every shard, though it had let go of them before, and had just been told to.
+// The test uses the real clock, because its busy loops would stop a simulated one.
 func TestFillAndReconcileMeet(t *testing.T) {
 	c := newCluster(t, 3, 1)
 	homes := []cfs.DeviceID{dev(1, 0), dev(2, 0)}
@@ -256,7 +267,9 @@ func TestFillAndReconcileMeet(t *testing.T) {
 
 // A reconcile that is about to delete by an old map holds up a fill under a newer one, which would count on
 // what is being deleted.
-func TestFillWaitsForAnOlderReconcile(t *testing.T) {
+func TestFillWaitsForAnOlderReconcile(t *testing.T) { inBubble(t, testFillWaitsForAnOlderReconcile) }
+
+func testFillWaitsForAnOlderReconcile(t *testing.T) {
 	c := newCluster(t, 2, 2)
 	c.addGroup(clusterPG, cfs.Geo1p2, dev(1, 0), dev(1, 1), dev(2, 1))
 	var stripes []stripe
@@ -293,6 +306,10 @@ func TestFillWaitsForAnOlderReconcile(t *testing.T) {
 // Reconciling deletes what is dead and what is foreign. What a client has put and not yet committed
 // stays, however long it takes.
 func TestReconcileDeletesOnlyWhatIsOfNoUse(t *testing.T) {
+	inBubble(t, testReconcileDeletesOnlyWhatIsOfNoUse)
+}
+
+func testReconcileDeletesOnlyWhatIsOfNoUse(t *testing.T) {
 	c := newCluster(t, 2, 2)
 	c.addGroup(clusterPG, cfs.Geo1p2, dev(1, 0), dev(1, 1), dev(2, 0))
 	c.addGroup(clusterPG+1, cfs.Geo1p2, dev(2, 0), dev(1, 1), dev(2, 1))
@@ -337,7 +354,9 @@ func TestReconcileDeletesOnlyWhatIsOfNoUse(t *testing.T) {
 
 // After a start a node's map may be older than what it went by before: by that one nothing is deleted that the
 // table has, and nothing is filled. What is dead goes all the same.
-func TestNothingIsDoneByAnOldMap(t *testing.T) {
+func TestNothingIsDoneByAnOldMap(t *testing.T) { inBubble(t, testNothingIsDoneByAnOldMap) }
+
+func testNothingIsDoneByAnOldMap(t *testing.T) {
 	c := newCluster(t, 2, 2)
 	c.addGroup(clusterPG, cfs.Geo1p2, dev(2, 0), dev(1, 1), dev(2, 1))
 	live := c.put(clusterPG, id(1), 4096)
@@ -373,7 +392,9 @@ func TestNothingIsDoneByAnOldMap(t *testing.T) {
 }
 
 // A device that is served no more while it is settled ends that.
-func TestSettleOfARetiredDevice(t *testing.T) {
+func TestSettleOfARetiredDevice(t *testing.T) { inBubble(t, testSettleOfARetiredDevice) }
+
+func testSettleOfARetiredDevice(t *testing.T) {
 	c := newCluster(t, 1, 2)
 	c.addGroup(clusterPG, cfs.Geo1p2, dev(1, 0), dev(2, 0), dev(2, 1))
 	c.putShard(dev(1, 0), clusterPG, 1, nvme.Key{Stripe: id(1)}, c.encode(clusterPG, id(1), 4096)[0], false)
@@ -401,7 +422,9 @@ func TestSettleOfARetiredDevice(t *testing.T) {
 }
 
 // Missing shards are looked for when a scrub begins, not when it ends.
-func TestMissingIsFoundDuringAScrub(t *testing.T) {
+func TestMissingIsFoundDuringAScrub(t *testing.T) { inBubble(t, testMissingIsFoundDuringAScrub) }
+
+func testMissingIsFoundDuringAScrub(t *testing.T) {
 	c := newCluster(t, 0, 0)
 	c.rate = 1
 	for node := range cfs.NodeID(2) {
@@ -428,7 +451,9 @@ func TestMissingIsFoundDuringAScrub(t *testing.T) {
 
 // A flipped bit that a scrub finds, one that a reader reports, and a shard that is missing are
 // repaired from the others; each is counted.
-func TestRepair(t *testing.T) {
+func TestRepair(t *testing.T) { inBubble(t, testRepair) }
+
+func testRepair(t *testing.T) {
 	c := newCluster(t, 3, 2)
 	c.addGroup(clusterPG, cfs.Geo4p2, dev(1, 0), dev(2, 0), dev(3, 0), dev(1, 1), dev(2, 1), dev(3, 1))
 	var stripes []stripe
@@ -465,7 +490,9 @@ func TestRepair(t *testing.T) {
 }
 
 // What cannot be repaired now is kept, and repaired when there is enough to repair it from.
-func TestRepairIsTriedAgain(t *testing.T) {
+func TestRepairIsTriedAgain(t *testing.T) { inBubble(t, testRepairIsTriedAgain) }
+
+func testRepairIsTriedAgain(t *testing.T) {
 	c := newCluster(t, 3, 2)
 	c.addGroup(clusterPG, cfs.Geo2p2, dev(1, 0), dev(2, 0), dev(3, 0), dev(2, 1))
 	st := c.put(clusterPG, id(1), 300_000)
@@ -488,7 +515,9 @@ func TestRepairIsTriedAgain(t *testing.T) {
 }
 
 // Devices come and go while the others are served.
-func TestDevicesComeAndGo(t *testing.T) {
+func TestDevicesComeAndGo(t *testing.T) { inBubble(t, testDevicesComeAndGo) }
+
+func testDevicesComeAndGo(t *testing.T) {
 	c := newCluster(t, 2, 2)
 	c.addGroup(clusterPG, cfs.Geo1p2, dev(2, 0), dev(1, 0), dev(2, 1))
 	st := c.put(clusterPG, id(1), 64<<10)
@@ -517,7 +546,9 @@ func TestDevicesComeAndGo(t *testing.T) {
 }
 
 // A device is full above one mark and has room again below a lower one.
-func TestFull(t *testing.T) {
+func TestFull(t *testing.T) { inBubble(t, testFull) }
+
+func testFull(t *testing.T) {
 	r := newRig(t)
 	d := r.devices[0]
 	if r.store.Full(d) {

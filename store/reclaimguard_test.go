@@ -104,7 +104,9 @@ func (f *guardFixture) reclaim(wantShards, wantUnexplained int) {
 	f.t.Errorf("no metric reports %d bytes", want)
 }
 
-func TestReclaimStopsUntilApproved(t *testing.T) {
+func TestReclaimStopsUntilApproved(t *testing.T) { inBubble(t, testReclaimStopsUntilApproved) }
+
+func testReclaimStopsUntilApproved(t *testing.T) {
 	f := newGuardFixture(t, 60)
 	if err := f.store.ApproveReclaim(t.Context(), dev(1, 0)); !errors.Is(err, cfs.Invalid) {
 		t.Errorf("approval in advance: %v", err)
@@ -121,6 +123,10 @@ func TestReclaimStopsUntilApproved(t *testing.T) {
 
 // An old copy of the state lacks the stripes, and reuses their group's ID with other slots.
 func TestReclaimGuardsDeadShardsInMovedSlots(t *testing.T) {
+	inBubble(t, testReclaimGuardsDeadShardsInMovedSlots)
+}
+
+func testReclaimGuardsDeadShardsInMovedSlots(t *testing.T) {
 	f := newGuardFixture(t, 30)
 	f.lose(30)
 	f.moveSlot()
@@ -131,6 +137,10 @@ func TestReclaimGuardsDeadShardsInMovedSlots(t *testing.T) {
 
 // In a small cluster a device holds several shards of each stripe.
 func TestReclaimMatchesMissedDeletesWithStripes(t *testing.T) {
+	inBubble(t, testReclaimMatchesMissedDeletesWithStripes)
+}
+
+func testReclaimMatchesMissedDeletesWithStripes(t *testing.T) {
 	const stripes = 20
 	for _, c := range []struct{ missed, remain, unexplained int }{
 		{stripes, 0, 0},
@@ -148,7 +158,9 @@ func TestReclaimMatchesMissedDeletesWithStripes(t *testing.T) {
 	}
 }
 
-func TestReclaimAlarmOutlastsNewWrites(t *testing.T) {
+func TestReclaimAlarmOutlastsNewWrites(t *testing.T) { inBubble(t, testReclaimAlarmOutlastsNewWrites) }
+
+func testReclaimAlarmOutlastsNewWrites(t *testing.T) {
 	f := newGuardFixture(t, 14)
 	f.lose(14)
 	f.reclaim(14, 14)
@@ -164,7 +176,9 @@ func TestReclaimAlarmOutlastsNewWrites(t *testing.T) {
 }
 
 // With an outdated table, a session's floor can pass its old stripes a few at a time.
-func TestReclaimCountsOldPendingShards(t *testing.T) {
+func TestReclaimCountsOldPendingShards(t *testing.T) { inBubble(t, testReclaimCountsOldPendingShards) }
+
+func testReclaimCountsOldPendingShards(t *testing.T) {
 	f := newGuardFixture(t, 30)
 	f.lose(30)
 	f.table.floors[1] = 0
@@ -207,7 +221,7 @@ func TestReclaimNeedsNoApproval(t *testing.T) {
 			}
 		}, shards, shards - 4},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			f := newGuardFixture(t, shards)
 			c.prepare(f)
 			f.reclaim(c.remain, c.unexplained)
@@ -218,6 +232,10 @@ func TestReclaimNeedsNoApproval(t *testing.T) {
 // The node's own map never shows the obstacle, which appears either before the pass or between its
 // query and its deletes.
 func TestReclaimObeysTheLinearizableMap(t *testing.T) {
+	inBubble(t, testReclaimObeysTheLinearizableMap)
+}
+
+func testReclaimObeysTheLinearizableMap(t *testing.T) {
 	for name, obstruct := range map[string]func(*guardFixture){
 		"held": func(f *guardFixture) {
 			m := *f.table.m.Load()

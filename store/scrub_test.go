@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/store"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -55,15 +56,11 @@ func TestScrub(t *testing.T) {
 		defer close(ended)
 		s.Scrub(ctx)
 	}()
-	for deadline := time.Now().Add(30 * time.Second); ; time.Sleep(time.Millisecond) {
+	testkit.Eventually(t, "two passes find the damage", func() bool {
 		st, _ := s.Stats(r.devices[1])
-		if other, _ := s.Stats(r.devices[0]); st.ScrubDamaged >= 2 && !other.LastScrub.IsZero() {
-			break
-		}
-		if time.Now().After(deadline) {
-			t.Fatalf("%+v", st)
-		}
-	}
+		other, _ := s.Stats(r.devices[0])
+		return st.ScrubDamaged >= 2 && !other.LastScrub.IsZero()
+	})
 	cancel()
 	<-ended
 	if st, _ := s.Stats(r.devices[0]); st.ScrubDamaged != 0 || st.ScrubbedBytes < 64<<10 {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"os"
 	"path/filepath"
@@ -11,13 +12,13 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/store"
@@ -128,11 +129,14 @@ func (r *rig) stop() {
 // is a moment after the client has its answer.
 func (r *rig) checkArena() {
 	r.t.Helper()
-	for deadline := time.Now().Add(10 * time.Second); r.arena.InUse() != r.idle; time.Sleep(time.Millisecond) {
-		if time.Now().After(deadline) {
-			r.t.Fatalf("%d bytes of the arena leak", r.arena.InUse()-r.idle)
-		}
-	}
+	awaitIdle(r.t, r.arena, r.idle)
+}
+
+// awaitIdle waits until only the given number of bytes of the arena is in use.
+func awaitIdle(t *testing.T, arena *iopath.Arena, idle int) {
+	t.Helper()
+	testkit.Eventually(t, "the arena is idle", func() bool { return arena.InUse() == idle },
+		func() string { return fmt.Sprint(arena.InUse()-idle, " bytes leak") })
 }
 
 func (r *rig) must(err error) {

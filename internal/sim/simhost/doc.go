@@ -9,7 +9,8 @@
 //	})
 //
 // The clock advances only while every goroutine is blocked, so the load of the real machine cannot
-// cause a timeout. Waiting is nearly free, but work is not.
+// cause a timeout. Waiting is nearly free, but work is not, and a busy loop stops the clock.
+// Real temporary files also work, as data directories and as devices.
 //
 // With the standard runtime, a goroutine that waits for a sync.Mutex stops the clock. The test then
 // hangs if the holder waits for I/O or a timer: make that lock a chanlock.Mutex.
