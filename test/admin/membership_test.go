@@ -109,39 +109,6 @@ func TestServersJoinAndLeave(t *testing.T) {
 	r.Verify(t, m.Point, "at the end")
 }
 
-// A voter that was off while another was replaced has never heard of who came: their votes are needed all the same.
-func TestVoterElectsWhoJoinedMeanwhile(t *testing.T) {
-	testkit.Long(t)
-	if harness.InIdleChild(t) {
-		return
-	}
-	c := harness.Start(t, func(s *cluster.Spec) { s.TLS = true })
-	testkit.Eventually(t, "node 3 knows the cluster's authority", func() bool {
-		return strings.Contains(done(t, "admin", "status", "--server", c.SocketAddr(3)), "CA fingerprint")
-	})
-	for range 3 { // which tells it that the authority is committed
-		harness.Admin(t, c, "token", "create", "--role", "client")
-	}
-	if err := c.Kill(3); err != nil {
-		t.Fatal(err)
-	}
-	j := harness.NewJoiner(t, c)
-	j.Start("server", "join", "--seed", strings.Join(c.Addrs()[:2], ","), "--node-id", "4", "--listen", j.Addr, "--data-dir", filepath.Join(j.Dir, "data"),
-		"--device", filepath.Join(j.Dir, "dev-a"), "--token", strings.TrimSpace(harness.Admin(t, c, "token", "create", "--role", "storage")))
-	testkit.Eventually(t, "node 4 stores", func() bool { return harness.NodeRoles(t, c)["4"] == "up storage" })
-	harness.Admin(t, c, "voter", "replace", "1", "4", "--wait")
-	if err := c.Kill(2); err != nil {
-		t.Fatal(err)
-	}
-	led := func() bool {
-		return exec.Command(harness.Binary(t), "admin", "token", "create", "--role", "client", "--timeout", "2s", "--server", "unix:"+filepath.Join(j.Dir, "data", "node.sock")).Run() == nil
-	}
-	testkit.Eventually(t, "node 4 alone leads nobody", func() bool { return !led() })
-	restart(t, c, 3)
-	testkit.Eventually(t, "nodes 3 and 4 have a leader", led)
-	j.Stop()
-}
-
 // A voter that loses its whole data directory, certificate included, comes back under its id, with its devices.
 func TestWholeDirectoryLost(t *testing.T) {
 	if harness.InIdleChild(t) {

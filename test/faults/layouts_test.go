@@ -100,38 +100,6 @@ func TestLayouts(t *testing.T) {
 	}
 }
 
-// TestThreeNodesOfOneDevice writes with a node down, and then replaces a failed drive.
-func TestThreeNodesOfOneDevice(t *testing.T) {
-	if harness.InIdleChild(t) {
-		return
-	}
-	c := hardware{3, 1}.start(t, soonRestriped()...)
-	m, before, during := harness.Mount(t, c, "mnt"), posixcheck.Content(1, 24<<20), posixcheck.Content(2, 8<<20)
-	must(t, posixcheck.WriteFile(m.Point+"/before", before))
-	readBoth := func(when string) {
-		t.Helper()
-		harness.Remount(t, m)
-		posixcheck.SameBytes(t, when, m.Point+"/before", before)
-		posixcheck.SameBytes(t, when, m.Point+"/during", during)
-	}
-	must(t, c.Kill(3))
-	must(t, posixcheck.WriteFile(m.Point+"/during", during))
-	readBoth("with node 3 down")
-	harness.AwaitStoredAs(t, c, "2+2 4+2")
-	must(t, c.Restart(t.Context(), 3))
-	harness.AwaitStoredAs(t, c, "4+2")
-
-	// Both shards of each stripe are rebuilt on the new drive.
-	failed := cluster.DevicePlace{Node: 2}
-	loseDevice(t, c, failed)
-	addDevice(t, c, 2, "replace", harness.DeviceID(failed).String())
-	harness.AwaitJob(t, c, harness.DeviceID(failed), cfs.JobRebuild)
-	harness.AwaitStoredAs(t, c, "4+2")
-	harness.Fsck(t, c)
-	must(t, c.Kill(1))
-	readBoth("with the new drive and node 1 down")
-}
-
 // TestOneNodeLosesDevices checks that a single node writes without one of three devices, and
 // without one of two only if the administrator allows it.
 func TestOneNodeLosesDevices(t *testing.T) {

@@ -29,6 +29,7 @@ type Machine struct {
 	host      *simnet.Host // nil before the first start
 	crashed   bool
 	disks     *disks
+	attached  int // the number of devices so far, with the removed ones
 	unmount   func()
 	stalls    map[string]time.Duration // by device path, or Dir
 	syncsLeft int
@@ -53,9 +54,17 @@ func (m *Machine) Files() *simfs.FS {
 func (m *Machine) AddDevice(sizeBytes int64) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	path := fmt.Sprint(m.Dir, "/device-", len(m.disks.devices))
+	path := fmt.Sprint(m.Dir, "/device-", m.attached)
+	m.attached++
 	m.disks.devices[path] = sim.NewDisk(sim.DiskConfig{SizeBytes: sizeBytes, Seed: m.rng.Uint64()})
 	return path
+}
+
+// RemoveDevice detaches a device. A process that has it open can still use it.
+func (m *Machine) RemoveDevice(path string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	delete(m.disks.devices, path)
 }
 
 // Device returns the disk at a path. A crash replaces it.
