@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strconv"
 	"strings"
 	"syscall"
@@ -52,8 +53,11 @@ func run(t *testing.T, name string, args ...string) (code int, stdout, stderr st
 	if err != nil && !errors.As(err, &exit) || ctx.Err() != nil {
 		t.Fatalf("%s %v: %v\n%s", name, args, err, errOut.String())
 	}
-	return cmd.ProcessState.ExitCode(), out.String(), errOut.String()
+	return cmd.ProcessState.ExitCode(), out.String(), memlockWarning.ReplaceAllString(errOut.String(), "")
 }
+
+// memlockWarning matches what a server logs under an ordinary user's limit on locked memory.
+var memlockWarning = regexp.MustCompile(`(?m)^.*"cannot register buffers with io_uring.*"cannot allocate memory"\n`)
 
 // mustRun is run for a command that succeeds; it returns its standard output.
 func mustRun(t *testing.T, name string, args ...string) string {
