@@ -71,7 +71,10 @@ func (r *report) add(e event) {
 			r.seconds[id] -= queued.Seconds() // the wait for the harness's CPU budget
 		}
 	case "output":
-		r.running[id] = append(r.running[id], e.Output)
+		progress := strings.HasPrefix(e.Output, "=== ") || strings.HasPrefix(e.Output, "--- PASS")
+		if !subtest || !progress {
+			r.running[id] = append(r.running[id], e.Output)
+		}
 	case "pass", "fail", "skip":
 		if e.Action == "skip" {
 			reason := lastMessage(r.running[id])
