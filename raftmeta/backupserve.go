@@ -74,6 +74,15 @@ func (b *backupStreams) find(m *wirepb.Backup) (*backupStream, error) {
 	return s, nil
 }
 
+// discard drops a stream that has failed, so that the reader's retry does not get its error again.
+func (b *backupStreams) discard(s *backupStream) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.last == s {
+		b.last = nil
+	}
+}
+
 // serveBackup serves wire.OpBackup.
 func (n *Node) serveBackup(ctx context.Context, r *wire.Request) (wire.Response, error) {
 	const op = "backup"
@@ -109,7 +118,11 @@ func (d *duties) executeBackup(ctx context.Context, m *wirepb.Backup) (*wirepb.B
 		if s == nil {
 			return nil, errBackupLost
 		}
-		return s.read(m.Piece)
+		reply, err := s.read(m.Piece)
+		if err != nil && wire.Transient(err) {
+			d.backups.discard(s)
+		}
+		return reply, err
 	case wirepb.Backup_COMPLETE:
 		if s == nil {
 			return done, d.n.checkComplete(m.Id)
