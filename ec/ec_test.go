@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 var geometries = []cfs.Geometry{cfs.Geo4p2, cfs.Geo3p2, cfs.Geo2p2, cfs.Geo1p2, {K: 8, M: 3}, {K: 1, M: 1}, {K: 5, M: 1}}
@@ -69,6 +70,7 @@ func erase(rng *rand.Rand, shards [][]byte, lo, hi, lost int) [][]byte {
 }
 
 func TestReconstructAnyErasureOfAnyBlockRange(t *testing.T) {
+	testkit.Bulk(t)
 	for _, g := range geometries {
 		c := codec(t, g)
 		rng := rand.New(rand.NewPCG(1, uint64(g.K)<<8|uint64(g.M)))

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/placement"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func (c *sim) label(racks int) {
@@ -52,6 +53,7 @@ func TestUnlabelledNodesAreDomains(t *testing.T) {
 
 // TestOldRingIsRepaired labels a cluster whose data is in large groups of consecutive nodes.
 func TestOldRingIsRepaired(t *testing.T) {
+	testkit.Bulk(t)
 	c := newSim(t, cfs.LevelScale-1, shape{50, 4, 0})
 	c.fillTo(0.5)
 	if len(c.m.Groups) != 400 {

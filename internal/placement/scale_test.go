@@ -170,6 +170,7 @@ func TestGroupsSurviveSmallChanges(t *testing.T) {
 
 // TestChurnKeepsTheMapBounded mixes deletions, outages of nodes and racks, and replaced devices.
 func TestChurnKeepsTheMapBounded(t *testing.T) {
+	testkit.Bulk(t)
 	const devices = 18
 	c := newSim(t, cfs.LevelScale, shape{9, 2, 3})
 	most := 0

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // client is a session as the protocol tells it to behave; everything that it sends and is sent
@@ -311,6 +312,7 @@ func (w *world) checkTaken(run *running) {
 
 // TestRandom plays sessions whose messages are late or lost against the table.
 func TestRandom(t *testing.T) {
+	testkit.Bulk(t)
 	leaves, cached, taken, alone := 0, 0, 0, 0
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 1))

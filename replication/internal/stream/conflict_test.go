@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // ino resolves a path. It returns 0 if there is none.
@@ -200,6 +201,7 @@ func TestConflictNameIsFreeAndFits(t *testing.T) {
 }
 
 func TestLargeDirectoriesMerge(t *testing.T) {
+	testkit.Bulk(t)
 	const files = 1000
 	a, b := newPair(t)
 	for _, s := range []*testSite{a, b} {

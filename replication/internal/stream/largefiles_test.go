@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // manyExtents is more than a truncation removes by itself.
@@ -97,6 +98,7 @@ func (g *fragmenter) administer(s *testSite) {
 // TestFilesWithManyExtents covers what the small files of TestModel do not have: staged maps, pins
 // and pending truncations, also under snapshots and backups, and with appliers that are killed.
 func TestFilesWithManyExtents(t *testing.T) {
+	testkit.Bulk(t)
 	for seed := range uint64(4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			a, b := newPair(t)

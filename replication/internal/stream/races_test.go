@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
@@ -140,6 +141,7 @@ func TestOneMergeWithManyConflictCopies(t *testing.T) {
 // TestSyncOfAFileWithNamesInManyNewerDirectories is the layout of a package store or of rotating
 // backups. The scan reaches the file before the directories.
 func TestSyncOfAFileWithNamesInManyNewerDirectories(t *testing.T) {
+	testkit.Bulk(t)
 	for _, dirs := range []int{100, maxView + 100} {
 		a, b := newTestSite(t, 0), newTestSite(t, 1)
 		a.sh("write f x")

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
@@ -175,6 +176,7 @@ func TestFileThatNeverRestsIsSynced(t *testing.T) {
 }
 
 func TestResyncRemovesALargeTree(t *testing.T) {
+	testkit.Bulk(t)
 	a, b := newPair(t)
 	var remove []string
 	build := func(command, undo string) {
