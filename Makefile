@@ -29,6 +29,11 @@ SAMBA_VFS_DIR ?= $(or $(shell PATH=$$PATH:/usr/sbin; smbd -b 2>/dev/null | sed -
 JOBS       ?= 4
 # The reference I/O engine links with this only.
 REFERENCE  := -tags iouringgo -ldflags=-checklinkname=0
+# `make sim` replays SEED, or else searches SIM_SEEDS seeds from SIM_FIRST.
+SEED       ?=
+SIM_SEEDS  ?= 100
+SIM_FIRST  ?= $(shell date +%s)000
+SIM_FLAGS  ?=
 # How many random histories of two sites `make soak` checks.
 SITE_SEEDS ?= 50000
 # How many crashes of a device's log `make soak` survives.
@@ -95,6 +100,14 @@ test: ## run the unit tests and the quick cluster tests; those that mount need r
 	@hack/deps.sh test
 	@$(RUNNER) units clusters
 
+.PHONY: sim
+sim: ## search for bugs in simulated clusters; SEED=N replays one run with its log
+ifeq ($(SEED),)
+	@hack/sim.sh -test.v -test.run '^TestSearch$$' -sim.seed $(SIM_FIRST) -sim.seeds $(SIM_SEEDS) $(SIM_FLAGS)
+else
+	@SIM_LOG=1 GOMAXPROCS=1 hack/sim.sh -test.run '^TestSeed$$' -sim.seed $(SEED) $(SIM_FLAGS)
+endif
+
 .PHONY: package
 package: ## build deb, rpm and tar packages for ARCHES into dist/
 	hack/package.sh $(ARCHES)
@@ -130,7 +143,7 @@ fuzz: ## fuzz every target with FUZZCOUNT inputs
 
 .PHONY: acceptance
 acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
-	@$(MAKE) faults log devices dev-test $(if $(filter short,$(ACCEPTANCE)),,race-slow takeovers scale-clients scale-namespace s3-clients smbtorture smb-client aws-test churn)
+	@$(MAKE) faults log devices dev-test $(if $(filter short,$(ACCEPTANCE)),,race-slow sim-check takeovers scale-clients scale-namespace s3-clients smbtorture smb-client aws-test churn)
 
 .PHONY: gate
 gate: deps build ## measure against perf/targets/ci: fail on a missed limit or floor, print each missed target
@@ -278,6 +291,10 @@ aws-test: deps build smb ## test cfs-dev's AWS provider against moto, cloud-init
 	@echo "== the AWS provider"
 	@hack/aws-test.sh
 
+.PHONY: sim-check
+sim-check: ## check that the simulator finds planted faults, and that its seeds repeat
+	@hack/sim.sh -test.v -test.run '^Test(SearchFindsPlantedFaults|SeedsRepeat)$$' -sim.seeds 50
+
 .PHONY: churn
 churn: ## simulate 2,000 outages and 100 replaced devices against the placement planner
 	@echo "== placement under churn"
@@ -287,6 +304,7 @@ churn: ## simulate 2,000 outages and 100 replaced devices against the placement 
 
 .PHONY: soak
 soak: deps build ## long runs: device log crashes (SEEDS), the namespace model (MODEL_OPS), the two-site model (SITE_SEEDS), linearizability (RUNS, SOAK), cluster faults (CHAOS) and fuzzing
+	@$(MAKE) sim SIM_SEEDS=500
 	@echo "== crashes"
 	cd nvme && CGO_ENABLED=0 $(TEST) -timeout 60m -run '^TestCrashes$$' -args -crash.seeds $(SEEDS)
 	@echo "== the namespace against its model"

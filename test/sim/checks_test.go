@@ -132,7 +132,7 @@ func (s *site) checkLastingFault(name string) {
 	if name == "isolated client" {
 		writer = s.steady[0]
 	}
-	if !excused(blocksProgress(name)) {
+	if !excused(blocksProgress(name)) && !s.belowMinimum() {
 		if err := probe(writer, s.steady[1]); err != nil {
 			s.violated("no progress during %q of %s: %v", name, t.server, err)
 		}
@@ -142,6 +142,13 @@ func (s *site) checkLastingFault(name string) {
 			s.violated("the status is healthy during %q of %s", name, t.server)
 		}
 	}
+}
+
+// belowMinimum reports whether writes wait by design: an added device has raised the minimum
+// redundancy above what the remaining servers can provide.
+func (s *site) belowMinimum() bool {
+	status, err := s.Admin.Status(within(callTimeout))
+	return err == nil && len(status.Devices) > len(s.Servers)*s.Options.Devices && status.Layout.Current == ""
 }
 
 // probe writes a stripe on one mount and reads it on another.
@@ -157,12 +164,12 @@ func probe(writer, reader *mount) error {
 	return err
 }
 
-// checkConsistency scrubs the device that may be damaged, and runs fsck, which also compares the
-// replicas.
+// checkConsistency scrubs the device that may be damaged, unless it has been replaced. It then runs
+// fsck, which also compares the replicas.
 func (s *site) checkConsistency() {
 	_, err := s.Admin.Scrub(within(settleTimeout), firstDevice(s.weakServer), admin.Options{Wait: true})
-	s.world.Log.Info("COMMAND scrub", "at", s.name, "err", err) // The device may have been replaced.
-	if s.has("fill") {                                          // A first pass makes any reclaim stop that needs approval.
+	s.world.Log.Info("COMMAND scrub", "at", s.name, "err", err)
+	if s.has("fill") { // A first pass makes any reclaim stop that needs approval.
 		_, err := fsck.Run(within(settleTimeout), s.Admin, fsck.Options{Wait: time.Second})
 		s.must(err)
 		s.awaitHealthy()
