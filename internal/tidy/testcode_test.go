@@ -11,7 +11,7 @@ func TestCommandsWithoutTestCode(t *testing.T) {
 		"cmd/a/main.go":      "internal/sim",
 		"cmd/b/main.go":      "node",
 		"cmd/b/main_test.go": "internal/testkit",
-		"node/node.go":       "internal/testkit/simcluster",
+		"node/node.go":       "internal/testkit/testcluster",
 		"node/nodetest/a.go": "internal/testkit",
 	} {
 		sources[path] = []byte(`package p; import "` + Module + "/" + target + `"`)

@@ -108,7 +108,7 @@ func (p *pkg) buildsSlowly() bool { return slices.ContainsFunc(slowModules, p.de
 // Commands and the packages under test drive other processes, unless they use the simulator.
 func (p *pkg) needsRaceDetector() bool {
 	if p.Name == "main" || strings.HasPrefix(p.ImportPath, modulePrefix+"test/") {
-		return p.Name != "main" && p.dependsOn(modulePrefix+"internal/testkit/simcluster")
+		return p.Name != "main" && p.dependsOn(modulePrefix+"internal/sim/simhost")
 	}
 	return p.concurrent
 }
