@@ -12,6 +12,7 @@ func (c *Client) landed(batch []*pending, reply *cfs.Reply, g grant) {
 		links  int
 	}
 	all := map[*inode]*change{}
+	var order []*inode // so that locking and eviction do not depend on addresses
 	results := reply.Results
 	for _, p := range batch {
 		p.res, results = results[:1+len(p.more)], results[1+len(p.more):]
@@ -28,6 +29,7 @@ func (c *Client) landed(batch []*pending, reply *cfs.Reply, g grant) {
 			if k == nil {
 				k = &change{}
 				all[on.n] = k
+				order = append(order, on.n)
 			}
 			k.queued++
 			k.links += on.links
@@ -38,7 +40,8 @@ func (c *Client) landed(batch []*pending, reply *cfs.Reply, g grant) {
 			}
 		}
 	}
-	for n, k := range all {
+	for _, n := range order {
+		k := all[n]
 		n.mu.Lock()
 		n.namedLocked(k.queued, k.links)
 		if k.attr.Gen > n.attr.Gen {
