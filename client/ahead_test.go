@@ -24,7 +24,9 @@ func readTurn(t *testing.T, c *Client) (text string) {
 }
 
 // Who opens one file after the other waits for the cluster once for many, and not at all for those that were open before.
-func TestOpensInTurn(t *testing.T) {
+func TestOpensInTurn(t *testing.T) { inBubble(t, testOpensInTurn) }
+
+func testOpensInTurn(t *testing.T) {
 	const files = 200
 	b := newBed(t, 3)
 	writer, reader := b.mount(t), b.mount(t)
@@ -53,7 +55,9 @@ func TestOpensInTurn(t *testing.T) {
 
 // Who reads one directory after the other waits once for each, and has small files fetched before their turn; who lists them and reads
 // nothing soon has none opened.
-func TestOpensOfATree(t *testing.T) {
+func TestOpensOfATree(t *testing.T) { inBubble(t, testOpensOfATree) }
+
+func testOpensOfATree(t *testing.T) {
 	const dirs = 20
 	sizes := []int{10, 20 << 10, 70 << 10, 1000} // inline, and in stripes
 	b := newBed(t, 3)
@@ -117,7 +121,9 @@ func entries(t *testing.T, c *Client, dir cfs.Ino) (all []cfs.Dirent) {
 }
 
 // Opens that follow no order ask for nothing but what is opened.
-func TestOpensAtRandom(t *testing.T) {
+func TestOpensAtRandom(t *testing.T) { inBubble(t, testOpensAtRandom) }
+
+func testOpensAtRandom(t *testing.T) {
 	var f followers
 	var entries []cfs.Dirent
 	for i := range cfs.Ino(1000) {
@@ -135,7 +141,9 @@ func TestOpensAtRandom(t *testing.T) {
 }
 
 // What was opened ahead, or before, is never older than what others have done.
-func TestReopenIsNew(t *testing.T) {
+func TestReopenIsNew(t *testing.T) { inBubble(t, testReopenIsNew) }
+
+func testReopenIsNew(t *testing.T) {
 	b := newBed(t, 3)
 	writer, reader := b.mount(t), b.mount(t)
 	for i := range 40 {
@@ -160,7 +168,9 @@ func TestReopenIsNew(t *testing.T) {
 }
 
 // A file that was opened without asking stays as long as it is open, though another takes its name.
-func TestReopenedStays(t *testing.T) {
+func TestReopenedStays(t *testing.T) { inBubble(t, testReopenedStays) }
+
+func testReopenedStays(t *testing.T) {
 	b := newBed(t, 3)
 	writer, reader := b.mount(t), b.mount(t)
 	i := put(t, writer, "f", []byte("text"))
@@ -181,7 +191,9 @@ func TestReopenedStays(t *testing.T) {
 }
 
 // A file that this client owns opens without a question; when it is given up the leader knows that it is open.
-func TestOwnedOpens(t *testing.T) {
+func TestOwnedOpens(t *testing.T) { inBubble(t, testOwnedOpens) }
+
+func testOwnedOpens(t *testing.T) {
 	b := newBed(t, 3)
 	other := b.mount(t)
 	c, _ := b.mountLeased(t)
@@ -199,7 +211,9 @@ func TestOwnedOpens(t *testing.T) {
 }
 
 // A recall ends that the leader believes an inode to be open here, though its attributes are leased again.
-func TestRecallEndsOpened(t *testing.T) {
+func TestRecallEndsOpened(t *testing.T) { inBubble(t, testRecallEndsOpened) }
+
+func testRecallEndsOpened(t *testing.T) {
 	c := newCache()
 	ask := func() grant { return grant{era: 1, asked: c.seq.Load()} }
 	late := ask()
@@ -235,7 +249,9 @@ func TestRecallEndsOpened(t *testing.T) {
 }
 
 // Who opens a file when its last name has gone, and has not had it open before, has come too late: nothing would keep it.
-func TestOpenTooLate(t *testing.T) {
+func TestOpenTooLate(t *testing.T) { inBubble(t, testOpenTooLate) }
+
+func testOpenTooLate(t *testing.T) {
 	b := newBed(t, 3)
 	holder, late := b.mount(t), b.mount(t)
 	i := put(t, holder, "f", []byte("text"))
@@ -250,7 +266,7 @@ func TestOpenTooLate(t *testing.T) {
 // An open file that another moves to a name just before it is removed or replaced here is held all the same.
 func TestOpenMovesIntoTheWay(t *testing.T) {
 	for _, kind := range []cfs.OpKind{cfs.OpRename, cfs.OpUnlink} {
-		t.Run(kind.String(), func(t *testing.T) { openMovesIntoTheWay(t, kind) })
+		runInBubble(t, kind.String(), func(t *testing.T) { openMovesIntoTheWay(t, kind) })
 	}
 }
 

@@ -10,11 +10,13 @@ import (
 )
 
 // TestBlocksOfSparseFile checks that no commit changes st_blocks, whatever the dirty data overlaps.
-func TestBlocksOfSparseFile(t *testing.T) {
+func TestBlocksOfSparseFile(t *testing.T) { inBubble(t, testBlocksOfSparseFile) }
+
+func testBlocksOfSparseFile(t *testing.T) {
 	b := newBed(t, 3)
 	owner, _ := b.mountLeased(t)
 	for name, c := range map[string]*Client{"owned": owner, "not owned": b.mount(t)} {
-		t.Run(name, func(t *testing.T) {
+		runStep(t, name, func(t *testing.T) {
 			ctx, f, rng := t.Context(), create(t, c, name), rand.New(rand.NewPCG(1, 2))
 			for range 100 {
 				off, n := rng.Uint64N(40_000), 1+rng.Uint64N(3000)
@@ -51,7 +53,9 @@ func TestAllocationIsBounded(t *testing.T) {
 }
 
 // TestBlocksAfterChmod covers a write after a change of attributes has dropped the cached extents.
-func TestBlocksAfterChmod(t *testing.T) {
+func TestBlocksAfterChmod(t *testing.T) { inBubble(t, testBlocksAfterChmod) }
+
+func testBlocksAfterChmod(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")

@@ -94,7 +94,7 @@ func (e *endpoint) start() {
 	if addr == "" {
 		addr = "127.0.0.1:0"
 	}
-	ln, err := wire.Listen(addr)
+	ln, err := wire.ListenOn(testNetwork, addr)
 	if err != nil {
 		e.t.Fatal(err)
 	}
@@ -155,7 +155,7 @@ type storage struct {
 }
 
 // bed is a cluster in this process: a namespace with two metadata addresses, one of
-// which leads, and storage nodes, all over real connections.
+// which leads, and storage nodes, connected by testNetwork.
 type bed struct {
 	t     testing.TB
 	metas [2]*endpoint
@@ -667,7 +667,7 @@ func hook[F any](p *atomic.Pointer[F], fn F) { p.Store(&fn) }
 func (b *bed) mount(t testing.TB, change ...func(*Config)) *Client {
 	t.Helper()
 	cfg := Config{Servers: []string{b.metas[0].addr, b.metas[1].addr}, Name: t.Name(), CacheTTL: time.Second,
-		Logger: slog.New(slog.DiscardHandler)}
+		Logger: slog.New(slog.DiscardHandler), Network: testNetwork, Boot: testBoot}
 	if testing.Verbose() {
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelDebug}))
 	}

@@ -63,7 +63,9 @@ func names(t testing.TB, c *Client, dir cfs.Ino) (all []string) {
 }
 
 // TestBehind: many files are made with few commands, and are as the cluster has them in the end.
-func TestBehind(t *testing.T) {
+func TestBehind(t *testing.T) { inBubble(t, testBehind) }
+
+func testBehind(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -104,7 +106,9 @@ func TestBehind(t *testing.T) {
 }
 
 // TestBehindAttributes: what is computed here is what the cluster makes, field by field.
-func TestBehindAttributes(t *testing.T) {
+func TestBehindAttributes(t *testing.T) { inBubble(t, testBehindAttributes) }
+
+func testBehindAttributes(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -148,7 +152,9 @@ func TestBehindAttributes(t *testing.T) {
 
 // TestBehindDirAttributes: what is set of an owned directory, between changes of its names, is here what the cluster
 // makes of it, and takes no command of its own.
-func TestBehindDirAttributes(t *testing.T) {
+func TestBehindDirAttributes(t *testing.T) { inBubble(t, testBehindDirAttributes) }
+
+func testBehindDirAttributes(t *testing.T) {
 	b := newBed(t, 3)
 	c, top := b.mountBehind(t)
 	ctx := t.Context()
@@ -201,7 +207,9 @@ func TestBehindDirAttributes(t *testing.T) {
 }
 
 // TestBehindOrder: a name in a directory never comes before the directory; what is not there yet can be used as if it were.
-func TestBehindOrder(t *testing.T) {
+func TestBehindOrder(t *testing.T) { inBubble(t, testBehindOrder) }
+
+func testBehindOrder(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -239,7 +247,9 @@ func withTimeout(t testing.TB, d time.Duration) context.Context {
 }
 
 // TestBehindBarriers: every command and query that names what is pending comes after it.
-func TestBehindBarriers(t *testing.T) {
+func TestBehindBarriers(t *testing.T) { inBubble(t, testBehindBarriers) }
+
+func testBehindBarriers(t *testing.T) {
 	b := newBed(t, 3)
 	c, top := b.mountBehind(t)
 	var dir cfs.Ino
@@ -306,7 +316,7 @@ func TestBehindBarriers(t *testing.T) {
 		},
 		"surrender": func(ctx context.Context, i, _ cfs.Ino) error { return c.surrender(ctx, i) },
 	} {
-		t.Run(name, func(t *testing.T) {
+		runStep(t, name, func(t *testing.T) {
 			ctx := t.Context()
 			a, err := c.Create(ctx, me, top, name, cfs.ModeDir|0o700, 0, "", true)
 			must(t, err)
@@ -336,7 +346,9 @@ func TestBehindBarriers(t *testing.T) {
 }
 
 // TestBehindRecall: another that asks gets all that was done, while the owner goes on.
-func TestBehindRecall(t *testing.T) {
+func TestBehindRecall(t *testing.T) { inBubble(t, testBehindRecall) }
+
+func testBehindRecall(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	other, _ := b.mountLeased(t)
@@ -377,7 +389,9 @@ func TestBehindRecall(t *testing.T) {
 }
 
 // TestBehindNewLeader: what is pending goes to the next leader, once.
-func TestBehindNewLeader(t *testing.T) {
+func TestBehindNewLeader(t *testing.T) { inBubble(t, testBehindNewLeader) }
+
+func testBehindNewLeader(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	for k := range 300 {
@@ -397,7 +411,9 @@ func TestBehindNewLeader(t *testing.T) {
 }
 
 // TestBehindSessionLost: who made it is told, and the names are not there any more.
-func TestBehindSessionLost(t *testing.T) {
+func TestBehindSessionLost(t *testing.T) { inBubble(t, testBehindSessionLost) }
+
+func testBehindSessionLost(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -450,7 +466,9 @@ func TestBehindSessionLost(t *testing.T) {
 }
 
 // TestBehindRefused: one that the cluster refuses takes nobody else with it.
-func TestBehindRefused(t *testing.T) {
+func TestBehindRefused(t *testing.T) { inBubble(t, testBehindRefused) }
+
+func testBehindRefused(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -486,7 +504,9 @@ func TestBehindRefused(t *testing.T) {
 }
 
 // TestBehindACL: in a directory with a default ACL the cluster makes files, which get it.
-func TestBehindACL(t *testing.T) {
+func TestBehindACL(t *testing.T) { inBubble(t, testBehindACL) }
+
+func testBehindACL(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -511,7 +531,9 @@ func TestBehindACL(t *testing.T) {
 }
 
 // TestBehindTogether: makers of one name and of many directories, commands between them, for the race detector.
-func TestBehindTogether(t *testing.T) {
+func TestBehindTogether(t *testing.T) { inBubble(t, testBehindTogether) }
+
+func testBehindTogether(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -560,7 +582,9 @@ func TestBehindTogether(t *testing.T) {
 }
 
 // TestBehindUnlink: what is removed in memory is gone at once, and with few commands; what is open stays until it is closed.
-func TestBehindUnlink(t *testing.T) {
+func TestBehindUnlink(t *testing.T) { inBubble(t, testBehindUnlink) }
+
+func testBehindUnlink(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -606,7 +630,9 @@ func TestBehindUnlink(t *testing.T) {
 
 // TestBehindRenameIsTheLastWord: what became of a name before something was renamed to it, or away, is not what it is later, when
 // the directory is not this client's any more.
-func TestBehindRenameIsTheLastWord(t *testing.T) {
+func TestBehindRenameIsTheLastWord(t *testing.T) { inBubble(t, testBehindRenameIsTheLastWord) }
+
+func testBehindRenameIsTheLastWord(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -631,7 +657,9 @@ func TestBehindRenameIsTheLastWord(t *testing.T) {
 }
 
 // TestBehindRefusals: what is refused leaves nothing locked.
-func TestBehindRefusals(t *testing.T) {
+func TestBehindRefusals(t *testing.T) { inBubble(t, testBehindRefusals) }
+
+func testBehindRefusals(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -666,13 +694,15 @@ func (b *bed) found(t *testing.T, c *Client, files int) cfs.Ino {
 }
 
 // TestAcquired: what is done to a directory that others have made is done with few commands too, once all its names are known.
-func TestAcquired(t *testing.T) {
+func TestAcquired(t *testing.T) { inBubble(t, testAcquired) }
+
+func testAcquired(t *testing.T) {
 	b := newBed(t, 3)
 	c, top := b.mountBehind(t)
 	ctx := t.Context()
 	const files = 100
 	ops, commands := b.commands()
-	t.Run("removal", func(t *testing.T) {
+	runStep(t, "removal", func(t *testing.T) {
 		dir := b.found(t, c, files)
 		before := commands()
 		for k := range files {
@@ -689,7 +719,7 @@ func TestAcquired(t *testing.T) {
 			t.Errorf("its owner is %d", a.Owner)
 		}
 	})
-	t.Run("creation", func(t *testing.T) {
+	runStep(t, "creation", func(t *testing.T) {
 		dir := b.found(t, c, files)
 		before := commands()
 		for k := range files {
@@ -704,7 +734,7 @@ func TestAcquired(t *testing.T) {
 			t.Errorf("another sees %d names", n)
 		}
 	})
-	t.Run("names that are not known", func(t *testing.T) { // they are read when there is a second change
+	runStep(t, "names that are not known", func(t *testing.T) { // they are read when there is a second change
 		dir := b.found(t, c, files)
 		c.cache.dropListing(dir)
 		eventually(t, "it is owned", func() bool {
@@ -713,7 +743,7 @@ func TestAcquired(t *testing.T) {
 			return c.owns(dir)
 		})
 	})
-	t.Run("a tree", func(t *testing.T) {
+	runStep(t, "a tree", func(t *testing.T) {
 		before := commands()
 		for k := range 20 {
 			d, err := c.Create(ctx, me, top, fmt.Sprint(k), cfs.ModeDir|0o755, 0, "", true)
@@ -739,7 +769,9 @@ func TestAcquired(t *testing.T) {
 }
 
 // TestAcquiredIsShared: of two that change one directory in turn neither waits for the other each time.
-func TestAcquiredIsShared(t *testing.T) {
+func TestAcquiredIsShared(t *testing.T) { inBubble(t, testAcquiredIsShared) }
+
+func testAcquiredIsShared(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountBehind(t)
 	e, _ := b.mountBehind(t)
@@ -765,7 +797,9 @@ func TestAcquiredIsShared(t *testing.T) {
 }
 
 // TestRide: fsync of a new file takes one command for its name and its bytes, and one that the cluster refuses spoils nobody else's.
-func TestRide(t *testing.T) {
+func TestRide(t *testing.T) { inBubble(t, testRide) }
+
+func testRide(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -829,7 +863,9 @@ func TestRide(t *testing.T) {
 }
 
 // TestReplacing: what takes the place of another file is committed before it does.
-func TestReplacing(t *testing.T) {
+func TestReplacing(t *testing.T) { inBubble(t, testReplacing) }
+
+func testReplacing(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -863,7 +899,9 @@ func TestReplacing(t *testing.T) {
 }
 
 // TestBehindRename: names move with few commands, over others too.
-func TestBehindRename(t *testing.T) {
+func TestBehindRename(t *testing.T) { inBubble(t, testBehindRename) }
+
+func testBehindRename(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -906,7 +944,9 @@ func TestBehindRename(t *testing.T) {
 }
 
 // TestReadWhileMoved: who reads a file waits for nothing that only moves it.
-func TestReadWhileMoved(t *testing.T) {
+func TestReadWhileMoved(t *testing.T) { inBubble(t, testReadWhileMoved) }
+
+func testReadWhileMoved(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -940,7 +980,9 @@ func TestReadWhileMoved(t *testing.T) {
 }
 
 // TestTimeOfARename: a rename changes the time of what it moves, at once and for good.
-func TestTimeOfARename(t *testing.T) {
+func TestTimeOfARename(t *testing.T) { inBubble(t, testTimeOfARename) }
+
+func testTimeOfARename(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	ctx := t.Context()
@@ -965,7 +1007,9 @@ func TestTimeOfARename(t *testing.T) {
 }
 
 // Who waits for names often comes again: the next command waits a little for those whom the last one has let go, and for nobody else.
-func TestWaitersComeAgain(t *testing.T) {
+func TestWaitersComeAgain(t *testing.T) { inBubble(t, testWaitersComeAgain) }
+
+func testWaitersComeAgain(t *testing.T) {
 	b := newBehind(true)
 	push := func(wait bool) {
 		b.next++
@@ -1013,7 +1057,9 @@ func TestWaitersComeAgain(t *testing.T) {
 }
 
 // More files than a mount may own for long are made in memory all the same, in one directory.
-func TestAllocatedManyFiles(t *testing.T) {
+func TestAllocatedManyFiles(t *testing.T) { inBubble(t, testAllocatedManyFiles) }
+
+func testAllocatedManyFiles(t *testing.T) {
 	noRace(t)
 	const files = 20_000
 	b := newBed(t, 3)

@@ -14,6 +14,10 @@ import (
 // TestClosedFilesAreCommittedTogether checks that closed files are committed in few commands and
 // stay leased. A commit because of their age would have returned the leases.
 func TestClosedFilesAreCommittedTogether(t *testing.T) {
+	inBubble(t, testClosedFilesAreCommittedTogether)
+}
+
+func testClosedFilesAreCommittedTogether(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	c.closed.delay = commitClosedAfter
@@ -41,7 +45,9 @@ func TestClosedFilesAreCommittedTogether(t *testing.T) {
 	}
 }
 
-func TestSyncAll(t *testing.T) {
+func TestSyncAll(t *testing.T) { inBubble(t, testSyncAll) }
+
+func testSyncAll(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	closed := untar(t, c, dir, "closed", []byte("content"))
@@ -59,6 +65,10 @@ func TestSyncAll(t *testing.T) {
 }
 
 func TestDeferredWritesEndWithTheSession(t *testing.T) {
+	inBubble(t, testDeferredWritesEndWithTheSession)
+}
+
+func testDeferredWritesEndWithTheSession(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")

@@ -37,7 +37,9 @@ func patchy(t *testing.T, c *Client, name string) (*File, *model) {
 
 // TestCopyRange compares random copies, between files and within one, with bytes in
 // memory: none goes over the wire.
-func TestCopyRange(t *testing.T) {
+func TestCopyRange(t *testing.T) { inBubble(t, testCopyRange) }
+
+func testCopyRange(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -93,7 +95,9 @@ func TestCopyRange(t *testing.T) {
 	check(t, b.mount(t), "dst", have.b)
 }
 
-func TestCopyRangeLimits(t *testing.T) {
+func TestCopyRangeLimits(t *testing.T) { inBubble(t, testCopyRangeLimits) }
+
+func testCopyRangeLimits(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -134,7 +138,9 @@ func TestCopyRangeLimits(t *testing.T) {
 
 // TestCopyOfALostWrite: what was written to the source and lost is not copied as if it had
 // never been there.
-func TestCopyOfALostWrite(t *testing.T) {
+func TestCopyOfALostWrite(t *testing.T) { inBubble(t, testCopyOfALostWrite) }
+
+func testCopyOfALostWrite(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -160,7 +166,9 @@ func TestCopyOfALostWrite(t *testing.T) {
 }
 
 // TestCopyOfManyExtents takes several commands.
-func TestCopyOfManyExtents(t *testing.T) {
+func TestCopyOfManyExtents(t *testing.T) { inBubble(t, testCopyOfManyExtents) }
+
+func testCopyOfManyExtents(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")
@@ -191,7 +199,9 @@ func TestCopyOfManyExtents(t *testing.T) {
 
 // TestCopyOfFreedStripes: between the look at the source and the commit another client
 // replaces it, and what it held is freed.
-func TestCopyOfFreedStripes(t *testing.T) {
+func TestCopyOfFreedStripes(t *testing.T) { inBubble(t, testCopyOfFreedStripes) }
+
+func testCopyOfFreedStripes(t *testing.T) {
 	b := newBed(t, 3)
 	c, other := b.mount(t), b.mount(t)
 	put(t, other, "src", randomBytes(1, 1<<20))

@@ -17,7 +17,9 @@ import (
 
 var sizes = []int{0, 1, 4095, 4096, 4097, 16384, 16385, 65536, 65537, 1<<20 - 1, 4 << 20, 4<<20 + 1, 10 << 20}
 
-func TestSizes(t *testing.T) {
+func TestSizes(t *testing.T) { inBubble(t, testSizes) }
+
+func testSizes(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	data := map[int][]byte{}
@@ -60,7 +62,9 @@ func TestSizes(t *testing.T) {
 }
 
 // TestFiveDevices: stripes of 3+2, whose shards do not divide a chunk's memory evenly.
-func TestFiveDevices(t *testing.T) {
+func TestFiveDevices(t *testing.T) { inBubble(t, testFiveDevices) }
+
+func testFiveDevices(t *testing.T) {
 	b := newBed(t, 3)
 	b.apply(0, cfs.Op{Kind: cfs.OpSetDevice, Device: cfs.Device{ID: cfs.MakeDeviceID(2, 1), UUID: cfs.UUID{2, 1}, State: cfs.StateDown}})
 	b.plan()
@@ -79,7 +83,9 @@ func TestFiveDevices(t *testing.T) {
 	}
 }
 
-func TestSparse(t *testing.T) {
+func TestSparse(t *testing.T) { inBubble(t, testSparse) }
+
+func testSparse(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "s")
@@ -237,7 +243,9 @@ func (m *model) holes(t *testing.T, f *File) {
 
 // TestModel does random things to files, each with several handles, in parallel,
 // and compares with bytes in memory; then with a new client.
-func TestModel(t *testing.T) {
+func TestModel(t *testing.T) { inBubble(t, testModel) }
+
+func testModel(t *testing.T) {
 	b := newBed(t, 3)
 	models := make([]model, 4)
 	for round := range 3 {
@@ -343,7 +351,9 @@ func (b *bed) checkStripes(t *testing.T, c *Client) {
 }
 
 // TestSharedFile has goroutines write to interleaved blocks of one file.
-func TestSharedFile(t *testing.T) {
+func TestSharedFile(t *testing.T) { inBubble(t, testSharedFile) }
+
+func testSharedFile(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	const block, blocks, writers = 10_000, 200, 4
@@ -383,7 +393,9 @@ func TestSharedFile(t *testing.T) {
 	check(t, b.mount(t), "f", want[:len(end)])
 }
 
-func TestAppendersDoNotOverwrite(t *testing.T) {
+func TestAppendersDoNotOverwrite(t *testing.T) { inBubble(t, testAppendersDoNotOverwrite) }
+
+func testAppendersDoNotOverwrite(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	must(t, create(t, c, "log").Close(t.Context()))
@@ -416,7 +428,9 @@ func TestAppendersDoNotOverwrite(t *testing.T) {
 
 // TestUnlinkOfAnotherThanCached: what is behind a name changes under a client that
 // has it cached; what it has open stays, what it has not goes.
-func TestUnlinkOfAnotherThanCached(t *testing.T) {
+func TestUnlinkOfAnotherThanCached(t *testing.T) { inBubble(t, testUnlinkOfAnotherThanCached) }
+
+func testUnlinkOfAnotherThanCached(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t, func(cfg *Config) { cfg.CacheTTL = MaxCacheTTL })
 	other := b.mount(t)
@@ -446,7 +460,9 @@ func TestUnlinkOfAnotherThanCached(t *testing.T) {
 	b.checkStripes(t, c)
 }
 
-func TestUnlinkedWhileOpen(t *testing.T) {
+func TestUnlinkedWhileOpen(t *testing.T) { inBubble(t, testUnlinkedWhileOpen) }
+
+func testUnlinkedWhileOpen(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -490,7 +506,9 @@ func TestUnlinkedWhileOpen(t *testing.T) {
 	b.checkStripes(t, c)
 }
 
-func TestTimesAndSizesOfDirtyFiles(t *testing.T) {
+func TestTimesAndSizesOfDirtyFiles(t *testing.T) { inBubble(t, testTimesAndSizesOfDirtyFiles) }
+
+func testTimesAndSizesOfDirtyFiles(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -527,7 +545,9 @@ func TestTimesAndSizesOfDirtyFiles(t *testing.T) {
 	must(t, g.Close(ctx))
 }
 
-func TestLimitsOfWrites(t *testing.T) {
+func TestLimitsOfWrites(t *testing.T) { inBubble(t, testLimitsOfWrites) }
+
+func testLimitsOfWrites(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")
@@ -549,7 +569,9 @@ func TestLimitsOfWrites(t *testing.T) {
 }
 
 // TestBlocksBeforeTheCommit: st_blocks, by which du and cp go, counts what is written and not committed, and the commit changes nothing of it.
-func TestBlocksBeforeTheCommit(t *testing.T) {
+func TestBlocksBeforeTheCommit(t *testing.T) { inBubble(t, testBlocksBeforeTheCommit) }
+
+func testBlocksBeforeTheCommit(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")
@@ -577,7 +599,9 @@ func TestBlocksBeforeTheCommit(t *testing.T) {
 }
 
 // TestOverwriteOfManyExtents: one commit cannot replace as many rows, so it takes several.
-func TestOverwriteOfManyExtents(t *testing.T) {
+func TestOverwriteOfManyExtents(t *testing.T) { inBubble(t, testOverwriteOfManyExtents) }
+
+func testOverwriteOfManyExtents(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")
@@ -606,7 +630,9 @@ func TestOverwriteOfManyExtents(t *testing.T) {
 
 // TestSmallWritesTogether: what many small writes have written goes into one stripe, which is there until the last of it is
 // replaced.
-func TestSmallWritesTogether(t *testing.T) {
+func TestSmallWritesTogether(t *testing.T) { inBubble(t, testSmallWritesTogether) }
+
+func testSmallWritesTogether(t *testing.T) {
 	b := newBed(t, 6)
 	c := b.mount(t)
 	f := create(t, c, "f")
@@ -644,7 +670,9 @@ func TestSmallWritesTogether(t *testing.T) {
 	b.checkStripes(t, c)
 }
 
-func TestMemoryBound(t *testing.T) {
+func TestMemoryBound(t *testing.T) { inBubble(t, testMemoryBound) }
+
+func testMemoryBound(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t, func(cfg *Config) { cfg.MemoryBytes = MinMemoryBytes })
 	const files = 2100 // at 16 KiB each more than there is
@@ -687,7 +715,9 @@ func TestMemoryBound(t *testing.T) {
 	}
 }
 
-func TestCloseToOpen(t *testing.T) {
+func TestCloseToOpen(t *testing.T) { inBubble(t, testCloseToOpen) }
+
+func testCloseToOpen(t *testing.T) {
 	b := newBed(t, 3)
 	one, two := b.mount(t), b.mount(t)
 	put(t, one, "f", []byte("first"))
@@ -706,7 +736,9 @@ func TestCloseToOpen(t *testing.T) {
 	must(t, held.Close(t.Context()))
 }
 
-func TestCloseOfTheClientFlushes(t *testing.T) {
+func TestCloseOfTheClientFlushes(t *testing.T) { inBubble(t, testCloseOfTheClientFlushes) }
+
+func testCloseOfTheClientFlushes(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	small, large := create(t, c, "small"), create(t, c, "large")
@@ -721,7 +753,9 @@ func TestCloseOfTheClientFlushes(t *testing.T) {
 
 // TestInterruptedClose: what a close left on its way is there for the next open,
 // and comes before what is written then.
-func TestInterruptedClose(t *testing.T) {
+func TestInterruptedClose(t *testing.T) { inBubble(t, testInterruptedClose) }
+
+func testInterruptedClose(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	gate := make(chan struct{})
@@ -750,7 +784,9 @@ func TestInterruptedClose(t *testing.T) {
 // TestOpenDuringClose: the leader's answer to an open is old by the time it comes,
 // because another handle has written and closed. The new handle must not take the
 // old size for the end of the file.
-func TestOpenDuringClose(t *testing.T) {
+func TestOpenDuringClose(t *testing.T) { inBubble(t, testOpenDuringClose) }
+
+func testOpenDuringClose(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	first := create(t, c, "log", unix.O_APPEND)

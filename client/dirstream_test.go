@@ -44,7 +44,9 @@ func readSome(t *testing.T, s *DirStream, after uint64, n int) (names []string, 
 
 // TestCookiesAreStable resumes a listing on two clients while a third changes the directory. The
 // cluster is upgraded midway, so the listing is served before, during and after the indexing.
-func TestCookiesAreStable(t *testing.T) {
+func TestCookiesAreStable(t *testing.T) { inBubble(t, testCookiesAreStable) }
+
+func testCookiesAreStable(t *testing.T) {
 	b := newBed(t, 3)
 	dir, all := b.populate(t, 3*dirPage)
 	c1, _ := b.mountLeased(t)
@@ -83,7 +85,9 @@ func TestCookiesAreStable(t *testing.T) {
 	}
 }
 
-func TestReadDirAfter(t *testing.T) {
+func TestReadDirAfter(t *testing.T) { inBubble(t, testReadDirAfter) }
+
+func testReadDirAfter(t *testing.T) {
 	b := newBed(t, 3)
 	dir, all := b.populate(t, dirPage+100)
 	c, _ := b.mountLeased(t)
@@ -105,7 +109,9 @@ func TestReadDirAfter(t *testing.T) {
 
 // TestStatAhead counts the queries of a program that lists a directory and then examines its
 // entries.
-func TestStatAhead(t *testing.T) {
+func TestStatAhead(t *testing.T) { inBubble(t, testStatAhead) }
+
+func testStatAhead(t *testing.T) {
 	const files = 6 * dirPage
 	b := newBed(t, 3)
 	b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDirectories})
@@ -122,7 +128,7 @@ func TestStatAhead(t *testing.T) {
 		{"every 50th", byName, 50, files/50 + 5, 5 * minStatWindow},
 		{"in random order", byName, 0, files, 2 * minStatWindow},
 	} {
-		t.Run(k.name, func(t *testing.T) {
+		runStep(t, k.name, func(t *testing.T) {
 			c, _ := b.mountLeased(t)
 			readSome(t, c.OpenDirStream(dir), 0, files+1)
 			if sortEntries(all, k.order); k.step == 0 {
@@ -152,7 +158,9 @@ func TestStatAhead(t *testing.T) {
 	}
 }
 
-func TestListedXattrAbsenceIsRecalled(t *testing.T) {
+func TestListedXattrAbsenceIsRecalled(t *testing.T) { inBubble(t, testListedXattrAbsenceIsRecalled) }
+
+func testListedXattrAbsenceIsRecalled(t *testing.T) {
 	b := newBed(t, 3)
 	dir, all := b.populate(t, 2)
 	c, _ := b.mountLeased(t)
@@ -169,7 +177,9 @@ func TestListedXattrAbsenceIsRecalled(t *testing.T) {
 
 // TestPartialListing removes entries in memory from a directory of which one page is cached. The
 // other entries must not count as absent.
-func TestPartialListing(t *testing.T) {
+func TestPartialListing(t *testing.T) { inBubble(t, testPartialListing) }
+
+func testPartialListing(t *testing.T) {
 	b := newBed(t, 3)
 	b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDirectories})
 	dir, all := b.populate(t, dirPage+2)
@@ -195,7 +205,9 @@ func TestPartialListing(t *testing.T) {
 }
 
 // TestRemovalOfAChangingEntry replaces the target of each attempt to unlink, as a busy client does.
-func TestRemovalOfAChangingEntry(t *testing.T) {
+func TestRemovalOfAChangingEntry(t *testing.T) { inBubble(t, testRemovalOfAChangingEntry) }
+
+func testRemovalOfAChangingEntry(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	b.existing(t, "open", cfs.ModeRegular)
@@ -218,6 +230,10 @@ func TestRemovalOfAChangingEntry(t *testing.T) {
 // The moved directory is under an exclusive lease, and the client does not know which inode the old
 // name resolves to.
 func TestParentAfterRenameOfUncachedName(t *testing.T) {
+	inBubble(t, testParentAfterRenameOfUncachedName)
+}
+
+func testParentAfterRenameOfUncachedName(t *testing.T) {
 	ctx, c := t.Context(), newBed(t, 3).mount(t)
 	mkdir := func(dir cfs.Ino, name string) cfs.Ino {
 		a, err := c.Create(ctx, me, dir, name, cfs.ModeDir|0o755, 0, "", true)

@@ -11,11 +11,13 @@ import (
 // A response can predate the commit of the client's own write and arrive after the inode has left
 // the table. The result must still include the write, which returned before the call began.
 func TestLateResponseIncludesOwnWrite(t *testing.T) {
-	for kind, call := range map[cfs.QueryKind]func(*Client, cfs.Ino) (cfs.Attr, error){
-		cfs.QueryGetAttr: func(c *Client, i cfs.Ino) (cfs.Attr, error) { return c.GetAttr(t.Context(), i) },
-		cfs.QueryLookup:  func(c *Client, _ cfs.Ino) (cfs.Attr, error) { return c.Lookup(t.Context(), cfs.RootIno, "f") },
+	for kind, call := range map[cfs.QueryKind]func(*testing.T, *Client, cfs.Ino) (cfs.Attr, error){
+		cfs.QueryGetAttr: func(t *testing.T, c *Client, i cfs.Ino) (cfs.Attr, error) { return c.GetAttr(t.Context(), i) },
+		cfs.QueryLookup: func(t *testing.T, c *Client, _ cfs.Ino) (cfs.Attr, error) {
+			return c.Lookup(t.Context(), cfs.RootIno, "f")
+		},
 	} {
-		t.Run(kind.String(), func(t *testing.T) {
+		runInBubble(t, kind.String(), func(t *testing.T) {
 			b := newBed(t, 3)
 			ino := b.existing(t, "f", cfs.ModeRegular|0o644)
 			c, _ := b.mountLeased(t)
@@ -36,7 +38,7 @@ func TestLateResponseIncludesOwnWrite(t *testing.T) {
 			done := make(chan error)
 			go func() {
 				var err error
-				got, err = call(c, ino)
+				got, err = call(t, c, ino)
 				done <- err
 			}()
 			<-answered

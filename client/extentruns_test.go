@@ -7,7 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestRandomReadsReuseExtentRuns(t *testing.T) {
+func TestRandomReadsReuseExtentRuns(t *testing.T) { inBubble(t, testRandomReadsReuseExtentRuns) }
+
+func testRandomReadsReuseExtentRuns(t *testing.T) {
 	const block, blocks = 4096, 2048
 	b := newBed(t, 3)
 	data := make([]byte, blocks*block)

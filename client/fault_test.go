@@ -18,7 +18,9 @@ import (
 	"github.com/claudefs/claudefs/wire"
 )
 
-func TestNodeKilledDuringWrites(t *testing.T) {
+func TestNodeKilledDuringWrites(t *testing.T) { inBubble(t, testNodeKilledDuringWrites) }
+
+func testNodeKilledDuringWrites(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	data := randomBytes(5, 30<<20)
@@ -60,7 +62,9 @@ func TestNodeKilledDuringWrites(t *testing.T) {
 	must(t, g.Close(t.Context()))
 }
 
-func TestReadsReconstruct(t *testing.T) {
+func TestReadsReconstruct(t *testing.T) { inBubble(t, testReadsReconstruct) }
+
+func testReadsReconstruct(t *testing.T) {
 	b := newBed(t, 3)
 	data := randomBytes(6, 9<<20+12345)
 	ino := put(t, b.mount(t), "f", data)
@@ -70,7 +74,7 @@ func TestReadsReconstruct(t *testing.T) {
 		hurt   func(id shardID)
 		failed uint64
 	}{{"corrupt", b.spoil, 1}, {"gone", b.drop, 0}} {
-		t.Run(c.name, func(t *testing.T) {
+		runStep(t, c.name, func(t *testing.T) {
 			m := b.mount(t)
 			f := open(t, m, "f", unix.O_RDONLY)
 			got := make([]byte, len(data))
@@ -123,7 +127,7 @@ func TestReadsReconstruct(t *testing.T) {
 // held the old ones is down at the same time.
 func TestFreedStripe(t *testing.T) {
 	for _, down := range []bool{false, true} {
-		t.Run(fmt.Sprint("down=", down), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint("down=", down), func(t *testing.T) {
 			b := newBed(t, 3)
 			one, two := b.mount(t), b.mount(t)
 			old, data := randomBytes(1, 1<<20), randomBytes(2, 1<<20)
@@ -154,7 +158,9 @@ func TestFreedStripe(t *testing.T) {
 }
 
 // TestLostReplies: every third command is carried out and nobody hears of it.
-func TestLostReplies(t *testing.T) {
+func TestLostReplies(t *testing.T) { inBubble(t, testLostReplies) }
+
+func testLostReplies(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -199,7 +205,9 @@ func TestLostReplies(t *testing.T) {
 	b.checkStripes(t, c)
 }
 
-func TestLeaderMoves(t *testing.T) {
+func TestLeaderMoves(t *testing.T) { inBubble(t, testLeaderMoves) }
+
+func testLeaderMoves(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	lead := func(i int) {
@@ -232,7 +240,9 @@ func TestLeaderMoves(t *testing.T) {
 	check(t, c, "after", []byte("y"))
 }
 
-func TestStaleEpochs(t *testing.T) {
+func TestStaleEpochs(t *testing.T) { inBubble(t, testStaleEpochs) }
+
+func testStaleEpochs(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	// At the node: the client's map is older than the node's.
@@ -262,7 +272,9 @@ func TestStaleEpochs(t *testing.T) {
 }
 
 // TestNodesBehindTheMap do not know a new group yet: writes wait, reads go on.
-func TestNodesBehindTheMap(t *testing.T) {
+func TestNodesBehindTheMap(t *testing.T) { inBubble(t, testNodesBehindTheMap) }
+
+func testNodesBehindTheMap(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	data := randomBytes(7, 3<<20)
@@ -284,7 +296,9 @@ func TestNodesBehindTheMap(t *testing.T) {
 	check(t, b.mount(t), "new", data)
 }
 
-func TestInlineFull(t *testing.T) {
+func TestInlineFull(t *testing.T) { inBubble(t, testInlineFull) }
+
+func testInlineFull(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	b.inlineFull.Store(true)
@@ -299,7 +313,9 @@ func TestInlineFull(t *testing.T) {
 
 // TestNoSpace checks that data which meets full devices fails fsync but is kept, and is committed
 // when there is room again.
-func TestNoSpace(t *testing.T) {
+func TestNoSpace(t *testing.T) { inBubble(t, testNoSpace) }
+
+func testNoSpace(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -332,7 +348,9 @@ func TestNoSpace(t *testing.T) {
 }
 
 // TestEveryHandleTellsOfAFailure once: nobody's close or fsync hides it from another.
-func TestEveryHandleTellsOfAFailure(t *testing.T) {
+func TestEveryHandleTellsOfAFailure(t *testing.T) { inBubble(t, testEveryHandleTellsOfAFailure) }
+
+func testEveryHandleTellsOfAFailure(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -356,7 +374,9 @@ func TestEveryHandleTellsOfAFailure(t *testing.T) {
 
 // TestSyncedWriteFails itself, whole: the error must not wait for an fsync that
 // nobody will call.
-func TestSyncedWriteFails(t *testing.T) {
+func TestSyncedWriteFails(t *testing.T) { inBubble(t, testSyncedWriteFails) }
+
+func testSyncedWriteFails(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	must(t, create(t, c, "f").Close(t.Context()))
@@ -374,7 +394,9 @@ func awaitAlone(t *testing.T, f *File) {
 	}
 }
 
-func TestSessionExpiry(t *testing.T) {
+func TestSessionExpiry(t *testing.T) { inBubble(t, testSessionExpiry) }
+
+func testSessionExpiry(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -426,7 +448,9 @@ func TestSessionExpiry(t *testing.T) {
 // TestSessionExpiryDuringCommits: many inodes have commits and puts in flight when
 // the session goes. Each fails at most once, no memory is used twice, and one new
 // session takes over.
-func TestSessionExpiryDuringCommits(t *testing.T) {
+func TestSessionExpiryDuringCommits(t *testing.T) { inBubble(t, testSessionExpiryDuringCommits) }
+
+func testSessionExpiryDuringCommits(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	gate, waiting := make(chan struct{}), atomic.Int32{}
@@ -492,7 +516,9 @@ func TestSessionExpiryDuringCommits(t *testing.T) {
 
 // TestManyCommandsBehindOne: the cluster keeps a bounded number of replies, so
 // sequences must not run away from the oldest command.
-func TestManyCommandsBehindOne(t *testing.T) {
+func TestManyCommandsBehindOne(t *testing.T) { inBubble(t, testManyCommandsBehindOne) }
+
+func testManyCommandsBehindOne(t *testing.T) {
 	if maxOutstanding != fsm.MaxOutstanding {
 		t.Fatalf("maxOutstanding is %d, the state machine's is %d", maxOutstanding, fsm.MaxOutstanding)
 	}
@@ -529,7 +555,9 @@ func TestManyCommandsBehindOne(t *testing.T) {
 	must(t, <-slow)
 }
 
-func TestTimeouts(t *testing.T) {
+func TestTimeouts(t *testing.T) { inBubble(t, testTimeouts) }
+
+func testTimeouts(t *testing.T) {
 	const limit = 300 * time.Millisecond
 	soon := func() context.Context {
 		ctx, cancel := context.WithTimeout(t.Context(), limit)
@@ -577,17 +605,19 @@ func TestTimeouts(t *testing.T) {
 	}
 }
 
-func TestConnecting(t *testing.T) {
+func TestConnecting(t *testing.T) { inBubble(t, testConnecting) }
+
+func testConnecting(t *testing.T) {
 	b := newBed(t, 3)
 	_, err := New(t.Context(), Config{})
 	wantKind(t, err, cfs.Usage)
-	_, err = New(t.Context(), Config{Servers: []string{b.metas[0].addr}, MemoryBytes: 1})
+	_, err = New(t.Context(), Config{Network: testNetwork, Boot: testBoot, Servers: []string{b.metas[0].addr}, MemoryBytes: 1})
 	wantKind(t, err, cfs.Usage)
-	_, err = New(t.Context(), Config{Servers: []string{b.metas[0].addr}, ClusterID: "other"})
+	_, err = New(t.Context(), Config{Network: testNetwork, Boot: testBoot, Servers: []string{b.metas[0].addr}, ClusterID: "other"})
 	wantKind(t, err, cfs.WrongCluster)
 	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 	defer cancel()
-	_, err = New(ctx, Config{Servers: []string{"127.0.0.1:1"}})
+	_, err = New(ctx, Config{Network: testNetwork, Boot: testBoot, Servers: []string{"127.0.0.1:1"}})
 	wantKind(t, err, cfs.Timeout)
 	c := b.mount(t, func(cfg *Config) { cfg.Servers = []string{"127.0.0.1:1", b.metas[1].addr} })
 	if c.ClusterID() != testCluster {
@@ -607,7 +637,9 @@ func TestConnecting(t *testing.T) {
 }
 
 // TestSlowNode: reads wait for a node that answers late.
-func TestSlowNode(t *testing.T) {
+func TestSlowNode(t *testing.T) { inBubble(t, testSlowNode) }
+
+func testSlowNode(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	data := randomBytes(1, 5<<20)
@@ -618,7 +650,9 @@ func TestSlowNode(t *testing.T) {
 
 // TestSilentNode neither answers nor refuses: writes to it end when the cluster
 // has agreed that it is down, not when the attempt does.
-func TestSilentNode(t *testing.T) {
+func TestSilentNode(t *testing.T) { inBubble(t, testSilentNode) }
+
+func testSilentNode(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	b.nodes[1].delay.Store(int64(time.Hour))

@@ -89,7 +89,9 @@ func walk(t *testing.T, c *Client, visit func(cfs.Attr)) (files int) {
 }
 
 // A client that walks a tree keeps within its bounds, however large that is.
-func TestAllocatedByAWalk(t *testing.T) {
+func TestAllocatedByAWalk(t *testing.T) { inBubble(t, testAllocatedByAWalk) }
+
+func testAllocatedByAWalk(t *testing.T) {
 	noRace(t)
 	b := newBed(t, 3)
 	plant(b, *walkFiles)
@@ -130,7 +132,9 @@ func TestAllocatedByAWalk(t *testing.T) {
 }
 
 // So does one that has many files open, and it forgets them when they are closed.
-func TestAllocatedByOpenFiles(t *testing.T) {
+func TestAllocatedByOpenFiles(t *testing.T) { inBubble(t, testAllocatedByOpenFiles) }
+
+func testAllocatedByOpenFiles(t *testing.T) {
 	const open = 10_000
 	noRace(t)
 	b := newBed(t, 3)

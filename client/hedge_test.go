@@ -39,7 +39,9 @@ func (b *bed) askedOf(n *storage) (total int) {
 }
 
 // TestNoHedge checks that a client with NoHedge waits for a slow node.
-func TestNoHedge(t *testing.T) {
+func TestNoHedge(t *testing.T) { inBubble(t, testNoHedge) }
+
+func testNoHedge(t *testing.T) {
 	b := newBed(t, 3)
 	data := randomBytes(1, 8<<20)
 	slow := b.node(b.dataShards(put(t, b.mount(t), "f", data))[0].dev)
@@ -58,7 +60,9 @@ func TestNoHedge(t *testing.T) {
 
 // TestHedgeWins: a node answers long after others could; reads do not wait for it, and
 // what it sends late goes nowhere.
-func TestHedgeWins(t *testing.T) {
+func TestHedgeWins(t *testing.T) { inBubble(t, testHedgeWins) }
+
+func testHedgeWins(t *testing.T) {
 	b := newBed(t, 3)
 	data := randomBytes(1, 8<<20)
 	ino := put(t, b.mount(t), "f", data)
@@ -102,7 +106,9 @@ func TestHedgeWins(t *testing.T) {
 
 // TestDegradedReadsFetchOnce: while a node is down a sequential reader fetches about as
 // many bytes as it reads, whatever the size of its reads, several of them at a time.
-func TestDegradedReadsFetchOnce(t *testing.T) {
+func TestDegradedReadsFetchOnce(t *testing.T) { inBubble(t, testDegradedReadsFetchOnce) }
+
+func testDegradedReadsFetchOnce(t *testing.T) {
 	b := newBed(t, 3)
 	data := randomBytes(1, 32<<20+12345)
 	put(t, b.mount(t), "f", data)
@@ -111,7 +117,7 @@ func TestDegradedReadsFetchOnce(t *testing.T) {
 	for _, c := range []struct {
 		piece, first, readers int
 	}{{8 << 20, 0, 1}, {4 << 20, 0, 2}, {1 << 20, 0, 8}, {1 << 20, 300_000, 4}, {3 << 20, 0, 1}} {
-		t.Run(fmt.Sprintf("%dKiB from %d by %d", c.piece>>10, c.first, c.readers), func(t *testing.T) {
+		runStep(t, fmt.Sprintf("%dKiB from %d by %d", c.piece>>10, c.first, c.readers), func(t *testing.T) {
 			m := b.mount(t)
 			m.stripes.SetHedgeDelay(time.Hour)
 			f := open(t, m, "f", unix.O_RDONLY)

@@ -47,7 +47,9 @@ func (b *bed) nameless(t *testing.T, c *Client) cfs.Ino {
 }
 
 // TestFailureWithoutName: what is written to an open file without a name may fail, and its writer is told.
-func TestFailureWithoutName(t *testing.T) {
+func TestFailureWithoutName(t *testing.T) { inBubble(t, testFailureWithoutName) }
+
+func testFailureWithoutName(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -76,7 +78,9 @@ func TestFailureWithoutName(t *testing.T) {
 }
 
 // TestFlushAfterLostSession: it ends, whatever was on its way and kept back when the session ended.
-func TestFlushAfterLostSession(t *testing.T) {
+func TestFlushAfterLostSession(t *testing.T) { inBubble(t, testFlushAfterLostSession) }
+
+func testFlushAfterLostSession(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -101,7 +105,9 @@ func TestFlushAfterLostSession(t *testing.T) {
 }
 
 // TestLinkAgainstClose: a file without a name that is closed while it is given one stays.
-func TestLinkAgainstClose(t *testing.T) {
+func TestLinkAgainstClose(t *testing.T) { inBubble(t, testLinkAgainstClose) }
+
+func testLinkAgainstClose(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -125,7 +131,9 @@ func TestLinkAgainstClose(t *testing.T) {
 }
 
 // TestOpenAgainstUnlink: an open that begins while the name of a closed file is taken is of a file that stays, or fails.
-func TestOpenAgainstUnlink(t *testing.T) {
+func TestOpenAgainstUnlink(t *testing.T) { inBubble(t, testOpenAgainstUnlink) }
+
+func testOpenAgainstUnlink(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -172,7 +180,9 @@ func TestOpenAgainstUnlink(t *testing.T) {
 }
 
 // TestRemovalIsOneCommand: nobody asks or releases anything for a closed file.
-func TestRemovalIsOneCommand(t *testing.T) {
+func TestRemovalIsOneCommand(t *testing.T) { inBubble(t, testRemovalIsOneCommand) }
+
+func testRemovalIsOneCommand(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -195,7 +205,9 @@ func TestRemovalIsOneCommand(t *testing.T) {
 }
 
 // TestOpenNewIsKnown: the leader knows that a file which is not owned is open before its creator goes on.
-func TestOpenNewIsKnown(t *testing.T) {
+func TestOpenNewIsKnown(t *testing.T) { inBubble(t, testOpenNewIsKnown) }
+
+func testOpenNewIsKnown(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")
@@ -209,7 +221,9 @@ func TestOpenNewIsKnown(t *testing.T) {
 }
 
 // TestChangeTimeOfBoth: a write after a change of attributes is the change time, also when both are committed together.
-func TestChangeTimeOfBoth(t *testing.T) {
+func TestChangeTimeOfBoth(t *testing.T) { inBubble(t, testChangeTimeOfBoth) }
+
+func testChangeTimeOfBoth(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -229,7 +243,9 @@ func TestChangeTimeOfBoth(t *testing.T) {
 }
 
 // TestKeptBackIsBounded: attributes that are due take the writes before them along, and no later change makes them wait.
-func TestKeptBackIsBounded(t *testing.T) {
+func TestKeptBackIsBounded(t *testing.T) { inBubble(t, testKeptBackIsBounded) }
+
+func testKeptBackIsBounded(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -259,7 +275,9 @@ func TestKeptBackIsBounded(t *testing.T) {
 }
 
 // TestRemovedSinceOpendir: a name that has gone is given without attributes, in an owned directory too.
-func TestRemovedSinceOpendir(t *testing.T) {
+func TestRemovedSinceOpendir(t *testing.T) { inBubble(t, testRemovedSinceOpendir) }
+
+func testRemovedSinceOpendir(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -283,7 +301,9 @@ func TestRemovedSinceOpendir(t *testing.T) {
 }
 
 // TestGivenUpCommandComesLate: what it changes is known here when it is certain that it has or never will.
-func TestGivenUpCommandComesLate(t *testing.T) {
+func TestGivenUpCommandComesLate(t *testing.T) { inBubble(t, testGivenUpCommandComesLate) }
+
+func testGivenUpCommandComesLate(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -313,7 +333,9 @@ func TestGivenUpCommandComesLate(t *testing.T) {
 }
 
 // TestLateAdoption: a reply that is older than the end of a lease, or of its session, makes nothing ours.
-func TestLateAdoption(t *testing.T) {
+func TestLateAdoption(t *testing.T) { inBubble(t, testLateAdoption) }
+
+func testLateAdoption(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -338,7 +360,9 @@ func TestLateAdoption(t *testing.T) {
 }
 
 // TestHeldWhileSilent: a hold that the leader made because this client did not answer is given up.
-func TestHeldWhileSilent(t *testing.T) {
+func TestHeldWhileSilent(t *testing.T) { inBubble(t, testHeldWhileSilent) }
+
+func testHeldWhileSilent(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	i := b.nameless(t, c)
@@ -347,7 +371,9 @@ func TestHeldWhileSilent(t *testing.T) {
 }
 
 // TestOpenWithoutName: the last close of a file that had lost its name before it was opened gives it up.
-func TestOpenWithoutName(t *testing.T) {
+func TestOpenWithoutName(t *testing.T) { inBubble(t, testOpenWithoutName) }
+
+func testOpenWithoutName(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	i := b.nameless(t, c)
@@ -358,7 +384,9 @@ func TestOpenWithoutName(t *testing.T) {
 }
 
 // TestWriteAfterSentTimes: times that go again do not undo those of a later write.
-func TestWriteAfterSentTimes(t *testing.T) {
+func TestWriteAfterSentTimes(t *testing.T) { inBubble(t, testWriteAfterSentTimes) }
+
+func testWriteAfterSentTimes(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	f := create(t, c, "f")
@@ -392,7 +420,9 @@ func TestAcknowledgementsWithoutRoom(t *testing.T) {
 }
 
 // A program that ends has thousands of files open without a name: few commands tell of them, and nobody waits for each.
-func TestManyHoldsEndTogether(t *testing.T) {
+func TestManyHoldsEndTogether(t *testing.T) { inBubble(t, testManyHoldsEndTogether) }
+
+func testManyHoldsEndTogether(t *testing.T) {
 	const files = 3000
 	b := newBed(t, 1)
 	c := b.mount(t)

@@ -24,7 +24,9 @@ func (o told) ForgetNames(cfs.Ino) {}
 func (o told) ForgetAll()          { o.all() }
 
 // TestSyncWhileASessionIsReplaced: what was written in a session that has ended does not go into the next.
-func TestSyncWhileASessionIsReplaced(t *testing.T) {
+func TestSyncWhileASessionIsReplaced(t *testing.T) { inBubble(t, testSyncWhileASessionIsReplaced) }
+
+func testSyncWhileASessionIsReplaced(t *testing.T) {
 	b := newBed(t, 3)
 	b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -48,7 +50,9 @@ func TestSyncWhileASessionIsReplaced(t *testing.T) {
 }
 
 // TestLateAppend: an append that was kept back goes to the end, wherever that is by then.
-func TestLateAppend(t *testing.T) {
+func TestLateAppend(t *testing.T) { inBubble(t, testLateAppend) }
+
+func testLateAppend(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -65,7 +69,9 @@ func TestLateAppend(t *testing.T) {
 }
 
 // TestAppendOfWhoLosesTheFile: an append of a file that is owned goes behind what others append while it waits for memory.
-func TestAppendOfWhoLosesTheFile(t *testing.T) {
+func TestAppendOfWhoLosesTheFile(t *testing.T) { inBubble(t, testAppendOfWhoLosesTheFile) }
+
+func testAppendOfWhoLosesTheFile(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -105,7 +111,9 @@ func TestAppendOfWhoLosesTheFile(t *testing.T) {
 }
 
 // TestWriteBehindAnotherGivesUp: who waits for his turn at a file can be killed.
-func TestWriteBehindAnotherGivesUp(t *testing.T) {
+func TestWriteBehindAnotherGivesUp(t *testing.T) { inBubble(t, testWriteBehindAnotherGivesUp) }
+
+func testWriteBehindAnotherGivesUp(t *testing.T) {
 	b := newBed(t, 3)
 	f := create(t, b.mount(t), "f")
 	must(t, f.n.order.take(t.Context(), orderAlone))
@@ -120,7 +128,9 @@ func TestWriteBehindAnotherGivesUp(t *testing.T) {
 }
 
 // TestOpenWaitsForTheWriter: who is told that another opens a file says so when what it has written is committed, though that takes long.
-func TestOpenWaitsForTheWriter(t *testing.T) {
+func TestOpenWaitsForTheWriter(t *testing.T) { inBubble(t, testOpenWaitsForTheWriter) }
+
+func testOpenWaitsForTheWriter(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -144,7 +154,9 @@ func TestOpenWaitsForTheWriter(t *testing.T) {
 }
 
 // TestFailureAfterClose: who opens a file next is told what could not be committed after it was closed.
-func TestFailureAfterClose(t *testing.T) {
+func TestFailureAfterClose(t *testing.T) { inBubble(t, testFailureAfterClose) }
+
+func testFailureAfterClose(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -165,7 +177,9 @@ func TestFailureAfterClose(t *testing.T) {
 }
 
 // TestFailureNobodyHeard: what the kernel asks when a process exits is heard by nobody, so the next is told.
-func TestFailureNobodyHeard(t *testing.T) {
+func TestFailureNobodyHeard(t *testing.T) { inBubble(t, testFailureNobodyHeard) }
+
+func testFailureNobodyHeard(t *testing.T) {
 	b := newBed(t, 3)
 	b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -176,6 +190,7 @@ func TestFailureNobodyHeard(t *testing.T) {
 	unheard := context.WithValue(ctx, Unheard{}, true)
 	wantKind(t, f.Flush(unheard), cfs.NoSpace)
 	wantKind(t, c.WritesLost(f.n.ino, time.Time{}), cfs.NoSpace)
+	time.Sleep(time.Nanosecond) // The clock has not advanced since the failure.
 	must(t, c.WritesLost(f.n.ino, time.Now()))
 	_, err := f.Write(unheard, []byte("x"), 0)
 	wantKind(t, err, cfs.NoSpace)
@@ -191,7 +206,9 @@ func TestFailureNobodyHeard(t *testing.T) {
 }
 
 // TestReplaceByAnUnknownName: the new version is there before it takes the old one's place, though its name is not known any more.
-func TestReplaceByAnUnknownName(t *testing.T) {
+func TestReplaceByAnUnknownName(t *testing.T) { inBubble(t, testReplaceByAnUnknownName) }
+
+func testReplaceByAnUnknownName(t *testing.T) {
 	b := newBed(t, 3)
 	b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -207,7 +224,9 @@ func TestReplaceByAnUnknownName(t *testing.T) {
 }
 
 // TestStaleOwnerReads: an owner that has slept past its lease does not answer from memory how long a file is.
-func TestStaleOwnerReads(t *testing.T) {
+func TestStaleOwnerReads(t *testing.T) { inBubble(t, testStaleOwnerReads) }
+
+func testStaleOwnerReads(t *testing.T) {
 	b := newBed(t, 3)
 	c, ahead := b.mountLeased(t)
 	other, _ := b.mountLeased(t)
@@ -230,7 +249,9 @@ func TestStaleOwnerReads(t *testing.T) {
 
 // TestAnswerOfACommitIsLate: a change that the cluster has made, which its owner does not know yet, does not cover what others
 // have changed since.
-func TestAnswerOfACommitIsLate(t *testing.T) {
+func TestAnswerOfACommitIsLate(t *testing.T) { inBubble(t, testAnswerOfACommitIsLate) }
+
+func testAnswerOfACommitIsLate(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	other, _ := b.mountLeased(t)
@@ -279,7 +300,9 @@ func TestAnswerOfACommitIsLate(t *testing.T) {
 }
 
 // TestAppendAfterAGrowingTruncation: an append that is made while the file is given up goes behind the size that was set before.
-func TestAppendAfterAGrowingTruncation(t *testing.T) {
+func TestAppendAfterAGrowingTruncation(t *testing.T) { inBubble(t, testAppendAfterAGrowingTruncation) }
+
+func testAppendAfterAGrowingTruncation(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	other, _ := b.mountLeased(t)

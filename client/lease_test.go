@@ -27,7 +27,11 @@ func (b *bed) mountLeased(t testing.TB) (*Client, *atomic.Int64) {
 	t.Helper()
 	ahead := &atomic.Int64{}
 	clock := boottime.New()
-	c := b.mount(t, func(cfg *Config) { cfg.Boot = func() int64 { return clock.Now() + ahead.Load() } })
+	now := testBoot
+	if now == nil {
+		now = clock.Now
+	}
+	c := b.mount(t, func(cfg *Config) { cfg.Boot = func() int64 { return now() + ahead.Load() } })
 	c.shares.Store(false)
 	eventually(t, "a lease", func() bool { return c.leases.left() > 0 })
 	return c, ahead
@@ -52,7 +56,9 @@ func leased(t testing.TB, c *Client, i cfs.Ino) {
 }
 
 // TestLeasedAnswers: what is leased is not asked again, until another changes it; then at once.
-func TestLeasedAnswers(t *testing.T) {
+func TestLeasedAnswers(t *testing.T) { inBubble(t, testLeasedAnswers) }
+
+func testLeasedAnswers(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -92,7 +98,9 @@ func TestLeasedAnswers(t *testing.T) {
 }
 
 // TestLeasesLapse: when their time has passed, suspended or not, nothing is answered from memory.
-func TestLeasesLapse(t *testing.T) {
+func TestLeasesLapse(t *testing.T) { inBubble(t, testLeasesLapse) }
+
+func testLeasesLapse(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, ahead := b.mountLeased(t)
@@ -116,7 +124,9 @@ func TestLeasesLapse(t *testing.T) {
 }
 
 // TestRecallOvertakesAnswer: an answer whose key was recalled since it was asked is used once.
-func TestRecallOvertakesAnswer(t *testing.T) {
+func TestRecallOvertakesAnswer(t *testing.T) { inBubble(t, testRecallOvertakesAnswer) }
+
+func testRecallOvertakesAnswer(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -150,7 +160,9 @@ func TestRecallOvertakesAnswer(t *testing.T) {
 }
 
 // TestListingsAreLeased: a directory that was read to the end is listed from memory until a name changes.
-func TestListingsAreLeased(t *testing.T) {
+func TestListingsAreLeased(t *testing.T) { inBubble(t, testListingsAreLeased) }
+
+func testListingsAreLeased(t *testing.T) {
 	b := newBed(t, 3)
 	for i := range 10 {
 		b.existing(t, fmt.Sprint(i), cfs.ModeRegular)
@@ -196,7 +208,9 @@ func TestListingsAreLeased(t *testing.T) {
 }
 
 // TestNewEpoch: where the leader has forgotten the leases they are void, and it is told at once what is open.
-func TestNewEpoch(t *testing.T) {
+func TestNewEpoch(t *testing.T) { inBubble(t, testNewEpoch) }
+
+func testNewEpoch(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	f := create(t, c, "f")
@@ -224,7 +238,9 @@ func TestNewEpoch(t *testing.T) {
 }
 
 // TestUnlinkedElsewhere: a file that is open here and unlinked by another stays until it is closed.
-func TestUnlinkedElsewhere(t *testing.T) {
+func TestUnlinkedElsewhere(t *testing.T) { inBubble(t, testUnlinkedElsewhere) }
+
+func testUnlinkedElsewhere(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -283,7 +299,9 @@ func benchLeased(b *testing.B, answer func(c *Client, i cfs.Ino) error) {
 }
 
 // TestAllocLeased: an answer under a lease allocates nothing.
-func TestAllocLeased(t *testing.T) {
+func TestAllocLeased(t *testing.T) { inBubble(t, testAllocLeased) }
+
+func testAllocLeased(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)

@@ -89,7 +89,9 @@ func flock(owner uint64, typ cfs.LockType) cfs.Lock {
 	return cfs.Lock{Kind: cfs.LockFlock, Type: typ, Owner: owner}
 }
 
-func TestLocksOfTwoClients(t *testing.T) {
+func TestLocksOfTwoClients(t *testing.T) { inBubble(t, testLocksOfTwoClients) }
+
+func testLocksOfTwoClients(t *testing.T) {
 	b := newBed(t, 3)
 	one, two := b.mount(t), b.mount(t)
 	a := mustCreate(t, one, "f")
@@ -159,7 +161,9 @@ func TestLocksOfTwoClients(t *testing.T) {
 }
 
 // Two who would both upgrade a shared flock get there one after the other.
-func TestFlockUpgrades(t *testing.T) {
+func TestFlockUpgrades(t *testing.T) { inBubble(t, testFlockUpgrades) }
+
+func testFlockUpgrades(t *testing.T) {
 	b := newBed(t, 3)
 	one, two := b.mount(t), b.mount(t)
 	a := mustCreate(t, one, "f")
@@ -191,7 +195,9 @@ func TestFlockUpgrades(t *testing.T) {
 }
 
 // A wait that is given up leaves nothing, wherever it was.
-func TestLockCancelled(t *testing.T) {
+func TestLockCancelled(t *testing.T) { inBubble(t, testLockCancelled) }
+
+func testLockCancelled(t *testing.T) {
 	b := newBed(t, 3)
 	one, two := b.mount(t), b.mount(t)
 	a := mustCreate(t, one, "f")
@@ -244,7 +250,9 @@ func TestLockCancelled(t *testing.T) {
 	}
 }
 
-func TestLockRefusalsEndTheWait(t *testing.T) {
+func TestLockRefusalsEndTheWait(t *testing.T) { inBubble(t, testLockRefusalsEndTheWait) }
+
+func testLockRefusalsEndTheWait(t *testing.T) {
 	b := newBed(t, 3)
 	one, two := b.mount(t), b.mount(t)
 	a := mustCreate(t, one, "f")
@@ -277,7 +285,9 @@ func TestLockRefusalsEndTheWait(t *testing.T) {
 
 // More wait than the leader keeps waits of this client: all get the lock in the end, and
 // commands go on meanwhile.
-func TestManyLockWaits(t *testing.T) {
+func TestManyLockWaits(t *testing.T) { inBubble(t, testManyLockWaits) }
+
+func testManyLockWaits(t *testing.T) {
 	b := newBed(t, 3)
 	one, two := b.mount(t), b.mount(t)
 	a := mustCreate(t, one, "f")
@@ -316,7 +326,9 @@ func TestManyLockWaits(t *testing.T) {
 
 // Locks go with the session: its owner is told at the next lock, and each handle at the
 // next write; then both work again.
-func TestLocksLostWithSession(t *testing.T) {
+func TestLocksLostWithSession(t *testing.T) { inBubble(t, testLocksLostWithSession) }
+
+func testLocksLostWithSession(t *testing.T) {
 	b := newBed(t, 3)
 	one, two := b.mount(t), b.mount(t)
 	a, other := mustCreate(t, one, "f"), mustCreate(t, one, "other")

@@ -51,7 +51,9 @@ func within(t *testing.T, what string, fn func() error) error {
 
 // TestLateShardsOfOneStripe: two hedges, each of which waits for the other's late shard,
 // do not wait for ever when both fail; the read ends, and then the client.
-func TestLateShardsOfOneStripe(t *testing.T) {
+func TestLateShardsOfOneStripe(t *testing.T) { inBubble(t, testLateShardsOfOneStripe) }
+
+func testLateShardsOfOneStripe(t *testing.T) {
 	b := newBed(t, 3)
 	data := randomBytes(1, 4<<20)
 	shards := b.allShards(put(t, b.mount(t), "f", data))
@@ -78,7 +80,9 @@ func TestLateShardsOfOneStripe(t *testing.T) {
 }
 
 // TestHedgesEndWithTheRead: a read that is given up ends, whatever its hedges wait for.
-func TestHedgesEndWithTheRead(t *testing.T) {
+func TestHedgesEndWithTheRead(t *testing.T) { inBubble(t, testHedgesEndWithTheRead) }
+
+func testHedgesEndWithTheRead(t *testing.T) {
 	b := newBed(t, 3)
 	data := randomBytes(1, 4<<20)
 	shards := b.allShards(put(t, b.mount(t), "f", data))

@@ -11,7 +11,9 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-func TestNamespace(t *testing.T) {
+func TestNamespace(t *testing.T) { inBubble(t, testNamespace) }
+
+func testNamespace(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -86,7 +88,9 @@ func TestNamespace(t *testing.T) {
 }
 
 // TestNamesAreCachedAndGoStale counts the questions to the leader.
-func TestNamesAreCached(t *testing.T) {
+func TestNamesAreCached(t *testing.T) { inBubble(t, testNamesAreCached) }
+
+func testNamesAreCached(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	awaitLease(c)
@@ -128,7 +132,7 @@ func TestNamesAreCached(t *testing.T) {
 // undo what its cache knows.
 func TestLateAnswers(t *testing.T) {
 	for _, change := range []string{"rename", "unlink", "create"} {
-		t.Run(change, func(t *testing.T) {
+		runInBubble(t, change, func(t *testing.T) {
 			b := newBed(t, 3)
 			c := b.mount(t, func(cfg *Config) { cfg.CacheTTL = MaxCacheTTL })
 			ctx := t.Context()
@@ -170,7 +174,9 @@ func TestLateAnswers(t *testing.T) {
 	}
 }
 
-func TestDirPaging(t *testing.T) {
+func TestDirPaging(t *testing.T) { inBubble(t, testDirPaging) }
+
+func testDirPaging(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()
@@ -262,7 +268,9 @@ func TestDirPaging(t *testing.T) {
 	wantKind(t, err, cfs.NotDir)
 }
 
-func TestUnlinkOfManyOpenFiles(t *testing.T) {
+func TestUnlinkOfManyOpenFiles(t *testing.T) { inBubble(t, testUnlinkOfManyOpenFiles) }
+
+func testUnlinkOfManyOpenFiles(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	var wg sync.WaitGroup

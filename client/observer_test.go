@@ -59,7 +59,9 @@ func (w *watcher) ForgetAll() {
 
 // TestObserverIsToldFirst: what is above the client hears of another's change before it happens, and is given nothing to
 // keep from then until it has happened.
-func TestObserverIsToldFirst(t *testing.T) {
+func TestObserverIsToldFirst(t *testing.T) { inBubble(t, testObserverIsToldFirst) }
+
+func testObserverIsToldFirst(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -115,7 +117,9 @@ func TestObserverIsToldFirst(t *testing.T) {
 }
 
 // TestMarkOfOwnChanges: what this client changes itself leaves the lease, and so the mark.
-func TestMarkOfOwnChanges(t *testing.T) {
+func TestMarkOfOwnChanges(t *testing.T) { inBubble(t, testMarkOfOwnChanges) }
+
+func testMarkOfOwnChanges(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -129,7 +133,9 @@ func TestMarkOfOwnChanges(t *testing.T) {
 }
 
 // TestObserverForgetsAll before this client uses another epoch, which says that it has nothing of the one before.
-func TestObserverForgetsAll(t *testing.T) {
+func TestObserverForgetsAll(t *testing.T) { inBubble(t, testObserverForgetsAll) }
+
+func testObserverForgetsAll(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)
@@ -156,7 +162,9 @@ func TestObserverForgetsAll(t *testing.T) {
 
 // TestOwnedIsHushedBeforeItIsLeft: what is given up of itself is not leased above for a while before, so that nobody need
 // be told; what another asks for is told of.
-func TestOwnedIsHushedBeforeItIsLeft(t *testing.T) {
+func TestOwnedIsHushedBeforeItIsLeft(t *testing.T) { inBubble(t, testOwnedIsHushedBeforeItIsLeft) }
+
+func testOwnedIsHushedBeforeItIsLeft(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	var told atomic.Bool
@@ -200,7 +208,9 @@ func TestOwnedIsHushedBeforeItIsLeft(t *testing.T) {
 }
 
 // TestCloseEndsLeases: others go on as soon as the session has ended, so nothing is answered from memory then, here or above.
-func TestCloseEndsLeases(t *testing.T) {
+func TestCloseEndsLeases(t *testing.T) { inBubble(t, testCloseEndsLeases) }
+
+func testCloseEndsLeases(t *testing.T) {
 	b := newBed(t, 3)
 	i := b.existing(t, "f", cfs.ModeRegular|0o644)
 	c, _ := b.mountLeased(t)

@@ -63,7 +63,9 @@ func tarred(t *testing.T, what string, a cfs.Attr, size uint64) {
 }
 
 // TestFolding: what follows the creation of a file is one operation, when somebody asks.
-func TestFolding(t *testing.T) {
+func TestFolding(t *testing.T) { inBubble(t, testFolding) }
+
+func testFolding(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	other, _ := b.mountLeased(t)
@@ -98,7 +100,9 @@ func TestFolding(t *testing.T) {
 }
 
 // TestSyncOfOwned: fsync is durable, ownership or not.
-func TestSyncOfOwned(t *testing.T) {
+func TestSyncOfOwned(t *testing.T) { inBubble(t, testSyncOfOwned) }
+
+func testSyncOfOwned(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	f := create(t, c, "f")
@@ -120,7 +124,9 @@ func TestSyncOfOwned(t *testing.T) {
 }
 
 // TestTimerCommitsMany: files that are closed are committed and given up together, and in time.
-func TestTimerCommitsMany(t *testing.T) {
+func TestTimerCommitsMany(t *testing.T) { inBubble(t, testTimerCommitsMany) }
+
+func testTimerCommitsMany(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ops, commands := b.commands()
@@ -152,7 +158,9 @@ func TestTimerCommitsMany(t *testing.T) {
 }
 
 // TestOneRefusedOfMany: the others are committed without it, and its writer is told.
-func TestOneRefusedOfMany(t *testing.T) {
+func TestOneRefusedOfMany(t *testing.T) { inBubble(t, testOneRefusedOfMany) }
+
+func testOneRefusedOfMany(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -187,7 +195,9 @@ func TestOneRefusedOfMany(t *testing.T) {
 }
 
 // TestOwnedDirectory: its creator asks nobody for its names, and another gets it by asking.
-func TestOwnedDirectory(t *testing.T) {
+func TestOwnedDirectory(t *testing.T) { inBubble(t, testOwnedDirectory) }
+
+func testOwnedDirectory(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	other, _ := b.mountLeased(t)
@@ -245,7 +255,9 @@ func put2(t *testing.T, c *Client) []byte {
 }
 
 // TestOwnerSleeps: a session that ended takes what it kept back with it; its writer is told, and nothing is overwritten.
-func TestOwnerSleeps(t *testing.T) {
+func TestOwnerSleeps(t *testing.T) { inBubble(t, testOwnerSleeps) }
+
+func testOwnerSleeps(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -268,7 +280,9 @@ func TestOwnerSleeps(t *testing.T) {
 }
 
 // TestDeletedBeforeCommit: what is written to a file that is deleted soon is never put.
-func TestDeletedBeforeCommit(t *testing.T) {
+func TestDeletedBeforeCommit(t *testing.T) { inBubble(t, testDeletedBeforeCommit) }
+
+func testDeletedBeforeCommit(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	ops, _ := b.commands()
@@ -286,7 +300,9 @@ func TestDeletedBeforeCommit(t *testing.T) {
 }
 
 // TestCommitMeetsRemoval: a commit that is refused because its file has just been removed has lost nothing.
-func TestCommitMeetsRemoval(t *testing.T) {
+func TestCommitMeetsRemoval(t *testing.T) { inBubble(t, testCommitMeetsRemoval) }
+
+func testCommitMeetsRemoval(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	n := c.find(untar(t, c, cfs.RootIno, "f", []byte("hello")))

@@ -7,7 +7,9 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-func TestReadAhead(t *testing.T) {
+func TestReadAhead(t *testing.T) { inBubble(t, testReadAhead) }
+
+func testReadAhead(t *testing.T) {
 	const size, mib = 48 << 20, 1 << 20
 	b := newBed(t, 3)
 	data := randomBytes(1, size+12345)

@@ -11,7 +11,7 @@ import (
 // while the rename is in flight, the new name must not resolve to the inode that was cached.
 func TestRenameOfAReplacedSource(t *testing.T) {
 	for _, cached := range []string{"entry", "listing"} {
-		t.Run(cached, func(t *testing.T) {
+		runInBubble(t, cached, func(t *testing.T) {
 			b, ctx := newBed(t, 3), t.Context()
 			old, replacement := b.existing(t, "log", cfs.ModeRegular), b.existing(t, "next", cfs.ModeRegular)
 			c, _ := b.mountLeased(t)

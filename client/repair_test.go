@@ -17,7 +17,9 @@ func (b *bed) reports(id shardID) int {
 
 // TestDamageIsReported: once, to the owner, and no good shard is; a read of the whole
 // stripe fetches one shard more for a damaged one, not all again.
-func TestDamageIsReported(t *testing.T) {
+func TestDamageIsReported(t *testing.T) { inBubble(t, testDamageIsReported) }
+
+func testDamageIsReported(t *testing.T) {
 	b := newBed(t, 3)
 	data := randomBytes(1, 4<<20)
 	ino := put(t, b.mount(t), "f", data)
@@ -59,7 +61,9 @@ func TestDamageIsReported(t *testing.T) {
 
 // TestFillingSlots: the device that a slot is moving from is asked, the new one only
 // when all else has failed.
-func TestFillingSlots(t *testing.T) {
+func TestFillingSlots(t *testing.T) { inBubble(t, testFillingSlots) }
+
+func testFillingSlots(t *testing.T) {
 	b := newBed(t, 4)
 	data := randomBytes(1, 4<<20)
 	ino := put(t, b.mount(t), "f", data)
@@ -123,7 +127,9 @@ func TestFillingSlots(t *testing.T) {
 
 // TestSuspectsAreAskedLast: a node that has been silent for a while is left alone as
 // long as others have enough, and asked when they have not.
-func TestSuspectsAreAskedLast(t *testing.T) {
+func TestSuspectsAreAskedLast(t *testing.T) { inBubble(t, testSuspectsAreAskedLast) }
+
+func testSuspectsAreAskedLast(t *testing.T) {
 	b := newBed(t, 3)
 	data := randomBytes(1, 4<<20)
 	put(t, b.mount(t), "f", data)
@@ -144,7 +150,9 @@ func TestSuspectsAreAskedLast(t *testing.T) {
 
 // TestIdleFloor: a session that does nothing more still lets go of what it overwrote
 // and of what it put in vain.
-func TestIdleFloor(t *testing.T) {
+func TestIdleFloor(t *testing.T) { inBubble(t, testIdleFloor) }
+
+func testIdleFloor(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")
@@ -167,7 +175,9 @@ func TestIdleFloor(t *testing.T) {
 }
 
 // TestOneFullDevice: writes wait for groups without it.
-func TestOneFullDevice(t *testing.T) {
+func TestOneFullDevice(t *testing.T) { inBubble(t, testOneFullDevice) }
+
+func testOneFullDevice(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	b.nodes[1].noSpace.Store(true)
@@ -186,7 +196,9 @@ func TestOneFullDevice(t *testing.T) {
 
 // TestFullForAMoment: a device that was full once does not fail a put that other failures
 // hold up, nor does one that is full in one version of the map after another.
-func TestFullForAMoment(t *testing.T) {
+func TestFullForAMoment(t *testing.T) { inBubble(t, testFullForAMoment) }
+
+func testFullForAMoment(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	c.stripes.SpaceTimeout = 100 * time.Millisecond
@@ -225,7 +237,9 @@ func TestFullForAMoment(t *testing.T) {
 }
 
 // TestFullForGood: no groups without the full node come.
-func TestFullForGood(t *testing.T) {
+func TestFullForGood(t *testing.T) { inBubble(t, testFullForGood) }
+
+func testFullForGood(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	b.nodes[1].noSpace.Store(true)

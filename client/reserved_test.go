@@ -8,6 +8,10 @@ import (
 
 // Devices can be full of shards that they have yet to delete. Data with a reservation waits.
 func TestSyncOfReservedDataOutlastsFullDevices(t *testing.T) {
+	inBubble(t, testSyncOfReservedDataOutlastsFullDevices)
+}
+
+func testSyncOfReservedDataOutlastsFullDevices(t *testing.T) {
 	b := newBed(t, 3)
 	b.grant.Store(&wirepb.SpaceGrant{Limit: 1 << 30, Share: 1 << 30})
 	c := b.mount(t)

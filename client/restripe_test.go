@@ -96,7 +96,9 @@ func (b *bed) swaps(fn func(cmd *cfs.Command)) {
 	})
 }
 
-func TestRestripeOverwrites(t *testing.T) {
+func TestRestripeOverwrites(t *testing.T) { inBubble(t, testRestripeOverwrites) }
+
+func testRestripeOverwrites(t *testing.T) {
 	b := newBed(t, 3)
 	c, r := b.mount(t), b.mount(t)
 	ino, data := overwritten(t, c, "f", 1000)
@@ -126,7 +128,7 @@ func TestRestripeManyRows(t *testing.T) {
 		{600, 150, 40, 600}, // one row for each run, all in the same stripe
 		{1200, 2000, 0, 1},
 	} {
-		t.Run(fmt.Sprint(c.rows, "x", c.bytes, "+", c.gap), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint(c.rows, "x", c.bytes, "+", c.gap), func(t *testing.T) {
 			b := newBed(t, 3)
 			m := b.mount(t)
 			ino := put(t, m, "f", nil)
@@ -150,7 +152,9 @@ func TestRestripeManyRows(t *testing.T) {
 }
 
 // TestRestripeRowBound: what lies beyond the bound on rows comes again.
-func TestRestripeRowBound(t *testing.T) {
+func TestRestripeRowBound(t *testing.T) { inBubble(t, testRestripeRowBound) }
+
+func testRestripeRowBound(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ino := put(t, c, "f", nil)
@@ -171,7 +175,9 @@ func TestRestripeRowBound(t *testing.T) {
 	b.checkStripes(t, c)
 }
 
-func TestRestripeHoles(t *testing.T) {
+func TestRestripeHoles(t *testing.T) { inBubble(t, testRestripeHoles) }
+
+func testRestripeHoles(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")
@@ -209,7 +215,9 @@ func TestRestripeHoles(t *testing.T) {
 }
 
 // TestRestripeEdges: rows that reach over the edges of a window are replaced in part.
-func TestRestripeEdges(t *testing.T) {
+func TestRestripeEdges(t *testing.T) { inBubble(t, testRestripeEdges) }
+
+func testRestripeEdges(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	data := randomBytes(1, 3*testWindow)
@@ -236,7 +244,9 @@ func TestRestripeEdges(t *testing.T) {
 	}
 }
 
-func TestRestripeInline(t *testing.T) {
+func TestRestripeInline(t *testing.T) { inBubble(t, testRestripeInline) }
+
+func testRestripeInline(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	files := map[string]int{"few": cfs.ManyExtents, "many": 3 * cfs.ManyExtents, "apart": 3 * cfs.ManyExtents, "more": 24}
@@ -290,6 +300,10 @@ func TestRestripeInline(t *testing.T) {
 
 // A window that was listed for 4+2 would grow by a third in 2+2.
 func TestRestripeSkipsWindowsOfAWiderLayout(t *testing.T) {
+	inBubble(t, testRestripeSkipsWindowsOfAWiderLayout)
+}
+
+func testRestripeSkipsWindowsOfAWiderLayout(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ino, _ := overwritten(t, c, "f", 10)
@@ -306,7 +320,9 @@ func TestRestripeSkipsWindowsOfAWiderLayout(t *testing.T) {
 
 // TestRestripeDegraded: what was written with a node missing becomes whole, though
 // another is missing when it is read.
-func TestRestripeDegraded(t *testing.T) {
+func TestRestripeDegraded(t *testing.T) { inBubble(t, testRestripeDegraded) }
+
+func testRestripeDegraded(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	b.setState(b.nodes[2], cfs.StateDown)
@@ -341,7 +357,9 @@ func TestRestripeDegraded(t *testing.T) {
 }
 
 // TestRestripeHurt: shards that are lost or corrupt while a window is rewritten.
-func TestRestripeHurt(t *testing.T) {
+func TestRestripeHurt(t *testing.T) { inBubble(t, testRestripeHurt) }
+
+func testRestripeHurt(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ino, data := overwritten(t, c, "f", 20)
@@ -382,7 +400,7 @@ func TestRestripeMeets(t *testing.T) {
 		{"session", func(b *bed, _, r *Client, _ cfs.Ino, _ []byte) { b.expire(r.session.Load().id) }, cfs.NoSession},
 		{"epoch", func(b *bed, _, r *Client, _ cfs.Ino, _ []byte) { b.bumpEpochs(b.nodes[1]) }, cfs.StaleEpoch},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		runInBubble(t, c.name, func(t *testing.T) {
 			b := newBed(t, 3)
 			other, r := b.mount(t), b.mount(t)
 			ino, data := overwritten(t, other, "f", 50)
@@ -411,7 +429,9 @@ func TestRestripeMeets(t *testing.T) {
 }
 
 // TestRestripeFreed: the stripes that a window consisted of are deleted before they are read.
-func TestRestripeFreed(t *testing.T) {
+func TestRestripeFreed(t *testing.T) { inBubble(t, testRestripeFreed) }
+
+func testRestripeFreed(t *testing.T) {
 	b := newBed(t, 3)
 	other, r := b.mount(t), b.mount(t)
 	ino, _ := overwritten(t, other, "f", 20)
@@ -439,7 +459,9 @@ func TestRestripeFreed(t *testing.T) {
 	b.checkStripes(t, r)
 }
 
-func TestRestripeNoSpace(t *testing.T) {
+func TestRestripeNoSpace(t *testing.T) { inBubble(t, testRestripeNoSpace) }
+
+func testRestripeNoSpace(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ino, data := overwritten(t, c, "f", 20)
@@ -458,7 +480,9 @@ func TestRestripeNoSpace(t *testing.T) {
 }
 
 // TestRestripeUnlinked: a file without a name is rewritten while it is open.
-func TestRestripeUnlinked(t *testing.T) {
+func TestRestripeUnlinked(t *testing.T) { inBubble(t, testRestripeUnlinked) }
+
+func testRestripeUnlinked(t *testing.T) {
 	b := newBed(t, 3)
 	c, r := b.mount(t), b.mount(t)
 	ino, data := overwritten(t, c, "f", 20)
@@ -516,7 +540,9 @@ func eventually(t testing.TB, what string, ok func() bool) {
 	}
 }
 
-func TestRestripeLoop(t *testing.T) {
+func TestRestripeLoop(t *testing.T) { inBubble(t, testRestripeLoop) }
+
+func testRestripeLoop(t *testing.T) {
 	b := newBed(t, 3)
 	c, r := b.mount(t), b.mount(t)
 	one, first := overwritten(t, c, "one", 20)
@@ -550,7 +576,9 @@ func TestRestripeLoop(t *testing.T) {
 }
 
 // A restriper that has found nothing asks only whether something has changed, and finds what does.
-func TestRestripeRests(t *testing.T) {
+func TestRestripeRests(t *testing.T) { inBubble(t, testRestripeRests) }
+
+func testRestripeRests(t *testing.T) {
 	b := newBed(t, 3)
 	c, r := b.mount(t), b.mount(t)
 	overwritten(t, c, "one", 20)
@@ -571,7 +599,9 @@ func TestRestripeRests(t *testing.T) {
 }
 
 // TestRestripeGoesOn: failures are logged once and end nothing; the end of the client does.
-func TestRestripeGoesOn(t *testing.T) {
+func TestRestripeGoesOn(t *testing.T) { inBubble(t, testRestripeGoesOn) }
+
+func testRestripeGoesOn(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ino, data := overwritten(t, c, "f", 20)
@@ -622,7 +652,9 @@ func TestRestripeGoesOn(t *testing.T) {
 	}
 }
 
-func TestRestripePace(t *testing.T) {
+func TestRestripePace(t *testing.T) { inBubble(t, testRestripePace) }
+
+func testRestripePace(t *testing.T) {
 	p := newPace(1000, nil)
 	must(t, p.take(t.Context(), 10_000_000))
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
@@ -644,7 +676,9 @@ func TestRestripePace(t *testing.T) {
 
 // TestRestripeModel: readers and a writer see each block in a state that it has
 // been in, never an older one than was acknowledged, while windows are rewritten.
-func TestRestripeModel(t *testing.T) {
+func TestRestripeModel(t *testing.T) { inBubble(t, testRestripeModel) }
+
+func testRestripeModel(t *testing.T) {
 	const blocks, windows = 512, 2
 	b := newBed(t, 3)
 	w, r := b.mount(t), b.mount(t)
@@ -730,7 +764,9 @@ func TestRestripeModel(t *testing.T) {
 
 // TestRestripeSettles: whatever files are like, in the end nothing is worth writing
 // anew, each range was written a few times at most, and no byte has changed.
-func TestRestripeSettles(t *testing.T) {
+func TestRestripeSettles(t *testing.T) { inBubble(t, testRestripeSettles) }
+
+func testRestripeSettles(t *testing.T) {
 	b := newBed(t, 3)
 	c, r := b.mount(t), b.mount(t)
 	data, inos := map[string][]byte{}, map[string]cfs.Ino{}

@@ -11,7 +11,9 @@ import (
 	"github.com/claudefs/claudefs/internal/repl"
 )
 
-func TestDemotionWithAnOpenWriter(t *testing.T) {
+func TestDemotionWithAnOpenWriter(t *testing.T) { inBubble(t, testDemotionWithAnOpenWriter) }
+
+func testDemotionWithAnOpenWriter(t *testing.T) {
 	b, ctx := newVolumesBed(t), t.Context()
 	configure := func(c repl.Config) {
 		b.apply(0, cfs.Op{Kind: cfs.OpSetReplication, Value: repl.Encode(&c)})
@@ -27,7 +29,7 @@ func TestDemotionWithAnOpenWriter(t *testing.T) {
 	configure(repl.Config{Revision: 2, Pairing: 1, ReadOnly: true})
 	must(t, c.maps.Refresh(ctx))
 
-	t.Run("new changes are refused", func(t *testing.T) {
+	runStep(t, "new changes are refused", func(t *testing.T) {
 		_, err := writer.Write(ctx, []byte("x"), 0)
 		wantKind(t, err, cfs.ReadOnly)
 		_, err = writer.CopyRange(ctx, writer, 0, 3, 3, 0)
@@ -35,10 +37,10 @@ func TestDemotionWithAnOpenWriter(t *testing.T) {
 		_, err = c.Open(ctx, i, unix.O_RDWR)
 		wantKind(t, err, cfs.ReadOnly)
 	})
-	t.Run("readers can open the file", func(t *testing.T) {
+	runStep(t, "readers can open the file", func(t *testing.T) {
 		same(t, "the file", readIn(t, c, cfs.RootIno, "f"), []byte("old"))
 	})
-	t.Run("earlier writes are written back", func(t *testing.T) {
+	runStep(t, "earlier writes are written back", func(t *testing.T) {
 		deferred := context.WithValue(ctx, OriginKey{}, &Origin{Opened: time.Now(), Deferred: true})
 		f, err := c.Open(deferred, i, unix.O_RDWR)
 		must(t, err)

@@ -36,7 +36,9 @@ func (b *bed) exists(i cfs.Ino) bool {
 	return b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: i}).Kind == cfs.KindOK
 }
 
-func TestResumeKeepsFilesAndLocks(t *testing.T) {
+func TestResumeKeepsFilesAndLocks(t *testing.T) { inBubble(t, testResumeKeepsFilesAndLocks) }
+
+func testResumeKeepsFilesAndLocks(t *testing.T) {
 	b, ctx := newBed(t, 3), t.Context()
 	c, _ := b.mountLeased(t)
 	other, session := b.mount(t), c.Session()
@@ -74,7 +76,9 @@ func TestResumeKeepsFilesAndLocks(t *testing.T) {
 
 // The old process takes its session back if the new one fails. It must not get the saved replies of
 // the commands that the new one has sent.
-func TestResumeTwice(t *testing.T) {
+func TestResumeTwice(t *testing.T) { inBubble(t, testResumeTwice) }
+
+func testResumeTwice(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")
@@ -100,7 +104,9 @@ func (*countingDrainer) ForgetAll()                    {}
 func (d *countingDrainer) Drain(context.Context) error { d.drains++; return nil }
 
 // A snapshot that starts during a takeover must include the data that the new mount inherits.
-func TestSyncRecallWaitsForResume(t *testing.T) {
+func TestSyncRecallWaitsForResume(t *testing.T) { inBubble(t, testSyncRecallWaitsForResume) }
+
+func testSyncRecallWaitsForResume(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.resume(t, suspend(t, b.mount(t)))
 	ack, done := &wirepb.Ack{}, make(chan struct{})
@@ -119,6 +125,10 @@ func TestSyncRecallWaitsForResume(t *testing.T) {
 }
 
 func TestResumeAfterExpiryFencesLockedFiles(t *testing.T) {
+	inBubble(t, testResumeAfterExpiryFencesLockedFiles)
+}
+
+func testResumeAfterExpiryFencesLockedFiles(t *testing.T) {
 	b, ctx := newBed(t, 3), t.Context()
 	c := b.mount(t)
 	locked, plain := create(t, c, "locked"), create(t, c, "plain")
@@ -141,6 +151,10 @@ func TestResumeAfterExpiryFencesLockedFiles(t *testing.T) {
 }
 
 func TestFailedSuspendLeavesTheClientWorking(t *testing.T) {
+	inBubble(t, testFailedSuspendLeavesTheClientWorking)
+}
+
+func testFailedSuspendLeavesTheClientWorking(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	f := create(t, c, "f")
@@ -154,7 +168,9 @@ func TestFailedSuspendLeavesTheClientWorking(t *testing.T) {
 	check(t, b.mount(t), "f", []byte("onetwo"))
 }
 
-func TestResumeRejectsBadState(t *testing.T) {
+func TestResumeRejectsBadState(t *testing.T) { inBubble(t, testResumeRejectsBadState) }
+
+func testResumeRejectsBadState(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	state := suspend(t, c)
@@ -169,7 +185,7 @@ func TestResumeRejectsBadState(t *testing.T) {
 		{`{`, `[`, cfs.Invalid},
 	} {
 		changed := bytes.Replace(state, []byte(bad.old), []byte(bad.new), 1)
-		_, err := New(t.Context(), Config{Servers: c.cfg.Servers, Resume: changed, Logger: slog.New(slog.DiscardHandler)})
+		_, err := New(t.Context(), Config{Network: testNetwork, Boot: testBoot, Servers: c.cfg.Servers, Resume: changed, Logger: slog.New(slog.DiscardHandler)})
 		wantKind(t, err, bad.want)
 	}
 	_, err := b.resume(t, state).Reopen(t.Context(), HandleState{Ino: 99})

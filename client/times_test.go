@@ -39,7 +39,9 @@ func chmod(t *testing.T, c *Client, i cfs.Ino) cfs.Attr {
 	return a
 }
 
-func TestMtimeOfWriteIntoEarlierChunk(t *testing.T) {
+func TestMtimeOfWriteIntoEarlierChunk(t *testing.T) { inBubble(t, testMtimeOfWriteIntoEarlierChunk) }
+
+func testMtimeOfWriteIntoEarlierChunk(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	f := create(t, c, "f")
@@ -56,7 +58,9 @@ func TestMtimeOfWriteIntoEarlierChunk(t *testing.T) {
 	must(t, f.Close(t.Context()))
 }
 
-func TestWriteKeepsTimeOfOrigin(t *testing.T) {
+func TestWriteKeepsTimeOfOrigin(t *testing.T) { inBubble(t, testWriteKeepsTimeOfOrigin) }
+
+func testWriteKeepsTimeOfOrigin(t *testing.T) {
 	b := newBed(t, 3)
 	c, _ := b.mountLeased(t)
 	f := create(t, c, "f")
@@ -72,7 +76,9 @@ func TestWriteKeepsTimeOfOrigin(t *testing.T) {
 	must(t, f.Close(t.Context()))
 }
 
-func TestCtimeOfRenamedOwnedInode(t *testing.T) {
+func TestCtimeOfRenamedOwnedInode(t *testing.T) { inBubble(t, testCtimeOfRenamedOwnedInode) }
+
+func testCtimeOfRenamedOwnedInode(t *testing.T) {
 	b := newBed(t, 3)
 	c, owned := b.mountBehind(t)
 	for name, k := range map[string]struct {
@@ -84,7 +90,7 @@ func TestCtimeOfRenamedOwnedInode(t *testing.T) {
 		"directory":    {owned, cfs.ModeDir, 0},
 		"exchange":     {owned, cfs.ModeRegular, cfs.RenameExchange},
 	} {
-		t.Run(name, func(t *testing.T) {
+		runStep(t, name, func(t *testing.T) {
 			var before []cfs.Attr
 			for _, name := range []string{name, name + "2"} {
 				a, err := c.Create(t.Context(), me, k.dir, name, k.mode, 0, "", true)
@@ -110,7 +116,9 @@ func TestCtimeOfRenamedOwnedInode(t *testing.T) {
 	}
 }
 
-func TestCtimeWhileRenameIsQueued(t *testing.T) {
+func TestCtimeWhileRenameIsQueued(t *testing.T) { inBubble(t, testCtimeWhileRenameIsQueued) }
+
+func testCtimeWhileRenameIsQueued(t *testing.T) {
 	b := newBed(t, 3)
 	c, dir := b.mountBehind(t)
 	release := b.stall(t, cfs.OpRename)
@@ -127,7 +135,9 @@ func TestCtimeWhileRenameIsQueued(t *testing.T) {
 	b.wantCommitted(t, c, want)
 }
 
-func TestUnlinkOvertakesDeferredChmod(t *testing.T) {
+func TestUnlinkOvertakesDeferredChmod(t *testing.T) { inBubble(t, testUnlinkOvertakesDeferredChmod) }
+
+func testUnlinkOvertakesDeferredChmod(t *testing.T) {
 	b := newBed(t, 3)
 	b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDirectories})
 	c, _ := b.mountLeased(t)

@@ -9,7 +9,9 @@ import (
 )
 
 // A file without a name goes with its last close, unless it has been given a name.
-func TestTmpfile(t *testing.T) {
+func TestTmpfile(t *testing.T) { inBubble(t, testTmpfile) }
+
+func testTmpfile(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	ctx := t.Context()

@@ -25,7 +25,9 @@ func (b *bed) hearSlow(at cfs.NodeID, r *wire.Request) (wire.Response, error) {
 
 // An fsync that waits for shards is told to the nodes that have got them, with the commit that asked them; what asked nobody
 // is told to the leader.
-func TestServersAreToldWhatWasSlow(t *testing.T) {
+func TestServersAreToldWhatWasSlow(t *testing.T) { inBubble(t, testServersAreToldWhatWasSlow) }
+
+func testServersAreToldWhatWasSlow(t *testing.T) {
 	b := newBed(t, 3)
 	var mu sync.Mutex
 	told := map[cfs.NodeID]map[string]*optrace.Trace{}
@@ -80,6 +82,10 @@ func TestServersAreToldWhatWasSlow(t *testing.T) {
 
 // A commit that nobody waits for goes with others', and is recorded once.
 func TestTraceOfACommitThatNobodyWaitsFor(t *testing.T) {
+	inBubble(t, testTraceOfACommitThatNobodyWaitsFor)
+}
+
+func testTraceOfACommitThatNobodyWaitsFor(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t, func(cfg *Config) { cfg.Traces = optrace.New(0, 64) })
 	f := create(t, c, "f")

@@ -50,7 +50,9 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-func TestWindowBound(t *testing.T) {
+func TestWindowBound(t *testing.T) { inBubble(t, testWindowBound) }
+
+func testWindowBound(t *testing.T) {
 	w := newWindow(1)
 	for range 4 {
 		if _, err := w.takeWithin(t.Context(), 4); err != nil {
@@ -311,7 +313,9 @@ func TestCacheIsBounded(t *testing.T) {
 	}
 }
 
-func TestMemoryWaits(t *testing.T) {
+func TestMemoryWaits(t *testing.T) { inBubble(t, testMemoryWaits) }
+
+func testMemoryWaits(t *testing.T) {
 	m := newMemory(MinMemoryBytes)
 	var all []*slab
 	for range 8 {
@@ -379,7 +383,9 @@ func TestAllocCache(t *testing.T) {
 	}
 }
 
-func TestAllocWriteIntoChunk(t *testing.T) {
+func TestAllocWriteIntoChunk(t *testing.T) { inBubble(t, testAllocWriteIntoChunk) }
+
+func testAllocWriteIntoChunk(t *testing.T) {
 	b := newBed(t, 3)
 	c := b.mount(t)
 	f := create(t, c, "f")

@@ -40,7 +40,9 @@ func readIn(t *testing.T, c *Client, dir cfs.Ino, name string) []byte {
 	return data
 }
 
-func TestByteQuotaFailsTheWrite(t *testing.T) {
+func TestByteQuotaFailsTheWrite(t *testing.T) { inBubble(t, testByteQuotaFailsTheWrite) }
+
+func testByteQuotaFailsTheWrite(t *testing.T) {
 	const piece, pieces = 64 << 10, 100
 	b := newVolumesBed(t)
 	b.setRootQuota(cfs.Quota{Bytes: piece * pieces})
@@ -60,7 +62,9 @@ func TestByteQuotaFailsTheWrite(t *testing.T) {
 	put(t, c, "g", data)
 }
 
-func TestInodeQuotaCountsQueuedCreates(t *testing.T) {
+func TestInodeQuotaCountsQueuedCreates(t *testing.T) { inBubble(t, testInodeQuotaCountsQueuedCreates) }
+
+func testInodeQuotaCountsQueuedCreates(t *testing.T) {
 	const quota = 50
 	b := newVolumesBed(t)
 	b.setRootQuota(cfs.Quota{Inodes: quota})
@@ -73,7 +77,9 @@ func TestInodeQuotaCountsQueuedCreates(t *testing.T) {
 	wantKind(t, err, cfs.QuotaExceeded)
 }
 
-func TestAllocateCountsDirtyData(t *testing.T) {
+func TestAllocateCountsDirtyData(t *testing.T) { inBubble(t, testAllocateCountsDirtyData) }
+
+func testAllocateCountsDirtyData(t *testing.T) {
 	b := newVolumesBed(t)
 	b.setRootQuota(cfs.Quota{Bytes: 4 << 20})
 	c, _ := b.mountLeased(t)
@@ -84,7 +90,9 @@ func TestAllocateCountsDirtyData(t *testing.T) {
 	must(t, errors.Join(dirty.Close(t.Context()), other.Close(t.Context())))
 }
 
-func TestFirstLinkCountsDirtyData(t *testing.T) {
+func TestFirstLinkCountsDirtyData(t *testing.T) { inBubble(t, testFirstLinkCountsDirtyData) }
+
+func testFirstLinkCountsDirtyData(t *testing.T) {
 	b := newVolumesBed(t)
 	dir := b.existing(t, "volume", cfs.ModeDir|0o777)
 	b.apply(0, cfs.Op{Kind: cfs.OpSetVolume, Ino: dir, Exclusive: true, Quota: cfs.Quota{Bytes: 1000}})
@@ -97,7 +105,9 @@ func TestFirstLinkCountsDirtyData(t *testing.T) {
 	must(t, f.Close(t.Context()))
 }
 
-func TestDeletedFileDoesNotLiftQuota(t *testing.T) {
+func TestDeletedFileDoesNotLiftQuota(t *testing.T) { inBubble(t, testDeletedFileDoesNotLiftQuota) }
+
+func testDeletedFileDoesNotLiftQuota(t *testing.T) {
 	b := newVolumesBed(t)
 	b.setRootQuota(cfs.Quota{Bytes: 1000})
 	c, _ := b.mountLeased(t)
@@ -113,7 +123,9 @@ func TestDeletedFileDoesNotLiftQuota(t *testing.T) {
 }
 
 // Between its sync and the snapshot, a client must not commit a name ahead of a closed file's data.
-func TestCloseCommitsAfterSync(t *testing.T) {
+func TestCloseCommitsAfterSync(t *testing.T) { inBubble(t, testCloseCommitsAfterSync) }
+
+func testCloseCommitsAfterSync(t *testing.T) {
 	b := newVolumesBed(t)
 	c, _ := b.mountLeased(t)
 	c.syncFor(0, 0, &wirepb.Ack{})
@@ -124,7 +136,9 @@ func TestCloseCommitsAfterSync(t *testing.T) {
 	}
 }
 
-func TestNoQuotaNoQueries(t *testing.T) {
+func TestNoQuotaNoQueries(t *testing.T) { inBubble(t, testNoQuotaNoQueries) }
+
+func testNoQuotaNoQueries(t *testing.T) {
 	b := newVolumesBed(t)
 	c, _ := b.mountLeased(t)
 	queries := b.queries()
@@ -135,7 +149,9 @@ func TestNoQuotaNoQueries(t *testing.T) {
 }
 
 // The root directory's listing and the absence of the name are cached before the snapshot exists.
-func TestSnapshotsDirAppears(t *testing.T) {
+func TestSnapshotsDirAppears(t *testing.T) { inBubble(t, testSnapshotsDirAppears) }
+
+func testSnapshotsDirAppears(t *testing.T) {
 	b := newVolumesBed(t)
 	c, _ := b.mountLeased(t)
 	ctx := t.Context()
@@ -160,7 +176,9 @@ func TestSnapshotsDirAppears(t *testing.T) {
 }
 
 // A reader that has cached the old extents finds the copy, and the snapshot still shares it.
-func TestRelocationKeepsSharing(t *testing.T) {
+func TestRelocationKeepsSharing(t *testing.T) { inBubble(t, testRelocationKeepsSharing) }
+
+func testRelocationKeepsSharing(t *testing.T) {
 	b := newVolumesBed(t)
 	c := b.mount(t)
 	reader, _ := b.mountLeased(t)

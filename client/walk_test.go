@@ -54,7 +54,9 @@ func TestWalkOrder(t *testing.T) {
 }
 
 // A walk of a tree asks for each directory once, and mostly before its turn.
-func TestWalkIsListedAhead(t *testing.T) {
+func TestWalkIsListedAhead(t *testing.T) { inBubble(t, testWalkIsListedAhead) }
+
+func testWalkIsListedAhead(t *testing.T) {
 	b := newBed(t, 3)
 	writer, reader := b.mount(t), b.mount(t)
 	dirs := 1

@@ -9,7 +9,9 @@ import (
 )
 
 // Small reads that come back to a stripe are answered from memory, as long as they do and the stripe is the file's.
-func TestSmallReadsComeBack(t *testing.T) {
+func TestSmallReadsComeBack(t *testing.T) { inBubble(t, testSmallReadsComeBack) }
+
+func testSmallReadsComeBack(t *testing.T) {
 	b := newBed(t, 3)
 	data := randomBytes(1, 9<<20)
 	put(t, b.mount(t), "f", data)
