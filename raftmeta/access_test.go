@@ -14,7 +14,9 @@ import (
 )
 
 // Below the level that stores keys, a session is bound in the leader's memory when it is opened.
-func TestSessionKeyAtBaseLevel(t *testing.T) {
+func TestSessionKeyAtBaseLevel(t *testing.T) { inBubble(t, testSessionKeyAtBaseLevel) }
+
+func testSessionKeyAtBaseLevel(t *testing.T) {
 	c, _ := clusterAtBaseLevel(t, nil)
 	n := c.leader().node
 	owner, other := strings.Repeat("a", cfs.KeyDigits), strings.Repeat("b", cfs.KeyDigits)

@@ -11,8 +11,9 @@ import (
 )
 
 // What is opened ahead of others is leased and open, and nobody is waited for or told: what others own or write to is left out.
-func TestAhead(t *testing.T) {
-	t.Parallel()
+func TestAhead(t *testing.T) { inBubble(t, testAhead) }
+
+func testAhead(t *testing.T) {
 	c := newCluster(t, 3, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	var inos []cfs.Ino

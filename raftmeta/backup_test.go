@@ -73,8 +73,9 @@ func (c *cluster) stallBackup(stream uint64) error {
 	return nil
 }
 
-func TestBackupReaderTimesOut(t *testing.T) {
-	t.Parallel()
+func TestBackupReaderTimesOut(t *testing.T) { inBubble(t, testBackupReaderTimesOut) }
+
+func testBackupReaderTimesOut(t *testing.T) {
 	c, _ := newBackupCluster(t, 1, 0, 50*time.Millisecond)
 	if err := c.stallBackup(1); err != nil && !strings.Contains(err.Error(), "stopped responding") {
 		t.Fatal(err)
@@ -88,7 +89,10 @@ func TestBackupReaderTimesOut(t *testing.T) {
 
 // The leader shuts down in the middle of a backup whose reader never returns.
 func TestBackupStartsAgainAtTheNextLeader(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testBackupStartsAgainAtTheNextLeader)
+}
+
+func testBackupStartsAgainAtTheNextLeader(t *testing.T) {
 	c, _ := newBackupCluster(t, 3, 0, time.Hour)
 	stopped := false
 	result, err := backup.Take(t.Context(), c.callBackup, backup.Request{Path: filepath.Join(t.TempDir(), "b"), Progress: func(bytes int64) {
@@ -110,8 +114,9 @@ func TestBackupStartsAgainAtTheNextLeader(t *testing.T) {
 	})
 }
 
-func TestOneBackupAtATime(t *testing.T) {
-	t.Parallel()
+func TestOneBackupAtATime(t *testing.T) { inBubble(t, testOneBackupAtATime) }
+
+func testOneBackupAtATime(t *testing.T) {
 	c, _ := newBackupCluster(t, 1, 0, time.Hour)
 	if err := c.stallBackup(1); err != nil {
 		t.Fatal(err)
@@ -177,9 +182,10 @@ func restoreFile(t testing.TB, path string, ring *masterkey.Ring) Config {
 }
 
 // The state is large enough for rows to span chunks, and for a restore to take several batches.
-func TestRestoreLargeState(t *testing.T) {
+func TestRestoreLargeState(t *testing.T) { inBubble(t, testRestoreLargeState) }
+
+func testRestoreLargeState(t *testing.T) {
 	testkit.Bulk(t)
-	t.Parallel()
 	const files = 20_000
 	c, ring := newBackupCluster(t, 1, files, time.Hour)
 	path := filepath.Join(t.TempDir(), "b")

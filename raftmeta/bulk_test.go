@@ -12,9 +12,10 @@ import (
 )
 
 // Voters start from a state that was made in bulk, and it survives another start of all.
-func TestBulkLoad(t *testing.T) {
+func TestBulkLoad(t *testing.T) { inBubble(t, testBulkLoad) }
+
+func testBulkLoad(t *testing.T) {
 	testkit.Bulk(t)
-	t.Parallel()
 	dir := t.TempDir()
 	var dirs []string
 	for i := range 3 {

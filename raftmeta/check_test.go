@@ -11,7 +11,10 @@ import (
 
 // A caller that returns gets the check that it started, during the check and after it.
 func TestDetachedCheckOutlivesItsCaller(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testDetachedCheckOutlivesItsCaller)
+}
+
+func testDetachedCheckOutlivesItsCaller(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	n, request := c.leader().node, &wirepb.Check{Id: 7, Detached: true}
 	n.state.mu.Lock() // holds the check up
@@ -35,8 +38,9 @@ func TestDetachedCheckOutlivesItsCaller(t *testing.T) {
 	}
 }
 
-func TestAbandonedCheckIsReplaced(t *testing.T) {
-	t.Parallel()
+func TestAbandonedCheckIsReplaced(t *testing.T) { inBubble(t, testAbandonedCheckIsReplaced) }
+
+func testAbandonedCheckIsReplaced(t *testing.T) {
 	n := newCluster(t, 1, nil).leader().node
 	n.state.mu.Lock() // holds the checks up
 	first, _ := n.joinCheck(&wirepb.Check{Id: 7, Detached: true})

@@ -17,7 +17,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
@@ -27,7 +26,7 @@ import (
 // patience bounds every wait of these tests; none measures time.
 const patience = 60 * time.Second
 
-// member is one voter of a test cluster behind a real listener.
+// member is one voter of a test cluster behind a listener.
 type member struct {
 	id     cfs.NodeID
 	dir    string
@@ -50,7 +49,6 @@ type cluster struct {
 	founders int                      // of them, from the first on
 	pool     *wire.Pool               // a client's
 	adjust   func(*Config)
-	ticker   sharedTicker
 	mute     [8]bool // by node id: sends no node heartbeats
 	// reports is what the nodes say of their devices and fills, where it is set.
 	reports func(cfs.NodeID) ([]*wirepb.Device, []*wirepb.Fill)
@@ -64,15 +62,15 @@ func newCluster(t testing.TB, n int, adjust func(*Config)) *cluster {
 	c := &cluster{t: t, adjust: adjust, founders: n}
 	var lns []net.Listener
 	for i := range n {
-		ln, err := wire.Listen(porttest.Addr(t))
+		ln, err := listen(t)
 		if err != nil {
 			t.Fatal(err)
 		}
 		lns = append(lns, ln)
 		c.seeds = append(c.seeds, ln.Addr().String())
-		c.members = append(c.members, &member{id: cfs.NodeID(i + 1), dir: filepath.Join(t.TempDir(), "raft"), addr: ln.Addr().String()})
+		c.members = append(c.members, &member{id: cfs.NodeID(i + 1), dir: filepath.Join(dataDir(t), "raft"), addr: ln.Addr().String()})
 	}
-	c.pool = wire.NewPool(wire.DialConfig{Hello: wire.Identity{ClusterID: "test", Name: "client"}}, 2)
+	c.pool = wire.NewPool(wire.DialConfig{Network: testNetwork, Hello: wire.Identity{ClusterID: "test", Name: "client"}}, 2)
 	t.Cleanup(func() {
 		for _, m := range c.members {
 			c.close(m)
@@ -99,7 +97,7 @@ func testLogger(t testing.TB) *slog.Logger {
 
 func (c *cluster) config(m *member) Config {
 	cfg := Config{ClusterID: "test", NodeID: m.id, Dir: m.dir, Seeds: c.seeds, Pool: m.pool, SegmentBytes: 1 << 20,
-		Logger: testLogger(c.t).With("self", m.id), CacheBytes: 1 << 20, SessionTimeout: time.Hour}
+		Logger: testLogger(c.t).With("self", m.id), CacheBytes: 1 << 20, SessionTimeout: time.Hour, Boot: testBoot}
 	if m.joins {
 		cfg.Seeds, cfg.Peers = nil, map[cfs.NodeID]string{}
 		for _, o := range c.members {
@@ -121,17 +119,17 @@ func (c *cluster) start(m *member, ln net.Listener) {
 	c.t.Helper()
 	for deadline := time.Now().Add(patience); ln == nil; {
 		var err error
-		if ln, err = wire.Listen(m.addr); err != nil && time.Now().After(deadline) {
+		if ln, err = wire.ListenOn(testNetwork, m.addr); err != nil && time.Now().After(deadline) {
 			c.t.Fatal(err)
 		}
 	}
 	id := wire.Identity{ClusterID: "test", NodeID: m.id, Name: fmt.Sprint("node ", m.id)}
 	cfg := c.config(m)
 	id.MasterKey = cfg.MasterKeys.Current().Fingerprint()
-	m.pool = wire.NewPool(wire.DialConfig{Hello: id}, 1)
+	m.pool = wire.NewPool(wire.DialConfig{Network: testNetwork, Hello: id}, 1)
 	cfg.Pool = m.pool
 	var err error
-	if m.node, err = c.ticker.open(cfg); err != nil {
+	if m.node, err = Open(cfg); err != nil {
 		c.t.Fatalf("open node %d: %v", m.id, err)
 	}
 	var h wire.Handler = m.node
@@ -328,20 +326,19 @@ func (c *cluster) converge() {
 	c.wait("equal applied indexes", func() bool {
 		states = map[cfs.NodeID]string{}
 		want := c.leader().node.indexes.applied.Load()
+		lags := func(m *member) bool { return m.node != nil && m.node.indexes.applied.Load() != want }
+		if slices.ContainsFunc(c.members, lags) {
+			return false
+		}
 		stored := map[uint64]bool{} // A state changes before its node publishes the index.
 		for _, m := range c.members {
-			if m.node != nil && m.node.indexes.applied.Load() == want {
+			if m.node != nil {
 				var index uint64
 				states[m.id], index = dump(c.t, m.node)
 				stored[index] = true
 			}
 		}
-		for _, m := range c.members {
-			if m.node != nil && (states[m.id] == "" || m.node.indexes.applied.Load() != want) {
-				return false
-			}
-		}
-		return len(stored) == 1
+		return len(stored) == 1 && !slices.ContainsFunc(c.members, lags)
 	})
 	want := ""
 	for id, got := range states {

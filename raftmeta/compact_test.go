@@ -46,8 +46,9 @@ func (s *stalledReceiver) Receive(r *wire.Request) error {
 
 // The leader compacts its log during a snapshot transfer and again after it, each time while Raft
 // considers the receiver inactive. The receiver must not need a second snapshot.
-func TestOneSnapshotIsEnough(t *testing.T) {
-	t.Parallel()
+func TestOneSnapshotIsEnough(t *testing.T) { inBubble(t, testOneSnapshotIsEnough) }
+
+func testOneSnapshotIsEnough(t *testing.T) {
 	const compactEntries = 20
 	var discard atomic.Bool
 	discard.Store(true)
@@ -105,8 +106,9 @@ func TestOneSnapshotIsEnough(t *testing.T) {
 	})
 }
 
-func TestPeriodicFlushLimitsReplay(t *testing.T) {
-	t.Parallel()
+func TestPeriodicFlushLimitsReplay(t *testing.T) { inBubble(t, testPeriodicFlushLimitsReplay) }
+
+func testPeriodicFlushLimitsReplay(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	m, session := c.leader(), c.session()
 	for seq := range uint64(minFlushEntries) {

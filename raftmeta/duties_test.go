@@ -51,7 +51,9 @@ func TestDutiesGoOn(t *testing.T) {
 }
 
 // Slow duties are not silence: the leader has heard the others meanwhile.
-func TestSlowDutiesRestartNoTimer(t *testing.T) {
+func TestSlowDutiesRestartNoTimer(t *testing.T) { inBubble(t, testSlowDutiesRestartNoTimer) }
+
+func testSlowDutiesRestartNoTimer(t *testing.T) {
 	const timeout = 400 * time.Millisecond
 	d := idleDuties(timeout)
 	began := time.Now().Add(-time.Hour)

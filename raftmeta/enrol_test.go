@@ -14,8 +14,9 @@ import (
 )
 
 // TestEnrolment: what a token makes whom, and for which key a certificate is renewed.
-func TestEnrolment(t *testing.T) {
-	t.Parallel()
+func TestEnrolment(t *testing.T) { inBubble(t, testEnrolment) }
+
+func testEnrolment(t *testing.T) {
 	c := newCluster(t, 1, func(cfg *Config) { cfg.NodeTimeout = time.Hour }) // nobody is silent for too long
 	c.wait("a leader", func() bool { return c.leader() != nil })
 	n := c.leader().node

@@ -24,7 +24,10 @@ func TestNextInlineLimit(t *testing.T) {
 }
 
 func TestInlineLimitFollowsTheSmallestDisk(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testInlineLimitFollowsTheSmallestDisk)
+}
+
+func testInlineLimitFollowsTheSmallestDisk(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	for _, m := range c.members {
 		c.beat(m)
@@ -43,8 +46,9 @@ func TestInlineLimitFollowsTheSmallestDisk(t *testing.T) {
 	})
 }
 
-func TestConfiguredInlineLimit(t *testing.T) {
-	t.Parallel()
+func TestConfiguredInlineLimit(t *testing.T) { inBubble(t, testConfiguredInlineLimit) }
+
+func testConfiguredInlineLimit(t *testing.T) {
 	c := newCluster(t, 1, func(cfg *Config) { cfg.MaxInlineBytes = 3 * gibibyte })
 	c.beat(c.members[0])
 	c.wait("the configured limit", func() bool {

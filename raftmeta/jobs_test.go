@@ -71,8 +71,9 @@ func TestSilenceOfNodes(t *testing.T) {
 }
 
 // A node that is silent for a while is suspect, and its groups stay as they are.
-func TestSuspectNode(t *testing.T) {
-	t.Parallel()
+func TestSuspectNode(t *testing.T) { inBubble(t, testSuspectNode) }
+
+func testSuspectNode(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) { cfg.NodeTimeout = 4 * time.Second })
 	c.startBeats()
 	leader := c.leader()
@@ -292,8 +293,9 @@ func (w *works) checked() {
 
 // A device that its node reports failed is given up after a time, and what it had is filled
 // elsewhere; when it works again it is let in, without what it had.
-func TestLostDeviceIsRebuilt(t *testing.T) {
-	t.Parallel()
+func TestLostDeviceIsRebuilt(t *testing.T) { inBubble(t, testLostDeviceIsRebuilt) }
+
+func testLostDeviceIsRebuilt(t *testing.T) {
 	w := newWorks(t, 3, 1<<30)
 	lost := cfs.MakeDeviceID(3, 0)
 	w.store(cfs.Geo4p2, lost, 1<<20)
@@ -342,8 +344,9 @@ func TestLostDeviceIsRebuilt(t *testing.T) {
 	w.checked()
 }
 
-func TestDrain(t *testing.T) {
-	t.Parallel()
+func TestDrain(t *testing.T) { inBubble(t, testDrain) }
+
+func testDrain(t *testing.T) {
 	w := newWorks(t, 3, 1<<30)
 	id, unknown := cfs.MakeDeviceID(2, 1), cfs.MakeDeviceID(9, 9)
 	w.store(cfs.Geo4p2, id, 1<<20)
@@ -425,8 +428,9 @@ func TestDrain(t *testing.T) {
 }
 
 // The device without which no full stripe can be written is not removed, unless it is forced.
-func TestRemoveTooMany(t *testing.T) {
-	t.Parallel()
+func TestRemoveTooMany(t *testing.T) { inBubble(t, testRemoveTooMany) }
+
+func testRemoveTooMany(t *testing.T) {
 	w := newWorks(t, 1, 1<<30)
 	if text, err := w.admin(wire.VerbDeviceRemove, cfs.MakeDeviceID(2, 0), 0, false); err != nil {
 		t.Errorf("two nodes can still write 2+2: %q %v", text, err)
@@ -445,8 +449,9 @@ func TestRemoveTooMany(t *testing.T) {
 }
 
 // What is full takes no new stripes until it has room again.
-func TestFullDevice(t *testing.T) {
-	t.Parallel()
+func TestFullDevice(t *testing.T) { inBubble(t, testFullDevice) }
+
+func testFullDevice(t *testing.T) {
 	w := newWorks(t, 3, 1<<30)
 	id := cfs.MakeDeviceID(1, 2)
 	uses := func() (n int) {
@@ -466,8 +471,9 @@ func TestFullDevice(t *testing.T) {
 }
 
 // A device that is added to others which are fuller is filled from them.
-func TestRebalance(t *testing.T) {
-	t.Parallel()
+func TestRebalance(t *testing.T) { inBubble(t, testRebalance) }
+
+func testRebalance(t *testing.T) {
 	const capacity = 16 << 20
 	w := newWorks(t, 2, capacity)
 	for range 2 {
@@ -500,8 +506,9 @@ func TestRebalance(t *testing.T) {
 }
 
 // A command without operations raises the floor of its session.
-func TestFloorOfAnIdleSession(t *testing.T) {
-	t.Parallel()
+func TestFloorOfAnIdleSession(t *testing.T) { inBubble(t, testFloorOfAnIdleSession) }
+
+func testFloorOfAnIdleSession(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	s := c.session()
 	fate := func() cfs.Fate {
@@ -523,8 +530,9 @@ func TestFloorOfAnIdleSession(t *testing.T) {
 }
 
 // A check that is no longer wanted ends, and there is one at a time.
-func TestCheckStateEnds(t *testing.T) {
-	t.Parallel()
+func TestCheckStateEnds(t *testing.T) { inBubble(t, testCheckStateEnds) }
+
+func testCheckStateEnds(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	n := c.leader().node
 	ctx, cancel := context.WithCancel(t.Context())

@@ -41,8 +41,9 @@ func (c *cluster) addConsumer(name string) cfs.Consumer {
 }
 
 // A reader waits for the next change, and leaders that change do not disturb the order.
-func TestJournalIsFollowed(t *testing.T) {
-	t.Parallel()
+func TestJournalIsFollowed(t *testing.T) { inBubble(t, testJournalIsFollowed) }
+
+func testJournalIsFollowed(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	s := c.session()
 	from := c.addConsumer("copy")
@@ -102,8 +103,9 @@ func TestJournalIsFollowed(t *testing.T) {
 }
 
 // A reader that waits is told when its leader is none any more, and when nothing comes.
-func TestJournalWaitEnds(t *testing.T) {
-	t.Parallel()
+func TestJournalWaitEnds(t *testing.T) { inBubble(t, testJournalWaitEnds) }
+
+func testJournalWaitEnds(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	from := c.addConsumer("copy")
 	a, err := c.query(&cfs.Query{Kind: cfs.QueryJournal, Index: from.Index, WaitMS: 1})
@@ -133,8 +135,9 @@ func TestJournalWaitEnds(t *testing.T) {
 	}
 }
 
-func TestConsumerVerbs(t *testing.T) {
-	t.Parallel()
+func TestConsumerVerbs(t *testing.T) { inBubble(t, testConsumerVerbs) }
+
+func testConsumerVerbs(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	c := newCluster(t, 1, func(cfg *Config) { cfg.Metrics = NewMetrics(reg) })
 	c.addConsumer("copy")
@@ -195,8 +198,9 @@ func gather(t *testing.T, reg *prometheus.Registry) map[string]float64 {
 	return got
 }
 
-func TestSessionsAreListedAndEnded(t *testing.T) {
-	t.Parallel()
+func TestSessionsAreListedAndEnded(t *testing.T) { inBubble(t, testSessionsAreListedAndEnded) }
+
+func testSessionsAreListedAndEnded(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	a, b := c.session(), c.session()
 	c.mustCreate(a, 1, "a")
@@ -245,8 +249,13 @@ func TestSessionsAreListedAndEnded(t *testing.T) {
 
 // Every node tells what it has done: the leader of operations, stages and directories.
 func TestTop(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, nil)
+	runInBubble(t, "three voters", func(t *testing.T) { testTop(t, 3, false) })
+	// Computation takes no time in a bubble. Load cannot depose an only voter.
+	t.Run("real clock", func(t *testing.T) { testTop(t, 1, true) })
+}
+
+func testTop(t *testing.T, voters int, realClock bool) {
+	c := newCluster(t, voters, nil)
 	s := c.session()
 	const files = 20
 	for i := range files {
@@ -270,7 +279,7 @@ func TestTop(t *testing.T) {
 				for _, b := range o.Buckets {
 					sum += b
 				}
-				if to[o.Name] = o.Count; sum != o.Count || o.TotalNs == 0 {
+				if to[o.Name] = o.Count; sum != o.Count || realClock && o.TotalNs == 0 {
 					t.Errorf("%v", o)
 				}
 			}

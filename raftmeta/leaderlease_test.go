@@ -10,8 +10,9 @@ import (
 )
 
 // A leader that is asked often asks the others seldom.
-func TestQueriesShareTheLease(t *testing.T) {
-	t.Parallel()
+func TestQueriesShareTheLease(t *testing.T) { inBubble(t, testQueriesShareTheLease) }
+
+func testQueriesShareTheLease(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.mustCreate(c.session(), 1, "f")
 	n := c.leader().node
@@ -33,7 +34,10 @@ func TestQueriesShareTheLease(t *testing.T) {
 
 // A leader that is cut off answers nothing that is older than what another has done since.
 func TestDeposedLeaderAnswersNothingOld(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testDeposedLeaderAnswersNothingOld)
+}
+
+func testDeposedLeaderAnswersNothingOld(t *testing.T) {
 	for range 3 {
 		c := newCluster(t, 3, leaseTime(time.Millisecond))
 		s := c.session()
@@ -51,7 +55,7 @@ func TestDeposedLeaderAnswersNothingOld(t *testing.T) {
 		old.server.Close()
 		old.pool.Close()
 		ctx, cancel := contextWithin(patience)
-		for done := false; !done; { // its last query is a moment ago
+		for done := false; !done; time.Sleep(time.Millisecond) { // its last query is a moment ago
 			if _, err := look("f"); err != nil {
 				break
 			}

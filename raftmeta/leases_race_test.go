@@ -14,8 +14,9 @@ import (
 )
 
 // An owner opens what it is to surrender before it does: the change that waits for it is not in the way.
-func TestOwnerOpensBeforeSurrender(t *testing.T) {
-	t.Parallel()
+func TestOwnerOpensBeforeSurrender(t *testing.T) { inBubble(t, testOwnerOpensBeforeSurrender) }
+
+func testOwnerOpensBeforeSurrender(t *testing.T) {
 	c := newCluster(t, 1, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	f := a.do(ownedOp("f")).Results[0].Attr.Ino
@@ -56,8 +57,9 @@ func (h *holder) reading(l *leases, q cfs.Query) *asked {
 }
 
 // A listing that is read again leases no attributes that were another's at first.
-func TestListingReadAgain(t *testing.T) {
-	t.Parallel()
+func TestListingReadAgain(t *testing.T) { inBubble(t, testListingReadAgain) }
+
+func testListingReadAgain(t *testing.T) {
 	c := newCluster(t, 1, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	f := a.do(ownedOp("f")).Results[0].Attr.Ino
@@ -84,8 +86,9 @@ func TestListingReadAgain(t *testing.T) {
 }
 
 // A leadership that has ended leases nothing.
-func TestEndedLeadershipLeasesNothing(t *testing.T) {
-	t.Parallel()
+func TestEndedLeadershipLeasesNothing(t *testing.T) { inBubble(t, testEndedLeadershipLeasesNothing) }
+
+func testEndedLeadershipLeasesNothing(t *testing.T) {
 	c := newCluster(t, 1, leaseTime(never))
 	h := c.holder()
 	ctx, cancel := context.WithCancel(t.Context())
@@ -105,8 +108,9 @@ func TestEndedLeadershipLeasesNothing(t *testing.T) {
 }
 
 // An open that fails takes nothing from another of the same session that did not.
-func TestFailedOpenStaysRegistered(t *testing.T) {
-	t.Parallel()
+func TestFailedOpenStaysRegistered(t *testing.T) { inBubble(t, testFailedOpenStaysRegistered) }
+
+func testFailedOpenStaysRegistered(t *testing.T) {
 	c := newCluster(t, 1, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	f := a.do(ownedOp("f")).Results[0].Attr.Ino
@@ -139,8 +143,9 @@ func TestFailedOpenStaysRegistered(t *testing.T) {
 }
 
 // A command that follows its own operations sees what they leave.
-func TestBehindFollowsOperations(t *testing.T) {
-	t.Parallel()
+func TestBehindFollowsOperations(t *testing.T) { inBubble(t, testBehindFollowsOperations) }
+
+func testBehindFollowsOperations(t *testing.T) {
 	c := newCluster(t, 1, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	f := a.do(createOp("f")).Results[0].Attr.Ino
@@ -181,8 +186,9 @@ func TestBehindFollowsOperations(t *testing.T) {
 }
 
 // A hold that was made of silence is told, so that it is released.
-func TestHoldOfSilenceIsTold(t *testing.T) {
-	t.Parallel()
+func TestHoldOfSilenceIsTold(t *testing.T) { inBubble(t, testHoldOfSilenceIsTold) }
+
+func testHoldOfSilenceIsTold(t *testing.T) {
 	c := newCluster(t, 1, leaseTime(200*time.Millisecond))
 	a, b := c.holder(), c.holder()
 	f := a.do(createOp("f")).Results[0].Attr.Ino

@@ -202,8 +202,9 @@ func open(i cfs.Ino) cfs.Query {
 }
 
 // A change waits until the others have given their leases back: a stale read is impossible.
-func TestChangesWaitForLeases(t *testing.T) {
-	t.Parallel()
+func TestChangesWaitForLeases(t *testing.T) { inBubble(t, testChangesWaitForLeases) }
+
+func testChangesWaitForLeases(t *testing.T) {
 	c := newCluster(t, 3, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	f := a.do(createOp("f"))
@@ -251,7 +252,9 @@ func TestChangesWaitForLeases(t *testing.T) {
 }
 
 // Who knows all names of a directory acquires it with a change of it; nobody else answers anything of it from memory then.
-func TestAcquire(t *testing.T) {
+func TestAcquire(t *testing.T) { inBubble(t, testAcquire) }
+
+func testAcquire(t *testing.T) {
 	c := newCluster(t, 3, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	dir := createOp("d")
@@ -307,8 +310,9 @@ func (c *cluster) mustCreateBesides(s cfs.SessionID, seq uint64, name string, h 
 	}
 }
 
-func TestSilentSessionLapses(t *testing.T) {
-	t.Parallel()
+func TestSilentSessionLapses(t *testing.T) { inBubble(t, testSilentSessionLapses) }
+
+func testSilentSessionLapses(t *testing.T) {
 	c := newCluster(t, 3, leaseTime(200*time.Millisecond))
 	a, b := c.holder(), c.holder()
 	b.beat()
@@ -332,8 +336,9 @@ func TestSilentSessionLapses(t *testing.T) {
 
 // A leader that cannot reach the others renews nothing, and the next one lets nobody change
 // anything before the sessions have come to it.
-func TestDeposedLeaderDoesNotRenew(t *testing.T) {
-	t.Parallel()
+func TestDeposedLeaderDoesNotRenew(t *testing.T) { inBubble(t, testDeposedLeaderDoesNotRenew) }
+
+func testDeposedLeaderDoesNotRenew(t *testing.T) {
 	c := newCluster(t, 3, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	a.do(createOp("f"))
@@ -362,8 +367,9 @@ func TestDeposedLeaderDoesNotRenew(t *testing.T) {
 // arrived is the number of requests that wait for the grace of a new leader.
 func (l *leases) arrived() int64 { return l.settling.Load() }
 
-func TestGraceEndsByTime(t *testing.T) {
-	t.Parallel()
+func TestGraceEndsByTime(t *testing.T) { inBubble(t, testGraceEndsByTime) }
+
+func testGraceEndsByTime(t *testing.T) {
 	c := newCluster(t, 3, leaseTime(300*time.Millisecond))
 	a, b := c.holder(), c.holder()
 	a.do(createOp("f"))
@@ -376,8 +382,9 @@ func TestGraceEndsByTime(t *testing.T) {
 }
 
 // Who waits and gives up leaves nothing behind.
-func TestCanceledChangeLeavesNothing(t *testing.T) {
-	t.Parallel()
+func TestCanceledChangeLeavesNothing(t *testing.T) { inBubble(t, testCanceledChangeLeavesNothing) }
+
+func testCanceledChangeLeavesNothing(t *testing.T) {
 	c := newCluster(t, 1, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	ino := a.do(createOp("f")).Results[0].Attr.Ino

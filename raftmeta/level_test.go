@@ -46,7 +46,7 @@ func clusterAtBaseLevel(t *testing.T, adjust func(*Config)) (*cluster, func()) {
 	c := newCluster(t, 3, adjust)
 	old := c.members[2]
 	c.close(old)
-	ln, err := wire.Listen(old.addr)
+	ln, err := wire.ListenOn(testNetwork, old.addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -72,6 +72,10 @@ func wantError(t *testing.T, err error, kind cfs.Kind, text string) {
 }
 
 func TestNewClusterStartsAtHighestLevel(t *testing.T) {
+	inBubble(t, testNewClusterStartsAtHighestLevel)
+}
+
+func testNewClusterStartsAtHighestLevel(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	// With TLS, enrolment records a node like this before any heartbeat arrives.
 	if err := c.leader().node.ownKind(t.Context(), "enrol", cfs.Op{Kind: cfs.OpSetNode, Node: cfs.Node{ID: 2, State: cfs.StateDown}}); err != nil {
@@ -89,7 +93,9 @@ func TestNewClusterStartsAtHighestLevel(t *testing.T) {
 	c.converge()
 }
 
-func TestFinishUpgrade(t *testing.T) {
+func TestFinishUpgrade(t *testing.T) { inBubble(t, testFinishUpgrade) }
+
+func testFinishUpgrade(t *testing.T) {
 	var entered [4]atomic.Uint32 // by node ID
 	c, stopOld := clusterAtBaseLevel(t, func(cfg *Config) {
 		cfg.OnLevel = func(l cfs.Level) error { entered[cfg.NodeID].Store(uint32(l)); return nil }
@@ -120,7 +126,9 @@ func TestFinishUpgrade(t *testing.T) {
 	}
 }
 
-func TestCommandAboveLevelIsRejected(t *testing.T) {
+func TestCommandAboveLevelIsRejected(t *testing.T) { inBubble(t, testCommandAboveLevelIsRejected) }
+
+func testCommandAboveLevelIsRejected(t *testing.T) {
 	c, _ := clusterAtBaseLevel(t, nil)
 	// This operation leaves the level as it is, so a 641886e replica would have to apply it.
 	_, err := c.leader().node.own(t.Context(), cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelBase})
@@ -135,11 +143,15 @@ func TestCommandAboveLevelIsRejected(t *testing.T) {
 }
 
 func TestOldServerIsDeniedAndOldClientIsServed(t *testing.T) {
+	inBubble(t, testOldServerIsDeniedAndOldClientIsServed)
+}
+
+func testOldServerIsDeniedAndOldClientIsServed(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.beat(c.members[0])
 	c.waitLevel(cfs.MaxLevel)
 
-	server := wire.NewPool(wire.DialConfig{Hello: wire.Identity{ClusterID: "test", NodeID: 4, Levels: baseOnly}}, 1)
+	server := wire.NewPool(wire.DialConfig{Network: testNetwork, Hello: wire.Identity{ClusterID: "test", NodeID: 4, Levels: baseOnly}}, 1)
 	defer server.Close()
 	beat := &wirepb.Heartbeat{Node: wire.NodeToPB(cfs.Node{ID: 4, Addr: "127.0.0.1:1"})}
 	for _, m := range c.members {
@@ -150,12 +162,16 @@ func TestOldServerIsDeniedAndOldClientIsServed(t *testing.T) {
 	}
 
 	c.pool.Close()
-	c.pool = wire.NewPool(wire.DialConfig{Hello: wire.Identity{Levels: baseOnly}}, 1)
+	c.pool = wire.NewPool(wire.DialConfig{Network: testNetwork, Hello: wire.Identity{Levels: baseOnly}}, 1)
 	c.mustCreate(c.session(), 1, "file")
 	c.mustFind("file")
 }
 
 func TestStateAboveSupportedLevelIsRejected(t *testing.T) {
+	inBubble(t, testStateAboveSupportedLevelIsRejected)
+}
+
+func testStateAboveSupportedLevelIsRejected(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	m := c.leader()
 	cfg, name := c.config(m), m.node.state.name
@@ -176,6 +192,10 @@ func TestStateAboveSupportedLevelIsRejected(t *testing.T) {
 }
 
 func TestReplicaStopsIfLevelCannotBeRecorded(t *testing.T) {
+	inBubble(t, testReplicaStopsIfLevelCannotBeRecorded)
+}
+
+func testReplicaStopsIfLevelCannotBeRecorded(t *testing.T) {
 	c := newCluster(t, 1, func(cfg *Config) {
 		cfg.OnLevel = func(l cfs.Level) error {
 			if l > cfs.LevelBase {

@@ -97,8 +97,9 @@ func (c *cluster) waiting() int {
 	return d.waits.count
 }
 
-func TestLockWaitWakes(t *testing.T) {
-	t.Parallel()
+func TestLockWaitWakes(t *testing.T) { inBubble(t, testLockWaitWakes) }
+
+func testLockWaitWakes(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	all := lockers(c, 3)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -128,8 +129,9 @@ func TestLockWaitWakes(t *testing.T) {
 }
 
 // A cancelled wait ends at once, at the leader too.
-func TestLockWaitCancelled(t *testing.T) {
-	t.Parallel()
+func TestLockWaitCancelled(t *testing.T) { inBubble(t, testLockWaitCancelled) }
+
+func testLockWaitCancelled(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	all := lockers(c, 2)
 	all[0].must(posix(1, cfs.LockWrite, 0))
@@ -153,9 +155,8 @@ func TestLockWaitCancelled(t *testing.T) {
 // Circles of two and of three, closed by any of them, are refused to the last; flock
 // waits are not looked at; after the refusal the others go on.
 func TestLockDeadlock(t *testing.T) {
-	t.Parallel()
 	for _, n := range []int{2, 3, 5} {
-		t.Run(fmt.Sprint(n), func(t *testing.T) {
+		runInBubble(t, fmt.Sprint(n), func(t *testing.T) {
 			c := newCluster(t, 1, nil)
 			all := lockers(c, n)
 			ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -188,8 +189,9 @@ func TestLockDeadlock(t *testing.T) {
 	}
 }
 
-func TestNoFalseDeadlock(t *testing.T) {
-	t.Parallel()
+func TestNoFalseDeadlock(t *testing.T) { inBubble(t, testNoFalseDeadlock) }
+
+func testNoFalseDeadlock(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	all := lockers(c, 2)
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
@@ -210,8 +212,9 @@ func TestNoFalseDeadlock(t *testing.T) {
 }
 
 // A session's end wakes who waits for its locks.
-func TestLockWaitSessionEnds(t *testing.T) {
-	t.Parallel()
+func TestLockWaitSessionEnds(t *testing.T) { inBubble(t, testLockWaitSessionEnds) }
+
+func testLockWaitSessionEnds(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	all := lockers(c, 2)
 	all[0].must(posix(1, cfs.LockWrite, 0))
@@ -228,8 +231,9 @@ func TestLockWaitSessionEnds(t *testing.T) {
 }
 
 // Locks outlive the leader; a wait at one that no longer leads says so.
-func TestLocksThroughFailover(t *testing.T) {
-	t.Parallel()
+func TestLocksThroughFailover(t *testing.T) { inBubble(t, testLocksThroughFailover) }
+
+func testLocksThroughFailover(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	all := lockers(c, 2)
 	all[0].must(posix(1, cfs.LockWrite, 0))
@@ -259,8 +263,9 @@ func TestLocksThroughFailover(t *testing.T) {
 }
 
 // TestBoundedLockWaits: one wait more than there may be is Overloaded.
-func TestBoundedLockWaits(t *testing.T) {
-	t.Parallel()
+func TestBoundedLockWaits(t *testing.T) { inBubble(t, testBoundedLockWaits) }
+
+func testBoundedLockWaits(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	all := lockers(c, 2)
 	all[0].must(posix(1, cfs.LockWrite, 0))

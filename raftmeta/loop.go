@@ -166,10 +166,7 @@ func (l *loop) serve() (err error) {
 			err = cfs.Errorf("raft", cfs.Corrupt, "%s", string(msg))
 		}
 	}()
-	ticks := l.n.cfg.ticks
-	if ticks == nil {
-		ticks = time.Tick(l.n.cfg.TickInterval)
-	}
+	ticks := time.Tick(l.n.cfg.TickInterval)
 	for {
 		select {
 		case <-l.n.stop:

@@ -15,7 +15,6 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -24,12 +23,12 @@ import (
 // the cluster hear of it as a node that only stores.
 func (c *cluster) join() *member {
 	c.t.Helper()
-	ln, err := wire.Listen(porttest.Addr(c.t))
+	ln, err := listen(c.t)
 	if err != nil {
 		c.t.Fatal(err)
 	}
-	m := &member{id: cfs.NodeID(len(c.members) + 1), dir: filepath.Join(c.t.TempDir(), "raft"), addr: ln.Addr().String(), joins: true, ln: ln}
-	pool := wire.NewPool(wire.DialConfig{Hello: wire.Identity{ClusterID: "test", NodeID: m.id, Name: "joiner"}}, 1)
+	m := &member{id: cfs.NodeID(len(c.members) + 1), dir: filepath.Join(dataDir(c.t), "raft"), addr: ln.Addr().String(), joins: true, ln: ln}
+	pool := wire.NewPool(wire.DialConfig{Network: testNetwork, Hello: wire.Identity{ClusterID: "test", NodeID: m.id, Name: "joiner"}}, 1)
 	defer pool.Close()
 	if err := callEach(pool, c.seeds, wire.OpHeartbeat, &wirepb.Heartbeat{Node: wire.NodeToPB(cfs.Node{ID: m.id, Addr: m.addr, State: cfs.StateUp})}); err != nil {
 		c.t.Fatal(err)
@@ -117,8 +116,9 @@ func (c *cluster) gone(m *member, want error) {
 
 // A node becomes a voter in the place of another, under load: by a snapshot and the log.
 // Voters that are removed end; the leader hands over first.
-func TestMembershipUnderLoad(t *testing.T) {
-	t.Parallel()
+func TestMembershipUnderLoad(t *testing.T) { inBubble(t, testMembershipUnderLoad) }
+
+func testMembershipUnderLoad(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) {
 		cfg.CompactEntries = 64
 		cfg.NodeTimeout = time.Hour // who joins sends one heartbeat
@@ -161,8 +161,9 @@ func TestMembershipUnderLoad(t *testing.T) {
 	l.c.mustFind(l.made[0])
 }
 
-func TestVoterRefusals(t *testing.T) {
-	t.Parallel()
+func TestVoterRefusals(t *testing.T) { inBubble(t, testVoterRefusals) }
+
+func testVoterRefusals(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	leader := c.leader()
 	other := c.others(leader)
@@ -200,7 +201,10 @@ func TestVoterRefusals(t *testing.T) {
 // A voter whose directory was lost, or is an older copy, does not vote, whether the
 // leader knows it or a voter that has been elected since.
 func TestDirectoriesThatAreNotTrusted(t *testing.T) {
-	t.Parallel()
+	inBubbleOnDisk(t, testDirectoriesThatAreNotTrusted)
+}
+
+func testDirectoriesThatAreNotTrusted(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	s := c.session()
 	c.mustCreate(s, 1, "a")
@@ -215,26 +219,24 @@ func TestDirectoriesThatAreNotTrusted(t *testing.T) {
 	}
 	for i, dir := range []string{t.TempDir(), copied} {
 		name := []string{"lost", "an older copy"}[i]
-		t.Run(name, func(t *testing.T) {
-			c.start(old, nil)
-			c.wait("it is known", old.node.standing.known.Load)
-			c.mustCreate(s, uint64(2+i), name)
-			c.converge()
-			c.close(old)
-			right := old.dir
-			old.dir = filepath.Join(t.TempDir(), "raft")
-			if err := os.CopyFS(old.dir, os.DirFS(dir)); err != nil {
-				t.Fatal(err)
-			}
-			c.start(old, nil)
-			<-old.node.Done()
-			if err := old.node.Err(); !errors.Is(err, cfs.Conflict) || !strings.Contains(err.Error(), fmt.Sprint("voter remove ", old.id)) {
-				t.Errorf("it ended with %v", err)
-			}
-			endStopped(old)
-			old.node, old.dir = nil, right
-			c.mustFind(name)
-		})
+		c.start(old, nil)
+		c.wait("it is known", old.node.standing.known.Load)
+		c.mustCreate(s, uint64(2+i), name)
+		c.converge()
+		c.close(old)
+		right := old.dir
+		old.dir = filepath.Join(t.TempDir(), "raft")
+		if err := os.CopyFS(old.dir, os.DirFS(dir)); err != nil {
+			t.Fatal(err)
+		}
+		c.start(old, nil)
+		<-old.node.Done()
+		if err := old.node.Err(); !errors.Is(err, cfs.Conflict) || !strings.Contains(err.Error(), fmt.Sprint("voter remove ", old.id)) {
+			t.Errorf("%s: it ended with %v", name, err)
+		}
+		endStopped(old)
+		old.node, old.dir = nil, right
+		c.mustFind(name)
 	}
 	c.start(old, nil) // the right one is
 	c.converge()
@@ -242,8 +244,9 @@ func TestDirectoriesThatAreNotTrusted(t *testing.T) {
 
 // Without a leader an empty directory does not vote: two voters that remain of three, one
 // of them without its data, elect nobody until the third is back.
-func TestEmptyDirectoryWaits(t *testing.T) {
-	t.Parallel()
+func TestEmptyDirectoryWaits(t *testing.T) { inBubble(t, testEmptyDirectoryWaits) }
+
+func testEmptyDirectoryWaits(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	s := c.session()
 	c.mustCreate(s, 1, "a")
@@ -270,8 +273,9 @@ func TestEmptyDirectoryWaits(t *testing.T) {
 }
 
 // A full disk makes the leader hand over and keeps a replica quiet; with room it goes on.
-func TestDiskFull(t *testing.T) {
-	t.Parallel()
+func TestDiskFull(t *testing.T) { inBubble(t, testDiskFull) }
+
+func testDiskFull(t *testing.T) {
 	var room [4]atomic.Bool // by node: the disk is full
 	c := newCluster(t, 3, func(cfg *Config) {
 		id := cfg.NodeID
@@ -305,8 +309,9 @@ func TestDiskFull(t *testing.T) {
 }
 
 // A leader whose log syncs slowly hands over; one that does not stays.
-func TestSlowDisk(t *testing.T) {
-	t.Parallel()
+func TestSlowDisk(t *testing.T) { inBubble(t, testSlowDisk) }
+
+func testSlowDisk(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) {
 		cfg.SlowSync = time.Hour
 		if cfg.NodeID == 1 { // which campaigns first
@@ -368,8 +373,9 @@ func (s *sluggish) Serve(ctx context.Context, r *wire.Request) (wire.Response, e
 }
 
 // A leader that is elected anew while it sends a snapshot begins another, which the first does not disturb.
-func TestSnapshotsOfTwoTerms(t *testing.T) {
-	t.Parallel()
+func TestSnapshotsOfTwoTerms(t *testing.T) { inBubble(t, testSnapshotsOfTwoTerms) }
+
+func testSnapshotsOfTwoTerms(t *testing.T) {
 	c, behind := newClusterWithOneBehind(t)
 	var pieces atomic.Int64
 	c.wrap = func(n *Node) wire.Handler { return &sluggish{n, &pieces} }
@@ -403,8 +409,9 @@ func TestSnapshotsOfTwoTerms(t *testing.T) {
 }
 
 // A snapshot whose pieces, and the answers to them, get lost goes on where it was.
-func TestSnapshotGoesOn(t *testing.T) {
-	t.Parallel()
+func TestSnapshotGoesOn(t *testing.T) { inBubble(t, testSnapshotGoesOn) }
+
+func testSnapshotGoesOn(t *testing.T) {
 	c, behind := newClusterWithOneBehind(t)
 	var first, calls atomic.Int64
 	c.wrap = func(n *Node) wire.Handler { return &flaky{n, &first, &calls} }

@@ -22,8 +22,9 @@ import (
 )
 
 // A voter that was off while another was replaced follows, and elects, who came meanwhile.
-func TestVoterThatMissedAReplacement(t *testing.T) {
-	t.Parallel()
+func TestVoterThatMissedAReplacement(t *testing.T) { inBubble(t, testVoterThatMissedAReplacement) }
+
+func testVoterThatMissedAReplacement(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) { cfg.NodeTimeout = time.Hour }) // who joins sends one heartbeat
 	s := c.session()
 	c.mustCreate(s, 1, "before")
@@ -68,8 +69,9 @@ func (d *deaf) Receive(r *wire.Request) error {
 }
 
 // A read that is being confirmed when its leader becomes the only voter is answered.
-func TestReadsWhileVotersBecomeOne(t *testing.T) {
-	t.Parallel()
+func TestReadsWhileVotersBecomeOne(t *testing.T) { inBubble(t, testReadsWhileVotersBecomeOne) }
+
+func testReadsWhileVotersBecomeOne(t *testing.T) {
 	c := newCluster(t, 2, func(cfg *Config) { cfg.TickInterval = 3 * time.Second })
 	other := c.leader()
 	leader := c.others(other)[0]
@@ -107,8 +109,9 @@ func TestReadsWhileVotersBecomeOne(t *testing.T) {
 }
 
 // Only who says that it votes, and has nothing, is a seed of a cluster that is being made.
-func TestWhoIsEmpty(t *testing.T) {
-	t.Parallel()
+func TestWhoIsEmpty(t *testing.T) { inBubble(t, testWhoIsEmpty) }
+
+func testWhoIsEmpty(t *testing.T) {
 	empty := func() *wirepb.StatusReply {
 		return &wirepb.StatusReply{Voter: true, CommitIndex: firstIndex, AppliedIndex: firstIndex, LastIndex: firstIndex}
 	}
@@ -153,8 +156,9 @@ func TestAdoptMembersRefuses(t *testing.T) {
 }
 
 // A snapshot is no way around a disk that is full.
-func TestSnapshotMeetsFullDisk(t *testing.T) {
-	t.Parallel()
+func TestSnapshotMeetsFullDisk(t *testing.T) { inBubble(t, testSnapshotMeetsFullDisk) }
+
+func testSnapshotMeetsFullDisk(t *testing.T) {
 	var full atomic.Bool
 	c := newCluster(t, 2, func(cfg *Config) {
 		cfg.FreeSpace = func(string) (uint64, uint64, error) {

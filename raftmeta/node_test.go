@@ -18,8 +18,9 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-func TestProposeAndRead(t *testing.T) {
-	t.Parallel()
+func TestProposeAndRead(t *testing.T) { inBubble(t, testProposeAndRead) }
+
+func testProposeAndRead(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	s := c.session()
 	for i := range 20 {
@@ -54,8 +55,9 @@ func TestProposeAndRead(t *testing.T) {
 	}
 }
 
-func TestOneVoter(t *testing.T) {
-	t.Parallel()
+func TestOneVoter(t *testing.T) { inBubble(t, testOneVoter) }
+
+func testOneVoter(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	s := c.session()
 	c.mustCreate(s, 1, "a")
@@ -65,8 +67,9 @@ func TestOneVoter(t *testing.T) {
 	c.mustFind("a")
 }
 
-func TestLeaderCrashAndCatchUpByLog(t *testing.T) {
-	t.Parallel()
+func TestLeaderCrashAndCatchUpByLog(t *testing.T) { inBubble(t, testLeaderCrashAndCatchUpByLog) }
+
+func testLeaderCrashAndCatchUpByLog(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	s := c.session()
 	c.mustCreate(s, 1, "a")
@@ -83,8 +86,9 @@ func TestLeaderCrashAndCatchUpByLog(t *testing.T) {
 	c.mustFind("b")
 }
 
-func TestRestartOfAll(t *testing.T) {
-	t.Parallel()
+func TestRestartOfAll(t *testing.T) { inBubble(t, testRestartOfAll) }
+
+func testRestartOfAll(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	s := c.session()
 	for round := range 3 {
@@ -110,7 +114,10 @@ func TestRestartOfAll(t *testing.T) {
 
 // Acknowledged names are found by every later query, whoever leads and whoever dies.
 func TestLinearizableReadsThroughFailover(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testLinearizableReadsThroughFailover)
+}
+
+func testLinearizableReadsThroughFailover(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	s := c.session()
 	var acked atomic.Uint64
@@ -141,6 +148,7 @@ func TestLinearizableReadsThroughFailover(t *testing.T) {
 				}
 				i := acked.Load()
 				if i == 0 {
+					time.Sleep(time.Millisecond)
 					continue
 				}
 				a, err := c.query(&cfs.Query{Kind: cfs.QueryLookup, Dir: cfs.RootIno, Name: fmt.Sprint("f", i)})
@@ -168,8 +176,9 @@ func TestLinearizableReadsThroughFailover(t *testing.T) {
 	}
 }
 
-func TestExactlyOnce(t *testing.T) {
-	t.Parallel()
+func TestExactlyOnce(t *testing.T) { inBubble(t, testExactlyOnce) }
+
+func testExactlyOnce(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	s := c.session()
 	cmd := create(s, 7, "once")
@@ -189,8 +198,9 @@ func TestExactlyOnce(t *testing.T) {
 	}
 }
 
-func TestSessionsExpire(t *testing.T) {
-	t.Parallel()
+func TestSessionsExpire(t *testing.T) { inBubble(t, testSessionsExpire) }
+
+func testSessionsExpire(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) { cfg.SessionTimeout = 400 * time.Millisecond })
 	kept, left := c.session(), c.session()
 	beat := func(s cfs.SessionID) error {
@@ -242,8 +252,9 @@ func snapshotIndex(t *testing.T, m *member) uint64 {
 	return cur.index
 }
 
-func TestCatchUpBySnapshot(t *testing.T) {
-	t.Parallel()
+func TestCatchUpBySnapshot(t *testing.T) { inBubble(t, testCatchUpBySnapshot) }
+
+func testCatchUpBySnapshot(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CompactEntries = 40; cfg.SegmentBytes = 16 << 10; noRetention(cfg) })
 	s := c.session()
 	c.mustCreate(s, 1, "first")
@@ -276,8 +287,9 @@ func TestCatchUpBySnapshot(t *testing.T) {
 }
 
 // A snapshot larger than one piece, with a leader that dies while it sends.
-func TestSnapshotOfManyPieces(t *testing.T) {
-	t.Parallel()
+func TestSnapshotOfManyPieces(t *testing.T) { inBubble(t, testSnapshotOfManyPieces) }
+
+func testSnapshotOfManyPieces(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) { cfg.CompactEntries = 40; cfg.CompactBytes = 1 << 20; noRetention(cfg) })
 	s := c.session()
 	behind := c.others(c.leader())[0]
@@ -348,8 +360,9 @@ func writable(m *cfs.Map, id cfs.NodeID) (all, using int) {
 	return all, using
 }
 
-func TestNodesComeAndGo(t *testing.T) {
-	t.Parallel()
+func TestNodesComeAndGo(t *testing.T) { inBubble(t, testNodesComeAndGo) }
+
+func testNodesComeAndGo(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) { cfg.NodeTimeout = 600 * time.Millisecond })
 	c.startBeats()
 	leader := c.leader()
@@ -401,8 +414,9 @@ func TestNodesComeAndGo(t *testing.T) {
 	})
 }
 
-func TestHeartbeatRefusals(t *testing.T) {
-	t.Parallel()
+func TestHeartbeatRefusals(t *testing.T) { inBubble(t, testHeartbeatRefusals) }
+
+func testHeartbeatRefusals(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	c.startBeats()
 	c.wait("devices", func() bool { return len(c.leader().node.Map().Devices) == 6 })
@@ -427,8 +441,9 @@ func TestHeartbeatRefusals(t *testing.T) {
 	}
 }
 
-func TestCommandRefusals(t *testing.T) {
-	t.Parallel()
+func TestCommandRefusals(t *testing.T) { inBubble(t, testCommandRefusals) }
+
+func testCommandRefusals(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	s := c.session()
 	for name, cmd := range map[string]*cfs.Command{
@@ -460,7 +475,7 @@ func TestCommandRefusals(t *testing.T) {
 		{wire.OpRaft, &wirepb.Raft{Messages: [][]byte{{}}}, "sender 0"},
 		{wire.OpCommand, &wirepb.Raft{}, "receive command"},
 	} {
-		conn, err := wire.Dial(t.Context(), c.seeds[0], wire.DialConfig{})
+		conn, err := wire.Dial(t.Context(), c.seeds[0], wire.DialConfig{Network: testNetwork})
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -479,8 +494,9 @@ func TestCommandRefusals(t *testing.T) {
 
 // Without a majority commands wait; beyond the bound they are turned away, and
 // those that wait fail when the leader finds out that it leads nobody.
-// Not beside others: the leader takes places too when it finds time to look after its nodes.
-func TestBoundedProposals(t *testing.T) {
+func TestBoundedProposals(t *testing.T) { inBubble(t, testBoundedProposals) }
+
+func testBoundedProposals(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) { cfg.MaxProposals = 4; cfg.TickInterval = 200 * time.Millisecond })
 	s := c.session()
 	leader := c.leader()
@@ -508,8 +524,9 @@ func TestBoundedProposals(t *testing.T) {
 	}
 }
 
-func TestCloseHandsLeadershipOver(t *testing.T) {
-	t.Parallel()
+func TestCloseHandsLeadershipOver(t *testing.T) { inBubble(t, testCloseHandsLeadershipOver) }
+
+func testCloseHandsLeadershipOver(t *testing.T) {
 	c := newCluster(t, 3, func(cfg *Config) { cfg.TickInterval = time.Second }) // no election by timeout in time
 	leader := c.leader()
 	before := leader.node.lead.Load().term
@@ -522,8 +539,9 @@ func TestCloseHandsLeadershipOver(t *testing.T) {
 	t.Logf("handed over within %v", time.Since(start))
 }
 
-func TestMetrics(t *testing.T) {
-	t.Parallel()
+func TestMetrics(t *testing.T) { inBubble(t, testMetrics) }
+
+func testMetrics(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	c := newCluster(t, 1, func(cfg *Config) { cfg.Metrics = NewMetrics(reg) })
 	s := c.session()

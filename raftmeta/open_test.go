@@ -42,8 +42,9 @@ func oneVoter(t *testing.T) (*cluster, *member, Config) {
 	return c, m, c.config(m)
 }
 
-func TestOpenRefusals(t *testing.T) {
-	t.Parallel()
+func TestOpenRefusals(t *testing.T) { inBubble(t, testOpenRefusals) }
+
+func testOpenRefusals(t *testing.T) {
 	c, m, cfg := oneVoter(t)
 	refused(t, cfg, cfs.Busy, m.dir)
 	c.close(m)
@@ -61,8 +62,9 @@ func TestOpenRefusals(t *testing.T) {
 	c.mustFind("f9")
 }
 
-func TestLostParts(t *testing.T) {
-	t.Parallel()
+func TestLostParts(t *testing.T) { inBubbleOnDisk(t, testLostParts) }
+
+func testLostParts(t *testing.T) {
 	c, m, cfg := oneVoter(t)
 	c.close(m)
 	saved := filepath.Join(t.TempDir(), "saved")
@@ -86,7 +88,8 @@ func TestLostParts(t *testing.T) {
 		if err := damage(); err != nil {
 			t.Fatal(err)
 		}
-		t.Run(name, func(t *testing.T) { refused(t, cfg, cfs.Corrupt, m.dir) })
+		t.Log("damaged:", name)
+		refused(t, cfg, cfs.Corrupt, m.dir)
 		restore()
 	}
 	c.start(m, nil)
@@ -96,14 +99,13 @@ func TestLostParts(t *testing.T) {
 // An entry that this program does not understand ends the replica; answering an
 // error would let replicas diverge.
 func TestUnknownEntryHalts(t *testing.T) {
-	t.Parallel()
 	for name, data := range map[string][]byte{
 		"version":   append([]byte{entryVersion + 1}, make([]byte, 40)...),
 		"short":     {entryVersion, 1},
 		"protobuf":  append(encodeEntry(entry{node: 9, token: 1}), 0xff, 0xff),
 		"operation": append(encodeEntry(entry{node: 9, token: 1}), 0x4a, 2, 8, 200, 1),
 	} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			c, m, cfg := oneVoter(t)
 			c.close(m)
 			l, r, err := wal.Open(filepath.Join(m.dir, walName), wal.Options{ClusterID: "test", NodeID: 1, SegmentBytes: cfg.SegmentBytes})
@@ -135,8 +137,9 @@ func TestUnknownEntryHalts(t *testing.T) {
 }
 
 // A log that cannot be written ends the node; it acknowledges nothing, and the others go on.
-func TestLogFailureEndsTheNode(t *testing.T) {
-	t.Parallel()
+func TestLogFailureEndsTheNode(t *testing.T) { inBubble(t, testLogFailureEndsTheNode) }
+
+func testLogFailureEndsTheNode(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	s := c.session()
 	c.mustCreate(s, 1, "before")
@@ -169,8 +172,9 @@ func endStopped(m *member) chan struct{} {
 }
 
 // The crash between the switch to a snapshot's state and the log's record of it.
-func TestCrashWithinInstall(t *testing.T) {
-	t.Parallel()
+func TestCrashWithinInstall(t *testing.T) { inBubbleOnDisk(t, testCrashWithinInstall) }
+
+func testCrashWithinInstall(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	s := c.session()
 	c.mustCreate(s, 1, "a")

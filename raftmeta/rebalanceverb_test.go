@@ -8,8 +8,9 @@ import (
 	"github.com/claudefs/claudefs/wire"
 )
 
-func TestRebalanceAfterCancelledDrain(t *testing.T) {
-	t.Parallel()
+func TestRebalanceAfterCancelledDrain(t *testing.T) { inBubble(t, testRebalanceAfterCancelledDrain) }
+
+func testRebalanceAfterCancelledDrain(t *testing.T) {
 	w := newWorks(t, 3, 1<<30)
 	id := cfs.MakeDeviceID(2, 1)
 	w.store(cfs.Geo4p2, id, 1<<20)

@@ -30,8 +30,9 @@ func orphan(t *testing.T, h *holder, ino cfs.Ino) {
 }
 
 // An inode that another session has open outlives its last name.
-func TestOpenElsewhere(t *testing.T) {
-	t.Parallel()
+func TestOpenElsewhere(t *testing.T) { inBubble(t, testOpenElsewhere) }
+
+func testOpenElsewhere(t *testing.T) {
 	c := newCluster(t, 3, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	make := func(name string) cfs.Ino {
@@ -92,8 +93,9 @@ func (l *leases) forget(id cfs.SessionID) {
 }
 
 // Silence keeps what was open, under this leader and the next.
-func TestOpenAndSilent(t *testing.T) {
-	t.Parallel()
+func TestOpenAndSilent(t *testing.T) { inBubble(t, testOpenAndSilent) }
+
+func testOpenAndSilent(t *testing.T) {
 	c := newCluster(t, 3, leaseTime(200*time.Millisecond))
 	a, b := c.holder(), c.holder()
 	var inodes []cfs.Ino
@@ -122,8 +124,9 @@ func TestOpenAndSilent(t *testing.T) {
 }
 
 // Another's look at what a session owns is answered by the session; another's change ends the lease.
-func TestExclusiveRecalls(t *testing.T) {
-	t.Parallel()
+func TestExclusiveRecalls(t *testing.T) { inBubble(t, testExclusiveRecalls) }
+
+func testExclusiveRecalls(t *testing.T) {
 	c := newCluster(t, 3, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	f := a.do(ownedOp("f")).Results[0].Attr
@@ -178,8 +181,9 @@ func TestExclusiveRecalls(t *testing.T) {
 
 // Changes of other sessions wait for the surrender, of the inode, or of the directory, or for the
 // end of the owner.
-func TestExclusiveEnds(t *testing.T) {
-	t.Parallel()
+func TestExclusiveEnds(t *testing.T) { inBubble(t, testExclusiveEnds) }
+
+func testExclusiveEnds(t *testing.T) {
 	c := newCluster(t, 3, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	mkdir := ownedOp("d")
@@ -382,8 +386,9 @@ func (p *player) find(name string) (a cfs.Attr, cached bool) {
 
 // Sessions that change, look at and own the same files, and so recall each other's leases all
 // the time, never see anything old, and none of them waits for ever.
-func TestRecallsAtOnce(t *testing.T) {
-	t.Parallel()
+func TestRecallsAtOnce(t *testing.T) { inBubble(t, testRecallsAtOnce) }
+
+func testRecallsAtOnce(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	const files = 3
 	var newest sync.Map // generations of acknowledged changes, by inode

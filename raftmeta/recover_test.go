@@ -39,7 +39,10 @@ func (c *cluster) mustRecover(m *member, wantCount uint32) {
 }
 
 func TestRecoverAppliesUncommittedEntries(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testRecoverAppliesUncommittedEntries)
+}
+
+func testRecoverAppliesUncommittedEntries(t *testing.T) {
 	c := newFormedCluster(t)
 	session := c.session()
 	c.mustCreate(session, 1, "committed")
@@ -82,7 +85,10 @@ func completed(t *testing.T, cfg Config) Config {
 }
 
 func TestRecoverIsAtomicAndRepeatable(t *testing.T) {
-	t.Parallel()
+	inBubbleOnDisk(t, testRecoverIsAtomicAndRepeatable)
+}
+
+func testRecoverIsAtomicAndRepeatable(t *testing.T) {
 	c := newFormedCluster(t)
 	c.mustCreate(c.session(), 1, "file")
 	c.converge()
@@ -118,8 +124,9 @@ func TestRecoverIsAtomicAndRepeatable(t *testing.T) {
 	}
 }
 
-func TestRecoverRefusesEmptyReplicas(t *testing.T) {
-	t.Parallel()
+func TestRecoverRefusesEmptyReplicas(t *testing.T) { inBubble(t, testRecoverRefusesEmptyReplicas) }
+
+func testRecoverRefusesEmptyReplicas(t *testing.T) {
 	cfg := Config{ClusterID: "test", NodeID: 1, Dir: t.TempDir(), Seeds: []string{"127.0.0.1:1"}}
 	if _, err := Recover(cfg, RecoverOptions{}); cfs.KindOf(err) != cfs.NotFound {
 		t.Errorf("Recover without a replica: %v, want NotFound", err)
@@ -136,8 +143,9 @@ func TestRecoverRefusesEmptyReplicas(t *testing.T) {
 	}
 }
 
-func TestFormerVotersAreFenced(t *testing.T) {
-	t.Parallel()
+func TestFormerVotersAreFenced(t *testing.T) { inBubble(t, testFormerVotersAreFenced) }
+
+func testFormerVotersAreFenced(t *testing.T) {
 	c := newFormedCluster(t)
 	c.crashAll()
 	survivor, former := c.members[0], c.members[1]
@@ -184,9 +192,10 @@ func TestFormerVotersAreFenced(t *testing.T) {
 }
 
 // A learner has no vote, so it gives up its replica and its server carries on.
-func TestRecoveryRemovesLearners(t *testing.T) {
-	t.Parallel()
-	pool := wire.NewPool(wire.DialConfig{}, 1)
+func TestRecoveryRemovesLearners(t *testing.T) { inBubble(t, testRecoveryRemovesLearners) }
+
+func testRecoveryRemovesLearners(t *testing.T) {
+	pool := wire.NewPool(wire.DialConfig{Network: testNetwork}, 1)
 	defer pool.Close()
 	n, err := Open(Config{ClusterID: "test", NodeID: 4, Dir: t.TempDir(), Pool: pool, Recoveries: 1})
 	if err != nil {
@@ -203,8 +212,9 @@ func TestRecoveryRemovesLearners(t *testing.T) {
 
 // The second survivor was down during the recoveries of the first. However large their random steps
 // were, its own recovery must lie above them.
-func TestRecoverAfterMissedRecoveries(t *testing.T) {
-	t.Parallel()
+func TestRecoverAfterMissedRecoveries(t *testing.T) { inBubble(t, testRecoverAfterMissedRecoveries) }
+
+func testRecoverAfterMissedRecoveries(t *testing.T) {
 	const missed = 20
 	c := newFormedCluster(t)
 	c.crashAll()

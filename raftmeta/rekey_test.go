@@ -43,7 +43,10 @@ func holdsText(t *testing.T, dir, text string) (found bool) {
 }
 
 func TestReceivedAndRecoveredStatesAreEncrypted(t *testing.T) {
-	t.Parallel()
+	inBubbleOnDisk(t, testReceivedAndRecoveredStatesAreEncrypted)
+}
+
+func testReceivedAndRecoveredStatesAreEncrypted(t *testing.T) {
 	keys, name := randomRing(t), rand.Text()
 	c := newCluster(t, 3, func(cfg *Config) { cfg.MasterKeys, cfg.CompactEntries = keys, 8; noRetention(cfg) })
 	c.startBeats()
@@ -79,7 +82,10 @@ func TestReceivedAndRecoveredStatesAreEncrypted(t *testing.T) {
 }
 
 func TestInterruptedConversionIsCompleted(t *testing.T) {
-	t.Parallel()
+	inBubbleOnDisk(t, testInterruptedConversionIsCompleted)
+}
+
+func testInterruptedConversionIsCompleted(t *testing.T) {
 	for _, switched := range []bool{false, true} {
 		c, name := newCluster(t, 1, nil), rand.Text()
 		m, keys := c.members[0], randomRing(t)
@@ -106,7 +112,10 @@ func TestInterruptedConversionIsCompleted(t *testing.T) {
 }
 
 func TestPlainReplicaRefusesEncryptedSnapshot(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testPlainReplicaRefusesEncryptedSnapshot)
+}
+
+func testPlainReplicaRefusesEncryptedSnapshot(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	_, err := c.members[0].pool.Call(t.Context(), c.members[1].addr, wire.OpSnapshot, &wirepb.Snapshot{Encrypted: true}, nil, nil, nil)
 	if !errors.Is(err, cfs.Denied) {
@@ -115,7 +124,10 @@ func TestPlainReplicaRefusesEncryptedSnapshot(t *testing.T) {
 }
 
 func TestPreviousKeyIsNeededUntilDataKeysAreWrapped(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testPreviousKeyIsNeededUntilDataKeysAreWrapped)
+}
+
+func testPreviousKeyIsNeededUntilDataKeysAreWrapped(t *testing.T) {
 	old, next := randomRing(t), randomRing(t)
 	c := newCluster(t, 1, func(cfg *Config) { cfg.MasterKeys = old })
 	m := c.members[0]

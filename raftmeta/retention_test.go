@@ -3,7 +3,6 @@ package raftmeta
 import (
 	"fmt"
 	"math"
-	"os"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -30,11 +30,16 @@ func (c *cluster) startRetention(off *atomic.Bool) {
 	c.session()
 }
 
-func retainedSegments(t *testing.T, m *member) []string {
+func retainedSegments(t *testing.T, m *member) (files []string) {
 	t.Helper()
-	files, err := filepath.Glob(filepath.Join(m.dir, walName, "*.retained"))
+	entries, err := hostfs.ReadDir(filepath.Join(m.dir, walName))
 	if err != nil {
 		t.Fatal(err)
+	}
+	for _, e := range entries {
+		if filepath.Ext(e.Name()) == ".retained" {
+			files = append(files, filepath.Join(m.dir, walName, e.Name()))
+		}
 	}
 	return files
 }
@@ -42,7 +47,6 @@ func retainedSegments(t *testing.T, m *member) []string {
 // A voter is away during many compactions. It needs a snapshot only if the others could not retain
 // the log.
 func TestRebootedVoterCatchesUpFromLog(t *testing.T) {
-	t.Parallel()
 	const compactEntries, segmentBytes, missed = 16, 8 << 10, 100
 	for _, tc := range []struct {
 		name         string
@@ -59,14 +63,15 @@ func TestRebootedVoterCatchesUpFromLog(t *testing.T) {
 		}, true},
 		{"damaged segment", func(t *testing.T, _ *cluster, others []*member, _ *atomic.Uint64) {
 			for _, m := range others {
-				if err := os.Truncate(retainedSegments(t, m)[1], 0); err != nil {
+				truncated, err := hostfs.Create(retainedSegments(t, m)[1])
+				if err != nil {
 					t.Fatal(err)
 				}
+				truncated.Close()
 			}
 		}, true},
 	} {
-		t.Run(tc.name, func(t *testing.T) {
-			t.Parallel()
+		runInBubble(t, tc.name, func(t *testing.T) {
 			var free atomic.Uint64
 			free.Store(1 << 40)
 			c := newCluster(t, 3, func(cfg *Config) {

@@ -37,14 +37,15 @@ func (s *slow) Serve(ctx context.Context, r *wire.Request) (wire.Response, error
 
 // A voter that needs the whole state gets level with the others while the cluster is written to: the log keeps what
 // comes after the state that it is being sent. A change in the journal is larger than a piece.
-func TestCatchUpUnderWrites(t *testing.T) {
-	t.Parallel()
+func TestCatchUpUnderWrites(t *testing.T) { inBubble(t, testCatchUpUnderWrites) }
+
+func testCatchUpUnderWrites(t *testing.T) {
 	const rows = 2 * pieceBytes / cfs.MaxInline
-	// Slow ticks keep a loaded machine from causing elections, each of which restarts the transfer.
 	var discard atomic.Bool
 	discard.Store(true)
 	c := newCluster(t, 3, func(cfg *Config) {
-		cfg.CompactEntries, cfg.TickInterval, cfg.noRetention = 100, 500*time.Millisecond, &discard
+		cfg.CompactEntries, cfg.noRetention = 100, &discard
+		cfg.CacheBytes = 0 // The default size holds the block with the large change.
 	})
 	s := c.session()
 	behind := c.others(c.leader())[0]
@@ -93,8 +94,9 @@ func TestCatchUpUnderWrites(t *testing.T) {
 }
 
 // A voter that repeats the report of its start does not add log entries.
-func TestStartIsRecordedOnce(t *testing.T) {
-	t.Parallel()
+func TestStartIsRecordedOnce(t *testing.T) { inBubble(t, testStartIsRecordedOnce) }
+
+func testStartIsRecordedOnce(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	n := c.leader().node
 	c.wait("the start to be recorded", n.standing.known.Load)

@@ -74,7 +74,10 @@ func TestOnlyCommittedEntriesTakeEffect(t *testing.T) {
 
 // A leader that is cut off stages a command that never commits. Its state must not keep it.
 func TestDeposedLeaderDiscardsStagedCommand(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testDeposedLeaderDiscardsStagedCommand)
+}
+
+func testDeposedLeaderDiscardsStagedCommand(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	old := c.leader()
 	others := c.others(old)

@@ -2,7 +2,9 @@ package raftmeta
 
 import "testing"
 
-func TestTransferRightAfterQuorumCheck(t *testing.T) {
+func TestTransferRightAfterQuorumCheck(t *testing.T) { inBubble(t, testTransferRightAfterQuorumCheck) }
+
+func testTransferRightAfterQuorumCheck(t *testing.T) {
 	l := newCluster(t, 3, nil).leader().node.loop
 	active := func() (voters int) {
 		for _, p := range l.raft.Status().Progress {

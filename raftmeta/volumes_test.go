@@ -87,14 +87,18 @@ func (c *cluster) awaitSnapshots(dir cfs.Ino, want ...string) {
 
 // Otherwise a snapshot of an idle cluster would wait for the lease time after an election.
 func TestLeaderWithoutSessionsHasNoGracePeriod(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testLeaderWithoutSessionsHasNoGracePeriod)
+}
+
+func testLeaderWithoutSessionsHasNoGracePeriod(t *testing.T) {
 	if !newCluster(t, 1, nil).leader().node.duties.Load().leases.settled.Load() {
 		t.Error("the leader waits for leases that no session can have")
 	}
 }
 
-func TestRepeatedVolumeRequests(t *testing.T) {
-	t.Parallel()
+func TestRepeatedVolumeRequests(t *testing.T) { inBubble(t, testRepeatedVolumeRequests) }
+
+func testRepeatedVolumeRequests(t *testing.T) {
 	c := newVolumeCluster(t, 1, nil)
 	dir := c.newVolume("v", cfs.Quota{})
 	for _, tc := range []struct {
@@ -126,8 +130,9 @@ func TestRepeatedVolumeRequests(t *testing.T) {
 	}
 }
 
-func TestSchedulesAcrossLeaders(t *testing.T) {
-	t.Parallel()
+func TestSchedulesAcrossLeaders(t *testing.T) { inBubble(t, testSchedulesAcrossLeaders) }
+
+func testSchedulesAcrossLeaders(t *testing.T) {
 	var clock manualClock
 	clock.set(9, 10)
 	c := newVolumeCluster(t, 3, func(cfg *Config) { cfg.Clock = &clock })
@@ -155,8 +160,9 @@ func TestSchedulesAcrossLeaders(t *testing.T) {
 	c.awaitSnapshots(dir, manual, day+"12-00-00Z")
 }
 
-func TestScheduleOfRemovedDirectory(t *testing.T) {
-	t.Parallel()
+func TestScheduleOfRemovedDirectory(t *testing.T) { inBubble(t, testScheduleOfRemovedDirectory) }
+
+func testScheduleOfRemovedDirectory(t *testing.T) {
 	var clock manualClock
 	clock.set(9, 0)
 	c := newVolumeCluster(t, 1, func(cfg *Config) { cfg.Clock = &clock })
@@ -176,8 +182,9 @@ func TestScheduleOfRemovedDirectory(t *testing.T) {
 }
 
 // The schedule waits for a dead session, which only the other duties can expire.
-func TestScheduleOutwaitsDeadSession(t *testing.T) {
-	t.Parallel()
+func TestScheduleOutwaitsDeadSession(t *testing.T) { inBubble(t, testScheduleOutwaitsDeadSession) }
+
+func testScheduleOutwaitsDeadSession(t *testing.T) {
 	var clock manualClock
 	clock.set(9, 0)
 	c := newVolumeCluster(t, 1, func(cfg *Config) {
@@ -188,8 +195,9 @@ func TestScheduleOutwaitsDeadSession(t *testing.T) {
 	c.awaitSnapshots(cfs.RootIno, "h-2030-01-02T09-00-00Z")
 }
 
-func TestVolumeMetrics(t *testing.T) {
-	t.Parallel()
+func TestVolumeMetrics(t *testing.T) { inBubble(t, testVolumeMetrics) }
+
+func testVolumeMetrics(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	metrics := NewMetrics(reg)
 	c := newVolumeCluster(t, 1, func(cfg *Config) { cfg.Metrics = metrics })
