@@ -218,7 +218,9 @@ func TestCancelReachesTheHandler(t *testing.T) {
 	}
 }
 
-func TestDeadlineTravels(t *testing.T) {
+func TestDeadlineTravels(t *testing.T) { inBubble(t, testDeadlineTravels) }
+
+func testDeadlineTravels(t *testing.T) {
 	b := newBlocker()
 	_, addr := serve(t, "tcp", ServerConfig{Handler: b})
 	c := connectTo(t, addr)
@@ -283,6 +285,10 @@ func TestConnectionLossEndsHandlersAndCalls(t *testing.T) {
 
 // Callers hold back at the server's bound, and one that waits can give up.
 func TestCallersHoldBackAtTheServersBound(t *testing.T) {
+	inBubble(t, testCallersHoldBackAtTheServersBound)
+}
+
+func testCallersHoldBackAtTheServersBound(t *testing.T) {
 	const bound = 3
 	var now, most atomic.Int32
 	release := make(chan struct{})
@@ -545,15 +551,17 @@ func TestDialNobody(t *testing.T) {
 }
 
 // In a time of its own: a server that accepts and says nothing.
-func TestDialTimesOut(t *testing.T) {
+func TestDialTimesOut(t *testing.T) { inBubble(t, testDialTimesOut) }
+
+func testDialTimesOut(t *testing.T) {
 	ln, addr := listen(t, "tcp")
 	defer ln.Close()
-	if _, err := Dial(t.Context(), addr, DialConfig{DialTimeout: 20 * time.Millisecond}); !errors.Is(err, cfs.Unavailable) {
+	if _, err := Dial(t.Context(), addr, DialConfig{Network: testNetwork, DialTimeout: 20 * time.Millisecond}); !errors.Is(err, cfs.Unavailable) {
 		t.Errorf("%v", err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
 	defer cancel()
-	if _, err := Dial(ctx, addr, DialConfig{}); !errors.Is(err, cfs.Timeout) {
+	if _, err := Dial(ctx, addr, DialConfig{Network: testNetwork}); !errors.Is(err, cfs.Timeout) {
 		t.Errorf("%v", err)
 	}
 }

@@ -1,6 +1,7 @@
 package wire
 
 import (
+	"bytes"
 	"context"
 	"log/slog"
 	"net"
@@ -61,7 +62,7 @@ func listen(t testing.TB, network string) (net.Listener, string) {
 	if network == "unix" {
 		addr = unixPrefix + filepath.Join(t.TempDir(), "s")
 	}
-	ln, err := Listen(addr)
+	ln, err := ListenOn(testNetwork, addr)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -95,7 +96,7 @@ func serve(t testing.TB, network string, cfg ServerConfig) (*Server, string) {
 
 func connectTo(t testing.TB, addr string) *Conn {
 	t.Helper()
-	c, err := Dial(t.Context(), addr, DialConfig{Hello: Identity{ClusterID: "test", Name: "client"}})
+	c, err := Dial(t.Context(), addr, DialConfig{Network: testNetwork, Hello: Identity{ClusterID: "test", Name: "client"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -115,11 +116,8 @@ func echo(t testing.TB) Handler {
 			if r.Payload == nil {
 				return Response{}, nil
 			}
-			for i, b := range r.Payload.Bytes() {
-				if b != pattern(m.Device, i) {
-					t.Errorf("put %d: byte %d is %#x", m.Device, i, b)
-					break
-				}
+			if got := r.Payload.Bytes(); !bytes.Equal(got, patterned(m.Device, len(got))) {
+				t.Errorf("put %d: the payload of %d bytes is wrong", m.Device, len(got))
 			}
 			return Response{}, nil
 		case OpGetShard:
@@ -137,8 +135,12 @@ func pattern(seed uint32, i int) byte { return byte(i*7 + i>>8 + int(seed)*13) }
 
 func patterned(seed uint32, n int) []byte {
 	p := make([]byte, n)
-	for i := range p {
+	const period = 1 << 16 // of pattern
+	for i := range min(n, period) {
 		p[i] = pattern(seed, i)
+	}
+	for i := period; i < n; i += period {
+		copy(p[i:], p[:period])
 	}
 	return p
 }

@@ -54,7 +54,7 @@ func newScriptedServers(t *testing.T, script string) (*scriptedServers, LeaderCo
 		}
 		s.addrs = append(s.addrs, addr)
 	}
-	pool := NewPool(DialConfig{DialTimeout: time.Minute}, 1)
+	pool := NewPool(DialConfig{Network: testNetwork, DialTimeout: time.Minute}, 1)
 	t.Cleanup(func() { pool.Close() })
 	return s, LeaderConfig{Pool: pool, Servers: func() []string { return s.addrs }}
 }
@@ -80,7 +80,7 @@ func TestLeaderCalls(t *testing.T) {
 		{name: "once: outcome unknown", script: "unavailable ok", once: true, asked: "a", kind: cfs.Unavailable},
 		{name: "once: denied", script: "denied ok", once: true, asked: "a", kind: cfs.Denied},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		runInBubble(t, c.name, func(t *testing.T) {
 			s, cfg := newScriptedServers(t, c.script)
 			if c.self {
 				cfg.Self = s.addrs[0]
@@ -107,7 +107,9 @@ func TestLeaderCalls(t *testing.T) {
 	}
 }
 
-func TestLeaderLeavesHungServer(t *testing.T) {
+func TestLeaderLeavesHungServer(t *testing.T) { inBubble(t, testLeaderLeavesHungServer) }
+
+func testLeaderLeavesHungServer(t *testing.T) {
 	s, cfg := newScriptedServers(t, "hang ok")
 	cfg.AttemptTimeout = 100 * time.Millisecond
 	l := NewLeader(cfg)
@@ -116,7 +118,9 @@ func TestLeaderLeavesHungServer(t *testing.T) {
 	}
 }
 
-func TestLeaderCallEnds(t *testing.T) {
+func TestLeaderCallEnds(t *testing.T) { inBubble(t, testLeaderCallEnds) }
+
+func testLeaderCallEnds(t *testing.T) {
 	for _, want := range []cfs.Kind{cfs.Canceled, cfs.Closed} {
 		_, cfg := newScriptedServers(t, ">b >a")
 		ctx, cancel := context.WithCancel(t.Context())

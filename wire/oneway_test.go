@@ -249,7 +249,9 @@ func TestOneWayRefusedSenderIsTold(t *testing.T) {
 }
 
 // The first frames wait for the connection; without one Send fails at once.
-func TestPoolSend(t *testing.T) {
+func TestPoolSend(t *testing.T) { inBubble(t, testPoolSend) }
+
+func testPoolSend(t *testing.T) {
 	h := newCollector(nil)
 	s, addr := serve(t, "tcp", ServerConfig{Handler: h})
 	p := newPool(t, 2)
@@ -276,7 +278,9 @@ func TestPoolSend(t *testing.T) {
 }
 
 // While a connection is being made, no more waits for it than for a slow peer.
-func TestPoolSendWhileDialling(t *testing.T) {
+func TestPoolSendWhileDialling(t *testing.T) { inBubble(t, testPoolSendWhileDialling) }
+
+func testPoolSendWhileDialling(t *testing.T) {
 	ln, addr := listen(t, "tcp") // accepts, says nothing
 	defer ln.Close()
 	p := newPool(t, 1)

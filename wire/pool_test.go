@@ -15,7 +15,7 @@ import (
 )
 
 func newPool(t testing.TB, perAddr int) *Pool {
-	p := NewPool(DialConfig{Hello: Identity{ClusterID: "test"}}, perAddr)
+	p := NewPool(DialConfig{Network: testNetwork, Hello: Identity{ClusterID: "test"}}, perAddr)
 	t.Cleanup(func() { p.Close() })
 	return p
 }
@@ -57,12 +57,12 @@ func keepsConnections(t *testing.T, network string, payload int, want int32) {
 	s := NewServer(ServerConfig{Hello: Identity{ClusterID: "test"}, Handler: echo(t)})
 	var served sync.WaitGroup
 	served.Go(func() { s.Serve(counted) })
-	p := newPool(t, 3)
+	p, data := newPool(t, 3), patterned(1, payload)
 	var wg sync.WaitGroup
 	for range 16 {
 		wg.Go(func() {
 			for range 20 {
-				if _, err := p.Call(t.Context(), addr, OpPutShard, &wirepb.PutShard{Device: 1}, split(patterned(1, payload)), nil, nil); err != nil {
+				if _, err := p.Call(t.Context(), addr, OpPutShard, &wirepb.PutShard{Device: 1}, split(data), nil, nil); err != nil {
 					t.Error(err)
 				}
 			}
@@ -103,7 +103,9 @@ func TestPoolPassesOverALostConnection(t *testing.T) {
 	served.Wait()
 }
 
-func TestPoolFailsAtOnceAndRedials(t *testing.T) {
+func TestPoolFailsAtOnceAndRedials(t *testing.T) { inBubble(t, testPoolFailsAtOnceAndRedials) }
+
+func testPoolFailsAtOnceAndRedials(t *testing.T) {
 	for _, network := range networks {
 		ln, addr := listen(t, network)
 		ln.Close()
@@ -114,7 +116,7 @@ func TestPoolFailsAtOnceAndRedials(t *testing.T) {
 			}
 		}
 		for round := range 3 {
-			ln, err := Listen(addr)
+			ln, err := ListenOn(testNetwork, addr)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -140,6 +142,10 @@ func TestPoolFailsAtOnceAndRedials(t *testing.T) {
 }
 
 func TestPoolCallerGivesUpWhileAnotherDials(t *testing.T) {
+	inBubble(t, testPoolCallerGivesUpWhileAnotherDials)
+}
+
+func testPoolCallerGivesUpWhileAnotherDials(t *testing.T) {
 	ln, addr := listen(t, "tcp") // accepts, says nothing
 	defer ln.Close()
 	p := newPool(t, 1)

@@ -44,7 +44,7 @@ func clientOf() cfs.Principal { return cfs.Principal{ClusterID: "test", Role: cf
 // dialAs is Dial with an identity.
 func dialAs(t testing.TB, addr string, node cfs.NodeID, security *TLS) (*Conn, error) {
 	t.Helper()
-	c, err := Dial(t.Context(), addr, DialConfig{Hello: Identity{ClusterID: "test", NodeID: node, Name: "client"}, DialTimeout: 30 * time.Second, TLS: security})
+	c, err := Dial(t.Context(), addr, DialConfig{Network: testNetwork, Hello: Identity{ClusterID: "test", NodeID: node, Name: "client"}, DialTimeout: 30 * time.Second, TLS: security})
 	if err == nil {
 		t.Cleanup(func() { c.Close() })
 	}
@@ -350,7 +350,9 @@ func TestStalledHandshake(t *testing.T) {
 }
 
 // TestStrangers: peers without a certificate are few, do not stay, and get little memory.
-func TestStrangers(t *testing.T) {
+func TestStrangers(t *testing.T) { inBubble(t, testStrangers) }
+
+func testStrangers(t *testing.T) {
 	ca := newAuthority(t)
 	asked := make(chan int, 1)
 	h := handlerFunc(func(_ context.Context, r *Request) (Response, error) {

@@ -245,8 +245,9 @@ func TestAnswersWaitForTheirReader(t *testing.T) {
 	})
 }
 
-func TestPoolBacksOffAndComesBack(t *testing.T) {
-	// Not in fake time: dialling is the kernel's. The bound is what is checked.
+func TestPoolBacksOffAndComesBack(t *testing.T) { inBubble(t, testPoolBacksOffAndComesBack) }
+
+func testPoolBacksOffAndComesBack(t *testing.T) {
 	p := newPool(t, 1)
 	ln, addr := listen(t, "tcp")
 	ln.Close()
