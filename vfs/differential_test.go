@@ -28,7 +28,7 @@ var (
 func TestSameErrnoAsStateMachine(t *testing.T) {
 	outcomes := map[string]bool{}
 	for seed := range *diffSeeds {
-		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
+		test := func(t *testing.T) {
 			c := connect(t, client.Config{})
 			fs := export(t, c, Export{Path: newDir(t, c), Squash: SquashNone, Sync: seed%3 == 2})
 			d := newDiffer(t, fs, uint64(seed))
@@ -40,7 +40,8 @@ func TestSameErrnoAsStateMachine(t *testing.T) {
 			for _, n := range d.inodes {
 				d.compare(n)
 			}
-		})
+		}
+		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) { inBubble(t, test) })
 	}
 	for _, want := range []string{
 		"create ok", "create access", "create permission", "create exists", "link permission", "unlink permission",

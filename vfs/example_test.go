@@ -4,17 +4,20 @@ import (
 	"context"
 	"fmt"
 	"log"
-	"os"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/vfs"
 )
 
 // A stateless gateway writes a file for one user and refuses to read it for another.
 func Example() {
+	cluster := testcluster.MustStart()
+	defer cluster.MustClose()
+
 	ctx := context.Background()
-	c, err := client.New(ctx, client.Config{Servers: []string{os.Getenv("CFS_SERVER")}})
+	c, err := client.New(ctx, client.Config{Servers: cluster.Addrs})
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -3,20 +3,30 @@ package vfs
 import (
 	"context"
 	"fmt"
-	"log"
 	"math/rand/v2"
-	"os"
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/sim/simhost"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
-func TestMain(m *testing.M) {
-	if err := testcluster.Main(m.Run); err != nil {
-		log.Fatal(err)
-	}
+// cluster is the cluster of the running test, so tests must not be parallel.
+var cluster *testcluster.Cluster
+
+// startCluster starts one server for the test. A nil world selects real sockets and files.
+func startCluster(t *testing.T, w *simhost.World) {
+	cluster = testcluster.New(t, testcluster.Options{World: w, Devices: 3})
+	t.Cleanup(func() { cluster = nil })
+}
+
+// inBubble runs a test with a simulated cluster and clock.
+func inBubble(t *testing.T, test func(*testing.T)) {
+	simhost.Run(t, 1, func(t *testing.T, w *simhost.World) {
+		startCluster(t, w)
+		test(t)
+	})
 }
 
 var (
@@ -52,8 +62,8 @@ func wantKind(t *testing.T, err error, want cfs.Kind) {
 // connect returns a client with write-behind.
 func connect(t *testing.T, cfg client.Config) *client.Client {
 	t.Helper()
-	cfg.Servers, cfg.WriteBehind = []string{os.Getenv("CFS_SERVER")}, true
-	c, err := client.New(t.Context(), cfg)
+	cfg.WriteBehind = true
+	c, err := client.New(t.Context(), cluster.AdminHost.ClientConfig(cfg))
 	must(t, err)
 	t.Cleanup(func() { must(t, c.Close(context.Background())) })
 	return c

@@ -8,7 +8,9 @@ import (
 	"github.com/claudefs/claudefs/client"
 )
 
-func TestLocks(t *testing.T) {
+func TestLocks(t *testing.T) { inBubble(t, testLocks) }
+
+func testLocks(t *testing.T) {
 	ctx, first := t.Context(), connect(t, client.Config{Name: "gateway"})
 	e := Export{Path: newDir(t, first), Sync: true}
 	fs, restarted := export(t, first, e), export(t, connect(t, client.Config{Name: "gateway"}), e)
@@ -34,13 +36,15 @@ func TestLocks(t *testing.T) {
 	must(t, fs.SetLock(ctx, bob, ino, lock("bob", cfs.LockRead), false))
 }
 
-func TestDetachKeepsLocksForReclaim(t *testing.T) {
+func TestDetachKeepsLocksForReclaim(t *testing.T) { inBubble(t, testDetachKeepsLocksForReclaim) }
+
+func testDetachKeepsLocksForReclaim(t *testing.T) {
 	ctx, c := t.Context(), connect(t, client.Config{Name: "gateway"})
 	e := Export{Path: newDir(t, c), Sync: true}
 	fs := export(t, c, e)
 	ino := mkfile(t, fs, alice, "f", 0o644)
 	for owner, want := range []cfs.Kind{cfs.NoLease, cfs.KindOK} {
-		old := value(client.New(ctx, client.Config{Servers: c.Servers(), Name: "restarting"}))
+		old := value(client.New(ctx, cluster.AdminHost.ClientConfig(client.Config{Name: "restarting"})))
 		l := cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, Owner: uint64(owner), End: 9}
 		must(t, old.SetLock(ctx, ino, l, false))
 		restarted := export(t, connect(t, client.Config{Name: "restarting"}), e)

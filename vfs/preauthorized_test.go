@@ -7,6 +7,10 @@ import (
 )
 
 func TestPreauthorizedSkipsOnlyIOChecks(t *testing.T) {
+	inBubble(t, testPreauthorizedSkipsOnlyIOChecks)
+}
+
+func testPreauthorizedSkipsOnlyIOChecks(t *testing.T) {
 	fs := newFS(t)
 	ino, view := mkfile(t, fs, alice, "f", 0o600), fs.Preauthorized()
 	if verifier := writeAt(t, view, bob, ino, "data", 0); verifier != value(fs.Commit(t.Context(), ino)) {

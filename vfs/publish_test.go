@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -50,6 +51,7 @@ func wantFileContent(t *testing.T, f *File, want string) {
 }
 
 func TestPublishReplacesAtomically(t *testing.T) {
+	startCluster(t, nil) // The busy readers would stop a simulated clock.
 	a, b := twoGateways(t)
 	ctx := t.Context()
 	first := publish(t, a, "first")
@@ -63,6 +65,7 @@ func TestPublishReplacesAtomically(t *testing.T) {
 					t.Errorf("lookup during a replacement: %v", err)
 					return
 				}
+				runtime.Gosched()
 			}
 		})
 	}
@@ -83,7 +86,9 @@ func TestPublishReplacesAtomically(t *testing.T) {
 	}
 }
 
-func TestPublishConditions(t *testing.T) {
+func TestPublishConditions(t *testing.T) { inBubble(t, testPublishConditions) }
+
+func testPublishConditions(t *testing.T) {
 	a, b := twoGateways(t)
 	ctx, dir := t.Context(), a.Root()
 	old := publish(t, b, "old")
@@ -120,7 +125,9 @@ func TestPublishConditions(t *testing.T) {
 	wantKind(t, errOf(a.Lookup(ctx, alice, dir, "f")), cfs.NotFound)
 }
 
-func TestDigestLastsAsLongAsTheContent(t *testing.T) {
+func TestDigestLastsAsLongAsTheContent(t *testing.T) { inBubble(t, testDigestLastsAsLongAsTheContent) }
+
+func testDigestLastsAsLongAsTheContent(t *testing.T) {
 	a, b := twoGateways(t)
 	ctx := t.Context()
 	for name, change := range map[string]func(*FS, cfs.Ino){
@@ -151,7 +158,9 @@ func TestDigestLastsAsLongAsTheContent(t *testing.T) {
 	}
 }
 
-func TestCopyRange(t *testing.T) {
+func TestCopyRange(t *testing.T) { inBubble(t, testCopyRange) }
+
+func testCopyRange(t *testing.T) {
 	fs, ctx := newFS(t), t.Context()
 	content := string(bytes.Repeat([]byte("0123456789"), 300_000))
 	src, dst := tempFile(t, fs, alice, content), tempFile(t, fs, alice, "ab")
@@ -162,7 +171,9 @@ func TestCopyRange(t *testing.T) {
 	wantKind(t, errOf(export(t, fs.c, Export{ReadOnly: true}).CreateTemp(ctx, root, fs.Root(), 0o644)), cfs.ReadOnly)
 }
 
-func TestPruneDir(t *testing.T) {
+func TestPruneDir(t *testing.T) { inBubble(t, testPruneDir) }
+
+func testPruneDir(t *testing.T) {
 	a, b := twoGateways(t)
 	ctx, dir := t.Context(), a.Root()
 	ino := value(a.Mkdir(ctx, alice, dir, "d", 0o755)).Attr.Ino

@@ -29,7 +29,9 @@ func (fc *fileCache) len() int {
 	return len(fc.files)
 }
 
-func TestIOPermissions(t *testing.T) {
+func TestIOPermissions(t *testing.T) { inBubble(t, testIOPermissions) }
+
+func testIOPermissions(t *testing.T) {
 	ctx, fs := t.Context(), newFS(t)
 	ino, p := mkfile(t, fs, alice, "f", 0), make([]byte, 1)
 	writeAt(t, fs, alice, ino, "owner", 0)
@@ -59,7 +61,9 @@ func TestIOPermissions(t *testing.T) {
 	wantKind(t, errOf(fs.Commit(ctx, ino)), cfs.Stale)
 }
 
-func TestOpenFileCacheIsBounded(t *testing.T) {
+func TestOpenFileCacheIsBounded(t *testing.T) { inBubble(t, testOpenFileCacheIsBounded) }
+
+func testOpenFileCacheIsBounded(t *testing.T) {
 	const limit, files = 3, 24
 	ctx, c := t.Context(), connect(t, client.Config{})
 	fs := export(t, c, Export{Path: newDir(t, c), Squash: SquashNone, MaxOpenFiles: limit})
@@ -89,7 +93,9 @@ func TestOpenFileCacheIsBounded(t *testing.T) {
 	testkit.Eventually(t, "idle files are closed", func() bool { return fs.files.len() == 0 })
 }
 
-func TestFullCacheWaitsWithContext(t *testing.T) {
+func TestFullCacheWaitsWithContext(t *testing.T) { inBubble(t, testFullCacheWaitsWithContext) }
+
+func testFullCacheWaitsWithContext(t *testing.T) {
 	c := connect(t, client.Config{})
 	fs := export(t, c, Export{Path: newDir(t, c), Squash: SquashNone, MaxOpenFiles: 1})
 	a, b := mkfile(t, fs, root, "a", 0o644), mkfile(t, fs, root, "b", 0o644)
@@ -105,8 +111,7 @@ func TestFullCacheWaitsWithContext(t *testing.T) {
 // delivers the result.
 func startExpiry(t *testing.T, name string) <-chan error {
 	t.Helper()
-	a := value(admin.Dial(t.Context(), admin.Config{Servers: []string{os.Getenv("CFS_SERVER")}}))
-	t.Cleanup(func() { a.Close() })
+	a := cluster.Admin
 	sessions := value(a.Sessions(t.Context()))
 	id := sessions[slices.IndexFunc(sessions, func(s admin.Session) bool { return s.Name == name })].ID
 	done := make(chan error, 1)
@@ -117,7 +122,10 @@ func startExpiry(t *testing.T, name string) <-chan error {
 // A writer appends while the gateway's session expires. Afterwards Commit must not confirm the
 // verifier of any write that is lost, although another handle has consumed the error.
 func TestVerifierChangesWhenWritesAreLost(t *testing.T) {
-	t.Parallel()
+	inBubble(t, testVerifierChangesWhenWritesAreLost)
+}
+
+func testVerifierChangesWhenWritesAreLost(t *testing.T) {
 	ctx, c := t.Context(), connect(t, client.Config{Name: t.Name(), Logger: slog.New(slog.DiscardHandler)})
 	fs := export(t, c, Export{Path: newDir(t, c), Squash: SquashNone})
 	if export(t, c, fs.export).Verifier() == fs.Verifier() {
@@ -159,8 +167,9 @@ func TestVerifierChangesWhenWritesAreLost(t *testing.T) {
 	}
 }
 
-func TestChangeAttr(t *testing.T) {
-	t.Parallel()
+func TestChangeAttr(t *testing.T) { inBubble(t, testChangeAttr) }
+
+func testChangeAttr(t *testing.T) {
 	ctx, fs := t.Context(), newFS(t)
 	other := export(t, connect(t, client.Config{}), fs.export)
 	ino := mkfile(t, fs, root, "f", 0o644)
@@ -204,7 +213,7 @@ func TestChangeAttr(t *testing.T) {
 
 func storedExtents(t *testing.T, ino cfs.Ino) []cfs.Extent {
 	t.Helper()
-	conn := value(wire.Dial(t.Context(), os.Getenv("CFS_SERVER"), wire.DialConfig{}))
+	conn := value(wire.Dial(t.Context(), cluster.Addrs[0], wire.DialConfig{Network: cluster.AdminHost.Network()}))
 	defer conn.Close()
 	var answer wirepb.Answer
 	q := wire.QueryToPB(&cfs.Query{Kind: cfs.QueryExtents, Ino: ino, End: cfs.MaxFileSize})
@@ -214,6 +223,10 @@ func storedExtents(t *testing.T, ino cfs.Ino) []cfs.Extent {
 
 // SyncAll fails with a canceled context if it would have to wait for a commit.
 func TestSyncExportLeavesNothingPending(t *testing.T) {
+	inBubble(t, testSyncExportLeavesNothingPending)
+}
+
+func testSyncExportLeavesNothingPending(t *testing.T) {
 	ctx, async := t.Context(), newFS(t)
 	canceled, cancel := context.WithCancel(ctx)
 	cancel()
@@ -248,8 +261,10 @@ func TestSyncExportLeavesNothingPending(t *testing.T) {
 	committed("Rmdir", errOf(fs.Rmdir(ctx, alice, fs.Root(), "d")))
 }
 
-// A starved machine may let the leases expire during a round, so one clean round suffices.
-func TestChecksUseTheCache(t *testing.T) {
+// The first rounds fill the cache, so one clean round suffices.
+func TestChecksUseTheCache(t *testing.T) { inBubble(t, testChecksUseTheCache) }
+
+func testChecksUseTheCache(t *testing.T) {
 	reg := prometheus.NewRegistry()
 	ctx, c := t.Context(), connect(t, client.Config{WireMetrics: wire.NewMetrics(reg)})
 	fs := export(t, c, Export{Path: newDir(t, c), Squash: SquashNone})

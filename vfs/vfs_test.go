@@ -14,7 +14,9 @@ import (
 	"github.com/claudefs/claudefs/perm"
 )
 
-func TestPathsStayInsideTheExport(t *testing.T) {
+func TestPathsStayInsideTheExport(t *testing.T) { inBubble(t, testPathsStayInsideTheExport) }
+
+func testPathsStayInsideTheExport(t *testing.T) {
 	ctx, outer := t.Context(), newFS(t)
 	mkfile(t, outer, root, "secret", 0o644)
 	top := value(outer.Mkdir(ctx, root, outer.Root(), "top", 0o755)).Attr.Ino
@@ -87,7 +89,9 @@ func TestCredentialMapping(t *testing.T) {
 	}
 }
 
-func TestInvalidExports(t *testing.T) {
+func TestInvalidExports(t *testing.T) { inBubble(t, testInvalidExports) }
+
+func testInvalidExports(t *testing.T) {
 	fs := newFS(t)
 	for _, e := range []Export{
 		{Squash: 9}, {MaxOpenFiles: -1},
@@ -109,7 +113,9 @@ func aclFor(uid uint32) []byte {
 	return b
 }
 
-func TestMappedExport(t *testing.T) {
+func TestMappedExport(t *testing.T) { inBubble(t, testMappedExport) }
+
+func testMappedExport(t *testing.T) {
 	ctx, plain := t.Context(), newFS(t)
 	ids := IDMap{{Caller: 1000, Stored: 51000, Count: 2}}
 	fs := export(t, plain.c, Export{Path: plain.export.Path, UIDs: ids, GIDs: ids})
@@ -135,7 +141,9 @@ func TestMappedExport(t *testing.T) {
 	}
 }
 
-func TestReadOnlyExport(t *testing.T) {
+func TestReadOnlyExport(t *testing.T) { inBubble(t, testReadOnlyExport) }
+
+func testReadOnlyExport(t *testing.T) {
 	ctx, rw := t.Context(), newFS(t)
 	ino := mkfile(t, rw, root, "f", 0o666)
 	writeAt(t, rw, root, ino, "data", 0)
@@ -158,7 +166,9 @@ func TestReadOnlyExport(t *testing.T) {
 	wantContent(t, fs, ino, "data")
 }
 
-func TestOpenModes(t *testing.T) {
+func TestOpenModes(t *testing.T) { inBubble(t, testOpenModes) }
+
+func testOpenModes(t *testing.T) {
 	for _, sync := range []bool{false, true} {
 		ctx, c := t.Context(), connect(t, client.Config{})
 		fs := export(t, c, Export{Path: newDir(t, c), Squash: SquashNone, Sync: sync})
@@ -191,7 +201,9 @@ func TestOpenModes(t *testing.T) {
 	}
 }
 
-func TestChecksFollowOtherClients(t *testing.T) {
+func TestChecksFollowOtherClients(t *testing.T) { inBubble(t, testChecksFollowOtherClients) }
+
+func testChecksFollowOtherClients(t *testing.T) {
 	ctx, fs := t.Context(), newFS(t)
 	other := export(t, connect(t, client.Config{}), fs.export)
 	ino := mkfile(t, fs, alice, "f", 0o644)
@@ -203,7 +215,9 @@ func TestChecksFollowOtherClients(t *testing.T) {
 	must(t, fs.Access(ctx, bob, ino, perm.Read))
 }
 
-func TestConditionalRenameHasOneWinner(t *testing.T) {
+func TestConditionalRenameHasOneWinner(t *testing.T) { inBubble(t, testConditionalRenameHasOneWinner) }
+
+func testConditionalRenameHasOneWinner(t *testing.T) {
 	ctx, first := t.Context(), newFS(t)
 	old := mkfile(t, first, root, "object", 0o644)
 	must(t, first.c.SyncAll(ctx))
@@ -236,7 +250,9 @@ func TestConditionalRenameHasOneWinner(t *testing.T) {
 }
 
 // A write that saw the old mode must not bring it back.
-func TestClearingSetGIDKeepsANewerMode(t *testing.T) {
+func TestClearingSetGIDKeepsANewerMode(t *testing.T) { inBubble(t, testClearingSetGIDKeepsANewerMode) }
+
+func testClearingSetGIDKeepsANewerMode(t *testing.T) {
 	ctx, fs := t.Context(), newFS(t)
 	for i, newMode := range []uint32{0o2606, 0o2600} { // bob may still write, or no longer
 		ino := mkfile(t, fs, alice, fmt.Sprint(i), 0o2666)
@@ -250,7 +266,9 @@ func TestClearingSetGIDKeepsANewerMode(t *testing.T) {
 }
 
 // Bob renames onto a name while alice creates it. Only one of them can succeed.
-func TestStickyDirectoryRace(t *testing.T) {
+func TestStickyDirectoryRace(t *testing.T) { inBubble(t, testStickyDirectoryRace) }
+
+func testStickyDirectoryRace(t *testing.T) {
 	ctx, fs := t.Context(), newFS(t)
 	dir := value(fs.Mkdir(ctx, root, fs.Root(), "tmp", cfs.ModeSticky|0o777)).Attr.Ino
 	for i := range 300 {
@@ -265,7 +283,9 @@ func TestStickyDirectoryRace(t *testing.T) {
 	}
 }
 
-func TestResultsHaveParentAttributes(t *testing.T) {
+func TestResultsHaveParentAttributes(t *testing.T) { inBubble(t, testResultsHaveParentAttributes) }
+
+func testResultsHaveParentAttributes(t *testing.T) {
 	ctx, fs := t.Context(), newFS(t)
 	seen := map[uint64]bool{}
 	check := func(got cfs.Attr, ino cfs.Ino, nlink uint32) {
@@ -289,7 +309,9 @@ func TestResultsHaveParentAttributes(t *testing.T) {
 	check(value(fs.Rmdir(ctx, root, fs.Root(), "e")).Dir, fs.Root(), 3)
 }
 
-func TestListingsResume(t *testing.T) {
+func TestListingsResume(t *testing.T) { inBubble(t, testListingsResume) }
+
+func testListingsResume(t *testing.T) {
 	ctx, fs := t.Context(), newFS(t)
 	var names []string
 	for i := range 20 {
