@@ -112,7 +112,7 @@ func TestHealth(t *testing.T) {
 		{"the leader is dead", func(f *fake) { f.kill(2) }, admin.Degraded,
 			[]string{"the leader, node 2, is not responding", "8.0 MiB of data in 1 group has reduced redundancy", "node 2 is unreachable", "devices 2/0, 2/1 are down"}},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		runInBubble(t, c.name, func(t *testing.T) {
 			f := newFake(t)
 			f.addStripe(1, 1, 1, 4<<20)
 			f.addStripe(1, 1, 2, 4<<20)
@@ -133,7 +133,9 @@ func TestHealth(t *testing.T) {
 }
 
 // The numbers of status are those of the servers, and of the leader.
-func TestStatusSpaceAndJobs(t *testing.T) {
+func TestStatusSpaceAndJobs(t *testing.T) { inBubble(t, testStatusSpaceAndJobs) }
+
+func testStatusSpaceAndJobs(t *testing.T) {
 	f := newFake(t)
 	f.addStripe(1, 1, 1, 4<<20)
 	f.addStripe(2, 1, 2, 4096)
@@ -172,7 +174,9 @@ func TestStatusSpaceAndJobs(t *testing.T) {
 	}
 }
 
-func TestDeviceAdd(t *testing.T) {
+func TestDeviceAdd(t *testing.T) { inBubble(t, testDeviceAdd) }
+
+func testDeviceAdd(t *testing.T) {
 	f := newFake(t)
 	f.onAdmin = func(at cfs.NodeID, _ *wirepb.Admin) (*wirepb.AdminReply, error) {
 		f.addDevice(dev("3/2"))
@@ -239,7 +243,9 @@ func (f *fake) removal(end cfs.JobState) {
 	}
 }
 
-func TestDeviceRemove(t *testing.T) {
+func TestDeviceRemove(t *testing.T) { inBubble(t, testDeviceRemove) }
+
+func testDeviceRemove(t *testing.T) {
 	f := newFake(t)
 	f.addStripe(1, 1, 1, 4096)
 	f.removal(cfs.JobDone)
@@ -271,7 +277,9 @@ func TestDeviceRemove(t *testing.T) {
 	}
 }
 
-func TestDeviceReplace(t *testing.T) {
+func TestDeviceReplace(t *testing.T) { inBubble(t, testDeviceReplace) }
+
+func testDeviceReplace(t *testing.T) {
 	f := newFake(t)
 	f.addStripe(1, 1, 1, 4096)
 	f.removal(cfs.JobDone)
@@ -294,7 +302,9 @@ func TestDeviceReplace(t *testing.T) {
 	f.wantVerbs(verb(wire.VerbDeviceAdd, 2, "", "/dev/new", 0, false))
 }
 
-func TestJobsAreSteered(t *testing.T) {
+func TestJobsAreSteered(t *testing.T) { inBubble(t, testJobsAreSteered) }
+
+func testJobsAreSteered(t *testing.T) {
 	f := newFake(t)
 	f.m.Jobs = []cfs.Job{{Device: dev("2/1"), Kind: cfs.JobRebuild, State: cfs.JobRunning}}
 	for _, c := range []struct {
@@ -315,7 +325,9 @@ func TestJobsAreSteered(t *testing.T) {
 }
 
 // A change that may have been made already is not asked for again.
-func TestChangesAreMadeOnce(t *testing.T) {
+func TestChangesAreMadeOnce(t *testing.T) { inBubble(t, testChangesAreMadeOnce) }
+
+func testChangesAreMadeOnce(t *testing.T) {
 	f := newFake(t)
 	asked := 0
 	f.onAdmin = func(cfs.NodeID, *wirepb.Admin) (*wirepb.AdminReply, error) {
@@ -338,7 +350,9 @@ func TestChangesAreMadeOnce(t *testing.T) {
 	}
 }
 
-func TestScrub(t *testing.T) {
+func TestScrub(t *testing.T) { inBubble(t, testScrub) }
+
+func testScrub(t *testing.T) {
 	f := newFake(t)
 	f.onAdmin = func(at cfs.NodeID, r *wirepb.Admin) (*wirepb.AdminReply, error) {
 		for id, d := range f.info {
@@ -385,7 +399,9 @@ func TestScrub(t *testing.T) {
 
 // A pass that goes on when one is asked for is not that one, and a server that did not say how its devices
 // were cannot be followed.
-func TestScrubWaitsForItsOwn(t *testing.T) {
+func TestScrubWaitsForItsOwn(t *testing.T) { inBubble(t, testScrubWaitsForItsOwn) }
+
+func testScrubWaitsForItsOwn(t *testing.T) {
 	f := newFake(t)
 	one := f.info[dev("3/1")]
 	one.Scrubbing, one.LastScrubNs = true, 5
@@ -430,7 +446,9 @@ func TestScrubWaitsForItsOwn(t *testing.T) {
 }
 
 // A device that was removed is said to be, one that was only lost is out.
-func TestRemovedAndOut(t *testing.T) {
+func TestRemovedAndOut(t *testing.T) { inBubble(t, testRemovedAndOut) }
+
+func testRemovedAndOut(t *testing.T) {
 	f := newFake(t)
 	f.device("2/1").State, f.device("2/1").Draining = cfs.StateOut, true
 	f.device("3/1").State = cfs.StateOut

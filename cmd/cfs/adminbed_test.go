@@ -16,7 +16,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/internal/optrace"
-	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -27,7 +26,10 @@ func runAdmin(t *testing.T, args ...string) (code int, stdout, stderr string) {
 	ctx, cancel := context.WithTimeout(t.Context(), testPatience)
 	defer cancel()
 	root := &cobra.Command{Use: "cfs"}
-	root.AddCommand(adminCommand(admin.Config{PollInterval: 2 * time.Millisecond, SettleTime: time.Millisecond, JobStartTimeout: 50 * time.Millisecond, OutageTimeout: time.Second}))
+	root.AddCommand(adminCommand(admin.Config{Network: testNetwork, PollInterval: 2 * time.Millisecond, SettleTime: time.Millisecond, JobStartTimeout: 50 * time.Millisecond, OutageTimeout: time.Second}))
+	if testNetwork != nil { // The search for a certificate would use real sockets.
+		args = append([]string{"--tls=off"}, args...)
+	}
 	root.SetArgs(append([]string{"admin"}, args...))
 	var out, errOut bytes.Buffer
 	root.SetOut(&out)
@@ -99,7 +101,7 @@ func newFake(t *testing.T) *fake {
 		statfs: cfs.Statfs{TotalBytes: 4 << 30, FreeBytes: 3 << 30, Inodes: 12},
 	}
 	for id := cfs.NodeID(1); id <= 3; id++ {
-		ln, err := wire.Listen(porttest.Addr(t))
+		ln, err := wire.ListenOn(testNetwork, "127.0.0.1:0")
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,7 +12,9 @@ import (
 )
 
 // Servers are made voters and taken from them, and followed to the end where that is wanted.
-func TestVotersAndNodes(t *testing.T) {
+func TestVotersAndNodes(t *testing.T) { inBubble(t, testVotersAndNodes) }
+
+func testVotersAndNodes(t *testing.T) {
 	f := newFake(t)
 	var asked []string
 	f.onAdmin = func(_ cfs.NodeID, m *wirepb.Admin) (*wirepb.AdminReply, error) {
@@ -48,7 +50,9 @@ func TestVotersAndNodes(t *testing.T) {
 	}
 }
 
-func TestMemberCommandsRefuse(t *testing.T) {
+func TestMemberCommandsRefuse(t *testing.T) { inBubble(t, testMemberCommandsRefuse) }
+
+func testMemberCommandsRefuse(t *testing.T) {
 	f := newFake(t)
 	for _, args := range []string{"voter", "node", "voter add", "voter add x", "voter add 0", "voter add 70000", "voter replace 1", "voter replace 1 x", "node drain", "node remove 2/1"} {
 		code, stdout, stderr := f.run(strings.Fields(args)...)

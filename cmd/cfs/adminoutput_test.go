@@ -31,7 +31,9 @@ func TestAdminServerList(t *testing.T) {
 }
 
 // A server that is cut off from the leader must not hide the other servers of the list.
-func TestAdminSkipsPartitionedServer(t *testing.T) {
+func TestAdminSkipsPartitionedServer(t *testing.T) { inBubble(t, testAdminSkipsPartitionedServer) }
+
+func testAdminSkipsPartitionedServer(t *testing.T) {
 	isolated, f := newFake(t), newFake(t)
 	isolated.leader = 0
 	code, out, stderr := runAdmin(t, "status", "--server", isolated.addrs[1]+","+f.addrs[3])
@@ -40,7 +42,9 @@ func TestAdminSkipsPartitionedServer(t *testing.T) {
 	}
 }
 
-func TestAdminQuotesNames(t *testing.T) {
+func TestAdminQuotesNames(t *testing.T) { inBubble(t, testAdminQuotesNames) }
+
+func testAdminQuotesNames(t *testing.T) {
 	// Protobuf strings are valid UTF-8, so only file names can contain other bytes.
 	const name, fileName = "evil\nFORGED\x1b[2J\u009b\u202e", "evil\nFORGED\x1b[2J\u009b\xff"
 	f := newFake(t)
@@ -74,7 +78,9 @@ func TestAdminQuotesNames(t *testing.T) {
 	}
 }
 
-func TestAdminWithoutLeader(t *testing.T) {
+func TestAdminWithoutLeader(t *testing.T) { inBubble(t, testAdminWithoutLeader) }
+
+func testAdminWithoutLeader(t *testing.T) {
 	f := newFake(t)
 	f.leader = 0
 	// On a slow machine, the timeout may end the first request instead of the search.
@@ -89,7 +95,9 @@ func TestAdminWithoutLeader(t *testing.T) {
 	}
 }
 
-func TestJournalFollowSurvivesElection(t *testing.T) {
+func TestJournalFollowSurvivesElection(t *testing.T) { inBubble(t, testJournalFollowSurvivesElection) }
+
+func testJournalFollowSurvivesElection(t *testing.T) {
 	f := newFake(t)
 	f.consumers = []cfs.Consumer{{Name: "backup"}}
 	add := func(n int) {

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -25,7 +26,7 @@ import (
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/node"
 	"github.com/claudefs/claudefs/replication/conduit"
-	"github.com/claudefs/claudefs/sdk"
+	"github.com/claudefs/claudefs/vfs"
 )
 
 const conduitSecret = "0123456789abcdef0123456789abcdef"
@@ -34,14 +35,16 @@ const conduitSecret = "0123456789abcdef0123456789abcdef"
 type site struct {
 	t       *testing.T
 	server  *testcluster.Server
-	cfg     *node.Config // the server's
-	fs      *sdk.Client
+	cfg     *node.Config      // the server's
+	host    *testcluster.Host // the client's
+	client  *client.Client
+	fs      *vfs.FS
 	clockNS atomic.Int64 // added to the node's clock
 }
 
 func startConduit(t *testing.T) *conduit.Conduit {
 	t.Helper()
-	c, err := conduit.Start(conduit.Config{Secret: conduitSecret, Bind: "127.0.0.1", Sites: [2]conduit.Site{{Name: "east"}, {Name: "west"}}})
+	c, err := conduit.Start(conduit.Config{Secret: conduitSecret, Network: testNetwork, Bind: "127.0.0.1", Sites: [2]conduit.Site{{Name: "east"}, {Name: "west"}}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -51,12 +54,12 @@ func startConduit(t *testing.T) *conduit.Conduit {
 
 func startSite(t *testing.T, c *conduit.Conduit, name string) *site {
 	s := &site{t: t}
-	cluster := testcluster.New(t, testcluster.Options{Name: name, Devices: 1, DeviceBytes: 256 << 20, Configure: func(cfg *node.Config) {
-		cfg.Metrics, cfg.SiteName, cfg.ReplicationTarget = "127.0.0.1:0", name, c.Addr(name)
+	cluster := testcluster.New(t, testcluster.Options{World: testWorld, Name: name, Devices: 1, DeviceBytes: 256 << 20, Configure: func(cfg *node.Config) {
+		cfg.Metrics, cfg.SiteName, cfg.ReplicationTarget = "0.0.0.0:0", name, c.Addr(name)
 		cfg.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})).With("site", name)
 		cfg.ClockJump = func() time.Duration { return time.Duration(s.clockNS.Load()) }
 	}})
-	s.server, s.cfg = cluster.Servers[0], &cluster.Servers[0].Config
+	s.host, s.server, s.cfg = cluster.AdminHost, cluster.Servers[0], &cluster.Servers[0].Config
 	t.Cleanup(s.stop)
 	return s
 }
@@ -75,17 +78,8 @@ func (s *site) node() *node.Node {
 	return n
 }
 
-func (s *site) connect() {
-	var err error
-	s.fs, err = sdk.Dial(s.t.Context(), sdk.Config{Servers: []string{s.cfg.Listen}, DisableTLS: true, User: &sdk.User{}, WriteBehind: true, Logger: s.cfg.Logger})
-	s.check(err)
-}
-
 func (s *site) stop() {
-	if s.fs != nil {
-		s.check(s.fs.Close(context.Background()))
-		s.fs = nil
-	}
+	s.disconnect()
 	s.check(s.server.Stop())
 }
 
@@ -126,38 +120,25 @@ func (s *site) conduitToken() string {
 	return "--conduit-token=" + token
 }
 
-func (s *site) write(name, content string) {
-	s.t.Helper()
-	s.check(s.fs.WriteFile(s.t.Context(), name, []byte(content), 0o644))
-}
-
-func (s *site) wantFile(name, want string) {
-	s.t.Helper()
-	got, err := s.fs.ReadFile(s.t.Context(), name)
-	if s.check(err); string(got) != want {
-		s.t.Fatalf("%s: %q has %d bytes %.20q, want %d bytes %.20q", s.cfg.ClusterID, name, len(got), got, len(want), want)
-	}
-}
-
 func (s *site) wantOwner(name string, uid, gid uint32) {
 	s.t.Helper()
-	info, err := s.fs.Stat(s.t.Context(), name)
-	s.check(err)
-	if a := info.Sys().(*cfs.Attr); a.UID != uid || a.GID != gid {
+	if a := s.stat(name); a.UID != uid || a.GID != gid {
 		s.t.Errorf("%s: %s belongs to %d:%d, want %d:%d", s.cfg.ClusterID, name, a.UID, a.GID, uid, gid)
 	}
 }
 
 func (s *site) wantReadOnly() {
 	s.t.Helper()
-	if err := s.fs.Mkdir(s.t.Context(), "/refused", 0o755); !errors.Is(err, syscall.EROFS) {
+	if err := s.mkdir("/refused"); cfs.Errno(err) != syscall.EROFS {
 		s.t.Fatalf("%s: mkdir returned %v, want EROFS", s.cfg.ClusterID, err)
 	}
 }
 
 func (s *site) wantMetrics(lines ...string) {
 	s.t.Helper()
-	resp, err := http.Get("http://" + s.node().MetricsAddr() + "/metrics")
+	dial := func(ctx context.Context, _, addr string) (net.Conn, error) { return testNetwork.Dial(ctx, addr) }
+	web := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}}
+	resp, err := web.Get("http://" + s.node().MetricsAddr() + "/metrics")
 	s.check(err)
 	defer resp.Body.Close()
 	body, err := io.ReadAll(resp.Body)
@@ -177,9 +158,10 @@ func textFile(t *testing.T, content string) string {
 	return path
 }
 
-// TestReplication takes two sites through their life, because starting them takes most of the time.
-func TestReplication(t *testing.T) {
-	t.Parallel()
+// TestReplication takes two sites through their life.
+func TestReplication(t *testing.T) { inBubble(t, testReplication) }
+
+func testReplication(t *testing.T) {
 	c := startConduit(t)
 	east, west := startSite(t, c, "east"), startSite(t, c, "west")
 	idMap := "--id-map=" + textFile(t, "sites east west\nuid 1000 2000\ngid 100-199 5100-5199\n")
@@ -218,12 +200,12 @@ func pairSites(east, west *site, idMap string) {
 	t := east.t
 	east.connect()
 	big := strings.Repeat("0123456789abcdef", 1<<16)
-	east.check(east.fs.Mkdir(t.Context(), "/old", 0o755))
+	east.check(east.mkdir("/old"))
 	east.write("/old/big", big)
 	east.write("/old/small", "small")
-	east.check(east.fs.Chown(t.Context(), "/old/big", 1000, 150))
-	east.check(east.fs.Chown(t.Context(), "/old/small", 7, 0))
-	east.check(east.fs.Sync(t.Context()))
+	east.setAttr("/old/big", cfs.SetUID|cfs.SetGID, cfs.Attr{UID: 1000, GID: 150})
+	east.setAttr("/old/small", cfs.SetUID|cfs.SetGID, cfs.Attr{UID: 7, GID: 0})
+	east.check(east.client.Flush(t.Context()))
 
 	east.admin(0, "unpaired", "replication status")
 	for _, command := range []string{"replication pause", "replication resume", "replication demote", "replication set --bandwidth 1MiB", "trace --filter replication"} {
@@ -314,7 +296,7 @@ func pauseAndConflict(east, west *site) {
 	west.awaitState(admin.ReplicationPaused)
 	for _, s := range []*site{east, west} {
 		s.write(name, s.cfg.ClusterID)
-		s.check(s.fs.Sync(t.Context()))
+		s.check(s.client.Flush(t.Context()))
 	}
 	west.admin(1, `resume" on east`, "replication status --wait 200ms")
 	east.wantFile(name, "east")
@@ -355,7 +337,7 @@ func traceChanges(east, west *site) {
 		}
 		s.admin(0, "log index", "trace --filter replication --slowest 1")
 	}
-	east.check(east.fs.Chmod(east.t.Context(), "/old/small", 0o600)) // Its record has no name.
+	east.setAttr("/old/small", cfs.SetMode, cfs.Attr{Mode: 0o600}) // Its record has no name.
 	east.drain()
 	east.admin(0, "/old/small, log index", "trace --filter replication")
 }
@@ -370,7 +352,7 @@ func limitBandwidth(east, west *site) {
 	east.admin(0, "bandwidth 1.0 KiB/s, journal 64.0 MiB", "replication set --journal-size 64MiB --conflict-copies 3")
 	content := strings.Repeat("slow", 1<<18) // 17 minutes at that rate
 	east.write("/slow", content)
-	east.check(east.fs.Sync(east.t.Context()))
+	east.check(east.client.Flush(east.t.Context()))
 	west.write("/unlimited", content)
 	east.admin(1, "to west: behind", "replication status --wait 300ms")
 	east.admin(0, "bandwidth unlimited", "replication set --bandwidth 0")
@@ -384,7 +366,7 @@ func limitBandwidth(east, west *site) {
 func overflowWithConflicts(east, west *site) {
 	const files = 260
 	t, syncs := east.t, west.status().Incoming.Syncs
-	east.check(east.fs.Mkdir(t.Context(), "/both", 0o755))
+	east.check(east.mkdir("/both"))
 	east.drain()
 	west.admin(0, "", "replication pause")
 	east.admin(0, "", "replication set --journal-size 4KiB")
@@ -392,14 +374,13 @@ func overflowWithConflicts(east, west *site) {
 		for i := range files {
 			s.write(fmt.Sprint("/both/", i), "")
 		}
-		s.check(s.fs.Sync(t.Context()))
+		s.check(s.client.Flush(t.Context()))
 	}
 	east.admin(0, "sync-pending", "replication set --journal-size 0")
 	west.admin(0, "", "replication resume")
 	west.drain()
 	for _, s := range []*site{east, west} {
-		entries, err := s.fs.ReadDir(t.Context(), "/both")
-		s.check(err)
+		entries := s.readDir("/both")
 		paths := map[string]bool{}
 		for _, c := range adminJSON[map[string][]admin.ReplicationConflict](s, "replication conflicts")["conflicts"] {
 			if c.Kind == "name" {
@@ -418,7 +399,7 @@ func overflowWithConflicts(east, west *site) {
 func clockAlarm(east, west *site) {
 	west.clockNS.Store(int64(time.Hour))
 	west.write("/future", "x")
-	west.check(west.fs.Sync(west.t.Context()))
+	west.check(west.client.Flush(west.t.Context()))
 	for _, s := range []*site{east, west} {
 		s.awaitState(admin.ReplicationClockAlarm)
 		s.admin(0, "the clock of west is", "status")
@@ -430,7 +411,7 @@ func clockAlarm(east, west *site) {
 	west.clockNS.Store(0) // The change still has its time.
 	east.admin(1, "not converged", "replication status --wait 200ms")
 	east.awaitState(admin.ReplicationClockAlarm)
-	if _, err := east.fs.Stat(east.t.Context(), "/future"); !errors.Is(err, os.ErrNotExist) {
+	if _, err := east.fs.Resolve(east.t.Context(), cfs.Cred{}, "/future", 0); !errors.Is(err, cfs.NotFound) {
 		east.t.Fatalf("a change from the future was applied: %v", err)
 	}
 	east.admin(0, "", "replication resume --accept-clock")

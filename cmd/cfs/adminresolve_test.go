@@ -9,7 +9,9 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-func TestNodesByName(t *testing.T) {
+func TestNodesByName(t *testing.T) { inBubble(t, testNodesByName) }
+
+func testNodesByName(t *testing.T) {
 	f := newFake(t)
 	f.m.Nodes[2].Addr = "localhost" + f.addrs[3][strings.LastIndex(f.addrs[3], ":"):]
 	var got string

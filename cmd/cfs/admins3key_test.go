@@ -5,12 +5,16 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
-func TestS3KeyCommands(t *testing.T) {
-	s := startServer(t, "cfs", "server")
+func TestS3KeyCommands(t *testing.T) { inBubble(t, testS3KeyCommands) }
+
+func testS3KeyCommands(t *testing.T) {
+	addr := testcluster.New(t, testcluster.Options{World: testWorld}).Addrs[0]
 	s3key := func(args ...string) (int, string) {
-		code, stdout, stderr := runAdmin(t, append(append([]string{"s3key"}, args...), "--server", s.addr)...)
+		code, stdout, stderr := runAdmin(t, append(append([]string{"s3key"}, args...), "--server", addr)...)
 		return code, stdout + stderr
 	}
 	var key s3Key

@@ -58,7 +58,8 @@ func (r *adminRun) restoreSnapshot(job treecopy.Job) error {
 	connecting, cancel := context.WithTimeout(r.ctx, r.config.Timeout)
 	defer cancel()
 	c, err := client.New(connecting, client.Config{
-		Servers: r.config.Servers, TLS: r.config.TLS, Name: "cfs admin snapshot restore", NoAtime: true, Logger: slog.New(slog.DiscardHandler),
+		Servers: r.config.Servers, TLS: r.config.TLS, Network: r.config.Network,
+		Name: "cfs admin snapshot restore", NoAtime: true, Logger: slog.New(slog.DiscardHandler),
 	})
 	if err != nil {
 		return err

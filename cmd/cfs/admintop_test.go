@@ -32,7 +32,9 @@ func (f *fake) noteAdmin(got *[]string) {
 	}
 }
 
-func TestSessions(t *testing.T) {
+func TestSessions(t *testing.T) { inBubble(t, testSessions) }
+
+func testSessions(t *testing.T) {
 	f := newFake(t)
 	for i := range 7 { // more than a page
 		f.sessions = append(f.sessions, cfs.SessionInfo{ID: cfs.SessionID(i + 1), Name: fmt.Sprint("host", i), OpenedNS: 1, SilentMS: 1200, LowWater: 2, Replies: 3,
@@ -60,7 +62,9 @@ func TestSessions(t *testing.T) {
 	}
 }
 
-func TestJournalCommands(t *testing.T) {
+func TestJournalCommands(t *testing.T) { inBubble(t, testJournalCommands) }
+
+func testJournalCommands(t *testing.T) {
 	f := newFake(t)
 	if code, _, stderr := f.run("journal", "tail"); code != 1 || !strings.Contains(stderr, "journal add") {
 		t.Errorf("exit %d: %q", code, stderr)
@@ -88,7 +92,9 @@ func TestJournalCommands(t *testing.T) {
 	}
 }
 
-func TestJournalTail(t *testing.T) {
+func TestJournalTail(t *testing.T) { inBubble(t, testJournalTail) }
+
+func testJournalTail(t *testing.T) {
 	f := newFake(t)
 	f.consumers = []cfs.Consumer{{Name: "backup", Index: 5}}
 	for i := range uint64(8) {
@@ -127,7 +133,9 @@ func TestJournalTail(t *testing.T) {
 	}
 }
 
-func TestTop(t *testing.T) {
+func TestTop(t *testing.T) { inBubble(t, testTop) }
+
+func testTop(t *testing.T) {
 	f := newFake(t)
 	f.top = map[cfs.NodeID]*wirepb.TopReply{}
 	for id := range f.addrs {
@@ -187,7 +195,9 @@ func TestTop(t *testing.T) {
 }
 
 // A consumer of the journal that falls behind, or is lost, is a problem that is said.
-func TestHealthOfConsumers(t *testing.T) {
+func TestHealthOfConsumers(t *testing.T) { inBubble(t, testHealthOfConsumers) }
+
+func testHealthOfConsumers(t *testing.T) {
 	f := newFake(t)
 	f.consumers = []cfs.Consumer{{Name: "good", Behind: cfs.MaxJournalEntries / 2, BehindBytes: cfs.MaxJournalBytes / 2}}
 	if h := f.statusDoc().Health; h.State != admin.Healthy {

@@ -37,7 +37,9 @@ func traced(id uint64, kind string, node uint16, took time.Duration, s optrace.S
 	return r
 }
 
-func TestTrace(t *testing.T) {
+func TestTrace(t *testing.T) { inBubble(t, testTrace) }
+
+func testTrace(t *testing.T) {
 	f := newFake(t)
 	if code, out, _ := f.run("trace"); code != 0 || out != "no matching operation took longer than 1ms\n" {
 		t.Errorf("exit %d: %s", code, out)

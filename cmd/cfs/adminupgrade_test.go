@@ -9,7 +9,9 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-func TestUpgradeCommands(t *testing.T) {
+func TestUpgradeCommands(t *testing.T) { inBubble(t, testUpgradeCommands) }
+
+func testUpgradeCommands(t *testing.T) {
 	f := newFake(t) // Its map has no level, so it is at the base level.
 	want := func(code int, pattern string, args ...string) {
 		t.Helper()

@@ -3,10 +3,14 @@ package main
 import (
 	"strings"
 	"testing"
+
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 )
 
-func TestVolumeAndSnapshotCommands(t *testing.T) {
-	s := startServer(t, "cfs", "server")
+func TestVolumeAndSnapshotCommands(t *testing.T) { inBubble(t, testVolumeAndSnapshotCommands) }
+
+func testVolumeAndSnapshotCommands(t *testing.T) {
+	addr := testcluster.New(t, testcluster.Options{World: testWorld}).Addrs[0]
 	for _, c := range []struct {
 		args string
 		code int
@@ -60,7 +64,7 @@ func TestVolumeAndSnapshotCommands(t *testing.T) {
 		{"snapshot schedule remove /a daily", 0, "Removed"},
 		{"snapshot schedule remove /a daily", 1, "no schedule named"},
 	} {
-		code, stdout, stderr := runAdmin(t, append(strings.Fields(c.args), "--server", s.addr)...)
+		code, stdout, stderr := runAdmin(t, append(strings.Fields(c.args), "--server", addr)...)
 		if out := stdout + stderr; code != c.code || !strings.Contains(out, c.want) || strings.Contains(out, "\x1b") {
 			t.Errorf("%q: status %d, output %q; want status %d and %q", c.args, code, out, c.code, c.want)
 		}

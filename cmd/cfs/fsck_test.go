@@ -164,7 +164,7 @@ func TestFsckFindsWhatIsPlanted(t *testing.T) {
 			}
 		}, fault(fsck.NotChecked, 2), 0},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		runInBubble(t, c.name, func(t *testing.T) {
 			f, victim := fsckFake(t)
 			c.plant(t, f, victim)
 			code, doc := f.fsck()
@@ -189,7 +189,9 @@ func TestFsckFindsWhatIsPlanted(t *testing.T) {
 }
 
 // What is found is counted right, and printed.
-func TestFsckReport(t *testing.T) {
+func TestFsckReport(t *testing.T) { inBubble(t, testFsckReport) }
+
+func testFsckReport(t *testing.T) {
 	f, victim := fsckFake(t)
 	f.drop(on("3/1", victim))
 	f.put(dev("1/1"), cfs.StripeID{Session: 9, Counter: 3}, 1, 1, 3, 4096)
@@ -209,7 +211,9 @@ func TestFsckReport(t *testing.T) {
 }
 
 // A cluster in use looks wrong in passing; none of that is a fault.
-func TestFsckOfALivingCluster(t *testing.T) {
+func TestFsckOfALivingCluster(t *testing.T) { inBubble(t, testFsckOfALivingCluster) }
+
+func testFsckOfALivingCluster(t *testing.T) {
 	f, _ := fsckFake(t)
 	gone := cfs.StripeID{Session: 5, Counter: 14}    // freed after its row was read: the feed takes its shards
 	late := cfs.StripeID{Session: 5, Counter: 15}    // committed after its row would have been read
@@ -270,7 +274,9 @@ func TestFsckOfALivingCluster(t *testing.T) {
 }
 
 // With --wait the servers reconcile, and the check is repeated until it is clean.
-func TestFsckWait(t *testing.T) {
+func TestFsckWait(t *testing.T) { inBubble(t, testFsckWait) }
+
+func testFsckWait(t *testing.T) {
 	f, _ := fsckFake(t)
 	debris := cfs.StripeID{Session: 9, Counter: 3}
 	f.put(dev("1/1"), debris, 1, 1, 3, 4096)
@@ -297,7 +303,9 @@ func TestFsckWait(t *testing.T) {
 }
 
 // A server that checks its tables for somebody else is asked again.
-func TestFsckWaitsForAnother(t *testing.T) {
+func TestFsckWaitsForAnother(t *testing.T) { inBubble(t, testFsckWaitsForAnother) }
+
+func testFsckWaitsForAnother(t *testing.T) {
 	f, _ := fsckFake(t)
 	asked := 0
 	f.onAsk = func(at cfs.NodeID, op wire.Op) error {
@@ -314,7 +322,9 @@ func TestFsckWaitsForAnother(t *testing.T) {
 }
 
 // A new leader in the middle of a check is found.
-func TestFsckFollowsTheLeader(t *testing.T) {
+func TestFsckFollowsTheLeader(t *testing.T) { inBubble(t, testFsckFollowsTheLeader) }
+
+func testFsckFollowsTheLeader(t *testing.T) {
 	f, victim := fsckFake(t)
 	f.drop(on("3/1", victim))
 	queries := 0
@@ -333,7 +343,9 @@ func TestFsckFollowsTheLeader(t *testing.T) {
 }
 
 // So many faults end the check.
-func TestFsckEndsEarly(t *testing.T) {
+func TestFsckEndsEarly(t *testing.T) { inBubble(t, testFsckEndsEarly) }
+
+func testFsckEndsEarly(t *testing.T) {
 	f, _ := fsckFake(t)
 	f.info[dev("3/0")].Unrepaired = fsck.MaxFaults
 	if code, doc := f.fsck(); code != 1 || doc.Complete || doc.Clean || doc.Faults[0].Count < fsck.MaxFaults {
@@ -342,7 +354,9 @@ func TestFsckEndsEarly(t *testing.T) {
 }
 
 // Only voters have a replica whose tables can be compared.
-func TestFsckWithAServerThatOnlyStores(t *testing.T) {
+func TestFsckWithAServerThatOnlyStores(t *testing.T) { inBubble(t, testFsckWithAServerThatOnlyStores) }
+
+func testFsckWithAServerThatOnlyStores(t *testing.T) {
 	f, _ := fsckFake(t)
 	f.m.Nodes[2].Voter = false
 	f.onAsk = func(id cfs.NodeID, op wire.Op) error {

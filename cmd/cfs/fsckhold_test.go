@@ -26,7 +26,7 @@ func TestFsckReleasesHeldReclaim(t *testing.T) {
 		{"unreadable", unreadable, nil, fsck.ReclaimHeld},
 		{"unreadable and forced", unreadable, []string{"--release-reclaim"}, fsck.ReclaimReleased},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		runInBubble(t, c.name, func(t *testing.T) {
 			f, stripe := fsckFake(t)
 			f.m.Settings.ReclaimHeld = true
 			released := false

@@ -23,7 +23,7 @@ func (f *fake) interruptFsck(path string, stripes uint64) (began uint64) {
 	f.t.Helper()
 	ctx, cancel := context.WithCancel(f.t.Context())
 	defer cancel()
-	c, err := admin.Dial(ctx, admin.Config{Servers: []string{f.addrs[1]}})
+	c, err := admin.Dial(ctx, admin.Config{Network: testNetwork, Servers: []string{f.addrs[1]}})
 	if err != nil {
 		f.t.Fatal(err)
 	}
@@ -44,7 +44,9 @@ func (f *fake) interruptFsck(path string, stripes uint64) (began uint64) {
 }
 
 // A check that is interrupted several times reports what an uninterrupted one does.
-func TestFsckResumes(t *testing.T) {
+func TestFsckResumes(t *testing.T) { inBubble(t, testFsckResumes) }
+
+func testFsckResumes(t *testing.T) {
 	f, victim := fsckFake(t)
 	f.drop(on("3/1", victim)) // the 16th of 31 stripes
 	f.info[dev("3/0")].Unrepaired = 2
@@ -68,7 +70,9 @@ func TestFsckResumes(t *testing.T) {
 	}
 }
 
-func TestFsckKeepsOtherFiles(t *testing.T) {
+func TestFsckKeepsOtherFiles(t *testing.T) { inBubble(t, testFsckKeepsOtherFiles) }
+
+func testFsckKeepsOtherFiles(t *testing.T) {
 	f, _ := fsckFake(t)
 	dir := t.TempDir()
 	foreign, notes := filepath.Join(dir, "foreign"), filepath.Join(dir, "notes")
@@ -89,7 +93,9 @@ func TestFsckKeepsOtherFiles(t *testing.T) {
 	}
 }
 
-func TestFsckPollsALongReplicaCheck(t *testing.T) {
+func TestFsckPollsALongReplicaCheck(t *testing.T) { inBubble(t, testFsckPollsALongReplicaCheck) }
+
+func testFsckPollsALongReplicaCheck(t *testing.T) {
 	f, _ := fsckFake(t)
 	polls := 0
 	f.onAsk = func(at cfs.NodeID, op wire.Op) error {

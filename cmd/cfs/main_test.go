@@ -142,6 +142,7 @@ func (s *server) stop(t *testing.T) {
 }
 
 func TestBadCommandLines(t *testing.T) {
+	t.Parallel()
 	s := startServer(t, "cfs-storaged")
 	dir := t.TempDir()
 	small := deviceFile(t, filepath.Join(dir, "small"), 1<<20)
@@ -261,6 +262,7 @@ func listing(t *testing.T, dir string) string {
 }
 
 func TestAdminViews(t *testing.T) {
+	t.Parallel()
 	s := startServer(t, "cfs", "server")
 	for view, want := range map[string][]string{
 		"status":  {"cluster", "test", "node 1 (" + s.addr + ")", "2 of 2 up"},
@@ -288,6 +290,7 @@ func TestAdminViews(t *testing.T) {
 
 // A consumer of the journal reports how far it is.
 func TestJournalConsumer(t *testing.T) {
+	t.Parallel()
 	s := startServer(t, "cfs", "server")
 	journal := func(args ...string) (code int, stdout, stderr string) {
 		return run(t, "cfs", append([]string{"admin", "--server", s.addr, "journal"}, args...)...)
@@ -319,6 +322,7 @@ func TestJournalConsumer(t *testing.T) {
 }
 
 func TestProfileIsWritten(t *testing.T) {
+	t.Parallel()
 	s := startServer(t, "cfs-storaged", "--profile", "cpu")
 	s.stop(t)
 	if fi, err := os.Stat(filepath.Join(s.dir, "data", "profile", "cpu.pprof")); err != nil || fi.Size() == 0 {

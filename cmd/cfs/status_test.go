@@ -107,7 +107,7 @@ func TestStatusReport(t *testing.T) {
 			f.device("2/0").State, f.device("3/0").State = cfs.StateDown, cfs.StateDown
 		}, []string{"HEALTH +critical", " +256.0 KiB of data in 1 group cannot be read.*", " +writes blocked: .*"}, 0},
 	} {
-		t.Run(c.name, func(t *testing.T) {
+		runInBubble(t, c.name, func(t *testing.T) {
 			f := newFake(t)
 			c.prepare(f)
 			code, out, stderr := f.run("status")
@@ -119,7 +119,9 @@ func TestStatusReport(t *testing.T) {
 	}
 }
 
-func TestFsckOnSharedDevices(t *testing.T) {
+func TestFsckOnSharedDevices(t *testing.T) { inBubble(t, testFsckOnSharedDevices) }
+
+func testFsckOnSharedDevices(t *testing.T) {
 	for _, c := range []struct {
 		name    string
 		prepare func(*fake)
@@ -141,6 +143,10 @@ func TestFsckOnSharedDevices(t *testing.T) {
 }
 
 func TestFsckReportsCorruptionOnlyForDamage(t *testing.T) {
+	inBubble(t, testFsckReportsCorruptionOnlyForDamage)
+}
+
+func testFsckReportsCorruptionOnlyForDamage(t *testing.T) {
 	f, victim := fsckFake(t)
 	f.put(dev("1/1"), cfs.StripeID{Session: 9, Counter: 3}, 1, 1, 3, 4096)
 	corrupt := cfs.Corrupt.Error()
