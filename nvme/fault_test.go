@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -58,8 +59,10 @@ func TestWriteFailure(t *testing.T) {
 }
 
 // TestHostFull: a file whose file system is full takes no more, and is no broken device: when there is room again it goes on.
-func TestHostFull(t *testing.T) {
-	r := newRig(t)
+func TestHostFull(t *testing.T) { synctest.Test(t, testHostFull) }
+
+func testHostFull(t *testing.T) {
+	r := newSimRig(t)
 	dev := &faulty{Device: r.device(16)}
 	l := r.log(dev, LogOptions{Checkpoint: 200 * time.Millisecond})
 	r.mustPut(l, testKey(0), 4096)

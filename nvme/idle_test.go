@@ -6,6 +6,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -27,6 +28,11 @@ func (d *countWrites) Write(ops []iopath.WriteOp) error {
 func (d *countWrites) Discard(off, n int64) error {
 	d.n.Add(1)
 	return d.Device.Discard(off, n)
+}
+
+// runInBubble runs a subtest with a simulated clock.
+func runInBubble(t *testing.T, name string, test func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { synctest.Test(t, test) })
 }
 
 // settled waits until the idle cleaner has come to rest and what it left is stored.
@@ -65,9 +71,9 @@ func mustRest(t *testing.T, l *Log, dev *countWrites) {
 // of one size and of any, put one by one, each under a header of its own.
 func TestIdleCleaning(t *testing.T) {
 	for name, sizes := range map[string][]int{"4KiB": {1}, "60KiB": {15}, "1MiB": {256}, "any": {1, 2, 4, 8, 15, 32, 100, 256}} {
-		t.Run(name, func(t *testing.T) {
+		runInBubble(t, name, func(t *testing.T) {
 			const segments, segmentBytes = 48, 16 << 20
-			r := newRig(t)
+			r := newSimRig(t)
 			dev := &countWrites{Device: newZeroDevice(HeaderAreaBytes + segments*segmentBytes)}
 			if err := Format(dev, Superblock{ClusterID: testCluster, SegmentBytes: segmentBytes}, false); err != nil {
 				t.Fatal(err)
@@ -135,8 +141,10 @@ func (l *Log) idleEvery(t testing.TB, after time.Duration) {
 
 // TestIdleRestsAnyway has segments in which a few records leave a large rest: cleaning them wins
 // little or nothing, and comes to an end all the same.
-func TestIdleRestsAnyway(t *testing.T) {
-	r := newRig(t)
+func TestIdleRestsAnyway(t *testing.T) { synctest.Test(t, testIdleRestsAnyway) }
+
+func testIdleRestsAnyway(t *testing.T) {
+	r := newSimRig(t)
 	for seed := range uint64(10) {
 		disk := simDisk(sim.DiskConfig{SizeBytes: deviceBytes(40), Seed: seed}, KindBlock)
 		dev := &countWrites{Device: disk}
@@ -175,12 +183,12 @@ func TestIdleRestsAnyway(t *testing.T) {
 // TestIdleGivesUp cleans nothing more when many cleanings in a row have won nothing, until puts
 // have filled a segment, or as much was deleted.
 func TestIdleGivesUp(t *testing.T) {
-	t.Run("until puts", func(t *testing.T) { idleGivesUp(t, false) })
-	t.Run("until deletes", func(t *testing.T) { idleGivesUp(t, true) })
+	runInBubble(t, "until puts", func(t *testing.T) { idleGivesUp(t, false) })
+	runInBubble(t, "until deletes", func(t *testing.T) { idleGivesUp(t, true) })
 }
 
 func idleGivesUp(t *testing.T, deletes bool) {
-	r := newRig(t)
+	r := newSimRig(t)
 	dev := simDisk(sim.DiskConfig{SizeBytes: deviceBytes(40), Seed: 3}, KindFile)
 	if err := Format(dev, Superblock{ClusterID: testCluster, SegmentBytes: testSegment}, false); err != nil {
 		t.Fatal(err)
@@ -227,7 +235,7 @@ func idleGivesUp(t *testing.T, deletes bool) {
 // TestIdleGivesWay holds a write of the idle cleaner, puts or gets a record meanwhile, and counts what the
 // cleaner writes from then on: nothing, until nothing is put or got again.
 func TestIdleGivesWay(t *testing.T) {
-	t.Run("to a put", func(t *testing.T) {
+	runInBubble(t, "to a put", func(t *testing.T) {
 		idleGivesWay(t, func(r *rig, l *Log, _ []Key, resume func()) {
 			before := l.Stats().Puts
 			put := make(chan error, 1)
@@ -239,7 +247,7 @@ func TestIdleGivesWay(t *testing.T) {
 			}
 		})
 	})
-	t.Run("to a get", func(t *testing.T) {
+	runInBubble(t, "to a get", func(t *testing.T) {
 		idleGivesWay(t, func(r *rig, l *Log, kept []Key, resume func()) {
 			r.mustCheck(l, kept[len(kept)-1], 256<<10)
 			resume()
@@ -248,7 +256,7 @@ func TestIdleGivesWay(t *testing.T) {
 }
 
 func idleGivesWay(t *testing.T, disturb func(r *rig, l *Log, kept []Key, resume func())) {
-	r := newRig(t)
+	r := newSimRig(t)
 	mem := simDisk(sim.DiskConfig{SizeBytes: HeaderAreaBytes + 24*(8<<20), Seed: 1}, KindFile)
 	dev := &faulty{Device: mem}
 	if err := Format(dev, Superblock{ClusterID: testCluster, SegmentBytes: 8 << 20}, false); err != nil {
@@ -298,8 +306,10 @@ func idleGivesWay(t *testing.T, disturb func(r *rig, l *Log, kept []Key, resume 
 }
 
 // TestIdleDespiteReads reads all the time: that delays the idle cleaner, and does not stop it.
-func TestIdleDespiteReads(t *testing.T) {
-	r := newRig(t)
+func TestIdleDespiteReads(t *testing.T) { synctest.Test(t, testIdleDespiteReads) }
+
+func testIdleDespiteReads(t *testing.T) {
+	r := newSimRig(t)
 	dev := simDisk(sim.DiskConfig{SizeBytes: deviceBytes(40), Seed: 3}, KindFile)
 	if err := Format(dev, Superblock{ClusterID: testCluster, SegmentBytes: testSegment}, false); err != nil {
 		t.Fatal(err)
@@ -312,7 +322,7 @@ func TestIdleDespiteReads(t *testing.T) {
 	}
 	kept := thin(l, keys)
 	l.idleEvery(t, 5*time.Millisecond)
-	for deadline := time.Now().Add(time.Minute); l.Stats().Cleaned == 0; {
+	for deadline := time.Now().Add(time.Minute); l.Stats().Cleaned == 0; time.Sleep(time.Millisecond) {
 		if r.mustCheck(l, kept[0], 36<<10); time.Now().After(deadline) {
 			t.Fatal("nothing was cleaned")
 		}

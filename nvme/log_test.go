@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -387,8 +388,10 @@ func TestLogAckOrder(t *testing.T) {
 	<-done
 }
 
-func TestLogCanceledPut(t *testing.T) {
-	r := newRig(t)
+func TestLogCanceledPut(t *testing.T) { synctest.Test(t, testLogCanceledPut) }
+
+func testLogCanceledPut(t *testing.T) {
+	r := newSimRig(t)
 	dev := &faulty{Device: r.device(16)}
 	l := r.log(dev, LogOptions{})
 	r.mustPut(l, testKey(0), 64<<10)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
+	"github.com/claudefs/claudefs/internal/sim"
 	"github.com/claudefs/claudefs/iopath"
 )
 
@@ -38,25 +39,34 @@ type rig struct {
 
 func newRig(t testing.TB) *rig {
 	t.Helper()
+	r := newSimRig(t)
+	var err error
+	if r.ring, err = iopath.NewRing(iopath.RingConfig{Arena: r.arena, Entries: 64}); err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := r.ring.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return r
+}
+
+// newSimRig returns a rig with simulated devices and no io_uring, which can run in a bubble.
+func newSimRig(t testing.TB) *rig {
+	t.Helper()
 	arena, err := iopath.NewArena(24 << 20)
 	if err != nil {
 		t.Fatal(err)
 	}
-	ring, err := iopath.NewRing(iopath.RingConfig{Arena: arena, Entries: 64})
-	if err != nil {
-		t.Fatal(err)
-	}
 	t.Cleanup(func() {
-		if err := ring.Close(); err != nil {
-			t.Error(err)
-		}
 		if n := arena.InUse(); n != 0 {
 			t.Errorf("%d bytes of the arena leaked", n)
 		} else if err := arena.Close(); err != nil {
 			t.Error(err)
 		}
 	})
-	return &rig{t: t, arena: arena, ring: ring}
+	return &rig{t: t, arena: arena}
 }
 
 // file makes a sparse file of the given size.
@@ -90,7 +100,12 @@ func deviceBytes(segments int) int64 {
 // device makes and formats a device of so many segments beside the reserve.
 func (r *rig) device(segments int) Device {
 	r.t.Helper()
-	dev := r.open(r.file(deviceBytes(segments)))
+	var dev Device
+	if r.ring == nil {
+		dev = simDisk(sim.DiskConfig{SizeBytes: deviceBytes(segments)}, KindFile)
+	} else {
+		dev = r.open(r.file(deviceBytes(segments)))
+	}
 	sb := Superblock{ClusterID: testCluster, Device: cfs.MakeDeviceID(1, 0), SegmentBytes: testSegment}
 	if err := Format(dev, sb, false); err != nil {
 		r.t.Fatal(err)
