@@ -10,6 +10,7 @@ import (
 	"net/netip"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/internal/invariants"
@@ -221,7 +222,9 @@ func TestClientThatNeverReadsKeepsToItsShare(t *testing.T) {
 	testkit.Eventually(t, "all is released", func() bool { return s.Stats() == Stats{Conns: 1} })
 }
 
-func TestStalledConnectionsAreClosed(t *testing.T) {
+func TestStalledConnectionsAreClosed(t *testing.T) { synctest.Test(t, testStalledConnectionsAreClosed) }
+
+func testStalledConnectionsAreClosed(t *testing.T) {
 	s := newServer(t, Config{StallTimeout: 120 * time.Millisecond})
 	pipe(t, s) // An idle connection is not stalled.
 	value(pipe(t, s).Write(callRecord(procZeros, words(1<<20))))
@@ -229,12 +232,14 @@ func TestStalledConnectionsAreClosed(t *testing.T) {
 	testkit.Eventually(t, "both are closed", func() bool { return s.Stats() == Stats{Conns: 1, Stalled: 2} })
 }
 
-func TestStallEndsEarlyIfOthersWait(t *testing.T) {
+func TestStallEndsEarlyIfOthersWait(t *testing.T) { synctest.Test(t, testStallEndsEarlyIfOthersWait) }
+
+func testStallEndsEarlyIfOthersWait(t *testing.T) {
 	s := newServer(t, Config{MemoryBytes: 1, StallTimeout: 15 * time.Second})
 	value(pipe(t, s).Write(callRecord(procEcho, make([]byte, 1<<20))[:100]))
 	testkit.Eventually(t, "the memory is taken", func() bool { return s.Stats().BufferBytes == MaxRecord })
 	start := s.ticks.Load()
-	wantEcho(t, value(newServer(t, Config{}).Dial(t.Context(), listen(t, s))), procEcho, 1<<20)
+	wantEcho(t, newServer(t, Config{}).addConn(pipe(t, s)), procEcho, 1<<20)
 	if ticks := s.ticks.Load() - start; s.Stats().Stalled != 1 || ticks >= stallTicks {
 		t.Errorf("after %d ticks: %+v", ticks, s.Stats())
 	}
