@@ -98,6 +98,9 @@ func testLogger(t testing.TB) *slog.Logger {
 func (c *cluster) config(m *member) Config {
 	cfg := Config{ClusterID: "test", NodeID: m.id, Dir: m.dir, Seeds: c.seeds, Pool: m.pool, SegmentBytes: 1 << 20,
 		Logger: testLogger(c.t).With("self", m.id), CacheBytes: 1 << 20, SessionTimeout: time.Hour, Boot: testBoot}
+	if testDisks != nil {
+		cfg.SegmentBytes = 64 << 10 // Each start writes or scans whole segments.
+	}
 	if m.joins {
 		cfg.Seeds, cfg.Peers = nil, map[cfs.NodeID]string{}
 		for _, o := range c.members {

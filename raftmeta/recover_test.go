@@ -127,7 +127,7 @@ func testRecoverIsAtomicAndRepeatable(t *testing.T) {
 func TestRecoverRefusesEmptyReplicas(t *testing.T) { inBubble(t, testRecoverRefusesEmptyReplicas) }
 
 func testRecoverRefusesEmptyReplicas(t *testing.T) {
-	cfg := Config{ClusterID: "test", NodeID: 1, Dir: t.TempDir(), Seeds: []string{"127.0.0.1:1"}}
+	cfg := Config{ClusterID: "test", NodeID: 1, Dir: t.TempDir(), SegmentBytes: 1 << 20, Seeds: []string{"127.0.0.1:1"}}
 	if _, err := Recover(cfg, RecoverOptions{}); cfs.KindOf(err) != cfs.NotFound {
 		t.Errorf("Recover without a replica: %v, want NotFound", err)
 	}
@@ -197,7 +197,7 @@ func TestRecoveryRemovesLearners(t *testing.T) { inBubble(t, testRecoveryRemoves
 func testRecoveryRemovesLearners(t *testing.T) {
 	pool := wire.NewPool(wire.DialConfig{Network: testNetwork}, 1)
 	defer pool.Close()
-	n, err := Open(Config{ClusterID: "test", NodeID: 4, Dir: t.TempDir(), Pool: pool, Recoveries: 1})
+	n, err := Open(Config{ClusterID: "test", NodeID: 4, Dir: t.TempDir(), SegmentBytes: 1 << 20, Pool: pool, Recoveries: 1})
 	if err != nil {
 		t.Fatal(err)
 	}

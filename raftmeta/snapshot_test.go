@@ -68,6 +68,7 @@ func testCatchUpUnderWrites(t *testing.T) {
 	var writer sync.WaitGroup
 	writer.Go(func() {
 		for seq := uint64(3); !stop.Load(); seq++ {
+			time.Sleep(time.Millisecond) // That still allows several compactions during the transfer.
 			if r, err := c.command(create(s, seq, fmt.Sprint("f", seq))); err != nil || r.Kind != cfs.KindOK {
 				t.Errorf("create: %v %+v", err, r)
 				return
