@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -159,6 +160,7 @@ func same(t *testing.T, want, got any, err error) {
 }
 
 func TestConversionsKeepEveryField(t *testing.T) {
+	testkit.Bulk(t)
 	f := filler{rand.New(rand.NewPCG(1, 1))}
 	for range 300 {
 		var cmd cfs.Command

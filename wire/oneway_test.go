@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -295,6 +296,9 @@ func testPoolSendWhileDialling(t *testing.T) {
 }
 
 func TestSendNoAllocations(t *testing.T) {
+	if invariants.Race {
+		t.Skip("the race detector allocates")
+	}
 	ln, addr := listen(t, "tcp")
 	defer ln.Close()
 	go func() {
