@@ -10,6 +10,9 @@ import (
 )
 
 func (b *backend) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3response.PutObjectOutput, error) {
+	if err := b.checkForm(httpOf(ctx), *in.Bucket, *in.Key); err != nil {
+		return s3response.PutObjectOutput{}, err
+	}
 	return call(ctx, in, b.objects.PutObject)
 }
 

@@ -29,6 +29,7 @@ type request struct {
 	server *Server
 	start  time.Time
 	trace  optrace.Op
+	fiber  fiber.Ctx // valid only until the handlers return
 
 	key cfs.AccessKey // zero until the caller is authenticated
 	// The outcome, which observer.Send sets.
@@ -45,7 +46,7 @@ var traceKinds = map[string]string{
 
 // admit is the first handler of a request.
 func (s *Server) admit(c fiber.Ctx) error {
-	r := &request{Context: s.ctx, server: s, start: time.Now()}
+	r := &request{Context: s.ctx, server: s, start: time.Now(), fiber: c}
 	r.trace.Begin(s.cfg.Client.Traces(), 0, r.start)
 	r.trace.Is(traceKinds[c.Method()], 0)
 	c.RequestCtx().SetUserValue(requestKey{}, r)
@@ -54,8 +55,7 @@ func (s *Server) admit(c fiber.Ctx) error {
 	if s.inFlight.Add(1) > int64(s.cfg.MaxRequests) {
 		refusal = s3err.GetAPIError(s3err.ErrSlowDown)
 	} else if feature := unsupported(c.Request(), s.cfg.Domain); feature != "" {
-		refusal = s3err.GetAPIError(s3err.ErrNotImplemented)
-		refusal.Description = feature + " is not implemented."
+		refusal = notImplemented(feature)
 	} else {
 		return c.Next()
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/s3err"
 )
 
 // versitygw ignores the query keys and headers that it does not know, so it would take
@@ -95,6 +96,30 @@ func unsupported(req *fasthttp.Request, domain string) string {
 		return fmt.Sprintf("%s with the query %q", r.method, strings.Join(keys, "&"))
 	}
 	return ""
+}
+
+// unsupportedInForm is like unsupported for the fields of a form upload, with lower-case names.
+func unsupportedInForm(fields map[string]string) string {
+	for field, value := range fields {
+		if value == "" {
+			continue
+		}
+		if strings.HasPrefix(field, "x-amz-object-lock-") && value != "OFF" {
+			return "Object lock"
+		}
+		for _, h := range unsupportedHeaders {
+			if strings.EqualFold(field, h.name) {
+				return h.feature
+			}
+		}
+	}
+	return ""
+}
+
+func notImplemented(feature string) s3err.APIError {
+	err := s3err.GetAPIError(s3err.ErrNotImplemented)
+	err.Description = feature + " is not implemented."
+	return err
 }
 
 func isNeutral(key string) bool {
