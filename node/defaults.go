@@ -127,6 +127,9 @@ func (c *Config) defaultJoinAddrs(ctx context.Context) {
 	if err != nil || c.Advertise != "" || !isWildcard(host) || port == "0" {
 		return
 	}
+	if c.Network != nil {
+		return // The operating system's routes do not apply.
+	}
 	for _, addr := range c.Join {
 		// Connecting a UDP socket selects a route and sends nothing.
 		conn, err := new(net.Dialer).DialContext(ctx, "udp", addr)

@@ -325,6 +325,8 @@ func f(r *reader) (*int, []byte) {
 }
 
 var pureTests = []ruleTest{
+	{"direct dialers", hostCallsIndirect, map[string]string{"node/a.go": "package node\n\nimport (\n\"crypto/tls\"\n\"net\"\n)\n\nfunc g() bool { return c.Network == nil }\n\nfunc f() { use(new(net.Dialer), tls.Dialer{}) }\n"}, []string{"net.Dialer bypasses", "tls.Dialer bypasses"}},
+	{"dialer as a fallback", hostCallsIndirect, map[string]string{"node/a.go": "package node\n\nimport \"net\"\n\nfunc f() { if c.Network == nil { use(new(net.Dialer)) } }\n"}, nil},
 	{"direct file access", hostCallsIndirect, map[string]string{"store/a.go": "package store\n\nimport \"os\"\n\nfunc f() { os.Remove(\"a\") }\n"}, []string{"os.Remove bypasses the simulator"}},
 	{"file access outside the simulator", hostCallsIndirect, map[string]string{"fuse/a.go": "package fuse\n\nimport \"os\"\n\nfunc f() { os.Remove(\"a\") }\n"}, nil},
 	{"impure machine", machinePure, map[string]string{"cfs/a.go": "package cfs\n\ntype Map struct{ Nodes map[int]int }\n", "raftmeta/fsm/a.go": `package fsm

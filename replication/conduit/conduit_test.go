@@ -97,7 +97,7 @@ func (f *fixture) metric(name, label string) (sum float64) {
 
 func (f *fixture) dial(site string, claim relay.Claim) *relay.Stream {
 	f.t.Helper()
-	s, err := relay.Dial(f.ctx, f.Addr(site), secret.Token(site), claim)
+	s, err := dialRelay(f.ctx, f.Addr(site), secret.Token(site), claim)
 	must(f.t, err)
 	f.t.Cleanup(func() { s.Close() })
 	return s
@@ -199,7 +199,7 @@ func TestRefusalsReachBothEnds(t *testing.T) {
 		{secret.Token("a"), relay.Claim{Lane: 9}, reasonProtocol, cfs.Denied, "malformed cfs-claim-bin"},
 	} {
 		before := f.metric("refusals_total", tc.reason)
-		if _, err := relay.Dial(f.ctx, f.Addr("a"), tc.token, tc.claim); cfs.KindOf(err) != tc.kind || !strings.Contains(err.Error(), tc.text) {
+		if _, err := dialRelay(f.ctx, f.Addr("a"), tc.token, tc.claim); cfs.KindOf(err) != tc.kind || !strings.Contains(err.Error(), tc.text) {
 			t.Errorf("got %v, want %q", err, tc.text)
 		}
 		f.awaitLog(tc.text)
@@ -213,7 +213,7 @@ func TestRefusalsReachBothEnds(t *testing.T) {
 func TestTargetIsTheMetricsPort(t *testing.T) {
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()
-	_, err := relay.Dial(t.Context(), server.Listener.Addr().String(), secret.Token("a"), relay.Claim{})
+	_, err := dialRelay(t.Context(), server.Listener.Addr().String(), secret.Token("a"), relay.Claim{})
 	if !errors.Is(err, cfs.Denied) || !strings.Contains(err.Error(), "use the port that --site-local or --site-remote gives a") {
 		t.Error(err)
 	}
@@ -276,7 +276,7 @@ func TestSiteConnectionLimit(t *testing.T) {
 		last = f.secure(f.connect(), secret.Token("a"))
 	}
 	testkit.Eventually(f.t, "all connections", func() bool { return f.tracked()[1] == maxSiteConns })
-	if _, err := relay.Dial(f.ctx, f.Addr("a"), secret.Token("a"), relay.Claim{}); !errors.Is(err, cfs.Unavailable) || !strings.Contains(err.Error(), "a already has 16") {
+	if _, err := dialRelay(f.ctx, f.Addr("a"), secret.Token("a"), relay.Claim{}); !errors.Is(err, cfs.Unavailable) || !strings.Contains(err.Error(), "a already has 16") {
 		t.Error(err)
 	}
 	f.dial("b", relay.Claim{})
@@ -330,4 +330,12 @@ func TestInvalidConfig(t *testing.T) {
 			t.Errorf("got %v, want %q", err, want)
 		}
 	}
+}
+
+func dialRelay(ctx context.Context, addr string, token relay.Token, claim relay.Claim) (*relay.Stream, error) {
+	socket, err := net.Dial("tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	return relay.Open(ctx, socket, addr, token, claim)
 }

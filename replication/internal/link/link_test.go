@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"runtime"
 	"strconv"
 	"strings"
@@ -191,7 +192,7 @@ func TestFlowControlWindow(t *testing.T) {
 	defer cancel()
 	var streams []*relay.Stream
 	for _, name := range []string{"a", "b"} {
-		s, err := relay.Dial(ctx, addr, relay.Secret(testSecret).Token(name), relay.Claim{})
+		s, err := dialRelay(ctx, addr, relay.Secret(testSecret).Token(name), relay.Claim{})
 		must(t, err)
 		defer s.Close()
 		streams = append(streams, s)
@@ -227,10 +228,10 @@ func TestConduitSeesNoPlaintext(t *testing.T) {
 	invite := a.trust().r.Invite
 	la, lb := a.start(addrA), b.start(addrB)
 	for _, lane := range []relay.Lane{relay.Changes, relay.Bulk} {
-		toA, err := relay.Dial(ctx, addrA, relay.Secret(testSecret).Token("b"), relay.Claim{Lane: lane})
+		toA, err := dialRelay(ctx, addrA, relay.Secret(testSecret).Token("b"), relay.Claim{Lane: lane})
 		must(t, err)
 		defer toA.Close()
-		toB, err := relay.Dial(ctx, addrB, relay.Secret(testSecret).Token("a"), relay.Claim{Lane: lane})
+		toB, err := dialRelay(ctx, addrB, relay.Secret(testSecret).Token("a"), relay.Claim{Lane: lane})
 		must(t, err)
 		defer toB.Close()
 		must(t, errors.Join(toA.AwaitPeer(), toB.AwaitPeer()))
@@ -427,4 +428,12 @@ func BenchmarkCall(b *testing.B) {
 			callers.Wait()
 		})
 	}
+}
+
+func dialRelay(ctx context.Context, addr string, token relay.Token, claim relay.Claim) (*relay.Stream, error) {
+	socket, err := net.Dial("tcp", addr)
+	if err != nil {
+		return nil, err
+	}
+	return relay.Open(ctx, socket, addr, token, claim)
 }

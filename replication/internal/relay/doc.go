@@ -5,6 +5,6 @@
 // [Token] gives a site its key and the conduit's public key, so both ends authenticate each other
 // and the conduit stores nothing. Certificates are self-signed, and only their key and name count.
 //
-// A site calls [Dial] once for each [Lane]. The resulting [Stream] is a gRPC stream on a TCP
+// A site calls [Open] once for each [Lane]. The resulting [Stream] is a gRPC stream on a TCP
 // connection of its own, which the conduit joins to the other site's stream of the same lane.
 package relay

@@ -34,18 +34,9 @@ type Stream struct {
 	unread   mem.Reader
 }
 
-// Dial connects to the conduit at target, and returns once the conduit has accepted the claim. The
-// stream lasts until ctx ends or Close is called. The error is cfs.Denied if either end refuses
-// the other, and otherwise cfs.Unavailable.
-func Dial(ctx context.Context, target string, token Token, claim Claim) (*Stream, error) {
-	socket, err := new(net.Dialer).DialContext(ctx, "tcp", target)
-	if err != nil {
-		return nil, cfs.E("conduit "+target, cfs.Unavailable, err)
-	}
-	return Open(ctx, socket, target, token, claim)
-}
-
-// Open is like Dial, but takes over a TCP connection to target.
+// Open takes over a TCP connection to the conduit at target, and returns once the conduit has
+// accepted the claim. The stream lasts until ctx ends or Close is called. The error is cfs.Denied
+// if either end refuses the other, and otherwise cfs.Unavailable.
 func Open(ctx context.Context, socket net.Conn, target string, token Token, claim Claim) (*Stream, error) {
 	s := &Stream{op: "conduit " + target, socket: socket}
 	ctx, s.cancel = context.WithCancel(ctx)
