@@ -9,14 +9,31 @@ const Current = "0.3.0"
 // Release is the name of the first release, whose binaries do not report a version.
 const Release = "641886e"
 
+const module = "github.com/claudefs/claudefs"
+
 // String returns Current, followed by the commit if the Go toolchain recorded it.
 func String() string {
-	if info, ok := debug.ReadBuildInfo(); ok {
-		for _, s := range info.Settings {
-			if s.Key == "vcs.revision" {
-				return Current + "+g" + s.Value[:min(len(s.Value), 7)]
-			}
+	info, _ := debug.ReadBuildInfo()
+	return Current + commitSuffix(info)
+}
+
+// commitSuffix returns "" for a program that imports this module, since the recorded commit is
+// that program's own.
+func commitSuffix(info *debug.BuildInfo) string {
+	if info == nil || info.Main.Path != module {
+		return ""
+	}
+	var commit, dirty string
+	for _, s := range info.Settings {
+		switch {
+		case s.Key == "vcs.revision":
+			commit = "+g" + s.Value[:min(len(s.Value), 7)]
+		case s.Key == "vcs.modified" && s.Value == "true":
+			dirty = ".dirty"
 		}
 	}
-	return Current
+	if commit == "" {
+		return ""
+	}
+	return commit + dirty
 }
