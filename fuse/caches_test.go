@@ -163,7 +163,7 @@ func TestSmallFilesComeWithTheOpen(t *testing.T) {
 	metrics := s.fs.metrics
 	asked := count(metrics.requests[opRead])
 	for i, size := range []int{5000, 100, 4096, 9000, 4097, maxGiven - 1, 1} {
-		testkit.Eventually(t, "the release", func() bool { // who opens it is to be the only one
+		testkit.Eventually(t, "the release", func() bool { // The next open must be the only one.
 			m.mu.Lock()
 			defer m.mu.Unlock()
 			return m.nodes[a.Ino].holders == 0
