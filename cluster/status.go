@@ -81,6 +81,7 @@ func (c *Cluster) WaitUsable(ctx context.Context) error {
 		}
 		for _, n := range c.st.Nodes {
 			if n.wanted && !n.Process.alive() {
+				n.wanted = false // Otherwise this exit would also fail the start of the next node.
 				return n.Process.died(fmt.Sprintf("start node %d", n.ID))
 			}
 		}

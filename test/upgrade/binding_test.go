@@ -74,7 +74,7 @@ func TestReleasedDevicesAreBound(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), testkit.Timeout)
 		err := c.Restart(ctx, node)
 		cancel()
-		if err == nil || !strings.Contains(err.Error(), "no new cluster is created") {
+		if err == nil || !strings.Contains(err.Error(), fmt.Sprintf("is already device %d/0", node)) {
 			t.Fatalf("node %d with an empty data directory: %v", node, err)
 		}
 	}
