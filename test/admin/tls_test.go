@@ -95,7 +95,8 @@ func metricsBy(t *testing.T, c *cluster.Cluster, what string, security *wire.TLS
 		transport.TLSClientConfig, scheme = security.Config(), "https"
 	}
 	for _, addr := range c.MetricsAddrs() {
-		testkit.Eventually(t, what+" at the metrics port "+addr+" is answered with "+want, func() bool { // a mount hears later what is revoked
+		// A mount learns of a revocation later than the servers.
+		testkit.Eventually(t, what+" at the metrics port "+addr+" is answered with "+want, func() bool {
 			resp, err := (&http.Client{Transport: transport, Timeout: testkit.Timeout}).Get(scheme + "://" + addr + "/metrics")
 			if err != nil {
 				t.Fatal(err)

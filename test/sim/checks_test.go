@@ -115,15 +115,16 @@ func survivesNode(status *admin.Status) bool {
 }
 
 // checkLastingFault checks that one fault, however long, neither stops work nor goes unreported.
-func (s *site) checkLastingFault(name string) {
+// It reports whether the fault applies to the site.
+func (s *site) checkLastingFault(name string) bool {
 	f, status := faults[name], s.awaitHealthy()
 	t := s.aim(f, s.rng)
 	if f.maxLength > 0 || !survivesNode(status) || !status.Nodes[t.server.Config.NodeID-1].Voter {
-		return
+		return false
 	}
 	heal := f.inject(t)
 	if heal == nil {
-		return
+		return false
 	}
 	defer heal()
 	s.world.Log.Info("lasting fault", "fault", name, "server", t.server.String())
@@ -142,6 +143,7 @@ func (s *site) checkLastingFault(name string) {
 			s.violated("the status is healthy during %q of %s", name, t.server)
 		}
 	}
+	return true
 }
 
 // belowMinimum reports whether writes wait by design: an added device has raised the minimum

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/internal/sim/simhost"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/internal/verify/nemesis"
+	"github.com/claudefs/claudefs/node"
 )
 
 // target is what a fault acts on.
@@ -42,6 +43,7 @@ var faults = map[string]fault{
 	"power cut":             {degrades: true, inject: func(t target) func() { return t.stop((*testcluster.Server).CutPower, t.server) }},
 	"power cut at a sync":   {inject: target.cutPowerAtSync},
 	"power cut of the site": {maxLength: 4 * time.Second, inject: func(t target) func() { return t.stop((*testcluster.Server).CutPower, t.Servers...) }},
+	"mistaken start":        {degrades: true, inject: func(t target) func() { return t.stop(t.startByMistake, t.server) }},
 	"clock jump":            {inject: target.jumpClock},
 
 	"isolated server":   {degrades: true, inject: func(t target) func() { return t.world.Partition(machines(t.server), t.everyone()) }},
@@ -107,6 +109,28 @@ func (s *site) schedulable(name string) nemesis.Fault {
 func (t target) shutDown(v *testcluster.Server) {
 	defer time.AfterFunc(2*time.Second, v.Kill).Stop()
 	t.must(v.Stop())
+}
+
+// startByMistake stops a server, and starts it with a wrong setting. It must refuse, and the checks
+// at the end of the run find any data that it destroyed.
+func (t target) startByMistake(v *testcluster.Server) {
+	if t.shutDown(v); v.Config.Join != nil { // It would rejoin with an empty directory.
+		return
+	}
+	v.Machine.Restart()
+	cfg := v.Config
+	cfg.Network = v.Network()
+	pick(t.rng,
+		func() { cfg.DataDir += "-typo" },
+		func() { cfg.ClusterID += "-typo" },
+		func() { cfg.NodeID = cfg.NodeID%7 + 1 },
+	)()
+	defer time.AfterFunc(time.Second, v.Machine.Kill).Stop() // Its disk may be stalled.
+	n, err := node.Start(within(time.Second), cfg)
+	if t.world.Log.Info("mistaken start", "err", err); err == nil {
+		t.violated("%s started as %s/%d in %s", v, cfg.ClusterID, cfg.NodeID, cfg.DataDir)
+		t.must(n.Wait(within(0)))
+	}
 }
 
 func (t target) stop(how func(*testcluster.Server), servers ...*testcluster.Server) func() {

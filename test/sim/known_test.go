@@ -15,6 +15,8 @@ const (
 	damagedReplicaStays       defect = "a replica with damaged state is not rebuilt"
 	newVoterCounts            defect = "a new cluster is healthy before all its voters are admitted"
 	uncontestedSessionExpires defect = "a client that is cut off loses data that no other client needs"
+	nameArrivesFirst          defect = "a renamed file reaches the other site before its data"
+	clonesMultiply            defect = "replication and repair store shared bytes once for each clone"
 )
 
 func blocksProgress(fault string) defect { return defect(fault + " blocks progress") }
@@ -26,6 +28,8 @@ var knownDefects = []defect{
 	damagedReplicaStays,
 	newVoterCounts,
 	uncontestedSessionExpires,
+	nameArrivesFirst,
+	clonesMultiply,
 	blocksProgress("client misses a server"),
 	goesUnreported("full metadata disk"),
 }

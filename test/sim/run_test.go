@@ -35,6 +35,8 @@ var workloads = map[string]workload{
 	"appends":         startAppends,
 	"scramble":        startScramble,
 	"races":           startRaces,
+	"permissions":     startPermissions,
+	"publish":         startPublish,
 	"fill":            startFill,
 }
 

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"testing"
 	"time"
@@ -18,14 +19,19 @@ func threeServers() plan {
 // One fault at a time must neither stop work nor go unreported, and must leave no damage.
 func TestEachLastingFault(t *testing.T) {
 	for _, name := range names(faults) {
-		if faults[name].maxLength > 0 {
+		if faults[name].maxLength > 0 || name == "corrupt metadata" && excused(damagedReplicaStays) {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
 			p := threeServers()
 			p.Lasting = name
+			if name == "split sites" {
+				p.Sites = append(p.Sites, layout{1, 1})
+			}
 			simulate(t, p, func(r *run) {
-				r.sites[0].checkLastingFault(name)
+				if !r.sites[0].checkLastingFault(name) {
+					r.violated("the fault was not injected")
+				}
 				r.settle()
 				r.checkTrees()
 				r.sites[0].checkConsistency()
@@ -67,5 +73,32 @@ func TestShortOutageLosesNothing(t *testing.T) {
 			return errors.Join(err, f.Sync(within(settleTimeout)))
 		}))
 		r.must(o.check(within(callTimeout), r.sites[0].steady[1]))
+	})
+}
+
+// Neither the restriper nor replication may store shared bytes once for each clone.
+func TestBackgroundWorkKeepsClonesShared(t *testing.T) {
+	const size, clones = 1 << 20, 8
+	p := threeServers()
+	p.Sites, p.Restripe = []layout{{3, 2}, {1, 3}}, true
+	simulate(t, p, func(r *run) {
+		s, original := r.sites[0], entry{cfs.RootIno, "original"}
+		checked, heal := r.sites[:1], func() {}
+		if !excused(clonesMultiply) {
+			checked, heal = r.sites, faults["kill"].inject(target{s, s.Servers[2], r.rng})
+			time.Sleep(noticeTime)
+		}
+		r.must(s.steady[0].writeFile(within(callTimeout), original.dir, original.name, 0, content(0, 0, size)))
+		for i := range clones {
+			r.must(s.steady[0].clone(within(callTimeout), original, entry{cfs.RootIno, fmt.Sprint(i)}, size))
+		}
+		heal()
+		time.Sleep(time.Minute)
+		r.settle()
+		for _, s := range checked {
+			if stored := s.awaitHealthy().Space.RawLive; stored < size || stored > 3*size {
+				r.violated("site %s stores %d bytes for %d clones of %d bytes", s.name, stored, clones, size)
+			}
+		}
 	})
 }

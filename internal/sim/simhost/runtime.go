@@ -20,6 +20,7 @@ const collectInterval = 10*time.Second + 7
 // is collected only at fixed simulated times.
 func makeDeterministic(ctx context.Context, seed uint64) {
 	debug.SetGCPercent(-1)
+	debug.SetMemoryLimit(4 << 30) // A busy loop stops the clock, and must not use all memory.
 	emptyPools()
 	seedRuntime(seed)
 	go func() {

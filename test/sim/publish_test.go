@@ -1,0 +1,61 @@
+package sim
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/vfs"
+)
+
+// startPublish replaces a file as editors and git do: write, close and rename, without a sync. A
+// reader at either site must find a whole version at every moment.
+func startPublish(ctx context.Context, r *run) func(*mount) {
+	const name = "published"
+	writer := r.sites[0].steady[2]
+	dir := writer.mkdir(cfs.RootIno, "publish")
+	version := func(size int) []byte { return content(uint64(size), 0, size) }
+	r.must(writer.writeFile(within(callTimeout), dir, name, 0, version(1)))
+	r.drain()
+	r.repeat(ctx, time.Second, func(ctx context.Context, rng *rand.Rand) {
+		temp, data := fmt.Sprint("temp-", rng.Uint64()), version(anySize(rng))
+		err := writer.withFile(ctx, dir, temp, os.O_WRONLY|os.O_CREATE, func(f *vfs.File) error {
+			_, err := f.WriteAt(ctx, data, 0)
+			return err
+		})
+		if err == nil {
+			_, err = writer.Rename(ctx, root, dir, temp, dir, name, vfs.RenameOptions{})
+		}
+		r.note(writer, err, "publish %d bytes", len(data))
+	})
+	read := func(ctx context.Context, m *mount) error {
+		data, err := m.readFile(ctx, dir, name)
+		if err == nil && (len(data) == 0 || !bytes.Equal(data, version(len(data)))) {
+			r.violated("%s: the published file has %d bytes, and is no whole version", m.name, len(data))
+		}
+		return err
+	}
+	r.repeat(ctx, 300*time.Millisecond, func(ctx context.Context, rng *rand.Rand) {
+		m := r.anyMount(rng)
+		if m.site != writer.site && excused(nameArrivesFirst) {
+			return
+		}
+		// The inode is stale if it was replaced between the lookup and the open.
+		if err := read(ctx, m); cfs.KindOf(err) != cfs.Stale {
+			r.note(m, err, "read the published file")
+		}
+	})
+	return func(m *mount) { r.must(read(within(settleTimeout), m)) }
+}
+
+func TestReadersSeeWholeFilesAndCurrentModes(t *testing.T) {
+	p := threeServers()
+	p.Sites, p.Duration = append(p.Sites, layout{1, 3}), 15*time.Second
+	p.Workloads, p.Faults = []string{"publish", "permissions"}, []string{"latency", "client blip"}
+	simulate(t, p, (*run).execute)
+}
