@@ -210,7 +210,7 @@ faults: deps deps-browser smb ## the long tests that make test skips, including 
 	@hack/deps.sh smb
 	@echo "== long tests"
 	$(GO) tool -modfile=packaging/tools.mod -n nfpm >/dev/null
-	@$(RUNNER) -jobs 1 -harness-args '$(if $(filter short,$(ACCEPTANCE)),-stress.time 10s -fsx.ops 750,-stress.time 2m -chaos.time 20s)' long
+	@$(RUNNER) -harness-args '$(if $(filter short,$(ACCEPTANCE)),-stress.time 10s -fsx.ops 750,-stress.time 2m -chaos.time 20s)' long
 
 .PHONY: install-test
 install-test: deps smb ## test the packages, go install, and the commands of the README and the manual (as root)
