@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/internal/stripeio"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestWindow(t *testing.T) {
@@ -293,6 +294,7 @@ func TestListings(t *testing.T) {
 }
 
 func TestCacheIsBounded(t *testing.T) {
+	testkit.Bulk(t)
 	c := newCache()
 	for i := range cfs.Ino(4 * maxCached * cacheShards) {
 		c.putAttr(&cfs.Attr{Ino: i + 1, Gen: 1}, grant{era: 1})

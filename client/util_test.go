@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"testing"
 
 	"golang.org/x/sys/unix"
@@ -83,6 +84,9 @@ func readAll(t testing.TB, f *File, piece int) []byte {
 	for {
 		n, err := f.Read(t.Context(), buf, uint64(len(out)))
 		must(t, err)
+		if len(out)+n > cap(out) {
+			out = slices.Grow(out, len(out)+n) // append would copy a large file many more times.
+		}
 		if out = append(out, buf[:n]...); n < piece {
 			return out
 		}
