@@ -160,3 +160,20 @@ func testUnlinkOvertakesDeferredChmod(t *testing.T) {
 	b.wantCommitted(t, c, want)
 	must(t, f.Close(t.Context()))
 }
+
+// If the source's name is not cached, the client must look up which inode it has renamed.
+func TestCtimeAfterRenameOfUncachedName(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		b := newBed(t, 3)
+		c, _ := b.mountLeased(t)
+		before := chmod(t, c, mustCreate(t, c, "old").Ino)
+		c.cache.forgetName(cfs.RootIno, "old")
+		c.cache.dropListing(cfs.RootIno)
+		must(t, c.Rename(t.Context(), me, cfs.RootIno, "old", cfs.RootIno, "new", cfs.RenameNoreplace))
+		after := getAttr(t, c, before.Ino)
+		if after.CtimeNS <= before.CtimeNS {
+			t.Errorf("the ctime went from %d to %d", before.CtimeNS, after.CtimeNS)
+		}
+		b.wantCommitted(t, c, after)
+	})
+}
