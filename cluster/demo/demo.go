@@ -275,8 +275,9 @@ func (d *demo) cleanUp(ctx context.Context, orderly bool) error {
 		if orderly {
 			err = errors.Join(d.closeClient(ctx), d.cl.Remove(ctx))
 		} else {
-			cancel()
-			_ = d.closeClient(ctx) // Its dirty data is discarded with the cluster.
+			// A client that has no time to commit logs an error for each dirty file.
+			defer time.AfterFunc(2*time.Second, cancel).Stop()
+			_ = d.closeClient(ctx) // Its data is discarded with the cluster.
 			err = d.cl.Destroy()
 		}
 	}

@@ -42,6 +42,9 @@ func Up(ctx context.Context, opt Options) (err error) {
 	}
 	c := s.A
 	m, err := c.Mount(ctx, MountName)
+	if why := whyNoMount(); err != nil && why != "" {
+		err = fmt.Errorf(`cannot mount: %s; "cfs demo" works without a mount: %w`, why, err)
+	}
 	if err == nil && opt.NFS {
 		_, err = startNFS(ctx, c)
 	}
