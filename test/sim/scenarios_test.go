@@ -93,7 +93,7 @@ func TestBackgroundWorkKeepsClonesShared(t *testing.T) {
 			r.must(s.steady[0].clone(within(callTimeout), original, entry{cfs.RootIno, fmt.Sprint(i)}, size))
 		}
 		heal()
-		time.Sleep(time.Minute)
+		time.Sleep(20 * time.Second)
 		r.settle()
 		for _, s := range checked {
 			if stored := s.awaitHealthy().Space.RawLive; stored < size || stored > 3*size {

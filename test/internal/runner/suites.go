@@ -28,6 +28,7 @@ func plan(suite string, packages []*pkg, opt options) ([]batch, error) {
 		return []batch{{packages: clusters, jobs: opt.jobs, args: strings.Fields(opt.harnessArgs)}}, nil
 	case "long":
 		long, _ := partition(packages, func(p *pkg) bool { return len(p.longTests) > 0 })
+		slices.SortStableFunc(long, func(a, b *pkg) int { return len(b.longTests) - len(a.longTests) })
 		clusters, others := partition(long, (*pkg).usesHarness)
 		return []batch{
 			{packages: clusters, jobs: opt.jobs, long: true, args: strings.Fields(opt.harnessArgs)},
