@@ -14,7 +14,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/vfs"
 )
@@ -90,7 +89,7 @@ func TestSquashAndReadOnly(t *testing.T) {
 }
 
 func TestHandlesAreAuthenticatedAndConfined(t *testing.T) {
-	ctx, c := t.Context(), nfstest.Connect(t, client.Config{})
+	ctx, c := t.Context(), env.Connect(t, client.Config{})
 	second := []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}
 	exports := []Export{{Path: newDir(t, c)}, {Path: newDir(t, c)}, {Path: newDir(t, c), Clients: second}, {Path: newDir(t, c), Secure: true}}
 	g := start(t, Config{Client: c, Exports: exports})
@@ -126,7 +125,7 @@ func TestHandlesAreAuthenticatedAndConfined(t *testing.T) {
 }
 
 func TestRefusalIsLoggedWithItsReason(t *testing.T) {
-	c, path := nfstest.Connect(t, client.Config{}), filepath.Join(t.TempDir(), "log")
+	c, path := env.Connect(t, client.Config{}), filepath.Join(t.TempDir(), "log")
 	log := value(os.Create(path))
 	defer log.Close()
 	only := func(addr string) []netip.Prefix { return []netip.Prefix{netip.MustParsePrefix(addr + "/32")} }

@@ -10,9 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/invariants"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
@@ -77,11 +75,13 @@ func TestRestartKeepsHandlesAndChangesVerifier(t *testing.T) {
 
 // A client that follows the protocol sees no error and loses nothing if the gateway's session ends.
 func TestSessionEndsBetweenWriteAndCommit(t *testing.T) {
-	t.Parallel()
-	ctx, c := t.Context(), nfstest.Connect(t, client.Config{Logger: slog.New(slog.DiscardHandler)})
+	env.Simulate(t, testSessionEndsBetweenWriteAndCommit)
+}
+
+func testSessionEndsBetweenWriteAndCommit(t *testing.T) {
+	ctx, c := t.Context(), env.Connect(t, client.Config{Logger: slog.New(slog.DiscardHandler)})
 	g := start(t, Config{Client: c})
-	a := value(admin.Dial(ctx, admin.Config{Servers: nfstest.Servers()}))
-	defer a.Close()
+	a := env.Admin(t)
 	for round, lost := 0, 0; lost == 0; round++ { // An expiry loses nothing if it follows a commit.
 		if round == 10 {
 			t.Fatal("no write was lost")
@@ -143,7 +143,7 @@ func TestAllocationDoesNotGrowWithPayload(t *testing.T) {
 	if invariants.Race {
 		t.Skip("the race detector allocates")
 	}
-	g, ctx := start(t, Config{Client: nfstest.Connect(t, client.Config{ReadBytes: 16 << 20})}), t.Context()
+	g, ctx := start(t, Config{Client: env.Connect(t, client.Config{ReadBytes: 16 << 20})}), t.Context()
 	h, p := g.file("f", ""), make([]byte, 1<<20)
 	for _, call := range []struct {
 		name string

@@ -15,7 +15,9 @@ import (
 	"github.com/claudefs/claudefs/vfs"
 )
 
-func TestMain(m *testing.M) { nfstest.Main(m) }
+var env nfstest.Env
+
+func TestMain(m *testing.M) { env.Main(m) }
 
 var (
 	alice = nfsclient.Cred{UID: 1000, GID: 1000}
@@ -67,7 +69,7 @@ type gateway struct {
 func start(t testing.TB, cfg Config) *gateway {
 	t.Helper()
 	if cfg.Client == nil {
-		cfg.Client = nfstest.Connect(t, client.Config{})
+		cfg.Client = env.Connect(t, client.Config{})
 	}
 	if cfg.Exports == nil {
 		cfg.Exports = []Export{{Path: newDir(t, cfg.Client), Squash: vfs.SquashNone}}
@@ -78,7 +80,7 @@ func start(t testing.TB, cfg Config) *gateway {
 	g := &gateway{t: t, metrics: prometheus.NewRegistry()}
 	cfg.Listen, cfg.Registerer = "127.0.0.1:0", g.metrics
 	var err error
-	g.server, err = Start(t.Context(), cfg)
+	g.server, err = startOn(t.Context(), cfg, env.Listen)
 	must(t, err)
 	t.Cleanup(func() { must(t, g.server.Close(context.Background())) })
 	g.Client = g.dial("127.0.0.1")
@@ -93,10 +95,7 @@ func (g *gateway) path() string { return g.server.cfg.Exports[0].Path }
 
 // dialRaw connects from a loopback address.
 func (g *gateway) dialRaw(source string) net.Conn {
-	d := net.Dialer{LocalAddr: &net.TCPAddr{IP: net.ParseIP(source)}}
-	nc := value(d.Dial("tcp", g.server.Addr().String()))
-	g.t.Cleanup(func() { nc.Close() })
-	return nc
+	return env.DialFrom(g.t, source, g.server.Addr().String())
 }
 
 func (g *gateway) dial(source string) *nfsclient.Client { return nfsclient.New(g.dialRaw(source)) }

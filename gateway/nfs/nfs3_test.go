@@ -12,7 +12,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/testkit"
@@ -124,7 +123,7 @@ func TestCreate(t *testing.T) {
 func TestExclusiveCreateIsOneCommit(t *testing.T) {
 	g, ctx := start(t, Config{}), t.Context()
 	created := value(g.As(alice).CreateExclusive(ctx, g.root, "x", 7<<32|9)).Attr
-	a := value(nfstest.Connect(t, client.Config{}).GetAttr(ctx, cfs.Ino(created.FileID)))
+	a := value(env.Connect(t, client.Config{}).GetAttr(ctx, cfs.Ino(created.FileID)))
 	if a.CtimeNS != a.BtimeNS || a.AtimeNS != 7e9 || a.MtimeNS != 9e9 {
 		t.Errorf("the file has %+v, want the verifier and no change since its creation", a)
 	}
@@ -208,7 +207,7 @@ func TestWeakCacheConsistency(t *testing.T) {
 }
 
 func checkWCC(t *testing.T) (complete bool) {
-	g, ctx := start(t, Config{Client: nfstest.Connect(t, client.Config{NoExclusiveLeases: true})}), t.Context()
+	g, ctx := start(t, Config{Client: env.Connect(t, client.Config{NoExclusiveLeases: true})}), t.Context()
 	complete = true
 	h := g.file("f", "")
 	cached := value(g.GetAttr(ctx, g.root))
@@ -322,7 +321,7 @@ func TestFileSystemInformation(t *testing.T) {
 
 func TestCallsAreTraced(t *testing.T) {
 	traces := optrace.New(0, 64)
-	g := start(t, Config{Client: nfstest.Connect(t, client.Config{Traces: traces})})
+	g := start(t, Config{Client: env.Connect(t, client.Config{Traces: traces})})
 	testkit.Eventually(t, "a slow MKDIR is recorded", func() bool {
 		value(g.Mkdir(t.Context(), g.root, fmt.Sprint(rand.Uint64()), nc.Mode(0o700)))
 		return slices.ContainsFunc(traces.Take(), func(tr optrace.Trace) bool {

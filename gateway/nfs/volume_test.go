@@ -6,7 +6,6 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
@@ -23,7 +22,7 @@ func (g *gateway) walk(names ...string) nc.Handle {
 }
 
 func TestSnapshot(t *testing.T) {
-	g, ctx, a := start(t, Config{}), t.Context(), nfstest.Admin(t)
+	g, ctx, a := start(t, Config{}), t.Context(), env.Admin(t)
 	live := g.file("f", "")
 	value(g.Write(ctx, live, []byte("unstable"), 0, nc.Unstable))
 	before := value(g.GetAttr(ctx, g.root))
@@ -65,7 +64,7 @@ func TestSnapshot(t *testing.T) {
 
 func TestQuota(t *testing.T) {
 	g, ctx := start(t, Config{}), t.Context()
-	value(nfstest.Admin(t).CreateVolume(ctx, g.path()+"/v", cfs.Quota{Bytes: 1 << 20, Inodes: 2}, admin.Options{}))
+	value(env.Admin(t).CreateVolume(ctx, g.path()+"/v", cfs.Quota{Bytes: 1 << 20, Inodes: 2}, admin.Options{}))
 	dir := g.walk("v")
 	f := value(g.Create(ctx, dir, "f", nc.Mode(0o644), true)).Handle
 	first := value(g.Write(ctx, f, make([]byte, 3<<18), 0, nc.Unstable))

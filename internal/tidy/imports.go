@@ -25,7 +25,7 @@ var importTable = []row{
 
 	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/cachectl", "internal/mountctl", "internal/mountinfo", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
 	{"gateway/nfs", []string{"vfs", "perm", "client", "internal/optrace", "internal/xdr", "internal/durable", "cfs"}, "a gateway translates its protocol into calls of vfs"},
-	{"gateway/nfs/internal/nfstest", []string{"admin", "client", "internal/testkit/testcluster", "cfs"}, "the gateway's tests run against a real server"},
+	{"gateway/nfs/internal/nfstest", []string{"admin", "client", "internal/sim/simhost", "internal/sim/simnet", "internal/testkit/testcluster", "cfs"}, "the gateway's tests run against a real server"},
 	{"gateway/s3", []string{"vfs", "perm", "client", "internal/optrace", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"sdk", []string{"vfs", "perm", "client", "identity", "pki", "internal/hostport", "cfs"}, "a path layer over vfs, which connects by itself"},
 	{"vfs", []string{"client", "perm", "internal/notify", "cfs"}, "a front end's checks, over the client alone"},

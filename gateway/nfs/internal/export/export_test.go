@@ -15,7 +15,9 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 )
 
-func TestMain(m *testing.M) { nfstest.Main(m) }
+var env nfstest.Env
+
+func TestMain(m *testing.M) { env.Main(m) }
 
 var (
 	loopback = netip.MustParseAddrPort("127.0.0.1:2000")
@@ -33,7 +35,7 @@ func newTable(t *testing.T, c *client.Client, key string, configs ...Config) *Ta
 }
 
 func TestResolve(t *testing.T) {
-	c := nfstest.Connect(t, client.Config{})
+	c := env.Connect(t, client.Config{})
 	dir, _ := nfstest.NewDir(t, c, cfs.RootIno)
 	issuer := newTable(t, c, nfstest.Key, Config{Path: dir})
 	handle := issuer.All()[0].AppendHandle(nil, 42)
@@ -71,7 +73,7 @@ func TestResolve(t *testing.T) {
 }
 
 func TestMatch(t *testing.T) {
-	c := nfstest.Connect(t, client.Config{})
+	c := env.Connect(t, client.Config{})
 	dir, _ := nfstest.NewDir(t, c, cfs.RootIno)
 	table := newTable(t, c, nfstest.Key, Config{Path: "/"}, Config{Path: dir, Clients: network})
 	for _, tc := range []struct {

@@ -144,7 +144,7 @@ func dial(t testing.TB, source, addr string) *nfsClient {
 		t: t, cred: rpc.Cred{Flavor: proto.AuthSys}, verifier: 1, minor: 1,
 		callbacks: make(chan callback, 64), callbackStatus: new(atomic.Uint32),
 	}
-	s := rpc.NewServer(rpc.Config{})
+	s := rpc.NewServer(rpc.Config{Dial: env.Dial})
 	t.Cleanup(s.Close)
 	s.Register(callbackProgram, proto.CallbackVersion, c)
 	c.conn = value(s.DialFrom(t.Context(), netip.MustParseAddr(source), addr))

@@ -191,7 +191,7 @@ func TestDeleteWhileListing(t *testing.T) {
 }
 
 func TestPseudoFileSystemConfinesClients(t *testing.T) {
-	admin := nfstest.Connect(t, client.Config{})
+	admin := env.Connect(t, client.Config{})
 	top, topIno := nfstest.NewDir(t, admin, cfs.RootIno)
 	open, openIno := nfstest.NewDir(t, admin, topIno)
 	private, _ := nfstest.NewDir(t, admin, topIno)

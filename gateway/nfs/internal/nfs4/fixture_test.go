@@ -3,7 +3,6 @@ package nfs4_test
 import (
 	"context"
 	"log/slog"
-	"net"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -24,7 +23,9 @@ import (
 	"github.com/claudefs/claudefs/vfs"
 )
 
-func TestMain(m *testing.M) { nfstest.Main(m) }
+var env nfstest.Env
+
+func TestMain(m *testing.M) { env.Main(m) }
 
 func must(t testing.TB, err error) {
 	t.Helper()
@@ -67,7 +68,7 @@ type server struct {
 }
 
 func start(t testing.TB, o options) *server {
-	s := &server{options: o, t: t, cluster: nfstest.Connect(t, client.Config{Name: o.name}), metrics: prometheus.NewRegistry()}
+	s := &server{options: o, t: t, cluster: env.Connect(t, client.Config{Name: o.name}), metrics: prometheus.NewRegistry()}
 	// The clock is ahead, so that data servers with real clocks accept its layouts.
 	s.nowNS.Store(time.Now().Add(time.Hour).UnixNano())
 	if s.exports == nil {
@@ -83,7 +84,7 @@ func start(t testing.TB, o options) *server {
 	if o.gateways != nil {
 		cfg.Devices = &pnfs.Devices{Gateways: o.gateways, Session: cfg.Session, Now: cfg.Now, Logger: logger}
 	}
-	handler, transport, l := value(nfs4.New(cfg)), rpc.NewServer(rpc.Config{}), value(net.Listen("tcp", "127.0.0.1:0"))
+	handler, transport, l := value(nfs4.New(cfg)), rpc.NewServer(rpc.Config{}), value(env.Listen("tcp", "127.0.0.1:0"))
 	s.metrics.MustRegister(handler, cfg.Observer)
 	transport.Register(proto.Program, proto.Version, handler)
 	transport.Serve(l)

@@ -70,7 +70,7 @@ func startPNFS(t *testing.T) (*server, map[string]dataServer) {
 	for range 2 {
 		metrics := prometheus.NewRegistry()
 		g := value(nfs.Start(t.Context(), nfs.Config{
-			Client: nfstest.Connect(t, client.Config{}), Key: []byte(nfstest.Key), Exports: []nfs.Export{nfs.Export(s.exports[0])},
+			Client: env.Connect(t, client.Config{}), Key: []byte(nfstest.Key), Exports: []nfs.Export{nfs.Export(s.exports[0])},
 			Listen: "127.0.0.1:0", Registerer: metrics,
 		}))
 		t.Cleanup(func() { must(t, g.Close(context.Background())) })
@@ -136,7 +136,7 @@ func TestPermissionChangeElsewhereFencesLayout(t *testing.T) {
 		return err
 	}
 	must(t, write())
-	value(nfstest.Connect(t, client.Config{}).SetAttr(t.Context(), cfs.Cred{Enforce: true}, c.ino(f.handle), cfs.SetMode, cfs.Attr{}))
+	value(env.Connect(t, client.Config{}).SetAttr(t.Context(), cfs.Cred{Enforce: true}, c.ino(f.handle), cfs.SetMode, cfs.Attr{}))
 	if err := write(); !errors.Is(err, nfsclient.ErrAcces) {
 		t.Fatalf("write after chmod: %v", err)
 	}
@@ -161,7 +161,7 @@ func TestTruncateElsewhereIsSeenThroughLayout(t *testing.T) {
 	f, ctx := c.create(root, "f"), t.Context()
 	var l layout
 	c.ok(f.put(), layoutGet(f.id, proto.IOModeRW, 0, &l))
-	ds, h, mount := servers[c.address(&l)], nfsclient.Handle(l.handle), nfstest.Connect(t, client.Config{})
+	ds, h, mount := servers[c.address(&l)], nfsclient.Handle(l.handle), env.Connect(t, client.Config{})
 	want := func(content string) {
 		t.Helper()
 		p := make([]byte, len(content)+1)

@@ -9,7 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs"
@@ -25,7 +24,7 @@ import (
 var wholeFile = cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, Owner: 1, End: cfs.MaxLockEnd}
 
 func TestLocksConflictWithClientsAndMounts(t *testing.T) {
-	s, mount := start(t, options{}), nfstest.Connect(t, client.Config{})
+	s, mount := start(t, options{}), env.Connect(t, client.Config{})
 	a, root := s.mount("a")
 	b, _ := s.mount("b")
 	fa, fb := a.create(root, "f"), b.create(root, "f")
@@ -142,7 +141,7 @@ func TestDamagedRecordsDenyReclaims(t *testing.T) {
 }
 
 func TestLocksConflictWithNLM(t *testing.T) {
-	cluster := nfstest.Connect(t, client.Config{})
+	cluster := env.Connect(t, client.Config{})
 	name, _ := nfstest.NewDir(t, cluster, cfs.RootIno)
 	g := value(nfs.Start(t.Context(), nfs.Config{
 		Client: cluster, Key: []byte(nfstest.Key), Exports: []nfs.Export{{Path: name}}, Listen: "127.0.0.1:0",
@@ -162,11 +161,12 @@ func TestLocksConflictWithNLM(t *testing.T) {
 }
 
 // TestClusterSessionLoss ends the gateway's session while a client writes under a lock.
-func TestClusterSessionLoss(t *testing.T) {
+func TestClusterSessionLoss(t *testing.T) { env.Simulate(t, testClusterSessionLoss) }
+
+func testClusterSessionLoss(t *testing.T) {
 	s := start(t, options{})
 	c, root := s.mount("a")
-	a := value(admin.Dial(t.Context(), admin.Config{Servers: nfstest.Servers()}))
-	defer a.Close()
+	a := env.Admin(t)
 	for round, lost := 0, 0; lost == 0; round++ { // An expiry loses no write if it follows a commit.
 		if round == 10 {
 			t.Fatal("no write was lost")

@@ -8,11 +8,10 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
-	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 )
 
 func TestSnapshotAndQuota(t *testing.T) {
-	s, a := start(t, options{}), nfstest.Admin(t)
+	s, a := start(t, options{}), env.Admin(t)
 	c, _ := s.mount("a")
 	path := s.exports[0].Path + "/v"
 	value(a.CreateVolume(t.Context(), path, cfs.Quota{Bytes: 8192, Inodes: 5}, admin.Options{}))

@@ -15,7 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
@@ -29,7 +28,9 @@ import (
 	"github.com/claudefs/claudefs/vfs"
 )
 
-func TestMain(m *testing.M) { nfstest.Main(m) }
+var env nfstest.Env
+
+func TestMain(m *testing.M) { env.Main(m) }
 
 func value[T any](v T, err error) T {
 	if err != nil {
@@ -72,7 +73,7 @@ type fixture struct {
 
 func newFixture(t testing.TB) *fixture {
 	f := &fixture{t: t, name: fmt.Sprintf("%x", rand.Uint64()), callbacks: make(chan callback, 16)}
-	l := value(net.Listen("tcp", "127.0.0.1:0"))
+	l := value(env.Listen("tcp", "127.0.0.1:0"))
 	port := l.Addr().(*net.TCPAddr).AddrPort().Port()
 	machine := rpc.NewServer(rpc.Config{})
 	t.Cleanup(machine.Close)
@@ -111,18 +112,18 @@ func (f *fixture) receive(ctx context.Context, c *rpc.Call) error {
 
 // start starts a server process with a new session.
 func (f *fixture) start() {
-	f.cluster = nfstest.Connect(f.t, client.Config{Name: f.name, Logger: quiet})
+	f.cluster = env.Connect(f.t, client.Config{Name: f.name, Logger: quiet})
 	exports := value(export.NewTable(f.t.Context(), f.cluster, make([]byte, 16), []export.Config{{Path: "/", Squash: vfs.SquashNone, Secure: f.secure}}))
-	transport := rpc.NewServer(rpc.Config{})
+	transport := rpc.NewServer(rpc.Config{Dial: env.Dial})
 	f.cfg.Exports, f.cfg.RPC, f.cfg.Observer = exports, transport, observe.New(nil, quiet)
 	s := value(New(f.cfg))
 	transport.Register(Program, Version, s)
 	transport.Register(StatusProgram, StatusVersion, s.Status())
-	l := value(net.Listen("tcp", "127.0.0.1:0"))
+	l := value(env.Listen("tcp", "127.0.0.1:0"))
 	transport.Serve(l)
 	s.Start()
 	f.server, f.addr = s, l.Addr().String()
-	f.Client = value(nc.Dial(f.t.Context(), f.addr))
+	f.Client = nc.New(env.DialFrom(f.t, "127.0.0.1", f.addr))
 	f.stop = sync.OnceFunc(func() {
 		transport.Close()
 		s.Close()
@@ -165,7 +166,7 @@ func TestLocksConflictAcrossTheCluster(t *testing.T) {
 	if h := f.holder(15); h.PID != 1 || h.Offset != 10 || h.Length != 0 || !h.Exclusive {
 		t.Errorf("holder = %+v", h)
 	}
-	mount := nfstest.Connect(t, client.Config{})
+	mount := env.Connect(t, client.Config{})
 	theirs := cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockRead, Owner: 1, Start: 12, End: 13}
 	if err := mount.SetLock(ctx, f.ino, theirs, false); cfs.KindOf(err) != cfs.Locked {
 		t.Errorf("a mount's lock: %v", err)
@@ -189,7 +190,7 @@ func TestLocksConflictAcrossTheCluster(t *testing.T) {
 
 func TestBlockedLockIsGranted(t *testing.T) {
 	f, ctx := newFixture(t), t.Context()
-	mount := nfstest.Connect(t, client.Config{})
+	mount := env.Connect(t, client.Config{})
 	theirs := cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, Owner: 1, End: 99}
 	want(t, mount.SetLock(ctx, f.ino, theirs, false), nil)
 	byCallback, byPolling := blocking(f.lockOf(1, 0, 1)), blocking(f.lockOf(2, 50, 1))
@@ -368,13 +369,13 @@ func TestReclaimAfterRestart(t *testing.T) {
 	}
 }
 
-func TestLostSessionIsAnnounced(t *testing.T) {
-	t.Parallel()
+func TestLostSessionIsAnnounced(t *testing.T) { env.Simulate(t, testLostSessionIsAnnounced) }
+
+func testLostSessionIsAnnounced(t *testing.T) {
 	f, ctx := newFixture(t), t.Context()
 	l := f.lockOf(1, 0, 10)
 	want(t, f.Lock(ctx, l), nil)
-	a := value(admin.Dial(ctx, admin.Config{Servers: nfstest.Servers()}))
-	defer a.Close()
+	a := env.Admin(t)
 	value(a.ExpireSession(ctx, f.cluster.Session()))
 	f.awaitNotification()
 	want(t, f.Lock(ctx, reclaimed(l)), nc.LockDenied)

@@ -42,6 +42,8 @@ const (
 
 // Config holds a server's limits. A zero field means its default.
 type Config struct {
+	// Dial, if set, replaces the machine's network for outgoing connections.
+	Dial func(ctx context.Context, addr string) (net.Conn, error)
 	// MemoryBytes bounds the buffers of large requests and replies, each to one half. A half is at
 	// least MaxRecord.
 	MemoryBytes int64
@@ -154,6 +156,17 @@ func (s *Server) Dial(ctx context.Context, addr string) (*Conn, error) {
 
 // DialFrom is like Dial, but uses a given source address if that is valid.
 func (s *Server) DialFrom(ctx context.Context, source netip.Addr, addr string) (*Conn, error) {
+	nc, err := s.dial(ctx, source, addr)
+	if err != nil {
+		return nil, err
+	}
+	return s.addConn(nc), nil
+}
+
+func (s *Server) dial(ctx context.Context, source netip.Addr, addr string) (net.Conn, error) {
+	if s.cfg.Dial != nil {
+		return s.cfg.Dial(ctx, addr)
+	}
 	var d net.Dialer
 	network := "tcp"
 	if path, ok := strings.CutPrefix(addr, "unix:"); ok {
@@ -161,11 +174,7 @@ func (s *Server) DialFrom(ctx context.Context, source netip.Addr, addr string) (
 	} else if source.IsValid() {
 		d.LocalAddr = net.TCPAddrFromAddrPort(netip.AddrPortFrom(source, 0))
 	}
-	nc, err := d.DialContext(ctx, network, addr)
-	if err != nil {
-		return nil, err
-	}
-	return s.addConn(nc), nil
+	return d.DialContext(ctx, network, addr)
 }
 
 // addConn starts to serve a connection. If the server is closed, so is the result.
