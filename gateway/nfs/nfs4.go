@@ -12,11 +12,11 @@ import (
 // addNFS4 creates the NFSv4.1 server.
 func (s *Server) addNFS4(context.Context) error {
 	cfg := nfs4.Config{
-		Exports: s.exports, Session: s.cfg.Client.Session, StateDir: s.cfg.StateDir,
+		Exports: s.exports, Client: s.cfg.Client, StateDir: s.cfg.StateDir,
 		LeaseTime: s.cfg.LeaseTime, Observer: s.observer, Logger: s.cfg.Logger,
 	}
 	if s.cfg.Gateways != nil {
-		cfg.Devices = &pnfs.Devices{Gateways: s.cfg.Gateways, Session: cfg.Session, Now: time.Now, Logger: cfg.Logger}
+		cfg.Devices = &pnfs.Devices{Gateways: s.cfg.Gateways, Session: cfg.Client.Session, Now: time.Now, Logger: cfg.Logger}
 	}
 	server, err := nfs4.New(cfg)
 	if err != nil {

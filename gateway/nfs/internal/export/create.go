@@ -19,6 +19,8 @@ const setTimes = cfs.SetAtime | cfs.SetMtime
 type Change struct {
 	Mask cfs.SetMask
 	To   cfs.Attr
+	// Umask applies to the mode of a new inode, unless its directory has a default ACL.
+	Umask uint32
 }
 
 // Apply sets attributes. The owner of a file may set its size whatever the mode is, because the
@@ -45,6 +47,7 @@ type Node struct {
 // Create adds a new inode to the directory o. As in other servers, an owner or group that the
 // caller may not set is ignored.
 func (o Object) Create(ctx context.Context, cred cfs.Cred, name string, n Node) (r vfs.Result, err error) {
+	cred.Umask = n.Umask
 	mode := uint32(defaultFileMode)
 	if n.Mask&cfs.SetMode != 0 {
 		mode = n.To.Mode

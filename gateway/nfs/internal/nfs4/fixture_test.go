@@ -77,12 +77,12 @@ func start(t testing.TB, o options) *server {
 	}
 	logger := slog.New(slog.DiscardHandler)
 	cfg := nfs4.Config{
-		Exports: value(export.NewTable(t.Context(), s.cluster, []byte(nfstest.Key), s.exports)), Session: s.cluster.Session,
+		Exports: value(export.NewTable(t.Context(), s.cluster, []byte(nfstest.Key), s.exports)), Client: s.cluster,
 		StateDir: o.stateDir, Observer: observe.New(nil, logger), Logger: logger,
 		Now: func() time.Time { return time.Unix(0, s.nowNS.Load()) },
 	}
 	if o.gateways != nil {
-		cfg.Devices = &pnfs.Devices{Gateways: o.gateways, Session: cfg.Session, Now: cfg.Now, Logger: logger}
+		cfg.Devices = &pnfs.Devices{Gateways: o.gateways, Session: s.cluster.Session, Now: cfg.Now, Logger: logger}
 	}
 	handler, transport, l := value(nfs4.New(cfg)), rpc.NewServer(rpc.Config{}), value(env.Listen("tcp", "127.0.0.1:0"))
 	s.metrics.MustRegister(handler, cfg.Observer)

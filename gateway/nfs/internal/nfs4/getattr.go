@@ -36,9 +36,9 @@ type attrTable struct {
 }
 
 func newAttrTable() attrTable {
-	exclusive := []proto.Attr{proto.AttrSize, proto.AttrMode, proto.AttrOwner, proto.AttrOwnerGroup}
+	exclusive := []proto.Attr{proto.AttrSize, proto.AttrMode, proto.AttrOwner, proto.AttrOwnerGroup, proto.AttrModeUmask}
 	t := attrTable{
-		writeOnly: proto.BitmapOf(proto.AttrTimeAccessSet, proto.AttrTimeModifySet),
+		writeOnly: proto.BitmapOf(proto.AttrTimeAccessSet, proto.AttrTimeModifySet, proto.AttrModeUmask),
 		settable:  proto.BitmapOf(append(exclusive, proto.AttrTimeAccessSet, proto.AttrTimeModifySet)...),
 		exclusive: proto.BitmapOf(exclusive...),
 		space: proto.BitmapOf(proto.AttrFilesAvail, proto.AttrFilesFree, proto.AttrFilesTotal,
@@ -57,7 +57,7 @@ func newAttrTable() attrTable {
 // supportedAttrs returns the attributes of the request's minor version.
 func (c *compound) supportedAttrs() proto.Bitmap {
 	if c.minor == 1 {
-		return c.attrs.supported.Without(proto.BitmapOf(proto.AttrXattrSupport))
+		return c.attrs.supported.Without(proto.BitmapOf(proto.AttrModeUmask, proto.AttrXattrSupport))
 	}
 	return c.attrs.supported
 }
@@ -124,7 +124,7 @@ var attrEncoders = [...]attrEncoder{
 	proto.AttrTimeModify:        func(w *xdr.Writer, s *attrSource) { writeTime(w, s.MtimeNS) },
 	proto.AttrMountedOnFileID:   func(w *xdr.Writer, s *attrSource) { w.Uint64(uint64(s.Ino)) },
 	proto.AttrFSLayoutTypes:     writeLayoutTypes,
-	proto.AttrSuppAttrExclCreat: func(w *xdr.Writer, s *attrSource) { s.c.attrs.exclusive.Write(w) },
+	proto.AttrSuppAttrExclCreat: func(w *xdr.Writer, s *attrSource) { s.c.attrs.exclusive.And(s.c.supportedAttrs()).Write(w) },
 	proto.AttrXattrSupport:      constant32(1),
 }
 

@@ -8,29 +8,44 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/vfs"
 )
 
-// changeableDir returns the attributes of a directory that is about to be changed.
-func (c *compound) changeableDir(ctx context.Context, f *filehandle) (cfs.Attr, nfsstat.Status) {
-	a, st := c.dirAttr(ctx, f)
-	switch {
-	case st == nfsstat.ErrSymlink:
-		return a, nfsstat.ErrNotDir
-	case f.pseudo != nil:
-		return a, nfsstat.ErrROFS
-	}
-	return a, st
+// preOp is the state of an inode before a change.
+type preOp struct {
+	cfs.Attr
+	mark client.ChangeMark // If it is zero, the change is not reported as atomic.
 }
 
-// writeChangeInfo appends a directory's change attribute before and after an operation. The pair is
-// never atomic, because other gateways and mounts change directories too.
-func (c *compound) writeChangeInfo(before, after *cfs.Attr) {
-	c.res.Bool(false)
-	c.res.Uint64(vfs.ChangeAttr(before))
+// dirPreOp is like dirAttr, for a directory that may be about to change.
+func (c *compound) dirPreOp(ctx context.Context, f *filehandle) (p preOp, st nfsstat.Status) {
+	if p.Attr, st = c.dirAttr(ctx, f); st == nfsstat.OK {
+		p.mark = c.cfg.Client.MarkChanges(&p.Attr)
+	}
+	return p, st
+}
+
+// changeableDir returns the state of a directory that is about to be changed.
+func (c *compound) changeableDir(ctx context.Context, f *filehandle) (preOp, nfsstat.Status) {
+	if f.pseudo != nil {
+		return preOp{}, nfsstat.ErrROFS
+	}
+	p, st := c.dirPreOp(ctx, f)
+	if st == nfsstat.ErrSymlink {
+		return p, nfsstat.ErrNotDir
+	}
+	return p, st
+}
+
+// writeChangeInfo appends an inode's change attribute before and after an operation. The pair is
+// atomic if no other change can lie in between. The client then keeps its cached names.
+func (c *compound) writeChangeInfo(before *preOp, after *cfs.Attr) {
+	c.res.Bool(after.Ino != 0 && c.cfg.Client.ChangedOnce(after.Ino, before.mark))
+	c.res.Uint64(vfs.ChangeAttr(&before.Attr))
 	c.res.Uint64(vfs.ChangeAttr(after))
 }
 

@@ -54,9 +54,10 @@ func (a *openArgs) exclusive() bool { return a.create && a.how >= proto.CreateEx
 // opened is the file that an OPEN has found or created.
 type opened struct {
 	cfs.Attr
-	dirBefore, dirAfter cfs.Attr
-	created             bool // by this request
-	own                 bool // The client has created or opened it before, whatever its mode is now.
+	dirBefore preOp
+	dirAfter  cfs.Attr
+	created   bool // by this request
+	own       bool // The client has created or opened it before, whatever its mode is now.
 }
 
 func (c *compound) readOpenArgs() (a openArgs, st nfsstat.Status) {
@@ -172,10 +173,10 @@ func (c *compound) findOrCreate(ctx context.Context, a *openArgs) (f opened, st 
 		}
 		return f, cmp.Or(st, nfsstat.ErrIsDir)
 	}
-	if f.dirBefore, st = c.dirAttr(ctx, &c.current); st != nfsstat.OK {
+	if f.dirBefore, st = c.dirPreOp(ctx, &c.current); st != nfsstat.OK {
 		return f, st
 	}
-	f.dirAfter = f.dirBefore
+	f.dirAfter = f.dirBefore.Attr
 	if a.create {
 		err := c.createFile(ctx, a, &f)
 		if !errors.Is(err, cfs.Exists) || a.how != proto.CreateUnchecked {

@@ -11,6 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
@@ -39,8 +40,7 @@ const (
 // Config configures a Server.
 type Config struct {
 	Exports *export.Table
-	// Session returns the gateway's current session with the cluster.
-	Session func() cfs.SessionID
+	Client  *client.Client // of the exports
 	// StateDir holds the client records. If it is empty, nothing can be reclaimed after a restart.
 	StateDir string
 	// LeaseTime is how long a silent client keeps its state. Zero means DefaultLeaseTime.
@@ -90,7 +90,7 @@ func New(cfg Config) (*Server, error) {
 		waiters: lockWaiters{waiting: map[waiterKey]*lockWaiter{}, wake: make(chan struct{}, 1)},
 	}
 	s.table = state.New(state.Config{
-		Now: cfg.Now, ClusterSession: cfg.Session, Lease: cfg.LeaseTime, Records: records, Grace: graceLeases * s.lease,
+		Now: cfg.Now, ClusterSession: cfg.Client.Session, Lease: cfg.LeaseTime, Records: records, Grace: graceLeases * s.lease,
 	})
 	s.observed = cfg.Observer.Protocol("nfs4", Operations())
 	s.ctx, s.cancel = context.WithCancel(context.Background())

@@ -48,6 +48,11 @@ func (ch *attrChange) read(a proto.Attr, r *xdr.Reader) nfsstat.Status {
 		}
 	case proto.AttrMode:
 		ch.Mask, ch.To.Mode = ch.Mask|cfs.SetMode, r.Uint32()&cfs.ModePerm
+	case proto.AttrModeUmask: // RFC 8275
+		ch.Mask, ch.To.Mode, ch.Umask = ch.Mask|cfs.SetMode, r.Uint32()&cfs.ModePerm, r.Uint32()
+		if ch.Umask > 0o777 || ch.set.Has(proto.AttrMode) {
+			return nfsstat.ErrInval
+		}
 	case proto.AttrOwner:
 		return ch.readID(r, cfs.SetUID, &ch.To.UID)
 	case proto.AttrOwnerGroup:
@@ -91,6 +96,9 @@ func (ch *attrChange) readTime(r *xdr.Reader, given, now cfs.SetMask, ns *int64)
 func (c *compound) setAttr(ctx context.Context) nfsstat.Status {
 	id := c.readStateID()
 	ch, st := c.readAttrChange()
+	if ch.set.Has(proto.AttrModeUmask) { // It applies only to new files.
+		st = cmp.Or(st, nfsstat.ErrInval)
+	}
 	if st != nfsstat.OK || c.current.pseudo != nil {
 		return cmp.Or(st, nfsstat.ErrROFS)
 	}

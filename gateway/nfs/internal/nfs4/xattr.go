@@ -73,7 +73,8 @@ func (c *compound) changeXattr(ctx context.Context, st nfsstat.Status, change fu
 		return c.status(err)
 	}
 	after, _ := c.attrOf(ctx, &c.current) // After a failure, the client merely drops its cache.
-	c.writeChangeInfo(&before, &after)
+	// The pair is not atomic, because a mark would not detect a buffered write.
+	c.writeChangeInfo(&preOp{Attr: before}, &after)
 	return nfsstat.OK
 }
 

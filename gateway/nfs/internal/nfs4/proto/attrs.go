@@ -61,6 +61,7 @@ const (
 	AttrMountedOnFileID   Attr = 55
 	AttrFSLayoutTypes     Attr = 62
 	AttrSuppAttrExclCreat Attr = 75
+	AttrModeUmask         Attr = 81 // in minor version 2
 	AttrXattrSupport      Attr = 82 // in minor version 2
 )
 
