@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -106,7 +105,11 @@ func copyAgain(err error) bool {
 // copyRows commits what an answer says of [at, end) of the source at to of dst, or the
 // part of it that one command carries, and returns how many bytes that was.
 func (f *File) copyRows(ctx context.Context, dst *File, a *cfs.Answer, at, end, to uint64, mask cfs.SetMask) (uint64, error) {
-	op := cfs.Op{Kind: cfs.OpWrite, Ino: dst.n.ino, Mask: mask, Attr: cfs.Attr{MtimeNS: time.Now().UnixNano()}}
+	old, err := f.c.GetAttr(ctx, dst.n.ino)
+	if err != nil {
+		return 0, err
+	}
+	op := cfs.Op{Kind: cfs.OpWrite, Ino: dst.n.ino, Mask: mask, Attr: cfs.Attr{MtimeNS: changeTime(old.CtimeNS)}}
 	op.CheckQuota = f.c.hasQuotas()
 	pos, inline := at, uint64(0)
 	rows := a.Extents

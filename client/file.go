@@ -334,7 +334,10 @@ func (f *File) allocate(ctx context.Context, kinds []cfs.ExtentKind, keep bool, 
 	for _, k := range kinds {
 		op.Extents = append(op.Extents, cfs.Extent{Off: off, Len: n, Kind: k})
 	}
-	_, err := f.c.change(ctx, cfs.Cred{}, op)
+	a, err := f.c.change(ctx, cfs.Cred{}, op)
+	if err == nil && a.CtimeNS > a.MtimeNS { // The leader's clock is too far behind to advance it.
+		_, err = f.c.change(ctx, cfs.Cred{}, cfs.Op{Kind: cfs.OpSetAttr, Ino: a.Ino, Mask: cfs.SetCtime, Attr: cfs.Attr{CtimeNS: a.CtimeNS + 1}})
+	}
 	if cfs.KindOf(err) != cfs.TooBig || n < 2 {
 		return err
 	}

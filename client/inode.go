@@ -336,7 +336,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 	k.fill(p[:took], off)
 	n.allocation.add(off, off+uint64(took))
 	at.off, at.begun = off+uint64(took), true
-	n.wroteNS = cmp.Or(at.from.MtimeNS, time.Now().UnixNano())
+	n.wroteNS = cmp.Or(at.from.MtimeNS, n.writeTimeLocked())
 	n.mtimeNS = n.wroteNS
 	n.pend.mask &^= cfs.SetMtime // this is later
 	if k.n >= limit {
@@ -345,6 +345,12 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 		n.sealLocked(func(o *chunk) bool { return o.seq <= k.seq })
 	}
 	return took, shortage{}, nil
+}
+
+// writeTimeLocked returns the timestamp for a write. It advances the ctime even if this clock is
+// behind, because NFSv3 clients validate their cached data by the ctime alone.
+func (n *inode) writeTimeLocked() int64 {
+	return changeTime(n.attr.CtimeNS, n.sent.attr.CtimeNS, n.pend.attr.CtimeNS, n.wroteNS)
 }
 
 // appendChunkLocked makes k the newest chunk.

@@ -3,6 +3,9 @@ package client
 import (
 	"context"
 	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -176,4 +179,31 @@ func TestCtimeAfterRenameOfUncachedName(t *testing.T) {
 		}
 		b.wantCommitted(t, c, after)
 	})
+}
+
+func TestWritesAdvanceFutureCtime(t *testing.T) { inBubble(t, testWritesAdvanceFutureCtime) }
+
+func testWritesAdvanceFutureCtime(t *testing.T) {
+	b, ctx := newBed(t, 3), t.Context()
+	c, _ := b.mountLeased(t)
+	f := create(t, c, "f")
+	last, err := c.SetAttr(ctx, me, f.n.ino, cfs.SetCtime, cfs.Attr{CtimeNS: time.Now().Add(time.Hour).UnixNano()})
+	must(t, err)
+	wantAdvanced := func(what string, err error) {
+		t.Helper()
+		before := last.CtimeNS
+		if last = getAttr(t, c, f.n.ino); err != nil || last.CtimeNS <= before {
+			t.Errorf("%s: the ctime went from %d to %d, error %v", what, before, last.CtimeNS, err)
+		}
+	}
+	for range 2 {
+		_, err = f.Write(ctx, []byte("data"), 0)
+		wantAdvanced("write", err)
+	}
+	b.wantCommitted(t, c, last)
+	_, err = f.CopyRange(ctx, f, 0, 2, 2, 0)
+	wantAdvanced("copy", err)
+	wantAdvanced("fallocate", f.Allocate(ctx, unix.FALLOC_FL_ZERO_RANGE, 0, 1))
+	b.wantCommitted(t, c, last)
+	must(t, f.Close(ctx))
 }
