@@ -43,6 +43,7 @@ Options follow a client in parentheses, or follow the path and apply to all of i
   secure: accept only source ports below 1024 (default, except for loopback clients); insecure
   resolve_groups: look up a user's groups on the gateway, for more than 16 groups
 
+If the exports come from a configuration file, SIGHUP reloads them.
 "cfs server --export" runs the same gateway inside a server.`,
 		Example: `  cfs nfs --server storage-1 --export /data
   cfs nfs --server storage-1 --export '/data 10.0.0.0/24 10.0.1.7(ro)' --export '/pub *(ro)'`,
@@ -69,6 +70,7 @@ func (f *nfsFlags) run(cmd *cobra.Command) error {
 	if err := f.gateway.Check(); err != nil {
 		return err
 	}
+	f.gateway.EnableReload(cmd)
 	return f.process.Run(cmd, f.gateway.MemoryBytes(), f.start)
 }
 
@@ -84,5 +86,10 @@ func (f *nfsFlags) start(ctx context.Context, h clientcmd.Host) (*client.Client,
 	if err != nil {
 		return nil, nil, err
 	}
-	return g.Client, g.Close, nil
+	running, stop := context.WithCancel(context.WithoutCancel(ctx))
+	go f.gateway.ServeReloads(running, g, h.Client.Logger)
+	return g.Client, func(ctx context.Context) error {
+		stop()
+		return g.Close(ctx)
+	}, nil
 }

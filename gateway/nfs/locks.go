@@ -18,7 +18,8 @@ const maxDatagramCalls = 256
 // addLockManager creates the servers of NLM and NSM.
 func (s *Server) addLockManager(context.Context) (err error) {
 	s.nlm, err = nlm.New(nlm.Config{
-		Exports: s.exports, RPC: s.rpc, Observer: s.observer, StateDir: s.cfg.StateDir, Logger: s.cfg.Logger,
+		Exports: s.exports, Session: s.cfg.Client.Session, RPC: s.rpc,
+		Observer: s.observer, StateDir: s.cfg.StateDir, Logger: s.cfg.Logger,
 	})
 	if err != nil {
 		return err

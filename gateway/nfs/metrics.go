@@ -36,6 +36,8 @@ func (s *Server) registerMetrics(context.Context) error {
 	return s.register(
 		s.observer,
 		gauge("claudefs_nfs_connections", "Open connections.", func() int64 { return s.rpc.Stats().Conns }),
+		gauge("claudefs_nfs_missing_exports", "Exported paths that are not served because the directory was not found.",
+			func() int64 { return int64(s.exports.Table().Missing()) }),
 		gauge("claudefs_nfs_requests_in_flight", "Calls that have not been answered yet.",
 			func() int64 { return s.rpc.Stats().Calls }),
 		gauge("claudefs_nfs_buffer_bytes", "Memory in use for large requests and replies.",

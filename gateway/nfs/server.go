@@ -27,7 +27,7 @@ const drainTimeout = 5 * time.Second
 type Server struct {
 	cfg      Config
 	listener net.Listener
-	exports  *export.Table
+	exports  *export.Registry
 	observer *observe.Observer
 	rpc      *rpc.Server
 	nfs3     *nfs3.Server
@@ -37,7 +37,8 @@ type Server struct {
 	closers []func(context.Context) error // run in reverse order
 }
 
-// Start starts a gateway. ctx bounds only the start.
+// Start starts a gateway. ctx bounds only the start. At least one exported directory must exist.
+// The others are served as soon as they do.
 func Start(ctx context.Context, cfg Config) (*Server, error) {
 	return startOn(ctx, cfg, func(network, addr string) (net.Listener, error) {
 		return new(net.ListenConfig).Listen(ctx, network, addr)
@@ -70,12 +71,16 @@ func (s *Server) onClose(f func(context.Context) error) { s.closers = append(s.c
 // onStop is like onClose, for a function that cannot fail.
 func (s *Server) onStop(f func()) { s.onClose(func(context.Context) error { f(); return nil }) }
 
-func (s *Server) openExports(ctx context.Context) (err error) {
-	configs := make([]export.Config, len(s.cfg.Exports))
-	for i, e := range s.cfg.Exports {
+func exportConfigs(exports []Export) []export.Config {
+	configs := make([]export.Config, len(exports))
+	for i, e := range exports {
 		configs[i] = export.Config(e)
 	}
-	if s.exports, err = export.NewTable(ctx, s.cfg.Client, s.cfg.Key, configs); err == nil {
+	return configs
+}
+
+func (s *Server) openExports(ctx context.Context) (err error) {
+	if s.exports, err = export.Open(ctx, s.cfg.Client, s.cfg.Key, exportConfigs(s.cfg.Exports), s.cfg.Logger); err == nil {
 		s.onClose(s.exports.Close)
 	}
 	return err
@@ -111,6 +116,13 @@ func (s *Server) serve(context.Context) error {
 		return nil
 	})
 	return nil
+}
+
+// SetExports replaces the exports, and resolves their paths again. Clients keep their connections,
+// open files and locks. The list may be empty, and its directories may be missing. After an error,
+// the previous exports still apply.
+func (s *Server) SetExports(ctx context.Context, exports []Export) error {
+	return s.exports.Set(ctx, exportConfigs(exports))
 }
 
 // Addr returns the address on which the gateway listens.

@@ -23,6 +23,8 @@ const (
 	scopeKey = "scope"
 	// configuredKey is the flag annotation that marks a value from one of the two sources.
 	configuredKey = "configured"
+	// configurableKey is the flag annotation that marks a flag that was looked up in them.
+	configurableKey = "configurable"
 )
 
 // ownScopeOnly lists the flags that are read only in the scope of their own command, as NAME or
@@ -124,8 +126,9 @@ func ApplySettings(cmd *cobra.Command, fl *pflag.FlagSet) error {
 		if f.Changed || err != nil {
 			return
 		}
+		_ = fl.SetAnnotation(f.Name, configurableKey, nil) // It fails only for an unknown flag.
 		if s, ok := lookUp(conf, scopesFor(scopeOf(cmd), f), f.Name); ok {
-			_ = fl.SetAnnotation(f.Name, configuredKey, nil) // It fails only for an unknown flag.
+			_ = fl.SetAnnotation(f.Name, configuredKey, nil)
 			if err = fl.Set(f.Name, s.value); err != nil {
 				err = Usage("", "%s: %v", s.origin, ValueError(err))
 			}

@@ -33,6 +33,7 @@ type Flags struct {
 	pnfs      cli.OnOff
 	memory    units.Bytes
 	leaseTime time.Duration
+	reloader  cli.Reloader
 }
 
 // Add declares the flags. All names but "export" begin with prefix.

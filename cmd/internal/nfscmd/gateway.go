@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net"
 	"time"
 
@@ -23,7 +24,7 @@ const (
 	abortTimeout = 2 * time.Second
 	// retryInterval separates the attempts of Keep.
 	retryInterval = time.Second
-	// attemptTimeout bounds one attempt of Keep.
+	// attemptTimeout bounds one attempt of Keep, and a reload.
 	attemptTimeout = 30 * time.Second
 	// keepCloseTimeout bounds the shutdown in Keep. It is short because the rest of the cluster may
 	// be stopping too, and NFS clients send uncommitted writes again.
@@ -126,31 +127,43 @@ func (g *Gateway) Close(ctx context.Context) (err error) {
 	return errors.Join(err, g.Client.Detach(ctx))
 }
 
-// Keep runs a gateway until ctx ends. It retries a failed start and logs each new cause, because a
-// server starts before its cluster has a leader and before the exported directories exist.
-func (f *Flags) Keep(ctx context.Context, host func() Host) {
+// Keep runs a gateway from when there is an export until ctx ends.
+func (f *Flags) Keep(ctx context.Context, log *slog.Logger, host func() Host) {
+	g := f.awaitStart(ctx, log, host)
+	if g == nil {
+		return
+	}
+	f.ServeReloads(ctx, g, log)
+	closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepCloseTimeout)
+	defer cancel()
+	if err := g.Close(closing); err != nil {
+		log.Warn("the NFS gateway did not stop cleanly", "err", err)
+	}
+}
+
+// awaitStart returns a running gateway, or nil if ctx ends. It retries and logs each new cause,
+// because a server starts before its cluster has a leader and before any exported directory exists.
+func (f *Flags) awaitStart(ctx context.Context, log *slog.Logger, host func() Host) *Gateway {
 	for lastCause := ""; ; {
-		h := host()
-		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
-		g, err := f.Start(attempt, h)
-		cancel()
-		if err == nil {
-			<-ctx.Done()
-			closing, cancel := context.WithTimeout(context.WithoutCancel(ctx), keepCloseTimeout)
-			defer cancel()
-			if err := g.Close(closing); err != nil {
-				h.Client.Logger.Warn("the NFS gateway did not stop cleanly", "err", err)
+		var retry <-chan time.Time
+		if f.Enabled() {
+			attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
+			g, err := f.Start(attempt, host())
+			if cancel(); err == nil {
+				return g
 			}
-			return
-		}
-		if cause := err.Error(); cause != lastCause && ctx.Err() == nil {
-			h.Client.Logger.Warn("cannot start the NFS gateway; retrying", "err", err)
-			lastCause = cause
+			if cause := err.Error(); cause != lastCause && ctx.Err() == nil {
+				log.Warn("cannot start the NFS gateway; retrying", "err", err)
+				lastCause = cause
+			}
+			retry = time.After(retryInterval)
 		}
 		select {
 		case <-ctx.Done():
-			return
-		case <-time.After(retryInterval):
+			return nil
+		case <-f.reloader.Requests:
+			f.reload(ctx, nil, log)
+		case <-retry:
 		}
 	}
 }

@@ -17,9 +17,10 @@ const nfsStateDir = "nfs"
 // waitWithNFS is like srv.Wait, but also runs the NFS gateway. The gateway stops first, because its
 // final commit may need this server.
 func (f *flags) waitWithNFS(ctx context.Context, srv *node.Node) error {
+	log := f.cfg.Logger.With("part", "nfs")
 	host := func() nfscmd.Host {
 		cfg := srv.ClientConfig()
-		cfg.Logger = f.cfg.Logger.With("part", "nfs")
+		cfg.Logger = log
 		if f.trace {
 			cfg.Traces = optrace.New(0, clientcmd.RecentTraces)
 		}
@@ -35,7 +36,7 @@ func (f *flags) waitWithNFS(ctx context.Context, srv *node.Node) error {
 	defer stopGateway()
 	gateway.Go(func() {
 		defer stopServer()
-		f.nfs.Keep(gatewayCtx, host)
+		f.nfs.Keep(gatewayCtx, log, host)
 	})
 	return srv.Wait(serverCtx)
 }

@@ -73,7 +73,7 @@ With a master key, the cluster encrypts all data and metadata at rest. Give the 
 server at every start, and keep a copy: without it, the data is lost.
 
 With --export, the server also runs an NFS gateway; "cfs nfs --help" describes the syntax. Exports
-are not recorded in the data directory, so put them in server.toml.`,
+are not recorded in the data directory, so put them in server.toml. SIGHUP then reloads them.`,
 		Example: "  " + path + ` --cluster-id lab --node-id storage-1 --data-dir /var/lib/cfs \
       --device /dev/nvme0n1,/dev/nvme1n1 --seed-nodes storage-1,storage-2,storage-3`,
 		Args: cobra.NoArgs,
@@ -152,6 +152,7 @@ func (f *flags) run(cmd *cobra.Command) error {
 	if err := f.nfs.Check(); err != nil {
 		return err
 	}
+	f.nfs.EnableReload(cmd)
 	if f.cfg.MasterKeys, err = f.masterKey.Load(cmd.Context(), f.cfg.DataDir); err != nil {
 		return err
 	}
@@ -183,8 +184,5 @@ func (f *flags) run(cmd *cobra.Command) error {
 		log.Info("profiling", "kind", f.profile, "dir", dir)
 		defer prof.Start(dir)()
 	}
-	if f.nfs.Enabled() {
-		return f.waitWithNFS(cmd.Context(), srv)
-	}
-	return srv.Wait(cmd.Context())
+	return f.waitWithNFS(cmd.Context(), srv)
 }

@@ -11,5 +11,6 @@
 //	}
 //	attr, err := o.FS.Lookup(ctx, o.Cred(caller), o.Ino, name)
 //
-// A Table is immutable and safe for concurrent use.
+// A Table is immutable and safe for concurrent use. A Registry replaces it when the exports change,
+// so a call takes the current table once and uses it throughout.
 package export

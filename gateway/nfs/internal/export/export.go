@@ -1,15 +1,12 @@
 package export
 
 import (
-	"context"
-	"errors"
 	"net/netip"
 	"path"
 	"slices"
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -23,56 +20,47 @@ type Config struct {
 	ResolveGroups    bool
 }
 
+func (c *Config) vfsExport() vfs.Export {
+	return vfs.Export{Path: c.Path, ReadOnly: c.ReadOnly, Sync: true, Squash: c.Squash, AnonUID: c.AnonUID, AnonGID: c.AnonGID}
+}
+
 // Export is an exported directory.
 type Export struct {
 	Config
 	FS *vfs.FS // commits every namespace and attribute change before it returns
 
-	table   *Table
-	earlier []*Export // the exports of the same directory that take precedence
+	table         *Table
+	preauthorized *Export
+	earlier       []*Export // the exports of the same directory that take precedence
 }
 
-// Table is the set of a gateway's exports.
+// Preauthorized returns a view of e whose FS is the result of vfs.FS.Preauthorized.
+func (e *Export) Preauthorized() *Export { return e.preauthorized }
+
+// Table is the set of a gateway's exports at one time. It may be empty.
 type Table struct {
 	exports []*Export
+	missing map[string]error // the configured paths that name no directory
 	signer  *signer
 	groups  *groupCache
 }
 
-// NewTable resolves the exports' paths. key authenticates file handles. The caller closes the table
-// before the client.
-func NewTable(ctx context.Context, c *client.Client, key []byte, configs []Config) (*Table, error) {
-	if len(key) < minKeyBytes {
-		return nil, cfs.Errorf("export", cfs.Usage, "the file handle key has %d bytes, want at least %d", len(key), minKeyBytes)
-	}
-	t := &Table{signer: newSigner(key), groups: newGroupCache(systemGroups)}
-	byRoot := map[cfs.Ino][]*Export{}
-	for _, cfg := range configs {
-		if !path.IsAbs(cfg.Path) {
-			err := cfs.Errorf("export", cfs.Usage, "invalid path %q: must start with /", cfg.Path)
-			return nil, errors.Join(err, t.Close(ctx))
+// add appends an export to a table that is not in use yet.
+func (t *Table) add(cfg Config, fs *vfs.FS) {
+	e := &Export{Config: cfg, FS: fs, table: t}
+	for _, other := range slices.Backward(t.exports) {
+		if other.FS.Root() == fs.Root() {
+			e.earlier = append(other.earlier, other)
+			break
 		}
-		cfg.Path, cfg.Clients = path.Clean(cfg.Path), slices.Clone(cfg.Clients)
-		fs, err := vfs.New(ctx, c, vfs.Export{
-			Path: cfg.Path, ReadOnly: cfg.ReadOnly, Sync: true,
-			Squash: cfg.Squash, AnonUID: cfg.AnonUID, AnonGID: cfg.AnonGID,
-		})
-		if err != nil {
-			return nil, errors.Join(err, t.Close(ctx))
-		}
-		e := &Export{Config: cfg, FS: fs, table: t, earlier: byRoot[fs.Root()]}
-		t.exports, byRoot[fs.Root()] = append(t.exports, e), append(e.earlier, e)
 	}
-	return t, nil
+	view := *e
+	view.FS, e.preauthorized = fs.Preauthorized(), &view
+	t.exports = append(t.exports, e)
 }
 
-// Close commits buffered writes.
-func (t *Table) Close(ctx context.Context) (err error) {
-	for _, e := range t.exports {
-		err = errors.Join(err, e.FS.Close(ctx))
-	}
-	return err
-}
+// Missing returns the number of configured paths that name no directory.
+func (t *Table) Missing() int { return len(t.missing) }
 
 // All returns the exports in the order of their configuration. The caller must not modify them.
 func (t *Table) All() []*Export { return t.exports }
@@ -100,7 +88,7 @@ func (t *Table) ExplainRefusal(from netip.AddrPort) string {
 	if slices.ContainsFunc(t.exports, func(e *Export) bool { return e.lists(from.Addr()) && !e.acceptsPort(from) }) {
 		return `its source port is not below 1024: mount with the option "resvport", or export with "insecure"`
 	}
-	return "the path is not exported to its address"
+	return "the path is not exported to its address, or the exported directory does not exist"
 }
 
 // Admits reports whether a client may use the export. Only the first export of a directory that

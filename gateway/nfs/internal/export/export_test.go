@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"log/slog"
 	"net/netip"
 	"slices"
 	"testing"
@@ -26,12 +27,12 @@ var (
 )
 
 func newTable(t *testing.T, c *client.Client, key string, configs ...Config) *Table {
-	table, err := NewTable(t.Context(), c, []byte(key), configs)
+	r, err := Open(t.Context(), c, []byte(key), configs, slog.Default())
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { table.Close(context.Background()) })
-	return table
+	t.Cleanup(func() { r.Close(context.Background()) })
+	return r.Table()
 }
 
 func TestResolve(t *testing.T) {

@@ -1,7 +1,7 @@
 // Package mount serves version 3 of the MOUNT protocol (RFC 1813, appendix I), which gives an NFSv3
 // client the handle of an export or of a directory in it.
 //
-//	rpcServer.Register(mount.Program, mount.Version, mount.New(table, observer))
+//	rpcServer.Register(mount.Program, mount.Version, mount.New(exports, observer))
 package mount
 
 import (
@@ -62,7 +62,7 @@ type mounted struct {
 
 // Server is the rpc.Handler of the MOUNT protocol.
 type Server struct {
-	exports  *export.Table
+	exports  *export.Registry
 	protocol *observe.Protocol
 
 	mu     sync.Mutex
@@ -70,7 +70,7 @@ type Server struct {
 }
 
 // New returns a Server.
-func New(exports *export.Table, o *observe.Observer) *Server {
+func New(exports *export.Registry, o *observe.Observer) *Server {
 	names := []string{"null", "mnt", "dump", "umnt", "umntall", "export"}
 	return &Server{exports: exports, protocol: o.Protocol("mount", names), mounts: map[mounted]struct{}{}}
 }
@@ -127,9 +127,9 @@ func (s *Server) mount(ctx context.Context, c *rpc.Call, m mounted) error {
 
 // resolve returns the directory at a path. Below the export, the caller needs search permission.
 func (s *Server) resolve(ctx context.Context, c *rpc.Call, p string) (export.Object, error) {
-	e, rest := s.exports.Match(p, c.From)
+	e, rest := s.exports.Table().Match(p, c.From)
 	if e == nil {
-		s.protocol.Refused(c.From, s.exports.ExplainRefusal(c.From))
+		s.protocol.Refused(c.From, s.exports.Table().ExplainRefusal(c.From))
 		return export.Object{}, cfs.Access
 	}
 	a, err := e.FS.Resolve(ctx, e.Cred(c.Caller()), rest+"/", 0)
@@ -150,7 +150,7 @@ func (s *Server) dump(ctx context.Context, c *rpc.Call) error {
 		return err
 	}
 	for _, m := range mounts {
-		if e, _ := s.exports.Match(m.path, c.From); e != nil {
+		if e, _ := s.exports.Table().Match(m.path, c.From); e != nil {
 			c.Reply.Bool(true)
 			c.Reply.String(m.client.String())
 			c.Reply.String(m.path)
@@ -162,15 +162,15 @@ func (s *Server) dump(ctx context.Context, c *rpc.Call) error {
 
 // list lists all exports with their clients.
 func (s *Server) list(ctx context.Context, c *rpc.Call) error {
-	size := 4
-	for _, e := range s.exports.All() {
+	size, exports := 4, s.exports.Table().All()
+	for _, e := range exports {
 		size += 16 + len(e.Path) + maxHostBytes*(1+len(e.Clients))
 	}
 	if err := c.Reserve(ctx, size); err != nil {
 		return err
 	}
 	w := &c.Reply
-	for _, e := range s.exports.All() {
+	for _, e := range exports {
 		w.Bool(true)
 		w.String(e.Path)
 		if len(e.Clients) == 0 { // An empty list would mean everyone.

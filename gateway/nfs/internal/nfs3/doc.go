@@ -1,6 +1,6 @@
 // Package nfs3 serves NFS version 3 (RFC 1813) on a table of exports.
 //
-//	s := nfs3.New(nfs3.Config{Client: c, Exports: table, Observer: o})
+//	s := nfs3.New(nfs3.Config{Client: c, Exports: exports, Observer: o})
 //	rpcServer.Register(nfs3.Program, nfs3.Version, s)
 //
 // The server keeps no state for a client except the duplicate request cache. Each procedure decodes

@@ -75,7 +75,7 @@ func Operations() []string {
 // Config configures a Server.
 type Config struct {
 	Client   *client.Client // of the exports
-	Exports  *export.Table
+	Exports  *export.Registry
 	Observer *observe.Observer
 	// Capability checks a handle of kind export.KindCapability. want is perm.Read for READ,
 	// perm.Write for WRITE and 0 for COMMIT. It returns the file, and the credentials to pass to its
@@ -128,7 +128,7 @@ func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) error {
 // execute runs a procedure. It returns an error only if the call gets no NFS status. final reports
 // whether the reply is worth caching, which one to a caller without a valid handle is not.
 func (s *Server) execute(ctx context.Context, c *rpc.Call, p *procedure) (final bool, _ error) {
-	r := &request{server: s, call: c, args: &c.Args, reply: &c.Reply, protocol: s.nfs3}
+	r := &request{server: s, exports: s.cfg.Exports.Table(), call: c, args: &c.Args, reply: &c.Reply, protocol: s.nfs3}
 	if s.cfg.Capability != nil && s.pnfs.Has(c.Proc) && startsWithCapability(c.Args) {
 		r.protocol = s.pnfs
 	}
@@ -157,6 +157,7 @@ func startsWithCapability(args xdr.Reader) bool {
 // request is a procedure in progress.
 type request struct {
 	server   *Server
+	exports  *export.Table
 	call     *rpc.Call
 	args     *xdr.Reader
 	reply    *xdr.Writer
@@ -177,7 +178,7 @@ func (r *request) resolve(handle []byte) (o export.Object, err error) {
 	}
 	if cfg := &r.server.cfg; r.protocol == r.server.pnfs {
 		o, r.cred, err = cfg.Capability(r.ctx, handle, r.call.From, capabilityNeeds[r.call.Proc])
-	} else if o, err = cfg.Exports.Resolve(handle, r.call.From); err == nil {
+	} else if o, err = r.exports.Resolve(handle, r.call.From); err == nil {
 		r.cred = o.Cred(r.call.Caller())
 	}
 	if err == nil {
@@ -211,7 +212,7 @@ func (r *request) resolveForChange(handle []byte) (export.Object, preOp, error) 
 
 // resolveSecond is like resolveForChange, for a handle that must be in the export of the first.
 func (r *request) resolveSecond(handle []byte) (export.Object, preOp, error) {
-	o, err := r.server.cfg.Exports.Resolve(handle, r.call.From)
+	o, err := r.exports.Resolve(handle, r.call.From)
 	if err != nil {
 		return o, preOp{}, err
 	}

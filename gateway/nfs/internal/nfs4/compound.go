@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/state"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
@@ -24,6 +25,9 @@ const (
 // compound is a COMPOUND in progress.
 type compound struct {
 	*Server
+	exports *export.Table
+	pseudo  *pseudoFS // of exports
+
 	call *rpc.Call
 	args *xdr.Reader
 	res  *xdr.Writer
@@ -117,8 +121,8 @@ func (c *compound) admit(number proto.Op, op operation) nfsstat.Status {
 		return nfsstat.ErrRetryUncachedRep
 	case number == proto.OpIllegal:
 		return nfsstat.ErrOpIllegal
-	case first && !c.cfg.Exports.Admits(c.call.From): // It may not even create state.
-		c.observed.Refused(c.call.From, c.cfg.Exports.ExplainRefusal(c.call.From))
+	case first && !c.exports.Admits(c.call.From): // It may not even create state.
+		c.observed.Refused(c.call.From, c.exports.ExplainRefusal(c.call.From))
 		return nfsstat.ErrAccess
 	case number == proto.OpSequence && !first:
 		return nfsstat.ErrSequencePos

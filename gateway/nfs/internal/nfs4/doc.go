@@ -2,7 +2,7 @@
 // (RFC 8435). It has no delegations, named attributes, NFSv4 ACLs or RPCSEC_GSS. Of minor version
 // 2, whose features are all optional, it has only extended attributes (RFC 8276).
 //
-//	s, err := nfs4.New(nfs4.Config{Exports: table, ...})
+//	s, err := nfs4.New(nfs4.Config{Exports: exports, ...})
 //	if err != nil {
 //		return err
 //	}

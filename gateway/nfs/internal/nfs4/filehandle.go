@@ -27,9 +27,9 @@ type filehandle struct {
 
 func (f *filehandle) valid() bool { return f.Export != nil || f.pseudo != nil }
 
-func (s *Server) appendHandle(dst []byte, f *filehandle) []byte {
+func (c *compound) appendHandle(dst []byte, f *filehandle) []byte {
 	if f.pseudo != nil {
-		return s.cfg.Exports.Seal(dst, export.KindPseudo, binary.BigEndian.AppendUint64(nil, f.pseudo.id))
+		return c.exports.Seal(dst, export.KindPseudo, binary.BigEndian.AppendUint64(nil, f.pseudo.id))
 	}
 	return f.AppendHandle(dst, f.Ino)
 }
@@ -42,7 +42,7 @@ func (c *compound) writeHandle(f *filehandle) {
 // attrOf returns the attributes of a file or of a pseudo directory.
 func (c *compound) attrOf(ctx context.Context, f *filehandle) (cfs.Attr, nfsstat.Status) {
 	if f.pseudo != nil {
-		return f.pseudo.attr(c.started.UnixNano()), nfsstat.OK
+		return f.pseudo.attr(c.pseudo.builtNS), nfsstat.OK
 	}
 	a, err := f.FS.GetAttr(ctx, f.Ino)
 	return a, c.status(err)
@@ -96,7 +96,7 @@ func (c *compound) readName() (string, nfsstat.Status) {
 
 // enter returns the file that the caller sees at a pseudo directory's path.
 func (c *compound) enter(ctx context.Context, d *pseudoDir) (filehandle, nfsstat.Status) {
-	e, rest := c.cfg.Exports.Match(d.path, c.call.From)
+	e, rest := c.exports.Match(d.path, c.call.From)
 	switch {
 	case e == nil && !d.visible(c.call.From):
 		return filehandle{}, nfsstat.ErrNoEnt
@@ -113,7 +113,7 @@ func (c *compound) enter(ctx context.Context, d *pseudoDir) (filehandle, nfsstat
 // that admits the caller, that export applies from there on.
 func (c *compound) reach(e *export.Export, ino cfs.Ino, mode uint32) filehandle {
 	if mode&cfs.ModeType == cfs.ModeDir {
-		if nested, err := c.cfg.Exports.ByRoot(ino, c.call.From); err == nil {
+		if nested, err := c.exports.ByRoot(ino, c.call.From); err == nil {
 			e = nested
 		}
 	}
@@ -165,15 +165,15 @@ func (c *compound) putFH(context.Context) nfsstat.Status {
 	if c.args.Err() != nil {
 		return nfsstat.ErrBadXDR
 	}
-	if id, ok := c.cfg.Exports.Unseal(export.KindPseudo, handle); ok && len(id) == 8 {
-		d := c.pseudo[binary.BigEndian.Uint64(id)]
+	if id, ok := c.exports.Unseal(export.KindPseudo, handle); ok && len(id) == 8 {
+		d := c.pseudo.dirs[binary.BigEndian.Uint64(id)]
 		if d == nil || !d.visible(c.call.From) {
 			return nfsstat.ErrStale
 		}
 		c.current = filehandle{pseudo: d}
 		return nfsstat.OK
 	}
-	o, err := c.cfg.Exports.Resolve(handle, c.call.From)
+	o, err := c.exports.Resolve(handle, c.call.From)
 	c.current = filehandle{Object: o}
 	return c.status(err)
 }

@@ -224,3 +224,25 @@ func TestPseudoFileSystemConfinesClients(t *testing.T) {
 	stranger := dial(t, "127.0.0.3", s.addr)
 	wantStatus(t, stranger.send(stranger.exchangeID(nil)), nfsstat.ErrAccess)
 }
+
+func TestStateSurvivesChangedExports(t *testing.T) {
+	s := start(t, options{})
+	c, root := s.mount("a")
+	f, top := c.create(root, "f"), putFH(c.walk("/"))
+	var held proto.StateID
+	var before, after uint64
+	c.ok(f.put(), f.lock(proto.LockWrite, false, 0, 1, &held), top, getAttr(proto.AttrChange, &before))
+
+	added, _ := nfstest.NewDir(t, s.cluster, cfs.RootIno)
+	must(t, s.registry.Set(t.Context(), append(s.exports, export.Config{Path: added})))
+	if c.ok(top, getAttr(proto.AttrChange, &after), lookup(added[1:])); after == before {
+		t.Error("the pseudo root's change attribute does not show the new export")
+	}
+	c.ok(f.put(), write(held, 0, "x", proto.Unstable, new(uint64)))
+
+	must(t, s.registry.Set(t.Context(), []export.Config{{Path: s.exports[0].Path, ReadOnly: true}}))
+	c.want(nfsstat.ErrNoEnt, top, lookup(added[1:]))
+	c.want(nfsstat.ErrROFS, f.put(), write(held, 0, "y", proto.Unstable, nil))
+	c.wantContent(f, "x")
+	c.ok(f.put(), unlock(&held, 0, 1), f.close())
+}

@@ -59,12 +59,13 @@ type options struct {
 // server is an NFSv4.1 server on a real cluster, with a clock that only the test advances.
 type server struct {
 	options
-	t       testing.TB
-	cluster *client.Client
-	addr    string
-	metrics *prometheus.Registry
-	nowNS   atomic.Int64
-	stop    func()
+	t        testing.TB
+	cluster  *client.Client
+	registry *export.Registry
+	addr     string
+	metrics  *prometheus.Registry
+	nowNS    atomic.Int64
+	stop     func()
 }
 
 func start(t testing.TB, o options) *server {
@@ -76,8 +77,9 @@ func start(t testing.TB, o options) *server {
 		s.exports = []export.Config{{Path: name, Squash: vfs.SquashNone}}
 	}
 	logger := slog.New(slog.DiscardHandler)
+	s.registry = value(export.Open(t.Context(), s.cluster, []byte(nfstest.Key), s.exports, logger))
 	cfg := nfs4.Config{
-		Exports: value(export.NewTable(t.Context(), s.cluster, []byte(nfstest.Key), s.exports)), Client: s.cluster,
+		Exports: s.registry, Client: s.cluster,
 		StateDir: o.stateDir, Observer: observe.New(nil, logger), Logger: logger,
 		Now: func() time.Time { return time.Unix(0, s.nowNS.Load()) },
 	}

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/internal/xdr"
@@ -194,12 +193,12 @@ func (c *compound) sourceOf(ctx context.Context, want proto.Bitmap) (*attrSource
 	a, st := c.attrOf(ctx, &c.current)
 	s := &attrSource{Attr: a, c: c, file: c.current}
 	if st == nfsstat.OK && !want.And(c.attrs.space).Empty() {
-		o := c.current.Object
+		ino := c.current.Ino
 		if c.current.pseudo != nil { // It has no volume, and shows the space of the root.
-			o = export.Object{Export: c.cfg.Exports.All()[0], Ino: cfs.RootIno}
+			ino = cfs.RootIno
 		}
 		var err error
-		s.space, err = o.FS.StatfsAt(ctx, o.Ino)
+		s.space, err = c.cfg.Client.StatfsAt(ctx, ino)
 		st = c.status(err)
 	}
 	return s, st

@@ -68,7 +68,7 @@ func (c *compound) layoutGet(ctx context.Context) nfsstat.Status {
 	// A client also reads through a layout for writing, perhaps for an open that is yet to come.
 	read := access&proto.ShareRead != 0 || c.permitted(ctx, perm.Read) == nfsstat.OK
 	capability := pnfs.Capability{Read: read, Write: write, Issued: c.cfg.Now()}
-	c.writeLayout(id, ioMode, segment, capability.Seal(c.cfg.Exports, c.current.Export, &a))
+	c.writeLayout(id, ioMode, segment, capability.Seal(c.exports, c.current.Export, &a))
 	return nfsstat.OK
 }
 

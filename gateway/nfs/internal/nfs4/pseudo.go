@@ -23,18 +23,33 @@ type pseudoDir struct {
 	exports  []*export.Export // at or below it
 }
 
-// pseudoFS holds the pseudo directories by ID.
-type pseudoFS map[uint64]*pseudoDir
+// pseudoFS holds the pseudo directories of one table of exports.
+type pseudoFS struct {
+	exports *export.Table
+	builtNS int64
+	dirs    map[uint64]*pseudoDir // by ID
+}
 
-func newPseudoFS(exports *export.Table) pseudoFS {
-	p := pseudoFS{}
+// currentPseudoFS returns the pseudo file system, which it rebuilds if the exports have changed.
+func (s *Server) currentPseudoFS() *pseudoFS {
+	for {
+		p, exports := s.lastPseudo.Load(), s.cfg.Exports.Table()
+		if p.exports == exports {
+			return p
+		}
+		s.lastPseudo.CompareAndSwap(p, newPseudoFS(exports, max(s.cfg.Now().UnixNano(), p.builtNS+1)))
+	}
+}
+
+func newPseudoFS(exports *export.Table, nowNS int64) *pseudoFS {
+	p := &pseudoFS{exports, nowNS, map[uint64]*pseudoDir{}}
 	p.add("/")
 	for _, e := range exports.All() {
 		for d := p.add(e.Path); d != nil; d = d.parent {
 			d.exports = append(d.exports, e)
 		}
 	}
-	for _, d := range p {
+	for _, d := range p.dirs {
 		slices.SortFunc(d.children, func(a, b *pseudoDir) int { return cmp.Compare(a.cookie(), b.cookie()) })
 	}
 	return p
@@ -45,13 +60,13 @@ func pseudoID(name string) uint64 {
 	return binary.BigEndian.Uint64(sum[:]) >> 1
 }
 
-func (p pseudoFS) at(name string) *pseudoDir { return p[pseudoID(name)] }
+func (p *pseudoFS) at(name string) *pseudoDir { return p.dirs[pseudoID(name)] }
 
-func (p pseudoFS) add(name string) *pseudoDir {
+func (p *pseudoFS) add(name string) *pseudoDir {
 	d := p.at(name)
 	if d == nil {
 		d = &pseudoDir{path: name, id: pseudoID(name)}
-		if p[d.id] = d; name != "/" {
+		if p.dirs[d.id] = d; name != "/" {
 			d.parent = p.add(path.Dir(name))
 			d.parent.children = append(d.parent.children, d)
 		}
@@ -69,10 +84,10 @@ func (d *pseudoDir) visible(from netip.AddrPort) bool {
 }
 
 // attr returns the directory's attributes. Its times, and so its change attribute, are those of the
-// server's start, when the exports may have changed.
-func (d *pseudoDir) attr(startNS int64) cfs.Attr {
+// last change of the exports.
+func (d *pseudoDir) attr(builtNS int64) cfs.Attr {
 	return cfs.Attr{
 		Ino: cfs.Ino(d.id), Mode: cfs.ModeDir | 0o555, Nlink: 2,
-		AtimeNS: startNS, MtimeNS: startNS, CtimeNS: startNS, BtimeNS: startNS,
+		AtimeNS: builtNS, MtimeNS: builtNS, CtimeNS: builtNS, BtimeNS: builtNS,
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -39,7 +40,7 @@ const (
 
 // Config configures a Server.
 type Config struct {
-	Exports *export.Table
+	Exports *export.Registry
 	Client  *client.Client // of the exports
 	// StateDir holds the client records. If it is empty, nothing can be reclaimed after a restart.
 	StateDir string
@@ -55,16 +56,15 @@ type Config struct {
 
 // Server serves the NFSv4 program. It is an rpc.Handler and a prometheus.Collector.
 type Server struct {
-	cfg      Config
-	lease    time.Duration // as advertised
-	started  time.Time
-	table    *state.Table
-	records  *recordFile
-	pseudo   pseudoFS
-	attrs    attrTable
-	waiters  lockWaiters
-	observed *observe.Protocol
-	metrics  metrics
+	cfg        Config
+	lease      time.Duration // as advertised
+	table      *state.Table
+	records    *recordFile
+	lastPseudo atomic.Pointer[pseudoFS]
+	attrs      attrTable
+	waiters    lockWaiters
+	observed   *observe.Protocol
+	metrics    metrics
 
 	ctx    context.Context // of background work
 	cancel context.CancelFunc
@@ -85,10 +85,11 @@ func New(cfg Config) (*Server, error) {
 		return nil, err
 	}
 	s := &Server{
-		cfg: cfg, lease: min(cfg.LeaseTime, maxAdvertisedLease).Truncate(time.Second), records: file, started: cfg.Now(),
-		pseudo: newPseudoFS(cfg.Exports), attrs: newAttrTable(), metrics: newMetrics(),
+		cfg: cfg, lease: min(cfg.LeaseTime, maxAdvertisedLease).Truncate(time.Second), records: file,
+		attrs: newAttrTable(), metrics: newMetrics(),
 		waiters: lockWaiters{waiting: map[waiterKey]*lockWaiter{}, wake: make(chan struct{}, 1)},
 	}
+	s.lastPseudo.Store(newPseudoFS(cfg.Exports.Table(), cfg.Now().UnixNano()))
 	s.table = state.New(state.Config{
 		Now: cfg.Now, ClusterSession: cfg.Client.Session, Lease: cfg.LeaseTime, Records: records, Grace: graceLeases * s.lease,
 	})
@@ -115,7 +116,8 @@ func (s *Server) ServeRPC(ctx context.Context, call *rpc.Call) error {
 	case call.Proc != proto.ProcCompound || call.Conn == nil:
 		return rpc.ErrProcUnavail
 	}
-	c := &compound{Server: s, call: call, args: &call.Args, res: &call.Reply}
+	pseudo := s.currentPseudoFS()
+	c := &compound{Server: s, exports: pseudo.exports, pseudo: pseudo, call: call, args: &call.Args, res: &call.Reply}
 	return c.run(ctx)
 }
 
@@ -151,12 +153,11 @@ func (s *Server) release(ctx context.Context, locks []*state.Lock) {
 	if len(locks) == 0 {
 		return
 	}
-	fs := s.cfg.Exports.All()[0].FS // All exports share one cluster session.
 	var g errgroup.Group
 	g.SetLimit(maxReleases)
 	for _, l := range locks {
 		g.Go(func() error {
-			err := fs.ReleaseLocks(ctx, l.Ino, l.Owner)
+			err := s.cfg.Client.ReleaseOwner(ctx, l.Ino, cfs.LockPosix, l.Owner)
 			s.table.Released(l, err == nil)
 			return err
 		})

@@ -1,7 +1,7 @@
 // Package nlm serves the byte-range locks of NFSv3: version 4 of the Network Lock Manager, and the
 // part of the Network Status Monitor (NSM) by which both sides announce restarts.
 //
-//	s, err := nlm.New(nlm.Config{Exports: table, RPC: server, Observer: o, Logger: log})
+//	s, err := nlm.New(nlm.Config{Exports: exports, Session: c.Session, RPC: server, ...})
 //	if err != nil {
 //		return err
 //	}

@@ -86,7 +86,7 @@ func newFixture(t testing.TB) *fixture {
 
 	f.cfg = Config{StateDir: t.TempDir(), PortmapPort: port, Logger: quiet}
 	f.start()
-	e := f.cfg.Exports.All()[0]
+	e := f.cfg.Exports.Table().All()[0]
 	f.ino = value(e.FS.Mknod(t.Context(), cfs.Cred{}, cfs.RootIno, f.name, cfs.ModeRegular|0o644, 0)).Attr.Ino
 	f.handle = e.AppendHandle(nil, f.ino)
 	return f
@@ -113,7 +113,8 @@ func (f *fixture) receive(ctx context.Context, c *rpc.Call) error {
 // start starts a server process with a new session.
 func (f *fixture) start() {
 	f.cluster = env.Connect(f.t, client.Config{Name: f.name, Logger: quiet})
-	exports := value(export.NewTable(f.t.Context(), f.cluster, make([]byte, 16), []export.Config{{Path: "/", Squash: vfs.SquashNone, Secure: f.secure}}))
+	exports := value(export.Open(f.t.Context(), f.cluster, make([]byte, 16), []export.Config{{Path: "/", Squash: vfs.SquashNone, Secure: f.secure}}, quiet))
+	f.cfg.Session = f.cluster.Session
 	transport := rpc.NewServer(rpc.Config{Dial: env.Dial})
 	f.cfg.Exports, f.cfg.RPC, f.cfg.Observer = exports, transport, observe.New(nil, quiet)
 	s := value(New(f.cfg))

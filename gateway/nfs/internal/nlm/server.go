@@ -80,8 +80,9 @@ const (
 
 // Config configures a Server.
 type Config struct {
-	Exports  *export.Table
-	RPC      *rpc.Server // makes the calls to clients
+	Exports  *export.Registry
+	Session  func() cfs.SessionID // returns the current session with the cluster
+	RPC      *rpc.Server          // makes the calls to clients
 	Observer *observe.Observer
 	// StateDir holds the clients to notify after a restart. If it is empty, none is notified.
 	StateDir string
@@ -152,7 +153,7 @@ func (s *Server) ServeRPC(ctx context.Context, c *rpc.Call) error {
 	switch c.Proc {
 	case procNull, procGranted + asResult:
 	case procFreeAll:
-		if name, _ := c.Args.String(maxHostName), c.Args.Uint32(); c.Args.Err() == nil && s.cfg.Exports.Admits(c.From) {
+		if name, _ := c.Args.String(maxHostName), c.Args.Uint32(); c.Args.Err() == nil && s.cfg.Exports.Table().Admits(c.From) {
 			s.release(op, func(h host, _ uint32) bool { return h == host{c.From.Addr(), name} })
 		}
 	case procTest, procLock, procCancel, procUnlock:
@@ -222,7 +223,7 @@ func (s *Server) decode(c *rpc.Call, proc uint32) (_ *request, err error) {
 	if err := in.Err(); err != nil {
 		return nil, err
 	}
-	if r.file, err = s.cfg.Exports.Resolve(handle, c.From); err != nil {
+	if r.file, err = s.cfg.Exports.Table().Resolve(handle, c.From); err != nil {
 		return nil, err
 	}
 	// A mount's locks end at the largest off_t, so no range may lie beyond it.
@@ -271,7 +272,7 @@ func statusOf(err error) status {
 func (s *Server) sendResults(c *rpc.Call, proc uint32) {
 	to, results := peer{c.From.Addr(), c.To.Addr()}, slices.Clone(c.Reply.B[rpc.ReplyHeaderBytes:])
 	c.Reply.Truncate(rpc.ReplyHeaderBytes)
-	if !s.cfg.Exports.Admits(c.From) {
+	if !s.cfg.Exports.Table().Admits(c.From) {
 		return
 	}
 	select {

@@ -44,7 +44,7 @@ func (s *Server) serveStatus(ctx context.Context, c *rpc.Call) error {
 		c.Reply.Uint32(state)
 	case procNotify:
 		name, newState := c.Args.String(maxObject), c.Args.Uint32()
-		if c.Args.Err() == nil && s.cfg.Exports.Admits(c.From) {
+		if c.Args.Err() == nil && s.cfg.Exports.Table().Admits(c.From) {
 			s.release(op, func(h host, state uint32) bool {
 				return h.addr == c.From.Addr() && sameHost(h.name, name) && state != newState
 			})
@@ -63,13 +63,12 @@ func sameHost(a, b string) bool {
 // Start notifies the recorded clients, and does so again whenever the session is lost. The clients
 // must be able to reach the server by then.
 func (s *Server) Start() {
-	fs := s.cfg.Exports.All()[0].FS
-	session, stop := fs.Session(), s.notifyAll()
+	session, stop := s.cfg.Session(), s.notifyAll()
 	s.wg.Go(func() {
 		defer func() { stop() }()
 		for swept := time.Now(); ctxtime.Sleep(s.ctx, sessionCheck) == nil; {
 			var err error
-			if now := fs.Session(); now != session {
+			if now := s.cfg.Session(); now != session {
 				stop()
 				err = s.monitor.advance()
 				session, stop = now, s.notifyAll()

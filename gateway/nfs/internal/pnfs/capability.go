@@ -45,20 +45,13 @@ func (c Capability) Seal(t *export.Table, e *export.Export, a *cfs.Attr) []byte 
 
 // Checker admits capabilities at a data server.
 type Checker struct {
-	table *export.Table
-	now   func() time.Time
-	views map[*export.Export]*export.Export // without permission checks
+	exports *export.Registry
+	now     func() time.Time
 }
 
 // NewChecker returns a Checker for the exports of a gateway.
-func NewChecker(t *export.Table, now func() time.Time) *Checker {
-	c := &Checker{t, now, map[*export.Export]*export.Export{}}
-	for _, e := range t.All() {
-		view := *e
-		view.FS = e.FS.Preauthorized()
-		c.views[e] = &view
-	}
-	return c
+func NewChecker(exports *export.Registry, now func() time.Time) *Checker {
+	return &Checker{exports, now}
 }
 
 // Check returns the file on which a capability allows perm.Read or perm.Write, and the credentials
@@ -70,19 +63,20 @@ func NewChecker(t *export.Table, now func() time.Time) *Checker {
 func (c *Checker) Check(ctx context.Context, handle []byte, from netip.AddrPort, want uint32) (o export.Object, _ cfs.Cred, _ error) {
 	const op = "check layout"
 	cred := cfs.Cred{UID: vfs.Nobody, GID: vfs.Nobody}
-	body, ok := c.table.Unseal(export.KindCapability, handle)
+	table := c.exports.Table()
+	body, ok := table.Unseal(export.KindCapability, handle)
 	r := xdr.NewReader(body)
 	root, ino, expires := cfs.Ino(r.Uint64()), cfs.Ino(r.Uint64()), int64(r.Uint64())
 	rights, mode, uid, gid := r.Uint32(), r.Uint32(), r.Uint32(), r.Uint32()
 	if !ok || r.Err() != nil {
 		return o, cred, export.ErrBadHandle
 	}
-	e, err := c.table.ByRoot(root, from)
+	e, err := table.ByRoot(root, from)
 	switch {
 	case err != nil:
 		return o, cred, cfs.E(op, cfs.Stale, err)
 	case want == 0:
-		return export.Object{Export: c.views[e], Ino: ino}, cred, nil
+		return export.Object{Export: e.Preauthorized(), Ino: ino}, cred, nil
 	case c.now().Unix() >= expires:
 		return o, cred, cfs.Errorf(op, cfs.Stale, "the layout has expired")
 	case rights&want == 0:
@@ -95,5 +89,5 @@ func (c *Checker) Check(ctx context.Context, handle []byte, from netip.AddrPort,
 	if a.Mode != mode || a.UID != uid || a.GID != gid {
 		return o, cred, cfs.Errorf(op, cfs.Access, "the file's permissions have changed")
 	}
-	return export.Object{Export: c.views[e], Ino: ino}, cred, nil
+	return export.Object{Export: e.Preauthorized(), Ino: ino}, cred, nil
 }
