@@ -23,6 +23,8 @@ type sharing struct {
 	alone   grant // when the leader said that no other client has it open; what it tells since voids that
 	shared  bool  // others have it open, and one of all may write
 	askedAt time.Time
+	// onlyReaders is set if the inode is shared, and all other clients are known to be readers.
+	onlyReaders bool
 	// While what was written is committed since another opens the inode: for how many who have asked, and until when they wait.
 	settling int
 	patience time.Time
@@ -41,6 +43,18 @@ func (c *Client) Shared(i cfs.Ino) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.own != ownHeld && n.shared
+}
+
+// SharedWithWriter is like Shared, but returns false if the other clients are known to only read.
+// The leader reveals that only of clients that open the file after a writer here.
+func (c *Client) SharedWithWriter(i cfs.Ino) bool {
+	n := c.inodes.find(i)
+	if n == nil {
+		return false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.own != ownHeld && n.shared && !n.onlyReaders
 }
 
 // writes reports that an inode is open here for writing.
@@ -68,6 +82,7 @@ func (n *inode) noteShared(shared bool, g grant) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.shared, n.askedAt, n.alone = shared, time.Now(), g.leased(!shared)
+	n.onlyReaders = n.onlyReaders && shared
 }
 
 // isAlone reports that no other client has the inode open: whoever opens it has us told before.
@@ -106,6 +121,11 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 		open = c.inodes.isOpen(n) || n.hasSharedDirtyData()
 	}
 	if !open {
+		if n != nil {
+			n.mu.Lock()
+			n.onlyReaders = false
+			n.mu.Unlock()
+		}
 		c.leases.acknowledge(epoch, ack)
 		return
 	}
@@ -114,6 +134,7 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 	if writes && !n.shared {
 		n.pagesDrained = c.startAbove(func(o Observer) { o.ForgetInode(i) })
 	}
+	n.onlyReaders = writes && !flush && (n.onlyReaders || !n.shared)
 	n.shared, n.askedAt, n.alone = true, time.Now(), grant{}
 	drained := n.pagesDrained
 	if writes {
