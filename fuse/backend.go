@@ -30,6 +30,8 @@ type inodes interface {
 	Open(ctx context.Context, ino cfs.Ino, flags int) (file, error)
 	OpenNew(a cfs.Attr, flags int) file
 	OpenDir(ino cfs.Ino) directory
+	// Fingerprint returns a value that changes with an open file's content, but not its attributes.
+	Fingerprint(ctx context.Context, ino cfs.Ino) (uint64, error)
 }
 
 // syncer makes durable what was done here: to the names of a directory, or to a file, for who cannot tell anybody that it failed.
@@ -54,6 +56,8 @@ type syncer interface {
 type leases interface {
 	AtHand(ino cfs.Ino, n uint64) bool
 	Shared(ino cfs.Ino) bool
+	// SharedWithWriter reports whether another client may have the file open for writing.
+	SharedWithWriter(ino cfs.Ino) bool
 	LeasedAttr(ino cfs.Ino) (cfs.Attr, client.Lease)
 	LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration)
 }

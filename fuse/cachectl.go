@@ -33,6 +33,7 @@ func (fs *fileSystem) controlCache(r *request, cmd cachectl.Command, in *gofuse.
 	if err != nil {
 		return cachectl.Reply{}, err
 	}
+	p.revalidate(r, &a)
 	switch state := p.status(&a).State; {
 	case cmd == cachectl.Drop:
 		if owner, _ := fs.owners.show(a.UID, a.GID); in.Uid != 0 && in.Uid != owner {

@@ -228,7 +228,7 @@ func (k *caches) dropOpen(which func(*openFile) bool) <-chan struct{} {
 // writeBack has the kernel write what was stored through mappings of its pages, as it does before it drops one. Such a mapping keeps its handle open.
 func (k *caches) writeBack(ctx context.Context) error {
 	select {
-	case <-k.dropOpen(func(h *openFile) bool { return h.flags&unix.O_ACCMODE == unix.O_RDWR }):
+	case <-k.dropOpen((*openFile).canStore):
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

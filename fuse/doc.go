@@ -25,6 +25,10 @@
 //	locks.go      fcntl and flock
 //	iomode.go     the I/O mode of an inode: pages, passed through or direct, settled in one place
 //	passthrough.go what the kernel reads by itself; pin.go a version that it does; fill.go how files get there; written.go what it writes
+//	pindiff.go    the bytes that a mapping of a pin has changed; pinwatch.go polls for them
+//	pinrefresh.go merges other mounts' changes into a pin; program.go refuses outdated programs
+//	validate.go   copies from an earlier generation or mount
+//	mapping.go    mapped pages and locks
 //	filecache/    the directory that they are in
 //	dir.go        opendir, readdir, readdirplus
 //	handles.go    numbers that the kernel holds for open files
@@ -82,14 +86,14 @@
 // What is there counts only if the cluster's attributes of now, at the open, name it.
 //
 //   - Such an inode is pinned: who has it open reads that version to the last close, whatever other mounts do. It cannot be taken back: what
-//     locks, O_DIRECT and a recall do elsewhere does not reach it.
+//     locks, O_DIRECT and a recall do elsewhere does not reach it, unless it is opened with O_RDWR here.
 //   - While it is pinned, all other opens go to the daemon past the kernel's pages: for writing, and for reading what is newer. What they write
 //     goes to the cluster and to the pinned file, so all on this machine see it, as on a local disk. That is so for truncations
-//     and fallocate by any path too. A program is always run as the version that is pinned.
+//     and fallocate by any path too. A program does not start from an outdated pin.
 //   - While a handle uses the kernel's pages, and every writing handle does that is opened first, opens are as without the directory.
 //   - A mapping outlives its descriptor, so a file that is mapped stays pinned. Through a shared mapping of a pinned inode stores go to the local file; they
 //     reach the cluster by fsync, close or read of a descriptor of it, and within a second otherwise. msync(2) alone does not
-//     wait for that. A mapping sees the pinned version, and what this machine writes: also one that was made by a later open.
+//     wait for that. A mapping sees the pinned version, and what this machine writes: also one that was made by a later open for reading.
 //   - Attributes are the cluster's.
 //
 // With Config.WritePassthrough a file that is new or emptied, and open nowhere else, is written by the kernel too, in an empty file of the directory (written.go). Its inode is
@@ -163,7 +167,7 @@
 // locks from others, so that a circle of waits of those is EDEADLK too, as it is not on a
 // local file system.
 //
-// Locks are points of coherence, as with NFS: what is written is committed before a lock
+// Locks are points of coherence, as with NFS: what is written or stored is committed before a lock
 // is set or removed, and who gets one drops pages that others have made old.
 //
 // # Transports

@@ -219,6 +219,9 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 	}
 	fill := h.fill.Load()
 	fill.start()
+	if fill != nil && fs.pass.cache.Stalled() {
+		r.moved.Store(true) // The wait for the cache's disk must not use up the timeout.
+	}
 	n, err := h.file.Read(r, buf, in.Offset)
 	if err != nil {
 		return nil, r.end(err)
@@ -264,6 +267,8 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	direct := in.WriteFlags&gofuse.WRITE_CACHE == 0
 	if direct {
 		fs.evictBypassedPages(h, in.Offset, len(data))
+	} else {
+		fs.warnOfSharedMapping(h.ino)
 	}
 	n, err := fs.write(r, h, f, data, in)
 	if direct {
@@ -311,6 +316,8 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 		}
 		err = cmp.Or(h.stored(r, 0, cfs.MaxFileSize), h.file.Flush(r), h.lost())
 		fs.distrust(h, err)
+	} else if err == nil && h.use.pin != nil && h.use.pin.locked.Load() {
+		err = h.stored(r, 0, cfs.MaxFileSize) // This close may unlock.
 	}
 	if h != nil {
 		err = errors.Join(err, fs.unlockAll(r, h, cfs.LockPosix, in.LockOwner))
@@ -392,7 +399,7 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileR
 		return 0, r.end(cfs.Errorf("copy_file_range", cfs.Invalid, "unsupported flags %#x", in.Flags))
 	}
 	if pin := src.use.pin; pin != nil && pin.written == nil {
-		if a, err := fs.inodes.GetAttr(r, src.ino); err != nil || pin.key != filecache.KeyOf(&a) {
+		if a, err := fs.inodes.GetAttr(r, src.ino); err != nil || pin.file.Key() != filecache.KeyOf(&a) {
 			// What is read here is not what the cluster has: the kernel copies what it reads.
 			return 0, r.end(errors.Join(err, cfs.Errorf("copy_file_range", cfs.Unsupported, "the source is open at an older cached version")))
 		}

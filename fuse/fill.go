@@ -79,6 +79,7 @@ type fill struct {
 	// Guarded by inodeIO.mu.
 	users      int  // handles, and the background fetch
 	background bool // a background fetch has been started
+	abandoned  bool // the last user has left, and is about to abort the fill
 	explicit   bool // "cfs cache warm" drives the fill, so it stops with the command
 }
 
@@ -96,7 +97,7 @@ func (p *passthrough) joinFill(a *cfs.Attr) *fill {
 			}
 		}
 		f := n.fill
-		if f.state == fillSyncing || sameContent(f.opened, key) {
+		if f.state == fillSyncing || !f.abandoned && sameContent(f.opened, key) {
 			f.users++
 			n.mu.Unlock()
 			return f
@@ -191,6 +192,8 @@ func (f *fill) store(data []byte, off uint64) {
 	case f.file.Progress().MissingBytes > 0:
 		f.publishLocked(fillActive)
 	default:
+		// The file is still open here, and commit checks that its version has not changed.
+		f.file.SetFingerprint(f.p.fingerprint(f.p.ctx, f.n.ino))
 		f.publishLocked(fillSyncing)
 		f.p.startTask(f.commit)
 	}
@@ -271,6 +274,7 @@ func (f *fill) leave() {
 	if complete {
 		f.users, f.background = 1, true
 	}
+	f.abandoned = last && !complete
 	f.n.mu.Unlock()
 	if complete {
 		f.p.startTask(f.complete)

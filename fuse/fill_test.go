@@ -260,7 +260,7 @@ func TestCacheControl(t *testing.T) {
 		return asUserInTest(uid, func() error { _, err := b.control("f", cachectl.Drop); return err })
 	}
 	check(t, os.Chown(b.path("f"), 1000, 1000))
-	wantState("f", cachectl.Warm, cachectl.Cached) // while the previous generation is pinned
+	wantState("f", cachectl.Warm, cachectl.Cached) // while it is pinned
 	if err := dropAs(1001); !errors.Is(err, os.ErrPermission) || !b.cached("f") {
 		t.Errorf("drop by another user: %v", err)
 	}

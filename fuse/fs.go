@@ -43,6 +43,8 @@ type fileSystem struct {
 	// plain is the same for system.posix_acl_access, which the kernel asks for where it
 	// checks the permissions of another than the owner.
 	plain inoTable
+	// mappingWarnings limits the warnings of warnOfSharedMapping.
+	mappingWarnings *mappingWarnings
 
 	retries   retries
 	giving    giving
@@ -78,15 +80,16 @@ type fileSystem struct {
 
 func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {
 	fs := &fileSystem{
-		RawFileSystem: gofuse.NewDefaultRawFileSystem(),
-		backend:       b,
-		log:           log,
-		metrics:       m,
-		foreignProc:   procIsForeign(),
-		signalGrace:   hiddenSignalGrace,
-		lockWaits:     make(chan struct{}, maxLockWaits),
-		stop:          make(chan struct{}),
-		giving:        giving{of: map[cfs.Ino]chan struct{}{}, resize: map[cfs.Ino]int{}},
+		RawFileSystem:   gofuse.NewDefaultRawFileSystem(),
+		backend:         b,
+		log:             log,
+		metrics:         m,
+		foreignProc:     procIsForeign(),
+		signalGrace:     hiddenSignalGrace,
+		mappingWarnings: newMappingWarnings(),
+		lockWaits:       make(chan struct{}, maxLockWaits),
+		stop:            make(chan struct{}),
+		giving:          giving{of: map[cfs.Ino]chan struct{}{}, resize: map[cfs.Ino]int{}},
 	}
 	fs.caches = newCaches(fs)
 	return fs

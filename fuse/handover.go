@@ -261,6 +261,7 @@ func (fs *fileSystem) restore(state *handoverState, files []file, pinFiles []*os
 		if owners = owners[r.Owners:]; r.Unlocking {
 			fs.unlocking.expect(h)
 		}
+		h.watchStores()
 		fs.files.restore(r.Handle, h)
 		fs.metrics.open.Inc()
 	}

@@ -216,13 +216,16 @@ func (p *passthrough) enterReader(r *request, h *openFile, exec bool) (use, cfs.
 	a, err := p.fs.inodes.GetAttr(r, h.ino)
 	if err != nil {
 		a = cfs.Attr{}
+	} else if p.fallback(&a) == passedOpen {
+		p.revalidate(r, &a)
+		p.awaitVerified(r, &a)
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	p.unpinIdleLocked(n)
 	if pin := n.pinned; pin != nil {
-		// A program that is half of one version and half of another runs into the ground.
-		if exec || pin.written != nil || err == nil && !pin.changed && pin.key == filecache.KeyOf(&a) {
+		// The kernel maps a program from the backing file in any mode. See checkProgram.
+		if exec || pin.written != nil || err == nil && !pin.changed && pin.file.Key() == filecache.KeyOf(&a) && !p.cache.Stalled() {
 			p.count(passedOpen)
 			return n.enterLocked(ioPassed, false), a
 		}

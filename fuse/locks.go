@@ -238,7 +238,7 @@ func (fs *fileSystem) setLock(r *request, in *gofuse.LkIn, wait bool) error {
 	if l.Type != cfs.LockNone {
 		h.locks.add(lockOwner{l.Kind, l.Owner}) // even if it fails: it may have been set
 	}
-	if err := h.stored(r, 0, cfs.MaxFileSize); err != nil {
+	if err := fs.writeBackForLock(r, h, l.Type); err != nil {
 		return err
 	}
 	fs.unlocking.past(r, h.ino, func() (blocked bool) {
@@ -248,8 +248,12 @@ func (fs *fileSystem) setLock(r *request, in *gofuse.LkIn, wait bool) error {
 	if err != nil {
 		return gone(err)
 	}
-	if l.Type != cfs.LockNone {
-		fs.freshen(r, h.ino)
+	if l.Type == cfs.LockNone {
+		return nil
+	}
+	fs.freshen(r, h.ino)
+	if pin := h.use.pin; pin != nil {
+		return pin.refresh(r)
 	}
 	return nil
 }

@@ -44,6 +44,7 @@ type memNode struct {
 	xattrs  map[string][]byte
 	pages   map[uint64]*[cfs.BlockSize]byte
 	holders int
+	writes  uint64    // changes of the content
 	lost    time.Time // when a write to it or a change of its names last was
 	sealed  bool      // made without a name, and to stay so
 }
@@ -95,9 +96,18 @@ func (n *memNode) changed(data bool) {
 	n.attr.CtimeNS = now
 	if data {
 		n.attr.MtimeNS = now
+		n.writes++
 	}
 	n.attr.Gen++
 	n.attr.Blocks = uint64(len(n.pages)) * cfs.BlockSize / 512
+}
+
+func (m *memFS) SharedWithWriter(ino cfs.Ino) bool { return m.Shared(ino) }
+
+func (m *memFS) Fingerprint(_ context.Context, ino cfs.Ino) (uint64, error) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.nodes[ino].writes + 1, nil
 }
 
 func (m *memFS) node(ino cfs.Ino) (*memNode, error) {

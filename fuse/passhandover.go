@@ -87,7 +87,7 @@ func (p *passthrough) frozenPins() (pins []*pin) {
 // save adds a frozen pin to s.
 func (n *pin) save(s *handoverState) {
 	r := pinRecord{
-		Key: n.key, BackingID: n.id, Writer: clientRecordOf(n.writer),
+		Key: n.file.Key(), BackingID: n.id, Writer: clientRecordOf(n.writer),
 		OpenedNS: unixNS(n.opened), LocalSinceNS: unixNS(n.localSince),
 		FloorNS: n.times.floorNS.Load(), PushedNS: n.times.pushedNS.Load(),
 		Changed: n.changed, Detached: n.detached, Capable: n.capable.Load(), Closed: n.closed.Load(),
@@ -127,7 +127,7 @@ func (p *passthrough) restore(s *handoverState, files []*os.File, writers []file
 	hashes := s.sums
 	for i, r := range s.pins {
 		pin := &pin{
-			p: p, ino: r.Key.Ino, id: r.BackingID, key: r.Key, file: p.cache.Adopt(files[0], r.Key),
+			p: p, ino: r.Key.Ino, id: r.BackingID, file: p.cache.Adopt(files[0], r.Key),
 			awaited: make(chan struct{}, 1), changed: r.Changed, detached: r.Detached,
 			writer: writers[i], opened: timeOf(r.OpenedNS), localSince: timeOf(r.LocalSinceNS),
 		}
@@ -144,12 +144,16 @@ func (p *passthrough) restore(s *handoverState, files []*os.File, writers []file
 		pin.times.pushedNS.Store(r.PushedNS)
 		pin.capable.Store(r.Capable)
 		pin.closed.Store(r.Closed)
+		pin.locked.Store(true) // The state does not say.
 		p.pins.Add(1)
 		n := p.inodes.hold(pin.ino)
 		n.mu.Lock()
 		n.pinned = pin
 		uses = append(uses, n.enterLocked(ioPassed, false))
 		n.mu.Unlock()
+		if r.Shadow || r.Written && r.Closed { // A mapping may have outlived its handle.
+			pin.watchStores()
+		}
 	}
 	return uses
 }

@@ -77,8 +77,8 @@ type passthrough struct {
 	fills                           *semaphore.Weighted
 	syncs, fetches, backgroundFills chan struct{}
 	fetchBuffers                    sync.Pool // *[fillBytes]byte
-	diskWarning                     rate.Sometimes
-	releaseGrace                    tunable
+	diskWarning, programWarning     rate.Sometimes
+	releaseGrace, storeInterval     tunable
 
 	ctx    context.Context // until the mount ends
 	cancel context.CancelFunc
@@ -100,8 +100,9 @@ func newPassthrough(fs *fileSystem, cache *filecache.Cache) *passthrough {
 	p.fills = semaphore.NewWeighted(min(p.most, maxFills))
 	p.syncs, p.fetches = make(chan struct{}, maxFillSyncs), make(chan struct{}, maxFetches)
 	p.backgroundFills = make(chan struct{}, maxBackgroundFills)
-	p.diskWarning.Interval = time.Minute
+	p.diskWarning.Interval, p.programWarning.Interval = time.Minute, time.Minute
 	p.releaseGrace.set(releaseGrace)
+	p.storeInterval.set(storeInterval)
 	return p
 }
 
@@ -152,26 +153,31 @@ func (p *passthrough) fallback(a *cfs.Attr) passReason {
 // open decides the mode of a handle that is being opened.
 func (p *passthrough) open(r *request, h *openFile, flags uint32) (err error) {
 	p.start()
+	if flags&flagExec != 0 {
+		p.awaitUnpinned(r, h.ino)
+	}
 	if err := p.awaitEnding(r, h.ino); err != nil {
 		return err
 	}
 	if !h.writes() {
-		p.openReader(r, h, flags&flagExec != 0)
-	} else {
-		h.use, err = p.openWriter(r, h.ino, flags)
+		return p.openReader(r, h, flags&flagExec != 0)
 	}
-	return err
+	if h.use, err = p.openWriter(r, h.ino, flags); h.use.pin == nil || !h.canStore() || flags&syscall.O_TRUNC != 0 {
+		return err
+	}
+	return h.use.pin.refresh(r)
 }
 
 // openReader sets the I/O mode of a read-only handle. If the file belongs in the cache and is not
 // there, the handle's READs fill it.
-func (p *passthrough) openReader(r *request, h *openFile, exec bool) {
+func (p *passthrough) openReader(r *request, h *openFile, exec bool) error {
 	p.awaitCopy(r, h.ino)
 	var a cfs.Attr
 	h.use, a = p.enterReader(r, h, exec)
 	if h.use.mode == ioCached && p.fallback(&a) == passedOpen && p.cache.Fits(a.Size) && !p.cache.Has(filecache.KeyOf(&a)) {
 		h.fill.Store(p.joinFill(&a))
 	}
+	return p.checkProgram(r, h, exec)
 }
 
 // awaitEnding waits until an inode has no pin that is ending. A comparison that gets on is no reason for a timeout.
@@ -203,22 +209,25 @@ func (p *passthrough) awaitEnding(r *request, i cfs.Ino) error {
 
 // pinLocked makes the content key the backing file of an inode that has none; passedOpen if it is.
 func (p *passthrough) pinLocked(n *inodeIO, key filecache.Key) passReason {
+	if p.cache.Verify(key) != nil { // Get would wait.
+		return passAbsent
+	}
 	f := p.cache.Get(key)
 	if f == nil {
 		return passAbsent
 	}
-	return p.registerLocked(n, f, key)
+	return p.registerLocked(n, f)
 }
 
 // registerLocked makes a file of the cache the backing file of an inode; passedOpen if it is.
-func (p *passthrough) registerLocked(n *inodeIO, f *filecache.File, key filecache.Key) passReason {
+func (p *passthrough) registerLocked(n *inodeIO, f *filecache.File) passReason {
 	id, err := p.fs.kernel.openBacking(int(f.Fd()))
 	if err != nil {
 		p.log.Warn("cannot use passthrough for a cached file", "ino", uint64(n.ino), "err", errors.Join(err, f.Close()))
 		return passFailed
 	}
 	p.pins.Add(1)
-	n.pinned = &pin{p: p, ino: n.ino, id: id, key: key, file: f, awaited: make(chan struct{}, 1)}
+	n.pinned = &pin{p: p, ino: n.ino, id: id, file: f, awaited: make(chan struct{}, 1)}
 	return passedOpen
 }
 
@@ -251,7 +260,6 @@ func (p *passthrough) unpinLocked(n *inodeIO) {
 // written through a mapping goes to the cluster.
 func (p *passthrough) linger(n *inodeIO, pin *pin) {
 	defer p.inodes.release(n)
-	failed := false
 	for wait, more := lingerFirst, true; more; wait *= 2 {
 		most := lingerMax
 		if pin.shadow.Load() != nil || pin.written != nil {
@@ -260,29 +268,30 @@ func (p *passthrough) linger(n *inodeIO, pin *pin) {
 		wait = min(wait, most)
 		ended := !p.pause(wait, pin.awaited)
 		more = false
-		p.unlessFrozen(func() { more, failed = p.checkLingering(n, pin, ended, failed) })
+		p.unlessFrozen(func() { more = p.checkLingering(n, pin, ended) })
 	}
 }
 
-// checkLingering pushes a pin that has no handle, and ends it if it is not mapped or the mount has
-// ended. It reports whether the pin still lingers, and whether the push has failed.
-func (p *passthrough) checkLingering(n *inodeIO, pin *pin, ended, failedBefore bool) (more, failed bool) {
+// checkLingering pushes and ends a pin that has no handle, if it is not mapped or the mount has
+// ended. It reports whether the pin still lingers.
+func (p *passthrough) checkLingering(n *inodeIO, pin *pin, ended bool) bool {
 	n.mu.Lock()
 	if n.pinned != pin || pin.users > 0 {
 		pin.lingering = false
 		n.mu.Unlock()
-		return false, false
+		return false
 	}
 	idle, entries := ended || !pin.file.InUse(), pin.entries
 	n.mu.Unlock()
+	if !idle {
+		return true
+	}
 	// The push follows the check, so it includes every store through a mapping that is gone.
 	err := pin.push(context.WithoutCancel(p.ctx), 0, cfs.MaxFileSize)
-	kind := cfs.KindOf(err)
-	deleted := kind == cfs.Stale || kind == cfs.NotFound
-	if err != nil && (idle || !failedBefore) && !deleted {
-		p.log.Error("cannot write back a passthrough file", "ino", uint64(n.ino), "last", idle, "err", err)
+	if err != nil && cfs.KindOf(gone(err)) != cfs.Stale {
+		p.log.Error("cannot write back a passthrough file", "ino", uint64(n.ino), "err", err)
 	}
-	return !idle || !p.unpinUnused(n, pin, entries), err != nil
+	return !p.unpinUnused(n, pin, entries)
 }
 
 // unpinUnused ends a pin, if nobody has used it since entries.
@@ -337,6 +346,7 @@ func (fs *fileSystem) enter(r *request, h *openFile, flags uint32, out *gofuse.O
 		err = fs.pass.open(r, h, flags)
 	}
 	h.use.countHandle(1)
+	h.watchStores()
 	h.use.tell(out)
 	return err
 }
@@ -349,6 +359,7 @@ func (fs *fileSystem) enterNew(r *request, h *openFile, mode uint32, out *gofuse
 		h.use = fs.pass.enterNew(r, h, mode)
 	}
 	h.use.countHandle(1)
+	h.watchStores()
 	h.use.tell(out)
 }
 

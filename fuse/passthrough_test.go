@@ -498,8 +498,7 @@ func TestPassthroughRunsPrograms(t *testing.T) {
 	}
 }
 
-// A program that has been replaced in place elsewhere is run as the version that is pinned, not as a mix of two.
-func TestPassthroughRunsThePinnedVersion(t *testing.T) {
+func TestPassthroughRefusesAnOutdatedProgram(t *testing.T) {
 	b := newPassBed(t, 64<<20)
 	prog, err := os.ReadFile("/bin/sh")
 	check(t, err)
@@ -515,7 +514,7 @@ func TestPassthroughRunsThePinnedVersion(t *testing.T) {
 	if got, err := os.ReadFile(b.path("sh")); err != nil || !bytes.HasPrefix(got, []byte("no program")) {
 		t.Errorf("a later open reads %q, %v", got[:20], err)
 	}
-	if out, err := runIn(b.path("sh"), "echo run").CombinedOutput(); err != nil || string(out) != "run\n" {
+	if out, err := runIn(b.path("sh"), "echo run").CombinedOutput(); err == nil || !strings.Contains(string(out), "busy") {
 		t.Errorf("%q, %v", out, err)
 	}
 }

@@ -1,7 +1,6 @@
 package fuse
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -21,8 +20,6 @@ import (
 const (
 	// copyBytes is how much of a file is compared or copied at a time.
 	copyBytes = 256 << 10
-	// lineBytes is the grain in which what a mapping has changed is found.
-	lineBytes = 64
 )
 
 // pin is a version of an inode that the kernel reads, and has mapped, in a file of the cache.
@@ -34,7 +31,6 @@ type pin struct {
 	p    *passthrough
 	ino  cfs.Ino
 	id   int32
-	key  filecache.Key
 	file *filecache.File
 
 	// These coordinate linger with callers that wait for the pin to end.
@@ -60,6 +56,13 @@ type pin struct {
 	opened   time.Time   // guarded by order: when writer was, which keeps losses known
 	// localSince is when the file began to take data that the daemon does not see. Guarded by order.
 	localSince time.Time
+	ended      bool // guarded by order: the files are closed
+	trimmed    bool // guarded by order: the daemon has set the size since the last poll
+
+	synced  atomic.Pointer[version] // the last version that the file has caught up with; see current
+	watched atomic.Bool             // a storeWatcher runs
+	pushed  atomic.Bool             // data was pushed since the storeWatcher last committed
+	locked  atomic.Bool             // a program has used locks on the file
 }
 
 // endingLocked reports that the file was written to and that nobody has it open or mapped any more: it lasts only to be
@@ -68,6 +71,9 @@ func (n *pin) endingLocked() bool { return n.changed && n.handles == 0 && !n.fil
 
 // prepare makes the file one that may be changed; by mappings too if mapped says so.
 func (n *pin) prepare(mapped bool) error {
+	if n.p.cache.Stalled() {
+		return cfs.Errorf("open", cfs.Timeout, "the file is in use in the cache directory, whose disk does not respond")
+	}
 	n.order.Lock()
 	defer n.order.Unlock()
 	if !n.detached {
@@ -92,6 +98,7 @@ func (n *pin) prepare(mapped bool) error {
 func (n *pin) close() {
 	n.order.Lock()
 	defer n.order.Unlock()
+	n.ended = true
 	err := n.p.fs.kernel.closeBacking(n.id)
 	if s := n.shadow.Load(); s != nil {
 		err = errors.Join(err, s.Close())
@@ -122,6 +129,7 @@ func (n *pin) write(r *request, f file, data []byte, off uint64, appending bool)
 	if appending {
 		a, err2 := n.p.fs.inodes.GetAttr(r, n.ino)
 		if err2 != nil || a.Size < uint64(done) {
+			n.synced.Store(&version{})
 			n.p.log.Warn("cannot apply an append to the cached copy: open handles will not see it", "ino", uint64(n.ino), "err", err2)
 			return done, cmp.Or(err, err2)
 		}
@@ -152,6 +160,7 @@ func (n *pin) unmirrored(err error) error {
 	if err == nil || n.written != nil {
 		return err
 	}
+	n.synced.Store(&version{})
 	n.p.log.Error("cannot apply a change to the cached copy: open handles will not see it", "ino", uint64(n.ino), "err", err)
 	return nil
 }
@@ -175,6 +184,7 @@ func (n *pin) resize(ctx context.Context, do func() (cfs.Attr, error)) (cfs.Attr
 }
 
 func (n *pin) trim(size uint64) error {
+	n.trimmed = n.trimmed || size > 0
 	n.written.forget(size, cfs.MaxFileSize)
 	err := n.file.Truncate(int64(size))
 	n.resetTimes()
@@ -228,15 +238,17 @@ func (n *pin) push(ctx context.Context, off, length uint64) error {
 	}
 	n.order.Lock()
 	defer n.order.Unlock()
+	if n.ended {
+		return nil
+	}
 	end := off + min(length, cfs.MaxFileSize-off)
 	if n.written != nil {
 		return n.pushWritten(ctx, off, end)
 	}
-	off -= off % lineBytes
-	part := min(copyBytes, end-off+lineBytes)
+	part := min(copyBytes, end-off)
 	got, had := make([]byte, part), make([]byte, part)
 	for off < end {
-		want := min(part, end-off+lineBytes-end%lineBytes) // whole lines
+		want := min(part, end-off)
 		size, err := n.file.ReadAt(got[:want], int64(off))
 		if err != nil && !errors.Is(err, io.EOF) {
 			return err
@@ -261,34 +273,6 @@ func (n *pin) gotOn(ctx context.Context) {
 		r.moved.Store(true)
 	}
 	n.moved.Notify()
-}
-
-// pushChanged writes the runs of lines in which got, at off, differs from had.
-func (n *pin) pushChanged(ctx context.Context, s *os.File, got, had []byte, off uint64) error {
-	if bytes.Equal(got, had) {
-		return nil
-	}
-	differs := func(at int) bool {
-		end := min(at+lineBytes, len(got))
-		return at < len(got) && !bytes.Equal(got[at:end], had[at:end])
-	}
-	for at := 0; at < len(got); at += lineBytes {
-		from := at
-		for differs(at) {
-			at += lineBytes
-		}
-		if at == from {
-			continue
-		}
-		run := got[from:min(at, len(got))]
-		if err := n.pushRun(ctx, run, off+uint64(from), 0); err != nil {
-			return err
-		}
-		if _, err := s.WriteAt(run, int64(off)+int64(from)); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // lost is why something that is in the file did not reach the cluster. That stays so until the pin ends or
@@ -321,14 +305,23 @@ func (n *pin) closeWriter(ctx context.Context) (err error) {
 	return err
 }
 
+// deferred returns the context for data that a program has already written, which a read-only site
+// accepts too. An mtime of 0 means the current time.
+func (n *pin) deferred(ctx context.Context, mtimeNS int64) context.Context {
+	return context.WithValue(ctx, client.OriginKey{}, &client.Origin{Opened: n.localSince, Deferred: true, MtimeNS: mtimeNS})
+}
+
 // pushRun writes run to the cluster with an mtime, or with the current time if that is 0.
 func (n *pin) pushRun(ctx context.Context, run []byte, off uint64, mtimeNS int64) error {
-	from := &client.Origin{Opened: n.localSince, Deferred: true, MtimeNS: mtimeNS}
-	deferred := context.WithValue(ctx, client.OriginKey{}, from) // A read-only site accepts it too.
+	deferred := n.deferred(ctx, mtimeNS)
 	if err := n.openWriter(deferred); err != nil {
 		return err
 	}
+	if n.watched.Load() {
+		n.p.fs.warnOfSharedMapping(n.ino)
+	}
 	_, err := n.writer.Write(deferred, run, off)
+	n.pushed.Store(true)
 	n.gotOn(ctx)
 	return err
 }

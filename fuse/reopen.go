@@ -84,6 +84,15 @@ func (p *passthrough) awaitReleases(ctx context.Context, n *inodeIO, writersOnly
 	}
 }
 
+// openDeadline limits how long an open waits for the cache directory.
+func (p *passthrough) openDeadline(r *request) (context.Context, context.CancelFunc) {
+	limit := reopenTimeout
+	if timeout := p.fs.timeout.get(); timeout > 0 {
+		limit = min(limit, timeout/2) // The open must not fail because of the cache.
+	}
+	return context.WithDeadline(r, r.start.Add(limit))
+}
+
 // awaitCopy delays an open for reading if that lets it be passed through: the file is cached or
 // about to be, and all other handles have just been closed.
 func (p *passthrough) awaitCopy(r *request, ino cfs.Ino) {
@@ -93,14 +102,10 @@ func (p *passthrough) awaitCopy(r *request, ino cfs.Ino) {
 	f := n.fill
 	worthwhile := f != nil && f.nearlyDoneLocked() || n.cached > 0 && p.cache.HasInode(ino)
 	n.mu.Unlock()
-	if !worthwhile {
+	if !worthwhile || p.cache.Stalled() {
 		return
 	}
-	limit := reopenTimeout
-	if timeout := p.fs.timeout.get(); timeout > 0 {
-		limit = min(limit, timeout/2) // The open must not fail because of the cache.
-	}
-	ctx, cancel := context.WithTimeout(r, limit)
+	ctx, cancel := p.openDeadline(r)
 	defer cancel()
 	if !p.awaitReleases(ctx, n, false) || f == nil {
 		return

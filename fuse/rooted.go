@@ -113,6 +113,14 @@ func (r rooted) LeasedAttr(ino cfs.Ino) (cfs.Attr, client.Lease) {
 // Shared is that of leases.
 func (r rooted) Shared(ino cfs.Ino) bool { return r.b.leases.Shared(r.in(ino)) }
 
+// SharedWithWriter implements leases.
+func (r rooted) SharedWithWriter(ino cfs.Ino) bool { return r.b.SharedWithWriter(r.in(ino)) }
+
+// Fingerprint implements inodes.
+func (r rooted) Fingerprint(ctx context.Context, ino cfs.Ino) (uint64, error) {
+	return r.b.Fingerprint(ctx, r.in(ino))
+}
+
 // AtHand is that of leases.
 func (r rooted) AtHand(ino cfs.Ino, n uint64) bool { return r.b.leases.AtHand(r.in(ino), n) }
 

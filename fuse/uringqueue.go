@@ -24,6 +24,7 @@ const (
 	headBytes     = 288
 	payloadAt     = 4096 // ours, in the memory of an entry: a page's border
 
+	opSetlk       = 32 // FUSE_SETLK
 	opSetlkw      = 33 // FUSE_SETLKW
 	opNotifyReply = 41 // FUSE_NOTIFY_REPLY
 	// firstStir is where the numbers of our own requests begin: the kernel counts its from 0.
@@ -180,6 +181,8 @@ func (s *uringServer) Answered(tag uint32, res int32) {
 		s.send(e)
 	case e.op == opSetlkw || s.live-s.lent > 1:
 		s.lend(e)
+	case e.op == opSetlk && int(s.q.busy.Load()) >= s.q.u.depth/2:
+		s.lend(e) // It may wait for the WRITEs of mapped pages, which need a free entry.
 	default:
 		s.q.enter()
 		s.serving.Store(e.unique)

@@ -12,7 +12,6 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/fuse/filecache"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -73,13 +72,14 @@ func (p *passthrough) pinWrittenLocked(n *inodeIO) passReason {
 		p.log.Debug("cannot use write passthrough for a file", "ino", uint64(n.ino), "err", err)
 		return passRoom
 	}
-	why := p.registerLocked(n, f, filecache.Key{Ino: n.ino})
+	why := p.registerLocked(n, f)
 	if why != passedOpen {
 		return why
 	}
 	n.pinned.detached, n.pinned.changed, n.pinned.localSince = true, true, time.Now()
 	n.pinned.written = &sums{seed: rand.Uint64()}
 	n.pinned.resetTimes()
+	n.pinned.synced.Store(&version{mark: p.fs.mark(n.ino)})
 	p.written.Add(1)
 	return passedWriting
 }

@@ -35,6 +35,7 @@ func newWriteBedIn(t testing.TB, cacheDir string) *passBed {
 	b := &passBed{TB: t, m: newMemFS(), keep: cacheDir, metrics: NewMetrics(nil), writes: true}
 	b.m.ttl = 0 // another mount's change is seen at once
 	b.open(t, 64<<20)
+	b.s.fs.pass.storeInterval.set(time.Hour) // Tests count writes.
 	return b
 }
 
@@ -203,6 +204,7 @@ func TestWrittenAtRandom(t *testing.T) {
 // TestWrittenMmapThenClose: what is stored through a mapping after the last close gets there too.
 func TestWrittenMmapThenClose(t *testing.T) {
 	b := newWriteBed(t)
+	b.s.fs.pass.storeInterval.set(time.Millisecond)
 	want := pattern(1, passBytes)
 	f := b.openFile("f", os.O_RDWR|os.O_CREATE)
 	_, err := f.Write(want)

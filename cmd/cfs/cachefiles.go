@@ -81,6 +81,8 @@ func explainCacheError(err error) error {
 		return errors.New("the file is open for writing, or was modified or dropped during the fetch")
 	case unix.ENOSPC:
 		return errors.New("no space: the cache's disk is full, or open files occupy all of --cache-size")
+	case unix.ETIMEDOUT:
+		return errors.New("timed out: the cache's disk or the cluster does not respond")
 	case unix.ENOTTY, unix.ENOSYS:
 		return errors.New("the mount runs an older version of cfs: remount it")
 	}

@@ -7,20 +7,12 @@
 //	ranges.go     the byte ranges that a partial file has
 //	file.go       how one is used, and when that ends
 //	write.go      files that are written here first
+//	verify.go     checks of a copy from an earlier mount or generation; checksum.go its CRC
+//	disk.go       timeouts for a disk that stalls
+//	diskio.go     opening and creating files on a disk that may be stalled or full
 //	stats.go      figures
 //
-// # The directory
-//
-//	DIR/cluster   whose files these are; a directory of another cluster is refused
-//	DIR/lock      locked while a cache has it: two mounts do not share one
-//	DIR/files/    a regular file for each that is complete, NAME.part for what is being filled, and NAME.written for what is being written
-//
-// There is no index but the names. A name says inode, generation, times and size (see Key); a file has it
-// once all its bytes are on the disk (fdatasync, then rename), so whatever else a crash leaves, a name is true. What is not complete is removed
-// at the start. The time of a file is when it was last used, to within minUseAge: the order of eviction outlives a restart.
-//
-// What is kept is what somebody else has checked: the bytes came from the cluster by its checksums, and from
-// then on they are worth what the local disk is worth.
+// docs/dev/format/cache.md describes the directory.
 //
 // # Files in use
 //

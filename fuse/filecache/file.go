@@ -2,6 +2,7 @@ package filecache
 
 import (
 	"errors"
+	"io"
 	"os"
 	"time"
 
@@ -19,51 +20,73 @@ type File struct {
 	written bool // it has a name of its own, which goes with it
 }
 
-// Get opens the content k; nil if it is not here.
+// Get opens the copy of k, after waiting for Verify. It returns nil if there is no usable copy.
 func (c *Cache) Get(k Key) *File {
+	if done := c.Verify(k); done != nil {
+		<-done
+	}
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	e := c.files[k.Ino]
-	if e == nil || e.key != k || c.closed {
+	e := c.usableLocked(k)
+	usable := e != nil && e.verified
+	c.mu.Unlock()
+	if !usable {
 		return nil
 	}
-	f, err := os.OpenFile(c.path(k), os.O_RDWR, 0)
-	if err != nil { // somebody has tidied up
+	f, err := c.open(c.path(e))
+	c.mu.Lock()
+	switch {
+	case !e.named || c.closed || errors.Is(err, errStalled):
+	case err != nil:
 		c.log.Warn("cannot open a cached file", "err", err)
 		c.unnameLocked(e)
-		return nil
+	default:
+		defer c.mu.Unlock()
+		e.pins++
+		c.noteUseLocked(e)
+		return &File{File: f, c: c, e: e}
 	}
-	e.pins++
+	c.unlock()
+	if f != nil {
+		_ = c.disk.cleanup(f.Close) // Nothing was written.
+	}
+	return nil
+}
+
+// noteUseLocked makes e the most recently used file.
+func (c *Cache) noteUseLocked(e *entry) {
 	c.used.MoveToFront(e.elem)
-	if now := time.Now(); now.Sub(e.noted) > minUseAge {
-		e.noted = now
-		if err := os.Chtimes(f.Name(), now, now); err != nil {
-			c.log.Debug("cannot update the access time of a cached file", "err", err)
-		}
+	now := time.Now()
+	if now.Sub(c.probed) > probeInterval {
+		c.probed = now
+		c.tasks.Go(c.probe)
 	}
-	return &File{File: f, c: c, e: e}
+	if now.Sub(e.noted) > minUseAge {
+		e.noted = now
+		c.tasks.Go(func() {
+			if err := c.disk.do(callTimeout, func() error { return os.Chtimes(c.path(e), now, now) }); err != nil {
+				c.log.Debug("cannot update the access time of a cached file", "err", err)
+			}
+		})
+	}
+}
+
+// Key returns the newest version that the file was a copy of before any Detach.
+func (f *File) Key() Key {
+	f.c.mu.Lock()
+	defer f.c.mu.Unlock()
+	return f.e.key
 }
 
 // Detach takes the file's name away, durably: afterwards it may be changed.
 func (f *File) Detach() error {
-	if err := f.unname(); err != nil {
-		return err
-	}
-	// Also when the name was gone already: that may not be durable.
-	return durable.SyncDir(f.c.dir)
-}
-
-// unname takes the file's name away, unless another has it by now.
-func (f *File) unname() error {
 	c := f.c
 	c.mu.Lock()
-	defer c.mu.Unlock()
 	if f.e.named {
-		c.forgetLocked(f.e)
-	} else if e := c.files[f.e.key.Ino]; e != nil && e.key == f.e.key {
-		return nil
+		c.unnameLocked(f.e)
 	}
-	return c.removeLocked(f.e.key)
+	c.unlock()
+	// Also when the name was gone already: that may not be durable.
+	return c.disk.do(deviceTimeout, func() error { return durable.SyncDir(c.dir) })
 }
 
 // InUse reports that the file is open or mapped by anybody else than by f, as the kernel knows: it grants a lease
@@ -81,38 +104,63 @@ func (f *File) InUse() bool {
 
 // Shadow is a copy of the file as it is now, without a name.
 func (f *File) Shadow() (*os.File, error) {
-	s, err := os.CreateTemp(f.c.dir, "shadow-*"+partSuffix)
+	c := f.c
+	info, err := f.Stat()
 	if err != nil {
 		return nil, err
 	}
-	if err := os.Remove(s.Name()); err != nil {
-		return nil, errors.Join(err, s.Close())
+	s, err := c.createTemp("shadow-*" + partSuffix)
+	if err != nil {
+		return nil, err
 	}
-	if _, err = f.Seek(0, 0); err == nil {
-		_, err = s.ReadFrom(f.File)
+	err = c.disk.cleanup(func() error { return os.Remove(s.Name()) })
+	for off := int64(0); off < info.Size() && err == nil; off += writebackBytes {
+		err = c.evicting(info.Size()-off, f.e.bytes, func() error {
+			return c.disk.do(deviceTimeout, func() error { return copyRange(s, f.File, off, writebackBytes) })
+		})
 	}
 	if err != nil {
-		f.c.noteNoSpace(err)
-		return nil, errors.Join(err, s.Close())
+		return nil, errors.Join(err, c.disk.cleanup(s.Close))
 	}
 	return s, nil
+}
+
+// copyRange copies up to n bytes at an offset, by reference if the file system can.
+func copyRange(dst, src *os.File, off, n int64) error {
+	for _, f := range []*os.File{dst, src} {
+		if _, err := f.Seek(off, io.SeekStart); err != nil {
+			return err
+		}
+	}
+	_, err := dst.ReadFrom(io.LimitReader(src, n))
+	return err
 }
 
 // Close ends the use.
 func (f *File) Close() error {
 	file, err := f.Release()
-	return errors.Join(err, file.Close())
+	return errors.Join(err, f.c.disk.cleanup(file.Close))
 }
 
 // Adopt returns a File for a descriptor that an earlier Cache of this directory has released. k is
 // the version that the file was opened as.
 func (c *Cache) Adopt(file *os.File, k Key) *File {
-	own, err := file.Stat()
-	named, err2 := os.Stat(c.path(k))
+	c.mu.Lock()
+	e := c.files[k.Ino]
+	c.mu.Unlock()
+	same := e != nil && c.disk.do(callTimeout, func() error {
+		own, err := file.Stat()
+		named, err2 := os.Stat(c.path(e))
+		if err != nil || err2 != nil || !os.SameFile(own, named) {
+			return os.ErrNotExist
+		}
+		return nil
+	}) == nil
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.files[k.Ino]
-	if e == nil || e.key != k || err != nil || err2 != nil || !os.SameFile(own, named) {
+	if same && e.named {
+		e.key, e.verified = k, true
+	} else {
 		e = &entry{key: k, bytes: roundUp(k.SizeBytes)}
 		c.bytes += e.bytes
 	}
@@ -129,7 +177,7 @@ func (f *File) Release() (*os.File, error) {
 	f.c.mu.Unlock()
 	var err error
 	if f.written {
-		err = os.Remove(f.Name())
+		err = f.c.disk.cleanup(func() error { return os.Remove(f.Name()) })
 	}
 	return f.File, err
 }

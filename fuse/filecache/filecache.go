@@ -23,11 +23,11 @@ import (
 const (
 	// DefaultSizeBytes is the bound of a cache for which none was given.
 	DefaultSizeBytes = 10 << 30
-	// maxFiles bounds the files of a cache.
-	maxFiles = 1 << 17
+	// minFileLimit is the lowest default of Config.MaxFiles.
+	minFileLimit = 1 << 17
 	// blockBytes is what the size of a file is rounded up to.
 	blockBytes = cachectl.BlockBytes
-	// noSpacePause is how long nothing is filled after the local file system was full.
+	// noSpacePause is how long fills are refused if the disk is full and eviction does not help.
 	noSpacePause = time.Minute
 	// minUseAge is how old the noted time of the last use must be to be noted anew.
 	minUseAge = time.Minute
@@ -46,7 +46,7 @@ type Config struct {
 	Dir string
 	// SizeBytes bounds the files, complete or not; 0 for DefaultSizeBytes.
 	SizeBytes int64
-	// MaxFiles bounds their number; 0 for the built-in bound.
+	// MaxFiles bounds their number; 0 for enough to fill SizeBytes with files of 64 KiB.
 	MaxFiles int
 	// ClusterID is whose files these are.
 	ClusterID string
@@ -63,24 +63,33 @@ type Cache struct {
 	max   int
 	stats stats
 
-	mu      sync.Mutex
+	disk      *disk
+	verifiers chan struct{}
+	tasks     sync.WaitGroup // started under mu, unless closed is set
+
+	mu      sync.Mutex // never held during disk I/O
 	closed  bool
 	files   map[cfs.Ino]*entry // complete, one version of each
 	used    *list.List         // of *entry: the last used first
 	filling map[cfs.Ino]bool
 	bytes   int64 // of files that are complete, being filled, or without a name and in use
 	paused  time.Time
-	writes  uint64 // files that were made for writing
+	probed  time.Time
+	doomed  []*entry // for unlock to remove
 }
 
 // entry is a file of the cache, with or without a name.
 type entry struct {
-	key   Key
+	label label // constant once the file is complete
+	key   Key   // label.key, or a later generation with the same content
 	bytes int64
 	named bool          // in files and used
 	elem  *list.Element // while named
 	pins  int           // Files that are open
 	noted time.Time     // the time of use that the file has
+
+	verified  bool
+	verifying chan struct{} // non-nil during Verify
 }
 
 // Open opens the cache in cfg.Dir, which stays locked until Close. cfs.WrongCluster for a directory of
@@ -94,7 +103,7 @@ func Open(cfg Config) (*Cache, error) {
 		cfg.SizeBytes = DefaultSizeBytes
 	}
 	if cfg.MaxFiles == 0 {
-		cfg.MaxFiles = maxFiles
+		cfg.MaxFiles = int(max(minFileLimit, cfg.SizeBytes/cachectl.MinFileBytes))
 	}
 	lock, err := claim(op, cfg.Dir, cfg.ClusterID)
 	if err != nil {
@@ -103,6 +112,7 @@ func Open(cfg Config) (*Cache, error) {
 	c := &Cache{
 		dir: filepath.Join(cfg.Dir, filesDir), lock: lock, log: cfg.Logger, limit: cfg.SizeBytes, max: cfg.MaxFiles,
 		files: map[cfs.Ino]*entry{}, used: list.New(), filling: map[cfs.Ino]bool{},
+		disk: newDisk(cfg.Logger), verifiers: make(chan struct{}, maxVerifiers),
 	}
 	if err := c.load(); err != nil {
 		return nil, errors.Join(cfs.E(op, cfs.KindOf(err), err), lock.Close())
@@ -163,6 +173,9 @@ func checkOwner(op, dir, cluster string) error {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
 	for _, n := range names {
+		if n.Name() == "lost+found" && n.IsDir() { // dir is the root of a file system
+			continue
+		}
 		if n.Name() != lockFile && !strings.HasPrefix(n.Name(), durable.TempPrefix) { // what a crash here leaves
 			return cfs.Errorf(op, cfs.Exists, "not empty (contains %q) and not a ClaudeFS cache: choose another directory", n.Name())
 		}
@@ -178,40 +191,49 @@ func (c *Cache) load() error {
 	}
 	c.lost(names)
 	var found []*entry
+	unverifiable := 0
 	for _, n := range names {
 		path := filepath.Join(c.dir, n.Name())
 		info, err := n.Info()
 		if err != nil {
 			return err
 		}
-		key, ok := parseName(n.Name())
-		if !ok || !info.Mode().IsRegular() || uint64(info.Size()) != key.SizeBytes {
+		l, ok := parseLabel(n.Name())
+		if !ok || !info.Mode().IsRegular() || uint64(info.Size()) != l.key.SizeBytes {
+			if _, ok := parseName(n.Name()); ok {
+				unverifiable++
+			}
 			if err := os.RemoveAll(path); err != nil {
 				return err
 			}
 			continue
 		}
-		found = append(found, &entry{key: key, bytes: roundUp(key.SizeBytes), noted: info.ModTime()})
+		found = append(found, &entry{label: l, key: l.key, bytes: roundUp(l.key.SizeBytes), noted: info.ModTime()})
+	}
+	if unverifiable > 0 {
+		c.log.Info("discarded cached files of an older release, which have no checksum", "files", unverifiable)
 	}
 	slices.SortFunc(found, func(a, b *entry) int { return a.noted.Compare(b.noted) })
 	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.unlock()
 	for _, e := range found {
 		c.bytes += e.bytes
 		c.addLocked(e)
 	}
-	c.makeRoomLocked(0, 1)
+	c.makeRoomLocked(0, 0)
 	return nil
 }
 
 // Close ends the use of the directory. Files that are open are used until they are closed.
 func (c *Cache) Close() error {
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.closed {
+	closed := c.closed
+	c.closed = true
+	c.mu.Unlock()
+	if closed {
 		return nil
 	}
-	c.closed = true
+	c.tasks.Wait()
 	return c.lock.Close()
 }
 
@@ -233,24 +255,36 @@ func (c *Cache) HasInode(i cfs.Ino) bool {
 // Drop forgets whatever is here of an inode.
 func (c *Cache) Drop(i cfs.Ino) {
 	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.unlock()
 	if e := c.files[i]; e != nil {
 		c.unnameLocked(e)
 	}
 }
 
-// removeLocked removes a name.
-func (c *Cache) removeLocked(k Key) error {
-	if err := os.Remove(c.path(k)); !errors.Is(err, fs.ErrNotExist) {
-		return err
+// usableLocked returns the entry of k, or nil if there is none or the cache cannot be used.
+func (c *Cache) usableLocked(k Key) *entry {
+	if e := c.files[k.Ino]; e != nil && e.key == k && !c.closed && !c.Stalled() {
+		return e
 	}
 	return nil
+}
+
+// unlock releases c.mu, and then removes the files that were passed to unnameLocked.
+func (c *Cache) unlock() {
+	doomed := c.doomed
+	c.doomed = nil
+	c.mu.Unlock()
+	for _, e := range doomed {
+		if err := c.disk.cleanup(func() error { return remove(c.path(e)) }); err != nil {
+			c.log.Warn("cannot remove a cached file", "err", err)
+		}
+	}
 }
 
 // Probe is a descriptor of a file on the file system of the cache, to see what can be done with such.
 func (c *Cache) Probe() int { return int(c.lock.Fd()) }
 
-func (c *Cache) path(k Key) string { return filepath.Join(c.dir, k.name()) }
+func (c *Cache) path(e *entry) string { return filepath.Join(c.dir, e.label.name()) }
 
 // roundUp is the room that a file takes.
 func roundUp(size uint64) int64 { return int64((size + blockBytes - 1) &^ (blockBytes - 1)) }
@@ -265,11 +299,10 @@ func (c *Cache) addLocked(e *entry) {
 	e.elem = c.used.PushFront(e)
 }
 
-// unnameLocked takes e's name away; its room is given back once nobody uses it.
+// unnameLocked removes e from the cache. Its space counts until its last File is closed. The caller
+// must release c.mu with c.unlock.
 func (c *Cache) unnameLocked(e *entry) {
-	if err := c.removeLocked(e.key); err != nil {
-		c.log.Warn("cannot remove a cached file", "err", err)
-	}
+	c.doomed = append(c.doomed, e)
 	c.forgetLocked(e)
 }
 
@@ -285,7 +318,10 @@ func (c *Cache) forgetLocked(e *entry) {
 // makeRoomLocked evicts the least recently used files until the given bytes and files fit, and
 // reports whether they do. It does not evict open files.
 func (c *Cache) makeRoomLocked(bytes int64, files int) bool {
-	fits := func() bool { return c.bytes+bytes <= c.limit && len(c.files)+len(c.filling)+files <= c.max }
+	return c.evictUntilLocked(func() bool { return c.bytes+bytes <= c.limit && len(c.files)+len(c.filling)+files <= c.max })
+}
+
+func (c *Cache) evictUntilLocked(fits func() bool) bool {
 	for elem := c.used.Back(); elem != nil && !fits(); {
 		e := elem.Value.(*entry)
 		elem = elem.Prev()

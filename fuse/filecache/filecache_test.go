@@ -206,14 +206,14 @@ func TestRestart(t *testing.T) {
 	for i := range cfs.Ino(3) {
 		put(t, c, key(i+1, 1, 4096))
 		at := time.Now().Add(time.Duration(i-10) * time.Hour)
-		check(t, os.Chtimes(c.path(key(i+1, 1, 4096)), at, at))
+		check(t, os.Chtimes(c.path(c.files[i+1]), at, at))
 		c.files[i+1].noted = at
 	}
 	has(t, c, key(1, 1, 4096))
 	_, err := c.Create(key(4, 1, 4096)) // cut off
 	check(t, err)
 	put(t, c, key(5, 1, 4096))
-	check(t, os.Truncate(c.path(key(5, 1, 4096)), 4095))
+	check(t, os.Truncate(c.path(c.files[5]), 4095))
 	put(t, c, key(6, 1, 4096))
 	f := c.Get(key(6, 1, 4096))
 	check(t, f.Detach())
@@ -316,7 +316,11 @@ func FuzzParseName(f *testing.F) {
 	f.Add(Key{Ino: math.MaxUint64, Gen: math.MaxUint64, BornNS: math.MinInt64, WrittenNS: -1, SizeBytes: cfs.MaxFileSize}.name())
 	f.Add("1-2-3-4-5.part")
 	f.Add("01-2-3-4-5")
+	f.Add("1-2-3-4-5.6.7")
 	f.Fuzz(func(t *testing.T, name string) {
+		if l, ok := parseLabel(name); ok && (l.name() != name || l.key.SizeBytes > cfs.MaxFileSize) {
+			t.Errorf("%q is %+v is %q", name, l, l.name())
+		}
 		if k, ok := parseName(name); ok && k.name() != name {
 			t.Errorf("%q is %+v is %q", name, k, k.name())
 		}

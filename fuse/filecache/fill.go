@@ -53,14 +53,13 @@ func (c *Cache) Create(k Key) (*Fill, error) { return c.create(k, roundUp(k.Size
 func (c *Cache) CreateSparse(k Key) (*Fill, error) { return c.create(k, 0) }
 
 func (c *Cache) create(k Key, reserveBytes int64) (*Fill, error) {
-	e := &entry{key: k, bytes: reserveBytes}
+	e := &entry{label: label{key: k}, key: k, bytes: reserveBytes, verified: true}
 	if err := c.admit(e); err != nil {
 		return nil, err
 	}
-	f, err := os.OpenFile(c.path(k)+partSuffix, os.O_RDWR|os.O_CREATE|os.O_TRUNC, 0o600)
+	f, err := c.createTemp(k.name() + "-*" + partSuffix)
 	if err != nil {
 		c.release(e)
-		c.noteNoSpace(err)
 		return nil, cfs.E(fillOp, cfs.KindOf(err), err)
 	}
 	return &Fill{c: c, e: e, f: f, progress: Progress{MissingBytes: k.SizeBytes}}, nil
@@ -75,10 +74,12 @@ func (c *Cache) LimitBytes() int64 { return c.limit }
 // admit registers a new Fill and its initial reservation.
 func (c *Cache) admit(e *entry) error {
 	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.unlock()
 	switch {
 	case c.closed:
 		return cfs.E(fillOp, cfs.Closed, nil)
+	case c.Stalled():
+		return errStalled
 	case c.filling[e.key.Ino]:
 		return cfs.Errorf(fillOp, cfs.Busy, "inode %d is already being fetched", uint64(e.key.Ino))
 	case time.Now().Before(c.paused):
@@ -94,7 +95,7 @@ func (c *Cache) admit(e *entry) error {
 // reserve raises the reservation of a Fill to at least totalBytes.
 func (c *Cache) reserve(e *entry, totalBytes int64) error {
 	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.unlock()
 	more := totalBytes - e.bytes
 	if more <= 0 {
 		return nil
@@ -121,7 +122,7 @@ func (c *Cache) release(e *entry) {
 
 // noteNoSpace stops filling for a while where the local file system is full.
 func (c *Cache) noteNoSpace(err error) {
-	if !errors.Is(err, unix.ENOSPC) && !errors.Is(err, unix.EDQUOT) {
+	if !isFull(err) {
 		return
 	}
 	c.stats.noSpace.Add(1)
@@ -150,7 +151,11 @@ func (w *Fill) Store(p []byte, off uint64) error {
 		return cfs.Errorf(fillOp, cfs.Invalid, "%d bytes at offset %d exceed the size of %d", len(p), off, size)
 	}
 	s := span{off, off + uint64(len(p))}
-	added := w.have.missing(s)
+	added, sum := uint64(0), w.e.label.sum
+	for gap := range w.have.gaps(s) {
+		added += gap.end - gap.start
+		sum.add(p[gap.start-off:gap.end-off], w.e.key.SizeBytes-gap.end)
+	}
 	if added == 0 {
 		return nil
 	}
@@ -160,10 +165,10 @@ func (w *Fill) Store(p []byte, off uint64) error {
 	if err := w.c.reserve(w.e, roundUp(w.progress.StoredBytes+added)); err != nil {
 		return err
 	}
-	if _, err := w.f.WriteAt(p, int64(off)); err != nil {
-		w.c.noteNoSpace(err)
+	if err := w.writeAt(p, off); err != nil {
 		return err
 	}
+	w.e.label.sum = sum
 	run := w.have.add(s)
 	w.progress.StoredBytes += added
 	w.progress.MissingBytes -= added
@@ -174,6 +179,21 @@ func (w *Fill) Store(p []byte, off uint64) error {
 	}
 	return nil
 }
+
+// writeAt writes to the partial file. A write that has stalled may read p after the caller has
+// reused it, but such a file is never committed.
+func (w *Fill) writeAt(p []byte, off uint64) error {
+	return w.c.evicting(int64(w.progress.MissingBytes), w.e.bytes, func() error {
+		return w.c.disk.do(callTimeout, func() error {
+			_, err := w.f.WriteAt(p, int64(off))
+			return err
+		})
+	})
+}
+
+// SetFingerprint records a non-zero value that changes whenever the file's content does. It lets
+// the copy outlive its generation: see [Cache.Revalidate].
+func (w *Fill) SetFingerprint(fingerprint uint64) { w.e.label.fingerprint = fingerprint }
 
 // startWriteback submits the dirty pages to the disk. It ignores errors, because Sync reports them.
 func (w *Fill) startWriteback() {
@@ -197,7 +217,18 @@ func (w *Fill) Sync() error {
 	if w.progress.MissingBytes > 0 {
 		return cfs.Errorf(fillOp, cfs.Invalid, "incomplete: got %d of %d bytes", w.progress.StoredBytes, w.e.key.SizeBytes)
 	}
-	if err := unix.Fdatasync(int(w.f.Fd())); err != nil {
+	// Waiting in steps distinguishes a slow disk from a stalled one.
+	fd := int(w.f.Fd())
+	var err error
+	for off := int64(0); off+writebackBytes < int64(w.e.key.SizeBytes) && err == nil; off += writebackBytes {
+		err = w.c.disk.do(deviceTimeout, func() error {
+			return unix.SyncFileRange(fd, off, writebackBytes, unix.SYNC_FILE_RANGE_WRITE_AND_WAIT)
+		})
+	}
+	if err == nil {
+		err = w.c.disk.do(deviceTimeout, func() error { return unix.Fdatasync(fd) })
+	}
+	if err != nil {
 		w.c.noteNoSpace(err)
 		return &os.PathError{Op: "fdatasync", Path: w.f.Name(), Err: err}
 	}
@@ -206,18 +237,22 @@ func (w *Fill) Sync() error {
 
 // Commit makes the file one of the cache. It does not wait for the disk.
 func (w *Fill) Commit() error {
-	err := w.f.Close()
+	c, path := w.c, w.c.path(w.e)
+	err := c.disk.cleanup(w.f.Close)
 	if err == nil {
-		err = os.Rename(w.f.Name(), w.c.path(w.e.key))
+		err = c.evicting(blockBytes, w.e.bytes, func() error {
+			return c.disk.do(callTimeout, func() error { return os.Rename(w.f.Name(), path) })
+		})
 	}
 	if err != nil {
-		return errors.Join(err, w.remove())
+		defer c.release(w.e)
+		// A rename that has stalled may still succeed.
+		return errors.Join(err, c.disk.cleanup(func() error { return errors.Join(remove(w.f.Name()), remove(path)) }))
 	}
-	c := w.c
 	c.mu.Lock()
-	defer c.mu.Unlock()
+	defer c.unlock()
 	delete(c.filling, w.e.key.Ino)
-	if old := c.files[w.e.key.Ino]; old != nil && old.key == w.e.key {
+	if old := c.files[w.e.key.Ino]; old != nil && old.label == w.e.label {
 		c.forgetLocked(old) // the same name: the file is replaced already
 	}
 	w.e.noted = time.Now()
@@ -228,10 +263,7 @@ func (w *Fill) Commit() error {
 }
 
 // Abort gives the file up.
-func (w *Fill) Abort() error { return errors.Join(w.f.Close(), w.remove()) }
-
-// remove deletes the partial file before it lets another Fill use the same name.
-func (w *Fill) remove() error {
+func (w *Fill) Abort() error {
 	defer w.c.release(w.e)
-	return os.Remove(w.f.Name())
+	return w.c.disk.cleanup(func() error { return discard(w.f) })
 }

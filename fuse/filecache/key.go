@@ -48,3 +48,25 @@ func parseName(name string) (Key, bool) {
 	k := Key{Ino: cfs.Ino(n[0]), Gen: n[1], BornNS: int64(n[2]), WrittenNS: int64(n[3]), SizeBytes: n[4]}
 	return k, k.name() == name && k.SizeBytes <= cfs.MaxFileSize
 }
+
+// label is the content of a complete file's name.
+type label struct {
+	key         Key
+	fingerprint uint64 // 0 if unknown
+	sum         checksum
+}
+
+func (l label) name() string { return fmt.Sprintf("%s.%x.%x", l.key.name(), l.fingerprint, l.sum) }
+
+// parseLabel is the inverse of label.name. It reports whether the name is valid.
+func parseLabel(name string) (label, bool) {
+	parts := strings.Split(name, ".")
+	if len(parts) != 3 {
+		return label{}, false
+	}
+	key, ok := parseName(parts[0])
+	fingerprint, err := strconv.ParseUint(parts[1], 16, 64)
+	sum, err2 := strconv.ParseUint(parts[2], 16, 32)
+	l := label{key, fingerprint, checksum(sum)}
+	return l, ok && err == nil && err2 == nil && l.name() == name
+}

@@ -1,6 +1,7 @@
 package filecache
 
 import (
+	"iter"
 	"slices"
 	"sort"
 )
@@ -18,14 +19,21 @@ func (r ranges) touching(s span) (from, to int) {
 	return from, to
 }
 
-// missing returns the number of bytes of s that are not in the set.
-func (r ranges) missing(s span) uint64 {
-	n := s.end - s.start
-	from, to := r.touching(s)
-	for _, have := range r[from:to] {
-		n -= min(have.end, s.end) - max(have.start, s.start)
+// gaps returns the parts of s that are not in the set.
+func (r ranges) gaps(s span) iter.Seq[span] {
+	return func(yield func(span) bool) {
+		at := s.start
+		from, to := r.touching(s)
+		for _, have := range r[from:to] {
+			if at < have.start && !yield(span{at, have.start}) {
+				return
+			}
+			at = have.end
+		}
+		if at < s.end {
+			yield(span{at, s.end})
+		}
 	}
-	return n
 }
 
 // add adds s, which must not be empty, and returns the span that contains it afterwards.

@@ -3,7 +3,6 @@ package filecache
 import (
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 
@@ -22,24 +21,25 @@ const (
 // Write makes an empty file for an inode that is to be written here; it is gone with its Close. cfs.NoSpace where there is little room.
 func (c *Cache) Write(i cfs.Ino) (*File, error) {
 	const op = "write to the cache"
+	c.mu.Lock()
+	closed, paused := c.closed, time.Now().Before(c.paused)
+	c.mu.Unlock()
+	if closed {
+		return nil, cfs.E(op, cfs.Closed, nil)
+	}
 	var st unix.Statfs_t
-	if err := unix.Statfs(c.dir, &st); err != nil {
+	if err := unix.Fstatfs(c.Probe(), &st); err != nil { // This needs no I/O.
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	switch free := st.Bavail * uint64(st.Bsize); {
-	case c.closed:
-		return nil, cfs.E(op, cfs.Closed, nil)
-	case free < writeRoomBytes || time.Now().Before(c.paused):
+	free := int64(st.Bavail) * int64(st.Bsize)
+	if lack := writeRoomBytes - free; paused || lack > 0 && !c.evict(lack, lack) {
 		return nil, cfs.Errorf(op, cfs.NoSpace, "not enough space: %d bytes free, %d required", free, writeRoomBytes)
 	}
-	c.writes++ // the file of an earlier write may be there still
-	f, err := os.OpenFile(filepath.Join(c.dir, fmt.Sprintf("%x-%d%s", uint64(i), c.writes, writtenSuffix)), os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	f, err := c.createTemp(fmt.Sprintf("%x-*%s", uint64(i), writtenSuffix))
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	return &File{File: f, c: c, e: &entry{pins: 1}, written: true}, nil
+	return &File{File: f, c: c, e: &entry{key: Key{Ino: i}, pins: 1}, written: true}, nil
 }
 
 // lost tells of the files that were being written when the cache was last used and not closed, by their names.

@@ -87,12 +87,15 @@ func takeOver(t *testing.T, m *cluster.Mount, args ...string) {
 	}, func() string { return harness.KernelStacks(old) })
 }
 
-// wantQuietLog fails if a daemon of the mount has logged a warning or an error.
-func wantQuietLog(t *testing.T, m *cluster.Mount) {
+// wantQuietLog fails if a daemon of the mount has logged an unexpected warning or error.
+func wantQuietLog(t *testing.T, m *cluster.Mount, expected ...string) {
 	t.Helper()
 	log, err := os.ReadFile(m.LogPath())
 	must(t, err)
 	for line := range strings.Lines(string(log)) {
+		if slices.ContainsFunc(expected, func(s string) bool { return strings.Contains(line, s) }) {
+			continue
+		}
 		if strings.Contains(line, "level=ERROR") || strings.Contains(line, "level=WARN") && strings.Contains(line, "part=fuse") {
 			t.Errorf("the log has %s", line)
 		}
@@ -386,7 +389,7 @@ func TestTakeoverKeepsPassthroughFiles(t *testing.T) {
 	must(t, errors.Join(reader.Close(), unix.Munmap(shared)))
 	awaitContent(t, in(b, "cached"), want)
 	s.check()
-	wantQuietLog(t, a)
+	wantQuietLog(t, a, mappingWarning) // Both mounts have written to one file.
 }
 
 // TestFailedTakeovers checks that the old daemon goes on serving open files and locks.

@@ -1,0 +1,135 @@
+package fuse
+
+import (
+	"bytes"
+	"context"
+	"debug/elf"
+	"encoding/binary"
+	"os"
+	"testing"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/testkit"
+)
+
+// mapPinned maps a pinned file. Its faults are not requests, so the daemon's process may take them.
+func (b *passBed) mapPinned(f *os.File) []byte {
+	mem, err := unix.Mmap(int(f.Fd()), 0, passBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_SHARED)
+	check(b, err)
+	b.Cleanup(func() { check(b, unix.Munmap(mem)) })
+	return mem
+}
+
+func (b *passBed) writeElsewhere(name string, data []byte) {
+	b.elsewhere(name, func(f *memFile) {
+		_, err := f.Write(context.Background(), data, 0)
+		check(b, err)
+	})
+}
+
+// eachPin runs a test with a file "f" of zeros that is pinned by a reader, and then by a writer.
+func eachPin(t *testing.T, interval time.Duration, test func(*passBed)) {
+	t.Run("read", func(t *testing.T) {
+		b := newPassBed(t, 1<<20)
+		b.s.fs.pass.storeInterval.set(interval)
+		b.pinned(make([]byte, passBytes))
+		test(b)
+	})
+	t.Run("written", func(t *testing.T) {
+		b := newWriteBed(t)
+		b.s.fs.pass.storeInterval.set(interval)
+		f := b.openFile("f", os.O_WRONLY|os.O_CREATE)
+		_, err := f.Write(make([]byte, passBytes))
+		check(t, err)
+		check(t, f.Sync())
+		test(b)
+	})
+}
+
+func (b *passBed) pinned(data []byte) {
+	b.make("f", data)
+	b.idle("f")
+	b.passed("f")
+}
+
+func TestStoresKeepTheBytesOfOtherMounts(t *testing.T) {
+	b := newPassBed(t, 1<<20)
+	b.s.fs.pass.storeInterval.set(time.Hour)
+	b.pinned(make([]byte, passBytes))
+	f := b.openFile("f", os.O_RDWR)
+	mem := b.mapPinned(f)
+	for round, stride := range []int{100_000, 8} {
+		want := pattern(round, passBytes)
+		b.writeElsewhere("f", want)
+		for at := 3; at < passBytes; at += stride {
+			mem[at], want[at] = byte(round+1), byte(round+1)
+		}
+		before := b.m.count("write")
+		check(t, f.Sync())
+		b.want("the cluster", b.cluster("f"), want)
+		if n := b.m.count("write") - before; n > 4 {
+			t.Errorf("%d writes for stores every %d bytes", n, stride)
+		}
+	}
+}
+
+func TestNewMappingOfAnOutdatedPin(t *testing.T) {
+	eachPin(t, time.Hour, func(b *passBed) {
+		want := pattern(1, passBytes+100_000)
+		b.writeElsewhere("f", want)
+		f := b.openFile("f", os.O_RDWR)
+		mem := b.mapPinned(f)
+		b.want("the mapping", mem, want[:passBytes])
+		mem[0], want[0] = 0, 0 // the value that the outdated copy had
+		check(b, f.Sync())
+		b.want("the cluster", b.cluster("f"), want)
+	})
+}
+
+func TestMappingOfAnOpenPinIsSynchronized(t *testing.T) {
+	eachPin(t, time.Millisecond, func(b *passBed) {
+		mem := b.mapPinned(b.openFile("f", os.O_RDWR))
+		b.writeElsewhere("f", []byte("remote"))
+		testkit.Eventually(b, "the mapping follows", func() bool { return bytes.HasPrefix(mem, []byte("remote")) })
+		commits := b.m.count("commit")
+		mem[6] = '!'
+		testkit.Eventually(b, "the store is committed", func() bool {
+			return bytes.HasPrefix(b.cluster("f"), []byte("remote!")) && b.m.count("commit") > commits
+		})
+	})
+}
+
+// elfObject returns the headers of a shared object with one segment.
+func elfObject(segment elf.ProgType) []byte {
+	file := elf.Header64{Type: uint16(elf.ET_DYN), Phoff: 64, Phnum: 1}
+	copy(file.Ident[:], elf.ELFMAG+"\x02")
+	b, _ := binary.Append(nil, binary.NativeEndian, file)
+	b, _ = binary.Append(b, binary.NativeEndian, elf.Prog64{Type: uint32(segment)})
+	return b
+}
+
+func TestOutdatedLibraryIsRefused(t *testing.T) {
+	b := newPassBed(t, 1<<20)
+	library := append(elfObject(elf.PT_LOAD), make([]byte, passBytes)...)
+	b.pinned(library)
+	b.writeElsewhere("f", library)
+	b.want("rewritten with the same bytes", b.read("f"), library)
+	library[passBytes]++
+	b.writeElsewhere("f", library)
+	_, err := os.ReadFile(b.path("f"))
+	wantErrno(t, "open", err, unix.ETXTBSY)
+	b.writeElsewhere("f", elfObject(elf.PT_INTERP))
+	b.want("a program", b.read("f"), b.cluster("f"))
+}
+
+func FuzzIsSharedLibrary(f *testing.F) {
+	f.Add(elfObject(elf.PT_LOAD))
+	f.Add(elfObject(elf.PT_INTERP)[:70])
+	f.Fuzz(func(t *testing.T, head []byte) {
+		if isSharedLibrary(head) && !bytes.HasPrefix(head, []byte(elf.ELFMAG)) {
+			t.Errorf("%q counts as a library", head)
+		}
+	})
+}

@@ -1,0 +1,87 @@
+package fuse
+
+import (
+	"debug/elf"
+	"encoding/binary"
+	"errors"
+	"syscall"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/filecache"
+)
+
+// elfHeadBytes is how much of a file is searched for its ELF program headers.
+const elfHeadBytes = 4096
+
+// checkProgram returns ETXTBSY if h would load a program or a shared library from an outdated
+// backing file. That file cannot be updated, because the old version may be running.
+func (p *passthrough) checkProgram(r *request, h *openFile, exec bool) error {
+	pin := h.use.pin
+	if pin == nil || !exec && h.use.mode == ioPassed && pin.written == nil {
+		return nil
+	}
+	if _, current, err := pin.current(r); current || err != nil {
+		return err
+	}
+	if !exec { // The dynamic loader's open looks like any other.
+		head := make([]byte, elfHeadBytes)
+		if n, err := h.file.Read(r, head, 0); err != nil || !isSharedLibrary(head[:n]) {
+			return err
+		}
+	}
+	err := pin.reconcile(r,
+		func(_, _ uint64) error { return syscall.ETXTBSY },
+		func(_, _ []byte, _ uint64) error { return syscall.ETXTBSY })
+	if !errors.Is(err, syscall.ETXTBSY) {
+		return err
+	}
+	p.programWarning.Do(func() {
+		p.log.Warn("refusing to load a program that another mount has overwritten: "+
+			"its old version is still open or running on this machine", "ino", uint64(h.ino))
+	})
+	return syscall.ETXTBSY
+}
+
+// awaitUnpinned waits briefly for the RELEASEs of an outdated pin that the kernel no longer uses,
+// so that a file that has just been closed does not make checkProgram fail.
+func (p *passthrough) awaitUnpinned(r *request, ino cfs.Ino) {
+	n := p.inodes.hold(ino)
+	defer p.inodes.release(n)
+	for start := time.Now(); time.Since(start) < p.releaseGrace.get(); time.Sleep(time.Millisecond) {
+		n.mu.Lock()
+		pin := n.pinned
+		closing := pin != nil && pin.users > 0 && !pin.file.InUse()
+		n.mu.Unlock()
+		if !closing {
+			return
+		}
+		if a, err := p.fs.inodes.GetAttr(r, ino); err != nil || filecache.KeyOf(&a) == pin.file.Key() {
+			return
+		}
+	}
+}
+
+// isSharedLibrary reports whether head is the start of a 64-bit ELF shared object that names no
+// interpreter, unlike a position-independent program.
+func isSharedLibrary(head []byte) bool {
+	var file elf.Header64
+	if _, err := binary.Decode(head, binary.NativeEndian, &file); err != nil ||
+		string(file.Ident[:len(elf.ELFMAG)]) != elf.ELFMAG ||
+		elf.Class(file.Ident[elf.EI_CLASS]) != elf.ELFCLASS64 || elf.Type(file.Type) != elf.ET_DYN {
+		return false
+	}
+	rest := head[min(file.Phoff, uint64(len(head))):]
+	for range file.Phnum {
+		var segment elf.Prog64
+		n, err := binary.Decode(rest, binary.NativeEndian, &segment)
+		if err != nil {
+			break
+		}
+		if elf.ProgType(segment.Type) == elf.PT_INTERP {
+			return false
+		}
+		rest = rest[n:]
+	}
+	return true
+}
