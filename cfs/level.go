@@ -31,9 +31,11 @@ const (
 	LevelReplication
 	// LevelScale adds failure domains, and a limit of inline data that follows the cluster.
 	LevelScale
+	// LevelSuspension adds suspended sessions, which outlast an outage of their clients.
+	LevelSuspension
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelScale
+	MaxLevel = LevelSuspension
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

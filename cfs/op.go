@@ -155,6 +155,10 @@ const (
 	// OpSetInlineLimit sets the limit on the inline data of all files {Index: bytes}.
 	OpSetInlineLimit
 
+	// OpSuspendSession records that a session is silent, and which files it may have open for writing
+	// {Sess, Value}. An empty Value resumes the session.
+	OpSuspendSession
+
 	opKindEnd
 )
 

@@ -104,6 +104,7 @@ var opRules = [opKindEnd]opRule{
 	OpMerge:          {"merge", BySession, LevelReplication, RecallsEntry | RecallsNewEntry | RecallsTargets | recallsInode},
 
 	OpSetInlineLimit: {"set_inline_limit", ByLeader, LevelScale, RecallsNothing},
+	OpSuspendSession: {"suspend_session", ByLeader, LevelSuspension, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

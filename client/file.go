@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -123,6 +124,8 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	}
 	n, err := f.n.write(ctx, p, off, f.appends(), from)
 	switch {
+	case from.Deferred && errors.Is(err, cfs.NoSession): // The application has seen this write succeed.
+		f.c.salvage.add(0, f.n.ino, off, p, err)
 	case err != nil:
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
 		err = f.Sync(ctx)
@@ -195,6 +198,9 @@ func (c *Client) WritesLost(i cfs.Ino, since time.Time) error {
 // closing commits the inode for a close. Under an exclusive lease it does not wait: the commit starts
 // within commitClosedAfter, or at once if the file was truncated and has no other copy of its data.
 func (n *inode) closing(ctx context.Context) error {
+	if n.c.leases.failing() { // The session may be lost before a later commit.
+		return n.commit(ctx)
+	}
 	deferred := n.mayDefer() && !n.c.closed.eager()
 	n.mu.Lock()
 	cut := n.cut

@@ -3,6 +3,7 @@ package client
 import (
 	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -497,6 +498,9 @@ func (n *inode) leaveLocked(gone func(*chunk) bool, err error) {
 		if !gone(k) {
 			kept = append(kept, k)
 			continue
+		}
+		if err != nil && !n.gone && !errors.Is(err, cfs.Stale) { // A deleted file loses nothing.
+			n.c.salvage.add(k.sess.id, n.ino, k.off, k.data(), err)
 		}
 		if k.state == chunkSealed || k.state == chunkCommitting {
 			k.state = chunkDropped // its putter or committer has the slab

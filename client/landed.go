@@ -87,6 +87,9 @@ func (c *Client) failed(p *pending, err error) {
 	if c.ctx.Err() == nil {
 		c.log.Error("a directory change was lost", "dir", uint64(p.op.Dir), "name", p.op.Name, "op", p.op.Kind.String(), "err", err)
 	}
+	if p.op.Kind == cfs.OpCreate {
+		c.salvage.noteName(p.op.Ino, cfs.Link{Dir: p.op.Dir, Name: p.op.Name})
+	}
 	for _, on := range p.on {
 		c.lostNames.add(on.ino, err)
 		if on.n == nil {
@@ -116,11 +119,11 @@ func (n *inode) notNamed(on pendingOn, p *pending, err error) {
 	if n.own != ownNone {
 		n.disownLocked()
 	}
-	n.gone = true
 	if n.pend = (folded{}); n.sent.mask == 0 {
 		n.foldsDone = n.folds
 	}
 	n.leaveLocked(func(*chunk) bool { return true }, err)
+	n.gone = true
 }
 
 // landed keeps what an operation that was pending has left, under g.

@@ -17,7 +17,7 @@ const (
 	// leaseTime bounds how long a heartbeat renews the read leases for, whatever the leader says.
 	leaseTime = 1500 * time.Millisecond
 	// sessionTime is how long after the sending of its last confirmed heartbeat the session certainly
-	// lives, and with it what it owns: the cluster ends it after 10 s of silence.
+	// lives, and with it what it owns: the cluster may end it after 10 s of silence.
 	sessionTime = 8 * time.Second
 	// watchAttempt bounds one Watch: the leader answers one after about a second.
 	watchAttempt = 3 * time.Second
@@ -147,6 +147,12 @@ func (l *leases) renew(era uint64, sent int64, lease time.Duration) {
 		next.until = max(s.until, sent+int64(min(lease, leaseTime)))
 	}
 	l.state.Store(&next)
+}
+
+// failing reports whether no recent heartbeat has been confirmed.
+func (l *leases) failing() bool {
+	alive := l.state.Load().alive
+	return alive != 0 && l.boot() > alive-int64(sessionTime-leaseTime)
 }
 
 // left is how long the read leases have still to run.

@@ -45,6 +45,7 @@ type effects struct {
 
 type sessionChange struct {
 	id    cfs.SessionID
+	name  string
 	key   string // that opened it, if any
 	ended bool
 }
@@ -199,7 +200,7 @@ func (f *effects) note(cmd *cfs.Command, reply *cfs.Reply) {
 		case cfs.OpSetReplica, cfs.OpSetJob: // They may change the map without its version.
 			f.mapChanged = true
 		case cfs.OpOpenSession:
-			f.sessions = append(f.sessions, sessionChange{id: reply.Results[i].Session, key: op.Enrolled.Key})
+			f.sessions = append(f.sessions, sessionChange{id: reply.Results[i].Session, name: op.Name, key: op.Enrolled.Key})
 		case cfs.OpExpireSession:
 			f.sessions = append(f.sessions, sessionChange{id: op.Sess, ended: true})
 		}

@@ -2,6 +2,7 @@ package raftmeta
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"strings"
@@ -21,7 +22,6 @@ import (
 
 // Bounds of one round of duties.
 const (
-	maxExpiries = fsm.MaxOps // sessions ended in one command
 	reapsARound = 16
 	// maxBeatDevices bounds the devices of one node.
 	maxBeatDevices = 256
@@ -42,6 +42,7 @@ type duties struct {
 	waits      *lockWaits
 	inlineFull atomic.Bool
 	leases     *leases
+	sessions   sessionKeeper
 	keys       *sessionKeys
 	ledger     *ledger
 	gateways   gatewayTable
@@ -53,13 +54,9 @@ type duties struct {
 	syncs            atomic.Int32 // calls of syncSessions that are waiting
 	schedulesChanged atomic.Bool  // since maintainVolumes last read them
 
-	mu       sync.Mutex
-	hearing  time.Time                   // since when without a break: silence before it is ours (monotonic, as all times here)
-	sessions map[cfs.SessionID]time.Time // when last heard
-	// dismissed are sessions that are being ended: they are heard no more.
-	dismissed map[cfs.SessionID]bool
-	silent    map[cfs.SessionID]bool // that had expired by the last round
-	beats     map[cfs.NodeID]*beat
+	mu      sync.Mutex
+	hearing time.Time // since when without a break: silence before it is ours (monotonic, as all times here)
+	beats   map[cfs.NodeID]*beat
 
 	// Of run alone.
 	planned   uint64                     // map version from which the last planning started
@@ -94,19 +91,21 @@ func (l *loop) beginDuties() error {
 	n := l.n
 	ctx, cancel := context.WithCancel(context.Background())
 	d := &duties{n: n, hearing: time.Now(), kick: make(chan struct{}, 1), admin: make(chan *adminCall), ended: ctx.Done(), cancel: cancel, waits: newLockWaits(),
-		sessions: map[cfs.SessionID]time.Time{}, dismissed: map[cfs.SessionID]bool{}, beats: map[cfs.NodeID]*beat{}, down: map[cfs.DeviceID]time.Time{}, recorded: map[cfs.DeviceID]time.Time{}}
+		beats: map[cfs.NodeID]*beat{}, down: map[cfs.DeviceID]time.Time{}, recorded: map[cfs.DeviceID]time.Time{}}
 	err := n.state.view(func(v kv.View) error {
 		open, err := fsm.Sessions(v)
 		var writers []cfs.SessionID
 		for _, s := range open {
-			if d.sessions[s.ID] = d.hearing; !isService(s) {
+			if !isService(s.Name) {
 				writers = append(writers, s.ID)
 			}
 		}
 		d.keys = newSessionKeys(open)
-		d.ledger = newLedger(writers, d.measureSpace, d.isOpen)
+		d.ledger = newLedger(writers, d.measureSpace, d.sessions.isOpen)
 		d.leases = newLeases(n, l.hard.GetTerm(), open, d.ended)
-		return err
+		d.leases.isBackground = d.sessions.isRestriper
+		d.sessions.n, d.sessions.leases, d.sessions.ledger = n, d.leases, d.ledger
+		return errors.Join(err, d.sessions.load(v, open))
 	})
 	if err != nil {
 		cancel()
@@ -116,7 +115,7 @@ func (l *loop) beginDuties() error {
 	d.names = n.newNameIndex(d.ended)
 	n.duties.Store(d)
 	n.background.Go(func() { d.runBackups(ctx) })
-	work := []func(context.Context) error{d.expireSessions, d.updateNodes, d.adoptMasterKey, d.raiseRedundancy, d.retire, d.place, d.workMembers, d.reap, d.measureLeases}
+	work := []func(context.Context) error{d.sessions.tick, d.updateNodes, d.adoptMasterKey, d.raiseRedundancy, d.retire, d.place, d.workMembers, d.reap, d.measureLeases}
 	n.background.Go(func() { d.run(ctx, work) })
 	n.background.Go(func() { d.maintainVolumes(ctx) })
 	return nil
@@ -125,8 +124,8 @@ func (l *loop) beginDuties() error {
 // isService reports whether a session is a server's restriper or replicator, which has no open
 // files, leases or dirty data. Those of the previous leader have usually died with it, and a new
 // leader must not wait for their sessions to expire.
-func isService(s fsm.Session) bool {
-	return strings.HasPrefix(s.Name, cfs.RestriperName) || strings.HasPrefix(s.Name, cfs.ReplicatorName)
+func isService(name string) bool {
+	return strings.HasPrefix(name, cfs.RestriperName) || strings.HasPrefix(name, cfs.ReplicatorName)
 }
 
 func (l *loop) endDuties() {
@@ -195,6 +194,7 @@ func (d *duties) hearAnew(late time.Duration) {
 	for id, since := range d.down {
 		d.down[id] = since.Add(late)
 	}
+	d.sessions.restartTimers()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.hearing = time.Now()
@@ -214,17 +214,6 @@ func (d *duties) propose(ctx context.Context, ops ...cfs.Op) error {
 	return err
 }
 
-// hearSession restarts a session's timer; false for one that does not exist or is dismissed.
-func (d *duties) hearSession(id cfs.SessionID) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	_, ok := d.sessions[id]
-	if ok = ok && !d.dismissed[id]; ok {
-		d.sessions[id] = time.Now()
-	}
-	return ok
-}
-
 // noteSessions follows sessions that were opened or ended.
 func (d *duties) noteSessions(changes []sessionChange) {
 	if len(changes) > 0 {
@@ -232,41 +221,13 @@ func (d *duties) noteSessions(changes []sessionChange) {
 		d.leases.note(changes)
 		d.gateways.forget(changes)
 	}
-	d.mu.Lock()
-	defer d.mu.Unlock()
 	for _, c := range changes {
 		if c.ended {
-			delete(d.sessions, c.id)
-			delete(d.dismissed, c.id)
+			d.sessions.remove(c.id)
 		} else {
-			d.sessions[c.id] = time.Now()
+			d.sessions.add(c.id, c.name, false)
 		}
 	}
-}
-
-func (d *duties) expireSessions(ctx context.Context) error {
-	var ops []cfs.Op
-	silent := map[cfs.SessionID]bool{}
-	d.mu.Lock()
-	for id, heard := range d.sessions {
-		if d.silentLocked(heard) <= d.n.cfg.SessionTimeout {
-			continue
-		}
-		// If this process was held up a moment ago, what others have sent meanwhile is heard by the next round.
-		if silent[id] = true; d.silent[id] && len(ops) < maxExpiries {
-			d.dismissed[id] = true // a heartbeat that comes now would renew leases that nobody waits for any more
-			ops = append(ops, cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
-		}
-	}
-	d.silent = silent
-	d.mu.Unlock()
-	for _, op := range ops {
-		d.n.log.Info("expiring session", "session", op.Sess)
-	}
-	if len(ops) == 0 {
-		return nil
-	}
-	return d.propose(ctx, ops...)
 }
 
 // decodeBeat checks a node's heartbeat.

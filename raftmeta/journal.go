@@ -29,6 +29,12 @@ func (n *Node) answer(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 		return n.journal(ctx, q)
 	case cfs.QuerySessions:
 		return n.sessions(ctx, q)
+	case cfs.QueryLock:
+		if d := n.duties.Load(); d != nil {
+			if err := d.sessions.breakLocks(ctx, q.Session, q.Ino, q.Lock); err != nil {
+				return nil, err
+			}
+		}
 	}
 	return n.query(ctx, q)
 }
@@ -94,11 +100,7 @@ func (d *duties) describe(s *cfs.SessionInfo) {
 	if s.Key == "" {
 		s.Key, _ = d.keys.get(s.ID)
 	}
-	d.mu.Lock()
-	if heard, ok := d.sessions[s.ID]; ok {
-		s.SilentMS = uint64(d.silentLocked(heard).Milliseconds())
-	}
-	d.mu.Unlock()
+	s.SilentMS = uint64(d.sessions.silence(s.ID).Milliseconds())
 	d.leases.mu.Lock()
 	defer d.leases.mu.Unlock()
 	held, open := d.leases.t.Counts(s.ID)
@@ -142,12 +144,9 @@ func (n *Node) ownKind(ctx context.Context, what string, op cfs.Op) error {
 // session ends by its silence.
 func (d *duties) dismiss(ctx context.Context, id cfs.SessionID) error {
 	var wait time.Duration
-	d.mu.Lock()
-	if heard, ok := d.sessions[id]; ok {
-		d.dismissed[id] = true
-		wait = max(d.n.cfg.LeaseTime, d.n.cfg.SessionTimeout/5*4) - d.silentLocked(heard)
+	if d.sessions.fence(id) {
+		wait = max(d.n.cfg.LeaseTime, min(d.n.cfg.SessionTimeout, defaultSessionTimeout)/5*4) - d.sessions.silence(id)
 	}
-	d.mu.Unlock()
 	timer := time.NewTimer(wait)
 	defer timer.Stop()
 	select {

@@ -232,9 +232,10 @@ func testSessionsAreListedAndEnded(t *testing.T) {
 		t.Error("a session that was heard just now is not waited for")
 	}
 	d := c.leader().node.duties.Load()
-	d.mu.Lock()
-	d.sessions[a], d.hearing = time.Now().Add(-50*time.Minute), time.Now().Add(-50*time.Minute)
-	d.mu.Unlock()
+	d.sessions.update(a, func(s *liveness) bool {
+		s.heard = time.Now().Add(-50 * time.Minute)
+		return true
+	})
 	text, err := c.admin(&wirepb.Admin{Verb: uint32(wire.VerbSessionExpire), Session: uint64(a)})
 	if err != nil || !strings.Contains(text, fmt.Sprint("session ", a)) {
 		t.Errorf("%v %q", err, text)

@@ -28,6 +28,8 @@ type leases struct {
 	attached chan struct{} // closed when every session has attached
 	once     sync.Once     // to close it
 	settling atomic.Int64  // who wait for that
+	// isBackground reports whether a session's waits are lease.Wait.Background.
+	isBackground func(cfs.SessionID) bool
 
 	mu      sync.Mutex
 	t       *lease.Table
@@ -44,9 +46,8 @@ func newLeases(n *Node, term uint64, open []fsm.Session, ended <-chan struct{}) 
 	l := &leases{n: n, began: time.Now(), ended: ended, attached: make(chan struct{}), waits: map[cfs.SessionID]int{}, owners: map[cfs.Ino]cfs.SessionID{}}
 	l.t = lease.NewTable(lease.Config{Term: term, LeaseTime: n.cfg.LeaseTime, ShareTime: shareTime, AskAgain: recallAgain, MaxKeys: maxSessionLeases, MaxAll: n.cfg.MaxLeases, MaxOpens: maxSessionOpens})
 	for _, s := range open {
-		l.t.AddSession(s.ID, isService(s))
+		l.t.AddSession(s.ID, isService(s.Name))
 	}
-	l.settleLocked() // Without sessions, no heartbeat would do it.
 	return l
 }
 
@@ -88,6 +89,15 @@ func (l *leases) beat(id cfs.SessionID, epoch uint64, opens []uint64, written in
 		l.tellHolds(id, after)
 	}
 	return now, ok
+}
+
+// suspend suspends a session in the table, and returns the record for the log.
+func (l *leases) suspend(id cfs.SessionID) (s fsm.Suspension) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	s.Written, s.Complete = l.t.Written(id)
+	l.t.Suspend(id, s.Written, s.Complete)
+	return s
 }
 
 // maxToldHolds bounds the holds that a session is told of with one heartbeat.
@@ -226,6 +236,7 @@ type owned struct {
 // the owner in the state: look again.
 func (l *leases) recallOwners(ctx context.Context, id cfs.SessionID, w *lease.Wait, of []owned, ready func() bool) error {
 	l.mu.Lock()
+	w.Background = l.isBackground(id)
 	for _, o := range of {
 		l.t.Recall(w, o.owner, o.kind, o.ino, l.now())
 	}

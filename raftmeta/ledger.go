@@ -62,6 +62,8 @@ type ledger struct {
 	promised uint64
 	hope     time.Time // the last sign that space may be freed
 	squeezed time.Time // when a need was last refused only because other credit was outstanding
+	// squeezedFrom is when that series of refusals began.
+	squeezedFrom time.Time
 	// wasted is true if the restriper's current or last complete scan has found work, and
 	// scanFound if the current one has.
 	wasted, scanFound bool
@@ -146,6 +148,9 @@ func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, now time.Time)
 	default: // Part of a need would only keep the space from other sessions.
 		limit, g.Full = a.limit, r.Need > l.space.free && now.Sub(l.hope) > l.timeout()
 		if r.Need <= l.space.free && r.Used+r.Need <= ceiling {
+			if now.Sub(l.squeezed) > fullAfter {
+				l.squeezedFrom = now
+			}
 			l.squeezed = now
 		}
 	}
@@ -160,6 +165,13 @@ func (l *ledger) expect(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.hope = now
+}
+
+// pressure reports whether a writer waits for the credit of others, and whether space is low.
+func (l *ledger) pressure(now time.Time) (squeezed, low bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return now.Sub(l.squeezed) < measureEvery && l.squeezed.Sub(l.squeezedFrom) > fullAfter, l.space.free < l.space.capacity/lowParts
 }
 
 // timeout returns how long a writer waits after the last sign that space may be freed.
@@ -177,13 +189,6 @@ func (l *ledger) noteScan(q *cfs.Query, a *cfs.Answer) {
 	continued := q.Ino != 0 || q.Off != 0
 	l.scanFound = len(a.Windows) > 0 || continued && l.scanFound
 	l.wasted = l.scanFound || a.More && l.wasted
-}
-
-func (d *duties) isOpen(id cfs.SessionID) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	_, ok := d.sessions[id]
-	return ok
 }
 
 // measureSpace measures the devices that take writes now, or all devices while none do: writes are

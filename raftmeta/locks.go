@@ -204,6 +204,9 @@ func (n *Node) serveWaitLock(ctx context.Context, r *wire.Request) (wire.Respons
 	if _, err := d.keys.check(lock.Session, r.Peer); err != nil {
 		return wire.Response{}, err
 	}
+	if err := d.sessions.breakLocks(ctx, lock.Session, cfs.Ino(m.Ino), lock); err != nil {
+		return wire.Response{}, err
+	}
 	e := &lockWait{ino: cfs.Ino(m.Ino), lock: lock, wake: make(chan struct{}, 1)}
 	return wire.Response{Body: &wirepb.Empty{}}, n.waitLock(ctx, d, e)
 }

@@ -90,7 +90,7 @@ func (l *loop) newRaft() (err error) {
 	}()
 	l.raft, err = raft.NewRawNode(&raft.Config{
 		ID:                        uint64(l.n.cfg.NodeID),
-		ElectionTick:              electionTicks,
+		ElectionTick:              max(electionTicks, int(l.n.cfg.ElectionTimeout/l.n.cfg.TickInterval)),
 		HeartbeatTick:             heartbeatTicks,
 		Storage:                   l.storage,
 		Applied:                   l.applied,

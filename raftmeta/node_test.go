@@ -225,11 +225,12 @@ func testSessionsExpire(t *testing.T) {
 	doomed, d := c.session(), c.leader().node.duties.Load()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	d.mu.Lock()
-	d.sessions[doomed] = time.Now().Add(-time.Hour)
-	d.silent = map[cfs.SessionID]bool{doomed: true} // in the round before too
-	d.mu.Unlock()
-	if err := d.expireSessions(ctx); err == nil || d.hearSession(doomed) {
+	d.sessions.update(doomed, func(s *liveness) bool {
+		s.heard, s.late = time.Now().Add(-time.Hour), true
+		return true
+	})
+	err := d.sessions.tick(ctx)
+	if heard, _ := d.sessions.hear(doomed); err == nil || heard {
 		t.Errorf("it is heard again (%v)", err)
 	}
 	if err := beat(kept + 1000); !errors.Is(err, cfs.NoSession) {

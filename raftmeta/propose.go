@@ -183,6 +183,11 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 	if d == nil {
 		return nil, n.notLeader("command")
 	}
+	if len(c.Ops) == 1 && c.Ops[0].Kind == cfs.OpLock && !c.Ops[0].Exclusive { // A reclaim needs the old session.
+		if err := d.sessions.breakLocks(ctx, c.Session, c.Ops[0].Ino, c.Ops[0].Lock); err != nil {
+			return nil, err
+		}
+	}
 	ch, body, err := d.leases.begin(ctx, c, body)
 	if err != nil {
 		return nil, err

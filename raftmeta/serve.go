@@ -187,6 +187,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 				return wire.Response{}, err
 			}
 		}
+		d.sessions.noteUnreachable(id, m.Unreachable, n.Map())
 		grant, err := d.ledger.report(id, m.Space, time.Now())
 		if err != nil {
 			return wire.Response{}, err
@@ -211,8 +212,10 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 // renewSession restarts the timer of the peer's session, and confirms that this node still leads.
 func (n *Node) renewSession(ctx context.Context, d *duties, id cfs.SessionID, p *wire.Peer) error {
 	hear := func() (bool, error) {
-		open, err := d.keys.check(id, p)
-		return open && err == nil && d.hearSession(id), err
+		if open, err := d.keys.check(id, p); !open || err != nil {
+			return false, err
+		}
+		return d.sessions.renew(ctx, id)
 	}
 	heard, err := hear()
 	if err != nil {

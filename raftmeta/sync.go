@@ -16,7 +16,7 @@ import (
 const legacySyncTime = 7500 * time.Millisecond
 
 // syncSessions returns when every session has committed what it had buffered at the call, and has
-// the current map. A session that does not answer delays it until the session expires.
+// the current map. A session that does not answer delays it until it is suspended.
 func (n *Node) syncSessions(ctx context.Context) error {
 	const op = "wait for the clients to commit"
 	if err := n.confirm(ctx, op); err != nil {
@@ -41,7 +41,7 @@ func (n *Node) syncSessions(ctx context.Context) error {
 	defer l.cancel(&w)
 	l.mu.Lock()
 	for _, s := range open {
-		if !isService(s) {
+		if !isService(s.Name) {
 			l.t.Sync(&w, s.ID, l.now())
 		}
 	}

@@ -45,29 +45,30 @@ const (
 
 // mountFlags are the values of `cfs mount`.
 type mountFlags struct {
-	servers    []string
-	clusterID  string
-	cacheTTL   time.Duration
-	timeout    time.Duration
-	metrics    string
-	logFile    string
-	logLevel   string
-	syslog     bool
-	syncNames  bool
-	foreground bool
-	takeover   bool
-	transport  string
-	coherence  string
-	readyFD    int
-	source     string // as it is shown; empty: made of servers and path
-	path       string // the directory of the cluster that is mounted
-	words      []string
-	options    fuse.Options // what words say
-	trace      cli.OnOff
-	readMemory units.Bytes
-	cache      cacheFlags
-	identity   clientcmd.Identity
-	store      *pki.Store // nil without certificates
+	servers     []string
+	clusterID   string
+	cacheTTL    time.Duration
+	timeout     time.Duration
+	metrics     string
+	logFile     string
+	recoveryDir string
+	logLevel    string
+	syslog      bool
+	syncNames   bool
+	foreground  bool
+	takeover    bool
+	transport   string
+	coherence   string
+	readyFD     int
+	source      string // as it is shown; empty: made of servers and path
+	path        string // the directory of the cluster that is mounted
+	words       []string
+	options     fuse.Options // what words say
+	trace       cli.OnOff
+	readMemory  units.Bytes
+	cache       cacheFlags
+	identity    clientcmd.Identity
+	store       *pki.Store // nil without certificates
 	// inheritable are the flags that a process which takes the mount over starts from.
 	inheritable map[string]string
 }
@@ -125,6 +126,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.StringVar(&f.source, "source", "", "source name shown by mount(8) and df(1)")
 	fl.StringVar(&f.metrics, "metrics", "", "HOST[:PORT] for /metrics (default: none)")
 	fl.StringVar(&f.logFile, "log-file", "", "append the log to this file (default: standard error with --foreground; otherwise syslog, or "+defaultLogName+" in "+systemLogDir+" without syslog)")
+	fl.StringVar(&f.recoveryDir, "recovery-dir", "", "local directory for written data that can no longer be committed, or off (default: "+systemRecoveryDir+" for root)")
 	fl.BoolVar(&f.syslog, "syslog", false, "log to syslog, also with --foreground")
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 	fl.BoolVar(&f.syncNames, "sync-names", false, "commit each create, rename and unlink before it returns")
@@ -227,6 +229,9 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 		if f.logFile, err = filepath.Abs(f.logFile); err != nil {
 			return cfs.E("--log-file", cfs.KindOf(err), err)
 		}
+	}
+	if f.recoveryDir != "" && f.recoveryDir != "off" && !filepath.IsAbs(f.recoveryDir) {
+		return cli.Usage("--recovery-dir", "want an absolute path, or off")
 	}
 	if err := f.identify(cmd); err != nil {
 		return err

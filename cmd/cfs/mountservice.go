@@ -120,7 +120,7 @@ func (m *mountService) connect(ctx context.Context, resume []byte) error {
 		Name: pki.ThisMachine() + ":" + m.point, CacheTTL: m.cacheTTL, Strict: o.Strict,
 		MemoryBytes: clientcmd.DirtyBytes(), ReadBytes: int64(m.readMemory),
 		NoAtime: o.NoAtime || o.ReadOnly, WriteBehind: !m.syncNames && !o.Sync && !o.DirSync,
-		NoHedge: os.Getenv(noHedgeEnv) != "", BlockThreads: true,
+		NoHedge: os.Getenv(noHedgeEnv) != "", BlockThreads: true, RecoveryDir: recoveryDir(m.recoveryDir),
 		Logger: m.log.With("part", "client"), WireMetrics: wire.NewMetrics(m.reg), Traces: m.traces,
 	})
 	if err != nil {

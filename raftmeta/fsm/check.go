@@ -273,6 +273,12 @@ func (c *checker) belongings() {
 			c.bad("inode number grant %x of session %d is invalid, orphaned or not yet allocated", v, id)
 		}
 	})
+	c.sized(prefixSuspension, 9, func(k, v []byte) {
+		id := cfs.SessionID(u64of(k[1:]))
+		if _, ok := decodeSuspension(v); !ok || c.sessions[id] == nil {
+			c.bad("the suspension of session %d is invalid or orphaned", id)
+		}
+	})
 	c.sized(prefixReply, 17, func(k, v []byte) {
 		id := cfs.SessionID(u64of(k[1:]))
 		s := c.sessions[id]

@@ -44,6 +44,7 @@ const (
 	prefixPairing      = 'r'
 	prefixSnapshot     = 's'
 	prefixTombstone    = 't'
+	prefixSuspension   = 'u'
 	prefixVolume       = 'v'
 	prefixWalk         = 'w'
 	prefixXattrVersion = 'x'

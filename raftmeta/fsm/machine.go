@@ -267,6 +267,7 @@ var carriers = [...]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpStage:          (*tx).stageExtents,
 
 	cfs.OpSetInlineLimit: (*tx).setInlineLimit,
+	cfs.OpSuspendSession: (*tx).suspendSession,
 }
 
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {

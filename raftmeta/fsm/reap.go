@@ -237,6 +237,9 @@ func (t *tx) expireSession(id cfs.SessionID) cfs.Kind {
 	}
 	t.del(sessionKey(id))
 	t.del(inosKey(id))
+	if _, ok := t.get(suspensionKey(id)); ok {
+		t.del(suspensionKey(id))
+	}
 	t.addMark(markSessions, ^uint64(0))
 	t.endLocks(locksOfSession, uint64(id))
 	if t.clearSession(id) {

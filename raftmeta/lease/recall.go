@@ -47,6 +47,8 @@ type Wait struct {
 	Shared bool     // a session of which it is not known whether it has the inode open may have it
 	// Unsynced is set if a session has answered a Sync without committing anything.
 	Unsynced bool
+	// Background marks a wait that is no reason to end a silent session.
+	Background bool
 
 	recalls []*Recall
 	made    []*Recall // from which it has holds

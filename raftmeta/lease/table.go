@@ -105,6 +105,7 @@ type session struct {
 	notify chan struct{}
 	// readsSnapshots is set if it may have leases on inodes of snapshots.
 	readsSnapshots bool
+	suspended      bool // see Suspend
 }
 
 // entry is a key that somebody holds or changes.
@@ -212,6 +213,10 @@ func (t *Table) Beat(id cfs.SessionID, epoch uint64, opens []cfs.Ino, written in
 	}
 	if !fresh {
 		delete(t.unattached, id)
+		delete(t.broad, id)
+	}
+	if s.suspended && epoch != 0 { // This heartbeat lists all its open files.
+		s.suspended, s.writes = false, false
 		delete(t.broad, id)
 	}
 	for n, i := range opens {

@@ -201,8 +201,10 @@ type Hello struct {
 	RequiredMasterKey []byte `protobuf:"bytes,14,opt,name=required_master_key,json=requiredMasterKey,proto3" json:"required_master_key,omitempty"` // from a server that accepts: the one that a new server must have
 	Admin             bool   `protobuf:"varint,15,opt,name=admin,proto3" json:"admin,omitempty"`                                                   // from a client: it asks for a connection that is reserved for administration
 	Optional          bool   `protobuf:"varint,16,opt,name=optional,proto3" json:"optional,omitempty"`                                             // from a client: it has another connection, so a busy server may refuse this one
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// From a client: the address to relay this connection to. From a server: it agrees.
+	Relay         string `protobuf:"bytes,17,opt,name=relay,proto3" json:"relay,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Hello) Reset() {
@@ -345,6 +347,13 @@ func (x *Hello) GetOptional() bool {
 		return x.Optional
 	}
 	return false
+}
+
+func (x *Hello) GetRelay() string {
+	if x != nil {
+		return x.Relay
+	}
+	return ""
 }
 
 // Error is the body of a reply frame whose error flag is set.
@@ -5336,6 +5345,7 @@ type Heartbeat struct {
 	Gateway           *Gateway               `protobuf:"bytes,13,opt,name=gateway,proto3" json:"gateway,omitempty"`                                                 // announces that the session is a gateway's
 	Keys              *KeyReport             `protobuf:"bytes,14,opt,name=keys,proto3" json:"keys,omitempty"`                                                       // from a server
 	MetadataDiskBytes uint64                 `protobuf:"varint,15,opt,name=metadata_disk_bytes,json=metadataDiskBytes,proto3" json:"metadata_disk_bytes,omitempty"` // size of the disk under a server's replica
+	Unreachable       []uint32               `protobuf:"varint,16,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`                                 // from a client: the nodes that it cannot reach
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -5473,6 +5483,13 @@ func (x *Heartbeat) GetMetadataDiskBytes() uint64 {
 		return x.MetadataDiskBytes
 	}
 	return 0
+}
+
+func (x *Heartbeat) GetUnreachable() []uint32 {
+	if x != nil {
+		return x.Unreachable
+	}
+	return nil
 }
 
 // Gateway describes a protocol gateway. The leader fills in session and name.
@@ -6685,11 +6702,12 @@ func (x *Fill) GetDoneBytes() uint64 {
 type HeartbeatReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	MapVersion    uint64                 `protobuf:"varint,1,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"`
-	InlineFull    bool                   `protobuf:"varint,2,opt,name=inline_full,json=inlineFull,proto3" json:"inline_full,omitempty"` // inline extents are refused for now
-	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`                             // of the session's leases now: under another one it has none
-	LeaseMs       uint32                 `protobuf:"varint,4,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`          // read leases lapse so long after the heartbeat was sent
-	Space         *SpaceGrant            `protobuf:"bytes,5,opt,name=space,proto3" json:"space,omitempty"`                              // absent from a leader that does not reserve space
-	Syncing       bool                   `protobuf:"varint,6,opt,name=syncing,proto3" json:"syncing,omitempty"`                         // the leader is waiting for sessions to commit, for a snapshot or backup
+	InlineFull    bool                   `protobuf:"varint,2,opt,name=inline_full,json=inlineFull,proto3" json:"inline_full,omitempty"`       // inline extents are refused for now
+	Epoch         uint64                 `protobuf:"varint,3,opt,name=epoch,proto3" json:"epoch,omitempty"`                                   // of the session's leases now: under another one it has none
+	LeaseMs       uint32                 `protobuf:"varint,4,opt,name=lease_ms,json=leaseMs,proto3" json:"lease_ms,omitempty"`                // read leases lapse so long after the heartbeat was sent
+	Space         *SpaceGrant            `protobuf:"bytes,5,opt,name=space,proto3" json:"space,omitempty"`                                    // absent from a leader that does not reserve space
+	Syncing       bool                   `protobuf:"varint,6,opt,name=syncing,proto3" json:"syncing,omitempty"`                               // the leader is waiting for sessions to commit, for a snapshot or backup
+	MetadataFull  bool                   `protobuf:"varint,7,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // new changes are refused, so the client must not buffer any
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6766,6 +6784,13 @@ func (x *HeartbeatReply) GetSyncing() bool {
 	return false
 }
 
+func (x *HeartbeatReply) GetMetadataFull() bool {
+	if x != nil {
+		return x.MetadataFull
+	}
+	return false
+}
+
 type StatusReply struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId       string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -6787,8 +6812,12 @@ type StatusReply struct {
 	LastBackupNs    int64                  `protobuf:"fixed64,17,opt,name=last_backup_ns,json=lastBackupNs,proto3" json:"last_backup_ns,omitempty"`         // when the newest of them was started
 	BackupHeldBytes uint64                 `protobuf:"varint,18,opt,name=backup_held_bytes,json=backupHeldBytes,proto3" json:"backup_held_bytes,omitempty"` // freed data that backups retain
 	MasterKey       []byte                 `protobuf:"bytes,19,opt,name=master_key,json=masterKey,proto3" json:"master_key,omitempty"`                      // fingerprint of the key that encrypts the replica
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The rest comes only from the leader.
+	StalledVoters []uint32        `protobuf:"varint,20,rep,packed,name=stalled_voters,json=stalledVoters,proto3" json:"stalled_voters,omitempty"` // that do not append to their logs
+	SessionFaults []*SessionFault `protobuf:"bytes,21,rep,name=session_faults,json=sessionFaults,proto3" json:"session_faults,omitempty"`
+	MetadataFull  bool            `protobuf:"varint,22,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // as in HeartbeatReply
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
@@ -6952,6 +6981,27 @@ func (x *StatusReply) GetMasterKey() []byte {
 		return x.MasterKey
 	}
 	return nil
+}
+
+func (x *StatusReply) GetStalledVoters() []uint32 {
+	if x != nil {
+		return x.StalledVoters
+	}
+	return nil
+}
+
+func (x *StatusReply) GetSessionFaults() []*SessionFault {
+	if x != nil {
+		return x.SessionFaults
+	}
+	return nil
+}
+
+func (x *StatusReply) GetMetadataFull() bool {
+	if x != nil {
+		return x.MetadataFull
+	}
+	return false
 }
 
 // Admin asks for a change. Which server carries it out is part of the verb: the one that
@@ -7741,6 +7791,10 @@ type InspectReply struct {
 	Site              string                 `protobuf:"bytes,6,opt,name=site,proto3" json:"site,omitempty"`                                  // its --site-id; empty for the default
 	ReplicationTarget string                 `protobuf:"bytes,7,opt,name=replication_target,json=replicationTarget,proto3" json:"replication_target,omitempty"`
 	FailureDomain     string                 `protobuf:"bytes,8,opt,name=failure_domain,json=failureDomain,proto3" json:"failure_domain,omitempty"` // its --failure-domain, which the map lacks below level 9
+	Unreachable       []uint32               `protobuf:"varint,9,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`                  // nodes that are up, but that this server cannot connect to
+	MetadataDiskFull  bool                   `protobuf:"varint,10,opt,name=metadata_disk_full,json=metadataDiskFull,proto3" json:"metadata_disk_full,omitempty"`
+	MetadataDiskLow   bool                   `protobuf:"varint,11,opt,name=metadata_disk_low,json=metadataDiskLow,proto3" json:"metadata_disk_low,omitempty"` // it is nearly full
+	ReplicaDamage     string                 `protobuf:"bytes,12,opt,name=replica_damage,json=replicaDamage,proto3" json:"replica_damage,omitempty"`          // why its replica has to be rebuilt
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -7827,6 +7881,34 @@ func (x *InspectReply) GetReplicationTarget() string {
 func (x *InspectReply) GetFailureDomain() string {
 	if x != nil {
 		return x.FailureDomain
+	}
+	return ""
+}
+
+func (x *InspectReply) GetUnreachable() []uint32 {
+	if x != nil {
+		return x.Unreachable
+	}
+	return nil
+}
+
+func (x *InspectReply) GetMetadataDiskFull() bool {
+	if x != nil {
+		return x.MetadataDiskFull
+	}
+	return false
+}
+
+func (x *InspectReply) GetMetadataDiskLow() bool {
+	if x != nil {
+		return x.MetadataDiskLow
+	}
+	return false
+}
+
+func (x *InspectReply) GetReplicaDamage() string {
+	if x != nil {
+		return x.ReplicaDamage
 	}
 	return ""
 }
@@ -8386,6 +8468,7 @@ type Raft struct {
 	Encrypted  bool                   `protobuf:"varint,4,opt,name=encrypted,proto3" json:"encrypted,omitempty"`   // only an encrypted replica may accept the messages
 	// From a leader: every member has the log up to this index. 0 if that is unknown.
 	Replicated    uint64 `protobuf:"varint,5,opt,name=replicated,proto3" json:"replicated,omitempty"`
+	DiskState     uint32 `protobuf:"varint,6,opt,name=disk_state,json=diskState,proto3" json:"disk_state,omitempty"` // of the sender: 0 has room, 1 is using its reserve, 2 takes no entries
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -8451,6 +8534,13 @@ func (x *Raft) GetEncrypted() bool {
 func (x *Raft) GetReplicated() uint64 {
 	if x != nil {
 		return x.Replicated
+	}
+	return 0
+}
+
+func (x *Raft) GetDiskState() uint32 {
+	if x != nil {
+		return x.DiskState
 	}
 	return 0
 }
@@ -9039,11 +9129,133 @@ func (x *ListShardsReply) GetMore() bool {
 	return false
 }
 
+// SessionFault describes a client that only partly works.
+type SessionFault struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Session       uint64                 `protobuf:"varint,1,opt,name=session,proto3" json:"session,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Unreachable   []uint32               `protobuf:"varint,3,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`           // as in Heartbeat
+	OverdueIno    uint64                 `protobuf:"fixed64,4,opt,name=overdue_ino,json=overdueIno,proto3" json:"overdue_ino,omitempty"` // others are waiting for it to answer a recall of this inode
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SessionFault) Reset() {
+	*x = SessionFault{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SessionFault) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SessionFault) ProtoMessage() {}
+
+func (x *SessionFault) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
+func (*SessionFault) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+}
+
+func (x *SessionFault) GetSession() uint64 {
+	if x != nil {
+		return x.Session
+	}
+	return 0
+}
+
+func (x *SessionFault) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *SessionFault) GetUnreachable() []uint32 {
+	if x != nil {
+		return x.Unreachable
+	}
+	return nil
+}
+
+func (x *SessionFault) GetOverdueIno() uint64 {
+	if x != nil {
+		return x.OverdueIno
+	}
+	return 0
+}
+
+// FetchState asks a replica for a piece of its state. The reply is a Snapshot with a payload.
+type FetchState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Piece         uint64                 `protobuf:"varint,1,opt,name=piece,proto3" json:"piece,omitempty"`    // 0 starts a transfer
+	Replica       *Replica               `protobuf:"bytes,2,opt,name=replica,proto3" json:"replica,omitempty"` // identifies the sender's directory
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *FetchState) Reset() {
+	*x = FetchState{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *FetchState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*FetchState) ProtoMessage() {}
+
+func (x *FetchState) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
+func (*FetchState) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+}
+
+func (x *FetchState) GetPiece() uint64 {
+	if x != nil {
+		return x.Piece
+	}
+	return 0
+}
+
+func (x *FetchState) GetReplica() *Replica {
+	if x != nil {
+		return x.Replica
+	}
+	return nil
+}
+
 var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
-	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\xfb\x03\n" +
+	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\x91\x04\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -9065,7 +9277,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x13previous_master_key\x18\r \x01(\fR\x11previousMasterKey\x12.\n" +
 	"\x13required_master_key\x18\x0e \x01(\fR\x11requiredMasterKey\x12\x14\n" +
 	"\x05admin\x18\x0f \x01(\bR\x05admin\x12\x1a\n" +
-	"\boptional\x18\x10 \x01(\bR\boptional\"W\n" +
+	"\boptional\x18\x10 \x01(\bR\boptional\x12\x14\n" +
+	"\x05relay\x18\x11 \x01(\tR\x05relay\"W\n" +
 	"\x05Error\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\tR\x02op\x12\x12\n" +
@@ -9546,7 +9759,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xb6\x04\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xd8\x04\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -9564,7 +9777,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bidentity\x18\f \x01(\fR\bidentity\x120\n" +
 	"\agateway\x18\r \x01(\v2\x16.claudefs.wire.GatewayR\agateway\x12,\n" +
 	"\x04keys\x18\x0e \x01(\v2\x18.claudefs.wire.KeyReportR\x04keys\x12.\n" +
-	"\x13metadata_disk_bytes\x18\x0f \x01(\x04R\x11metadataDiskBytes\"\x8a\x01\n" +
+	"\x13metadata_disk_bytes\x18\x0f \x01(\x04R\x11metadataDiskBytes\x12 \n" +
+	"\vunreachable\x18\x10 \x03(\rR\vunreachable\"\x8a\x01\n" +
 	"\aGateway\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +
@@ -9682,7 +9896,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1d\n" +
 	"\n" +
-	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xce\x01\n" +
+	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xf3\x01\n" +
 	"\x0eHeartbeatReply\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12\x1f\n" +
@@ -9691,7 +9905,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05epoch\x18\x03 \x01(\x04R\x05epoch\x12\x19\n" +
 	"\blease_ms\x18\x04 \x01(\rR\aleaseMs\x12/\n" +
 	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\x12\x18\n" +
-	"\asyncing\x18\x06 \x01(\bR\asyncing\"\x96\x05\n" +
+	"\asyncing\x18\x06 \x01(\bR\asyncing\x12#\n" +
+	"\rmetadata_full\x18\a \x01(\bR\fmetadataFull\"\xa6\x06\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -9717,7 +9932,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x0elast_backup_ns\x18\x11 \x01(\x10R\flastBackupNs\x12*\n" +
 	"\x11backup_held_bytes\x18\x12 \x01(\x04R\x0fbackupHeldBytes\x12\x1d\n" +
 	"\n" +
-	"master_key\x18\x13 \x01(\fR\tmasterKey\"\xc1\x02\n" +
+	"master_key\x18\x13 \x01(\fR\tmasterKey\x12%\n" +
+	"\x0estalled_voters\x18\x14 \x03(\rR\rstalledVoters\x12B\n" +
+	"\x0esession_faults\x18\x15 \x03(\v2\x1b.claudefs.wire.SessionFaultR\rsessionFaults\x12#\n" +
+	"\rmetadata_full\x18\x16 \x01(\bR\fmetadataFull\"\xc1\x02\n" +
 	"\x05Admin\x12\x12\n" +
 	"\x04verb\x18\x01 \x01(\rR\x04verb\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\rR\x06device\x12\x12\n" +
@@ -9781,7 +9999,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x17\n" +
 	"\afrom_ns\x18\x04 \x01(\x12R\x06fromNs\x12\x13\n" +
-	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xd8\x02\n" +
+	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xfb\x03\n" +
 	"\fInspectReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\rR\x06nodeId\x123\n" +
 	"\adevices\x18\x02 \x03(\v2\x19.claudefs.wire.DeviceInfoR\adevices\x12)\n" +
@@ -9790,7 +10008,12 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\fbackup_error\x18\x05 \x01(\tR\vbackupError\x12\x12\n" +
 	"\x04site\x18\x06 \x01(\tR\x04site\x12-\n" +
 	"\x12replication_target\x18\a \x01(\tR\x11replicationTarget\x12%\n" +
-	"\x0efailure_domain\x18\b \x01(\tR\rfailureDomain\"H\n" +
+	"\x0efailure_domain\x18\b \x01(\tR\rfailureDomain\x12 \n" +
+	"\vunreachable\x18\t \x03(\rR\vunreachable\x12,\n" +
+	"\x12metadata_disk_full\x18\n" +
+	" \x01(\bR\x10metadataDiskFull\x12*\n" +
+	"\x11metadata_disk_low\x18\v \x01(\bR\x0fmetadataDiskLow\x12%\n" +
+	"\x0ereplica_damage\x18\f \x01(\tR\rreplicaDamage\"H\n" +
 	"\fFailedDevice\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
@@ -9840,7 +10063,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\astripes\x18\x04 \x01(\x04R\astripes\x12\x16\n" +
 	"\x06faults\x18\x05 \x01(\x04R\x06faults\x12\x1a\n" +
 	"\bexamples\x18\x06 \x03(\tR\bexamples\x12\x18\n" +
-	"\arunning\x18\a \x01(\bR\arunning\"\x94\x01\n" +
+	"\arunning\x18\a \x01(\bR\arunning\"\xb3\x01\n" +
 	"\x04Raft\x12\x1a\n" +
 	"\bmessages\x18\x01 \x03(\fR\bmessages\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1e\n" +
@@ -9850,7 +10073,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\tencrypted\x18\x04 \x01(\bR\tencrypted\x12\x1e\n" +
 	"\n" +
 	"replicated\x18\x05 \x01(\x04R\n" +
-	"replicated\"\xca\x01\n" +
+	"replicated\x12\x1d\n" +
+	"\n" +
+	"disk_state\x18\x06 \x01(\rR\tdiskState\"\xca\x01\n" +
 	"\bSnapshot\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
@@ -9894,7 +10119,17 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03len\x18\x04 \x01(\rR\x03len\"W\n" +
 	"\x0fListShardsReply\x120\n" +
 	"\x06shards\x18\x01 \x03(\v2\x18.claudefs.wire.ShardInfoR\x06shards\x12\x12\n" +
-	"\x04more\x18\x02 \x01(\bR\x04moreB*Z(github.com/claudefs/claudefs/wire/wirepbb\x06proto3"
+	"\x04more\x18\x02 \x01(\bR\x04more\"\x7f\n" +
+	"\fSessionFault\x12\x18\n" +
+	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12 \n" +
+	"\vunreachable\x18\x03 \x03(\rR\vunreachable\x12\x1f\n" +
+	"\voverdue_ino\x18\x04 \x01(\x06R\n" +
+	"overdueIno\"T\n" +
+	"\n" +
+	"FetchState\x12\x14\n" +
+	"\x05piece\x18\x01 \x01(\x04R\x05piece\x120\n" +
+	"\areplica\x18\x02 \x01(\v2\x16.claudefs.wire.ReplicaR\areplicaB*Z(github.com/claudefs/claudefs/wire/wirepbb\x06proto3"
 
 var (
 	file_wire_wirepb_wire_proto_rawDescOnce sync.Once
@@ -9909,7 +10144,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 102)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 104)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
@@ -10016,6 +10251,8 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*ListShards)(nil),      // 102: claudefs.wire.ListShards
 	(*ShardInfo)(nil),       // 103: claudefs.wire.ShardInfo
 	(*ListShardsReply)(nil), // 104: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),    // 105: claudefs.wire.SessionFault
+	(*FetchState)(nil),      // 106: claudefs.wire.FetchState
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -10113,28 +10350,30 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	19,  // 92: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
 	17,  // 93: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
 	57,  // 94: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	80,  // 95: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	81,  // 96: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	80,  // 97: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	84,  // 98: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	85,  // 99: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	86,  // 100: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	89,  // 101: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	74,  // 102: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	88,  // 103: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	97,  // 104: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	16,  // 105: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	97,  // 106: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	97,  // 107: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	97,  // 108: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	97,  // 109: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	97,  // 110: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	103, // 111: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	112, // [112:112] is the sub-list for method output_type
-	112, // [112:112] is the sub-list for method input_type
-	112, // [112:112] is the sub-list for extension type_name
-	112, // [112:112] is the sub-list for extension extendee
-	0,   // [0:112] is the sub-list for field type_name
+	105, // 95: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	80,  // 96: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	81,  // 97: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	80,  // 98: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	84,  // 99: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	85,  // 100: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	86,  // 101: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	89,  // 102: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	74,  // 103: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	88,  // 104: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	97,  // 105: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	16,  // 106: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	97,  // 107: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	97,  // 108: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	97,  // 109: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	97,  // 110: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	97,  // 111: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	103, // 112: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	73,  // 113: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	114, // [114:114] is the sub-list for method output_type
+	114, // [114:114] is the sub-list for method input_type
+	114, // [114:114] is the sub-list for extension type_name
+	114, // [114:114] is the sub-list for extension extendee
+	0,   // [0:114] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -10148,7 +10387,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   102,
+			NumMessages:   104,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,92 @@
+package lease
+
+import (
+	"cmp"
+	"iter"
+	"slices"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// Written returns the inodes that a session may have open for writing, and whether those are all.
+func (t *Table) Written(id cfs.SessionID) (inodes []cfs.Ino, complete bool) {
+	s := t.sessions[id]
+	if s == nil {
+		return nil, true
+	}
+	for e, h := range s.opens {
+		if h.writes {
+			inodes = append(inodes, e.key.Ino)
+		}
+	}
+	slices.Sort(inodes)
+	return inodes, !s.writes && t.unattached[id] == nil
+}
+
+// Suspend drops the read leases of a silent session, and replaces its open files with a result of
+// Written, which may come from an earlier leader. The session reports the other files again when it
+// adopts its next epoch.
+func (t *Table) Suspend(id cfs.SessionID, written []cfs.Ino, complete bool) {
+	s := t.sessions[id]
+	if s == nil {
+		return
+	}
+	s.suspended = true
+	t.void(s)
+	t.renew(s)
+	for _, h := range s.opens {
+		if !h.writes {
+			t.drop(h)
+		}
+	}
+	delete(t.unattached, id)
+	delete(t.broad, id)
+	if s.writes = !complete; s.writes {
+		t.broad[id] = s
+	}
+	for _, i := range written {
+		t.addOpen(s, i, true)
+	}
+}
+
+// SkipSyncs lets the waits for a session's Sync end without an answer.
+func (t *Table) SkipSyncs(id cfs.SessionID) {
+	for r := range t.awaited(id) {
+		if r.Key.Kind == Sync {
+			t.done(r)
+		}
+	}
+}
+
+// Contested reports whether another client waits for something that the session keeps until it
+// answers or ends.
+func (t *Table) Contested(id cfs.SessionID) bool {
+	for r := range t.awaited(id) {
+		if !r.lapses() && slices.ContainsFunc(r.waits, func(w *Wait) bool { return !w.Background }) {
+			return true
+		}
+	}
+	return false
+}
+
+// Overdue returns the inode of a recall from before the given time that a request still waits for,
+// or 0.
+func (t *Table) Overdue(id cfs.SessionID, before time.Duration) cfs.Ino {
+	for r := range t.awaited(id) {
+		if r.at < before {
+			return cmp.Or(r.Key.Ino, cfs.RootIno) // A Sync is about the whole tree.
+		}
+	}
+	return 0
+}
+
+// awaited yields the session's recalls that have waiters, oldest first.
+func (t *Table) awaited(id cfs.SessionID) iter.Seq[*Recall] {
+	return func(yield func(*Recall) bool) {
+		if s := t.sessions[id]; s != nil {
+			for r := s.first; r != nil && (len(r.waits) == 0 || yield(r)); r = r.later {
+			}
+		}
+	}
+}

@@ -1,0 +1,206 @@
+package raftmeta
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/chanlock"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/kv"
+)
+
+const (
+	// overdueAfter is when the status names a client that has not answered a recall.
+	overdueAfter = 1600 * time.Millisecond
+	// maxSuspended keeps dead clients from using up the sessions.
+	maxSuspended = fsm.MaxSessions / 4
+	// maxSuspensions is the number of the largest suspensions that fit in one command.
+	maxSuspensions = 32
+	// maxHoldsChecked bounds the deleted files of a session whose quotas are checked.
+	maxHoldsChecked = 16
+	// lowQuotaBytes is the room below which a volume needs the space of its deleted files.
+	lowQuotaBytes = 8 << 20
+)
+
+// sessionKeeper decides when the leader ends a silent session.
+//
+// After Config.SessionTimeout the client uses none of its leases, and the session is suspended. It
+// keeps its exclusive leases, locks and reserved space until another client needs one of them, or
+// for Config.SessionLimit. A heartbeat resumes it. Both steps go through the log, so that a new
+// leader neither waits for a suspended session nor ends a resumed one early.
+type sessionKeeper struct {
+	sessionTable
+	n      *Node
+	leases *leases
+	ledger *ledger
+	// changing is held while sessions are suspended or resumed, so that the log has the same order.
+	changing chanlock.Mutex
+	// anySuspended spares lock requests a read of the state. It may be one round late.
+	anySuspended atomic.Bool
+}
+
+// load adds the sessions of an earlier leader.
+func (k *sessionKeeper) load(r fsm.Reader, open []fsm.Session) error {
+	for _, s := range open {
+		record, err := fsm.ReadSuspension(r, s.ID)
+		if err != nil {
+			return err
+		}
+		if k.add(s.ID, s.Name, record != nil); record != nil {
+			k.anySuspended.Store(true)
+			k.leases.t.Suspend(s.ID, record.Written, record.Complete)
+		}
+	}
+	k.leases.settleLocked() // Without live sessions, no heartbeat would do it.
+	return nil
+}
+
+// renew restarts a session's timer, and resumes it if necessary. It returns false if the session
+// has ended.
+func (k *sessionKeeper) renew(ctx context.Context, id cfs.SessionID) (bool, error) {
+	if ok, suspended := k.hear(id); !ok || !suspended {
+		return ok, nil
+	}
+	k.changing.Lock()
+	defer k.changing.Unlock()
+	if err := k.n.ownKind(ctx, "resume session", cfs.Op{Kind: cfs.OpSuspendSession, Sess: id}); err != nil {
+		return false, err
+	}
+	k.n.log.Info("resuming session", "session", id)
+	return k.update(id, func(s *liveness) bool {
+		s.suspended = s.fenced
+		return !s.fenced
+	}), nil
+}
+
+// tick is one round of the leader's control loop.
+func (k *sessionKeeper) tick(ctx context.Context) error {
+	return errors.Join(k.suspendSilent(ctx), k.expire(ctx))
+}
+
+// suspendSilent suspends the sessions that have timed out. It takes two rounds, because a leader
+// that has just stalled has yet to read their heartbeats.
+func (k *sessionKeeper) suspendSilent(ctx context.Context) error {
+	if !k.changing.TryLock() {
+		return nil
+	}
+	defer k.changing.Unlock()
+	supported := k.n.Map().Level >= cfs.LevelSuspension
+	silent := k.filter(func(_ cfs.SessionID, s *liveness) bool {
+		wasLate := s.late
+		if s.late = k.silenceLocked(s) > k.n.cfg.SessionTimeout; !s.late || !wasLate || s.suspended {
+			return false
+		}
+		s.suspended, s.fenced = true, s.fenced || !supported || isService(s.name)
+		return !s.fenced
+	})
+	var errs []error
+	for batch := range slices.Chunk(silent, maxSuspensions) {
+		var ops []cfs.Op
+		for _, id := range batch {
+			k.n.log.Info("suspending silent session", "session", id)
+			ops = append(ops, cfs.Op{Kind: cfs.OpSuspendSession, Sess: id, Value: k.leases.suspend(id).Encode()})
+		}
+		// Without the record, a new leader only waits for the timeout again.
+		_, err := k.n.own(ctx, ops...)
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// expire ends the suspended sessions that cannot be kept.
+func (k *sessionKeeper) expire(ctx context.Context) error {
+	reasons := map[cfs.SessionID]string{}
+	squeezed, low := k.ledger.pressure(time.Now())
+	k.leases.mu.Lock()
+	table, now := k.leases.t, k.leases.now()
+	suspended := k.filter(func(id cfs.SessionID, s *liveness) bool {
+		if ino := table.Overdue(id, now-overdueAfter); ino != 0 {
+			s.overdue, s.overdueAt = ino, time.Now()
+		}
+		if !s.suspended {
+			return false
+		}
+		switch table.SkipSyncs(id); {
+		case s.fenced || time.Since(s.heard) > k.n.cfg.SessionLimit:
+			reasons[id] = "timed out"
+		case table.Contested(id):
+			reasons[id] = "another client needs its files"
+		case squeezed:
+			reasons[id] = "another client needs its reserved space"
+		}
+		return true
+	})
+	k.leases.mu.Unlock()
+	k.anySuspended.Store(len(suspended) > 0)
+	for i, id := range suspended {
+		if len(suspended)-i > maxSuspended {
+			reasons[id] = "too many sessions are suspended"
+		} else if k.holdsScarceSpace(id, low) {
+			reasons[id] = "the space of its deleted files is needed"
+		}
+	}
+	return k.end(ctx, reasons)
+}
+
+// holdsScarceSpace reports whether a session keeps a deleted file whose volume, or the cluster if
+// low is set, is nearly full.
+func (k *sessionKeeper) holdsScarceSpace(id cfs.SessionID, low bool) (scarce bool) {
+	if !low && !k.n.Map().Volumes.Quotas {
+		return false
+	}
+	err := k.n.state.view(func(v kv.View) error {
+		held, err := fsm.HeldBy(v, id, 0, maxHoldsChecked)
+		for _, i := range held {
+			attr, attrErr := fsm.Inode(v, i)
+			room, roomErr := fsm.Room(v, attr.Volume)
+			scarce, err = scarce || low || room.Bytes < lowQuotaBytes || room.Inodes == 0, cmp.Or(err, attrErr, roomErr)
+		}
+		return err
+	})
+	return scarce && err == nil // The store reports its own damage.
+}
+
+// breakLocks ends the suspended sessions whose locks conflict with one that a session asks for.
+func (k *sessionKeeper) breakLocks(ctx context.Context, id cfs.SessionID, i cfs.Ino, wanted cfs.Lock) error {
+	if !k.anySuspended.Load() || wanted.Type == cfs.LockNone {
+		return nil
+	}
+	reasons := map[cfs.SessionID]string{}
+	wanted.Session = id
+	err := k.n.state.view(func(v kv.View) error {
+		conflicts, _, err := fsm.LocksAgainst(v, i, wanted)
+		for _, l := range conflicts {
+			reasons[l.Session] = "another client needs its lock"
+		}
+		return err
+	})
+	delete(reasons, id)
+	return cmp.Or(err, k.end(ctx, reasons))
+}
+
+// end ends those of the given sessions that are suspended.
+func (k *sessionKeeper) end(ctx context.Context, reasons map[cfs.SessionID]string) error {
+	fenceIfSuspended := func(s *liveness) bool {
+		s.fenced = s.fenced || s.suspended
+		return s.suspended
+	}
+	var ops []cfs.Op
+	for _, id := range slices.Sorted(maps.Keys(reasons)) {
+		if len(ops) < fsm.MaxOps && k.update(id, fenceIfSuspended) {
+			k.n.log.Info("expiring session", "session", id, "reason", reasons[id])
+			ops = append(ops, cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
+		}
+	}
+	if len(ops) == 0 {
+		return nil
+	}
+	_, err := k.n.own(ctx, ops...)
+	return err
+}

@@ -1,0 +1,171 @@
+package raftmeta
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+const (
+	// faultMemory is how long a session's fault counts after it was last seen.
+	faultMemory = 3 * time.Second
+	// maxSessionFaults bounds the sessions that a status names.
+	maxSessionFaults = 16
+)
+
+// sessionTable is the leader's view of which clients are alive. The zero value is empty.
+type sessionTable struct {
+	mu        sync.Mutex
+	listening time.Time // the end of the leader's last stall; earlier silence does not count
+	open      map[cfs.SessionID]*liveness
+}
+
+// liveness is the soft state of a session.
+type liveness struct {
+	name      string
+	heard     time.Time
+	late      bool // it had timed out in the previous round
+	suspended bool // the replicated state says so, or may be about to
+	fenced    bool // it is being ended, so its heartbeats are refused
+
+	unreachable []cfs.NodeID // from its last heartbeat
+	overdue     cfs.Ino      // the inode of a recall that it was holding up at overdueAt
+	overdueAt   time.Time
+}
+
+func (t *sessionTable) add(id cfs.SessionID, name string, suspended bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.open == nil {
+		t.open = map[cfs.SessionID]*liveness{}
+	}
+	t.open[id] = &liveness{name: name[:min(len(name), cfs.MaxName)], heard: time.Now(), suspended: suspended}
+}
+
+func (t *sessionTable) remove(id cfs.SessionID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.open, id)
+}
+
+// update calls fn under the lock and returns its result, or false if the session is not open.
+func (t *sessionTable) update(id cfs.SessionID, fn func(*liveness) bool) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	s := t.open[id]
+	return s != nil && fn(s)
+}
+
+// filter is update for all sessions. It returns those for which fn is true, in order.
+func (t *sessionTable) filter(fn func(cfs.SessionID, *liveness) bool) (ids []cfs.SessionID) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for id, s := range t.open {
+		if fn(id, s) {
+			ids = append(ids, id)
+		}
+	}
+	slices.Sort(ids)
+	return ids
+}
+
+func (t *sessionTable) isOpen(id cfs.SessionID) bool {
+	return t.update(id, func(*liveness) bool { return true })
+}
+
+func (t *sessionTable) isRestriper(id cfs.SessionID) bool {
+	return t.update(id, func(s *liveness) bool { return strings.HasPrefix(s.name, cfs.RestriperName) })
+}
+
+// restartTimers discounts the silence so far.
+func (t *sessionTable) restartTimers() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.listening = time.Now()
+}
+
+func (t *sessionTable) silenceLocked(s *liveness) time.Duration {
+	return min(time.Since(s.heard), time.Since(t.listening))
+}
+
+// silence returns how long a session has been silent while this leader was listening.
+func (t *sessionTable) silence(id cfs.SessionID) (d time.Duration) {
+	t.update(id, func(s *liveness) bool {
+		d = t.silenceLocked(s)
+		return true
+	})
+	return d
+}
+
+// hear restarts a session's timer. It returns false if the session is fenced or not open.
+func (t *sessionTable) hear(id cfs.SessionID) (ok, suspended bool) {
+	ok = t.update(id, func(s *liveness) bool {
+		if suspended = s.suspended; !s.fenced {
+			s.heard, s.late = time.Now(), false
+		}
+		return !s.fenced
+	})
+	return ok, suspended
+}
+
+// fence refuses a session's heartbeats from now on. It returns false if the session is not open.
+func (t *sessionTable) fence(id cfs.SessionID) bool {
+	return t.update(id, func(s *liveness) bool {
+		s.fenced = true
+		return true
+	})
+}
+
+// noteUnreachable records the nodes that a client cannot reach, as far as the map has them up.
+func (t *sessionTable) noteUnreachable(id cfs.SessionID, reported []uint32, m *cfs.Map) {
+	var nodes []cfs.NodeID
+	for _, n := range m.Nodes {
+		if n.State == cfs.StateUp && slices.Contains(reported[:min(len(reported), len(m.Nodes))], uint32(n.ID)) {
+			nodes = append(nodes, n.ID)
+		}
+	}
+	t.update(id, func(s *liveness) bool {
+		s.unreachable = nodes
+		return true
+	})
+}
+
+// unreachableSets returns the distinct sets of nodes that live clients cannot reach, the smallest
+// first.
+func (t *sessionTable) unreachableSets() (sets [][]cfs.NodeID) {
+	t.filter(func(_ cfs.SessionID, s *liveness) bool {
+		if len(s.unreachable) > 0 && !s.suspended {
+			sets = append(sets, s.unreachable)
+		}
+		return false
+	})
+	slices.SortFunc(sets, func(a, b []cfs.NodeID) int { return cmp.Or(len(a)-len(b), slices.Compare(a, b)) })
+	return slices.CompactFunc(sets, slices.Equal)
+}
+
+// faults describes the clients that hold up others or cannot reach a server, in that order.
+func (t *sessionTable) faults() (faults []*wirepb.SessionFault) {
+	t.filter(func(id cfs.SessionID, s *liveness) bool {
+		cutOff := len(s.unreachable) > 0 && time.Since(s.heard) < faultMemory
+		if time.Since(s.overdueAt) > faultMemory {
+			s.overdue = 0
+		}
+		if cutOff || s.overdue != 0 {
+			f := &wirepb.SessionFault{Session: uint64(id), Name: []byte(s.name), OverdueIno: uint64(s.overdue)}
+			for _, n := range s.unreachable {
+				f.Unreachable = append(f.Unreachable, uint32(n))
+			}
+			faults = append(faults, f)
+		}
+		return false
+	})
+	slices.SortFunc(faults, func(a, b *wirepb.SessionFault) int {
+		return cmp.Or(cmp.Compare(b.OverdueIno, a.OverdueIno), cmp.Compare(a.Session, b.Session))
+	})
+	return faults[:min(len(faults), maxSessionFaults)]
+}
