@@ -16,7 +16,7 @@ import (
 
 // Times of a request to the leader.
 const (
-	// metaAttempt bounds one attempt: a leader that is paused is left for another.
+	// metaAttempt bounds an attempt without progress: a leader that is paused is left for another.
 	metaAttempt = 2 * time.Second
 	minBackoff  = 5 * time.Millisecond
 	maxBackoff  = 200 * time.Millisecond
@@ -280,7 +280,7 @@ func (c *Client) ask(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 // newLeader returns the route to the leader over c.meta.
 func (c *Client) newLeader() *wire.Leader {
 	return wire.NewLeader(wire.LeaderConfig{
-		Pool: c.meta, Servers: c.Servers, AttemptTimeout: metaAttempt, Done: c.ctx.Done(),
+		Pool: c.meta, Servers: c.Servers, StallTimeout: metaAttempt, Relay: true, Done: c.ctx.Done(),
 		Retry: func(a wire.Attempt) error {
 			if a.Elapsed > complainAfter {
 				c.complain("waiting for the cluster", a.Err)

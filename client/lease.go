@@ -209,7 +209,7 @@ func (c *Client) heartbeat() error {
 	defer cancel()
 	s, st := c.session.Load(), c.leases.state.Load()
 	req := &wirepb.Heartbeat{Session: uint64(s.id), MapVersion: c.maps.Current().Version, Epoch: st.epoch, Space: s.space.request()}
-	req.Gateway = c.gateway.Load()
+	req.Gateway, req.Unreachable = c.gateway.Load(), c.unreachable()
 	if st.epoch != 0 && s.attached != st.epoch {
 		opens, written := c.inodes.opens()
 		req.Opens, req.Written = opens, uint32(written)
@@ -241,6 +241,16 @@ func (c *Client) heartbeat() error {
 		return c.maps.Refresh(ctx)
 	}
 	return nil
+}
+
+// unreachable returns the nodes that this client cannot reach directly.
+func (c *Client) unreachable() []uint32 {
+	for _, n := range c.maps.Current().Nodes {
+		if n.Addr == c.leader.Addr() && c.leader.Relayed() {
+			c.stripes.Suspect(n.ID)
+		}
+	}
+	return c.stripes.Unreachable()
 }
 
 // endSession gives all leases and locks back at once, so that nobody waits for them to lapse. Heartbeats have ended.

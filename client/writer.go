@@ -140,11 +140,11 @@ func (c *Client) putChunks(ctx context.Context, sess *session, ks []*chunk) erro
 	return nil
 }
 
-// logPutStall logs that writes are blocked by err, or that they have resumed if err is nil.
-func (c *Client) logPutStall(err error) {
+// logStall logs that I/O is blocked by err, or that it has resumed if err is nil.
+func (c *Client) logStall(err error) {
 	if err == nil {
 		c.relieved()
 		return
 	}
-	c.complain("waiting for writable storage", err)
+	c.complain("waiting for storage", err)
 }

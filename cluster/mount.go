@@ -93,7 +93,8 @@ func (m *Mount) start(ctx context.Context) error {
 	if m.c.spec.Detach {
 		death = 0
 	}
-	m.Process, err = m.c.spawn.start(slices.Concat(argv, m.c.st.MountArgs, m.Args), nil, m.LogPath(), death)
+	env := []string{"CFS_LOG_DIR=" + filepath.Dir(m.LogPath())} // Recovery files go there too.
+	m.Process, err = m.c.spawn.start(slices.Concat(argv, m.c.st.MountArgs, m.Args), env, m.LogPath(), death)
 	if err != nil {
 		return err
 	}

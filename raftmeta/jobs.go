@@ -116,7 +116,10 @@ func (d *duties) workJobs(ctx context.Context, usage placement.Usage) error {
 // planGroups records the writable groups and the slots to fill. After a change of the map's version
 // the next round plans again.
 func (d *duties) planGroups(ctx context.Context, usage placement.Usage) error {
-	for _, plan := range []func(*cfs.Map, placement.Usage) []cfs.PG{placement.PlanGroups, placement.PlanRebalance} {
+	writable := func(m *cfs.Map, usage placement.Usage) []cfs.PG {
+		return placement.PlanGroups(m, usage, d.sessions.unreachableSets()...)
+	}
+	for _, plan := range []func(*cfs.Map, placement.Usage) []cfs.PG{writable, placement.PlanRebalance} {
 		m := d.withReported(d.n.Map())
 		op := cfs.Op{Kind: cfs.OpSetGroups, Groups: plan(m, usage), MapVersion: m.Version}
 		if len(op.Groups) == 0 {

@@ -28,7 +28,7 @@ const (
 	// what requests use it waits for requests alone, which never wait for it.
 	MendArenaBytes = maxMending * (maxSources + 1) * (cfs.MaxShardSize + iopath.Headroom)
 
-	// fetchTimeout bounds the reading of one shard of another node.
+	// fetchTimeout is how long a read from another node may make no progress.
 	fetchTimeout = 5 * time.Second
 	// reportTimeout bounds telling another node of a damaged shard.
 	reportTimeout = time.Second
@@ -201,8 +201,7 @@ func (s *Store) read(ctx context.Context, w *wanted, id cfs.DeviceID, key nvme.K
 	if node == nil || id.Node() == s.cfg.Node || s.cfg.Pool == nil {
 		return nil, cfs.Errorf(op, cfs.NotFound, "no such device")
 	}
-	ctx, cancel := context.WithTimeout(ctx, fetchTimeout)
-	defer cancel()
+	ctx = wire.WithStallTimeout(ctx, fetchTimeout)
 	req := &wirepb.GetShard{Device: uint32(id), Key: keyToPB(key), Len: w.size}
 	var reply wirepb.GetShardReply
 	n, err := s.cfg.Pool.Call(ctx, node.Addr, wire.OpGetShard, req, nil, &reply, buf.Bytes()[:w.size])

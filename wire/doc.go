@@ -14,6 +14,9 @@
 // Finding the leader: a [Leader] sends requests to the Raft leader over a Pool. Call retries
 // until a leader responds. CallOnce never resends a request that may have been executed.
 //
+// Bad networks: [WithStallTimeout] replaces a deadline where a link may be congested. A client that
+// cannot reach the leader connects through another server (relay.go).
+//
 // Serial calls: a [SerialCall] blocks its thread on a connection of its own, which is the
 // cheapest way to make a small request.
 //

@@ -79,9 +79,10 @@ type Peer struct {
 	Key       string     // the id of the certificate's key, "" without one
 	Certified cfs.NodeID // the server that the certificate is of, 0 for none
 
-	maxInFlight     int  // of a server
-	serial          bool // the hello asks for, or agrees to, a serial connection
-	admin, optional bool // as in the hello
+	maxInFlight     int    // of a server
+	serial          bool   // the hello asks for, or agrees to, a serial connection
+	admin, optional bool   // as in the hello
+	relay           string // as in the hello
 }
 
 // String is the form for logs and errors: the address, and who says to be there.
@@ -138,7 +139,7 @@ func helloFromPB(body []byte, own Identity, addr string) (*Peer, error) {
 		Features: m.Features & features, maxInFlight: int(min(m.MaxInFlight, maxPending)),
 		Version: cmp.Or(m.Version, version.Release), Levels: cfs.LevelRange{Min: levelFromPB(m.MinLevel), Max: levelFromPB(m.MaxLevel)},
 	}
-	p.Recoveries, p.serial, p.optional = m.Recoveries, m.Serial, m.Optional
+	p.Recoveries, p.serial, p.optional, p.relay = m.Recoveries, m.Serial, m.Optional, m.Relay
 	// The admin command of release 641886e is recognized by its names.
 	p.admin = m.Admin || m.Version == "" && (m.Name == "cfs admin" || m.Name == "cfs")
 	copy(p.ClusterIdentity[:], m.ClusterIdentity)
@@ -186,9 +187,9 @@ func connFrame(op Op, flags uint16, body proto.Message) ([]byte, error) {
 }
 
 // greet performs the client's side of the hello exchange, until ctx ends.
-func greet(ctx context.Context, nc net.Conn, r *frameReader, own Identity, kind connKind) (*Peer, error) {
+func greet(ctx context.Context, nc net.Conn, r *frameReader, own Identity, kind connKind, relayTo string) (*Peer, error) {
 	hello := helloToPB(own, 0)
-	hello.Serial, hello.Optional = kind == connSerial, kind == connOptional
+	hello.Serial, hello.Optional, hello.Relay = kind == connSerial, kind == connOptional, relayTo
 	frame, err := connFrame(OpHello, 0, hello)
 	if err != nil {
 		return nil, err

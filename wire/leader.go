@@ -28,6 +28,10 @@ type LeaderConfig struct {
 	Servers func() []string
 	// Connect, if set, replaces Pool.Conn, for example to check the peer before a request is sent.
 	Connect func(ctx context.Context, addr string) (*Conn, error)
+	// StallTimeout ends an attempt of Call that makes no progress; see WithStallTimeout.
+	StallTimeout time.Duration
+	// Relay lets a server that redirects to an unreachable leader relay the connection.
+	Relay bool
 	// AttemptTimeout limits each attempt of Call. Zero means that only the context limits it.
 	AttemptTimeout time.Duration
 	// Retry, if set, is called after each failed attempt that would be retried. If it returns an
@@ -77,6 +81,9 @@ func (l *Leader) SetAddr(addr string) { l.addr.Store(&addr) }
 // is no longer the presumed leader.
 func (l *Leader) Failover(addr string, err error) {
 	if to := redirect(addr, err); to != "" {
+		if l.cfg.Relay {
+			l.cfg.Pool.noteRedirect(to, addr)
+		}
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if l.Addr() == addr {
@@ -132,6 +139,9 @@ type leaderRequest struct {
 func (l *Leader) call(ctx context.Context, q leaderRequest) (unsure bool, err error) {
 	start := time.Now()
 	r := leaderRetry{pause: minLeaderPause}
+	if !q.once && l.cfg.StallTimeout > 0 {
+		ctx = WithStallTimeout(ctx, l.cfg.StallTimeout)
+	}
 	for {
 		addr := l.Addr()
 		if q.started != nil {
@@ -180,7 +190,9 @@ func (l *Leader) try(ctx context.Context, addr string, q leaderRequest) (sent bo
 		_, err = conn.Call(ctx, q.op, q.req, nil, q.resp, nil)
 	}
 	if kind := cfs.KindOf(err); Transient(err) || kind == cfs.Denied || kind == cfs.IO {
-		if !errors.Is(ctx.Err(), context.Canceled) { // A cancellation says nothing about the server.
+		// A request that waits for another client must not send all others away from the leader.
+		waits := q.op != OpHeartbeat && errors.Is(err, errOvertaken)
+		if !waits && !errors.Is(ctx.Err(), context.Canceled) { // A cancellation says nothing about the server.
 			l.Failover(addr, err)
 		}
 	}

@@ -1,9 +1,11 @@
 package wire
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
+	"os"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -191,6 +193,8 @@ func (w *frameWriter) try(b []byte) (int, error) {
 	err := a.raw.Write(a.fn)
 	a.buf = nil
 	switch {
+	case errors.Is(err, os.ErrDeadlineExceeded): // This process was paused after arm.
+		return 0, nil
 	case err != nil:
 		return 0, err
 	case a.err == unix.EAGAIN:

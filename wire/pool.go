@@ -55,6 +55,7 @@ type Pool struct {
 type poolAddr struct {
 	slots  []poolSlot
 	serial serialConns
+	via    string // a server that may relay the next connection, or ""
 }
 
 // poolSlot is one connection, or the want of one.
@@ -205,8 +206,14 @@ func (p *Pool) conn(ctx context.Context, addr string, s *poolSlot) (*Conn, error
 		return c, err
 	}
 	defer optrace.From(ctx).Since(optrace.Connect, time.Now())
+	var stalled <-chan time.Time
+	if d := stallTimeout(ctx); d > 0 {
+		stalled = time.After(d)
+	}
 	select {
 	case <-dialing:
+	case <-stalled:
+		return nil, errStalled
 	case <-ctx.Done():
 		return nil, contextError(ctx, "")
 	}
@@ -261,7 +268,7 @@ func (p *Pool) ready(addr string, s *poolSlot) (*Conn, error) {
 
 // dial fills the slot for all who wait for it; it outlives the one who came first.
 func (p *Pool) dial(addr string, s *poolSlot, kind connKind) {
-	c, err := dialConn(p.ctx, addr, p.cfg, kind)
+	c, err := p.dialSlot(addr, s, kind)
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	close(s.dialing)

@@ -122,6 +122,9 @@ type ServerConfig struct {
 	// MaxConns limits the open connections. Part of them is reserved for servers, administrators,
 	// enrolment and handshakes. Zero means 4096, and a smaller value than MinConns means MinConns.
 	MaxConns int
+	// Relay, if set, says whether a peer's connection may be relayed to addr. Network dials it.
+	Relay   func(p *Peer, addr string) bool
+	Network Network
 }
 
 // Server accepts connections and serves their requests.

@@ -24,6 +24,7 @@ type serverConn struct {
 	s      *Server
 	raw    net.Conn // the socket
 	nc     net.Conn // what frames go by: raw, or TLS over it from the handshake on
+	onward net.Conn // the socket to the target of a relay, or nil
 	r      frameReader
 	w      frameWriter
 	peer   *Peer // of the reader; others look at greetedPeer
@@ -99,6 +100,9 @@ func (c *serverConn) run() {
 	if err != nil {
 		c.farewell(OpHello, err)
 	}
+	if err == nil && c.onward != nil {
+		err = c.relay()
+	}
 	for err == nil {
 		var h header
 		if err = c.r.next(&h); err == nil {
@@ -161,8 +165,11 @@ func (c *serverConn) greeted() error {
 	if err := c.admit(peer); err != nil {
 		return err
 	}
+	if err := c.dialRelay(peer); err != nil {
+		return err
+	}
 	hello := helloToPB(own, c.s.cfg.MaxInFlight)
-	hello.Serial = peer.serial
+	hello.Serial, hello.Relay = peer.serial, peer.relay
 	if c.s.cfg.Recoveries != nil {
 		identity, count := c.s.cfg.Recoveries()
 		hello.ClusterIdentity, hello.Recoveries = identity[:], count

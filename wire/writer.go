@@ -18,7 +18,7 @@ import (
 // those that others have queued meanwhile; then a new goroutine goes on.
 const maxRounds = 4
 
-// maxWriteBytes is about how much one system call writes, under one deadline.
+// maxWriteBytes is about how much one system call writes.
 const maxWriteBytes = 4 << 20
 
 // sender is told when its frame is written or will never be; after that
@@ -216,10 +216,6 @@ func (w *frameWriter) write(batch []*outFrame) error {
 	if err := w.arm(); err != nil {
 		return err
 	}
-	if len(batch) == 1 && len(batch[0].payload) == 0 {
-		_, err := w.conn.Write(batch[0].buf)
-		return err
-	}
 	w.parts = w.parts[:0]
 	for _, f := range batch {
 		w.parts = append(w.parts, f.buf)
@@ -231,19 +227,19 @@ func (w *frameWriter) write(batch []*outFrame) error {
 		return err
 	}
 	w.vec = w.parts
-	_, err := w.vec.WriteTo(w.conn)
+	err := writeSteadily(w.conn, &w.vec)
 	clear(w.parts)
 	return err
 }
 
-// arm sees to it that a write ends.
+// arm sets the deadline that writeSteadily needs.
 func (w *frameWriter) arm() error {
 	now := time.Now()
 	if now.Sub(w.armed) <= rearm {
 		return nil
 	}
 	w.armed = now
-	return w.conn.SetWriteDeadline(now.Add(peerTimeout + rearm))
+	return w.conn.SetWriteDeadline(now.Add(2 * rearm))
 }
 
 // finish tells the sender and recycles the frame.

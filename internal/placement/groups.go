@@ -10,7 +10,10 @@ import (
 
 // PlanGroups returns the changes (cfs.OpSetGroups) that move the slots of leaving devices and make
 // the right groups writable, or nil. The caller gives each new encrypted group a random Salt.
-func PlanGroups(m *cfs.Map, usage Usage) []cfs.PG {
+//
+// Each element of unreachable lists the nodes that some client cannot reach. If the minimum
+// redundancy allows, groups without them are writable too.
+func PlanGroups(m *cfs.Map, usage Usage, unreachable ...[]cfs.NodeID) []cfs.PG {
 	c := planFills(m, usage)
 	l, devices := layout.Current(m)
 	layouts := []layout.Layout{l}
@@ -22,6 +25,9 @@ func PlanGroups(m *cfs.Map, usage Usage) []cfs.PG {
 		created = c.planScattered(layouts, devices)
 	} else {
 		created = c.planRing(layouts, devices)
+	}
+	for _, nodes := range unreachable[:min(len(unreachable), maxDetours)] {
+		created = append(created, c.planDetour(nodes, created)...)
 	}
 	for i := range created {
 		created[i].Key = m.Encryption.Key

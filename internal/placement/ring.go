@@ -14,11 +14,20 @@ func (c *cluster) planRing(layouts []layout.Layout, devices []cfs.DeviceID) (mis
 		missing = append(missing, ringGroups(ring, l)...)
 	}
 	for _, g := range c.groups {
+		g.Writable = false
+	}
+	return c.openRing(missing)
+}
+
+// openRing makes the existing groups among the wanted ones writable, and returns the others.
+func (c *cluster) openRing(wanted []cfs.PG) (missing []cfs.PG) {
+	missing = wanted
+	for _, g := range c.groups {
 		at := slices.IndexFunc(missing, func(w cfs.PG) bool {
 			return w.Geometry == g.Geometry && slices.Equal(w.Slots, g.Slots) && c.m.Encryption.MayWrite(&g.PG)
 		})
-		if g.Writable = at >= 0; g.Writable {
-			missing = slices.Delete(missing, at, at+1)
+		if at >= 0 {
+			g.Writable, missing = true, slices.Delete(missing, at, at+1)
 		}
 	}
 	return missing

@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// DefaultReadTimeout is long enough for a node to restart.
+	// DefaultReadTimeout is long enough for the repair of a shard, or for a newer map.
 	DefaultReadTimeout = 10 * time.Second
 	// DefaultSpaceTimeout is long enough for the leader to plan groups without a full device.
 	DefaultSpaceTimeout = 3 * time.Second
@@ -38,8 +38,8 @@ type Config struct {
 	NoHedge bool
 	// BlockThreads makes small reads wait in the kernel; see wire.SerialCall.
 	BlockThreads bool
-	// OnStall, if set, is called with the cause at each retry of a Put that has been blocked for
-	// several seconds, and with nil when that Put succeeds.
+	// OnStall, if set, is called with the cause at each retry of a Read or Put that has been blocked
+	// for several seconds, and with nil when such a Put succeeds.
 	OnStall func(error)
 	Stats   *Stats       // nil allocates new counters
 	Logger  *slog.Logger // nil means slog.Default
@@ -59,7 +59,7 @@ type Stats struct {
 
 // Client reads and writes stripes. It is safe for concurrent use.
 type Client struct {
-	// ReadTimeout is how long Read retries a stripe of which fewer than K shards respond.
+	// ReadTimeout is how long Read retries a stripe that has lost more than M shards.
 	// SpaceTimeout is how long Put waits for a group without a full device. They may be changed
 	// only while no call is in progress.
 	ReadTimeout, SpaceTimeout time.Duration
@@ -69,17 +69,20 @@ type Client struct {
 	stats *Stats
 	log   *slog.Logger
 
-	failed  deviceSet // devices that recently failed a request
-	full    deviceSet // devices that recently had no space; they can still be read
-	slow    slowDevices
-	hedging *hedging
-	cache   stripeCache
-	reports *reports
-	codecs  ec.Codecs
-	keys    keyCache
-	sealed  BufferPool // encrypted copies of the stripes that are being written
-	parity  BufferPool
-	scratch BufferPool // parts that cannot be received in place
+	failed        deviceSet // devices that recently failed a request
+	full          deviceSet // devices that recently had no space; they can still be read
+	slow          slowDevices
+	links         links
+	reads, writes flightWindow
+	retries       byteBudget // of puts
+	hedging       *hedging
+	cache         stripeCache
+	reports       *reports
+	codecs        ec.Codecs
+	keys          keyCache
+	sealed        BufferPool // encrypted copies of the stripes that are being written
+	parity        BufferPool
+	scratch       BufferPool // parts that cannot be received in place
 
 	ctx    context.Context // of background work
 	cancel context.CancelFunc
@@ -92,8 +95,9 @@ func New(ctx context.Context, cfg Config) *Client {
 		ReadTimeout: DefaultReadTimeout, SpaceTimeout: DefaultSpaceTimeout,
 		cfg: cfg, maps: cfg.Maps, stats: cfg.Stats, log: cfg.Logger,
 		hedging: newHedging(), cache: stripeCache{limit: cfg.CacheBytes}, reports: newReports(),
-		keys: keyCache{fetching: make(chan struct{}, 1)},
+		keys: keyCache{fetching: make(chan struct{}, 1)}, links: links{suspects: map[cfs.NodeID]bool{}},
 	}
+	c.retries.add(maxBudgetBytes) // A dead node fails all puts in flight.
 	if c.stats == nil {
 		c.stats = &Stats{}
 	}

@@ -16,6 +16,12 @@
 // changes after it is written. A part is a block-aligned range of one shard, the unit of a fetch. A
 // hedge is a reconstruction from K other shards that races with a slow fetch.
 //
+// # Bad networks
+//
+// Requests time out on lack of progress. A window limits the bytes in flight, and budgets limit
+// hedges and retries (congestion.go). An unreachable node is probed in the background (links.go),
+// and meanwhile stripes go to groups without it.
+//
 // # Encryption
 //
 // A stripe in an encrypted group is encrypted before it is encoded, with AES-256-CTR under a key
@@ -34,7 +40,7 @@
 //	    MapCache.mu
 //	hedge.mu
 //	  stripeRead.mu
-//	    deviceSet.mu, slowDevices.mu
+//	    deviceSet.mu, slowDevices.mu, links.mu
 //
 // The other locks are leaves.
 package stripeio

@@ -12,28 +12,18 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// fetchTimeout bounds one attempt to fetch a part.
+// fetchTimeout is how long the fetch of a part may make no progress.
 const fetchTimeout = 2 * time.Second
-
-// errFetchTimeout distinguishes an attempt that timed out from one that the reader canceled.
-var errFetchTimeout = errors.New("the node did not respond in time")
-
-func fetchContext(ctx context.Context) (context.Context, context.CancelFunc) {
-	return context.WithTimeoutCause(ctx, fetchTimeout, errFetchTimeout)
-}
 
 // fetch reads a part from the slot's holder. With opts.anyDevice it also tries the target of a
 // backfill.
 func (c *Client) fetch(ctx context.Context, g *cfs.PG, id cfs.StripeID, p *part, opts gatherOptions) error {
 	slot := g.Slots[p.shard]
-	attempt, cancel := fetchContext(ctx)
-	defer cancel()
+	attempt := wire.WithStallTimeout(ctx, fetchTimeout)
 	err := c.fetchFrom(attempt, holder(slot), id, p, opts.confirmed && !slot.Filling)
 	if err == nil || !opts.anyDevice || !slot.Filling {
 		return err
 	}
-	attempt, cancel = fetchContext(ctx)
-	defer cancel()
 	return c.fetchFrom(attempt, slot.Device, id, p, false)
 }
 
@@ -87,7 +77,7 @@ func (c *Client) complete(attempt context.Context, q *partRequest) error {
 		c.report(device, id, p.shard)
 		return err
 	case err != nil:
-		if attempt.Err() == nil || context.Cause(attempt) == errFetchTimeout {
+		if attempt.Err() == nil {
 			c.noteFailure(device, err)
 		}
 		return err
@@ -108,10 +98,11 @@ func (c *Client) complete(attempt context.Context, q *partRequest) error {
 }
 
 // reconstruct computes a part whose fetch failed with cause from K other shards. If fewer respond,
-// it retries for ReadTimeout, including on devices that are marked down: a node may be restarting,
-// or unreachable only for the leader.
+// it retries for as long as enough may return, and then for ReadTimeout. That includes devices that
+// are marked down, because a node may be unreachable only for the leader.
 func (c *Client) reconstruct(ctx context.Context, rd *shardRead, cause error, confirmed bool) error {
-	deadline := time.Now().Add(c.ReadTimeout)
+	began := time.Now()
+	deadline := began.Add(c.ReadTimeout)
 	backoff := minBackoff
 	if rd.stripe == nil {
 		newStripeRead(ctx, c, nil).add(rd)
@@ -126,6 +117,11 @@ func (c *Client) reconstruct(ctx context.Context, rd *shardRead, cause error, co
 			return err
 		case ctx.Err() != nil:
 			return contextError(ctx, "read")
+		case c.ctx.Err() != nil:
+			return cfs.E("read", cfs.Closed, err)
+		case !rd.cacheFill && rd.stripe.mayRecover(rd):
+			deadline = time.Now().Add(c.ReadTimeout)
+			c.noteStall(began, err)
 		case rd.cacheFill || time.Now().After(deadline):
 			return cfs.E("read", cfs.IO, errors.Join(cause, err))
 		}
@@ -139,9 +135,10 @@ func (c *Client) reconstruct(ctx context.Context, rd *shardRead, cause error, co
 			rd.group = g
 		}
 		opts.anyDevice = true
-		if c.fetch(ctx, rd.group, rd.extent.Stripe, &rd.part, opts) == nil {
+		if cause = c.fetch(ctx, rd.group, rd.extent.Stripe, &rd.part, opts); cause == nil {
 			return nil
 		}
+		rd.finish(partFailed, cause)
 	}
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/wire"
 )
 
 type partState uint8
@@ -252,6 +253,25 @@ func (s *stripeRead) failuresLocked(rd *shardRead) error {
 		}
 	}
 	return errors.Join(errs...)
+}
+
+// mayRecover reports whether rd can still succeed once the devices that are down or unreachable
+// return. A shard is lost if its device is out, or is up and does not have it intact.
+func (s *stripeRead) mayRecover(rd *shardRead) bool {
+	l := s.c.maps.Current()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	lost, ownLost := 0, false
+	for i, slot := range rd.group.Slots {
+		device, p := l.devices[holder(slot)], s.bestPartLocked(i, &rd.r)
+		switch {
+		case p != nil && p.state == partReady:
+		case device == nil || device.state == cfs.StateOut,
+			device.state == cfs.StateUp && p != nil && p.err != nil && !wire.Transient(p.err):
+			lost, ownLost = lost+1, ownLost || i == rd.r.Shard
+		}
+	}
+	return !ownLost || lost <= int(rd.group.Geometry.M)
 }
 
 // candidates returns the shards from which rd may be reconstructed, best first: those on healthy

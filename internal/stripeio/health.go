@@ -1,11 +1,13 @@
 package stripeio
 
 import (
+	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/wire"
 )
 
 // avoidFor is how long a device is avoided after it failed, was full or was slow.
@@ -28,7 +30,7 @@ func (c *Client) health(l *Layout, d cfs.DeviceID) health {
 	switch {
 	case info == nil:
 		return healthUnknown
-	case info.state > cfs.StateSuspect || c.failed.has(d):
+	case info.state > cfs.StateSuspect || c.failing(d):
 		return healthPoor
 	case info.state == cfs.StateSuspect:
 		return healthSuspect
@@ -37,6 +39,9 @@ func (c *Client) health(l *Layout, d cfs.DeviceID) health {
 	}
 	return healthGood
 }
+
+// failing reports whether a device has recently failed a request, or its node may be unreachable.
+func (c *Client) failing(d cfs.DeviceID) bool { return c.failed.has(d) || c.links.suspected(d.Node()) }
 
 // holder returns the device that has a slot's shards. During a backfill that is the source.
 func holder(s cfs.Slot) cfs.DeviceID {
@@ -61,6 +66,9 @@ func (c *Client) noteFailure(d cfs.DeviceID, err error) {
 	switch cfs.KindOf(err) {
 	case cfs.Unavailable, cfs.Timeout, cfs.IO, cfs.Closed, cfs.Denied:
 		c.failed.add(d)
+		if _, answered := errors.AsType[*wire.RemoteError](err); !answered {
+			c.Suspect(d.Node())
+		}
 	case cfs.NoSpace:
 		c.full.add(d)
 	}

@@ -3,12 +3,15 @@ package stripeio
 import (
 	"context"
 	"errors"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/wire"
 )
 
 // A fetch that takes longer than the 99th percentile of recent fetches is hedged.
@@ -28,6 +31,11 @@ const (
 	immediateHedgeLosses = 3
 	// maxHedges bounds the hedges in flight. Beyond it, reads wait for slow shards.
 	maxHedges = 32
+	// A hedge that wins within quickHedge shows a slow device and not a congested link, so it adds to
+	// the budget. One without a budget looks again after budgetPoll.
+	quickHedge, budgetPoll = 100 * time.Millisecond, 20 * time.Millisecond
+	// initialHedgeBudget covers the small reads of a new client.
+	initialHedgeBudget = 512 << 10
 	// maxPoll bounds how long a fetch blocks its thread, during which it cannot be canceled.
 	maxPoll = 10 * time.Millisecond
 )
@@ -36,12 +44,14 @@ const (
 type hedging struct {
 	small, large latencies
 	slots        chan struct{}
+	budget       byteBudget
 	pool         sync.Pool // of *hedge
 }
 
 func newHedging() *hedging {
 	h := &hedging{slots: make(chan struct{}, maxHedges)}
 	h.setDelay(initialHedgeDelay)
+	h.budget.add(initialHedgeBudget)
 	return h
 }
 
@@ -95,6 +105,7 @@ type hedge struct {
 	c           *Client
 	ctx         context.Context
 	rd          *shardRead
+	fetching    context.Context // ends with the fetch
 	cancelFetch context.CancelFunc
 
 	mu  sync.Mutex // guards rd.stripe while both the fetch and the hedge run
@@ -105,12 +116,13 @@ type hedge struct {
 var errNotHedged = errors.New("hedge not started")
 
 // armHedge starts a hedge of rd after delay. If the hedge wins, it calls cancelFetch.
-func (c *Client) armHedge(ctx context.Context, rd *shardRead, cancelFetch context.CancelFunc, delay time.Duration) *hedge {
+func (c *Client) armHedge(ctx, fetching context.Context, rd *shardRead, cancelFetch context.CancelFunc, delay time.Duration) *hedge {
 	h, ok := c.hedging.pool.Get().(*hedge)
 	if !ok {
 		h = &hedge{done: make(chan struct{}, 1)}
 	}
 	h.c, h.ctx, h.rd, h.cancelFetch, h.err = c, ctx, rd, cancelFetch, errNotHedged
+	h.fetching = fetching
 	h.canceled.Store(false)
 	switch h.immediate = delay <= 0; {
 	case h.immediate:
@@ -135,16 +147,28 @@ func (h *hedge) reconstruct() error {
 	if !h.attach() {
 		return errHedgeCanceled
 	}
+	budget, cost := &h.c.hedging.budget, int(rd.group.Geometry.K)*int(rd.r.Len)
+	for !budget.spend(cost) {
+		if ctxtime.Sleep(h.fetching, budgetPoll); h.fetching.Err() != nil {
+			return errNotHedged
+		}
+	}
 	rd.stripe.markLate(&rd.part)
 	select {
 	case h.c.hedging.slots <- struct{}{}:
 	default:
+		budget.add(cost)
 		return errNotHedged
 	}
 	defer func() { <-h.c.hedging.slots }()
 	h.c.stats.Hedges.Add(1)
 	h.buf = h.c.scratch.Get(int(rd.r.Len))
-	return h.c.tryReconstruct(rd, h.buf, gatherOptions{canceled: &h.canceled})
+	start := time.Now()
+	err := h.c.tryReconstruct(rd, h.buf, gatherOptions{canceled: &h.canceled})
+	if err == nil && time.Since(start) < quickHedge {
+		budget.add(2 * cost)
+	}
+	return err
 }
 
 // attach gives a lone read a stripeRead. It returns false if the hedge has been canceled.
@@ -165,6 +189,7 @@ func (h *hedge) attach() bool {
 // the part afterwards.
 func (h *hedge) finish(err error, preempted bool) error {
 	if h.immediate || !h.timer.Stop() {
+		h.cancelFetch()
 		if err == nil {
 			h.cancel()
 		} else if !preempted {
@@ -185,7 +210,7 @@ func (h *hedge) finish(err error, preempted bool) error {
 		}
 	}
 	c := h.c
-	h.c, h.ctx, h.rd, h.cancelFetch, h.buf = nil, nil, nil, nil, nil
+	h.c, h.ctx, h.fetching, h.rd, h.cancelFetch, h.buf = nil, nil, nil, nil, nil, nil
 	c.hedging.pool.Put(h)
 	return err
 }
@@ -220,6 +245,9 @@ func (c *Client) fetchHedged(ctx context.Context, rd *shardRead, confirmed bool)
 	if err != nil {
 		return err
 	}
+	if err := c.reads.acquire(ctx, int(rd.r.Len)); err != nil {
+		return err
+	}
 	start, delay := time.Now(), c.hedgeDelay(device, rd.r.Len)
 	if c.cfg.BlockThreads && rd.alone && rd.r.Len <= maxSmallFetch {
 		// A reply in time needs neither a timer nor another goroutine.
@@ -231,10 +259,11 @@ func (c *Client) fetchHedged(ctx context.Context, rd *shardRead, confirmed bool)
 		}
 		delay -= time.Since(start)
 	}
-	attempt, cancel := fetchContext(ctx)
+	attempt, cancel := context.WithCancel(wire.WithStallTimeout(ctx, fetchTimeout))
 	defer cancel()
-	h := c.armHedge(ctx, rd, cancel, delay)
-	if err = c.complete(attempt, q); err == nil {
+	h := c.armHedge(ctx, attempt, rd, cancel, delay)
+	err = c.complete(attempt, q)
+	if c.reads.release(int(rd.r.Len), start, err); err == nil {
 		c.noteWin(device, rd.r.Len, start)
 		return h.finish(nil, false)
 	}
@@ -249,7 +278,7 @@ func (c *Client) fetchHedged(ctx context.Context, rd *shardRead, confirmed bool)
 func (c *Client) hedgeDelay(device cfs.DeviceID, n uint32) time.Duration {
 	switch {
 	case c.cfg.NoHedge:
-		return fetchTimeout
+		return math.MaxInt64
 	case c.slow.losses(device) >= immediateHedgeLosses:
 		return 0
 	}
@@ -259,5 +288,6 @@ func (c *Client) hedgeDelay(device cfs.DeviceID, n uint32) time.Duration {
 // noteWin records a fetch of n bytes that succeeded before any hedge.
 func (c *Client) noteWin(device cfs.DeviceID, n uint32, start time.Time) {
 	c.hedging.class(n).add(time.Since(start))
+	c.hedging.budget.earn(int(n))
 	c.slow.won(device)
 }

@@ -32,7 +32,7 @@ func TestHedgesAreBounded(t *testing.T) {
 		f.hedging.slots <- struct{}{}
 	}
 	rd := f.blockRead(0)
-	h := f.armHedge(t.Context(), &rd, func() { t.Error("the hedge won") }, 0)
+	h := f.armHedge(t.Context(), t.Context(), &rd, func() { t.Error("the hedge won") }, 0)
 	if err := h.finish(cfs.Timeout, false); err != cfs.Timeout || f.stats.Hedges.Load() != 0 {
 		t.Errorf("finish = %v after %d hedges, want the fetch's error and none", err, f.stats.Hedges.Load())
 	}
@@ -111,7 +111,7 @@ func TestAllocHedge(t *testing.T) {
 	c := &Client{hedging: newHedging()}
 	rd, cancel := &shardRead{}, func() {}
 	if n := testing.AllocsPerRun(1000, func() {
-		must(t, c.armHedge(context.Background(), rd, cancel, time.Hour).finish(nil, false))
+		must(t, c.armHedge(context.Background(), context.Background(), rd, cancel, time.Hour).finish(nil, false))
 		c.hedging.small.add(time.Millisecond)
 		c.slow.won(1)
 	}); n != 0 {

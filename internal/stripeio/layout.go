@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
 )
 
 // Layout is an indexed cluster map. It is immutable.
@@ -17,6 +18,7 @@ type Layout struct {
 	devices map[cfs.DeviceID]*deviceInfo
 	large   []*cfs.PG // writable groups for full stripes
 	small   []*cfs.PG // writable 1+2 groups
+	detours []*cfs.PG // see layout.Detours
 }
 
 type deviceInfo struct {
@@ -40,11 +42,14 @@ func newLayout(m *cfs.Map) *Layout {
 			l.devices[d.ID] = &deviceInfo{addr: n.Addr, state: max(d.State, n.State), full: d.Full}
 		}
 	}
+	detours := layout.Detours(m)
 	for i := range l.Groups {
 		g := &l.Groups[i]
 		l.groups[g.ID] = g
 		switch {
 		case !g.Writable:
+		case detours[g.ID]:
+			l.detours = append(l.detours, g)
 		case g.Geometry == cfs.Geo1p2:
 			l.small = append(l.small, g)
 		default:

@@ -20,7 +20,7 @@ const (
 	// Padding is the spare room that Put needs after the data: each of the data shards is rounded
 	// up to a block.
 	Padding = 5 * cfs.BlockSize
-	// PutTimeout bounds one attempt to write a shard.
+	// PutTimeout is how long the write of a shard may make no progress.
 	PutTimeout = 5 * time.Second
 
 	// rollbackTimeout bounds the deletion of the shards of a failed attempt.
@@ -65,17 +65,10 @@ func (c *Client) put(ctx context.Context, ids IDSource, buf []byte, n int, anyGe
 	backoff := minBackoff
 	for try := 0; ; try++ {
 		l := c.maps.Current()
-		g := c.pickGroup(l, n, anyGeometry)
-		err := error(cfs.E("write", cfs.Unavailable, errNoGroup))
-		if g != nil {
-			id, size := ids.NextStripeID(), uint32(min(n, int(g.Geometry.MaxData())))
-			if err = c.putShards(ctx, g, id, buf, size); err == nil {
-				c.noteStall(start, nil)
-				x := cfs.Extent{Len: uint64(size), Kind: cfs.ExtentStripe, Stripe: id, PG: g.ID, StripeLen: size}
-				return x, cfs.PGEpoch{PG: g.ID, Epoch: g.Epoch}, nil
-			}
-			ids.AbandonStripeID(id)
-			c.stats.PutRetries.Add(1)
+		x, epoch, err := c.putOnce(ctx, ids, buf, n, anyGeometry)
+		if err == nil {
+			c.noteStall(start, nil)
+			return x, epoch, nil
 		}
 		if ctx.Err() != nil {
 			return cfs.Extent{}, cfs.PGEpoch{}, cfs.E("write", cfs.Closed, ctx.Err())
@@ -89,12 +82,39 @@ func (c *Client) put(ctx context.Context, ids IDSource, buf []byte, n int, anyGe
 			}
 		}
 		c.noteStall(start, err)
-		if try > 0 || g == nil {
+		switch sent := !errors.Is(err, errNoGroup); {
+		case sent && !errors.Is(err, cfs.NoSpace) && !c.retries.spend(n):
+			ctxtime.Sleep(ctx, targetLatency)
+		case try > 0 || !sent:
 			ctxtime.Sleep(ctx, backoff)
 			backoff = min(2*backoff, maxBackoff)
 		}
 		c.refreshMap(ctx)
 	}
+}
+
+// putOnce makes one attempt, when the window has room for it.
+func (c *Client) putOnce(ctx context.Context, ids IDSource, buf []byte, n int, anyGeometry bool) (x cfs.Extent, epoch cfs.PGEpoch, err error) {
+	if n > cfs.SmallStripe {
+		raw := int(c.maps.Current().RawBytes(n))
+		if err := c.writes.acquire(ctx, raw); err != nil {
+			return x, epoch, err
+		}
+		defer func(start time.Time) { c.writes.release(raw, start, err) }(time.Now())
+	}
+	g := c.pickGroup(c.maps.Current(), n, anyGeometry)
+	if g == nil {
+		return x, epoch, cfs.E("write", cfs.Unavailable, errNoGroup)
+	}
+	id, size := ids.NextStripeID(), uint32(min(n, int(g.Geometry.MaxData())))
+	if err := c.putShards(ctx, g, id, buf, size); err != nil {
+		ids.AbandonStripeID(id)
+		c.stats.PutRetries.Add(1)
+		return x, epoch, err
+	}
+	c.retries.earn(int(size))
+	x = cfs.Extent{Len: uint64(size), Kind: cfs.ExtentStripe, Stripe: id, PG: g.ID, StripeLen: size}
+	return x, cfs.PGEpoch{PG: g.ID, Epoch: g.Epoch}, nil
 }
 
 func (c *Client) noteStall(start time.Time, err error) {
@@ -106,11 +126,15 @@ func (c *Client) noteStall(start time.Time, err error) {
 // pickGroup returns a random group for a stripe of up to n bytes, or nil if every group has a
 // failed or full device.
 func (c *Client) pickGroup(l *Layout, n int, anyGeometry bool) *cfs.PG {
-	classes := [2][]*cfs.PG{l.large, l.small}
-	if n <= cfs.SmallStripe {
-		classes = [2][]*cfs.PG{l.small, l.large}
+	var detours []*cfs.PG
+	if c.links.n.Load() > 0 {
+		detours = l.detours
 	}
-	avoided := func(s cfs.Slot) bool { return c.failed.has(s.Device) || c.full.has(s.Device) }
+	classes := [...][]*cfs.PG{l.large, detours, l.small}
+	if n <= cfs.SmallStripe {
+		classes = [...][]*cfs.PG{l.small, l.large, detours}
+	}
+	avoided := func(s cfs.Slot) bool { return c.failing(s.Device) || c.full.has(s.Device) }
 	for _, groups := range classes {
 		if len(groups) == 0 {
 			continue
@@ -180,7 +204,7 @@ func (c *Client) putShards(ctx context.Context, g *cfs.PG, id cfs.StripeID, buf 
 		}
 	}
 	optrace.From(ctx).Since(optrace.Coding, began)
-	ctx, end := c.maps.beginPut(ctx, g)
+	ctx, end := c.maps.beginPut(wire.WithStallTimeout(ctx, PutTimeout), g)
 	defer end()
 	errs := make([]error, len(shards))
 	put := func(i int) {
@@ -213,8 +237,6 @@ func (c *Client) putShard(ctx context.Context, g *cfs.PG, id cfs.StripeID, shard
 		Device: uint32(device), Pg: uint32(g.ID), Epoch: uint32(g.Epoch), Key: shardKey(id, shard),
 		Crcs: ec.BlockCRCs(make([]byte, 0, 4*len(data)/cfs.BlockSize), id, uint8(shard), 0, data),
 	}
-	ctx, cancel := context.WithTimeout(ctx, PutTimeout)
-	defer cancel()
 	if _, err := c.cfg.Pool.Call(ctx, addr, wire.OpPutShard, req, [][]byte{data}, nil, nil); err != nil {
 		c.noteFailure(device, err)
 		return err

@@ -142,8 +142,9 @@ func (s *windowScan) prepare(m *cfs.Map) bool {
 	s.stranded = placement.Stranded(m, func(pg cfs.PGID) cfs.GroupUsage { return held[pg] })
 	s.lesser = map[cfs.PGID]bool{}
 	var weakest cfs.Protection
+	detours := layout.Detours(m)
 	for _, g := range m.Groups {
-		s.geometry[g.ID] = g.Geometry
+		s.geometry[g.ID], g.Writable = g.Geometry, g.Writable && !detours[g.ID]
 		if g.Writable && g.Geometry == cfs.Geo1p2 {
 			s.small = g.Geometry
 		}

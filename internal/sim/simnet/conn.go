@@ -16,8 +16,9 @@ import (
 const (
 	// bufferBytes limits what one end has written and the other has not read.
 	bufferBytes = 1 << 20
-	// packetBytes is how much a connection sends on a narrow link before the next one does.
-	packetBytes = 16 << 10
+	// packetsPerSecond sets how much a connection sends on a narrow link before the next one does.
+	packetsPerSecond = 1000
+	minPacketBytes   = 1448
 )
 
 // packet is data on its way to a reader. Nil data ends the stream.
@@ -36,8 +37,9 @@ type conn struct {
 	err    error
 
 	unsent   [][]byte
-	sending  bool // a packet occupies a narrow link
-	buffered int  // bytes written here that the peer has not read
+	sending  bool   // a packet occupies a narrow link
+	sent     uint64 // bytes that have left unsent
+	buffered int    // bytes written here that the peer has not read
 	incoming []packet
 
 	readDeadline, writeDeadline deadline
@@ -113,7 +115,7 @@ func (c *conn) transmit() {
 	for len(c.unsent) > 0 && !c.sending && c.peer.err == nil && n.blocked[r]+n.filtered[c.dialed] == 0 {
 		data, delay := c.unsent[0], n.delay(r)
 		if l := n.bottleneck(r); l != nil {
-			data, c.sending = data[:min(len(data), packetBytes)], true
+			data, c.sending = data[:min(len(data), max(minPacketBytes, int(l.bytesPerSecond/packetsPerSecond)))], true
 			queued := l.reserve(len(data))
 			delay += queued
 			n.after(queued, func() {
@@ -124,6 +126,7 @@ func (c *conn) transmit() {
 		if c.unsent[0] = c.unsent[0][len(data):]; len(c.unsent[0]) == 0 {
 			c.unsent = slices.Delete(c.unsent, 0, 1)
 		}
+		c.sent += uint64(len(data))
 		c.peer.incoming = append(c.peer.incoming, packet{time.Now().Add(delay), data})
 		n.after(delay, c.peer.wake.Broadcast)
 	}
@@ -147,6 +150,13 @@ func (c *conn) SetWriteDeadline(t time.Time) error { return c.writeDeadline.set(
 
 func (c *conn) SetDeadline(t time.Time) error {
 	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
+}
+
+// Traffic replaces TCP_INFO.
+func (c *conn) Traffic() (received, acked uint64, backlog bool) {
+	c.wake.L.Lock()
+	defer c.wake.L.Unlock()
+	return c.peer.sent, c.sent, len(c.unsent) > 0
 }
 
 // Principal replaces SO_PEERCRED: every process on a unix socket runs as root.

@@ -26,6 +26,7 @@ func (r route) reverse() route { return route{r.to, r.from} }
 type link struct {
 	bytesPerSecond int64
 	busyUntil      time.Time
+	carried        int64
 }
 
 // Network connects hosts. It is safe for concurrent use.
@@ -139,6 +140,19 @@ func (n *Network) Narrow(ip string, bytesPerSecond int64) (heal func()) {
 	return func() { n.locked(func() { n.links[up], n.links[down] = nil, nil }) }
 }
 
+// ShareLink puts an IP address behind the narrow link of another one.
+func (n *Network) ShareLink(ip, with string) {
+	n.locked(func() {
+		n.links[route{from: ip}], n.links[route{to: ip}] = n.links[route{from: with}], n.links[route{to: with}]
+	})
+}
+
+// Carried returns the bytes that the narrow link of an IP address has carried, in both directions.
+func (n *Network) Carried(ip string) (bytes int64) {
+	n.locked(func() { bytes = n.links[route{from: ip}].carried + n.links[route{to: ip}].carried })
+	return bytes
+}
+
 // bottleneck returns the narrowest link of a route, or nil if it has no limit.
 func (n *Network) bottleneck(r route) *link {
 	up, down := n.links[route{from: r.from}], n.links[route{to: r.to}]
@@ -154,6 +168,6 @@ func (n *Network) bottleneck(r route) *link {
 // reserve queues a packet, and returns the time until it has been sent.
 func (l *link) reserve(bytes int) time.Duration {
 	wait := max(0, time.Until(l.busyUntil)) + time.Duration(bytes)*time.Second/time.Duration(l.bytesPerSecond)
-	l.busyUntil = time.Now().Add(wait)
+	l.busyUntil, l.carried = time.Now().Add(wait), l.carried+int64(bytes)
 	return wait
 }

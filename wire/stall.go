@@ -1,0 +1,135 @@
+package wire
+
+import (
+	"context"
+	"errors"
+	"net"
+	"os"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// stallChecks is how often a call looks for progress within its stall timeout.
+const stallChecks = 4
+
+var (
+	errStalled = cfs.Errorf("", cfs.Timeout, "the request made no progress")
+	// errOvertaken means that the server works, but is holding this request.
+	errOvertaken = cfs.Errorf("", cfs.Timeout, "the server answered only later requests")
+)
+
+type stallKey struct{}
+
+// WithStallTimeout returns a context under which a call fails with cfs.Timeout after d without
+// progress. Unlike a deadline, it lets a transfer over a congested link take as long as it needs.
+//
+// A call makes progress while its connection moves data, until a much later call is answered first.
+func WithStallTimeout(ctx context.Context, d time.Duration) context.Context {
+	return context.WithValue(ctx, stallKey{}, d)
+}
+
+// stallTimeout returns zero if ctx has none.
+func stallTimeout(ctx context.Context) time.Duration {
+	d, _ := ctx.Value(stallKey{}).(time.Duration)
+	return d
+}
+
+// stallWatch applies a stall timeout to one call at a time. A call that ends before the first check
+// costs neither an allocation nor a system call.
+type stallWatch struct {
+	ticker *time.Ticker
+	checks <-chan time.Time // nil if the call has no stall timeout
+	idle   int              // consecutive checks without progress
+	last   traffic
+	// horizon is the connection's newest request at the first check after this one was queued.
+	horizon uint64
+}
+
+func (w *stallWatch) start(ctx context.Context) {
+	*w = stallWatch{ticker: w.ticker}
+	switch interval := stallTimeout(ctx) / stallChecks; {
+	case interval <= 0:
+		return
+	case w.ticker == nil:
+		w.ticker = time.NewTicker(interval)
+	default:
+		w.ticker.Reset(interval)
+	}
+	w.checks = w.ticker.C
+}
+
+func (w *stallWatch) stop() {
+	if w.checks != nil {
+		w.ticker.Stop()
+	}
+}
+
+// check returns an error if the call has stalled. queued is false while it waits for a slot.
+func (w *stallWatch) check(c *Conn, queued bool) error {
+	c.mu.Lock()
+	newest, answered := c.lastID, c.answeredID
+	c.mu.Unlock()
+	if queued && w.horizon == 0 {
+		w.horizon = newest
+	}
+	now, before := trafficOf(c.nc), w.last
+	now.answered = answered
+	overtaken := queued && answered > w.horizon
+	// The kernel of a hung server still acknowledges new requests, so only a backlog counts.
+	moved := now.received != before.received || now.answered != before.answered || before.backlog && now.acked != before.acked
+	if w.last, w.idle = now, w.idle+1; moved && !overtaken && before.valid {
+		w.idle = 0
+	}
+	switch {
+	case w.idle < stallChecks:
+		return nil
+	case overtaken:
+		return errOvertaken
+	}
+	return errStalled
+}
+
+// traffic is a sample of a connection's counters.
+type traffic struct {
+	valid           bool
+	received, acked uint64 // bytes; zero unless it uses TCP
+	backlog         bool   // the peer has yet to acknowledge some bytes
+	answered        uint64 // Conn.answeredID
+}
+
+func trafficOf(nc net.Conn) traffic {
+	t := traffic{valid: true}
+	switch s := socketOf(nc).(type) {
+	case interface{ Traffic() (_, _ uint64, _ bool) }: // a simulated socket
+		t.received, t.acked, t.backlog = s.Traffic()
+	case *net.TCPConn:
+		if raw, err := s.SyscallConn(); err == nil {
+			_ = raw.Control(func(fd uintptr) { // It fails only for a closed socket, whose calls fail too.
+				if i, err := unix.GetsockoptTCPInfo(int(fd), unix.IPPROTO_TCP, unix.TCP_INFO); err == nil {
+					t.received, t.acked, t.backlog = i.Bytes_received, i.Bytes_acked, i.Unacked+i.Notsent_bytes > 0
+				}
+			})
+		}
+	}
+	return t
+}
+
+// writeSteadily writes bufs to a socket whose write deadline is near. It extends the deadline until
+// the peer has taken nothing for peerTimeout.
+func writeSteadily(socket net.Conn, bufs *net.Buffers) error {
+	for idle := time.Duration(0); ; {
+		n, err := bufs.WriteTo(socket)
+		if idle += rearm; n > 0 {
+			idle = rearm
+		}
+		if !errors.Is(err, os.ErrDeadlineExceeded) || idle >= peerTimeout {
+			return err
+		}
+		if err := socket.SetWriteDeadline(time.Now().Add(rearm)); err != nil {
+			return err
+		}
+	}
+}
