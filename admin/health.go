@@ -78,6 +78,8 @@ func (v *survey) health() Health {
 	h.checkGroups(v.State)
 	h.checkWrites(v.State)
 	h.checkNodes(v)
+	h.checkReplicas(v)
+	h.checkLinks(v)
 	h.checkDevices(v.State)
 	h.checkJobSpace(v.State)
 	for _, server := range v.servers {

@@ -16,6 +16,11 @@ const (
 	stepLeaderLog = "If this lasts, check the leader's log."
 	stepVoters    = `Run three voters: add a server, then run "cfs admin voter add NODE".`
 
+	stepMetadataSpace  = "Free space on the disk of the server's data directory, or delete files and snapshots."
+	stepDamagedReplica = `The server rebuilds it from the other voters: check its log and its disk. If it is the only voter, see "cfs server restore --help".`
+	stepStalledVoter   = "Check the server's log, its metadata disk and its link to the leader. Do not stop another voter meanwhile."
+	stepLink           = "Check the routes, firewalls and MTU between the two machines."
+
 	stepUnreadable = "Bring back the nodes and devices that are down. Do not remove or format them: they hold data that is needed."
 	stepReduced    = "Bring back the nodes and devices that are down, or replace them. The data is readable meanwhile."
 	stepWaitForJob = `Wait for the job, which "cfs admin job list" shows. If it makes no progress, add devices or free space.`
@@ -55,4 +60,8 @@ func stepReplication(s *ReplicationStatus) string {
 		return `See "cfs admin replication status".`
 	}
 	return strings.ToUpper(s.NextStep[:1]) + s.NextStep[1:] + "."
+}
+
+func stepSlowClient(session uint64) string {
+	return fmt.Sprintf(`Check that client's log. "cfs admin session expire %d" ends the wait, but the client loses its uncommitted data.`, session)
 }

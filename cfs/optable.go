@@ -128,3 +128,9 @@ func (k OpKind) MinLevel() Level { return k.rule().minLevel }
 
 // Recalls reports whether the operation recalls any of the leases in set.
 func (k OpKind) Recalls(set Recalls) bool { return k.rule().recalls&set != 0 }
+
+// IsWriteBack reports whether op commits a change that the application has already seen succeed.
+// Such a command waits while the metadata disks are full, because failing it would lose the change.
+func (op Op) IsWriteBack() bool {
+	return op.AtNS != 0 || op.Kind == OpSetAttr && op.Lease || op.Kind == OpWrite && op.Attr.MtimeNS != 0
+}

@@ -128,7 +128,7 @@ func (c *Client) newCommand(ctx context.Context, s *session, cred cfs.Cred, ops 
 func (c *Client) issue(ctx context.Context, k *command) (reply *cfs.Reply, unsure bool, err error) {
 	defer func() { <-c.commands }()
 	reply, unsure, err = c.send(ctx, k)
-	for cfs.KindOf(err) == cfs.NoSpace && ctx.Err() == nil && slices.ContainsFunc(k.Ops, isWriteBack) {
+	for cfs.KindOf(err) == cfs.NoSpace && ctx.Err() == nil && slices.ContainsFunc(k.Ops, cfs.Op.IsWriteBack) {
 		c.complain("waiting for disk space for the Raft log", err)
 		ctxtime.Sleep(ctx, maxBackoff)
 		reply, _, err = c.send(ctx, k)
@@ -139,12 +139,6 @@ func (c *Client) issue(ctx context.Context, k *command) (reply *cfs.Reply, unsur
 		k.sess.lowered(k.LowWater)
 	}
 	return reply, unsure, err
-}
-
-// isWriteBack reports whether op commits a change that the application has already seen succeed.
-// Such a command waits while the leader's disk is full, because failing it would lose the change.
-func isWriteBack(op cfs.Op) bool {
-	return op.AtNS != 0 || op.Kind == cfs.OpSetAttr && op.Lease || op.Kind == cfs.OpWrite && op.Attr.MtimeNS != 0
 }
 
 // ended takes note of what a command has changed.

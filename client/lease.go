@@ -230,6 +230,7 @@ func (c *Client) heartbeat() error {
 		c.newEpoch(st.era, reply.Epoch)
 	}
 	c.inlineFull.Store(reply.InlineFull)
+	c.metadataFull.Store(reply.MetadataFull)
 	if reply.Syncing {
 		c.closed.commitAtClose()
 	}

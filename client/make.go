@@ -173,7 +173,8 @@ func (c *Client) setAttrBehind(ctx context.Context, cred cfs.Cred, d *inode, mas
 
 // mayNameLocked reports that the names of a directory are this session's to change.
 func (n *inode) mayNameLocked(s *session, st *leaseState) bool {
-	return n.own == ownHeld && n.ownSess == s && !n.gone && st.session == s.id && n.c.session.Load() == s && n.c.leases.boot() < st.alive && !n.c.cache.inDoubt(n.ino)
+	return n.own == ownHeld && n.ownSess == s && !n.gone && st.session == s.id && n.c.session.Load() == s && n.c.leases.boot() < st.alive &&
+		!n.c.cache.inDoubt(n.ino) && !n.c.metadataFull.Load()
 }
 
 // changedNamesLocked notes that a name in a directory has been changed.

@@ -3,6 +3,7 @@ package cluster
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -157,6 +158,9 @@ func (c *Cluster) notUsable(ctx context.Context) error {
 	}
 	running := map[int][]int{}
 	for id := range replies {
+		if slices.Contains(replies[leader].StalledVoters, uint32(id)) {
+			return fmt.Errorf("voter %d is not storing the log yet", id)
+		}
 		running[id] = c.st.Nodes[id-1].Serving
 	}
 	return mapNotUsable(replies[leader].GetMap(), running)

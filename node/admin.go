@@ -186,6 +186,13 @@ func (n *Node) retire(id cfs.DeviceID) {
 func (n *Node) inspect() *wirepb.InspectReply {
 	reply := &wirepb.InspectReply{NodeId: uint32(n.cfg.NodeID), Devices: n.store.Inspect(), Fills: n.store.Fills(), BackupError: n.backups.lastFailure()}
 	reply.Site, reply.ReplicationTarget, reply.FailureDomain = n.cfg.siteID(), n.cfg.ReplicationTarget, n.cfg.FailureDomain
+	reply.ReplicaDamage = n.repair.describe()
+	if bad := n.unreachable.Load(); bad != nil {
+		reply.Unreachable = *bad
+	}
+	if raft := n.raft.raft.Load(); raft != nil {
+		raft.Inspect(reply)
+	}
 	for _, info := range reply.Devices {
 		if c := n.devices.find(cfs.DeviceID(info.Id)); c != nil {
 			info.Path, info.SharesMetadataDisk = c.path, n.dir.sharesDisk(c.path)

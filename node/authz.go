@@ -52,6 +52,7 @@ var permissions = map[wire.Op]roles{
 	wire.OpVolumes:      admins | servers,
 	wire.OpKeys:         everyone,
 	wire.OpReplication:  admins | servers | monitors, // monitors only for the status
+	wire.OpFetchState:   servers,
 	wire.OpRestripe:     servers,
 }
 

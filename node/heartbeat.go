@@ -114,6 +114,9 @@ func (n *Node) healthy() error {
 	if silent > leaderLostAfter {
 		return cfs.Errorf("health", cfs.Unavailable, "no contact with a leader for %s", silent.Round(time.Second))
 	}
+	if n.repair.describe() != "" {
+		return cfs.Errorf("health", cfs.Corrupt, "the metadata replica is damaged")
+	}
 	if raft := n.raft.raft.Load(); raft != nil {
 		return raft.DiskHealth()
 	}

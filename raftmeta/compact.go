@@ -25,7 +25,7 @@ func (s *state) flush() error {
 func (l *loop) maybeCompact() error {
 	cfg, truncate := &l.n.cfg, false
 	switch {
-	case l.flushing:
+	case l.flushing, l.n.damage.holdsLog():
 		return nil
 	case l.applied-l.looked.index >= cfg.CompactEntries, l.logBytes-l.looked.bytes >= cfg.CompactBytes:
 		truncate = true

@@ -234,7 +234,7 @@ func (d *duties) measureSpace() (space, error) {
 	if !l.OK() { // Too few devices have joined. Writers wait for them instead of failing.
 		s.capacity, s.free = maxHeld*heldParts, maxHeld*heldParts
 	}
-	if d.n.disk.full.Load() {
+	if d.n.metadataFull() {
 		s.free = 0
 	}
 	return s, nil

@@ -9,6 +9,7 @@ import (
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
+	"go.etcd.io/raft/v3/tracker"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/planted"
@@ -118,6 +119,7 @@ func (l *loop) newRaft() (err error) {
 // start begins the loop.
 func (n *Node) start() {
 	n.loop.followRoster()
+	n.measureDisk()
 	n.background.Go(n.stand)
 	n.background.Go(n.watchDisk)
 	go n.loop.run()
@@ -172,9 +174,10 @@ func (l *loop) serve() (err error) {
 		case <-l.n.stop:
 			return nil
 		case <-ticks:
-			if !l.quiet() {
+			if l.n.TakesPart() {
 				l.raft.Tick()
 			}
+			l.watchFollowers()
 			if err := l.releaseLog(); err != nil {
 				return err
 			}
@@ -240,7 +243,7 @@ func (l *loop) settle() error {
 // step gives Raft a message. What it refuses (a stale response, mostly) is lost,
 // as any message may be.
 func (l *loop) step(m *pb.Message) {
-	if l.quiet() || !l.keepsPromise(m) {
+	if !l.n.TakesPart() || l.n.disk.state.Load() == diskExhausted && needsRoom(m) || !l.keepsPromise(m) {
 		return
 	}
 	if err := l.raft.Step(m); err != nil {
@@ -293,16 +296,18 @@ func (l *loop) failAll(err error) {
 	l.round.fail(err)
 }
 
-// transfer offers the leadership to the voter with the longest log, preferably an active one. Raft
-// marks all voters inactive at each quorum check, until their next responses arrive.
+// transfer offers the leadership to the voter with the longest log, preferably one that is fit.
 func (l *loop) transfer() error {
-	best, match, active := uint64(0), uint64(0), false
-	for id, p := range l.raft.Status().Progress {
-		better := p.RecentActive && !active || p.RecentActive == active && p.Match >= match
-		if id != uint64(l.n.cfg.NodeID) && !p.IsLearner && better {
-			best, match, active = id, p.Match, p.RecentActive
+	best, match, fit := uint64(0), uint64(0), false
+	l.raft.WithProgress(func(id uint64, _ raft.ProgressType, progress tracker.Progress) {
+		p := l.n.member(leaderID(id))
+		if p == nil || progress.IsLearner {
+			return
 		}
-	}
+		if f := p.fitToLead(); f && !fit || f == fit && progress.Match >= match {
+			best, match, fit = id, progress.Match, f
+		}
+	})
 	if best != 0 {
 		l.n.hold.offered = true
 		l.n.hold.unsure()

@@ -290,7 +290,7 @@ func testDiskFull(t *testing.T) {
 	c.mustCreate(s, 1, "before")
 	first := c.leader()
 	room[first.id].Store(true)
-	c.wait("another leads", func() bool { return first.node.disk.full.Load() && c.leader() != first })
+	c.wait("another leads", func() bool { return first.node.disk.state.Load() != diskRoomy && c.leader() != first })
 	if err := first.node.DiskHealth(); !errors.Is(err, cfs.NoSpace) {
 		t.Errorf("its health: %v", err)
 	}

@@ -185,7 +185,7 @@ func testSnapshotMeetsFullDisk(t *testing.T) {
 		t.Fatalf("a piece with room: %v", err)
 	}
 	full.Store(true)
-	c.wait("the disk is full", to.disk.full.Load)
+	c.wait("the disk is full", func() bool { return to.disk.state.Load() != diskRoomy })
 	if err := piece(1001); !errors.Is(err, cfs.NoSpace) || coming() {
 		t.Errorf("a piece without: %v, and the earlier one is there: %v", err, coming())
 	}

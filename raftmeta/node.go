@@ -31,6 +31,8 @@ type Node struct {
 	standing standing
 	hold     leaderLease
 	disk     disk
+	damage   damage
+	source   stateSource
 	// recoveries is the recovery count of the state. It is constant while the replica runs.
 	recoveries uint32
 
@@ -207,6 +209,7 @@ func (n *Node) Status() *wirepb.StatusReply {
 	}
 	if d := n.duties.Load(); d != nil {
 		m, r.Gateways = d.withReported(m), d.gateways.list(time.Now())
+		r.StalledVoters, r.SessionFaults, r.MetadataFull = n.otherVoters((*peerHealth).stalled), d.sessions.faults(), n.metadataFull()
 	}
 	r.Map = wire.MapToPB(m)
 	err := n.state.view(func(v kv.View) error {

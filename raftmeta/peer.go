@@ -29,6 +29,7 @@ const keepFrameBytes = 64 << 10
 type peer struct {
 	id   cfs.NodeID
 	addr string
+	peerHealth
 
 	// Of the loop.
 	held  *pb.Message // waits for the next one to say the same and more
@@ -58,11 +59,16 @@ func (l *loop) send(ms []*pb.Message) {
 		if p == nil {
 			continue
 		}
-		if m.GetType() == pb.MsgSnap {
+		switch snapshot, refused := m.GetType() == pb.MsgSnap, p.refuses(m); {
+		case refused && snapshot:
+			l.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFailure)
+		case refused:
+			l.raft.ReportUnreachable(m.GetTo())
+		case snapshot:
 			l.sendSnapshot(p, m)
-			continue
+		default:
+			l.post(p, m)
 		}
-		l.post(p, m)
 	}
 	for _, p := range peers {
 		l.flush(p, false)
@@ -118,6 +124,7 @@ func (l *loop) flush(p *peer, late bool) {
 		return
 	}
 	p.frame.Addr, p.frame.Recoveries, p.frame.Encrypted = l.n.ownAddr(), l.n.recoveries, l.n.encrypted()
+	p.frame.DiskState = l.n.disk.state.Load()
 	if p.frame.Replicated = 0; l.mine {
 		p.frame.Replicated = l.n.indexes.replicated.Load()
 	}
@@ -261,6 +268,11 @@ func (n *Node) Receive(r *wire.Request) error {
 		case n.loop.messages <- m:
 		default:
 			n.metrics.dropped.Inc()
+		}
+	}
+	if len(req.Messages) > 0 { // They have identified the sender.
+		if p := n.member(r.Peer.NodeID); p != nil {
+			p.hear(req.DiskState)
 		}
 	}
 	if req.Replicated != 0 && !n.Leads() {

@@ -163,8 +163,8 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 	if !n.lead.Load().mine {
 		return nil, n.notLeader("command")
 	}
-	if n.disk.full.Load() {
-		return nil, cfs.Errorf("command", cfs.NoSpace, "the leader's metadata disk is full")
+	if err := n.checkRoom(c); err != nil {
+		return nil, err
 	}
 	d := n.duties.Load()
 	m := n.Map()

@@ -19,6 +19,14 @@ var (
 // OpStatus, OpTop, OpCheckState, OpSnapshot, OpEnrol, and of OpAdmin the leader's verbs; OpRaft comes one-way, to Receive.
 // What only the leader can answer is cfs.NotLeader elsewhere, with the leader's address in it.
 func (n *Node) Serve(ctx context.Context, r *wire.Request) (wire.Response, error) {
+	resp, err := n.route(ctx, r)
+	if k := cfs.KindOf(err); (k == cfs.Corrupt || k == cfs.IO) && n.Damage() != nil && !n.alone() {
+		err = cfs.Errorf(r.Op.String(), cfs.Unavailable, "%v", err) // The next leader has a good copy.
+	}
+	return resp, err
+}
+
+func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error) {
 	select {
 	case <-n.done:
 		return wire.Response{}, n.unavailable(r.Op.String())
@@ -54,6 +62,8 @@ func (n *Node) Serve(ctx context.Context, r *wire.Request) (wire.Response, error
 		return wire.Response{Body: n.Status()}, nil
 	case wire.OpSnapshot:
 		return wire.Response{}, n.serveSnapshot(ctx, r)
+	case wire.OpFetchState:
+		return n.serveFetchState(ctx, r)
 	case wire.OpAdmin:
 		return n.serveAdmin(ctx, r)
 	case wire.OpEnrol:
@@ -205,7 +215,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		}
 	}
 	reply.MapVersion, reply.InlineFull = n.Map().Version, d.inlineFull.Load()
-	reply.Syncing = d.syncs.Load() > 0
+	reply.Syncing, reply.MetadataFull = d.syncs.Load() > 0, n.metadataFull()
 	return wire.Response{Body: reply}, nil
 }
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"hash/crc32"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -54,30 +55,37 @@ func (l *loop) present() *pb.Snapshot {
 // at the end. The state may be a little newer than what Raft asked to send,
 // which the message then says.
 func (l *loop) sendSnapshot(p *peer, m *pb.Message) {
-	m = proto.Clone(m).(*pb.Message)
-	m.Snapshot = l.present()
-	index, term := m.Snapshot.Metadata.GetIndex(), m.Snapshot.Metadata.GetTerm()
-	st := &l.n.state
-	st.mu.RLock() // until the stream ends: a replaced store may not be read
-	view, ctx := st.store.View(), l.streams
-	l.n.background.Go(func() {
-		start := time.Now()
-		s := &stream{n: l.n, addr: p.addr, ctx: ctx, head: wirepb.Snapshot{Index: index, Term: term, Recoveries: l.n.recoveries, Encrypted: l.n.encrypted()}}
-		err := errors.Join(s.run(view, m), view.Close())
-		st.mu.RUnlock()
+	s, start := &stream{addr: p.addr}, time.Now()
+	l.startStream(s, proto.CloneOf(m), func(err error) {
 		outcome, label := raft.SnapshotFinish, "sent"
 		if err != nil {
 			outcome, label = raft.SnapshotFailure, "send_failed"
 		}
 		l.n.metrics.snapshots.WithLabelValues(label).Inc()
-		l.n.log.Info("snapshot transfer ended", "to", p.id, "index", index, "pieces", s.head.Piece, "took", time.Since(start), "err", err)
+		l.n.log.Info("snapshot transfer ended", "to", p.id, "index", s.head.Index, "pieces", s.head.Piece, "took", time.Since(start), "err", err)
 		l.do(func() error {
-			if ctx.Err() != nil { // Raft no longer tracks this transfer.
+			if s.ctx.Err() != nil { // Raft no longer tracks this transfer.
 				return nil
 			}
 			l.raft.ReportSnapshot(uint64(p.id), outcome)
 			return nil
 		})
+	})
+}
+
+// startStream sends the present state and then m in the background, and passes the result to done.
+func (l *loop) startStream(s *stream, m *pb.Message, done func(error)) {
+	m.Snapshot = l.present()
+	position := m.Snapshot.Metadata
+	s.n, s.ctx = l.n, l.streams
+	s.head = wirepb.Snapshot{Index: position.GetIndex(), Term: position.GetTerm(), Recoveries: l.n.recoveries, Encrypted: l.n.encrypted()}
+	st := &l.n.state
+	st.mu.RLock() // until the stream ends: a replaced store may not be read
+	view := st.store.View()
+	l.n.background.Go(func() {
+		err := errors.Join(s.run(view, m), view.Close())
+		st.mu.RUnlock()
+		done(err)
 	})
 }
 
@@ -88,6 +96,8 @@ type stream struct {
 	ctx  context.Context
 	head wirepb.Snapshot
 	buf  []byte
+	// deliver, if set, takes each piece in place of the server at addr.
+	deliver func(*wirepb.Snapshot, []byte) error
 }
 
 func (s *stream) run(view kv.View, m *pb.Message) error {
@@ -137,9 +147,10 @@ func (s *stream) resumable(err error) bool {
 }
 
 func (s *stream) send(timeout time.Duration, payload ...[]byte) error {
-	ctx, cancel := context.WithTimeout(s.ctx, timeout)
-	defer cancel()
-	_, err := s.n.cfg.Pool.Call(ctx, s.addr, wire.OpSnapshot, &s.head, payload, nil, nil)
+	if s.deliver != nil {
+		return s.deliver(proto.CloneOf(&s.head), slices.Concat(payload...))
+	}
+	_, err := s.n.cfg.Pool.Call(wire.WithStallTimeout(s.ctx, timeout), s.addr, wire.OpSnapshot, &s.head, payload, nil, nil)
 	return err
 }
 
@@ -218,7 +229,7 @@ func (n *Node) serveSnapshot(ctx context.Context, r *wire.Request) error {
 	if n.stopping() {
 		return n.unavailable(op)
 	}
-	if n.disk.full.Load() {
+	if n.disk.state.Load() != diskRoomy {
 		return errors.Join(cfs.Errorf(op, cfs.NoSpace, "the metadata disk of node %d is full", n.cfg.NodeID), n.drop())
 	}
 	if a := n.in; a != nil && !req.Last && a.from == r.Peer.NodeID && a.index == req.Index && a.term == req.Term && a.next == req.Piece+1 {

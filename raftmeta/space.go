@@ -4,6 +4,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/raft/v3/raftpb"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/hostfs"
 )
@@ -23,20 +25,31 @@ const (
 	slowSyncs = 3
 )
 
+// diskState says how full the disk of a replica is. The numbers are on the wire.
+type diskState = uint32
+
+const (
+	diskRoomy diskState = iota
+	// diskFull means that the replica has released its reserve, and runs on it.
+	diskFull
+	// diskExhausted means that it takes no log entries. It still confirms its leader, so reads go on.
+	diskExhausted
+)
+
 // disk is what is known of the disk under the log and the state.
 //
-// A disk without room is found before a write fails on it, mostly: from then on the replica
-// writes nothing, so it says nothing; a leader hands over first. When there is room
-// again it goes on. A write or a sync that has failed is final, the log's since nobody knows what of
-// it is on the disk, the state store's since it would wait for room with whoever needs it: the replica
-// ends then, and finds what the store had not written in the log when it starts again. A disk on which several syncs in a row have taken
-// longer than the bound makes a leader hand over; a follower is slow without harm.
+// A full disk is usually found before a write fails. A failed write or sync ends the replica: the
+// log's content is then unknown, and the state store would block its users. A leader whose disk is
+// full or slow hands over.
 type disk struct {
-	full   atomic.Bool
-	nearly atomic.Bool
-	spare  atomic.Int64  // free bytes beyond those of a nearly full disk; negative if it is
-	size   atomic.Uint64 // in bytes
-	slow   atomic.Int32  // syncs in a row that took too long
+	state atomic.Uint32 // a diskState
+	// deletesOnly is set while less than half of the reserve is left.
+	deletesOnly atomic.Bool
+	reserve     reserveFile
+	nearly      atomic.Bool
+	spare       atomic.Int64  // free bytes beyond those of a nearly full disk; negative if it is
+	size        atomic.Uint64 // in bytes
+	slow        atomic.Int32  // syncs in a row that took too long
 }
 
 // freeSpace is how many bytes of a directory's disk are free, and how many it has.
@@ -83,28 +96,46 @@ func (n *Node) lookAtDisk() {
 	if err := n.dropAbandoned(); err != nil {
 		n.log.Warn("cannot remove a partial snapshot", "dir", n.cfg.Dir, "err", err)
 	}
+	n.measureDisk()
+	if n.disk.state.Load() != diskRoomy && len(n.otherVoters((*peerHealth).fitToLead)) > 0 || n.damage.hit.Swap(false) {
+		n.transfer()
+	}
+}
+
+// measureDisk updates the disk's state, and releases or allocates the reserve.
+func (n *Node) measureDisk() {
 	free, total, err := n.cfg.FreeSpace(n.cfg.Dir)
 	if err != nil {
 		n.log.Warn("cannot read the free space of the metadata disk", "err", err)
 		return
 	}
+	d, was := &n.disk, n.disk.state.Load()
 	reserve := min(uint64(2*n.cfg.SegmentBytes+reserveState), total/reserveShare)
 	n.metrics.diskFree.Set(float64(free))
-	n.disk.spare.Store(int64(free) - int64(nearlyFull*reserve))
-	n.disk.size.Store(total)
-	n.disk.nearly.Store(free < nearlyFull*reserve)
-	switch full := n.disk.full.Load(); {
-	case !full && free < reserve:
-		n.log.Error("metadata disk is full; this replica is suspended until space is freed", "dir", n.cfg.Dir, "free_bytes", free, "needed_bytes", reserve)
-		n.transfer()
-		n.disk.full.Store(true)
-		n.metrics.diskFull.Set(1)
-	case full && free > reserve+reserve/4:
+	d.spare.Store(int64(free) - int64(nearlyFull*reserve))
+	d.size.Store(total)
+	d.nearly.Store(free < nearlyFull*reserve)
+	// The margin keeps the state from flapping.
+	state, room, margin := diskRoomy, free+d.reserve.bytes, uint64(was)*reserve/16
+	switch {
+	case room < reserve/8+margin:
+		state = diskExhausted
+	case room < 2*reserve+margin:
+		state = diskFull
+	}
+	d.deletesOnly.Store(room < reserve/2)
+	if err := d.reserve.set(n.cfg.Dir, reserve, state == diskRoomy); err != nil {
+		n.log.Warn("cannot change the reserve of the metadata disk", "dir", n.cfg.Dir, "err", err)
+	}
+	n.metrics.diskFull.Set(float64(min(state, diskFull)))
+	switch d.state.Store(state); state {
+	case was:
+	case diskRoomy:
 		n.log.Info("metadata disk has free space again", "dir", n.cfg.Dir, "free_bytes", free)
-		n.disk.full.Store(false)
-		n.metrics.diskFull.Set(0)
-	case full:
-		n.transfer() // where nobody could take over before
+	case diskFull:
+		n.log.Error("metadata disk is full; this replica is using its reserve", "dir", n.cfg.Dir, "free_bytes", room, "needed_bytes", 2*reserve+reserve/16)
+	case diskExhausted:
+		n.log.Error("metadata disk is full; this replica is suspended until space is freed", "dir", n.cfg.Dir, "free_bytes", room)
 	}
 }
 
@@ -114,17 +145,16 @@ func (n *Node) DiskBytes() uint64 { return n.disk.size.Load() }
 // DiskHealth says what is wrong with the disk under the replica, nil for nothing.
 func (n *Node) DiskHealth() error {
 	switch {
-	case n.disk.full.Load():
-		return cfs.Errorf(n.cfg.Dir, cfs.NoSpace, "the metadata disk is full, so the replica is suspended: free some space")
+	case n.disk.state.Load() != diskRoomy:
+		return cfs.Errorf(n.cfg.Dir, cfs.NoSpace, "the metadata disk is full: free some space")
 	case n.disk.nearly.Load():
 		return cfs.Errorf(n.cfg.Dir, cfs.NoSpace, "the metadata disk is nearly full")
 	}
 	return nil
 }
 
-// quiet reports that this replica takes no part now: its standing is not known, or it
-// has no room to write what it would have to. A leader that nobody takes over from goes on
-// with what needs no room.
-func (l *loop) quiet() bool {
-	return !l.n.standing.admitted.Load() || l.n.disk.full.Load() && !l.mine
+// needsRoom reports whether a message makes its receiver store entries or state.
+func needsRoom(m *pb.Message) bool {
+	t := m.GetType()
+	return t == pb.MsgApp && len(m.GetEntries()) > 0 || t == pb.MsgSnap || t == pb.MsgTimeoutNow
 }

@@ -68,6 +68,7 @@ const (
 	OpReplication                // Replication, ReplicationReply
 	OpRestripe                   // Restripe, RestripeReply
 
+	OpFetchState // FetchState, Snapshot with payload
 	opEnd
 )
 
@@ -80,7 +81,7 @@ var opNames = [opEnd]string{
 	OpWatch: "watch", OpWaitLock: "wait_lock", OpTop: "top", OpEnrol: "enrol",
 	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways", OpAccessKeys: "access_keys",
 	OpBackup: "backup", OpVolumes: "volumes", OpKeys: "keys", OpReplication: "replication",
-	OpRestripe: "restripe",
+	OpRestripe: "restripe", OpFetchState: "fetch_state",
 }
 
 // String is the operation's name in errors and metric labels.

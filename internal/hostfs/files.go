@@ -10,6 +10,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 // SyncData is fdatasync(2).
@@ -178,4 +180,15 @@ func Space(path string) (free, total uint64, err error) {
 	var s syscall.Statfs_t
 	err = syscall.Statfs(path, &s)
 	return s.Bavail * uint64(s.Bsize), s.Blocks * uint64(s.Bsize), err
+}
+
+// Allocate gives a file n bytes of the disk, without changing its size.
+func Allocate(f File, n int64) error {
+	switch f := f.(type) {
+	case *os.File:
+		return unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, n)
+	case interface{ Allocate(int64) error }:
+		return f.Allocate(n)
+	}
+	return syscall.EOPNOTSUPP
 }

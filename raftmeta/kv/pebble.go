@@ -61,14 +61,18 @@ type Options struct {
 	// OnFull is told, once, that the disk has no room for what the store writes by itself; nil: nobody is. From
 	// then on all that the store does is cfs.NoSpace: it is to be closed, and opened again when there is room.
 	OnFull func(error)
+	// OnDamage is called for each read that finds a table corrupt or unreadable. If it is set, the
+	// store also verifies its tables in the background.
+	OnDamage func(error)
 	// Keys encrypt a new store, and must fit an existing one; see Rekey. Nil means plain text.
 	Keys *masterkey.Ring
 }
 
 type pebbleStore struct {
-	db   *pebble.DB
-	dir  string
-	room *room
+	db     *pebble.DB
+	dir    string
+	room   *room
+	damage *damageWatch
 
 	recent recent
 	names  names
@@ -101,12 +105,15 @@ func OpenPebble(dir string, opt Options) (Store, error) {
 	defer cache.Unref()
 	o := pebbleOptions(quiet{opt.Logger, dir})
 	o.Cache, o.FS = cache, bufferedTables{withKeys(r.fs(dir), opt.Keys)}
+	damage := &damageWatch{dir: dir, report: opt.OnDamage, log: opt.Logger}
+	damage.attach(o)
 	var db *pebble.DB
 	err := r.try(func() (err error) { db, err = pebble.Open(dir, o); return err })
 	if err != nil {
 		return nil, wrap("open state", dir, err)
 	}
-	return &pebbleStore{db: db, dir: dir, room: r, recent: newRecent(), names: newNames()}, nil
+	damage.start(db, o)
+	return &pebbleStore{db: db, dir: dir, room: r, damage: damage, recent: newRecent(), names: newNames()}, nil
 }
 
 // pebbleOptions returns the options that all stores share.
@@ -171,6 +178,7 @@ func (s *pebbleStore) Checkpoint(dir string) error {
 }
 
 func (s *pebbleStore) Close() error {
+	s.damage.stop()
 	s.mu.Lock()
 	err := errors.Join(s.settle(), s.dropLatest())
 	s.mu.Unlock()

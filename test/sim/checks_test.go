@@ -133,12 +133,12 @@ func (s *site) checkLastingFault(name string) bool {
 	if name == "isolated client" {
 		writer = s.steady[0]
 	}
-	if !excused(blocksProgress(name)) && !s.belowMinimum() {
+	if !s.belowMinimum() {
 		if err := probe(writer, s.steady[1]); err != nil {
 			s.violated("no progress during %q of %s: %v", name, t.server, err)
 		}
 	}
-	if f.degrades && !excused(goesUnreported(name)) {
+	if f.degrades {
 		if status, err := s.Admin.Status(within(callTimeout)); err == nil && status.Health.State == admin.Healthy {
 			s.violated("the status is healthy during %q of %s", name, t.server)
 		}
@@ -188,5 +188,22 @@ func (s *site) loseWhatLayoutAllows() {
 		v := pick(s.rng, s.Servers...)
 		s.world.Log.Info("FAULT final loss of " + v.String())
 		v.Kill()
+	}
+}
+
+// wantHealth checks the state of the site, and that a reason contains the text.
+func (s *site) wantHealth(state admin.HealthState, text string) {
+	s.t.Helper()
+	status, err := s.Admin.Status(within(callTimeout))
+	if s.must(err); status.Health.State != state || !strings.Contains(fmt.Sprint(status.Health.Reasons), text) {
+		s.violated("the status is %s with %v, want %s with %q", status.Health.State, status.Health.Reasons, state, text)
+	}
+}
+
+// wantContent checks a file in the root directory.
+func (m *mount) wantContent(name string, want []byte) {
+	m.site.t.Helper()
+	if got, err := m.readFile(within(settleTimeout), cfs.RootIno, name); err != nil || !bytes.Equal(got, want) {
+		m.site.violated("%s: %s has %d bytes that are not the %d expected: %v", m.name, name, len(got), len(want), err)
 	}
 }

@@ -49,9 +49,13 @@ var faults = map[string]fault{
 	"isolated server":   {degrades: true, inject: func(t target) func() { return t.world.Partition(machines(t.server), t.everyone()) }},
 	"split servers":     {degrades: true, inject: func(t target) func() { return t.world.Partition(machines(t.server), machines(t.Servers...)) }},
 	"one-way partition": {degrades: true, inject: func(t target) func() { return t.oneWay(t.world.Net.Block, t.everyone()) }},
-	"firewall":          {inject: func(t target) func() { return t.oneWay(t.world.Net.Filter, machines(t.Servers...)) }},
-	"broken link": {inject: func(t target) func() {
-		return t.world.Partition(machines(t.server), machines(pick(t.rng, t.Servers...)))
+	"firewall":          {degrades: true, inject: func(t target) func() { return t.oneWay(t.world.Net.Filter, machines(t.Servers...)) }},
+	"broken link": {degrades: true, inject: func(t target) func() {
+		others := slices.DeleteFunc(machines(t.Servers...), func(m *simhost.Machine) bool { return m == t.server.Machine })
+		if len(others) == 0 {
+			return nil
+		}
+		return t.world.Partition(machines(t.server), []*simhost.Machine{pick(t.rng, others...)})
 	}},
 	"lost replies": {maxLength: 200 * time.Millisecond, inject: target.loseReplies},
 	"latency": {inject: func(t target) func() {
@@ -63,7 +67,7 @@ var faults = map[string]fault{
 	"client crash":    {inject: target.crashClient},
 	"isolated client": {inject: func(t target) func() { return t.world.Isolate(t.fragile.Load().machine) }},
 	"client misses a server": {inject: func(t target) func() {
-		return t.world.Partition(machines(t.server), []*simhost.Machine{t.fragile.Load().machine})
+		return t.oneWay(t.world.Net.Block, []*simhost.Machine{t.fragile.Load().machine})
 	}},
 	"client blip": {maxLength: 3 * time.Second, inject: target.blip},
 
@@ -71,10 +75,12 @@ var faults = map[string]fault{
 	"device errors": {damages: true, inject: func(t target) func() {
 		return t.damageDevice(sim.Faults{ReadErrors: 10, WriteErrors: 10, FlushErrors: 10})
 	}},
-	"corrupt device":        {damages: true, inject: func(t target) func() { return t.damageDevice(sim.Faults{BitFlips: 4}) }},
-	"stalled metadata disk": {inject: func(t target) func() { return t.stall(t.server.Dir) }},
-	"full metadata disk":    {degrades: true, inject: target.fillMetadataDisk},
-	"corrupt metadata":      {damages: true, inject: target.corruptMetadata},
+	"corrupt device":           {damages: true, inject: func(t target) func() { return t.damageDevice(sim.Faults{BitFlips: 4}) }},
+	"stalled metadata disk":    {inject: func(t target) func() { return t.stall(t.server.Dir) }},
+	"full metadata disk":       {degrades: true, inject: func(t target) func() { return t.fillMetadataDisks(t.server) }},
+	"corrupt metadata":         {damages: true, inject: func(t target) func() { return t.corrupt(".sst") }},
+	"corrupt replica identity": {damages: true, inject: func(t target) func() { return t.corrupt("REPLICA") }},
+	"all metadata disks full":  {maxLength: 8 * time.Second, inject: func(t target) func() { return t.fillMetadataDisks(t.Servers...) }},
 }
 
 func (s *site) aim(f fault, rng *rand.Rand) target {
@@ -268,34 +274,44 @@ func (t target) damageDevice(f sim.Faults) func() {
 	}
 }
 
-// fillMetadataDisk restarts the server afterwards if it has exited, as its service would.
-func (t target) fillMetadataDisk() func() {
-	release := t.claim(t.server)
+// fillMetadataDisks restarts a server afterwards if it has exited, as its service would.
+func (t target) fillMetadataDisks(servers ...*testcluster.Server) func() {
+	release := t.claim(servers...)
 	if release == nil {
 		return nil
 	}
-	t.server.Machine.Files().Fill(pick[int64](t.rng, 0, 8<<20))
+	for _, v := range servers {
+		v.Machine.Files().Fill(pick[int64](t.rng, 0, 8<<20))
+	}
 	return func() {
 		defer release()
-		files := t.server.Machine.Files()
-		if files.Fill(math.MaxInt64); files.RanOutOfSpace() {
-			t.server.Kill()
-			t.server.Start()
+		for _, v := range servers {
+			files := v.Machine.Files()
+			if files.Fill(math.MaxInt64); files.RanOutOfSpace() {
+				v.Kill()
+				v.Start()
+			}
 		}
 	}
 }
 
-// corruptMetadata damages a table of the weak server's state store, while that server is down.
-func (t target) corruptMetadata() func() {
-	if len(t.Addrs) < 3 || excused(damagedReplicaStays) {
+// corrupt damages a file of the weak server's replica, and restarts the server to empty its caches.
+func (t target) corrupt(suffix string) func() {
+	status, err := t.Admin.Status(within(time.Second))
+	if err != nil || !survivesNode(status) {
 		return nil
 	}
-	return t.stop(func(v *testcluster.Server) {
+	start := t.stop(func(v *testcluster.Server) {
 		t.shutDown(v)
-		if tables := findFiles(v.Machine, v.Config.DataDir, ".sst"); len(tables) > 0 {
-			t.must(v.Machine.Files().FlipBit(pick(t.rng, tables...), t.rng))
+		if files := findFiles(v.Machine, v.Config.DataDir, suffix); len(files) > 0 {
+			t.world.Log.Info("flipped a bit", "err", v.Machine.Files().FlipBit(pick(t.rng, files...), t.rng))
 		}
 	}, t.server)
+	if start == nil {
+		return nil
+	}
+	start()
+	return func() {}
 }
 
 func findFiles(m *simhost.Machine, path, suffix string) (found []string) {

@@ -29,9 +29,12 @@ type mount struct {
 	crashed atomic.Bool
 }
 
-func (s *site) newMount() *mount {
+func (s *site) newMount() *mount { return s.newMountWith(client.Config{}) }
+
+func (s *site) newMountWith(cfg client.Config) *mount {
 	m := &mount{site: s, name: fmt.Sprint(s.name, "/client-", len(s.world.Machines())+1)}
-	c := s.NewClient(s.t, client.Config{Name: m.name, WriteBehind: s.WriteBehind, CacheTTL: time.Second, MemoryBytes: client.MinMemoryBytes})
+	cfg.Name, cfg.WriteBehind, cfg.CacheTTL, cfg.MemoryBytes = m.name, s.WriteBehind, time.Second, client.MinMemoryBytes
+	c := s.NewClient(s.t, cfg)
 	fs, err := vfs.New(within(callTimeout), c.Client, vfs.Export{Squash: vfs.SquashNone})
 	s.must(err)
 	s.t.Cleanup(func() { _ = fs.Close(within(time.Second)) }) // The run may have left it cut off.

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -20,6 +19,8 @@ import (
 const (
 	// callTimeout limits one step of a workload. It outlasts most faults.
 	callTimeout = time.Minute
+	// sessionLimit keeps the final checks from waiting long for the garbage of a crashed client.
+	sessionLimit = 45 * time.Second
 	// settleTimeout limits repair and replication after the last fault.
 	settleTimeout = 5 * time.Minute
 )
@@ -185,11 +186,9 @@ func (r *run) note(m *mount, err error, format string, args ...any) {
 func (p *plan) explains(err error) bool {
 	switch cfs.KindOf(err) {
 	case cfs.NoSpace:
-		return p.has("fill") || p.has("full metadata disk")
+		return p.has("fill") || p.has("full metadata disk") || p.has("all metadata disks full")
 	case cfs.QuotaExceeded:
 		return p.has("quota")
-	case cfs.IO:
-		return excused(readsFail) && strings.HasPrefix(err.Error(), "read")
 	}
 	return linear.Indefinite(err)
 }

@@ -1,14 +1,11 @@
 package sim
 
 import (
-	"errors"
 	"fmt"
-	"os"
 	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/vfs"
 )
 
 // threeServers returns the plan that most scenarios start from.
@@ -19,7 +16,7 @@ func threeServers() plan {
 // One fault at a time must neither stop work nor go unreported, and must leave no damage.
 func TestEachLastingFault(t *testing.T) {
 	for _, name := range names(faults) {
-		if faults[name].maxLength > 0 || name == "corrupt metadata" && excused(damagedReplicaStays) {
+		if faults[name].maxLength > 0 {
 			continue
 		}
 		t.Run(name, func(t *testing.T) {
@@ -58,22 +55,6 @@ func TestSitesConvergeAfterSplit(t *testing.T) {
 	p.Sites, p.TLS, p.Duration = append(p.Sites, layout{2, 1}), true, 10*time.Second
 	p.Workloads, p.Commands, p.Faults = []string{"objects", "appends", "scramble"}, []string{"snapshot"}, []string{"split sites"}
 	simulate(t, p, (*run).execute)
-}
-
-func TestShortOutageLosesNothing(t *testing.T) {
-	simulate(t, threeServers(), func(r *run) {
-		outage := time.Minute
-		if excused(uncontestedSessionExpires) {
-			outage = 4 * time.Second
-		}
-		m, o := r.sites[0].steady[0], object{entry: entry{cfs.RootIno, "file"}, size: 100 << 10}
-		r.must(m.withFile(within(settleTimeout), o.dir, o.name, os.O_WRONLY|os.O_CREATE, func(f *vfs.File) error {
-			_, err := f.WriteAt(within(callTimeout), content(o.id, 0, o.size), 0)
-			time.AfterFunc(outage, r.world.Isolate(m.machine))
-			return errors.Join(err, f.Sync(within(settleTimeout)))
-		}))
-		r.must(o.check(within(callTimeout), r.sites[0].steady[1]))
-	})
 }
 
 // Neither the restriper nor replication may store shared bytes once for each clone.

@@ -44,9 +44,6 @@ func newSite(r *run, name string, l layout) *site {
 		opt.DeviceBytes = int64(2+4*(8+max(2, 12/(l.Servers*l.Devices)))) << 20
 	}
 	s.Cluster = testcluster.New(r.t, opt)
-	if excused(newVoterCounts) {
-		time.Sleep(time.Second)
-	}
 	if r.has("change voters") {
 		_, err := s.Join(within(callTimeout))
 		r.must(err)
@@ -58,7 +55,7 @@ func newSite(r *run, name string, l layout) *site {
 func (s *site) configure(cfg *node.Config) {
 	// The defaults depend on the real machine's memory.
 	cfg.MaxLeases, cfg.MaxConnections, cfg.MetadataCacheBytes = 1<<18, 256, 256<<20
-	cfg.OutAfter = s.OutAfter
+	cfg.OutAfter, cfg.Timeouts.SessionLimit = s.OutAfter, sessionLimit
 	cfg.ClockJump = func() time.Duration { return time.Duration(s.clockJumps[cfg.NodeID].Load()) }
 	if s.Encrypt {
 		key, err := masterkey.Parse(fmt.Appendf(nil, "%x", content(uint64(s.name[0]), 0, 32)))
@@ -129,4 +126,11 @@ func machines(servers ...*testcluster.Server) (list []*simhost.Machine) {
 		list = append(list, v.Machine)
 	}
 	return list
+}
+
+// leader returns the leader and the other servers.
+func (s *site) leader() (*testcluster.Server, []*testcluster.Server) {
+	leader, err := s.Leader(within(callTimeout))
+	s.must(err)
+	return leader, slices.DeleteFunc(slices.Clone(s.Servers), func(v *testcluster.Server) bool { return v == leader })
 }

@@ -31,7 +31,7 @@ func (copies inodeCopies) of(n *inode) *inode {
 	if !ok {
 		c = newInode(n.mode)
 		copies[n] = c
-		c.mtime, c.data, c.syncedBytes = n.mtime, slices.Clone(n.data), n.syncedBytes
+		c.allocated, c.mtime, c.data, c.syncedBytes = n.allocated, n.mtime, slices.Clone(n.data), n.syncedBytes
 		maps.Copy(c.overwritten, n.overwritten)
 		for name, child := range n.entries {
 			c.entries[name] = copies.of(child)

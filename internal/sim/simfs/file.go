@@ -156,3 +156,14 @@ func (i fileInfo) Mode() fs.FileMode  { return i.mode }
 func (i fileInfo) ModTime() time.Time { return i.mtime }
 func (i fileInfo) IsDir() bool        { return i.mode.IsDir() }
 func (i fileInfo) Sys() any           { return nil }
+
+// Allocate implements hostfs.Allocate.
+func (f *file) Allocate(n int64) error {
+	return f.do("fallocate", func() error {
+		if n-f.node.allocated > f.fs.free() {
+			return syscall.ENOSPC
+		}
+		f.node.allocated = n
+		return nil
+	})
+}

@@ -37,6 +37,7 @@ type inode struct {
 	locker  *file
 
 	data        []byte
+	allocated   int64
 	syncedBytes int
 	overwritten map[int][]byte // the durable content of changed sectors, by offset
 }
@@ -217,7 +218,7 @@ func (s *FS) Space() (free, total uint64) {
 func (s *FS) free() int64 { return max(0, s.size-s.ballast-s.root.usage()) }
 
 func (n *inode) usage() int64 {
-	total := int64(len(n.data))
+	total := max(int64(len(n.data)), n.allocated)
 	for _, child := range n.entries {
 		total += child.usage()
 	}

@@ -1,0 +1,58 @@
+package admin
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/printable"
+)
+
+// checkReplicas reports the voters that are up, but that the cluster cannot count on.
+func (h *Health) checkReplicas(v *survey) {
+	if v.Reply.MetadataFull {
+		h.problem(Critical, stepMetadataSpace, "writes blocked: the metadata disks are full")
+	}
+	for _, server := range v.servers {
+		switch id, r := server.Node.ID, server.Reply; {
+		case server.Node.State != cfs.StateUp || server.Err != nil: // checkNodes reports it.
+		case r.GetReplicaDamage() != "":
+			h.problem(Degraded, stepDamagedReplica, "the metadata replica of node %d is damaged: %s", id, printable.Error(errors.New(r.ReplicaDamage)))
+		case r.GetMetadataDiskFull():
+			h.problem(Degraded, stepMetadataSpace, "the metadata disk of node %d is full", id)
+		case slices.Contains(v.Reply.StalledVoters, uint32(id)):
+			h.problem(Degraded, stepStalledVoter, "voter %d is not storing the Raft log, and counts as lost", id)
+		case r.GetMetadataDiskLow():
+			h.warn(stepMetadataSpace, "the metadata disk of node %d is nearly full", id)
+		}
+	}
+}
+
+// checkLinks reports the servers and clients that cannot reach a server that is up, and the clients
+// that hold up others. One client's trouble does not change the state of the cluster.
+func (h *Health) checkLinks(v *survey) {
+	up := func(ids []uint32) (nodes []string) {
+		for _, id := range ids {
+			if n, _ := v.Node(cfs.NodeID(id)); n.State == cfs.StateUp {
+				nodes = append(nodes, fmt.Sprint("node ", id))
+			}
+		}
+		return nodes
+	}
+	for _, server := range v.servers {
+		if nodes := up(server.Reply.GetUnreachable()); len(nodes) > 0 {
+			h.problem(Degraded, stepLink, "node %d cannot reach %s", server.Node.ID, strings.Join(nodes, ", "))
+		}
+	}
+	for _, f := range v.Reply.SessionFaults {
+		client := fmt.Sprintf("client %s (session %d)", printable.Quote(string(f.Name)), f.Session)
+		if nodes := up(f.Unreachable); len(nodes) > 0 {
+			h.warn(stepLink, "%s cannot reach %s", client, strings.Join(nodes, ", "))
+		}
+		if f.OverdueIno != 0 {
+			h.warn(stepSlowClient(f.Session), "%s is holding up a recall of inode %d", client, f.OverdueIno)
+		}
+	}
+}
