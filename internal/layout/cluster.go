@@ -72,7 +72,26 @@ func strongest(devices []cfs.DeviceID) cfs.Redundancy {
 // Proven is Automatic, but no stronger than the live devices allow. A failed device and its
 // replacement must not count as two.
 func Proven(m *cfs.Map) cfs.Redundancy {
-	return max(Automatic(m), strongest(live(m, true)))
+	devices := live(m, true)
+	proven := max(Automatic(m), strongest(devices))
+	if proven == cfs.RedundancyTwoDevices && strongest(withoutExtra(devices)) != proven {
+		return cfs.RedundancyNode // After the replacement, the loss of a node would block writes.
+	}
+	return proven
+}
+
+// withoutExtra leaves out one device of a node that has more than every other node, because it may
+// be a replacement whose predecessor is about to be removed.
+func withoutExtra(devices []cfs.DeviceID) []cfs.DeviceID {
+	counts, most, extra := map[cfs.NodeID]int{}, 0, cfs.DeviceID(0)
+	for _, d := range devices {
+		if counts[d.Node()]++; counts[d.Node()] > most {
+			most, extra = most+1, d
+		} else if counts[d.Node()] == most {
+			extra = 0
+		}
+	}
+	return slices.DeleteFunc(devices, func(d cfs.DeviceID) bool { return d == extra })
 }
 
 // ParseRedundancy parses "auto" or the name of a cfs.Redundancy.

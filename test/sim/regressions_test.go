@@ -47,3 +47,15 @@ func TestRemoveDeviceThatReturnedAfterItsRebuild(t *testing.T) {
 		s.awaitHealthy()
 	})
 }
+
+// For a moment there are four devices. That must not raise the minimum redundancy for good.
+func TestNodeMayFailAfterDeviceReplacement(t *testing.T) {
+	simulate(t, threeServers(), func(r *run) {
+		s := r.sites[0]
+		r.must(probe(s.steady[0], s.steady[1]))
+		r.must(s.replaceDevice(within(callTimeout), r.rng))
+		s.awaitHealthy()
+		s.Servers[0].Kill()
+		r.must(probe(s.steady[0], s.steady[1]))
+	})
+}
