@@ -74,6 +74,8 @@ type pebbleStore struct {
 	room   *room
 	damage *damageWatch
 
+	closing sync.WaitGroup // snapshots
+
 	recent recent
 	names  names
 	own    []*cell         // memory for the next batch
@@ -180,9 +182,13 @@ func (s *pebbleStore) Checkpoint(dir string) error {
 func (s *pebbleStore) Close() error {
 	s.damage.stop()
 	s.mu.Lock()
-	err := errors.Join(s.settle(), s.dropLatest())
+	err := s.settle()
+	s.dropLatest()
 	s.mu.Unlock()
-	return errors.Join(err, wrap("close state", s.dir, s.room.try(s.db.Close)))
+	return errors.Join(err, wrap("close state", s.dir, s.room.try(func() error {
+		s.closing.Wait()
+		return s.db.Close()
+	})))
 }
 
 // source is a Pebble database or one of its snapshots.

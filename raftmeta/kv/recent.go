@@ -166,7 +166,8 @@ func (s *pebbleStore) settle() error {
 		return nil
 	}
 	slices.SortFunc(r.pending, byKey)
-	if err := errors.Join(s.dropLatest(), s.write(r.pending)); err != nil {
+	s.dropLatest()
+	if err := s.write(r.pending); err != nil {
 		return wrap("commit state", s.dir, err)
 	}
 	for _, c := range r.pending {

@@ -1,6 +1,7 @@
 package kv
 
 import (
+	"sync"
 	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -10,14 +11,16 @@ import (
 // table for a compaction, under its lock, which is too much work for each query of a large store.
 type sharedSnapshot struct {
 	*pebble.Snapshot
-	refs atomic.Int64
+	refs    atomic.Int64
+	closing *sync.WaitGroup
 }
 
-func (s *sharedSnapshot) release() error {
-	if s.refs.Add(-1) > 0 {
-		return nil
+// release closes the snapshot in the background, because that waits for a write of Pebble's
+// manifest. On a full disk, the write never ends.
+func (s *sharedSnapshot) release() {
+	if s.refs.Add(-1) == 0 {
+		s.closing.Go(func() { _ = s.Close() }) // It cannot fail.
 	}
-	return s.Close()
 }
 
 func (s *pebbleStore) View() View {
@@ -25,7 +28,7 @@ func (s *pebbleStore) View() View {
 	defer s.mu.Unlock()
 	err := s.settle()
 	if s.latest == nil {
-		s.latest = &sharedSnapshot{Snapshot: s.db.NewSnapshot()}
+		s.latest = &sharedSnapshot{Snapshot: s.db.NewSnapshot(), closing: &s.closing}
 		s.latest.refs.Store(1) // the store's own
 	}
 	s.latest.refs.Add(1)
@@ -33,13 +36,11 @@ func (s *pebbleStore) View() View {
 }
 
 // dropLatest makes later views take a new snapshot. The caller holds mu.
-func (s *pebbleStore) dropLatest() error {
-	latest := s.latest
-	if latest == nil {
-		return nil
+func (s *pebbleStore) dropLatest() {
+	if s.latest != nil {
+		s.latest.release()
+		s.latest = nil
 	}
-	s.latest = nil
-	return latest.release()
 }
 
 type pebbleView struct {
@@ -66,5 +67,6 @@ func (v *pebbleView) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) err
 func (v *pebbleView) Close() error {
 	s := v.s
 	v.s = nil // A second Close must not release another view's reference.
-	return s.release()
+	s.release()
+	return nil
 }
