@@ -569,7 +569,7 @@ func (n *storage) get(ctx context.Context, r *wire.Request) (wire.Response, erro
 		case <-stuck:
 		case <-ctx.Done():
 		}
-		return wire.Response{}, cfs.E("get", cfs.Unavailable, nil)
+		return wire.Response{}, cfs.E("get", cfs.IO, nil)
 	}
 	n.b.mu.Lock()
 	defer n.b.mu.Unlock()

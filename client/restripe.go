@@ -127,6 +127,9 @@ func (r *restriper) pass(ctx context.Context) (rewritten int, err error) {
 	}
 	anew := q.Index == 0
 	for first := true; ; first = false {
+		if r.c.metadataFull.Load() { // No swap could be committed, so new stripes would be garbage.
+			return rewritten, nil
+		}
 		start := time.Now()
 		q.BeforeNS = start.Add(-r.cfg.MinAge).UnixNano()
 		a, err := r.c.ask(ctx, q)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"log/slog"
 	"maps"
 	"os"
@@ -20,7 +19,7 @@ import (
 )
 
 const (
-	// salvageFreeParts is the fraction of its disk, 1/salvageFreeParts, that recovery files leave free.
+	// Recovery files leave 1/salvageFreeParts of their disk free.
 	salvageFreeParts = 20
 	// salvageDelay collects the losses of one event, so that each file is logged once.
 	salvageDelay = 200 * time.Millisecond
@@ -71,35 +70,37 @@ func (s *salvage) saveLocked(session cfs.SessionID, i cfs.Ino, off uint64, data 
 	if s.root == "" {
 		return "", errors.New("no recovery directory is set")
 	}
-	if _, err := os.Lstat(s.dir); err != nil || session > s.session {
-		if err := os.MkdirAll(s.root, 0o700); err != nil {
+	if _, err := hostfs.Lstat(s.dir); err != nil || session > s.session {
+		if err := hostfs.MkdirAll(s.root, 0o700); err != nil {
 			return "", err
 		}
 		// A new directory is private even if the root is not.
-		if s.dir, err = os.MkdirTemp(s.root, time.Now().UTC().Format("2006-01-02T150405Z-")); err != nil {
+		dir := filepath.Join(s.root, time.Now().UTC().Format("2006-01-02T150405.000000000Z"))
+		if err := hostfs.Mkdir(dir, 0o700); err != nil {
 			return "", err
 		}
-		s.session = session
+		s.session, s.dir = session, dir
 	}
 	if free, total, err := hostfs.Space(s.dir); err != nil || free < total/salvageFreeParts+uint64(len(data)) {
 		return "", cmp.Or(err, fmt.Errorf("the disk of %s is nearly full", s.root))
 	}
 	path = filepath.Join(s.dir, fmt.Sprint(uint64(i)))
-	err = writeAt(path, 0, off, data)
-	if err == nil {
-		err = writeAt(path+".ranges", os.O_APPEND, 0, fmt.Appendln(nil, off, len(data)))
+	if err := writeAt(path, int64(off), data); err != nil {
+		return "", err
 	}
-	return path, err
+	var end int64
+	if info, err := hostfs.Stat(path + ".ranges"); err == nil {
+		end = info.Size()
+	}
+	return path, writeAt(path+".ranges", end, fmt.Appendln(nil, off, len(data)))
 }
 
-func writeAt(path string, flags int, off uint64, data []byte) error {
-	f, err := os.OpenFile(path, os.O_WRONLY|os.O_CREATE|flags, 0o600)
+func writeAt(path string, off int64, data []byte) error {
+	f, err := hostfs.OpenFile(path, os.O_WRONLY|os.O_CREATE, 0o600)
 	if err != nil {
 		return err
 	}
-	if _, err = f.Seek(int64(off), io.SeekStart); err == nil {
-		_, err = f.Write(data)
-	}
+	_, err = f.WriteAt(data, off)
 	return errors.Join(err, f.Close())
 }
 
@@ -142,7 +143,7 @@ func (s *salvage) logLosses(ctx context.Context) {
 	}
 }
 
-// path returns an inode's path in the cluster. It starts with an inode number if the rest is unknown.
+// path returns an inode's path in the cluster. An inode number replaces an unknown part.
 func (s *salvage) path(ctx context.Context, i cfs.Ino) (path string) {
 	ctx, cancel := context.WithTimeout(ctx, pathTimeout)
 	defer cancel()

@@ -137,6 +137,7 @@ const accessTable = `
 	wire inspect            -M--AS
 	wire top                -M--AS
 	wire replication        -M--AS
+	wire fetch_state        -----S
 	wire restripe           -----S
 	wire put_shard          --CGAS
 	wire get_shard          --CGAS
@@ -231,7 +232,7 @@ const accessTable = `
 	query backups           ----AS
 	query scan              ----AS
 	query relocations       ----AS
-	query inodes            ----AS
+	query inodes            --CGAS
 
 	op open_session         --CGAS
 	op create               --CGAS
@@ -278,6 +279,7 @@ const accessTable = `
 	op set_schedule         ------
 	op set_backup           ------
 	op drop_backup          ------
+	op suspend_session      ------
 	op set_inline_limit     ------
 	op add_data_key         ------
 	op set_replication      ------

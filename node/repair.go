@@ -35,7 +35,18 @@ type replicaRepair struct {
 }
 
 // possible reports whether there are other voters.
-func (r *replicaRepair) possible() bool { return len(r.n.dir.servers()) > 0 }
+func (r *replicaRepair) possible() bool { return len(r.donors()) > 0 }
+
+// donors returns the other voters as last recorded, or else the other seeds.
+func (r *replicaRepair) donors() []string {
+	known := r.n.dir.servers()
+	if raft := r.n.raft.raft.Load(); len(known) == 0 && raft != nil {
+		known = raft.Voters()
+	} else if len(known) == 0 {
+		known = r.n.cfg.Seeds
+	}
+	return slices.DeleteFunc(slices.Clone(known), func(addr string) bool { return addr == r.n.addr })
+}
 
 func (r *replicaRepair) aside() string { return r.n.raftDir() + damagedSuffix }
 
@@ -95,7 +106,7 @@ func (r *replicaRepair) attempt(ctx context.Context) (stopped bool, err error) {
 		return false, err
 	}
 	cfg.Pool = n.pools[2] // Raft's heartbeats must not wait behind the transfer.
-	for _, addr := range n.dir.servers() {
+	for _, addr := range r.donors() {
 		failure := raftmeta.Rebuild(ctx, cfg, addr, func() {
 			stopped = true
 			r.stop()
@@ -130,7 +141,7 @@ func (r *replicaRepair) leave(ctx context.Context) error {
 	if err != nil && cfs.KindOf(err) != cfs.NotFound {
 		return err
 	}
-	if err := cmp.Or(r.n.remember(r.n.dir.servers(), true), hostfs.RemoveAll(r.aside())); err != nil {
+	if err := cmp.Or(r.n.remember(r.donors(), true), hostfs.RemoveAll(r.aside())); err != nil {
 		return err
 	}
 	to, rejoin := r.n.raftDir()+removedSuffix, err == nil || errors.Is(*r.cause.Load(), raftmeta.ErrLogDamaged)

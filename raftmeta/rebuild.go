@@ -21,14 +21,14 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// rebuildName is the directory that receives the state. Unlike a kv-N, a running replica ignores it.
+// rebuildName is the directory that receives the state. A running replica ignores it.
 const rebuildName = "rebuild"
 
 // Rebuild replaces the state of a replica with that of the member at addr. The replica keeps its
 // term, vote and log, so the donor need not be the leader, and the cluster need not have one.
 //
-// The replica may run during the transfer. Rebuild then calls stop, after which the caller must open
-// the replica again. The damaged state stays on disk until that.
+// The replica may run during the transfer. Rebuild then calls stop, and the caller must open the
+// replica again. The damaged state stays on disk until then.
 func Rebuild(ctx context.Context, cfg Config, addr string, stop func()) error {
 	var own standing
 	raw, err := hostfs.ReadFile(filepath.Join(cfg.Dir, replicaName))

@@ -192,7 +192,8 @@ func (l *Leader) try(ctx context.Context, addr string, q leaderRequest) (sent bo
 	if kind := cfs.KindOf(err); Transient(err) || kind == cfs.Denied || kind == cfs.IO {
 		// A request that waits for another client must not send all others away from the leader.
 		waits := q.op != OpHeartbeat && errors.Is(err, errOvertaken)
-		if !waits && !errors.Is(ctx.Err(), context.Canceled) { // A cancellation says nothing about the server.
+		// A cancellation says nothing about the server either.
+		if !waits && !errors.Is(ctx.Err(), context.Canceled) {
 			l.Failover(addr, err)
 		}
 	}

@@ -10,8 +10,6 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
-
-	"golang.org/x/sys/unix"
 )
 
 // SyncData is fdatasync(2).
@@ -186,7 +184,8 @@ func Space(path string) (free, total uint64, err error) {
 func Allocate(f File, n int64) error {
 	switch f := f.(type) {
 	case *os.File:
-		return unix.Fallocate(int(f.Fd()), unix.FALLOC_FL_KEEP_SIZE, 0, n)
+		const keepSize = 1 // FALLOC_FL_KEEP_SIZE
+		return syscall.Fallocate(int(f.Fd()), keepSize, 0, n)
 	case interface{ Allocate(int64) error }:
 		return f.Allocate(n)
 	}

@@ -104,7 +104,7 @@ func (w *flightWindow) admitLocked() {
 }
 
 // byteBudget limits redundant transfers to a share of the useful ones, so that they cannot cause
-// the congestion that they respond to. The zero value allows one.
+// the congestion that they respond to.
 type byteBudget struct{ balance atomic.Int64 }
 
 // earn credits a useful transfer of n bytes.
@@ -116,9 +116,9 @@ func (b *byteBudget) add(n int) {
 	}
 }
 
-// spend takes n bytes, unless the budget is already overdrawn.
+// spend takes n bytes, if the budget has them.
 func (b *byteBudget) spend(n int) bool {
-	for have := b.balance.Load(); have >= 0; have = b.balance.Load() {
+	for have := b.balance.Load(); have >= int64(n); have = b.balance.Load() {
 		if b.balance.CompareAndSwap(have, have-int64(n)) {
 			return true
 		}

@@ -31,9 +31,11 @@ const (
 	immediateHedgeLosses = 3
 	// maxHedges bounds the hedges in flight. Beyond it, reads wait for slow shards.
 	maxHedges = 32
-	// A hedge that wins within quickHedge shows a slow device and not a congested link, so it adds to
-	// the budget. One without a budget looks again after budgetPoll.
-	quickHedge, budgetPoll = 100 * time.Millisecond, 20 * time.Millisecond
+	// A fetch or hedge that succeeds within quickFetch shows that the link is not congested, and pays
+	// for a whole hedge. A hedge without a budget looks again after budgetPoll.
+	quickFetch, budgetPoll = 40 * time.Millisecond, 5 * time.Millisecond
+	// maxHedgeCost is the most bytes that a hedge fetches for each byte that it replaces.
+	maxHedgeCost = 4
 	// initialHedgeBudget covers the small reads of a new client.
 	initialHedgeBudget = 512 << 10
 	// maxPoll bounds how long a fetch blocks its thread, during which it cannot be canceled.
@@ -61,7 +63,11 @@ func (h *hedging) setDelay(d time.Duration) {
 }
 
 // SetHedgeDelay sets the wait before a hedge, until it is next recomputed from measured latencies.
-func (c *Client) SetHedgeDelay(d time.Duration) { c.hedging.setDelay(d) }
+// It also fills the budget for hedges.
+func (c *Client) SetHedgeDelay(d time.Duration) {
+	c.hedging.setDelay(d)
+	c.hedging.budget.add(maxBudgetBytes)
+}
 
 // class returns the latencies of fetches of n bytes.
 func (h *hedging) class(n uint32) *latencies {
@@ -148,8 +154,8 @@ func (h *hedge) reconstruct() error {
 		return errHedgeCanceled
 	}
 	budget, cost := &h.c.hedging.budget, int(rd.group.Geometry.K)*int(rd.r.Len)
-	for !budget.spend(cost) {
-		if ctxtime.Sleep(h.fetching, budgetPoll); h.fetching.Err() != nil {
+	for pause := budgetPoll; !budget.spend(cost); pause = min(2*pause, targetLatency) {
+		if ctxtime.Sleep(h.fetching, pause); h.fetching.Err() != nil {
 			return errNotHedged
 		}
 	}
@@ -165,8 +171,11 @@ func (h *hedge) reconstruct() error {
 	h.buf = h.c.scratch.Get(int(rd.r.Len))
 	start := time.Now()
 	err := h.c.tryReconstruct(rd, h.buf, gatherOptions{canceled: &h.canceled})
-	if err == nil && time.Since(start) < quickHedge {
-		budget.add(2 * cost)
+	switch quick := time.Since(start) < quickFetch; {
+	case quick && err == nil:
+		budget.add(cost)
+	case !quick && err == errHedgeCanceled: // All fetches are slow, so the savings are out of date.
+		budget.balance.Store(0)
 	}
 	return err
 }
@@ -189,7 +198,6 @@ func (h *hedge) attach() bool {
 // the part afterwards.
 func (h *hedge) finish(err error, preempted bool) error {
 	if h.immediate || !h.timer.Stop() {
-		h.cancelFetch()
 		if err == nil {
 			h.cancel()
 		} else if !preempted {
@@ -260,14 +268,14 @@ func (c *Client) fetchHedged(ctx context.Context, rd *shardRead, confirmed bool)
 		delay -= time.Since(start)
 	}
 	attempt, cancel := context.WithCancel(wire.WithStallTimeout(ctx, fetchTimeout))
-	defer cancel()
 	h := c.armHedge(ctx, attempt, rd, cancel, delay)
 	err = c.complete(attempt, q)
+	preempted := errors.Is(attempt.Err(), context.Canceled) && ctx.Err() == nil
+	cancel() // A hedge stops waiting for a budget.
 	if c.reads.release(int(rd.r.Len), start, err); err == nil {
 		c.noteWin(device, rd.r.Len, start)
 		return h.finish(nil, false)
 	}
-	preempted := errors.Is(attempt.Err(), context.Canceled) && ctx.Err() == nil
 	if err = h.finish(err, preempted); err == nil && preempted {
 		c.slow.lost(device)
 	}
@@ -288,6 +296,8 @@ func (c *Client) hedgeDelay(device cfs.DeviceID, n uint32) time.Duration {
 // noteWin records a fetch of n bytes that succeeded before any hedge.
 func (c *Client) noteWin(device cfs.DeviceID, n uint32, start time.Time) {
 	c.hedging.class(n).add(time.Since(start))
-	c.hedging.budget.earn(int(n))
+	if c.hedging.budget.earn(int(n)); time.Since(start) < quickFetch {
+		c.hedging.budget.add(maxHedgeCost * int(n))
+	}
 	c.slow.won(device)
 }

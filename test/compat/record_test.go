@@ -66,6 +66,7 @@ func TestRecord(t *testing.T) {
 		if sites.B != nil {
 			exerciseReplication(t, sites, a, m)
 		}
+		exerciseSuspension(t, m)
 		exerciseScale(t, c)
 		must(t, c.Stop(ctx))
 		extendCertificates(t, dir, ca)

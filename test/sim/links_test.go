@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"flag"
 	"fmt"
 	"slices"
 	"testing"
@@ -107,7 +108,7 @@ func (r *run) wantEfficient(what, ip string, rate, necessary int64, work func())
 func testCongestion(t *testing.T, clients, megabits, fileBytes int64) {
 	testkit.Bulk(t)
 	p := threeServers()
-	p.WriteBehind, p.TLS = false, clients == 1
+	p.WriteBehind, p.TLS, p.DeviceBytes = false, clients == 1, 512<<20
 	simulate(t, p, func(r *run) {
 		s, rate, data := r.sites[0], megabits*1e6/8, content(1, 0, int(fileBytes))
 		for int64(len(s.steady)) < clients {
@@ -136,11 +137,11 @@ func testCongestion(t *testing.T, clients, megabits, fileBytes int64) {
 
 func TestSlowLink(t *testing.T) { testCongestion(t, 1, 10, 16<<20) }
 
+var sharedMegabits = flag.Int64("sim.megabits", 100, "rate of the link that many clients share")
+
 func TestManyClientsShareOneLink(t *testing.T) {
 	testkit.Long(t)
-	for _, megabits := range []int64{10, 1000} {
-		t.Run(fmt.Sprint(megabits, " Mbit"), func(t *testing.T) { testCongestion(t, 50, megabits, 4<<20) })
-	}
+	testCongestion(t, 50, *sharedMegabits, 4<<20)
 }
 
 func TestRebuildOverSlowLink(t *testing.T) {
@@ -159,5 +160,16 @@ func TestRebuildOverSlowLink(t *testing.T) {
 			_, err := s.Admin.ReplaceDevice(within(settleTimeout), firstDevice(v), v.MustAddDevice(), admin.Options{Wait: true})
 			r.must(err)
 		})
+	})
+}
+
+// The budget must not keep a new client from hedging on a fast link.
+func TestStalledDeviceIsHedged(t *testing.T) {
+	simulate(t, threeServers(), func(r *run) {
+		s, data := r.sites[0], content(1, 0, 4<<20)
+		r.must(s.steady[0].writeFile(within(callTimeout), cfs.RootIno, "file", 0, data))
+		defer s.Servers[0].Machine.Stall(s.Servers[0].Config.Devices[0], time.Hour)()
+		_, err := s.steady[1].readFile(within(200*time.Millisecond), cfs.RootIno, "file")
+		r.must(err)
 	})
 }

@@ -20,6 +20,7 @@ type plan struct {
 	// ShortLog truncates the Raft log often, and SmallDisk leaves no room to retain it. With both, a
 	// lagging voter needs a snapshot.
 	ShortLog, SmallDisk bool
+	DeviceBytes         int64 `json:",omitempty"`
 	DiskLatency         time.Duration
 	OutAfter            time.Duration
 

@@ -38,7 +38,7 @@ type site struct {
 
 func newSite(r *run, name string, l layout) *site {
 	s := &site{run: r, name: name, claimed: map[*testcluster.Server]bool{}, snapshots: map[string]tree{}}
-	opt := testcluster.Options{World: r.world, Name: name, Servers: l.Servers, Devices: l.Devices, TLS: r.TLS, Configure: s.configure}
+	opt := testcluster.Options{World: r.world, Name: name, Servers: l.Servers, Devices: l.Devices, DeviceBytes: r.DeviceBytes, TLS: r.TLS, Configure: s.configure}
 	if r.has("fill") && len(r.sites) == 0 {
 		// A device reserves eight segments of 4 MiB, and the site gets about twelve more.
 		opt.DeviceBytes = int64(2+4*(8+max(2, 12/(l.Servers*l.Devices)))) << 20
