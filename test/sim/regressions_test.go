@@ -59,3 +59,22 @@ func TestNodeMayFailAfterDeviceReplacement(t *testing.T) {
 		r.must(probe(s.steady[0], s.steady[1]))
 	})
 }
+
+// The former voter has had no heartbeat answered since it was the only one, so it knows the new
+// voter only from its replica.
+func TestReplacedVoterFindsItsSuccessor(t *testing.T) {
+	p := threeServers()
+	p.Sites = []layout{{1, 3}}
+	simulate(t, p, func(r *run) {
+		s, old := r.sites[0], r.sites[0].Servers[0]
+		v, err := s.Join(within(callTimeout))
+		r.must(err)
+		time.Sleep(time.Second)
+		heal := r.world.Net.Filter(old.Machine.IP, old.Machine.IP)
+		_, err = s.Admin.ReplaceVoter(within(callTimeout), 1, v.Config.NodeID, admin.Options{})
+		r.must(err)
+		time.Sleep(noticeTime)
+		heal()
+		r.settle()
+	})
+}
