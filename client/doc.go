@@ -37,7 +37,7 @@
 //
 // # Files
 //
-//	session      client.go, command.go, lease.go, recall.go, observer.go, fence.go, revoked.go, sync.go
+//	session      client.go, command.go, lease.go, recall.go, observer.go, fence.go, revoked.go, sync.go, salvage.go
 //	hand-over    suspend.go, resume.go, savedsession.go
 //	caches       cache.go, listing.go, change.go (the effects of this client's own commands)
 //	namespace    namespace.go, removal.go, hold.go (open files without a name)
@@ -99,7 +99,7 @@
 //	      inode.mu
 //	        behind.mu
 //	          one cache shard
-//	        acquiring, leases, combiner, memory, credit, budgets, closedFiles, removals, lostNames, lockTable
+//	        acquiring, leases, combiner, memory, credit, budgets, closedFiles, removals, lostNames, lockTable, salvage
 //
 // Only the holder of behind.making may lock several inodes, a directory before its entries.
 //

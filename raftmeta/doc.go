@@ -28,6 +28,7 @@
 //	snapshot.go  the whole state to a voter that the log no longer helps
 //	current.go   which state directory is the valid one, across crashes
 //	duties.go    what only the leader does: sessions, nodes, groups, reaping
+//	sessionkeeper.go when a silent session ends; sessiontable.go has the timers
 //	jobs.go      and its jobs: devices that are given up, rebuilt, drained, filled
 //	admin.go     what an administrator asks of the leader
 //	journal.go   readers of the journal, and what is told of sessions
@@ -38,7 +39,9 @@
 //	level.go     the feature level: checks against it, and raising it
 //	standing.go  whether this replica's directory is trusted
 //	recover.go   recovery from one replica, and the fence against replicas from before it
-//	space.go     a disk that is full or slow
+//	space.go     a disk that is full or slow; reserve.go says what may still be committed
+//	damage.go    a corrupt store, which rebuild.go replaces with a copy
+//	peerhealth.go which voters can append, and which can take over
 //	check.go     a replica's tables compared with each other, on request
 //	serve.go     requests from the wire
 //	servemap.go  the cluster map for clients
@@ -58,6 +61,7 @@
 // nodes, devices and jobs, an administrator's too: what it has read of them when it
 // proposes is still so. Lock order: lockWaits.turn, then a view of the state, then lockWaits.mu; the loop
 // takes duties.mu, leases.mu and lockWaits.mu alone, for moments, and nothing under them.
+// sessionTable.mu is a leaf, which may be taken under leases.mu or ledger.mu.
 //
 // # Membership
 //

@@ -91,7 +91,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "claudefs_raft_recall_wait_seconds", Help: "Time that blocked commands and queries waited for recalls.", Buckets: buckets}),
 		slowSyncs: counter("log_slow_syncs_total", "Calls of fdatasync on the Raft log that exceeded the slow-disk threshold."),
 		diskFree:  gauge("disk_free_bytes", "Free bytes on the metadata disk."),
-		diskFull:  gauge("disk_full", "1 while the replica is suspended because the metadata disk is full."),
+		diskFull:  gauge("disk_full", "1 while the metadata disk is full, and the replica uses its reserve or is suspended."),
 
 		nameIndexBuilds: counter("name_index_builds_total", "Listings of large directories for the case-insensitive index."),
 	}

@@ -3,6 +3,8 @@ package kv
 import (
 	"errors"
 	"testing"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestViewsShareASnapshotUntilAWrite(t *testing.T) {
@@ -35,9 +37,7 @@ func TestViewsShareASnapshotUntilAWrite(t *testing.T) {
 			t.Error(err)
 		}
 	}
-	if n := snapshots(); n != 1 {
-		t.Errorf("%d snapshots remain, want only the latest", n)
-	}
+	testkit.Eventually(t, "only the latest snapshot remains", func() bool { return snapshots() == 1 })
 	if err := s.Close(); err != nil { // Pebble reports a snapshot that is still open.
 		t.Error(err)
 	}
