@@ -18,7 +18,8 @@ GATE  ?=
 PKG   ?= ./...
 # DEMO=long runs every step of the demo, and DEMO=short does so with a smaller tree and file.
 DEMO  ?=
-# ACCEPTANCE=short uses the shortest faults and workloads that each test allows.
+# ACCEPTANCE=short uses the shortest faults and workloads that each test allows, and leaves out the
+# suites that need a virtual machine, cfs-dev or other programs' clients.
 ACCEPTANCE ?=
 # The architectures that `make package` builds for.
 ARCHES ?= amd64 arm64
@@ -143,7 +144,7 @@ fuzz: ## fuzz every target with FUZZCOUNT inputs
 
 .PHONY: acceptance
 acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
-	@$(MAKE) faults log devices dev-test $(if $(filter short,$(ACCEPTANCE)),,race-slow sim-check takeovers scale-clients scale-namespace s3-clients smbtorture smb-client aws-test churn)
+	@$(MAKE) faults log $(if $(filter short,$(ACCEPTANCE)),,devices dev-test race-slow sim-check takeovers scale-clients scale-namespace s3-clients smbtorture smb-client aws-test churn)
 
 .PHONY: gate
 gate: deps build ## measure against perf/targets/ci: fail on a missed limit or floor, print each missed target

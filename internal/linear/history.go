@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"runtime"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/anishathalye/porcupine"
@@ -51,7 +53,7 @@ func (h History) Check(timeout time.Duration) Verdict {
 	parts := h.Parts()
 	for _, key := range slices.Sorted(maps.Keys(parts)) {
 		part := parts[key]
-		switch porcupine.CheckOperationsTimeout(modelOf(part.kind()), part, timeout) {
+		switch porcupine.CheckOperationsTimeout(yielding(modelOf(part.kind())), part, timeout) {
 		case porcupine.Unknown:
 			v.TimedOut = append(v.TimedOut, key)
 			continue
@@ -94,4 +96,16 @@ func (h History) HTML(timeout time.Duration) ([]byte, error) {
 	var page bytes.Buffer
 	err := porcupine.Visualize(model, info, &page)
 	return page.Bytes(), err
+}
+
+// yielding lets the checker's timeout fire under the simulator's runtime, which never preempts.
+func yielding(m porcupine.Model) porcupine.Model {
+	step, steps := m.Step, new(atomic.Uint32)
+	m.Step = func(state, input, output any) (bool, any) {
+		if steps.Add(1)%1024 == 0 {
+			runtime.Gosched()
+		}
+		return step(state, input, output)
+	}
+	return m
 }

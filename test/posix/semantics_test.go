@@ -19,7 +19,7 @@ import (
 )
 
 func TestSemantics(t *testing.T) {
-	if harness.InChild(t) {
+	if harness.InIdleChild(t) {
 		return
 	}
 	c := harness.Start(t, nil)

@@ -60,9 +60,13 @@ func (b batch) command(goCommand string) *exec.Cmd {
 	args := []string{"test", "-json", "-vet=off", "-count=1", "-ldflags=-s -w", fmt.Sprint("-p=", b.jobs)}
 	env := append(os.Environ(), "CFS_NO_CONFIG=1", "CGO_ENABLED=0")
 	if b.race {
-		// By default, each test binary sleeps for a second before it exits.
-		env = append(env, "CGO_ENABLED=1", "GORACE=atexit_sleep_ms=0 "+os.Getenv("GORACE"))
+		// By default, each test binary sleeps for a second before it exits, and large allocations
+		// remap their shadow memory, which is slower than clearing it.
+		env = append(env, "CGO_ENABLED=1", "GORACE=atexit_sleep_ms=0 clear_shadow_mmap_threshold=67108864 "+os.Getenv("GORACE"))
 		args = append(args, "-race")
+	}
+	if !slices.ContainsFunc(b.packages, (*pkg).usesHarness) && !b.long {
+		env = append(env, "GOGC=300") // It saves CPU time in the linker and in the tests.
 	}
 	var paths, longTests []string
 	for _, p := range b.packages {
