@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -110,10 +109,11 @@ func (f *File) Attr(ctx context.Context) (cfs.Attr, error) { return f.c.GetAttr(
 // here, at Flush or Close, once for each handle that was open then, and at its next Sync in any case. One that no
 // handle has told of is returned at the first Sync of a later one.
 func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
+	from := f.origin(ctx)
 	if err := f.failure(ctx); err != nil {
+		f.n.salvageRefused(from, p, off, err)
 		return 0, err
 	}
-	from := f.origin(ctx)
 	if f.n.ino.IsSnapshot() || f.c.readOnly() && !from.Deferred {
 		return 0, cfs.E("write", cfs.ReadOnly, nil)
 	}
@@ -124,9 +124,8 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	}
 	n, err := f.n.write(ctx, p, off, f.appends(), from)
 	switch {
-	case from.Deferred && errors.Is(err, cfs.NoSession): // The application has seen this write succeed.
-		f.c.salvage.add(0, f.n.ino, off, p, err)
 	case err != nil:
+		f.n.salvageRefused(from, p, off, err)
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
 		err = f.Sync(ctx)
 	case !f.n.mayKeep(ctx):

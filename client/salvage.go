@@ -162,6 +162,18 @@ func (s *salvage) path(ctx context.Context, i cfs.Ino) (path string) {
 	return path
 }
 
+// salvageRefused saves a write that the application has seen succeed, if it was refused because the
+// session was lost. WritesLost reports it from then on.
+func (n *inode) salvageRefused(from Origin, data []byte, off uint64, err error) {
+	if !from.Deferred || !errors.Is(err, cfs.NoSession) {
+		return
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.lost = loss{time.Now(), err}
+	n.c.salvage.add(n.c.session.Load().replaced, n.ino, off, data, err)
+}
+
 // firstLink returns one name of an inode, if the leader tells it.
 func (c *Client) firstLink(ctx context.Context, i cfs.Ino) (cfs.Link, bool) {
 	if c.maps.Current().Level < cfs.LevelSuspension { // An older server denies the query.

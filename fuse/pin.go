@@ -323,5 +323,9 @@ func (n *pin) pushRun(ctx context.Context, run []byte, off uint64, mtimeNS int64
 	_, err := n.writer.Write(deferred, run, off)
 	n.pushed.Store(true)
 	n.gotOn(ctx)
+	if errors.Is(err, cfs.NoSession) && n.lostLocked() != nil {
+		// The run is in a recovery file, and the others must follow it. fsync reports the loss.
+		return nil
+	}
 	return err
 }

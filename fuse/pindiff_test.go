@@ -6,11 +6,13 @@ import (
 	"debug/elf"
 	"encoding/binary"
 	"os"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
@@ -98,6 +100,30 @@ func TestMappingOfAnOpenPinIsSynchronized(t *testing.T) {
 		testkit.Eventually(b, "the store is committed", func() bool {
 			return bytes.HasPrefix(b.cluster("f"), []byte("remote!")) && b.m.count("commit") > commits
 		})
+	})
+}
+
+// The client can save only the stores that it is given.
+func TestEachStoreIsPushedOnceAfterSessionLoss(t *testing.T) {
+	eachPin(t, time.Hour, func(b *passBed) {
+		f := b.openFile("f", os.O_RDWR)
+		mem := b.mapPinned(f)
+		var refused atomic.Int32
+		b.m.before.Store(new(func(_ context.Context, call string, _ cfs.Ino) error {
+			if call != "write" {
+				return nil
+			}
+			refused.Add(1)
+			b.lose("f")
+			return cfs.E("write back", cfs.NoSession, nil)
+		}))
+		mem[0], mem[passBytes-1] = 1, 1
+		for range 2 {
+			wantErrno(b, "fsync", f.Sync(), unix.EIO)
+			if n := refused.Load(); n != 2 {
+				b.Errorf("%d writes for two stores", n)
+			}
+		}
 	})
 }
 

@@ -1,0 +1,42 @@
+package client
+
+import (
+	"context"
+	"os"
+	"path/filepath"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+func TestEachSessionLossHasItsOwnRecoveryFile(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		b, dir := newBed(t, 3), t.TempDir()
+		c := b.mount(t, func(cfg *Config) { cfg.RecoveryDir = dir })
+		f := create(t, c, "f")
+		deferred := context.WithValue(t.Context(), OriginKey{}, &Origin{Opened: f.opened, Deferred: true})
+		write(t, f, []byte("dirty"), 0) // The first write-back reports this loss.
+		for _, page := range []string{"first", "second"} {
+			time.Sleep(time.Millisecond)
+			s := c.session.Load()
+			b.expire(s.id)
+			must(t, c.sessionLost(t.Context(), s))
+			before := time.Now()
+			time.Sleep(time.Millisecond)
+			_, err := f.Write(deferred, []byte(page), 5)
+			wantKind(t, err, cfs.NoSession)
+			wantKind(t, c.WritesLost(f.n.ino, before), cfs.NoSession)
+		}
+		paths, err := filepath.Glob(filepath.Join(dir, "*", "*[0-9]"))
+		if err != nil || len(paths) != 2 {
+			t.Fatalf("the recovery files are %q (%v), want two", paths, err)
+		}
+		for i, want := range []string{"dirtyfirst", "\x00\x00\x00\x00\x00second"} {
+			got, err := os.ReadFile(paths[i])
+			must(t, err)
+			same(t, paths[i], got, []byte(want))
+		}
+		must(t, f.Close(t.Context()))
+	})
+}
