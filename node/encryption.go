@@ -23,6 +23,9 @@ const (
 // checkMasterKey refuses a wrong or missing master key before anything is changed.
 func (n *Node) checkMasterKey() error {
 	key, err := raftmeta.StateKey(n.raftDir())
+	if cfs.KindOf(err) == cfs.Corrupt { // Opening the replica reports or repairs that.
+		err = nil
+	}
 	if key.IsZero() {
 		key = n.dir.state.MasterKey
 	}

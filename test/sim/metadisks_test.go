@@ -36,6 +36,7 @@ func TestDamagedReplicaIsRebuilt(t *testing.T) {
 		"table of the leader":     {suffix: ".sst", logged: "rebuilt the metadata store", running: true, leader: true},
 		"table of a follower":     {suffix: ".sst", logged: "rebuilt the metadata store", running: true},
 		"table, without a quorum": {suffix: ".sst", logged: "rebuilt the metadata store", noQuorum: true},
+		"name of the store":       {suffix: "CURRENT", logged: "rebuilt the metadata store"},
 		"log":                     {suffix: ".seg", logged: "rejoined the voters"},
 	} {
 		t.Run(name, func(t *testing.T) {
