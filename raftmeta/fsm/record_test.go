@@ -44,6 +44,7 @@ func forms() []form {
 			[][]byte{encodeExtent(&stripeExtent), encodeExtent(&inlineExtent), encodeExtent(&cfs.Extent{Off: 0, Len: fuzzEnd, Kind: cfs.ExtentUnwritten})}},
 		{"stripe", recoder(decodeStripe, encodeStripe), [][]byte{encodeStripe(&stripe{live: 1, refs: 2, len: 3, saved: 4})}},
 		{"session", recoder(decodeSession, encodeSession), [][]byte{encodeSession(&session{1, 2, 3, -4, "host:123", ""}), encodeSession(&session{})}},
+		{"suspension", recoder(decodeSuspension, (*Suspension).Encode), [][]byte{Suspension{[]cfs.Ino{7}, true}.Encode()}},
 		{"numbers", recoder(decodeInos, encodeInos), [][]byte{encodeInos([]inoRange{{5, 9}}), encodeInos([]inoRange{{5, 6}, {6, 8}, {9, 10}, {11, 12}})}},
 		{"member", recoder(DecodeMember, EncodeMember), [][]byte{EncodeMember(&Member{ID: 1, Addr: "h:1", Learner: true, Replaces: 3, Replica: cfs.UUID{1}})}},
 		{"node", recoder(decodeNode, encodeNode), [][]byte{encodeNode(&cfs.Node{ID: 1, Addr: "h:1", State: cfs.StateDown, Voter: true})}},
@@ -103,6 +104,7 @@ func volumeForms(attr cfs.Attr) []form {
 
 // shortForms gives the length of each extended record without its extension.
 var shortForms = map[string]int{
+	"suspension":      2,
 	"extended inode":  len(encodeInode(&inode{})),
 	"extended dirent": len(encodeDirent(dirent{})),
 	"extended stripe": len(encodeStripe(&stripe{})),

@@ -35,7 +35,7 @@ func decodeSuspension(b []byte) (*Suspension, bool) {
 	for range len(d.b) / 8 {
 		s.Written = append(s.Written, cfs.Ino(d.u64()))
 	}
-	return s, d.ok()
+	return s, d.ok() && len(s.Written) <= maxSuspendedFiles
 }
 
 // ReadSuspension returns nil if the session is not suspended.
