@@ -110,7 +110,9 @@ func (f *File) copyRows(ctx context.Context, dst *File, a *cfs.Answer, at, end, 
 		return 0, err
 	}
 	op := cfs.Op{Kind: cfs.OpWrite, Ino: dst.n.ino, Mask: mask, Attr: cfs.Attr{MtimeNS: changeTime(old.CtimeNS)}}
-	op.CheckQuota = f.c.hasQuotas()
+	if checked := dst.checkedBytes(to, end-at); checked > 0 && f.c.hasQuotas() {
+		op.CheckQuota, end = true, at+checked
+	}
 	pos, inline := at, uint64(0)
 	rows := a.Extents
 	for ; len(rows) > 0 && rows[0].Off < end; rows = rows[1:] {

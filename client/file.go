@@ -28,6 +28,8 @@ type File struct {
 	accessNoted atomic.Bool // something was read
 	streams     stripeio.Streams
 	reading     atomic.Uint64 // bytes of the reads in progress
+
+	exemptFrom atomic.Pointer[uint64] // see ExemptFromQuota
 }
 
 // handle makes a handle of an inode that is referenced for it.

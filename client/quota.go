@@ -161,9 +161,26 @@ func (n *inode) refill(ctx context.Context, need cfs.Room, growth func() (uint64
 	}
 }
 
+// ExemptFromQuota makes quotas count, but never refuse, what the handle writes or copies at offsets
+// from off. The caller is about to free as many bytes, such as those of a file that this one
+// replaces.
+func (f *File) ExemptFromQuota(off uint64) { f.exemptFrom.Store(&off) }
+
+// checkedBytes returns how many bytes at the start of a range quotas can refuse.
+func (f *File) checkedBytes(off, size uint64) uint64 {
+	if from := f.exemptFrom.Load(); from != nil {
+		return min(size, *from-min(*from, off))
+	}
+	return size
+}
+
 // admitWrite checks the quotas for a write. Data that the application has already stored is only
 // counted.
 func (f *File) admitWrite(ctx context.Context, off, size uint64, from Origin) error {
+	if checked := f.checkedBytes(off, size); checked < size {
+		defer f.n.spend(cfs.Room{Bytes: size - checked})
+		size = checked
+	}
 	need := cfs.Room{Bytes: size}
 	switch {
 	case from.Deferred:
