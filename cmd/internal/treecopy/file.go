@@ -79,8 +79,12 @@ func (cp *copier) copyRegular(ctx context.Context, src *cfs.Attr, t target) (err
 	if err := cp.copyAttrs(ctx, src, a.Ino); err != nil {
 		return err
 	}
+	digest, err := cp.c.Digest(ctx, src.Ino) // It holds an S3 object's ETag and checksum.
+	if err != nil && !errors.Is(err, cfs.NoAttr) {
+		return err
+	}
 	cp.noteCopy(src, a.Ino)
-	return to.Publish(ctx, cfs.Cred{}, t.dir, t.name(), client.Publication{NoReplace: !cp.Overwrite})
+	return to.Publish(ctx, cfs.Cred{}, t.dir, t.name(), client.Publication{Digest: digest, NoReplace: !cp.Overwrite})
 }
 
 // copyData copies size bytes by reference. If the metadata has no room for inline data, it reads
