@@ -68,6 +68,22 @@ func ParseACL(b []byte) (ACL, cfs.Kind) {
 	return a, cfs.KindOK
 }
 
+// ModeACL returns the ACL that is equivalent to the permission bits of a mode.
+func ModeACL(mode uint32) ACL {
+	a := ACL{{aclUserObj, 0, aclNoID}, {aclGroupObj, 0, aclNoID}, {aclOther, 0, aclNoID}}
+	a.Chmod(mode)
+	return a
+}
+
+// UserACL returns an ACL that admits only the owner, with its bits in mode, and the user uid, with
+// the permissions in grant.
+func UserACL(mode, uid, grant uint32) ACL {
+	return ACL{
+		{aclUserObj, uint16(mode >> 6 & 7), aclNoID}, {aclUser, uint16(grant), uid},
+		{aclGroupObj, 0, aclNoID}, {aclMask, uint16(grant), aclNoID}, {aclOther, 0, aclNoID},
+	}
+}
+
 // valid reports whether the entries are in order: owner, named users, group, named groups, mask and
 // others. The mask is required if there are named entries.
 func (a ACL) valid() bool {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"os"
 	"strings"
 	"time"
@@ -44,23 +45,74 @@ type PublishOptions = client.Publication
 // in opts and gives the file a name, replacing a non-directory of that name. If it fails, the file
 // stays unnamed and Publish may be called again, with any directory.
 func (f *File) Publish(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, opts PublishOptions) (cfs.Attr, error) {
+	if err := f.PublishAs(ctx, cred, dir, name, opts, nil); err != nil {
+		return cfs.Attr{}, err
+	}
+	return f.Attr(ctx)
+}
+
+// Permissions are the owner, group and access ACL of a file. The ACL determines the mode.
+type Permissions struct {
+	UID, GID uint32
+	ACL      perm.ACL
+}
+
+// PublishAs is like Publish, but first gives the file the permissions p, unless p is nil. It does
+// not check that cred could set them, and does not map their IDs. After a failure, the file may
+// have them already.
+func (f *File) PublishAs(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, opts PublishOptions, p *Permissions) (err error) {
 	const op = "publish"
 	if err := cmp.Or(f.checkMode(op, perm.Write), checkName(op, name)); err != nil {
-		return cfs.Attr{}, err
+		return err
 	}
 	for xattr := range opts.Xattrs {
 		if !strings.HasPrefix(xattr, "user.") {
-			return cfs.Attr{}, cfs.Errorf(op, cfs.Unsupported, "extended attribute %q is not in the user namespace", xattr)
+			return cfs.Errorf(op, cfs.Unsupported, "extended attribute %q is not in the user namespace", xattr)
 		}
 	}
 	cred = f.fs.export.storedCred(cred)
 	cred.Enforce = true // Only the state machine knows which inode is replaced.
 	f.unprivileged.Store(false)
-	if err := f.file.Publish(ctx, cred, dir, name, opts); err != nil {
-		return cfs.Attr{}, err
+	if p != nil {
+		if opts, err = f.setPermissions(ctx, cred, opts, p); err != nil {
+			return err
+		}
 	}
-	return f.Attr(ctx)
+	return f.file.Publish(ctx, cred, dir, name, opts)
 }
+
+// setPermissions makes the changes of PublishAs that cred may not make, and returns the options for
+// the others.
+func (f *File) setPermissions(ctx context.Context, cred cfs.Cred, opts PublishOptions, p *Permissions) (PublishOptions, error) {
+	c, root := f.fs.c, cfs.Cred{Enforce: true}
+	a, err := f.file.Attr(ctx)
+	if err == nil && (a.UID != p.UID || a.GID != p.GID) {
+		_, err = c.SetAttr(ctx, root, f.ino, cfs.SetUID|cfs.SetGID, cfs.Attr{UID: p.UID, GID: p.GID})
+	}
+	xattrs := map[string][]byte{cfs.XattrACLAccess: p.ACL.Encode()}
+	maps.Copy(xattrs, opts.Xattrs)
+	if err != nil || cred.UID == 0 || cred.UID == p.UID && p.ACL.Mode()&0o200 != 0 {
+		opts.Xattrs = xattrs
+		return opts, err
+	}
+	if opts.Digest != nil {
+		xattrs[cfs.XattrDigest] = opts.Digest
+	}
+	opts.Xattrs, opts.Digest = nil, nil
+	err = f.file.Sync(ctx) // A later commit would delete the digest.
+	for name, value := range xattrs {
+		if err == nil {
+			err = c.SetXattr(ctx, root, f.ino, name, value, 0)
+		}
+	}
+	return opts, err
+}
+
+// HasQuota reports whether a byte quota may apply to an inode.
+func (fs *FS) HasQuota(ctx context.Context, ino cfs.Ino) bool { return fs.c.HasQuota(ctx, ino) }
+
+// ExemptFromQuota is [client.File.ExemptFromQuota].
+func (f *File) ExemptFromQuota(off uint64) { f.file.ExemptFromQuota(off) }
 
 // Digest returns the digest that a file was published with, or cfs.NoAttr if it has none. The
 // metadata servers delete a digest in the same command as any write or truncation, and no extended
