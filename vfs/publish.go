@@ -111,6 +111,9 @@ func (f *File) setPermissions(ctx context.Context, cred cfs.Cred, opts PublishOp
 // HasQuota reports whether a byte quota may apply to an inode.
 func (fs *FS) HasQuota(ctx context.Context, ino cfs.Ino) bool { return fs.c.HasQuota(ctx, ino) }
 
+// HasQuota is like FS.HasQuota, and exact, because the client tracks the volume of an open file.
+func (f *File) HasQuota(ctx context.Context) bool { return f.fs.HasQuota(ctx, f.ino) }
+
 // ExemptFromQuota is [client.File.ExemptFromQuota].
 func (f *File) ExemptFromQuota(off uint64) { f.file.ExemptFromQuota(off) }
 

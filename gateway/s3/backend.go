@@ -18,7 +18,7 @@ import (
 )
 
 // backend implements versitygw's Backend. Every method goes through call or do. The bucket methods
-// are in this file, and the object methods in backendobjects.go.
+// are in this file, those for policies in authorize.go, and those for objects in backendobjects.go.
 type backend struct {
 	// BackendUnsupported answers NotImplemented for versioning, object lock and websites.
 	vgwbackend.BackendUnsupported
@@ -42,10 +42,16 @@ func asksFor(ctx context.Context, subresource string) bool {
 }
 
 func (b *backend) ListBuckets(ctx context.Context, in s3response.ListBucketsInput) (s3response.ListAllMyBucketsResult, error) {
-	return call(ctx, in, b.buckets.List)
+	out, err := call(ctx, in, b.buckets.List)
+	if region := string(httpOf(ctx).QueryArgs().Peek("bucket-region")); region != "" && region != requestOf(httpOf(ctx)).server.cfg.Region {
+		out.Buckets.Bucket, out.ContinuationToken = nil, ""
+	}
+	return out, err
 }
 
 func (b *backend) CreateBucket(ctx context.Context, in *awss3.CreateBucketInput, acl []byte) error {
+	adoptQueryHeaders(httpOf(ctx))
+	in.ACL = types.BucketCannedACL(httpOf(ctx).Request.Header.Peek(aclHeader))
 	return do(ctx, in, func(ctx context.Context, in *awss3.CreateBucketInput) error { return b.buckets.Create(ctx, in, acl) })
 }
 
@@ -58,17 +64,14 @@ func (b *backend) HeadBucket(ctx context.Context, in *awss3.HeadBucketInput) (*a
 
 func (b *backend) DeleteBucket(ctx context.Context, name string) error {
 	return do(ctx, name, func(ctx context.Context, name string) error {
-		dir, err := b.buckets.Delete(ctx, name)
-		if err != nil {
-			return err
-		}
-		return b.objects.RemoveUploads(ctx, dir)
+		return b.buckets.Delete(ctx, name, b.objects.RemoveUploads)
 	})
 }
 
 func (b *backend) GetBucketAcl(ctx context.Context, in *awss3.GetBucketAclInput) ([]byte, error) {
+	// versitygw reads the ACL for every request, after it has authenticated the caller.
+	adoptQueryHeaders(httpOf(ctx))
 	if httpOf(ctx).IsGet() && (asksFor(ctx, "acl") || asksFor(ctx, "cors") || asksFor(ctx, "ownershipControls")) {
-		// versitygw reads the ACL for every request, after it has authenticated the caller.
 		if err := do(ctx, *in.Bucket, b.buckets.CheckReadable); err != nil {
 			return nil, err
 		}
@@ -87,24 +90,6 @@ func (b *backend) getSetting(ctx context.Context, name string, s bucket.Setting,
 func (b *backend) putSetting(ctx context.Context, name string, s bucket.Setting, value []byte) error {
 	value = bytes.Clone(value)
 	return do(ctx, name, func(ctx context.Context, name string) error { return b.buckets.Put(ctx, name, s, value) })
-}
-
-func (b *backend) GetBucketPolicy(ctx context.Context, name string) ([]byte, error) {
-	// A policy's conditions may hold secrets. versitygw never shows it to an anonymous caller.
-	if asksFor(ctx, "policy") && accountOf(httpOf(ctx)) != "" {
-		if _, err := call(ctx, name, b.buckets.OpenOwned); err != nil {
-			return nil, err
-		}
-	}
-	return b.getSetting(ctx, name, bucket.Policy, s3err.ErrNoSuchBucketPolicy)
-}
-
-func (b *backend) PutBucketPolicy(ctx context.Context, name string, policy []byte) error {
-	return b.putSetting(ctx, name, bucket.Policy, policy)
-}
-
-func (b *backend) DeleteBucketPolicy(ctx context.Context, name string) error {
-	return b.putSetting(ctx, name, bucket.Policy, nil)
 }
 
 func (b *backend) GetBucketCors(ctx context.Context, name string) ([]byte, error) {

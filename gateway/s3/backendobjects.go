@@ -1,17 +1,23 @@
 package s3
 
 import (
+	"cmp"
 	"context"
+	"encoding/xml"
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/versity/versitygw/s3response"
 
-	"github.com/claudefs/claudefs/gateway/s3/internal/object"
+	"github.com/claudefs/claudefs/gateway/s3/internal/listing"
 )
 
 func (b *backend) PutObject(ctx context.Context, in s3response.PutObjectInput) (s3response.PutObjectOutput, error) {
-	if err := b.checkForm(httpOf(ctx), *in.Bucket, *in.Key); err != nil {
+	rc := httpOf(ctx)
+	if err := cmp.Or(b.checkForm(rc, *in.Bucket, *in.Key), b.checkObjectACL(rc, *in.Bucket, *in.Key)); err != nil {
 		return s3response.PutObjectOutput{}, err
+	}
+	if rc.IsPut() { // A form's signature does not cover the query.
+		addQueryMetadata(rc, in.Metadata)
 	}
 	return call(ctx, in, b.objects.PutObject)
 }
@@ -33,10 +39,19 @@ func (b *backend) DeleteObject(ctx context.Context, in *awss3.DeleteObjectInput)
 }
 
 func (b *backend) DeleteObjects(ctx context.Context, in *awss3.DeleteObjectsInput) (s3response.DeleteResult, error) {
-	return call(ctx, in, b.objects.DeleteObjects)
+	out, err := call(ctx, in, b.objects.DeleteObjects)
+	var options struct{ Quiet bool } // versitygw does not parse it.
+	if xml.Unmarshal(httpOf(ctx).Request.Body(), &options) == nil && options.Quiet {
+		out.Deleted = nil
+	}
+	return out, err
 }
 
 func (b *backend) CreateMultipartUpload(ctx context.Context, in s3response.CreateMultipartUploadInput) (s3response.InitiateMultipartUploadResult, error) {
+	if err := b.checkObjectACL(httpOf(ctx), *in.Bucket, *in.Key); err != nil {
+		return s3response.InitiateMultipartUploadResult{}, err
+	}
+	addQueryMetadata(httpOf(ctx), in.Metadata)
 	return call(ctx, in, b.objects.CreateMultipartUpload)
 }
 
@@ -45,6 +60,9 @@ func (b *backend) UploadPart(ctx context.Context, in *awss3.UploadPartInput) (*a
 }
 
 func (b *backend) UploadPartCopy(ctx context.Context, in *awss3.UploadPartCopyInput) (s3response.CopyPartResult, error) {
+	if err := b.checkCopySource(httpOf(ctx), *in.CopySource); err != nil {
+		return s3response.CopyPartResult{}, err
+	}
 	return call(ctx, in, b.objects.UploadPartCopy)
 }
 
@@ -53,7 +71,11 @@ func (b *backend) ListParts(ctx context.Context, in *awss3.ListPartsInput) (s3re
 }
 
 func (b *backend) ListMultipartUploads(ctx context.Context, in *awss3.ListMultipartUploadsInput) (s3response.ListMultipartUploadsResult, error) {
-	return call(ctx, in, b.objects.ListMultipartUploads)
+	out, err := call(ctx, in, b.objects.ListMultipartUploads)
+	if err == nil {
+		err = listing.EncodeUploads(&out, encodingOf(ctx))
+	}
+	return out, err
 }
 
 func (b *backend) AbortMultipartUpload(ctx context.Context, in *awss3.AbortMultipartUploadInput) error {
@@ -69,17 +91,14 @@ func (b *backend) CompleteMultipartUpload(ctx context.Context, in *awss3.Complet
 }
 
 func (b *backend) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (s3response.CopyObjectOutput, error) {
-	// versitygw does not pass on the conditions for the destination.
-	header := func(name string) *string {
-		if value := httpOf(ctx).Request.Header.Peek(name); len(value) > 0 {
-			return new(string(value))
-		}
-		return nil
+	rc := httpOf(ctx)
+	if err := cmp.Or(b.checkCopySource(rc, *in.CopySource), b.checkObjectACL(rc, *in.Bucket, *in.Key)); err != nil {
+		return s3response.CopyObjectOutput{}, err
 	}
-	conditions := object.Conditions{IfMatch: header("If-Match"), IfNoneMatch: header("If-None-Match")}
-	return call(ctx, in, func(ctx context.Context, in s3response.CopyObjectInput) (s3response.CopyObjectOutput, error) {
-		return b.objects.CopyObject(ctx, in, conditions)
-	})
+	if in.Metadata != nil {
+		addQueryMetadata(rc, in.Metadata)
+	}
+	return call(ctx, in, b.objects.CopyObject)
 }
 
 // tagging holds the arguments of the object tagging methods.

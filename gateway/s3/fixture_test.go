@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"os"
 	"path"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -33,6 +34,7 @@ import (
 
 func TestMain(m *testing.M) {
 	os.Setenv("AWS_EC2_METADATA_DISABLED", "true")
+	debug.SetGCPercent(400) // The SDK allocates much and keeps little.
 	if err := testcluster.Main(m.Run); err != nil {
 		log.Fatal(err)
 	}

@@ -1,6 +1,8 @@
 package s3
 
 import (
+	"cmp"
+
 	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/auth"
 	"github.com/versity/versitygw/s3api/middlewares"
@@ -17,13 +19,13 @@ func (b *backend) checkForm(rc *fasthttp.RequestCtx, bucket, key string) error {
 	if feature := unsupportedInForm(form.Fields); feature != "" {
 		return notImplemented(feature)
 	}
-	r := rc.UserValue(requestKey{}).(*request)
-	if utils.ContextKeyPublicBucket.IsSet(r.fiber) {
-		return auth.VerifyPublicAccess(r.fiber, b, auth.PutObjectAction, auth.PermissionWrite, bucket, key)
+	if acl := cmp.Or(form.Fields["acl"], form.Fields[aclHeader]); acl != "" {
+		rc.Request.Header.Set(aclHeader, acl)
 	}
-	return auth.VerifyAccess(r.fiber, b, auth.AccessOptions{
-		Acc: utils.ContextKeyAccount.Get(r.fiber).(auth.Account), Iam: r.server.keys,
-		Acl: utils.ContextKeyParsedAcl.Get(r.fiber).(auth.ACL), AclPermission: auth.PermissionWrite,
-		Bucket: bucket, Object: key, Actions: []auth.Action{auth.PutObjectAction},
-	})
+	if form.Fields["tagging"] != "" && accountOf(rc) != "" {
+		if err := b.authorize(rc, auth.PutObjectTaggingAction, auth.PermissionWrite, bucket, key); err != nil {
+			return err
+		}
+	}
+	return b.authorize(rc, auth.PutObjectAction, auth.PermissionWrite, bucket, key)
 }

@@ -26,6 +26,7 @@ func TestFormUpload(t *testing.T) {
 		{"denied-signed", "x-amz-meta-a", false, http.StatusForbidden},
 		{"denied-anonymous", "x-amz-meta-a", true, http.StatusForbidden},
 		{"encrypted", "X-Amz-Server-Side-Encryption", false, http.StatusNotImplemented},
+		{"acl", "acl", false, http.StatusNotImplemented},
 		{"locked", "X-Amz-Object-Lock-Mode", false, http.StatusNotImplemented},
 	} {
 		post, err := awss3.NewPresignClient(user.Client).PresignPostObject(ctx, &awss3.PutObjectInput{Bucket: &b, Key: &tc.key},

@@ -109,6 +109,7 @@ func TestListingOrder(t *testing.T) {
 }
 
 func TestListingMatchesModel(t *testing.T) {
+	t.Parallel()
 	g := start(t, Config{})
 	b, other, rng := g.bucket(), g.another(), rand.New(rand.NewPCG(1, 2))
 	// The alphabet has bytes on both sides of the slash.

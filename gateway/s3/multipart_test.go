@@ -245,8 +245,29 @@ func TestUploadDirectoryMustBelongToRoot(t *testing.T) {
 	b := g.bucket()
 	g.mkdirAll(uploads.DirName)
 	g.chmod(uploads.DirName, 1000, 1000, 0o700)
-	wantCode(t, errOf(g.CreateMultipartUpload(t.Context(), &awss3.CreateMultipartUploadInput{Bucket: &b, Key: new("key")})), "InternalError")
+	wantCode(t, errOf(g.CreateMultipartUpload(t.Context(), &awss3.CreateMultipartUploadInput{Bucket: &b, Key: new("key")})), "InvalidBucketState")
 	g.wantTree(uploads.DirName)
+}
+
+func TestUploadsAfterRecursiveChmod(t *testing.T) {
+	g := start(t, Config{})
+	b := g.bucket()
+	before := g.startUpload(b, "before")
+	chmodAll := func(mode uint32) {
+		for _, name := range append(g.tree(uploads.DirName), "") {
+			g.chmod(uploads.DirName+"/"+name, 0, 0, mode)
+		}
+	}
+	chmodAll(0o770)
+	after := g.startUpload(b, "after")
+	must(t, errOf(g.CompleteMultipartUpload(t.Context(), after.completion(after.part(g, 1, "x")))))
+	after.waitForPurge(g)
+	g.wantPermissions(uploads.DirName, "0:0 700")
+	if _, err := before.tryPart(g, 1, "x"); !strings.Contains(fmt.Sprint(err), "chmod -R go=") {
+		t.Errorf("an upload that other users could change: %v, want an error that names the repair", err)
+	}
+	chmodAll(0o700)
+	before.part(g, 1, "x")
 }
 
 func TestUploadListingPagesWhileAborting(t *testing.T) {

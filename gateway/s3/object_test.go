@@ -155,8 +155,8 @@ func TestETagFollowsPOSIXWrites(t *testing.T) {
 func TestDownloadDuringChange(t *testing.T) {
 	g := start(t, Config{})
 	b, data := g.bucket(), noise(2, 2<<20)
-	download := func(change func()) (string, error) {
-		g.put(b, "key", data)
+	download := func(write, change func()) (string, error) {
+		write()
 		resp := value(g.server.backend.objects.GetObject(t.Context(), &awss3.GetObjectInput{Bucket: &b, Key: new("key")}))
 		defer resp.Body.Close()
 		change()
@@ -164,12 +164,54 @@ func TestDownloadDuringChange(t *testing.T) {
 		return string(got), err
 	}
 	other := g.another()
-	if got, err := download(func() { other.put(b, "key", "replaced") }); err != nil || got != data {
-		t.Errorf("download of a replaced object: %d bytes, %v", len(got), err)
+	edit := func() { g.overwrite(b+"/key", "changed", uint64(len(data)-10)) }
+	editKeepingMtime := func() {
+		before := value(g.stat(b + "/key"))
+		edit()
+		value(g.posix.SetAttr(t.Context(), cfs.Cred{}, before.Ino, cfs.SetMtime, before))
 	}
-	if got, err := download(func() { g.overwrite(b+"/key", "changed", uint64(len(data)-10)); g.get(b, "key") }); err == nil {
-		t.Errorf("a download returned %d bytes under a stale ETag", len(got))
+	for writer, write := range map[string]func(){"S3": func() { g.put(b, "key", data) }, "POSIX": func() { g.writeFile(b+"/key", data) }} {
+		if got, err := download(write, func() { other.put(b, "key", "replaced") }); err != nil || got != data {
+			t.Errorf("%s: download of a replaced object: %d bytes, %v", writer, len(got), err)
+		}
+		for _, change := range []func(){edit, editKeepingMtime} {
+			if got, err := download(write, change); err == nil {
+				t.Errorf("%s: a download returned %d bytes under a stale ETag", writer, len(got))
+			}
+		}
 	}
+}
+
+func TestMetadataAfterPOSIXWrite(t *testing.T) {
+	g := start(t, Config{})
+	ctx, b := t.Context(), g.bucket()
+	want := func(key, want string) {
+		t.Helper()
+		h := value(g.headObject(b, key))
+		if got := fmt.Sprint(*h.ContentType, " ", aws.ToString(h.ContentEncoding), h.Metadata); got != want {
+			t.Errorf("%s has %q, want %q", key, got, want)
+		}
+	}
+	value(g.PutObject(ctx, &awss3.PutObjectInput{
+		Bucket: &b, Key: new("a.png"), ContentType: new("a/b"), ContentEncoding: new("gzip"),
+		Metadata: map[string]string{"mtime": "1", "md5chksum": "1", "s3cmd-attrs": "1", "sha256": "1", "shape": "1", "hashtag": "1"},
+	}))
+	g.writeFile(b+"/a.png", "\x1f\x8b...")
+	want("a.png", "a/b gzipmap[hashtag:1 shape:1]")
+	g.writeFile(b+"/a.png", "plain")
+	want("a.png", "a/b map[hashtag:1 shape:1]")
+	value(g.copyKey(b, "a.png", "copy"))
+	want("copy", "a/b map[hashtag:1 shape:1]")
+
+	// rclone sets the time of a file in this way.
+	value(g.CopyObject(ctx, &awss3.CopyObjectInput{
+		Bucket: &b, Key: new("a.png"), CopySource: new(b + "/a.png"), MetadataDirective: "REPLACE", Metadata: map[string]string{"mtime": "2"},
+	}))
+	want("a.png", "binary/octet-stream map[mtime:2]")
+	g.writeFile(b+"/a.png", "again")
+	want("a.png", "image/png map[]")
+	g.writeFile(b+"/png", "")
+	want("png", "binary/octet-stream map[]")
 }
 
 // Fault 5: directory markers get lost, or prefixes outlive their keys.
@@ -201,8 +243,11 @@ func TestMarkersAndPruning(t *testing.T) {
 	must(t, g.deleteKey(b, "empty/dir/missing"))
 	g.wantTree(b, "empty/", "empty/dir/")
 	must(t, g.deleteKey(b, "empty/dir/"))
+	g.wantTree(b, "empty/")
+	must(t, g.deleteKey(b, "empty/"))
 	g.wantTree(b)
 
+	g.mkdirAll(b + "/x/y")
 	var objects []types.ObjectIdentifier
 	for _, key := range []string{"x/", "x/1", "x/y/", "x/y/1", "x/y/2", "x/z/1", "w/v/u/1"} {
 		g.put(b, key, "")
@@ -302,7 +347,7 @@ func TestObjectsObeyPOSIXPermissions(t *testing.T) {
 		errOf(bob.tryGet(b, "dir/private")),
 		errOf(bob.copyKey(b, "dir/private", "shared/copy")),
 		errOf(bob.tryPut(b, "dir/private", "y")),
-		errOf(bob.tryPut(b, "dir/", "")),
+		errOf(bob.tryPut(b, "dir/new/", "")),
 		bob.deleteKey(b, "dir/private"),
 		errOf(bob.DeleteObjectTagging(ctx, &awss3.DeleteObjectTaggingInput{Bucket: &b, Key: new("dir/private")})),
 		errOf(bob.CreateMultipartUpload(ctx, &awss3.CreateMultipartUploadInput{Bucket: &b, Key: new("dir/x")})),
@@ -392,7 +437,8 @@ func TestSmallObjectRequestCounts(t *testing.T) {
 	}{
 		{"PUT", "command", put, 3},
 		{"overwriting PUT", "command", put, 3},
-		{"PUT", "query", put, 1},
+		{"PUT", "query", func(i int) { put(10 + i) }, 2}, // One looks for permissions to keep.
+		{"overwriting PUT", "query", put, 2},
 		{"first GET", "query", get, 4},
 		{"repeated GET", "query", get, 1},
 		{"GET", "command", get, 0},

@@ -186,3 +186,17 @@ func TestReadsDuringOverwritesAreConsistent(t *testing.T) {
 		must(t, err)
 	}
 }
+
+func TestWritersOfOneKeyDoNotRetry(t *testing.T) {
+	const writers, commandsPerPut = 32, 3
+	g := start(t, Config{})
+	b := g.bucket()
+	before := g.metric("claudefs_wire_seconds", "command")
+	for _, err := range race(writers, [2]*gateway{g, g}, func(g *gateway, _ int) error { return errOf(g.tryPut(b, "key", "x")) }) {
+		must(t, err)
+	}
+	// The replaced file may still be open, and then takes a command to release.
+	if n := g.metric("claudefs_wire_seconds", "command") - before; n > writers*(commandsPerPut+1) {
+		t.Errorf("%d writers sent %.0f commands", writers, n)
+	}
+}

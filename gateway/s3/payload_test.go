@@ -38,7 +38,8 @@ func (g *gateway) signRaw(method, path string, header map[string]string, length 
 		req.Header.Set(name, v)
 	}
 	key := aws.Credentials{AccessKeyID: g.key.ID, SecretAccessKey: g.key.Secret}
-	must(g.t, v4.NewSigner().SignHTTP(g.t.Context(), key, req, req.Header.Get("X-Amz-Content-Sha256"), "s3", DefaultRegion, time.Now()))
+	signer := v4.NewSigner(func(o *v4.SignerOptions) { o.DisableURIPathEscaping = true })
+	must(g.t, signer.SignHTTP(g.t.Context(), key, req, req.Header.Get("X-Amz-Content-Sha256"), "s3", DefaultRegion, time.Now()))
 	return req
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"net/http"
-	"strconv"
 	"time"
 
 	"github.com/gofiber/fiber/v3"
@@ -14,7 +13,9 @@ import (
 	"github.com/versity/versitygw/s3err"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/s3/internal/keys"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/gateway/s3/internal/object"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/vfs"
 )
@@ -85,6 +86,8 @@ func (r *request) Close() error {
 // httpOf returns the HTTP request behind a context that versitygw has passed to the backend.
 func httpOf(ctx context.Context) *fasthttp.RequestCtx { return ctx.(*fasthttp.RequestCtx) }
 
+func requestOf(rc *fasthttp.RequestCtx) *request { return rc.UserValue(requestKey{}).(*request) }
+
 // accountOf returns the ID of the access key that has signed a request, or "".
 func accountOf(rc *fasthttp.RequestCtx) string {
 	account, _ := rc.UserValue(string(utils.ContextKeyAccount)).(auth.Account)
@@ -119,19 +122,19 @@ func ownerID(ctx context.Context, uid uint32) string {
 	if r, ok := ctx.Value(requestKey{}).(*request); ok && r.key.ID != "" && r.key.UID == uid {
 		return r.key.ID
 	}
-	return "uid-" + strconv.FormatUint(uint64(uid), 10)
+	return keys.UserID(uid)
 }
 
 // call runs a backend method for versitygw. It gives the method a copy of its input and the
 // request's own context, and converts its error.
 func call[In, Out any](ctx context.Context, in In, method func(context.Context, In) (Out, error)) (out Out, err error) {
 	rc := httpOf(ctx)
-	r := rc.UserValue(requestKey{}).(*request)
+	r := requestOf(rc)
 	if ctx, err = r.authenticate(rc); err != nil {
 		return out, err
 	}
 	cloneStrings(&in)
-	if out, err = method(ctx, in); err != nil {
+	if out, err = method(object.WithOptions(ctx, objectOptions(rc)), in); err != nil {
 		r.cause = err
 		return out, keyspace.S3Error(err)
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/versity/versitygw/s3api"
 	"github.com/versity/versitygw/s3api/middlewares"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keys"
@@ -40,6 +41,7 @@ type Server struct {
 	inFlight atomic.Int64 // requests
 	keys     *keys.Store
 	observer *observer
+	probes   singleflight.Group // health checks
 
 	fs         *vfs.FS
 	backend    *backend
@@ -62,6 +64,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 	}
 	cfg.Logger = cmp.Or(cfg.Logger, slog.New(slog.DiscardHandler))
 	cfg.UploadExpiry = cmp.Or(cfg.UploadExpiry, DefaultUploadExpiry)
+	cfg.Region = cmp.Or(cfg.Region, DefaultRegion)
 	cfg.MaxRequests = cmp.Or(cfg.MaxRequests, DefaultMaxRequests)
 	s := &Server{cfg: cfg, observer: newObserver(cfg.Logger)}
 	s.ctx, s.cancel = context.WithCancel(context.Background())
@@ -87,7 +90,8 @@ func (s *Server) openRoot(ctx context.Context) (err error) {
 
 func (s *Server) serve(ctx context.Context) error {
 	options := []s3api.Option{
-		s3api.WithQuiet(), s3api.WithHostStyle(s.cfg.Domain), s3api.WithMiddleware("/", s.admit),
+		s3api.WithQuiet(), s3api.WithHostStyle(s.cfg.Domain),
+		s3api.WithMiddleware("/", s.health), s3api.WithMiddleware("/", s.admit),
 		s3api.WithConcurrencyLimiter(0, math.MaxInt32), // Server.admit has the limit.
 	}
 	if s.cfg.ReadOnly {
@@ -96,7 +100,7 @@ func (s *Server) serve(ctx context.Context) error {
 	// versitygw requires a root account. Its secret is never revealed, and request.authenticate
 	// would reject it as well.
 	root := middlewares.RootUserConfig{Access: rand.Text(), Secret: rand.Text()}
-	api, err := s3api.New(s.backend, root, cmp.Or(s.cfg.Region, DefaultRegion), s.keys, nil, nil, nil, s.observer, options...)
+	api, err := s3api.New(s.backend, root, s.cfg.Region, s.keys, nil, nil, nil, s.observer, options...)
 	if err != nil {
 		return cfs.E(startOp, cfs.Invalid, err)
 	}

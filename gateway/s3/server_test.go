@@ -23,6 +23,7 @@ import (
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/s3/internal/transport"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
@@ -40,6 +41,7 @@ func (b *logBuffer) Write(p []byte) (int, error) {
 }
 
 func TestAccessKeyLifeCycle(t *testing.T) {
+	t.Parallel() // It mostly waits for a cached key to expire.
 	log := new(logBuffer)
 	g := start(t, Config{Logger: slog.New(slog.NewTextHandler(log, &slog.HandlerOptions{Level: slog.LevelDebug}))})
 	b, other := g.bucket(), g.another()
@@ -273,4 +275,19 @@ func TestKeysSurviveBufferReuse(t *testing.T) {
 			t.Errorf("%s holds %q", key, got)
 		}
 	}
+}
+
+func TestHealth(t *testing.T) {
+	g := start(t, Config{})
+	want := func(want int) {
+		t.Helper()
+		for _, method := range []string{http.MethodGet, http.MethodHead} {
+			if status, body := g.send(method, g.url+healthPath, ""); status != want {
+				t.Errorf("%s: status %d and %q, want %d", method, status, body, want)
+			}
+		}
+	}
+	want(http.StatusOK)
+	must(t, connect(t, client.Config{}).Rmdir(t.Context(), cfs.Cred{}, cfs.RootIno, g.server.cfg.Root[1:]))
+	want(http.StatusServiceUnavailable)
 }

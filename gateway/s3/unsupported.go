@@ -2,12 +2,15 @@ package s3
 
 import (
 	"fmt"
+	"iter"
 	"net/http"
 	"net/url"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/s3api/utils"
 	"github.com/versity/versitygw/s3err"
 )
 
@@ -57,42 +60,89 @@ var unroutedReads = map[route][]string{
 // presigner has moved into the URL, and the "x-" keys that S3 leaves to clients, such as x-id.
 var neutralPrefixes = []string{"x-", "content-", "response-", "cache-control", "expires", "awsaccesskeyid", "signature"}
 
-// unsupportedHeaders ask for features. Ignoring one would store unencrypted data, or replace an
-// object with a fragment.
-var unsupportedHeaders = []struct{ name, feature string }{
-	{"X-Amz-Server-Side-Encryption", "Server-side encryption"},
-	{"X-Amz-Server-Side-Encryption-Customer-Algorithm", "Server-side encryption"},
-	{"X-Amz-Write-Offset-Bytes", "Appending to an object"},
-	{"X-Amz-Rename-Source", "Renaming an object"},
-	{"X-Amz-Request-Route", "Object Lambda"},
+// unsupportedHeaders match headers that ask for a feature, unless they have the default value.
+// Ignoring one would store unencrypted data, or replace an object with a fragment.
+var unsupportedHeaders = []struct{ prefix, defaultValue, feature string }{
+	{"x-amz-server-side-encryption", "false", "Server-side encryption"},
+	{"x-amz-copy-source-server-side-encryption", "", "Server-side encryption"},
+	{"x-amz-write-offset-bytes", "", "Appending to an object"},
+	{"content-range", "", "Writing a range of an object"},
+	{"x-amz-rename-source", "", "Renaming an object"},
+	{"x-amz-request-route", "", "Object Lambda"},
+	{"x-amz-storage-class", "STANDARD", "A storage class other than STANDARD"},
+	{"x-amz-mfa", "", "Multi-factor authentication"},
+	{"x-amz-bucket-namespace", "global", "A bucket namespace"},
+}
+
+// headerOnly lists the headers that versitygw reads before adoptQueryHeaders can run.
+var headerOnly = []string{"x-amz-bucket-object-lock-enabled", "x-amz-copy-source", "x-amz-object-ownership"}
+
+// unsupportedHeader is like unsupported for one header, with a lower-case name.
+func (r route) unsupportedHeader(name, value string) string {
+	if value == "" {
+		return ""
+	}
+	for _, h := range unsupportedHeaders {
+		if strings.HasPrefix(name, h.prefix) && value != h.defaultValue {
+			return h.feature
+		}
+	}
+	if r.object && strings.HasPrefix(name, "x-amz-grant-") {
+		return "An object ACL"
+	}
+	return ""
+}
+
+// ignoresCondition reports whether a header is a precondition that a write would not check. keys
+// are the query keys that select the operation.
+func (r route) ignoresCondition(name, value string, keys []string) bool {
+	if _, write := writeQueries[r]; !write || value == "" {
+		return false
+	}
+	writesObject := r.object && (r.method == http.MethodPost || len(keys) == 0 || slices.Equal(keys, []string{"versionId"}))
+	switch name {
+	case "if-match":
+		return !writesObject
+	case "if-none-match":
+		return !writesObject || r.method == http.MethodDelete
+	case "if-unmodified-since":
+		return true
+	case "x-amz-if-match-size":
+		_, err := strconv.ParseInt(value, 10, 64)
+		return err != nil
+	case "x-amz-if-match-last-modified-time":
+		return utils.ParsePreconditionDateHeader(value) == nil
+	}
+	return false
 }
 
 // unsupported returns the name of a feature that a request asks for and that versitygw would
 // ignore, or "". domain is Config.Domain.
 func unsupported(req *fasthttp.Request, domain string) string {
-	query := req.URI().QueryArgs()
+	r, query := route{string(req.Header.Method()), objectKey(req, domain) != ""}, req.URI().QueryArgs()
 	var keys []string
 	for key := range query.All() {
-		keys = append(keys, string(key))
-	}
-	inHeader := func(name string) bool { return len(req.Header.Peek(name)) > 0 }
-	inQuery := func(name string) bool {
-		return slices.ContainsFunc(keys, func(key string) bool { return strings.EqualFold(key, name) })
-	}
-	for _, h := range unsupportedHeaders {
-		if inHeader(h.name) || inQuery(h.name) {
-			return h.feature
+		if name := strings.ToLower(string(key)); slices.Contains(headerOnly, name) && len(req.Header.Peek(name)) == 0 {
+			return "The header " + name + " in the query"
+		} else if !hasAnyPrefix(name, neutralPrefixes) {
+			keys = append(keys, string(key))
 		}
 	}
-	if inQuery("X-Amz-Copy-Source") && !inHeader("X-Amz-Copy-Source") {
-		return "A copy source in the query"
+	for _, pairs := range []iter.Seq2[[]byte, []byte]{req.Header.All(), query.All()} {
+		for key, value := range pairs {
+			name := strings.ToLower(string(key))
+			if feature := r.unsupportedHeader(name, string(value)); feature != "" {
+				return feature
+			}
+			if r.ignoresCondition(name, string(value), keys) {
+				return fmt.Sprintf("The condition %s: %s in this request", name, value)
+			}
+		}
 	}
 	if string(query.Peek("x-id")) == "ListDirectoryBuckets" {
 		return "Listing directory buckets"
 	}
-
-	r := route{string(req.Header.Method()), objectKey(req, domain) != ""}
-	if keys = slices.DeleteFunc(keys, isNeutral); !r.accepts(keys) {
+	if !r.accepts(keys) {
 		return fmt.Sprintf("%s with the query %q", r.method, strings.Join(keys, "&"))
 	}
 	return ""
@@ -107,10 +157,8 @@ func unsupportedInForm(fields map[string]string) string {
 		if strings.HasPrefix(field, "x-amz-object-lock-") && value != "OFF" {
 			return "Object lock"
 		}
-		for _, h := range unsupportedHeaders {
-			if strings.EqualFold(field, h.name) {
-				return h.feature
-			}
+		if feature := (route{http.MethodPost, true}).unsupportedHeader(field, value); feature != "" {
+			return feature
 		}
 	}
 	return ""
@@ -122,9 +170,8 @@ func notImplemented(feature string) s3err.APIError {
 	return err
 }
 
-func isNeutral(key string) bool {
-	key = strings.ToLower(key)
-	return slices.ContainsFunc(neutralPrefixes, func(p string) bool { return strings.HasPrefix(key, p) })
+func hasAnyPrefix(s string, prefixes []string) bool {
+	return slices.ContainsFunc(prefixes, func(p string) bool { return strings.HasPrefix(s, p) })
 }
 
 // accepts reports whether versitygw recognizes the operation that the query keys select.

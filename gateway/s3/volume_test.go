@@ -1,12 +1,18 @@
 package s3
 
 import (
+	"errors"
+	"io"
 	"testing"
+	"time"
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+	"github.com/versity/versitygw/s3response"
+	"golang.org/x/sync/errgroup"
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 )
 
 func TestBucketWithQuota(t *testing.T) {
@@ -16,14 +22,30 @@ func TestBucketWithQuota(t *testing.T) {
 	value(g.admin.CreateVolume(ctx, dir, cfs.Quota{Bytes: 1 << 20}, admin.Options{}))
 	data := noise(1, 600<<10)
 	fits, exceeds := g.startUpload(b, "fits"), g.startUpload(b, "exceeds")
+	fits.part(g, 1, data)
+	wantCode(t, errOf(exceeds.tryPart(g, 1, data)), "QuotaExceeded")
+	wantKeys(t, "keys", listAll(b, listQuery{pageSize: 9, delimiter: "/"}, g))
+	for _, name := range g.tree(b) {
+		wantCode(t, errOf(g.tryGet(b, name)), "NoSuchKey")
+		wantCode(t, errOf(g.tryPut(b, name, "")), "InvalidArgument")
+	}
 	value(g.CompleteMultipartUpload(ctx, fits.completion(fits.part(g, 1, data))))
-	completion := exceeds.completion(exceeds.part(g, 1, data))
-	wantCode(t, errOf(g.CompleteMultipartUpload(ctx, completion)), "QuotaExceeded")
 	wantCode(t, errOf(g.tryPut(b, "dir/put", data)), "QuotaExceeded")
+	must(t, exceeds.abort(g))
 	g.wantTree(b, "fits")
 
+	// Only growth counts, also if no inode is left.
+	for _, inodes := range []uint64{0, 2} {
+		value(g.admin.SetQuota(ctx, dir, cfs.Quota{Bytes: 1 << 20, Inodes: inodes}))
+		wantCode(t, errOf(g.tryPut(b, "fits", noise(1, 1<<20+1))), "QuotaExceeded")
+		g.put(b, "fits", noise(1, 1<<20))
+		g.put(b, "fits", data)
+		must(t, g.copyOntoItself(b, "fits", ""))
+	}
+
 	value(g.admin.SetQuota(ctx, dir, cfs.Quota{Bytes: 4 << 20}))
-	value(g.CompleteMultipartUpload(ctx, completion))
+	exceeds = g.startUpload(b, "exceeds")
+	value(g.CompleteMultipartUpload(ctx, exceeds.completion(exceeds.part(g, 1, data))))
 	if g.get(b, "exceeds") != data {
 		t.Error("the object differs from its part")
 	}
@@ -33,6 +55,44 @@ func TestBucketWithQuota(t *testing.T) {
 	g.put(b, "inner/key", "x")
 	must(t, g.deleteKey(b, "inner/key"))
 	must(t, errOf(g.admin.Volume(ctx, dir+"/inner")))
+}
+
+// The upload bypasses HTTP, so that the other requests run while it is in progress.
+func TestReplacedSpaceIsNotUsedTwice(t *testing.T) {
+	g := start(t, Config{})
+	ctx, b, data := keyspace.WithCred(t.Context(), cfs.Cred{}), g.bucket(), noise(1, 600)
+	value(g.admin.CreateVolume(ctx, g.server.cfg.Root+"/"+b, cfs.Quota{Bytes: 1000}, admin.Options{}))
+	g.put(b, "key", data)
+	body, sender := io.Pipe()
+	var upload errgroup.Group
+	upload.Go(func() error {
+		defer body.Close()
+		return errOf(g.server.backend.objects.PutObject(ctx, s3response.PutObjectInput{Bucket: &b, Key: new("key"), Body: body, ContentLength: new(int64(len(data)))}))
+	})
+	value(io.WriteString(sender, data))
+	must(t, g.deleteKey(b, "key"))
+	g.put(b, "other", data)
+	sender.Close()
+	if err := upload.Wait(); !errors.Is(err, cfs.QuotaExceeded) {
+		t.Errorf("error = %v, want an exceeded quota", err)
+	}
+}
+
+func TestUploadsOfVolume(t *testing.T) {
+	g := start(t, Config{}).as(1000, 1000)
+	ctx, b := t.Context(), g.bucket()
+	outside := g.startUpload(b, "outside") // where release 0.2.0 has all uploads
+	completion := outside.completion(outside.part(g, 1, noise(1, 2000)))
+	value(g.admin.CreateVolume(ctx, g.server.cfg.Root+"/"+b, cfs.Quota{Bytes: 1000}, admin.Options{}))
+	g.startUpload(b, "inside").part(g, 1, "x")
+	wantCode(t, errOf(g.CompleteMultipartUpload(ctx, completion)), "QuotaExceeded")
+	listed := len(value(g.ListMultipartUploads(ctx, &awss3.ListMultipartUploadsInput{Bucket: &b})).Uploads)
+	if expired := value(g.server.backend.objects.ExpireUploads(ctx, time.Now())); listed != 2 || expired != 2 {
+		t.Errorf("%d uploads listed and %d expired, want 2", listed, expired)
+	}
+	g.wantTree(b)
+	g.startUpload(b, "abandoned").part(g, 1, "x")
+	must(t, errOf(g.DeleteBucket(ctx, &awss3.DeleteBucketInput{Bucket: &b})))
 }
 
 func TestSnapshotsAreHidden(t *testing.T) {

@@ -19,9 +19,6 @@ import (
 	"github.com/claudefs/claudefs/vfs"
 )
 
-// maxDepth is the number of directories that the longest key can have.
-const maxDepth = keyspace.MaxKeyBytes / 2
-
 // Store manages the buckets in the root of a file system.
 type Store struct {
 	fs    *vfs.FS
@@ -53,7 +50,11 @@ func (s *Store) Create(ctx context.Context, in *s3.CreateBucketInput, acl []byte
 	if in.ObjectOwnership != types.ObjectOwnershipBucketOwnerEnforced {
 		settings[ownershipSetting] = []byte(in.ObjectOwnership)
 	}
-	made, err := s.fs.Mkdir(ctx, cred, s.fs.Root(), name, 0o777)
+	mode := uint32(0o777)
+	if in.ACL == types.BucketCannedACLPrivate {
+		mode = 0o700
+	}
+	made, err := s.fs.Mkdir(ctx, cred, s.fs.Root(), name, mode)
 	if err != nil {
 		return s.explainCreate(ctx, name, err)
 	}
@@ -125,18 +126,19 @@ func (s *Store) List(ctx context.Context, in s3response.ListBucketsInput) (s3res
 	return out, nil
 }
 
-// Delete removes a bucket that holds at most empty directories, which are not objects and which an
-// S3 client could not delete. It returns the bucket's inode number.
-func (s *Store) Delete(ctx context.Context, name string) (cfs.Ino, error) {
+// Delete removes a bucket that holds at most empty directories. It calls removeUploads with the
+// bucket's inode number once nothing else is in the way.
+func (s *Store) Delete(ctx context.Context, name string, removeUploads func(context.Context, cfs.Ino) error) error {
 	b, err := keyspace.OpenBucket(ctx, s.fs, name)
 	if err != nil {
-		return 0, err
+		return err
 	}
-	_, err = s.fs.Rmdir(ctx, b.Cred, s.fs.Root(), name)
-	if errors.Is(err, cfs.NotEmpty) {
-		// The first pass changes nothing, so that a refused request leaves the tree alone.
-		if err = emptyTree(ctx, b, b.Attr.Ino, 0, false); err == nil {
-			err = emptyTree(ctx, b, b.Attr.Ino, 0, true)
+	if _, err = s.fs.Rmdir(ctx, b.Cred, s.fs.Root(), name); err == nil {
+		return removeUploads(ctx, b.Attr.Ino)
+	}
+	if errors.Is(err, cfs.NotEmpty) { // The caller has the permission.
+		if err = b.RemoveEmptyTrees(ctx); err == nil {
+			err = removeUploads(ctx, b.Attr.Ino)
 		}
 		if err == nil {
 			_, err = s.fs.Rmdir(ctx, b.Cred, s.fs.Root(), name)
@@ -144,36 +146,9 @@ func (s *Store) Delete(ctx context.Context, name string) (cfs.Ino, error) {
 	}
 	switch {
 	case errors.Is(err, cfs.NotEmpty):
-		return 0, s3err.GetBucketErr(s3err.ErrBucketNotEmpty, name)
+		return s3err.GetBucketErr(s3err.ErrBucketNotEmpty, name)
 	case keyspace.IsMissing(err):
-		return 0, s3err.GetBucketErr(s3err.ErrNoSuchBucket, name)
+		return s3err.GetBucketErr(s3err.ErrNoSuchBucket, name)
 	}
-	return b.Attr.Ino, err
-}
-
-// emptyTree returns cfs.NotEmpty if there is anything but unmarked directories below dir. If prune
-// is set, it removes those.
-func emptyTree(ctx context.Context, b *keyspace.Bucket, dir cfs.Ino, depth int, prune bool) error {
-	notEmpty := cfs.E("delete bucket", cfs.NotEmpty, nil)
-	for e, err := range b.FS.ReadDir(ctx, b.Cred, dir, "") {
-		switch {
-		case keyspace.IsMissing(err):
-			return nil
-		case errors.Is(err, cfs.Access), err == nil && (e.Mode&cfs.ModeType != cfs.ModeDir || depth == maxDepth):
-			return notEmpty
-		case err != nil:
-			return err
-		}
-		if _, err := b.FS.GetXattr(ctx, cfs.Cred{}, e.Ino, keyspace.MarkerXattr); err == nil {
-			return notEmpty
-		}
-		err := emptyTree(ctx, b, e.Ino, depth+1, prune)
-		if err == nil && prune {
-			_, err = b.PruneDir(ctx, dir, e.Name, e.Ino)
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
+	return err
 }

@@ -123,13 +123,21 @@ func (s *Store) ACL(ctx context.Context, name string) ([]byte, error) {
 	return json.Marshal(auth.ACL{Owner: owner.Access, Grantees: append([]auth.Grantee{owner}, grants...)})
 }
 
-// PutACL is like Put for an ACL in versitygw's encoding.
+// PutACL is like Put for an ACL in versitygw's encoding. An ACL that names only the owner also
+// closes the directory to other users.
 func (s *Store) PutACL(ctx context.Context, name string, acl []byte) error {
 	value, err := encodeGrants(acl)
 	if err != nil {
 		return err
 	}
-	return s.Put(ctx, name, grantsSetting, value)
+	if err := s.Put(ctx, name, grantsSetting, value); err != nil || value != nil {
+		return err
+	}
+	b, err := keyspace.OpenBucket(ctx, s.fs, name)
+	if err != nil {
+		return err
+	}
+	return b.MakePrivate(ctx, b.Attr.Ino)
 }
 
 // encodeGrants leaves out the owner's entries, so that the ACL follows a chown of the directory.

@@ -11,6 +11,9 @@ import (
 	"errors"
 	"log/slog"
 	"net/http"
+	"regexp"
+	"slices"
+	"strconv"
 	"strings"
 	"sync"
 	"time"
@@ -54,8 +57,9 @@ type entry struct {
 }
 
 var (
-	_ auth.IAMService      = (*Store)(nil)
-	_ auth.PolicyEvaluator = (*Store)(nil)
+	_ auth.IAMService        = (*Store)(nil)
+	_ auth.PrincipalResolver = (*Store)(nil)
+	_ auth.PolicyEvaluator   = (*Store)(nil)
 )
 
 // New returns a Store whose lookups end with ctx.
@@ -108,6 +112,7 @@ func (s *Store) GetUserAccount(id string) (auth.Account, error) {
 		return auth.Account{}, err
 	}
 	account := auth.Account{Access: key.ID, Secret: key.Secret, Role: auth.RoleUserPlus, UserID: int(key.UID), GroupID: int(key.GID)}
+	account.Arn, account.RoleArn = key.ID, UserID(key.UID) // A policy's principal matches either.
 	if key.UID == 0 {
 		account.Role = auth.RoleAdmin
 	}
@@ -124,6 +129,21 @@ func (s *Store) ResolveAccounts(ids []string) (missing []string, _ error) {
 		}
 	}
 	return missing, nil
+}
+
+// UserID returns the name of a user in policies and responses.
+func UserID(uid uint32) string { return "uid-" + strconv.FormatUint(uint64(uid), 10) }
+
+// generatedID matches the IDs that "cfs admin s3key create" generates.
+var generatedID = regexp.MustCompile(`^CFS[A-Z2-7]{17}$`)
+
+// ResolvePrincipals implements auth.PrincipalResolver. It returns the principals that are invalid.
+// Policies are replicated and keys are not, so an unknown key may be one of the other site.
+func (s *Store) ResolvePrincipals(principals []string) ([]string, error) {
+	return s.ResolveAccounts(slices.DeleteFunc(principals, func(p string) bool {
+		uid, err := strconv.ParseUint(strings.TrimPrefix(p, "uid-"), 10, 32)
+		return err == nil && p == UserID(uint32(uid)) || generatedID.MatchString(p)
+	}))
 }
 
 // EvaluatePolicy implements auth.PolicyEvaluator. It allows every action, which leaves the decision

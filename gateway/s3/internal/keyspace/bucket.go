@@ -65,10 +65,10 @@ func OpenBucket(ctx context.Context, fs *vfs.FS, name string) (*Bucket, error) {
 }
 
 // Child looks up a name in a directory of the bucket. It hides snapshots: a key inside one would
-// evade a bucket policy that names the live key.
+// evade a bucket policy that names the live key. It also hides UploadsDirName.
 func (b *Bucket) Child(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr, error) {
 	attr, err := b.FS.Lookup(ctx, b.Cred, dir, name)
-	if err == nil && attr.Ino == dir.SnapshotsDir() {
+	if err == nil && (attr.Ino == dir.SnapshotsDir() || name == UploadsDirName) {
 		return cfs.Attr{}, cfs.E("look up key", cfs.NotFound, nil)
 	}
 	return attr, err

@@ -1,7 +1,6 @@
 package keyspace
 
 import (
-	"slices"
 	"strings"
 
 	"github.com/versity/versitygw/s3err"
@@ -11,6 +10,10 @@ import (
 
 // MaxKeyBytes is S3's limit on the length of a key.
 const MaxKeyBytes = 1024
+
+// UploadsDirName is the directory in which a bucket that is a volume keeps its unfinished uploads.
+// No key leads into it.
+const UploadsDirName = ".cfs-s3-uploads"
 
 // CheckKey returns an S3 error unless key is a path that names one place inside a bucket. It may
 // end with a slash. Keys are never normalized, because two keys must not name the same file.
@@ -33,11 +36,14 @@ func CheckKey(key string) error {
 	return nil
 }
 
-// CheckNewKey is like CheckKey for a key that is about to be written. It reserves the name of the
-// snapshot directory, because a real entry of that name would prevent snapshots.
+// CheckNewKey is like CheckKey for a key that is about to be written. It reserves UploadsDirName,
+// and the name of the snapshot directory, because a real entry of that name would prevent
+// snapshots.
 func CheckNewKey(key string) error {
-	if slices.Contains(strings.Split(key, "/"), cfs.SnapshotsDirName) {
-		return BadRequest("InvalidArgument", "The path component '%s' is reserved for snapshots.", cfs.SnapshotsDirName)
+	for name := range strings.SplitSeq(key, "/") {
+		if name == cfs.SnapshotsDirName || name == UploadsDirName {
+			return BadRequest("InvalidArgument", "The path component '%s' is reserved.", name)
+		}
 	}
 	return CheckKey(key)
 }

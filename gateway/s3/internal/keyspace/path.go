@@ -59,6 +59,12 @@ func (p *Path) Complete() bool { return len(p.dirs) > len(p.names) }
 // Dir returns the deepest parent directory that exists.
 func (p *Path) Dir() cfs.Ino { return p.dirs[len(p.dirs)-1] }
 
+// NamesDir reports whether the path is from WalkInto.
+func (p *Path) NamesDir() bool { return p.Name == "." }
+
+// Depth returns the number of parent directories that exist.
+func (p *Path) Depth() int { return len(p.dirs) - 1 }
+
 func (p *Path) descend(ctx context.Context) error {
 	attr, err := p.bucket.Child(ctx, p.Dir(), p.names[len(p.dirs)-1])
 	if err != nil {
@@ -86,6 +92,7 @@ func (p *Path) MakeParents(ctx context.Context) error {
 		r, err := b.FS.Mkdir(ctx, b.Cred, p.Dir(), p.names[len(p.dirs)-1], 0o777)
 		if err == nil {
 			p.dirs = append(p.dirs, r.Attr.Ino)
+			err = p.markImplicit(ctx, &r.Attr)
 		} else if errors.Is(err, cfs.Exists) {
 			err = p.descend(ctx)
 		}
@@ -94,36 +101,6 @@ func (p *Path) MakeParents(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// PruneParents removes parent directories, deepest first, until one has to stay. A parent that
-// is already gone does not stop it.
-func (p *Path) PruneParents(ctx context.Context) error { return p.prune(ctx, 1) }
-
-// UndoMakeParents is like PruneParents, but keeps the directories that Walk found.
-func (p *Path) UndoMakeParents(ctx context.Context) error { return p.prune(ctx, p.found) }
-
-func (p *Path) prune(ctx context.Context, keep int) error {
-	for i := len(p.dirs) - 1; i >= keep; i-- {
-		if gone, err := p.bucket.PruneDir(ctx, p.dirs[i-1], p.names[i-1], p.dirs[i]); !gone {
-			return err
-		}
-	}
-	return nil
-}
-
-// PruneDir removes the directory ino, which has a name in parent, and reports whether it is gone.
-// It keeps a directory that has entries, a marker or another user attribute, that is a volume, or
-// that the caller may not remove.
-func (b *Bucket) PruneDir(ctx context.Context, parent cfs.Ino, name string, ino cfs.Ino) (gone bool, err error) {
-	_, err = b.FS.PruneDir(ctx, b.Cred, parent, name, ino)
-	switch cfs.KindOf(err) {
-	case cfs.KindOK, cfs.NotFound, cfs.Stale:
-		return true, nil
-	case cfs.NotEmpty, cfs.NotDir, cfs.Conflict, cfs.Access, cfs.Permission:
-		return false, nil
-	}
-	return false, err
 }
 
 // CheckExists returns NoSuchBucket if the bucket has been deleted since it was opened.

@@ -57,9 +57,32 @@ func (e encoding) of(key string) *string {
 // orEmpty is like of, for an element that a response always has.
 func (e encoding) orEmpty(key string) *string { return new(aws.ToString(e.of(key))) }
 
+func (e encoding) check() error {
+	if e != "" && e != encoding(types.EncodingTypeUrl) {
+		return keyspace.BadRequest("InvalidArgument", "The encoding type must be url.")
+	}
+	return nil
+}
+
+// EncodeUploads encodes the keys in a listing of multipart uploads.
+func EncodeUploads(r *s3response.ListMultipartUploadsResult, t types.EncodingType) error {
+	keys := []*string{&r.Prefix, &r.Delimiter, &r.KeyMarker, &r.NextKeyMarker}
+	for i := range r.Uploads {
+		keys = append(keys, &r.Uploads[i].Key)
+	}
+	for i := range r.CommonPrefixes {
+		keys = append(keys, &r.CommonPrefixes[i].Prefix)
+	}
+	for _, key := range keys {
+		*key = *encoding(t).orEmpty(*key)
+	}
+	r.EncodingType = string(t)
+	return encoding(t).check()
+}
+
 func (l *Lister) list(ctx context.Context, bucket *string, q query, enc encoding, withOwner bool) (r result, _ error) {
-	if enc != "" && enc != encoding(types.EncodingTypeUrl) {
-		return r, keyspace.BadRequest("InvalidArgument", "The encoding type must be url.")
+	if err := enc.check(); err != nil {
+		return r, err
 	}
 	b, err := keyspace.OpenBucket(ctx, l.fs, *bucket)
 	if err != nil {

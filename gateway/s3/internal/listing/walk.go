@@ -185,7 +185,7 @@ func position(name string, inside bool) string {
 
 // visit yields an entry or its common prefix, and walks it if it is a directory.
 func (w *walker) visit(ctx context.Context, parent cfs.Ino, key string, e cfs.Dirent) error {
-	if len(key) > keyspace.MaxKeyBytes || !utf8.ValidString(e.Name) {
+	if len(key) > keyspace.MaxKeyBytes || !utf8.ValidString(e.Name) || e.Name == keyspace.UploadsDirName {
 		return nil
 	}
 	if key > w.after {

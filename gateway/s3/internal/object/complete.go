@@ -17,9 +17,11 @@ import (
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/checksum"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/gateway/s3/internal/uploads"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // errCompleted stops a completion whose upload has already become the key's object.
@@ -41,6 +43,7 @@ func (s *Store) CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMult
 	var digest keyspace.Digest
 	u, err := s.openUpload(ctx, b, in.Key, in.UploadId)
 	if err == nil {
+		defer s.completions.begin()()
 		err = retry(ctx, b, func() (err error) {
 			if digest, err = s.complete(ctx, b, u, in, etag); err != nil {
 				// Parts go missing when the upload ends, and when a client uploads one again.
@@ -72,8 +75,13 @@ func (s *Store) CompleteMultipartUpload(ctx context.Context, in *s3.CompleteMult
 	return out, "", nil
 }
 
-// purge deletes the parts of an ended upload, in the background unless too many are waiting.
+// purge deletes the parts of an ended upload, in the background unless too many are waiting or the
+// client's next request may need their space.
 func (s *Store) purge(ctx context.Context, u *uploads.Upload) {
+	if s.cfg.FS.HasQuota(ctx, u.Dir()) {
+		s.warn("delete parts", u.Purge(ctx))
+		return
+	}
 	select {
 	case s.purgeSlots <- struct{}{}:
 		s.purges.Go(func() {
@@ -112,17 +120,45 @@ func (s *Store) complete(ctx context.Context, b *keyspace.Bucket, u *uploads.Upl
 			return errCompleted
 		}
 		return cmp.Or(orNoSuchUpload(u.CheckExists(ctx), u.ID), Conditions{in.IfMatch, in.IfNoneMatch}.check(current))
-	}}
-	f, err := d.createFile(ctx)
+	}, u.Private}
+	f, err := d.createFile(ctx, digest.SizeBytes)
 	if err != nil {
 		return digest, err
 	}
-	defer s.closeFile(ctx, f)
-	if err := u.Concatenate(ctx, f, parts); err != nil {
+	defer s.closeFile(ctx, f.File)
+	attr, err := f.Attr(ctx)
+	if err == nil {
+		err = checkMayComplete(ctx, b, u, &attr)
+	}
+	if err != nil {
 		return digest, err
 	}
-	_, err = s.publish(ctx, d, f, &digest, m)
-	return digest, err
+	if attr.Volume == u.Volume { // The parts count there already, and are about to go.
+		f.credit = 0
+		f.ExemptFromQuota(0)
+	}
+	if err := u.Concatenate(ctx, f.File, parts); err != nil {
+		return digest, err
+	}
+	return digest, s.publish(ctx, d, f, &digest, m)
+}
+
+// checkMayComplete keeps the caller from gaining access to another user's parts by completing them.
+// file is the new file, with the mode that it has inherited.
+func checkMayComplete(ctx context.Context, b *keyspace.Bucket, u *uploads.Upload, file *cfs.Attr) error {
+	if u.UID == b.Cred.UID || b.Cred.UID == 0 {
+		return nil
+	}
+	switch old, err := b.Lookup(ctx, u.Key); {
+	case u.Private:
+	case err == nil:
+		return b.FS.Access(ctx, b.Cred, old.Attr.Ino, perm.Read)
+	case cfs.KindOf(err) != cfs.NotFound:
+		return err
+	case file.Mode&0o044 == 0o044:
+		return nil
+	}
+	return cfs.E("complete upload", cfs.Access, nil)
 }
 
 // multipartETag validates the form of a list of parts and returns the ETag of their object.

@@ -54,7 +54,12 @@ func (s *Store) copyData(ctx context.Context, src *source, dst *vfs.File, off, n
 	if n == 0 {
 		return nil
 	}
-	copied, err := src.file.CopyRange(ctx, dst, off, 0, n)
+	var copied uint64
+	err := s.completions.outlast(ctx, func() error {
+		more, err := src.file.CopyRange(ctx, dst, off+copied, copied, n-copied)
+		copied += more
+		return err
+	})
 	if err != nil {
 		return vanished(err)
 	}
@@ -85,13 +90,13 @@ func (s *Store) hashFile(ctx context.Context, f *vfs.File, sizeBytes int64, h *h
 }
 
 // CopyObject copies an object by reference. It reads the data only if the request asks for a
-// checksum that the source does not have. c are the conditions on the destination.
-func (s *Store) CopyObject(ctx context.Context, in s3response.CopyObjectInput, c Conditions) (out s3response.CopyObjectOutput, err error) {
+// checksum that the source does not have.
+func (s *Store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (out s3response.CopyObjectOutput, err error) {
 	b, err := s.openBucket(ctx, in.Bucket, nil)
 	if err != nil {
 		return out, err
 	}
-	d := destination{b, aws.ToString(in.Key), c.guard()}
+	d := destination{b, aws.ToString(in.Key), optionsOf(ctx).Conditions.guard(), optionsOf(ctx).Private}
 	from, key, err := s.openCopySource(ctx, in.CopySource, in.ExpectedSourceBucketOwner)
 	if err != nil {
 		return out, err
@@ -152,28 +157,30 @@ func copyMetadata(in *s3response.CopyObjectInput, src *source) (keyspace.Metadat
 }
 
 func (s *Store) copyToFile(ctx context.Context, src *source, d destination, a checksum.Algorithm, m keyspace.Metadata) (e keyspace.Entry, err error) {
-	f, err := d.createFile(ctx)
+	f, err := d.createFile(ctx, uint64(src.Size()))
 	if err != nil {
 		return e, err
 	}
-	defer s.closeFile(ctx, f)
-	if err := s.copyData(ctx, src, f, 0, uint64(src.Size())); err != nil {
+	defer s.closeFile(ctx, f.File)
+	if storedBytes(&src.Attr) <= uint64(f.credit) { // The source may have holes.
+		f.ExemptFromQuota(0)
+	}
+	if err := s.copyData(ctx, src, f.File, 0, uint64(src.Size())); err != nil {
 		return e, err
 	}
-	e.Digest = src.Digest
+	s.closeSource(ctx, src) // If the copy replaces it, that frees its space at once.
+	e.Digest = src.Digest   // Even a derived ETag is stored, since the metadata needs a digest.
 	e.Digest.UploadID = ""
 	if have := src.Digest.Checksum; a != "" && (have.Algorithm != a || have.Type != types.ChecksumTypeFullObject) {
 		h := newHasher(a)
-		if err := s.hashFile(ctx, f, src.Size(), h); err != nil {
+		if err := s.hashFile(ctx, f.File, src.Size(), h); err != nil {
 			return e, err
 		}
 		e.Digest = h.digest(a)
-	} else if src.Derived {
-		e.Attr, err = s.publish(ctx, d, f, nil, m)
-		e.Digest.ETag = keyspace.DerivedETag(&e.Attr)
-		return e, err
 	}
-	e.Attr, err = s.publish(ctx, d, f, &e.Digest, m)
+	if err = s.publish(ctx, d, f, &e.Digest, m); err == nil {
+		e.Attr, err = f.Attr(ctx)
+	}
 	return e, err
 }
 

@@ -1,9 +1,12 @@
 package object
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"net/http"
+	"slices"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
@@ -23,7 +26,7 @@ const maxConcurrentDeletes = 32
 
 type deleteConditions = backend.ObjectDeletePreconditions
 
-// DeleteObject deletes an object, and then the unmarked directories that this leaves empty. It
+// DeleteObject deletes an object, and then the implicit directories that this leaves empty. It
 // succeeds if there is no such object.
 func (s *Store) DeleteObject(ctx context.Context, in *s3.DeleteObjectInput) (*s3.DeleteObjectOutput, error) {
 	b, err := s.openBucket(ctx, in.Bucket, in.VersionId)
@@ -68,7 +71,6 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 	if err := g.Wait(); err != nil {
 		return out, err
 	}
-	pruned := map[cfs.Ino]bool{}
 	for i, o := range objects {
 		if errs[i] != nil {
 			response := keyspace.S3Error(errs[i])
@@ -76,16 +78,39 @@ func (s *Store) DeleteObjects(ctx context.Context, in *s3.DeleteObjectsInput) (o
 				s.cfg.Logger.Error("S3 delete failed", "bucket", b.Name, "key", aws.ToString(o.Key), "err", errs[i])
 			}
 			out.Error = append(out.Error, s3err.ObjectDeleteError(o.Key, o.VersionId, response))
+			paths[i] = nil
 			continue
 		}
 		out.Deleted = append(out.Deleted, types.DeletedObject{Key: o.Key, VersionId: o.VersionId})
-		if path := paths[i]; path != nil && !pruned[path.Dir()] {
-			pruned[path.Dir()] = true
-			g.Go(func() error { return path.PruneParents(ctx) })
+	}
+	s.warn("prune directories", pruneAll(ctx, paths))
+	return out, nil
+}
+
+// pruneAll prunes the directories of paths, of which some may be nil. It goes level by level,
+// because a directory that a key names is not pruned along with its subdirectories.
+func pruneAll(ctx context.Context, paths []*keyspace.Path) (err error) {
+	levels := map[int]map[cfs.Ino]*keyspace.Path{}
+	for _, p := range paths {
+		if p == nil {
+			continue
+		}
+		if levels[p.Depth()] == nil {
+			levels[p.Depth()] = map[cfs.Ino]*keyspace.Path{}
+		}
+		if level := levels[p.Depth()]; level[p.Dir()] == nil || p.NamesDir() {
+			level[p.Dir()] = p
 		}
 	}
-	s.warn("prune directories", g.Wait())
-	return out, nil
+	for _, depth := range slices.Backward(slices.Sorted(maps.Keys(levels))) {
+		var g errgroup.Group
+		g.SetLimit(maxConcurrentDeletes)
+		for _, p := range levels[depth] {
+			g.Go(func() error { return p.PruneParents(ctx) })
+		}
+		err = cmp.Or(err, g.Wait())
+	}
+	return err
 }
 
 // remove deletes one object. It returns the path whose directories the caller prunes, or nil.
@@ -118,7 +143,8 @@ func removeFile(ctx context.Context, b *keyspace.Bucket, key string, c deleteCon
 	if err != nil {
 		return nil, err
 	}
-	if attr.IsRegular() && c == (deleteConditions{}) {
+	// A link can be deleted even if its target is gone.
+	if isLink := attr.Mode&cfs.ModeType == cfs.ModeSymlink; (attr.IsRegular() || isLink) && c == (deleteConditions{}) {
 		_, err = b.FS.Unlink(ctx, b.Cred, path.Dir(), path.Name)
 		return path, err
 	}

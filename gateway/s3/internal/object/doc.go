@@ -7,7 +7,7 @@
 // metadata command then gives the file its name, digest and metadata. So a write is atomic and
 // durable, and one that fails leaves nothing behind, even if the gateway crashes.
 //
-// No lock orders concurrent requests. A conditional write is checked against the key's current
-// inode, and its command fails unless the key still names that inode. A request that loses such a
-// race, or whose directory is pruned under it, starts over.
+// No lock orders different gateways. A write checks its conditions against the key's current
+// inode and takes its permissions from it. Its command fails unless the key still names that inode.
+// A request that loses such a race, or whose directory is pruned under it, starts over.
 package object

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"net/http"
 	"strconv"
 	"strings"
 
@@ -28,7 +29,18 @@ type selection struct {
 	partsCount   *int32
 }
 
-func selectRange(e *keyspace.Entry, rangeHeader *string, partNumber *int32) (sel selection, err error) {
+// isCurrent reports whether the ETag or date of an If-Range header is that of an object.
+func isCurrent(e *keyspace.Entry, validator string) bool {
+	if date, err := http.ParseTime(validator); err == nil {
+		return date.Equal(e.ModTime())
+	}
+	return backend.AreEtagsSame(validator, e.Digest.ETag)
+}
+
+func selectRange(ctx context.Context, e *keyspace.Entry, rangeHeader *string, partNumber *int32) (sel selection, err error) {
+	if validator := optionsOf(ctx).IfRange; validator != "" && !isCurrent(e, validator) {
+		rangeHeader = nil
+	}
 	partial := true
 	switch count := int32(e.Digest.Parts.Count()); {
 	case partNumber == nil:
@@ -92,7 +104,7 @@ func (s *Store) HeadObject(ctx context.Context, in *s3.HeadObjectInput) (*s3.Hea
 	if err != nil {
 		return nil, err
 	}
-	sel, err := selectRange(&src.Entry, in.Range, in.PartNumber)
+	sel, err := selectRange(ctx, &src.Entry, in.Range, in.PartNumber)
 	if err != nil {
 		return nil, err
 	}
@@ -130,7 +142,7 @@ func (s *Store) get(ctx context.Context, b *keyspace.Bucket, in *s3.GetObjectInp
 	if err != nil {
 		return nil, err
 	}
-	sel, err := selectRange(&src.Entry, in.Range, in.PartNumber)
+	sel, err := selectRange(ctx, &src.Entry, in.Range, in.PartNumber)
 	if err != nil {
 		return nil, err
 	}

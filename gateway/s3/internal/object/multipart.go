@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/gateway/s3/internal/uploads"
 	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/vfs"
 )
 
 // maxPartBytes is S3's limit on the size of a part.
@@ -93,9 +94,14 @@ func (s *Store) CreateMultipartUpload(ctx context.Context, in s3response.CreateM
 	if keyspace.IsDirKey(key) {
 		return out, s3err.GetAPIError(s3err.ErrDirectoryObjectContainsData)
 	}
-	record := uploads.Record{Key: key, UID: b.Cred.UID, Algorithm: in.ChecksumAlgorithm, Type: in.ChecksumType}
+	record := uploads.Record{Key: key, UID: b.Cred.UID, Algorithm: in.ChecksumAlgorithm, Type: in.ChecksumType, Private: optionsOf(ctx).Private}
 	out = s3response.InitiateMultipartUploadResult{Bucket: b.Name, Key: key}
 	err = retry(ctx, b, func() (err error) {
+		if guard := optionsOf(ctx).Conditions.guard(); guard != nil {
+			if _, _, err := (destination{bucket: b, key: key, guard: guard}).locate(ctx); err != nil {
+				return err
+			}
+		}
 		out.UploadId, err = s.uploads.Create(ctx, b.Attr.Ino, record, m)
 		return vanished(err)
 	})
@@ -128,16 +134,11 @@ func (s *Store) UploadPart(ctx context.Context, in *s3.UploadPartInput) (*s3.Upl
 		return nil, s3err.GetChecksumTypeMismatchErr(u.Algorithm, cmp.Or(a, "null"))
 	}
 	a = cmp.Or(a, u.Algorithm)
-	f, err := u.CreatePart(ctx)
-	if err != nil {
-		return nil, orNoSuchUpload(err, u.ID)
-	}
-	defer s.closeFile(ctx, f)
-	h := partHasher(u, a)
-	if err := s.receive(ctx, p, h, f); err != nil {
-		return nil, err
-	}
-	part, err := u.PublishPart(ctx, f, int(aws.ToInt32(in.PartNumber)), partDigest(u, h, a))
+	part, err := s.writePart(ctx, u, int(aws.ToInt32(in.PartNumber)), p.sizeBytes, func(f *vfs.File) (keyspace.Digest, error) {
+		h := partHasher(u, a)
+		err := s.receive(ctx, p, h, f)
+		return partDigest(u, h, a), err
+	})
 	if err != nil {
 		return nil, orNoSuchUpload(err, u.ID)
 	}
@@ -179,19 +180,42 @@ func (s *Store) UploadPartCopy(ctx context.Context, in *s3.UploadPartCopyInput) 
 }
 
 func (s *Store) copyPart(ctx context.Context, src *source, off, n int64, u *uploads.Upload, number int) (uploads.Part, error) {
+	return s.writePart(ctx, u, number, n, func(f *vfs.File) (keyspace.Digest, error) {
+		h := partHasher(u, u.Algorithm)
+		err := s.copyData(ctx, src, f, uint64(off), uint64(n))
+		if err == nil {
+			err = s.hashFile(ctx, f, n, h)
+		}
+		return partDigest(u, h, u.Algorithm), err
+	})
+}
+
+// writePart stores a part of sizeBytes, which fill writes.
+func (s *Store) writePart(ctx context.Context, u *uploads.Upload, number int, sizeBytes int64, fill func(*vfs.File) (keyspace.Digest, error)) (part uploads.Part, _ error) {
+	old, err := u.PartAttr(ctx, number)
+	if err != nil && !keyspace.IsMissing(err) {
+		return part, err
+	}
 	f, err := u.CreatePart(ctx)
 	if err != nil {
-		return uploads.Part{}, err
+		return part, err
 	}
 	defer s.closeFile(ctx, f)
-	if err := s.copyData(ctx, src, f, uint64(off), uint64(n)); err != nil {
-		return uploads.Part{}, err
+	c := min(creditFor(&old), credit(sizeBytes))
+	c.apply(f, uint64(sizeBytes))
+	digest, err := fill(f)
+	if err == nil && c > 0 {
+		if err = f.Sync(ctx); err == nil {
+			old, err = u.PartAttr(ctx, number)
+		}
 	}
-	h := partHasher(u, u.Algorithm)
-	if err := s.hashFile(ctx, f, n, h); err != nil {
-		return uploads.Part{}, err
+	if err == nil {
+		err = c.confirm(ctx, s.cfg.FS, u.Dir(), &old)
 	}
-	return u.PublishPart(ctx, f, number, partDigest(u, h, u.Algorithm))
+	if err != nil {
+		return part, err
+	}
+	return u.PublishPart(ctx, f, number, digest)
 }
 
 // ListParts returns a page of an upload's parts.
@@ -244,7 +268,7 @@ func (s *Store) AbortMultipartUpload(ctx context.Context, in *s3.AbortMultipartU
 	return nil
 }
 
-// RemoveUploads removes the uploads of a bucket that has been deleted.
+// RemoveUploads removes the uploads of a bucket that is being deleted.
 func (s *Store) RemoveUploads(ctx context.Context, bucket cfs.Ino) error {
 	return s.uploads.RemoveAll(ctx, bucket)
 }

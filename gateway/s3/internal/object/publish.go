@@ -1,6 +1,7 @@
 package object
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"strings"
@@ -48,21 +49,24 @@ func matchValue(header *string, etag string) *string {
 
 // destination is the key that a request writes.
 type destination struct {
-	bucket *keyspace.Bucket
-	key    string
-	guard  guard
+	bucket  *keyspace.Bucket
+	key     string
+	guard   guard
+	private bool // see Options
 }
 
-// locate walks to the key and applies the guard. If there is a guard, it also returns the inode
-// that the key's name had at the time, or 0.
-func (d destination) locate(ctx context.Context) (*keyspace.Path, cfs.Ino, error) {
+// locate walks to the key and applies the guard. It also returns the attributes of the key's
+// directory entry, which are zero if there is none.
+func (d destination) locate(ctx context.Context) (*keyspace.Path, cfs.Attr, error) {
 	path, err := d.bucket.Walk(ctx, d.key)
-	if err != nil || d.guard == nil {
-		return path, 0, err
+	if err != nil {
+		return nil, cfs.Attr{}, err
 	}
 	var entry keyspace.Entry
 	attr, err := path.Attr(ctx)
-	if err == nil {
+	if d.guard == nil {
+		d.guard = func(*keyspace.Entry) error { return nil }
+	} else if err == nil {
 		entry, err = d.bucket.Describe(ctx, d.key, attr)
 	}
 	switch cfs.KindOf(err) {
@@ -71,92 +75,115 @@ func (d destination) locate(ctx context.Context) (*keyspace.Path, cfs.Ino, error
 	case cfs.NotFound:
 		err = d.guard(nil)
 	}
-	return path, attr.Ino, err
+	return path, attr, err
 }
 
-// createFile returns an unnamed file for publish, or the reason why publish would fail now. The
+// draft is an unnamed file that is to become an object.
+type draft struct {
+	*vfs.File
+	credit credit
+	// permissions are those for the last object that the draft was to replace, or nil.
+	permissions *vfs.Permissions
+}
+
+// createFile returns a draft for sizeBytes of data, or the reason why publish would fail now. The
 // file inherits its group and ACL from the deepest directory that exists, as new subdirectories
 // will.
-func (d destination) createFile(ctx context.Context) (f *vfs.File, err error) {
+func (d destination) createFile(ctx context.Context, sizeBytes uint64) (f *draft, err error) {
 	if err := keyspace.CheckNewKey(d.key); err != nil {
 		return nil, err
 	}
-	err = retry(ctx, d.bucket, func() error {
-		path, _, err := d.locate(ctx)
-		if err != nil {
-			return err
-		}
-		f, err = d.bucket.FS.CreateTemp(ctx, d.bucket.Cred, path.Dir(), 0o666)
-		return vanished(err)
-	})
-	return f, err
-}
-
-// publish makes a file from createFile the object with the destination's key. digest may be nil.
-func (s *Store) publish(ctx context.Context, d destination, f *vfs.File, digest *keyspace.Digest, m keyspace.Metadata) (attr cfs.Attr, err error) {
-	opts := vfs.PublishOptions{Xattrs: m.Xattrs()}
-	if digest != nil {
-		opts.Digest = digest.Encode()
+	b, mode := d.bucket, uint32(0o666)
+	if d.private {
+		mode = 0o600
 	}
-	err = retry(ctx, d.bucket, func() error {
-		path, err := d.bucket.Walk(ctx, d.key)
-		if err == nil && (d.guard != nil || !path.Complete()) {
-			// Wait for the data first. Then the guard's result is fresh, and new directories are
-			// empty only for a moment.
-			if err = f.Sync(ctx); err == nil {
-				path, opts.IfTarget, err = d.locate(ctx)
-			}
-		}
-		if err != nil {
-			return err
-		}
-		opts.NoReplace = d.guard != nil && opts.IfTarget == 0
-		if err = path.MakeParents(ctx); err == nil {
-			attr, err = f.Publish(ctx, d.bucket.Cred, path.Dir(), path.Name, opts)
-		}
-		if err != nil {
-			s.warn("remove new directories", path.UndoMakeParents(context.WithoutCancel(ctx)))
-		}
-		return vanished(err)
-	})
-	return attr, err
-}
-
-// publishMarker makes a directory the object with the destination's key, creating it if necessary.
-func (s *Store) publishMarker(ctx context.Context, d destination, digest keyspace.Digest, m keyspace.Metadata) (attr cfs.Attr, err error) {
-	if err := keyspace.CheckNewKey(d.key); err != nil {
-		return attr, err
-	}
-	b := d.bucket
-	err = retry(ctx, b, func() error {
-		var flags uint32
+	var path *keyspace.Path
+	err = retry(ctx, b, func() (err error) {
 		if d.guard != nil {
-			// All markers have the same ETag, so only their existence can change the guard's result.
-			if _, _, err := d.locate(ctx); err != nil {
-				return err
-			}
-			if flags = cfs.XattrReplace; d.guard(nil) == nil {
-				flags = cfs.XattrCreate
-			}
+			path, _, err = d.locate(ctx)
+		} else {
+			path, err = b.Walk(ctx, d.key)
 		}
-		path, err := b.WalkInto(ctx, d.key)
 		if err != nil {
 			return err
 		}
-		if err = path.MakeParents(ctx); err == nil {
-			err = b.FS.SetXattr(ctx, b.Cred, path.Dir(), keyspace.MarkerXattr, []byte(digest.Checksum.Algorithm), flags)
+		f = new(draft)
+		if f.File, err = b.FS.CreateTemp(ctx, b.Cred, path.Dir(), mode); errors.Is(err, cfs.QuotaExceeded) {
+			err = d.createOutside(ctx, f)
 		}
+		return vanished(err)
+	})
+	if err != nil || !f.HasQuota(ctx) {
+		return f, err
+	}
+	old, err := path.Attr(ctx)
+	if err != nil && !keyspace.IsMissing(err) {
+		return nil, cmp.Or(err, f.Close(ctx))
+	}
+	f.credit = min(creditFor(&old), credit(sizeBytes))
+	f.credit.apply(f.File, sizeBytes)
+	return f, nil
+}
+
+// createOutside creates the file for a replacement in a volume that has no inode left. The file
+// enters the volume, and is checked against its quota, in the command that frees the old one.
+func (d destination) createOutside(ctx context.Context, f *draft) error {
+	b := d.bucket
+	_, old, err := d.locate(ctx)
+	if err != nil || !old.IsRegular() {
+		return cmp.Or[error](err, cfs.E("write object", cfs.QuotaExceeded, nil))
+	}
+	if f.permissions, err = b.ReplacementPermissions(ctx, d.key, old, d.private); err == nil {
+		f.File, err = b.FS.CreateTemp(ctx, cfs.Cred{}, b.FS.Root(), 0o600)
+	}
+	return err
+}
+
+// publish makes a draft the object with the destination's key.
+func (s *Store) publish(ctx context.Context, d destination, f *draft, digest *keyspace.Digest, m keyspace.Metadata) error {
+	// Wait for the data first. Then what locate returns is fresh, and new directories are empty only
+	// for a moment.
+	if err := f.Sync(ctx); err != nil {
+		return err
+	}
+	release, err := s.publishing.acquire(ctx, d.bucket.Name+"/"+d.key)
+	if err != nil {
+		return err
+	}
+	defer release()
+	opts := vfs.PublishOptions{Xattrs: m.Xattrs(), Digest: digest.Encode()}
+	return retry(ctx, d.bucket, func() error {
+		path, old, err := d.locate(ctx)
 		if err != nil {
-			s.warn("remove new directories", path.UndoMakeParents(context.WithoutCancel(ctx)))
-			if errors.Is(err, cfs.NoAttr) {
-				return cfs.E("replace marker", cfs.Conflict, err)
-			}
+			return err
+		}
+		if opts.IfTarget, err = d.prepare(ctx, f, path, old); err != nil {
 			return vanished(err)
 		}
-		if err = keyspace.WriteMetadata(ctx, b.FS, b.Cred, path.Dir(), m); err == nil {
-			attr, err = b.FS.GetAttr(ctx, path.Dir())
+		opts.NoReplace = opts.IfTarget == 0
+		if err = path.MakeParents(ctx); err == nil {
+			err = f.PublishAs(ctx, d.bucket.Cred, path.Dir(), path.Name, opts, f.permissions)
+		}
+		if err != nil {
+			s.warn("remove new directories", path.UndoMakeParents(context.WithoutCancel(ctx)))
 		}
 		return vanished(err)
 	})
-	return attr, err
+}
+
+// prepare readies a draft to take the place of old, and returns the inode to replace, or 0.
+func (d destination) prepare(ctx context.Context, f *draft, path *keyspace.Path, old cfs.Attr) (cfs.Ino, error) {
+	if err := f.credit.confirm(ctx, d.bucket.FS, path.Dir(), &old); err != nil {
+		return 0, err
+	}
+	if old.IsDir() {
+		err := path.RemoveEmptyTree(ctx, old.Ino)
+		if errors.Is(err, cfs.NotEmpty) {
+			err = cfs.E("write object", cfs.IsDir, nil)
+		}
+		return 0, err
+	}
+	p, err := d.bucket.ReplacementPermissions(ctx, d.key, old, d.private)
+	f.permissions = cmp.Or(p, f.permissions)
+	return old.Ino, err
 }

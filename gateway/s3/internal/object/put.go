@@ -29,7 +29,7 @@ func (s *Store) PutObject(ctx context.Context, in s3response.PutObjectInput) (ou
 	if err != nil {
 		return out, err
 	}
-	d := destination{b, aws.ToString(in.Key), Conditions{in.IfMatch, in.IfNoneMatch}.guard()}
+	d := destination{b, aws.ToString(in.Key), Conditions{in.IfMatch, in.IfNoneMatch}.guard(), optionsOf(ctx).Private}
 	put := s.putFile
 	if keyspace.IsDirKey(d.key) {
 		put = s.putMarker
@@ -44,18 +44,17 @@ func (s *Store) PutObject(ctx context.Context, in s3response.PutObjectInput) (ou
 }
 
 func (s *Store) putFile(ctx context.Context, d destination, p payload, m keyspace.Metadata) (keyspace.Digest, error) {
-	f, err := d.createFile(ctx)
+	f, err := d.createFile(ctx, uint64(p.sizeBytes))
 	if err != nil {
 		return keyspace.Digest{}, err
 	}
-	defer s.closeFile(ctx, f)
+	defer s.closeFile(ctx, f.File)
 	h := newHasher(p.checksum.Algorithm)
-	if err := s.receive(ctx, p, h, f); err != nil {
+	if err := s.receive(ctx, p, h, f.File); err != nil {
 		return keyspace.Digest{}, err
 	}
 	digest := h.digest(p.checksum.Algorithm)
-	_, err = s.publish(ctx, d, f, &digest, m)
-	return digest, err
+	return digest, s.publish(ctx, d, f, &digest, m)
 }
 
 func (s *Store) putMarker(ctx context.Context, d destination, p payload, m keyspace.Metadata) (keyspace.Digest, error) {

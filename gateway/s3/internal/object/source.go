@@ -39,6 +39,9 @@ func describe(ctx context.Context, b *keyspace.Bucket, key string, c backend.Pre
 	}
 	src := &source{Entry: entry}
 	src.Metadata, err = keyspace.ReadMetadata(ctx, b.FS, b.Cred, entry.Attr.Ino)
+	if err == nil && src.Derived {
+		err = src.deriveMetadata(ctx, b, key)
+	}
 	return src, vanished(err)
 }
 
@@ -53,6 +56,7 @@ func (src *source) openData(ctx context.Context, b *keyspace.Bucket) (err error)
 func (s *Store) closeSource(ctx context.Context, src *source) {
 	if src.file != nil {
 		s.closeFile(ctx, src.file)
+		src.file = nil
 	}
 }
 
@@ -60,10 +64,18 @@ func errModified() error {
 	return cfs.Errorf("read object", cfs.Conflict, "the file was modified while it was being read")
 }
 
-// checkUnmodified returns an error if the source's stored digest no longer describes its data.
+// checkUnmodified returns an error if the source's data may have changed since describe.
 func (s *Store) checkUnmodified(ctx context.Context, src *source) error {
-	if src.Derived || src.file == nil {
+	if src.file == nil {
 		return nil
+	}
+	if src.Derived {
+		now, err := src.file.Attr(ctx)
+		// The ctime reveals a write whose mtime was restored, but a removal changes it too.
+		if was := &src.Attr; err == nil && (now.Size != was.Size || now.MtimeNS != was.MtimeNS || now.CtimeNS != was.CtimeNS && now.Nlink > 0) {
+			return errModified()
+		}
+		return err
 	}
 	_, err := s.cfg.FS.Digest(ctx, src.Attr.Ino)
 	switch {
@@ -90,7 +102,11 @@ type body struct {
 // can still become the response's status.
 func (s *Store) newBody(ctx context.Context, src *source, off, n int64) (*body, error) {
 	b := &body{ctx: ctx, store: s, src: src, off: uint64(off), end: uint64(off + n), buf: s.buffers.get(n)}
-	if err := b.fill(); err != nil && err != io.EOF {
+	err := b.fill()
+	if err == nil && b.off < b.end { // The open may have made a writer commit its dirty data.
+		err = s.checkUnmodified(ctx, src)
+	}
+	if err != nil && err != io.EOF {
 		b.release()
 		return nil, err
 	}

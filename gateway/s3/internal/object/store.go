@@ -39,9 +39,11 @@ type Config struct {
 
 // Store serves the objects of all buckets. It is safe for concurrent use.
 type Store struct {
-	cfg     Config
-	uploads uploads.Store
-	buffers bufferPool
+	cfg         Config
+	uploads     uploads.Store
+	buffers     bufferPool
+	completions completions
+	publishing  keyQueue
 
 	purges     sync.WaitGroup
 	purgeSlots chan struct{}

@@ -159,8 +159,10 @@ func (s *Store) receive(ctx context.Context, p payload, h *hasher, dst *vfs.File
 		if len(data) == 0 {
 			return nil
 		}
-		_, err := dst.WriteAt(ctx, data, off)
-		return err
+		return s.completions.outlast(ctx, func() error {
+			_, err := dst.WriteAt(ctx, data, off)
+			return err
+		})
 	})
 	// A form's file has its own terminator, and its length is only an estimate.
 	_, isForm := p.body.(utils.MpFileReader)

@@ -7,5 +7,8 @@
 // upload exists exactly as long as its record does. A directory without a record is garbage, which
 // [Store.Expire] removes if nothing else has.
 //
+// A bucket that is a volume has the same tree in its own directory, under the reserved name
+// keyspace.UploadsDirName, so that the parts count against its quota. Each such tree is an area.
+//
 // Everything here belongs to user 0 and is hidden from other users. The caller checks permissions.
 package uploads

@@ -32,6 +32,11 @@ func (u *Upload) CreatePart(ctx context.Context) (*vfs.File, error) {
 	return u.fs.CreateTemp(ctx, root(), u.dir, 0o600)
 }
 
+// PartAttr returns the attributes of a part's file.
+func (u *Upload) PartAttr(ctx context.Context, number int) (cfs.Attr, error) {
+	return u.fs.Lookup(ctx, root(), u.dir, partName(number))
+}
+
 // PublishPart makes a file from CreatePart durable and replaces any part with the same number.
 func (u *Upload) PublishPart(ctx context.Context, f *vfs.File, number int, d keyspace.Digest) (Part, error) {
 	attr, err := f.Publish(ctx, root(), u.dir, partName(number), vfs.PublishOptions{Digest: d.Encode()})
@@ -74,7 +79,7 @@ func (u *Upload) loadPart(ctx context.Context, p *Part) error {
 			return nil
 		}
 		if keyspace.IsMissing(err) {
-			attr, err = u.fs.Lookup(ctx, root(), u.dir, partName(p.Number))
+			attr, err = u.PartAttr(ctx, p.Number)
 		}
 		if err = errors.Join(err, ctx.Err()); err != nil {
 			return err
@@ -103,12 +108,14 @@ func (u *Upload) Concatenate(ctx context.Context, dst *vfs.File, parts []Part) (
 		g.Go(func() (err error) {
 			r := &runs[i]
 			if r.file, err = u.CreatePart(ctx); err == nil {
+				r.file.ExemptFromQuota(0)
 				r.sizeBytes, err = u.copyParts(ctx, r.file, parts[i*len(parts)/len(runs):(i+1)*len(parts)/len(runs)])
 			}
 			return err
 		})
 	}
 	err = g.Wait()
+	noInodes := errors.Is(err, cfs.QuotaExceeded)
 	var off uint64
 	for _, r := range runs {
 		if r.file == nil {
@@ -118,6 +125,9 @@ func (u *Upload) Concatenate(ctx context.Context, dst *vfs.File, parts []Part) (
 			err = copyAll(ctx, r.file, dst, off, r.sizeBytes)
 		}
 		off, err = off+r.sizeBytes, errors.Join(err, r.file.Close(ctx))
+	}
+	if noInodes {
+		_, err = u.copyParts(ctx, dst, parts)
 	}
 	return err
 }

@@ -1,8 +1,10 @@
 package uploads
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"strconv"
 	"time"
 
@@ -45,45 +47,68 @@ func (u *Upload) Purge(ctx context.Context) error {
 		return err
 	}
 	_, err := u.fs.Rmdir(ctx, root(), u.parent, u.ID)
-	return ignoreRace(err)
+	return cmp.Or(ignoreRace(err), Store{u.fs}.tidy(ctx, u.area))
 }
+
+// dueFunc reports whether the directory of an upload is to be removed.
+type dueFunc func(modified time.Time, hasRecord bool) bool
 
 // RemoveAll removes the uploads of a bucket.
 func (s Store) RemoveAll(ctx context.Context, bucket cfs.Ino) error {
-	top, err := s.subdir(ctx, s.FS.Root(), DirName, false)
+	always := func(time.Time, bool) bool { return true }
+	shared := s.sharedArea()
+	top, err := s.subdir(ctx, shared, shared.parent, shared.name, false)
 	if err == nil {
-		_, err = s.sweep(ctx, top.Ino, bucketName(bucket), func(time.Time, bool) bool { return true })
+		_, err = s.sweep(ctx, shared, top.Ino, bucketName(bucket), always)
 	}
-	return ignoreRace(err)
+	if errors.Is(err, shared.errUnsafe()) { // That does not keep the bucket. Expire reports it.
+		err = nil
+	}
+	_, ownErr := s.sweepArea(ctx, ownArea(bucket), always)
+	return cmp.Or(ignoreRace(err), ownErr)
 }
 
 // Expire removes the uploads that were created, and last received a part, before a time. It returns
-// their number. It also removes garbage. Any number of gateways may call it at once.
-func (s Store) Expire(ctx context.Context, before time.Time) (expired int, err error) {
-	top, err := s.subdir(ctx, s.FS.Root(), DirName, false)
-	if err != nil {
-		return 0, ignoreRace(err)
-	}
+// their number. It also removes garbage. Any number of gateways may call it at once. One damaged
+// directory does not keep the others from expiring.
+func (s Store) Expire(ctx context.Context, before time.Time) (int, error) {
 	isDue := func(modified time.Time, hasRecord bool) bool {
 		return modified.Before(before) || !hasRecord && time.Since(modified) > garbageAge
 	}
-	var firstErr error // One damaged directory must not keep the others from expiring.
-	for e, err := range s.FS.ReadDir(ctx, root(), top.Ino, "") {
-		if _, notNumber := strconv.ParseUint(e.Name, 10, 64); err == nil && notNumber == nil {
+	expired, firstErr := s.sweepArea(ctx, s.sharedArea(), isDue)
+	for e, err := range s.FS.ReadDir(ctx, root(), s.FS.Root(), "") {
+		if err == nil && e.Mode&cfs.ModeType == cfs.ModeDir && keyspace.IsBucketName(e.Name) {
 			var n int
-			n, err = s.sweep(ctx, top.Ino, e.Name, isDue)
+			if n, err = s.sweepArea(ctx, ownArea(e.Ino), isDue); err != nil {
+				err = fmt.Errorf("bucket %s: %w", e.Name, err)
+			}
 			expired += n
 		}
-		if firstErr == nil {
-			firstErr = ignoreRace(err)
-		}
+		firstErr = cmp.Or(firstErr, err)
 	}
 	return expired, firstErr
 }
 
+// sweepArea calls sweep for each bucket in an area.
+func (s Store) sweepArea(ctx context.Context, a area, isDue dueFunc) (removed int, firstErr error) {
+	top, err := s.subdir(ctx, a, a.parent, a.name, false)
+	if err != nil {
+		return 0, ignoreRace(err)
+	}
+	for e, err := range s.FS.ReadDir(ctx, root(), top.Ino, "") {
+		if _, notNumber := strconv.ParseUint(e.Name, 10, 64); err == nil && notNumber == nil {
+			var n int
+			n, err = s.sweep(ctx, a, top.Ino, e.Name, isDue)
+			removed += n
+		}
+		firstErr = cmp.Or(firstErr, ignoreRace(err))
+	}
+	return removed, cmp.Or(firstErr, s.tidy(ctx, a))
+}
+
 // sweep removes the uploads of one bucket that are due, and their directory if it becomes empty.
-func (s Store) sweep(ctx context.Context, top cfs.Ino, name string, isDue func(modified time.Time, hasRecord bool) bool) (removed int, err error) {
-	parent, err := s.subdir(ctx, top, name, false)
+func (s Store) sweep(ctx context.Context, a area, top cfs.Ino, name string, isDue dueFunc) (removed int, err error) {
+	parent, err := s.subdir(ctx, a, top, name, false)
 	if err != nil {
 		return 0, err
 	}
@@ -94,7 +119,7 @@ func (s Store) sweep(ctx context.Context, top cfs.Ino, name string, isDue func(m
 		if !IsID(e.Name) {
 			continue
 		}
-		u := &Upload{ID: e.Name, fs: s.FS, parent: parent.Ino, dir: e.Ino}
+		u := &Upload{ID: e.Name, fs: s.FS, area: a, parent: parent.Ino, dir: e.Ino}
 		recordErr := u.CheckExists(ctx)
 		attr, err := s.FS.GetAttr(ctx, e.Ino)
 		if err := errors.Join(ignoreRace(recordErr), ignoreRace(err)); err != nil {

@@ -1,6 +1,7 @@
 package uploads
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -18,7 +19,7 @@ import (
 )
 
 const (
-	// DirName is the name of the directory that holds all uploads.
+	// DirName is the name of the directory that holds the uploads of buckets that are not volumes.
 	DirName = ".s3-uploads"
 
 	recordXattr = "user.s3.upload"
@@ -38,19 +39,20 @@ type Record struct {
 	UID       uint32             // the initiator
 	Algorithm checksum.Algorithm // may be empty
 	Type      types.ChecksumType
+	Private   bool // the object has the ACL "private"
 }
 
 func (r *Record) encode() []byte {
 	return []byte(url.Values{
 		"key": {r.Key}, "uid": {strconv.FormatUint(uint64(r.UID), 10)},
-		"algorithm": {string(r.Algorithm)}, "type": {string(r.Type)},
+		"algorithm": {string(r.Algorithm)}, "type": {string(r.Type)}, "private": {strconv.FormatBool(r.Private)},
 	}.Encode())
 }
 
 func parseRecord(b []byte) (Record, bool) {
 	v, err := url.ParseQuery(string(b))
 	uid, uidErr := strconv.ParseUint(v.Get("uid"), 10, 32)
-	r := Record{v.Get("key"), uint32(uid), checksum.Algorithm(v.Get("algorithm")), types.ChecksumType(v.Get("type"))}
+	r := Record{v.Get("key"), uint32(uid), checksum.Algorithm(v.Get("algorithm")), types.ChecksumType(v.Get("type")), v.Get("private") == "true"}
 	return r, err == nil && uidErr == nil && keyspace.CheckKey(r.Key) == nil &&
 		(r.Algorithm == "" || checksum.NewHash(r.Algorithm) != nil)
 }
@@ -61,8 +63,10 @@ type Upload struct {
 	Record
 	ID        string
 	Initiated time.Time
+	Volume    cfs.VolumeID // in which the parts count
 
 	fs          *vfs.FS
+	area        area
 	parent, dir cfs.Ino
 }
 
@@ -74,41 +78,23 @@ func IsID(id string) bool {
 
 func errNoUpload() error { return cfs.E("open upload", cfs.NotFound, nil) }
 
-// subdir looks up a directory, and creates it if it is missing and create is set.
-func (s Store) subdir(ctx context.Context, parent cfs.Ino, name string, create bool) (cfs.Attr, error) {
-	attr, err := s.FS.Lookup(ctx, root(), parent, name)
-	if create && errors.Is(err, cfs.NotFound) {
-		var r vfs.Result
-		r, err = s.FS.Mkdir(ctx, root(), parent, name, 0o700)
-		if attr = r.Attr; errors.Is(err, cfs.Exists) {
-			return s.subdir(ctx, parent, name, false)
-		}
-	}
-	// A user who could write here could have the gateway read or delete any linked file.
-	if err == nil && (!attr.IsDir() || attr.UID != 0 || attr.Mode&0o022 != 0) {
-		err = cfs.Errorf("open upload directory", cfs.Corrupt, "%q must be a directory that only user 0 can write: remove it", name)
-	}
-	return attr, err
-}
-
-func bucketName(bucket cfs.Ino) string { return strconv.FormatUint(uint64(bucket), 10) }
-
-func (s Store) bucketDir(ctx context.Context, bucket cfs.Ino, create bool) (cfs.Ino, error) {
-	attr, err := s.subdir(ctx, s.FS.Root(), DirName, create)
-	if err == nil {
-		attr, err = s.subdir(ctx, attr.Ino, bucketName(bucket), create)
-	}
-	return attr.Ino, err
-}
-
-// Create starts an upload and returns its ID. If keyspace.IsMissing is true of the error, Expire
-// has removed an empty directory at the same time, and the caller tries again.
-func (s Store) Create(ctx context.Context, bucket cfs.Ino, r Record, m keyspace.Metadata) (string, error) {
+// Create starts an upload and returns its ID. If keyspace.IsMissing is true of the error, another
+// call has removed an empty directory at the same time, and the caller tries again.
+func (s Store) Create(ctx context.Context, bucket cfs.Ino, r Record, m keyspace.Metadata) (_ string, err error) {
 	id, err := uuid.NewV7()
 	if err != nil {
 		return "", err
 	}
-	parent, err := s.bucketDir(ctx, bucket, true)
+	a, err := s.areaFor(ctx, bucket)
+	if err != nil {
+		return "", err
+	}
+	defer func() {
+		if errors.Is(err, cfs.QuotaExceeded) {
+			err = cmp.Or(s.tidy(ctx, a), err)
+		}
+	}()
+	parent, err := s.bucketDir(ctx, a, bucket, true)
 	if err != nil {
 		return "", err
 	}
@@ -126,22 +112,34 @@ func (s Store) Create(ctx context.Context, bucket cfs.Ino, r Record, m keyspace.
 
 // Open returns an upload, or an error for which keyspace.IsMissing is true.
 func (s Store) Open(ctx context.Context, bucket cfs.Ino, id string) (*Upload, error) {
-	parent, err := s.bucketDir(ctx, bucket, false)
-	if err != nil {
-		return nil, err
+	failure := errNoUpload()
+	for _, a := range s.areas(bucket) {
+		var u *Upload
+		parent, err := s.bucketDir(ctx, a, bucket, false)
+		if err == nil {
+			u, err = s.open(ctx, a, parent, id)
+		}
+		if err == nil {
+			return u, nil
+		} else if !keyspace.IsMissing(err) {
+			failure = err
+		}
 	}
-	return s.open(ctx, parent, id)
+	return nil, failure
 }
 
-func (s Store) open(ctx context.Context, parent cfs.Ino, id string) (*Upload, error) {
+func (s Store) open(ctx context.Context, a area, parent cfs.Ino, id string) (*Upload, error) {
 	if !IsID(id) {
 		return nil, errNoUpload()
 	}
-	attr, err := s.subdir(ctx, parent, id, false)
+	attr, err := s.subdir(ctx, a, parent, id, false)
 	if err != nil {
 		return nil, err
 	}
-	u := &Upload{ID: id, Initiated: time.Unix(0, attr.BtimeNS).UTC(), fs: s.FS, parent: parent, dir: attr.Ino}
+	if attr.Mode&0o022 != 0 {
+		return nil, a.errUnsafe()
+	}
+	u := &Upload{ID: id, Initiated: time.Unix(0, attr.BtimeNS).UTC(), Volume: attr.Volume, fs: s.FS, area: a, parent: parent, dir: attr.Ino}
 	if u.Record, err = u.readRecord(ctx); err != nil {
 		return nil, err
 	}
@@ -159,6 +157,9 @@ func (u *Upload) readRecord(ctx context.Context) (Record, error) {
 	return Record{}, errNoUpload()
 }
 
+// Dir returns the directory of the parts.
+func (u *Upload) Dir() cfs.Ino { return u.dir }
+
 // CheckExists returns an error if the upload has ended since it was opened.
 func (u *Upload) CheckExists(ctx context.Context) error {
 	_, err := u.readRecord(ctx)
@@ -170,23 +171,25 @@ func (u *Upload) Metadata(ctx context.Context) (keyspace.Metadata, error) {
 	return keyspace.ReadMetadata(ctx, u.fs, root(), u.dir)
 }
 
-// All yields the uploads of a bucket in the order of their IDs. An error ends the sequence.
+// All yields the uploads of a bucket. An error ends the sequence.
 func (s Store) All(ctx context.Context, bucket cfs.Ino) iter.Seq2[*Upload, error] {
 	return func(yield func(*Upload, error) bool) {
-		parent, err := s.bucketDir(ctx, bucket, false)
-		if err != nil {
-			if !keyspace.IsMissing(err) {
+		for _, a := range s.areas(bucket) {
+			parent, err := s.bucketDir(ctx, a, bucket, false)
+			if keyspace.IsMissing(err) {
+				continue
+			} else if err != nil {
 				yield(nil, err)
-			}
-			return
-		}
-		for e, err := range s.FS.ReadDir(ctx, root(), parent, "") {
-			var u *Upload
-			if err == nil {
-				u, err = s.open(ctx, parent, e.Name)
-			}
-			if !keyspace.IsMissing(err) && (!yield(u, err) || err != nil) {
 				return
+			}
+			for e, err := range s.FS.ReadDir(ctx, root(), parent, "") {
+				var u *Upload
+				if err == nil {
+					u, err = s.open(ctx, a, parent, e.Name)
+				}
+				if !keyspace.IsMissing(err) && (!yield(u, err) || err != nil) {
+					return
+				}
 			}
 		}
 	}

@@ -1,0 +1,93 @@
+package s3
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/aws/aws-sdk-go-v2/service/s3/types"
+	"github.com/valyala/fasthttp"
+	"github.com/versity/versitygw/auth"
+	vgwbackend "github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3api/utils"
+	"github.com/versity/versitygw/s3err"
+
+	"github.com/claudefs/claudefs/gateway/s3/internal/bucket"
+	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/gateway/s3/internal/policy"
+)
+
+// GetBucketPolicy returns the stored policy to its owner's requests for it, and otherwise the one
+// that versitygw must evaluate.
+func (b *backend) GetBucketPolicy(ctx context.Context, name string) ([]byte, error) {
+	rc := httpOf(ctx)
+	// A policy's conditions may hold secrets. versitygw never shows it to an anonymous caller.
+	manages := asksFor(ctx, "policy") && accountOf(rc) != "" && objectKey(&rc.Request, requestOf(rc).server.cfg.Domain) == ""
+	if manages {
+		if _, err := call(ctx, name, b.buckets.OpenOwned); err != nil {
+			return nil, err
+		}
+	}
+	document, err := b.getSetting(ctx, name, bucket.Policy, s3err.ErrNoSuchBucketPolicy)
+	if err != nil || manages {
+		return document, err
+	}
+	if document, err = policy.Effective(document); err != nil {
+		refusal := s3err.GetAPIError(s3err.ErrAccessDenied)
+		refusal.Description = fmt.Sprintf("The bucket's owner must replace its policy, which cannot be enforced: %v.", err)
+		return nil, refusal
+	}
+	return document, nil
+}
+
+func (b *backend) PutBucketPolicy(ctx context.Context, name string, document []byte) error {
+	if err := policy.Check(document, name); err != nil {
+		return keyspace.BadRequest("MalformedPolicy", "The policy cannot be enforced: %v.", err)
+	}
+	return b.putSetting(ctx, name, bucket.Policy, document)
+}
+
+func (b *backend) DeleteBucketPolicy(ctx context.Context, name string) error {
+	return b.putSetting(ctx, name, bucket.Policy, nil)
+}
+
+// NormalizeObjectKey is used only to match keys against policies.
+func (b *backend) NormalizeObjectKey(_, key string) string { return policy.NormalizeKey(key) }
+
+// authorize checks an action against a bucket's policy, where versitygw does not.
+func (b *backend) authorize(rc *fasthttp.RequestCtx, action auth.Action, permission auth.Permission, bucket, key string) error {
+	r := requestOf(rc)
+	if utils.ContextKeyPublicBucket.IsSet(r.fiber) {
+		return auth.VerifyPublicAccess(r.fiber, b, action, permission, bucket, key)
+	}
+	return auth.VerifyAccess(r.fiber, b, auth.AccessOptions{
+		Acc: utils.ContextKeyAccount.Get(r.fiber).(auth.Account), Iam: r.server.keys,
+		AclPermission: permission, Bucket: bucket, Object: key, Actions: []auth.Action{action},
+	})
+}
+
+// checkCopySource authorizes the source of a copy. versitygw takes a version for part of its key.
+func (b *backend) checkCopySource(rc *fasthttp.RequestCtx, header string) error {
+	bucket, key, _, err := vgwbackend.ParseCopySource(header)
+	if err != nil {
+		return err
+	}
+	return b.authorize(rc, auth.GetObjectAction, auth.PermissionRead, bucket, key)
+}
+
+// checkObjectACL refuses a canned ACL that a new object would not have. Objects have no ACLs, so
+// "public-read" holds only where the bucket's policy or ACL admits anonymous readers.
+func (b *backend) checkObjectACL(rc *fasthttp.RequestCtx, bucket, key string) error {
+	acl := types.ObjectCannedACL(rc.Request.Header.Peek(aclHeader))
+	switch acl {
+	case "", types.ObjectCannedACLPrivate, types.ObjectCannedACLBucketOwnerFullControl:
+		return nil
+	case types.ObjectCannedACLPublicRead:
+		err := auth.VerifyPublicAccess(requestOf(rc).fiber, b, auth.GetObjectAction, auth.PermissionRead, bucket, key)
+		if errors.Is(err, s3err.GetAPIError(s3err.ErrAccessDenied)) {
+			return notImplemented("A public object in a bucket that is not public")
+		}
+		return err
+	}
+	return notImplemented("The object ACL " + string(acl))
+}

@@ -1,0 +1,36 @@
+package s3
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/gofiber/fiber/v3"
+)
+
+const (
+	// healthPath is not a valid bucket name, so it hides no bucket.
+	healthPath = "/_health"
+	// healthTimeout outlasts the election of a leader.
+	healthTimeout = 3 * time.Second
+)
+
+// health answers a load balancer's check, and passes other requests on. The gateway is healthy if
+// the leader answers and the root exists. Concurrent checks share one query.
+func (s *Server) health(c fiber.Ctx) error {
+	if rc := c.RequestCtx(); c.Path() != healthPath || !rc.IsGet() && !rc.IsHead() || objectKey(c.Request(), s.cfg.Domain) != "" {
+		return c.Next()
+	}
+	_, err, _ := s.probes.Do("", func() (any, error) {
+		ctx, cancel := context.WithTimeout(s.ctx, healthTimeout)
+		defer cancel()
+		if _, err := s.fs.Statfs(ctx); err != nil {
+			return nil, err
+		}
+		return s.fs.GetAttr(ctx, s.fs.Root())
+	})
+	if err != nil {
+		return c.Status(http.StatusServiceUnavailable).SendString("cannot reach the exported directory\n")
+	}
+	return c.SendString("ok\n")
+}

@@ -1,0 +1,156 @@
+package policy
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/versity/versitygw/auth"
+)
+
+// conditionKeys lists the keys that versitygw takes from a request, in lower case.
+var conditionKeys = []string{
+	"aws:currenttime", "aws:epochtime", "aws:referer", "aws:securetransport", "aws:sourceip", "aws:useragent",
+	"s3:delimiter", "s3:max-keys", "s3:prefix", "s3:versionid", "s3:x-amz-acl",
+}
+
+// members is a JSON object. Its names are in lower case, since versitygw ignores their case.
+type members map[string]json.RawMessage
+
+// parseObject parses an object that repeats no name. If names are given, it may have only those.
+// Even with an error, it returns the members that it could read.
+func parseObject(raw []byte, names ...string) (m members, problem error) {
+	d := json.NewDecoder(bytes.NewReader(raw))
+	if token, err := d.Token(); err != nil || token != json.Delim('{') {
+		return nil, errors.New("a JSON object is missing")
+	}
+	for m = (members{}); d.More(); {
+		var value json.RawMessage
+		token, err := d.Token()
+		if err = cmp.Or(err, d.Decode(&value)); err != nil {
+			return m, err
+		}
+		name := strings.ToLower(fmt.Sprint(token))
+		if m[name] != nil {
+			problem = fmt.Errorf("%s appears twice", token)
+		} else if names != nil && !slices.Contains(names, name) {
+			problem = fmt.Errorf("%s is not supported", token)
+		}
+		m[name] = value
+	}
+	return m, problem
+}
+
+// values returns a scalar, or the elements of an array, as text.
+func values(raw json.RawMessage) (texts []string) {
+	var list []json.RawMessage
+	if json.Unmarshal(raw, &list) != nil && raw != nil {
+		list = []json.RawMessage{raw}
+	}
+	for _, item := range list {
+		var text string
+		if json.Unmarshal(item, &text) != nil {
+			text = string(item)
+		}
+		texts = append(texts, text)
+	}
+	return texts
+}
+
+// parseDocument returns the statements of a policy. names are as for parseObject.
+func parseDocument(document []byte, names ...string) (statements []json.RawMessage, err error) {
+	m, err := parseObject(document, names...)
+	if err == nil {
+		err = json.Unmarshal(m["statement"], &statements)
+	}
+	return statements, err
+}
+
+// Check returns an error if a part of a bucket's policy would have no effect.
+func Check(document []byte, bucket string) error {
+	statements, err := parseDocument(document, "version", "id", "statement")
+	if err != nil {
+		return err
+	}
+	for _, raw := range statements {
+		s, err := parseStatement(raw)
+		if err != nil {
+			return err
+		}
+		for _, resource := range values(s["resource"]) {
+			if rest := strings.TrimPrefix(resource, auth.ResourceArnPrefix+bucket); rest != "" && !strings.ContainsAny(rest[:1], "/*?") {
+				return fmt.Errorf("the resource %s is in another bucket", resource)
+			}
+		}
+	}
+	return nil
+}
+
+// parseStatement returns the members of a statement, and an error if it cannot be enforced.
+func parseStatement(raw []byte) (members, error) {
+	s, err := parseObject(raw, "sid", "effect", "principal", "action", "resource", "condition")
+	if err != nil {
+		return s, err
+	}
+	for _, name := range []string{"principal", "action", "resource"} {
+		if err := checkValues(name, "", s[name]); err != nil {
+			return s, err
+		}
+	}
+	if s["principal"][0] == '{' {
+		_, err = parseObject(s["principal"], "aws")
+	}
+	if err != nil || len(values(s["condition"])) == 0 {
+		return s, err
+	}
+	operators, err := parseObject(s["condition"])
+	for operator, raw := range operators {
+		keys, keysErr := parseObject(raw, conditionKeys...)
+		err = cmp.Or(err, keysErr)
+		for key, raw := range keys {
+			err = cmp.Or(err, checkValues(key, operator, raw))
+		}
+	}
+	return s, err
+}
+
+// checkValues checks the values of an element, or those of a condition key with an operator.
+func checkValues(name, operator string, raw json.RawMessage) error {
+	texts := values(raw)
+	if len(texts) == 0 {
+		return fmt.Errorf("%s has no value", name)
+	}
+	for _, v := range texts {
+		if strings.Contains(v, "${") {
+			return fmt.Errorf("the variable in %s is not supported", v)
+		}
+		if !isOperand(operator, v) {
+			return fmt.Errorf("%s is not a valid value for the condition on %s", v, name)
+		}
+	}
+	return nil
+}
+
+// isOperand reports whether versitygw can compare a value with an operator, given in lower case.
+func isOperand(operator, v string) bool {
+	_, numberErr := strconv.ParseFloat(v, 64)
+	switch {
+	case strings.Contains(operator, "numeric"):
+		return numberErr == nil
+	case strings.Contains(operator, "date"):
+		_, err := time.Parse(time.RFC3339, v)
+		return err == nil || numberErr == nil
+	case strings.Contains(operator, "bool"):
+		_, err := strconv.ParseBool(v)
+		return err == nil
+	case strings.Contains(operator, "null"):
+		return strings.EqualFold(v, "true") || strings.EqualFold(v, "false")
+	}
+	return true
+}

@@ -1,0 +1,111 @@
+package s3
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/s3/internal/bucket"
+)
+
+// TestPolicyIsEnforcedOrRefused goes through the elements, condition keys and operators of a Deny.
+func TestPolicyIsEnforcedOrRefused(t *testing.T) {
+	g := start(t, Config{})
+	b, user := g.bucket(), g.as(1000, 1000)
+	g.chmod(b, 0, 0, 0o777)
+	g.put(b, "key", "x")
+	const (
+		refused, denied, allowed = "MalformedPolicy", "AccessDenied", "200 OK"
+		who, what, where         = `"Principal":"*",`, `"Action":"s3:*",`, `"Resource":["ARN","ARN/*"],`
+		get                      = "GET /key"
+	)
+	when := func(operator, key, value string) string {
+		return fmt.Sprintf(`%s"Condition":{%q:{%q:%q}},`, who+what+where, operator, key, value)
+	}
+	type row struct{ statement, request, want string }
+	rows := []row{
+		{`"Sid":"a",` + who + what + where, get, denied},
+		{who + what + where, "PUT /%2Ax", denied},
+		{who + what + `"Resource":"ARN/a*",`, "PUT /%2Ax", allowed},
+		{who + where + `"Action":"s3:GetObject",`, get + "?versionId=null", denied},
+		{who + where + `"Action":"s3:DeleteObject",`, "DELETE /key?versionId=null", denied},
+		{who + what + `"Resource":"ARN/key",`, "PUT /copy|x-amz-copy-source:BUCKET/key?versionId=null", denied},
+		{`"Principal":{"AWS":["CFSOTHERSITE22222222","` + user.key.ID + `"]},` + what + where, get, denied},
+		{`"Principal":{"AWS":"uid-1000"},` + what + where, get, denied},
+		{`"Principal":{"AWS":"uid-1001"},` + what + where, get, allowed},
+		{when("IpAddress", "aws:SourceIp", "127.0.0.0/8"), get + "|X-Forwarded-For:192.0.2.1", denied},
+		{when("NotIpAddress", "aws:SourceIp", "127.0.0.0/8"), get, allowed},
+		{when("Bool", "aws:SecureTransport", "false"), get + "|X-Forwarded-Proto:https", denied},
+		{when("StringEquals", "aws:UserAgent", "a"), get + "|User-Agent:a", denied},
+		{when("StringEquals", "s3:prefix", "a"), "GET ?prefix=a", denied},
+		{when("StringEquals", "s3:delimiter", "a"), "GET ?delimiter=a", denied},
+		{when("NumericEquals", "s3:max-keys", "1"), "GET ?max-keys=1", denied},
+		{when("StringEquals", "s3:VersionId", "null"), get + "?versionId=null", denied},
+		{when("StringEquals", "s3:x-amz-acl", "private"), "PUT /new?x-amz-acl=private", denied},
+		{when("Null", "aws:Referer", "true"), get, denied},
+	}
+	for want, operators := range map[string]string{
+		denied:  "StringEquals StringEqualsIgnoreCase StringLike StringLikeIfExists ArnEquals ArnLike BinaryEquals ForAnyValue:StringEquals ForAllValues:StringEquals",
+		allowed: "StringNotEquals StringNotEqualsIgnoreCase StringNotLike ArnNotEquals ArnNotLike",
+		refused: "NumericEquals DateEquals Bool Null Future",
+	} {
+		for operator := range strings.FieldsSeq(operators) {
+			rows = append(rows, row{when(operator, "aws:Referer", "a"), get + "|Referer:a", want})
+		}
+	}
+	for comparison, want := range map[string]string{
+		"Equals": allowed, "LessThan": allowed, "LessThanEquals": allowed, "NotEquals": denied, "GreaterThan": denied, "GreaterThanEquals": denied,
+	} {
+		rows = append(rows, row{when("Numeric"+comparison, "aws:EpochTime", "1"), get, want}, row{when("Date"+comparison, "aws:CurrentTime", "2001-01-01T00:00:00Z"), get, want})
+	}
+	for key := range strings.FieldsSeq("aws:PrincipalArn aws:username aws:userid aws:MultiFactorAuthAge aws:SourceVpc s3:ExistingObjectTag/a") {
+		rows = append(rows, row{when("StringEquals", key, "a"), get, refused})
+	}
+	for _, statement := range []string{
+		what + where, who + where, who + what, who + who + what + where, `"Conditions":{},` + who + what + where,
+		`"NotPrincipal":"uid-1",` + what + where, who + `"NotAction":"s3:PutObject",` + where, who + what + `"NotResource":"ARN/a",`,
+		`"Principal":{"AWS":"uid-1","CanonicalUser":"a"},` + what + where, `"Principal":{"Service":"a"},` + what + where,
+		`"Principal":"uid-01",` + what + where, who + what + `"Resource":"ARN2/*",`,
+		who + what + `"Resource":"ARN/${aws:username}/*",`, when("StringLike", "s3:prefix", "${aws:userid}"),
+	} {
+		rows = append(rows, row{statement, get, refused})
+	}
+	for _, r := range rows {
+		document := `{"Version":"2012-10-17","Id":"a","Statement":[{` + strings.ReplaceAll(r.statement, "ARN", "arn:aws:s3:::"+b) + `"Effect":"Deny"}]}`
+		got := codeOf(errOf(g.PutBucketPolicy(t.Context(), &awss3.PutBucketPolicyInput{Bucket: &b, Policy: &document})))
+		if got == "" {
+			got = user.exchange(b, r.request)
+		}
+		if !strings.Contains(got, r.want) {
+			t.Errorf("%s with %s: want %s, got:\n%s", r.request, r.statement, r.want, got)
+		}
+	}
+}
+
+func TestStoredPolicyThatCannotBeEnforced(t *testing.T) {
+	owner := start(t, Config{}).as(1, 1)
+	ctx, b, other := t.Context(), owner.bucket(), owner.as(2, 2)
+	owner.put(b, "key", "x")
+	store := func(elements string) string {
+		document := `{"Statement":[{` + elements + `,"Action":"s3:GetObject","Resource":"arn:aws:s3:::` + b + `/*"}]}`
+		owner.setXattr(b, string(bucket.Policy), []byte(document))
+		return document
+	}
+	store(`"Effect":"Allow","Principal":"*","Condition":{"StringNotEquals":{"aws:userid":"anonymous"}}`)
+	wantCode(t, errOf(owner.with(cfs.AccessKey{}).tryGet(b, "key")), "AccessDenied")
+	other.get(b, "key")
+
+	document := store(`"Effect":"Deny","NotPrincipal":"` + owner.key.ID + `"`)
+	if _, err := other.tryGet(b, "key"); codeOf(err) != "AccessDenied" || !strings.Contains(err.Error(), "NotPrincipal") {
+		t.Errorf("error = %v, want a refusal that names the element", err)
+	}
+	if got := *value(owner.GetBucketPolicy(ctx, &awss3.GetBucketPolicyInput{Bucket: &b})).Policy; got != document {
+		t.Errorf("policy = %s, want %s", got, document)
+	}
+	value(owner.PutBucketPolicy(ctx, &awss3.PutBucketPolicyInput{Bucket: &b, Policy: policyOf("Allow", "*", "s3:GetObject", b+"/*")}))
+	must(t, errOf(owner.PutObject(ctx, &awss3.PutObjectInput{Bucket: &b, Key: new("public"), ACL: "public-read"})))
+	other.get(b, "public")
+}
