@@ -268,10 +268,10 @@ scale-namespace: deps build ## compare lookups among 10,000,000 inodes with an e
 	bin/cfs-perf gate --profile scale
 
 .PHONY: s3-clients
-s3-clients: deps ## run awscli, boto3 and rclone from conda-forge against the S3 gateway (as root; skipped without micromamba)
+s3-clients: deps ## run awscli, boto3, rclone, pyarrow and s3fs from conda-forge against the S3 gateway (as root; skipped without micromamba)
 	@echo "== S3 clients"
 	@command -v micromamba >/dev/null || { echo "skipped: micromamba is not installed, and Debian's clients are too old"; exit 0; }; \
-	  [[ -x bin/s3-clients/bin/rclone ]] || micromamba create -q -y -p "$(CURDIR)/bin/s3-clients" --override-channels -c conda-forge awscli boto3 rclone; \
+	  bin/s3-clients/bin/python -c 'import pyarrow, s3fs' 2>/dev/null || micromamba create -q -y -p "$(CURDIR)/bin/s3-clients" --override-channels -c conda-forge awscli boto3 rclone pyarrow 's3fs>=2024'; \
 	  cd test/s3 && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestS3Clients$$' -args -s3.clients "$(CURDIR)/bin/s3-clients/bin"
 
 .PHONY: smbtorture
@@ -313,6 +313,8 @@ soak: deps build ## long runs: device log crashes (SEEDS), the namespace model (
 	cd raftmeta/fsm && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestModel$$' -args -model.ops $(MODEL_OPS)
 	@echo "== two sites against their invariants"
 	cd replication/internal/stream && CGO_ENABLED=0 $(TEST) -timeout 120m -run '^TestModel$$' -args -model.seeds $(SITE_SEEDS)
+	@echo "== S3, NFS and the SDK against their model"
+	cd gateway/s3 && CGO_ENABLED=0 $(TEST) -timeout 60m -run '^TestProtocolsAgainstModel$$' -args -mixed.seeds 200
 	@echo "== linearizability"
 	cd test/linear && CGO_ENABLED=0 $(TEST) -timeout 240m -args -linear.time $(SOAK) -linear.runs $(RUNS)
 	@echo "== clusters under faults"

@@ -8,6 +8,6 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 out=${1:?usage: hack/generate.sh OUT}
 
 plugin=$(go tool -n protoc-gen-go)
-mapfile -t protos < <(find . -name '*.proto' -not -path './.git/*' -printf '%P\n' | sort)
+mapfile -t protos < <(find . -name '*.proto' -not -path './.git/*' -not -path './bin/*' -printf '%P\n' | sort)
 ((${#protos[@]})) || exit 0
 protoc --plugin=protoc-gen-go="$plugin" --go_out="$out" --go_opt=paths=source_relative "${protos[@]}"

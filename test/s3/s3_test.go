@@ -24,7 +24,7 @@ import (
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
-var s3Clients = flag.String("s3.clients", "", "directory with aws, rclone and a python that has boto3, for TestS3Clients")
+var s3Clients = flag.String("s3.clients", "", "directory with aws, rclone and a python that has boto3, pyarrow and s3fs, for TestS3Clients")
 
 // s3Demo runs "cfs demo up" with both gateways, and returns the variables that its env file sets.
 func s3Demo(t *testing.T, flags ...string) map[string]string {
@@ -156,12 +156,12 @@ func TestS3Bench(t *testing.T) {
 
 func TestS3Clients(t *testing.T) {
 	if *s3Clients == "" {
-		t.Skip(`needs current awscli, boto3 and rclone: run "make s3-clients"`)
+		t.Skip(`needs current awscli, boto3, rclone, pyarrow and s3fs: run "make s3-clients"`)
 	}
 	testkit.NeedFUSE(t)
 	home := harness.TempDir(t)
 	cmd := exec.CommandContext(t.Context(), "bash", "testdata/s3clients.sh", strings.TrimSpace(harness.Output(t, "go", "env", "GOROOT"))+"/src/")
-	cmd.Env = []string{"PATH=" + *s3Clients + ":/usr/bin:/bin", "HOME=" + home, "AWS_EC2_METADATA_DISABLED=true", "LC_ALL=C.UTF-8"}
+	cmd.Env = []string{"PATH=" + *s3Clients + ":/usr/bin:/bin", "HOME=" + home, "AWS_EC2_METADATA_DISABLED=true", "LC_ALL=C.UTF-8", "cfs=" + harness.Binary(t)}
 	for name, value := range s3Demo(t) {
 		cmd.Env = append(cmd.Env, name+"="+value)
 	}

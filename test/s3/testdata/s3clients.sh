@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs awscli, rclone and boto3 against a demo cluster, whose variables are set. Its argument is a
-# tree to copy, and HOME is an empty directory.
+# Runs awscli, rclone, boto3, pyarrow and s3fs against a demo cluster, whose variables are set. Its
+# argument is a tree to copy. HOME is an empty directory, and cfs the path of that command.
 set -euxo pipefail
 tree=$1 bucket=${CFS_MOUNT:?}/s3/clients
 scripts=$(cd "$(dirname "$0")" && pwd)
@@ -29,7 +29,17 @@ rclone check --download "$tree/net" :s3:clients/posix
 rclone copy "$tree/os" :s3:clients/rclone
 diff -r "$tree/os" "$bucket/rclone"
 
+# rclone must notice an edit through the mount that keeps the size.
+echo old >edited
+rclone copy edited :s3:clients
+echo new >"$bucket/edited"
+rclone copy :s3:clients/edited .
+cmp edited "$bucket/edited"
+
 python "$scripts/s3boto.py" "$bucket"
+install -d -o 1001 "$bucket/users/me"
+"${cfs:?}" admin s3key create --uid 1001 --gid 1001 --server "${CFS_SERVER:?}" --json |
+  python "$scripts/s3datasets.py" "$bucket"
 
 aws s3 rb --force s3://clients >/dev/null
 [[ ! -e $bucket ]]
