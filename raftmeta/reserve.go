@@ -39,6 +39,16 @@ func (r *reserveFile) set(dir string, n uint64, held bool) error {
 
 func releaseReserve(dir string) error { return hostfs.RemoveAll(filepath.Join(dir, reserveName)) }
 
+// MakeRoom releases the reserve of the stopped replica in dir if its disk is full, so that a server
+// can write its own files before it opens the replica.
+func MakeRoom(dir string) error {
+	const neededBytes = 1 << 20
+	if free, _, err := hostfs.Space(dir); err != nil || free >= neededBytes {
+		return nil // There may be no replica.
+	}
+	return releaseReserve(dir)
+}
+
 // metadataFull reports whether a commit needs a voter that is using its reserve.
 func (n *Node) metadataFull() bool {
 	if n.disk.state.Load() != diskRoomy {

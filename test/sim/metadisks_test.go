@@ -116,6 +116,22 @@ func TestAllMetadataDisksFull(t *testing.T) {
 	})
 }
 
+func TestStartWithFullMetadataDisks(t *testing.T) {
+	simulate(t, threeServers(), func(r *run) {
+		s, data := r.sites[0], content(1, 0, 100<<10)
+		r.must(s.steady[0].writeFile(within(callTimeout), cfs.RootIno, "file", 0, data))
+		all := target{s, s.Servers[0], r.rng}
+		start := all.stop(all.shutDown, s.Servers...)
+		for _, v := range s.Servers {
+			v.Machine.Files().Fill(0)
+		}
+		start()
+		s.steady[1].wantContent("file", data)
+		_, err := s.steady[1].Unlink(within(callTimeout), root, cfs.RootIno, "file")
+		r.must(err)
+	})
+}
+
 func TestStalledVoterCountsAsLost(t *testing.T) {
 	simulate(t, threeServers(), func(r *run) {
 		s := r.sites[0]
