@@ -23,6 +23,8 @@ DEMO  ?=
 ACCEPTANCE ?=
 # The architectures that `make package` builds for.
 ARCHES ?= amd64 arm64
+# The Debian release of `make smb-chroot`.
+DEBIAN_SUITE ?= trixie
 # Where `make install-smb` puts the Samba module: the directory that smbd reports, or else Debian's.
 SAMBA_VFS_DIR ?= $(or $(shell PATH=$$PATH:/usr/sbin; smbd -b 2>/dev/null | sed -n 's/^ *MODULESDIR: //p'),/usr/lib/$(shell gcc -print-multiarch)/samba)/vfs
 
@@ -144,7 +146,7 @@ fuzz: ## fuzz every target with FUZZCOUNT inputs
 
 .PHONY: acceptance
 acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
-	@$(MAKE) faults log $(if $(filter short,$(ACCEPTANCE)),,devices dev-test race-slow sim-check takeovers scale-clients scale-namespace s3-clients smbtorture smb-client aws-test churn)
+	@$(MAKE) faults log $(if $(filter short,$(ACCEPTANCE)),,devices dev-test race-slow sim-check takeovers scale-clients scale-namespace s3-clients smbtorture smb-client smb-chroot aws-test churn)
 
 .PHONY: gate
 gate: deps build ## measure against perf/targets/ci: fail on a missed limit or floor, print each missed target
@@ -279,6 +281,13 @@ smbtorture: ## run Samba's smbtorture on a mount with the module, and compare wi
 	@hack/deps.sh smbtorture
 	@echo "== smbtorture"
 	cd test/smb && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestSMBTorture$$' -args -smb.torture
+
+.PHONY: smb-chroot
+smb-chroot: ## test the Samba module in a chroot of DEBIAN_SUITE, by default with Debian 13's Samba 4.22 (as root)
+	@echo "== the Samba of Debian $(DEBIAN_SUITE)"
+	$(GO) list -deps -test ./cmd/cfs ./test/smb >/dev/null # The chroot does not download modules.
+	hack/samba-chroot.sh $(DEBIAN_SUITE) make check-smb smbtorture
+	hack/samba-chroot.sh $(DEBIAN_SUITE) env CGO_ENABLED=0 $(TEST) -timeout 15m -run '^TestSMB$$' ./test/smb
 
 .PHONY: smb-client
 smb-client: deps-vm ## test the CIFS client of Linux against the Samba module, in a virtual machine (as root)

@@ -2,7 +2,7 @@
 # Installs the Debian packages that the build, the tests and the demo use, and with the
 # word "generate", "programs", "dashboard" or "browser" those for that target of make, too.
 # "smb-build" adds what the Samba module's build needs, "smb" also smbd and smbclient, and
-# "smbtorture" also Samba's test suite.
+# "smbtorture" also Samba's test suite. "chroot" adds debootstrap.
 # "test" installs only what make test uses, and only warns if it lacks root or apt.
 # Looks for the things themselves first and calls apt only for what is missing.
 set -euo pipefail
@@ -47,6 +47,8 @@ elif [[ ${1:-} == programs ]]; then
   needs+=(pgbench:postgresql pgrep:procps)
 elif [[ ${1:-} == dashboard ]]; then
   needs+=(node:nodejs npm:npm)
+elif [[ ${1:-} == chroot ]]; then
+  needs+=(debootstrap:debootstrap)
 elif [[ ${1:-} == browser ]]; then
   needs+=(chromium:chromium)
 elif [[ ${1:-} == smb* ]]; then
@@ -61,10 +63,11 @@ elif [[ ${1:-} == smb* ]]; then
     /usr/include/talloc.h:libtalloc-dev
     /usr/include/tevent.h:libtevent-dev
     /usr/include/tdb.h:libtdb-dev
-    /usr/include/bsd/string.h:libbsd-dev
+    "/usr/lib/$(uname -m)-linux-gnu/libbsd.so:libbsd-dev"
     /usr/include/keyutils.h:libkeyutils-dev
   )
-  [[ $1 == smb-build ]] || needs+=(smbclient:smbclient "/usr/lib/$(uname -m)-linux-gnu/samba/vfs/fruit.so:samba-vfs-modules")
+  fruit=/usr/lib/$(uname -m)-linux-gnu/samba/vfs/fruit.so
+  [[ $1 == smb-build ]] || needs+=(smbclient:smbclient "$fruit:samba-vfs-modules")
 fi
 
 command -v go >/dev/null || { echo "deps: go is not on the PATH: install Go $(awk '$1 == "go" {print $2}' go.mod) or later (https://go.dev/dl)" >&2; exit 1; }
@@ -103,6 +106,8 @@ install_missing() {
   apt-get install -y -qq --no-install-recommends "${missing[@]}"
   ((${#unpack[@]})) || return 0
 
+  # From Debian 13, promtool has its own package.
+  [[ ${unpack[*]} != *promtool* || -z $(apt-cache madison promtool) ]] || sources+=(promtool)
   echo "deps: unpacking ${unpack[*]} into $unpacked"
   (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "${sources[@]}")
   for deb in "$work"/*.deb; do
@@ -124,6 +129,7 @@ unpack_samba() {
     [[ ! -d $tree ]] || (cd "$unpacked" && rm -rf "$tree" "$@")
     return
   fi
+  [[ -e $fruit ]] || { echo "deps: this Samba keeps its modules in the server's package: install samba" >&2; exit 1; }
   version=$(dpkg-query -W -f '${Version}' samba-libs)
   [[ $(cat "$tree/version" 2>/dev/null) != "$version" ]] || return 0
   ((EUID == 0)) || { echo "deps: run as root, or install this package manually: $package" >&2; exit 1; }

@@ -26,9 +26,11 @@ die() {
   exit "${2:-1}"
 }
 
-# check_version VERSION exits unless the module supports that upstream version.
-check_version() {
-  [[ $1 == 4.17.* ]] || die "Samba $1 is not supported: vfs_claudefs needs Samba 4.17, as in Debian 12" 3
+# select_version VERSION adds the targets of that upstream version, or exits if it is not supported.
+select_version() {
+  [[ $1 =~ ^4\.(1[7-9]|2[0-2])\. ]] || die "Samba $1 is not supported: vfs_claudefs needs Samba 4.17 to 4.22" 3
+  ((BASH_REMATCH[1] < 18)) || targets+=,PIDL_NBT
+  ((BASH_REMATCH[1] < 20)) || targets+=,hresult_generated,PIDL_SMB3POSIX,PIDL_CONDITIONAL_ACE
 }
 
 # quietly MESSAGE COMMAND... shows the end of the command's output only if it fails.
@@ -72,7 +74,7 @@ download() {
 if [[ -n ${SAMBA_SOURCE:-} ]]; then
   [[ -f $SAMBA_SOURCE/bin/default/include/config.h ]] ||
     die "SAMBA_SOURCE=$SAMBA_SOURCE is not a configured Samba source tree: run ./configure there, with your distribution's options"
-  check_version "$(sed -nE 's/^SAMBA_VERSION_(MAJOR|MINOR|RELEASE)=//p' "$SAMBA_SOURCE/VERSION" | paste -sd .)"
+  select_version "$(sed -nE 's/^SAMBA_VERSION_(MAJOR|MINOR|RELEASE)=//p' "$SAMBA_SOURCE/VERSION" | paste -sd .)"
   generate "$SAMBA_SOURCE"
   realpath "$SAMBA_SOURCE"
   exit
@@ -80,7 +82,7 @@ fi
 
 read -r status version arch < <(dpkg-query -W -f '${db:Status-Status} ${source:Version} ${Architecture}\n' samba-libs 2>/dev/null) || true
 [[ ${status:-} == installed ]] || die "Debian's samba-libs is not installed: run hack/deps.sh smb-build, or set SAMBA_SOURCE" 3
-check_version "${version#*:}"
+select_version "${version#*:}"
 
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/claudefs
 recipe=$(sha256sum <<<"${options[*]} $targets")

@@ -85,6 +85,17 @@ static int identify_mount(vfs_handle_struct *handle, const char *service, int fd
 	return 0;
 }
 
+/*
+ * vfs_fruit vetoes the ._NAME files that hold resource forks. From Samba 4.22, the veto also stops
+ * its own opens in subdirectories. It reads the option after this module has connected.
+ */
+static void allow_resource_forks(int snum)
+{
+	if (SAMBA_VERSION_MINOR >= 22 && !lp_parm_bool(snum, "fruit", "veto_appledouble", false)) {
+		lp_do_parameter(snum, "fruit:veto_appledouble", "no");
+	}
+}
+
 int cfs_connect(vfs_handle_struct *handle, const char *service, const char *user)
 {
 	connection_struct *conn = handle->conn;
@@ -108,6 +119,7 @@ int cfs_connect(vfs_handle_struct *handle, const char *service, const char *user
 		if (ret != 0) {
 			return -1;
 		}
+		allow_resource_forks(SNUM(conn));
 	}
 	return SMB_VFS_NEXT_CONNECT(handle, service, user);
 }

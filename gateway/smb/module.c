@@ -5,7 +5,6 @@
  */
 
 #include "module.h"
-#include "version.h"
 
 static const struct vfs_fn_pointers functions = {
 	.connect_fn = cfs_connect,

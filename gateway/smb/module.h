@@ -12,6 +12,7 @@
 #include "includes.h"
 #include "smbd/smbd.h"
 #include "system/filesys.h"
+#include "version.h"
 
 #include "reply.h"
 
@@ -155,8 +156,14 @@ int cfs_symlinkat(vfs_handle_struct *handle, const struct smb_filename *target,
 		  files_struct *dirfsp, const struct smb_filename *name);
 int cfs_unlinkat(vfs_handle_struct *handle, files_struct *dirfsp, const struct smb_filename *name,
 		 int flags);
+#if SAMBA_VERSION_MINOR >= 22
+int cfs_renameat(vfs_handle_struct *handle, files_struct *src_dir, const struct smb_filename *src,
+		 files_struct *dst_dir, const struct smb_filename *dst,
+		 const struct vfs_rename_how *how);
+#else
 int cfs_renameat(vfs_handle_struct *handle, files_struct *src_dir, const struct smb_filename *src,
 		 files_struct *dst_dir, const struct smb_filename *dst);
+#endif
 int cfs_linkat(vfs_handle_struct *handle, files_struct *src_dir, const struct smb_filename *src,
 	       files_struct *dst_dir, const struct smb_filename *dst, int flags);
 int cfs_lchown(vfs_handle_struct *handle, const struct smb_filename *name, uid_t uid, gid_t gid);

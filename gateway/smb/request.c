@@ -4,6 +4,7 @@
  * Samba 4.17 passes that time only with the last component of a path. It resolves the directories
  * before it, and every other spelling of a name, in the live tree. Without the request's time,
  * clients could not open the files of a directory that has since been deleted or renamed.
+ * Later versions omit the time only when they look for another spelling in the share's root.
  *
  * SPDX-License-Identifier: GPL-3.0-or-later
  */
@@ -53,7 +54,8 @@ NTTIME cfs_request_twrp(const connection_struct *conn)
 {
 	struct smbd_smb2_request *running = NULL;
 
-	if (conn->sconn == NULL || !conn->sconn->using_smb2 || conn->sconn->client == NULL) {
+	/* An SMB1 connection has no requests in these lists. */
+	if (conn->sconn == NULL || conn->sconn->client == NULL) {
 		return 0;
 	}
 	for (struct smbXsrv_connection *c = conn->sconn->client->connections; c; c = c->next) {

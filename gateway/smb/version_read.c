@@ -19,17 +19,26 @@ static int find_step(vfs_handle_struct *handle, const files_struct *dirfsp,
 	return ret != 0 && !covered && errno == ENOENT ? 0 : ret;
 }
 
+/* Returns the time of a step. Samba 4.17 does not pass it with the name. */
+static NTTIME step_twrp(const vfs_handle_struct *handle, const struct smb_filename *name)
+{
+	if (SAMBA_VERSION_MINOR == 17 && name->twrp == 0) {
+		return cfs_request_twrp(handle->conn);
+	}
+	return name->twrp;
+}
+
 int cfs_openat(vfs_handle_struct *handle, const files_struct *dirfsp,
 	       const struct smb_filename *name, files_struct *fsp, const struct vfs_open_how *how)
 {
 	/* Samba sets O_PATH itself only while it walks the directories of a client's path. */
-	bool is_step = name->twrp == 0 && (how->flags & O_PATH);
-	NTTIME twrp = is_step ? cfs_request_twrp(handle->conn) : name->twrp;
+	bool is_step = how->flags & O_PATH;
+	NTTIME twrp = is_step ? step_twrp(handle, name) : name->twrp;
 	struct vfs_open_how next_how = *how;
 	struct cfs_version *version;
 	int ret;
 
-	if (twrp != 0 && how->resolve != 0) {
+	if (twrp != 0 && (how->resolve & VFS_OPEN_HOW_RESOLVE_NO_SYMLINKS)) {
 		return cfs_fail(ENOSYS); /* Samba then opens one component at a time. */
 	}
 	/* Clients ask for write access even if they only read. cfs_create_file revokes it. */
@@ -110,7 +119,7 @@ int cfs_readlinkat(vfs_handle_struct *handle, const files_struct *dirfsp,
 	struct cfs_version *version;
 	int ret = name->twrp != 0
 			  ? cfs_find_version(handle, dirfsp, name, name->twrp, &version, NULL)
-			  : find_step(handle, dirfsp, name, cfs_request_twrp(handle->conn), &version);
+			  : find_step(handle, dirfsp, name, step_twrp(handle, name), &version);
 
 	if (ret != 0) {
 		return -1;

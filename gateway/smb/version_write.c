@@ -40,6 +40,17 @@ int cfs_unlinkat(vfs_handle_struct *handle, files_struct *dirfsp, const struct s
 	return SMB_VFS_NEXT_UNLINKAT(handle, dirfsp, name, flags);
 }
 
+#if SAMBA_VERSION_MINOR >= 22
+int cfs_renameat(vfs_handle_struct *handle, files_struct *src_dir, const struct smb_filename *src,
+		 files_struct *dst_dir, const struct smb_filename *dst,
+		 const struct vfs_rename_how *how)
+{
+	if (src->twrp != 0 || dst->twrp != 0) {
+		return cfs_fail(EROFS);
+	}
+	return SMB_VFS_NEXT_RENAMEAT(handle, src_dir, src, dst_dir, dst, how);
+}
+#else
 int cfs_renameat(vfs_handle_struct *handle, files_struct *src_dir, const struct smb_filename *src,
 		 files_struct *dst_dir, const struct smb_filename *dst)
 {
@@ -48,6 +59,7 @@ int cfs_renameat(vfs_handle_struct *handle, files_struct *src_dir, const struct 
 	}
 	return SMB_VFS_NEXT_RENAMEAT(handle, src_dir, src, dst_dir, dst);
 }
+#endif
 
 int cfs_linkat(vfs_handle_struct *handle, files_struct *src_dir, const struct smb_filename *src,
 	       files_struct *dst_dir, const struct smb_filename *dst, int flags)

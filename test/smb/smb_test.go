@@ -183,6 +183,7 @@ func (s *smbTest) names(t *testing.T) {
 func (s *smbTest) previousVersions(t *testing.T) {
 	s.put(t, "volume/dir/Report", "first")
 	s.put(t, "volume/dir/deleted", "deleted later")
+	s.put(t, "volume/Top", "top")
 	s.put(t, "unshared", "outside the share")
 	must(t, os.Symlink("../..", s.b.Point+"/volume/dir/up"))
 	harness.Admin(t, s.c, "snapshot", "create", "cfs:/", "above")
@@ -191,6 +192,7 @@ func (s *smbTest) previousVersions(t *testing.T) {
 	harness.Admin(t, s.c, "snapshot", "create", "cfs:/volume/dir", "inside")
 	s.put(t, "volume/dir/Report", "current")
 	must(t, os.Remove(s.b.Point+"/volume/dir/deleted"))
+	must(t, os.Remove(s.b.Point+"/volume/Top"))
 
 	label := regexp.MustCompile(`(?m)^@GMT-[-.0-9]+$`)
 	share := shareOf(s.cfs.server, "volume")
@@ -207,6 +209,9 @@ func (s *smbTest) previousVersions(t *testing.T) {
 	if !strings.Contains(out, "\n  deleted ") {
 		t.Errorf("the old directory lacks the deleted file:\n%s", out)
 	}
+	share.wantGet(t, "top", older+"/TOP")
+	share.run(t, "backup", "get "+older+"/dir/Report "+local+"/backup") // It opens with backup intent.
+	harness.WantContent(t, local+"/backup", []byte("first"))
 	share.fails(t, "NT_STATUS_MEDIA_WRITE_PROTECTED", "put doc.go "+older+"/dir/Report")
 	share.fails(t, "NT_STATUS_OBJECT_PATH_NOT_FOUND", "get "+older+"/dir/up/unshared -")
 	share.fails(t, "NT_STATUS_OBJECT_", "get @GMT-2001.01.01-00.00.00/dir/Report -")
