@@ -86,7 +86,7 @@ func chaosMounts(t *testing.T, h hardware) {
 	if harness.InIdleChild(t) { // Each round waits for the killed mount's session to expire.
 		return
 	}
-	c := h.startChaos(t, "--reclaim-interval", "1s")
+	c := h.startChaos(t, "--reclaim-interval", "1s", "--session-limit", "10s")
 	mt := harness.Mount(t, c, "mnt")
 	seed := harness.NewSeed(t)
 	m := newModel(t, mt.Point, seed)

@@ -24,7 +24,7 @@ func TestFrozenWriterKeepsOutOfNewerData(t *testing.T) {
 		return
 	}
 	const size = 1 << 20
-	c := harness.Start(t, nil)
+	c := harness.Start(t, harness.EndSilentSessions)
 	next, plain, passing := harness.Mount(t, c, "next"), harness.Mount(t, c, "plain"), harness.PassthroughMount(t, c, "passing")
 	older, newer := bytes.Repeat([]byte("o"), size), bytes.Repeat([]byte("N"), size)
 	write := func(f *os.File) { _, err := f.WriteAt(older, 0); must(t, err) }

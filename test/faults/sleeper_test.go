@@ -35,7 +35,10 @@ func TestSleepingMount(t *testing.T) {
 	if harness.InIdleChild(t) {
 		return
 	}
-	c := harness.Start(t, func(s *cluster.Spec) { s.ServerArgs = []string{"--reclaim-interval", "1s"} })
+	c := harness.Start(t, func(s *cluster.Spec) {
+		s.ServerArgs = []string{"--reclaim-interval", "1s"}
+		harness.EndSilentSessions(s)
+	})
 	mt, other := harness.Mount(t, c, "mnt"), harness.Mount(t, c, "other")
 	m := newModel(t, mt.Point, harness.NewSeed(t))
 	m.doubtful = true
@@ -167,7 +170,10 @@ func TestLostWritesAreTold(t *testing.T) {
 	if harness.InIdleChild(t) {
 		return
 	}
-	c := harness.Start(t, func(s *cluster.Spec) { s.Proxies = true })
+	c := harness.Start(t, func(s *cluster.Spec) {
+		s.Proxies = true
+		harness.EndSilentSessions(s)
+	})
 	blockCommands := harness.RequestBlocker(c, func(r proxy.Request) bool { return r.Op == wire.OpCommand })
 	plain, passing, other := harness.Mount(t, c, "plain"), harness.PassthroughMount(t, c, "passing"), harness.Mount(t, c, "other")
 	data := posixcheck.Content(1, 200_000)

@@ -23,7 +23,10 @@ import (
 
 // startForNFS starts a small cluster with TLS and encryption, so that its gateways need their role.
 func startForNFS(t *testing.T) *cluster.Cluster {
-	return harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices, s.TLS, s.Encrypt = 1, 1, true, true })
+	return harness.Start(t, func(s *cluster.Spec) {
+		s.Nodes, s.Devices, s.TLS, s.Encrypt = 1, 1, true, true
+		harness.EndSilentSessions(s)
+	})
 }
 
 // restartNFS stops a gateway with the given method, starts it and connects again.

@@ -51,6 +51,7 @@ func serveNFSGuest(t *testing.T) {
 	must(t, os.WriteFile(etc+"/server.toml", fmt.Appendf(nil, "export = [%q]\nnfs-advertise = %q\n", nfsExport, harness.HostIP), 0o644))
 	c := harness.Start(t, func(s *cluster.Spec) {
 		s.Nodes, s.Devices, s.Encrypt, s.Env = 1, 1, true, []string{"CFS_NO_CONFIG=", "CFS_CONFIG_DIR=" + etc}
+		harness.EndSilentSessions(s)
 	})
 	m, err := c.Mount(t.Context(), "fuse", "--sync-names")
 	must(t, err)

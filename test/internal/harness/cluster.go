@@ -111,3 +111,7 @@ func DemoUp(t *testing.T, flags ...string) map[string]string {
 	}
 	return env
 }
+
+// EndSilentSessions is an option of Start. It ends a silent client's session after the timeout,
+// even if no other client needs it.
+func EndSilentSessions(s *cluster.Spec) { s.ServerArgs = append(s.ServerArgs, "--session-limit=10s") }
