@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/vfs"
@@ -57,6 +58,9 @@ func TestOutageLosesNothing(t *testing.T) {
 		r.must(other.writeFile(within(time.Second), cfs.RootIno, "unrelated", 0, data))
 		_, err := s.Admin.CreateSnapshot(within(2*time.Second), "/", "during")
 		r.must(err)
+		report, err := fsck.Run(within(callTimeout), s.Admin, fsck.Options{})
+		r.must(err)
+		r.must(report.Err())
 		time.Sleep(20 * time.Second)
 		heal()
 		r.must(files[1].Sync(within(callTimeout)))
