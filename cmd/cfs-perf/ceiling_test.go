@@ -13,6 +13,7 @@ import (
 
 func TestCeilingBench(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	if _, err := rawdisk.FindFio(); err != nil {
 		t.Skip(err)
 	}

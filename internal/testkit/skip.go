@@ -15,6 +15,15 @@ func Long(t testing.TB) {
 	}
 }
 
+// Exhaustive follows Long in a test that builds slowly, or repeats a check of CI in another
+// setting. It skips the test in "make acceptance ACCEPTANCE=short".
+func Exhaustive(t testing.TB) {
+	t.Helper()
+	if os.Getenv("ACCEPTANCE") == "short" {
+		t.Skip(`exhaustive test: the full "make acceptance" runs it`)
+	}
+}
+
 // Bulk marks a test that processes much data without concurrency, and skips it under the race
 // detector, which would only slow it down.
 func Bulk(t testing.TB) {

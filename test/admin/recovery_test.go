@@ -240,6 +240,7 @@ func TestRecoveryChangedAddresses(t *testing.T) {
 
 func TestRecoveryChangedAddressesAtLevel1(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	testkit.NeedFUSE(t)
 	release := harness.BuildRelease(t)
 	withAndWithoutTLS(t, func(t *testing.T, tls bool) {

@@ -10,6 +10,7 @@ import (
 
 func TestChaosNodes1x2(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	chaosNodes(t, hardware{1, 2})
 }
 func TestChaosNodes3x1(t *testing.T) {
@@ -18,9 +19,11 @@ func TestChaosNodes3x1(t *testing.T) {
 }
 func TestChaosMounts1x2(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	chaosMounts(t, hardware{1, 2})
 }
 func TestChaosMounts3x1(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	chaosMounts(t, hardware{3, 1})
 }

@@ -20,6 +20,7 @@ var crashReport = regexp.MustCompile(`WARNING: DATA RACE|invariant violated|pani
 // leader is killed and restarted.
 func TestRaceDetector(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	testkit.NeedFUSE(t)
 	raceBinary := testkit.Build(t, "cfs", "-race", "-tags=invariants")
 	c := harness.Start(t, func(s *cluster.Spec) {

@@ -42,6 +42,7 @@ func TestInstallManual(t *testing.T) {
 
 func TestInstallWithGo(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	runScript(t, workDir(t), "goinstall.sh")
 }
 

@@ -23,6 +23,7 @@ import (
 // With -linear.runs, the random workload must also find each fault within ten runs.
 func TestPlantedFaultsAreSeen(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	if why := reason(); why != "" {
 		t.Skip(why)
 	}

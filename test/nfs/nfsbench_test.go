@@ -11,6 +11,7 @@ import (
 
 func TestNFSBench(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	if harness.InChild(t) {
 		return
 	}

@@ -37,6 +37,7 @@ const (
 // of hard links, whose listing must have each name once.
 func TestNFSWalkMemory(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	if harness.InNamespaces(t) {
 		return
 	}

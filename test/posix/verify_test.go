@@ -45,6 +45,7 @@ func TestFioVerify(t *testing.T) {
 // Programs that people use, in the short form of the script that `make programs` runs.
 func TestRealPrograms(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	c := harness.Start(t, nil)
 	script, err := filepath.Abs("../../hack/realprograms.sh")
 	must(t, err)

@@ -136,6 +136,7 @@ func TestS3AndOtherFrontEnds(t *testing.T) {
 
 func TestS3Bench(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	if harness.InChild(t) {
 		return
 	}
