@@ -104,6 +104,19 @@ func writeAt(path string, off int64, data []byte) error {
 	return errors.Join(err, f.Close())
 }
 
+func syncAll(paths ...string) error {
+	for _, path := range paths {
+		f, err := hostfs.Open(path)
+		if err != nil {
+			return err
+		}
+		if err := errors.Join(f.Sync(), f.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // noteName records the name of an inode that the cluster will never know.
 func (s *salvage) noteName(i cfs.Ino, name cfs.Link) {
 	s.mu.Lock()
@@ -135,6 +148,9 @@ func (s *salvage) logLosses(ctx context.Context) {
 	for _, i := range slices.Sorted(maps.Keys(losses)) {
 		lost := losses[i]
 		log := s.log.With("path", s.path(ctx, i), "bytes", lost.bytes, "err", lost.cause)
+		if lost.saveErr == nil {
+			lost.saveErr = syncAll(lost.savedAs, lost.savedAs+".ranges", filepath.Dir(lost.savedAs), s.root)
+		}
 		if lost.saveErr != nil {
 			log.Error("uncommitted data was lost", "not_saved", lost.saveErr)
 		} else {
