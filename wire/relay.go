@@ -61,8 +61,8 @@ func (f *fallback) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	if err != nil {
 		return nil, cause
 	}
-	f.cfg.relayTo, f.used = addr, true
-	nc, peer, err := handshake(ctx, socket, &frameReader{}, f.via, f.cfg, connOptional)
+	f.used = true
+	nc, peer, err := handshake(ctx, socket, &frameReader{}, f.via, f.cfg, connOptional, addr)
 	if err != nil || peer.relay != addr { // An older server ignores the request.
 		socket.Close()
 		return nil, cause

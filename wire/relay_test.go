@@ -10,10 +10,13 @@ func TestRelayNeedsPermission(t *testing.T) {
 		Relay: func(_ *Peer, addr string) bool { return addr == allowed },
 	})
 	ask := func(via, to string) error {
-		c, err := Dial(t.Context(), via, DialConfig{Network: testNetwork, Hello: Identity{ClusterID: "test"}, relayTo: to})
-		if err == nil {
-			c.Close()
+		cfg := DialConfig{Network: testNetwork, Hello: Identity{ClusterID: "test"}}
+		socket, err := cfg.dial(t.Context(), via)
+		if err != nil {
+			t.Fatal(err)
 		}
+		defer socket.Close()
+		_, _, err = handshake(t.Context(), socket, &frameReader{}, via, cfg, connOptional, to)
 		return err
 	}
 	if err := ask(relay, allowed); err != nil {
