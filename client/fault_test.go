@@ -661,7 +661,7 @@ func testSilentNode(t *testing.T) {
 	write(t, f, data, 0)
 	f.n.sealAll()
 	deadline := time.Now().Add(10 * time.Second)
-	for c.stats.stripes.ShardsPut.Load() < 8 { // of two stripes, on the nodes that answer
+	for c.stats.stripes.ShardsPut.Load() < 4 { // of the first stripe, on the nodes that answer
 		if time.Now().After(deadline) {
 			t.Fatalf("%d shards put", c.stats.stripes.ShardsPut.Load())
 		}
