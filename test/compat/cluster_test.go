@@ -7,14 +7,26 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-func TestRecordedClusters(t *testing.T) {
+func TestRecordedClusters(t *testing.T) { testRecordedClusters(t, false) }
+
+// TestIntermediateClusters covers the feature levels between the first two releases.
+func TestIntermediateClusters(t *testing.T) {
+	testkit.Long(t)
+	testRecordedClusters(t, true)
+}
+
+func testRecordedClusters(t *testing.T, intermediate bool) {
 	fixtures, err := filepath.Glob("testdata/level*")
 	if err != nil || len(fixtures) == 0 {
 		t.Fatalf("no recorded clusters: %v", err)
 	}
 	for i, fixture := range fixtures {
+		if between, _ := filepath.Match("testdata/level[2-8]", fixture); between != intermediate {
+			continue
+		}
 		t.Run(filepath.Base(fixture), func(t *testing.T) {
 			t.Parallel()
 			inSandbox(t, "", func(dir string) { testRecordedCluster(t, fixture, dir, i == 0) })

@@ -36,12 +36,16 @@ func TestSemantics(t *testing.T) {
 	}
 	t.Run("handles outlive mounts", func(t *testing.T) { handlesOutliveMounts(t, a) })
 	t.Run("SIGKILL", func(t *testing.T) { killedReader(t, c, a) })
-	t.Run("O_SYNC", func(t *testing.T) { syncedWrites(t, c, a) })
 	t.Run("SIGKILL over dev", func(t *testing.T) { killedReader(t, c, b) })
 }
 
-// syncedWrites kills the daemon after writes that were to be durable.
-func syncedWrites(t *testing.T, c *cluster.Cluster, m *cluster.Mount) {
+// TestSyncedWrites kills the daemon after writes that were to be durable.
+func TestSyncedWrites(t *testing.T) {
+	if harness.InIdleChild(t) {
+		return
+	}
+	c := harness.Start(t, nil)
+	m, _ := harness.TwoMounts(t, c)
 	path := filepath.Join(m.Point, "synced")
 	for i, flag := range []int{unix.O_SYNC, unix.O_DSYNC, unix.O_SYNC | unix.O_APPEND} {
 		f := posixcheck.Open(t, path, unix.O_WRONLY|unix.O_CREAT|flag, 0o644)
