@@ -250,7 +250,7 @@ dev-test: deps build smb ## test cfs-dev on local clusters: up, the short suites
 	cd test/dev && CGO_ENABLED=0 $(TEST) -v -timeout 30m $(if $(filter short,$(ACCEPTANCE)),-run '^TestUpTestDown$$') -args -dev.bin "$(CURDIR)/bin" -dev.planted
 
 .PHONY: race-slow
-race-slow: deps ## the race detector on the libraries that make race leaves out for their build time
+race-slow: deps ## the race detector on the slow packages that make race leaves out
 	@echo "== the race detector, slow builds"
 	@$(RUNNER) race-slow
 

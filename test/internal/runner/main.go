@@ -9,7 +9,7 @@
 //	clusters   packages that use it, without their long tests
 //	long       the tests that call testkit.Long
 //	race       libraries with goroutines or locks, under the race detector
-//	race-slow  those of them that take minutes to build, which race leaves out
+//	race-slow  those of them that take minutes to build or run, which race leaves out
 //
 // The times of all packages and tests go to bin/test/times-SUITE.txt.
 package main

@@ -102,7 +102,10 @@ func (p *pkg) dependsOn(prefix string) bool {
 
 func (p *pkg) usesHarness() bool { return p.dependsOn(modulePrefix + "test/internal/harness") }
 
-func (p *pkg) buildsSlowly() bool { return slices.ContainsFunc(slowModules, p.dependsOn) }
+// slowUnderRace reports whether the race detector adds minutes to the build or to the tests.
+func (p *pkg) slowUnderRace() bool {
+	return p.ImportPath == modulePrefix+"test/sim" || slices.ContainsFunc(slowModules, p.dependsOn)
+}
 
 // needsRaceDetector reports whether the tests run concurrent product code in their own process.
 // Commands and the packages under test drive other processes, unless they use the simulator.

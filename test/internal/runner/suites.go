@@ -37,7 +37,7 @@ func plan(suite string, packages []*pkg, opt options) ([]batch, error) {
 		}, nil
 	case "race", "race-slow":
 		chosen, _ := partition(packages, func(p *pkg) bool {
-			return p.needsRaceDetector() && p.buildsSlowly() == (suite == "race-slow")
+			return p.needsRaceDetector() && p.slowUnderRace() == (suite == "race-slow")
 		})
 		return []batch{{packages: chosen, jobs: opt.jobs, race: true}}, nil
 	}
