@@ -72,3 +72,19 @@ func testMissingAndReplacedExports(t *testing.T) {
 	wantErr(t, errOf(g.GetAttr(ctx, h)), nc.ErrStale)
 	wantErr(t, errOf2(g.Lookup(ctx, value(g.Mount(ctx, "/data")), "f")), nc.ErrNoEnt)
 }
+
+func TestMissingExportIgnoresSymlink(t *testing.T) { env.Simulate(t, testMissingExportIgnoresSymlink) }
+
+func testMissingExportIgnoresSymlink(t *testing.T) {
+	g, ctx := start(t, Config{}), t.Context()
+	link, private := g.path()+"/link", newDir(t, g.server.cfg.Client)
+	exports := []Export{g.server.cfg.Exports[0], {Path: link}, {Path: link + private}}
+	must(t, g.server.SetExports(ctx, exports))
+	value(g.As(alice).Symlink(ctx, g.root, "link", "/"))
+	time.Sleep(2 * time.Second)
+	if served := value(g.Exports(ctx)); len(served) != 1 {
+		t.Errorf("a user's link has exported other directories: %v", served)
+	}
+	must(t, g.server.SetExports(ctx, exports)) // An administrator may export through a link.
+	must(t, errOf(g.Mount(ctx, link+private)))
+}

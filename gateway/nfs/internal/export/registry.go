@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"maps"
 	"path"
 	"reflect"
 	"slices"
@@ -96,8 +97,8 @@ func (r *Registry) Set(ctx context.Context, configs []Config) error {
 	return err
 }
 
-// retryMissing leaves the other exports alone. Otherwise a user who may rename an exported
-// directory could redirect its export at any time.
+// retryMissing leaves the other exports alone, and follows no symbolic link. Otherwise a user who
+// may write to an export's parent directory could redirect the export at any time.
 func (r *Registry) retryMissing(ctx context.Context) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -108,10 +109,12 @@ func (r *Registry) retryMissing(ctx context.Context) {
 	defer cancel()
 	if t, err := r.build(ctx, r.configs, false); err != nil {
 		r.log.Debug("cannot look up the missing NFS exports", "err", err)
-	} else if len(t.exports) > len(r.Table().exports) {
+	} else if !maps.EqualFunc(t.missing, r.Table().missing, sameKind) {
 		r.publish(ctx, t)
 	}
 }
+
+func sameKind(a, b error) bool { return cfs.KindOf(a) == cfs.KindOf(b) }
 
 // build returns the successor of the current table.
 func (r *Registry) build(ctx context.Context, configs []Config, resolveAll bool) (*Table, error) {
@@ -140,12 +143,36 @@ func (r *Registry) openFS(ctx context.Context, want vfs.Export, next *Table, res
 		return fs, nil
 	}
 	old := r.Table().findFS(want)
-	if old != nil && !resolve {
+	switch {
+	case resolve:
+	case old != nil:
 		return old, nil
+	default:
+		return r.openWithoutSymlinks(ctx, want)
 	}
 	fs, err := vfs.New(ctx, r.client, want)
 	if err == nil && old != nil && fs.Root() == old.Root() {
 		return old, fs.Close(ctx)
+	}
+	return fs, err
+}
+
+// openWithoutSymlinks is like vfs.New, but returns cfs.Loop if the path has a symbolic link.
+func (r *Registry) openWithoutSymlinks(ctx context.Context, want vfs.Export) (*vfs.FS, error) {
+	whole, err := vfs.New(ctx, r.client, vfs.Export{Squash: vfs.SquashNone})
+	if err != nil {
+		return nil, err
+	}
+	defer whole.Close(ctx) // It has no open files.
+	dir, err := whole.Resolve(ctx, cfs.Cred{}, want.Path, vfs.NoSymlinks)
+	if errors.Is(err, cfs.Loop) {
+		return nil, cfs.Errorf("export", cfs.Loop, "the path has a symbolic link: check its target, then reload or restart")
+	} else if err != nil {
+		return nil, err
+	}
+	fs, err := vfs.New(ctx, r.client, want)
+	if err == nil && fs.Root() != dir.Ino {
+		return nil, errors.Join(cfs.Errorf("export", cfs.Conflict, "%s has just been replaced", want.Path), fs.Close(ctx))
 	}
 	return fs, err
 }
@@ -155,7 +182,7 @@ func (r *Registry) openFS(ctx context.Context, want vfs.Export, next *Table, res
 func (r *Registry) publish(ctx context.Context, t *Table) {
 	old := r.current.Swap(t)
 	for dir, err := range t.missing {
-		r.log.Warn("an NFS export is unavailable until its directory is created", "path", dir, "err", err)
+		r.log.Warn("an NFS export is unavailable because its directory is missing", "path", dir, "err", err)
 	}
 	for dir := range old.missing {
 		if slices.ContainsFunc(t.exports, func(e *Export) bool { return e.Path == dir }) {
