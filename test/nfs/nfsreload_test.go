@@ -78,6 +78,7 @@ func TestNFSReload(t *testing.T) {
 		if _, err := u.Remove(t.Context(), u.Root, addr); err != nfsclient.ErrROFS {
 			t.Errorf("a change after the reload: %v, want %v", err, nfsclient.ErrROFS)
 		}
+		s.reload("", "all clients are refused")
 	}
 	startGateway(true, "--listen", porttest.Addr(t), "--export=/").reload(writable, "--export on the command line overrides")
 }

@@ -40,4 +40,7 @@ func (f *Flags) reload(ctx context.Context, g *Gateway, log *slog.Logger) {
 	}
 	f.exports = list
 	log.Info("reloaded the NFS exports", "exports", list.String())
+	if g != nil && !f.Enabled() {
+		log.Warn("no configuration file lists an NFS export, so all clients are refused")
+	}
 }
