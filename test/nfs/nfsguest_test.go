@@ -66,6 +66,7 @@ func runNFSGuest(t *testing.T) {
 	if *nfsCthon == "" && !t.Failed() {
 		t.Run("v4.2", checkDefaultNFSMount)
 		checkTogether(t, g, mounts)
+		t.Run("reload", func(t *testing.T) { checkReload(t, g) })
 	}
 	for _, m := range mounts {
 		harness.Output(t, "umount", m.point)
@@ -136,6 +137,44 @@ func checkDefaultNFSMount(t *testing.T) {
 		t.Errorf("getxattr = %q, %v", buf, err)
 	}
 	must(t, syscall.Removexattr(path, "user.key"))
+}
+
+// checkReload adds the export of a directory that has a default ACL, and removes it while files in
+// it are locked.
+func checkReload(t *testing.T, g harness.Guest) {
+	reload := func(exports string) {
+		g.Call(t, "Reload", exports, nil)
+		testkit.Eventually(t, "the exports have changed", func() bool {
+			return strings.Contains(harness.Output(t, "showmount", "-e", nfsHostName), "/team") == (exports != nfsExport)
+		})
+	}
+	reload(nfsExport + " /team " + harness.GuestIP + "(no_root_squash)")
+	defer unix.Umask(unix.Umask(0o027))
+	locked := map[string]*os.File{}
+	for version, want := range map[string]uint32{"3": 0o640, "4.1": 0o640, "4.2": 0o664} {
+		point := "/mnt/team" + version
+		must(t, os.MkdirAll(point, 0o755))
+		harness.Output(t, "mount", "-t", "nfs", "-o", "proto=tcp,vers="+version, nfsHostName+":/team", point)
+		t.Cleanup(func() { must(t, unix.Unmount(point, 0)) })
+		path := filepath.Join(point, version)
+		f := posixcheck.Open(t, path, unix.O_RDWR|unix.O_CREAT|unix.O_EXCL, 0o666)
+		must(t, errors.Join(os.WriteFile(path+"-file", nil, 0o666), os.Mkdir(path+"-dir", 0o666)))
+		for _, path := range []string{path, path + "-file", path + "-dir"} {
+			if mode := posixcheck.Stat(t, path).Mode & 0o777; mode != want {
+				t.Errorf("%s: mode = %o, want %o", path, mode, want)
+			}
+		}
+		must(t, harness.SetLock(f, unix.F_SETLK, unix.F_WRLCK))
+		locked["../team/"+version] = f
+	}
+	reload(nfsExport)
+	for name, f := range locked {
+		if g.FUSECanLock(t, name) {
+			t.Errorf("%s: the reload released the lock", name)
+		}
+		must(t, f.Close())
+		testkit.Eventually(t, name+" is unlocked", func() bool { return g.FUSECanLock(t, name) })
+	}
 }
 
 // checkCopyAsUser copies a read-only file with its attributes, as a user that neither side knows.

@@ -9,7 +9,9 @@ import (
 	"syscall"
 	"testing"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
@@ -44,11 +46,33 @@ func TestNFSLinuxClient(t *testing.T) {
 	}
 }
 
+// nfsHost also lets the guest configure the gateway inside the server.
+type nfsHost struct {
+	*harness.Host
+	etc string
+}
+
+// Reload starts to replace the exports.
+func (h nfsHost) Reload(exports string, _ *bool) error {
+	if err := writeExports(h.etc, exports); err != nil {
+		return err
+	}
+	pid := h.Cluster.PID(1)
+	if pid <= 0 {
+		return syscall.ESRCH
+	}
+	return syscall.Kill(pid, syscall.SIGHUP)
+}
+
+func writeExports(etc, exports string) error {
+	return os.WriteFile(etc+"/server.toml", fmt.Appendf(nil, "export = [%q]\nnfs-advertise = %q\n", exports, harness.HostIP), 0o644)
+}
+
 // serveNFSGuest is the second process.
 func serveNFSGuest(t *testing.T) {
 	harness.AddGuestTap(t)
 	etc := t.TempDir()
-	must(t, os.WriteFile(etc+"/server.toml", fmt.Appendf(nil, "export = [%q]\nnfs-advertise = %q\n", nfsExport, harness.HostIP), 0o644))
+	must(t, writeExports(etc, nfsExport))
 	c := harness.Start(t, func(s *cluster.Spec) {
 		s.Nodes, s.Devices, s.Encrypt, s.Env = 1, 1, true, []string{"CFS_NO_CONFIG=", "CFS_CONFIG_DIR=" + etc}
 		harness.EndSilentSessions(s)
@@ -58,6 +82,10 @@ func serveNFSGuest(t *testing.T) {
 	host := &harness.Host{T: t, Cluster: c, Dir: filepath.Join(m.Point, "data"), Files: map[string]*os.File{}}
 	defer host.CloseFiles()
 	must(t, os.Mkdir(host.Dir, 0o755))
+	must(t, os.Mkdir(m.Point+"/team", 0o755))
+	// The entries are u::rwx, g::rwx and o::rx.
+	teamACL := posixcheck.ACLBytes([3]uint32{0x01, 7}, [3]uint32{0x04, 7}, [3]uint32{0x20, 5})
+	must(t, syscall.Setxattr(m.Point+"/team", cfs.XattrACLDefault, teamACL, 0))
 	host.Metrics = []string{
 		c.MetricsAddrs()[0],
 		harness.StartNFS(t, c, "plain", harness.HostIP+":"+nfsPlainPort, "--export", nfsExport, "--pnfs", "off").Metrics,
@@ -67,7 +95,7 @@ func serveNFSGuest(t *testing.T) {
 		return strings.Contains(harness.Admin(t, c, "status"), harness.HostIP+":2049")
 	})
 
-	harness.ServeGuestCalls(t, host)
+	harness.ServeGuestCalls(t, nfsHost{host, etc})
 	limit := "600"
 	if *nfsCthon != "" {
 		limit = "3000"

@@ -61,16 +61,14 @@ func (e *Export) AppendHandle(dst []byte, ino cfs.Ino) []byte {
 }
 
 // Resolve returns the object of a KindFile handle. It does not check that the inode still exists.
+// With ErrNotExported and ErrNotAdmitted, the object has an inode number but no export.
 func (t *Table) Resolve(handle []byte, from netip.AddrPort) (Object, error) {
 	body, ok := t.Unseal(KindFile, handle)
 	if !ok || len(body) != 16 {
 		return Object{}, ErrBadHandle
 	}
 	e, err := t.ByRoot(cfs.Ino(binary.BigEndian.Uint64(body)), from)
-	if err != nil {
-		return Object{}, err
-	}
-	return Object{e, cfs.Ino(binary.BigEndian.Uint64(body[8:]))}, nil
+	return Object{e, cfs.Ino(binary.BigEndian.Uint64(body[8:]))}, err
 }
 
 // ByRoot returns the export of a directory that admits the client.

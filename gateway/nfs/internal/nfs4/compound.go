@@ -133,7 +133,7 @@ func (c *compound) admit(number proto.Op, op operation) nfsstat.Status {
 		return nfsstat.ErrNotOnlyOp
 	case op.run == nil:
 		return nfsstat.ErrNotSupp
-	case op.flags&needsHandle != 0 && !c.current.valid():
+	case op.flags&needsHandle != 0 && !c.current.valid() && (c.current.Ino == 0 || !releasesState(number)):
 		return nfsstat.ErrNoFileHandle
 	case op.flags&changes != 0:
 		return c.checkReply(changeReplyBytes) // It is too late to fail once the change is made.

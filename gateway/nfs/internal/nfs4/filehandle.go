@@ -175,8 +175,15 @@ func (c *compound) putFH(context.Context) nfsstat.Status {
 	}
 	o, err := c.exports.Resolve(handle, c.call.From)
 	c.current = filehandle{Object: o}
+	if next := *c.args; err != nil && o.Ino != 0 && releasesState(proto.Op(next.Uint32())) {
+		return nfsstat.OK // Without an export, the handle is not valid for other operations.
+	}
 	return c.status(err)
 }
+
+// releasesState reports whether an operation only gives up locks or opens. A client that has lost
+// its access to an export may still do that, because they block other clients.
+func releasesState(op proto.Op) bool { return op == proto.OpLockU || op == proto.OpClose }
 
 func (c *compound) getFH(context.Context) nfsstat.Status {
 	c.writeHandle(&c.current)

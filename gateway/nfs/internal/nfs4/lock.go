@@ -146,7 +146,7 @@ func (c *compound) unlock(ctx context.Context) nfsstat.Status {
 		return st
 	}
 	change.Owner = l.Owner
-	err := c.current.FS.SetLock(ctx, c.cred(), c.current.Ino, change, false)
+	err := c.cfg.Client.SetLock(ctx, c.current.Ino, change, false)
 	if errors.Is(err, cfs.Stale) { // The locks have gone with the file.
 		err = nil
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"os"
 	"path/filepath"
 	"testing"
@@ -12,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
@@ -201,5 +203,27 @@ func testClusterSessionLoss(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+// The client still has another export, so its lease does not expire.
+func TestUnlockAfterLosingAccess(t *testing.T) {
+	s, ctx := start(t, options{}), t.Context()
+	c, root := s.mount("a")
+	other, _ := nfstest.NewDir(t, s.cluster, cfs.RootIno)
+	narrowed := export.Config{Path: s.exports[0].Path, Clients: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}}
+	for refusal, exports := range map[nfsstat.Status][]export.Config{nfsstat.ErrStale: nil, nfsstat.ErrAccess: {narrowed}} {
+		must(t, s.registry.Set(ctx, s.exports))
+		f := c.create(root, refusal.String())
+		ino := c.ino(f.handle)
+		var held proto.StateID
+		c.ok(f.put(), f.lock(proto.LockWrite, false, 0, 2, &held))
+		must(t, s.registry.Set(ctx, append(exports, export.Config{Path: other})))
+
+		c.want(refusal, f.put(), write(held, 0, "x", proto.Unstable, nil))
+		c.ok(f.put(), unlock(&held, 0, 1))
+		must(t, s.cluster.SetLock(ctx, ino, cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, Owner: 1}, false))
+		c.want(nfsstat.ErrNoFileHandle, f.put(), f.close(), getAttr(proto.AttrSize))
+		must(t, s.cluster.SetLock(ctx, ino, wholeFile, false))
 	}
 }

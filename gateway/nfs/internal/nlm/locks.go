@@ -9,6 +9,7 @@ import (
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/nfs/internal/export"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -35,7 +36,7 @@ func (k holdingKey) owner() uint64 {
 
 // holding is what a process has locked in a file.
 type holding struct {
-	fs      *vfs.FS
+	export  *export.Export // of the latest request
 	peer    peer
 	state   uint32        // the host's NSM state
 	session cfs.SessionID // in which the ranges were locked
@@ -67,15 +68,25 @@ func (t *lockTable) set(r *request, l cfs.Lock, session cfs.SessionID) {
 	defer t.mu.Unlock()
 	h := t.holdings[r.holdingKey]
 	if h == nil || h.session != session {
-		h = &holding{fs: r.file.FS, peer: r.peer, session: session}
+		h = &holding{peer: r.peer, session: session}
 	}
-	h.ranges = without(h.ranges, l)
+	h.export, h.ranges = r.file.Export, without(h.ranges, l)
 	if l.Type != cfs.LockNone {
 		h.ranges, h.state = merged(h.ranges, l), r.state
 	}
 	if t.holdings[r.holdingKey] = h; len(h.ranges) == 0 {
 		delete(t.holdings, r.holdingKey)
 	}
+}
+
+// exportOf returns the export through which a process has locked a file, or nil.
+func (t *lockTable) exportOf(k holdingKey) *export.Export {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if h := t.holdings[k]; h != nil {
+		return h.export
+	}
+	return nil
 }
 
 // take removes and returns the holdings that match.
@@ -227,7 +238,7 @@ func (s *Server) release(ctx context.Context, match func(h host, state uint32) b
 		<-w.settled
 	}
 	for k, h := range s.locks.take(match) {
-		if err := h.fs.ReleaseLocks(ctx, k.ino, k.owner()); err != nil {
+		if err := h.export.FS.ReleaseLocks(ctx, k.ino, k.owner()); err != nil {
 			s.cfg.Logger.Warn("cannot release the locks of a restarted client", "client", k.host.addr, "ino", uint64(k.ino), "err", err)
 		}
 	}

@@ -322,6 +322,13 @@ func TestSecureExportIgnoresRestartFromUnprivilegedPort(t *testing.T) {
 	lock.Uint32(1)   // state
 	restart.String("box")
 	restart.Uint32(3)
+	var unlock xdr.Writer
+	unlock.String("cookie")
+	f.lockOf(1, 0, 1).Put(&unlock)
+	call(f.server, 1023, procLock, &lock)
+	if call(f.server, 1024, procUnlock, &unlock); f.isEmpty() {
+		t.Error("an unprivileged port unlocked the file")
+	}
 	for proc, handler := range map[uint32]rpc.Handler{procFreeAll: f.server, procNotify: f.server.Status()} {
 		call(f.server, 1023, procLock, &lock)
 		if call(handler, 1024, proc, &restart); f.isEmpty() {
@@ -436,4 +443,21 @@ func FuzzCall(f *testing.F) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestUnlockAfterLosingAccess(t *testing.T) {
+	narrowed := export.Config{Path: "/", Clients: []netip.Prefix{netip.MustParsePrefix("127.0.0.2/32")}}
+	for refusal, exports := range map[error][]export.Config{nc.LockStale: nil, nc.LockFailed: {narrowed}} {
+		f, ctx := newFixture(t), t.Context()
+		held, waiting := f.lockOf(1, 0, 1), blocking(f.lockOf(2, 0, 1))
+		want(t, f.Lock(ctx, held), nil)
+		want(t, f.Lock(ctx, waiting), nc.LockBlocked)
+		want(t, f.cfg.Exports.Set(ctx, exports), nil)
+
+		want(t, f.Lock(ctx, f.lockOf(1, 1, 1)), refusal)
+		want(t, f.CancelLock(ctx, waiting), nil)
+		want(t, f.Unlock(ctx, held), nil)
+		want(t, f.Unlock(ctx, held), refusal)
+		want(t, f.cluster.SetLock(ctx, f.ino, cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, Owner: 1}, false), nil)
+	}
 }

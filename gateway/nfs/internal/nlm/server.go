@@ -223,9 +223,6 @@ func (s *Server) decode(c *rpc.Call, proc uint32) (_ *request, err error) {
 	if err := in.Err(); err != nil {
 		return nil, err
 	}
-	if r.file, err = s.cfg.Exports.Table().Resolve(handle, c.From); err != nil {
-		return nil, err
-	}
 	// A mount's locks end at the largest off_t, so no range may lie beyond it.
 	if offset > math.MaxInt64 {
 		return nil, cfs.TooLarge
@@ -234,9 +231,29 @@ func (s *Server) decode(c *rpc.Call, proc uint32) (_ *request, err error) {
 	if length != 0 && length <= math.MaxInt64-offset {
 		r.lock.End = offset + length - 1
 	}
-	r.ino, r.cred = r.file.Ino, r.file.Cred(c.Caller())
 	r.lock.Kind, r.lock.Owner, r.lock.PID = cfs.LockPosix, r.owner(), r.pid
+	r.file, err = s.cfg.Exports.Table().Resolve(handle, c.From)
+	if r.ino = r.file.Ino; err != nil {
+		if r.file.Export = s.formerExport(r, proc); r.file.Export == nil || !r.file.Admits(c.From) {
+			return nil, err
+		}
+	}
+	r.cred = r.file.Cred(c.Caller())
 	return r, nil
+}
+
+// formerExport returns the export of the lock or wait that a request ends, or nil. A client that
+// has lost its access must still be able to end those, because they block other clients.
+func (s *Server) formerExport(r *request, proc uint32) *export.Export {
+	switch proc {
+	case procUnlock:
+		return s.locks.exportOf(r.holdingKey)
+	case procCancel:
+		if w := s.findWaiter(r); w != nil {
+			return w.file.Export
+		}
+	}
+	return nil
 }
 
 // putHolder writes an nlm4_holder.

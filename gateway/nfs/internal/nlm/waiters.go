@@ -43,6 +43,12 @@ type waiter struct {
 
 func (r *request) waiterKey() waiterKey { return waiterKey{r.holdingKey, r.lock} }
 
+func (s *Server) findWaiter(r *request) *waiter {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.waiters[r.waiterKey()]
+}
+
 // wait starts to wait for a lock, and returns the status for the reply.
 func (s *Server) wait(r *request) status {
 	w := &waiter{request: r, replied: make(chan struct{}), decided: make(chan struct{}), settled: make(chan struct{})}
@@ -74,9 +80,7 @@ func (s *Server) wait(r *request) status {
 // poll returns the status of a request that is still waiting, or whose wait has failed. A granted
 // request must be executed again, because the client may have unlocked the range since.
 func (s *Server) poll(r *request) (_ status, ok bool) {
-	s.mu.Lock()
-	w := s.waiters[r.waiterKey()]
-	s.mu.Unlock()
+	w := s.findWaiter(r)
 	if w == nil {
 		return 0, false
 	}
@@ -110,9 +114,7 @@ func (s *Server) remove(w *waiter, abandoned bool) bool {
 
 // cancelWait serves CANCEL. It returns when the request has left no lock behind.
 func (s *Server) cancelWait(r *request) {
-	s.mu.Lock()
-	w := s.waiters[r.waiterKey()]
-	s.mu.Unlock()
+	w := s.findWaiter(r)
 	if w != nil {
 		s.remove(w, true)
 		<-w.settled
