@@ -12,14 +12,19 @@ import (
 	"time"
 )
 
-// The summary names this many of the slowest tests, and of the tests that share a skip reason.
+// The summary shows this many of the slowest tests, of the tests that share a skip reason, and of
+// the last lines that a failed test has logged.
 const (
 	slowestShown = 5
 	skippedShown = 3
+	loggedShown  = 10
 )
 
 // logLine matches the first line of a message of t.Log or t.Skip.
 var logLine = regexp.MustCompile(`^\s+\S+\.go:\d+: (.*)`)
+
+// testLogLine is like logLine, for a message of the test itself and not of a fixture.
+var testLogLine = regexp.MustCompile(`^\s+\S+_test\.go:\d+: `)
 
 // event is a line of "go test -json".
 type event struct {
@@ -98,8 +103,29 @@ func (r *report) add(e event) {
 }
 
 func (r *report) fail(id testID) {
-	r.failures = append(r.failures, id.String())
+	r.failures = append(r.failures, id.String()+excerpt(r.running[id]))
 	fmt.Fprint(r.out, strings.Join(r.running[id], ""))
+}
+
+// excerpt returns the last messages of a test for the summary. In its full output, the logs of its
+// servers follow the cause of a failure. A message that ends in a colon keeps three more lines.
+func excerpt(output []string) string {
+	var lines []string
+	keep := 0
+	for _, line := range output {
+		switch {
+		case testLogLine.MatchString(line) && strings.HasSuffix(line, ":\n"):
+			keep = 4
+		case testLogLine.MatchString(line):
+			keep = 1
+		case logLine.MatchString(line):
+			keep = 0
+		}
+		if keep > 0 {
+			lines, keep = append(lines, fmt.Sprintf("\n      %.200s", strings.TrimSpace(line))), keep-1
+		}
+	}
+	return strings.Join(lines[max(0, len(lines)-loggedShown):], "")
 }
 
 func (r *report) endPackage(id testID, e event) {

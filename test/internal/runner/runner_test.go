@@ -35,7 +35,7 @@ func TestEveryKindOfResultIsReported(t *testing.T) {
 	}
 	got := out.String()
 	for _, want := range []string{
-		"wrong sum", "panic: boom", "undefined: missing", "  crash TestCrash\n",
+		"  mixed TestFail\n      a_test.go:3: wrong sum\n", "panic: boom", "undefined: missing", "  crash TestCrash\n",
 		"needs root\n      mixed TestSkip\n", "no disk\n      mixed TestPass/sub\n",
 	} {
 		if !strings.Contains(got, want) {
