@@ -105,10 +105,15 @@ func (w *siteWorker) appendToken() error {
 	token := w.unique()
 	line := fmt.Appendf(nil, "%-*s\n", tokenBytes-1, token)
 	_, err = f.Write(bytes.Repeat(line, harness.OneOf(w.rng, 1, 1, 100, 1000, 3000)))
+	var written unix.Stat_t
+	err = errors.Join(err, unix.Fstat(int(f.Fd()), &written))
 	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return unexpected(err)
 	}
-	w.synced = append(w.synced, token)
+	// If the log was removed between the open and the write, its remover has not seen the token.
+	if written.Nlink > 0 {
+		w.synced = append(w.synced, token)
+	}
 	return nil
 }
 
