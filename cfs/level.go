@@ -31,7 +31,8 @@ const (
 	LevelReplication
 	// LevelScale adds failure domains, and a limit of inline data that follows the cluster.
 	LevelScale
-	// LevelSuspension adds suspended sessions, which outlast an outage of their clients.
+	// LevelSuspension adds suspended sessions, which outlast an outage of their clients, and
+	// writes that always advance the ctime.
 	LevelSuspension
 
 	// MaxLevel is the highest level that this build supports.

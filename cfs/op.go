@@ -36,6 +36,7 @@ const (
 	// Attr.MtimeNS: 0 for the command's time}. Epochs names every group that Extents names.
 	// A range of kind ExtentHole is removed. With KeepSize the size does not grow. With Exclusive the first range begins where the
 	// file ends, else it is Conflict.
+	// With SetCtime in Mask, the ctime advances even if it is ahead of the write (LevelSuspension).
 	OpWrite
 	// OpSwap replaces exactly the extents Expect by Extents {Ino, Expect, Extents, Epochs}; any difference is Conflict.
 	// An inline extent is expected by its digest (Extent.Digest).

@@ -115,6 +115,9 @@ func (n *inode) nextWorkLocked() *work {
 		w.sess = w.batch[0].sess
 		op := cfs.Op{Kind: cfs.OpWrite, Ino: n.ino, Exclusive: w.batch[0].atEnd}
 		op.Attr.MtimeNS = n.wroteNS // the last write may have gone into an earlier chunk
+		if n.own == ownNone && n.shared {
+			op.Mask = cfs.SetCtime // another client may have raised it beyond wroteNS
+		}
 		for _, k := range w.batch {
 			op.Extents = append(op.Extents, k.extents...)
 			for _, e := range k.epochs() {

@@ -337,14 +337,11 @@ func (f *File) room(ctx context.Context, n uint64) error {
 
 // allocate splits a range that has too many extents for one command.
 func (f *File) allocate(ctx context.Context, kinds []cfs.ExtentKind, keep bool, off, n uint64) error {
-	op := cfs.Op{Kind: cfs.OpWrite, Ino: f.n.ino, KeepSize: keep, CheckQuota: f.c.hasQuotas()}
+	op := cfs.Op{Kind: cfs.OpWrite, Ino: f.n.ino, Mask: cfs.SetCtime, KeepSize: keep, CheckQuota: f.c.hasQuotas()}
 	for _, k := range kinds {
 		op.Extents = append(op.Extents, cfs.Extent{Off: off, Len: n, Kind: k})
 	}
-	a, err := f.c.change(ctx, cfs.Cred{}, op)
-	if err == nil && a.CtimeNS > a.MtimeNS { // The leader's clock is too far behind to advance it.
-		_, err = f.c.change(ctx, cfs.Cred{}, cfs.Op{Kind: cfs.OpSetAttr, Ino: a.Ino, Mask: cfs.SetCtime, Attr: cfs.Attr{CtimeNS: a.CtimeNS + 1}})
-	}
+	_, err := f.c.change(ctx, cfs.Cred{}, op)
 	if cfs.KindOf(err) != cfs.TooBig || n < 2 {
 		return err
 	}

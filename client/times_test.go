@@ -185,6 +185,7 @@ func TestWritesAdvanceFutureCtime(t *testing.T) { inBubble(t, testWritesAdvanceF
 
 func testWritesAdvanceFutureCtime(t *testing.T) {
 	b, ctx := newBed(t, 3), t.Context()
+	b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelSuspension}, cfs.Op{Kind: cfs.OpReap})
 	c, _ := b.mountLeased(t)
 	f := create(t, c, "f")
 	last, err := c.SetAttr(ctx, me, f.n.ino, cfs.SetCtime, cfs.Attr{CtimeNS: time.Now().Add(time.Hour).UnixNano()})

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/binary"
+	"math"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
@@ -345,6 +346,9 @@ func (t *tx) write(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	n.MtimeNS = t.now
 	if op.Attr.MtimeNS != 0 {
 		n.MtimeNS = op.Attr.MtimeNS
+	}
+	if op.Mask&cfs.SetCtime != 0 && n.CtimeNS < math.MaxInt64 && t.level() >= cfs.LevelSuspension {
+		n.CtimeNS++
 	}
 	n.CtimeNS = max(n.CtimeNS, n.MtimeNS)
 	if op.Mask&cfs.SetKillPriv != 0 {

@@ -1,10 +1,13 @@
 package sim
 
 import (
+	"errors"
+	"os"
 	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
 )
 
 // The stored state of the first server still names it as the only voter, and only its log has the
@@ -76,5 +79,26 @@ func TestReplacedVoterFindsItsSuccessor(t *testing.T) {
 		time.Sleep(noticeTime)
 		heal()
 		r.settle()
+	})
+}
+
+// The writer has not seen the ctime that a client with a faster clock has set.
+func TestSharedWritesAdvanceCtime(t *testing.T) {
+	simulate(t, threeServers(), func(r *run) {
+		writer, other, ctx := r.sites[0].steady[0], r.sites[0].steady[1], within(callTimeout)
+		f, a, err := writer.Create(ctx, root, cfs.RootIno, "shared", 0o644, os.O_RDWR)
+		r.must(err)
+		reader, _, err := other.Create(ctx, root, cfs.RootIno, "shared", 0o644, os.O_RDONLY)
+		r.must(err)
+		for _, lead := range []time.Duration{time.Minute, time.Hour} {
+			before, err := other.client.SetAttr(ctx, cfs.Cred{}, a.Attr.Ino, cfs.SetCtime, cfs.Attr{CtimeNS: time.Now().Add(lead).UnixNano()})
+			r.must(err)
+			_, err = f.WriteAt(ctx, []byte("data"), 0)
+			r.must(err)
+			if after, err := other.GetAttr(ctx, a.Attr.Ino); err != nil || after.CtimeNS <= before.CtimeNS {
+				r.violated("the ctime went from %d to %d, error %v", before.CtimeNS, after.CtimeNS, err)
+			}
+		}
+		r.must(errors.Join(reader.Close(ctx), f.Close(ctx)))
 	})
 }
