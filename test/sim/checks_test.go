@@ -146,6 +146,22 @@ func (s *site) checkLastingFault(name string) bool {
 	return true
 }
 
+// checkLimits checks that input above a limit is refused at once, and not accepted for write-back.
+func (m *mount) checkLimits() {
+	ctx := within(time.Second)
+	want := func(what string, err error, kind cfs.Kind) {
+		if cfs.KindOf(err) != kind {
+			m.site.violated("%s: %s above the limit: got %v, want %v", m.name, what, err, kind)
+		}
+	}
+	_, err := m.Mkdir(ctx, root, cfs.RootIno, strings.Repeat("n", cfs.MaxName+1), 0o755)
+	want("a name", err, cfs.NameTooLong)
+	_, err = m.Symlink(ctx, root, cfs.RootIno, "oversized", strings.Repeat("t", cfs.MaxSymlink+1))
+	want("a link target", err, cfs.NameTooLong)
+	err = m.SetXattr(ctx, root, cfs.RootIno, "user.oversized", make([]byte, cfs.MaxXattrValue+1), 0)
+	want("an extended attribute", err, cfs.TooBig)
+}
+
 // belowMinimum reports whether writes wait by design: an added device has raised the minimum
 // redundancy above what the remaining servers can provide.
 func (s *site) belowMinimum() bool {

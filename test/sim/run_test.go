@@ -109,6 +109,7 @@ func (r *run) execute() {
 	}
 	for _, s := range r.sites {
 		m := s.newMount()
+		m.checkLimits()
 		s.loseWhatLayoutAllows()
 		for _, check := range r.checks {
 			check(m)
