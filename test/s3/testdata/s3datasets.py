@@ -30,7 +30,9 @@ for writer, want in (arrow, [1, 2]), (fsspec, [3, 4]), (arrow, [5, 6]):
         pyarrow.table({"day": ["a", "b"], "v": want}), f"{remote}/table", filesystem=writer, format="parquet",
         partitioning=["day"], partitioning_flavor="hive", existing_data_behavior="delete_matching",
     )
-    assert values(f"{remote}/table", arrow) == values(f"{remote}/table", fsspec) == values(local / "table", None) == want
+    # s3fs lists pyarrow's directory markers as files, which pyarrow would then try to open.
+    files = fsspec.glob(f"{remote}/table/**/*.parquet")
+    assert values(f"{remote}/table", arrow) == values(files, fsspec) == values(local / "table", None) == want
 arrow.delete_dir(f"{remote}/table")
 
 # A multipart upload, an append and a rename.
