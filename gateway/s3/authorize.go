@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 
+	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
 	"github.com/valyala/fasthttp"
 	"github.com/versity/versitygw/auth"
@@ -32,7 +33,11 @@ func (b *backend) GetBucketPolicy(ctx context.Context, name string) ([]byte, err
 	if err != nil || manages {
 		return document, err
 	}
-	if document, err = policy.Effective(document); err != nil {
+	document, broadened, err := policy.Effective(document, name)
+	if broadened {
+		requestOf(rc).policyBroadened = true
+	}
+	if err != nil {
 		refusal := s3err.GetAPIError(s3err.ErrAccessDenied)
 		refusal.Description = fmt.Sprintf("The bucket's owner must replace its policy, which cannot be enforced: %v.", err)
 		return nil, refusal
@@ -76,7 +81,8 @@ func (b *backend) checkCopySource(rc *fasthttp.RequestCtx, header string) error 
 }
 
 // checkObjectACL refuses a canned ACL that a new object would not have. Objects have no ACLs, so
-// "public-read" holds only where the bucket's policy or ACL admits anonymous readers.
+// "public-read" holds only where the bucket's policy or ACL admits anonymous readers, and the
+// file modes do too.
 func (b *backend) checkObjectACL(rc *fasthttp.RequestCtx, bucket, key string) error {
 	acl := types.ObjectCannedACL(rc.Request.Header.Peek(aclHeader))
 	switch acl {
@@ -87,7 +93,10 @@ func (b *backend) checkObjectACL(rc *fasthttp.RequestCtx, bucket, key string) er
 		if errors.Is(err, s3err.GetAPIError(s3err.ErrAccessDenied)) {
 			return notImplemented("A public object in a bucket that is not public")
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		return do(rc, &awss3.PutObjectInput{Bucket: &bucket, Key: &key}, b.objects.CheckPublic)
 	}
 	return notImplemented("The object ACL " + string(acl))
 }

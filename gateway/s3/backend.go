@@ -3,7 +3,6 @@ package s3
 import (
 	"bytes"
 	"context"
-	"log/slog"
 
 	awss3 "github.com/aws/aws-sdk-go-v2/service/s3"
 	"github.com/aws/aws-sdk-go-v2/service/s3/types"
@@ -11,6 +10,7 @@ import (
 	"github.com/versity/versitygw/s3err"
 	"github.com/versity/versitygw/s3response"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/bucket"
 	"github.com/claudefs/claudefs/gateway/s3/internal/listing"
 	"github.com/claudefs/claudefs/gateway/s3/internal/object"
@@ -27,11 +27,13 @@ type backend struct {
 	objects *object.Store
 }
 
-func newBackend(fs *vfs.FS, log *slog.Logger) *backend {
+func newBackend(fs *vfs.FS, cfg *Config) *backend {
+	// This is the first level after release 0.2.0. Gateways are upgraded before it is raised.
+	upgraded := func(ctx context.Context) bool { return cfg.Client.RequireLevel(ctx, cfs.LevelSuspension) == nil }
 	buckets := bucket.New(fs, ownerID)
 	return &backend{
 		buckets: buckets, lister: listing.New(fs, ownerID),
-		objects: object.New(object.Config{FS: fs, Logger: log, Owner: ownerID, BucketOwner: buckets.Owner}),
+		objects: object.New(object.Config{FS: fs, Logger: cfg.Logger, Owner: ownerID, BucketOwner: buckets.Owner, Upgraded: upgraded}),
 	}
 }
 

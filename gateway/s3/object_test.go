@@ -194,7 +194,10 @@ func TestMetadataAfterPOSIXWrite(t *testing.T) {
 	}
 	value(g.PutObject(ctx, &awss3.PutObjectInput{
 		Bucket: &b, Key: new("a.png"), ContentType: new("a/b"), ContentEncoding: new("gzip"),
-		Metadata: map[string]string{"mtime": "1", "md5chksum": "1", "s3cmd-attrs": "1", "sha256": "1", "shape": "1", "hashtag": "1"},
+		Metadata: map[string]string{
+			"mtime": "1", "md5chksum": "1", "s3cmd-attrs": "1", "sha256": "1", "shape": "1", "hashtag": "1",
+			"fileMtime": "1", "contentSha256": "1", "size": "1", "uncompressed-size": "1", "LastWriteTime": "1", "shasum": "1",
+		},
 	}))
 	g.writeFile(b+"/a.png", "\x1f\x8b...")
 	want("a.png", "a/b gzipmap[hashtag:1 shape:1]")

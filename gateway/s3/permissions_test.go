@@ -110,6 +110,34 @@ func TestPrivateBucketsAndMarkers(t *testing.T) {
 	g.wantPermissions(*b+"/dir", "1:1 700")
 }
 
+func TestPrivateGrantsNoReadPermission(t *testing.T) {
+	g := start(t, Config{}).as(2, 2)
+	b := g.bucket()
+	g.put(b, "key", "")
+	g.chmod(b+"/key", 1, 1, 0o622)
+	value(g.PutObject(t.Context(), &awss3.PutObjectInput{Bucket: &b, Key: new("key"), ACL: "private"}))
+	wantCode(t, errOf(g.tryGet(b, "key")), "AccessDenied")
+}
+
+func TestPublicACLIsRefusedIfModesOverrideIt(t *testing.T) {
+	g, ctx, b := start(t, Config{}).as(1, 1), t.Context(), "bucket"
+	value(g.CreateBucket(ctx, &awss3.CreateBucketInput{Bucket: &b, ACL: "public-read", ObjectOwnership: "ObjectWriter"}))
+	for _, key := range []string{"open", "closed", "dir/", "dropbox/"} {
+		g.put(b, key, "")
+	}
+	g.chmod(b+"/closed", 1, 1, 0o640)
+	g.chmod(b+"/dir", 1, 1, 0o750)
+	g.setXattr(b+"/dropbox", cfs.XattrACLDefault, perm.ModeACL(0o770).Encode())
+	for want, keys := range map[string][]string{"": {"open", "new/key"}, "NotImplemented": {"closed", "dir/key", "dropbox/key"}} {
+		for _, key := range keys {
+			wantCode(t, errOf(g.PutObject(ctx, &awss3.PutObjectInput{Bucket: &b, Key: &key, ACL: "public-read"})), want)
+		}
+	}
+	g.with(cfs.AccessKey{}).get(b, "new/key")
+	value(g.PutBucketAcl(ctx, &awss3.PutBucketAclInput{Bucket: &b, ACL: "private"}))
+	wantCode(t, errOf(g.PutBucketAcl(ctx, &awss3.PutBucketAclInput{Bucket: &b, ACL: "public-read"})), "NotImplemented")
+}
+
 func TestCompletionByAnotherUser(t *testing.T) {
 	g := start(t, Config{}).as(1, 1)
 	ctx, b, other := t.Context(), g.bucket(), g.as(2, 2)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/bucket"
+	"github.com/claudefs/claudefs/vfs"
 )
 
 // TestPolicyIsEnforcedOrRefused goes through the elements, condition keys and operators of a Deny.
@@ -108,4 +109,37 @@ func TestStoredPolicyThatCannotBeEnforced(t *testing.T) {
 	value(owner.PutBucketPolicy(ctx, &awss3.PutBucketPolicyInput{Bucket: &b, Policy: policyOf("Allow", "*", "s3:GetObject", b+"/*")}))
 	must(t, errOf(owner.PutObject(ctx, &awss3.PutObjectInput{Bucket: &b, Key: new("public"), ACL: "public-read"})))
 	other.get(b, "public")
+}
+
+func TestStoredDenyRefusesOnlyWhatItMayCover(t *testing.T) {
+	g := start(t, Config{}).as(1, 1)
+	b := g.bucket()
+	g.put(b, "key", "x")
+	for _, c := range []struct{ statement, denied, allowed string }{
+		{`"NotPrincipal":"uid-2","Action":"s3:DeleteObject","Resource":"ARN/*"`, "DELETE /key", "GET /key"},
+		{`"Principal":"*","NotAction":"s3:GetObject","Resource":"ARN/a/*"`, "PUT /a/x", "PUT /x"},
+		{`"Principal":"*","Action":"s3:Put*","NotResource":"ARN/a"`, "PUT /%2A/x", "GET /key"},
+		{`"Principal":"*","Action":"s3:*","Resource":"ARN/a/${aws:username}/*"`, "PUT /a/b/c", "PUT /x"},
+		{`"Principal":"*","Action":"s3:PutObject","Resource":"ARN/*","Condition":{"StringEquals":{"aws:userid":"a"}}`, "PUT /x", "GET /key"},
+		{`"NotPrincipal":"uid-2","Action":"s3:*","Resource":"ARN/*","Condition":{"StringEquals":{"aws:Referer":"a"}}`, "GET /key|Referer:a", "GET /key"},
+	} {
+		document := `{"Statement":[{"Effect":"Deny",` + strings.ReplaceAll(c.statement, "ARN", "arn:aws:s3:::"+b) + `}]}`
+		g.setXattr(b, string(bucket.Policy), []byte(document))
+		for request, want := range map[string]string{c.denied: "must replace the policy", c.allowed: "200 OK"} {
+			if got := g.exchange(b, request); !strings.Contains(got, want) {
+				t.Errorf("%s with %s: want %q, got:\n%s", request, c.statement, want, got)
+			}
+		}
+	}
+}
+
+func TestDenySurvivesRenameOfBucket(t *testing.T) {
+	g := start(t, Config{}).as(1, 1)
+	ctx, b, root := t.Context(), g.bucket(), g.posix.Root()
+	g.put(b, "secret/key", "x")
+	g.put(b, "key", "x")
+	value(g.PutBucketPolicy(ctx, &awss3.PutBucketPolicyInput{Bucket: &b, Policy: policyOf("Deny", "*", "s3:GetObject", b+"/secret/*")}))
+	value(g.posix.Rename(ctx, cfs.Cred{}, root, b, root, "renamed", vfs.RenameOptions{}))
+	wantCode(t, errOf(g.tryGet("renamed", "secret/key")), "AccessDenied")
+	g.get("renamed", "key")
 }

@@ -33,6 +33,8 @@ type request struct {
 	fiber  fiber.Ctx // valid only until the handlers return
 
 	key cfs.AccessKey // zero until the caller is authenticated
+	// policyBroadened is set if policy.Effective has broadened a Deny that the request has met.
+	policyBroadened bool
 	// The outcome, which observer.Send sets.
 	action string
 	err    error
@@ -57,8 +59,10 @@ func (s *Server) admit(c fiber.Ctx) error {
 		refusal = s3err.GetAPIError(s3err.ErrSlowDown)
 	} else if feature := unsupported(c.Request(), s.cfg.Domain); feature != "" {
 		refusal = notImplemented(feature)
+	} else if err := c.Next(); err != nil {
+		return err
 	} else {
-		return c.Next()
+		return r.amendResponse(c)
 	}
 	r.err = refusal
 	c.Response().Header.SetContentType(fiber.MIMEApplicationXML)

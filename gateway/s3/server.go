@@ -83,7 +83,7 @@ func Start(ctx context.Context, cfg Config) (*Server, error) {
 func (s *Server) openRoot(ctx context.Context) (err error) {
 	export := vfs.Export{Path: s.cfg.Root, ReadOnly: s.cfg.ReadOnly, Sync: true, Squash: vfs.SquashNone}
 	if s.fs, err = vfs.New(ctx, s.cfg.Client, export); err == nil {
-		s.backend = newBackend(s.fs, s.cfg.Logger)
+		s.backend = newBackend(s.fs, &s.cfg)
 	}
 	return err
 }

@@ -2,6 +2,7 @@ package s3
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"testing"
 	"time"
@@ -55,6 +56,47 @@ func TestBucketWithQuota(t *testing.T) {
 	g.put(b, "inner/key", "x")
 	must(t, g.deleteKey(b, "inner/key"))
 	must(t, errOf(g.admin.Volume(ctx, dir+"/inner")))
+}
+
+func TestWritesThatNeedNoFreeInode(t *testing.T) {
+	for _, volume := range []string{"/bucket", ""} {
+		g, ctx, b := start(t, Config{}).as(1, 1), t.Context(), "bucket"
+		value(g.CreateBucket(ctx, &awss3.CreateBucketInput{Bucket: &b}))
+		value(g.admin.CreateVolume(ctx, g.server.cfg.Root+volume, cfs.Quota{Inodes: 10}, admin.Options{}))
+		fill := func() {
+			var err error
+			for i := 0; err == nil; i++ {
+				_, err = g.tryPut(b, fmt.Sprint("filler", i), "")
+			}
+			wantCode(t, err, "QuotaExceeded")
+		}
+		u := g.startUpload(b, "new/dir/key")
+		u.part(g, 1, "first")
+		fill()
+		g.put(b, "filler0", "replaced")
+		wantCode(t, errOf(u.tryPart(g, 2, "")), "QuotaExceeded")
+		completion := u.completion(u.part(g, 1, "second"))
+		fill()
+		must(t, errOf(g.CompleteMultipartUpload(ctx, completion)))
+		if got := g.get(b, u.key); got != "second" {
+			t.Errorf("the object holds %q", got)
+		}
+	}
+}
+
+func TestUploadIntoNestedVolumeCountsOnce(t *testing.T) {
+	g := start(t, Config{}).as(1, 1)
+	ctx, b := t.Context(), g.bucket()
+	dir := g.server.cfg.Root + "/" + b
+	value(g.admin.CreateVolume(ctx, dir, cfs.Quota{Bytes: 1000}, admin.Options{}))
+	value(g.admin.CreateVolume(ctx, dir+"/inner", cfs.Quota{Bytes: 500}, admin.Options{}))
+	g.chmod(b+"/inner", 1, 50, 0o2755)
+	u := g.startUpload(b, "inner/key")
+	completion := u.completion(u.part(g, 1, noise(1, 600)))
+	wantCode(t, errOf(g.CompleteMultipartUpload(ctx, completion)), "QuotaExceeded")
+	value(g.admin.SetQuota(ctx, dir+"/inner", cfs.Quota{Bytes: 600}))
+	must(t, errOf(g.CompleteMultipartUpload(ctx, completion)))
+	g.wantPermissions(b+"/inner/key", "1:50 644")
 }
 
 // The upload bypasses HTTP, so that the other requests run while it is in progress.

@@ -2,9 +2,13 @@ package upgrade
 
 import (
 	"bytes"
+	"crypto/md5"
+	"encoding/xml"
 	"fmt"
 	"net/http"
+	"net/url"
 	"path/filepath"
+	"strings"
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -54,6 +58,37 @@ func (u *pairedUpgrade) request(r s3client.Request) {
 	u.t.Helper()
 	_, err := u.s3.Do(u.t.Context(), r)
 	must(u.t, err)
+}
+
+// uploadThroughBothVersions starts a multipart upload into a volume on a gateway of the installed
+// build, and finishes it on that of the release, as a load balancer would.
+func (u *pairedUpgrade) uploadThroughBothVersions() {
+	t, ctx := u.t, u.t.Context()
+	id, secret, err := u.CreateAccessKey(ctx, 0, 0)
+	must(t, err)
+	gateway, err := u.StartS3(ctx, "s3-new", "", "--export", "/")
+	must(t, err)
+	defer gateway.Stop()
+	upgraded := s3client.New(gateway.Addr, id, secret)
+	defer upgraded.Close()
+	harness.Admin(t, u.Cluster, "volume", "create", "/volume")
+
+	const path, data = "/volume/key", "part"
+	var response bytes.Buffer
+	var started struct {
+		ID string `xml:"UploadId"`
+	}
+	_, err = upgraded.Do(ctx, s3client.Request{Method: http.MethodPost, Path: path, Query: url.Values{"uploads": {""}}, Response: &response})
+	must(t, err)
+	must(t, xml.Unmarshal(response.Bytes(), &started))
+	send := func(method string, query url.Values, body string) {
+		query.Set("uploadId", started.ID)
+		u.request(s3client.Request{Method: method, Path: path, Query: query, Body: strings.NewReader(body), Size: int64(len(body))})
+	}
+	send(http.MethodPut, url.Values{"partNumber": {"1"}}, data)
+	send(http.MethodPost, url.Values{}, fmt.Sprintf(
+		"<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>%x</ETag></Part></CompleteMultipartUpload>", md5.Sum([]byte(data))))
+	harness.WantContent(t, u.sites.DirA+path, []byte(data))
 }
 
 func stepData(step int) []byte { return posixcheck.Content(uint64(step), 200<<10) }
@@ -114,6 +149,7 @@ func TestRollingUpgradeOfPairedSite(t *testing.T) {
 	u.replace(1, release, newMount)
 	wantBinary(t, u.PID(1), release+"/cfs")
 	u.replace(1, current, oldMount)
+	u.uploadThroughBothVersions()
 	if out, err := u.finish(); err != nil {
 		t.Fatalf("upgrade finish: %v\n%s", err, out)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // Setting is the name of the extended attribute that holds a setting.
@@ -124,17 +125,22 @@ func (s *Store) ACL(ctx context.Context, name string) ([]byte, error) {
 }
 
 // PutACL is like Put for an ACL in versitygw's encoding. An ACL that names only the owner also
-// closes the directory to other users.
+// closes the directory to other users, and any other is refused for a closed directory.
 func (s *Store) PutACL(ctx context.Context, name string, acl []byte) error {
 	value, err := encodeGrants(acl)
 	if err != nil {
 		return err
 	}
-	if err := s.Put(ctx, name, grantsSetting, value); err != nil || value != nil {
-		return err
-	}
 	b, err := keyspace.OpenBucket(ctx, s.fs, name)
 	if err != nil {
+		return err
+	}
+	if value != nil && b.Attr.Mode&0o077 == 0 && perm.ActsAsOwner(b.Cred, &b.Attr) {
+		refusal := s3err.GetAPIError(s3err.ErrNotImplemented)
+		refusal.Description = "An ACL cannot open a bucket whose directory is closed to other users. Use chmod first."
+		return refusal
+	}
+	if err := s.Put(ctx, name, grantsSetting, value); err != nil || value != nil {
 		return err
 	}
 	return b.MakePrivate(ctx, b.Attr.Ino)

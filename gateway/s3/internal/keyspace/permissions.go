@@ -9,18 +9,34 @@ import (
 	"github.com/claudefs/claudefs/vfs"
 )
 
+// Anonymous returns the bucket as a caller without a key sees it.
+func (b *Bucket) Anonymous() *Bucket {
+	view := *b
+	view.Cred = cfs.Cred{UID: vfs.Nobody, GID: vfs.Nobody}
+	return &view
+}
+
 // ACL returns the access ACL of an inode, or the equivalent of its mode if it has none.
 func (b *Bucket) ACL(ctx context.Context, a *cfs.Attr) (perm.ACL, error) {
-	value, err := b.FS.GetXattr(ctx, cfs.Cred{}, a.Ino, cfs.XattrACLAccess)
+	return b.readACL(ctx, a.Ino, cfs.XattrACLAccess, a.Mode)
+}
+
+// DefaultACL returns the default ACL of a directory, or the equivalent of mode if it has none.
+func (b *Bucket) DefaultACL(ctx context.Context, dir cfs.Ino, mode uint32) (perm.ACL, error) {
+	return b.readACL(ctx, dir, cfs.XattrACLDefault, mode)
+}
+
+func (b *Bucket) readACL(ctx context.Context, ino cfs.Ino, xattr string, mode uint32) (perm.ACL, error) {
+	value, err := b.FS.GetXattr(ctx, cfs.Cred{}, ino, xattr)
 	if errors.Is(err, cfs.NoAttr) {
-		return perm.ModeACL(a.Mode), nil
+		return perm.ModeACL(mode), nil
 	}
 	if err != nil {
 		return nil, err
 	}
 	acl, _ := perm.ParseACL(value)
 	if acl == nil {
-		return nil, cfs.Errorf("read ACL", cfs.Corrupt, "inode %d has an invalid ACL", uint64(a.Ino))
+		return nil, cfs.Errorf("read ACL", cfs.Corrupt, "inode %d has an invalid ACL", uint64(ino))
 	}
 	return acl, nil
 }
@@ -40,9 +56,7 @@ func (b *Bucket) ReplacementPermissions(ctx context.Context, key string, old cfs
 	isLink := old.Mode&cfs.ModeType == cfs.ModeSymlink
 	if isLink {
 		// The new file is not protected by the directories of the link's target.
-		anonymous := *b
-		anonymous.Cred = cfs.Cred{UID: vfs.Nobody, GID: vfs.Nobody}
-		switch old, err = anonymous.followLinks(ctx, key); {
+		switch old, err = b.Anonymous().followLinks(ctx, key); {
 		case errors.Is(err, cfs.Access):
 			return &vfs.Permissions{UID: b.Cred.UID, GID: b.Cred.GID, ACL: perm.ModeACL(0o600)}, nil
 		case err != nil && !IsMissing(err):
@@ -69,8 +83,10 @@ func (b *Bucket) ReplacementPermissions(ctx context.Context, key string, old cfs
 	case !private:
 	case b.Cred.UID == 0 || b.Cred.UID == p.UID:
 		p.ACL = perm.ModeACL(p.ACL.Mode() & 0o700)
-	default:
+	case perm.Allowed(b.Cred, &old, p.ACL, perm.Read):
 		p.ACL = perm.UserACL(old.Mode, b.Cred.UID, perm.Read|perm.Write)
+	default:
+		p.ACL = perm.UserACL(old.Mode, b.Cred.UID, perm.Write)
 	}
 	return p, nil
 }

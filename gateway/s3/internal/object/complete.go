@@ -121,21 +121,28 @@ func (s *Store) complete(ctx context.Context, b *keyspace.Bucket, u *uploads.Upl
 		}
 		return cmp.Or(orNoSuchUpload(u.CheckExists(ctx), u.ID), Conditions{in.IfMatch, in.IfNoneMatch}.check(current))
 	}, u.Private}
+	defer func() {
+		if err != nil && !errors.Is(err, errCompleted) {
+			s.restoreSpares(ctx, u)
+		}
+	}()
+	if err := u.ReleaseSpares(ctx); err != nil {
+		return digest, err
+	}
 	f, err := d.createFile(ctx, digest.SizeBytes)
 	if err != nil {
 		return digest, err
 	}
-	defer s.closeFile(ctx, f.File)
+	defer func() { s.closeFile(ctx, f.File) }() // exemptCompletion may replace it.
 	attr, err := f.Attr(ctx)
 	if err == nil {
 		err = checkMayComplete(ctx, b, u, &attr)
 	}
+	if err == nil {
+		err = s.exemptCompletion(ctx, b, u, f, &attr, digest.SizeBytes)
+	}
 	if err != nil {
 		return digest, err
-	}
-	if attr.Volume == u.Volume { // The parts count there already, and are about to go.
-		f.credit = 0
-		f.ExemptFromQuota(0)
 	}
 	if err := u.Concatenate(ctx, f.File, parts); err != nil {
 		return digest, err

@@ -14,8 +14,10 @@ import (
 
 // contentMetadata matches the names of user metadata in which clients record a time, length or hash
 // of the content, such as rclone's mtime and md5chksum, and s3cmd-attrs.
-var contentMetadata = regexp.MustCompile(`(?i)(^|[^a-z])([cm]time|etag|sha-?\d|crc)|modified|modification|mod-?time|` +
-	`md5|blake\d|xxh|(hash|sha)($|[^a-z])|ch(ec)?ksum|digest|(file|content)[-_]?(size|length)|-attrs$`)
+var contentMetadata = regexp.MustCompile(`(?i)(^|[^a-z]|file|source|src|orig|original)([cm]time|etag)|` +
+	`modified|modification|mod[-_]?(time|date)|last[-_]?write|` +
+	`md5|sha[-_]?\d|crc|adler|blake\d|xxh|(hash|sha)(es|sum)?($|[^a-z])|ch(ec)?ksum|cksum|digest|fingerprint|` +
+	`(^|file|content|object|original|compressed)[-_]?(size|length)|-attrs$`)
 
 // encodingMagic holds the first bytes of data in each content encoding that has such a signature.
 var encodingMagic = map[string]string{"gzip": "\x1f\x8b", "zstd": "\x28\xb5\x2f\xfd"}

@@ -3,6 +3,7 @@ package object
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -102,7 +103,9 @@ func (s *Store) CreateMultipartUpload(ctx context.Context, in s3response.CreateM
 				return err
 			}
 		}
-		out.UploadId, err = s.uploads.Create(ctx, b.Attr.Ino, record, m)
+		if record.Spares, err = sparesFor(ctx, b, key); err == nil {
+			out.UploadId, err = s.uploads.Create(ctx, b.Attr.Ino, record, m)
+		}
 		return vanished(err)
 	})
 	return out, err
@@ -197,6 +200,12 @@ func (s *Store) writePart(ctx context.Context, u *uploads.Upload, number int, si
 		return part, err
 	}
 	f, err := u.CreatePart(ctx)
+	if errors.Is(err, cfs.QuotaExceeded) && old.IsRegular() { // The old part will free its inode.
+		defer s.restoreSpares(ctx, u)
+		if err = u.ReleaseSpares(ctx); err == nil {
+			f, err = u.CreatePart(ctx)
+		}
+	}
 	if err != nil {
 		return part, err
 	}

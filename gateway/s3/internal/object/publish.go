@@ -81,6 +81,7 @@ func (d destination) locate(ctx context.Context) (*keyspace.Path, cfs.Attr, erro
 // draft is an unnamed file that is to become an object.
 type draft struct {
 	*vfs.File
+	dir    cfs.Ino // from which the file has inherited its group and ACL
 	credit credit
 	// permissions are those for the last object that the draft was to replace, or nil.
 	permissions *vfs.Permissions
@@ -107,7 +108,7 @@ func (d destination) createFile(ctx context.Context, sizeBytes uint64) (f *draft
 		if err != nil {
 			return err
 		}
-		f = new(draft)
+		f = &draft{dir: path.Dir()}
 		if f.File, err = b.FS.CreateTemp(ctx, b.Cred, path.Dir(), mode); errors.Is(err, cfs.QuotaExceeded) {
 			err = d.createOutside(ctx, f)
 		}
@@ -126,7 +127,8 @@ func (d destination) createFile(ctx context.Context, sizeBytes uint64) (f *draft
 }
 
 // createOutside creates the file for a replacement in a volume that has no inode left. The file
-// enters the volume, and is checked against its quota, in the command that frees the old one.
+// starts in the cluster's root, since the export may be in that volume too. It enters the volume,
+// and is checked against its quota, in the command that frees the old one.
 func (d destination) createOutside(ctx context.Context, f *draft) error {
 	b := d.bucket
 	_, old, err := d.locate(ctx)
@@ -134,7 +136,7 @@ func (d destination) createOutside(ctx context.Context, f *draft) error {
 		return cmp.Or[error](err, cfs.E("write object", cfs.QuotaExceeded, nil))
 	}
 	if f.permissions, err = b.ReplacementPermissions(ctx, d.key, old, d.private); err == nil {
-		f.File, err = b.FS.CreateTemp(ctx, cfs.Cred{}, b.FS.Root(), 0o600)
+		f.File, err = b.FS.CreateTemp(ctx, cfs.Cred{}, cfs.RootIno, 0o600)
 	}
 	return err
 }

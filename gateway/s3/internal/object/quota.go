@@ -1,9 +1,14 @@
 package object
 
 import (
+	"cmp"
 	"context"
+	"errors"
+	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
+	"github.com/claudefs/claudefs/gateway/s3/internal/uploads"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -41,4 +46,51 @@ func (c credit) confirm(ctx context.Context, fs *vfs.FS, dir cfs.Ino, old *cfs.A
 		return cfs.E("replace object", cfs.QuotaExceeded, nil)
 	}
 	return err
+}
+
+// sparesFor returns how many inodes an upload reserves: those of its object and the missing parent
+// directories. A volume may get an inode quota during the upload. Elsewhere, an upload reserves
+// none unless there is one.
+func sparesFor(ctx context.Context, b *keyspace.Bucket, key string) (int, error) {
+	space, err := b.FS.StatfsAt(ctx, b.Attr.Ino)
+	if err != nil || space.MaxInodes == 0 && b.Attr.Volume == 0 {
+		return 0, err
+	}
+	path, err := b.Walk(ctx, key)
+	if err != nil {
+		return 0, err
+	}
+	return 1 + strings.Count(key, "/") - path.Depth(), nil
+}
+
+func (s *Store) restoreSpares(ctx context.Context, u *uploads.Upload) {
+	s.warn("reserve inodes", u.RestoreSpares(context.WithoutCancel(ctx)))
+}
+
+// exemptCompletion keeps the quotas that count an upload's parts from refusing its object, since
+// the parts are about to go. a holds the attributes of the empty draft f.
+func (s *Store) exemptCompletion(ctx context.Context, b *keyspace.Bucket, u *uploads.Upload, f *draft, a *cfs.Attr, sizeBytes uint64) error {
+	if a.Volume != u.Volume {
+		if uint64(f.credit) >= sizeBytes {
+			return nil
+		}
+		// Build the object beside the parts. Naming it checks only the quotas of volumes that it enters.
+		acl, err := b.DefaultACL(ctx, f.dir, a.Mode)
+		if err != nil {
+			return err
+		}
+		acl.Chmod(a.Mode)
+		beside, err := u.CreatePart(ctx)
+		if errors.Is(err, cfs.QuotaExceeded) { // No inode is left, but the bytes may fit twice.
+			return nil
+		} else if err != nil {
+			return err
+		}
+		s.closeFile(ctx, f.File)
+		f.File = beside
+		f.permissions = cmp.Or(f.permissions, &vfs.Permissions{UID: a.UID, GID: a.GID, ACL: acl})
+	}
+	f.credit = 0
+	f.ExemptFromQuota(0)
+	return nil
 }

@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"io"
+	"net/http"
 	"os"
 	"time"
 
 	"github.com/versity/versitygw/backend"
+	"github.com/versity/versitygw/s3err"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
@@ -22,6 +24,13 @@ type source struct {
 	file *vfs.File // set by openData, except for a marker
 }
 
+// NotModifiedError is the response to a conditional read of an object that the client already has.
+type NotModifiedError struct {
+	s3err.APIError
+	// Headers let a cache refresh its copy (RFC 9110, section 15.4.5). An empty value means none.
+	Headers map[string]string
+}
+
 // describe looks up an object for reading. The caller retries if it loses a race.
 func describe(ctx context.Context, b *keyspace.Bucket, key string, c backend.PreConditions) (*source, error) {
 	entry, err := b.Lookup(ctx, key)
@@ -34,11 +43,18 @@ func describe(ctx context.Context, b *keyspace.Bucket, key string, c backend.Pre
 	if c.IfUnmodeSince != nil { // The library takes an equal time for a modification.
 		c.IfUnmodeSince = new(c.IfUnmodeSince.Add(time.Nanosecond))
 	}
-	if err := backend.EvaluatePreconditions(entry.Digest.ETag, entry.ModTime(), c); err != nil {
-		return nil, err
+	unmet := backend.EvaluatePreconditions(entry.Digest.ETag, entry.ModTime(), c)
+	if unmet != nil && !errors.Is(unmet, s3err.GetAPIError(s3err.ErrNotModified)) {
+		return nil, unmet
 	}
 	src := &source{Entry: entry}
 	src.Metadata, err = keyspace.ReadMetadata(ctx, b.FS, b.Cred, entry.Attr.Ino)
+	if err == nil && unmet != nil {
+		return nil, &NotModifiedError{s3err.GetAPIError(s3err.ErrNotModified), map[string]string{
+			"ETag": entry.Digest.ETag, "Last-Modified": entry.ModTime().Format(http.TimeFormat),
+			cacheControl: src.Headers[cacheControl], expires: src.Headers[expires],
+		}}
+	}
 	if err == nil && src.Derived {
 		err = src.deriveMetadata(ctx, b, key)
 	}

@@ -35,6 +35,8 @@ type Config struct {
 	Owner func(ctx context.Context, uid uint32) string
 	// BucketOwner returns the ID that x-amz-source-expected-bucket-owner must match.
 	BucketOwner func(ctx context.Context, bucket string) (string, error)
+	// Upgraded is [uploads.Store.Upgraded].
+	Upgraded func(context.Context) bool
 }
 
 // Store serves the objects of all buckets. It is safe for concurrent use.
@@ -53,7 +55,7 @@ type Store struct {
 
 // New returns a Store, which the caller closes before cfg.FS.
 func New(cfg Config) *Store {
-	s := &Store{cfg: cfg, uploads: uploads.Store{FS: cfg.FS}, purgeSlots: make(chan struct{}, maxPurges)}
+	s := &Store{cfg: cfg, uploads: uploads.Store{FS: cfg.FS, Upgraded: cfg.Upgraded}, purgeSlots: make(chan struct{}, maxPurges)}
 	s.background, s.cancel = context.WithCancel(context.Background())
 	return s
 }

@@ -20,6 +20,9 @@ var conditionKeys = []string{
 	"s3:delimiter", "s3:max-keys", "s3:prefix", "s3:versionid", "s3:x-amz-acl",
 }
 
+// elements lists the members of a statement that select requests.
+var elements = []string{"principal", "action", "resource", "condition"}
+
 // members is a JSON object. Its names are in lower case, since versitygw ignores their case.
 type members map[string]json.RawMessage
 
@@ -95,21 +98,29 @@ func Check(document []byte, bucket string) error {
 // parseStatement returns the members of a statement, and an error if it cannot be enforced.
 func parseStatement(raw []byte) (members, error) {
 	s, err := parseObject(raw, "sid", "effect", "principal", "action", "resource", "condition")
-	if err != nil {
-		return s, err
+	for _, name := range elements {
+		err = cmp.Or(err, checkElement(name, s[name]))
 	}
-	for _, name := range []string{"principal", "action", "resource"} {
-		if err := checkValues(name, "", s[name]); err != nil {
-			return s, err
-		}
+	return s, err
+}
+
+// checkElement returns an error if one of elements cannot be enforced. raw is nil if it is absent.
+func checkElement(name string, raw json.RawMessage) error {
+	if name == "condition" {
+		return checkCondition(raw)
 	}
-	if s["principal"][0] == '{' {
-		_, err = parseObject(s["principal"], "aws")
+	err := checkValues(name, "", raw)
+	if err == nil && name == "principal" && raw[0] == '{' {
+		_, err = parseObject(raw, "aws")
 	}
-	if err != nil || len(values(s["condition"])) == 0 {
-		return s, err
+	return err
+}
+
+func checkCondition(condition json.RawMessage) error {
+	if len(values(condition)) == 0 {
+		return nil
 	}
-	operators, err := parseObject(s["condition"])
+	operators, err := parseObject(condition)
 	for operator, raw := range operators {
 		keys, keysErr := parseObject(raw, conditionKeys...)
 		err = cmp.Or(err, keysErr)
@@ -117,7 +128,7 @@ func parseStatement(raw []byte) (members, error) {
 			err = cmp.Or(err, checkValues(key, operator, raw))
 		}
 	}
-	return s, err
+	return err
 }
 
 // checkValues checks the values of an element, or those of a condition key with an operator.

@@ -2,6 +2,7 @@ package policy
 
 import (
 	"encoding/json"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -21,11 +22,14 @@ var versionActions = map[auth.Action]auth.Action{
 
 // Effective returns the document that versitygw must evaluate, with NormalizeKey, to enforce a
 // stored policy. Release 0.2.0 stored statements that Check refuses. Effective leaves out such an
-// Allow, and returns an error for such a Deny.
-func Effective(document []byte) ([]byte, error) {
+// Allow, broadens such a Deny, and reports whether it has broadened one.
+//
+// A policy stays with its directory through a rename, clone or restore. A Deny therefore applies to
+// the bucket whatever name its resources have for it.
+func Effective(document []byte, bucket string) (_ []byte, broadened bool, _ error) {
 	statements, err := parseDocument(document)
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	effective := []map[string]any{}
 	for _, raw := range statements {
@@ -34,7 +38,7 @@ func Effective(document []byte) ([]byte, error) {
 		if err != nil && allows {
 			continue
 		} else if err != nil {
-			return nil, err
+			s, broadened = broaden(raw), true
 		}
 		actions, resources := values(s["action"]), values(s["resource"])
 		for plain, versioned := range versionActions {
@@ -43,16 +47,41 @@ func Effective(document []byte) ([]byte, error) {
 			}
 		}
 		for i, resource := range resources {
-			if bucket, key, ok := strings.Cut(resource, "/"); ok {
-				resources[i] = bucket + "/" + NormalizeKey(key)
+			if !allows {
+				resource = auth.ResourceArnPrefix + bucket + resource[strings.IndexAny(resource+"/", "/*?"):]
 			}
+			if arn, key, ok := strings.Cut(resource, "/"); ok {
+				resource = arn + "/" + NormalizeKey(key)
+			}
+			resources[i] = resource
 		}
 		effective = append(effective, map[string]any{
 			"Effect": s["effect"], "Principal": s["principal"], "Action": actions, "Resource": resources, "Condition": s["condition"],
 		})
 	}
-	return json.Marshal(map[string]any{"Statement": effective})
+	document, err = json.Marshal(map[string]any{"Statement": effective})
+	return document, broadened, err
 }
+
+// broaden returns a Deny that refuses at least what a statement was meant to refuse. Each element
+// that is missing or cannot be enforced matches everything.
+func broaden(statement []byte) members {
+	s := members{"effect": []byte(`"Deny"`), "principal": []byte(`"*"`), "action": []byte(`"s3:*"`), "resource": []byte(`"*"`)}
+	given, err := parseObject(statement)
+	if err != nil {
+		return s
+	}
+	given["resource"] = variable.ReplaceAll(given["resource"], []byte("*"))
+	for _, name := range elements {
+		if given["not"+name] == nil && checkElement(name, given[name]) == nil {
+			s[name] = given[name]
+		}
+	}
+	return s
+}
+
+// variable matches a policy variable in JSON text.
+var variable = regexp.MustCompile(`\$\{[^}"\\]*\}`)
 
 var swapAsterisks = strings.NewReplacer("*", "\x00", "\x00", "*")
 

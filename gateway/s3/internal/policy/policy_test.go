@@ -12,12 +12,12 @@ func FuzzEffective(f *testing.F) {
 		f.Add([]byte(`{"Statement":[{"Effect":"Deny","Principal":{"AWS":"*"},"Action":"s3:*","Resource":"arn:aws:s3:::b/*"` + rest + `}]}`))
 	}
 	f.Fuzz(func(t *testing.T, document []byte) {
-		effective, err := Effective(document)
+		effective, broadened, err := Effective(document, "b")
 		want, invalid := auth.ParsePolicyDocument(document)
 		if Check(document, "b") != nil || invalid != nil {
 			return
 		}
-		if got, invalid := auth.ParsePolicyDocument(effective); err != nil || invalid != nil || len(got.Statement) != len(want.Statement) {
+		if got, invalid := auth.ParsePolicyDocument(effective); err != nil || broadened || invalid != nil || len(got.Statement) != len(want.Statement) {
 			t.Errorf("Effective = %s, %v; parsing it returns %v", effective, err, invalid)
 		}
 	})

@@ -28,11 +28,12 @@ func ownArea(bucket cfs.Ino) area { return area{bucket, keyspace.UploadsDirName}
 // since they began.
 func (s Store) areas(bucket cfs.Ino) []area { return []area{s.sharedArea(), ownArea(bucket)} }
 
-// areaFor returns the area for a new upload, which is in the bucket's volume.
+// areaFor returns the area for a new upload, which is in the bucket's volume unless some gateway
+// might not find it there.
 func (s Store) areaFor(ctx context.Context, bucket cfs.Ino) (area, error) {
 	top, topErr := s.FS.GetAttr(ctx, s.FS.Root())
 	dir, err := s.FS.GetAttr(ctx, bucket)
-	if dir.Volume != top.Volume {
+	if dir.Volume != top.Volume && s.Upgraded(ctx) {
 		return ownArea(bucket), cmp.Or(topErr, err)
 	}
 	return s.sharedArea(), cmp.Or(topErr, err)

@@ -47,7 +47,7 @@ func (u *Upload) Purge(ctx context.Context) error {
 		return err
 	}
 	_, err := u.fs.Rmdir(ctx, root(), u.parent, u.ID)
-	return cmp.Or(ignoreRace(err), Store{u.fs}.tidy(ctx, u.area))
+	return cmp.Or(ignoreRace(err), Store{FS: u.fs}.tidy(ctx, u.area))
 }
 
 // dueFunc reports whether the directory of an upload is to be removed.
