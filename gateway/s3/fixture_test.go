@@ -1,6 +1,7 @@
 package s3
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -107,7 +108,7 @@ func start(t testing.TB, cfg Config) *gateway {
 	if cfg.Root == "" {
 		name := fmt.Sprintf("test-%x", rand.Uint64())
 		must(t, errOf(other.Create(t.Context(), cfs.Cred{Enforce: true}, cfs.RootIno, name, cfs.ModeDir|0o1777, 0, "", true)))
-		cfg.Root, cfg.Umask = "/"+name, 0o022
+		cfg.Root, cfg.Umask = "/"+name, cmp.Or(cfg.Umask, 0o022)
 	}
 	g.posix = value(vfs.New(t.Context(), other, vfs.Export{Path: cfg.Root, Sync: true, Squash: vfs.SquashNone}))
 	t.Cleanup(func() { must(t, g.posix.Close(context.Background())) })

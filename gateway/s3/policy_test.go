@@ -143,3 +143,11 @@ func TestDenySurvivesRenameOfBucket(t *testing.T) {
 	wantCode(t, errOf(g.tryGet("renamed", "secret/key")), "AccessDenied")
 	g.get("renamed", "key")
 }
+
+func TestPublicBucketIsRefusedUnderClosedUmask(t *testing.T) {
+	g := start(t, Config{Umask: 0o077})
+	in := &awss3.CreateBucketInput{Bucket: new("bucket"), ACL: "public-read", ObjectOwnership: "BucketOwnerPreferred"}
+	wantCode(t, errOf(g.CreateBucket(t.Context(), in)), "NotImplemented")
+	in.ACL = ""
+	must(t, errOf(g.CreateBucket(t.Context(), in)))
+}

@@ -58,14 +58,17 @@ func (s *Store) Create(ctx context.Context, in *s3.CreateBucketInput, acl []byte
 	if err != nil {
 		return s.explainCreate(ctx, name, err)
 	}
+	if settings[grantsSetting] != nil && isClosed(&made.Attr) {
+		err = errClosed()
+	}
 	for setting, value := range settings {
-		if len(value) == 0 {
-			continue
+		if err == nil && len(value) > 0 {
+			err = s.write(ctx, made.Attr.Ino, setting, value)
 		}
-		if err := s.write(ctx, made.Attr.Ino, setting, value); err != nil {
-			_, undoErr := s.fs.Rmdir(ctx, cred, s.fs.Root(), name)
-			return errors.Join(err, undoErr)
-		}
+	}
+	if err != nil {
+		_, undoErr := s.fs.Rmdir(ctx, cred, s.fs.Root(), name)
+		return errors.Join(err, undoErr)
 	}
 	return nil
 }

@@ -135,10 +135,8 @@ func (s *Store) PutACL(ctx context.Context, name string, acl []byte) error {
 	if err != nil {
 		return err
 	}
-	if value != nil && b.Attr.Mode&0o077 == 0 && perm.ActsAsOwner(b.Cred, &b.Attr) {
-		refusal := s3err.GetAPIError(s3err.ErrNotImplemented)
-		refusal.Description = "An ACL cannot open a bucket whose directory is closed to other users. Use chmod first."
-		return refusal
+	if value != nil && isClosed(&b.Attr) && perm.ActsAsOwner(b.Cred, &b.Attr) {
+		return errClosed()
 	}
 	if err := s.Put(ctx, name, grantsSetting, value); err != nil || value != nil {
 		return err
@@ -201,4 +199,13 @@ func (s *Store) PutOwnership(ctx context.Context, name string, ownership types.O
 		ownership = noOwnership
 	}
 	return s.Put(ctx, name, ownershipSetting, []byte(ownership))
+}
+
+// isClosed reports whether a directory admits only its owner, whatever its bucket's ACL grants.
+func isClosed(dir *cfs.Attr) bool { return dir.Mode&0o077 == 0 }
+
+func errClosed() error {
+	refusal := s3err.GetAPIError(s3err.ErrNotImplemented)
+	refusal.Description = "An ACL cannot open a bucket whose directory is closed to other users. Use chmod before you set the ACL."
+	return refusal
 }
