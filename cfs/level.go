@@ -31,8 +31,8 @@ const (
 	LevelReplication
 	// LevelScale adds failure domains, and a limit of inline data that follows the cluster.
 	LevelScale
-	// LevelSuspension adds suspended sessions, which outlast an outage of their clients, and
-	// writes that always advance the ctime.
+	// LevelSuspension adds suspended sessions, which outlast an outage of their clients, writes
+	// that always advance the ctime, and creates that are exempt from quotas.
 	LevelSuspension
 
 	// MaxLevel is the highest level that this build supports.

@@ -15,6 +15,7 @@ const (
 	// With Ino it takes that number, one of those that OpGrantInos gave the session, which uses them in rising order;
 	// the session must have the exclusive lease of Dir, else it is NoLease.
 	// From LevelObjects on, SetAtime and SetMtime in Mask give the new inode those times of Attr.
+	// With KeepSize, quotas count the inode but do not refuse it (LevelSuspension).
 	OpCreate OpKind = iota + 1
 	// OpLink adds a name to an inode {Ino, Dir, Name}.
 	OpLink

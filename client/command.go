@@ -30,6 +30,7 @@ const (
 // do carries out operations as one command, exactly once, and returns their
 // results. A refusal is an Error of the reply's kind.
 func (c *Client) do(ctx context.Context, cred cfs.Cred, ops ...cfs.Op) ([]cfs.Result, error) {
+	exemptCreates(ctx, ops)
 	for {
 		s := c.session.Load()
 		res, unsure, err := c.doIn(ctx, s, cred, ops)

@@ -166,6 +166,23 @@ func (n *inode) refill(ctx context.Context, need cfs.Room, growth func() (uint64
 // replaces.
 func (f *File) ExemptFromQuota(off uint64) { f.exemptFrom.Store(&off) }
 
+type inodeExemptionKey struct{}
+
+// WithInodeExemption returns a context in which quotas count new inodes, but do not refuse them.
+// The caller is about to free as many. It has no effect below [cfs.LevelSuspension].
+func WithInodeExemption(ctx context.Context) context.Context {
+	return context.WithValue(ctx, inodeExemptionKey{}, true)
+}
+
+// exemptCreates applies WithInodeExemption to the operations of a command.
+func exemptCreates(ctx context.Context, ops []cfs.Op) {
+	for i := range ops {
+		if ops[i].Kind == cfs.OpCreate {
+			ops[i].KeepSize = ctx.Value(inodeExemptionKey{}) != nil
+		}
+	}
+}
+
 // checkedBytes returns how many bytes at the start of a range quotas can refuse.
 func (f *File) checkedBytes(off, size uint64) uint64 {
 	if from := f.exemptFrom.Load(); from != nil {

@@ -62,7 +62,7 @@ func TestWritesThatNeedNoFreeInode(t *testing.T) {
 	for _, volume := range []string{"/bucket", ""} {
 		g, ctx, b := start(t, Config{}).as(1, 1), t.Context(), "bucket"
 		value(g.CreateBucket(ctx, &awss3.CreateBucketInput{Bucket: &b}))
-		value(g.admin.CreateVolume(ctx, g.server.cfg.Root+volume, cfs.Quota{Inodes: 10}, admin.Options{}))
+		value(g.admin.CreateVolume(ctx, g.server.cfg.Root+volume, cfs.Quota{Inodes: 12}, admin.Options{}))
 		fill := func() {
 			var err error
 			for i := 0; err == nil; i++ {
@@ -70,9 +70,13 @@ func TestWritesThatNeedNoFreeInode(t *testing.T) {
 			}
 			wantCode(t, err, "QuotaExceeded")
 		}
-		u := g.startUpload(b, "new/dir/key")
+		u := g.startUpload(b, "new/key")
+		deep := g.startUpload(b, "a/b/c/d/key")
+		deepCompletion := deep.completion(deep.part(g, 1, "first"))
 		u.part(g, 1, "first")
 		fill()
+		value(g.admin.SetQuota(ctx, g.server.cfg.Root+volume, cfs.Quota{Inodes: 2}))
+		wantCode(t, errOf(g.CompleteMultipartUpload(ctx, deepCompletion)), "QuotaExceeded")
 		g.put(b, "filler0", "replaced")
 		wantCode(t, errOf(u.tryPart(g, 2, "")), "QuotaExceeded")
 		completion := u.completion(u.part(g, 1, "second"))

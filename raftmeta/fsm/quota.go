@@ -27,9 +27,9 @@ func left(quota, used uint64) uint64 {
 }
 
 // mayCreateIn checks the quotas for a new inode. The write-back of a create, which brings its own
-// inode number, is never refused.
+// inode number, is never refused. Neither is a create that the client has exempted.
 func (t *tx) mayCreateIn(dir *inode, op *cfs.Op) cfs.Kind {
-	if op.Ino != 0 {
+	if op.Ino != 0 || op.KeepSize && t.level() >= cfs.LevelSuspension {
 		return cfs.KindOK
 	}
 	if r := t.room(dir.Volume); r.Inodes == 0 || op.CheckQuota && r.Bytes == 0 {

@@ -121,12 +121,7 @@ func (s *Store) complete(ctx context.Context, b *keyspace.Bucket, u *uploads.Upl
 		}
 		return cmp.Or(orNoSuchUpload(u.CheckExists(ctx), u.ID), Conditions{in.IfMatch, in.IfNoneMatch}.check(current))
 	}, u.Private}
-	defer func() {
-		if err != nil && !errors.Is(err, errCompleted) {
-			s.restoreSpares(ctx, u)
-		}
-	}()
-	if err := u.ReleaseSpares(ctx); err != nil {
+	if ctx, err = completing(ctx, b, u.Key, len(parts)); err != nil {
 		return digest, err
 	}
 	f, err := d.createFile(ctx, digest.SizeBytes)

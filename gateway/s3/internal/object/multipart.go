@@ -3,7 +3,6 @@ package object
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -103,9 +102,7 @@ func (s *Store) CreateMultipartUpload(ctx context.Context, in s3response.CreateM
 				return err
 			}
 		}
-		if record.Spares, err = sparesFor(ctx, b, key); err == nil {
-			out.UploadId, err = s.uploads.Create(ctx, b.Attr.Ino, record, m)
-		}
+		out.UploadId, err = s.uploads.Create(ctx, b.Attr.Ino, record, m)
 		return vanished(err)
 	})
 	return out, err
@@ -199,13 +196,7 @@ func (s *Store) writePart(ctx context.Context, u *uploads.Upload, number int, si
 	if err != nil && !keyspace.IsMissing(err) {
 		return part, err
 	}
-	f, err := u.CreatePart(ctx)
-	if errors.Is(err, cfs.QuotaExceeded) && old.IsRegular() { // The old part will free its inode.
-		defer s.restoreSpares(ctx, u)
-		if err = u.ReleaseSpares(ctx); err == nil {
-			f, err = u.CreatePart(ctx)
-		}
-	}
+	f, err := u.CreatePart(replacing(ctx, &old))
 	if err != nil {
 		return part, err
 	}

@@ -110,7 +110,9 @@ func (d destination) createFile(ctx context.Context, sizeBytes uint64) (f *draft
 		}
 		f = &draft{dir: path.Dir()}
 		if f.File, err = b.FS.CreateTemp(ctx, b.Cred, path.Dir(), mode); errors.Is(err, cfs.QuotaExceeded) {
-			err = d.createOutside(ctx, f)
+			if old, missing := path.Attr(ctx); missing == nil {
+				f.File, err = b.FS.CreateTemp(replacing(ctx, &old), b.Cred, path.Dir(), mode)
+			}
 		}
 		return vanished(err)
 	})
@@ -124,21 +126,6 @@ func (d destination) createFile(ctx context.Context, sizeBytes uint64) (f *draft
 	f.credit = min(creditFor(&old), credit(sizeBytes))
 	f.credit.apply(f.File, sizeBytes)
 	return f, nil
-}
-
-// createOutside creates the file for a replacement in a volume that has no inode left. The file
-// starts in the cluster's root, since the export may be in that volume too. It enters the volume,
-// and is checked against its quota, in the command that frees the old one.
-func (d destination) createOutside(ctx context.Context, f *draft) error {
-	b := d.bucket
-	_, old, err := d.locate(ctx)
-	if err != nil || !old.IsRegular() {
-		return cmp.Or[error](err, cfs.E("write object", cfs.QuotaExceeded, nil))
-	}
-	if f.permissions, err = b.ReplacementPermissions(ctx, d.key, old, d.private); err == nil {
-		f.File, err = b.FS.CreateTemp(ctx, cfs.Cred{}, cfs.RootIno, 0o600)
-	}
-	return err
 }
 
 // publish makes a draft the object with the destination's key.

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/gateway/s3/internal/uploads"
 	"github.com/claudefs/claudefs/vfs"
@@ -48,30 +49,30 @@ func (c credit) confirm(ctx context.Context, fs *vfs.FS, dir cfs.Ino, old *cfs.A
 	return err
 }
 
-// sparesFor returns how many inodes an upload reserves: those of its object and the missing parent
-// directories. A volume may get an inode quota during the upload. Elsewhere, an upload reserves
-// none unless there is one.
-func sparesFor(ctx context.Context, b *keyspace.Bucket, key string) (int, error) {
-	space, err := b.FS.StatfsAt(ctx, b.Attr.Ino)
-	if err != nil || space.MaxInodes == 0 && b.Attr.Volume == 0 {
-		return 0, err
+// replacing returns the context in which to create the file that takes the place of old.
+func replacing(ctx context.Context, old *cfs.Attr) context.Context {
+	if old.IsRegular() && old.Nlink == 1 {
+		return client.WithInodeExemption(ctx)
 	}
-	path, err := b.Walk(ctx, key)
-	if err != nil {
-		return 0, err
-	}
-	return 1 + strings.Count(key, "/") - path.Depth(), nil
+	return ctx
 }
 
-func (s *Store) restoreSpares(ctx context.Context, u *uploads.Upload) {
-	s.warn("reserve inodes", u.RestoreSpares(context.WithoutCancel(ctx)))
+// completing returns the context in which to complete an upload. The object takes the inode of the
+// upload's directory, and each missing parent that of a part.
+func completing(ctx context.Context, b *keyspace.Bucket, key string, parts int) (context.Context, error) {
+	if parents := strings.Count(key, "/"); parents > parts {
+		if path, err := b.Walk(ctx, key); err != nil || parents-path.Depth() > parts {
+			return ctx, err
+		}
+	}
+	return client.WithInodeExemption(ctx), nil
 }
 
 // exemptCompletion keeps the quotas that count an upload's parts from refusing its object, since
 // the parts are about to go. a holds the attributes of the empty draft f.
 func (s *Store) exemptCompletion(ctx context.Context, b *keyspace.Bucket, u *uploads.Upload, f *draft, a *cfs.Attr, sizeBytes uint64) error {
 	if a.Volume != u.Volume {
-		if uint64(f.credit) >= sizeBytes {
+		if f.credit > 0 && uint64(f.credit) >= sizeBytes {
 			return nil
 		}
 		// Build the object beside the parts. Naming it checks only the quotas of volumes that it enters.

@@ -45,23 +45,20 @@ type Record struct {
 	Algorithm checksum.Algorithm // may be empty
 	Type      types.ChecksumType
 	Private   bool // the object has the ACL "private"
-	Spares    int  // how many inodes are reserved for the completion
 }
 
 func (r *Record) encode() []byte {
 	return []byte(url.Values{
 		"key": {r.Key}, "uid": {strconv.FormatUint(uint64(r.UID), 10)},
 		"algorithm": {string(r.Algorithm)}, "type": {string(r.Type)}, "private": {strconv.FormatBool(r.Private)},
-		"spares": {strconv.Itoa(r.Spares)},
 	}.Encode())
 }
 
 func parseRecord(b []byte) (Record, bool) {
 	v, err := url.ParseQuery(string(b))
 	uid, uidErr := strconv.ParseUint(v.Get("uid"), 10, 32)
-	spares, _ := strconv.ParseUint(v.Get("spares"), 10, 8) // Release 0.2.0 stored none.
 	r := Record{
-		Key: v.Get("key"), UID: uint32(uid), Private: v.Get("private") == "true", Spares: min(int(spares), maxSpares),
+		Key: v.Get("key"), UID: uint32(uid), Private: v.Get("private") == "true",
 		Algorithm: checksum.Algorithm(v.Get("algorithm")), Type: types.ChecksumType(v.Get("type")),
 	}
 	return r, err == nil && uidErr == nil && keyspace.CheckKey(r.Key) == nil &&
@@ -112,11 +109,6 @@ func (s Store) Create(ctx context.Context, bucket cfs.Ino, r Record, m keyspace.
 	made, err := s.FS.Mkdir(ctx, root(), parent, id.String(), 0o700)
 	if err != nil {
 		return "", err
-	}
-	r.Spares = min(r.Spares, maxSpares)
-	u := &Upload{Record: r, ID: id.String(), fs: s.FS, area: a, parent: parent, dir: made.Attr.Ino}
-	if err := u.createSpares(ctx); err != nil {
-		return "", cmp.Or(u.Purge(ctx), err)
 	}
 	for name, value := range m.Xattrs() {
 		if err := s.FS.SetXattr(ctx, root(), made.Attr.Ino, name, value, 0); err != nil {
