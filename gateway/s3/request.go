@@ -82,8 +82,8 @@ func (r *request) Value(key any) any {
 
 // Close ends the request. fasthttp calls it after it has sent the response.
 func (r *request) Close() error {
-	r.server.inFlight.Add(-1)
 	r.server.observer.end(r)
+	r.server.inFlight.Add(-1)
 	return nil
 }
 

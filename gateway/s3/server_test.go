@@ -251,7 +251,9 @@ func TestMetrics(t *testing.T) {
 	g.put(b, "key", "12345")
 	g.get(b, "key")
 	wantCode(t, errOf(g.tryGet(b, "missing")), "NoSuchKey")
-	testkit.Eventually(t, "all requests are counted", func() bool { return g.metric("claudefs_s3_requests_total") == 4 })
+	testkit.Eventually(t, "all requests are counted", func() bool {
+		return g.metric("claudefs_s3_requests_total") == 4 && g.server.inFlight.Load() == 0
+	})
 	got := []float64{
 		g.metric("claudefs_s3_request_seconds", "GetObject"), g.metric("claudefs_s3_errors_total", "GetObject", "NoSuchKey"),
 		g.metric("claudefs_s3_bytes_total", "read"), g.metric("claudefs_s3_bytes_total", "written"), g.metric("claudefs_s3_requests_in_flight"),
