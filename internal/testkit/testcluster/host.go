@@ -78,6 +78,11 @@ func (c *Cluster) token(ctx context.Context, role cfs.Role) (string, error) {
 	if !c.Options.TLS {
 		return "", nil
 	}
+	// A command is sent only once, so it fails on a connection that a restart has just closed. A query
+	// replaces that connection.
+	if _, err := c.Admin.Tokens(ctx); err != nil {
+		return "", err
+	}
 	token, err := c.Admin.CreateToken(ctx, role, time.Hour)
 	if err != nil {
 		return "", err
