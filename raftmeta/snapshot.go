@@ -337,13 +337,14 @@ func (n *Node) receiveLast(ctx context.Context, a *arrived, req *wirepb.Snapshot
 	case <-a.done:
 		return nil
 	case <-n.done:
-		if a.taken.CompareAndSwap(false, true) {
-			return errors.Join(n.unavailable(op), a.remove())
-		}
-		return n.unavailable(op)
+		err = n.unavailable(op)
 	case <-ctx.Done():
-		return cfs.E(op, contextKind(ctx), ctx.Err())
+		err = cfs.E(op, contextKind(ctx), ctx.Err())
 	}
+	if a.taken.CompareAndSwap(false, true) {
+		return errors.Join(err, a.remove())
+	}
+	return err
 }
 
 // check compares the received state with what its message says of it.
@@ -397,13 +398,18 @@ func (l *loop) discard(a *arrived) {
 // install puts a received state in the place of the present one: first the
 // pointer, then the log's record of it. A crash in between is completed by the
 // next start (finishInstall).
-func (l *loop) install(snap *pb.Snapshot) error {
+func (l *loop) install(snap *pb.Snapshot) (err error) {
 	a, meta := l.arrived, snap.GetMetadata()
 	if a == nil || meta.GetIndex() != a.index || meta.GetTerm() != a.term {
 		return cfs.Errorf("install snapshot", cfs.Corrupt, "no snapshot was received for index %d", meta.GetIndex())
 	}
 	l.arrived = nil
 	n := l.n
+	defer func() {
+		if n.state.name != a.name { // The directory stays, because CURRENT may name it already.
+			err = errors.Join(err, a.store.Close())
+		}
+	}()
 	l.streams, l.endStreams = renew(l.endStreams)
 	if err := writeCurrent(n.cfg.Dir, &current{kv: a.name, index: a.index, term: a.term, conf: meta.GetConfState()}); err != nil {
 		return err
