@@ -23,7 +23,7 @@ const (
 
 	stepUnreadable = "Bring back the nodes and devices that are down. Do not remove or format them: they hold data that is needed."
 	stepReduced    = "Bring back the nodes and devices that are down, or replace them. The data is readable meanwhile."
-	stepWaitForJob = `Wait for the job, which "cfs admin job list" shows. If it makes no progress, add devices or free space.`
+	stepWaitForJob = `Wait for the job, which "cfs admin job list" shows. If it makes no progress, add devices, free space, or replace the backups that predate it.`
 	stepBlocked    = `Bring back the nodes and devices that are down, or add devices. "cfs admin redundancy show" has the requirement.`
 	stepSpace      = `Delete files or snapshots, or add a device with "cfs admin device add PATH --node NODE".`
 	stepRedundancy = `Add devices or servers, and check the minimum with "cfs admin redundancy show".`

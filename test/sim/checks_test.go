@@ -47,7 +47,11 @@ func (r *run) settle() {
 }
 
 func (s *site) awaitHealthy() *admin.Status {
+	start := time.Now()
 	status, err := s.Await(within(settleTimeout), func(status *admin.Status) bool {
+		if time.Since(start) > settleTimeout/2 && excused(backupStallsDrain) && strings.Contains(fmt.Sprint(status.Health.Problems), "is draining") {
+			s.removeBackups(within(callTimeout))
+		}
 		if s.has("fill") {
 			s.resumeReclaim(status)
 		}

@@ -75,6 +75,10 @@ func (s *site) releaseSpace() {
 		_, err := s.Admin.DeleteSnapshot(ctx, "/", snapshot.Name)
 		s.must(err)
 	}
+	s.removeBackups(ctx)
+}
+
+func (s *site) removeBackups(ctx context.Context) {
 	backups, err := s.Admin.Backups(ctx)
 	s.must(err)
 	for _, b := range backups {
