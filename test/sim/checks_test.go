@@ -191,10 +191,14 @@ func probe(writer, reader *mount) error {
 func (s *site) checkConsistency() {
 	_, err := s.Admin.Scrub(within(settleTimeout), firstDevice(s.weakServer), admin.Options{Wait: true})
 	s.world.Log.Info("COMMAND scrub", "at", s.name, "err", err)
-	if s.has("fill") { // A first pass makes any reclaim stop that needs approval.
-		_, err := fsck.Run(within(settleTimeout), s.Admin, fsck.Options{Wait: time.Second})
+	// Until the sessions of crashed clients have ended, any pass can make reclaim need approval.
+	for end := time.Now().Add(2 * sessionLimit); s.has("fill") && time.Now().Before(end); {
+		report, err := fsck.Run(within(settleTimeout), s.Admin, fsck.Options{Wait: time.Second})
 		s.must(err)
-		s.awaitHealthy()
+		if s.awaitHealthy(); report.Err() == nil {
+			break
+		}
+		time.Sleep(5 * time.Second)
 	}
 	report, err := fsck.Run(within(2*settleTimeout), s.Admin, fsck.Options{Wait: settleTimeout})
 	if s.must(err); report.Err() != nil {
