@@ -143,7 +143,9 @@ func (s *site) checkLastingFault(name string) bool {
 		}
 	}
 	if f.degrades {
-		if status, err := s.Admin.Status(within(callTimeout)); err == nil && status.Health.State == admin.Healthy {
+		// A replacement that was under way may have ended the server's time as a voter.
+		status, err := s.Admin.Status(within(callTimeout))
+		if err == nil && status.Health.State == admin.Healthy && status.Nodes[t.server.Config.NodeID-1].Voter {
 			s.violated("the status is healthy during %q of %s", name, t.server)
 		}
 	}
