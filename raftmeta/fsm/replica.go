@@ -144,3 +144,19 @@ func (r Replica) Place(i cfs.Ino) (repl.Place, bool) {
 	}
 	return repl.Place{}, false
 }
+
+// DirSettings says what a site has attached to a directory. None of it is replicated.
+type DirSettings struct{ Snapshots, Schedules, Quota bool }
+
+// Settings returns the settings of a directory.
+func (r Replica) Settings(dir cfs.Ino) DirSettings {
+	n, ok := r.t.inode(dir)
+	if !ok || !n.IsDir() {
+		return DirSettings{}
+	}
+	return DirSettings{
+		Snapshots: n.HasSnapshots,
+		Schedules: r.t.anyKey(scheduleKey(dir, "")),
+		Quota:     n.isVolumeRoot && r.t.volume(n.Volume).quota != cfs.Quota{},
+	}
+}
