@@ -89,6 +89,7 @@ func (v *survey) health() Health {
 	h.checkJournal(v)
 	h.checkBackups(v)
 	h.checkReplication(v)
+	h.checkSchedules(v)
 	h.checkRisks(v.State)
 	h.checkLabels(v)
 	h.checkDomains(v.State)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/printable"
 )
 
 // Snapshot describes a read-only copy of a directory's tree, which appears at Path/.snapshots/Name.
@@ -209,5 +210,16 @@ func (c *Client) readSchedules(ctx context.Context, dir cfs.Ino) ([]Schedule, er
 		if !a.More || len(a.Schedules) == 0 {
 			return all, nil
 		}
+	}
+}
+
+// checkSchedules warns of the snapshot schedules that failed in the leader's last run.
+func (h *Health) checkSchedules(v *survey) {
+	listed := v.Reply.GetScheduleFailures()
+	for _, f := range listed {
+		h.warn(stepSchedules, "snapshot schedule %q of %q is failing: %s", f.Name, f.Path, printable.Escape(string(f.Reason)))
+	}
+	if total := int(v.Reply.GetFailingSchedules()); total > len(listed) {
+		h.warn(stepSchedules, "%d snapshot schedules are failing, and only the first %d are shown", total, len(listed))
 	}
 }

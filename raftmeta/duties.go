@@ -53,6 +53,7 @@ type duties struct {
 
 	syncs            atomic.Int32 // calls of syncSessions that are waiting
 	schedulesChanged atomic.Bool  // since maintainVolumes last read them
+	scheduleFailures scheduleFailures
 
 	mu      sync.Mutex
 	hearing time.Time // since when without a break: silence before it is ours (monotonic, as all times here)

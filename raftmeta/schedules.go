@@ -43,11 +43,18 @@ func (d *duties) maintainVolumes(ctx context.Context) {
 		if !d.schedulesChanged.Swap(false) && now.Before(next) && !now.Before(last) {
 			continue
 		}
-		var err error
-		last = now
-		if next, err = d.n.runSchedules(ctx, now); err != nil && ctx.Err() == nil {
+		due, failures, err := d.n.runSchedules(ctx, now)
+		if last, next = now, due; ctx.Err() != nil {
+			return
+		}
+		if err != nil {
 			d.n.metrics.volumes.scheduleFailures.Inc()
-			d.n.log.Warn("a snapshot schedule failed and will be retried", "err", err)
+			d.n.log.Warn("cannot read the snapshot schedules; will retry", "err", err)
+			continue
+		}
+		if d.scheduleFailures.set(failures); len(failures) > 0 {
+			d.n.metrics.volumes.scheduleFailures.Inc()
+			d.n.log.Warn("a snapshot schedule failed and will be retried", "err", failures[0].String(), "failing", len(failures))
 		}
 	}
 }
@@ -88,15 +95,15 @@ func (w *conversionWatch) poll(ctx context.Context, n *Node) error {
 }
 
 // runSchedules takes the snapshots that are due and deletes the expired ones. It returns the time
-// of the next run, and the first error. A failed schedule does not stop the others.
+// of the next run, and the schedules that failed. A failed schedule does not stop the others.
 //
 // The decisions depend only on the state and the time, so a new leader continues where the last one
 // stopped.
-func (n *Node) runSchedules(ctx context.Context, now time.Time) (next time.Time, first error) {
+func (n *Node) runSchedules(ctx context.Context, now time.Time) (next time.Time, failures []scheduleFailure, err error) {
 	next = now.Add(scheduleRecheck)
 	schedules, err := n.readSchedules(0)
 	if err != nil {
-		return next, err
+		return next, nil, err
 	}
 	syncOnce := sync.OnceValue(func() error { return n.syncInBackground(ctx) })
 	for _, s := range schedules {
@@ -104,13 +111,13 @@ func (n *Node) runSchedules(ctx context.Context, now time.Time) (next time.Time,
 			next = end
 		}
 		if err := n.runSchedule(ctx, s, now, syncOnce); err != nil {
-			first = cmp.Or(first, error(cfs.Errorf("", cfs.KindOf(err), "schedule %q of %q: %w", s.Name, s.Path, err)))
+			failures = append(failures, scheduleFailure{s, err})
 		}
 		if ctx.Err() != nil {
 			break
 		}
 	}
-	return next, first
+	return next, failures, nil
 }
 
 // runSchedule takes a snapshot if one is due. It deletes the expired ones even if that fails.

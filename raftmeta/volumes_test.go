@@ -147,8 +147,8 @@ func testSchedulesAcrossLeaders(t *testing.T) {
 
 	c.crash(c.leader())
 	clock.set(10, 30)
-	if _, err := c.leader().node.runSchedules(t.Context(), clock.Now()); err != nil {
-		t.Fatal(err)
+	if _, failures, err := c.leader().node.runSchedules(t.Context(), clock.Now()); err != nil || len(failures) > 0 {
+		t.Fatal(failures, err)
 	}
 	c.awaitSnapshots(dir, manual, day+"09-10-00Z", day+"10-00-00Z")
 	clock.set(15, 5) // Missed intervals are not made up.

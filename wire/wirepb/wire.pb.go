@@ -6813,11 +6813,13 @@ type StatusReply struct {
 	BackupHeldBytes uint64                 `protobuf:"varint,18,opt,name=backup_held_bytes,json=backupHeldBytes,proto3" json:"backup_held_bytes,omitempty"` // freed data that backups retain
 	MasterKey       []byte                 `protobuf:"bytes,19,opt,name=master_key,json=masterKey,proto3" json:"master_key,omitempty"`                      // fingerprint of the key that encrypts the replica
 	// The rest comes only from the leader.
-	StalledVoters []uint32        `protobuf:"varint,20,rep,packed,name=stalled_voters,json=stalledVoters,proto3" json:"stalled_voters,omitempty"` // that do not append to their logs
-	SessionFaults []*SessionFault `protobuf:"bytes,21,rep,name=session_faults,json=sessionFaults,proto3" json:"session_faults,omitempty"`
-	MetadataFull  bool            `protobuf:"varint,22,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // as in HeartbeatReply
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	StalledVoters    []uint32           `protobuf:"varint,20,rep,packed,name=stalled_voters,json=stalledVoters,proto3" json:"stalled_voters,omitempty"` // that do not append to their logs
+	SessionFaults    []*SessionFault    `protobuf:"bytes,21,rep,name=session_faults,json=sessionFaults,proto3" json:"session_faults,omitempty"`
+	MetadataFull     bool               `protobuf:"varint,22,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // as in HeartbeatReply
+	FailingSchedules uint32             `protobuf:"varint,23,opt,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"`
+	ScheduleFailures []*ScheduleFailure `protobuf:"bytes,24,rep,name=schedule_failures,json=scheduleFailures,proto3" json:"schedule_failures,omitempty"` // the first few of those
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *StatusReply) Reset() {
@@ -7002,6 +7004,20 @@ func (x *StatusReply) GetMetadataFull() bool {
 		return x.MetadataFull
 	}
 	return false
+}
+
+func (x *StatusReply) GetFailingSchedules() uint32 {
+	if x != nil {
+		return x.FailingSchedules
+	}
+	return 0
+}
+
+func (x *StatusReply) GetScheduleFailures() []*ScheduleFailure {
+	if x != nil {
+		return x.ScheduleFailures
+	}
+	return nil
 }
 
 // Admin asks for a change. Which server carries it out is part of the verb: the one that
@@ -9251,6 +9267,67 @@ func (x *FetchState) GetReplica() *Replica {
 	return nil
 }
 
+// ScheduleFailure describes a snapshot schedule that does not work as intended.
+type ScheduleFailure struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Path          []byte                 `protobuf:"bytes,1,opt,name=path,proto3" json:"path,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Reason        []byte                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"` // the cause, and its remedy
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ScheduleFailure) Reset() {
+	*x = ScheduleFailure{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ScheduleFailure) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ScheduleFailure) ProtoMessage() {}
+
+func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
+func (*ScheduleFailure) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+}
+
+func (x *ScheduleFailure) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *ScheduleFailure) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *ScheduleFailure) GetReason() []byte {
+	if x != nil {
+		return x.Reason
+	}
+	return nil
+}
+
 var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
@@ -9906,7 +9983,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\blease_ms\x18\x04 \x01(\rR\aleaseMs\x12/\n" +
 	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\x12\x18\n" +
 	"\asyncing\x18\x06 \x01(\bR\asyncing\x12#\n" +
-	"\rmetadata_full\x18\a \x01(\bR\fmetadataFull\"\xa6\x06\n" +
+	"\rmetadata_full\x18\a \x01(\bR\fmetadataFull\"\xa0\a\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -9935,7 +10012,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"master_key\x18\x13 \x01(\fR\tmasterKey\x12%\n" +
 	"\x0estalled_voters\x18\x14 \x03(\rR\rstalledVoters\x12B\n" +
 	"\x0esession_faults\x18\x15 \x03(\v2\x1b.claudefs.wire.SessionFaultR\rsessionFaults\x12#\n" +
-	"\rmetadata_full\x18\x16 \x01(\bR\fmetadataFull\"\xc1\x02\n" +
+	"\rmetadata_full\x18\x16 \x01(\bR\fmetadataFull\x12+\n" +
+	"\x11failing_schedules\x18\x17 \x01(\rR\x10failingSchedules\x12K\n" +
+	"\x11schedule_failures\x18\x18 \x03(\v2\x1e.claudefs.wire.ScheduleFailureR\x10scheduleFailures\"\xc1\x02\n" +
 	"\x05Admin\x12\x12\n" +
 	"\x04verb\x18\x01 \x01(\rR\x04verb\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\rR\x06device\x12\x12\n" +
@@ -10129,7 +10208,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"FetchState\x12\x14\n" +
 	"\x05piece\x18\x01 \x01(\x04R\x05piece\x120\n" +
-	"\areplica\x18\x02 \x01(\v2\x16.claudefs.wire.ReplicaR\areplicaB*Z(github.com/claudefs/claudefs/wire/wirepbb\x06proto3"
+	"\areplica\x18\x02 \x01(\v2\x16.claudefs.wire.ReplicaR\areplica\"Q\n" +
+	"\x0fScheduleFailure\x12\x12\n" +
+	"\x04path\x18\x01 \x01(\fR\x04path\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\fR\x06reasonB*Z(github.com/claudefs/claudefs/wire/wirepbb\x06proto3"
 
 var (
 	file_wire_wirepb_wire_proto_rawDescOnce sync.Once
@@ -10144,7 +10227,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 104)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 105)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
@@ -10253,6 +10336,7 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*ListShardsReply)(nil), // 104: claudefs.wire.ListShardsReply
 	(*SessionFault)(nil),    // 105: claudefs.wire.SessionFault
 	(*FetchState)(nil),      // 106: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil), // 107: claudefs.wire.ScheduleFailure
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -10351,29 +10435,30 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	17,  // 93: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
 	57,  // 94: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
 	105, // 95: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	80,  // 96: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	81,  // 97: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	80,  // 98: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	84,  // 99: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	85,  // 100: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	86,  // 101: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	89,  // 102: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	74,  // 103: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	88,  // 104: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	97,  // 105: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	16,  // 106: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	97,  // 107: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	97,  // 108: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	97,  // 109: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	97,  // 110: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	97,  // 111: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	103, // 112: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	73,  // 113: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	114, // [114:114] is the sub-list for method output_type
-	114, // [114:114] is the sub-list for method input_type
-	114, // [114:114] is the sub-list for extension type_name
-	114, // [114:114] is the sub-list for extension extendee
-	0,   // [0:114] is the sub-list for field type_name
+	107, // 96: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	80,  // 97: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	81,  // 98: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	80,  // 99: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	84,  // 100: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	85,  // 101: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	86,  // 102: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	89,  // 103: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	74,  // 104: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	88,  // 105: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	97,  // 106: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	16,  // 107: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	97,  // 108: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	97,  // 109: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	97,  // 110: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	97,  // 111: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	97,  // 112: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	103, // 113: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	73,  // 114: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	115, // [115:115] is the sub-list for method output_type
+	115, // [115:115] is the sub-list for method input_type
+	115, // [115:115] is the sub-list for extension type_name
+	115, // [115:115] is the sub-list for extension extendee
+	0,   // [0:115] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -10387,7 +10472,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   104,
+			NumMessages:   105,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,50 @@
+package admin_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+)
+
+func TestFailingScheduleIsAWarning(t *testing.T) { withCluster(t, testFailingScheduleIsAWarning) }
+
+func testFailingScheduleIsAWarning(t *testing.T, cluster *testcluster.Cluster) {
+	ctx, c := t.Context(), cluster.NewClient(t, client.Config{})
+	if _, err := c.Create(ctx, cfs.Cred{}, cfs.RootIno, cfs.SnapshotsDirName, cfs.ModeDir|0o755, 0, "", true); err != nil {
+		t.Fatal(err)
+	}
+	for i := range 10 {
+		if err := cluster.Admin.SetSchedule(ctx, admin.Schedule{Path: "/", Name: fmt.Sprint("s\xff", i), Every: time.Hour, Keep: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	await := func(text string, want bool) {
+		t.Helper()
+		var h admin.Health
+		testkit.EventuallyWithin(t, time.Minute, fmt.Sprintf("the warning %q is %v", text, want), func() bool {
+			s, err := cluster.Admin.Status(ctx)
+			if err != nil {
+				return false
+			}
+			h = s.Health
+			return h.State == admin.Healthy && want == slices.ContainsFunc(h.Reasons, func(r admin.Reason) bool {
+				return strings.Contains(r.Text, text) && r.NextStep != "" && slices.Contains(h.Warnings, r.Text)
+			})
+		}, func() string { return fmt.Sprintf("%+v", h) })
+	}
+	await(`snapshot schedule "s\xff0" of "/" is failing: the directory has an entry named .snapshots: rename it`, true)
+	cluster.Servers[0].Start()
+	await("10 snapshot schedules are failing", true)
+	if err := c.Rmdir(ctx, cfs.Cred{}, cfs.RootIno, cfs.SnapshotsDirName); err != nil {
+		t.Fatal(err)
+	}
+	await("snapshot schedule", false)
+}
