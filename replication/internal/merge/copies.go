@@ -45,17 +45,21 @@ func shorten(s string, n int) string {
 	return s[:n]
 }
 
-// conflictName returns a free name beside a place, for an inode whose change at a site has lost.
-func (p *Planner) conflictName(at repl.Place, site uint8, i cfs.Ino) string {
-	base := at.Name
+// conflictPrefix returns the start of all conflict names for a name.
+func conflictPrefix(base string) string {
 	if prefix, ok := copyPrefix(base); ok {
 		base = prefix[1 : len(prefix)-len(conflictTag)]
 	}
 	if len(base) > maxBase {
 		base = fmt.Sprintf("%s~%08x", shorten(base, maxBase-9), crc32.ChecksumIEEE([]byte(base)))
 	}
+	return "." + base + conflictTag
+}
+
+// conflictName returns a free name beside a place, for an inode whose change at a site has lost.
+func (p *Planner) conflictName(at repl.Place, site uint8, i cfs.Ino) string {
 	label := strings.NewReplacer("/", "_", "\x00", "_", conflictTag, "_").Replace(cmp.Or(p.Names[site&1], strconv.Itoa(int(site))))
-	return p.freeName(at.Dir, fmt.Sprintf(".%s%s%s-%d", base, conflictTag, shorten(label, maxSite), uint64(i)))
+	return p.freeName(at.Dir, fmt.Sprintf("%s%s-%d", conflictPrefix(at.Name), shorten(label, maxSite), uint64(i)))
 }
 
 // freeName returns name, with a suffix if a user has taken it.

@@ -16,4 +16,9 @@
 // A repair is a write that the peer receives too. It keeps the time of the write that it overrides
 // and raises the repair count. Both sites therefore make the same repair, and any later change by a
 // user wins over it.
+//
+// Two directories of one name merge: the survivor takes the entries and attributes of the other.
+// Snapshots, schedules and quotas are a site's settings. They belong to an inode, and the peer
+// cannot see them. A site therefore claims such a directory in each repair of its link, and both
+// sites let a claimed directory survive.
 package merge

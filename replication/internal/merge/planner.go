@@ -57,11 +57,10 @@ type listing struct {
 
 // node is an inode.
 type node struct {
-	stored       repl.Inode
-	hasSnapshots bool
-	links        []*link
-	byID         map[uint64]*link // only if there are many
-	live         int
+	stored repl.Inode
+	links  []*link
+	byID   map[uint64]*link // only if there are many
+	live   int
 	registers
 	changed bool
 
@@ -134,7 +133,7 @@ func (p *Planner) node(i cfs.Ino) *node {
 		return n
 	}
 	n := &node{}
-	n.stored, n.hasSnapshots = p.local.Inode(i)
+	n.stored, _ = p.local.Inode(i)
 	if s := &n.stored; s.Birth != nil {
 		n.registers = registers{birth: s.Birth, content: s.Content.Version, permissions: s.Permissions, times: s.Times}
 	}
@@ -308,4 +307,9 @@ func (n *node) allXattrs() map[string]repl.Xattr {
 		all[x.Name] = x
 	}
 	return all
+}
+
+// sortedXattrs returns the registers of a node's extended attributes, in the order of their names.
+func (n *node) sortedXattrs() []repl.Xattr {
+	return slices.SortedFunc(maps.Values(n.allXattrs()), func(x, y repl.Xattr) int { return cmp.Compare(x.Name, y.Name) })
 }

@@ -49,7 +49,7 @@ type attempt struct {
 	need   Need
 	err    error
 
-	queues  [3][]*link // to check for a missing parent, a cycle and a collision
+	queues  [4][]*link // for each check of repairTree
 	repairs map[*link]*repair
 	flipped map[*link]bool
 	into    map[cfs.Ino]cfs.Ino // directories that were merged into others
@@ -125,6 +125,9 @@ func (a *attempt) run() {
 		a.keepUnseen(n)
 		a.mergeRegisters(n, a.view.Inodes[n.ino()])
 	}
+	for _, l := range a.touched {
+		a.reclaimName(l)
+	}
 	if a.repairTree(); a.stopped() {
 		return
 	}
@@ -156,6 +159,9 @@ func (a *attempt) mergeSet() {
 			}
 			if rivals := a.at(l.Place); len(rivals) > 1 {
 				a.require(rivals...)
+			}
+			if l.Version.Repairs > 0 && l.Dir != l.before.Dir {
+				a.requireInode(l.Dir) // A merge may have narrowed its permissions.
 			}
 			if !a.node(l.Dir).named() {
 				if a.requireInode(l.Dir); !a.set[l.Dir] {
@@ -253,6 +259,9 @@ func (a *attempt) finish(n *node, theirs *repl.Inode) {
 	}
 	if !n.covered() {
 		a.revokePrivileges(n)
+	}
+	if a.losesQuota(n) {
+		a.keepVolume(n)
 	}
 }
 

@@ -1,9 +1,7 @@
 package merge
 
 import (
-	"bytes"
 	"cmp"
-	"maps"
 	"math"
 	"slices"
 
@@ -29,6 +27,7 @@ type repair struct {
 	merged   repl.Place // where the merge had put it
 	conflict *repl.Conflict
 	moves    int
+	defended bool // it must override a concurrent repair by the peer
 }
 
 func (a *attempt) enqueue(l *link) {
@@ -69,9 +68,9 @@ func conflictOf(kind repl.ConflictKind, l *link, at repl.Place) *repl.Conflict {
 	return &repl.Conflict{Kind: kind, Time: l.Version.Time, Site: l.Version.Site, Dir: at.Dir, Name: at.Name}
 }
 
-// repairTree repairs missing parents first, then cycles, then collisions, until none is left.
+// repairTree repairs missing parents first, then cycles, then names, until none is left.
 func (a *attempt) repairTree() {
-	checks := [...]func(*link){a.repairOrphans, a.repairCycle, a.repairCollision}
+	checks := [...]func(*link){a.repairOrphans, a.repairCycle, a.repairHiddenSnapshots, a.repairCollision}
 	for kind := 0; kind < len(checks) && !a.stopped(); {
 		if len(a.queues[kind]) == 0 {
 			kind++
@@ -85,68 +84,54 @@ func (a *attempt) repairTree() {
 }
 
 // repairOrphans brings back a removed directory that a link is in, or that is the link's own and
-// still has entries.
+// still has entries or settings.
 func (a *attempt) repairOrphans(l *link) {
 	if l.Live() {
 		if dir := a.node(l.Dir); dir.named() && !dir.is(cfs.ModeDir) {
 			a.impossible("inode %d is in inode %d, which is not a directory", uint64(l.node.ino()), uint64(l.Dir))
 		} else if !dir.named() && a.require(dir.link(0)) {
+			a.followMerge(dir.link(0))
 			a.adoptOrphans(dir.link(0), []*link{l})
 		}
 		return
 	}
-	if !a.stillInUse(l.node) {
+	if a.followMerge(l); a.stopped() || !a.stillInUse(l.node) && !a.mergeIsStale(l) {
 		return
 	}
-	a.followMerge(l)
 	if _, merged := a.into[l.node.ino()]; merged {
 		a.adoptOrphans(l, a.children(l.node.ino(), math.MaxInt))
 		return
 	}
 	// The peer has probably moved or removed the entries. One that it has not settles the matter.
 	orphans := a.children(l.node.ino(), childBatch)
-	settled := l.node.hasSnapshots || slices.ContainsFunc(orphans, func(o *link) bool { return a.set[o.node.ino()] })
+	settled := slices.ContainsFunc(orphans, func(o *link) bool { return a.set[o.node.ino()] })
 	if settled || a.require(orphans...) {
 		a.adoptOrphans(l, orphans)
 	}
 	a.need.Separable = len(a.need.Inodes) > 0
 }
 
-// followMerge recognizes a directory that the peer has merged into the one that now has its name.
-// Its entries then go there too, without asking the peer about each.
-func (a *attempt) followMerge(l *link) {
-	was, i := a.was(l), l.node.ino()
-	if _, known := a.into[i]; known || !was.Live() || l.Version.Repairs == 0 || !l.born() || l.node.hasSnapshots {
-		return
-	}
-	if heirs := a.at(was.Place); len(heirs) == 1 && heirs[0].born() && a.mayMove(i) {
-		a.into[i] = heirs[0].node.ino()
-	}
-}
-
-// mayMove reports whether the attempt may still move all entries of a directory.
-func (a *attempt) mayMove(dir cfs.Ino) bool {
-	return len(a.repairs)+len(a.children(dir, MaxMergedEntries+1)) <= MaxMergedEntries
-}
-
 // adoptOrphans gives links in a removed directory a parent: the directory that it was merged into,
 // or itself.
 func (a *attempt) adoptOrphans(dir *link, orphans []*link) {
 	if to, merged := a.into[dir.node.ino()]; merged {
-		for _, l := range orphans {
-			a.move(l, repl.Place{Dir: to, Name: l.Name}, nil)
-		}
+		a.moveInto(to, orphans)
 		return
 	}
-	at := a.was(dir).Place
-	if at.Dir == 0 {
-		at = a.peerLink(dir).Place
-	}
+	at := a.lastLive(dir).Place
 	if at.Dir == 0 || !dir.node.is(cfs.ModeDir) {
 		a.impossible("directory %d has entries, but neither site has it", uint64(dir.node.ino()))
 		return
 	}
 	a.move(dir, at, conflictOf(repl.ConflictRemovedDirectory, dir, at))
+}
+
+// lastLive returns the value that a removed link had here, or else the one in the view.
+func (a *attempt) lastLive(l *link) repl.Link {
+	if was := a.was(l); was.Live() {
+		return was
+	}
+	return a.peerLink(l)
 }
 
 // peerLink returns the value of a link in the view. It is zero if the view has none.
@@ -187,7 +172,8 @@ func byIdentity(x, y *link) int {
 	return cmp.Or(cmp.Compare(x.node.ino(), y.node.ino()), cmp.Compare(x.ID, y.ID))
 }
 
-// repairCollision leaves a name to the later of two links, or merges two new directories.
+// repairCollision merges two directories of one name. Otherwise it leaves the name to a directory
+// with settings, or else to the later link.
 func (a *attempt) repairCollision(l *link) {
 	if !l.Live() || len(a.at(l.Place)) < 2 {
 		return
@@ -200,36 +186,24 @@ func (a *attempt) repairCollision(l *link) {
 	slices.SortFunc(rivals, func(x, y *link) int {
 		return cmp.Or(cmp.Compare(x.Version.Time, y.Version.Time), cmp.Compare(x.Version.Site, y.Version.Site), byIdentity(x, y))
 	})
-	old, young, at := rivals[0], rivals[1], l.Place
-	if a.enqueue(l); a.mayMerge(young, old) {
-		a.into[young.node.ino()] = old.node.ino()
-		a.move(young, repl.Place{}, conflictOf(repl.ConflictMerge, young, at))
+	loser, winner := rivals[0], rivals[1]
+	switch a.enqueue(rivals[len(rivals)-1]); {
+	case a.mayMerge(loser, winner):
+		a.mergeDirectories(loser, winner)
 		return
+	case a.hasSettings(loser.node) || a.hasSettings(winner.node):
+		// A claim alone does not decide, because its site may be able to merge the two.
+		winner, loser = a.bySurvival(loser, winner)
 	}
-	aside := repl.Place{Dir: at.Dir, Name: a.conflictName(at, old.Version.Site, old.node.ino())}
-	a.move(old, aside, conflictOf(repl.ConflictName, old, at))
+	a.defend(winner)
+	a.displace(loser)
 }
 
-// mayMerge reports whether a directory can give its entries to another one and lose nothing.
-func (a *attempt) mayMerge(from, to *link) bool {
-	if !from.born() || !to.born() || from.node.hasSnapshots {
-		return false
-	}
-	p, q := from.node.permissions, to.node.permissions
-	values := func(n *node) map[string]repl.Xattr {
-		all := n.allXattrs()
-		maps.DeleteFunc(all, func(_ string, x repl.Xattr) bool { return x.Removed })
-		return all
-	}
-	return p.Mode == q.Mode && p.UID == q.UID && p.GID == q.GID &&
-		bytes.Equal(p.AccessACL, q.AccessACL) && bytes.Equal(p.DefaultACL, q.DefaultACL) &&
-		maps.EqualFunc(values(from.node), values(to.node), func(x, y repl.Xattr) bool { return bytes.Equal(x.Value, y.Value) }) &&
-		a.mayMove(from.node.ino())
+// displace gives a link a conflict name.
+func (a *attempt) displace(l *link) {
+	aside := repl.Place{Dir: l.Dir, Name: a.conflictName(l.Place, l.Version.Site, l.node.ino())}
+	a.move(l, aside, conflictOf(repl.ConflictName, l, l.Place))
 }
-
-// born reports whether a link is that of a directory which no user has renamed or removed. mkdir
-// versions the link just before the content, and nothing changes the content of a directory.
-func (l *link) born() bool { return l.node.is(cfs.ModeDir) && l.Version.Time < l.node.content.Time }
 
 // repaired returns the version that overrides v.
 func (p *Planner) repaired(v cfs.Version) cfs.Version {
@@ -237,14 +211,21 @@ func (p *Planner) repaired(v cfs.Version) cfs.Version {
 	return v
 }
 
-// versionRepairs makes a write of each link that ends elsewhere than the merge had put it.
+// versionRepairs makes a write of each link that is defended, or ends elsewhere than the merge had
+// put it.
 func (a *attempt) versionRepairs() {
 	for _, l := range a.touched {
 		r := a.repairs[l]
-		if r == nil || r.merged == l.Place {
+		if r == nil || r.merged == l.Place && !r.defended {
 			continue
 		}
 		l.Version, l.publish = a.repaired(l.Version), true
+		if r.defended {
+			l.Version = a.repaired(l.Version)
+		}
+		if a.hasSettings(l.node) {
+			l.Version = a.claim(l.Version)
+		}
 		if c := r.conflict; c != nil {
 			if c.Ino = l.node.ino(); l.Live() && l.Place != (repl.Place{Dir: c.Dir, Name: c.Name}) {
 				if c.Dir = l.Dir; l.Name != c.Name {

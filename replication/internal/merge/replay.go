@@ -18,7 +18,7 @@ func (p *Planner) Replay(changes []repl.Inode) bool {
 	for i := 0; ok && i < len(changes); i++ {
 		ok = p.replayRegisters(p.node(changes[i].Ino), &changes[i])
 	}
-	if ok && !slices.ContainsFunc(p.touched, p.breaksTree) && !p.losesReplacedName(changes) {
+	if ok && !slices.ContainsFunc(p.touched, p.needsSlowPath) && !p.losesReplacedName(changes) {
 		return true
 	}
 	p.rollBack()
@@ -69,7 +69,7 @@ func (p *Planner) replayRegisters(n *node, theirs *repl.Inode) bool {
 		p.addEdit(n, c, Source{})
 	}
 	n.mergeAttributes(theirs)
-	return n.covered()
+	return n.covered() && !p.losesQuota(n)
 }
 
 // adopt takes all registers of an inode that does not exist here.
@@ -124,17 +124,18 @@ func (p *Planner) unseenRemoval(n *node) *link {
 	return nil
 }
 
-// breaksTree reports whether a link that has changed is a part of any fault.
-func (p *Planner) breaksTree(l *link) bool {
+// needsSlowPath reports whether a link that has changed is a part of any fault, or is a repair of
+// a directory that this site must check.
+func (p *Planner) needsSlowPath(l *link) bool {
 	if !l.Live() {
-		return p.stillInUse(l.node)
+		return p.stillInUse(l.node) || l.mergedAway()
 	}
-	return !p.isLiveDir(l.Dir) || p.cycleAbove(l) != nil || len(p.at(l.Place)) > 1
+	return !p.isLiveDir(l.Dir) || p.cycleAbove(l) != nil || len(p.at(l.Place)) > 1 || p.hidesSnapshots(l) || p.lostName(l)
 }
 
 // stillInUse reports whether a directory that has lost its link must stay.
 func (p *Planner) stillInUse(n *node) bool {
-	return n.is(cfs.ModeDir) && (n.hasSnapshots || len(p.children(n.ino(), 1)) > 0)
+	return n.is(cfs.ModeDir) && (p.hasSettings(n) || len(p.children(n.ino(), 1)) > 0)
 }
 
 func (p *Planner) isLiveDir(i cfs.Ino) bool {

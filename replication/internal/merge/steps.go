@@ -46,7 +46,7 @@ type sequencer struct {
 	names   map[*node]int       // how many names a node has now
 
 	settled map[cfs.Ino]bool // directories whose whole path is final
-	created map[*node]bool
+	updated map[*node]bool
 }
 
 // Steps returns the operations that lead from the stored state to the planned one. Only their net
@@ -54,7 +54,7 @@ type sequencer struct {
 func (p *Planner) Steps() []Step {
 	s := &sequencer{
 		Planner: p, pending: map[*link]repl.Place{}, holder: map[repl.Place]*link{}, inside: map[cfs.Ino][]*link{},
-		names: map[*node]int{}, settled: map[cfs.Ino]bool{cfs.RootIno: true}, created: map[*node]bool{},
+		names: map[*node]int{}, settled: map[cfs.Ino]bool{cfs.RootIno: true}, updated: map[*node]bool{},
 	}
 	for _, l := range p.changedLinks {
 		if !l.known || l.isStored && l.Link == l.stored {
@@ -62,6 +62,13 @@ func (p *Planner) Steps() []Step {
 		}
 		if s.pending[l] = l.stored.Place; l.stored.Live() {
 			s.holder[l.stored.Place], s.inside[l.stored.Dir] = l, append(s.inside[l.stored.Dir], l)
+		}
+	}
+	// The survivor of a merge gets its permissions before it gets entries.
+	for _, n := range p.changedNodes {
+		if n.hint && n.is(cfs.ModeDir) && n.named() && n.stored.Birth != nil {
+			s.update(n, Step{})
+			s.updated[n] = true
 		}
 	}
 	for _, l := range p.changedLinks {
@@ -73,7 +80,7 @@ func (p *Planner) Steps() []Step {
 		s.remove(l)
 	}
 	for _, n := range p.changedNodes {
-		if n.named() && !s.created[n] {
+		if n.named() && !s.updated[n] {
 			s.update(n, Step{})
 		}
 	}
@@ -176,8 +183,8 @@ func (s *sequencer) emit(l *link, to repl.Link) {
 		delete(s.pending, l)
 	}
 	switch {
-	case to.Live() && n.stored.Birth == nil && !s.created[n]:
-		s.created[n] = true
+	case to.Live() && n.stored.Birth == nil && !s.updated[n]:
+		s.updated[n] = true
 		step.Birth, step.PublishInode = n.birth, n.publishInode
 		s.update(n, step)
 		return

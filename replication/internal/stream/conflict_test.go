@@ -6,6 +6,7 @@ import (
 	"path"
 	"regexp"
 	"slices"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -58,7 +59,15 @@ func (s *testSite) sh(script string) {
 			s.check(err)
 			s.do(cfs.Op{Kind: cfs.OpSetAttr, Ino: s.ino(f[1]), Mask: cfs.SetMode, Attr: cfs.Attr{Mode: mode}})
 		case "setxattr":
-			s.do(cfs.Op{Kind: cfs.OpSetXattr, Ino: s.ino(f[1]), Name: f[2], Value: []byte("v")})
+			s.do(cfs.Op{Kind: cfs.OpSetXattr, Ino: s.ino(f[1]), Name: f[2], Value: []byte(f[len(f)-1])})
+		case "chown":
+			uid, err := strconv.ParseUint(f[2], 10, 32)
+			s.check(err)
+			s.do(cfs.Op{Kind: cfs.OpSetAttr, Ino: s.ino(f[1]), Mask: cfs.SetUID, Attr: cfs.Attr{UID: uint32(uid)}})
+		case "snapshot", "schedule", "quota":
+			s.lead(settingOp(f[0], s.ino(f[1])))
+		case "rmvolume":
+			s.lead(cfs.Op{Kind: cfs.OpRemoveVolume, Ino: s.ino(f[1])})
 		default:
 			s.t.Fatalf("unknown command %q", line)
 		}
@@ -96,8 +105,9 @@ func TestConcurrentChanges(t *testing.T) {
 		{"create and create", "mkdir d", "write f 1", "write f 2", ".f.a=1 d=dir f=2", "name"},
 		{"rename onto one name", "write x 1; write y 2", "mv x f", "mv y f", ".f.a=1 f=2", "name"},
 		{"mkdir and mkdir", "write f 0", "mkdir d; mkdir d/e; write d/e/x 1", "mkdir d; mkdir d/e; write d/e/y 2", "d/e/x=1 d/e/y=2 d/e=dir d=dir f=0", "merge merge"},
-		{"mkdir with other permissions", "write f 0", "mkdir d; chmod d 700; write d/x 1", "mkdir d", ".d.a/x=1 .d.a=dir d=dir f=0", "name"},
-		{"mkdir and a renamed directory", "mkdir e", "mv e d", "mkdir d", ".d.a=dir d=dir", "name"},
+		{"mkdir with other permissions", "write f 0", "mkdir d; chmod d 700; write d/x 1", "mkdir d", "d/x=1 d=dir f=0", "merge"},
+		{"mkdir with another owner", "write f 0", "mkdir d; chown d 1; write d/x 1", "mkdir d; chown d 2", ".d.a/x=1 .d.a=dir d=dir f=0", "name"},
+		{"mkdir and a renamed directory", "mkdir e", "mv e d", "mkdir d", "d=dir", "merge"},
 		{"rename and rename", "write f 0", "mv f x", "mv f y", "y=0", ""},
 		{"a cycle", "mkdir d; mkdir e", "mv d e/d", "mv e d/e", "d/e=dir d=dir", "cycle"},
 		{"delete and a later rename", "write f 0", "rm f", "mv f g", "g=0", ""},

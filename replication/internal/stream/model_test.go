@@ -51,6 +51,7 @@ func TestRemovedAttributeOfRevivedInode(t *testing.T) {
 //  4. there is no conflict unless changes were concurrent
 //  5. a name that both sites have is never absent while it is being replaced
 //  6. a removed file returns only if the other site wrote or renamed it concurrently
+//  7. no change of the peer removes a schedule or a quota, or hides snapshots
 func TestModel(t *testing.T) {
 	testkit.Long(t)
 	if *flagSeed >= 0 {
@@ -105,24 +106,26 @@ const contentID = ^uint64(0)
 
 // world is one history.
 type world struct {
-	t       testing.TB
-	rng     *rand.Rand
-	sites   [2]*testSite
-	writers writers
-	writer  int
-	moves   bool // mostly directories are moved
-	left    int  // user operations
-	pace    int
-	calm    bool    // nothing is disturbed any more
-	busy    [2]bool // the site's applier is within a step
+	t        testing.TB
+	rng      *rand.Rand
+	sites    [2]*testSite
+	writers  writers
+	writer   int
+	moves    bool // mostly directories are moved
+	settings bool // the sites set schedules and quotas, and use the name .snapshots
+	left     int  // user operations
+	pace     int
+	calm     bool    // nothing is disturbed any more
+	busy     [2]bool // the site's applier is within a step
 
-	tokens    uint64          // each write stores one or more
-	excused   map[uint64]bool // tokens that a user saw when removing them
-	removed   map[linkID]repl.Link
-	touched   map[linkID][2]uint64 // when each site last renamed a link or wrote the content
-	described [2]*fsm.Replica      // the state of the site's peer at its last describe request
-	held      [2][]cfs.Ino
-	snapshots []modelSnapshot
+	tokens     uint64          // each write stores one or more
+	excused    map[uint64]bool // tokens that a user saw when removing them
+	removed    map[linkID]repl.Link
+	touched    map[linkID][2]uint64 // when each site last renamed a link or wrote the content
+	described  [2]*fsm.Replica      // the state of the site's peer at its last describe request
+	held       [2][]cfs.Ino
+	snapshots  []modelSnapshot
+	configured [2][]cfs.Ino // directories that have had settings
 }
 
 type modelSnapshot struct {
@@ -151,6 +154,7 @@ func newWorld(t testing.TB, seed int) *world {
 		excused: map[uint64]bool{}, removed: map[linkID]repl.Link{}, touched: map[linkID][2]uint64{},
 	}
 	w.writers = [...]writers{bothSites, bothSites, bothSites, oneSite, inTurns}[seed%5]
+	w.settings = w.writers == bothSites && seed%7 < 3
 	w.moves, w.left, w.pace = w.rng.IntN(4) == 0, 30+w.rng.IntN(4)*30, w.rng.IntN(5)
 	w.sites[w.rng.IntN(2)].tick(time.Duration(w.rng.IntN(3)) * 20 * time.Millisecond)
 	for range w.rng.IntN(3) * 10 { // The first site may have data from before the pairing.
@@ -178,6 +182,7 @@ func (w *world) say(format string, args ...any) {
 func (w *world) hook(i int, s *testSite) {
 	var before []repl.Place
 	var ofApplier bool
+	var settings []modelSetting
 	s.beforeCommand = func(ops []cfs.Op) error {
 		var control repl.Control
 		s.check(repl.Decode(ops[0].Value, &control))
@@ -186,7 +191,7 @@ func (w *world) hook(i int, s *testSite) {
 				return err
 			}
 		}
-		before, ofApplier = nil, control.Inbox != nil
+		before, ofApplier, settings = nil, control.Inbox != nil, w.settingsAt(s)
 		for _, op := range ops[1:] {
 			var step repl.Step
 			if repl.Decode(op.Value, &step) == nil {
@@ -204,6 +209,7 @@ func (w *world) hook(i int, s *testSite) {
 				w.t.Fatalf("site %d: the name %v, which both sites have, is absent", i, at)
 			}
 		}
+		w.wantSettings(s, settings)
 		if w.rng.IntN(16) == 0 {
 			s.wantSound()
 		}
@@ -310,6 +316,12 @@ func (w *world) background(s *testSite) {
 		s.barrier()
 	case n < 10:
 		s.lead(cfs.Op{Kind: cfs.OpReap})
+	case n > 27 && w.settings:
+		kind, dir := []string{"schedule", "quota"}[n%2], w.look(s).dir()
+		if s.apply(nil, settingOp(kind, dir)).Kind == cfs.KindOK {
+			w.say("site %d sets a %s on %x", s.number, kind, dir)
+			w.configured[s.number] = append(w.configured[s.number], dir)
+		}
 	case n == 10:
 		// A snapshot keeps its directory, which conflicts with a removal at the other site.
 		dir := cfs.RootIno
@@ -319,7 +331,36 @@ func (w *world) background(s *testSite) {
 		name := fmt.Sprint(len(w.snapshots))
 		if reply := s.apply(nil, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: dir, Name: name}); reply.Kind == cfs.KindOK {
 			w.say("site %d takes a snapshot of %x", s.number, dir)
+			w.configured[s.number] = append(w.configured[s.number], dir)
 			w.snapshots = append(w.snapshots, modelSnapshot{s, dir, name, reply.Results[0].Attr.Ino, s.files(dir)})
+		}
+	}
+}
+
+// modelSetting is what a site has set on a directory.
+type modelSetting struct {
+	fsm.DirSettings
+	dir    cfs.Ino
+	hidden bool // an entry has the name of its snapshots
+}
+
+func (w *world) settingsAt(s *testSite) (all []modelSetting) {
+	for _, dir := range w.configured[s.number] {
+		r := s.replica()
+		has, entry := r.Settings(dir), r.Entry(repl.Place{Dir: dir, Name: cfs.SnapshotsDirName})
+		all = append(all, modelSetting{has, dir, entry != 0 && (has.Snapshots || has.Schedules)})
+	}
+	return all
+}
+
+func (w *world) wantSettings(s *testSite, before []modelSetting) {
+	for k, is := range w.settingsAt(s) {
+		was := before[k]
+		if was.DirSettings == (fsm.DirSettings{}) {
+			continue // A removed directory may come back with its schedule.
+		}
+		if is.DirSettings != was.DirSettings || is.hidden && !was.hidden {
+			w.t.Fatalf("site %d: the peer has changed the settings %+v to %+v", s.number, was, is)
 		}
 	}
 }

@@ -37,6 +37,9 @@ func (v *sight) dir() cfs.Ino { return v.dirs[v.rng.IntN(len(v.dirs))] }
 func (w *world) change(s *testSite) {
 	v := w.look(s)
 	to := repl.Place{Dir: v.dir(), Name: string(rune('a' + w.rng.IntN(3)))}
+	if w.settings && w.rng.IntN(8) == 0 {
+		to.Name = cfs.SnapshotsDirName
+	}
 	kind := w.rng.IntN(18)
 	if len(v.names) == 0 {
 		v.create(to, kind%3)
@@ -81,7 +84,7 @@ func (v *sight) create(at repl.Place, kind int) {
 	case 4:
 		op.Attr.Mode, op.Value = cfs.ModeSymlink|0o777, []byte("target")
 	case 5:
-		if op.Name, op.Hold, op.Exclusive = "", true, false; v.site.replica().Entry(at) != 0 {
+		if op.Name, op.Hold, op.Exclusive = "", true, false; v.site.replica().Entry(at) != 0 || at.Name == cfs.SnapshotsDirName {
 			return
 		}
 	}
