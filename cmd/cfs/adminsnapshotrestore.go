@@ -1,8 +1,6 @@
 package main
 
 import (
-	"cmp"
-	"context"
 	"fmt"
 	"log/slog"
 	"path"
@@ -13,8 +11,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
-	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/cmd/internal/treecopy"
+	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/units"
 )
 
@@ -23,7 +21,8 @@ func (f *adminFlags) snapshotRestoreCommand() *cobra.Command {
 	var job treecopy.Job
 	var to string
 	const short = "copy a snapshot, or its file or directory SUBPATH, back by reference"
-	cmd := f.pathCommand("restore PATH NAME [SUBPATH]", short, 0, func(r *adminRun, dir string) error {
+	var cmd *cobra.Command
+	cmd = f.pathCommand("restore PATH NAME [SUBPATH]", short, 0, func(r *adminRun, dir string) error {
 		sub := "."
 		if len(r.args) == 3 {
 			sub = r.args[2]
@@ -35,8 +34,10 @@ func (f *adminFlags) snapshotRestoreCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		job.From, job.To = path.Join(dir, cfs.SnapshotsDirName, s.Name, sub), path.Join(dir, sub)
-		if to != "" {
+		job.Root, job.Dir, job.Sub = s.Root, dir, path.Clean(sub)
+		if cmd.Flags().Changed("to") { // An empty value must not mean the original place.
+			_, last := path.Split(to)
+			job.Into = last == "" || last == "." || last == ".."
 			if job.To, err = r.clusterPath(to); err != nil {
 				return err
 			}
@@ -47,43 +48,47 @@ func (f *adminFlags) snapshotRestoreCommand() *cobra.Command {
 	cmd.Long = short + `
 
 By default only missing files are restored, and nothing is changed or deleted. To return a
-directory to the exact state of the snapshot, pass --overwrite and --delete.` + pathHelp
-	cmd.Flags().StringVar(&to, "to", "", "restore to this path instead of the original one")
+directory to the exact state of the snapshot, pass --overwrite and --delete. Check their effect
+with --dry-run first.
+
+With --to DIR/, SUBPATH is restored into DIR under its own name. Without the slash, --to names the
+copy itself, except that a file goes into an existing directory. Missing parents are created.` + pathHelp
+	cmd.Flags().StringVar(&to, "to", "", "restore to this path, or into it if it ends with a slash")
 	cmd.Flags().BoolVar(&job.Overwrite, "overwrite", false, "replace files that have changed since the snapshot")
 	cmd.Flags().BoolVar(&job.Delete, "delete", false, "delete files that are not in the snapshot")
+	cmd.Flags().BoolVar(&job.DryRun, "dry-run", false, "list the changes without making them")
 	return cmd
 }
 
 func (r *adminRun) restoreSnapshot(job treecopy.Job) error {
-	connecting, cancel := context.WithTimeout(r.ctx, r.config.Timeout)
-	defer cancel()
-	c, err := client.New(connecting, client.Config{
+	job.ConnectTimeout = r.config.Timeout
+	job.Progress = func(action treecopy.Action, name string, sofar *treecopy.Result) error {
+		if job.DryRun && !r.json && action != treecopy.Skip {
+			r.progress.Clear()
+			return cli.PrintLines(r.out, fmt.Sprintf("%-7s %s", action, printable.Quote(name)))
+		}
+		if r.progress.Due() {
+			r.progress.Show("%s to restore (%s), %d unchanged", units.Count(sofar.Restored, "name"), units.Format(sofar.RestoredBytes), sofar.Unchanged)
+		}
+		return nil
+	}
+	result, err := treecopy.Run(r.ctx, client.Config{
 		Servers: r.config.Servers, TLS: r.config.TLS, Network: r.config.Network,
 		Name: "cfs admin snapshot restore", NoAtime: true, Logger: slog.New(slog.DiscardHandler),
-	})
+	}, job)
 	if err != nil {
 		return err
 	}
-	job.Progress = func(p treecopy.Result) {
-		if r.progress.Due() {
-			r.progress.Show("restored %s, %s", units.Count(p.Restored, "name"), units.Format(p.RestoredBytes))
-		}
+	restored, did := "Restored", "did"
+	if job.DryRun {
+		restored, did = "Dry run: would restore", "would"
 	}
-	result, err := treecopy.Run(r.ctx, c, job)
-	closing, cancel := context.WithTimeout(context.WithoutCancel(r.ctx), clientcmd.CloseTimeout)
-	defer cancel()
-	if err := cmp.Or(err, c.Close(closing)); err != nil {
-		return err
-	}
-	err = r.printLine(result, fmt.Sprintf("Restored %s (%s) to %q; %d unchanged, %d deleted.",
-		units.Count(result.Restored, "name"), units.Format(result.RestoredBytes), job.To, result.Unchanged, result.Deleted))
+	err = r.printLine(result, fmt.Sprintf("%s %s (%s) to %q; %d unchanged, %d deleted.",
+		restored, units.Count(result.Restored, "name"), units.Format(result.RestoredBytes), result.Path, result.Unchanged, result.Deleted))
 	if err != nil || result.Kept == 0 {
 		return err
 	}
-	remedy := "--overwrite to replace them"
-	if job.Overwrite {
-		remedy = "--delete to replace directories with files"
-	}
-	return cfs.Errorf("", cfs.Exists, "did not restore %s that changed after the snapshot, such as %q: pass %s, or --to for a separate copy",
-		units.Count(result.Kept, "file"), result.KeptPaths[0], remedy)
+	// The remedy names no flag that discards data, because users follow it without checking.
+	return cfs.Errorf("", cfs.Exists, "%s not restore %s because the destination has changed, such as %q: rename what is there, or restore to a new path with --to",
+		did, units.Count(result.Kept, "file"), result.KeptPaths[0])
 }

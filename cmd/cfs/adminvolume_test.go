@@ -46,6 +46,8 @@ func testVolumeAndSnapshotCommands(t *testing.T) {
 		{"snapshot restore /a one ../x", 2, "relative path inside"},
 		{"snapshot restore /a one missing", 1, "missing"},
 		{"snapshot restore /a one --to /a/.snapshots/one/x", 1, "read-only"},
+		{"snapshot restore /a one --to=", 2, "empty"},
+		{"snapshot restore /a one \x1b[2J --to /copy/ --dry-run", 0, "create  /copy\ncreate  \"/copy/\\x1b[2J\"\nDry run: would restore 2 names"},
 		{"snapshot restore /a one --to /copy --json", 0, `"restored": 2`},
 		{"volume set /copy --quota-inodes 1", 1, "not a volume"},
 		{"snapshot delete /a one", 0, "Deleted"},

@@ -1,0 +1,107 @@
+package treecopy
+
+import (
+	"cmp"
+	"context"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+)
+
+const (
+	// maxExamples bounds Result.KeptPaths.
+	maxExamples = 10
+	// cleanupTimeout bounds each request that must be sent even if the job is canceled.
+	cleanupTimeout = 10 * time.Second
+)
+
+// Job describes a copy. Without Overwrite and Delete it only adds missing names.
+type Job struct {
+	Root cfs.Ino // the snapshot's root
+	Dir  string  // the clean absolute path of the directory that has the snapshot
+	Sub  string  // the clean path of the source below Root, or "."
+	// To is the clean absolute path of the copy, or empty for the original place. If it is a directory
+	// and the source is not, the copy goes into it.
+	To string
+	// Into makes To a directory. It receives Sub under its base name, or the entries of Root.
+	Into bool
+	// Overwrite replaces files that have changed, and resets the attributes of directories.
+	Overwrite bool
+	// Delete removes names that the source does not have. With Overwrite, it also removes a directory
+	// that is in the way of a file.
+	Delete bool
+	// DryRun changes nothing.
+	DryRun bool
+	// ConnectTimeout bounds the start of the session. The default is 10 s.
+	ConnectTimeout time.Duration
+	// Progress, if set, is called on the caller's goroutine for each name, before it is changed. An
+	// error ends the job.
+	Progress func(action Action, path string, sofar *Result) error
+}
+
+// Action is what a job does with a name.
+type Action string
+
+// The actions.
+const (
+	Skip    Action = "skip" // it is unchanged
+	Keep    Action = "keep" // it has changed, and is left alone
+	Create  Action = "create"
+	Replace Action = "replace"
+	Reset   Action = "reset" // a directory's owner, mode and extended attributes
+	Delete  Action = "delete"
+)
+
+// Result counts the names that a job has handled. It is valid only if the job succeeds.
+type Result struct {
+	Path          string   `json:"path"` // of the copy
+	DryRun        bool     `json:"dry_run"`
+	Restored      uint64   `json:"restored"`
+	RestoredBytes uint64   `json:"restored_bytes"`
+	Replaced      uint64   `json:"replaced"` // a part of Restored
+	Unchanged     uint64   `json:"unchanged"`
+	Deleted       uint64   `json:"deleted"`
+	Kept          uint64   `json:"kept"`       // they differ from the source, and were left alone
+	KeptPaths     []string `json:"kept_paths"` // the first few of those
+}
+
+func (r *Result) count(action Action, e *entry) {
+	switch action {
+	case Skip:
+		r.Unchanged++
+	case Keep:
+		if r.Kept++; len(r.KeptPaths) < maxExamples {
+			r.KeptPaths = append(r.KeptPaths, e.path)
+		}
+	case Replace:
+		r.Replaced++
+		fallthrough
+	case Create:
+		if r.Restored++; !e.src.IsDir() {
+			r.RestoredBytes += e.src.Size
+		}
+	case Delete:
+		r.Deleted++
+	}
+}
+
+// Run executes a job in a session of its own. It stops at the first error.
+func Run(ctx context.Context, cfg client.Config, job Job) (Result, error) {
+	connecting, cancel := context.WithTimeout(ctx, cmp.Or(job.ConnectTimeout, cleanupTimeout))
+	defer cancel()
+	s, err := openSession(connecting, cfg)
+	if err != nil {
+		return Result{}, err
+	}
+	result, err := run(ctx, s, job)
+	return result, cmp.Or(err, s.close(ctx))
+}
+
+// pathError adds a path to err, which may be nil.
+func pathError(path string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return cfs.Errorf("", cfs.KindOf(err), "%q: %w", path, err)
+}

@@ -1,0 +1,266 @@
+package treecopy
+
+import (
+	"context"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// planner walks both trees, and hands the differences to the writer.
+type planner struct {
+	Job
+	s      *session
+	w      *writer
+	plan   plan
+	result Result
+
+	// These grow with the number of hard links in the trees.
+	copies   map[linkGroup]*entry
+	sources  map[cfs.Ino]cfs.Ino // of the unchanged live files that have several names
+	deferred []*entry            // hard links for which the walk may still find an unchanged name
+}
+
+// linkGroup identifies the names that share a copy. A hard link cannot cross volumes.
+type linkGroup struct {
+	src    cfs.Ino
+	volume cfs.VolumeID
+}
+
+func (e *entry) linkGroup() linkGroup { return linkGroup{e.src.Ino, e.volume()} }
+
+func run(ctx context.Context, s *session, job Job) (Result, error) {
+	p := &planner{Job: job, s: s, w: &writer{s: s, batch: batch{s: s}}, copies: map[linkGroup]*entry{}, sources: map[cfs.Ino]cfs.Ino{}}
+	top, err := resolve(ctx, s, job)
+	if err != nil {
+		return Result{}, err
+	}
+	p.result = Result{Path: top.path, DryRun: job.DryRun, KeptPaths: []string{}}
+	if err := p.createParents(ctx, top); err != nil {
+		return Result{}, err
+	}
+	if err := p.restoreAll(ctx, []*entry{top}); err != nil {
+		return Result{}, err
+	}
+	for _, e := range p.deferred {
+		if err := p.create(ctx, e); err != nil {
+			return Result{}, err
+		}
+		p.finishDir(e.parent)
+	}
+	for dir := top.parent; dir != nil; dir = dir.parent {
+		p.finishDir(dir)
+	}
+	return p.result, p.flush(ctx)
+}
+
+// record reports an action, which must already be in the plan.
+func (p *planner) record(ctx context.Context, action Action, e *entry) error {
+	if p.result.count(action, e); p.Progress != nil {
+		if err := p.Progress(action, e.path, &p.result); err != nil {
+			return err
+		}
+	}
+	return p.flushIfFull(ctx)
+}
+
+func (p *planner) flushIfFull(ctx context.Context) error {
+	if p.plan.size() < maxPlanned {
+		return nil
+	}
+	return p.flush(ctx)
+}
+
+func (p *planner) flush(ctx context.Context) error {
+	changes := p.plan
+	if p.plan = (plan{}); p.DryRun {
+		return nil
+	}
+	return p.w.apply(ctx, changes)
+}
+
+func (p *planner) createParents(ctx context.Context, e *entry) error {
+	if e.parent == nil || e.parent.old != nil {
+		return nil
+	}
+	if err := p.createParents(ctx, e.parent); err != nil {
+		return err
+	}
+	return p.create(ctx, e.parent)
+}
+
+// restoreAll restores entries, and everything below them.
+func (p *planner) restoreAll(ctx context.Context, entries []*entry) error {
+	err := inParallel(ctx, entries, func(ctx context.Context, e *entry) (err error) {
+		if e.old != nil {
+			e.equal, err = p.s.equal(ctx, e.src, e.old)
+		}
+		return pathError(e.path, err)
+	})
+	for i := 0; i < len(entries) && err == nil; i++ {
+		err = p.restore(ctx, entries[i])
+	}
+	return err
+}
+
+func (p *planner) restore(ctx context.Context, e *entry) error {
+	switch {
+	case e.old == nil && e.name() == cfs.SnapshotsDirName && e.parent.old != nil && e.parent.old.HasSnapshots:
+		return p.record(ctx, Keep, e)
+	case e.old == nil:
+	case e.old.IsDir() && e.src.IsDir():
+		return p.restoreDir(ctx, e)
+	case e.equal && (p.adopt(e) || !p.Overwrite):
+		return p.record(ctx, Skip, e)
+	case !p.Overwrite || e.old.IsDir() && !p.Delete:
+		return p.record(ctx, Keep, e)
+	case e.old.IsDir() || e.src.IsDir():
+		if err := p.remove(ctx, e.parent.child(e.name(), nil, e.old)); err != nil {
+			return err
+		}
+		e.old = nil
+	}
+	switch {
+	case e.src.IsDir():
+		return p.restoreDir(ctx, e)
+	case e.src.Nlink > 1 && p.copies[e.linkGroup()] == nil:
+		p.deferred = append(p.deferred, e)
+		return nil
+	}
+	return p.create(ctx, e)
+}
+
+// adopt makes an unchanged file the copy of its source. It returns false if that would give the
+// tree other hard links than the source has.
+func (p *planner) adopt(e *entry) bool {
+	first, src := p.copies[e.linkGroup()], p.sources[e.old.Ino]
+	if first != nil && first.ino != e.old.Ino || src != 0 && src != e.src.Ino {
+		return false
+	}
+	if e.ino = e.old.Ino; e.src.Nlink > 1 {
+		p.copies[e.linkGroup()] = e
+	}
+	if e.old.Nlink > 1 {
+		p.sources[e.ino] = e.src.Ino
+	}
+	return true
+}
+
+// create plans a new name, or the replacement of a non-directory.
+func (p *planner) create(ctx context.Context, e *entry) error {
+	if !e.src.IsRegular() {
+		left, err := p.s.lookup(ctx, e.parent.old, e.stagingName())
+		if err != nil {
+			return pathError(e.path, err)
+		}
+		// With Delete, the removal is planned already unless the directory is outside the tree.
+		if left != nil && (!p.Delete || e.parent.src == nil) {
+			p.plan.removals = append(p.plan.removals, e.parent.child(left.name, nil, left))
+		}
+	}
+	switch e.linkTo = p.copies[e.linkGroup()]; {
+	case e.src.IsDir():
+		p.plan.dirs = append(p.plan.dirs, e)
+	case e.linkTo != nil:
+		p.plan.links = append(p.plan.links, e)
+	default:
+		if p.plan.files = append(p.plan.files, e); e.src.Nlink > 1 {
+			p.copies[e.linkGroup()] = e
+		}
+	}
+	if e.old != nil {
+		return p.record(ctx, Replace, e)
+	}
+	return p.record(ctx, Create, e)
+}
+
+func (p *planner) restoreDir(ctx context.Context, e *entry) error {
+	prepare := p.reuseDir
+	if e.old == nil {
+		prepare = p.create
+	}
+	if err := prepare(ctx, e); err != nil {
+		return err
+	}
+	err := p.eachPage(ctx, e, e.src, e.old, func(page []*inode, live map[string]*inode) error {
+		children := make([]*entry, len(page))
+		for i, src := range page {
+			children[i] = e.child(src.name, src, live[src.name])
+		}
+		return p.restoreAll(ctx, children)
+	})
+	if err != nil {
+		return err
+	}
+	p.finishDir(e)
+	return p.flushIfFull(ctx)
+}
+
+// reuseDir prepares an existing directory for the entries of its source.
+func (p *planner) reuseDir(ctx context.Context, e *entry) (err error) {
+	if e.ino = e.old.Ino; p.Overwrite && !e.equal {
+		p.plan.resets = append(p.plan.resets, e)
+		err = p.record(ctx, Reset, e)
+	}
+	if err != nil || !p.Delete {
+		return err
+	}
+	return p.removeExtra(ctx, e)
+}
+
+// finishDir restores the times of a directory, after the planned changes of its entries.
+func (p *planner) finishDir(e *entry) {
+	repeated := len(p.plan.times) > 0 && p.plan.times[len(p.plan.times)-1] == e
+	if e.src != nil && (e.old == nil || p.Overwrite) && !repeated {
+		p.plan.times = append(p.plan.times, e)
+	}
+}
+
+// removeExtra removes the entries of a directory that its source lacks, or all if it has no source.
+func (p *planner) removeExtra(ctx context.Context, e *entry) error {
+	return p.eachPage(ctx, e, e.old, e.src, func(page []*inode, wanted map[string]*inode) error {
+		for _, old := range page {
+			if wanted[old.name] == nil {
+				if err := p.remove(ctx, e.child(old.name, nil, old)); err != nil {
+					return err
+				}
+			}
+		}
+		return nil
+	})
+}
+
+// remove removes an entry that has no source, and everything below it.
+func (p *planner) remove(ctx context.Context, e *entry) error {
+	if e.old.HasSnapshots {
+		return cfs.Errorf("", cfs.NotEmpty, "cannot delete %q, which has snapshots: move it out of the tree first", e.path)
+	}
+	if e.ino = e.old.Ino; e.old.IsDir() {
+		if err := p.removeExtra(ctx, e); err != nil {
+			return err
+		}
+	}
+	p.plan.removals = append(p.plan.removals, e)
+	return p.record(ctx, Delete, e)
+}
+
+// eachPage calls f with each page of dir, and with the entries that have the same names in other,
+// which may be nil. The directories are the two sides of e.
+func (p *planner) eachPage(ctx context.Context, e *entry, dir, other *inode, f func([]*inode, map[string]*inode) error) error {
+	for after := ""; ; {
+		page, more, err := p.s.list(ctx, cfs.Query{Dir: dir.Ino, Name: after, Limit: cfs.MaxQueryNames})
+		if err != nil {
+			return pathError(e.path, err)
+		}
+		names := make([]string, len(page))
+		for i, n := range page {
+			names[i], after = n.name, n.name
+		}
+		matches, err := p.s.lookupAll(ctx, other, names)
+		if err != nil {
+			return pathError(e.path, err)
+		}
+		if err := f(page, matches); err != nil || !more {
+			return err
+		}
+	}
+}
