@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/nvme"
+	"github.com/claudefs/claudefs/raftmeta"
 )
 
 func randomKeyFile(t *testing.T) string {
@@ -122,6 +123,56 @@ func testRestoreTwiceReusesNoKeyStream(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
+}
+
+func TestRestoreAndRecoverRenewTheDataKey(t *testing.T) {
+	for _, name := range []string{"restore", "restore with a new master key", "restore of plain text", "recover"} {
+		t.Run(name, func(t *testing.T) { inBubble(t, func(t *testing.T) { testDataKeyIsRenewed(t, name) }) })
+	}
+}
+
+func testDataKeyIsRenewed(t *testing.T, name string) {
+	cfg, path, master := aloneConfig(t, t.TempDir()), filepath.Join(t.TempDir(), "b"), randomKey(t)
+	if name != "restore of plain text" {
+		cfg.MasterKeys = masterkey.NewRing(master)
+	}
+	data := []byte(strings.Repeat("data", 50_000))
+	write := func(n *Node, name string) {
+		c := dial(t, []string{n.Addr()})
+		writeFile(t, c, name, data)
+		closeClient(t, c)
+	}
+	n := start(t, cfg)
+	write(n, "old")
+	retired := n.raft.Map().Encryption.Key
+	_, err := backupAdmin(t, n.Addr()).CreateBackup(t.Context(), path, admin.BackupOptions{})
+	check(t, errors.Join(err, n.Close()))
+
+	if cfg.MasterKeys = masterkey.NewRing(master); name == "restore with a new master key" {
+		cfg.MasterKeys = masterkey.NewRing(randomKey(t), master)
+	}
+	var encrypted bool
+	if name == "recover" {
+		s, err := OpenSurvivor(cfg.DataDir)
+		check(t, err)
+		s.MasterKeys = cfg.MasterKeys
+		done, err := s.Recover(raftmeta.RecoverOptions{}, cfg.Logger)
+		check(t, errors.Join(err, s.Close()))
+		encrypted = done.Encrypted
+	} else {
+		check(t, os.RemoveAll(cfg.DataDir))
+		done, err := Restore(t.Context(), RestoreConfig{From: path, DataDir: cfg.DataDir, Devices: cfg.Devices, MasterKeys: cfg.MasterKeys})
+		check(t, err)
+		encrypted = done.Encrypted
+	}
+	n = start(t, cfg)
+	write(n, "new")
+	m := n.raft.Map()
+	reused := slices.ContainsFunc(m.Groups, func(g cfs.PG) bool { return g.ID >= m.Encryption.FirstGroup && g.Key == retired })
+	if !encrypted || reused {
+		t.Errorf("encrypted: %v; a new group has the old key %d: %v", encrypted, retired, reused)
+	}
+	verifyFiles(t, []string{n.Addr()}, map[string][]byte{"old": data, "new": data})
 }
 
 // The device file is either left in the data directory, or put back after the restore.

@@ -54,6 +54,7 @@ type Restored struct {
 	ClusterID  string
 	NodeID     cfs.NodeID
 	TLS        bool
+	Encrypted  bool
 	BackupID   uint64
 	BackupTime time.Time
 	Recoveries uint32     // the cluster's recovery count, including this restore
@@ -92,7 +93,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (_ *Restored, err error) {
 		return nil, err
 	}
 	return &Restored{
-		ClusterID: m.ClusterID, NodeID: r.cfg.NodeID, TLS: !m.TLSOff,
+		ClusterID: m.ClusterID, NodeID: r.cfg.NodeID, TLS: !m.TLSOff, Encrypted: m.Encryption.Key != 0,
 		BackupID: f.ID, BackupTime: time.Unix(0, f.CreatedNS), Recoveries: m.Settings.Recoveries,
 		Others: slices.DeleteFunc(slices.Clone(m.Nodes), func(n cfs.Node) bool { return n.ID == r.cfg.NodeID }),
 	}, nil

@@ -44,6 +44,7 @@ type RecoverOptions struct {
 type Recovered struct {
 	Recoveries uint32 // the cluster's recovery count, including this recovery
 	LastIndex  uint64 // the last entry of the survivor's log
+	Encrypted  bool   // the cluster encrypts its data
 }
 
 // Recover makes the stopped replica in cfg.Dir the only voter. It applies the whole log, including
@@ -93,7 +94,7 @@ func Recover(cfg Config, opts RecoverOptions) (_ *Recovered, err error) {
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	return &Recovered{Recoveries: n.Map().Settings.Recoveries, LastIndex: n.indexes.last}, nil
+	return &Recovered{Recoveries: n.Map().Settings.Recoveries, LastIndex: n.indexes.last, Encrypted: n.encrypted()}, nil
 }
 
 // checkAfter rejects a recovery number that lies too far above the last one that is known.
@@ -137,6 +138,9 @@ func (n *Node) rewrite(r fsm.Recovery, term uint64, last uint32) error {
 		if err := n.updateInSteps(func(state kv.Batch) error { return fsm.Recover(state, round) }); err != nil {
 			return err
 		}
+	}
+	if err := n.updateInSteps(func(state kv.Batch) error { return n.renewDataKey(state, r) }); err != nil {
+		return err
 	}
 	if err := n.state.store.Flush(); err != nil {
 		return err

@@ -63,6 +63,7 @@ func warnRecovery(w io.Writer, s *node.Survivor) {
   - The other voters are refused from now on. They rejoin with empty data directories and keep
     their devices.
   - All client sessions end, and unused tokens become invalid.
+  - An encrypted cluster takes a new data key, and rewrites its data in the background.
   - The feature level becomes %d, the highest that this version supports (it is %d). Servers
     that do not support it cannot rejoin.
   - No space is reclaimed until you have run "cfs admin fsck".
@@ -94,6 +95,6 @@ This is recovery number %d. Note it: a later recovery may need it for --after. N
   2. Start each former voter with its usual flags, its devices and an empty data directory.%s
   3. Run "cfs admin voter add ID --wait" for each of them.
   4. Run "cfs admin fsck".
-`, s.NodeID, done.LastIndex, done.Recoveries, token)
+%s`, s.NodeID, done.LastIndex, done.Recoveries, token, securityReminder("in lost commits", done.Encrypted))
 	return err
 }

@@ -84,13 +84,28 @@ func printRestored(w io.Writer, r *node.Restored) error {
 		steps = append(steps, rejoin, `Run "cfs admin voter add ID --wait" for each former voter.`)
 	}
 	steps = append(steps, `Run "cfs admin fsck --wait 1m". No space is reclaimed until then.`,
-		"Remount the clients, repeat any revocations since the backup, and take a new backup.")
+		"Remount the clients, and take a new backup.")
 	text := fmt.Sprintf(`Restored cluster %q to backup %d of %s. Node %d is now the only voter.
 This is recovery number %d. Note it: a later restore or recovery may need it for --after. Next steps:
 `, r.ClusterID, r.BackupID, r.BackupTime.UTC().Format(time.RFC3339), r.NodeID, r.Recoveries)
 	for i, step := range steps {
 		text += fmt.Sprintf("  %d. %s\n", i+1, step)
 	}
-	_, err := io.WriteString(w, text)
+	_, err := io.WriteString(w, text+securityReminder("since the backup", r.Encrypted))
 	return err
+}
+
+// securityReminder describes what the loss of recent history means for access and encryption.
+func securityReminder(when string, encrypted bool) string {
+	text := "WARNING: revocations " + when + ` are undone. Repeat them as soon as the server runs:
+  - certificates, also of removed servers: "cfs admin identity list", then "cfs admin revoke"
+  - S3 access keys: "cfs admin s3key list", then "cfs admin s3key remove"
+  - file permissions, ACLs and bucket policies
+`
+	if encrypted {
+		text += `This command rotates the data key. Existing data is rewritten in the background, and takes twice
+its space while an older backup retains it: see "cfs admin key status".
+`
+	}
+	return text
 }
