@@ -59,14 +59,15 @@ type BackupOptions struct {
 }
 
 // CreateBackup writes an encrypted backup of the cluster's metadata to a new file. The cluster
-// retains the backup's data until RemoveBackup is called.
+// retains the backup's data until RemoveBackup is called. A path in a mount of the same cluster is
+// refused with cfs.Invalid.
 func (c *Client) CreateBackup(ctx context.Context, path string, opt BackupOptions) (*BackupFile, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil || path == "" || os.IsPathSeparator(path[len(path)-1]) {
 		return nil, cfs.Errorf("", cfs.Usage, "invalid path %q: want the name of a new file", path)
 	}
 	host, _ := os.Hostname() // It only describes the backup.
-	req := backup.Request{Path: path, Name: host + ":" + abs}
+	req := backup.Request{Path: path, Name: host + ":" + abs, Query: c.conn().Query}
 	if opt.KeyFile != "" {
 		if req.Key, err = backup.LoadKey(ctx, opt.KeyFile, ""); err != nil {
 			return nil, err

@@ -42,7 +42,7 @@ const (
 
 	stepConsumerLost = `Restart the consumer from a new scan, or remove it with "cfs admin journal remove NAME".`
 	stepConsumerLag  = `Start the consumer, or remove it with "cfs admin journal remove NAME".`
-	stepBackups      = "Check that the server can write to its backup directory, and that it has free space."
+	stepBackups      = "Check that the server can write to its backup directory, and that the directory is outside the cluster and has free space."
 	stepSchedules    = `Remove the cause, and the leader retries within 30 s. Or remove the schedule with "cfs admin snapshot schedule remove PATH NAME".`
 	stepIndexStopped = `Start "cfs mgmt". If it is gone for good, remove its consumer with "cfs admin journal remove".`
 	stepSiteFlags    = "Restart the servers with the same --site-id and --replication-target."

@@ -175,14 +175,20 @@ func (b *backupScheduler) round(ctx context.Context) error {
 	return b.prune(ctx, m)
 }
 
+// query is a backup.Querier.
+func (b *backupScheduler) query(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
+	a, err := b.n.ask(ctx, q)
+	if err == nil && a.Kind != cfs.KindOK {
+		return nil, cfs.E(q.Kind.String()+" query", a.Kind, nil)
+	}
+	return a, err
+}
+
 // records returns the complete scheduled backups, oldest first.
 func (b *backupScheduler) records(ctx context.Context) ([]cfs.Backup, error) {
-	a, err := b.n.ask(ctx, &cfs.Query{Kind: cfs.QueryBackups})
+	a, err := b.query(ctx, &cfs.Query{Kind: cfs.QueryBackups})
 	if err != nil {
 		return nil, err
-	}
-	if a.Kind != cfs.KindOK {
-		return nil, cfs.E("list the backups", a.Kind, nil)
 	}
 	return slices.DeleteFunc(a.Backups, func(r cfs.Backup) bool { return !r.Scheduled || r.State != cfs.BackupComplete }), nil
 }
@@ -211,6 +217,7 @@ func (b *backupScheduler) take(ctx context.Context, m *cfs.Map) error {
 	path := filepath.Join(b.Dir, name)
 	_, err := backup.Take(ctx, b.call, backup.Request{
 		Path: path, Name: fmt.Sprintf("node %d:%s", b.n.cfg.NodeID, path), Key: b.key, Scheduled: true, After: b.newest,
+		Query: b.query,
 	})
 	if cfs.KindOf(err) == cfs.Exists {
 		return nil

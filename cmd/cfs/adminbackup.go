@@ -52,7 +52,7 @@ func (f *adminFlags) backupCommand() *cobra.Command {
 			"Store it apart from the backup: the two together give full access to the cluster.")
 	})
 	cmd.Long = backupHelp
-	cmd.Flags().StringVar(&out, "out", "", "the new `FILE`")
+	cmd.Flags().StringVar(&out, "out", "", "the new `FILE`, outside the cluster")
 	cmd.Flags().StringVar(&opt.KeyFile, "key-file", "", "`FILE` with 32 random bytes that encrypt the backup, if the cluster has no master key")
 	_ = cmd.MarkFlagRequired("out") // It fails only for an unknown flag.
 	remove := f.command("remove ID", "free the space that a backup retains; its file can then no longer be restored in full", 1, func(r *adminRun) error {

@@ -42,6 +42,8 @@ type Request struct {
 	// with an ID above After is complete.
 	Scheduled bool
 	After     uint64
+	// Query, if set, lets Take refuse a Path in the cluster itself.
+	Query Querier
 	// Progress, if set, is called with the bytes stored so far.
 	Progress func(bytes int64)
 	// Waiting, if set, is called repeatedly while another backup is in progress.
@@ -129,6 +131,9 @@ func (t *transfer) run(ctx context.Context) (*Result, error) {
 	}
 	defer hostfs.Remove(temp.Name())
 	defer temp.Close() // The lock lasts until the file has its name.
+	if err := t.checkLocation(ctx, temp); err != nil {
+		return nil, err
+	}
 	if err := t.download(ctx, temp); err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/test/internal/harness"
@@ -42,7 +43,7 @@ func (s *site) restore(id int, path string, flags ...string) {
 	if code != 0 {
 		s.t.Fatalf("restore: exit status %d\n%s", code, out)
 	}
-	harness.WantText(s.t, out, fmt.Sprintf("Node %d is now the only voter", id), "This is recovery number")
+	harness.WantText(s.t, out, fmt.Sprintf("Node %d is now the only voter", id), "This is recovery number", "revocations since the backup are undone")
 	s.start(id)
 	s.admin = id
 	s.await("reclaim is held", "status")
@@ -299,4 +300,31 @@ func TestRestoreRefusesBadInput(t *testing.T) {
 	must(t, os.MkdirAll(filepath.Join(server.dataDir, "lost+found"), 0o700))
 	s.restore(1, path, key, devices, "--after", "2")
 	s.verify()
+}
+
+func (v *volumeTest) backupIntoCluster() {
+	t, link := v.T, filepath.Join(v.TempDir(), "link")
+	sub := harness.Mount(t, v.c, "backups", "--path", v.path)
+	defer func() { must(t, sub.Unmount(t.Context())) }()
+	must(t, os.Symlink(v.a, link))
+	for _, dir := range []string{v.a, link, sub.Point} {
+		adminFails(t, v.c, "the directory is in this cluster", "backup", "--out", dir+"/b")
+	}
+	if left := harness.Shell(t, v.b, "ls -A"); left != "" {
+		t.Errorf("the refused backups have left %q", left)
+	}
+
+	// A mount of another cluster is a valid place, even if the clusters have the same name.
+	key := filepath.Join(t.TempDir(), "key")
+	must(t, os.WriteFile(key, posixcheck.Content(1, 32), 0o600))
+	other := harness.Start(t, func(s *cluster.Spec) {
+		s.Nodes, s.Devices, s.ServerArgs = 1, 1, []string{"--backup-dir", link, "--backup-every", "1s", "--backup-key-file", key}
+	})
+	harness.Admin(t, other, "backup", "--out", v.a+"/b")
+	must(t, os.Remove(link))
+	must(t, os.Symlink(harness.Mount(t, other, "own").Point, link))
+	testkit.Eventually(t, "the schedule refuses its own cluster", func() bool {
+		return strings.Contains(harness.Admin(t, other, "status"), "the directory is in this cluster")
+	})
+	must(t, os.Remove(link))
 }

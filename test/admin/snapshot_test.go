@@ -86,6 +86,7 @@ func TestVolumesAndSnapshots(t *testing.T) {
 		{"readonly", (*volumeTest).snapshotIsReadOnly},
 		{"restore", (*volumeTest).restore},
 		{"paths", (*volumeTest).localPaths},
+		{"backup", (*volumeTest).backupIntoCluster},
 		{"bytes", (*volumeTest).byteQuota},
 		{"inodes", (*volumeTest).inodeQuota},
 		{"clients", (*volumeTest).quotaWithTwoClients},
@@ -219,7 +220,7 @@ func (v *volumeTest) restore() {
 	if got := harness.Shell(t, v.b, `cat sparse soft sub/small`); got != "edited\nnew\nsmall\n" {
 		t.Errorf("after a plain restore: %q", got)
 	}
-	adminFails(t, v.c, "--delete", "snapshot", "restore", v.path, "s", "--overwrite")
+	adminFails(t, v.c, "did not restore 1 file", "snapshot", "restore", v.path, "s", "--overwrite")
 	must(t, errors.Join(unix.Access(v.b+"/fifo/x", 0), unix.Access(v.b+"/new", 0)))
 	v.admin("snapshot", "restore", v.path, "s", "--overwrite", "--delete")
 	wantTree(t, v.b, want)
