@@ -10,17 +10,27 @@ import (
 	"github.com/claudefs/claudefs/internal/repl"
 )
 
-// bySurvival orders two directories of one name. The one that must stay survives, or else the
-// older one. The version of a directory's content is that of its creation.
+// bySurvival orders two directories of one name. The one that must stay survives, or else a volume,
+// or else the older one. The version of a directory's content is that of its creation.
 func (a *attempt) bySurvival(x, y *link) (survivor, other *link) {
-	first := a.mustStay(x)
-	if first == a.mustStay(y) {
+	var first bool
+	switch {
+	case a.mustStay(x) != a.mustStay(y):
+		first = a.mustStay(x)
+	case x.node.isVolume() != y.node.isVolume():
+		first = x.node.isVolume()
+	default:
 		first = cmp.Or(repl.Compare(x.node.content, y.node.content), byIdentity(x, y)) < 0
 	}
 	if first {
 		return x, y
 	}
 	return y, x
+}
+
+func (n *node) isVolume() bool {
+	x, known := n.xattr(repl.VolumeXattr)
+	return known && !x.Removed
 }
 
 // mayMerge reports whether two links are those of directories that can become one.
@@ -178,7 +188,7 @@ func (a *attempt) followMerge(l *link) {
 // lostName reports whether a repair by the peer gives a conflict name to a directory.
 func (p *Planner) lostName(l *link) bool {
 	was, v := p.was(l), l.Version
-	if v.Repairs == 0 || v.Repairs > maxClaimRepairs || !l.node.is(cfs.ModeDir) || !was.Live() {
+	if v.Repairs == 0 || v.Repairs >= maxRepairs || !l.node.is(cfs.ModeDir) || !was.Live() {
 		return false
 	}
 	_, already := copyPrefix(was.Name)

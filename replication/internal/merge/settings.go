@@ -10,8 +10,8 @@ const (
 	// contestedRepairs is the repair count from which a directory counts as claimed. A peer of
 	// release 0.2.0 makes no claims, but keeps bringing back a directory that has snapshots.
 	contestedRepairs = 4
-	// maxClaimRepairs is the highest repair count at which a site still reclaims a name.
-	maxClaimRepairs = maxRepairs - 2
+	// maxDefendedRepairs keeps the two repairs that defend adds below maxRepairs.
+	maxDefendedRepairs = maxRepairs - 2
 )
 
 // hasSettings reports whether this site has snapshots, a schedule or a quota on an inode.
@@ -37,7 +37,7 @@ func (p *Planner) mustStay(l *link) bool {
 // defend rewrites the link that has won a name, if this site has settings on its directory. The
 // peer cannot see those, and may have chosen the other link meanwhile.
 func (a *attempt) defend(l *link) {
-	if l.Version.Repairs < maxClaimRepairs && a.hasSettings(l.node) {
+	if l.Version.Repairs < maxDefendedRepairs && a.hasSettings(l.node) {
 		a.move(l, l.Place, nil)
 		a.repairs[l].defended = true
 	}

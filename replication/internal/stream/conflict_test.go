@@ -66,6 +66,8 @@ func (s *testSite) sh(script string) {
 			s.do(cfs.Op{Kind: cfs.OpSetAttr, Ino: s.ino(f[1]), Mask: cfs.SetUID, Attr: cfs.Attr{UID: uint32(uid)}})
 		case "snapshot", "schedule", "quota":
 			s.lead(settingOp(f[0], s.ino(f[1])))
+		case "mkvolume":
+			s.lead(cfs.Op{Kind: cfs.OpSetVolume, Ino: s.ino(f[1]), Exclusive: true})
 		case "rmvolume":
 			s.lead(cfs.Op{Kind: cfs.OpRemoveVolume, Ino: s.ino(f[1])})
 		default:

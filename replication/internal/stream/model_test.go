@@ -33,13 +33,18 @@ const (
 )
 
 // In this history, a site dissolves a volume and removes its directory, while the other site keeps
-// the directory for a snapshot. The first site then collects the tombstone of the volume.
+// the directory for a schedule. The first site then collects the tombstone of the volume.
 func TestRemovedAttributeOfRevivedInode(t *testing.T) {
-	w := newWorld(t, 46402)
-	w.run()
-	if n := w.sites[0].status().Conflicts; n == [repl.ConflictKinds]uint64{} {
-		t.Error("the history has no conflict any more: choose another seed")
-	}
+	a, b := newPair(t)
+	a.sh("mkdir d; mkvolume d")
+	drain(a, b)
+	b.sh("schedule d")
+	a.sh("rmvolume d; rmdir d")
+	a.loseOutbox()
+	b.catchUp()
+	a.barrier()
+	b.catchUp()
+	wantEqual(a, b)
 }
 
 // TestModel runs random histories on two state machines, with clock skew, stale views, killed
