@@ -36,7 +36,7 @@ const (
 // the directory for a schedule. The first site then collects the tombstone of the volume.
 func TestRemovedAttributeOfRevivedInode(t *testing.T) {
 	a, b := newPair(t)
-	a.sh("mkdir d; mkvolume d")
+	b.sh("mkdir d; mkvolume d")
 	drain(a, b)
 	b.sh("schedule d")
 	a.sh("rmvolume d; rmdir d")
