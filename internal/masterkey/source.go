@@ -12,6 +12,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/hostfs"
 )
 
 const (
@@ -92,7 +94,7 @@ func readFile(ctx context.Context, path, dataDir string) ([]byte, error) {
 	var data []byte
 	done := make(chan error, 1)
 	go func() {
-		f, err := os.Open(path)
+		f, err := hostfs.Open(path)
 		if err == nil {
 			data, err = io.ReadAll(io.LimitReader(f, maxInputBytes+1))
 			err = errors.Join(err, f.Close())

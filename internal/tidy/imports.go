@@ -66,6 +66,7 @@ var importTable = []row{
 	{"cfs", nil, "the vocabulary is a leaf: everybody imports it"},
 	{"internal", nil, "internal packages are leaves"},
 	{"internal/durable", []string{"internal/hostfs"}, "the simulator checks what it makes durable"},
+	{"internal/masterkey", []string{"internal/hostfs"}, "simulated backups read their key files"},
 	{"internal/sim", []string{"nvme", "iopath", "internal/hostfs", "internal/notify", "cfs"}, "simulated hardware implements the interfaces of the real one"},
 	{"internal/testkit/testcluster", []string{"node", "admin", "client", "identity", "pki", "wire", "replication/conduit", "internal/ports", "internal/sim/...", "cfs"}, "real servers for the tests of other packages"},
 	{"internal/repl", []string{"perm", "cfs"}, "the state machine and both sites share the records of replication"},
