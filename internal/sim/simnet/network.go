@@ -38,7 +38,8 @@ type Network struct {
 	blocked   map[route]int // the number of faults that drop the route's packets
 	filtered  map[route]int // the number of faults that drop its connections
 	delays    map[string]time.Duration
-	links     map[route]*link // by a route with one address
+	fixed     map[string]time.Duration // propagation delays
+	links     map[route]*link          // by a route with one address
 	trace     uint32
 }
 
@@ -47,6 +48,7 @@ func New(seed uint64) *Network {
 	return &Network{
 		rng: rand.New(rand.NewPCG(seed, 0)), listeners: map[string]*listener{}, blocked: map[route]int{},
 		filtered: map[route]int{}, delays: map[string]time.Duration{}, links: map[route]*link{},
+		fixed: map[string]time.Duration{},
 	}
 }
 
@@ -122,12 +124,19 @@ func (n *Network) Delay(ip string, d time.Duration) (heal func()) {
 	return func() { n.locked(func() { n.delays[ip] -= d }) }
 }
 
+// SetPropagationDelay adds exactly d to the latency from and to an IP address, in place of any
+// earlier value. Unlike Delay, it adds no jitter.
+func (n *Network) SetPropagationDelay(ip string, d time.Duration) {
+	n.locked(func() { n.fixed[ip] = d })
+}
+
 func (n *Network) delay(r route) time.Duration {
-	half := latency / 2
+	half, fixed := latency/2, time.Duration(0)
 	if r.from != r.to {
 		half += (n.delays[r.from] + n.delays[r.to]) / 2
+		fixed = n.fixed[r.from] + n.fixed[r.to]
 	}
-	return half + time.Duration(n.rng.ExpFloat64()*float64(half))
+	return fixed + half + time.Duration(n.rng.ExpFloat64()*float64(half))
 }
 
 // Narrow limits the rate of an IP address in each direction, in place of any earlier limit. Its
