@@ -68,7 +68,7 @@ var importTable = []row{
 	{"internal/durable", []string{"internal/hostfs"}, "the simulator checks what it makes durable"},
 	{"internal/masterkey", []string{"internal/hostfs"}, "simulated backups read their key files"},
 	{"internal/sim", []string{"nvme", "iopath", "internal/hostfs", "internal/notify", "cfs"}, "simulated hardware implements the interfaces of the real one"},
-	{"internal/testkit/testcluster", []string{"node", "admin", "client", "identity", "pki", "wire", "replication/conduit", "internal/ports", "internal/sim/...", "cfs"}, "real servers for the tests of other packages"},
+	{"internal/testkit/testcluster", []string{"node", "admin", "client", "identity", "pki", "wire", "raftmeta", "replication/conduit", "internal/hostfs", "internal/ports", "internal/sim/...", "cfs"}, "real servers for the tests of other packages"},
 	{"internal/repl", []string{"perm", "cfs"}, "the state machine and both sites share the records of replication"},
 	{"internal/ports", nil, "port reservations for clusters, and their helper for tests"},
 	{"internal/ceiling", nil, "the baseline for the data path shares no code with it"},
