@@ -161,6 +161,16 @@ func within(d time.Duration) context.Context {
 	return ctx
 }
 
+// await polls a condition up to 1,000 times, and ends the run if it does not hold within the limit.
+func (r *run) await(what string, limit time.Duration, holds func() bool) {
+	r.t.Helper()
+	for start := time.Now(); !holds(); time.Sleep(limit / 1000) {
+		if time.Since(start) > limit {
+			r.must(fmt.Errorf("timed out after %v waiting until %s", limit, what))
+		}
+	}
+}
+
 func (r *run) must(err error) {
 	if r.t.Helper(); err != nil {
 		r.t.Fatalf("%s %v", simhost.Timestamp(), err)
