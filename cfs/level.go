@@ -34,9 +34,12 @@ const (
 	// LevelSuspension adds suspended sessions, which outlast an outage of their clients, writes
 	// that always advance the ctime, and creates that are exempt from quotas.
 	LevelSuspension
+	// LevelSharing records which stripes are shared and where their bytes came from, and holds back a
+	// site that was restored or has missed a promotion.
+	LevelSharing
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelSuspension
+	MaxLevel = LevelSharing
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

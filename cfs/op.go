@@ -439,6 +439,10 @@ type Query struct {
 	// RecallIdle makes QueryReadDir recall other sessions' exclusive leases on the listed inodes
 	// that they do not have open. An inode under such a lease is listed without attributes.
 	RecallIdle bool
+	// ExportRoot, if set, extends QueryLookup and QueryReadDir to a directory's past in the snapshots
+	// of its ancestors. A lookup is Access unless Cred may search the path in the snapshot, and that
+	// path lies within this directory. The answer is not leased.
+	ExportRoot Ino
 	// Names restricts QueryReadDir to those of these entries that exist, in this order. An older
 	// server ignores it.
 	Names []string

@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// SnapshotsDirName is the unlisted directory in which a directory's snapshots appear. It exists
-// only while there are any.
+// SnapshotsDirName is the unlisted directory in which a directory's snapshots appear, and its past
+// in those of its ancestors. It exists only while there are any.
 const SnapshotsDirName = ".snapshots"
 
 // The limits of snapshots.
@@ -32,6 +32,15 @@ func (i Ino) InSnapshot(slot uint16) Ino {
 
 // SnapshotsDir returns the number of a live directory's SnapshotsDirName directory.
 func (i Ino) SnapshotsDir() Ino { return i.InSnapshot(0) }
+
+// IsSnapshotsDir reports whether the inode is a SnapshotsDirName directory.
+func (i Ino) IsSnapshotsDir() bool { return i.IsSnapshot() && i.SnapshotSlot() == 0 }
+
+// MayInherit reports whether a name that a directory lacks may still exist because an ancestor has
+// snapshots.
+func (i Ino) MayInherit(name string) bool {
+	return i.IsSnapshotsDir() || name == SnapshotsDirName && !i.IsSnapshot()
+}
 
 // IsSnapshot reports whether the inode is read-only because it is in a snapshot, or is a
 // SnapshotsDirName directory.

@@ -207,3 +207,7 @@ func Exhausted(free, capacity uint64) bool { return free <= capacity/128 }
 // WorthNarrowing reports whether a cluster has enough free space to replace the groups of its
 // exhausted devices. Devices of equal size are exhausted together, and their groups stay.
 func WorthNarrowing(free, capacity uint64) bool { return free > capacity/16 }
+
+// Spare returns how much of the free space background work may fill with second copies. The rest is
+// left to users.
+func Spare(free, capacity uint64) uint64 { return free - min(free, capacity/8) }

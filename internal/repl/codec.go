@@ -152,6 +152,15 @@ func Optional[T any](c *Codec, v **T, code func(*T, *Codec)) {
 	code(*v, c)
 }
 
+// Extension codes fields that were added to the end of a whole message. They are left out unless
+// used reports true, so that an older decoder accepts a message that does not need them.
+func (c *Codec) Extension(used func() bool, code func()) {
+	if c.decoding && len(c.b) > 0 || !c.decoding && used() {
+		code()
+		c.bad = c.bad || !used()
+	}
+}
+
 // Inos codes a list of inode numbers.
 func (c *Codec) Inos(v *[]cfs.Ino) { List(c, v, func(i *cfs.Ino, c *Codec) { Uint(c, i) }) }
 

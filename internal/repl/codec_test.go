@@ -28,6 +28,14 @@ func (f *filler) fill(v reflect.Value) {
 		*xs = sampleExtents() // The kind decides which fields are coded.
 		return
 	}
+	switch p := v.Addr().Interface().(type) { // The decoder validates these.
+	case *Transition:
+		*p = Transition{Rewound, Incomplete}
+		return
+	case *[]Piece:
+		*p = []Piece{{1, 2, Origin{1, cfs.StripeRef{PG: 3, Stripe: cfs.StripeID{Session: 4, Counter: 5}}}, 6}}
+		return
+	}
 	switch v.Kind() {
 	case reflect.Bool:
 		v.SetBool(f.only < 0 || f.only == f.seen)
@@ -124,7 +132,12 @@ func TestWrongLengthIsRefused(t *testing.T) {
 	for _, m := range allMessages() {
 		b := Encode(filled(m))
 		for n := range b {
-			if err := Decode(b[:n], zero(m)); !errors.Is(err, cfs.BadRequest) {
+			cut := zero(m)
+			err := Decode(b[:n], cut)
+			if x, ok := cut.(interface{ Extended() bool }); ok && err == nil && !x.Extended() && bytes.Equal(Encode(cut), b[:n]) {
+				continue // It is the whole message of an earlier level.
+			}
+			if !errors.Is(err, cfs.BadRequest) {
 				t.Fatalf("%T cut to %d of %d bytes: %v", m, n, len(b), err)
 			}
 		}

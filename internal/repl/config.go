@@ -47,6 +47,14 @@ type Config struct {
 	JoinReadOnly   bool   // ReadOnly is to be set when the site joins
 	IDMap          []byte
 	Trust          []byte
+
+	// The rest needs cfs.LevelSharing.
+
+	// Promoted is set by a promotion without contact, and stops both directions. Held is added if the
+	// peer returns with changes that it had not sent.
+	Promoted, Held bool
+	// Transition is not stored.
+	Transition Transition
 }
 
 // Code implements Message.
@@ -66,7 +74,14 @@ func (x *Config) Code(c *Codec) {
 	c.String(&x.Target)
 	c.Bytes(&x.IDMap)
 	c.Bytes(&x.Trust)
+	c.Extension(x.Extended, func() {
+		c.Flags(&x.Promoted, &x.Held)
+		x.Transition.code(c)
+	})
 }
+
+// Extended reports whether a field of cfs.LevelSharing is set.
+func (x *Config) Extended() bool { return x.Promoted || x.Held || x.Transition != Transition{} }
 
 // Counters are above every inode number, link ID and version time that a site has seen.
 type Counters struct{ Inodes, Links, Clock uint64 }

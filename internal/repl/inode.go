@@ -18,6 +18,13 @@ func Compare(a, b cfs.Version) int {
 	return cmp.Or(cmp.Compare(a.Time, b.Time), cmp.Compare(a.Site, b.Site), cmp.Compare(a.Repairs, b.Repairs), cmp.Compare(a.RepairSite, b.RepairSite))
 }
 
+// Includes returns the last write of each site that a version is, or is based on. It differs from
+// Seen only for content that a rewound site wrote before it had regained its own earlier writes.
+func Includes(v cfs.Version) [2]uint64 {
+	v.Seen[v.Site&1] = max(v.Seen[v.Site&1], v.Time)
+	return v.Seen
+}
+
 // Inode holds registers of an inode: those that an operation changed, or all of them if Birth is
 // set. An inode that no longer has a name has only its removed links.
 type Inode struct {

@@ -18,6 +18,8 @@ type Step struct {
 	PublishLink, PublishPermissions, PublishInode bool
 	// Hint asks the peer to merge the inode's present state.
 	Hint bool
+	// Force sets the registers even if they are not newer. It needs a site that is Mirroring.
+	Force bool
 }
 
 // Code implements Message.
@@ -25,15 +27,19 @@ func (s *Step) Code(c *Codec) {
 	s.Inode.Code(c)
 	c.Version(&s.Was)
 	c.Version(&s.Guard)
-	c.Flags(&s.PublishLink, &s.PublishPermissions, &s.PublishInode, &s.Hint)
+	c.Flags(&s.PublishLink, &s.PublishPermissions, &s.PublishInode, &s.Hint, &s.Force)
 }
+
+// SpoolIno is a number that no inode has. Its stage keeps the stripes that were copied from the
+// peer until files refer to them. Control.DropStages spares it. It needs cfs.LevelSharing.
+const SpoolIno = cfs.RootIno | 1<<56 // the root's counter at site 1
 
 // Stage is the Value of a cfs.OpStage, which adds extents to a hidden map of an inode. A Step whose
 // Content is Omitted makes that map the file's.
 type Stage struct {
 	Version cfs.Version // of the content
 	// From is where the last operation ended, or 0 to start again. To is where this one ends, or NoCut
-	// after the last extent.
+	// after the last extent. From cfs.LevelSharing on, the stage is dropped if both are 0.
 	From, To uint64
 }
 
@@ -72,6 +78,12 @@ type Control struct {
 	// Pin makes the outbox retain the stripes that are removed from a file. It replaces the last pin.
 	Pin   cfs.Ino
 	Unpin bool
+
+	// The rest needs cfs.LevelSharing.
+
+	Transition Transition
+	// Copied describes the stripes that the other operations of the command commit.
+	Copied []Provenance
 }
 
 // Code implements Message.
@@ -88,4 +100,11 @@ func (x *Control) Code(c *Codec) {
 	Uint(c, &x.Reserve)
 	Uint(c, &x.Acked)
 	Uint(c, &x.Pin)
+	c.Extension(x.Extended, func() {
+		x.Transition.code(c)
+		List(c, &x.Copied, (*Provenance).Code)
+	})
 }
+
+// Extended reports whether a field of cfs.LevelSharing is set.
+func (x *Control) Extended() bool { return x.Transition != Transition{} || len(x.Copied) > 0 }

@@ -142,7 +142,7 @@ func (t *tx) retainer(s *stripe, below uint64) *backup {
 func (t *tx) parkOrDelete(ref cfs.StripeRef, s *stripe, below uint64) {
 	b := t.retainer(s, below)
 	if b == nil {
-		t.deleteStripe(ref, s.len)
+		t.deleteStripe(ref, s)
 		return
 	}
 	key := stripeKey(ref.PG, ref.Stripe)
@@ -198,7 +198,7 @@ func Restored(kv KV, id uint64) error {
 		rows, all = t.take(parkedKey(0, nil), []byte{prefixBackup, backupParked + 1}, parkedBatch)
 		for _, row := range rows {
 			if ref, s := t.unpark(row); s != nil {
-				t.deleteStripe(ref, s.len)
+				t.deleteStripe(ref, s)
 			}
 		}
 		if _, err := finish(t, kv, nil); err != nil {

@@ -131,7 +131,7 @@ func u64of(b []byte) uint64 { return binary.BigEndian.Uint64(b) }
 func u32of(b []byte) uint32 { return binary.BigEndian.Uint32(b) }
 
 // prefixes are all there are, in order.
-const prefixes = "ACDEFGHIJKLMNPQRSTUVXYZbcdhiklnoqrstuvwxy"
+const prefixes = "ACDEFGHIJKLMNPQRSTUVXYZbcdhiklmnoqrstuvwxy"
 
 // strays looks for keys that nothing reads.
 func (c *checker) strays() {

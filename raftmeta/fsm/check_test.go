@@ -74,7 +74,7 @@ func sound(t *testing.T) *harness {
 	seen := map[byte]bool{}
 	h.kv.each("", func(k, _ []byte) { seen[k[0]] = true })
 	for _, p := range []byte(prefixes) {
-		if !seen[p] && p != prefixSuspension && !strings.ContainsRune(volumePrefixes+replicationPrefixes, rune(p)) {
+		if !seen[p] && p != prefixSuspension && p != prefixRelocation && !strings.ContainsRune(volumePrefixes+replicationPrefixes, rune(p)) {
 			t.Fatalf("the state has no row of prefix %c", p)
 		}
 	}

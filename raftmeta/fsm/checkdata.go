@@ -64,6 +64,11 @@ func (c *checker) data() {
 	if !stripes.balanced() {
 		c.recountStripes(stripes)
 	}
+	c.sized(prefixRelocation, 22, func(k, v []byte) {
+		if s, ok := look(c, k[1:], decodeStripe); !ok || !s.moved || !decodeMessage(v, &relocationRow{}) {
+			c.bad("relocation %x is invalid or has no stripe", k)
+		}
+	})
 	c.sized(prefixZero, 21, func(k, _ []byte) {
 		id := cfs.StripeID{Session: cfs.SessionID(u64of(k[1:])), Counter: u64of(k[9:])}
 		if s, ok := look(c, stripeKey(cfs.PGID(u32of(k[17:])), id), decodeStripe); !ok || s.refs != 0 {

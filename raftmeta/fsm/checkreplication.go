@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"bytes"
+	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
@@ -22,7 +23,7 @@ func (c *checker) replication() {
 		}
 	})
 	c.each(prefixPairing, func(k, v []byte) {
-		if len(k) < 2 || !validPairingRow(k, v) {
+		if len(k) < 2 || !c.validPairingRow(k, v) {
 			c.bad("invalid replication record %q", k)
 			return
 		}
@@ -43,7 +44,7 @@ func (c *checker) hasRegister(i cfs.Ino, name string) bool {
 	return ok && n.isVolumeRoot
 }
 
-func validPairingRow(k, v []byte) (ok bool) {
+func (c *checker) validPairingRow(k, v []byte) (ok bool) {
 	size := 2
 	switch k[1] {
 	case pairingAside:
@@ -60,6 +61,17 @@ func validPairingRow(k, v []byte) (ok bool) {
 		return decodeMessage(v, &conflict) && conflict.Valid() && bytes.Equal(k, conflictKey(&conflict))
 	case pairingOutbox:
 		_, ok = decodeOutbox(v)
+	case pairingProvenance:
+		var row provenanceRow
+		if !decodeMessage(v, &row) || !bytes.Equal(k, provenanceKey(row.Stripe)) {
+			return false
+		}
+		s, ok := look(c, k[2:], decodeStripe)
+		return ok && s.copied
+	case pairingCopies:
+		var row copiesRow
+		size = len(copiesKey(repl.Origin{}))
+		ok = decodeMessage(v, &row) && !slices.ContainsFunc(row.stripes, func(ref cfs.StripeRef) bool { return !c.has(provenanceKey(ref)) })
 	case pairingSweep:
 		_, ok = decodeSweep(v)
 	}

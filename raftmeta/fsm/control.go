@@ -30,7 +30,7 @@ func (t *tx) replicate(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	switch {
 	case t.level() < cfs.LevelReplication:
 		return cfs.Unsupported
-	case repl.Decode(op.Value, &c) != nil || !validControl(&c):
+	case repl.Decode(op.Value, &c) != nil || !validControl(&c) || c.Extended() && !t.features().sharing:
 		return cfs.Invalid
 	case !t.features().paired || c.Pairing != t.mark(markPairing), c.Inbox != nil && c.Inbox.Serial != t.inbox().Serial+1:
 		return cfs.NoLease
@@ -45,7 +45,7 @@ func (t *tx) replicate(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		res.Attr.Ino = t.newIno(cfs.RootIno, t.addMark(markNextIno, uint64(c.Reserve))-uint64(c.Reserve))
 	}
 	if c.DropStages {
-		t.dropStages()
+		t.dropStages(!t.features().sharing)
 	}
 	for i := range c.Resolved {
 		t.addConflict(&c.Resolved[i], true)
@@ -53,13 +53,16 @@ func (t *tx) replicate(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	for i := range c.Reported {
 		t.addConflict(&c.Reported[i], false)
 	}
+	t.regain(&c)
+	t.transition(c.Transition)
+	t.copied = append(t.copied, c.Copied...)
 	t.controlOutbox(&c)
 	return t.listAside(c.SetAside, c.TakeUp)
 }
 
 func validControl(c *repl.Control) bool {
 	invalid := func(c repl.Conflict) bool { return !c.Valid() }
-	return max(len(c.Resolved), len(c.Reported), len(c.SetAside), len(c.TakeUp), int(c.Reserve)) <= MaxControlItems &&
+	return max(len(c.Resolved), len(c.Reported), len(c.SetAside), len(c.TakeUp), len(c.Copied), int(c.Reserve)) <= MaxControlItems &&
 		!slices.ContainsFunc(c.Resolved, invalid) && !slices.ContainsFunc(c.Reported, invalid)
 }
 

@@ -53,6 +53,7 @@
 //	i session                inode numbers that a session may use
 //	k session ino kind owner start
 //	                         the locks of a session
+//	m stripe                 the copy that a relocation has made of a shared stripe
 //	l what id                locks of a session (1) or inode (2) that is gone, to be removed
 //	                         in the background
 //	n ino dir name           a name of an inode, besides the one in its record

@@ -112,6 +112,7 @@ func (t *tx) unref(x *cfs.Extent) {
 		}
 		s.refs--
 		s.live -= x.Len
+		s.shared = s.shared && s.refs > 1
 		if s.refs == 0 && x.Stripe.Counter < t.floor(x.Stripe.Session) {
 			t.freeStripe(refOf(x), s)
 			return
@@ -202,9 +203,15 @@ func (t *tx) freeStripe(ref cfs.StripeRef, s *stripe) {
 	t.parkOrDelete(ref, s, forever)
 }
 
-// deleteStripe moves a stripe of n data bytes from the stripe table to the delete feed.
-func (t *tx) deleteStripe(ref cfs.StripeRef, n uint32) {
-	pg, s := ref.PG, ref.Stripe
+// deleteStripe moves a stripe from the stripe table to the delete feed.
+func (t *tx) deleteStripe(ref cfs.StripeRef, row *stripe) {
+	if row.copied {
+		t.dropProvenance(ref)
+	}
+	if row.moved {
+		t.del(relocationKey(ref))
+	}
+	pg, s, n := ref.PG, ref.Stripe, row.len
 	t.del(stripeKey(pg, s))
 	t.addUsage(pg, ^uint64(0), -t.rawBytes(pg, n))
 	pos := t.mark(markFeedNext)
@@ -228,6 +235,7 @@ func (t *tx) takeExtents(op *cfs.Op) cfs.Kind {
 	if t.named += len(op.Extents) + len(op.Expect); t.named > cfs.MaxCommandExtents {
 		return cfs.TooBig
 	}
+	t.markShared(op)
 	for i := range op.Extents {
 		x := &op.Extents[i]
 		k := cfs.KindOK
@@ -458,6 +466,7 @@ func (t *tx) swap(op *cfs.Op, res *cfs.Result) cfs.Kind {
 			return cfs.Conflict
 		}
 	}
+	t.inheritOrigins(op.Extents, op.Expect)
 	for i := range op.Extents {
 		if k := t.replaceRange(n, &op.Extents[i]); k != cfs.KindOK {
 			return k

@@ -7,6 +7,7 @@ import "github.com/claudefs/claudefs/cfs"
 type features struct {
 	loaded     bool
 	volumes    bool   // the level is cfs.LevelVolumes or above
+	sharing    bool   // the level is cfs.LevelSharing or above
 	quotas     bool   // a volume has a quota
 	backups    bool   // a backup retains stripes
 	snapshot   uint64 // the newest one, or 0
@@ -16,6 +17,7 @@ type features struct {
 	registers bool // every register has a version
 	paired    bool
 	readOnly  bool
+	lostFrom  uint64  // see markLostFrom
 	outbox    *outbox // see tx.outbox
 
 	backupList []*backup // see tx.backups
@@ -32,12 +34,14 @@ func (t *tx) features() *features {
 		return f
 	}
 	f.loaded = true
-	if f.volumes = t.level() >= cfs.LevelVolumes; f.volumes {
+	level := t.level()
+	f.sharing = level >= cfs.LevelSharing
+	if f.volumes = level >= cfs.LevelVolumes; f.volumes {
 		f.quotas, f.backups, f.snapshot = t.mark(markQuotas) != 0, t.mark(markBackups) != 0, t.mark(markNewestSnapshot)
 		f.replicated, f.site = t.site()
 	}
-	if f.registers = f.replicated && t.level() >= cfs.LevelReplication; f.registers {
-		f.paired, f.readOnly = t.mark(markPairing) != 0, t.mark(markReadOnly) != 0
+	if f.registers = f.replicated && level >= cfs.LevelReplication; f.registers {
+		f.paired, f.readOnly, f.lostFrom = t.mark(markPairing) != 0, t.mark(markReadOnly) != 0, t.mark(markLostFrom)
 	}
 	return f
 }

@@ -38,6 +38,7 @@ const (
 	prefixInos         = 'i'
 	prefixLockedBy     = 'k'
 	prefixLockQueue    = 'l'
+	prefixRelocation   = 'm'
 	prefixName         = 'n'
 	prefixOutbox       = 'o'
 	prefixEnded        = 'q'

@@ -94,7 +94,7 @@ func (t *tx) removeLink(n *inode, dir cfs.Ino, name string) (l cfs.Link, ok bool
 // site.
 func (t *tx) buryLink(n *inode, dir cfs.Ino, name string) {
 	if old, ok := t.removeLink(n, dir, name); ok && t.features().paired {
-		l := repl.Link{ID: old.ID, Version: old.Version, Saw: n.versions.Content.Seen}
+		l := repl.Link{ID: old.ID, Version: old.Version, Saw: t.contentSeen(n)}
 		t.advance(&l.Version)
 		t.setLinkTombstone(n.Ino, &l)
 		t.publishLink(n.Ino, l)

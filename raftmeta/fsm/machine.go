@@ -205,6 +205,9 @@ func (t *tx) run(cmd *cfs.Command, reply *cfs.Reply) (cfs.Kind, uint16) {
 			return k, uint16(i)
 		}
 	}
+	for _, p := range t.copied {
+		t.addProvenance(p)
+	}
 	t.boundJournal()
 	t.appendRecord()
 	return cfs.KindOK, 0

@@ -16,6 +16,9 @@ func (t *tx) merge(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	case repl.Decode(op.Value, &s) != nil || s.Validate() != nil || !wellFormed(op, &s):
 		return cfs.Invalid
 	}
+	if s.Force && !t.condition().Has(repl.Mirroring) {
+		return cfs.Invalid
+	}
 	t.out.merging = true
 	t.observe(&s.Inode)
 	n, exists := t.inode(op.Ino)
@@ -90,9 +93,9 @@ func (t *tx) mergeInto(n *inode, op *cfs.Op, s *repl.Step) cfs.Kind {
 		}
 	}
 	if s.Permissions != nil {
-		t.mergePermissions(n, s.Permissions)
+		t.mergePermissions(n, s.Permissions, s.Force)
 	}
-	if s.Times != nil && (n.isNew() || repl.Compare(s.Times.Version, n.versions.Times) > 0) {
+	if s.Times != nil && (n.isNew() || s.Force || repl.Compare(s.Times.Version, n.versions.Times) > 0) {
 		n.versions.Times, n.MtimeNS = s.Times.Version, s.Times.MtimeNS
 	}
 	if (s.Content != nil || s.Permissions != nil) && n.IsRegular() && t.privileged(n) && !t.permissions(n).Covers(n.versions.Content) {
@@ -100,7 +103,7 @@ func (t *tx) mergeInto(n *inode, op *cfs.Op, s *repl.Step) cfs.Kind {
 	}
 	t.touch(n)
 	for i := range s.Xattrs {
-		if k := t.mergeXattr(n, &s.Xattrs[i]); k != cfs.KindOK {
+		if k := t.mergeXattr(n, &s.Xattrs[i], s.Force); k != cfs.KindOK {
 			return k
 		}
 	}
@@ -146,11 +149,12 @@ func (t *tx) mergeContent(n *inode, op *cfs.Op, c *repl.Content) cfs.Kind {
 	return t.putExtents(n, op.Extents)
 }
 
-func (t *tx) mergePermissions(n *inode, p *repl.Permissions) {
+func (t *tx) mergePermissions(n *inode, p *repl.Permissions, force bool) {
 	old := &repl.Permissions{}
 	if !n.isNew() {
-		old = t.permissions(n)
-		p = old.Merged(p)
+		if old = t.permissions(n); !force {
+			p = old.Merged(p)
+		}
 	}
 	n.versions.Permissions, n.Mode, n.UID, n.GID = p.Version, n.Mode&cfs.ModeType|p.Mode, p.UID, p.GID
 	set := func(name string, old, value []byte) {
@@ -169,15 +173,17 @@ func (t *tx) mergePermissions(n *inode, p *repl.Permissions) {
 	set(perm.CapabilityXattr, old.Capability, p.Capability)
 }
 
-// mergeXattr sets an extended attribute of a stored inode, unless it has a newer one.
-func (t *tx) mergeXattr(n *inode, x *repl.Xattr) cfs.Kind {
+// mergeXattr sets an extended attribute of a stored inode. Only force replaces a newer one.
+func (t *tx) mergeXattr(n *inode, x *repl.Xattr, force bool) cfs.Kind {
 	old := t.xattrRegister(n, x.Name)
-	if known := !old.Removed || old.Version != (cfs.Version{}); known && repl.Compare(old.Version, x.Version) >= 0 {
+	if known := !old.Removed || old.Version != (cfs.Version{}); known && !force && repl.Compare(old.Version, x.Version) >= 0 {
 		return cfs.KindOK
 	}
 	t.setXattrVersion(n.Ino, x)
 	switch volume := x.Name == repl.VolumeXattr; {
 	case x.Removed && old.Removed, volume && x.Removed == old.Removed:
+	case volume && x.Removed && t.features().sharing && (Replica{t}).Settings(n.Ino).Quota:
+		return cfs.Conflict // It was set after the step was planned.
 	case volume && x.Removed:
 		return t.dissolveVolume(n)
 	case volume:

@@ -120,7 +120,7 @@ func (t *tx) mergeRemoval(n *inode, op *cfs.Op, s *repl.Step) cfs.Kind {
 		return cfs.KindOK
 	case n == nil, !n.IsDir() && n.Nlink == 1 && n.versions.Content != s.Guard:
 		return cfs.Conflict
-	case n.IsDir() && (n.HasSnapshots || !t.isEmpty(n.Ino)):
+	case n.IsDir() && (n.HasSnapshots || !t.isEmpty(n.Ino) || t.features().sharing && Replica{t}.Settings(n.Ino) != DirSettings{}):
 		return cfs.NotEmpty
 	}
 	before := n.Attr

@@ -20,13 +20,15 @@ const (
 
 // The rows under prefixPairing, by their second byte.
 const (
-	pairingAside    = 'a' // inode
-	pairingConfig   = 'c'
-	pairingStage    = 'g' // inode
-	pairingInbox    = 'i'
-	pairingConflict = 'k' // time, inode, kind
-	pairingOutbox   = 'o'
-	pairingSweep    = 'w'
+	pairingAside      = 'a' // inode
+	pairingConfig     = 'c'
+	pairingStage      = 'g' // inode
+	pairingInbox      = 'i'
+	pairingConflict   = 'k' // time, inode, kind
+	pairingOutbox     = 'o'
+	pairingProvenance = 'p' // stripe
+	pairingCopies     = 'q' // site, stripe
+	pairingSweep      = 'w'
 )
 
 func pairingKey(sub byte) []byte { return []byte{prefixPairing, sub} }
@@ -60,7 +62,8 @@ func (t *tx) setReplication(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	var c repl.Config
 	old := t.replicationConfig()
 	switch {
-	case len(op.Value) > repl.MaxConfigBytes || repl.Decode(op.Value, &c) != nil || c.Site > 1 || c.Clock > math.MaxInt64:
+	case len(op.Value) > repl.MaxConfigBytes || repl.Decode(op.Value, &c) != nil || c.Site > 1 || c.Clock > math.MaxInt64,
+		c.Extended() && !t.features().sharing:
 		return cfs.Invalid
 	case c.Revision != old.Revision+1:
 		return cfs.Conflict
@@ -76,8 +79,9 @@ func (t *tx) setReplication(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	if c.Clock != 0 {
 		t.raiseMark(markHybridClock, c.Clock)
 	}
-	t.setFlag(markReadOnly, c.ReadOnly)
-	c.Join, c.Clock = nil, 0
+	t.transition(c.Transition)
+	t.setFlag(markReadOnly, c.ReadOnly || t.condition().Has(repl.Rewound))
+	c.Join, c.Clock, c.Transition = nil, 0, repl.Transition{}
 	t.setMessage(pairingKey(pairingConfig), &c)
 	t.forgetFeatures()
 	t.limitOutbox()
@@ -101,7 +105,9 @@ func (t *tx) pair(c *repl.Config) cfs.Kind {
 	t.setMark(markPairing, c.Pairing)
 	t.resetStream(c.Pairing)
 	t.collectTombstones(t.index)
-	t.dropStages()
+	t.dropStages(true)
+	t.transition(repl.Transition{Clear: repl.AllConditions})
+	t.del(markKey(markLostFrom))
 	for _, key := range t.allKeys(pairingKey(pairingAside)) {
 		t.del(key)
 	}
@@ -172,6 +178,7 @@ func (t *tx) restartReplication(random uint64) {
 	}
 	if t.features().paired {
 		t.resetStream(cmp.Or(t.outbox().stream+1+random, 1))
+		t.rewind()
 	}
 }
 

@@ -63,7 +63,7 @@ func (t *tx) mayXattr(n *inode, name string, want uint32) cfs.Kind {
 // unprivileged, its set-ID bits and capabilities.
 func (t *tx) wrote(n *inode) {
 	t.dropDigest(n)
-	t.advance(&n.versions.Content)
+	t.advanceContent(n)
 	if t.enforced() {
 		t.killPriv(n)
 	}

@@ -70,8 +70,10 @@ func (t *tx) readLiveOrSnapshot(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 		return t.readSnapshot(q, a)
 	}
 	k := t.readNamespace(q, a)
-	if q.Kind == cfs.QueryLookup && k == cfs.NotFound && a.Dir.HasSnapshots && q.Name == cfs.SnapshotsDirName {
-		a.Attr, k = snapshotsDirAttr(&a.Dir), cfs.KindOK
+	if q.Kind == cfs.QueryLookup && k == cfs.NotFound && q.Name == cfs.SnapshotsDirName && (a.Dir.HasSnapshots || q.ExportRoot != 0) {
+		if d, ok := t.snapshotsDir(q.Dir); ok {
+			a.Attr, k = d.attr(), cfs.KindOK
+		}
 	}
 	return k
 }

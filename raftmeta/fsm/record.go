@@ -220,6 +220,11 @@ type stripe struct {
 
 	born   uint64 // log index of its first commit, or 0 if no backup existed then
 	parked bool   // it is freed, but a backup retains it
+
+	// From cfs.LevelSharing on:
+	shared bool // several operations have committed it, so clones or small files may share it
+	copied bool // it has a provenance
+	moved  bool // it has a relocation
 }
 
 func encodeStripe(s *stripe) []byte {
@@ -228,9 +233,9 @@ func encodeStripe(s *stripe) []byte {
 	e.u32(s.refs)
 	e.u32(s.len)
 	e.u32(s.saved)
-	if s.born != 0 || s.parked {
+	if flags := flagIf(s.parked, 1) | flagIf(s.shared, 2) | flagIf(s.copied, 4) | flagIf(s.moved, 8); s.born != 0 || flags != 0 {
 		e.u64(s.born)
-		e.bool(s.parked)
+		e.u8(flags)
 	}
 	return e.b
 }
@@ -239,8 +244,10 @@ func decodeStripe(b []byte) (*stripe, bool) {
 	d := newDec(b)
 	s := &stripe{live: d.u64(), refs: d.u32(), len: d.u32(), saved: d.u32()}
 	if len(d.b) > 0 {
-		s.born, s.parked = d.u64(), d.bool()
-		d.bad = d.bad || s.born == 0 && !s.parked
+		s.born = d.u64()
+		flags := d.u8()
+		s.parked, s.shared, s.copied, s.moved = flags&1 != 0, flags&2 != 0, flags&4 != 0, flags&8 != 0
+		d.bad = d.bad || s.born == 0 && flags == 0 || flags >= 16
 	}
 	return s, d.ok()
 }

@@ -37,7 +37,7 @@ type Recovery struct {
 //   - ends all sessions, deletes all tokens, and marks all journal consumers as lost
 //   - moves the session, inode, group and feed counters past anything that lost entries used
 //   - closes all placement groups for good and raises their epochs; the leader plans new ones
-//   - makes both sites of a pair sync the other's whole tree
+//   - makes both sites of a pair sync the other's whole tree, and this one read-only until it has
 //   - sets Settings.ReclaimHeld and increments Settings.Recoveries
 //
 // It empties the delete feed, which from then on names only stripes that the recovered state frees.

@@ -3,14 +3,15 @@ package fsm
 import (
 	"bytes"
 	"cmp"
+	"maps"
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
 )
 
-// Rewriting a window would give a file its own copy of data that snapshots share, and cannot reach
-// data that only they hold. Relocation instead copies a whole stripe once, and points every version
+// Rewriting a window would give a file its own copy of shared data, and cannot reach data that
+// only snapshots hold. Relocation instead copies a whole stripe once, and points every version
 // of each row at the copy.
 const (
 	// maxRelocationLooks bounds the live rows, and the images, that one query examines.
@@ -24,43 +25,48 @@ type urgency uint8
 
 const (
 	stays urgency = iota
-	// movesIfFrozen leaves the files that no snapshot or backup covers to cfs.QueryWindows.
-	movesIfFrozen
+	// movesIfCheaper is movesIfShared for stripes that no backup retains. The move only saves space.
+	movesIfCheaper
+	// movesIfShared leaves the other stripes to cfs.QueryWindows.
+	movesIfShared
 	moves
 )
 
-// groupsToLeave returns the groups whose stripes should be relocated.
-func (t *tx) groupsToLeave(m *cfs.Map) map[cfs.PGID]urgency {
+// groupsToLeave returns the groups whose stripes should be relocated, and the spare space.
+func (t *tx) groupsToLeave(m *cfs.Map) (map[cfs.PGID]urgency, uint64) {
 	s := &windowScan{t: t, geometry: map[cfs.PGID]cfs.Geometry{}}
 	if f := t.features(); !f.volumes || !s.prepare(m) {
-		return nil
+		return nil, 0
 	}
-	frozen := t.features().snapshot != 0 || t.features().backups
 	// Stripes that snapshots share would stay narrow for good.
 	narrowed := s.best.K < layout.Target(m).Geometry.K
-	leave := map[cfs.PGID]urgency{}
+	leave, detours := map[cfs.PGID]urgency{}, layout.Detours(m)
 	for _, g := range m.Groups {
 		switch {
 		case g.Writable && !m.Encryption.MayWrite(&g):
-			return nil // The groups of a new key are not planned yet.
-		case g.Writable:
-		case g.Key != m.Encryption.Key && !s.degraded && !s.cramped && !narrowed:
+			return nil, 0 // The groups of a new key are not planned yet.
+		case g.Writable && !detours[g.ID]:
+		case g.Key != m.Encryption.Key && !s.degraded && !s.cramped && !narrowed && !m.Settings.ReclaimHeld:
 			leave[g.ID] = moves
-		case frozen && (s.stranded[g.ID] || !s.cramped && g.Protection().Less(s.weakest)):
-			leave[g.ID] = movesIfFrozen
+		case s.stranded[g.ID] || !s.cramped && g.Protection().Less(s.weakest):
+			leave[g.ID] = movesIfShared
+		case s.lesser[g.ID] && !s.cramped:
+			leave[g.ID] = movesIfCheaper
 		}
 	}
-	return leave
+	held := map[cfs.PGID]bool{}
+	for _, u := range t.usage() {
+		held[u.PG] = true
+	}
+	maps.DeleteFunc(leave, func(pg cfs.PGID, _ urgency) bool { return !held[pg] })
+	return leave, s.spare
 }
-
-// frozen reports whether a snapshot or a backup may hold data of a file.
-func (t *tx) frozen(n *inode) bool { return t.features().backups || t.newestIn(n.cover()) != 0 }
 
 // holds reports whether a row of a map, at an offset, is a part of the file.
 func (n *inode) holds(m uint32, off uint64) bool { return n.mapAt(off) == m }
 
 func (t *tx) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
-	leave := t.groupsToLeave(m)
+	leave, spare := t.groupsToLeave(m)
 	if len(leave) == 0 {
 		return
 	}
@@ -72,8 +78,11 @@ func (t *tx) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 		if n == nil || n.Ino != r.Ino {
 			n, _ = t.inode(r.Ino)
 		}
-		// A dead row is deleted soon, or becomes an image.
-		return n == nil || !n.holds(r.Map, r.Extent.Off) || leave[r.Extent.PG] != moves && !t.frozen(n)
+		if n == nil || !n.holds(r.Map, r.Extent.Off) {
+			return true // A dead row is deleted soon, or becomes an image.
+		}
+		s, ok := t.stripe(refOf(&r.Extent))
+		return !ok || leave[r.Extent.PG] != moves && !t.outlives(s, n, &r.Extent, t.newestIn(n.cover()))
 	})
 	for _, r := range saved {
 		if bytes.Compare(extentKey(r.Ino, r.Map, r.Extent.End()), end) < 0 {
@@ -81,10 +90,37 @@ func (t *tx) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 		}
 	}
 	slices.SortFunc(a.Rows, compareRows)
+	a.Rows = t.affordable(a.Rows, leave, spare)
 	a.Rows = slices.CompactFunc(a.Rows, func(x, y cfs.ExtentRow) bool { return compareRows(x, y) == 0 })
 	if a.More = len(end) == extentKeyBytes; a.More {
 		a.Next = cfs.Window{Ino: cfs.Ino(u64of(end[1:])), End: uint64(u32of(end[9:])), Off: u64of(end[13:])}
 	}
+}
+
+// affordable drops the rows for whose stripes there is no space. A copy takes spare space unless it
+// exists already, or moving these rows frees the old stripe.
+func (t *tx) affordable(rows []cfs.ExtentRow, leave map[cfs.PGID]urgency, spare uint64) []cfs.ExtentRow {
+	refs := map[cfs.StripeRef]uint32{}
+	for i := range rows {
+		refs[refOf(&rows[i].Extent)]++
+	}
+	waits := map[cfs.StripeRef]bool{}
+	return slices.DeleteFunc(rows, func(r cfs.ExtentRow) bool {
+		ref := refOf(&r.Extent)
+		if wait, decided := waits[ref]; decided {
+			return wait
+		}
+		s, ok := t.stripe(ref)
+		retained := ok && t.retainer(s, forever) != nil
+		switch waits[ref] = false; {
+		case !ok, !retained && refs[ref] >= s.refs, s.moved && t.relocatedTo(ref) != nil:
+		case spare == 0, retained && leave[ref.PG] == movesIfCheaper:
+			waits[ref] = true
+		default:
+			spare -= min(spare, uint64(s.len))
+		}
+		return waits[ref]
+	})
 }
 
 func compareRows(a, b cfs.ExtentRow) int {
@@ -202,14 +238,23 @@ func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	if at != uint64(want.StripeLen) {
 		return cfs.Invalid
 	}
-	if k := t.takeExtents(op); k != cfs.KindOK {
+	r := &relocation{refOf(want), want.StripeLen, t.relocatedTo(refOf(want))}
+	taken := *op
+	if taken.Extents = r.pieces; r.pieces == nil || len(op.Extents) > 0 && t.checkStripe(op, &op.Extents[0]) == cfs.KindOK && !r.pieces[0].SameBytes(&op.Extents[0]) {
+		// A second copy is committed too, so that it is freed without waiting for reclaim.
+		taken.Extents = slices.Concat(r.pieces, op.Extents)
+	}
+	if k := t.takeExtents(&taken); k != cfs.KindOK {
 		return k
 	}
-	r := &relocation{refOf(want), want.StripeLen, op.Extents}
+	if r.pieces == nil {
+		r.pieces = op.Extents
+		t.recordRelocation(r)
+	}
 	t.relocateRow(op.Ino, op.Flags, want.End(), r)
 	t.relocateImages(extentKey(op.Ino, op.Flags, want.End()), r)
-	for i := range op.Extents {
-		t.unref(&op.Extents[i])
+	for i := range taken.Extents {
+		t.unref(&taken.Extents[i])
 	}
 	return cfs.KindOK
 }

@@ -75,6 +75,59 @@ func (r Replica) Staged(i cfs.Ino, version cfs.Version) uint64 {
 	return 0
 }
 
+// StagedExtents returns the next extents of a file's staged content from an offset on.
+func (r Replica) StagedExtents(i cfs.Ino, off uint64) (xs []cfs.Extent) {
+	if s, ok := load(r.t, stageKey(i), decodeStage); ok {
+		xs, _ = r.t.rows(i, s.m, off, forever, cfs.MaxCommandExtents)
+	}
+	return xs
+}
+
+// Stages returns the files that have staged content.
+func (r Replica) Stages() (inos []cfs.Ino) {
+	for _, k := range r.t.allKeys(pairingKey(pairingStage)) {
+		if i := cfs.Ino(u64of(k[len(k)-8:])); i != repl.SpoolIno {
+			inos = append(inos, i)
+		}
+	}
+	return inos
+}
+
+// Stored returns the bytes in the extents of a file.
+func (r Replica) Stored(i cfs.Ino) uint64 {
+	if n, ok := r.t.inode(i); ok {
+		return n.stored
+	}
+	return 0
+}
+
+// Reclaimable returns the bytes that emptying a file would free at least, apart from some stripes,
+// once the snapshot with an ID is deleted.
+func (r Replica) Reclaimable(i cfs.Ino, except map[cfs.StripeRef]bool, snapshot uint64) (sum uint64) {
+	t := r.t
+	n, ok := t.inode(i)
+	if !ok {
+		return 0
+	}
+	c := n.cover()
+	if snapshot != 0 && t.newestIn(c) == snapshot {
+		c.died = snapshot
+	}
+	newest := t.newestIn(c)
+	for off, more := uint64(0), true; more; {
+		var xs []cfs.Extent
+		xs, more = t.fileRows(n, off, forever, MaxListing)
+		for k := range xs {
+			x := &xs[k]
+			if s, ok := t.stripe(refOf(x)); ok && !except[refOf(x)] && !t.outlives(s, n, x, newest) {
+				sum += x.Len
+			}
+			off = x.End()
+		}
+	}
+	return sum
+}
+
 // Changed returns about limit inodes, from a number on, that changed or lost a name after a log
 // index. It also returns how many live inodes it passed, and the number to continue at, or 0.
 func (r Replica) Changed(from cfs.Ino, index uint64, limit int) (found []cfs.Ino, passed int, next cfs.Ino) {
@@ -146,7 +199,11 @@ func (r Replica) Place(i cfs.Ino) (repl.Place, bool) {
 }
 
 // DirSettings says what a site has attached to a directory. None of it is replicated.
-type DirSettings struct{ Snapshots, Schedules, Quota bool }
+type DirSettings struct {
+	Snapshots, Schedules, Quota bool
+	// VolumeSnapshots is set for the root of a volume in which any directory has snapshots.
+	VolumeSnapshots bool
+}
 
 // Settings returns the settings of a directory.
 func (r Replica) Settings(dir cfs.Ino) DirSettings {
@@ -155,8 +212,9 @@ func (r Replica) Settings(dir cfs.Ino) DirSettings {
 		return DirSettings{}
 	}
 	return DirSettings{
-		Snapshots: n.HasSnapshots,
-		Schedules: r.t.anyKey(scheduleKey(dir, "")),
-		Quota:     n.isVolumeRoot && r.t.volume(n.Volume).quota != cfs.Quota{},
+		Snapshots:       n.HasSnapshots,
+		VolumeSnapshots: n.isVolumeRoot && r.t.volume(n.Volume).snapshots > 0,
+		Schedules:       r.t.anyKey(scheduleKey(dir, "")),
+		Quota:           n.isVolumeRoot && r.t.volume(n.Volume).quota != cfs.Quota{},
 	}
 }

@@ -72,3 +72,27 @@ func (r Replica) SetAside(from cfs.Ino, limit int) (inos []cfs.Ino) {
 
 // Path returns the path of a directory, or "" if it does not exist.
 func (r Replica) Path(dir cfs.Ino) string { return r.t.path(dir) }
+
+// Level returns the feature level.
+func (r Replica) Level() cfs.Level { return r.t.level() }
+
+// Site returns Config().Site.
+func (r Replica) Site() uint8 { return r.t.features().site }
+
+// Space returns the capacity of the site for file data, and how much of it is free.
+func (r Replica) Space() cfs.Statfs {
+	m, err := ReadMap(r.t.kv)
+	r.t.fail(err)
+	return r.t.statfs(m)
+}
+
+// RootSnapshot returns a snapshot of the root that a schedule has taken, and whose name extends a
+// prefix. Only its ID, Name and HeldBytes are set. It is zero if there is none.
+func (r Replica) RootSnapshot(prefix, schedule string) cfs.Snapshot {
+	for _, key := range r.t.allKeys(snapshotNameKey(cfs.RootIno, prefix)) {
+		if s, ok := r.t.snapshotAt(key); ok && s.schedule == schedule {
+			return cfs.Snapshot{ID: s.id, Name: s.name, HeldBytes: s.held}
+		}
+	}
+	return cfs.Snapshot{}
+}

@@ -2,6 +2,7 @@ package fsm
 
 import (
 	"encoding/binary"
+	"strings"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -123,13 +124,14 @@ func (t *tx) createSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	}
 	_, exists := t.get(snapshotNameKey(op.Ino, op.Name))
+	ofReplication := t.features().sharing && strings.Contains(op.NewName, "/")
 	_, shadowed := t.get(direntKey(op.Ino, cfs.SnapshotsDirName))
 	switch {
 	case !cfs.ValidName(op.Name) || len(op.NewName) > cfs.MaxScheduleName || t.features().snapshot == t.index:
 		return cfs.Invalid
 	case exists:
 		return cfs.Exists
-	case shadowed:
+	case shadowed && !ofReplication:
 		return cfs.Conflict
 	case t.volume(dir.Volume).state != cfs.VolumeReady, t.mark(markRelabelling) == uint64(anyVolume):
 		return cfs.Busy
@@ -292,13 +294,20 @@ func (t *tx) setSchedule(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	e := t.encode()
 	e.u64(op.Index)
 	e.u32(op.Flags)
+	if t.features().sharing {
+		e.bytes([]byte(t.path(op.Ino)))
+	}
 	t.set(key, e.b)
 	return cfs.KindOK
 }
 
+// decodeSchedule sets Path to the one that the directory had then, if that was recorded.
 func decodeSchedule(b []byte) (cfs.Schedule, bool) {
 	d := newDec(b)
 	s := cfs.Schedule{Every: time.Duration(d.u64()), Keep: d.u32()}
+	if len(d.b) > 0 {
+		s.Path = string(d.bytes())
+	}
 	return s, d.ok() && s.Every > 0 && s.Keep > 0
 }
 
@@ -310,4 +319,19 @@ func (t *tx) listSchedules(q *cfs.Query, a *cfs.Answer) {
 		return ok
 	})
 	a.Schedules = withPaths(t, a, a.Schedules, func(s *cfs.Schedule) (cfs.Ino, *string) { return s.Dir, &s.Path })
+}
+
+// UncoveredPath returns the path for which a schedule was set, if its directory has been renamed
+// and another one without such a schedule has that path now. Otherwise it returns "".
+func UncoveredPath(r Reader, s cfs.Schedule) (string, error) {
+	t, dir := &tx{kv: r}, cfs.RootIno
+	set, _ := load(t, scheduleKey(s.Dir, s.Name), decodeSchedule)
+	for name := range strings.FieldsFuncSeq(set.Path, func(r rune) bool { return r == '/' }) {
+		entry, _ := load(t, direntKey(dir, name), decodeDirent)
+		dir = entry.ino
+	}
+	if _, covered := t.get(scheduleKey(dir, s.Name)); covered || dir == 0 {
+		return "", t.err
+	}
+	return set.Path, t.err
 }

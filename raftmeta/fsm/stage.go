@@ -1,6 +1,8 @@
 package fsm
 
 import (
+	"bytes"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 )
@@ -82,8 +84,11 @@ func (t *tx) stageExtents(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		t.set(extentKey(op.Ino, s.m, x.End()), t.encode().extent(x))
 		s.stored += x.Len
 	}
-	s.next = part.To
-	t.set(stageKey(op.Ino), t.encode().stage(s))
+	if s.next = part.To; s.next == 0 && t.features().sharing {
+		t.del(stageKey(op.Ino))
+	} else {
+		t.set(stageKey(op.Ino), t.encode().stage(s))
+	}
 	return cfs.KindOK
 }
 
@@ -112,8 +117,11 @@ func (t *tx) useStage(n *inode, version cfs.Version) cfs.Kind {
 	return cfs.KindOK
 }
 
-func (t *tx) dropStages() {
+func (t *tx) dropStages(withSpool bool) {
 	for _, key := range t.allKeys(pairingKey(pairingStage)) {
+		if !withSpool && bytes.Equal(key, stageKey(repl.SpoolIno)) {
+			continue
+		}
 		if s, ok := load(t, key, decodeStage); ok && len(key) == 10 {
 			t.queueMap(cfs.Ino(u64of(key[2:])), s.m)
 		}

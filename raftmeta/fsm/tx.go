@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/repl"
 )
 
 // Reader is the state at one moment. Values are valid until the next call, those
@@ -41,6 +42,7 @@ type tx struct {
 	cached     features
 	out        outgoing
 	mapChanged bool
+	copied     []repl.Provenance // to record after the last operation
 	// dying is the inode whose rows are being deleted, and which snapshots may contain them.
 	dying struct {
 		ino   cfs.Ino

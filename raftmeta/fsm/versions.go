@@ -62,6 +62,26 @@ func (t *tx) advance(v *cfs.Version) {
 	v.Seen[f.site] = now
 }
 
+// contentSeen returns the writes that a change or a removal of a file's content supersedes.
+func (t *tx) contentSeen(n *inode) [2]uint64 {
+	f, v := t.features(), n.versions.Content
+	if !f.sharing || v.Site == f.site && t.mayHaveLostSuccessor(v) {
+		return v.Seen
+	}
+	return repl.Includes(v)
+}
+
+// advanceContent is advance for the content of an existing file. The new version does not claim to
+// be based on writes that the site may have lost, so the peer keeps those in a conflict copy.
+func (t *tx) advanceContent(n *inode) {
+	v := &n.versions.Content
+	v.Seen = t.contentSeen(n)
+	old := *v
+	if t.advance(v); t.mayHaveLostSuccessor(old) {
+		v.Seen = old.Seen
+	}
+}
+
 // advanceChanged advances the versions of the parts in which n differs from its stored row.
 func (t *tx) advanceChanged(n *inode) {
 	was, v := &n.was, &n.versions
@@ -78,6 +98,9 @@ func (t *tx) advanceChanged(n *inode) {
 	if t.features().registers && n.IsRegular() &&
 		(v.Permissions != was.versions.Permissions || v.Content != was.versions.Content && t.privileged(n)) {
 		v.Permissions.Seen = repl.Join(v.Permissions.Seen, v.Content.Seen)
+		if t.features().sharing {
+			v.Permissions.Seen = repl.Join(v.Permissions.Seen, repl.Includes(v.Content))
+		}
 	}
 }
 

@@ -103,6 +103,7 @@ type windowScan struct {
 	weakest    cfs.Protection    // of the writable groups
 	degraded   bool              // new stripes are less safe than with all devices up
 	tolerated  uint64            // hundredths by which a window may exceed its ideal size
+	spare      uint64            // bytes of file data that copies of retained stripes may take
 	cramped    bool              // there is no room for windows to grow
 
 	node     *inode  // of the file that the scan is in, nil where its rows do not count
@@ -129,7 +130,6 @@ type window struct {
 	dataEnd  uint64 // of the last of them
 	lesser   bool   // a stripe is of a lesser shape than could be written now
 	stranded bool
-	shared   bool // a snapshot or a backup holds some of the data; device leaves that out
 }
 
 // prepare learns the cluster's layout; false when no group takes stripes.
@@ -167,6 +167,7 @@ func (s *windowScan) prepare(m *cfs.Map) bool {
 	}
 	total, free := layout.Space(m, usage)
 	s.tolerated = max(leastTolerated, free/max((total-free)/(100*tolerance), 1))
+	s.spare = layout.Spare(free, total)
 	s.cramped = !layout.WorthNarrowing(free, total)
 	s.size = uint64(s.best.MaxData())
 	s.inlineFull = s.t.mark(markInline) > s.t.inlineLimit()/2
@@ -269,6 +270,14 @@ func (s *windowScan) see(r *windowRow) bool {
 		}
 		return true
 	}
+	if r.Kind == cfs.ExtentStripe && s.isShared(&r.Extent) { // If it has to move, it is relocated.
+		if s.open != nil {
+			s.open.end = min(s.open.end, r.Off)
+		}
+		ok := s.t.err == nil && s.finish()
+		s.from = max(s.from, r.End())
+		return ok
+	}
 	for off := max(r.Off, s.from); off < r.End(); {
 		if s.open != nil && off >= s.open.end && !s.finish() {
 			return false
@@ -310,19 +319,6 @@ func (s *windowScan) add(w *window, x *cfs.Extent, off, end uint64) {
 	}
 	w.lesser = w.lesser || s.lesser[x.PG]
 	w.stranded = w.stranded || s.stranded[x.PG]
-	ref := cfs.StripeRef{PG: x.PG, Stripe: x.Stripe}
-	if ref != s.lastRef {
-		row, ok := load(s.t, stripeKey(x.PG, x.Stripe), decodeStripe)
-		if !ok || row.live == 0 || g.K == 0 {
-			s.t.corrupt(stripeKey(x.PG, x.Stripe))
-			return
-		}
-		s.last, s.lastRef = row, ref
-	}
-	if s.isShared(x) {
-		w.shared = true
-		return
-	}
 	if s.confined[x.PG] { // Only its dead bytes are waste, not its geometry.
 		g = s.best
 	}
@@ -330,12 +326,18 @@ func (s *windowScan) add(w *window, x *cfs.Extent, off, end uint64) {
 	w.device += uint64(g.ShardSize(s.last.len)) * uint64(g.Total()) * (end - off) / s.last.live
 }
 
-// isShared reports whether rewriting a row, whose stripe is s.last, would not free its space.
+// isShared loads the stripe of a row into s.last, and reports whether rewriting the row would not
+// free its space.
 func (s *windowScan) isShared(x *cfs.Extent) bool {
-	if s.t.retainer(s.last, forever) != nil {
-		return true
+	if ref := refOf(x); ref != s.lastRef {
+		row, ok := s.t.stripe(ref)
+		if !ok || row.live == 0 || s.geometry[x.PG].K == 0 {
+			s.t.corrupt(stripeKey(x.PG, x.Stripe))
+			return true
+		}
+		s.last, s.lastRef = row, ref
 	}
-	return s.snapshot != 0 && (s.last.saved > 0 || !s.t.hasImage(extentKey(s.ino, s.node.Map, x.End()), s.snapshot, forever))
+	return s.t.outlives(s.last, s.node, x, s.snapshot)
 }
 
 // finish judges the window that the scan is in and leaves it; false when the answer
@@ -360,8 +362,6 @@ func (s *windowScan) finish() bool {
 func (s *windowScan) worth(w *window) bool {
 	ideal := s.ideal(w.data)
 	switch {
-	case w.shared: // If it has to move, it is relocated.
-		return w.inline > 0 && s.inlineFull || !s.degraded && w.device > ideal+windowExcess && w.device*100 > ideal*windowRatio
 	case w.stranded: // however little it is: it keeps the group from being dropped
 		return true
 	case s.cramped && ideal > w.device:

@@ -35,9 +35,10 @@ const (
 	Replication_UNPAIR    Replication_Action = 5 // force
 	Replication_PAUSE     Replication_Action = 6
 	Replication_RESUME    Replication_Action = 7 // force: accept the other site's clock
-	Replication_PROMOTE   Replication_Action = 8 // force
+	Replication_PROMOTE   Replication_Action = 8 // force, auto_merge
 	Replication_DEMOTE    Replication_Action = 9
 	Replication_SET       Replication_Action = 10 // conduit_token and the limits
+	Replication_RESOLVE   Replication_Action = 11 // set_aside
 )
 
 // Enum value maps for Replication_Action.
@@ -54,6 +55,7 @@ var (
 		8:  "PROMOTE",
 		9:  "DEMOTE",
 		10: "SET",
+		11: "RESOLVE",
 	}
 	Replication_Action_value = map[string]int32{
 		"STATUS":    0,
@@ -67,6 +69,7 @@ var (
 		"PROMOTE":   8,
 		"DEMOTE":    9,
 		"SET":       10,
+		"RESOLVE":   11,
 	}
 )
 
@@ -117,6 +120,8 @@ type Replication struct {
 	After          []byte                  `protobuf:"bytes,14,opt,name=after,proto3" json:"after,omitempty"` // the next of the previous reply
 	Trace          *ReplicationTraceFilter `protobuf:"bytes,15,opt,name=trace,proto3" json:"trace,omitempty"`
 	Replace        bool                    `protobuf:"varint,16,opt,name=replace,proto3" json:"replace,omitempty"`
+	AutoMerge      bool                    `protobuf:"varint,17,opt,name=auto_merge,json=autoMerge,proto3" json:"auto_merge,omitempty"`
+	SetAside       bool                    `protobuf:"varint,18,opt,name=set_aside,json=setAside,proto3" json:"set_aside,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -263,6 +268,20 @@ func (x *Replication) GetReplace() bool {
 	return false
 }
 
+func (x *Replication) GetAutoMerge() bool {
+	if x != nil {
+		return x.AutoMerge
+	}
+	return false
+}
+
+func (x *Replication) GetSetAside() bool {
+	if x != nil {
+		return x.SetAside
+	}
+	return false
+}
+
 type ReplicationReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Status        *ReplicationStatus     `protobuf:"bytes,1,opt,name=status,proto3" json:"status,omitempty"` // for all actions but CONFLICTS and TRACE
@@ -369,6 +388,10 @@ type ReplicationStatus struct {
 	JournalBytes   uint64                 `protobuf:"varint,18,opt,name=journal_bytes,json=journalBytes,proto3" json:"journal_bytes,omitempty"`
 	RetainedBytes  uint64                 `protobuf:"varint,19,opt,name=retained_bytes,json=retainedBytes,proto3" json:"retained_bytes,omitempty"`
 	ConflictCopies uint32                 `protobuf:"varint,20,opt,name=conflict_copies,json=conflictCopies,proto3" json:"conflict_copies,omitempty"`
+	Snapshot       string                 `protobuf:"bytes,21,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
+	Restored       bool                   `protobuf:"varint,22,opt,name=restored,proto3" json:"restored,omitempty"`
+	Incomplete     bool                   `protobuf:"varint,23,opt,name=incomplete,proto3" json:"incomplete,omitempty"`
+	UnsentSnapshot string                 `protobuf:"bytes,24,opt,name=unsent_snapshot,json=unsentSnapshot,proto3" json:"unsent_snapshot,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -541,6 +564,34 @@ func (x *ReplicationStatus) GetConflictCopies() uint32 {
 		return x.ConflictCopies
 	}
 	return 0
+}
+
+func (x *ReplicationStatus) GetSnapshot() string {
+	if x != nil {
+		return x.Snapshot
+	}
+	return ""
+}
+
+func (x *ReplicationStatus) GetRestored() bool {
+	if x != nil {
+		return x.Restored
+	}
+	return false
+}
+
+func (x *ReplicationStatus) GetIncomplete() bool {
+	if x != nil {
+		return x.Incomplete
+	}
+	return false
+}
+
+func (x *ReplicationStatus) GetUnsentSnapshot() string {
+	if x != nil {
+		return x.UnsentSnapshot
+	}
+	return ""
 }
 
 // ReplicationFlow describes one direction.
@@ -997,7 +1048,7 @@ var File_wire_wirepb_replication_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_replication_proto_rawDesc = "" +
 	"\n" +
-	"\x1dwire/wirepb/replication.proto\x12\rclaudefs.wire\"\xa3\x06\n" +
+	"\x1dwire/wirepb/replication.proto\x12\rclaudefs.wire\"\xec\x06\n" +
 	"\vReplication\x129\n" +
 	"\x06action\x18\x01 \x01(\x0e2!.claudefs.wire.Replication.ActionR\x06action\x12\x14\n" +
 	"\x05force\x18\x02 \x01(\bR\x05force\x12\x12\n" +
@@ -1016,7 +1067,10 @@ const file_wire_wirepb_replication_proto_rawDesc = "" +
 	"\x0fconflict_copies\x18\r \x01(\rH\x04R\x0econflictCopies\x88\x01\x01\x12\x14\n" +
 	"\x05after\x18\x0e \x01(\fR\x05after\x12;\n" +
 	"\x05trace\x18\x0f \x01(\v2%.claudefs.wire.ReplicationTraceFilterR\x05trace\x12\x18\n" +
-	"\areplace\x18\x10 \x01(\bR\areplace\"\x87\x01\n" +
+	"\areplace\x18\x10 \x01(\bR\areplace\x12\x1d\n" +
+	"\n" +
+	"auto_merge\x18\x11 \x01(\bR\tautoMerge\x12\x1b\n" +
+	"\tset_aside\x18\x12 \x01(\bR\bsetAside\"\x94\x01\n" +
 	"\x06Action\x12\n" +
 	"\n" +
 	"\x06STATUS\x10\x00\x12\b\n" +
@@ -1033,7 +1087,8 @@ const file_wire_wirepb_replication_proto_rawDesc = "" +
 	"\n" +
 	"\x06DEMOTE\x10\t\x12\a\n" +
 	"\x03SET\x10\n" +
-	"B\t\n" +
+	"\x12\v\n" +
+	"\aRESOLVE\x10\vB\t\n" +
 	"\a_id_mapB\x13\n" +
 	"\x11_bytes_per_secondB\x10\n" +
 	"\x0e_journal_bytesB\x11\n" +
@@ -1046,7 +1101,7 @@ const file_wire_wirepb_replication_proto_rawDesc = "" +
 	"\x04next\x18\x04 \x01(\fR\x04next\x129\n" +
 	"\achanges\x18\x05 \x03(\v2\x1f.claudefs.wire.ReplicatedChangeR\achanges\x12\x1d\n" +
 	"\n" +
-	"peer_error\x18\x06 \x01(\tR\tpeerError\"\xa5\x06\n" +
+	"peer_error\x18\x06 \x01(\tR\tpeerError\"\xa6\a\n" +
 	"\x11ReplicationStatus\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\tR\x05state\x12\x12\n" +
 	"\x04site\x18\x02 \x01(\tR\x04site\x12\x12\n" +
@@ -1070,7 +1125,13 @@ const file_wire_wirepb_replication_proto_rawDesc = "" +
 	"\x10bytes_per_second\x18\x11 \x01(\x04R\x0ebytesPerSecond\x12#\n" +
 	"\rjournal_bytes\x18\x12 \x01(\x04R\fjournalBytes\x12%\n" +
 	"\x0eretained_bytes\x18\x13 \x01(\x04R\rretainedBytes\x12'\n" +
-	"\x0fconflict_copies\x18\x14 \x01(\rR\x0econflictCopies\x1a<\n" +
+	"\x0fconflict_copies\x18\x14 \x01(\rR\x0econflictCopies\x12\x1a\n" +
+	"\bsnapshot\x18\x15 \x01(\tR\bsnapshot\x12\x1a\n" +
+	"\brestored\x18\x16 \x01(\bR\brestored\x12\x1e\n" +
+	"\n" +
+	"incomplete\x18\x17 \x01(\bR\n" +
+	"incomplete\x12'\n" +
+	"\x0funsent_snapshot\x18\x18 \x01(\tR\x0eunsentSnapshot\x1a<\n" +
 	"\x0eConflictsEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x04R\x05value:\x028\x01\"\x9f\x03\n" +

@@ -1395,6 +1395,7 @@ type Query struct {
 	Snapshot        uint64                 `protobuf:"varint,30,opt,name=snapshot,proto3" json:"snapshot,omitempty"`
 	Inos            []uint64               `protobuf:"fixed64,31,rep,packed,name=inos,proto3" json:"inos,omitempty"`
 	KnownMapVersion uint64                 `protobuf:"varint,32,opt,name=known_map_version,json=knownMapVersion,proto3" json:"known_map_version,omitempty"` // the caller has this map, and accepts a Map with a base_version
+	ExportRoot      uint64                 `protobuf:"fixed64,33,opt,name=export_root,json=exportRoot,proto3" json:"export_root,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1649,6 +1650,13 @@ func (x *Query) GetInos() []uint64 {
 func (x *Query) GetKnownMapVersion() uint64 {
 	if x != nil {
 		return x.KnownMapVersion
+	}
+	return 0
+}
+
+func (x *Query) GetExportRoot() uint64 {
+	if x != nil {
+		return x.ExportRoot
 	}
 	return 0
 }
@@ -9455,7 +9463,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xca\x06\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xeb\x06\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -9492,7 +9500,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05names\x18\x1d \x03(\fR\x05names\x12\x1a\n" +
 	"\bsnapshot\x18\x1e \x01(\x04R\bsnapshot\x12\x12\n" +
 	"\x04inos\x18\x1f \x03(\x06R\x04inos\x12*\n" +
-	"\x11known_map_version\x18  \x01(\x04R\x0fknownMapVersion\"i\n" +
+	"\x11known_map_version\x18  \x01(\x04R\x0fknownMapVersion\x12\x1f\n" +
+	"\vexport_root\x18! \x01(\x06R\n" +
+	"exportRoot\"i\n" +
 	"\tStripeRef\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x02 \x01(\x04R\rstripeSession\x12%\n" +
