@@ -27,6 +27,8 @@ type closedFiles struct {
 
 	mu     sync.Mutex // after inode.mu
 	inodes []*inode
+
+	order closeOrder
 }
 
 // commitAtClose starts a syncGrace. Otherwise a snapshot could contain what an application did
@@ -44,7 +46,13 @@ func (q *closedFiles) eager() bool {
 // commitSoonLocked schedules the commit of the inode's dirty data and attributes. The session keeps
 // the exclusive lease.
 func (n *inode) commitSoonLocked() {
-	if n.scheduled || len(n.chunks) == 0 && n.pend.mask == 0 {
+	if len(n.chunks) == 0 && n.pend.mask == 0 {
+		return
+	}
+	if n.c.maps.Current().Settings.Replicated {
+		n.c.closed.order.add(n)
+	}
+	if n.scheduled {
 		return
 	}
 	n.scheduled = true
@@ -84,9 +92,14 @@ func (c *Client) commitClosed() {
 		for _, n := range batch {
 			n.mu.Lock()
 			n.scheduled = false
-			n.sealLocked(func(*chunk) bool { return true })
-			n.dueLocked()
+			n.startCommitLocked()
 			n.mu.Unlock()
 		}
+		q.order.prune()
 	}
+}
+
+func (n *inode) startCommitLocked() {
+	n.sealLocked(func(*chunk) bool { return true })
+	n.dueLocked()
 }

@@ -272,11 +272,15 @@ func (c *Client) Link(ctx context.Context, cred cfs.Cred, i, dir cfs.Ino, name s
 		defer func() { c.release(n) }()
 	}
 	nameless := retained && n.orphan.Load()
-	// Buffered attributes are older than the link, and a first link is checked against quotas.
-	if n != nil && n.folding() || nameless && c.hasQuotas() {
+	// Buffered attributes are older than the link, and a first link is checked against quotas and
+	// replicated with the data.
+	if n != nil && n.folding() || nameless && (c.hasQuotas() || c.maps.Current().Settings.Replicated) {
 		if err := n.flush(ctx); err != nil {
 			return cfs.Attr{}, err
 		}
+	}
+	if err := c.closed.order.commit(ctx); err != nil {
+		return cfs.Attr{}, err
 	}
 	a, err := c.entryOp(ctx, cred, cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name})
 	if err == nil && nameless {
@@ -355,6 +359,7 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 // Unlink removes a name that is not a directory. An inode that this client has
 // open stays until it is closed.
 func (c *Client) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
+	c.commitBeforeUnlink(ctx, dir, name)
 	if ok, err := c.removeBehind(ctx, cred, cfs.OpUnlink, dir, name); ok || err != nil {
 		return err
 	}
@@ -390,6 +395,9 @@ func (c *Client) RenameIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 
 func (c *Client) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
 	if err := c.replacing(ctx, &op); err != nil {
+		return err
+	}
+	if err := c.closed.order.commit(ctx); err != nil {
 		return err
 	}
 	if ok, err := c.renameBehind(ctx, cred, op); ok || err != nil {

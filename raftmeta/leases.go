@@ -275,6 +275,9 @@ func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*chang
 	if err := l.settle(ctx); err != nil {
 		return nil, nil, err
 	}
+	if err := l.commitPublished(ctx, c); err != nil {
+		return nil, nil, err
+	}
 	ch := &change{l: l, cmd: c}
 	keys, look := changeKeys(ch.some[:0], c)
 	if len(keys) == 0 || planted.Is(planted.LeaseIgnored) {
