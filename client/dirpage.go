@@ -128,6 +128,9 @@ func pageQuery(dir cfs.Ino, after dirPos, limit int, mode attrMode) *cfs.Query {
 // fetchPage sends a listing query and caches the result. The page is in name order if the leader
 // has no cookie index of the directory.
 func (c *Client) fetchPage(ctx context.Context, q *cfs.Query) (*page, error) {
+	if q.Dir.IsSnapshotsDir() {
+		q.ExportRoot = cfs.RootIno
+	}
 	a, g, err := c.askLeased(ctx, q)
 	if err != nil {
 		return nil, err

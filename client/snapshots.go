@@ -54,6 +54,18 @@ func (c *Client) Snapshots(ctx context.Context, dir cfs.Ino) ([]cfs.Snapshot, er
 	return all, nil
 }
 
+// LookupInherited finds a name that Lookup has not found, and for which dir.MayInherit is true:
+// the way to a directory's past in the snapshots of its ancestors. The result depends on the caller
+// and on the root of its mount or export, and must not be cached.
+func (c *Client) LookupInherited(ctx context.Context, cred cfs.Cred, root, dir cfs.Ino, name string) (cfs.Attr, error) {
+	cred.Enforce = dir.IsSnapshotsDir()
+	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: name, Cred: cred, ExportRoot: root, Session: c.session.Load().id})
+	if err != nil {
+		return cfs.Attr{}, err
+	}
+	return a.Attr, nil
+}
+
 func (s *snapshotLists) get(dir cfs.Ino, gen uint64) ([]cfs.Snapshot, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

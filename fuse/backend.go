@@ -113,6 +113,7 @@ type explorer interface {
 	ClusterID() string
 	ClusterIdentity() cfs.UUID
 	LookupFold(ctx context.Context, dir cfs.Ino, name string) (names []string, more bool, err error)
+	LookupInherited(ctx context.Context, cred cfs.Cred, root, dir cfs.Ino, name string) (cfs.Attr, error)
 	Snapshots(ctx context.Context, dir cfs.Ino) ([]cfs.Snapshot, error)
 }
 

@@ -3,7 +3,11 @@ package fuse
 import (
 	"bytes"
 	"os"
+	"runtime"
 	"strconv"
+	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // A request carries only the caller's user, group and thread ID. The functions here read the rest
@@ -46,4 +50,20 @@ func hasCapability(tid, uid uint32, capability int) (has, known bool) {
 	}
 	ours, err := os.Readlink("/proc/self/ns/user")
 	return err == nil && theirs == ours, true
+}
+
+// sysMkdir is the number of mkdir(2) on amd64. Newer architectures have only mkdirat.
+const sysMkdir = 83
+
+// inMkdir reports whether a thread is known to be in mkdir(2).
+func inMkdir(tid uint32) bool {
+	// A thread shows its system call only once it has gone to sleep to wait for the reply.
+	call, _ := statusOf(tid, "syscall")
+	for try := 0; try < 100 && bytes.HasPrefix(call, []byte("running")); try++ {
+		time.Sleep(100 * time.Microsecond)
+		call, _ = statusOf(tid, "syscall")
+	}
+	field, _, _ := bytes.Cut(call, []byte(" "))
+	number, _ := strconv.Atoi(string(field))
+	return number == unix.SYS_MKDIRAT || runtime.GOARCH == "amd64" && number == sysMkdir
 }

@@ -12,7 +12,9 @@ import (
 // twice, so that a handle stays good across mounts, and one of a removed inode is ESTALE.
 func (fs *fileSystem) lookupByNode(r *request, node uint64, name string, out *gofuse.EntryOut) gofuse.Status {
 	ino := cfs.Ino(node)
-	if name == ".." {
+	if name == ".." && ino.Live() == fs.root && !ino.IsSnapshotsDir() {
+		ino = fs.root.SnapshotsDir() // Its parent in the snapshot is outside the mount.
+	} else if name == ".." {
 		var err error
 		if ino, err = fs.inodes.OpenDir(ino).Parent(r); err != nil {
 			return r.end(gone(err))

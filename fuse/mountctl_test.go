@@ -30,6 +30,10 @@ func (echoExplorer) LookupFold(_ context.Context, dir cfs.Ino, name string) ([]s
 	return []string{fmt.Sprint(name, " in ", uint64(dir))}, false, nil
 }
 
+func (echoExplorer) LookupInherited(context.Context, cfs.Cred, cfs.Ino, cfs.Ino, string) (cfs.Attr, error) {
+	return cfs.Attr{}, cfs.NotFound
+}
+
 // Snapshots returns as many snapshots as the inode's number.
 func (echoExplorer) Snapshots(_ context.Context, dir cfs.Ino) (all []cfs.Snapshot, _ error) {
 	for i := range uint64(dir) {

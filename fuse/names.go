@@ -24,7 +24,12 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name st
 	} else {
 		a, err = fs.namespace.Lookup(r, k.dir, name)
 	}
-	if cfs.KindOf(err) == cfs.NotFound {
+	if cfs.KindOf(err) == cfs.NotFound && k.dir.MayInherit(name) {
+		// The kernel would refuse to create a real entry in place of one that it has found.
+		if k.dir.IsSnapshot() || !inMkdir(r.pid) {
+			a, err = fs.LookupInherited(r, cfs.Cred{UID: h.Uid, GID: h.Gid, Groups: groupsOf(r.pid)}, cfs.RootIno, k.dir, name)
+		}
+	} else if cfs.KindOf(err) == cfs.NotFound {
 		if ttl := fs.entryTimeout(r, k, 0); ttl > 0 {
 			out.NodeId = 0
 			out.SetEntryTimeout(ttl)

@@ -273,3 +273,8 @@ func (r rooted) LookupFold(ctx context.Context, dir cfs.Ino, name string) ([]str
 func (r rooted) Snapshots(ctx context.Context, dir cfs.Ino) ([]cfs.Snapshot, error) {
 	return r.b.Snapshots(ctx, r.in(dir))
 }
+
+// LookupInherited implements explorer.
+func (r rooted) LookupInherited(ctx context.Context, cred cfs.Cred, root, dir cfs.Ino, name string) (cfs.Attr, error) {
+	return r.b.LookupInherited(ctx, cred, r.in(root), r.in(dir), name)
+}

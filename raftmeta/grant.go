@@ -246,6 +246,9 @@ func (s *asked) standsLocked() bool {
 
 // sure reports that the answer says something that a lease can be of.
 func (s *asked) sure() bool {
+	if s.q.ExportRoot != 0 || s.a.Attr.Ino.IsSnapshotsDir() {
+		return false // No recall covers the snapshots of a directory's ancestors.
+	}
 	switch s.q.Kind {
 	case cfs.QueryLookup:
 		return s.a.Dir.Ino != 0 && (s.a.Kind == cfs.KindOK || s.a.Kind == cfs.NotFound)

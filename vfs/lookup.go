@@ -50,7 +50,13 @@ func (fs *FS) lookup(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name strin
 	case name == "." || name == ".." && dir == fs.root:
 		return d.Attr, nil
 	case name != "..":
-		return fs.entry(ctx, dir, name)
+		a, err := fs.entry(ctx, dir, name)
+		if cfs.KindOf(err) == cfs.NotFound && dir.MayInherit(name) {
+			return fs.c.LookupInherited(ctx, cred, fs.root, dir, name)
+		}
+		return a, err
+	case dir.Live() == fs.root && !dir.IsSnapshotsDir(): // Its parent in the snapshot is outside.
+		return fs.attr(ctx, fs.root.SnapshotsDir())
 	}
 	parent, err := fs.c.OpenDirStream(dir).Parent(ctx)
 	if err != nil {
@@ -69,7 +75,7 @@ func (fs *FS) lookup(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name strin
 // isWithin reports whether dir is ancestor or lies below it.
 func (fs *FS) isWithin(ctx context.Context, dir, ancestor cfs.Ino) (_ bool, err error) {
 	for range maxDepth {
-		if dir == ancestor || ancestor == cfs.RootIno {
+		if dir == ancestor || dir.Live() == ancestor || ancestor == cfs.RootIno {
 			return true, nil
 		}
 		if dir == cfs.RootIno {
