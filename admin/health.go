@@ -82,6 +82,7 @@ func (v *survey) health() Health {
 	h.checkLinks(v)
 	h.checkDevices(v.State)
 	h.checkJobSpace(v.State)
+	h.checkRewrites(v.State)
 	for _, server := range v.servers {
 		h.checkDeviceFailures(v.State, server)
 		h.checkDamage(v.State, server)

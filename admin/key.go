@@ -100,8 +100,14 @@ func newKeyStatus(s *conn.State, reply *wirepb.KeysReply) *KeyStatus {
 		}
 	}
 	isDown := func(d cfs.Device) bool { return d.State == cfs.StateDown }
-	if status.PendingBytes > 0 && status.Stalled == "" && slices.ContainsFunc(s.Map.Devices, isDown) {
+	switch {
+	case status.PendingBytes == 0 || status.Stalled != "":
+	case slices.ContainsFunc(s.Map.Devices, isDown):
 		status.Stalled = "stripes are not rewritten while a device is down"
+	case s.Map.Settings.ReclaimHeld:
+		status.Stalled = `stripes are not rewritten after a recovery until you run "cfs admin fsck"`
+	case lacksSpareSpace(s):
+		status.Stalled = rewritesPaused
 	}
 	return status
 }

@@ -23,9 +23,11 @@ const (
 
 	stepUnreadable = "Bring back the nodes and devices that are down. Do not remove or format them: they hold data that is needed."
 	stepReduced    = "Bring back the nodes and devices that are down, or replace them. The data is readable meanwhile."
-	stepWaitForJob = `Wait for the job, which "cfs admin job list" shows. If it makes no progress, add devices, free space, or replace the backups that predate it.`
+	stepWaitForJob = `Wait for the job, which "cfs admin job list" shows. If it makes no progress, add devices or free space.`
 	stepBlocked    = `Bring back the nodes and devices that are down, or add devices. "cfs admin redundancy show" has the requirement.`
 	stepSpace      = `Delete files or snapshots, or add a device with "cfs admin device add PATH --node NODE".`
+	stepSpareSpace = "Take a new backup and remove the older ones, delete snapshots or files, or add devices. Rewriting resumes when an eighth of the capacity is free."
+	stepOldBackups = "When the job makes no more progress, take a new backup and remove the older ones."
 	stepRedundancy = `Add devices or servers, and check the minimum with "cfs admin redundancy show".`
 	stepRestripe   = "Keep all devices up and leave free space. The cluster restripes the data by itself."
 

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
 const (
@@ -126,7 +128,19 @@ func (n *Node) runSchedule(ctx context.Context, s cfs.Schedule, now time.Time, s
 		_, err := n.proposeVolumeOp(ctx, cfs.Op{Kind: cfs.OpSetSchedule, Ino: s.Dir, Name: s.Name})
 		return err
 	}
-	return cmp.Or(n.takeScheduled(ctx, s, now, syncSessions), n.deleteExpired(ctx, s))
+	return cmp.Or(n.takeScheduled(ctx, s, now, syncSessions), n.deleteExpired(ctx, s), n.checkPath(s))
+}
+
+// checkPath returns an error if a schedule has followed its directory away from the path for which
+// it was set. The other site's users can cause that.
+func (n *Node) checkPath(s cfs.Schedule) error {
+	return n.state.view(func(v kv.View) error {
+		path, err := fsm.UncoveredPath(v, s)
+		if path != "" {
+			err = cfs.Errorf("", cfs.Conflict, "it was set for %q, which is now another directory: set it again, for either path", path)
+		}
+		return err
+	})
 }
 
 // takeScheduled takes a snapshot unless the schedule has one from the current interval.
