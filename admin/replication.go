@@ -43,7 +43,7 @@ func errReplicationLevel(level cfs.Level) error {
 // changeReplication executes an action, and returns the resulting status.
 func (c *Client) changeReplication(ctx context.Context, req *wirepb.Replication) (*ReplicationStatus, error) {
 	timeout := c.conn().Config().Timeout
-	if req.Action == wirepb.Replication_PROMOTE || req.Action == wirepb.Replication_DEMOTE {
+	if req.Action == wirepb.Replication_PROMOTE || req.Action == wirepb.Replication_DEMOTE || req.Action == wirepb.Replication_RESOLVE {
 		timeout += sessionSyncTime
 	}
 	reply, err := c.replicate(ctx, timeout, req)
@@ -61,7 +61,7 @@ func (c *Client) ReplicationStatus(ctx context.Context) (*ReplicationStatus, err
 // WaitForReplication returns when each site has applied everything that the other's clients had
 // written before the call, and the resolution of any conflicts that this caused. It outlasts
 // outages, pauses and changes of leader. After timeout, it returns an error of kind cfs.Timeout
-// that gives the reason. progress may be nil.
+// that gives the reason. If changes are held, it returns cfs.Conflict at once. progress may be nil.
 func (c *Client) WaitForReplication(ctx context.Context, timeout time.Duration, progress func(Progress)) (*ReplicationStatus, error) {
 	var reply *wirepb.ReplicationReply
 	done, deadline := make(chan error, 1), time.Now().Add(timeout)
@@ -109,7 +109,27 @@ func (c *Client) ResumeReplication(ctx context.Context, acceptClock bool) (*Repl
 // Promote makes a read-only site writable. It needs force while a sync from the other site is
 // unfinished. It does not need the other site.
 func (c *Client) Promote(ctx context.Context, force bool) (*ReplicationStatus, error) {
-	return c.changeReplication(ctx, &wirepb.Replication{Action: wirepb.Replication_PROMOTE, Force: force})
+	return c.PromoteWith(ctx, PromoteOptions{Force: force})
+}
+
+// PromoteOptions is the argument of [Client.PromoteWith].
+type PromoteOptions struct {
+	// Force permits the promotion during a sync, also of a site that was restored.
+	Force bool
+	// AutoMerge applies the other site's unsent changes when it returns. By default, a promotion
+	// without contact holds them for [Client.ResolveHeld].
+	AutoMerge bool
+}
+
+// PromoteWith is Promote with more options.
+func (c *Client) PromoteWith(ctx context.Context, opt PromoteOptions) (*ReplicationStatus, error) {
+	return c.changeReplication(ctx, &wirepb.Replication{Action: wirepb.Replication_PROMOTE, Force: opt.Force, AutoMerge: opt.AutoMerge})
+}
+
+// ResolveHeld ends a hold, at either site. It merges the held changes unless setAside is set. Then
+// their site keeps them in a snapshot, and becomes a read-only copy of the promoted one.
+func (c *Client) ResolveHeld(ctx context.Context, setAside bool) (*ReplicationStatus, error) {
+	return c.changeReplication(ctx, &wirepb.Replication{Action: wirepb.Replication_RESOLVE, SetAside: setAside})
 }
 
 // Demote makes a site read-only for its clients, and returns when they have committed their writes.

@@ -23,6 +23,7 @@ const (
 	ReplicationRefused      ReplicationState = "refused" // by the conduit or by either site
 	ReplicationDisconnected ReplicationState = "disconnected"
 	ReplicationPaused       ReplicationState = "paused" // at either site
+	ReplicationHeld         ReplicationState = "held"   // see Client.ResolveHeld
 	ReplicationClockAlarm   ReplicationState = "clock-alarm"
 	ReplicationSyncing      ReplicationState = "syncing" // a site scans the other's inodes
 	ReplicationStreaming    ReplicationState = "streaming"
@@ -50,6 +51,15 @@ type ReplicationStatus struct {
 	Incoming  ReplicationFlow   `json:"incoming"`
 	Conflicts map[string]uint64 `json:"conflicts"` // of both sites, by kind
 	Limits    ReplicationLimits `json:"limits"`
+
+	// Snapshot is the snapshot of the root that has this site's last complete tree, during a sync.
+	// Incomplete is set instead if the site had no room for it.
+	Snapshot   string `json:"snapshot,omitempty"`
+	Incomplete bool   `json:"incomplete"`
+	// Restored is set while a site that was taken back in time is read-only.
+	Restored bool `json:"restored"`
+	// UnsentSnapshot is the snapshot of the root in which Client.ResolveHeld has set changes aside.
+	UnsentSnapshot string `json:"unsent_snapshot,omitempty"`
 }
 
 // ReplicationFlow describes one direction. It is zero unless the site is paired.
@@ -98,6 +108,7 @@ func newReplicationStatus(m *wirepb.ReplicationStatus) *ReplicationStatus {
 		ReadOnly: m.ReadOnly, PeerReadOnly: m.PeerReadOnly, Paused: m.Paused, PeerPaused: m.PeerPaused,
 		Alarm: printable.Escape(m.Alarm), LastError: printable.Escape(m.LastError), NextStep: printable.Escape(m.NextStep), IDMap: m.IdMapHash,
 		Outgoing: newReplicationFlow(m.Outgoing), Incoming: newReplicationFlow(m.Incoming), Conflicts: map[string]uint64{},
+		Snapshot: m.Snapshot, Incomplete: m.Incomplete, Restored: m.Restored, UnsentSnapshot: m.UnsentSnapshot,
 		Limits: ReplicationLimits{Bandwidth: m.BytesPerSecond, JournalSize: m.JournalBytes, RetainedData: m.RetainedBytes, ConflictCopies: m.ConflictCopies},
 	}
 	maps.Copy(s.Conflicts, m.Conflicts)

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/replication/internal/link"
 	"github.com/claudefs/claudefs/replication/internal/stream"
@@ -29,12 +30,14 @@ type command struct {
 	*leader
 	req   *wirepb.Replication
 	own   *report // from before the change
+	peer  *report // likewise; nil if the peer did not respond
 	token string  // for the reply
 }
 
 // execute serves a request.
 func (l *leader) execute(ctx context.Context, req *wirepb.Replication) (_ *wirepb.ReplicationReply, err error) {
 	c := &command{leader: l, req: req}
+	var unsent string
 	switch req.Action {
 	case wirepb.Replication_CONFLICTS:
 		return l.conflicts(req.After)
@@ -42,6 +45,8 @@ func (l *leader) execute(ctx context.Context, req *wirepb.Replication) (_ *wirep
 		return l.trace(ctx, req.Trace)
 	case wirepb.Replication_WAIT:
 		err = l.drain(ctx)
+	case wirepb.Replication_RESOLVE:
+		unsent, err = l.resolve(ctx, req.SetAside)
 	case wirepb.Replication_STATUS:
 	default:
 		err = c.change(ctx)
@@ -51,6 +56,9 @@ func (l *leader) execute(ctx context.Context, req *wirepb.Replication) (_ *wirep
 	}
 	l.refreshPeer(ctx)
 	status, err := l.status()
+	if err == nil {
+		status.UnsentSnapshot = unsent
+	}
 	return &wirepb.ReplicationReply{Status: status, Token: c.token}, err
 }
 
@@ -65,7 +73,7 @@ func (c *command) change(ctx context.Context) (err error) {
 	if edit == nil {
 		return cfs.Errorf("", cfs.Unsupported, "the leader does not support replication action %d", action)
 	}
-	c.refreshPeer(ctx)
+	c.peer = c.refreshPeer(ctx)
 	if c.own, err = c.ownReport(c.stored.Load()); err != nil {
 		return err
 	}
@@ -235,17 +243,50 @@ func (c *command) resume(_ context.Context, next *settings) error {
 	} else if c.own.clockLead != 0 && !next.Paused {
 		return cfs.Errorf("", cfs.Invalid, "%s: %s", clockAlarm(next.trust.Peer(), c.own.clockLead), fixClock(next.trust.Site()))
 	}
+	if held := next.heldChanges(c.peer); held != "" && !next.Paused {
+		return cfs.Errorf("", cfs.Invalid, "%s: %s", held, howToResolve)
+	}
 	next.Paused = false
 	return nil
 }
 
 func (c *command) promote(_ context.Context, next *settings) error {
-	in := &c.own.status.Inbox
-	if next.ReadOnly && next.Pairing != 0 && (in.Stream == 0 || in.Sync != nil) && !c.req.Force {
-		return cfs.Errorf("", cfs.Busy, "the sync from %s has not finished, so files may be missing: wait for it, or pass --force", next.trust.Peer())
+	if c.own.readOnly && next.Pairing != 0 {
+		if why := c.own.unfinishedSync(next.trust.Peer()); why != "" && !c.req.Force {
+			return cfs.Errorf("", cfs.Busy, "%s: wait for the sync, or pass --force", why)
+		}
+		cutOff := c.peer == nil || (c.own.paused || c.peer.paused) && !covers(c.own, c.peer)
+		switch {
+		case !cutOff || !next.ReadOnly || c.req.AutoMerge:
+		case c.own.level < cfs.LevelSharing:
+			next.Paused = true // It cannot store a hold.
+		default:
+			next.Promoted = true
+		}
 	}
-	next.ReadOnly = false
+	if c.req.AutoMerge {
+		next.Promoted, next.Held = false, false
+	}
+	next.ReadOnly, next.Transition.Clear = false, c.own.condition&^repl.Incomplete
 	return nil
+}
+
+// unfinishedSync says what a promotion would expose, or returns "".
+func (r *report) unfinishedSync(peer string) string {
+	text := "the sync from " + peer + " has not finished, so files may be missing"
+	switch in := &r.status.Inbox; {
+	case r.condition.Has(repl.Rewound):
+		return "this site was taken back in time, and " + text + " or outdated"
+	case r.fallback != "":
+		return text + "; " + describeFallback(r.fallback)
+	case in.Stream == 0 || in.Sync != nil || r.condition != 0:
+		return text
+	}
+	return ""
+}
+
+func describeFallback(name string) string {
+	return "the last complete tree is in /" + cfs.SnapshotsDirName + "/" + name
 }
 
 func (c *command) demote(_ context.Context, next *settings) error {

@@ -1,9 +1,13 @@
 package replication
 
 import (
+	"cmp"
 	"context"
 	"time"
 
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/replication/internal/link"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -18,28 +22,42 @@ const (
 )
 
 // drain returns when each site has applied what the other's clients had written before the call,
-// and the repairs that this caused. It outlasts outages and pauses.
+// and the repairs that this caused. It outlasts outages and pauses, but not a hold.
 func (l *leader) drain(ctx context.Context) error {
 	d := &drainer{leader: l, start: time.Now()}
 	if !l.stored.Load().needsLink() {
 		return errUnpaired()
 	}
-	if err := l.site.SyncSessions(ctx); err != nil {
-		return err
-	}
-	err := d.poll(ctx, func() (bool, error) {
-		_, err := l.call(ctx, callCommit, nil)
-		return true, err
-	})
+	err := d.syncSessions(ctx)
 	for round, idle := 0, false; err == nil && !idle && round < maxDrainRounds; round++ {
 		idle, err = d.round(ctx)
+	}
+	if err == nil && d.rewound { // Its clients have yet to learn that it takes writes again.
+		err = d.syncSessions(ctx)
 	}
 	return err
 }
 
 type drainer struct {
 	*leader
-	start time.Time
+	start   time.Time
+	rewound bool // one of the sites was
+}
+
+// syncSessions makes the clients of both sites commit, and fetch the map.
+func (d *drainer) syncSessions(ctx context.Context) error {
+	err := d.view(func(r fsm.Replica) { d.rewound = r.Condition().Has(repl.Rewound) })
+	if err = cmp.Or(err, d.site.SyncSessions(ctx)); err != nil {
+		return err
+	}
+	return d.poll(ctx, func() (bool, error) {
+		_, peer, err := d.exchange(ctx)
+		if err == nil {
+			d.rewound = d.rewound || peer.condition.Has(repl.Rewound)
+			_, err = d.call(ctx, callCommit, nil)
+		}
+		return true, err
+	})
 }
 
 // round waits until each site has applied the other's outbox as of the start of the round. It
@@ -79,6 +97,9 @@ func (d *drainer) poll(ctx context.Context, check func() (bool, error)) error {
 			if done, err := check(); done && err == nil || err != nil && !wire.Transient(err) {
 				return err
 			}
+		}
+		if held := d.stored.Load().heldChanges(d.connectedPeer(d.linkStatus())); held != "" {
+			return cfs.Errorf("", cfs.Conflict, "%s: %s", held, howToResolve)
 		}
 		if err := await(ctx, time.After(min(max(time.Since(d.start)/10, minDrainPoll), maxDrainPoll))); err != nil {
 			return err

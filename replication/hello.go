@@ -7,7 +7,6 @@ import (
 	"math/rand/v2"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/replication/internal/link"
 )
 
@@ -18,7 +17,7 @@ func (l *leader) hello(ctx context.Context) (link.Trust, []byte, error) {
 		return link.Trust{}, nil, err
 	}
 	r, err := l.ownReport(s)
-	return s.trust, repl.Encode(r), err
+	return s.trust, r.encodeFor(nil), err
 }
 
 // checkHello accepts or refuses an authenticated peer.

@@ -53,7 +53,7 @@ func (e exporter) flag(name, help string, set bool, label ...string) {
 
 func (e exporter) status(s *wirepb.ReplicationStatus) {
 	const gauge, counter = prometheus.GaugeValue, prometheus.CounterValue
-	for _, state := range []string{statePairing, stateRefused, stateDisconnected, statePaused, stateClockAlarm, stateSyncing, stateStreaming} {
+	for _, state := range []string{statePairing, stateRefused, stateDisconnected, statePaused, stateHeld, stateClockAlarm, stateSyncing, stateStreaming} {
 		e.flag("state", "1 for the current state of replication.", s.State == state, "state", state)
 	}
 	e.flag("alarm", "1 if replication needs an administrator.", s.Alarm != "")

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/replication/internal/link"
 )
 
@@ -23,6 +22,9 @@ const (
 	callReport                     // a report; the response is the peer's
 	callCommit                     // nothing; returns when the peer's clients have committed
 	callTrace                      // a ReplicationTraceFilter; the response is a ReplicationReply
+	callUnsent                     // a repl.Status; the response is empty if nothing is unsent
+	callSetAside                   // nothing; the response names the peer's snapshot
+	callRelease                    // nothing; the peer ends its hold
 )
 
 // call sends a request to the peer.
@@ -52,6 +54,13 @@ func (l *leader) servePeer(ctx context.Context, request []byte) ([]byte, error) 
 		return nil, l.site.SyncSessions(ctx)
 	case callTrace:
 		return l.serveTrace(body)
+	case callUnsent:
+		return l.serveUnsent(ctx, body)
+	case callSetAside:
+		name, err := l.setAside(ctx)
+		return []byte(name), err
+	case callRelease:
+		return nil, l.release()
 	default:
 		return nil, cfs.Errorf("", cfs.Unsupported, "%s does not support request %d: upgrade it", l.stored.Load().trust.Site(), kind)
 	}
@@ -67,7 +76,7 @@ func (l *leader) serveReport(ctx context.Context, body []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return repl.Encode(own), nil
+	return own.encodeFor(peer), nil
 }
 
 // confirmedReport returns a report that includes every command committed before the call.
@@ -83,7 +92,7 @@ func (l *leader) exchange(ctx context.Context) (own, peer *report, err error) {
 	if own, err = l.confirmedReport(ctx); err != nil {
 		return nil, nil, err
 	}
-	response, err := l.call(ctx, callReport, repl.Encode(own))
+	response, err := l.call(ctx, callReport, own.encodeFor(l.observed.peerReport()))
 	if err == nil {
 		peer, err = decodeReport(response)
 	}
@@ -107,16 +116,19 @@ func (l *leader) notePeer(r *report, hello bool) {
 	}
 }
 
-// refreshPeer exchanges reports if the peer is connected. After a failure, the last report stays.
-func (l *leader) refreshPeer(ctx context.Context) {
+// refreshPeer exchanges reports if the peer is connected, and returns the peer's. After a failure
+// it returns nil, and the last report stays.
+func (l *leader) refreshPeer(ctx context.Context) *report {
 	if l.linkStatus().State != link.Connected {
-		return
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, pollTimeout)
 	defer cancel()
-	if _, _, err := l.exchange(ctx); err != nil {
+	_, peer, err := l.exchange(ctx)
+	if err != nil {
 		l.cfg.Logger.Debug("cannot exchange reports with the other site", "err", err)
 	}
+	return peer
 }
 
 // linkStatus returns the zero Status if there is no link.

@@ -1,12 +1,11 @@
 package replication
 
 import (
-	"cmp"
-
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/replication/internal/stream"
 )
 
 // maxReportText bounds each text in a report, in bytes. A report must fit link.MaxHello.
@@ -25,6 +24,22 @@ type report struct {
 	clockLead int64  // by how much the receiver's clock is ahead, if that has raised an alarm
 	failure   string // why the site's streams last failed
 	stuck     bool   // they have been failing for alarmAfter
+	standing
+}
+
+// standing is the part of a report that needs cfs.LevelSharing at its receiver.
+type standing struct {
+	condition      repl.Condition
+	promoted, held bool
+	fallback       string // see stream.Fallback
+}
+
+// encodeFor encodes as much of a report as the peer understands. peer is nil if it is unknown.
+func (r report) encodeFor(peer *report) []byte {
+	if peer == nil || peer.level < cfs.LevelSharing {
+		r.standing = standing{}
+	}
+	return repl.Encode(&r)
 }
 
 // Code implements repl.Message.
@@ -38,6 +53,11 @@ func (r *report) Code(c *repl.Codec) {
 	c.Flags(&r.paused, &r.readOnly, &r.stuck)
 	c.Int(&r.clockLead)
 	c.String(&r.failure)
+	c.Extension(func() bool { return r.standing != standing{} }, func() {
+		repl.Uint(c, &r.condition)
+		c.Flags(&r.promoted, &r.held)
+		c.String(&r.fallback)
+	})
 }
 
 // decodeReport validates the peer's report, and makes its texts safe to print.
@@ -56,13 +76,12 @@ func decodeReport(b []byte) (*report, error) {
 
 // ownReport describes this site.
 func (l *leader) ownReport(s *settings) (*report, error) {
-	r := &report{pairing: s.Pairing, site: s.Site, idHash: s.idHash, paused: s.Paused, readOnly: s.ReadOnly}
-	err := l.site.View(func(v fsm.Reader) (err error) {
-		replica := fsm.NewReplica(v)
-		r.status = replica.Status()
-		r.level, err = fsm.ReadLevel(v)
-		return cmp.Or(replica.Err(), err)
+	r := &report{pairing: s.Pairing, site: s.Site, idHash: s.idHash, paused: s.stopped()}
+	err := l.view(func(local fsm.Replica) {
+		r.status, r.level = local.Status(), local.Level()
+		r.standing = standing{local.Condition(), s.Promoted, s.Held, stream.Fallback(local).Name}
 	})
+	r.readOnly = s.ReadOnly || r.condition.Has(repl.Rewound)
 	now := l.cfg.Now()
 	r.nowNS, r.clockLead = now.UnixNano(), int64(l.observed.clockLead(now, r.status.Counters.Clock))
 	r.failure, r.stuck = l.observed.failure()
@@ -77,7 +96,8 @@ func covers(receiver, sender *report) bool {
 	return !out.Stopped && in.Stream == out.Stream && in.Sync == nil && in.Position >= out.Next
 }
 
-// hasApplied is like covers, but also requires that the receiver has set no inode aside.
+// hasApplied is like covers, but also requires that the receiver has set no inode aside, and has
+// ended any catch-up.
 func hasApplied(receiver, sender *report) bool {
-	return covers(receiver, sender) && receiver.status.SetAside == 0
+	return covers(receiver, sender) && receiver.status.SetAside == 0 && receiver.condition == 0 && receiver.fallback == ""
 }

@@ -24,6 +24,8 @@ type settings struct {
 	idHash string     // empty for the identity
 	// reconnects counts the changes in this term after which the link must shake hands again.
 	reconnects int
+	// restarts counts those after which the streams must start again.
+	restarts int
 }
 
 func (s *settings) needsLink() bool {
@@ -89,6 +91,9 @@ func (l *leader) update(edit func(next *settings) error) error {
 	if err := edit(&next); err != nil {
 		return err
 	}
+	if next.Pairing != old.Pairing {
+		next.Promoted, next.Held = false, false
+	}
 	next.Trust = next.trust.Bytes()
 	if next.reconnects == old.reconnects && bytes.Equal(repl.Encode(&next.Config), repl.Encode(&old.Config)) {
 		return nil
@@ -101,7 +106,7 @@ func (l *leader) update(edit func(next *settings) error) error {
 	if kind != cfs.KindOK {
 		return explainRejection(kind, &next)
 	}
-	next.Join, next.Clock = nil, 0 // The state machine does not store these.
+	next.Join, next.Clock, next.Transition = nil, 0, repl.Transition{} // These are not stored.
 	l.stored.Store(&next)
 	l.changed.Notify()
 	return nil

@@ -3,6 +3,7 @@ package replication
 import (
 	"cmp"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/claudefs/claudefs/internal/printable"
@@ -20,6 +21,7 @@ const (
 	stateRefused      = "refused"
 	stateDisconnected = "disconnected"
 	statePaused       = "paused"
+	stateHeld         = "held"
 	stateClockAlarm   = "clock-alarm"
 	stateSyncing      = "syncing"
 	stateStreaming    = "streaming"
@@ -75,9 +77,10 @@ func (l *leader) status() (*wirepb.ReplicationStatus, error) {
 func (x situation) status(sent, received *meter) *wirepb.ReplicationStatus {
 	out := &x.own.status.Outbox
 	s := &wirepb.ReplicationStatus{
-		Site: x.trust.Site(), Peer: x.trust.Peer(), ReadOnly: x.ReadOnly, Paused: x.Paused, IdMapHash: x.idHash,
+		Site: x.trust.Site(), Peer: x.trust.Peer(), ReadOnly: x.own.readOnly, Paused: x.Paused, IdMapHash: x.idHash,
 		BytesPerSecond: x.BytesPerSecond, JournalBytes: out.MaxBytes, RetainedBytes: out.MaxDataBytes,
 		ConflictCopies: cmp.Or(x.ConflictCopies, repl.DefaultConflictCopies), Conflicts: map[string]uint64{},
+		Snapshot: x.own.fallback, Restored: x.own.condition.Has(repl.Rewound), Incomplete: x.own.condition.Has(repl.Incomplete),
 	}
 	for kind, count := range x.own.status.Conflicts {
 		s.Conflicts[repl.ConflictKind(kind).String()] = count
@@ -86,7 +89,7 @@ func (x situation) status(sent, received *meter) *wirepb.ReplicationStatus {
 		s.TokenExpiresNs = expires.UnixNano()
 	}
 	if x.peer != nil {
-		s.PeerPaused, s.PeerReadOnly = x.peer.paused, x.peer.readOnly
+		s.PeerPaused, s.PeerReadOnly = x.peer.paused && !x.peer.promoted, x.peer.readOnly
 	}
 	if x.link.Err != nil {
 		s.LastError = printable.Error(x.link.Err)
@@ -101,7 +104,26 @@ func (x situation) status(sent, received *meter) *wirepb.ReplicationStatus {
 	} else {
 		x.describeStreams(s)
 	}
+	x.describeCondition(s)
 	return s
+}
+
+// describeCondition adds what a site lacks until it has caught up.
+func (x situation) describeCondition(s *wirepb.ReplicationStatus) {
+	alarm := func(text, step string) {
+		s.Alarm, s.NextStep = strings.TrimSuffix(text+"; "+s.Alarm, "; "), strings.TrimSuffix(step+"; "+s.NextStep, "; ")
+	}
+	const incomplete = " had no room to keep its last complete tree, and may lack files until it has caught up"
+	if x.peer != nil && x.peer.condition.Has(repl.Incomplete) {
+		alarm(s.Peer+incomplete, "free space or add devices at "+s.Peer)
+	}
+	if s.Incomplete {
+		alarm(s.Site+incomplete, "free space or add devices at "+s.Site)
+	}
+	if s.Restored && !x.ReadOnly {
+		alarm(s.Site+" was taken back in time, and takes no writes until it has synced from "+s.Peer,
+			`wait for the sync, or run "cfs admin replication promote --force"`)
+	}
 }
 
 // describePairing sets the state of a site that has no peer yet.
@@ -128,7 +150,9 @@ func (x situation) describePairing(s *wirepb.ReplicationStatus) {
 // describeInterruption sets the state of a paired site if changes cannot flow, and reports that.
 func (x situation) describeInterruption(s *wirepb.ReplicationStatus) bool {
 	const resume = `run "cfs admin replication resume" on `
-	switch {
+	switch held := x.heldChanges(x.peer); {
+	case held != "":
+		s.State, s.Alarm, s.NextStep = stateHeld, held, howToResolve
 	case x.Paused:
 		s.State, s.NextStep = statePaused, resume+s.Site
 	case x.link.Refused:
@@ -144,6 +168,8 @@ func (x situation) describeInterruption(s *wirepb.ReplicationStatus) bool {
 		s.State, s.Alarm, s.NextStep = stateClockAlarm, clockAlarm(s.Peer, x.own.clockLead), fixClock(s.Site)
 	case x.peer.clockLead != 0:
 		s.State, s.Alarm, s.NextStep = stateClockAlarm, clockAlarm(s.Site, x.peer.clockLead), fixClock(s.Peer)
+	case x.Promoted || x.peer.promoted:
+		s.State, s.NextStep = statePaused, "wait while the promoted site checks the other for unsent changes"
 	case x.peer.paused:
 		s.State, s.NextStep = statePaused, resume+s.Peer
 	default:
@@ -163,7 +189,7 @@ func fixClock(refusing string) string {
 // describeStreams sets the state of a site whose changes can flow.
 func (x situation) describeStreams(s *wirepb.ReplicationStatus) {
 	s.State = stateStreaming
-	if x.ReadOnly && x.peer.readOnly {
+	if x.ReadOnly && x.peer.readOnly && !x.peer.condition.Has(repl.Rewound) {
 		s.NextStep = `both sites are read-only: run "cfs admin replication promote" on the one that is to take writes`
 	}
 	for _, f := range []*wirepb.ReplicationFlow{s.Outgoing, s.Incoming} {

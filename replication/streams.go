@@ -67,7 +67,7 @@ func (t *streams) run(cfg stream.Config) {
 	close(t.ready)
 	var running sync.WaitGroup
 	running.Go(func() { t.keepRunning(t.source.Run) })
-	t.keepRunning(func(ctx context.Context) error { return stream.NewApplier(cfg).Run(ctx) })
+	t.keepRunning(stream.NewApplier(cfg).Run)
 	running.Wait()
 	ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
 	defer cancel()

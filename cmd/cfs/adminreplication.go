@@ -37,7 +37,7 @@ applied the other's changes. The exit status is 1 if that takes longer than the 
 // replicationCommand returns "cfs admin replication".
 func (f *adminFlags) replicationCommand() *cobra.Command {
 	var wait time.Duration
-	var force bool
+	var force, autoMerge, merge, setAside bool
 	change := func(use, short string, run func(*adminRun) (*admin.ReplicationStatus, error)) *cobra.Command {
 		return f.command(use, short, 0, func(r *adminRun) error { return r.printReplication(run(r)) })
 	}
@@ -55,13 +55,24 @@ func (f *adminFlags) replicationCommand() *cobra.Command {
 	pause := change("pause", "stop both directions", func(r *adminRun) (*admin.ReplicationStatus, error) { return r.PauseReplication(r.ctx) })
 	resume := change("resume", "end a pause or a clock alarm", func(r *adminRun) (*admin.ReplicationStatus, error) { return r.ResumeReplication(r.ctx, force) })
 	resume.Flags().BoolVar(&force, "accept-clock", false, "apply the other site's changes although their times are in the future")
-	promote := change("promote", "make this read-only site writable", func(r *adminRun) (*admin.ReplicationStatus, error) { return r.Promote(r.ctx, force) })
-	promote.Flags().BoolVar(&force, "force", false, "also during a sync, when files may be missing")
+	promote := change("promote", "make this read-only site writable", func(r *adminRun) (*admin.ReplicationStatus, error) {
+		return r.PromoteWith(r.ctx, admin.PromoteOptions{Force: force, AutoMerge: autoMerge})
+	})
+	promote.Flags().BoolVar(&force, "force", false, "also during a sync or after a restore, when files may be missing")
+	promote.Flags().BoolVar(&autoMerge, "auto-merge", false, "apply the other site's unsent changes when it returns, instead of holding them")
+	resolve := change("resolve", "decide on the changes that are held after a promotion", func(r *adminRun) (*admin.ReplicationStatus, error) {
+		if merge == setAside {
+			return nil, cli.Usage("resolve", "pass either --merge or --set-aside")
+		}
+		return r.ResolveHeld(r.ctx, setAside)
+	})
+	resolve.Flags().BoolVar(&merge, "merge", false, "apply them file by file, which can corrupt a database that has changed since")
+	resolve.Flags().BoolVar(&setAside, "set-aside", false, "keep them in a snapshot at their site, and make it a read-only copy of the promoted one")
 	demote := change("demote", "make this site read-only", func(r *adminRun) (*admin.ReplicationStatus, error) { return r.Demote(r.ctx) })
 	unpair := change("unpair", "end replication for good; this site keeps its files", func(r *adminRun) (*admin.ReplicationStatus, error) { return r.Unpair(r.ctx, force) })
 	unpair.Flags().BoolVar(&force, "force", false, "also if the sites may differ")
 	cmd := &cobra.Command{Use: "replication", Short: "pair two sites, and manage their replication"}
-	cmd.AddCommand(status, pause, resume, promote, demote, unpair, f.pairCommand(), f.replicationSetCommand(),
+	cmd.AddCommand(status, pause, resume, promote, resolve, demote, unpair, f.pairCommand(), f.replicationSetCommand(),
 		f.command("conflicts", "list the conflicts between the sites, oldest first", 0, listConflicts))
 	return cmd
 }
@@ -168,6 +179,12 @@ func (r *adminRun) printReplication(s *admin.ReplicationStatus, err error) error
 			row("set aside", strings.Join(s.Incoming.SetAsideInodes, ", "))
 			row("conflicts", conflictCounts(s.Conflicts))
 			row("limits", describeLimits(s.Limits))
+		}
+		if s.Snapshot != "" {
+			row("snapshot", "/.snapshots/"+s.Snapshot+" has the last complete tree")
+		}
+		if s.UnsentSnapshot != "" {
+			row("unsent", "kept in /.snapshots/"+s.UnsentSnapshot+" at the site that made the changes")
 		}
 		row("ID map", s.IDMap)
 		if !s.TokenExpires.IsZero() {

@@ -40,8 +40,9 @@ var importTable = []row{
 	{"replication/conduit", []string{"replication/internal/relay", "wire", "cfs"}, "the relay knows no file system, and nothing of what it carries"},
 	{"replication/internal/link", []string{"replication/internal/relay", "internal/notify", "internal/printable", "cfs"}, "a transport between sites: it knows neither Raft nor the records"},
 	{"replication/internal/relay", []string{"internal/printable", "internal/chanlock", "cfs"}, "the protocol that a site and the conduit share"},
-	{"replication/internal/merge", []string{"raftmeta/fsm", "internal/repl", "perm", "cfs"}, "the planner is a pure function of two states"},
-	{"replication/internal/stream", []string{"replication/internal/merge", "client", "raftmeta/fsm", "internal/repl", "perm", "cfs"}, "the source and the applier know neither Raft nor the transport"},
+	{"replication/internal/spans", nil, "a data structure"},
+	{"replication/internal/merge", []string{"replication/internal/spans", "raftmeta/fsm", "internal/repl", "perm", "cfs"}, "the planner is a pure function of two states"},
+	{"replication/internal/stream", []string{"replication/internal/merge", "replication/internal/spans", "client", "raftmeta/fsm", "internal/repl", "perm", "cfs"}, "the source and the applier know neither Raft nor the transport"},
 	{"mgmt", []string{"admin", "internal/queryproto", "perm", "wire", "internal/durable", "internal/hostport", "internal/notify", "internal/printable", "internal/units", "internal/version", "cfs"}, "management uses the cluster through admin alone, so the file system never depends on it"},
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
 

@@ -84,7 +84,7 @@ func (p *Planner) write(old cfs.Version) cfs.Version {
 // keepContent gives the stored content of a file, which has lost, to a new file beside it.
 func (a *attempt) keepContent(n *node) {
 	at, mine := n.firstLink().Place, &n.stored
-	conflict := repl.Conflict{Kind: repl.ConflictContent, Ino: n.ino(), Time: n.before.content.Time, Site: a.Site, Dir: at.Dir, Name: at.Name}
+	conflict := repl.Conflict{Kind: repl.ConflictContent, Ino: n.ino(), Time: n.before.content.Time, Site: n.before.content.Site, Dir: at.Dir, Name: at.Name}
 	if mine.Birth == nil || mine.Content.Size == 0 {
 		a.found = append(a.found, conflict)
 		return
@@ -93,7 +93,7 @@ func (a *attempt) keepContent(n *node) {
 		a.err = ErrNoNumber
 		return
 	}
-	conflict.Kept = a.conflictName(at, a.Site, conflict.Ino)
+	conflict.Kept = a.conflictName(at, conflict.Site, conflict.Ino)
 	v := a.write(cfs.Version{})
 	permissions := *mine.Permissions
 	permissions.Version = v

@@ -41,6 +41,7 @@ type Planner struct {
 	changedNodes []*node
 	conflicts    []repl.Conflict
 	cost         int
+	dataBytes    uint64
 	copied       bool
 
 	// Of the current transaction.
@@ -113,6 +114,9 @@ func New(local fsm.Replica, o Options) *Planner {
 
 // Cost returns an estimate of the number of steps, which is rarely too low.
 func (p *Planner) Cost() int { return p.cost }
+
+// DataBytes returns about the size of the files whose whole content the plan sets.
+func (p *Planner) DataBytes() uint64 { return p.dataBytes }
 
 // Conflicts returns those that the plan resolves.
 func (p *Planner) Conflicts() []repl.Conflict { return p.conflicts }

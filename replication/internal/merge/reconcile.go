@@ -13,6 +13,9 @@ import (
 // ErrNoNumber means that Options.NewIno had no number for a conflict copy.
 var ErrNoNumber = errors.New("no inode number is reserved for a conflict copy")
 
+// Discarded is the version of content that a full site has dropped to make room for the peer's.
+var Discarded = cfs.Version{Repairs: 1}
+
 // unknownName is the base of the conflict name for a parked link whose own name is lost.
 const unknownName = "moved"
 
@@ -24,6 +27,8 @@ type View struct {
 	// Final means that the view cannot grow by inodes that this site has. A fault that involves one is
 	// then repaired, though a later change of the peer might have resolved it.
 	Final bool
+	// Mirror means that the view replaces the local state. The steps then need Force.
+	Mirror bool
 }
 
 // Need is what a View lacks.
@@ -150,7 +155,11 @@ func (a *attempt) mergeSet() {
 	missing := map[cfs.Ino]bool{} // directories
 	for checked := 0; a.merged < len(a.order); {
 		for ; a.merged < len(a.order); a.merged++ {
-			a.mergeLinks(a.view.Inodes[a.order[a.merged]])
+			if theirs := a.view.Inodes[a.order[a.merged]]; a.view.Mirror {
+				a.mirrorLinks(theirs)
+			} else {
+				a.mergeLinks(theirs)
+			}
 		}
 		for ; checked < len(a.touched); checked++ {
 			l := a.touched[checked]
@@ -209,7 +218,7 @@ func (a *attempt) unpark(n *node) {
 // is later than the removal brings the name back.
 func (a *attempt) keepUnseen(n *node) {
 	l := a.unseenRemoval(n)
-	if l == nil {
+	if l == nil || a.view.Mirror {
 		return
 	}
 	at, wrote := l.before.Place, n.before.content
@@ -235,8 +244,10 @@ func (a *attempt) mergeRegisters(n *node, theirs *repl.Inode) {
 		// The inode may outlive its removal here, and the peer then collects the tombstones of its
 		// attributes before it sends them again.
 		n.mergeAttributes(&repl.Inode{Xattrs: theirs.Xattrs})
+	case a.view.Mirror:
+		a.mirrorRegisters(n, theirs)
 	default:
-		if n.is(cfs.ModeRegular) && repl.Compare(n.content, theirs.Content.Version) < 0 {
+		if v := theirs.Content.Version; n.is(cfs.ModeRegular) && v != Discarded && (n.content == Discarded || repl.Compare(n.content, v) < 0) {
 			a.addEdit(n, theirs.Content, Source{Peer: true})
 		}
 		n.mergeAttributes(theirs)
@@ -254,7 +265,7 @@ func (a *attempt) finish(n *node, theirs *repl.Inode) {
 	if !n.wasNamed && n.hadLinks || theirs.Birth != nil && a.peerIsBehind(n, theirs) {
 		n.hint = true
 	}
-	if mine := n.before.content; n.before.birth != nil && n.content != mine && mine.Seen[a.Site] > n.content.Seen[a.Site] {
+	if mine := n.before.content; n.before.birth != nil && n.content != mine && !a.view.Mirror && a.hasUnseen(mine, n.content.Seen) {
 		a.keepContent(n)
 	}
 	if !n.covered() {

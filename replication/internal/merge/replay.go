@@ -7,8 +7,8 @@ import (
 	"github.com/claudefs/claudefs/internal/repl"
 )
 
-// Replay applies the inodes of an outbox entry, whose extents must be local. If that would need a
-// repair or more of the peer's state, it changes nothing and returns false.
+// Replay applies the inodes of an outbox entry. If that would need a repair or more of
+// the peer's state, it changes nothing and returns false.
 func (p *Planner) Replay(changes []repl.Inode) bool {
 	p.begin()
 	for i := range changes {
@@ -57,7 +57,7 @@ func (p *Planner) replayRegisters(n *node, theirs *repl.Inode) bool {
 	case !n.wasNamed && (theirs.Birth == nil || theirs.Content.Omitted || n.birth != nil || n.hadLinks):
 		return false
 	case !n.wasNamed:
-		p.adopt(n, theirs, Source{})
+		p.adopt(n, theirs, Source{Peer: true})
 		return n.covered()
 	case !theirs.Fits(n.birth.Type):
 		return false
@@ -66,7 +66,7 @@ func (p *Planner) replayRegisters(n *node, theirs *repl.Inode) bool {
 		if c.Whole || c.Omitted || c.Base != n.content {
 			return false
 		}
-		p.addEdit(n, c, Source{})
+		p.addEdit(n, c, Source{Peer: true})
 	}
 	n.mergeAttributes(theirs)
 	return n.covered() && !p.losesQuota(n)
@@ -85,8 +85,7 @@ func (p *Planner) addEdit(n *node, c *repl.Content, from Source) {
 		if n.edits = nil; n.stored.Birth != nil {
 			e.Base = n.stored.Content.Version
 		}
-	} else if c.Cut != repl.NoCut {
-		p.cost++
+		p.dataBytes += c.Size
 	}
 	n.content, n.edits = c.Version, append(n.edits, e)
 }
@@ -109,6 +108,12 @@ func (n *node) mergeAttributes(theirs *repl.Inode) {
 // covered reports whether the permissions are safe for the content.
 func (n *node) covered() bool { return !n.is(cfs.ModeRegular) || n.permissions.Covers(n.content) }
 
+// hasUnseen reports whether local content has a write that a change of the peer is not based on.
+// That is one of this site, or one that the peer lost when it was taken back in time.
+func (p *Planner) hasUnseen(content cfs.Version, seen [2]uint64) bool {
+	return repl.Includes(content)[p.Site] > seen[p.Site] || content.Seen[1-p.Site] > seen[1-p.Site]
+}
+
 // unseenRemoval returns a link whose removal takes the last name of a file, though the remover had
 // not seen a write or a rename that was made here. It returns nil if there is none.
 func (p *Planner) unseenRemoval(n *node) *link {
@@ -117,7 +122,7 @@ func (p *Planner) unseenRemoval(n *node) *link {
 	}
 	me := p.Site
 	for _, l := range n.links {
-		if was := p.was(l); was.Live() && (n.before.content.Seen[me] > l.Saw[me] || was.Version.Seen[me] > l.Version.Seen[me]) {
+		if was := p.was(l); was.Live() && (p.hasUnseen(n.before.content, l.Saw) || was.Version.Seen[me] > l.Version.Seen[me]) {
 			return l
 		}
 	}

@@ -188,6 +188,11 @@ func (s *sequencer) emit(l *link, to repl.Link) {
 		step.Birth, step.PublishInode = n.birth, n.publishInode
 		s.update(n, step)
 		return
+	case to.Live() && len(n.edits) > 0 && !s.updated[n] && !s.copied:
+		// A name never precedes its data.
+		s.updated[n] = true
+		s.update(n, step)
+		return
 	case !to.Live() && n.stored.Birth != nil:
 		step.Guard = n.stored.Content.Version
 	case to.Live() && from.Dir == 0 && count == 1 && n.hint:
@@ -205,19 +210,11 @@ func (s *sequencer) update(n *node, first Step) {
 	if n.times != n.stored.Times {
 		first.Times = n.times
 	}
-	steps := []Step{first}
-	for _, e := range n.edits {
-		last := &steps[len(steps)-1]
-		if c := last.Content; c != nil && e.Cut == repl.NoCut && e.Size >= c.Size && !c.Omitted {
-			c.Version, c.Size, c.Extents, c.Digest = e.Version, e.Size, append(c.Extents, e.Extents...), nil
-			continue
-		} else if c != nil {
-			steps = append(steps, Step{Step: repl.Step{Inode: repl.Inode{Ino: n.ino()}}})
-			last = &steps[len(steps)-1]
-		}
-		e.Extents = slices.Clone(e.Extents)
-		last.Content, last.Source = &e.Content, e.source
+	if len(n.edits) > 0 {
+		e := netEdit(n.edits)
+		first.Content, first.Source = &e.Content, e.source
 	}
+	steps := []Step{first}
 	changed, size := map[string]repl.Xattr{}, 0
 	for _, x := range n.xattrs {
 		changed[x.Name] = x

@@ -17,6 +17,8 @@ type State interface {
 	View(fn func(fsm.Reader) error) error
 	// Changed returns a channel that is closed when the next log entry has been applied.
 	Changed() <-chan struct{}
+	// Propose executes an operation of the leader, and returns the state machine's verdict.
+	Propose(ctx context.Context, op cfs.Op) (cfs.Kind, error)
 }
 
 // Cluster is a session with the local site. *client.Raw implements it.

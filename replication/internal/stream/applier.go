@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
-	"golang.org/x/sync/semaphore"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
@@ -59,25 +58,31 @@ func blame(i cfs.Ino, err error) error {
 type Applier struct {
 	site
 	received atomic.Uint64
-	inFlight *semaphore.Weighted
-	epochs   epochs
+	// withOrigins is set if the peer can say where the bytes of its stripes came from.
+	withOrigins atomic.Bool
 	// acked is the last inbox whose position can be acknowledged. progress is signaled when it
 	// changes.
 	acked    atomic.Pointer[repl.Inbox]
 	progress chan struct{}
-	// pause waits for a command to be worth repeating. Tests replace it.
-	pause func(ctx context.Context, d time.Duration) error
 
 	// Only the goroutine that commits uses the rest.
-	inbox      repl.Inbox
-	queue      []*entry
-	refusals   int       // of the fast path, in a row
-	slowBatch  int       // entries that the last slow path took, if it was recent
-	sinceSlow  int       // entries replayed since then
-	numbers    inoRange  // for conflict copies
-	inlineFull time.Time // when the site last refused inline data
-	nextRetry  time.Time // of the inodes that are set aside
-	retryFrom  cfs.Ino
+	inbox   repl.Inbox
+	sharing bool // the site is at cfs.LevelSharing
+	copier  *copier
+	spool   spool
+	// passedSpool is set once the applier has needed more than an earlier one had left in the spool.
+	passedSpool bool
+	catchUp     catchUp
+	relief      relief
+	queue       queue
+	planBytes   uint64    // of file data, at which a plan of the slow path takes no more inodes
+	refusals    int       // of the fast path, in a row
+	slowBatch   int       // entries that the last slow path took, if it was recent
+	sinceSlow   int       // entries replayed since then
+	numbers     inoRange  // for conflict copies
+	inlineFull  time.Time // when the site last refused inline data
+	nextRetry   time.Time // of the inodes that are set aside
+	retryFrom   cfs.Ino
 	// earliestRetry is how far nextRetry may be brought forward without slowing the stream.
 	earliestRetry time.Time
 }
@@ -86,10 +91,10 @@ type inoRange struct{ next, end cfs.Ino }
 
 // NewApplier returns the applier of a site.
 func NewApplier(cfg Config) *Applier {
-	return &Applier{
-		site: newSite(cfg), inFlight: semaphore.NewWeighted(maxInFlight), epochs: epochs{of: map[cfs.StripeID]cfs.PGEpoch{}},
-		progress: make(chan struct{}, 1), pause: ctxtime.Sleep,
-	}
+	a := &Applier{site: newSite(cfg), progress: make(chan struct{}, 1), planBytes: leastPlanBytes}
+	a.copier = newCopier(&a.site, a.call)
+	a.spool.a, a.catchUp.a, a.relief.a, a.queue.a = a, a, a, a
+	return a
 }
 
 // ReceivedBytes returns the size of all responses so far.
@@ -97,6 +102,7 @@ func (a *Applier) ReceivedBytes() uint64 { return a.received.Load() }
 
 func (a *Applier) call(ctx context.Context, req *request) (*response, error) {
 	req.pairing = a.Pairing
+	req.withOrigins = a.withOrigins.Load() && (req.verb == verbPull || req.verb == verbDescribe || req.verb == verbExtents)
 	resp, size, err := call(ctx, a.Peer, req)
 	a.received.Add(uint64(size))
 	return resp, err
@@ -128,25 +134,41 @@ func (a *Applier) Run(ctx context.Context) error {
 func (a *Applier) start(ctx context.Context) error {
 	err := a.view(func(r fsm.Replica) error {
 		a.setInbox(r.Inbox())
-		return nil
+		a.sharing = r.Level() >= cfs.LevelSharing
+		a.catchUp.load(r)
+		return a.spool.load(r)
 	})
 	if err != nil {
 		return err
 	}
-	a.refusals, a.nextRetry = 0, time.Time{}
+	a.refusals, a.nextRetry, a.planBytes, a.passedSpool = 0, time.Time{}, min(a.planBytes, leastPlanBytes), a.spool.end == 0
+	if _, err = a.call(ctx, &request{verb: verbOrigins}); err != nil && !errors.Is(err, cfs.Unsupported) {
+		return err
+	}
+	a.withOrigins.Store(err == nil)
 	_, err = a.call(ctx, &request{verb: verbUnpin})
 	return err
 }
 
 // recover handles the errors after which the applier can go on.
 func (a *Applier) recover(ctx context.Context, err error) error {
-	switch {
+	switch full, isFull := errors.AsType[*fullError](err); {
+	case isFull:
+		return a.relief.makeRoom(ctx, full)
 	case errors.Is(err, errGap):
 		return a.beginSync(ctx)
 	case errors.Is(err, errRestart):
 		return nil
 	}
 	return err
+}
+
+// trimSpool follows a commit. What an earlier applier has left stays until this one is past it.
+func (a *Applier) trimSpool(ctx context.Context) error {
+	if !a.passedSpool {
+		return nil
+	}
+	return a.spool.trim(ctx)
 }
 
 func (a *Applier) setInbox(in repl.Inbox) {

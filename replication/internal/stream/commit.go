@@ -38,6 +38,9 @@ func (r *refusal) Error() string {
 	return fmt.Sprintf("this site refuses the change: %v", r.kind)
 }
 
+// isStale reports whether a refusal means that a stripe can no longer be committed.
+func isStale(k cfs.Kind) bool { return k == cfs.StaleEpoch || k == cfs.BelowFloor }
+
 // submit executes one command: a control, which fences other appliers, and the operations.
 func (a *Applier) submit(ctx context.Context, c repl.Control, ops []cfs.Op) (*cfs.Reply, error) {
 	in := a.inbox
@@ -45,6 +48,14 @@ func (a *Applier) submit(ctx context.Context, c repl.Control, ops []cfs.Op) (*cf
 		in = *c.Inbox
 	}
 	in.Serial, c.Inbox = a.inbox.Serial+1, &in
+	listed := map[cfs.StripeRef]bool{}
+	for i := range ops {
+		for _, p := range a.copier.prepare(&ops[i]) {
+			if a.sharing && !listed[p.Stripe] && len(c.Copied) < fsm.MaxControlItems {
+				c.Copied, listed[p.Stripe] = append(c.Copied, p), true
+			}
+		}
+	}
 	reply, err := a.Cluster.Submit(ctx, append([]cfs.Op{a.controlOp(c)}, ops...))
 	switch {
 	case len(ops) > 0 && (cfs.KindOf(err) == cfs.TooBig || cfs.KindOf(err) == cfs.BadRequest):
@@ -53,8 +64,14 @@ func (a *Applier) submit(ctx context.Context, c repl.Control, ops []cfs.Op) (*cf
 		return nil, err
 	case reply.Kind == cfs.KindOK:
 		a.setInbox(in)
+		for i := range ops {
+			a.copier.committed(ops[i].Extents)
+		}
 		return reply, nil
 	case reply.Failed > 0:
+		if isStale(reply.Kind) {
+			a.copier.forget()
+		}
 		return nil, &refusal{reply.Kind, ops[reply.Failed-1].Ino, int(reply.Failed) - 1}
 	case reply.Kind == cfs.NoLease:
 		return nil, cfs.Errorf("", cfs.NoLease, "another server has applied changes, or the pairing has ended")
@@ -64,15 +81,14 @@ func (a *Applier) submit(ctx context.Context, c repl.Control, ops []cfs.Op) (*cf
 	return nil, cfs.E("update the inbox", reply.Kind, nil)
 }
 
-func (a *Applier) mergeOp(s *merge.Step) cfs.Op {
+func mergeOp(s *merge.Step) cfs.Op {
 	op, step := cfs.Op{Kind: cfs.OpMerge, Ino: s.Ino, Dir: s.From.Dir, Name: s.From.Name}, s.Step
 	if len(s.Links) > 0 {
 		op.NewDir, op.NewName = s.Links[0].Dir, s.Links[0].Name
 	}
 	if s.Content != nil {
 		content := *s.Content
-		op.Extents, op.Epochs = content.Extents, a.epochs.list(content.Extents)
-		content.Extents, step.Content = nil, &content
+		op.Extents, content.Extents, step.Content = content.Extents, nil, &content
 	}
 	if s.Birth == nil && (s.Content != nil || op.Dir != 0 && op.NewDir == 0) {
 		op.Mask = cfs.SetSize
@@ -86,7 +102,7 @@ func (a *Applier) mergeOp(s *merge.Step) cfs.Op {
 func (a *Applier) commit(ctx context.Context, steps []merge.Step, final repl.Control) (index uint64, err error) {
 	ops := make([]cfs.Op, len(steps))
 	for i := range steps {
-		ops[i] = a.mergeOp(&steps[i])
+		ops[i] = mergeOp(&steps[i])
 	}
 	return a.commitOps(ctx, ops, final)
 }
@@ -190,13 +206,9 @@ func fitting(ops []cfs.Op) int {
 
 // spill moves the inline data of operations to stripes.
 func (a *Applier) spill(ctx context.Context, ops []cfs.Op) (*transfer, error) {
-	t := a.newTransfer(ctx)
+	t := a.copier.newTransfer(ctx)
 	for i := range ops {
-		t.add(ops[i].Ino, &ops[i].Extents, cfs.ExtentInline, nil)
+		t.addInline(ops[i].Ino, &ops[i].Extents)
 	}
-	err := t.seal().wait()
-	for i := range ops {
-		ops[i].Epochs = a.epochs.list(ops[i].Extents)
-	}
-	return t, err
+	return t, a.spool.await(ctx, t)
 }

@@ -11,9 +11,9 @@ import (
 
 // FuzzServe checks that no request harms the site that serves it.
 func FuzzServe(f *testing.F) {
-	for v := verbStatus; v <= verbConflicts; v++ {
+	for v := verbStatus; v <= verbOrigins; v++ {
 		f.Add(repl.Encode(&request{
-			verb: v, pairing: testPairing, stream: testPairing, position: 1, ino: 3, inos: []cfs.Ino{2}, have: make([]cfs.Version, 1),
+			verb: v, withOrigins: true, pairing: testPairing, stream: testPairing, position: 1, ino: 3, inos: []cfs.Ino{2}, have: make([]cfs.Version, 1),
 			places: []repl.Place{{Dir: 1, Name: "d"}}, extents: []cfs.Extent{{Kind: cfs.ExtentStripe, Len: 1, StripeLen: 1}},
 		}))
 	}

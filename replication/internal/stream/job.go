@@ -1,6 +1,7 @@
 package stream
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -22,6 +23,10 @@ const (
 	// reserveBatch is the number of inode numbers that are taken at a time for conflict copies. It
 	// doubles while they are too few for one plan.
 	reserveBatch = 64
+	// The data of one plan starts at leastPlanBytes, and follows what the link carries in planTime.
+	// Its files appear only when all of it has arrived.
+	leastPlanBytes = 4 << 20
+	planTime       = 2 * time.Second
 )
 
 // job is one run of the slow path: it merges the peer's present state of some inodes.
@@ -33,6 +38,10 @@ type job struct {
 	peerIndex uint64
 	committed time.Time
 	retrying  bool // its inodes are set aside already
+	// horizon is the latest time in the entries that caused the job, or 0.
+	horizon uint64
+	// alone merges each inode without those that take its names.
+	alone bool
 
 	tried          map[cfs.Ino]bool // separable needs that were merged by themselves
 	pinned, failed bool
@@ -97,7 +106,7 @@ type round struct {
 
 // merge asks for views until each of the roots is merged or set aside.
 func (j *job) merge(ctx context.Context, roots []cfs.Ino) error {
-	for r := (&round{roots: roots}); len(r.roots) > 0; {
+	for r := (&round{roots: roots, final: j.alone}); len(r.roots) > 0; {
 		view, err := j.describe(ctx, r)
 		var needs []merge.Need
 		if err == nil {
@@ -164,11 +173,19 @@ func (j *job) widen(ctx context.Context, r *round, needs []merge.Need) error {
 	return j.mergeAll(ctx, separable)
 }
 
+// peerView is a view of the peer, with the origins of its data.
+type peerView struct {
+	merge.View
+	origins origins
+}
+
 // describe asks the peer for a view. Along with each inode it asks who has the names that the inode
 // has here, since a plan needs that if they are vacated.
-func (j *job) describe(ctx context.Context, r *round) (*merge.View, error) {
+func (j *job) describe(ctx context.Context, r *round) (*peerView, error) {
 	req := &request{verb: verbDescribe, index: j.index, ino: r.pin, inos: distinct(slices.Concat(r.roots, r.need.Inodes)), places: slices.Clone(r.need.Entries)}
+	var mirror bool
 	err := j.view(func(local fsm.Replica) error {
+		mirror = local.Condition().Has(repl.Mirroring)
 		for _, i := range req.inos {
 			req.have = append(req.have, local.Content(i))
 			if at, ok := local.Place(i); ok && len(req.places) < maxView {
@@ -184,7 +201,12 @@ func (j *job) describe(ctx context.Context, r *round) (*merge.View, error) {
 	if err != nil {
 		return nil, blame(0, err)
 	}
-	view := &merge.View{Inodes: map[cfs.Ino]*repl.Inode{}, Entries: map[repl.Place]cfs.Ino{}, Final: r.final}
+	if mirror { // A peer that was itself restored meanwhile lacks files that it never removed.
+		if peer, err := j.peerStatus(ctx); err != nil || peer.Outbox.Stream != j.inbox.Stream {
+			return nil, cmp.Or(err, errGap)
+		}
+	}
+	view := &peerView{merge.View{Inodes: map[cfs.Ino]*repl.Inode{}, Entries: map[repl.Place]cfs.Ino{}, Final: r.final, Mirror: mirror}, originsOf(resp)}
 	latest := uint64(0)
 	for k := range resp.inodes {
 		n := &resp.inodes[k]
@@ -214,12 +236,12 @@ type plan struct {
 
 // mergeView merges the roots for which a view suffices, and removes them from r. It returns what
 // the others need.
-func (j *job) mergeView(ctx context.Context, view *merge.View, r *round) (needs []merge.Need, err error) {
+func (j *job) mergeView(ctx context.Context, view *peerView, r *round) (needs []merge.Need, err error) {
 	received := j.Now()
 	for todo, refusals := r.roots, 0; len(todo) > 0; {
 		p, err := j.planWithNumbers(ctx, view, todo)
 		if err == nil {
-			err = j.execute(ctx, p, received)
+			err = j.execute(ctx, p, view, received)
 		}
 		if refused, ok := errors.AsType[*refusal](err); ok {
 			if refusals++; refusals < maxRefusals && refused.kind != cfs.Busy {
@@ -237,7 +259,7 @@ func (j *job) mergeView(ctx context.Context, view *merge.View, r *round) (needs 
 }
 
 // planWithNumbers returns the next plan, after reserving the numbers for its conflict copies.
-func (j *job) planWithNumbers(ctx context.Context, view *merge.View, roots []cfs.Ino) (*plan, error) {
+func (j *job) planWithNumbers(ctx context.Context, view *peerView, roots []cfs.Ino) (*plan, error) {
 	for count := uint32(reserveBatch); ; count *= 2 {
 		p, err := j.plan(view, roots)
 		switch {
@@ -255,17 +277,18 @@ func (j *job) planWithNumbers(ctx context.Context, view *merge.View, roots []cfs
 	}
 }
 
-func (j *job) plan(view *merge.View, roots []cfs.Ino) (*plan, error) {
+func (j *job) plan(view *peerView, roots []cfs.Ino) (*plan, error) {
 	out := &plan{}
 	return out, j.view(func(local fsm.Replica) error {
 		p := j.newPlanner(local)
+		view.Mirror = view.Mirror && local.Condition().Has(repl.Mirroring)
 		waiting := map[cfs.Ino]bool{} // They are in the next view anyway, and would mostly fail alike.
-		for ; out.taken < len(roots) && p.Cost() < maxCost && !p.HasCopy(); out.taken++ {
+		for ; out.taken < len(roots) && p.Cost() < maxCost && p.DataBytes() < j.planBytes && !p.HasCopy(); out.taken++ {
 			i := roots[out.taken]
 			if waiting[i] {
 				continue
 			}
-			switch need, err := p.Reconcile(view, i); {
+			switch need, err := p.Reconcile(&view.View, i); {
 			case errors.Is(err, merge.ErrNoNumber):
 				return err
 			case err != nil:
@@ -286,20 +309,35 @@ func (j *job) plan(view *merge.View, roots []cfs.Ino) (*plan, error) {
 	})
 }
 
+// overtakes reports whether a step applies a write or a removal of the peer ahead of the stream.
+func (j *job) overtakes(s merge.Step) bool {
+	removes := len(s.Links) > 0 && !s.Links[0].Live() && !s.PublishLink
+	return j.horizon != 0 && (removes && s.Links[0].Version.Time > j.horizon || s.Source.Peer && s.Content.Version.Time > j.horizon)
+}
+
 // execute copies the data of a plan, and commits it.
-func (j *job) execute(ctx context.Context, p *plan, received time.Time) error {
+func (j *job) execute(ctx context.Context, p *plan, view *peerView, received time.Time) error {
 	c := repl.Control{Resolved: p.conflicts, TakeUp: p.takeUp}
 	if len(p.steps)+len(c.TakeUp) == 0 {
 		return nil
 	}
 	j.staged = j.staged || len(p.takeUp) > 0
-	t, err := j.fetchContent(ctx, p.steps)
-	defer t.release()
-	if err != nil {
-		return err
+	began := j.Now()
+	for i := range p.steps {
+		s := &p.steps[i]
+		if s.Force = view.Mirror; s.Content != nil && s.Content.Omitted {
+			if err := j.stage(ctx, s); err != nil {
+				return err
+			}
+		}
 	}
-	copied := j.Now()
-	index, err := j.commit(ctx, p.steps, c)
+	if j.inbox.Sync != nil && !j.alone || slices.ContainsFunc(p.steps, j.overtakes) {
+		j.catchUp.goal = 0
+		if err := j.catchUp.protect(ctx); err != nil {
+			return err
+		}
+	}
+	index, copied, err := j.apply(ctx, plannedData{p.steps, view.origins, true, c})
 	if err != nil {
 		return err
 	}
@@ -308,8 +346,10 @@ func (j *job) execute(ctx context.Context, p *plan, received time.Time) error {
 	}
 	e := eventOf(j.path, p.steps, index)
 	e.PeerIndex, e.Committed, e.Received, e.Copied = j.peerIndex, j.committed, received, copied
-	j.observe(e)
-	return nil
+	if j.observe(e); e.Bytes >= j.planBytes || copied.Sub(began) > planTime {
+		j.planBytes = max(1, uint64(min(float64(e.Bytes)*min(8, float64(planTime)/float64(max(copied.Sub(began), 1))), 1<<40)))
+	}
+	return j.trimSpool(ctx)
 }
 
 // setAside records that an inode cannot be merged now.

@@ -47,6 +47,8 @@ const (
 	verbUnpin
 	// verbConflicts lists conflicts {last: the one before the first}: conflicts, none after the last.
 	verbConflicts
+	// verbOrigins does nothing. A source that knows it accepts request.withOrigins.
+	verbOrigins
 )
 
 // dataMark starts a response that is only file data.
@@ -64,6 +66,8 @@ type request struct {
 	extents           []cfs.Extent
 	hash              []byte
 	last              *repl.Conflict
+	// withOrigins asks for response.origins.
+	withOrigins bool
 }
 
 // Code implements repl.Message.
@@ -82,6 +86,7 @@ func (r *request) Code(c *repl.Codec) {
 	c.Extents(&r.extents)
 	c.Bytes(&r.hash)
 	repl.Optional(c, &r.last, (*repl.Conflict).Code)
+	c.Extension(func() bool { return r.withOrigins }, func() { c.Flags(&r.withOrigins) })
 }
 
 type response struct {
@@ -99,6 +104,8 @@ type response struct {
 	inodes    []repl.Inode
 	extents   []cfs.Extent
 	conflicts []repl.Conflict
+	// origins describes the stripes in records, inodes and extents that are copies.
+	origins []repl.Provenance
 
 	data []byte // after dataMark; not a part of the encoding
 }
@@ -116,6 +123,7 @@ func (r *response) Code(c *repl.Codec) {
 	repl.List(c, &r.inodes, (*repl.Inode).Code)
 	c.Extents(&r.extents)
 	repl.List(c, &r.conflicts, (*repl.Conflict).Code)
+	c.Extension(func() bool { return len(r.origins) > 0 }, func() { repl.List(c, &r.origins, (*repl.Provenance).Code) })
 }
 
 // peerError is a failure that the peer's Source has reported, as opposed to one of the transport.

@@ -6,12 +6,17 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
 // site is what a Source and an Applier share.
-type site struct{ Config }
+type site struct {
+	Config
+	// pause waits for a request to be worth repeating. Tests replace it.
+	pause func(ctx context.Context, d time.Duration) error
+}
 
 func newSite(cfg Config) site {
 	if cfg.Log == nil {
@@ -20,7 +25,7 @@ func newSite(cfg Config) site {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
-	return site{cfg}
+	return site{cfg, ctxtime.Sleep}
 }
 
 // view calls fn with the local state, unless the pairing has ended.

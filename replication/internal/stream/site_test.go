@@ -34,11 +34,14 @@ type testSite struct {
 	// Hooks, which may be nil. An error fails the call.
 	beforeCommand func(ops []cfs.Op) error
 	afterCommand  func() error
+	beforePut     func() error
 	afterServe    func(req *request, response []byte) ([]byte, error)
 
 	source  *Source
 	applier *Applier // nil until the next step
 	events  []Event
+
+	putting sync.Mutex // around beforePut and its put
 
 	mu       sync.Mutex
 	store    kv.Store
@@ -59,11 +62,13 @@ type testSession struct {
 	pending      map[uint64]bool // stripes
 }
 
-func newTestSite(t testing.TB, number uint8) *testSite {
+func newTestSite(t testing.TB, number uint8) *testSite { return newSiteAt(t, number, cfs.MaxLevel) }
+
+func newSiteAt(t testing.TB, number uint8, level cfs.Level) *testSite {
 	s := &testSite{t: t, number: number, store: kv.NewMem(), now: time.Unix(1e9, 0), changed: make(chan struct{}), stripes: map[cfs.StripeID][]byte{}}
 	b := s.store.NewBatch()
 	s.check(errors.Join(fsm.Bootstrap(b, "test", s.now.UnixNano()), b.Commit(), b.Close()))
-	ops := []cfs.Op{{Kind: cfs.OpSetLevel, Level: cfs.LevelReplication}}
+	ops := []cfs.Op{{Kind: cfs.OpSetLevel, Level: level}}
 	for n := range cfs.NodeID(3) {
 		ops = append(ops, cfs.Op{Kind: cfs.OpSetNode, Node: cfs.Node{ID: n + 1, Addr: "n", State: cfs.StateUp}},
 			cfs.Op{Kind: cfs.OpSetDevice, Device: cfs.Device{ID: cfs.MakeDeviceID(n+1, 0), State: cfs.StateUp, Capacity: 1 << 40}})
@@ -87,6 +92,7 @@ func pair(first, second *testSite, pairing uint64) {
 	for _, s := range []*testSite{first, second} {
 		s.kill()
 		s.source = NewSource(s.config(pairing))
+		s.source.pause = func(context.Context, time.Duration) error { return cfs.Busy }
 	}
 }
 
@@ -243,6 +249,13 @@ func (s *testSite) Read(_ context.Context, extents []cfs.Extent, p []byte) error
 }
 
 func (s *testSite) Put(_ context.Context, p []byte) (*client.Stripes, error) {
+	if s.beforePut != nil {
+		s.putting.Lock()
+		defer s.putting.Unlock()
+		if err := s.beforePut(); err != nil {
+			return nil, err
+		}
+	}
 	return s.put(s.service, p), nil
 }
 
@@ -281,7 +294,7 @@ func (s *testSite) Call(ctx context.Context, _ bool, b []byte) ([]byte, error) {
 // kill ends the applier. The next step starts another.
 func (s *testSite) kill() {
 	if a := s.applier; a != nil {
-		a.dequeue(len(a.queue))
+		a.queue.clear()
 	}
 	s.applier = nil
 }
@@ -293,24 +306,34 @@ func (s *testSite) step(limit int) (worked bool, err error) {
 	switch {
 	case a == nil:
 		a = NewApplier(s.config(s.source.Pairing))
-		a.pause = func(context.Context, time.Duration) error {
-			s.reap()
+		a.pause = func(_ context.Context, d time.Duration) error {
+			if s.reap(); d > busyPause {
+				s.tick(d)
+			}
 			return nil
 		}
 		s.applier, worked, err = a, true, a.start(ctx)
 	case a.inbox.Sync != nil:
 		worked, err = true, a.syncPage(ctx)
-	case len(a.queue) > 0 || !a.Now().Before(a.nextRetry):
-		worked, err = true, a.advance(ctx)
+	case len(a.queue.entries) > 0 || !a.Now().Before(a.nextRetry):
+		if worked, err = true, s.prefetch(); err == nil {
+			err = a.advance(ctx)
+		}
+		if errors.Is(err, cfs.NoSpace) {
+			err = a.spool.interrupted(ctx, err)
+		}
 	default:
 		worked, err = s.pull(limit)
 	}
-	if errors.Is(err, errGap) || errors.Is(err, errRestart) {
-		a.dequeue(len(a.queue))
+	if errors.Is(err, errGap) || errors.Is(err, errRestart) || errors.Is(err, cfs.NoSpace) {
+		a.queue.clear()
 		worked, err = true, a.recover(ctx, err)
 	}
 	if err != nil {
 		s.kill()
+	}
+	if errors.Is(err, cfs.Busy) && s.peer.replica().Condition().Has(repl.Mirroring) {
+		return false, nil
 	}
 	if errors.Is(err, errKilled) {
 		return true, nil
@@ -328,22 +351,36 @@ func (s *testSite) pull(limit int) (worked bool, err error) {
 	if err := s.peer.source.nextRecords(&subscription{position: position}, a.inbox.Stream, &resp); err != nil || resp.gap {
 		return true, errors.Join(err, errGap)
 	}
+	s.check(s.peer.source.addOrigins(&resp))
 	for _, b := range resp.records[:min(len(resp.records), limit)] {
 		if s.peer.afterServe != nil {
 			if b, err = s.peer.afterServe(&request{verb: verbPull}, b); err != nil {
 				return true, err
 			}
 		}
-		r, err := a.receive(ctx, b, position)
+		r, err := a.receive(b, position, originsOf(&resp))
 		if err != nil {
 			return true, err
 		}
-		if r.data != nil {
-			<-r.data.done
-		}
-		a.queue, position = append(a.queue, r.entries...), position+uint64(len(r.entries))
+		a.queue.push([]*record{r})
+		position += uint64(len(r.entries))
 	}
-	return len(resp.records) > 0, nil
+	return len(resp.records) > 0, s.prefetch()
+}
+
+// prefetch returns when the applier has copied all that it would copy ahead.
+func (s *testSite) prefetch() error {
+	err := s.applier.queue.prefetch(context.Background())
+	for _, f := range s.applier.copier.fetches {
+		if f.users > 0 {
+			<-f.done
+		}
+	}
+	return err
+}
+
+func (s *testSite) Propose(_ context.Context, op cfs.Op) (cfs.Kind, error) {
+	return s.apply(nil, op).Kind, nil
 }
 
 // catchUp steps until the site has all changes of its peer.
@@ -423,7 +460,7 @@ func (s *testSite) files(root cfs.Ino) map[string]string {
 // nil.
 func (s *testSite) dump(ids IDMap) string {
 	var out strings.Builder
-	translator := &Applier{site: site{Config{IDs: ids}}}
+	translator := &Applier{site: site{Config: Config{IDs: ids}}}
 	describe := func(path string, _ repl.Place, a *cfs.Attr) {
 		n, _ := s.replica().Inode(a.Ino)
 		s.check(translator.admit(&n))

@@ -88,6 +88,9 @@ func (s *Source) Serve(ctx context.Context, b []byte) ([]byte, error) {
 	if err == nil {
 		err = s.serve(ctx, &req, resp)
 	}
+	if err == nil && req.withOrigins {
+		err = s.addOrigins(resp)
+	}
 	if ctx.Err() != nil {
 		return nil, canceled(ctx)
 	}
@@ -105,7 +108,14 @@ func (s *Source) serve(ctx context.Context, req *request, resp *response) error 
 	if req.pairing != s.Pairing {
 		return cfs.Errorf("", cfs.NoLease, "the request belongs to another pairing")
 	}
+	if req.verb == verbBegin || req.verb == verbDescribe {
+		if err := s.awaitMirror(ctx); err != nil {
+			return err
+		}
+	}
 	switch req.verb {
+	case verbOrigins:
+		return nil
 	case verbStatus:
 		return s.status(resp)
 	case verbPull:
@@ -135,6 +145,23 @@ func (s *Source) serve(ctx context.Context, req *request, resp *response) error 
 		})
 	}
 	return cfs.Errorf("", cfs.Unsupported, "unknown request %d: upgrade this site", req.verb)
+}
+
+// awaitMirror waits while the site is mirroring, because its inodes must not reach the peer.
+func (s *Source) awaitMirror(ctx context.Context) error {
+	for {
+		var mirroring bool
+		err := s.view(func(r fsm.Replica) error {
+			mirroring = r.Condition().Has(repl.Mirroring)
+			return nil
+		})
+		if err != nil || !mirroring {
+			return err
+		}
+		if err := s.pause(ctx, busyPause); err != nil {
+			return err
+		}
+	}
 }
 
 func (s *Source) status(resp *response) error {

@@ -20,6 +20,9 @@ const (
 // peer's outbox records from here on, and takes over when the scan ends. If it has stopped again by
 // then, the next scan covers only what has changed since now.
 func (a *Applier) beginSync(ctx context.Context) error {
+	if err := a.catchUp.begin(ctx); err != nil {
+		return err
+	}
 	resp, err := a.call(ctx, &request{verb: verbBegin})
 	if err != nil {
 		return err
@@ -37,17 +40,48 @@ func (a *Applier) beginSync(ctx context.Context) error {
 	return err
 }
 
+func (a *Applier) peerStatus(ctx context.Context) (repl.Status, error) {
+	return PeerStatus(ctx, a.Peer, a.Pairing)
+}
+
+// scan returns the peer's next inodes that have changed since the inbox was current.
+func (a *Applier) scan(ctx context.Context, from cfs.Ino, leastIndex uint64) (*response, error) {
+	resp, err := a.call(ctx, &request{verb: verbScan, stream: a.inbox.Stream, ino: from, index: a.inbox.Covered, position: leastIndex})
+	switch {
+	case err != nil:
+		return nil, err
+	case resp.gap:
+		return nil, errGap
+	case resp.next != 0 && resp.next <= from:
+		return nil, cfs.Errorf("sync", cfs.BadRequest, "the other site's scan makes no progress at inode %d", uint64(from))
+	}
+	return resp, nil
+}
+
+// addOwn extends a page of a mirroring site's first scan by its own inodes in the same range, which
+// it may shorten. The peer lists none that it never had, or whose removal it has forgotten.
+func addOwn(local fsm.Replica, from cfs.Ino, page *response) {
+	own, _, next := local.Changed(from, 0, scanPage)
+	if next != 0 && (page.next == 0 || next < page.next) {
+		page.next = next
+	}
+	page.inos = slices.DeleteFunc(append(page.inos, own...), func(i cfs.Ino) bool { return page.next != 0 && i >= page.next })
+}
+
 // syncPage merges the next inodes of the scan.
 func (a *Applier) syncPage(ctx context.Context) error {
 	in, scan := a.inbox, *a.inbox.Sync
-	resp, err := a.call(ctx, &request{verb: verbScan, stream: in.Stream, ino: cfs.Ino(scan.Next), index: in.Covered, position: scan.Until})
-	switch {
-	case err != nil:
+	resp, err := a.scan(ctx, cfs.Ino(scan.Next), scan.Until)
+	if err == nil {
+		err = a.view(func(local fsm.Replica) error {
+			if local.Condition().Has(repl.Mirroring) && in.Covered == 0 {
+				addOwn(local, cfs.Ino(scan.Next), resp)
+			}
+			return nil
+		})
+	}
+	if err != nil {
 		return err
-	case resp.gap:
-		return errGap
-	case resp.next != 0 && uint64(resp.next) <= scan.Next:
-		return cfs.Errorf("sync", cfs.BadRequest, "the other site's scan makes no progress at inode %d", scan.Next)
 	}
 	scan.Next, scan.Done = uint64(resp.next), scan.Done+resp.passed
 	scan.Total = max(scan.Total, scan.Done)
@@ -60,6 +94,7 @@ func (a *Applier) syncPage(ctx context.Context) error {
 	err = a.newJob("sync", scan.Until).run(ctx, resp.inos, repl.Control{Inbox: &in, DropStages: in.Sync == nil})
 	if err == nil && in.Sync == nil {
 		a.Log.Info("the sync has ended", "inodes", scan.Done)
+		err = a.catchUp.check(ctx)
 	}
 	return err
 }

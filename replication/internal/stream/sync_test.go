@@ -10,7 +10,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/internal/testkit"
-	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
 // blockBytes is the size of a block that writeBlocks writes.
@@ -233,29 +232,6 @@ func TestLostSiteIsRebuilt(t *testing.T) {
 	}
 	if _, err := a.step(1); !errors.Is(err, cfs.NoLease) {
 		t.Errorf("the old site's request: %v, want a refusal", err)
-	}
-}
-
-// TestRecoveredSiteGetsItsChangesBack rolls a site back, as a restore from a backup does.
-func TestRecoveredSiteGetsItsChangesBack(t *testing.T) {
-	a, b := newPair(t)
-	a.sh("write old 0")
-	drain(a, b)
-	backup := a.store.View()
-	a.sh("write mine 1; write old 2")
-	b.sh("write theirs 3")
-	drain(a, b)
-
-	a.kill()
-	batch := a.store.NewBatch()
-	a.check(a.store.View().Scan(nil, nil, func(k, _ []byte) (bool, error) { return true, batch.Delete(k) }))
-	a.check(backup.Scan(nil, nil, func(k, v []byte) (bool, error) { return true, batch.Set(k, v) }))
-	a.index += 1 << 20
-	a.check(errors.Join(fsm.Recover(batch, fsm.Recovery{Survivor: fsm.Member{ID: 1, Addr: "n"}, Index: a.index, Random: 5}), batch.Commit()))
-	a.user, a.service = a.openSession(), a.openSession()
-	a.sh("write new 4")
-	if wantEqual(a, b); a.listing() != "mine=1 new=4 old=2 theirs=3" || a.conflictKinds() != "" {
-		t.Errorf("the tree is %q, with the conflicts %q", a.listing(), a.conflictKinds())
 	}
 }
 

@@ -2,242 +2,262 @@ package stream
 
 import (
 	"context"
-	"crypto/sha256"
-	"sync"
-	"time"
+	"errors"
+	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/replication/internal/spans"
 )
 
-const (
-	// maxInFlight bounds the file data that is being read from the peer or stored here, in bytes. It
-	// covers 640 MB/s at a round trip of 100 ms.
-	maxInFlight = 64 << 20
-	// leastChunk is what a smaller chunk counts as, which bounds the concurrent requests.
-	leastChunk = maxInFlight / 128
-)
-
-// transfer copies file data into stripes of this site. Call add for each list of extents, then
-// seal; once done is closed and err is nil, the lists name the copies. The caller must call
-// release.
+// transfer finds or makes local copies of the bytes in lists of extents. Call add for each list,
+// and then start. Once nothing is pending, finish makes the lists name the copies. The caller must
+// call release.
 type transfer struct {
-	a      *Applier
-	ctx    context.Context
-	cancel context.CancelFunc
-	wg     sync.WaitGroup
-	lists  []*extentList
-	done   chan struct{}
-	ended  time.Time
+	c   *copier
+	ctx context.Context
 
-	mu   sync.Mutex
-	err  error
-	puts []*client.Stripes
+	lists   []extentList
+	fetches []*fetch
+	users   map[*fetch]cfs.Ino // the first file that needs each
+	landed  int                // fetches that are known to have succeeded
+	created []*fetch           // until start
+	filling map[cfs.StripeRef]*fetch
+	reuses  bool // it names stripes that were committed before
+	copies  bool // it needs bytes that the site did not have
 }
 
-// extentList is a list to replace, and what each of its extents becomes. nil keeps it.
+// extentList is a list to replace, and what it becomes.
 type extentList struct {
-	ino    cfs.Ino
-	xs     *[]cfs.Extent
-	copies [][]cfs.Extent
+	xs    *[]cfs.Extent
+	parts []part
 }
 
-// chunk is the extents of a list that are stored together.
-type chunk struct {
-	list  *extentList
-	which []int
-	bytes uint64
-	// local are the extents that the file here has in the same range, if there is only one in which.
-	local []cfs.Extent
+// part is an extent whose bytes are at an offset of a fetch. Without a fetch, it stays as it is.
+type part struct {
+	cfs.Extent
+	fetch *fetch
+	at    uint64
 }
 
-func (a *Applier) newTransfer(ctx context.Context) *transfer {
-	t := &transfer{a: a, done: make(chan struct{})}
-	t.ctx, t.cancel = context.WithCancel(ctx)
-	return t
+// wanted is a list of the peer's extents.
+type wanted struct {
+	ino     cfs.Ino
+	xs      *[]cfs.Extent
+	origins origins
+	// base, if set, is the version of the local file, whose bytes may be the same.
+	base *cfs.Version
 }
 
-// add starts copying the extents of one kind: the peer's stripes, or inline bytes. It blocks while
-// too much is in flight. similar may return local extents that probably have an extent's bytes.
-func (t *transfer) add(i cfs.Ino, xs *[]cfs.Extent, kind cfs.ExtentKind, similar func(*cfs.Extent) []cfs.Extent) {
-	list := &extentList{i, xs, make([][]cfs.Extent, len(*xs))}
+func (c *copier) newTransfer(ctx context.Context) *transfer {
+	return &transfer{c: c, ctx: ctx, users: map[*fetch]cfs.Ino{}, filling: map[cfs.StripeRef]*fetch{}}
+}
+
+func (t *transfer) use(f *fetch, i cfs.Ino) *fetch {
+	if _, ok := t.users[f]; !ok {
+		t.users[f], t.fetches = i, append(t.fetches, f)
+		f.users++
+	}
+	return f
+}
+
+func (t *transfer) newFetch(i cfs.Ino) *fetch {
+	f := t.use(t.c.newFetch(t.ctx), i)
+	t.created, t.copies = append(t.created, f), true
+	return f
+}
+
+// take appends an extent to a fetch, and returns its part.
+func (f *fetch) take(x cfs.Extent) part {
+	p := part{x, f, f.size}
+	x.Off, f.size = f.size, f.size+x.Len
+	f.extents = append(f.extents, x)
+	return p
+}
+
+// addInline moves the inline bytes of a list, which fits one command, to a stripe.
+func (t *transfer) addInline(i cfs.Ino, xs *[]cfs.Extent) {
+	var f *fetch
+	list := extentList{xs: xs}
+	for _, x := range *xs {
+		p := part{Extent: x}
+		if x.Kind == cfs.ExtentInline {
+			if f == nil || f.size+x.Len > client.MaxPut {
+				f = t.newFetch(i)
+			}
+			p = f.take(x)
+		}
+		list.parts = append(list.parts, p)
+	}
 	t.lists = append(t.lists, list)
-	c := &chunk{list: list}
-	for k := range *xs {
-		x := &(*xs)[k]
-		if x.Kind != kind {
+}
+
+// add plans the copy of a list. Bytes that the site has, or is already fetching, are shared.
+func (t *transfer) add(local fsm.Replica, w wanted) {
+	list := extentList{xs: w.xs}
+	for _, x := range *w.xs {
+		if !inStripe(x) {
+			list.parts = append(list.parts, part{Extent: x})
 			continue
 		}
-		if similar != nil {
-			if local := similar(x); local != nil {
-				t.start(&chunk{list: list, which: []int{k}, bytes: x.Len, local: local})
-				continue
+		for _, p := range w.origins.trace(1-local.Site(), &x) {
+			from := uint64(p.OriginOff)
+			for s := range t.c.locate(local, p.Origin).Cover(from, from+uint64(p.Len)) {
+				off := x.Off + uint64(p.Off) + s.Off - from
+				list.parts = append(list.parts, t.resolve(local, &w, x.Slice(off, off+s.End-s.Off), p.Origin, s))
 			}
 		}
-		if c.bytes+x.Len > client.MaxPut || len(c.which) == maxReadExtents {
-			t.start(c)
-			c = &chunk{list: list}
-		}
-		c.which, c.bytes = append(c.which, k), c.bytes+x.Len
 	}
-	if len(c.which) > 0 {
-		t.start(c)
-	}
+	t.lists = append(t.lists, list)
 }
 
-func (t *transfer) start(c *chunk) {
-	weight := int64(max(c.bytes, leastChunk))
-	if t.a.inFlight.Acquire(t.ctx, weight) != nil {
-		t.fail(canceled(t.ctx))
-		return
+// locate returns the parts of an origin that are stored here or being fetched, by their offset in
+// the origin.
+func (c *copier) locate(local fsm.Replica, o repl.Origin) (have spans.Map[*part]) {
+	for _, x := range slices.Backward(local.Copies(o)) {
+		have.Set(x.Off, x.End(), &part{Extent: x})
 	}
-	t.wg.Go(func() {
-		defer t.a.inFlight.Release(weight)
-		if err := t.copy(c); err != nil {
-			t.fail(err)
-		}
-	})
-}
-
-func (t *transfer) fail(err error) {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if t.err == nil {
-		t.err = err
-		t.cancel()
-	}
-}
-
-func (t *transfer) copy(c *chunk) error {
-	xs := make([]cfs.Extent, len(c.which))
-	for k, at := range c.which {
-		xs[k] = (*c.list.xs)[at]
-	}
-	data, err := t.fetch(c, xs)
-	if err != nil || data == nil {
-		c.list.copies[c.which[0]] = c.local
-		return err
-	}
-	put, err := t.a.Cluster.Put(t.ctx, data)
-	if err != nil {
-		return err
-	}
-	t.a.epochs.add(put)
-	t.mu.Lock()
-	t.puts = append(t.puts, put)
-	t.mu.Unlock()
-	stripes, at := put.Extents, uint64(0)
-	for k, x := range xs {
-		for off := x.Off; off < x.End(); {
-			n := min(x.End()-off, stripes[0].End()-at)
-			part := stripes[0].Slice(at, at+n)
-			part.Off = off
-			c.list.copies[c.which[k]] = append(c.list.copies[c.which[k]], part)
-			if off, at = off+n, at+n; at == stripes[0].End() {
-				stripes = stripes[1:]
+	for _, f := range c.byOrigin[o] {
+		for _, p := range f.origins {
+			if off := uint64(p.OriginOff); p.Origin == o && (!f.isDone() || f.err == nil) {
+				have.Set(off, off+uint64(p.Len), &part{cfs.Extent{Off: off}, f, uint64(p.Off)})
 			}
+		}
+	}
+	return have
+}
+
+// resolve returns the part for an extent of the peer, which is a span of an origin.
+func (t *transfer) resolve(local fsm.Replica, w *wanted, x cfs.Extent, o repl.Origin, s spans.Span[*part]) part {
+	var similar []cfs.Extent
+	switch have := s.Value; {
+	case have == nil:
+		similar = sameRange(local, w, &x)
+	case have.fetch != nil:
+		t.copies = true
+		return part{x, t.use(have.fetch, w.ino), have.at + s.Off - have.Off}
+	default:
+		similar = []cfs.Extent{have.Slice(s.Off, s.End)}
+		// Log entries that a site has lost may have deleted the shards, so it compares the bytes.
+		if similar[0].Off, t.reuses = 0, true; !local.HasLostWrites() {
+			f := t.use(t.c.newFetch(t.ctx), w.ino)
+			f.local = similar
+			close(f.done)
+			return part{x, f, 0}
+		}
+	}
+	f := t.filling[stripeOf(&x)]
+	if f == nil || similar != nil || len(f.extents) == maxReadExtents || f.size+x.Len > client.MaxPut {
+		f = t.newFetch(w.ino)
+		if f.similar = similar; similar == nil {
+			t.filling[stripeOf(&x)] = f
+		}
+	}
+	f.origins = repl.AppendPiece(f.origins, repl.Piece{Off: uint32(f.size), Len: uint32(x.Len), Origin: o, OriginOff: uint32(s.Off)})
+	if !slices.Contains(t.c.byOrigin[o], f) {
+		t.c.byOrigin[o] = append(t.c.byOrigin[o], f)
+	}
+	return f.take(x)
+}
+
+// An extent of the peer is compared with the local file's bytes if it has at least leastCompared
+// bytes, and they are in at most maxCompared extents here.
+const (
+	leastCompared = 64 << 10
+	maxCompared   = 4
+)
+
+// sameRange returns the local file's extents in the range of x, counted from its start, if they
+// are worth comparing. A sync then copies only what has changed, even if the origins are unknown.
+func sameRange(local fsm.Replica, w *wanted, x *cfs.Extent) (parts []cfs.Extent) {
+	if w.base == nil || x.Len < leastCompared {
+		return nil
+	}
+	mine, _, _ := local.Extents(w.ino, *w.base, x.Off, maxCompared)
+	at := x.Off
+	for _, l := range mine {
+		if l.Off != at || !inStripe(l) {
+			return nil
+		}
+		at = min(l.End(), x.End())
+		l = l.Slice(l.Off, at)
+		l.Off -= x.Off
+		if parts = append(parts, l); at == x.End() {
+			return parts
 		}
 	}
 	return nil
 }
 
-// fetch returns the bytes of a chunk's extents, or nil if its local extents have the same.
-func (t *transfer) fetch(c *chunk, xs []cfs.Extent) (data []byte, err error) {
-	if xs[0].Kind == cfs.ExtentInline {
-		for i := range xs {
-			data = append(data, xs[i].Inline...)
-		}
-		return data, nil
-	}
-	req := &request{verb: verbRead, extents: xs}
-	if c.local != nil {
-		if mine := make([]byte, c.bytes); t.a.Cluster.Read(t.ctx, c.local, mine) == nil {
-			sum := sha256.Sum256(mine)
-			req.hash = sum[:]
-		}
-	}
-	resp, err := t.a.call(t.ctx, req)
-	switch {
-	case err != nil:
-		return nil, blame(c.list.ino, err)
-	case resp.data == nil && req.hash != nil, uint64(len(resp.data)) == c.bytes:
-		return resp.data, nil
-	}
-	return nil, &inodeError{c.list.ino, cfs.Errorf("", cfs.BadRequest, "the other site returned %d bytes instead of %d", len(resp.data), c.bytes)}
+// start ends the calls of add.
+func (t *transfer) start() {
+	t.c.dispatch(0, t.created...)
+	t.created, t.filling = nil, nil
 }
 
-// seal ends the calls of add.
-func (t *transfer) seal() *transfer {
-	go func() {
-		defer close(t.done)
-		t.wg.Wait()
-		if t.ended = t.a.Now(); t.err != nil {
-			return
+// pending returns a channel to wait for, or nil if the transfer has succeeded or failed.
+func (t *transfer) pending() <-chan struct{} {
+	for ; t.landed < len(t.fetches); t.landed++ {
+		if f := t.fetches[t.landed]; !f.isDone() {
+			return f.done
+		} else if f.err != nil {
+			break
 		}
-		for _, list := range t.lists {
-			var out []cfs.Extent
-			for k, x := range *list.xs {
-				if list.copies[k] == nil {
-					out = append(out, x)
+	}
+	return nil
+}
+
+// err returns why a transfer has failed, if it has.
+func (t *transfer) err() error {
+	if t.pending() != nil || t.landed == len(t.fetches) {
+		return nil
+	}
+	f := t.fetches[t.landed]
+	if errors.Is(f.err, cfs.NoSpace) && !fromPeer(f.err) {
+		return &fullError{ino: t.users[f]}
+	}
+	return blame(t.users[f], f.err)
+}
+
+// finish replaces the lists of a transfer that has succeeded.
+func (t *transfer) finish() {
+	for _, list := range t.lists {
+		var out []cfs.Extent
+		for _, p := range list.parts {
+			if p.fetch == nil {
+				out = append(out, p.Extent)
+				continue
+			}
+			for _, l := range p.fetch.local {
+				if off, end := max(l.Off, p.at), min(l.End(), p.at+p.Len); off < end {
+					l = l.Slice(off, end)
+					l.Off += p.Off - p.at
+					out = appendExtent(out, l)
 				}
-				out = append(out, list.copies[k]...)
 			}
-			*list.xs = out
 		}
-	}()
-	return t
+		*list.xs = out
+	}
 }
 
-func (t *transfer) wait() error {
-	<-t.done
-	return t.err
+// appendExtent appends a stripe extent, or extends the last one if x continues it.
+func appendExtent(xs []cfs.Extent, x cfs.Extent) []cfs.Extent {
+	if n := len(xs) - 1; n >= 0 && xs[n].End() == x.Off && stripeOf(&xs[n]) == stripeOf(&x) && xs[n].StripeOff+uint32(xs[n].Len) == x.StripeOff {
+		xs[n].Len += x.Len
+		return xs
+	}
+	return append(xs, x)
 }
 
-// release ends a sealed transfer. The stripes that were not committed are abandoned.
+// release ends a transfer, which may be nil.
 func (t *transfer) release() {
-	t.cancel()
-	<-t.done
-	for _, put := range t.puts {
-		t.a.epochs.remove(put)
-		put.Release()
+	if t == nil {
+		return
 	}
-	t.puts = nil
-}
-
-// epochs knows under which epoch each uncommitted stripe was put.
-type epochs struct {
-	mu sync.Mutex
-	of map[cfs.StripeID]cfs.PGEpoch
-}
-
-func (e *epochs) add(put *client.Stripes) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for i := range put.Extents {
-		e.of[put.Extents[i].Stripe] = put.Epochs[i]
+	for _, f := range slices.Backward(t.fetches) { // Ending an earlier one would start a later one.
+		t.c.release(f)
 	}
-}
-
-func (e *epochs) remove(put *client.Stripes) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for i := range put.Extents {
-		delete(e.of, put.Extents[i].Stripe)
-	}
-}
-
-// list returns the epochs to commit extents with.
-func (e *epochs) list(xs []cfs.Extent) (all []cfs.PGEpoch) {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	var listed map[cfs.PGEpoch]bool
-	for i := range xs {
-		if epoch, ok := e.of[xs[i].Stripe]; ok && !listed[epoch] {
-			if listed == nil {
-				listed = map[cfs.PGEpoch]bool{}
-			}
-			all, listed[epoch] = append(all, epoch), true
-		}
-	}
-	return all
+	t.fetches, t.landed = nil, 0
 }
