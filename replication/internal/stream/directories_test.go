@@ -154,6 +154,12 @@ func TestSettingsKeepTheirPath(t *testing.T) {
 	}
 }
 
+// A snapshot refers to the volume around its directory, which must therefore stay too.
+func TestVolumeWithSnapshotsSurvivesMerge(t *testing.T) {
+	c := directoryCase{"younger", "a: mkdir d; mkvolume d | b: mkdir d; mkvolume d; mkdir d/e; snapshot d/e", "d/e=dir d=dir", "755 0"}
+	c.run(t, func(b *testSite) { b.lead(cfs.Op{Kind: cfs.OpDeleteSnapshot, Ino: b.ino("d/e"), Name: "s"}) })
+}
+
 // A merge that takes several commands must not expose private files between them.
 func TestSurvivorIsClosedBeforeEntriesMove(t *testing.T) {
 	a, b := newPair(t)
