@@ -36,8 +36,7 @@ func (r *run) settle() {
 		}
 		_ = s.fragile.Load().client.SyncAll(within(settleTimeout)) // It may have lost its session.
 		if r.conduit != nil {
-			_, err := s.Admin.ResumeReplication(within(settleTimeout), r.has("clock jump") || r.Lasting == "clock jump")
-			r.must(err)
+			s.resumeReplication()
 		}
 	}
 	for _, s := range r.sites {
@@ -46,13 +45,16 @@ func (r *run) settle() {
 	r.drain()
 }
 
+func (s *site) resumeReplication() {
+	s.ok(s.Admin.ResumeReplication(within(settleTimeout), s.has("clock jump") || s.Lasting == "clock jump"))
+}
+
 func (s *site) awaitHealthy() *admin.Status {
-	start := time.Now()
 	status, err := s.Await(within(settleTimeout), func(status *admin.Status) bool {
-		if time.Since(start) > settleTimeout/2 && excused(backupStallsDrain) && strings.Contains(fmt.Sprint(status.Health.Problems), "is draining") {
+		if waitsForBackups(status) && strings.Contains(fmt.Sprint(status.Health.Problems), "is draining") {
 			s.removeBackups(within(callTimeout))
 		}
-		if s.has("fill") {
+		if s.has("fill") || s.rolledBack {
 			s.resumeReclaim(status)
 		}
 		return status.Health.State == admin.Healthy
@@ -62,7 +64,8 @@ func (s *site) awaitHealthy() *admin.Status {
 }
 
 // resumeReclaim approves a stopped reclaim. On the tiny devices of the fill workload, the writes in
-// flight at a crash exceed the share of a device that reclaim deletes without approval.
+// flight at a crash exceed the share of a device that reclaim deletes without approval. So does
+// the data that a restore or a recovery loses.
 func (s *site) resumeReclaim(status *admin.Status) {
 	for _, d := range status.Devices {
 		if strings.Contains(strings.Join(status.Health.Problems, "\n"), "reclaim stopped on device "+d.ID+":") {
@@ -74,6 +77,7 @@ func (s *site) resumeReclaim(status *admin.Status) {
 
 // drain waits until each site has applied the changes of the other.
 func (r *run) drain() {
+	r.t.Helper()
 	if r.conduit == nil {
 		return
 	}
@@ -194,7 +198,7 @@ func (s *site) checkConsistency() {
 	_, err := s.Admin.Scrub(within(settleTimeout), firstDevice(s.weakServer), admin.Options{Wait: true})
 	s.world.Log.Info("COMMAND scrub", "at", s.name, "err", err)
 	// Until the sessions of crashed clients have ended, any pass can make reclaim need approval.
-	for end := time.Now().Add(2 * sessionLimit); s.has("fill") && time.Now().Before(end); {
+	for end := time.Now().Add(2 * sessionLimit); (s.has("fill") || s.rolledBack) && time.Now().Before(end); {
 		report, err := fsck.Run(within(settleTimeout), s.Admin, fsck.Options{Wait: time.Second})
 		s.must(err)
 		if s.awaitHealthy(); report.Err() == nil {
@@ -208,13 +212,15 @@ func (s *site) checkConsistency() {
 	}
 }
 
-// loseWhatLayoutAllows takes a server away for good if a healthy status promises to survive that.
-func (s *site) loseWhatLayoutAllows() {
-	if survivesNode(s.awaitHealthy()) {
-		v := pick(s.rng, s.Servers...)
-		s.world.Log.Info("FAULT final loss of " + v.String())
-		v.Kill()
+// loseWhatLayoutAllows takes a server away if a healthy status promises to survive that.
+func (s *site) loseWhatLayoutAllows() (restart func()) {
+	if !survivesNode(s.awaitHealthy()) {
+		return func() {}
 	}
+	v := pick(s.rng, s.Servers...)
+	s.world.Log.Info("FAULT final loss of " + v.String())
+	v.Kill()
+	return v.Start
 }
 
 // wantHealth checks the state of the site, and that a reason contains the text.

@@ -3,7 +3,9 @@ package sim
 import (
 	"context"
 	"fmt"
+	"maps"
 	"math/rand/v2"
+	"strings"
 	"time"
 
 	"github.com/claudefs/claudefs/admin"
@@ -72,6 +74,9 @@ func (s *site) releaseSpace() {
 	snapshots, err := s.Admin.Snapshots(ctx, "/")
 	s.must(err)
 	for _, snapshot := range snapshots {
+		if strings.HasPrefix(snapshot.Name, beforeSyncPrefix) {
+			continue // Replication must delete it.
+		}
 		_, err := s.Admin.DeleteSnapshot(ctx, "/", snapshot.Name)
 		s.must(err)
 	}
@@ -79,6 +84,7 @@ func (s *site) releaseSpace() {
 }
 
 func (s *site) removeBackups(ctx context.Context) {
+	s.backup = nil
 	backups, err := s.Admin.Backups(ctx)
 	s.must(err)
 	for _, b := range backups {
@@ -87,13 +93,19 @@ func (s *site) removeBackups(ctx context.Context) {
 }
 
 func (s *site) backUp(ctx context.Context, rng *rand.Rand) error {
-	_, err := s.Admin.CreateBackup(ctx, fmt.Sprint(s.AdminHost.Dir, "/backup-", rng.Uint32()), admin.BackupOptions{})
+	file, err := s.Admin.CreateBackup(ctx, fmt.Sprint(s.AdminHost.Dir, "/backup-", rng.Uint32()), admin.BackupOptions{})
+	if err == nil {
+		s.backup = &restorePoint{file.Path, maps.Clone(s.snapshots)}
+	}
 	return err
 }
 
 // setQuota makes a workload's directory a volume, or changes its quota.
 func (s *site) setQuota(ctx context.Context, rng *rand.Rand) error {
 	dir := pick(rng, "/objects", "/scramble", "/regions-"+s.name)
+	if s.has("clones") && rng.IntN(4) == 0 {
+		dir = "/clones"
+	}
 	quota := cfs.Quota{Bytes: pick[uint64](rng, 0, 256<<10, 2<<20), Inodes: pick[uint64](rng, 0, 10)}
 	_, err := s.Admin.CreateVolume(ctx, dir, quota, admin.Options{})
 	if err != nil {

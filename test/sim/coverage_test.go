@@ -5,7 +5,10 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 )
+
+const tookFallback = "took a snapshot to keep until this site has caught up"
 
 // rarePaths are log messages that a long search must reach. If it misses one, its faults or
 // workloads have stopped working.
@@ -26,12 +29,15 @@ var rarePaths = []string{
 	"shard repaired",
 	"snapshot installed",
 	"the cluster is full",
+	tookFallback,
+	"usable during a sync",
 }
 
 // coverage records the rarePaths that a run reaches.
 type coverage struct {
-	mu    sync.Mutex
-	paths []string
+	mu        sync.Mutex
+	paths     []string
+	fallbacks atomic.Uint64 // counts tookFallback
 }
 
 func (c *coverage) watch(log *slog.Logger) *slog.Logger {
@@ -43,6 +49,9 @@ func (c *coverage) WithAttrs([]slog.Attr) slog.Handler               { return c 
 func (c *coverage) WithGroup(string) slog.Handler                    { return c }
 
 func (c *coverage) Handle(_ context.Context, r slog.Record) error {
+	if r.Message == tookFallback {
+		c.fallbacks.Add(1)
+	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	if slices.Contains(rarePaths, r.Message) && !slices.Contains(c.paths, r.Message) {

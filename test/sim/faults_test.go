@@ -230,9 +230,7 @@ func (t target) crashClient() func() {
 	}
 	m := t.fragile.Swap(t.spare[0])
 	t.spare = t.spare[1:]
-	m.crashed.Store(true)
-	pick(t.rng, m.machine.Kill, m.machine.CutPower)()
-	_ = m.client.Close(within(0)) // It cannot reach the cluster any more.
+	m.crash(pick(t.rng, m.machine.Kill, m.machine.CutPower))
 	return func() {}
 }
 

@@ -39,7 +39,15 @@ func (s *site) newMountWith(cfg client.Config) *mount {
 	s.must(err)
 	s.t.Cleanup(func() { _ = fs.Close(within(time.Second)) }) // The run may have left it cut off.
 	m.FS, m.client, m.machine, m.session = fs, c.Client, c.Host.Machine, c.Session()
+	add(&s.mu, &s.mounts, m)
 	return m
+}
+
+// crash ends the client after stop has stopped its machine.
+func (m *mount) crash(stop func()) {
+	m.crashed.Store(true)
+	stop()
+	_ = m.client.Close(within(0)) // It cannot reach the cluster any more.
 }
 
 // interrupted reports whether the mount has crashed or lost a session.
@@ -76,6 +84,24 @@ func (m *mount) writeFile(ctx context.Context, dir cfs.Ino, name string, flags i
 		}
 		return f.Sync(ctx)
 	})
+}
+
+// writeAndClose is like writeFile, but does not sync.
+func (m *mount) writeAndClose(ctx context.Context, dir cfs.Ino, name string, data []byte) error {
+	return m.withFile(ctx, dir, name, os.O_WRONLY|os.O_CREATE, func(f *vfs.File) error {
+		_, err := f.WriteAt(ctx, data, 0)
+		return err
+	})
+}
+
+func (m *mount) list(ctx context.Context, dir cfs.Ino) (names []string, _ error) {
+	for e, err := range m.ReadDir(ctx, root, dir, "") {
+		if err != nil {
+			return nil, err
+		}
+		names = append(names, e.Name)
+	}
+	return names, nil
 }
 
 func (m *mount) readFile(ctx context.Context, dir cfs.Ino, name string) (data []byte, err error) {

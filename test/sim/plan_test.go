@@ -11,6 +11,12 @@ import (
 // layout is the number of servers, and the number of devices of each.
 type layout struct{ Servers, Devices int }
 
+// smallDeviceBytes returns a device size with which a site is cheap to fill. A device reserves
+// eight segments of 4 MiB, and the site gets about twelve more.
+func (l layout) smallDeviceBytes() int64 {
+	return int64(2+4*(8+max(2, 12/(l.Servers*l.Devices)))) << 20
+}
+
 // plan describes a run.
 type plan struct {
 	Seed  uint64
@@ -29,6 +35,13 @@ type plan struct {
 	Duration                    time.Duration
 	// Lasting is a fault that persists while progress and health are checked, or "".
 	Lasting string
+
+	// The remaining fields need two sites.
+	PairWorkloads []string `json:",omitempty"` // keys of pairWorkloads
+	Disaster      string   `json:",omitempty"` // a key of disasters; it follows the faults
+	ShortJournal  bool     `json:",omitempty"` // a small backlog needs a sync
+	SmallPeer     bool     `json:",omitempty"` // the second site has small devices
+	Bandwidth     uint64   `json:",omitempty"` // bytes per second between the sites
 }
 
 func pick[T any](rng *rand.Rand, from ...T) T { return from[rng.IntN(len(from))] }
@@ -61,13 +74,18 @@ func randomPlan(seed uint64) plan {
 	p.Restripe = p.Restripe || p.has("fill") // Otherwise overwritten data keeps a small site full.
 	if rng.IntN(3) == 0 {
 		p.Sites = append(p.Sites, pick(rng, []layout{{1, 3}, {2, 1}, {3, 1}}...))
+		p.PairWorkloads, p.Disaster = half(rng, pairWorkloads), pick(rng, names(disasters)...)
+		p.ShortJournal, p.SmallPeer = rng.IntN(2) == 0, p.has("fill") && rng.IntN(3) > 0
+		if !p.has("fill") {
+			p.Bandwidth = pick[uint64](rng, 0, 1<<20)
+		}
 	}
 	return p
 }
 
 // has reports whether the plan includes a workload, a command or a random fault.
 func (p *plan) has(name string) bool {
-	return slices.Contains(slices.Concat(p.Workloads, p.Commands, p.Faults), name)
+	return slices.Contains(slices.Concat(p.Workloads, p.PairWorkloads, p.Commands, p.Faults), name)
 }
 
 func (p plan) String() string {

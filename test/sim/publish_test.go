@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"testing"
 	"time"
 
@@ -24,38 +23,36 @@ func startPublish(ctx context.Context, r *run) func(*mount) {
 	r.drain()
 	r.repeat(ctx, time.Second, func(ctx context.Context, rng *rand.Rand) {
 		temp, data := fmt.Sprint("temp-", rng.Uint64()), version(anySize(rng))
-		err := writer.withFile(ctx, dir, temp, os.O_WRONLY|os.O_CREATE, func(f *vfs.File) error {
-			_, err := f.WriteAt(ctx, data, 0)
-			return err
-		})
+		err := writer.writeAndClose(ctx, dir, temp, data)
 		if err == nil {
 			_, err = writer.Rename(ctx, root, dir, temp, dir, name, vfs.RenameOptions{})
 		}
 		r.note(writer, err, "publish %d bytes", len(data))
 	})
-	read := func(ctx context.Context, m *mount) error {
+	read := func(ctx context.Context, m *mount, dir cfs.Ino) error {
 		data, err := m.readFile(ctx, dir, name)
 		if err == nil && (len(data) == 0 || !bytes.Equal(data, version(len(data)))) {
-			r.violated("%s: the published file has %d bytes, and is no whole version", m.name, len(data))
+			return fmt.Errorf("the published file has %d bytes: %w", len(data), errWrongContent)
 		}
 		return err
 	}
 	r.repeat(ctx, 300*time.Millisecond, func(ctx context.Context, rng *rand.Rand) {
 		m := r.anyMount(rng)
-		if m.site != writer.site && excused(nameArrivesFirst) {
-			return
-		}
-		// The inode is stale if it was replaced between the lookup and the open.
-		if err := read(ctx, m); cfs.KindOf(err) != cfs.Stale {
-			r.note(m, err, "read the published file")
-		}
+		m.checkUsable(ctx, writer.site, "publish", func(dir cfs.Ino) error {
+			// The inode is stale if it was replaced between the lookup and the open.
+			if err := read(ctx, m, dir); cfs.KindOf(err) != cfs.Stale {
+				return err
+			}
+			return nil
+		})
 	})
-	return func(m *mount) { r.must(read(within(settleTimeout), m)) }
+	return func(m *mount) { r.must(read(within(settleTimeout), m, dir)) }
 }
 
 func TestReadersSeeWholeFilesAndCurrentModes(t *testing.T) {
 	p := threeServers()
 	p.Sites, p.Duration = append(p.Sites, layout{1, 3}), 15*time.Second
 	p.Workloads, p.Faults = []string{"publish", "permissions"}, []string{"latency", "client blip"}
+	p.PairWorkloads = []string{"checkpoints"}
 	simulate(t, p, (*run).execute)
 }

@@ -41,6 +41,12 @@ var workloads = map[string]workload{
 	"fill":            startFill,
 }
 
+// pairWorkloads need two sites.
+var pairWorkloads = map[string]workload{
+	"checkpoints": startCheckpoints,
+	"clones":      startClones,
+}
+
 // run is the execution of a plan.
 type run struct {
 	plan
@@ -81,9 +87,13 @@ func (r *run) start() {
 		host, err := testcluster.Pair(within(settleTimeout), r.sites[0].Cluster, r.sites[1].Cluster)
 		r.must(err)
 		r.conduit = host.Machine
-		for _, s := range r.sites { // The appends workload looks for every record.
-			_, err := s.Admin.SetReplication(within(callTimeout), admin.ReplicationSettings{ConflictCopies: new(uint32(1000))})
-			r.must(err)
+		// The appends workload looks for every record, so no conflict copy may be dropped.
+		settings := admin.ReplicationSettings{ConflictCopies: new(uint32(1000)), Bandwidth: &r.Bandwidth}
+		if r.ShortJournal {
+			settings.RetainedData = new(uint64(256 << 10))
+		}
+		for _, s := range r.sites {
+			r.ok(s.Admin.SetReplication(within(callTimeout), settings))
 		}
 	}
 	for _, s := range r.sites {
@@ -107,14 +117,31 @@ func (r *run) execute() {
 	for _, s := range r.sites {
 		s.checkConsistency()
 	}
+	if r.Disaster != "" && !r.t.Failed() {
+		s := pick(r.rng, r.sites...)
+		r.world.Log.Info("DISASTER "+r.Disaster, "at", s.name)
+		disasters[r.Disaster](s)
+		r.settle()
+		r.checkTrees()
+		s.checkConsistency()
+		s.peer().checkConsistency()
+	}
+	var restarts []func()
 	for _, s := range r.sites {
 		m := s.newMount()
 		m.checkLimits()
-		s.loseWhatLayoutAllows()
+		restarts = append(restarts, s.loseWhatLayoutAllows())
 		for _, check := range r.checks {
 			check(m)
 		}
 		s.checkSnapshots(m)
+	}
+	if r.conduit != nil && !r.t.Failed() {
+		for _, restart := range restarts {
+			restart()
+		}
+		r.settle()
+		r.checkSpace()
 	}
 }
 
@@ -122,6 +149,9 @@ func (r *run) underFaults() {
 	ctx, stop := context.WithCancel(r.t.Context())
 	defer r.workers.Wait()
 	defer stop()
+	for _, name := range r.PairWorkloads {
+		r.checks = append(r.checks, pairWorkloads[name](ctx, r))
+	}
 	for _, name := range r.Workloads {
 		r.checks = append(r.checks, workloads[name](ctx, r))
 	}

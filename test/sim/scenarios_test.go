@@ -64,11 +64,8 @@ func TestBackgroundWorkKeepsClonesShared(t *testing.T) {
 	p.Sites, p.Restripe = []layout{{3, 2}, {1, 3}}, true
 	simulate(t, p, func(r *run) {
 		s, original := r.sites[0], entry{cfs.RootIno, "original"}
-		checked, heal := r.sites[:1], func() {}
-		if !excused(clonesMultiply) {
-			checked, heal = r.sites, faults["kill"].inject(target{s, s.Servers[2], r.rng})
-			time.Sleep(noticeTime)
-		}
+		heal := faults["kill"].inject(target{s, s.Servers[2], r.rng})
+		time.Sleep(noticeTime)
 		r.must(s.steady[0].writeFile(within(callTimeout), original.dir, original.name, 0, content(0, 0, size)))
 		for i := range clones {
 			r.must(s.steady[0].clone(within(callTimeout), original, entry{cfs.RootIno, fmt.Sprint(i)}, size))
@@ -76,7 +73,7 @@ func TestBackgroundWorkKeepsClonesShared(t *testing.T) {
 		heal()
 		time.Sleep(20 * time.Second)
 		r.settle()
-		for _, s := range checked {
+		for _, s := range r.sites {
 			if stored := s.awaitHealthy().Space.RawLive; stored < size || stored > 3*size {
 				r.violated("site %s stores %d bytes for %d clones of %d bytes", s.name, stored, clones, size)
 			}

@@ -53,7 +53,7 @@ func (o outcome) summary() string { return summaryLine.FindString(o.output) }
 
 // runSeed runs TestSeed in a new process.
 func runSeed(seed uint64, env ...string) outcome {
-	cmd := exec.Command(os.Args[0], "-test.run=^TestSeed$", "-test.timeout=5m", fmt.Sprint("-sim.seed=", seed), fmt.Sprint("-sim.strict=", *strict))
+	cmd := exec.Command(os.Args[0], "-test.run=^TestSeed$", "-test.timeout=5m", fmt.Sprint("-sim.seed=", seed))
 	cmd.Env = append(append(os.Environ(), "GOMAXPROCS=1"), env...)
 	output, err := cmd.CombinedOutput()
 	return outcome{seed, string(output), err}

@@ -25,11 +25,14 @@ type site struct {
 	// fragile is the mount that crashes and is cut off.
 	fragile atomic.Pointer[mount]
 	spare   []*mount // replace it after a crash
+	mounts  []*mount // all of them
 
 	clockJumps [8]atomic.Int64 // by node ID
 	// weakServer has the one device that faults may damage, so that no data is beyond repair.
 	weakServer *testcluster.Server
 	snapshots  map[string]tree
+	backup     *restorePoint // the latest, or nil
+	rolledBack bool          // by a restore or a recovery
 
 	mu       sync.Mutex
 	claimed  map[*testcluster.Server]bool // a fault or a command may stop and start it
@@ -39,9 +42,8 @@ type site struct {
 func newSite(r *run, name string, l layout) *site {
 	s := &site{run: r, name: name, claimed: map[*testcluster.Server]bool{}, snapshots: map[string]tree{}}
 	opt := testcluster.Options{World: r.world, Name: name, Servers: l.Servers, Devices: l.Devices, DeviceBytes: r.DeviceBytes, TLS: r.TLS, Configure: s.configure}
-	if r.has("fill") && len(r.sites) == 0 {
-		// A device reserves eight segments of 4 MiB, and the site gets about twelve more.
-		opt.DeviceBytes = int64(2+4*(8+max(2, 12/(l.Servers*l.Devices)))) << 20
+	if first := len(r.sites) == 0; first && r.has("fill") || !first && r.SmallPeer {
+		opt.DeviceBytes = l.smallDeviceBytes()
 	}
 	s.Cluster = testcluster.New(r.t, opt)
 	if r.has("change voters") {
@@ -88,6 +90,20 @@ func (s *site) anyMount(rng *rand.Rand) *mount {
 		return s.steady[i]
 	}
 	return s.fragile.Load()
+}
+
+// put writes and syncs a file in the root directory.
+func (s *site) put(name string, data []byte) {
+	s.t.Helper()
+	s.must(s.steady[0].writeFile(within(callTimeout), cfs.RootIno, name, 0, data))
+}
+
+// remove durably unlinks a file in the root directory.
+func (s *site) remove(name string) {
+	s.t.Helper()
+	_, err := s.steady[0].Unlink(within(callTimeout), root, cfs.RootIno, name)
+	s.must(err)
+	s.must(s.steady[0].client.SyncDir(within(callTimeout), cfs.RootIno))
 }
 
 // anyServer returns the leader half of the time, if there is one.

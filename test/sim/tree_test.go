@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/crc32"
 	"maps"
+	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -63,4 +64,27 @@ func (t tree) diff(other tree) (lines string) {
 		}
 	}
 	return lines
+}
+
+// withoutInodes makes a tree comparable with its snapshot, which has other inode numbers.
+func (t tree) withoutInodes() tree {
+	stripped := tree{}
+	for path, text := range t {
+		_, stripped[path], _ = strings.Cut(text, ", ")
+	}
+	return stripped
+}
+
+func (s *site) treeAt(path string) tree {
+	s.t.Helper()
+	t, err := s.steady[2].readTree(within(settleTimeout), path)
+	s.must(err)
+	return t
+}
+
+func (s *site) wantTree(when string, want tree) {
+	s.t.Helper()
+	if diff := want.diff(s.treeAt("/")); diff != "" {
+		s.violated("site %s has the wrong tree %s; wanted and found:%s", s.name, when, diff)
+	}
 }

@@ -54,16 +54,19 @@ func startScramble(ctx context.Context, r *run) func(*mount) {
 	r.drain()
 	for range 3 {
 		r.repeat(ctx, time.Second, func(ctx context.Context, rng *rand.Rand) {
-			m := r.anyMount(rng)
-			for range 1 + rng.IntN(6) {
-				action := pick(rng, "write", "write", "truncate", "mkdir", "rename", "rename", "exchange", "link", "clone", "unlink", "rmdir", "chmod", "xattr")
-				a, b := m.anyEntry(ctx, top, rng), m.anyEntry(ctx, top, rng)
-				err := m.scramble(ctx, action, a, b, rng)
-				r.world.Log.Info(fmt.Sprint("STEP ", action, a, b), "at", m.name, "err", err)
-			}
+			r.anyMount(rng).scrambleSome(ctx, top, rng)
 		})
 	}
 	return func(*mount) {}
+}
+
+func (m *mount) scrambleSome(ctx context.Context, top cfs.Ino, rng *rand.Rand) {
+	for range 1 + rng.IntN(6) {
+		action := pick(rng, "write", "write", "truncate", "mkdir", "rename", "rename", "exchange", "link", "clone", "unlink", "rmdir", "chmod", "xattr")
+		a, b := m.anyEntry(ctx, top, rng), m.anyEntry(ctx, top, rng)
+		err := m.scramble(ctx, action, a, b, rng)
+		m.site.world.Log.Info(fmt.Sprint("STEP ", action, a, b), "at", m.name, "err", err)
+	}
 }
 
 // anyEntry returns a name at a random depth below dir, which may not exist.
@@ -122,10 +125,7 @@ func startFill(ctx context.Context, r *run) func(*mount) {
 		files := 0
 		for ; ctx.Err() == nil && err == nil; files++ {
 			call, o := within(callTimeout), object{entry: entry{dir, fmt.Sprint(files)}, id: uint64(files), size: 2 << 20}
-			err = m.withFile(call, dir, o.name, os.O_WRONLY|os.O_CREATE, func(f *vfs.File) error {
-				_, err := f.WriteAt(call, content(o.id, 0, o.size), 0)
-				return err
-			})
+			err = m.writeAndClose(call, dir, o.name, content(o.id, 0, o.size))
 			if r.note(m, err, "fill %s", o.name); err == nil {
 				last = o
 			}

@@ -1,0 +1,50 @@
+package sim
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+)
+
+// waitsForBackups reports whether the status names backups as the reason for stalled work.
+func waitsForBackups(status *admin.Status) bool {
+	return strings.Contains(fmt.Sprint(status.Health.Problems, status.Health.Warnings), "backup")
+}
+
+// A backup retains every stripe that a key rotation rewrites, and both copies do not fit.
+func TestRestriperPausesBeforeBackupFillsTheCluster(t *testing.T) {
+	p := threeServers()
+	p.Encrypt, p.Restripe, p.DeviceBytes = true, true, p.Sites[0].smallDeviceBytes()
+	simulate(t, p, func(r *run) {
+		s, ctx := r.sites[0], within(settleTimeout)
+		s.put("file", content(1, 0, int(s.awaitHealthy().Space.Free*3/5)))
+		r.must(s.backUp(ctx, r.rng))
+		_, err := s.Admin.RotateKey(ctx, admin.Options{})
+		r.must(err)
+		s.awaitStatus(waitsForBackups)
+		time.Sleep(5 * time.Second)
+		r.must(probe(s.steady[0], s.steady[1]))
+		s.removeBackups(ctx)
+		_, err = s.Admin.WaitForRotation(ctx, nil)
+		r.must(err)
+	})
+}
+
+// The remaining devices are too few for the stripes that the backup retains.
+func TestDrainReportsThatItWaitsForBackups(t *testing.T) {
+	p := threeServers()
+	p.Sites, p.Restripe = []layout{{1, 3}}, true
+	simulate(t, p, func(r *run) {
+		s, ctx := r.sites[0], within(settleTimeout)
+		s.put("file", content(1, 0, 1<<20))
+		r.must(s.backUp(ctx, r.rng))
+		_, err := s.Admin.RemoveDevice(ctx, firstDevice(s.Servers[0]), admin.Options{Force: true})
+		r.must(err)
+		s.awaitStatus(waitsForBackups)
+		s.removeBackups(ctx)
+		s.awaitHealthy()
+	})
+}
