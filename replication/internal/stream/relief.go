@@ -52,7 +52,7 @@ func (r *relief) cramped() bool { return r.a.Now().Before(r.crampedUntil) }
 
 // makeRoom takes the least harmful step that frees space. It returns full if there is none.
 func (r *relief) makeRoom(ctx context.Context, full *fullError) error {
-	retry := full.freed || !r.cramped()
+	retry := full.freed || !r.cramped() && r.a.inbox.Sync == nil
 	if r.crampedUntil, r.a.planBytes = r.a.Now().Add(crampedFor), 1; retry {
 		return nil
 	}
