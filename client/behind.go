@@ -95,6 +95,7 @@ type naming struct {
 	links   int
 	set     folded // its other attributes, of the last change of each
 	plain   bool   // a directory that is known to have no default ACL
+	riding  uint64 // the number of a queued commit that no caller has waited for yet, or 0
 	aclSets int    // commands that change the default ACL
 }
 

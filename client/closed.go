@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
@@ -51,6 +52,9 @@ func (n *inode) commitSoonLocked() {
 	}
 	if n.c.maps.Current().Settings.Replicated {
 		n.c.closed.order.add(n)
+		if n.naming.queued > 0 && len(n.chunks) == 1 && n.chunks[0].n <= cfs.MaxInline {
+			n.startCommitLocked() // It rides with the file's creation.
+		}
 	}
 	if n.scheduled {
 		return

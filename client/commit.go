@@ -188,10 +188,10 @@ func (c *Client) carry(n *inode, w *work) (res []cfs.Result, err error) {
 	defer func() { end(err) }()
 	if w.sent != nil {
 		res, _, err = c.finishCommand(ctx, w.sent)
-	} else if w.lazy {
-		res, err = c.combiner.carry(c, w.sess, w.ops)
 	} else if rode, ok, err2 := c.ride(ctx, n, w); ok {
 		res, err = rode, err2
+	} else if w.lazy {
+		res, err = c.combiner.carry(c, w.sess, w.ops)
 	} else {
 		c.stats.commits.Add(1)
 		res, _, err = c.doIn(ctx, w.sess, cfs.Cred{}, w.ops)

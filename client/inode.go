@@ -457,6 +457,10 @@ func (n *inode) flush(ctx context.Context) error {
 
 // waitLocked waits for the committer until done.
 func (n *inode) waitLocked(ctx context.Context, done func() bool) error {
+	if n.naming.riding != 0 {
+		n.c.behind.expedite(n.naming.riding)
+		n.naming.riding = 0
+	}
 	n.waiting++
 	defer func() { n.waiting-- }()
 	defer optrace.From(ctx).Since(optrace.Commit, time.Now())

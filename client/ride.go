@@ -14,24 +14,31 @@ type carried struct {
 	err error
 }
 
-// ride has a commit that somebody waits for go with what is pending of the names of its inode, which it would have to wait for: one
-// command makes a file and what was written to it durable, and those of others too. ok is false where there is nothing to go with.
+// ride adds a commit to the queue that has pending operations on its inode, so that one command
+// creates a file and writes it. ok is false if none is pending. A commit that no caller waits for
+// rides only at a site that replicates, where each command also costs one at the other site.
 func (c *Client) ride(ctx context.Context, n *inode, w *work) (res []cfs.Result, ok bool, err error) {
 	b := &c.behind
-	if w.surrender || b.left.Load() == 0 {
+	if w.surrender || b.left.Load() == 0 || w.lazy && !c.maps.Current().Settings.Replicated {
 		return nil, false, nil
 	}
 	done := make(chan carried, 1)
 	p := &pending{sess: w.sess, op: w.ops[0], more: w.ops[1:], done: done, on: []pendingOn{{ino: n.ino, n: n}}}
 	n.mu.Lock()
 	ok = n.own == ownHeld && n.ownSess == w.sess && b.credOf(p) && c.push(p, func() bool { n.naming.queued++; return true })
+	awaited := !w.lazy || n.waiting > 0
+	if !awaited {
+		n.naming.riding = p.num
+	}
 	n.mu.Unlock()
 	if !ok {
 		return nil, false, nil
 	}
 	c.stats.commits.Add(1)
 	defer optrace.From(ctx).Since(optrace.Names, time.Now())
-	b.expedite(p.num)
+	if awaited {
+		b.expedite(p.num)
+	}
 	r := <-done // the client's end ends the commands
 	return r.res, true, r.err
 }
