@@ -1,6 +1,7 @@
 package admin_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -44,6 +45,21 @@ func testFailingScheduleIsAWarning(t *testing.T, cluster *testcluster.Cluster) {
 	cluster.Servers[0].Start()
 	await("10 snapshot schedules are failing", true)
 	if err := c.Rmdir(ctx, cfs.Cred{}, cfs.RootIno, cfs.SnapshotsDirName); err != nil {
+		t.Fatal(err)
+	}
+	await("snapshot schedule", false)
+
+	mkdir := func() error {
+		_, err := c.Create(ctx, cfs.Cred{}, cfs.RootIno, "data", cfs.ModeDir|0o755, 0, "", true)
+		return err
+	}
+	daily := admin.Schedule{Path: "/data", Name: "daily", Every: 24 * time.Hour, Keep: 1}
+	err := errors.Join(mkdir(), cluster.Admin.SetSchedule(ctx, daily), c.Rename(ctx, cfs.Cred{}, cfs.RootIno, "data", cfs.RootIno, "old", 0), mkdir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	await(`it was set for "/data", which is now another directory`, true)
+	if err := cluster.Admin.SetSchedule(ctx, daily); err != nil {
 		t.Fatal(err)
 	}
 	await("snapshot schedule", false)
