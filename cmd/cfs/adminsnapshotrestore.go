@@ -53,7 +53,7 @@ with --dry-run first.
 
 With --to DIR/, SUBPATH is restored into DIR under its own name. Without the slash, --to names the
 copy itself, except that a file goes into an existing directory. Missing parents are created.` + pathHelp
-	cmd.Flags().StringVar(&to, "to", "", "restore to this path, or into it if it ends with a slash")
+	cmd.Flags().StringVar(&to, "to", "", "restore to this path; with a final slash, SUBPATH goes into it")
 	cmd.Flags().BoolVar(&job.Overwrite, "overwrite", false, "replace files that have changed since the snapshot")
 	cmd.Flags().BoolVar(&job.Delete, "delete", false, "delete files that are not in the snapshot")
 	cmd.Flags().BoolVar(&job.DryRun, "dry-run", false, "list the changes without making them")
