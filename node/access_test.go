@@ -173,6 +173,7 @@ const accessTable = `
 	replication PAUSE       ----AS
 	replication RESUME      ----AS
 	replication PROMOTE     ----AS
+	replication RESOLVE     ----AS
 	replication DEMOTE      ----AS
 	replication SET         ----AS
 

@@ -90,6 +90,7 @@ func TestGolden(t *testing.T) {
 			"admin replication conflicts": object{"conflicts": []admin.ReplicationConflict{}},
 			"admin replication status, admin replication pause, admin replication resume, admin replication set": admin.ReplicationStatus{},
 			"admin replication promote, admin replication demote, admin replication unpair":                      admin.ReplicationStatus{},
+			"admin replication resolve": admin.ReplicationStatus{},
 
 			"admin device reclaim": admin.DeviceChange{},
 			"admin device add, admin device remove, admin device replace":                              admin.DeviceChange{},
