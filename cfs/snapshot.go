@@ -21,6 +21,10 @@ const (
 // are assigned in turn. Slot 0 stands for the SnapshotsDirName directory of the inode.
 const (
 	snapshotBit Ino = 1 << 63
+	// InheritedBit, which no counter reaches, marks an inode that was reached through the
+	// SnapshotsDirName of a directory below the snapshot's root. A kernel allows a directory only one
+	// path, and would otherwise move it away from a program that walks the snapshot.
+	InheritedBit Ino = 1 << 47
 	// MaxSnapshotSlot is the highest slot.
 	MaxSnapshotSlot = 1<<14 - 2
 )
@@ -54,7 +58,7 @@ func (i Ino) Live() Ino {
 	if !i.IsSnapshot() {
 		return i
 	}
-	return MakeIno(uint8(i>>62)&1, 0, i.Counter())
+	return MakeIno(uint8(i>>62)&1, 0, (i &^ InheritedBit).Counter())
 }
 
 // Snapshot describes a read-only copy of a directory's tree.

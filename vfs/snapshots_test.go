@@ -36,6 +36,10 @@ func testInheritedSnapshots(t *testing.T) {
 	wantKind(t, errOf(fs.Resolve(ctx, root, "new/.snapshots", 0)), cfs.NotFound)
 
 	at := value(fs.Resolve(ctx, alice, "private/sub/.snapshots/monday", 0)).Ino
+	whole := export(t, c, Export{Squash: SquashNone})
+	if value(whole.Resolve(ctx, alice, ".snapshots/monday/export/private/sub/deleted", 0)).Ino == value(fs.Lookup(ctx, alice, at, "deleted")).Ino {
+		t.Error("a directory has one number under two paths")
+	}
 	for range 6 {
 		if at = value(fs.Lookup(ctx, alice, at, "..")).Ino; at.Live() == cfs.RootIno {
 			t.Fatal(`".." has left the export`)

@@ -181,15 +181,16 @@ func (t *tx) readSnapshot(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	live := *q
 	live.Ino, live.Dir, live.Open = q.Ino.Live(), q.Dir.Live(), false
 	k := then.readNamespace(&live, a)
-	s.renumber(&a.Attr)
-	s.renumber(&a.Dir)
+	view := i & cfs.InheritedBit
+	s.renumber(&a.Attr, view)
+	s.renumber(&a.Dir, view)
 	for j := range a.Entries {
 		e := &a.Entries[j]
-		if e.Ino = e.Ino.InSnapshot(s.slot); e.Attr != nil {
-			s.renumber(e.Attr)
+		if e.Ino = e.Ino.InSnapshot(s.slot) | view; e.Attr != nil {
+			s.renumber(e.Attr, view)
 		}
 	}
-	if q.Kind == cfs.QueryReadDir && i == s.root() {
+	if q.Kind == cfs.QueryReadDir && i.Live() == s.dir {
 		a.Dir.Ino = s.dir.SnapshotsDir()
 	}
 	return k
@@ -197,8 +198,8 @@ func (t *tx) readSnapshot(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 
 // renumber turns the attributes of a live inode into those of its copy. The generation is above
 // that of any earlier snapshot in the slot.
-func (s *snapshot) renumber(a *cfs.Attr) {
+func (s *snapshot) renumber(a *cfs.Attr, view cfs.Ino) {
 	if a.Ino != 0 {
-		a.Ino, a.Gen, a.Owner, a.HasSnapshots = a.Ino.InSnapshot(s.slot), s.id, 0, false
+		a.Ino, a.Gen, a.Owner, a.HasSnapshots = a.Ino.InSnapshot(s.slot)|view, s.id, 0, false
 	}
 }

@@ -51,6 +51,14 @@ func (d *snapshotsDir) pathIn(s *snapshot) []*inode {
 	return path
 }
 
+// numberIn returns the inode of the entry for a snapshot.
+func (d *snapshotsDir) numberIn(s *snapshot) cfs.Ino {
+	if dir := d.path[0].Ino; dir != s.dir {
+		return dir.InSnapshot(s.slot) | cfs.InheritedBit
+	}
+	return s.root()
+}
+
 // attr returns the attributes. A link count of 1 says that the number of subdirectories is unknown.
 // The times follow all ancestors, so that NFS clients notice each new or deleted snapshot.
 func (d *snapshotsDir) attr() cfs.Attr {
@@ -122,7 +130,7 @@ func (d *snapshotsDir) entries(q *cfs.Query, a *cfs.Answer) {
 		}
 	}
 	for _, s := range all {
-		a.Entries = append(a.Entries, cfs.Dirent{Name: s.name, Ino: d.path[0].Ino.InSnapshot(s.slot), Mode: cfs.ModeDir})
+		a.Entries = append(a.Entries, cfs.Dirent{Name: s.name, Ino: d.numberIn(s), Mode: cfs.ModeDir})
 	}
 }
 
@@ -146,7 +154,7 @@ func (t *tx) readSnapshotsDir(i cfs.Ino, q *cfs.Query, a *cfs.Answer) cfs.Kind {
 			return k
 		}
 		var root cfs.Answer
-		k := t.readSnapshot(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: i.InSnapshot(s.slot)}, &root)
+		k := t.readSnapshot(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: d.numberIn(s)}, &root)
 		a.Attr = root.Attr
 		return k
 	case cfs.QueryReadDir:
