@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/replication/internal/link"
 	"github.com/claudefs/claudefs/replication/internal/stream"
@@ -248,45 +247,6 @@ func (c *command) resume(_ context.Context, next *settings) error {
 	}
 	next.Paused = false
 	return nil
-}
-
-func (c *command) promote(_ context.Context, next *settings) error {
-	if c.own.readOnly && next.Pairing != 0 {
-		if why := c.own.unfinishedSync(next.trust.Peer()); why != "" && !c.req.Force {
-			return cfs.Errorf("", cfs.Busy, "%s: wait for the sync, or pass --force", why)
-		}
-		cutOff := c.peer == nil || (c.own.paused || c.peer.paused) && !covers(c.own, c.peer)
-		switch {
-		case !cutOff || !next.ReadOnly || c.req.AutoMerge:
-		case c.own.level < cfs.LevelSharing:
-			next.Paused = true // It cannot store a hold.
-		default:
-			next.Promoted = true
-		}
-	}
-	if c.req.AutoMerge {
-		next.Promoted, next.Held = false, false
-	}
-	next.ReadOnly, next.Transition.Clear = false, c.own.condition&^repl.Incomplete
-	return nil
-}
-
-// unfinishedSync says what a promotion would expose, or returns "".
-func (r *report) unfinishedSync(peer string) string {
-	text := "the sync from " + peer + " has not finished, so files may be missing"
-	switch in := &r.status.Inbox; {
-	case r.condition.Has(repl.Rewound):
-		return "this site was taken back in time, and " + text + " or outdated"
-	case r.fallback != "":
-		return text + "; " + describeFallback(r.fallback)
-	case in.Stream == 0 || in.Sync != nil || r.condition != 0:
-		return text
-	}
-	return ""
-}
-
-func describeFallback(name string) string {
-	return "the last complete tree is in /" + cfs.SnapshotsDirName + "/" + name
 }
 
 func (c *command) demote(_ context.Context, next *settings) error {

@@ -106,7 +106,9 @@ func (l *leader) resolve(ctx context.Context, setAside bool) (snapshot string, e
 	case peer == nil && (setAside || !s.Promoted):
 		return "", cfs.Errorf("", cfs.Busy, "%s is not connected: start it, and check the conduit", s.trust.Peer())
 	case !setAside:
-	case theirs:
+	case theirs && s.Promoted && s.ReadOnly == peer.readOnly:
+		return "", cfs.Errorf("", cfs.Invalid, "both sites were promoted without contact: first demote only the one whose changes are to be set aside")
+	case theirs && (!s.Promoted || s.ReadOnly):
 		snapshot, err = l.setAside(ctx)
 	case s.Promoted:
 		var name []byte

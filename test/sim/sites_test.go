@@ -2,6 +2,7 @@ package sim
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -73,6 +74,35 @@ func TestEachDisaster(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestPromotionNeverMergesUnsentChanges(t *testing.T) {
+	simulate(t, twoSites(), func(r *run) {
+		a, b, ctx := r.sites[0], r.sites[1], within(settleTimeout)
+		r.drain()
+		b.ok(b.Admin.Demote(ctx))
+		a.ok(a.Admin.SetReplication(ctx, admin.ReplicationSettings{Bandwidth: new(uint64(16 << 10))}))
+		a.put("unsent", content(1, 0, 1<<20))
+		if _, err := b.Admin.Promote(ctx, false); !errors.Is(err, cfs.Busy) {
+			r.violated("the promotion of a lagging site returned %v", err)
+		}
+		heal := a.disconnect()
+		a.promote(false) // It is writable already.
+		b.promote(false)
+		b.put("kept", []byte("x"))
+		heal()
+		if _, err := a.Admin.WaitForReplication(ctx, time.Minute, nil); !errors.Is(err, cfs.Conflict) {
+			r.violated("the wait returned %v, want held changes", err)
+		}
+		if _, err := b.Admin.ResolveHeld(ctx, true); !errors.Is(err, cfs.Invalid) {
+			r.violated("setting aside between two promoted sites returned %v", err)
+		}
+		a.ok(a.Admin.Demote(ctx))
+		want := b.treeAt("/")
+		b.ok(b.Admin.ResolveHeld(ctx, true))
+		r.drain()
+		a.wantTree("after its changes were set aside", want)
+	})
 }
 
 func TestForcedWriteAfterRestoreLeavesConflictCopy(t *testing.T) {
