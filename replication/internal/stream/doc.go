@@ -12,6 +12,11 @@
 // every inode that changed after some log index through the slow path. Package merge plans both
 // paths.
 //
+// Plans name the peer's extents. A transfer replaces them by local ones, and fetches only the bytes
+// whose origin the site lacks. The queue has that done ahead, and the spool commits what has
+// arrived. While changes are applied out of order, catchUp keeps a snapshot; relief gives it up if
+// the site is full.
+//
 // Neither side keeps anything that it cannot lose. The applier's position is a row of its site's
 // state, and changes in the same command as the inodes.
 package stream
