@@ -95,6 +95,12 @@ func (l *leader) serveUnsent(ctx context.Context, body []byte) (answer []byte, e
 
 // resolve ends a hold at either site. If it sets the changes aside, it returns their snapshot.
 func (l *leader) resolve(ctx context.Context, setAside bool) (snapshot string, err error) {
+	if k := l.link.Load(); k != nil {
+		// A site may have just been started. If it does not connect, the checks below say so.
+		waiting, cancel := context.WithTimeout(ctx, promoteWait)
+		defer cancel()
+		_, _ = k.Wait(waiting, func(s link.Status) bool { return s.State == link.Connected })
+	}
 	if err := l.reviewHold(ctx); err != nil {
 		return "", err
 	}

@@ -80,8 +80,12 @@ func TestFailoverProcedures(t *testing.T) {
 	wantReadOnly(s, s.DirA)
 	harness.Shell(t, s.DirB, "umask 22; echo b >work/last")
 	followManual(s, dir, "Fail back")
-	if got, want := outline(t, s.DirA+"/work"), "both=b both~=a last=b meanwhile=b unsent=a"; got != want {
+	if got, want := outline(t, s.DirA+"/work"), "both=b last=b meanwhile=b"; got != want {
 		t.Errorf("site A after the failback: got %q, want %q", got, want)
+	}
+	kept, _ := filepath.Glob(s.DirA + "/work/.snapshots/unsent-*")
+	if len(kept) != 1 || outline(t, kept[0]) != "both=a unsent=a" {
+		t.Errorf("the unsent changes are not in %q", kept)
 	}
 	wantReadOnly(s, s.DirB)
 	must(t, posixcheck.WriteFile(s.DirA+"/after-failback", posixcheck.Content(1, 1<<20)))
