@@ -36,7 +36,8 @@ func (s *spool) trim(ctx context.Context) error {
 // collect returns the stripes of the finished fetches that are in the spool, or are not yet.
 func (s *spool) collect(spooled bool) (xs []cfs.Extent) {
 	for _, f := range s.a.copier.fetches {
-		if f.users > 0 && f.spooled == spooled && f.isDone() && f.err == nil {
+		// A fetch without a put may have found its stripes in the spool.
+		if f.users > 0 && f.isDone() && f.err == nil && (f.spooled == spooled || spooled && f.put == nil) {
 			xs, f.spooled = append(xs, f.local...), true
 		}
 	}
