@@ -30,6 +30,7 @@ type fetch struct {
 	origins []repl.Piece
 	similar []cfs.Extent // local extents that probably have the same bytes, or nil
 	size    uint64
+	drops   uint64 // copier.drops at its start
 
 	users   int  // transfers
 	spooled bool // the spool holds local
@@ -64,6 +65,9 @@ type copier struct {
 	fetches  []*fetch // oldest first; some have no users left
 	unused   int
 	byOrigin map[repl.Origin][]*fetch
+	// drops counts the times that the spool has freed stripes. A fetch that started before one may
+	// have failed for lack of that space.
+	drops uint64
 
 	mu       sync.Mutex
 	waiting  []*fetch
@@ -82,7 +86,7 @@ func newCopier(s *site, call func(context.Context, *request) (*response, error))
 }
 
 func (c *copier) newFetch(ctx context.Context) *fetch {
-	f := &fetch{done: make(chan struct{})}
+	f := &fetch{done: make(chan struct{}), drops: c.drops}
 	f.ctx, f.cancel = context.WithCancel(ctx)
 	c.fetches = append(c.fetches, f)
 	return f

@@ -146,3 +146,25 @@ func TestFullSiteKeepsWhatItCannotReplace(t *testing.T) {
 		}
 	}
 }
+
+func TestFullSiteRetriesAfterItsSpoolHasShrunk(t *testing.T) {
+	a, b := newPair(t)
+	a.writeBlocks("f", 0, 8, 1)
+	drain(a, b)
+	b.limitSpace(10)
+	a.writeBlocks("f", 0, 8, 2)
+	a.writeBlocks("f", 0, 8, 3)
+	for !b.applier.relief.cramped() || len(b.applier.queue.entries) == 0 {
+		if worked, err := b.step(1 << 20); !worked || err != nil {
+			t.Fatalf("the site did not become full: %v", err)
+		}
+	}
+	b.tick(retryEvery) // The retry trims the spool before the applier sees that a fetch has failed.
+	b.afterCommand = func() error {
+		if b.replica().Condition() != 0 {
+			t.Fatal("the site gave up a file whose rewrite fits block by block")
+		}
+		return nil
+	}
+	wantSameFiles(a, b)
+}

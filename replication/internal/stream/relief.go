@@ -25,9 +25,9 @@ const (
 
 // fullError means that this site has no space for the data of a file.
 type fullError struct {
-	ino cfs.Ino
-	// trimmed is set once the spool has only what the failed transfer needs, and freed if it had more.
-	trimmed, freed bool
+	ino     cfs.Ino
+	drops   uint64 // copier.drops at the start of the failed fetch
+	trimmed bool   // the spool has only what the failed transfer needs
 }
 
 func (e *fullError) Error() string {
@@ -52,7 +52,7 @@ func (r *relief) cramped() bool { return r.a.Now().Before(r.crampedUntil) }
 
 // makeRoom takes the least harmful step that frees space. It returns full if there is none.
 func (r *relief) makeRoom(ctx context.Context, full *fullError) error {
-	retry := full.freed || !r.cramped() && r.a.inbox.Sync == nil
+	retry := full.drops != r.a.copier.drops || !r.cramped() && r.a.inbox.Sync == nil
 	if r.crampedUntil, r.a.planBytes = r.a.Now().Add(crampedFor), 1; retry {
 		return nil
 	}

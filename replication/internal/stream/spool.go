@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"time"
 
@@ -30,7 +31,24 @@ func (s *spool) trim(ctx context.Context) error {
 	if s.end == 0 {
 		return nil
 	}
-	return s.add(ctx, 0, s.collect(true))
+	xs, needed, have := s.collect(true), map[cfs.StripeID]bool{}, map[cfs.StripeID]bool{}
+	for _, x := range xs {
+		needed[x.Stripe] = true
+	}
+	surplus := false
+	err := s.pages(repl.SpoolIno, func(page []cfs.Extent) error {
+		for _, x := range page {
+			have[x.Stripe], surplus = true, surplus || !needed[x.Stripe]
+		}
+		return nil
+	})
+	if err != nil || len(xs) > 0 && maps.Equal(have, needed) {
+		return err
+	}
+	if err = s.add(ctx, 0, xs); surplus && s.end == dataBytes(xs) {
+		s.a.copier.drops++
+	}
+	return err
 }
 
 // collect returns the stripes of the finished fetches that are in the spool, or are not yet.
@@ -119,16 +137,7 @@ func (s *spool) interrupted(ctx context.Context, cause error) error {
 	}
 	err := s.save(ctx)
 	if full, ok := errors.AsType[*fullError](cause); ok && err == nil && !full.trimmed {
-		needed := map[cfs.StripeID]bool{}
-		for _, x := range s.collect(true) {
-			needed[x.Stripe] = true
-		}
-		full.trimmed = true
-		err = s.pages(repl.SpoolIno, func(xs []cfs.Extent) error {
-			full.freed = full.freed || slices.ContainsFunc(xs, func(x cfs.Extent) bool { return !needed[x.Stripe] })
-			return nil
-		})
-		err = cmp.Or(err, s.trim(ctx))
+		full.trimmed, err = true, s.trim(ctx)
 	}
 	return cmp.Or(err, cause)
 }

@@ -216,7 +216,7 @@ func (t *transfer) err() error {
 	}
 	f := t.fetches[t.landed]
 	if errors.Is(f.err, cfs.NoSpace) && !fromPeer(f.err) {
-		return &fullError{ino: t.users[f]}
+		return &fullError{ino: t.users[f], drops: f.drops}
 	}
 	return blame(t.users[f], f.err)
 }
