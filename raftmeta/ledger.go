@@ -210,7 +210,7 @@ func (d *duties) measureSpace() (space, error) {
 	m := d.n.Map()
 	l, devices := layout.Current(m)
 	if !l.OK() {
-		l, devices = layout.Idle(m)
+		l, devices = layout.Awaited(m)
 	}
 	empty, free := layout.Free(m, nil), layout.Free(m, usage)
 	capacity, room := map[cfs.DeviceID]uint64{}, map[cfs.DeviceID]uint64{}

@@ -56,6 +56,12 @@ func Current(m *cfs.Map) (Layout, []cfs.DeviceID) {
 	return best, all
 }
 
+// Awaited is Current as if all the devices that Free counts were up.
+func Awaited(m *cfs.Map) (Layout, []cfs.DeviceID) {
+	devices := slices.Sorted(maps.Keys(Free(m, nil)))
+	return Best(devices, m.Settings.Redundancy), devices
+}
+
 // Idle is Current as if all installed devices were up.
 func Idle(m *cfs.Map) (Layout, []cfs.DeviceID) { return Target(m), installed(m) }
 
@@ -145,11 +151,14 @@ func Unprotected(m *cfs.Map) bool {
 }
 
 // Free returns the bytes of each device that committed stripes do not take. Devices that are
-// leaving have none.
+// leaving have none. But if the others are too few to take writes, those that are out after an
+// outage still count: the cluster is waiting for them, and is not full.
 func Free(m *cfs.Map, usage []cfs.GroupUsage) map[cfs.DeviceID]uint64 {
+	staying := devicesOf(m, func(d *cfs.Device) bool { return !d.Leaving() })
+	waiting := len(staying) < len(m.Devices) && !Best(staying, m.Settings.Redundancy).OK()
 	free := make(map[cfs.DeviceID]uint64, len(m.Devices))
 	for i := range m.Devices {
-		if d := &m.Devices[i]; !d.Leaving() {
+		if d := &m.Devices[i]; !d.Leaving() || waiting && !d.Draining {
 			free[d.ID] = d.Capacity
 		}
 	}

@@ -110,3 +110,16 @@ func TestFullDevicesDoNotCostRedundancy(t *testing.T) {
 		}
 	}
 }
+
+func TestOutageIsNotLackOfSpace(t *testing.T) {
+	for _, nodes := range [][]int{{3, 3}, {1, 1, 1}, {1, 1, 1, 1, 1, 1}} {
+		m := newMap(nodes...)
+		for i := range m.Devices {
+			m.Devices[i].State = cfs.StateOut
+			l, _ := Awaited(m)
+			if _, free := Space(m, nil); free == 0 || l.Room(Free(m, nil)) == 0 {
+				t.Errorf("nodes %v with %d devices out: %d bytes are free, and %d in layout %v", nodes, i+1, free, l.Room(Free(m, nil)), l)
+			}
+		}
+	}
+}
