@@ -2,6 +2,7 @@ package bpf
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -79,8 +80,8 @@ func TestProfileOffCPU(t *testing.T) {
 	p, err := StartProfile(ProfileConfig{PIDs: []int{os.Getpid()}, OffCPU: true})
 	skipUnusable(t, err)
 	const wait = 20 * time.Millisecond
-	if err := unix.Nanosleep(&unix.Timespec{Nsec: int64(wait)}, nil); err != nil {
-		t.Log(err) // a signal of the runtime's has ended it
+	// A pending signal of the runtime ends the call before the thread has left the CPU.
+	for left := (unix.Timespec{Nsec: int64(wait)}); errors.Is(unix.Nanosleep(&left, &left), unix.EINTR); {
 	}
 	profile, err := p.Stop()
 	if err != nil {
