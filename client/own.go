@@ -300,8 +300,7 @@ func (n *inode) leave() {
 	n.own, n.leaveSeq = ownLeaving, n.seq
 	n.noXattrs.Store(false)
 	n.c.inodes.leaving.Add(1)
-	n.sealLocked(func(*chunk) bool { return true })
-	n.dueLocked()
+	n.startCommitLocked()
 	n.kickLocked()
 }
 
