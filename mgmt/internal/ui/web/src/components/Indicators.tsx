@@ -21,7 +21,7 @@ const statesByTone: [Tone, string[]][] = [
     "warn",
     ["degraded", "warning", "suspect", "draining", "full", "paused", "behind", "disconnected"],
   ],
-  ["bad", ["critical", "down", "failed", "unreachable", "refused", "clock-alarm"]],
+  ["bad", ["critical", "down", "failed", "unreachable", "refused", "clock-alarm", "held"]],
 ];
 
 export function stateTone(state: string): Tone {
