@@ -60,13 +60,9 @@ func (r *report) unfinishedSync(peer string) string {
 	case r.condition.Has(repl.Rewound):
 		return "this site was taken back in time, and " + text + " or outdated"
 	case r.fallback != "":
-		return text + "; " + describeFallback(r.fallback)
+		return text + "; the last complete tree is in /" + cfs.SnapshotsDirName + "/" + r.fallback
 	case in.Stream == 0 || in.Sync != nil || r.condition != 0:
 		return text
 	}
 	return ""
-}
-
-func describeFallback(name string) string {
-	return "the last complete tree is in /" + cfs.SnapshotsDirName + "/" + name
 }

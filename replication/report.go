@@ -67,10 +67,10 @@ func decodeReport(b []byte) (*report, error) {
 	if err := repl.Decode(b, r); err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	if r.site > 1 || r.nowNS < 0 || len(r.idHash) > maxReportText || len(r.failure) > maxReportText {
+	if r.site > 1 || r.nowNS < 0 || max(len(r.idHash), len(r.failure), len(r.fallback)) > maxReportText {
 		return nil, cfs.Errorf(op, cfs.BadRequest, "a field is out of range")
 	}
-	r.idHash, r.failure = printable.Escape(r.idHash), printable.Escape(r.failure)
+	r.idHash, r.failure, r.fallback = printable.Escape(r.idHash), printable.Escape(r.failure), printable.Escape(r.fallback)
 	return r, nil
 }
 
