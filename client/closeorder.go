@@ -22,6 +22,7 @@ type closeOrder struct {
 	mu     sync.Mutex // after inode.mu
 	closes uint64
 	files  map[*inode]uint64 // that may still be dirty, with the number of their last close
+	stuck  *inode            // the one of them whose flush has failed last
 }
 
 func (o *closeOrder) add(n *inode) {
@@ -46,6 +47,17 @@ func (o *closeOrder) forget(n *inode, number uint64) {
 	if o.files[n] == number {
 		delete(o.files, n)
 	}
+	if o.stuck == n {
+		o.stuck = nil
+	}
+}
+
+// isStuck reports whether a file that could not be flushed is still dirty.
+func (o *closeOrder) isStuck() bool {
+	o.prune()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.stuck != nil
 }
 
 // prune drops the files that are committed.
@@ -70,6 +82,9 @@ func (o *closeOrder) commit(ctx context.Context) error {
 	}
 	for _, n := range slices.Backward(oldestFirst) {
 		if err := n.flush(ctx); err != nil {
+			o.mu.Lock()
+			o.stuck, o.files[n] = n, max(o.files[n], files[n])
+			o.mu.Unlock()
 			return err
 		}
 		o.forget(n, files[n])
@@ -78,8 +93,9 @@ func (o *closeOrder) commit(ctx context.Context) error {
 }
 
 // commitBeforeUnlink is closeOrder.commit, unless the other site has no data of the name to lose.
+// After one wait in vain on full devices, the unlinks that make room do not wait again.
 func (c *Client) commitBeforeUnlink(ctx context.Context, dir cfs.Ino, name string) {
-	if !c.maps.Current().Settings.Replicated || c.stripes.AnyFull() {
+	if !c.maps.Current().Settings.Replicated || c.stripes.AnyFull() && c.closed.order.isStuck() {
 		return
 	}
 	i, _ := c.cachedName(dir, name)
