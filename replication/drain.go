@@ -76,7 +76,10 @@ func (d *drainer) round(ctx context.Context) (idle bool, err error) {
 		// Both reports are later than both of those at the start. If no outbox has grown in between,
 		// there was a moment at which they were as long as they are now.
 		idle = own.status.Outbox.Next == sent.status.Outbox.Next && peer.status.Outbox.Next == due.status.Outbox.Next
-		return hasApplied(peer, sent) && hasApplied(own, due), nil
+		// An outbox retains the data of deleted files until its entries are acknowledged, which a
+		// pause after the drain would prevent.
+		acked := own.status.Outbox.First >= sent.status.Outbox.Next && peer.status.Outbox.First >= due.status.Outbox.Next
+		return hasApplied(peer, sent) && hasApplied(own, due) && (acked || own.paused || peer.paused), nil
 	})
 	return idle, err
 }

@@ -242,3 +242,18 @@ func TestSharedBytesCrossTheLinkOnce(t *testing.T) {
 		}
 	})
 }
+
+func TestDrainedSiteRetainsNoDeletedData(t *testing.T) {
+	simulate(t, twoSites(), func(r *run) {
+		a := r.sites[0]
+		free := a.awaitHealthy().Space.Free
+		for i := range 2 { // The second acknowledgement waits for its turn.
+			a.put("file", content(1, 0, (1+i)<<19))
+			r.ok(a.Admin.WaitForReplication(within(callTimeout), callTimeout, func(admin.Progress) {}))
+		}
+		a.backlog(func() {
+			a.remove("file")
+			a.awaitStatus(func(s *admin.Status) bool { return s.Space.Free > free-1<<19 })
+		})
+	})
+}
