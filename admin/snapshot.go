@@ -3,7 +3,9 @@ package admin
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math"
+	"path"
 	"slices"
 	"time"
 
@@ -66,10 +68,17 @@ func (c *Client) CreateSnapshot(ctx context.Context, dir, name string) (*Snapsho
 // cfs.NotFound.
 func (c *Client) Snapshot(ctx context.Context, dir, name string) (*Snapshot, error) {
 	_, s, err := c.findSnapshot(ctx, dir, name)
-	if err == nil && s == nil {
-		err = cfs.Errorf("", cfs.NotFound, `%q has no snapshot named %q: see "cfs admin snapshot list"`, dir, name)
+	if err != nil || s != nil {
+		return s, err
 	}
-	return s, err
+	hint := `see "cfs admin snapshot list"`
+	for above := path.Join("/", dir); above != "/" && s == nil && err == nil; {
+		above = path.Dir(above)
+		if _, s, err = c.findSnapshot(ctx, above, name); s != nil {
+			hint = fmt.Sprintf("it is a snapshot of %q", above)
+		}
+	}
+	return nil, cfs.Errorf("", cfs.NotFound, "%q has no snapshot named %q: %s", dir, name, hint)
 }
 
 // DeleteSnapshot deletes a snapshot and returns its description. The space is freed in the

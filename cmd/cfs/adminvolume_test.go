@@ -43,6 +43,7 @@ func testVolumeAndSnapshotCommands(t *testing.T) {
 		{"scan /a one", 0, `"name":"\u001b[2J"`},
 		{"scan /a", 2, "[PATH NAME]"},
 		{"scan /a none", 1, "no snapshot named"},
+		{"snapshot restore /a/\x1b[2J one", 1, `it is a snapshot of "/a"`},
 		{"snapshot restore /a one ../x", 2, "relative path inside"},
 		{"snapshot restore /a one missing", 1, "missing"},
 		{"snapshot restore /a one --to /a/.snapshots/one/x", 1, "read-only"},
