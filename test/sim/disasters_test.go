@@ -106,8 +106,9 @@ func (s *site) failOver(how resolution) {
 	s.churn(dir)
 	s.put("unsent", unsent)
 	standby.awaitState(admin.ReplicationDisconnected)
-	interrupted := standby.replication().Snapshot
-	s.ok(standby.Admin.PromoteWith(within(callTimeout), admin.PromoteOptions{Force: interrupted != "", AutoMerge: how == autoMerge}))
+	status := standby.replication() // A sync takes its snapshot only before its first change.
+	interrupted, syncing := status.Snapshot, status.Incoming.State == "syncing"
+	s.ok(standby.Admin.PromoteWith(within(callTimeout), admin.PromoteOptions{Force: syncing || interrupted != "", AutoMerge: how == autoMerge}))
 	checkpoints.check(standby.steady[0])
 	standby.churn(dir)
 	standby.put("newer", newer)
