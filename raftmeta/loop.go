@@ -243,7 +243,7 @@ func (l *loop) settle() error {
 // step gives Raft a message. What it refuses (a stale response, mostly) is lost,
 // as any message may be.
 func (l *loop) step(m *pb.Message) {
-	if !l.n.TakesPart() || l.n.disk.state.Load() == diskExhausted && needsRoom(m) || !l.keepsPromise(m) {
+	if !l.n.TakesPart() || l.n.disk.state.Load() == diskExhausted && needsRoom(m) || !l.keepsPromise(m) || l.yieldsToLastVoter(m) {
 		return
 	}
 	if err := l.raft.Step(m); err != nil {

@@ -102,3 +102,32 @@ func TestSharedWritesAdvanceCtime(t *testing.T) {
 		r.must(errors.Join(reader.Close(ctx), f.Close(ctx)))
 	})
 }
+
+// Both voters have the uncommitted removal when they elect a leader, and either may win.
+func TestLastVoterSurvivesAnElectionDuringTheRemoval(t *testing.T) {
+	p := threeServers()
+	p.Sites = []layout{{1, 1}}
+	for p.Seed = range 8 {
+		simulate(t, p, func(r *run) {
+			s, ctx := r.sites[0], within(settleTimeout)
+			v, err := s.Join(ctx)
+			r.must(err)
+			time.Sleep(time.Second)
+			_, err = s.Admin.AddVoter(ctx, v.Config.NodeID, admin.Options{Wait: true, Force: true})
+			r.must(err)
+			r.workers.Go(func() {
+				time.Sleep(20 * time.Millisecond) // The leader is checking who is alive.
+				defer r.world.Net.Filter(v.Machine.IP, s.Servers[0].Machine.IP)()
+				time.Sleep(3 * time.Second)
+				s.Servers[0].Kill() // The responses to its campaign would always let it win.
+			})
+			if _, err := s.Admin.RemoveVoter(within(2*time.Second), v.Config.NodeID, admin.Options{Force: true}); err == nil {
+				r.violated("the removal was committed without an acknowledgement")
+			}
+			r.workers.Wait()
+			s.Servers[0].Start()
+			time.Sleep(noticeTime)
+			r.must(probe(s.steady[0], s.steady[1]))
+		})
+	}
+}
