@@ -11,10 +11,12 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/perm"
 )
 
 func TestLogEntriesPerFile(t *testing.T) {
+	testkit.Bulk(t)
 	withFixture(t, func(f *fixture) {
 		const files = 400
 		f.sample()
@@ -50,6 +52,7 @@ func TestLogEntriesPerFile(t *testing.T) {
 }
 
 func TestTreeLargerThanAPlan(t *testing.T) {
+	testkit.Bulk(t)
 	withFixture(t, func(f *fixture) {
 		f.mkdir("/p", "/p/d", "/p/empty")
 		for i := range maxPlanned {
