@@ -76,7 +76,7 @@ var importTable = []row{
 	{"internal/takeover", []string{"cfs"}, "two releases of the mount's daemon share this protocol"},
 	{"internal/mountctl", []string{"cfs"}, "the mount and its tools share the requests of the Samba module"},
 	{"internal/rawdisk", []string{"cfs"}, "what the demo and perf both measure a disk with"},
-	{"internal/placement", []string{"internal/layout", "internal/units", "cfs"}, "the planner is pure, so simulations run the real one"},
+	{"internal/placement", []string{"internal/invariants", "internal/layout", "internal/units", "cfs"}, "the planner is pure, so simulations run the real one"},
 	{"internal/sysmem", nil, "servers and clients size their defaults by the same figure"},
 	{"internal/layout", []string{"cfs"}, "the planner, the leader and status judge a layout by the same rule"},
 	{"internal/mapdelta", []string{"wire", "wire/wirepb", "cfs"}, "the leader and its clients share one encoding of changes to the map"},
@@ -93,9 +93,8 @@ var importTable = []row{
 	{"internal/scrape", []string{"wire", "pki", "internal/version", "cfs"}, "the metrics port, which servers and mounts have, and the demo and perf read"},
 }
 
-// pureDirs may not import internal/invariants either: they are leaves, or
-// depend on cfs alone.
-var pureDirs = []string{"cfs", "wire/wirepb", "internal", "raftmeta/fsm"}
+// pureDirs may import internal/invariants only if their row lists it.
+var pureDirs = []string{"cfs", "wire/wirepb", "internal"}
 
 // module from outside: the packages that may import it. A module that is not
 // listed may not be imported: a dependency is a decision.
@@ -193,7 +192,8 @@ func mayImport(r *row, dir, target string) bool {
 		return dir != "cfs" && !slices.Contains(pureMachines, dir)
 	}
 	if target == "internal/invariants" {
-		return !slices.ContainsFunc(pureDirs, func(pure string) bool { return within(dir, pure) })
+		return slices.Contains(r.may, target) ||
+			!slices.ContainsFunc(pureDirs, func(pure string) bool { return within(dir, pure) })
 	}
 	if rowOf(target) == r && r.dir != "internal" {
 		return true
