@@ -4,7 +4,7 @@
 # `check` takes: tests as generic/001, or groups as -g quick. The suite wants users fsgqa, fsgqa2 and 123456-fsgqa
 # (useradd --badname), and xfs_io, which Debian has in xfsprogs.
 #
-# It passes if each failure is listed in internal/posixcheck/xfstests.md, and at least 80 % pass of the tests that run.
+# It passes if each failure is listed in internal/verify/posixcheck/xfstests.md, and at least 80 % pass of the tests that run.
 #
 # A test that takes longer than XFSTESTS_LIMIT seconds is ended, together with the mounts, and it is said where it was.
 # XFSTESTS_OPTIONS are further options of the mounts, as transport=dev.
@@ -101,4 +101,4 @@ find "$base/results" -name '*.out.bad' | sort | while read -r bad; do
   echo "== $name"
   diff "$suite/tests/$name.out" "$bad" | head -n 12 || true
 done
-awk -f "$root/internal/posixcheck/xfstests.awk" "$root/internal/posixcheck/xfstests.md" "$base/results/check.log"
+awk -f "$root/internal/verify/posixcheck/xfstests.awk" "$root/internal/verify/posixcheck/xfstests.md" "$base/results/check.log"

@@ -8,7 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
-	"github.com/claudefs/claudefs/internal/seccomptest"
+	"github.com/claudefs/claudefs/internal/testkit/seccomptest"
 )
 
 func TestBlocking(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/querytest"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/testkit/querytest"
 	"github.com/claudefs/claudefs/mgmt"
 )
 

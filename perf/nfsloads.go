@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
 )
 
 // nfsStatFiles bounds the files that the lookup and getattr workloads cycle through.

@@ -14,8 +14,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/ports"
-	"github.com/claudefs/claudefs/internal/s3client"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/internal/verify/s3client"
 )
 
 const (

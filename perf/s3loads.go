@@ -17,7 +17,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/s3client"
+	"github.com/claudefs/claudefs/internal/verify/s3client"
 	"github.com/claudefs/claudefs/sdk"
 )
 

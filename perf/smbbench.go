@@ -10,8 +10,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/smb2client"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/internal/verify/smb2client"
 )
 
 // The engines of BenchSMB, which are also the names of its shares.

@@ -14,7 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/smb2client"
+	"github.com/claudefs/claudefs/internal/verify/smb2client"
 	"github.com/claudefs/claudefs/sdk"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
 )
 
 // nfsName is the name of the demo's gateway.

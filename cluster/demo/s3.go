@@ -9,7 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/s3client"
+	"github.com/claudefs/claudefs/internal/verify/s3client"
 )
 
 // s3Name is the name of the demo's S3 gateway, and of the directory that holds its buckets.

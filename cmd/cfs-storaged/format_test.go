@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cmd/internal/cli"
-	"github.com/claudefs/claudefs/internal/seccomptest"
+	"github.com/claudefs/claudefs/internal/testkit/seccomptest"
 	"github.com/claudefs/claudefs/nvme"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	nc "github.com/claudefs/claudefs/internal/nfsclient"
+	nc "github.com/claudefs/claudefs/internal/verify/nfsclient"
 	"github.com/claudefs/claudefs/vfs"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
 	"github.com/claudefs/claudefs/internal/invariants"
-	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/testkit"
+	nc "github.com/claudefs/claudefs/internal/verify/nfsclient"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 

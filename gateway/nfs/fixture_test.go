@@ -11,7 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
-	"github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
 	"github.com/claudefs/claudefs/vfs"
 )
 

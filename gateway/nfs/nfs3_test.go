@@ -12,9 +12,9 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/testkit"
+	nc "github.com/claudefs/claudefs/internal/verify/nfsclient"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 

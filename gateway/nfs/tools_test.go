@@ -10,8 +10,8 @@ import (
 	"strings"
 	"testing"
 
-	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/testkit"
+	nc "github.com/claudefs/claudefs/internal/verify/nfsclient"
 )
 
 // isolatedEnv is set in a test process that has its own network and /run.

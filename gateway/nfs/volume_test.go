@@ -6,8 +6,8 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
-	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/testkit"
+	nc "github.com/claudefs/claudefs/internal/verify/nfsclient"
 )
 
 func (g *gateway) walk(names ...string) nc.Handle {

@@ -15,7 +15,7 @@ import (
 
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/gateway/nfs"
-	"github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
 	"github.com/claudefs/claudefs/sdk"
 )
 

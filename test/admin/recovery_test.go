@@ -13,8 +13,8 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/internal/ports/porttest"
-	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

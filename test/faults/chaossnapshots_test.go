@@ -17,8 +17,8 @@ import (
 
 	cfsadmin "github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/sdk"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )

@@ -6,7 +6,7 @@
 // Clients are those of package client, with caches and leases, in this process; each
 // node is a process in a network namespace of its own. What a client was not told the
 // outcome of stays open: it may have happened at any time after it was asked, or never.
-// Package internal/linear has the workload, the models and the check.
+// Package internal/verify/linear has the workload, the models and the check.
 //
 //	nemesis_test.go  what is broken meanwhile
 //	linear_test.go   the test

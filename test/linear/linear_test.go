@@ -20,8 +20,8 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/demo"
-	"github.com/claudefs/claudefs/internal/linear"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/linear"
 	"github.com/claudefs/claudefs/internal/verify/nemesis"
 )
 

@@ -11,9 +11,9 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/proxy"
-	"github.com/claudefs/claudefs/internal/linear"
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/linear"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )

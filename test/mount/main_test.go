@@ -5,7 +5,7 @@ import (
 	"os"
 	"testing"
 
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

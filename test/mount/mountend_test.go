@@ -14,8 +14,8 @@ import (
 
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/proxy"
-	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

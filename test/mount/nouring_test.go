@@ -8,8 +8,8 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/seccomptest"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/testkit/seccomptest"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

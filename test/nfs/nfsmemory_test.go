@@ -14,8 +14,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
 	"github.com/claudefs/claudefs/test/internal/harness"
 	"github.com/claudefs/claudefs/vfs"
 )

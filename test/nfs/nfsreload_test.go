@@ -9,9 +9,9 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/ports/porttest"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

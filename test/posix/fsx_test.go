@@ -6,8 +6,8 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/fsx"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/fsx"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/linear"
+	"github.com/claudefs/claudefs/internal/verify/linear"
 )
 
 // history runs the workload of package linear on the first site's steady mounts. Requests cost real

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/linear"
+	"github.com/claudefs/claudefs/internal/verify/linear"
 	"github.com/claudefs/claudefs/vfs"
 )
 

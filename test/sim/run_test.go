@@ -10,9 +10,9 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/linear"
 	"github.com/claudefs/claudefs/internal/sim/simhost"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+	"github.com/claudefs/claudefs/internal/verify/linear"
 	"github.com/claudefs/claudefs/internal/verify/nemesis"
 )
 

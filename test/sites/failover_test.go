@@ -10,8 +10,8 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

@@ -17,10 +17,10 @@ import (
 
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/mountctl"
-	"github.com/claudefs/claudefs/internal/nfsclient"
-	"github.com/claudefs/claudefs/internal/posixcheck"
-	"github.com/claudefs/claudefs/internal/smb2client"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/smb2client"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/claudefs/claudefs/internal/smb2client"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/smb2client"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

@@ -11,8 +11,8 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/smb2client"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/smb2client"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

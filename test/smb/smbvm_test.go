@@ -20,9 +20,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/fsx"
-	"github.com/claudefs/claudefs/internal/posixcheck"
-	"github.com/claudefs/claudefs/internal/smb2client"
+	"github.com/claudefs/claudefs/internal/verify/fsx"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/smb2client"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

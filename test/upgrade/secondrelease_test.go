@@ -13,9 +13,9 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/posixcheck"
-	"github.com/claudefs/claudefs/internal/s3client"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/s3client"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 

@@ -16,8 +16,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 	"github.com/claudefs/claudefs/internal/version"
 	"github.com/claudefs/claudefs/test/internal/harness"
 )

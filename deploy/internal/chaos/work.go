@@ -16,7 +16,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/ctxtime"
-	"github.com/claudefs/claudefs/internal/linear"
+	"github.com/claudefs/claudefs/internal/verify/linear"
 )
 
 const (

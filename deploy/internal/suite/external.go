@@ -14,7 +14,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/deploy/internal/topology"
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 //go:embed xfstests.sh

@@ -5,7 +5,7 @@ import (
 	"strings"
 	"time"
 
-	"github.com/claudefs/claudefs/internal/fsx"
+	"github.com/claudefs/claudefs/internal/verify/fsx"
 )
 
 // checkFSX spends half of its time on one mount, and half alternating between two.

@@ -12,7 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/deploy/internal/report"
 	"github.com/claudefs/claudefs/internal/latency"
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 const (

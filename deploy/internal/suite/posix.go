@@ -12,7 +12,7 @@ import (
 
 	"github.com/hanwen/go-fuse/v2/posixtest"
 
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 // posixChild is the helper command that calls runPosixTests.

@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/deploy/internal/topology"
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 // protocolSuite returns a suite in which the protocol client and the FUSE client take turns on one

@@ -6,7 +6,7 @@ import (
 	"path/filepath"
 
 	"github.com/claudefs/claudefs/deploy/internal/topology"
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 // dirStore is a store in a mounted file system.

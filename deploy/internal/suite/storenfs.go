@@ -10,7 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/deploy/internal/topology"
 	"github.com/claudefs/claudefs/internal/mountinfo"
-	"github.com/claudefs/claudefs/internal/nfsclient"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
 )
 
 // nfsChunkBytes is the size of a READ, WRITE or READDIR.

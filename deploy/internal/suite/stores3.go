@@ -12,7 +12,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/deploy/internal/topology"
-	"github.com/claudefs/claudefs/internal/s3client"
+	"github.com/claudefs/claudefs/internal/verify/s3client"
 )
 
 const (

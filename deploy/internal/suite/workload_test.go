@@ -13,7 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/deploy/internal/report"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 // These tests show that each workload detects faults, on local directories. Package test/dev runs

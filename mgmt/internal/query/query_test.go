@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/querytest"
+	"github.com/claudefs/claudefs/internal/testkit/querytest"
 	"github.com/claudefs/claudefs/mgmt/internal/index"
 )
 

@@ -13,8 +13,8 @@ import (
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/cluster/demo"
 	"github.com/claudefs/claudefs/cluster/proxy"
-	"github.com/claudefs/claudefs/internal/posixcheck"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 // SmallDeviceBytes is a device size at which reclaim tolerates 2 MiB of unexplained shards.

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 // Manifest records the expected contents of files.

@@ -5,8 +5,8 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/nfsclient"
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 // ExportAll makes a gateway export the whole file system.

@@ -7,7 +7,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 // SharedDir is a directory that two mounts use. It has the files f and g, a symbolic link l to f,

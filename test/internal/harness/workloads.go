@@ -15,8 +15,8 @@ import (
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
-	"github.com/claudefs/claudefs/internal/fsx"
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/fsx"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 // defaultFSXOps is the number of operations without -fsx.ops.

@@ -6,8 +6,8 @@ import (
 	"fmt"
 
 	"github.com/claudefs/claudefs/cmd/cfs-query/internal/dirtree"
+	"github.com/claudefs/claudefs/cmd/cfs-query/internal/sandbox"
 	"github.com/claudefs/claudefs/internal/queryproto"
-	"github.com/claudefs/claudefs/internal/sandbox"
 )
 
 // macros convert the index's values to the types that users compute with: sizes that can be

@@ -15,8 +15,8 @@ import (
 	"syscall"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs-query/internal/sandbox"
 	"github.com/claudefs/claudefs/internal/queryproto"
-	"github.com/claudefs/claudefs/internal/sandbox"
 )
 
 const (

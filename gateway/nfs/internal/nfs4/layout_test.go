@@ -20,8 +20,8 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/pnfs"
-	"github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
 )
 
 // oneGateway lists a data server that no test connects to.

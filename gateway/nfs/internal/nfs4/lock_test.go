@@ -18,8 +18,8 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfs4/proto"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfsstat"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/nfstest"
-	"github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/nfsclient"
 )
 
 // wholeFile is a mount's lock.

@@ -22,8 +22,8 @@ import (
 	"github.com/claudefs/claudefs/gateway/nfs/internal/observe"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/portmap"
 	"github.com/claudefs/claudefs/gateway/nfs/internal/rpc"
-	nc "github.com/claudefs/claudefs/internal/nfsclient"
 	"github.com/claudefs/claudefs/internal/testkit"
+	nc "github.com/claudefs/claudefs/internal/verify/nfsclient"
 	"github.com/claudefs/claudefs/internal/xdr"
 	"github.com/claudefs/claudefs/vfs"
 )

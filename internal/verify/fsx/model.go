@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/posixcheck"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 const multiplier, inverse = 2654435769, 0x144cbc89 // inverses modulo 1<<32
