@@ -145,10 +145,6 @@ var moduleTable = []module{
 	{"golang.org/x/sync", []string{"admin", "wire", "store", "raftmeta", "client", "fuse", "gateway", "node", "cluster", "perf", "replication", "mgmt", "deploy", "internal/ceiling"}, "concurrency belongs to what does I/O"},
 }
 
-// modulesBarred are packages that a directory which moduleTable allows still
-// keeps out, because it lies inside one that is allowed.
-var modulesBarred = []string{"raftmeta/fsm"}
-
 // importsAllowed holds importTable.
 func importsAllowed(p *Package) []Violation {
 	r := rowOf(p.Dir)
@@ -189,7 +185,7 @@ func mayImport(r *row, dir, target string) bool {
 	}
 	if target == "internal/ctxtime" || target == "internal/testkit" {
 		// These are leaves. commandsWithoutTestCode keeps the test kit out of the product.
-		return dir != "cfs" && !slices.Contains(pureMachines, dir)
+		return dir != "cfs" && !withinAny(dir, pureMachines)
 	}
 	if target == "internal/invariants" {
 		return slices.Contains(r.may, target) ||
@@ -232,11 +228,11 @@ func barred(p *Package, path string) string {
 		if !within(path, m.path) {
 			continue
 		}
-		if slices.Contains(modulesBarred, p.Dir) {
+		if withinAny(p.Dir, pureMachines) {
 			return "it imports cfs and the standard library alone"
 		}
 		allowed := p.command() || within(p.Dir, "test") ||
-			slices.ContainsFunc(m.by, func(dir string) bool { return within(p.Dir, dir) })
+			withinAny(p.Dir, m.by)
 		if allowed {
 			return ""
 		}

@@ -11,6 +11,7 @@ import (
 	"path"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"sort"
 	"strings"
 )
@@ -149,6 +150,11 @@ func (p *Package) at(pos token.Pos, rule, format string, args ...any) Violation 
 
 // within reports that dir is root or below it.
 func within(dir, root string) bool { return dir == root || strings.HasPrefix(dir, root+"/") }
+
+// withinAny reports whether dir is one of the roots or below one.
+func withinAny(dir string, roots []string) bool {
+	return slices.ContainsFunc(roots, func(root string) bool { return within(dir, root) })
+}
 
 // resolver type-checks the module's packages against each other. Imports from
 // elsewhere become empty packages, and the errors that follow are dropped: the

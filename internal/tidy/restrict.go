@@ -107,7 +107,7 @@ func (p *Package) packagePath(x ast.Expr) string {
 	return pkg.Imported().Path()
 }
 
-// pureMachines are the packages in which the same input must give the same
+// pureMachines are the packages, with all below them, in which the same input must give the same
 // bytes, on every replica and in every replay.
 var pureMachines = []string{"raftmeta/fsm"}
 
@@ -124,7 +124,7 @@ var clockNames = []string{"Now", "Since", "Until", "Sleep", "After", "AfterFunc"
 // machinePure holds that pureMachines have no clock, randomness, I/O,
 // goroutine, or use of the order of a map.
 func machinePure(p *Package) []Violation {
-	if !slices.Contains(pureMachines, p.Dir) {
+	if !withinAny(p.Dir, pureMachines) {
 		return nil
 	}
 	const why = "every replica and every replay must compute the same state"

@@ -325,6 +325,11 @@ func f(r *reader) (*int, []byte) {
 }
 
 var pureTests = []ruleTest{
+	{"impure subpackage", machinePure, one("raftmeta/fsm/internal/a/a.go", "package a\nimport \"sync\"\n"), []string{"may not import sync"}},
+	{"module in a pure subpackage", modulesAllowed, one("raftmeta/fsm/internal/a/a.go", "package a\nimport \"go.etcd.io/raft/v3\"\n"), []string{"standard library alone"}},
+	{"clock in a pure subpackage", importsAllowed, one("raftmeta/fsm/internal/a/a.go", "package a\nimport "+ours+"internal/ctxtime\"\n"), []string{"the machine is pure"}},
+	{"invariants in a pure subpackage", importsAllowed, one("raftmeta/fsm/internal/a/a.go", "package a\nimport "+ours+"internal/invariants\"\n"), nil},
+	{"direct file access in a subpackage", hostCallsIndirect, one("client/internal/a/a.go", "package a\nimport \"os\"\nvar _ = os.Remove\n"), []string{"os.Remove bypasses"}},
 	{"direct dialers", hostCallsIndirect, map[string]string{"node/a.go": "package node\n\nimport (\n\"crypto/tls\"\n\"net\"\n)\n\nfunc g() bool { return c.Network == nil }\n\nfunc f() { use(new(net.Dialer), tls.Dialer{}) }\n"}, []string{"net.Dialer bypasses", "tls.Dialer bypasses"}},
 	{"dialer as a fallback", hostCallsIndirect, map[string]string{"node/a.go": "package node\n\nimport \"net\"\n\nfunc f() { if c.Network == nil { use(new(net.Dialer)) } }\n"}, nil},
 	{"direct file access", hostCallsIndirect, map[string]string{"store/a.go": "package store\n\nimport \"os\"\n\nfunc f() { os.Remove(\"a\") }\n"}, []string{"os.Remove bypasses the simulator"}},

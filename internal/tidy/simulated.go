@@ -25,7 +25,7 @@ var hostCalls = map[string][]string{
 
 // hostCallsIndirect checks that simulatedDirs reach files and sockets through hostfs and a Network.
 func hostCallsIndirect(p *Package) (found []Violation) {
-	if !slices.ContainsFunc(simulatedDirs, func(dir string) bool { return within(p.Dir, dir) }) {
+	if !withinAny(p.Dir, simulatedDirs) {
 		return nil
 	}
 	for _, f := range p.code() {

@@ -25,7 +25,7 @@ func commandsWithoutTestCode(tree Tree) []Violation {
 				target, ours := strings.CutPrefix(importPath(spec.Path.Value), Module+"/")
 				switch {
 				case !ours:
-				case slices.ContainsFunc(testOnlyDirs, func(dir string) bool { return within(target, dir) }):
+				case withinAny(target, testOnlyDirs):
 					found = append(found, p.at(spec.Pos(), "imports", "%s is only for tests, and %s would link it", target, command))
 				default:
 					visit(tree[target], command)
