@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/admin/fsck"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/admincmd"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clitest"
 	"github.com/claudefs/claudefs/cmd/internal/treecopy"
@@ -36,7 +37,7 @@ func TestGolden(t *testing.T) {
 			"admin backup":            admin.BackupFile{},
 			"admin backup list":       object{"backups": []admin.Backup{}},
 			"admin backup remove":     text,
-			"admin backup verify":     verifiedBackup{},
+			"admin backup verify":     admincmd.VerifiedBackup{},
 			"admin devices":           object{"devices": []admin.Device{}},
 			"admin enrol":             enrolled,
 			"admin fsck":              fsck.Report{},
@@ -47,15 +48,15 @@ func TestGolden(t *testing.T) {
 			"admin journal consumers": object{"consumers": []admin.Consumer{}},
 			"admin journal done":      object{"name": "", "index": 0},
 			"admin journal remove":    text,
-			"admin journal tail":      changeLine{},
+			"admin journal tail":      admincmd.ChangeLine{},
 			"admin nodes":             object{"nodes": []admin.Node{}, "feature_level": 0},
 			"admin revoke":            text,
 			"admin scrub":             admin.ScrubResult{},
 			"admin session expire":    text,
 			"admin sessions":          object{"sessions": []admin.Session{}},
 			"admin status":            admin.Status{},
-			"admin s3key create":      s3Key{},
-			"admin s3key list":        object{"keys": []s3Key{}},
+			"admin s3key create":      admincmd.S3Key{},
+			"admin s3key list":        object{"keys": []admincmd.S3Key{}},
 			"admin s3key remove":      text,
 			"admin token create":      admin.Token{},
 			"admin token list":        object{"tokens": []admin.Token{}},
@@ -70,7 +71,7 @@ func TestGolden(t *testing.T) {
 
 			"cache drop, cache status, cache warm": cacheReport{},
 
-			"admin scan": scanLine{},
+			"admin scan": admincmd.ScanLine{},
 			"admin snapshot create, admin snapshot delete":               admin.Snapshot{},
 			"admin snapshot list":                                        object{"snapshots": []admin.Snapshot{}},
 			"admin snapshot restore":                                     treecopy.Result{},

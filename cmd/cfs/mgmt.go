@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/admincmd"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/identity"
@@ -70,8 +71,8 @@ To open the dashboard, run "cfs mgmt login" on the same machine.`,
 	fl, c := cmd.Flags(), &f.config
 	f.identity.Add(fl)
 	f.identity.AddToken(fl)
-	fl.StringVar(&f.servers, "server", defaultServer, "comma-separated addresses of any servers: HOST[:PORT] or unix:PATH")
-	fl.DurationVar(&f.timeout, "timeout", defaultTimeout, "timeout for each request to the cluster")
+	fl.StringVar(&f.servers, "server", admincmd.DefaultServer, "comma-separated addresses of any servers: HOST[:PORT] or unix:PATH")
+	fl.DurationVar(&f.timeout, "timeout", admin.DefaultTimeout, "timeout for each request to the cluster")
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 	fl.Var((*httpsAddress)(&c.Listen), "listen", "HOST[:PORT] for HTTPS")
 	fl.StringVar(&c.Socket, "socket", mgmt.DefaultSocket, "path of the unix socket for local users; empty for none")

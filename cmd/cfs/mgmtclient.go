@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"io"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -35,8 +34,7 @@ func (f *apiFlags) client() (_ *mgmt.Client, err error) {
 // mgmtRun is one run of a subcommand of "cfs mgmt".
 type mgmtRun struct {
 	*mgmt.Client
-	// out provides the output functions. Its cluster client is nil.
-	out  *adminRun
+	cli.Output
 	ctx  context.Context
 	args []string
 }
@@ -53,8 +51,7 @@ func mgmtCommand(use, short string, nargs int, run func(*mgmtRun) error) *cobra.
 		defer client.Close()
 		ctx, cancel := context.WithTimeout(c.Context(), mgmtTimeout)
 		defer cancel()
-		out := &adminRun{out: c.OutOrStdout(), json: asJSON, progress: cli.NewProgress(io.Discard)}
-		return run(&mgmtRun{Client: client, out: out, ctx: ctx, args: args})
+		return run(&mgmtRun{Client: client, Output: cli.NewOutput(c, asJSON), ctx: ctx, args: args})
 	}}
 	f.add(cmd.Flags())
 	cmd.Flags().BoolVar(&asJSON, "json", false, "print the result as JSON")
@@ -79,7 +76,7 @@ func auditCommand() *cobra.Command {
 			return err
 		}
 		titles := []string{"ID", "TIME", "CALLER", "FROM", "ACTION", "OUTCOME", "REQUEST", "ERROR"}
-		return printTable(r.out, "entries", entries, titles, func(e mgmt.AuditEntry) []any {
+		return cli.PrintTable(r.Output, "entries", entries, titles, func(e mgmt.AuditEntry) []any {
 			return []any{e.ID, e.Time.Format(time.RFC3339), e.Caller, e.Remote, e.Action, e.Outcome, string(e.Request), e.Error}
 		})
 	})

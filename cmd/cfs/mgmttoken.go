@@ -86,7 +86,7 @@ func loginCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return r.out.printLine(t, t.LoginURL)
+		return r.PrintLine(t, t.LoginURL)
 	})
 	f.add(cmd.Flags(), mgmt.RoleAdmin, loginTTL)
 	return cmd
@@ -99,7 +99,7 @@ func createAPITokenCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return r.out.printLine(t, t.Secret)
+		return r.PrintLine(t, t.Secret)
 	})
 	f.add(cmd.Flags(), mgmt.RoleReadOnly, mgmt.DefaultTokenTTL)
 	return cmd
@@ -110,7 +110,7 @@ func listAPITokens(r *mgmtRun) error {
 	if err != nil {
 		return err
 	}
-	return printTable(r.out, "tokens", tokens, []string{"ID", "NAME", "ROLE", "UID", "GIDS", "EXPIRES"}, func(t mgmt.Token) []any {
+	return cli.PrintTable(r.Output, "tokens", tokens, []string{"ID", "NAME", "ROLE", "UID", "GIDS", "EXPIRES"}, func(t mgmt.Token) []any {
 		expires := t.Expires.Format(time.RFC3339)
 		if t.Expires.Before(time.Now()) {
 			expires += " (expired)"
@@ -124,5 +124,5 @@ func revokeAPIToken(r *mgmtRun) error {
 	if err != nil {
 		return err
 	}
-	return r.out.printLine(t, fmt.Sprintf("Token %s (%s) is revoked.", t.ID, t.Name))
+	return r.PrintLine(t, fmt.Sprintf("Token %s (%s) is revoked.", t.ID, t.Name))
 }

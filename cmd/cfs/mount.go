@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"maps"
 	"os"
 	"path/filepath"
@@ -16,15 +17,18 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/mountd"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/internal/hostport"
+	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/sysmem"
-	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/internal/sysmon"
 	"github.com/claudefs/claudefs/node"
-	"github.com/claudefs/claudefs/pki"
 )
 
 const (
@@ -38,39 +42,21 @@ const (
 	goMaxThreads = 10_000
 	// noHedgeEnv disables hedged reads if it is not empty. cfs-perf sets it to count requests.
 	noHedgeEnv = "CLAUDEFS_NO_HEDGE"
-	// strict is a value of --coherence, and closeToOpen the other one.
-	strict      = "strict"
-	closeToOpen = "close-to-open"
 )
 
 // mountFlags are the values of `cfs mount`.
 type mountFlags struct {
-	servers     []string
-	clusterID   string
-	cacheTTL    time.Duration
-	timeout     time.Duration
-	metrics     string
-	logFile     string
-	recoveryDir string
-	logLevel    string
-	syslog      bool
-	syncNames   bool
-	foreground  bool
-	takeover    bool
-	transport   string
-	coherence   string
-	readyFD     int
-	source      string // as it is shown; empty: made of servers and path
-	path        string // the directory of the cluster that is mounted
-	words       []string
-	options     fuse.Options // what words say
-	trace       cli.OnOff
-	readMemory  units.Bytes
-	cache       cacheFlags
-	identity    clientcmd.Identity
-	store       *pki.Store // nil without certificates
-	// inheritable are the flags that a process which takes the mount over starts from.
-	inheritable map[string]string
+	mountd.Config
+	logFile    string
+	logLevel   string
+	syslog     bool
+	recovery   string // the value of --recovery-dir
+	foreground bool
+	coherence  string
+	readyFD    int
+	words      []string // the mount(8) options that Options was built from
+	trace      cli.OnOff
+	identity   clientcmd.Identity
 }
 
 // newMountCmd makes `cfs mount`.
@@ -93,7 +79,7 @@ files and locks. The mount must have been made with --transport dev.`,
 	f.add(fl)
 	options := fl.StringP("options", "o", "", "mount(8) options: ro,sync,dirsync,noatime,noexec,suid,dev,allow_other,uid=N,gid=N, or a flag in the form cache_ttl=1s")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
-		if !f.takeover {
+		if !f.Takeover {
 			return nil
 		}
 		cli.DropConfigured(fl, "takeover") // The running daemon's settings take their place.
@@ -101,7 +87,7 @@ files and locks. The mount must have been made with --transport dev.`,
 	}
 	cmd.RunE = func(cmd *cobra.Command, args []string) error {
 		point, err := args[0], f.apply(fl, *options, false)
-		if err == nil && f.takeover {
+		if err == nil && f.Takeover {
 			point, err = f.inherit(fl, point)
 		}
 		if err != nil {
@@ -118,27 +104,27 @@ files and locks. The mount must have been made with --transport dev.`,
 
 // add declares the flags. Every one is an option of mount(8) too; see mountoptions.go.
 func (f *mountFlags) add(fl *pflag.FlagSet) {
-	fl.StringSliceVar(&f.servers, "server", nil, "servers, each HOST[:PORT] or unix:PATH; one that responds is enough")
-	fl.StringVar(&f.clusterID, "cluster-id", "", "fail unless the servers belong to this cluster")
-	fl.DurationVar(&f.cacheTTL, "cache-ttl", defaultCacheTTL, "kernel attribute and entry cache timeout, capped at "+client.MaxObserverTTL.String()+"; 0 disables the cache")
-	fl.DurationVar(&f.timeout, timeoutFlag, defaultTimeout, "connection timeout; if set, file operations also fail with EIO after this long instead of waiting for the cluster")
-	fl.StringVar(&f.path, "path", "/", "directory of the cluster to mount")
-	fl.StringVar(&f.source, "source", "", "source name shown by mount(8) and df(1)")
-	fl.StringVar(&f.metrics, "metrics", "", "HOST[:PORT] for /metrics (default: none)")
+	fl.StringSliceVar(&f.Servers, "server", nil, "servers, each HOST[:PORT] or unix:PATH; one that responds is enough")
+	fl.StringVar(&f.ClusterID, "cluster-id", "", "fail unless the servers belong to this cluster")
+	fl.DurationVar(&f.CacheTTL, "cache-ttl", defaultCacheTTL, "kernel attribute and entry cache timeout, capped at "+client.MaxObserverTTL.String()+"; 0 disables the cache")
+	fl.DurationVar(&f.Timeout, timeoutFlag, admin.DefaultTimeout, "connection timeout; if set, file operations also fail with EIO after this long instead of waiting for the cluster")
+	fl.StringVar(&f.Path, "path", "/", "directory of the cluster to mount")
+	fl.StringVar(&f.Source, "source", "", "source name shown by mount(8) and df(1)")
+	fl.StringVar(&f.Metrics, "metrics", "", "HOST[:PORT] for /metrics (default: none)")
 	fl.StringVar(&f.logFile, "log-file", "", "append the log to this file (default: standard error with --foreground; otherwise syslog, or "+defaultLogName+" in "+systemLogDir+" without syslog)")
-	fl.StringVar(&f.recoveryDir, "recovery-dir", "", "local directory for written data that can no longer be committed, or off (default: "+systemRecoveryDir+" for root)")
+	fl.StringVar(&f.recovery, "recovery-dir", "", "local directory for written data that can no longer be committed, or off (default: "+systemRecoveryDir+" for root)")
 	fl.BoolVar(&f.syslog, "syslog", false, "log to syslog, also with --foreground")
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
-	fl.BoolVar(&f.syncNames, "sync-names", false, "commit each create, rename and unlink before it returns")
+	fl.BoolVar(&f.SyncNames, "sync-names", false, "commit each create, rename and unlink before it returns")
 	fl.BoolVar(&f.foreground, "foreground", false, "serve the mount from this process instead of a daemon")
-	fl.BoolVar(&f.takeover, "takeover", false, "replace the daemon of the mount at MOUNTPOINT and inherit its flags; the mount must use --transport dev")
-	addTransport(fl, &f.transport)
-	fl.StringVar(&f.coherence, "coherence", closeToOpen, "data consistency between mounts: "+closeToOpen+", or "+strict+" as on a local disk")
+	fl.BoolVar(&f.Takeover, "takeover", false, "replace the daemon of the mount at MOUNTPOINT and inherit its flags; the mount must use --transport dev")
+	addTransport(fl, &f.Transport)
+	fl.StringVar(&f.coherence, "coherence", mountd.CloseToOpen, "data consistency between mounts: "+mountd.CloseToOpen+", or "+mountd.Strict+" as on a local disk")
 	f.trace = true
 	fl.Var(&f.trace, "trace", "record operation latencies for \"cfs admin trace\"")
-	f.readMemory = clientcmd.DefaultReadMemory()
-	fl.Var(&f.readMemory, "read-memory", "size of the in-memory stripe cache for small reads; 0 disables it")
-	f.cache.add(fl)
+	f.ReadMemory = clientcmd.DefaultReadMemory()
+	fl.Var(&f.ReadMemory, "read-memory", "size of the in-memory stripe cache for small reads; 0 disables it")
+	f.addCache(fl)
 	f.identity.Add(fl)
 	f.identity.AddToken(fl)
 	fl.IntVar(&f.readyFD, "ready-fd", 0, "file descriptor on which the daemon reports its start")
@@ -161,49 +147,49 @@ func checkTransport(name string) error {
 
 // check refuses a command line that cannot be meant.
 func (f *mountFlags) check() error {
-	if len(f.servers) == 0 {
+	if len(f.Servers) == 0 {
 		return cli.Usage("--server", "the list is empty")
 	}
-	for _, s := range f.servers {
-		if err := checkServer(s); err != nil {
+	for _, s := range f.Servers {
+		if _, err := hostport.Parse(s, hostport.ServerPort); err != nil {
+			return cli.Usage("--server", "%v", err)
+		}
+	}
+	if f.ClusterID != "" {
+		if err := node.CheckClusterID(f.ClusterID); err != nil {
 			return err
 		}
 	}
-	if f.clusterID != "" {
-		if err := node.CheckClusterID(f.clusterID); err != nil {
-			return err
-		}
-	}
-	if f.metrics != "" {
-		if err := node.CheckAddr("--metrics", f.metrics); err != nil {
+	if f.Metrics != "" {
+		if err := node.CheckAddr("--metrics", f.Metrics); err != nil {
 			return err
 		}
 	}
 	if f.syslog && f.logFile != "" {
 		return cli.Usage("--syslog", "cannot be combined with --log-file")
 	}
-	if f.cacheTTL < 0 {
+	if f.CacheTTL < 0 {
 		return cli.Usage("--cache-ttl", "must not be negative")
 	}
-	if f.timeout <= 0 {
+	if f.Timeout <= 0 {
 		return cli.Usage("--timeout", "want a positive duration")
 	}
-	if !strings.HasPrefix(f.path, "/") {
-		return cli.Usage("--path", "%q must start with /", f.path)
+	if !strings.HasPrefix(f.Path, "/") {
+		return cli.Usage("--path", "%q must start with /", f.Path)
 	}
-	if err := checkTransport(f.transport); err != nil {
+	if err := checkTransport(f.Transport); err != nil {
 		return err
 	}
-	if f.coherence != strict && f.coherence != closeToOpen {
-		return cli.Usage("--coherence", "want "+strict+" or "+closeToOpen)
+	if f.coherence != mountd.Strict && f.coherence != mountd.CloseToOpen {
+		return cli.Usage("--coherence", "want "+mountd.Strict+" or "+mountd.CloseToOpen)
 	}
-	if f.coherence == strict && f.cache.dir != "" {
-		return cli.Usage("--cache-dir", "cannot be combined with --coherence "+strict+", because passthrough reads cannot be invalidated")
+	if f.coherence == mountd.Strict && f.CacheDir != "" {
+		return cli.Usage("--cache-dir", "cannot be combined with --coherence "+mountd.Strict+", because passthrough reads cannot be invalidated")
 	}
-	if f.options.Sync && f.cache.write {
+	if f.Options.Sync && f.WritePassthrough {
 		return cli.Usage("option sync", "cannot be combined with --write-passthrough")
 	}
-	return f.cache.check()
+	return f.checkCache()
 }
 
 // run does what the flags, which are in fl, say.
@@ -214,13 +200,13 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 		return err
 	}
 	if fl.Changed(timeoutFlag) {
-		f.options.Timeout = f.timeout
+		f.Options.Timeout = f.Timeout
 	}
-	f.options.Strict = f.coherence == strict
-	if f.source == "" {
-		f.source = strings.Join(f.servers, ",") + ":" + f.path
+	f.Options.Strict = f.coherence == mountd.Strict
+	if f.Source == "" {
+		f.Source = strings.Join(f.Servers, ",") + ":" + f.Path
 	}
-	if !f.takeover {
+	if !f.Takeover {
 		if point, err = mountpoint(point); err != nil {
 			return err
 		}
@@ -230,7 +216,7 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 			return cfs.E("--log-file", cfs.KindOf(err), err)
 		}
 	}
-	if f.recoveryDir != "" && f.recoveryDir != "off" && !filepath.IsAbs(f.recoveryDir) {
+	if f.recovery != "" && f.recovery != "off" && !filepath.IsAbs(f.recovery) {
 		return cli.Usage("--recovery-dir", "want an absolute path, or off")
 	}
 	if err := f.identify(cmd); err != nil {
@@ -239,20 +225,68 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 	if !f.foreground {
 		return f.daemonize(cmd, fl, point)
 	}
-	f.inheritable = f.changedFlags(fl)
+	f.Inheritable = mountd.CommandLine{Flags: f.changedFlags(fl), Options: strings.Join(f.words, ",")}
 	log, closeLog, err := f.openLog(cmd.ErrOrStderr())
 	if err != nil {
 		return err
 	}
 	defer closeLog()
-	if fl.Changed("cache-ttl") && f.cacheTTL > client.MaxObserverTTL {
-		log.Warn("--cache-ttl is capped: the kernel revalidates sooner, from the mount's own cache", "requested", f.cacheTTL, "effective", client.MaxObserverTTL)
+	if fl.Changed("cache-ttl") && f.CacheTTL > client.MaxObserverTTL {
+		log.Warn("--cache-ttl is capped: the kernel revalidates sooner, from the mount's own cache", "requested", f.CacheTTL, "effective", client.MaxObserverTTL)
 	}
 	err = f.serve(cmd.Context(), point, log, rep)
 	if err != nil && (f.syslog || f.logFile != "" && f.readyFD == 0) { // The caller prints it only to standard error.
 		log.Error("mount failed", "mountpoint", point, "err", err)
 	}
 	return err
+}
+
+// serve prepares this process, and serves the mount from it.
+func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, rep *reporter) error {
+	tuneRuntime()
+	go sysmon.Relax(ctx, log)
+	cfg := f.Config
+	cfg.Mountpoint, cfg.Logger, cfg.RequestBytes = point, log, requestBytes()
+	cfg.RecoveryDir, cfg.NoHedge = recoveryDir(f.recovery), os.Getenv(noHedgeEnv) != ""
+	if f.trace {
+		cfg.Traces = optrace.New(0, clientcmd.RecentTraces)
+	}
+	go cli.PauseBySignal(ctx, cfg.Traces.Pause)
+	return mountd.New(cfg).Run(ctx, func() {
+		rep.tell(nil)
+		// The check is empty on purpose. Any request could wait for the cluster, and a watchdog that
+		// killed the mount during an outage would lose its dirty data. It runs until the process exits.
+		cli.NotifyReady(ctx, log, func(context.Context) error { return nil })
+	})
+}
+
+// inherit gives each flag that is not on the command line the running daemon's value, and returns
+// the absolute mount point.
+func (f *mountFlags) inherit(fl *pflag.FlagSet, name string) (point string, err error) {
+	if f.Transport == fuse.TransportURing {
+		return "", cli.Usage("--takeover", "cannot be combined with --transport "+fuse.TransportURing)
+	}
+	point, line, err := mountd.Inherit(name)
+	if err != nil {
+		return "", err
+	}
+	flags := line.Flags
+	if fl.Changed("log-file") || fl.Changed("syslog") {
+		delete(flags, "log-file")
+		delete(flags, "syslog")
+	}
+	for _, flag := range slices.Sorted(maps.Keys(flags)) {
+		if fl.Changed(flag) {
+			continue
+		}
+		if err := fl.Set(flag, flags[flag]); err != nil {
+			return "", cfs.Errorf("take over "+name, cfs.KindOf(err), "the running daemon's --%s: %w", flag, err)
+		}
+	}
+	if len(f.words) == 0 {
+		err = f.apply(fl, line.Options, false)
+	}
+	return point, err
 }
 
 // daemonize starts a daemon that does the same in the foreground, and waits for its report.
@@ -265,9 +299,9 @@ func (f *mountFlags) daemonize(cmd *cobra.Command, fl *pflag.FlagSet, point stri
 		return err
 	}
 	defer output.Close()
-	ctx, limit := cmd.Context(), f.timeout
-	if f.takeover { // Stopping a daemon that has just taken over would unmount.
-		ctx, limit = context.WithoutCancel(ctx), limit+takeoverTimeout
+	ctx, limit := cmd.Context(), f.Timeout
+	if f.Takeover { // Stopping a daemon that has just taken over would unmount.
+		ctx, limit = context.WithoutCancel(ctx), limit+mountd.TakeoverTimeout
 	}
 	return startDaemon(ctx, "mount", f.daemonArgs(fl, point), output, limit)
 }
@@ -284,13 +318,13 @@ func (f *mountFlags) identify(cmd *cobra.Command) error {
 			return cfs.E("--identity-dir", cfs.KindOf(err), err)
 		}
 	}
-	ctx, cancel := context.WithTimeout(cmd.Context(), f.timeout)
+	ctx, cancel := context.WithTimeout(cmd.Context(), f.Timeout)
 	defer cancel()
-	if f.store, err = f.identity.Open(ctx, f.servers, f.clusterID, log); err != nil {
+	if f.Store, err = f.identity.Open(ctx, f.Servers, f.ClusterID, log); err != nil {
 		return err
 	}
-	if f.identity.TLS = f.store != nil; f.identity.TLS {
-		f.identity.Dir = f.store.Dir()
+	if f.identity.TLS = f.Store != nil; f.identity.TLS {
+		f.identity.Dir = f.Store.Dir()
 	}
 	return nil
 }
@@ -307,14 +341,14 @@ func (f *mountFlags) changedFlags(fl *pflag.FlagSet) map[string]string {
 	for _, name := range []string{"token", "options", "ready-fd", "foreground", "takeover"} {
 		delete(flags, name)
 	}
-	flags["server"] = strings.Join(f.servers, ",")
+	flags["server"] = strings.Join(f.Servers, ",")
 	return flags
 }
 
 // daemonArgs returns the arguments with which a daemon does the same in the foreground.
 func (f *mountFlags) daemonArgs(fl *pflag.FlagSet, point string) []string {
 	args := []string{"--foreground", "--options=" + strings.Join(f.words, ",")}
-	if f.takeover {
+	if f.Takeover {
 		args = append(args, "--takeover")
 	}
 	flags := f.changedFlags(fl)
@@ -355,15 +389,6 @@ func tuneRuntime() {
 	if n := runtime.GOMAXPROCS(0); os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(n + min(n, maxSpareProcs))
 	}
-}
-
-// lockMount holds the lock of the mount at point.
-func lockMount(point string) (*mountLock, error) {
-	dev, err := mountDev(point)
-	if err != nil {
-		return nil, err
-	}
-	return holdMountLock(dev)
 }
 
 // requestBytes returns the memory limit of the requests in flight.

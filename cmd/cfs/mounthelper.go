@@ -84,7 +84,7 @@ func newMountHelper() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		f.servers, f.path, f.source, f.foreground = servers, path, args[0], false
+		f.Servers, f.Path, f.Source, f.foreground = servers, path, args[0], false
 		if *fake {
 			return f.check()
 		}

@@ -34,7 +34,7 @@ func TestMountOptions(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	o := f.options
+	o := f.Options
 	if o.UID == nil || o.GID == nil || *o.UID != 7 || *o.GID != 0 {
 		t.Errorf("owners %v, %v", o.UID, o.GID)
 	}
@@ -42,10 +42,10 @@ func TestMountOptions(t *testing.T) {
 	if want := (fuse.Options{ReadOnly: true, NoAtime: true, NoExec: true, Dev: true, AllowOther: true}); o != want {
 		t.Errorf("options %+v, want %+v", o, want)
 	}
-	if f.cacheTTL != 2*time.Second || f.identity.Token != "secret" || bool(f.identity.TLS) || f.timeout != 3*time.Second {
+	if f.CacheTTL != 2*time.Second || f.identity.Token != "secret" || bool(f.identity.TLS) || f.Timeout != 3*time.Second {
 		t.Errorf("flags %+v", f)
 	}
-	f.servers = []string{"a:1", "b:2"}
+	f.Servers = []string{"a:1", "b:2"}
 	args := f.daemonArgs(fl, "/mnt/--x")
 	if text := strings.Join(args, " "); strings.Contains(text, "secret") {
 		t.Errorf("the token is shown to everybody: %s", text)
@@ -57,8 +57,8 @@ func TestMountOptions(t *testing.T) {
 	if err := errors.Join(fl2.Parse(args), again.apply(fl2, *words, false)); err != nil {
 		t.Fatal(err)
 	}
-	if !slices.Equal(again.servers, f.servers) || again.cacheTTL != f.cacheTTL || bool(again.identity.TLS) || !fl2.Changed(timeoutFlag) ||
-		*again.options.UID != 7 || !again.options.ReadOnly || !again.options.NoExec || again.options.Suid || !slices.Equal(fl2.Args(), []string{"/mnt/--x"}) {
+	if !slices.Equal(again.Servers, f.Servers) || again.CacheTTL != f.CacheTTL || bool(again.identity.TLS) || !fl2.Changed(timeoutFlag) ||
+		*again.Options.UID != 7 || !again.Options.ReadOnly || !again.Options.NoExec || again.Options.Suid || !slices.Equal(fl2.Args(), []string{"/mnt/--x"}) {
 		t.Errorf("%q became %+v", args, again)
 	}
 	for text, want := range map[string]string{
@@ -70,8 +70,8 @@ func TestMountOptions(t *testing.T) {
 			t.Errorf("%s: %v", text, err)
 		}
 	}
-	if f, _, err := applied("frob,ro,grob=2", true); err != nil || !f.options.ReadOnly {
-		t.Errorf("sloppy: %v, %+v", err, f.options)
+	if f, _, err := applied("frob,ro,grob=2", true); err != nil || !f.Options.ReadOnly {
+		t.Errorf("sloppy: %v, %+v", err, f.Options)
 	}
 }
 

@@ -109,7 +109,7 @@ func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool
 		if valued {
 			return true, cli.Usage("option "+name, "takes no value")
 		}
-		set(&f.options)
+		set(&f.Options)
 		f.words = append(f.words, name)
 		return true, nil
 	}
@@ -118,7 +118,7 @@ func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool
 			return true, cli.Usage("option "+name, "requires a value")
 		}
 		word := name + "=" + value
-		f.options.SecurityContext = strings.TrimPrefix(f.options.SecurityContext+","+word, ",")
+		f.Options.SecurityContext = strings.TrimPrefix(f.Options.SecurityContext+","+word, ",")
 		f.words = append(f.words, word)
 		return true, nil
 	}
@@ -129,9 +129,9 @@ func (f *mountFlags) applyOne(fl *pflag.FlagSet, name, value string, valued bool
 		}
 		n := uint32(id)
 		if name == "uid" {
-			f.options.UID = &n
+			f.Options.UID = &n
 		} else {
-			f.options.GID = &n
+			f.Options.GID = &n
 		}
 		f.words = append(f.words, name+"="+value)
 		return true, nil

@@ -23,12 +23,12 @@ func TestGenericMountOptions(t *testing.T) {
 		contexts + ",ro": {SecurityContext: contexts, ReadOnly: true},
 	} {
 		f, _, err := applied(text, false)
-		if err != nil || f.options != want {
-			t.Errorf("%s: got %+v (%v), want %+v", text, f.options, err, want)
+		if err != nil || f.Options != want {
+			t.Errorf("%s: got %+v (%v), want %+v", text, f.Options, err, want)
 		}
 		daemon, _, err := applied(strings.Join(f.words, ","), false)
-		if err != nil || daemon.options != want {
-			t.Errorf("%s: the daemon gets %+v (%v), want %+v", text, daemon.options, err, want)
+		if err != nil || daemon.Options != want {
+			t.Errorf("%s: the daemon gets %+v (%v), want %+v", text, daemon.Options, err, want)
 		}
 	}
 	for _, text := range []string{"sync=1", "context", "context=", `context="a,ro`} {

@@ -126,10 +126,10 @@ func readSQL(arg string, stdin io.Reader) (string, error) {
 // reportPath returns the path in the cluster that a PATH argument names. Unlike "cfs admin", this
 // command has no connection with which to check that a local mount belongs to the same cluster.
 func reportPath(arg string) (string, error) {
-	if rest, ok := strings.CutPrefix(arg, clusterPrefix+"/"); ok {
+	if rest, ok := strings.CutPrefix(arg, mountspec.ClusterPrefix+"/"); ok {
 		return "/" + rest, nil
 	}
-	existing, missing := splitExisting(arg)
+	existing, missing := mountspec.SplitExisting(arg)
 	m, rel, found, err := mountinfo.Containing(existing)
 	if err != nil {
 		return "", err

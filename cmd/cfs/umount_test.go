@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/mountd"
 	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
@@ -36,7 +38,7 @@ func (s *server) freeze(t *testing.T) (thaw func()) {
 
 func requireUnmounted(t *testing.T, dev string) {
 	t.Helper()
-	if mounted, err := fuse.Mounted(strings.Replace(dev, "-", ":", 1)); err != nil || mounted {
+	if mounted, err := fuse.Mounted(dev); err != nil || mounted {
 		t.Fatalf("still mounted: %v, %v", mounted, err)
 	}
 }
@@ -47,11 +49,11 @@ func TestUmountWithServersDown(t *testing.T) {
 	point := mountDir(t)
 	mount := func(t *testing.T) (daemon *exec.Cmd, log *syncBuffer, dev string) {
 		daemon, log = mountNow(t, point, "--server", s.addr, "--cache-ttl", "0")
-		dev, err := mountDev(point)
-		if err != nil {
-			t.Fatal(err)
+		m, found, err := mountinfo.At(point)
+		if err != nil || !found {
+			t.Fatalf("%s is not mounted: %v", point, err)
 		}
-		return daemon, log, dev
+		return daemon, log, m.Dev
 	}
 
 	t.Run("idle", func(t *testing.T) {
@@ -94,14 +96,14 @@ func TestUmountWithServersDown(t *testing.T) {
 		}
 		// The command's timeout also covers the detach, so run its two steps separately. The wait
 		// cannot succeed while the server is frozen, however long it takes.
-		lock, err := detachMount(point)
-		if err != nil || lock == nil {
-			t.Fatalf("detach: lock %v, %v", lock, err)
+		wait, err := mountd.Unmount(point)
+		if err != nil || wait == nil {
+			t.Fatalf("Unmount found no daemon: %v", err)
 		}
 		requireUnmounted(t, dev)
 		ctx, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
-		if err := lock.wait(ctx); !errors.Is(err, cfs.Timeout) || !strings.Contains(err.Error(), "not committed") {
+		if err := wait(ctx); !errors.Is(err, cfs.Timeout) || !strings.Contains(err.Error(), "not committed") {
 			t.Errorf("wait for the daemon: %v", err)
 		}
 		thaw()

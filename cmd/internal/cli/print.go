@@ -8,6 +8,7 @@ import (
 	"text/tabwriter"
 
 	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/spf13/cobra"
 )
 
 // PrintJSON writes v as one indented document.
@@ -62,3 +63,40 @@ func (t *Table) row(cells []string) { fmt.Fprintln(t.w, strings.Join(cells, "\t"
 
 // Flush writes the table out.
 func (t *Table) Flush() error { return t.w.Flush() }
+
+// Output prints the result of a command that has a --json flag.
+type Output struct {
+	Stdout   io.Writer
+	JSON     bool
+	Progress *Progress // on standard error; cleared before a result is printed
+}
+
+// NewOutput returns the output of cmd.
+func NewOutput(cmd *cobra.Command, asJSON bool) Output {
+	return Output{cmd.OutOrStdout(), asJSON, NewProgress(cmd.ErrOrStderr())}
+}
+
+// Print prints doc with --json, and otherwise calls plain.
+func (o Output) Print(doc any, plain func(io.Writer) error) error {
+	o.Progress.Clear()
+	if o.JSON {
+		return PrintJSON(o.Stdout, doc)
+	}
+	return plain(o.Stdout)
+}
+
+// PrintLine prints doc with --json, and otherwise line.
+func (o Output) PrintLine(doc any, line string) error {
+	return o.Print(doc, func(w io.Writer) error { return PrintLines(w, line) })
+}
+
+// PrintTable prints {key: items} with --json, and otherwise a table with one row for each item.
+func PrintTable[T any](o Output, key string, items []T, titles []string, row func(T) []any) error {
+	return o.Print(map[string]any{key: items}, func(w io.Writer) error {
+		t := NewTable(w, titles...)
+		for _, item := range items {
+			t.Row(row(item)...)
+		}
+		return t.Flush()
+	})
+}

@@ -1,0 +1,69 @@
+package admincmd
+
+import (
+	"github.com/spf13/cobra"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// voterCommand returns "cfs admin voter".
+func (f *adminFlags) voterCommand() *cobra.Command {
+	var opt admin.Options
+	cmd := &cobra.Command{Use: "voter", Short: "add, remove or replace Raft voters"}
+	cmd.AddCommand(
+		f.nodeChange("add NODE", "make a server a voter; it is a learner until it has caught up", 1,
+			func(r *adminRun, ids []cfs.NodeID) (*admin.NodeChange, error) {
+				return r.AddVoter(r.ctx, ids[0], r.withProgress(opt))
+			}),
+		f.nodeChange("replace OLD NEW", "make NEW a voter, then remove OLD from the voters", 2,
+			func(r *adminRun, ids []cfs.NodeID) (*admin.NodeChange, error) {
+				return r.ReplaceVoter(r.ctx, ids[0], ids[1], r.withProgress(opt))
+			}),
+		f.nodeChange("remove NODE", "remove a server from the voters; it keeps serving its devices", 1,
+			func(r *adminRun, ids []cfs.NodeID) (*admin.NodeChange, error) {
+				return r.RemoveVoter(r.ctx, ids[0], r.withProgress(opt))
+			}),
+	)
+	for _, c := range cmd.Commands() {
+		c.Flags().BoolVar(&opt.Wait, "wait", false, "wait until the change is complete")
+	}
+	return cmd
+}
+
+// nodeCommand returns "cfs admin node".
+func (f *adminFlags) nodeCommand() *cobra.Command {
+	var opt admin.Options
+	drain := f.nodeChange("drain NODE", "move the data of all of a server's devices to other servers", 1,
+		func(r *adminRun, ids []cfs.NodeID) (*admin.NodeChange, error) {
+			return r.DrainNode(r.ctx, ids[0], r.withProgress(opt))
+		})
+	drain.Flags().BoolVar(&opt.Force, "force", false, "drain it even if the other servers cannot provide the minimum redundancy")
+	drain.Flags().BoolVar(&opt.Wait, "wait", false, "wait until the server holds no data")
+	remove := f.nodeChange("remove NODE", "remove a server that is drained, stopped and not a voter", 1,
+		func(r *adminRun, ids []cfs.NodeID) (*admin.NodeChange, error) { return r.RemoveNode(r.ctx, ids[0]) })
+	cmd := &cobra.Command{Use: "node", Short: "drain or remove a server"}
+	cmd.AddCommand(drain, remove)
+	return cmd
+}
+
+// nodeChange returns a command whose arguments are all nodes.
+func (f *adminFlags) nodeChange(use, short string, nargs int, change func(*adminRun, []cfs.NodeID) (*admin.NodeChange, error)) *cobra.Command {
+	cmd := f.command(use, short, nargs, func(r *adminRun) error {
+		var ids []cfs.NodeID
+		for _, arg := range r.args {
+			id, err := r.ResolveNode(r.ctx, arg)
+			if err != nil {
+				return err
+			}
+			ids = append(ids, id)
+		}
+		result, err := change(r, ids)
+		if err != nil {
+			return err
+		}
+		return r.PrintLine(result, result.Text)
+	})
+	cmd.Long = short + "\n\n" + `A node is given by its number or its host name, as "cfs admin nodes" shows them.`
+	return cmd
+}

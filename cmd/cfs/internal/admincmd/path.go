@@ -1,0 +1,96 @@
+package admincmd
+
+import (
+	"errors"
+	"io/fs"
+	"path"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/cmd/internal/mountspec"
+	"github.com/claudefs/claudefs/internal/mountinfo"
+)
+
+const pathHelp = `
+
+PATH is a path in the cluster, or a path inside a local mount of the cluster. If it could be
+both, write cfs:/PATH for the first, or a relative path for the second.`
+
+// clusterPath returns the path in the cluster that a PATH argument names. It returns an error
+// instead of choosing between two directories.
+func (r *adminRun) clusterPath(arg string) (string, error) {
+	if rest, ok := strings.CutPrefix(arg, mountspec.ClusterPrefix+"/"); ok {
+		return path.Clean("/" + rest), nil
+	}
+	if arg == "" {
+		return "", cli.Usage("PATH", "the path is empty")
+	}
+	existing, missing := mountspec.SplitExisting(arg)
+	m, rel, found, err := mountinfo.Containing(existing)
+	switch {
+	case err != nil:
+		return "", err
+	case (!found || !m.IsClaudeFS()) && path.IsAbs(arg):
+		return path.Clean(arg), nil
+	case !found || !m.IsClaudeFS():
+		return "", cli.Usage("PATH", "%q is not inside a ClaudeFS mount: give an absolute path in the cluster", arg)
+	}
+	_, exported, err := mountspec.ParseSource(m.Source)
+	if err != nil {
+		return "", err
+	}
+	inCluster := path.Join("/", exported, m.Root, rel)
+	if same, err := r.isSameFile(existing, inCluster); err != nil {
+		return "", err
+	} else if !same {
+		return "", cfs.Errorf("", cfs.WrongCluster, "%q is in a mount of %s, and does not match %q in this cluster: "+
+			"check --server, or write %s/PATH for a path in the cluster", arg, m.Source, inCluster, mountspec.ClusterPrefix)
+	}
+	inCluster = path.Join(inCluster, missing)
+	if literal := path.Clean(arg); path.IsAbs(literal) && literal != inCluster {
+		// A command may create the last component, so an existing parent is a second meaning too.
+		if parent := path.Dir(literal); parent != "/" && literal != m.Point {
+			literal = parent
+		}
+		if _, err := r.Lookup(r.ctx, literal); err == nil {
+			return "", cli.Usage("PATH", "%q is ambiguous: write %q for the path in the local mount, or %q for the path in the cluster",
+				arg, mountspec.ClusterPrefix+inCluster, mountspec.ClusterPrefix+path.Clean(arg))
+		} else if k := cfs.KindOf(err); k != cfs.NotFound && k != cfs.NotDir {
+			return "", err
+		}
+	}
+	return inCluster, nil
+}
+
+// optionalPath returns the cluster path of the first argument, or fallback if there is none.
+func (r *adminRun) optionalPath(fallback string) (string, error) {
+	if len(r.args) == 0 {
+		return fallback, nil
+	}
+	return r.clusterPath(r.args[0])
+}
+
+// isSameFile reports whether a local path and a path in the cluster lead to the same inode. Inode
+// numbers repeat between clusters, so it also compares the birth time, or else the ctime.
+func (r *adminRun) isSameFile(local, inCluster string) (bool, error) {
+	a, err := r.Lookup(r.ctx, inCluster)
+	if errors.Is(err, cfs.NotFound) || errors.Is(err, cfs.NotDir) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	var st unix.Statx_t
+	if err := unix.Statx(unix.AT_FDCWD, local, unix.AT_STATX_FORCE_SYNC, unix.STATX_BASIC_STATS|unix.STATX_BTIME, &st); err != nil {
+		return false, &fs.PathError{Op: "stat", Path: local, Err: err}
+	}
+	got, want := st.Ctime, a.CtimeNS
+	if st.Mask&unix.STATX_BTIME != 0 && a.BtimeNS != 0 {
+		got, want = st.Btime, a.BtimeNS
+	}
+	// The root of a mount has inode number 1, whichever directory it is.
+	return (st.Ino == uint64(a.Ino) || st.Ino == uint64(cfs.RootIno)) && got.Sec*1e9+int64(got.Nsec) == want, nil
+}

@@ -1,0 +1,281 @@
+package admincmd
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/internal/units"
+)
+
+// statusCommands returns "cfs admin status" and the commands that show a part of it in detail.
+func (f *adminFlags) statusCommands() []*cobra.Command {
+	view := func(name, short string, doc func(*admin.Status) any, plain func(io.Writer, *admin.Status) error) *cobra.Command {
+		return f.command(name, short, 0, func(r *adminRun) error {
+			s, err := r.Status(r.ctx)
+			if err != nil {
+				return err
+			}
+			return r.Print(doc(s), func(w io.Writer) error { return plain(w, s) })
+		})
+	}
+	type object = map[string]any
+	return []*cobra.Command{
+		view("status", "show the cluster's health and a summary", func(s *admin.Status) any { return s }, printStatus),
+		view("nodes", "list the servers", func(s *admin.Status) any { return object{"nodes": s.Nodes, "feature_level": s.Level} }, printNodes),
+		view("devices", "list the devices and their usage", func(s *admin.Status) any { return object{"devices": s.Devices} }, printDevices),
+		view("groups", "list the placement groups", func(s *admin.Status) any { return object{"groups": s.Groups} }, printGroups),
+	}
+}
+
+func printStatus(w io.Writer, s *admin.Status) error {
+	leader := "none"
+	if s.Leader != 0 {
+		leader = fmt.Sprintf("node %d (%s)", s.Leader, s.LeaderAddr)
+	}
+	writable := 0
+	for _, g := range s.Groups {
+		if g.Writable {
+			writable++
+		}
+	}
+	t := cli.NewTable(w, "HEALTH", string(s.Health.State))
+	for _, text := range s.Health.Problems {
+		t.Row("", text)
+	}
+	for _, text := range s.Health.Warnings {
+		t.Row("warning", text)
+	}
+	for _, text := range s.Notes {
+		t.Row("note", text)
+	}
+	t.Row("cluster", s.ClusterID)
+	t.Row("security", s.Security)
+	t.Row("level", s.Level)
+	t.Row("leader", fmt.Sprintf("%s, term %d", leader, s.Term))
+	t.Row("nodes", nodeCounts(s))
+	if domains := domainCounts(s); domains != "" {
+		t.Row("domains", domains)
+	}
+	t.Row("devices", deviceCounts(s))
+	t.Row("layout", s.Layout)
+	t.Row("groups", fmt.Sprintf("%d, %d writable", len(s.Groups), writable))
+	space, size := &s.Space, units.Format[uint64]
+	t.Row("space", fmt.Sprintf("%s used, %s free of %s", size(space.Used), size(space.Free), size(space.Total)))
+	t.Row("raw", fmt.Sprintf("%s of stripes, %s used on devices (%s in segments) of %s",
+		size(space.RawLive), size(space.RawUsed), size(space.RawOccupied), size(space.RawCapacity)))
+	t.Row("inodes", space.Inodes)
+	t.Row("sessions", s.Sessions)
+	t.Row("backup", backupSummary(s.Backups))
+	if s.Replication != nil {
+		t.Row("replication", s.Replication)
+	}
+	for _, g := range s.Gateways {
+		t.Row("gateway", fmt.Sprintf("%s at %s (%s)", g.Protocol, g.Addr, g.Name))
+	}
+	t.Row("map", fmt.Sprintf("version %d", s.MapVersion))
+	t.Row("log", fmt.Sprintf("%d committed, %d applied, oldest entry %d", s.CommitIndex, s.AppliedIndex, s.FirstIndex))
+	for _, j := range s.Jobs {
+		if j.State == cfs.JobRunning.String() || j.State == cfs.JobPaused.String() {
+			t.Row("job", jobLine(&j))
+		}
+	}
+	return t.Flush()
+}
+
+// nodeCounts summarizes the servers. A server counts as up only if it also responded.
+func nodeCounts(s *admin.Status) string {
+	up, unreachable := 0, 0
+	for _, n := range s.Nodes {
+		switch {
+		case n.State != cfs.StateUp.String():
+		case n.Error != "":
+			unreachable++
+		default:
+			up++
+		}
+	}
+	return fmt.Sprintf("%d of %d up", up, len(s.Nodes)) + also(unreachable, "unreachable")
+}
+
+// domainCounts lists the failure domains and their sizes. It returns "" if no node has a label.
+func domainCounts(s *admin.Status) string {
+	nodes := map[string]int{}
+	for _, n := range s.Nodes {
+		nodes[n.FailureDomain]++
+	}
+	unlabelled := nodes[""]
+	delete(nodes, "")
+	if len(nodes) == 0 {
+		return ""
+	}
+	var parts []string
+	for _, name := range slices.Sorted(maps.Keys(nodes)) {
+		parts = append(parts, fmt.Sprintf("%s (%s)", printable.Quote(name), units.Count(nodes[name], "node")))
+	}
+	if unlabelled > 0 {
+		parts = append(parts, units.Count(unlabelled, "node")+" without a label")
+	}
+	return strings.Join(parts, ", ")
+}
+
+// deviceCounts summarizes the devices in the same way.
+func deviceCounts(s *admin.Status) string {
+	failed := map[cfs.NodeID]bool{}
+	for _, n := range s.Nodes {
+		failed[n.ID] = n.Error != ""
+	}
+	up, unreachable, out, removed := 0, 0, 0, 0
+	for _, d := range s.Devices {
+		switch {
+		case d.Removed():
+			removed++
+		case d.State == cfs.StateOut.String():
+			out++
+		case d.State != cfs.StateUp.String():
+		case failed[d.Node]:
+			unreachable++
+		default:
+			up++
+		}
+	}
+	return fmt.Sprintf("%d of %d up", up, len(s.Devices)-out-removed) +
+		also(unreachable, "unreachable") + also(out, "out") + also(removed, "removed")
+}
+
+// also returns a further item for a list of counts, or "" if n is zero.
+func also(n int, what string) string {
+	if n == 0 {
+		return ""
+	}
+	return fmt.Sprintf(", %d %s", n, what)
+}
+
+func printNodes(w io.Writer, s *admin.Status) error {
+	const domainColumn = 4 // shown only if a node has a label
+	labelled := domainCounts(s) != ""
+	header := []string{"NODE", "ADDRESS", "STATE", "ROLE", "DEVICES", "VERSION", "LEVEL", "SUPPORTS", "REACHABLE"}
+	if labelled {
+		header = slices.Insert(header, domainColumn, "DOMAIN")
+	}
+	t := cli.NewTable(w, header...)
+	for _, n := range s.Nodes {
+		role := "storage"
+		switch {
+		case n.Leader:
+			role = "leader"
+		case n.Learner:
+			role = "learner"
+		case n.Voter:
+			role = "voter"
+		}
+		devices := 0
+		for _, d := range s.Devices {
+			if d.Node == n.ID && d.State != cfs.StateOut.String() {
+				devices++
+			}
+		}
+		reachable := "yes"
+		if n.Error != "" {
+			reachable = "no: " + n.Error
+		}
+		version, levels := versionCells(&n)
+		row := []any{n.ID, n.Addr, n.State, role, devices, version, s.Level, levels, reachable}
+		if labelled {
+			row = slices.Insert(row, domainColumn, any(printable.Quote(cmp.Or(n.FailureDomain, "-"))))
+		}
+		t.Row(row...)
+	}
+	return t.Flush()
+}
+
+// versionCells returns the table cells for a server's version and feature levels.
+func versionCells(n *admin.Node) (version, levels string) {
+	if n.Version == "" {
+		return "-", "-"
+	}
+	return n.Version, cfs.LevelRange{Min: n.MinLevel, Max: n.MaxLevel}.String()
+}
+
+func printDevices(w io.Writer, s *admin.Status) error {
+	t := cli.NewTable(w, "DEVICE", "STATE", "JOB", "CAPACITY", "USED", "USE%", "OCCUPIED", "SCRUBBED", "DAMAGED", "UNREPAIRED", "UUID", "PATH")
+	for _, d := range s.Devices {
+		state := d.State
+		switch {
+		case d.Removed():
+			state = "removed"
+		case d.Draining:
+			state += ",draining"
+		}
+		if d.Full {
+			state += ",full"
+		}
+		occupied, scrubbed, damaged, unrepaired, path := "-", "-", "-", "-", "-"
+		if r := d.Report; r != nil {
+			if r.Failed {
+				state += ",failed"
+			}
+			occupied, scrubbed, path = units.Format(r.Occupied), scrubCell(r), r.Path
+			damaged, unrepaired = fmt.Sprint(r.Damaged), fmt.Sprint(r.Unrepaired)
+		}
+		t.Row(d.ID, state, cmp.Or(d.Job, "-"), units.Format(d.Capacity), units.Format(d.Used), units.Percent(d.Used, d.Capacity),
+			occupied, scrubbed, damaged, unrepaired, d.UUID, path)
+	}
+	return t.Flush()
+}
+
+// scrubCell returns the progress of the running scrub, or the age of the last complete one.
+func scrubCell(r *admin.DeviceReport) string {
+	if r.Scrubbing {
+		return "now, " + units.Percent(min(r.Scrubbed, r.Live), r.Live)
+	}
+	return age(r.LastScrubNS)
+}
+
+// age returns the time since a Unix time in nanoseconds, in a single unit. Zero means never.
+func age(ns int64) string {
+	switch d := max(time.Since(time.Unix(0, ns)), 0); {
+	case ns == 0:
+		return "never"
+	case d < time.Minute:
+		return fmt.Sprintf("%ds ago", int(d.Seconds()))
+	case d < time.Hour:
+		return fmt.Sprintf("%dm ago", int(d.Minutes()))
+	case d < 48*time.Hour:
+		return fmt.Sprintf("%dh ago", int(d.Hours()))
+	default:
+		return fmt.Sprintf("%dd ago", int(d.Hours()/24))
+	}
+}
+
+func printGroups(w io.Writer, s *admin.Status) error {
+	t := cli.NewTable(w, "GROUP", "GEOMETRY", "EPOCH", "WRITABLE", "STRIPES", "BYTES", "SLOTS")
+	for _, g := range s.Groups {
+		writable := "no"
+		if g.Writable {
+			writable = "yes"
+		}
+		slots := make([]string, len(g.Slots))
+		for i, slot := range g.Slots {
+			slots[i] = slot.Device
+			switch {
+			case slot.Source != "":
+				slots[i] += "(backfilling from " + slot.Source + ")"
+			case slot.Filling:
+				slots[i] += "(backfilling)"
+			}
+		}
+		t.Row(g.ID, g.Geometry, g.Epoch, writable, g.Stripes, units.Format(g.RawBytes), strings.Join(slots, " "))
+	}
+	return t.Flush()
+}

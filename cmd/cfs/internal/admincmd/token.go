@@ -1,0 +1,117 @@
+package admincmd
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
+	"github.com/claudefs/claudefs/identity"
+	"github.com/claudefs/claudefs/pki"
+)
+
+// defaultTokenTTL is the default lifetime of a token.
+const defaultTokenTTL = time.Hour
+
+// tokenCommand returns "cfs admin token".
+func (f *adminFlags) tokenCommand() *cobra.Command {
+	var roleName string
+	var ttl time.Duration
+	create := f.command("create --role storage|client|gateway|admin|monitor", "create a token for one machine; it is shown only once", 0, func(r *adminRun) error {
+		role := pki.ParseRole(roleName)
+		if role == cfs.RoleNone {
+			return cli.Usage("--role", "invalid role %q: want storage, client, gateway, admin or monitor", roleName)
+		}
+		if ttl < time.Millisecond {
+			return cli.Usage("--ttl", "want a positive duration")
+		}
+		token, err := r.CreateToken(r.ctx, role, ttl)
+		if err != nil {
+			return err
+		}
+		return r.PrintLine(token, token.Token)
+	})
+	create.Flags().StringVar(&roleName, "role", "", "the machine's role: storage (a server), client (mounts), gateway (NFS, S3), admin, or monitor (status and metrics only)")
+	create.Flags().DurationVar(&ttl, "ttl", defaultTokenTTL, "time until the token expires")
+	_ = create.MarkFlagRequired("role") // It fails only for an unknown flag.
+	list := f.command("list", "list the unused tokens", 0, func(r *adminRun) error {
+		tokens, err := r.Tokens(r.ctx)
+		if err != nil {
+			return err
+		}
+		return cli.PrintTable(r.Output, "tokens", tokens, []string{"TOKEN", "ROLE", "EXPIRES"}, func(t admin.Token) []any {
+			return []any{t.ID, t.Role, t.Expires.Format(time.RFC3339)}
+		})
+	})
+	remove := f.command("remove ID", "delete an unused token", 1, func(r *adminRun) error {
+		return r.printMessage(r.RemoveToken(r.ctx, r.args[0]))
+	})
+	cmd := &cobra.Command{Use: "token", Short: "manage the tokens that machines exchange for certificates"}
+	cmd.AddCommand(create, list, remove)
+	return cmd
+}
+
+// identityCommand returns "cfs admin identity".
+func (f *adminFlags) identityCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "identity", Short: "show the keys that machines have enrolled"}
+	cmd.AddCommand(f.command("list", "list the enrolled keys, including revoked ones", 0, func(r *adminRun) error {
+		identities, err := r.Identities(r.ctx)
+		if err != nil {
+			return err
+		}
+		return cli.PrintTable(r.Output, "identities", identities, []string{"KEY", "ROLE", "NODE", "NAME", "ENROLLED", "REVOKED"}, func(id admin.Identity) []any {
+			node, revoked := "-", "no"
+			if id.Node != 0 {
+				node = fmt.Sprint(id.Node)
+			}
+			if id.Revoked {
+				revoked = "revoked"
+			}
+			return []any{id.Key, id.Role, node, id.Name, id.Enrolled.Format(time.RFC3339), revoked}
+		})
+	}))
+	return cmd
+}
+
+// revokeCommand returns "cfs admin revoke".
+func (f *adminFlags) revokeCommand() *cobra.Command {
+	return f.command("revoke KEYID", "permanently reject a key's certificates, and close its connections", 1, func(r *adminRun) error {
+		return r.printMessage(r.Revoke(r.ctx, r.args[0]))
+	})
+}
+
+// enrolCommand returns "cfs admin enrol".
+func (f *adminFlags) enrolCommand() *cobra.Command {
+	cmd := &cobra.Command{Use: "enrol [--token TOKEN]", Short: "get a certificate for this machine, or renew it if no token is given", Args: cobra.NoArgs}
+	cmd.RunE = func(c *cobra.Command, _ []string) error {
+		servers, store, err := f.openIdentity(c.Context()) // It enrols if there is a token.
+		switch {
+		case err != nil:
+			return err
+		case store == nil:
+			return cli.Usage("--token", "required, because this machine has no certificate to renew")
+		case f.identity.Token == "":
+			ctx, cancel := context.WithTimeout(c.Context(), f.config.Timeout)
+			defer cancel()
+			if err := identity.Enrol(ctx, identity.Enrolment{Store: store, Servers: servers, Name: pki.ThisMachine()}); err != nil {
+				return clientcmd.ExplainDial(err)
+			}
+		}
+		id := store.Identity()
+		role, expires := id.Who.Role.String(), id.Cert.NotAfter.UTC().Format(time.RFC3339)
+		if f.json {
+			return cli.PrintJSON(c.OutOrStdout(), map[string]string{
+				"role": role, "key": id.Who.Key, "cluster_id": id.Who.ClusterID, "expires": expires, "identity_dir": store.Dir(),
+			})
+		}
+		return cli.PrintLines(c.OutOrStdout(),
+			fmt.Sprintf("%s certificate for cluster %s is in %s (key %s, expires %s)", role, id.Who.ClusterID, store.Dir(), id.Who.Key, expires))
+	}
+	f.identity.AddToken(cmd.Flags())
+	return cmd
+}

@@ -1,0 +1,75 @@
+package admincmd
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+)
+
+func TestVolumeAndSnapshotCommands(t *testing.T) { inBubble(t, testVolumeAndSnapshotCommands) }
+
+func testVolumeAndSnapshotCommands(t *testing.T) {
+	addr := testcluster.New(t, testcluster.Options{World: testWorld}).Addrs[0]
+	for _, c := range []struct {
+		args string
+		code int
+		want string
+	}{
+		{"volume create /a --quota-bytes 1.5GiB --quota-inodes 2k", 0, "0 B of 1.5 GiB and 1 of 2000 inodes"},
+		{"volume create /a/", 1, "already a volume"},
+		{"volume create /x/y", 1, `"/x" does not exist`},
+		{"volume create x", 2, "not inside a ClaudeFS mount"},
+		{"volume create /b --quota-bytes big", 2, "invalid size"},
+		{"volume create /b --quota-bytes 0.1", 2, "want whole bytes"},
+		{"volume create /b --quota-inodes -1", 2, "invalid count"},
+		{"volume create /b --quota-inodes 9999999999999G", 2, "invalid count"},
+		{"volume create /" + strings.Repeat("n", 256), 2, "longer than 255"},
+		{"volume create cfs:/a/\x1b[2J", 0, "is ready"},
+		{"volume set /a", 2, "--quota-bytes"},
+		{"volume set /a --quota-bytes none --json", 0, `"quota_bytes": 0,` + "\n" + `  "quota_inodes": 2000`},
+		{"volume list", 0, `/a/\x1b[2J`},
+		{"volume list /a --json", 0, `"used_inodes": 2`},
+		{"volume remove /", 1, "root volume"},
+
+		{"snapshot create /a one --json", 0, `"root_ino": "92`},
+		{"snapshot create /a one", 1, "already has a snapshot"},
+		{"snapshot create /a a/b", 2, "invalid snapshot name"},
+		{"snapshot create /a/.snapshots/one two", 1, "live directory"},
+		{"snapshot create /a \x1b[2J", 0, "Created"},
+		{"snapshot list", 0, `\x1b[2J`},
+		{"snapshot list / --json", 0, `"snapshots": []`},
+		{"volume remove /a", 1, "has snapshots"},
+		{"scan /a one", 0, `"name":"\u001b[2J"`},
+		{"scan /a", 2, "[PATH NAME]"},
+		{"scan /a none", 1, "no snapshot named"},
+		{"snapshot restore /a/\x1b[2J one", 1, `it is a snapshot of "/a"`},
+		{"snapshot restore /a one ../x", 2, "relative path inside"},
+		{"snapshot restore /a one missing", 1, "missing"},
+		{"snapshot restore /a one --to /a/.snapshots/one/x", 1, "read-only"},
+		{"snapshot restore /a one --to=", 2, "empty"},
+		{"snapshot restore /a one \x1b[2J --to /copy/ --dry-run", 0, "create  /copy\ncreate  \"/copy/\\x1b[2J\"\nDry run: would restore 2 names"},
+		{"snapshot restore /a one --to /copy --json", 0, `"restored": 2`},
+		{"volume set /copy --quota-inodes 1", 1, "not a volume"},
+		{"snapshot delete /a one", 0, "Deleted"},
+		{"snapshot delete /a one", 1, "no snapshot named"},
+		{"snapshot delete /a \x1b[2J", 0, "Deleted"},
+		{"volume remove /a", 0, "no longer a volume"},
+		{"volume list /a --json", 0, `"path": "/"`},
+
+		{"snapshot schedule set /a daily --every 1d --keep 7", 0, "every 24h"},
+		{"snapshot schedule set /a fast --every 1ms --keep 7", 2, "invalid interval"},
+		{"snapshot schedule set /a none --every 1h --keep 0", 2, "cannot keep 0"},
+		{"snapshot schedule set /a hourly --every 1h", 2, "keep"},
+		{"snapshot schedule /a", 2, "list, remove, set"},
+		{"snapshot schedule", 0, "daily"},
+		{"snapshot schedule list /a --json", 0, `"keep": 7`},
+		{"snapshot schedule remove /a daily", 0, "Removed"},
+		{"snapshot schedule remove /a daily", 1, "no schedule named"},
+	} {
+		code, stdout, stderr := runAdmin(t, append(strings.Fields(c.args), "--server", addr)...)
+		if out := stdout + stderr; code != c.code || !strings.Contains(out, c.want) || strings.Contains(out, "\x1b") {
+			t.Errorf("%q: status %d, output %q; want status %d and %q", c.args, code, out, c.code, c.want)
+		}
+	}
+}
