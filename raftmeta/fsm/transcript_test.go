@@ -160,6 +160,9 @@ var opNames = map[string]cfs.OpKind{
 	"node": cfs.OpSetNode, "device": cfs.OpSetDevice, "groups": cfs.OpSetGroups, "feed-done": cfs.OpFeedDone,
 	"fill-done": cfs.OpFillDone, "drop": cfs.OpDropGroups, "job": cfs.OpSetJob, "lock": cfs.OpLock, "surrender": cfs.OpSurrender,
 	"grant": cfs.OpGrantInos, "acquire": cfs.OpAcquire,
+	"level": cfs.OpSetLevel, "volume": cfs.OpSetVolume, "rmvolume": cfs.OpRemoveVolume,
+	"snapshot": cfs.OpCreateSnapshot, "rmsnapshot": cfs.OpDeleteSnapshot,
+	"pair": cfs.OpSetReplication, "control": cfs.OpReplicate, "merge": cfs.OpMerge,
 }
 
 var setMasks = map[string]cfs.SetMask{
@@ -301,7 +304,7 @@ func (s *script) ops(input string) (ops []cfs.Op) {
 		case "group":
 			ops[len(ops)-1].Groups = append(ops[len(ops)-1].Groups, a.group())
 		default:
-			ops = append(ops, a.op())
+			ops = append(ops, s.featureOp(a))
 		}
 	}
 	return ops
@@ -359,6 +362,8 @@ func (s *script) run(d *datadriven.TestData) string {
 			return "none\n"
 		}
 		return b.String()
+	case "show":
+		return s.showFeatures(d.Input)
 	case "fill":
 		return s.fill(a)
 	case "save":
