@@ -3,36 +3,13 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
-
-// hasACL and hasDefaultACL say that an inode has a row of that name, which spares
-// most a look for it.
-const (
-	hasACL uint8 = 1 << iota
-	hasDefaultACL
-	// linkable: made without a name, and may still get its first one.
-	linkable
-	// hasDigest marks a file with a cfs.XattrDigest row.
-	hasDigest
-
-	inodeFlags = hasACL | hasDefaultACL | linkable | hasDigest
-)
-
-// aclFlag is the flag of an ACL's attribute, 0 for another attribute.
-func aclFlag(name string) uint8 {
-	switch name {
-	case cfs.XattrACLAccess:
-		return hasACL
-	case cfs.XattrACLDefault:
-		return hasDefaultACL
-	}
-	return 0
-}
 
 // acl loads an ACL that an inode has.
 func (t *tx) acl(i cfs.Ino, name string) (perm.ACL, cfs.Kind) {
-	key := xattrKey(i, name)
-	b, ok := load(t, key, decodeBytes)
+	key := schema.XattrKey(i, name)
+	b, ok := load(t, key, schema.DecodeBytes)
 	a, k := perm.ParseACL(b)
 	if !ok || k != cfs.KindOK || a == nil {
 		t.corrupt(key)
@@ -42,19 +19,19 @@ func (t *tx) acl(i cfs.Ino, name string) (perm.ACL, cfs.Kind) {
 }
 
 // storeACL stores an ACL, or takes it away where it is nil.
-func (t *tx) storeACL(n *inode, name string, a perm.ACL) {
+func (t *tx) storeACL(n *schema.Inode, name string, a perm.ACL) {
 	if a == nil {
-		n.flags &^= aclFlag(name)
-		t.del(xattrKey(n.Ino, name))
+		n.Flags &^= schema.ACLFlag(name)
+		t.del(schema.XattrKey(n.Ino, name))
 		return
 	}
-	n.flags |= aclFlag(name)
-	t.set(xattrKey(n.Ino, name), encodeBytes(a.Encode()))
+	n.Flags |= schema.ACLFlag(name)
+	t.set(schema.XattrKey(n.Ino, name), schema.EncodeBytes(a.Encode()))
 }
 
 // setACL sets an ACL. An access ACL also sets the mode, and is not stored if it is equivalent to
 // the mode.
-func (t *tx) setACL(n *inode, op *cfs.Op) cfs.Kind {
+func (t *tx) setACL(n *schema.Inode, op *cfs.Op) cfs.Kind {
 	a, k := perm.ParseACL(op.Value)
 	if k == cfs.KindOK {
 		k = perm.CheckSetACL(t.caller(), &n.Attr, op.Name, a)
@@ -62,7 +39,7 @@ func (t *tx) setACL(n *inode, op *cfs.Op) cfs.Kind {
 	switch {
 	case k != cfs.KindOK, op.Name == cfs.XattrACLDefault && !n.IsDir():
 		return k
-	case n.flags&aclFlag(op.Name) == 0 && a != nil && !t.xattrFits(n.Ino, op.Name, len(op.Value)):
+	case n.Flags&schema.ACLFlag(op.Name) == 0 && a != nil && !t.xattrFits(n.Ino, op.Name, len(op.Value)):
 		return cfs.NoSpace
 	}
 	if op.Name == cfs.XattrACLAccess && a != nil {
@@ -79,9 +56,9 @@ func (t *tx) setACL(n *inode, op *cfs.Op) cfs.Kind {
 }
 
 // chmod gives an inode permission bits; its ACL follows.
-func (t *tx) chmod(n *inode, mode uint32) cfs.Kind {
+func (t *tx) chmod(n *schema.Inode, mode uint32) cfs.Kind {
 	n.Mode = n.Mode&cfs.ModeType | mode&cfs.ModePerm
-	if n.flags&hasACL == 0 {
+	if n.Flags&schema.HasACL == 0 {
 		return cfs.KindOK
 	}
 	a, k := t.acl(n.Ino, cfs.XattrACLAccess)
@@ -95,11 +72,11 @@ func (t *tx) chmod(n *inode, mode uint32) cfs.Kind {
 
 // inheritACL gives a new inode the default ACL of its directory; without one the umask
 // counts.
-func (t *tx) inheritACL(n, dir *inode, umask uint32) cfs.Kind {
+func (t *tx) inheritACL(n, dir *schema.Inode, umask uint32) cfs.Kind {
 	if n.Mode&cfs.ModeType == cfs.ModeSymlink {
 		return cfs.KindOK
 	}
-	if dir.flags&hasDefaultACL == 0 {
+	if dir.Flags&schema.HasDefaultACL == 0 {
 		n.Mode &^= umask & 0o777
 		return cfs.KindOK
 	}

@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 func (t *tx) setAttr(op *cfs.Op, res *cfs.Result) cfs.Kind {
@@ -61,7 +62,7 @@ func (t *tx) setAttr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 
 // setOwner changes mode, owner and group, and clears what goes with them where nobody
 // else sees to that.
-func (t *tx) setOwner(n *inode, op *cfs.Op) cfs.Kind {
+func (t *tx) setOwner(n *schema.Inode, op *cfs.Op) cfs.Kind {
 	if t.cred.Enforce && op.Mask&(cfs.SetUID|cfs.SetGID) != 0 {
 		t.killPriv(n)
 	}
@@ -78,7 +79,7 @@ func (t *tx) setOwner(n *inode, op *cfs.Op) cfs.Kind {
 }
 
 // killPriv clears the set-ID bits and the file capabilities of a non-directory.
-func (t *tx) killPriv(n *inode) {
+func (t *tx) killPriv(n *schema.Inode) {
 	if n.IsDir() {
 		return
 	}
@@ -86,11 +87,11 @@ func (t *tx) killPriv(n *inode) {
 	if t.features().registers && t.xattr(n.Ino, perm.CapabilityXattr) != nil {
 		t.changedXattr(n, perm.CapabilityXattr)
 	}
-	t.del(xattrKey(n.Ino, perm.CapabilityXattr))
+	t.del(schema.XattrKey(n.Ino, perm.CapabilityXattr))
 }
 
 // sizeable refuses to give an inode a size that it cannot have.
-func sizeable(n *inode, size uint64) cfs.Kind {
+func sizeable(n *schema.Inode, size uint64) cfs.Kind {
 	switch {
 	case n.IsDir():
 		return cfs.IsDir
@@ -103,7 +104,7 @@ func sizeable(n *inode, size uint64) cfs.Kind {
 }
 
 // setSize truncates or extends a regular file; what it extends by is a hole.
-func (t *tx) setSize(n *inode, size uint64) cfs.Kind {
+func (t *tx) setSize(n *schema.Inode, size uint64) cfs.Kind {
 	if size < n.Size {
 		if k := t.truncate(n, size); k != cfs.KindOK {
 			return k
@@ -136,7 +137,7 @@ func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	case k != cfs.KindOK:
 	case digest:
 		k = t.setDigest(n, op)
-	case aclFlag(op.Name) != 0:
+	case schema.ACLFlag(op.Name) != 0:
 		k = t.setACL(n, op)
 	default:
 		k = t.setValue(n, op)
@@ -151,8 +152,8 @@ func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 }
 
 // setValue is setXattr of what is only kept.
-func (t *tx) setValue(n *inode, op *cfs.Op) cfs.Kind {
-	key := xattrKey(n.Ino, op.Name)
+func (t *tx) setValue(n *schema.Inode, op *cfs.Op) cfs.Kind {
+	key := schema.XattrKey(n.Ino, op.Name)
 	switch _, exists := t.get(key); {
 	case exists && op.Flags&cfs.XattrCreate != 0:
 		return cfs.Exists
@@ -161,7 +162,7 @@ func (t *tx) setValue(n *inode, op *cfs.Op) cfs.Kind {
 	case !t.xattrFits(n.Ino, op.Name, len(op.Value)):
 		return cfs.NoSpace
 	}
-	t.set(key, encodeBytes(op.Value))
+	t.set(key, schema.EncodeBytes(op.Value))
 	return cfs.KindOK
 }
 
@@ -170,8 +171,8 @@ func (t *tx) setValue(n *inode, op *cfs.Op) cfs.Kind {
 func (t *tx) xattrFits(i cfs.Ino, name string, size int) bool {
 	names := len(name) + 1
 	total := names + size
-	prefix := key1(prefixXattr, uint64(i))
-	t.scan(prefix, after(prefix), func(k, v []byte) bool {
+	prefix := schema.Key(schema.PrefixXattr, uint64(i))
+	t.scan(prefix, schema.After(prefix), func(k, v []byte) bool {
 		if other := k[len(prefix):]; string(other) != name {
 			names += len(other) + 1
 			total += len(other) + 1 + len(v)
@@ -190,22 +191,22 @@ func (t *tx) removeXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.Stale
 	}
 	k := t.mayXattr(n, op.Name, mayWrite)
-	if k == cfs.KindOK && aclFlag(op.Name) != 0 && !perm.ActsAsOwner(t.caller(), &n.Attr) {
+	if k == cfs.KindOK && schema.ACLFlag(op.Name) != 0 && !perm.ActsAsOwner(t.caller(), &n.Attr) {
 		k = cfs.Permission
 	}
 	if k != cfs.KindOK {
 		return k
 	}
-	key := xattrKey(op.Ino, op.Name)
+	key := schema.XattrKey(op.Ino, op.Name)
 	if _, exists := t.get(key); !exists {
-		if aclFlag(op.Name) != 0 { // the mode says it all already
+		if schema.ACLFlag(op.Name) != 0 { // the mode says it all already
 			res.Attr = n.Attr
 			return cfs.KindOK
 		}
 		return cfs.NoAttr
 	}
 	t.del(key)
-	n.flags &^= aclFlag(op.Name)
+	n.Flags &^= schema.ACLFlag(op.Name)
 	t.changedXattr(n, op.Name)
 	t.touch(n)
 	res.Attr = n.Attr

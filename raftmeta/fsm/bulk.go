@@ -4,6 +4,7 @@ import (
 	"cmp"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // BulkTree is a namespace that is made without commands, to be measured: Dirs
@@ -51,15 +52,15 @@ func BulkLoad(r Reader, b BulkTree, set func(key, val []byte) error) error {
 	if t.err != nil {
 		return t.err
 	}
-	if !ok || t.mark(markApplied) != 0 {
+	if !ok || t.mark(schema.Applied) != 0 {
 		return cfs.Errorf("load a namespace", cfs.Conflict, "the state is not empty")
 	}
 	root.Nlink += uint32(b.Dirs + 1)
 	t.putInode(root)
 	inodes := uint64(b.Dirs + 1 + b.Dirs*b.PerDir + b.Listed)
-	t.addMark(markInodes, inodes)
-	t.addMark(markNextIno, inodes)
-	t.setMark(markApplied, bulkIndex)
+	t.addMark(schema.Inodes, inodes)
+	t.addMark(schema.NextIno, inodes)
+	t.setMark(schema.Applied, bulkIndex)
 	t.raiseLevel(cfs.MaxLevel)
 	t.addVolumeUsage(0, 0, inodes)
 	if t.err != nil {
@@ -76,18 +77,18 @@ func BulkLoad(r Reader, b BulkTree, set func(key, val []byte) error) error {
 
 // entries sets the rows of all directory entries and of their index.
 func (b *BulkTree) entries(set func(key, val []byte) error) error {
-	entry := func(dir cfs.Ino, name string, d dirent) error {
-		val := encodeDirent(d)
-		return cmp.Or(set(direntKey(dir, name), val), set(indexKey(dir, name), val))
+	entry := func(dir cfs.Ino, name string, d schema.Dirent) error {
+		val := schema.EncodeDirent(d)
+		return cmp.Or(set(schema.DirentKey(dir, name), val), set(schema.IndexKey(dir, name), val))
 	}
 	for i := range b.Dirs + 1 {
-		if err := entry(cfs.RootIno, b.dirName(i), dirent{ino: b.dirIno(i), mode: cfs.ModeDir}); err != nil {
+		if err := entry(cfs.RootIno, b.dirName(i), schema.Dirent{Ino: b.dirIno(i), Mode: cfs.ModeDir}); err != nil {
 			return err
 		}
 	}
 	for d := range b.Dirs + 1 {
 		for i := range b.files(d) {
-			if err := entry(b.dirIno(d), b.File(i), dirent{ino: b.fileIno(d, i), mode: cfs.ModeRegular}); err != nil {
+			if err := entry(b.dirIno(d), b.File(i), schema.Dirent{Ino: b.fileIno(d, i), Mode: cfs.ModeRegular}); err != nil {
 				return err
 			}
 		}
@@ -98,17 +99,17 @@ func (b *BulkTree) entries(set func(key, val []byte) error) error {
 // inodes sets the rows of all inodes but the root's.
 func (b *BulkTree) inodes(set func(key, val []byte) error) error {
 	for i := range b.Dirs + 1 {
-		n := &inode{parent: cfs.RootIno, extended: true, born: bulkIndex, link: cfs.Link{Dir: cfs.RootIno, Name: b.dirName(i)}}
+		n := &schema.Inode{Parent: cfs.RootIno, Extended: true, Born: bulkIndex, Link: cfs.Link{Dir: cfs.RootIno, Name: b.dirName(i)}}
 		n.Attr = cfs.Attr{Ino: b.dirIno(i), Mode: cfs.ModeDir | 0o755, Nlink: 2, Size: cfs.BlockSize, Map: 1, Gen: bulkIndex}
-		if err := set(inodeKey(n.Ino), encodeInode(n)); err != nil {
+		if err := set(schema.InodeKey(n.Ino), schema.EncodeInode(n)); err != nil {
 			return err
 		}
 	}
 	for d := range b.Dirs + 1 {
 		for i := range b.files(d) {
-			n := &inode{extended: true, born: bulkIndex, link: cfs.Link{Dir: b.dirIno(d), Name: b.File(i)}}
+			n := &schema.Inode{Extended: true, Born: bulkIndex, Link: cfs.Link{Dir: b.dirIno(d), Name: b.File(i)}}
 			n.Attr = cfs.Attr{Ino: b.fileIno(d, i), Mode: cfs.ModeRegular | 0o644, Nlink: 1, Map: 1, Gen: bulkIndex}
-			if err := set(inodeKey(n.Ino), encodeInode(n)); err != nil {
+			if err := set(schema.InodeKey(n.Ino), schema.EncodeInode(n)); err != nil {
 				return err
 			}
 		}

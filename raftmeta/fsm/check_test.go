@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // sound is a state that has rows of every kind, and nothing wrong with it.
@@ -73,8 +74,8 @@ func sound(t *testing.T) *harness {
 	}
 	seen := map[byte]bool{}
 	h.kv.each("", func(k, _ []byte) { seen[k[0]] = true })
-	for _, p := range []byte(prefixes) {
-		if !seen[p] && p != prefixSuspension && p != prefixRelocation && !strings.ContainsRune(volumePrefixes+replicationPrefixes, rune(p)) {
+	for _, p := range []byte(allPrefixes()) {
+		if !seen[p] && p != schema.PrefixSuspension && p != schema.PrefixRelocation && !strings.ContainsRune(volumePrefixes+replicationPrefixes, rune(p)) {
 			t.Fatalf("the state has no row of prefix %c", p)
 		}
 	}
@@ -107,8 +108,8 @@ func TestCheckFindsEveryLostRow(t *testing.T) {
 	h := sound(t)
 	// These say nothing that another row says as well.
 	alone := func(k []byte) bool {
-		return strings.ContainsRune("MNRXJPci", rune(k[0])) || bytes.Equal(k, markKey(markCluster)) || bytes.Equal(k, markKey(markApplied)) ||
-			bytes.Equal(k, markKey(markStamp)) || bytes.Equal(k, markKey(markMapVersion))
+		return strings.ContainsRune("MNRXJPci", rune(k[0])) || bytes.Equal(k, schema.CounterKey(schema.ClusterID)) || bytes.Equal(k, schema.CounterKey(schema.Applied)) ||
+			bytes.Equal(k, schema.CounterKey(schema.Stamp)) || bytes.Equal(k, schema.CounterKey(schema.MapVersion))
 	}
 	unused := map[cfs.DeviceID]bool{} // devices that no group names
 	m, _ := ReadMap(h.kv)
@@ -123,10 +124,10 @@ func TestCheckFindsEveryLostRow(t *testing.T) {
 	}
 	rows := 0
 	h.kv.clone().each("", func(k, v []byte) {
-		if alone(k) || k[0] == prefixDevice && unused[cfs.DeviceID(u32of(k[1:]))] {
+		if alone(k) || k[0] == schema.PrefixDevice && unused[cfs.DeviceID(schema.Uint32(k[1:]))] {
 			return
 		}
-		if k[0] == prefixGroup && !h.usedGroup(k) {
+		if k[0] == schema.PrefixGroup && !h.usedGroup(k) {
 			return // a group that holds nothing may go
 		}
 		rows++
@@ -144,7 +145,7 @@ func TestCheckFindsEveryLostRow(t *testing.T) {
 }
 
 func (h *harness) usedGroup(k []byte) bool {
-	_, ok := h.kv.tree.Get(pair{key: usageKey(cfs.PGID(u32of(k[1:])))})
+	_, ok := h.kv.tree.Get(pair{key: schema.UsageKey(cfs.PGID(schema.Uint32(k[1:])))})
 	return ok
 }
 
@@ -153,13 +154,13 @@ func (h *harness) usedGroup(k []byte) bool {
 func TestCheckFindsBrokenRecords(t *testing.T) {
 	h := sound(t)
 	h.kv.clone().each("", func(k, v []byte) {
-		if bytes.Equal(k, markKey(markCluster)) {
+		if bytes.Equal(k, schema.CounterKey(schema.ClusterID)) {
 			return
 		}
 		marker := len(v) == 1 // a row that is only there
 		for i, broken := range [][]byte{append([]byte{99}, v[1:]...), v[:len(v)-1], append(bytes.Clone(v), 7)} {
-			free := k[0] == prefixXattr || k[0] == prefixMark && i == 0 // any bytes are a value
-			if marker || free && i > 0 && k[0] != prefixMark || len(broken) == 0 || k[0] == prefixMark && i == 0 {
+			free := k[0] == schema.PrefixXattr || k[0] == schema.PrefixCounter && i == 0 // any bytes are a value
+			if marker || free && i > 0 && k[0] != schema.PrefixCounter || len(broken) == 0 || k[0] == schema.PrefixCounter && i == 0 {
 				continue
 			}
 			kv := h.kv.clone()
@@ -173,26 +174,26 @@ func TestCheckFindsBrokenRecords(t *testing.T) {
 
 // TestCheckFindsPlantedFaults: changes to single fields, each told in words that name it.
 func TestCheckFindsPlantedFaults(t *testing.T) {
-	inodeOf := func(name string) func(*tx) *inode {
-		return func(x *tx) *inode {
-			d, _ := load(x, direntKey(1, name), decodeDirent)
-			n, _ := x.inode(d.ino)
+	inodeOf := func(name string) func(*tx) *schema.Inode {
+		return func(x *tx) *schema.Inode {
+			d, _ := load(x, schema.DirentKey(1, name), schema.DecodeDirent)
+			n, _ := x.inode(d.Ino)
 			return n
 		}
 	}
-	changeStripe := func(counter uint64, change func(*stripe)) func(*tx) {
+	changeStripe := func(counter uint64, change func(*schema.Stripe)) func(*tx) {
 		return func(x *tx) {
-			key := stripeKey(1, cfs.StripeID{Session: 1, Counter: counter})
-			s, _ := load(x, key, decodeStripe)
+			key := schema.StripeKey(1, cfs.StripeID{Session: 1, Counter: counter})
+			s, _ := load(x, key, schema.DecodeStripe)
 			change(s)
-			x.set(key, encodeStripe(s))
+			x.set(key, schema.EncodeStripe(s))
 		}
 	}
-	changeInode := func(name string, change func(*inode)) func(*tx) {
+	changeInode := func(name string, change func(*schema.Inode)) func(*tx) {
 		return func(x *tx) {
 			n := inodeOf(name)(x)
 			change(n)
-			x.set(inodeKey(n.Ino), encodeInode(n))
+			x.set(schema.InodeKey(n.Ino), schema.EncodeInode(n))
 		}
 	}
 	for _, test := range []struct {
@@ -200,96 +201,100 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 		plant func(*tx)
 		want  string
 	}{
-		{"a reference too many", changeStripe(2, func(s *stripe) { s.refs++ }), "1 references (0 bytes) without an extent"},
+		{"a reference too many", changeStripe(2, func(s *schema.Stripe) { s.Refs++ }), "1 references (0 bytes) without an extent"},
 		{"numbers that were not given", func(x *tx) {
-			x.set(inosKey(1), encodeInos([]inoRange{{1, cfs.MakeIno(0, 0, x.mark(markNextIno)+1)}}))
+			x.set(schema.InosKey(1), schema.EncodeInos([]schema.InoRange{{1, cfs.MakeIno(0, 0, x.mark(schema.NextIno)+1)}}))
 		}, "is invalid, orphaned or not yet allocated"},
-		{"a reference too few", changeStripe(2, func(s *stripe) { s.refs-- }), "-1 references"},
-		{"live bytes", changeStripe(2, func(s *stripe) { s.live += 7 }), "0 references (7 bytes)"},
-		{"length", changeStripe(2, func(s *stripe) { s.len++ }), "records 4096 bytes for stripe"},
+		{"a reference too few", changeStripe(2, func(s *schema.Stripe) { s.Refs-- }), "-1 references"},
+		{"live bytes", changeStripe(2, func(s *schema.Stripe) { s.Live += 7 }), "0 references (7 bytes)"},
+		{"length", changeStripe(2, func(s *schema.Stripe) { s.Len++ }), "records 4096 bytes for stripe"},
 		{"extent of no stripe", func(x *tx) {
 			n := inodeOf("a")(x)
-			x.set(extentKey(n.Ino, n.Map, 1<<20), encodeExtent(&cfs.Extent{Off: 1<<20 - 1, Len: 1, Kind: cfs.ExtentStripe, PG: 2, Stripe: cfs.StripeID{Session: 1, Counter: 77}, StripeLen: 1}))
+			x.set(schema.ExtentKey(n.Ino, n.Map, 1<<20), schema.EncodeExtent(&cfs.Extent{Off: 1<<20 - 1, Len: 1, Kind: cfs.ExtentStripe, PG: 2, Stripe: cfs.StripeID{Session: 1, Counter: 77}, StripeLen: 1}))
 		}, "references stripe 1.77 of group 2, which does not exist"},
 		{"rows that meet", func(x *tx) {
 			n := inodeOf("a")(x)
-			x.set(extentKey(n.Ino, n.Map, 4100), encodeExtent(&cfs.Extent{Off: 4000, Len: 100, Kind: cfs.ExtentUnwritten}))
+			x.set(schema.ExtentKey(n.Ino, n.Map, 4100), schema.EncodeExtent(&cfs.Extent{Off: 4000, Len: 100, Kind: cfs.ExtentUnwritten}))
 		}, "overlaps the previous one, which ends at 4096"},
 		{"rows of a directory", func(x *tx) {
-			x.set(extentKey(1, 0, 100), encodeExtent(&cfs.Extent{Len: 100, Kind: cfs.ExtentUnwritten}))
+			x.set(schema.ExtentKey(1, 0, 100), schema.EncodeExtent(&cfs.Extent{Len: 100, Kind: cfs.ExtentUnwritten}))
 		}, "has extents, but mode"},
 		{"rows of no inode", func(x *tx) {
-			x.set(extentKey(999, 1, 100), encodeExtent(&cfs.Extent{Len: 100, Kind: cfs.ExtentUnwritten}))
+			x.set(schema.ExtentKey(999, 1, 100), schema.EncodeExtent(&cfs.Extent{Len: 100, Kind: cfs.ExtentUnwritten}))
 		}, "inode 999 map 1 must be either live (false) or queued for deletion (false)"},
 		{"part beyond the stripe", func(x *tx) {
 			n := inodeOf("a")(x)
-			row, _ := load(x, extentKey(n.Ino, n.Map, 4096), func(b []byte) (cfs.Extent, bool) { return decodeExtent(4096, b) })
+			row, _ := load(x, schema.ExtentKey(n.Ino, n.Map, 4096), func(b []byte) (cfs.Extent, bool) { return schema.DecodeExtent(4096, b) })
 			row.StripeOff = 1
-			x.set(extentKey(n.Ino, n.Map, 4096), encodeExtent(&row))
+			x.set(schema.ExtentKey(n.Ino, n.Map, 4096), schema.EncodeExtent(&row))
 		}, "exceeds its stripe"},
-		{"stored bytes", changeInode("a", func(n *inode) { n.stored++ }), "records 8199 stored bytes, but its extents cover 8198"},
+		{"stored bytes", changeInode("a", func(n *schema.Inode) { n.Stored++ }), "records 8199 stored bytes, but its extents cover 8198"},
 		{"stored bytes of a file without rows", func(x *tx) {
-			x.set(inodeKey(500), encodeInode(&inode{Attr: cfs.Attr{Ino: 500, Mode: cfs.ModeRegular, Nlink: 1, Map: 1}, stored: 3}))
-			x.set(direntKey(1, "z"), encodeDirent(dirent{ino: 500, mode: cfs.ModeRegular}))
-			x.addMark(markInodes, 1)
-			x.setMark(markNextIno, 501)
+			x.set(schema.InodeKey(500), schema.EncodeInode(&schema.Inode{Attr: cfs.Attr{Ino: 500, Mode: cfs.ModeRegular, Nlink: 1, Map: 1}, Stored: 3}))
+			x.set(schema.DirentKey(1, "z"), schema.EncodeDirent(schema.Dirent{Ino: 500, Mode: cfs.ModeRegular}))
+			x.addMark(schema.Inodes, 1)
+			x.setMark(schema.NextIno, 501)
 		}, "inodes record 12297 stored bytes, but extents cover 12294"},
-		{"links", changeInode("a", func(n *inode) { n.Nlink++ }), "nlink 2, want 1"},
-		{"links of a directory", changeInode("d", func(n *inode) { n.Nlink++ }), "nlink 3, want 2"},
-		{"parent", changeInode("d", func(n *inode) { n.parent = 99 }), "has parent 99"},
-		{"type", changeInode("d", func(n *inode) { n.Mode = cfs.ModeFIFO }), "has type 40000, but its inode has 10000"},
-		{"size of a link", changeInode("l", func(n *inode) { n.Size++ }), "does not match a symbolic link"},
-		{"a name of nothing", func(x *tx) { x.set(direntKey(1, "zz"), encodeDirent(dirent{ino: 888, mode: cfs.ModeRegular})) }, "inode 888 does not exist"},
+		{"links", changeInode("a", func(n *schema.Inode) { n.Nlink++ }), "nlink 2, want 1"},
+		{"links of a directory", changeInode("d", func(n *schema.Inode) { n.Nlink++ }), "nlink 3, want 2"},
+		{"parent", changeInode("d", func(n *schema.Inode) { n.Parent = 99 }), "has parent 99"},
+		{"type", changeInode("d", func(n *schema.Inode) { n.Mode = cfs.ModeFIFO }), "has type 40000, but its inode has 10000"},
+		{"size of a link", changeInode("l", func(n *schema.Inode) { n.Size++ }), "does not match a symbolic link"},
+		{"a name of nothing", func(x *tx) {
+			x.set(schema.DirentKey(1, "zz"), schema.EncodeDirent(schema.Dirent{Ino: 888, Mode: cfs.ModeRegular}))
+		}, "inode 888 does not exist"},
 		{"a name in a file", func(x *tx) {
-			x.set(direntKey(2, "zz"), encodeDirent(dirent{ino: 2, mode: cfs.ModeRegular}))
+			x.set(schema.DirentKey(2, "zz"), schema.EncodeDirent(schema.Dirent{Ino: 2, Mode: cfs.ModeRegular}))
 		}, "parent inode 2 is not a directory"},
-		{"an attribute of nothing", func(x *tx) { x.set(xattrKey(777, "user.y"), encodeBytes(nil)) }, "is invalid or has no inode"},
-		{"a reply of no session", func(x *tx) { x.set(replyKey(9, 1), encodeReply(&cfs.Reply{})) }, "is invalid, orphaned or below"},
+		{"an attribute of nothing", func(x *tx) { x.set(schema.XattrKey(777, "user.y"), schema.EncodeBytes(nil)) }, "is invalid or has no inode"},
+		{"a reply of no session", func(x *tx) { x.set(schema.ReplyKey(9, 1), new(schema.Encoder).Reset().Reply(&cfs.Reply{})) }, "is invalid, orphaned or below"},
 		{"a hold of a name", func(x *tx) {
-			x.set(holdKey(2, 1), []byte{recordVersion})
-			x.set(heldByKey(1, 2), []byte{recordVersion})
+			x.set(schema.HoldKey(2, 1), []byte{schema.RecordVersion})
+			x.set(schema.HeldByKey(1, 2), []byte{schema.RecordVersion})
 		}, "hold of inode 2 by session 1: the inode is missing or linked"},
 		{"a stripe below its floor", func(x *tx) {
-			s, _ := load(x, sessionKey(1), decodeSession)
-			s.floor = 2
-			x.set(sessionKey(1), encodeSession(s))
+			s, _ := load(x, schema.SessionKey(1), schema.DecodeSession)
+			s.Floor = 2
+			x.set(schema.SessionKey(1), schema.EncodeSession(s))
 		}, "is unreferenced and below its session's stripe floor"},
 		{"a stripe of no group", func(x *tx) {
-			x.set(stripeKey(9999, cfs.StripeID{Session: 1, Counter: 50}), encodeStripe(&stripe{len: 1}))
+			x.set(schema.StripeKey(9999, cfs.StripeID{Session: 1, Counter: 50}), schema.EncodeStripe(&schema.Stripe{Len: 1}))
 		}, "in group 9999, which does not exist"},
-		{"zero row of a stripe in use", func(x *tx) { x.set(zeroKey(cfs.StripeID{Session: 1, Counter: 2}, 1), []byte{recordVersion}) }, "is listed as unreferenced, but"},
-		{"use of a group", func(x *tx) { x.set(usageKey(1), encodeUsage(usage{9, 9})) }, "group 1 has recorded usage {stripes:9 raw:9}"},
-		{"use of no group", func(x *tx) { x.set(usageKey(9999), encodeUsage(usage{1, 9})) }, "group 9999 has recorded usage"},
-		{"raw bytes", func(x *tx) { x.addMark(markRaw, 1) }, "counter raw-bytes is"},
-		{"inline bytes", func(x *tx) { x.addMark(markInline, 1) }, "counter inline-bytes is"},
-		{"inodes", func(x *tx) { x.addMark(markInodes, 1) }, "counter inodes is"},
-		{"sessions", func(x *tx) { x.addMark(markSessions, 1) }, "counter sessions is"},
-		{"next inode", func(x *tx) { x.setMark(markNextIno, 3) }, "not below the next inode number 3"},
-		{"feed", func(x *tx) { x.addMark(markFeedNext, 1) }, "the garbage-collection queue ends at"},
+		{"zero row of a stripe in use", func(x *tx) {
+			x.set(schema.UnreferencedKey(cfs.StripeID{Session: 1, Counter: 2}, 1), []byte{schema.RecordVersion})
+		}, "is listed as unreferenced, but"},
+		{"use of a group", func(x *tx) { x.set(schema.UsageKey(1), schema.EncodeUsage(schema.Usage{9, 9})) }, "group 1 has recorded usage {stripes:9 raw:9}"},
+		{"use of no group", func(x *tx) { x.set(schema.UsageKey(9999), schema.EncodeUsage(schema.Usage{1, 9})) }, "group 9999 has recorded usage"},
+		{"raw bytes", func(x *tx) { x.addMark(schema.RawBytes, 1) }, "counter raw-bytes is"},
+		{"inline bytes", func(x *tx) { x.addMark(schema.InlineBytes, 1) }, "counter inline-bytes is"},
+		{"inodes", func(x *tx) { x.addMark(schema.Inodes, 1) }, "counter inodes is"},
+		{"sessions", func(x *tx) { x.addMark(schema.Sessions, 1) }, "counter sessions is"},
+		{"next inode", func(x *tx) { x.setMark(schema.NextIno, 3) }, "not below the next inode number 3"},
+		{"feed", func(x *tx) { x.addMark(schema.FeedNext, 1) }, "the garbage-collection queue ends at"},
 		{"a freed stripe in use", func(x *tx) {
-			x.set(feedKey(x.mark(markFeedFirst)), encodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 1, Counter: 2}}))
+			x.set(schema.FeedKey(x.mark(schema.FeedFirst)), schema.EncodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 1, Counter: 2}}))
 		}, "is queued as freed but still exists"},
 		{"three shards on a device", func(x *tx) {
-			g, _ := load(x, groupKey(3), decodePG)
+			g, _ := load(x, schema.GroupKey(3), schema.DecodePG)
 			g.Slots[1], g.Slots[2] = g.Slots[0], g.Slots[0]
-			x.set(groupKey(3), encodePG(g))
+			x.set(schema.GroupKey(3), schema.EncodePG(g))
 		}, "violates the placement rule"},
 		{"a job of no device", func(x *tx) {
-			x.set(jobKey(5), encodeJob(&cfs.Job{Device: 5, Kind: cfs.JobDrain, State: cfs.JobDone}))
+			x.set(schema.JobKey(5), schema.EncodeJob(&cfs.Job{Device: 5, Kind: cfs.JobDrain, State: cfs.JobDone}))
 		}, "job record"},
 		{"a change of another number", func(x *tx) {
-			k := changeKey(x.mark(markJournalTail), 0)
-			r, _ := load(x, k, func(v []byte) (*changeRow, bool) { return decodeChange(k, v) })
-			r.seq++
-			x.set(k, encodeChange(r))
+			k := schema.ChangeKey(x.mark(schema.JournalTail), 0)
+			r, _ := load(x, k, func(v []byte) (*schema.ChangeRow, bool) { return schema.DecodeChange(k, v) })
+			r.Seq++
+			x.set(k, schema.EncodeChange(r))
 		}, "has number"},
-		{"the journal's end", func(x *tx) { x.addMark(markJournalEnd, 1) }, "the journal ends at"},
-		{"what consumers need", func(x *tx) { x.addMark(markJournalNeed, 1) }, "the consumers need the journal from index"},
-		{"a consumer that is not lost", func(x *tx) { x.set(readerKey("a"), encodeReader(&cfs.Consumer{Index: 2})) }, "the consumers need the journal from index 2"},
-		{"a consumer from the future", func(x *tx) { x.set(readerKey("a"), encodeReader(&cfs.Consumer{Index: 1 << 40})) }, "consumer record"},
+		{"the journal's end", func(x *tx) { x.addMark(schema.JournalEnd, 1) }, "the journal ends at"},
+		{"what consumers need", func(x *tx) { x.addMark(schema.JournalNeed, 1) }, "the consumers need the journal from index"},
+		{"a consumer that is not lost", func(x *tx) { x.set(schema.ConsumerKey("a"), schema.EncodeConsumer(&cfs.Consumer{Index: 2})) }, "the consumers need the journal from index 2"},
+		{"a consumer from the future", func(x *tx) { x.set(schema.ConsumerKey("a"), schema.EncodeConsumer(&cfs.Consumer{Index: 1 << 40})) }, "consumer record"},
 		{"an unknown prefix", func(x *tx) { x.set([]byte("B1"), []byte{1}) }, "unknown prefix"},
 		{"the last prefix of all", func(x *tx) { x.set([]byte{0xff, 1}, []byte{1}) }, "unknown prefix"},
-		{"a key of another length", func(x *tx) { x.set(append(inodeKey(2), 0), encodeInode(&inode{})) }, "inode record"},
+		{"a key of another length", func(x *tx) { x.set(append(schema.InodeKey(2), 0), schema.EncodeInode(&schema.Inode{})) }, "inode record"},
 	} {
 		for _, slice := range []int{1, checkBatch} {
 			h := sound(t)
@@ -313,7 +318,7 @@ func TestCountUsage(t *testing.T) {
 	if err := CountUsage(h.kv); err != nil || h.kv.dump() != want {
 		t.Errorf("%v, changed\n%s", err, diff(want, h.kv.dump()))
 	}
-	h.kv.clone().each(string(rune(prefixUsage)), func(k, _ []byte) { h.kv.tree.Delete(pair{key: k}) })
+	h.kv.clone().each(string(rune(schema.PrefixUsage)), func(k, _ []byte) { h.kv.tree.Delete(pair{key: k}) })
 	if h.kv.dump() == want {
 		t.Fatal("nothing was lost")
 	}
@@ -322,7 +327,7 @@ func TestCountUsage(t *testing.T) {
 	if _, err := (&Machine{}).Apply(kv, h.index+1, 0, &cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpDropGroups, Groups: []cfs.PG{{ID: 1}}}}}); err != nil {
 		t.Fatal(err)
 	}
-	if _, ok := kv.tree.Get(pair{key: groupKey(1)}); !ok {
+	if _, ok := kv.tree.Get(pair{key: schema.GroupKey(1)}); !ok {
 		t.Error("a group with stripes was dropped")
 	}
 	if err := CountUsage(h.kv); err != nil || h.kv.dump() != want {

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // namespaceTallies compare the directory entries with the three tables that repeat them.
@@ -38,17 +39,17 @@ func (s *namespaceTallies) addLink(i cfs.Ino, l cfs.Link) {
 
 // namespace checks inodes, directory entries, their index and the inodes' links.
 func (c *checker) namespace() {
-	rows := c.marks[markInodes]
+	rows := c.marks[schema.Inodes]
 	s := &namespaceTallies{
 		names: newTally(rows), links: newTally(rows), index: newTally(rows),
-		linkedEnd: c.migratedEnd(cfs.LevelVolumes, markUnlinked), indexedEnd: c.migratedEnd(cfs.LevelDirectories, markUnindexed),
+		linkedEnd: c.migratedEnd(cfs.LevelVolumes, schema.Unlinked), indexedEnd: c.migratedEnd(cfs.LevelDirectories, schema.Unindexed),
 	}
 	c.tallyInodes(s)
 	c.tallyEntries(s)
 	c.tallyIndex(s.index)
-	c.each(prefixName, func(k, v []byte) {
-		if l, ok := decodeLink(k, v); ok {
-			s.addLink(cfs.Ino(u64of(k[1:])), l)
+	c.each(schema.PrefixLink, func(k, v []byte) {
+		if l, ok := schema.DecodeLink(k, v); ok {
+			s.addLink(schema.InoAt(k, 1), l)
 		} else {
 			c.bad("invalid link record %q", k)
 		}
@@ -67,24 +68,24 @@ func (c *checker) namespace() {
 // migratedEnd returns the key of the first entry that the migration to a level has not reached.
 func (c *checker) migratedEnd(level cfs.Level, mark string) []byte {
 	if c.t.level() < level {
-		return []byte{prefixDirent}
+		return []byte{schema.PrefixDirent}
 	}
-	if from, ok := c.t.get(markKey(mark)); ok {
+	if from, ok := c.t.get(schema.CounterKey(mark)); ok {
 		return bytes.Clone(from)
 	}
-	return []byte{prefixDirent + 1}
+	return []byte{schema.PrefixDirent + 1}
 }
 
 // validInode decodes a row of the inode table, or returns nil.
-func validInode(k, v []byte) *inode {
-	if n, ok := decodeInode(v); ok && len(k) == 9 && uint64(n.Ino) == u64of(k[1:]) {
+func validInode(k, v []byte) *schema.Inode {
+	if n, ok := schema.DecodeInode(v); ok && len(k) == 9 && uint64(n.Ino) == schema.Uint64(k[1:]) {
 		return n
 	}
 	return nil
 }
 
 func (c *checker) tallyInodes(s *namespaceTallies) {
-	c.each(prefixInode, func(k, v []byte) {
+	c.each(schema.PrefixInode, func(k, v []byte) {
 		n := validInode(k, v)
 		if n == nil {
 			c.bad("invalid inode record %x", k)
@@ -99,67 +100,67 @@ func (c *checker) tallyInodes(s *namespaceTallies) {
 		if n.Ino == cfs.RootIno {
 			names--
 		}
-		s.names.add(key, nameFact(n.Ino, n.Mode&cfs.ModeType, n.parent), names)
-		if n.extended && n.link.Dir != 0 {
-			s.addLink(n.Ino, n.link)
+		s.names.add(key, nameFact(n.Ino, n.Mode&cfs.ModeType, n.Parent), names)
+		if n.Extended && n.Link.Dir != 0 {
+			s.addLink(n.Ino, n.Link)
 		}
 	})
 }
 
 // inode checks an inode against the rows that have its number as their key.
-func (c *checker) inode(n *inode) {
+func (c *checker) inode(n *schema.Inode) {
 	c.report.Inodes++
-	c.stored += n.stored
+	c.stored += n.Stored
 	c.extension(n)
-	if n.Ino.Counter() >= c.marks[markNextIno] {
-		c.bad("inode %d is not below the next inode number %d", n.Ino, c.marks[markNextIno])
+	if n.Ino.Counter() >= c.marks[schema.NextIno] {
+		c.bad("inode %d is not below the next inode number %d", n.Ino, c.marks[schema.NextIno])
 	}
-	if n.Mode&cfs.ModeType == cfs.ModeSymlink && !c.has(targetKey(n.Ino)) {
+	if n.Mode&cfs.ModeType == cfs.ModeSymlink && !c.has(schema.TargetKey(n.Ino)) {
 		c.bad("symbolic link %d has no target", n.Ino)
 	}
-	if queued := c.isQueued(n.Ino, n.Map); queued != (n.cut > 0) {
-		c.bad("inode %d: pending truncation at %d is inconsistent with the deletion queue (queued: %v)", n.Ino, n.cut, queued)
+	if queued := c.isQueued(n.Ino, n.Map); queued != (n.Cut > 0) {
+		c.bad("inode %d: pending truncation at %d is inconsistent with the deletion queue (queued: %v)", n.Ino, n.Cut, queued)
 	}
 	for _, name := range [...]string{cfs.XattrACLAccess, cfs.XattrACLDefault} {
-		if n.flags&aclFlag(name) != 0 && !c.has(xattrKey(n.Ino, name)) {
+		if n.Flags&schema.ACLFlag(name) != 0 && !c.has(schema.XattrKey(n.Ino, name)) {
 			c.bad("inode %d is flagged as having %s, which is missing", n.Ino, name)
 		}
 	}
-	if n.flags&hasDigest != 0 && !c.has(xattrKey(n.Ino, cfs.XattrDigest)) {
+	if n.Flags&schema.HasDigest != 0 && !c.has(schema.XattrKey(n.Ino, cfs.XattrDigest)) {
 		c.bad("inode %d is flagged as having a digest, which is missing", n.Ino)
 	}
-	if n.Nlink == 0 && !c.t.anyKey(key1(prefixHold, uint64(n.Ino))) {
+	if n.Nlink == 0 && !c.t.anyKey(schema.Key(schema.PrefixHold, uint64(n.Ino))) {
 		c.bad("inode %d has no name and is not held open", n.Ino)
 	}
 }
 
 func (c *checker) tallyEntries(s *namespaceTallies) {
-	var parent *inode
+	var parent *schema.Inode
 	last := cfs.Ino(0)
-	c.each(prefixDirent, func(k, v []byte) {
-		d, ok := decodeDirent(v)
+	c.each(schema.PrefixDirent, func(k, v []byte) {
+		d, ok := schema.DecodeDirent(v)
 		if !ok || len(k) < 10 {
 			c.bad("invalid entry record %q", k)
 			return
 		}
-		dir := cfs.Ino(u64of(k[1:]))
+		dir := schema.InoAt(k, 1)
 		if parent == nil || dir != last {
-			if parent, ok = look(c, inodeKey(dir), decodeInode); !ok || !parent.IsDir() {
+			if parent, ok = look(c, schema.InodeKey(dir), schema.DecodeInode); !ok || !parent.IsDir() {
 				c.bad("entry %q: parent inode %d is not a directory", k, dir)
-				parent = &inode{}
+				parent = &schema.Inode{}
 			}
 			last = dir
 		}
 		entry, linked := entryHash(dir, k[9:]), bytes.Compare(k, s.linkedEnd) < 0
-		s.names.remove(uint64(d.ino), nameFact(d.ino, d.mode, dir), 1)
-		if d.mode == cfs.ModeDir {
+		s.names.remove(uint64(d.Ino), nameFact(d.Ino, d.Mode, dir), 1)
+		if d.Mode == cfs.ModeDir {
 			s.names.remove(uint64(dir), subdirFact(dir), 1)
 		}
 		if linked {
-			s.links.remove(uint64(d.ino), hashOf(uint64(d.ino), entry), 1)
+			s.links.remove(uint64(d.Ino), hashOf(uint64(d.Ino), entry), 1)
 		}
-		if linked && d.mode == cfs.ModeDir {
-			c.subdirVolume(parent, d.ino)
+		if linked && d.Mode == cfs.ModeDir {
+			c.subdirVolume(parent, d.Ino)
 		}
 		if bytes.Compare(k, s.indexedEnd) < 0 {
 			s.index.remove(entry, hashOf(entry, hashOfBytes(v)), 1)
@@ -169,42 +170,42 @@ func (c *checker) tallyEntries(s *namespaceTallies) {
 
 func (c *checker) tallyIndex(index tally) {
 	leveled := c.t.level() >= cfs.LevelDirectories
-	c.each(prefixCookie, func(k, v []byte) {
-		if !leveled || len(k) <= cookieKeyPrefix || u64of(k[9:]) != cfs.Cookie(string(k[cookieKeyPrefix:])) {
+	c.each(schema.PrefixCookie, func(k, v []byte) {
+		if !leveled || len(k) <= schema.CookieKeyPrefix || schema.Uint64(k[9:]) != cfs.Cookie(string(k[schema.CookieKeyPrefix:])) {
 			c.bad("invalid index row %q", k)
 			return
 		}
-		entry := entryHash(cfs.Ino(u64of(k[1:])), k[cookieKeyPrefix:])
+		entry := entryHash(schema.InoAt(k, 1), k[schema.CookieKeyPrefix:])
 		index.add(entry, hashOf(entry, hashOfBytes(v)), 1)
 	})
 }
 
 // compareIndex reports the entries and index rows that do not match.
 func (c *checker) compareIndex(index tally, indexedEnd []byte) {
-	c.each(prefixCookie, func(k, v []byte) {
-		if len(k) <= cookieKeyPrefix {
+	c.each(schema.PrefixCookie, func(k, v []byte) {
+		if len(k) <= schema.CookieKeyPrefix {
 			return
 		}
-		dir, name := cfs.Ino(u64of(k[1:])), k[cookieKeyPrefix:]
+		dir, name := schema.InoAt(k, 1), k[schema.CookieKeyPrefix:]
 		if !index.differs(entryHash(dir, name)) {
 			return
 		}
-		if entry, _ := c.t.get(direntKey(dir, string(name))); !bytes.Equal(entry, v) {
+		if entry, _ := c.t.get(schema.DirentKey(dir, string(name))); !bytes.Equal(entry, v) {
 			c.bad("index row %q does not match an entry", k)
 		}
 	})
-	c.entriesBelow(indexedEnd, func(k []byte, dir cfs.Ino, _ dirent) {
-		if index.differs(entryHash(dir, k[9:])) && !c.has(indexKey(dir, string(k[9:]))) {
+	c.entriesBelow(indexedEnd, func(k []byte, dir cfs.Ino, _ schema.Dirent) {
+		if index.differs(entryHash(dir, k[9:])) && !c.has(schema.IndexKey(dir, string(k[9:]))) {
 			c.bad("entry %q has no index row", k)
 		}
 	})
 }
 
 // entriesBelow calls fn for each valid directory entry below a key.
-func (c *checker) entriesBelow(end []byte, fn func(k []byte, dir cfs.Ino, d dirent)) {
-	c.t.scan([]byte{prefixDirent}, end, func(k, v []byte) bool {
-		if d, ok := decodeDirent(v); ok && len(k) > 9 {
-			fn(k, cfs.Ino(u64of(k[1:])), d)
+func (c *checker) entriesBelow(end []byte, fn func(k []byte, dir cfs.Ino, d schema.Dirent)) {
+	c.t.scan([]byte{schema.PrefixDirent}, end, func(k, v []byte) bool {
+		if d, ok := schema.DecodeDirent(v); ok && len(k) > 9 {
+			fn(k, schema.InoAt(k, 1), d)
 		}
 		return c.t.err == nil
 	})
@@ -216,25 +217,25 @@ func (c *checker) compareLinks(links tally, linkedEnd []byte) {
 		if !links.differs(uint64(i)) {
 			return
 		}
-		if d, ok := look(c, direntKey(l.Dir, l.Name), decodeDirent); !ok || d.ino != i {
+		if d, ok := look(c, schema.DirentKey(l.Dir, l.Name), schema.DecodeDirent); !ok || d.Ino != i {
 			c.bad("inode %d records the name %q in directory %d, which is not its own", i, l.Name, l.Dir)
 		}
 	}
-	c.each(prefixInode, func(k, v []byte) {
-		if n := validInode(k, v); n != nil && n.extended && n.link.Dir != 0 {
-			compare(n.Ino, n.link)
+	c.each(schema.PrefixInode, func(k, v []byte) {
+		if n := validInode(k, v); n != nil && n.Extended && n.Link.Dir != 0 {
+			compare(n.Ino, n.Link)
 		}
 	})
-	c.each(prefixName, func(k, v []byte) {
-		if l, ok := decodeLink(k, v); ok {
-			compare(cfs.Ino(u64of(k[1:])), l)
+	c.each(schema.PrefixLink, func(k, v []byte) {
+		if l, ok := schema.DecodeLink(k, v); ok {
+			compare(schema.InoAt(k, 1), l)
 		}
 	})
-	c.entriesBelow(linkedEnd, func(k []byte, dir cfs.Ino, d dirent) {
-		if !links.differs(uint64(d.ino)) {
+	c.entriesBelow(linkedEnd, func(k []byte, dir cfs.Ino, d schema.Dirent) {
+		if !links.differs(uint64(d.Ino)) {
 			return
 		}
-		if n, ok := look(c, inodeKey(d.ino), decodeInode); ok && !c.t.hasLink(n, dir, string(k[9:])) {
+		if n, ok := look(c, schema.InodeKey(d.Ino), schema.DecodeInode); ok && !c.t.hasLink(n, dir, string(k[9:])) {
 			c.bad("entry %q is not among the links of inode %d", k, n.Ino)
 		}
 	})
@@ -254,14 +255,14 @@ func (c *checker) recountNames(names tally) {
 		var batch []nameCount
 		hi := ^cfs.Ino(0)
 		more = false
-		c.t.scan(inodeKey(lo), []byte{prefixInode + 1}, func(k, v []byte) bool {
+		c.t.scan(schema.InodeKey(lo), []byte{schema.PrefixInode + 1}, func(k, v []byte) bool {
 			n := validInode(k, v)
 			switch {
 			case n == nil || !names.differs(uint64(n.Ino)):
 			case len(batch) == c.batch:
 				hi, more = n.Ino-1, true
 			default:
-				batch = append(batch, nameCount{ino: n.Ino, parent: n.parent, mode: n.Mode, nlink: n.Nlink})
+				batch = append(batch, nameCount{ino: n.Ino, parent: n.Parent, mode: n.Mode, nlink: n.Nlink})
 			}
 			return !more
 		})
@@ -282,23 +283,23 @@ func (c *checker) countEntries(batch []nameCount, covers func(cfs.Ino) bool) {
 		}
 		return &batch[at]
 	}
-	c.entriesBelow([]byte{prefixDirent + 1}, func(k []byte, dir cfs.Ino, d dirent) {
-		if d.mode == cfs.ModeDir {
+	c.entriesBelow([]byte{schema.PrefixDirent + 1}, func(k []byte, dir cfs.Ino, d schema.Dirent) {
+		if d.Mode == cfs.ModeDir {
 			if parent := find(dir); parent != nil {
 				parent.subdirs++
 			}
 		}
-		if !covers(d.ino) {
+		if !covers(d.Ino) {
 			return
 		}
-		n := find(d.ino)
+		n := find(d.Ino)
 		switch {
 		case n == nil:
-			c.bad("entry %q: inode %d does not exist", k, d.ino)
+			c.bad("entry %q: inode %d does not exist", k, d.Ino)
 			return
-		case d.mode != n.mode&cfs.ModeType:
-			c.bad("entry %q has type %o, but its inode has %o", k, d.mode, n.mode)
-		case d.mode == cfs.ModeDir && n.parent != dir:
+		case d.Mode != n.mode&cfs.ModeType:
+			c.bad("entry %q has type %o, but its inode has %o", k, d.Mode, n.mode)
+		case d.Mode == cfs.ModeDir && n.parent != dir:
 			c.bad("entry %q: directory %d has parent %d", k, n.ino, n.parent)
 		}
 		n.names++

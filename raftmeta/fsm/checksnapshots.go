@@ -6,30 +6,31 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // snapshots checks the records of snapshots and schedules, and the images.
 func (c *checker) snapshots() {
-	all := map[uint64]*snapshot{}
+	all := map[uint64]*schema.Snapshot{}
 	deleted := map[uint64]bool{}
 	var newest uint64
 	indexed := 0
-	c.each(prefixSnapshot, func(k, v []byte) {
+	c.each(schema.PrefixSnapshot, func(k, v []byte) {
 		ok := len(k) >= 10
 		switch {
 		case !ok:
-		case k[1] == snapshotSchedule:
-			_, ok = decodeSchedule(v)
-		case k[1] == snapshotByID:
-			var s *snapshot
-			if s, ok = decodeSnapshot(v); ok && bytes.Equal(k, snapshotKey(s.id)) {
-				all[s.id], newest = s, max(newest, s.id)
+		case k[1] == schema.SnapshotSchedule:
+			ok = schema.Valid(k, v)
+		case k[1] == schema.SnapshotByID:
+			var s *schema.Snapshot
+			if s, ok = schema.DecodeSnapshot(v); ok && bytes.Equal(k, schema.SnapshotKey(s.ID)) {
+				all[s.ID], newest = s, max(newest, s.ID)
 				c.snapshot(s)
 			}
-		case k[1] == snapshotByName || k[1] == snapshotBySlot:
+		case k[1] == schema.SnapshotByName || k[1] == schema.SnapshotBySlot:
 			indexed++
-		case k[1] == snapshotDeleted:
-			deleted[u64of(k[2:])] = true
+		case k[1] == schema.SnapshotDeleted:
+			deleted[schema.Uint64(k[2:])] = true
 		default:
 			ok = false
 		}
@@ -40,60 +41,60 @@ func (c *checker) snapshots() {
 	if indexed != 2*len(all) {
 		c.bad("%d snapshots have %d index rows", len(all), indexed)
 	}
-	c.counter(markSnapshots, uint64(len(all)))
-	c.counter(markNewestSnapshot, newest)
+	c.counter(schema.Snapshots, uint64(len(all)))
+	c.counter(schema.NewestSnapshot, newest)
 	for _, dir := range slices.Sorted(maps.Keys(c.snapshotDirs)) {
-		if !c.t.anyKey(snapshotNameKey(dir, "")) {
+		if !c.t.anyKey(schema.SnapshotNameKey(dir, "")) {
 			c.bad("directory %d is marked as having snapshots, but has none", dir)
 		}
 	}
 	c.images(all, deleted)
 }
 
-func (c *checker) snapshot(s *snapshot) {
-	count := c.countIn(s.volume)
-	count.snapshots, count.newest = count.snapshots+1, max(count.newest, s.id)
-	byName, _ := look(c, snapshotNameKey(s.dir, s.name), decodeID)
-	bySlot, _ := look(c, slotKey(s.slot), decodeID)
-	if byName != s.id || bySlot != s.id || !c.snapshotDirs[s.dir] {
-		c.bad("snapshot %d (%q) is not indexed, or directory %d is not marked as having it", s.id, s.name, s.dir)
+func (c *checker) snapshot(s *schema.Snapshot) {
+	count := c.countIn(s.Volume)
+	count.snapshots, count.newest = count.snapshots+1, max(count.newest, s.ID)
+	byName, _ := look(c, schema.SnapshotNameKey(s.Dir, s.Name), schema.DecodeID)
+	bySlot, _ := look(c, schema.SlotKey(s.Slot), schema.DecodeID)
+	if byName != s.ID || bySlot != s.ID || !c.snapshotDirs[s.Dir] {
+		c.bad("snapshot %d (%q) is not indexed, or directory %d is not marked as having it", s.ID, s.Name, s.Dir)
 	}
 }
 
 // images checks that each image belongs to a snapshot and is in its list.
-func (c *checker) images(all map[uint64]*snapshot, deleted map[uint64]bool) {
+func (c *checker) images(all map[uint64]*schema.Snapshot, deleted map[uint64]bool) {
 	held := map[uint64]uint64{}
-	c.each(prefixImage, func(k, v []byte) {
-		key, _, xs, ok := decodeSavedExtents(k, v)
-		if !ok || !hasImages(key[0]) {
+	c.each(schema.PrefixImage, func(k, v []byte) {
+		key, _, xs, ok := schema.DecodeSavedExtents(k, v)
+		if !ok || !schema.Preserved(key[0]) {
 			c.bad("invalid snapshot image %q", k)
 			return
 		}
-		_, id, _ := splitImageKey(k)
-		if all[id] == nil && !deleted[id] || !c.has(imageIndexKey(id, key)) {
+		_, id, _ := schema.SplitImageKey(k)
+		if all[id] == nil && !deleted[id] || !c.has(schema.ImageIndexKey(id, key)) {
 			c.bad("image %q belongs to no snapshot, or is not in its list", k)
 		}
-		held[id] += dataBytes(xs)
+		held[id] += schema.DataBytes(xs)
 	})
-	c.each(prefixImageIndex, func(k, _ []byte) {
-		if len(k) <= 9 || !c.has(imageKey(k[9:], u64of(k[1:]))) {
+	c.each(schema.PrefixImageIndex, func(k, _ []byte) {
+		if len(k) <= 9 || !c.has(schema.ImageKey(k[9:], schema.Uint64(k[1:]))) {
 			c.bad("the listed image %q does not exist", k)
 		}
 	})
 	for _, id := range slices.Sorted(maps.Keys(all)) {
-		if all[id].held != held[id] {
-			c.bad("snapshot %d records %d held bytes, counted %d", id, all[id].held, held[id])
+		if all[id].Held != held[id] {
+			c.bad("snapshot %d records %d held bytes, counted %d", id, all[id].Held, held[id])
 		}
 	}
 }
 
 // savedExtents calls fn for each stripe extent in an image.
 func (c *checker) savedExtents(fn func(ino cfs.Ino, x *cfs.Extent)) {
-	c.t.scan([]byte{prefixImage, prefixExtent}, []byte{prefixImage, prefixExtent + 1}, func(k, v []byte) bool {
-		key, _, xs, _ := decodeSavedExtents(k, v) // images reports a corrupt one
+	c.t.scan([]byte{schema.PrefixImage, schema.PrefixExtent}, []byte{schema.PrefixImage, schema.PrefixExtent + 1}, func(k, v []byte) bool {
+		key, _, xs, _ := schema.DecodeSavedExtents(k, v) // images reports a corrupt one
 		for i := range xs {
 			if xs[i].Kind == cfs.ExtentStripe {
-				fn(cfs.Ino(u64of(key[1:])), &xs[i])
+				fn(schema.InoAt(key, 1), &xs[i])
 			}
 		}
 		return c.t.err == nil
@@ -102,27 +103,27 @@ func (c *checker) savedExtents(fn func(ino cfs.Ino, x *cfs.Extent)) {
 
 // backups checks the records of backups and their lists of parked stripes.
 func (c *checker) backups() {
-	var records []*backup
+	var records []*schema.Backup
 	var listed uint64
 	held := map[uint64]uint64{}
-	c.each(prefixBackup, func(k, v []byte) {
+	c.each(schema.PrefixBackup, func(k, v []byte) {
 		ok := len(k) >= 10
 		switch {
 		case !ok:
-		case k[1] == backupByID:
-			var b *backup
-			if b, ok = decodeBackup(v); ok {
+		case k[1] == schema.BackupByID:
+			var b *schema.Backup
+			if b, ok = schema.DecodeBackup(v); ok {
 				records = append(records, b)
 			}
-		case k[1] == backupParked:
-			id := u64of(k[2:])
-			s, found := look(c, k[10:], decodeStripe)
-			if ok = found && s.parked && (c.has(backupKey(id)) || c.has(subKey(prefixBackup, backupDropped, id))); ok {
+		case k[1] == schema.BackupParked:
+			id := schema.Uint64(k[2:])
+			s, found := look(c, k[10:], schema.DecodeStripe)
+			if ok = found && s.Parked && (c.has(schema.BackupKey(id)) || c.has(schema.SubKey(schema.PrefixBackup, schema.BackupDropped, id))); ok {
 				listed++
-				held[id] += uint64(s.len)
+				held[id] += uint64(s.Len)
 			}
 		default:
-			ok = k[1] == backupDropped
+			ok = k[1] == schema.BackupDropped
 		}
 		if !ok {
 			c.bad("invalid backup record %x", k)
@@ -136,5 +137,5 @@ func (c *checker) backups() {
 	if listed != c.parked {
 		c.bad("%d stripes are parked, but the backups list %d", c.parked, listed)
 	}
-	c.counter(markBackups, uint64(len(records)))
+	c.counter(schema.Backups, uint64(len(records)))
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // volumeCount is what was counted in a volume, without those nested in it.
@@ -22,14 +23,14 @@ func (c *checker) countIn(id cfs.VolumeID) *volumeCount {
 }
 
 // extension checks the part of an inode's record that cfs.LevelVolumes adds, and counts the inode.
-func (c *checker) extension(n *inode) {
-	if !n.extended {
+func (c *checker) extension(n *schema.Inode) {
+	if !n.Extended {
 		return
 	}
 	count := c.countIn(n.Volume)
-	count.bytes, count.inodes = count.bytes+n.stored, count.inodes+1
-	if n.isVolumeRoot {
-		if v, ok := look(c, volumeKey(n.Volume), decodeVolume); !ok || v.root != n.Ino || v.state > cfs.VolumeConverting {
+	count.bytes, count.inodes = count.bytes+n.Stored, count.inodes+1
+	if n.IsVolumeRoot {
+		if v, ok := look(c, schema.VolumeKey(n.Volume), schema.DecodeVolume); !ok || v.Root != n.Ino || v.State > cfs.VolumeConverting {
 			c.bad("inode %d is marked as the root of volume %d, which has another root or none", n.Ino, n.Volume)
 		}
 	}
@@ -39,33 +40,33 @@ func (c *checker) extension(n *inode) {
 }
 
 // subdirVolume checks that a directory is in the volume of its parent, or is a volume's root.
-func (c *checker) subdirVolume(parent *inode, i cfs.Ino) {
-	if c.marks[markRelabelling] != 0 {
+func (c *checker) subdirVolume(parent *schema.Inode, i cfs.Ino) {
+	if c.marks[schema.Relabelling] != 0 {
 		return
 	}
-	if n, ok := look(c, inodeKey(i), decodeInode); ok && !n.isVolumeRoot && n.Volume != parent.Volume {
+	if n, ok := look(c, schema.InodeKey(i), schema.DecodeInode); ok && !n.IsVolumeRoot && n.Volume != parent.Volume {
 		c.bad("directory %d is in volume %d, but its parent is in volume %d", n.Ino, n.Volume, parent.Volume)
 	}
 }
 
 // volumes compares the volumes' records with what was counted.
 func (c *checker) volumes() {
-	all := map[cfs.VolumeID]volume{}
+	all := map[cfs.VolumeID]schema.Volume{}
 	var live, quotas uint64
-	c.sized(prefixVolume, 5, func(k, val []byte) {
-		v, ok := decodeVolume(val)
-		if !ok || uint32(v.id) != u32of(k[1:]) || uint64(v.id) > c.marks[markLastVolume] {
+	c.sized(schema.PrefixVolume, 5, func(k, val []byte) {
+		v, ok := schema.DecodeVolume(val)
+		if !ok || uint32(v.ID) != schema.Uint32(k[1:]) || uint64(v.ID) > c.marks[schema.LastVolume] {
 			c.bad("invalid volume record %x", k)
 			return
 		}
-		all[v.id] = v
-		live += uint64(flagIf(v.id != 0 && v.state <= cfs.VolumeConverting, 1))
-		quotas += uint64(flagIf(v.quota != cfs.Quota{}, 1))
+		all[v.ID] = v
+		live += uint64(schema.FlagIf(v.ID != 0 && v.State <= cfs.VolumeConverting, 1))
+		quotas += uint64(schema.FlagIf(v.Quota != cfs.Quota{}, 1))
 	})
 	total := map[cfs.VolumeID]volumeCount{}
 	for _, id := range slices.Sorted(maps.Keys(c.volumeCounts)) {
 		own := c.volumeCounts[id]
-		for at, steps := id, 0; ; at, steps = all[at].parent, steps+1 {
+		for at, steps := id, 0; ; at, steps = all[at].Parent, steps+1 {
 			if _, ok := all[at]; !ok || steps > len(all) {
 				c.bad("volume %d is in use, but it or a volume above it is missing", id)
 				break
@@ -78,15 +79,15 @@ func (c *checker) volumes() {
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		v, want := all[id], total[id]
 		want.snapshots, want.newest = c.countIn(id).snapshots, c.countIn(id).newest
-		if got := (volumeCount{v.bytes, v.inodes, v.snapshots, v.newest}); got != want {
+		if got := (volumeCount{v.Bytes, v.Inodes, v.Snapshots, v.Newest}); got != want {
 			c.bad("volume %d records %+v, counted %+v", id, got, want)
 		}
 	}
-	c.counter(markVolumes, live)
-	c.counter(markQuotas, quotas)
-	c.sized(prefixWalk, 9, func(k, v []byte) {
-		if _, ok := decodeBytes(v); !ok || c.marks[markRelabelling] == 0 {
-			c.bad("directory %d is queued for relabelling, but no volume is changing", u64of(k[1:]))
+	c.counter(schema.Volumes, live)
+	c.counter(schema.Quotas, quotas)
+	c.sized(schema.PrefixWalk, 9, func(k, v []byte) {
+		if _, ok := schema.DecodeBytes(v); !ok || c.marks[schema.Relabelling] == 0 {
+			c.bad("directory %d is queued for relabelling, but no volume is changing", schema.Uint64(k[1:]))
 		}
 	})
 }

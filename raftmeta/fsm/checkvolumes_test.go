@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // volumePrefixes are those that cfs.LevelVolumes adds.
@@ -52,13 +53,13 @@ func TestCheckFindsDamageToVolumeRows(t *testing.T) {
 		}
 		damaged := map[string][]byte{}
 		// Nothing refers to a schedule or a cursor, and any name is a valid cursor.
-		if k[0] != prefixWalk && !bytes.HasPrefix(k, []byte{prefixSnapshot, snapshotSchedule}) {
+		if k[0] != schema.PrefixWalk && !bytes.HasPrefix(k, []byte{schema.PrefixSnapshot, schema.SnapshotSchedule}) {
 			damaged["lost"] = nil
 		}
 		if len(v) > 1 {
 			damaged["of another version"] = append([]byte{99}, v[1:]...)
 		}
-		if len(v) > 1 && k[0] != prefixWalk {
+		if len(v) > 1 && k[0] != schema.PrefixWalk {
 			damaged["truncated"] = v[:len(v)-1]
 		}
 		for how, value := range damaged {

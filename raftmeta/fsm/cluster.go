@@ -4,11 +4,12 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // changeMap notes that the cluster's layout has changed.
 func (t *tx) changeMap() {
-	t.setMark(markMapVersion, t.index)
+	t.setMark(schema.MapVersion, t.index)
 	t.mapChanged = true
 }
 
@@ -21,10 +22,10 @@ func (t *tx) setNode(n *cfs.Node) cfs.Kind {
 	}
 	node := *n
 	node.Learner = false // the members say that
-	if old, ok := load(t, nodeKey(n.ID), decodeNode); ok && *old == node {
+	if old, ok := load(t, schema.NodeKey(n.ID), schema.DecodeNode); ok && *old == node {
 		return cfs.KindOK
 	}
-	t.set(nodeKey(n.ID), encodeNode(&node))
+	t.set(schema.NodeKey(n.ID), schema.EncodeNode(&node))
 	t.changeMap()
 	t.birth()
 	return cfs.KindOK
@@ -49,7 +50,7 @@ func (t *tx) setDevice(v *cfs.Device) cfs.Kind {
 	}
 	dev := *v
 	dev.Used, dev.FeedPos = 0, 0
-	if old, ok := load(t, deviceKey(v.ID), decodeDevice); ok {
+	if old, ok := load(t, schema.DeviceKey(v.ID), schema.DecodeDevice); ok {
 		if old.UUID != v.UUID {
 			return cfs.Conflict
 		}
@@ -57,9 +58,9 @@ func (t *tx) setDevice(v *cfs.Device) cfs.Kind {
 			return cfs.KindOK
 		}
 	} else {
-		dev.FeedPos = t.mark(markFeedNext) - 1 // a new device holds nothing that was freed before
+		dev.FeedPos = t.mark(schema.FeedNext) - 1 // a new device holds nothing that was freed before
 	}
-	t.set(deviceKey(v.ID), encodeDevice(&dev))
+	t.set(schema.DeviceKey(v.ID), schema.EncodeDevice(&dev))
 	t.limitOutbox()
 	t.changeMap()
 	return cfs.KindOK
@@ -68,7 +69,7 @@ func (t *tx) setDevice(v *cfs.Device) cfs.Kind {
 // setGroups records placement groups that were planned from a map that must
 // still be the present one.
 func (t *tx) setGroups(op *cfs.Op) cfs.Kind {
-	if op.MapVersion != t.mark(markMapVersion) {
+	if op.MapVersion != t.mark(schema.MapVersion) {
 		return cfs.Conflict
 	}
 	for i := range op.Groups {
@@ -83,11 +84,11 @@ func (t *tx) setGroups(op *cfs.Op) cfs.Kind {
 			if !t.checkSpread(nil, &g) || !t.mayEncrypt(nil, &g) {
 				return cfs.Invalid
 			}
-			g.ID = cfs.PGID(t.mark(markNextPG))
-			t.setMark(markNextPG, uint64(g.ID)+1)
+			g.ID = cfs.PGID(t.mark(schema.NextPG))
+			t.setMark(schema.NextPG, uint64(g.ID)+1)
 			g.Epoch = 1
 		} else {
-			old, ok := load(t, groupKey(g.ID), decodePG)
+			old, ok := load(t, schema.GroupKey(g.ID), schema.DecodePG)
 			if !ok || old.Geometry != g.Geometry || !t.checkSpread(old, &g) || !t.mayEncrypt(old, &g) {
 				return cfs.Invalid
 			}
@@ -100,14 +101,11 @@ func (t *tx) setGroups(op *cfs.Op) cfs.Kind {
 				g.Epoch++
 			}
 		}
-		t.set(groupKey(g.ID), encodePG(&g))
+		t.set(schema.GroupKey(g.ID), schema.EncodePG(&g))
 	}
 	t.changeMap()
 	return cfs.KindOK
 }
-
-// maxSlots bounds a group's slots: its record counts them in a byte.
-const maxSlots = 255
 
 // keepsData reports that a slot may change in this way without a shard being
 // forgotten: to a device that fills it from the one that has it, and back to that one.
@@ -126,7 +124,7 @@ func keepsData(old, now cfs.Slot) bool {
 // device may have M slots, and checkSpread limits the slots of a node.
 func (t *tx) checkGroup(g *cfs.PG) cfs.Kind {
 	layouts, parity := t.level() >= cfs.LevelLayouts, int(g.Geometry.M)
-	if g.Geometry.K == 0 || g.Geometry.Total() > maxSlots || len(g.Slots) != g.Geometry.Total() {
+	if g.Geometry.K == 0 || g.Geometry.Total() > schema.MaxSlots || len(g.Slots) != g.Geometry.Total() {
 		return cfs.Invalid
 	}
 	if parity == 0 && (!layouts || g.Geometry != cfs.Geo1p0) {
@@ -143,7 +141,7 @@ func (t *tx) checkGroup(g *cfs.PG) cfs.Kind {
 			return cfs.Invalid
 		}
 		for _, d := range [...]cfs.DeviceID{s.Device, s.Source} {
-			if _, ok := t.get(deviceKey(d)); d != 0 && (!ok || slotsUsing(g.Slots, d) > perDevice) {
+			if _, ok := t.get(schema.DeviceKey(d)); d != 0 && (!ok || slotsUsing(g.Slots, d) > perDevice) {
 				return cfs.Invalid
 			}
 		}
@@ -185,7 +183,7 @@ func (t *tx) fillDone(op *cfs.Op) cfs.Kind {
 	if len(op.Groups) != 1 {
 		return cfs.Invalid
 	}
-	g, ok := load(t, groupKey(op.Groups[0].ID), decodePG)
+	g, ok := load(t, schema.GroupKey(op.Groups[0].ID), schema.DecodePG)
 	if !ok || g.Epoch != op.Groups[0].Epoch {
 		return cfs.Conflict
 	}
@@ -195,7 +193,7 @@ func (t *tx) fillDone(op *cfs.Op) cfs.Kind {
 	}
 	g.Slots[at] = cfs.Slot{Device: op.Device.ID}
 	g.Epoch++
-	t.set(groupKey(g.ID), encodePG(g))
+	t.set(schema.GroupKey(g.ID), schema.EncodePG(g))
 	t.changeMap()
 	return cfs.KindOK
 }
@@ -203,18 +201,18 @@ func (t *tx) fillDone(op *cfs.Op) cfs.Kind {
 // dropGroups forgets those groups that nothing is in and nothing can get into.
 func (t *tx) dropGroups(groups []cfs.PG) cfs.Kind {
 	for i := range groups {
-		g, ok := load(t, groupKey(groups[i].ID), decodePG)
+		g, ok := load(t, schema.GroupKey(groups[i].ID), schema.DecodePG)
 		if !ok || g.Writable {
 			continue
 		}
 		empty := true
-		prefix := stripeKey(g.ID, cfs.StripeID{})[:5]
-		t.scan(prefix, after(prefix), func(_, _ []byte) bool {
+		prefix := schema.StripeKey(g.ID, cfs.StripeID{})[:5]
+		t.scan(prefix, schema.After(prefix), func(_, _ []byte) bool {
 			empty = false
 			return false
 		})
 		if empty {
-			t.del(groupKey(g.ID))
+			t.del(schema.GroupKey(g.ID))
 			t.changeMap()
 		}
 	}
@@ -225,13 +223,13 @@ func (t *tx) dropGroups(groups []cfs.PG) cfs.Kind {
 // setJob records the job of a device. Its times are set here: those at which
 // commands began it and changed its state.
 func (t *tx) setJob(j cfs.Job) cfs.Kind {
-	if !validJob(&j) {
+	if !schema.ValidJob(&j) {
 		return cfs.Invalid
 	}
-	if _, ok := t.get(deviceKey(j.Device)); !ok {
+	if _, ok := t.get(schema.DeviceKey(j.Device)); !ok {
 		return cfs.NotFound
 	}
-	old, ok := load(t, jobKey(j.Device), decodeJob)
+	old, ok := load(t, schema.JobKey(j.Device), schema.DecodeJob)
 	anew := ok && (old.Kind != j.Kind || old.State >= cfs.JobDone && j.State < cfs.JobDone)
 	if !ok || anew {
 		j.StartedNS, j.ChangedNS = t.now, t.now
@@ -241,7 +239,7 @@ func (t *tx) setJob(j cfs.Job) cfs.Kind {
 	if ok && j == *old {
 		return cfs.KindOK
 	}
-	t.set(jobKey(j.Device), encodeJob(&j))
+	t.set(schema.JobKey(j.Device), schema.EncodeJob(&j))
 	if ok {
 		old.DoneBytes, old.TotalBytes = j.DoneBytes, j.TotalBytes
 	}
@@ -251,28 +249,24 @@ func (t *tx) setJob(j cfs.Job) cfs.Kind {
 	return cfs.KindOK
 }
 
-func validJob(j *cfs.Job) bool {
-	return j.Kind >= cfs.JobRebuild && j.Kind <= cfs.JobRebalance && j.State >= cfs.JobRunning && j.State <= cfs.JobCancelled
-}
-
 // feedDone records how far a device has followed the delete feed and drops the
 // rows that every device has passed.
 func (t *tx) feedDone(id cfs.DeviceID, pos uint64) cfs.Kind {
-	dev, ok := load(t, deviceKey(id), decodeDevice)
+	dev, ok := load(t, schema.DeviceKey(id), schema.DecodeDevice)
 	if !ok {
 		return cfs.NotFound
 	}
-	if pos >= t.mark(markFeedNext) {
+	if pos >= t.mark(schema.FeedNext) {
 		return cfs.Invalid
 	}
 	if pos <= dev.FeedPos {
 		return cfs.KindOK
 	}
 	dev.FeedPos = pos
-	t.set(deviceKey(id), encodeDevice(dev))
+	t.set(schema.DeviceKey(id), schema.EncodeDevice(dev))
 	lowest := pos
-	t.scan([]byte{prefixDevice}, []byte{prefixDevice + 1}, func(k, v []byte) bool {
-		d, ok := decodeDevice(v)
+	t.scan([]byte{schema.PrefixDevice}, []byte{schema.PrefixDevice + 1}, func(k, v []byte) bool {
+		d, ok := schema.DecodeDevice(v)
 		if !ok {
 			t.corrupt(k)
 			return false
@@ -287,12 +281,12 @@ func (t *tx) feedDone(id cfs.DeviceID, pos uint64) cfs.Kind {
 	})
 	// The newest row always stays: by it a device that comes back from far behind
 	// sees that it has missed others.
-	lowest = min(lowest, t.mark(markFeedNext)-2)
-	first := t.mark(markFeedFirst)
+	lowest = min(lowest, t.mark(schema.FeedNext)-2)
+	first := t.mark(schema.FeedFirst)
 	for n := 0; first <= lowest && n < cfs.MaxCommandExtents; n++ {
-		t.del(feedKey(first))
+		t.del(schema.FeedKey(first))
 		first++
 	}
-	t.setMark(markFeedFirst, first)
+	t.setMark(schema.FeedFirst, first)
 	return cfs.KindOK
 }

@@ -5,19 +5,10 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// The marks of a site's repl.Condition.
-const (
-	markCondition = "condition"
-	// markRewoundIndex is the log index that the site was last taken back to.
-	markRewoundIndex = "rewound-index"
-	// markLostFrom is the hybrid clock after that index. It is absent unless the peer may have later
-	// writes of this site that the sites have not compared yet.
-	markLostFrom = "lost-from"
-)
-
-func (t *tx) condition() repl.Condition { return repl.Condition(t.mark(markCondition)) }
+func (t *tx) condition() repl.Condition { return repl.Condition(t.mark(schema.Condition)) }
 
 // transition changes the condition, and with it whether the site is read-only.
 func (t *tx) transition(x repl.Transition) {
@@ -26,11 +17,11 @@ func (t *tx) transition(x repl.Transition) {
 	if now == old {
 		return
 	}
-	t.setMark(markCondition, uint64(now))
+	t.setMark(schema.Condition, uint64(now))
 	if x.Set.Has(repl.Discarding) {
-		t.resetStream(cmp.Or(t.outbox().stream+t.index, 1))
+		t.resetStream(cmp.Or(t.outbox().Stream+t.index, 1))
 	}
-	t.setFlag(markReadOnly, t.replicationConfig().ReadOnly || now.Has(repl.Rewound))
+	t.setFlag(schema.ReadOnly, t.replicationConfig().ReadOnly || now.Has(repl.Rewound))
 	t.forgetFeatures()
 	t.changeMap()
 }
@@ -38,9 +29,9 @@ func (t *tx) transition(x repl.Transition) {
 // rewind records that a paired site has lost the entries after its applied index.
 func (t *tx) rewind() {
 	if !t.condition().Has(repl.Rewound) { // Otherwise it has taken no write since the last time.
-		t.setMark(markRewoundIndex, t.mark(markApplied))
+		t.setMark(schema.RewoundIndex, t.mark(schema.Applied))
 	}
-	t.setMark(markLostFrom, t.mark(markHybridClock)+1)
+	t.setMark(schema.LostFrom, t.mark(schema.HybridClock)+1)
 	t.transition(repl.Transition{Set: repl.Rewound | repl.Mirroring})
 }
 
@@ -50,15 +41,15 @@ func (t *tx) mayHaveLostSuccessor(v cfs.Version) bool {
 	return v.Seen[f.site] < f.lostFrom
 }
 
-// regain removes markLostFrom if a control shows that no lost write can meet a newer one any more.
+// regain removes LostFrom if a control shows that no lost write can meet a newer one any more.
 // Either the site has synced before it took writes, or both sites have synced.
 func (t *tx) regain(c *repl.Control) {
-	if t.features().lostFrom == 0 || t.mark(markSetAside) != 0 {
+	if t.features().lostFrom == 0 || t.mark(schema.SetAside) != 0 {
 		return
 	}
 	in := t.inbox()
-	if (c.Transition.Clear & t.condition()).Has(repl.Rewound) || in.Stream != 0 && in.Sync == nil && c.Acked > t.outbox().first {
-		t.del(markKey(markLostFrom))
+	if (c.Transition.Clear & t.condition()).Has(repl.Rewound) || in.Stream != 0 && in.Sync == nil && c.Acked > t.outbox().First {
+		t.del(schema.CounterKey(schema.LostFrom))
 		t.forgetFeatures()
 	}
 }
@@ -67,7 +58,7 @@ func (t *tx) regain(c *repl.Control) {
 func (r Replica) Condition() repl.Condition { return r.t.condition() }
 
 // RewoundIndex returns the log index that the site was last taken back to, or 0.
-func (r Replica) RewoundIndex() uint64 { return r.t.mark(markRewoundIndex) }
+func (r Replica) RewoundIndex() uint64 { return r.t.mark(schema.RewoundIndex) }
 
 // HasLostWrites reports whether the site was taken back in time, and has not regained everything.
 func (r Replica) HasLostWrites() bool { return r.t.features().lostFrom != 0 }

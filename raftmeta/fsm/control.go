@@ -2,11 +2,11 @@ package fsm
 
 import (
 	"bytes"
-	"encoding/binary"
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 const (
@@ -16,14 +16,6 @@ const (
 	MaxControlItems = 1024
 )
 
-func asideKey(i cfs.Ino) []byte { return subKey(prefixPairing, pairingAside, uint64(i)) }
-
-func conflictKey(c *repl.Conflict) []byte {
-	return append(binary.BigEndian.AppendUint64(subKey(prefixPairing, pairingConflict, c.Time), uint64(c.Ino)), byte(c.Kind))
-}
-
-func markConflictsOf(k repl.ConflictKind) string { return markConflicts + "-" + k.String() }
-
 // replicate executes the requests in a repl.Control.
 func (t *tx) replicate(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	var c repl.Control
@@ -32,17 +24,17 @@ func (t *tx) replicate(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.Unsupported
 	case repl.Decode(op.Value, &c) != nil || !validControl(&c) || c.Extended() && !t.features().sharing:
 		return cfs.Invalid
-	case !t.features().paired || c.Pairing != t.mark(markPairing), c.Inbox != nil && c.Inbox.Serial != t.inbox().Serial+1:
+	case !t.features().paired || c.Pairing != t.mark(schema.Pairing), c.Inbox != nil && c.Inbox.Serial != t.inbox().Serial+1:
 		return cfs.NoLease
 	}
 	if c.Inbox != nil {
-		t.setMessage(pairingKey(pairingInbox), c.Inbox)
+		t.setMessage(schema.PairingKey(schema.PairingInbox), c.Inbox)
 	}
 	if c.Collect != 0 {
 		t.collectTombstones(min(c.Collect, t.index))
 	}
 	if c.Reserve > 0 {
-		res.Attr.Ino = t.newIno(cfs.RootIno, t.addMark(markNextIno, uint64(c.Reserve))-uint64(c.Reserve))
+		res.Attr.Ino = t.newIno(cfs.RootIno, t.addMark(schema.NextIno, uint64(c.Reserve))-uint64(c.Reserve))
 	}
 	if c.DropStages {
 		t.dropStages(!t.features().sharing)
@@ -69,8 +61,8 @@ func validControl(c *repl.Control) bool {
 func (t *tx) controlOutbox(c *repl.Control) {
 	if c.Start || c.Unpin || c.Pin != 0 {
 		o := t.outbox()
-		if o.recording = o.recording || c.Start; c.Unpin || c.Pin != 0 {
-			o.pinned = c.Pin
+		if o.Recording = o.Recording || c.Start; c.Unpin || c.Pin != 0 {
+			o.Pinned = c.Pin
 		}
 		t.putOutbox(o)
 	}
@@ -86,32 +78,32 @@ func (t *tx) controlOutbox(c *repl.Control) {
 // addConflict counts and lists a conflict, unless that has been done. One of the other site that is
 // older than a full list may have been listed before, and is ignored.
 func (t *tx) addConflict(c *repl.Conflict, resolvedHere bool) {
-	key := conflictKey(c)
+	key := schema.ConflictKey(c)
 	if _, known := t.get(key); known {
 		return
 	}
-	if t.setMessage(key, c); t.mark(markConflicts) < repl.MaxConflicts {
-		t.addMark(markConflicts, 1)
-	} else if oldest, _ := t.take(pairingKey(pairingConflict), pairingKey(pairingConflict+1), 1); len(oldest) == 1 {
+	if t.setMessage(key, c); t.mark(schema.Conflicts) < repl.MaxConflicts {
+		t.addMark(schema.Conflicts, 1)
+	} else if oldest, _ := t.take(schema.PairingKey(schema.PairingConflict), schema.PairingKey(schema.PairingConflict+1), 1); len(oldest) == 1 {
 		if t.del(oldest[0]); !resolvedHere && bytes.Equal(oldest[0], key) {
 			return
 		}
 	}
-	t.addMark(markConflictsOf(c.Kind), 1)
+	t.addMark(schema.ConflictsOf(c.Kind), 1)
 }
 
 func (t *tx) listAside(add, remove []cfs.Ino) cfs.Kind {
 	for _, i := range remove {
-		if _, ok := t.get(asideKey(i)); ok {
-			t.del(asideKey(i))
-			t.addMark(markSetAside, ^uint64(0))
+		if _, ok := t.get(schema.AsideKey(i)); ok {
+			t.del(schema.AsideKey(i))
+			t.addMark(schema.SetAside, ^uint64(0))
 		}
 	}
 	for _, i := range add {
-		if _, ok := t.get(asideKey(i)); ok {
+		if _, ok := t.get(schema.AsideKey(i)); ok {
 			continue
 		}
-		if t.set(asideKey(i), []byte{recordVersion}); t.addMark(markSetAside, 1) > MaxSetAside {
+		if t.set(schema.AsideKey(i), []byte{schema.RecordVersion}); t.addMark(schema.SetAside, 1) > MaxSetAside {
 			return cfs.Overloaded
 		}
 	}

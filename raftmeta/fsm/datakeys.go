@@ -1,33 +1,12 @@
 package fsm
 
 import (
-	"encoding/binary"
-
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
-
-const (
-	markDataKey    = "data-key"    // the current key, which is also the highest
-	markFirstGroup = "first-group" // see cfs.Encryption
-	// identityDataKey is the second byte of a data key's row under prefixTrust. The ID follows.
-	identityDataKey = 'd'
-)
-
-func dataKeyKey(id cfs.KeyID) []byte {
-	return binary.BigEndian.AppendUint32([]byte{prefixTrust, identityDataKey}, uint32(id))
-}
-
-func decodeDataKey(key, val []byte) (k cfs.DataKey, ok bool) {
-	if len(key) != 6 {
-		return k, false
-	}
-	d := newDec(val)
-	k = cfs.DataKey{ID: cfs.KeyID(u32of(key[2:])), CreatedNS: int64(d.u64()), Secret: d.bytes()}
-	return k, d.ok() && k.ID != 0 && len(k.Secret) > 0
-}
 
 func (t *tx) encryption() cfs.Encryption {
-	return cfs.Encryption{Key: cfs.KeyID(t.mark(markDataKey)), FirstGroup: cfs.PGID(t.mark(markFirstGroup))}
+	return cfs.Encryption{Key: cfs.KeyID(t.mark(schema.CurrentDataKey)), FirstGroup: cfs.PGID(t.mark(schema.FirstGroup))}
 }
 
 func (t *tx) addDataKey(op *cfs.Op, _ *cfs.Result) cfs.Kind {
@@ -41,7 +20,7 @@ func (t *tx) addDataKey(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	case len(t.dataKeys()) >= cfs.MaxDataKeys:
 		return cfs.NoSpace
 	}
-	t.putDataKey(cfs.DataKey{ID: cfs.KeyID(t.addMark(markDataKey, 1)), Secret: op.Value, CreatedNS: t.now})
+	t.putDataKey(cfs.DataKey{ID: cfs.KeyID(t.addMark(schema.CurrentDataKey, 1)), Secret: op.Value, CreatedNS: t.now})
 	t.dropDataKeys()
 	return cfs.KindOK
 }
@@ -58,10 +37,7 @@ func (t *tx) replaceSecret(op *cfs.Op) cfs.Kind {
 }
 
 func (t *tx) putDataKey(k cfs.DataKey) {
-	e := t.encode()
-	e.u64(uint64(k.CreatedNS))
-	e.bytes(k.Secret)
-	t.set(dataKeyKey(k.ID), e.b)
+	t.set(schema.DataKeyKey(k.ID), t.encode().DataKey(&k))
 	t.changeMap()
 }
 
@@ -72,10 +48,10 @@ func (t *tx) dropDataKeys() {
 		return
 	}
 	used := map[cfs.KeyID]bool{t.encryption().Key: true}
-	list(t, prefixGroup, decodePG, func(g *cfs.PG) { used[g.Key] = true })
+	list(t, schema.PrefixGroup, schema.DecodePG, func(g *cfs.PG) { used[g.Key] = true })
 	for _, k := range keys {
 		if !used[k.ID] {
-			t.del(dataKeyKey(k.ID))
+			t.del(schema.DataKeyKey(k.ID))
 		}
 	}
 }
@@ -96,8 +72,8 @@ func DataKeys(r Reader) ([]cfs.DataKey, error) {
 }
 
 func (t *tx) dataKeys() (keys []cfs.DataKey) {
-	t.scan(dataKeyKey(0), []byte{prefixTrust, identityDataKey + 1}, func(key, val []byte) bool {
-		k, ok := decodeDataKey(key, val)
+	t.scan(schema.DataKeyKey(0), []byte{schema.PrefixIdentity, schema.IdentityDataKey + 1}, func(key, val []byte) bool {
+		k, ok := schema.DecodeDataKey(key, val)
 		if !ok {
 			t.corrupt(key)
 			return false

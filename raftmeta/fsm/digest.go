@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // isDigest reports whether an extended attribute's name is that of the content digest. Below
@@ -13,25 +14,25 @@ func (t *tx) isDigest(name string) bool {
 
 // setDigest stores the digest of a file that has never had a name, so no other client can have
 // changed the content since the caller computed it.
-func (t *tx) setDigest(n *inode, op *cfs.Op) cfs.Kind {
-	if n.flags&linkable == 0 || !perm.ActsAsOwner(t.caller(), &n.Attr) {
+func (t *tx) setDigest(n *schema.Inode, op *cfs.Op) cfs.Kind {
+	if n.Flags&schema.Linkable == 0 || !perm.ActsAsOwner(t.caller(), &n.Attr) {
 		return cfs.Permission
 	}
-	n.flags |= hasDigest
+	n.Flags |= schema.HasDigest
 	return t.setValue(n, op)
 }
 
 // dropDigest removes the digest of a file whose content changes. The caller stores the inode.
-func (t *tx) dropDigest(n *inode) {
-	if n.flags&hasDigest != 0 {
-		n.flags &^= hasDigest
-		t.del(xattrKey(n.Ino, cfs.XattrDigest))
+func (t *tx) dropDigest(n *schema.Inode) {
+	if n.Flags&schema.HasDigest != 0 {
+		n.Flags &^= schema.HasDigest
+		t.del(schema.XattrKey(n.Ino, cfs.XattrDigest))
 	}
 }
 
 // digest checks that the inode of a digest row is flagged, unless it has been deleted.
 func (c *checker) digest(i cfs.Ino) {
-	if n, ok := c.t.inode(i); ok && n.flags&hasDigest == 0 {
+	if n, ok := c.t.inode(i); ok && n.Flags&schema.HasDigest == 0 {
 		c.bad("inode %d has a digest, but is not flagged", i)
 	}
 }

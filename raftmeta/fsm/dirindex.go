@@ -2,40 +2,26 @@ package fsm
 
 import (
 	"bytes"
-	"encoding/binary"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // From cfs.LevelDirectories on, each directory entry has a second row, ordered by cfs.Cookie.
 // Commands maintain that index in every directory. OpReap adds the rows of older entries, in key
-// order, and markUnindexed records how far it has come.
+// order, and Unindexed records how far it has come.
 const (
-	// markUnindexed holds the key of the first entry that may lack its index row. It is absent when
-	// the index is complete.
-	markUnindexed = "unindexed"
 	// indexBatch is the number of older entries that one OpReap indexes.
 	indexBatch = 1024
-	// cookieKeyPrefix is the length of an index key without the name.
-	cookieKeyPrefix = 1 + 8 + 8
 )
 
-func cookieKey(dir cfs.Ino, cookie uint64, name string) []byte {
-	k := make([]byte, 1, usualKey)
-	k[0] = prefixCookie
-	return append(binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(k, uint64(dir)), cookie), name...)
-}
-
-// indexKey returns the key of an entry's index row.
-func indexKey(dir cfs.Ino, name string) []byte { return cookieKey(dir, cfs.Cookie(name), name) }
-
 // setEntry makes a name resolve to n.
-func (t *tx) setEntry(dir cfs.Ino, name string, n *inode) {
-	d := dirent{ino: n.Ino, mode: n.Mode & cfs.ModeType}
+func (t *tx) setEntry(dir cfs.Ino, name string, n *schema.Inode) {
+	d := schema.Dirent{Ino: n.Ino, Mode: n.Mode & cfs.ModeType}
 	if t.features().snapshot != 0 {
-		d.added = t.index
+		d.Added = t.index
 	}
-	t.writeEntry(dir, name, t.encode().dirent(d))
+	t.writeEntry(dir, name, t.encode().Dirent(d))
 }
 
 // deleteEntry removes a name from a directory.
@@ -45,42 +31,42 @@ func (t *tx) writeEntry(dir cfs.Ino, name string, val []byte) {
 	if t.features().snapshot != 0 {
 		t.preserveEntry(dir, name)
 	}
-	t.set(direntKey(dir, name), val)
+	t.set(schema.DirentKey(dir, name), val)
 	if t.level() >= cfs.LevelDirectories {
-		t.set(indexKey(dir, name), val)
+		t.set(schema.IndexKey(dir, name), val)
 	}
 }
 
 // markFirstEntry starts a migration of all entries, by storing the first key in a mark.
 func (t *tx) markFirstEntry(mark string) {
-	if first, _ := t.take([]byte{prefixDirent}, []byte{prefixDirent + 1}, 1); len(first) > 0 {
-		t.set(markKey(mark), first[0])
+	if first, _ := t.take([]byte{schema.PrefixDirent}, []byte{schema.PrefixDirent + 1}, 1); len(first) > 0 {
+		t.set(schema.CounterKey(mark), first[0])
 	}
 }
 
 // indexEntries indexes the next batch of older entries.
 func (t *tx) indexEntries() {
-	from, ok := t.get(markKey(markUnindexed))
+	from, ok := t.get(schema.CounterKey(schema.Unindexed))
 	if !ok {
 		return
 	}
 	var rows []row
 	var next []byte
-	t.scan(bytes.Clone(from), []byte{prefixDirent + 1}, func(k, v []byte) bool {
+	t.scan(bytes.Clone(from), []byte{schema.PrefixDirent + 1}, func(k, v []byte) bool {
 		switch {
 		case len(rows) == indexBatch:
 			next = bytes.Clone(k)
 		case len(k) <= 9:
 			t.corrupt(k)
 		default:
-			rows = append(rows, row{indexKey(cfs.Ino(u64of(k[1:])), string(k[9:])), bytes.Clone(v)})
+			rows = append(rows, row{schema.IndexKey(schema.InoAt(k, 1), string(k[9:])), bytes.Clone(v)})
 		}
 		return next == nil && t.err == nil
 	})
 	for _, r := range rows {
 		t.set(r.key, r.val)
 	}
-	t.set(markKey(markUnindexed), next)
+	t.set(schema.CounterKey(schema.Unindexed), next)
 }
 
 // indexed reports whether every entry of a directory has its index row.
@@ -88,6 +74,6 @@ func (t *tx) indexed(dir cfs.Ino) bool {
 	if t.level() < cfs.LevelDirectories {
 		return false
 	}
-	from, ok := t.get(markKey(markUnindexed))
-	return !ok || bytes.Compare(key1(prefixDirent, uint64(dir)+1), from) <= 0
+	from, ok := t.get(schema.CounterKey(schema.Unindexed))
+	return !ok || bytes.Compare(schema.Key(schema.PrefixDirent, uint64(dir)+1), from) <= 0
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // list returns the names of a directory, read in pages, and whether they came in cookie order.
@@ -55,7 +56,7 @@ func TestIndexMigration(t *testing.T) {
 
 	// Change entries before, at and after the point that the indexing has reached.
 	cursor := fmt.Sprintf("f%04d", indexBatch-1)
-	if at, _, _ := h.kv.Get(markKey(markUnindexed)); string(at) != string(direntKey(large, cursor)) {
+	if at, _, _ := h.kv.Get(schema.CounterKey(schema.Unindexed)); string(at) != string(schema.DirentKey(large, cursor)) {
 		t.Fatalf("indexing has reached %q, want %s", at, cursor)
 	}
 	for _, op := range []cfs.Op{

@@ -11,62 +11,6 @@
 //     state like any other. An error means that the state or the KV is broken:
 //     the replica must halt, since answering would let replicas diverge.
 //
-// # State
-//
-// Keys are a prefix byte and big-endian fields, so that the order of keys is the
-// order of numbers; values are fixed little-endian records that start with a
-// version byte (record.go); the marks under A are bare numbers and the cluster's id.
-//
-//	A name                   counters and marks of the whole machine
-//	C index n                journal: a change, while a consumer needs it
-//	D dir name               directory entry: inode and type
-//	E ino map end            extent row, by the offset of its end: the first row that
-//	                         meets [off, ...) is then the first key above off
-//	F pos                    delete feed: a stripe that nothing references
-//	G pg                     placement group
-//	H ino session            a session holds an inode that lost its last name
-//	I ino                    inode
-//	J device                 job of a device
-//	K ino kind session owner start
-//	                         lock: type, end, process
-//	L ino                    a symbolic link's target
-//	M node                   member: a voter or a learner, its address and its replica's data
-//	N node                   node
-//	P a                      the authority that signs certificates, or that there is none
-//	P d ID                   a key that stripes are encrypted with
-//	P e KEY                  a key that was enrolled with a token, for whom and when
-//	P r KEY                  a key that is refused, and since when
-//	P t ID                   a token that has not been used
-//	Q ino map                extent rows to be deleted in the background; map 0: attributes
-//	R session seq            reply of a command, for its retries
-//	S pg session counter     stripe table: live bytes, references, length
-//	T session                session: floor, low-water mark, when it was opened, name
-//	U pg                     what a placement group holds: stripes and bytes of shards
-//	V device                 device
-//	X ino name               extended attribute
-//	Y key 0 snapshot         before-image of a row, for snapshots
-//	Z session counter pg     stripe without references, at or above its session's floor
-//	b                        backups, and the freed stripes that they retain
-//	c name                   consumer of the journal: what it still needs
-//	d dir cookie name        the directory entry again, in the order of cookies
-//	h session ino            the holds of a session
-//	i session                inode numbers that a session may use
-//	k session ino kind owner start
-//	                         the locks of a session
-//	m stripe                 the copy that a relocation has made of a shared stripe
-//	l what id                locks of a session (1) or inode (2) that is gone, to be removed
-//	                         in the background
-//	n ino dir name           a name of an inode, besides the one in its record
-//	q session                what a session has left, to be deleted in the background
-//	o end                    changes that the other site has not acknowledged
-//	r                        replication: configuration, positions, conflicts
-//	s                        snapshots and their schedules
-//	t ino                    tombstones of links and extended attributes
-//	v volume                 volume: parent, quota, usage
-//	w dir                    directory whose entries are to be moved to its volume
-//	x ino name               version of an extended attribute
-//	y snapshot key           the images of a snapshot
-//
 // # Invariants
 //
 // A stripe has a row in S exactly while extents reference it or its id is at or

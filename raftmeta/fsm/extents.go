@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // rows returns the extent rows that meet [off, end), at most limit; more says
@@ -14,8 +15,8 @@ func (t *tx) rows(i cfs.Ino, m uint32, off, end uint64, limit int) (rows []cfs.E
 	if off >= end {
 		return nil, false
 	}
-	t.scan(extentKey(i, m, off+1), after(mapKey(prefixExtent, i, m)), func(k, v []byte) bool {
-		x, ok := decodeExtent(binary.BigEndian.Uint64(k[len(k)-8:]), v)
+	t.scan(schema.ExtentKey(i, m, off+1), schema.After(schema.MapKey(schema.PrefixExtent, i, m)), func(k, v []byte) bool {
+		x, ok := schema.DecodeExtent(binary.BigEndian.Uint64(k[len(k)-8:]), v)
 		if !ok {
 			t.corrupt(k)
 			return false
@@ -34,66 +35,58 @@ func (t *tx) rows(i cfs.Ino, m uint32, off, end uint64, limit int) (rows []cfs.E
 }
 
 // fileRows is rows of a file: below its cut they are in its map, above in the second one.
-func (t *tx) fileRows(n *inode, off, end uint64, limit int) (rows []cfs.Extent, more bool) {
-	if n.stored == 0 { // a new file: to find nothing a scan looks into every level of the store
+func (t *tx) fileRows(n *schema.Inode, off, end uint64, limit int) (rows []cfs.Extent, more bool) {
+	if n.Stored == 0 { // a new file: to find nothing a scan looks into every level of the store
 		return nil, false
 	}
-	if off >= n.cut {
-		return t.rows(n.Ino, n.mapAt(off), off, end, limit)
+	if off >= n.Cut {
+		return t.rows(n.Ino, n.MapAt(off), off, end, limit)
 	}
-	rows, more = t.rows(n.Ino, n.Map, off, min(end, n.cut), limit)
-	if more || end <= n.cut {
+	rows, more = t.rows(n.Ino, n.Map, off, min(end, n.Cut), limit)
+	if more || end <= n.Cut {
 		return rows, more
 	}
-	above, more := t.rows(n.Ino, n.high, n.cut, end, limit-len(rows))
+	above, more := t.rows(n.Ino, n.HighMap, n.Cut, end, limit-len(rows))
 	return append(rows, above...), more
 }
 
-// mapAt is the map of the row at an offset. No row lies across the cut.
-func (n *inode) mapAt(off uint64) uint32 {
-	if n.cut > 0 && off >= n.cut {
-		return n.high
-	}
-	return n.Map
-}
-
 // addRow stores an extent row and references what it names.
-func (t *tx) addRow(n *inode, x *cfs.Extent) {
+func (t *tx) addRow(n *schema.Inode, x *cfs.Extent) {
 	t.ref(x)
 	t.putRow(n, x)
 }
 
 // putRow stores an extent row whose bytes are referenced already.
-func (t *tx) putRow(n *inode, x *cfs.Extent) {
-	if x.Off < n.cut && n.cut < x.End() {
-		below, above := x.Slice(x.Off, n.cut), x.Slice(n.cut, x.End())
+func (t *tx) putRow(n *schema.Inode, x *cfs.Extent) {
+	if x.Off < n.Cut && n.Cut < x.End() {
+		below, above := x.Slice(x.Off, n.Cut), x.Slice(n.Cut, x.End())
 		t.addRow(n, &below)
 		t.addRow(n, &above)
 		t.unref(x)
 		return
 	}
-	t.set(extentKey(n.Ino, n.mapAt(x.Off), x.End()), t.encode().extent(x))
-	n.stored += x.Len
+	t.set(schema.ExtentKey(n.Ino, n.MapAt(x.Off), x.End()), t.encode().Extent(x))
+	n.Stored += x.Len
 }
 
 // ref counts a reference of an extent row to its bytes.
 func (t *tx) ref(x *cfs.Extent) {
 	switch x.Kind {
 	case cfs.ExtentInline:
-		t.addMark(markInline, x.Len)
+		t.addMark(schema.InlineBytes, x.Len)
 	case cfs.ExtentStripe:
-		s, ok := load(t, stripeKey(x.PG, x.Stripe), decodeStripe)
+		s, ok := load(t, schema.StripeKey(x.PG, x.Stripe), schema.DecodeStripe)
 		if !ok {
-			if s = (&stripe{len: x.StripeLen}); t.features().backups {
-				s.born = t.index
+			if s = (&schema.Stripe{Len: x.StripeLen}); t.features().backups {
+				s.Born = t.index
 			}
 			t.addUsage(x.PG, 1, t.rawBytes(x.PG, x.StripeLen))
-		} else if s.refs == 0 {
-			t.del(zeroKey(x.Stripe, x.PG))
+		} else if s.Refs == 0 {
+			t.del(schema.UnreferencedKey(x.Stripe, x.PG))
 		}
-		s.refs++
-		s.live += x.Len
-		t.set(stripeKey(x.PG, x.Stripe), encodeStripe(s))
+		s.Refs++
+		s.Live += x.Len
+		t.set(schema.StripeKey(x.PG, x.Stripe), schema.EncodeStripe(s))
 	}
 }
 
@@ -103,32 +96,32 @@ func (t *tx) ref(x *cfs.Extent) {
 func (t *tx) unref(x *cfs.Extent) {
 	switch x.Kind {
 	case cfs.ExtentInline:
-		t.addMark(markInline, -x.Len)
+		t.addMark(schema.InlineBytes, -x.Len)
 	case cfs.ExtentStripe:
-		s, ok := load(t, stripeKey(x.PG, x.Stripe), decodeStripe)
-		if !ok || s.refs == 0 || s.live < x.Len {
-			t.corrupt(stripeKey(x.PG, x.Stripe))
+		s, ok := load(t, schema.StripeKey(x.PG, x.Stripe), schema.DecodeStripe)
+		if !ok || s.Refs == 0 || s.Live < x.Len {
+			t.corrupt(schema.StripeKey(x.PG, x.Stripe))
 			return
 		}
-		s.refs--
-		s.live -= x.Len
-		s.shared = s.shared && s.refs > 1
-		if s.refs == 0 && x.Stripe.Counter < t.floor(x.Stripe.Session) {
-			t.freeStripe(refOf(x), s)
+		s.Refs--
+		s.Live -= x.Len
+		s.Shared = s.Shared && s.Refs > 1
+		if s.Refs == 0 && x.Stripe.Counter < t.floor(x.Stripe.Session) {
+			t.freeStripe(schema.RefOf(x), s)
 			return
 		}
-		t.set(stripeKey(x.PG, x.Stripe), encodeStripe(s))
-		if s.refs == 0 {
-			t.set(zeroKey(x.Stripe, x.PG), []byte{recordVersion})
+		t.set(schema.StripeKey(x.PG, x.Stripe), schema.EncodeStripe(s))
+		if s.Refs == 0 {
+			t.set(schema.UnreferencedKey(x.Stripe, x.PG), []byte{schema.RecordVersion})
 		}
 	}
 }
 
 // rawBytes is what a stripe of n data bytes takes on all devices.
 func (t *tx) rawBytes(pg cfs.PGID, n uint32) uint64 {
-	g, ok := load(t, groupKey(pg), decodePG)
+	g, ok := load(t, schema.GroupKey(pg), schema.DecodePG)
 	if !ok {
-		t.corrupt(groupKey(pg))
+		t.corrupt(schema.GroupKey(pg))
 		return 0
 	}
 	return uint64(g.Geometry.ShardSize(n)) * uint64(g.Geometry.Total())
@@ -137,18 +130,18 @@ func (t *tx) rawBytes(pg cfs.PGID, n uint32) uint64 {
 // addUsage changes what a group, and the whole, holds; a decrease is a two's
 // complement. A group that holds nothing has no row.
 func (t *tx) addUsage(pg cfs.PGID, stripes, raw uint64) {
-	t.addMark(markRaw, raw)
-	u, ok := load(t, usageKey(pg), decodeUsage)
+	t.addMark(schema.RawBytes, raw)
+	u, ok := load(t, schema.UsageKey(pg), schema.DecodeUsage)
 	if !ok && stripes != 1 {
-		t.corrupt(usageKey(pg)) // what it held was never counted
+		t.corrupt(schema.UsageKey(pg)) // what it held was never counted
 		return
 	}
-	if u.stripes += stripes; u.stripes == 0 {
-		t.del(usageKey(pg))
+	if u.Stripes += stripes; u.Stripes == 0 {
+		t.del(schema.UsageKey(pg))
 		return
 	}
-	u.raw += raw
-	t.set(usageKey(pg), encodeUsage(u))
+	u.Raw += raw
+	t.set(schema.UsageKey(pg), schema.EncodeUsage(u))
 }
 
 // CountUsage counts what groups hold in a state of before that was kept. It does
@@ -157,7 +150,7 @@ func (t *tx) addUsage(pg cfs.PGID, stripes, raw uint64) {
 func CountUsage(kv KV) error {
 	t := &tx{kv: kv}
 	counted := false
-	t.scan([]byte{prefixUsage}, []byte{prefixUsage + 1}, func(_, _ []byte) bool {
+	t.scan([]byte{schema.PrefixUsage}, []byte{schema.PrefixUsage + 1}, func(_, _ []byte) bool {
 		counted = true
 		return false
 	})
@@ -165,22 +158,22 @@ func CountUsage(kv KV) error {
 		return t.err
 	}
 	var groups []cfs.PG
-	list(t, prefixGroup, decodePG, func(g *cfs.PG) { groups = append(groups, *g) })
+	list(t, schema.PrefixGroup, schema.DecodePG, func(g *cfs.PG) { groups = append(groups, *g) })
 	for _, g := range groups {
-		var u usage
-		prefix := stripeKey(g.ID, cfs.StripeID{})[:5]
-		t.scan(prefix, after(prefix), func(k, v []byte) bool {
-			s, ok := decodeStripe(v)
+		var u schema.Usage
+		prefix := schema.StripeKey(g.ID, cfs.StripeID{})[:5]
+		t.scan(prefix, schema.After(prefix), func(k, v []byte) bool {
+			s, ok := schema.DecodeStripe(v)
 			if !ok {
 				t.corrupt(k)
 				return false
 			}
-			u.stripes++
-			u.raw += uint64(g.Geometry.ShardSize(s.len)) * uint64(g.Geometry.Total())
+			u.Stripes++
+			u.Raw += uint64(g.Geometry.ShardSize(s.Len)) * uint64(g.Geometry.Total())
 			return true
 		})
-		if u.stripes > 0 {
-			t.set(usageKey(g.ID), encodeUsage(u))
+		if u.Stripes > 0 {
+			t.set(schema.UsageKey(g.ID), schema.EncodeUsage(u))
 		}
 	}
 	if t.err != nil {
@@ -191,35 +184,35 @@ func CountUsage(kv KV) error {
 
 // floor is a session's floor; that of a session that is gone is infinite.
 func (t *tx) floor(s cfs.SessionID) uint64 {
-	if sess, ok := load(t, sessionKey(s), decodeSession); ok {
-		return sess.floor
+	if sess, ok := load(t, schema.SessionKey(s), schema.DecodeSession); ok {
+		return sess.Floor
 	}
 	return ^uint64(0)
 }
 
 // freeStripe disposes of a stripe that can never be referenced again.
-func (t *tx) freeStripe(ref cfs.StripeRef, s *stripe) {
-	t.del(zeroKey(ref.Stripe, ref.PG))
-	t.parkOrDelete(ref, s, forever)
+func (t *tx) freeStripe(ref cfs.StripeRef, s *schema.Stripe) {
+	t.del(schema.UnreferencedKey(ref.Stripe, ref.PG))
+	t.parkOrDelete(ref, s, schema.Forever)
 }
 
 // deleteStripe moves a stripe from the stripe table to the delete feed.
-func (t *tx) deleteStripe(ref cfs.StripeRef, row *stripe) {
-	if row.copied {
+func (t *tx) deleteStripe(ref cfs.StripeRef, row *schema.Stripe) {
+	if row.Copied {
 		t.dropProvenance(ref)
 	}
-	if row.moved {
-		t.del(relocationKey(ref))
+	if row.Moved {
+		t.del(schema.RelocationKey(ref))
 	}
-	pg, s, n := ref.PG, ref.Stripe, row.len
-	t.del(stripeKey(pg, s))
+	pg, s, n := ref.PG, ref.Stripe, row.Len
+	t.del(schema.StripeKey(pg, s))
 	t.addUsage(pg, ^uint64(0), -t.rawBytes(pg, n))
-	pos := t.mark(markFeedNext)
-	t.set(feedKey(pos), encodeFreed(&cfs.Freed{PG: pg, Stripe: s}))
-	t.setMark(markFeedNext, pos+1)
-	if first := t.mark(markFeedFirst); pos-first >= MaxFeed {
-		t.del(feedKey(first))
-		t.setMark(markFeedFirst, first+1)
+	pos := t.mark(schema.FeedNext)
+	t.set(schema.FeedKey(pos), schema.EncodeFreed(&cfs.Freed{PG: pg, Stripe: s}))
+	t.setMark(schema.FeedNext, pos+1)
+	if first := t.mark(schema.FeedFirst); pos-first >= MaxFeed {
+		t.del(schema.FeedKey(first))
+		t.setMark(schema.FeedFirst, first+1)
 	}
 }
 
@@ -260,7 +253,7 @@ func (t *tx) takeExtents(op *cfs.Op) cfs.Kind {
 }
 
 func (t *tx) checkInline(x *cfs.Extent) cfs.Kind {
-	switch total := t.mark(markInline) + x.Len; {
+	switch total := t.mark(schema.InlineBytes) + x.Len; {
 	case x.Len > cfs.MaxInline || uint64(len(x.Inline)) != x.Len:
 		return cfs.Invalid
 	case total > MaxInlineBytes && total > t.inlineLimit(): // Most writes need not read the limit.
@@ -270,9 +263,9 @@ func (t *tx) checkInline(x *cfs.Extent) cfs.Kind {
 }
 
 func (t *tx) checkStripe(op *cfs.Op, x *cfs.Extent) cfs.Kind {
-	g, ok := load(t, groupKey(x.PG), decodePG)
+	g, ok := load(t, schema.GroupKey(x.PG), schema.DecodePG)
 	switch {
-	case !ok && x.PG != 0 && uint64(x.PG) < t.mark(markNextPG):
+	case !ok && x.PG != 0 && uint64(x.PG) < t.mark(schema.NextPG):
 		return cfs.StaleEpoch // the group has been dropped since
 	case !ok:
 		return cfs.Invalid
@@ -281,11 +274,11 @@ func (t *tx) checkStripe(op *cfs.Op, x *cfs.Extent) cfs.Kind {
 	case x.Stripe.Counter == ^uint64(0): // no floor is above it: it could never be freed
 		return cfs.Invalid
 	}
-	if s, ok := load(t, stripeKey(x.PG, x.Stripe), decodeStripe); ok {
-		if s.parked {
+	if s, ok := load(t, schema.StripeKey(x.PG, x.Stripe), schema.DecodeStripe); ok {
+		if s.Parked {
 			return cfs.BelowFloor
 		}
-		if s.len != x.StripeLen {
+		if s.Len != x.StripeLen {
 			return cfs.Invalid
 		}
 		return cfs.KindOK // a reference more to a stripe that is already committed
@@ -369,7 +362,7 @@ func (t *tx) write(op *cfs.Op, res *cfs.Result) cfs.Kind {
 }
 
 // putExtents writes extents that takeExtents has referenced into a file, in order.
-func (t *tx) putExtents(n *inode, xs []cfs.Extent) (k cfs.Kind) {
+func (t *tx) putExtents(n *schema.Inode, xs []cfs.Extent) (k cfs.Kind) {
 	for i := 0; i < len(xs) && k == cfs.KindOK; i++ {
 		if x := &xs[i]; x.Kind == cfs.ExtentUnwritten {
 			k = t.fillHoles(n, x)
@@ -381,7 +374,7 @@ func (t *tx) putExtents(n *inode, xs []cfs.Extent) (k cfs.Kind) {
 }
 
 // met returns the rows that x meets, within what the command may still replace.
-func (t *tx) met(n *inode, x *cfs.Extent) ([]cfs.Extent, cfs.Kind) {
+func (t *tx) met(n *schema.Inode, x *cfs.Extent) ([]cfs.Extent, cfs.Kind) {
 	old, more := t.fileRows(n, x.Off, x.End(), MaxReplaced-t.replaced)
 	if more {
 		return nil, cfs.TooBig
@@ -392,7 +385,7 @@ func (t *tx) met(n *inode, x *cfs.Extent) ([]cfs.Extent, cfs.Kind) {
 
 // replaceRange makes [x.Off, x.End()) of the file what x, which is referenced
 // already, says.
-func (t *tx) replaceRange(n *inode, x *cfs.Extent) cfs.Kind {
+func (t *tx) replaceRange(n *schema.Inode, x *cfs.Extent) cfs.Kind {
 	old, k := t.met(n, x)
 	if k != cfs.KindOK {
 		return k
@@ -408,9 +401,9 @@ func (t *tx) replaceRange(n *inode, x *cfs.Extent) cfs.Kind {
 
 // trimRow removes [off, end) from a row and keeps what is left on either side.
 // What is kept is referenced before the row lets go.
-func (t *tx) trimRow(n *inode, row *cfs.Extent, off, end uint64) {
-	n.stored -= row.Len
-	t.del(extentKey(n.Ino, n.mapAt(row.Off), row.End()))
+func (t *tx) trimRow(n *schema.Inode, row *cfs.Extent, off, end uint64) {
+	n.Stored -= row.Len
+	t.del(schema.ExtentKey(n.Ino, n.MapAt(row.Off), row.End()))
 	if row.Off < off {
 		left := row.Slice(row.Off, off)
 		t.addRow(n, &left)
@@ -423,7 +416,7 @@ func (t *tx) trimRow(n *inode, row *cfs.Extent, off, end uint64) {
 }
 
 // fillHoles allocates what [x.Off, x.End()) does not have yet.
-func (t *tx) fillHoles(n *inode, x *cfs.Extent) cfs.Kind {
+func (t *tx) fillHoles(n *schema.Inode, x *cfs.Extent) cfs.Kind {
 	old, k := t.met(n, x)
 	if k != cfs.KindOK {
 		return k
@@ -452,7 +445,7 @@ func (t *tx) swap(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	}
 	for i := range op.Expect {
 		want := &op.Expect[i]
-		x, ok := load(t, extentKey(op.Ino, n.mapAt(want.Off), want.End()), func(b []byte) (cfs.Extent, bool) { return decodeExtent(want.End(), b) })
+		x, ok := load(t, schema.ExtentKey(op.Ino, n.MapAt(want.Off), want.End()), func(b []byte) (cfs.Extent, bool) { return schema.DecodeExtent(want.End(), b) })
 		if want.Kind == cfs.ExtentDigest {
 			x = x.Digest()
 		}
@@ -490,7 +483,7 @@ func covered(x *cfs.Extent, rows []cfs.Extent) bool {
 
 // truncate removes what lies at and above size. Few rows go one by one; many are left to
 // OpReap.
-func (t *tx) truncate(n *inode, size uint64) cfs.Kind {
+func (t *tx) truncate(n *schema.Inode, size uint64) cfs.Kind {
 	tail, more := t.fileRows(n, size, ^uint64(0), min(cfs.MaxCommandExtents, MaxReplaced-t.replaced))
 	switch {
 	case !more:
@@ -502,11 +495,11 @@ func (t *tx) truncate(n *inode, size uint64) cfs.Kind {
 		return t.sever(n, size)
 	default:
 		t.queueMap(n.Ino, n.Map)
-		if n.cut > 0 {
-			t.queueMap(n.Ino, n.high)
+		if n.Cut > 0 {
+			t.queueMap(n.Ino, n.HighMap)
 		}
 		n.Map = t.nextMap(n)
-		n.cut, n.high, n.stored = 0, 0, 0
+		n.Cut, n.HighMap, n.Stored = 0, 0, 0
 	}
 	return cfs.KindOK
 }

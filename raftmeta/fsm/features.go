@@ -1,6 +1,9 @@
 package fsm
 
-import "github.com/claudefs/claudefs/cfs"
+import (
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+)
 
 // features caches the marks of cfs.LevelVolumes that nearly every command consults. An operation
 // that changes one of them calls forgetFeatures.
@@ -17,13 +20,13 @@ type features struct {
 	registers bool // every register has a version
 	paired    bool
 	readOnly  bool
-	lostFrom  uint64  // see markLostFrom
-	outbox    *outbox // see tx.outbox
+	lostFrom  uint64         // see LostFrom
+	outbox    *schema.Outbox // see tx.outbox
 
-	backupList []*backup // see tx.backups
+	backupList []*schema.Backup // see tx.backups
 	// searched is the last result of a search by tx.newestIn.
 	searched struct {
-		cover cover
+		cover schema.Cover
 		id    uint64
 	}
 }
@@ -37,11 +40,11 @@ func (t *tx) features() *features {
 	level := t.level()
 	f.sharing = level >= cfs.LevelSharing
 	if f.volumes = level >= cfs.LevelVolumes; f.volumes {
-		f.quotas, f.backups, f.snapshot = t.mark(markQuotas) != 0, t.mark(markBackups) != 0, t.mark(markNewestSnapshot)
+		f.quotas, f.backups, f.snapshot = t.mark(schema.Quotas) != 0, t.mark(schema.Backups) != 0, t.mark(schema.NewestSnapshot)
 		f.replicated, f.site = t.site()
 	}
 	if f.registers = f.replicated && level >= cfs.LevelReplication; f.registers {
-		f.paired, f.readOnly, f.lostFrom = t.mark(markPairing) != 0, t.mark(markReadOnly) != 0, t.mark(markLostFrom)
+		f.paired, f.readOnly, f.lostFrom = t.mark(schema.Pairing) != 0, t.mark(schema.ReadOnly) != 0, t.mark(schema.LostFrom)
 	}
 	return f
 }
@@ -62,7 +65,7 @@ func (t *tx) upgraded() cfs.Kind {
 
 // upgrading reports whether OpReap still has rows of a lower level to convert.
 func (t *tx) upgrading() bool {
-	_, indexing := t.get(markKey(markUnindexed))
-	_, linking := t.get(markKey(markUnlinked))
+	_, indexing := t.get(schema.CounterKey(schema.Unindexed))
+	_, linking := t.get(schema.CounterKey(schema.Unlinked))
 	return indexing || linking
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // lead applies an operation of the leader at a time.
@@ -22,7 +23,7 @@ func (h *harness) lead(now int64, op cfs.Op) cfs.Kind {
 }
 
 func token(id string, secret byte, expires int64) cfs.Token {
-	hash := make([]byte, tokenHash)
+	hash := make([]byte, schema.TokenHashBytes)
 	hash[0] = secret
 	return cfs.Token{ID: id, Role: cfs.RoleClient, ExpiresNS: expires, Hash: hash}
 }
@@ -79,7 +80,7 @@ func TestTokens(t *testing.T) {
 		{1, cfs.OpAddToken, token("a", 1, 100), cfs.KindOK},
 		{1, cfs.OpAddToken, token("a", 1, 100), cfs.Exists},
 		{1, cfs.OpAddToken, token("", 1, 100), cfs.Invalid},
-		{1, cfs.OpAddToken, cfs.Token{ID: "b", Hash: make([]byte, tokenHash)}, cfs.Invalid},
+		{1, cfs.OpAddToken, cfs.Token{ID: "b", Hash: make([]byte, schema.TokenHashBytes)}, cfs.Invalid},
 		{2, cfs.OpUseToken, token("a", 2, 0), cfs.Denied},
 		{2, cfs.OpUseToken, token("b", 1, 0), cfs.Denied},
 		{2, cfs.OpUseToken, token("a", 1, 0), cfs.KindOK},
@@ -161,9 +162,9 @@ func TestEnrolled(t *testing.T) {
 	for i := range maxEnrolled - 2 {
 		k := enrolled(100 + i)
 		k.Role, k.AtNS = cfs.RoleClient, 7
-		fill.set(enrolledKey(k.Key), encodeEnrolled(&k))
+		fill.set(schema.EnrolledKey(k.Key), schema.EncodeEnrolled(&k))
 	}
-	fill.setMark(markApplied, h.index)
+	fill.setMark(schema.Applied, h.index)
 	if err := fill.commit(h.kv); err != nil {
 		t.Fatal(err)
 	}

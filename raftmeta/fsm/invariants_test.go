@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // checkState is what Check finds in a state, "" for nothing. The slice is small, so
@@ -23,4 +24,13 @@ func checkState(kv *memKV) string {
 type stripeAt struct {
 	pg cfs.PGID
 	id cfs.StripeID
+}
+
+func allPrefixes() (all string) {
+	for p := range byte(128) {
+		if schema.Known(p) {
+			all += string(rune(p))
+		}
+	}
+	return all
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // mirror is a copy of the namespace that is made from the journal alone. Its inodes are
@@ -280,7 +281,7 @@ func TestJournalWithoutConsumers(t *testing.T) {
 	h := newHarness(t)
 	s := h.open("x")
 	h.create(s, "a")
-	h.kv.each(string(rune(prefixChange)), func(k, v []byte) { t.Errorf("row %s", describe(k, v)) })
+	h.kv.each(string(rune(schema.PrefixChange)), func(k, v []byte) { t.Errorf("row %s", describe(k, v)) })
 	if a := h.read(&cfs.Query{Kind: cfs.QueryJournal}); a.Kind != cfs.NotFound {
 		t.Errorf("%+v", a)
 	}
@@ -463,7 +464,7 @@ func TestConsumers(t *testing.T) {
 
 // Beyond a bound the oldest changes go, and those who needed them are told.
 func TestJournalBounds(t *testing.T) {
-	for _, bound := range []string{markJournalNext, markJournalEnd} {
+	for _, bound := range []string{schema.JournalNext, schema.JournalEnd} {
 		t.Run(bound, func(t *testing.T) {
 			h, s := following(t)
 			for i := range 10 {
@@ -472,7 +473,7 @@ func TestJournalBounds(t *testing.T) {
 			h.do(0, cfs.Op{Kind: cfs.OpSetConsumer, Name: "quick"})
 			// As though there were many between those and the next.
 			x := &tx{kv: h.kv}
-			if bound == markJournalNext {
+			if bound == schema.JournalNext {
 				x.setMark(bound, cfs.MaxJournalEntries)
 			} else {
 				x.setMark(bound, cfs.MaxJournalBytes)

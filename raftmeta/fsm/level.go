@@ -1,6 +1,9 @@
 package fsm
 
-import "github.com/claudefs/claudefs/cfs"
+import (
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+)
 
 // ReadLevel returns the feature level of a state.
 func ReadLevel(r Reader) (cfs.Level, error) {
@@ -10,7 +13,7 @@ func ReadLevel(r Reader) (cfs.Level, error) {
 
 // level returns the feature level. Behavior that a level introduces must branch on it, so that a
 // log replays to the same state under every later build.
-func (t *tx) level() cfs.Level { return max(cfs.LevelBase, cfs.Level(t.mark(markLevel))) }
+func (t *tx) level() cfs.Level { return max(cfs.LevelBase, cfs.Level(t.mark(schema.Level))) }
 
 // setLevel raises the feature level. A level that this build does not support halts the replica,
 // because it could not apply the entries that follow.
@@ -33,10 +36,10 @@ func (t *tx) setLevel(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 // raiseLevel stores a higher feature level, and starts the migrations that it needs.
 func (t *tx) raiseLevel(level cfs.Level) {
 	old := t.level()
-	t.setMark(markLevel, uint64(level))
+	t.setMark(schema.Level, uint64(level))
 	t.forgetFeatures()
 	if old < cfs.LevelDirectories && level >= cfs.LevelDirectories {
-		t.markFirstEntry(markUnindexed)
+		t.markFirstEntry(schema.Unindexed)
 	}
 	if old < cfs.LevelVolumes && level >= cfs.LevelVolumes {
 		t.startVolumes()

@@ -7,84 +7,56 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // From cfs.LevelVolumes on, an inode knows its names. One is in its record, so that most inodes
 // need no other row. OpReap adds the links of older entries, in key order.
 const (
-	// markUnlinked holds the key of the first entry whose link may be missing. It is absent when all
-	// are there.
-	markUnlinked = "unlinked"
-	// markLinks counts the link IDs that have been assigned.
-	markLinks = "links"
 	// linkBatch is the number of older entries that one OpReap converts.
 	linkBatch = 512
-	// linkKeyPrefix is the length of a link's key without the name.
-	linkKeyPrefix = 1 + 8 + 8
 )
-
-func linkKey(i, dir cfs.Ino, name string) []byte {
-	return append(key2(prefixName, uint64(i), uint64(dir)), name...)
-}
-
-func (e *enc) link(l *cfs.Link) []byte {
-	e.u64(l.ID)
-	e.version(&l.Version)
-	return e.b
-}
-
-func (d *dec) link(l *cfs.Link) { l.ID, l.Version = d.u64(), d.version() }
-
-func decodeLink(key, val []byte) (l cfs.Link, ok bool) {
-	if len(key) <= linkKeyPrefix {
-		return l, false
-	}
-	l.Dir, l.Name = cfs.Ino(u64of(key[9:])), string(key[linkKeyPrefix:])
-	d := newDec(val)
-	d.link(&l)
-	return l, d.ok()
-}
 
 // addLink records a name that n.Nlink already counts. The caller stores the inode, as after
 // removeLink and moveLink.
-func (t *tx) addLink(n *inode, dir cfs.Ino, name string) {
+func (t *tx) addLink(n *schema.Inode, dir cfs.Ino, name string) {
 	f := t.features()
 	if !f.volumes {
 		return
 	}
 	l := cfs.Link{Dir: dir, Name: name}
 	if n.Nlink > 1 && !n.IsDir() {
-		l.ID = uint64(cfs.MakeIno(f.site, 0, t.addMark(markLinks, 1)))
+		l.ID = uint64(cfs.MakeIno(f.site, 0, t.addMark(schema.Links, 1)))
 	}
 	t.putLink(n, l)
 }
 
 // putLink stores a link that a local operation has added or moved.
-func (t *tx) putLink(n *inode, l cfs.Link) {
+func (t *tx) putLink(n *schema.Inode, l cfs.Link) {
 	t.advance(&l.Version)
 	t.storeLink(n, l)
 	t.publishLink(n.Ino, register(l))
 }
 
-func (t *tx) storeLink(n *inode, l cfs.Link) {
-	if n.link.Dir == 0 {
-		n.link = l
+func (t *tx) storeLink(n *schema.Inode, l cfs.Link) {
+	if n.Link.Dir == 0 {
+		n.Link = l
 		return
 	}
-	t.set(linkKey(n.Ino, l.Dir, l.Name), t.encode().link(&l))
+	t.set(schema.LinkKey(n.Ino, l.Dir, l.Name), t.encode().Link(&l))
 }
 
 // removeLink forgets a name and returns its link. ok is false if it had none yet.
-func (t *tx) removeLink(n *inode, dir cfs.Ino, name string) (l cfs.Link, ok bool) {
-	if n.link.Dir == dir && n.link.Name == name {
-		l, n.link = n.link, cfs.Link{}
+func (t *tx) removeLink(n *schema.Inode, dir cfs.Ino, name string) (l cfs.Link, ok bool) {
+	if n.Link.Dir == dir && n.Link.Name == name {
+		l, n.Link = n.Link, cfs.Link{}
 		return l, true
 	}
-	if !n.extended {
+	if !n.Extended {
 		return l, false
 	}
-	key := linkKey(n.Ino, dir, name)
-	if l, ok = load(t, key, func(v []byte) (cfs.Link, bool) { return decodeLink(key, v) }); ok {
+	key := schema.LinkKey(n.Ino, dir, name)
+	if l, ok = load(t, key, func(v []byte) (cfs.Link, bool) { return schema.DecodeLink(key, v) }); ok {
 		t.del(key)
 	}
 	return l, ok
@@ -92,7 +64,7 @@ func (t *tx) removeLink(n *inode, dir cfs.Ino, name string) (l cfs.Link, ok bool
 
 // buryLink is removeLink for a name that is gone for good. It leaves a tombstone for the other
 // site.
-func (t *tx) buryLink(n *inode, dir cfs.Ino, name string) {
+func (t *tx) buryLink(n *schema.Inode, dir cfs.Ino, name string) {
 	if old, ok := t.removeLink(n, dir, name); ok && t.features().paired {
 		l := repl.Link{ID: old.ID, Version: old.Version, Saw: t.contentSeen(n)}
 		t.advance(&l.Version)
@@ -107,7 +79,7 @@ func register(l cfs.Link) repl.Link {
 }
 
 // moveLink records a rename.
-func (t *tx) moveLink(n *inode, dir cfs.Ino, name string, newDir cfs.Ino, newName string) {
+func (t *tx) moveLink(n *schema.Inode, dir cfs.Ino, name string, newDir cfs.Ino, newName string) {
 	l, ok := t.removeLink(n, dir, name)
 	if !ok {
 		t.addLink(n, newDir, newName)
@@ -117,11 +89,11 @@ func (t *tx) moveLink(n *inode, dir cfs.Ino, name string, newDir cfs.Ino, newNam
 	t.putLink(n, l)
 }
 
-func (t *tx) hasLink(n *inode, dir cfs.Ino, name string) bool {
-	if n.link.Dir == dir && n.link.Name == name {
+func (t *tx) hasLink(n *schema.Inode, dir cfs.Ino, name string) bool {
+	if n.Link.Dir == dir && n.Link.Name == name {
 		return true
 	}
-	_, ok := t.get(linkKey(n.Ino, dir, name))
+	_, ok := t.get(schema.LinkKey(n.Ino, dir, name))
 	return ok
 }
 
@@ -135,13 +107,13 @@ type namedEntry struct {
 // entriesFrom returns up to limit directory entries in [lo, hi), and the key of the next, or nil.
 func (t *tx) entriesFrom(lo, hi []byte, limit int) (entries []namedEntry, next []byte) {
 	t.scan(lo, hi, func(k, v []byte) bool {
-		switch d, ok := decodeDirent(v); {
+		switch d, ok := schema.DecodeDirent(v); {
 		case len(entries) == limit:
 			next = bytes.Clone(k)
 		case !ok || len(k) <= 9:
 			t.corrupt(k)
 		default:
-			entries = append(entries, namedEntry{cfs.Ino(u64of(k[1:])), string(k[9:]), d.ino})
+			entries = append(entries, namedEntry{schema.InoAt(k, 1), string(k[9:]), d.Ino})
 		}
 		return next == nil && t.err == nil
 	})
@@ -151,15 +123,15 @@ func (t *tx) entriesFrom(lo, hi []byte, limit int) (entries []namedEntry, next [
 // linkEntries adds the links of the next batch of older entries. Storing their inodes also counts
 // them in the root volume.
 func (t *tx) linkEntries() {
-	from, ok := t.get(markKey(markUnlinked))
+	from, ok := t.get(schema.CounterKey(schema.Unlinked))
 	if !ok {
 		return
 	}
-	entries, next := t.entriesFrom(bytes.Clone(from), []byte{prefixDirent + 1}, linkBatch)
+	entries, next := t.entriesFrom(bytes.Clone(from), []byte{schema.PrefixDirent + 1}, linkBatch)
 	for _, e := range entries {
 		n, ok := t.inode(e.ino)
 		if !ok {
-			t.corrupt(inodeKey(e.ino))
+			t.corrupt(schema.InodeKey(e.ino))
 			return
 		}
 		if !t.hasLink(n, e.dir, e.name) {
@@ -167,7 +139,7 @@ func (t *tx) linkEntries() {
 			t.storeInode(n)
 		}
 	}
-	t.set(markKey(markUnlinked), next)
+	t.set(schema.CounterKey(schema.Unlinked), next)
 }
 
 // path returns the path of a directory, or "" if it does not exist. A path that is too deep to
@@ -176,14 +148,14 @@ func (t *tx) path(dir cfs.Ino) string {
 	var names []string
 	for dir != cfs.RootIno {
 		n, ok := t.inode(dir)
-		if !ok || n.link.Dir == 0 {
+		if !ok || n.Link.Dir == 0 {
 			return ""
 		}
 		if len(names) == maxDepth {
 			slices.Reverse(names)
 			return ".../" + strings.Join(names, "/")
 		}
-		names, dir = append(names, n.link.Name), n.link.Dir
+		names, dir = append(names, n.Link.Name), n.Link.Dir
 	}
 	slices.Reverse(names)
 	return "/" + strings.Join(names, "/")

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // Bounds of locks; as those of machine.go, they are part of the replicated behaviour.
@@ -20,101 +21,14 @@ const (
 	locksAtOnce = 64
 )
 
-// What a row of the queue names: a session or an inode that is gone.
-const (
-	locksOfSession = 1
-	locksOfInode   = 2
-)
-
-const (
-	lockKeyBytes      = 34
-	lockQueueKeyBytes = 10
-)
-
-// lockKey is the row of a lock: those of an inode and family lie together, of these
-// those of an owner, by their start.
-func lockKey(i cfs.Ino, l *cfs.Lock) []byte {
-	k := make([]byte, 1, lockKeyBytes)
-	k[0] = prefixLock
-	k = append(binary.BigEndian.AppendUint64(k, uint64(i)), byte(l.Kind))
-	k = binary.BigEndian.AppendUint64(k, uint64(l.Session))
-	k = binary.BigEndian.AppendUint64(k, l.Owner)
-	return binary.BigEndian.AppendUint64(k, l.Start)
-}
-
-// lockOfKey is the inverse of lockKey; the value has the rest.
-func lockOfKey(k []byte) (i cfs.Ino, l cfs.Lock) {
-	i = cfs.Ino(binary.BigEndian.Uint64(k[1:]))
-	l.Kind = cfs.LockKind(k[9])
-	l.Session = cfs.SessionID(binary.BigEndian.Uint64(k[10:]))
-	l.Owner = binary.BigEndian.Uint64(k[18:])
-	l.Start = binary.BigEndian.Uint64(k[26:])
-	return i, l
-}
-
-// lockedByKey is the same lock in its session's list.
-func lockedByKey(i cfs.Ino, l *cfs.Lock) []byte {
-	k := make([]byte, 1, lockKeyBytes)
-	k[0] = prefixLockedBy
-	k = binary.BigEndian.AppendUint64(k, uint64(l.Session))
-	k = append(binary.BigEndian.AppendUint64(k, uint64(i)), byte(l.Kind))
-	k = binary.BigEndian.AppendUint64(k, l.Owner)
-	return binary.BigEndian.AppendUint64(k, l.Start)
-}
-
-func lockOfListKey(k []byte) (i cfs.Ino, l cfs.Lock) {
-	l.Session = cfs.SessionID(binary.BigEndian.Uint64(k[1:]))
-	i = cfs.Ino(binary.BigEndian.Uint64(k[9:]))
-	l.Kind = cfs.LockKind(k[17])
-	l.Owner = binary.BigEndian.Uint64(k[18:])
-	l.Start = binary.BigEndian.Uint64(k[26:])
-	return i, l
-}
-
-func lockQueueKey(what byte, id uint64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{prefixLockQueue, what}, id)
-}
-
-// locked is the value of a lock's row.
-type locked struct {
-	end uint64
-	typ cfs.LockType
-	pid uint32
-}
-
-func encodeLocked(l locked) []byte {
-	e := newEnc(13)
-	e.u8(uint8(l.typ))
-	e.u64(l.end)
-	e.u32(l.pid)
-	return e.b
-}
-
-func decodeLocked(b []byte) (locked, bool) {
-	d := newDec(b)
-	l := locked{typ: cfs.LockType(d.u8()), end: d.u64(), pid: d.u32()}
-	return l, d.ok() && (l.typ == cfs.LockRead || l.typ == cfs.LockWrite)
-}
-
-// decodeLock is the lock of a row.
-func decodeLock(k, v []byte) (i cfs.Ino, l cfs.Lock, ok bool) {
-	if len(k) != lockKeyBytes {
-		return 0, l, false
-	}
-	val, ok := decodeLocked(v)
-	i, l = lockOfKey(k)
-	l.Type, l.End, l.PID = val.typ, val.end, val.pid
-	return i, l, ok && l.Start <= l.End && l.Kind >= cfs.LockPosix && l.Kind <= cfs.LockFlock
-}
-
 func (t *tx) putLock(i cfs.Ino, l *cfs.Lock) {
-	t.set(lockKey(i, l), encodeLocked(locked{typ: l.Type, end: l.End, pid: l.PID}))
-	t.set(lockedByKey(i, l), []byte{recordVersion})
+	t.set(schema.LockKey(i, l), schema.EncodeLockValue(schema.LockValue{Type: l.Type, End: l.End, PID: l.PID}))
+	t.set(schema.LockedByKey(i, l), []byte{schema.RecordVersion})
 }
 
 func (t *tx) delLock(i cfs.Ino, l *cfs.Lock) {
-	t.del(lockKey(i, l))
-	t.del(lockedByKey(i, l))
+	t.del(schema.LockKey(i, l))
+	t.del(schema.LockedByKey(i, l))
 }
 
 // setLock sets a lock of the session or, with LockNone, unlocks. What the owner had
@@ -144,17 +58,17 @@ func (t *tx) setLock(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	whole := l
 	for i := range live {
 		switch o := &live[i]; {
-		case earlier[o.Session] && o.Owner == l.Owner && meets(o, &l):
+		case earlier[o.Session] && o.Owner == l.Owner && schema.LocksOverlap(o, &l):
 			old = append(old, *o)
 			now = append(now, o.Without(&l)...)
-		case !sameOwner(o, &l):
+		case !schema.SameOwner(o, &l):
 			if bars(o, &l) {
 				return cfs.Locked
 			}
-		case o.Type == l.Type && (meets(o, &l) || beside(o, &l)):
+		case o.Type == l.Type && (schema.LocksOverlap(o, &l) || schema.LocksAdjoin(o, &l)):
 			whole.Start, whole.End = min(whole.Start, o.Start), max(whole.End, o.End)
 			old = append(old, *o)
-		case meets(o, &l):
+		case schema.LocksOverlap(o, &l):
 			old = append(old, *o)
 			now = append(now, o.Without(&l)...)
 		}
@@ -163,7 +77,7 @@ func (t *tx) setLock(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		now = append(now, whole)
 	}
 	more := len(now) - len(old)
-	if more > 0 && (len(live)+more > MaxInodeLocks || t.mark(markLocks)+uint64(more) > MaxLocks) {
+	if more > 0 && (len(live)+more > MaxInodeLocks || t.mark(schema.Locks)+uint64(more) > MaxLocks) {
 		return cfs.TooManyLocks
 	}
 	for i := range old {
@@ -173,7 +87,7 @@ func (t *tx) setLock(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		t.putLock(op.Ino, &now[i])
 	}
 	if more != 0 {
-		t.addMark(markLocks, uint64(more))
+		t.addMark(schema.Locks, uint64(more))
 	}
 	return cfs.KindOK
 }
@@ -189,26 +103,17 @@ func completeLock(l *cfs.Lock) cfs.Kind {
 	return cfs.KindOK
 }
 
-func sameOwner(a, b *cfs.Lock) bool { return a.Session == b.Session && a.Owner == b.Owner }
-
-func meets(a, b *cfs.Lock) bool { return a.Start <= b.End && b.Start <= a.End }
-
-// beside reports that one ends where the other begins.
-func beside(a, b *cfs.Lock) bool {
-	return a.End != cfs.MaxLockEnd && a.End+1 == b.Start || b.End != cfs.MaxLockEnd && b.End+1 == a.Start
-}
-
 // bars reports that another owner's lock is in the way of l.
 func bars(o, l *cfs.Lock) bool {
-	return l.Type != cfs.LockNone && meets(o, l) && (o.Type == cfs.LockWrite || l.Type == cfs.LockWrite)
+	return l.Type != cfs.LockNone && schema.LocksOverlap(o, l) && (o.Type == cfs.LockWrite || l.Type == cfs.LockWrite)
 }
 
 // liveLocks are an inode's locks of a family, in the order of their keys. One whose
 // session is gone is none, though its row may not have been removed yet.
 func (t *tx) liveLocks(i cfs.Ino, kind cfs.LockKind) (live []cfs.Lock) {
-	prefix := append(key1(prefixLock, uint64(i)), byte(kind))
-	t.scan(prefix, after(prefix), func(k, v []byte) bool {
-		_, l, ok := decodeLock(k, v)
+	prefix := append(schema.Key(schema.PrefixLock, uint64(i)), byte(kind))
+	t.scan(prefix, schema.After(prefix), func(k, v []byte) bool {
+		_, l, ok := schema.DecodeLock(k, v)
 		if !ok {
 			t.corrupt(k)
 			return false
@@ -221,7 +126,7 @@ func (t *tx) liveLocks(i cfs.Ino, kind cfs.LockKind) (live []cfs.Lock) {
 	return slices.DeleteFunc(live, func(l cfs.Lock) bool {
 		if l.Session != of {
 			of = l.Session
-			_, open = t.get(sessionKey(of))
+			_, open = t.get(schema.SessionKey(of))
 		}
 		return !open
 	})
@@ -229,7 +134,7 @@ func (t *tx) liveLocks(i cfs.Ino, kind cfs.LockKind) (live []cfs.Lock) {
 
 // against are the locks of other owners that are in the way of l, by their start.
 func (t *tx) against(i cfs.Ino, l *cfs.Lock) []cfs.Lock {
-	live := slices.DeleteFunc(t.liveLocks(i, l.Kind), func(o cfs.Lock) bool { return sameOwner(&o, l) || !bars(&o, l) })
+	live := slices.DeleteFunc(t.liveLocks(i, l.Kind), func(o cfs.Lock) bool { return schema.SameOwner(&o, l) || !bars(&o, l) })
 	slices.SortStableFunc(live, func(a, b cfs.Lock) int { return cmp.Compare(a.Start, b.Start) })
 	return live
 }
@@ -241,7 +146,7 @@ func LocksAgainst(r Reader, i cfs.Ino, l cfs.Lock) ([]cfs.Lock, cfs.Kind, error)
 	if k := completeLock(&l); k != cfs.KindOK {
 		return nil, k, nil
 	}
-	if _, ok := t.get(sessionKey(l.Session)); !ok {
+	if _, ok := t.get(schema.SessionKey(l.Session)); !ok {
 		return nil, cfs.NoSession, t.err
 	}
 	if _, ok := t.inode(i); !ok {
@@ -270,19 +175,19 @@ func (t *tx) queryLock(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 // endLocks removes the locks of a session or inode that is gone, or leaves many to
 // OpReap: they count for nobody from now on, and neither number comes again.
 func (t *tx) endLocks(what byte, id uint64) {
-	if t.mark(markLocks) == 0 {
+	if t.mark(schema.Locks) == 0 {
 		return
 	}
 	if !t.dropLocks(what, id, locksAtOnce) {
-		t.set(lockQueueKey(what, id), []byte{recordVersion})
+		t.set(schema.LockQueueKey(what, id), []byte{schema.RecordVersion})
 	}
 }
 
 // dropLocks removes up to limit locks of a session or inode, and says whether none is left.
 func (t *tx) dropLocks(what byte, id uint64, limit int) (all bool) {
-	p, of := byte(prefixLock), lockOfKey
-	if what == locksOfSession {
-		p, of = prefixLockedBy, lockOfListKey
+	p, of := byte(schema.PrefixLock), schema.LockOfKey
+	if what == schema.LocksOfSession {
+		p, of = schema.PrefixLockedBy, schema.LockOfListKey
 	}
 	type row struct {
 		ino  cfs.Ino
@@ -290,9 +195,9 @@ func (t *tx) dropLocks(what byte, id uint64, limit int) (all bool) {
 	}
 	var rows []row
 	all = true
-	prefix := key1(p, id)
-	t.scan(prefix, after(prefix), func(k, _ []byte) bool {
-		if len(k) != lockKeyBytes {
+	prefix := schema.Key(p, id)
+	t.scan(prefix, schema.After(prefix), func(k, _ []byte) bool {
+		if len(k) != schema.LockKeyBytes {
 			t.corrupt(k)
 			return false
 		}
@@ -307,7 +212,7 @@ func (t *tx) dropLocks(what byte, id uint64, limit int) (all bool) {
 		t.delLock(rows[i].ino, &rows[i].lock)
 	}
 	if len(rows) > 0 {
-		t.addMark(markLocks, -uint64(len(rows)))
+		t.addMark(schema.Locks, -uint64(len(rows)))
 	}
 	t.reaped += len(rows)
 	return all
@@ -315,9 +220,9 @@ func (t *tx) dropLocks(what byte, id uint64, limit int) (all bool) {
 
 // reapLocks goes on with what endLocks has left.
 func (t *tx) reapLocks() {
-	queue, _ := t.take([]byte{prefixLockQueue}, []byte{prefixLockQueue + 1}, reapLooks)
+	queue, _ := t.take([]byte{schema.PrefixLockQueue}, []byte{schema.PrefixLockQueue + 1}, reapLooks)
 	for _, k := range queue {
-		if len(k) != lockQueueKeyBytes {
+		if len(k) != schema.LockQueueKeyBytes {
 			t.corrupt(k)
 			return
 		}
@@ -332,35 +237,35 @@ func (t *tx) reapLocks() {
 func (c *checker) locks() {
 	var last cfs.Lock
 	var lastIno cfs.Ino
-	c.each(prefixLock, func(k, v []byte) {
-		i, l, ok := decodeLock(k, v)
+	c.each(schema.PrefixLock, func(k, v []byte) {
+		i, l, ok := schema.DecodeLock(k, v)
 		if !ok {
 			c.bad("invalid lock record %x", k)
 			return
 		}
 		c.lockRows++
-		if c.sessions[l.Session] == nil && !c.has(lockQueueKey(locksOfSession, uint64(l.Session))) {
+		if c.sessions[l.Session] == nil && !c.has(schema.LockQueueKey(schema.LocksOfSession, uint64(l.Session))) {
 			c.bad("lock of inode %d belongs to session %d, which does not exist", i, l.Session)
 		}
-		if !c.has(inodeKey(i)) && !c.has(lockQueueKey(locksOfInode, uint64(i))) {
+		if !c.has(schema.InodeKey(i)) && !c.has(schema.LockQueueKey(schema.LocksOfInode, uint64(i))) {
 			c.bad("lock of session %d is on inode %d, which does not exist", l.Session, i)
 		}
-		if !c.has(lockedByKey(i, &l)) {
+		if !c.has(schema.LockedByKey(i, &l)) {
 			c.bad("lock of inode %d by session %d is not in the session's list", i, l.Session)
 		}
-		if i == lastIno && l.Kind == last.Kind && sameOwner(&l, &last) && (meets(&l, &last) || l.Type == last.Type && beside(&l, &last)) {
+		if i == lastIno && l.Kind == last.Kind && schema.SameOwner(&l, &last) && (schema.LocksOverlap(&l, &last) || l.Type == last.Type && schema.LocksAdjoin(&l, &last)) {
 			c.bad("locks of inode %d by session %d overlap at %d", i, l.Session, l.Start)
 		}
 		last, lastIno = l, i
 	})
-	c.sized(prefixLockedBy, lockKeyBytes, func(k, _ []byte) {
-		if i, l := lockOfListKey(k); !c.has(lockKey(i, &l)) {
+	c.sized(schema.PrefixLockedBy, schema.LockKeyBytes, func(k, _ []byte) {
+		if i, l := schema.LockOfListKey(k); !c.has(schema.LockKey(i, &l)) {
 			c.bad("session %d lists a lock of inode %d that does not exist", l.Session, i)
 		}
 	})
-	c.sized(prefixLockQueue, lockQueueKeyBytes, func(k, _ []byte) {
-		id := u64of(k[2:])
-		gone := k[1] == locksOfSession && c.sessions[cfs.SessionID(id)] == nil || k[1] == locksOfInode && !c.has(inodeKey(cfs.Ino(id)))
+	c.sized(schema.PrefixLockQueue, schema.LockQueueKeyBytes, func(k, _ []byte) {
+		id := schema.Uint64(k[2:])
+		gone := k[1] == schema.LocksOfSession && c.sessions[cfs.SessionID(id)] == nil || k[1] == schema.LocksOfInode && !c.has(schema.InodeKey(cfs.Ino(id)))
 		if !gone {
 			c.bad("locks of %x are queued for removal, but it still exists", k)
 		}

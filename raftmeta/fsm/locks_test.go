@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // lock is a line "lock ino=2 owner=7 write from=0 to=9 [flock]": read, write or
@@ -217,14 +218,14 @@ func TestLockBounds(t *testing.T) {
 	// The end of the inode is bounded work too, and leaves nothing in the end.
 	h.do(s, cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "f"})
 	tx := &tx{kv: h.kv}
-	if n := tx.mark(markLocks); n != MaxInodeLocks+1-locksAtOnce {
+	if n := tx.mark(schema.Locks); n != MaxInodeLocks+1-locksAtOnce {
 		t.Errorf("%d locks are left at once", n)
 	}
 	for range MaxInodeLocks/cfs.MaxCommandExtents + 1 {
 		h.do(0, cfs.Op{Kind: cfs.OpReap})
 	}
-	if u, err := ReadUsage(h.kv); err != nil || u.Reapable || tx.mark(markLocks) != 0 {
-		t.Errorf("in the end: %+v, %d locks, %v", u, tx.mark(markLocks), err)
+	if u, err := ReadUsage(h.kv); err != nil || u.Reapable || tx.mark(schema.Locks) != 0 {
+		t.Errorf("in the end: %+v, %d locks, %v", u, tx.mark(schema.Locks), err)
 	}
 	if broken := checkState(h.kv); broken != "" {
 		t.Error(broken)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // The machine's bounds. They are part of the replicated behaviour: changing one
@@ -39,32 +40,32 @@ type Machine struct {
 // does nothing to a state that has them.
 func Bootstrap(kv KV, clusterID string, stampNS int64) error {
 	t := &tx{kv: kv, now: stampNS}
-	if _, ok := t.get(markKey(markCluster)); ok || t.err != nil {
+	if _, ok := t.get(schema.CounterKey(schema.ClusterID)); ok || t.err != nil {
 		return t.err
 	}
-	t.set(markKey(markCluster), []byte(clusterID))
-	root := &inode{parent: cfs.RootIno}
+	t.set(schema.CounterKey(schema.ClusterID), []byte(clusterID))
+	root := &schema.Inode{Parent: cfs.RootIno}
 	root.Attr = cfs.Attr{Ino: cfs.RootIno, Mode: cfs.ModeDir | 0o755, Nlink: 2, Size: cfs.BlockSize,
 		AtimeNS: stampNS, MtimeNS: stampNS, CtimeNS: stampNS, BtimeNS: stampNS}
 	t.putInode(root)
-	t.setMark(markNextIno, cfs.RootIno.Counter()+1)
-	t.setMark(markNextSession, 1)
-	t.setMark(markNextPG, 1)
-	t.setMark(markFeedFirst, 1)
-	t.setMark(markFeedNext, 1)
-	t.setMark(markInodes, 1)
+	t.setMark(schema.NextIno, cfs.RootIno.Counter()+1)
+	t.setMark(schema.NextSession, 1)
+	t.setMark(schema.NextPG, 1)
+	t.setMark(schema.FeedFirst, 1)
+	t.setMark(schema.FeedNext, 1)
+	t.setMark(schema.Inodes, 1)
 	return t.commit(kv)
 }
 
 // AppliedIndex is the log index of the last entry that the state contains.
 func AppliedIndex(r Reader) (uint64, error) {
 	t := &tx{kv: r}
-	return t.mark(markApplied), t.err
+	return t.mark(schema.Applied), t.err
 }
 
 // SetApplied records an entry that carries no command.
 func SetApplied(kv KV, index uint64) error {
-	return kv.Set(markKey(markApplied), binary.LittleEndian.AppendUint64(nil, index))
+	return kv.Set(schema.CounterKey(schema.Applied), binary.LittleEndian.AppendUint64(nil, index))
 }
 
 // Apply carries out the command of the log entry at index, whose leader stamped
@@ -74,13 +75,13 @@ func SetApplied(kv KV, index uint64) error {
 func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*cfs.Reply, error) {
 	t := m.begin(kv)
 	t.index, t.sess, t.cred = index, cmd.Session, cmd.Cred
-	t.now = max(stampNS, int64(t.mark(markStamp)))
+	t.now = max(stampNS, int64(t.mark(schema.Stamp)))
 	t.stamp = t.now
 	base := func() {
-		t.setMark(markApplied, index)
-		t.setMark(markStamp, uint64(t.now))
+		t.setMark(schema.Applied, index)
+		t.setMark(schema.Stamp, uint64(t.now))
 	}
-	var sess *session
+	var sess *schema.Session
 	if cmd.Session != 0 {
 		var done *cfs.Reply
 		if sess, done = t.admit(cmd); done != nil || t.err != nil {
@@ -99,7 +100,7 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 	if sess != nil {
 		t.settle(cmd, sess, reply)
 		if m.DropReplies {
-			t.del(replyKey(cmd.Session, cmd.Seq))
+			t.del(schema.ReplyKey(cmd.Session, cmd.Seq))
 		}
 	}
 	base()
@@ -113,8 +114,8 @@ func (m *Machine) ChangedMap() bool { return m.t.mapChanged }
 // is valid only during the call.
 func (m *Machine) ChangedEntries(fn func(dir cfs.Ino, name []byte, removed bool)) {
 	for _, r := range m.t.over.rows {
-		if r.key[0] == prefixDirent {
-			fn(cfs.Ino(u64of(r.key[1:])), r.key[9:], r.val == nil)
+		if r.key[0] == schema.PrefixDirent {
+			fn(schema.InoAt(r.key, 1), r.key[9:], r.val == nil)
 		}
 	}
 }
@@ -136,51 +137,45 @@ func finish(t *tx, kv KV, r *cfs.Reply) (*cfs.Reply, error) {
 
 // admit finds the command's session. It returns a reply for a command that must
 // not be executed: a retry, or one of a session or sequence that has passed.
-func (t *tx) admit(cmd *cfs.Command) (*session, *cfs.Reply) {
+func (t *tx) admit(cmd *cfs.Command) (*schema.Session, *cfs.Reply) {
 	refuse := func(k cfs.Kind) *cfs.Reply { return &cfs.Reply{Kind: k, Index: t.index} }
-	sess, ok := load(t, sessionKey(cmd.Session), decodeSession)
+	sess, ok := load(t, schema.SessionKey(cmd.Session), schema.DecodeSession)
 	switch {
 	case t.err != nil:
 		return nil, nil
 	case !ok:
 		return nil, refuse(cfs.NoSession)
-	case cmd.Seq < sess.lowWater || cmd.Seq == 0:
+	case cmd.Seq < sess.LowWater || cmd.Seq == 0:
 		return nil, refuse(cfs.Replayed)
-	case cmd.Seq-sess.lowWaterAfter(cmd) >= MaxOutstanding:
+	case cmd.Seq-sess.LowWaterAfter(cmd) >= MaxOutstanding:
 		return nil, refuse(cfs.Overloaded)
 	}
-	if cmd.Seq > sess.highest {
+	if cmd.Seq > sess.Highest {
 		return sess, nil
 	}
-	if r, ok := load(t, replyKey(cmd.Session, cmd.Seq), decodeReply); ok {
+	if r, ok := load(t, schema.ReplyKey(cmd.Session, cmd.Seq), schema.DecodeReply); ok {
 		return sess, r
 	}
 	return sess, nil
 }
 
-// lowWaterAfter is the low-water mark that an admitted command leaves: what it
-// says, but never above its own reply.
-func (s *session) lowWaterAfter(cmd *cfs.Command) uint64 {
-	return max(s.lowWater, min(cmd.LowWater, cmd.Seq))
-}
-
 // settle records the reply and the session's new marks.
-func (t *tx) settle(cmd *cfs.Command, sess *session, reply *cfs.Reply) {
-	t.set(replyKey(cmd.Session, cmd.Seq), t.encode().reply(reply))
-	low := sess.lowWaterAfter(cmd)
-	floor := max(sess.floor, cmd.Floor)
-	if low == sess.lowWater && floor == sess.floor && cmd.Seq <= sess.highest {
+func (t *tx) settle(cmd *cfs.Command, sess *schema.Session, reply *cfs.Reply) {
+	t.set(schema.ReplyKey(cmd.Session, cmd.Seq), t.encode().Reply(reply))
+	low := sess.LowWaterAfter(cmd)
+	floor := max(sess.Floor, cmd.Floor)
+	if low == sess.LowWater && floor == sess.Floor && cmd.Seq <= sess.Highest {
 		return
 	}
 	// Not every sequence has a reply; deleting what is not there costs less than looking.
-	for seq := sess.lowWater; seq < min(low, sess.lowWater+MaxOutstanding); seq++ {
-		t.del(replyKey(cmd.Session, seq))
+	for seq := sess.LowWater; seq < min(low, sess.LowWater+MaxOutstanding); seq++ {
+		t.del(schema.ReplyKey(cmd.Session, seq))
 	}
-	raised := floor > sess.floor
-	sess.lowWater, sess.floor, sess.highest = low, floor, max(sess.highest, cmd.Seq)
-	t.set(sessionKey(cmd.Session), t.encode().session(sess))
+	raised := floor > sess.Floor
+	sess.LowWater, sess.Floor, sess.Highest = low, floor, max(sess.Highest, cmd.Seq)
+	t.set(schema.SessionKey(cmd.Session), t.encode().Session(sess))
 	if raised && !t.freeBelow(cmd.Session, floor) {
-		t.set(endedKey(cmd.Session), []byte{recordVersion})
+		t.set(schema.EndedKey(cmd.Session), []byte{schema.RecordVersion})
 	}
 }
 
@@ -295,17 +290,17 @@ func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {
 }
 
 func (t *tx) openSession(op *cfs.Op, res *cfs.Result) cfs.Kind {
-	if t.mark(markSessions) >= MaxSessions {
+	if t.mark(schema.Sessions) >= MaxSessions {
 		return cfs.Overloaded
 	}
-	id := cfs.SessionID(t.mark(markNextSession))
-	t.setMark(markNextSession, uint64(id)+1)
-	t.addMark(markSessions, 1)
-	s := &session{floor: 1, lowWater: 1, openedNS: t.now, name: op.Name[:min(len(op.Name), cfs.MaxName)]}
+	id := cfs.SessionID(t.mark(schema.NextSession))
+	t.setMark(schema.NextSession, uint64(id)+1)
+	t.addMark(schema.Sessions, 1)
+	s := &schema.Session{Floor: 1, LowWater: 1, OpenedNS: t.now, Name: op.Name[:min(len(op.Name), cfs.MaxName)]}
 	if t.level() >= cfs.LevelLayouts && cfs.ValidKey(op.Enrolled.Key) {
-		s.key = op.Enrolled.Key
+		s.Key = op.Enrolled.Key
 	}
-	t.set(sessionKey(id), encodeSession(s))
+	t.set(schema.SessionKey(id), schema.EncodeSession(s))
 	res.Session = id
 	return cfs.KindOK
 }
@@ -321,13 +316,13 @@ type Session struct {
 func Sessions(r Reader) ([]Session, error) {
 	var out []Session
 	t := &tx{kv: r}
-	t.scan([]byte{prefixSession}, []byte{prefixSession + 1}, func(k, v []byte) bool {
-		s, ok := decodeSession(v)
+	t.scan([]byte{schema.PrefixSession}, []byte{schema.PrefixSession + 1}, func(k, v []byte) bool {
+		s, ok := schema.DecodeSession(v)
 		if !ok || len(k) != 9 {
 			t.corrupt(k)
 			return false
 		}
-		out = append(out, Session{cfs.SessionID(binary.BigEndian.Uint64(k[1:])), s.name, s.key})
+		out = append(out, Session{cfs.SessionID(binary.BigEndian.Uint64(k[1:])), s.Name, s.Key})
 		return true
 	})
 	return out, t.err

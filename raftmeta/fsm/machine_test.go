@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 func TestBootstrapIsIdempotent(t *testing.T) {
@@ -103,7 +104,7 @@ func TestInlineBound(t *testing.T) {
 	h.do(s, cfs.Op{Kind: cfs.OpWrite, Ino: ino, Extents: []cfs.Extent{inline(0, "0123456789")}})
 	setMark := func(v uint64) { // as though other files held that much
 		other := &tx{kv: h.kv}
-		other.setMark(markInline, v)
+		other.setMark(schema.InlineBytes, v)
 		if err := other.commit(h.kv); err != nil {
 			t.Fatal(err)
 		}
@@ -263,8 +264,8 @@ func TestFeedBound(t *testing.T) {
 	s := h.open("x")
 	ino := h.create(s, "a")
 	x := &tx{kv: h.kv}
-	x.setMark(markFeedNext, 1+MaxFeed) // MaxFeed rows, of which the first is there
-	x.set(feedKey(1), encodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 9, Counter: 9}}))
+	x.setMark(schema.FeedNext, 1+MaxFeed) // MaxFeed rows, of which the first is there
+	x.set(schema.FeedKey(1), schema.EncodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 9, Counter: 9}}))
 	if err := x.commit(h.kv); err != nil {
 		t.Fatal(err)
 	}
@@ -286,7 +287,7 @@ func TestSessionBounds(t *testing.T) {
 		t.Errorf("sessions %v %v", list, err)
 	}
 	x := &tx{kv: h.kv}
-	x.setMark(markSessions, MaxSessions)
+	x.setMark(schema.Sessions, MaxSessions)
 	if err := x.commit(h.kv); err != nil {
 		t.Fatal(err)
 	}

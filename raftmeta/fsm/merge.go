@@ -4,6 +4,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // merge applies a repl.Step. It has no policy for conflicts: it refuses a step that was planned
@@ -58,8 +59,8 @@ func wellFormed(op *cfs.Op, s *repl.Step) bool {
 	return s.Links[0].Place == to && (s.Birth == nil || op.Dir == 0)
 }
 
-func (t *tx) mergeBirth(n *inode, b *repl.Birth) cfs.Kind {
-	for _, queued := range [][]byte{mapKey(prefixQueue, n.Ino, xattrMap), mapKey(prefixQueue, n.Ino, n.Map), lockQueueKey(locksOfInode, uint64(n.Ino))} {
+func (t *tx) mergeBirth(n *schema.Inode, b *repl.Birth) cfs.Kind {
+	for _, queued := range [][]byte{schema.MapKey(schema.PrefixQueue, n.Ino, schema.XattrMap), schema.MapKey(schema.PrefixQueue, n.Ino, n.Map), schema.LockQueueKey(schema.LocksOfInode, uint64(n.Ino))} {
 		if _, ok := t.get(queued); ok {
 			return cfs.Busy // Rows of its earlier life are still being deleted.
 		}
@@ -70,19 +71,19 @@ func (t *tx) mergeBirth(n *inode, b *repl.Birth) cfs.Kind {
 		n.Size = cfs.BlockSize
 	case cfs.ModeSymlink:
 		n.Size = uint64(len(b.Target))
-		t.set(targetKey(n.Ino), encodeBytes([]byte(b.Target)))
+		t.set(schema.TargetKey(n.Ino), schema.EncodeBytes([]byte(b.Target)))
 	}
-	t.addMark(markInodes, 1)
+	t.addMark(schema.Inodes, 1)
 	return cfs.KindOK
 }
 
 // mergeInto sets the registers of an inode that stays, and stores it.
-func (t *tx) mergeInto(n *inode, op *cfs.Op, s *repl.Step) cfs.Kind {
+func (t *tx) mergeInto(n *schema.Inode, op *cfs.Op, s *repl.Step) cfs.Kind {
 	before := n.Attr
 	if len(s.Links) > 0 {
-		// A client may have removed the last name since the step was planned. Its changes after that
-		// were not published.
-		s.Hint = s.Hint || n.Nlink == 0 && !n.isNew()
+		// A client may have removed the last name since the step was planned. Its changes after
+		// that were not published.
+		s.Hint = s.Hint || n.Nlink == 0 && !n.IsNew()
 		if k := t.mergeLink(n, op, s); k != cfs.KindOK {
 			return k
 		}
@@ -95,10 +96,10 @@ func (t *tx) mergeInto(n *inode, op *cfs.Op, s *repl.Step) cfs.Kind {
 	if s.Permissions != nil {
 		t.mergePermissions(n, s.Permissions, s.Force)
 	}
-	if s.Times != nil && (n.isNew() || s.Force || repl.Compare(s.Times.Version, n.versions.Times) > 0) {
-		n.versions.Times, n.MtimeNS = s.Times.Version, s.Times.MtimeNS
+	if s.Times != nil && (n.IsNew() || s.Force || repl.Compare(s.Times.Version, n.Versions.Times) > 0) {
+		n.Versions.Times, n.MtimeNS = s.Times.Version, s.Times.MtimeNS
 	}
-	if (s.Content != nil || s.Permissions != nil) && n.IsRegular() && t.privileged(n) && !t.permissions(n).Covers(n.versions.Content) {
+	if (s.Content != nil || s.Permissions != nil) && n.IsRegular() && t.privileged(n) && !t.permissions(n).Covers(n.Versions.Content) {
 		return cfs.Conflict
 	}
 	t.touch(n)
@@ -109,20 +110,20 @@ func (t *tx) mergeInto(n *inode, op *cfs.Op, s *repl.Step) cfs.Kind {
 	}
 	t.publishStep(n, s)
 	t.journalStep(n, &before, op, s)
-	if n.IsDir() && t.mark(markRelabelling) == uint64(anyVolume) {
+	if n.IsDir() && t.mark(schema.Relabelling) == uint64(schema.AnyVolume) {
 		t.relabelNext()
 	}
 	return cfs.KindOK
 }
 
-func (t *tx) mergeContent(n *inode, op *cfs.Op, c *repl.Content) cfs.Kind {
+func (t *tx) mergeContent(n *schema.Inode, op *cfs.Op, c *repl.Content) cfs.Kind {
 	switch {
-	case !n.isNew() && n.versions.Content != c.Base:
+	case !n.IsNew() && n.Versions.Content != c.Base:
 		return cfs.Conflict
 	case !n.IsRegular() && len(op.Extents) > 0:
 		return cfs.Invalid
 	}
-	if n.versions.Content = c.Version; !n.IsRegular() {
+	if n.Versions.Content = c.Version; !n.IsRegular() {
 		return cfs.KindOK
 	}
 	k := cfs.KindOK
@@ -143,29 +144,29 @@ func (t *tx) mergeContent(n *inode, op *cfs.Op, c *repl.Content) cfs.Kind {
 	}
 	n.Size = c.Size
 	if t.dropDigest(n); len(c.Digest) > 0 {
-		n.flags |= hasDigest
-		t.set(xattrKey(n.Ino, cfs.XattrDigest), encodeBytes(c.Digest))
+		n.Flags |= schema.HasDigest
+		t.set(schema.XattrKey(n.Ino, cfs.XattrDigest), schema.EncodeBytes(c.Digest))
 	}
 	return t.putExtents(n, op.Extents)
 }
 
-func (t *tx) mergePermissions(n *inode, p *repl.Permissions, force bool) {
+func (t *tx) mergePermissions(n *schema.Inode, p *repl.Permissions, force bool) {
 	old := &repl.Permissions{}
-	if !n.isNew() {
+	if !n.IsNew() {
 		if old = t.permissions(n); !force {
 			p = old.Merged(p)
 		}
 	}
-	n.versions.Permissions, n.Mode, n.UID, n.GID = p.Version, n.Mode&cfs.ModeType|p.Mode, p.UID, p.GID
+	n.Versions.Permissions, n.Mode, n.UID, n.GID = p.Version, n.Mode&cfs.ModeType|p.Mode, p.UID, p.GID
 	set := func(name string, old, value []byte) {
 		switch {
 		case string(old) == string(value):
 		case len(value) == 0:
-			n.flags &^= aclFlag(name)
-			t.del(xattrKey(n.Ino, name))
+			n.Flags &^= schema.ACLFlag(name)
+			t.del(schema.XattrKey(n.Ino, name))
 		default:
-			n.flags |= aclFlag(name)
-			t.set(xattrKey(n.Ino, name), encodeBytes(value))
+			n.Flags |= schema.ACLFlag(name)
+			t.set(schema.XattrKey(n.Ino, name), schema.EncodeBytes(value))
 		}
 	}
 	set(cfs.XattrACLAccess, old.AccessACL, p.AccessACL)
@@ -174,7 +175,7 @@ func (t *tx) mergePermissions(n *inode, p *repl.Permissions, force bool) {
 }
 
 // mergeXattr sets an extended attribute of a stored inode. Only force replaces a newer one.
-func (t *tx) mergeXattr(n *inode, x *repl.Xattr, force bool) cfs.Kind {
+func (t *tx) mergeXattr(n *schema.Inode, x *repl.Xattr, force bool) cfs.Kind {
 	old := t.xattrRegister(n, x.Name)
 	if known := !old.Removed || old.Version != (cfs.Version{}); known && !force && repl.Compare(old.Version, x.Version) >= 0 {
 		return cfs.KindOK
@@ -190,15 +191,15 @@ func (t *tx) mergeXattr(n *inode, x *repl.Xattr, force bool) cfs.Kind {
 		t.dying.ino = 0 // The inode's own record has its cover from here on.
 		return t.createVolume(n)
 	case x.Removed:
-		t.del(xattrKey(n.Ino, x.Name))
+		t.del(schema.XattrKey(n.Ino, x.Name))
 	default:
-		t.set(xattrKey(n.Ino, x.Name), encodeBytes(x.Value))
+		t.set(schema.XattrKey(n.Ino, x.Name), schema.EncodeBytes(x.Value))
 	}
 	return cfs.KindOK
 }
 
 // publishStep adds the values that this site has written to the outbox.
-func (t *tx) publishStep(n *inode, s *repl.Step) {
+func (t *tx) publishStep(n *schema.Inode, s *repl.Step) {
 	if !t.recording() {
 		return
 	}
@@ -217,7 +218,7 @@ func (t *tx) publishStep(n *inode, s *repl.Step) {
 }
 
 // journalStep records a step for the journal's consumers, as the operations that have its effect.
-func (t *tx) journalStep(n *inode, before *cfs.Attr, op *cfs.Op, s *repl.Step) {
+func (t *tx) journalStep(n *schema.Inode, before *cfs.Attr, op *cfs.Op, s *repl.Step) {
 	if t.notes == nil {
 		return
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // checkName refuses what cannot be a name in a directory.
@@ -20,7 +21,7 @@ func checkName(name string) cfs.Kind {
 }
 
 // dir loads a directory in which the caller may look names up.
-func (t *tx) dir(i cfs.Ino) (*inode, cfs.Kind) {
+func (t *tx) dir(i cfs.Ino) (*schema.Inode, cfs.Kind) {
 	n, ok := t.inode(i)
 	if !ok || n.Nlink == 0 {
 		return nil, cfs.NotFound
@@ -32,27 +33,29 @@ func (t *tx) dir(i cfs.Ino) (*inode, cfs.Kind) {
 }
 
 // entry loads a name and the inode behind it.
-func (t *tx) entry(dir cfs.Ino, name string) (*inode, cfs.Kind) {
+func (t *tx) entry(dir cfs.Ino, name string) (*schema.Inode, cfs.Kind) {
 	if len(name) > cfs.MaxName {
 		return nil, cfs.NameTooLong
 	}
-	d, ok := load(t, direntKey(dir, name), decodeDirent)
+	d, ok := load(t, schema.DirentKey(dir, name), schema.DecodeDirent)
 	if !ok {
 		return nil, cfs.NotFound
 	}
-	n, ok := t.inode(d.ino)
+	n, ok := t.inode(d.Ino)
 	if !ok {
-		t.corrupt(inodeKey(d.ino))
+		t.corrupt(schema.InodeKey(d.Ino))
 		return nil, cfs.Corrupt
 	}
 	return n, cfs.KindOK
 }
 
-func (t *tx) isEmpty(dir cfs.Ino) bool { return !t.anyKey(key1(prefixDirent, uint64(dir))) }
+func (t *tx) isEmpty(dir cfs.Ino) bool {
+	return !t.anyKey(schema.Key(schema.PrefixDirent, uint64(dir)))
+}
 
 // anyKey reports whether a row has the prefix.
 func (t *tx) anyKey(prefix []byte) (found bool) {
-	t.scan(prefix, after(prefix), func(_, _ []byte) bool {
+	t.scan(prefix, schema.After(prefix), func(_, _ []byte) bool {
 		found = true
 		return false
 	})
@@ -115,7 +118,7 @@ func (t *tx) tmpfile(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	}
 	n.Nlink = 0
 	if !op.Exclusive {
-		n.flags |= linkable
+		n.Flags |= schema.Linkable
 	}
 	t.hold(n.Ino, t.sess)
 	t.touch(n)
@@ -124,7 +127,7 @@ func (t *tx) tmpfile(op *cfs.Op, res *cfs.Result) cfs.Kind {
 }
 
 // ownNew gives a new inode its owner, group and permissions.
-func (t *tx) ownNew(n, dir *inode, umask uint32) cfs.Kind {
+func (t *tx) ownNew(n, dir *schema.Inode, umask uint32) cfs.Kind {
 	if t.enforced() {
 		n.UID, n.GID = t.cred.UID, t.cred.GID
 	}
@@ -138,11 +141,11 @@ func (t *tx) ownNew(n, dir *inode, umask uint32) cfs.Kind {
 }
 
 // newInode returns the inode that op creates in dir. It may change the link count of dir.
-func (t *tx) newInode(op *cfs.Op, dir *inode) (*inode, cfs.Kind) {
+func (t *tx) newInode(op *cfs.Op, dir *schema.Inode) (*schema.Inode, cfs.Kind) {
 	if k := t.mayCreateIn(dir, op); k != cfs.KindOK {
 		return nil, k
 	}
-	n := &inode{born: t.index}
+	n := &schema.Inode{Born: t.index}
 	n.Attr = cfs.Attr{Mode: op.Attr.Mode & (cfs.ModeType | cfs.ModePerm), Nlink: 1, UID: op.Attr.UID, GID: op.Attr.GID,
 		Volume: dir.Volume, Map: 1, AtimeNS: t.now, MtimeNS: t.now, CtimeNS: t.now, BtimeNS: t.now}
 	if op.Mask != 0 && t.level() >= cfs.LevelObjects {
@@ -156,7 +159,7 @@ func (t *tx) newInode(op *cfs.Op, dir *inode) (*inode, cfs.Kind) {
 	if op.Lease && (n.IsDir() || n.IsRegular()) {
 		n.Owner = t.sess
 	}
-	counter := t.mark(markNextIno)
+	counter := t.mark(schema.NextIno)
 	if n.Ino = op.Ino; n.Ino == 0 {
 		n.Ino = t.newIno(dir.Ino, counter)
 		counter++
@@ -171,7 +174,7 @@ func (t *tx) newInode(op *cfs.Op, dir *inode) (*inode, cfs.Kind) {
 		if dir.Nlink >= cfs.MaxDirLinks {
 			return nil, cfs.TooManyLinks
 		}
-		n.Nlink, n.Size, n.parent = 2, cfs.BlockSize, dir.Ino
+		n.Nlink, n.Size, n.Parent = 2, cfs.BlockSize, dir.Ino
 		dir.Nlink++
 	case cfs.ModeSymlink:
 		if len(op.Value) == 0 {
@@ -181,7 +184,7 @@ func (t *tx) newInode(op *cfs.Op, dir *inode) (*inode, cfs.Kind) {
 			return nil, cfs.NameTooLong
 		}
 		n.Size = uint64(len(op.Value))
-		t.set(targetKey(n.Ino), encodeBytes(op.Value))
+		t.set(schema.TargetKey(n.Ino), schema.EncodeBytes(op.Value))
 	case cfs.ModeChar, cfs.ModeBlock:
 		if t.enforced() {
 			return nil, cfs.Permission
@@ -191,8 +194,8 @@ func (t *tx) newInode(op *cfs.Op, dir *inode) (*inode, cfs.Kind) {
 	default:
 		return nil, cfs.Invalid
 	}
-	t.setMark(markNextIno, counter)
-	t.addMark(markInodes, 1)
+	t.setMark(schema.NextIno, counter)
+	t.addMark(schema.Inodes, 1)
 	return n, cfs.KindOK
 }
 
@@ -208,7 +211,7 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if !ok {
 		return cfs.NotFound
 	}
-	if _, exists := t.get(direntKey(op.Dir, op.Name)); exists || hidesSnapshots(dir, op.Name, op) {
+	if _, exists := t.get(schema.DirentKey(op.Dir, op.Name)); exists || hidesSnapshots(dir, op.Name, op) {
 		return cfs.Exists
 	}
 	switch k := t.mayChange(dir); {
@@ -216,7 +219,7 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	case n.IsDir():
 		return cfs.Permission
-	case n.Nlink == 0 && n.flags&linkable == 0:
+	case n.Nlink == 0 && n.Flags&schema.Linkable == 0:
 		return cfs.NotFound
 	case n.Nlink >= cfs.MaxLinks:
 		return cfs.TooManyLinks
@@ -225,7 +228,7 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	}
 	if n.Nlink == 0 {
-		n.flags &^= linkable
+		n.Flags &^= schema.Linkable
 		t.dropHolds(n.Ino)
 	}
 	n.Nlink++
@@ -265,7 +268,7 @@ func (t *tx) unlink(op *cfs.Op, res *cfs.Result) cfs.Kind {
 
 // dropLink takes one name from an inode that is not a directory. With the last
 // one the inode goes, unless the session, or another, holds it.
-func (t *tx) dropLink(n *inode, op *cfs.Op) {
+func (t *tx) dropLink(n *schema.Inode, op *cfs.Op) {
 	n.Nlink--
 	t.followLinks(n)
 	t.touch(n)
@@ -284,26 +287,26 @@ func (t *tx) dropLink(n *inode, op *cfs.Op) {
 // dropHolds ends all holds of an inode, which has got a name.
 func (t *tx) dropHolds(i cfs.Ino) {
 	var holders []cfs.SessionID
-	t.scan(holdKey(i, 0), after(key1(prefixHold, uint64(i))), func(k, _ []byte) bool {
+	t.scan(schema.HoldKey(i, 0), schema.After(schema.Key(schema.PrefixHold, uint64(i))), func(k, _ []byte) bool {
 		holders = append(holders, cfs.SessionID(binary.BigEndian.Uint64(k[9:])))
 		return true
 	})
 	for _, s := range holders {
-		t.del(holdKey(i, s))
-		t.del(heldByKey(s, i))
+		t.del(schema.HoldKey(i, s))
+		t.del(schema.HeldByKey(s, i))
 	}
 }
 
 // release ends a session's hold; the last one takes an inode without names away.
 func (t *tx) release(i cfs.Ino, s cfs.SessionID) cfs.Kind {
-	t.del(holdKey(i, s))
-	t.del(heldByKey(s, i))
+	t.del(schema.HoldKey(i, s))
+	t.del(schema.HeldByKey(s, i))
 	n, ok := t.inode(i)
 	if !ok || n.Nlink > 0 {
 		return cfs.KindOK
 	}
 	held := false
-	t.scan(holdKey(i, 0), after(key1(prefixHold, uint64(i))), func(_, _ []byte) bool {
+	t.scan(schema.HoldKey(i, 0), schema.After(schema.Key(schema.PrefixHold, uint64(i))), func(_, _ []byte) bool {
 		held = true
 		return false
 	})
@@ -329,7 +332,7 @@ func (t *tx) rmdir(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.NotDir
 	case n.HasSnapshots || !t.isEmpty(n.Ino):
 		return cfs.NotEmpty
-	case op.Exclusive && t.level() >= cfs.LevelObjects && (n.Ino != op.Ino || t.anyKey(xattrKey(n.Ino, "user."))):
+	case op.Exclusive && t.level() >= cfs.LevelObjects && (n.Ino != op.Ino || t.anyKey(schema.XattrKey(n.Ino, "user."))):
 		return cfs.Conflict
 	}
 	t.deleteEntry(op.Dir, op.Name)
@@ -345,8 +348,8 @@ func (t *tx) rmdir(op *cfs.Op, res *cfs.Result) cfs.Kind {
 // move is what a rename has found: both directories (the same one perhaps), what
 // is moved, and what has the new name now (nil for nothing).
 type move struct {
-	from, to *inode
-	src, dst *inode
+	from, to *schema.Inode
+	src, dst *schema.Inode
 }
 
 func (t *tx) rename(op *cfs.Op, res *cfs.Result) cfs.Kind {
@@ -417,7 +420,7 @@ func (t *tx) findMove(op *cfs.Op) (mv move, k cfs.Kind) {
 const maxDepth = 4096
 
 // within is KindOK unless directory i is n or lies below it: then it is kind. Loop: it is too deep to say.
-func (t *tx) within(i cfs.Ino, n *inode, kind cfs.Kind) cfs.Kind {
+func (t *tx) within(i cfs.Ino, n *schema.Inode, kind cfs.Kind) cfs.Kind {
 	if !n.IsDir() {
 		return cfs.KindOK
 	}
@@ -426,10 +429,10 @@ func (t *tx) within(i cfs.Ino, n *inode, kind cfs.Kind) cfs.Kind {
 			return kind
 		}
 		up, ok := t.inode(i)
-		if !ok || up.parent == i {
+		if !ok || up.Parent == i {
 			return cfs.KindOK
 		}
-		i = up.parent
+		i = up.Parent
 	}
 	return cfs.Loop
 }
@@ -468,7 +471,7 @@ func (t *tx) replace(op *cfs.Op, mv move) cfs.Kind {
 		}
 		mv.from.Nlink--
 		mv.to.Nlink++
-		mv.src.parent = mv.to.Ino
+		mv.src.Parent = mv.to.Ino
 	}
 	t.deleteEntry(op.Dir, op.Name)
 	t.setEntry(op.NewDir, op.NewName, mv.src)
@@ -511,10 +514,10 @@ func (t *tx) exchange(op *cfs.Op, mv move) cfs.Kind {
 	t.moved(mv.src, mv.from.Volume, mv.to)
 	t.moved(mv.dst, mv.to.Volume, mv.from)
 	if mv.src.IsDir() {
-		mv.src.parent = mv.to.Ino
+		mv.src.Parent = mv.to.Ino
 	}
 	if mv.dst.IsDir() {
-		mv.dst.parent = mv.from.Ino
+		mv.dst.Parent = mv.from.Ino
 	}
 	t.touch(mv.src)
 	t.touch(mv.dst)

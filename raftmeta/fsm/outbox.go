@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // The outbox holds the changes that the other site has not acknowledged: one row for each command,
@@ -15,87 +16,28 @@ import (
 // leastRetained is the lowest default for the file data that the outbox may retain, in bytes.
 const leastRetained = 64 << 20
 
-// outbox is the record that describes those rows.
-type outbox struct {
-	stream uint64
-	// The rows in [tail, first) await deletion, and those in [first, next) are not acknowledged.
-	tail, first, next uint64
-	start, end        backlog // the totals at first and at next
-	limit             backlog
-	recording         bool
-	stoppedNS         int64 // see repl.Outbox.OldestNS
-	pinned            cfs.Ino
-}
-
-// backlog counts the bytes of records, and of the file data in their stripes.
-type backlog struct{ bytes, data uint64 }
-
-func (e *enc) backlog(b backlog) {
-	e.u64(b.bytes)
-	e.u64(b.data)
-}
-
-func (d *dec) backlog() backlog { return backlog{d.u64(), d.u64()} }
-
-func (e *enc) outbox(o *outbox) []byte {
-	for _, v := range [...]uint64{o.stream, o.tail, o.first, o.next} {
-		e.u64(v)
-	}
-	e.backlog(o.start)
-	e.backlog(o.end)
-	e.backlog(o.limit)
-	e.bool(o.recording)
-	e.u64(uint64(o.stoppedNS))
-	e.u64(uint64(o.pinned))
-	return e.b
-}
-
-func decodeOutbox(b []byte) (*outbox, bool) {
-	d := newDec(b)
-	o := &outbox{d.u64(), d.u64(), d.u64(), d.u64(), d.backlog(), d.backlog(), d.backlog(), d.bool(), int64(d.u64()), cfs.Ino(d.u64())}
-	return o, d.ok() && o.tail <= o.first && o.first <= o.next
-}
-
-// outboxRow is a row, with the record still encoded.
-type outboxRow struct {
-	position, end uint64
-	timeNS        int64
-	before        backlog
-	data          uint64
-	record        []byte // shares memory with the value
-}
-
-func outboxKey(end uint64) []byte { return key1(prefixOutbox, end) }
-
-func decodeOutboxRow(k, v []byte) (outboxRow, bool) {
-	d := newDec(v)
-	r := outboxRow{position: d.u64(), timeNS: int64(d.u64()), before: d.backlog(), data: d.u64(), record: d.b}
-	if len(k) == 9 {
-		r.end = u64of(k[1:])
-	}
-	return r, !d.bad && r.position < r.end
-}
-
 // outbox returns the record, which is loaded once for each command. A change needs putOutbox.
-func (t *tx) outbox() *outbox {
+func (t *tx) outbox() *schema.Outbox {
 	f := t.features()
 	if f.outbox == nil {
-		if f.outbox, _ = load(t, pairingKey(pairingOutbox), decodeOutbox); f.outbox == nil {
-			f.outbox = &outbox{}
+		if f.outbox, _ = load(t, schema.PairingKey(schema.PairingOutbox), schema.DecodeOutbox); f.outbox == nil {
+			f.outbox = &schema.Outbox{}
 		}
 	}
 	return f.outbox
 }
 
-func (t *tx) putOutbox(o *outbox) { t.set(pairingKey(pairingOutbox), t.encode().outbox(o)) }
+func (t *tx) putOutbox(o *schema.Outbox) {
+	t.set(schema.PairingKey(schema.PairingOutbox), t.encode().Outbox(o))
+}
 
 // recording reports whether changes go to the outbox.
-func (t *tx) recording() bool { return t.features().paired && t.outbox().recording }
+func (t *tx) recording() bool { return t.features().paired && t.outbox().Recording }
 
 // outboxRows calls fn with the rows that end after a position, until it returns false.
-func (t *tx) outboxRows(from uint64, fn func(*outboxRow) bool) {
-	t.scan(outboxKey(min(from, math.MaxUint64-1)+1), []byte{prefixOutbox + 1}, func(k, v []byte) bool {
-		r, ok := decodeOutboxRow(k, v)
+func (t *tx) outboxRows(from uint64, fn func(*schema.OutboxRow) bool) {
+	t.scan(schema.OutboxKey(min(from, math.MaxUint64-1)+1), []byte{schema.PrefixOutbox + 1}, func(k, v []byte) bool {
+		r, ok := schema.DecodeOutboxRow(k, v)
 		if !ok {
 			t.corrupt(k)
 		}
@@ -109,22 +51,17 @@ func (t *tx) appendRecord() {
 		return
 	}
 	o := t.outbox()
-	r := &repl.Record{Position: o.next, Index: t.index, TimeNS: t.stamp, Entries: t.out.entries}
+	r := &repl.Record{Position: o.Next, Index: t.index, TimeNS: t.stamp, Entries: t.out.entries}
 	data := uint64(0)
 	r.Stripes(func(x *cfs.Extent) { data += x.Len })
-	e := t.encode()
-	e.u64(r.Position)
-	e.u64(uint64(r.TimeNS))
-	e.backlog(o.end)
-	e.u64(data)
-	e.b = repl.Append(e.b, r)
-	o.next += uint64(len(r.Entries))
-	o.end = backlog{o.end.bytes + uint64(len(e.b)), o.end.data + data}
-	t.set(outboxKey(o.next), e.b)
+	val := t.encode().OutboxRow(r, o.End, data)
+	o.Next += uint64(len(r.Entries))
+	o.End = schema.Backlog{o.End.Bytes + uint64(len(val)), o.End.Data + data}
+	t.set(schema.OutboxKey(o.Next), val)
 	switch {
-	case !o.recording: // This command has stopped it.
-		t.stopOutbox(o, o.stoppedNS)
-	case o.end.bytes-o.start.bytes > o.limit.bytes || o.end.data-o.start.data > o.limit.data:
+	case !o.Recording: // This command has stopped it.
+		t.stopOutbox(o, o.StoppedNS)
+	case o.End.Bytes-o.Start.Bytes > o.Limit.Bytes || o.End.Data-o.Start.Data > o.Limit.Data:
 		t.stopOutbox(o, t.oldestUnacked(o))
 	default:
 		t.putOutbox(o)
@@ -132,13 +69,13 @@ func (t *tx) appendRecord() {
 }
 
 // oldestUnacked returns repl.Outbox.OldestNS.
-func (t *tx) oldestUnacked(o *outbox) (ns int64) {
-	if !o.recording {
-		return o.stoppedNS
+func (t *tx) oldestUnacked(o *schema.Outbox) (ns int64) {
+	if !o.Recording {
+		return o.StoppedNS
 	}
-	if o.first < o.next {
-		t.outboxRows(o.first, func(r *outboxRow) bool {
-			ns = r.timeNS
+	if o.First < o.Next {
+		t.outboxRows(o.First, func(r *schema.OutboxRow) bool {
+			ns = r.TimeNS
 			return false
 		})
 	}
@@ -147,21 +84,21 @@ func (t *tx) oldestUnacked(o *outbox) (ns int64) {
 
 // stopOutbox gives up all rows. It skips a position, so that even a peer that had every entry finds
 // a gap.
-func (t *tx) stopOutbox(o *outbox, oldestNS int64) {
-	o.next++
-	o.first, o.start, o.recording, o.stoppedNS = o.next, o.end, false, oldestNS
+func (t *tx) stopOutbox(o *schema.Outbox, oldestNS int64) {
+	o.Next++
+	o.First, o.Start, o.Recording, o.StoppedNS = o.Next, o.End, false, oldestNS
 	t.putOutbox(o)
 }
 
 // acknowledge gives up the rows that end at or before a position.
 func (t *tx) acknowledge(position uint64) {
 	o := t.outbox()
-	if position <= o.first || position > o.next {
+	if position <= o.First || position > o.Next {
 		return
 	}
-	o.first, o.start = o.next, o.end
-	t.outboxRows(position, func(r *outboxRow) bool {
-		o.first, o.start = r.position, r.before
+	o.First, o.Start = o.Next, o.End
+	t.outboxRows(position, func(r *schema.OutboxRow) bool {
+		o.First, o.Start = r.Position, r.Before
 		return false
 	})
 	t.putOutbox(o)
@@ -169,7 +106,7 @@ func (t *tx) acknowledge(position uint64) {
 }
 
 func (t *tx) outboxTrims() bool {
-	return t.features().registers && t.outbox().tail < t.outbox().first
+	return t.features().registers && t.outbox().Tail < t.outbox().First
 }
 
 // trimOutbox deletes rows that were given up, until they and their references add up to limit.
@@ -180,29 +117,29 @@ func (t *tx) trimOutbox(limit int) {
 	o := t.outbox()
 	var ends []uint64
 	var stripes []cfs.Extent
-	tail := o.first
-	t.outboxRows(o.tail, func(row *outboxRow) bool {
-		if row.end > o.first || len(ends)+len(stripes) >= limit {
-			tail = min(row.position, o.first)
+	tail := o.First
+	t.outboxRows(o.Tail, func(row *schema.OutboxRow) bool {
+		if row.End > o.First || len(ends)+len(stripes) >= limit {
+			tail = min(row.Position, o.First)
 			return false
 		}
-		if ends = append(ends, row.end); row.data > 0 {
+		if ends = append(ends, row.End); row.Data > 0 {
 			var r repl.Record
-			if repl.Decode(row.record, &r) != nil {
-				t.corrupt(outboxKey(row.end))
+			if repl.Decode(row.Record, &r) != nil {
+				t.corrupt(schema.OutboxKey(row.End))
 			}
 			r.Stripes(func(x *cfs.Extent) { stripes = append(stripes, *x) })
 		}
 		return true
 	})
 	for _, end := range ends {
-		t.del(outboxKey(end))
+		t.del(schema.OutboxKey(end))
 	}
 	for i := range stripes {
 		t.unref(&stripes[i])
 	}
 	t.reaped += len(ends) + len(stripes)
-	o.tail = tail
+	o.Tail = tail
 	t.putOutbox(o)
 }
 
@@ -218,6 +155,6 @@ func (t *tx) limitOutbox() {
 		}
 	}
 	c, o := t.replicationConfig(), t.outbox()
-	o.limit = backlog{cmp.Or(c.JournalBytes, repl.DefaultJournalBytes), cmp.Or(c.RetainedBytes, max(raw/repl.DefaultRetainedShare, leastRetained))}
+	o.Limit = schema.Backlog{cmp.Or(c.JournalBytes, repl.DefaultJournalBytes), cmp.Or(c.RetainedBytes, max(raw/repl.DefaultRetainedShare, leastRetained))}
 	t.putOutbox(o)
 }

@@ -1,9 +1,8 @@
 package fsm
 
 import (
-	"encoding/binary"
-
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // Owner is the session that has the exclusive lease of an inode with these attributes;
@@ -28,8 +27,8 @@ func Inode(r Reader, i cfs.Ino) (cfs.Attr, error) {
 func HeldBy(r Reader, s cfs.SessionID, above cfs.Ino, limit int) ([]cfs.Ino, error) {
 	var held []cfs.Ino
 	t := &tx{kv: r}
-	t.scan(heldByKey(s, above+1), after(key1(prefixHeldBy, uint64(s))), func(k, _ []byte) bool {
-		held = append(held, cfs.Ino(binary.BigEndian.Uint64(k[9:])))
+	t.scan(schema.HeldByKey(s, above+1), schema.After(schema.Key(schema.PrefixHeldBy, uint64(s))), func(k, _ []byte) bool {
+		held = append(held, schema.InoAt(k, 9))
 		return len(held) < limit
 	})
 	return held, t.err
@@ -49,7 +48,7 @@ func (t *tx) owner(a *cfs.Attr) cfs.SessionID {
 	if a.Owner == 0 {
 		return 0
 	}
-	if _, open := t.get(sessionKey(a.Owner)); !open {
+	if _, open := t.get(schema.SessionKey(a.Owner)); !open {
 		return 0
 	}
 	return a.Owner
@@ -122,11 +121,11 @@ func (t *tx) surrender(op *cfs.Op, res *cfs.Result) cfs.Kind {
 // hold keeps an inode that has lost its last name for a session; one that is gone needs it no more.
 func (t *tx) hold(i cfs.Ino, s cfs.SessionID) bool {
 	if s != t.sess {
-		if _, open := t.get(sessionKey(s)); !open {
+		if _, open := t.get(schema.SessionKey(s)); !open {
 			return false
 		}
 	}
-	t.set(holdKey(i, s), []byte{recordVersion})
-	t.set(heldByKey(s, i), []byte{recordVersion})
+	t.set(schema.HoldKey(i, s), []byte{schema.RecordVersion})
+	t.set(schema.HeldByKey(s, i), []byte{schema.RecordVersion})
 	return true
 }

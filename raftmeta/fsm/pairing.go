@@ -7,51 +7,20 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
-
-// The marks of cfs.LevelReplication.
-const (
-	markPairing    = "pairing" // repl.Config.Pairing
-	markReadOnly   = "read-only"
-	markTombstones = "tombstones"
-	markSetAside   = "set-aside"
-	markConflicts  = "conflicts" // in the list; see also markConflictsOf
-)
-
-// The rows under prefixPairing, by their second byte.
-const (
-	pairingAside      = 'a' // inode
-	pairingConfig     = 'c'
-	pairingStage      = 'g' // inode
-	pairingInbox      = 'i'
-	pairingConflict   = 'k' // time, inode, kind
-	pairingOutbox     = 'o'
-	pairingProvenance = 'p' // stripe
-	pairingCopies     = 'q' // site, stripe
-	pairingSweep      = 'w'
-)
-
-func pairingKey(sub byte) []byte { return []byte{prefixPairing, sub} }
 
 // setMessage stores a row whose value is a message of package repl.
-func (t *tx) setMessage(key []byte, m repl.Message) {
-	e := t.encode()
-	e.b = repl.Append(e.b, m)
-	t.set(key, e.b)
-}
-
-func decodeMessage(v []byte, m repl.Message) bool {
-	return len(v) > 0 && v[0] == recordVersion && repl.DecodeCopy(v[1:], m) == nil
-}
+func (t *tx) setMessage(key []byte, m repl.Message) { t.set(key, t.encode().Message(m)) }
 
 // message fills m from a row, and reports whether there is one.
 func (t *tx) message(key []byte, m repl.Message) bool {
-	_, ok := load(t, key, func(v []byte) (struct{}, bool) { return struct{}{}, decodeMessage(v, m) })
+	_, ok := load(t, key, func(v []byte) (struct{}, bool) { return struct{}{}, schema.DecodeMessage(v, m) })
 	return ok
 }
 
 func (t *tx) replicationConfig() (c repl.Config) {
-	t.message(pairingKey(pairingConfig), &c)
+	t.message(schema.PairingKey(schema.PairingConfig), &c)
 	return c
 }
 
@@ -77,12 +46,12 @@ func (t *tx) setReplication(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		return cfs.Invalid
 	}
 	if c.Clock != 0 {
-		t.raiseMark(markHybridClock, c.Clock)
+		t.raiseMark(schema.HybridClock, c.Clock)
 	}
 	t.transition(c.Transition)
-	t.setFlag(markReadOnly, c.ReadOnly || t.condition().Has(repl.Rewound))
+	t.setFlag(schema.ReadOnly, c.ReadOnly || t.condition().Has(repl.Rewound))
 	c.Join, c.Clock, c.Transition = nil, 0, repl.Transition{}
-	t.setMessage(pairingKey(pairingConfig), &c)
+	t.setMessage(schema.PairingKey(schema.PairingConfig), &c)
 	t.forgetFeatures()
 	t.limitOutbox()
 	t.changeMap()
@@ -102,16 +71,16 @@ func (t *tx) pair(c *repl.Config) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	t.setMark(markPairing, c.Pairing)
+	t.setMark(schema.Pairing, c.Pairing)
 	t.resetStream(c.Pairing)
 	t.collectTombstones(t.index)
 	t.dropStages(true)
 	t.transition(repl.Transition{Clear: repl.AllConditions})
-	t.del(markKey(markLostFrom))
-	for _, key := range t.allKeys(pairingKey(pairingAside)) {
+	t.del(schema.CounterKey(schema.LostFrom))
+	for _, key := range t.allKeys(schema.PairingKey(schema.PairingAside)) {
 		t.del(key)
 	}
-	t.setMark(markSetAside, 0)
+	t.setMark(schema.SetAside, 0)
 	return cfs.KindOK
 }
 
@@ -121,14 +90,14 @@ func (t *tx) found(site uint8) cfs.Kind {
 	if _, has := t.site(); site != has {
 		return cfs.Invalid
 	}
-	t.setMark(markSite, uint64(site)+1)
+	t.setMark(schema.Site, uint64(site)+1)
 	t.forgetFeatures()
 	root, k := t.dir(cfs.RootIno)
 	if k != cfs.KindOK {
 		return k
 	}
-	t.advance(&root.versions.Permissions)
-	t.advance(&root.versions.Times)
+	t.advance(&root.Versions.Permissions)
+	t.advance(&root.Versions.Times)
 	for _, x := range t.xattrRegisters(root) {
 		t.advance(&x.Version)
 		t.setXattrVersion(root.Ino, &x)
@@ -146,17 +115,17 @@ func (t *tx) join(site uint8, peer *repl.Counters) cfs.Kind {
 		return k
 	case max(peer.Inodes, peer.Links) > cfs.MaxInoCounter/2 || peer.Clock > math.MaxInt64:
 		return cfs.Invalid
-	case t.mark(markInodes) != 1:
+	case t.mark(schema.Inodes) != 1:
 		return cfs.NotEmpty
-	case t.anyKey([]byte{prefixInos}) || t.mark(markTombstones) != 0:
+	case t.anyKey([]byte{schema.PrefixInos}) || t.mark(schema.Tombstones) != 0:
 		return cfs.Busy // Granted numbers and tombstones could be those of the peer's inodes.
 	}
-	t.setMark(markSite, uint64(site)+1)
+	t.setMark(schema.Site, uint64(site)+1)
 	t.forgetFeatures()
-	t.raiseMark(markNextIno, peer.Inodes)
-	t.raiseMark(markLinks, peer.Links)
-	t.raiseMark(markHybridClock, peer.Clock)
-	root.versions = cfs.Versions{}
+	t.raiseMark(schema.NextIno, peer.Inodes)
+	t.raiseMark(schema.Links, peer.Links)
+	t.raiseMark(schema.HybridClock, peer.Clock)
+	root.Versions = cfs.Versions{}
 	t.putInode(root)
 	return cfs.KindOK
 }
@@ -164,32 +133,32 @@ func (t *tx) join(site uint8, peer *repl.Counters) cfs.Kind {
 // resetStream makes each site sync the other's whole tree.
 func (t *tx) resetStream(id uint64) {
 	o := t.outbox()
-	o.stream, o.pinned = id, 0
+	o.Stream, o.Pinned = id, 0
 	t.stopOutbox(o, t.now)
 	old := t.inbox()
-	t.setMessage(pairingKey(pairingInbox), &repl.Inbox{Serial: old.Serial + 1, Syncs: old.Syncs})
+	t.setMessage(schema.PairingKey(schema.PairingInbox), &repl.Inbox{Serial: old.Serial + 1, Syncs: old.Syncs})
 }
 
 // restartReplication is the part of a recovery for a replicated site. Lost entries may have reached
 // the peer, or merged its changes.
 func (t *tx) restartReplication(random uint64) {
 	if t.features().replicated {
-		t.addMark(markLinks, skipInodes+random%skipInodes)
+		t.addMark(schema.Links, skipInodes+random%skipInodes)
 	}
 	if t.features().paired {
-		t.resetStream(cmp.Or(t.outbox().stream+1+random, 1))
+		t.resetStream(cmp.Or(t.outbox().Stream+1+random, 1))
 		t.rewind()
 	}
 }
 
 func (t *tx) inbox() (in repl.Inbox) {
-	t.message(pairingKey(pairingInbox), &in)
+	t.message(schema.PairingKey(schema.PairingInbox), &in)
 	return in
 }
 
 // allKeys returns the keys with a prefix, of which there must be a bounded number.
 func (t *tx) allKeys(prefix []byte) (keys [][]byte) {
-	t.scan(prefix, after(prefix), func(k, _ []byte) bool {
+	t.scan(prefix, schema.After(prefix), func(k, _ []byte) bool {
 		keys = append(keys, bytes.Clone(k))
 		return true
 	})

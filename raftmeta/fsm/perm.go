@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 const (
@@ -25,8 +26,8 @@ func (t *tx) enforced() bool { return t.caller().UID != 0 }
 
 // accessACL returns the inode's access ACL, or nil if it cannot affect the caller. A corrupt ACL
 // sets t.err, which discards the result of the command.
-func (t *tx) accessACL(n *inode) perm.ACL {
-	if n.flags&hasACL == 0 || !perm.NeedsACL(t.caller(), &n.Attr) {
+func (t *tx) accessACL(n *schema.Inode) perm.ACL {
+	if n.Flags&schema.HasACL == 0 || !perm.NeedsACL(t.caller(), &n.Attr) {
 		return nil
 	}
 	acl, _ := t.acl(n.Ino, cfs.XattrACLAccess)
@@ -34,7 +35,7 @@ func (t *tx) accessACL(n *inode) perm.ACL {
 }
 
 // permInode returns n, which may be nil, in the form that package perm takes.
-func (t *tx) permInode(n *inode) perm.Inode {
+func (t *tx) permInode(n *schema.Inode) perm.Inode {
 	if n == nil {
 		return perm.Inode{}
 	}
@@ -42,26 +43,26 @@ func (t *tx) permInode(n *inode) perm.Inode {
 }
 
 // may checks that the caller has all the wanted permissions on an inode.
-func (t *tx) may(n *inode, want uint32) cfs.Kind {
+func (t *tx) may(n *schema.Inode, want uint32) cfs.Kind {
 	return perm.Check(t.caller(), &n.Attr, t.accessACL(n), want)
 }
 
 // mayChange checks that the caller may add entries to a directory.
-func (t *tx) mayChange(dir *inode) cfs.Kind { return t.may(dir, mayWrite|mayExec) }
+func (t *tx) mayChange(dir *schema.Inode) cfs.Kind { return t.may(dir, mayWrite|mayExec) }
 
 // mayRemove checks that the caller may remove the entry of n from a directory.
-func (t *tx) mayRemove(dir, n *inode) cfs.Kind {
+func (t *tx) mayRemove(dir, n *schema.Inode) cfs.Kind {
 	return perm.CheckRemove(t.caller(), &dir.Attr, t.accessACL(dir), &n.Attr)
 }
 
 // mayXattr checks access to an extended attribute; want is mayRead or mayWrite.
-func (t *tx) mayXattr(n *inode, name string, want uint32) cfs.Kind {
+func (t *tx) mayXattr(n *schema.Inode, name string, want uint32) cfs.Kind {
 	return perm.CheckXattr(t.caller(), &n.Attr, t.accessACL(n), name, want)
 }
 
 // wrote removes what a change of a file's content invalidates: its digest and, if the caller is
 // unprivileged, its set-ID bits and capabilities.
-func (t *tx) wrote(n *inode) {
+func (t *tx) wrote(n *schema.Inode) {
 	t.dropDigest(n)
 	t.advanceContent(n)
 	if t.enforced() {

@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // A paired site records the repl.Origin of the bytes that it copies, from the peer or by
@@ -19,35 +20,9 @@ const (
 	maxCopies = 2 * repl.MaxPieces
 )
 
-// provenanceRow is valid only within its pairing, because a rebuilt peer reuses stripe IDs.
-type provenanceRow struct {
-	pairing uint64
-	repl.Provenance
-}
-
-// Code implements repl.Message.
-func (r *provenanceRow) Code(c *repl.Codec) {
-	repl.Uint(c, &r.pairing)
-	r.Provenance.Code(c)
-}
-
-// copiesRow lists the stripes that hold parts of an origin, oldest first.
-type copiesRow struct{ stripes []cfs.StripeRef }
-
-// Code implements repl.Message.
-func (r *copiesRow) Code(c *repl.Codec) { repl.List(c, &r.stripes, repl.CodeStripe) }
-
-func provenanceKey(ref cfs.StripeRef) []byte {
-	return append(pairingKey(pairingProvenance), stripeKey(ref.PG, ref.Stripe)...)
-}
-
-func copiesKey(o repl.Origin) []byte {
-	return append([]byte{prefixPairing, pairingCopies, o.Site}, stripeKey(o.Stripe.PG, o.Stripe.Stripe)...)
-}
-
 func (t *tx) provenance(ref cfs.StripeRef) repl.Provenance {
-	var row provenanceRow
-	if t.message(provenanceKey(ref), &row) && row.pairing == t.mark(markPairing) {
+	var row schema.ProvenanceRow
+	if t.message(schema.ProvenanceKey(ref), &row) && row.Pairing == t.mark(schema.Pairing) {
 		return row.Provenance
 	}
 	return repl.Provenance{Stripe: ref}
@@ -56,45 +31,45 @@ func (t *tx) provenance(ref cfs.StripeRef) repl.Provenance {
 // addProvenance records those pieces of a stripe that lie after the recorded ones.
 func (t *tx) addProvenance(p repl.Provenance) {
 	s, ok := t.stripe(p.Stripe)
-	row := provenanceRow{t.mark(markPairing), repl.Provenance{Stripe: p.Stripe}}
-	if ok && s.copied {
+	row := schema.ProvenanceRow{t.mark(schema.Pairing), repl.Provenance{Stripe: p.Stripe}}
+	if ok && s.Copied {
 		row.Provenance = t.provenance(p.Stripe)
 	}
-	if !ok || s.copied && len(row.Pieces) == 0 {
+	if !ok || s.Copied && len(row.Pieces) == 0 {
 		return
 	}
 	for _, piece := range p.Pieces {
-		if n := len(row.Pieces); n < repl.MaxPieces && piece.End() <= s.len && (n == 0 || row.Pieces[n-1].End() <= piece.Off) {
+		if n := len(row.Pieces); n < repl.MaxPieces && piece.End() <= s.Len && (n == 0 || row.Pieces[n-1].End() <= piece.Off) {
 			row.Pieces = repl.AppendPiece(row.Pieces, piece)
 			t.indexCopy(piece.Origin, p.Stripe, true)
 		}
 	}
-	if s.copied = len(row.Pieces) > 0; s.copied {
-		t.setMessage(provenanceKey(p.Stripe), &row)
+	if s.Copied = len(row.Pieces) > 0; s.Copied {
+		t.setMessage(schema.ProvenanceKey(p.Stripe), &row)
 		t.putStripe(p.Stripe, s)
 	}
 }
 
 func (t *tx) dropProvenance(ref cfs.StripeRef) {
-	var row provenanceRow
-	t.message(provenanceKey(ref), &row)
+	var row schema.ProvenanceRow
+	t.message(schema.ProvenanceKey(ref), &row)
 	for _, p := range row.Pieces {
 		t.indexCopy(p.Origin, ref, false)
 	}
-	t.del(provenanceKey(ref))
+	t.del(schema.ProvenanceKey(ref))
 }
 
 // indexCopy adds a stripe to the copies of an origin, or removes it.
 func (t *tx) indexCopy(o repl.Origin, ref cfs.StripeRef, present bool) {
-	var row copiesRow
-	t.message(copiesKey(o), &row)
-	if row.stripes = slices.DeleteFunc(row.stripes, func(other cfs.StripeRef) bool { return other == ref }); present {
-		row.stripes = append(row.stripes[max(0, len(row.stripes)+1-maxCopies):], ref)
+	var row schema.CopiesRow
+	t.message(schema.CopiesKey(o), &row)
+	if row.Stripes = slices.DeleteFunc(row.Stripes, func(other cfs.StripeRef) bool { return other == ref }); present {
+		row.Stripes = append(row.Stripes[max(0, len(row.Stripes)+1-maxCopies):], ref)
 	}
-	if len(row.stripes) == 0 {
-		t.del(copiesKey(o))
+	if len(row.Stripes) == 0 {
+		t.del(schema.CopiesKey(o))
 	} else {
-		t.setMessage(copiesKey(o), &row)
+		t.setMessage(schema.CopiesKey(o), &row)
 	}
 }
 
@@ -106,14 +81,14 @@ func (t *tx) inheritOrigins(fresh, old []cfs.Extent) {
 		return
 	}
 	for _, to := range fresh {
-		p := repl.Provenance{Stripe: refOf(&to)}
+		p := repl.Provenance{Stripe: schema.RefOf(&to)}
 		for _, from := range old {
 			off, end := max(to.Off, from.Off), min(to.End(), from.End())
-			if to.Kind != cfs.ExtentStripe || from.Kind != cfs.ExtentStripe || off >= end || refOf(&from) == p.Stripe ||
+			if to.Kind != cfs.ExtentStripe || from.Kind != cfs.ExtentStripe || off >= end || schema.RefOf(&from) == p.Stripe ||
 				end-off < min(leastInherited, uint64(to.StripeLen)) {
 				continue
 			}
-			for _, piece := range t.provenance(refOf(&from)).Trace(f.site, from.Slice(off, end).StripeOff, uint32(end-off)) {
+			for _, piece := range t.provenance(schema.RefOf(&from)).Trace(f.site, from.Slice(off, end).StripeOff, uint32(end-off)) {
 				piece.Off += to.Slice(off, end).StripeOff
 				p.Pieces = append(p.Pieces, piece)
 			}
@@ -130,9 +105,9 @@ func (r Replica) Provenance(ref cfs.StripeRef) repl.Provenance { return r.t.prov
 // Copies returns the parts of an origin that this site stores, newest first. Off is the offset in
 // the origin.
 func (r Replica) Copies(o repl.Origin) (xs []cfs.Extent) {
-	var row copiesRow
-	r.t.message(copiesKey(o), &row)
-	for _, ref := range slices.Backward(row.stripes) {
+	var row schema.CopiesRow
+	r.t.message(schema.CopiesKey(o), &row)
+	for _, ref := range slices.Backward(row.Stripes) {
 		whole, ok := r.t.wholeStripe(ref)
 		for _, p := range r.t.provenance(ref).Pieces {
 			if ok && p.Origin == o {

@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // maxPublished bounds the size of the whole inodes that one command puts into the outbox, in bytes.
@@ -14,8 +15,8 @@ type outgoing struct {
 	entries []repl.Entry
 	entry   repl.Entry // of the current operation
 	whole   int        // bytes that count against maxPublished
-	// merging is set while an operation applies changes of the other site. They keep their versions,
-	// and are not sent back.
+	// merging is set while an operation applies changes of the other site. They keep their
+	// versions, and are not sent back.
 	merging bool
 }
 
@@ -49,7 +50,7 @@ func (t *tx) publishLink(i cfs.Ino, l repl.Link) {
 }
 
 // publishEdit records a truncation or a write. publishChanged completes it.
-func (t *tx) publishEdit(n *inode, cut uint64, xs []cfs.Extent) {
+func (t *tx) publishEdit(n *schema.Inode, cut uint64, xs []cfs.Extent) {
 	if n.Nlink > 0 && t.recording() {
 		t.retain(xs)
 		t.delta(n.Ino).Content = &repl.Content{Cut: cut, Extents: xs}
@@ -67,15 +68,15 @@ func (t *tx) retain(xs []cfs.Extent) {
 
 // publishChanged records the registers in which n differs from its stored row. A file without a
 // name is not replicated until it gets one.
-func (t *tx) publishChanged(n *inode) {
+func (t *tx) publishChanged(n *schema.Inode) {
 	if n.Nlink == 0 || !t.recording() {
 		return
 	}
-	if n.was.nlink == 0 {
+	if n.Was.Nlink == 0 {
 		t.publishInode(n)
 		return
 	}
-	was, v := &n.was.versions, &n.versions
+	was, v := &n.Was.Versions, &n.Versions
 	if v.Content != was.Content {
 		d := t.delta(n.Ino)
 		if d.Content == nil {
@@ -92,9 +93,9 @@ func (t *tx) publishChanged(n *inode) {
 }
 
 // publishInode records all registers of an inode whose first link is in the current entry.
-func (t *tx) publishInode(n *inode) {
+func (t *tx) publishInode(n *schema.Inode) {
 	whole := t.registers(n)
-	if !n.isNew() {
+	if !n.IsNew() {
 		whole.Xattrs = t.xattrRegisters(n)
 	}
 	xs, more := t.extentPage(n, 0, cfs.MaxCommandExtents)
@@ -115,10 +116,10 @@ func (t *tx) publishInode(n *inode) {
 // retainIfPinned keeps the stripe of an extent row that is about to change, if the peer is copying
 // the file. The peer acknowledges nothing until it has finished.
 func (t *tx) retainIfPinned(key []byte) {
-	if !t.recording() || len(key) != extentKeyBytes || t.outbox().pinned != cfs.Ino(u64of(key[1:])) {
+	if !t.recording() || len(key) != schema.ExtentKeyBytes || t.outbox().Pinned != schema.InoAt(key, 1) {
 		return
 	}
-	x, ok := load(t, key, func(v []byte) (cfs.Extent, bool) { return extentRecord(u64of(key[13:]), v) })
+	x, ok := load(t, key, func(v []byte) (cfs.Extent, bool) { return schema.DecodeExtentInPlace(schema.Uint64(key[13:]), v) })
 	if ok && x.Kind == cfs.ExtentStripe {
 		t.ref(&x)
 		t.out.entry.Retained = append(t.out.entry.Retained, x)

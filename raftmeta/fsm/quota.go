@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // room returns what the quotas of a volume and those above it leave.
@@ -12,8 +13,8 @@ func (t *tx) room(id cfs.VolumeID) cfs.Room {
 	if !t.features().quotas {
 		return r
 	}
-	t.lineage(id, func(v volume) bool {
-		r.Bytes, r.Inodes = min(r.Bytes, left(v.quota.Bytes, v.bytes)), min(r.Inodes, left(v.quota.Inodes, v.inodes))
+	t.lineage(id, func(v schema.Volume) bool {
+		r.Bytes, r.Inodes = min(r.Bytes, left(v.Quota.Bytes, v.Bytes)), min(r.Inodes, left(v.Quota.Inodes, v.Inodes))
 		return true
 	})
 	return r
@@ -28,7 +29,7 @@ func left(quota, used uint64) uint64 {
 
 // mayCreateIn checks the quotas for a new inode. The write-back of a create, which brings its own
 // inode number, is never refused. Neither is a create that the client has exempted.
-func (t *tx) mayCreateIn(dir *inode, op *cfs.Op) cfs.Kind {
+func (t *tx) mayCreateIn(dir *schema.Inode, op *cfs.Op) cfs.Kind {
 	if op.Ino != 0 || op.KeepSize && t.level() >= cfs.LevelSuspension {
 		return cfs.KindOK
 	}
@@ -39,8 +40,8 @@ func (t *tx) mayCreateIn(dir *inode, op *cfs.Op) cfs.Kind {
 }
 
 // mayGrow checks the quotas for the bytes that a write has added to n.
-func (t *tx) mayGrow(n *inode, op *cfs.Op) cfs.Kind {
-	if op.CheckQuota && n.stored > n.was.stored && n.stored-n.was.stored > t.room(n.Volume).Bytes {
+func (t *tx) mayGrow(n *schema.Inode, op *cfs.Op) cfs.Kind {
+	if op.CheckQuota && n.Stored > n.Was.Stored && n.Stored-n.Was.Stored > t.room(n.Volume).Bytes {
 		return cfs.QuotaExceeded
 	}
 	return cfs.KindOK
@@ -48,15 +49,15 @@ func (t *tx) mayGrow(n *inode, op *cfs.Op) cfs.Kind {
 
 // linkIn checks that n may get a name in the volume of dir, and relabels it if necessary. A file
 // stays in the volumes that have a name of it. Its first name may be in any volume that has room.
-func (t *tx) linkIn(n, dir *inode) cfs.Kind {
+func (t *tx) linkIn(n, dir *schema.Inode) cfs.Kind {
 	switch {
 	case t.sameVolume(n.Volume, dir.Volume):
 	case n.Nlink == 0:
 		if !t.fitsIn(n, dir.Volume) {
 			return cfs.QuotaExceeded
 		}
-	case t.anyKey(linkKey(n.Ino, dir.Ino, "")) || slices.Contains(t.linkVolumes(n, dir.Volume), dir.Volume):
-		n.isShared = true
+	case t.anyKey(schema.LinkKey(n.Ino, dir.Ino, "")) || slices.Contains(t.linkVolumes(n, dir.Volume), dir.Volume):
+		n.IsShared = true
 		return cfs.KindOK
 	default:
 		return cfs.CrossDevice
@@ -66,10 +67,10 @@ func (t *tx) linkIn(n, dir *inode) cfs.Kind {
 }
 
 // fitsIn reports whether the quotas allow moving n to a volume.
-func (t *tx) fitsIn(n *inode, to cfs.VolumeID) bool {
+func (t *tx) fitsIn(n *schema.Inode, to cfs.VolumeID) bool {
 	fits := true
-	t.lineage(to, func(v volume) bool {
-		fits = t.contains(v.id, n.Volume) || left(v.quota.Inodes, v.inodes) > 0 && left(v.quota.Bytes, v.bytes) >= n.stored
+	t.lineage(to, func(v schema.Volume) bool {
+		fits = t.contains(v.ID, n.Volume) || left(v.Quota.Inodes, v.Inodes) > 0 && left(v.Quota.Bytes, v.Bytes) >= n.Stored
 		return fits
 	})
 	return fits
@@ -85,14 +86,14 @@ func (t *tx) volumeStatfs(i cfs.Ino, a *cfs.Answer) {
 	}
 	a.Attr, a.Room = cfs.Attr{Ino: n.Ino, Gen: n.Gen, Volume: n.Volume}, t.room(n.Volume)
 	s, sized := &a.Statfs, false
-	t.lineage(n.Volume, func(v volume) bool {
-		if v.quota.Bytes != 0 && !sized {
+	t.lineage(n.Volume, func(v schema.Volume) bool {
+		if v.Quota.Bytes != 0 && !sized {
 			sized = true
 			s.FreeBytes = min(s.FreeBytes, a.Room.Bytes)
-			s.TotalBytes = min(v.quota.Bytes, v.bytes+s.FreeBytes)
+			s.TotalBytes = min(v.Quota.Bytes, v.Bytes+s.FreeBytes)
 		}
-		if v.quota.Inodes != 0 && s.MaxInodes == 0 {
-			s.Inodes, s.MaxInodes = v.inodes, max(1, min(v.quota.Inodes, v.inodes+a.Room.Inodes))
+		if v.Quota.Inodes != 0 && s.MaxInodes == 0 {
+			s.Inodes, s.MaxInodes = v.Inodes, max(1, min(v.Quota.Inodes, v.Inodes+a.Room.Inodes))
 		}
 		return true
 	})
@@ -101,7 +102,7 @@ func (t *tx) volumeStatfs(i cfs.Ino, a *cfs.Answer) {
 // Room returns what the quotas leave in a volume. It is zero for an unknown one.
 func Room(r Reader, id cfs.VolumeID) (cfs.Room, error) {
 	t := &tx{kv: r}
-	if _, ok := t.get(volumeKey(id)); !ok {
+	if _, ok := t.get(schema.VolumeKey(id)); !ok {
 		return cfs.Room{}, t.err
 	}
 	return t.room(id), t.err

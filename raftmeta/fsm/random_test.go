@@ -16,6 +16,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 var (
@@ -370,8 +371,8 @@ func (r *random) untouched(before *memKV, s cfs.SessionID, raised bool) {
 	r.t.Helper()
 	exempt := func(k []byte) bool {
 		mark := strings.TrimPrefix(string(k), "A")
-		return bytes.HasPrefix(k, replyKey(s, 0)[:9]) || bytes.Equal(k, sessionKey(s)) || mark == markApplied || mark == markStamp ||
-			raised && (strings.ContainsRune("SUZF", rune(k[0])) || slices.Contains([]string{markRaw, markFeedNext, markFeedFirst}, mark))
+		return bytes.HasPrefix(k, schema.ReplyKey(s, 0)[:9]) || bytes.Equal(k, schema.SessionKey(s)) || mark == schema.Applied || mark == schema.Stamp ||
+			raised && (strings.ContainsRune("SUZF", rune(k[0])) || slices.Contains([]string{schema.RawBytes, schema.FeedNext, schema.FeedFirst}, mark))
 	}
 	rows := 0
 	before.each("", func(k, v []byte) {
@@ -411,15 +412,15 @@ func (r *random) retry() {
 	default:
 		r.t.Fatalf("index %d: retry of session %d seq %d (low %d): %+v, was %+v", r.index, s, again.Seq, r.low[s], got, old.reply)
 	}
-	before.tree.Set(pair{markKey(markApplied), r.value(markApplied)})
-	before.tree.Set(pair{markKey(markStamp), r.value(markStamp)})
+	before.tree.Set(pair{schema.CounterKey(schema.Applied), r.value(schema.Applied)})
+	before.tree.Set(pair{schema.CounterKey(schema.Stamp), r.value(schema.Stamp)})
 	if a, b := before.dump(), r.kv.dump(); a != b {
 		r.t.Fatalf("index %d: a retry changed the state:\n%s", r.index, diff(a, b))
 	}
 }
 
 func (r *random) value(mark string) []byte {
-	p, _ := r.kv.tree.Get(pair{key: markKey(mark)})
+	p, _ := r.kv.tree.Get(pair{key: schema.CounterKey(mark)})
 	return p.val
 }
 
@@ -489,7 +490,7 @@ func (r *random) fillSome() {
 
 func (r *random) feedNext() uint64 {
 	t := &tx{kv: r.kv}
-	return t.mark(markFeedNext)
+	return t.mark(schema.FeedNext)
 }
 
 // reap runs OpReap the given number of times, or until nothing is left for 0.
@@ -543,7 +544,7 @@ func (r *random) op(s cfs.SessionID) cfs.Op {
 		return op
 	case n < 66:
 		op := cfs.Op{Kind: cfs.OpSetXattr, Ino: any1(), Name: pick(r, xattrNames), Value: []byte("v"), Flags: uint32(r.rng.IntN(3))}
-		if aclFlag(op.Name) != 0 {
+		if schema.ACLFlag(op.Name) != 0 {
 			if op.Value = r.acl(); r.one(4) {
 				op.Flags |= cfs.XattrKillSgid
 			}
@@ -650,7 +651,9 @@ func (r *random) oldStripes() []stripeAt {
 			old = append(old, at)
 		}
 	}
-	slices.SortFunc(old, func(a, b stripeAt) int { return bytes.Compare(stripeKey(a.pg, a.id), stripeKey(b.pg, b.id)) })
+	slices.SortFunc(old, func(a, b stripeAt) int {
+		return bytes.Compare(schema.StripeKey(a.pg, a.id), schema.StripeKey(b.pg, b.id))
+	})
 	if len(old) > 50 {
 		old = old[len(old)-50:]
 	}
@@ -878,7 +881,7 @@ func (r *random) compareData(n *node, blocks uint64) {
 // isCut reports that a truncation of a file is still at work.
 func (r *random) isCut(i cfs.Ino) bool {
 	n, ok := (&tx{kv: r.kv}).inode(i)
-	return ok && n.cut > 0
+	return ok && n.Cut > 0
 }
 
 func (r *random) compareAll() {
@@ -901,7 +904,7 @@ func (r *random) compareAll() {
 	}
 }
 
-// compareStripes holds the fates of stripes and the listing of the table against the model.
+// CompareStripes holds the fates of stripes and the listing of the table against the model.
 func (r *random) compareStripes() {
 	r.t.Helper()
 	used := r.m.referenced()
@@ -982,7 +985,7 @@ func (r *random) finish() {
 	r.reap(0)
 	r.compareAll()
 	r.kv.each("", func(k, v []byte) {
-		if !strings.ContainsRune("AFGIJNVv", rune(k[0])) && !bytes.HasPrefix(k, key1(prefixXattr, uint64(cfs.RootIno))) {
+		if !strings.ContainsRune("AFGIJNVv", rune(k[0])) && !bytes.HasPrefix(k, schema.Key(schema.PrefixXattr, uint64(cfs.RootIno))) {
 			r.t.Errorf("left over: %s", describe(k, v))
 		}
 	})

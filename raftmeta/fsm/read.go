@@ -6,6 +6,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // MaxListing bounds the entries, extents, stripes, windows and feed rows of one answer, and is
@@ -140,12 +141,12 @@ func (t *tx) extents(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	if k := t.may(n, mayRead); k != cfs.KindOK {
 		return k
 	}
-	if q.Open && q.Write && t.mark(markReadOnly) != 0 {
+	if q.Open && q.Write && t.mark(schema.ReadOnly) != 0 {
 		return cfs.ReadOnly
 	}
 	if q.Open && q.Session != 0 && n.Nlink == 0 {
 		// It is there for those who had it open when its last name went, and goes with them: who comes now has come too late.
-		if _, held := t.get(holdKey(n.Ino, q.Session)); !held {
+		if _, held := t.get(schema.HoldKey(n.Ino, q.Session)); !held {
 			return cfs.Stale
 		}
 	}
@@ -182,7 +183,7 @@ func (t *tx) readlink(i cfs.Ino, a *cfs.Answer) cfs.Kind {
 	if k := t.getAttr(i, a); k != cfs.KindOK {
 		return k
 	}
-	v, ok := load(t, targetKey(i), decodeBytes)
+	v, ok := load(t, schema.TargetKey(i), schema.DecodeBytes)
 	if !ok {
 		return cfs.Invalid
 	}
@@ -202,7 +203,7 @@ func (t *tx) getXattr(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 		return k
 	}
 	a.Attr = n.Attr
-	v, ok := load(t, xattrKey(q.Ino, q.Name), decodeBytes)
+	v, ok := load(t, schema.XattrKey(q.Ino, q.Name), schema.DecodeBytes)
 	if !ok {
 		return cfs.NoAttr
 	}
@@ -214,8 +215,8 @@ func (t *tx) listXattr(i cfs.Ino, a *cfs.Answer) cfs.Kind {
 	if k := t.getAttr(i, a); k != cfs.KindOK {
 		return k
 	}
-	prefix := key1(prefixXattr, uint64(i))
-	t.scan(prefix, after(prefix), func(k, _ []byte) bool {
+	prefix := schema.Key(schema.PrefixXattr, uint64(i))
+	t.scan(prefix, schema.After(prefix), func(k, _ []byte) bool {
 		if name := string(k[len(prefix):]); name != cfs.XattrDigest && perm.XattrVisible(t.caller(), name) {
 			a.Names = append(a.Names, name)
 		}
@@ -226,19 +227,19 @@ func (t *tx) listXattr(i cfs.Ino, a *cfs.Answer) cfs.Kind {
 
 func (t *tx) statfs(m *cfs.Map) cfs.Statfs {
 	total, free := layout.Space(m, t.usage())
-	return cfs.Statfs{TotalBytes: total, FreeBytes: free, Inodes: t.mark(markInodes)}
+	return cfs.Statfs{TotalBytes: total, FreeBytes: free, Inodes: t.mark(schema.Inodes)}
 }
 
 // feed lists freed stripes after a position. An oldest row above Off+1 tells a
 // device that it has missed some and must reconcile whole.
 func (t *tx) feed(q *cfs.Query, a *cfs.Answer) {
 	limit := listLimit(q.Limit)
-	t.scan(feedKey(q.Off+1), []byte{prefixFeed + 1}, func(k, v []byte) bool {
+	t.scan(schema.FeedKey(q.Off+1), []byte{schema.PrefixFeed + 1}, func(k, v []byte) bool {
 		if len(a.Freed) == limit {
 			a.More = true
 			return false
 		}
-		f, ok := decodeFreed(binary.BigEndian.Uint64(k[1:]), v)
+		f, ok := schema.DecodeFreed(binary.BigEndian.Uint64(k[1:]), v)
 		if !ok {
 			t.corrupt(k)
 			return false
@@ -251,35 +252,25 @@ func (t *tx) feed(q *cfs.Query, a *cfs.Answer) {
 // stripes lists the stripe table of a group after a stripe.
 func (t *tx) stripes(q *cfs.Query, a *cfs.Answer) {
 	limit := listLimit(q.Limit)
-	prefix := binary.BigEndian.AppendUint32([]byte{prefixStripe}, uint32(q.PG))
+	prefix := binary.BigEndian.AppendUint32([]byte{schema.PrefixStripe}, uint32(q.PG))
 	lo := prefix
 	if q.Stripe != (cfs.StripeID{}) {
-		lo = append(stripeKey(q.PG, q.Stripe), 0)
+		lo = append(schema.StripeKey(q.PG, q.Stripe), 0)
 	}
-	t.scan(lo, after(prefix), func(k, v []byte) bool {
+	t.scan(lo, schema.After(prefix), func(k, v []byte) bool {
 		if len(a.Stripes) == limit {
 			a.More = true
 			return false
 		}
-		s, ok := decodeStripe(v)
-		ref, whole := stripeOfKey(k)
+		s, ok := schema.DecodeStripe(v)
+		ref, whole := schema.StripeOfKey(k)
 		if !ok || !whole {
 			t.corrupt(k)
 			return false
 		}
-		a.Stripes = append(a.Stripes, cfs.StripeInfo{StripeRef: ref, Len: s.len, Refs: s.refs, Live: s.live})
+		a.Stripes = append(a.Stripes, cfs.StripeInfo{StripeRef: ref, Len: s.Len, Refs: s.Refs, Live: s.Live})
 		return true
 	})
-}
-
-// stripeOfKey is the stripe whose row has the key.
-func stripeOfKey(k []byte) (ref cfs.StripeRef, ok bool) {
-	if len(k) != 21 {
-		return ref, false
-	}
-	ref.PG = cfs.PGID(binary.BigEndian.Uint32(k[1:]))
-	ref.Stripe = cfs.StripeID{Session: cfs.SessionID(binary.BigEndian.Uint64(k[5:])), Counter: binary.BigEndian.Uint64(k[13:])}
-	return ref, true
 }
 
 // fates says what becomes of stripes that devices hold. One without a row that its
@@ -288,7 +279,7 @@ func (t *tx) fates(refs []cfs.StripeRef, a *cfs.Answer) cfs.Kind {
 	if len(refs) > cfs.MaxFates {
 		return cfs.TooBig
 	}
-	next := cfs.SessionID(t.mark(markNextSession))
+	next := cfs.SessionID(t.mark(schema.NextSession))
 	floors := map[cfs.SessionID]uint64{}
 	for _, r := range refs {
 		floor, known := floors[r.Stripe.Session]
@@ -299,7 +290,7 @@ func (t *tx) fates(refs []cfs.StripeRef, a *cfs.Answer) cfs.Kind {
 			floors[r.Stripe.Session] = floor
 		}
 		fate := cfs.FateDead
-		if _, committed := t.get(stripeKey(r.PG, r.Stripe)); committed {
+		if _, committed := t.get(schema.StripeKey(r.PG, r.Stripe)); committed {
 			fate = cfs.FateLive
 		} else if r.Stripe.Counter >= floor && floor != ^uint64(0) {
 			fate = cfs.FatePending
@@ -311,14 +302,14 @@ func (t *tx) fates(refs []cfs.StripeRef, a *cfs.Answer) cfs.Kind {
 
 // usage lists what each group holds; one without a row holds nothing.
 func (t *tx) usage() (out []cfs.GroupUsage) {
-	prefix := []byte{prefixUsage}
-	t.scan(prefix, after(prefix), func(k, v []byte) bool {
-		u, ok := decodeUsage(v)
+	prefix := []byte{schema.PrefixUsage}
+	t.scan(prefix, schema.After(prefix), func(k, v []byte) bool {
+		u, ok := schema.DecodeUsage(v)
 		if !ok || len(k) != 5 {
 			t.corrupt(k)
 			return false
 		}
-		out = append(out, cfs.GroupUsage{PG: cfs.PGID(binary.BigEndian.Uint32(k[1:])), Stripes: u.stripes, RawBytes: u.raw})
+		out = append(out, cfs.GroupUsage{PG: cfs.PGID(binary.BigEndian.Uint32(k[1:])), Stripes: u.Stripes, RawBytes: u.Raw})
 		return true
 	})
 	return out
@@ -327,12 +318,12 @@ func (t *tx) usage() (out []cfs.GroupUsage) {
 // ReadMap is the cluster's layout.
 func ReadMap(r Reader) (*cfs.Map, error) {
 	t := &tx{kv: r}
-	m := &cfs.Map{Version: t.mark(markMapVersion), Level: t.level()}
-	if v, ok := t.get(markKey(markCluster)); ok {
+	m := &cfs.Map{Version: t.mark(schema.MapVersion), Level: t.level()}
+	if v, ok := t.get(schema.CounterKey(schema.ClusterID)); ok {
 		m.ClusterID = string(v)
 	}
 	members := t.members()
-	list(t, prefixNode, decodeNode, func(n *cfs.Node) {
+	list(t, schema.PrefixNode, schema.DecodeNode, func(n *cfs.Node) {
 		if len(members) > 0 { // what the node's record says is of the time before there were any
 			n.Voter = false
 		}
@@ -343,13 +334,13 @@ func ReadMap(r Reader) (*cfs.Map, error) {
 		}
 		m.Nodes = append(m.Nodes, *n)
 	})
-	list(t, prefixDevice, decodeDevice, func(d *cfs.Device) { m.Devices = append(m.Devices, *d) })
-	list(t, prefixGroup, decodePG, func(g *cfs.PG) { m.Groups = append(m.Groups, *g) })
-	list(t, prefixJob, decodeJob, func(j *cfs.Job) { m.Jobs = append(m.Jobs, *j) })
+	list(t, schema.PrefixDevice, schema.DecodeDevice, func(d *cfs.Device) { m.Devices = append(m.Devices, *d) })
+	list(t, schema.PrefixGroup, schema.DecodePG, func(g *cfs.PG) { m.Groups = append(m.Groups, *g) })
+	list(t, schema.PrefixJob, schema.DecodeJob, func(j *cfs.Job) { m.Jobs = append(m.Jobs, *j) })
 	t.identity(m)
 	m.Identity, m.Settings = t.clusterIdentity(m), t.settings()
 	m.Encryption = t.encryption()
-	m.Volumes = cfs.VolumeSummary{Version: t.mark(markVolumesVersion), Quotas: t.features().quotas}
+	m.Volumes = cfs.VolumeSummary{Version: t.mark(schema.VolumesVersion), Quotas: t.features().quotas}
 	return m, t.err
 }
 
@@ -379,10 +370,10 @@ type Usage struct {
 // ReadUsage reads the counters.
 func ReadUsage(r Reader) (Usage, error) {
 	t := &tx{kv: r}
-	u := Usage{InlineBytes: t.mark(markInline), RawBytes: t.mark(markRaw), Inodes: t.mark(markInodes), Sessions: t.mark(markSessions)}
+	u := Usage{InlineBytes: t.mark(schema.InlineBytes), RawBytes: t.mark(schema.RawBytes), Inodes: t.mark(schema.Inodes), Sessions: t.mark(schema.Sessions)}
 	u.InlineFull = u.InlineBytes > t.inlineLimit()/8*7
-	u.Reapable = t.upgrading() || t.journalTrims() || t.mark(markRelabelling) != 0 || t.outboxTrims()
-	for _, queue := range [...][]byte{{prefixQueue}, {prefixEnded}, {prefixLockQueue}, {prefixSnapshot, snapshotDeleted}, {prefixBackup, backupDropped}, sweepKey()} {
+	u.Reapable = t.upgrading() || t.journalTrims() || t.mark(schema.Relabelling) != 0 || t.outboxTrims()
+	for _, queue := range [...][]byte{{schema.PrefixQueue}, {schema.PrefixEnded}, {schema.PrefixLockQueue}, {schema.PrefixSnapshot, schema.SnapshotDeleted}, {schema.PrefixBackup, schema.BackupDropped}, schema.SweepKey()} {
 		u.Reapable = u.Reapable || t.anyKey(queue)
 	}
 	return u, t.err

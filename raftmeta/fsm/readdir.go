@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // readDir lists one page of a directory. a.Attr is the directory and a.Dir.Ino its parent. A caller
@@ -18,7 +19,7 @@ func (t *tx) readDir(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	a.Attr, a.Dir.Ino = dir.Attr, dir.parent
+	a.Attr, a.Dir.Ino = dir.Attr, dir.Parent
 	if len(q.Names) > 0 {
 		t.namedEntries(q, a)
 	} else {
@@ -33,8 +34,8 @@ func (t *tx) readDir(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 // namedEntries lists those of q.Names that exist.
 func (t *tx) namedEntries(q *cfs.Query, a *cfs.Answer) {
 	for _, name := range q.Names {
-		if d, ok := load(t, direntKey(q.Dir, name), decodeDirent); ok {
-			a.Entries = append(a.Entries, cfs.Dirent{Name: name, Ino: d.ino, Mode: d.mode})
+		if d, ok := load(t, schema.DirentKey(q.Dir, name), schema.DecodeDirent); ok {
+			a.Entries = append(a.Entries, cfs.Dirent{Name: name, Ino: d.Ino, Mode: d.Mode})
 		}
 	}
 }
@@ -42,24 +43,24 @@ func (t *tx) namedEntries(q *cfs.Query, a *cfs.Answer) {
 // scanEntries lists the entries that follow the query's position.
 func (t *tx) scanEntries(q *cfs.Query, a *cfs.Answer) {
 	a.ByCookie = q.ByCookie && t.indexed(q.Dir)
-	prefix := key1(prefixDirent, uint64(q.Dir))
-	start, nameAt := direntKey(q.Dir, q.Name), len(prefix)
+	prefix := schema.Key(schema.PrefixDirent, uint64(q.Dir))
+	start, nameAt := schema.DirentKey(q.Dir, q.Name), len(prefix)
 	if a.ByCookie {
-		prefix = key1(prefixCookie, uint64(q.Dir))
-		start, nameAt = cookieKey(q.Dir, q.Off, q.Name), cookieKeyPrefix
+		prefix = schema.Key(schema.PrefixCookie, uint64(q.Dir))
+		start, nameAt = schema.CookieKey(q.Dir, q.Off, q.Name), schema.CookieKeyPrefix
 	}
 	limit := listLimit(q.Limit)
-	t.scan(append(start, 0), after(prefix), func(key, v []byte) bool {
+	t.scan(append(start, 0), schema.After(prefix), func(key, v []byte) bool {
 		if len(a.Entries) == limit {
 			a.More = true
 			return false
 		}
-		d, ok := decodeDirent(v)
+		d, ok := schema.DecodeDirent(v)
 		if !ok || len(key) <= nameAt {
 			t.corrupt(key)
 			return false
 		}
-		a.Entries = append(a.Entries, cfs.Dirent{Name: string(key[nameAt:]), Ino: d.ino, Mode: d.mode})
+		a.Entries = append(a.Entries, cfs.Dirent{Name: string(key[nameAt:]), Ino: d.Ino, Mode: d.Mode})
 		return true
 	})
 }
@@ -75,7 +76,7 @@ func (t *tx) addAttrs(entries []cfs.Dirent) {
 	for _, e := range sorted {
 		n, ok := t.inode(e.Ino)
 		if !ok {
-			t.corrupt(inodeKey(e.Ino))
+			t.corrupt(schema.InodeKey(e.Ino))
 			return
 		}
 		e.Attr, e.NoXattrs = &n.Attr, !t.hasXattrs(e.Ino, sorted[len(sorted)-1].Ino)
@@ -89,11 +90,11 @@ func (t *tx) hasXattrs(i, last cfs.Ino) bool {
 		return false
 	}
 	next := last + 1
-	t.scan(key1(prefixXattr, uint64(i)), after(key1(prefixXattr, uint64(last))), func(k, _ []byte) bool {
+	t.scan(schema.Key(schema.PrefixXattr, uint64(i)), schema.After(schema.Key(schema.PrefixXattr, uint64(last))), func(k, _ []byte) bool {
 		if len(k) <= 9 {
 			t.corrupt(k)
 		} else {
-			next = cfs.Ino(u64of(k[1:]))
+			next = schema.InoAt(k, 1)
 		}
 		return false
 	})

@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // What a command deletes is bounded; OpReap does the rest. There are three queues: of the
@@ -12,8 +13,6 @@ import (
 const (
 	// maxReaped bounds the rows that a command deletes of what nobody can see any more.
 	maxReaped = cfs.MaxCommandExtents
-	// xattrMap is the place of an inode's extended attributes in the queue: maps of extents begin at 1.
-	xattrMap = 0
 	// xattrLookahead is how many following inodes the search for a removed inode's extended attributes
 	// covers. rm removes files in inode order.
 	xattrLookahead = 256
@@ -39,40 +38,40 @@ func (t *tx) take(lo, hi []byte, limit int) (keys [][]byte, all bool) {
 }
 
 // destroy removes an inode and all that belongs to it; many rows are left to OpReap.
-func (t *tx) destroy(n *inode) {
-	t.dying.ino, t.dying.cover = n.Ino, n.cover()
+func (t *tx) destroy(n *schema.Inode) {
+	t.dying.ino, t.dying.cover = n.Ino, n.Cover()
 	t.preserveInode(n)
-	if n.isVolumeRoot {
+	if n.IsVolumeRoot {
 		v := t.volume(n.Volume)
-		t.retireVolume(&v, volumeRemoved)
-		t.dropXattrVersion(xattrKey(n.Ino, repl.VolumeXattr))
+		t.retireVolume(&v, schema.VolumeRemoved)
+		t.dropXattrVersion(schema.XattrKey(n.Ino, repl.VolumeXattr))
 	}
 	t.discharge(n)
-	t.del(inodeKey(n.Ino))
-	t.del(targetKey(n.Ino))
-	t.addMark(markInodes, ^uint64(0))
-	t.endLocks(locksOfInode, uint64(n.Ino))
+	t.del(schema.InodeKey(n.Ino))
+	t.del(schema.TargetKey(n.Ino))
+	t.addMark(schema.Inodes, ^uint64(0))
+	t.endLocks(schema.LocksOfInode, uint64(n.Ino))
 	if t.hasXattrs(n.Ino, n.Ino+xattrLookahead) && !t.dropXattrs(n.Ino, reapAtOnce) {
-		t.queueMap(n.Ino, xattrMap)
+		t.queueMap(n.Ino, schema.XattrMap)
 	}
-	if n.cut == 0 && t.dropSoleRow(n) {
+	if n.Cut == 0 && t.dropSoleRow(n) {
 		return
 	}
 	t.dropMap(n.Ino, n.Map)
-	if n.cut > 0 {
-		t.dropMap(n.Ino, n.high)
+	if n.Cut > 0 {
+		t.dropMap(n.Ino, n.HighMap)
 	}
 }
 
 // dropSoleRow deletes the extent of a file that has just one, which ends at its size. It reports whether
 // the file has no extent left. A point lookup is cheaper than a scan, and most files are small.
-func (t *tx) dropSoleRow(n *inode) bool {
-	if n.stored == 0 {
+func (t *tx) dropSoleRow(n *schema.Inode) bool {
+	if n.Stored == 0 {
 		return true
 	}
-	key := extentKey(n.Ino, n.Map, n.Size)
-	x, ok := load(t, key, func(v []byte) (cfs.Extent, bool) { return decodeExtent(n.Size, v) })
-	if !ok || x.Len != n.stored {
+	key := schema.ExtentKey(n.Ino, n.Map, n.Size)
+	x, ok := load(t, key, func(v []byte) (cfs.Extent, bool) { return schema.DecodeExtent(n.Size, v) })
+	if !ok || x.Len != n.Stored {
 		return false
 	}
 	t.del(key)
@@ -83,8 +82,8 @@ func (t *tx) dropSoleRow(n *inode) bool {
 
 // dropXattrs deletes extended attributes of an inode that is gone, and says whether none is left.
 func (t *tx) dropXattrs(i cfs.Ino, limit int) bool {
-	prefix := key1(prefixXattr, uint64(i))
-	keys, all := t.take(prefix, after(prefix), limit)
+	prefix := schema.Key(schema.PrefixXattr, uint64(i))
+	keys, all := t.take(prefix, schema.After(prefix), limit)
 	for _, k := range keys {
 		t.del(k)
 		t.dropXattrVersion(k)
@@ -94,7 +93,12 @@ func (t *tx) dropXattrs(i cfs.Ino, limit int) bool {
 }
 
 func (t *tx) queueMap(i cfs.Ino, m uint32) {
-	t.set(mapKey(prefixQueue, i, m), t.encodeCover(t.coverOf(i)))
+	var c schema.Cover
+	if t.features().snapshot != 0 {
+		c = t.coverOf(i)
+		c.Died = t.index // Later snapshots cannot see the queued rows.
+	}
+	t.set(schema.MapKey(schema.PrefixQueue, i, m), t.encode().Cover(c))
 }
 
 // dropMap deletes the extent rows of a map that no inode uses any more.
@@ -108,7 +112,7 @@ func (t *tx) dropMap(i cfs.Ino, m uint32) {
 func (t *tx) dropRows(i cfs.Ino, m uint32, limit int) bool {
 	rows, more := t.rows(i, m, 0, ^uint64(0), limit)
 	for j := range rows {
-		t.del(extentKey(i, m, rows[j].End()))
+		t.del(schema.ExtentKey(i, m, rows[j].End()))
 		t.unref(&rows[j])
 	}
 	t.reaped += len(rows)
@@ -126,26 +130,26 @@ func (t *tx) reap() cfs.Kind {
 	t.reapParked()
 	t.trimOutbox(t.reapable() / 2)
 	t.sweepTombstones()
-	maps, _ := t.take([]byte{prefixQueue}, []byte{prefixQueue + 1}, reapLooks)
+	maps, _ := t.take([]byte{schema.PrefixQueue}, []byte{schema.PrefixQueue + 1}, reapLooks)
 	for _, k := range maps {
 		if len(k) != 13 {
 			t.corrupt(k)
 			break
 		}
-		if !t.reapMap(cfs.Ino(binary.BigEndian.Uint64(k[1:])), binary.BigEndian.Uint32(k[9:])) {
+		if !t.reapMap(schema.InoAt(k, 1), binary.BigEndian.Uint32(k[9:])) {
 			return cfs.KindOK
 		}
 		t.del(k)
 	}
-	ended, _ := t.take([]byte{prefixEnded}, []byte{prefixEnded + 1}, reapLooks)
+	ended, _ := t.take([]byte{schema.PrefixEnded}, []byte{schema.PrefixEnded + 1}, reapLooks)
 	for _, k := range ended {
 		if len(k) != 9 {
 			t.corrupt(k)
 			break
 		}
 		id := cfs.SessionID(binary.BigEndian.Uint64(k[1:]))
-		if sess, open := load(t, k2session(k), decodeSession); open {
-			if !t.freeBelow(id, sess.floor) {
+		if sess, open := load(t, k2session(k), schema.DecodeSession); open {
+			if !t.freeBelow(id, sess.Floor) {
 				return cfs.KindOK
 			}
 		} else if !t.clearSession(id) {
@@ -157,17 +161,19 @@ func (t *tx) reap() cfs.Kind {
 }
 
 // k2session is the key of the session that a place in the queue of sessions is of.
-func k2session(k []byte) []byte { return sessionKey(cfs.SessionID(binary.BigEndian.Uint64(k[1:]))) }
+func k2session(k []byte) []byte {
+	return schema.SessionKey(cfs.SessionID(binary.BigEndian.Uint64(k[1:])))
+}
 
 // reapMap works off a place in the queue of maps, and says whether it is done.
 func (t *tx) reapMap(i cfs.Ino, m uint32) bool {
-	if n, ok := t.inode(i); ok && n.cut > 0 && n.Map == m {
+	if n, ok := t.inode(i); ok && n.Cut > 0 && n.Map == m {
 		return t.heal(n)
 	}
 	t.dying.ino = i
-	t.dying.cover, _ = load(t, mapKey(prefixQueue, i, m), decodeCover)
+	t.dying.cover, _ = load(t, schema.MapKey(schema.PrefixQueue, i, m), schema.DecodeCover)
 	defer func() { t.dying.ino = 0 }()
-	if m == xattrMap {
+	if m == schema.XattrMap {
 		return t.dropXattrs(i, t.reapable())
 	}
 	return t.dropRows(i, m, t.reapable())
@@ -177,10 +183,10 @@ func (t *tx) reapMap(i cfs.Ino, m uint32) bool {
 // from now on, and what is written there goes to a second map, so that it never shows old
 // bytes. The queue has the file until heal has made one map of the two. A file that is cut already can be
 // cut further down only, and only where little has been written above; Busy is until it has healed.
-func (t *tx) sever(n *inode, size uint64) cfs.Kind {
-	if n.cut > 0 {
-		above, more := t.rows(n.Ino, n.high, n.cut, ^uint64(0), MaxReplaced-t.replaced)
-		if more || size > n.cut {
+func (t *tx) sever(n *schema.Inode, size uint64) cfs.Kind {
+	if n.Cut > 0 {
+		above, more := t.rows(n.Ino, n.HighMap, n.Cut, ^uint64(0), MaxReplaced-t.replaced)
+		if more || size > n.Cut {
 			return cfs.Busy
 		}
 		t.replaced += len(above)
@@ -188,9 +194,9 @@ func (t *tx) sever(n *inode, size uint64) cfs.Kind {
 			t.trimRow(n, &above[i], 0, ^uint64(0))
 		}
 	} else {
-		n.high = t.nextMap(n)
+		n.HighMap = t.nextMap(n)
 	}
-	n.cut = size
+	n.Cut = size
 	across, _ := t.rows(n.Ino, n.Map, size, size+1, 1)
 	for i := range across {
 		if across[i].Off < size {
@@ -204,26 +210,26 @@ func (t *tx) sever(n *inode, size uint64) cfs.Kind {
 // heal deletes rows above a file's cut, then moves those of the second map down and the
 // cut up, as many as a command may. It reports that the file has one map again. What the file says does
 // not change but for the blocks that it takes, so its generation stays.
-func (t *tx) heal(n *inode) (done bool) {
-	dead, more := t.rows(n.Ino, n.Map, n.cut, ^uint64(0), t.reapable())
+func (t *tx) heal(n *schema.Inode) (done bool) {
+	dead, more := t.rows(n.Ino, n.Map, n.Cut, ^uint64(0), t.reapable())
 	for i := range dead {
-		t.del(extentKey(n.Ino, n.Map, dead[i].End()))
+		t.del(schema.ExtentKey(n.Ino, n.Map, dead[i].End()))
 		t.unref(&dead[i])
-		n.stored -= dead[i].Len
+		n.Stored -= dead[i].Len
 	}
 	t.reaped += len(dead)
 	if !more {
 		var rows []cfs.Extent
-		rows, more = t.rows(n.Ino, n.high, n.cut, ^uint64(0), t.reapable())
+		rows, more = t.rows(n.Ino, n.HighMap, n.Cut, ^uint64(0), t.reapable())
 		for i := range rows {
 			x := &rows[i]
-			t.del(extentKey(n.Ino, n.high, x.End()))
-			t.set(extentKey(n.Ino, n.Map, x.End()), encodeExtent(x))
-			n.cut = x.End()
+			t.del(schema.ExtentKey(n.Ino, n.HighMap, x.End()))
+			t.set(schema.ExtentKey(n.Ino, n.Map, x.End()), schema.EncodeExtent(x))
+			n.Cut = x.End()
 		}
 		t.reaped += len(rows)
 		if !more {
-			n.cut, n.high = 0, 0
+			n.Cut, n.HighMap = 0, 0
 		}
 	}
 	t.storeInode(n)
@@ -232,40 +238,40 @@ func (t *tx) heal(n *inode) (done bool) {
 
 // expireSession ends a session; one that is gone already is no error.
 func (t *tx) expireSession(id cfs.SessionID) cfs.Kind {
-	if _, ok := t.get(sessionKey(id)); !ok {
+	if _, ok := t.get(schema.SessionKey(id)); !ok {
 		return cfs.KindOK
 	}
-	t.del(sessionKey(id))
-	t.del(inosKey(id))
-	if _, ok := t.get(suspensionKey(id)); ok {
-		t.del(suspensionKey(id))
+	t.del(schema.SessionKey(id))
+	t.del(schema.InosKey(id))
+	if _, ok := t.get(schema.SuspensionKey(id)); ok {
+		t.del(schema.SuspensionKey(id))
 	}
-	t.addMark(markSessions, ^uint64(0))
-	t.endLocks(locksOfSession, uint64(id))
+	t.addMark(schema.Sessions, ^uint64(0))
+	t.endLocks(schema.LocksOfSession, uint64(id))
 	if t.clearSession(id) {
-		t.del(endedKey(id))
+		t.del(schema.EndedKey(id))
 	} else {
-		t.set(endedKey(id), []byte{recordVersion})
+		t.set(schema.EndedKey(id), []byte{schema.RecordVersion})
 	}
 	return cfs.KindOK
 }
 
 // clearSession deletes what a session that is gone has left, and says whether that is all.
 func (t *tx) clearSession(id cfs.SessionID) bool {
-	replies, all := t.take(replyKey(id, 0), replyKey(id+1, 0), t.reapable())
+	replies, all := t.take(schema.ReplyKey(id, 0), schema.ReplyKey(id+1, 0), t.reapable())
 	for _, k := range replies {
 		t.del(k)
 	}
 	if t.reaped += len(replies); !all {
 		return false
 	}
-	held, all := t.take(heldByKey(id, 0), heldByKey(id+1, 0), t.reapable())
+	held, all := t.take(schema.HeldByKey(id, 0), schema.HeldByKey(id+1, 0), t.reapable())
 	for _, k := range held {
 		if t.reapable() == 0 {
 			return false
 		}
 		t.reaped++
-		t.release(cfs.Ino(binary.BigEndian.Uint64(k[9:])), id)
+		t.release(schema.InoAt(k, 9), id)
 	}
 	return all && t.freeBelow(id, ^uint64(0))
 }
@@ -273,15 +279,15 @@ func (t *tx) clearSession(id cfs.SessionID) bool {
 // freeBelow frees the unreferenced stripes of a session below its floor, as many as a command may, and
 // says whether these were all.
 func (t *tx) freeBelow(s cfs.SessionID, floor uint64) bool {
-	lo, hi := zeroKey(cfs.StripeID{Session: s}, 0), zeroKey(cfs.StripeID{Session: s, Counter: floor}, 0)
+	lo, hi := schema.UnreferencedKey(cfs.StripeID{Session: s}, 0), schema.UnreferencedKey(cfs.StripeID{Session: s, Counter: floor}, 0)
 	idle, all := t.take(lo, hi, t.reapable())
 	t.reaped += len(idle)
 	for _, k := range idle {
 		id := cfs.StripeID{Session: s, Counter: binary.BigEndian.Uint64(k[9:])}
 		pg := cfs.PGID(binary.BigEndian.Uint32(k[17:]))
-		st, ok := load(t, stripeKey(pg, id), decodeStripe)
+		st, ok := load(t, schema.StripeKey(pg, id), schema.DecodeStripe)
 		if !ok {
-			t.corrupt(stripeKey(pg, id))
+			t.corrupt(schema.StripeKey(pg, id))
 			return true
 		}
 		t.freeStripe(cfs.StripeRef{PG: pg, Stripe: id}, st)

@@ -123,7 +123,7 @@ func TestTruncationIsBounded(t *testing.T) {
 		t.Errorf("rows before %s\nand after healing %s", want, got)
 	}
 	n, _ := (&tx{kv: h.kv}).inode(ino)
-	if n.cut != 0 || n.high != 0 || n.stored != rows/4+1+2000 {
+	if n.Cut != 0 || n.HighMap != 0 || n.Stored != rows/4+1+2000 {
 		t.Errorf("after healing %+v", n)
 	}
 	if k := h.truncate(s, ino, rows+100); k != cfs.KindOK {

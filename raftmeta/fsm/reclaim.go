@@ -5,23 +5,24 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // earlierHolders returns the earlier sessions of the same client in which l's owner holds parts of
 // l. It returns nil unless those parts, and those that the owner has reclaimed already, cover all
 // of l with at least its strength. No other client can then have held a conflicting lock.
 func (t *tx) earlierHolders(live []cfs.Lock, l *cfs.Lock) map[cfs.SessionID]bool {
-	mine, ok := load(t, sessionKey(l.Session), decodeSession)
+	mine, ok := load(t, schema.SessionKey(l.Session), schema.DecodeSession)
 	if !ok || l.Type == cfs.LockNone {
 		return nil
 	}
 	earlier := map[cfs.SessionID]bool{}
 	var parts []cfs.Lock
 	for _, o := range live {
-		if o.Owner != l.Owner || o.Session > l.Session || o.Type < l.Type || !meets(&o, l) {
+		if o.Owner != l.Owner || o.Session > l.Session || o.Type < l.Type || !schema.LocksOverlap(&o, l) {
 			continue
 		}
-		if s, ok := load(t, sessionKey(o.Session), decodeSession); ok && s.name == mine.name && s.key == mine.key {
+		if s, ok := load(t, schema.SessionKey(o.Session), schema.DecodeSession); ok && s.Name == mine.Name && s.Key == mine.Key {
 			earlier[o.Session] = o.Session != l.Session
 			parts = append(parts, o)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // Recovery skips this much of each counter. The lost voters may have committed entries that the
@@ -45,7 +46,7 @@ type Recovery struct {
 func Recover(kv KV, r Recovery) error {
 	step := func(change func(*tx)) error {
 		t := &tx{kv: kv, index: r.Index}
-		t.now = max(r.StampNS, int64(t.mark(markStamp)))
+		t.now = max(r.StampNS, int64(t.mark(schema.Stamp)))
 		if change(t); t.err != nil {
 			return t.err
 		}
@@ -81,10 +82,10 @@ func Recover(kv KV, r Recovery) error {
 		t.skipCounters(r.Random, steps)
 		t.closeGroups(steps)
 		t.forgetGrants()
-		t.setFlag(markReclaimHeld, true)
-		t.addMark(markRecoveries, 1)
-		t.setMark(markApplied, r.Index)
-		t.setMark(markStamp, uint64(t.now))
+		t.setFlag(schema.ReclaimHeld, true)
+		t.addMark(schema.Recoveries, 1)
+		t.setMark(schema.Applied, r.Index)
+		t.setMark(schema.Stamp, uint64(t.now))
 		t.changeMap()
 	})
 }
@@ -92,8 +93,8 @@ func Recover(kv KV, r Recovery) error {
 // dropFeed deletes all rows of the delete feed. There can be too many for a transaction.
 func dropFeed(kv KV) error {
 	t := &tx{kv: kv}
-	for pos, end := t.mark(markFeedFirst), t.mark(markFeedNext); pos < end && t.err == nil; pos++ {
-		t.err = kv.Delete(feedKey(pos))
+	for pos, end := t.mark(schema.FeedFirst), t.mark(schema.FeedNext); pos < end && t.err == nil; pos++ {
+		t.err = kv.Delete(schema.FeedKey(pos))
 	}
 	return t.err
 }
@@ -101,7 +102,7 @@ func dropFeed(kv KV) error {
 // keepOnly makes survivor the only member.
 func (t *tx) keepOnly(survivor Member) {
 	for _, m := range t.members() {
-		t.del(memberKey(m.ID))
+		t.del(schema.MemberKey(m.ID))
 		if m.ID == survivor.ID || m.Learner {
 			continue
 		}
@@ -111,25 +112,25 @@ func (t *tx) keepOnly(survivor Member) {
 		}
 	}
 	survivor.Learner, survivor.Replaces = false, 0
-	t.set(memberKey(survivor.ID), EncodeMember(&survivor))
+	t.set(schema.MemberKey(survivor.ID), schema.EncodeMember(&survivor))
 }
 
 // markDown marks a node and its devices as down, so that a replacement can enrol under its ID.
 func (t *tx) markDown(id cfs.NodeID) {
-	if n, ok := load(t, nodeKey(id), decodeNode); ok && n.State < cfs.StateDown {
+	if n, ok := load(t, schema.NodeKey(id), schema.DecodeNode); ok && n.State < cfs.StateDown {
 		n.State = cfs.StateDown
-		t.set(nodeKey(id), encodeNode(n))
+		t.set(schema.NodeKey(id), schema.EncodeNode(n))
 	}
 	for _, d := range t.devices() {
 		if d.ID.Node() == id && d.State < cfs.StateDown {
 			d.State = cfs.StateDown
-			t.set(deviceKey(d.ID), encodeDevice(d))
+			t.set(schema.DeviceKey(d.ID), schema.EncodeDevice(d))
 		}
 	}
 }
 
 func (t *tx) devices() (all []*cfs.Device) {
-	list(t, prefixDevice, decodeDevice, func(d *cfs.Device) { all = append(all, d) })
+	list(t, schema.PrefixDevice, schema.DecodeDevice, func(d *cfs.Device) { all = append(all, d) })
 	return all
 }
 
@@ -146,29 +147,29 @@ func recoverySteps(random uint64) counterSteps {
 
 func (t *tx) skipCounters(random uint64, steps counterSteps) {
 	skip := func(name string, by uint64) uint64 { return t.addMark(name, by+random%by) }
-	t.setMark(markNextSession, steps.session(t.mark(markNextSession)))
-	inodes, groups := skip(markNextIno, skipInodes), skip(markNextPG, skipGroups)
+	t.setMark(schema.NextSession, steps.session(t.mark(schema.NextSession)))
+	inodes, groups := skip(schema.NextIno, skipInodes), skip(schema.NextPG, skipGroups)
 	if inodes > cfs.MaxInoCounter/2 || groups > 1<<31 {
 		t.fail(cfs.Errorf("recover", cfs.TooBig, "the inode or group numbers are exhausted"))
 	}
-	next := steps.feed(t.mark(markFeedNext))
-	t.setMark(markFeedNext, next)
-	t.setMark(markFeedFirst, next)
+	next := steps.feed(t.mark(schema.FeedNext))
+	t.setMark(schema.FeedNext, next)
+	t.setMark(schema.FeedFirst, next)
 	for _, d := range t.devices() {
 		d.FeedPos = next - 1
-		t.set(deviceKey(d.ID), encodeDevice(d))
+		t.set(schema.DeviceKey(d.ID), schema.EncodeDevice(d))
 	}
 }
 
 // closeGroups makes every group read-only, at an epoch above any that lost entries used.
 func (t *tx) closeGroups(steps counterSteps) {
 	var groups []*cfs.PG
-	list(t, prefixGroup, decodePG, func(g *cfs.PG) { groups = append(groups, g) })
+	list(t, schema.PrefixGroup, schema.DecodePG, func(g *cfs.PG) { groups = append(groups, g) })
 	for _, g := range groups {
 		g.Writable, g.Epoch = false, cfs.Epoch(steps.epoch(uint64(g.Epoch)))
-		t.set(groupKey(g.ID), encodePG(g))
+		t.set(schema.GroupKey(g.ID), schema.EncodePG(g))
 	}
-	t.setMark(markFirstGroup, t.mark(markNextPG))
+	t.setMark(schema.FirstGroup, t.mark(schema.NextPG))
 }
 
 // forgetGrants deletes the tokens, which lost entries may have spent, and marks the journal
@@ -181,7 +182,7 @@ func (t *tx) forgetGrants() {
 	}
 	for _, c := range t.readers() {
 		c.Lost = true
-		t.set(readerKey(c.Name), encodeReader(&c))
+		t.set(schema.ConsumerKey(c.Name), schema.EncodeConsumer(&c))
 	}
 	t.countNeed()
 }

@@ -7,42 +7,43 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/perm"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // extentOverhead is about the encoded size of an extent without inline bytes.
 const extentOverhead = 32
 
 // registers returns the registers of an inode, without its links, extents and extended attributes.
-func (t *tx) registers(n *inode) repl.Inode {
+func (t *tx) registers(n *schema.Inode) repl.Inode {
 	out := repl.Inode{
 		Ino:         n.Ino,
 		Birth:       &repl.Birth{Type: n.Mode & cfs.ModeType, Rdev: n.Rdev, BtimeNS: n.BtimeNS, AtimeNS: n.AtimeNS},
-		Content:     &repl.Content{Version: n.versions.Content, Whole: true},
+		Content:     &repl.Content{Version: n.Versions.Content, Whole: true},
 		Permissions: t.permissions(n),
-		Times:       &repl.Times{Version: n.versions.Times, MtimeNS: n.MtimeNS},
+		Times:       &repl.Times{Version: n.Versions.Times, MtimeNS: n.MtimeNS},
 	}
 	switch out.Birth.Type {
 	case cfs.ModeRegular:
 		out.Content.Size = n.Size
 	case cfs.ModeSymlink:
-		target, _ := load(t, targetKey(n.Ino), decodeBytes)
+		target, _ := load(t, schema.TargetKey(n.Ino), schema.DecodeBytes)
 		out.Birth.Target = string(target)
 	}
-	if n.flags&hasDigest != 0 {
+	if n.Flags&schema.HasDigest != 0 {
 		out.Content.Digest = t.xattr(n.Ino, cfs.XattrDigest)
 	}
 	return out
 }
 
-func (t *tx) permissions(n *inode) *repl.Permissions {
-	p := &repl.Permissions{Version: n.versions.Permissions, Mode: n.Mode & cfs.ModePerm, UID: n.UID, GID: n.GID}
-	if n.flags&hasACL != 0 {
+func (t *tx) permissions(n *schema.Inode) *repl.Permissions {
+	p := &repl.Permissions{Version: n.Versions.Permissions, Mode: n.Mode & cfs.ModePerm, UID: n.UID, GID: n.GID}
+	if n.Flags&schema.HasACL != 0 {
 		p.AccessACL = t.xattr(n.Ino, cfs.XattrACLAccess)
 	}
-	if n.flags&hasDefaultACL != 0 {
+	if n.Flags&schema.HasDefaultACL != 0 {
 		p.DefaultACL = t.xattr(n.Ino, cfs.XattrACLDefault)
 	}
-	if !n.isNew() || t.out.merging {
+	if !n.IsNew() || t.out.merging {
 		p.Capability = t.xattr(n.Ino, perm.CapabilityXattr)
 	}
 	return p
@@ -50,35 +51,35 @@ func (t *tx) permissions(n *inode) *repl.Permissions {
 
 // xattr returns the value of an extended attribute. It is nil if that is absent or empty.
 func (t *tx) xattr(i cfs.Ino, name string) []byte {
-	v, _ := load(t, xattrKey(i, name), decodeBytes)
+	v, _ := load(t, schema.XattrKey(i, name), schema.DecodeBytes)
 	return v
 }
 
 // xattrRegister returns the register of an extended attribute, whether or not the inode has it.
-func (t *tx) xattrRegister(n *inode, name string) repl.Xattr {
-	x, present := repl.Xattr{Name: name}, n.isVolumeRoot
+func (t *tx) xattrRegister(n *schema.Inode, name string) repl.Xattr {
+	x, present := repl.Xattr{Name: name}, n.IsVolumeRoot
 	if name != repl.VolumeXattr {
-		x.Value, present = load(t, xattrKey(n.Ino, name), decodeBytes)
+		x.Value, present = load(t, schema.XattrKey(n.Ino, name), schema.DecodeBytes)
 	}
 	x.Removed = !present
 	var versioned bool
-	if x.Version, versioned = load(t, xattrVersionKey(n.Ino, name), decodeVersion); !versioned {
-		s, _ := load(t, xattrTombstoneKey(n.Ino, name), decodeTombstone)
-		x.Version = s.version
+	if x.Version, versioned = load(t, schema.XattrVersionKey(n.Ino, name), schema.DecodeVersion); !versioned {
+		s, _ := load(t, schema.XattrTombstoneKey(n.Ino, name), schema.DecodeTombstone)
+		x.Version = s.Version
 	}
 	return x
 }
 
 // xattrRegisters returns the registers of the extended attributes that an inode has, by name.
-func (t *tx) xattrRegisters(n *inode) (all []repl.Xattr) {
+func (t *tx) xattrRegisters(n *schema.Inode) (all []repl.Xattr) {
 	if t.hasXattrs(n.Ino, n.Ino+xattrLookahead) {
-		for _, key := range t.allKeys(xattrKey(n.Ino, "")) {
+		for _, key := range t.allKeys(schema.XattrKey(n.Ino, "")) {
 			if name := string(key[9:]); !repl.IsPermissionXattr(name) && name != cfs.XattrDigest {
 				all = append(all, t.xattrRegister(n, name))
 			}
 		}
 	}
-	if n.isVolumeRoot && n.Ino != cfs.RootIno {
+	if n.IsVolumeRoot && n.Ino != cfs.RootIno {
 		all = append(all, t.xattrRegister(n, repl.VolumeXattr))
 	}
 	sortXattrs(all)
@@ -90,16 +91,16 @@ func sortXattrs(all []repl.Xattr) {
 }
 
 // liveLinks returns all names of an inode.
-func (t *tx) liveLinks(n *inode) (links []repl.Link) {
-	if n.link.Dir != 0 {
-		links = append(links, register(n.link))
+func (t *tx) liveLinks(n *schema.Inode) (links []repl.Link) {
+	if n.Link.Dir != 0 {
+		links = append(links, register(n.Link))
 	}
 	if n.IsDir() || int(n.Nlink) == len(links) {
 		return links
 	}
-	prefix := key1(prefixName, uint64(n.Ino))
-	t.scan(prefix, after(prefix), func(k, v []byte) bool {
-		l, ok := decodeLink(k, v)
+	prefix := schema.Key(schema.PrefixLink, uint64(n.Ino))
+	t.scan(prefix, schema.After(prefix), func(k, v []byte) bool {
+		l, ok := schema.DecodeLink(k, v)
 		if links = append(links, register(l)); !ok {
 			t.corrupt(k)
 		}
@@ -110,11 +111,11 @@ func (t *tx) liveLinks(n *inode) (links []repl.Link) {
 
 // extentPage returns up to limit extents of a file from an offset on, and fewer if their inline
 // bytes would not fit a message. It reports whether there are more.
-func (t *tx) extentPage(n *inode, off uint64, limit int) (xs []cfs.Extent, more bool) {
+func (t *tx) extentPage(n *schema.Inode, off uint64, limit int) (xs []cfs.Extent, more bool) {
 	const step = maxListingInline / cfs.MaxInline
 	for more = true; more && len(xs) < limit && extentBytes(xs) < maxListingInline/2; {
 		var rows []cfs.Extent
-		if rows, more = t.fileRows(n, off, forever, min(step, limit-len(xs))); len(rows) == 0 {
+		if rows, more = t.fileRows(n, off, schema.Forever, min(step, limit-len(xs))); len(rows) == 0 {
 			break
 		}
 		if rows[0].Off < off { // Restriping has merged it with the one before.

@@ -4,35 +4,31 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // When a tree becomes a volume or stops being one, OpReap walks it and gives each inode the volume
 // of its directory. A queue holds the directories that are left, each with the name to resume at.
 // Meanwhile names may move between the two volumes, and whatever moves is relabelled at once.
 const (
-	// markRelabelling is the volume whose tree is being walked, or absent. It is anyVolume for trees
-	// that replication has moved between volumes.
-	markRelabelling = "relabelling"
 	// relabelBatch is the number of entries and directories that one command visits.
 	relabelBatch = 512
 )
 
-func walkKey(dir cfs.Ino) []byte { return key1(prefixWalk, uint64(dir)) }
-
 func (t *tx) startRelabelling(id cfs.VolumeID, root cfs.Ino) {
-	t.setMark(markRelabelling, uint64(id))
-	t.set(walkKey(root), encodeBytes(nil))
+	t.setMark(schema.Relabelling, uint64(id))
+	t.set(schema.WalkKey(root), schema.EncodeBytes(nil))
 	t.relabelNext()
 }
 
 // relabelNext continues the walk, and finishes it if nothing is left.
 func (t *tx) relabelNext() {
-	id := cfs.VolumeID(t.mark(markRelabelling))
+	id := cfs.VolumeID(t.mark(schema.Relabelling))
 	if id == 0 {
 		return
 	}
 	for budget := relabelBatch; budget > 0 && t.err == nil; budget-- {
-		queue, _ := t.take([]byte{prefixWalk}, []byte{prefixWalk + 1}, 1)
+		queue, _ := t.take([]byte{schema.PrefixWalk}, []byte{schema.PrefixWalk + 1}, 1)
 		if len(queue) == 0 {
 			t.finishRelabelling(id)
 			return
@@ -41,25 +37,25 @@ func (t *tx) relabelNext() {
 			t.corrupt(queue[0])
 			return
 		}
-		budget -= t.relabelDir(cfs.Ino(u64of(queue[0][1:])), budget)
+		budget -= t.relabelDir(schema.InoAt(queue[0], 1), budget)
 	}
 }
 
 // relabelDir visits up to limit entries of a queued directory, and returns how many.
 func (t *tx) relabelDir(i cfs.Ino, limit int) int {
-	from, _ := load(t, walkKey(i), decodeBytes)
-	t.del(walkKey(i))
+	from, _ := load(t, schema.WalkKey(i), schema.DecodeBytes)
+	t.del(schema.WalkKey(i))
 	dir, ok := t.inode(i)
 	if !ok {
 		return 0
 	}
-	entries, next := t.entriesFrom(direntKey(i, string(from)), after(direntKey(i, "")), limit)
+	entries, next := t.entriesFrom(schema.DirentKey(i, string(from)), schema.After(schema.DirentKey(i, "")), limit)
 	if next != nil {
-		t.set(walkKey(i), encodeBytes(next[9:]))
+		t.set(schema.WalkKey(i), schema.EncodeBytes(next[9:]))
 	}
 	for _, e := range entries {
 		if n, ok := t.inode(e.ino); !ok {
-			t.corrupt(inodeKey(e.ino))
+			t.corrupt(schema.InodeKey(e.ino))
 		} else if t.relabel(n, dir.Volume) {
 			t.putInode(n)
 		}
@@ -68,35 +64,35 @@ func (t *tx) relabelDir(i cfs.Ino, limit int) int {
 }
 
 func (t *tx) finishRelabelling(id cfs.VolumeID) {
-	t.del(markKey(markRelabelling))
+	t.del(schema.CounterKey(schema.Relabelling))
 	t.changeVolumes()
-	v, ok := load(t, volumeKey(id), decodeVolume)
+	v, ok := load(t, schema.VolumeKey(id), schema.DecodeVolume)
 	switch {
 	case !ok:
 		return
-	case v.state == cfs.VolumeConverting:
-		v.state = cfs.VolumeReady
+	case v.State == cfs.VolumeConverting:
+		v.State = cfs.VolumeReady
 	default:
-		v.state = volumeRemoved
+		v.State = schema.VolumeRemoved
 	}
 	t.putVolume(&v)
 }
 
 // relabel puts an inode into the volume of a directory that has a name of it. It reports whether
 // the caller must store the inode.
-func (t *tx) relabel(n *inode, to cfs.VolumeID) bool {
+func (t *tx) relabel(n *schema.Inode, to cfs.VolumeID) bool {
 	switch {
-	case n.isVolumeRoot:
+	case n.IsVolumeRoot:
 		t.reparent(n.Volume, to)
 		return false
 	case n.Volume == to:
 		return false
 	case n.Nlink > 0 && !t.contains(t.effective(n.Volume), to):
 		// The volume that it leaves may have snapshots of it, or another of its names.
-		n.isShared = true
+		n.IsShared = true
 	}
 	if n.Volume = to; n.IsDir() {
-		t.set(walkKey(n.Ino), encodeBytes(nil))
+		t.set(schema.WalkKey(n.Ino), schema.EncodeBytes(nil))
 	}
 	return true
 }
@@ -105,12 +101,12 @@ func (t *tx) relabel(n *inode, to cfs.VolumeID) bool {
 func (t *tx) reparent(id, parent cfs.VolumeID) {
 	v := t.volume(id)
 	// A directory that the walk has yet to reach may still carry the ID of the volume itself.
-	if v.parent == parent || t.contains(id, parent) {
+	if v.Parent == parent || t.contains(id, parent) {
 		return
 	}
-	t.addVolumeUsage(parent, v.bytes, v.inodes)
-	t.addVolumeUsage(v.parent, -v.bytes, -v.inodes)
-	v.parent = parent
+	t.addVolumeUsage(parent, v.Bytes, v.Inodes)
+	t.addVolumeUsage(v.Parent, -v.Bytes, -v.Inodes)
+	v.Parent = parent
 	t.putVolume(&v)
 }
 
@@ -124,7 +120,7 @@ func (t *tx) sameVolume(a, b cfs.VolumeID) bool {
 	}
 	converting := func(inner, outer cfs.VolumeID) bool {
 		v := t.volume(inner)
-		return v.state == cfs.VolumeConverting && v.parent == outer
+		return v.State == cfs.VolumeConverting && v.Parent == outer
 	}
 	return converting(a, b) || converting(b, a)
 }
@@ -141,8 +137,8 @@ func (t *tx) mayCross(op *cfs.Op, mv move) cfs.Kind {
 
 // moved relabels an inode that has a new name in a directory, if it came from another volume or a
 // walk could miss it.
-func (t *tx) moved(n *inode, from cfs.VolumeID, to *inode) {
-	if from != to.Volume || t.features().volumes && t.mark(markRelabelling) != 0 {
+func (t *tx) moved(n *schema.Inode, from cfs.VolumeID, to *schema.Inode) {
+	if from != to.Volume || t.features().volumes && t.mark(schema.Relabelling) != 0 {
 		t.relabel(n, to.Volume)
 	}
 }
@@ -152,7 +148,7 @@ const maxLinkLooks = 16
 
 // linkVolumes returns the volumes of the directories of n's names, up to the first that is stop. It
 // may omit some.
-func (t *tx) linkVolumes(n *inode, stop cfs.VolumeID) (ids []cfs.VolumeID) {
+func (t *tx) linkVolumes(n *schema.Inode, stop cfs.VolumeID) (ids []cfs.VolumeID) {
 	visit := func(i cfs.Ino) (found bool) {
 		dir, ok := t.inode(i)
 		if ok {
@@ -160,13 +156,13 @@ func (t *tx) linkVolumes(n *inode, stop cfs.VolumeID) (ids []cfs.VolumeID) {
 		}
 		return ok && dir.Volume == stop
 	}
-	if n.link.Dir != 0 && visit(n.link.Dir) {
+	if n.Link.Dir != 0 && visit(n.Link.Dir) {
 		return ids
 	}
-	prefix := key1(prefixName, uint64(n.Ino))
-	keys, _ := t.take(prefix, after(prefix), maxLinkLooks)
+	prefix := schema.Key(schema.PrefixLink, uint64(n.Ino))
+	keys, _ := t.take(prefix, schema.After(prefix), maxLinkLooks)
 	for _, k := range keys {
-		if len(k) <= linkKeyPrefix || visit(cfs.Ino(u64of(k[9:]))) {
+		if len(k) <= schema.LinkKeyPrefix || visit(schema.InoAt(k, 9)) {
 			break
 		}
 	}
@@ -175,8 +171,8 @@ func (t *tx) linkVolumes(n *inode, stop cfs.VolumeID) (ids []cfs.VolumeID) {
 
 // followLinks relabels a file that has lost its last name in its volume, but has others. Such files
 // exist where a tree with hard links to the outside has become a volume.
-func (t *tx) followLinks(n *inode) {
-	if n.Nlink == 0 || n.Nlink > maxLinkLooks || !t.features().volumes || t.mark(markLastVolume) == 0 {
+func (t *tx) followLinks(n *schema.Inode) {
+	if n.Nlink == 0 || n.Nlink > maxLinkLooks || !t.features().volumes || t.mark(schema.LastVolume) == 0 {
 		return
 	}
 	if ids := t.linkVolumes(n, n.Volume); len(ids) > 0 && !slices.Contains(ids, n.Volume) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // Rewriting a window would give a file its own copy of shared data, and cannot reach data that
@@ -25,7 +26,8 @@ type urgency uint8
 
 const (
 	stays urgency = iota
-	// movesIfCheaper is movesIfShared for stripes that no backup retains. The move only saves space.
+	// movesIfCheaper is movesIfShared for stripes that no backup retains. The move only saves
+	// space.
 	movesIfCheaper
 	// movesIfShared leaves the other stripes to cfs.QueryWindows.
 	movesIfShared
@@ -62,38 +64,35 @@ func (t *tx) groupsToLeave(m *cfs.Map) (map[cfs.PGID]urgency, uint64) {
 	return leave, s.spare
 }
 
-// holds reports whether a row of a map, at an offset, is a part of the file.
-func (n *inode) holds(m uint32, off uint64) bool { return n.mapAt(off) == m }
-
 func (t *tx) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 	leave, spare := t.groupsToLeave(m)
 	if len(leave) == 0 {
 		return
 	}
-	from, end := extentKey(q.Ino, uint32(q.Index), q.Off), []byte{prefixExtent + 1}
+	from, end := schema.ExtentKey(q.Ino, uint32(q.Index), q.Off), []byte{schema.PrefixExtent + 1}
 	saved, end := t.savedRowsIn(leave, from, end)
 	live, end := t.liveRowsIn(leave, from, end)
-	var n *inode
+	var n *schema.Inode
 	a.Rows = slices.DeleteFunc(live, func(r cfs.ExtentRow) bool {
 		if n == nil || n.Ino != r.Ino {
 			n, _ = t.inode(r.Ino)
 		}
-		if n == nil || !n.holds(r.Map, r.Extent.Off) {
+		if n == nil || !n.Holds(r.Map, r.Extent.Off) {
 			return true // A dead row is deleted soon, or becomes an image.
 		}
-		s, ok := t.stripe(refOf(&r.Extent))
-		return !ok || leave[r.Extent.PG] != moves && !t.outlives(s, n, &r.Extent, t.newestIn(n.cover()))
+		s, ok := t.stripe(schema.RefOf(&r.Extent))
+		return !ok || leave[r.Extent.PG] != moves && !t.outlives(s, n, &r.Extent, t.newestIn(n.Cover()))
 	})
 	for _, r := range saved {
-		if bytes.Compare(extentKey(r.Ino, r.Map, r.Extent.End()), end) < 0 {
+		if bytes.Compare(schema.ExtentKey(r.Ino, r.Map, r.Extent.End()), end) < 0 {
 			a.Rows = append(a.Rows, r)
 		}
 	}
 	slices.SortFunc(a.Rows, compareRows)
 	a.Rows = t.affordable(a.Rows, leave, spare)
 	a.Rows = slices.CompactFunc(a.Rows, func(x, y cfs.ExtentRow) bool { return compareRows(x, y) == 0 })
-	if a.More = len(end) == extentKeyBytes; a.More {
-		a.Next = cfs.Window{Ino: cfs.Ino(u64of(end[1:])), End: uint64(u32of(end[9:])), Off: u64of(end[13:])}
+	if a.More = len(end) == schema.ExtentKeyBytes; a.More {
+		a.Next = cfs.Window{Ino: schema.InoAt(end, 1), End: uint64(schema.Uint32(end[9:])), Off: schema.Uint64(end[13:])}
 	}
 }
 
@@ -102,22 +101,22 @@ func (t *tx) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 func (t *tx) affordable(rows []cfs.ExtentRow, leave map[cfs.PGID]urgency, spare uint64) []cfs.ExtentRow {
 	refs := map[cfs.StripeRef]uint32{}
 	for i := range rows {
-		refs[refOf(&rows[i].Extent)]++
+		refs[schema.RefOf(&rows[i].Extent)]++
 	}
 	waits := map[cfs.StripeRef]bool{}
 	return slices.DeleteFunc(rows, func(r cfs.ExtentRow) bool {
-		ref := refOf(&r.Extent)
+		ref := schema.RefOf(&r.Extent)
 		if wait, decided := waits[ref]; decided {
 			return wait
 		}
 		s, ok := t.stripe(ref)
-		retained := ok && t.retainer(s, forever) != nil
+		retained := ok && t.retainer(s, schema.Forever) != nil
 		switch waits[ref] = false; {
-		case !ok, !retained && refs[ref] >= s.refs, s.moved && t.relocatedTo(ref) != nil:
+		case !ok, !retained && refs[ref] >= s.Refs, s.Moved && t.relocatedTo(ref) != nil:
 		case spare == 0, retained && leave[ref.PG] == movesIfCheaper:
 			waits[ref] = true
 		default:
-			spare -= min(spare, uint64(s.len))
+			spare -= min(spare, uint64(s.Len))
 		}
 		return waits[ref]
 	})
@@ -125,15 +124,13 @@ func (t *tx) affordable(rows []cfs.ExtentRow, leave map[cfs.PGID]urgency, spare 
 
 func compareRows(a, b cfs.ExtentRow) int {
 	return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Map, b.Map), cmp.Compare(a.Extent.End(), b.Extent.End()),
-		compareStripes(refOf(&a.Extent), refOf(&b.Extent)))
+		schema.CompareStripes(schema.RefOf(&a.Extent), schema.RefOf(&b.Extent)))
 }
-
-func refOf(x *cfs.Extent) cfs.StripeRef { return cfs.StripeRef{PG: x.PG, Stripe: x.Stripe} }
 
 // rowOf describes the stripe extent x as a version of the row with a key.
 func rowOf(key []byte, x cfs.Extent) cfs.ExtentRow {
-	x.Off = u64of(key[13:]) - x.Len // A piece of an image takes the place of its row.
-	return cfs.ExtentRow{Ino: cfs.Ino(u64of(key[1:])), Map: u32of(key[9:]), Extent: x}
+	x.Off = schema.Uint64(key[13:]) - x.Len // A piece of an image takes the place of its row.
+	return cfs.ExtentRow{Ino: schema.InoAt(key, 1), Map: schema.Uint32(key[9:]), Extent: x}
 }
 
 // liveRowsIn returns the extent rows in [from, to) that name one of the groups, and where it
@@ -141,7 +138,7 @@ func rowOf(key []byte, x cfs.Extent) cfs.ExtentRow {
 func (t *tx) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
 	looks, end := 0, to
 	t.scan(from, to, func(k, v []byte) bool {
-		if len(k) != extentKeyBytes {
+		if len(k) != schema.ExtentKeyBytes {
 			t.corrupt(k)
 			return false
 		}
@@ -149,7 +146,7 @@ func (t *tx) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cf
 			end = bytes.Clone(k)
 			return false
 		}
-		x, ok := extentRecord(u64of(k[13:]), v)
+		x, ok := schema.DecodeExtentInPlace(schema.Uint64(k[13:]), v)
 		if !ok {
 			t.corrupt(k)
 		} else if x.Kind == cfs.ExtentStripe && groups[x.PG] != stays {
@@ -164,8 +161,8 @@ func (t *tx) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cf
 func (t *tx) savedRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
 	looks, end := 0, to
 	var last []byte
-	t.scan(append([]byte{prefixImage}, from...), append([]byte{prefixImage}, to...), func(k, v []byte) bool {
-		key, _, xs, ok := decodeSavedExtents(k, v)
+	t.scan(append([]byte{schema.PrefixImage}, from...), append([]byte{schema.PrefixImage}, to...), func(k, v []byte) bool {
+		key, _, xs, ok := schema.DecodeSavedExtents(k, v)
 		if !ok {
 			t.corrupt(k)
 			return false
@@ -185,18 +182,6 @@ func (t *tx) savedRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []c
 	return rows, end
 }
 
-// decodeSavedExtents decodes an image. It returns the key of its row and, for an extent row, its
-// extents.
-func decodeSavedExtents(k, v []byte) (key []byte, m *image, xs []cfs.Extent, ok bool) {
-	if key, _, ok = splitImageKey(k); !ok {
-		return nil, nil, nil, false
-	}
-	if m, ok = decodeImage(v); ok {
-		xs, ok = m.extents(key)
-	}
-	return key, m, xs, ok
-}
-
 // relocation is a stripe and its copy.
 type relocation struct {
 	old    cfs.StripeRef
@@ -206,7 +191,7 @@ type relocation struct {
 
 // apply returns what an extent becomes, or nil if it names another stripe.
 func (r *relocation) apply(x *cfs.Extent) (parts []cfs.Extent) {
-	if x.Kind != cfs.ExtentStripe || refOf(x) != r.old || x.StripeLen != r.size {
+	if x.Kind != cfs.ExtentStripe || schema.RefOf(x) != r.old || x.StripeLen != r.size {
 		return nil
 	}
 	lo, hi := uint64(x.StripeOff), uint64(x.StripeOff)+x.Len
@@ -238,7 +223,7 @@ func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	if at != uint64(want.StripeLen) {
 		return cfs.Invalid
 	}
-	r := &relocation{refOf(want), want.StripeLen, t.relocatedTo(refOf(want))}
+	r := &relocation{schema.RefOf(want), want.StripeLen, t.relocatedTo(schema.RefOf(want))}
 	taken := *op
 	if taken.Extents = r.pieces; r.pieces == nil || len(op.Extents) > 0 && t.checkStripe(op, &op.Extents[0]) == cfs.KindOK && !r.pieces[0].SameBytes(&op.Extents[0]) {
 		// A second copy is committed too, so that it is freed without waiting for reclaim.
@@ -252,7 +237,7 @@ func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		t.recordRelocation(r)
 	}
 	t.relocateRow(op.Ino, op.Flags, want.End(), r)
-	t.relocateImages(extentKey(op.Ino, op.Flags, want.End()), r)
+	t.relocateImages(schema.ExtentKey(op.Ino, op.Flags, want.End()), r)
 	for i := range taken.Extents {
 		t.unref(&taken.Extents[i])
 	}
@@ -261,18 +246,18 @@ func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 
 // relocateRow changes a live row. The inode stays as it is, because its bytes do.
 func (t *tx) relocateRow(i cfs.Ino, m uint32, end uint64, r *relocation) {
-	key := extentKey(i, m, end)
-	x, ok := load(t, key, func(b []byte) (cfs.Extent, bool) { return decodeExtent(end, b) })
+	key := schema.ExtentKey(i, m, end)
+	x, ok := load(t, key, func(b []byte) (cfs.Extent, bool) { return schema.DecodeExtent(end, b) })
 	parts := r.apply(&x)
-	if n, alive := t.inode(i); !ok || parts == nil || !alive || !n.holds(m, x.Off) {
+	if n, alive := t.inode(i); !ok || parts == nil || !alive || !n.Holds(m, x.Off) {
 		return
 	}
 	for j := range parts {
 		t.ref(&parts[j])
 		if len(parts) == 1 { // Snapshots go on sharing the row.
-			t.over.put(key, t.encode().extent(&parts[j]))
+			t.over.put(key, t.encode().Extent(&parts[j]))
 		} else {
-			t.set(extentKey(i, m, parts[j].End()), t.encode().extent(&parts[j]))
+			t.set(schema.ExtentKey(i, m, parts[j].End()), t.encode().Extent(&parts[j]))
 		}
 	}
 	t.unref(&x)
@@ -281,26 +266,26 @@ func (t *tx) relocateRow(i cfs.Ino, m uint32, end uint64, r *relocation) {
 func (t *tx) relocateImages(key []byte, r *relocation) {
 	type change struct {
 		key      []byte
-		image    *image
+		image    *schema.Image
 		old, now []cfs.Extent
 	}
 	var changes []change
-	t.scan(imageKey(key, 0), imageKey(key, forever), func(k, v []byte) bool {
-		_, m, xs, ok := decodeSavedExtents(k, v)
+	t.scan(schema.ImageKey(key, 0), schema.ImageKey(key, schema.Forever), func(k, v []byte) bool {
+		_, m, xs, ok := schema.DecodeSavedExtents(k, v)
 		if !ok {
 			t.corrupt(k)
 			return false
 		}
-		c := change{key: bytes.Clone(k), image: &image{volume: m.volume, born: m.born}}
+		c := change{key: bytes.Clone(k), image: &schema.Image{Volume: m.Volume, Born: m.Born}}
 		for i := range xs {
 			parts := r.apply(&xs[i])
 			if parts == nil {
-				c.image.values = append(c.image.values, m.values[i])
+				c.image.Values = append(c.image.Values, m.Values[i])
 				continue
 			}
 			c.old, c.now = append(c.old, xs[i]), append(c.now, parts...)
 			for j := range parts {
-				c.image.values = append(c.image.values, encodeExtent(&parts[j]))
+				c.image.Values = append(c.image.Values, schema.EncodeExtent(&parts[j]))
 			}
 		}
 		if c.old != nil {
@@ -309,7 +294,7 @@ func (t *tx) relocateImages(key []byte, r *relocation) {
 		return true
 	})
 	for _, c := range changes {
-		t.set(c.key, encodeImage(c.image))
+		t.set(c.key, schema.EncodeImage(c.image))
 		for i := range c.now {
 			t.refSaved(&c.now[i])
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // Replica reads a state as replication sees it. After a failure its methods find nothing, so the
@@ -27,11 +28,11 @@ func (r Replica) Inode(i cfs.Ino) (out repl.Inode, hasSnapshots bool) {
 		out.Links, out.Xattrs = t.liveLinks(n), t.xattrRegisters(n)
 	}
 	out.Ino = i
-	t.tombstones(tombstonesKey(i), after(tombstonesKey(i)), func(k []byte, s tombstone) bool {
-		if k[9] == tombstoneOfLink {
-			out.Links = append(out.Links, repl.Link{ID: u64of(k[10:]), Version: s.version, Saw: s.saw})
+	t.tombstones(schema.TombstonesKey(i), schema.After(schema.TombstonesKey(i)), func(k []byte, s schema.Tombstone) bool {
+		if k[9] == schema.TombstoneOfLink {
+			out.Links = append(out.Links, repl.Link{ID: schema.Uint64(k[10:]), Version: s.Version, Saw: s.Saw})
 		} else {
-			out.Xattrs = append(out.Xattrs, repl.Xattr{Name: string(k[10:]), Version: s.version, Removed: true})
+			out.Xattrs = append(out.Xattrs, repl.Xattr{Name: string(k[10:]), Version: s.Version, Removed: true})
 		}
 		return true
 	})
@@ -41,14 +42,14 @@ func (r Replica) Inode(i cfs.Ino) (out repl.Inode, hasSnapshots bool) {
 
 // Entry returns the inode that a name resolves to, or 0.
 func (r Replica) Entry(at repl.Place) cfs.Ino {
-	d, _ := load(r.t, direntKey(at.Dir, at.Name), decodeDirent)
-	return d.ino
+	d, _ := load(r.t, schema.DirentKey(at.Dir, at.Name), schema.DecodeDirent)
+	return d.Ino
 }
 
 // Entries returns up to limit entries of a directory whose names have a prefix and are not below
 // from, by name.
 func (r Replica) Entries(dir cfs.Ino, prefix, from string, limit int) (out []cfs.Dirent) {
-	entries, _ := r.t.entriesFrom(direntKey(dir, max(prefix, from)), after(direntKey(dir, prefix)), limit)
+	entries, _ := r.t.entriesFrom(schema.DirentKey(dir, max(prefix, from)), schema.After(schema.DirentKey(dir, prefix)), limit)
 	for _, e := range entries {
 		out = append(out, cfs.Dirent{Name: e.name, Ino: e.ino})
 	}
@@ -59,7 +60,7 @@ func (r Replica) Entries(dir cfs.Ino, prefix, from string, limit int) (out []cfs
 // is false if its content does not have the version.
 func (r Replica) Extents(i cfs.Ino, version cfs.Version, off uint64, limit int) (xs []cfs.Extent, more, ok bool) {
 	n, ok := r.t.inode(i)
-	if !ok || n.versions.Content != version {
+	if !ok || n.Versions.Content != version {
 		return nil, false, false
 	}
 	xs, more = r.t.extentPage(n, off, limit)
@@ -69,24 +70,24 @@ func (r Replica) Extents(i cfs.Ino, version cfs.Version, off uint64, limit int) 
 // Staged returns the offset at which the staging of a file's content continues: 0 unless it has
 // begun with this version, and repl.NoCut if it is complete.
 func (r Replica) Staged(i cfs.Ino, version cfs.Version) uint64 {
-	if s, ok := load(r.t, stageKey(i), decodeStage); ok && s.version == version {
-		return s.next
+	if s, ok := load(r.t, schema.StageKey(i), schema.DecodeStage); ok && s.Version == version {
+		return s.Next
 	}
 	return 0
 }
 
 // StagedExtents returns the next extents of a file's staged content from an offset on.
 func (r Replica) StagedExtents(i cfs.Ino, off uint64) (xs []cfs.Extent) {
-	if s, ok := load(r.t, stageKey(i), decodeStage); ok {
-		xs, _ = r.t.rows(i, s.m, off, forever, cfs.MaxCommandExtents)
+	if s, ok := load(r.t, schema.StageKey(i), schema.DecodeStage); ok {
+		xs, _ = r.t.rows(i, s.Map, off, schema.Forever, cfs.MaxCommandExtents)
 	}
 	return xs
 }
 
 // Stages returns the files that have staged content.
 func (r Replica) Stages() (inos []cfs.Ino) {
-	for _, k := range r.t.allKeys(pairingKey(pairingStage)) {
-		if i := cfs.Ino(u64of(k[len(k)-8:])); i != repl.SpoolIno {
+	for _, k := range r.t.allKeys(schema.PairingKey(schema.PairingStage)) {
+		if i := cfs.Ino(schema.Uint64(k[len(k)-8:])); i != repl.SpoolIno {
 			inos = append(inos, i)
 		}
 	}
@@ -96,7 +97,7 @@ func (r Replica) Stages() (inos []cfs.Ino) {
 // Stored returns the bytes in the extents of a file.
 func (r Replica) Stored(i cfs.Ino) uint64 {
 	if n, ok := r.t.inode(i); ok {
-		return n.stored
+		return n.Stored
 	}
 	return 0
 }
@@ -109,17 +110,17 @@ func (r Replica) Reclaimable(i cfs.Ino, except map[cfs.StripeRef]bool, snapshot 
 	if !ok {
 		return 0
 	}
-	c := n.cover()
+	c := n.Cover()
 	if snapshot != 0 && t.newestIn(c) == snapshot {
-		c.died = snapshot
+		c.Died = snapshot
 	}
 	newest := t.newestIn(c)
 	for off, more := uint64(0), true; more; {
 		var xs []cfs.Extent
-		xs, more = t.fileRows(n, off, forever, MaxListing)
+		xs, more = t.fileRows(n, off, schema.Forever, MaxListing)
 		for k := range xs {
 			x := &xs[k]
-			if s, ok := t.stripe(refOf(x)); ok && !except[refOf(x)] && !t.outlives(s, n, x, newest) {
+			if s, ok := t.stripe(schema.RefOf(x)); ok && !except[schema.RefOf(x)] && !t.outlives(s, n, x, newest) {
 				sum += x.Len
 			}
 			off = x.End()
@@ -131,14 +132,14 @@ func (r Replica) Reclaimable(i cfs.Ino, except map[cfs.StripeRef]bool, snapshot 
 // Changed returns about limit inodes, from a number on, that changed or lost a name after a log
 // index. It also returns how many live inodes it passed, and the number to continue at, or 0.
 func (r Replica) Changed(from cfs.Ino, index uint64, limit int) (found []cfs.Ino, passed int, next cfs.Ino) {
-	t, end := r.t, []byte{prefixTombstone + 1}
+	t, end := r.t, []byte{schema.PrefixTombstone + 1}
 	var seen []cfs.Ino
-	t.scan(inodeKey(from), []byte{prefixInode + 1}, func(k, v []byte) bool {
-		switch n, ok := decodeInode(v); {
+	t.scan(schema.InodeKey(from), []byte{schema.PrefixInode + 1}, func(k, v []byte) bool {
+		switch n, ok := schema.DecodeInode(v); {
 		case !ok:
 			t.corrupt(k)
 		case len(seen) == maxScanLooks || len(found) == limit:
-			next, end = n.Ino, tombstonesKey(n.Ino)
+			next, end = n.Ino, schema.TombstonesKey(n.Ino)
 		default:
 			if seen = append(seen, n.Ino); n.Nlink > 0 && (n.Gen > index || index == 0) {
 				found = append(found, n.Ino)
@@ -147,13 +148,13 @@ func (r Replica) Changed(from cfs.Ino, index uint64, limit int) (found []cfs.Ino
 		return next == 0 && t.err == nil
 	})
 	last, looks, buried := from, 0, 0
-	t.tombstones(tombstonesKey(from), end, func(k []byte, s tombstone) bool {
-		i := cfs.Ino(u64of(k[1:]))
+	t.tombstones(schema.TombstonesKey(from), end, func(k []byte, s schema.Tombstone) bool {
+		i := schema.InoAt(k, 1)
 		if looks++; i != last && (looks > maxScanLooks || buried >= limit) {
 			next = i
 			return false
 		}
-		if last = i; s.index > index {
+		if last = i; s.Index > index {
 			found, buried = append(found, i), buried+1
 		}
 		return true
@@ -167,9 +168,9 @@ func (r Replica) Changed(from cfs.Ino, index uint64, limit int) (found []cfs.Ino
 // maxBytes, and the position after them.
 func (r Replica) Records(from uint64, maxBytes int) (records [][]byte, next uint64) {
 	next = from
-	r.t.outboxRows(from, func(row *outboxRow) bool {
-		records, next = append(records, bytes.Clone(row.record)), row.end
-		maxBytes -= len(row.record)
+	r.t.outboxRows(from, func(row *schema.OutboxRow) bool {
+		records, next = append(records, bytes.Clone(row.Record)), row.End
+		maxBytes -= len(row.Record)
 		return maxBytes > 0
 	})
 	return records, next
@@ -179,21 +180,21 @@ func (r Replica) Records(from uint64, maxBytes int) (records [][]byte, next uint
 // outbox is stopped, or is not that stream.
 func (r Replica) Positions(stream uint64) (first, next uint64, ok bool) {
 	o := r.t.outbox()
-	return o.first, o.next, o.recording && o.stream == stream
+	return o.First, o.Next, o.Recording && o.Stream == stream
 }
 
 // Content returns the version of an inode's content, or zero if it does not exist.
 func (r Replica) Content(i cfs.Ino) cfs.Version {
 	if n, ok := r.t.inode(i); ok {
-		return n.versions.Content
+		return n.Versions.Content
 	}
 	return cfs.Version{}
 }
 
 // Place returns one of the names of an inode, if its record has one.
 func (r Replica) Place(i cfs.Ino) (repl.Place, bool) {
-	if n, ok := r.t.inode(i); ok && n.link.Dir != 0 {
-		return register(n.link).Place, true
+	if n, ok := r.t.inode(i); ok && n.Link.Dir != 0 {
+		return register(n.Link).Place, true
 	}
 	return repl.Place{}, false
 }
@@ -213,8 +214,8 @@ func (r Replica) Settings(dir cfs.Ino) DirSettings {
 	}
 	return DirSettings{
 		Snapshots:       n.HasSnapshots,
-		VolumeSnapshots: n.isVolumeRoot && r.t.volume(n.Volume).snapshots > 0,
-		Schedules:       r.t.anyKey(scheduleKey(dir, "")),
-		Quota:           n.isVolumeRoot && r.t.volume(n.Volume).quota != cfs.Quota{},
+		VolumeSnapshots: n.IsVolumeRoot && r.t.volume(n.Volume).Snapshots > 0,
+		Schedules:       r.t.anyKey(schema.ScheduleKey(dir, "")),
+		Quota:           n.IsVolumeRoot && r.t.volume(n.Volume).Quota != cfs.Quota{},
 	}
 }

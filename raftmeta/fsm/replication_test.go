@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // The tests of two sites together are in replication/internal/stream.
@@ -16,18 +17,6 @@ import (
 const replicationPrefixes = "ortx"
 
 const testPairing = 9
-
-func replicationForms() []form {
-	v := cfs.Version{Time: 1, Site: 1, Repairs: 2, RepairSite: 1, Seen: [2]uint64{3, 4}}
-	encodeOutbox := func(o *outbox) []byte { return newEnc(0).outbox(o) }
-	encodeStage := func(s stage) []byte { return newEnc(0).stage(s) }
-	encodeTombstone := func(s tombstone) []byte { return newEnc(0).tombstone(s) }
-	return []form{
-		{"outbox", recoder(decodeOutbox, encodeOutbox), [][]byte{encodeOutbox(&outbox{1, 2, 3, 4, backlog{5, 6}, backlog{7, 8}, backlog{9, 10}, true, -11, 12})}},
-		{"stage", recoder(decodeStage, encodeStage), [][]byte{encodeStage(stage{2, v, 3, 4})}},
-		{"tombstone", recoder(decodeTombstone, encodeTombstone), [][]byte{encodeTombstone(tombstone{1, v, [2]uint64{2, 3}})}},
-	}
-}
 
 func configOp(c repl.Config) cfs.Op {
 	return cfs.Op{Kind: cfs.OpSetReplication, Value: repl.Encode(&c)}
@@ -133,7 +122,7 @@ func TestPairing(t *testing.T) {
 	h.do(0, configOp(repl.Config{Revision: 2}))
 	h.mkdir(s, cfs.RootIno, "d")
 	h.do(s, cfs.Op{Kind: cfs.OpRmdir, Dir: cfs.RootIno, Name: "d"})
-	if h.reapAll(); h.rowCount(prefixTombstone)+h.rowCount(prefixOutbox) != 0 {
+	if h.reapAll(); h.rowCount(schema.PrefixTombstone)+h.rowCount(schema.PrefixOutbox) != 0 {
 		t.Error("a site that is no longer paired keeps tombstones or changes")
 	}
 	h.wantSound()
@@ -187,8 +176,8 @@ func TestManyTombstonesAreCollectedInSteps(t *testing.T) {
 	remove("later")
 	h.do(s, controlOp(repl.Control{Collect: barrier, Acked: NewReplica(h.kv).Outbox().Next}))
 	h.wantSound()
-	if h.reapAll(); h.rowCount(prefixTombstone) != 1 || h.rowCount(prefixOutbox) != 0 {
-		t.Errorf("%d tombstones and %d records are left, want 1 and 0", h.rowCount(prefixTombstone), h.rowCount(prefixOutbox))
+	if h.reapAll(); h.rowCount(schema.PrefixTombstone) != 1 || h.rowCount(schema.PrefixOutbox) != 0 {
+		t.Errorf("%d tombstones and %d records are left, want 1 and 0", h.rowCount(schema.PrefixTombstone), h.rowCount(schema.PrefixOutbox))
 	}
 	h.wantSound()
 }
@@ -212,7 +201,7 @@ func TestCheckFindsDamageToReplicationRows(t *testing.T) {
 		}
 		damaged := map[string][]byte{"of another version": append([]byte{99}, v[1:]...), "truncated": v[:len(v)-1]}
 		// Nothing refers to these.
-		if k[0] != prefixXattrVersion && !bytes.Equal(k, pairingKey(pairingConfig)) && !bytes.Equal(k, pairingKey(pairingInbox)) {
+		if k[0] != schema.PrefixXattrVersion && !bytes.Equal(k, schema.PairingKey(schema.PairingConfig)) && !bytes.Equal(k, schema.PairingKey(schema.PairingInbox)) {
 			damaged["lost"] = nil
 		}
 		for how, value := range damaged {

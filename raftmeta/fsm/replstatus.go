@@ -3,20 +3,21 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // Config returns the replication configuration. It is zero if none was ever stored.
 func (r Replica) Config() repl.Config { return r.t.replicationConfig() }
 
 // Pairing returns Config().Pairing.
-func (r Replica) Pairing() uint64 { return r.t.mark(markPairing) }
+func (r Replica) Pairing() uint64 { return r.t.mark(schema.Pairing) }
 
 // Applied returns the log index of the state.
-func (r Replica) Applied() uint64 { return r.t.mark(markApplied) }
+func (r Replica) Applied() uint64 { return r.t.mark(schema.Applied) }
 
 // Counters returns those that a joining site continues from.
 func (r Replica) Counters() repl.Counters {
-	return repl.Counters{Inodes: r.t.mark(markNextIno), Links: r.t.mark(markLinks), Clock: r.t.mark(markHybridClock)}
+	return repl.Counters{Inodes: r.t.mark(schema.NextIno), Links: r.t.mark(schema.Links), Clock: r.t.mark(schema.HybridClock)}
 }
 
 // Inbox returns how far the peer's changes are merged.
@@ -26,8 +27,8 @@ func (r Replica) Inbox() repl.Inbox { return r.t.inbox() }
 func (r Replica) Outbox() repl.Outbox {
 	o := r.t.outbox()
 	return repl.Outbox{
-		Stream: o.stream, First: o.first, Next: o.next, Stopped: !o.recording, OldestNS: r.t.oldestUnacked(o),
-		Bytes: o.end.bytes - o.start.bytes, DataBytes: o.end.data - o.start.data, MaxBytes: o.limit.bytes, MaxDataBytes: o.limit.data,
+		Stream: o.Stream, First: o.First, Next: o.Next, Stopped: !o.Recording, OldestNS: r.t.oldestUnacked(o),
+		Bytes: o.End.Bytes - o.Start.Bytes, DataBytes: o.End.Data - o.Start.Data, MaxBytes: o.Limit.Bytes, MaxDataBytes: o.Limit.Data,
 	}
 }
 
@@ -35,24 +36,24 @@ func (r Replica) Outbox() repl.Outbox {
 func (r Replica) Status() repl.Status {
 	t := r.t
 	s := repl.Status{
-		Applied: r.Applied(), Inodes: t.mark(markInodes), Counters: r.Counters(), Outbox: r.Outbox(), Inbox: r.Inbox(),
-		SetAside: t.mark(markSetAside), Tombstones: t.mark(markTombstones),
+		Applied: r.Applied(), Inodes: t.mark(schema.Inodes), Counters: r.Counters(), Outbox: r.Outbox(), Inbox: r.Inbox(),
+		SetAside: t.mark(schema.SetAside), Tombstones: t.mark(schema.Tombstones),
 	}
 	for k := range repl.ConflictKinds {
-		s.Conflicts[k] = t.mark(markConflictsOf(k))
+		s.Conflicts[k] = t.mark(schema.ConflictsOf(k))
 	}
 	return s
 }
 
 // Conflicts returns up to limit conflicts, oldest first. If last is not nil, they start after it.
 func (r Replica) Conflicts(last *repl.Conflict, limit int) (all []repl.Conflict) {
-	from := pairingKey(pairingConflict)
+	from := schema.PairingKey(schema.PairingConflict)
 	if last != nil {
-		from = append(conflictKey(last), 0)
+		from = append(schema.ConflictKey(last), 0)
 	}
-	r.t.scan(from, pairingKey(pairingConflict+1), func(k, v []byte) bool {
+	r.t.scan(from, schema.PairingKey(schema.PairingConflict+1), func(k, v []byte) bool {
 		var c repl.Conflict
-		if !decodeMessage(v, &c) {
+		if !schema.DecodeMessage(v, &c) {
 			r.t.corrupt(k)
 		}
 		all = append(all, c)
@@ -63,9 +64,9 @@ func (r Replica) Conflicts(last *repl.Conflict, limit int) (all []repl.Conflict)
 
 // SetAside returns up to limit inodes that could not be merged, from a number on.
 func (r Replica) SetAside(from cfs.Ino, limit int) (inos []cfs.Ino) {
-	keys, _ := r.t.take(asideKey(from), pairingKey(pairingAside+1), limit)
+	keys, _ := r.t.take(schema.AsideKey(from), schema.PairingKey(schema.PairingAside+1), limit)
 	for _, k := range keys {
-		inos = append(inos, cfs.Ino(u64of(k[len(k)-8:])))
+		inos = append(inos, cfs.Ino(schema.Uint64(k[len(k)-8:])))
 	}
 	return inos
 }
@@ -89,9 +90,9 @@ func (r Replica) Space() cfs.Statfs {
 // RootSnapshot returns a snapshot of the root that a schedule has taken, and whose name extends a
 // prefix. Only its ID, Name and HeldBytes are set. It is zero if there is none.
 func (r Replica) RootSnapshot(prefix, schedule string) cfs.Snapshot {
-	for _, key := range r.t.allKeys(snapshotNameKey(cfs.RootIno, prefix)) {
-		if s, ok := r.t.snapshotAt(key); ok && s.schedule == schedule {
-			return cfs.Snapshot{ID: s.id, Name: s.name, HeldBytes: s.held}
+	for _, key := range r.t.allKeys(schema.SnapshotNameKey(cfs.RootIno, prefix)) {
+		if s, ok := r.t.snapshotAt(key); ok && s.Schedule == schedule {
+			return cfs.Snapshot{ID: s.ID, Name: s.Name, HeldBytes: s.Held}
 		}
 	}
 	return cfs.Snapshot{}

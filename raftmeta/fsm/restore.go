@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // Devices hold session IDs, feed positions and epochs from every history that followed a backup,
@@ -75,11 +76,11 @@ func (t *tx) restoreSteps(r *Recovery) counterSteps {
 // replaceSurvivorKey enrols a new key for a server whose data directory is lost, and revokes its
 // earlier keys. It does nothing in a cluster without certificates.
 func (t *tx) replaceSurvivorKey(node cfs.NodeID, key string) {
-	if ca, ok := load(t, authorityKey(), decodeCA); !ok || ca.Off || key == "" {
+	if ca, ok := load(t, schema.CAKey(), schema.DecodeCA); !ok || ca.Off || key == "" {
 		return
 	}
 	who := &cfs.Enrolled{Key: key, Role: cfs.RoleStorage, Node: node, Name: "restored", AtNS: t.now}
-	if !validEnrolled(who) || t.replaceKeys(who) != cfs.KindOK {
+	if !schema.ValidEnrolled(who) || t.replaceKeys(who) != cfs.KindOK {
 		t.fail(cfs.Errorf("restore", cfs.Invalid, "cannot replace the keys of node %d", node))
 		return
 	}

@@ -1,6 +1,9 @@
 package fsm
 
-import "github.com/claudefs/claudefs/cfs"
+import (
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+)
 
 const (
 	// maxScanLooks bounds the inodes that one cfs.QueryScan examines.
@@ -28,14 +31,14 @@ func (t *tx) scanInodes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	if k := t.upgraded(); k != cfs.KindOK {
 		return k
 	}
-	s := &inodeScan{t: t, q: q, a: a, newest: forever, root: cfs.RootIno, inside: map[cfs.Ino]bool{}}
-	a.Next.End = t.mark(markApplied)
+	s := &inodeScan{t: t, q: q, a: a, newest: schema.Forever, root: cfs.RootIno, inside: map[cfs.Ino]bool{}}
+	a.Next.End = t.mark(schema.Applied)
 	if q.Snapshot != 0 {
 		snap, ok := t.snapshot(q.Snapshot)
 		if !ok {
 			return cfs.Stale
 		}
-		s.t, s.newest, s.root, a.Next.End = t.at(snap), snap.id, snap.dir, snap.id
+		s.t, s.newest, s.root, a.Next.End = t.at(snap), snap.ID, snap.Dir, snap.ID
 	}
 	candidates := s.candidates
 	if q.Kind == cfs.QueryInodes {
@@ -55,10 +58,10 @@ func (t *tx) scanInodes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 }
 
 // candidates returns the next inodes that have a name and a generation in the range.
-func (s *inodeScan) candidates() (found []*inode) {
+func (s *inodeScan) candidates() (found []*schema.Inode) {
 	looks := 0
-	s.t.scan(inodeKey(s.q.Ino), []byte{prefixInode + 1}, func(k, v []byte) bool {
-		n, ok := decodeInode(v)
+	s.t.scan(schema.InodeKey(s.q.Ino), []byte{schema.PrefixInode + 1}, func(k, v []byte) bool {
+		n, ok := schema.DecodeInode(v)
 		switch looks++; {
 		case !ok:
 			s.t.corrupt(k)
@@ -73,7 +76,7 @@ func (s *inodeScan) candidates() (found []*inode) {
 }
 
 // requested returns the query's inodes that have a name, from its position on.
-func (s *inodeScan) requested() (found []*inode) {
+func (s *inodeScan) requested() (found []*schema.Inode) {
 	for _, i := range s.q.Inos {
 		if i < s.q.Ino {
 			continue
@@ -87,14 +90,14 @@ func (s *inodeScan) requested() (found []*inode) {
 
 // add appends an inode to the answer if it is in the scanned tree. It returns false if the answer
 // ends among the inode's links.
-func (s *inodeScan) add(n *inode) bool {
+func (s *inodeScan) add(n *schema.Inode) bool {
 	resumed := n.Ino == s.q.Ino && s.q.Dir != 0
 	links, more := s.links(n, resumed)
 	if more {
 		last := links[len(links)-1]
 		s.a.More, s.a.Next.Ino, s.a.Dir.Ino, s.a.Value = true, n.Ino, last.Dir, []byte(last.Name)
 	}
-	out := cfs.ScannedInode{Attr: n.Attr, Born: n.born, Versions: n.versions}
+	out := cfs.ScannedInode{Attr: n.Attr, Born: n.Born, Versions: n.Versions}
 	out.Attr.Owner = 0
 	for _, l := range links {
 		if s.contains(l.Dir) {
@@ -106,7 +109,7 @@ func (s *inodeScan) add(n *inode) bool {
 		return !more
 	}
 	if n.Mode&cfs.ModeType == cfs.ModeSymlink {
-		target, _ := load(s.t, targetKey(n.Ino), decodeBytes)
+		target, _ := load(s.t, schema.TargetKey(n.Ino), schema.DecodeBytes)
 		out.Target = string(target)
 	}
 	if s.q.WithAttrs {
@@ -118,20 +121,20 @@ func (s *inodeScan) add(n *inode) bool {
 }
 
 // links returns the names of an inode from the query's position on.
-func (s *inodeScan) links(n *inode, resumed bool) (links []cfs.Link, more bool) {
-	prefix := key1(prefixName, uint64(n.Ino))
+func (s *inodeScan) links(n *schema.Inode, resumed bool) (links []cfs.Link, more bool) {
+	prefix := schema.Key(schema.PrefixLink, uint64(n.Ino))
 	from := prefix
 	switch {
 	case resumed:
-		from = append(linkKey(n.Ino, s.q.Dir, s.q.Name), 0)
-	case n.link.Dir != 0:
-		links = append(links, n.link)
+		from = append(schema.LinkKey(n.Ino, s.q.Dir, s.q.Name), 0)
+	case n.Link.Dir != 0:
+		links = append(links, n.Link)
 	}
-	if n.link.Dir != 0 && (n.IsDir() || n.Nlink == 1) || n.Ino == cfs.RootIno {
+	if n.Link.Dir != 0 && (n.IsDir() || n.Nlink == 1) || n.Ino == cfs.RootIno {
 		return links, false
 	}
-	s.t.scan(from, after(prefix), func(k, v []byte) bool {
-		if l, ok := decodeLink(k, v); !ok {
+	s.t.scan(from, schema.After(prefix), func(k, v []byte) bool {
+		if l, ok := schema.DecodeLink(k, v); !ok {
 			s.t.corrupt(k)
 		} else if more = len(links) == maxScanLinks; !more {
 			links = append(links, l)
@@ -145,9 +148,9 @@ func (s *inodeScan) xattrs(i cfs.Ino) (all []cfs.Xattr) {
 	if !s.t.hasXattrs(i, i+xattrLookahead) {
 		return nil
 	}
-	prefix := key1(prefixXattr, uint64(i))
-	s.t.scan(prefix, after(prefix), func(k, v []byte) bool {
-		value, ok := decodeBytes(v)
+	prefix := schema.Key(schema.PrefixXattr, uint64(i))
+	s.t.scan(prefix, schema.After(prefix), func(k, v []byte) bool {
+		value, ok := schema.DecodeBytes(v)
 		if !ok {
 			s.t.corrupt(k)
 		} else if name := string(k[len(prefix):]); name != cfs.XattrDigest {
@@ -173,7 +176,7 @@ func (s *inodeScan) contains(dir cfs.Ino) bool {
 		if inside = dir == s.root; inside || !ok || n.Gen > s.newest {
 			break
 		}
-		dir = n.parent
+		dir = n.Parent
 	}
 	for _, i := range path {
 		s.inside[i] = inside

@@ -6,21 +6,10 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// Marks of cfs.LevelLayouts.
-const (
-	markIdentity       = "identity" // 16 random bytes; absent in a cluster formed at a lower level
-	markRedundancy     = "redundancy"
-	markAutoRedundancy = "auto-redundancy"
-	markReclaimHeld    = "reclaim-held"
-	markRecoveries     = "recoveries"
-)
-
-// markInlineLimit is the limit that cfs.OpSetInlineLimit has set. It needs cfs.LevelScale.
-const markInlineLimit = "inline-limit"
-
-func (t *tx) inlineLimit() uint64 { return max(t.mark(markInlineLimit), MaxInlineBytes) }
+func (t *tx) inlineLimit() uint64 { return max(t.mark(schema.InlineLimit), MaxInlineBytes) }
 
 // ReadInlineLimit returns the limit on the inline data of all files.
 func ReadInlineLimit(r Reader) (uint64, error) {
@@ -30,7 +19,7 @@ func ReadInlineLimit(r Reader) (uint64, error) {
 }
 
 func (t *tx) setInlineLimit(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	t.setMark(markInlineLimit, op.Index)
+	t.setMark(schema.InlineLimit, op.Index)
 	return cfs.KindOK
 }
 
@@ -39,11 +28,11 @@ func (t *tx) settings() cfs.Settings {
 	return cfs.Settings{
 		Replicated:     replicated,
 		Site:           site,
-		ReadOnly:       t.mark(markReadOnly) != 0,
-		Redundancy:     cfs.Redundancy(t.mark(markRedundancy)),
-		AutoRedundancy: t.mark(markAutoRedundancy) != 0,
-		ReclaimHeld:    t.mark(markReclaimHeld) != 0,
-		Recoveries:     uint32(t.mark(markRecoveries)),
+		ReadOnly:       t.mark(schema.ReadOnly) != 0,
+		Redundancy:     cfs.Redundancy(t.mark(schema.Redundancy)),
+		AutoRedundancy: t.mark(schema.AutoRedundancy) != 0,
+		ReclaimHeld:    t.mark(schema.ReclaimHeld) != 0,
+		Recoveries:     uint32(t.mark(schema.Recoveries)),
 	}
 }
 
@@ -51,7 +40,7 @@ func (t *tx) setFlag(name string, on bool) {
 	if on {
 		t.setMark(name, 1)
 	} else {
-		t.del(markKey(name))
+		t.del(schema.CounterKey(name))
 	}
 }
 
@@ -64,18 +53,18 @@ func (t *tx) setSettings(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	}
 	if len(op.Value) > 0 {
 		var nodes []cfs.Node
-		list(t, prefixNode, decodeNode, func(n *cfs.Node) { nodes = append(nodes, *n) })
-		if _, ok := t.get(markKey(markIdentity)); ok || Formed(nodes) {
+		list(t, schema.PrefixNode, schema.DecodeNode, func(n *cfs.Node) { nodes = append(nodes, *n) })
+		if _, ok := t.get(schema.CounterKey(schema.Identity)); ok || Formed(nodes) {
 			return cfs.Conflict
 		}
-		t.set(markKey(markIdentity), op.Value)
+		t.set(schema.CounterKey(schema.Identity), op.Value)
 	}
 	if k := t.setSite(s); k != cfs.KindOK {
 		return k
 	}
-	t.setMark(markRedundancy, uint64(s.Redundancy))
-	t.setFlag(markAutoRedundancy, s.AutoRedundancy)
-	t.setFlag(markReclaimHeld, s.ReclaimHeld)
+	t.setMark(schema.Redundancy, uint64(s.Redundancy))
+	t.setFlag(schema.AutoRedundancy, s.AutoRedundancy)
+	t.setFlag(schema.ReclaimHeld, s.ReclaimHeld)
 	t.changeMap()
 	return cfs.KindOK
 }
@@ -90,11 +79,11 @@ func Formed(nodes []cfs.Node) bool {
 // has none yet. A cluster that formed below cfs.LevelLayouts could not store one. Its identity is a
 // hash of values that never change: its name, the nanosecond at which it formed, and its CA.
 func (t *tx) clusterIdentity(m *cfs.Map) (id cfs.UUID) {
-	if v, ok := t.get(markKey(markIdentity)); ok {
+	if v, ok := t.get(schema.CounterKey(schema.Identity)); ok {
 		copy(id[:], v)
 		return id
 	}
-	ca, hasCA := load(t, authorityKey(), decodeCA)
+	ca, hasCA := load(t, schema.CAKey(), schema.DecodeCA)
 	root, hasRoot := t.inode(cfs.RootIno)
 	if !hasCA || !hasRoot || !Formed(m.Nodes) {
 		return id

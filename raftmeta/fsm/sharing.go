@@ -2,27 +2,27 @@ package fsm
 
 import (
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // A stripe is shared if snapshots, backups, the outbox or other files keep it after one file has
 // let go. Rewriting that file would store its bytes twice, so such a stripe is only relocated.
 
-func (t *tx) stripe(ref cfs.StripeRef) (*stripe, bool) {
-	return load(t, stripeKey(ref.PG, ref.Stripe), decodeStripe)
+func (t *tx) stripe(ref cfs.StripeRef) (*schema.Stripe, bool) {
+	return load(t, schema.StripeKey(ref.PG, ref.Stripe), schema.DecodeStripe)
 }
 
-func (t *tx) putStripe(ref cfs.StripeRef, s *stripe) {
-	t.set(stripeKey(ref.PG, ref.Stripe), encodeStripe(s))
+func (t *tx) putStripe(ref cfs.StripeRef, s *schema.Stripe) {
+	t.set(schema.StripeKey(ref.PG, ref.Stripe), schema.EncodeStripe(s))
 }
 
 // wholeStripe returns an extent with all bytes of a stripe, if anything refers to it.
 func (t *tx) wholeStripe(ref cfs.StripeRef) (cfs.Extent, bool) {
 	s, ok := t.stripe(ref)
-	if !ok || s.refs == 0 {
+	if !ok || s.Refs == 0 {
 		return cfs.Extent{}, false
 	}
-	return cfs.Extent{Len: uint64(s.len), Kind: cfs.ExtentStripe, PG: ref.PG, Stripe: ref.Stripe, StripeLen: s.len}, true
+	return cfs.Extent{Len: uint64(s.Len), Kind: cfs.ExtentStripe, PG: ref.PG, Stripe: ref.Stripe, StripeLen: s.Len}, true
 }
 
 // markShared marks the stripes of an operation that earlier operations have committed.
@@ -32,50 +32,34 @@ func (t *tx) markShared(op *cfs.Op) {
 	}
 	for i := range op.Extents {
 		if x := &op.Extents[i]; x.Kind == cfs.ExtentStripe {
-			if s, ok := t.stripe(refOf(x)); ok && s.refs > 0 && !s.shared {
-				s.shared = true
-				t.putStripe(refOf(x), s)
+			if s, ok := t.stripe(schema.RefOf(x)); ok && s.Refs > 0 && !s.Shared {
+				s.Shared = true
+				t.putStripe(schema.RefOf(x), s)
 			}
 		}
 	}
 }
 
-// hasSeveralUsers reports whether the stripe is worth keeping in one piece for those that refer to
-// it. If all references add up to less than half of it, separate copies take less space.
-func (s *stripe) hasSeveralUsers() bool {
-	return s.live > uint64(s.len) || s.shared && 2*s.live >= uint64(s.len)
-}
-
 // outlives reports whether a stripe is shared, given an extent of a file that names it, and the
 // newest snapshot that covers the file.
-func (t *tx) outlives(s *stripe, n *inode, x *cfs.Extent, snapshot uint64) bool {
-	return s.hasSeveralUsers() || s.saved > 0 || s.moved && t.relocatedTo(refOf(x)) != nil || t.retainer(s, forever) != nil ||
-		snapshot != 0 && !t.hasImage(extentKey(n.Ino, n.Map, x.End()), snapshot, forever)
+func (t *tx) outlives(s *schema.Stripe, n *schema.Inode, x *cfs.Extent, snapshot uint64) bool {
+	return s.HasSeveralUsers() || s.Saved > 0 || s.Moved && t.relocatedTo(schema.RefOf(x)) != nil || t.retainer(s, schema.Forever) != nil ||
+		snapshot != 0 && !t.hasImage(schema.ExtentKey(n.Ino, n.Map, x.End()), snapshot, schema.Forever)
 }
 
 // A relocated stripe remembers its copy, so that the rows that a later pass or another leader
 // relocates get the same one. The row does not keep the copy alive.
 
-func relocationKey(ref cfs.StripeRef) []byte {
-	return append([]byte{prefixRelocation}, stripeKey(ref.PG, ref.Stripe)...)
-}
-
-// relocationRow has the pieces of the copy. Off is the offset in the old stripe.
-type relocationRow struct{ pieces []cfs.Extent }
-
-// Code implements repl.Message.
-func (r *relocationRow) Code(c *repl.Codec) { c.Extents(&r.pieces) }
-
 // relocatedTo returns the copy of a stripe, or nil unless all of it is still stored.
 func (t *tx) relocatedTo(ref cfs.StripeRef) []cfs.Extent {
-	var row relocationRow
-	t.message(relocationKey(ref), &row)
-	for i := range row.pieces {
-		if _, ok := t.wholeStripe(refOf(&row.pieces[i])); !ok {
+	var row schema.RelocationRow
+	t.message(schema.RelocationKey(ref), &row)
+	for i := range row.Pieces {
+		if _, ok := t.wholeStripe(schema.RefOf(&row.Pieces[i])); !ok {
 			return nil
 		}
 	}
-	return row.pieces
+	return row.Pieces
 }
 
 // recordRelocation remembers a new copy of a stripe.
@@ -85,9 +69,9 @@ func (t *tx) recordRelocation(r *relocation) {
 		return
 	}
 	t.inheritOrigins(r.pieces, []cfs.Extent{whole})
-	if s, ok := t.stripe(r.old); ok && s.refs > 1 {
-		s.moved = true
+	if s, ok := t.stripe(r.old); ok && s.Refs > 1 {
+		s.Moved = true
 		t.putStripe(r.old, s)
-		t.setMessage(relocationKey(r.old), &relocationRow{r.pieces})
+		t.setMessage(schema.RelocationKey(r.old), &schema.RelocationRow{r.pieces})
 	}
 }

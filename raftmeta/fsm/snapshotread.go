@@ -4,6 +4,7 @@ import (
 	"bytes"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // The number of images that a scan reads ahead. It grows, because many scans stop at the first row.
@@ -21,29 +22,21 @@ type snapshotReader struct {
 // savedRow is the image of a row that a snapshot reads.
 type savedRow struct {
 	key []byte
-	*image
-}
-
-func hasImages(prefix byte) bool {
-	switch prefix {
-	case prefixInode, prefixDirent, prefixCookie, prefixExtent, prefixXattr, prefixLink, prefixName:
-		return true
-	}
-	return false
+	*schema.Image
 }
 
 // Get implements Reader.
 func (r *snapshotReader) Get(key []byte) (val []byte, ok bool, err error) {
-	if !hasImages(key[0]) {
+	if !schema.Preserved(key[0]) {
 		return r.live.Get(key)
 	}
-	saved, _, err := r.images(imageKey(key, r.id), imageKey(key, forever), key, 1)
+	saved, _, err := r.images(schema.ImageKey(key, r.id), schema.ImageKey(key, schema.Forever), key, 1)
 	switch {
 	case err != nil:
 	case len(saved) == 0:
 		val, ok, err = r.live.Get(key)
-	case len(saved[0].values) > 0:
-		val, ok = saved[0].values[len(saved[0].values)-1], true
+	case len(saved[0].Values) > 0:
+		val, ok = saved[0].Values[len(saved[0].Values)-1], true
 	}
 	if !ok || r.addedLater(key, val) {
 		return nil, false, err
@@ -53,11 +46,11 @@ func (r *snapshotReader) Get(key []byte) (val []byte, ok bool, err error) {
 
 // addedLater reports whether a row is a directory entry that is newer than the snapshot.
 func (r *snapshotReader) addedLater(key, val []byte) bool {
-	if key[0] != prefixDirent && key[0] != prefixCookie {
+	if key[0] != schema.PrefixDirent && key[0] != schema.PrefixCookie {
 		return false
 	}
-	d, _ := decodeDirent(val) // The caller finds a corrupt one.
-	return d.added > r.id
+	d, _ := schema.DecodeDirent(val) // The caller finds a corrupt one.
+	return d.Added > r.id
 }
 
 // images returns the images of up to limit rows from the key first on, and the key of the next row
@@ -65,7 +58,7 @@ func (r *snapshotReader) addedLater(key, val []byte) bool {
 func (r *snapshotReader) images(lo, hi, first []byte, limit int) (saved []savedRow, next []byte, err error) {
 	single := limit == 1
 	err = r.live.Scan(lo, hi, func(k, v []byte) (bool, error) {
-		key, id, ok := splitImageKey(k)
+		key, id, ok := schema.SplitImageKey(k)
 		switch {
 		case !ok:
 		case id < r.id || bytes.Compare(key, first) < 0 || len(saved) > 0 && bytes.Equal(saved[len(saved)-1].key, key):
@@ -74,19 +67,19 @@ func (r *snapshotReader) images(lo, hi, first []byte, limit int) (saved []savedR
 			next = bytes.Clone(key)
 			return false, nil
 		default:
-			if m, ok := decodeImage(v); ok {
+			if m, ok := schema.DecodeImage(v); ok {
 				saved = append(saved, savedRow{bytes.Clone(key), m})
 				return !single, nil
 			}
 		}
-		return false, corruptRecord(k)
+		return false, schema.CorruptRecord(k)
 	})
 	return saved, next, err
 }
 
 // Scan implements Reader for a range within one prefix.
 func (r *snapshotReader) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) error {
-	if !hasImages(lo[0]) {
+	if !schema.Preserved(lo[0]) {
 		return r.live.Scan(lo, hi, fn)
 	}
 	emit := func(k, v []byte) (bool, error) {
@@ -96,7 +89,7 @@ func (r *snapshotReader) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error))
 		return fn(k, v)
 	}
 	for from, limit := lo, firstImagePage; ; limit = min(4*limit, maxImagePage) {
-		saved, next, err := r.images(append([]byte{prefixImage}, from...), append([]byte{prefixImage}, hi...), from, limit)
+		saved, next, err := r.images(append([]byte{schema.PrefixImage}, from...), append([]byte{schema.PrefixImage}, hi...), from, limit)
 		if err != nil {
 			return err
 		}
@@ -136,14 +129,14 @@ func (r *snapshotReader) merge(lo, hi []byte, saved []savedRow, fn func(k, v []b
 
 // each passes the rows of an image to fn.
 func (s *savedRow) each(fn func(k, v []byte) (bool, error)) (bool, error) {
-	xs, ok := s.extents(s.key)
+	xs, ok := s.Extents(s.key)
 	if !ok {
-		return false, corruptRecord(s.key)
+		return false, schema.CorruptRecord(s.key)
 	}
-	for i, v := range s.values {
+	for i, v := range s.Values {
 		key := s.key
 		if xs != nil {
-			key = extentKey(cfs.Ino(u64of(key[1:])), u32of(key[9:]), xs[i].End())
+			key = schema.ExtentKey(schema.InoAt(key, 1), schema.Uint32(key[9:]), xs[i].End())
 		}
 		if more, err := fn(key, v); !more || err != nil {
 			return false, err
@@ -153,7 +146,7 @@ func (s *savedRow) each(fn func(k, v []byte) (bool, error)) (bool, error) {
 }
 
 // at returns a transaction that reads a snapshot. The caller passes its error on to t.
-func (t *tx) at(s *snapshot) *tx { return &tx{kv: &snapshotReader{t.kv, s.id}, cred: t.cred} }
+func (t *tx) at(s *schema.Snapshot) *tx { return &tx{kv: &snapshotReader{t.kv, s.ID}, cred: t.cred} }
 
 // subject returns the inode that a query of the namespace reads.
 func subject(q *cfs.Query) cfs.Ino {
@@ -169,37 +162,29 @@ func (t *tx) readSnapshot(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	if i.SnapshotSlot() == 0 {
 		return t.readSnapshotsDir(i.Live(), q, a)
 	}
-	s, ok := t.snapshotAt(slotKey(i.SnapshotSlot()))
+	s, ok := t.snapshotAt(schema.SlotKey(i.SnapshotSlot()))
 	if !ok {
 		return cfs.Stale
 	}
 	then := t.at(s)
 	defer func() { t.fail(then.err) }()
-	if n, ok := then.inode(i.Live()); !ok || n.Gen > s.id {
+	if n, ok := then.inode(i.Live()); !ok || n.Gen > s.ID {
 		return cfs.Stale
 	}
 	live := *q
 	live.Ino, live.Dir, live.Open = q.Ino.Live(), q.Dir.Live(), false
 	k := then.readNamespace(&live, a)
 	view := i & cfs.InheritedBit
-	s.renumber(&a.Attr, view)
-	s.renumber(&a.Dir, view)
+	s.Renumber(&a.Attr, view)
+	s.Renumber(&a.Dir, view)
 	for j := range a.Entries {
 		e := &a.Entries[j]
-		if e.Ino = e.Ino.InSnapshot(s.slot) | view; e.Attr != nil {
-			s.renumber(e.Attr, view)
+		if e.Ino = e.Ino.InSnapshot(s.Slot) | view; e.Attr != nil {
+			s.Renumber(e.Attr, view)
 		}
 	}
-	if q.Kind == cfs.QueryReadDir && i.Live() == s.dir {
-		a.Dir.Ino = s.dir.SnapshotsDir()
+	if q.Kind == cfs.QueryReadDir && i.Live() == s.Dir {
+		a.Dir.Ino = s.Dir.SnapshotsDir()
 	}
 	return k
-}
-
-// renumber turns the attributes of a live inode into those of its copy. The generation is above
-// that of any earlier snapshot in the slot.
-func (s *snapshot) renumber(a *cfs.Attr, view cfs.Ino) {
-	if a.Ino != 0 {
-		a.Ino, a.Gen, a.Owner, a.HasSnapshots = a.Ino.InSnapshot(s.slot)|view, s.id, 0, false
-	}
 }

@@ -1,97 +1,20 @@
 package fsm
 
 import (
-	"encoding/binary"
 	"strings"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// The marks of snapshots.
-const (
-	markSnapshots      = "snapshots"
-	markNewestSnapshot = "newest-snapshot" // its ID, or 0
-	markLastSlot       = "last-slot"       // the one that was assigned last
-)
-
-// The rows under prefixSnapshot, by their second byte.
-const (
-	snapshotSchedule = 'c' // directory, name
-	snapshotByID     = 'i' // the complement of the ID, so that the newest comes first
-	snapshotByName   = 'n' // directory, name
-	snapshotBySlot   = 's' // slot
-	snapshotDeleted  = 'x' // ID; its images are left
-)
-
-// snapshot is the record of a snapshot. Its contents are the images in images.go.
-type snapshot struct {
-	id        uint64
-	dir       cfs.Ino
-	slot      uint16
-	volume    cfs.VolumeID // of dir when it was taken
-	createdNS int64
-	held      uint64 // bytes of the extents in its images
-	name      string
-	schedule  string
+func (t *tx) snapshot(id uint64) (*schema.Snapshot, bool) {
+	return load(t, schema.SnapshotKey(id), schema.DecodeSnapshot)
 }
-
-func (s *snapshot) root() cfs.Ino { return s.dir.InSnapshot(s.slot) }
-
-func subKey(prefix, kind byte, n uint64) []byte {
-	return binary.BigEndian.AppendUint64([]byte{prefix, kind}, n)
-}
-
-func snapshotKey(id uint64) []byte { return subKey(prefixSnapshot, snapshotByID, ^id) }
-func slotKey(slot uint16) []byte   { return subKey(prefixSnapshot, snapshotBySlot, uint64(slot)) }
-
-func snapshotNameKey(dir cfs.Ino, name string) []byte {
-	return append(subKey(prefixSnapshot, snapshotByName, uint64(dir)), name...)
-}
-
-func scheduleKey(dir cfs.Ino, name string) []byte {
-	return append(subKey(prefixSnapshot, snapshotSchedule, uint64(dir)), name...)
-}
-
-func encodeSnapshot(s *snapshot) []byte {
-	e := newEnc(46 + len(s.name) + len(s.schedule))
-	e.u64(s.id)
-	e.u64(uint64(s.dir))
-	e.u16(s.slot)
-	e.u32(uint32(s.volume))
-	e.u64(uint64(s.createdNS))
-	e.u64(s.held)
-	e.bytes([]byte(s.name))
-	e.bytes([]byte(s.schedule))
-	return e.b
-}
-
-func decodeSnapshot(b []byte) (*snapshot, bool) {
-	d := newDec(b)
-	s := &snapshot{
-		id: d.u64(), dir: cfs.Ino(d.u64()), slot: d.u16(), volume: cfs.VolumeID(d.u32()), createdNS: int64(d.u64()), held: d.u64(),
-		name: string(d.bytes()), schedule: string(d.bytes()),
-	}
-	return s, d.ok() && s.slot != 0 && s.slot <= cfs.MaxSnapshotSlot
-}
-
-func encodeID(id uint64) []byte {
-	e := newEnc(8)
-	e.u64(id)
-	return e.b
-}
-
-func decodeID(b []byte) (uint64, bool) {
-	d := newDec(b)
-	id := d.u64()
-	return id, d.ok()
-}
-
-func (t *tx) snapshot(id uint64) (*snapshot, bool) { return load(t, snapshotKey(id), decodeSnapshot) }
 
 // snapshotAt loads the snapshot that an index row names.
-func (t *tx) snapshotAt(key []byte) (*snapshot, bool) {
-	id, ok := load(t, key, decodeID)
+func (t *tx) snapshotAt(key []byte) (*schema.Snapshot, bool) {
+	id, ok := load(t, key, schema.DecodeID)
 	if !ok {
 		return nil, false
 	}
@@ -107,11 +30,11 @@ func (t *tx) newestBetween(from, to uint64, matches func(cfs.VolumeID) bool) (fo
 	if to <= from {
 		return 0
 	}
-	t.scan(snapshotKey(to-1), append(snapshotKey(from), 0), func(k, v []byte) bool {
-		if s, ok := decodeSnapshot(v); !ok {
+	t.scan(schema.SnapshotKey(to-1), append(schema.SnapshotKey(from), 0), func(k, v []byte) bool {
+		if s, ok := schema.DecodeSnapshot(v); !ok {
 			t.corrupt(k)
-		} else if matches(s.volume) {
-			found = s.id
+		} else if matches(s.Volume) {
+			found = s.ID
 		}
 		return found == 0 && t.err == nil
 	})
@@ -123,9 +46,9 @@ func (t *tx) createSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	_, exists := t.get(snapshotNameKey(op.Ino, op.Name))
+	_, exists := t.get(schema.SnapshotNameKey(op.Ino, op.Name))
 	ofReplication := t.features().sharing && strings.Contains(op.NewName, "/")
-	_, shadowed := t.get(direntKey(op.Ino, cfs.SnapshotsDirName))
+	_, shadowed := t.get(schema.DirentKey(op.Ino, cfs.SnapshotsDirName))
 	switch {
 	case !cfs.ValidName(op.Name) || len(op.NewName) > cfs.MaxScheduleName || t.features().snapshot == t.index:
 		return cfs.Invalid
@@ -133,36 +56,36 @@ func (t *tx) createSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.Exists
 	case shadowed && !ofReplication:
 		return cfs.Conflict
-	case t.volume(dir.Volume).state != cfs.VolumeReady, t.mark(markRelabelling) == uint64(anyVolume):
+	case t.volume(dir.Volume).State != cfs.VolumeReady, t.mark(schema.Relabelling) == uint64(schema.AnyVolume):
 		return cfs.Busy
-	case t.mark(markSnapshots) >= cfs.MaxSnapshots:
+	case t.mark(schema.Snapshots) >= cfs.MaxSnapshots:
 		return cfs.NoSpace
 	}
 	dir.HasSnapshots = true
 	t.touch(dir)
-	s := &snapshot{id: t.index, dir: op.Ino, slot: t.nextSlot(), volume: dir.Volume, createdNS: t.now, name: op.Name, schedule: op.NewName}
-	t.set(snapshotKey(s.id), encodeSnapshot(s))
-	t.set(snapshotNameKey(s.dir, s.name), encodeID(s.id))
-	t.set(slotKey(s.slot), encodeID(s.id))
-	v := t.volume(s.volume)
-	v.snapshots, v.newest = v.snapshots+1, s.id
+	s := &schema.Snapshot{ID: t.index, Dir: op.Ino, Slot: t.nextSlot(), Volume: dir.Volume, CreatedNS: t.now, Name: op.Name, Schedule: op.NewName}
+	t.set(schema.SnapshotKey(s.ID), schema.EncodeSnapshot(s))
+	t.set(schema.SnapshotNameKey(s.Dir, s.Name), schema.EncodeID(s.ID))
+	t.set(schema.SlotKey(s.Slot), schema.EncodeID(s.ID))
+	v := t.volume(s.Volume)
+	v.Snapshots, v.Newest = v.Snapshots+1, s.ID
 	t.putVolume(&v)
-	t.addMark(markSnapshots, 1)
-	t.setMark(markNewestSnapshot, s.id)
+	t.addMark(schema.Snapshots, 1)
+	t.setMark(schema.NewestSnapshot, s.ID)
 	t.forgetFeatures()
-	res.Attr.Ino = s.root()
+	res.Attr.Ino = s.Root()
 	return cfs.KindOK
 }
 
 // nextSlot assigns the slots in turn, so that an old inode number stays stale for as long as
 // possible.
 func (t *tx) nextSlot() uint16 {
-	slot := uint16(t.mark(markLastSlot))
+	slot := uint16(t.mark(schema.LastSlot))
 	for taken := true; taken; {
 		slot = slot%cfs.MaxSnapshotSlot + 1
-		_, taken = t.get(slotKey(slot))
+		_, taken = t.get(schema.SlotKey(slot))
 	}
-	t.setMark(markLastSlot, uint64(slot))
+	t.setMark(schema.LastSlot, uint64(slot))
 	return slot
 }
 
@@ -171,29 +94,29 @@ func (t *tx) deleteSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	s, ok := t.snapshotAt(snapshotNameKey(op.Ino, op.Name))
+	s, ok := t.snapshotAt(schema.SnapshotNameKey(op.Ino, op.Name))
 	if !ok {
 		return cfs.NotFound
 	}
-	t.del(snapshotKey(s.id))
-	t.del(snapshotNameKey(s.dir, s.name))
-	t.del(slotKey(s.slot))
-	t.set(subKey(prefixSnapshot, snapshotDeleted, s.id), []byte{recordVersion})
-	v := t.volume(s.volume)
-	v.snapshots, v.newest = v.snapshots-1, t.newestBetween(0, forever, func(id cfs.VolumeID) bool { return id == s.volume })
+	t.del(schema.SnapshotKey(s.ID))
+	t.del(schema.SnapshotNameKey(s.Dir, s.Name))
+	t.del(schema.SlotKey(s.Slot))
+	t.set(schema.SubKey(schema.PrefixSnapshot, schema.SnapshotDeleted, s.ID), []byte{schema.RecordVersion})
+	v := t.volume(s.Volume)
+	v.Snapshots, v.Newest = v.Snapshots-1, t.newestBetween(0, schema.Forever, func(id cfs.VolumeID) bool { return id == s.Volume })
 	t.putVolume(&v)
-	t.addMark(markSnapshots, ^uint64(0))
-	t.setMark(markNewestSnapshot, t.newestBetween(0, forever, func(cfs.VolumeID) bool { return true }))
+	t.addMark(schema.Snapshots, ^uint64(0))
+	t.setMark(schema.NewestSnapshot, t.newestBetween(0, schema.Forever, func(cfs.VolumeID) bool { return true }))
 	t.forgetFeatures()
-	dir.HasSnapshots = t.anyKey(snapshotNameKey(s.dir, ""))
+	dir.HasSnapshots = t.anyKey(schema.SnapshotNameKey(s.Dir, ""))
 	t.touch(dir)
-	res.Attr.Ino = s.root()
+	res.Attr.Ino = s.Root()
 	return cfs.KindOK
 }
 
 // hidesSnapshots reports whether a new entry would hide the snapshots of a directory. A write-back
 // may do so, because it must not fail.
-func hidesSnapshots(dir *inode, name string, op *cfs.Op) bool {
+func hidesSnapshots(dir *schema.Inode, name string, op *cfs.Op) bool {
 	_, writeBack := Fenced(op)
 	return dir.HasSnapshots && name == cfs.SnapshotsDirName && !writeBack
 }
@@ -201,7 +124,7 @@ func hidesSnapshots(dir *inode, name string, op *cfs.Op) bool {
 // checkWritable refuses an operation that would change a snapshot.
 func (t *tx) checkWritable(op *cfs.Op) cfs.Kind {
 	if op.Name == cfs.SnapshotsDirName && (op.Kind == cfs.OpRmdir || op.Kind == cfs.OpRename) {
-		_, real := t.get(direntKey(op.Dir, op.Name))
+		_, real := t.get(schema.DirentKey(op.Dir, op.Name))
 		if dir, ok := t.inode(op.Dir); ok && dir.HasSnapshots && !real {
 			return cfs.ReadOnly
 		}
@@ -225,10 +148,10 @@ func (t *tx) checkWritable(op *cfs.Op) cfs.Kind {
 // listByDir calls add for the rows of a kind whose keys are a directory and a name, as
 // cfs.QuerySnapshots describes.
 func (t *tx) listByDir(kind byte, q *cfs.Query, a *cfs.Answer, add func(dir cfs.Ino, name string, val []byte) bool) {
-	lo, hi := append(append(subKey(prefixSnapshot, kind, uint64(q.Dir)), q.Name...), 0), []byte{prefixSnapshot, kind + 1}
+	lo, hi := append(append(schema.SubKey(schema.PrefixSnapshot, kind, uint64(q.Dir)), q.Name...), 0), []byte{schema.PrefixSnapshot, kind + 1}
 	if q.Ino != 0 {
-		prefix := subKey(prefixSnapshot, kind, uint64(q.Ino))
-		if hi = after(prefix); q.Dir != q.Ino {
+		prefix := schema.SubKey(schema.PrefixSnapshot, kind, uint64(q.Ino))
+		if hi = schema.After(prefix); q.Dir != q.Ino {
 			lo = prefix
 		}
 	}
@@ -236,7 +159,7 @@ func (t *tx) listByDir(kind byte, q *cfs.Query, a *cfs.Answer, add func(dir cfs.
 	t.scan(lo, hi, func(k, v []byte) bool {
 		if count++; count > listLimit(q.Limit) {
 			a.More = true
-		} else if len(k) <= 10 || !add(cfs.Ino(u64of(k[2:])), string(k[10:]), v) {
+		} else if len(k) <= 10 || !add(schema.InoAt(k, 2), string(k[10:]), v) {
 			t.corrupt(k)
 		}
 		return !a.More && t.err == nil
@@ -244,17 +167,17 @@ func (t *tx) listByDir(kind byte, q *cfs.Query, a *cfs.Answer, add func(dir cfs.
 }
 
 // namedSnapshots returns the snapshots that a cfs.QuerySnapshots asks for.
-func (t *tx) namedSnapshots(q *cfs.Query, a *cfs.Answer) (all []*snapshot) {
+func (t *tx) namedSnapshots(q *cfs.Query, a *cfs.Answer) (all []*schema.Snapshot) {
 	var ids []uint64
-	t.listByDir(snapshotByName, q, a, func(_ cfs.Ino, _ string, val []byte) bool {
-		id, ok := decodeID(val)
+	t.listByDir(schema.SnapshotByName, q, a, func(_ cfs.Ino, _ string, val []byte) bool {
+		id, ok := schema.DecodeID(val)
 		ids = append(ids, id)
 		return ok
 	})
 	for _, id := range ids {
 		s, ok := t.snapshot(id)
 		if !ok {
-			t.corrupt(snapshotKey(id))
+			t.corrupt(schema.SnapshotKey(id))
 			return nil
 		}
 		all = append(all, s)
@@ -265,14 +188,14 @@ func (t *tx) namedSnapshots(q *cfs.Query, a *cfs.Answer) (all []*snapshot) {
 func (t *tx) listSnapshots(q *cfs.Query, a *cfs.Answer) {
 	for _, s := range t.namedSnapshots(q, a) {
 		a.Snapshots = append(a.Snapshots, cfs.Snapshot{
-			ID: s.id, Root: s.root(), Name: s.name, Schedule: s.schedule, CreatedNS: s.createdNS, HeldBytes: s.held,
+			ID: s.ID, Root: s.Root(), Name: s.Name, Schedule: s.Schedule, CreatedNS: s.CreatedNS, HeldBytes: s.Held,
 		})
 	}
 	a.Snapshots = withPaths(t, a, a.Snapshots, func(s *cfs.Snapshot) (cfs.Ino, *string) { return s.Root.Live(), &s.Path })
 }
 
 func (t *tx) setSchedule(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	key := scheduleKey(op.Ino, op.Name)
+	key := schema.ScheduleKey(op.Ino, op.Name)
 	_, exists := t.get(key)
 	if op.Flags == 0 {
 		if !exists {
@@ -288,32 +211,17 @@ func (t *tx) setSchedule(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		return cfs.Invalid
 	case time.Duration(op.Index) < cfs.MinSnapshotInterval || op.Flags > cfs.MaxSnapshots:
 		return cfs.Invalid
-	case !exists && t.count(scheduleKey(0, ""), []byte{prefixSnapshot, snapshotSchedule + 1}) >= cfs.MaxSchedules:
+	case !exists && t.count(schema.ScheduleKey(0, ""), []byte{schema.PrefixSnapshot, schema.SnapshotSchedule + 1}) >= cfs.MaxSchedules:
 		return cfs.NoSpace
 	}
-	e := t.encode()
-	e.u64(op.Index)
-	e.u32(op.Flags)
-	if t.features().sharing {
-		e.bytes([]byte(t.path(op.Ino)))
-	}
-	t.set(key, e.b)
+	s := cfs.Schedule{Every: time.Duration(op.Index), Keep: op.Flags, Path: t.path(op.Ino)}
+	t.set(key, t.encode().Schedule(&s, t.features().sharing))
 	return cfs.KindOK
 }
 
-// decodeSchedule sets Path to the one that the directory had then, if that was recorded.
-func decodeSchedule(b []byte) (cfs.Schedule, bool) {
-	d := newDec(b)
-	s := cfs.Schedule{Every: time.Duration(d.u64()), Keep: d.u32()}
-	if len(d.b) > 0 {
-		s.Path = string(d.bytes())
-	}
-	return s, d.ok() && s.Every > 0 && s.Keep > 0
-}
-
 func (t *tx) listSchedules(q *cfs.Query, a *cfs.Answer) {
-	t.listByDir(snapshotSchedule, q, a, func(dir cfs.Ino, name string, val []byte) bool {
-		s, ok := decodeSchedule(val)
+	t.listByDir(schema.SnapshotSchedule, q, a, func(dir cfs.Ino, name string, val []byte) bool {
+		s, ok := schema.DecodeSchedule(val)
 		s.Dir, s.Name = dir, name
 		a.Schedules = append(a.Schedules, s)
 		return ok
@@ -325,12 +233,12 @@ func (t *tx) listSchedules(q *cfs.Query, a *cfs.Answer) {
 // and another one without such a schedule has that path now. Otherwise it returns "".
 func UncoveredPath(r Reader, s cfs.Schedule) (string, error) {
 	t, dir := &tx{kv: r}, cfs.RootIno
-	set, _ := load(t, scheduleKey(s.Dir, s.Name), decodeSchedule)
+	set, _ := load(t, schema.ScheduleKey(s.Dir, s.Name), schema.DecodeSchedule)
 	for name := range strings.FieldsFuncSeq(set.Path, func(r rune) bool { return r == '/' }) {
-		entry, _ := load(t, direntKey(dir, name), decodeDirent)
-		dir = entry.ino
+		entry, _ := load(t, schema.DirentKey(dir, name), schema.DecodeDirent)
+		dir = entry.Ino
 	}
-	if _, covered := t.get(scheduleKey(dir, s.Name)); covered || dir == 0 {
+	if _, covered := t.get(schema.ScheduleKey(dir, s.Name)); covered || dir == 0 {
 		return "", t.err
 	}
 	return set.Path, t.err

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // moments takes and deletes snapshots at random, and compares each with a copy of the state from
@@ -152,7 +153,7 @@ func (w *tree) entries(dir cfs.Ino, byCookie bool) (all []cfs.Dirent) {
 // data prints a file's extents as they were before any relocation.
 func (w *tree) data(i cfs.Ino) {
 	var rows []cfs.Extent
-	for q := (cfs.Query{Kind: cfs.QueryExtents, Ino: i, End: forever, Limit: 1 + w.rng.Uint32N(300)}); ; {
+	for q := (cfs.Query{Kind: cfs.QueryExtents, Ino: i, End: schema.Forever, Limit: 1 + w.rng.Uint32N(300)}); ; {
 		a := w.ask(q)
 		for _, x := range a.Extents {
 			q.Off = x.End()
@@ -223,7 +224,7 @@ func (h *harness) writeStripe(s cfs.SessionID, i cfs.Ino, off, size uint64) cfs.
 	if r.Kind != cfs.KindOK {
 		h.t.Fatalf("index %d: write: %v", h.index, r.Kind)
 	}
-	return refOf(&x)
+	return schema.RefOf(&x)
 }
 
 // newStripe returns the nth new stripe of the next command.
@@ -286,7 +287,7 @@ func TestSnapshotsSaveLittle(t *testing.T) {
 		h.writeStripe(s, h.do(s, createOp(home, fmt.Sprint(i))).Results[0].Attr.Ino, 0, 100)
 	}
 	h.do(s, cfs.Op{Kind: cfs.OpUnlink, Dir: home, Name: "0"}, cfs.Op{Kind: cfs.OpUnlink, Dir: scratch, Name: "freed"})
-	if n := h.rowCount(prefixImage); n != 1 || h.fate(freed) != cfs.FateDead {
+	if n := h.rowCount(schema.PrefixImage); n != 1 || h.fate(freed) != cfs.FateDead {
 		t.Errorf("%d images, want 1; the stripe in the other volume has fate %d", n, h.fate(freed))
 	}
 	h.do(s, cfs.Op{Kind: cfs.OpUnlink, Dir: home, Name: "kept"})
@@ -295,8 +296,8 @@ func TestSnapshotsSaveLittle(t *testing.T) {
 		t.Errorf("snapshots %+v; the stripe has fate %d", listed, h.fate(kept))
 	}
 	h.do(0, cfs.Op{Kind: cfs.OpDeleteSnapshot, Ino: home, Name: "s"})
-	if h.reapAll(); h.fate(kept) != cfs.FateDead || h.rowCount(prefixImage) != 0 {
-		t.Errorf("after the deletion the stripe has fate %d, and %d images are left", h.fate(kept), h.rowCount(prefixImage))
+	if h.reapAll(); h.fate(kept) != cfs.FateDead || h.rowCount(schema.PrefixImage) != 0 {
+		t.Errorf("after the deletion the stripe has fate %d, and %d images are left", h.fate(kept), h.rowCount(schema.PrefixImage))
 	}
 }
 
@@ -307,7 +308,7 @@ func TestSlotsWrapAround(t *testing.T) {
 	}
 	first := take("first")
 	set := &tx{kv: h.kv}
-	set.setMark(markLastSlot, cfs.MaxSnapshotSlot-1)
+	set.setMark(schema.LastSlot, cfs.MaxSnapshotSlot-1)
 	if err := set.commit(h.kv); err != nil {
 		t.Fatal(err)
 	}
@@ -372,7 +373,7 @@ func TestBackupsRetainStripes(t *testing.T) {
 	if err := Restored(restored.kv, third); err != nil {
 		t.Fatal(err)
 	}
-	if restored.wantSound(); restored.rowCount(prefixStripe) != 0 || restored.rowCount(prefixBackup) != 1 {
+	if restored.wantSound(); restored.rowCount(schema.PrefixStripe) != 0 || restored.rowCount(schema.PrefixBackup) != 1 {
 		t.Errorf("the restored state keeps what older backups retained:\n%s", restored.kv.dump())
 	}
 

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // snapshotsDir is the cfs.SnapshotsDirName of a directory. It has the directory's own snapshots,
@@ -12,23 +13,23 @@ import (
 type snapshotsDir struct {
 	t *tx
 	// path is the live directory and its ancestors, and owners are those that have snapshots.
-	path, owners []*inode
+	path, owners []*schema.Inode
 }
 
 // snapshotsDir returns that of a directory, if it has any entries.
 func (t *tx) snapshotsDir(i cfs.Ino) (*snapshotsDir, bool) {
-	d := &snapshotsDir{t: t, path: t.ancestry(i, cfs.RootIno, forever)}
+	d := &snapshotsDir{t: t, path: t.ancestry(i, cfs.RootIno, schema.Forever)}
 	for _, n := range d.path {
 		if n.HasSnapshots {
 			d.owners = append(d.owners, n)
 		}
 	}
-	return d, slices.ContainsFunc(d.owners, func(n *inode) bool { return len(d.list(n, "", 1)) > 0 })
+	return d, slices.ContainsFunc(d.owners, func(n *schema.Inode) bool { return len(d.list(n, "", 1)) > 0 })
 }
 
 // ancestry returns a directory and its ancestors up to top. It returns nil if the directory is not
 // within top, or one of them has changed after a log index.
-func (t *tx) ancestry(dir, top cfs.Ino, index uint64) (path []*inode) {
+func (t *tx) ancestry(dir, top cfs.Ino, index uint64) (path []*schema.Inode) {
 	for {
 		n, ok := t.inode(dir)
 		if !ok || !n.IsDir() || n.Gen > index || dir == cfs.RootIno && top != dir {
@@ -37,26 +38,26 @@ func (t *tx) ancestry(dir, top cfs.Ino, index uint64) (path []*inode) {
 		if path = append(path, n); dir == top {
 			return path
 		}
-		if dir = n.parent; len(path) > maxDepth {
-			return path[:flagIf(index == forever, 1)] // It still has its own snapshots.
+		if dir = n.Parent; len(path) > maxDepth {
+			return path[:schema.FlagIf(index == schema.Forever, 1)] // It still has its own snapshots.
 		}
 	}
 }
 
 // pathIn returns the directory and its ancestors as they are in a snapshot, or nil.
-func (d *snapshotsDir) pathIn(s *snapshot) []*inode {
+func (d *snapshotsDir) pathIn(s *schema.Snapshot) []*schema.Inode {
 	then := d.t.at(s)
-	path := then.ancestry(d.path[0].Ino, s.dir, s.id)
+	path := then.ancestry(d.path[0].Ino, s.Dir, s.ID)
 	d.t.fail(then.err)
 	return path
 }
 
 // numberIn returns the inode of the entry for a snapshot.
-func (d *snapshotsDir) numberIn(s *snapshot) cfs.Ino {
-	if dir := d.path[0].Ino; dir != s.dir {
-		return dir.InSnapshot(s.slot) | cfs.InheritedBit
+func (d *snapshotsDir) numberIn(s *schema.Snapshot) cfs.Ino {
+	if dir := d.path[0].Ino; dir != s.Dir {
+		return dir.InSnapshot(s.Slot) | cfs.InheritedBit
 	}
-	return s.root()
+	return s.Root()
 }
 
 // attr returns the attributes. A link count of 1 says that the number of subdirectories is unknown.
@@ -73,11 +74,11 @@ func (d *snapshotsDir) attr() cfs.Attr {
 
 // list returns the first snapshots of an owner after a name that contain the directory. It returns
 // all of them, or at least limit.
-func (d *snapshotsDir) list(owner *inode, after string, limit int) (found []*snapshot) {
+func (d *snapshotsDir) list(owner *schema.Inode, after string, limit int) (found []*schema.Snapshot) {
 	for a := (cfs.Answer{More: true}); a.More && len(found) < limit && d.t.err == nil; {
 		a.More = false
 		for _, s := range d.t.namedSnapshots(&cfs.Query{Ino: owner.Ino, Dir: owner.Ino, Name: after, Limit: uint32(max(limit, 16))}, &a) {
-			if after = s.name; s.dir == d.path[0].Ino || s.id >= d.path[0].born && d.pathIn(s) != nil {
+			if after = s.Name; s.Dir == d.path[0].Ino || s.ID >= d.path[0].Born && d.pathIn(s) != nil {
 				found = append(found, s)
 			}
 		}
@@ -86,9 +87,9 @@ func (d *snapshotsDir) list(owner *inode, after string, limit int) (found []*sna
 }
 
 // find returns the entry with a name, or nil.
-func (d *snapshotsDir) find(name string) *snapshot {
+func (d *snapshotsDir) find(name string) *schema.Snapshot {
 	for _, owner := range d.owners {
-		if s, ok := d.t.snapshotAt(snapshotNameKey(owner.Ino, name)); ok && d.pathIn(s) != nil {
+		if s, ok := d.t.snapshotAt(schema.SnapshotNameKey(owner.Ino, name)); ok && d.pathIn(s) != nil {
 			return s
 		}
 	}
@@ -97,17 +98,17 @@ func (d *snapshotsDir) find(name string) *snapshot {
 
 // mayEnter checks that an entry shows nothing that the caller could not reach from the root of its
 // snapshot, and nothing that was outside the export then.
-func (d *snapshotsDir) mayEnter(s *snapshot, export cfs.Ino) cfs.Kind {
-	at := func(path []*inode, i cfs.Ino) int {
-		return slices.IndexFunc(path, func(n *inode) bool { return n.Ino == i })
+func (d *snapshotsDir) mayEnter(s *schema.Snapshot, export cfs.Ino) cfs.Kind {
+	at := func(path []*schema.Inode, i cfs.Ino) int {
+		return slices.IndexFunc(path, func(n *schema.Inode) bool { return n.Ino == i })
 	}
 	then, past := d.t.at(s), d.pathIn(s)
 	defer func() { d.t.fail(then.err) }()
 	if len(past) == 1 {
 		return cfs.KindOK
 	}
-	if past == nil || at(past, export) < 0 && at(d.path, export) < at(d.path, s.dir) ||
-		slices.ContainsFunc(past[1:], func(n *inode) bool { return then.may(n, mayExec) != cfs.KindOK }) {
+	if past == nil || at(past, export) < 0 && at(d.path, export) < at(d.path, s.Dir) ||
+		slices.ContainsFunc(past[1:], func(n *schema.Inode) bool { return then.may(n, mayExec) != cfs.KindOK }) {
 		return cfs.Access
 	}
 	return cfs.KindOK
@@ -115,13 +116,13 @@ func (d *snapshotsDir) mayEnter(s *snapshot, export cfs.Ino) cfs.Kind {
 
 // entries lists a page in name order, without attributes.
 func (d *snapshotsDir) entries(q *cfs.Query, a *cfs.Answer) {
-	var all []*snapshot
+	var all []*schema.Snapshot
 	if limit := listLimit(q.Limit); len(q.Names) == 0 {
 		for _, owner := range d.owners {
 			all = append(all, d.list(owner, q.Name, limit+1)...)
 		}
-		slices.SortStableFunc(all, func(x, y *snapshot) int { return cmp.Compare(x.name, y.name) })
-		all = slices.CompactFunc(all, func(x, y *snapshot) bool { return x.name == y.name })
+		slices.SortStableFunc(all, func(x, y *schema.Snapshot) int { return cmp.Compare(x.Name, y.Name) })
+		all = slices.CompactFunc(all, func(x, y *schema.Snapshot) bool { return x.Name == y.Name })
 		all, a.More = all[:min(len(all), limit)], len(all) > limit
 	}
 	for _, name := range q.Names {
@@ -130,7 +131,7 @@ func (d *snapshotsDir) entries(q *cfs.Query, a *cfs.Answer) {
 		}
 	}
 	for _, s := range all {
-		a.Entries = append(a.Entries, cfs.Dirent{Name: s.name, Ino: d.numberIn(s), Mode: cfs.ModeDir})
+		a.Entries = append(a.Entries, cfs.Dirent{Name: s.Name, Ino: d.numberIn(s), Mode: cfs.ModeDir})
 	}
 }
 

@@ -5,43 +5,20 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // maxStages bounds the inodes that have staged content.
 const maxStages = 512
 
-// stage is content that is being copied into a hidden extent map. Its inode need not exist yet.
-type stage struct {
-	m       uint32
-	version cfs.Version
-	next    uint64 // see repl.Stage.To
-	stored  uint64
-}
-
-func stageKey(i cfs.Ino) []byte { return subKey(prefixPairing, pairingStage, uint64(i)) }
-
-func (e *enc) stage(s stage) []byte {
-	e.u32(s.m)
-	e.version(&s.version)
-	e.u64(s.next)
-	e.u64(s.stored)
-	return e.b
-}
-
-func decodeStage(b []byte) (stage, bool) {
-	d := newDec(b)
-	s := stage{d.u32(), d.version(), d.u64(), d.u64()}
-	return s, d.ok() && s.m > 1
-}
-
 // nextMap returns an unused extent map of an inode.
-func (t *tx) nextMap(n *inode) uint32 {
-	used := max(n.Map, n.high)
+func (t *tx) nextMap(n *schema.Inode) uint32 {
+	used := max(n.Map, n.HighMap)
 	if t.features().registers {
-		s, _ := load(t, stageKey(n.Ino), decodeStage)
-		used = max(used, s.m)
-		for _, k := range t.allKeys(key1(prefixQueue, uint64(n.Ino))) {
-			used = max(used, u32of(k[len(k)-4:]))
+		s, _ := load(t, schema.StageKey(n.Ino), schema.DecodeStage)
+		used = max(used, s.Map)
+		for _, k := range t.allKeys(schema.Key(schema.PrefixQueue, uint64(n.Ino))) {
+			used = max(used, schema.Uint32(k[len(k)-4:]))
 		}
 	}
 	return used + 1
@@ -60,11 +37,11 @@ func (t *tx) stageExtents(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		n = t.absentInode(op.Ino)
 		defer t.coverRows(n)()
 	}
-	s, ok := load(t, stageKey(op.Ino), decodeStage)
+	s, ok := load(t, schema.StageKey(op.Ino), schema.DecodeStage)
 	switch {
-	case part.From != 0 && (!ok || s.version != part.Version || s.next != part.From):
+	case part.From != 0 && (!ok || s.Version != part.Version || s.Next != part.From):
 		return cfs.Conflict
-	case !ok && len(t.allKeys(pairingKey(pairingStage))) >= maxStages:
+	case !ok && len(t.allKeys(schema.PairingKey(schema.PairingStage))) >= maxStages:
 		return cfs.Overloaded
 	}
 	if len(op.Extents) > 0 {
@@ -73,21 +50,21 @@ func (t *tx) stageExtents(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		}
 	}
 	if part.From == 0 {
-		fresh := stage{m: t.nextMap(n), version: part.Version}
+		fresh := schema.Stage{Map: t.nextMap(n), Version: part.Version}
 		if ok {
-			t.dropMap(op.Ino, s.m)
+			t.dropMap(op.Ino, s.Map)
 		}
 		s = fresh
 	}
 	for i := range op.Extents {
 		x := &op.Extents[i]
-		t.set(extentKey(op.Ino, s.m, x.End()), t.encode().extent(x))
-		s.stored += x.Len
+		t.set(schema.ExtentKey(op.Ino, s.Map, x.End()), t.encode().Extent(x))
+		s.Stored += x.Len
 	}
-	if s.next = part.To; s.next == 0 && t.features().sharing {
-		t.del(stageKey(op.Ino))
+	if s.Next = part.To; s.Next == 0 && t.features().sharing {
+		t.del(schema.StageKey(op.Ino))
 	} else {
-		t.set(stageKey(op.Ino), t.encode().stage(s))
+		t.set(schema.StageKey(op.Ino), t.encode().Stage(s))
 	}
 	return cfs.KindOK
 }
@@ -104,26 +81,26 @@ func inOrder(xs []cfs.Extent, from, to uint64) bool {
 }
 
 // useStage makes the staged content that of the file.
-func (t *tx) useStage(n *inode, version cfs.Version) cfs.Kind {
-	s, ok := load(t, stageKey(n.Ino), decodeStage)
-	if !ok || s.version != version || s.next != repl.NoCut {
+func (t *tx) useStage(n *schema.Inode, version cfs.Version) cfs.Kind {
+	s, ok := load(t, schema.StageKey(n.Ino), schema.DecodeStage)
+	if !ok || s.Version != version || s.Next != repl.NoCut {
 		return cfs.Conflict
 	}
-	t.del(stageKey(n.Ino))
-	if t.dropMap(n.Ino, n.Map); n.cut > 0 {
-		t.dropMap(n.Ino, n.high)
+	t.del(schema.StageKey(n.Ino))
+	if t.dropMap(n.Ino, n.Map); n.Cut > 0 {
+		t.dropMap(n.Ino, n.HighMap)
 	}
-	n.Map, n.stored, n.cut, n.high = s.m, s.stored, 0, 0
+	n.Map, n.Stored, n.Cut, n.HighMap = s.Map, s.Stored, 0, 0
 	return cfs.KindOK
 }
 
 func (t *tx) dropStages(withSpool bool) {
-	for _, key := range t.allKeys(pairingKey(pairingStage)) {
-		if !withSpool && bytes.Equal(key, stageKey(repl.SpoolIno)) {
+	for _, key := range t.allKeys(schema.PairingKey(schema.PairingStage)) {
+		if !withSpool && bytes.Equal(key, schema.StageKey(repl.SpoolIno)) {
 			continue
 		}
-		if s, ok := load(t, key, decodeStage); ok && len(key) == 10 {
-			t.queueMap(cfs.Ino(u64of(key[2:])), s.m)
+		if s, ok := load(t, key, schema.DecodeStage); ok && len(key) == 10 {
+			t.queueMap(schema.InoAt(key, 2), s.Map)
 		}
 		t.del(key)
 	}
@@ -131,18 +108,18 @@ func (t *tx) dropStages(withSpool bool) {
 
 // absentInode returns the record with which an inode of the other site starts. If a snapshot has an
 // earlier life of it, every snapshot covers the new one, so that its rows do not show up there.
-func (t *tx) absentInode(i cfs.Ino) *inode {
-	n := &inode{born: t.index}
+func (t *tx) absentInode(i cfs.Ino) *schema.Inode {
+	n := &schema.Inode{Born: t.index}
 	n.Ino, n.Map = i, 1
-	if t.features().snapshot != 0 && t.hasImage(inodeKey(i), 0, forever) {
-		n.born, n.isShared = 0, true
+	if t.features().snapshot != 0 && t.hasImage(schema.InodeKey(i), 0, schema.Forever) {
+		n.Born, n.IsShared = 0, true
 	}
 	return n
 }
 
 // coverRows makes snapshots preserve the rows of an inode that is not stored yet, until done is
 // called.
-func (t *tx) coverRows(n *inode) (done func()) {
-	t.dying.ino, t.dying.cover = n.Ino, n.cover()
+func (t *tx) coverRows(n *schema.Inode) (done func()) {
+	t.dying.ino, t.dying.cover = n.Ino, n.Cover()
 	return func() { t.dying.ino = 0 }
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 func TestSuspensionRecord(t *testing.T) {
@@ -19,8 +20,8 @@ func TestSuspensionRecord(t *testing.T) {
 		t.Errorf("read %+v, %v; want %+v", got, err, want)
 	}
 	for name, row := range map[string]pair{
-		"truncated": {suspensionKey(s), record[:len(record)-1]},
-		"orphaned":  {suspensionKey(s + 1), record},
+		"truncated": {schema.SuspensionKey(s), record[:len(record)-1]},
+		"orphaned":  {schema.SuspensionKey(s + 1), record},
 	} {
 		kv := h.kv.clone()
 		kv.tree.Set(row)
@@ -29,7 +30,7 @@ func TestSuspensionRecord(t *testing.T) {
 		}
 	}
 	h.do(0, cfs.Op{Kind: cfs.OpExpireSession, Sess: s})
-	if n := h.rowCount(prefixSuspension); n != 0 {
+	if n := h.rowCount(schema.PrefixSuspension); n != 0 {
 		t.Errorf("%d records outlived the session", n)
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/cockroachdb/datadriven"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // TestTranscripts runs the transcripts of testdata; -rewrite records new ones.
@@ -660,64 +661,64 @@ func (s *script) query(a args) string {
 func describe(k, v []byte) string {
 	s := string(k[:1])
 	switch k[0] {
-	case prefixMark:
-		if name := string(k[1:]); name != markCluster {
+	case schema.PrefixCounter:
+		if name := string(k[1:]); name != schema.ClusterID {
 			return fmt.Sprintf("A %s = %d", name, binary.LittleEndian.Uint64(v))
 		}
 		return fmt.Sprintf("A %s = %s", k[1:], v)
-	case prefixDirent:
-		d, _ := decodeDirent(v)
-		return fmt.Sprintf("D %d %s -> %d type %#o", u64of(k[1:]), k[9:], d.ino, d.mode)
-	case prefixExtent:
-		x, _ := decodeExtent(u64of(k[13:]), v)
-		return fmt.Sprintf("E %d map=%d %s", u64of(k[1:]), binary.BigEndian.Uint32(k[9:]), showExtent(&x))
-	case prefixFeed:
-		f, _ := decodeFreed(u64of(k[1:]), v)
+	case schema.PrefixDirent:
+		d, _ := schema.DecodeDirent(v)
+		return fmt.Sprintf("D %d %s -> %d type %#o", schema.Uint64(k[1:]), k[9:], d.Ino, d.Mode)
+	case schema.PrefixExtent:
+		x, _ := schema.DecodeExtent(schema.Uint64(k[13:]), v)
+		return fmt.Sprintf("E %d map=%d %s", schema.Uint64(k[1:]), binary.BigEndian.Uint32(k[9:]), showExtent(&x))
+	case schema.PrefixFeed:
+		f, _ := schema.DecodeFreed(schema.Uint64(k[1:]), v)
 		return fmt.Sprintf("F %d stripe %v pg=%d", f.Pos, f.Stripe, f.PG)
-	case prefixGroup:
-		g, _ := decodePG(v)
+	case schema.PrefixGroup:
+		g, _ := schema.DecodePG(v)
 		return "G " + showGroup(g)
-	case prefixHold:
-		return fmt.Sprintf("H inode %d session %d", u64of(k[1:]), u64of(k[9:]))
-	case prefixHeldBy:
-		return fmt.Sprintf("h session %d inode %d", u64of(k[1:]), u64of(k[9:]))
-	case prefixInos:
-		rs, _ := decodeInos(v)
-		return fmt.Sprintf("i session %d numbers %v", u64of(k[1:]), rs)
-	case prefixInode:
-		n, _ := decodeInode(v)
-		return fmt.Sprintf("I %s parent=%d stored=%d", showAttr(&n.Attr), n.parent, n.stored)
-	case prefixJob:
-		j, _ := decodeJob(v)
+	case schema.PrefixHold:
+		return fmt.Sprintf("H inode %d session %d", schema.Uint64(k[1:]), schema.Uint64(k[9:]))
+	case schema.PrefixHeldBy:
+		return fmt.Sprintf("h session %d inode %d", schema.Uint64(k[1:]), schema.Uint64(k[9:]))
+	case schema.PrefixInos:
+		rs, _ := schema.DecodeInos(v)
+		return fmt.Sprintf("i session %d numbers %v", schema.Uint64(k[1:]), rs)
+	case schema.PrefixInode:
+		n, _ := schema.DecodeInode(v)
+		return fmt.Sprintf("I %s parent=%d stored=%d", showAttr(&n.Attr), n.Parent, n.Stored)
+	case schema.PrefixJob:
+		j, _ := schema.DecodeJob(v)
 		return "J " + showJob(j)
-	case prefixTrust:
+	case schema.PrefixIdentity:
 		return fmt.Sprintf("P %c %s: %d bytes", k[1], k[2:], len(v))
-	case prefixUsage:
-		u, _ := decodeUsage(v)
-		return fmt.Sprintf("U pg=%d %d stripes, %d bytes", u32of(k[1:]), u.stripes, u.raw)
-	case prefixLock:
-		i, l, _ := decodeLock(k, v)
+	case schema.PrefixUsage:
+		u, _ := schema.DecodeUsage(v)
+		return fmt.Sprintf("U pg=%d %d stripes, %d bytes", schema.Uint32(k[1:]), u.Stripes, u.Raw)
+	case schema.PrefixLock:
+		i, l, _ := schema.DecodeLock(k, v)
 		return fmt.Sprintf("K inode %d %s", i, showLock(&l))
-	case prefixLockedBy:
-		i, l := lockOfListKey(k)
+	case schema.PrefixLockedBy:
+		i, l := schema.LockOfListKey(k)
 		return fmt.Sprintf("k session %d inode %d kind %d owner %d from %d", l.Session, i, l.Kind, l.Owner, l.Start)
-	case prefixLockQueue:
-		return fmt.Sprintf("l locks of %s %d", [...]string{"?", "session", "inode"}[k[1]], u64of(k[2:]))
-	case prefixLink, prefixXattr:
-		return fmt.Sprintf("%s %d %s %q", s, u64of(k[1:]), k[9:], v[1:])
-	case prefixQueue:
-		return fmt.Sprintf("Q %d map=%d", u64of(k[1:]), binary.BigEndian.Uint32(k[9:]))
-	case prefixReply:
-		r, _ := decodeReply(v)
-		return fmt.Sprintf("R session %d seq %d: index %d op %d %s, %d results", u64of(k[1:]), u64of(k[9:]), r.Index, r.Failed, r.Kind.Name(), len(r.Results))
-	case prefixStripe:
-		st, _ := decodeStripe(v)
-		return fmt.Sprintf("S pg=%d %d.%d refs=%d live=%d of %d", binary.BigEndian.Uint32(k[1:]), u64of(k[5:]), u64of(k[13:]), st.refs, st.live, st.len)
-	case prefixSession:
-		sess, _ := decodeSession(v)
-		return fmt.Sprintf("T %d %q floor=%d low=%d", u64of(k[1:]), sess.name, sess.floor, sess.lowWater)
-	case prefixZero:
-		return fmt.Sprintf("Z %d.%d pg=%d", u64of(k[1:]), u64of(k[9:]), binary.BigEndian.Uint32(k[17:]))
+	case schema.PrefixLockQueue:
+		return fmt.Sprintf("l locks of %s %d", [...]string{"?", "session", "inode"}[k[1]], schema.Uint64(k[2:]))
+	case schema.PrefixTarget, schema.PrefixXattr:
+		return fmt.Sprintf("%s %d %s %q", s, schema.Uint64(k[1:]), k[9:], v[1:])
+	case schema.PrefixQueue:
+		return fmt.Sprintf("Q %d map=%d", schema.Uint64(k[1:]), binary.BigEndian.Uint32(k[9:]))
+	case schema.PrefixReply:
+		r, _ := schema.DecodeReply(v)
+		return fmt.Sprintf("R session %d seq %d: index %d op %d %s, %d results", schema.Uint64(k[1:]), schema.Uint64(k[9:]), r.Index, r.Failed, r.Kind.Name(), len(r.Results))
+	case schema.PrefixStripe:
+		st, _ := schema.DecodeStripe(v)
+		return fmt.Sprintf("S pg=%d %d.%d refs=%d live=%d of %d", binary.BigEndian.Uint32(k[1:]), schema.Uint64(k[5:]), schema.Uint64(k[13:]), st.Refs, st.Live, st.Len)
+	case schema.PrefixSession:
+		sess, _ := schema.DecodeSession(v)
+		return fmt.Sprintf("T %d %q floor=%d low=%d", schema.Uint64(k[1:]), sess.Name, sess.Floor, sess.LowWater)
+	case schema.PrefixUnreferenced:
+		return fmt.Sprintf("Z %d.%d pg=%d", schema.Uint64(k[1:]), schema.Uint64(k[9:]), binary.BigEndian.Uint32(k[17:]))
 	}
 	return fmt.Sprintf("%q = %x", k, v)
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // Reader is the state at one moment. Values are valid until the next call, those
@@ -34,8 +35,8 @@ type tx struct {
 	sess  cfs.SessionID
 	cred  cfs.Cred
 	over  overlay
-	rec   enc    // where records are encoded before over copies them
-	key   []byte // where the keys that kv is asked for are copied, so that callers' stay on their stacks
+	rec   schema.Encoder // where records are encoded before over copies them
+	key   []byte         // where the keys that kv is asked for are copied, so that callers' stay on their stacks
 	err   error
 	notes *notes // what an operation changes, for the journal; nil: nobody reads it
 
@@ -46,7 +47,7 @@ type tx struct {
 	// dying is the inode whose rows are being deleted, and which snapshots may contain them.
 	dying struct {
 		ino   cfs.Ino
-		cover cover
+		cover schema.Cover
 	}
 
 	// noXattrs is a range [from, to) of inodes that are known to have no extended attributes.
@@ -63,11 +64,7 @@ func (t *tx) fail(err error) {
 	}
 }
 
-func (t *tx) corrupt(key []byte) { t.fail(corruptRecord(key)) }
-
-func corruptRecord(key []byte) error {
-	return cfs.Errorf("apply", cfs.Corrupt, "state record %q", string(key))
-}
+func (t *tx) corrupt(key []byte) { t.fail(schema.CorruptRecord(key)) }
 
 func (t *tx) get(key []byte) ([]byte, bool) {
 	if t.err != nil {
@@ -86,18 +83,15 @@ func (t *tx) get(key []byte) ([]byte, bool) {
 }
 
 // encode begins a record that is valid until the next one.
-func (t *tx) encode() *enc {
-	t.rec.b = append(t.rec.b[:0], recordVersion)
-	return &t.rec
-}
+func (t *tx) encode() *schema.Encoder { return t.rec.Reset() }
 
 func (t *tx) set(key, val []byte) {
 	t.note(key)
 	t.preserveRow(key, val == nil)
-	if key[0] == prefixExtent {
+	if key[0] == schema.PrefixExtent {
 		t.retainIfPinned(key)
 	}
-	if key[0] == prefixXattr && val != nil {
+	if key[0] == schema.PrefixXattr && val != nil {
 		t.noXattrs.to = 0
 	}
 	t.over.put(key, val)
@@ -161,12 +155,12 @@ func (t *tx) commit(kv KV) error {
 
 // mark reads a counter; an absent one is 0.
 func (t *tx) mark(name string) uint64 {
-	v, ok := t.get(markKey(name))
+	v, ok := t.get(schema.CounterKey(name))
 	if !ok {
 		return 0
 	}
 	if len(v) != 8 {
-		t.corrupt(markKey(name))
+		t.corrupt(schema.CounterKey(name))
 		return 0
 	}
 	return binary.LittleEndian.Uint64(v)
@@ -175,7 +169,7 @@ func (t *tx) mark(name string) uint64 {
 func (t *tx) setMark(name string, v uint64) {
 	var b [8]byte
 	binary.LittleEndian.PutUint64(b[:], v)
-	t.set(markKey(name), b[:])
+	t.set(schema.CounterKey(name), b[:])
 }
 
 // addMark changes a counter by delta, which may be the two's complement of a decrease.

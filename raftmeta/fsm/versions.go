@@ -3,18 +3,11 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
-)
-
-const (
-	// markSite is the site number plus one, and absent unless the cluster is replicated.
-	markSite = "site"
-	// markHybridClock is the Time of the last version. It is apart from markStamp, which sets ctimes
-	// and expires tokens, so that another site's clock cannot affect those.
-	markHybridClock = "hybrid-clock"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 func (t *tx) site() (replicated bool, site uint8) {
-	v := t.mark(markSite)
+	v := t.mark(schema.Site)
 	return v != 0, uint8(max(v, 1) - 1)
 }
 
@@ -32,7 +25,7 @@ func (t *tx) setSite(s cfs.Settings) cfs.Kind {
 	if k := t.upgraded(); k != cfs.KindOK {
 		return k
 	}
-	t.setMark(markSite, uint64(s.Site)+1)
+	t.setMark(schema.Site, uint64(s.Site)+1)
 	t.forgetFeatures()
 	return cfs.KindOK
 }
@@ -56,15 +49,15 @@ func (t *tx) advance(v *cfs.Version) {
 	if !f.replicated {
 		return
 	}
-	now := max(t.mark(markHybridClock)+1, uint64(max(t.stamp, 0)))
-	t.setMark(markHybridClock, now)
+	now := max(t.mark(schema.HybridClock)+1, uint64(max(t.stamp, 0)))
+	t.setMark(schema.HybridClock, now)
 	*v = cfs.Version{Time: now, Site: f.site, Seen: v.Seen}
 	v.Seen[f.site] = now
 }
 
 // contentSeen returns the writes that a change or a removal of a file's content supersedes.
-func (t *tx) contentSeen(n *inode) [2]uint64 {
-	f, v := t.features(), n.versions.Content
+func (t *tx) contentSeen(n *schema.Inode) [2]uint64 {
+	f, v := t.features(), n.Versions.Content
 	if !f.sharing || v.Site == f.site && t.mayHaveLostSuccessor(v) {
 		return v.Seen
 	}
@@ -73,8 +66,8 @@ func (t *tx) contentSeen(n *inode) [2]uint64 {
 
 // advanceContent is advance for the content of an existing file. The new version does not claim to
 // be based on writes that the site may have lost, so the peer keeps those in a conflict copy.
-func (t *tx) advanceContent(n *inode) {
-	v := &n.versions.Content
+func (t *tx) advanceContent(n *schema.Inode) {
+	v := &n.Versions.Content
 	v.Seen = t.contentSeen(n)
 	old := *v
 	if t.advance(v); t.mayHaveLostSuccessor(old) {
@@ -83,20 +76,20 @@ func (t *tx) advanceContent(n *inode) {
 }
 
 // advanceChanged advances the versions of the parts in which n differs from its stored row.
-func (t *tx) advanceChanged(n *inode) {
-	was, v := &n.was, &n.versions
-	if n.isNew() {
+func (t *tx) advanceChanged(n *schema.Inode) {
+	was, v := &n.Was, &n.Versions
+	if n.IsNew() {
 		t.advance(&v.Content)
 	}
-	if n.isNew() || n.Mode != was.mode || n.UID != was.uid || n.GID != was.gid {
+	if n.IsNew() || n.Mode != was.Mode || n.UID != was.UID || n.GID != was.GID {
 		t.advance(&v.Permissions)
 	}
-	if n.isNew() || n.MtimeNS != was.mtimeNS {
+	if n.IsNew() || n.MtimeNS != was.MtimeNS {
 		t.advance(&v.Times)
 	}
 	// A write that leaves privileges in place was made by a privileged user.
 	if t.features().registers && n.IsRegular() &&
-		(v.Permissions != was.versions.Permissions || v.Content != was.versions.Content && t.privileged(n)) {
+		(v.Permissions != was.Versions.Permissions || v.Content != was.Versions.Content && t.privileged(n)) {
 		v.Permissions.Seen = repl.Join(v.Permissions.Seen, v.Content.Seen)
 		if t.features().sharing {
 			v.Permissions.Seen = repl.Join(v.Permissions.Seen, repl.Includes(v.Content))
@@ -105,15 +98,15 @@ func (t *tx) advanceChanged(n *inode) {
 }
 
 // privileged reports whether running a regular file grants privileges.
-func (t *tx) privileged(n *inode) bool {
+func (t *tx) privileged(n *schema.Inode) bool {
 	return n.Mode&(cfs.ModeSetuid|0o111) != 0 && t.permissions(n).Privileged()
 }
 
 // changedXattr advances the register of an extended attribute that has been set or removed.
-func (t *tx) changedXattr(n *inode, name string) {
+func (t *tx) changedXattr(n *schema.Inode, name string) {
 	switch {
 	case repl.IsPermissionXattr(name):
-		t.advance(&n.versions.Permissions)
+		t.advance(&n.Versions.Permissions)
 	case t.features().registers && !t.out.merging && name != cfs.XattrDigest:
 		x := t.xattrRegister(n, name)
 		t.advance(&x.Version)
@@ -128,10 +121,10 @@ func (t *tx) changedXattr(n *inode, name string) {
 // observe raises the counters above the numbers and times in an inode of the other site. A site
 // that is rebuilt can then continue from its peer's counters.
 func (t *tx) observe(n *repl.Inode) {
-	t.raiseMark(markHybridClock, n.Latest())
-	t.raiseMark(markNextIno, n.Ino.Counter()+1)
+	t.raiseMark(schema.HybridClock, n.Latest())
+	t.raiseMark(schema.NextIno, n.Ino.Counter()+1)
 	for i := range n.Links {
-		t.raiseMark(markLinks, cfs.Ino(n.Links[i].ID).Counter())
+		t.raiseMark(schema.Links, cfs.Ino(n.Links[i].ID).Counter())
 	}
 }
 
@@ -139,25 +132,4 @@ func (t *tx) raiseMark(name string, least uint64) {
 	if t.mark(name) < least {
 		t.setMark(name, least)
 	}
-}
-
-// version appends a presence byte and, unless it is zero, the version.
-func (e *enc) version(v *cfs.Version) {
-	if e.bool(*v != cfs.Version{}); *v == (cfs.Version{}) {
-		return
-	}
-	e.u64(v.Time)
-	e.u8(v.Site)
-	e.u8(v.Repairs)
-	e.u8(v.RepairSite)
-	e.u64(v.Seen[0])
-	e.u64(v.Seen[1])
-}
-
-func (d *dec) version() (v cfs.Version) {
-	if d.bool() {
-		v = cfs.Version{Time: d.u64(), Site: d.u8(), Repairs: d.u8(), RepairSite: d.u8(), Seen: [2]uint64{d.u64(), d.u64()}}
-		d.bad = d.bad || v == cfs.Version{}
-	}
-	return v
 }

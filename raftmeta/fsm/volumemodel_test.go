@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // TestVolumeModel changes a tree at random while volumes come and go, keys rotate and backups
@@ -42,11 +43,11 @@ type volumeRun struct {
 const ballast = "ballast"
 
 // pick returns a random inode that want accepts, or the root.
-func (v *volumeRun) pick(want func(*inode) bool) *inode {
+func (v *volumeRun) pick(want func(*schema.Inode) bool) *schema.Inode {
 	root, _ := (&tx{kv: v.kv}).inode(cfs.RootIno)
 	found, seen := root, 0
-	v.kv.each(string(prefixInode), func(_, val []byte) {
-		if n, _ := decodeInode(val); n.Mode&cfs.ModeType != cfs.ModeFIFO && want(n) {
+	v.kv.each(string(schema.PrefixInode), func(_, val []byte) {
+		if n, _ := schema.DecodeInode(val); n.Mode&cfs.ModeType != cfs.ModeFIFO && want(n) {
 			if seen++; v.rng.IntN(seen) == 0 {
 				found = n
 			}
@@ -56,10 +57,12 @@ func (v *volumeRun) pick(want func(*inode) bool) *inode {
 }
 
 func (v *volumeRun) dir() cfs.Ino {
-	return v.pick(func(n *inode) bool { return n.IsDir() && n.link.Name != ballast }).Ino
+	return v.pick(func(n *schema.Inode) bool { return n.IsDir() && n.Link.Name != ballast }).Ino
 }
-func (v *volumeRun) file() cfs.Ino { return v.pick(func(n *inode) bool { return n.IsRegular() }).Ino }
-func (v *volumeRun) name() string  { return string(rune('a' + v.rng.IntN(5))) }
+func (v *volumeRun) file() cfs.Ino {
+	return v.pick(func(n *schema.Inode) bool { return n.IsRegular() }).Ino
+}
+func (v *volumeRun) name() string { return string(rune('a' + v.rng.IntN(5))) }
 
 // attempt applies operations that may be refused.
 func (v *volumeRun) attempt(s cfs.SessionID, ops ...cfs.Op) *cfs.Reply {
@@ -95,7 +98,7 @@ func (v *volumeRun) step() {
 }
 
 func (v *volumeRun) changeNames() {
-	at := v.pick(func(n *inode) bool { return n.link.Dir != 0 && n.link.Name != ballast }).link
+	at := v.pick(func(n *schema.Inode) bool { return n.Link.Dir != 0 && n.Link.Name != ballast }).Link
 	switch op := createOp(v.dir(), v.name()); v.rng.IntN(12) {
 	case 0, 1:
 		v.attempt(v.sess, op)
@@ -111,7 +114,7 @@ func (v *volumeRun) changeNames() {
 		v.attempt(v.sess, cfs.Op{Kind: cfs.OpUnlink, Dir: at.Dir, Name: at.Name, Hold: v.rng.IntN(4) == 0})
 	case 7:
 		v.attempt(v.sess, cfs.Op{Kind: cfs.OpRmdir, Dir: at.Dir, Name: at.Name})
-		v.attempt(v.sess, cfs.Op{Kind: cfs.OpRelease, Ino: v.pick(func(n *inode) bool { return n.Nlink == 0 }).Ino})
+		v.attempt(v.sess, cfs.Op{Kind: cfs.OpRelease, Ino: v.pick(func(n *schema.Inode) bool { return n.Nlink == 0 }).Ino})
 	default: // With Lease it is a write-back, which may leave its volume.
 		op = cfs.Op{Kind: cfs.OpRename, Dir: at.Dir, Name: at.Name, NewDir: op.Dir, NewName: op.Name, Lease: v.rng.IntN(2) == 0}
 		if v.rng.IntN(4) == 0 {
@@ -145,7 +148,7 @@ func (v *volumeRun) changeFile() {
 	case 9, 10:
 		v.do(v.sess, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetRelatime, Attr: cfs.Attr{AtimeNS: v.now + 5}})
 	case 11, 12, 13, 14: // a copy by reference
-		if rows := v.read(&cfs.Query{Kind: cfs.QueryExtents, Ino: v.file(), End: forever, Limit: 4}).Extents; len(rows) > 0 {
+		if rows := v.read(&cfs.Query{Kind: cfs.QueryExtents, Ino: v.file(), End: schema.Forever, Limit: 4}).Extents; len(rows) > 0 {
 			v.do(v.sess, cfs.Op{Kind: cfs.OpWrite, Ino: i, Extents: rows})
 		}
 	default:
@@ -156,9 +159,9 @@ func (v *volumeRun) changeFile() {
 func (v *volumeRun) changeVolumes() {
 	op := cfs.Op{Kind: cfs.OpSetVolume, Ino: v.dir(), Exclusive: true}
 	if v.rng.IntN(3) == 0 {
-		op = cfs.Op{Kind: cfs.OpRemoveVolume, Ino: v.pick(func(n *inode) bool { return n.isVolumeRoot }).Ino}
+		op = cfs.Op{Kind: cfs.OpRemoveVolume, Ino: v.pick(func(n *schema.Inode) bool { return n.IsVolumeRoot }).Ino}
 	}
-	if v.rng.IntN(2) == 0 && v.rowCount(prefixInode) < 2*relabelBatch {
+	if v.rng.IntN(2) == 0 && v.rowCount(schema.PrefixInode) < 2*relabelBatch {
 		mkdir := createOp(op.Ino, ballast)
 		mkdir.Attr.Mode = cfs.ModeDir
 		if r := v.attempt(v.sess, mkdir); r.Kind == cfs.KindOK {
@@ -187,13 +190,13 @@ func (v *volumeRun) relocate(limit int) int {
 	for q, more := (&cfs.Query{Kind: cfs.QueryRelocations}), true; more; {
 		a := v.read(q)
 		for _, row := range a.Rows {
-			op, known := copies[refOf(&row.Extent)]
+			op, known := copies[schema.RefOf(&row.Extent)]
 			if !known && len(copies) == limit {
 				continue
 			}
 			if !known {
 				op = v.copyStripe(row.Extent)
-				copies[refOf(&row.Extent)] = op
+				copies[schema.RefOf(&row.Extent)] = op
 			}
 			op.Ino, op.Flags, op.Expect = row.Ino, row.Map, []cfs.Extent{row.Extent}
 			v.do(v.sess, op)
@@ -241,7 +244,7 @@ func (v *volumeRun) finish() {
 		v.drop()
 	}
 	v.wantSound()
-	for _, prefix := range []byte{prefixImage, prefixImageIndex, prefixSnapshot, prefixBackup, prefixWalk} {
+	for _, prefix := range []byte{schema.PrefixImage, schema.PrefixImageIndex, schema.PrefixSnapshot, schema.PrefixBackup, schema.PrefixWalk} {
 		if n := v.rowCount(prefix); n > 0 {
 			v.t.Errorf("%d rows are left under %c", n, prefix)
 		}

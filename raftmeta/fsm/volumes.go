@@ -1,94 +1,41 @@
 package fsm
 
 import (
-	"encoding/binary"
-
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
-
-// The marks of volumes.
-const (
-	markVolumes        = "volumes"         // besides the root
-	markLastVolume     = "last-volume"     // the highest ID so far
-	markQuotas         = "quotas"          // volumes that have one
-	markVolumesVersion = "volumes-version" // see cfs.VolumeSummary
-)
-
-// volumeRemoved is the state of a volume that no directory belongs to any more. Its row stays until
-// the last file that it counts is deleted: an open one without a name, or a link from outside.
-const volumeRemoved = cfs.VolumeRemoving + 1
-
-// volume is the record of a volume. Its usage includes the volumes nested in it.
-type volume struct {
-	id, parent    cfs.VolumeID
-	root          cfs.Ino
-	state         cfs.VolumeState
-	quota         cfs.Quota
-	bytes, inodes uint64
-	snapshots     uint32
-	newest        uint64 // of those snapshots, or 0
-}
-
-func volumeKey(id cfs.VolumeID) []byte {
-	k := make([]byte, 1, 5)
-	k[0] = prefixVolume
-	return binary.BigEndian.AppendUint32(k, uint32(id))
-}
-
-func (e *enc) volume(v *volume) []byte {
-	e.u32(uint32(v.id))
-	e.u32(uint32(v.parent))
-	e.u64(uint64(v.root))
-	e.u8(uint8(v.state))
-	e.u64(v.quota.Bytes)
-	e.u64(v.quota.Inodes)
-	e.u64(v.bytes)
-	e.u64(v.inodes)
-	e.u32(v.snapshots)
-	e.u64(v.newest)
-	return e.b
-}
-
-func decodeVolume(b []byte) (volume, bool) {
-	d := newDec(b)
-	v := volume{
-		id: cfs.VolumeID(d.u32()), parent: cfs.VolumeID(d.u32()), root: cfs.Ino(d.u64()), state: cfs.VolumeState(d.u8()),
-		quota: cfs.Quota{Bytes: d.u64(), Inodes: d.u64()}, bytes: d.u64(), inodes: d.u64(), snapshots: d.u32(), newest: d.u64(),
-	}
-	return v, d.ok() && v.state >= cfs.VolumeReady && v.state <= volumeRemoved
-}
 
 // volume loads a volume that must exist. If it does not, the result is the zero volume.
-func (t *tx) volume(id cfs.VolumeID) volume {
-	v, ok := load(t, volumeKey(id), decodeVolume)
+func (t *tx) volume(id cfs.VolumeID) schema.Volume {
+	v, ok := load(t, schema.VolumeKey(id), schema.DecodeVolume)
 	if !ok {
-		t.corrupt(volumeKey(id))
+		t.corrupt(schema.VolumeKey(id))
 	}
 	return v
 }
 
 // putVolume stores a volume, or deletes it if it is retired and empty. Every stored volume thus
 // counts an inode, which keeps the ones above it too.
-func (t *tx) putVolume(v *volume) {
-	if v.state >= cfs.VolumeRemoving && v.inodes == 0 {
-		t.del(volumeKey(v.id))
+func (t *tx) putVolume(v *schema.Volume) {
+	if v.State >= cfs.VolumeRemoving && v.Inodes == 0 {
+		t.del(schema.VolumeKey(v.ID))
 		return
 	}
-	t.set(volumeKey(v.id), t.encode().volume(v))
+	t.set(schema.VolumeKey(v.ID), t.encode().Volume(v))
 }
 
 // lineage calls fn for a volume and each one above it, until fn returns false.
-func (t *tx) lineage(id cfs.VolumeID, fn func(v volume) bool) {
-	for v := t.volume(id); t.err == nil && fn(v) && v.id != 0; {
-		v = t.volume(v.parent)
+func (t *tx) lineage(id cfs.VolumeID, fn func(v schema.Volume) bool) {
+	for v := t.volume(id); t.err == nil && fn(v) && v.ID != 0; {
+		v = t.volume(v.Parent)
 	}
 }
 
 // contains reports whether inner is outer, or is nested in it.
 func (t *tx) contains(outer, inner cfs.VolumeID) (found bool) {
-	t.lineage(inner, func(v volume) bool {
-		found = v.id == outer
+	t.lineage(inner, func(v schema.Volume) bool {
+		found = v.ID == outer
 		return !found
 	})
 	return found
@@ -96,9 +43,9 @@ func (t *tx) contains(outer, inner cfs.VolumeID) (found bool) {
 
 // effective returns a volume, or the one that it returns to if it is being removed.
 func (t *tx) effective(id cfs.VolumeID) cfs.VolumeID {
-	t.lineage(id, func(v volume) bool {
-		id = v.id
-		return v.state >= cfs.VolumeRemoving
+	t.lineage(id, func(v schema.Volume) bool {
+		id = v.ID
+		return v.State >= cfs.VolumeRemoving
 	})
 	return id
 }
@@ -106,44 +53,44 @@ func (t *tx) effective(id cfs.VolumeID) cfs.VolumeID {
 // addVolumeUsage changes the usage of a volume and those above it. A decrease is a two's
 // complement.
 func (t *tx) addVolumeUsage(id cfs.VolumeID, bytes, inodes uint64) {
-	t.lineage(id, func(v volume) bool {
-		v.bytes, v.inodes = v.bytes+bytes, v.inodes+inodes
+	t.lineage(id, func(v schema.Volume) bool {
+		v.Bytes, v.Inodes = v.Bytes+bytes, v.Inodes+inodes
 		t.putVolume(&v)
 		return true
 	})
 }
 
 // charge brings the volumes' usage up to date with an inode that is about to be stored.
-func (t *tx) charge(n *inode) {
+func (t *tx) charge(n *schema.Inode) {
 	switch {
-	case !n.extended || n.Volume != n.was.volume:
-		t.addVolumeUsage(n.Volume, n.stored, 1)
+	case !n.Extended || n.Volume != n.Was.Volume:
+		t.addVolumeUsage(n.Volume, n.Stored, 1)
 		t.discharge(n)
-		n.extended = true
-	case n.stored != n.was.stored:
-		t.addVolumeUsage(n.Volume, n.stored-n.was.stored, 0)
+		n.Extended = true
+	case n.Stored != n.Was.Stored:
+		t.addVolumeUsage(n.Volume, n.Stored-n.Was.Stored, 0)
 	}
 }
 
 // discharge removes the stored state of an inode from the volumes' usage.
-func (t *tx) discharge(n *inode) {
-	if n.extended {
-		t.addVolumeUsage(n.was.volume, -n.was.stored, ^uint64(0))
+func (t *tx) discharge(n *schema.Inode) {
+	if n.Extended {
+		t.addVolumeUsage(n.Was.Volume, -n.Was.Stored, ^uint64(0))
 	}
 }
 
 // startVolumes makes the root a volume, and queues the existing entries for linkEntries.
 func (t *tx) startVolumes() {
-	t.putVolume(&volume{root: cfs.RootIno, state: cfs.VolumeReady})
+	t.putVolume(&schema.Volume{Root: cfs.RootIno, State: cfs.VolumeReady})
 	if root, ok := t.inode(cfs.RootIno); ok {
-		root.isVolumeRoot = true
+		root.IsVolumeRoot = true
 		t.storeInode(root)
 	}
-	t.markFirstEntry(markUnlinked)
+	t.markFirstEntry(schema.Unlinked)
 }
 
 // liveDir loads the directory that an administrator's operation names.
-func (t *tx) liveDir(i cfs.Ino) (*inode, cfs.Kind) {
+func (t *tx) liveDir(i cfs.Ino) (*schema.Inode, cfs.Kind) {
 	if k := t.upgraded(); k != cfs.KindOK {
 		return nil, k
 	}
@@ -156,7 +103,7 @@ func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	case k != cfs.KindOK:
 	case op.Exclusive:
 		k = t.createVolume(n)
-	case !n.isVolumeRoot:
+	case !n.IsVolumeRoot:
 		k = cfs.NotFound
 	}
 	if k != cfs.KindOK {
@@ -170,46 +117,46 @@ func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	return cfs.KindOK
 }
 
-func (t *tx) setQuota(v *volume, q cfs.Quota) {
-	switch had, has := v.quota != (cfs.Quota{}), q != (cfs.Quota{}); {
+func (t *tx) setQuota(v *schema.Volume, q cfs.Quota) {
+	switch had, has := v.Quota != (cfs.Quota{}), q != (cfs.Quota{}); {
 	case has && !had:
-		t.addMark(markQuotas, 1)
+		t.addMark(schema.Quotas, 1)
 	case had && !has:
-		t.addMark(markQuotas, ^uint64(0))
+		t.addMark(schema.Quotas, ^uint64(0))
 	}
-	v.quota = q
+	v.Quota = q
 	t.forgetFeatures()
 }
 
-func (t *tx) createVolume(n *inode) cfs.Kind {
+func (t *tx) createVolume(n *schema.Inode) cfs.Kind {
 	above := 0
-	t.lineage(n.Volume, func(volume) bool {
+	t.lineage(n.Volume, func(schema.Volume) bool {
 		above++
 		return true
 	})
 	empty := t.isEmpty(n.Ino)
 	switch {
-	case n.isVolumeRoot:
+	case n.IsVolumeRoot:
 		return cfs.Exists
-	case !empty && t.mark(markRelabelling) != 0:
+	case !empty && t.mark(schema.Relabelling) != 0:
 		return cfs.Busy
 	case above > cfs.MaxVolumeDepth:
 		return cfs.Loop
-	case t.mark(markVolumes) >= cfs.MaxVolumes || t.mark(markLastVolume)+1 >= uint64(anyVolume):
+	case t.mark(schema.Volumes) >= cfs.MaxVolumes || t.mark(schema.LastVolume)+1 >= uint64(schema.AnyVolume):
 		return cfs.NoSpace
 	}
-	t.addMark(markVolumes, 1)
-	v := volume{id: cfs.VolumeID(t.addMark(markLastVolume, 1)), parent: n.Volume, root: n.Ino, state: cfs.VolumeReady}
+	t.addMark(schema.Volumes, 1)
+	v := schema.Volume{ID: cfs.VolumeID(t.addMark(schema.LastVolume, 1)), Parent: n.Volume, Root: n.Ino, State: cfs.VolumeReady}
 	if !empty {
-		v.state = cfs.VolumeConverting
+		v.State = cfs.VolumeConverting
 	}
 	t.putVolume(&v)
-	n.isVolumeRoot, n.Volume = true, v.id
+	n.IsVolumeRoot, n.Volume = true, v.ID
 	t.changedXattr(n, repl.VolumeXattr)
 	t.putInode(n)
 	t.changeVolumes()
 	if !empty {
-		t.startRelabelling(v.id, n.Ino)
+		t.startRelabelling(v.ID, n.Ino)
 	}
 	return cfs.KindOK
 }
@@ -224,55 +171,55 @@ func (t *tx) removeVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 }
 
 // dissolveVolume returns the tree of a volume's root to the volume above it.
-func (t *tx) dissolveVolume(n *inode) cfs.Kind {
+func (t *tx) dissolveVolume(n *schema.Inode) cfs.Kind {
 	v := t.volume(n.Volume)
 	switch {
 	case n.Ino == cfs.RootIno:
 		return cfs.Invalid
-	case !n.isVolumeRoot:
+	case !n.IsVolumeRoot:
 		return cfs.NotFound
-	case v.snapshots > 0:
+	case v.Snapshots > 0:
 		return cfs.NotEmpty
-	case t.mark(markRelabelling) != 0:
+	case t.mark(schema.Relabelling) != 0:
 		return cfs.Busy
 	}
 	t.retireVolume(&v, cfs.VolumeRemoving)
-	n.isVolumeRoot, n.Volume = false, v.parent
+	n.IsVolumeRoot, n.Volume = false, v.Parent
 	t.changedXattr(n, repl.VolumeXattr)
 	t.putInode(n)
 	t.changeVolumes()
-	t.startRelabelling(v.id, n.Ino)
+	t.startRelabelling(v.ID, n.Ino)
 	return cfs.KindOK
 }
 
 // retireVolume gives a volume one of the states of removal.
-func (t *tx) retireVolume(v *volume, state cfs.VolumeState) {
-	t.addMark(markVolumes, ^uint64(0))
+func (t *tx) retireVolume(v *schema.Volume, state cfs.VolumeState) {
+	t.addMark(schema.Volumes, ^uint64(0))
 	t.setQuota(v, cfs.Quota{})
-	v.state = state
+	v.State = state
 	t.putVolume(v)
 }
 
 // changeVolumes tells clients that the volume of an inode may have changed.
 func (t *tx) changeVolumes() {
-	t.setMark(markVolumesVersion, t.index)
+	t.setMark(schema.VolumesVersion, t.index)
 	t.changeMap()
 }
 
 func (t *tx) listVolumes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
-	if k := t.upgraded(); k != cfs.KindOK || q.Off >= uint64(anyVolume) {
+	if k := t.upgraded(); k != cfs.KindOK || q.Off >= uint64(schema.AnyVolume) {
 		return k
 	}
-	t.scan(volumeKey(cfs.VolumeID(q.Off)), []byte{prefixVolume + 1}, func(k, val []byte) bool {
-		switch v, ok := decodeVolume(val); {
+	t.scan(schema.VolumeKey(cfs.VolumeID(q.Off)), []byte{schema.PrefixVolume + 1}, func(k, val []byte) bool {
+		switch v, ok := schema.DecodeVolume(val); {
 		case !ok:
 			t.corrupt(k)
-		case v.state == volumeRemoved:
+		case v.State == schema.VolumeRemoved:
 		case len(a.Volumes) == listLimit(q.Limit):
 			a.More = true
 		default:
 			a.Volumes = append(a.Volumes, cfs.Volume{
-				ID: v.id, Parent: v.parent, Root: v.root, State: v.state, Quota: v.quota, Bytes: v.bytes, Inodes: v.inodes, Snapshots: v.snapshots,
+				ID: v.ID, Parent: v.Parent, Root: v.Root, State: v.State, Quota: v.Quota, Bytes: v.Bytes, Inodes: v.Inodes, Snapshots: v.Snapshots,
 			})
 		}
 		return !a.More && t.err == nil

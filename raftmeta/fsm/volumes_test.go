@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 func (h *harness) volumes() []cfs.Volume { return h.read(&cfs.Query{Kind: cfs.QueryVolumes}).Volumes }
@@ -85,7 +86,7 @@ func TestExistingTreeBecomesVolume(t *testing.T) {
 	}
 	h.do(0, cfs.Op{Kind: cfs.OpRemoveVolume, Ino: dir})
 	h.reapAll()
-	if all := h.volumes(); len(all) != 1 || all[0].Bytes != files || h.rowCount(prefixVolume) != 1 {
+	if all := h.volumes(); len(all) != 1 || all[0].Bytes != files || h.rowCount(schema.PrefixVolume) != 1 {
 		t.Errorf("after the removal: %+v", all)
 	}
 	h.wantSound()
@@ -138,7 +139,7 @@ func TestVersions(t *testing.T) {
 		{cfs.Op{Kind: cfs.OpSetXattr, Ino: file, Name: "security.capability"}, [4]bool{false, true, false, false}},
 		{cfs.Op{Kind: cfs.OpRename, Dir: cfs.RootIno, Name: "f", NewDir: cfs.RootIno, NewName: "g"}, [4]bool{false, false, false, true}},
 	} {
-		before := (&tx{kv: h.kv}).mark(markHybridClock)
+		before := (&tx{kv: h.kv}).mark(schema.HybridClock)
 		h.do(s, c.op)
 		n := scan()
 		for i, v := range []cfs.Version{n.Versions.Content, n.Versions.Permissions, n.Versions.Times, n.Links[0].Version} {

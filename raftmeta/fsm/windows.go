@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/internal/placement"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // What makes a range of a file worth writing anew.
@@ -38,7 +39,7 @@ const (
 // judged by what they would become: one stripe that holds their data and nothing else,
 // or an inline extent. So what was rewritten is not listed again.
 func (t *tx) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
-	applied := t.mark(markApplied)
+	applied := t.mark(schema.Applied)
 	defer func() { a.Next.End = applied }()
 	if q.Index == applied {
 		return
@@ -47,9 +48,9 @@ func (t *tx) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 	if !s.prepare(m) {
 		return // nothing can be written
 	}
-	cursor := key1(prefixExtent, uint64(q.Ino))
+	cursor := schema.Key(schema.PrefixExtent, uint64(q.Ino))
 	if n, ok := t.inode(q.Ino); ok && q.Off > 0 {
-		cursor = extentKey(q.Ino, n.Map, q.Off+1)
+		cursor = schema.ExtentKey(q.Ino, n.Map, q.Off+1)
 		s.enter(q.Ino)
 		s.from = q.Off
 	}
@@ -69,7 +70,7 @@ func (t *tx) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 			return
 		}
 		last := &page[len(page)-1]
-		if cursor = append(extentKey(last.ino, last.m, last.End()), 0); s.skips(last) {
+		if cursor = append(schema.ExtentKey(last.ino, last.m, last.End()), 0); s.skips(last) {
 			cursor = s.beyond(last)
 		}
 		if t.err != nil {
@@ -106,15 +107,15 @@ type windowScan struct {
 	spare      uint64            // bytes of file data that copies of retained stripes may take
 	cramped    bool              // there is no room for windows to grow
 
-	node     *inode  // of the file that the scan is in, nil where its rows do not count
-	busy     bool    // it has changed lately, or has no name any more
-	snapshot uint64  // the newest one that covers it, or 0
-	ino      cfs.Ino // its number
-	from     uint64  // windows begin there at the earliest
-	open     *window // that the scan is in; rows come in order, so there is one at most
+	node     *schema.Inode // of the file that the scan is in, nil where its rows do not count
+	busy     bool          // it has changed lately, or has no name any more
+	snapshot uint64        // the newest one that covers it, or 0
+	ino      cfs.Ino       // its number
+	from     uint64        // windows begin there at the earliest
+	open     *window       // that the scan is in; rows come in order, so there is one at most
 
 	lastRef cfs.StripeRef
-	last    *stripe
+	last    *schema.Stripe
 }
 
 // window gathers what the rows of [off, end) are.
@@ -170,7 +171,7 @@ func (s *windowScan) prepare(m *cfs.Map) bool {
 	s.spare = layout.Spare(free, total)
 	s.cramped = !layout.WorthNarrowing(free, total)
 	s.size = uint64(s.best.MaxData())
-	s.inlineFull = s.t.mark(markInline) > s.t.inlineLimit()/2
+	s.inlineFull = s.t.mark(schema.InlineBytes) > s.t.inlineLimit()/2
 	return s.size > 0
 }
 
@@ -197,7 +198,7 @@ func spansAll(g *cfs.PG, devices []cfs.DeviceID) bool {
 // page reads the rows from a key on; end says that there are no others.
 func (s *windowScan) page(from []byte) (rows []windowRow, end bool) {
 	end = true
-	s.t.scan(from, []byte{prefixExtent + 1}, func(k, v []byte) bool {
+	s.t.scan(from, []byte{schema.PrefixExtent + 1}, func(k, v []byte) bool {
 		if len(rows) == windowPage {
 			end = false
 			return false
@@ -206,13 +207,13 @@ func (s *windowScan) page(from []byte) (rows []windowRow, end bool) {
 			s.t.corrupt(k)
 			return false
 		}
-		x, ok := extentRecord(binary.BigEndian.Uint64(k[13:]), v)
+		x, ok := schema.DecodeExtentInPlace(binary.BigEndian.Uint64(k[13:]), v)
 		if !ok {
 			s.t.corrupt(k)
 			return false
 		}
 		x.Inline = nil // it lies in v
-		rows = append(rows, windowRow{x, cfs.Ino(binary.BigEndian.Uint64(k[1:])), binary.BigEndian.Uint32(k[9:])})
+		rows = append(rows, windowRow{x, schema.InoAt(k, 1), binary.BigEndian.Uint32(k[9:])})
 		return true
 	})
 	return rows, end
@@ -224,7 +225,7 @@ func (s *windowScan) enter(ino cfs.Ino) {
 	s.ino, s.node, s.from = ino, nil, 0
 	if ok && n.IsRegular() {
 		s.node, s.busy = n, n.Nlink == 0 || n.CtimeNS >= s.q.BeforeNS
-		s.snapshot = s.t.newestIn(n.cover())
+		s.snapshot = s.t.newestIn(n.Cover())
 	}
 }
 
@@ -236,9 +237,9 @@ func (s *windowScan) skips(r *windowRow) bool {
 // beyond is where the next rows may count after one that does not.
 func (s *windowScan) beyond(r *windowRow) []byte {
 	if s.node != nil && r.m < s.node.Map {
-		return mapKey(prefixExtent, s.ino, s.node.Map)
+		return schema.MapKey(schema.PrefixExtent, s.ino, s.node.Map)
 	}
-	return after(key1(prefixExtent, uint64(s.ino)))
+	return schema.After(schema.Key(schema.PrefixExtent, uint64(s.ino)))
 }
 
 // next is where a scan that ends before a row is to go on: at the window that is not
@@ -261,7 +262,7 @@ func (s *windowScan) see(r *windowRow) bool {
 		}
 		s.enter(r.ino)
 	}
-	if s.skips(r) || s.node.cut > 0 && r.Off >= s.node.cut {
+	if s.skips(r) || s.node.Cut > 0 && r.Off >= s.node.Cut {
 		return true
 	}
 	if r.Kind == cfs.ExtentUnwritten { // it has no bytes to move
@@ -323,16 +324,16 @@ func (s *windowScan) add(w *window, x *cfs.Extent, off, end uint64) {
 		g = s.best
 	}
 	// What nobody names any more in the stripe is shared by those that name the rest.
-	w.device += uint64(g.ShardSize(s.last.len)) * uint64(g.Total()) * (end - off) / s.last.live
+	w.device += uint64(g.ShardSize(s.last.Len)) * uint64(g.Total()) * (end - off) / s.last.Live
 }
 
-// isShared loads the stripe of a row into s.last, and reports whether rewriting the row would not
+// IsShared loads the stripe of a row into s.last, and reports whether rewriting the row would not
 // free its space.
 func (s *windowScan) isShared(x *cfs.Extent) bool {
-	if ref := refOf(x); ref != s.lastRef {
+	if ref := schema.RefOf(x); ref != s.lastRef {
 		row, ok := s.t.stripe(ref)
-		if !ok || row.live == 0 || s.geometry[x.PG].K == 0 {
-			s.t.corrupt(stripeKey(x.PG, x.Stripe))
+		if !ok || row.Live == 0 || s.geometry[x.PG].K == 0 {
+			s.t.corrupt(schema.StripeKey(x.PG, x.Stripe))
 			return true
 		}
 		s.last, s.lastRef = row, ref

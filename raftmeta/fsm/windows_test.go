@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 const (
@@ -351,7 +352,7 @@ func TestWindowsOfInlineBytes(t *testing.T) {
 	s, counter := h.open("x"), uint64(0)
 	ino := h.lay(s, &counter, layer{0, 0, 1000, 1, 0})
 	x := &tx{kv: h.kv}
-	x.setMark(markInline, MaxInlineBytes/2+1)
+	x.setMark(schema.InlineBytes, MaxInlineBytes/2+1)
 	if err := x.commit(h.kv); err != nil {
 		t.Fatal(err)
 	}
@@ -361,7 +362,7 @@ func TestWindowsOfInlineBytes(t *testing.T) {
 	}
 	h.restripe(s, got[0], &counter)
 	for _, inline := range []uint64{MaxInlineBytes, 0} {
-		x.setMark(markInline, inline)
+		x.setMark(schema.InlineBytes, inline)
 		if err := x.commit(h.kv); err != nil {
 			t.Fatal(err)
 		}

@@ -1,0 +1,169 @@
+package schema
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/binary"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// Sizes in bytes.
+const (
+	TokenHashBytes = sha256.Size
+	maxTokenID     = 64
+	maxCABytes     = 16 << 10 // for the certificate, and for the key
+)
+
+// The rows of PrefixIdentity, by their second byte.
+const (
+	identityCA        = 'a'
+	IdentityDataKey   = 'd'
+	IdentityEnrolled  = 'e'
+	identityAccessKey = 'k'
+	IdentityRevoked   = 'r'
+	IdentityToken     = 't'
+)
+
+// CAKey returns the key of the cluster's CA.
+func CAKey() []byte { return []byte{PrefixIdentity, identityCA} }
+
+// EncodeCA encodes the cluster's CA.
+func EncodeCA(c *cfs.CA) []byte {
+	e := newEncoder(9 + len(c.Cert) + len(c.Key))
+	e.bool(c.Off)
+	e.bytes(c.Cert)
+	e.bytes(c.Key)
+	return e.b
+}
+
+// DecodeCA decodes the cluster's CA.
+func DecodeCA(b []byte) (*cfs.CA, bool) {
+	d := newDecoder(b)
+	c := &cfs.CA{Off: d.bool(), Cert: d.bytes(), Key: d.bytes()}
+	return c, d.ok() && ValidCA(c)
+}
+
+// ValidCA reports whether the cluster's CA is well formed.
+func ValidCA(c *cfs.CA) bool {
+	if c.Off {
+		return len(c.Cert) == 0 && len(c.Key) == 0
+	}
+	return len(c.Cert) > 0 && len(c.Cert) <= maxCABytes && len(c.Key) > 0 && len(c.Key) <= maxCABytes
+}
+
+// TokenKey returns the key of a token.
+func TokenKey(id string) []byte { return append([]byte{PrefixIdentity, IdentityToken}, id...) }
+
+// EncodeToken encodes a token.
+func EncodeToken(k *cfs.Token) []byte {
+	e := newEncoder(9 + TokenHashBytes)
+	e.u8(uint8(k.Role))
+	e.u64(uint64(k.ExpiresNS))
+	e.b = append(e.b, k.Hash...)
+	return e.b
+}
+
+// DecodeToken decodes a token.
+func DecodeToken(id string, b []byte) (*cfs.Token, bool) {
+	d := newDecoder(b)
+	k := &cfs.Token{ID: id, Role: cfs.Role(d.u8()), ExpiresNS: int64(d.u64()), Hash: bytes.Clone(d.take(TokenHashBytes))}
+	return k, d.ok() && ValidToken(k)
+}
+
+// ValidToken reports whether a token is well formed.
+func ValidToken(k *cfs.Token) bool {
+	return k.ID != "" && len(k.ID) <= maxTokenID && len(k.Hash) == TokenHashBytes && k.Role >= cfs.RoleStorage && k.Role <= cfs.MaxRole
+}
+
+// EnrolledKey returns the key of an enrolled key.
+func EnrolledKey(key string) []byte { return append([]byte{PrefixIdentity, IdentityEnrolled}, key...) }
+
+// EncodeEnrolled encodes an enrolled key.
+func EncodeEnrolled(k *cfs.Enrolled) []byte {
+	e := newEncoder(15 + len(k.Name))
+	e.u8(uint8(k.Role))
+	e.u16(uint16(k.Node))
+	e.u64(uint64(k.AtNS))
+	e.bytes([]byte(k.Name))
+	return e.b
+}
+
+// DecodeEnrolled decodes an enrolled key.
+func DecodeEnrolled(key string, b []byte) (*cfs.Enrolled, bool) {
+	d := newDecoder(b)
+	k := &cfs.Enrolled{Key: key, Role: cfs.Role(d.u8()), Node: cfs.NodeID(d.u16()), AtNS: int64(d.u64()), Name: string(d.bytes())}
+	return k, d.ok() && ValidEnrolled(k)
+}
+
+// ValidEnrolled reports whether an enrolled key is well formed.
+func ValidEnrolled(k *cfs.Enrolled) bool {
+	return cfs.ValidKey(k.Key) && len(k.Name) <= cfs.MaxName && k.Role >= cfs.RoleStorage && k.Role <= cfs.MaxRole && (k.Role == cfs.RoleStorage) == (k.Node != 0)
+}
+
+// RevokedKey returns the key of a key's revocation time.
+func RevokedKey(key string) []byte { return append([]byte{PrefixIdentity, IdentityRevoked}, key...) }
+
+// EncodeRevoked encodes a key's revocation time.
+func EncodeRevoked(atNS int64) []byte {
+	e := newEncoder(8)
+	e.u64(uint64(atNS))
+	return e.b
+}
+
+// DecodeRevoked decodes a key's revocation time.
+func DecodeRevoked(b []byte) (int64, bool) {
+	d := newDecoder(b)
+	at := int64(d.u64())
+	return at, d.ok()
+}
+
+// AccessKeyKey returns the key of an access key.
+func AccessKeyKey(id string) []byte { return append([]byte{PrefixIdentity, identityAccessKey}, id...) }
+
+// EncodeAccessKey encodes an access key.
+func EncodeAccessKey(k *cfs.AccessKey) []byte {
+	e := newEncoder(26 + len(k.Secret) + len(k.Name) + 4*len(k.Groups))
+	e.bytes([]byte(k.Secret))
+	e.bytes([]byte(k.Name))
+	e.u64(uint64(k.CreatedNS))
+	e.u32(k.UID)
+	e.u32(k.GID)
+	e.u16(uint16(len(k.Groups)))
+	for _, g := range k.Groups {
+		e.u32(g)
+	}
+	return e.b
+}
+
+// DecodeAccessKey decodes an access key.
+func DecodeAccessKey(id string, b []byte) (*cfs.AccessKey, bool) {
+	d := newDecoder(b)
+	k := &cfs.AccessKey{ID: id, Secret: string(d.bytes()), Name: string(d.bytes()), CreatedNS: int64(d.u64()), UID: d.u32(), GID: d.u32()}
+	for left := d.u16(); left > 0 && !d.bad; left-- {
+		k.Groups = append(k.Groups, d.u32())
+	}
+	return k, d.ok() && k.Check() == nil
+}
+
+// DataKeyKey returns the key of a data key.
+func DataKeyKey(id cfs.KeyID) []byte {
+	return binary.BigEndian.AppendUint32([]byte{PrefixIdentity, IdentityDataKey}, uint32(id))
+}
+
+// DataKey encodes a data key.
+func (e *Encoder) DataKey(k *cfs.DataKey) []byte {
+	e.u64(uint64(k.CreatedNS))
+	e.bytes(k.Secret)
+	return e.b
+}
+
+// DecodeDataKey decodes a data key.
+func DecodeDataKey(key, val []byte) (k cfs.DataKey, ok bool) {
+	if len(key) != 6 {
+		return k, false
+	}
+	d := newDecoder(val)
+	k = cfs.DataKey{ID: cfs.KeyID(Uint32(key[2:])), CreatedNS: int64(d.u64()), Secret: d.bytes()}
+	return k, d.ok() && k.ID != 0 && len(k.Secret) > 0
+}
