@@ -4,15 +4,16 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
-// acl loads an ACL that an inode has.
-func (t *tx) acl(i cfs.Ino, name string) (perm.ACL, cfs.Kind) {
+// acl loads an ACL that the inode's flags say it has.
+func (vw *view) acl(i cfs.Ino, name string) (perm.ACL, cfs.Kind) {
 	key := schema.XattrKey(i, name)
-	b, ok := load(t, key, schema.DecodeBytes)
+	b, ok := txn.Load(&vw.View, key, schema.DecodeBytes)
 	a, k := perm.ParseACL(b)
 	if !ok || k != cfs.KindOK || a == nil {
-		t.corrupt(key)
+		vw.Corrupt(key)
 		return nil, cfs.Corrupt
 	}
 	return a, cfs.KindOK

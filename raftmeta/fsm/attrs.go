@@ -36,24 +36,24 @@ func (t *tx) setAttr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	}
 	switch {
 	case op.Mask&cfs.SetAtimeNow != 0:
-		n.AtimeNS = t.now
+		n.AtimeNS = t.Now
 	case op.Mask&cfs.SetAtime != 0:
 		n.AtimeNS = a.AtimeNS
 	}
 	switch {
 	case op.Mask&cfs.SetMtimeNow != 0:
-		n.MtimeNS = t.now
+		n.MtimeNS = t.Now
 	case op.Mask&cfs.SetMtime != 0:
 		n.MtimeNS = a.MtimeNS
 	}
 	switch {
 	case op.Mask&cfs.SetCtime != 0:
 		n.CtimeNS = a.CtimeNS
-	case op.Lease && op.AtNS > 0 && t.level() >= cfs.LevelDirectories:
+	case op.Lease && op.AtNS > 0 && t.Level() >= cfs.LevelDirectories:
 		// A later rename or unlink by the lease holder may have overtaken this deferred change.
-		n.CtimeNS = max(n.CtimeNS, t.now)
+		n.CtimeNS = max(n.CtimeNS, t.Now)
 	default:
-		n.CtimeNS = t.now
+		n.CtimeNS = t.Now
 	}
 	t.putInode(n)
 	res.Attr = n.Attr
@@ -85,7 +85,7 @@ func (t *tx) killPriv(n *schema.Inode) {
 	}
 	n.Mode = perm.ClearSetID(n.Mode, perm.ActsAsMember(t.caller(), n.GID))
 	if t.features().registers && t.xattr(n.Ino, perm.CapabilityXattr) != nil {
-		t.changedXattr(n, perm.CapabilityXattr)
+		t.versions.changedXattr(n, perm.CapabilityXattr)
 	}
 	t.del(schema.XattrKey(n.Ino, perm.CapabilityXattr))
 }
@@ -109,11 +109,11 @@ func (t *tx) setSize(n *schema.Inode, size uint64) cfs.Kind {
 		if k := t.truncate(n, size); k != cfs.KindOK {
 			return k
 		}
-		t.publishEdit(n, size, nil)
+		t.outbox.publishEdit(n, size, nil)
 	}
 	t.wrote(n)
 	n.Size = size
-	n.MtimeNS = t.now
+	n.MtimeNS = t.Now
 	return cfs.KindOK
 }
 
@@ -145,7 +145,7 @@ func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	t.changedXattr(n, op.Name)
+	t.versions.changedXattr(n, op.Name)
 	t.touch(n)
 	res.Attr = n.Attr
 	return cfs.KindOK
@@ -154,7 +154,7 @@ func (t *tx) setXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 // setValue is setXattr of what is only kept.
 func (t *tx) setValue(n *schema.Inode, op *cfs.Op) cfs.Kind {
 	key := schema.XattrKey(n.Ino, op.Name)
-	switch _, exists := t.get(key); {
+	switch _, exists := t.Get(key); {
 	case exists && op.Flags&cfs.XattrCreate != 0:
 		return cfs.Exists
 	case !exists && op.Flags&cfs.XattrReplace != 0:
@@ -172,7 +172,7 @@ func (t *tx) xattrFits(i cfs.Ino, name string, size int) bool {
 	names := len(name) + 1
 	total := names + size
 	prefix := schema.Key(schema.PrefixXattr, uint64(i))
-	t.scan(prefix, schema.After(prefix), func(k, v []byte) bool {
+	t.Scan(prefix, schema.After(prefix), func(k, v []byte) bool {
 		if other := k[len(prefix):]; string(other) != name {
 			names += len(other) + 1
 			total += len(other) + 1 + len(v)
@@ -198,7 +198,7 @@ func (t *tx) removeXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return k
 	}
 	key := schema.XattrKey(op.Ino, op.Name)
-	if _, exists := t.get(key); !exists {
+	if _, exists := t.Get(key); !exists {
 		if schema.ACLFlag(op.Name) != 0 { // the mode says it all already
 			res.Attr = n.Attr
 			return cfs.KindOK
@@ -207,7 +207,7 @@ func (t *tx) removeXattr(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	}
 	t.del(key)
 	n.Flags &^= schema.ACLFlag(op.Name)
-	t.changedXattr(n, op.Name)
+	t.versions.changedXattr(n, op.Name)
 	t.touch(n)
 	res.Attr = n.Attr
 	return cfs.KindOK

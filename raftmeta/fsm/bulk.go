@@ -47,27 +47,29 @@ func (b *BulkTree) dirName(i int) string {
 // rows go to set, those of entries and inodes in the order of their keys. The state
 // is then at the highest feature level and at log index 1, whose term is whatever the log says.
 func BulkLoad(r Reader, b BulkTree, set func(key, val []byte) error) error {
-	t := &tx{kv: r, index: bulkIndex}
+	t := newTx(r, bulkIndex)
 	root, ok := t.inode(cfs.RootIno)
-	if t.err != nil {
-		return t.err
+	if t.Err() != nil {
+		return t.Err()
 	}
-	if !ok || t.mark(schema.Applied) != 0 {
+	if !ok || t.Counter(schema.Applied) != 0 {
 		return cfs.Errorf("load a namespace", cfs.Conflict, "the state is not empty")
 	}
 	root.Nlink += uint32(b.Dirs + 1)
 	t.putInode(root)
 	inodes := uint64(b.Dirs + 1 + b.Dirs*b.PerDir + b.Listed)
-	t.addMark(schema.Inodes, inodes)
-	t.addMark(schema.NextIno, inodes)
-	t.setMark(schema.Applied, bulkIndex)
+	t.AddCounter(schema.Inodes, inodes)
+	t.AddCounter(schema.NextIno, inodes)
+	t.SetCounter(schema.Applied, bulkIndex)
 	t.raiseLevel(cfs.MaxLevel)
 	t.addVolumeUsage(0, 0, inodes)
-	if t.err != nil {
-		return t.err
+	if t.Err() != nil {
+		return t.Err()
 	}
-	if err := t.over.each(set); err != nil {
-		return err
+	for key, val := range t.Written {
+		if err := set(key, val); err != nil {
+			return err
+		}
 	}
 	if err := b.entries(set); err != nil {
 		return err

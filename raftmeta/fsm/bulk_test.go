@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/check"
 )
 
 func bulkTree() BulkTree {
@@ -58,7 +59,7 @@ func TestCheckIsLinear(t *testing.T) {
 			h.writeStripe(s, file, i<<20, 1<<20)
 		}
 		counter := &lookups{memKV: h.kv}
-		r, err := check(counter, 10)
+		r, err := check.Run(counter, 10)
 		if err != nil || r.Faults != 0 || r.Stripes != stripes {
 			t.Fatalf("check = %+v, %v", r, err)
 		}

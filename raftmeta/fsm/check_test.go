@@ -7,7 +7,9 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/check"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // sound is a state that has rows of every kind, and nothing wrong with it.
@@ -84,9 +86,9 @@ func sound(t *testing.T) *harness {
 
 func TestCheckOfASoundState(t *testing.T) {
 	h := sound(t)
-	var want *CheckReport
+	var want *check.Report
 	for _, slice := range []int{checkBatch, 1, 2, 3, 1000} {
-		r, err := check(h.kv, slice)
+		r, err := check.Run(h.kv, slice)
 		if err != nil || r.Faults != 0 {
 			t.Fatalf("slices of %d: %v %+v", slice, err, r)
 		}
@@ -134,7 +136,7 @@ func TestCheckFindsEveryLostRow(t *testing.T) {
 		for _, slice := range []int{1, checkBatch} {
 			kv := h.kv.clone()
 			kv.tree.Delete(pair{key: k})
-			if r, err := check(kv, slice); err != nil || r.Faults == 0 || len(r.Examples) == 0 {
+			if r, err := check.Run(kv, slice); err != nil || r.Faults == 0 || len(r.Examples) == 0 {
 				t.Errorf("without %s, slices of %d: %v %+v", describe(k, v), slice, err, r)
 			}
 		}
@@ -165,7 +167,7 @@ func TestCheckFindsBrokenRecords(t *testing.T) {
 			}
 			kv := h.kv.clone()
 			kv.tree.Set(pair{k, broken})
-			if r, err := check(kv, 2); err != nil || r.Faults == 0 {
+			if r, err := check.Run(kv, 2); err != nil || r.Faults == 0 {
 				t.Errorf("%s as %x: %v %+v", describe(k, v), broken, err, r)
 			}
 		}
@@ -176,7 +178,7 @@ func TestCheckFindsBrokenRecords(t *testing.T) {
 func TestCheckFindsPlantedFaults(t *testing.T) {
 	inodeOf := func(name string) func(*tx) *schema.Inode {
 		return func(x *tx) *schema.Inode {
-			d, _ := load(x, schema.DirentKey(1, name), schema.DecodeDirent)
+			d, _ := txn.Load(&x.View, schema.DirentKey(1, name), schema.DecodeDirent)
 			n, _ := x.inode(d.Ino)
 			return n
 		}
@@ -184,7 +186,7 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 	changeStripe := func(counter uint64, change func(*schema.Stripe)) func(*tx) {
 		return func(x *tx) {
 			key := schema.StripeKey(1, cfs.StripeID{Session: 1, Counter: counter})
-			s, _ := load(x, key, schema.DecodeStripe)
+			s, _ := txn.Load(&x.View, key, schema.DecodeStripe)
 			change(s)
 			x.set(key, schema.EncodeStripe(s))
 		}
@@ -203,7 +205,7 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 	}{
 		{"a reference too many", changeStripe(2, func(s *schema.Stripe) { s.Refs++ }), "1 references (0 bytes) without an extent"},
 		{"numbers that were not given", func(x *tx) {
-			x.set(schema.InosKey(1), schema.EncodeInos([]schema.InoRange{{1, cfs.MakeIno(0, 0, x.mark(schema.NextIno)+1)}}))
+			x.set(schema.InosKey(1), schema.EncodeInos([]schema.InoRange{{First: 1, End: cfs.MakeIno(0, 0, x.Counter(schema.NextIno)+1)}}))
 		}, "is invalid, orphaned or not yet allocated"},
 		{"a reference too few", changeStripe(2, func(s *schema.Stripe) { s.Refs-- }), "-1 references"},
 		{"live bytes", changeStripe(2, func(s *schema.Stripe) { s.Live += 7 }), "0 references (7 bytes)"},
@@ -224,7 +226,7 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 		}, "inode 999 map 1 must be either live (false) or queued for deletion (false)"},
 		{"part beyond the stripe", func(x *tx) {
 			n := inodeOf("a")(x)
-			row, _ := load(x, schema.ExtentKey(n.Ino, n.Map, 4096), func(b []byte) (cfs.Extent, bool) { return schema.DecodeExtent(4096, b) })
+			row, _ := txn.Load(&x.View, schema.ExtentKey(n.Ino, n.Map, 4096), func(b []byte) (cfs.Extent, bool) { return schema.DecodeExtent(4096, b) })
 			row.StripeOff = 1
 			x.set(schema.ExtentKey(n.Ino, n.Map, 4096), schema.EncodeExtent(&row))
 		}, "exceeds its stripe"},
@@ -232,8 +234,8 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 		{"stored bytes of a file without rows", func(x *tx) {
 			x.set(schema.InodeKey(500), schema.EncodeInode(&schema.Inode{Attr: cfs.Attr{Ino: 500, Mode: cfs.ModeRegular, Nlink: 1, Map: 1}, Stored: 3}))
 			x.set(schema.DirentKey(1, "z"), schema.EncodeDirent(schema.Dirent{Ino: 500, Mode: cfs.ModeRegular}))
-			x.addMark(schema.Inodes, 1)
-			x.setMark(schema.NextIno, 501)
+			x.AddCounter(schema.Inodes, 1)
+			x.SetCounter(schema.NextIno, 501)
 		}, "inodes record 12297 stored bytes, but extents cover 12294"},
 		{"links", changeInode("a", func(n *schema.Inode) { n.Nlink++ }), "nlink 2, want 1"},
 		{"links of a directory", changeInode("d", func(n *schema.Inode) { n.Nlink++ }), "nlink 3, want 2"},
@@ -253,7 +255,7 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 			x.set(schema.HeldByKey(1, 2), []byte{schema.RecordVersion})
 		}, "hold of inode 2 by session 1: the inode is missing or linked"},
 		{"a stripe below its floor", func(x *tx) {
-			s, _ := load(x, schema.SessionKey(1), schema.DecodeSession)
+			s, _ := txn.Load(&x.View, schema.SessionKey(1), schema.DecodeSession)
 			s.Floor = 2
 			x.set(schema.SessionKey(1), schema.EncodeSession(s))
 		}, "is unreferenced and below its session's stripe floor"},
@@ -263,19 +265,19 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 		{"zero row of a stripe in use", func(x *tx) {
 			x.set(schema.UnreferencedKey(cfs.StripeID{Session: 1, Counter: 2}, 1), []byte{schema.RecordVersion})
 		}, "is listed as unreferenced, but"},
-		{"use of a group", func(x *tx) { x.set(schema.UsageKey(1), schema.EncodeUsage(schema.Usage{9, 9})) }, "group 1 has recorded usage {stripes:9 raw:9}"},
-		{"use of no group", func(x *tx) { x.set(schema.UsageKey(9999), schema.EncodeUsage(schema.Usage{1, 9})) }, "group 9999 has recorded usage"},
-		{"raw bytes", func(x *tx) { x.addMark(schema.RawBytes, 1) }, "counter raw-bytes is"},
-		{"inline bytes", func(x *tx) { x.addMark(schema.InlineBytes, 1) }, "counter inline-bytes is"},
-		{"inodes", func(x *tx) { x.addMark(schema.Inodes, 1) }, "counter inodes is"},
-		{"sessions", func(x *tx) { x.addMark(schema.Sessions, 1) }, "counter sessions is"},
-		{"next inode", func(x *tx) { x.setMark(schema.NextIno, 3) }, "not below the next inode number 3"},
-		{"feed", func(x *tx) { x.addMark(schema.FeedNext, 1) }, "the garbage-collection queue ends at"},
+		{"use of a group", func(x *tx) { x.set(schema.UsageKey(1), schema.EncodeUsage(schema.Usage{Stripes: 9, Raw: 9})) }, "group 1 has recorded usage {Stripes:9 Raw:9}"},
+		{"use of no group", func(x *tx) { x.set(schema.UsageKey(9999), schema.EncodeUsage(schema.Usage{Stripes: 1, Raw: 9})) }, "group 9999 has recorded usage"},
+		{"raw bytes", func(x *tx) { x.AddCounter(schema.RawBytes, 1) }, "counter raw-bytes is"},
+		{"inline bytes", func(x *tx) { x.AddCounter(schema.InlineBytes, 1) }, "counter inline-bytes is"},
+		{"inodes", func(x *tx) { x.AddCounter(schema.Inodes, 1) }, "counter inodes is"},
+		{"sessions", func(x *tx) { x.AddCounter(schema.Sessions, 1) }, "counter sessions is"},
+		{"next inode", func(x *tx) { x.SetCounter(schema.NextIno, 3) }, "not below the next inode number 3"},
+		{"feed", func(x *tx) { x.AddCounter(schema.FeedNext, 1) }, "the garbage-collection queue ends at"},
 		{"a freed stripe in use", func(x *tx) {
-			x.set(schema.FeedKey(x.mark(schema.FeedFirst)), schema.EncodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 1, Counter: 2}}))
+			x.set(schema.FeedKey(x.Counter(schema.FeedFirst)), schema.EncodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 1, Counter: 2}}))
 		}, "is queued as freed but still exists"},
 		{"three shards on a device", func(x *tx) {
-			g, _ := load(x, schema.GroupKey(3), schema.DecodePG)
+			g, _ := txn.Load(&x.View, schema.GroupKey(3), schema.DecodePG)
 			g.Slots[1], g.Slots[2] = g.Slots[0], g.Slots[0]
 			x.set(schema.GroupKey(3), schema.EncodePG(g))
 		}, "violates the placement rule"},
@@ -283,13 +285,13 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 			x.set(schema.JobKey(5), schema.EncodeJob(&cfs.Job{Device: 5, Kind: cfs.JobDrain, State: cfs.JobDone}))
 		}, "job record"},
 		{"a change of another number", func(x *tx) {
-			k := schema.ChangeKey(x.mark(schema.JournalTail), 0)
-			r, _ := load(x, k, func(v []byte) (*schema.ChangeRow, bool) { return schema.DecodeChange(k, v) })
+			k := schema.ChangeKey(x.Counter(schema.JournalTail), 0)
+			r, _ := txn.Load(&x.View, k, func(v []byte) (*schema.ChangeRow, bool) { return schema.DecodeChange(k, v) })
 			r.Seq++
 			x.set(k, schema.EncodeChange(r))
 		}, "has number"},
-		{"the journal's end", func(x *tx) { x.addMark(schema.JournalEnd, 1) }, "the journal ends at"},
-		{"what consumers need", func(x *tx) { x.addMark(schema.JournalNeed, 1) }, "the consumers need the journal from index"},
+		{"the journal's end", func(x *tx) { x.AddCounter(schema.JournalEnd, 1) }, "the journal ends at"},
+		{"what consumers need", func(x *tx) { x.AddCounter(schema.JournalNeed, 1) }, "the consumers need the journal from index"},
 		{"a consumer that is not lost", func(x *tx) { x.set(schema.ConsumerKey("a"), schema.EncodeConsumer(&cfs.Consumer{Index: 2})) }, "the consumers need the journal from index 2"},
 		{"a consumer from the future", func(x *tx) { x.set(schema.ConsumerKey("a"), schema.EncodeConsumer(&cfs.Consumer{Index: 1 << 40})) }, "consumer record"},
 		{"an unknown prefix", func(x *tx) { x.set([]byte("B1"), []byte{1}) }, "unknown prefix"},
@@ -298,12 +300,12 @@ func TestCheckFindsPlantedFaults(t *testing.T) {
 	} {
 		for _, slice := range []int{1, checkBatch} {
 			h := sound(t)
-			x := &tx{kv: h.kv}
+			x := newTx(h.kv, 0)
 			test.plant(x)
-			if err := x.commit(h.kv); err != nil || x.err != nil {
-				t.Fatal(err, x.err)
+			if err := x.Commit(h.kv); err != nil || x.Err() != nil {
+				t.Fatal(err, x.Err())
 			}
-			r, err := check(h.kv, slice)
+			r, err := check.Run(h.kv, slice)
 			if err != nil || r.Faults == 0 || !strings.Contains(strings.Join(r.Examples, "\n"), test.want) {
 				t.Errorf("%s, slices of %d: %v %+v, want %q", test.name, slice, err, r, test.want)
 			}
@@ -341,7 +343,7 @@ func TestCheckBounds(t *testing.T) {
 	for i := range 1000 {
 		h.kv.tree.Set(pair{[]byte(fmt.Sprintf("B%d", i)), []byte{1}})
 	}
-	if r, err := Check(h.kv); err != nil || r.Faults != 1000 || len(r.Examples) != maxCheckExamples {
+	if r, err := Check(h.kv); err != nil || r.Faults != 1000 || len(r.Examples) != check.MaxExamples {
 		t.Errorf("%v: %d faults, %d examples", err, r.Faults, len(r.Examples))
 	}
 	h = sound(t)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/check"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -67,7 +68,7 @@ func TestCheckFindsDamageToVolumeRows(t *testing.T) {
 			if kv.tree.Delete(pair{key: k}); value != nil {
 				kv.tree.Set(pair{k, value})
 			}
-			if r, err := check(kv, 2); err != nil || r.Faults == 0 {
+			if r, err := check.Run(kv, 2); err != nil || r.Faults == 0 {
 				t.Errorf("%s is %s: %v %+v", describe(k, v), how, err, r)
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-func (t *tx) condition() repl.Condition { return repl.Condition(t.mark(schema.Condition)) }
+func (vw *view) condition() repl.Condition { return repl.Condition(vw.Counter(schema.Condition)) }
 
 // transition changes the condition, and with it whether the site is read-only.
 func (t *tx) transition(x repl.Transition) {
@@ -17,38 +17,38 @@ func (t *tx) transition(x repl.Transition) {
 	if now == old {
 		return
 	}
-	t.setMark(schema.Condition, uint64(now))
+	t.SetCounter(schema.Condition, uint64(now))
 	if x.Set.Has(repl.Discarding) {
-		t.resetStream(cmp.Or(t.outbox().Stream+t.index, 1))
+		t.outbox.resetStream(cmp.Or(t.outboxState().Stream+t.Index, 1))
 	}
-	t.setFlag(schema.ReadOnly, t.replicationConfig().ReadOnly || now.Has(repl.Rewound))
+	t.SetFlag(schema.ReadOnly, t.replicationConfig().ReadOnly || now.Has(repl.Rewound))
 	t.forgetFeatures()
-	t.changeMap()
+	t.ChangeMap()
 }
 
 // rewind records that a paired site has lost the entries after its applied index.
 func (t *tx) rewind() {
 	if !t.condition().Has(repl.Rewound) { // Otherwise it has taken no write since the last time.
-		t.setMark(schema.RewoundIndex, t.mark(schema.Applied))
+		t.SetCounter(schema.RewoundIndex, t.Counter(schema.Applied))
 	}
-	t.setMark(schema.LostFrom, t.mark(schema.HybridClock)+1)
+	t.SetCounter(schema.LostFrom, t.Counter(schema.HybridClock)+1)
 	t.transition(repl.Transition{Set: repl.Rewound | repl.Mirroring})
 }
 
 // mayHaveLostSuccessor reports whether this site may once have overwritten a version.
-func (t *tx) mayHaveLostSuccessor(v cfs.Version) bool {
-	f := t.features()
+func (rw *registerWriter) mayHaveLostSuccessor(v cfs.Version) bool {
+	f := rw.features()
 	return v.Seen[f.site] < f.lostFrom
 }
 
 // regain removes LostFrom if a control shows that no lost write can meet a newer one any more.
 // Either the site has synced before it took writes, or both sites have synced.
 func (t *tx) regain(c *repl.Control) {
-	if t.features().lostFrom == 0 || t.mark(schema.SetAside) != 0 {
+	if t.features().lostFrom == 0 || t.Counter(schema.SetAside) != 0 {
 		return
 	}
 	in := t.inbox()
-	if (c.Transition.Clear & t.condition()).Has(repl.Rewound) || in.Stream != 0 && in.Sync == nil && c.Acked > t.outbox().First {
+	if (c.Transition.Clear & t.condition()).Has(repl.Rewound) || in.Stream != 0 && in.Sync == nil && c.Acked > t.outboxState().First {
 		t.del(schema.CounterKey(schema.LostFrom))
 		t.forgetFeatures()
 	}
@@ -58,7 +58,7 @@ func (t *tx) regain(c *repl.Control) {
 func (r Replica) Condition() repl.Condition { return r.t.condition() }
 
 // RewoundIndex returns the log index that the site was last taken back to, or 0.
-func (r Replica) RewoundIndex() uint64 { return r.t.mark(schema.RewoundIndex) }
+func (r Replica) RewoundIndex() uint64 { return r.t.Counter(schema.RewoundIndex) }
 
 // HasLostWrites reports whether the site was taken back in time, and has not regained everything.
 func (r Replica) HasLostWrites() bool { return r.t.features().lostFrom != 0 }

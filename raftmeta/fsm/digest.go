@@ -8,8 +8,8 @@ import (
 
 // isDigest reports whether an extended attribute's name is that of the content digest. Below
 // cfs.LevelObjects the name is unsupported like any other outside the POSIX namespaces.
-func (t *tx) isDigest(name string) bool {
-	return name == cfs.XattrDigest && t.level() >= cfs.LevelObjects
+func (vw *view) isDigest(name string) bool {
+	return name == cfs.XattrDigest && vw.Level() >= cfs.LevelObjects
 }
 
 // setDigest stores the digest of a file that has never had a name, so no other client can have
@@ -27,12 +27,5 @@ func (t *tx) dropDigest(n *schema.Inode) {
 	if n.Flags&schema.HasDigest != 0 {
 		n.Flags &^= schema.HasDigest
 		t.del(schema.XattrKey(n.Ino, cfs.XattrDigest))
-	}
-}
-
-// digest checks that the inode of a digest row is flagged, unless it has been deleted.
-func (c *checker) digest(i cfs.Ino) {
-	if n, ok := c.t.inode(i); ok && n.Flags&schema.HasDigest == 0 {
-		c.bad("inode %d has a digest, but is not flagged", i)
 	}
 }

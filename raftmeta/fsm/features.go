@@ -31,41 +31,22 @@ type features struct {
 	}
 }
 
-func (t *tx) features() *features {
-	f := &t.cached
+func (vw *view) features() *features {
+	f := &vw.cached
 	if f.loaded {
 		return f
 	}
 	f.loaded = true
-	level := t.level()
+	level := vw.Level()
 	f.sharing = level >= cfs.LevelSharing
 	if f.volumes = level >= cfs.LevelVolumes; f.volumes {
-		f.quotas, f.backups, f.snapshot = t.mark(schema.Quotas) != 0, t.mark(schema.Backups) != 0, t.mark(schema.NewestSnapshot)
-		f.replicated, f.site = t.site()
+		f.quotas, f.backups, f.snapshot = vw.Counter(schema.Quotas) != 0, vw.Counter(schema.Backups) != 0, vw.Counter(schema.NewestSnapshot)
+		f.replicated, f.site = vw.config().Site()
 	}
 	if f.registers = f.replicated && level >= cfs.LevelReplication; f.registers {
-		f.paired, f.readOnly, f.lostFrom = t.mark(schema.Pairing) != 0, t.mark(schema.ReadOnly) != 0, t.mark(schema.LostFrom)
+		f.paired, f.readOnly, f.lostFrom = vw.Counter(schema.Pairing) != 0, vw.Counter(schema.ReadOnly) != 0, vw.Counter(schema.LostFrom)
 	}
 	return f
 }
 
-func (t *tx) forgetFeatures() { t.cached = features{} }
-
-// upgraded returns Unsupported below cfs.LevelVolumes, and Busy until OpReap has brought all older
-// rows to that level.
-func (t *tx) upgraded() cfs.Kind {
-	switch {
-	case !t.features().volumes:
-		return cfs.Unsupported
-	case t.upgrading():
-		return cfs.Busy
-	}
-	return cfs.KindOK
-}
-
-// upgrading reports whether OpReap still has rows of a lower level to convert.
-func (t *tx) upgrading() bool {
-	_, indexing := t.get(schema.CounterKey(schema.Unindexed))
-	_, linking := t.get(schema.CounterKey(schema.Unlinked))
-	return indexing || linking
-}
+func (vw *view) forgetFeatures() { vw.cached = features{} }

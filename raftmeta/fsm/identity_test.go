@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/config"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -56,7 +57,7 @@ func TestAuthorityOnce(t *testing.T) {
 		t.Errorf("the founders are %+v", a.Enrolled)
 	}
 	m, err := ReadMap(h.kv)
-	if err != nil || m.TLSOff || len(m.CA) != 2*fingerprintBytes {
+	if err != nil || m.TLSOff || len(m.CA) != 2*config.FingerprintBytes {
 		t.Errorf("map %+v %v", m, err)
 	}
 	off := newHarness(t)
@@ -94,7 +95,7 @@ func TestTokens(t *testing.T) {
 			t.Errorf("%+v: %v", step, got)
 		}
 	}
-	for i := range MaxTokens {
+	for i := range config.MaxTokens {
 		if got := h.lead(200, cfs.Op{Kind: cfs.OpAddToken, Token: token(fmt.Sprint(i), 1, 300)}); got != cfs.KindOK {
 			t.Fatalf("token %d: %v", i, got)
 		}
@@ -158,14 +159,14 @@ func TestEnrolled(t *testing.T) {
 	again.Name = "host, later"
 	use(6, cfs.RoleStorage, again)
 	h.index++
-	fill := &tx{kv: h.kv, index: h.index}
-	for i := range maxEnrolled - 2 {
+	fill := newTx(h.kv, h.index)
+	for i := range config.MaxEnrolled - 2 {
 		k := enrolled(100 + i)
 		k.Role, k.AtNS = cfs.RoleClient, 7
 		fill.set(schema.EnrolledKey(k.Key), schema.EncodeEnrolled(&k))
 	}
-	fill.setMark(schema.Applied, h.index)
-	if err := fill.commit(h.kv); err != nil {
+	fill.SetCounter(schema.Applied, h.index)
+	if err := fill.Commit(h.kv); err != nil {
 		t.Fatal(err)
 	}
 	use(8, cfs.RoleAdmin, enrolled(9))
@@ -178,7 +179,7 @@ func TestEnrolled(t *testing.T) {
 	again.Role, again.AtNS = cfs.RoleStorage, 6
 	admin := enrolled(9)
 	admin.Role, admin.AtNS = cfs.RoleAdmin, 8
-	if len(all) != maxEnrolled || all[0] != server || all[1] != again || all[2] != admin { // one of a client has gone
+	if len(all) != config.MaxEnrolled || all[0] != server || all[1] != again || all[2] != admin { // one of a client has gone
 		t.Errorf("%d keys, the first are %+v", len(all), all[:3])
 	}
 	checkSound(t, h)
@@ -215,20 +216,20 @@ func TestRevoke(t *testing.T) {
 			t.Errorf("revoke %q: %v, want %v", key, got, want)
 		}
 	}
-	for i := range MaxRevoked - 1 {
+	for i := range config.MaxRevoked - 1 {
 		h.lead(6, cfs.Op{Kind: cfs.OpRevoke, Name: enrolled(i).Key})
 	}
 	if got := h.lead(7, cfs.Op{Kind: cfs.OpRevoke, Name: more}); got != cfs.Overloaded {
 		t.Errorf("one too many: %v", got)
 	}
-	if got := h.lead(5+int64(revokedFor)+1, cfs.Op{Kind: cfs.OpRevoke, Name: more}); got != cfs.KindOK {
+	if got := h.lead(5+int64(config.RevokedFor)+1, cfs.Op{Kind: cfs.OpRevoke, Name: more}); got != cfs.KindOK {
 		t.Errorf("after the first may be forgotten: %v", got)
 	}
 	m, err := ReadMap(h.kv)
-	if err != nil || len(m.Revoked) != MaxRevoked || slices.Contains(m.Revoked, first) || !slices.Contains(m.Revoked, more) {
+	if err != nil || len(m.Revoked) != config.MaxRevoked || slices.Contains(m.Revoked, first) || !slices.Contains(m.Revoked, more) {
 		t.Errorf("%d revoked %v", len(m.Revoked), err)
 	}
-	if revokedFor < 90*24*time.Hour {
+	if config.RevokedFor < 90*24*time.Hour {
 		t.Error("a certificate would outlive its revocation")
 	}
 	checkSound(t, h)

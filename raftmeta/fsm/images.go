@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // A snapshot is the live state plus before-images. The first change of a row after the newest
@@ -16,37 +17,48 @@ const (
 	imageBatch = 256
 )
 
-// coverOf returns the cover of an inode's rows.
-func (t *tx) coverOf(i cfs.Ino) schema.Cover {
-	if t.dying.ino == i {
-		return t.dying.cover
+// imageWriter saves before-images, and disposes of those of deleted snapshots.
+type imageWriter struct {
+	*command
+	stripes *stripeTable
+	// dying is the inode whose rows are being deleted, and which snapshots may contain them.
+	dying struct {
+		ino   cfs.Ino
+		cover schema.Cover
 	}
-	if n, ok := t.inode(i); ok {
+}
+
+// coverOf returns the cover of an inode's rows.
+func (iw *imageWriter) coverOf(i cfs.Ino) schema.Cover {
+	if iw.dying.ino == i {
+		return iw.dying.cover
+	}
+	if n, ok := iw.inode(i); ok {
 		return n.Cover()
 	}
 	return schema.Cover{}
 }
 
 // newestIn returns the newest snapshot in a cover, or 0.
-func (t *tx) newestIn(c schema.Cover) (id uint64) {
-	newest := t.features().snapshot
+func (vw *view) newestIn(c schema.Cover) (id uint64) {
+	newest := vw.features().snapshot
 	if newest == 0 || newest < c.Born || c.Died == 0 {
 		return 0
 	}
 	var above []cfs.VolumeID // nil for all
-	if _, ok := t.get(schema.VolumeKey(c.Volume)); !ok {
+	if _, ok := vw.Get(schema.VolumeKey(c.Volume)); !ok {
 		id = newest
 	} else {
-		t.lineage(c.Volume, func(v schema.Volume) bool {
+		vw.lineage(c.Volume, func(v schema.Volume) bool {
 			id, above = max(id, v.Newest), append(above, v.ID)
 			return true
 		})
 	}
-	if f := t.features(); id >= c.Died {
+	if f := vw.features(); id >= c.Died {
 		// The search may pass over all snapshots, and all rows of a deleted file need the same one.
 		if f.searched.cover != c {
 			f.searched.cover = c
-			f.searched.id = t.newestBetween(c.Born, c.Died, func(v cfs.VolumeID) bool { return above == nil || slices.Contains(above, v) })
+			f.searched.id = vw.newestBetween(c.Born, c.Died, func(v cfs.VolumeID) bool { return above == nil || slices.Contains(above, v) })
 		}
 		id = f.searched.id
 	}
@@ -57,157 +69,175 @@ func (t *tx) newestIn(c schema.Cover) (id uint64) {
 }
 
 // hasImage reports whether a row has an image with an ID in [from, to).
-func (t *tx) hasImage(key []byte, from, to uint64) (found bool) {
-	t.scan(schema.ImageKey(key, from), schema.ImageKey(key, to), func(_, _ []byte) bool {
-		found = true
-		return false
-	})
-	return found
+func (vw *view) hasImage(key []byte, from, to uint64) bool {
+	_, none := vw.FirstKeys(schema.ImageKey(key, from), schema.ImageKey(key, to), 0)
+	return !none
 }
 
 // preserve saves a row that is about to change, if a snapshot needs it.
-func (t *tx) preserve(key []byte, c schema.Cover) {
-	id := t.newestIn(c)
+func (iw *imageWriter) preserve(key []byte, c schema.Cover) {
+	id := iw.newestIn(c)
 	// An image with a higher ID belongs to a deleted snapshot, and will be handed down.
-	if id == 0 || t.hasImage(key, id, schema.Forever) {
+	if id == 0 || iw.hasImage(key, id, schema.Forever) {
 		return
 	}
 	m := &schema.Image{Volume: c.Volume, Born: c.Born}
-	if v, ok := t.get(key); ok {
+	if v, ok := iw.Get(key); ok {
 		m.Values = [][]byte{bytes.Clone(v)}
 	}
-	xs := t.putImage(key, id, m)
+	xs := iw.store(key, id, m)
 	for i := range xs {
-		t.refSaved(&xs[i])
+		iw.stripes.refSaved(&xs[i])
 	}
 }
 
 // preserveRow is preserve for an extent, attribute, link or symbolic link's target that is about to
 // be set or deleted. Inodes and entries say themselves since when they have had their value.
-func (t *tx) preserveRow(key []byte, deleting bool) {
+func (iw *imageWriter) preserveRow(key []byte, deleting bool) {
 	switch key[0] {
 	case schema.PrefixExtent, schema.PrefixXattr, schema.PrefixTarget, schema.PrefixLink:
 	default:
 		return
 	}
-	if t.features().snapshot == 0 {
+	if iw.features().snapshot == 0 {
 		return
 	}
 	if deleting {
-		if _, ok := t.get(key); !ok {
+		if _, ok := iw.Get(key); !ok {
 			return
 		}
 	}
-	t.preserve(key, t.coverOf(schema.InoAt(key, 1)))
+	iw.preserve(key, iw.coverOf(schema.InoAt(key, 1)))
 }
 
-func (t *tx) preserveInode(n *schema.Inode) {
+func (iw *imageWriter) preserveInode(n *schema.Inode) {
 	c := n.Cover()
 	c.Born = max(c.Born, n.Was.Gen)
-	t.preserve(schema.InodeKey(n.Ino), c)
+	iw.preserve(schema.InodeKey(n.Ino), c)
 }
 
 // preserveEntry saves both rows of a directory entry. A new name needs no image, because it records
 // when it was added.
-func (t *tx) preserveEntry(dir cfs.Ino, name string) {
-	if old, ok := load(t, schema.DirentKey(dir, name), schema.DecodeDirent); ok && old.Added <= t.features().snapshot {
-		c := t.coverOf(dir)
+func (iw *imageWriter) preserveEntry(dir cfs.Ino, name string) {
+	if old, ok := txn.Load(&iw.View, schema.DirentKey(dir, name), schema.DecodeDirent); ok && old.Added <= iw.features().snapshot {
+		c := iw.coverOf(dir)
 		c.Born = max(c.Born, old.Added)
-		t.preserve(schema.DirentKey(dir, name), c)
-		t.preserve(schema.IndexKey(dir, name), c)
+		iw.preserve(schema.DirentKey(dir, name), c)
+		iw.preserve(schema.IndexKey(dir, name), c)
 	}
 }
 
-// putImage adds an image to a snapshot, and returns its extents.
-func (t *tx) putImage(key []byte, id uint64, m *schema.Image) []cfs.Extent {
-	t.set(schema.ImageKey(key, id), schema.EncodeImage(m))
-	t.set(schema.ImageIndexKey(id, key), []byte{schema.RecordVersion})
+// store adds an image to a snapshot, and returns its extents.
+func (iw *imageWriter) store(key []byte, id uint64, m *schema.Image) []cfs.Extent {
+	iw.Put(schema.ImageKey(key, id), schema.EncodeImage(m))
+	iw.Put(schema.ImageIndexKey(id, key), []byte{schema.RecordVersion})
 	xs, ok := m.Extents(key)
 	if !ok {
-		t.corrupt(key)
+		iw.Corrupt(key)
 	}
 	if n := schema.DataBytes(xs); n > 0 {
-		if s, ok := t.snapshot(id); ok {
+		if s, ok := iw.snapshot(id); ok {
 			s.Held += n
-			t.set(schema.SnapshotKey(id), schema.EncodeSnapshot(s))
+			iw.Put(schema.SnapshotKey(id), schema.EncodeSnapshot(s))
 		}
 	}
 	return xs
 }
 
-// refSaved counts the reference of an image to a stripe. Saved inline bytes do not count against
-// the inline limit, because restriping cannot move them.
-func (t *tx) refSaved(x *cfs.Extent) {
-	if x.Kind == cfs.ExtentStripe {
-		t.ref(x)
-		t.addSaved(x, 1)
-	}
-}
-
-func (t *tx) unrefSaved(x *cfs.Extent) {
-	if x.Kind == cfs.ExtentStripe {
-		t.addSaved(x, ^uint32(0))
-		t.unref(x)
-	}
-}
-
-func (t *tx) addSaved(x *cfs.Extent, delta uint32) {
-	key := schema.StripeKey(x.PG, x.Stripe)
-	s, ok := load(t, key, schema.DecodeStripe)
-	if !ok {
-		t.corrupt(key)
-		return
-	}
-	s.Saved += delta
-	t.set(key, schema.EncodeStripe(s))
-}
-
-// reapImages hands a batch of a deleted snapshot's images to the previous snapshot that needs them,
+// reap hands a batch of a deleted snapshot's images to the previous snapshot that needs them,
 // or drops them.
-func (t *tx) reapImages() {
-	deleted, _ := t.take([]byte{schema.PrefixSnapshot, schema.SnapshotDeleted}, []byte{schema.PrefixSnapshot, schema.SnapshotDeleted + 1}, reapLooks)
+func (iw *imageWriter) reap() {
+	deleted, _ := iw.FirstKeys([]byte{schema.PrefixSnapshot, schema.SnapshotDeleted}, []byte{schema.PrefixSnapshot, schema.SnapshotDeleted + 1}, reapLooks)
 	budget := imageBatch
 	for _, k := range deleted {
 		if len(k) != 10 {
-			t.corrupt(k)
+			iw.Corrupt(k)
 			return
 		}
 		id := schema.Uint64(k[2:])
-		keys, all := t.take(schema.ImageIndexKey(id, nil), schema.ImageIndexKey(id+1, nil), budget)
+		keys, all := iw.FirstKeys(schema.ImageIndexKey(id, nil), schema.ImageIndexKey(id+1, nil), budget)
 		previous := map[cfs.VolumeID]uint64{}
 		for _, key := range keys {
-			t.reapImage(key[9:], id, previous)
+			iw.reapImage(key[9:], id, previous)
 		}
 		if budget -= len(keys); !all {
 			return
 		}
-		t.del(k)
+		iw.Delete(k)
 	}
 }
 
 // reapImage handles one image. previous caches the snapshot before id for each volume.
-func (t *tx) reapImage(key []byte, id uint64, previous map[cfs.VolumeID]uint64) {
-	m, ok := load(t, schema.ImageKey(key, id), schema.DecodeImage)
+func (iw *imageWriter) reapImage(key []byte, id uint64, previous map[cfs.VolumeID]uint64) {
+	m, ok := txn.Load(&iw.View, schema.ImageKey(key, id), schema.DecodeImage)
 	if !ok {
-		t.corrupt(schema.ImageKey(key, id))
+		iw.Corrupt(schema.ImageKey(key, id))
 		return
 	}
-	t.del(schema.ImageKey(key, id))
-	t.del(schema.ImageIndexKey(id, key))
+	iw.Delete(schema.ImageKey(key, id))
+	iw.Delete(schema.ImageIndexKey(id, key))
 	heir, known := previous[m.Volume]
 	if !known {
-		heir = t.newestIn(schema.Cover{Volume: m.Volume, Died: id})
+		heir = iw.newestIn(schema.Cover{Volume: m.Volume, Died: id})
 		previous[m.Volume] = heir
 	}
-	if heir != 0 && heir >= m.Born && !t.hasImage(key, heir, id) {
-		t.putImage(key, heir, m)
+	if heir != 0 && heir >= m.Born && !iw.hasImage(key, heir, id) {
+		iw.store(key, heir, m)
 		return
 	}
 	xs, ok := m.Extents(key)
 	if !ok {
-		t.corrupt(schema.ImageKey(key, id))
+		iw.Corrupt(schema.ImageKey(key, id))
 	}
 	for i := range xs {
-		t.unrefSaved(&xs[i])
+		iw.stripes.unrefSaved(&xs[i])
+	}
+}
+
+// coverRows makes snapshots preserve the rows of an inode that is not stored yet, until done is
+// called.
+func (iw *imageWriter) coverRows(n *schema.Inode) (done func()) {
+	iw.dying.ino, iw.dying.cover = n.Ino, n.Cover()
+	return func() { iw.dying.ino = 0 }
+}
+
+func (iw *imageWriter) relocate(key []byte, r *relocation) {
+	type change struct {
+		key      []byte
+		image    *schema.Image
+		old, now []cfs.Extent
+	}
+	var changes []change
+	iw.Scan(schema.ImageKey(key, 0), schema.ImageKey(key, schema.Forever), func(k, v []byte) bool {
+		_, m, xs, ok := schema.DecodeSavedExtents(k, v)
+		if !ok {
+			iw.Corrupt(k)
+			return false
+		}
+		c := change{key: bytes.Clone(k), image: &schema.Image{Volume: m.Volume, Born: m.Born}}
+		for i := range xs {
+			parts := r.apply(&xs[i])
+			if parts == nil {
+				c.image.Values = append(c.image.Values, m.Values[i])
+				continue
+			}
+			c.old, c.now = append(c.old, xs[i]), append(c.now, parts...)
+			for j := range parts {
+				c.image.Values = append(c.image.Values, schema.EncodeExtent(&parts[j]))
+			}
+		}
+		if c.old != nil {
+			changes = append(changes, c)
+		}
+		return true
+	})
+	for _, c := range changes {
+		iw.Put(c.key, schema.EncodeImage(c.image))
+		for i := range c.now {
+			iw.stripes.refSaved(&c.now[i])
+		}
+		for i := range c.old {
+			iw.stripes.unrefSaved(&c.old[i])
+		}
 	}
 }

@@ -3,18 +3,19 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
-func (t *tx) inode(i cfs.Ino) (*schema.Inode, bool) {
-	return load(t, schema.InodeKey(i), schema.DecodeInode)
+func (vw *view) inode(i cfs.Ino) (*schema.Inode, bool) {
+	return txn.Load(&vw.View, schema.InodeKey(i), schema.DecodeInode)
 }
 
 // putInode stores a changed inode under a new generation.
 func (t *tx) putInode(n *schema.Inode) {
-	n.Gen = t.index
-	if t.features().replicated && !t.out.merging {
-		t.advanceChanged(n)
-		t.publishChanged(n)
+	n.Gen = t.Index
+	if t.features().replicated && !t.merging {
+		t.versions.advanceChanged(n)
+		t.outbox.publishChanged(n)
 	}
 	t.storeInode(n)
 }
@@ -22,22 +23,22 @@ func (t *tx) putInode(n *schema.Inode) {
 // storeInode stores an inode without changing its generation.
 func (t *tx) storeInode(n *schema.Inode) {
 	if t.features().volumes {
-		t.preserveInode(n)
+		t.images.preserveInode(n)
 		t.charge(n)
 	}
 	n.MarkStored()
-	t.set(schema.InodeKey(n.Ino), t.encode().Inode(n))
+	t.set(schema.InodeKey(n.Ino), t.Encode().Inode(n))
 }
 
 // touch stores a changed inode with a new ctime.
 func (t *tx) touch(n *schema.Inode) {
-	n.CtimeNS = t.now
+	n.CtimeNS = t.Now
 	t.putInode(n)
 }
 
 // touchDir stores a directory whose entries have changed.
 func (t *tx) touchDir(n *schema.Inode) {
-	n.MtimeNS = t.now
+	n.MtimeNS = t.Now
 	t.touch(n)
 }
 

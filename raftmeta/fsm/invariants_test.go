@@ -5,13 +5,14 @@ import (
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/check"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // checkState is what Check finds in a state, "" for nothing. The slice is small, so
 // that a state of a few rows may take several.
 func checkState(kv *memKV) string {
-	r, err := check(kv, 50)
+	r, err := check.Run(kv, 50)
 	if err != nil {
 		return err.Error()
 	}

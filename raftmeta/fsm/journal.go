@@ -5,103 +5,107 @@ import (
 	"math"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
-// The journal is the changes of the namespace as rows of the state, in the batch of the
-// command that made them, while somebody needs them. What an operation has changed is not
-// said by its carrier but seen from what it wrote: so an effect that an operation has
-// besides, on an attribute or on an inode that ends with it, is never forgotten.
+// The journal lists the changes to the namespace while it has a consumer. Records are derived from
+// the rows that an operation writes, so that no handler can omit a side effect.
 
 // trimAtOnce is the number of rows that a consumer's progress removes itself before it
 // leaves the rest to OpReap.
 const trimAtOnce = 64
 
-// notes are the rows of inodes and attributes that the present operation has written, in
-// order, each with what it was before.
+// journalWriter records changes for the journal's consumers, and trims the journal.
+type journalWriter struct {
+	*command
+	notes *notes // nil if there is no consumer
+}
+
+// notes lists the inode and attribute rows that the current operation has written, in order.
 type notes struct {
 	n    uint32 // changes of the log entry so far
 	rows []notedRow
-	at   map[string]int // where in rows
+	at   map[string]int // index into rows
 }
 
 type notedRow struct {
 	key string
-	old []byte // nil: there was none
+	old []byte // nil if the row did not exist
 }
 
-// beginNotes has the command's operations noted, if the journal is read.
-func (t *tx) beginNotes() {
-	if t.mark(schema.JournalNeed) != 0 {
-		t.notes = &notes{at: map[string]int{}}
+// begin enables recording if the journal has a consumer.
+func (jw *journalWriter) begin() {
+	if jw.Counter(schema.JournalNeed) != 0 {
+		jw.notes = &notes{at: map[string]int{}}
 	}
 }
 
-// note is called before a row is written.
-func (t *tx) note(key []byte) {
-	if t.notes == nil || key[0] != schema.PrefixInode && key[0] != schema.PrefixXattr {
+// observe saves the old value of a row that is about to be written.
+func (jw *journalWriter) observe(key []byte) {
+	if jw.notes == nil || key[0] != schema.PrefixInode && key[0] != schema.PrefixXattr {
 		return
 	}
-	if _, known := t.notes.at[string(key)]; known {
+	if _, known := jw.notes.at[string(key)]; known {
 		return
 	}
 	row := notedRow{key: string(key)}
-	if old, ok := t.get(key); ok {
+	if old, ok := jw.Get(key); ok {
 		row.old = bytes.Clone(old)
 	}
-	t.notes.at[row.key] = len(t.notes.rows)
-	t.notes.rows = append(t.notes.rows, row)
+	jw.notes.at[row.key] = len(jw.notes.rows)
+	jw.notes.rows = append(jw.notes.rows, row)
 }
 
-// before is what an inode was before the operation; ok is false where it was not, or was
-// not changed.
-func (t *tx) before(i cfs.Ino) (*schema.Inode, bool) {
-	at, ok := t.notes.at[string(schema.InodeKey(i))]
-	if !ok || t.notes.rows[at].old == nil {
+// before returns an inode as it was before the operation, if it existed and has been written.
+func (jw *journalWriter) before(i cfs.Ino) (*schema.Inode, bool) {
+	at, ok := jw.notes.at[string(schema.InodeKey(i))]
+	if !ok || jw.notes.rows[at].old == nil {
 		return nil, false
 	}
-	n, ok := schema.DecodeInode(t.notes.rows[at].old)
+	n, ok := schema.DecodeInode(jw.notes.rows[at].old)
 	if !ok {
-		t.corrupt(schema.InodeKey(i))
+		jw.Corrupt(schema.InodeKey(i))
 	}
 	return n, ok
 }
 
-// journal records what an operation that has succeeded did.
-func (t *tx) journal(op *cfs.Op, res *cfs.Result) {
-	if t.notes == nil || len(t.notes.rows) == 0 {
+// recordOp records the effects of a successful operation.
+func (jw *journalWriter) recordOp(op *cfs.Op, res *cfs.Result) {
+	if jw.notes == nil || len(jw.notes.rows) == 0 {
 		return
 	}
-	// The records of its effects on attributes say also that their inodes have changed.
+	// The record of an attribute also implies that its inode has changed.
 	xattr := op.Kind == cfs.OpSetXattr || op.Kind == cfs.OpRemoveXattr
-	if c, ok := t.change(op, res); ok && !(xattr && t.xattrChanged(op.Ino)) {
-		t.record(&c)
+	if c, ok := jw.change(op, res); ok && !(xattr && jw.xattrChanged(op.Ino)) {
+		jw.record(&c)
 	}
-	for _, row := range t.notes.rows {
+	for _, row := range jw.notes.rows {
 		if row.key[0] == schema.PrefixXattr {
-			t.recordXattr(&row)
+			jw.recordXattr(&row)
 		}
 	}
-	for _, row := range t.notes.rows {
-		if _, there := t.get([]byte(row.key)); row.key[0] != schema.PrefixInode || there || row.old == nil {
+	for _, row := range jw.notes.rows {
+		if _, there := jw.Get([]byte(row.key)); row.key[0] != schema.PrefixInode || there || row.old == nil {
 			continue
 		}
-		if n, ok := t.before(cfs.Ino(schema.Uint64([]byte(row.key[1:])))); ok {
+		if n, ok := jw.before(cfs.Ino(schema.Uint64([]byte(row.key[1:])))); ok {
 			n.Nlink = 0
-			t.record(&cfs.Change{Kind: cfs.OpRelease, Ino: n.Ino, Attr: n.Attr, Was: n.Gen})
+			jw.record(&cfs.Change{Kind: cfs.OpRelease, Ino: n.Ino, Attr: n.Attr, Was: n.Gen})
 		}
 	}
-	t.notes.rows = t.notes.rows[:0]
-	clear(t.notes.at)
+	jw.notes.rows = jw.notes.rows[:0]
+	clear(jw.notes.at)
 }
 
-// change is what an operation did by itself; ok is false for one that is not told.
-func (t *tx) change(op *cfs.Op, res *cfs.Result) (c cfs.Change, ok bool) {
+// change returns the record for the operation itself, if it has one.
+func (jw *journalWriter) change(op *cfs.Op, res *cfs.Result) (c cfs.Change, ok bool) {
 	c = cfs.Change{Kind: op.Kind, Ino: op.Ino, Dir: op.Dir, Name: op.Name}
 	switch op.Kind {
 	case cfs.OpCreate:
 		c.Ino, c.Value = res.Attr.Ino, op.Value
-		if _, was := t.before(c.Ino); was { // it was opened
+		if _, was := jw.before(c.Ino); was { // it was opened
 			c = cfs.Change{Kind: cfs.OpSetAttr, Ino: c.Ino}
 		}
 	case cfs.OpLink:
@@ -109,15 +113,15 @@ func (t *tx) change(op *cfs.Op, res *cfs.Result) (c cfs.Change, ok bool) {
 		c.Ino = res.Attr.Ino
 	case cfs.OpRename:
 		c.NewDir, c.NewName, c.Flags = op.NewDir, op.NewName, op.Flags
-		moved, k := t.entry(op.NewDir, op.NewName)
+		moved, k := jw.entry(op.NewDir, op.NewName)
 		if k != cfs.KindOK {
-			t.corrupt(schema.DirentKey(op.NewDir, op.NewName))
+			jw.Corrupt(schema.DirentKey(op.NewDir, op.NewName))
 			return c, false
 		}
 		if c.Ino, c.Other = moved.Ino, res.Attr.Ino; op.Flags == cfs.RenameExchange {
-			back, k := t.entry(op.Dir, op.Name)
+			back, k := jw.entry(op.Dir, op.Name)
 			if k != cfs.KindOK {
-				t.corrupt(schema.DirentKey(op.Dir, op.Name))
+				jw.Corrupt(schema.DirentKey(op.Dir, op.Name))
 				return c, false
 			}
 			c.Other = back.Ino
@@ -134,24 +138,24 @@ func (t *tx) change(op *cfs.Op, res *cfs.Result) (c cfs.Change, ok bool) {
 		return c, false
 	}
 	if c.Attr = res.Attr; op.Kind != cfs.OpUnlink && op.Kind != cfs.OpRmdir {
-		n, there := t.inode(c.Ino)
+		n, there := jw.inode(c.Ino)
 		if !there {
 			return c, false
 		}
 		c.Attr = n.Attr
 	}
-	if n, was := t.before(c.Ino); was {
+	if n, was := jw.before(c.Ino); was {
 		c.Was = n.Gen
 	}
 	return c, true
 }
 
-// xattrChanged reports that an attribute of an inode is not what it was.
-func (t *tx) xattrChanged(i cfs.Ino) bool {
+// xattrChanged reports whether the operation changed an extended attribute of an inode.
+func (jw *journalWriter) xattrChanged(i cfs.Ino) bool {
 	prefix := string(schema.Key(schema.PrefixXattr, uint64(i)))
-	for _, row := range t.notes.rows {
+	for _, row := range jw.notes.rows {
 		if len(row.key) > len(prefix) && row.key[:len(prefix)] == prefix {
-			if v, ok := t.get([]byte(row.key)); ok != (row.old != nil) || !bytes.Equal(v, row.old) {
+			if v, ok := jw.Get([]byte(row.key)); ok != (row.old != nil) || !bytes.Equal(v, row.old) {
 				return true
 			}
 		}
@@ -159,78 +163,66 @@ func (t *tx) xattrChanged(i cfs.Ino) bool {
 	return false
 }
 
-// recordXattr records that an attribute is another, or gone; those of an inode that is gone
-// went with it.
-func (t *tx) recordXattr(row *notedRow) {
+// recordXattr records the change or removal of an attribute, unless its inode was deleted.
+func (jw *journalWriter) recordXattr(row *notedRow) {
 	key := []byte(row.key)
 	i := schema.InoAt(key, 1)
-	n, there := t.inode(i)
-	v, is := t.get(key)
+	n, there := jw.inode(i)
+	v, is := jw.Get(key)
 	if !there || is == (row.old != nil) && bytes.Equal(v, row.old) {
 		return
 	}
 	c := cfs.Change{Kind: cfs.OpRemoveXattr, Ino: i, Name: row.key[9:], Attr: n.Attr}
 	if is {
 		c.Kind = cfs.OpSetXattr
-		if c.Value, is = load(t, key, schema.DecodeBytes); !is {
+		if c.Value, is = txn.Load(&jw.View, key, schema.DecodeBytes); !is {
 			return
 		}
 	}
-	if old, was := t.before(i); was {
+	if old, was := jw.before(i); was {
 		c.Was = old.Gen
 	}
-	t.record(&c)
+	jw.record(&c)
 }
 
 // record adds a change to the journal.
-func (t *tx) record(c *cfs.Change) {
-	c.Index, c.N, c.TimeNS, c.Session, c.UID, c.GID = t.index, t.notes.n, t.now, t.sess, t.cred.UID, t.cred.GID
-	c.Attr.Owner, c.Attr.HasSnapshots, c.Origin = 0, false, t.features().site
-	if t.out.merging {
+func (jw *journalWriter) record(c *cfs.Change) {
+	c.Index, c.N, c.TimeNS, c.Session, c.UID, c.GID = jw.Index, jw.notes.n, jw.Now, jw.sess, jw.cred.UID, jw.cred.GID
+	c.Attr.Owner, c.Attr.HasSnapshots, c.Origin = 0, false, jw.features().site
+	if jw.merging {
 		c.Origin = 1 - c.Origin
 	}
-	t.notes.n++
-	r := schema.ChangeRow{Change: *c, Seq: t.mark(schema.JournalNext), Pos: t.mark(schema.JournalEnd)}
+	jw.notes.n++
+	r := schema.ChangeRow{Change: *c, Seq: jw.Counter(schema.JournalNext), Pos: jw.Counter(schema.JournalEnd)}
 	key, val := schema.ChangeKey(c.Index, c.N), schema.EncodeChange(&r)
-	t.set(key, val)
-	if r.Seq == t.mark(schema.JournalTailSeq) {
-		t.setMark(schema.JournalTail, r.Index)
+	jw.Put(key, val)
+	if r.Seq == jw.Counter(schema.JournalTailSeq) {
+		jw.SetCounter(schema.JournalTail, r.Index)
 	}
-	t.setMark(schema.JournalNext, r.Seq+1)
-	t.setMark(schema.JournalEnd, r.Pos+uint64(len(key)+len(val)))
+	jw.SetCounter(schema.JournalNext, r.Seq+1)
+	jw.SetCounter(schema.JournalEnd, r.Pos+uint64(len(key)+len(val)))
 }
 
-// journalHolds is how many changes the journal has, and their bytes.
-func (t *tx) journalHolds() (entries, bytes uint64) {
-	return t.mark(schema.JournalNext) - t.mark(schema.JournalTailSeq), t.mark(schema.JournalEnd) - t.mark(schema.JournalTailPos)
-}
-
-// journalTrims reports that there are changes that nobody needs.
-func (t *tx) journalTrims() bool {
-	need := t.mark(schema.JournalNeed)
-	return t.mark(schema.JournalNext) != t.mark(schema.JournalTailSeq) && (need == 0 || t.mark(schema.JournalTail) < need)
-}
-
-// trimJournal removes up to limit of the changes that nobody needs, and returns how many.
-func (t *tx) trimJournal(limit int) int {
-	if !t.journalTrims() {
+// trim deletes up to limit records that no consumer needs, and returns their number.
+func (jw *journalWriter) trim(limit int) int {
+	if !jw.journalTrimmable() {
 		return 0
 	}
-	below := t.mark(schema.JournalNeed)
+	below := jw.Counter(schema.JournalNeed)
 	if below == 0 {
 		below = math.MaxUint64
 	}
-	return t.removeChanges(func(r *schema.ChangeRow, n int) bool { return r.Index < below && n < limit })
+	return jw.removeChanges(func(r *schema.ChangeRow, n int) bool { return r.Index < below && n < limit })
 }
 
-// removeChanges removes the oldest changes, as long as which says so, and returns how many.
-func (t *tx) removeChanges(which func(r *schema.ChangeRow, n int) bool) int {
+// removeChanges deletes the oldest records while which returns true, and returns their number.
+func (jw *journalWriter) removeChanges(which func(r *schema.ChangeRow, n int) bool) int {
 	var drop [][]byte
-	tail, seq, pos := t.index, t.mark(schema.JournalNext), t.mark(schema.JournalEnd) // where none is left
-	t.scan(schema.ChangeKey(t.mark(schema.JournalTail), 0), []byte{schema.PrefixChange + 1}, func(k, v []byte) bool {
+	tail, seq, pos := jw.Index, jw.Counter(schema.JournalNext), jw.Counter(schema.JournalEnd) // if all are deleted
+	jw.Scan(schema.ChangeKey(jw.Counter(schema.JournalTail), 0), []byte{schema.PrefixChange + 1}, func(k, v []byte) bool {
 		r, ok := schema.DecodeChange(k, v)
 		if !ok {
-			t.corrupt(k)
+			jw.Corrupt(k)
 			return false
 		}
 		if !which(r, len(drop)) {
@@ -241,78 +233,56 @@ func (t *tx) removeChanges(which func(r *schema.ChangeRow, n int) bool) int {
 		return true
 	})
 	for _, k := range drop {
-		t.del(k)
+		jw.Delete(k)
 	}
-	t.setMark(schema.JournalTail, tail)
-	t.setMark(schema.JournalTailSeq, seq)
-	t.setMark(schema.JournalTailPos, pos)
+	jw.SetCounter(schema.JournalTail, tail)
+	jw.SetCounter(schema.JournalTailSeq, seq)
+	jw.SetCounter(schema.JournalTailPos, pos)
 	return len(drop)
 }
 
-// boundJournal holds the journal within its bounds after a command. It removes whole log
-// entries, the oldest, at least as many bytes as the command added at most: few rows but
-// where small ones make way for large ones. Those who needed them are lost.
-func (t *tx) boundJournal() {
-	if t.notes == nil || t.notes.n == 0 {
+// enforceLimits deletes the records of the oldest log entries until the journal is within its
+// limits. Consumers that needed them are marked as lost.
+func (jw *journalWriter) enforceLimits() {
+	if jw.notes == nil || jw.notes.n == 0 {
 		return
 	}
-	entries, size := t.journalHolds()
+	entries, size := jw.journalSize()
 	if entries <= cfs.MaxJournalEntries && size <= cfs.MaxJournalBytes {
 		return
 	}
-	next, end := t.mark(schema.JournalNext), t.mark(schema.JournalEnd)
+	next, end := jw.Counter(schema.JournalNext), jw.Counter(schema.JournalEnd)
 	last := uint64(0)
-	t.removeChanges(func(r *schema.ChangeRow, _ int) bool {
+	jw.removeChanges(func(r *schema.ChangeRow, _ int) bool {
 		if next-r.Seq <= cfs.MaxJournalEntries && end-r.Pos <= cfs.MaxJournalBytes && r.Index != last {
 			return false
 		}
 		last = r.Index
 		return true
 	})
-	if t.mark(schema.JournalNeed) > last {
-		return
+	if jw.Counter(schema.JournalNeed) <= last {
+		jw.loseConsumers(last)
 	}
-	for _, c := range t.readers() {
-		if c.Index <= last && !c.Lost {
-			c.Lost = true
-			t.set(schema.ConsumerKey(c.Name), schema.EncodeConsumer(&c))
-		}
-	}
-	t.countNeed()
 }
 
-// readers are the consumers' records.
-func (t *tx) readers() (out []cfs.Consumer) {
-	t.scan([]byte{schema.PrefixConsumer}, []byte{schema.PrefixConsumer + 1}, func(k, v []byte) bool {
-		c, ok := schema.DecodeConsumer(k, v)
-		if !ok {
-			t.corrupt(k)
-			return false
-		}
-		out = append(out, c)
-		return true
-	})
-	return out
+// updateNeed recomputes schema.JournalNeed.
+func (jw *journalWriter) updateNeed() {
+	jw.SetCounter(schema.JournalNeed, schema.OldestNeeded(jw.consumers()))
 }
 
-// countNeed works out anew what the consumers need.
-func (t *tx) countNeed() {
-	t.setMark(schema.JournalNeed, schema.OldestNeeded(t.readers()))
-}
-
-func (t *tx) setConsumer(name string, index uint64) cfs.Kind {
-	if name == "" || len(name) > cfs.MaxName || index > t.index {
+func (jw *journalWriter) setConsumer(name string, index uint64) cfs.Kind {
+	if name == "" || len(name) > cfs.MaxName || index > jw.Index {
 		return cfs.Invalid
 	}
 	key := schema.ConsumerKey(name)
-	old, known := t.get(key)
+	old, known := jw.Get(key)
 	switch {
 	case known && index == 0:
 		return cfs.KindOK
 	case known:
 		c, ok := schema.DecodeConsumer(key, old)
 		if !ok {
-			t.corrupt(key)
+			jw.Corrupt(key)
 			return cfs.Corrupt
 		}
 		if c.Lost {
@@ -322,93 +292,73 @@ func (t *tx) setConsumer(name string, index uint64) cfs.Kind {
 			return cfs.KindOK
 		}
 		c.Index = index
-		t.set(key, schema.EncodeConsumer(&c))
+		jw.Put(key, schema.EncodeConsumer(&c))
 	case index != 0:
 		return cfs.NotFound
-	case len(t.readers()) >= cfs.MaxConsumers:
+	case len(jw.consumers()) >= cfs.MaxConsumers:
 		return cfs.Overloaded
 	default:
-		t.set(key, schema.EncodeConsumer(&cfs.Consumer{Name: name, Index: t.index + 1}))
+		jw.Put(key, schema.EncodeConsumer(&cfs.Consumer{Name: name, Index: jw.Index + 1}))
 	}
-	t.countNeed()
-	t.trimJournal(trimAtOnce)
+	jw.updateNeed()
+	jw.trim(trimAtOnce)
 	return cfs.KindOK
 }
 
-func (t *tx) dropConsumer(name string) cfs.Kind {
-	if _, known := t.get(schema.ConsumerKey(name)); !known {
+func (jw *journalWriter) dropConsumer(name string) cfs.Kind {
+	if _, known := jw.Get(schema.ConsumerKey(name)); !known {
 		return cfs.NotFound
 	}
-	t.del(schema.ConsumerKey(name))
-	t.countNeed()
-	t.trimJournal(trimAtOnce)
+	jw.Delete(schema.ConsumerKey(name))
+	jw.updateNeed()
+	jw.trim(trimAtOnce)
 	return cfs.KindOK
 }
 
-// changes lists the journal from a position on.
-func (t *tx) changes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
-	// Rows below what is needed may be there still, and others of an earlier time be missing.
-	first, index, off := t.mark(schema.JournalNeed), q.Index, q.Off
-	a.Next.Off = first
+// loseConsumers marks the consumers that need the log index or an earlier one as lost.
+func (jw *journalWriter) loseConsumers(index uint64) {
+	for _, c := range jw.consumers() {
+		if c.Index <= index && !c.Lost {
+			c.Lost = true
+			jw.Put(schema.ConsumerKey(c.Name), schema.EncodeConsumer(&c))
+		}
+	}
+	jw.updateNeed()
+}
+
+// recordStep records a step for the journal's consumers, as the operations that have its effect.
+func (jw *journalWriter) recordStep(n *schema.Inode, before *cfs.Attr, op *cfs.Op, s *repl.Step) {
+	if jw.notes == nil {
+		return
+	}
+	record := func(c cfs.Change) {
+		c.Ino, c.Attr, c.Was = n.Ino, n.Attr, before.Gen
+		jw.record(&c)
+	}
 	switch {
-	case q.Off > math.MaxUint32:
-		return cfs.Invalid
-	case first == 0:
-		return cfs.NotFound
-	case index == 0:
-		index, off = first, 0
-	case index < first:
-		return cfs.Stale
+	case s.Birth != nil:
+		record(cfs.Change{Kind: cfs.OpCreate, Dir: op.NewDir, Name: op.NewName, Value: []byte(s.Birth.Target)})
+	case op.Dir == 0 && op.NewDir != 0:
+		record(cfs.Change{Kind: cfs.OpLink, Dir: op.NewDir, Name: op.NewName})
+	case op.NewDir == 0 && op.Dir != 0 && n.IsDir():
+		record(cfs.Change{Kind: cfs.OpRmdir, Dir: op.Dir, Name: op.Name})
+	case op.NewDir == 0 && op.Dir != 0:
+		record(cfs.Change{Kind: cfs.OpUnlink, Dir: op.Dir, Name: op.Name})
+	case op.Dir != op.NewDir || op.Name != op.NewName:
+		record(cfs.Change{Kind: cfs.OpRename, Dir: op.Dir, Name: op.Name, NewDir: op.NewDir, NewName: op.NewName})
+	case s.Content == nil:
+		record(cfs.Change{Kind: cfs.OpSetAttr})
 	}
-	limit, size := listLimit(q.Limit), 0
-	t.scan(schema.ChangeKey(index, uint32(off)), []byte{schema.PrefixChange + 1}, func(k, v []byte) bool {
-		if size += len(v); len(a.Changes) == limit || len(a.Changes) > 0 && size > maxListingInline {
-			a.More = true
-			return false
+	if c := s.Content; c != nil && n.IsRegular() {
+		xs := op.Extents
+		if cut := min(c.Cut, before.Size); c.Whole && before.Size > 0 {
+			xs = append([]cfs.Extent{{Len: before.Size}}, xs...)
+		} else if !c.Whole && cut < before.Size {
+			xs = append([]cfs.Extent{{Off: cut, Len: before.Size - cut}}, xs...)
 		}
-		r, ok := schema.DecodeChange(k, v)
-		if !ok {
-			t.corrupt(k)
-			return false
+		if c.Omitted {
+			xs = nil
 		}
-		a.Changes = append(a.Changes, r.Change)
-		return true
-	})
-	if !a.More {
-		a.Next.End = t.mark(schema.Applied) + 1
+		record(cfs.Change{Kind: cfs.OpWrite, Extents: xs})
 	}
-	return cfs.KindOK
-}
-
-// consumers are the consumers with how far behind each is.
-func (t *tx) consumers() []cfs.Consumer {
-	all := t.readers()
-	next, end := t.mark(schema.JournalNext), t.mark(schema.JournalEnd)
-	for i := range all {
-		t.scan(schema.ChangeKey(max(all[i].Index, t.mark(schema.JournalTail)), 0), []byte{schema.PrefixChange + 1}, func(k, v []byte) bool {
-			r, ok := schema.DecodeChange(k, v)
-			if !ok {
-				t.corrupt(k)
-				return false
-			}
-			all[i].Behind, all[i].BehindBytes = next-r.Seq, end-r.Pos
-			return false
-		})
-	}
-	return all
-}
-
-// Journal is the journal as the leader watches it.
-type Journal struct {
-	Entries   uint64 // changes, with those that nobody needs any more
-	Bytes     uint64 // that they take
-	Consumers []cfs.Consumer
-}
-
-// ReadJournal reads how much there is, and how far its consumers are.
-func ReadJournal(r Reader) (Journal, error) {
-	t := &tx{kv: r}
-	j := Journal{Consumers: t.consumers()}
-	j.Entries, j.Bytes = t.journalHolds()
-	return j, t.err
 }

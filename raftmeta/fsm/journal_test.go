@@ -472,13 +472,13 @@ func TestJournalBounds(t *testing.T) {
 			}
 			h.do(0, cfs.Op{Kind: cfs.OpSetConsumer, Name: "quick"})
 			// As though there were many between those and the next.
-			x := &tx{kv: h.kv}
+			x := newTx(h.kv, 0)
 			if bound == schema.JournalNext {
-				x.setMark(bound, cfs.MaxJournalEntries)
+				x.SetCounter(bound, cfs.MaxJournalEntries)
 			} else {
-				x.setMark(bound, cfs.MaxJournalBytes)
+				x.SetCounter(bound, cfs.MaxJournalBytes)
 			}
-			if err := x.commit(h.kv); err != nil {
+			if err := x.Commit(h.kv); err != nil {
 				t.Fatal(err)
 			}
 			for i := 0; !h.consumer("c").Lost; i++ {

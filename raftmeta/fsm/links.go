@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // From cfs.LevelVolumes on, an inode knows its names. One is in its record, so that most inodes
@@ -26,16 +27,16 @@ func (t *tx) addLink(n *schema.Inode, dir cfs.Ino, name string) {
 	}
 	l := cfs.Link{Dir: dir, Name: name}
 	if n.Nlink > 1 && !n.IsDir() {
-		l.ID = uint64(cfs.MakeIno(f.site, 0, t.addMark(schema.Links, 1)))
+		l.ID = uint64(cfs.MakeIno(f.site, 0, t.AddCounter(schema.Links, 1)))
 	}
 	t.putLink(n, l)
 }
 
 // putLink stores a link that a local operation has added or moved.
 func (t *tx) putLink(n *schema.Inode, l cfs.Link) {
-	t.advance(&l.Version)
+	t.versions.advance(&l.Version)
 	t.storeLink(n, l)
-	t.publishLink(n.Ino, register(l))
+	t.outbox.publishLink(n.Ino, register(l))
 }
 
 func (t *tx) storeLink(n *schema.Inode, l cfs.Link) {
@@ -43,7 +44,7 @@ func (t *tx) storeLink(n *schema.Inode, l cfs.Link) {
 		n.Link = l
 		return
 	}
-	t.set(schema.LinkKey(n.Ino, l.Dir, l.Name), t.encode().Link(&l))
+	t.set(schema.LinkKey(n.Ino, l.Dir, l.Name), t.Encode().Link(&l))
 }
 
 // removeLink forgets a name and returns its link. ok is false if it had none yet.
@@ -56,7 +57,7 @@ func (t *tx) removeLink(n *schema.Inode, dir cfs.Ino, name string) (l cfs.Link, 
 		return l, false
 	}
 	key := schema.LinkKey(n.Ino, dir, name)
-	if l, ok = load(t, key, func(v []byte) (cfs.Link, bool) { return schema.DecodeLink(key, v) }); ok {
+	if l, ok = txn.Load(&t.View, key, func(v []byte) (cfs.Link, bool) { return schema.DecodeLink(key, v) }); ok {
 		t.del(key)
 	}
 	return l, ok
@@ -66,10 +67,10 @@ func (t *tx) removeLink(n *schema.Inode, dir cfs.Ino, name string) (l cfs.Link, 
 // site.
 func (t *tx) buryLink(n *schema.Inode, dir cfs.Ino, name string) {
 	if old, ok := t.removeLink(n, dir, name); ok && t.features().paired {
-		l := repl.Link{ID: old.ID, Version: old.Version, Saw: t.contentSeen(n)}
-		t.advance(&l.Version)
-		t.setLinkTombstone(n.Ino, &l)
-		t.publishLink(n.Ino, l)
+		l := repl.Link{ID: old.ID, Version: old.Version, Saw: t.versions.contentSeen(n)}
+		t.versions.advance(&l.Version)
+		t.versions.setLinkTombstone(n.Ino, &l)
+		t.outbox.publishLink(n.Ino, l)
 	}
 }
 
@@ -93,7 +94,7 @@ func (t *tx) hasLink(n *schema.Inode, dir cfs.Ino, name string) bool {
 	if n.Link.Dir == dir && n.Link.Name == name {
 		return true
 	}
-	_, ok := t.get(schema.LinkKey(n.Ino, dir, name))
+	_, ok := t.Get(schema.LinkKey(n.Ino, dir, name))
 	return ok
 }
 
@@ -105,17 +106,17 @@ type namedEntry struct {
 }
 
 // entriesFrom returns up to limit directory entries in [lo, hi), and the key of the next, or nil.
-func (t *tx) entriesFrom(lo, hi []byte, limit int) (entries []namedEntry, next []byte) {
-	t.scan(lo, hi, func(k, v []byte) bool {
+func (vw *view) entriesFrom(lo, hi []byte, limit int) (entries []namedEntry, next []byte) {
+	vw.Scan(lo, hi, func(k, v []byte) bool {
 		switch d, ok := schema.DecodeDirent(v); {
 		case len(entries) == limit:
 			next = bytes.Clone(k)
 		case !ok || len(k) <= 9:
-			t.corrupt(k)
+			vw.Corrupt(k)
 		default:
 			entries = append(entries, namedEntry{schema.InoAt(k, 1), string(k[9:]), d.Ino})
 		}
-		return next == nil && t.err == nil
+		return next == nil && vw.Err() == nil
 	})
 	return entries, next
 }
@@ -123,7 +124,7 @@ func (t *tx) entriesFrom(lo, hi []byte, limit int) (entries []namedEntry, next [
 // linkEntries adds the links of the next batch of older entries. Storing their inodes also counts
 // them in the root volume.
 func (t *tx) linkEntries() {
-	from, ok := t.get(schema.CounterKey(schema.Unlinked))
+	from, ok := t.Get(schema.CounterKey(schema.Unlinked))
 	if !ok {
 		return
 	}
@@ -131,7 +132,7 @@ func (t *tx) linkEntries() {
 	for _, e := range entries {
 		n, ok := t.inode(e.ino)
 		if !ok {
-			t.corrupt(schema.InodeKey(e.ino))
+			t.Corrupt(schema.InodeKey(e.ino))
 			return
 		}
 		if !t.hasLink(n, e.dir, e.name) {
@@ -144,10 +145,10 @@ func (t *tx) linkEntries() {
 
 // path returns the path of a directory, or "" if it does not exist. A path that is too deep to
 // follow starts with "...".
-func (t *tx) path(dir cfs.Ino) string {
+func (vw *view) path(dir cfs.Ino) string {
 	var names []string
 	for dir != cfs.RootIno {
-		n, ok := t.inode(dir)
+		n, ok := vw.inode(dir)
 		if !ok || n.Link.Dir == 0 {
 			return ""
 		}

@@ -169,7 +169,7 @@ func TestLocksAgainstModel(t *testing.T) {
 // compareLocks compares what the rows say of every byte, and F_GETLK of some.
 func compareLocks(t *testing.T, h *harness, i cfs.Ino, kind cfs.LockKind, m *lockModel) {
 	t.Helper()
-	live := (&tx{kv: h.kv}).liveLocks(i, kind)
+	live := inspect(h.kv).liveLocks(i, kind)
 	for b := range uint64(lockModelBytes) {
 		n := 0
 		for _, l := range live {
@@ -217,15 +217,15 @@ func TestLockBounds(t *testing.T) {
 	}
 	// The end of the inode is bounded work too, and leaves nothing in the end.
 	h.do(s, cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "f"})
-	tx := &tx{kv: h.kv}
-	if n := tx.mark(schema.Locks); n != MaxInodeLocks+1-locksAtOnce {
+	tx := newTx(h.kv, 0)
+	if n := tx.Counter(schema.Locks); n != MaxInodeLocks+1-locksAtOnce {
 		t.Errorf("%d locks are left at once", n)
 	}
 	for range MaxInodeLocks/cfs.MaxCommandExtents + 1 {
 		h.do(0, cfs.Op{Kind: cfs.OpReap})
 	}
-	if u, err := ReadUsage(h.kv); err != nil || u.Reapable || tx.mark(schema.Locks) != 0 {
-		t.Errorf("in the end: %+v, %d locks, %v", u, tx.mark(schema.Locks), err)
+	if u, err := ReadUsage(h.kv); err != nil || u.Reapable || tx.Counter(schema.Locks) != 0 {
+		t.Errorf("in the end: %+v, %d locks, %v", u, tx.Counter(schema.Locks), err)
 	}
 	if broken := checkState(h.kv); broken != "" {
 		t.Error(broken)

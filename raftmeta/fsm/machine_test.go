@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/config"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -103,16 +104,16 @@ func TestInlineBound(t *testing.T) {
 	ino := h.create(s, "a")
 	h.do(s, cfs.Op{Kind: cfs.OpWrite, Ino: ino, Extents: []cfs.Extent{inline(0, "0123456789")}})
 	setMark := func(v uint64) { // as though other files held that much
-		other := &tx{kv: h.kv}
-		other.setMark(schema.InlineBytes, v)
-		if err := other.commit(h.kv); err != nil {
+		other := newTx(h.kv, 0)
+		other.SetCounter(schema.InlineBytes, v)
+		if err := other.Commit(h.kv); err != nil {
 			t.Fatal(err)
 		}
 	}
 	reply := func(xs ...cfs.Extent) cfs.Kind {
 		return h.apply(&cfs.Command{Session: s, Ops: []cfs.Op{{Kind: cfs.OpWrite, Ino: ino, Extents: xs, Epochs: []cfs.PGEpoch{{PG: 7, Epoch: 1}}}}}).Kind
 	}
-	setMark(MaxInlineBytes - 10)
+	setMark(config.MaxInlineBytes - 10)
 	if k := reply(inline(100, "0123456789")); k != cfs.KindOK {
 		t.Errorf("up to the bound: %v", k)
 	}
@@ -129,17 +130,17 @@ func TestInlineBound(t *testing.T) {
 	if k := reply(inline(200, "0123456789")); k != cfs.KindOK {
 		t.Errorf("what the stripe replaced makes room: %v", k)
 	}
-	setMark(MaxInlineBytes - 7)
+	setMark(config.MaxInlineBytes - 7)
 	if k := reply(inline(300, "1234"), inline(400, "1234")); k != cfs.InlineFull {
 		t.Errorf("two extents above the bound together: %v", k)
 	}
 
 	h.do(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelScale})
-	h.do(0, cfs.Op{Kind: cfs.OpSetInlineLimit, Index: 4 * MaxInlineBytes})
+	h.do(0, cfs.Op{Kind: cfs.OpSetInlineLimit, Index: 4 * config.MaxInlineBytes})
 	if u, err := ReadUsage(h.kv); err != nil || u.InlineFull {
 		t.Errorf("usage with a raised limit: %+v, %v", u, err)
 	}
-	setMark(4*MaxInlineBytes - 4)
+	setMark(4*config.MaxInlineBytes - 4)
 	if at, above := reply(inline(300, "1234")), reply(inline(400, "1")); at != cfs.KindOK || above != cfs.InlineFull {
 		t.Errorf("at the raised limit: %v; above it: %v", at, above)
 	}
@@ -150,11 +151,11 @@ func TestLinkBound(t *testing.T) {
 	s := h.open("x")
 	file := h.create(s, "f")
 	set := func(i cfs.Ino, nlink uint32) {
-		x := &tx{kv: h.kv}
+		x := newTx(h.kv, 0)
 		n, _ := x.inode(i)
 		n.Nlink = nlink
 		x.putInode(n)
-		if err := x.commit(h.kv); err != nil {
+		if err := x.Commit(h.kv); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -263,10 +264,10 @@ func TestFeedBound(t *testing.T) {
 	h.cluster(3, 2)
 	s := h.open("x")
 	ino := h.create(s, "a")
-	x := &tx{kv: h.kv}
-	x.setMark(schema.FeedNext, 1+MaxFeed) // MaxFeed rows, of which the first is there
+	x := newTx(h.kv, 0)
+	x.SetCounter(schema.FeedNext, 1+MaxFeed) // MaxFeed rows, of which the first is there
 	x.set(schema.FeedKey(1), schema.EncodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 9, Counter: 9}}))
-	if err := x.commit(h.kv); err != nil {
+	if err := x.Commit(h.kv); err != nil {
 		t.Fatal(err)
 	}
 	write := cfs.Op{Kind: cfs.OpWrite, Ino: ino, Epochs: []cfs.PGEpoch{{PG: 1, Epoch: 1}},
@@ -286,9 +287,9 @@ func TestSessionBounds(t *testing.T) {
 	if list, err := Sessions(h.kv); err != nil || len(list) != 1 || list[0].ID != r.Results[0].Session || len(list[0].Name) != cfs.MaxName {
 		t.Errorf("sessions %v %v", list, err)
 	}
-	x := &tx{kv: h.kv}
-	x.setMark(schema.Sessions, MaxSessions)
-	if err := x.commit(h.kv); err != nil {
+	x := newTx(h.kv, 0)
+	x.SetCounter(schema.Sessions, MaxSessions)
+	if err := x.Commit(h.kv); err != nil {
 		t.Fatal(err)
 	}
 	if k := h.apply(&cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpOpenSession}}}).Kind; k != cfs.Overloaded {

@@ -2,44 +2,61 @@ package fsm
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// merge applies a repl.Step. It has no policy for conflicts: it refuses a step that was planned
+// merger applies one step of the other site, on top of the namespace operations.
+type merger struct {
+	*tx
+	op   *cfs.Op
+	step repl.Step
+}
+
+func applyMerge(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind {
+	mg := merger{tx: t, op: op}
+	k := mg.apply()
+	if invariants.Enabled && k == cfs.KindOK {
+		mg.checkMerged()
+	}
+	return k
+}
+
+// apply applies a repl.Step. It has no policy for conflicts: it refuses a step that was planned
 // from another state, or that would not leave a tree. Quotas and permissions do not apply.
-func (t *tx) merge(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	var s repl.Step
+func (mg *merger) apply() cfs.Kind {
+	op, s := mg.op, &mg.step
 	switch {
-	case !t.features().paired:
+	case !mg.features().paired:
 		return cfs.Unsupported
-	case repl.Decode(op.Value, &s) != nil || s.Validate() != nil || !wellFormed(op, &s):
+	case repl.Decode(op.Value, s) != nil || s.Validate() != nil || !wellFormed(op, s):
 		return cfs.Invalid
 	}
-	if s.Force && !t.condition().Has(repl.Mirroring) {
+	if s.Force && !mg.condition().Has(repl.Mirroring) {
 		return cfs.Invalid
 	}
-	t.out.merging = true
-	t.observe(&s.Inode)
-	n, exists := t.inode(op.Ino)
+	mg.merging = true
+	mg.versions.observe(&s.Inode)
+	n, exists := mg.inode(op.Ino)
 	switch {
 	case exists && s.Birth != nil:
 		return cfs.Conflict
 	case exists && !s.Fits(n.Mode&cfs.ModeType):
 		return cfs.Invalid
 	case len(s.Links) > 0 && !s.Links[0].Live():
-		return t.mergeRemoval(n, op, &s)
+		return mg.mergeRemoval(n)
 	case s.Birth != nil:
-		n = t.absentInode(op.Ino)
-		defer t.coverRows(n)()
-		if k := t.mergeBirth(n, s.Birth); k != cfs.KindOK {
+		n = mg.absentInode(op.Ino)
+		defer mg.images.coverRows(n)()
+		if k := mg.mergeBirth(n, s.Birth); k != cfs.KindOK {
 			return k
 		}
 	case !exists:
 		return cfs.Conflict
 	}
-	return t.mergeInto(n, op, &s)
+	return mg.mergeInto(n)
 }
 
 // wellFormed reports whether a step and its operation agree.
@@ -59,9 +76,9 @@ func wellFormed(op *cfs.Op, s *repl.Step) bool {
 	return s.Links[0].Place == to && (s.Birth == nil || op.Dir == 0)
 }
 
-func (t *tx) mergeBirth(n *schema.Inode, b *repl.Birth) cfs.Kind {
+func (mg *merger) mergeBirth(n *schema.Inode, b *repl.Birth) cfs.Kind {
 	for _, queued := range [][]byte{schema.MapKey(schema.PrefixQueue, n.Ino, schema.XattrMap), schema.MapKey(schema.PrefixQueue, n.Ino, n.Map), schema.LockQueueKey(schema.LocksOfInode, uint64(n.Ino))} {
-		if _, ok := t.get(queued); ok {
+		if _, ok := mg.Get(queued); ok {
 			return cfs.Busy // Rows of its earlier life are still being deleted.
 		}
 	}
@@ -71,52 +88,53 @@ func (t *tx) mergeBirth(n *schema.Inode, b *repl.Birth) cfs.Kind {
 		n.Size = cfs.BlockSize
 	case cfs.ModeSymlink:
 		n.Size = uint64(len(b.Target))
-		t.set(schema.TargetKey(n.Ino), schema.EncodeBytes([]byte(b.Target)))
+		mg.set(schema.TargetKey(n.Ino), schema.EncodeBytes([]byte(b.Target)))
 	}
-	t.addMark(schema.Inodes, 1)
+	mg.AddCounter(schema.Inodes, 1)
 	return cfs.KindOK
 }
 
 // mergeInto sets the registers of an inode that stays, and stores it.
-func (t *tx) mergeInto(n *schema.Inode, op *cfs.Op, s *repl.Step) cfs.Kind {
+func (mg *merger) mergeInto(n *schema.Inode) cfs.Kind {
+	op, s := mg.op, &mg.step
 	before := n.Attr
 	if len(s.Links) > 0 {
 		// A client may have removed the last name since the step was planned. Its changes after
 		// that were not published.
 		s.Hint = s.Hint || n.Nlink == 0 && !n.IsNew()
-		if k := t.mergeLink(n, op, s); k != cfs.KindOK {
+		if k := mg.mergeLink(n); k != cfs.KindOK {
 			return k
 		}
 	}
 	if s.Content != nil {
-		if k := t.mergeContent(n, op, s.Content); k != cfs.KindOK {
+		if k := mg.mergeContent(n, op, s.Content); k != cfs.KindOK {
 			return k
 		}
 	}
 	if s.Permissions != nil {
-		t.mergePermissions(n, s.Permissions, s.Force)
+		mg.mergePermissions(n, s.Permissions, s.Force)
 	}
 	if s.Times != nil && (n.IsNew() || s.Force || repl.Compare(s.Times.Version, n.Versions.Times) > 0) {
 		n.Versions.Times, n.MtimeNS = s.Times.Version, s.Times.MtimeNS
 	}
-	if (s.Content != nil || s.Permissions != nil) && n.IsRegular() && t.privileged(n) && !t.permissions(n).Covers(n.Versions.Content) {
+	if (s.Content != nil || s.Permissions != nil) && n.IsRegular() && mg.privileged(n) && !mg.permissions(n).Covers(n.Versions.Content) {
 		return cfs.Conflict
 	}
-	t.touch(n)
+	mg.touch(n)
 	for i := range s.Xattrs {
-		if k := t.mergeXattr(n, &s.Xattrs[i], s.Force); k != cfs.KindOK {
+		if k := mg.mergeXattr(n, &s.Xattrs[i], s.Force); k != cfs.KindOK {
 			return k
 		}
 	}
-	t.publishStep(n, s)
-	t.journalStep(n, &before, op, s)
-	if n.IsDir() && t.mark(schema.Relabelling) == uint64(schema.AnyVolume) {
-		t.relabelNext()
+	mg.outbox.publishStep(n, s)
+	mg.journal.recordStep(n, &before, op, s)
+	if n.IsDir() && mg.Counter(schema.Relabelling) == uint64(schema.AnyVolume) {
+		mg.relabelNext()
 	}
 	return cfs.KindOK
 }
 
-func (t *tx) mergeContent(n *schema.Inode, op *cfs.Op, c *repl.Content) cfs.Kind {
+func (mg *merger) mergeContent(n *schema.Inode, op *cfs.Op, c *repl.Content) cfs.Kind {
 	switch {
 	case !n.IsNew() && n.Versions.Content != c.Base:
 		return cfs.Conflict
@@ -128,32 +146,32 @@ func (t *tx) mergeContent(n *schema.Inode, op *cfs.Op, c *repl.Content) cfs.Kind
 	}
 	k := cfs.KindOK
 	if len(op.Extents) > 0 {
-		k = t.takeExtents(op)
+		k = mg.stripes.admit(op)
 	}
 	switch {
 	case k != cfs.KindOK:
 	case c.Omitted:
-		k = t.useStage(n, c.Version)
+		k = mg.useStage(n, c.Version)
 	case c.Whole:
-		k = t.truncate(n, 0)
+		k = mg.truncate(n, 0)
 	case c.Cut != repl.NoCut:
-		k = t.truncate(n, c.Cut)
+		k = mg.truncate(n, c.Cut)
 	}
 	if k != cfs.KindOK {
 		return k
 	}
 	n.Size = c.Size
-	if t.dropDigest(n); len(c.Digest) > 0 {
+	if mg.dropDigest(n); len(c.Digest) > 0 {
 		n.Flags |= schema.HasDigest
-		t.set(schema.XattrKey(n.Ino, cfs.XattrDigest), schema.EncodeBytes(c.Digest))
+		mg.set(schema.XattrKey(n.Ino, cfs.XattrDigest), schema.EncodeBytes(c.Digest))
 	}
-	return t.putExtents(n, op.Extents)
+	return mg.putExtents(n, op.Extents)
 }
 
-func (t *tx) mergePermissions(n *schema.Inode, p *repl.Permissions, force bool) {
+func (mg *merger) mergePermissions(n *schema.Inode, p *repl.Permissions, force bool) {
 	old := &repl.Permissions{}
 	if !n.IsNew() {
-		if old = t.permissions(n); !force {
+		if old = mg.permissions(n); !force {
 			p = old.Merged(p)
 		}
 	}
@@ -163,10 +181,10 @@ func (t *tx) mergePermissions(n *schema.Inode, p *repl.Permissions, force bool) 
 		case string(old) == string(value):
 		case len(value) == 0:
 			n.Flags &^= schema.ACLFlag(name)
-			t.del(schema.XattrKey(n.Ino, name))
+			mg.del(schema.XattrKey(n.Ino, name))
 		default:
 			n.Flags |= schema.ACLFlag(name)
-			t.set(schema.XattrKey(n.Ino, name), schema.EncodeBytes(value))
+			mg.set(schema.XattrKey(n.Ino, name), schema.EncodeBytes(value))
 		}
 	}
 	set(cfs.XattrACLAccess, old.AccessACL, p.AccessACL)
@@ -175,81 +193,25 @@ func (t *tx) mergePermissions(n *schema.Inode, p *repl.Permissions, force bool) 
 }
 
 // mergeXattr sets an extended attribute of a stored inode. Only force replaces a newer one.
-func (t *tx) mergeXattr(n *schema.Inode, x *repl.Xattr, force bool) cfs.Kind {
-	old := t.xattrRegister(n, x.Name)
+func (mg *merger) mergeXattr(n *schema.Inode, x *repl.Xattr, force bool) cfs.Kind {
+	old := mg.xattrRegister(n, x.Name)
 	if known := !old.Removed || old.Version != (cfs.Version{}); known && !force && repl.Compare(old.Version, x.Version) >= 0 {
 		return cfs.KindOK
 	}
-	t.setXattrVersion(n.Ino, x)
+	mg.versions.setXattrVersion(n.Ino, x)
 	switch volume := x.Name == repl.VolumeXattr; {
 	case x.Removed && old.Removed, volume && x.Removed == old.Removed:
-	case volume && x.Removed && t.features().sharing && (Replica{t}).Settings(n.Ino).Quota:
+	case volume && x.Removed && mg.features().sharing && mg.dirSettings(n.Ino).Quota:
 		return cfs.Conflict // It was set after the step was planned.
 	case volume && x.Removed:
-		return t.dissolveVolume(n)
+		return mg.dissolveVolume(n)
 	case volume:
-		t.dying.ino = 0 // The inode's own record has its cover from here on.
-		return t.createVolume(n)
+		mg.images.dying.ino = 0 // The inode's own record has its cover from here on.
+		return mg.createVolume(n)
 	case x.Removed:
-		t.del(schema.XattrKey(n.Ino, x.Name))
+		mg.del(schema.XattrKey(n.Ino, x.Name))
 	default:
-		t.set(schema.XattrKey(n.Ino, x.Name), schema.EncodeBytes(x.Value))
+		mg.set(schema.XattrKey(n.Ino, x.Name), schema.EncodeBytes(x.Value))
 	}
 	return cfs.KindOK
-}
-
-// publishStep adds the values that this site has written to the outbox.
-func (t *tx) publishStep(n *schema.Inode, s *repl.Step) {
-	if !t.recording() {
-		return
-	}
-	if s.PublishLink && len(s.Links) > 0 {
-		t.publishLink(s.Ino, s.Links[0])
-	}
-	switch {
-	case s.PublishInode:
-		t.publishInode(n)
-	case s.PublishPermissions && s.Permissions != nil:
-		t.delta(s.Ino).Permissions = t.permissions(n)
-	}
-	if s.Hint {
-		t.out.entry.Hints = append(t.out.entry.Hints, s.Ino)
-	}
-}
-
-// journalStep records a step for the journal's consumers, as the operations that have its effect.
-func (t *tx) journalStep(n *schema.Inode, before *cfs.Attr, op *cfs.Op, s *repl.Step) {
-	if t.notes == nil {
-		return
-	}
-	record := func(c cfs.Change) {
-		c.Ino, c.Attr, c.Was = n.Ino, n.Attr, before.Gen
-		t.record(&c)
-	}
-	switch {
-	case s.Birth != nil:
-		record(cfs.Change{Kind: cfs.OpCreate, Dir: op.NewDir, Name: op.NewName, Value: []byte(s.Birth.Target)})
-	case op.Dir == 0 && op.NewDir != 0:
-		record(cfs.Change{Kind: cfs.OpLink, Dir: op.NewDir, Name: op.NewName})
-	case op.NewDir == 0 && op.Dir != 0 && n.IsDir():
-		record(cfs.Change{Kind: cfs.OpRmdir, Dir: op.Dir, Name: op.Name})
-	case op.NewDir == 0 && op.Dir != 0:
-		record(cfs.Change{Kind: cfs.OpUnlink, Dir: op.Dir, Name: op.Name})
-	case op.Dir != op.NewDir || op.Name != op.NewName:
-		record(cfs.Change{Kind: cfs.OpRename, Dir: op.Dir, Name: op.Name, NewDir: op.NewDir, NewName: op.NewName})
-	case s.Content == nil:
-		record(cfs.Change{Kind: cfs.OpSetAttr})
-	}
-	if c := s.Content; c != nil && n.IsRegular() {
-		xs := op.Extents
-		if cut := min(c.Cut, before.Size); c.Whole && before.Size > 0 {
-			xs = append([]cfs.Extent{{Len: before.Size}}, xs...)
-		} else if !c.Whole && cut < before.Size {
-			xs = append([]cfs.Extent{{Off: cut, Len: before.Size - cut}}, xs...)
-		}
-		if c.Omitted {
-			xs = nil
-		}
-		record(cfs.Change{Kind: cfs.OpWrite, Extents: xs})
-	}
 }

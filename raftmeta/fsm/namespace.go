@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // checkName refuses what cannot be a name in a directory.
@@ -21,45 +22,36 @@ func checkName(name string) cfs.Kind {
 }
 
 // dir loads a directory in which the caller may look names up.
-func (t *tx) dir(i cfs.Ino) (*schema.Inode, cfs.Kind) {
-	n, ok := t.inode(i)
+func (vw *view) dir(i cfs.Ino) (*schema.Inode, cfs.Kind) {
+	n, ok := vw.inode(i)
 	if !ok || n.Nlink == 0 {
 		return nil, cfs.NotFound
 	}
 	if !n.IsDir() {
 		return nil, cfs.NotDir
 	}
-	return n, t.may(n, mayExec)
+	return n, vw.may(n, mayExec)
 }
 
-// entry loads a name and the inode behind it.
-func (t *tx) entry(dir cfs.Ino, name string) (*schema.Inode, cfs.Kind) {
+// entry returns the inode that a name resolves to.
+func (vw *view) entry(dir cfs.Ino, name string) (*schema.Inode, cfs.Kind) {
 	if len(name) > cfs.MaxName {
 		return nil, cfs.NameTooLong
 	}
-	d, ok := load(t, schema.DirentKey(dir, name), schema.DecodeDirent)
+	d, ok := txn.Load(&vw.View, schema.DirentKey(dir, name), schema.DecodeDirent)
 	if !ok {
 		return nil, cfs.NotFound
 	}
-	n, ok := t.inode(d.Ino)
+	n, ok := vw.inode(d.Ino)
 	if !ok {
-		t.corrupt(schema.InodeKey(d.Ino))
+		vw.Corrupt(schema.InodeKey(d.Ino))
 		return nil, cfs.Corrupt
 	}
 	return n, cfs.KindOK
 }
 
 func (t *tx) isEmpty(dir cfs.Ino) bool {
-	return !t.anyKey(schema.Key(schema.PrefixDirent, uint64(dir)))
-}
-
-// anyKey reports whether a row has the prefix.
-func (t *tx) anyKey(prefix []byte) (found bool) {
-	t.scan(prefix, schema.After(prefix), func(_, _ []byte) bool {
-		found = true
-		return false
-	})
-	return found
+	return !t.AnyKey(schema.Key(schema.PrefixDirent, uint64(dir)))
 }
 
 func (t *tx) create(op *cfs.Op, res *cfs.Result) cfs.Kind {
@@ -145,10 +137,10 @@ func (t *tx) newInode(op *cfs.Op, dir *schema.Inode) (*schema.Inode, cfs.Kind) {
 	if k := t.mayCreateIn(dir, op); k != cfs.KindOK {
 		return nil, k
 	}
-	n := &schema.Inode{Born: t.index}
+	n := &schema.Inode{Born: t.Index}
 	n.Attr = cfs.Attr{Mode: op.Attr.Mode & (cfs.ModeType | cfs.ModePerm), Nlink: 1, UID: op.Attr.UID, GID: op.Attr.GID,
-		Volume: dir.Volume, Map: 1, AtimeNS: t.now, MtimeNS: t.now, CtimeNS: t.now, BtimeNS: t.now}
-	if op.Mask != 0 && t.level() >= cfs.LevelObjects {
+		Volume: dir.Volume, Map: 1, AtimeNS: t.Now, MtimeNS: t.Now, CtimeNS: t.Now, BtimeNS: t.Now}
+	if op.Mask != 0 && t.Level() >= cfs.LevelObjects {
 		if op.Mask&cfs.SetAtime != 0 {
 			n.AtimeNS = op.Attr.AtimeNS
 		}
@@ -159,7 +151,7 @@ func (t *tx) newInode(op *cfs.Op, dir *schema.Inode) (*schema.Inode, cfs.Kind) {
 	if op.Lease && (n.IsDir() || n.IsRegular()) {
 		n.Owner = t.sess
 	}
-	counter := t.mark(schema.NextIno)
+	counter := t.Counter(schema.NextIno)
 	if n.Ino = op.Ino; n.Ino == 0 {
 		n.Ino = t.newIno(dir.Ino, counter)
 		counter++
@@ -194,8 +186,8 @@ func (t *tx) newInode(op *cfs.Op, dir *schema.Inode) (*schema.Inode, cfs.Kind) {
 	default:
 		return nil, cfs.Invalid
 	}
-	t.setMark(schema.NextIno, counter)
-	t.addMark(schema.Inodes, 1)
+	t.SetCounter(schema.NextIno, counter)
+	t.AddCounter(schema.Inodes, 1)
 	return n, cfs.KindOK
 }
 
@@ -211,7 +203,7 @@ func (t *tx) link(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if !ok {
 		return cfs.NotFound
 	}
-	if _, exists := t.get(schema.DirentKey(op.Dir, op.Name)); exists || hidesSnapshots(dir, op.Name, op) {
+	if _, exists := t.Get(schema.DirentKey(op.Dir, op.Name)); exists || hidesSnapshots(dir, op.Name, op) {
 		return cfs.Exists
 	}
 	switch k := t.mayChange(dir); {
@@ -287,7 +279,7 @@ func (t *tx) dropLink(n *schema.Inode, op *cfs.Op) {
 // dropHolds ends all holds of an inode, which has got a name.
 func (t *tx) dropHolds(i cfs.Ino) {
 	var holders []cfs.SessionID
-	t.scan(schema.HoldKey(i, 0), schema.After(schema.Key(schema.PrefixHold, uint64(i))), func(k, _ []byte) bool {
+	t.Scan(schema.HoldKey(i, 0), schema.After(schema.Key(schema.PrefixHold, uint64(i))), func(k, _ []byte) bool {
 		holders = append(holders, cfs.SessionID(binary.BigEndian.Uint64(k[9:])))
 		return true
 	})
@@ -305,12 +297,7 @@ func (t *tx) release(i cfs.Ino, s cfs.SessionID) cfs.Kind {
 	if !ok || n.Nlink > 0 {
 		return cfs.KindOK
 	}
-	held := false
-	t.scan(schema.HoldKey(i, 0), schema.After(schema.Key(schema.PrefixHold, uint64(i))), func(_, _ []byte) bool {
-		held = true
-		return false
-	})
-	if !held {
+	if !t.AnyKey(schema.Key(schema.PrefixHold, uint64(i))) {
 		t.destroy(n)
 	}
 	return cfs.KindOK
@@ -332,7 +319,7 @@ func (t *tx) rmdir(op *cfs.Op, res *cfs.Result) cfs.Kind {
 		return cfs.NotDir
 	case n.HasSnapshots || !t.isEmpty(n.Ino):
 		return cfs.NotEmpty
-	case op.Exclusive && t.level() >= cfs.LevelObjects && (n.Ino != op.Ino || t.anyKey(schema.XattrKey(n.Ino, "user."))):
+	case op.Exclusive && t.Level() >= cfs.LevelObjects && (n.Ino != op.Ino || t.AnyKey(schema.XattrKey(n.Ino, "user."))):
 		return cfs.Conflict
 	}
 	t.deleteEntry(op.Dir, op.Name)

@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // The outbox holds the changes that the other site has not acknowledged: one row for each command,
@@ -16,65 +17,74 @@ import (
 // leastRetained is the lowest default for the file data that the outbox may retain, in bytes.
 const leastRetained = 64 << 20
 
-// outbox returns the record, which is loaded once for each command. A change needs putOutbox.
-func (t *tx) outbox() *schema.Outbox {
-	f := t.features()
+// outboxWriter collects the changes of a command, and maintains the outbox.
+type outboxWriter struct {
+	*command
+	stripes *stripeTable
+	entries []repl.Entry
+	current repl.Entry // of the current operation
+	whole   int        // bytes that count against maxPublished
+}
+
+// outboxState returns the record, which is loaded once for each command. A change needs store.
+func (vw *view) outboxState() *schema.Outbox {
+	f := vw.features()
 	if f.outbox == nil {
-		if f.outbox, _ = load(t, schema.PairingKey(schema.PairingOutbox), schema.DecodeOutbox); f.outbox == nil {
+		if f.outbox, _ = txn.Load(&vw.View, schema.PairingKey(schema.PairingOutbox), schema.DecodeOutbox); f.outbox == nil {
 			f.outbox = &schema.Outbox{}
 		}
 	}
 	return f.outbox
 }
 
-func (t *tx) putOutbox(o *schema.Outbox) {
-	t.set(schema.PairingKey(schema.PairingOutbox), t.encode().Outbox(o))
+func (ow *outboxWriter) store(o *schema.Outbox) {
+	ow.Put(schema.PairingKey(schema.PairingOutbox), ow.Encode().Outbox(o))
 }
 
 // recording reports whether changes go to the outbox.
-func (t *tx) recording() bool { return t.features().paired && t.outbox().Recording }
+func (ow *outboxWriter) recording() bool { return ow.features().paired && ow.outboxState().Recording }
 
 // outboxRows calls fn with the rows that end after a position, until it returns false.
-func (t *tx) outboxRows(from uint64, fn func(*schema.OutboxRow) bool) {
-	t.scan(schema.OutboxKey(min(from, math.MaxUint64-1)+1), []byte{schema.PrefixOutbox + 1}, func(k, v []byte) bool {
+func (vw *view) outboxRows(from uint64, fn func(*schema.OutboxRow) bool) {
+	vw.Scan(schema.OutboxKey(min(from, math.MaxUint64-1)+1), []byte{schema.PrefixOutbox + 1}, func(k, v []byte) bool {
 		r, ok := schema.DecodeOutboxRow(k, v)
 		if !ok {
-			t.corrupt(k)
+			vw.Corrupt(k)
 		}
 		return ok && fn(&r)
 	})
 }
 
 // appendRecord adds the entries of the command to the outbox, and stops it beyond its limits.
-func (t *tx) appendRecord() {
-	if len(t.out.entries) == 0 {
+func (ow *outboxWriter) appendRecord() {
+	if len(ow.entries) == 0 {
 		return
 	}
-	o := t.outbox()
-	r := &repl.Record{Position: o.Next, Index: t.index, TimeNS: t.stamp, Entries: t.out.entries}
+	o := ow.outboxState()
+	r := &repl.Record{Position: o.Next, Index: ow.Index, TimeNS: ow.stamp, Entries: ow.entries}
 	data := uint64(0)
 	r.Stripes(func(x *cfs.Extent) { data += x.Len })
-	val := t.encode().OutboxRow(r, o.End, data)
+	val := ow.Encode().OutboxRow(r, o.End, data)
 	o.Next += uint64(len(r.Entries))
-	o.End = schema.Backlog{o.End.Bytes + uint64(len(val)), o.End.Data + data}
-	t.set(schema.OutboxKey(o.Next), val)
+	o.End = schema.Backlog{Bytes: o.End.Bytes + uint64(len(val)), Data: o.End.Data + data}
+	ow.Put(schema.OutboxKey(o.Next), val)
 	switch {
 	case !o.Recording: // This command has stopped it.
-		t.stopOutbox(o, o.StoppedNS)
+		ow.stop(o, o.StoppedNS)
 	case o.End.Bytes-o.Start.Bytes > o.Limit.Bytes || o.End.Data-o.Start.Data > o.Limit.Data:
-		t.stopOutbox(o, t.oldestUnacked(o))
+		ow.stop(o, ow.oldestUnacked(o))
 	default:
-		t.putOutbox(o)
+		ow.store(o)
 	}
 }
 
 // oldestUnacked returns repl.Outbox.OldestNS.
-func (t *tx) oldestUnacked(o *schema.Outbox) (ns int64) {
+func (vw *view) oldestUnacked(o *schema.Outbox) (ns int64) {
 	if !o.Recording {
 		return o.StoppedNS
 	}
 	if o.First < o.Next {
-		t.outboxRows(o.First, func(r *schema.OutboxRow) bool {
+		vw.outboxRows(o.First, func(r *schema.OutboxRow) bool {
 			ns = r.TimeNS
 			return false
 		})
@@ -82,43 +92,43 @@ func (t *tx) oldestUnacked(o *schema.Outbox) (ns int64) {
 	return ns
 }
 
-// stopOutbox gives up all rows. It skips a position, so that even a peer that had every entry finds
+// stop gives up all rows. It skips a position, so that even a peer that had every entry finds
 // a gap.
-func (t *tx) stopOutbox(o *schema.Outbox, oldestNS int64) {
+func (ow *outboxWriter) stop(o *schema.Outbox, oldestNS int64) {
 	o.Next++
 	o.First, o.Start, o.Recording, o.StoppedNS = o.Next, o.End, false, oldestNS
-	t.putOutbox(o)
+	ow.store(o)
 }
 
 // acknowledge gives up the rows that end at or before a position.
-func (t *tx) acknowledge(position uint64) {
-	o := t.outbox()
+func (ow *outboxWriter) acknowledge(position uint64) {
+	o := ow.outboxState()
 	if position <= o.First || position > o.Next {
 		return
 	}
 	o.First, o.Start = o.Next, o.End
-	t.outboxRows(position, func(r *schema.OutboxRow) bool {
+	ow.outboxRows(position, func(r *schema.OutboxRow) bool {
 		o.First, o.Start = r.Position, r.Before
 		return false
 	})
-	t.putOutbox(o)
-	t.trimOutbox(t.reapable())
+	ow.store(o)
+	ow.trim(ow.reapable())
 }
 
-func (t *tx) outboxTrims() bool {
-	return t.features().registers && t.outbox().Tail < t.outbox().First
+func (vw *view) outboxTrims() bool {
+	return vw.features().registers && vw.outboxState().Tail < vw.outboxState().First
 }
 
-// trimOutbox deletes rows that were given up, until they and their references add up to limit.
-func (t *tx) trimOutbox(limit int) {
-	if !t.outboxTrims() {
+// trim deletes rows that were given up, until they and their references add up to limit.
+func (ow *outboxWriter) trim(limit int) {
+	if !ow.outboxTrims() {
 		return
 	}
-	o := t.outbox()
+	o := ow.outboxState()
 	var ends []uint64
 	var stripes []cfs.Extent
 	tail := o.First
-	t.outboxRows(o.Tail, func(row *schema.OutboxRow) bool {
+	ow.outboxRows(o.Tail, func(row *schema.OutboxRow) bool {
 		if row.End > o.First || len(ends)+len(stripes) >= limit {
 			tail = min(row.Position, o.First)
 			return false
@@ -126,35 +136,61 @@ func (t *tx) trimOutbox(limit int) {
 		if ends = append(ends, row.End); row.Data > 0 {
 			var r repl.Record
 			if repl.Decode(row.Record, &r) != nil {
-				t.corrupt(schema.OutboxKey(row.End))
+				ow.Corrupt(schema.OutboxKey(row.End))
 			}
 			r.Stripes(func(x *cfs.Extent) { stripes = append(stripes, *x) })
 		}
 		return true
 	})
 	for _, end := range ends {
-		t.del(schema.OutboxKey(end))
+		ow.Delete(schema.OutboxKey(end))
 	}
 	for i := range stripes {
-		t.unref(&stripes[i])
+		ow.stripes.unref(&stripes[i])
 	}
-	t.reaped += len(ends) + len(stripes)
+	ow.reaped += len(ends) + len(stripes)
 	o.Tail = tail
-	t.putOutbox(o)
+	ow.store(o)
 }
 
-// limitOutbox sets the outbox's limits from the configuration and the devices.
-func (t *tx) limitOutbox() {
-	if !t.features().paired {
+// setLimits sets the outbox's limits from the configuration and the devices.
+func (ow *outboxWriter) setLimits() {
+	if !ow.features().paired {
 		return
 	}
 	raw := uint64(0)
-	for _, d := range t.devices() {
+	for _, d := range ow.config().Devices() {
 		if d.State != cfs.StateOut {
 			raw += d.Capacity
 		}
 	}
-	c, o := t.replicationConfig(), t.outbox()
-	o.Limit = schema.Backlog{cmp.Or(c.JournalBytes, repl.DefaultJournalBytes), cmp.Or(c.RetainedBytes, max(raw/repl.DefaultRetainedShare, leastRetained))}
-	t.putOutbox(o)
+	c, o := ow.replicationConfig(), ow.outboxState()
+	o.Limit = schema.Backlog{Bytes: cmp.Or(c.JournalBytes, repl.DefaultJournalBytes), Data: cmp.Or(c.RetainedBytes, max(raw/repl.DefaultRetainedShare, leastRetained))}
+	ow.store(o)
+}
+
+func (ow *outboxWriter) control(c *repl.Control) {
+	if c.Start || c.Unpin || c.Pin != 0 {
+		o := ow.outboxState()
+		if o.Recording = o.Recording || c.Start; c.Unpin || c.Pin != 0 {
+			o.Pinned = c.Pin
+		}
+		ow.store(o)
+	}
+	if ow.acknowledge(c.Acked); !ow.recording() {
+		return
+	}
+	e := &ow.current
+	if e.Ack, e.Conflicts = c.Echo, c.Resolved; c.Barrier {
+		e.Barrier = ow.Index
+	}
+}
+
+// resetStream makes each site sync the other's whole tree.
+func (ow *outboxWriter) resetStream(id uint64) {
+	o := ow.outboxState()
+	o.Stream, o.Pinned = id, 0
+	ow.stop(o, ow.Now)
+	old := ow.inbox()
+	ow.PutMessage(schema.PairingKey(schema.PairingInbox), &repl.Inbox{Serial: old.Serial + 1, Syncs: old.Syncs})
 }

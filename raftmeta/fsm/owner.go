@@ -9,46 +9,46 @@ import (
 // 0 for nobody. A session that is gone owns nothing: its id is never given again, so its
 // rows need no visit when it ends.
 func Owner(r Reader, a *cfs.Attr) (cfs.SessionID, error) {
-	t := &tx{kv: r}
-	return t.owner(a), t.err
+	t := inspect(r)
+	return t.owner(a), t.Err()
 }
 
 // Inode reads the attributes of an inode; Ino is 0 where there is none.
 func Inode(r Reader, i cfs.Ino) (cfs.Attr, error) {
-	t := &tx{kv: r}
+	t := inspect(r)
 	n, ok := t.inode(i)
 	if !ok {
-		return cfs.Attr{}, t.err
+		return cfs.Attr{}, t.Err()
 	}
-	return n.Attr, t.err
+	return n.Attr, t.Err()
 }
 
 // HeldBy lists inodes without names that are kept for a session, in their order: so many at most, above one.
 func HeldBy(r Reader, s cfs.SessionID, above cfs.Ino, limit int) ([]cfs.Ino, error) {
 	var held []cfs.Ino
-	t := &tx{kv: r}
-	t.scan(schema.HeldByKey(s, above+1), schema.After(schema.Key(schema.PrefixHeldBy, uint64(s))), func(k, _ []byte) bool {
+	t := inspect(r)
+	t.Scan(schema.HeldByKey(s, above+1), schema.After(schema.Key(schema.PrefixHeldBy, uint64(s))), func(k, _ []byte) bool {
 		held = append(held, schema.InoAt(k, 9))
 		return len(held) < limit
 	})
-	return held, t.err
+	return held, t.Err()
 }
 
 // Behind reads the attributes of what is behind a name; Ino is 0 where there is nothing.
 func Behind(r Reader, dir cfs.Ino, name string) (cfs.Attr, error) {
-	t := &tx{kv: r}
+	t := inspect(r)
 	n, k := t.entry(dir, name)
 	if k != cfs.KindOK {
-		return cfs.Attr{}, t.err
+		return cfs.Attr{}, t.Err()
 	}
-	return n.Attr, t.err
+	return n.Attr, t.Err()
 }
 
-func (t *tx) owner(a *cfs.Attr) cfs.SessionID {
+func (vw *view) owner(a *cfs.Attr) cfs.SessionID {
 	if a.Owner == 0 {
 		return 0
 	}
-	if _, open := t.get(schema.SessionKey(a.Owner)); !open {
+	if _, open := vw.Get(schema.SessionKey(a.Owner)); !open {
 		return 0
 	}
 	return a.Owner
@@ -121,7 +121,7 @@ func (t *tx) surrender(op *cfs.Op, res *cfs.Result) cfs.Kind {
 // hold keeps an inode that has lost its last name for a session; one that is gone needs it no more.
 func (t *tx) hold(i cfs.Ino, s cfs.SessionID) bool {
 	if s != t.sess {
-		if _, open := t.get(schema.SessionKey(s)); !open {
+		if _, open := t.Get(schema.SessionKey(s)); !open {
 			return false
 		}
 	}

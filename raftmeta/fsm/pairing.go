@@ -1,7 +1,6 @@
 package fsm
 
 import (
-	"bytes"
 	"cmp"
 	"math"
 
@@ -10,22 +9,13 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// setMessage stores a row whose value is a message of package repl.
-func (t *tx) setMessage(key []byte, m repl.Message) { t.set(key, t.encode().Message(m)) }
-
-// message fills m from a row, and reports whether there is one.
-func (t *tx) message(key []byte, m repl.Message) bool {
-	_, ok := load(t, key, func(v []byte) (struct{}, bool) { return struct{}{}, schema.DecodeMessage(v, m) })
-	return ok
-}
-
-func (t *tx) replicationConfig() (c repl.Config) {
-	t.message(schema.PairingKey(schema.PairingConfig), &c)
+func (vw *view) replicationConfig() (c repl.Config) {
+	vw.Message(schema.PairingKey(schema.PairingConfig), &c)
 	return c
 }
 
 func (t *tx) setReplication(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	if t.level() < cfs.LevelReplication {
+	if t.Level() < cfs.LevelReplication {
 		return cfs.Unsupported
 	}
 	var c repl.Config
@@ -42,25 +32,25 @@ func (t *tx) setReplication(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 			return k
 		}
 	}
-	if replicated, site := t.site(); c.Pairing != 0 && c.Site != site || c.ReadOnly && !replicated {
+	if replicated, site := t.config().Site(); c.Pairing != 0 && c.Site != site || c.ReadOnly && !replicated {
 		return cfs.Invalid
 	}
 	if c.Clock != 0 {
-		t.raiseMark(schema.HybridClock, c.Clock)
+		t.RaiseCounter(schema.HybridClock, c.Clock)
 	}
 	t.transition(c.Transition)
-	t.setFlag(schema.ReadOnly, c.ReadOnly || t.condition().Has(repl.Rewound))
+	t.SetFlag(schema.ReadOnly, c.ReadOnly || t.condition().Has(repl.Rewound))
 	c.Join, c.Clock, c.Transition = nil, 0, repl.Transition{}
-	t.setMessage(schema.PairingKey(schema.PairingConfig), &c)
+	t.PutMessage(schema.PairingKey(schema.PairingConfig), &c)
 	t.forgetFeatures()
-	t.limitOutbox()
-	t.changeMap()
+	t.outbox.setLimits()
+	t.ChangeMap()
 	return cfs.KindOK
 }
 
 // pair starts a new pairing, or ends the old one.
 func (t *tx) pair(c *repl.Config) cfs.Kind {
-	k := t.upgraded()
+	k := t.config().Upgraded()
 	switch {
 	case k != cfs.KindOK || c.Pairing == 0:
 	case c.Join != nil:
@@ -71,36 +61,36 @@ func (t *tx) pair(c *repl.Config) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	t.setMark(schema.Pairing, c.Pairing)
-	t.resetStream(c.Pairing)
-	t.collectTombstones(t.index)
+	t.SetCounter(schema.Pairing, c.Pairing)
+	t.outbox.resetStream(c.Pairing)
+	t.versions.collectTombstones(t.Index)
 	t.dropStages(true)
 	t.transition(repl.Transition{Clear: repl.AllConditions})
 	t.del(schema.CounterKey(schema.LostFrom))
-	for _, key := range t.allKeys(schema.PairingKey(schema.PairingAside)) {
+	for _, key := range t.AllKeys(schema.PairingKey(schema.PairingAside)) {
 		t.del(key)
 	}
-	t.setMark(schema.SetAside, 0)
+	t.SetCounter(schema.SetAside, 0)
 	return cfs.KindOK
 }
 
 // found prepares the site that has the data. Its root gets new versions, so that it wins over the
 // root of the site that joins.
 func (t *tx) found(site uint8) cfs.Kind {
-	if _, has := t.site(); site != has {
+	if _, has := t.config().Site(); site != has {
 		return cfs.Invalid
 	}
-	t.setMark(schema.Site, uint64(site)+1)
+	t.SetCounter(schema.Site, uint64(site)+1)
 	t.forgetFeatures()
 	root, k := t.dir(cfs.RootIno)
 	if k != cfs.KindOK {
 		return k
 	}
-	t.advance(&root.Versions.Permissions)
-	t.advance(&root.Versions.Times)
+	t.versions.advance(&root.Versions.Permissions)
+	t.versions.advance(&root.Versions.Times)
 	for _, x := range t.xattrRegisters(root) {
-		t.advance(&x.Version)
-		t.setXattrVersion(root.Ino, &x)
+		t.versions.advance(&x.Version)
+		t.versions.setXattrVersion(root.Ino, &x)
 	}
 	t.putInode(root)
 	return cfs.KindOK
@@ -115,54 +105,36 @@ func (t *tx) join(site uint8, peer *repl.Counters) cfs.Kind {
 		return k
 	case max(peer.Inodes, peer.Links) > cfs.MaxInoCounter/2 || peer.Clock > math.MaxInt64:
 		return cfs.Invalid
-	case t.mark(schema.Inodes) != 1:
+	case t.Counter(schema.Inodes) != 1:
 		return cfs.NotEmpty
-	case t.anyKey([]byte{schema.PrefixInos}) || t.mark(schema.Tombstones) != 0:
+	case t.AnyKey([]byte{schema.PrefixInos}) || t.Counter(schema.Tombstones) != 0:
 		return cfs.Busy // Granted numbers and tombstones could be those of the peer's inodes.
 	}
-	t.setMark(schema.Site, uint64(site)+1)
+	t.SetCounter(schema.Site, uint64(site)+1)
 	t.forgetFeatures()
-	t.raiseMark(schema.NextIno, peer.Inodes)
-	t.raiseMark(schema.Links, peer.Links)
-	t.raiseMark(schema.HybridClock, peer.Clock)
+	t.RaiseCounter(schema.NextIno, peer.Inodes)
+	t.RaiseCounter(schema.Links, peer.Links)
+	t.RaiseCounter(schema.HybridClock, peer.Clock)
 	root.Versions = cfs.Versions{}
 	t.putInode(root)
 	return cfs.KindOK
-}
-
-// resetStream makes each site sync the other's whole tree.
-func (t *tx) resetStream(id uint64) {
-	o := t.outbox()
-	o.Stream, o.Pinned = id, 0
-	t.stopOutbox(o, t.now)
-	old := t.inbox()
-	t.setMessage(schema.PairingKey(schema.PairingInbox), &repl.Inbox{Serial: old.Serial + 1, Syncs: old.Syncs})
 }
 
 // restartReplication is the part of a recovery for a replicated site. Lost entries may have reached
 // the peer, or merged its changes.
 func (t *tx) restartReplication(random uint64) {
 	if t.features().replicated {
-		t.addMark(schema.Links, skipInodes+random%skipInodes)
+		t.AddCounter(schema.Links, skipInodes+random%skipInodes)
 	}
 	if t.features().paired {
-		t.resetStream(cmp.Or(t.outbox().Stream+1+random, 1))
+		t.outbox.resetStream(cmp.Or(t.outboxState().Stream+1+random, 1))
 		t.rewind()
 	}
 }
 
-func (t *tx) inbox() (in repl.Inbox) {
-	t.message(schema.PairingKey(schema.PairingInbox), &in)
+func (vw *view) inbox() (in repl.Inbox) {
+	vw.Message(schema.PairingKey(schema.PairingInbox), &in)
 	return in
-}
-
-// allKeys returns the keys with a prefix, of which there must be a bounded number.
-func (t *tx) allKeys(prefix []byte) (keys [][]byte) {
-	t.scan(prefix, schema.After(prefix), func(k, _ []byte) bool {
-		keys = append(keys, bytes.Clone(k))
-		return true
-	})
-	return keys
 }
 
 // isNewChange reports whether a read-only site refuses an operation. It still accepts write-backs,

@@ -8,16 +8,16 @@ import (
 // ParkedStripes returns, for each group, the number of stripes that only backups retain. It takes
 // time in proportion to their number.
 func ParkedStripes(r Reader) (map[cfs.PGID]uint64, error) {
-	t, counts := &tx{kv: r}, map[cfs.PGID]uint64{}
+	t, counts := inspect(r), map[cfs.PGID]uint64{}
 	from := schema.ParkedKey(0, nil)
-	t.scan(from, []byte{schema.PrefixBackup, schema.BackupParked + 1}, func(key, _ []byte) bool {
+	t.Scan(from, []byte{schema.PrefixBackup, schema.BackupParked + 1}, func(key, _ []byte) bool {
 		ref, ok := schema.StripeOfKey(key[min(len(from), len(key)):])
 		if !ok {
-			t.corrupt(key)
+			t.Corrupt(key)
 			return false
 		}
 		counts[ref.PG]++
 		return true
 	})
-	return counts, t.err
+	return counts, t.Err()
 }

@@ -14,11 +14,11 @@ const (
 
 // caller returns the credentials that permissions are checked against. Without Enforce the front
 // end has checked them, and the command acts as user 0.
-func (t *tx) caller() cfs.Cred {
-	if !t.cred.Enforce {
+func (vw *view) caller() cfs.Cred {
+	if !vw.cred.Enforce {
 		return cfs.Cred{}
 	}
-	return t.cred
+	return vw.cred
 }
 
 // enforced reports whether permissions restrict the caller.
@@ -26,11 +26,11 @@ func (t *tx) enforced() bool { return t.caller().UID != 0 }
 
 // accessACL returns the inode's access ACL, or nil if it cannot affect the caller. A corrupt ACL
 // sets t.err, which discards the result of the command.
-func (t *tx) accessACL(n *schema.Inode) perm.ACL {
-	if n.Flags&schema.HasACL == 0 || !perm.NeedsACL(t.caller(), &n.Attr) {
+func (vw *view) accessACL(n *schema.Inode) perm.ACL {
+	if n.Flags&schema.HasACL == 0 || !perm.NeedsACL(vw.caller(), &n.Attr) {
 		return nil
 	}
-	acl, _ := t.acl(n.Ino, cfs.XattrACLAccess)
+	acl, _ := vw.acl(n.Ino, cfs.XattrACLAccess)
 	return acl
 }
 
@@ -43,8 +43,8 @@ func (t *tx) permInode(n *schema.Inode) perm.Inode {
 }
 
 // may checks that the caller has all the wanted permissions on an inode.
-func (t *tx) may(n *schema.Inode, want uint32) cfs.Kind {
-	return perm.Check(t.caller(), &n.Attr, t.accessACL(n), want)
+func (vw *view) may(n *schema.Inode, want uint32) cfs.Kind {
+	return perm.Check(vw.caller(), &n.Attr, vw.accessACL(n), want)
 }
 
 // mayChange checks that the caller may add entries to a directory.
@@ -56,15 +56,15 @@ func (t *tx) mayRemove(dir, n *schema.Inode) cfs.Kind {
 }
 
 // mayXattr checks access to an extended attribute; want is mayRead or mayWrite.
-func (t *tx) mayXattr(n *schema.Inode, name string, want uint32) cfs.Kind {
-	return perm.CheckXattr(t.caller(), &n.Attr, t.accessACL(n), name, want)
+func (vw *view) mayXattr(n *schema.Inode, name string, want uint32) cfs.Kind {
+	return perm.CheckXattr(vw.caller(), &n.Attr, vw.accessACL(n), name, want)
 }
 
 // wrote removes what a change of a file's content invalidates: its digest and, if the caller is
 // unprivileged, its set-ID bits and capabilities.
 func (t *tx) wrote(n *schema.Inode) {
 	t.dropDigest(n)
-	t.advanceContent(n)
+	t.versions.advanceContent(n)
 	if t.enforced() {
 		t.killPriv(n)
 	}

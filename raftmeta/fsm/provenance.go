@@ -20,20 +20,20 @@ const (
 	maxCopies = 2 * repl.MaxPieces
 )
 
-func (t *tx) provenance(ref cfs.StripeRef) repl.Provenance {
+func (vw *view) provenance(ref cfs.StripeRef) repl.Provenance {
 	var row schema.ProvenanceRow
-	if t.message(schema.ProvenanceKey(ref), &row) && row.Pairing == t.mark(schema.Pairing) {
+	if vw.Message(schema.ProvenanceKey(ref), &row) && row.Pairing == vw.Counter(schema.Pairing) {
 		return row.Provenance
 	}
 	return repl.Provenance{Stripe: ref}
 }
 
 // addProvenance records those pieces of a stripe that lie after the recorded ones.
-func (t *tx) addProvenance(p repl.Provenance) {
-	s, ok := t.stripe(p.Stripe)
-	row := schema.ProvenanceRow{t.mark(schema.Pairing), repl.Provenance{Stripe: p.Stripe}}
+func (st *stripeTable) addProvenance(p repl.Provenance) {
+	s, ok := st.stripe(p.Stripe)
+	row := schema.ProvenanceRow{Pairing: st.Counter(schema.Pairing), Provenance: repl.Provenance{Stripe: p.Stripe}}
 	if ok && s.Copied {
-		row.Provenance = t.provenance(p.Stripe)
+		row.Provenance = st.provenance(p.Stripe)
 	}
 	if !ok || s.Copied && len(row.Pieces) == 0 {
 		return
@@ -41,42 +41,42 @@ func (t *tx) addProvenance(p repl.Provenance) {
 	for _, piece := range p.Pieces {
 		if n := len(row.Pieces); n < repl.MaxPieces && piece.End() <= s.Len && (n == 0 || row.Pieces[n-1].End() <= piece.Off) {
 			row.Pieces = repl.AppendPiece(row.Pieces, piece)
-			t.indexCopy(piece.Origin, p.Stripe, true)
+			st.indexCopy(piece.Origin, p.Stripe, true)
 		}
 	}
 	if s.Copied = len(row.Pieces) > 0; s.Copied {
-		t.setMessage(schema.ProvenanceKey(p.Stripe), &row)
-		t.putStripe(p.Stripe, s)
+		st.PutMessage(schema.ProvenanceKey(p.Stripe), &row)
+		st.store(p.Stripe, s)
 	}
 }
 
-func (t *tx) dropProvenance(ref cfs.StripeRef) {
+func (st *stripeTable) dropProvenance(ref cfs.StripeRef) {
 	var row schema.ProvenanceRow
-	t.message(schema.ProvenanceKey(ref), &row)
+	st.Message(schema.ProvenanceKey(ref), &row)
 	for _, p := range row.Pieces {
-		t.indexCopy(p.Origin, ref, false)
+		st.indexCopy(p.Origin, ref, false)
 	}
-	t.del(schema.ProvenanceKey(ref))
+	st.Delete(schema.ProvenanceKey(ref))
 }
 
 // indexCopy adds a stripe to the copies of an origin, or removes it.
-func (t *tx) indexCopy(o repl.Origin, ref cfs.StripeRef, present bool) {
+func (st *stripeTable) indexCopy(o repl.Origin, ref cfs.StripeRef, present bool) {
 	var row schema.CopiesRow
-	t.message(schema.CopiesKey(o), &row)
+	st.Message(schema.CopiesKey(o), &row)
 	if row.Stripes = slices.DeleteFunc(row.Stripes, func(other cfs.StripeRef) bool { return other == ref }); present {
 		row.Stripes = append(row.Stripes[max(0, len(row.Stripes)+1-maxCopies):], ref)
 	}
 	if len(row.Stripes) == 0 {
-		t.del(schema.CopiesKey(o))
+		st.Delete(schema.CopiesKey(o))
 	} else {
-		t.setMessage(schema.CopiesKey(o), &row)
+		st.PutMessage(schema.CopiesKey(o), &row)
 	}
 }
 
 // inheritOrigins gives restriped extents the origins of the old ones in the same ranges. The caller
 // must not have released the old ones yet.
-func (t *tx) inheritOrigins(fresh, old []cfs.Extent) {
-	f := t.features()
+func (st *stripeTable) inheritOrigins(fresh, old []cfs.Extent) {
+	f := st.features()
 	if !f.sharing || !f.paired {
 		return
 	}
@@ -88,13 +88,13 @@ func (t *tx) inheritOrigins(fresh, old []cfs.Extent) {
 				end-off < min(leastInherited, uint64(to.StripeLen)) {
 				continue
 			}
-			for _, piece := range t.provenance(schema.RefOf(&from)).Trace(f.site, from.Slice(off, end).StripeOff, uint32(end-off)) {
+			for _, piece := range st.provenance(schema.RefOf(&from)).Trace(f.site, from.Slice(off, end).StripeOff, uint32(end-off)) {
 				piece.Off += to.Slice(off, end).StripeOff
 				p.Pieces = append(p.Pieces, piece)
 			}
 		}
 		if len(p.Pieces) > 0 {
-			t.addProvenance(p)
+			st.addProvenance(p)
 		}
 	}
 }
@@ -106,7 +106,7 @@ func (r Replica) Provenance(ref cfs.StripeRef) repl.Provenance { return r.t.prov
 // the origin.
 func (r Replica) Copies(o repl.Origin) (xs []cfs.Extent) {
 	var row schema.CopiesRow
-	r.t.message(schema.CopiesKey(o), &row)
+	r.t.Message(schema.CopiesKey(o), &row)
 	for _, ref := range slices.Backward(row.Stripes) {
 		whole, ok := r.t.wholeStripe(ref)
 		for _, p := range r.t.provenance(ref).Pieces {

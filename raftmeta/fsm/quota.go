@@ -8,12 +8,12 @@ import (
 )
 
 // room returns what the quotas of a volume and those above it leave.
-func (t *tx) room(id cfs.VolumeID) cfs.Room {
+func (vw *view) room(id cfs.VolumeID) cfs.Room {
 	r := cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}
-	if !t.features().quotas {
+	if !vw.features().quotas {
 		return r
 	}
-	t.lineage(id, func(v schema.Volume) bool {
+	vw.lineage(id, func(v schema.Volume) bool {
 		r.Bytes, r.Inodes = min(r.Bytes, left(v.Quota.Bytes, v.Bytes)), min(r.Inodes, left(v.Quota.Inodes, v.Inodes))
 		return true
 	})
@@ -30,7 +30,7 @@ func left(quota, used uint64) uint64 {
 // mayCreateIn checks the quotas for a new inode. The write-back of a create, which brings its own
 // inode number, is never refused. Neither is a create that the client has exempted.
 func (t *tx) mayCreateIn(dir *schema.Inode, op *cfs.Op) cfs.Kind {
-	if op.Ino != 0 || op.KeepSize && t.level() >= cfs.LevelSuspension {
+	if op.Ino != 0 || op.KeepSize && t.Level() >= cfs.LevelSuspension {
 		return cfs.KindOK
 	}
 	if r := t.room(dir.Volume); r.Inodes == 0 || op.CheckQuota && r.Bytes == 0 {
@@ -56,7 +56,7 @@ func (t *tx) linkIn(n, dir *schema.Inode) cfs.Kind {
 		if !t.fitsIn(n, dir.Volume) {
 			return cfs.QuotaExceeded
 		}
-	case t.anyKey(schema.LinkKey(n.Ino, dir.Ino, "")) || slices.Contains(t.linkVolumes(n, dir.Volume), dir.Volume):
+	case t.AnyKey(schema.LinkKey(n.Ino, dir.Ino, "")) || slices.Contains(t.linkVolumes(n, dir.Volume), dir.Volume):
 		n.IsShared = true
 		return cfs.KindOK
 	default:
@@ -78,15 +78,15 @@ func (t *tx) fitsIn(n *schema.Inode, to cfs.VolumeID) bool {
 
 // volumeStatfs limits a.Statfs to the quotas that apply to an inode. The sizes are those of the
 // innermost quota, and the free space is the least that any leaves.
-func (t *tx) volumeStatfs(i cfs.Ino, a *cfs.Answer) {
-	n, ok := t.inode(i.Live())
+func (qr *querier) volumeStatfs(i cfs.Ino, a *cfs.Answer) {
+	n, ok := qr.inode(i.Live())
 	a.Room = cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}
-	if !ok || !t.features().volumes {
+	if !ok || !qr.features().volumes {
 		return
 	}
-	a.Attr, a.Room = cfs.Attr{Ino: n.Ino, Gen: n.Gen, Volume: n.Volume}, t.room(n.Volume)
+	a.Attr, a.Room = cfs.Attr{Ino: n.Ino, Gen: n.Gen, Volume: n.Volume}, qr.room(n.Volume)
 	s, sized := &a.Statfs, false
-	t.lineage(n.Volume, func(v schema.Volume) bool {
+	qr.lineage(n.Volume, func(v schema.Volume) bool {
 		if v.Quota.Bytes != 0 && !sized {
 			sized = true
 			s.FreeBytes = min(s.FreeBytes, a.Room.Bytes)
@@ -101,9 +101,9 @@ func (t *tx) volumeStatfs(i cfs.Ino, a *cfs.Answer) {
 
 // Room returns what the quotas leave in a volume. It is zero for an unknown one.
 func Room(r Reader, id cfs.VolumeID) (cfs.Room, error) {
-	t := &tx{kv: r}
-	if _, ok := t.get(schema.VolumeKey(id)); !ok {
-		return cfs.Room{}, t.err
+	t := inspect(r)
+	if _, ok := t.Get(schema.VolumeKey(id)); !ok {
+		return cfs.Room{}, t.Err()
 	}
-	return t.room(id), t.err
+	return t.room(id), t.Err()
 }

@@ -489,8 +489,8 @@ func (r *random) fillSome() {
 }
 
 func (r *random) feedNext() uint64 {
-	t := &tx{kv: r.kv}
-	return t.mark(schema.FeedNext)
+	t := newTx(r.kv, 0)
+	return t.Counter(schema.FeedNext)
 }
 
 // reap runs OpReap the given number of times, or until nothing is left for 0.
@@ -880,7 +880,7 @@ func (r *random) compareData(n *node, blocks uint64) {
 
 // isCut reports that a truncation of a file is still at work.
 func (r *random) isCut(i cfs.Ino) bool {
-	n, ok := (&tx{kv: r.kv}).inode(i)
+	n, ok := inspect(r.kv).inode(i)
 	return ok && n.Cut > 0
 }
 

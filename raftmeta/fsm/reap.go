@@ -6,6 +6,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // What a command deletes is bounded; OpReap does the rest. There are three queues: of the
@@ -20,37 +21,23 @@ const (
 	reapLooks = 64
 )
 
-// reapable is how many rows the command may still delete.
-func (t *tx) reapable() int { return max(0, maxReaped-t.reaped) }
-
-// take lists the first keys of [lo, hi), at most limit; all says that these are all.
-func (t *tx) take(lo, hi []byte, limit int) (keys [][]byte, all bool) {
-	all = true
-	t.scan(lo, hi, func(k, _ []byte) bool {
-		if len(keys) == limit {
-			all = false
-			return false
-		}
-		keys = append(keys, append([]byte(nil), k...))
-		return true
-	})
-	return keys, all
-}
+// reapable returns how many more rows the command may delete.
+func (t *command) reapable() int { return max(0, maxReaped-t.reaped) }
 
 // destroy removes an inode and all that belongs to it; many rows are left to OpReap.
 func (t *tx) destroy(n *schema.Inode) {
-	t.dying.ino, t.dying.cover = n.Ino, n.Cover()
-	t.preserveInode(n)
+	t.images.dying.ino, t.images.dying.cover = n.Ino, n.Cover()
+	t.images.preserveInode(n)
 	if n.IsVolumeRoot {
 		v := t.volume(n.Volume)
 		t.retireVolume(&v, schema.VolumeRemoved)
-		t.dropXattrVersion(schema.XattrKey(n.Ino, repl.VolumeXattr))
+		t.versions.dropXattrVersion(schema.XattrKey(n.Ino, repl.VolumeXattr))
 	}
 	t.discharge(n)
 	t.del(schema.InodeKey(n.Ino))
 	t.del(schema.TargetKey(n.Ino))
-	t.addMark(schema.Inodes, ^uint64(0))
-	t.endLocks(schema.LocksOfInode, uint64(n.Ino))
+	t.AddCounter(schema.Inodes, ^uint64(0))
+	t.locks.releaseAll(schema.LocksOfInode, uint64(n.Ino))
 	if t.hasXattrs(n.Ino, n.Ino+xattrLookahead) && !t.dropXattrs(n.Ino, reapAtOnce) {
 		t.queueMap(n.Ino, schema.XattrMap)
 	}
@@ -70,12 +57,12 @@ func (t *tx) dropSoleRow(n *schema.Inode) bool {
 		return true
 	}
 	key := schema.ExtentKey(n.Ino, n.Map, n.Size)
-	x, ok := load(t, key, func(v []byte) (cfs.Extent, bool) { return schema.DecodeExtent(n.Size, v) })
+	x, ok := txn.Load(&t.View, key, func(v []byte) (cfs.Extent, bool) { return schema.DecodeExtent(n.Size, v) })
 	if !ok || x.Len != n.Stored {
 		return false
 	}
 	t.del(key)
-	t.unref(&x)
+	t.stripes.unref(&x)
 	t.reaped++
 	return true
 }
@@ -83,10 +70,10 @@ func (t *tx) dropSoleRow(n *schema.Inode) bool {
 // dropXattrs deletes extended attributes of an inode that is gone, and says whether none is left.
 func (t *tx) dropXattrs(i cfs.Ino, limit int) bool {
 	prefix := schema.Key(schema.PrefixXattr, uint64(i))
-	keys, all := t.take(prefix, schema.After(prefix), limit)
+	keys, all := t.FirstKeys(prefix, schema.After(prefix), limit)
 	for _, k := range keys {
 		t.del(k)
-		t.dropXattrVersion(k)
+		t.versions.dropXattrVersion(k)
 	}
 	t.reaped += len(keys)
 	return all
@@ -95,10 +82,10 @@ func (t *tx) dropXattrs(i cfs.Ino, limit int) bool {
 func (t *tx) queueMap(i cfs.Ino, m uint32) {
 	var c schema.Cover
 	if t.features().snapshot != 0 {
-		c = t.coverOf(i)
-		c.Died = t.index // Later snapshots cannot see the queued rows.
+		c = t.images.coverOf(i)
+		c.Died = t.Index // Later snapshots cannot see the queued rows.
 	}
-	t.set(schema.MapKey(schema.PrefixQueue, i, m), t.encode().Cover(c))
+	t.set(schema.MapKey(schema.PrefixQueue, i, m), t.Encode().Cover(c))
 }
 
 // dropMap deletes the extent rows of a map that no inode uses any more.
@@ -113,7 +100,7 @@ func (t *tx) dropRows(i cfs.Ino, m uint32, limit int) bool {
 	rows, more := t.rows(i, m, 0, ^uint64(0), limit)
 	for j := range rows {
 		t.del(schema.ExtentKey(i, m, rows[j].End()))
-		t.unref(&rows[j])
+		t.stripes.unref(&rows[j])
 	}
 	t.reaped += len(rows)
 	return !more
@@ -121,19 +108,19 @@ func (t *tx) dropRows(i cfs.Ino, m uint32, limit int) bool {
 
 // reap deletes a command's worth of what is queued for deletion.
 func (t *tx) reap() cfs.Kind {
-	t.reaped += t.trimJournal(t.reapable() / 2)
-	t.reapLocks()
+	t.reaped += t.journal.trim(t.reapable() / 2)
+	t.locks.reap()
 	t.indexEntries()
 	t.linkEntries()
 	t.relabelNext()
-	t.reapImages()
-	t.reapParked()
-	t.trimOutbox(t.reapable() / 2)
-	t.sweepTombstones()
-	maps, _ := t.take([]byte{schema.PrefixQueue}, []byte{schema.PrefixQueue + 1}, reapLooks)
+	t.images.reap()
+	t.stripes.reapParked()
+	t.outbox.trim(t.reapable() / 2)
+	t.versions.sweepTombstones()
+	maps, _ := t.FirstKeys([]byte{schema.PrefixQueue}, []byte{schema.PrefixQueue + 1}, reapLooks)
 	for _, k := range maps {
 		if len(k) != 13 {
-			t.corrupt(k)
+			t.Corrupt(k)
 			break
 		}
 		if !t.reapMap(schema.InoAt(k, 1), binary.BigEndian.Uint32(k[9:])) {
@@ -141,15 +128,15 @@ func (t *tx) reap() cfs.Kind {
 		}
 		t.del(k)
 	}
-	ended, _ := t.take([]byte{schema.PrefixEnded}, []byte{schema.PrefixEnded + 1}, reapLooks)
+	ended, _ := t.FirstKeys([]byte{schema.PrefixEnded}, []byte{schema.PrefixEnded + 1}, reapLooks)
 	for _, k := range ended {
 		if len(k) != 9 {
-			t.corrupt(k)
+			t.Corrupt(k)
 			break
 		}
 		id := cfs.SessionID(binary.BigEndian.Uint64(k[1:]))
-		if sess, open := load(t, k2session(k), schema.DecodeSession); open {
-			if !t.freeBelow(id, sess.Floor) {
+		if sess, open := txn.Load(&t.View, schema.SessionKey(id), schema.DecodeSession); open {
+			if !t.stripes.freeBelow(id, sess.Floor) {
 				return cfs.KindOK
 			}
 		} else if !t.clearSession(id) {
@@ -160,19 +147,14 @@ func (t *tx) reap() cfs.Kind {
 	return cfs.KindOK
 }
 
-// k2session is the key of the session that a place in the queue of sessions is of.
-func k2session(k []byte) []byte {
-	return schema.SessionKey(cfs.SessionID(binary.BigEndian.Uint64(k[1:])))
-}
-
 // reapMap works off a place in the queue of maps, and says whether it is done.
 func (t *tx) reapMap(i cfs.Ino, m uint32) bool {
 	if n, ok := t.inode(i); ok && n.Cut > 0 && n.Map == m {
 		return t.heal(n)
 	}
-	t.dying.ino = i
-	t.dying.cover, _ = load(t, schema.MapKey(schema.PrefixQueue, i, m), schema.DecodeCover)
-	defer func() { t.dying.ino = 0 }()
+	t.images.dying.ino = i
+	t.images.dying.cover, _ = txn.Load(&t.View, schema.MapKey(schema.PrefixQueue, i, m), schema.DecodeCover)
+	defer func() { t.images.dying.ino = 0 }()
 	if m == schema.XattrMap {
 		return t.dropXattrs(i, t.reapable())
 	}
@@ -214,7 +196,7 @@ func (t *tx) heal(n *schema.Inode) (done bool) {
 	dead, more := t.rows(n.Ino, n.Map, n.Cut, ^uint64(0), t.reapable())
 	for i := range dead {
 		t.del(schema.ExtentKey(n.Ino, n.Map, dead[i].End()))
-		t.unref(&dead[i])
+		t.stripes.unref(&dead[i])
 		n.Stored -= dead[i].Len
 	}
 	t.reaped += len(dead)
@@ -238,16 +220,16 @@ func (t *tx) heal(n *schema.Inode) (done bool) {
 
 // expireSession ends a session; one that is gone already is no error.
 func (t *tx) expireSession(id cfs.SessionID) cfs.Kind {
-	if _, ok := t.get(schema.SessionKey(id)); !ok {
+	if _, ok := t.Get(schema.SessionKey(id)); !ok {
 		return cfs.KindOK
 	}
 	t.del(schema.SessionKey(id))
 	t.del(schema.InosKey(id))
-	if _, ok := t.get(schema.SuspensionKey(id)); ok {
+	if _, ok := t.Get(schema.SuspensionKey(id)); ok {
 		t.del(schema.SuspensionKey(id))
 	}
-	t.addMark(schema.Sessions, ^uint64(0))
-	t.endLocks(schema.LocksOfSession, uint64(id))
+	t.AddCounter(schema.Sessions, ^uint64(0))
+	t.locks.releaseAll(schema.LocksOfSession, uint64(id))
 	if t.clearSession(id) {
 		t.del(schema.EndedKey(id))
 	} else {
@@ -258,14 +240,14 @@ func (t *tx) expireSession(id cfs.SessionID) cfs.Kind {
 
 // clearSession deletes what a session that is gone has left, and says whether that is all.
 func (t *tx) clearSession(id cfs.SessionID) bool {
-	replies, all := t.take(schema.ReplyKey(id, 0), schema.ReplyKey(id+1, 0), t.reapable())
+	replies, all := t.FirstKeys(schema.ReplyKey(id, 0), schema.ReplyKey(id+1, 0), t.reapable())
 	for _, k := range replies {
 		t.del(k)
 	}
 	if t.reaped += len(replies); !all {
 		return false
 	}
-	held, all := t.take(schema.HeldByKey(id, 0), schema.HeldByKey(id+1, 0), t.reapable())
+	held, all := t.FirstKeys(schema.HeldByKey(id, 0), schema.HeldByKey(id+1, 0), t.reapable())
 	for _, k := range held {
 		if t.reapable() == 0 {
 			return false
@@ -273,24 +255,5 @@ func (t *tx) clearSession(id cfs.SessionID) bool {
 		t.reaped++
 		t.release(schema.InoAt(k, 9), id)
 	}
-	return all && t.freeBelow(id, ^uint64(0))
-}
-
-// freeBelow frees the unreferenced stripes of a session below its floor, as many as a command may, and
-// says whether these were all.
-func (t *tx) freeBelow(s cfs.SessionID, floor uint64) bool {
-	lo, hi := schema.UnreferencedKey(cfs.StripeID{Session: s}, 0), schema.UnreferencedKey(cfs.StripeID{Session: s, Counter: floor}, 0)
-	idle, all := t.take(lo, hi, t.reapable())
-	t.reaped += len(idle)
-	for _, k := range idle {
-		id := cfs.StripeID{Session: s, Counter: binary.BigEndian.Uint64(k[9:])}
-		pg := cfs.PGID(binary.BigEndian.Uint32(k[17:]))
-		st, ok := load(t, schema.StripeKey(pg, id), schema.DecodeStripe)
-		if !ok {
-			t.corrupt(schema.StripeKey(pg, id))
-			return true
-		}
-		t.freeStripe(cfs.StripeRef{PG: pg, Stripe: id}, st)
-	}
-	return all
+	return all && t.stripes.freeBelow(id, ^uint64(0))
 }

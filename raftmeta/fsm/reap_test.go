@@ -122,7 +122,7 @@ func TestTruncationIsBounded(t *testing.T) {
 	if got := fmt.Sprint(h.offsets(ino)); got != want {
 		t.Errorf("rows before %s\nand after healing %s", want, got)
 	}
-	n, _ := (&tx{kv: h.kv}).inode(ino)
+	n, _ := inspect(h.kv).inode(ino)
 	if n.Cut != 0 || n.HighMap != 0 || n.Stored != rows/4+1+2000 {
 		t.Errorf("after healing %+v", n)
 	}

@@ -6,13 +6,14 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // earlierHolders returns the earlier sessions of the same client in which l's owner holds parts of
 // l. It returns nil unless those parts, and those that the owner has reclaimed already, cover all
 // of l with at least its strength. No other client can then have held a conflicting lock.
-func (t *tx) earlierHolders(live []cfs.Lock, l *cfs.Lock) map[cfs.SessionID]bool {
-	mine, ok := load(t, schema.SessionKey(l.Session), schema.DecodeSession)
+func (lt *lockTable) earlierHolders(live []cfs.Lock, l *cfs.Lock) map[cfs.SessionID]bool {
+	mine, ok := txn.Load(&lt.View, schema.SessionKey(l.Session), schema.DecodeSession)
 	if !ok || l.Type == cfs.LockNone {
 		return nil
 	}
@@ -22,7 +23,7 @@ func (t *tx) earlierHolders(live []cfs.Lock, l *cfs.Lock) map[cfs.SessionID]bool
 		if o.Owner != l.Owner || o.Session > l.Session || o.Type < l.Type || !schema.LocksOverlap(&o, l) {
 			continue
 		}
-		if s, ok := load(t, schema.SessionKey(o.Session), schema.DecodeSession); ok && s.Name == mine.Name && s.Key == mine.Key {
+		if s, ok := txn.Load(&lt.View, schema.SessionKey(o.Session), schema.DecodeSession); ok && s.Name == mine.Name && s.Key == mine.Key {
 			earlier[o.Session] = o.Session != l.Session
 			parts = append(parts, o)
 		}

@@ -84,8 +84,12 @@ func TestBrokenKVHalts(t *testing.T) {
 func TestUnknownOperationsHalt(t *testing.T) {
 	h := newHarness(t)
 	s := h.open("x")
+	unknown := cfs.OpKind(1)
+	for unknown.Valid() {
+		unknown++
+	}
 	for _, session := range []cfs.SessionID{0, s} {
-		for _, kind := range []cfs.OpKind{0, cfs.OpKind(len(carriers)), 255} {
+		for _, kind := range []cfs.OpKind{0, unknown, 255} {
 			before := h.kv.dump()
 			reply, err := h.try(&cfs.Command{Session: session, Ops: []cfs.Op{{Kind: kind}}})
 			if reply != nil || cfs.KindOf(err) != cfs.BadRequest {

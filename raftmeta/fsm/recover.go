@@ -1,11 +1,11 @@
 package fsm
 
 import (
-	"bytes"
 	"errors"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // Recovery skips this much of each counter. The lost voters may have committed entries that the
@@ -45,12 +45,10 @@ type Recovery struct {
 // Reclaim deletes the other unreferenced shards once the hold is released.
 func Recover(kv KV, r Recovery) error {
 	step := func(change func(*tx)) error {
-		t := &tx{kv: kv, index: r.Index}
-		t.now = max(r.StampNS, int64(t.mark(schema.Stamp)))
-		if change(t); t.err != nil {
-			return t.err
-		}
-		return t.commit(kv)
+		t := newTx(kv, r.Index)
+		t.Now = max(r.StampNS, int64(t.Counter(schema.Stamp)))
+		change(t)
+		return t.Commit(kv)
 	}
 	applied, err := AppliedIndex(kv)
 	if err == nil && r.Index <= applied {
@@ -73,65 +71,33 @@ func Recover(kv KV, r Recovery) error {
 	}
 	return step(func(t *tx) {
 		t.raiseLevel(cfs.MaxLevel)
-		t.keepOnly(r.Survivor)
+		t.editor().KeepOnly(r.Survivor)
 		steps := recoverySteps(r.Random)
 		if r.Restore != nil {
 			steps = t.restoreSteps(&r)
-			t.replaceSurvivorKey(r.Survivor.ID, r.Restore.NodeKey)
+			t.editor().ReplaceNodeKey(r.Survivor.ID, r.Restore.NodeKey)
 		}
 		t.skipCounters(r.Random, steps)
 		t.closeGroups(steps)
-		t.forgetGrants()
-		t.setFlag(schema.ReclaimHeld, true)
-		t.addMark(schema.Recoveries, 1)
-		t.setMark(schema.Applied, r.Index)
-		t.setMark(schema.Stamp, uint64(t.now))
-		t.changeMap()
+		for _, key := range t.AllKeys(schema.TokenKey("")) {
+			t.del(key) // Lost entries may have spent it.
+		}
+		t.journal.loseConsumers(schema.Forever) // They may have read changes that no longer exist.
+		t.SetFlag(schema.ReclaimHeld, true)
+		t.AddCounter(schema.Recoveries, 1)
+		t.SetCounter(schema.Applied, r.Index)
+		t.SetCounter(schema.Stamp, uint64(t.Now))
+		t.ChangeMap()
 	})
 }
 
 // dropFeed deletes all rows of the delete feed. There can be too many for a transaction.
 func dropFeed(kv KV) error {
-	t := &tx{kv: kv}
-	for pos, end := t.mark(schema.FeedFirst), t.mark(schema.FeedNext); pos < end && t.err == nil; pos++ {
-		t.err = kv.Delete(schema.FeedKey(pos))
+	t := newTx(kv, 0)
+	for pos, end := t.Counter(schema.FeedFirst), t.Counter(schema.FeedNext); pos < end && t.Err() == nil; pos++ {
+		t.Fail(kv.Delete(schema.FeedKey(pos)))
 	}
-	return t.err
-}
-
-// keepOnly makes survivor the only member.
-func (t *tx) keepOnly(survivor Member) {
-	for _, m := range t.members() {
-		t.del(schema.MemberKey(m.ID))
-		if m.ID == survivor.ID || m.Learner {
-			continue
-		}
-		t.markDown(m.ID)
-		if k := t.replaceKeys(&cfs.Enrolled{Node: m.ID}); k != cfs.KindOK {
-			t.fail(cfs.Errorf("recover", k, "cannot revoke the keys of node %d", m.ID))
-		}
-	}
-	survivor.Learner, survivor.Replaces = false, 0
-	t.set(schema.MemberKey(survivor.ID), schema.EncodeMember(&survivor))
-}
-
-// markDown marks a node and its devices as down, so that a replacement can enrol under its ID.
-func (t *tx) markDown(id cfs.NodeID) {
-	if n, ok := load(t, schema.NodeKey(id), schema.DecodeNode); ok && n.State < cfs.StateDown {
-		n.State = cfs.StateDown
-		t.set(schema.NodeKey(id), schema.EncodeNode(n))
-	}
-	for _, d := range t.devices() {
-		if d.ID.Node() == id && d.State < cfs.StateDown {
-			d.State = cfs.StateDown
-			t.set(schema.DeviceKey(d.ID), schema.EncodeDevice(d))
-		}
-	}
-}
-
-func (t *tx) devices() (all []*cfs.Device) {
-	list(t, schema.PrefixDevice, schema.DecodeDevice, func(d *cfs.Device) { all = append(all, d) })
-	return all
+	return t.Err()
 }
 
 // counterSteps map the old values of the counters that devices store to their new ones.
@@ -146,16 +112,16 @@ func recoverySteps(random uint64) counterSteps {
 }
 
 func (t *tx) skipCounters(random uint64, steps counterSteps) {
-	skip := func(name string, by uint64) uint64 { return t.addMark(name, by+random%by) }
-	t.setMark(schema.NextSession, steps.session(t.mark(schema.NextSession)))
+	skip := func(name string, by uint64) uint64 { return t.AddCounter(name, by+random%by) }
+	t.SetCounter(schema.NextSession, steps.session(t.Counter(schema.NextSession)))
 	inodes, groups := skip(schema.NextIno, skipInodes), skip(schema.NextPG, skipGroups)
 	if inodes > cfs.MaxInoCounter/2 || groups > 1<<31 {
-		t.fail(cfs.Errorf("recover", cfs.TooBig, "the inode or group numbers are exhausted"))
+		t.Fail(cfs.Errorf("recover", cfs.TooBig, "the inode or group numbers are exhausted"))
 	}
-	next := steps.feed(t.mark(schema.FeedNext))
-	t.setMark(schema.FeedNext, next)
-	t.setMark(schema.FeedFirst, next)
-	for _, d := range t.devices() {
+	next := steps.feed(t.Counter(schema.FeedNext))
+	t.SetCounter(schema.FeedNext, next)
+	t.SetCounter(schema.FeedFirst, next)
+	for _, d := range t.config().Devices() {
 		d.FeedPos = next - 1
 		t.set(schema.DeviceKey(d.ID), schema.EncodeDevice(d))
 	}
@@ -164,25 +130,10 @@ func (t *tx) skipCounters(random uint64, steps counterSteps) {
 // closeGroups makes every group read-only, at an epoch above any that lost entries used.
 func (t *tx) closeGroups(steps counterSteps) {
 	var groups []*cfs.PG
-	list(t, schema.PrefixGroup, schema.DecodePG, func(g *cfs.PG) { groups = append(groups, g) })
+	txn.List(&t.View, schema.PrefixGroup, schema.DecodePG, func(g *cfs.PG) { groups = append(groups, g) })
 	for _, g := range groups {
 		g.Writable, g.Epoch = false, cfs.Epoch(steps.epoch(uint64(g.Epoch)))
 		t.set(schema.GroupKey(g.ID), schema.EncodePG(g))
 	}
-	t.setMark(schema.FirstGroup, t.mark(schema.NextPG))
-}
-
-// forgetGrants deletes the tokens, which lost entries may have spent, and marks the journal
-// consumers as lost, because they may have read changes that no longer exist.
-func (t *tx) forgetGrants() {
-	var tokens [][]byte
-	t.tokens(func(key []byte, _ *cfs.Token) { tokens = append(tokens, bytes.Clone(key)) })
-	for _, key := range tokens {
-		t.del(key)
-	}
-	for _, c := range t.readers() {
-		c.Lost = true
-		t.set(schema.ConsumerKey(c.Name), schema.EncodeConsumer(&c))
-	}
-	t.countNeed()
+	t.SetCounter(schema.FirstGroup, t.Counter(schema.NextPG))
 }

@@ -8,79 +8,80 @@ import (
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // extentOverhead is about the encoded size of an extent without inline bytes.
 const extentOverhead = 32
 
 // registers returns the registers of an inode, without its links, extents and extended attributes.
-func (t *tx) registers(n *schema.Inode) repl.Inode {
+func (vw *view) registers(n *schema.Inode) repl.Inode {
 	out := repl.Inode{
 		Ino:         n.Ino,
 		Birth:       &repl.Birth{Type: n.Mode & cfs.ModeType, Rdev: n.Rdev, BtimeNS: n.BtimeNS, AtimeNS: n.AtimeNS},
 		Content:     &repl.Content{Version: n.Versions.Content, Whole: true},
-		Permissions: t.permissions(n),
+		Permissions: vw.permissions(n),
 		Times:       &repl.Times{Version: n.Versions.Times, MtimeNS: n.MtimeNS},
 	}
 	switch out.Birth.Type {
 	case cfs.ModeRegular:
 		out.Content.Size = n.Size
 	case cfs.ModeSymlink:
-		target, _ := load(t, schema.TargetKey(n.Ino), schema.DecodeBytes)
+		target, _ := txn.Load(&vw.View, schema.TargetKey(n.Ino), schema.DecodeBytes)
 		out.Birth.Target = string(target)
 	}
 	if n.Flags&schema.HasDigest != 0 {
-		out.Content.Digest = t.xattr(n.Ino, cfs.XattrDigest)
+		out.Content.Digest = vw.xattr(n.Ino, cfs.XattrDigest)
 	}
 	return out
 }
 
-func (t *tx) permissions(n *schema.Inode) *repl.Permissions {
+func (vw *view) permissions(n *schema.Inode) *repl.Permissions {
 	p := &repl.Permissions{Version: n.Versions.Permissions, Mode: n.Mode & cfs.ModePerm, UID: n.UID, GID: n.GID}
 	if n.Flags&schema.HasACL != 0 {
-		p.AccessACL = t.xattr(n.Ino, cfs.XattrACLAccess)
+		p.AccessACL = vw.xattr(n.Ino, cfs.XattrACLAccess)
 	}
 	if n.Flags&schema.HasDefaultACL != 0 {
-		p.DefaultACL = t.xattr(n.Ino, cfs.XattrACLDefault)
+		p.DefaultACL = vw.xattr(n.Ino, cfs.XattrACLDefault)
 	}
-	if !n.IsNew() || t.out.merging {
-		p.Capability = t.xattr(n.Ino, perm.CapabilityXattr)
+	if !n.IsNew() || vw.merging {
+		p.Capability = vw.xattr(n.Ino, perm.CapabilityXattr)
 	}
 	return p
 }
 
 // xattr returns the value of an extended attribute. It is nil if that is absent or empty.
-func (t *tx) xattr(i cfs.Ino, name string) []byte {
-	v, _ := load(t, schema.XattrKey(i, name), schema.DecodeBytes)
+func (vw *view) xattr(i cfs.Ino, name string) []byte {
+	v, _ := txn.Load(&vw.View, schema.XattrKey(i, name), schema.DecodeBytes)
 	return v
 }
 
 // xattrRegister returns the register of an extended attribute, whether or not the inode has it.
-func (t *tx) xattrRegister(n *schema.Inode, name string) repl.Xattr {
+func (vw *view) xattrRegister(n *schema.Inode, name string) repl.Xattr {
 	x, present := repl.Xattr{Name: name}, n.IsVolumeRoot
 	if name != repl.VolumeXattr {
-		x.Value, present = load(t, schema.XattrKey(n.Ino, name), schema.DecodeBytes)
+		x.Value, present = txn.Load(&vw.View, schema.XattrKey(n.Ino, name), schema.DecodeBytes)
 	}
 	x.Removed = !present
 	var versioned bool
-	if x.Version, versioned = load(t, schema.XattrVersionKey(n.Ino, name), schema.DecodeVersion); !versioned {
-		s, _ := load(t, schema.XattrTombstoneKey(n.Ino, name), schema.DecodeTombstone)
+	if x.Version, versioned = txn.Load(&vw.View, schema.XattrVersionKey(n.Ino, name), schema.DecodeVersion); !versioned {
+		s, _ := txn.Load(&vw.View, schema.XattrTombstoneKey(n.Ino, name), schema.DecodeTombstone)
 		x.Version = s.Version
 	}
 	return x
 }
 
 // xattrRegisters returns the registers of the extended attributes that an inode has, by name.
-func (t *tx) xattrRegisters(n *schema.Inode) (all []repl.Xattr) {
-	if t.hasXattrs(n.Ino, n.Ino+xattrLookahead) {
-		for _, key := range t.allKeys(schema.XattrKey(n.Ino, "")) {
+func (vw *view) xattrRegisters(n *schema.Inode) (all []repl.Xattr) {
+	if vw.hasXattrs(n.Ino, n.Ino+xattrLookahead) {
+		for _, key := range vw.AllKeys(schema.XattrKey(n.Ino, "")) {
 			if name := string(key[9:]); !repl.IsPermissionXattr(name) && name != cfs.XattrDigest {
-				all = append(all, t.xattrRegister(n, name))
+				all = append(all, vw.xattrRegister(n, name))
 			}
 		}
 	}
 	if n.IsVolumeRoot && n.Ino != cfs.RootIno {
-		all = append(all, t.xattrRegister(n, repl.VolumeXattr))
+		all = append(all, vw.xattrRegister(n, repl.VolumeXattr))
 	}
 	sortXattrs(all)
 	return all
@@ -91,7 +92,7 @@ func sortXattrs(all []repl.Xattr) {
 }
 
 // liveLinks returns all names of an inode.
-func (t *tx) liveLinks(n *schema.Inode) (links []repl.Link) {
+func (qr *querier) liveLinks(n *schema.Inode) (links []repl.Link) {
 	if n.Link.Dir != 0 {
 		links = append(links, register(n.Link))
 	}
@@ -99,10 +100,10 @@ func (t *tx) liveLinks(n *schema.Inode) (links []repl.Link) {
 		return links
 	}
 	prefix := schema.Key(schema.PrefixLink, uint64(n.Ino))
-	t.scan(prefix, schema.After(prefix), func(k, v []byte) bool {
+	qr.Scan(prefix, schema.After(prefix), func(k, v []byte) bool {
 		l, ok := schema.DecodeLink(k, v)
 		if links = append(links, register(l)); !ok {
-			t.corrupt(k)
+			qr.Corrupt(k)
 		}
 		return ok
 	})
@@ -111,11 +112,11 @@ func (t *tx) liveLinks(n *schema.Inode) (links []repl.Link) {
 
 // extentPage returns up to limit extents of a file from an offset on, and fewer if their inline
 // bytes would not fit a message. It reports whether there are more.
-func (t *tx) extentPage(n *schema.Inode, off uint64, limit int) (xs []cfs.Extent, more bool) {
+func (vw *view) extentPage(n *schema.Inode, off uint64, limit int) (xs []cfs.Extent, more bool) {
 	const step = maxListingInline / cfs.MaxInline
 	for more = true; more && len(xs) < limit && extentBytes(xs) < maxListingInline/2; {
 		var rows []cfs.Extent
-		if rows, more = t.fileRows(n, off, schema.Forever, min(step, limit-len(xs))); len(rows) == 0 {
+		if rows, more = vw.fileRows(n, off, schema.Forever, min(step, limit-len(xs))); len(rows) == 0 {
 			break
 		}
 		if rows[0].Off < off { // Restriping has merged it with the one before.

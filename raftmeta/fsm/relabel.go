@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // When a tree becomes a volume or stops being one, OpReap walks it and gives each inode the volume
@@ -16,25 +17,25 @@ const (
 )
 
 func (t *tx) startRelabelling(id cfs.VolumeID, root cfs.Ino) {
-	t.setMark(schema.Relabelling, uint64(id))
+	t.SetCounter(schema.Relabelling, uint64(id))
 	t.set(schema.WalkKey(root), schema.EncodeBytes(nil))
 	t.relabelNext()
 }
 
 // relabelNext continues the walk, and finishes it if nothing is left.
 func (t *tx) relabelNext() {
-	id := cfs.VolumeID(t.mark(schema.Relabelling))
+	id := cfs.VolumeID(t.Counter(schema.Relabelling))
 	if id == 0 {
 		return
 	}
-	for budget := relabelBatch; budget > 0 && t.err == nil; budget-- {
-		queue, _ := t.take([]byte{schema.PrefixWalk}, []byte{schema.PrefixWalk + 1}, 1)
+	for budget := relabelBatch; budget > 0 && t.Err() == nil; budget-- {
+		queue, _ := t.FirstKeys([]byte{schema.PrefixWalk}, []byte{schema.PrefixWalk + 1}, 1)
 		if len(queue) == 0 {
 			t.finishRelabelling(id)
 			return
 		}
 		if len(queue[0]) != 9 {
-			t.corrupt(queue[0])
+			t.Corrupt(queue[0])
 			return
 		}
 		budget -= t.relabelDir(schema.InoAt(queue[0], 1), budget)
@@ -43,7 +44,7 @@ func (t *tx) relabelNext() {
 
 // relabelDir visits up to limit entries of a queued directory, and returns how many.
 func (t *tx) relabelDir(i cfs.Ino, limit int) int {
-	from, _ := load(t, schema.WalkKey(i), schema.DecodeBytes)
+	from, _ := txn.Load(&t.View, schema.WalkKey(i), schema.DecodeBytes)
 	t.del(schema.WalkKey(i))
 	dir, ok := t.inode(i)
 	if !ok {
@@ -55,7 +56,7 @@ func (t *tx) relabelDir(i cfs.Ino, limit int) int {
 	}
 	for _, e := range entries {
 		if n, ok := t.inode(e.ino); !ok {
-			t.corrupt(schema.InodeKey(e.ino))
+			t.Corrupt(schema.InodeKey(e.ino))
 		} else if t.relabel(n, dir.Volume) {
 			t.putInode(n)
 		}
@@ -66,7 +67,7 @@ func (t *tx) relabelDir(i cfs.Ino, limit int) int {
 func (t *tx) finishRelabelling(id cfs.VolumeID) {
 	t.del(schema.CounterKey(schema.Relabelling))
 	t.changeVolumes()
-	v, ok := load(t, schema.VolumeKey(id), schema.DecodeVolume)
+	v, ok := txn.Load(&t.View, schema.VolumeKey(id), schema.DecodeVolume)
 	switch {
 	case !ok:
 		return
@@ -138,7 +139,7 @@ func (t *tx) mayCross(op *cfs.Op, mv move) cfs.Kind {
 // moved relabels an inode that has a new name in a directory, if it came from another volume or a
 // walk could miss it.
 func (t *tx) moved(n *schema.Inode, from cfs.VolumeID, to *schema.Inode) {
-	if from != to.Volume || t.features().volumes && t.mark(schema.Relabelling) != 0 {
+	if from != to.Volume || t.features().volumes && t.Counter(schema.Relabelling) != 0 {
 		t.relabel(n, to.Volume)
 	}
 }
@@ -160,7 +161,7 @@ func (t *tx) linkVolumes(n *schema.Inode, stop cfs.VolumeID) (ids []cfs.VolumeID
 		return ids
 	}
 	prefix := schema.Key(schema.PrefixLink, uint64(n.Ino))
-	keys, _ := t.take(prefix, schema.After(prefix), maxLinkLooks)
+	keys, _ := t.FirstKeys(prefix, schema.After(prefix), maxLinkLooks)
 	for _, k := range keys {
 		if len(k) <= schema.LinkKeyPrefix || visit(schema.InoAt(k, 9)) {
 			break
@@ -172,7 +173,7 @@ func (t *tx) linkVolumes(n *schema.Inode, stop cfs.VolumeID) (ids []cfs.VolumeID
 // followLinks relabels a file that has lost its last name in its volume, but has others. Such files
 // exist where a tree with hard links to the outside has become a volume.
 func (t *tx) followLinks(n *schema.Inode) {
-	if n.Nlink == 0 || n.Nlink > maxLinkLooks || !t.features().volumes || t.mark(schema.LastVolume) == 0 {
+	if n.Nlink == 0 || n.Nlink > maxLinkLooks || !t.features().volumes || t.Counter(schema.LastVolume) == 0 {
 		return
 	}
 	if ids := t.linkVolumes(n, n.Volume); len(ids) > 0 && !slices.Contains(ids, n.Volume) {

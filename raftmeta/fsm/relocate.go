@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // Rewriting a window would give a file its own copy of shared data, and cannot reach data that
@@ -35,9 +36,9 @@ const (
 )
 
 // groupsToLeave returns the groups whose stripes should be relocated, and the spare space.
-func (t *tx) groupsToLeave(m *cfs.Map) (map[cfs.PGID]urgency, uint64) {
-	s := &windowScan{t: t, geometry: map[cfs.PGID]cfs.Geometry{}}
-	if f := t.features(); !f.volumes || !s.prepare(m) {
+func (qr *querier) groupsToLeave(m *cfs.Map) (map[cfs.PGID]urgency, uint64) {
+	s := &windowScan{t: qr, geometry: map[cfs.PGID]cfs.Geometry{}}
+	if f := qr.features(); !f.volumes || !s.prepare(m) {
 		return nil, 0
 	}
 	// Stripes that snapshots share would stay narrow for good.
@@ -57,31 +58,31 @@ func (t *tx) groupsToLeave(m *cfs.Map) (map[cfs.PGID]urgency, uint64) {
 		}
 	}
 	held := map[cfs.PGID]bool{}
-	for _, u := range t.usage() {
+	for _, u := range qr.usage() {
 		held[u.PG] = true
 	}
 	maps.DeleteFunc(leave, func(pg cfs.PGID, _ urgency) bool { return !held[pg] })
 	return leave, s.spare
 }
 
-func (t *tx) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
-	leave, spare := t.groupsToLeave(m)
+func (qr *querier) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
+	leave, spare := qr.groupsToLeave(m)
 	if len(leave) == 0 {
 		return
 	}
 	from, end := schema.ExtentKey(q.Ino, uint32(q.Index), q.Off), []byte{schema.PrefixExtent + 1}
-	saved, end := t.savedRowsIn(leave, from, end)
-	live, end := t.liveRowsIn(leave, from, end)
+	saved, end := qr.savedRowsIn(leave, from, end)
+	live, end := qr.liveRowsIn(leave, from, end)
 	var n *schema.Inode
 	a.Rows = slices.DeleteFunc(live, func(r cfs.ExtentRow) bool {
 		if n == nil || n.Ino != r.Ino {
-			n, _ = t.inode(r.Ino)
+			n, _ = qr.inode(r.Ino)
 		}
 		if n == nil || !n.Holds(r.Map, r.Extent.Off) {
 			return true // A dead row is deleted soon, or becomes an image.
 		}
-		s, ok := t.stripe(schema.RefOf(&r.Extent))
-		return !ok || leave[r.Extent.PG] != moves && !t.outlives(s, n, &r.Extent, t.newestIn(n.Cover()))
+		s, ok := qr.stripe(schema.RefOf(&r.Extent))
+		return !ok || leave[r.Extent.PG] != moves && !qr.outlives(s, n, &r.Extent, qr.newestIn(n.Cover()))
 	})
 	for _, r := range saved {
 		if bytes.Compare(schema.ExtentKey(r.Ino, r.Map, r.Extent.End()), end) < 0 {
@@ -89,7 +90,7 @@ func (t *tx) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 		}
 	}
 	slices.SortFunc(a.Rows, compareRows)
-	a.Rows = t.affordable(a.Rows, leave, spare)
+	a.Rows = qr.affordable(a.Rows, leave, spare)
 	a.Rows = slices.CompactFunc(a.Rows, func(x, y cfs.ExtentRow) bool { return compareRows(x, y) == 0 })
 	if a.More = len(end) == schema.ExtentKeyBytes; a.More {
 		a.Next = cfs.Window{Ino: schema.InoAt(end, 1), End: uint64(schema.Uint32(end[9:])), Off: schema.Uint64(end[13:])}
@@ -98,7 +99,7 @@ func (t *tx) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 
 // affordable drops the rows for whose stripes there is no space. A copy takes spare space unless it
 // exists already, or moving these rows frees the old stripe.
-func (t *tx) affordable(rows []cfs.ExtentRow, leave map[cfs.PGID]urgency, spare uint64) []cfs.ExtentRow {
+func (qr *querier) affordable(rows []cfs.ExtentRow, leave map[cfs.PGID]urgency, spare uint64) []cfs.ExtentRow {
 	refs := map[cfs.StripeRef]uint32{}
 	for i := range rows {
 		refs[schema.RefOf(&rows[i].Extent)]++
@@ -109,10 +110,10 @@ func (t *tx) affordable(rows []cfs.ExtentRow, leave map[cfs.PGID]urgency, spare 
 		if wait, decided := waits[ref]; decided {
 			return wait
 		}
-		s, ok := t.stripe(ref)
-		retained := ok && t.retainer(s, schema.Forever) != nil
+		s, ok := qr.stripe(ref)
+		retained := ok && qr.retainer(s, schema.Forever) != nil
 		switch waits[ref] = false; {
-		case !ok, !retained && refs[ref] >= s.Refs, s.Moved && t.relocatedTo(ref) != nil:
+		case !ok, !retained && refs[ref] >= s.Refs, s.Moved && qr.relocatedTo(ref) != nil:
 		case spare == 0, retained && leave[ref.PG] == movesIfCheaper:
 			waits[ref] = true
 		default:
@@ -135,11 +136,11 @@ func rowOf(key []byte, x cfs.Extent) cfs.ExtentRow {
 
 // liveRowsIn returns the extent rows in [from, to) that name one of the groups, and where it
 // stopped.
-func (t *tx) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
+func (qr *querier) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
 	looks, end := 0, to
-	t.scan(from, to, func(k, v []byte) bool {
+	qr.Scan(from, to, func(k, v []byte) bool {
 		if len(k) != schema.ExtentKeyBytes {
-			t.corrupt(k)
+			qr.Corrupt(k)
 			return false
 		}
 		if looks++; looks > maxRelocationLooks {
@@ -148,7 +149,7 @@ func (t *tx) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cf
 		}
 		x, ok := schema.DecodeExtentInPlace(schema.Uint64(k[13:]), v)
 		if !ok {
-			t.corrupt(k)
+			qr.Corrupt(k)
 		} else if x.Kind == cfs.ExtentStripe && groups[x.PG] != stays {
 			rows = append(rows, rowOf(k, x))
 		}
@@ -158,13 +159,13 @@ func (t *tx) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cf
 }
 
 // savedRowsIn is like liveRowsIn for the images of those rows.
-func (t *tx) savedRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
+func (qr *querier) savedRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (rows []cfs.ExtentRow, end []byte) {
 	looks, end := 0, to
 	var last []byte
-	t.scan(append([]byte{schema.PrefixImage}, from...), append([]byte{schema.PrefixImage}, to...), func(k, v []byte) bool {
+	qr.Scan(append([]byte{schema.PrefixImage}, from...), append([]byte{schema.PrefixImage}, to...), func(k, v []byte) bool {
 		key, _, xs, ok := schema.DecodeSavedExtents(k, v)
 		if !ok {
-			t.corrupt(k)
+			qr.Corrupt(k)
 			return false
 		}
 		if looks++; looks > maxRelocationLooks && !bytes.Equal(key, last) {
@@ -225,21 +226,21 @@ func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	}
 	r := &relocation{schema.RefOf(want), want.StripeLen, t.relocatedTo(schema.RefOf(want))}
 	taken := *op
-	if taken.Extents = r.pieces; r.pieces == nil || len(op.Extents) > 0 && t.checkStripe(op, &op.Extents[0]) == cfs.KindOK && !r.pieces[0].SameBytes(&op.Extents[0]) {
+	if taken.Extents = r.pieces; r.pieces == nil || len(op.Extents) > 0 && t.stripes.checkStripe(op, &op.Extents[0]) == cfs.KindOK && !r.pieces[0].SameBytes(&op.Extents[0]) {
 		// A second copy is committed too, so that it is freed without waiting for reclaim.
 		taken.Extents = slices.Concat(r.pieces, op.Extents)
 	}
-	if k := t.takeExtents(&taken); k != cfs.KindOK {
+	if k := t.stripes.admit(&taken); k != cfs.KindOK {
 		return k
 	}
 	if r.pieces == nil {
 		r.pieces = op.Extents
-		t.recordRelocation(r)
+		t.stripes.recordRelocation(r)
 	}
 	t.relocateRow(op.Ino, op.Flags, want.End(), r)
-	t.relocateImages(schema.ExtentKey(op.Ino, op.Flags, want.End()), r)
+	t.images.relocate(schema.ExtentKey(op.Ino, op.Flags, want.End()), r)
 	for i := range taken.Extents {
-		t.unref(&taken.Extents[i])
+		t.stripes.unref(&taken.Extents[i])
 	}
 	return cfs.KindOK
 }
@@ -247,59 +248,18 @@ func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 // relocateRow changes a live row. The inode stays as it is, because its bytes do.
 func (t *tx) relocateRow(i cfs.Ino, m uint32, end uint64, r *relocation) {
 	key := schema.ExtentKey(i, m, end)
-	x, ok := load(t, key, func(b []byte) (cfs.Extent, bool) { return schema.DecodeExtent(end, b) })
+	x, ok := txn.Load(&t.View, key, func(b []byte) (cfs.Extent, bool) { return schema.DecodeExtent(end, b) })
 	parts := r.apply(&x)
 	if n, alive := t.inode(i); !ok || parts == nil || !alive || !n.Holds(m, x.Off) {
 		return
 	}
 	for j := range parts {
-		t.ref(&parts[j])
+		t.stripes.ref(&parts[j])
 		if len(parts) == 1 { // Snapshots go on sharing the row.
-			t.over.put(key, t.encode().Extent(&parts[j]))
+			t.PutPreserved(key, t.Encode().Extent(&parts[j]))
 		} else {
-			t.set(schema.ExtentKey(i, m, parts[j].End()), t.encode().Extent(&parts[j]))
+			t.set(schema.ExtentKey(i, m, parts[j].End()), t.Encode().Extent(&parts[j]))
 		}
 	}
-	t.unref(&x)
-}
-
-func (t *tx) relocateImages(key []byte, r *relocation) {
-	type change struct {
-		key      []byte
-		image    *schema.Image
-		old, now []cfs.Extent
-	}
-	var changes []change
-	t.scan(schema.ImageKey(key, 0), schema.ImageKey(key, schema.Forever), func(k, v []byte) bool {
-		_, m, xs, ok := schema.DecodeSavedExtents(k, v)
-		if !ok {
-			t.corrupt(k)
-			return false
-		}
-		c := change{key: bytes.Clone(k), image: &schema.Image{Volume: m.Volume, Born: m.Born}}
-		for i := range xs {
-			parts := r.apply(&xs[i])
-			if parts == nil {
-				c.image.Values = append(c.image.Values, m.Values[i])
-				continue
-			}
-			c.old, c.now = append(c.old, xs[i]), append(c.now, parts...)
-			for j := range parts {
-				c.image.Values = append(c.image.Values, schema.EncodeExtent(&parts[j]))
-			}
-		}
-		if c.old != nil {
-			changes = append(changes, c)
-		}
-		return true
-	})
-	for _, c := range changes {
-		t.set(c.key, schema.EncodeImage(c.image))
-		for i := range c.now {
-			t.refSaved(&c.now[i])
-		}
-		for i := range c.old {
-			t.unrefSaved(&c.old[i])
-		}
-	}
+	t.stripes.unref(&x)
 }

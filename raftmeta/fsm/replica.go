@@ -7,17 +7,18 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // Replica reads a state as replication sees it. After a failure its methods find nothing, so the
 // caller must check Err before it uses any result.
-type Replica struct{ t *tx }
+type Replica struct{ t *querier }
 
 // NewReplica returns a Replica that reads from r.
-func NewReplica(r Reader) Replica { return Replica{&tx{kv: r}} }
+func NewReplica(r Reader) Replica { return Replica{inspect(r)} }
 
 // Err returns the first failure of the store, or the first broken record.
-func (r Replica) Err() error { return r.t.err }
+func (r Replica) Err() error { return r.t.Err() }
 
 // Inode returns all registers and tombstones of an inode, without its extents. Birth is nil if the
 // inode does not exist. One that is only held open has no live link.
@@ -42,7 +43,7 @@ func (r Replica) Inode(i cfs.Ino) (out repl.Inode, hasSnapshots bool) {
 
 // Entry returns the inode that a name resolves to, or 0.
 func (r Replica) Entry(at repl.Place) cfs.Ino {
-	d, _ := load(r.t, schema.DirentKey(at.Dir, at.Name), schema.DecodeDirent)
+	d, _ := txn.Load(&r.t.View, schema.DirentKey(at.Dir, at.Name), schema.DecodeDirent)
 	return d.Ino
 }
 
@@ -70,7 +71,7 @@ func (r Replica) Extents(i cfs.Ino, version cfs.Version, off uint64, limit int) 
 // Staged returns the offset at which the staging of a file's content continues: 0 unless it has
 // begun with this version, and repl.NoCut if it is complete.
 func (r Replica) Staged(i cfs.Ino, version cfs.Version) uint64 {
-	if s, ok := load(r.t, schema.StageKey(i), schema.DecodeStage); ok && s.Version == version {
+	if s, ok := txn.Load(&r.t.View, schema.StageKey(i), schema.DecodeStage); ok && s.Version == version {
 		return s.Next
 	}
 	return 0
@@ -78,7 +79,7 @@ func (r Replica) Staged(i cfs.Ino, version cfs.Version) uint64 {
 
 // StagedExtents returns the next extents of a file's staged content from an offset on.
 func (r Replica) StagedExtents(i cfs.Ino, off uint64) (xs []cfs.Extent) {
-	if s, ok := load(r.t, schema.StageKey(i), schema.DecodeStage); ok {
+	if s, ok := txn.Load(&r.t.View, schema.StageKey(i), schema.DecodeStage); ok {
 		xs, _ = r.t.rows(i, s.Map, off, schema.Forever, cfs.MaxCommandExtents)
 	}
 	return xs
@@ -86,7 +87,7 @@ func (r Replica) StagedExtents(i cfs.Ino, off uint64) (xs []cfs.Extent) {
 
 // Stages returns the files that have staged content.
 func (r Replica) Stages() (inos []cfs.Ino) {
-	for _, k := range r.t.allKeys(schema.PairingKey(schema.PairingStage)) {
+	for _, k := range r.t.AllKeys(schema.PairingKey(schema.PairingStage)) {
 		if i := cfs.Ino(schema.Uint64(k[len(k)-8:])); i != repl.SpoolIno {
 			inos = append(inos, i)
 		}
@@ -134,10 +135,10 @@ func (r Replica) Reclaimable(i cfs.Ino, except map[cfs.StripeRef]bool, snapshot 
 func (r Replica) Changed(from cfs.Ino, index uint64, limit int) (found []cfs.Ino, passed int, next cfs.Ino) {
 	t, end := r.t, []byte{schema.PrefixTombstone + 1}
 	var seen []cfs.Ino
-	t.scan(schema.InodeKey(from), []byte{schema.PrefixInode + 1}, func(k, v []byte) bool {
+	t.Scan(schema.InodeKey(from), []byte{schema.PrefixInode + 1}, func(k, v []byte) bool {
 		switch n, ok := schema.DecodeInode(v); {
 		case !ok:
-			t.corrupt(k)
+			t.Corrupt(k)
 		case len(seen) == maxScanLooks || len(found) == limit:
 			next, end = n.Ino, schema.TombstonesKey(n.Ino)
 		default:
@@ -145,7 +146,7 @@ func (r Replica) Changed(from cfs.Ino, index uint64, limit int) (found []cfs.Ino
 				found = append(found, n.Ino)
 			}
 		}
-		return next == 0 && t.err == nil
+		return next == 0 && t.Err() == nil
 	})
 	last, looks, buried := from, 0, 0
 	t.tombstones(schema.TombstonesKey(from), end, func(k []byte, s schema.Tombstone) bool {
@@ -179,7 +180,7 @@ func (r Replica) Records(from uint64, maxBytes int) (records [][]byte, next uint
 // Positions returns the range of the outbox's entries that are not acknowledged. ok is false if the
 // outbox is stopped, or is not that stream.
 func (r Replica) Positions(stream uint64) (first, next uint64, ok bool) {
-	o := r.t.outbox()
+	o := r.t.outboxState()
 	return o.First, o.Next, o.Recording && o.Stream == stream
 }
 
@@ -207,15 +208,17 @@ type DirSettings struct {
 }
 
 // Settings returns the settings of a directory.
-func (r Replica) Settings(dir cfs.Ino) DirSettings {
-	n, ok := r.t.inode(dir)
+func (r Replica) Settings(dir cfs.Ino) DirSettings { return r.t.dirSettings(dir) }
+
+func (vw *view) dirSettings(dir cfs.Ino) DirSettings {
+	n, ok := vw.inode(dir)
 	if !ok || !n.IsDir() {
 		return DirSettings{}
 	}
 	return DirSettings{
 		Snapshots:       n.HasSnapshots,
-		VolumeSnapshots: n.IsVolumeRoot && r.t.volume(n.Volume).Snapshots > 0,
-		Schedules:       r.t.anyKey(schema.ScheduleKey(dir, "")),
-		Quota:           n.IsVolumeRoot && r.t.volume(n.Volume).Quota != cfs.Quota{},
+		VolumeSnapshots: n.IsVolumeRoot && vw.volume(n.Volume).Snapshots > 0,
+		Schedules:       vw.AnyKey(schema.ScheduleKey(dir, "")),
+		Quota:           n.IsVolumeRoot && vw.volume(n.Volume).Quota != cfs.Quota{},
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/check"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -209,7 +210,7 @@ func TestCheckFindsDamageToReplicationRows(t *testing.T) {
 			if kv.tree.Delete(pair{key: k}); value != nil {
 				kv.tree.Set(pair{k, value})
 			}
-			if r, err := check(kv, 2); err != nil || r.Faults == 0 {
+			if r, err := check.Run(kv, 2); err != nil || r.Faults == 0 {
 				t.Errorf("%q is %s: %v %+v", k, how, err, r)
 			}
 		}

@@ -10,14 +10,14 @@ import (
 func (r Replica) Config() repl.Config { return r.t.replicationConfig() }
 
 // Pairing returns Config().Pairing.
-func (r Replica) Pairing() uint64 { return r.t.mark(schema.Pairing) }
+func (r Replica) Pairing() uint64 { return r.t.Counter(schema.Pairing) }
 
 // Applied returns the log index of the state.
-func (r Replica) Applied() uint64 { return r.t.mark(schema.Applied) }
+func (r Replica) Applied() uint64 { return r.t.Counter(schema.Applied) }
 
 // Counters returns those that a joining site continues from.
 func (r Replica) Counters() repl.Counters {
-	return repl.Counters{Inodes: r.t.mark(schema.NextIno), Links: r.t.mark(schema.Links), Clock: r.t.mark(schema.HybridClock)}
+	return repl.Counters{Inodes: r.t.Counter(schema.NextIno), Links: r.t.Counter(schema.Links), Clock: r.t.Counter(schema.HybridClock)}
 }
 
 // Inbox returns how far the peer's changes are merged.
@@ -25,7 +25,7 @@ func (r Replica) Inbox() repl.Inbox { return r.t.inbox() }
 
 // Outbox describes the changes that are kept for the peer.
 func (r Replica) Outbox() repl.Outbox {
-	o := r.t.outbox()
+	o := r.t.outboxState()
 	return repl.Outbox{
 		Stream: o.Stream, First: o.First, Next: o.Next, Stopped: !o.Recording, OldestNS: r.t.oldestUnacked(o),
 		Bytes: o.End.Bytes - o.Start.Bytes, DataBytes: o.End.Data - o.Start.Data, MaxBytes: o.Limit.Bytes, MaxDataBytes: o.Limit.Data,
@@ -36,11 +36,11 @@ func (r Replica) Outbox() repl.Outbox {
 func (r Replica) Status() repl.Status {
 	t := r.t
 	s := repl.Status{
-		Applied: r.Applied(), Inodes: t.mark(schema.Inodes), Counters: r.Counters(), Outbox: r.Outbox(), Inbox: r.Inbox(),
-		SetAside: t.mark(schema.SetAside), Tombstones: t.mark(schema.Tombstones),
+		Applied: r.Applied(), Inodes: t.Counter(schema.Inodes), Counters: r.Counters(), Outbox: r.Outbox(), Inbox: r.Inbox(),
+		SetAside: t.Counter(schema.SetAside), Tombstones: t.Counter(schema.Tombstones),
 	}
 	for k := range repl.ConflictKinds {
-		s.Conflicts[k] = t.mark(schema.ConflictsOf(k))
+		s.Conflicts[k] = t.Counter(schema.ConflictsOf(k))
 	}
 	return s
 }
@@ -51,20 +51,20 @@ func (r Replica) Conflicts(last *repl.Conflict, limit int) (all []repl.Conflict)
 	if last != nil {
 		from = append(schema.ConflictKey(last), 0)
 	}
-	r.t.scan(from, schema.PairingKey(schema.PairingConflict+1), func(k, v []byte) bool {
+	r.t.Scan(from, schema.PairingKey(schema.PairingConflict+1), func(k, v []byte) bool {
 		var c repl.Conflict
 		if !schema.DecodeMessage(v, &c) {
-			r.t.corrupt(k)
+			r.t.Corrupt(k)
 		}
 		all = append(all, c)
-		return len(all) < limit && r.t.err == nil
+		return len(all) < limit && r.t.Err() == nil
 	})
 	return all
 }
 
 // SetAside returns up to limit inodes that could not be merged, from a number on.
 func (r Replica) SetAside(from cfs.Ino, limit int) (inos []cfs.Ino) {
-	keys, _ := r.t.take(schema.AsideKey(from), schema.PairingKey(schema.PairingAside+1), limit)
+	keys, _ := r.t.FirstKeys(schema.AsideKey(from), schema.PairingKey(schema.PairingAside+1), limit)
 	for _, k := range keys {
 		inos = append(inos, cfs.Ino(schema.Uint64(k[len(k)-8:])))
 	}
@@ -75,22 +75,18 @@ func (r Replica) SetAside(from cfs.Ino, limit int) (inos []cfs.Ino) {
 func (r Replica) Path(dir cfs.Ino) string { return r.t.path(dir) }
 
 // Level returns the feature level.
-func (r Replica) Level() cfs.Level { return r.t.level() }
+func (r Replica) Level() cfs.Level { return r.t.Level() }
 
 // Site returns Config().Site.
 func (r Replica) Site() uint8 { return r.t.features().site }
 
 // Space returns the capacity of the site for file data, and how much of it is free.
-func (r Replica) Space() cfs.Statfs {
-	m, err := ReadMap(r.t.kv)
-	r.t.fail(err)
-	return r.t.statfs(m)
-}
+func (r Replica) Space() cfs.Statfs { return r.t.statfs(r.t.config().Map()) }
 
 // RootSnapshot returns a snapshot of the root that a schedule has taken, and whose name extends a
 // prefix. Only its ID, Name and HeldBytes are set. It is zero if there is none.
 func (r Replica) RootSnapshot(prefix, schedule string) cfs.Snapshot {
-	for _, key := range r.t.allKeys(schema.SnapshotNameKey(cfs.RootIno, prefix)) {
+	for _, key := range r.t.AllKeys(schema.SnapshotNameKey(cfs.RootIno, prefix)) {
 		if s, ok := r.t.snapshotAt(key); ok && s.Schedule == schedule {
 			return cfs.Snapshot{ID: s.ID, Name: s.Name, HeldBytes: s.Held}
 		}

@@ -4,7 +4,6 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
 // Devices hold session IDs, feed positions and epochs from every history that followed a backup,
@@ -49,7 +48,7 @@ func (t *tx) restoreSteps(r *Recovery) counterSteps {
 		elapsed = uint64(time.Hour) + r.Random%unknownElapsed
 	}
 	if elapsed > uint64(clockSpan) || taken+elapsed > uint64(clockSpan) {
-		t.fail(cfs.Errorf("restore", cfs.Invalid, "the time of the backup or of this machine is implausible: check the clock"))
+		t.Fail(cfs.Errorf("restore", cfs.Invalid, "the time of the backup or of this machine is implausible: check the clock"))
 	}
 	// A counter keeps any lead that recoveries have given it over the clock. If a device shows that
 	// the result is still too low, the counter takes a recovery's step from there.
@@ -71,18 +70,4 @@ func (t *tx) restoreSteps(r *Recovery) counterSteps {
 			return advance(old, taken/nsPerEpoch, elapsed/nsPerEpoch, uint64(seen.Epoch), skip.epoch)
 		},
 	}
-}
-
-// replaceSurvivorKey enrols a new key for a server whose data directory is lost, and revokes its
-// earlier keys. It does nothing in a cluster without certificates.
-func (t *tx) replaceSurvivorKey(node cfs.NodeID, key string) {
-	if ca, ok := load(t, schema.CAKey(), schema.DecodeCA); !ok || ca.Off || key == "" {
-		return
-	}
-	who := &cfs.Enrolled{Key: key, Role: cfs.RoleStorage, Node: node, Name: "restored", AtNS: t.now}
-	if !schema.ValidEnrolled(who) || t.replaceKeys(who) != cfs.KindOK {
-		t.fail(cfs.Errorf("restore", cfs.Invalid, "cannot replace the keys of node %d", node))
-		return
-	}
-	t.enrol(who)
 }

@@ -12,7 +12,7 @@ func TestRestoreCountersFollowTheClock(t *testing.T) {
 	restore := func(old counters, after time.Duration, random uint64, seen DeviceMarks) (counters, error) {
 		tx := &tx{}
 		s := tx.restoreSteps(&Recovery{StampNS: backupNS + int64(after), Random: random, Restore: &Restore{BackupNS: backupNS, Seen: seen}})
-		return counters{s.session(old[0]), s.feed(old[1]), s.epoch(old[2])}, tx.err
+		return counters{s.session(old[0]), s.feed(old[1]), s.epoch(old[2])}, tx.Err()
 	}
 	wantAbove := func(what string, got, low counters) {
 		t.Helper()

@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 const (
@@ -16,7 +17,7 @@ const (
 
 // inodeScan is one cfs.QueryScan or cfs.QueryInodes.
 type inodeScan struct {
-	t    *tx // of the live state or the snapshot
+	t    *querier // of the live state or the snapshot
 	q    *cfs.Query
 	a    *cfs.Answer
 	size int
@@ -27,18 +28,18 @@ type inodeScan struct {
 	inside map[cfs.Ino]bool
 }
 
-func (t *tx) scanInodes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
-	if k := t.upgraded(); k != cfs.KindOK {
+func (qr *querier) scanInodes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
+	if k := qr.config().Upgraded(); k != cfs.KindOK {
 		return k
 	}
-	s := &inodeScan{t: t, q: q, a: a, newest: schema.Forever, root: cfs.RootIno, inside: map[cfs.Ino]bool{}}
-	a.Next.End = t.mark(schema.Applied)
+	s := &inodeScan{t: qr, q: q, a: a, newest: schema.Forever, root: cfs.RootIno, inside: map[cfs.Ino]bool{}}
+	a.Next.End = qr.Counter(schema.Applied)
 	if q.Snapshot != 0 {
-		snap, ok := t.snapshot(q.Snapshot)
+		snap, ok := qr.snapshot(q.Snapshot)
 		if !ok {
 			return cfs.Stale
 		}
-		s.t, s.newest, s.root, a.Next.End = t.at(snap), snap.ID, snap.Dir, snap.ID
+		s.t, s.newest, s.root, a.Next.End = qr.at(snap), snap.ID, snap.Dir, snap.ID
 	}
 	candidates := s.candidates
 	if q.Kind == cfs.QueryInodes {
@@ -53,24 +54,24 @@ func (t *tx) scanInodes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 			break
 		}
 	}
-	t.fail(s.t.err)
+	qr.Fail(s.t.Err())
 	return cfs.KindOK
 }
 
 // candidates returns the next inodes that have a name and a generation in the range.
 func (s *inodeScan) candidates() (found []*schema.Inode) {
 	looks := 0
-	s.t.scan(schema.InodeKey(s.q.Ino), []byte{schema.PrefixInode + 1}, func(k, v []byte) bool {
+	s.t.Scan(schema.InodeKey(s.q.Ino), []byte{schema.PrefixInode + 1}, func(k, v []byte) bool {
 		n, ok := schema.DecodeInode(v)
 		switch looks++; {
 		case !ok:
-			s.t.corrupt(k)
+			s.t.Corrupt(k)
 		case looks > maxScanLooks || len(found) == listLimit(s.q.Limit):
 			s.a.More, s.a.Next.Ino = true, n.Ino
 		case n.Nlink > 0 && (n.Gen > s.q.Index || s.q.Index == 0) && n.Gen <= s.newest:
 			found = append(found, n)
 		}
-		return !s.a.More && s.t.err == nil
+		return !s.a.More && s.t.Err() == nil
 	})
 	return found
 }
@@ -109,7 +110,7 @@ func (s *inodeScan) add(n *schema.Inode) bool {
 		return !more
 	}
 	if n.Mode&cfs.ModeType == cfs.ModeSymlink {
-		target, _ := load(s.t, schema.TargetKey(n.Ino), schema.DecodeBytes)
+		target, _ := txn.Load(&s.t.View, schema.TargetKey(n.Ino), schema.DecodeBytes)
 		out.Target = string(target)
 	}
 	if s.q.WithAttrs {
@@ -133,13 +134,13 @@ func (s *inodeScan) links(n *schema.Inode, resumed bool) (links []cfs.Link, more
 	if n.Link.Dir != 0 && (n.IsDir() || n.Nlink == 1) || n.Ino == cfs.RootIno {
 		return links, false
 	}
-	s.t.scan(from, schema.After(prefix), func(k, v []byte) bool {
+	s.t.Scan(from, schema.After(prefix), func(k, v []byte) bool {
 		if l, ok := schema.DecodeLink(k, v); !ok {
-			s.t.corrupt(k)
+			s.t.Corrupt(k)
 		} else if more = len(links) == maxScanLinks; !more {
 			links = append(links, l)
 		}
-		return !more && s.t.err == nil
+		return !more && s.t.Err() == nil
 	})
 	return links, more
 }
@@ -149,10 +150,10 @@ func (s *inodeScan) xattrs(i cfs.Ino) (all []cfs.Xattr) {
 		return nil
 	}
 	prefix := schema.Key(schema.PrefixXattr, uint64(i))
-	s.t.scan(prefix, schema.After(prefix), func(k, v []byte) bool {
+	s.t.Scan(prefix, schema.After(prefix), func(k, v []byte) bool {
 		value, ok := schema.DecodeBytes(v)
 		if !ok {
-			s.t.corrupt(k)
+			s.t.Corrupt(k)
 		} else if name := string(k[len(prefix):]); name != cfs.XattrDigest {
 			all = append(all, cfs.Xattr{Name: name, Value: value})
 			s.size += len(name) + len(value)

@@ -3,22 +3,23 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // A stripe is shared if snapshots, backups, the outbox or other files keep it after one file has
 // let go. Rewriting that file would store its bytes twice, so such a stripe is only relocated.
 
-func (t *tx) stripe(ref cfs.StripeRef) (*schema.Stripe, bool) {
-	return load(t, schema.StripeKey(ref.PG, ref.Stripe), schema.DecodeStripe)
+func (vw *view) stripe(ref cfs.StripeRef) (*schema.Stripe, bool) {
+	return txn.Load(&vw.View, schema.StripeKey(ref.PG, ref.Stripe), schema.DecodeStripe)
 }
 
-func (t *tx) putStripe(ref cfs.StripeRef, s *schema.Stripe) {
-	t.set(schema.StripeKey(ref.PG, ref.Stripe), schema.EncodeStripe(s))
+func (st *stripeTable) store(ref cfs.StripeRef, s *schema.Stripe) {
+	st.Put(schema.StripeKey(ref.PG, ref.Stripe), schema.EncodeStripe(s))
 }
 
 // wholeStripe returns an extent with all bytes of a stripe, if anything refers to it.
-func (t *tx) wholeStripe(ref cfs.StripeRef) (cfs.Extent, bool) {
-	s, ok := t.stripe(ref)
+func (vw *view) wholeStripe(ref cfs.StripeRef) (cfs.Extent, bool) {
+	s, ok := vw.stripe(ref)
 	if !ok || s.Refs == 0 {
 		return cfs.Extent{}, false
 	}
@@ -26,15 +27,15 @@ func (t *tx) wholeStripe(ref cfs.StripeRef) (cfs.Extent, bool) {
 }
 
 // markShared marks the stripes of an operation that earlier operations have committed.
-func (t *tx) markShared(op *cfs.Op) {
-	if op.Kind == cfs.OpSwap || !t.features().sharing {
+func (st *stripeTable) markShared(op *cfs.Op) {
+	if op.Kind == cfs.OpSwap || !st.features().sharing {
 		return
 	}
 	for i := range op.Extents {
 		if x := &op.Extents[i]; x.Kind == cfs.ExtentStripe {
-			if s, ok := t.stripe(schema.RefOf(x)); ok && s.Refs > 0 && !s.Shared {
+			if s, ok := st.stripe(schema.RefOf(x)); ok && s.Refs > 0 && !s.Shared {
 				s.Shared = true
-				t.putStripe(schema.RefOf(x), s)
+				st.store(schema.RefOf(x), s)
 			}
 		}
 	}
@@ -42,20 +43,20 @@ func (t *tx) markShared(op *cfs.Op) {
 
 // outlives reports whether a stripe is shared, given an extent of a file that names it, and the
 // newest snapshot that covers the file.
-func (t *tx) outlives(s *schema.Stripe, n *schema.Inode, x *cfs.Extent, snapshot uint64) bool {
-	return s.HasSeveralUsers() || s.Saved > 0 || s.Moved && t.relocatedTo(schema.RefOf(x)) != nil || t.retainer(s, schema.Forever) != nil ||
-		snapshot != 0 && !t.hasImage(schema.ExtentKey(n.Ino, n.Map, x.End()), snapshot, schema.Forever)
+func (qr *querier) outlives(s *schema.Stripe, n *schema.Inode, x *cfs.Extent, snapshot uint64) bool {
+	return s.HasSeveralUsers() || s.Saved > 0 || s.Moved && qr.relocatedTo(schema.RefOf(x)) != nil || qr.retainer(s, schema.Forever) != nil ||
+		snapshot != 0 && !qr.hasImage(schema.ExtentKey(n.Ino, n.Map, x.End()), snapshot, schema.Forever)
 }
 
 // A relocated stripe remembers its copy, so that the rows that a later pass or another leader
 // relocates get the same one. The row does not keep the copy alive.
 
 // relocatedTo returns the copy of a stripe, or nil unless all of it is still stored.
-func (t *tx) relocatedTo(ref cfs.StripeRef) []cfs.Extent {
+func (vw *view) relocatedTo(ref cfs.StripeRef) []cfs.Extent {
 	var row schema.RelocationRow
-	t.message(schema.RelocationKey(ref), &row)
+	vw.Message(schema.RelocationKey(ref), &row)
 	for i := range row.Pieces {
-		if _, ok := t.wholeStripe(schema.RefOf(&row.Pieces[i])); !ok {
+		if _, ok := vw.wholeStripe(schema.RefOf(&row.Pieces[i])); !ok {
 			return nil
 		}
 	}
@@ -63,15 +64,15 @@ func (t *tx) relocatedTo(ref cfs.StripeRef) []cfs.Extent {
 }
 
 // recordRelocation remembers a new copy of a stripe.
-func (t *tx) recordRelocation(r *relocation) {
-	whole, ok := t.wholeStripe(r.old)
-	if !ok || whole.StripeLen != r.size || !t.features().sharing {
+func (st *stripeTable) recordRelocation(r *relocation) {
+	whole, ok := st.wholeStripe(r.old)
+	if !ok || whole.StripeLen != r.size || !st.features().sharing {
 		return
 	}
-	t.inheritOrigins(r.pieces, []cfs.Extent{whole})
-	if s, ok := t.stripe(r.old); ok && s.Refs > 1 {
+	st.inheritOrigins(r.pieces, []cfs.Extent{whole})
+	if s, ok := st.stripe(r.old); ok && s.Refs > 1 {
 		s.Moved = true
-		t.putStripe(r.old, s)
-		t.setMessage(schema.RelocationKey(r.old), &schema.RelocationRow{r.pieces})
+		st.store(r.old, s)
+		st.PutMessage(schema.RelocationKey(r.old), &schema.RelocationRow{Pieces: r.pieces})
 	}
 }

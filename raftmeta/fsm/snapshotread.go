@@ -145,8 +145,10 @@ func (s *savedRow) each(fn func(k, v []byte) (bool, error)) (bool, error) {
 	return true, nil
 }
 
-// at returns a transaction that reads a snapshot. The caller passes its error on to t.
-func (t *tx) at(s *schema.Snapshot) *tx { return &tx{kv: &snapshotReader{t.kv, s.ID}, cred: t.cred} }
+// at returns a querier for a snapshot. The caller passes its error on to qr.
+func (qr *querier) at(s *schema.Snapshot) *querier {
+	return newQuerier(&snapshotReader{qr.Base(), s.ID}, qr.cred)
+}
 
 // subject returns the inode that a query of the namespace reads.
 func subject(q *cfs.Query) cfs.Ino {
@@ -157,17 +159,17 @@ func subject(q *cfs.Query) cfs.Ino {
 }
 
 // readSnapshot answers a query about an inode whose IsSnapshot is true.
-func (t *tx) readSnapshot(q *cfs.Query, a *cfs.Answer) cfs.Kind {
+func (qr *querier) readSnapshot(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	i := subject(q)
 	if i.SnapshotSlot() == 0 {
-		return t.readSnapshotsDir(i.Live(), q, a)
+		return qr.readSnapshotsDir(i.Live(), q, a)
 	}
-	s, ok := t.snapshotAt(schema.SlotKey(i.SnapshotSlot()))
+	s, ok := qr.snapshotAt(schema.SlotKey(i.SnapshotSlot()))
 	if !ok {
 		return cfs.Stale
 	}
-	then := t.at(s)
-	defer func() { t.fail(then.err) }()
+	then := qr.at(s)
+	defer func() { qr.Fail(then.Err()) }()
 	if n, ok := then.inode(i.Live()); !ok || n.Gen > s.ID {
 		return cfs.Stale
 	}

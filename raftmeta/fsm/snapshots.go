@@ -6,37 +6,38 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
-func (t *tx) snapshot(id uint64) (*schema.Snapshot, bool) {
-	return load(t, schema.SnapshotKey(id), schema.DecodeSnapshot)
+func (vw *view) snapshot(id uint64) (*schema.Snapshot, bool) {
+	return txn.Load(&vw.View, schema.SnapshotKey(id), schema.DecodeSnapshot)
 }
 
 // snapshotAt loads the snapshot that an index row names.
-func (t *tx) snapshotAt(key []byte) (*schema.Snapshot, bool) {
-	id, ok := load(t, key, schema.DecodeID)
+func (vw *view) snapshotAt(key []byte) (*schema.Snapshot, bool) {
+	id, ok := txn.Load(&vw.View, key, schema.DecodeID)
 	if !ok {
 		return nil, false
 	}
-	s, ok := t.snapshot(id)
+	s, ok := vw.snapshot(id)
 	if !ok {
-		t.corrupt(key)
+		vw.Corrupt(key)
 	}
 	return s, ok
 }
 
 // newestBetween returns the newest snapshot in [from, to) whose volume matches, or 0.
-func (t *tx) newestBetween(from, to uint64, matches func(cfs.VolumeID) bool) (found uint64) {
+func (vw *view) newestBetween(from, to uint64, matches func(cfs.VolumeID) bool) (found uint64) {
 	if to <= from {
 		return 0
 	}
-	t.scan(schema.SnapshotKey(to-1), append(schema.SnapshotKey(from), 0), func(k, v []byte) bool {
+	vw.Scan(schema.SnapshotKey(to-1), append(schema.SnapshotKey(from), 0), func(k, v []byte) bool {
 		if s, ok := schema.DecodeSnapshot(v); !ok {
-			t.corrupt(k)
+			vw.Corrupt(k)
 		} else if matches(s.Volume) {
 			found = s.ID
 		}
-		return found == 0 && t.err == nil
+		return found == 0 && vw.Err() == nil
 	})
 	return found
 }
@@ -46,32 +47,32 @@ func (t *tx) createSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	_, exists := t.get(schema.SnapshotNameKey(op.Ino, op.Name))
+	_, exists := t.Get(schema.SnapshotNameKey(op.Ino, op.Name))
 	ofReplication := t.features().sharing && strings.Contains(op.NewName, "/")
-	_, shadowed := t.get(schema.DirentKey(op.Ino, cfs.SnapshotsDirName))
+	_, shadowed := t.Get(schema.DirentKey(op.Ino, cfs.SnapshotsDirName))
 	switch {
-	case !cfs.ValidName(op.Name) || len(op.NewName) > cfs.MaxScheduleName || t.features().snapshot == t.index:
+	case !cfs.ValidName(op.Name) || len(op.NewName) > cfs.MaxScheduleName || t.features().snapshot == t.Index:
 		return cfs.Invalid
 	case exists:
 		return cfs.Exists
 	case shadowed && !ofReplication:
 		return cfs.Conflict
-	case t.volume(dir.Volume).State != cfs.VolumeReady, t.mark(schema.Relabelling) == uint64(schema.AnyVolume):
+	case t.volume(dir.Volume).State != cfs.VolumeReady, t.Counter(schema.Relabelling) == uint64(schema.AnyVolume):
 		return cfs.Busy
-	case t.mark(schema.Snapshots) >= cfs.MaxSnapshots:
+	case t.Counter(schema.Snapshots) >= cfs.MaxSnapshots:
 		return cfs.NoSpace
 	}
 	dir.HasSnapshots = true
 	t.touch(dir)
-	s := &schema.Snapshot{ID: t.index, Dir: op.Ino, Slot: t.nextSlot(), Volume: dir.Volume, CreatedNS: t.now, Name: op.Name, Schedule: op.NewName}
+	s := &schema.Snapshot{ID: t.Index, Dir: op.Ino, Slot: t.nextSlot(), Volume: dir.Volume, CreatedNS: t.Now, Name: op.Name, Schedule: op.NewName}
 	t.set(schema.SnapshotKey(s.ID), schema.EncodeSnapshot(s))
 	t.set(schema.SnapshotNameKey(s.Dir, s.Name), schema.EncodeID(s.ID))
 	t.set(schema.SlotKey(s.Slot), schema.EncodeID(s.ID))
 	v := t.volume(s.Volume)
 	v.Snapshots, v.Newest = v.Snapshots+1, s.ID
 	t.putVolume(&v)
-	t.addMark(schema.Snapshots, 1)
-	t.setMark(schema.NewestSnapshot, s.ID)
+	t.AddCounter(schema.Snapshots, 1)
+	t.SetCounter(schema.NewestSnapshot, s.ID)
 	t.forgetFeatures()
 	res.Attr.Ino = s.Root()
 	return cfs.KindOK
@@ -80,12 +81,12 @@ func (t *tx) createSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 // nextSlot assigns the slots in turn, so that an old inode number stays stale for as long as
 // possible.
 func (t *tx) nextSlot() uint16 {
-	slot := uint16(t.mark(schema.LastSlot))
+	slot := uint16(t.Counter(schema.LastSlot))
 	for taken := true; taken; {
 		slot = slot%cfs.MaxSnapshotSlot + 1
-		_, taken = t.get(schema.SlotKey(slot))
+		_, taken = t.Get(schema.SlotKey(slot))
 	}
-	t.setMark(schema.LastSlot, uint64(slot))
+	t.SetCounter(schema.LastSlot, uint64(slot))
 	return slot
 }
 
@@ -105,10 +106,10 @@ func (t *tx) deleteSnapshot(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	v := t.volume(s.Volume)
 	v.Snapshots, v.Newest = v.Snapshots-1, t.newestBetween(0, schema.Forever, func(id cfs.VolumeID) bool { return id == s.Volume })
 	t.putVolume(&v)
-	t.addMark(schema.Snapshots, ^uint64(0))
-	t.setMark(schema.NewestSnapshot, t.newestBetween(0, schema.Forever, func(cfs.VolumeID) bool { return true }))
+	t.AddCounter(schema.Snapshots, ^uint64(0))
+	t.SetCounter(schema.NewestSnapshot, t.newestBetween(0, schema.Forever, func(cfs.VolumeID) bool { return true }))
 	t.forgetFeatures()
-	dir.HasSnapshots = t.anyKey(schema.SnapshotNameKey(s.Dir, ""))
+	dir.HasSnapshots = t.AnyKey(schema.SnapshotNameKey(s.Dir, ""))
 	t.touch(dir)
 	res.Attr.Ino = s.Root()
 	return cfs.KindOK
@@ -124,7 +125,7 @@ func hidesSnapshots(dir *schema.Inode, name string, op *cfs.Op) bool {
 // checkWritable refuses an operation that would change a snapshot.
 func (t *tx) checkWritable(op *cfs.Op) cfs.Kind {
 	if op.Name == cfs.SnapshotsDirName && (op.Kind == cfs.OpRmdir || op.Kind == cfs.OpRename) {
-		_, real := t.get(schema.DirentKey(op.Dir, op.Name))
+		_, real := t.Get(schema.DirentKey(op.Dir, op.Name))
 		if dir, ok := t.inode(op.Dir); ok && dir.HasSnapshots && !real {
 			return cfs.ReadOnly
 		}
@@ -147,7 +148,7 @@ func (t *tx) checkWritable(op *cfs.Op) cfs.Kind {
 
 // listByDir calls add for the rows of a kind whose keys are a directory and a name, as
 // cfs.QuerySnapshots describes.
-func (t *tx) listByDir(kind byte, q *cfs.Query, a *cfs.Answer, add func(dir cfs.Ino, name string, val []byte) bool) {
+func (qr *querier) listByDir(kind byte, q *cfs.Query, a *cfs.Answer, add func(dir cfs.Ino, name string, val []byte) bool) {
 	lo, hi := append(append(schema.SubKey(schema.PrefixSnapshot, kind, uint64(q.Dir)), q.Name...), 0), []byte{schema.PrefixSnapshot, kind + 1}
 	if q.Ino != 0 {
 		prefix := schema.SubKey(schema.PrefixSnapshot, kind, uint64(q.Ino))
@@ -156,28 +157,28 @@ func (t *tx) listByDir(kind byte, q *cfs.Query, a *cfs.Answer, add func(dir cfs.
 		}
 	}
 	count := 0
-	t.scan(lo, hi, func(k, v []byte) bool {
+	qr.Scan(lo, hi, func(k, v []byte) bool {
 		if count++; count > listLimit(q.Limit) {
 			a.More = true
 		} else if len(k) <= 10 || !add(schema.InoAt(k, 2), string(k[10:]), v) {
-			t.corrupt(k)
+			qr.Corrupt(k)
 		}
-		return !a.More && t.err == nil
+		return !a.More && qr.Err() == nil
 	})
 }
 
 // namedSnapshots returns the snapshots that a cfs.QuerySnapshots asks for.
-func (t *tx) namedSnapshots(q *cfs.Query, a *cfs.Answer) (all []*schema.Snapshot) {
+func (qr *querier) namedSnapshots(q *cfs.Query, a *cfs.Answer) (all []*schema.Snapshot) {
 	var ids []uint64
-	t.listByDir(schema.SnapshotByName, q, a, func(_ cfs.Ino, _ string, val []byte) bool {
+	qr.listByDir(schema.SnapshotByName, q, a, func(_ cfs.Ino, _ string, val []byte) bool {
 		id, ok := schema.DecodeID(val)
 		ids = append(ids, id)
 		return ok
 	})
 	for _, id := range ids {
-		s, ok := t.snapshot(id)
+		s, ok := qr.snapshot(id)
 		if !ok {
-			t.corrupt(schema.SnapshotKey(id))
+			qr.Corrupt(schema.SnapshotKey(id))
 			return nil
 		}
 		all = append(all, s)
@@ -185,18 +186,18 @@ func (t *tx) namedSnapshots(q *cfs.Query, a *cfs.Answer) (all []*schema.Snapshot
 	return all
 }
 
-func (t *tx) listSnapshots(q *cfs.Query, a *cfs.Answer) {
-	for _, s := range t.namedSnapshots(q, a) {
+func (qr *querier) listSnapshots(q *cfs.Query, a *cfs.Answer) {
+	for _, s := range qr.namedSnapshots(q, a) {
 		a.Snapshots = append(a.Snapshots, cfs.Snapshot{
 			ID: s.ID, Root: s.Root(), Name: s.Name, Schedule: s.Schedule, CreatedNS: s.CreatedNS, HeldBytes: s.Held,
 		})
 	}
-	a.Snapshots = withPaths(t, a, a.Snapshots, func(s *cfs.Snapshot) (cfs.Ino, *string) { return s.Root.Live(), &s.Path })
+	a.Snapshots = withPaths(qr, a, a.Snapshots, func(s *cfs.Snapshot) (cfs.Ino, *string) { return s.Root.Live(), &s.Path })
 }
 
 func (t *tx) setSchedule(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	key := schema.ScheduleKey(op.Ino, op.Name)
-	_, exists := t.get(key)
+	_, exists := t.Get(key)
 	if op.Flags == 0 {
 		if !exists {
 			return cfs.NotFound
@@ -211,35 +212,35 @@ func (t *tx) setSchedule(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 		return cfs.Invalid
 	case time.Duration(op.Index) < cfs.MinSnapshotInterval || op.Flags > cfs.MaxSnapshots:
 		return cfs.Invalid
-	case !exists && t.count(schema.ScheduleKey(0, ""), []byte{schema.PrefixSnapshot, schema.SnapshotSchedule + 1}) >= cfs.MaxSchedules:
+	case !exists && t.Count(schema.ScheduleKey(0, ""), []byte{schema.PrefixSnapshot, schema.SnapshotSchedule + 1}) >= cfs.MaxSchedules:
 		return cfs.NoSpace
 	}
 	s := cfs.Schedule{Every: time.Duration(op.Index), Keep: op.Flags, Path: t.path(op.Ino)}
-	t.set(key, t.encode().Schedule(&s, t.features().sharing))
+	t.set(key, t.Encode().Schedule(&s, t.features().sharing))
 	return cfs.KindOK
 }
 
-func (t *tx) listSchedules(q *cfs.Query, a *cfs.Answer) {
-	t.listByDir(schema.SnapshotSchedule, q, a, func(dir cfs.Ino, name string, val []byte) bool {
+func (qr *querier) listSchedules(q *cfs.Query, a *cfs.Answer) {
+	qr.listByDir(schema.SnapshotSchedule, q, a, func(dir cfs.Ino, name string, val []byte) bool {
 		s, ok := schema.DecodeSchedule(val)
 		s.Dir, s.Name = dir, name
 		a.Schedules = append(a.Schedules, s)
 		return ok
 	})
-	a.Schedules = withPaths(t, a, a.Schedules, func(s *cfs.Schedule) (cfs.Ino, *string) { return s.Dir, &s.Path })
+	a.Schedules = withPaths(qr, a, a.Schedules, func(s *cfs.Schedule) (cfs.Ino, *string) { return s.Dir, &s.Path })
 }
 
 // UncoveredPath returns the path for which a schedule was set, if its directory has been renamed
 // and another one without such a schedule has that path now. Otherwise it returns "".
 func UncoveredPath(r Reader, s cfs.Schedule) (string, error) {
-	t, dir := &tx{kv: r}, cfs.RootIno
-	set, _ := load(t, schema.ScheduleKey(s.Dir, s.Name), schema.DecodeSchedule)
+	t, dir := inspect(r), cfs.RootIno
+	set, _ := txn.Load(&t.View, schema.ScheduleKey(s.Dir, s.Name), schema.DecodeSchedule)
 	for name := range strings.FieldsFuncSeq(set.Path, func(r rune) bool { return r == '/' }) {
-		entry, _ := load(t, schema.DirentKey(dir, name), schema.DecodeDirent)
+		entry, _ := txn.Load(&t.View, schema.DirentKey(dir, name), schema.DecodeDirent)
 		dir = entry.Ino
 	}
-	if _, covered := t.get(schema.ScheduleKey(dir, s.Name)); covered || dir == 0 {
-		return "", t.err
+	if _, covered := t.Get(schema.ScheduleKey(dir, s.Name)); covered || dir == 0 {
+		return "", t.Err()
 	}
-	return set.Path, t.err
+	return set.Path, t.Err()
 }

@@ -307,9 +307,9 @@ func TestSlotsWrapAround(t *testing.T) {
 		return h.do(0, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: cfs.RootIno, Name: name}).Results[0].Attr.Ino.SnapshotSlot()
 	}
 	first := take("first")
-	set := &tx{kv: h.kv}
-	set.setMark(schema.LastSlot, cfs.MaxSnapshotSlot-1)
-	if err := set.commit(h.kv); err != nil {
+	set := newTx(h.kv, 0)
+	set.SetCounter(schema.LastSlot, cfs.MaxSnapshotSlot-1)
+	if err := set.Commit(h.kv); err != nil {
 		t.Fatal(err)
 	}
 	if last, next := take("last"), take("next"); first != 1 || last != cfs.MaxSnapshotSlot || next != 2 {

@@ -11,14 +11,14 @@ import (
 // snapshotsDir is the cfs.SnapshotsDirName of a directory. It has the directory's own snapshots,
 // and its copies in those of its ancestors. Of two with one name, it shows the nearer.
 type snapshotsDir struct {
-	t *tx
+	t *querier
 	// path is the live directory and its ancestors, and owners are those that have snapshots.
 	path, owners []*schema.Inode
 }
 
 // snapshotsDir returns that of a directory, if it has any entries.
-func (t *tx) snapshotsDir(i cfs.Ino) (*snapshotsDir, bool) {
-	d := &snapshotsDir{t: t, path: t.ancestry(i, cfs.RootIno, schema.Forever)}
+func (qr *querier) snapshotsDir(i cfs.Ino) (*snapshotsDir, bool) {
+	d := &snapshotsDir{t: qr, path: qr.ancestry(i, cfs.RootIno, schema.Forever)}
 	for _, n := range d.path {
 		if n.HasSnapshots {
 			d.owners = append(d.owners, n)
@@ -29,9 +29,9 @@ func (t *tx) snapshotsDir(i cfs.Ino) (*snapshotsDir, bool) {
 
 // ancestry returns a directory and its ancestors up to top. It returns nil if the directory is not
 // within top, or one of them has changed after a log index.
-func (t *tx) ancestry(dir, top cfs.Ino, index uint64) (path []*schema.Inode) {
+func (qr *querier) ancestry(dir, top cfs.Ino, index uint64) (path []*schema.Inode) {
 	for {
-		n, ok := t.inode(dir)
+		n, ok := qr.inode(dir)
 		if !ok || !n.IsDir() || n.Gen > index || dir == cfs.RootIno && top != dir {
 			return nil
 		}
@@ -48,7 +48,7 @@ func (t *tx) ancestry(dir, top cfs.Ino, index uint64) (path []*schema.Inode) {
 func (d *snapshotsDir) pathIn(s *schema.Snapshot) []*schema.Inode {
 	then := d.t.at(s)
 	path := then.ancestry(d.path[0].Ino, s.Dir, s.ID)
-	d.t.fail(then.err)
+	d.t.Fail(then.Err())
 	return path
 }
 
@@ -75,7 +75,7 @@ func (d *snapshotsDir) attr() cfs.Attr {
 // list returns the first snapshots of an owner after a name that contain the directory. It returns
 // all of them, or at least limit.
 func (d *snapshotsDir) list(owner *schema.Inode, after string, limit int) (found []*schema.Snapshot) {
-	for a := (cfs.Answer{More: true}); a.More && len(found) < limit && d.t.err == nil; {
+	for a := (cfs.Answer{More: true}); a.More && len(found) < limit && d.t.Err() == nil; {
 		a.More = false
 		for _, s := range d.t.namedSnapshots(&cfs.Query{Ino: owner.Ino, Dir: owner.Ino, Name: after, Limit: uint32(max(limit, 16))}, &a) {
 			if after = s.Name; s.Dir == d.path[0].Ino || s.ID >= d.path[0].Born && d.pathIn(s) != nil {
@@ -103,7 +103,7 @@ func (d *snapshotsDir) mayEnter(s *schema.Snapshot, export cfs.Ino) cfs.Kind {
 		return slices.IndexFunc(path, func(n *schema.Inode) bool { return n.Ino == i })
 	}
 	then, past := d.t.at(s), d.pathIn(s)
-	defer func() { d.t.fail(then.err) }()
+	defer func() { d.t.Fail(then.Err()) }()
 	if len(past) == 1 {
 		return cfs.KindOK
 	}
@@ -136,8 +136,8 @@ func (d *snapshotsDir) entries(q *cfs.Query, a *cfs.Answer) {
 }
 
 // readSnapshotsDir answers a query about the cfs.SnapshotsDirName of a directory.
-func (t *tx) readSnapshotsDir(i cfs.Ino, q *cfs.Query, a *cfs.Answer) cfs.Kind {
-	d, ok := t.snapshotsDir(i)
+func (qr *querier) readSnapshotsDir(i cfs.Ino, q *cfs.Query, a *cfs.Answer) cfs.Kind {
+	d, ok := qr.snapshotsDir(i)
 	if !ok {
 		return cfs.Stale
 	}
@@ -155,7 +155,7 @@ func (t *tx) readSnapshotsDir(i cfs.Ino, q *cfs.Query, a *cfs.Answer) cfs.Kind {
 			return k
 		}
 		var root cfs.Answer
-		k := t.readSnapshot(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: d.numberIn(s)}, &root)
+		k := qr.readSnapshot(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: d.numberIn(s)}, &root)
 		a.Attr = root.Attr
 		return k
 	case cfs.QueryReadDir:

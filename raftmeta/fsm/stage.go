@@ -6,6 +6,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // maxStages bounds the inodes that have staged content.
@@ -15,9 +16,9 @@ const maxStages = 512
 func (t *tx) nextMap(n *schema.Inode) uint32 {
 	used := max(n.Map, n.HighMap)
 	if t.features().registers {
-		s, _ := load(t, schema.StageKey(n.Ino), schema.DecodeStage)
+		s, _ := txn.Load(&t.View, schema.StageKey(n.Ino), schema.DecodeStage)
 		used = max(used, s.Map)
-		for _, k := range t.allKeys(schema.Key(schema.PrefixQueue, uint64(n.Ino))) {
+		for _, k := range t.AllKeys(schema.Key(schema.PrefixQueue, uint64(n.Ino))) {
 			used = max(used, schema.Uint32(k[len(k)-4:]))
 		}
 	}
@@ -35,17 +36,17 @@ func (t *tx) stageExtents(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	n, exists := t.inode(op.Ino)
 	if !exists {
 		n = t.absentInode(op.Ino)
-		defer t.coverRows(n)()
+		defer t.images.coverRows(n)()
 	}
-	s, ok := load(t, schema.StageKey(op.Ino), schema.DecodeStage)
+	s, ok := txn.Load(&t.View, schema.StageKey(op.Ino), schema.DecodeStage)
 	switch {
 	case part.From != 0 && (!ok || s.Version != part.Version || s.Next != part.From):
 		return cfs.Conflict
-	case !ok && len(t.allKeys(schema.PairingKey(schema.PairingStage))) >= maxStages:
+	case !ok && len(t.AllKeys(schema.PairingKey(schema.PairingStage))) >= maxStages:
 		return cfs.Overloaded
 	}
 	if len(op.Extents) > 0 {
-		if k := t.takeExtents(op); k != cfs.KindOK {
+		if k := t.stripes.admit(op); k != cfs.KindOK {
 			return k
 		}
 	}
@@ -58,13 +59,13 @@ func (t *tx) stageExtents(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	}
 	for i := range op.Extents {
 		x := &op.Extents[i]
-		t.set(schema.ExtentKey(op.Ino, s.Map, x.End()), t.encode().Extent(x))
+		t.set(schema.ExtentKey(op.Ino, s.Map, x.End()), t.Encode().Extent(x))
 		s.Stored += x.Len
 	}
 	if s.Next = part.To; s.Next == 0 && t.features().sharing {
 		t.del(schema.StageKey(op.Ino))
 	} else {
-		t.set(schema.StageKey(op.Ino), t.encode().Stage(s))
+		t.set(schema.StageKey(op.Ino), t.Encode().Stage(s))
 	}
 	return cfs.KindOK
 }
@@ -82,7 +83,7 @@ func inOrder(xs []cfs.Extent, from, to uint64) bool {
 
 // useStage makes the staged content that of the file.
 func (t *tx) useStage(n *schema.Inode, version cfs.Version) cfs.Kind {
-	s, ok := load(t, schema.StageKey(n.Ino), schema.DecodeStage)
+	s, ok := txn.Load(&t.View, schema.StageKey(n.Ino), schema.DecodeStage)
 	if !ok || s.Version != version || s.Next != repl.NoCut {
 		return cfs.Conflict
 	}
@@ -95,11 +96,11 @@ func (t *tx) useStage(n *schema.Inode, version cfs.Version) cfs.Kind {
 }
 
 func (t *tx) dropStages(withSpool bool) {
-	for _, key := range t.allKeys(schema.PairingKey(schema.PairingStage)) {
+	for _, key := range t.AllKeys(schema.PairingKey(schema.PairingStage)) {
 		if !withSpool && bytes.Equal(key, schema.StageKey(repl.SpoolIno)) {
 			continue
 		}
-		if s, ok := load(t, key, schema.DecodeStage); ok && len(key) == 10 {
+		if s, ok := txn.Load(&t.View, key, schema.DecodeStage); ok && len(key) == 10 {
 			t.queueMap(schema.InoAt(key, 2), s.Map)
 		}
 		t.del(key)
@@ -109,17 +110,10 @@ func (t *tx) dropStages(withSpool bool) {
 // absentInode returns the record with which an inode of the other site starts. If a snapshot has an
 // earlier life of it, every snapshot covers the new one, so that its rows do not show up there.
 func (t *tx) absentInode(i cfs.Ino) *schema.Inode {
-	n := &schema.Inode{Born: t.index}
+	n := &schema.Inode{Born: t.Index}
 	n.Ino, n.Map = i, 1
 	if t.features().snapshot != 0 && t.hasImage(schema.InodeKey(i), 0, schema.Forever) {
 		n.Born, n.IsShared = 0, true
 	}
 	return n
-}
-
-// coverRows makes snapshots preserve the rows of an inode that is not stored yet, until done is
-// called.
-func (t *tx) coverRows(n *schema.Inode) (done func()) {
-	t.dying.ino, t.dying.cover = n.Ino, n.Cover()
-	return func() { t.dying.ino = 0 }
 }

@@ -3,6 +3,7 @@ package fsm
 import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // Suspension is the record of a session whose client has been silent for longer than its leases
@@ -11,15 +12,15 @@ type Suspension = schema.Suspension
 
 // ReadSuspension returns nil if the session is not suspended.
 func ReadSuspension(r Reader, id cfs.SessionID) (*Suspension, error) {
-	t := &tx{kv: r}
-	if s, ok := load(t, schema.SuspensionKey(id), schema.DecodeSuspension); ok {
+	t := inspect(r)
+	if s, ok := txn.Load(&t.View, schema.SuspensionKey(id), schema.DecodeSuspension); ok {
 		return s, nil
 	}
-	return nil, t.err
+	return nil, t.Err()
 }
 
 func (t *tx) suspendSession(op *cfs.Op, _ *cfs.Result) cfs.Kind {
-	_, open := t.get(schema.SessionKey(op.Sess))
+	_, open := t.Get(schema.SessionKey(op.Sess))
 	switch _, valid := schema.DecodeSuspension(op.Value); {
 	case !open:
 		return cfs.NoSession

@@ -44,7 +44,7 @@ const ballast = "ballast"
 
 // pick returns a random inode that want accepts, or the root.
 func (v *volumeRun) pick(want func(*schema.Inode) bool) *schema.Inode {
-	root, _ := (&tx{kv: v.kv}).inode(cfs.RootIno)
+	root, _ := inspect(v.kv).inode(cfs.RootIno)
 	found, seen := root, 0
 	v.kv.each(string(schema.PrefixInode), func(_, val []byte) {
 		if n, _ := schema.DecodeInode(val); n.Mode&cfs.ModeType != cfs.ModeFIFO && want(n) {

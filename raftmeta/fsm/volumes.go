@@ -4,13 +4,14 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
 // volume loads a volume that must exist. If it does not, the result is the zero volume.
-func (t *tx) volume(id cfs.VolumeID) schema.Volume {
-	v, ok := load(t, schema.VolumeKey(id), schema.DecodeVolume)
+func (vw *view) volume(id cfs.VolumeID) schema.Volume {
+	v, ok := txn.Load(&vw.View, schema.VolumeKey(id), schema.DecodeVolume)
 	if !ok {
-		t.corrupt(schema.VolumeKey(id))
+		vw.Corrupt(schema.VolumeKey(id))
 	}
 	return v
 }
@@ -22,13 +23,13 @@ func (t *tx) putVolume(v *schema.Volume) {
 		t.del(schema.VolumeKey(v.ID))
 		return
 	}
-	t.set(schema.VolumeKey(v.ID), t.encode().Volume(v))
+	t.set(schema.VolumeKey(v.ID), t.Encode().Volume(v))
 }
 
 // lineage calls fn for a volume and each one above it, until fn returns false.
-func (t *tx) lineage(id cfs.VolumeID, fn func(v schema.Volume) bool) {
-	for v := t.volume(id); t.err == nil && fn(v) && v.ID != 0; {
-		v = t.volume(v.Parent)
+func (vw *view) lineage(id cfs.VolumeID, fn func(v schema.Volume) bool) {
+	for v := vw.volume(id); vw.Err() == nil && fn(v) && v.ID != 0; {
+		v = vw.volume(v.Parent)
 	}
 }
 
@@ -86,12 +87,12 @@ func (t *tx) startVolumes() {
 		root.IsVolumeRoot = true
 		t.storeInode(root)
 	}
-	t.markFirstEntry(schema.Unlinked)
+	t.startMigration(schema.Unlinked)
 }
 
 // liveDir loads the directory that an administrator's operation names.
 func (t *tx) liveDir(i cfs.Ino) (*schema.Inode, cfs.Kind) {
-	if k := t.upgraded(); k != cfs.KindOK {
+	if k := t.config().Upgraded(); k != cfs.KindOK {
 		return nil, k
 	}
 	return t.dir(i)
@@ -112,7 +113,7 @@ func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	v := t.volume(n.Volume)
 	t.setQuota(&v, op.Quota)
 	t.putVolume(&v)
-	t.changeMap()
+	t.ChangeMap()
 	res.Attr = n.Attr
 	return cfs.KindOK
 }
@@ -120,9 +121,9 @@ func (t *tx) setVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 func (t *tx) setQuota(v *schema.Volume, q cfs.Quota) {
 	switch had, has := v.Quota != (cfs.Quota{}), q != (cfs.Quota{}); {
 	case has && !had:
-		t.addMark(schema.Quotas, 1)
+		t.AddCounter(schema.Quotas, 1)
 	case had && !has:
-		t.addMark(schema.Quotas, ^uint64(0))
+		t.AddCounter(schema.Quotas, ^uint64(0))
 	}
 	v.Quota = q
 	t.forgetFeatures()
@@ -138,21 +139,21 @@ func (t *tx) createVolume(n *schema.Inode) cfs.Kind {
 	switch {
 	case n.IsVolumeRoot:
 		return cfs.Exists
-	case !empty && t.mark(schema.Relabelling) != 0:
+	case !empty && t.Counter(schema.Relabelling) != 0:
 		return cfs.Busy
 	case above > cfs.MaxVolumeDepth:
 		return cfs.Loop
-	case t.mark(schema.Volumes) >= cfs.MaxVolumes || t.mark(schema.LastVolume)+1 >= uint64(schema.AnyVolume):
+	case t.Counter(schema.Volumes) >= cfs.MaxVolumes || t.Counter(schema.LastVolume)+1 >= uint64(schema.AnyVolume):
 		return cfs.NoSpace
 	}
-	t.addMark(schema.Volumes, 1)
-	v := schema.Volume{ID: cfs.VolumeID(t.addMark(schema.LastVolume, 1)), Parent: n.Volume, Root: n.Ino, State: cfs.VolumeReady}
+	t.AddCounter(schema.Volumes, 1)
+	v := schema.Volume{ID: cfs.VolumeID(t.AddCounter(schema.LastVolume, 1)), Parent: n.Volume, Root: n.Ino, State: cfs.VolumeReady}
 	if !empty {
 		v.State = cfs.VolumeConverting
 	}
 	t.putVolume(&v)
 	n.IsVolumeRoot, n.Volume = true, v.ID
-	t.changedXattr(n, repl.VolumeXattr)
+	t.versions.changedXattr(n, repl.VolumeXattr)
 	t.putInode(n)
 	t.changeVolumes()
 	if !empty {
@@ -180,12 +181,12 @@ func (t *tx) dissolveVolume(n *schema.Inode) cfs.Kind {
 		return cfs.NotFound
 	case v.Snapshots > 0:
 		return cfs.NotEmpty
-	case t.mark(schema.Relabelling) != 0:
+	case t.Counter(schema.Relabelling) != 0:
 		return cfs.Busy
 	}
 	t.retireVolume(&v, cfs.VolumeRemoving)
 	n.IsVolumeRoot, n.Volume = false, v.Parent
-	t.changedXattr(n, repl.VolumeXattr)
+	t.versions.changedXattr(n, repl.VolumeXattr)
 	t.putInode(n)
 	t.changeVolumes()
 	t.startRelabelling(v.ID, n.Ino)
@@ -194,7 +195,7 @@ func (t *tx) dissolveVolume(n *schema.Inode) cfs.Kind {
 
 // retireVolume gives a volume one of the states of removal.
 func (t *tx) retireVolume(v *schema.Volume, state cfs.VolumeState) {
-	t.addMark(schema.Volumes, ^uint64(0))
+	t.AddCounter(schema.Volumes, ^uint64(0))
 	t.setQuota(v, cfs.Quota{})
 	v.State = state
 	t.putVolume(v)
@@ -202,18 +203,18 @@ func (t *tx) retireVolume(v *schema.Volume, state cfs.VolumeState) {
 
 // changeVolumes tells clients that the volume of an inode may have changed.
 func (t *tx) changeVolumes() {
-	t.setMark(schema.VolumesVersion, t.index)
-	t.changeMap()
+	t.SetCounter(schema.VolumesVersion, t.Index)
+	t.ChangeMap()
 }
 
-func (t *tx) listVolumes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
-	if k := t.upgraded(); k != cfs.KindOK || q.Off >= uint64(schema.AnyVolume) {
+func (qr *querier) listVolumes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
+	if k := qr.config().Upgraded(); k != cfs.KindOK || q.Off >= uint64(schema.AnyVolume) {
 		return k
 	}
-	t.scan(schema.VolumeKey(cfs.VolumeID(q.Off)), []byte{schema.PrefixVolume + 1}, func(k, val []byte) bool {
+	qr.Scan(schema.VolumeKey(cfs.VolumeID(q.Off)), []byte{schema.PrefixVolume + 1}, func(k, val []byte) bool {
 		switch v, ok := schema.DecodeVolume(val); {
 		case !ok:
-			t.corrupt(k)
+			qr.Corrupt(k)
 		case v.State == schema.VolumeRemoved:
 		case len(a.Volumes) == listLimit(q.Limit):
 			a.More = true
@@ -222,15 +223,15 @@ func (t *tx) listVolumes(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 				ID: v.ID, Parent: v.Parent, Root: v.Root, State: v.State, Quota: v.Quota, Bytes: v.Bytes, Inodes: v.Inodes, Snapshots: v.Snapshots,
 			})
 		}
-		return !a.More && t.err == nil
+		return !a.More && qr.Err() == nil
 	})
-	a.Volumes = withPaths(t, a, a.Volumes, func(v *cfs.Volume) (cfs.Ino, *string) { return v.Root, &v.Path })
+	a.Volumes = withPaths(qr, a, a.Volumes, func(v *cfs.Volume) (cfs.Ino, *string) { return v.Root, &v.Path })
 	return cfs.KindOK
 }
 
 // withPaths fills in the path of each item. It ends the list early if the paths would not fit in a
 // message.
-func withPaths[T any](t *tx, a *cfs.Answer, items []T, fields func(*T) (dir cfs.Ino, path *string)) []T {
+func withPaths[T any](t *querier, a *cfs.Answer, items []T, fields func(*T) (dir cfs.Ino, path *string)) []T {
 	size := 0
 	for i := range items {
 		if size > maxListingInline {

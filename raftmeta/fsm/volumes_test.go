@@ -139,7 +139,7 @@ func TestVersions(t *testing.T) {
 		{cfs.Op{Kind: cfs.OpSetXattr, Ino: file, Name: "security.capability"}, [4]bool{false, true, false, false}},
 		{cfs.Op{Kind: cfs.OpRename, Dir: cfs.RootIno, Name: "f", NewDir: cfs.RootIno, NewName: "g"}, [4]bool{false, false, false, true}},
 	} {
-		before := (&tx{kv: h.kv}).mark(schema.HybridClock)
+		before := inspect(h.kv).Counter(schema.HybridClock)
 		h.do(s, c.op)
 		n := scan()
 		for i, v := range []cfs.Version{n.Versions.Content, n.Versions.Permissions, n.Versions.Times, n.Links[0].Version} {

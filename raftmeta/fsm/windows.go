@@ -34,22 +34,21 @@ const (
 	smallRow = 128 << 10
 )
 
-// windows lists ranges of files that are worth writing anew, from {q.Ino, q.Off} on.
-// The ranges are of the size of a full stripe of the best shape that there is now, and
-// judged by what they would become: one stripe that holds their data and nothing else,
-// or an inline extent. So what was rewritten is not listed again.
-func (t *tx) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
-	applied := t.mark(schema.Applied)
+// windows lists the file ranges from {q.Ino, q.Off} on that are worth restriping. Each has the size
+// of the widest writable stripe, and is compared with the stripe or inline extent that it would
+// become, so a rewritten range is not listed again.
+func (qr *querier) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
+	applied := qr.Counter(schema.Applied)
 	defer func() { a.Next.End = applied }()
 	if q.Index == applied {
 		return
 	}
-	s := &windowScan{t: t, q: q, a: a, limit: listLimit(q.Limit), geometry: map[cfs.PGID]cfs.Geometry{}}
+	s := &windowScan{t: qr, q: q, a: a, limit: listLimit(q.Limit), geometry: map[cfs.PGID]cfs.Geometry{}}
 	if !s.prepare(m) {
 		return // nothing can be written
 	}
 	cursor := schema.Key(schema.PrefixExtent, uint64(q.Ino))
-	if n, ok := t.inode(q.Ino); ok && q.Off > 0 {
+	if n, ok := qr.inode(q.Ino); ok && q.Off > 0 {
 		cursor = schema.ExtentKey(q.Ino, n.Map, q.Off+1)
 		s.enter(q.Ino)
 		s.from = q.Off
@@ -73,7 +72,7 @@ func (t *tx) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 		if cursor = append(schema.ExtentKey(last.ino, last.m, last.End()), 0); s.skips(last) {
 			cursor = s.beyond(last)
 		}
-		if t.err != nil {
+		if qr.Err() != nil {
 			return
 		}
 	}
@@ -88,7 +87,7 @@ type windowRow struct {
 
 // windowScan is one pass of windows over the extent rows.
 type windowScan struct {
-	t     *tx
+	t     *querier
 	q     *cfs.Query
 	a     *cfs.Answer
 	limit int
@@ -171,7 +170,7 @@ func (s *windowScan) prepare(m *cfs.Map) bool {
 	s.spare = layout.Spare(free, total)
 	s.cramped = !layout.WorthNarrowing(free, total)
 	s.size = uint64(s.best.MaxData())
-	s.inlineFull = s.t.mark(schema.InlineBytes) > s.t.inlineLimit()/2
+	s.inlineFull = s.t.Counter(schema.InlineBytes) > s.t.config().InlineLimit()/2
 	return s.size > 0
 }
 
@@ -198,18 +197,18 @@ func spansAll(g *cfs.PG, devices []cfs.DeviceID) bool {
 // page reads the rows from a key on; end says that there are no others.
 func (s *windowScan) page(from []byte) (rows []windowRow, end bool) {
 	end = true
-	s.t.scan(from, []byte{schema.PrefixExtent + 1}, func(k, v []byte) bool {
+	s.t.Scan(from, []byte{schema.PrefixExtent + 1}, func(k, v []byte) bool {
 		if len(rows) == windowPage {
 			end = false
 			return false
 		}
 		if len(k) != 21 {
-			s.t.corrupt(k)
+			s.t.Corrupt(k)
 			return false
 		}
 		x, ok := schema.DecodeExtentInPlace(binary.BigEndian.Uint64(k[13:]), v)
 		if !ok {
-			s.t.corrupt(k)
+			s.t.Corrupt(k)
 			return false
 		}
 		x.Inline = nil // it lies in v
@@ -275,7 +274,7 @@ func (s *windowScan) see(r *windowRow) bool {
 		if s.open != nil {
 			s.open.end = min(s.open.end, r.Off)
 		}
-		ok := s.t.err == nil && s.finish()
+		ok := s.t.Err() == nil && s.finish()
 		s.from = max(s.from, r.End())
 		return ok
 	}
@@ -292,7 +291,7 @@ func (s *windowScan) see(r *windowRow) bool {
 		s.open.look(end)
 		off = end
 	}
-	return s.t.err == nil
+	return s.t.Err() == nil
 }
 
 // look counts a row that ends at an offset. A window of too many ends with it.
@@ -333,7 +332,7 @@ func (s *windowScan) isShared(x *cfs.Extent) bool {
 	if ref := schema.RefOf(x); ref != s.lastRef {
 		row, ok := s.t.stripe(ref)
 		if !ok || row.Live == 0 || s.geometry[x.PG].K == 0 {
-			s.t.corrupt(schema.StripeKey(x.PG, x.Stripe))
+			s.t.Corrupt(schema.StripeKey(x.PG, x.Stripe))
 			return true
 		}
 		s.last, s.lastRef = row, ref

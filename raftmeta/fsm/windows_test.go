@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/config"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -351,9 +352,9 @@ func TestWindowsOfInlineBytes(t *testing.T) {
 	h.cluster(3, 2)
 	s, counter := h.open("x"), uint64(0)
 	ino := h.lay(s, &counter, layer{0, 0, 1000, 1, 0})
-	x := &tx{kv: h.kv}
-	x.setMark(schema.InlineBytes, MaxInlineBytes/2+1)
-	if err := x.commit(h.kv); err != nil {
+	x := newTx(h.kv, 0)
+	x.SetCounter(schema.InlineBytes, config.MaxInlineBytes/2+1)
+	if err := x.Commit(h.kv); err != nil {
 		t.Fatal(err)
 	}
 	got := h.windows(0)
@@ -361,9 +362,9 @@ func TestWindowsOfInlineBytes(t *testing.T) {
 		t.Fatalf("windows %v, want %v", got, want)
 	}
 	h.restripe(s, got[0], &counter)
-	for _, inline := range []uint64{MaxInlineBytes, 0} {
-		x.setMark(schema.InlineBytes, inline)
-		if err := x.commit(h.kv); err != nil {
+	for _, inline := range []uint64{config.MaxInlineBytes, 0} {
+		x.SetCounter(schema.InlineBytes, inline)
+		if err := x.Commit(h.kv); err != nil {
 			t.Fatal(err)
 		}
 		if again := h.windows(0); len(again) > 0 {

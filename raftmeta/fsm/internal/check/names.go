@@ -1,4 +1,4 @@
-package fsm
+package check
 
 import (
 	"bytes"
@@ -39,7 +39,7 @@ func (s *namespaceTallies) addLink(i cfs.Ino, l cfs.Link) {
 
 // namespace checks inodes, directory entries, their index and the inodes' links.
 func (c *checker) namespace() {
-	rows := c.marks[schema.Inodes]
+	rows := c.counters[schema.Inodes]
 	s := &namespaceTallies{
 		names: newTally(rows), links: newTally(rows), index: newTally(rows),
 		linkedEnd: c.migratedEnd(cfs.LevelVolumes, schema.Unlinked), indexedEnd: c.migratedEnd(cfs.LevelDirectories, schema.Unindexed),
@@ -51,7 +51,7 @@ func (c *checker) namespace() {
 		if l, ok := schema.DecodeLink(k, v); ok {
 			s.addLink(schema.InoAt(k, 1), l)
 		} else {
-			c.bad("invalid link record %q", k)
+			c.fault("invalid link record %q", k)
 		}
 	})
 	if !s.names.balanced() {
@@ -67,10 +67,10 @@ func (c *checker) namespace() {
 
 // migratedEnd returns the key of the first entry that the migration to a level has not reached.
 func (c *checker) migratedEnd(level cfs.Level, mark string) []byte {
-	if c.t.level() < level {
+	if c.level < level {
 		return []byte{schema.PrefixDirent}
 	}
-	if from, ok := c.t.get(schema.CounterKey(mark)); ok {
+	if from, ok := c.state.Get(schema.CounterKey(mark)); ok {
 		return bytes.Clone(from)
 	}
 	return []byte{schema.PrefixDirent + 1}
@@ -88,7 +88,7 @@ func (c *checker) tallyInodes(s *namespaceTallies) {
 	c.each(schema.PrefixInode, func(k, v []byte) {
 		n := validInode(k, v)
 		if n == nil {
-			c.bad("invalid inode record %x", k)
+			c.fault("invalid inode record %x", k)
 			return
 		}
 		c.inode(n)
@@ -112,25 +112,25 @@ func (c *checker) inode(n *schema.Inode) {
 	c.report.Inodes++
 	c.stored += n.Stored
 	c.extension(n)
-	if n.Ino.Counter() >= c.marks[schema.NextIno] {
-		c.bad("inode %d is not below the next inode number %d", n.Ino, c.marks[schema.NextIno])
+	if n.Ino.Counter() >= c.counters[schema.NextIno] {
+		c.fault("inode %d is not below the next inode number %d", n.Ino, c.counters[schema.NextIno])
 	}
 	if n.Mode&cfs.ModeType == cfs.ModeSymlink && !c.has(schema.TargetKey(n.Ino)) {
-		c.bad("symbolic link %d has no target", n.Ino)
+		c.fault("symbolic link %d has no target", n.Ino)
 	}
 	if queued := c.isQueued(n.Ino, n.Map); queued != (n.Cut > 0) {
-		c.bad("inode %d: pending truncation at %d is inconsistent with the deletion queue (queued: %v)", n.Ino, n.Cut, queued)
+		c.fault("inode %d: pending truncation at %d is inconsistent with the deletion queue (queued: %v)", n.Ino, n.Cut, queued)
 	}
 	for _, name := range [...]string{cfs.XattrACLAccess, cfs.XattrACLDefault} {
 		if n.Flags&schema.ACLFlag(name) != 0 && !c.has(schema.XattrKey(n.Ino, name)) {
-			c.bad("inode %d is flagged as having %s, which is missing", n.Ino, name)
+			c.fault("inode %d is flagged as having %s, which is missing", n.Ino, name)
 		}
 	}
 	if n.Flags&schema.HasDigest != 0 && !c.has(schema.XattrKey(n.Ino, cfs.XattrDigest)) {
-		c.bad("inode %d is flagged as having a digest, which is missing", n.Ino)
+		c.fault("inode %d is flagged as having a digest, which is missing", n.Ino)
 	}
-	if n.Nlink == 0 && !c.t.anyKey(schema.Key(schema.PrefixHold, uint64(n.Ino))) {
-		c.bad("inode %d has no name and is not held open", n.Ino)
+	if n.Nlink == 0 && !c.state.AnyKey(schema.Key(schema.PrefixHold, uint64(n.Ino))) {
+		c.fault("inode %d has no name and is not held open", n.Ino)
 	}
 }
 
@@ -140,13 +140,13 @@ func (c *checker) tallyEntries(s *namespaceTallies) {
 	c.each(schema.PrefixDirent, func(k, v []byte) {
 		d, ok := schema.DecodeDirent(v)
 		if !ok || len(k) < 10 {
-			c.bad("invalid entry record %q", k)
+			c.fault("invalid entry record %q", k)
 			return
 		}
 		dir := schema.InoAt(k, 1)
 		if parent == nil || dir != last {
-			if parent, ok = look(c, schema.InodeKey(dir), schema.DecodeInode); !ok || !parent.IsDir() {
-				c.bad("entry %q: parent inode %d is not a directory", k, dir)
+			if parent, ok = lookup(c, schema.InodeKey(dir), schema.DecodeInode); !ok || !parent.IsDir() {
+				c.fault("entry %q: parent inode %d is not a directory", k, dir)
 				parent = &schema.Inode{}
 			}
 			last = dir
@@ -169,10 +169,10 @@ func (c *checker) tallyEntries(s *namespaceTallies) {
 }
 
 func (c *checker) tallyIndex(index tally) {
-	leveled := c.t.level() >= cfs.LevelDirectories
+	leveled := c.level >= cfs.LevelDirectories
 	c.each(schema.PrefixCookie, func(k, v []byte) {
 		if !leveled || len(k) <= schema.CookieKeyPrefix || schema.Uint64(k[9:]) != cfs.Cookie(string(k[schema.CookieKeyPrefix:])) {
-			c.bad("invalid index row %q", k)
+			c.fault("invalid index row %q", k)
 			return
 		}
 		entry := entryHash(schema.InoAt(k, 1), k[schema.CookieKeyPrefix:])
@@ -190,24 +190,24 @@ func (c *checker) compareIndex(index tally, indexedEnd []byte) {
 		if !index.differs(entryHash(dir, name)) {
 			return
 		}
-		if entry, _ := c.t.get(schema.DirentKey(dir, string(name))); !bytes.Equal(entry, v) {
-			c.bad("index row %q does not match an entry", k)
+		if entry, _ := c.state.Get(schema.DirentKey(dir, string(name))); !bytes.Equal(entry, v) {
+			c.fault("index row %q does not match an entry", k)
 		}
 	})
 	c.entriesBelow(indexedEnd, func(k []byte, dir cfs.Ino, _ schema.Dirent) {
 		if index.differs(entryHash(dir, k[9:])) && !c.has(schema.IndexKey(dir, string(k[9:]))) {
-			c.bad("entry %q has no index row", k)
+			c.fault("entry %q has no index row", k)
 		}
 	})
 }
 
 // entriesBelow calls fn for each valid directory entry below a key.
 func (c *checker) entriesBelow(end []byte, fn func(k []byte, dir cfs.Ino, d schema.Dirent)) {
-	c.t.scan([]byte{schema.PrefixDirent}, end, func(k, v []byte) bool {
+	c.state.Scan([]byte{schema.PrefixDirent}, end, func(k, v []byte) bool {
 		if d, ok := schema.DecodeDirent(v); ok && len(k) > 9 {
 			fn(k, schema.InoAt(k, 1), d)
 		}
-		return c.t.err == nil
+		return c.state.Err() == nil
 	})
 }
 
@@ -217,8 +217,8 @@ func (c *checker) compareLinks(links tally, linkedEnd []byte) {
 		if !links.differs(uint64(i)) {
 			return
 		}
-		if d, ok := look(c, schema.DirentKey(l.Dir, l.Name), schema.DecodeDirent); !ok || d.Ino != i {
-			c.bad("inode %d records the name %q in directory %d, which is not its own", i, l.Name, l.Dir)
+		if d, ok := lookup(c, schema.DirentKey(l.Dir, l.Name), schema.DecodeDirent); !ok || d.Ino != i {
+			c.fault("inode %d records the name %q in directory %d, which is not its own", i, l.Name, l.Dir)
 		}
 	}
 	c.each(schema.PrefixInode, func(k, v []byte) {
@@ -235,8 +235,8 @@ func (c *checker) compareLinks(links tally, linkedEnd []byte) {
 		if !links.differs(uint64(d.Ino)) {
 			return
 		}
-		if n, ok := look(c, schema.InodeKey(d.Ino), schema.DecodeInode); ok && !c.t.hasLink(n, dir, string(k[9:])) {
-			c.bad("entry %q is not among the links of inode %d", k, n.Ino)
+		if n, ok := lookup(c, schema.InodeKey(d.Ino), schema.DecodeInode); ok && (n.Link.Dir != dir || n.Link.Name != string(k[9:])) && !c.has(schema.LinkKey(n.Ino, dir, string(k[9:]))) {
+			c.fault("entry %q is not among the links of inode %d", k, n.Ino)
 		}
 	})
 }
@@ -255,7 +255,7 @@ func (c *checker) recountNames(names tally) {
 		var batch []nameCount
 		hi := ^cfs.Ino(0)
 		more = false
-		c.t.scan(schema.InodeKey(lo), []byte{schema.PrefixInode + 1}, func(k, v []byte) bool {
+		c.state.Scan(schema.InodeKey(lo), []byte{schema.PrefixInode + 1}, func(k, v []byte) bool {
 			n := validInode(k, v)
 			switch {
 			case n == nil || !names.differs(uint64(n.Ino)):
@@ -295,12 +295,12 @@ func (c *checker) countEntries(batch []nameCount, covers func(cfs.Ino) bool) {
 		n := find(d.Ino)
 		switch {
 		case n == nil:
-			c.bad("entry %q: inode %d does not exist", k, d.Ino)
+			c.fault("entry %q: inode %d does not exist", k, d.Ino)
 			return
 		case d.Mode != n.mode&cfs.ModeType:
-			c.bad("entry %q has type %o, but its inode has %o", k, d.Mode, n.mode)
+			c.fault("entry %q has type %o, but its inode has %o", k, d.Mode, n.mode)
 		case d.Mode == cfs.ModeDir && n.parent != dir:
-			c.bad("entry %q: directory %d has parent %d", k, n.ino, n.parent)
+			c.fault("entry %q: directory %d has parent %d", k, n.ino, n.parent)
 		}
 		n.names++
 	})
@@ -314,11 +314,11 @@ func (c *checker) linkCount(n *nameCount) {
 	}
 	if n.mode&cfs.ModeType == cfs.ModeDir {
 		if want != 1 {
-			c.bad("directory %d is referenced by %d entries", n.ino, want)
+			c.fault("directory %d is referenced by %d entries", n.ino, want)
 		}
 		want = 2 + n.subdirs
 	}
 	if n.nlink != want {
-		c.bad("inode %d: nlink %d, want %d", n.ino, n.nlink, want)
+		c.fault("inode %d: nlink %d, want %d", n.ino, n.nlink, want)
 	}
 }

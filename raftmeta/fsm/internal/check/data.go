@@ -1,4 +1,4 @@
-package fsm
+package check
 
 import (
 	"slices"
@@ -45,7 +45,7 @@ func (c *checker) otherReferences(fn func(reference)) {
 // data checks the extent rows, including those that await deletion, against inodes and stripes.
 func (c *checker) data() {
 	const usualStripeBytes = 1 << 20
-	stripes := newTally(c.marks[schema.Inodes] + c.marks[schema.RawBytes]/usualStripeBytes)
+	stripes := newTally(c.counters[schema.Inodes] + c.counters[schema.RawBytes]/usualStripeBytes)
 	c.each(schema.PrefixStripe, func(k, v []byte) {
 		if s := c.stripe(k, v); s != nil {
 			s.addTo(stripes, 1)
@@ -61,14 +61,14 @@ func (c *checker) data() {
 		c.recountStripes(stripes)
 	}
 	c.sized(schema.PrefixRelocation, 22, func(k, v []byte) {
-		if s, ok := look(c, k[1:], schema.DecodeStripe); !ok || !s.Moved || !schema.DecodeMessage(v, &schema.RelocationRow{}) {
-			c.bad("relocation %x is invalid or has no stripe", k)
+		if s, ok := lookup(c, k[1:], schema.DecodeStripe); !ok || !s.Moved || !schema.DecodeMessage(v, &schema.RelocationRow{}) {
+			c.fault("relocation %x is invalid or has no stripe", k)
 		}
 	})
 	c.sized(schema.PrefixUnreferenced, 21, func(k, _ []byte) {
 		id := cfs.StripeID{Session: cfs.SessionID(schema.Uint64(k[1:])), Counter: schema.Uint64(k[9:])}
-		if s, ok := look(c, schema.StripeKey(cfs.PGID(schema.Uint32(k[17:])), id), schema.DecodeStripe); !ok || s.Refs != 0 {
-			c.bad("stripe %v of group %d is listed as unreferenced, but is referenced or missing", id, schema.Uint32(k[17:]))
+		if s, ok := lookup(c, schema.StripeKey(cfs.PGID(schema.Uint32(k[17:])), id), schema.DecodeStripe); !ok || s.Refs != 0 {
+			c.fault("stripe %v of group %d is listed as unreferenced, but is referenced or missing", id, schema.Uint32(k[17:]))
 		}
 	})
 }
@@ -78,7 +78,7 @@ func (c *checker) stripe(k, v []byte) *stripeCount {
 	s, ok := schema.DecodeStripe(v)
 	ref, whole := schema.StripeOfKey(k)
 	if !ok || !whole {
-		c.bad("invalid stripe record %x", k)
+		c.fault("invalid stripe record %x", k)
 		return nil
 	}
 	c.report.Stripes++
@@ -86,24 +86,24 @@ func (c *checker) stripe(k, v []byte) *stripeCount {
 		g.Stripes++
 		g.Raw += uint64(g.geometry.ShardSize(s.Len)) * uint64(g.geometry.Total())
 	} else {
-		c.bad("stripe %v is in group %d, which does not exist", ref.Stripe, ref.PG)
+		c.fault("stripe %v is in group %d, which does not exist", ref.Stripe, ref.PG)
 	}
 	if s.Parked {
 		if c.parked++; s.Refs != 0 {
-			c.bad("stripe %v of group %d is parked for a backup, but is referenced", ref.Stripe, ref.PG)
+			c.fault("stripe %v of group %d is parked for a backup, but is referenced", ref.Stripe, ref.PG)
 		}
 	} else if s.Refs == 0 {
 		if sess := c.sessions[ref.Stripe.Session]; (sess == nil || ref.Stripe.Counter < sess.Floor) && !c.has(schema.EndedKey(ref.Stripe.Session)) {
-			c.bad("stripe %v of group %d is unreferenced and below its session's stripe floor", ref.Stripe, ref.PG)
+			c.fault("stripe %v of group %d is unreferenced and below its session's stripe floor", ref.Stripe, ref.PG)
 		}
 		if !c.has(schema.UnreferencedKey(ref.Stripe, ref.PG)) {
-			c.bad("stripe %v of group %d is not listed as unreferenced", ref.Stripe, ref.PG)
+			c.fault("stripe %v of group %d is not listed as unreferenced", ref.Stripe, ref.PG)
 		}
 	}
 	return &stripeCount{ref: ref, live: s.Live, refs: s.Refs, len: s.Len, saved: s.Saved}
 }
 
-// fileCount is the file whose rows are being gone through.
+// fileCount is the file whose extents are being checked.
 type fileCount struct {
 	ino   cfs.Ino
 	m     uint32
@@ -121,14 +121,14 @@ func (c *checker) extents(fn func(reference)) {
 		if file != nil && file.node != nil {
 			live += file.bytes
 			if file.node.Stored != file.bytes {
-				c.bad("inode %d records %d stored bytes, but its extents cover %d", file.ino, file.node.Stored, file.bytes)
+				c.fault("inode %d records %d stored bytes, but its extents cover %d", file.ino, file.node.Stored, file.bytes)
 			}
 		}
 	}
 	c.each(schema.PrefixExtent, func(k, v []byte) {
 		ino, m, x, ok := validExtent(k, v)
 		if !ok {
-			c.bad("invalid extent row %x", k)
+			c.fault("invalid extent row %x", k)
 			return
 		}
 		if x.Kind == cfs.ExtentStripe {
@@ -148,26 +148,26 @@ func (c *checker) extents(fn func(reference)) {
 	})
 	leave()
 	if live != c.stored {
-		c.bad("inodes record %d stored bytes, but extents cover %d", c.stored, live)
+		c.fault("inodes record %d stored bytes, but extents cover %d", c.stored, live)
 	}
 }
 
-// file begins with the rows of a map of an inode.
+// file starts the check of an extent map.
 func (c *checker) file(ino cfs.Ino, m uint32) *fileCount {
 	f := &fileCount{ino: ino, m: m}
-	if n, ok := look(c, schema.InodeKey(ino), schema.DecodeInode); ok && (n.Map == m || n.Cut > 0 && n.HighMap == m) {
+	if n, ok := lookup(c, schema.InodeKey(ino), schema.DecodeInode); ok && (n.Map == m || n.Cut > 0 && n.HighMap == m) {
 		f.node = n
 		if !n.IsRegular() {
-			c.bad("inode %d has extents, but mode %o is not a regular file", ino, n.Mode)
+			c.fault("inode %d has extents, but mode %o is not a regular file", ino, n.Mode)
 		}
 	}
 	var staged schema.Stage
 	if c.anyStaged {
-		staged, _ = look(c, schema.StageKey(ino), schema.DecodeStage)
+		staged, _ = lookup(c, schema.StageKey(ino), schema.DecodeStage)
 	}
 	dead := f.node == nil && staged.Map != m || f.node != nil && f.node.Cut > 0 && m == f.node.Map
 	if queued := c.isQueued(ino, m); queued != dead {
-		c.bad("inode %d map %d must be either live (%v) or queued for deletion (%v)", ino, m, f.node != nil, queued)
+		c.fault("inode %d map %d must be either live (%v) or queued for deletion (%v)", ino, m, f.node != nil, queued)
 	}
 	return f
 }
@@ -176,10 +176,10 @@ func (c *checker) file(ino cfs.Ino, m uint32) *fileCount {
 func (c *checker) row(f *fileCount, x *cfs.Extent) {
 	c.report.Extents++
 	if x.Off < f.end {
-		c.bad("inode %d map %d: extent [%d, %d) overlaps the previous one, which ends at %d", f.ino, f.m, x.Off, x.End(), f.end)
+		c.fault("inode %d map %d: extent [%d, %d) overlaps the previous one, which ends at %d", f.ino, f.m, x.Off, x.End(), f.end)
 	}
 	if n := f.node; n != nil && n.Cut > 0 && (x.Off < n.Cut && x.End() > n.Cut || f.m == n.HighMap && x.Off < n.Cut) {
-		c.bad("inode %d map %d: extent [%d, %d) is inconsistent with the truncation at %d", f.ino, f.m, x.Off, x.End(), n.Cut)
+		c.fault("inode %d map %d: extent [%d, %d) is inconsistent with the truncation at %d", f.ino, f.m, x.Off, x.End(), n.Cut)
 	}
 	f.end = x.End()
 	f.bytes += x.Len
@@ -188,7 +188,7 @@ func (c *checker) row(f *fileCount, x *cfs.Extent) {
 		c.inline += x.Len
 	case cfs.ExtentStripe:
 		if uint64(x.StripeOff)+x.Len > uint64(x.StripeLen) {
-			c.bad("inode %d: extent [%d, %d) exceeds its stripe %v", f.ino, x.Off, x.End(), x.Stripe)
+			c.fault("inode %d: extent [%d, %d) exceeds its stripe %v", f.ino, x.Off, x.End(), x.Stripe)
 		}
 	}
 }
@@ -209,7 +209,7 @@ func (c *checker) recountStripes(stripes tally) {
 	for first, more := true, true; more && c.wantsFaults(first); first, lo = false, hi {
 		var batch []stripeCount
 		more = false
-		c.t.scan(schema.StripeKey(lo.PG, lo.Stripe), []byte{schema.PrefixStripe + 1}, func(k, v []byte) bool {
+		c.state.Scan(schema.StripeKey(lo.PG, lo.Stripe), []byte{schema.PrefixStripe + 1}, func(k, v []byte) bool {
 			s, ok := schema.DecodeStripe(v)
 			ref, whole := schema.StripeOfKey(k)
 			switch {
@@ -235,10 +235,10 @@ func (c *checker) recountStripes(stripes tally) {
 		c.otherReferences(count)
 		for _, s := range batch {
 			if s.saved != 0 {
-				c.bad("stripe %v of group %d miscounts its references from snapshots by %d", s.ref.Stripe, s.ref.PG, int32(s.saved))
+				c.fault("stripe %v of group %d miscounts its references from snapshots by %d", s.ref.Stripe, s.ref.PG, int32(s.saved))
 			}
 			if s.refs != 0 || s.live != 0 {
-				c.bad("stripe %v of group %d has %d references (%d bytes) without an extent", s.ref.Stripe, s.ref.PG, int32(s.refs), int64(s.live))
+				c.fault("stripe %v of group %d has %d references (%d bytes) without an extent", s.ref.Stripe, s.ref.PG, int32(s.refs), int64(s.live))
 			}
 		}
 	}
@@ -248,29 +248,29 @@ func (c *checker) recountStripes(stripes tally) {
 func (c *checker) unref(batch []stripeCount, r reference) {
 	at, ok := slices.BinarySearchFunc(batch, schema.RefOf(r.Extent), func(s stripeCount, ref cfs.StripeRef) int { return schema.CompareStripes(s.ref, ref) })
 	if !ok {
-		c.bad("inode %d: extent [%d, %d) references stripe %v of group %d, which does not exist", r.ino, r.Off, r.End(), r.Stripe, r.PG)
+		c.fault("inode %d: extent [%d, %d) references stripe %v of group %d, which does not exist", r.ino, r.Off, r.End(), r.Stripe, r.PG)
 		return
 	}
 	s := &batch[at]
 	s.refs, s.live, s.saved = s.refs-1, s.live-r.Len, s.saved-uint32(schema.FlagIf(r.saved, 1))
 	if s.len != r.StripeLen {
-		c.bad("inode %d: extent [%d, %d) records %d bytes for stripe %v, which has %d", r.ino, r.Off, r.End(), r.StripeLen, r.Stripe, s.len)
+		c.fault("inode %d: extent [%d, %d) records %d bytes for stripe %v, which has %d", r.ino, r.Off, r.End(), r.StripeLen, r.Stripe, s.len)
 	}
 }
 
 // feed checks that freed stripes are in order, and gone.
 func (c *checker) feed() {
-	next := c.marks[schema.FeedFirst]
+	next := c.counters[schema.FeedFirst]
 	c.sized(schema.PrefixFeed, 9, func(k, v []byte) {
 		f, ok := schema.DecodeFreed(schema.Uint64(k[1:]), v)
 		if !ok || f.Pos != next {
-			c.bad("garbage-collection queue record %x is invalid or not at position %d", k, next)
+			c.fault("garbage-collection queue record %x is invalid or not at position %d", k, next)
 		}
 		if next = schema.Uint64(k[1:]) + 1; c.has(schema.StripeKey(f.PG, f.Stripe)) {
-			c.bad("stripe %v of group %d is queued as freed but still exists", f.Stripe, f.PG)
+			c.fault("stripe %v of group %d is queued as freed but still exists", f.Stripe, f.PG)
 		}
 	})
-	if next != c.marks[schema.FeedNext] {
-		c.bad("the garbage-collection queue ends at %d, but its counter is %d", next, c.marks[schema.FeedNext])
+	if next != c.counters[schema.FeedNext] {
+		c.fault("the garbage-collection queue ends at %d, but its counter is %d", next, c.counters[schema.FeedNext])
 	}
 }

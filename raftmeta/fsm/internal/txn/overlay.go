@@ -1,4 +1,4 @@
-package fsm
+package txn
 
 import (
 	"bytes"
@@ -12,26 +12,24 @@ const (
 	// insertUpTo is the number of new keys that are inserted one by one rather than
 	// by sorting all.
 	insertUpTo = 16
-	// Memory that a command has needed is kept for the next one up to these bounds: what
-	// commands need but for those with many extents.
-	keepRows  = 4 * MaxOps
+	// reset keeps memory up to these sizes, which only commands with many extents exceed.
+	keepRows  = 1024
 	keepBytes = 256 << 10
 )
 
-// overlay is what a command has written so far. Its zero value is empty. Most commands
-// write a dozen rows, so those are a list; they are put in order only when somebody goes
-// through them. Keys and values are copied to memory that the next command uses again.
+// overlay holds uncommitted rows. Its zero value is empty. Most commands write about a dozen rows,
+// so it is a list that is sorted on demand. The next command reuses its memory.
 type overlay struct {
-	rows   []row          // as they were first written
-	index  map[string]int // where in rows, if there are more than searchUpTo
-	order  []int          // rows in the order of their keys: the first sorted are
+	rows   []row          // in the order of their first write
+	index  map[string]int // into rows, if there are more than searchUpTo
+	order  []int          // indexes into rows; order[:sorted] is in key order
 	sorted int
 	mem    []byte
 }
 
 type row struct{ key, val []byte } // nil value: deleted
 
-// reset empties the overlay. What get gave is not valid any more.
+// reset empties the overlay, and invalidates the values that get has returned.
 func (o *overlay) reset() {
 	if cap(o.rows) > keepRows || cap(o.mem) > keepBytes {
 		*o = overlay{}
@@ -41,7 +39,7 @@ func (o *overlay) reset() {
 	o.rows, o.order, o.sorted, o.mem = o.rows[:0], o.order[:0], 0, o.mem[:0]
 }
 
-// find is the place of a key in rows, or -1.
+// find returns the index of a key in rows, or -1.
 func (o *overlay) find(key []byte) int {
 	if len(o.rows) > searchUpTo {
 		if i, ok := o.index[string(key)]; ok {
@@ -57,7 +55,7 @@ func (o *overlay) find(key []byte) int {
 	return -1
 }
 
-// get returns what was written under a key, nil for a deletion; it is valid until reset.
+// get returns the value of a key, which is nil for a deletion.
 func (o *overlay) get(key []byte) (val []byte, ok bool) {
 	if i := o.find(key); i >= 0 {
 		return o.rows[i].val, true
@@ -67,7 +65,7 @@ func (o *overlay) get(key []byte) (val []byte, ok bool) {
 
 // put records a write; a nil value is a deletion.
 func (o *overlay) put(key, val []byte) {
-	var kept []byte // not val itself: that stays on the caller's stack
+	var kept []byte // a copy, so that val stays on the caller's stack
 	if val != nil {
 		kept = o.keep(val)
 	}
@@ -88,14 +86,14 @@ func (o *overlay) put(key, val []byte) {
 	}
 }
 
-// keep is a copy of b in the overlay's memory.
+// keep copies b into the overlay's memory.
 func (o *overlay) keep(b []byte) []byte {
 	at := len(o.mem)
 	o.mem = append(o.mem, b...)
 	return o.mem[at:len(o.mem):len(o.mem)]
 }
 
-// inOrder is the places of all rows in the order of their keys.
+// inOrder returns the indexes of all rows in key order.
 func (o *overlay) inOrder() []int {
 	cmp := func(a, b int) int { return bytes.Compare(o.rows[a].key, o.rows[b].key) }
 	if len(o.order)-o.sorted > insertUpTo {
@@ -111,8 +109,8 @@ func (o *overlay) inOrder() []int {
 	return o.order
 }
 
-// between returns the places of the rows in [lo, hi), in order. They are valid until the
-// next put.
+// between returns the indexes of the rows in [lo, hi) in key order. They are valid until the next
+// put.
 func (o *overlay) between(lo, hi []byte) []int {
 	if len(o.rows) == 0 {
 		return nil
@@ -124,7 +122,7 @@ func (o *overlay) between(lo, hi []byte) []int {
 	return all[from:max(from, to)]
 }
 
-// each goes through all writes in key order.
+// each calls fn for all rows in key order.
 func (o *overlay) each(fn func(key, val []byte) error) error {
 	for _, i := range o.inOrder() {
 		if err := fn(o.rows[i].key, o.rows[i].val); err != nil {

@@ -1,4 +1,4 @@
-package fsm
+package check
 
 import (
 	"slices"
@@ -13,18 +13,18 @@ func (c *checker) replication() {
 	var tombstones, aside, conflicts uint64
 	c.each(schema.PrefixTombstone, func(k, v []byte) {
 		tombstones++
-		if s, ok := schema.DecodeTombstone(v); !ok || !schema.ValidTombstoneKey(k) || s.Index > c.marks[schema.Applied] {
-			c.bad("invalid tombstone %q", k)
+		if s, ok := schema.DecodeTombstone(v); !ok || !schema.ValidTombstoneKey(k) || s.Index > c.counters[schema.Applied] {
+			c.fault("invalid tombstone %q", k)
 		}
 	})
 	c.each(schema.PrefixXattrVersion, func(k, v []byte) {
 		if _, ok := schema.DecodeVersion(v); !ok || len(k) <= 9 || !c.hasRegister(schema.InoAt(k, 1), string(k[9:])) {
-			c.bad("version %q is invalid or has no extended attribute", k)
+			c.fault("version %q is invalid or has no extended attribute", k)
 		}
 	})
 	c.each(schema.PrefixPairing, func(k, v []byte) {
 		if !schema.Valid(k, v) || !c.referentsExist(k, v) {
-			c.bad("invalid replication record %q", k)
+			c.fault("invalid replication record %q", k)
 			return
 		}
 		aside += uint64(schema.FlagIf(k[1] == schema.PairingAside, 1))
@@ -40,7 +40,7 @@ func (c *checker) hasRegister(i cfs.Ino, name string) bool {
 	if name != repl.VolumeXattr {
 		return c.has(schema.XattrKey(i, name))
 	}
-	n, ok := look(c, schema.InodeKey(i), schema.DecodeInode)
+	n, ok := lookup(c, schema.InodeKey(i), schema.DecodeInode)
 	return ok && n.IsVolumeRoot
 }
 
@@ -48,7 +48,7 @@ func (c *checker) hasRegister(i cfs.Ino, name string) bool {
 func (c *checker) referentsExist(k, v []byte) bool {
 	switch k[1] {
 	case schema.PairingProvenance:
-		s, ok := look(c, k[2:], schema.DecodeStripe)
+		s, ok := lookup(c, k[2:], schema.DecodeStripe)
 		return ok && s.Copied
 	case schema.PairingCopies:
 		var row schema.CopiesRow
@@ -59,7 +59,7 @@ func (c *checker) referentsExist(k, v []byte) bool {
 
 // outbox checks that the rows that are not acknowledged follow each other and add up.
 func (c *checker) outbox() {
-	o, ok := look(c, schema.PairingKey(schema.PairingOutbox), schema.DecodeOutbox)
+	o, ok := lookup(c, schema.PairingKey(schema.PairingOutbox), schema.DecodeOutbox)
 	if !ok {
 		o = &schema.Outbox{}
 	}
@@ -69,17 +69,17 @@ func (c *checker) outbox() {
 		var r repl.Record
 		switch {
 		case !ok || repl.Decode(row.Record, &r) != nil || r.Position != row.Position || r.Position+uint64(len(r.Entries)) != row.End || row.Position < o.Tail:
-			c.bad("invalid outbox record %x", k)
+			c.fault("invalid outbox record %x", k)
 		case row.End <= o.First:
 		case row.Position != position || row.Before != total:
-			c.bad("outbox record %x starts at %d after %+v, want %d after %+v", k, row.Position, row.Before, position, total)
+			c.fault("outbox record %x starts at %d after %+v, want %d after %+v", k, row.Position, row.Before, position, total)
 			fallthrough
 		default:
-			position, total = row.End, schema.Backlog{row.Before.Bytes + uint64(len(v)), row.Before.Data + row.Data}
+			position, total = row.End, schema.Backlog{Bytes: row.Before.Bytes + uint64(len(v)), Data: row.Before.Data + row.Data}
 		}
 	})
 	if position != o.Next || total != o.End {
-		c.bad("the outbox ends at %d with %+v, not at %d with %+v", position, total, o.Next, o.End)
+		c.fault("the outbox ends at %d with %+v, not at %d with %+v", position, total, o.Next, o.End)
 	}
 }
 

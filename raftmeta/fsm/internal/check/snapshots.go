@@ -1,4 +1,4 @@
-package fsm
+package check
 
 import (
 	"bytes"
@@ -35,17 +35,17 @@ func (c *checker) snapshots() {
 			ok = false
 		}
 		if !ok {
-			c.bad("invalid snapshot record %q", k)
+			c.fault("invalid snapshot record %q", k)
 		}
 	})
 	if indexed != 2*len(all) {
-		c.bad("%d snapshots have %d index rows", len(all), indexed)
+		c.fault("%d snapshots have %d index rows", len(all), indexed)
 	}
 	c.counter(schema.Snapshots, uint64(len(all)))
 	c.counter(schema.NewestSnapshot, newest)
 	for _, dir := range slices.Sorted(maps.Keys(c.snapshotDirs)) {
-		if !c.t.anyKey(schema.SnapshotNameKey(dir, "")) {
-			c.bad("directory %d is marked as having snapshots, but has none", dir)
+		if !c.state.AnyKey(schema.SnapshotNameKey(dir, "")) {
+			c.fault("directory %d is marked as having snapshots, but has none", dir)
 		}
 	}
 	c.images(all, deleted)
@@ -54,10 +54,10 @@ func (c *checker) snapshots() {
 func (c *checker) snapshot(s *schema.Snapshot) {
 	count := c.countIn(s.Volume)
 	count.snapshots, count.newest = count.snapshots+1, max(count.newest, s.ID)
-	byName, _ := look(c, schema.SnapshotNameKey(s.Dir, s.Name), schema.DecodeID)
-	bySlot, _ := look(c, schema.SlotKey(s.Slot), schema.DecodeID)
+	byName, _ := lookup(c, schema.SnapshotNameKey(s.Dir, s.Name), schema.DecodeID)
+	bySlot, _ := lookup(c, schema.SlotKey(s.Slot), schema.DecodeID)
 	if byName != s.ID || bySlot != s.ID || !c.snapshotDirs[s.Dir] {
-		c.bad("snapshot %d (%q) is not indexed, or directory %d is not marked as having it", s.ID, s.Name, s.Dir)
+		c.fault("snapshot %d (%q) is not indexed, or directory %d is not marked as having it", s.ID, s.Name, s.Dir)
 	}
 }
 
@@ -67,37 +67,37 @@ func (c *checker) images(all map[uint64]*schema.Snapshot, deleted map[uint64]boo
 	c.each(schema.PrefixImage, func(k, v []byte) {
 		key, _, xs, ok := schema.DecodeSavedExtents(k, v)
 		if !ok || !schema.Preserved(key[0]) {
-			c.bad("invalid snapshot image %q", k)
+			c.fault("invalid snapshot image %q", k)
 			return
 		}
 		_, id, _ := schema.SplitImageKey(k)
 		if all[id] == nil && !deleted[id] || !c.has(schema.ImageIndexKey(id, key)) {
-			c.bad("image %q belongs to no snapshot, or is not in its list", k)
+			c.fault("image %q belongs to no snapshot, or is not in its list", k)
 		}
 		held[id] += schema.DataBytes(xs)
 	})
 	c.each(schema.PrefixImageIndex, func(k, _ []byte) {
 		if len(k) <= 9 || !c.has(schema.ImageKey(k[9:], schema.Uint64(k[1:]))) {
-			c.bad("the listed image %q does not exist", k)
+			c.fault("the listed image %q does not exist", k)
 		}
 	})
 	for _, id := range slices.Sorted(maps.Keys(all)) {
 		if all[id].Held != held[id] {
-			c.bad("snapshot %d records %d held bytes, counted %d", id, all[id].Held, held[id])
+			c.fault("snapshot %d records %d held bytes, counted %d", id, all[id].Held, held[id])
 		}
 	}
 }
 
 // savedExtents calls fn for each stripe extent in an image.
 func (c *checker) savedExtents(fn func(ino cfs.Ino, x *cfs.Extent)) {
-	c.t.scan([]byte{schema.PrefixImage, schema.PrefixExtent}, []byte{schema.PrefixImage, schema.PrefixExtent + 1}, func(k, v []byte) bool {
+	c.state.Scan([]byte{schema.PrefixImage, schema.PrefixExtent}, []byte{schema.PrefixImage, schema.PrefixExtent + 1}, func(k, v []byte) bool {
 		key, _, xs, _ := schema.DecodeSavedExtents(k, v) // images reports a corrupt one
 		for i := range xs {
 			if xs[i].Kind == cfs.ExtentStripe {
 				fn(schema.InoAt(key, 1), &xs[i])
 			}
 		}
-		return c.t.err == nil
+		return c.state.Err() == nil
 	})
 }
 
@@ -117,7 +117,7 @@ func (c *checker) backups() {
 			}
 		case k[1] == schema.BackupParked:
 			id := schema.Uint64(k[2:])
-			s, found := look(c, k[10:], schema.DecodeStripe)
+			s, found := lookup(c, k[10:], schema.DecodeStripe)
 			if ok = found && s.Parked && (c.has(schema.BackupKey(id)) || c.has(schema.SubKey(schema.PrefixBackup, schema.BackupDropped, id))); ok {
 				listed++
 				held[id] += uint64(s.Len)
@@ -126,16 +126,16 @@ func (c *checker) backups() {
 			ok = k[1] == schema.BackupDropped
 		}
 		if !ok {
-			c.bad("invalid backup record %x", k)
+			c.fault("invalid backup record %x", k)
 		}
 	})
 	for _, b := range records {
 		if b.HeldBytes != held[b.ID] {
-			c.bad("backup %d records %d held bytes, counted %d", b.ID, b.HeldBytes, held[b.ID])
+			c.fault("backup %d records %d held bytes, counted %d", b.ID, b.HeldBytes, held[b.ID])
 		}
 	}
 	if listed != c.parked {
-		c.bad("%d stripes are parked, but the backups list %d", c.parked, listed)
+		c.fault("%d stripes are parked, but the backups list %d", c.parked, listed)
 	}
 	c.counter(schema.Backups, uint64(len(records)))
 }

@@ -1,4 +1,4 @@
-package fsm
+package check
 
 import (
 	"math/bits"

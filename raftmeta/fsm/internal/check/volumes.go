@@ -1,4 +1,4 @@
-package fsm
+package check
 
 import (
 	"maps"
@@ -30,8 +30,8 @@ func (c *checker) extension(n *schema.Inode) {
 	count := c.countIn(n.Volume)
 	count.bytes, count.inodes = count.bytes+n.Stored, count.inodes+1
 	if n.IsVolumeRoot {
-		if v, ok := look(c, schema.VolumeKey(n.Volume), schema.DecodeVolume); !ok || v.Root != n.Ino || v.State > cfs.VolumeConverting {
-			c.bad("inode %d is marked as the root of volume %d, which has another root or none", n.Ino, n.Volume)
+		if v, ok := lookup(c, schema.VolumeKey(n.Volume), schema.DecodeVolume); !ok || v.Root != n.Ino || v.State > cfs.VolumeConverting {
+			c.fault("inode %d is marked as the root of volume %d, which has another root or none", n.Ino, n.Volume)
 		}
 	}
 	if n.HasSnapshots {
@@ -41,11 +41,11 @@ func (c *checker) extension(n *schema.Inode) {
 
 // subdirVolume checks that a directory is in the volume of its parent, or is a volume's root.
 func (c *checker) subdirVolume(parent *schema.Inode, i cfs.Ino) {
-	if c.marks[schema.Relabelling] != 0 {
+	if c.counters[schema.Relabelling] != 0 {
 		return
 	}
-	if n, ok := look(c, schema.InodeKey(i), schema.DecodeInode); ok && !n.IsVolumeRoot && n.Volume != parent.Volume {
-		c.bad("directory %d is in volume %d, but its parent is in volume %d", n.Ino, n.Volume, parent.Volume)
+	if n, ok := lookup(c, schema.InodeKey(i), schema.DecodeInode); ok && !n.IsVolumeRoot && n.Volume != parent.Volume {
+		c.fault("directory %d is in volume %d, but its parent is in volume %d", n.Ino, n.Volume, parent.Volume)
 	}
 }
 
@@ -55,8 +55,8 @@ func (c *checker) volumes() {
 	var live, quotas uint64
 	c.sized(schema.PrefixVolume, 5, func(k, val []byte) {
 		v, ok := schema.DecodeVolume(val)
-		if !ok || uint32(v.ID) != schema.Uint32(k[1:]) || uint64(v.ID) > c.marks[schema.LastVolume] {
-			c.bad("invalid volume record %x", k)
+		if !ok || uint32(v.ID) != schema.Uint32(k[1:]) || uint64(v.ID) > c.counters[schema.LastVolume] {
+			c.fault("invalid volume record %x", k)
 			return
 		}
 		all[v.ID] = v
@@ -68,7 +68,7 @@ func (c *checker) volumes() {
 		own := c.volumeCounts[id]
 		for at, steps := id, 0; ; at, steps = all[at].Parent, steps+1 {
 			if _, ok := all[at]; !ok || steps > len(all) {
-				c.bad("volume %d is in use, but it or a volume above it is missing", id)
+				c.fault("volume %d is in use, but it or a volume above it is missing", id)
 				break
 			}
 			if total[at] = (volumeCount{bytes: total[at].bytes + own.bytes, inodes: total[at].inodes + own.inodes}); at == 0 {
@@ -80,20 +80,14 @@ func (c *checker) volumes() {
 		v, want := all[id], total[id]
 		want.snapshots, want.newest = c.countIn(id).snapshots, c.countIn(id).newest
 		if got := (volumeCount{v.Bytes, v.Inodes, v.Snapshots, v.Newest}); got != want {
-			c.bad("volume %d records %+v, counted %+v", id, got, want)
+			c.fault("volume %d records %+v, counted %+v", id, got, want)
 		}
 	}
 	c.counter(schema.Volumes, live)
 	c.counter(schema.Quotas, quotas)
 	c.sized(schema.PrefixWalk, 9, func(k, v []byte) {
-		if _, ok := schema.DecodeBytes(v); !ok || c.marks[schema.Relabelling] == 0 {
-			c.bad("directory %d is queued for relabelling, but no volume is changing", schema.Uint64(k[1:]))
+		if _, ok := schema.DecodeBytes(v); !ok || c.counters[schema.Relabelling] == 0 {
+			c.fault("directory %d is queued for relabelling, but no volume is changing", schema.Uint64(k[1:]))
 		}
 	})
-}
-
-func (c *checker) counter(name string, want uint64) {
-	if c.marks[name] != want {
-		c.bad("counter %s is %d, counted %d", name, c.marks[name], want)
-	}
 }

@@ -1,4 +1,4 @@
-package fsm
+package txn
 
 import (
 	"fmt"
@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-// An overlay that is used again and again says what a map says, with few rows and with many.
+// TestOverlayModel compares a reused overlay with a map.
 func TestOverlayModel(t *testing.T) {
 	rng := rand.New(rand.NewPCG(5, 6))
 	var o overlay
@@ -26,7 +26,7 @@ func TestOverlayModel(t *testing.T) {
 			case 1, 2, 3:
 				model[k] = string(val)
 				o.put(key, val)
-				clear(key) // they are the caller's again
+				clear(key) // put must have copied them
 				clear(val)
 			case 4:
 				var got []string
@@ -57,7 +57,7 @@ func TestOverlayModel(t *testing.T) {
 	}
 }
 
-// What an extraordinary command needed is not kept.
+// TestOverlayKeepsLittle checks that the memory of a large command is released.
 func TestOverlayKeepsLittle(t *testing.T) {
 	var o overlay
 	o.put([]byte("a"), make([]byte, keepBytes+1))

@@ -1,0 +1,247 @@
+package config
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
+)
+
+const (
+	// MaxTokens bounds the tokens that have not been used.
+	MaxTokens = 1024
+	// MaxRevoked bounds the revoked keys, which are all in the cluster map.
+	MaxRevoked = 1024
+	// RevokedFor is how long a revocation is kept. It exceeds the lifetime of a certificate.
+	RevokedFor = 100 * 24 * time.Hour
+	// MaxEnrolled bounds the recorded keys.
+	MaxEnrolled = 16 << 10
+	// FingerprintBytes is the length of a displayed certificate hash.
+	FingerprintBytes = 16
+)
+
+// setCA records the CA, or that there is none. Repeating it is allowed, and each founder does so to
+// enrol its key.
+func (ed Editor) setCA(c *cfs.CA, founder cfs.Enrolled) cfs.Kind {
+	named := founder != cfs.Enrolled{}
+	if founder.AtNS = ed.Now; !schema.ValidCA(c) || named && (c.Off || founder.Role != cfs.RoleStorage || !schema.ValidEnrolled(&founder)) {
+		return cfs.Invalid
+	}
+	if old, ok := ed.Get(schema.CAKey()); ok && !bytes.Equal(old, schema.EncodeCA(c)) {
+		return cfs.Conflict
+	} else if !ok {
+		ed.Put(schema.CAKey(), schema.EncodeCA(c))
+		ed.ChangeMap()
+	}
+	if named {
+		ed.enrol(&founder)
+	}
+	return cfs.KindOK
+}
+
+// addToken records a token, and deletes the expired ones.
+func (ed Editor) addToken(k *cfs.Token) cfs.Kind {
+	if !schema.ValidToken(k) || ed.Level() < k.Role.MinLevel() {
+		return cfs.Invalid
+	}
+	if ca, ok := txn.Load(ed.View, schema.CAKey(), schema.DecodeCA); !ok || ca.Off {
+		return cfs.Unsupported
+	}
+	if _, ok := ed.Get(schema.TokenKey(k.ID)); ok {
+		return cfs.Exists
+	}
+	n := 0
+	var expired [][]byte
+	ed.tokens(func(key []byte, old *cfs.Token) {
+		if n++; old.ExpiresNS <= ed.Now {
+			expired = append(expired, bytes.Clone(key))
+		}
+	})
+	if n-len(expired) >= MaxTokens {
+		return cfs.Overloaded
+	}
+	for _, key := range expired {
+		ed.Delete(key)
+	}
+	ed.Put(schema.TokenKey(k.ID), schema.EncodeToken(k))
+	return cfs.KindOK
+}
+
+// useToken consumes a token and enrols a key. Without a hash, it only deletes the token.
+func (ed Editor) useToken(k *cfs.Token, holder cfs.Enrolled) cfs.Kind {
+	old, ok := txn.Load(ed.View, schema.TokenKey(k.ID), func(b []byte) (*cfs.Token, bool) { return schema.DecodeToken(k.ID, b) })
+	switch {
+	case !ok && len(k.Hash) == 0:
+		return cfs.NotFound
+	case !ok:
+		return cfs.Denied
+	case len(k.Hash) > 0 && (!bytes.Equal(old.Hash, k.Hash) || old.ExpiresNS <= ed.Now):
+		return cfs.Denied
+	}
+	if len(k.Hash) > 0 {
+		if holder.Role, holder.AtNS = old.Role, ed.Now; !schema.ValidEnrolled(&holder) {
+			return cfs.Invalid
+		}
+		if kind := ed.replaceKeys(&holder); kind != cfs.KindOK {
+			return kind
+		}
+		ed.enrol(&holder)
+	}
+	ed.Delete(schema.TokenKey(k.ID))
+	return cfs.KindOK
+}
+
+// replaceKeys revokes all other keys of a node. They belong to a lost data directory, or to a
+// server that joined concurrently under the same ID.
+func (ed Editor) replaceKeys(holder *cfs.Enrolled) cfs.Kind {
+	if holder.Node == 0 {
+		return cfs.KindOK
+	}
+	var older []string
+	ed.enrolled("", func(k *cfs.Enrolled) bool {
+		if k.Node == holder.Node && k.Key != holder.Key {
+			older = append(older, k.Key)
+		}
+		return true
+	})
+	for _, key := range older {
+		if kind := ed.revoke(key); kind != cfs.KindOK {
+			return kind
+		}
+	}
+	return cfs.KindOK
+}
+
+// enrol records a key, and adds its node to the map. At the limit it evicts the oldest key,
+// preferring those of clients, because replaceKeys needs those of servers.
+func (ed Editor) enrol(holder *cfs.Enrolled) {
+	n := 0
+	var oldest *cfs.Enrolled
+	ed.enrolled("", func(k *cfs.Enrolled) bool {
+		if n++; oldest == nil || k.Node == 0 && oldest.Node != 0 || k.Node == 0 == (oldest.Node == 0) && k.AtNS < oldest.AtNS {
+			oldest = k
+		}
+		return true
+	})
+	if _, again := ed.Get(schema.EnrolledKey(holder.Key)); !again && n >= MaxEnrolled {
+		ed.Delete(schema.EnrolledKey(oldest.Key))
+	}
+	ed.Put(schema.EnrolledKey(holder.Key), schema.EncodeEnrolled(holder))
+	if holder.Node == 0 {
+		return
+	}
+	if _, ok := ed.Get(schema.NodeKey(holder.Node)); !ok {
+		ed.Put(schema.NodeKey(holder.Node), schema.EncodeNode(&cfs.Node{ID: holder.Node, State: cfs.StateDown}))
+		ed.ChangeMap()
+	}
+}
+
+// revoke revokes a key, and deletes the revocations that are older than revokedFor.
+func (ed Editor) revoke(id string) cfs.Kind {
+	if !cfs.ValidKey(id) {
+		return cfs.Invalid
+	}
+	if _, ok := ed.Get(schema.RevokedKey(id)); ok {
+		return cfs.KindOK
+	}
+	n := 0
+	var old [][]byte
+	ed.revoked(func(key []byte, atNS int64) {
+		if n++; atNS+int64(RevokedFor) < ed.Now {
+			old = append(old, bytes.Clone(key))
+		}
+	})
+	if n-len(old) >= MaxRevoked {
+		return cfs.Overloaded
+	}
+	for _, key := range old {
+		ed.Delete(key)
+	}
+	ed.Put(schema.RevokedKey(id), schema.EncodeRevoked(ed.Now))
+	ed.ChangeMap()
+	return cfs.KindOK
+}
+
+// tokens calls each for the tokens by ID.
+func (r Reader) tokens(each func(key []byte, k *cfs.Token)) {
+	prefix := schema.TokenKey("")
+	r.Scan(prefix, schema.After(prefix), func(key, v []byte) bool {
+		k, ok := schema.DecodeToken(string(key[len(prefix):]), v)
+		if !ok {
+			r.Corrupt(key)
+			return false
+		}
+		each(key, k)
+		return true
+	})
+}
+
+// enrolled calls each for the enrolled keys after an ID, until it returns false.
+func (r Reader) enrolled(after string, each func(k *cfs.Enrolled) bool) {
+	r.Scan(append(schema.EnrolledKey(after), 0), []byte{schema.PrefixIdentity, schema.IdentityEnrolled + 1}, func(key, v []byte) bool {
+		k, ok := schema.DecodeEnrolled(string(key[2:]), v)
+		if !ok {
+			r.Corrupt(key)
+			return false
+		}
+		return each(k)
+	})
+}
+
+// revoked calls each for the revoked keys by ID.
+func (r Reader) revoked(each func(key []byte, atNS int64)) {
+	prefix := schema.RevokedKey("")
+	txn.Each(r.View, prefix, schema.After(prefix), schema.DecodeRevoked, func(key []byte, at int64) bool {
+		each(key, at)
+		return true
+	})
+}
+
+// addIdentity adds the CA's fingerprint and the revoked keys to a map.
+func (r Reader) addIdentity(m *cfs.Map) {
+	if ca, ok := txn.Load(r.View, schema.CAKey(), schema.DecodeCA); ok {
+		m.TLSOff = ca.Off
+		if !ca.Off {
+			sum := sha256.Sum256(ca.Cert)
+			m.CA = hex.EncodeToString(sum[:FingerprintBytes])
+		}
+	}
+	r.revoked(func(key []byte, _ int64) { m.Revoked = append(m.Revoked, string(key[2:])) })
+}
+
+// ListTokens lists the tokens without their hashes.
+func (r Reader) ListTokens(a *cfs.Answer) {
+	r.tokens(func(_ []byte, k *cfs.Token) {
+		a.Tokens = append(a.Tokens, cfs.Token{ID: k.ID, Role: k.Role, ExpiresNS: k.ExpiresNS})
+	})
+}
+
+// ListEnrolled lists the keys that were enrolled.
+func (r Reader) ListEnrolled(after string, limit int, a *cfs.Answer) {
+	r.enrolled(after, func(k *cfs.Enrolled) bool {
+		if len(a.Enrolled) == limit {
+			a.More = true
+			return false
+		}
+		a.Enrolled = append(a.Enrolled, *k)
+		return true
+	})
+}
+
+// ReplaceNodeKey enrols a new key for a server whose data directory is lost, and revokes its
+// earlier keys. It does nothing in a cluster without certificates.
+func (ed Editor) ReplaceNodeKey(node cfs.NodeID, key string) {
+	if ca, ok := txn.Load(ed.View, schema.CAKey(), schema.DecodeCA); !ok || ca.Off || key == "" {
+		return
+	}
+	holder := &cfs.Enrolled{Key: key, Role: cfs.RoleStorage, Node: node, Name: "restored", AtNS: ed.Now}
+	if !schema.ValidEnrolled(holder) || ed.replaceKeys(holder) != cfs.KindOK {
+		ed.Fail(cfs.Errorf("restore", cfs.Invalid, "cannot replace the keys of node %d", node))
+		return
+	}
+	ed.enrol(holder)
+}
