@@ -1,8 +1,10 @@
 package nvme
 
 import (
+	"bytes"
 	"errors"
 	"os"
+	"slices"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -23,11 +25,16 @@ func CheckBlank(dev Device) error {
 	if err := dev.Read(mem.p, 0); err != nil {
 		return err
 	}
-	for off, c := range mem.p {
-		if fill := mem.p[off-off%cfs.BlockSize]; c != fill || fill != 0 && fill != 0xff {
-			return cfs.Errorf("device "+path, cfs.Exists,
-				"contains other data at offset %d: to erase it, run \"cfs-storaged format %s\"", off, path)
+	for off := 0; off < len(mem.p); off += cfs.BlockSize {
+		block := mem.p[off : off+cfs.BlockSize]
+		if fill := block[0]; fill == 0 || fill == 0xff {
+			if bytes.Count(block, block[:1]) == len(block) {
+				continue
+			}
+			off += slices.IndexFunc(block, func(c byte) bool { return c != fill })
 		}
+		return cfs.Errorf("device "+path, cfs.Exists,
+			"contains other data at offset %d: to erase it, run \"cfs-storaged format %s\"", off, path)
 	}
 	return nil
 }
