@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"math/rand/v2"
@@ -7,15 +7,16 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 )
 
 // TestBlocksOfSparseFile checks that no commit changes st_blocks, whatever the dirty data overlaps.
 func TestBlocksOfSparseFile(t *testing.T) { inBubble(t, testBlocksOfSparseFile) }
 
 func testBlocksOfSparseFile(t *testing.T) {
-	b := newBed(t, 3)
-	owner, _ := b.mountLeased(t)
-	for name, c := range map[string]*Client{"owned": owner, "not owned": b.mount(t)} {
+	cl := newCluster(t, oneDevice)
+	owner := cl.mount(t, exclusiveLeases)
+	for name, c := range map[string]*client.Client{"owned": owner, "not owned": cl.mount(t)} {
 		runStep(t, name, func(t *testing.T) {
 			ctx, f, rng := t.Context(), create(t, c, name), rand.New(rand.NewPCG(1, 2))
 			for range 100 {
@@ -26,29 +27,16 @@ func testBlocksOfSparseFile(t *testing.T) {
 				case 1:
 					must(t, f.Allocate(ctx, unix.FALLOC_FL_KEEP_SIZE|unix.FALLOC_FL_PUNCH_HOLE, off, n))
 				case 2:
-					_, err := c.SetAttr(ctx, me, f.n.ino, cfs.SetSize, cfs.Attr{Size: off})
+					_, err := c.SetAttr(ctx, me, inoOf(f), cfs.SetSize, cfs.Attr{Size: off})
 					must(t, err)
 				}
 				for range 3 {
 					write(t, f, make([]byte, 1+rng.IntN(3000)), rng.Uint64N(40_000))
 				}
-				b.wantCommitted(t, c, getAttr(t, c, f.n.ino))
+				cl.wantCommitted(t, c, getAttr(t, c, inoOf(f)))
 			}
 			must(t, f.Close(ctx))
 		})
-	}
-}
-
-func TestAllocationIsBounded(t *testing.T) {
-	a := allocation{known: true}
-	for i := range uint64(maxAllocatedRanges) {
-		a.add(2*i, 2*i+1)
-	}
-	if !a.known || a.bytes != maxAllocatedRanges {
-		t.Fatalf("at the limit: known %v, %d bytes", a.known, a.bytes)
-	}
-	if a.add(1<<20, 1<<21); a.known || a.ranges != nil {
-		t.Errorf("above the limit: known %v, %d ranges", a.known, len(a.ranges))
 	}
 }
 
@@ -56,16 +44,16 @@ func TestAllocationIsBounded(t *testing.T) {
 func TestBlocksAfterChmod(t *testing.T) { inBubble(t, testBlocksAfterChmod) }
 
 func testBlocksAfterChmod(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	f := create(t, c, "f")
 	write(t, f, make([]byte, 2000), 0)
 	write(t, f, make([]byte, 2000), 100_000)
 	must(t, f.Close(t.Context()))
-	other := b.mount(t)
+	other := cl.mount(t)
 	f = open(t, other, "f", unix.O_RDWR)
-	chmod(t, other, f.n.ino)
+	chmod(t, other, inoOf(f))
 	write(t, f, make([]byte, 2000), 0)
-	b.wantCommitted(t, other, getAttr(t, other, f.n.ino))
+	cl.wantCommitted(t, other, getAttr(t, other, inoOf(f)))
 	must(t, f.Close(t.Context()))
 }

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"bytes"
@@ -13,42 +13,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 )
 
-// mountBehind is a client that commits names behind, and a directory that it owns.
-func (b *bed) mountBehind(t testing.TB) (*Client, cfs.Ino) {
-	t.Helper()
-	c := b.mount(t, func(cfg *Config) { cfg.WriteBehind = true })
-	c.shares.Store(false)
-	eventually(t, "a lease", func() bool { return c.leases.left() > 0 })
-	eventually(t, "inode numbers", func() bool { return c.peekIno(c.session.Load()) != 0 })
-	dir, err := c.Create(t.Context(), me, cfs.RootIno, fmt.Sprint("dir of ", c.session.Load().id), cfs.ModeDir|0o755, 0, "", true)
-	must(t, err)
-	return c, dir.Ino
-}
-
-// stall keeps commands of a kind from being carried out, until release.
-func (b *bed) stall(t testing.TB, kinds ...cfs.OpKind) (release func()) {
-	t.Helper()
-	gate := make(chan struct{})
-	var once sync.Once
-	release = func() { once.Do(func() { close(gate) }) }
-	hook(&b.before, func(cmd *cfs.Command) {
-		for i := range cmd.Ops {
-			for _, k := range kinds {
-				if cmd.Ops[i].Kind == k && (k != cfs.OpCreate || cmd.Ops[i].Ino != 0) {
-					<-gate
-					return
-				}
-			}
-		}
-	})
-	t.Cleanup(release)
-	return release
-}
-
-func names(t testing.TB, c *Client, dir cfs.Ino) (all []string) {
+func names(t testing.TB, c *client.Client, dir cfs.Ino) (all []string) {
 	t.Helper()
 	d, err := c.OpenDir(t.Context(), dir)
 	must(t, err)
@@ -66,10 +36,10 @@ func names(t testing.TB, c *Client, dir cfs.Ino) (all []string) {
 func TestBehind(t *testing.T) { inBubble(t, testBehind) }
 
 func testBehind(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
-	ops, commands := b.commands()
+	ops, commands := cl.countCommands()
 	before := commands()
 	const files = 200
 	want := map[cfs.Ino]cfs.Attr{}
@@ -88,7 +58,7 @@ func testBehind(t *testing.T) {
 	if len(here) != files {
 		t.Errorf("%d names", len(here))
 	}
-	other, _ := b.mountLeased(t)
+	other := cl.mount(t, exclusiveLeases)
 	if theirs := names(t, other, dir); fmt.Sprint(theirs) != fmt.Sprint(here) {
 		t.Errorf("another lists %v", theirs)
 	}
@@ -109,8 +79,8 @@ func testBehind(t *testing.T) {
 func TestBehindAttributes(t *testing.T) { inBubble(t, testBehindAttributes) }
 
 func testBehindAttributes(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	_, err := c.SetAttr(ctx, me, dir, cfs.SetMode|cfs.SetGID, cfs.Attr{Mode: 0o2777, GID: 42})
 	must(t, err)
@@ -118,7 +88,7 @@ func testBehindAttributes(t *testing.T) {
 	must(t, err)
 	plain, err := c.Create(ctx, me, cfs.RootIno, "plain", cfs.ModeDir|0o777, 0, "", true)
 	must(t, err)
-	count := c.stats.behindOps.Load()
+	count := counter(t, c, "name_operations_behind")
 	for k, in := range []cfs.Ino{dir, setgid.Ino, plain.Ino} {
 		for _, mode := range []uint32{cfs.ModeRegular | 0o7777, cfs.ModeRegular | 0o600, cfs.ModeDir | 0o1777, cfs.ModeDir | 0o2755, cfs.ModeSymlink | 0o777} {
 			for _, umask := range []uint32{0, 0o022, 0o777} {
@@ -133,7 +103,7 @@ func testBehindAttributes(t *testing.T) {
 				must(t, err)
 				must(t, c.SyncDir(ctx, in))
 				for _, x := range []cfs.Attr{a, parent} {
-					is := b.attr(x.Ino)
+					is := cl.attr(x.Ino)
 					if is.Gen == 0 {
 						t.Errorf("%+v has no generation", is)
 					}
@@ -145,7 +115,7 @@ func testBehindAttributes(t *testing.T) {
 			}
 		}
 	}
-	if n := c.stats.behindOps.Load() - count; n != 3*5*3 {
+	if n := counter(t, c, "name_operations_behind") - count; n != 3*5*3 {
 		t.Errorf("%d were made behind", n)
 	}
 }
@@ -155,10 +125,10 @@ func testBehindAttributes(t *testing.T) {
 func TestBehindDirAttributes(t *testing.T) { inBubble(t, testBehindDirAttributes) }
 
 func testBehindDirAttributes(t *testing.T) {
-	b := newBed(t, 3)
-	c, top := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, top := cl.mountWriteBehind(t)
 	ctx := t.Context()
-	_, commands := b.commands()
+	_, commands := cl.countCommands()
 	before := commands()
 	const dirs = 20
 	here := map[cfs.Ino]cfs.Attr{}
@@ -199,7 +169,7 @@ func testBehindDirAttributes(t *testing.T) {
 		t.Errorf("%d commands", n)
 	}
 	for i, a := range here {
-		if is := b.attr(i); is.Mode != a.Mode || is.UID != a.UID || is.GID != a.GID || is.Nlink != a.Nlink ||
+		if is := cl.attr(i); is.Mode != a.Mode || is.UID != a.UID || is.GID != a.GID || is.Nlink != a.Nlink ||
 			is.AtimeNS != a.AtimeNS || is.MtimeNS != a.MtimeNS || is.CtimeNS != a.CtimeNS {
 			t.Errorf("here %+v\nthere %+v", a, is)
 		}
@@ -210,10 +180,10 @@ func testBehindDirAttributes(t *testing.T) {
 func TestBehindOrder(t *testing.T) { inBubble(t, testBehindOrder) }
 
 func testBehindOrder(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
-	release := b.stall(t, cfs.OpCreate)
+	release := cl.stall(t, cfs.OpCreate)
 	in := dir
 	for k := range 200 {
 		a, err := c.Create(ctx, me, in, fmt.Sprint(k), cfs.ModeDir|0o755, 0, "", true)
@@ -224,7 +194,7 @@ func testBehindOrder(t *testing.T) {
 	if a, err := c.Lookup(ctx, in, "f"); err != nil || a.Ino != i {
 		t.Errorf("%+v %v", a, err)
 	}
-	if b.attr(i).Ino != 0 || b.attr(in).Ino != 0 {
+	if cl.attr(i).Ino != 0 || cl.attr(in).Ino != 0 {
 		t.Error("they are there already")
 	}
 	f, err := c.Open(withTimeout(t, 5*time.Second), i, unix.O_RDONLY)
@@ -235,7 +205,7 @@ func testBehindOrder(t *testing.T) {
 	must(t, f.Close(ctx))
 	release()
 	must(t, c.SyncDir(ctx, in))
-	if b.attr(i).Ino != i || b.attr(in).Ino != in {
+	if cl.attr(i).Ino != i || cl.attr(in).Ino != in {
 		t.Error("they are not there")
 	}
 }
@@ -250,10 +220,10 @@ func withTimeout(t testing.TB, d time.Duration) context.Context {
 func TestBehindBarriers(t *testing.T) { inBubble(t, testBehindBarriers) }
 
 func testBehindBarriers(t *testing.T) {
-	b := newBed(t, 3)
-	c, top := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, top := cl.mountWriteBehind(t)
 	var dir cfs.Ino
-	file := func(ctx context.Context, i cfs.Ino) (*File, error) {
+	file := func(ctx context.Context, i cfs.Ino) (*client.File, error) {
 		a, err := c.GetAttr(ctx, i)
 		return c.OpenNew(a, unix.O_RDWR), err
 	}
@@ -279,7 +249,7 @@ func testBehindBarriers(t *testing.T) {
 		},
 		"getxattr": func(ctx context.Context, i, _ cfs.Ino) error {
 			// GetXattr itself knows that a new file has none, and sends no query.
-			_, err := c.cachedValue(ctx, valueKey{ino: i, kind: cfs.QueryGetXattr, name: "user.x"})
+			err := client.QueryXattr(ctx, c, i, "user.x")
 			if cfs.KindOf(err) == cfs.NoAttr {
 				return nil
 			}
@@ -314,7 +284,7 @@ func testBehindBarriers(t *testing.T) {
 			_, err3 := g.CopyRange(ctx, f, 0, 0, 10, 0)
 			return errors.Join(err, err3, f.Close(ctx), g.Close(ctx))
 		},
-		"surrender": func(ctx context.Context, i, _ cfs.Ino) error { return c.surrender(ctx, i) },
+		"surrender": func(ctx context.Context, i, _ cfs.Ino) error { return client.ReturnLease(ctx, c, i) },
 	} {
 		runStep(t, name, func(t *testing.T) {
 			ctx := t.Context()
@@ -322,7 +292,7 @@ func testBehindBarriers(t *testing.T) {
 			must(t, err)
 			dir = a.Ino
 			must(t, c.SyncDir(ctx, top))
-			release := b.stall(t, cfs.OpCreate)
+			release := cl.stall(t, cfs.OpCreate)
 			i, err := c.Create(ctx, me, dir, "f", cfs.ModeRegular|0o600, 0, "", true)
 			must(t, err)
 			sub, err := c.Create(ctx, me, dir, "d", cfs.ModeDir|0o700, 0, "", true)
@@ -338,7 +308,7 @@ func testBehindBarriers(t *testing.T) {
 			release()
 			must(t, <-done)
 			must(t, c.SyncDir(ctx, dir))
-			if b.attr(i.Ino).Ino == 0 || b.attr(sub.Ino).Ino == 0 {
+			if cl.attr(i.Ino).Ino == 0 || cl.attr(sub.Ino).Ino == 0 {
 				t.Error("they are not there")
 			}
 		})
@@ -349,9 +319,9 @@ func testBehindBarriers(t *testing.T) {
 func TestBehindRecall(t *testing.T) { inBubble(t, testBehindRecall) }
 
 func testBehindRecall(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
-	other, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
+	other := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	var made atomic.Int64
 	stop := make(chan struct{})
@@ -370,7 +340,7 @@ func testBehindRecall(t *testing.T) {
 			made.Store(int64(k + 1))
 		}
 	})
-	eventually(t, "some files", func() bool { return made.Load() > 50 })
+	testkit.Eventually(t, "some files", func() bool { return made.Load() > 50 })
 	for range 10 {
 		least := made.Load()
 		if n := int64(len(names(t, other, dir))); n < least {
@@ -383,7 +353,7 @@ func testBehindRecall(t *testing.T) {
 		t.Errorf("%d names of %d", n, made.Load())
 	}
 	// The creator may reacquire the directory after any listing but the last.
-	if b.attr(dir).Owner != 0 {
+	if cl.attr(dir).Owner != 0 {
 		t.Error("still owned")
 	}
 }
@@ -392,20 +362,17 @@ func testBehindRecall(t *testing.T) {
 func TestBehindNewLeader(t *testing.T) { inBubble(t, testBehindNewLeader) }
 
 func testBehindNewLeader(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, threeVoters)
+	c, dir := cl.mountWriteBehind(t)
 	for k := range 300 {
 		if k == 100 || k == 200 {
-			b.leases.mu.Lock()
-			other := 1 - b.leases.leader
-			b.leases.mu.Unlock()
-			b.leases.lead(other)
+			cl.restartLeader()
 		}
 		_, err := c.Create(t.Context(), me, dir, fmt.Sprint(k), cfs.ModeRegular|0o600, 0, "", true)
 		must(t, err)
 	}
 	must(t, c.SyncDir(t.Context(), dir))
-	if got := b.read(&cfs.Query{Kind: cfs.QueryReadDir, Dir: dir, Limit: 1000}); len(got.Entries) != 300 {
+	if got := cl.read(&cfs.Query{Kind: cfs.QueryReadDir, Dir: dir, Limit: 1000}); len(got.Entries) != 300 {
 		t.Errorf("%d names", len(got.Entries))
 	}
 }
@@ -414,10 +381,10 @@ func testBehindNewLeader(t *testing.T) {
 func TestBehindSessionLost(t *testing.T) { inBubble(t, testBehindSessionLost) }
 
 func testBehindSessionLost(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
-	release := b.stall(t, cfs.OpCreate)
+	release := cl.stall(t, cfs.OpCreate)
 	a, err := c.Create(ctx, me, dir, "f", cfs.ModeRegular|0o600, 0, "", true)
 	must(t, err)
 	f := c.OpenNew(a, unix.O_RDWR)
@@ -428,7 +395,7 @@ func testBehindSessionLost(t *testing.T) {
 	sub, err := c.Create(ctx, me, dir, "sub", cfs.ModeDir|0o700, 0, "", true)
 	must(t, err)
 	before := time.Now()
-	b.expire(c.session.Load().id)
+	cl.expire(c.Session())
 	release()
 	wantKind(t, f.Sync(ctx), cfs.NoSession)
 	_, err = g.Write(ctx, []byte("x"), 0)
@@ -453,14 +420,12 @@ func testBehindSessionLost(t *testing.T) {
 		must(t, c.NamesLost(i, time.Now()))
 	}
 	must(t, c.NamesLost(cfs.RootIno, before))
-	for i := range cfs.Ino(maxLostNames) {
-		c.lostNames.add(1<<40+i, cfs.E("commit", cfs.NoSession, nil))
-	}
+	client.OverflowLostNames(c)
 	wantKind(t, c.NamesLost(dir, before), cfs.NoSession)
 	// In the new session the old way, and what it makes anew it owns.
 	d, err := c.Create(ctx, me, dir, "anew", cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)
-	eventually(t, "inode numbers", func() bool { return c.peekIno(c.session.Load()) != 0 })
+	testkit.Eventually(t, "inode numbers", func() bool { return client.HasInodeNumbers(c) })
 	untar(t, c, d.Ino, "f", []byte("x"))
 	must(t, c.SyncDir(ctx, d.Ino))
 }
@@ -469,16 +434,13 @@ func testBehindSessionLost(t *testing.T) {
 func TestBehindRefused(t *testing.T) { inBubble(t, testBehindRefused) }
 
 func testBehindRefused(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
-	var files []*File
-	release := b.stall(t, cfs.OpCreate)
+	var files []*client.File
+	release := cl.stall(t, cfs.OpCreate)
 	// As if somebody had got past the lease.
-	b.mu.Lock()
-	b.doLocked(&cfs.Command{Session: c.session.Load().id, Seq: c.session.Load().seqs.take(),
-		Ops: []cfs.Op{{Kind: cfs.OpCreate, Dir: dir, Name: "3", Attr: cfs.Attr{Mode: cfs.ModeRegular}}}})
-	b.mu.Unlock()
+	submit(t, c, cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: "3", Attr: cfs.Attr{Mode: cfs.ModeRegular}})
 	for k := range 10 {
 		a, err := c.Create(ctx, me, dir, fmt.Sprint(k), cfs.ModeRegular|0o600, 0, "", true)
 		must(t, err)
@@ -493,7 +455,7 @@ func testBehindRefused(t *testing.T) {
 		}
 		must(t, f.Sync(ctx))
 		must(t, f.Close(ctx))
-		if a := b.attr(f.n.ino); (a.Ino == 0) != (k == 3) {
+		if a := cl.attr(inoOf(f)); (a.Ino == 0) != (k == 3) {
 			t.Errorf("file %d: %+v", k, a)
 		}
 	}
@@ -507,11 +469,11 @@ func testBehindRefused(t *testing.T) {
 func TestBehindACL(t *testing.T) { inBubble(t, testBehindACL) }
 
 func testBehindACL(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	untar(t, c, dir, "before", nil)
-	count := c.stats.behindOps.Load()
+	count := counter(t, c, "name_operations_behind")
 	if count == 0 {
 		t.Error("nothing was made behind")
 	}
@@ -519,13 +481,13 @@ func testBehindACL(t *testing.T) {
 	must(t, c.SetXattr(ctx, me, dir, cfs.XattrACLDefault, acl, 0))
 	a, err := c.Create(ctx, cfs.Cred{Umask: 0o077}, dir, "with", cfs.ModeRegular|0o666, 0, "", true)
 	must(t, err)
-	if a.Mode&0o777 != 0o660 || c.stats.behindOps.Load() != count {
+	if a.Mode&0o777 != 0o660 || counter(t, c, "name_operations_behind") != count {
 		t.Errorf("mode %o", a.Mode)
 	}
 	must(t, c.RemoveXattr(ctx, me, dir, cfs.XattrACLDefault))
 	_, err = c.Create(ctx, me, dir, "without", cfs.ModeRegular|0o666, 0, "", true)
 	must(t, err)
-	if c.stats.behindOps.Load() != count+1 {
+	if counter(t, c, "name_operations_behind") != count+1 {
 		t.Error("made at once")
 	}
 }
@@ -534,8 +496,8 @@ func testBehindACL(t *testing.T) {
 func TestBehindTogether(t *testing.T) { inBubble(t, testBehindTogether) }
 
 func testBehindTogether(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	var wg sync.WaitGroup
 	var won atomic.Int64
@@ -573,11 +535,11 @@ func testBehindTogether(t *testing.T) {
 		t.Errorf("%d names were made %d times", each, won.Load())
 	}
 	must(t, c.SyncDir(ctx, dir))
-	if a := b.attr(dir); a.Nlink != 8 {
+	if a := cl.attr(dir); a.Nlink != 8 {
 		t.Errorf("%+v", a)
 	}
-	if a, err := c.GetAttr(ctx, dir); err != nil || a != b.attr(dir) {
-		t.Errorf("here %+v, there %+v", a, b.attr(dir))
+	if a, err := c.GetAttr(ctx, dir); err != nil || a != cl.attr(dir) {
+		t.Errorf("here %+v, there %+v", a, cl.attr(dir))
 	}
 }
 
@@ -585,10 +547,10 @@ func testBehindTogether(t *testing.T) {
 func TestBehindUnlink(t *testing.T) { inBubble(t, testBehindUnlink) }
 
 func testBehindUnlink(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
-	ops, commands := b.commands()
+	ops, commands := cl.countCommands()
 	before := commands()
 	const files = 100
 	for k := range files {
@@ -612,18 +574,18 @@ func testBehindUnlink(t *testing.T) {
 		t.Errorf("%+v %v", got, err)
 	}
 	must(t, f.Sync(ctx))
-	if is := b.attr(a.Ino); is.Nlink != 0 || is.Size != 4 {
+	if is := cl.attr(a.Ino); is.Nlink != 0 || is.Size != 4 {
 		t.Errorf("in the state: %+v", is)
 	}
 	must(t, f.Close(ctx))
-	c.holds.wait(ctx)
-	if b.attr(a.Ino).Ino != 0 {
+	client.AwaitReleases(ctx, c)
+	if cl.attr(a.Ino).Ino != 0 {
 		t.Error("it is still there after its last close")
 	}
 	if all := names(t, c, dir); len(all) != 0 {
 		t.Errorf("names %v", all)
 	}
-	if n := c.inodes.owned.Load(); n != 1 {
+	if n := client.ExclusiveLeases(c); n != 1 {
 		t.Errorf("%d inodes are owned", n)
 	}
 }
@@ -633,8 +595,8 @@ func testBehindUnlink(t *testing.T) {
 func TestBehindRenameIsTheLastWord(t *testing.T) { inBubble(t, testBehindRenameIsTheLastWord) }
 
 func testBehindRenameIsTheLastWord(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	make := func(name string) cfs.Ino {
 		a, err := c.Create(ctx, me, dir, name, cfs.ModeRegular|0o644, 0, "", true)
@@ -647,7 +609,7 @@ func testBehindRenameIsTheLastWord(t *testing.T) {
 	must(t, c.Unlink(ctx, me, dir, "final"))
 	must(t, c.Rename(ctx, me, dir, "tmp", dir, "final", 0))
 	must(t, c.SyncDir(ctx, dir))
-	must(t, c.surrender(ctx, dir))
+	must(t, client.ReturnLease(ctx, c, dir))
 	if a, err := c.Lookup(ctx, dir, "final"); err != nil || a.Ino != i {
 		t.Errorf("the new name is %d, %v", a.Ino, err)
 	}
@@ -660,8 +622,8 @@ func testBehindRenameIsTheLastWord(t *testing.T) {
 func TestBehindRefusals(t *testing.T) { inBubble(t, testBehindRefusals) }
 
 func testBehindRefusals(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	d, err := c.Create(ctx, me, dir, "d", cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)
@@ -678,15 +640,15 @@ func testBehindRefusals(t *testing.T) {
 }
 
 // found is a directory with files that another client has made and left alone, as a client finds it that has it listed.
-func (b *bed) found(t *testing.T, c *Client, files int) cfs.Ino {
+func (cl *cluster) found(t *testing.T, c *client.Client, files int) cfs.Ino {
 	t.Helper()
-	other, _ := b.mountLeased(t)
-	d, err := other.Create(t.Context(), me, cfs.RootIno, fmt.Sprint("found ", b.requests.Load()), cfs.ModeDir|0o755, 0, "", true)
+	other := cl.mount(t, exclusiveLeases)
+	d, err := other.Create(t.Context(), me, cfs.RootIno, fmt.Sprint("found ", cl.requests.Load()), cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)
 	for k := range files {
 		untar(t, other, d.Ino, fmt.Sprint(k), []byte("content"))
 	}
-	must(t, other.flushAll(t.Context(), true))
+	unmount(t, other)
 	if n := len(names(t, c, d.Ino)); n != files {
 		t.Fatalf("%d names", n)
 	}
@@ -697,13 +659,13 @@ func (b *bed) found(t *testing.T, c *Client, files int) cfs.Ino {
 func TestAcquired(t *testing.T) { inBubble(t, testAcquired) }
 
 func testAcquired(t *testing.T) {
-	b := newBed(t, 3)
-	c, top := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, top := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	const files = 100
-	ops, commands := b.commands()
+	ops, commands := cl.countCommands()
 	runStep(t, "removal", func(t *testing.T) {
-		dir := b.found(t, c, files)
+		dir := cl.found(t, c, files)
 		before := commands()
 		for k := range files {
 			must(t, c.Unlink(ctx, me, dir, fmt.Sprint(k)))
@@ -715,12 +677,12 @@ func testAcquired(t *testing.T) {
 		if n := commands() - before; n > files/5 || ops(cfs.OpUnlink) != files {
 			t.Errorf("%d commands, %d unlinks", n, ops(cfs.OpUnlink))
 		}
-		if a := b.attr(dir); a.Owner != c.session.Load().id {
+		if a := cl.attr(dir); a.Owner != c.Session() {
 			t.Errorf("its owner is %d", a.Owner)
 		}
 	})
 	runStep(t, "creation", func(t *testing.T) {
-		dir := b.found(t, c, files)
+		dir := cl.found(t, c, files)
 		before := commands()
 		for k := range files {
 			untar(t, c, dir, fmt.Sprint("new ", k), []byte("content"))
@@ -729,18 +691,18 @@ func testAcquired(t *testing.T) {
 		if n := commands() - before; n > files/5 {
 			t.Errorf("%d commands", n)
 		}
-		other, _ := b.mountLeased(t)
+		other := cl.mount(t, exclusiveLeases)
 		if n := len(names(t, other, dir)); n != 2*files {
 			t.Errorf("another sees %d names", n)
 		}
 	})
 	runStep(t, "names that are not known", func(t *testing.T) { // they are read when there is a second change
-		dir := b.found(t, c, files)
-		c.cache.dropListing(dir)
-		eventually(t, "it is owned", func() bool {
+		dir := cl.found(t, c, files)
+		client.EvictListing(c, dir)
+		testkit.Eventually(t, "it is owned", func() bool {
 			_, err := c.Create(ctx, me, dir, fmt.Sprint("new ", commands()), cfs.ModeRegular|0o600, 0, "", true)
 			must(t, err)
-			return c.owns(dir)
+			return client.HoldsExclusive(c, dir)
 		})
 	})
 	runStep(t, "a tree", func(t *testing.T) {
@@ -761,8 +723,8 @@ func testAcquired(t *testing.T) {
 			}
 		}
 		must(t, c.SyncDir(ctx, top))
-		if a, err := c.GetAttr(ctx, top); err != nil || a.Nlink != 2 || a != b.attr(top) {
-			t.Errorf("%+v %v, there %+v", a, err, b.attr(top))
+		if a, err := c.GetAttr(ctx, top); err != nil || a.Nlink != 2 || a != cl.attr(top) {
+			t.Errorf("%+v %v, there %+v", a, err, cl.attr(top))
 		}
 		t.Log(commands()-before, "commands")
 	})
@@ -772,13 +734,13 @@ func testAcquired(t *testing.T) {
 func TestAcquiredIsShared(t *testing.T) { inBubble(t, testAcquiredIsShared) }
 
 func testAcquiredIsShared(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountBehind(t)
-	e, _ := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, _ := cl.mountWriteBehind(t)
+	e, _ := cl.mountWriteBehind(t)
 	ctx := t.Context()
-	dir := b.found(t, c, 10)
+	dir := cl.found(t, c, 10)
 	for k := range 50 {
-		for who, x := range []*Client{c, e} {
+		for who, x := range []*client.Client{c, e} {
 			if n := len(names(t, x, dir)); n != 10+2*k+who {
 				t.Fatalf("%d names after %d, client %d", n, k, who)
 			}
@@ -786,12 +748,12 @@ func testAcquiredIsShared(t *testing.T) {
 			must(t, err)
 			a, err := x.GetAttr(ctx, dir)
 			must(t, err)
-			if is := b.attr(dir); !x.owns(dir) && a != is {
+			if is := cl.attr(dir); !client.HoldsExclusive(x, dir) && a != is {
 				t.Fatalf("here %+v, there %+v", a, is)
 			}
 		}
 	}
-	if n := b.leases.count(wire.RecallExclusive); n > 20 {
+	if n := cl.recalls.count(wire.RecallExclusive); n > 20 {
 		t.Errorf("%d surrenders", n)
 	}
 }
@@ -800,10 +762,10 @@ func testAcquiredIsShared(t *testing.T) {
 func TestRide(t *testing.T) { inBubble(t, testRide) }
 
 func testRide(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
-	_, commands := b.commands()
+	_, commands := cl.countCommands()
 	const files, writers = 20, 8
 	make := func(name string, n int) cfs.Ino {
 		a, err := c.Create(ctx, me, dir, name, cfs.ModeRegular|0o600, 0, "", true)
@@ -813,7 +775,7 @@ func testRide(t *testing.T) {
 		_, err = c.SetAttr(ctx, me, a.Ino, cfs.SetMode, cfs.Attr{Mode: 0o640})
 		must(t, err)
 		must(t, f.Sync(ctx))
-		if is := b.attr(a.Ino); is.Size != uint64(n) || is.Mode&cfs.ModePerm != 0o640 {
+		if is := cl.attr(a.Ino); is.Size != uint64(n) || is.Mode&cfs.ModePerm != 0o640 {
 			t.Errorf("%s is not durable: %+v", name, is)
 		}
 		must(t, f.Close(ctx))
@@ -826,10 +788,9 @@ func testRide(t *testing.T) {
 	if n := commands() - before; n > files*5/4 {
 		t.Errorf("%d commands for %d files", n, files)
 	}
-	b.inlineFull.Store(false)
 	var wg sync.WaitGroup
 	var refused atomic.Int64
-	hook(&b.before, func(cmd *cfs.Command) { // an epoch that has passed now and then
+	cl.beforeCommand.set(func(cmd *cfs.Command) { // an epoch that has passed now and then
 		for i := range cmd.Ops {
 			if op := &cmd.Ops[i]; op.Kind == cfs.OpWrite && len(op.Epochs) > 0 && refused.Add(1)%5 == 1 {
 				op.Epochs[0].Epoch--
@@ -848,7 +809,7 @@ func testRide(t *testing.T) {
 	if refused.Load() == 0 {
 		t.Error("nothing was refused")
 	}
-	other, _ := b.mountLeased(t)
+	other := cl.mount(t, exclusiveLeases)
 	for w, i := range inos {
 		f, err := other.Open(ctx, i, unix.O_RDONLY)
 		must(t, err)
@@ -866,14 +827,14 @@ func testRide(t *testing.T) {
 func TestReplacing(t *testing.T) { inBubble(t, testReplacing) }
 
 func testReplacing(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
-	ops, _ := b.commands()
+	ops, _ := cl.countCommands()
 	untar(t, c, dir, "config", []byte("content"))
-	hook(&b.before, func(cmd *cfs.Command) {
+	cl.beforeCommand.set(func(cmd *cfs.Command) {
 		for i := range cmd.Ops {
-			if op := &cmd.Ops[i]; op.Kind == cfs.OpRename && b.attr(b.read(&cfs.Query{Kind: cfs.QueryLookup, Dir: op.Dir, Name: op.Name}).Attr.Ino).Size != 7 {
+			if op := &cmd.Ops[i]; op.Kind == cfs.OpRename && cl.attr(cl.read(&cfs.Query{Kind: cfs.QueryLookup, Dir: op.Dir, Name: op.Name}).Attr.Ino).Size != 7 {
 				t.Errorf("%s is empty yet and takes the place of %s", op.Name, op.NewName)
 			}
 		}
@@ -883,7 +844,7 @@ func testReplacing(t *testing.T) {
 		must(t, c.Rename(ctx, me, dir, "new", dir, "config", 0))
 		must(t, c.SyncDir(ctx, dir))
 	}
-	b.before.Store(nil)
+	cl.beforeCommand.set(nil)
 	untar(t, c, dir, "new", []byte("content")) // nothing is lost where nothing was
 	before := ops(cfs.OpWrite)
 	must(t, c.Rename(ctx, me, dir, "new", dir, "another", 0))
@@ -895,19 +856,19 @@ func testReplacing(t *testing.T) {
 	must(t, err)
 	write(t, f, []byte("content"), 0)
 	must(t, f.Close(ctx))
-	eventually(t, "it is there without a wait", func() bool { return b.attr(f.n.ino).Size == 7 })
+	testkit.Eventually(t, "it is there without a wait", func() bool { return cl.attr(inoOf(f)).Size == 7 })
 }
 
 // TestBehindRename: names move with few commands, over others too.
 func TestBehindRename(t *testing.T) { inBubble(t, testBehindRename) }
 
 func testBehindRename(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	sub, err := c.Create(ctx, me, dir, "sub", cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)
-	_, commands := b.commands()
+	_, commands := cl.countCommands()
 	before := commands()
 	const files = 100
 	inos := map[cfs.Ino]bool{}
@@ -933,11 +894,11 @@ func testBehindRename(t *testing.T) {
 	}
 	left := 0
 	for i := range inos {
-		if b.attr(i).Nlink == 1 {
+		if cl.attr(i).Nlink == 1 {
 			left++
 		}
 	}
-	other, _ := b.mountLeased(t)
+	other := cl.mount(t, exclusiveLeases)
 	if a, z := names(t, other, dir), names(t, other, sub.Ino); left != files/2 || len(a) != files/4+1 || len(z) != files/4 {
 		t.Errorf("%d files are left, names %v and %v", left, a, z)
 	}
@@ -947,8 +908,8 @@ func testBehindRename(t *testing.T) {
 func TestReadWhileMoved(t *testing.T) { inBubble(t, testReadWhileMoved) }
 
 func testReadWhileMoved(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	made, err := c.Create(ctx, me, dir, "old", cfs.ModeRegular|0o600, 0, "", true)
 	must(t, err)
@@ -958,9 +919,9 @@ func testReadWhileMoved(t *testing.T) {
 	must(t, f.Sync(ctx))
 	must(t, f.Close(ctx))
 	must(t, c.SyncDir(ctx, dir))
-	must(t, c.surrender(ctx, made.Ino))
+	must(t, client.ReturnLease(ctx, c, made.Ino))
 
-	release := b.stall(t, cfs.OpRename)
+	release := cl.stall(t, cfs.OpRename)
 	must(t, c.Rename(ctx, me, dir, "old", dir, "new", 0))
 	soon, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
@@ -971,7 +932,7 @@ func testReadWhileMoved(t *testing.T) {
 	if _, err := f.Read(soon, got, 0); err != nil || string(got) != "content" {
 		t.Errorf("%q %v", got, err)
 	}
-	if !c.behind.concerns(made.Ino) {
+	if cl.read(&cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: "old"}).Kind != cfs.KindOK {
 		t.Error("the name had moved before")
 	}
 	release()
@@ -983,15 +944,15 @@ func testReadWhileMoved(t *testing.T) {
 func TestTimeOfARename(t *testing.T) { inBubble(t, testTimeOfARename) }
 
 func testTimeOfARename(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	for _, owned := range []bool{true, false} {
 		made, err := c.Create(ctx, me, dir, "old", cfs.ModeRegular|0o600, 0, "", true)
 		must(t, err)
 		if !owned {
 			must(t, c.SyncDir(ctx, dir))
-			must(t, c.surrender(ctx, made.Ino))
+			must(t, client.ReturnLease(ctx, c, made.Ino))
 		}
 		must(t, c.Rename(ctx, me, dir, "old", dir, "new", 0))
 		now, err := c.GetAttr(ctx, made.Ino)
@@ -999,60 +960,10 @@ func testTimeOfARename(t *testing.T) {
 		must(t, c.SyncDir(ctx, dir))
 		later, err := c.GetAttr(ctx, made.Ino)
 		must(t, err)
-		if there := b.attr(made.Ino); now.CtimeNS <= made.CtimeNS || later.CtimeNS != now.CtimeNS || there.CtimeNS != now.CtimeNS {
+		if there := cl.attr(made.Ino); now.CtimeNS <= made.CtimeNS || later.CtimeNS != now.CtimeNS || there.CtimeNS != now.CtimeNS {
 			t.Errorf("owned %v: made at %d, %d after the rename, %d when it was committed, %d in the cluster", owned, made.CtimeNS, now.CtimeNS, later.CtimeNS, there.CtimeNS)
 		}
 		must(t, c.Unlink(ctx, me, dir, "new"))
-	}
-}
-
-// Who waits for names often comes again: the next command waits a little for those whom the last one has let go, and for nobody else.
-func TestWaitersComeAgain(t *testing.T) { inBubble(t, testWaitersComeAgain) }
-
-func testWaitersComeAgain(t *testing.T) {
-	b := newBehind(true)
-	push := func(wait bool) {
-		b.next++
-		b.queue = append(b.queue, &pending{num: b.next})
-		if wait {
-			b.expedite(b.next)
-		}
-	}
-	waits := func() bool { return b.growFor(time.Now()) > 0 }
-	push(true)
-	if waits() {
-		t.Fatal("a command waits though nobody has been let go")
-	}
-	if len(b.take()) != 1 {
-		t.Fatal("nothing is sent")
-	}
-	push(true) // while that is on its way
-	push(true)
-	b.began = b.began.Add(-time.Hour) // it took long
-	b.ended(1)
-	if !waits() {
-		t.Error("the third is not waited for")
-	}
-	push(true)
-	if waits() {
-		t.Error("a command waits though all are there")
-	}
-	if len(b.take()) != 3 {
-		t.Fatal("not all are sent")
-	}
-	b.ended(3)
-	push(true)
-	b.rejoin = time.Now()
-	if waits() {
-		t.Error("who does not come is waited for")
-	}
-	if len(b.take()) != 1 {
-		t.Fatal("nothing is sent")
-	}
-	b.ended(1)
-	push(false)
-	if b.growFor(time.Now().Add(gatherFor)) < gatherFor/2 {
-		t.Error("what nobody waits for does not wait for more")
 	}
 }
 
@@ -1062,14 +973,14 @@ func TestAllocatedManyFiles(t *testing.T) { inBubble(t, testAllocatedManyFiles) 
 func testAllocatedManyFiles(t *testing.T) {
 	noRace(t)
 	const files = 20_000
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice).withoutHooks()
+	c, dir := cl.mountWriteBehind(t)
 	for i := range files {
 		_, err := c.Create(t.Context(), me, dir, fmt.Sprint(i), cfs.ModeRegular|0o644, 0, "", true)
 		must(t, err)
 	}
 	must(t, c.SyncDir(t.Context(), dir))
-	if n := c.Stats().behindOps.Load(); n < files {
+	if n := counter(t, c, "name_operations_behind"); n < files {
 		t.Errorf("%d of %d files were made in memory", n, files)
 	}
 }

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"context"
@@ -9,6 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // TestClosedFilesAreCommittedTogether checks that closed files are committed in few commands and
@@ -18,25 +20,21 @@ func TestClosedFilesAreCommittedTogether(t *testing.T) {
 }
 
 func testClosedFilesAreCommittedTogether(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
-	c.closed.delay = commitClosedAfter
-	release := b.stall(t, cfs.OpCreate)
-	_, commands := b.commands()
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
+	client.SetCloseDelay(c, client.CommitClosedAfter)
+	release := cl.stall(t, cfs.OpCreate)
+	_, commands := cl.countCommands()
 	var files []cfs.Ino
 	for k := range 200 {
 		files = append(files, untar(t, c, dir, fmt.Sprint(k), []byte("content")))
 	}
-	eventually(t, "every commit to start", func() bool {
-		c.closed.mu.Lock()
-		defer c.closed.mu.Unlock()
-		return len(c.closed.inodes) == 0
-	})
+	time.Sleep(2 * client.CommitClosedAfter) // Every commit has started by then.
 	release()
 	for _, i := range files {
-		eventually(t, "the commit", func() bool { return b.attr(i).Size == 7 })
-		a := b.attr(i)
-		if tarred(t, "committed", a, 7); a.Owner != c.session.Load().id {
+		testkit.Eventually(t, "the commit", func() bool { return cl.attr(i).Size == 7 })
+		a := cl.attr(i)
+		if tarred(t, "committed", a, 7); a.Owner != c.Session() {
 			t.Errorf("inode %d is leased to session %d", i, a.Owner)
 		}
 	}
@@ -48,16 +46,16 @@ func testClosedFilesAreCommittedTogether(t *testing.T) {
 func TestSyncAll(t *testing.T) { inBubble(t, testSyncAll) }
 
 func testSyncAll(t *testing.T) {
-	b := newBed(t, 3)
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	c, dir := cl.mountWriteBehind(t)
 	closed := untar(t, c, dir, "closed", []byte("content"))
 	f := create(t, c, "open")
 	write(t, f, randomBytes(1, 100_000), 0)
 	must(t, c.SyncAll(t.Context()))
-	if tarred(t, "the closed file", b.attr(closed), 7); b.attr(f.n.ino).Size != 100_000 {
-		t.Errorf("the open file: %+v", b.attr(f.n.ino))
+	if tarred(t, "the closed file", cl.attr(closed), 7); cl.attr(inoOf(f)).Size != 100_000 {
+		t.Errorf("the open file: %+v", cl.attr(inoOf(f)))
 	}
-	b.refuseStripes.Store(true)
+	cl.refuseStripes.Store(true)
 	write(t, f, randomBytes(2, 100_000), 0)
 	wantKind(t, c.SyncAll(t.Context()), cfs.NoSpace)
 	wantKind(t, f.Sync(t.Context()), cfs.NoSpace)
@@ -69,22 +67,21 @@ func TestDeferredWritesEndWithTheSession(t *testing.T) {
 }
 
 func testDeferredWritesEndWithTheSession(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	f := create(t, c, "f")
 	deferredSince := func(opened time.Time) error {
-		_, err := f.Write(context.WithValue(t.Context(), OriginKey{}, &Origin{Opened: opened, Deferred: true}), []byte("x"), 0)
+		_, err := f.Write(context.WithValue(t.Context(), client.OriginKey{}, &client.Origin{Opened: opened, Deferred: true}), []byte("x"), 0)
 		return err
 	}
-	must(t, deferredSince(f.opened))
+	must(t, deferredSince(time.Unix(0, f.State().OpenedNS)))
 	must(t, f.Sync(t.Context()))
-	s := c.session.Load()
-	b.expire(s.id)
-	must(t, c.sessionLost(t.Context(), s))
-	wantKind(t, deferredSince(f.opened), cfs.NoSession)
+	cl.expire(c.Session())
+	noticeExpiry(t, c)
+	wantKind(t, deferredSince(time.Unix(0, f.State().OpenedNS)), cfs.NoSession)
 	write(t, f, []byte("a new write is not older than anything"), 0)
 	g := open(t, c, "f", unix.O_RDWR)
-	must(t, deferredSince(g.opened))
+	must(t, deferredSince(time.Unix(0, g.State().OpenedNS)))
 	must(t, g.Close(t.Context()))
 	must(t, f.Close(t.Context()))
 }

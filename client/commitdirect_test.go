@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"context"
@@ -8,26 +8,32 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 )
 
-func blockThreads(cfg *Config) { cfg.BlockThreads = true }
+// blockThreads needs real sockets, so the client gets the proxy's address in place of the server's.
+func (cl *cluster) blockThreads(cfg *client.Config) {
+	addr := cl.proxy.Addr(cl.Servers[0])
+	cl.editMap.set(func(m *cfs.Map) { m.Nodes[0].Addr = addr })
+	cfg.BlockThreads, cfg.Network, cfg.Servers = true, nil, []string{addr}
+}
 
 func writesData(cmd *cfs.Command) bool { return len(cmd.Ops) > 0 && cmd.Ops[0].Kind == cfs.OpWrite }
 
 // Appends would show a commit that was applied twice or not at all.
 func TestDirectCommitIsAppliedOnce(t *testing.T) {
-	b := newBed(t, 3)
-	f := create(t, b.mount(t, blockThreads), "log", unix.O_APPEND)
+	cl := newCluster(t, oneDevice)
+	f := create(t, cl.mount(t, cl.blockThreads), "log", unix.O_APPEND)
 	var commands atomic.Int32
-	hook(&b.after, func(cmd *cfs.Command) bool { return writesData(cmd) && commands.Add(1)%8 == 0 })
+	cl.afterCommand.set(func(cmd *cfs.Command) bool { return writesData(cmd) && commands.Add(1)%8 == 0 })
 	var want []byte
 	for i := range uint64(40) {
-		b.inlineFull.Store(i == 35) // The leader refuses the commit, and the data goes to a stripe.
+		cl.inlineFull.Store(i == 35) // The leader refuses the commit, and the data goes to a stripe.
 		p := randomBytes(i, 100)
 		write(t, f, p, uint64(len(want)))
 		must(t, f.Sync(t.Context()))
 		want = append(want, p...)
-		if size := b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: f.n.ino}).Attr.Size; size != uint64(len(want)) {
+		if size := cl.attr(inoOf(f)).Size; size != uint64(len(want)) {
 			t.Fatalf("the committed size after sync %d is %d, want %d", i, size, len(want))
 		}
 	}
@@ -36,12 +42,12 @@ func TestDirectCommitIsAppliedOnce(t *testing.T) {
 }
 
 func TestDirectCommitCanBeInterrupted(t *testing.T) {
-	b := newBed(t, 3)
-	f := create(t, b.mount(t, blockThreads), "f")
+	cl := newCluster(t, oneDevice)
+	f := create(t, cl.mount(t, cl.blockThreads), "f")
 	for i := range uint64(10) {
 		ctx, interrupt := context.WithCancel(t.Context())
 		release := make(chan struct{})
-		hook(&b.before, func(cmd *cfs.Command) {
+		cl.beforeCommand.set(func(cmd *cfs.Command) {
 			if writesData(cmd) {
 				interrupt()
 				<-release
@@ -51,7 +57,7 @@ func TestDirectCommitCanBeInterrupted(t *testing.T) {
 		wantKind(t, f.Sync(ctx), cfs.Canceled)
 		close(release)
 		must(t, f.Sync(t.Context()))
-		if size := b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: f.n.ino}).Attr.Size; size != i+1 {
+		if size := cl.attr(inoOf(f)).Size; size != i+1 {
 			t.Fatalf("the committed size is %d, want %d", size, i+1)
 		}
 	}

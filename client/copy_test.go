@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"math/rand/v2"
@@ -8,16 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/ec"
+	"github.com/claudefs/claudefs/client"
 )
-
-func crcsOf(id cfs.StripeID, shard uint8, data []byte) []byte {
-	return ec.BlockCRCs(nil, id, shard, 0, data)
-}
 
 // patchy makes a file with stripes, inline bytes, holes, and what is only allocated;
 // the last part is not committed.
-func patchy(t *testing.T, c *Client, name string) (*File, *model) {
+func patchy(t *testing.T, c *client.Client, name string) (*client.File, *model) {
 	t.Helper()
 	f, m := create(t, c, name), &model{}
 	add := func(seed uint64, n, off int) {
@@ -40,8 +36,8 @@ func patchy(t *testing.T, c *Client, name string) (*File, *model) {
 func TestCopyRange(t *testing.T) { inBubble(t, testCopyRange) }
 
 func testCopyRange(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices).withoutHooks()
+	c := cl.mount(t)
 	ctx := t.Context()
 	src, want := patchy(t, c, "src")
 	dst, have := create(t, c, "dst"), &model{}
@@ -51,7 +47,7 @@ func testCopyRange(t *testing.T) {
 		t.Fatalf("%d bytes copied of %d", n, len(want.b))
 	}
 	have.write(want.b, 0)
-	put := c.Stats().stripes.BytesPut.Load()
+	put := counter(t, c, "bytes_put")
 	rng := rand.New(rand.NewPCG(3, 4))
 	for range 60 {
 		from, to, n := rng.IntN(len(want.b)+1000), rng.IntN(9<<20), 1+rng.IntN(1<<(1+rng.IntN(22)))
@@ -81,8 +77,8 @@ func testCopyRange(t *testing.T) {
 			have.write(append([]byte(nil), have.b[from:from+n]...), to)
 		}
 	}
-	if c.Stats().stripes.BytesPut.Load() != put || c.Stats().BytesFetched() != 0 {
-		t.Errorf("%d bytes were put and %d fetched", c.Stats().stripes.BytesPut.Load()-put, c.Stats().BytesFetched())
+	if counter(t, c, "bytes_put") != put || c.Stats().BytesFetched() != 0 {
+		t.Errorf("%d bytes were put and %d fetched", counter(t, c, "bytes_put")-put, c.Stats().BytesFetched())
 	}
 	have.holes(t, dst)
 	same(t, "the copy", readAll(t, dst, 1<<20), have.b)
@@ -91,15 +87,15 @@ func testCopyRange(t *testing.T) {
 	must(t, src.Close(ctx))
 	must(t, c.Unlink(ctx, me, cfs.RootIno, "src"))
 	must(t, dst.Close(ctx))
-	b.checkStripes(t, c)
-	check(t, b.mount(t), "dst", have.b)
+	cl.checkStripes(t, c)
+	check(t, cl.mount(t), "dst", have.b)
 }
 
 func TestCopyRangeLimits(t *testing.T) { inBubble(t, testCopyRangeLimits) }
 
 func testCopyRangeLimits(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	ctx := t.Context()
 	f := create(t, c, "f")
 	write(t, f, randomBytes(1, 1000), 0)
@@ -122,14 +118,14 @@ func testCopyRangeLimits(t *testing.T) {
 	}
 	// Only a hole: the size grows all the same.
 	h := create(t, c, "hole")
-	_, err = c.SetAttr(ctx, me, h.n.ino, cfs.SetSize, cfs.Attr{Size: 1 << 30})
+	_, err = c.SetAttr(ctx, me, inoOf(h), cfs.SetSize, cfs.Attr{Size: 1 << 30})
 	must(t, err)
 	n, err = h.CopyRange(ctx, f, 1<<20, 3000, 1<<20, 0)
 	must(t, err)
 	if a, err := f.Attr(ctx); n != 1<<20 || err != nil || a.Size != 3000+1<<20 {
 		t.Errorf("%d bytes copied, size %d, %v", n, a.Size, err)
 	}
-	b.inlineFull.Store(true)
+	cl.inlineFull.Store(true)
 	_, err = f.CopyRange(ctx, h, 0, 0, 100, 0)
 	wantKind(t, err, cfs.InlineFull)
 	must(t, f.Close(ctx))
@@ -141,15 +137,15 @@ func testCopyRangeLimits(t *testing.T) {
 func TestCopyOfALostWrite(t *testing.T) { inBubble(t, testCopyOfALostWrite) }
 
 func testCopyOfALostWrite(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	ctx := t.Context()
 	f, g := create(t, c, "f"), create(t, c, "g")
 	must(t, c.Unlink(ctx, me, cfs.RootIno, "f")) // which makes no difference
 	write(t, f, []byte("old"), 0)
 	must(t, f.Sync(ctx))
-	for _, dst := range []*File{g, f} {
-		b.refuseStripes.Store(true)
+	for _, dst := range []*client.File{g, f} {
+		cl.refuseStripes.Store(true)
 		write(t, f, randomBytes(1, 100_000), 0)
 		n, err := f.CopyRange(ctx, dst, 0, 1<<20, 3, 0)
 		if wantKind(t, err, cfs.NoSpace); n != 0 {
@@ -169,20 +165,20 @@ func testCopyOfALostWrite(t *testing.T) {
 func TestCopyOfManyExtents(t *testing.T) { inBubble(t, testCopyOfManyExtents) }
 
 func testCopyOfManyExtents(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice).withoutHooks()
+	c := cl.mount(t)
 	f := create(t, c, "f")
 	var want []byte
 	for from := uint64(0); from < 3000; from += 500 {
-		op := cfs.Op{Kind: cfs.OpWrite, Ino: f.n.ino}
+		op := cfs.Op{Kind: cfs.OpWrite, Ino: inoOf(f)}
 		for i := from; i < from+500; i++ {
 			op.Extents = append(op.Extents, cfs.Extent{Off: 2 * i, Len: 1, Kind: cfs.ExtentInline, Inline: []byte{byte(i) | 1}})
 			want = append(want, byte(i)|1, 0)
 		}
-		b.apply(b.sess, op)
+		cl.apply(op)
 	}
 	want = want[:len(want)-1]
-	f.n.dropExtents()
+	client.EvictExtents(f)
 	g := create(t, c, "g")
 	write(t, g, randomBytes(1, 10_000), 0)
 	n, err := f.CopyRange(t.Context(), g, 0, 100, 1<<20, 0)
@@ -193,7 +189,7 @@ func testCopyOfManyExtents(t *testing.T) {
 	all := randomBytes(1, 10_000)
 	copy(all[100:], want)
 	must(t, g.Close(t.Context()))
-	check(t, b.mount(t), "g", all)
+	check(t, cl.mount(t), "g", all)
 	must(t, f.Close(t.Context()))
 }
 
@@ -202,23 +198,23 @@ func testCopyOfManyExtents(t *testing.T) {
 func TestCopyOfFreedStripes(t *testing.T) { inBubble(t, testCopyOfFreedStripes) }
 
 func testCopyOfFreedStripes(t *testing.T) {
-	b := newBed(t, 3)
-	c, other := b.mount(t), b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c, other := cl.mount(t), cl.mount(t)
 	put(t, other, "src", randomBytes(1, 1<<20))
 	data := randomBytes(2, 1<<20)
 	src := open(t, c, "src", unix.O_RDONLY)
 	dst := create(t, c, "dst")
 	var once sync.Once
-	hook(&b.answered, func(q *cfs.Query) {
-		if q.Kind != cfs.QueryExtents || q.Ino != src.n.ino {
+	cl.afterQuery.set(func(q *cfs.Query) {
+		if q.Kind != cfs.QueryExtents || q.Ino != inoOf(src) {
 			return
 		}
 		once.Do(func() {
 			f := create(t, other, "tmp")
 			write(t, f, data, 0)
 			must(t, f.Sync(t.Context()))
-			x := b.extents(f.n.ino)
-			b.apply(b.sess, cfs.Op{Kind: cfs.OpWrite, Ino: src.n.ino, Extents: x}) // src's stripe is freed at the next floor
+			x := cl.extents(inoOf(f))
+			cl.apply(cfs.Op{Kind: cfs.OpWrite, Ino: inoOf(src), Extents: x}) // src's stripe is freed at the next floor
 			must(t, f.Close(t.Context()))
 			_, err := other.SetAttr(t.Context(), me, cfs.RootIno, cfs.SetAtimeNow, cfs.Attr{})
 			must(t, err)
@@ -231,5 +227,5 @@ func testCopyOfFreedStripes(t *testing.T) {
 	}
 	must(t, dst.Close(t.Context()))
 	must(t, src.Close(t.Context()))
-	check(t, b.mount(t), "dst", data)
+	check(t, cl.mount(t), "dst", data)
 }

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"bytes"
@@ -12,7 +12,10 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 var sizes = []int{0, 1, 4095, 4096, 4097, 16384, 16385, 65536, 65537, 1<<20 - 1, 4 << 20, 4<<20 + 1, 10 << 20}
@@ -20,8 +23,8 @@ var sizes = []int{0, 1, 4095, 4096, 4097, 16384, 16385, 65536, 65537, 1<<20 - 1,
 func TestSizes(t *testing.T) { inBubble(t, testSizes) }
 
 func testSizes(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices).withoutHooks()
+	c := cl.mount(t)
 	data := map[int][]byte{}
 	for i, n := range sizes {
 		data[n] = randomBytes(uint64(i), n)
@@ -32,14 +35,14 @@ func testSizes(t *testing.T) {
 		same(t, fmt.Sprintf("%d bytes after it", n), readAll(t, f, 100_000), data[n])
 		must(t, f.Close(t.Context()))
 		wantKind(t, f.Close(t.Context()), cfs.Closed)
-		a, err := c.GetAttr(t.Context(), f.n.ino)
+		a, err := c.GetAttr(t.Context(), inoOf(f))
 		must(t, err)
 		if a.Size != uint64(n) || a.Blocks != uint64(n+511)/512 {
 			t.Errorf("%d bytes: size %d, %d blocks", n, a.Size, a.Blocks)
 		}
 	}
 	unmount(t, c)
-	c = b.mount(t)
+	c = cl.mount(t)
 	for _, n := range sizes {
 		check(t, c, fmt.Sprint(n), data[n])
 	}
@@ -50,13 +53,13 @@ func testSizes(t *testing.T) {
 	for n, geo := range kinds {
 		a, err := c.Lookup(t.Context(), cfs.RootIno, fmt.Sprint(n))
 		must(t, err)
-		if x := b.extents(a.Ino); len(x) != 1 || x[0].Kind != cfs.ExtentStripe || b.group(x[0].PG).Geometry != geo {
+		if x := cl.extents(a.Ino); len(x) != 1 || x[0].Kind != cfs.ExtentStripe || cl.group(x[0].PG).Geometry != geo {
 			t.Errorf("%d bytes are in %+v, want one stripe of %v", n, x, geo)
 		}
 	}
 	a, err := c.Lookup(t.Context(), cfs.RootIno, "16384")
 	must(t, err)
-	if x := b.extents(a.Ino); len(x) != 1 || x[0].Kind != cfs.ExtentInline {
+	if x := cl.extents(a.Ino); len(x) != 1 || x[0].Kind != cfs.ExtentInline {
 		t.Errorf("16384 bytes are in %d extents of kind %d", len(x), x[0].Kind)
 	}
 }
@@ -65,19 +68,20 @@ func testSizes(t *testing.T) {
 func TestFiveDevices(t *testing.T) { inBubble(t, testFiveDevices) }
 
 func testFiveDevices(t *testing.T) {
-	b := newBed(t, 3)
-	b.apply(0, cfs.Op{Kind: cfs.OpSetDevice, Device: cfs.Device{ID: cfs.MakeDeviceID(2, 1), UUID: cfs.UUID{2, 1}, State: cfs.StateDown}})
-	b.plan()
-	c := b.mount(t)
+	cl := newCluster(t, threeNodes).withoutHooks()
+	_, err := cl.Admin.RemoveDevice(t.Context(), cfs.MakeDeviceID(2, 1), admin.Options{Wait: true})
+	must(t, err)
+	cl.awaitDevices(5)
+	c := cl.mount(t)
 	data := map[int][]byte{}
 	for i, n := range []int{65537, 128 << 10, 1 << 20, 3 << 20, 3<<20 + 1, 4 << 20} {
 		data[n] = randomBytes(uint64(i), n)
 		ino := put(t, c, fmt.Sprint(n), data[n])
-		if g := b.group(b.extents(ino)[0].PG).Geometry; g != cfs.Geo3p2 {
+		if g := cl.group(cl.extents(ino)[0].PG).Geometry; g != cfs.Geo3p2 {
 			t.Errorf("%d bytes are in a stripe of %v", n, g)
 		}
 	}
-	c = b.mount(t)
+	c = cl.mount(t)
 	for n := range data {
 		check(t, c, fmt.Sprint(n), data[n])
 	}
@@ -86,8 +90,8 @@ func testFiveDevices(t *testing.T) {
 func TestSparse(t *testing.T) { inBubble(t, testSparse) }
 
 func testSparse(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	f := create(t, c, "s")
 	const end = 5 << 30
 	write(t, f, []byte("end"), end)
@@ -149,7 +153,7 @@ func (m *model) zero(off, n int) { clear(m.b[min(off, len(m.b)):min(off+n, len(m
 const modelSize = 3 << 20
 
 // step does one random thing to the file and to its model.
-func (m *model) step(t *testing.T, c *Client, rng *rand.Rand, handles, appenders []*File) error {
+func (m *model) step(t *testing.T, c *client.Client, rng *rand.Rand, handles, appenders []*client.File) error {
 	ctx := t.Context()
 	f := handles[rng.IntN(len(handles))]
 	off := rng.IntN(modelSize)
@@ -174,7 +178,7 @@ func (m *model) step(t *testing.T, c *Client, rng *rand.Rand, handles, appenders
 		}
 		m.write(p, len(m.b))
 	case op < 53:
-		a, err := c.SetAttr(ctx, me, f.n.ino, cfs.SetSize, cfs.Attr{Size: uint64(off)})
+		a, err := c.SetAttr(ctx, me, inoOf(f), cfs.SetSize, cfs.Attr{Size: uint64(off)})
 		if err != nil || a.Size != uint64(off) {
 			return fmt.Errorf("truncate to %d: %d, %w", off, a.Size, err)
 		}
@@ -201,7 +205,7 @@ func (m *model) step(t *testing.T, c *Client, rng *rand.Rand, handles, appenders
 	case op < 72:
 		return f.Sync(ctx)
 	case op < 75:
-		f.n.sealAll()
+		client.StartWriteBack(c, inoOf(f))
 	default:
 		p := bytes.Repeat([]byte{0xee}, n)
 		got, err := f.Read(ctx, p, uint64(off))
@@ -216,7 +220,7 @@ func (m *model) step(t *testing.T, c *Client, rng *rand.Rand, handles, appenders
 }
 
 // holes checks that a seek for data skips nothing that was written.
-func (m *model) holes(t *testing.T, f *File) {
+func (m *model) holes(t *testing.T, f *client.File) {
 	t.Helper()
 	for at := 0; at < len(m.b); {
 		d, err := f.Seek(t.Context(), uint64(at), unix.SEEK_DATA)
@@ -246,10 +250,10 @@ func (m *model) holes(t *testing.T, f *File) {
 func TestModel(t *testing.T) { inBubble(t, testModel) }
 
 func testModel(t *testing.T) {
-	b := newBed(t, 3)
+	cl := newCluster(t, sixDevices).withoutHooks()
 	models := make([]model, 4)
 	for round := range 3 {
-		c := b.mount(t, func(cfg *Config) { cfg.MemoryBytes = MinMemoryBytes })
+		c := cl.mount(t, func(cfg *client.Config) { cfg.MemoryBytes = client.MinMemoryBytes })
 		var wg sync.WaitGroup
 		for i := range models {
 			m := &models[i]
@@ -259,7 +263,7 @@ func testModel(t *testing.T) {
 			} else {
 				check(t, c, name, m.b)
 			}
-			var handles, appenders []*File
+			var handles, appenders []*client.File
 			for range 3 {
 				handles = append(handles, open(t, c, name, unix.O_RDWR))
 				appenders = append(appenders, open(t, c, name, unix.O_RDWR|unix.O_APPEND))
@@ -287,75 +291,19 @@ func testModel(t *testing.T) {
 		}
 		unmount(t, c)
 	}
-	c := b.mount(t)
+	c := cl.mount(t)
 	for i := range models {
 		check(t, c, fmt.Sprint("m", i), models[i].b)
 	}
-	b.checkStripes(t, c)
-}
-
-// checkStripes finds the stripe table and the floor as they must be when nothing is
-// in flight: exactly the stripes that files reference, everything settled.
-func (b *bed) checkStripes(t *testing.T, c *Client) {
-	t.Helper()
-	s := c.session.Load()
-	_, err := c.SetAttr(t.Context(), me, cfs.RootIno, cfs.SetAtimeNow, cfs.Attr{}) // carries the floor
-	must(t, err)
-	if got, want := b.floor(s.id), s.stripes.next; got != want {
-		t.Errorf("the session's floor is %d, its next stripe %d", got, want)
-	}
-	all, err := b.sessions()
-	must(t, err)
-	for _, other := range all { // clients that are gone
-		if other != s.id && other != b.sess {
-			b.expire(other)
-		}
-	}
-	want := map[cfs.StripeID]bool{}
-	for _, e := range b.read(&cfs.Query{Kind: cfs.QueryReadDir, Dir: cfs.RootIno}).Entries {
-		for _, x := range b.extents(e.Ino) {
-			if x.Kind == cfs.ExtentStripe {
-				want[x.Stripe] = true
-			}
-		}
-	}
-	got := b.stripeTable()
-	for id := range got {
-		if !want[id] {
-			t.Errorf("stripe %v is in the table and in no file", id)
-		}
-	}
-	for id := range want {
-		if !got[id] {
-			t.Errorf("stripe %v is in a file and not in the table", id)
-		}
-	}
-	b.reclaim()
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	missing := 0
-	for id := range want {
-		if b.shards[shardID{dev: 0, stripe: id}] == nil {
-			found := false
-			for k := range b.shards {
-				found = found || k.stripe == id
-			}
-			if !found {
-				missing++
-			}
-		}
-	}
-	if missing > 0 {
-		t.Errorf("%d stripes of files have no shard left after reclaim", missing)
-	}
+	cl.checkStripes(t, c)
 }
 
 // TestSharedFile has goroutines write to interleaved blocks of one file.
 func TestSharedFile(t *testing.T) { inBubble(t, testSharedFile) }
 
 func testSharedFile(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices).withoutHooks()
+	c := cl.mount(t)
 	const block, blocks, writers = 10_000, 200, 4
 	want := make([]byte, block*blocks)
 	f := create(t, c, "f")
@@ -390,14 +338,14 @@ func testSharedFile(t *testing.T) {
 	end := readAll(t, f, 1<<20)
 	same(t, "in the client", end, want[:len(end)])
 	must(t, f.Close(t.Context()))
-	check(t, b.mount(t), "f", want[:len(end)])
+	check(t, cl.mount(t), "f", want[:len(end)])
 }
 
 func TestAppendersDoNotOverwrite(t *testing.T) { inBubble(t, testAppendersDoNotOverwrite) }
 
 func testAppendersDoNotOverwrite(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	must(t, create(t, c, "log").Close(t.Context()))
 	const writers, lines = 8, 100
 	var wg sync.WaitGroup
@@ -431,9 +379,9 @@ func testAppendersDoNotOverwrite(t *testing.T) {
 func TestUnlinkOfAnotherThanCached(t *testing.T) { inBubble(t, testUnlinkOfAnotherThanCached) }
 
 func testUnlinkOfAnotherThanCached(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t, func(cfg *Config) { cfg.CacheTTL = MaxCacheTTL })
-	other := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, func(cfg *client.Config) { cfg.CacheTTL = client.MaxCacheTTL })
+	other := cl.mount(t)
 	ctx := t.Context()
 	put(t, c, "f", []byte("old"))
 	data := randomBytes(1, 300_000)
@@ -445,7 +393,7 @@ func testUnlinkOfAnotherThanCached(t *testing.T) {
 	must(t, c.Unlink(ctx, me, cfs.RootIno, "f"))
 	same(t, "unlinked by its own reader", readAll(t, g, 1<<20), data)
 	must(t, g.Close(ctx))
-	b.eventually("the cluster to hear of the close", func() bool { return b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: g.n.ino}).Kind == cfs.Stale })
+	testkit.Eventually(t, "the cluster to hear of the close", func() bool { return cl.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: inoOf(g)}).Kind == cfs.Stale })
 
 	put(t, c, "f", []byte("old"))
 	closed := put(t, c, "g", data)
@@ -453,18 +401,18 @@ func testUnlinkOfAnotherThanCached(t *testing.T) {
 	must(t, other.Rename(ctx, me, cfs.RootIno, "f", cfs.RootIno, "h", 0))
 	must(t, other.Rename(ctx, me, cfs.RootIno, "g", cfs.RootIno, "f", 0))
 	must(t, c.Unlink(ctx, me, cfs.RootIno, "f")) // not the one that is open
-	if k := b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: closed}).Kind; k != cfs.Stale {
+	if k := cl.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: closed}).Kind; k != cfs.Stale {
 		t.Errorf("an inode that nobody has open is %v after its unlink, want stale", k)
 	}
 	must(t, f.Close(ctx))
-	b.checkStripes(t, c)
+	cl.checkStripes(t, c)
 }
 
 func TestUnlinkedWhileOpen(t *testing.T) { inBubble(t, testUnlinkedWhileOpen) }
 
 func testUnlinkedWhileOpen(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	ctx := t.Context()
 	data := randomBytes(1, 300_000)
 	f := create(t, c, "gone")
@@ -481,11 +429,11 @@ func testUnlinkedWhileOpen(t *testing.T) {
 		t.Errorf("%+v", a)
 	}
 	must(t, f.Close(ctx))
-	c.holds.wait(ctx)
-	if k := b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: f.n.ino}).Kind; k != cfs.Stale {
+	client.AwaitReleases(ctx, c)
+	if k := cl.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: inoOf(f)}).Kind; k != cfs.Stale {
 		t.Errorf("after the close the inode is %v, want stale", k)
 	}
-	_, err = c.GetAttr(ctx, f.n.ino)
+	_, err = c.GetAttr(ctx, inoOf(f))
 	wantKind(t, err, cfs.Stale)
 
 	// The same by a rename over it, with two handles.
@@ -500,21 +448,21 @@ func testUnlinkedWhileOpen(t *testing.T) {
 	must(t, f.Close(ctx))
 	same(t, "replaced, one handle left", readAll(t, g, 1<<20), data)
 	must(t, g.Close(ctx))
-	c.holds.wait(ctx)
-	_, err = c.GetAttr(ctx, g.n.ino)
+	client.AwaitReleases(ctx, c)
+	_, err = c.GetAttr(ctx, inoOf(g))
 	wantKind(t, err, cfs.Stale)
-	b.checkStripes(t, c)
+	cl.checkStripes(t, c)
 }
 
 func TestTimesAndSizesOfDirtyFiles(t *testing.T) { inBubble(t, testTimesAndSizesOfDirtyFiles) }
 
 func testTimesAndSizesOfDirtyFiles(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	ctx := t.Context()
 	f := create(t, c, "f")
 	write(t, f, []byte("hello"), 0)
-	before, err := c.GetAttr(ctx, f.n.ino)
+	before, err := c.GetAttr(ctx, inoOf(f))
 	must(t, err)
 	looked, err := c.Lookup(ctx, cfs.RootIno, "f")
 	must(t, err)
@@ -522,20 +470,20 @@ func testTimesAndSizesOfDirtyFiles(t *testing.T) {
 		t.Errorf("size %d by getattr, %d by lookup", before.Size, looked.Size)
 	}
 	must(t, f.Sync(ctx))
-	after, err := c.GetAttr(ctx, f.n.ino)
+	after, err := c.GetAttr(ctx, inoOf(f))
 	must(t, err)
 	if after.MtimeNS != before.MtimeNS {
 		t.Errorf("the commit moved the modification time from %d to %d", before.MtimeNS, after.MtimeNS)
 	}
 	write(t, f, []byte("!"), 5)
-	a, err := c.SetAttr(ctx, me, f.n.ino, cfs.SetMtime, cfs.Attr{MtimeNS: 12345})
+	a, err := c.SetAttr(ctx, me, inoOf(f), cfs.SetMtime, cfs.Attr{MtimeNS: 12345})
 	must(t, err)
 	if a.MtimeNS != 12345 || a.Size != 6 {
 		t.Errorf("after setattr: %+v", a)
 	}
 	must(t, f.Sync(ctx)) // where it is owned close does not commit
 	must(t, f.Close(ctx))
-	if a := b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: f.n.ino}).Attr; a.MtimeNS != 12345 || a.Size != 6 {
+	if a := cl.attr(inoOf(f)); a.MtimeNS != 12345 || a.Size != 6 {
 		t.Errorf("after close: %+v", a)
 	}
 	g := open(t, c, "f", unix.O_WRONLY|unix.O_TRUNC)
@@ -548,8 +496,8 @@ func testTimesAndSizesOfDirtyFiles(t *testing.T) {
 func TestLimitsOfWrites(t *testing.T) { inBubble(t, testLimitsOfWrites) }
 
 func testLimitsOfWrites(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	f := create(t, c, "f")
 	_, err := f.Write(t.Context(), []byte("ab"), cfs.MaxFileSize-1)
 	wantKind(t, err, cfs.TooLarge)
@@ -564,7 +512,7 @@ func testLimitsOfWrites(t *testing.T) {
 	wantKind(t, f.Allocate(t.Context(), unix.FALLOC_FL_PUNCH_HOLE, 0, 1), cfs.Unsupported)
 	wantKind(t, f.Allocate(t.Context(), unix.FALLOC_FL_COLLAPSE_RANGE, 0, 1), cfs.Unsupported)
 	wantKind(t, f.Allocate(t.Context(), unix.FALLOC_FL_KEEP_SIZE, 0, 1<<50), cfs.NoSpace)
-	must(t, f.Allocate(t.Context(), unix.FALLOC_FL_KEEP_SIZE, 0, 1<<30))
+	must(t, f.Allocate(t.Context(), unix.FALLOC_FL_KEEP_SIZE, 0, deviceBytes/4))
 	must(t, f.Close(t.Context()))
 }
 
@@ -572,13 +520,13 @@ func testLimitsOfWrites(t *testing.T) {
 func TestBlocksBeforeTheCommit(t *testing.T) { inBubble(t, testBlocksBeforeTheCommit) }
 
 func testBlocksBeforeTheCommit(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	f := create(t, c, "f")
 	want := func(what string, blocks uint64) {
 		t.Helper()
 		for _, when := range []string{"before", "after"} {
-			a, err := c.GetAttr(t.Context(), f.n.ino)
+			a, err := c.GetAttr(t.Context(), inoOf(f))
 			if must(t, err); a.Blocks != blocks {
 				t.Errorf("%s, %s the commit: %d blocks, want %d", what, when, a.Blocks, blocks)
 			}
@@ -602,30 +550,30 @@ func testBlocksBeforeTheCommit(t *testing.T) {
 func TestOverwriteOfManyExtents(t *testing.T) { inBubble(t, testOverwriteOfManyExtents) }
 
 func testOverwriteOfManyExtents(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices).withoutHooks()
+	c := cl.mount(t)
 	f := create(t, c, "f")
 	for from := uint64(0); from < 10_000; from += 500 {
-		op := cfs.Op{Kind: cfs.OpWrite, Ino: f.n.ino}
+		op := cfs.Op{Kind: cfs.OpWrite, Ino: inoOf(f)}
 		for i := range uint64(500) {
 			op.Extents = append(op.Extents, cfs.Extent{Off: from + i, Len: 1, Kind: cfs.ExtentInline, Inline: []byte{'x'}})
 		}
-		b.apply(b.sess, op)
+		cl.apply(op)
 	}
-	f.n.dropExtents()
+	client.EvictExtents(f)
 	same(t, "read over several answers", readAll(t, f, 16<<10)[:0], nil)
 	data := randomBytes(3, 100_000)
 	copy(data[20_000:], bytes.Repeat([]byte{5}, 16_000))
 	write(t, f, data[:16_000], 0)      // inline
-	f.n.sealAll()                      // and a batch of two chunks
+	client.StartWriteBack(c, inoOf(f)) // and a batch of two chunks
 	write(t, f, data[16_000:], 16_000) // a stripe
 	must(t, f.Sync(t.Context()))
 	same(t, "overwritten", readAll(t, f, 1<<20), data)
 	must(t, f.Allocate(t.Context(), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, 50_000))
 	clear(data[:50_000])
 	must(t, f.Close(t.Context()))
-	check(t, b.mount(t), "f", data)
-	b.checkStripes(t, c)
+	check(t, cl.mount(t), "f", data)
+	cl.checkStripes(t, c)
 }
 
 // TestSmallWritesTogether: what many small writes have written goes into one stripe, which is there until the last of it is
@@ -633,8 +581,8 @@ func testOverwriteOfManyExtents(t *testing.T) {
 func TestSmallWritesTogether(t *testing.T) { inBubble(t, testSmallWritesTogether) }
 
 func testSmallWritesTogether(t *testing.T) {
-	b := newBed(t, 6)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices)
+	c := cl.mount(t)
 	f := create(t, c, "f")
 	const n, gap, writes = 4000, 10_000, 40
 	data := make([]byte, writes*gap)
@@ -646,7 +594,7 @@ func testSmallWritesTogether(t *testing.T) {
 	must(t, f.Sync(t.Context()))
 	stripes := func() map[cfs.StripeID]int {
 		found := map[cfs.StripeID]int{}
-		for _, x := range b.extents(f.n.ino) {
+		for _, x := range cl.extents(inoOf(f)) {
 			if x.Kind != cfs.ExtentStripe {
 				t.Errorf("%v at %d", x.Kind, x.Off)
 			}
@@ -658,7 +606,7 @@ func testSmallWritesTogether(t *testing.T) {
 		t.Errorf("%d writes are in stripes so: %v", writes, got)
 	}
 	size := (writes-1)*gap + n
-	check(t, b.mount(t), "f", data[:size])
+	check(t, cl.mount(t), "f", data[:size])
 	last := size - n
 	copy(data, randomBytes(99, last))
 	write(t, f, data[:last], 0)
@@ -666,15 +614,15 @@ func testSmallWritesTogether(t *testing.T) {
 	if got := stripes(); len(got) != 2 {
 		t.Errorf("after an overwrite of all but the last write stripes are used so: %v", got)
 	}
-	check(t, b.mount(t), "f", data[:size])
-	b.checkStripes(t, c)
+	check(t, cl.mount(t), "f", data[:size])
+	cl.checkStripes(t, c)
 }
 
 func TestMemoryBound(t *testing.T) { inBubble(t, testMemoryBound) }
 
 func testMemoryBound(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t, func(cfg *Config) { cfg.MemoryBytes = MinMemoryBytes })
+	cl := newCluster(t, sixDevices).withoutHooks()
+	c := cl.mount(t, func(cfg *client.Config) { cfg.MemoryBytes = client.MinMemoryBytes })
 	const files = 2100 // at 16 KiB each more than there is
 	var attrs []cfs.Attr
 	for i := 0; i < files; i += 100 {
@@ -682,7 +630,7 @@ func testMemoryBound(t *testing.T) {
 		for j := i; j < i+100; j++ {
 			ops = append(ops, cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: fmt.Sprint(j), Attr: cfs.Attr{Mode: cfs.ModeRegular | 0o644}})
 		}
-		for _, r := range b.apply(b.sess, ops...).Results {
+		for _, r := range cl.apply(ops...).Results {
 			attrs = append(attrs, r.Attr)
 		}
 	}
@@ -698,17 +646,14 @@ func testMemoryBound(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	c.memory.mu.Lock()
-	used := c.memory.used
-	c.memory.mu.Unlock()
-	if used > MinMemoryBytes {
-		t.Errorf("%d bytes in use, at most %d allowed", used, MinMemoryBytes)
+	if used := client.BufferedBytes(c); used > client.MinMemoryBytes {
+		t.Errorf("%d bytes in use, at most %d allowed", used, client.MinMemoryBytes)
 	}
 	// Large ones besides.
 	big := randomBytes(1, 33<<20)
 	put(t, c, "big", big)
 	must(t, c.Close(t.Context()))
-	c = b.mount(t)
+	c = cl.mount(t)
 	check(t, c, "big", big)
 	for i := 0; i < files; i += 97 {
 		check(t, c, fmt.Sprint(i), fmt.Appendf(nil, "file %d", i))
@@ -718,8 +663,8 @@ func testMemoryBound(t *testing.T) {
 func TestCloseToOpen(t *testing.T) { inBubble(t, testCloseToOpen) }
 
 func testCloseToOpen(t *testing.T) {
-	b := newBed(t, 3)
-	one, two := b.mount(t), b.mount(t)
+	cl := newCluster(t, oneDevice)
+	one, two := cl.mount(t), cl.mount(t)
 	put(t, one, "f", []byte("first"))
 	check(t, two, "f", []byte("first"))
 	held := open(t, two, "f", unix.O_RDONLY)
@@ -739,14 +684,14 @@ func testCloseToOpen(t *testing.T) {
 func TestCloseOfTheClientFlushes(t *testing.T) { inBubble(t, testCloseOfTheClientFlushes) }
 
 func testCloseOfTheClientFlushes(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice).withoutHooks()
+	c := cl.mount(t)
 	small, large := create(t, c, "small"), create(t, c, "large")
 	data := randomBytes(8, 5<<20)
 	write(t, small, []byte("small"), 0)
 	write(t, large, data, 0)
 	unmount(t, c)
-	c = b.mount(t)
+	c = cl.mount(t)
 	check(t, c, "small", []byte("small"))
 	check(t, c, "large", data)
 }
@@ -756,10 +701,10 @@ func testCloseOfTheClientFlushes(t *testing.T) {
 func TestInterruptedClose(t *testing.T) { inBubble(t, testInterruptedClose) }
 
 func testInterruptedClose(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	gate := make(chan struct{})
-	hook(&b.before, func(cmd *cfs.Command) {
+	cl.beforeCommand.set(func(cmd *cfs.Command) {
 		if cmd.Ops[0].Kind == cfs.OpWrite {
 			<-gate
 		}
@@ -778,7 +723,7 @@ func testInterruptedClose(t *testing.T) {
 	must(t, g.Close(t.Context()))
 	want := bytes.Repeat([]byte{'a'}, 10_000)
 	copy(want[100:], "bbb")
-	check(t, b.mount(t), "f", want)
+	check(t, cl.mount(t), "f", want)
 }
 
 // TestOpenDuringClose: the leader's answer to an open is old by the time it comes,
@@ -787,13 +732,13 @@ func testInterruptedClose(t *testing.T) {
 func TestOpenDuringClose(t *testing.T) { inBubble(t, testOpenDuringClose) }
 
 func testOpenDuringClose(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	first := create(t, c, "log", unix.O_APPEND)
 	write(t, first, []byte("first "), 0)
 	held, release := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	hook(&b.answered, func(q *cfs.Query) {
+	cl.afterQuery.set(func(q *cfs.Query) {
 		if q.Kind == cfs.QueryExtents {
 			once.Do(func() {
 				close(held)
@@ -801,9 +746,9 @@ func testOpenDuringClose(t *testing.T) {
 			})
 		}
 	})
-	opened := make(chan *File)
+	opened := make(chan *client.File)
 	go func() {
-		f, err := c.Open(t.Context(), first.n.ino, unix.O_WRONLY|unix.O_APPEND)
+		f, err := c.Open(t.Context(), inoOf(first), unix.O_WRONLY|unix.O_APPEND)
 		if err != nil {
 			t.Error(err)
 		}
@@ -815,5 +760,5 @@ func testOpenDuringClose(t *testing.T) {
 	second := <-opened
 	write(t, second, []byte("second"), 0)
 	must(t, second.Close(t.Context()))
-	check(t, b.mount(t), "log", []byte("first second"))
+	check(t, cl.mount(t), "log", []byte("first second"))
 }

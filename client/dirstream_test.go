@@ -1,6 +1,7 @@
-package client
+package client_test
 
 import (
+	"cmp"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -10,26 +11,31 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 )
 
 // populate creates a directory with files whose names are unrelated to their inode numbers.
-func (b *bed) populate(t *testing.T, files int) (dir cfs.Ino, all []cfs.Dirent) {
+func (cl *cluster) populate(t *testing.T, files int) (dir cfs.Ino, all []cfs.Dirent) {
 	t.Helper()
-	dir = b.existing(t, "dir", cfs.ModeDir|0o755)
+	dir = cl.existing(t, "dir", cfs.ModeDir|0o755)
 	for batch := range slices.Chunk(rand.New(rand.NewPCG(1, 2)).Perm(files), 200) {
 		var ops []cfs.Op
 		for _, n := range batch {
 			ops = append(ops, cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: fmt.Sprintf("f%06d", n), Attr: cfs.Attr{Mode: cfs.ModeRegular}})
 		}
-		for i, r := range b.apply(b.sess, ops...).Results {
+		for i, r := range cl.apply(ops...).Results {
 			all = append(all, cfs.Dirent{Name: ops[i].Name, Ino: r.Attr.Ino})
 		}
 	}
 	return dir, all
 }
 
+func byName(x, y cfs.Dirent) int   { return cmp.Compare(x.Name, y.Name) }
+func byInode(x, y cfs.Dirent) int  { return cmp.Compare(x.Ino, y.Ino) }
+func byCookie(x, y cfs.Dirent) int { return cmp.Compare(cfs.Cookie(x.Name), cfs.Cookie(y.Name)) }
+
 // readSome returns up to n names after a cookie, and the cookie of the last.
-func readSome(t *testing.T, s *DirStream, after uint64, n int) (names []string, last uint64) {
+func readSome(t *testing.T, s *client.DirStream, after uint64, n int) (names []string, last uint64) {
 	t.Helper()
 	last = after
 	must(t, s.Read(t.Context(), after, false, func(e cfs.Dirent, cookie uint64) bool {
@@ -43,19 +49,23 @@ func readSome(t *testing.T, s *DirStream, after uint64, n int) (names []string, 
 }
 
 // TestCookiesAreStable resumes a listing on two clients while a third changes the directory. The
-// cluster is upgraded midway, so the listing is served before, during and after the indexing.
+// first pages come in name order, as from a leader that has not indexed the directory yet.
 func TestCookiesAreStable(t *testing.T) { inBubble(t, testCookiesAreStable) }
 
 func testCookiesAreStable(t *testing.T) {
-	b := newBed(t, 3)
-	dir, all := b.populate(t, 3*dirPage)
-	c1, _ := b.mountLeased(t)
-	c2, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	dir, all := cl.populate(t, 3*client.DirPage)
+	c1 := cl.mount(t, exclusiveLeases)
+	c2 := cl.mount(t, exclusiveLeases)
+	cl.beforeQuery.set(func(q *cfs.Query) *cfs.Answer {
+		q.ByCookie = false
+		return nil
+	})
 	same := c1.OpenDirStream(dir)
 	seen, removed := map[string]int{}, map[string]bool{}
 	var cookie uint64
 	for step := 0; ; step++ {
-		stream := []*DirStream{same, c1.OpenDirStream(dir), c2.OpenDirStream(dir)}[step%3]
+		stream := []*client.DirStream{same, c1.OpenDirStream(dir), c2.OpenDirStream(dir)}[step%3]
 		var names []string
 		if names, cookie = readSome(t, stream, cookie, 200); len(names) == 0 {
 			break
@@ -66,16 +76,15 @@ func testCookiesAreStable(t *testing.T) {
 		// Remove the entry that the cookie belongs to, replace another and add a third.
 		last, added := names[len(names)-1], fmt.Sprint("new", step)
 		removed[last] = true
-		b.apply(b.sess, cfs.Op{Kind: cfs.OpUnlink, Dir: dir, Name: last},
+		cl.apply(cfs.Op{Kind: cfs.OpUnlink, Dir: dir, Name: last},
 			cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: added, Attr: cfs.Attr{Mode: cfs.ModeRegular}},
 			cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: "tmp", Attr: cfs.Attr{Mode: cfs.ModeRegular}})
-		b.apply(b.sess, cfs.Op{Kind: cfs.OpRename, Dir: cfs.RootIno, Name: "tmp", NewDir: dir, NewName: all[step].Name})
-		if step == 4 {
-			b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDirectories})
+		cl.apply(cfs.Op{Kind: cfs.OpRename, Dir: cfs.RootIno, Name: "tmp", NewDir: dir, NewName: all[step].Name})
+		if step == 7 {
+			cl.beforeQuery.set(nil)
 		}
-		b.apply(0, cfs.Op{Kind: cfs.OpReap})
 	}
-	if a := b.read(&cfs.Query{Kind: cfs.QueryReadDir, Dir: dir, ByCookie: true}); !a.ByCookie {
+	if a := cl.read(&cfs.Query{Kind: cfs.QueryReadDir, Dir: dir, ByCookie: true}); !a.ByCookie {
 		t.Error("the directory was never indexed")
 	}
 	for _, e := range all {
@@ -88,10 +97,10 @@ func testCookiesAreStable(t *testing.T) {
 func TestReadDirAfter(t *testing.T) { inBubble(t, testReadDirAfter) }
 
 func testReadDirAfter(t *testing.T) {
-	b := newBed(t, 3)
-	dir, all := b.populate(t, dirPage+100)
-	c, _ := b.mountLeased(t)
-	sortEntries(all, byName)
+	cl := newCluster(t, oneDevice)
+	dir, all := cl.populate(t, client.DirPage+100)
+	c := cl.mount(t, exclusiveLeases)
+	slices.SortFunc(all, byName)
 	for _, pass := range []string{"from the leader", "from the cache"} {
 		var got []cfs.Dirent
 		for after := ""; ; after = got[len(got)-1].Name {
@@ -101,7 +110,7 @@ func testReadDirAfter(t *testing.T) {
 				break
 			}
 		}
-		if !slices.EqualFunc(got, all, func(a, b cfs.Dirent) bool { return a.Name == b.Name && a.Attr != nil && a.Attr.Ino == b.Ino }) {
+		if !slices.EqualFunc(got, all, func(x, y cfs.Dirent) bool { return x.Name == y.Name && x.Attr != nil && x.Attr.Ino == y.Ino }) {
 			t.Errorf("%s: got %d entries, want %d in name order with attributes", pass, len(got), len(all))
 		}
 	}
@@ -112,30 +121,29 @@ func testReadDirAfter(t *testing.T) {
 func TestStatAhead(t *testing.T) { inBubble(t, testStatAhead) }
 
 func testStatAhead(t *testing.T) {
-	const files = 6 * dirPage
-	b := newBed(t, 3)
-	b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDirectories})
-	dir, all := b.populate(t, files)
+	const files = 6 * client.DirPage
+	cl := newCluster(t, oneDevice)
+	dir, all := cl.populate(t, files)
 	for _, k := range []struct {
 		name             string
-		order            dirOrder
+		order            func(x, y cfs.Dirent) int
 		step             int // 0: in random order
 		queries, fetched int64
 	}{
 		{"in cookie order", byCookie, 1, 50, files},
-		{"in name order", byName, 1, 50, files + dirPage},
-		{"in inode order", byInode, 1, 50, files + dirPage},
-		{"every 50th", byName, 50, files/50 + 5, 5 * minStatWindow},
-		{"in random order", byName, 0, files, 2 * minStatWindow},
+		{"in name order", byName, 1, 50, files + client.DirPage},
+		{"in inode order", byInode, 1, 50, files + client.DirPage},
+		{"every 50th", byName, 50, files/50 + 5, 5 * client.MinStatWindow},
+		{"in random order", byName, 0, files, 2 * client.MinStatWindow},
 	} {
 		runStep(t, k.name, func(t *testing.T) {
-			c, _ := b.mountLeased(t)
+			c := cl.mount(t, exclusiveLeases)
 			readSome(t, c.OpenDirStream(dir), 0, files+1)
-			if sortEntries(all, k.order); k.step == 0 {
+			if slices.SortFunc(all, k.order); k.step == 0 {
 				rand.New(rand.NewPCG(3, 4)).Shuffle(files, func(i, j int) { all[i], all[j] = all[j], all[i] })
 			}
 			var queries, fetched atomic.Int64
-			hook(&b.answered, func(q *cfs.Query) {
+			cl.afterQuery.set(func(q *cfs.Query) {
 				queries.Add(1)
 				fetched.Add(int64(q.Limit))
 			})
@@ -161,11 +169,11 @@ func testStatAhead(t *testing.T) {
 func TestListedXattrAbsenceIsRecalled(t *testing.T) { inBubble(t, testListedXattrAbsenceIsRecalled) }
 
 func testListedXattrAbsenceIsRecalled(t *testing.T) {
-	b := newBed(t, 3)
-	dir, all := b.populate(t, 2)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	dir, all := cl.populate(t, 2)
+	c := cl.mount(t, exclusiveLeases)
 	entries(t, c, dir)
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpSetXattr, Ino: all[0].Ino, Name: "user.a", Value: []byte("other")})
+	cl.apply(cfs.Op{Kind: cfs.OpSetXattr, Ino: all[0].Ino, Name: "user.a", Value: []byte("other")})
 	must(t, c.SetXattr(t.Context(), me, all[1].Ino, "user.a", []byte("own"), 0))
 	for i, want := range []string{"other", "own"} {
 		leased(t, c, all[i].Ino)
@@ -180,23 +188,22 @@ func testListedXattrAbsenceIsRecalled(t *testing.T) {
 func TestPartialListing(t *testing.T) { inBubble(t, testPartialListing) }
 
 func testPartialListing(t *testing.T) {
-	b := newBed(t, 3)
-	b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelDirectories})
-	dir, all := b.populate(t, dirPage+2)
-	sortEntries(all, byCookie)
-	c, _ := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	dir, all := cl.populate(t, client.DirPage+2)
+	slices.SortFunc(all, byCookie)
+	c, _ := cl.mountWriteBehind(t)
 	readSome(t, c.OpenDirStream(dir), 0, 1)
-	before := c.Stats().behindOps.Load()
-	for _, e := range all[:dirPage] {
+	before := counter(t, c, "name_operations_behind")
+	for _, e := range all[:client.DirPage] {
 		must(t, c.Unlink(t.Context(), me, dir, e.Name))
 	}
-	if n := c.Stats().behindOps.Load() - before; n < dirPage-10 {
-		t.Errorf("%d of %d entries were removed in memory", n, dirPage)
+	if n := counter(t, c, "name_operations_behind") - before; n < client.DirPage-10 {
+		t.Errorf("%d of %d entries were removed in memory", n, client.DirPage)
 	}
 	if err := c.Rmdir(t.Context(), me, cfs.RootIno, "dir"); cfs.KindOf(err) != cfs.NotEmpty {
 		t.Errorf("rmdir: %v", err)
 	}
-	if _, err := c.Create(t.Context(), me, dir, all[dirPage].Name, cfs.ModeRegular, 0, "", true); cfs.KindOf(err) != cfs.Exists {
+	if _, err := c.Create(t.Context(), me, dir, all[client.DirPage].Name, cfs.ModeRegular, 0, "", true); cfs.KindOf(err) != cfs.Exists {
 		t.Errorf("create of a name that was not listed: %v", err)
 	}
 	if left := entries(t, c, dir); len(left) != 2 {
@@ -208,23 +215,23 @@ func testPartialListing(t *testing.T) {
 func TestRemovalOfAChangingEntry(t *testing.T) { inBubble(t, testRemovalOfAChangingEntry) }
 
 func testRemovalOfAChangingEntry(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
-	b.existing(t, "open", cfs.ModeRegular)
-	b.existing(t, "target", cfs.ModeRegular)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	cl.existing(t, "open", cfs.ModeRegular)
+	cl.existing(t, "target", cfs.ModeRegular)
 	f := open(t, c, "open", unix.O_RDONLY)
-	arrived, release := b.holdCommand(cfs.OpUnlink)
+	arrived, release := cl.holdCommand(cfs.OpUnlink)
 	done := make(chan error)
 	go func() { done <- c.Unlink(t.Context(), me, cfs.RootIno, "target") }()
 	<-arrived
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpRename, Dir: cfs.RootIno, Name: "open", NewDir: cfs.RootIno, NewName: "target"})
+	cl.apply(cfs.Op{Kind: cfs.OpRename, Dir: cfs.RootIno, Name: "open", NewDir: cfs.RootIno, NewName: "target"})
 	release()
 	must(t, <-done)
-	if a := b.attr(f.n.ino); a.Ino == 0 || a.Nlink != 0 {
+	if a := cl.attr(inoOf(f)); a.Ino == 0 || a.Nlink != 0 {
 		t.Fatalf("the open file is %+v after the unlink", a)
 	}
 	must(t, f.Close(t.Context()))
-	b.gone(f.n.ino)
+	cl.awaitDeleted(inoOf(f))
 }
 
 // The moved directory is under an exclusive lease, and the client does not know which inode the old
@@ -234,7 +241,7 @@ func TestParentAfterRenameOfUncachedName(t *testing.T) {
 }
 
 func testParentAfterRenameOfUncachedName(t *testing.T) {
-	ctx, c := t.Context(), newBed(t, 3).mount(t)
+	ctx, c := t.Context(), newCluster(t, oneDevice).mount(t)
 	mkdir := func(dir cfs.Ino, name string) cfs.Ino {
 		a, err := c.Create(ctx, me, dir, name, cfs.ModeDir|0o755, 0, "", true)
 		must(t, err)
@@ -242,8 +249,8 @@ func testParentAfterRenameOfUncachedName(t *testing.T) {
 	}
 	from, to := mkdir(cfs.RootIno, "from"), mkdir(cfs.RootIno, "to")
 	moved := mkdir(from, "moved")
-	c.cache.dropListing(from)
-	c.cache.forgetName(from, "moved")
+	client.EvictListing(c, from)
+	client.EvictName(c, from, "moved")
 	must(t, c.Rename(ctx, me, from, "moved", to, "moved", 0))
 	if parent, err := c.OpenDirStream(moved).Parent(ctx); parent != to {
 		t.Errorf("Parent = %d, %v; want %d", parent, err, to)

@@ -51,3 +51,9 @@ func TestDeniedByOne(t *testing.T) {
 		t.Errorf("refused by two of three: %v", err)
 	}
 }
+
+type serveFunc func(ctx context.Context, r *wire.Request) (wire.Response, error)
+
+func (f serveFunc) Serve(ctx context.Context, r *wire.Request) (wire.Response, error) {
+	return f(ctx, r)
+}

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"os"
@@ -6,29 +6,31 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // A response can predate the commit of the client's own write and arrive after the inode has left
 // the table. The result must still include the write, which returned before the call began.
 func TestLateResponseIncludesOwnWrite(t *testing.T) {
-	for kind, call := range map[cfs.QueryKind]func(*testing.T, *Client, cfs.Ino) (cfs.Attr, error){
-		cfs.QueryGetAttr: func(t *testing.T, c *Client, i cfs.Ino) (cfs.Attr, error) { return c.GetAttr(t.Context(), i) },
-		cfs.QueryLookup: func(t *testing.T, c *Client, _ cfs.Ino) (cfs.Attr, error) {
+	for kind, call := range map[cfs.QueryKind]func(*testing.T, *client.Client, cfs.Ino) (cfs.Attr, error){
+		cfs.QueryGetAttr: func(t *testing.T, c *client.Client, i cfs.Ino) (cfs.Attr, error) { return c.GetAttr(t.Context(), i) },
+		cfs.QueryLookup: func(t *testing.T, c *client.Client, _ cfs.Ino) (cfs.Attr, error) {
 			return c.Lookup(t.Context(), cfs.RootIno, "f")
 		},
 	} {
 		runInBubble(t, kind.String(), func(t *testing.T) {
-			b := newBed(t, 3)
-			ino := b.existing(t, "f", cfs.ModeRegular|0o644)
-			c, _ := b.mountLeased(t)
+			cl := newCluster(t, oneDevice)
+			ino := cl.existing(t, "f", cfs.ModeRegular|0o644)
+			c := cl.mount(t, exclusiveLeases)
 			f, err := c.Open(t.Context(), ino, os.O_WRONLY)
 			must(t, err)
 			write(t, f, []byte("hello"), 0)
-			c.cache.forgetAttr(ino)
+			client.EvictAttr(c, ino)
 
 			var held atomic.Bool
 			answered, release := make(chan struct{}), make(chan struct{})
-			hook(&b.answered, func(q *cfs.Query) {
+			cl.afterQuery.set(func(q *cfs.Query) {
 				if q.Kind == kind && !held.Swap(true) {
 					close(answered)
 					<-release
@@ -43,7 +45,7 @@ func TestLateResponseIncludesOwnWrite(t *testing.T) {
 			}()
 			<-answered
 			must(t, f.Close(t.Context()))
-			eventually(t, "the inode leaves the table", func() bool { return c.find(ino) == nil })
+			testkit.Eventually(t, "the inode leaves the table", func() bool { return client.TrackedInodes(c) == 0 })
 			close(release)
 			must(t, <-done)
 			if got.Size != 5 {

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"math/rand/v2"
@@ -11,9 +11,9 @@ func TestRandomReadsReuseExtentRuns(t *testing.T) { inBubble(t, testRandomReadsR
 
 func testRandomReadsReuseExtentRuns(t *testing.T) {
 	const block, blocks = 4096, 2048
-	b := newBed(t, 3)
+	cl := newCluster(t, oneDevice).withoutHooks()
 	data := make([]byte, blocks*block)
-	writer := b.mount(t)
+	writer := cl.mount(t)
 	put(t, writer, "f", nil)
 	w := open(t, writer, "f", unix.O_RDWR)
 	// overwrite stores every second block inline: 4 MiB, of which one reply carries 1 MiB.
@@ -30,12 +30,12 @@ func testRandomReadsReuseExtentRuns(t *testing.T) {
 			}
 		}
 	}
-	reader := b.mount(t)
+	reader := cl.mount(t)
 	f := open(t, reader, "f", unix.O_RDONLY)
 	rng := rand.New(rand.NewPCG(1, 2))
 	for seed := range uint64(2) { // The second pass must not see runs of the first.
 		overwrite(seed)
-		before := reader.Stats().inlineBytesFetched.Load()
+		before := counter(t, reader, "inline_bytes_fetched")
 		p := make([]byte, block)
 		for range 1000 {
 			off := rng.IntN(blocks) * block
@@ -43,30 +43,10 @@ func testRandomReadsReuseExtentRuns(t *testing.T) {
 			must(t, err)
 			same(t, "read", p[:n], data[off:off+block])
 		}
-		if got := (reader.Stats().inlineBytesFetched.Load() - before) >> 20; got < 3 || got > 64 {
+		if got := (counter(t, reader, "inline_bytes_fetched") - before) >> 20; got < 3 || got > 64 {
 			t.Errorf("1,000 reads fetched %d MiB of inline data, want 3 to 64", got)
 		}
 	}
 	must(t, f.Close(t.Context()))
 	must(t, w.Close(t.Context()))
-}
-
-func TestExtentRunsAreBounded(t *testing.T) {
-	var runs extentRuns
-	n := new(inode)
-	for i := range uint64(2 * maxRuns) {
-		runs.add(n, extentCache{valid: true, era: 1, lo: i, hi: i + 1})
-	}
-	latest := extentCache{valid: true, era: 1}
-	if _, ok := runs.find(n, &latest, maxRuns-1); ok {
-		t.Error("an old run was not evicted")
-	}
-	if _, ok := runs.find(n, &latest, maxRuns); !ok {
-		t.Error("a recent run was evicted")
-	}
-	for _, other := range []extentCache{{era: 1}, {valid: true, era: 2}, {valid: true, era: 1, version: 1}} {
-		if _, ok := runs.find(n, &other, maxRuns); ok {
-			t.Errorf("a run was used although the latest is %+v", other)
-		}
-	}
 }

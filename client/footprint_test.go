@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"flag"
@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
@@ -41,21 +42,21 @@ func heap() int64 {
 }
 
 // plant makes n files in directories of walkDir.
-func plant(b *bed, n int) {
+func plant(cl *cluster, n int) {
 	for d := range (n + walkDir - 1) / walkDir {
-		dir := b.apply(b.sess, cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: fmt.Sprintf("d%04d", d), Attr: cfs.Attr{Mode: cfs.ModeDir | 0o755}}).Results[0].Attr.Ino
+		dir := cl.apply(cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: fmt.Sprintf("d%04d", d), Attr: cfs.Attr{Mode: cfs.ModeDir | 0o755}}).Results[0].Attr.Ino
 		for first := 0; first < walkDir; first += fsm.MaxOps {
 			var ops []cfs.Op
 			for i := first; i < min(first+fsm.MaxOps, walkDir); i++ {
 				ops = append(ops, cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: fmt.Sprintf("file-%06d", i), Attr: cfs.Attr{Mode: cfs.ModeRegular | 0o644}})
 			}
-			b.apply(b.sess, ops...)
+			cl.apply(ops...)
 		}
 	}
 }
 
 // walk visits every name below the root and looks at its attributes.
-func walk(t *testing.T, c *Client, visit func(cfs.Attr)) (files int) {
+func walk(t *testing.T, c *client.Client, visit func(cfs.Attr)) (files int) {
 	t.Helper()
 	dirs := []cfs.Ino{cfs.RootIno}
 	for len(dirs) > 0 {
@@ -93,40 +94,20 @@ func TestAllocatedByAWalk(t *testing.T) { inBubble(t, testAllocatedByAWalk) }
 
 func testAllocatedByAWalk(t *testing.T) {
 	noRace(t)
-	b := newBed(t, 3)
-	plant(b, *walkFiles)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice).withoutHooks()
+	plant(cl, *walkFiles)
+	c := cl.mount(t)
 	before := heap()
 	if n := walk(t, c, func(cfs.Attr) {}); n != *walkFiles {
 		t.Errorf("%d files, want %d", n, *walkFiles)
 	}
-	b.leases.mu.Lock()
-	for _, s := range b.leases.sessions {
-		s.keys = map[string]bool{} // what the leader knows of them is not the client's
-	}
-	b.leases.mu.Unlock()
 	if grown := heap() - before; grown > maxFootprint {
 		t.Errorf("a walk of %d files left %d bytes, more than %d", *walkFiles, grown, maxFootprint)
 	} else {
 		t.Logf("a walk of %d files left %d bytes", *walkFiles, grown)
 	}
-	for i := range c.cache.shard {
-		s := &c.cache.shard[i]
-		s.mu.Lock()
-		for what, n := range map[string][2]int{
-			"attributes": {len(s.attrs.young) + len(s.attrs.old), 2 * maxCached}, "names": {len(s.names.young) + len(s.names.old), 2 * maxCached},
-			"values": {len(s.values.young) + len(s.values.old), 2 * maxValues}, "listings": {len(s.listings), maxListings},
-		} {
-			if n[0] > n[1] {
-				t.Errorf("a shard of the cache has %d %s, more than %d", n[0], what, n[1])
-			}
-		}
-		s.mu.Unlock()
-	}
-	if n := c.cache.names.Load(); n > maxListedAll {
-		t.Errorf("listings have %d names, more than %d", n, maxListedAll)
-	}
-	if n := len(c.inodes.all()); n != 0 {
+	client.CheckCacheBounds(t, c)
+	if n := client.TrackedInodes(c); n != 0 {
 		t.Errorf("%d inodes are in the table, and none is open", n)
 	}
 }
@@ -137,13 +118,13 @@ func TestAllocatedByOpenFiles(t *testing.T) { inBubble(t, testAllocatedByOpenFil
 func testAllocatedByOpenFiles(t *testing.T) {
 	const open = 10_000
 	noRace(t)
-	b := newBed(t, 3)
-	plant(b, open)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice).withoutHooks()
+	plant(cl, open)
+	c := cl.mount(t)
 	var inos []cfs.Ino
 	walk(t, c, func(a cfs.Attr) { inos = append(inos, a.Ino) })
 	before := heap()
-	files := make([]*File, 0, len(inos))
+	files := make([]*client.File, 0, len(inos))
 	for _, i := range inos {
 		f, err := c.Open(t.Context(), i, 0)
 		if err != nil {
@@ -151,7 +132,7 @@ func testAllocatedByOpenFiles(t *testing.T) {
 		}
 		files = append(files, f)
 	}
-	if n := c.openCount(); n != open {
+	if n := client.OpenInodes(c); n != open {
 		t.Errorf("%d inodes are open, want %d", n, open)
 	}
 	if grown := heap() - before; grown > open*maxOpenFootprint {
@@ -164,7 +145,7 @@ func testAllocatedByOpenFiles(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if n := len(c.inodes.all()); n != 0 || c.openCount() != 0 {
+	if n := client.TrackedInodes(c); n != 0 || client.OpenInodes(c) != 0 {
 		t.Errorf("%d inodes are in the table after all were closed", n)
 	}
 }

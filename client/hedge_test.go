@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"bytes"
@@ -10,50 +10,26 @@ import (
 
 	"golang.org/x/sys/unix"
 
-	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/stripeio"
 )
-
-// wait polls until ok, for a time that no healthy run needs.
-func wait(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(20 * time.Second); !ok(); time.Sleep(2 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("never: %s", what)
-		}
-	}
-}
-
-// node is the one that a device belongs to.
-func (b *bed) node(d cfs.DeviceID) *storage { return b.nodes[d.Node()-1] }
-
-func (b *bed) askedOf(n *storage) (total int) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	for d, times := range b.asked {
-		if d.Node() == n.node {
-			total += times
-		}
-	}
-	return total
-}
 
 // TestNoHedge checks that a client with NoHedge waits for a slow node.
 func TestNoHedge(t *testing.T) { inBubble(t, testNoHedge) }
 
 func testNoHedge(t *testing.T) {
-	b := newBed(t, 3)
+	cl := newCluster(t, threeNodes)
 	data := randomBytes(1, 8<<20)
-	slow := b.node(b.dataShards(put(t, b.mount(t), "f", data))[0].dev)
-	c := b.mount(t, func(cfg *Config) { cfg.NoHedge = true })
+	slow := cl.dataShards(put(t, cl.mount(t), "f", data))[0].dev.Node()
+	c := cl.mount(t, func(cfg *client.Config) { cfg.NoHedge = true })
 	f := open(t, c, "f", unix.O_RDONLY)
-	c.stripes.SetHedgeDelay(stripeio.MinHedgeDelay)
-	slow.late.Store(int64(20 * time.Millisecond))
+	client.Stripeio(c).SetHedgeDelay(stripeio.MinHedgeDelay)
+	cl.faults[slow].lateReads.Store(int64(20 * time.Millisecond))
 	p := make([]byte, 4096)
 	_, err := f.Read(t.Context(), p, 0)
 	must(t, err)
 	same(t, "the first block", p, data[:len(p)])
-	if hedges, asked := c.Stats().Hedges(), b.askedOf(slow); hedges != 0 || asked != 1 {
+	if hedges, asked := c.Stats().Hedges(), cl.nodeReads.count(slow); hedges != 0 || asked != 1 {
 		t.Errorf("%d hedges and %d requests to the slow node, want 0 and 1", hedges, asked)
 	}
 }
@@ -63,14 +39,14 @@ func testNoHedge(t *testing.T) {
 func TestHedgeWins(t *testing.T) { inBubble(t, testHedgeWins) }
 
 func testHedgeWins(t *testing.T) {
-	b := newBed(t, 3)
+	cl := newCluster(t, threeNodes)
 	data := randomBytes(1, 8<<20)
-	ino := put(t, b.mount(t), "f", data)
-	slow := b.node(b.dataShards(ino)[0].dev)
-	c := b.mount(t)
+	ino := put(t, cl.mount(t), "f", data)
+	slow := cl.dataShards(ino)[0].dev.Node()
+	c := cl.mount(t)
 	f := open(t, c, "f", unix.O_RDONLY)
-	c.stripes.SetHedgeDelay(stripeio.MinHedgeDelay)
-	slow.late.Store(int64(150 * time.Millisecond))
+	client.Stripeio(c).SetHedgeDelay(stripeio.MinHedgeDelay)
+	cl.faults[slow].lateReads.Store(int64(150 * time.Millisecond))
 	rng := rand.New(rand.NewPCG(1, 2))
 	var bufs [][]byte
 	for i := range 40 {
@@ -88,17 +64,17 @@ func testHedgeWins(t *testing.T) {
 		}
 		bufs = append(bufs, p)
 	}
-	if c.Stats().HedgeWins() == 0 || b.askedOf(slow) == 0 {
-		t.Errorf("%d hedges, %d won; the slow node was asked %d times", c.Stats().Hedges(), c.Stats().HedgeWins(), b.askedOf(slow))
+	if c.Stats().HedgeWins() == 0 || cl.nodeReads.count(slow) == 0 {
+		t.Errorf("%d hedges, %d won; the slow node was asked %d times", c.Stats().Hedges(), c.Stats().HedgeWins(), cl.nodeReads.count(slow))
 	}
-	slow.late.Store(0)
+	cl.faults[slow].lateReads.Store(0)
 	time.Sleep(200 * time.Millisecond) // until the late answers are there
 	for i, p := range bufs {
 		if !bytes.Equal(p, bytes.Repeat([]byte{0xaa}, len(p))) {
 			t.Errorf("a late answer changed the memory of read %d", i)
 		}
 	}
-	if c.stripes.AnyFailed() {
+	if client.Stripeio(c).AnyFailed() {
 		t.Error("a slow device is suspected to have failed")
 	}
 	must(t, f.Close(t.Context()))
@@ -109,17 +85,17 @@ func testHedgeWins(t *testing.T) {
 func TestDegradedReadsFetchOnce(t *testing.T) { inBubble(t, testDegradedReadsFetchOnce) }
 
 func testDegradedReadsFetchOnce(t *testing.T) {
-	b := newBed(t, 3)
+	cl := newCluster(t, threeNodes).withoutHooks()
 	data := randomBytes(1, 32<<20+12345)
-	put(t, b.mount(t), "f", data)
-	b.nodes[1].stop()
-	b.setState(b.nodes[1], cfs.StateDown)
+	put(t, cl.mount(t), "f", data)
+	cl.Servers[1].Kill()
+	cl.markDown(2)
 	for _, c := range []struct {
 		piece, first, readers int
 	}{{8 << 20, 0, 1}, {4 << 20, 0, 2}, {1 << 20, 0, 8}, {1 << 20, 300_000, 4}, {3 << 20, 0, 1}} {
 		runStep(t, fmt.Sprintf("%dKiB from %d by %d", c.piece>>10, c.first, c.readers), func(t *testing.T) {
-			m := b.mount(t)
-			m.stripes.SetHedgeDelay(time.Hour)
+			m := cl.mount(t)
+			client.Stripeio(m).SetHedgeDelay(time.Hour)
 			f := open(t, m, "f", unix.O_RDONLY)
 			offs := make(chan int)
 			var wg sync.WaitGroup
@@ -146,8 +122,8 @@ func testDegradedReadsFetchOnce(t *testing.T) {
 		})
 	}
 	// A small read of a stripe does not fetch it whole.
-	m := b.mount(t)
-	m.stripes.SetHedgeDelay(time.Hour)
+	m := cl.mount(t)
+	client.Stripeio(m).SetHedgeDelay(time.Hour)
 	f := open(t, m, "f", unix.O_RDONLY)
 	for off := 0; off < 4<<20; off += 1 << 19 {
 		p := make([]byte, 4096)

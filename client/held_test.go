@@ -1,79 +1,44 @@
-package client
+package client_test
 
 import (
 	"context"
-	"sync"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
-
-// holdCommand has the next command whose first operation is of a kind wait at the leader, until release.
-func (b *bed) holdCommand(k cfs.OpKind) (arrived chan struct{}, release func()) {
-	arrived, goOn := make(chan struct{}), make(chan struct{})
-	var first, once sync.Once
-	hook(&b.before, func(cmd *cfs.Command) {
-		if cmd.Ops[0].Kind == k {
-			first.Do(func() {
-				close(arrived)
-				<-goOn
-			})
-		}
-	})
-	release = func() { once.Do(func() { close(goOn) }) }
-	b.t.Cleanup(release)
-	return arrived, release
-}
-
-// gone waits until the state does not have an inode any more.
-func (b *bed) gone(i cfs.Ino) {
-	b.t.Helper()
-	eventually(b.t, "the inode to go", func() bool {
-		return b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: i}).Kind != cfs.KindOK
-	})
-}
-
-// nameless makes an inode that has lost its name and is held for a client.
-func (b *bed) nameless(t *testing.T, c *Client) cfs.Ino {
-	t.Helper()
-	i := b.existing(t, "held", cfs.ModeRegular|0o644)
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "held", Holds: []cfs.SessionID{c.session.Load().id}})
-	return i
-}
 
 // TestFailureWithoutName: what is written to an open file without a name may fail, and its writer is told.
 func TestFailureWithoutName(t *testing.T) { inBubble(t, testFailureWithoutName) }
 
 func testFailureWithoutName(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	cl.noReservations.Store(true)
+	c := cl.mount(t)
 	ctx := t.Context()
 	tmp, _, err := c.Tmpfile(ctx, me, cfs.RootIno, 0o600, false, unix.O_RDWR)
 	must(t, err)
 	f := create(t, c, "f")
 	must(t, c.Unlink(ctx, me, cfs.RootIno, "f"))
-	for _, n := range b.nodes {
-		n.noSpace.Store(true)
-	}
-	for _, f := range []*File{tmp, f} {
+	cl.setFull(true)
+	for _, f := range []*client.File{tmp, f} {
 		write(t, f, randomBytes(1, 100_000), 0)
 		wantKind(t, f.Sync(ctx), cfs.NoSpace)
 		write(t, f, randomBytes(1, 100_000), 0) // what nobody waits for any more is nobody's failure
-		f.n.sealAll()
+		client.StartWriteBack(c, inoOf(f))
 	}
-	for _, n := range b.nodes {
-		n.noSpace.Store(false)
-	}
-	for _, f := range []*File{tmp, f} {
+	cl.setFull(false)
+	for _, f := range []*client.File{tmp, f} {
 		if err := f.Close(ctx); err != nil && cfs.KindOf(err) != cfs.NoSpace {
 			t.Error(err)
 		}
-		b.gone(f.n.ino)
+		cl.awaitDeleted(inoOf(f))
 	}
 }
 
@@ -81,21 +46,21 @@ func testFailureWithoutName(t *testing.T) {
 func TestFlushAfterLostSession(t *testing.T) { inBubble(t, testFlushAfterLostSession) }
 
 func testFlushAfterLostSession(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "f")
 	mode := func(m uint32) {
-		_, err := c.SetAttr(ctx, me, f.n.ino, cfs.SetMode, cfs.Attr{Mode: m})
+		_, err := c.SetAttr(ctx, me, inoOf(f), cfs.SetMode, cfs.Attr{Mode: m})
 		must(t, err)
 	}
 	mode(0o600)
-	arrived, release := b.holdCommand(cfs.OpSetAttr)
+	arrived, release := cl.holdCommand(cfs.OpSetAttr)
 	first := make(chan error, 1)
-	go func() { first <- f.n.flush(ctx) }()
+	go func() { first <- client.WriteBack(ctx, f) }()
 	<-arrived
 	mode(0o601)
-	b.expire(c.session.Load().id)
+	cl.expire(c.Session())
 	_, err := c.Create(ctx, me, cfs.RootIno, "g", cfs.ModeRegular|0o644, 0, "", true) // which finds that out
 	must(t, err)
 	release()
@@ -108,13 +73,13 @@ func testFlushAfterLostSession(t *testing.T) {
 func TestLinkAgainstClose(t *testing.T) { inBubble(t, testLinkAgainstClose) }
 
 func testLinkAgainstClose(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	ctx := t.Context()
 	f, a, err := c.Tmpfile(ctx, me, cfs.RootIno, 0o600, false, unix.O_RDWR)
 	must(t, err)
 	write(t, f, []byte("hello"), 0)
-	arrived, release := b.holdCommand(cfs.OpLink)
+	arrived, release := cl.holdCommand(cfs.OpLink)
 	linked := make(chan error, 1)
 	go func() {
 		_, err := c.Link(context.Background(), me, a.Ino, cfs.RootIno, "named")
@@ -125,7 +90,7 @@ func testLinkAgainstClose(t *testing.T) {
 	release()
 	must(t, <-linked)
 	check(t, c, "named", []byte("hello"))
-	if got := b.attr(a.Ino); got.Nlink != 1 {
+	if got := cl.attr(a.Ino); got.Nlink != 1 {
 		t.Errorf("in the state: %+v", got)
 	}
 }
@@ -134,16 +99,16 @@ func testLinkAgainstClose(t *testing.T) {
 func TestOpenAgainstUnlink(t *testing.T) { inBubble(t, testOpenAgainstUnlink) }
 
 func testOpenAgainstUnlink(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	ctx := t.Context()
 	i := put(t, c, "f", []byte("hello"))
-	arrived, release := b.holdCommand(cfs.OpUnlink)
+	arrived, release := cl.holdCommand(cfs.OpUnlink)
 	removed := make(chan error, 1)
 	go func() { removed <- c.Unlink(context.Background(), me, cfs.RootIno, "f") }()
 	<-arrived
 	type result struct {
-		f   *File
+		f   *client.File
 		err error
 	}
 	opened := make(chan result, 1)
@@ -151,7 +116,7 @@ func testOpenAgainstUnlink(t *testing.T) {
 		f, err := c.Open(context.Background(), i, unix.O_RDONLY)
 		opened <- result{f, err}
 	}()
-	eventually(t, "the open to begin", func() bool { return c.openCount() == 1 })
+	testkit.Eventually(t, "the open to begin", func() bool { return client.OpenInodes(c) == 1 })
 	var r result
 	select {
 	case r = <-opened: // before the name is gone: it must not go with the inode
@@ -168,13 +133,13 @@ func testOpenAgainstUnlink(t *testing.T) {
 		_, err := r.f.Read(ctx, p, 0)
 		must(t, err)
 		same(t, "read", p, []byte("hello"))
-		if b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: i}).Kind != cfs.KindOK {
+		if cl.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: i}).Kind != cfs.KindOK {
 			t.Error("the handle is of an inode that is gone")
 		}
 		must(t, r.f.Close(ctx))
 	}
-	b.gone(i)
-	if n := len(c.removals.set); n != 0 {
+	cl.awaitDeleted(i)
+	if n := client.PendingRemovals(c); n != 0 {
 		t.Errorf("%d removals are left", n)
 	}
 }
@@ -183,16 +148,16 @@ func testOpenAgainstUnlink(t *testing.T) {
 func TestRemovalIsOneCommand(t *testing.T) { inBubble(t, testRemovalIsOneCommand) }
 
 func testRemovalIsOneCommand(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	dir, err := c.Create(ctx, me, cfs.RootIno, "dir", cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)
 	untar(t, c, dir.Ino, "f", []byte("x"))
 	untar(t, c, dir.Ino, "g", []byte("x"))
 	open := create(t, c, "open")
-	ops, _ := b.commands()
-	asked := b.queries()
+	ops, _ := cl.countCommands()
+	asked := cl.countQueries()
 	must(t, c.Unlink(ctx, me, dir.Ino, "f"))
 	must(t, c.Unlink(ctx, me, dir.Ino, "g"))
 	if u, r := ops(cfs.OpUnlink), ops(cfs.OpRelease); u != 2 || r != 0 {
@@ -208,13 +173,11 @@ func testRemovalIsOneCommand(t *testing.T) {
 func TestOpenNewIsKnown(t *testing.T) { inBubble(t, testOpenNewIsKnown) }
 
 func testOpenNewIsKnown(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	f := create(t, c, "f")
-	b.leases.mu.Lock()
-	known := b.leases.sessionLocked(c.session.Load().id).opens[f.n.ino]
-	b.leases.mu.Unlock()
-	if !known {
+	cl.apply(cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "f"})
+	if !cl.exists(inoOf(f)) {
 		t.Error("the leader does not know of it")
 	}
 	must(t, f.Close(t.Context()))
@@ -224,19 +187,19 @@ func testOpenNewIsKnown(t *testing.T) {
 func TestChangeTimeOfBoth(t *testing.T) { inBubble(t, testChangeTimeOfBoth) }
 
 func testChangeTimeOfBoth(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "f")
 	write(t, f, []byte("x"), 0)
-	_, err := c.SetAttr(ctx, me, f.n.ino, cfs.SetMode, cfs.Attr{Mode: 0o600})
+	_, err := c.SetAttr(ctx, me, inoOf(f), cfs.SetMode, cfs.Attr{Mode: 0o600})
 	must(t, err)
 	time.Sleep(time.Millisecond)
 	write(t, f, []byte("y"), 1)
-	before, err := c.GetAttr(ctx, f.n.ino)
+	before, err := c.GetAttr(ctx, inoOf(f))
 	must(t, err)
 	must(t, f.Sync(ctx))
-	if now := b.attr(f.n.ino).CtimeNS; now != before.CtimeNS {
+	if now := cl.attr(inoOf(f)).CtimeNS; now != before.CtimeNS {
 		t.Errorf("the change time moved by %d ns at the commit", now-before.CtimeNS)
 	}
 	must(t, f.Close(ctx))
@@ -246,31 +209,21 @@ func testChangeTimeOfBoth(t *testing.T) {
 func TestKeptBackIsBounded(t *testing.T) { inBubble(t, testKeptBackIsBounded) }
 
 func testKeptBackIsBounded(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "f")
-	n := f.n
 	chmod := func(m uint32) {
-		_, err := c.SetAttr(ctx, me, n.ino, cfs.SetMode, cfs.Attr{Mode: m})
+		_, err := c.SetAttr(ctx, me, inoOf(f), cfs.SetMode, cfs.Attr{Mode: m})
 		must(t, err)
 	}
 	chmod(0o600)
+	due := time.Now().Add(client.CommitAfter + time.Microsecond) // The write is not due by then.
 	time.Sleep(time.Millisecond)
 	write(t, f, []byte("x"), 0)
 	chmod(0o601)
-	n.mu.Lock()
-	late := n.pendAt.Add(commitAfter + 1) // the write is younger
-	n.mu.Unlock()
-	c.age(n, late)
-	n.mu.Lock()
-	for _, k := range n.chunks {
-		if k.state == chunkOpen {
-			t.Error("what is due waits for a chunk that is open")
-		}
-	}
-	n.mu.Unlock()
-	eventually(t, "the commit", func() bool { return b.attr(n.ino).Mode&cfs.ModePerm == 0o601 })
+	client.RunTimers(c, due)
+	testkit.EventuallyWithin(t, client.CommitAfter/10, "the commit", func() bool { return cl.attr(inoOf(f)).Mode&cfs.ModePerm == 0o601 })
 	must(t, f.Close(ctx))
 }
 
@@ -278,8 +231,8 @@ func testKeptBackIsBounded(t *testing.T) {
 func TestRemovedSinceOpendir(t *testing.T) { inBubble(t, testRemovedSinceOpendir) }
 
 func testRemovedSinceOpendir(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	dir, err := c.Create(ctx, me, cfs.RootIno, "dir", cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)
@@ -304,17 +257,17 @@ func testRemovedSinceOpendir(t *testing.T) {
 func TestGivenUpCommandComesLate(t *testing.T) { inBubble(t, testGivenUpCommandComesLate) }
 
 func testGivenUpCommandComesLate(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "f")
 	write(t, f, []byte("0123456789"), 0)
 	must(t, f.Sync(ctx))
-	arrived, release := b.holdCommand(cfs.OpSetAttr)
+	arrived, release := cl.holdCommand(cfs.OpSetAttr)
 	given, cancel := context.WithCancel(ctx)
 	done := make(chan error, 1)
 	go func() {
-		_, err := c.SetAttr(given, me, f.n.ino, cfs.SetSize, cfs.Attr{Size: 3})
+		_, err := c.SetAttr(given, me, inoOf(f), cfs.SetSize, cfs.Attr{Size: 3})
 		done <- err
 	}()
 	<-arrived
@@ -323,10 +276,10 @@ func testGivenUpCommandComesLate(t *testing.T) {
 		t.Error("a command that was given up is done")
 	}
 	release()
-	eventually(t, "certainty", func() bool { return c.cache.doubts.Load() == 0 })
-	a, err := c.GetAttr(ctx, f.n.ino)
+	testkit.Eventually(t, "certainty", func() bool { return !client.HasUnknownOutcomes(c) })
+	a, err := c.GetAttr(ctx, inoOf(f))
 	must(t, err)
-	if want := b.attr(f.n.ino); a.Size != want.Size {
+	if want := cl.attr(inoOf(f)); a.Size != want.Size {
 		t.Errorf("the size is %d here and %d in the state", a.Size, want.Size)
 	}
 	must(t, f.Close(ctx))
@@ -336,25 +289,24 @@ func testGivenUpCommandComesLate(t *testing.T) {
 func TestLateAdoption(t *testing.T) { inBubble(t, testLateAdoption) }
 
 func testLateAdoption(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
-	s := c.session.Load()
-	g := c.grantOf(s)
+	deliver := client.LateCreateReply(c)
 	a, err := c.Create(ctx, me, cfs.RootIno, "f", cfs.ModeRegular|0o644, 0, "", false)
 	must(t, err)
-	if !c.owns(a.Ino) {
+	if !client.HoldsExclusive(c, a.Ino) {
 		t.Fatal("not owned")
 	}
-	must(t, c.surrender(ctx, a.Ino))
-	if c.adopt(s, &a, cfs.RootIno, g, false); c.owns(a.Ino) {
+	must(t, client.ReturnLease(ctx, c, a.Ino))
+	if deliver(&a, false); client.HoldsExclusive(c, a.Ino) {
 		t.Error("owned after it was given up")
 	}
-	b.expire(s.id)
+	cl.expire(c.Session())
 	_, err = c.Create(ctx, me, cfs.RootIno, "g", cfs.ModeRegular|0o644, 0, "", true)
 	must(t, err)
 	a.Ino = 1 << 40
-	if c.adopt(s, &a, cfs.RootIno, g, true); c.owns(a.Ino) {
+	if deliver(&a, true); client.HoldsExclusive(c, a.Ino) {
 		t.Error("owned in a session that has ended")
 	}
 }
@@ -363,60 +315,43 @@ func testLateAdoption(t *testing.T) {
 func TestHeldWhileSilent(t *testing.T) { inBubble(t, testHeldWhileSilent) }
 
 func testHeldWhileSilent(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
-	i := b.nameless(t, c)
-	c.recall(c.leases.state.Load().epoch, &wirepb.Recall{Id: 1 << 40, Kind: uint32(wire.RecallOpen), Ino: uint64(i), Held: true})
-	b.gone(i)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	i := cl.orphan(t, c)
+	cl.editWatch.set(func(reply *wirepb.WatchReply) {
+		cl.editWatch.set(nil)
+		reply.Recalls = append(reply.Recalls, &wirepb.Recall{Id: 1 << 40, Kind: uint32(wire.RecallOpen), Ino: uint64(i), Held: true})
+	})
+	cl.awaitDeleted(i)
 }
 
 // TestOpenWithoutName: the last close of a file that had lost its name before it was opened gives it up.
 func TestOpenWithoutName(t *testing.T) { inBubble(t, testOpenWithoutName) }
 
 func testOpenWithoutName(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
-	i := b.nameless(t, c)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
+	i := cl.orphan(t, c)
 	f, err := c.Open(t.Context(), i, unix.O_RDONLY)
 	must(t, err)
 	must(t, f.Close(t.Context()))
-	b.gone(i)
+	cl.awaitDeleted(i)
 }
 
 // TestWriteAfterSentTimes: times that go again do not undo those of a later write.
 func TestWriteAfterSentTimes(t *testing.T) { inBubble(t, testWriteAfterSentTimes) }
 
 func testWriteAfterSentTimes(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	f := create(t, c, "f")
-	n := f.n
 	for _, written := range []int64{12, 13} {
-		n.mu.Lock()
-		n.sent = folded{cfs.SetMtime | cfs.SetMode | cfs.SetCtime, cfs.Attr{MtimeNS: 12, Mode: 0o600, CtimeNS: 20}}
-		n.mtimeNS = written
-		n.restoreLocked()
-		n.sent = folded{}
-		if kept := n.pend.mask&cfs.SetMtime != 0; kept != (written == 12) || n.pend.mask&cfs.SetMode == 0 {
-			t.Errorf("written at %d: %+v", written, n.pend)
+		pending := client.RequeueAttrs(f, cfs.SetMtime|cfs.SetMode|cfs.SetCtime, cfs.Attr{MtimeNS: 12, Mode: 0o600, CtimeNS: 20}, written)
+		if kept := pending&cfs.SetMtime != 0; kept != (written == 12) || pending&cfs.SetMode == 0 {
+			t.Errorf("written at %d: the pending mask is %#x", written, pending)
 		}
-		n.pend = folded{}
-		n.mu.Unlock()
 	}
 	must(t, f.Close(t.Context()))
-}
-
-// TestAcknowledgementsWithoutRoom are made again when they are asked for again.
-func TestAcknowledgementsWithoutRoom(t *testing.T) {
-	l := newLeases(nil)
-	l.begin(1, 1)
-	l.acks = make([]*wirepb.Ack, maxAcks)
-	for range 2 {
-		if !l.claim(1, 7) {
-			t.Fatal("not served again")
-		}
-		l.acknowledge(1, &wirepb.Ack{Id: 7})
-	}
 }
 
 // A program that ends has thousands of files open without a name: few commands tell of them, and nobody waits for each.
@@ -424,15 +359,15 @@ func TestManyHoldsEndTogether(t *testing.T) { inBubble(t, testManyHoldsEndTogeth
 
 func testManyHoldsEndTogether(t *testing.T) {
 	const files = 3000
-	b := newBed(t, 1)
-	c := b.mount(t)
-	all := make([]*File, files)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
+	all := make([]*client.File, files)
 	for i := range all {
 		var err error
 		all[i], _, err = c.Tmpfile(t.Context(), me, cfs.RootIno, 0o600, false, unix.O_RDWR)
 		must(t, err)
 	}
-	ops, commands := b.commands()
+	ops, commands := cl.countCommands()
 	for _, f := range all {
 		must(t, f.Close(t.Context()))
 	}
@@ -441,8 +376,18 @@ func testManyHoldsEndTogether(t *testing.T) {
 		t.Errorf("%d commands released %d files, want all %d in few", commands(), ops(cfs.OpRelease), files)
 	}
 	for _, f := range all {
-		if b.attr(f.n.ino).Ino != 0 {
+		if cl.attr(inoOf(f)).Ino != 0 {
 			t.Fatal("one is still there")
 		}
 	}
+}
+
+// orphan returns an unlinked inode that the cluster keeps for a client, without its knowledge.
+func (cl *cluster) orphan(t *testing.T, c *client.Client) cfs.Ino {
+	t.Helper()
+	i := cl.existing(t, "held", cfs.ModeRegular|0o644)
+	if submit(t, c, cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "held", Hold: true}); !cl.exists(i) {
+		t.Fatal("the orphan was deleted")
+	}
+	return i
 }

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"bytes"
@@ -10,8 +10,8 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // What a client brings late takes the place of nothing that is newer, and whose it was is told.
@@ -27,22 +27,21 @@ func (o told) ForgetAll()          { o.all() }
 func TestSyncWhileASessionIsReplaced(t *testing.T) { inBubble(t, testSyncWhileASessionIsReplaced) }
 
 func testSyncWhileASessionIsReplaced(t *testing.T) {
-	b := newBed(t, 3)
-	b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
-	other, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
+	other := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := open(t, c, "f", unix.O_RDWR)
 	write(t, f, []byte("older"), 0)
-	s := c.session.Load()
-	b.expire(s.id)
+	cl.expire(c.Session())
 	g := open(t, other, "f", unix.O_RDWR)
 	write(t, g, []byte("newer"), 0)
 	must(t, g.Sync(ctx))
 	synced := make(chan error, 2)
 	var once sync.Once
 	c.Observe(told{func() { once.Do(func() { synced <- f.Sync(ctx) }) }})
-	must(t, c.sessionLost(ctx, s))
+	noticeExpiry(t, c)
 	wantKind(t, <-synced, cfs.NoSession)
 	must(t, f.Close(ctx))
 	must(t, g.Close(ctx))
@@ -53,18 +52,18 @@ func testSyncWhileASessionIsReplaced(t *testing.T) {
 func TestLateAppend(t *testing.T) { inBubble(t, testLateAppend) }
 
 func testLateAppend(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := open(t, c, "f", unix.O_RDWR|unix.O_APPEND)
 	write(t, f, []byte("mine;"), 0)
 	write(t, f, []byte("too;"), 0)
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpWrite, Ino: i, Attr: cfs.Attr{Size: 7},
+	cl.apply(cfs.Op{Kind: cfs.OpWrite, Ino: i, Attr: cfs.Attr{Size: 7},
 		Extents: []cfs.Extent{{Len: 7, Kind: cfs.ExtentInline, Inline: []byte("theirs;")}}})
 	must(t, f.Sync(ctx))
 	must(t, f.Close(ctx))
-	other := b.mount(t)
+	other := cl.mount(t)
 	check(t, other, "f", []byte("theirs;mine;too;"))
 }
 
@@ -72,58 +71,48 @@ func testLateAppend(t *testing.T) {
 func TestAppendOfWhoLosesTheFile(t *testing.T) { inBubble(t, testAppendOfWhoLosesTheFile) }
 
 func testAppendOfWhoLosesTheFile(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	must(t, create(t, c, "log").Close(ctx))
 	f := open(t, c, "log", unix.O_WRONLY|unix.O_APPEND)
 	write(t, f, []byte("first;"), 0)
 	must(t, f.Sync(ctx))
-	m := c.memory
-	fill := func(by int64) {
-		m.mu.Lock()
-		defer m.mu.Unlock()
-		m.used += by
-		close(m.freed)
-		m.freed = make(chan struct{})
-	}
-	fill(m.limit)
+	client.AddBufferedBytes(c, client.DefaultMemoryBytes)
 	written := make(chan error, 1)
 	go func() {
 		_, err := f.Write(ctx, bytes.Repeat([]byte("mine;"), 100), 0)
 		written <- err
 	}()
-	for f.n.order.TryAcquire(orderAlone) {
-		f.n.order.Release(orderAlone)
-		time.Sleep(time.Millisecond)
-	}
 	time.Sleep(10 * time.Millisecond) // it waits for memory
-	if !f.n.isOwned() {
+	if !client.HoldsExclusive(c, inoOf(f)) {
 		t.Fatal("the file is not owned")
 	}
-	must(t, c.surrender(ctx, f.n.ino))
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpWrite, Ino: f.n.ino, Attr: cfs.Attr{Size: 13},
+	must(t, client.ReturnLease(ctx, c, inoOf(f)))
+	cl.apply(cfs.Op{Kind: cfs.OpWrite, Ino: inoOf(f), Attr: cfs.Attr{Size: 13},
 		Extents: []cfs.Extent{{Off: 6, Len: 7, Kind: cfs.ExtentInline, Inline: []byte("theirs;")}}})
-	fill(-m.limit)
+	client.AddBufferedBytes(c, -client.DefaultMemoryBytes)
 	must(t, <-written)
 	must(t, f.Close(ctx))
-	check(t, b.mount(t), "log", append([]byte("first;theirs;"), bytes.Repeat([]byte("mine;"), 100)...))
+	check(t, cl.mount(t), "log", append([]byte("first;theirs;"), bytes.Repeat([]byte("mine;"), 100)...))
 }
 
 // TestWriteBehindAnotherGivesUp: who waits for his turn at a file can be killed.
 func TestWriteBehindAnotherGivesUp(t *testing.T) { inBubble(t, testWriteBehindAnotherGivesUp) }
 
 func testWriteBehindAnotherGivesUp(t *testing.T) {
-	b := newBed(t, 3)
-	f := create(t, b.mount(t), "f")
-	must(t, f.n.order.take(t.Context(), orderAlone))
-	for _, appends := range []bool{false, true} {
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-		_, err := f.n.write(ctx, []byte("x"), 0, appends, Origin{})
-		cancel()
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
+	f := create(t, c, "f")
+	appender := open(t, c, "f", unix.O_WRONLY|unix.O_APPEND)
+	unblock, err := client.BlockWrites(t.Context(), f)
+	must(t, err)
+	for _, handle := range []*client.File{f, appender} {
+		_, err := handle.Write(withTimeout(t, 10*time.Millisecond), []byte("x"), 0)
 		wantKind(t, err, cfs.Timeout)
 	}
-	f.n.order.Release(orderAlone)
+	unblock()
+	must(t, appender.Close(t.Context()))
 	must(t, f.Close(t.Context()))
 }
 
@@ -131,23 +120,21 @@ func testWriteBehindAnotherGivesUp(t *testing.T) {
 func TestOpenWaitsForTheWriter(t *testing.T) { inBubble(t, testOpenWaitsForTheWriter) }
 
 func testOpenWaitsForTheWriter(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := open(t, c, "f", unix.O_RDWR)
 	write(t, f, []byte("older"), 0)
-	hook(&b.before, func(cmd *cfs.Command) {
+	cl.beforeCommand.set(func(cmd *cfs.Command) {
 		if cmd.Ops[0].Kind == cfs.OpWrite {
-			time.Sleep(4 * ForgetTimeout)
+			time.Sleep(4 * client.ForgetTimeout)
 		}
 	})
-	l := b.leases
-	l.mu.Lock()
-	r := l.recallLocked(l.sessionLocked(c.session.Load().id), &wirepb.Recall{Kind: uint32(wire.RecallShare), Ino: uint64(i)})
-	l.waitLocked(ctx, time.Minute, func() bool { return len(r.acks) > 0 })
-	l.mu.Unlock()
-	if a := b.attr(i); a.Size != 5 {
+	g, err := cl.mount(t).Open(ctx, i, unix.O_RDWR)
+	must(t, err)
+	defer g.Close(ctx)
+	if a := cl.attr(i); a.Size != 5 {
 		t.Errorf("it is acknowledged when the file has %d bytes", a.Size)
 	}
 	must(t, f.Close(ctx))
@@ -157,22 +144,21 @@ func testOpenWaitsForTheWriter(t *testing.T) {
 func TestFailureAfterClose(t *testing.T) { inBubble(t, testFailureAfterClose) }
 
 func testFailureAfterClose(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "f")
 	must(t, f.Sync(ctx))
 	write(t, f, []byte("lost"), 0)
 	must(t, f.Close(ctx))
-	s := c.session.Load()
-	b.expire(s.id)
-	must(t, c.sessionLost(ctx, s))
+	cl.expire(c.Session())
+	noticeExpiry(t, c)
 	f = open(t, c, "f", unix.O_RDWR)
 	wantKind(t, f.Sync(ctx), cfs.NoSession)
 	must(t, f.Sync(ctx))
 	must(t, f.Close(ctx))
-	if n := c.inodes.mourned.Load(); n != 0 || len(c.inodes.all()) != 0 {
-		t.Errorf("%d inodes are kept for what has been told, of %d", n, len(c.inodes.all()))
+	if n := client.InodesWithErrors(c); n != 0 || client.TrackedInodes(c) != 0 {
+		t.Errorf("%d inodes are kept for what has been told, of %d", n, client.TrackedInodes(c))
 	}
 }
 
@@ -180,26 +166,26 @@ func testFailureAfterClose(t *testing.T) {
 func TestFailureNobodyHeard(t *testing.T) { inBubble(t, testFailureNobodyHeard) }
 
 func testFailureNobodyHeard(t *testing.T) {
-	b := newBed(t, 3)
-	b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := open(t, c, "f", unix.O_WRONLY)
-	b.refuseStripes.Store(true)
+	cl.refuseStripes.Store(true)
 	write(t, f, randomBytes(1, 100_000), 0)
-	unheard := context.WithValue(ctx, Unheard{}, true)
+	unheard := context.WithValue(ctx, client.Unheard{}, true)
 	wantKind(t, f.Flush(unheard), cfs.NoSpace)
-	wantKind(t, c.WritesLost(f.n.ino, time.Time{}), cfs.NoSpace)
+	wantKind(t, c.WritesLost(inoOf(f), time.Time{}), cfs.NoSpace)
 	time.Sleep(time.Nanosecond) // The clock has not advanced since the failure.
-	must(t, c.WritesLost(f.n.ino, time.Now()))
+	must(t, c.WritesLost(inoOf(f), time.Now()))
 	_, err := f.Write(unheard, []byte("x"), 0)
 	wantKind(t, err, cfs.NoSpace)
 	write(t, f, randomBytes(1, 100_000), 0)
 	wantKind(t, f.Close(unheard), cfs.NoSpace)
-	b.refuseStripes.Store(false)
+	cl.refuseStripes.Store(false)
 	f = open(t, c, "f", unix.O_WRONLY)
 	write(t, f, []byte("this is not what failed"), 0)
-	wantKind(t, c.Commit(ctx, f.n.ino), cfs.NoSpace)
+	wantKind(t, c.Commit(ctx, inoOf(f)), cfs.NoSpace)
 	wantKind(t, f.Sync(ctx), cfs.NoSpace)
 	must(t, f.Sync(ctx))
 	must(t, f.Close(ctx))
@@ -209,16 +195,16 @@ func testFailureNobodyHeard(t *testing.T) {
 func TestReplaceByAnUnknownName(t *testing.T) { inBubble(t, testReplaceByAnUnknownName) }
 
 func testReplaceByAnUnknownName(t *testing.T) {
-	b := newBed(t, 3)
-	b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "new")
 	write(t, f, []byte("content"), 0)
 	must(t, f.Close(ctx))
-	c.leases.forget()
+	client.EvictAll(c)
 	must(t, c.Rename(ctx, me, cfs.RootIno, "new", cfs.RootIno, "f", 0))
-	if a := b.attr(f.n.ino); a.Size != 7 {
+	if a := cl.attr(inoOf(f)); a.Size != 7 {
 		t.Errorf("it has %d bytes", a.Size)
 	}
 }
@@ -227,14 +213,14 @@ func testReplaceByAnUnknownName(t *testing.T) {
 func TestStaleOwnerReads(t *testing.T) { inBubble(t, testStaleOwnerReads) }
 
 func testStaleOwnerReads(t *testing.T) {
-	b := newBed(t, 3)
-	c, ahead := b.mountLeased(t)
-	other, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c, ahead := cl.mountWithClock(t)
+	other := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "f")
 	write(t, f, []byte("abc"), 0)
 	must(t, f.Sync(ctx))
-	b.expire(c.session.Load().id)
+	cl.expire(c.Session())
 	g := open(t, other, "f", unix.O_RDWR)
 	write(t, g, []byte("abcdef"), 0)
 	must(t, g.Sync(ctx))
@@ -252,19 +238,19 @@ func testStaleOwnerReads(t *testing.T) {
 func TestAnswerOfACommitIsLate(t *testing.T) { inBubble(t, testAnswerOfACommitIsLate) }
 
 func testAnswerOfACommitIsLate(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
-	other, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	other := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "f")
 	must(t, f.Sync(ctx))
-	i := f.n.ino
+	i := inoOf(f)
 	_, err := c.SetAttr(ctx, me, i, cfs.SetMtime, cfs.Attr{MtimeNS: 1})
 	must(t, err)
-	mine := c.session.Load().id
+	mine := c.Session()
 	lost, answer := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	hook(&b.after, func(cmd *cfs.Command) bool {
+	cl.afterCommand.set(func(cmd *cfs.Command) bool {
 		if cmd.Session != mine || cmd.Ops[len(cmd.Ops)-1].Kind != cfs.OpSurrender {
 			return false
 		}
@@ -303,17 +289,17 @@ func testAnswerOfACommitIsLate(t *testing.T) {
 func TestAppendAfterAGrowingTruncation(t *testing.T) { inBubble(t, testAppendAfterAGrowingTruncation) }
 
 func testAppendAfterAGrowingTruncation(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
-	other, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	other := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "f")
 	g := open(t, c, "f", unix.O_WRONLY|unix.O_APPEND)
 	write(t, f, []byte("x"), 0)
-	mine := c.session.Load().id
+	mine := c.Session()
 	away, goOn := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	hook(&b.before, func(cmd *cfs.Command) {
+	cl.beforeCommand.set(func(cmd *cfs.Command) {
 		if cmd.Session == mine && cmd.Ops[0].Kind == cfs.OpWrite {
 			once.Do(func() { close(away); <-goOn })
 		}
@@ -321,14 +307,14 @@ func testAppendAfterAGrowingTruncation(t *testing.T) {
 	synced := make(chan error, 1)
 	go func() { synced <- f.Sync(ctx) }()
 	<-away
-	_, err := c.SetAttr(ctx, me, f.n.ino, cfs.SetSize, cfs.Attr{Size: 1000})
+	_, err := c.SetAttr(ctx, me, inoOf(f), cfs.SetSize, cfs.Attr{Size: 1000})
 	must(t, err)
 	seen := make(chan error, 1)
 	go func() {
-		_, err := other.SetAttr(ctx, me, f.n.ino, cfs.SetMode, cfs.Attr{Mode: 0o600})
+		_, err := other.SetAttr(ctx, me, inoOf(f), cfs.SetMode, cfs.Attr{Mode: 0o600})
 		seen <- err
 	}()
-	eventually(t, "the file to be given up", func() bool { return !f.n.isOwned() })
+	testkit.Eventually(t, "the file to be given up", func() bool { return !client.HoldsExclusive(c, inoOf(f)) })
 	go func() { time.Sleep(300 * time.Millisecond); close(goOn) }() // the append is there before
 	write(t, g, []byte("tail"), 0)
 	must(t, <-synced)
@@ -336,7 +322,7 @@ func testAppendAfterAGrowingTruncation(t *testing.T) {
 	must(t, <-seen)
 	must(t, g.Close(ctx))
 	must(t, f.Close(ctx))
-	if a := b.attr(f.n.ino); a.Size != 1004 {
+	if a := cl.attr(inoOf(f)); a.Size != 1004 {
 		t.Errorf("%d bytes", a.Size)
 	}
 }

@@ -1,8 +1,9 @@
-package client
+package client_test
 
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -11,47 +12,20 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/boottime"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// queries counts the questions to the leader by kind.
-func (b *bed) queries() func(cfs.QueryKind) int64 {
-	var n [64]atomic.Int64
-	hook(&b.answered, func(q *cfs.Query) { n[q.Kind].Add(1) })
-	return func(k cfs.QueryKind) int64 { return n[k].Load() }
-}
-
-// mountLeased is a client with leases, whose clock for them is the returned one's.
-func (b *bed) mountLeased(t testing.TB) (*Client, *atomic.Int64) {
-	t.Helper()
-	ahead := &atomic.Int64{}
-	clock := boottime.New()
-	now := testBoot
-	if now == nil {
-		now = clock.Now
-	}
-	c := b.mount(t, func(cfg *Config) { cfg.Boot = func() int64 { return now() + ahead.Load() } })
-	c.shares.Store(false)
-	eventually(t, "a lease", func() bool { return c.leases.left() > 0 })
-	return c, ahead
-}
-
-// existing makes a file that nobody owns.
-func (b *bed) existing(t testing.TB, name string, mode uint32) cfs.Ino {
-	t.Helper()
-	op := cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: name, Attr: cfs.Attr{Mode: mode}}
-	return b.apply(b.sess, op).Results[0].Attr.Ino
-}
-
 // leased asks until the answer is kept.
-func leased(t testing.TB, c *Client, i cfs.Ino) {
+func leased(t testing.TB, c *client.Client, i cfs.Ino) {
 	t.Helper()
-	eventually(t, "leased attributes", func() bool {
+	testkit.Eventually(t, "leased attributes", func() bool {
 		_, err := c.GetAttr(t.Context(), i)
 		must(t, err)
-		_, ok := c.cachedAttr(i)
-		return ok
+		return client.IsAttrCached(c, i)
 	})
 }
 
@@ -59,11 +33,11 @@ func leased(t testing.TB, c *Client, i cfs.Ino) {
 func TestLeasedAnswers(t *testing.T) { inBubble(t, testLeasedAnswers) }
 
 func testLeasedAnswers(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
-	asked := b.queries()
+	asked := cl.countQueries()
 	for range 10 {
 		_, err := c.Lookup(ctx, cfs.RootIno, "f")
 		must(t, err)
@@ -77,22 +51,22 @@ func testLeasedAnswers(t *testing.T) {
 	if l, g, x := asked(cfs.QueryLookup), asked(cfs.QueryGetAttr), asked(cfs.QueryGetXattr); l > 4 || g > 2 || x > 2 {
 		t.Errorf("%d lookups, %d getattrs, %d getxattrs", l, g, x)
 	}
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetMode, Attr: cfs.Attr{Mode: 0o600}})
+	cl.apply(cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetMode, Attr: cfs.Attr{Mode: 0o600}})
 	if a, err := c.GetAttr(ctx, i); err != nil || a.Mode&cfs.ModePerm != 0o600 {
 		t.Errorf("after another's chmod: %+v, %v", a, err)
 	}
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpSetXattr, Ino: i, Name: "user.none", Value: []byte("1")})
+	cl.apply(cfs.Op{Kind: cfs.OpSetXattr, Ino: i, Name: "user.none", Value: []byte("1")})
 	if v, err := c.GetXattr(ctx, i, "user.none"); err != nil || string(v) != "1" {
 		t.Errorf("after another's setxattr: %q, %v", v, err)
 	}
-	b.existing(t, "none", cfs.ModeRegular)
+	cl.existing(t, "none", cfs.ModeRegular)
 	if _, err := c.Lookup(ctx, cfs.RootIno, "none"); err != nil {
 		t.Errorf("after another's create: %v", err)
 	}
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "f"})
+	cl.apply(cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "f"})
 	_, err := c.Lookup(ctx, cfs.RootIno, "f")
 	wantKind(t, err, cfs.NotFound)
-	if n := b.leases.count(wire.RecallAttr); n == 0 {
+	if n := cl.recalls.count(wire.RecallAttr); n == 0 {
 		t.Error("nothing was recalled")
 	}
 }
@@ -101,15 +75,15 @@ func testLeasedAnswers(t *testing.T) {
 func TestLeasesLapse(t *testing.T) { inBubble(t, testLeasesLapse) }
 
 func testLeasesLapse(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, ahead := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c, ahead := cl.mountWithClock(t)
 	leased(t, c, i)
 	ahead.Store(int64(time.Hour)) // as after a suspension
-	if _, ok := c.cachedAttr(i); ok {
+	if client.IsAttrCached(c, i) {
 		t.Error("answered from memory after the lease has lapsed")
 	}
-	if _, l := c.LeasedAttr(i); l != (Lease{}) {
+	if _, l := c.LeasedAttr(i); l != (client.Lease{}) {
 		t.Errorf("the layer above may keep answers: %+v", l)
 	}
 	a, err := c.GetAttr(t.Context(), i)
@@ -118,7 +92,7 @@ func testLeasesLapse(t *testing.T) {
 		t.Errorf("attributes of %d", a.Ino)
 	}
 	leased(t, c, i)
-	if _, l := c.LeasedAttr(i); l.TTL <= 0 || l.TTL > c.leases.left() || l.Mark == 0 {
+	if _, l := c.LeasedAttr(i); l.TTL <= 0 || l.TTL > client.LeaseLeft(c) || l.Mark == 0 {
 		t.Errorf("the layer above may keep answers: %+v", l)
 	}
 }
@@ -127,12 +101,12 @@ func testLeasesLapse(t *testing.T) {
 func TestRecallOvertakesAnswer(t *testing.T) { inBubble(t, testRecallOvertakesAnswer) }
 
 func testRecallOvertakesAnswer(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	held, release := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	hook(&b.answered, func(q *cfs.Query) {
+	cl.afterQuery.set(func(q *cfs.Query) {
 		if q.Kind == cfs.QueryGetAttr {
 			once.Do(func() {
 				close(held)
@@ -149,7 +123,7 @@ func testRecallOvertakesAnswer(t *testing.T) {
 		got <- a
 	}()
 	<-held
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetMode, Attr: cfs.Attr{Mode: 0o600}})
+	cl.apply(cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetMode, Attr: cfs.Attr{Mode: 0o600}})
 	close(release)
 	if a := <-got; a.Mode&cfs.ModePerm != 0o644 {
 		t.Errorf("the answer is %+v", a)
@@ -163,11 +137,11 @@ func testRecallOvertakesAnswer(t *testing.T) {
 func TestListingsAreLeased(t *testing.T) { inBubble(t, testListingsAreLeased) }
 
 func testListingsAreLeased(t *testing.T) {
-	b := newBed(t, 3)
+	cl := newCluster(t, oneDevice)
 	for i := range 10 {
-		b.existing(t, fmt.Sprint(i), cfs.ModeRegular)
+		cl.existing(t, fmt.Sprint(i), cfs.ModeRegular)
 	}
-	c, _ := b.mountLeased(t)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	count := func() (n int) {
 		d, err := c.OpenDir(ctx, cfs.RootIno)
@@ -180,15 +154,10 @@ func testListingsAreLeased(t *testing.T) {
 			}
 		}
 	}
-	eventually(t, "a listing in memory", func() bool {
-		if n := count(); n != 10 {
-			t.Fatalf("%d entries", n)
-		}
-		p, _ := c.cache.entries(cfs.RootIno, c.leases.state.Load().era, false, maxMade)
-		ok := p != nil
-		return ok
-	})
-	asked := b.queries()
+	if n := count(); n != 10 {
+		t.Fatalf("%d entries", n)
+	}
+	asked := cl.countQueries()
 	if n := count(); n != 10 || asked(cfs.QueryReadDir) != 0 {
 		t.Errorf("%d entries, %d questions", n, asked(cfs.QueryReadDir))
 	}
@@ -201,7 +170,7 @@ func testListingsAreLeased(t *testing.T) {
 	if n := count(); n != 11 || asked(cfs.QueryReadDir) != 0 {
 		t.Errorf("after our own create: %d entries, %d questions", n, asked(cfs.QueryReadDir))
 	}
-	b.existing(t, "other", cfs.ModeRegular)
+	cl.existing(t, "other", cfs.ModeRegular)
 	if n := count(); n != 12 {
 		t.Errorf("after another's create: %d entries", n)
 	}
@@ -211,29 +180,31 @@ func testListingsAreLeased(t *testing.T) {
 func TestNewEpoch(t *testing.T) { inBubble(t, testNewEpoch) }
 
 func testNewEpoch(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, threeVoters)
+	c := cl.mount(t, exclusiveLeases)
 	f := create(t, c, "f")
-	other := b.existing(t, "g", cfs.ModeRegular|0o644)
+	other := cl.existing(t, "g", cfs.ModeRegular|0o644)
 	leased(t, c, other)
 	write(t, f, []byte("kept over the change"), 0)
-	b.mu.Lock()
-	b.leader = 1
-	b.mu.Unlock()
-	b.metas[0].cut()
-	eventually(t, "the new leader to know what is open", func() bool {
-		b.leases.mu.Lock()
-		defer b.leases.mu.Unlock()
-		s := b.leases.sessions[c.session.Load().id]
-		return b.leases.leader == 1 && s.attached && s.opens[f.n.ino]
+	old := client.LeaseEpoch(c)
+	var announced atomic.Bool
+	cl.beforeCall.set(func(call *testcluster.Call) error {
+		if call.Op == wire.OpHeartbeat {
+			if m := decode(call, &wirepb.Heartbeat{}); m.Epoch != old && slices.Contains(m.Opens, uint64(inoOf(f))) {
+				announced.Store(true)
+			}
+		}
+		return nil
 	})
-	eventually(t, "leases of the new leader", func() bool { return c.leases.left() > 0 })
-	if _, ok := c.cache.attr(other, c.leases.state.Load().era); ok {
+	cl.restartLeader()
+	testkit.Eventually(t, "the open file to be announced", announced.Load)
+	testkit.Eventually(t, "leases of the new leader", func() bool { return client.LeaseLeft(c) > 0 })
+	if client.IsAttrCached(c, other) {
 		t.Error("a lease of the old leader is in force")
 	}
 	must(t, f.Sync(t.Context()))
 	must(t, f.Close(t.Context()))
-	d, _ := b.mountLeased(t)
+	d := cl.mount(t, exclusiveLeases)
 	check(t, d, "f", []byte("kept over the change"))
 }
 
@@ -241,10 +212,10 @@ func testNewEpoch(t *testing.T) {
 func TestUnlinkedElsewhere(t *testing.T) { inBubble(t, testUnlinkedElsewhere) }
 
 func testUnlinkedElsewhere(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
-	other, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
+	other := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := open(t, c, "f", unix.O_RDWR)
 	write(t, f, []byte("still there"), 0)
@@ -257,68 +228,36 @@ func testUnlinkedElsewhere(t *testing.T) {
 		t.Errorf("%d links", a.Nlink)
 	}
 	must(t, f.Close(ctx))
-	eventually(t, "the inode to go", func() bool { return b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: i}).Kind == cfs.Stale })
+	testkit.Eventually(t, "the inode to go", func() bool { return cl.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: i}).Kind == cfs.Stale })
 	// One that is not open any more is not held.
-	b.existing(t, "g", cfs.ModeRegular|0o644)
+	cl.existing(t, "g", cfs.ModeRegular|0o644)
 	must(t, open(t, c, "g", unix.O_RDONLY).Close(ctx))
 	must(t, other.Unlink(ctx, me, cfs.RootIno, "g"))
-	if n := b.read(&cfs.Query{Kind: cfs.QueryStatfs}).Statfs.Inodes; n != 1 {
+	if n := cl.query(&cfs.Query{Kind: cfs.QueryStatfs}).Statfs.Inodes; n != 1 {
 		t.Errorf("%d inodes are left", n)
 	}
-}
-
-func BenchmarkLeasedGetAttr(b *testing.B) {
-	benchLeased(b, func(c *Client, i cfs.Ino) error {
-		_, err := c.GetAttr(context.Background(), i)
-		return err
-	})
-}
-
-func BenchmarkLeasedLookup(b *testing.B) {
-	benchLeased(b, func(c *Client, _ cfs.Ino) error {
-		_, err := c.Lookup(context.Background(), cfs.RootIno, "f")
-		return err
-	})
-}
-
-// benchLeased measures what is answered under the leases of the file f.
-func benchLeased(b *testing.B, answer func(c *Client, i cfs.Ino) error) {
-	bed := newBed(b, 3)
-	i := bed.existing(b, "f", cfs.ModeRegular|0o644)
-	c, _ := bed.mountLeased(b)
-	leased(b, c, i)
-	b.ReportAllocs()
-	b.ResetTimer()
-	b.RunParallel(func(pb *testing.PB) {
-		for pb.Next() {
-			if err := answer(c, i); err != nil {
-				b.Error(err)
-			}
-		}
-	})
 }
 
 // TestAllocLeased: an answer under a lease allocates nothing.
 func TestAllocLeased(t *testing.T) { inBubble(t, testAllocLeased) }
 
 func testAllocLeased(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	leased(t, c, i)
 	ctx := t.Context()
 	_, err := c.Lookup(ctx, cfs.RootIno, "f")
 	must(t, err)
 	hit := func() bool {
-		i, known := c.cachedName(cfs.RootIno, "f")
+		i, known := client.CachedName(c, cfs.RootIno, "f")
 		if !known {
 			return false
 		}
-		_, ok := c.cachedAttr(i)
-		return ok
+		return client.IsAttrCached(c, i)
 	}
 	// What else runs meanwhile allocates: one round without is enough.
-	eventually(t, "answers without an allocation", func() bool {
+	testkit.Eventually(t, "answers without an allocation", func() bool {
 		return allocs(t, func() {
 			if hit() {
 				c.Lookup(ctx, cfs.RootIno, "f")

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"context"
@@ -13,72 +13,32 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// waitLock is the leader's OpWaitLock, without the search for deadlocks.
-func (b *bed) waitLock(ctx context.Context, r *wire.Request) (wire.Response, error) {
-	var pb wirepb.WaitLock
-	if err := r.Decode(&pb); err != nil {
-		return wire.Response{}, err
-	}
-	l, err := wire.LockFromPB(pb.Lock)
-	if err != nil {
-		return wire.Response{}, err
-	}
-	l.Session = cfs.SessionID(pb.Session)
-	b.lockWaits.Add(1)
-	defer b.lockWaits.Add(-1)
-	b.waited.Store(l.Owner, true)
-	if fn := b.waiting.Load(); fn != nil {
-		if err := (*fn)(); err != nil {
-			return wire.Response{}, err
+// posixLocks returns the locks on an inode from an offset on. They must not overlap.
+func (cl *cluster) posixLocks(i cfs.Ino, from uint64) (all []cfs.Lock) {
+	for {
+		l := cl.query(&cfs.Query{Kind: cfs.QueryLock, Ino: i, Session: cl.peer.Session(), Lock: posix(1, cfs.LockWrite, from, cfs.MaxLockEnd)}).Lock
+		if l.Type == cfs.LockNone {
+			return all
 		}
-	}
-	for end := time.Now().Add(time.Second); ; {
-		b.mu.Lock()
-		found, kind, err := fsm.LocksAgainst(b.kv, cfs.Ino(pb.Ino), l)
-		b.mu.Unlock()
-		switch {
-		case err != nil:
-			return wire.Response{}, err
-		case kind != cfs.KindOK:
-			return wire.Response{}, cfs.E("wait for lock", kind, nil)
-		case len(found) == 0:
-			return wire.Response{Body: &wirepb.Empty{}}, nil
-		case time.Now().After(end):
-			return wire.Response{}, cfs.E("wait for lock", cfs.Locked, nil)
-		}
-		select {
-		case <-ctx.Done():
-			return wire.Response{}, ctx.Err()
-		case <-time.After(5 * time.Millisecond):
-		}
+		all, from = append(all, l), l.End+1
 	}
 }
 
-// locks is what the state says of an inode.
-func (b *bed) locks(i cfs.Ino, kind cfs.LockKind) []cfs.Lock {
-	b.t.Helper()
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	l := cfs.Lock{Kind: kind, Type: cfs.LockWrite, Owner: ^uint64(0), End: ^uint64(0), Session: b.sess}
-	found, k, err := fsm.LocksAgainst(b.kv, i, l)
-	if err != nil || k != cfs.KindOK {
-		b.t.Errorf("locks: %v %v", k, err)
-	}
-	return found
-}
-
-func (b *bed) eventually(what string, ok func() bool) {
-	b.t.Helper()
-	for deadline := time.Now().Add(30 * time.Second); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			b.t.Fatalf("still not: %s", what)
+// failLockWaits makes the next n waits for a lock fail.
+func (cl *cluster) failLockWaits(n int32, kind cfs.Kind) {
+	var seen atomic.Int32
+	cl.beforeCall.set(func(call *testcluster.Call) error {
+		if call.Op == wire.OpWaitLock && seen.Add(1) <= n {
+			return cfs.E("wait for lock", kind, nil)
 		}
-	}
+		return nil
+	})
 }
 
 func posix(owner uint64, typ cfs.LockType, start, end uint64) cfs.Lock {
@@ -92,8 +52,8 @@ func flock(owner uint64, typ cfs.LockType) cfs.Lock {
 func TestLocksOfTwoClients(t *testing.T) { inBubble(t, testLocksOfTwoClients) }
 
 func testLocksOfTwoClients(t *testing.T) {
-	b := newBed(t, 3)
-	one, two := b.mount(t), b.mount(t)
+	cl := newCluster(t, oneDevice)
+	one, two := cl.mount(t), cl.mount(t)
 	a := mustCreate(t, one, "f")
 	ctx := t.Context()
 	must := func(err error) {
@@ -127,7 +87,7 @@ func testLocksOfTwoClients(t *testing.T) {
 	}
 	done := make(chan error, 1)
 	go func() { done <- two.SetLock(ctx, a.Ino, posix(1, cfs.LockRead, 0, 99), true) }()
-	b.eventually("a wait", func() bool { return b.lockWaits.Load() > 0 })
+	testkit.Eventually(t, "a wait", func() bool { return cl.lockWaits.Load() > 0 })
 	must(one.SetLock(ctx, a.Ino, posix(1, cfs.LockNone, 0, 9), false))
 	must(<-done)
 	p := make([]byte, 20)
@@ -139,11 +99,11 @@ func testLocksOfTwoClients(t *testing.T) {
 	// An owner goes with all it has; one that has nothing costs nothing.
 	must(two.SetLock(ctx, a.Ino, posix(1, cfs.LockWrite, 200, 299), false))
 	must(two.ReleaseOwner(ctx, a.Ino, cfs.LockPosix, 1))
-	if left := b.locks(a.Ino, cfs.LockPosix); len(left) != 0 {
+	if left := cl.posixLocks(a.Ino, 0); len(left) != 0 {
 		t.Errorf("left: %+v", left)
 	}
 	var locks atomic.Int32
-	hook(&b.before, func(cmd *cfs.Command) {
+	cl.beforeCommand.set(func(cmd *cfs.Command) {
 		if cmd.Ops[0].Kind == cfs.OpLock {
 			locks.Add(1)
 		}
@@ -153,23 +113,21 @@ func testLocksOfTwoClients(t *testing.T) {
 	if n := locks.Load(); n != 0 {
 		t.Errorf("owners without locks cost %d commands", n)
 	}
-	two.locks.mu.Lock()
-	if n := len(two.locks.owners); n != 0 {
+	if n := client.LockOwners(two); n != 0 {
 		t.Errorf("%d owners are remembered", n)
 	}
-	two.locks.mu.Unlock()
 }
 
 // Two who would both upgrade a shared flock get there one after the other.
 func TestFlockUpgrades(t *testing.T) { inBubble(t, testFlockUpgrades) }
 
 func testFlockUpgrades(t *testing.T) {
-	b := newBed(t, 3)
-	one, two := b.mount(t), b.mount(t)
+	cl := newCluster(t, oneDevice)
+	one, two := cl.mount(t), cl.mount(t)
 	a := mustCreate(t, one, "f")
 	ctx := t.Context()
 	var tasks sync.WaitGroup
-	for _, c := range []*Client{one, two} {
+	for _, c := range []*client.Client{one, two} {
 		if err := c.SetLock(ctx, a.Ino, flock(1, cfs.LockRead), false); err != nil {
 			t.Fatal(err)
 		}
@@ -177,10 +135,10 @@ func testFlockUpgrades(t *testing.T) {
 	if err := one.SetLock(ctx, a.Ino, flock(1, cfs.LockWrite), false); !errors.Is(err, cfs.Locked) {
 		t.Errorf("upgrade without waiting: %v", err)
 	}
-	if n := len(b.locks(a.Ino, cfs.LockFlock)); n != 2 {
+	if n := cl.sessions()[one.Session()].Locks + cl.sessions()[two.Session()].Locks; n != 2 {
 		t.Errorf("a refused upgrade left %d locks, want 2", n)
 	}
-	for _, c := range []*Client{one, two} {
+	for _, c := range []*client.Client{one, two} {
 		tasks.Go(func() {
 			err := c.SetLock(ctx, a.Ino, flock(1, cfs.LockWrite), true)
 			if err == nil {
@@ -198,8 +156,8 @@ func testFlockUpgrades(t *testing.T) {
 func TestLockCancelled(t *testing.T) { inBubble(t, testLockCancelled) }
 
 func testLockCancelled(t *testing.T) {
-	b := newBed(t, 3)
-	one, two := b.mount(t), b.mount(t)
+	cl := newCluster(t, oneDevice)
+	one, two := cl.mount(t), cl.mount(t)
 	a := mustCreate(t, one, "f")
 	if err := one.SetLock(t.Context(), a.Ino, posix(1, cfs.LockWrite, 0, 9), false); err != nil {
 		t.Fatal(err)
@@ -207,12 +165,12 @@ func testLockCancelled(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- two.SetLock(ctx, a.Ino, posix(1, cfs.LockWrite, 5, 5), true) }()
-	b.eventually("a wait", func() bool { return b.lockWaits.Load() > 0 })
+	testkit.Eventually(t, "a wait", func() bool { return cl.lockWaits.Load() > 0 })
 	cancel()
 	if err := <-done; !errors.Is(err, cfs.Canceled) {
 		t.Errorf("a wait that was given up: %v", err)
 	}
-	b.eventually("no wait", func() bool { return b.lockWaits.Load() == 0 })
+	testkit.Eventually(t, "no wait", func() bool { return cl.lockWaits.Load() == 0 })
 
 	// The command itself is given up while it is carried out: all is as it was before.
 	if err := two.SetLock(t.Context(), a.Ino, posix(1, cfs.LockRead, 52, 53), false); err != nil {
@@ -220,7 +178,7 @@ func testLockCancelled(t *testing.T) {
 	}
 	held, goOn := make(chan struct{}), make(chan struct{})
 	var once sync.Once
-	hook(&b.before, func(cmd *cfs.Command) {
+	cl.beforeCommand.set(func(cmd *cfs.Command) {
 		if cmd.Ops[0].Kind == cfs.OpLock && cmd.Ops[0].Lock.Start == 50 {
 			once.Do(func() { close(held); <-goOn })
 		}
@@ -240,10 +198,8 @@ func testLockCancelled(t *testing.T) {
 		t.Error(err)
 	}
 	var left []string
-	for _, l := range b.locks(a.Ino, cfs.LockPosix) {
-		if l.Start >= 50 {
-			left = append(left, fmt.Sprintf("%d: %d to %d", l.Type, l.Start, l.End))
-		}
+	for _, l := range cl.posixLocks(a.Ino, 50) {
+		left = append(left, fmt.Sprintf("%d: %d to %d", l.Type, l.Start, l.End))
 	}
 	if want := []string{fmt.Sprintf("%d: 52 to 53", cfs.LockRead), fmt.Sprintf("%d: 55 to 70", cfs.LockRead)}; !slices.Equal(left, want) {
 		t.Errorf("locked: %v, want %v", left, want)
@@ -253,28 +209,22 @@ func testLockCancelled(t *testing.T) {
 func TestLockRefusalsEndTheWait(t *testing.T) { inBubble(t, testLockRefusalsEndTheWait) }
 
 func testLockRefusalsEndTheWait(t *testing.T) {
-	b := newBed(t, 3)
-	one, two := b.mount(t), b.mount(t)
+	cl := newCluster(t, oneDevice)
+	one, two := cl.mount(t), cl.mount(t)
 	a := mustCreate(t, one, "f")
 	ctx := t.Context()
 	if err := one.SetLock(ctx, a.Ino, posix(1, cfs.LockWrite, 0, 9), false); err != nil {
 		t.Fatal(err)
 	}
-	hook(&b.waiting, func() error { return cfs.E("wait for lock", cfs.Deadlock, nil) })
+	cl.failLockWaits(1, cfs.Deadlock)
 	if err := two.SetLock(ctx, a.Ino, posix(1, cfs.LockWrite, 0, 9), true); !errors.Is(err, cfs.Deadlock) {
 		t.Errorf("a deadlock: %v", err)
 	}
 	// A leader with no room for the wait does not end it.
-	n := 0
-	hook(&b.waiting, func() error {
-		if n++; n < 3 {
-			return cfs.E("wait for lock", cfs.Overloaded, nil)
-		}
-		return nil
-	})
+	cl.failLockWaits(2, cfs.Overloaded)
 	done := make(chan error, 1)
 	go func() { done <- two.SetLock(ctx, a.Ino, posix(1, cfs.LockWrite, 0, 9), true) }()
-	b.eventually("a wait", func() bool { return b.lockWaits.Load() > 0 })
+	testkit.Eventually(t, "a wait", func() bool { return cl.lockWaits.Load() > 0 })
 	if err := one.ReleaseOwner(ctx, a.Ino, cfs.LockPosix, 1); err != nil {
 		t.Fatal(err)
 	}
@@ -288,14 +238,14 @@ func testLockRefusalsEndTheWait(t *testing.T) {
 func TestManyLockWaits(t *testing.T) { inBubble(t, testManyLockWaits) }
 
 func testManyLockWaits(t *testing.T) {
-	b := newBed(t, 3)
-	one, two := b.mount(t), b.mount(t)
+	cl := newCluster(t, oneDevice)
+	one, two := cl.mount(t), cl.mount(t)
 	a := mustCreate(t, one, "f")
 	ctx := t.Context()
 	if err := one.SetLock(ctx, a.Ino, posix(1, cfs.LockWrite, 0, 9), false); err != nil {
 		t.Fatal(err)
 	}
-	const waiters = 3 * maxLockWaits
+	const waiters = 3 * client.MaxLockWaits
 	var tasks sync.WaitGroup
 	for i := range waiters {
 		tasks.Go(func() {
@@ -308,14 +258,14 @@ func testManyLockWaits(t *testing.T) {
 			}
 		})
 	}
-	b.eventually("all places taken", func() bool { return b.lockWaits.Load() == maxLockWaits })
+	testkit.Eventually(t, "all places taken", func() bool { return cl.lockWaits.Load() == client.MaxLockWaits })
 	mustCreate(t, two, "meanwhile")
-	if n := b.lockWaits.Load(); n > maxLockWaits {
-		t.Errorf("%d waits at the leader, at most %d", n, maxLockWaits)
+	if n := cl.lockWaits.Load(); n > client.MaxLockWaits {
+		t.Errorf("%d waits at the leader, at most %d", n, client.MaxLockWaits)
 	}
-	b.eventually("each had a place", func() bool { // where a deadlock is found
+	testkit.Eventually(t, "each had a place", func() bool { // where a deadlock is found
 		n := 0
-		b.waited.Range(func(any, any) bool { n++; return true })
+		cl.lockWaiters.Range(func(any, any) bool { n++; return true })
 		return n == waiters
 	})
 	if err := one.SetLock(ctx, a.Ino, posix(1, cfs.LockNone, 0, 9), false); err != nil {
@@ -329,8 +279,8 @@ func testManyLockWaits(t *testing.T) {
 func TestLocksLostWithSession(t *testing.T) { inBubble(t, testLocksLostWithSession) }
 
 func testLocksLostWithSession(t *testing.T) {
-	b := newBed(t, 3)
-	one, two := b.mount(t), b.mount(t)
+	cl := newCluster(t, oneDevice)
+	one, two := cl.mount(t), cl.mount(t)
 	a, other := mustCreate(t, one, "f"), mustCreate(t, one, "other")
 	ctx := t.Context()
 	f, err := one.Open(ctx, a.Ino, unix.O_RDWR)
@@ -352,14 +302,14 @@ func testLocksLostWithSession(t *testing.T) {
 	if err := one.SetLock(ctx, other.Ino, posix(1, cfs.LockNone, 0, 9), false); err != nil {
 		t.Fatal(err)
 	}
-	old := one.session.Load()
-	b.expire(old.id)
+	old := one.Session()
+	cl.expire(old)
 	if err := two.SetLock(ctx, a.Ino, posix(1, cfs.LockWrite, 0, 9), true); err != nil {
 		t.Errorf("a lock of a session that is gone is in the way: %v", err)
 	}
 	// This finds out that the session has expired, unless a heartbeat was faster.
 	wantKind(t, f.Allocate(ctx, unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 0, 1), cfs.NoSession)
-	b.eventually("a new session", func() bool { return one.session.Load() != old })
+	testkit.Eventually(t, "a new session", func() bool { return one.Session() != old })
 	write(t, g, []byte("source"), 0)
 	for range 3 {
 		_, err = f.Write(ctx, []byte("x"), 0)
@@ -389,7 +339,7 @@ func testLocksLostWithSession(t *testing.T) {
 }
 
 // mustCreate makes an empty file.
-func mustCreate(t testing.TB, c *Client, name string) cfs.Attr {
+func mustCreate(t testing.TB, c *client.Client, name string) cfs.Attr {
 	t.Helper()
 	a, err := c.Create(t.Context(), cfs.Cred{}, cfs.RootIno, name, cfs.ModeRegular|0o644, 0, "", true)
 	if err != nil {

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"context"
@@ -9,30 +9,17 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
 // allShards are the shards of a file's first stripe.
-func (b *bed) allShards(i cfs.Ino) (ids []shardID) {
-	x := b.extents(i)[0]
-	for n, s := range b.group(x.PG).Slots {
+func (cl *cluster) allShards(i cfs.Ino) (ids []shardID) {
+	x := cl.extents(i)[0]
+	for n, s := range cl.group(x.PG).Slots {
 		ids = append(ids, shardID{s.Device, x.Stripe, uint8(n)})
 	}
 	return ids
-}
-
-// stick makes gets of shards wait until the function that it returns is called.
-func (b *bed) stick(ids ...shardID) (release func()) {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	ch := make(chan struct{})
-	if b.stuck == nil {
-		b.stuck = map[shardID]chan struct{}{}
-	}
-	for _, id := range ids {
-		b.stuck[id] = ch
-	}
-	return func() { close(ch) }
 }
 
 // within is the result of fn, which is not to wait for ever.
@@ -54,15 +41,15 @@ func within(t *testing.T, what string, fn func() error) error {
 func TestLateShardsOfOneStripe(t *testing.T) { inBubble(t, testLateShardsOfOneStripe) }
 
 func testLateShardsOfOneStripe(t *testing.T) {
-	b := newBed(t, 3)
+	cl := newCluster(t, sixDevices)
 	data := randomBytes(1, 4<<20)
-	shards := b.allShards(put(t, b.mount(t), "f", data))
-	c := b.mount(t)
-	c.stripes.ReadTimeout = 100 * time.Millisecond
+	shards := cl.allShards(put(t, cl.mount(t), "f", data))
+	c := cl.mount(t)
+	client.Stripeio(c).ReadTimeout = 100 * time.Millisecond
 	f := open(t, c, "f", unix.O_RDONLY)
-	c.stripes.SetHedgeDelay(stripeio.MinHedgeDelay)
-	b.drop(shards[5])
-	release := b.stick(shards[0], shards[1])
+	client.Stripeio(c).SetHedgeDelay(stripeio.MinHedgeDelay)
+	cl.loseShard(shards[5])
+	release := cl.stallShards(shards[0], shards[1])
 	go func() {
 		for c.Stats().Hedges() < 2 && t.Context().Err() == nil {
 			time.Sleep(time.Millisecond)
@@ -83,13 +70,13 @@ func testLateShardsOfOneStripe(t *testing.T) {
 func TestHedgesEndWithTheRead(t *testing.T) { inBubble(t, testHedgesEndWithTheRead) }
 
 func testHedgesEndWithTheRead(t *testing.T) {
-	b := newBed(t, 3)
+	cl := newCluster(t, sixDevices)
 	data := randomBytes(1, 4<<20)
-	shards := b.allShards(put(t, b.mount(t), "f", data))
-	c := b.mount(t)
+	shards := cl.allShards(put(t, cl.mount(t), "f", data))
+	c := cl.mount(t)
 	f := open(t, c, "f", unix.O_RDONLY)
-	c.stripes.SetHedgeDelay(stripeio.MinHedgeDelay)
-	defer b.stick(shards...)()
+	client.Stripeio(c).SetHedgeDelay(stripeio.MinHedgeDelay)
+	defer cl.stallShards(shards...)()
 	ctx, cancel := context.WithCancel(t.Context())
 	go func() {
 		for c.Stats().Hedges() < 2 && t.Context().Err() == nil {

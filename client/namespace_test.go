@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"fmt"
@@ -9,13 +9,14 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 )
 
 func TestNamespace(t *testing.T) { inBubble(t, testNamespace) }
 
 func testNamespace(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	ctx := t.Context()
 	dir, err := c.Create(ctx, me, cfs.RootIno, "dir", cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)
@@ -82,7 +83,7 @@ func testNamespace(t *testing.T) {
 	wantKind(t, err, cfs.NotFound)
 	s, err := c.Statfs(ctx)
 	must(t, err)
-	if s.TotalBytes != 6<<40/6*4 || s.Inodes != 3 {
+	if total := cl.query(&cfs.Query{Kind: cfs.QueryStatfs}).Statfs.TotalBytes; total == 0 || s.TotalBytes != total || s.Inodes != 3 {
 		t.Errorf("statfs %+v", s)
 	}
 }
@@ -91,13 +92,12 @@ func testNamespace(t *testing.T) {
 func TestNamesAreCached(t *testing.T) { inBubble(t, testNamesAreCached) }
 
 func testNamesAreCached(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
-	awaitLease(c)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	ctx := t.Context()
 	lookups := 0
 	var mu sync.Mutex
-	hook(&b.answered, func(q *cfs.Query) {
+	cl.afterQuery.set(func(q *cfs.Query) {
 		if q.Kind == cfs.QueryLookup {
 			mu.Lock()
 			defer mu.Unlock()
@@ -119,7 +119,7 @@ func testNamesAreCached(t *testing.T) {
 	if lookups != 1 {
 		t.Errorf("%d lookups were sent, want 1", lookups)
 	}
-	other := b.mount(t)
+	other := cl.mount(t)
 	_, err = other.Lookup(ctx, cfs.RootIno, "f")
 	wantKind(t, err, cfs.NotFound)
 	ino := put(t, c, "f", []byte("new"))
@@ -133,15 +133,15 @@ func testNamesAreCached(t *testing.T) {
 func TestLateAnswers(t *testing.T) {
 	for _, change := range []string{"rename", "unlink", "create"} {
 		runInBubble(t, change, func(t *testing.T) {
-			b := newBed(t, 3)
-			c := b.mount(t, func(cfg *Config) { cfg.CacheTTL = MaxCacheTTL })
+			cl := newCluster(t, oneDevice)
+			c := cl.mount(t, func(cfg *client.Config) { cfg.CacheTTL = client.MaxCacheTTL })
 			ctx := t.Context()
 			if change != "create" {
-				put(t, b.mount(t), "a", []byte("1"))
+				put(t, cl.mount(t), "a", []byte("1"))
 			}
 			held, release := make(chan struct{}), make(chan struct{})
 			var once sync.Once
-			hook(&b.answered, func(q *cfs.Query) {
+			cl.afterQuery.set(func(q *cfs.Query) {
 				if q.Kind == cfs.QueryLookup && q.Name == "a" {
 					once.Do(func() {
 						close(held)
@@ -177,8 +177,8 @@ func TestLateAnswers(t *testing.T) {
 func TestDirPaging(t *testing.T) { inBubble(t, testDirPaging) }
 
 func testDirPaging(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice).withoutHooks()
+	c := cl.mount(t)
 	ctx := t.Context()
 	const names = 3000
 	name := func(i int) string { return fmt.Sprintf("%05d", i) }
@@ -187,7 +187,7 @@ func testDirPaging(t *testing.T) {
 		for j := i; j < i+200; j++ {
 			ops = append(ops, cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: name(j), Attr: cfs.Attr{Mode: cfs.ModeRegular | 0o644}})
 		}
-		b.apply(b.sess, ops...)
+		cl.apply(ops...)
 	}
 	d, err := c.OpenDir(ctx, cfs.RootIno)
 	must(t, err)
@@ -231,9 +231,9 @@ func testDirPaging(t *testing.T) {
 				ops = append(ops, cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: name(i)})
 				doomed[name(i)] = true
 			}
-			b.apply(b.sess, ops...)
+			cl.apply(ops...)
 			for i := 0; i < names; i += 100 {
-				b.apply(b.sess, cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: name(i) + "x", Attr: cfs.Attr{Mode: cfs.ModeRegular}})
+				cl.apply(cfs.Op{Kind: cfs.OpCreate, Dir: cfs.RootIno, Name: name(i) + "x", Attr: cfs.Attr{Mode: cfs.ModeRegular}})
 			}
 		}
 	})
@@ -264,15 +264,15 @@ func testDirPaging(t *testing.T) {
 		}
 	})
 	must(t, f.Close(ctx))
-	_, err = c.OpenDir(ctx, f.n.ino)
+	_, err = c.OpenDir(ctx, inoOf(f))
 	wantKind(t, err, cfs.NotDir)
 }
 
 func TestUnlinkOfManyOpenFiles(t *testing.T) { inBubble(t, testUnlinkOfManyOpenFiles) }
 
 func testUnlinkOfManyOpenFiles(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	var wg sync.WaitGroup
 	for i := range 50 {
 		f := create(t, c, fmt.Sprint(i))
@@ -289,11 +289,11 @@ func testUnlinkOfManyOpenFiles(t *testing.T) {
 		})
 	}
 	wg.Wait()
-	c.holds.wait(t.Context())
-	if u := b.read(&cfs.Query{Kind: cfs.QueryStatfs}).Statfs; u.Inodes != 1 {
+	client.AwaitReleases(t.Context(), c)
+	if u := cl.query(&cfs.Query{Kind: cfs.QueryStatfs}).Statfs; u.Inodes != 1 {
 		t.Errorf("%d inodes are left", u.Inodes)
 	}
-	if n := c.openCount(); n != 0 {
+	if n := client.OpenInodes(c); n != 0 {
 		t.Errorf("%d inodes are open", n)
 	}
 }

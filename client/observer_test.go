@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"sync"
@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -62,9 +64,9 @@ func (w *watcher) ForgetAll() {
 func TestObserverIsToldFirst(t *testing.T) { inBubble(t, testObserverIsToldFirst) }
 
 func testObserverIsToldFirst(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	w := &watcher{}
 	// A recall that the leader asks for again before it has the acknowledgement is served again, and that may be late.
 	var toldInode, toldNames atomic.Bool
@@ -72,10 +74,10 @@ func testObserverIsToldFirst(t *testing.T) {
 		if told != i || toldInode.Swap(true) {
 			return
 		}
-		if a := b.attr(i); a.Mode&cfs.ModePerm != 0o644 {
+		if a := cl.attr(i); a.Mode&cfs.ModePerm != 0o644 {
 			t.Errorf("told after the change: %o", a.Mode)
 		}
-		if _, l := c.LeasedAttr(i); l != (Lease{}) {
+		if _, l := c.LeasedAttr(i); l != (client.Lease{}) {
 			t.Errorf("leased while it is being given back: %+v", l)
 		}
 	}
@@ -83,7 +85,7 @@ func testObserverIsToldFirst(t *testing.T) {
 		if toldNames.Swap(true) {
 			return
 		}
-		if a := b.read(&cfs.Query{Kind: cfs.QueryLookup, Dir: cfs.RootIno, Name: "none"}); dir != cfs.RootIno || a.Kind != cfs.NotFound {
+		if a := cl.read(&cfs.Query{Kind: cfs.QueryLookup, Dir: cfs.RootIno, Name: "none"}); dir != cfs.RootIno || a.Kind != cfs.NotFound {
 			t.Errorf("told of directory %d after the change: %v", dir, a.Kind)
 		}
 		if _, ttl := c.LeasedName(cfs.RootIno, "none"); ttl != 0 {
@@ -93,20 +95,20 @@ func testObserverIsToldFirst(t *testing.T) {
 	c.Observe(w)
 	leased(t, c, i)
 	before, l := c.LeasedAttr(i)
-	if before.Ino != i || l.TTL <= 0 || l.TTL > keepMost || l.Mark == 0 {
+	if before.Ino != i || l.TTL <= 0 || l.TTL > client.MaxFrontEndTTL || l.Mark == 0 {
 		t.Fatalf("attributes of %d, %+v", before.Ino, l)
 	}
-	eventually(t, "a leased absent name", func() bool {
+	testkit.Eventually(t, "a leased absent name", func() bool {
 		_, err := c.Lookup(t.Context(), cfs.RootIno, "none")
 		wantKind(t, err, cfs.NotFound)
 		_, ttl := c.LeasedName(cfs.RootIno, "none")
 		return ttl > 0
 	})
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetMode, Attr: cfs.Attr{Mode: 0o600}})
+	cl.apply(cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetMode, Attr: cfs.Attr{Mode: 0o600}})
 	if w.count(&w.inodes) == 0 {
 		t.Error("the observer was not told of a change of attributes")
 	}
-	b.existing(t, "none", cfs.ModeRegular)
+	cl.existing(t, "none", cfs.ModeRegular)
 	if w.count(&w.dirs) == 0 {
 		t.Error("the observer was not told of a new name")
 	}
@@ -120,9 +122,9 @@ func testObserverIsToldFirst(t *testing.T) {
 func TestMarkOfOwnChanges(t *testing.T) { inBubble(t, testMarkOfOwnChanges) }
 
 func testMarkOfOwnChanges(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	leased(t, c, i)
 	_, l := c.LeasedAttr(i)
 	_, err := c.SetAttr(t.Context(), me, i, cfs.SetMode, cfs.Attr{Mode: 0o640})
@@ -136,25 +138,20 @@ func testMarkOfOwnChanges(t *testing.T) {
 func TestObserverForgetsAll(t *testing.T) { inBubble(t, testObserverForgetsAll) }
 
 func testObserverForgetsAll(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	leased(t, c, i)
-	old := c.leases.state.Load().epoch
+	old := client.LeaseEpoch(c)
 	w := &watcher{all: func() {
-		if st := c.leases.state.Load(); st.epoch != old || st.until != 0 {
-			t.Errorf("everything is forgotten under epoch %d (of before: %d) with leases until %d", st.epoch, old, st.until)
+		if epoch, left := client.LeaseEpoch(c), client.LeaseLeft(c); epoch != old || left != 0 {
+			t.Errorf("everything is forgotten under epoch %d (of before: %d) with leases for %v", epoch, old, left)
 		}
 	}}
 	c.Observe(w)
 	defer c.Observe(&watcher{}) // Close has everything forgotten too, under no epoch
-	b.leases.mu.Lock()
-	for _, s := range b.leases.sessions {
-		b.leases.newEpochLocked(s)
-	}
-	b.leases.wakeLocked()
-	b.leases.mu.Unlock()
-	eventually(t, "the new epoch", func() bool { return c.leases.state.Load().epoch != old && c.leases.left() > 0 })
+	cl.restartLeader()
+	testkit.Eventually(t, "the new epoch", func() bool { return client.LeaseEpoch(c) != old && client.LeaseLeft(c) > 0 })
 	if w.count(&w.everything) == 0 {
 		t.Error("the observer was not told of a new epoch")
 	}
@@ -165,25 +162,24 @@ func testObserverForgetsAll(t *testing.T) {
 func TestOwnedIsHushedBeforeItIsLeft(t *testing.T) { inBubble(t, testOwnedIsHushedBeforeItIsLeft) }
 
 func testOwnedIsHushedBeforeItIsLeft(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	var told atomic.Bool
 	w := &watcher{}
 	c.Observe(w)
 	i := untar(t, c, cfs.RootIno, "f", []byte("hello"))
-	n := c.find(i)
 	if _, l := c.LeasedAttr(i); l.TTL <= 0 {
 		t.Fatalf("what is owned is not leased: %+v", l)
 	}
-	c.age(n, time.Now().Add(disownAfter-keepMost/2))
-	if _, l := c.LeasedAttr(i); l.TTL != 0 || !n.isOwned() {
-		t.Errorf("shortly before it is left: %+v, owned: %v", l, n.isOwned())
+	client.RunTimers(c, time.Now().Add(client.IdleLeaseTime-client.MaxFrontEndTTL/2))
+	if _, l := c.LeasedAttr(i); l.TTL != 0 || !client.HoldsExclusive(c, i) {
+		t.Errorf("shortly before it is left: %+v, owned: %v", l, client.HoldsExclusive(c, i))
 	}
 	if _, err := c.GetAttr(t.Context(), i); err != nil {
 		t.Error(err)
 	}
-	c.age(n, time.Now().Add(disownAfter+keepMost))
-	eventually(t, "that it is left", func() bool { return !n.isOwned() })
+	client.RunTimers(c, time.Now().Add(client.IdleLeaseTime+client.MaxFrontEndTTL))
+	testkit.Eventually(t, "that it is left", func() bool { return !client.HoldsExclusive(c, i) })
 	if w.count(&w.inodes) != 0 {
 		t.Error("the observer was told of what nobody has asked for")
 	}
@@ -192,17 +188,17 @@ func testOwnedIsHushedBeforeItIsLeft(t *testing.T) {
 	w.mu.Lock()
 	w.inode = func(i cfs.Ino) {
 		if i == j && !told.Swap(true) { // the lease of its attributes, which the surrender leaves, is recalled after
-			if a := b.attr(j); a.Size != 0 {
+			if a := cl.attr(j); a.Size != 0 {
 				t.Errorf("told after the commit of %d bytes", a.Size)
 			}
 		}
 	}
 	w.mu.Unlock()
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpSetAttr, Ino: j, Mask: cfs.SetMode, Attr: cfs.Attr{Mode: 0o600}})
+	cl.apply(cfs.Op{Kind: cfs.OpSetAttr, Ino: j, Mask: cfs.SetMode, Attr: cfs.Attr{Mode: 0o600}})
 	if !told.Load() {
 		t.Errorf("the observer was not notified of inode %d", j)
 	}
-	if b.leases.count(wire.RecallExclusive) == 0 {
+	if cl.recalls.count(wire.RecallExclusive) == 0 {
 		t.Error("nothing was recalled")
 	}
 }
@@ -211,16 +207,16 @@ func testOwnedIsHushedBeforeItIsLeft(t *testing.T) {
 func TestCloseEndsLeases(t *testing.T) { inBubble(t, testCloseEndsLeases) }
 
 func testCloseEndsLeases(t *testing.T) {
-	b := newBed(t, 3)
-	i := b.existing(t, "f", cfs.ModeRegular|0o644)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c := cl.mount(t, exclusiveLeases)
 	leased(t, c, i)
 	w := &watcher{}
 	c.Observe(w)
 	if err := c.Close(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if _, l := c.LeasedAttr(i); l != (Lease{}) || w.count(&w.everything) == 0 {
+	if _, l := c.LeasedAttr(i); l != (client.Lease{}) || w.count(&w.everything) == 0 {
 		t.Errorf("after the end: %+v, and the observer was told %d times", l, w.count(&w.everything))
 	}
 }

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"fmt"
@@ -8,36 +8,12 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-// commands counts the operations of clients' commands, and the commands with any.
-func (b *bed) commands() (ops func(cfs.OpKind) int, commands func() int) {
-	seen, n := map[cfs.OpKind]int{}, 0
-	hook(&b.before, func(cmd *cfs.Command) {
-		b.mu.Lock()
-		defer b.mu.Unlock()
-		n++
-		for i := range cmd.Ops {
-			seen[cmd.Ops[i].Kind]++
-		}
-	})
-	return func(k cfs.OpKind) int {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			return seen[k]
-		}, func() int {
-			b.mu.Lock()
-			defer b.mu.Unlock()
-			return n
-		}
-}
-
-func (b *bed) attr(i cfs.Ino) cfs.Attr {
-	return b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: i}).Attr
-}
-
 // untar makes a file as tar does, and leaves it to the client when it is committed.
-func untar(t *testing.T, c *Client, dir cfs.Ino, name string, data []byte) cfs.Ino {
+func untar(t *testing.T, c *client.Client, dir cfs.Ino, name string, data []byte) cfs.Ino {
 	t.Helper()
 	ctx := t.Context()
 	a, err := c.Create(ctx, me, dir, name, cfs.ModeRegular|0o600, 0, "", true)
@@ -66,11 +42,11 @@ func tarred(t *testing.T, what string, a cfs.Attr, size uint64) {
 func TestFolding(t *testing.T) { inBubble(t, testFolding) }
 
 func testFolding(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
-	other, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	other := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
-	ops, _ := b.commands()
+	ops, _ := cl.countCommands()
 	i := untar(t, c, cfs.RootIno, "f", []byte("content"))
 	if n := ops(cfs.OpSetAttr) + ops(cfs.OpWrite); n != 0 {
 		t.Errorf("%d operations were sent", n)
@@ -86,15 +62,15 @@ func testFolding(t *testing.T) {
 		t.Errorf("%d operations were sent for a report", n)
 	}
 	check(t, other, "f", []byte("content"))
-	if b.attr(i).Owner != 0 {
+	if cl.attr(i).Owner != 0 {
 		t.Error("still owned")
 	}
-	tarred(t, "in the state", b.attr(i), 7)
+	tarred(t, "in the state", cl.attr(i), 7)
 	// One surrender more for each recall that finds it given up already.
 	if w, s := ops(cfs.OpWrite), ops(cfs.OpSurrender); w != 1 || s < 1 {
 		t.Errorf("%d writes, %d surrenders", w, s)
 	}
-	if a, err := c.GetAttr(ctx, i); err != nil || a.CtimeNS != b.attr(i).CtimeNS {
+	if a, err := c.GetAttr(ctx, i); err != nil || a.CtimeNS != cl.attr(i).CtimeNS {
 		t.Errorf("the change time moved at the commit: %+v, %v", a, err)
 	}
 }
@@ -103,21 +79,21 @@ func testFolding(t *testing.T) {
 func TestSyncOfOwned(t *testing.T) { inBubble(t, testSyncOfOwned) }
 
 func testSyncOfOwned(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	f := create(t, c, "f")
 	write(t, f, []byte("x"), 0)
-	_, err := c.SetAttr(t.Context(), me, f.n.ino, cfs.SetMode, cfs.Attr{Mode: 0o600})
+	_, err := c.SetAttr(t.Context(), me, inoOf(f), cfs.SetMode, cfs.Attr{Mode: 0o600})
 	must(t, err)
-	_, err = c.SetAttr(t.Context(), me, f.n.ino, cfs.SetSize, cfs.Attr{Size: 100})
+	_, err = c.SetAttr(t.Context(), me, inoOf(f), cfs.SetSize, cfs.Attr{Size: 100})
 	must(t, err)
 	must(t, f.Sync(t.Context()))
-	if a := b.attr(f.n.ino); a.Size != 100 || a.Mode&cfs.ModePerm != 0o600 || a.Owner != c.session.Load().id {
+	if a := cl.attr(inoOf(f)); a.Size != 100 || a.Mode&cfs.ModePerm != 0o600 || a.Owner != c.Session() {
 		t.Errorf("after fsync: %+v", a)
 	}
-	_, err = c.SetAttr(t.Context(), me, f.n.ino, cfs.SetSize, cfs.Attr{Size: 10}) // shorter: at once
+	_, err = c.SetAttr(t.Context(), me, inoOf(f), cfs.SetSize, cfs.Attr{Size: 10}) // shorter: at once
 	must(t, err)
-	if a := b.attr(f.n.ino); a.Size != 10 {
+	if a := cl.attr(inoOf(f)); a.Size != 10 {
 		t.Errorf("after the truncation: %+v", a)
 	}
 	must(t, f.Close(t.Context()))
@@ -127,22 +103,19 @@ func testSyncOfOwned(t *testing.T) {
 func TestTimerCommitsMany(t *testing.T) { inBubble(t, testTimerCommitsMany) }
 
 func testTimerCommitsMany(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
-	ops, commands := b.commands()
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	ops, commands := cl.countCommands()
 	var inos []cfs.Ino
 	const files = 100
 	for k := range files {
 		inos = append(inos, untar(t, c, cfs.RootIno, fmt.Sprint(k), []byte("x")))
 	}
 	made := commands()
-	late := time.Now().Add(2 * commitAfter)
-	for _, n := range c.inodes.all() {
-		c.age(n, late)
-	}
-	eventually(t, "all to be given up", func() bool { return c.inodes.owned.Load() == 0 })
+	client.RunTimers(c, time.Now().Add(2*client.CommitAfter))
+	testkit.Eventually(t, "all to be given up", func() bool { return client.ExclusiveLeases(c) == 0 })
 	for _, i := range inos {
-		a := b.attr(i)
+		a := cl.attr(i)
 		tarred(t, "in the state", a, 1)
 		if a.Owner != 0 {
 			t.Error("still owned")
@@ -154,37 +127,32 @@ func testTimerCommitsMany(t *testing.T) {
 	if n := commands() - made; n > files/2 {
 		t.Errorf("%d commands for %d files", n, files)
 	}
-	eventually(t, "nothing to be known of them", func() bool { return len(c.inodes.all()) == 0 })
+	testkit.Eventually(t, "nothing to be known of them", func() bool { return client.TrackedInodes(c) == 0 })
 }
 
 // TestOneRefusedOfMany: the others are committed without it, and its writer is told.
 func TestOneRefusedOfMany(t *testing.T) { inBubble(t, testOneRefusedOfMany) }
 
 func testOneRefusedOfMany(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
-	var files []*File
+	var files []*client.File
 	for k := range 10 {
 		f := create(t, c, fmt.Sprint(k))
 		write(t, f, []byte("x"), 0)
 		files = append(files, f)
 	}
 	// As if the leader had ended the lease of one without a word.
-	b.mu.Lock()
-	b.doLocked(&cfs.Command{Session: c.session.Load().id, Seq: c.session.Load().seqs.take(),
-		Ops: []cfs.Op{{Kind: cfs.OpSurrender, Ino: files[3].n.ino}}})
-	b.mu.Unlock()
-	for _, f := range files {
-		c.age(f.n, time.Now().Add(2*commitAfter))
-	}
+	submit(t, c, cfs.Op{Kind: cfs.OpSurrender, Ino: inoOf(files[3])})
+	client.RunTimers(c, time.Now().Add(2*client.CommitAfter))
 	for k, f := range files {
-		eventually(t, "the commit", func() bool { return !f.n.dirty() })
+		testkit.Eventually(t, "the commit", func() bool { return !client.IsDirty(f) })
 		_, err := f.Write(ctx, []byte("y"), 1)
 		if want := map[bool]cfs.Kind{true: cfs.NoLease}[k == 3]; cfs.KindOf(err) != want {
 			t.Errorf("file %d: the next write says %v, want %v", k, err, want)
 		}
-		if a := b.attr(f.n.ino); (a.Size == 0) != (k == 3) {
+		if a := cl.attr(inoOf(f)); (a.Size == 0) != (k == 3) {
 			t.Errorf("file %d: %+v", k, a)
 		}
 		if again := f.Sync(ctx); cfs.KindOf(again) != cfs.KindOf(err) {
@@ -198,13 +166,13 @@ func testOneRefusedOfMany(t *testing.T) {
 func TestOwnedDirectory(t *testing.T) { inBubble(t, testOwnedDirectory) }
 
 func testOwnedDirectory(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
-	other, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	other := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	dir, err := c.Create(ctx, me, cfs.RootIno, "dir", cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)
-	asked := b.queries()
+	asked := cl.countQueries()
 	for k := range 20 {
 		name := fmt.Sprint(k)
 		_, err := c.Lookup(ctx, dir.Ino, name)
@@ -215,29 +183,18 @@ func testOwnedDirectory(t *testing.T) {
 	}
 	must(t, c.Unlink(ctx, me, dir.Ino, "0"))
 	must(t, c.Rename(ctx, me, dir.Ino, "1", dir.Ino, "one", 0))
-	names := func(c *Client) (all []string) {
-		d, err := c.OpenDir(ctx, dir.Ino)
-		must(t, err)
-		for at := uint64(0); ; at++ {
-			e, ok, err := d.At(ctx, at)
-			must(t, err)
-			if !ok {
-				return all
-			}
-			all = append(all, e.Name)
-		}
-	}
-	mine := names(c)
+	mine := names(t, c, dir.Ino)
 	if n := asked(cfs.QueryLookup) + asked(cfs.QueryReadDir) + asked(cfs.QueryGetAttr); n != 0 || len(mine) != 19 {
 		t.Errorf("%d questions, %d names", n, len(mine))
 	}
-	if theirs := names(other); fmt.Sprint(theirs) != fmt.Sprint(mine) {
+	if theirs := names(t, other, dir.Ino); fmt.Sprint(theirs) != fmt.Sprint(mine) {
 		t.Errorf("another lists %v, we %v", theirs, mine)
 	}
-	if b.attr(dir.Ino).Owner != 0 {
+	if cl.attr(dir.Ino).Owner != 0 {
 		t.Error("still owned")
 	}
-	check(t, other, "f", put2(t, other))
+	put(t, other, "f", []byte("some"))
+	check(t, other, "f", []byte("some"))
 	must(t, other.Unlink(ctx, me, dir.Ino, "2"))
 	_, err = c.Lookup(ctx, dir.Ino, "2")
 	wantKind(t, err, cfs.NotFound)
@@ -248,25 +205,19 @@ func testOwnedDirectory(t *testing.T) {
 	}
 }
 
-func put2(t *testing.T, c *Client) []byte {
-	data := []byte("some")
-	put(t, c, "f", data)
-	return data
-}
-
 // TestOwnerSleeps: a session that ended takes what it kept back with it; its writer is told, and nothing is overwritten.
 func TestOwnerSleeps(t *testing.T) { inBubble(t, testOwnerSleeps) }
 
 func testOwnerSleeps(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "f")
 	write(t, f, []byte("lost"), 0)
-	_, err := c.SetAttr(ctx, me, f.n.ino, cfs.SetMode, cfs.Attr{Mode: 0o600})
+	_, err := c.SetAttr(ctx, me, inoOf(f), cfs.SetMode, cfs.Attr{Mode: 0o600})
 	must(t, err)
-	b.expire(c.session.Load().id)
-	other, _ := b.mountLeased(t)
+	cl.expire(c.Session())
+	other := cl.mount(t, exclusiveLeases)
 	g := open(t, other, "f", unix.O_RDWR)
 	write(t, g, []byte("theirs"), 0)
 	must(t, g.Sync(ctx))
@@ -274,7 +225,7 @@ func testOwnerSleeps(t *testing.T) {
 	must(t, f.Close(ctx))
 	must(t, g.Close(ctx))
 	check(t, other, "f", []byte("theirs"))
-	if a := b.attr(f.n.ino); a.Mode&cfs.ModePerm != 0o644 {
+	if a := cl.attr(inoOf(f)); a.Mode&cfs.ModePerm != 0o644 {
 		t.Errorf("the mode is %o", a.Mode)
 	}
 }
@@ -283,18 +234,18 @@ func testOwnerSleeps(t *testing.T) {
 func TestDeletedBeforeCommit(t *testing.T) { inBubble(t, testDeletedBeforeCommit) }
 
 func testDeletedBeforeCommit(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
-	ops, _ := b.commands()
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	ops, _ := cl.countCommands()
 	untar(t, c, cfs.RootIno, "f", randomBytes(1, 100<<10))
 	must(t, c.Unlink(t.Context(), me, cfs.RootIno, "f"))
 	if n := ops(cfs.OpWrite) + ops(cfs.OpSetAttr); n != 0 {
 		t.Errorf("%d operations", n)
 	}
-	if n := c.inodes.owned.Load(); n != 0 {
+	if n := client.ExclusiveLeases(c); n != 0 {
 		t.Errorf("%d inodes are owned", n)
 	}
-	if n := c.Stats().stripes.ShardsPut.Load(); n != 0 {
+	if n := counter(t, c, "shards_put"); n != 0 {
 		t.Errorf("%d shards were put", n)
 	}
 }
@@ -303,24 +254,14 @@ func testDeletedBeforeCommit(t *testing.T) {
 func TestCommitMeetsRemoval(t *testing.T) { inBubble(t, testCommitMeetsRemoval) }
 
 func testCommitMeetsRemoval(t *testing.T) {
-	b := newBed(t, 3)
-	c, _ := b.mountLeased(t)
-	n := c.find(untar(t, c, cfs.RootIno, "f", []byte("hello")))
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	i := untar(t, c, cfs.RootIno, "f", []byte("hello"))
 	// As if the answer to this client's unlink were still on its way.
-	b.mu.Lock()
-	b.doLocked(&cfs.Command{Session: c.session.Load().id, Seq: c.session.Load().seqs.take(),
-		Ops: []cfs.Op{{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "f"}}})
-	b.mu.Unlock()
-	n.leave()
-	eventually(t, "the commit", func() bool { return !n.kept() })
-	if err := n.secret(); err != nil {
+	submit(t, c, cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "f"})
+	client.StartLeaseReturn(c, i)
+	if err := c.SyncAll(t.Context()); err != nil {
 		t.Errorf("a loss is reported: %v", err)
 	}
-	eventually(t, "the file to be forgotten", func() bool { return c.find(n.ino) == nil })
-}
-
-func (n *inode) dirty() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.dirtyLocked()
+	testkit.Eventually(t, "the file to be forgotten", func() bool { return client.TrackedInodes(c) == 0 })
 }

@@ -1,24 +1,26 @@
-package client
+package client_test
 
 import (
 	"math/rand/v2"
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/client"
 )
 
 func TestReadAhead(t *testing.T) { inBubble(t, testReadAhead) }
 
 func testReadAhead(t *testing.T) {
 	const size, mib = 48 << 20, 1 << 20
-	b := newBed(t, 3)
+	cl := newCluster(t, sixDevices).withoutHooks()
 	data := randomBytes(1, size+12345)
-	put(t, b.mount(t), "f", data)
+	put(t, cl.mount(t), "f", data)
 	// run reads n bytes at each offset on a new client, and returns the stripes that were read
 	// ahead and the ratio of bytes fetched to bytes read.
 	run := func(n int, offsets ...int) (stripes uint64, ratio float64) {
 		t.Helper()
-		c := b.mount(t, func(cfg *Config) { cfg.NoHedge = true })
+		c := cl.mount(t, func(cfg *client.Config) { cfg.NoHedge = true })
 		f := open(t, c, "f", unix.O_RDONLY)
 		p, total := make([]byte, n), 0
 		for _, off := range offsets {
@@ -28,7 +30,7 @@ func testReadAhead(t *testing.T) {
 			total += got
 		}
 		must(t, f.Close(t.Context()))
-		return c.Stats().stripes.StripesCached.Load(), float64(c.Stats().BytesFetched()) / float64(total)
+		return counter(t, c, "whole_stripes"), float64(c.Stats().BytesFetched()) / float64(total)
 	}
 	sequence := func(from, to, step int) (offsets []int) {
 		for off := from; off < to; off += step {

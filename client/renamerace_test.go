@@ -1,10 +1,12 @@
-package client
+package client_test
 
 import (
 	"sync"
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // The reply to a rename does not say which inode has moved. If another client replaces the source
@@ -12,11 +14,10 @@ import (
 func TestRenameOfAReplacedSource(t *testing.T) {
 	for _, cached := range []string{"entry", "listing"} {
 		runInBubble(t, cached, func(t *testing.T) {
-			b, ctx := newBed(t, 3), t.Context()
-			old, replacement := b.existing(t, "log", cfs.ModeRegular), b.existing(t, "next", cfs.ModeRegular)
-			c, _ := b.mountLeased(t)
-			c.shares.Store(true)
-			eventually(t, "both names are cached", func() bool {
+			cl, ctx := newCluster(t, oneDevice), t.Context()
+			old, replacement := cl.existing(t, "log", cfs.ModeRegular), cl.existing(t, "next", cfs.ModeRegular)
+			c := cl.mount(t)
+			testkit.Eventually(t, "both names are cached", func() bool {
 				if cached == "listing" {
 					names(t, c, cfs.RootIno)
 				} else {
@@ -25,13 +26,13 @@ func TestRenameOfAReplacedSource(t *testing.T) {
 					_, err = c.Lookup(ctx, cfs.RootIno, "private")
 					wantKind(t, err, cfs.NotFound)
 				}
-				i, _ := c.cachedName(cfs.RootIno, "log")
-				_, absent := c.cachedName(cfs.RootIno, "private")
+				i, _ := client.CachedName(c, cfs.RootIno, "log")
+				_, absent := client.CachedName(c, cfs.RootIno, "private")
 				return i == old && absent
 			})
-			other := b.mount(t)
+			other := cl.mount(t)
 			var once sync.Once
-			hook(&b.before, func(cmd *cfs.Command) {
+			cl.beforeCommand.set(func(cmd *cfs.Command) {
 				if cmd.Session != c.Session() || cmd.Ops[0].Kind != cfs.OpRename {
 					return
 				}

@@ -1,9 +1,10 @@
-package client
+package client_test
 
 import (
 	"testing"
 
-	"github.com/claudefs/claudefs/wire/wirepb"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // Devices can be full of shards that they have yet to delete. Data with a reservation waits.
@@ -12,23 +13,16 @@ func TestSyncOfReservedDataOutlastsFullDevices(t *testing.T) {
 }
 
 func testSyncOfReservedDataOutlastsFullDevices(t *testing.T) {
-	b := newBed(t, 3)
-	b.grant.Store(&wirepb.SpaceGrant{Limit: 1 << 30, Share: 1 << 30})
-	c := b.mount(t)
-	wait(t, "a reservation", c.session.Load().space.isEnforced)
-	c.stripes.SpaceTimeout = 0 // Every attempt returns cfs.NoSpace.
-	setFull := func(full bool) {
-		for _, n := range b.nodes {
-			n.noSpace.Store(full)
-		}
-	}
-	setFull(true)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
+	client.Stripeio(c).SpaceTimeout = 0 // Every attempt returns cfs.NoSpace.
+	cl.setFull(true)
 	f, data := create(t, c, "f"), randomBytes(1, 100_000)
 	write(t, f, data, 0)
 	synced := make(chan error, 1)
 	go func() { synced <- f.Sync(t.Context()) }()
-	wait(t, "a second attempt", func() bool { return c.Stats().stripes.PutRetries.Load() >= 2 || len(synced) > 0 })
-	setFull(false)
+	testkit.Eventually(t, "a second attempt", func() bool { return counter(t, c, "put_retries") >= 2 || len(synced) > 0 })
+	cl.setFull(false)
 	must(t, <-synced)
 	must(t, f.Close(t.Context()))
 	check(t, c, "f", data)

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"bytes"
@@ -16,18 +16,20 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 const testWindow = 4 << 20
 
 // restripe rewrites the window that off is in.
-func restripe(t testing.TB, c *Client, i cfs.Ino, off uint64) (uint64, error) {
+func restripe(t testing.TB, c *client.Client, i cfs.Ino, off uint64) (uint64, error) {
 	t.Helper()
 	off -= off % testWindow
-	return c.restripeWindow(t.Context(), cfs.Window{Ino: i, Off: off, End: off + testWindow}, &pace{})
+	return client.RestripeWindow(t.Context(), c, cfs.Window{Ino: i, Off: off, End: off + testWindow})
 }
 
-func mustRestripe(t testing.TB, c *Client, i cfs.Ino, off, want uint64) {
+func mustRestripe(t testing.TB, c *client.Client, i cfs.Ino, off, want uint64) {
 	t.Helper()
 	if n, err := restripe(t, c, i, off); err != nil || n != want {
 		t.Fatalf("the window at %d: %d bytes, %v; want %d", off, n, err, want)
@@ -35,25 +37,25 @@ func mustRestripe(t testing.TB, c *Client, i cfs.Ino, off, want uint64) {
 }
 
 // overwritten is a file of one stripe with n blocks written over it.
-func overwritten(t testing.TB, c *Client, name string, n int) (cfs.Ino, []byte) {
+func overwritten(t testing.TB, c *client.Client, name string, n int) (cfs.Ino, []byte) {
 	t.Helper()
 	data := randomBytes(uint64(n), testWindow)
 	f := create(t, c, name)
 	writeIn(t, f, data, 0, 1<<20)
 	must(t, f.Sync(t.Context()))
 	for i := range n {
-		at := (1 + 2*rand.IntN(testWindow/cfs.BlockSize/2)) * cfs.BlockSize // what spoil changes, the middle of a shard, stays
+		at := (1 + 2*rand.IntN(testWindow/cfs.BlockSize/2)) * cfs.BlockSize // what corruptShard changes, the middle of a shard, stays
 		copy(data[at:], randomBytes(uint64(i), cfs.BlockSize))
 		write(t, f, data[at:at+cfs.BlockSize], uint64(at))
 	}
 	must(t, f.Sync(t.Context()))
 	must(t, f.Close(t.Context()))
-	return f.n.ino, data
+	return inoOf(f), data
 }
 
 // inlineRows makes an inline row of each n bytes of a file, gap bytes apart.
-func (b *bed) inlineRows(i cfs.Ino, rows, n, gap int) (data []byte) {
-	b.t.Helper()
+func (cl *cluster) inlineRows(i cfs.Ino, rows, n, gap int) (data []byte) {
+	cl.t.Helper()
 	data = make([]byte, rows*(n+gap)-gap)
 	for first := 0; first < rows; first += 256 {
 		op := cfs.Op{Kind: cfs.OpWrite, Ino: i}
@@ -62,34 +64,34 @@ func (b *bed) inlineRows(i cfs.Ino, rows, n, gap int) (data []byte) {
 			copy(data[at:], randomBytes(uint64(r), n))
 			op.Extents = append(op.Extents, cfs.Extent{Off: uint64(at), Len: uint64(n), Kind: cfs.ExtentInline, Inline: data[at : at+n]})
 		}
-		b.apply(b.sess, op)
+		cl.apply(op)
 	}
 	return data
 }
 
 // inStripe finds the rows of a window in one stripe of a geometry that holds n bytes.
-func (b *bed) inStripe(i cfs.Ino, off uint64, g cfs.Geometry, n, rows int) {
-	b.t.Helper()
+func (cl *cluster) inStripe(i cfs.Ino, off uint64, g cfs.Geometry, n, rows int) {
+	cl.t.Helper()
 	var met []cfs.Extent
-	for _, x := range b.extents(i) {
+	for _, x := range cl.extents(i) {
 		if x.Off < off-off%testWindow+testWindow && x.End() > off-off%testWindow && x.Kind != cfs.ExtentUnwritten {
 			met = append(met, x)
 		}
 	}
 	if len(met) != rows {
-		b.t.Fatalf("%d rows, want %d", len(met), rows)
+		cl.t.Fatalf("%d rows, want %d", len(met), rows)
 	}
 	for _, x := range met {
-		if x.Kind != cfs.ExtentStripe || x.Stripe != met[0].Stripe || b.group(x.PG).Geometry != g || x.StripeLen != uint32(n) {
-			b.t.Fatalf("%+v is not in one stripe of %v with %d bytes", x, g, n)
+		if x.Kind != cfs.ExtentStripe || x.Stripe != met[0].Stripe || cl.group(x.PG).Geometry != g || x.StripeLen != uint32(n) {
+			cl.t.Fatalf("%+v is not in one stripe of %v with %d bytes", x, g, n)
 		}
 	}
 }
 
 // swaps calls fn, the first time, before a swap is applied.
-func (b *bed) swaps(fn func(cmd *cfs.Command)) {
+func (cl *cluster) swaps(fn func(cmd *cfs.Command)) {
 	var once atomic.Bool
-	hook(&b.before, func(cmd *cfs.Command) {
+	cl.beforeCommand.set(func(cmd *cfs.Command) {
 		if cmd.Ops[0].Kind == cfs.OpSwap && once.CompareAndSwap(false, true) {
 			fn(cmd)
 		}
@@ -99,16 +101,16 @@ func (b *bed) swaps(fn func(cmd *cfs.Command)) {
 func TestRestripeOverwrites(t *testing.T) { inBubble(t, testRestripeOverwrites) }
 
 func testRestripeOverwrites(t *testing.T) {
-	b := newBed(t, 3)
-	c, r := b.mount(t), b.mount(t)
+	cl := newCluster(t, sixDevices).withoutHooks()
+	c, r := cl.mount(t), cl.mount(t)
 	ino, data := overwritten(t, c, "f", 1000)
-	if n := len(b.extents(ino)); n < 400 {
+	if n := len(cl.extents(ino)); n < 400 {
 		t.Fatalf("%d rows after 1000 overwrites", n)
 	}
-	before := b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: ino}).Attr
+	before := cl.attr(ino)
 	mustRestripe(t, r, ino, 0, testWindow)
-	b.inStripe(ino, 0, cfs.Geo4p2, testWindow, 1)
-	after := b.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: ino}).Attr
+	cl.inStripe(ino, 0, cfs.Geo4p2, testWindow, 1)
+	after := cl.attr(ino)
 	if after.Gen <= before.Gen {
 		t.Errorf("generation %d after %d: nobody learns of the new extents", after.Gen, before.Gen)
 	}
@@ -118,7 +120,7 @@ func testRestripeOverwrites(t *testing.T) {
 	}
 	mustRestripe(t, r, ino, 0, 0) // what is good stays
 	check(t, c, "f", data)
-	b.checkStripes(t, r)
+	cl.checkStripes(t, r)
 }
 
 // TestRestripeManyRows: more rows than one command can name.
@@ -129,12 +131,12 @@ func TestRestripeManyRows(t *testing.T) {
 		{1200, 2000, 0, 1},
 	} {
 		runInBubble(t, fmt.Sprint(c.rows, "x", c.bytes, "+", c.gap), func(t *testing.T) {
-			b := newBed(t, 3)
-			m := b.mount(t)
+			cl := newCluster(t, sixDevices)
+			m := cl.mount(t)
 			ino := put(t, m, "f", nil)
-			data := b.inlineRows(ino, c.rows, c.bytes, c.gap)
+			data := cl.inlineRows(ino, c.rows, c.bytes, c.gap)
 			var commands atomic.Int64
-			hook(&b.before, func(cmd *cfs.Command) {
+			cl.beforeCommand.set(func(cmd *cfs.Command) {
 				if cmd.Ops[0].Kind == cfs.OpSwap {
 					commands.Add(1)
 				}
@@ -143,10 +145,10 @@ func TestRestripeManyRows(t *testing.T) {
 			if n := commands.Load(); n < 2 || n > 4 {
 				t.Errorf("%d commands", n)
 			}
-			b.inStripe(ino, 0, cfs.Geo4p2, c.rows*c.bytes, c.after)
+			cl.inStripe(ino, 0, cfs.Geo4p2, c.rows*c.bytes, c.after)
 			mustRestripe(t, m, ino, 0, 0)
 			check(t, m, "f", data)
-			b.checkStripes(t, m)
+			cl.checkStripes(t, m)
 		})
 	}
 }
@@ -155,10 +157,10 @@ func TestRestripeManyRows(t *testing.T) {
 func TestRestripeRowBound(t *testing.T) { inBubble(t, testRestripeRowBound) }
 
 func testRestripeRowBound(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices).withoutHooks()
+	c := cl.mount(t)
 	ino := put(t, c, "f", nil)
-	data := b.inlineRows(ino, maxWindowRows+2000, 5, 0)
+	data := cl.inlineRows(ino, client.MaxWindowRows+2000, 5, 0)
 	var sum uint64
 	for range 3 {
 		n, err := restripe(t, c, ino, 0)
@@ -169,17 +171,17 @@ func testRestripeRowBound(t *testing.T) {
 		}
 	}
 	check(t, c, "f", data)
-	if rows := len(b.extents(ino)); rows > 2 {
+	if rows := len(cl.extents(ino)); rows > 2 {
 		t.Errorf("%d rows are left", rows)
 	}
-	b.checkStripes(t, c)
+	cl.checkStripes(t, c)
 }
 
 func TestRestripeHoles(t *testing.T) { inBubble(t, testRestripeHoles) }
 
 func testRestripeHoles(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices).withoutHooks()
+	c := cl.mount(t)
 	f := create(t, c, "f")
 	for i := range 40 { // data, hole, data after data, unwritten
 		at := uint64(i) * 60_000
@@ -191,26 +193,26 @@ func testRestripeHoles(t *testing.T) {
 	must(t, f.Allocate(t.Context(), unix.FALLOC_FL_KEEP_SIZE, 3<<20, 1<<20))
 	data := readAll(t, f, 1<<20)
 	kinds := func() (s []string) {
-		for _, x := range b.extents(f.n.ino) {
+		for _, x := range cl.extents(inoOf(f)) {
 			s = append(s, fmt.Sprint(x.Off, "+", x.Len, x.Kind == cfs.ExtentUnwritten))
 		}
 		return s
 	}
 	before := kinds()
-	mustRestripe(t, c, f.n.ino, 0, 40*(7000+3333))
+	mustRestripe(t, c, inoOf(f), 0, 40*(7000+3333))
 	if after := kinds(); strings.Join(before, " ") != strings.Join(after, " ") {
 		t.Errorf("the rows are\n%v, before\n%v", after, before)
 	}
-	b.inStripe(f.n.ino, 0, cfs.Geo4p2, 40*(7000+3333), 80)
-	mustRestripe(t, c, f.n.ino, 0, 0)
+	cl.inStripe(inoOf(f), 0, cfs.Geo4p2, 40*(7000+3333), 80)
+	mustRestripe(t, c, inoOf(f), 0, 0)
 	must(t, f.Close(t.Context()))
 	check(t, c, "f", data)
-	b.checkStripes(t, c)
+	cl.checkStripes(t, c)
 	// Nothing but holes, nothing but what is allocated.
-	mustRestripe(t, c, f.n.ino, 100<<20, 0)
+	mustRestripe(t, c, inoOf(f), 100<<20, 0)
 	g := create(t, c, "g")
 	must(t, g.Allocate(t.Context(), 0, 0, 1<<20))
-	mustRestripe(t, c, g.n.ino, 0, 0)
+	mustRestripe(t, c, inoOf(g), 0, 0)
 	must(t, g.Close(t.Context()))
 }
 
@@ -218,28 +220,28 @@ func testRestripeHoles(t *testing.T) {
 func TestRestripeEdges(t *testing.T) { inBubble(t, testRestripeEdges) }
 
 func testRestripeEdges(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices).withoutHooks()
+	c := cl.mount(t)
 	data := randomBytes(1, 3*testWindow)
 	f := create(t, c, "f")
-	for _, s := range []span{{0, 1 << 20}, {1 << 20, testWindow - 5000}, {testWindow - 5000, testWindow + 5000}, {testWindow + 5000, 2*testWindow - 1<<20},
+	for _, s := range []struct{ off, end uint64 }{{0, 1 << 20}, {1 << 20, testWindow - 5000}, {testWindow - 5000, testWindow + 5000}, {testWindow + 5000, 2*testWindow - 1<<20},
 		{2*testWindow - 1<<20, 2*testWindow + 3<<20 - 77}, {2*testWindow + 3<<20 - 77, 3 * testWindow}} {
 		write(t, f, data[s.off:s.end], s.off)
 		must(t, f.Sync(t.Context()))
 	}
 	must(t, f.Close(t.Context()))
 	for _, at := range []uint64{testWindow, 0, 2 * testWindow} {
-		mustRestripe(t, c, f.n.ino, at, testWindow)
-		b.inStripe(f.n.ino, at, cfs.Geo4p2, testWindow, 1)
+		mustRestripe(t, c, inoOf(f), at, testWindow)
+		cl.inStripe(inoOf(f), at, cfs.Geo4p2, testWindow, 1)
 		check(t, c, "f", data)
 	}
-	if n := len(b.extents(f.n.ino)); n != 3 {
+	if n := len(cl.extents(inoOf(f))); n != 3 {
 		t.Errorf("%d rows", n)
 	}
-	b.checkStripes(t, c)
+	cl.checkStripes(t, c)
 	// A window that was asked for is refused when it cannot be one.
-	for _, w := range []cfs.Window{{Ino: f.n.ino}, {Ino: f.n.ino, Off: 5, End: 4}, {Ino: f.n.ino, End: 2 * testWindow}} {
-		_, err := c.restripeWindow(t.Context(), w, &pace{})
+	for _, w := range []cfs.Window{{Ino: inoOf(f)}, {Ino: inoOf(f), Off: 5, End: 4}, {Ino: inoOf(f), End: 2 * testWindow}} {
+		_, err := client.RestripeWindow(t.Context(), c, w)
 		wantKind(t, err, cfs.BadRequest)
 	}
 }
@@ -247,8 +249,8 @@ func testRestripeEdges(t *testing.T) {
 func TestRestripeInline(t *testing.T) { inBubble(t, testRestripeInline) }
 
 func testRestripeInline(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices)
+	c := cl.mount(t)
 	files := map[string]int{"few": cfs.ManyExtents, "many": 3 * cfs.ManyExtents, "apart": 3 * cfs.ManyExtents, "more": 24}
 	sizes := map[string]int{"few": 1000, "many": 300, "apart": 300, "more": 1024}
 	data, inos := map[string][]byte{}, map[string]cfs.Ino{}
@@ -258,7 +260,7 @@ func testRestripeInline(t *testing.T) {
 		if name == "apart" {
 			gap = 100
 		}
-		data[name] = b.inlineRows(inos[name], rows, sizes[name], gap)
+		data[name] = cl.inlineRows(inos[name], rows, sizes[name], gap)
 	}
 	inos["pairs"] = put(t, c, "pairs", nil)
 	pairs := cfs.Op{Kind: cfs.OpWrite, Ino: inos["pairs"]}
@@ -272,30 +274,31 @@ func testRestripeInline(t *testing.T) {
 		copy(data["pairs"][at:], x.Inline)
 		pairs.Extents = append(pairs.Extents, x)
 	}
-	b.apply(b.sess, pairs)
+	cl.apply(pairs)
 	// Few rows are listed because the namespace is to be rid of them.
 	mustRestripe(t, c, inos["few"], 0, 8000)
-	b.inStripe(inos["few"], 0, cfs.Geo1p2, 8000, 1)
+	cl.inStripe(inos["few"], 0, cfs.Geo1p2, 8000, 1)
 	mustRestripe(t, c, inos["few"], 0, 0)
 	mustRestripe(t, c, inos["many"], 0, 24*300)
-	if x := b.extents(inos["many"]); len(x) != 1 || x[0].Kind != cfs.ExtentInline {
+	if x := cl.extents(inos["many"]); len(x) != 1 || x[0].Kind != cfs.ExtentInline {
 		t.Errorf("many small rows became %+v", x)
 	}
 	mustRestripe(t, c, inos["apart"], 0, 24*300)
-	b.inStripe(inos["apart"], 0, cfs.Geo1p2, 24*300, 24)
+	cl.inStripe(inos["apart"], 0, cfs.Geo1p2, 24*300, 24)
 	mustRestripe(t, c, inos["pairs"], 0, 4*600) // what has no neighbour stays
-	if x := b.extents(inos["pairs"]); len(x) != 4+8 || x[0].Len != 600 || x[0].Kind != cfs.ExtentInline {
+	if x := cl.extents(inos["pairs"]); len(x) != 4+8 || x[0].Len != 600 || x[0].Kind != cfs.ExtentInline {
 		t.Errorf("four pairs and eight alone became %+v", x)
 	}
 	mustRestripe(t, c, inos["more"], 0, 24*1024) // more than may be inline
-	b.inStripe(inos["more"], 0, cfs.Geo1p2, 24*1024, 1)
-	c.inlineFull.Store(true)
+	cl.inStripe(inos["more"], 0, cfs.Geo1p2, 24*1024, 1)
+	cl.inlineFull.Store(true)
+	time.Sleep(2 * client.HeartbeatEvery)
 	mustRestripe(t, c, inos["many"], 0, 24*300)
-	b.inStripe(inos["many"], 0, cfs.Geo1p2, 24*300, 1)
+	cl.inStripe(inos["many"], 0, cfs.Geo1p2, 24*300, 1)
 	for name := range data {
 		check(t, c, name, data[name])
 	}
-	b.checkStripes(t, c)
+	cl.checkStripes(t, c)
 }
 
 // A window that was listed for 4+2 would grow by a third in 2+2.
@@ -304,16 +307,16 @@ func TestRestripeSkipsWindowsOfAWiderLayout(t *testing.T) {
 }
 
 func testRestripeSkipsWindowsOfAWiderLayout(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, threeNodes)
+	c := cl.mount(t)
 	ino, _ := overwritten(t, c, "f", 10)
-	before := len(b.extents(ino))
-	b.setState(b.nodes[2], cfs.StateDown)
-	must(t, c.maps.Refresh(t.Context()))
-	if n, err := restripe(t, c, ino, 0); n != 0 || !isRestripeConflict(err) {
+	before := len(cl.extents(ino))
+	cl.markDown(3)
+	must(t, client.RefreshMap(t.Context(), c))
+	if n, err := restripe(t, c, ino, 0); n != 0 || !client.IsRestripeConflict(err) {
 		t.Errorf("rewrote %d bytes (%v), want a conflict", n, err)
 	}
-	if after := len(b.extents(ino)); after != before {
+	if after := len(cl.extents(ino)); after != before {
 		t.Errorf("%d extents, want %d", after, before)
 	}
 }
@@ -323,107 +326,107 @@ func testRestripeSkipsWindowsOfAWiderLayout(t *testing.T) {
 func TestRestripeDegraded(t *testing.T) { inBubble(t, testRestripeDegraded) }
 
 func testRestripeDegraded(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
-	b.setState(b.nodes[2], cfs.StateDown)
-	must(t, c.maps.Refresh(t.Context()))
+	cl := newCluster(t, threeNodes)
+	c := cl.mount(t)
+	markUp := cl.markDown(3)
+	must(t, client.RefreshMap(t.Context(), c))
 	data := randomBytes(1, testWindow)
 	ino := put(t, c, "f", data)
-	if x := b.extents(ino); b.group(x[0].PG).Geometry != cfs.Geo2p2 {
+	if x := cl.extents(ino); cl.group(x[0].PG).Geometry != cfs.Geo2p2 {
 		t.Fatalf("%+v", x)
 	}
 	for _, half := range []cfs.Window{{Ino: ino, End: testWindow / 2}, {Ino: ino, Off: testWindow / 2, End: testWindow}} {
-		if n, err := c.restripeWindow(t.Context(), half, &pace{}); n != 0 || err != nil {
+		if n, err := client.RestripeWindow(t.Context(), c, half); n != 0 || err != nil {
 			t.Errorf("%d bytes rewritten (%v) that cannot lie better now", n, err)
 		}
 	}
-	b.setState(b.nodes[2], cfs.StateUp)
-	must(t, c.maps.Refresh(t.Context()))
-	for _, id := range b.dataShards(ino) {
-		b.drop(id) // one of each stripe
+	markUp()
+	must(t, client.RefreshMap(t.Context(), c))
+	for _, id := range cl.dataShards(ino) {
+		cl.loseShard(id) // one of each stripe
 		break
 	}
 	mustRestripe(t, c, ino, 0, testWindow)
 	if c.Stats().ShardsReconstructed()+c.Stats().HedgeWins() == 0 {
 		t.Error("the lost shard was not reconstructed")
 	}
-	b.inStripe(ino, 0, cfs.Geo4p2, testWindow, 1)
+	cl.inStripe(ino, 0, cfs.Geo4p2, testWindow, 1)
 	check(t, c, "f", data)
 	mustRestripe(t, c, ino, 0, 0)
 	// A small file is three copies before and after.
 	small := put(t, c, "small", data[:40_000])
 	mustRestripe(t, c, small, 0, 0)
-	b.checkStripes(t, c)
+	cl.checkStripes(t, c)
 }
 
 // TestRestripeHurt: shards that are lost or corrupt while a window is rewritten.
 func TestRestripeHurt(t *testing.T) { inBubble(t, testRestripeHurt) }
 
 func testRestripeHurt(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices)
+	c := cl.mount(t)
 	ino, data := overwritten(t, c, "f", 20)
-	shards := b.dataShards(ino)
-	b.spoil(shards[0])
-	b.drop(shards[len(shards)-1])
-	c.stripes.SetHedgeDelay(time.Hour) // a hedge that wins does not see what is wrong
+	shards := cl.dataShards(ino)
+	cl.corruptShard(shards[0])
+	cl.loseShard(shards[len(shards)-1])
+	client.Stripeio(c).SetHedgeDelay(time.Hour) // a hedge that wins does not see what is wrong
 	mustRestripe(t, c, ino, 0, testWindow)
 	if s := c.Stats(); s.ShardsReconstructed() < 2 || s.CRCFailures() == 0 {
 		t.Errorf("%d shards reconstructed, %d checksums wrong", s.ShardsReconstructed(), s.CRCFailures())
 	}
-	b.inStripe(ino, 0, cfs.Geo4p2, testWindow, 1)
+	cl.inStripe(ino, 0, cfs.Geo4p2, testWindow, 1)
 	check(t, c, "f", data)
-	b.checkStripes(t, c)
+	cl.checkStripes(t, c)
 }
 
 // TestRestripeMeets: something happens between the reading and the swap.
 func TestRestripeMeets(t *testing.T) {
 	for _, c := range []struct {
 		name  string
-		meets func(b *bed, other *Client, r *Client, ino cfs.Ino, data []byte) // what the file holds then is in data
+		meets func(cl *cluster, other *client.Client, r *client.Client, ino cfs.Ino, data []byte) // what the file holds then is in data
 		kind  cfs.Kind
 	}{
-		{"write", func(b *bed, other, _ *Client, ino cfs.Ino, data []byte) {
+		{"write", func(cl *cluster, other, _ *client.Client, ino cfs.Ino, data []byte) {
 			copy(data[123_456:], "new")
-			f, err := other.Open(b.t.Context(), ino, unix.O_RDWR)
-			must(b.t, err)
-			write(b.t, f, []byte("new"), 123_456)
-			must(b.t, f.Close(b.t.Context()))
+			f, err := other.Open(cl.t.Context(), ino, unix.O_RDWR)
+			must(cl.t, err)
+			write(cl.t, f, []byte("new"), 123_456)
+			must(cl.t, f.Close(cl.t.Context()))
 		}, cfs.KindOK},
-		{"hole", func(b *bed, other, _ *Client, ino cfs.Ino, data []byte) {
+		{"hole", func(cl *cluster, other, _ *client.Client, ino cfs.Ino, data []byte) {
 			clear(data[1<<20 : 2<<20])
-			f, err := other.Open(b.t.Context(), ino, unix.O_RDWR)
-			must(b.t, err)
-			must(b.t, f.Allocate(b.t.Context(), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 1<<20, 1<<20))
-			must(b.t, f.Close(b.t.Context()))
+			f, err := other.Open(cl.t.Context(), ino, unix.O_RDWR)
+			must(cl.t, err)
+			must(cl.t, f.Allocate(cl.t.Context(), unix.FALLOC_FL_PUNCH_HOLE|unix.FALLOC_FL_KEEP_SIZE, 1<<20, 1<<20))
+			must(cl.t, f.Close(cl.t.Context()))
 		}, cfs.KindOK},
-		{"session", func(b *bed, _, r *Client, _ cfs.Ino, _ []byte) { b.expire(r.session.Load().id) }, cfs.NoSession},
-		{"epoch", func(b *bed, _, r *Client, _ cfs.Ino, _ []byte) { b.bumpEpochs(b.nodes[1]) }, cfs.StaleEpoch},
+		{"session", func(cl *cluster, _, r *client.Client, _ cfs.Ino, _ []byte) { cl.expire(r.Session()) }, cfs.NoSession},
+		{"epoch", func(cl *cluster, _, r *client.Client, _ cfs.Ino, _ []byte) { cl.bumpEpochs() }, cfs.StaleEpoch},
 	} {
 		runInBubble(t, c.name, func(t *testing.T) {
-			b := newBed(t, 3)
-			other, r := b.mount(t), b.mount(t)
+			cl := newCluster(t, sixDevices)
+			other, r := cl.mount(t), cl.mount(t)
 			ino, data := overwritten(t, other, "f", 50)
 			var rows int
-			b.swaps(func(*cfs.Command) {
-				c.meets(b, other, r, ino, data)
-				rows = len(b.extents(ino))
+			cl.swaps(func(*cfs.Command) {
+				c.meets(cl, other, r, ino, data)
+				rows = len(cl.extents(ino))
 			})
 			_, err := restripe(t, r, ino, 0)
 			if cfs.KindOf(err) != c.kind {
 				t.Fatalf("error %v, want %v", err, c.kind)
 			}
 			// The swap leaves only the new bytes or the hole between two parts of the new stripe.
-			if n := len(b.extents(ino)); err != nil && n != rows || err == nil && n > 3 {
+			if n := len(cl.extents(ino)); err != nil && n != rows || err == nil && n > 3 {
 				t.Errorf("%d rows became %d; error %v", rows, n, err)
 			}
 			check(t, other, "f", data)
-			must(t, r.maps.Refresh(t.Context()))
+			must(t, client.RefreshMap(t.Context(), r))
 			if n, err := restripe(t, r, ino, 0); err != nil || n == 0 {
 				t.Fatalf("once more: %d bytes, %v", n, err)
 			}
 			check(t, other, "f", data)
-			b.checkStripes(t, r)
+			cl.checkStripes(t, r)
 		})
 	}
 }
@@ -432,12 +435,12 @@ func TestRestripeMeets(t *testing.T) {
 func TestRestripeFreed(t *testing.T) { inBubble(t, testRestripeFreed) }
 
 func testRestripeFreed(t *testing.T) {
-	b := newBed(t, 3)
-	other, r := b.mount(t), b.mount(t)
+	cl := newCluster(t, sixDevices)
+	other, r := cl.mount(t), cl.mount(t)
 	ino, _ := overwritten(t, other, "f", 20)
 	data := randomBytes(9, testWindow)
 	var once atomic.Bool
-	hook(&b.answered, func(q *cfs.Query) {
+	cl.afterQuery.set(func(q *cfs.Query) {
 		if q.Kind != cfs.QueryExtents || !once.CompareAndSwap(false, true) {
 			return
 		}
@@ -449,55 +452,61 @@ func testRestripeFreed(t *testing.T) {
 		must(t, f.Close(t.Context()))
 		_, err = other.SetAttr(t.Context(), me, ino, cfs.SetAtimeNow, cfs.Attr{}) // carries the floor
 		must(t, err)
-		if b.reclaim() == 0 {
+		if cl.reclaim() == 0 {
 			t.Error("nothing was freed")
 		}
 	})
 	mustRestripe(t, r, ino, 0, testWindow)
-	b.inStripe(ino, 0, cfs.Geo4p2, testWindow, 1)
+	cl.inStripe(ino, 0, cfs.Geo4p2, testWindow, 1)
 	check(t, other, "f", data)
-	b.checkStripes(t, r)
+	cl.checkStripes(t, r)
 }
 
 func TestRestripeNoSpace(t *testing.T) { inBubble(t, testRestripeNoSpace) }
 
 func testRestripeNoSpace(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices)
+	c := cl.mount(t)
 	ino, data := overwritten(t, c, "f", 20)
-	for _, n := range b.nodes {
-		n.noSpace.Store(true)
-	}
+	cl.setFull(true)
 	_, err := restripe(t, c, ino, 0)
 	wantKind(t, err, cfs.NoSpace)
-	for _, n := range b.nodes {
-		n.noSpace.Store(false)
-	}
-	eventually(t, "the devices are tried again", func() bool { return !c.stripes.AnyFull() })
+	cl.setFull(false)
+	testkit.Eventually(t, "the devices are tried again", func() bool { return !client.Stripeio(c).AnyFull() })
 	mustRestripe(t, c, ino, 0, testWindow)
 	check(t, c, "f", data)
-	b.checkStripes(t, c)
+	cl.checkStripes(t, c)
 }
 
 // TestRestripeUnlinked: a file without a name is rewritten while it is open.
 func TestRestripeUnlinked(t *testing.T) { inBubble(t, testRestripeUnlinked) }
 
 func testRestripeUnlinked(t *testing.T) {
-	b := newBed(t, 3)
-	c, r := b.mount(t), b.mount(t)
+	cl := newCluster(t, sixDevices)
+	c, r := cl.mount(t), cl.mount(t)
 	ino, data := overwritten(t, c, "f", 20)
 	f := open(t, c, "f", unix.O_RDONLY)
 	must(t, c.Unlink(t.Context(), me, cfs.RootIno, "f"))
 	mustRestripe(t, r, ino, 0, testWindow)
-	f.n.dropExtents()
+	client.EvictExtents(f)
 	same(t, "the open file", readAll(t, f, 1<<20), data)
-	b.swaps(func(*cfs.Command) { t.Error("a swap for a file that is as good as new") })
+	cl.swaps(func(*cfs.Command) { t.Error("a swap for a file that is as good as new") })
 	mustRestripe(t, r, ino, 0, 0)
 	must(t, f.Close(t.Context()))
-	c.holds.wait(t.Context())
+	client.AwaitReleases(t.Context(), c)
 	_, err := restripe(t, r, ino, 0)
 	wantKind(t, err, cfs.Stale)
-	b.checkStripes(t, r)
+	cl.checkStripes(t, r)
+}
+
+// serveWindows responds to the restriper's scans in place of the leader.
+func (cl *cluster) serveWindows(serve func(*cfs.Query) *cfs.Answer) {
+	cl.beforeQuery.set(func(q *cfs.Query) *cfs.Answer {
+		if q.Kind != cfs.QueryWindows {
+			return nil
+		}
+		return serve(q)
+	})
 }
 
 // windowsOf lists the windows of files, as often as it is asked.
@@ -514,7 +523,7 @@ func windowsOf(n int, inos ...cfs.Ino) func(*cfs.Query) *cfs.Answer {
 }
 
 // running runs Restripe until the test ends.
-func running(t testing.TB, c *Client, cfg RestripeConfig) (stop func()) {
+func running(t testing.TB, c *client.Client, cfg client.RestripeConfig) (stop func()) {
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
 	go func() { done <- c.Restripe(ctx, cfg) }()
@@ -531,27 +540,18 @@ func running(t testing.TB, c *Client, cfg RestripeConfig) (stop func()) {
 	return stop
 }
 
-func eventually(t testing.TB, what string, ok func() bool) {
-	t.Helper()
-	for deadline := time.Now().Add(2 * time.Minute); !ok(); time.Sleep(5 * time.Millisecond) {
-		if time.Now().After(deadline) {
-			t.Fatalf("it never came to this: %s", what)
-		}
-	}
-}
-
 func TestRestripeLoop(t *testing.T) { inBubble(t, testRestripeLoop) }
 
 func testRestripeLoop(t *testing.T) {
-	b := newBed(t, 3)
-	c, r := b.mount(t), b.mount(t)
+	cl := newCluster(t, sixDevices)
+	c, r := cl.mount(t), cl.mount(t)
 	one, first := overwritten(t, c, "one", 20)
 	two, second := overwritten(t, c, "two", 20)
 	var asked atomic.Int64
 	all := windowsOf(1, one, 12345, two) // one that is gone is only counted
-	hook(&b.windows, func(q *cfs.Query) *cfs.Answer {
+	cl.serveWindows(func(q *cfs.Query) *cfs.Answer {
 		asked.Add(1)
-		if age := time.Now().UnixNano() - q.BeforeNS; age < int64(time.Minute) || age > int64(2*time.Minute) || q.Limit != restripePage {
+		if age := time.Now().UnixNano() - q.BeforeNS; age < int64(time.Minute) || age > int64(2*time.Minute) || q.Limit != client.RestripePage {
 			t.Errorf("%+v, %v ago", q, time.Duration(age))
 		}
 		if q.Ino == 0 { // a page with nothing on it
@@ -559,8 +559,8 @@ func testRestripeLoop(t *testing.T) {
 		}
 		return all(q)
 	})
-	stop := running(t, r, RestripeConfig{MinAge: time.Minute, Idle: time.Hour})
-	eventually(t, "both are rewritten, and the pass after that has found nothing", func() bool {
+	stop := running(t, r, client.RestripeConfig{MinAge: time.Minute, Idle: time.Hour})
+	testkit.Eventually(t, "both are rewritten, and the pass after that has found nothing", func() bool {
 		return r.Stats().RestripedWindows() == 2 && asked.Load() == 4 && r.Stats().RestripeConflicts() == 2
 	})
 	stop()
@@ -572,29 +572,29 @@ func testRestripeLoop(t *testing.T) {
 	}
 	check(t, c, "one", first)
 	check(t, c, "two", second)
-	b.checkStripes(t, r)
+	cl.checkStripes(t, r)
 }
 
 // A restriper that has found nothing asks only whether something has changed, and finds what does.
 func TestRestripeRests(t *testing.T) { inBubble(t, testRestripeRests) }
 
 func testRestripeRests(t *testing.T) {
-	b := newBed(t, 3)
-	c, r := b.mount(t), b.mount(t)
+	cl := newCluster(t, sixDevices)
+	c, r := cl.mount(t), cl.mount(t)
 	overwritten(t, c, "one", 20)
 	var rests atomic.Int64
-	hook(&b.answered, func(q *cfs.Query) {
+	cl.afterQuery.set(func(q *cfs.Query) {
 		if q.Kind == cfs.QueryWindows && q.Index != 0 {
 			rests.Add(1)
 		}
 	})
-	stop := running(t, r, RestripeConfig{MinAge: time.Millisecond, Idle: time.Millisecond})
+	stop := running(t, r, client.RestripeConfig{MinAge: time.Millisecond, Idle: time.Millisecond})
 	for i := range 3 {
-		eventually(t, "it rests", func() bool { return r.Stats().RestripedWindows() == uint64(i+1) && rests.Load() > 10 })
+		testkit.Eventually(t, "it rests", func() bool { return r.Stats().RestripedWindows() == uint64(i+1) && rests.Load() > 10 })
 		overwritten(t, c, fmt.Sprint("more", i), 20)
 		rests.Store(0)
 	}
-	eventually(t, "it has found the last", func() bool { return r.Stats().RestripedWindows() == 4 })
+	testkit.Eventually(t, "it has found the last", func() bool { return r.Stats().RestripedWindows() == 4 })
 	stop()
 }
 
@@ -602,12 +602,12 @@ func testRestripeRests(t *testing.T) {
 func TestRestripeGoesOn(t *testing.T) { inBubble(t, testRestripeGoesOn) }
 
 func testRestripeGoesOn(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, sixDevices)
+	c := cl.mount(t)
 	ino, data := overwritten(t, c, "f", 20)
 	var log bytes.Buffer
 	var mode, asked atomic.Int64
-	hook(&b.windows, func(q *cfs.Query) *cfs.Answer {
+	cl.serveWindows(func(q *cfs.Query) *cfs.Answer {
 		asked.Add(1)
 		switch mode.Load() {
 		case 0:
@@ -621,28 +621,24 @@ func testRestripeGoesOn(t *testing.T) {
 	})
 	done := make(chan error, 1)
 	go func() {
-		done <- c.Restripe(t.Context(), RestripeConfig{Idle: time.Millisecond, Logger: slog.New(slog.NewTextHandler(&log, nil))})
+		done <- c.Restripe(t.Context(), client.RestripeConfig{Idle: time.Millisecond, Logger: slog.New(slog.NewTextHandler(&log, nil))})
 	}()
 	for m := range int64(3) {
 		mode.Store(m)
 		from := c.Stats().RestripeFailures()
-		eventually(t, fmt.Sprint("failures of mode ", m), func() bool { return c.Stats().RestripeFailures() > from+3 })
+		testkit.Eventually(t, fmt.Sprint("failures of mode ", m), func() bool { return c.Stats().RestripeFailures() > from+3 })
 	}
-	for _, n := range b.nodes {
-		n.noSpace.Store(true)
-	}
+	cl.setFull(true)
 	mode.Store(3)
 	failures := c.Stats().RestripeFailures()
-	eventually(t, "no space", func() bool { return c.Stats().RestripeFailures() > failures+2 })
-	for _, n := range b.nodes {
-		n.noSpace.Store(false)
-	}
-	eventually(t, "a window is rewritten", func() bool { return c.Stats().RestripedWindows() == 1 })
+	testkit.Eventually(t, "no space", func() bool { return c.Stats().RestripeFailures() > failures+2 })
+	cl.setFull(false)
+	testkit.Eventually(t, "a window is rewritten", func() bool { return c.Stats().RestripedWindows() == 1 })
 	check(t, c, "f", data)
 	mode.Store(0) // and nothing is in flight
 	from := c.Stats().RestripeFailures()
-	eventually(t, "failures again", func() bool { return c.Stats().RestripeFailures() > from })
-	b.checkStripes(t, c)
+	testkit.Eventually(t, "failures again", func() bool { return c.Stats().RestripeFailures() > from })
+	cl.checkStripes(t, c)
 	must(t, c.Close(t.Context()))
 	wantKind(t, <-done, cfs.Closed)
 	for _, kind := range []cfs.Kind{cfs.IO, cfs.BadRequest, cfs.NoSpace} {
@@ -652,38 +648,16 @@ func testRestripeGoesOn(t *testing.T) {
 	}
 }
 
-func TestRestripePace(t *testing.T) { inBubble(t, testRestripePace) }
-
-func testRestripePace(t *testing.T) {
-	p := newPace(1000, nil)
-	must(t, p.take(t.Context(), 10_000_000))
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-	defer cancel()
-	wantKind(t, p.take(ctx, 1), cfs.Timeout) // ten thousand seconds are not over
-	start := time.Now()
-	p = newPace(1<<20, nil)
-	for range 5 {
-		must(t, p.take(t.Context(), 64<<10))
-	}
-	if took := time.Since(start); took < 200*time.Millisecond {
-		t.Errorf("256 KiB before the last at 1 MiB/s took %v", took)
-	}
-	free := &pace{}
-	for range 1000 {
-		must(t, free.take(t.Context(), 1<<40))
-	}
-}
-
 // TestRestripeModel: readers and a writer see each block in a state that it has
 // been in, never an older one than was acknowledged, while windows are rewritten.
 func TestRestripeModel(t *testing.T) { inBubble(t, testRestripeModel) }
 
 func testRestripeModel(t *testing.T) {
 	const blocks, windows = 512, 2
-	b := newBed(t, 3)
-	w, r := b.mount(t), b.mount(t)
+	cl := newCluster(t, sixDevices)
+	w, r := cl.mount(t), cl.mount(t)
 	ino := put(t, w, "f", nil)
-	hook(&b.windows, windowsOf(windows, ino))
+	cl.serveWindows(windowsOf(windows, ino))
 	at := func(i int) uint64 { return uint64(i) * (windows * testWindow / blocks) }
 	var acked, issued [blocks]atomic.Uint64
 	content := func(i int, version uint64) []byte {
@@ -694,11 +668,11 @@ func testRestripeModel(t *testing.T) {
 		}
 		return p
 	}
-	stop := running(t, r, RestripeConfig{Idle: time.Millisecond})
+	stop := running(t, r, client.RestripeConfig{Idle: time.Millisecond})
 	ctx, cancel := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	for range 2 {
-		reader := b.mount(t)
+		reader := cl.mount(t)
 		wg.Go(func() {
 			for ctx.Err() == nil {
 				i := rand.IntN(blocks)
@@ -741,7 +715,7 @@ func testRestripeModel(t *testing.T) {
 		}
 		if round%10 == 0 {
 			w.SetAttr(t.Context(), me, ino, cfs.SetAtimeNow, cfs.Attr{}) // carries the floor
-			b.reclaim()
+			cl.reclaim()
 		}
 	}
 	cancel()
@@ -758,7 +732,7 @@ func testRestripeModel(t *testing.T) {
 		}
 	}
 	must(t, last.Close(t.Context()))
-	b.checkStripes(t, r)
+	cl.checkStripes(t, r)
 	t.Logf("%d windows rewritten, %d conflicts", r.Stats().RestripedWindows(), r.Stats().RestripeConflicts())
 }
 
@@ -767,14 +741,14 @@ func testRestripeModel(t *testing.T) {
 func TestRestripeSettles(t *testing.T) { inBubble(t, testRestripeSettles) }
 
 func testRestripeSettles(t *testing.T) {
-	b := newBed(t, 3)
-	c, r := b.mount(t), b.mount(t)
+	cl := newCluster(t, threeNodes).withoutHooks()
+	c, r := cl.mount(t), cl.mount(t)
 	data, inos := map[string][]byte{}, map[string]cfs.Ino{}
 	inos["over"], data["over"] = overwritten(t, c, "over", 300)
 	for _, rows := range []struct{ n, bytes, gap int }{{3000, 100, 0}, {600, 150, 40}, {24, 300, 0}, {24, 300, 100}, {5, 16 << 10, 0}, {100, 16 << 10, 5000}, {40, 4096, 4096}} {
 		name := fmt.Sprint(rows)
 		inos[name] = put(t, c, name, nil)
-		data[name] = b.inlineRows(inos[name], rows.n, rows.bytes, rows.gap)
+		data[name] = cl.inlineRows(inos[name], rows.n, rows.bytes, rows.gap)
 	}
 	random := create(t, c, "random") // rows over all edges, and holes
 	data["random"] = make([]byte, 2*testWindow)
@@ -790,13 +764,13 @@ func testRestripeSettles(t *testing.T) {
 	copy(data["random"][len(data["random"])-5:], "the e")
 	write(t, random, []byte("the e"), 2*testWindow-5)
 	must(t, random.Close(t.Context()))
-	b.setState(b.nodes[2], cfs.StateDown)
-	must(t, c.maps.Refresh(t.Context()))
+	markUp := cl.markDown(3)
+	must(t, client.RefreshMap(t.Context(), c))
 	data["degraded"] = randomBytes(7, testWindow+99)
 	put(t, c, "degraded", data["degraded"])
-	b.setState(b.nodes[2], cfs.StateUp)
+	markUp()
 	list := func() []cfs.Window {
-		a := b.read(&cfs.Query{Kind: cfs.QueryWindows, BeforeNS: time.Now().Add(time.Hour).UnixNano()})
+		a := cl.query(&cfs.Query{Kind: cfs.QueryWindows, BeforeNS: time.Now().Add(time.Hour).UnixNano()})
 		if a.Kind != cfs.KindOK || a.More {
 			t.Fatalf("%+v", a)
 		}
@@ -806,8 +780,8 @@ func testRestripeSettles(t *testing.T) {
 	if first < 8 {
 		t.Fatalf("%d windows are worth it", first)
 	}
-	stop := running(t, r, RestripeConfig{MinAge: time.Nanosecond, Idle: time.Millisecond})
-	eventually(t, "nothing is worth it", func() bool { return len(list()) == 0 })
+	stop := running(t, r, client.RestripeConfig{MinAge: time.Nanosecond, Idle: time.Millisecond})
+	testkit.Eventually(t, "nothing is worth it", func() bool { return len(list()) == 0 })
 	stop()
 	if s := r.Stats(); s.RestripedWindows() > uint64(3*first) || s.RestripeFailures() > 0 {
 		t.Errorf("%d windows were rewritten %d times, with %d failures", first, s.RestripedWindows(), s.RestripeFailures())
@@ -815,6 +789,6 @@ func testRestripeSettles(t *testing.T) {
 	for name := range data {
 		check(t, c, name, data[name])
 	}
-	b.checkStripes(t, r)
+	cl.checkStripes(t, r)
 	t.Logf("%d windows, %d rewritten, %d conflicts", first, r.Stats().RestripedWindows(), r.Stats().RestripeConflicts())
 }

@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"context"
@@ -8,25 +8,25 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 )
 
 func TestEachSessionLossHasItsOwnRecoveryFile(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
-		b, dir := newBed(t, 3), t.TempDir()
-		c := b.mount(t, func(cfg *Config) { cfg.RecoveryDir = dir })
+		cl, dir := newCluster(t, oneDevice), t.TempDir()
+		c := cl.mount(t, func(cfg *client.Config) { cfg.RecoveryDir = dir })
 		f := create(t, c, "f")
-		deferred := context.WithValue(t.Context(), OriginKey{}, &Origin{Opened: f.opened, Deferred: true})
+		deferred := context.WithValue(t.Context(), client.OriginKey{}, &client.Origin{Opened: time.Unix(0, f.State().OpenedNS), Deferred: true})
 		write(t, f, []byte("dirty"), 0) // The first write-back reports this loss.
 		for _, page := range []string{"first", "second"} {
 			time.Sleep(time.Millisecond)
-			s := c.session.Load()
-			b.expire(s.id)
-			must(t, c.sessionLost(t.Context(), s))
+			cl.expire(c.Session())
+			noticeExpiry(t, c)
 			before := time.Now()
 			time.Sleep(time.Millisecond)
 			_, err := f.Write(deferred, []byte(page), 5)
 			wantKind(t, err, cfs.NoSession)
-			wantKind(t, c.WritesLost(f.n.ino, before), cfs.NoSession)
+			wantKind(t, c.WritesLost(inoOf(f), before), cfs.NoSession)
 		}
 		paths, err := filepath.Glob(filepath.Join(dir, "*", "*[0-9]"))
 		if err != nil || len(paths) != 2 {

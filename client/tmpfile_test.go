@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"testing"
@@ -6,14 +6,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 )
 
 // A file without a name goes with its last close, unless it has been given a name.
 func TestTmpfile(t *testing.T) { inBubble(t, testTmpfile) }
 
 func testTmpfile(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t)
 	ctx := t.Context()
 	inodes := func() uint64 {
 		st, err := c.Statfs(ctx)
@@ -21,7 +22,7 @@ func testTmpfile(t *testing.T) {
 		return st.Inodes
 	}
 	before := inodes()
-	open := func(exclusive bool) (*File, cfs.Attr) {
+	open := func(exclusive bool) (*client.File, cfs.Attr) {
 		by := me
 		by.Umask = 0o027
 		f, a, err := c.Tmpfile(ctx, by, cfs.RootIno, 0o666, exclusive, unix.O_RDWR)
@@ -36,7 +37,7 @@ func testTmpfile(t *testing.T) {
 	f, _ := open(false)
 	must(t, f.Sync(ctx))
 	must(t, f.Close(ctx))
-	c.holds.wait(ctx)
+	client.AwaitReleases(ctx, c)
 	if n := inodes(); n != before {
 		t.Errorf("%d inodes after the close, %d before", n, before)
 	}
@@ -54,7 +55,7 @@ func testTmpfile(t *testing.T) {
 	if got, err := c.GetAttr(ctx, a.Ino); err != nil || got.Nlink != 1 || got.Size != 5 {
 		t.Errorf("after the close %+v, %v", got, err)
 	}
-	c.holds.wait(ctx)
+	client.AwaitReleases(ctx, c)
 	if n := inodes(); n != before+1 {
 		t.Errorf("%d inodes, want %d", n, before+1)
 	}

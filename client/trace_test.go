@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"sync"
@@ -6,33 +6,28 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
-
-// hearSlow answers OpSlow.
-func (b *bed) hearSlow(at cfs.NodeID, r *wire.Request) (wire.Response, error) {
-	var m wirepb.Slow
-	if err := r.Decode(&m); err != nil {
-		return wire.Response{}, err
-	}
-	if fn := b.told.Load(); fn != nil {
-		(*fn)(at, &m)
-	}
-	return wire.Response{}, nil
-}
 
 // An fsync that waits for shards is told to the nodes that have got them, with the commit that asked them; what asked nobody
 // is told to the leader.
 func TestServersAreToldWhatWasSlow(t *testing.T) { inBubble(t, testServersAreToldWhatWasSlow) }
 
 func testServersAreToldWhatWasSlow(t *testing.T) {
-	b := newBed(t, 3)
+	cl := newCluster(t, threeNodes)
 	var mu sync.Mutex
 	told := map[cfs.NodeID]map[string]*optrace.Trace{}
-	hook(&b.told, func(at cfs.NodeID, m *wirepb.Slow) {
-		ops, err := wire.SlowOfClient(m)
+	cl.beforeCall.set(func(call *testcluster.Call) error {
+		if call.Op != wire.OpSlow {
+			return nil
+		}
+		at := call.Node
+		ops, err := wire.SlowOfClient(decode(call, &wirepb.Slow{}))
 		if err != nil {
 			t.Errorf("node %d is told: %v", at, err)
 		}
@@ -44,8 +39,9 @@ func testServersAreToldWhatWasSlow(t *testing.T) {
 		for i := range ops {
 			told[at][ops[i].Kind.String()] = &ops[i]
 		}
+		return nil
 	})
-	c := b.mount(t, func(cfg *Config) { cfg.Traces = optrace.New(0, 64) })
+	c := cl.mount(t, func(cfg *client.Config) { cfg.Traces = optrace.New(0, 64) })
 	trace := func(kind string, ino cfs.Ino, do func(op *optrace.Op)) {
 		op, start := &optrace.Op{}, time.Now()
 		op.Begin(c.Traces(), 0, start)
@@ -55,11 +51,11 @@ func testServersAreToldWhatWasSlow(t *testing.T) {
 	}
 	f := create(t, c, "f")
 	write(t, f, randomBytes(1, 1<<20), 0)
-	b.nodes[1].delay.Store(int64(20 * time.Millisecond))
-	trace("fsync", f.n.ino, func(op *optrace.Op) { must(t, f.Sync(optrace.With(t.Context(), op))) })
+	cl.faults[2].delay.Store(int64(20 * time.Millisecond))
+	trace("fsync", inoOf(f), func(op *optrace.Op) { must(t, f.Sync(optrace.With(t.Context(), op))) })
 	trace("idle", 0, func(*optrace.Op) {})
-	leader := b.metas[0].id.NodeID
-	eventually(t, "all are told", func() bool {
+	const leader = 1
+	testkit.Eventually(t, "all are told", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
 		return told[1]["fsync"] != nil && told[2]["fsync"] != nil && told[3]["fsync"] != nil && told[leader]["idle"] != nil
@@ -69,7 +65,7 @@ func testServersAreToldWhatWasSlow(t *testing.T) {
 	asked := map[uint16]bool{}
 	for _, w := range told[2]["fsync"].With {
 		for _, s := range w.Stages() {
-			if w.Kind.String() == optrace.Commit && w.Ino == uint64(f.n.ino) && s.Name.String() == wire.OpPutShard.String() {
+			if w.Kind.String() == optrace.Commit && w.Ino == uint64(inoOf(f)) && s.Name.String() == wire.OpPutShard.String() {
 				asked[s.Node] = true
 			}
 		}
@@ -86,12 +82,11 @@ func TestTraceOfACommitThatNobodyWaitsFor(t *testing.T) {
 }
 
 func testTraceOfACommitThatNobodyWaitsFor(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t, func(cfg *Config) { cfg.Traces = optrace.New(0, 64) })
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, func(cfg *client.Config) { cfg.Traces = optrace.New(0, 64) })
 	f := create(t, c, "f")
-	hook(&b.before, func(*cfs.Command) { time.Sleep(2 * optrace.SlowAfter) })
-	_, err := c.carry(f.n, &work{sess: c.session.Load(), lazy: true, ops: []cfs.Op{{Kind: cfs.OpSetAttr, Ino: f.n.ino, Mask: cfs.SetMtimeNow}}})
-	must(t, err)
+	cl.beforeCommand.set(func(*cfs.Command) { time.Sleep(2 * optrace.SlowAfter) })
+	must(t, client.CommitInBackground(f, cfs.Op{Kind: cfs.OpSetAttr, Ino: inoOf(f), Mask: cfs.SetMtimeNow}))
 	if commits := c.Traces().Slowest(optrace.Commit, time.Hour, 100); len(commits) != 1 || len(commits[0].Stages()) == 0 {
 		t.Errorf("%+v", commits)
 	}

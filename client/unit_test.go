@@ -1,20 +1,23 @@
 package client
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 func TestWindow(t *testing.T) {
@@ -51,7 +54,7 @@ func TestWindow(t *testing.T) {
 	}
 }
 
-func TestWindowBound(t *testing.T) { inBubble(t, testWindowBound) }
+func TestWindowBound(t *testing.T) { synctest.Test(t, testWindowBound) }
 
 func testWindowBound(t *testing.T) {
 	w := newWindow(1)
@@ -315,7 +318,7 @@ func TestCacheIsBounded(t *testing.T) {
 	}
 }
 
-func TestMemoryWaits(t *testing.T) { inBubble(t, testMemoryWaits) }
+func TestMemoryWaits(t *testing.T) { synctest.Test(t, testMemoryWaits) }
 
 func testMemoryWaits(t *testing.T) {
 	m := newMemory(MinMemoryBytes)
@@ -385,75 +388,256 @@ func TestAllocCache(t *testing.T) {
 	}
 }
 
-func TestAllocWriteIntoChunk(t *testing.T) { inBubble(t, testAllocWriteIntoChunk) }
+// Opens that follow no order ask for nothing but what is opened.
+func TestOpensAtRandom(t *testing.T) { synctest.Test(t, testOpensAtRandom) }
 
-func testAllocWriteIntoChunk(t *testing.T) {
-	b := newBed(t, 3)
-	c := b.mount(t)
-	f := create(t, c, "f")
-	p := make([]byte, 4096)
-	write(t, f, make([]byte, 64<<10), 0)
-	if n := allocs(t, func() { write(t, f, p, 4096) }); n > 0 {
-		t.Errorf("a write into a chunk allocates %v times", n)
+func testOpensAtRandom(t *testing.T) {
+	var f followers
+	var entries []cfs.Dirent
+	for i := range cfs.Ino(1000) {
+		entries = append(entries, cfs.Dirent{Ino: 1 + i, Mode: cfs.ModeRegular})
 	}
-	if n := allocs(t, func() { f.Read(t.Context(), p, 4096) }); n > 1 {
-		t.Errorf("a read from a chunk allocates %v times", n)
-	}
-}
-
-// BenchmarkRead reads committed bytes: 4 KiB from one shard, 1 MiB from all of them.
-func BenchmarkRead(b *testing.B) {
-	bed := newBed(b, 3)
-	c := bed.mount(b)
-	put(b, c, "f", randomBytes(1, 16<<20))
-	f := open(b, c, "f", unix.O_RDONLY)
-	defer f.Close(context.Background())
-	for _, n := range []int{4 << 10, 1 << 20, 4 << 20} {
-		b.Run(fmt.Sprintf("%dKiB", n>>10), func(b *testing.B) {
-			p := make([]byte, n)
-			b.SetBytes(int64(n))
-			b.ReportAllocs()
-			off := uint64(0)
-			for b.Loop() {
-				if _, err := f.Read(b.Context(), p, off); err != nil {
-					b.Fatal(err)
-				}
-				off = (off + uint64(n)) % (16 << 20)
-			}
-		})
-	}
-}
-
-// BenchmarkWrite writes 128 KiB at a time, as the kernel does.
-func BenchmarkWrite(b *testing.B) {
-	bed := newBed(b, 3)
-	c := bed.mount(b)
-	f := create(b, c, "f")
-	p := randomBytes(1, 128<<10)
-	b.SetBytes(int64(len(p)))
-	b.ReportAllocs()
-	off := uint64(0)
-	for b.Loop() {
-		write(b, f, p, off)
-		off = (off + uint64(len(p))) % (32 << 20)
-	}
-	if err := f.Close(context.Background()); err != nil {
-		b.Fatal(err)
-	}
-}
-
-// BenchmarkCreateClose makes small files: a create and a commit each.
-func BenchmarkCreateClose(b *testing.B) {
-	bed := newBed(b, 3)
-	c := bed.mount(b)
-	b.ReportAllocs()
-	i := 0
-	for b.Loop() {
-		i++
-		f := create(b, c, fmt.Sprint(i))
-		write(b, f, []byte("contents"), 0)
-		if err := f.Close(b.Context()); err != nil {
-			b.Fatal(err)
+	f.listed(entries)
+	for i := range cfs.Ino(100) {
+		if next := f.after(1 + i*509%1000); len(next) > 0 {
+			t.Fatalf("after open %d of a file elsewhere %d are opened ahead", i, len(next))
 		}
+	}
+	if next := f.after(5000); next != nil {
+		t.Errorf("%d come after a file that was never listed", len(next))
+	}
+}
+
+// A recall ends that the leader believes an inode to be open here, though its attributes are leased again.
+func TestRecallEndsOpened(t *testing.T) { synctest.Test(t, testRecallEndsOpened) }
+
+func testRecallEndsOpened(t *testing.T) {
+	c := newCache()
+	ask := func() grant { return grant{era: 1, asked: c.seq.Load()} }
+	late := ask()
+	c.putOpened(5, cachedOpen{gen: 7, grant: ask()})
+	if o, ok := c.openedAt(5, 1); !ok || o.gen != 7 {
+		t.Fatalf("%+v, %v", o, ok)
+	}
+	if _, ok := c.openedAt(5, 2); ok {
+		t.Error("it is known in another era")
+	}
+	c.recallAttr(5)
+	c.putAttr(&cfs.Attr{Ino: 5, Gen: 7}, ask())
+	if _, ok := c.openedAt(5, 1); ok {
+		t.Error("it is known after its recall")
+	}
+	c.putOpened(5, cachedOpen{gen: 7, grant: late})
+	if _, ok := c.openedAt(5, 1); ok {
+		t.Error("an answer from before the recall is kept")
+	}
+	rows := []cfs.Extent{{Kind: cfs.ExtentInline, Inline: make([]byte, cfs.MaxInline)}}
+	for i := range cfs.Ino(10_000) {
+		c.putOpened(i+1, cachedOpen{rows: rows, grant: ask()})
+	}
+	for i := range c.shard {
+		n := uint64(0)
+		for _, o := range c.shard[i].opened.young {
+			n += inlineOf(o.rows)
+		}
+		if n > maxOpenedBytes {
+			t.Errorf("%d bytes of files in a shard", n)
+		}
+	}
+}
+
+func TestAllocationIsBounded(t *testing.T) {
+	a := allocation{known: true}
+	for i := range uint64(maxAllocatedRanges) {
+		a.add(2*i, 2*i+1)
+	}
+	if !a.known || a.bytes != maxAllocatedRanges {
+		t.Fatalf("at the limit: known %v, %d bytes", a.known, a.bytes)
+	}
+	if a.add(1<<20, 1<<21); a.known || a.ranges != nil {
+		t.Errorf("above the limit: known %v, %d ranges", a.known, len(a.ranges))
+	}
+}
+
+// Who waits for names often comes again: the next command waits a little for those whom the last one has let go, and for nobody else.
+func TestWaitersComeAgain(t *testing.T) { synctest.Test(t, testWaitersComeAgain) }
+
+func testWaitersComeAgain(t *testing.T) {
+	b := newBehind(true)
+	push := func(wait bool) {
+		b.next++
+		b.queue = append(b.queue, &pending{num: b.next})
+		if wait {
+			b.expedite(b.next)
+		}
+	}
+	waits := func() bool { return b.growFor(time.Now()) > 0 }
+	push(true)
+	if waits() {
+		t.Fatal("a command waits though nobody has been let go")
+	}
+	if len(b.take()) != 1 {
+		t.Fatal("nothing is sent")
+	}
+	push(true) // while that is on its way
+	push(true)
+	b.began = b.began.Add(-time.Hour) // it took long
+	b.ended(1)
+	if !waits() {
+		t.Error("the third is not waited for")
+	}
+	push(true)
+	if waits() {
+		t.Error("a command waits though all are there")
+	}
+	if len(b.take()) != 3 {
+		t.Fatal("not all are sent")
+	}
+	b.ended(3)
+	push(true)
+	b.rejoin = time.Now()
+	if waits() {
+		t.Error("who does not come is waited for")
+	}
+	if len(b.take()) != 1 {
+		t.Fatal("nothing is sent")
+	}
+	b.ended(1)
+	push(false)
+	if b.growFor(time.Now().Add(gatherFor)) < gatherFor/2 {
+		t.Error("what nobody waits for does not wait for more")
+	}
+}
+
+func TestExtentRunsAreBounded(t *testing.T) {
+	var runs extentRuns
+	n := new(inode)
+	for i := range uint64(2 * maxRuns) {
+		runs.add(n, extentCache{valid: true, era: 1, lo: i, hi: i + 1})
+	}
+	latest := extentCache{valid: true, era: 1}
+	if _, ok := runs.find(n, &latest, maxRuns-1); ok {
+		t.Error("an old run was not evicted")
+	}
+	if _, ok := runs.find(n, &latest, maxRuns); !ok {
+		t.Error("a recent run was evicted")
+	}
+	for _, other := range []extentCache{{era: 1}, {valid: true, era: 2}, {valid: true, era: 1, version: 1}} {
+		if _, ok := runs.find(n, &other, maxRuns); ok {
+			t.Errorf("a run was used although the latest is %+v", other)
+		}
+	}
+}
+
+// TestAcknowledgementsWithoutRoom are made again when they are asked for again.
+func TestAcknowledgementsWithoutRoom(t *testing.T) {
+	l := newLeases(nil)
+	l.begin(1, 1)
+	l.acks = make([]*wirepb.Ack, maxAcks)
+	for range 2 {
+		if !l.claim(1, 7) {
+			t.Fatal("not served again")
+		}
+		l.acknowledge(1, &wirepb.Ack{Id: 7})
+	}
+}
+
+func TestRestripePace(t *testing.T) { synctest.Test(t, testRestripePace) }
+
+func testRestripePace(t *testing.T) {
+	p := newPace(1000, nil)
+	must(t, p.take(t.Context(), 10_000_000))
+	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
+	defer cancel()
+	wantKind(t, p.take(ctx, 1), cfs.Timeout) // ten thousand seconds are not over
+	start := time.Now()
+	p = newPace(1<<20, nil)
+	for range 5 {
+		must(t, p.take(t.Context(), 64<<10))
+	}
+	if took := time.Since(start); took < 200*time.Millisecond {
+		t.Errorf("256 KiB before the last at 1 MiB/s took %v", took)
+	}
+	free := &pace{}
+	for range 1000 {
+		must(t, free.take(t.Context(), 1<<40))
+	}
+}
+
+func FuzzSavedSession(f *testing.F) {
+	f.Add([]byte(`{"Version":1,"Session":2,"NextSeq":3,"NextStripe":4,"Inos":[[5,6]],"Inodes":[{"Ino":7,"Open":true}],` +
+		`"Locks":[{"Ino":7,"Ranges":[{"Start":1}]}],"LostNames":{"7":{"Kind":3,"Text":"lost"}}}`))
+	f.Fuzz(func(t *testing.T, b []byte) {
+		st, err := decodeSavedSession(b)
+		if err != nil {
+			return
+		}
+		encoded, err := st.encode()
+		must(t, err)
+		again, err := decodeSavedSession(encoded)
+		must(t, err)
+		if twice, _ := again.encode(); !bytes.Equal(twice, encoded) {
+			t.Errorf("%s became %s", encoded, twice)
+		}
+	})
+}
+
+// dirents are directories as a listing has them.
+func dirents(inos ...cfs.Ino) (all []cfs.Dirent) {
+	for _, i := range inos {
+		all = append(all, cfs.Dirent{Name: fmt.Sprint(i), Ino: i, Mode: cfs.ModeDir})
+	}
+	return append(all, cfs.Dirent{Name: "file", Ino: 1 << 40, Mode: cfs.ModeRegular})
+}
+
+func TestWalkOrder(t *testing.T) {
+	tree := map[cfs.Ino][]cfs.Dirent{
+		1: dirents(2, 3, 4), 2: dirents(5, 6), 3: dirents(), 4: dirents(7), 5: dirents(), 6: dirents(8), 7: dirents(), 8: dirents(),
+	}
+	order := []cfs.Ino{1, 2, 5, 6, 8, 3, 4, 7}
+	var w walks
+	ahead := map[cfs.Ino]bool{}
+	for at, dir := range order {
+		first, turn := w.listed(dir, tree[dir])
+		if turn != 0 != (at > 0) {
+			t.Fatalf("directory %d: its turn: %v", dir, turn)
+		}
+		if at == 0 {
+			continue
+		}
+		for next := w.next(turn, dir, first); next != 0; next = w.next(turn, dir, first) {
+			if ahead[next] {
+				t.Errorf("directory %d is listed ahead twice", next)
+			}
+			ahead[next] = true
+			w.end(next, tree[next])
+		}
+		for _, i := range order[at+1 : min(at+1+maxStride, len(order))] {
+			if !ahead[i] {
+				t.Errorf("after directory %d directory %d is not listed ahead", dir, i)
+			}
+		}
+	}
+	for _, dir := range []cfs.Ino{7, 3, 6, 2} {
+		if _, turn := w.listed(dir, tree[dir]); turn != 0 {
+			t.Errorf("directory %d is listed in no order, and it was its turn", dir)
+		}
+	}
+	if len(w.listing) != 0 {
+		t.Errorf("%v are left", w.listing)
+	}
+}
+
+func must(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func wantKind(t testing.TB, err error, k cfs.Kind) {
+	t.Helper()
+	if !errors.Is(err, k) {
+		t.Fatalf("error %v, want %v", err, k)
 	}
 }

@@ -1,9 +1,10 @@
-package client
+package client_test
 
 import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
 )
 
 var me = cfs.Cred{UID: 1, GID: 1}
@@ -39,7 +41,7 @@ func wantKind(t testing.TB, err error, k cfs.Kind) {
 }
 
 // create makes a file in the root and opens it for reading and writing.
-func create(t testing.TB, c *Client, name string, flags ...int) *File {
+func create(t testing.TB, c *client.Client, name string, flags ...int) *client.File {
 	t.Helper()
 	a, err := c.Create(t.Context(), me, cfs.RootIno, name, cfs.ModeRegular|0o644, 0, "", true)
 	must(t, err)
@@ -50,7 +52,7 @@ func create(t testing.TB, c *Client, name string, flags ...int) *File {
 	return c.OpenNew(a, mode)
 }
 
-func open(t testing.TB, c *Client, name string, flags int) *File {
+func open(t testing.TB, c *client.Client, name string, flags int) *client.File {
 	t.Helper()
 	a, err := c.Lookup(t.Context(), cfs.RootIno, name)
 	must(t, err)
@@ -59,7 +61,7 @@ func open(t testing.TB, c *Client, name string, flags int) *File {
 	return f
 }
 
-func write(t testing.TB, f *File, p []byte, off uint64) {
+func write(t testing.TB, f *client.File, p []byte, off uint64) {
 	t.Helper()
 	if n, err := f.Write(t.Context(), p, off); err != nil || n != len(p) {
 		t.Fatalf("write of %d bytes at %d: %d, %v", len(p), off, n, err)
@@ -67,7 +69,7 @@ func write(t testing.TB, f *File, p []byte, off uint64) {
 }
 
 // writeIn writes p in pieces, as the kernel does.
-func writeIn(t testing.TB, f *File, p []byte, off uint64, piece int) {
+func writeIn(t testing.TB, f *client.File, p []byte, off uint64, piece int) {
 	t.Helper()
 	for len(p) > 0 {
 		n := min(piece, len(p))
@@ -77,7 +79,7 @@ func writeIn(t testing.TB, f *File, p []byte, off uint64, piece int) {
 }
 
 // readAll is the whole file, read in pieces.
-func readAll(t testing.TB, f *File, piece int) []byte {
+func readAll(t testing.TB, f *client.File, piece int) []byte {
 	t.Helper()
 	var out []byte
 	buf := make([]byte, piece)
@@ -105,18 +107,39 @@ func same(t testing.TB, what string, got, want []byte) {
 	t.Fatalf("%s: %d bytes, want %d; the first difference is at %d", what, len(got), len(want), at)
 }
 
-func put(t testing.TB, c *Client, name string, data []byte) cfs.Ino {
+func put(t testing.TB, c *client.Client, name string, data []byte) cfs.Ino {
 	t.Helper()
 	f := create(t, c, name)
 	writeIn(t, f, data, 0, 128<<10)
 	must(t, f.Sync(t.Context())) // tests look at the state
 	must(t, f.Close(t.Context()))
-	return f.n.ino
+	return inoOf(f)
 }
 
-func check(t testing.TB, c *Client, name string, want []byte) {
+func check(t testing.TB, c *client.Client, name string, want []byte) {
 	t.Helper()
 	f := open(t, c, name, unix.O_RDONLY)
 	defer f.Close(context.Background())
-	same(t, name, readAll(t, f, 1<<20), want)
+	buf := make([]byte, min(len(want)+1, 1<<20))
+	for off := 0; off <= len(want); off += len(buf) {
+		n, err := f.Read(t.Context(), buf, uint64(off))
+		must(t, err)
+		same(t, fmt.Sprint(name, " from offset ", off), buf[:n], want[off:min(off+len(buf), len(want))])
+	}
+}
+
+func inoOf(f *client.File) cfs.Ino { return f.State().Ino }
+
+// allocs returns the allocations of one call of fn.
+func allocs(t *testing.T, fn func()) float64 {
+	t.Helper()
+	noRace(t)
+	return testing.AllocsPerRun(200, fn)
+}
+
+// noticeExpiry makes a client find out that its session has expired, and waits for the new one.
+func noticeExpiry(t testing.TB, c *client.Client) {
+	t.Helper()
+	_, err := c.Raw().Submit(t.Context(), nil)
+	wantKind(t, err, cfs.NoSession)
 }

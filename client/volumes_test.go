@@ -1,35 +1,32 @@
-package client
+package client_test
 
 import (
 	"errors"
 	"fmt"
 	"slices"
 	"testing"
-	"time"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/wire/wirepb"
+	"github.com/claudefs/claudefs/client"
 )
 
-// newVolumesBed returns a bed at cfs.LevelVolumes.
-func newVolumesBed(t *testing.T) *bed {
-	b := newBed(t, 3)
-	b.apply(0, cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelVolumes}, cfs.Op{Kind: cfs.OpReap})
-	return b
-}
-
-func (b *bed) setRootQuota(q cfs.Quota) {
-	b.apply(0, cfs.Op{Kind: cfs.OpSetVolume, Ino: cfs.RootIno, Quota: q})
+func (cl *cluster) setRootQuota(q cfs.Quota) {
+	_, err := cl.Admin.SetQuota(cl.t.Context(), "/", q)
+	must(cl.t, err)
 }
 
 // snapshot takes a snapshot of the root directory, and returns the snapshot's root.
-func (b *bed) snapshot(name string) cfs.Ino {
-	return b.apply(0, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: cfs.RootIno, Name: name}).Results[0].Attr.Ino
+func (cl *cluster) snapshot(name string) cfs.Ino {
+	_, err := cl.Admin.CreateSnapshot(cl.t.Context(), "/", name)
+	must(cl.t, err)
+	dir := cl.query(&cfs.Query{Kind: cfs.QueryLookup, Dir: cfs.RootIno, Name: cfs.SnapshotsDirName}).Attr.Ino
+	return cl.query(&cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: name}).Attr.Ino
 }
 
-func readIn(t *testing.T, c *Client, dir cfs.Ino, name string) []byte {
+func readIn(t *testing.T, c *client.Client, dir cfs.Ino, name string) []byte {
 	t.Helper()
 	a, err := c.Lookup(t.Context(), dir, name)
 	must(t, err)
@@ -44,9 +41,9 @@ func TestByteQuotaFailsTheWrite(t *testing.T) { inBubble(t, testByteQuotaFailsTh
 
 func testByteQuotaFailsTheWrite(t *testing.T) {
 	const piece, pieces = 64 << 10, 100
-	b := newVolumesBed(t)
-	b.setRootQuota(cfs.Quota{Bytes: piece * pieces})
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	cl.setRootQuota(cfs.Quota{Bytes: piece * pieces})
+	c := cl.mount(t, exclusiveLeases)
 	f := create(t, c, "f")
 	data := randomBytes(1, piece*pieces)
 	writeIn(t, f, data, 0, piece)
@@ -66,9 +63,9 @@ func TestInodeQuotaCountsQueuedCreates(t *testing.T) { inBubble(t, testInodeQuot
 
 func testInodeQuotaCountsQueuedCreates(t *testing.T) {
 	const quota = 50
-	b := newVolumesBed(t)
-	b.setRootQuota(cfs.Quota{Inodes: quota})
-	c, dir := b.mountBehind(t)
+	cl := newCluster(t, oneDevice)
+	cl.setRootQuota(cfs.Quota{Inodes: quota})
+	c, dir := cl.mountWriteBehind(t)
 	for i := range quota - 2 { // besides the root and dir
 		_, err := c.Create(t.Context(), me, dir, fmt.Sprint(i), cfs.ModeRegular|0o644, 0, "", true)
 		must(t, err)
@@ -80,9 +77,9 @@ func testInodeQuotaCountsQueuedCreates(t *testing.T) {
 func TestAllocateCountsDirtyData(t *testing.T) { inBubble(t, testAllocateCountsDirtyData) }
 
 func testAllocateCountsDirtyData(t *testing.T) {
-	b := newVolumesBed(t)
-	b.setRootQuota(cfs.Quota{Bytes: 4 << 20})
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	cl.setRootQuota(cfs.Quota{Bytes: 4 << 20})
+	c := cl.mount(t, exclusiveLeases)
 	dirty, other := create(t, c, "dirty"), create(t, c, "other")
 	write(t, dirty, make([]byte, 1<<20), 0)
 	wantKind(t, other.Allocate(t.Context(), 0, 0, 4<<20), cfs.QuotaExceeded)
@@ -93,10 +90,11 @@ func testAllocateCountsDirtyData(t *testing.T) {
 func TestFirstLinkCountsDirtyData(t *testing.T) { inBubble(t, testFirstLinkCountsDirtyData) }
 
 func testFirstLinkCountsDirtyData(t *testing.T) {
-	b := newVolumesBed(t)
-	dir := b.existing(t, "volume", cfs.ModeDir|0o777)
-	b.apply(0, cfs.Op{Kind: cfs.OpSetVolume, Ino: dir, Exclusive: true, Quota: cfs.Quota{Bytes: 1000}})
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	dir := cl.existing(t, "volume", cfs.ModeDir|0o777)
+	_, err := cl.Admin.CreateVolume(t.Context(), "/volume", cfs.Quota{Bytes: 1000}, admin.Options{Wait: true})
+	must(t, err)
+	c := cl.mount(t, exclusiveLeases)
 	f, a, err := c.Tmpfile(t.Context(), me, cfs.RootIno, 0o644, false, unix.O_WRONLY)
 	must(t, err)
 	write(t, f, make([]byte, 1001), 0)
@@ -108,13 +106,12 @@ func testFirstLinkCountsDirtyData(t *testing.T) {
 func TestDeletedFileDoesNotLiftQuota(t *testing.T) { inBubble(t, testDeletedFileDoesNotLiftQuota) }
 
 func testDeletedFileDoesNotLiftQuota(t *testing.T) {
-	b := newVolumesBed(t)
-	b.setRootQuota(cfs.Quota{Bytes: 1000})
-	c, _ := b.mountLeased(t)
-	gone := c.open(b.existing(t, "gone", cfs.ModeRegular))
-	defer c.release(gone)
-	b.apply(b.sess, cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "gone"})
-	must(t, gone.admit(t.Context(), cfs.Room{Bytes: 1}, nil))
+	cl := newCluster(t, oneDevice)
+	cl.setRootQuota(cfs.Quota{Bytes: 1000})
+	c := cl.mount(t, exclusiveLeases)
+	gone := cl.existing(t, "gone", cfs.ModeRegular)
+	cl.apply(cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "gone"})
+	must(t, client.ChargeQuota(t.Context(), c, gone))
 
 	f := create(t, c, "f")
 	_, err := f.Write(t.Context(), make([]byte, 1001), 0)
@@ -126,12 +123,10 @@ func testDeletedFileDoesNotLiftQuota(t *testing.T) {
 func TestCloseCommitsAfterSync(t *testing.T) { inBubble(t, testCloseCommitsAfterSync) }
 
 func testCloseCommitsAfterSync(t *testing.T) {
-	b := newVolumesBed(t)
-	c, _ := b.mountLeased(t)
-	c.syncFor(0, 0, &wirepb.Ack{})
-	until := c.closed.eagerUntil.Load().Add(time.Hour)
-	c.closed.eagerUntil.Store(&until)
-	if a := b.attr(untar(t, c, cfs.RootIno, "f", []byte("data"))); a.Size != 4 {
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	cl.syncSessions()
+	if a := cl.attr(untar(t, c, cfs.RootIno, "f", []byte("data"))); a.Size != 4 {
 		t.Errorf("the cluster has %d bytes of the closed file", a.Size)
 	}
 }
@@ -139,9 +134,9 @@ func testCloseCommitsAfterSync(t *testing.T) {
 func TestNoQuotaNoQueries(t *testing.T) { inBubble(t, testNoQuotaNoQueries) }
 
 func testNoQuotaNoQueries(t *testing.T) {
-	b := newVolumesBed(t)
-	c, _ := b.mountLeased(t)
-	queries := b.queries()
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	queries := cl.countQueries()
 	put(t, c, "f", randomBytes(1, 1<<20))
 	if n := queries(cfs.QueryStatfs); n != 0 {
 		t.Errorf("%d queries for room without any quota", n)
@@ -152,24 +147,24 @@ func testNoQuotaNoQueries(t *testing.T) {
 func TestSnapshotsDirAppears(t *testing.T) { inBubble(t, testSnapshotsDirAppears) }
 
 func testSnapshotsDirAppears(t *testing.T) {
-	b := newVolumesBed(t)
-	c, _ := b.mountLeased(t)
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	old := randomBytes(1, 1<<20)
 	file := put(t, c, "f", old)
-	must(t, c.commitAll(ctx, c.inodes.all()))
+	must(t, c.SyncAll(ctx))
 	names(t, c, cfs.RootIno)
 	_, err := c.Lookup(ctx, cfs.RootIno, cfs.SnapshotsDirName)
 	wantKind(t, err, cfs.NotFound)
 
-	root := b.snapshot("s")
+	root := cl.snapshot("s")
 	dir, err := c.Lookup(ctx, cfs.RootIno, cfs.SnapshotsDirName)
 	must(t, err)
 	if got := slices.Concat(names(t, c, cfs.RootIno), names(t, c, dir.Ino)); !slices.Equal(got, []string{"f", "s"}) {
 		t.Errorf("the root and its snapshots directory list %q", got)
 	}
 	must(t, c.Unlink(ctx, me, cfs.RootIno, "f"))
-	b.reclaim()
+	cl.reclaim()
 	same(t, "the snapshot", readIn(t, c, root, "f"), old)
 	_, err = c.Open(ctx, file.InSnapshot(root.SnapshotSlot()), unix.O_WRONLY)
 	wantKind(t, err, cfs.ReadOnly)
@@ -179,27 +174,25 @@ func testSnapshotsDirAppears(t *testing.T) {
 func TestRelocationKeepsSharing(t *testing.T) { inBubble(t, testRelocationKeepsSharing) }
 
 func testRelocationKeepsSharing(t *testing.T) {
-	b := newVolumesBed(t)
-	c := b.mount(t)
-	reader, _ := b.mountLeased(t)
+	cl := newCluster(t, sixDevices)
+	c := cl.mount(t)
+	reader := cl.mount(t, exclusiveLeases)
 	data := randomBytes(1, 1<<20)
 	file := put(t, c, "f", data)
-	root := b.snapshot("s")
+	root := cl.snapshot("s")
 	f := open(t, reader, "f", unix.O_RDONLY)
-	_, err := f.n.extentsAt(t.Context(), 0)
+	_, err := f.Read(t.Context(), make([]byte, 1), 0)
 	must(t, err)
 
-	before := b.extents(file)[0]
-	leaving := b.cmap.Load().Devices[0] // No other device can take its slots.
-	leaving.Draining = true
-	b.apply(0, cfs.Op{Kind: cfs.OpSetDevice, Device: leaving},
-		cfs.Op{Kind: cfs.OpSetJob, Job: cfs.Job{Device: leaving.ID, Kind: cfs.JobDrain, State: cfs.JobRunning}})
-	b.plan()
-	must(t, c.maps.Refresh(t.Context()))
-	_, _, err = (&restriper{c: c, log: c.log}).relocate(t.Context())
+	before := cl.extents(file)[0]
+	leaving := cl.clusterMap().Devices[0].ID // No other device can take its slots.
+	_, err = cl.Admin.RemoveDevice(t.Context(), leaving, admin.Options{})
 	must(t, err)
-	live, saved := b.extents(file)[0], b.extents(file.InSnapshot(root.SnapshotSlot()))[0]
-	if live.PG == before.PG || saved.Stripe != live.Stripe || b.reclaim() == 0 {
+	cl.awaitDevices(6)
+	must(t, client.RefreshMap(t.Context(), c))
+	must(t, client.Relocate(t.Context(), c))
+	live, saved := cl.extents(file)[0], cl.extents(file.InSnapshot(root.SnapshotSlot()))[0]
+	if live.PG == before.PG || saved.Stripe != live.Stripe || cl.reclaim() == 0 {
 		t.Errorf("the extent %+v became %+v, and %+v in the snapshot", before, live, saved)
 	}
 	same(t, "the snapshot", readIn(t, reader, root, "f"), data)

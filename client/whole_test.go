@@ -1,4 +1,4 @@
-package client
+package client_test
 
 import (
 	"math/rand/v2"
@@ -6,17 +6,20 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // Small reads that come back to a stripe are answered from memory, as long as they do and the stripe is the file's.
 func TestSmallReadsComeBack(t *testing.T) { inBubble(t, testSmallReadsComeBack) }
 
 func testSmallReadsComeBack(t *testing.T) {
-	b := newBed(t, 3)
+	cl := newCluster(t, sixDevices).withoutHooks()
 	data := randomBytes(1, 9<<20)
-	put(t, b.mount(t), "f", data)
-	c := b.mount(t, func(cfg *Config) { cfg.ReadBytes = 1 << 20 })
-	c.stripes.SetHedgeDelay(time.Hour)
+	put(t, cl.mount(t), "f", data)
+	c := cl.mount(t, func(cfg *client.Config) { cfg.ReadBytes = 1 << 20 })
+	client.Stripeio(c).SetHedgeDelay(time.Hour)
 	f := open(t, c, "f", unix.O_RDWR)
 	rng := rand.New(rand.NewPCG(1, 2))
 	p := make([]byte, 6000)
@@ -27,11 +30,11 @@ func testSmallReadsComeBack(t *testing.T) {
 		must(t, err)
 		same(t, "read", p[:n], data[off:min(off+len(p), len(data))])
 	}
-	eventually(t, "all is in memory", func() bool {
+	testkit.Eventually(t, "all is in memory", func() bool {
 		for range 100 {
 			read(len(data))
 		}
-		return c.Stats().stripes.StripesCached.Load() == 3
+		return counter(t, c, "whole_stripes") == 3
 	})
 	before := c.Stats().BytesFetched()
 	for range 1000 {

@@ -82,6 +82,9 @@ func (n *inode) write(p []byte, off int) int {
 			n.overwritten[at] = slices.Clone(n.data[at:min(at+sectorBytes, n.syncedBytes)])
 		}
 	}
+	if end > cap(n.data) {
+		n.data = slices.Grow(n.data, max(len(n.data), end-len(n.data))) // append would copy more often.
+	}
 	n.data, n.mtime = append(n.data, make([]byte, max(0, end-len(n.data)))...), time.Now()
 	return copy(n.data[off:], p)
 }

@@ -40,6 +40,7 @@ type Network struct {
 	delays    map[string]time.Duration
 	fixed     map[string]time.Duration // propagation delays
 	links     map[route]*link          // by a route with one address
+	instant   map[string]bool          // addresses without latency
 	trace     uint32
 }
 
@@ -48,7 +49,7 @@ func New(seed uint64) *Network {
 	return &Network{
 		rng: rand.New(rand.NewPCG(seed, 0)), listeners: map[string]*listener{}, blocked: map[route]int{},
 		filtered: map[route]int{}, delays: map[string]time.Duration{}, links: map[route]*link{},
-		fixed: map[string]time.Duration{},
+		fixed: map[string]time.Duration{}, instant: map[string]bool{},
 	}
 }
 
@@ -130,7 +131,14 @@ func (n *Network) SetPropagationDelay(ip string, d time.Duration) {
 	n.locked(func() { n.fixed[ip] = d })
 }
 
+// RemoveLatency makes data from and to an IP address arrive at once. A test can then observe or
+// forward traffic from there without changing its timing.
+func (n *Network) RemoveLatency(ip string) { n.locked(func() { n.instant[ip] = true }) }
+
 func (n *Network) delay(r route) time.Duration {
+	if n.instant[r.from] || n.instant[r.to] {
+		return 0
+	}
 	half, fixed := latency/2, time.Duration(0)
 	if r.from != r.to {
 		half += (n.delays[r.from] + n.delays[r.to]) / 2

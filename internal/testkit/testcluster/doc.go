@@ -8,5 +8,7 @@
 //		...
 //	})
 //
+// A Proxy lets a test count, hold, drop, fail or alter the requests of clients.
+//
 // Prefer simulated machines. Real ones are for code that needs the kernel or another process.
 package testcluster

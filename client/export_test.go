@@ -1,0 +1,229 @@
+package client
+
+import (
+	"context"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/stripeio"
+	"github.com/claudefs/claudefs/wire"
+)
+
+// This file has every use of internals by the tests in package client_test.
+
+// Limits and intervals.
+const (
+	CommitAfter       = commitAfter
+	CommitClosedAfter = commitClosedAfter
+	DirPage           = dirPage
+	FloorAfter        = floorAfter
+	HeartbeatEvery    = heartbeatEvery
+	IdleLeaseTime     = disownAfter
+	MaxFrontEndTTL    = keepMost
+	MaxLockWaits      = maxLockWaits
+	MaxOutstanding    = maxOutstanding
+	MaxStride         = maxStride
+	MaxWindowRows     = maxWindowRows
+	MinStatWindow     = minStatWindow
+	RemovalWait       = removalWait
+	RestripePage      = restripePage
+)
+
+// The session.
+
+func IsClosed(c *Client) bool                         { return c.ctx.Err() != nil }
+func LeaseLeft(c *Client) time.Duration               { return c.leases.left() }
+func LeaseEpoch(c *Client) uint64                     { return c.leases.state.Load().epoch }
+func RefreshMap(ctx context.Context, c *Client) error { return c.maps.Refresh(ctx) }
+func MetadataPool(c *Client) *wire.Pool               { return c.meta }
+
+func NextStripeCounter(c *Client) uint64 {
+	w := c.session.Load().stripes
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.next
+}
+
+func LockOwners(c *Client) int {
+	c.locks.mu.Lock()
+	defer c.locks.mu.Unlock()
+	return len(c.locks.owners)
+}
+
+// The metadata cache.
+
+func EvictAll(c *Client)                            { c.leases.forget() }
+func EvictAttr(c *Client, i cfs.Ino)                { c.cache.forgetAttr(i) }
+func EvictName(c *Client, dir cfs.Ino, name string) { c.cache.forgetName(dir, name) }
+func EvictListing(c *Client, dir cfs.Ino)           { c.cache.dropListing(dir) }
+func HasUnknownOutcomes(c *Client) bool             { return c.cache.doubts.Load() != 0 }
+
+func CachedName(c *Client, dir cfs.Ino, name string) (cfs.Ino, bool) { return c.cachedName(dir, name) }
+
+func IsAttrCached(c *Client, i cfs.Ino) bool {
+	_, ok := c.cachedAttr(i)
+	return ok
+}
+
+// QueryXattr is like GetXattr, but does not use the knowledge that a new file has no xattrs.
+func QueryXattr(ctx context.Context, c *Client, i cfs.Ino, name string) error {
+	_, err := c.cachedValue(ctx, valueKey{ino: i, kind: cfs.QueryGetXattr, name: name})
+	return err
+}
+
+// CheckCacheBounds fails the test if a table of the cache exceeds its limit.
+func CheckCacheBounds(t *testing.T, c *Client) {
+	for i := range c.cache.shard {
+		s := &c.cache.shard[i]
+		s.mu.Lock()
+		for what, n := range map[string][2]int{
+			"attributes": {len(s.attrs.young) + len(s.attrs.old), 2 * maxCached}, "names": {len(s.names.young) + len(s.names.old), 2 * maxCached},
+			"values": {len(s.values.young) + len(s.values.old), 2 * maxValues}, "listings": {len(s.listings), maxListings},
+		} {
+			if n[0] > n[1] {
+				t.Errorf("a shard of the cache has %d %s, more than %d", n[0], what, n[1])
+			}
+		}
+		s.mu.Unlock()
+	}
+	if n := c.cache.names.Load(); n > maxListedAll {
+		t.Errorf("listings have %d names, more than %d", n, maxListedAll)
+	}
+}
+
+func MaximizeOpenAhead(c *Client)   { c.openAhead.by[byCookie].many = cfs.MaxAhead }
+func OpensPerListing(c *Client) int { return int(c.openAhead.withListing()) }
+
+// The inode table.
+
+func TrackedInodes(c *Client) int                  { return len(c.inodes.all()) }
+func OpenInodes(c *Client) int                     { return int(c.openCount()) }
+func InodesWithErrors(c *Client) int               { return int(c.inodes.mourned.Load()) }
+func PendingRemovals(c *Client) int                { return len(c.removals.set) }
+func AwaitReleases(ctx context.Context, c *Client) { c.holds.wait(ctx) }
+func EvictExtents(f *File)                         { f.n.dropExtents() }
+
+// ChargeQuota requests room for one byte of an inode that the leader does not know to be open.
+func ChargeQuota(ctx context.Context, c *Client, i cfs.Ino) error {
+	n := c.open(i)
+	defer c.release(n)
+	return n.admit(ctx, cfs.Room{Bytes: 1}, nil)
+}
+
+// Write-back.
+
+func Stripeio(c *Client) *stripeio.Client      { return c.stripes }
+func SetCloseDelay(c *Client, d time.Duration) { c.closed.delay = d }
+func IsCloseOrderStuck(c *Client) bool         { return c.closed.order.isStuck() }
+func StartWriteBack(c *Client, i cfs.Ino)      { c.find(i).sealAll() }
+func WriteBackErrors(f *File) int              { return int(f.n.failed()) }
+
+// WriteBack commits a file, and leaves a write-back error unreported.
+func WriteBack(ctx context.Context, f *File) error { return f.n.flush(ctx) }
+
+// WriteBackFirstChunk commits only the dirty chunk at offset 0, which must be one of two.
+func WriteBackFirstChunk(ctx context.Context, f *File) error {
+	f.n.mu.Lock()
+	defer f.n.mu.Unlock()
+	f.n.sealLocked(func(k *chunk) bool { return k.off == 0 })
+	return f.n.waitLocked(ctx, func() bool { return len(f.n.chunks) == 1 })
+}
+
+// RunTimers does the periodic write-back and return of idle leases as if the time were now.
+func RunTimers(c *Client, now time.Time) {
+	for _, n := range c.inodes.all() {
+		c.age(n, now)
+	}
+}
+
+// CommitInBackground commits an operation on a file as the timer does.
+func CommitInBackground(f *File, op cfs.Op) error {
+	_, err := f.c.carry(f.n, &work{sess: f.c.session.Load(), lazy: true, ops: []cfs.Op{op}})
+	return err
+}
+
+func IsDirty(f *File) bool {
+	f.n.mu.Lock()
+	defer f.n.mu.Unlock()
+	return f.n.dirtyLocked()
+}
+
+// AwaitBuffering waits until writes to f may stay in memory. A new session has no leases at first.
+func AwaitBuffering(ctx context.Context, f *File) {
+	for alone := false; !alone; alone, _ = f.n.isAlone() {
+		f.n.register(ctx)
+	}
+}
+
+// BlockWrites takes the lock that orders the writes of a file.
+func BlockWrites(ctx context.Context, f *File) (unblock func(), err error) {
+	return func() { f.n.order.Release(orderAlone) }, f.n.order.take(ctx, orderAlone)
+}
+
+func BufferedBytes(c *Client) int64 {
+	c.memory.mu.Lock()
+	defer c.memory.mu.Unlock()
+	return c.memory.used
+}
+
+// AddBufferedBytes occupies write buffer memory, or frees it if n is negative.
+func AddBufferedBytes(c *Client, n int64) {
+	m := c.memory
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.used += n
+	close(m.freed)
+	m.freed = make(chan struct{})
+}
+
+// RequeueAttrs returns the attributes that are pending after a commit of sent has failed, if the
+// file was last written at writtenNS.
+func RequeueAttrs(f *File, mask cfs.SetMask, sent cfs.Attr, writtenNS int64) cfs.SetMask {
+	n := f.n
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.sent, n.mtimeNS = folded{mask, sent}, writtenNS
+	n.restoreLocked()
+	mask, n.sent, n.pend = n.pend.mask, folded{}, folded{}
+	return mask
+}
+
+// Exclusive leases.
+
+func HoldsExclusive(c *Client, i cfs.Ino) bool { return c.owns(i) }
+func ExclusiveLeases(c *Client) int            { return int(c.inodes.owned.Load()) }
+func StartLeaseReturn(c *Client, i cfs.Ino)    { c.find(i).leave() }
+
+func ReturnLease(ctx context.Context, c *Client, i cfs.Ino) error { return c.surrender(ctx, i) }
+
+// LateCreateReply returns a function that delivers the reply to a create that was sent now.
+func LateCreateReply(c *Client) func(a *cfs.Attr, isNew bool) {
+	s := c.session.Load()
+	g := c.grantOf(s)
+	return func(a *cfs.Attr, isNew bool) { c.adopt(s, a, cfs.RootIno, g, isNew) }
+}
+
+// The write-behind queue.
+
+func HasInodeNumbers(c *Client) bool { return c.peekIno(c.session.Load()) != 0 }
+
+// OverflowLostNames fills the record of directories whose queued changes were lost.
+func OverflowLostNames(c *Client) {
+	for i := range cfs.Ino(maxLostNames) {
+		c.lostNames.add(1<<40+i, cfs.E("commit", cfs.NoSession, nil))
+	}
+}
+
+// Restriping.
+
+func IsRestripeConflict(err error) bool { return isRestripeConflict(err) }
+
+func RestripeWindow(ctx context.Context, c *Client, w cfs.Window) (bytes uint64, err error) {
+	return c.restripeWindow(ctx, w, &pace{})
+}
+
+func Relocate(ctx context.Context, c *Client) error {
+	_, _, err := (&restriper{c: c, log: c.log}).relocate(ctx)
+	return err
+}
