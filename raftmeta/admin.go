@@ -2,12 +2,14 @@ package raftmeta
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/placement"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -21,13 +23,6 @@ type adminCall struct {
 	text  string
 	node  cfs.NodeID // of the verbs of nodes and voters
 	other cfs.NodeID
-
-	done chan adminOutcome // room for one
-}
-
-type adminOutcome struct {
-	text string // what was done, for people
-	err  error
 }
 
 // serveAdmin has the leader's duties carry out what they alone may.
@@ -54,7 +49,7 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 		return wire.Response{}, cfs.Errorf("admin", cfs.BadRequest, "node ID %d or %d is out of range", m.Node, m.Other)
 	}
 	c := &adminCall{verb: wire.Verb(m.Verb), id: cfs.DeviceID(m.Device), rate: m.RateBytes, force: m.Force, text: m.Text,
-		node: cfs.NodeID(m.Node), other: cfs.NodeID(m.Other), done: make(chan adminOutcome, 1)}
+		node: cfs.NodeID(m.Node), other: cfs.NodeID(m.Other)}
 	if !isDeviceVerb(c.verb) && !ofMembers(c.verb) && c.verb != wire.VerbUpgradeFinish && c.verb != wire.VerbRedundancySet && c.verb != wire.VerbReclaimRelease {
 		return wire.Response{}, cfs.Errorf("", cfs.Unsupported, "the leader does not support admin verb %d", m.Verb)
 	}
@@ -62,29 +57,23 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 	if d == nil {
 		return wire.Response{}, n.notLeader("admin")
 	}
-	select {
-	case d.admin <- c:
-	case <-d.ended:
-		return wire.Response{}, n.notLeader("admin")
-	case <-ctx.Done():
-		return wire.Response{}, cfs.E("admin", contextKind(ctx), ctx.Err())
+	var text string
+	err := d.loop.Do(ctx, "admin", func(ctx context.Context) (err error) {
+		text, err = c.serve(ctx, d)
+		return err
+	})
+	if errors.Is(err, control.ErrStopped) {
+		err = n.notLeader("admin")
 	}
-	select {
-	case o := <-c.done:
-		if o.err != nil {
-			return wire.Response{}, o.err
-		}
-		return wire.Response{Body: &wirepb.AdminReply{Device: m.Device, Text: o.text, Level: uint32(n.Map().Level)}}, nil
-	case <-ctx.Done():
-		return wire.Response{}, cfs.E("admin", contextKind(ctx), ctx.Err())
+	if err != nil {
+		return wire.Response{}, err
 	}
+	return wire.Response{Body: &wirepb.AdminReply{Device: m.Device, Text: text, Level: uint32(n.Map().Level)}}, nil
 }
 
 // serve runs in the duties' goroutine. The change is proposed to the end even where
 // the caller has gone: what duties propose next is to come after it.
-func (c *adminCall) serve(ctx context.Context, d *duties) {
-	var text string
-	var err error
+func (c *adminCall) serve(ctx context.Context, d *duties) (text string, err error) {
 	switch {
 	case ofMembers(c.verb):
 		text, err = c.members(ctx, d)
@@ -104,7 +93,7 @@ func (c *adminCall) serve(ctx context.Context, d *duties) {
 	if err == nil {
 		d.n.log.Info("admin command executed", "result", text)
 	}
-	c.done <- adminOutcome{text, err}
+	return text, err
 }
 
 func isDeviceVerb(v wire.Verb) bool {
@@ -120,7 +109,7 @@ func (c *adminCall) changeDevice(ctx context.Context, d *duties) (string, error)
 	}
 	ops, text, err := c.plan(m, usage)
 	if err == nil && len(ops) > 0 {
-		err = d.propose(ctx, ops...)
+		err = control.Commit(ctx, d.n.raftLog, ops...)
 	}
 	return text, err
 }

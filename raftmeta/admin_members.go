@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/placement"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -23,7 +24,7 @@ func (c *adminCall) members(ctx context.Context, d *duties) (string, error) {
 	case wire.VerbVoterAdd:
 		return c.addVoter(ctx, d, m, r, c.node, 0)
 	case wire.VerbVoterReplace:
-		if v := r.find(c.node); v == nil || v.Learner {
+		if v := r.Find(c.node); v == nil || v.Learner {
 			return "", cfs.Errorf("", cfs.NotFound, "node %d is not a voter", c.node)
 		}
 		return c.addVoter(ctx, d, m, r, c.other, c.node)
@@ -44,23 +45,14 @@ func (d *duties) beatOf(id cfs.NodeID) *beat {
 	return d.beats[id]
 }
 
-func nodeOf(m *cfs.Map, id cfs.NodeID) *cfs.Node {
-	for i := range m.Nodes {
-		if m.Nodes[i].ID == id {
-			return &m.Nodes[i]
-		}
-	}
-	return nil
-}
-
 // addVoter makes a node a learner, which the duties bring on from there.
-func (c *adminCall) addVoter(ctx context.Context, d *duties, m *cfs.Map, r *roster, id, replaces cfs.NodeID) (string, error) {
-	n, b := nodeOf(m, id), d.beatOf(id)
+func (c *adminCall) addVoter(ctx context.Context, d *duties, m *cfs.Map, r *control.Roster, id, replaces cfs.NodeID) (string, error) {
+	n, b := control.FindNode(m, id), d.beatOf(id)
 	// One that was removed a moment ago ends its replica, and says so with its next heartbeat.
-	for begun := time.Now(); b != nil && b.node.Voter && r.find(id) == nil && time.Since(begun) < 2*d.n.cfg.NodeTimeout && ctx.Err() == nil; b = d.beatOf(id) {
+	for begun := time.Now(); b != nil && b.node.Voter && r.Find(id) == nil && time.Since(begun) < 2*d.n.cfg.NodeTimeout && ctx.Err() == nil; b = d.beatOf(id) {
 		ctxtime.Sleep(ctx, dutyInterval)
 	}
-	switch v := r.find(id); {
+	switch v := r.Find(id); {
 	case v != nil && v.Learner && v.Replaces == replaces:
 		return fmt.Sprintf("node %d is already a learner, and will become a voter once it has caught up", id), nil
 	case v != nil:
@@ -71,13 +63,13 @@ func (c *adminCall) addVoter(ctx context.Context, d *duties, m *cfs.Map, r *rost
 		return "", cfs.Errorf("", cfs.Unavailable, "node %d is %v: it must be up to become a voter", id, n.State)
 	case b.node.Voter:
 		return "", cfs.Errorf("", cfs.Busy, "node %d has not stopped its previous replica yet: try again shortly", id)
-	case len(r.members) >= maxVoters:
-		return "", cfs.Errorf("", cfs.TooBig, "the cluster has %d voters and learners, and the limit is %d", len(r.members), maxVoters)
-	case slices.ContainsFunc(r.members, func(m fsm.Member) bool { return m.Learner }):
+	case len(r.Members) >= maxVoters:
+		return "", cfs.Errorf("", cfs.TooBig, "the cluster has %d voters and learners, and the limit is %d", len(r.Members), maxVoters)
+	case slices.ContainsFunc(r.Members, func(m fsm.Member) bool { return m.Learner }):
 		return "", cfs.Errorf("", cfs.Busy, "another node is still a learner: wait until it is a voter")
 	}
 	next := fsm.Member{ID: id, Addr: n.Addr, Learner: true, Replaces: replaces}
-	err := d.changeMembers(ctx, &memberChange{member: next}, func(r *roster) bool { return r.find(id) != nil })
+	err := d.changeMembers(ctx, &memberChange{member: next}, func(r *control.Roster) bool { return r.Find(id) != nil })
 	text := fmt.Sprintf("node %d is a learner, and will become a voter once it has caught up", id)
 	if replaces != 0 {
 		text += fmt.Sprintf("; node %d will then be removed from the voters", replaces)
@@ -86,8 +78,8 @@ func (c *adminCall) addVoter(ctx context.Context, d *duties, m *cfs.Map, r *rost
 }
 
 // removeVoter ends a node's part in the log.
-func (c *adminCall) removeVoter(ctx context.Context, d *duties, r *roster) (string, error) {
-	v := r.find(c.node)
+func (c *adminCall) removeVoter(ctx context.Context, d *duties, r *control.Roster) (string, error) {
+	v := r.Find(c.node)
 	if v == nil {
 		return "", cfs.Errorf("", cfs.NotFound, "node %d is not a voter", c.node)
 	}
@@ -107,7 +99,7 @@ func (c *adminCall) removeVoter(ctx context.Context, d *duties, r *roster) (stri
 
 // drainNode drains every device of a node as the removal of each does.
 func (c *adminCall) drainNode(ctx context.Context, d *duties, m *cfs.Map) (string, error) {
-	if nodeOf(m, c.node) == nil {
+	if control.FindNode(m, c.node) == nil {
 		return "", cfs.Errorf("", cfs.NotFound, "the cluster has no node %d", c.node)
 	}
 	usage, err := d.n.usage()
@@ -134,18 +126,18 @@ func (c *adminCall) drainNode(ctx context.Context, d *duties, m *cfs.Map) (strin
 	}
 	err = c.checkRoom(d.withReported(m), usage, ops, fmt.Sprintf("node %d", c.node))
 	if err == nil && len(ops) > 0 {
-		err = d.propose(ctx, ops...)
+		err = control.Commit(ctx, d.n.raftLog, ops...)
 	}
 	return fmt.Sprintf(`drain started for %d devices of node %d; follow it with "cfs admin job list"`, count, c.node), err
 }
 
 // removeNode forgets a node that has nothing and is nobody.
-func (c *adminCall) removeNode(ctx context.Context, d *duties, m *cfs.Map, r *roster) (string, error) {
-	n := nodeOf(m, c.node)
+func (c *adminCall) removeNode(ctx context.Context, d *duties, m *cfs.Map, r *control.Roster) (string, error) {
+	n := control.FindNode(m, c.node)
 	if n == nil {
 		return "", cfs.Errorf("", cfs.NotFound, "the cluster has no node %d", c.node)
 	}
-	if r.find(c.node) != nil {
+	if r.Find(c.node) != nil {
 		return "", cfs.Errorf("", cfs.Invalid, "node %d is a voter: run \"cfs admin voter remove %[1]d\" first", c.node)
 	}
 	usage, err := d.n.usage()
@@ -163,7 +155,7 @@ func (c *adminCall) removeNode(ctx context.Context, d *duties, m *cfs.Map, r *ro
 	if err := d.dropGroups(ctx, usage); err != nil { // A drain that has just ended leaves empty groups.
 		return "", err
 	}
-	if err := d.propose(ctx, cfs.Op{Kind: cfs.OpRemoveNode, Node: *n}); err != nil {
+	if err := control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpRemoveNode, Node: *n}); err != nil {
 		return "", cfs.Errorf("", cfs.KindOf(err), "placement groups still use devices of node %d; try again later (%w)", c.node, err)
 	}
 	d.mu.Lock()

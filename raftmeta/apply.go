@@ -225,7 +225,7 @@ func (l *loop) publish(eff *effects) error {
 		d.noteSessions(eff.sessions)
 		d.waits.changed(eff.locks, slices.ContainsFunc(eff.sessions, func(c sessionChange) bool { return c.ended }))
 		if eff.mapChanged {
-			d.wake()
+			d.loop.Wake()
 		}
 	}
 	return nil

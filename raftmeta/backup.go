@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/backup"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -76,7 +77,7 @@ func (d *duties) dropAbandonedBackups(ctx context.Context) error {
 	for _, b := range list {
 		if b.State != cfs.BackupComplete {
 			d.n.log.Info("dropping an incomplete backup", "id", b.ID)
-			err = errors.Join(err, d.propose(ctx, cfs.Op{Kind: cfs.OpDropBackup, Index: b.ID}))
+			err = errors.Join(err, control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpDropBackup, Index: b.ID}))
 		}
 	}
 	return err
@@ -137,9 +138,9 @@ func (d *duties) takeBackup(ctx context.Context, s *backupStream) error {
 func (n *Node) checkBackup(start cfs.Op, after uint64) error {
 	m := n.Map()
 	if m.Identity == (cfs.UUID{}) || m.CA == "" && !m.TLSOff {
-		return stillForming("backup")
+		return control.StillForming("backup")
 	}
-	if err := checkLevel(&cfs.Command{Ops: []cfs.Op{start}}, m.Level); err != nil {
+	if err := control.CheckLevel(&cfs.Command{Ops: []cfs.Op{start}}, m.Level); err != nil {
 		return err
 	}
 	list, err := n.Backups()
@@ -168,7 +169,7 @@ func (n *Node) backupKey(req *wirepb.Backup) (*backup.Key, error) {
 func (n *Node) raiseBackup(ctx context.Context, id uint64, state cfs.BackupState) error {
 	done := make(chan error, 1)
 	n.background.Go(func() {
-		done <- n.ownKind(ctx, "record the backup", cfs.Op{Kind: cfs.OpSetBackup, Index: id, Flags: uint32(state)})
+		done <- control.CommitAs(ctx, n.raftLog, "record the backup", cfs.Op{Kind: cfs.OpSetBackup, Index: id, Flags: uint32(state)})
 	})
 	select {
 	case err := <-done:

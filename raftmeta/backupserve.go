@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/chanlock"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -189,7 +190,7 @@ func (n *Node) checkComplete(id uint64) error {
 }
 
 func (n *Node) removeBackup(ctx context.Context, id uint64) error {
-	switch err := n.ownKind(ctx, "remove backup", cfs.Op{Kind: cfs.OpDropBackup, Index: id}); {
+	switch err := control.CommitAs(ctx, n.raftLog, "remove backup", cfs.Op{Kind: cfs.OpDropBackup, Index: id}); {
 	case cfs.KindOf(err) == cfs.NotFound:
 		return cfs.Errorf("", cfs.NotFound, `no backup has the ID %d: see "cfs admin backup list"`, id)
 	case err != nil:

@@ -6,6 +6,7 @@ import (
 	"testing/synctest"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -14,7 +15,7 @@ func TestBackupRetryStartsAfterATransientFailure(t *testing.T) {
 		d := &duties{backups: newBackupStreams(&Config{})}
 		go func() {
 			s := <-d.backups.started
-			s.err = stillForming("backup")
+			s.err = control.StillForming("backup")
 			close(s.ended)
 		}()
 		request := &wirepb.Backup{Action: wirepb.Backup_READ, Stream: 1}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -57,7 +58,7 @@ func (c *stateCheck) abandonedLocked() bool {
 // checkState starts the check that req names, or continues to wait for it.
 func (n *Node) checkState(ctx context.Context, req *wirepb.Check) (*wirepb.CheckReply, error) {
 	if ctx.Err() != nil {
-		return nil, cfs.E(checkOp, contextKind(ctx), ctx.Err())
+		return nil, cfs.E(checkOp, control.ContextKind(ctx), ctx.Err())
 	}
 	c, err := n.joinCheck(req)
 	if err != nil {
@@ -70,7 +71,7 @@ func (n *Node) checkState(ctx context.Context, req *wirepb.Check) (*wirepb.Check
 	}
 	select {
 	case <-ctx.Done():
-		return nil, cfs.E(checkOp, contextKind(ctx), ctx.Err())
+		return nil, cfs.E(checkOp, control.ContextKind(ctx), ctx.Err())
 	case <-poll:
 		return &wirepb.CheckReply{Running: true}, nil
 	case <-c.done:

@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -134,7 +135,7 @@ func (n *Node) unwrap(k cfs.DataKey) ([]byte, error) {
 
 // serverKeys returns what each server has reported to this leader, in the order of their IDs.
 func (d *duties) serverKeys() []*wirepb.ServerKeys {
-	ids := slices.Collect(maps.Keys(d.n.roster.Load().addrs))
+	ids := slices.Collect(maps.Keys(d.n.roster.Load().Addrs))
 	for _, node := range d.n.Map().Nodes {
 		ids = append(ids, node.ID)
 	}
@@ -198,7 +199,7 @@ func (d *duties) adoptMasterKey(ctx context.Context) error {
 	}
 	if len(keys) == 0 {
 		d.n.log.Info("turning encryption on: every server has the master key", "master_key", key.Fingerprint().String())
-		return d.propose(ctx, newDataKey(key))
+		return control.Commit(ctx, d.n.raftLog, newDataKey(key))
 	}
 	ops := make([]cfs.Op, len(keys))
 	for i, k := range keys {
@@ -209,7 +210,7 @@ func (d *duties) adoptMasterKey(ctx context.Context) error {
 		ops[i] = cfs.Op{Kind: cfs.OpAddDataKey, Index: uint64(k.ID), Value: key.Wrap(dataKeyPurpose, secret)}
 	}
 	d.n.log.Info("wrapping the data keys with the new master key", "master_key", key.Fingerprint().String())
-	return d.propose(ctx, ops...)
+	return control.Commit(ctx, d.n.raftLog, ops...)
 }
 
 // rotateKey adds a data key. It does nothing if the key to replace is no longer the current one,

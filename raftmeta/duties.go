@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/mapdelta"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
@@ -35,8 +36,7 @@ const (
 // timer restarted, and end with its leadership.
 type duties struct {
 	n          *Node
-	kick       chan struct{}
-	admin      chan *adminCall // for run, which alone changes the layout: what it read stays true
+	loop       *control.Loop
 	ended      <-chan struct{}
 	cancel     context.CancelFunc
 	waits      *lockWaits
@@ -91,7 +91,7 @@ type slotOf struct {
 func (l *loop) beginDuties() error {
 	n := l.n
 	ctx, cancel := context.WithCancel(context.Background())
-	d := &duties{n: n, hearing: time.Now(), kick: make(chan struct{}, 1), admin: make(chan *adminCall), ended: ctx.Done(), cancel: cancel, waits: newLockWaits(),
+	d := &duties{n: n, hearing: time.Now(), ended: ctx.Done(), cancel: cancel, waits: newLockWaits(),
 		beats: map[cfs.NodeID]*beat{}, down: map[cfs.DeviceID]time.Time{}, recorded: map[cfs.DeviceID]time.Time{}}
 	err := n.state.view(func(v kv.View) error {
 		open, err := fsm.Sessions(v)
@@ -114,10 +114,14 @@ func (l *loop) beginDuties() error {
 	}
 	d.backups = newBackupStreams(&n.cfg)
 	d.names = n.newNameIndex(d.ended)
+	d.loop = control.NewLoop(ctx, control.LoopConfig{
+		Interval: min(dutyInterval, n.cfg.NodeTimeout/4, n.cfg.SessionTimeout/4),
+		MaxDelay: n.cfg.NodeTimeout / 4, OnStall: d.hearAnew, Logger: n.log,
+	})
 	n.duties.Store(d)
 	n.background.Go(func() { d.runBackups(ctx) })
 	work := []func(context.Context) error{d.sessions.tick, d.updateNodes, d.adoptMasterKey, d.raiseRedundancy, d.retire, d.place, d.workMembers, d.reap, d.measureLeases}
-	n.background.Go(func() { d.run(ctx, work) })
+	n.background.Go(func() { d.loop.Run(work...) })
 	n.background.Go(func() { d.maintainVolumes(ctx) })
 	return nil
 }
@@ -133,59 +137,6 @@ func (l *loop) endDuties() {
 	if d := l.n.duties.Swap(nil); d != nil {
 		d.cancel()
 	}
-}
-
-func (d *duties) wake() {
-	select {
-	case d.kick <- struct{}{}:
-	default:
-	}
-}
-
-func (d *duties) run(ctx context.Context, work []func(context.Context) error) {
-	interval := min(dutyInterval, d.n.cfg.NodeTimeout/4, d.n.cfg.SessionTimeout/4)
-	tick := time.NewTicker(interval)
-	defer tick.Stop()
-	woke := time.Now()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		case <-d.kick:
-		case c := <-d.admin:
-			c.serve(ctx, d)
-			woke = time.Now() // it was not held up, but did what it was asked to
-		}
-		if late := time.Since(woke) - interval; late > d.n.cfg.NodeTimeout/4 {
-			d.hearAnew(late)
-		}
-		d.round(ctx, work)
-		woke = time.Now() // however long the duties took, the others were heard meanwhile
-	}
-}
-
-// round does each duty once. One that is refused is in no other's way; where no
-// command passes at all the rest waits too.
-func (d *duties) round(ctx context.Context, work []func(context.Context) error) {
-	for _, duty := range work {
-		err := duty(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		if err != nil {
-			d.n.log.Warn("leader task failed and will be retried", "err", err)
-		}
-		if endsRound(err) {
-			return
-		}
-	}
-}
-
-// endsRound reports whether an error means that no command can be committed now.
-func endsRound(err error) bool {
-	k := cfs.KindOf(err)
-	return k == cfs.NotLeader || k == cfs.Unavailable || k == cfs.Closed
 }
 
 // hearAnew restarts every timer after this process itself was held up: what it did not
@@ -204,15 +155,6 @@ func (d *duties) hearAnew(late time.Duration) {
 // silentLocked is how long a peer last heard at t has been silent while this leader was listening.
 func (d *duties) silentLocked(t time.Time) time.Duration {
 	return min(time.Since(t), time.Since(d.hearing))
-}
-
-// propose proposes the leader's own operations; a refusal is an error.
-func (d *duties) propose(ctx context.Context, ops ...cfs.Op) error {
-	r, err := d.n.own(ctx, ops...)
-	if err == nil && r.Kind != cfs.KindOK {
-		err = cfs.Errorf("propose", r.Kind, "operation %d of %d was rejected: %v", r.Failed+1, len(ops), r.Kind)
-	}
-	return err
 }
 
 // noteSessions follows sessions that were opened or ended.
@@ -268,7 +210,7 @@ func decodeBeat(m *wirepb.Heartbeat, from *wire.Peer) (*beat, error) {
 // that the cluster knows under its id, or the node's certificate is of one that the cluster has forgotten.
 func (d *duties) hearNode(b *beat) error {
 	if d.n.Map().CA != "" && !d.n.Knows(b.node.ID) {
-		return unknownNode("heartbeat", b.node.ID)
+		return control.UnknownNode("heartbeat", b.node.ID)
 	}
 	if own := d.n.Map().Identity; len(b.bound) > 0 && !slices.Equal(b.bound, own[:]) {
 		return cfs.Errorf("heartbeat", cfs.WrongCluster, "the devices of node %d belong to another cluster with the same name", b.node.ID)
@@ -287,7 +229,7 @@ func (d *duties) hearNode(b *beat) error {
 	d.beats[b.node.ID] = b
 	d.mu.Unlock()
 	if len(d.changes(d.n.Map())) > 0 {
-		d.wake()
+		d.loop.Wake()
 	}
 	return nil
 }
@@ -434,7 +376,7 @@ func (d *duties) updateNodes(ctx context.Context) error {
 		ops = slices.Concat(level, d.firstDataKey(level), ops)
 		ops = ops[:min(len(ops), fsm.MaxOps)]
 	}
-	return d.propose(ctx, ops...)
+	return control.Commit(ctx, d.n.raftLog, ops...)
 }
 
 func (d *duties) settles() bool {
@@ -444,7 +386,7 @@ func (d *duties) settles() bool {
 	if patience > d.n.cfg.NodeTimeout {
 		return true
 	}
-	return heard >= d.n.roster.Load().voters() && len(d.changes(d.n.Map())) == 0
+	return heard >= d.n.roster.Load().Voters() && len(d.changes(d.n.Map())) == 0
 }
 
 // reap works off queued deletions, some at a time.
@@ -462,7 +404,7 @@ func (d *duties) reap(ctx context.Context) error {
 		if !u.Reapable {
 			return d.adjustInlineLimit(ctx, u.InlineBytes)
 		}
-		if err := d.propose(ctx, cfs.Op{Kind: cfs.OpReap}); err != nil {
+		if err := control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpReap}); err != nil {
 			return err
 		}
 	}

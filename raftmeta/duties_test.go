@@ -1,8 +1,6 @@
 package raftmeta
 
 import (
-	"context"
-	"errors"
 	"log/slog"
 	"slices"
 	"testing"
@@ -17,59 +15,8 @@ import (
 // idleDuties are those of a leader without a cluster.
 func idleDuties(nodeTimeout time.Duration) *duties {
 	return &duties{n: &Node{cfg: Config{NodeTimeout: nodeTimeout, SessionTimeout: time.Hour, JobInterval: time.Hour}, log: slog.New(slog.DiscardHandler)},
-		kick: make(chan struct{}, 1), admin: make(chan *adminCall), beats: map[cfs.NodeID]*beat{},
-		down: map[cfs.DeviceID]time.Time{}, recorded: map[cfs.DeviceID]time.Time{}}
-}
-
-// A duty that is refused does not keep the others from their turn; where no command passes they wait.
-func TestDutiesGoOn(t *testing.T) {
-	d := idleDuties(time.Minute)
-	for _, test := range []struct {
-		err  error
-		want int
-	}{
-		{nil, 3},
-		{cfs.E("propose", cfs.Invalid, nil), 3},
-		{cfs.E("propose", cfs.Conflict, nil), 3},
-		{cfs.E("propose", cfs.Overloaded, nil), 3},
-		{cfs.E("propose", cfs.NotLeader, nil), 2},
-		{cfs.E("propose", cfs.Unavailable, nil), 2},
-	} {
-		did := 0
-		duty := func(context.Context) error { did++; return nil }
-		d.round(t.Context(), []func(context.Context) error{duty, func(context.Context) error { did++; return test.err }, duty})
-		if did != test.want {
-			t.Errorf("%v: %d duties were done, want %d", test.err, did, test.want)
-		}
-	}
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	d.round(ctx, []func(context.Context) error{func(context.Context) error { return errors.New("ended") }, func(context.Context) error {
-		t.Error("a duty is done after the end")
-		return nil
-	}})
-}
-
-// Slow duties are not silence: the leader has heard the others meanwhile.
-func TestSlowDutiesRestartNoTimer(t *testing.T) { inBubble(t, testSlowDutiesRestartNoTimer) }
-
-func testSlowDutiesRestartNoTimer(t *testing.T) {
-	const timeout = 400 * time.Millisecond
-	d := idleDuties(timeout)
-	began := time.Now().Add(-time.Hour)
-	d.hearing = began
-	ctx, cancel := context.WithCancel(t.Context())
-	rounds := 0
-	d.run(ctx, []func(context.Context) error{func(context.Context) error {
-		time.Sleep(timeout)
-		if rounds++; rounds == 3 {
-			cancel()
-		}
-		return nil
-	}})
-	if d.hearing != began {
-		t.Error("the timers began anew")
-	}
+		beats: map[cfs.NodeID]*beat{},
+		down:  map[cfs.DeviceID]time.Time{}, recorded: map[cfs.DeviceID]time.Time{}}
 }
 
 // Time in which the leader was held up does not count for devices that are down, and the rest does.

@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -88,21 +89,9 @@ func (n *Node) renewal(p *wire.Peer, key string) (cfs.Principal, error) {
 	case p.Key != key:
 		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "a renewal must keep the certificate's own key %s; enrolling key %s needs a token", p.Key, key)
 	case p.Role == cfs.RoleStorage && !n.Knows(p.Certified):
-		return cfs.Principal{}, unknownNode(op, p.Certified)
+		return cfs.Principal{}, control.UnknownNode(op, p.Certified)
 	}
 	return cfs.Principal{ClusterID: n.cfg.ClusterID, Role: p.Role, Node: p.Certified}, nil
-}
-
-// Knows reports a server that is a member or in the map: what its certificate says counts as long as it is.
-func (n *Node) Knows(id cfs.NodeID) bool {
-	r := n.roster.Load()
-	_, peer := r.addrs[id]
-	return peer || r.find(id) != nil || nodeOf(n.Map(), id) != nil
-}
-
-// unknownNode is what a server is told that has no part in the cluster.
-func unknownNode(op string, id cfs.NodeID) error {
-	return cfs.Errorf(op, cfs.Denied, "node %d is not in this cluster, or was removed: join it with a token from \"cfs admin token create --role storage\"", id)
 }
 
 // useToken spends a token, and says whom it makes the peer. What is wrong with the request
@@ -156,9 +145,9 @@ func (n *Node) newcomer(id uint32) (cfs.NodeID, error) {
 	if id == 0 || id > 1<<16-1 {
 		return 0, cfs.Errorf(op, cfs.Invalid, "invalid node ID %d: want 1 to 65535", id)
 	}
-	known := nodeOf(n.Map(), cfs.NodeID(id))
+	known := control.FindNode(n.Map(), cfs.NodeID(id))
 	switch {
-	case n.roster.Load().find(cfs.NodeID(id)) != nil:
+	case n.roster.Load().Find(cfs.NodeID(id)) != nil:
 		return 0, cfs.Errorf(op, cfs.Conflict, "node %d is a voter: run \"cfs admin voter remove %d\" first", id, id)
 	case known != nil && known.State != cfs.StateDown && known.State != cfs.StateOut:
 		return 0, cfs.Errorf(op, cfs.Conflict, "node %d already exists and is %s: choose another ID, or stop that server first", id, known.State)
@@ -208,7 +197,7 @@ func (n *Node) createToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminR
 	if err != nil {
 		return nil, err
 	}
-	if err := n.ownKind(ctx, op, cfs.Op{Kind: cfs.OpAddToken, Token: kept}); err != nil {
+	if err := control.CommitAs(ctx, n.raftLog, op, cfs.Op{Kind: cfs.OpAddToken, Token: kept}); err != nil {
 		return nil, err
 	}
 	text := fmt.Sprintf("created token %s with role %s, valid until %s", t.ID, role, expires.UTC().Format(time.RFC3339))
@@ -217,7 +206,7 @@ func (n *Node) createToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminR
 }
 
 func (n *Node) removeToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminReply, error) {
-	switch err := n.ownKind(ctx, "token remove", cfs.Op{Kind: cfs.OpUseToken, Token: cfs.Token{ID: m.Text}}); {
+	switch err := control.CommitAs(ctx, n.raftLog, "token remove", cfs.Op{Kind: cfs.OpUseToken, Token: cfs.Token{ID: m.Text}}); {
 	case cfs.KindOf(err) == cfs.NotFound:
 		return nil, cfs.Errorf("", cfs.NotFound, `no unused token has the ID %q: see "cfs admin token list"`, m.Text)
 	case err != nil:
@@ -227,7 +216,7 @@ func (n *Node) removeToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminR
 }
 
 func (n *Node) revoke(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminReply, error) {
-	if err := n.ownKind(ctx, "revoke", cfs.Op{Kind: cfs.OpRevoke, Name: string(m.Text)}); err != nil {
+	if err := control.CommitAs(ctx, n.raftLog, "revoke", cfs.Op{Kind: cfs.OpRevoke, Name: string(m.Text)}); err != nil {
 		return nil, err
 	}
 	n.log.Info("admin command executed", "result", "revoked key "+m.Text)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/pki"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -26,7 +27,7 @@ func testEnrolment(t *testing.T) {
 	}
 	for _, op := range []cfs.Op{{Kind: cfs.OpSetCA, CA: ca}, {Kind: cfs.OpSetNode, Node: cfs.Node{ID: 5, Addr: "n5:1", State: cfs.StateUp}},
 		{Kind: cfs.OpSetNode, Node: cfs.Node{ID: 6, Addr: "n6:1", State: cfs.StateOut}}} {
-		if err := n.ownKind(t.Context(), "test", op); err != nil {
+		if err := control.CommitAs(t.Context(), n.raftLog, "test", op); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -82,7 +83,7 @@ func testEnrolment(t *testing.T) {
 	want("a server", enrol(&wire.Peer{}, &wirepb.Enrol{Token: storage, PublicKey: key, NodeId: 4, Name: "host\nname"}), cfs.KindOK, "")
 	want("its token again", enrol(&wire.Peer{}, &wirepb.Enrol{Token: storage, PublicKey: key, NodeId: 4}), cfs.Denied, "already used")
 	want("one that is out", enrol(&wire.Peer{}, &wirepb.Enrol{Token: tokenOf(cfs.RoleStorage), PublicKey: other, NodeId: 6}), cfs.KindOK, "")
-	if k := nodeOf(n.Map(), 4); k == nil || k.State != cfs.StateDown {
+	if k := control.FindNode(n.Map(), 4); k == nil || k.State != cfs.StateDown {
 		t.Errorf("its number is not in the map: %+v", k)
 	}
 	a, err := c.query(&cfs.Query{Kind: cfs.QueryEnrolled})

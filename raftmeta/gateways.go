@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -142,11 +143,11 @@ func (n *Node) gatewayKey(purpose string) ([]byte, error) {
 	case ca != nil && !ca.Off:
 		secret = ca.Key
 	case ca == nil || !fsm.Formed(m.Nodes):
-		return nil, stillForming(op)
+		return nil, control.StillForming(op)
 	case m.Level < cfs.LevelLayouts:
 		return nil, cfs.Errorf(op, cfs.Unsupported, `the cluster is at feature level %d: upgrade every server, then run "cfs admin upgrade finish"`, m.Level)
 	case m.Identity == cfs.UUID{}:
-		return nil, stillForming(op)
+		return nil, control.StillForming(op)
 	default:
 		secret = m.Identity[:]
 	}

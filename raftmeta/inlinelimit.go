@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
@@ -28,7 +29,7 @@ func (d *duties) adjustInlineLimit(ctx context.Context, usedBytes uint64) error 
 		return err
 	}
 	d.n.log.Info("changing the limit on inline data", "bytes", limit, "used_bytes", usedBytes)
-	return d.propose(ctx, cfs.Op{Kind: cfs.OpSetInlineLimit, Index: limit})
+	return control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpSetInlineLimit, Index: limit})
 }
 
 func (n *Node) inlineLimit() (limit uint64, err error) {
@@ -44,7 +45,7 @@ func (d *duties) smallestDisk() uint64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	smallest := uint64(math.MaxUint64)
-	for _, m := range d.n.roster.Load().members {
+	for _, m := range d.n.roster.Load().Members {
 		b := d.beats[m.ID]
 		if b == nil {
 			return 0

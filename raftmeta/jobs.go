@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/placement"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
@@ -46,7 +47,7 @@ func (d *duties) retire(ctx context.Context) error {
 	if len(ops) == 0 {
 		return nil
 	}
-	return d.propose(ctx, ops...)
+	return control.Commit(ctx, d.n.raftLog, ops...)
 }
 
 func jobOf(m *cfs.Map, id cfs.DeviceID) *cfs.Job {
@@ -80,7 +81,7 @@ func (d *duties) place(ctx context.Context) error {
 	var errs []error
 	for _, duty := range []func(context.Context, placement.Usage) error{d.workJobs, d.planGroups, d.dropGroups} {
 		err := duty(ctx, usage)
-		if endsRound(err) || ctx.Err() != nil {
+		if control.EndsRound(err) || ctx.Err() != nil {
 			return err
 		}
 		errs = append(errs, err)
@@ -110,7 +111,7 @@ func (d *duties) workJobs(ctx context.Context, usage placement.Usage) error {
 	if len(ops) == 0 {
 		return nil
 	}
-	return d.propose(ctx, ops...)
+	return control.Commit(ctx, d.n.raftLog, ops...)
 }
 
 // planGroups records the writable groups and the slots to fill. After a change of the map's version
@@ -130,7 +131,7 @@ func (d *duties) planGroups(ctx context.Context, usage placement.Usage) error {
 		case err != nil:
 			return err
 		case r.Kind == cfs.Conflict: // The map has changed.
-			d.wake()
+			d.loop.Wake()
 			return nil
 		case r.Kind != cfs.KindOK:
 			return cfs.Errorf("set placement groups", r.Kind, "the plan for map version %d was rejected: %v", op.MapVersion, r.Kind)
@@ -147,7 +148,7 @@ func (d *duties) dropGroups(ctx context.Context, usage placement.Usage) error {
 	if len(drop) == 0 {
 		return nil
 	}
-	return d.propose(ctx, cfs.Op{Kind: cfs.OpDropGroups, Groups: drop})
+	return control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpDropGroups, Groups: drop})
 }
 
 // filled returns the progress of each filling slot, from the last heartbeat of its node.

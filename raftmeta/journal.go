@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -72,7 +73,7 @@ func (n *Node) journal(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 		case <-d.ended:
 			return nil, n.notLeader("journal")
 		case <-ctx.Done():
-			return nil, cfs.E("journal", contextKind(ctx), ctx.Err())
+			return nil, cfs.E("journal", control.ContextKind(ctx), ctx.Err())
 		case <-n.done:
 			return nil, n.unavailable("journal")
 		}
@@ -117,7 +118,7 @@ func (n *Node) serveOwn(ctx context.Context, m *wirepb.Admin) (r wire.Response, 
 	case wire.VerbConsumerAdd:
 		text, err = n.addConsumer(ctx, m.Text)
 	case wire.VerbConsumerRemove:
-		if err = n.ownKind(ctx, "journal remove "+m.Text, cfs.Op{Kind: cfs.OpDropConsumer, Name: m.Text}); err == nil {
+		if err = control.CommitAs(ctx, n.raftLog, "journal remove "+m.Text, cfs.Op{Kind: cfs.OpDropConsumer, Name: m.Text}); err == nil {
 			text = fmt.Sprintf("removed consumer %q", m.Text)
 		}
 	default:
@@ -128,15 +129,6 @@ func (n *Node) serveOwn(ctx context.Context, m *wirepb.Admin) (r wire.Response, 
 	}
 	n.log.Info("admin command executed", "result", text)
 	return wire.Response{Body: &wirepb.AdminReply{Text: text}}, true, nil
-}
-
-// ownKind proposes an operation of the leader; a refusal is an error.
-func (n *Node) ownKind(ctx context.Context, what string, op cfs.Op) error {
-	r, err := n.own(ctx, op)
-	if err == nil && r.Kind != cfs.KindOK {
-		err = cfs.E(what, r.Kind, nil)
-	}
-	return err
 }
 
 // dismiss hears a session no more, and returns when its client answers nothing from memory and
@@ -153,7 +145,7 @@ func (d *duties) dismiss(ctx context.Context, id cfs.SessionID) error {
 	case <-timer.C:
 		return nil
 	case <-ctx.Done():
-		return cfs.E("session expire", contextKind(ctx), ctx.Err())
+		return cfs.E("session expire", control.ContextKind(ctx), ctx.Err())
 	case <-d.ended:
 		return d.n.notLeader("session expire")
 	}
@@ -177,7 +169,7 @@ func (n *Node) expireSession(ctx context.Context, id cfs.SessionID) (string, err
 	if err := d.dismiss(ctx, id); err != nil {
 		return "", err
 	}
-	if err := n.ownKind(ctx, "session expire", cfs.Op{Kind: cfs.OpExpireSession, Sess: id}); err != nil {
+	if err := control.CommitAs(ctx, n.raftLog, "session expire", cfs.Op{Kind: cfs.OpExpireSession, Sess: id}); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("session %d (%q) has ended", id, a.Sessions[0].Name), nil
@@ -210,7 +202,7 @@ func (n *Node) addConsumer(ctx context.Context, name string) (string, error) {
 		}
 		return "", err
 	}
-	if err := n.ownKind(ctx, op, cfs.Op{Kind: cfs.OpSetConsumer, Name: name}); err != nil {
+	if err := control.CommitAs(ctx, n.raftLog, op, cfs.Op{Kind: cfs.OpSetConsumer, Name: name}); err != nil {
 		return "", err
 	}
 	c, err := find()

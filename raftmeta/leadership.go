@@ -5,7 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/kv"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 )
 
 // Leadership is one term of this node as the leader, for services that run in the leader's process.
@@ -33,7 +33,7 @@ func (l *Leadership) Done() <-chan struct{} { return l.d.ended }
 
 // View calls fn with a consistent view of the state. The view may be stale; see Confirm.
 func (l *Leadership) View(fn func(fsm.Reader) error) error {
-	return l.n.state.view(func(v kv.View) error { return fn(v) })
+	return l.n.raftLog.View(fn)
 }
 
 // Changed returns a channel that is closed when the next log entry has been applied.
@@ -51,7 +51,7 @@ func (l *Leadership) Confirm(ctx context.Context) error {
 
 // Propose executes an operation of the leader, and returns the state machine's verdict.
 func (l *Leadership) Propose(ctx context.Context, op cfs.Op) (cfs.Kind, error) {
-	if err := checkLevel(&cfs.Command{Ops: []cfs.Op{op}}, l.n.Map().Level); err != nil {
+	if err := control.CheckLevel(&cfs.Command{Ops: []cfs.Op{op}}, l.n.Map().Level); err != nil {
 		return 0, err
 	}
 	reply, err := l.n.own(ctx, op)

@@ -13,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/lease"
 	"github.com/claudefs/claudefs/wire"
@@ -133,7 +134,7 @@ func (l *leases) settle(ctx context.Context) error {
 	case <-l.attached:
 	case <-timer.C:
 	case <-ctx.Done():
-		return cfs.E("wait for the previous leader's leases to expire", contextKind(ctx), ctx.Err())
+		return cfs.E("wait for the previous leader's leases to expire", control.ContextKind(ctx), ctx.Err())
 	case <-l.ended:
 		return l.n.notLeader("command")
 	}
@@ -193,7 +194,7 @@ func (l *leases) sleep(ctx context.Context, wake <-chan struct{}, timer <-chan t
 	case <-wake:
 	case <-timer:
 	case <-ctx.Done():
-		return cfs.E("wait for recalls", contextKind(ctx), ctx.Err())
+		return cfs.E("wait for recalls", control.ContextKind(ctx), ctx.Err())
 	case <-l.ended:
 		return l.n.notLeader("wait for recalls")
 	}
@@ -252,7 +253,7 @@ func (l *leases) pause(ctx context.Context) error {
 	case <-timer.C:
 		return nil
 	case <-ctx.Done():
-		return cfs.E("recall an exclusive lease", contextKind(ctx), ctx.Err())
+		return cfs.E("recall an exclusive lease", control.ContextKind(ctx), ctx.Err())
 	case <-l.ended:
 		return l.n.notLeader("recall an exclusive lease")
 	}

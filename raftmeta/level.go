@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/internal/upgrade"
 	"github.com/claudefs/claudefs/internal/version"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -22,71 +23,6 @@ import (
 // surveyTimeout bounds the wait for the servers' versions. The leader's control loop is blocked
 // meanwhile.
 const surveyTimeout = time.Second
-
-// checkLevel rejects a command that has an operation above the cluster's feature level. The level
-// never falls, so a command that passes is still valid when it is applied.
-func checkLevel(c *cfs.Command, level cfs.Level) error {
-	for i := range c.Ops {
-		op := &c.Ops[i]
-		if op.Kind == cfs.OpSetLevel {
-			level = max(level, op.Level)
-		}
-		need := max(op.Kind.MinLevel(), op.Token.Role.MinLevel(), op.Enrolled.Role.MinLevel())
-		if op.Settings != (cfs.Settings{}) {
-			need = max(need, cfs.LevelLayouts)
-		}
-		if op.Kind == cfs.OpLock && op.Exclusive {
-			need = max(need, cfs.LevelGateways)
-		}
-		if op.Kind == cfs.OpRmdir && op.Exclusive {
-			need = max(need, cfs.LevelObjects)
-		}
-		if usesVolumes(op) {
-			need = max(need, cfs.LevelVolumes)
-		}
-		if op.Settings.ReadOnly {
-			need = max(need, cfs.LevelReplication)
-		}
-		if op.Node.Domain != "" {
-			need = max(need, cfs.LevelScale)
-		}
-		if need > level {
-			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
-				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)
-		}
-	}
-	return nil
-}
-
-// usesVolumes reports whether an operation has a field of cfs.LevelVolumes.
-func usesVolumes(op *cfs.Op) bool {
-	return op.CheckQuota || op.Quota != cfs.Quota{} || op.Attr.Volume != 0 || op.Attr.HasSnapshots ||
-		op.Settings.Replicated || op.Settings.Site != 0 || slices.ContainsFunc(op.Groups, func(g cfs.PG) bool { return g.Key != 0 })
-}
-
-// stillForming is the error for a request that depends on the level before a new cluster has chosen
-// one. Clients retry it.
-func stillForming(op string) error {
-	return cfs.Errorf(op, cfs.Unavailable, "the cluster is still forming")
-}
-
-// checkPeerLevel rejects a server that does not support the cluster's level, and a client that does
-// not support its layout. Every replica checks, because a starting server exits only if all voters
-// deny it.
-func (n *Node) checkPeerLevel(r *wire.Request) error {
-	p := r.Peer
-	if p == nil {
-		return nil
-	}
-	if p.NodeID == 0 {
-		return checkClientLayout(r, n.Map())
-	}
-	if level := n.Map().Level; !p.Levels.Contains(level) {
-		return cfs.Errorf(r.Op.String(), cfs.Denied,
-			"the cluster is at feature level %d, but node %d runs version %s, which supports %s: install a newer version", level, p.NodeID, p.Version, p.Levels)
-	}
-	return nil
-}
 
 // enterLevel must succeed before the replica stores or changes the state in r. It rejects a level
 // that this build does not support, and passes any other to Config.OnLevel.
@@ -105,7 +41,7 @@ func (n *Node) enterLevel(r fsm.Reader) error {
 func (n *Node) survey(ctx context.Context) []upgrade.Server {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	addrs := maps.Clone(n.roster.Load().addrs)
+	addrs := maps.Clone(n.roster.Load().Addrs)
 	for _, node := range n.Map().Nodes {
 		addrs[node.ID] = cmp.Or(node.Addr, addrs[node.ID])
 	}
@@ -171,7 +107,7 @@ func (d *duties) finishUpgrade(ctx context.Context) (string, error) {
 	case target == current:
 		return fmt.Sprintf("the cluster is already at feature level %d", current), nil
 	}
-	if err := d.propose(ctx, cfs.Op{Kind: cfs.OpSetLevel, Level: target}); err != nil {
+	if err := control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpSetLevel, Level: target}); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("raised the feature level from %d to %d", current, target), nil

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/version"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -78,7 +79,7 @@ func TestNewClusterStartsAtHighestLevel(t *testing.T) {
 func testNewClusterStartsAtHighestLevel(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	// With TLS, enrolment records a node like this before any heartbeat arrives.
-	if err := c.leader().node.ownKind(t.Context(), "enrol", cfs.Op{Kind: cfs.OpSetNode, Node: cfs.Node{ID: 2, State: cfs.StateDown}}); err != nil {
+	if err := control.CommitAs(t.Context(), c.leader().node.raftLog, "enrol", cfs.Op{Kind: cfs.OpSetNode, Node: cfs.Node{ID: 2, State: cfs.StateDown}}); err != nil {
 		t.Fatal(err)
 	}
 	c.wait("a request to retry", func() bool {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -232,7 +233,7 @@ func (n *Node) waitLock(ctx context.Context, d *duties, e *lockWait) error {
 		case <-n.done:
 			last = n.unavailable(op)
 		case <-ctx.Done():
-			last = cfs.E(op, contextKind(ctx), ctx.Err())
+			last = cfs.E(op, control.ContextKind(ctx), ctx.Err())
 		}
 		d.waits.leave(e)
 		return last
@@ -249,7 +250,7 @@ func (n *Node) judgeLock(ctx context.Context, w *lockWaits, e *lockWait) (entere
 	select {
 	case w.turn <- struct{}{}:
 	case <-ctx.Done():
-		return false, cfs.E(op, contextKind(ctx), ctx.Err())
+		return false, cfs.E(op, control.ContextKind(ctx), ctx.Err())
 	}
 	defer func() { <-w.turn }()
 	if !w.enter(e) {

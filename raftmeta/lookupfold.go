@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/casefold"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
 )
 
@@ -23,7 +24,7 @@ func (n *Node) newNameIndex(ended <-chan struct{}) *nameindex.Index {
 			if after == "" {
 				n.metrics.nameIndexBuilds.Inc()
 			}
-			a, err := n.lookOK(&cfs.Query{Kind: cfs.QueryReadDir, Dir: dir, Name: after})
+			a, err := control.Query(n.raftLog, &cfs.Query{Kind: cfs.QueryReadDir, Dir: dir, Name: after})
 			if err != nil {
 				return nil, false, err
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
@@ -29,36 +30,10 @@ const (
 // means nothing any more.
 var ErrRemoved = cfs.Errorf("replica", cfs.NotFound, "removed from the voters")
 
-// roster is the membership as this node has applied it, and where to reach everybody.
-type roster struct {
-	members []fsm.Member // by id
-	addrs   map[cfs.NodeID]string
-}
-
-func (r *roster) find(id cfs.NodeID) *fsm.Member {
-	for i := range r.members {
-		if r.members[i].ID == id {
-			return &r.members[i]
-		}
-	}
-	return nil
-}
-
-// voters counts those that vote.
-func (r *roster) voters() int {
-	n := 0
-	for i := range r.members {
-		if !r.members[i].Learner {
-			n++
-		}
-	}
-	return n
-}
-
-// conf is the membership as Raft has it.
-func (r *roster) conf() *pb.ConfState {
+// confOf returns the Raft configuration with the given members.
+func confOf(members []fsm.Member) *pb.ConfState {
 	c := &pb.ConfState{}
-	for _, m := range r.members {
+	for _, m := range members {
 		if m.Learner {
 			c.Learners = append(c.Learners, uint64(m.ID))
 		} else {
@@ -69,17 +44,17 @@ func (r *roster) conf() *pb.ConfState {
 }
 
 // newRoster finds the addresses: that of the map where a node has told one, since nodes move.
-func newRoster(m *cfs.Map, members []fsm.Member, more map[cfs.NodeID]string) *roster {
-	r := &roster{members: members, addrs: map[cfs.NodeID]string{}}
+func newRoster(m *cfs.Map, members []fsm.Member, more map[cfs.NodeID]string) *control.Roster {
+	r := &control.Roster{Members: members, Addrs: map[cfs.NodeID]string{}}
 	if len(members) == 0 { // a learner without a state
-		maps.Copy(r.addrs, more)
+		maps.Copy(r.Addrs, more)
 	}
 	for _, v := range members {
-		r.addrs[v.ID] = v.Addr
+		r.Addrs[v.ID] = v.Addr
 	}
 	for _, v := range m.Nodes {
-		if r.find(v.ID) != nil && v.Addr != "" {
-			r.addrs[v.ID] = v.Addr
+		if r.Find(v.ID) != nil && v.Addr != "" {
+			r.Addrs[v.ID] = v.Addr
 		}
 	}
 	return r
@@ -123,9 +98,9 @@ func (n *Node) member(id cfs.NodeID) *peer { return n.peersNow()[id] }
 func (n *Node) Voters() []string {
 	var out []string
 	r := n.roster.Load()
-	for _, m := range r.members {
+	for _, m := range r.Members {
 		if !m.Learner {
-			out = append(out, r.addrs[m.ID])
+			out = append(out, r.Addrs[m.ID])
 		}
 	}
 	return out
@@ -133,15 +108,15 @@ func (n *Node) Voters() []string {
 
 // votes reports that this node is a voter as far as it has applied.
 func (n *Node) votes() bool {
-	m := n.roster.Load().find(n.cfg.NodeID)
+	m := n.roster.Load().Find(n.cfg.NodeID)
 	return m != nil && !m.Learner
 }
 
 // alone reports that this node is the only voter as far as it has applied.
-func (n *Node) alone() bool { return n.votes() && n.roster.Load().voters() == 1 }
+func (n *Node) alone() bool { return n.votes() && n.roster.Load().Voters() == 1 }
 
 // Member reports whether this node has a part in the log as it has applied it.
-func (n *Node) Member() bool { return n.roster.Load().find(n.cfg.NodeID) != nil }
+func (n *Node) Member() bool { return n.roster.Load().Find(n.cfg.NodeID) != nil }
 
 // memberChange is one step from a membership to the next.
 type memberChange struct {
@@ -233,7 +208,7 @@ func (n *Node) progressOf(ctx context.Context) (map[cfs.NodeID]progress, uint64,
 	case a := <-got:
 		return a.of, a.commit, nil
 	case <-ctx.Done():
-		return nil, 0, cfs.E("membership", contextKind(ctx), ctx.Err())
+		return nil, 0, cfs.E("membership", control.ContextKind(ctx), ctx.Err())
 	case <-n.done:
 		return nil, 0, n.unavailable("membership")
 	}
@@ -241,7 +216,7 @@ func (n *Node) progressOf(ctx context.Context) (map[cfs.NodeID]progress, uint64,
 
 // changeMembers proposes a change and waits until the roster says that it is in effect.
 // Only the duties do it, one change at a time.
-func (d *duties) changeMembers(ctx context.Context, c *memberChange, done func(*roster) bool) error {
+func (d *duties) changeMembers(ctx context.Context, c *memberChange, done func(*control.Roster) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()
 	cc, err := c.encode()
@@ -265,7 +240,7 @@ func (d *duties) changeMembers(ctx context.Context, c *memberChange, done func(*
 				return cfs.E("membership", cfs.Unavailable, err)
 			}
 		case <-ctx.Done():
-			return cfs.Errorf("", contextKind(ctx), "the membership change has not taken effect yet, but still may: check \"cfs admin nodes\"")
+			return cfs.Errorf("", control.ContextKind(ctx), "the membership change has not taken effect yet, but still may: check \"cfs admin nodes\"")
 		}
 	}
 }
@@ -274,7 +249,7 @@ func (d *duties) changeMembers(ctx context.Context, c *memberChange, done func(*
 // the voter that it replaces goes then.
 func (d *duties) workMembers(ctx context.Context) error {
 	r := d.n.roster.Load()
-	pending := slices.ContainsFunc(r.members, func(m fsm.Member) bool { return m.Learner || m.Replaces != 0 })
+	pending := slices.ContainsFunc(r.Members, func(m fsm.Member) bool { return m.Learner || m.Replaces != 0 })
 	if !pending {
 		return nil
 	}
@@ -282,13 +257,13 @@ func (d *duties) workMembers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	for _, m := range r.members {
+	for _, m := range r.Members {
 		switch p := of[m.ID]; {
 		case m.Learner && m.Replica != (cfs.UUID{}) && p.active && p.match+maxLag >= commit && p.match > 0:
 			m.Learner = false
 			d.n.log.Info("promoting a learner that has caught up", "learner", m.ID)
-			return d.changeMembers(ctx, &memberChange{member: m}, func(r *roster) bool {
-				now := r.find(m.ID)
+			return d.changeMembers(ctx, &memberChange{member: m}, func(r *control.Roster) bool {
+				now := r.Find(m.ID)
 				return now == nil || !now.Learner
 			})
 		case !m.Learner && m.Replaces != 0:
@@ -313,7 +288,7 @@ func (d *duties) removeMember(ctx context.Context, id cfs.NodeID) error {
 		}
 		return d.n.notLeader("voter remove")
 	}
-	return d.changeMembers(ctx, &memberChange{member: fsm.Member{ID: id}, gone: true}, func(r *roster) bool { return r.find(id) == nil })
+	return d.changeMembers(ctx, &memberChange{member: fsm.Member{ID: id}, gone: true}, func(r *control.Roster) bool { return r.Find(id) == nil })
 }
 
 // live counts the voters that are heard of without one, and all of them.
@@ -325,7 +300,7 @@ func (d *duties) live(ctx context.Context, without cfs.NodeID) (live, all int, e
 	// Raft forgets at times whom it has heard, until it hears them again: so it is asked twice.
 	ctxtime.Sleep(ctx, 3*heartbeatTicks*d.n.cfg.TickInterval)
 	again, _, err := d.n.progressOf(ctx)
-	for _, m := range d.n.roster.Load().members {
+	for _, m := range d.n.roster.Load().Members {
 		if m.Learner || m.ID == without {
 			continue
 		}
@@ -354,3 +329,6 @@ func (c *Config) foundMembers() []fsm.Member {
 	}
 	return out
 }
+
+// Knows reports whether a node is a member or is in the map. Its certificate is valid only then.
+func (n *Node) Knows(id cfs.NodeID) bool { return n.roster.Load().Knows(n.Map(), id) }

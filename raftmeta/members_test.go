@@ -15,6 +15,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -33,7 +34,7 @@ func (c *cluster) join() *member {
 	if err := callEach(pool, c.seeds, wire.OpHeartbeat, &wirepb.Heartbeat{Node: wire.NodeToPB(cfs.Node{ID: m.id, Addr: m.addr, State: cfs.StateUp})}); err != nil {
 		c.t.Fatal(err)
 	}
-	c.wait("the node is known", func() bool { return nodeOf(c.leader().node.Map(), m.id) != nil })
+	c.wait("the node is known", func() bool { return control.FindNode(c.leader().node.Map(), m.id) != nil })
 	c.members = append(c.members, m)
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,7 +65,7 @@ func (c *cluster) verb(v wire.Verb, node, other cfs.NodeID) error {
 func (c *cluster) waitVoters(want ...uint64) {
 	c.t.Helper()
 	c.wait(fmt.Sprint("voters ", want), func() bool {
-		conf := c.leader().node.roster.Load().conf()
+		conf := confOf(c.leader().node.roster.Load().Members)
 		return len(conf.Learners) == 0 && fmt.Sprint(conf.Voters) == fmt.Sprint(want)
 	})
 }

@@ -16,6 +16,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -101,7 +102,7 @@ func testReadsWhileVotersBecomeOne(t *testing.T) {
 	gone := &memberChange{member: fsm.Member{ID: other.id}, gone: true}
 	err := errors.New("not tried")
 	for err != nil && ctx.Err() == nil {
-		err = leader.node.duties.Load().changeMembers(ctx, gone, func(r *roster) bool { return r.find(other.id) == nil })
+		err = leader.node.duties.Load().changeMembers(ctx, gone, func(r *control.Roster) bool { return r.Find(other.id) == nil })
 	}
 	if err := errors.Join(err, <-read); err != nil {
 		t.Error(err)

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -25,9 +26,10 @@ type Node struct {
 	lock    hostfs.File
 	loop    *loop
 	state   state
+	raftLog serviceLog // this node as its services see it
 	incoming
 	peers    atomic.Pointer[map[cfs.NodeID]*peer]
-	roster   atomic.Pointer[roster]
+	roster   atomic.Pointer[control.Roster]
 	standing standing
 	hold     leaderLease
 	disk     disk
@@ -169,7 +171,7 @@ func (n *Node) addrOf(id cfs.NodeID) string {
 		return p.addr
 	}
 	if r := n.roster.Load(); r != nil {
-		return r.addrs[id]
+		return r.Addrs[id]
 	}
 	return ""
 }

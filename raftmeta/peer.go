@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -181,7 +182,7 @@ func (n *Node) noteAddr(id cfs.NodeID, addr string, term uint64) {
 
 // note takes an address: that of a stranger, or of a member whose message is not older than the present term.
 func (l *loop) note(id cfs.NodeID, addr string, term uint64) {
-	known := l.n.roster.Load().addrs[id]
+	known := l.n.roster.Load().Addrs[id]
 	if _, again := l.told[id]; known != "" && term < l.hard.GetTerm() || !again && len(l.told) >= fsm.MaxMembers {
 		return
 	}
@@ -191,7 +192,7 @@ func (l *loop) note(id cfs.NodeID, addr string, term uint64) {
 
 // addresses are those of the members by the state, and what was told since.
 func (l *loop) addresses() map[cfs.NodeID]string {
-	out := maps.Clone(l.n.roster.Load().addrs)
+	out := maps.Clone(l.n.roster.Load().Addrs)
 	for id, t := range l.told {
 		if out[id] != t.instead {
 			delete(l.told, id)
@@ -242,7 +243,7 @@ func (n *Node) Receive(r *wire.Request) error {
 	if r.Op != wire.OpRaft {
 		return cfs.Errorf("", cfs.Unsupported, "the operation cannot be sent one-way")
 	}
-	if err := n.checkPeerLevel(r); err != nil {
+	if err := control.CheckPeerLevel(r, n.Map()); err != nil {
 		return err
 	}
 	var req wirepb.Raft

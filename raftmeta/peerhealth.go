@@ -92,7 +92,7 @@ func (l *loop) watchFollowers() {
 
 // otherVoters returns the other voters that match.
 func (n *Node) otherVoters(match func(*peerHealth) bool) (ids []uint32) {
-	for _, m := range n.roster.Load().members {
+	for _, m := range n.roster.Load().Members {
 		if p := n.member(m.ID); p != nil && !m.Learner && match(&p.peerHealth) {
 			ids = append(ids, uint32(m.ID))
 		}

@@ -2,7 +2,6 @@ package raftmeta
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -168,12 +168,12 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 	}
 	d := n.duties.Load()
 	m := n.Map()
-	if err := checkLevel(c, m.Level); err != nil {
+	if err := control.CheckLevel(c, m.Level); err != nil {
 		if d == nil { // A new leader may not have applied the current level yet.
 			return nil, n.notLeader("command")
 		}
 		if !fsm.Formed(m.Nodes) {
-			return nil, stillForming("command")
+			return nil, control.StillForming("command")
 		}
 		return nil, err
 	}
@@ -216,7 +216,7 @@ func (n *Node) propose(ctx context.Context, p *proposal, body []byte) (*cfs.Repl
 	case o := <-p.done:
 		return o.reply, o.err
 	case <-ctx.Done():
-		return nil, cfs.E("command", contextKind(ctx), ctx.Err())
+		return nil, cfs.E("command", control.ContextKind(ctx), ctx.Err())
 	case <-n.done:
 		select { // it may have been answered before the end
 		case o := <-p.done:
@@ -248,13 +248,6 @@ func (n *Node) own(ctx context.Context, ops ...cfs.Op) (*cfs.Reply, error) {
 		return nil, cfs.E("command", cfs.BadRequest, err)
 	}
 	return n.command(ctx, c, body)
-}
-
-func contextKind(ctx context.Context) cfs.Kind {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return cfs.Timeout
-	}
-	return cfs.Canceled
 }
 
 // propose gives Raft what was gathered, as few messages of bounded size.

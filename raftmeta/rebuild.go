@@ -120,7 +120,7 @@ func (n *Node) serveFetchState(ctx context.Context, r *wire.Request) (wire.Respo
 		return wire.Response{}, err
 	}
 	// The name of its directory shows that the member's log is from this cluster's present history.
-	m := n.roster.Load().find(r.Peer.NodeID)
+	m := n.roster.Load().Find(r.Peer.NodeID)
 	if m == nil || !slices.Equal(m.Replica[:], req.Replica.GetNext()) && !slices.Equal(m.Replica[:], req.Replica.GetHad()) {
 		return wire.Response{}, cfs.Errorf(op, cfs.Conflict, "node %d does not know that replica of node %d", n.cfg.NodeID, r.Peer.NodeID)
 	}

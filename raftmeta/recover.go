@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
@@ -208,5 +209,5 @@ func (d *duties) releaseReclaim(ctx context.Context) (string, error) {
 		return "reclaim is not held", nil
 	}
 	settings.ReclaimHeld = false
-	return "released the hold on reclaim", d.propose(ctx, cfs.Op{Kind: cfs.OpSetSettings, Settings: settings})
+	return "released the hold on reclaim", control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpSetSettings, Settings: settings})
 }

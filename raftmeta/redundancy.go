@@ -6,7 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
-	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 )
 
 // setRedundancy executes wire.VerbRedundancySet. name is "auto" or the name of a cfs.Redundancy.
@@ -24,7 +24,7 @@ func (d *duties) setRedundancy(ctx context.Context, name string) (string, error)
 	if !target.OK() {
 		return "", cfs.Errorf("", cfs.Invalid, "redundancy %q needs %s: add hardware first", s.Redundancy, layout.Needs(s.Redundancy))
 	}
-	if err := d.propose(ctx, cfs.Op{Kind: cfs.OpSetSettings, Settings: *s}); err != nil {
+	if err := control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpSetSettings, Settings: *s}); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("the minimum redundancy is %q; with all devices up, data is stored as %s and survives %s",
@@ -43,15 +43,5 @@ func (d *duties) raiseRedundancy(ctx context.Context) error {
 		return nil
 	}
 	d.n.log.Info("raising the minimum redundancy", "to", s.Redundancy.String())
-	return d.propose(ctx, cfs.Op{Kind: cfs.OpSetSettings, Settings: s})
-}
-
-// checkClientLayout rejects a client that cannot read or write stripes without parity, if the
-// cluster has or allows them. It covers the requests that open, use and renew a session.
-func checkClientLayout(r *wire.Request, m *cfs.Map) error {
-	if r.Peer.Levels.Max >= cfs.LevelLayouts || r.Op != wire.OpCommand && r.Op != wire.OpHeartbeat || !layout.Unprotected(m) {
-		return nil
-	}
-	return cfs.Errorf(r.Op.String(), cfs.Denied,
-		"the cluster stores data without redundancy, which client version %s does not support: install a newer version", r.Peer.Version)
+	return control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpSetSettings, Settings: s})
 }

@@ -54,7 +54,7 @@ func (n *Node) metadataFull() bool {
 	if n.disk.state.Load() != diskRoomy {
 		return true
 	}
-	return len(n.otherVoters((*peerHealth).full)) > 0 && 1+len(n.otherVoters((*peerHealth).roomy)) <= n.roster.Load().voters()/2
+	return len(n.otherVoters((*peerHealth).full)) > 0 && 1+len(n.otherVoters((*peerHealth).roomy)) <= n.roster.Load().Voters()/2
 }
 
 // checkRoom returns cfs.NoSpace for a command that may not use the reserve. The first half of that

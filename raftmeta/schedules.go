@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
@@ -77,7 +78,7 @@ type conversionWatch struct {
 func (w *conversionWatch) poll(ctx context.Context, n *Node) error {
 	unready := func(v cfs.Volume) bool { return v.State != cfs.VolumeReady }
 	if w.volume != 0 {
-		a, err := n.lookOK(&cfs.Query{Kind: cfs.QueryVolumes, Off: uint64(w.volume), Limit: 1})
+		a, err := control.Query(n.raftLog, &cfs.Query{Kind: cfs.QueryVolumes, Off: uint64(w.volume), Limit: 1})
 		if err != nil || len(a.Volumes) > 0 && a.Volumes[0].ID == w.volume && unready(a.Volumes[0]) {
 			return err
 		}
@@ -180,7 +181,7 @@ func (n *Node) proposeScheduled(ctx context.Context, s cfs.Schedule, op cfs.Op) 
 // readSchedules returns the schedules of a directory, or all for 0.
 func (n *Node) readSchedules(dir cfs.Ino) (all []cfs.Schedule, err error) {
 	for q := (&cfs.Query{Kind: cfs.QuerySchedules, Ino: dir}); ; {
-		a, err := n.lookOK(q)
+		a, err := control.Query(n.raftLog, q)
 		if err != nil {
 			return nil, err
 		}
@@ -194,7 +195,7 @@ func (n *Node) readSchedules(dir cfs.Ino) (all []cfs.Schedule, err error) {
 // readScheduled returns the snapshots that a schedule has taken, oldest first.
 func (n *Node) readScheduled(s cfs.Schedule) (taken []cfs.Snapshot, err error) {
 	for q := (&cfs.Query{Kind: cfs.QuerySnapshots, Ino: s.Dir}); ; {
-		a, err := n.lookOK(q)
+		a, err := control.Query(n.raftLog, q)
 		if err != nil {
 			return nil, err
 		}

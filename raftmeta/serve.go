@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -32,7 +33,7 @@ func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error
 		return wire.Response{}, n.unavailable(r.Op.String())
 	default:
 	}
-	if err := n.checkPeerLevel(r); err != nil {
+	if err := control.CheckPeerLevel(r, n.Map()); err != nil {
 		return wire.Response{}, err
 	}
 	switch r.Op {
@@ -186,7 +187,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 			return wire.Response{}, err
 		}
 		if m.Last {
-			return wire.Response{Body: reply}, n.ownKind(ctx, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
+			return wire.Response{Body: reply}, control.CommitAs(ctx, n.raftLog, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
 		}
 		epoch, known := d.leases.beat(id, m.Epoch, m.Opens, int(m.Written), arrived)
 		if !known {

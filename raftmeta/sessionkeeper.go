@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
@@ -69,7 +70,7 @@ func (k *sessionKeeper) renew(ctx context.Context, id cfs.SessionID) (bool, erro
 	}
 	k.changing.Lock()
 	defer k.changing.Unlock()
-	if err := k.n.ownKind(ctx, "resume session", cfs.Op{Kind: cfs.OpSuspendSession, Sess: id}); err != nil {
+	if err := control.CommitAs(ctx, k.n.raftLog, "resume session", cfs.Op{Kind: cfs.OpSuspendSession, Sess: id}); err != nil {
 		return false, err
 	}
 	k.n.log.Info("resuming session", "session", id)

@@ -102,7 +102,7 @@ func testStartIsRecordedOnce(t *testing.T) {
 	n := c.leader().node
 	c.wait("the start to be recorded", n.standing.known.Load)
 	before := n.indexes.applied.Load()
-	again := &wirepb.Replica{Next: n.roster.Load().members[0].Replica[:], LastIndex: math.MaxUint64}
+	again := &wirepb.Replica{Next: n.roster.Load().Members[0].Replica[:], LastIndex: math.MaxUint64}
 	if err := n.recordReplica(t.Context(), n.cfg.NodeID, again); err != nil || n.indexes.applied.Load() != before {
 		t.Errorf("the applied index went from %d to %d; error %v", before, n.indexes.applied.Load(), err)
 	}

@@ -195,7 +195,7 @@ func (n *Node) askStanding(ctx context.Context) error {
 			return err
 		}
 		n.admit()
-		if n.roster.Load().members[0].ID == n.cfg.NodeID { // somebody has to be the first
+		if n.roster.Load().Members[0].ID == n.cfg.NodeID { // somebody has to be the first
 			n.loop.do(n.loop.raft.Campaign)
 		}
 	}
@@ -317,7 +317,7 @@ func (n *Node) recordReplica(ctx context.Context, id cfs.NodeID, r *wirepb.Repli
 	}
 	// An earlier request may have been committed after its sender timed out. Proposing it again
 	// would repeat for as long as commits are slower than standTimeout.
-	if m := n.roster.Load().find(id); m != nil && m.Replica == cfs.UUID(r.Next) {
+	if m := n.roster.Load().Find(id); m != nil && m.Replica == cfs.UUID(r.Next) {
 		return n.confirm(ctx, op)
 	}
 	reply, err := n.own(ctx, cfs.Op{Kind: cfs.OpSetReplica, Node: cfs.Node{ID: id}, Value: slices.Concat(r.Next, r.Had)})
@@ -344,7 +344,7 @@ func (n *Node) allBlank(ctx context.Context) (_ bool, err error) {
 		return false, nil // a learner has no say
 	}
 	var addrs []string
-	for _, m := range n.roster.Load().members {
+	for _, m := range n.roster.Load().Members {
 		if p := n.member(m.ID); p != nil {
 			addrs = append(addrs, p.addr)
 		}

@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/lease"
 )
@@ -50,7 +51,7 @@ func (n *Node) syncSessions(ctx context.Context) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if late := w.Awaited(); ctx.Err() != nil && len(late) > 0 {
-			return cfs.Errorf(op, contextKind(ctx), `%d sessions have not answered, among them %d: see "cfs admin sessions"`, len(late), late[0])
+			return cfs.Errorf(op, control.ContextKind(ctx), `%d sessions have not answered, among them %d: see "cfs admin sessions"`, len(late), late[0])
 		}
 		return err
 	}
@@ -58,7 +59,7 @@ func (n *Node) syncSessions(ctx context.Context) error {
 		ctxtime.Sleep(ctx, legacySyncTime-time.Since(start))
 	}
 	if ctx.Err() != nil {
-		return cfs.E(op, contextKind(ctx), ctx.Err())
+		return cfs.E(op, control.ContextKind(ctx), ctx.Err())
 	}
 	return nil
 }

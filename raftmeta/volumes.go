@@ -7,6 +7,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -40,7 +41,7 @@ func (n *Node) serveVolumes(ctx context.Context, r *wire.Request) (wire.Response
 	case 0:
 		err = n.syncSessions(ctx)
 	case 1:
-		if err = checkLevel(c, n.Map().Level); err == nil {
+		if err = control.CheckLevel(c, n.Map().Level); err == nil {
 			reply, err = d.changeVolumes(ctx, &c.Ops[0])
 		}
 	default:
@@ -150,7 +151,7 @@ func (n *Node) ensureDir(ctx context.Context, parent cfs.Ino, name string) (_ cf
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.cfg.SessionTimeout)
 		defer cancel()
-		if endErr := n.ownKind(ctx, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: session}); err == nil {
+		if endErr := control.CommitAs(ctx, n.raftLog, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: session}); err == nil {
 			err = endErr
 		}
 	}()
@@ -170,20 +171,11 @@ func (n *Node) ensureDir(ctx context.Context, parent cfs.Ino, name string) (_ cf
 	case reply.Kind != cfs.Exists:
 		return 0, cfs.E(what, reply.Kind, nil)
 	}
-	a, err := n.lookOK(&cfs.Query{Kind: cfs.QueryLookup, Dir: parent, Name: name})
+	a, err := control.Query(n.raftLog, &cfs.Query{Kind: cfs.QueryLookup, Dir: parent, Name: name})
 	if err != nil {
 		return 0, err
 	}
 	return a.Attr.Ino, nil
-}
-
-// lookOK is like look, but returns a rejection as an error.
-func (n *Node) lookOK(q *cfs.Query) (*cfs.Answer, error) {
-	a, err := n.look(q)
-	if err == nil && a.Kind != cfs.KindOK {
-		return nil, cfs.E(q.Kind.String(), a.Kind, nil)
-	}
-	return a, err
 }
 
 // readVolumes returns all volumes, or none while the state does not have them yet.
@@ -192,7 +184,7 @@ func (n *Node) readVolumes() (all []cfs.Volume, err error) {
 		return nil, nil
 	}
 	for q := (&cfs.Query{Kind: cfs.QueryVolumes}); ; q.Off = uint64(all[len(all)-1].ID) + 1 {
-		a, err := n.lookOK(q)
+		a, err := control.Query(n.raftLog, q)
 		if errors.Is(err, cfs.Busy) {
 			return nil, nil
 		}

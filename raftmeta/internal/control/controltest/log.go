@@ -1,0 +1,102 @@
+// Package controltest runs the real state machine in memory, for tests of the leader's services.
+package controltest
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/kv"
+	"github.com/claudefs/claudefs/wire"
+)
+
+// Log is a control.Log that applies each command at once. Node 1 is its only voter.
+type Log struct {
+	// Syncs counts the calls of SyncSessions.
+	Syncs atomic.Int32
+
+	t     testing.TB
+	store kv.Store
+
+	mu      sync.Mutex
+	machine fsm.Machine
+	index   uint64
+}
+
+// New returns the log of an empty cluster at the highest feature level.
+func New(t testing.TB) *Log {
+	l := &Log{t: t, store: kv.NewMem()}
+	b := l.store.NewBatch()
+	if err := errors.Join(fsm.Bootstrap(b, "test", 0), b.Commit(), b.Close()); err != nil {
+		t.Fatal(err)
+	}
+	identity := cfs.UUID{1}
+	l.MustCommit(cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.MaxLevel},
+		cfs.Op{Kind: cfs.OpSetSettings, Settings: cfs.Settings{Redundancy: cfs.RedundancyNone}, Value: identity[:]},
+		cfs.Op{Kind: cfs.OpReap})
+	return l
+}
+
+// MustCommit commits each operation, or fails the test.
+func (l *Log) MustCommit(ops ...cfs.Op) {
+	l.t.Helper()
+	for _, op := range ops {
+		if err := control.CommitAs(l.t.Context(), l, op.Kind.String(), op); err != nil {
+			l.t.Fatal(err)
+		}
+	}
+}
+
+// Map implements control.Log.
+func (l *Log) Map() *cfs.Map {
+	m, err := control.Read(l, fsm.ReadMap)
+	if err != nil {
+		l.t.Error(err)
+	}
+	return m
+}
+
+// Roster implements control.Log.
+func (l *Log) Roster() *control.Roster {
+	return &control.Roster{Members: []fsm.Member{{ID: 1}}, Addrs: map[cfs.NodeID]string{1: "n1:1"}}
+}
+
+// View implements control.Log.
+func (l *Log) View(fn func(fsm.Reader) error) error {
+	v := l.store.View()
+	return errors.Join(fn(v), v.Close())
+}
+
+// Propose implements control.Log.
+func (l *Log) Propose(ctx context.Context, ops ...cfs.Op) (*cfs.Reply, error) {
+	return l.Execute(ctx, &cfs.Command{Ops: ops})
+}
+
+// Execute applies a command, after a round trip through its wire format.
+func (l *Log) Execute(_ context.Context, c *cfs.Command) (*cfs.Reply, error) {
+	c, err := wire.CommandFromPB(wire.CommandToPB(c))
+	if err != nil {
+		return nil, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.index++
+	b := l.store.NewBatch()
+	reply, err := l.machine.Apply(b, l.index, time.Now().UnixNano(), c)
+	return reply, errors.Join(err, b.Commit(), b.Close())
+}
+
+// Confirm implements control.Log. A single voter always leads.
+func (l *Log) Confirm(ctx context.Context, _ string) error { return ctx.Err() }
+
+// SyncSessions counts the call. There are no clients to wait for.
+func (l *Log) SyncSessions(context.Context) error {
+	l.Syncs.Add(1)
+	return nil
+}

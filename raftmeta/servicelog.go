@@ -1,0 +1,32 @@
+package raftmeta
+
+import (
+	"context"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/kv"
+)
+
+// serviceLog implements control.Log, and the extensions of it that the leader's services declare.
+type serviceLog struct{ n *Node }
+
+// Map implements control.Log.
+func (l serviceLog) Map() *cfs.Map { return l.n.Map() }
+
+// Roster implements control.Log.
+func (l serviceLog) Roster() *control.Roster { return l.n.roster.Load() }
+
+// View implements control.Log.
+func (l serviceLog) View(fn func(fsm.Reader) error) error {
+	return l.n.state.view(func(v kv.View) error { return fn(v) })
+}
+
+// Propose implements control.Log.
+func (l serviceLog) Propose(ctx context.Context, ops ...cfs.Op) (*cfs.Reply, error) {
+	return l.n.own(ctx, ops...)
+}
+
+// Confirm implements control.Log.
+func (l serviceLog) Confirm(ctx context.Context, op string) error { return l.n.confirm(ctx, op) }
