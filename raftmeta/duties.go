@@ -16,6 +16,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
+	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -51,9 +52,8 @@ type duties struct {
 	names      *nameindex.Index
 	keyChange  chanlock.Mutex // held while a data key is added or wrapped
 
-	syncs            atomic.Int32 // calls of syncSessions that are waiting
-	schedulesChanged atomic.Bool  // since maintainVolumes last read them
-	scheduleFailures scheduleFailures
+	syncs   atomic.Int32 // calls of syncSessions that are waiting
+	volumes *volumes.Service
 
 	mu      sync.Mutex
 	hearing time.Time // since when without a break: silence before it is ours (monotonic, as all times here)
@@ -113,6 +113,10 @@ func (l *loop) beginDuties() error {
 		return err
 	}
 	d.backups = newBackupStreams(&n.cfg)
+	d.volumes = volumes.New(n.raftLog, volumes.Config{
+		Now: n.cfg.Clock.Now, PollInterval: dutyInterval, SessionTimeout: n.cfg.SessionTimeout,
+		Metrics: n.metrics.volumes, Logger: n.log,
+	})
 	d.names = n.newNameIndex(d.ended)
 	d.loop = control.NewLoop(ctx, control.LoopConfig{
 		Interval: min(dutyInterval, n.cfg.NodeTimeout/4, n.cfg.SessionTimeout/4),
@@ -122,7 +126,7 @@ func (l *loop) beginDuties() error {
 	n.background.Go(func() { d.runBackups(ctx) })
 	work := []func(context.Context) error{d.sessions.tick, d.updateNodes, d.adoptMasterKey, d.raiseRedundancy, d.retire, d.place, d.workMembers, d.reap, d.measureLeases}
 	n.background.Go(func() { d.loop.Run(work...) })
-	n.background.Go(func() { d.maintainVolumes(ctx) })
+	n.background.Go(func() { d.volumes.Run(ctx) })
 	return nil
 }
 

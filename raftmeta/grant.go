@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/lease"
+	"github.com/claudefs/claudefs/wire"
 )
 
 // asked is a query of the namespace on its way: its registration, and what it has met.
@@ -274,4 +275,12 @@ func (s *asked) later() (keys []lease.Key) {
 		}
 	}
 	return keys
+}
+
+// exposeSnapshots withholds the lease on the listing of a directory with snapshots from an older
+// client, which would conclude from the listing that cfs.SnapshotsDirName does not exist.
+func exposeSnapshots(q *cfs.Query, a *cfs.Answer, p *wire.Peer) {
+	if q.Kind == cfs.QueryReadDir && a.Attr.HasSnapshots && p != nil && p.Levels.Max < cfs.LevelVolumes {
+		a.Leased, a.Ahead = false, nil
+	}
 }

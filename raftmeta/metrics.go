@@ -1,11 +1,14 @@
 package raftmeta
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
 )
 
 // stageBuckets are the upper ends of the buckets of times: powers of two of microseconds, of
@@ -21,6 +24,8 @@ var stageNames = [...]string{optrace.Queue, optrace.Replicate, optrace.Sync, opt
 
 // Metrics are the claudefs_raft_* series. One Metrics serves one Node.
 type Metrics struct {
+	node atomic.Pointer[Node]
+
 	proposals     *prometheus.CounterVec // by outcome: ok, refused, failed, overloaded
 	reads         prometheus.Counter
 	readRounds    prometheus.Counter
@@ -38,7 +43,7 @@ type Metrics struct {
 	diskFull      prometheus.Gauge
 	stages        map[string]prometheus.Observer // of stageSeconds, by name
 	journal       *journalMetrics
-	volumes       *volumeMetrics
+	volumes       *volumes.Metrics
 	leases        prometheus.Gauge // read leases that sessions have
 	retainedBytes prometheus.Gauge
 	leaseLimit    prometheus.Gauge
@@ -78,7 +83,6 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		isLeader:      gauge("is_leader", "1 if this node is the leader."),
 		applied:       gauge("applied_index", "Index of the last applied log entry."),
 		journal:       newJournalMetrics(),
-		volumes:       newVolumeMetrics(),
 		leases:        gauge("leases", "Read leases that this leader has granted."),
 		retainedBytes: gauge("retained_log_bytes", "Compacted log that is kept on disk for lagging members."),
 		leaseLimit:    gauge("lease_limit", "Read leases that this server grants at most when it leads."),
@@ -95,6 +99,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 
 		nameIndexBuilds: counter("name_index_builds_total", "Listings of large directories for the case-insensitive index."),
 	}
+	m.volumes = volumes.NewMetrics(m.leaderLog)
 	m.stages = map[string]prometheus.Observer{}
 	for _, name := range stageNames {
 		m.stages[name] = m.stageSeconds.WithLabelValues(name)
@@ -116,4 +121,12 @@ func (m *Metrics) onSync(d time.Duration) {
 func (m *Metrics) stage(name string, p *proposal, from, to time.Time) {
 	m.stages[name].Observe(to.Sub(from).Seconds())
 	p.of.Note(name, from, to)
+}
+
+// leaderLog returns the node's log if it leads, and otherwise nil.
+func (m *Metrics) leaderLog() control.Log {
+	if n := m.node.Load(); n != nil && n.duties.Load() != nil {
+		return n.raftLog
+	}
+	return nil
 }

@@ -212,7 +212,7 @@ func (n *Node) Status() *wirepb.StatusReply {
 	if d := n.duties.Load(); d != nil {
 		m, r.Gateways = d.withReported(m), d.gateways.list(time.Now())
 		r.StalledVoters, r.SessionFaults, r.MetadataFull = n.otherVoters((*peerHealth).stalled), d.sessions.faults(), n.metadataFull()
-		d.scheduleFailures.addTo(r)
+		d.volumes.AddStatus(r)
 	}
 	r.Map = wire.MapToPB(m)
 	err := n.state.view(func(v kv.View) error {

@@ -3,10 +3,13 @@ package raftmeta
 import (
 	"context"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
+	"github.com/claudefs/claudefs/wire"
 )
 
 // serviceLog implements control.Log, and the extensions of it that the leader's services declare.
@@ -30,3 +33,15 @@ func (l serviceLog) Propose(ctx context.Context, ops ...cfs.Op) (*cfs.Reply, err
 
 // Confirm implements control.Log.
 func (l serviceLog) Confirm(ctx context.Context, op string) error { return l.n.confirm(ctx, op) }
+
+// Execute implements volumes.Log.
+func (l serviceLog) Execute(ctx context.Context, c *cfs.Command) (*cfs.Reply, error) {
+	body, err := proto.Marshal(wire.CommandToPB(c))
+	if err != nil {
+		return nil, cfs.E("command", cfs.BadRequest, err)
+	}
+	return l.n.command(ctx, c, body)
+}
+
+// SyncSessions implements volumes.Log.
+func (l serviceLog) SyncSessions(ctx context.Context) error { return l.n.syncSessions(ctx) }

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -29,8 +30,8 @@ func newVolumeCluster(t testing.TB, voters int, adjust func(*Config)) *cluster {
 	c.wait("the feature level", func() bool {
 		n := c.leader().node
 		_, err := n.own(t.Context(), cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.MaxLevel})
-		volumes, _ := n.readVolumes()
-		return err == nil && len(volumes) > 0
+		list, _ := volumes.List(n.raftLog)
+		return err == nil && len(list) > 0
 	})
 	return c
 }
@@ -147,8 +148,10 @@ func testSchedulesAcrossLeaders(t *testing.T) {
 
 	c.crash(c.leader())
 	clock.set(10, 30)
-	if _, failures, err := c.leader().node.runSchedules(t.Context(), clock.Now()); err != nil || len(failures) > 0 {
-		t.Fatal(failures, err)
+	next := c.leader().node
+	time.Sleep(3 * dutyInterval) // The new leader runs the schedules.
+	if failures := next.Status().ScheduleFailures; len(failures) > 0 {
+		t.Fatal(failures)
 	}
 	c.awaitSnapshots(dir, manual, day+"09-10-00Z", day+"10-00-00Z")
 	clock.set(15, 5) // Missed intervals are not made up.
@@ -181,7 +184,7 @@ func testScheduleOfRemovedDirectory(t *testing.T) {
 	c.wait("the schedule to go", func() bool { return len(c.mustQuery(cfs.Query{Kind: cfs.QuerySchedules}).Schedules) == 0 })
 }
 
-// The schedule waits for a dead session, which only the other duties can expire.
+// The schedule waits for a dead session, which only the control loop can expire.
 func TestScheduleOutwaitsDeadSession(t *testing.T) { inBubble(t, testScheduleOutwaitsDeadSession) }
 
 func testScheduleOutwaitsDeadSession(t *testing.T) {

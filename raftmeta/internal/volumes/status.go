@@ -1,8 +1,7 @@
-package raftmeta
+package volumes
 
 import (
 	"fmt"
-	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -22,17 +21,9 @@ func (f scheduleFailure) String() string {
 	return fmt.Sprintf("schedule %q of %q: %v", f.schedule.Name, f.schedule.Path, f.reason)
 }
 
-// scheduleFailures holds the failures of the last run. They need not be replicated, because a new
-// leader runs the schedules at once.
-type scheduleFailures struct {
-	last atomic.Pointer[[]scheduleFailure]
-}
-
-func (s *scheduleFailures) set(failures []scheduleFailure) { s.last.Store(&failures) }
-
-// addTo reports the failures in a status.
-func (s *scheduleFailures) addTo(r *wirepb.StatusReply) {
-	last := s.last.Load()
+// AddStatus reports the failing schedules in a status.
+func (s *Service) AddStatus(r *wirepb.StatusReply) {
+	last := s.failures.Load()
 	if last == nil {
 		return
 	}

@@ -1,4 +1,4 @@
-package raftmeta
+package volumes
 
 import (
 	"cmp"
@@ -10,7 +10,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
 const (
@@ -23,12 +22,11 @@ const (
 	snapshotTimeFormat = "2006-01-02T15-04-05Z"
 )
 
-// maintainVolumes runs the snapshot schedules and announces finished conversions until ctx ends. It
-// has its own goroutine, because it waits for sessions that only the other duties can expire.
-func (d *duties) maintainVolumes(ctx context.Context) {
-	tick := time.NewTicker(dutyInterval)
+// Run runs the snapshot schedules and announces finished conversions until ctx is done.
+func (s *Service) Run(ctx context.Context) {
+	tick := time.NewTicker(s.cfg.PollInterval)
 	defer tick.Stop()
-	var last, next time.Time // by Config.Clock, which may step back
+	var last, next time.Time // by Config.Now, which may step back
 	var conversions conversionWatch
 	for {
 		select {
@@ -36,36 +34,36 @@ func (d *duties) maintainVolumes(ctx context.Context) {
 			return
 		case <-tick.C:
 		}
-		if d.n.Map().Level < cfs.LevelVolumes {
+		if s.log.Map().Level < cfs.LevelVolumes {
 			continue
 		}
-		if err := conversions.poll(ctx, d.n); err != nil && ctx.Err() == nil {
-			d.n.log.Warn("cannot notify sessions of a converted volume", "err", err)
+		if err := conversions.poll(ctx, s); err != nil && ctx.Err() == nil {
+			s.cfg.Logger.Warn("cannot notify sessions of a converted volume", "err", err)
 		}
-		now := d.n.cfg.Clock.Now().Round(0)
-		if !d.schedulesChanged.Swap(false) && now.Before(next) && !now.Before(last) {
+		now := s.cfg.Now().Round(0)
+		if !s.schedulesChanged.Swap(false) && now.Before(next) && !now.Before(last) {
 			continue
 		}
-		due, failures, err := d.n.runSchedules(ctx, now)
+		due, failures, err := s.runSchedules(ctx, now)
 		if last, next = now, due; ctx.Err() != nil {
 			return
 		}
 		if err != nil {
-			d.n.metrics.volumes.scheduleFailures.Inc()
-			d.n.log.Warn("cannot read the snapshot schedules; will retry", "err", err)
+			s.cfg.Metrics.scheduleFailures.Inc()
+			s.cfg.Logger.Warn("cannot read the snapshot schedules; will retry", "err", err)
 			continue
 		}
-		if d.scheduleFailures.set(failures); len(failures) > 0 {
-			d.n.metrics.volumes.scheduleFailures.Inc()
-			d.n.log.Warn("a snapshot schedule failed and will be retried", "err", failures[0].String(), "failing", len(failures))
+		if s.failures.Store(&failures); len(failures) > 0 {
+			s.cfg.Metrics.scheduleFailures.Inc()
+			s.cfg.Logger.Warn("a snapshot schedule failed and will be retried", "err", failures[0].String(), "failing", len(failures))
 		}
 	}
 }
 
-func (n *Node) syncInBackground(ctx context.Context) error {
+func (s *Service) syncInBackground(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, backgroundSyncTime)
 	defer cancel()
-	return n.syncSessions(ctx)
+	return s.log.SyncSessions(ctx)
 }
 
 // conversionWatch detects the end of a volume's conversion or removal.
@@ -75,22 +73,22 @@ type conversionWatch struct {
 }
 
 // poll makes all sessions fetch the map if a conversion has ended since the last call.
-func (w *conversionWatch) poll(ctx context.Context, n *Node) error {
+func (w *conversionWatch) poll(ctx context.Context, s *Service) error {
 	unready := func(v cfs.Volume) bool { return v.State != cfs.VolumeReady }
 	if w.volume != 0 {
-		a, err := control.Query(n.raftLog, &cfs.Query{Kind: cfs.QueryVolumes, Off: uint64(w.volume), Limit: 1})
+		a, err := control.Query(s.log, &cfs.Query{Kind: cfs.QueryVolumes, Off: uint64(w.volume), Limit: 1})
 		if err != nil || len(a.Volumes) > 0 && a.Volumes[0].ID == w.volume && unready(a.Volumes[0]) {
 			return err
 		}
 		*w = conversionWatch{}
-		return n.syncInBackground(ctx)
+		return s.syncInBackground(ctx)
 	}
-	version := n.Map().Volumes.Version
+	version := s.log.Map().Volumes.Version
 	if version == w.version {
 		return nil
 	}
 	w.version = version
-	volumes, err := n.readVolumes()
+	volumes, err := List(s.log)
 	if i := slices.IndexFunc(volumes, unready); i >= 0 {
 		w.volume = volumes[i].ID
 	}
@@ -102,19 +100,19 @@ func (w *conversionWatch) poll(ctx context.Context, n *Node) error {
 //
 // The decisions depend only on the state and the time, so a new leader continues where the last one
 // stopped.
-func (n *Node) runSchedules(ctx context.Context, now time.Time) (next time.Time, failures []scheduleFailure, err error) {
+func (s *Service) runSchedules(ctx context.Context, now time.Time) (next time.Time, failures []scheduleFailure, err error) {
 	next = now.Add(scheduleRecheck)
-	schedules, err := n.readSchedules(0)
+	schedules, err := s.readSchedules(0)
 	if err != nil {
 		return next, nil, err
 	}
-	syncOnce := sync.OnceValue(func() error { return n.syncInBackground(ctx) })
-	for _, s := range schedules {
-		if end := now.Truncate(s.Every).Add(s.Every); end.Before(next) {
+	syncOnce := sync.OnceValue(func() error { return s.syncInBackground(ctx) })
+	for _, sched := range schedules {
+		if end := now.Truncate(sched.Every).Add(sched.Every); end.Before(next) {
 			next = end
 		}
-		if err := n.runSchedule(ctx, s, now, syncOnce); err != nil {
-			failures = append(failures, scheduleFailure{s, err})
+		if err := s.runSchedule(ctx, sched, now, syncOnce); err != nil {
+			failures = append(failures, scheduleFailure{sched, err})
 		}
 		if ctx.Err() != nil {
 			break
@@ -124,19 +122,19 @@ func (n *Node) runSchedules(ctx context.Context, now time.Time) (next time.Time,
 }
 
 // runSchedule takes a snapshot if one is due. It deletes the expired ones even if that fails.
-func (n *Node) runSchedule(ctx context.Context, s cfs.Schedule, now time.Time, syncSessions func() error) error {
-	if s.Path == "" {
-		_, err := n.proposeVolumeOp(ctx, cfs.Op{Kind: cfs.OpSetSchedule, Ino: s.Dir, Name: s.Name})
+func (s *Service) runSchedule(ctx context.Context, sched cfs.Schedule, now time.Time, syncSessions func() error) error {
+	if sched.Path == "" {
+		_, err := s.proposeVolumeOp(ctx, cfs.Op{Kind: cfs.OpSetSchedule, Ino: sched.Dir, Name: sched.Name})
 		return err
 	}
-	return cmp.Or(n.takeScheduled(ctx, s, now, syncSessions), n.deleteExpired(ctx, s), n.checkPath(s))
+	return cmp.Or(s.takeScheduled(ctx, sched, now, syncSessions), s.deleteExpired(ctx, sched), s.checkPath(sched))
 }
 
 // checkPath returns an error if a schedule has followed its directory away from the path for which
 // it was set. The other site's users can cause that.
-func (n *Node) checkPath(s cfs.Schedule) error {
-	return n.state.view(func(v kv.View) error {
-		path, err := fsm.UncoveredPath(v, s)
+func (s *Service) checkPath(sched cfs.Schedule) error {
+	return s.log.View(func(v fsm.Reader) error {
+		path, err := fsm.UncoveredPath(v, sched)
 		if path != "" {
 			err = cfs.Errorf("", cfs.Conflict, "it was set for %q, which is now another directory: set it again, for either path", path)
 		}
@@ -145,10 +143,10 @@ func (n *Node) checkPath(s cfs.Schedule) error {
 }
 
 // takeScheduled takes a snapshot unless the schedule has one from the current interval.
-func (n *Node) takeScheduled(ctx context.Context, s cfs.Schedule, now time.Time, syncSessions func() error) error {
-	taken, err := n.readScheduled(s)
+func (s *Service) takeScheduled(ctx context.Context, sched cfs.Schedule, now time.Time, syncSessions func() error) error {
+	taken, err := s.readScheduled(sched)
 	isCurrent := func(t cfs.Snapshot) bool {
-		return time.Unix(0, t.CreatedNS).Truncate(s.Every).Equal(now.Truncate(s.Every))
+		return time.Unix(0, t.CreatedNS).Truncate(sched.Every).Equal(now.Truncate(sched.Every))
 	}
 	if err != nil || slices.ContainsFunc(taken, isCurrent) {
 		return err
@@ -156,32 +154,32 @@ func (n *Node) takeScheduled(ctx context.Context, s cfs.Schedule, now time.Time,
 	if err := syncSessions(); err != nil {
 		return err
 	}
-	name := s.Name + "-" + now.UTC().Format(snapshotTimeFormat)
-	return n.proposeScheduled(ctx, s, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: s.Dir, Name: name, NewName: s.Name})
+	name := sched.Name + "-" + now.UTC().Format(snapshotTimeFormat)
+	return s.proposeScheduled(ctx, sched, cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: sched.Dir, Name: name, NewName: sched.Name})
 }
 
-func (n *Node) deleteExpired(ctx context.Context, s cfs.Schedule) error {
-	taken, err := n.readScheduled(s)
-	for ; err == nil && len(taken) > int(s.Keep); taken = taken[1:] {
-		err = n.proposeScheduled(ctx, s, cfs.Op{Kind: cfs.OpDeleteSnapshot, Ino: s.Dir, Name: taken[0].Name})
+func (s *Service) deleteExpired(ctx context.Context, sched cfs.Schedule) error {
+	taken, err := s.readScheduled(sched)
+	for ; err == nil && len(taken) > int(sched.Keep); taken = taken[1:] {
+		err = s.proposeScheduled(ctx, sched, cfs.Op{Kind: cfs.OpDeleteSnapshot, Ino: sched.Dir, Name: taken[0].Name})
 	}
 	return err
 }
 
 // proposeScheduled proposes op unless an administrator has changed or removed the schedule since it
 // was read.
-func (n *Node) proposeScheduled(ctx context.Context, s cfs.Schedule, op cfs.Op) error {
-	schedules, err := n.readSchedules(s.Dir)
-	if slices.Contains(schedules, s) {
-		_, err = n.proposeVolumeOp(ctx, op)
+func (s *Service) proposeScheduled(ctx context.Context, sched cfs.Schedule, op cfs.Op) error {
+	schedules, err := s.readSchedules(sched.Dir)
+	if slices.Contains(schedules, sched) {
+		_, err = s.proposeVolumeOp(ctx, op)
 	}
 	return err
 }
 
 // readSchedules returns the schedules of a directory, or all for 0.
-func (n *Node) readSchedules(dir cfs.Ino) (all []cfs.Schedule, err error) {
+func (s *Service) readSchedules(dir cfs.Ino) (all []cfs.Schedule, err error) {
 	for q := (&cfs.Query{Kind: cfs.QuerySchedules, Ino: dir}); ; {
-		a, err := control.Query(n.raftLog, q)
+		a, err := control.Query(s.log, q)
 		if err != nil {
 			return nil, err
 		}
@@ -193,14 +191,14 @@ func (n *Node) readSchedules(dir cfs.Ino) (all []cfs.Schedule, err error) {
 }
 
 // readScheduled returns the snapshots that a schedule has taken, oldest first.
-func (n *Node) readScheduled(s cfs.Schedule) (taken []cfs.Snapshot, err error) {
-	for q := (&cfs.Query{Kind: cfs.QuerySnapshots, Ino: s.Dir}); ; {
-		a, err := control.Query(n.raftLog, q)
+func (s *Service) readScheduled(sched cfs.Schedule) (taken []cfs.Snapshot, err error) {
+	for q := (&cfs.Query{Kind: cfs.QuerySnapshots, Ino: sched.Dir}); ; {
+		a, err := control.Query(s.log, q)
 		if err != nil {
 			return nil, err
 		}
 		for _, t := range a.Snapshots {
-			if q.Dir, q.Name = s.Dir, t.Name; t.Schedule == s.Name {
+			if q.Dir, q.Name = sched.Dir, t.Name; t.Schedule == sched.Name {
 				taken = append(taken, t)
 			}
 		}

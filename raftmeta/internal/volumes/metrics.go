@@ -1,25 +1,28 @@
-package raftmeta
+package volumes
 
 import (
 	"strconv"
-	"sync/atomic"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 )
 
-// volumeMetrics collects the usage of volumes from the leader's state. It has no label for a
+// Metrics collects the usage of volumes from the leader's state. It has no label for a
 // volume's path, because the metrics port may be open to everyone.
-type volumeMetrics struct {
-	node                                              atomic.Pointer[Node]
+type Metrics struct {
+	leader                                            func() control.Log
 	bytes, inodes, quotaBytes, quotaInodes, snapshots *prometheus.Desc
 	scheduleFailures                                  prometheus.Counter
 }
 
-func newVolumeMetrics() *volumeMetrics {
+// NewMetrics returns a collector. leader returns nil unless this node leads.
+func NewMetrics(leader func() control.Log) *Metrics {
 	desc := func(name, help string) *prometheus.Desc {
 		return prometheus.NewDesc("claudefs_volume_"+name, help+" Leader only.", []string{"volume"}, nil)
 	}
-	return &volumeMetrics{
+	return &Metrics{
+		leader:      leader,
 		bytes:       desc("used_bytes", "File data in a volume and its nested volumes."),
 		inodes:      desc("used_inodes", "Inodes in a volume and its nested volumes."),
 		quotaBytes:  desc("quota_bytes", "A volume's byte quota; absent if it has none."),
@@ -31,7 +34,7 @@ func newVolumeMetrics() *volumeMetrics {
 }
 
 // Describe implements prometheus.Collector.
-func (m *volumeMetrics) Describe(ch chan<- *prometheus.Desc) {
+func (m *Metrics) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{m.bytes, m.inodes, m.quotaBytes, m.quotaInodes, m.snapshots} {
 		ch <- d
 	}
@@ -39,13 +42,13 @@ func (m *volumeMetrics) Describe(ch chan<- *prometheus.Desc) {
 }
 
 // Collect implements prometheus.Collector.
-func (m *volumeMetrics) Collect(ch chan<- prometheus.Metric) {
+func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 	m.scheduleFailures.Collect(ch)
-	n := m.node.Load()
-	if n == nil || n.duties.Load() == nil {
+	log := m.leader()
+	if log == nil {
 		return
 	}
-	volumes, err := n.readVolumes()
+	volumes, err := List(log)
 	if err != nil {
 		ch <- prometheus.NewInvalidMetric(m.bytes, err)
 		return

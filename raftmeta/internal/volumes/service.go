@@ -1,98 +1,109 @@
-package raftmeta
+package volumes
 
 import (
 	"context"
 	"errors"
-
-	"google.golang.org/protobuf/proto"
+	"log/slog"
+	"sync/atomic"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
-	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// volumeDirMode is the mode of a directory that is created for a new volume.
-const volumeDirMode = cfs.ModeDir | 0o755
+// Log is what the service needs of the leader.
+type Log interface {
+	control.Log
+	// Execute commits a session's command, after recalling the leases that conflict with it.
+	Execute(ctx context.Context, c *cfs.Command) (*cfs.Reply, error)
+	// SyncSessions returns when every client has committed its dirty data and has the current map.
+	SyncSessions(ctx context.Context) error
+}
 
-// serveVolumes changes a volume, a snapshot or a schedule. The request is a command with one
+// Config configures a Service. All fields are required.
+type Config struct {
+	Now            func() time.Time // the wall clock, which may step back
+	PollInterval   time.Duration    // between checks for due schedules and finished conversions
+	SessionTimeout time.Duration    // bounds the cleanup of the service's own sessions
+	Metrics        *Metrics
+	Logger         *slog.Logger
+}
+
+// Service manages volumes during one term. It is safe for concurrent use.
+type Service struct {
+	log Log
+	cfg Config
+
+	schedulesChanged atomic.Bool // since Run last read them
+	// failures are those of the last run of the schedules. They need not be replicated, because a
+	// new leader runs the schedules at once.
+	failures atomic.Pointer[[]scheduleFailure]
+}
+
+// New returns a service. The caller starts Run.
+func New(log Log, cfg Config) *Service { return &Service{log: log, cfg: cfg} }
+
+// Serve changes a volume, a snapshot or a schedule. The request is a command with one
 // operation, or with none to wait until all sessions know the current volumes.
 //
 // A request may be repeated. If its effect is already there, the reply has the kind Exists or
 // NotFound, and the caller decides whether that is an error.
-func (n *Node) serveVolumes(ctx context.Context, r *wire.Request) (wire.Response, error) {
-	var m wirepb.Command
-	if err := r.Decode(&m); err != nil {
-		return wire.Response{}, err
-	}
-	c, err := wire.CommandFromPB(&m)
-	if err != nil {
-		return wire.Response{}, err
-	}
-	if err := n.confirm(ctx, "volumes"); err != nil {
-		return wire.Response{}, err
-	}
-	d := n.duties.Load()
-	if d == nil {
-		return wire.Response{}, n.notLeader("volumes")
-	}
-	reply := &cfs.Reply{}
+func (s *Service) Serve(ctx context.Context, c *cfs.Command) (*cfs.Reply, error) {
 	switch len(c.Ops) {
 	case 0:
-		err = n.syncSessions(ctx)
+		return &cfs.Reply{}, s.log.SyncSessions(ctx)
 	case 1:
-		if err = control.CheckLevel(c, n.Map().Level); err == nil {
-			reply, err = d.changeVolumes(ctx, &c.Ops[0])
+		if err := control.CheckLevel(c, s.log.Map().Level); err != nil {
+			return nil, err
 		}
-	default:
-		err = cfs.Errorf("volumes", cfs.BadRequest, "%d operations exceed the limit of 1", len(c.Ops))
+		return s.changeVolumes(ctx, &c.Ops[0])
 	}
-	if err != nil {
-		return wire.Response{}, err
-	}
-	return wire.Response{Body: wire.ReplyToPB(reply)}, nil
+	return nil, cfs.Errorf("volumes", cfs.BadRequest, "%d operations exceed the limit of 1", len(c.Ops))
 }
 
+// volumeDirMode is the mode of a directory that is created for a new volume.
+const volumeDirMode = cfs.ModeDir | 0o755
+
 // changeVolumes executes a request. It copies only the fields that an administrator may set.
-func (d *duties) changeVolumes(ctx context.Context, req *cfs.Op) (reply *cfs.Reply, err error) {
-	n, op := d.n, cfs.Op{Kind: req.Kind, Ino: req.Ino}
+func (s *Service) changeVolumes(ctx context.Context, req *cfs.Op) (reply *cfs.Reply, err error) {
+	op := cfs.Op{Kind: req.Kind, Ino: req.Ino}
 	switch op.Kind {
 	case cfs.OpSetVolume:
 		op.Quota, op.Exclusive = req.Quota, req.Exclusive
 		if op.Ino == 0 && op.Exclusive {
-			if op.Ino, err = n.ensureDir(ctx, req.Dir, req.Name); err != nil {
+			if op.Ino, err = s.ensureDir(ctx, req.Dir, req.Name); err != nil {
 				return nil, err
 			}
 		}
 	case cfs.OpRemoveVolume:
 	case cfs.OpCreateSnapshot:
 		op.Name = req.Name
-		if err := n.syncSessions(ctx); err != nil {
+		if err := s.log.SyncSessions(ctx); err != nil {
 			return nil, err
 		}
 	case cfs.OpDeleteSnapshot:
 		op.Name = req.Name
 	case cfs.OpSetSchedule:
 		op.Name, op.Index, op.Flags = req.Name, req.Index, req.Flags
-		defer d.schedulesChanged.Store(true)
+		defer s.schedulesChanged.Store(true)
 	default:
 		return nil, cfs.Errorf("volumes", cfs.BadRequest, "operation %v does not change a volume or snapshot", op.Kind)
 	}
-	if reply, err = n.proposeVolumeOp(ctx, op); err != nil {
+	if reply, err = s.proposeVolumeOp(ctx, op); err != nil {
 		return nil, err
 	}
 	if reply.Kind == cfs.KindOK {
-		n.log.Info("admin command executed", "op", op.Kind.String(), "ino", uint64(op.Ino), "name", op.Name)
+		s.cfg.Logger.Info("admin command executed", "op", op.Kind.String(), "ino", uint64(op.Ino), "name", op.Name)
 	}
 	if op.Kind == cfs.OpSetVolume || op.Kind == cfs.OpRemoveVolume {
-		err = n.syncSessions(ctx)
+		err = s.log.SyncSessions(ctx)
 	}
 	return reply, err
 }
 
 // proposeVolumeOp proposes op, and returns an error unless the effect of op is there afterwards.
-func (n *Node) proposeVolumeOp(ctx context.Context, op cfs.Op) (*cfs.Reply, error) {
-	reply, err := n.own(ctx, op)
+func (s *Service) proposeVolumeOp(ctx context.Context, op cfs.Op) (*cfs.Reply, error) {
+	reply, err := s.log.Propose(ctx, op)
 	if err != nil {
 		return nil, err
 	}
@@ -138,9 +149,9 @@ func explainRejection(op cfs.OpKind, k cfs.Kind) error {
 
 // ensureDir returns the inode of a name, which it first creates as a directory if it is missing.
 // Only a session can create one, so the leader opens a session for that one command.
-func (n *Node) ensureDir(ctx context.Context, parent cfs.Ino, name string) (_ cfs.Ino, err error) {
+func (s *Service) ensureDir(ctx context.Context, parent cfs.Ino, name string) (_ cfs.Ino, err error) {
 	const what = "create the directory"
-	opened, err := n.own(ctx, cfs.Op{Kind: cfs.OpOpenSession, Name: "cfs admin volume create"})
+	opened, err := s.log.Propose(ctx, cfs.Op{Kind: cfs.OpOpenSession, Name: "cfs admin volume create"})
 	if err != nil {
 		return 0, err
 	}
@@ -149,20 +160,16 @@ func (n *Node) ensureDir(ctx context.Context, parent cfs.Ino, name string) (_ cf
 	}
 	session := opened.Results[0].Session
 	defer func() {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.cfg.SessionTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), s.cfg.SessionTimeout)
 		defer cancel()
-		if endErr := control.CommitAs(ctx, n.raftLog, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: session}); err == nil {
+		if endErr := control.CommitAs(ctx, s.log, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: session}); err == nil {
 			err = endErr
 		}
 	}()
 	mkdir := &cfs.Command{Session: session, Seq: 1, Ops: []cfs.Op{
 		{Kind: cfs.OpCreate, Dir: parent, Name: name, Exclusive: true, Attr: cfs.Attr{Mode: volumeDirMode}},
 	}}
-	body, err := proto.Marshal(wire.CommandToPB(mkdir))
-	if err != nil {
-		return 0, cfs.E(what, cfs.BadRequest, err)
-	}
-	reply, err := n.command(ctx, mkdir, body)
+	reply, err := s.log.Execute(ctx, mkdir)
 	switch {
 	case err != nil:
 		return 0, err
@@ -171,20 +178,20 @@ func (n *Node) ensureDir(ctx context.Context, parent cfs.Ino, name string) (_ cf
 	case reply.Kind != cfs.Exists:
 		return 0, cfs.E(what, reply.Kind, nil)
 	}
-	a, err := control.Query(n.raftLog, &cfs.Query{Kind: cfs.QueryLookup, Dir: parent, Name: name})
+	a, err := control.Query(s.log, &cfs.Query{Kind: cfs.QueryLookup, Dir: parent, Name: name})
 	if err != nil {
 		return 0, err
 	}
 	return a.Attr.Ino, nil
 }
 
-// readVolumes returns all volumes, or none while the state does not have them yet.
-func (n *Node) readVolumes() (all []cfs.Volume, err error) {
-	if n.Map().Level < cfs.LevelVolumes {
+// List returns all volumes, or none while the state does not have them yet.
+func List(log control.Log) (all []cfs.Volume, err error) {
+	if log.Map().Level < cfs.LevelVolumes {
 		return nil, nil
 	}
 	for q := (&cfs.Query{Kind: cfs.QueryVolumes}); ; q.Off = uint64(all[len(all)-1].ID) + 1 {
-		a, err := control.Query(n.raftLog, q)
+		a, err := control.Query(log, q)
 		if errors.Is(err, cfs.Busy) {
 			return nil, nil
 		}
@@ -194,13 +201,5 @@ func (n *Node) readVolumes() (all []cfs.Volume, err error) {
 		if all = append(all, a.Volumes...); !a.More || len(a.Volumes) == 0 {
 			return all, nil
 		}
-	}
-}
-
-// exposeSnapshots withholds the lease on the listing of a directory with snapshots from an older
-// client, which would conclude from the listing that cfs.SnapshotsDirName does not exist.
-func exposeSnapshots(q *cfs.Query, a *cfs.Answer, p *wire.Peer) {
-	if q.Kind == cfs.QueryReadDir && a.Attr.HasSnapshots && p != nil && p.Levels.Max < cfs.LevelVolumes {
-		a.Leased, a.Ahead = false, nil
 	}
 }
