@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/mapdelta"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
@@ -48,7 +49,7 @@ type duties struct {
 	ledger     *ledger
 	gateways   gatewayTable
 	mapEncoder mapdelta.Encoder
-	backups    *backupStreams
+	backups    *backups.Service
 	names      *nameindex.Index
 	keyChange  chanlock.Mutex // held while a data key is added or wrapped
 
@@ -112,7 +113,10 @@ func (l *loop) beginDuties() error {
 		cancel()
 		return err
 	}
-	d.backups = newBackupStreams(&n.cfg)
+	d.backups = backups.New(n.raftLog, backups.Config{
+		NodeID: n.cfg.NodeID, Site: n.cfg.Site, Term: l.hard.GetTerm(), Now: n.cfg.Clock.Now,
+		MasterKeys: n.cfg.MasterKeys, ReadTimeout: n.cfg.backupReadTimeout, Logger: n.log,
+	})
 	d.volumes = volumes.New(n.raftLog, volumes.Config{
 		Now: n.cfg.Clock.Now, PollInterval: dutyInterval, SessionTimeout: n.cfg.SessionTimeout,
 		Metrics: n.metrics.volumes, Logger: n.log,
@@ -123,7 +127,7 @@ func (l *loop) beginDuties() error {
 		MaxDelay: n.cfg.NodeTimeout / 4, OnStall: d.hearAnew, Logger: n.log,
 	})
 	n.duties.Store(d)
-	n.background.Go(func() { d.runBackups(ctx) })
+	n.background.Go(func() { d.backups.Run(ctx) })
 	work := []func(context.Context) error{d.sessions.tick, d.updateNodes, d.adoptMasterKey, d.raiseRedundancy, d.retire, d.place, d.workMembers, d.reap, d.measureLeases}
 	n.background.Go(func() { d.loop.Run(work...) })
 	n.background.Go(func() { d.volumes.Run(ctx) })

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
@@ -221,7 +222,7 @@ func (n *Node) Status() *wirepb.StatusReply {
 			return err
 		}
 		r.Sessions = u.Sessions
-		if err := addBackupStatus(v, r); err != nil {
+		if err := backups.AddStatus(v, r); err != nil {
 			return err
 		}
 		a, err := fsm.Read(v, &cfs.Query{Kind: cfs.QueryStatfs})

@@ -3,6 +3,9 @@ package raftmeta
 import (
 	"context"
 
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -32,3 +35,30 @@ func (n *Node) serveVolumes(ctx context.Context, r *wire.Request) (wire.Response
 	}
 	return wire.Response{Body: wire.ReplyToPB(reply)}, nil
 }
+
+// serveBackup serves wire.OpBackup.
+func (n *Node) serveBackup(ctx context.Context, r *wire.Request) (wire.Response, error) {
+	const op = "backup"
+	m := &wirepb.Backup{}
+	if err := r.Decode(m); err != nil {
+		return wire.Response{}, err
+	}
+	if err := n.checkRole(r.Peer, op, func(role cfs.Role) bool { return role == cfs.RoleAdmin || role == cfs.RoleStorage }); err != nil {
+		return wire.Response{}, err
+	}
+	d := n.duties.Load()
+	if d == nil {
+		return wire.Response{}, n.notLeader(op)
+	}
+	reply, err := d.backups.Serve(ctx, m)
+	if err == nil {
+		return wire.Response{Body: reply}, nil
+	}
+	if n.duties.Load() != d {
+		err = n.notLeader(op)
+	}
+	return wire.Response{}, err
+}
+
+// Backups returns the backup records that this replica has applied, oldest first.
+func (n *Node) Backups() ([]cfs.Backup, error) { return control.Read(n.raftLog, fsm.Backups) }

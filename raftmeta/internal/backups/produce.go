@@ -1,7 +1,8 @@
-package raftmeta
+package backups
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -15,29 +16,17 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// The leader takes one backup at a time, in a goroutine that ends with its leadership. Between
-// backups, that goroutine drops the records of those that were never completed.
-
 const (
-	// backupReadTimeout bounds the wait for the reader to fetch a piece.
-	backupReadTimeout = time.Minute
+	// defaultReadTimeout bounds the wait for the reader to fetch a piece.
+	defaultReadTimeout = time.Minute
 	// minVerifyRate, in bytes per second, extends that timeout while the reader syncs and verifies.
 	minVerifyRate = 4 << 20
-	// backupSweepInterval is the time between searches for abandoned records.
-	backupSweepInterval = 10 * time.Second
+	// sweepInterval is the time between searches for abandoned records.
+	sweepInterval = 10 * time.Second
 )
 
-// Backups returns the backup records that this replica has applied, oldest first.
-func (n *Node) Backups() (list []cfs.Backup, err error) {
-	err = n.state.view(func(v kv.View) error {
-		list, err = fsm.Backups(v)
-		return err
-	})
-	return list, err
-}
-
-// addBackupStatus summarizes the backups in r.
-func addBackupStatus(r fsm.Reader, reply *wirepb.StatusReply) error {
+// AddStatus summarizes the backups in r.
+func AddStatus(r fsm.Reader, reply *wirepb.StatusReply) error {
 	list, err := fsm.Backups(r)
 	for _, b := range list {
 		reply.BackupHeldBytes += b.HeldBytes
@@ -48,56 +37,56 @@ func addBackupStatus(r fsm.Reader, reply *wirepb.StatusReply) error {
 	return err
 }
 
-// runBackups produces the streams that serveBackup starts, until ctx ends.
-func (d *duties) runBackups(ctx context.Context) {
+// Run produces the streams that Serve starts, until ctx ends.
+func (s *Service) Run(ctx context.Context) {
+	defer s.proposals.Wait()
 	for {
-		if err := d.dropAbandonedBackups(ctx); err != nil && ctx.Err() == nil {
-			d.n.log.Warn("cannot drop an incomplete backup; will retry", "err", err)
+		if err := s.dropAbandoned(ctx); err != nil && ctx.Err() == nil {
+			s.cfg.Logger.Warn("cannot drop an incomplete backup; will retry", "err", err)
 		}
 		select {
 		case <-ctx.Done():
 			return
-		case <-time.After(backupSweepInterval):
-		case s := <-d.backups.started:
+		case <-time.After(sweepInterval):
+		case st := <-s.started:
 			streamCtx, cancel := context.WithCancel(ctx)
-			stop := context.AfterFunc(s.aborted, cancel)
-			s.err = d.takeBackup(streamCtx, s)
+			stop := context.AfterFunc(st.aborted, cancel)
+			st.err = s.takeBackup(streamCtx, st)
 			stop()
 			cancel()
-			if s.err != nil && cfs.KindOf(s.err) != cfs.Exists {
-				d.n.log.Warn("backup failed", "id", s.id.Load(), "err", s.err)
+			if st.err != nil && cfs.KindOf(st.err) != cfs.Exists {
+				s.cfg.Logger.Warn("backup failed", "id", st.id.Load(), "err", st.err)
 			}
-			close(s.ended)
+			close(st.ended)
 		}
 	}
 }
 
-func (d *duties) dropAbandonedBackups(ctx context.Context) error {
-	list, err := d.n.Backups()
+func (s *Service) dropAbandoned(ctx context.Context) error {
+	list, err := control.Read(s.log, fsm.Backups)
 	for _, b := range list {
 		if b.State != cfs.BackupComplete {
-			d.n.log.Info("dropping an incomplete backup", "id", b.ID)
-			err = errors.Join(err, control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpDropBackup, Index: b.ID}))
+			s.cfg.Logger.Info("dropping an incomplete backup", "id", b.ID)
+			err = errors.Join(err, control.Commit(ctx, s.log, cfs.Op{Kind: cfs.OpDropBackup, Index: b.ID}))
 		}
 	}
 	return err
 }
 
 // takeBackup leads a backup through all of its states.
-func (d *duties) takeBackup(ctx context.Context, s *backupStream) error {
-	n := d.n
-	start := cfs.Op{Kind: cfs.OpSetBackup, Name: string(s.request.Name), Exclusive: s.request.Scheduled}
-	if err := n.checkBackup(start, s.request.Id); err != nil {
+func (s *Service) takeBackup(ctx context.Context, st *stream) error {
+	start := cfs.Op{Kind: cfs.OpSetBackup, Name: string(st.request.Name), Exclusive: st.request.Scheduled}
+	if err := s.checkBackup(start, st.request.Id); err != nil {
 		return err
 	}
-	key, err := n.backupKey(s.request)
+	key, err := s.backupKey(st.request)
 	if err != nil {
 		return err
 	}
-	if err := n.syncSessions(ctx); err != nil {
+	if err := s.log.SyncSessions(ctx); err != nil {
 		return err
 	}
-	reply, err := n.own(ctx, start)
+	reply, err := s.log.Propose(ctx, start)
 	switch {
 	case err != nil:
 		return err
@@ -106,13 +95,13 @@ func (d *duties) takeBackup(ctx context.Context, s *backupStream) error {
 	case reply.Kind != cfs.KindOK:
 		return cfs.E("start the backup", reply.Kind, nil)
 	}
-	s.id.Store(reply.Index)
-	out := &pieceWriter{ctx: ctx, pieces: s.pieces, timeout: d.backups.readTimeout}
-	err = n.state.view(func(v kv.View) error {
-		if err := n.raiseBackup(ctx, reply.Index, cfs.BackupSealed); err != nil {
+	st.id.Store(reply.Index)
+	out := &pieceWriter{ctx: ctx, pieces: st.pieces, timeout: cmp.Or(s.cfg.ReadTimeout, defaultReadTimeout)}
+	err = s.log.View(func(v fsm.Reader) error {
+		if err := s.setState(ctx, reply.Index, cfs.BackupSealed); err != nil {
 			return err
 		}
-		return n.dump(v, out, key, reply.Index, s.request.Scheduled)
+		return s.dump(v, out, key, reply.Index, st.request.Scheduled)
 	})
 	if err == nil {
 		err = out.send(nil)
@@ -121,29 +110,29 @@ func (d *duties) takeBackup(ctx context.Context, s *backupStream) error {
 		return err
 	}
 	select {
-	case <-s.stored:
+	case <-st.stored:
 	case <-time.After(out.timeout + time.Duration(out.bytes/minVerifyRate)*time.Second):
 		return errBackupReader
 	case <-ctx.Done():
 		return cfs.E("backup", cfs.Canceled, ctx.Err())
 	}
-	if err = n.raiseBackup(ctx, reply.Index, cfs.BackupComplete); err == nil {
-		n.log.Info("backup complete", "id", reply.Index, "bytes", out.bytes)
+	if err = s.setState(ctx, reply.Index, cfs.BackupComplete); err == nil {
+		s.cfg.Logger.Info("backup complete", "id", reply.Index, "bytes", out.bytes)
 	}
 	return err
 }
 
 // checkBackup rejects a backup that cannot start. A scheduled one is not needed if another has
 // been completed since the one with the ID after.
-func (n *Node) checkBackup(start cfs.Op, after uint64) error {
-	m := n.Map()
+func (s *Service) checkBackup(start cfs.Op, after uint64) error {
+	m := s.log.Map()
 	if m.Identity == (cfs.UUID{}) || m.CA == "" && !m.TLSOff {
 		return control.StillForming("backup")
 	}
 	if err := control.CheckLevel(&cfs.Command{Ops: []cfs.Op{start}}, m.Level); err != nil {
 		return err
 	}
-	list, err := n.Backups()
+	list, err := control.Read(s.log, fsm.Backups)
 	newer := func(b cfs.Backup) bool { return b.Scheduled && b.State == cfs.BackupComplete && b.ID > after }
 	if start.Exclusive && slices.ContainsFunc(list, newer) {
 		return cfs.Errorf("", cfs.Exists, "another server has taken the scheduled backup")
@@ -153,8 +142,8 @@ func (n *Node) checkBackup(start cfs.Op, after uint64) error {
 
 // backupKey returns the key for a backup. The master key takes precedence, because a restore needs
 // it for the data keys anyway.
-func (n *Node) backupKey(req *wirepb.Backup) (*backup.Key, error) {
-	master := n.cfg.MasterKeys.Current()
+func (s *Service) backupKey(req *wirepb.Backup) (*backup.Key, error) {
+	master := s.cfg.MasterKeys.Current()
 	switch {
 	case master == nil:
 		return backup.DecodeKey(req.Key)
@@ -164,12 +153,12 @@ func (n *Node) backupKey(req *wirepb.Backup) (*backup.Key, error) {
 	return backup.FromMaster(master), nil
 }
 
-// raiseBackup changes a backup's state. It returns as soon as ctx ends, so the caller may hold a
+// setState changes a backup's state. It returns as soon as ctx ends, so the caller may hold a
 // view: a proposal can wait for a snapshot install, which waits for all views.
-func (n *Node) raiseBackup(ctx context.Context, id uint64, state cfs.BackupState) error {
+func (s *Service) setState(ctx context.Context, id uint64, state cfs.BackupState) error {
 	done := make(chan error, 1)
-	n.background.Go(func() {
-		done <- control.CommitAs(ctx, n.raftLog, "record the backup", cfs.Op{Kind: cfs.OpSetBackup, Index: id, Flags: uint32(state)})
+	s.proposals.Go(func() {
+		done <- control.CommitAs(ctx, s.log, "record the backup", cfs.Op{Kind: cfs.OpSetBackup, Index: id, Flags: uint32(state)})
 	})
 	select {
 	case err := <-done:
@@ -183,7 +172,7 @@ func (n *Node) raiseBackup(ctx context.Context, id uint64, state cfs.BackupState
 }
 
 // dump writes a backup file with all rows of r.
-func (n *Node) dump(r fsm.Reader, out *pieceWriter, key *backup.Key, id uint64, scheduled bool) error {
+func (s *Service) dump(r fsm.Reader, out *pieceWriter, key *backup.Key, id uint64, scheduled bool) error {
 	m, err := fsm.ReadMap(r)
 	if err != nil {
 		return err
@@ -193,8 +182,8 @@ func (n *Node) dump(r fsm.Reader, out *pieceWriter, key *backup.Key, id uint64, 
 		return err
 	}
 	h := backup.Header{
-		Identity: m.Identity, ID: id, CreatedNS: n.cfg.Clock.Now().UnixNano(), Term: n.lead.Load().term,
-		Level: uint32(m.Level), Recoveries: m.Settings.Recoveries, Voter: n.cfg.NodeID, Site: n.cfg.Site, Scheduled: scheduled,
+		Identity: m.Identity, ID: id, CreatedNS: s.cfg.Now().UnixNano(), Term: s.cfg.Term,
+		Level: uint32(m.Level), Recoveries: m.Settings.Recoveries, Voter: s.cfg.NodeID, Site: s.cfg.Site, Scheduled: scheduled,
 	}
 	copy(h.Cluster[:], m.ClusterID)
 	if i := slices.IndexFunc(members, func(m fsm.Member) bool { return !m.Learner }); i >= 0 {
