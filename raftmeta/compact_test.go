@@ -60,8 +60,8 @@ func testOneSnapshotIsEnough(t *testing.T) {
 	session, seq := c.session(), uint64(0)
 	compactWhileInactive := func() {
 		c.wait("the voter to be inactive", func() bool {
-			progress, _, err := leader.progressOf(t.Context())
-			return err == nil && !progress[lagging.id].active
+			progress, _, err := (membership{leader}).Progress(t.Context())
+			return err == nil && !progress[lagging.id].Active
 		})
 		for range 2 * compactEntries {
 			seq++

@@ -7,8 +7,6 @@ import (
 	"crypto/rand"
 	"crypto/sha256"
 	"fmt"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -29,15 +27,6 @@ func newDataKey(wrapper *masterkey.Key) cfs.Op {
 	secret := make([]byte, masterkey.KeyBytes)
 	rand.Read(secret) // It never fails.
 	return cfs.Op{Kind: cfs.OpAddDataKey, Value: wrapper.Wrap(dataKeyPurpose, secret)}
-}
-
-// saltGroups gives each new encrypted group a random salt.
-func saltGroups(groups []cfs.PG) {
-	for i := range groups {
-		if g := &groups[i]; g.Key != 0 && g.Salt == [len(g.Salt)]byte{} {
-			rand.Read(g.Salt[:]) // It never fails.
-		}
-	}
 }
 
 func (n *Node) dataKeys() (keys []cfs.DataKey, err error) {
@@ -133,33 +122,13 @@ func (n *Node) unwrap(k cfs.DataKey) ([]byte, error) {
 	return secret, nil
 }
 
-// serverKeys returns what each server has reported to this leader, in the order of their IDs.
-func (d *duties) serverKeys() []*wirepb.ServerKeys {
-	ids := slices.Collect(maps.Keys(d.n.roster.Load().Addrs))
-	for _, node := range d.n.Map().Nodes {
-		ids = append(ids, node.ID)
-	}
-	slices.Sort(ids)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	var list []*wirepb.ServerKeys
-	for _, id := range slices.Compact(ids) {
-		s := &wirepb.ServerKeys{Node: uint32(id)}
-		if b := d.beats[id]; b != nil && d.silentLocked(b.heard) <= d.n.cfg.NodeTimeout {
-			s.Report = cmp.Or(b.keys, &wirepb.KeyReport{})
-		}
-		list = append(list, s)
-	}
-	return list
-}
-
 // keyBlockers returns the reasons why the cluster cannot rely on the leader's master key yet.
 func (d *duties) keyBlockers() (blockers []string) {
 	if level := d.n.Map().Level; level < cfs.LevelVolumes {
 		blockers = append(blockers, fmt.Sprintf(`the cluster is at feature level %d: upgrade every server, then run "cfs admin upgrade finish"`, level))
 	}
 	own := d.n.MasterKey()
-	for _, s := range d.serverKeys() {
+	for _, s := range d.topology.KeyReports() {
 		switch key := masterkey.FingerprintOf(s.Report.GetMasterKey()); {
 		case s.Report == nil:
 			blockers = append(blockers, fmt.Sprintf("node %d is not responding", s.Node))
@@ -175,10 +144,10 @@ func (d *duties) keyBlockers() (blockers []string) {
 }
 
 // firstDataKey returns the operation that encrypts a forming cluster from its first write, if the
-// leader has a master key. levelOps is the result of initialLevel.
-func (d *duties) firstDataKey(levelOps []cfs.Op) []cfs.Op {
+// leader has a master key.
+func (d *duties) firstDataKey(level cfs.Level) []cfs.Op {
 	key := d.n.cfg.MasterKeys.Current()
-	if key == nil || len(levelOps) == 0 || levelOps[0].Level < cfs.LevelVolumes {
+	if key == nil || level < cfs.LevelVolumes {
 		return nil
 	}
 	return []cfs.Op{newDataKey(key)}

@@ -103,10 +103,10 @@ func testEnrolment(t *testing.T) {
 	want("a renewal for another key", enrol(server, &wirepb.Enrol{PublicKey: other}), cfs.Denied, "own key")
 	want("a renewal of nobody", enrol(&wire.Peer{}, &wirepb.Enrol{PublicKey: key}), cfs.Denied, "needs a token")
 	want("a renewal of a server that was removed", enrol(&wire.Peer{Role: cfs.RoleStorage, Certified: 9, Key: otherID}, &wirepb.Enrol{PublicKey: other}), cfs.Denied, "join it with a token")
-	if err := n.duties.Load().hearNode(&beat{heard: time.Now(), node: cfs.Node{ID: 9}}); cfs.KindOf(err) != cfs.Denied {
+	if err := n.duties.Load().topology.Heartbeat(&wirepb.Heartbeat{Node: wire.NodeToPB(cfs.Node{ID: 9})}, &wire.Peer{NodeID: 9}); cfs.KindOf(err) != cfs.Denied {
 		t.Errorf("the heartbeat of a server that was removed: %v", err)
 	}
-	if err := n.duties.Load().hearNode(&beat{heard: time.Now(), node: cfs.Node{ID: 4, Addr: "n4:1"}}); err != nil {
+	if err := n.duties.Load().topology.Heartbeat(&wirepb.Heartbeat{Node: wire.NodeToPB(cfs.Node{ID: 4, Addr: "n4:1"})}, &wire.Peer{NodeID: 4}); err != nil {
 		t.Errorf("the heartbeat of a new server: %v", err)
 	}
 

@@ -2,7 +2,6 @@ package raftmeta
 
 import (
 	"context"
-	"math"
 	"math/bits"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -23,7 +22,7 @@ func (d *duties) adjustInlineLimit(ctx context.Context, usedBytes uint64) error 
 	current, err := d.n.inlineLimit()
 	limit := max(d.n.cfg.MaxInlineBytes, fsm.MaxInlineBytes)
 	if d.n.cfg.MaxInlineBytes == 0 {
-		limit = nextInlineLimit(current, usedBytes, d.smallestDisk())
+		limit = nextInlineLimit(current, usedBytes, d.topology.SmallestDisk())
 	}
 	if err != nil || limit == current {
 		return err
@@ -38,21 +37,6 @@ func (n *Node) inlineLimit() (limit uint64, err error) {
 		return err
 	})
 	return limit, err
-}
-
-// smallestDisk returns the size of the smallest disk under a replica, or zero if one is not known.
-func (d *duties) smallestDisk() uint64 {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	smallest := uint64(math.MaxUint64)
-	for _, m := range d.n.roster.Load().Members {
-		b := d.beats[m.ID]
-		if b == nil {
-			return 0
-		}
-		smallest = min(smallest, b.diskBytes)
-	}
-	return smallest
 }
 
 // nextInlineLimit returns the limit for a disk. It is a power of two, because some file systems

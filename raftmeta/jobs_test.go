@@ -13,63 +13,6 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// TestSilenceOfNodes: what the leader makes of a node's silence.
-func TestSilenceOfNodes(t *testing.T) {
-	const timeout = time.Minute
-	const up, suspect, down, out = cfs.StateUp, cfs.StateSuspect, cfs.StateDown, cfs.StateOut
-	for _, test := range []struct {
-		name      string
-		have      cfs.State
-		heard     time.Duration // ago; 0: never
-		listening time.Duration
-		node      cfs.State
-		device    cfs.State
-	}{
-		{"heard just now", up, 1, time.Hour, up, up},
-		{"suspect and heard", suspect, 1, time.Hour, up, up},
-		{"down and heard", down, 1, time.Hour, up, up},
-		{"out and heard", out, 1, time.Hour, out, up}, // the device only: a node has none to lose
-		{"silent for a while", up, 40 * time.Second, time.Hour, suspect, suspect},
-		{"still silent", suspect, 50 * time.Second, time.Hour, suspect, suspect},
-		{"silent too long", suspect, 2 * timeout, time.Hour, down, down},
-		{"silent too long at once", up, 2 * timeout, time.Hour, down, down},
-		{"down and silent for a while", down, 40 * time.Second, time.Hour, down, down},
-		{"out and silent", out, 2 * timeout, time.Hour, out, out},
-		{"new leader", up, 0, time.Second, up, up},
-		{"new leader, suspect before", suspect, 0, time.Second, suspect, suspect},
-		{"new leader, not heard for a while", up, 0, 40 * time.Second, suspect, suspect},
-		{"new leader, not heard too long", up, 0, 2 * timeout, down, down},
-		{"leader was held up", up, 2 * timeout, time.Second, up, up},
-		{"leader was held up, and a while more", up, 2 * timeout, 40 * time.Second, suspect, suspect},
-	} {
-		id := cfs.MakeDeviceID(1, 0)
-		now := time.Now()
-		d := &duties{n: &Node{cfg: Config{NodeTimeout: timeout}}, hearing: now.Add(-test.listening), beats: map[cfs.NodeID]*beat{}}
-		if test.heard > 0 {
-			d.beats[1] = &beat{heard: now.Add(-test.heard), node: cfs.Node{ID: 1, State: up}, devices: []cfs.Device{{ID: id, State: up}}}
-		}
-		m := &cfs.Map{Nodes: []cfs.Node{{ID: 1, State: test.have}}, Devices: []cfs.Device{{ID: id, State: test.have}}}
-		node, device := test.have, test.have
-		for _, op := range d.changes(m) {
-			if op.Kind == cfs.OpSetNode {
-				node = op.Node.State
-			} else {
-				device = op.Device.State
-			}
-		}
-		if node != test.node || device != test.device {
-			t.Errorf("%s: node %v, device %v, want %v and %v", test.name, node, device, test.node, test.device)
-		}
-	}
-	// A device that its node reports down stays so while the node is silent for a while.
-	id := cfs.MakeDeviceID(1, 0)
-	d := &duties{n: &Node{cfg: Config{NodeTimeout: timeout}}, hearing: time.Now().Add(-40 * time.Second)}
-	m := &cfs.Map{Nodes: []cfs.Node{{ID: 1, State: up}}, Devices: []cfs.Device{{ID: id, State: down}}}
-	if ops := d.changes(m); len(ops) != 1 || ops[0].Kind != cfs.OpSetNode {
-		t.Errorf("a device that was down: %+v", ops)
-	}
-}
-
 // A node that is silent for a while is suspect, and its groups stay as they are.
 func TestSuspectNode(t *testing.T) { inBubble(t, testSuspectNode) }
 
@@ -235,8 +178,10 @@ func (w *works) device(id cfs.DeviceID) cfs.Device {
 }
 
 func (w *works) job(id cfs.DeviceID) cfs.Job {
-	if j := jobOf(w.Map(), id); j != nil {
-		return *j
+	for _, j := range w.Map().Jobs {
+		if j.Device == id {
+			return j
+		}
 	}
 	return cfs.Job{}
 }

@@ -12,7 +12,7 @@ import (
 
 // keyStatus answers wirepb.Keys_STATUS.
 func (d *duties) keyStatus(reply *wirepb.KeysReply) error {
-	reply.Servers, reply.Blockers, reply.Leader = d.serverKeys(), d.keyBlockers(), uint32(d.n.cfg.NodeID)
+	reply.Servers, reply.Blockers, reply.Leader = d.topology.KeyReports(), d.keyBlockers(), uint32(d.n.cfg.NodeID)
 	return d.n.state.view(func(v kv.View) (err error) {
 		reply.Keys, err = keyUsage(v)
 		return err

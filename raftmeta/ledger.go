@@ -214,15 +214,11 @@ func (d *duties) measureSpace() (space, error) {
 	}
 	empty, free := layout.Free(m, nil), layout.Free(m, usage)
 	capacity, room := map[cfs.DeviceID]uint64{}, map[cfs.DeviceID]uint64{}
-	d.mu.Lock()
 	for _, id := range devices {
 		capacity[id] = empty[id]
-		if b := d.beats[id.Node()]; b != nil {
-			free[id] -= min(free[id], b.overhead[id])
-		}
+		free[id] -= min(free[id], d.topology.Overhead(id))
 		room[id] = free[id]
 	}
-	d.mu.Unlock()
 	s := space{freeing: counters.Reapable}
 	for i := range m.Devices {
 		if v := &m.Devices[i]; v.Full {
@@ -238,27 +234,4 @@ func (d *duties) measureSpace() (space, error) {
 		s.free = 0
 	}
 	return s, nil
-}
-
-// hasRoom reports whether the devices together have enough free space to go on without those that
-// are exhausted.
-func (h *heard) hasRoom() bool {
-	var free, capacity uint64
-	for _, b := range h.beats {
-		for _, v := range b.devices {
-			free, capacity = free+v.Capacity-min(v.Used, v.Capacity), capacity+v.Capacity
-		}
-	}
-	return layout.WorthNarrowing(free, capacity)
-}
-
-// exhausted reports whether a device should be left out of writable groups. One that is left out
-// stays so until it has a fair amount of room again.
-func (b *beat) exhausted(have cfs.Device) bool {
-	for _, v := range b.devices {
-		if free := v.Capacity - min(v.Used, v.Capacity); v.ID == have.ID && v.Capacity > 0 {
-			return layout.Exhausted(free, v.Capacity) || have.Full && !layout.WorthNarrowing(free, v.Capacity)
-		}
-	}
-	return false
 }

@@ -56,8 +56,11 @@ func clusterAtBaseLevel(t *testing.T, adjust func(*Config)) (*cluster, func()) {
 	t.Cleanup(func() { server.Close() })
 	for _, m := range c.members[:2] {
 		c.wait("a connection to the old seed", func() bool {
-			s := m.node.askVersion(t.Context(), old.id, old.addr)
-			return s.Levels == baseOnly
+			conn, err := m.node.cfg.Pool.Conn(t.Context(), old.addr)
+			if err == nil {
+				_, err = conn.Call(t.Context(), wire.OpPing, &wirepb.Empty{}, nil, nil, nil)
+			}
+			return err == nil && conn.Peer().Levels == baseOnly
 		})
 	}
 	c.beat(c.members[0])

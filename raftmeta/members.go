@@ -1,16 +1,13 @@
 package raftmeta
 
 import (
-	"context"
 	"maps"
-	"slices"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
@@ -22,8 +19,6 @@ const (
 	firstIndex = 1
 	// changeTimeout bounds one change of the membership, from its proposal to its effect.
 	changeTimeout = 5 * time.Second
-	// maxLag is how many entries a learner may lack to be made a voter.
-	maxLag = 1000
 )
 
 // ErrRemoved is the failure of a replica that the cluster has removed: its directory
@@ -177,139 +172,6 @@ func (l *loop) applyChange(b kv.Batch, e *pb.Entry, eff *effects) error {
 	l.n.log.Info("membership changed", "member", c.member.ID, "addr", c.member.Addr, "learner", c.member.Learner, "removed", c.gone,
 		"voters", l.conf.GetVoters(), "learners", l.conf.GetLearners())
 	return nil
-}
-
-// progress is what the leader knows of a member.
-type progress struct {
-	match  uint64
-	active bool
-}
-
-// progressOf asks the loop; nil where this node does not lead.
-func (n *Node) progressOf(ctx context.Context) (map[cfs.NodeID]progress, uint64, error) {
-	type answer struct {
-		of     map[cfs.NodeID]progress
-		commit uint64
-	}
-	got := make(chan answer, 1)
-	asked := n.loop.do(func() error {
-		s := n.loop.raft.Status()
-		a := answer{of: map[cfs.NodeID]progress{}, commit: s.GetCommit()}
-		for id, p := range s.Progress {
-			a.of[leaderID(id)] = progress{match: p.Match, active: p.RecentActive}
-		}
-		got <- a
-		return nil
-	})
-	if !asked {
-		return nil, 0, n.unavailable("membership")
-	}
-	select {
-	case a := <-got:
-		return a.of, a.commit, nil
-	case <-ctx.Done():
-		return nil, 0, cfs.E("membership", control.ContextKind(ctx), ctx.Err())
-	case <-n.done:
-		return nil, 0, n.unavailable("membership")
-	}
-}
-
-// changeMembers proposes a change and waits until the roster says that it is in effect.
-// Only the duties do it, one change at a time.
-func (d *duties) changeMembers(ctx context.Context, c *memberChange, done func(*control.Roster) bool) error {
-	ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-	defer cancel()
-	cc, err := c.encode()
-	if err != nil {
-		return err
-	}
-	refused := make(chan error, 1)
-	l := d.n.loop
-	if !l.do(func() error { refused <- l.raft.ProposeConfChange(cc); return nil }) {
-		return d.n.unavailable("membership")
-	}
-	for {
-		changed := d.n.MapChanged()
-		if done(d.n.roster.Load()) {
-			return nil
-		}
-		select {
-		case <-changed:
-		case err := <-refused:
-			if err != nil {
-				return cfs.E("membership", cfs.Unavailable, err)
-			}
-		case <-ctx.Done():
-			return cfs.Errorf("", control.ContextKind(ctx), "the membership change has not taken effect yet, but still may: check \"cfs admin nodes\"")
-		}
-	}
-}
-
-// workMembers brings learners on: one that has caught up becomes a voter, and
-// the voter that it replaces goes then.
-func (d *duties) workMembers(ctx context.Context) error {
-	r := d.n.roster.Load()
-	pending := slices.ContainsFunc(r.Members, func(m fsm.Member) bool { return m.Learner || m.Replaces != 0 })
-	if !pending {
-		return nil
-	}
-	of, commit, err := d.n.progressOf(ctx)
-	if err != nil {
-		return err
-	}
-	for _, m := range r.Members {
-		switch p := of[m.ID]; {
-		case m.Learner && m.Replica != (cfs.UUID{}) && p.active && p.match+maxLag >= commit && p.match > 0:
-			m.Learner = false
-			d.n.log.Info("promoting a learner that has caught up", "learner", m.ID)
-			return d.changeMembers(ctx, &memberChange{member: m}, func(r *control.Roster) bool {
-				now := r.Find(m.ID)
-				return now == nil || !now.Learner
-			})
-		case !m.Learner && m.Replaces != 0:
-			return d.removeMember(ctx, m.Replaces)
-		}
-	}
-	return nil
-}
-
-// removeMember removes a member. The leader itself hands its leadership over
-// first; its successor is to ask again.
-func (d *duties) removeMember(ctx context.Context, id cfs.NodeID) error {
-	if id == d.n.cfg.NodeID {
-		ctx, cancel := context.WithTimeout(ctx, changeTimeout)
-		defer cancel()
-		for d.n.lead.Load().mine {
-			if ctx.Err() != nil {
-				return cfs.Errorf("", cfs.Unavailable, "node %d is the leader and could not transfer leadership: try again", id)
-			}
-			d.n.transfer()
-			ctxtime.Sleep(ctx, d.n.cfg.TickInterval)
-		}
-		return d.n.notLeader("voter remove")
-	}
-	return d.changeMembers(ctx, &memberChange{member: fsm.Member{ID: id}, gone: true}, func(r *control.Roster) bool { return r.Find(id) == nil })
-}
-
-// live counts the voters that are heard of without one, and all of them.
-func (d *duties) live(ctx context.Context, without cfs.NodeID) (live, all int, err error) {
-	of, _, err := d.n.progressOf(ctx)
-	if err != nil {
-		return 0, 0, err
-	}
-	// Raft forgets at times whom it has heard, until it hears them again: so it is asked twice.
-	ctxtime.Sleep(ctx, 3*heartbeatTicks*d.n.cfg.TickInterval)
-	again, _, err := d.n.progressOf(ctx)
-	for _, m := range d.n.roster.Load().Members {
-		if m.Learner || m.ID == without {
-			continue
-		}
-		all++
-		if m.ID == d.n.cfg.NodeID || of[m.ID].active || again[m.ID].active {
-			live++
-		}
-	}
-	return live, all, err
 }
 
 // loadRoster publishes the membership in the state.

@@ -186,8 +186,8 @@ func testVoterRefusals(t *testing.T) {
 	}
 	c.close(other[0])
 	c.wait("the leader misses it", func() bool {
-		of, _, err := leader.node.progressOf(t.Context())
-		return err == nil && !of[other[0].id].active
+		of, _, err := (membership{leader.node}).Progress(t.Context())
+		return err == nil && !of[other[0].id].Active
 	})
 	if err := c.verb(wire.VerbVoterRemove, other[1].id, 0); !errors.Is(err, cfs.Invalid) {
 		t.Errorf("the removal of a voter that the others need: %v", err)

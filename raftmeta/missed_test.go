@@ -15,8 +15,6 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -99,10 +97,9 @@ func testReadsWhileVotersBecomeOne(t *testing.T) {
 		leader.node.loop.do(func() error { asking <- len(leader.node.loop.round.asking) > 0; return nil })
 		return <-asking
 	})
-	gone := &memberChange{member: fsm.Member{ID: other.id}, gone: true}
 	err := errors.New("not tried")
 	for err != nil && ctx.Err() == nil {
-		err = leader.node.duties.Load().changeMembers(ctx, gone, func(r *control.Roster) bool { return r.Find(other.id) == nil })
+		err = membership{leader.node}.RemoveMember(ctx, other.id)
 	}
 	if err := errors.Join(err, <-read); err != nil {
 		t.Error(err)

@@ -211,7 +211,7 @@ func (n *Node) Status() *wirepb.StatusReply {
 		MasterKey:    n.MasterKey().Bytes(),
 	}
 	if d := n.duties.Load(); d != nil {
-		m, r.Gateways = d.withReported(m), d.gateways.list(time.Now())
+		m, r.Gateways = d.topology.WithUsage(m), d.gateways.list(time.Now())
 		r.StalledVoters, r.SessionFaults, r.MetadataFull = n.otherVoters((*peerHealth).stalled), d.sessions.faults(), n.metadataFull()
 		d.volumes.AddStatus(r)
 	}

@@ -1,7 +1,6 @@
 package raftmeta
 
 import (
-	"context"
 	"errors"
 	"math"
 	"math/rand/v2"
@@ -12,7 +11,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
@@ -200,14 +198,4 @@ func (n *Node) checkRecoveries(op string, count uint32) error {
 		return cfs.Errorf(op, cfs.Denied, "the sender's recovery count is %d, but node %d's is %d", count, n.cfg.NodeID, n.recoveries)
 	}
 	return nil
-}
-
-// releaseReclaim executes wire.VerbReclaimRelease.
-func (d *duties) releaseReclaim(ctx context.Context) (string, error) {
-	settings := d.n.Map().Settings
-	if !settings.ReclaimHeld {
-		return "reclaim is not held", nil
-	}
-	settings.ReclaimHeld = false
-	return "released the hold on reclaim", control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpSetSettings, Settings: settings})
 }

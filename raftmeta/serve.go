@@ -207,11 +207,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		reply.Epoch, reply.LeaseMs = epoch, uint32(n.cfg.LeaseTime.Milliseconds())
 	}
 	if m.Node != nil {
-		beat, err := decodeBeat(&m, r.Peer)
-		if err != nil {
-			return wire.Response{}, err
-		}
-		if err := d.hearNode(beat); err != nil {
+		if err := d.topology.Heartbeat(&m, r.Peer); err != nil {
 			return wire.Response{}, err
 		}
 	}

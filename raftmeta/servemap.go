@@ -25,6 +25,6 @@ func (n *Node) clientMap(ctx context.Context, known uint64) (*wirepb.Answer, err
 		return nil, n.notLeader("query")
 	}
 	n.metrics.reads.Inc()
-	m, err := d.mapEncoder.Encode(d.withReported(n.Map()), known)
+	m, err := d.mapEncoder.Encode(d.topology.WithUsage(n.Map()), known)
 	return &wirepb.Answer{Map: m}, err
 }

@@ -308,12 +308,12 @@ func (n *Node) recordReplica(ctx context.Context, id cfs.NodeID, r *wirepb.Repli
 	if n.duties.Load() == nil {
 		return n.notLeader(op)
 	}
-	of, _, err := n.progressOf(ctx)
+	of, _, err := (membership{n}).Progress(ctx)
 	if err != nil {
 		return err
 	}
-	if p := of[id]; p.match > r.LastIndex {
-		return cfs.Errorf(op, cfs.Conflict, "the directory of node %d is empty or an older copy: its log ends at index %d, but it has acknowledged %d", id, r.LastIndex, p.match)
+	if p := of[id]; p.Match > r.LastIndex {
+		return cfs.Errorf(op, cfs.Conflict, "the directory of node %d is empty or an older copy: its log ends at index %d, but it has acknowledged %d", id, r.LastIndex, p.Match)
 	}
 	// An earlier request may have been committed after its sender timed out. Proposing it again
 	// would repeat for as long as commits are slower than standTimeout.

@@ -1,4 +1,4 @@
-package raftmeta
+package topology
 
 import (
 	"cmp"
@@ -14,7 +14,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/upgrade"
 	"github.com/claudefs/claudefs/internal/version"
-	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -24,43 +23,30 @@ import (
 // meanwhile.
 const surveyTimeout = time.Second
 
-// enterLevel must succeed before the replica stores or changes the state in r. It rejects a level
-// that this build does not support, and passes any other to Config.OnLevel.
-func (n *Node) enterLevel(r fsm.Reader) error {
-	level, err := fsm.ReadLevel(r)
-	if err == nil {
-		err = level.CheckSupported()
-	}
-	if err == nil && n.cfg.OnLevel != nil {
-		err = n.cfg.OnLevel(level)
-	}
-	return err
-}
-
 // survey asks every member and every node in the map for its version. The result is ordered by ID.
-func (n *Node) survey(ctx context.Context) []upgrade.Server {
+func (s *Service) survey(ctx context.Context) []upgrade.Server {
 	ctx, cancel := context.WithTimeout(ctx, surveyTimeout)
 	defer cancel()
-	addrs := maps.Clone(n.roster.Load().Addrs)
-	for _, node := range n.Map().Nodes {
+	addrs := maps.Clone(s.log.Roster().Addrs)
+	for _, node := range s.log.Map().Nodes {
 		addrs[node.ID] = cmp.Or(node.Addr, addrs[node.ID])
 	}
-	delete(addrs, n.cfg.NodeID)
+	delete(addrs, s.cfg.NodeID)
 	servers := make([]upgrade.Server, len(addrs)+1)
-	servers[0] = upgrade.Server{ID: n.cfg.NodeID, Version: version.String(), Levels: cfs.SupportedLevels()}
+	servers[0] = upgrade.Server{ID: s.cfg.NodeID, Version: version.String(), Levels: cfs.SupportedLevels()}
 	var wg sync.WaitGroup
 	for i, id := range slices.Collect(maps.Keys(addrs)) {
-		wg.Go(func() { servers[i+1] = n.askVersion(ctx, id, addrs[id]) })
+		wg.Go(func() { servers[i+1] = s.queryVersion(ctx, id, addrs[id]) })
 	}
 	wg.Wait()
-	slices.SortFunc(servers, func(a, b upgrade.Server) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(servers, func(a, hb upgrade.Server) int { return cmp.Compare(a.ID, hb.ID) })
 	return servers
 }
 
-// askVersion returns the version from a server's hello. The ping proves that the connection still
+// queryVersion returns the version from a server's hello. The ping proves that the connection still
 // leads to the process that sent the hello.
-func (n *Node) askVersion(ctx context.Context, id cfs.NodeID, addr string) upgrade.Server {
-	conn, err := n.cfg.Pool.Conn(ctx, addr)
+func (s *Service) queryVersion(ctx context.Context, id cfs.NodeID, addr string) upgrade.Server {
+	conn, err := s.cfg.Pool.Conn(ctx, addr)
 	if err == nil {
 		_, err = conn.Call(ctx, wire.OpPing, &wirepb.Empty{}, nil, nil, nil)
 	}
@@ -77,14 +63,14 @@ func (n *Node) askVersion(ctx context.Context, id cfs.NodeID, addr string) upgra
 // seeds, and give it an identity and automatic redundancy if that level has them. The level goes
 // through the log, not into the bootstrap state, because seeds bootstrap independently and may run
 // different versions.
-func (d *duties) initialLevel(ctx context.Context) []cfs.Op {
+func (s *Service) initialLevel(ctx context.Context) []cfs.Op {
 	level := cfs.MaxLevel
-	for _, s := range d.n.survey(ctx) {
-		if s.Err == nil {
-			level = min(level, s.Levels.Max)
+	for _, server := range s.survey(ctx) {
+		if server.Err == nil {
+			level = min(level, server.Levels.Max)
 		}
 	}
-	if level <= d.n.Map().Level {
+	if level <= s.log.Map().Level {
 		return nil
 	}
 	ops := []cfs.Op{{Kind: cfs.OpSetLevel, Level: level}}
@@ -94,20 +80,20 @@ func (d *duties) initialLevel(ctx context.Context) []cfs.Op {
 		settings := cfs.Settings{Redundancy: cfs.RedundancyNone, AutoRedundancy: true}
 		ops = append(ops, cfs.Op{Kind: cfs.OpSetSettings, Settings: settings, Value: identity[:]})
 	}
-	return ops
+	return append(ops, s.cfg.FirstDataKey(level)...)
 }
 
 // finishUpgrade raises the feature level if every server supports the new one.
-func (d *duties) finishUpgrade(ctx context.Context) (string, error) {
-	current := d.n.Map().Level
-	target, blockers := upgrade.Plan(current, d.n.survey(ctx))
+func (s *Service) finishUpgrade(ctx context.Context) (string, error) {
+	current := s.log.Map().Level
+	target, blockers := upgrade.Plan(current, s.survey(ctx))
 	switch {
 	case len(blockers) > 0:
 		return "", cfs.Errorf("", cfs.Busy, "cannot raise the feature level from %d to %d: %s", current, target, strings.Join(blockers, "; "))
 	case target == current:
 		return fmt.Sprintf("the cluster is already at feature level %d", current), nil
 	}
-	if err := control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpSetLevel, Level: target}); err != nil {
+	if err := control.Commit(ctx, s.log, cfs.Op{Kind: cfs.OpSetLevel, Level: target}); err != nil {
 		return "", err
 	}
 	return fmt.Sprintf("raised the feature level from %d to %d", current, target), nil

@@ -1,0 +1,66 @@
+package topology
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/internal/control/controltest"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+func newTestService(t *testing.T) *Service {
+	return New(controltest.New(t), nil, Config{
+		NodeID: 1, NodeTimeout: 4 * time.Second, OutAfter: time.Minute, Logger: slog.New(slog.DiscardHandler),
+		Wake: func() {}, Unreachable: func() [][]cfs.NodeID { return nil },
+	})
+}
+
+// runFor runs one round a second, in which the given nodes report one device each.
+func runFor(t *testing.T, s *Service, seconds int, nodes ...cfs.NodeID) {
+	t.Helper()
+	for range seconds {
+		for _, id := range nodes {
+			device := cfs.Device{ID: cfs.MakeDeviceID(id, 0), UUID: cfs.UUID{byte(id)}, State: cfs.StateUp, Capacity: 1 << 30}
+			m := &wirepb.Heartbeat{
+				Node:    wire.NodeToPB(cfs.Node{ID: id, Addr: fmt.Sprintf("n%d:1", id), State: cfs.StateUp}),
+				Devices: []*wirepb.Device{wire.DeviceToPB(device)},
+			}
+			if err := s.Heartbeat(m, &wire.Peer{NodeID: id}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := errors.Join(s.UpdateNodes(t.Context()), s.MarkOut(t.Context()), s.Place(t.Context())); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+	}
+}
+
+func TestSilentDeviceLeavesTheWritableGroups(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newTestService(t)
+		runFor(t, s, 1, 1, 2, 3)
+		for _, step := range []struct {
+			seconds  int
+			state    cfs.State
+			writable bool
+		}{{1, cfs.StateUp, true}, {2, cfs.StateSuspect, true}, {2, cfs.StateDown, false}, {61, cfs.StateOut, false}} {
+			runFor(t, s, step.seconds, 1, 2)
+			m := s.log.Map()
+			device := m.Devices[2]
+			writable := slices.ContainsFunc(m.Groups, func(g cfs.PG) bool {
+				return g.Writable && slices.Contains(g.Slots, cfs.Slot{Device: device.ID})
+			})
+			if device.State != step.state || writable != step.writable {
+				t.Errorf("state %v, writable %v, want %+v", device.State, writable, step)
+			}
+		}
+	})
+}
