@@ -1,6 +1,7 @@
 package raftmeta
 
 import (
+	"errors"
 	"strings"
 	"testing"
 
@@ -53,4 +54,15 @@ func testSessionKeyAtBaseLevel(t *testing.T) {
 	if _, err := serve(owner, wire.OpHeartbeat, end); err != nil {
 		t.Errorf("the owner ends its session: %v", err)
 	}
+}
+
+// A command that the followers cannot decode would stop them.
+func TestUndecodableCommandIsNotProposed(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		n := newCluster(t, 1, nil).leader().node
+		_, err := n.auth.RemoveToken(t.Context(), &wirepb.Admin{Text: strings.Repeat("x", 300)})
+		if !errors.Is(err, cfs.BadRequest) || !strings.Contains(err.Error(), "300 bytes") {
+			t.Errorf("RemoveToken with an oversized ID = %v", err)
+		}
+	})
 }

@@ -3,7 +3,9 @@ package raftmeta
 import (
 	"context"
 	"errors"
+	"fmt"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/topology"
 	"github.com/claudefs/claudefs/wire"
@@ -12,34 +14,45 @@ import (
 
 // serveAdmin serves wire.OpAdmin.
 func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, error) {
-	var m wirepb.Admin
-	if err := r.Decode(&m); err != nil {
+	m := &wirepb.Admin{}
+	if err := r.Decode(m); err != nil {
 		return wire.Response{}, err
 	}
-	if resp, ours, err := n.serveOwn(ctx, &m); ours || err != nil {
-		return resp, err
-	}
-	if wire.Verb(m.Verb) == wire.VerbSlotAssign {
-		text, err := topology.AssignSlot(ctx, n.raftLog, &m)
+	logged := func(text string, err error) (wire.Response, error) {
 		if err == nil {
 			n.log.Info("admin command executed", "result", text)
 		}
-		return wire.Response{Body: &wirepb.AdminReply{Text: text}}, err
+		return respond(&wirepb.AdminReply{Text: text}, err)
 	}
-	if carry := n.identityVerb(wire.Verb(m.Verb)); carry != nil {
-		reply, err := carry(ctx, &m)
-		if err != nil {
-			return wire.Response{}, err
-		}
-		return wire.Response{Body: reply}, nil
+	switch wire.Verb(m.Verb) {
+	case wire.VerbSessionExpire:
+		return logged(n.expireSession(ctx, cfs.SessionID(m.Session)))
+	case wire.VerbConsumerAdd:
+		return logged(n.addConsumer(ctx, m.Text))
+	case wire.VerbConsumerRemove:
+		err := control.CommitAs(ctx, n.raftLog, "journal remove "+m.Text, cfs.Op{Kind: cfs.OpDropConsumer, Name: m.Text})
+		return logged(fmt.Sprintf("removed consumer %q", m.Text), err)
+	case wire.VerbSlotAssign:
+		return logged(topology.AssignSlot(ctx, n.raftLog, m))
+	case wire.VerbTokenCreate:
+		return respond(n.auth.CreateToken(ctx, m))
+	case wire.VerbTokenRemove:
+		return respond(n.auth.RemoveToken(ctx, m))
+	case wire.VerbRevoke:
+		return respond(n.auth.Revoke(ctx, m))
 	}
-	req, err := topology.ParseRequest(&m)
+	return respond(n.changeTopology(ctx, m))
+}
+
+// changeTopology executes a request in the control loop.
+func (n *Node) changeTopology(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminReply, error) {
+	req, err := topology.ParseRequest(m)
 	if err != nil {
-		return wire.Response{}, err
+		return nil, err
 	}
 	d := n.duties.Load()
 	if d == nil {
-		return wire.Response{}, n.notLeader("admin")
+		return nil, n.notLeader("admin")
 	}
 	var text string
 	err = d.loop.Do(ctx, "admin", func(ctx context.Context) (err error) {
@@ -55,7 +68,7 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 		err = n.notLeader("admin")
 	}
 	if err != nil {
-		return wire.Response{}, err
+		return nil, err
 	}
-	return wire.Response{Body: &wirepb.AdminReply{Device: m.Device, Text: text, Level: uint32(n.Map().Level)}}, nil
+	return &wirepb.AdminReply{Device: m.Device, Text: text, Level: uint32(n.Map().Level)}, nil
 }

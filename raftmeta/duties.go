@@ -8,15 +8,16 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/mapdelta"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
 	"github.com/claudefs/claudefs/raftmeta/internal/topology"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
 	"github.com/claudefs/claudefs/raftmeta/kv"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // Bounds of one round of duties.
@@ -37,13 +38,13 @@ type duties struct {
 	inlineFull atomic.Bool
 	leases     *leases
 	sessions   sessionKeeper
-	keys       *sessionKeys
+	keys       *auth.SessionKeys
 	ledger     *ledger
 	gateways   gatewayTable
 	mapEncoder mapdelta.Encoder
 	backups    *backups.Service
 	names      *nameindex.Index
-	keyChange  chanlock.Mutex // held while a data key is added or wrapped
+	dataKeys   *auth.DataKeys
 
 	syncs   atomic.Int32 // calls of syncSessions that are waiting
 	volumes *volumes.Service
@@ -64,7 +65,7 @@ func (l *loop) beginDuties() error {
 				writers = append(writers, s.ID)
 			}
 		}
-		d.keys = newSessionKeys(open)
+		d.keys = auth.NewSessionKeys(open)
 		d.ledger = newLedger(writers, d.measureSpace, d.sessions.isOpen)
 		d.leases = newLeases(n, l.hard.GetTerm(), open, d.ended)
 		d.leases.isBackground = d.sessions.isRestriper
@@ -88,15 +89,19 @@ func (l *loop) beginDuties() error {
 		Interval: min(dutyInterval, n.cfg.NodeTimeout/4, n.cfg.SessionTimeout/4),
 		MaxDelay: n.cfg.NodeTimeout / 4, OnStall: d.discountStall, Logger: n.log,
 	})
+	d.dataKeys = auth.NewDataKeys(n.raftLog, auth.DataKeysConfig{
+		NodeID: n.cfg.NodeID, MasterKeys: n.cfg.MasterKeys, Logger: n.log, Current: n.raftLog.currentKey,
+		Reports: func() []*wirepb.ServerKeys { return d.topology.KeyReports() },
+	})
 	d.topology = topology.New(n.raftLog, membership{n}, topology.Config{
 		NodeID: n.cfg.NodeID, Pool: n.cfg.Pool, Logger: n.log,
 		NodeTimeout: n.cfg.NodeTimeout, OutAfter: n.cfg.OutAfter, JobInterval: n.cfg.JobInterval,
 		RaftHeartbeat: heartbeatTicks * n.cfg.TickInterval,
-		Wake:          d.loop.Wake, Unreachable: d.sessions.unreachableSets, FirstDataKey: d.firstDataKey,
+		Wake:          d.loop.Wake, Unreachable: d.sessions.unreachableSets, FirstDataKey: d.dataKeys.First,
 	})
 	n.duties.Store(d)
 	n.background.Go(func() { d.backups.Run(ctx) })
-	work := []func(context.Context) error{d.sessions.tick, d.topology.UpdateNodes, d.adoptMasterKey, d.topology.RaiseRedundancy, d.topology.MarkOut, d.topology.Place, d.topology.PromoteLearners, d.reap, d.measureLeases}
+	work := []func(context.Context) error{d.sessions.tick, d.topology.UpdateNodes, d.dataKeys.AdoptMasterKey, d.topology.RaiseRedundancy, d.topology.MarkOut, d.topology.Place, d.topology.PromoteLearners, d.reap, d.measureLeases}
 	n.background.Go(func() { d.loop.Run(work...) })
 	n.background.Go(func() { d.volumes.Run(ctx) })
 	return nil
@@ -117,8 +122,14 @@ func (l *loop) endDuties() {
 
 // noteSessions follows sessions that were opened or ended.
 func (d *duties) noteSessions(changes []sessionChange) {
+	for _, c := range changes {
+		if c.ended {
+			d.keys.Remove(c.id)
+		} else {
+			d.keys.Add(c.id, c.key)
+		}
+	}
 	if len(changes) > 0 {
-		d.keys.note(changes)
 		d.leases.note(changes)
 		d.gateways.forget(changes)
 	}

@@ -2,15 +2,13 @@ package raftmeta
 
 import (
 	"cmp"
-	"crypto/hkdf"
-	"crypto/sha256"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -22,8 +20,6 @@ const (
 	gatewaySilence = 3 * time.Second
 	// maxGateways bounds the gateways of a cluster.
 	maxGateways = 1024
-
-	gatewayKeyBytes = 32
 )
 
 // gatewayTable lists the gateways that have announced themselves. It is the leader's soft state:
@@ -94,7 +90,7 @@ func mayServeGateway(r cfs.Role) bool {
 
 // hearGateway records the announcement in a session's heartbeat.
 func (d *duties) hearGateway(id cfs.SessionID, m *wirepb.Gateway, from *wire.Peer) error {
-	if err := d.n.checkRole(from, "announce gateway", mayServeGateway); err != nil {
+	if err := auth.CheckRole(d.n.Map(), from, "announce gateway", mayServeGateway); err != nil {
 		return err
 	}
 	g, err := wire.GatewayFromPB(m)
@@ -114,7 +110,7 @@ func (d *duties) hearGateway(id cfs.SessionID, m *wirepb.Gateway, from *wire.Pee
 func (n *Node) serveGateways(r *wire.Request) (wire.Response, error) {
 	const op = "list gateways"
 	var m wirepb.Gateways
-	if err := cmp.Or(n.checkRole(r.Peer, op, mayServeGateway), r.Decode(&m)); err != nil {
+	if err := cmp.Or(auth.CheckRole(n.Map(), r.Peer, op, mayServeGateway), r.Decode(&m)); err != nil {
 		return wire.Response{}, err
 	}
 	d := n.duties.Load()
@@ -124,32 +120,7 @@ func (n *Node) serveGateways(r *wire.Request) (wire.Response, error) {
 	reply := &wirepb.GatewaysReply{Gateways: d.gateways.list(time.Now())}
 	var err error
 	if m.KeyPurpose != "" {
-		reply.Key, err = n.gatewayKey(m.KeyPurpose)
+		reply.Key, err = n.auth.GatewayKey(m.KeyPurpose)
 	}
 	return wire.Response{Body: reply}, err
-}
-
-// gatewayKey derives a key from the CA's private key, so it needs no state of its own and survives
-// whatever the CA does. A cluster without TLS has no secret and trusts every peer; its key comes
-// from its random identity, which a gateway's clients do not see.
-func (n *Node) gatewayKey(purpose string) ([]byte, error) {
-	const op = "get gateway key"
-	ca, err := n.Authority()
-	if err != nil {
-		return nil, err
-	}
-	var secret []byte
-	switch m := n.Map(); {
-	case ca != nil && !ca.Off:
-		secret = ca.Key
-	case ca == nil || !fsm.Formed(m.Nodes):
-		return nil, control.StillForming(op)
-	case m.Level < cfs.LevelLayouts:
-		return nil, cfs.Errorf(op, cfs.Unsupported, `the cluster is at feature level %d: upgrade every server, then run "cfs admin upgrade finish"`, m.Level)
-	case m.Identity == cfs.UUID{}:
-		return nil, control.StillForming(op)
-	default:
-		secret = m.Identity[:]
-	}
-	return hkdf.Key(sha256.New, secret, nil, "claudefs gateway key: "+purpose, gatewayKeyBytes)
 }

@@ -12,8 +12,6 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
-	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 const (
@@ -99,36 +97,13 @@ func (n *Node) sessions(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) 
 // describe adds the soft state of a session.
 func (d *duties) describe(s *cfs.SessionInfo) {
 	if s.Key == "" {
-		s.Key, _ = d.keys.get(s.ID)
+		s.Key, _ = d.keys.Get(s.ID)
 	}
 	s.SilentMS = uint64(d.sessions.silence(s.ID).Milliseconds())
 	d.leases.mu.Lock()
 	defer d.leases.mu.Unlock()
 	held, open := d.leases.t.Counts(s.ID)
 	s.Leases, s.Opens = uint64(held), uint64(open)
-}
-
-// serveOwn carries out the verbs of sessions and of the journal, which need nothing of the
-// layout; ours is false for another verb.
-func (n *Node) serveOwn(ctx context.Context, m *wirepb.Admin) (r wire.Response, ours bool, err error) {
-	var text string
-	switch wire.Verb(m.Verb) {
-	case wire.VerbSessionExpire:
-		text, err = n.expireSession(ctx, cfs.SessionID(m.Session))
-	case wire.VerbConsumerAdd:
-		text, err = n.addConsumer(ctx, m.Text)
-	case wire.VerbConsumerRemove:
-		if err = control.CommitAs(ctx, n.raftLog, "journal remove "+m.Text, cfs.Op{Kind: cfs.OpDropConsumer, Name: m.Text}); err == nil {
-			text = fmt.Sprintf("removed consumer %q", m.Text)
-		}
-	default:
-		return wire.Response{}, false, nil
-	}
-	if err != nil {
-		return wire.Response{}, true, err
-	}
-	n.log.Info("admin command executed", "result", text)
-	return wire.Response{Body: &wirepb.AdminReply{Text: text}}, true, nil
 }
 
 // dismiss hears a session no more, and returns when its client answers nothing from memory and

@@ -202,7 +202,7 @@ func (n *Node) serveWaitLock(ctx context.Context, r *wire.Request) (wire.Respons
 	if d == nil {
 		return wire.Response{}, n.notLeader("wait for lock")
 	}
-	if _, err := d.keys.check(lock.Session, r.Peer); err != nil {
+	if _, err := d.keys.Check(lock.Session, r.Peer); err != nil {
 		return wire.Response{}, err
 	}
 	if err := d.sessions.breakLocks(ctx, lock.Session, cfs.Ino(m.Ino), lock); err != nil {

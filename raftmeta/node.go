@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
@@ -28,6 +29,7 @@ type Node struct {
 	loop    *loop
 	state   state
 	raftLog serviceLog // this node as its services see it
+	auth    *auth.Service
 	incoming
 	peers    atomic.Pointer[map[cfs.NodeID]*peer]
 	roster   atomic.Pointer[control.Roster]

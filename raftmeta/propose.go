@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -107,14 +108,14 @@ func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, p *wire.Peer, bo
 	if c.Session == 0 && c.Ops[0].Kind == cfs.OpOpenSession {
 		return n.openSession(ctx, c.Ops[0].Name, p)
 	}
-	if c.Session == 0 || keyOf(p) == "" {
+	if c.Session == 0 || auth.KeyOf(p) == "" {
 		return n.command(ctx, c, body)
 	}
 	d := n.duties.Load()
 	if d == nil {
 		return nil, n.notLeader("command")
 	}
-	open, err := d.keys.check(c.Session, p)
+	open, err := d.keys.Check(c.Session, p)
 	if !open {
 		// Proposing the command is not safe: another key could open the session before it is applied.
 		if err := n.confirm(ctx, "command"); err != nil {
@@ -123,7 +124,7 @@ func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, p *wire.Peer, bo
 		if n.duties.Load() != d {
 			return nil, n.notLeader("command")
 		}
-		if open, err = d.keys.check(c.Session, p); !open {
+		if open, err = d.keys.Check(c.Session, p); !open {
 			return &cfs.Reply{Kind: cfs.NoSession}, nil
 		}
 	}
@@ -136,7 +137,7 @@ func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, p *wire.Peer, bo
 // openSession opens a session for the key of the peer's connection.
 func (n *Node) openSession(ctx context.Context, name string, p *wire.Peer) (*cfs.Reply, error) {
 	op := cfs.Op{Kind: cfs.OpOpenSession, Name: name}
-	if keyOf(p) == "" {
+	if auth.KeyOf(p) == "" {
 		return n.own(ctx, op)
 	}
 	d := n.duties.Load()
@@ -148,7 +149,7 @@ func (n *Node) openSession(ctx context.Context, name string, p *wire.Peer) (*cfs
 	}
 	reply, err := n.own(ctx, op)
 	if err == nil && reply.Kind == cfs.KindOK {
-		_, err = d.keys.check(reply.Results[0].Session, p) // Binds a session without a stored key.
+		_, err = d.keys.Check(reply.Results[0].Session, p) // Binds a session without a stored key.
 	}
 	return reply, err
 }

@@ -27,7 +27,7 @@ func (n *Node) serveWatch(ctx context.Context, r *wire.Request) (wire.Response, 
 	if d == nil {
 		return wire.Response{}, n.notLeader("watch")
 	}
-	if _, err := d.keys.check(cfs.SessionID(m.Session), r.Peer); err != nil {
+	if _, err := d.keys.Check(cfs.SessionID(m.Session), r.Peer); err != nil {
 		return wire.Response{}, err
 	}
 	reply, err := d.leases.watch(ctx, &m)

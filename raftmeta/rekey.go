@@ -1,6 +1,7 @@
 package raftmeta
 
 import (
+	"cmp"
 	"errors"
 	"path/filepath"
 	"time"
@@ -8,6 +9,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
@@ -53,5 +56,35 @@ func (n *Node) rekeyState(cur *current) error {
 		return cfs.E("remove "+old, cfs.KindOf(err), err)
 	}
 	n.log.Info("encrypted the metadata", "took", time.Since(start))
+	return nil
+}
+
+// renewDataKey gives a recovered state a new data key, because the lost history may have retired
+// the current one. The key may get the ID of a lost key. That is harmless: shards name only their
+// group, and the recovery has closed all groups.
+//
+// A restore with a master key also turns encryption on, as the first start of a cluster does.
+func (n *Node) renewDataKey(state fsm.KV, r fsm.Recovery) error {
+	const op = "create a data key"
+	master := n.mapNow.Load().masterKey // All data keys must have the same one.
+	if r.Restore != nil {
+		master = cmp.Or(master, n.MasterKey())
+	}
+	if master.IsZero() {
+		return nil
+	}
+	wrapper, err := n.cfg.MasterKeys.Find(master)
+	if err != nil {
+		return cfs.Errorf(op, cfs.Denied, "%w; add --previous-master-key-file", err)
+	}
+	reply, err := new(fsm.Machine).Apply(state, r.Index, n.cfg.Clock.Now().UnixNano(), &cfs.Command{Ops: []cfs.Op{auth.AddDataKeyOp(wrapper)}})
+	switch {
+	case err != nil:
+		return err
+	case reply.Kind == cfs.NoSpace: // The limit must not prevent a recovery.
+		n.log.Warn(`the data key is unchanged, because the cluster has its limit of keys: remove old backups, then run "cfs admin key rotate"`)
+	case reply.Kind != cfs.KindOK:
+		return cfs.E(op, reply.Kind, nil)
+	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -46,7 +47,7 @@ func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error
 	case wire.OpGateways:
 		return n.serveGateways(r)
 	case wire.OpAccessKeys:
-		return n.serveAccessKeys(ctx, r)
+		return n.auth.ServeAccessKeys(ctx, r)
 	case wire.OpBackup:
 		return n.serveBackup(ctx, r)
 	case wire.OpKeys:
@@ -68,7 +69,7 @@ func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error
 	case wire.OpAdmin:
 		return n.serveAdmin(ctx, r)
 	case wire.OpEnrol:
-		return n.serveEnrol(ctx, r)
+		return n.auth.ServeEnrol(ctx, r)
 	case wire.OpCheckState:
 		var req wirepb.Check
 		if err := r.Decode(&req); err != nil {
@@ -93,7 +94,7 @@ func (n *Node) serveCommand(ctx context.Context, r *wire.Request) (wire.Response
 	if err != nil {
 		return wire.Response{}, err
 	}
-	if err := n.authorizeOps(c, r.Peer); err != nil {
+	if err := auth.CheckOps(n.Map(), r.Peer, c); err != nil {
 		return wire.Response{}, err
 	}
 	if err := checkCommand(c, r.Peer); err != nil {
@@ -164,7 +165,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		return wire.Response{}, err
 	}
 	if m.Replica != nil || m.Node != nil {
-		if err := n.checkRole(r.Peer, "server heartbeat", func(r cfs.Role) bool { return r == cfs.RoleStorage }); err != nil {
+		if err := auth.CheckRole(n.Map(), r.Peer, "server heartbeat", func(r cfs.Role) bool { return r == cfs.RoleStorage }); err != nil {
 			return wire.Response{}, err
 		}
 		if err := n.checkPeerKey(r.Peer); err != nil {
@@ -219,7 +220,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 // renewSession restarts the timer of the peer's session, and confirms that this node still leads.
 func (n *Node) renewSession(ctx context.Context, d *duties, id cfs.SessionID, p *wire.Peer) error {
 	hear := func() (bool, error) {
-		if open, err := d.keys.check(id, p); !open || err != nil {
+		if open, err := d.keys.Check(id, p); !open || err != nil {
 			return false, err
 		}
 		return d.sessions.renew(ctx, id)
@@ -239,5 +240,22 @@ func (n *Node) renewSession(ctx context.Context, d *duties, id cfs.SessionID, p 
 			err = cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
 		}
 	}
+	return err
+}
+
+// authorizeQuery checks the peer's role, and that the session in the query is the peer's.
+func (n *Node) authorizeQuery(q *cfs.Query, p *wire.Peer) error {
+	if err := auth.CheckQuery(n.Map(), p, q.Kind); err != nil {
+		return err
+	}
+	// In QuerySessions the field is a cursor. Servers forward the queries of their unix sockets.
+	if q.Session == 0 || q.Kind == cfs.QuerySessions || auth.KeyOf(p) == "" || p.Role == cfs.RoleStorage {
+		return nil
+	}
+	d := n.duties.Load()
+	if d == nil {
+		return n.notLeader("query")
+	}
+	_, err := d.keys.Check(q.Session, p)
 	return err
 }

@@ -6,6 +6,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/kv"
@@ -45,3 +46,9 @@ func (l serviceLog) Execute(ctx context.Context, c *cfs.Command) (*cfs.Reply, er
 
 // SyncSessions implements volumes.Log.
 func (l serviceLog) SyncSessions(ctx context.Context) error { return l.n.syncSessions(ctx) }
+
+// currentKey implements auth.DataKeysConfig.Current.
+func (l serviceLog) currentKey() (cfs.KeyID, masterkey.Fingerprint) {
+	now := l.n.mapNow.Load()
+	return now.m.Encryption.Key, now.masterKey
+}

@@ -3,8 +3,11 @@ package raftmeta
 import (
 	"context"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -43,7 +46,7 @@ func (n *Node) serveBackup(ctx context.Context, r *wire.Request) (wire.Response,
 	if err := r.Decode(m); err != nil {
 		return wire.Response{}, err
 	}
-	if err := n.checkRole(r.Peer, op, func(role cfs.Role) bool { return role == cfs.RoleAdmin || role == cfs.RoleStorage }); err != nil {
+	if err := auth.CheckRole(n.Map(), r.Peer, op, func(role cfs.Role) bool { return role == cfs.RoleAdmin || role == cfs.RoleStorage }); err != nil {
 		return wire.Response{}, err
 	}
 	d := n.duties.Load()
@@ -62,3 +65,34 @@ func (n *Node) serveBackup(ctx context.Context, r *wire.Request) (wire.Response,
 
 // Backups returns the backup records that this replica has applied, oldest first.
 func (n *Node) Backups() ([]cfs.Backup, error) { return control.Read(n.raftLog, fsm.Backups) }
+
+// serveKeys answers wire.OpKeys.
+func (n *Node) serveKeys(ctx context.Context, r *wire.Request) (wire.Response, error) {
+	const op = "keys"
+	var m wirepb.Keys
+	if err := r.Decode(&m); err != nil {
+		return wire.Response{}, err
+	}
+	if err := auth.CheckKeyAction(n.Map(), r.Peer, m.Action); err != nil {
+		return wire.Response{}, err
+	}
+	if err := n.confirm(ctx, op); err != nil {
+		return wire.Response{}, err
+	}
+	d := n.duties.Load()
+	if d == nil {
+		return wire.Response{}, n.notLeader(op)
+	}
+	return respond(d.dataKeys.Serve(ctx, &m))
+}
+
+// Authority returns the CA that this replica has applied, or nil if there is none yet.
+func (n *Node) Authority() (*cfs.CA, error) { return control.Read(n.raftLog, fsm.ReadCA) }
+
+// respond converts the result of a service to that of a handler.
+func respond(body proto.Message, err error) (wire.Response, error) {
+	if err != nil {
+		return wire.Response{}, err
+	}
+	return wire.Response{Body: body}, nil
+}

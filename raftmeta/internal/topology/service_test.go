@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta/internal/control/controltest"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -63,4 +64,19 @@ func TestSilentDeviceLeavesTheWritableGroups(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestHeartbeatRequiresEnrolment(t *testing.T) {
+	ca, err := pki.NewAuthority("test", time.Now())
+	if err != nil {
+		t.Fatal(err)
+	}
+	log := controltest.New(t)
+	log.MustCommit(cfs.Op{Kind: cfs.OpSetCA, CA: ca}, cfs.Op{Kind: cfs.OpSetNode, Node: cfs.Node{ID: 4, State: cfs.StateDown}})
+	s := New(log, nil, Config{NodeTimeout: time.Hour, Wake: func() {}})
+	for id, want := range map[cfs.NodeID]cfs.Kind{4: cfs.KindOK, 9: cfs.Denied} {
+		if err := s.record(&heartbeat{received: time.Now(), node: cfs.Node{ID: id}}); cfs.KindOf(err) != want {
+			t.Errorf("heartbeat of node %d: %v, want %v", id, err, want)
+		}
+	}
 }

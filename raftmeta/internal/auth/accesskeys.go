@@ -1,11 +1,10 @@
-package raftmeta
+package auth
 
 import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -13,9 +12,9 @@ import (
 // accessKeyPage bounds the keys in one reply to a listing.
 const accessKeyPage = 256
 
-// serveAccessKeys reads or changes the S3 access keys. A storage node may manage keys, because it
+// ServeAccessKeys reads or changes the S3 access keys. A storage node may manage keys, because it
 // forwards the requests of its unix socket, but only gateways and administrators get a secret.
-func (n *Node) serveAccessKeys(ctx context.Context, r *wire.Request) (wire.Response, error) {
+func (s *Service) ServeAccessKeys(ctx context.Context, r *wire.Request) (wire.Response, error) {
 	const op = "access keys"
 	var m wirepb.AccessKeys
 	if err := r.Decode(&m); err != nil {
@@ -25,29 +24,29 @@ func (n *Node) serveAccessKeys(ctx context.Context, r *wire.Request) (wire.Respo
 	if m.Action == wirepb.AccessKeys_GET {
 		also = cfs.RoleGateway
 	}
-	if err := n.checkRole(r.Peer, op, func(role cfs.Role) bool { return role == cfs.RoleAdmin || role == also }); err != nil {
+	if err := CheckRole(s.log.Map(), r.Peer, op, func(role cfs.Role) bool { return role == cfs.RoleAdmin || role == also }); err != nil {
 		return wire.Response{}, err
 	}
-	if err := n.confirm(ctx, op); err != nil {
+	if err := s.log.Confirm(ctx, op); err != nil {
 		return wire.Response{}, err
 	}
 	reply := &wirepb.AccessKeysReply{}
 	var err error
 	switch k := wire.AccessKeyFromPB(m.Key); m.Action {
 	case wirepb.AccessKeys_GET:
-		reply.Keys, err = n.readAccessKeys(k.ID, 1)
+		reply.Keys, err = s.readAccessKeys(k.ID, 1)
 		if err == nil && (len(reply.Keys) == 0 || reply.Keys[0].Id != k.ID) {
 			err = noAccessKey(k.ID)
 		}
 	case wirepb.AccessKeys_LIST:
-		reply.Keys, err = n.readAccessKeys(k.ID+"\x00", accessKeyPage)
+		reply.Keys, err = s.readAccessKeys(k.ID+"\x00", accessKeyPage)
 		for _, listed := range reply.Keys {
 			listed.Secret = ""
 		}
 	case wirepb.AccessKeys_ADD:
-		err = n.addAccessKey(ctx, &k)
+		err = s.addAccessKey(ctx, &k)
 	case wirepb.AccessKeys_REMOVE:
-		err = n.removeAccessKey(ctx, k.ID)
+		err = s.removeAccessKey(ctx, k.ID)
 	default:
 		err = cfs.Errorf(op, cfs.Unsupported, "unknown action %d", m.Action)
 	}
@@ -61,8 +60,8 @@ func noAccessKey(id string) error {
 	return cfs.Errorf("", cfs.NotFound, "no access key has the ID %.32q", id)
 }
 
-func (n *Node) readAccessKeys(from string, limit int) (list []*wirepb.AccessKey, err error) {
-	err = n.state.view(func(v kv.View) error {
+func (s *Service) readAccessKeys(from string, limit int) (list []*wirepb.AccessKey, err error) {
+	err = s.log.View(func(v fsm.Reader) error {
 		keys, err := fsm.AccessKeys(v, from, limit)
 		for _, k := range keys {
 			list = append(list, wire.AccessKeyToPB(k))
@@ -72,11 +71,11 @@ func (n *Node) readAccessKeys(from string, limit int) (list []*wirepb.AccessKey,
 	return list, err
 }
 
-func (n *Node) addAccessKey(ctx context.Context, k *cfs.AccessKey) error {
+func (s *Service) addAccessKey(ctx context.Context, k *cfs.AccessKey) error {
 	if err := k.Check(); err != nil {
 		return err
 	}
-	reply, err := n.own(ctx, fsm.AddAccessKeyOp(k))
+	reply, err := s.log.Propose(ctx, fsm.AddAccessKeyOp(k))
 	switch {
 	case err != nil:
 		return err
@@ -85,15 +84,15 @@ func (n *Node) addAccessKey(ctx context.Context, k *cfs.AccessKey) error {
 	case reply.Kind != cfs.KindOK:
 		return cfs.E("add access key "+k.ID, reply.Kind, nil)
 	}
-	n.log.Info("added an access key", "id", k.ID, "uid", k.UID, "gid", k.GID)
+	s.cfg.Logger.Info("added an access key", "id", k.ID, "uid", k.UID, "gid", k.GID)
 	return nil
 }
 
-func (n *Node) removeAccessKey(ctx context.Context, id string) error {
+func (s *Service) removeAccessKey(ctx context.Context, id string) error {
 	if !cfs.ValidAccessKeyID(id) {
 		return noAccessKey(id)
 	}
-	reply, err := n.own(ctx, cfs.Op{Kind: cfs.OpRemoveAccessKey, Name: id})
+	reply, err := s.log.Propose(ctx, cfs.Op{Kind: cfs.OpRemoveAccessKey, Name: id})
 	switch {
 	case err != nil:
 		return err
@@ -102,6 +101,6 @@ func (n *Node) removeAccessKey(ctx context.Context, id string) error {
 	case reply.Kind != cfs.KindOK:
 		return cfs.E("remove access key "+id, reply.Kind, nil)
 	}
-	n.log.Info("removed an access key", "id", id)
+	s.cfg.Logger.Info("removed an access key", "id", id)
 	return nil
 }

@@ -1,4 +1,4 @@
-package raftmeta
+package auth
 
 import (
 	"slices"
@@ -6,18 +6,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
-
-// keyStatus answers wirepb.Keys_STATUS.
-func (d *duties) keyStatus(reply *wirepb.KeysReply) error {
-	reply.Servers, reply.Blockers, reply.Leader = d.topology.KeyReports(), d.keyBlockers(), uint32(d.n.cfg.NodeID)
-	return d.n.state.view(func(v kv.View) (err error) {
-		reply.Keys, err = keyUsage(v)
-		return err
-	})
-}
 
 // keyUsage sums up the groups of each key. Key 0 comes first, and the current key last.
 func keyUsage(r fsm.Reader) ([]*wirepb.DataKey, error) {

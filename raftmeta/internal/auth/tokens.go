@@ -1,0 +1,77 @@
+package auth
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/pki"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// The default and the maximum lifetime of a token.
+const (
+	defaultTokenTTL = time.Hour
+	maxTokenTTL     = 30 * 24 * time.Hour
+)
+
+// CreateToken executes wire.VerbTokenCreate.
+func (s *Service) CreateToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminReply, error) {
+	const op = "token create"
+	role, ttl := cfs.Role(m.Role), defaultTokenTTL
+	if m.TtlMs != 0 {
+		ttl = time.Duration(min(m.TtlMs, uint64(maxTokenTTL/time.Millisecond)+1)) * time.Millisecond
+	}
+	switch {
+	case m.Role < uint32(cfs.RoleStorage) || m.Role > uint32(cfs.MaxRole):
+		return nil, cfs.Errorf("", cfs.Invalid, "invalid role %d: want storage, client, gateway, admin or monitor", m.Role)
+	case ttl > maxTokenTTL:
+		return nil, cfs.Errorf("", cfs.Invalid, "a token's lifetime must not exceed %d days", maxTokenTTL/(24*time.Hour))
+	}
+	if err := s.log.Confirm(ctx, op); err != nil {
+		return nil, err
+	}
+	ca, err := control.Read(s.log, fsm.ReadCA)
+	switch {
+	case err != nil:
+		return nil, err
+	case ca == nil:
+		return nil, cfs.Errorf("", cfs.Unavailable, "the cluster has no CA yet: start every seed node first")
+	case ca.Off:
+		return nil, cfs.Errorf("", cfs.Unsupported, "the cluster was created with --tls off and needs no tokens")
+	}
+	expires := s.cfg.Now().Add(ttl)
+	t, stored, err := pki.NewToken(ca, role, expires)
+	if err != nil {
+		return nil, err
+	}
+	if err := control.CommitAs(ctx, s.log, op, cfs.Op{Kind: cfs.OpAddToken, Token: stored}); err != nil {
+		return nil, err
+	}
+	text := fmt.Sprintf("created token %s with role %s, valid until %s", t.ID, role, expires.UTC().Format(time.RFC3339))
+	s.cfg.Logger.Info("admin command executed", "result", text)
+	return &wirepb.AdminReply{Text: text, Token: t.String()}, nil
+}
+
+// RemoveToken executes wire.VerbTokenRemove.
+func (s *Service) RemoveToken(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminReply, error) {
+	switch err := control.CommitAs(ctx, s.log, "token remove", cfs.Op{Kind: cfs.OpUseToken, Token: cfs.Token{ID: m.Text}}); {
+	case cfs.KindOf(err) == cfs.NotFound:
+		return nil, cfs.Errorf("", cfs.NotFound, `no unused token has the ID %q: see "cfs admin token list"`, m.Text)
+	case err != nil:
+		return nil, err
+	}
+	return &wirepb.AdminReply{Text: fmt.Sprintf("removed token %s", m.Text)}, nil
+}
+
+// Revoke executes wire.VerbRevoke.
+func (s *Service) Revoke(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminReply, error) {
+	if err := control.CommitAs(ctx, s.log, "revoke", cfs.Op{Kind: cfs.OpRevoke, Name: string(m.Text)}); err != nil {
+		return nil, err
+	}
+	s.cfg.Logger.Info("admin command executed", "result", "revoked key "+m.Text)
+	return &wirepb.AdminReply{Text: fmt.Sprintf("revoked key %s and all its certificates", m.Text)}, nil
+}
