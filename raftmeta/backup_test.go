@@ -194,7 +194,7 @@ func testRestoreLargeState(t *testing.T) {
 	}
 	restored := restoreFile(t, path, ring)
 	c = newCluster(t, 1, func(cfg *Config) { cfg.Dir, cfg.MasterKeys = restored.Dir, ring })
-	report, err := c.leader().node.checkState(t.Context(), &wirepb.Check{})
+	report, err := c.leader().node.checks.Check(t.Context(), &wirepb.Check{})
 	if err != nil || report.Faults > 0 || report.Inodes != files+files/100+2 {
 		t.Errorf("the restored state has %v, %v", report, err)
 	}

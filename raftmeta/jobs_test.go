@@ -474,7 +474,7 @@ func testFloorOfAnIdleSession(t *testing.T) {
 	}
 }
 
-// A check that is no longer wanted ends, and there is one at a time.
+// A check that is no longer wanted ends.
 func TestCheckStateEnds(t *testing.T) { inBubble(t, testCheckStateEnds) }
 
 func testCheckStateEnds(t *testing.T) {
@@ -482,25 +482,15 @@ func testCheckStateEnds(t *testing.T) {
 	n := c.leader().node
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := n.checkState(ctx, &wirepb.Check{}); !errors.Is(err, cfs.Canceled) {
+	if _, err := n.checks.Check(ctx, &wirepb.Check{}); !errors.Is(err, cfs.Canceled) {
 		t.Errorf("given up: %v", err)
 	}
-	n.state.mu.Lock() // holds the first check up
-	first, err := n.joinCheck(&wirepb.Check{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if _, err := n.checkState(t.Context(), &wirepb.Check{}); !errors.Is(err, cfs.Busy) {
-		t.Errorf("a second one: %v", err)
-	}
-	n.state.mu.Unlock()
-	<-first.done
 	n.state.replacing.Store(true)
-	if _, err := n.checkState(t.Context(), &wirepb.Check{}); !errors.Is(err, cfs.Unavailable) {
+	if _, err := n.checks.Check(t.Context(), &wirepb.Check{}); !errors.Is(err, cfs.Unavailable) {
 		t.Errorf("while the state is replaced: %v", err)
 	}
 	n.state.replacing.Store(false)
-	if r, err := n.checkState(t.Context(), &wirepb.Check{}); err != nil || r.Faults != 0 || r.Inodes != 1 {
+	if r, err := n.checks.Check(t.Context(), &wirepb.Check{}); err != nil || r.Faults != 0 || r.Inodes != 1 {
 		t.Errorf("%v %+v", err, r)
 	}
 	// A fault in the state is told, and does not end the node.
@@ -513,7 +503,7 @@ func testCheckStateEnds(t *testing.T) {
 	if err := <-damaged; err != nil {
 		t.Fatal(err)
 	}
-	if r, err := n.checkState(t.Context(), &wirepb.Check{}); err != nil || r.Faults != 1 || len(r.Examples) != 1 {
+	if r, err := n.checks.Check(t.Context(), &wirepb.Check{}); err != nil || r.Faults != 1 || len(r.Examples) != 1 {
 		t.Errorf("%v %+v", err, r)
 	}
 	if err := n.state.view(func(kv.View) error { return nil }); err != nil {

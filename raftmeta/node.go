@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/statecheck"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -52,7 +53,7 @@ type Node struct {
 	tokens   atomic.Uint64
 	waiting  atomic.Int64 // proposals in flight
 	mapNow   atomic.Pointer[mapState]
-	checks   stateChecks
+	checks   *statecheck.Checker
 	activity activity
 
 	entriesApplied notify.Notifier

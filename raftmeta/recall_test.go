@@ -227,7 +227,7 @@ func testExclusiveEnds(t *testing.T) {
 
 func checkedState(t testing.TB, n *Node) string {
 	t.Helper()
-	reply, err := n.checkState(t.Context(), &wirepb.Check{})
+	reply, err := n.checks.Check(t.Context(), &wirepb.Check{})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -75,11 +75,7 @@ func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error
 		if err := r.Decode(&req); err != nil {
 			return wire.Response{}, err
 		}
-		reply, err := n.checkState(ctx, &req)
-		if err != nil {
-			return wire.Response{}, err
-		}
-		return wire.Response{Body: reply}, nil
+		return respond(n.checks.Check(ctx, &req))
 	}
 	return wire.Response{}, cfs.Errorf(r.Op.String(), cfs.Unsupported, "not a metadata operation")
 }
