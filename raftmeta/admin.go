@@ -50,13 +50,13 @@ func (n *Node) changeTopology(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 	if err != nil {
 		return nil, err
 	}
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return nil, n.notLeader("admin")
 	}
 	var text string
-	err = d.loop.Do(ctx, "admin", func(ctx context.Context) (err error) {
-		if text, err = d.topology.Execute(ctx, req); err == nil {
+	err = ls.loop.Do(ctx, "admin", func(ctx context.Context) (err error) {
+		if text, err = ls.topology.Execute(ctx, req); err == nil {
 			n.log.Info("admin command executed", "result", text)
 		} else if ctx.Err() != nil && !req.ChangesMembership() {
 			// A membership change may still take effect, so it must not be repeated at the next leader.

@@ -119,8 +119,8 @@ func (l *loop) commit(r *run, start time.Time) error {
 
 // commitBatch makes r's writes visible, in the leader's name index at the same moment.
 func (l *loop) commitBatch(r *run) error {
-	if d := l.n.duties.Load(); d != nil {
-		return d.names.Commit(r.eff.entries, r.batch.Commit)
+	if ls := l.n.leading.Load(); ls != nil {
+		return ls.names.Commit(r.eff.entries, r.batch.Commit)
 	}
 	return r.batch.Commit()
 }
@@ -169,8 +169,8 @@ func (l *loop) applyCommand(b kv.Batch, e *pb.Entry, eff *effects) error {
 		return err
 	}
 	eff.note(cmd, reply)
-	// Only the leader has a name index. Its duties begin after a commit, never while a batch is open.
-	if l.n.duties.Load() != nil {
+	// Only the leader has a name index. It is created after a commit, never while a batch is open.
+	if l.n.leading.Load() != nil {
 		l.machine.ChangedEntries(func(dir cfs.Ino, name []byte, removed bool) {
 			eff.entries = append(eff.entries, nameindex.Change{Dir: dir, Name: string(name), Removed: removed})
 		})
@@ -219,13 +219,13 @@ func (l *loop) publish(eff *effects) error {
 	}
 	if eff.ownTerm && !l.caughtUp {
 		l.caughtUp = true
-		return l.beginDuties()
+		return l.startLeading()
 	}
-	if d := l.n.duties.Load(); d != nil {
-		d.noteSessions(eff.sessions)
-		d.waits.changed(eff.locks, slices.ContainsFunc(eff.sessions, func(c sessionChange) bool { return c.ended }))
+	if ls := l.n.leading.Load(); ls != nil {
+		ls.noteSessions(eff.sessions)
+		ls.waits.changed(eff.locks, slices.ContainsFunc(eff.sessions, func(c sessionChange) bool { return c.ended }))
 		if eff.mapChanged {
-			d.loop.Wake()
+			ls.loop.Wake()
 		}
 	}
 	return nil

@@ -186,7 +186,7 @@ func (c *cluster) leader() *member {
 	var found *member
 	c.wait("a leader", func() bool {
 		for _, m := range c.members {
-			if m.node != nil && m.node.duties.Load() != nil && m.node.lead.Load().mine {
+			if m.node != nil && m.node.leading.Load() != nil && m.node.lead.Load().mine {
 				found = m
 				return true
 			}

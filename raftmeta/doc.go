@@ -27,26 +27,40 @@
 //	retention.go the compacted log on disk, for members that lag
 //	snapshot.go  the whole state to a voter that the log no longer helps
 //	current.go   which state directory is the valid one, across crashes
-//	duties.go    what only the leader does: sessions, nodes, groups, reaping
+//	leaderstate.go the soft state and the services of one term; sessions.go follows the sessions
+//	servicelog.go the node as the services see it; confchange.go changes the Raft membership
+//	services.go  requests for the services; admin.go dispatches the administrator's verbs
 //	sessionkeeper.go when a silent session ends; sessiontable.go has the timers
-//	jobs.go      and its jobs: devices that are given up, rebuilt, drained, filled
-//	admin.go     what an administrator asks of the leader
-//	journal.go   readers of the journal, and what is told of sessions
 //	top.go       what a node has done, for people who look at it
 //	locks.go     waits for locks, and whether they would ever end
-//	enrol.go     certificates for tokens, and what administrators ask of those
-//	members.go   who votes, and changes of that; admin_members.go what an administrator asks of it
-//	level.go     the feature level: checks against it, and raising it
+//	members.go   who votes, and changes of that
 //	standing.go  whether this replica's directory is trusted
 //	recover.go   recovery from one replica, and the fence against replicas from before it
 //	space.go     a disk that is full or slow; reserve.go says what may still be committed
 //	damage.go    a corrupt store, which rebuild.go replaces with a copy
 //	peerhealth.go which voters can append, and which can take over
-//	check.go     a replica's tables compared with each other, on request
 //	serve.go     requests from the wire
 //	servemap.go  the cluster map for clients
 //	open.go      start: recovery and its checks
 //	bulk.go      a large namespace made as the voters' state, to be measured
+//
+// # Services
+//
+// Features that need only the replicated log are packages below internal. Each reaches the node
+// through control.Log or a small extension of it, and is tested without Raft.
+//
+//	control     that interface, and the control loop, which runs the leader's periodic tasks
+//	topology    node liveness, devices, placement groups, jobs, voters, the feature level
+//	auth        enrolment, tokens, access keys, data keys, authorization by role
+//	volumes     volumes, snapshots and their schedules
+//	backups     metadata backups
+//	journal     readers and consumers of the change journal
+//	statecheck  consistency checks of a replica
+//	nameindex   case-insensitive lookups
+//
+// To add a background job, create its service in leaderState.createServices, and list its periodic
+// step in leaderState.tasks. If it waits for clients or runs for long, start a goroutine for it in
+// startLeading instead. Its context ends with the term.
 //
 // # Who waits for whom
 //
@@ -56,11 +70,10 @@
 // peer; a connection's reader puts those that come into the loop's inbox, and
 // drops what has no room there. Handlers wait for the
 // loop through channels with room for one answer, so the loop never blocks on
-// a handler. Duties propose as any client does and may be behind; they never
-// hold their lock while they propose. Only the duties' goroutine proposes changes of
-// nodes, devices and jobs, an administrator's too: what it has read of them when it
-// proposes is still so. Lock order: lockWaits.turn, then a view of the state, then lockWaits.mu; the loop
-// takes duties.mu, leases.mu and lockWaits.mu alone, for moments, and nothing under them.
+// a handler. Services propose as clients do, and never hold a lock that the Raft loop takes while
+// they do. Only the control loop changes nodes, devices and jobs, also for an administrator.
+// Lock order: lockWaits.turn, then a view of the state, then lockWaits.mu; the loop
+// takes leases.mu and lockWaits.mu alone, for moments, and nothing under them.
 // sessionTable.mu is a leaf, which may be taken under leases.mu or ledger.mu.
 //
 // # Membership
@@ -69,7 +82,7 @@
 // Raft's own entries, one member at a time; Raft's membership is that of the rows at the applied
 // index, after a start too. A cluster begins with its seeds, at log index 1: whoever has no state is
 // before that, and is given one by a snapshot, never entries alone. A learner that has caught up is
-// made a voter by the leader's duties, and the voter that it replaces goes after that. The leader
+// made a voter by the control loop, and the voter that it replaces goes after that. The leader
 // hands its leadership over before it goes itself. A replica that is removed ends with ErrRemoved,
 // when it applies that, or asks where it stands (it does wherever it hears of no leader). A voter that was off
 // during a change follows whoever leads since, and votes for it: requests are taken from any server, which says in

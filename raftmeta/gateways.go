@@ -9,7 +9,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -26,10 +25,10 @@ const (
 // every heartbeat repeats the announcement. The zero value is empty.
 type gatewayTable struct {
 	mu   sync.Mutex
-	live map[cfs.SessionID]heardGateway
+	live map[cfs.SessionID]announcement
 }
 
-type heardGateway struct {
+type announcement struct {
 	cfs.Gateway
 	at time.Time
 }
@@ -47,10 +46,10 @@ func (t *gatewayTable) note(g cfs.Gateway, now time.Time, name func() (string, e
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.live == nil {
-		t.live = map[cfs.SessionID]heardGateway{}
+		t.live = map[cfs.SessionID]announcement{}
 	}
 	if known || len(t.live) < maxGateways {
-		t.live[g.Session] = heardGateway{g, now}
+		t.live[g.Session] = announcement{g, now}
 	}
 	return nil
 }
@@ -88,9 +87,9 @@ func mayServeGateway(r cfs.Role) bool {
 	return r == cfs.RoleGateway || r == cfs.RoleAdmin || r == cfs.RoleStorage
 }
 
-// hearGateway records the announcement in a session's heartbeat.
-func (d *duties) hearGateway(id cfs.SessionID, m *wirepb.Gateway, from *wire.Peer) error {
-	if err := auth.CheckRole(d.n.Map(), from, "announce gateway", mayServeGateway); err != nil {
+// recordGateway records the announcement in a session's heartbeat.
+func (ls *leaderState) recordGateway(id cfs.SessionID, m *wirepb.Gateway, from *wire.Peer) error {
+	if err := auth.CheckRole(ls.host.Map(), from, "announce gateway", mayServeGateway); err != nil {
 		return err
 	}
 	g, err := wire.GatewayFromPB(m)
@@ -98,8 +97,8 @@ func (d *duties) hearGateway(id cfs.SessionID, m *wirepb.Gateway, from *wire.Pee
 		return err
 	}
 	g.Session = id
-	return d.gateways.note(g, time.Now(), func() (name string, err error) {
-		err = d.n.state.view(func(v kv.View) error {
+	return ls.gateways.note(g, time.Now(), func() (name string, err error) {
+		err = ls.host.View(func(v fsm.Reader) error {
 			name, err = fsm.SessionName(v, id)
 			return err
 		})
@@ -113,11 +112,11 @@ func (n *Node) serveGateways(r *wire.Request) (wire.Response, error) {
 	if err := cmp.Or(auth.CheckRole(n.Map(), r.Peer, op, mayServeGateway), r.Decode(&m)); err != nil {
 		return wire.Response{}, err
 	}
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return wire.Response{}, n.notLeader(op)
 	}
-	reply := &wirepb.GatewaysReply{Gateways: d.gateways.list(time.Now())}
+	reply := &wirepb.GatewaysReply{Gateways: ls.gateways.list(time.Now())}
 	var err error
 	if m.KeyPurpose != "" {
 		reply.Key, err = n.auth.GatewayKey(m.KeyPurpose)

@@ -7,7 +7,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
 // inlineDiskShare is the part of the smallest metadata disk that inline data may take.
@@ -15,28 +14,20 @@ const inlineDiskShare = 16
 
 // adjustInlineLimit makes the limit on inline data follow the configuration, or else the voters'
 // metadata disks.
-func (d *duties) adjustInlineLimit(ctx context.Context, usedBytes uint64) error {
-	if d.n.Map().Level < cfs.LevelScale {
+func (ls *leaderState) adjustInlineLimit(ctx context.Context, usedBytes uint64) error {
+	if ls.host.Map().Level < cfs.LevelScale {
 		return nil
 	}
-	current, err := d.n.inlineLimit()
-	limit := max(d.n.cfg.MaxInlineBytes, fsm.MaxInlineBytes)
-	if d.n.cfg.MaxInlineBytes == 0 {
-		limit = nextInlineLimit(current, usedBytes, d.topology.SmallestDisk())
+	current, err := control.Read(ls.host, fsm.ReadInlineLimit)
+	limit := max(ls.cfg.MaxInlineBytes, fsm.MaxInlineBytes)
+	if ls.cfg.MaxInlineBytes == 0 {
+		limit = nextInlineLimit(current, usedBytes, ls.topology.SmallestDisk())
 	}
 	if err != nil || limit == current {
 		return err
 	}
-	d.n.log.Info("changing the limit on inline data", "bytes", limit, "used_bytes", usedBytes)
-	return control.Commit(ctx, d.n.raftLog, cfs.Op{Kind: cfs.OpSetInlineLimit, Index: limit})
-}
-
-func (n *Node) inlineLimit() (limit uint64, err error) {
-	err = n.state.view(func(v kv.View) (err error) {
-		limit, err = fsm.ReadInlineLimit(v)
-		return err
-	})
-	return limit, err
+	ls.cfg.Logger.Info("changing the limit on inline data", "bytes", limit, "used_bytes", usedBytes)
+	return control.Commit(ctx, ls.host, cfs.Op{Kind: cfs.OpSetInlineLimit, Index: limit})
 }
 
 // nextInlineLimit returns the limit for a disk. It is a power of two, because some file systems

@@ -4,6 +4,8 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 )
 
 const gibibyte = 1 << 30
@@ -41,7 +43,7 @@ func testInlineLimitFollowsTheSmallestDisk(t *testing.T) {
 		return err == nil && r.Kind == cfs.KindOK
 	})
 	c.wait("the limit to fall", func() bool {
-		limit, err := c.members[0].node.inlineLimit()
+		limit, err := control.Read(c.members[0].node.raftLog, fsm.ReadInlineLimit)
 		return err == nil && limit == 4*gibibyte
 	})
 }
@@ -52,7 +54,7 @@ func testConfiguredInlineLimit(t *testing.T) {
 	c := newCluster(t, 1, func(cfg *Config) { cfg.MaxInlineBytes = 3 * gibibyte })
 	c.beat(c.members[0])
 	c.wait("the configured limit", func() bool {
-		limit, err := c.members[0].node.inlineLimit()
+		limit, err := control.Read(c.members[0].node.raftLog, fsm.ReadInlineLimit)
 		return err == nil && limit == 3*gibibyte
 	})
 }

@@ -29,8 +29,8 @@ func (n *Node) answer(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	case cfs.QuerySessions:
 		return n.sessions(ctx, q)
 	case cfs.QueryLock:
-		if d := n.duties.Load(); d != nil {
-			if err := d.sessions.breakLocks(ctx, q.Session, q.Ino, q.Lock); err != nil {
+		if ls := n.leading.Load(); ls != nil {
+			if err := ls.sessions.breakLocks(ctx, q.Session, q.Ino, q.Lock); err != nil {
 				return nil, err
 			}
 		}
@@ -60,15 +60,15 @@ func (n *Node) journal(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 		if a.Kind != cfs.KindOK || len(a.Changes) > 0 || wait == 0 {
 			return a, nil
 		}
-		d := n.duties.Load()
-		if d == nil {
+		ls := n.leading.Load()
+		if ls == nil {
 			return nil, n.notLeader("journal")
 		}
 		select {
 		case <-applied:
 		case <-timer.C:
 			return a, nil
-		case <-d.ended:
+		case <-ls.ended:
 			return nil, n.notLeader("journal")
 		case <-ctx.Done():
 			return nil, cfs.E("journal", control.ContextKind(ctx), ctx.Err())
@@ -76,78 +76,6 @@ func (n *Node) journal(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 			return nil, n.unavailable("journal")
 		}
 	}
-}
-
-// sessions answers a QuerySessions, with what the leader alone knows.
-func (n *Node) sessions(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
-	a, err := n.query(ctx, q)
-	if err != nil {
-		return nil, err
-	}
-	d := n.duties.Load()
-	if d == nil {
-		return nil, n.notLeader("sessions")
-	}
-	for i := range a.Sessions {
-		d.describe(&a.Sessions[i])
-	}
-	return a, nil
-}
-
-// describe adds the soft state of a session.
-func (d *duties) describe(s *cfs.SessionInfo) {
-	if s.Key == "" {
-		s.Key, _ = d.keys.Get(s.ID)
-	}
-	s.SilentMS = uint64(d.sessions.silence(s.ID).Milliseconds())
-	d.leases.mu.Lock()
-	defer d.leases.mu.Unlock()
-	held, open := d.leases.t.Counts(s.ID)
-	s.Leases, s.Opens = uint64(held), uint64(open)
-}
-
-// dismiss hears a session no more, and returns when its client answers nothing from memory and
-// keeps nothing back any more, as after so much silence. Where the caller gives up earlier the
-// session ends by its silence.
-func (d *duties) dismiss(ctx context.Context, id cfs.SessionID) error {
-	var wait time.Duration
-	if d.sessions.fence(id) {
-		wait = max(d.n.cfg.LeaseTime, min(d.n.cfg.SessionTimeout, defaultSessionTimeout)/5*4) - d.sessions.silence(id)
-	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return cfs.E("session expire", control.ContextKind(ctx), ctx.Err())
-	case <-d.ended:
-		return d.n.notLeader("session expire")
-	}
-}
-
-func (n *Node) expireSession(ctx context.Context, id cfs.SessionID) (string, error) {
-	if id == 0 {
-		return "", cfs.Errorf("", cfs.Invalid, "invalid session ID 0")
-	}
-	a, err := n.query(ctx, &cfs.Query{Kind: cfs.QuerySessions, Session: id - 1, Limit: 1})
-	if err != nil {
-		return "", err
-	}
-	if len(a.Sessions) == 0 || a.Sessions[0].ID != id {
-		return "", cfs.Errorf("", cfs.NotFound, "session %d does not exist", id)
-	}
-	d := n.duties.Load()
-	if d == nil {
-		return "", n.notLeader("session expire")
-	}
-	if err := d.dismiss(ctx, id); err != nil {
-		return "", err
-	}
-	if err := control.CommitAs(ctx, n.raftLog, "session expire", cfs.Op{Kind: cfs.OpExpireSession, Sess: id}); err != nil {
-		return "", err
-	}
-	return fmt.Sprintf("session %d (%q) has ended", id, a.Sessions[0].Name), nil
 }
 
 func (n *Node) addConsumer(ctx context.Context, name string) (string, error) {
@@ -221,7 +149,7 @@ func (m *journalMetrics) Describe(ch chan<- *prometheus.Desc) {
 // Collect reads the figures, on the leader.
 func (m *journalMetrics) Collect(ch chan<- prometheus.Metric) {
 	n := m.node.Load()
-	if n == nil || n.duties.Load() == nil {
+	if n == nil || n.leading.Load() == nil {
 		return
 	}
 	var j fsm.Journal

@@ -231,9 +231,9 @@ func testSessionsAreListedAndEnded(t *testing.T) {
 	if err := <-failed; err == nil {
 		t.Error("a session that was heard just now is not waited for")
 	}
-	d := c.leader().node.duties.Load()
-	d.sessions.update(a, func(s *liveness) bool {
-		s.heard = time.Now().Add(-50 * time.Minute)
+	ls := c.leader().node.leading.Load()
+	ls.sessions.update(a, func(s *liveness) bool {
+		s.lastSeen = time.Now().Add(-50 * time.Minute)
 		return true
 	})
 	text, err := c.admin(&wirepb.Admin{Verb: uint32(wire.VerbSessionExpire), Session: uint64(a)})

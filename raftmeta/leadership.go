@@ -11,25 +11,25 @@ import (
 // Leadership is one term of this node as the leader, for services that run in the leader's process.
 // It is safe for concurrent use.
 type Leadership struct {
-	n    *Node
-	d    *duties
-	term uint64
+	n     *Node
+	state *leaderState
+	term  uint64
 }
 
 // Leadership returns nil unless this node leads and has applied the entries of all earlier terms.
 func (n *Node) Leadership() *Leadership {
-	d := n.duties.Load()
-	if d == nil {
+	state := n.leading.Load()
+	if state == nil {
 		return nil
 	}
-	return &Leadership{n: n, d: d, term: n.lead.Load().term}
+	return &Leadership{n: n, state: state, term: n.lead.Load().term}
 }
 
 // Term returns the Raft term.
 func (l *Leadership) Term() uint64 { return l.term }
 
 // Done returns a channel that is closed when the leadership ends.
-func (l *Leadership) Done() <-chan struct{} { return l.d.ended }
+func (l *Leadership) Done() <-chan struct{} { return l.state.ended }
 
 // View calls fn with a consistent view of the state. The view may be stale; see Confirm.
 func (l *Leadership) View(fn func(fsm.Reader) error) error {
@@ -41,12 +41,7 @@ func (l *Leadership) Changed() <-chan struct{} { return l.n.entriesApplied.Next(
 
 // Confirm returns nil if later views include every command that was committed before the call.
 func (l *Leadership) Confirm(ctx context.Context) error {
-	const op = "confirm the leadership"
-	err := l.n.confirm(ctx, op)
-	if err == nil && l.n.duties.Load() != l.d {
-		return l.n.notLeader(op)
-	}
-	return err
+	return l.state.confirm(ctx, "confirm the leadership")
 }
 
 // Propose executes an operation of the leader, and returns the state machine's verdict.
@@ -63,4 +58,4 @@ func (l *Leadership) Propose(ctx context.Context, op cfs.Op) (cfs.Kind, error) {
 
 // SyncSessions returns when every client has committed what it had buffered, and has the current
 // map.
-func (l *Leadership) SyncSessions(ctx context.Context) error { return l.n.syncSessions(ctx) }
+func (l *Leadership) SyncSessions(ctx context.Context) error { return l.n.raftLog.SyncSessions(ctx) }

@@ -11,7 +11,7 @@ import (
 func BenchmarkLeave(b *testing.B) {
 	c := newCluster(b, 1, leaseTime(never))
 	s := c.session()
-	l := c.leader().node.duties.Load().leases
+	l := c.leader().node.leading.Load().leases
 	cmd := create(s, 1, "a")
 	b.ReportAllocs()
 	for b.Loop() {
@@ -30,7 +30,7 @@ func BenchmarkLeasedQuery(b *testing.B) {
 			c := newCluster(b, 1, leaseTime(never))
 			h := c.holder()
 			h.do(createOp("a"))
-			l := c.leader().node.duties.Load().leases
+			l := c.leader().node.leading.Load().leases
 			q := lookup("a")
 			if leased {
 				q.Session, q.Epoch = h.id, h.epoch

@@ -26,7 +26,7 @@ func testOwnerOpensBeforeSurrender(t *testing.T) {
 	q.Session, q.Epoch = a.id, a.epoch
 	noTime, cancel := context.WithCancel(t.Context())
 	cancel()
-	opening := &asked{l: c.leader().node.duties.Load().leases, q: &q}
+	opening := &asked{l: c.leader().node.leading.Load().leases, q: &q}
 	if _, err := opening.register(noTime); err != nil {
 		t.Fatalf("the owner's open waits: %v", err)
 	}
@@ -64,7 +64,7 @@ func testListingReadAgain(t *testing.T) {
 	a, b := c.holder(), c.holder()
 	f := a.do(ownedOp("f")).Results[0].Attr.Ino
 	g := a.do(createOp("g")).Results[0].Attr.Ino
-	l := c.leader().node.duties.Load().leases
+	l := c.leader().node.leading.Load().leases
 	s := b.reading(l, cfs.Query{Kind: cfs.QueryReadDir, Dir: cfs.RootIno, WithAttrs: true})
 	a.do(cfs.Op{Kind: cfs.OpSurrender, Ino: f})
 	if err := s.seal(); err != nil {
@@ -114,7 +114,7 @@ func testFailedOpenStaysRegistered(t *testing.T) {
 	c := newCluster(t, 1, leaseTime(never))
 	a, b := c.holder(), c.holder()
 	f := a.do(ownedOp("f")).Results[0].Attr.Ino
-	l := c.leader().node.duties.Load().leases
+	l := c.leader().node.leading.Load().leases
 	ctx, cancel := context.WithCancel(t.Context())
 	failed := make(chan error, 1)
 	q := open(f)

@@ -355,7 +355,7 @@ func testDeposedLeaderDoesNotRenew(t *testing.T) {
 	was := b.epoch
 	a.attach()
 	done := a.start(unlinkOp("f"))
-	c.wait("the command to arrive", func() bool { return c.leader().node.duties.Load().leases.arrived() > 0 })
+	c.wait("the command to arrive", func() bool { return c.leader().node.leading.Load().leases.arrived() > 0 })
 	pending(t, done, "every session has come to the new leader")
 	b.attach()
 	if b.epoch == was {
@@ -402,7 +402,7 @@ func testCanceledChangeLeavesNothing(t *testing.T) {
 	if err := <-failed; err == nil {
 		t.Fatal("the change was made")
 	}
-	l := c.leader().node.duties.Load().leases
+	l := c.leader().node.leading.Load().leases
 	c.wait("the change to end", func() bool {
 		l.mu.Lock()
 		defer l.mu.Unlock()

@@ -8,7 +8,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -193,10 +192,10 @@ func (l *ledger) noteScan(q *cfs.Query, a *cfs.Answer) {
 
 // measureSpace measures the devices that take writes now, or all devices while none do: writes are
 // then buffered until the devices return.
-func (d *duties) measureSpace() (space, error) {
+func (ls *leaderState) measureSpace() (space, error) {
 	var usage []cfs.GroupUsage
 	var counters fsm.Usage
-	err := d.n.state.view(func(v kv.View) error {
+	err := ls.host.View(func(v fsm.Reader) error {
 		a, err := fsm.Read(v, &cfs.Query{Kind: cfs.QueryUsage})
 		if err == nil {
 			usage = a.Usage
@@ -207,7 +206,7 @@ func (d *duties) measureSpace() (space, error) {
 	if err != nil {
 		return space{}, err
 	}
-	m := d.n.Map()
+	m := ls.host.Map()
 	l, devices := layout.Current(m)
 	if !l.OK() {
 		l, devices = layout.Awaited(m)
@@ -216,7 +215,7 @@ func (d *duties) measureSpace() (space, error) {
 	capacity, room := map[cfs.DeviceID]uint64{}, map[cfs.DeviceID]uint64{}
 	for _, id := range devices {
 		capacity[id] = empty[id]
-		free[id] -= min(free[id], d.topology.Overhead(id))
+		free[id] -= min(free[id], ls.topology.Overhead(id))
 		room[id] = free[id]
 	}
 	s := space{freeing: counters.Reapable}
@@ -230,7 +229,7 @@ func (d *duties) measureSpace() (space, error) {
 	if !l.OK() { // Too few devices have joined. Writers wait for them instead of failing.
 		s.capacity, s.free = maxHeld*heldParts, maxHeld*heldParts
 	}
-	if d.n.metadataFull() {
+	if _, full := ls.host.diskPressure(); full {
 		s.free = 0
 	}
 	return s, nil

@@ -7,15 +7,14 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/lease"
 	"github.com/claudefs/claudefs/wire"
 )
 
 // ignoresQuotas reports whether a command comes from a client that is too old to enforce the
 // cluster's quotas.
-func (n *Node) ignoresQuotas(c *cfs.Command, p *wire.Peer) bool {
-	return c.Session != 0 && p != nil && p.Levels.Max < cfs.LevelVolumes && n.Map().Volumes.Quotas
+func ignoresQuotas(m *cfs.Map, c *cfs.Command, p *wire.Peer) bool {
+	return c.Session != 0 && p != nil && p.Levels.Max < cfs.LevelVolumes && m.Volumes.Quotas
 }
 
 // legacyCommand is peerCommand for a client that ignores quotas. Without an exclusive lease such a
@@ -38,17 +37,19 @@ func (n *Node) legacyCommand(ctx context.Context, c *cfs.Command, p *wire.Peer) 
 	if reply.Kind == cfs.QuotaExceeded {
 		reply.Kind = cfs.NoSpace
 	}
-	if err := n.recallInFullVolumes(c.Session, reply); err != nil {
-		n.log.Warn("cannot check the quotas of an older client", "session", uint64(c.Session), "err", err)
+	if ls := n.leading.Load(); ls != nil {
+		if err := ls.recallInFullVolumes(c.Session, reply); err != nil {
+			n.log.Warn("cannot check the quotas of an older client", "session", uint64(c.Session), "err", err)
+		}
 	}
 	return reply, nil
 }
 
 // recallInFullVolumes recalls a session's exclusive leases on the inodes of a reply whose volumes
 // have no room. It does not wait for them.
-func (n *Node) recallInFullVolumes(id cfs.SessionID, reply *cfs.Reply) error {
+func (ls *leaderState) recallInFullVolumes(id cfs.SessionID, reply *cfs.Reply) error {
 	var full []cfs.Ino
-	err := n.state.view(func(v kv.View) error {
+	err := ls.host.View(func(v fsm.Reader) error {
 		for i := range reply.Results {
 			for _, a := range [...]*cfs.Attr{&reply.Results[i].Attr, &reply.Results[i].Dir} {
 				if a.Owner != id || a.Nlink == 0 {
@@ -65,11 +66,11 @@ func (n *Node) recallInFullVolumes(id cfs.SessionID, reply *cfs.Reply) error {
 		}
 		return nil
 	})
-	if d := n.duties.Load(); d != nil && len(full) > 0 {
-		d.leases.mu.Lock()
-		defer d.leases.mu.Unlock()
+	if len(full) > 0 {
+		ls.leases.mu.Lock()
+		defer ls.leases.mu.Unlock()
 		for _, i := range full {
-			d.leases.t.Recall(nil, id, lease.Exclusive, i, d.leases.now())
+			ls.leases.t.Recall(nil, id, lease.Exclusive, i, ls.leases.now())
 		}
 	}
 	return err

@@ -1,6 +1,7 @@
 package raftmeta
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"maps"
@@ -11,7 +12,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -198,78 +198,75 @@ func (n *Node) serveWaitLock(ctx context.Context, r *wire.Request) (wire.Respons
 		return wire.Response{}, err
 	}
 	lock.Session = cfs.SessionID(m.Session)
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return wire.Response{}, n.notLeader("wait for lock")
 	}
-	if _, err := d.keys.Check(lock.Session, r.Peer); err != nil {
+	if _, err := ls.keys.Check(lock.Session, r.Peer); err != nil {
 		return wire.Response{}, err
 	}
-	if err := d.sessions.breakLocks(ctx, lock.Session, cfs.Ino(m.Ino), lock); err != nil {
+	if err := ls.sessions.breakLocks(ctx, lock.Session, cfs.Ino(m.Ino), lock); err != nil {
 		return wire.Response{}, err
 	}
 	e := &lockWait{ino: cfs.Ino(m.Ino), lock: lock, wake: make(chan struct{}, 1)}
-	return wire.Response{Body: &wirepb.Empty{}}, n.waitLock(ctx, d, e)
+	if err = ls.waitLock(ctx, e); errors.Is(err, cfs.Closed) {
+		err = n.unavailable("wait for lock")
+	}
+	return wire.Response{Body: &wirepb.Empty{}}, err
 }
 
-func (n *Node) waitLock(ctx context.Context, d *duties, e *lockWait) error {
+// waitLock returns nil when the lock may be free, or cfs.Locked after the poll timeout.
+func (ls *leaderState) waitLock(ctx context.Context, e *lockWait) error {
 	const op = "wait for lock"
-	timer := time.NewTimer(d.waits.keep)
+	timer := time.NewTimer(ls.waits.keep)
 	defer timer.Stop()
 	var last error
 	for {
-		entered, err := n.judgeLock(ctx, d.waits, e)
-		if !entered {
+		registered, err := ls.registerLockWait(ctx, e)
+		if !registered {
 			return err
 		}
 		last = err
 		select {
 		case <-e.wake:
-			d.waits.leave(e)
+			ls.waits.leave(e)
 			continue
 		case <-timer.C:
-		case <-d.ended:
-			last = n.notLeader(op)
-		case <-n.done:
-			last = n.unavailable(op)
+		case <-ls.ended:
+			last = ls.host.notLeader(op)
 		case <-ctx.Done():
 			last = cfs.E(op, control.ContextKind(ctx), ctx.Err())
 		}
-		d.waits.leave(e)
+		ls.waits.leave(e)
 		return last
 	}
 }
 
-// judgeLock enters a wait and judges it by a state that is not older than the call. The wait
-// stays entered only where it is Locked.
-func (n *Node) judgeLock(ctx context.Context, w *lockWaits, e *lockWait) (entered bool, err error) {
+// registerLockWait registers a waiter, and checks the current state for conflicts and deadlocks.
+// The waiter stays registered only if the error is cfs.Locked.
+func (ls *leaderState) registerLockWait(ctx context.Context, e *lockWait) (registered bool, err error) {
 	const op = "wait for lock"
-	if err := n.confirm(ctx, op); err != nil {
+	if err := ls.host.Confirm(ctx, op); err != nil {
 		return false, err
 	}
 	select {
-	case w.turn <- struct{}{}:
+	case ls.waits.turn <- struct{}{}:
 	case <-ctx.Done():
 		return false, cfs.E(op, control.ContextKind(ctx), ctx.Err())
 	}
-	defer func() { <-w.turn }()
-	if !w.enter(e) {
+	defer func() { <-ls.waits.turn }()
+	if !ls.waits.enter(e) {
 		return false, cfs.Errorf(op, cfs.Overloaded, "%d requests are already waiting for locks", maxLockWaits)
 	}
-	var judged error
-	err = n.state.view(func(v kv.View) error {
-		judged = w.judge(v, e)
+	var verdict error
+	err = ls.host.View(func(r fsm.Reader) error {
+		verdict = ls.waits.judge(r, e)
 		return nil
 	})
-	if errors.Is(err, cfs.Closed) {
-		err = n.unavailable(op)
-	}
-	if err == nil {
-		err = judged
-	}
+	err = cmp.Or(err, verdict)
 	if cfs.KindOf(err) == cfs.Locked {
 		return true, err
 	}
-	w.leave(e)
+	ls.waits.leave(e)
 	return false, err
 }

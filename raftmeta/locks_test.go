@@ -88,13 +88,13 @@ func lockers(c *cluster, n int) []*locker {
 
 // waiting is how many waits the leader has.
 func (c *cluster) waiting() int {
-	d := c.leader().node.duties.Load()
-	if d == nil {
+	ls := c.leader().node.leading.Load()
+	if ls == nil {
 		return 0
 	}
-	d.waits.mu.Lock()
-	defer d.waits.mu.Unlock()
-	return d.waits.count
+	ls.waits.mu.Lock()
+	defer ls.waits.mu.Unlock()
+	return ls.waits.count
 }
 
 func TestLockWaitWakes(t *testing.T) { inBubble(t, testLockWaitWakes) }
@@ -111,7 +111,7 @@ func testLockWaitWakes(t *testing.T) {
 	if err := all[1].wait(ctx, posix(1, cfs.LockWrite, 0)); !errors.Is(err, cfs.Locked) {
 		t.Errorf("a wait without news: %v, want Locked", err)
 	}
-	c.leader().node.duties.Load().waits.keep = time.Hour // a wake alone ends a wait
+	c.leader().node.leading.Load().waits.keep = time.Hour // a wake alone ends a wait
 	done := make(chan error, 2)
 	go func() { done <- all[1].acquire(ctx, posix(1, cfs.LockRead, 0)) }()
 	go func() { done <- all[2].acquire(ctx, posix(1, cfs.LockRead, 0)) }()
@@ -218,7 +218,7 @@ func testLockWaitSessionEnds(t *testing.T) {
 	c := newCluster(t, 3, nil)
 	all := lockers(c, 2)
 	all[0].must(posix(1, cfs.LockWrite, 0))
-	c.leader().node.duties.Load().waits.keep = time.Hour // a wake alone ends a wait
+	c.leader().node.leading.Load().waits.keep = time.Hour // a wake alone ends a wait
 	ctx, cancel := context.WithTimeout(t.Context(), patience)
 	defer cancel()
 	done := make(chan error, 1)
@@ -269,8 +269,8 @@ func testBoundedLockWaits(t *testing.T) {
 	c := newCluster(t, 1, nil)
 	all := lockers(c, 2)
 	all[0].must(posix(1, cfs.LockWrite, 0))
-	c.wait("duties", func() bool { return c.leader().node.duties.Load() != nil })
-	w := c.leader().node.duties.Load().waits
+	c.wait("the leader state", func() bool { return c.leader().node.leading.Load() != nil })
+	w := c.leader().node.leading.Load().waits
 	w.mu.Lock()
 	w.count += maxLockWaits
 	w.mu.Unlock()

@@ -17,14 +17,14 @@ const (
 )
 
 // newNameIndex returns the case-insensitive index for one term of leadership.
-func (n *Node) newNameIndex(ended <-chan struct{}) *nameindex.Index {
+func (ls *leaderState) newNameIndex() *nameindex.Index {
 	return nameindex.New(nameindex.Config{
-		MaxBytes: maxNameIndexBytes, Done: ended,
+		MaxBytes: maxNameIndexBytes, Done: ls.ended,
 		List: func(dir cfs.Ino, after string) ([]string, bool, error) {
 			if after == "" {
-				n.metrics.nameIndexBuilds.Inc()
+				ls.cfg.Metrics.nameIndexBuilds.Inc()
 			}
-			a, err := control.Query(n.raftLog, &cfs.Query{Kind: cfs.QueryReadDir, Dir: dir, Name: after})
+			a, err := control.Query(ls.host, &cfs.Query{Kind: cfs.QueryReadDir, Dir: dir, Name: after})
 			if err != nil {
 				return nil, false, err
 			}
@@ -39,12 +39,12 @@ func (n *Node) newNameIndex(ended <-chan struct{}) *nameindex.Index {
 
 // lookupFold answers cfs.QueryLookupFold. It begins with the start of a listing, which checks the
 // caller's permission and makes other sessions commit their changes to the directory.
-func (d *duties) lookupFold(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
+func (ls *leaderState) lookupFold(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	first := &cfs.Query{Kind: cfs.QueryReadDir, Dir: q.Dir, Limit: maxUnindexedNames, Session: q.Session, Cred: q.Cred}
-	if d.names.Has(q.Dir) {
+	if ls.names.Has(q.Dir) {
 		first.Limit = 1
 	}
-	page, err := d.leases.namespace(ctx, first)
+	page, err := ls.leases.namespace(ctx, first)
 	if err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func (d *duties) lookupFold(ctx context.Context, q *cfs.Query) (*cfs.Answer, err
 		if q.Dir.IsSnapshot() { // Its number is reused, and its entries change without a command on it.
 			dir.Version = page.Attr.Gen
 		}
-		a.Names, err = d.names.Lookup(ctx, dir, q.Name)
+		a.Names, err = ls.names.Lookup(ctx, dir, q.Name)
 	} else {
 		for i := range page.Entries {
 			if name := page.Entries[i].Name; casefold.Equal(name, q.Name) {

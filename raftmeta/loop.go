@@ -147,7 +147,7 @@ func (l *loop) run() {
 		l.n.failure.Store(&err)
 		l.n.log.Error("metadata service stopped", "err", err)
 	}
-	l.endDuties()
+	l.stopLeading()
 	l.endStreams()
 	l.unclaimed()
 	l.n.lead.Store(&leadership{term: l.hard.GetTerm()})
@@ -270,7 +270,7 @@ func (l *loop) softState(s *raft.SoftState) {
 	}
 	l.n.metrics.isLeader.Set(0)
 	l.n.log.Info("lost leadership", "term", term, "leader", s.Lead)
-	l.endDuties()
+	l.stopLeading()
 	l.streams, l.endStreams = renew(l.endStreams) // as a leader again it begins others, which these would disturb
 	l.failAll(l.n.notLeader("command"))
 }

@@ -125,7 +125,7 @@ func (m *Metrics) stage(name string, p *proposal, from, to time.Time) {
 
 // leaderLog returns the node's log if it leads, and otherwise nil.
 func (m *Metrics) leaderLog() control.Log {
-	if n := m.node.Load(); n != nil && n.duties.Load() != nil {
+	if n := m.node.Load(); n != nil && n.leading.Load() != nil {
 		return n.raftLog
 	}
 	return nil

@@ -43,7 +43,7 @@ type Node struct {
 	recoveries uint32
 
 	lead    atomic.Pointer[leadership]
-	duties  atomic.Pointer[duties] // while this node leads and has applied all before its term
+	leading atomic.Pointer[leaderState] // while this node leads and has applied all before its term
 	indexes struct {
 		committed, applied, first atomic.Uint64
 		replicated                atomic.Uint64 // every member has the log up to it, as the leader last said
@@ -59,7 +59,7 @@ type Node struct {
 	entriesApplied notify.Notifier
 	journalWaiters atomic.Int32 // journal queries in progress
 
-	background sync.WaitGroup // duties, flushes, snapshots on their way out
+	background sync.WaitGroup // the leader's services, flushes, snapshots on their way out
 	stop       chan struct{}  // closed by Close
 	done       chan struct{}  // closed when the loop has ended
 	failure    atomic.Pointer[error]
@@ -213,10 +213,10 @@ func (n *Node) Status() *wirepb.StatusReply {
 		Voter:        n.votes(),
 		MasterKey:    n.MasterKey().Bytes(),
 	}
-	if d := n.duties.Load(); d != nil {
-		m, r.Gateways = d.topology.WithUsage(m), d.gateways.list(time.Now())
-		r.StalledVoters, r.SessionFaults, r.MetadataFull = n.otherVoters((*peerHealth).stalled), d.sessions.faults(), n.metadataFull()
-		d.volumes.AddStatus(r)
+	if ls := n.leading.Load(); ls != nil {
+		m, r.Gateways = ls.topology.WithUsage(m), ls.gateways.list(time.Now())
+		r.StalledVoters, r.SessionFaults, r.MetadataFull = n.otherVoters((*peerHealth).stalled), ls.sessions.faults(), n.metadataFull()
+		ls.volumes.AddStatus(r)
 	}
 	r.Map = wire.MapToPB(m)
 	err := n.state.view(func(v kv.View) error {

@@ -222,15 +222,15 @@ func testSessionsExpire(t *testing.T) {
 	keep()
 	c.mustCreate(kept, 1, "kept")
 	// One whose end is decided is not heard any more, though its end may be long in coming.
-	doomed, d := c.session(), c.leader().node.duties.Load()
+	doomed, ls := c.session(), c.leader().node.leading.Load()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
-	d.sessions.update(doomed, func(s *liveness) bool {
-		s.heard, s.late = time.Now().Add(-time.Hour), true
+	ls.sessions.update(doomed, func(s *liveness) bool {
+		s.lastSeen, s.late = time.Now().Add(-time.Hour), true
 		return true
 	})
-	err := d.sessions.tick(ctx)
-	if heard, _ := d.sessions.hear(doomed); err == nil || heard {
+	err := ls.sessions.tick(ctx)
+	if heard, _ := ls.sessions.touch(doomed); err == nil || heard {
 		t.Errorf("it is heard again (%v)", err)
 	}
 	if err := beat(kept + 1000); !errors.Is(err, cfs.NoSession) {

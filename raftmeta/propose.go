@@ -111,20 +111,17 @@ func (n *Node) peerCommand(ctx context.Context, c *cfs.Command, p *wire.Peer, bo
 	if c.Session == 0 || auth.KeyOf(p) == "" {
 		return n.command(ctx, c, body)
 	}
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return nil, n.notLeader("command")
 	}
-	open, err := d.keys.Check(c.Session, p)
+	open, err := ls.keys.Check(c.Session, p)
 	if !open {
 		// Proposing the command is not safe: another key could open the session before it is applied.
-		if err := n.confirm(ctx, "command"); err != nil {
+		if err := ls.confirm(ctx, "command"); err != nil {
 			return nil, err
 		}
-		if n.duties.Load() != d {
-			return nil, n.notLeader("command")
-		}
-		if open, err = d.keys.Check(c.Session, p); !open {
+		if open, err = ls.keys.Check(c.Session, p); !open {
 			return &cfs.Reply{Kind: cfs.NoSession}, nil
 		}
 	}
@@ -140,8 +137,8 @@ func (n *Node) openSession(ctx context.Context, name string, p *wire.Peer) (*cfs
 	if auth.KeyOf(p) == "" {
 		return n.own(ctx, op)
 	}
-	d := n.duties.Load()
-	if d == nil { // A new leader may not have applied the current level yet.
+	ls := n.leading.Load()
+	if ls == nil { // A new leader may not have applied the current level yet.
 		return nil, n.notLeader("command")
 	}
 	if n.Map().Level >= cfs.LevelLayouts {
@@ -149,7 +146,7 @@ func (n *Node) openSession(ctx context.Context, name string, p *wire.Peer) (*cfs
 	}
 	reply, err := n.own(ctx, op)
 	if err == nil && reply.Kind == cfs.KindOK {
-		_, err = d.keys.Check(reply.Results[0].Session, p) // Binds a session without a stored key.
+		_, err = ls.keys.Check(reply.Results[0].Session, p) // Binds a session without a stored key.
 	}
 	return reply, err
 }
@@ -167,10 +164,10 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 	if err := n.checkRoom(c); err != nil {
 		return nil, err
 	}
-	d := n.duties.Load()
+	ls := n.leading.Load()
 	m := n.Map()
 	if err := control.CheckLevel(c, m.Level); err != nil {
-		if d == nil { // A new leader may not have applied the current level yet.
+		if ls == nil { // A new leader may not have applied the current level yet.
 			return nil, n.notLeader("command")
 		}
 		if !fsm.Formed(m.Nodes) {
@@ -181,15 +178,15 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 	if c.Session == 0 && !slices.ContainsFunc(c.Ops, recallsLeases) {
 		return n.propose(ctx, &proposal{cmd: c, arrived: arrived}, body)
 	}
-	if d == nil {
+	if ls == nil {
 		return nil, n.notLeader("command")
 	}
 	if len(c.Ops) == 1 && c.Ops[0].Kind == cfs.OpLock && !c.Ops[0].Exclusive { // A reclaim needs the old session.
-		if err := d.sessions.breakLocks(ctx, c.Session, c.Ops[0].Ino, c.Ops[0].Lock); err != nil {
+		if err := ls.sessions.breakLocks(ctx, c.Session, c.Ops[0].Ino, c.Ops[0].Lock); err != nil {
 			return nil, err
 		}
 	}
-	ch, body, err := d.leases.begin(ctx, c, body)
+	ch, body, err := ls.leases.begin(ctx, c, body)
 	if err != nil {
 		return nil, err
 	}
@@ -272,7 +269,7 @@ func (l *loop) outdated(p *proposal) bool {
 	if p.change == nil {
 		return false
 	}
-	if d := l.n.duties.Load(); d != nil && d.leases == p.change.l {
+	if ls := l.n.leading.Load(); ls != nil && ls.leases == p.change.l {
 		return false
 	}
 	p.fail(l.n, l.n.notLeader("command"))

@@ -23,19 +23,19 @@ func (n *Node) serveWatch(ctx context.Context, r *wire.Request) (wire.Response, 
 	if len(m.Acks) > maxAcks {
 		return wire.Response{}, cfs.Errorf("watch", cfs.BadRequest, "%d acknowledgements exceed the limit of %d", len(m.Acks), maxAcks)
 	}
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return wire.Response{}, n.notLeader("watch")
 	}
-	if _, err := d.keys.Check(cfs.SessionID(m.Session), r.Peer); err != nil {
+	if _, err := ls.keys.Check(cfs.SessionID(m.Session), r.Peer); err != nil {
 		return wire.Response{}, err
 	}
-	reply, err := d.leases.watch(ctx, &m)
+	reply, err := ls.leases.watch(ctx, &m)
 	if cfs.KindOf(err) == cfs.NoSession { // which is final: make sure that this node still leads
 		if err := n.confirm(ctx, "watch"); err != nil {
 			return wire.Response{}, err
 		}
-		if n.duties.Load() != d { // a later term of this node was confirmed
+		if n.leading.Load() != ls { // a later term of this node was confirmed
 			return wire.Response{}, n.notLeader("watch")
 		}
 	}
@@ -104,8 +104,8 @@ func watchReply(epoch uint64, due []lease.Recall) *wirepb.WatchReply {
 }
 
 // measureLeases brings the metrics up to date.
-func (d *duties) measureLeases(context.Context) error {
-	l, m := d.leases, d.n.metrics
+func (ls *leaderState) measureLeases(context.Context) error {
+	l, m := ls.leases, ls.cfg.Metrics
 	l.mu.Lock()
 	now, was := l.t.Stats, l.counted
 	l.counted = now

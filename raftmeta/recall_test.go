@@ -16,7 +16,7 @@ import (
 // orphan checks that an inode without a name is there until its session releases it.
 func orphan(t *testing.T, h *holder, ino cfs.Ino) {
 	t.Helper()
-	l := h.c.leader().node.duties.Load().leases
+	l := h.c.leader().node.leading.Load().leases
 	for id := range h.id { // the others, which are older, are not there to answer
 		l.forget(id)
 	}
@@ -172,7 +172,7 @@ func testExclusiveRecalls(t *testing.T) {
 	if x := <-answers; x.Attr.Size != 4096 || x.Attr.Owner != 0 {
 		t.Errorf("extents after the surrender: %+v", x)
 	}
-	c.leader().node.duties.Load().leases.forget(b.id)
+	c.leader().node.leading.Load().leases.forget(b.id)
 	a.seq++
 	if r, err := c.command(&cfs.Command{Session: a.id, Seq: a.seq, Ops: commit[:1]}); err != nil || r.Kind != cfs.NoLease {
 		t.Errorf("a change under a lease that is gone: %v %+v", err, r)

@@ -55,7 +55,7 @@ func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error
 	case wire.OpVolumes:
 		return n.serveVolumes(ctx, r)
 	case wire.OpTop:
-		return n.serveTop(ctx, r)
+		return wire.Response{Body: n.Top()}, nil
 	case wire.OpWaitLock:
 		return n.serveWaitLock(ctx, r)
 	case wire.OpWatch:
@@ -100,7 +100,7 @@ func (n *Node) serveCommand(ctx context.Context, r *wire.Request) (wire.Response
 		optrace.From(ctx).Is(c.Ops[0].Kind.String(), uint64(c.Ops[0].Ino))
 	}
 	var reply *cfs.Reply
-	if n.ignoresQuotas(c, r.Peer) {
+	if ignoresQuotas(n.Map(), c, r.Peer) {
 		reply, err = n.legacyCommand(ctx, c, r.Peer)
 	} else {
 		reply, err = n.peerCommand(ctx, c, r.Peer, r.Body)
@@ -108,8 +108,8 @@ func (n *Node) serveCommand(ctx context.Context, r *wire.Request) (wire.Response
 	if err != nil {
 		return wire.Response{}, err
 	}
-	if d := n.duties.Load(); d != nil && len(c.Ops) > 0 && c.Ops[0].Kind == cfs.OpSwap {
-		d.ledger.expect(time.Now())
+	if ls := n.leading.Load(); ls != nil && len(c.Ops) > 0 && c.Ops[0].Kind == cfs.OpSwap {
+		ls.ledger.expect(time.Now())
 	}
 	n.activity.command(c, came)
 	return wire.Response{Body: wire.ReplyToPB(reply)}, nil
@@ -143,8 +143,8 @@ func (n *Node) serveQuery(ctx context.Context, r *wire.Request) (wire.Response, 
 	if err != nil {
 		return wire.Response{}, err
 	}
-	if d := n.duties.Load(); d != nil && q.Kind == cfs.QueryWindows {
-		d.ledger.noteScan(q, a)
+	if ls := n.leading.Load(); ls != nil && q.Kind == cfs.QueryWindows {
+		ls.ledger.noteScan(q, a)
 	}
 	exposeSnapshots(q, a, r.Peer)
 	n.activity.query(q, came)
@@ -174,29 +174,29 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		}
 		return wire.Response{Body: &wirepb.HeartbeatReply{}}, n.recordReplica(ctx, r.Peer.NodeID, m.Replica)
 	}
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return wire.Response{}, n.notLeader("heartbeat")
 	}
 	reply := &wirepb.HeartbeatReply{}
 	if id := cfs.SessionID(m.Session); id != 0 {
-		if err := n.renewSession(ctx, d, id, r.Peer); err != nil {
+		if err := ls.renewSession(ctx, id, r.Peer); err != nil {
 			return wire.Response{}, err
 		}
 		if m.Last {
 			return wire.Response{Body: reply}, control.CommitAs(ctx, n.raftLog, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
 		}
-		epoch, known := d.leases.beat(id, m.Epoch, m.Opens, int(m.Written), arrived)
+		epoch, known := ls.leases.beat(id, m.Epoch, m.Opens, int(m.Written), arrived)
 		if !known {
 			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
 		}
 		if m.Gateway != nil {
-			if err := d.hearGateway(id, m.Gateway, r.Peer); err != nil {
+			if err := ls.recordGateway(id, m.Gateway, r.Peer); err != nil {
 				return wire.Response{}, err
 			}
 		}
-		d.sessions.noteUnreachable(id, m.Unreachable, n.Map())
-		grant, err := d.ledger.report(id, m.Space, time.Now())
+		ls.sessions.noteUnreachable(id, m.Unreachable, n.Map())
+		grant, err := ls.ledger.report(id, m.Space, time.Now())
 		if err != nil {
 			return wire.Response{}, err
 		}
@@ -204,39 +204,13 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		reply.Epoch, reply.LeaseMs = epoch, uint32(n.cfg.LeaseTime.Milliseconds())
 	}
 	if m.Node != nil {
-		if err := d.topology.Heartbeat(&m, r.Peer); err != nil {
+		if err := ls.topology.Heartbeat(&m, r.Peer); err != nil {
 			return wire.Response{}, err
 		}
 	}
-	reply.MapVersion, reply.InlineFull = n.Map().Version, d.inlineFull.Load()
-	reply.Syncing, reply.MetadataFull = d.syncs.Load() > 0, n.metadataFull()
+	reply.MapVersion, reply.InlineFull = n.Map().Version, ls.inlineFull.Load()
+	reply.Syncing, reply.MetadataFull = ls.syncs.Load() > 0, n.metadataFull()
 	return wire.Response{Body: reply}, nil
-}
-
-// renewSession restarts the timer of the peer's session, and confirms that this node still leads.
-func (n *Node) renewSession(ctx context.Context, d *duties, id cfs.SessionID, p *wire.Peer) error {
-	hear := func() (bool, error) {
-		if open, err := d.keys.Check(id, p); !open || err != nil {
-			return false, err
-		}
-		return d.sessions.renew(ctx, id)
-	}
-	heard, err := hear()
-	if err != nil {
-		return err
-	}
-	if err := n.confirm(ctx, "heartbeat"); err != nil {
-		return err
-	}
-	if n.duties.Load() != d { // a later term of this node was confirmed
-		return n.notLeader("heartbeat")
-	}
-	if !heard {
-		if heard, err = hear(); !heard && err == nil {
-			err = cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
-		}
-	}
-	return err
 }
 
 // authorizeQuery checks the peer's role, and that the session in the query is the peer's.
@@ -248,10 +222,10 @@ func (n *Node) authorizeQuery(q *cfs.Query, p *wire.Peer) error {
 	if q.Session == 0 || q.Kind == cfs.QuerySessions || auth.KeyOf(p) == "" || p.Role == cfs.RoleStorage {
 		return nil
 	}
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return n.notLeader("query")
 	}
-	_, err := d.keys.Check(q.Session, p)
+	_, err := ls.keys.Check(q.Session, p)
 	return err
 }

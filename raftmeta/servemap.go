@@ -20,11 +20,11 @@ func (n *Node) clientMap(ctx context.Context, known uint64) (*wirepb.Answer, err
 	if err := n.confirm(ctx, "query"); err != nil {
 		return nil, err
 	}
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return nil, n.notLeader("query")
 	}
 	n.metrics.reads.Inc()
-	m, err := d.mapEncoder.Encode(d.topology.WithUsage(n.Map()), known)
+	m, err := ls.mapEncoder.Encode(ls.topology.WithUsage(n.Map()), known)
 	return &wirepb.Answer{Map: m}, err
 }

@@ -44,8 +44,23 @@ func (l serviceLog) Execute(ctx context.Context, c *cfs.Command) (*cfs.Reply, er
 	return l.n.command(ctx, c, body)
 }
 
-// SyncSessions implements volumes.Log.
-func (l serviceLog) SyncSessions(ctx context.Context) error { return l.n.syncSessions(ctx) }
+// SyncSessions implements volumes.Log and backups.Log.
+func (l serviceLog) SyncSessions(ctx context.Context) error {
+	if err := l.n.confirm(ctx, syncOp); err != nil {
+		return err
+	}
+	ls := l.n.leading.Load()
+	if ls == nil {
+		return l.n.notLeader(syncOp)
+	}
+	return ls.syncSessions(ctx)
+}
+
+func (l serviceLog) notLeader(op string) error { return l.n.notLeader(op) }
+
+func (l serviceLog) diskPressure() (low, full bool) {
+	return l.n.disk.nearly.Load(), l.n.metadataFull()
+}
 
 // currentKey implements auth.DataKeysConfig.Current.
 func (l serviceLog) currentKey() (cfs.KeyID, masterkey.Fingerprint) {

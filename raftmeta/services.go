@@ -28,11 +28,11 @@ func (n *Node) serveVolumes(ctx context.Context, r *wire.Request) (wire.Response
 	if err := n.confirm(ctx, "volumes"); err != nil {
 		return wire.Response{}, err
 	}
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return wire.Response{}, n.notLeader("volumes")
 	}
-	reply, err := d.volumes.Serve(ctx, c)
+	reply, err := ls.volumes.Serve(ctx, c)
 	if err != nil {
 		return wire.Response{}, err
 	}
@@ -49,15 +49,15 @@ func (n *Node) serveBackup(ctx context.Context, r *wire.Request) (wire.Response,
 	if err := auth.CheckRole(n.Map(), r.Peer, op, func(role cfs.Role) bool { return role == cfs.RoleAdmin || role == cfs.RoleStorage }); err != nil {
 		return wire.Response{}, err
 	}
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return wire.Response{}, n.notLeader(op)
 	}
-	reply, err := d.backups.Serve(ctx, m)
+	reply, err := ls.backups.Serve(ctx, m)
 	if err == nil {
 		return wire.Response{Body: reply}, nil
 	}
-	if n.duties.Load() != d {
+	if n.leading.Load() != ls {
 		err = n.notLeader(op)
 	}
 	return wire.Response{}, err
@@ -79,11 +79,11 @@ func (n *Node) serveKeys(ctx context.Context, r *wire.Request) (wire.Response, e
 	if err := n.confirm(ctx, op); err != nil {
 		return wire.Response{}, err
 	}
-	d := n.duties.Load()
-	if d == nil {
+	ls := n.leading.Load()
+	if ls == nil {
 		return wire.Response{}, n.notLeader(op)
 	}
-	return respond(d.dataKeys.Serve(ctx, &m))
+	return respond(ls.dataKeys.Serve(ctx, &m))
 }
 
 // Authority returns the CA that this replica has applied, or nil if there is none yet.

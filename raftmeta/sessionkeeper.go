@@ -13,7 +13,6 @@ import (
 	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
 const (
@@ -37,7 +36,8 @@ const (
 // leader neither waits for a suspended session nor ends a resumed one early.
 type sessionKeeper struct {
 	sessionTable
-	n      *Node
+	log    control.Log
+	cfg    *Config
 	leases *leases
 	ledger *ledger
 	// changing is held while sessions are suspended or resumed, so that the log has the same order.
@@ -65,15 +65,15 @@ func (k *sessionKeeper) load(r fsm.Reader, open []fsm.Session) error {
 // renew restarts a session's timer, and resumes it if necessary. It returns false if the session
 // has ended.
 func (k *sessionKeeper) renew(ctx context.Context, id cfs.SessionID) (bool, error) {
-	if ok, suspended := k.hear(id); !ok || !suspended {
+	if ok, suspended := k.touch(id); !ok || !suspended {
 		return ok, nil
 	}
 	k.changing.Lock()
 	defer k.changing.Unlock()
-	if err := control.CommitAs(ctx, k.n.raftLog, "resume session", cfs.Op{Kind: cfs.OpSuspendSession, Sess: id}); err != nil {
+	if err := control.CommitAs(ctx, k.log, "resume session", cfs.Op{Kind: cfs.OpSuspendSession, Sess: id}); err != nil {
 		return false, err
 	}
-	k.n.log.Info("resuming session", "session", id)
+	k.cfg.Logger.Info("resuming session", "session", id)
 	return k.update(id, func(s *liveness) bool {
 		s.suspended = s.fenced
 		return !s.fenced
@@ -92,10 +92,10 @@ func (k *sessionKeeper) suspendSilent(ctx context.Context) error {
 		return nil
 	}
 	defer k.changing.Unlock()
-	supported := k.n.Map().Level >= cfs.LevelSuspension
+	supported := k.log.Map().Level >= cfs.LevelSuspension
 	silent := k.filter(func(_ cfs.SessionID, s *liveness) bool {
 		wasLate := s.late
-		if s.late = k.silenceLocked(s) > k.n.cfg.SessionTimeout; !s.late || !wasLate || s.suspended {
+		if s.late = k.silenceLocked(s) > k.cfg.SessionTimeout; !s.late || !wasLate || s.suspended {
 			return false
 		}
 		s.suspended, s.fenced = true, s.fenced || !supported || isService(s.name)
@@ -105,11 +105,11 @@ func (k *sessionKeeper) suspendSilent(ctx context.Context) error {
 	for batch := range slices.Chunk(silent, maxSuspensions) {
 		var ops []cfs.Op
 		for _, id := range batch {
-			k.n.log.Info("suspending silent session", "session", id)
+			k.cfg.Logger.Info("suspending silent session", "session", id)
 			ops = append(ops, cfs.Op{Kind: cfs.OpSuspendSession, Sess: id, Value: k.leases.suspend(id).Encode()})
 		}
 		// Without the record, a new leader only waits for the timeout again.
-		_, err := k.n.own(ctx, ops...)
+		_, err := k.log.Propose(ctx, ops...)
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
@@ -129,7 +129,7 @@ func (k *sessionKeeper) expire(ctx context.Context) error {
 			return false
 		}
 		switch table.SkipSyncs(id); {
-		case s.fenced || time.Since(s.heard) > k.n.cfg.SessionLimit:
+		case s.fenced || time.Since(s.lastSeen) > k.cfg.SessionLimit:
 			reasons[id] = "timed out"
 		case table.Contested(id):
 			reasons[id] = "another client needs its files"
@@ -153,10 +153,10 @@ func (k *sessionKeeper) expire(ctx context.Context) error {
 // holdsScarceSpace reports whether a session keeps a deleted file whose volume, or the cluster if
 // low is set, is nearly full.
 func (k *sessionKeeper) holdsScarceSpace(id cfs.SessionID, low bool) (scarce bool) {
-	if !low && !k.n.Map().Volumes.Quotas {
+	if !low && !k.log.Map().Volumes.Quotas {
 		return false
 	}
-	err := k.n.state.view(func(v kv.View) error {
+	err := k.log.View(func(v fsm.Reader) error {
 		held, err := fsm.HeldBy(v, id, 0, maxHoldsChecked)
 		for _, i := range held {
 			attr, attrErr := fsm.Inode(v, i)
@@ -175,7 +175,7 @@ func (k *sessionKeeper) breakLocks(ctx context.Context, id cfs.SessionID, i cfs.
 	}
 	reasons := map[cfs.SessionID]string{}
 	wanted.Session = id
-	err := k.n.state.view(func(v kv.View) error {
+	err := k.log.View(func(v fsm.Reader) error {
 		conflicts, _, err := fsm.LocksAgainst(v, i, wanted)
 		for _, l := range conflicts {
 			reasons[l.Session] = "another client needs its lock"
@@ -195,13 +195,13 @@ func (k *sessionKeeper) end(ctx context.Context, reasons map[cfs.SessionID]strin
 	var ops []cfs.Op
 	for _, id := range slices.Sorted(maps.Keys(reasons)) {
 		if len(ops) < fsm.MaxOps && k.update(id, fenceIfSuspended) {
-			k.n.log.Info("expiring session", "session", id, "reason", reasons[id])
+			k.cfg.Logger.Info("expiring session", "session", id, "reason", reasons[id])
 			ops = append(ops, cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
 		}
 	}
 	if len(ops) == 0 {
 		return nil
 	}
-	_, err := k.n.own(ctx, ops...)
+	_, err := k.log.Propose(ctx, ops...)
 	return err
 }

@@ -28,7 +28,7 @@ type sessionTable struct {
 // liveness is the soft state of a session.
 type liveness struct {
 	name      string
-	heard     time.Time
+	lastSeen  time.Time
 	late      bool // it had timed out in the previous round
 	suspended bool // the replicated state says so, or may be about to
 	fenced    bool // it is being ended, so its heartbeats are refused
@@ -44,7 +44,7 @@ func (t *sessionTable) add(id cfs.SessionID, name string, suspended bool) {
 	if t.open == nil {
 		t.open = map[cfs.SessionID]*liveness{}
 	}
-	t.open[id] = &liveness{name: name[:min(len(name), cfs.MaxName)], heard: time.Now(), suspended: suspended}
+	t.open[id] = &liveness{name: name[:min(len(name), cfs.MaxName)], lastSeen: time.Now(), suspended: suspended}
 }
 
 func (t *sessionTable) remove(id cfs.SessionID) {
@@ -90,7 +90,7 @@ func (t *sessionTable) restartTimers() {
 }
 
 func (t *sessionTable) silenceLocked(s *liveness) time.Duration {
-	return min(time.Since(s.heard), time.Since(t.listening))
+	return min(time.Since(s.lastSeen), time.Since(t.listening))
 }
 
 // silence returns how long a session has been silent while this leader was listening.
@@ -102,11 +102,11 @@ func (t *sessionTable) silence(id cfs.SessionID) (d time.Duration) {
 	return d
 }
 
-// hear restarts a session's timer. It returns false if the session is fenced or not open.
-func (t *sessionTable) hear(id cfs.SessionID) (ok, suspended bool) {
+// touch restarts a session's timer. It returns false if the session is fenced or not open.
+func (t *sessionTable) touch(id cfs.SessionID) (ok, suspended bool) {
 	ok = t.update(id, func(s *liveness) bool {
 		if suspended = s.suspended; !s.fenced {
-			s.heard, s.late = time.Now(), false
+			s.lastSeen, s.late = time.Now(), false
 		}
 		return !s.fenced
 	})
@@ -151,7 +151,7 @@ func (t *sessionTable) unreachableSets() (sets [][]cfs.NodeID) {
 // faults describes the clients that hold up others or cannot reach a server, in that order.
 func (t *sessionTable) faults() (faults []*wirepb.SessionFault) {
 	t.filter(func(id cfs.SessionID, s *liveness) bool {
-		cutOff := len(s.unreachable) > 0 && time.Since(s.heard) < faultMemory
+		cutOff := len(s.unreachable) > 0 && time.Since(s.lastSeen) < faultMemory
 		if time.Since(s.overdueAt) > faultMemory {
 			s.overdue = 0
 		}

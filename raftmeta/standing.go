@@ -305,7 +305,7 @@ func (n *Node) recordReplica(ctx context.Context, id cfs.NodeID, r *wirepb.Repli
 	if err := n.checkRecoveries(op, r.Recoveries); err != nil {
 		return err
 	}
-	if n.duties.Load() == nil {
+	if n.leading.Load() == nil {
 		return n.notLeader(op)
 	}
 	of, _, err := (membership{n}).Progress(ctx)

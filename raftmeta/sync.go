@@ -8,9 +8,10 @@ import (
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/lease"
 )
+
+const syncOp = "wait for the clients to commit"
 
 // legacySyncTime is how long a client that ignores wire.RecallSync needs to commit a closed file by
 // itself. Release 641886e starts the commit within 6 s.
@@ -18,26 +19,14 @@ const legacySyncTime = 7500 * time.Millisecond
 
 // syncSessions returns when every session has committed what it had buffered at the call, and has
 // the current map. A session that does not answer delays it until it is suspended.
-func (n *Node) syncSessions(ctx context.Context) error {
-	const op = "wait for the clients to commit"
-	if err := n.confirm(ctx, op); err != nil {
-		return err
-	}
-	d := n.duties.Load()
-	if d == nil {
-		return n.notLeader(op)
-	}
-	d.syncs.Add(1)
-	defer d.syncs.Add(-1)
-	var open []fsm.Session
-	err := n.state.view(func(v kv.View) (err error) {
-		open, err = fsm.Sessions(v)
-		return err
-	})
+func (ls *leaderState) syncSessions(ctx context.Context) error {
+	ls.syncs.Add(1)
+	defer ls.syncs.Add(-1)
+	open, err := control.Read(ls.host, fsm.Sessions)
 	if err != nil {
 		return err
 	}
-	l, start := d.leases, time.Now()
+	l, start := ls.leases, time.Now()
 	var w lease.Wait
 	defer l.cancel(&w)
 	l.mu.Lock()
@@ -51,7 +40,7 @@ func (n *Node) syncSessions(ctx context.Context) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		if late := w.Awaited(); ctx.Err() != nil && len(late) > 0 {
-			return cfs.Errorf(op, control.ContextKind(ctx), `%d sessions have not answered, among them %d: see "cfs admin sessions"`, len(late), late[0])
+			return cfs.Errorf(syncOp, control.ContextKind(ctx), `%d sessions have not answered, among them %d: see "cfs admin sessions"`, len(late), late[0])
 		}
 		return err
 	}
@@ -59,7 +48,7 @@ func (n *Node) syncSessions(ctx context.Context) error {
 		ctxtime.Sleep(ctx, legacySyncTime-time.Since(start))
 	}
 	if ctx.Err() != nil {
-		return cfs.E(op, control.ContextKind(ctx), ctx.Err())
+		return cfs.E(syncOp, control.ContextKind(ctx), ctx.Err())
 	}
 	return nil
 }

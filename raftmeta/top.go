@@ -1,7 +1,6 @@
 package raftmeta
 
 import (
-	"context"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -9,7 +8,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/top"
-	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -111,8 +109,4 @@ func figures(o prometheus.Observer) (top.Figures, error) {
 	}
 	f.Buckets = append(f.Buckets, f.Count-below)
 	return f, nil
-}
-
-func (n *Node) serveTop(_ context.Context, _ *wire.Request) (wire.Response, error) {
-	return wire.Response{Body: n.Top()}, nil
 }

@@ -92,7 +92,7 @@ func TestLeaderWithoutSessionsHasNoGracePeriod(t *testing.T) {
 }
 
 func testLeaderWithoutSessionsHasNoGracePeriod(t *testing.T) {
-	if !newCluster(t, 1, nil).leader().node.duties.Load().leases.settled.Load() {
+	if !newCluster(t, 1, nil).leader().node.leading.Load().leases.settled.Load() {
 		t.Error("the leader waits for leases that no session can have")
 	}
 }
@@ -149,7 +149,7 @@ func testSchedulesAcrossLeaders(t *testing.T) {
 	c.crash(c.leader())
 	clock.set(10, 30)
 	next := c.leader().node
-	time.Sleep(3 * dutyInterval) // The new leader runs the schedules.
+	time.Sleep(3 * controlInterval) // The new leader runs the schedules.
 	if failures := next.Status().ScheduleFailures; len(failures) > 0 {
 		t.Fatal(failures)
 	}

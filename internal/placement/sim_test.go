@@ -173,7 +173,7 @@ func (c *sim) drain(ids ...cfs.DeviceID) {
 
 func nothingFilled(cfs.PGID, int) uint64 { return 0 }
 
-// plan does one round of the leader's duties. It reports whether the map changed.
+// plan does one round of the leader's planning. It reports whether the map changed.
 func (c *sim) plan() bool {
 	c.t.Helper()
 	version := c.m.Version

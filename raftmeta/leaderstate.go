@@ -1,0 +1,169 @@
+package raftmeta
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/mapdelta"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/auth"
+	"github.com/claudefs/claudefs/raftmeta/internal/backups"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
+	"github.com/claudefs/claudefs/raftmeta/internal/topology"
+	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// maxReapsPerRound bounds the deletion commands in one round of the control loop.
+const maxReapsPerRound = 16
+
+// leaderHost is what leaderState needs of its node.
+type leaderHost interface {
+	control.Log
+	// notLeader returns the error that sends a request to the current leader.
+	notLeader(op string) error
+	// diskPressure reports whether this node's metadata disk is nearly full, and whether a commit
+	// needs a voter whose disk is full.
+	diskPressure() (low, full bool)
+}
+
+// leaderState is the soft state and the services of one term. It is created when the leader has
+// applied the entries of all earlier terms, and discarded when the leadership ends. Each part has
+// its own lock.
+type leaderState struct {
+	host   leaderHost
+	cfg    *Config
+	ended  <-chan struct{}
+	cancel context.CancelFunc
+
+	loop     *control.Loop
+	topology *topology.Service
+	dataKeys *auth.DataKeys
+	volumes  *volumes.Service
+	backups  *backups.Service
+
+	sessions   sessionKeeper
+	keys       *auth.SessionKeys
+	leases     *leases
+	waits      *lockWaits
+	ledger     *ledger
+	gateways   gatewayTable
+	names      *nameindex.Index
+	mapEncoder mapdelta.Encoder
+
+	inlineFull atomic.Bool  // clients must not write inline data
+	syncs      atomic.Int32 // calls of syncSessions that are waiting
+}
+
+// startLeading creates the leaderState. It runs in the Raft loop, so the sessions cannot change.
+func (l *loop) startLeading() error {
+	n, term := l.n, l.hard.GetTerm()
+	ctx, cancel := context.WithCancel(context.Background())
+	ls := &leaderState{host: n.raftLog, cfg: &n.cfg, ended: ctx.Done(), cancel: cancel, waits: newLockWaits()}
+	err := ls.host.View(func(r fsm.Reader) error {
+		open, err := fsm.Sessions(r)
+		ls.leases = newLeases(n, term, open, ls.ended)
+		return errors.Join(err, ls.loadSessions(r, open))
+	})
+	if err != nil {
+		cancel()
+		return err
+	}
+	ls.createServices(ctx, n.raftLog, membership{n}, term)
+	n.leading.Store(ls)
+	n.background.Go(func() { ls.backups.Run(ctx) })
+	n.background.Go(func() { ls.loop.Run(ls.tasks()...) })
+	n.background.Go(func() { ls.volumes.Run(ctx) })
+	return nil
+}
+
+func (l *loop) stopLeading() {
+	if ls := l.n.leading.Swap(nil); ls != nil {
+		ls.cancel()
+	}
+}
+
+// tasks returns the steps of one round of the control loop, in order.
+func (ls *leaderState) tasks() []control.Task {
+	return []control.Task{
+		ls.sessions.tick,
+		ls.topology.UpdateNodes,
+		ls.dataKeys.AdoptMasterKey,
+		ls.topology.RaiseRedundancy,
+		ls.topology.MarkOut,
+		ls.topology.Place,
+		ls.topology.PromoteLearners,
+		ls.reap,
+		ls.measureLeases,
+	}
+}
+
+func (ls *leaderState) createServices(ctx context.Context, log serviceLog, raft topology.Raft, term uint64) {
+	cfg := ls.cfg
+	ls.names = ls.newNameIndex()
+	ls.loop = control.NewLoop(ctx, control.LoopConfig{
+		Interval: min(controlInterval, cfg.NodeTimeout/4, cfg.SessionTimeout/4),
+		MaxDelay: cfg.NodeTimeout / 4, OnStall: ls.discountStall, Logger: cfg.Logger,
+	})
+	ls.dataKeys = auth.NewDataKeys(log, auth.DataKeysConfig{
+		NodeID: cfg.NodeID, MasterKeys: cfg.MasterKeys, Logger: cfg.Logger, Current: log.currentKey,
+		Reports: func() []*wirepb.ServerKeys { return ls.topology.KeyReports() },
+	})
+	ls.topology = topology.New(log, raft, topology.Config{
+		NodeID: cfg.NodeID, Pool: cfg.Pool, Logger: cfg.Logger,
+		NodeTimeout: cfg.NodeTimeout, OutAfter: cfg.OutAfter, JobInterval: cfg.JobInterval,
+		RaftHeartbeat: heartbeatTicks * cfg.TickInterval,
+		Wake:          ls.loop.Wake, Unreachable: ls.sessions.unreachableSets, FirstDataKey: ls.dataKeys.First,
+	})
+	ls.volumes = volumes.New(log, volumes.Config{
+		Now: cfg.Clock.Now, PollInterval: controlInterval, SessionTimeout: cfg.SessionTimeout,
+		Metrics: cfg.Metrics.volumes, Logger: cfg.Logger,
+	})
+	ls.backups = backups.New(log, backups.Config{
+		NodeID: cfg.NodeID, Site: cfg.Site, Term: term, Now: cfg.Clock.Now,
+		MasterKeys: cfg.MasterKeys, ReadTimeout: cfg.backupReadTimeout, Logger: cfg.Logger,
+	})
+}
+
+// discountStall restarts all timeouts, because the leader could not receive heartbeats.
+func (ls *leaderState) discountStall(stall time.Duration) {
+	ls.cfg.Logger.Warn("leader stalled; restarting the timeouts of nodes and sessions", "stall", stall)
+	ls.sessions.restartTimers()
+	ls.topology.DiscountStall(stall)
+}
+
+// reap is the task that processes queued deletions. When none is left, it adjusts the inline limit.
+func (ls *leaderState) reap(ctx context.Context) error {
+	for range maxReapsPerRound {
+		u, err := control.Read(ls.host, fsm.ReadUsage)
+		if err != nil {
+			return err
+		}
+		low, _ := ls.host.diskPressure()
+		ls.inlineFull.Store(u.InlineFull || low)
+		if !u.Reapable {
+			return ls.adjustInlineLimit(ctx, u.InlineBytes)
+		}
+		if err := control.Commit(ctx, ls.host, cfs.Op{Kind: cfs.OpReap}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// confirm is like control.Log.Confirm, but fails if this node now leads in a later term.
+func (ls *leaderState) confirm(ctx context.Context, op string) error {
+	if err := ls.host.Confirm(ctx, op); err != nil {
+		return err
+	}
+	select {
+	case <-ls.ended:
+		return ls.host.notLeader(op)
+	default:
+		return nil
+	}
+}
