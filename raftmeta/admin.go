@@ -3,7 +3,6 @@ package raftmeta
 import (
 	"context"
 	"errors"
-	"fmt"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
@@ -28,10 +27,9 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 	case wire.VerbSessionExpire:
 		return logged(n.expireSession(ctx, cfs.SessionID(m.Session)))
 	case wire.VerbConsumerAdd:
-		return logged(n.addConsumer(ctx, m.Text))
+		return logged(n.journal.AddConsumer(ctx, m.Text))
 	case wire.VerbConsumerRemove:
-		err := control.CommitAs(ctx, n.raftLog, "journal remove "+m.Text, cfs.Op{Kind: cfs.OpDropConsumer, Name: m.Text})
-		return logged(fmt.Sprintf("removed consumer %q", m.Text), err)
+		return logged(n.journal.RemoveConsumer(ctx, m.Text))
 	case wire.VerbSlotAssign:
 		return logged(topology.AssignSlot(ctx, n.raftLog, m))
 	case wire.VerbTokenCreate:

@@ -115,16 +115,16 @@ func testJournalWaitEnds(t *testing.T) {
 	n := c.leader().node
 	ended := make(chan error, 1)
 	go func() {
-		_, err := n.journal(context.Background(), &cfs.Query{Kind: cfs.QueryJournal, Index: from.Index, WaitMS: 1 << 30})
+		_, err := n.journal.Read(context.Background(), &cfs.Query{Kind: cfs.QueryJournal, Index: from.Index, WaitMS: 1 << 30})
 		ended <- err
 	}()
 	ctx, cancel := context.WithCancel(t.Context())
 	cancelled := make(chan error, 1)
 	go func() {
-		_, err := n.journal(ctx, &cfs.Query{Kind: cfs.QueryJournal, Index: from.Index, WaitMS: 1 << 30})
+		_, err := n.journal.Read(ctx, &cfs.Query{Kind: cfs.QueryJournal, Index: from.Index, WaitMS: 1 << 30})
 		cancelled <- err
 	}()
-	c.wait("two readers", func() bool { return n.journalWaiters.Load() == 2 })
+	time.Sleep(time.Second) // Simulated time passes only when both readers are blocked.
 	cancel()
 	if err := <-cancelled; !errors.Is(err, cfs.Canceled) {
 		t.Errorf("%v", err)

@@ -24,8 +24,8 @@ const maxReapsPerRound = 16
 // leaderHost is what leaderState needs of its node.
 type leaderHost interface {
 	control.Log
-	// notLeader returns the error that sends a request to the current leader.
-	notLeader(op string) error
+	// NotLeader returns the error that sends a request to the current leader.
+	NotLeader(op string) error
 	// diskPressure reports whether this node's metadata disk is nearly full, and whether a commit
 	// needs a voter whose disk is full.
 	diskPressure() (low, full bool)
@@ -162,7 +162,7 @@ func (ls *leaderState) confirm(ctx context.Context, op string) error {
 	}
 	select {
 	case <-ls.ended:
-		return ls.host.notLeader(op)
+		return ls.host.NotLeader(op)
 	default:
 		return nil
 	}

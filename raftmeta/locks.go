@@ -233,7 +233,7 @@ func (ls *leaderState) waitLock(ctx context.Context, e *lockWait) error {
 			continue
 		case <-timer.C:
 		case <-ls.ended:
-			last = ls.host.notLeader(op)
+			last = ls.host.NotLeader(op)
 		case <-ctx.Done():
 			last = cfs.E(op, control.ContextKind(ctx), ctx.Err())
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/journal"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
 )
 
@@ -42,7 +43,7 @@ type Metrics struct {
 	diskFree      prometheus.Gauge
 	diskFull      prometheus.Gauge
 	stages        map[string]prometheus.Observer // of stageSeconds, by name
-	journal       *journalMetrics
+	journal       *journal.Metrics
 	volumes       *volumes.Metrics
 	leases        prometheus.Gauge // read leases that sessions have
 	retainedBytes prometheus.Gauge
@@ -82,7 +83,6 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		term:          gauge("term", "Current Raft term."),
 		isLeader:      gauge("is_leader", "1 if this node is the leader."),
 		applied:       gauge("applied_index", "Index of the last applied log entry."),
-		journal:       newJournalMetrics(),
 		leases:        gauge("leases", "Read leases that this leader has granted."),
 		retainedBytes: gauge("retained_log_bytes", "Compacted log that is kept on disk for lagging members."),
 		leaseLimit:    gauge("lease_limit", "Read leases that this server grants at most when it leads."),
@@ -99,7 +99,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 
 		nameIndexBuilds: counter("name_index_builds_total", "Listings of large directories for the case-insensitive index."),
 	}
-	m.volumes = volumes.NewMetrics(m.leaderLog)
+	m.journal, m.volumes = journal.NewMetrics(m.leaderLog), volumes.NewMetrics(m.leaderLog)
 	m.stages = map[string]prometheus.Observer{}
 	for _, name := range stageNames {
 		m.stages[name] = m.stageSeconds.WithLabelValues(name)

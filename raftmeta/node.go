@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/journal"
 	"github.com/claudefs/claudefs/raftmeta/internal/statecheck"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
@@ -57,7 +58,7 @@ type Node struct {
 	activity activity
 
 	entriesApplied notify.Notifier
-	journalWaiters atomic.Int32 // journal queries in progress
+	journal        *journal.Service
 
 	background sync.WaitGroup // the leader's services, flushes, snapshots on their way out
 	stop       chan struct{}  // closed by Close

@@ -56,7 +56,24 @@ func (l serviceLog) SyncSessions(ctx context.Context) error {
 	return ls.syncSessions(ctx)
 }
 
-func (l serviceLog) notLeader(op string) error { return l.n.notLeader(op) }
+// Query implements journal.Leader.
+func (l serviceLog) Query(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
+	return l.n.query(ctx, q)
+}
+
+// Applied implements journal.Leader.
+func (l serviceLog) Applied() <-chan struct{} { return l.n.entriesApplied.Next() }
+
+// TermEnded implements journal.Leader.
+func (l serviceLog) TermEnded() <-chan struct{} {
+	if ls := l.n.leading.Load(); ls != nil {
+		return ls.ended
+	}
+	return nil
+}
+
+// NotLeader implements journal.Leader and leaderHost.
+func (l serviceLog) NotLeader(op string) error { return l.n.notLeader(op) }
 
 func (l serviceLog) diskPressure() (low, full bool) {
 	return l.n.disk.nearly.Load(), l.n.metadataFull()

@@ -148,6 +148,6 @@ func (ls *leaderState) fenceSession(ctx context.Context, id cfs.SessionID) error
 	case <-ctx.Done():
 		return cfs.E("session expire", control.ContextKind(ctx), ctx.Err())
 	case <-ls.ended:
-		return ls.host.notLeader("session expire")
+		return ls.host.NotLeader("session expire")
 	}
 }
