@@ -46,8 +46,8 @@
 //
 // # Services
 //
-// Features that need only the replicated log are packages below internal. Each reaches the node
-// through control.Log or a small extension of it, and is tested without Raft.
+// Features that need no access to Raft are packages below internal. Each reaches the node only
+// through control.Log or what it declares itself, and is tested without a cluster.
 //
 //	control     that interface, and the control loop, which runs the leader's periodic tasks
 //	topology    node liveness, devices, placement groups, jobs, voters, the feature level
@@ -56,6 +56,7 @@
 //	backups     metadata backups
 //	journal     readers and consumers of the change journal
 //	statecheck  consistency checks of a replica
+//	diskmon     the metadata disk's free space, reserve and latency
 //	nameindex   case-insensitive lookups
 //
 // To add a background job, create its service in leaderState.createServices, and list its periodic

@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 	"github.com/claudefs/claudefs/raftmeta/wal"
 )
 
@@ -119,7 +120,7 @@ func (l *loop) newRaft() (err error) {
 // start begins the loop.
 func (n *Node) start() {
 	n.loop.followRoster()
-	n.measureDisk()
+	n.disk.Measure()
 	n.background.Go(n.stand)
 	n.background.Go(n.watchDisk)
 	go n.loop.run()
@@ -243,7 +244,7 @@ func (l *loop) settle() error {
 // step gives Raft a message. What it refuses (a stale response, mostly) is lost,
 // as any message may be.
 func (l *loop) step(m *pb.Message) {
-	if !l.n.TakesPart() || l.n.disk.state.Load() == diskExhausted && needsRoom(m) || !l.keepsPromise(m) || l.yieldsToLastVoter(m) {
+	if !l.n.TakesPart() || l.n.disk.State() == diskmon.Exhausted && needsRoom(m) || !l.keepsPromise(m) || l.yieldsToLastVoter(m) {
 		return
 	}
 	if err := l.raft.Step(m); err != nil {

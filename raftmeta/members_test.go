@@ -16,6 +16,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -291,7 +292,7 @@ func testDiskFull(t *testing.T) {
 	c.mustCreate(s, 1, "before")
 	first := c.leader()
 	room[first.id].Store(true)
-	c.wait("another leads", func() bool { return first.node.disk.state.Load() != diskRoomy && c.leader() != first })
+	c.wait("another leads", func() bool { return first.node.disk.State() != diskmon.OK && c.leader() != first })
 	if err := first.node.DiskHealth(); !errors.Is(err, cfs.NoSpace) {
 		t.Errorf("its health: %v", err)
 	}

@@ -112,7 +112,10 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	return m
 }
 
-func (m *Metrics) onSync(d time.Duration) {
+func (m *Metrics) onSync(d time.Duration, slow bool) {
+	if slow {
+		m.slowSyncs.Inc()
+	}
 	m.syncs.Inc()
 	m.stages[optrace.Sync].Observe(d.Seconds())
 }

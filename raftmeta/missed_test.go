@@ -15,6 +15,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -183,7 +184,7 @@ func testSnapshotMeetsFullDisk(t *testing.T) {
 		t.Fatalf("a piece with room: %v", err)
 	}
 	full.Store(true)
-	c.wait("the disk is full", func() bool { return to.disk.state.Load() != diskRoomy })
+	c.wait("the disk is full", func() bool { return to.disk.State() != diskmon.OK })
 	if err := piece(1001); !errors.Is(err, cfs.NoSpace) || coming() {
 		t.Errorf("a piece without: %v, and the earlier one is there: %v", err, coming())
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 	"github.com/claudefs/claudefs/raftmeta/internal/journal"
 	"github.com/claudefs/claudefs/raftmeta/internal/statecheck"
 	"github.com/claudefs/claudefs/raftmeta/kv"
@@ -37,7 +38,7 @@ type Node struct {
 	roster   atomic.Pointer[control.Roster]
 	standing standing
 	hold     leaderLease
-	disk     disk
+	disk     *diskmon.Monitor
 	damage   damage
 	source   stateSource
 	// recoveries is the recovery count of the state. It is constant while the replica runs.

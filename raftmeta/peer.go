@@ -125,7 +125,7 @@ func (l *loop) flush(p *peer, late bool) {
 		return
 	}
 	p.frame.Addr, p.frame.Recoveries, p.frame.Encrypted = l.n.ownAddr(), l.n.recoveries, l.n.encrypted()
-	p.frame.DiskState = l.n.disk.state.Load()
+	p.frame.DiskState = l.n.disk.State()
 	if p.frame.Replicated = 0; l.mine {
 		p.frame.Replicated = l.n.indexes.replicated.Load()
 	}

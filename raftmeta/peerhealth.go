@@ -8,6 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 	"go.etcd.io/raft/v3/tracker"
 
+	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -23,19 +24,19 @@ const (
 type peerHealth struct {
 	mu    sync.Mutex
 	heard time.Time
-	disk  diskState
+	disk  diskmon.State
 	// The leader keeps these. appended is when the member's log last grew or was complete.
 	match    uint64
 	appended time.Time
 }
 
-func (h *peerHealth) hear(disk diskState) {
+func (h *peerHealth) hear(disk diskmon.State) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.heard, h.disk = time.Now(), disk
 }
 
-func (h *peerHealth) state() (silence time.Duration, disk diskState) {
+func (h *peerHealth) state() (silence time.Duration, disk diskmon.State) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	return time.Since(h.heard), h.disk
@@ -43,23 +44,23 @@ func (h *peerHealth) state() (silence time.Duration, disk diskState) {
 
 func (h *peerHealth) fitToLead() bool {
 	silence, disk := h.state()
-	return silence < activeFor && disk == diskRoomy
+	return silence < activeFor && disk == diskmon.OK
 }
 
 func (h *peerHealth) full() bool {
 	silence, disk := h.state()
-	return silence < stalledAfter && disk != diskRoomy
+	return silence < stalledAfter && disk != diskmon.OK
 }
 
 func (h *peerHealth) roomy() bool {
 	silence, disk := h.state()
-	return silence < stalledAfter && disk == diskRoomy
+	return silence < stalledAfter && disk == diskmon.OK
 }
 
 // refuses reports whether the member would drop a message for lack of space.
 func (h *peerHealth) refuses(m *pb.Message) bool {
 	_, disk := h.state()
-	return disk == diskExhausted && needsRoom(m) || disk != diskRoomy && m.GetType() == pb.MsgSnap
+	return disk == diskmon.Exhausted && needsRoom(m) || disk != diskmon.OK && m.GetType() == pb.MsgSnap
 }
 
 // noteMatch records how much of the leader's log, which ends at last, the member has.
@@ -102,5 +103,5 @@ func (n *Node) otherVoters(match func(*peerHealth) bool) (ids []uint32) {
 
 // Inspect adds the condition of the replica to a server's report.
 func (n *Node) Inspect(r *wirepb.InspectReply) {
-	r.MetadataDiskFull, r.MetadataDiskLow = n.disk.state.Load() != diskRoomy, n.disk.nearly.Load()
+	r.MetadataDiskFull, r.MetadataDiskLow = n.disk.State() != diskmon.OK, n.disk.Low()
 }

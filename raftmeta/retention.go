@@ -32,7 +32,7 @@ func (l *loop) releaseLog() error {
 		})
 		l.n.indexes.replicated.Store(replicated)
 	}
-	limit := min(maxRetainedBytes, (l.n.disk.spare.Load()+l.wal.RetainedBytes())/retainShare)
+	limit := min(maxRetainedBytes, (l.n.disk.SpareBytes()+l.wal.RetainedBytes())/retainShare)
 	err := l.wal.Release(l.n.indexes.replicated.Load(), limit)
 	l.n.metrics.retainedBytes.Set(float64(l.wal.RetainedBytes()))
 	return err

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/hostfs"
+	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -56,7 +57,7 @@ func TestRebootedVoterCatchesUpFromLog(t *testing.T) {
 		{"same leader", func(*testing.T, *cluster, []*member, *atomic.Uint64) {}, false},
 		{"another leader", func(_ *testing.T, c *cluster, _ []*member, _ *atomic.Uint64) { c.crash(c.leader()) }, false},
 		{"disk fills up", func(t *testing.T, c *cluster, others []*member, free *atomic.Uint64) {
-			free.Store(nearlyFull * (2*segmentBytes + reserveState))
+			free.Store(diskmon.LowReserves * (2*segmentBytes + diskmon.StateReserve))
 			for _, m := range others {
 				c.wait("the log to be released", func() bool { return len(retainedSegments(t, m)) == 0 })
 			}

@@ -76,7 +76,7 @@ func (l serviceLog) TermEnded() <-chan struct{} {
 func (l serviceLog) NotLeader(op string) error { return l.n.notLeader(op) }
 
 func (l serviceLog) diskPressure() (low, full bool) {
-	return l.n.disk.nearly.Load(), l.n.metadataFull()
+	return l.n.disk.Low(), l.n.metadataFull()
 }
 
 // currentKey implements auth.DataKeysConfig.Current.

@@ -21,6 +21,7 @@ import (
 	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/raftmeta/wal"
 	"github.com/claudefs/claudefs/wire"
@@ -230,7 +231,7 @@ func (n *Node) serveSnapshot(ctx context.Context, r *wire.Request) error {
 	if n.stopping() {
 		return n.unavailable(op)
 	}
-	if n.disk.state.Load() != diskRoomy {
+	if n.disk.State() != diskmon.OK {
 		return errors.Join(cfs.Errorf(op, cfs.NoSpace, "the metadata disk of node %d is full", n.cfg.NodeID), n.drop())
 	}
 	if a := n.in; a != nil && !req.Last && a.from == r.Peer.NodeID && a.index == req.Index && a.term == req.Term && a.next == req.Piece+1 {

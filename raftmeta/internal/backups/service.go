@@ -140,7 +140,7 @@ func (s *Service) Serve(ctx context.Context, m *wirepb.Backup) (*wirepb.BackupRe
 		if m.Id == 0 {
 			return done, nil
 		}
-		_, err := s.log.Propose(ctx, cfs.Op{Kind: cfs.OpDropBackup, Index: m.Id}) // It may be gone already.
+		_, err := s.log.Propose(ctx, cfs.Op{Kind: cfs.OpDropBackup, Index: m.Id}) // It may be gone.
 		return done, err
 	case wirepb.Backup_REMOVE:
 		return done, s.removeBackup(ctx, m.Id)
@@ -169,7 +169,7 @@ func (st *stream) read(piece uint64) (*wirepb.BackupReply, error) {
 	}
 }
 
-// complete handles the reader's confirmation that the file is durable. It waits up to pollTimeout
+// complete handles the confirmation that the file is durable. It waits up to pollTimeout
 // until the backup is committed as complete.
 func (st *stream) complete() (*wirepb.BackupReply, error) {
 	select {

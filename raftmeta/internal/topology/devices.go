@@ -192,7 +192,7 @@ func (s *Service) removeNode(ctx context.Context, req *Request, m *cfs.Map, r *c
 	if n.State == cfs.StateUp || n.State == cfs.StateSuspect {
 		return "", cfs.Errorf("", cfs.Busy, "node %d is running: stop it first", req.node)
 	}
-	if err := s.dropGroups(ctx, usage); err != nil { // A drain that has just ended leaves empty groups.
+	if err := s.dropGroups(ctx, usage); err != nil { // A finished drain leaves empty groups.
 		return "", err
 	}
 	if err := control.Commit(ctx, s.log, cfs.Op{Kind: cfs.OpRemoveNode, Node: *n}); err != nil {
