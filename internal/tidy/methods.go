@@ -22,7 +22,7 @@ var largeTypes = map[string]int{
 	"gateway/nfs/internal/nfs4.compound": 100,
 	"node.Node":                          94,
 	"nvme.Log":                           93,
-	"raftmeta.Node":                      170,
+	"raftmeta.Node":                      108,
 	"raftmeta/fsm.tx":                    420,
 }
 
