@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/invariants"
 )
 
 // Change is one command of a session, from before it is proposed until it is applied.
@@ -26,7 +27,13 @@ type Change struct {
 func (c *Change) Ordered() bool { return c.before == 0 }
 
 // Leave reports that the change may be proposed.
-func (c *Change) Leave() bool { return c.before == 0 && !c.Waiting() }
+func (c *Change) Leave() bool {
+	ready := c.before == 0 && !c.Waiting()
+	if invariants.Enabled && ready {
+		c.checkRecalled()
+	}
+	return ready
+}
 
 // Begin begins a change of keys by a session. With look the command has to know what is
 // behind its names: it waits until it is Ordered, looks, and adds what it has found.
@@ -43,6 +50,7 @@ func (t *Table) Add(c *Change, keys []Key, now time.Duration) (again bool) {
 	for _, k := range keys {
 		t.add(c, k, now)
 	}
+	t.audit()
 	return len(c.follows) > follows
 }
 
@@ -181,6 +189,7 @@ func (t *Table) End(c *Change) {
 		}
 	}
 	c.keys = nil
+	t.audit()
 }
 
 func (t *Table) leaveQueue(c *Change, e *entry) {

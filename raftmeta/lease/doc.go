@@ -49,4 +49,20 @@
 // one command, on inodes that the session owns and with no name to look behind: nobody else
 // has a lease of them, so it recalls nobody, waits for no other command, and ends the
 // chain. So there is no cycle.
+//
+// # Invariants
+//
+// Builds with package invariants enabled check 1 and 2 at each decision, and the others
+// periodically.
+//
+//  1. When a change may be proposed, no other session has a lease on its Attr, Name or List keys.
+//  2. No such lease is granted while another session changes the key, and no lease at all to a
+//     session that has not adopted its epoch.
+//  3. Each lease belongs to an open session, and is listed under both its key and that session.
+//     The total is exact, and at most Config.MaxAll.
+//  4. A key is in the table only while it has a holder or a pending change. Only a key with a
+//     pending change has waiters.
+//  5. Each recall is indexed by its ID, and is known to its waiters. Tick watches exactly the
+//     sessions with an awaited recall that can expire.
+//  6. A session that has not reported its open files to this leader counts as having all open.
 package lease

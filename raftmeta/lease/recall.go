@@ -311,6 +311,7 @@ func (t *Table) Ack(id cfs.SessionID, recall uint64, a Answer, attr *cfs.Attr) {
 		return
 	}
 	t.done(r)
+	t.audit()
 }
 
 // Notify has c poked when a session has something to be told. It is the session's epoch;

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/invariants"
 )
 
 // Kind is the kind of a key. The numbers are those of wire.RecallKind.
@@ -84,6 +85,8 @@ type Table struct {
 	recalls    map[uint64]*Recall
 	leases     int
 	free       []*entry
+
+	auditCredit int // see audit
 }
 
 type session struct {
@@ -176,6 +179,7 @@ func (t *Table) EndSession(id cfs.SessionID) {
 		t.drop(h)
 	}
 	s.wake()
+	t.audit()
 }
 
 // Known reports that a session is open.
@@ -233,6 +237,7 @@ func (t *Table) Beat(id cfs.SessionID, epoch uint64, opens []cfs.Ino, written in
 	} else {
 		s.deadline = max(s.deadline, arrived+t.cfg.LeaseTime)
 	}
+	t.audit()
 	return s.epoch, true
 }
 
@@ -315,6 +320,7 @@ func (t *Table) Tick(now time.Duration) time.Duration {
 			next = s.deadline
 		}
 	}
+	t.audit()
 	return next
 }
 
@@ -361,6 +367,9 @@ func (t *Table) addHold(s *session, e *entry) *hold {
 	e.holders = append(e.holders, h)
 	s.of(e.key.Kind)[e] = h
 	if e.key.Kind != Open {
+		if invariants.Enabled {
+			checkGrant(s, e)
+		}
 		t.leases++
 	}
 	return h

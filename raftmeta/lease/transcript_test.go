@@ -235,50 +235,15 @@ func (s *script) news() {
 	}
 }
 
-// check finds contradictions in a table.
+// check verifies the invariants in every build. These tests also never recall without a waiter.
 func (t *Table) check(tb testing.TB) {
 	tb.Helper()
-	held := 0
-	for k, e := range t.keys {
-		if e.key != k {
-			tb.Fatalf("entry of %s is %s", k.text(), e.key.text())
-		}
-		if len(e.holders) == 0 && e.pending == 0 && len(e.queue) == 0 && len(e.openers) == 0 {
-			tb.Fatalf("entry %s is of no use", k.text())
-		}
-		for i, h := range e.holders {
-			if h.at != i || h.e != e || h.gone || t.sessions[h.s.id] != h.s || h.s.of(k.Kind)[e] != h {
-				tb.Fatalf("hold %d of %s is %+v", i, k.text(), h)
-			}
-			if k.Kind != Open {
-				held++
-			}
-		}
+	if err := t.verify(); err != nil {
+		tb.Fatal(err)
 	}
-	of, recalls := 0, 0
-	for _, s := range t.sessions {
-		of += len(s.leases)
-		waiting := 0
-		for r := s.first; r != nil; r = r.later {
-			recalls++
-			if t.recalls[r.ID] != r {
-				tb.Fatalf("recall %d of session %d is not known", r.ID, s.id)
-			}
-			if r.lapses() && len(r.waits) > 0 {
-				waiting++
-			}
-			if len(r.waits) == 0 && !r.Held {
-				tb.Fatalf("nobody waits for the recall of %s", r.Key.text())
-			}
+	for _, r := range t.recalls {
+		if len(r.waits) == 0 && !r.Held {
+			tb.Fatalf("the recall of %s has no waiter", r.Key.text())
 		}
-		if waiting != s.waiting || (waiting > 0) != (t.asked[s.id] == s) {
-			tb.Fatalf("session %d is waited for %d times, counted %d", s.id, s.waiting, waiting)
-		}
-	}
-	if held != t.leases || of != held || recalls != len(t.recalls) {
-		tb.Fatalf("%d leases, counted %d and %d; %d recalls, counted %d", t.leases, held, of, len(t.recalls), recalls)
-	}
-	if t.leases > t.cfg.MaxAll || len(t.free) > freeEntries {
-		tb.Fatalf("%d leases, %d entries kept", t.leases, len(t.free))
 	}
 }

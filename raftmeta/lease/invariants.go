@@ -1,0 +1,107 @@
+package lease
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"github.com/claudefs/claudefs/internal/invariants"
+)
+
+// The numbers in this file are those of the invariants in the package documentation.
+
+// auditBudget is the average number of keys, sessions and recalls that one call of audit visits.
+const auditBudget = 8
+
+// audit verifies the whole table. It skips more calls as the table grows, so that its amortized
+// cost is constant.
+func (t *Table) audit() {
+	if !invariants.Enabled {
+		return
+	}
+	if t.auditCredit += auditBudget; t.auditCredit >= len(t.keys)+len(t.sessions)+len(t.recalls) {
+		t.auditCredit = 0
+		err := t.verify()
+		invariants.Check(err == nil, "lease table: %v", err)
+	}
+}
+
+// exclusiveToChange reports whether invariants 1 and 2 cover a kind. An open file outlasts a
+// change, and Earn grants Names with a Name without looking at its pending changes.
+func exclusiveToChange(k Kind) bool { return k == Attr || k == Name || k == List }
+
+// checkRecalled checks invariant 1 for a change that may be proposed.
+func (c *Change) checkRecalled() {
+	for _, e := range c.keys {
+		for _, h := range e.holders {
+			invariants.Check(h.s.id == c.session || !exclusiveToChange(e.key.Kind),
+				"lease table: (1) session %d changes %v, which is leased to session %d", c.session, e.key, h.s.id)
+		}
+	}
+}
+
+// checkGrant checks invariant 2 for a new lease.
+func checkGrant(s *session, e *entry) {
+	invariants.Check(s.adopted, "lease table: (2) session %d gets %v before it has adopted its epoch", s.id, e.key)
+	// changer stays zero after changes of two sessions have overlapped, even if only one remains.
+	own := e.changer == s.id || e.changer == 0 && e.pending == 1
+	invariants.Check(e.pending == 0 || own || !exclusiveToChange(e.key.Kind),
+		"lease table: (2) session %d gets %v during another session's change", s.id, e.key)
+}
+
+// verify checks invariants 3 to 6.
+func (t *Table) verify() error { return cmp.Or(t.verifyKeys(), t.verifySessions()) }
+
+func (t *Table) verifyKeys() error {
+	leases := 0
+	for k, e := range t.keys {
+		if e.key != k || len(e.holders)+e.pending == 0 {
+			return fmt.Errorf("(4) the entry of %v is unused or has the key %v", k, e.key)
+		}
+		if e.pending < len(e.queue) || e.pending == 0 && (len(e.openers) > 0 || e.taker != nil) {
+			return fmt.Errorf("(4) %v has waiters that its %d changes do not explain", k, e.pending)
+		}
+		for i, h := range e.holders {
+			if h.at != i || h.e != e || h.gone || t.sessions[h.s.id] != h.s || h.s.of(k.Kind)[e] != h {
+				return fmt.Errorf("(3) %v and session %d disagree about a lease", k, h.s.id)
+			}
+		}
+		if k.Kind != Open {
+			leases += len(e.holders)
+		}
+	}
+	if leases != t.leases || leases > t.cfg.MaxAll || len(t.free) > freeEntries {
+		return fmt.Errorf("(3) the keys have %d leases, the count is %d, and %d entries are free", leases, t.leases, len(t.free))
+	}
+	return nil
+}
+
+func (t *Table) verifySessions() error {
+	leases, recalls := 0, 0
+	for id, s := range t.sessions {
+		leases += len(s.leases)
+		awaited := 0
+		for r := s.first; r != nil; r = r.later {
+			unlinked := func(w *Wait) bool { return !slices.Contains(w.recalls, r) }
+			if recalls++; t.recalls[r.ID] != r || slices.ContainsFunc(r.waits, unlinked) {
+				return fmt.Errorf("(5) recall %d of session %d is unknown to the index or to a waiter", r.ID, id)
+			}
+			if r.lapses() && len(r.waits) > 0 {
+				awaited++
+			}
+		}
+		if awaited != s.waiting || (awaited > 0) != (t.asked[id] == s) {
+			return fmt.Errorf("(5) the expiry of session %d does not match its %d awaited recalls", id, awaited)
+		}
+		if t.unattached[id] != nil && t.broad[id] != s {
+			return fmt.Errorf("(6) the unreported open files of session %d are ignored", id)
+		}
+	}
+	if leases != t.leases {
+		return fmt.Errorf("(3) the sessions have %d leases, but the count is %d", leases, t.leases)
+	}
+	if recalls != len(t.recalls) {
+		return fmt.Errorf("(5) the sessions have %d recalls, but the index has %d", recalls, len(t.recalls))
+	}
+	return nil
+}
