@@ -15,4 +15,16 @@
 // A small cluster without failure domains has one writable group for each position on a ring of
 // its devices (ring.go). Any other cluster has many small groups on pseudo-random devices
 // (scatter.go). docs/dev/services.md describes both.
+//
+// # Invariants
+//
+// Builds with package invariants enabled check every plan of PlanGroups and PlanRebalance:
+//
+//  1. A plan changes each group at most once, and keeps its geometry and key. A group has one slot
+//     for each shard.
+//  2. No shard is forgotten: a slot stays on the device that has its shards, or fills from it.
+//  3. A group that the plan creates or makes writable has no filling slot, and no device that is
+//     down or leaving.
+//  4. A move puts at most M slots of a group on one node, unless a node already had as many.
+//  5. The planner's totals for each device equal the sums over its slots.
 package placement

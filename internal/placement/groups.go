@@ -32,7 +32,7 @@ func PlanGroups(m *cfs.Map, usage Usage, unreachable ...[]cfs.NodeID) []cfs.PG {
 	for i := range created {
 		created[i].Key = m.Encryption.Key
 	}
-	return append(c.changedGroups(), created...)
+	return c.checked(append(c.changedGroups(), created...))
 }
 
 // DroppableGroups returns the groups that are empty and take no writes (cfs.OpDropGroups).

@@ -72,7 +72,7 @@ func PlanRebalance(m *cfs.Map, usage Usage) []cfs.PG {
 		total++
 		onto[mv.to.ID]++
 	}
-	return change
+	return c.checked(change)
 }
 
 // mustWait reports whether a move takes a place in a failure domain that another slot of the group
