@@ -77,6 +77,18 @@
 // takes leases.mu and lockWaits.mu alone, for moments, and nothing under them.
 // sessionTable.mu is a leaf, which may be taken under leases.mu or ledger.mu.
 //
+// # Session invariants
+//
+// A session is suspended when it times out, and a heartbeat resumes it. It is fenced once the
+// leader has decided to end it. Builds with package invariants enabled check every change:
+//
+//  1. After each batch of log entries, the leader's session, key and lease tables have exactly the
+//     sessions of the state.
+//  2. Unless it is fenced, a session is suspended only if it was past its timeout in two
+//     consecutive rounds of the control loop, with no heartbeat between them.
+//  3. A fenced session stays fenced for the rest of the term.
+//  4. A fenced session is neither renewed nor resumed.
+//
 // # Membership
 //
 // The members (voters, and learners that become voters) are rows of the state, changed by

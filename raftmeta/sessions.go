@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
@@ -54,6 +55,9 @@ func (ls *leaderState) noteSessions(changes []sessionChange) {
 		} else {
 			ls.sessions.add(c.id, c.name, false)
 		}
+	}
+	if invariants.Enabled && len(changes) > 0 {
+		ls.checkSessions(changes)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -58,7 +59,13 @@ func (t *sessionTable) update(id cfs.SessionID, fn func(*liveness) bool) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	s := t.open[id]
-	return s != nil && fn(s)
+	if s == nil {
+		return false
+	}
+	if invariants.Enabled {
+		defer s.checkTransition(id, *s)
+	}
+	return fn(s)
 }
 
 // filter is update for all sessions. It returns those for which fn is true, in order.
@@ -66,8 +73,15 @@ func (t *sessionTable) filter(fn func(cfs.SessionID, *liveness) bool) (ids []cfs
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for id, s := range t.open {
+		var old liveness
+		if invariants.Enabled {
+			old = *s
+		}
 		if fn(id, s) {
 			ids = append(ids, id)
+		}
+		if invariants.Enabled {
+			s.checkTransition(id, old)
 		}
 	}
 	slices.Sort(ids)
