@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/internal/ceiling"
 	"github.com/claudefs/claudefs/internal/rawdisk"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // The engines of BenchCeiling.
@@ -136,7 +137,7 @@ func (b *ceilingBench) open(ctx context.Context) (err error) {
 		}
 	}
 	fileBytes := int64(b.cfg.FileBytes)
-	if err := roomFor("--file", b.cfg.Dir, fileBytes*3/2+b.prewriteBytes()*fileNodes*fileDevices); err != nil {
+	if err := benchutil.CheckSpace("--file", b.cfg.Dir, fileBytes*3/2+b.prewriteBytes()*fileNodes*fileDevices); err != nil {
 		return err
 	}
 	if b.cfg.FlameDir != "" {

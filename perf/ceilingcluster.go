@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/ceiling"
 	"github.com/claudefs/claudefs/internal/rawdisk"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 	"github.com/claudefs/claudefs/sdk"
 )
 
@@ -64,7 +65,7 @@ func (b *ceilingBench) sdkIdentityDir() string {
 
 func (b *ceilingBench) startCluster(ctx context.Context) error {
 	prewrite := b.prewriteBytes()
-	c, err := launch(ctx, cluster.Spec{
+	c, err := benchutil.Launch(ctx, cluster.Spec{
 		Dir: filepath.Join(b.scratch, "cluster"), Binary: b.cfg.Cfs, TLS: b.cfg.TLS, Nodes: fileNodes, Devices: fileDevices,
 		DeviceSizeBytes: max(cluster.DefaultDeviceSizeBytes, (2*prewrite/deviceUnit+1)*deviceUnit), PrewriteBytes: prewrite,
 		Detach: true, // each process is scheduled as a separate group, like a service
@@ -242,7 +243,7 @@ func (b *ceilingBench) connectSDK(ctx context.Context, w ceilingWorkload, name s
 		return nil, err
 	}
 	disconnect := func() error {
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), teardownGrace)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), benchutil.TeardownGrace)
 		defer cancel()
 		return c.Close(ctx)
 	}

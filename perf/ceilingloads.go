@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/internal/ceiling"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 	"github.com/claudefs/claudefs/sdk"
 )
 
@@ -86,14 +87,9 @@ func (w ceilingWorkload) measure(client int, servers []int, work func() (ceiling
 
 // cpuTimes returns the CPU time of the client, and the sum of the servers' CPU times.
 func cpuTimes(client int, servers []int) (clientCPU, serverCPU time.Duration, err error) {
-	for _, pid := range servers {
-		t, err := processorTime(pid)
-		if err != nil {
-			return 0, 0, err
-		}
-		serverCPU += t
+	if serverCPU, err = benchutil.CPUTime(servers...); err == nil {
+		clientCPU, err = benchutil.CPUTime(client)
 	}
-	clientCPU, err = processorTime(client)
 	return clientCPU, serverCPU, err
 }
 
@@ -110,7 +106,7 @@ type sdkLoad struct {
 
 func newSDKLoad(cfg *CeilingConfig, w ceilingWorkload, seed uint64) *sdkLoad {
 	l := &sdkLoad{sizeBytes: int64(cfg.FileBytes), runtime: time.Duration(cfg.Runtime), block: make([]byte, largeBytes)}
-	fill(l.block, seed)
+	benchutil.Fill(l.block, seed)
 	if w.small {
 		l.order = rand.New(rand.NewPCG(seed, 0)).Perm(int(l.sizeBytes / smallBytes))
 	}
@@ -143,7 +139,7 @@ func (l *sdkLoad) read() error {
 func (l *sdkLoad) readRandomly() error {
 	var next atomic.Int64
 	start := time.Now()
-	return inParallel(randDepth, func(worker int, stop *atomic.Bool) error {
+	return benchutil.Parallel(randDepth, func(worker int, stop *atomic.Bool) error {
 		p := l.block[worker*smallBytes:][:smallBytes]
 		for i := next.Add(1) - 1; i < int64(len(l.order)); i = next.Add(1) - 1 {
 			if _, err := l.file.ReadAt(p, int64(l.order[i])*smallBytes); err != nil {

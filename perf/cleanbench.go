@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // The ways in which BenchClean chooses what is overwritten.
@@ -211,7 +212,7 @@ func (c *cleaning) work(ctx context.Context, next func(*rand.Rand) (int, bool)) 
 		return err
 	}
 	defer release()
-	return inParallel(len(bufs), func(w int, stop *atomic.Bool) error {
+	return benchutil.Parallel(len(bufs), func(w int, stop *atomic.Bool) error {
 		rng := rand.New(rand.NewPCG(c.cfg.Seed+c.last.Load(), uint64(w)))
 		crcs := make([]byte, 0, int(c.cfg.RecordBytes)/cfs.BlockSize*4)
 		old := make([]nvme.Key, 1)

@@ -6,6 +6,8 @@ import (
 	"os"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 const (
@@ -18,7 +20,7 @@ const (
 // fillDirectory creates a directory of 1,000-byte files. The mount keeps their exclusive leases.
 func fillDirectory(d countDirs, ops int) error {
 	content := make([]byte, 1000)
-	fill(content, 1)
+	benchutil.Fill(content, 1)
 	err := os.Mkdir(d.fresh, 0o700)
 	for i := 0; i < ops && err == nil; i++ {
 		err = withFile(entryPath(d.fresh, i), createFlags, func(fd int) error { return transferAll(unix.Pwrite, fd, content, 0) })

@@ -11,6 +11,8 @@ import (
 	"slices"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // The workloads run on one goroutine and call the kernel directly, so that their system calls do
@@ -118,7 +120,7 @@ func createEmptyFiles(dir string, n int) error {
 // a file or a directory.
 func untarTree(d countDirs, ops int) error {
 	content := make([]byte, slices.Max(treeFileBytes[:]))
-	fill(content, 1)
+	benchutil.Fill(content, 1)
 	times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, {Sec: 1e9}}
 	restore := func(path string, mode uint32) error {
 		return errors.Join(unix.UtimesNano(path, times), unix.Chown(path, 0, 0), unix.Chmod(path, mode))
@@ -197,7 +199,7 @@ func readRandomly(d countDirs, ops int) error {
 // writeSynced writes the 4 KiB blocks of a new file in random order, with an fsync after each.
 func writeSynced(d countDirs, ops int) error {
 	p := make([]byte, smallBytes)
-	fill(p, 1)
+	benchutil.Fill(p, 1)
 	return withFile(d.fresh, createFlags, func(fd int) error {
 		for _, block := range shuffled(ops) {
 			if err := errors.Join(transferAll(unix.Pwrite, fd, p, block*smallBytes), unix.Fsync(fd)); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // DiskConfig says which file or block device a bench works on.
@@ -89,22 +90,10 @@ func openDisk(ctx context.Context, cfg DiskConfig, use diskUse, progress Progres
 	return d, nil
 }
 
-// roomFor refuses what a flag asks for when there is less room where it is to go.
-func roomFor(flag, dir string, size int64) error {
-	var st unix.Statfs_t
-	if err := unix.Statfs(dir, &st); err != nil {
-		return cfs.E("stat "+dir, cfs.KindOf(err), err)
-	}
-	if free := int64(st.Bavail) * st.Bsize; size > free {
-		return cfs.Errorf(flag, cfs.NoSpace, "needs %s in %s, but only %s is free", units.Bytes(size>>20<<20), dir, units.Bytes(free>>20<<20))
-	}
-	return nil
-}
-
 // make makes the file.
 func (d *disk) make(ctx context.Context, sparse bool, progress Progress) error {
 	op := "create " + d.path
-	if err := roomFor("--size", filepath.Dir(d.path), d.sizeBytes); err != nil {
+	if err := benchutil.CheckSpace("--size", filepath.Dir(d.path), d.sizeBytes); err != nil {
 		return err
 	}
 	f, err := os.OpenFile(d.path, os.O_CREATE|os.O_EXCL|os.O_RDWR, 0o600)

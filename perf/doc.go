@@ -22,6 +22,7 @@
 //   - [BenchMeta]: the metadata service, three voters as processes, beside one log on the disk
 //   - [BenchRaft]: its commits alone, without the client library
 //   - [BenchReplication]: lag, bulk transfer and catching up between two sites
+//   - [BenchNFS], [BenchS3], [BenchSMB]: the gateways, beside other servers on a mount
 //   - [BenchFio]: any fio jobs, on a disk or in a mount, beside a local directory
 //   - [BenchPeers]: the same work in several mounted file systems
 //

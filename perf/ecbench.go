@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/ec"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // The operations of an ECConfig.
@@ -100,7 +101,7 @@ func newECBench(cfg *ECConfig) (*ecBench, error) {
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	fill(b.memory, cfg.Seed) // parity too: the pages are there before the clock runs
+	benchutil.Fill(b.memory, cfg.Seed) // parity too: the pages are there before the clock runs
 	for rest := b.memory; len(rest) > 0; {
 		var shards [][]byte
 		for range g.Total() {

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/rawdisk"
 	"github.com/claudefs/claudefs/iopath"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // The engines of BenchIO.
@@ -183,7 +184,7 @@ func batchOf(ctx context.Context, l *loaded, arena *iopath.Arena, job *Job, n in
 			return nil, err
 		}
 		l.later(func() error { buf.Release(); return nil })
-		fill(buf.Bytes(), job.Seed+uint64(len(l.closes)))
+		benchutil.Fill(buf.Bytes(), job.Seed+uint64(len(l.closes)))
 		ops = append(ops, iopath.Transfer{P: buf.Bytes(), Sync: job.Sync})
 	}
 	return ops, nil

@@ -13,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/rawdisk"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // The shapes of load of a FileConfig.
@@ -213,13 +214,13 @@ type fileBench struct {
 // checkRoom refuses early what the disk, or the mount, has no room for.
 func (c *FileConfig) checkRoom() error {
 	if c.Mount != "" {
-		return errors.Join(roomFor("--file", c.Disk, int64(c.FileBytes)), roomFor("--file", c.Mount, int64(max(c.FileBytes, c.OverwriteBytes))))
+		return errors.Join(benchutil.CheckSpace("--file", c.Disk, int64(c.FileBytes)), benchutil.CheckSpace("--file", c.Mount, int64(max(c.FileBytes, c.OverwriteBytes))))
 	}
 	total := int64(c.FileBytes + c.DeviceBytes*fileNodes*fileDevices)
 	if c.has(ShapeRebuild) {
 		total += c.rebuildDeviceBytes() * fileNodes * rebuildDevices
 	}
-	return roomFor("--file, --device-size", c.Disk, total)
+	return benchutil.CheckSpace("--file, --device-size", c.Disk, total)
 }
 
 // open makes the cluster, and the files that all shapes work on.

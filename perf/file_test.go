@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -105,23 +106,23 @@ func TestFileConfig(t *testing.T) {
 
 func TestSettle(t *testing.T) {
 	busy := 5
-	f, _, rested, err := settle(t.Context(), 30*time.Millisecond, time.Millisecond, time.Minute, func() (deviceFigures, error) {
+	f, _, rested, err := settle(t.Context(), 30*time.Millisecond, time.Millisecond, time.Minute, func() (benchutil.Usage, error) {
 		busy = max(busy-1, 0)
-		return deviceFigures{occupiedBytes: uint64(busy)}, nil
+		return benchutil.Usage{OccupiedBytes: uint64(busy)}, nil
 	})
-	if err != nil || !rested || f.occupiedBytes != 0 {
+	if err != nil || !rested || f.OccupiedBytes != 0 {
 		t.Errorf("%+v, rested %t, %v", f, rested, err)
 	}
 	n := uint64(0)
-	f, _, rested, err = settle(t.Context(), time.Minute, time.Millisecond, 20*time.Millisecond, func() (deviceFigures, error) {
+	f, _, rested, err = settle(t.Context(), time.Minute, time.Millisecond, 20*time.Millisecond, func() (benchutil.Usage, error) {
 		n++
-		return deviceFigures{records: n}, nil
+		return benchutil.Usage{Records: n}, nil
 	})
-	if err != nil || rested || f.records != n {
+	if err != nil || rested || f.Records != n {
 		t.Errorf("never at rest: %+v, rested %t, %v", f, rested, err)
 	}
-	if _, _, _, err = settle(t.Context(), time.Minute, time.Millisecond, time.Minute, func() (deviceFigures, error) {
-		return deviceFigures{}, cfs.Errorf("ask", cfs.Unavailable, "nobody")
+	if _, _, _, err = settle(t.Context(), time.Minute, time.Millisecond, time.Minute, func() (benchutil.Usage, error) {
+		return benchutil.Usage{}, cfs.Errorf("ask", cfs.Unavailable, "nobody")
 	}); cfs.KindOf(err) != cfs.Unavailable {
 		t.Errorf("nobody answers: %v", err)
 	}

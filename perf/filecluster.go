@@ -4,36 +4,16 @@ import (
 	"context"
 	"errors"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
-const (
-	// delaySeen is the time that a server needs to notice a fault. It checks every 20 ms.
-	delaySeen = 200 * time.Millisecond
-	// teardownGrace limits the orderly shutdown of a cluster that is about to be deleted.
-	teardownGrace = 10 * time.Second
-)
-
-// launch starts a cluster for a benchmark. If it fails, nothing is left behind.
-func launch(ctx context.Context, spec cluster.Spec) (*cluster.Cluster, error) {
-	if _, err := exec.LookPath(spec.Binary); cfs.KindOf(err) == cfs.NotFound || errors.Is(err, exec.ErrNotFound) {
-		return nil, cfs.Errorf("start a cluster", cfs.NotFound, "%s not found: run make build, or set --cfs", spec.Binary)
-	}
-	return cluster.Start(ctx, spec)
-}
-
-// teardown stops a cluster and deletes its files.
-func teardown(c *cluster.Cluster) error {
-	ctx, cancel := context.WithTimeout(context.Background(), teardownGrace)
-	defer cancel()
-	_ = c.Stop(ctx) // Destroy kills whatever remains, and the data is not needed.
-	return c.Destroy()
-}
+// delaySeen is the time that a server needs to notice a fault. It checks every 20 ms.
+const delaySeen = 200 * time.Millisecond
 
 // CanMount returns cfs.Unsupported if this process may not start and mount a cluster.
 func CanMount() error {
@@ -52,7 +32,7 @@ type mountedCluster struct {
 
 // startCluster starts and mounts a cluster in dir. If it fails, nothing is left behind.
 func startCluster(ctx context.Context, program, dir string, nodes, devices int, deviceBytes int64) (*mountedCluster, error) {
-	c, err := launch(ctx, cluster.Spec{
+	c, err := benchutil.Launch(ctx, cluster.Spec{
 		Dir: dir, Binary: program, Nodes: nodes, Devices: devices,
 		DeviceSizeBytes: deviceBytes, PrewriteBytes: deviceBytes, Faults: true,
 		// With a session of its own, each process is scheduled as a separate group, like a service.
@@ -68,7 +48,7 @@ func startCluster(ctx context.Context, program, dir string, nodes, devices int, 
 	return &mountedCluster{Cluster: c, mount: m}, nil
 }
 
-func (c *mountedCluster) close() error { return teardown(c.Cluster) }
+func (c *mountedCluster) close() error { return benchutil.Teardown(c.Cluster) }
 
 // server returns the address of node 1.
 func (c *mountedCluster) server() string { return c.Addrs()[0] }

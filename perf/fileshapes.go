@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/rawdisk"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // EngineCfs is the engine of rows that a mounted cluster gave.
@@ -299,7 +300,7 @@ type places struct {
 
 func newPlaces(sizeBytes int64, seed uint64) *places {
 	p := &places{rng: rand.New(rand.NewPCG(seed, 1)), blocks: sizeBytes / smallBytes, bytes: make([]byte, largeBytes)}
-	fill(p.bytes, seed)
+	benchutil.Fill(p.bytes, seed)
 	return p
 }
 
@@ -312,7 +313,7 @@ func (p *places) write(f *os.File) error {
 // writeFile writes a new file in order and fsyncs it. The time is until that returns.
 func writeFile(ctx context.Context, path string, size int64, seed uint64) (Values, error) {
 	chunk := make([]byte, largeBytes)
-	fill(chunk, seed)
+	benchutil.Fill(chunk, seed)
 	rate, err := rawdisk.SeqWrite(ctx, path, size, chunk)
 	return Values{BytesPerSecond: rate}, err
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 const (
@@ -168,7 +169,7 @@ func (b *indexBench) paced(ctx context.Context) (Values, error) {
 	if b.mgmt == nil {
 		return b.create(ctx, time.Second/changesPerSecond)
 	}
-	before, err := processorTime(b.mgmt.PID())
+	before, err := benchutil.CPUTime(b.mgmt.PID())
 	if err != nil {
 		return nil, err
 	}
@@ -197,13 +198,13 @@ func (b *indexBench) paced(ctx context.Context) (Values, error) {
 	if err := g.Wait(); err != nil {
 		return nil, err
 	}
-	after, err := processorTime(b.mgmt.PID())
+	after, err := benchutil.CPUTime(b.mgmt.PID())
 	v[Seconds], v[CPUPerOp] = highest, micros(after-before)/(v[IOPS]*time.Duration(b.cfg.Runtime).Seconds())
 	return v, errors.Join(err, b.addMemory(v))
 }
 
 func (b *indexBench) addMemory(v Values) error {
-	n, err := peakMemory(b.mgmt.PID())
+	n, err := benchutil.PeakMemory(b.mgmt.PID())
 	v[ServerMemory] = float64(n)
 	return err
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // fillDepth is how many puts fill a log at a time before gets are measured.
@@ -238,7 +239,7 @@ func (b *logBench) round(ctx context.Context, j LogJob) (Values, error) {
 func (s *stream) fill(ctx context.Context, bufs []*iopath.Buf) error {
 	left := new(atomic.Int64)
 	left.Store(int64(s.window - s.n))
-	return inParallel(len(bufs), func(w int, stop *atomic.Bool) error {
+	return benchutil.Parallel(len(bufs), func(w int, stop *atomic.Bool) error {
 		put := s.putStep(ctx, bufs[w])
 		for !stop.Load() && left.Add(-1) >= 0 {
 			if _, err := put(); err != nil {

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/ec"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 const (
@@ -122,7 +123,7 @@ func (r *logRig) buffers(ctx context.Context, n, sizeBytes int, seed uint64) (bu
 			release()
 			return nil, nil, err
 		}
-		fill(b.Bytes(), seed+uint64(i))
+		benchutil.Fill(b.Bytes(), seed+uint64(i))
 		bufs = append(bufs, b)
 	}
 	return bufs, release, nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -103,7 +104,7 @@ func (b *metaBench) startBulk(ctx context.Context) (Values, error) {
 		if err != nil {
 			return false, err
 		}
-		err = withConn(ctx, b.bulk.addrs[lead], func(ctx context.Context, conn *wire.Conn) error {
+		err = benchutil.WithConn(ctx, b.bulk.addrs[lead], func(ctx context.Context, conn *wire.Conn) error {
 			_, err := lookUp(ctx, conn, cfs.RootIno, BulkDir(0))
 			return err
 		})

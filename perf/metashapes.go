@@ -17,6 +17,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/rawdisk"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -119,7 +120,7 @@ func (u *users) connect(ctx context.Context) (*user, error) {
 }
 
 func (u *users) close() error {
-	ctx, cancel := context.WithTimeout(context.Background(), askTimeout)
+	ctx, cancel := context.WithTimeout(context.Background(), benchutil.RequestTimeout)
 	defer cancel()
 	var err error
 	for _, one := range u.all {
@@ -346,7 +347,7 @@ func (b *metaBench) failover(ctx context.Context, all []*user) (Values, error) {
 		killed.Store(time.Now().UnixNano())
 		return err
 	}
-	err = inParallel(len(all)+1, func(i int, stop *atomic.Bool) error {
+	err = benchutil.Parallel(len(all)+1, func(i int, stop *atomic.Bool) error {
 		if i == len(all) {
 			return kill()
 		}
@@ -385,13 +386,13 @@ func (v *voterSet) caughtUp(ctx context.Context, i int) error {
 			if err != nil {
 				return false, err
 			}
-			r, err := askStatus(ctx, v.addrs[lead])
+			r, err := benchutil.Status(ctx, v.addrs[lead])
 			if err != nil {
 				return false, err
 			}
 			want = r.AppliedIndex
 		}
-		r, err := askStatus(ctx, v.addrs[i])
+		r, err := benchutil.Status(ctx, v.addrs[i])
 		return err == nil && r.AppliedIndex >= want, err
 	})
 }

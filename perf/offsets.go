@@ -20,15 +20,3 @@ func (o *offsets) worker(i int) func() int64 {
 	}
 	return func() int64 { return start + (o.next.Add(1)-1)%blocks*size }
 }
-
-// fill makes bytes that no device can store in less room.
-func fill(p []byte, seed uint64) {
-	rng := rand.NewPCG(seed, 0)
-	for len(p) >= 8 {
-		v := rng.Uint64()
-		for i := range 8 {
-			p[i] = byte(v >> (8 * i))
-		}
-		p = p[8:]
-	}
-}

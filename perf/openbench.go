@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 const (
@@ -68,7 +69,7 @@ func Fill(ctx context.Context, cfg FillConfig) (err error) {
 	}
 	defer release()
 	f := &filling{cfg: &cfg, log: rig.log}
-	return inParallel(len(bufs), func(w int, stop *atomic.Bool) error { return f.work(ctx, bufs[w], stop) })
+	return benchutil.Parallel(len(bufs), func(w int, stop *atomic.Bool) error { return f.work(ctx, bufs[w], stop) })
 }
 
 func checkRecord(size int) error {

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // OptraceConfig is a bench of what it costs to note where the time of operations goes.
@@ -154,7 +155,7 @@ func (m *tracedMount) cpu() (time.Duration, error) {
 	if err != nil {
 		return 0, err
 	}
-	mount, err := processorTime(m.daemon.Process.Pid)
+	mount, err := benchutil.CPUTime(m.daemon.Process.Pid)
 	return servers + mount, err
 }
 

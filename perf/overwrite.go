@@ -7,8 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 const (
@@ -18,45 +17,9 @@ const (
 	settlePoll  = time.Second
 )
 
-// deviceFigures are sums over all devices of a cluster, of figures that change while
-// there is still something to be done.
-type deviceFigures struct {
-	occupiedBytes, usedBytes, liveBytes, records uint64
-}
-
-func (f *deviceFigures) add(r *wirepb.InspectReply) {
-	for _, d := range r.Devices {
-		f.occupiedBytes += d.OccupiedBytes
-		f.usedBytes += d.UsedBytes
-		f.liveBytes += d.LiveBytes
-		f.records += d.Records
-	}
-}
-
-// inspect asks every server of the cluster of one of them for its devices.
-func inspect(ctx context.Context, server string) (deviceFigures, error) {
-	var sum deviceFigures
-	status, err := askStatus(ctx, server)
-	if err != nil {
-		return sum, err
-	}
-	for _, node := range status.GetMap().GetNodes() {
-		reply := &wirepb.InspectReply{}
-		err := withConn(ctx, node.Addr, func(ctx context.Context, conn *wire.Conn) error {
-			_, err := conn.Call(ctx, wire.OpInspect, &wirepb.Empty{}, nil, reply, nil)
-			return err
-		})
-		if err != nil {
-			return sum, err
-		}
-		sum.add(reply)
-	}
-	return sum, nil
-}
-
 // settle waits until the figures have not changed for quiet, at most for limit; rested
 // says that they came to rest. It returns the last ones, and when they last changed.
-func settle(ctx context.Context, quiet, every, limit time.Duration, figures func() (deviceFigures, error)) (last deviceFigures, took time.Duration, rested bool, err error) {
+func settle(ctx context.Context, quiet, every, limit time.Duration, figures func() (benchutil.Usage, error)) (last benchutil.Usage, took time.Duration, rested bool, err error) {
 	begun := time.Now()
 	if last, err = figures(); err != nil {
 		return last, 0, false, err
@@ -80,9 +43,9 @@ func settle(ctx context.Context, quiet, every, limit time.Duration, figures func
 }
 
 // settled waits for the devices.
-func (b *fileBench) settled(ctx context.Context, what string) (deviceFigures, time.Duration, error) {
+func (b *fileBench) settled(ctx context.Context, what string) (benchutil.Usage, time.Duration, error) {
 	b.cfg.Progress.say("%s: waiting up to %s for the devices to become idle", what, time.Duration(b.cfg.Settle))
-	f, took, rested, err := settle(ctx, b.cfg.quiet, min(settlePoll, b.cfg.quiet), time.Duration(b.cfg.Settle), func() (deviceFigures, error) { return inspect(ctx, b.server) })
+	f, took, rested, err := settle(ctx, b.cfg.quiet, min(settlePoll, b.cfg.quiet), time.Duration(b.cfg.Settle), func() (benchutil.Usage, error) { return benchutil.DeviceUsage(ctx, b.server) })
 	if err == nil && !rested {
 		b.rep.note("%s: the devices were still busy after %s, so the results are not final", what, time.Duration(b.cfg.Settle))
 	}
@@ -94,8 +57,8 @@ func (b *fileBench) settled(ctx context.Context, what string) (deviceFigures, ti
 // fresh file, takes turns with the others.
 func (b *fileBench) overwriteTurns(ctx context.Context) ([]turn, error) {
 	size := int64(b.cfg.OverwriteBytes)
-	before, err := inspect(ctx, b.server)
-	if err == nil && before.occupiedBytes > 0 && b.cluster == nil {
+	before, err := benchutil.DeviceUsage(ctx, b.server)
+	if err == nil && before.OccupiedBytes > 0 && b.cluster == nil {
 		before, _, err = b.settled(ctx, "before "+ShapeOverwrite)
 	}
 	if err != nil {
@@ -114,8 +77,8 @@ func (b *fileBench) overwriteTurns(ctx context.Context) ([]turn, error) {
 	if err != nil {
 		return nil, err
 	}
-	v[OccupiedBytes] = (float64(after.occupiedBytes) - float64(before.occupiedBytes)) / float64(size)
-	v[LiveBytes] = (float64(after.liveBytes) - float64(before.liveBytes)) / float64(size)
+	v[OccupiedBytes] = (float64(after.OccupiedBytes) - float64(before.OccupiedBytes)) / float64(size)
+	v[LiveBytes] = (float64(after.LiveBytes) - float64(before.LiveBytes)) / float64(size)
 	v[SettleSeconds] = took.Seconds()
 	row := b.row(Labels{"op": ShapeOverwrite, "bs": sizeText(smallBytes)}, nil, IOPS)
 	row.Rounds = []Values{v}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/latency"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // peerThreads is how many threads make small files at the same time, after one alone.
@@ -76,7 +77,7 @@ func (b *peerBench) nameWorks() []peerWork {
 		}
 	}
 	block := make([]byte, smallBytes)
-	fill(block, b.cfg.Seed)
+	benchutil.Fill(block, b.cfg.Seed)
 	name := func(d *peerDir, i int) string { return filepath.Join(d.path, one, "0", strconv.Itoa(i)) }
 	// Those after create find what it has made.
 	after := func(op string, do func(path string) error) peerWork {
@@ -126,7 +127,7 @@ func createFiles(ctx context.Context, dir string, threads, dirs, n int, block []
 func eachFile(ctx context.Context, threads, n int, do func(thread, i int) error) (Values, error) {
 	hists := make([]latency.Histogram, threads)
 	begun := time.Now()
-	err := inParallel(threads, func(t int, stop *atomic.Bool) error {
+	err := benchutil.Parallel(threads, func(t int, stop *atomic.Bool) error {
 		last := time.Since(begun)
 		for i := range n {
 			if ctx.Err() != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/rawdisk"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // Peer is a mounted directory under a name.
@@ -130,7 +131,7 @@ func BenchPeers(ctx context.Context, cfg PeersConfig) (rep *Report, err error) {
 func (b *peerBench) open(ctx context.Context) error {
 	var where []string
 	for _, p := range b.cfg.Peers {
-		if err := roomFor("--file", p.Dir, int64(b.cfg.FileBytes)); err != nil {
+		if err := benchutil.CheckSpace("--file", p.Dir, int64(b.cfg.FileBytes)); err != nil {
 			return err
 		}
 		path, err := os.MkdirTemp(p.Dir, "cfs-perf-")

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // openPread opens a job on pread and pwrite: a thread blocks in each operation.
@@ -41,7 +42,7 @@ func openPread(ctx context.Context, job *Job) (l *loaded, err error) {
 			return l, err
 		}
 		l.later(func() error { buf.Release(); return nil })
-		fill(buf.Bytes(), job.Seed+uint64(i))
+		benchutil.Fill(buf.Bytes(), job.Seed+uint64(i))
 		l.steps = append(l.steps, preadStep(job, int(f.Fd()), buf.Bytes(), places.worker(i)))
 	}
 	return l, nil

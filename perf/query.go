@@ -2,22 +2,19 @@ package perf
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/scrape"
-	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 const (
 	// stateTimeout limits the wait for a cluster to reach a state.
 	stateTimeout = 60 * time.Second
-	// askTimeout limits one request.
-	askTimeout  = 5 * time.Second
-	clusterPoll = 100 * time.Millisecond
+	clusterPoll  = 100 * time.Millisecond
 )
 
 // counter returns the sum of a metric's samples with the given label, as served at addr.
@@ -29,36 +26,16 @@ func counter(ctx context.Context, addr, name, label string) (float64, error) {
 	return scrape.Sum(samples, name, label)
 }
 
-// withConn calls fn with a new connection to a server.
-func withConn(ctx context.Context, addr string, fn func(ctx context.Context, conn *wire.Conn) error) error {
-	ctx, cancel := context.WithTimeout(ctx, askTimeout)
-	defer cancel()
-	conn, err := wire.Dial(ctx, addr, wire.DialConfig{Hello: wire.Identity{Name: "cfs-perf"}})
-	if err != nil {
-		return err
-	}
-	return errors.Join(fn(ctx, conn), conn.Close())
-}
-
-// askStatus returns a server's view of the cluster.
-func askStatus(ctx context.Context, addr string) (*wirepb.StatusReply, error) {
-	reply := &wirepb.StatusReply{}
-	return reply, withConn(ctx, addr, func(ctx context.Context, conn *wire.Conn) error {
-		_, err := conn.Call(ctx, wire.OpStatus, &wirepb.Empty{}, nil, reply, nil)
-		return err
-	})
-}
-
 // askLeader returns the leader's view of the cluster. It finds the leader through addr.
 func askLeader(ctx context.Context, addr string) (*wirepb.StatusReply, error) {
-	reply, err := askStatus(ctx, addr)
+	reply, err := benchutil.Status(ctx, addr)
 	if err != nil || reply.LeaderId == reply.NodeId {
 		return reply, err
 	}
 	if reply.LeaderAddr == "" {
 		return nil, cfs.Errorf("query "+addr, cfs.Unavailable, "the cluster has no leader")
 	}
-	return askStatus(ctx, reply.LeaderAddr)
+	return benchutil.Status(ctx, reply.LeaderAddr)
 }
 
 // poll calls done until it returns true or limit has passed. It retries errors and returns the last

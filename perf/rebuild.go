@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -135,7 +136,7 @@ func (c *mountedCluster) admin(ctx context.Context, req *wirepb.Admin) error {
 	if err != nil {
 		return err
 	}
-	return withConn(ctx, status.LeaderAddr, func(ctx context.Context, conn *wire.Conn) error {
+	return benchutil.WithConn(ctx, status.LeaderAddr, func(ctx context.Context, conn *wire.Conn) error {
 		_, err := conn.Call(ctx, wire.OpAdmin, req, nil, &wirepb.AdminReply{}, nil)
 		return err
 	})

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 const (
@@ -70,7 +71,7 @@ func BenchReplication(ctx context.Context, cfg ReplicationConfig) (rep *Report, 
 		return nil, err
 	}
 	// Two large files, at 1.5 times their size on one site and twice on the other.
-	if err := errors.Join(CanMount(), roomFor("--bulk", cfg.Dir, 7*int64(cfg.BulkBytes))); err != nil {
+	if err := errors.Join(CanMount(), benchutil.CheckSpace("--bulk", cfg.Dir, 7*int64(cfg.BulkBytes))); err != nil {
 		return nil, err
 	}
 	b := &replBench{cfg: cfg}
@@ -194,7 +195,7 @@ func (b *replBench) untarUnpaired(ctx context.Context) (Values, error) {
 	if err := b.stopSites(); err != nil {
 		return nil, err
 	}
-	c, err := launch(ctx, b.spec(3))
+	c, err := benchutil.Launch(ctx, b.spec(3))
 	if err != nil {
 		return nil, err
 	}

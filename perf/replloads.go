@@ -20,6 +20,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/latency"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 const (
@@ -41,7 +42,7 @@ func writeArchive(path string, files int, seed uint64) (err error) {
 		return err
 	}
 	w, rng, data := tar.NewWriter(f), rand.New(rand.NewPCG(seed, 0)), make([]byte, archiveMaxBytes)
-	fill(data, seed)
+	benchutil.Fill(data, seed)
 	for i := 0; i < files && err == nil; i++ {
 		size := int64(archiveMinBytes * math.Pow(archiveMaxBytes/archiveMinBytes, rng.Float64()))
 		name := fmt.Sprintf("tree/%d/%d", i/archiveFilesPerDir, i)
@@ -71,7 +72,7 @@ func (b *replBench) lag(ctx context.Context, call string) (Values, error) {
 	b.sites.Conduit.SetDelay(lagDelay)
 	defer b.sites.Conduit.SetDelay(0)
 	dir, data := "lag-"+call, make([]byte, 4<<10)
-	fill(data, b.cfg.Seed)
+	benchutil.Fill(data, b.cfg.Seed)
 	if err := os.Mkdir(filepath.Join(b.from, dir), 0o755); err != nil {
 		return nil, err
 	}
@@ -119,7 +120,7 @@ func (b *replBench) bulk(ctx context.Context, delay time.Duration) (Values, erro
 	b.sites.Conduit.SetDelay(delay)
 	defer b.sites.Conduit.SetDelay(0)
 	name, block := fmt.Sprint("bulk-", delay), make([]byte, largeBytes)
-	fill(block, b.cfg.Seed+uint64(delay))
+	benchutil.Fill(block, b.cfg.Seed+uint64(delay))
 	took, err := b.timeBacklog(ctx, func() error {
 		return writeBlocks(filepath.Join(b.from, name), block, int(b.cfg.BulkBytes/largeBytes))
 	})
@@ -146,14 +147,14 @@ func (b *replBench) backlog(ctx context.Context, sizeBytes int64) (Values, error
 
 // writeBacklog overwrites a few files on site A, so that only its journal grows.
 func (b *replBench) writeBacklog(ctx context.Context, sizeBytes int64) error {
-	return inParallel(backlogWriters, func(worker int, stop *atomic.Bool) error {
+	return benchutil.Parallel(backlogWriters, func(worker int, stop *atomic.Bool) error {
 		f, err := os.OpenFile(filepath.Join(b.from, fmt.Sprint("backlog-", worker)), os.O_CREATE|os.O_WRONLY|os.O_SYNC, 0o644)
 		if err != nil {
 			return err
 		}
 		data := make([]byte, backlogWriteBytes)
 		for i := int64(worker); i*backlogWriteBytes < sizeBytes && err == nil && !stop.Load(); i += backlogWriters {
-			fill(data, uint64(sizeBytes+i))
+			benchutil.Fill(data, uint64(sizeBytes+i))
 			_, err = f.WriteAt(data, 0)
 			err = errors.Join(err, ctx.Err())
 		}
@@ -166,7 +167,7 @@ func serverMemory(clusters ...*cluster.Cluster) (Values, error) {
 	var most int64
 	for _, c := range clusters {
 		for node := 1; node <= c.Nodes(); node++ {
-			peak, err := peakMemory(c.PID(node))
+			peak, err := benchutil.PeakMemory(c.PID(node))
 			if err != nil {
 				return nil, err
 			}

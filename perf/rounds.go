@@ -3,8 +3,6 @@ package perf
 import (
 	"context"
 	"fmt"
-	"sync"
-	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -74,27 +72,6 @@ func interleave(ctx context.Context, rounds int, turns []turn, progress Progress
 func checkRounds(rounds int) error {
 	if rounds < 1 || rounds > maxRounds {
 		return cfs.Errorf("--rounds", cfs.Usage, "invalid value %d: want 1 to %d", rounds, maxRounds)
-	}
-	return nil
-}
-
-// inParallel runs n workers and returns the first error, at which the others stop.
-func inParallel(n int, work func(worker int, stop *atomic.Bool) error) error {
-	var stop atomic.Bool
-	var wg sync.WaitGroup
-	errs := make([]error, n)
-	for w := range n {
-		wg.Go(func() {
-			if errs[w] = work(w, &stop); errs[w] != nil {
-				stop.Store(true)
-			}
-		})
-	}
-	wg.Wait()
-	for _, err := range errs {
-		if err != nil {
-			return err
-		}
 	}
 	return nil
 }

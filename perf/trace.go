@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/units"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // ourPrograms are the names of a cluster's processes.
@@ -130,7 +131,7 @@ func (t *Trace) addProcesses(a *Activity) error {
 		}
 	}
 	for _, pid := range pids {
-		cpu, err := processorTime(pid)
+		cpu, err := benchutil.CPUTime(pid)
 		if err != nil { // that of a process that is there can be read
 			a.Ended = append(a.Ended, pid)
 			continue

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 const (
@@ -30,7 +31,7 @@ type voterSet struct {
 
 // startVoters starts a cluster in dir with the given number of devices per server.
 func startVoters(ctx context.Context, program, dir string, devices int, tls bool) (*voterSet, error) {
-	c, err := launch(ctx, cluster.Spec{
+	c, err := benchutil.Launch(ctx, cluster.Spec{
 		Dir: dir, Binary: program, ClusterID: votersID, TLS: tls,
 		Nodes: voters, Devices: devices, DeviceSizeBytes: voterDeviceBytes,
 		ServerArgs: []string{"--scrub-rate", "0", "--restripe-rate", "0", "--log-level", "warn"},
@@ -46,7 +47,7 @@ func (v *voterSet) close() error {
 	if v == nil {
 		return nil
 	}
-	return teardown(v.Cluster)
+	return benchutil.Teardown(v.Cluster)
 }
 
 // identityDir returns the directory with the certificate of server i, or "" without TLS.
@@ -92,7 +93,7 @@ func (v *voterSet) leader(ctx context.Context) (int, error) {
 func (v *voterSet) cpu() (time.Duration, error) {
 	var sum time.Duration
 	for i := range voters {
-		t, err := processorTime(v.PID(i + 1))
+		t, err := benchutil.CPUTime(v.PID(i + 1))
 		if err != nil {
 			return 0, err
 		}
@@ -105,7 +106,7 @@ func (v *voterSet) cpu() (time.Duration, error) {
 func (v *voterSet) memory() (int64, error) {
 	var most int64
 	for i := range voters {
-		n, err := peakMemory(v.PID(i + 1))
+		n, err := benchutil.PeakMemory(v.PID(i + 1))
 		if err != nil {
 			return 0, err
 		}
