@@ -1,8 +1,7 @@
 package perf
 
 import (
-	_ "embed"
-	"html/template"
+	"fmt"
 	"io"
 	"math"
 	"slices"
@@ -10,10 +9,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/internal/latency"
+	"github.com/claudefs/claudefs/internal/report"
 )
-
-//go:embed report.html
-var reportHTML string
 
 // The picture of a histogram: its bars are binsPerPower to each power of two, from
 // pictureFrom to pictureTo; what is outside counts at the ends.
@@ -27,103 +24,73 @@ const (
 	pictureFoot   = 14 // for the text below the bars
 )
 
-// page is what report.html shows.
-type page struct {
-	*GateReport
-	Targets []pageTarget
-	Benches []pageBench
-}
-
-type pageTarget struct {
-	Name, What, Want, Measured, Verdict, Class, Layer, Failed string
-	Parts                                                     []pagePart
-}
-
-// pagePart is a layer's.
-type pagePart struct {
-	Name    string
-	Percent int
-}
-
-type pageBench struct {
-	*Report
-	Title string
-	Table [][]string
-	Rows  []pageRow
-	Flame template.HTML
-}
-
-type pageRow struct {
-	Labels     Labels
-	Histograms []picture
-}
-
-// picture is a histogram as it is drawn.
-type picture struct {
-	Title             string
-	Count             uint64
-	P50, P99, Longest string
-	Width, Height     int
-	Bars              []bar
-	Ticks             []tick
-}
-
-type bar struct{ X, Y, Width, Height int }
-
-type tick struct {
-	X, Y, TextY int
-	Text        time.Duration
-}
-
-// WriteHTML writes the gate's outcome as one page that needs nothing else: the verdicts, and
-// each bench with its numbers and, where GateConfig.Histograms was set, its latencies.
+// WriteHTML writes the gate's outcome as one self-contained page: the verdicts, and each benchmark
+// with its figures and, if GateConfig.Histograms was set, its latencies.
 func (r *GateReport) WriteHTML(w io.Writer) error {
-	t, err := template.New("report").Parse(reportHTML)
-	if err != nil {
-		return err
+	outcome := "none failed"
+	if n := len(r.Missed()); n > 0 {
+		outcome = fmt.Sprint(n, " failed")
 	}
-	p := page{GateReport: r}
+	if n := len(r.Unmeasured()); n > 0 {
+		outcome += fmt.Sprintf(", %d not measured", n)
+	}
+	p := report.Page{Title: "ClaudeFS gate " + r.Profile, Outcome: report.HTMLf("%s", outcome), Summary: []string{r.Summary()}}
+	m := r.Machine
+	p.Notes = append([]string{
+		strings.TrimSuffix(fmt.Sprintf("%d targets. Linux %s, %s, %d CPUs, %s", len(r.Verdicts), m.Kernel, m.Go, m.CPUs, m.Fio), ", ") + ".",
+		"Values are medians over the rounds. The best of several attempts counts, except for limits, where the worst counts.",
+	}, r.Notes...)
 	for i := range r.Verdicts {
-		p.Targets = append(p.Targets, r.Verdicts[i].page())
+		p.Targets = append(p.Targets, r.Verdicts[i].reportRow())
 	}
 	for _, rep := range r.Reports {
-		b := pageBench{Report: rep, Title: title(rep.Bench), Table: rep.Table()}
-		for _, row := range rep.Rows {
-			one := pageRow{Labels: row.Labels}
-			for _, name := range sortedKeys(row.latencies) {
-				one.Histograms = append(one.Histograms, draw(name, row.latencies[name]))
-			}
-			if one.Histograms != nil {
-				b.Rows = append(b.Rows, one)
-			}
-		}
+		table := rep.Table()
+		p.Body += report.HTMLf(`<h2>%s <span class="muted">%s s</span></h2><p class="muted">%s%s</p>%s`,
+			title(rep.Bench), math.Round(rep.Seconds), rep.Device, report.Each("<br>%s", rep.Notes), report.Table(table[1:], slices.Clone, table[0]...))
 		if rep.flame != nil {
 			var svg strings.Builder
 			if err := rep.flame.WriteSVG(&svg); err != nil {
 				return err
 			}
-			b.Flame = template.HTML(svg.String()) // what is in it has been escaped there
+			p.Body += "<figure>" + report.HTML(svg.String()) + "</figure>\n" // WriteSVG escapes its text.
+			p.Scripts = true
 		}
-		p.Benches = append(p.Benches, b)
+		for _, row := range rep.Rows {
+			if len(row.latencies) > 0 {
+				p.Body += report.HTMLf("<h3>%s</h3>\n", row.Labels)
+			}
+			for _, name := range sortedKeys(row.latencies) {
+				p.Body += draw(name, row.latencies[name])
+			}
+		}
 	}
-	return t.Execute(w, p)
+	_, err := io.WriteString(w, string(p.HTML()))
+	return err
 }
 
-func (v *Verdict) page() pageTarget {
-	t := pageTarget{
-		Name: v.Name, What: v.What, Want: v.Op + " " + v.quantity(v.Value), Measured: v.quantity(v.Measured),
-		Verdict: v.text(), Class: "met", Layer: v.Layer, Failed: v.Failed,
-	}
+// reportRow returns the verdict as a row of the table of targets.
+func (v *Verdict) reportRow() report.Target {
+	t := report.Target{Name: v.Name, Goal: v.Op + " " + v.quantity(v.Value), Measured: v.quantity(v.Measured), Note: report.HTMLf("%s", v.What)}
+	severity := report.Good
 	switch {
 	case v.Failed != "":
-		t.Class, t.Measured = "missed", "-"
+		severity, t.Measured = report.Bad, "-"
+		t.Note += "<br>" + severity.Badge(v.Failed)
 	case v.fails():
-		t.Class = "missed"
+		severity = report.Bad
 	case v.missed():
-		t.Class = "told"
+		severity = report.Warn
 	}
+	t.Verdict = severity.Badge(v.text())
+	if v.Layer != "" {
+		t.Note += report.HTMLf("<br>Layer: %s", v.Layer)
+	}
+	var shares report.HTML
 	for _, name := range v.Layers.byPart() {
-		t.Parts = append(t.Parts, pagePart{name, int(math.Round(100 * v.Layers[name]))})
+		shares += report.HTMLf(`<i style="width:%s%%" title="%s: %[1]s %%"></i>`, math.Round(100*v.Layers[name]), name)
+	}
+	if shares != "" {
+		t.Note += `<div class="shares">` + shares + "</div>"
 	}
 	return t
 }
@@ -134,26 +101,25 @@ func binOf(d time.Duration) int {
 	return int(math.Log2(float64(d)/float64(pictureFrom)) * binsPerPower)
 }
 
-// draw makes the picture of a histogram.
-func draw(name string, h *latency.Histogram) picture {
+// draw returns a figure of a histogram.
+func draw(name string, h *latency.Histogram) report.HTML {
+	const height = pictureHeight + pictureFoot
 	bins := make([]uint64, binOf(pictureTo)+1)
 	for upTo, n := range h.Each() {
 		bins[binOf(upTo)] += n
 	}
-	p := picture{
-		Title: name, Count: h.Count(), P50: brief(int64(h.Quantile(0.5))), P99: brief(int64(h.Quantile(0.99))), Longest: brief(int64(h.Quantile(1))),
-		Width: len(bins) * barWidth, Height: pictureHeight + pictureFoot,
+	figure := report.HTMLf("<figure><figcaption>%s: %s; p50 %s, p99 %s, longest %s</figcaption>\n",
+		name, h.Count(), brief(int64(h.Quantile(0.5))), brief(int64(h.Quantile(0.99))), brief(int64(h.Quantile(1))))
+	figure += report.HTMLf(`<svg viewBox="0 0 %s %s" width="%[1]s" height="%s" role="img" aria-label="%s">`, len(bins)*barWidth, height, name)
+	for at := pictureFrom; at < pictureTo; at *= 10 {
+		figure += report.HTMLf(`<line class="tick" x1="%s" x2="%[1]s" y1="0" y2="%s"/><text x="%[1]s" y="%[3]s" dx="3">%s</text>`, binOf(at)*barWidth, height, height-3, at)
 	}
 	most := slices.Max(bins)
 	for i, n := range bins {
-		if n == 0 {
-			continue
+		if n > 0 {
+			bar := max(1, n*pictureHeight/most) // Rare outliers must stay visible.
+			figure += report.HTMLf(`<rect class="bar" x="%s" y="%s" width="%s" height="%s"/>`, i*barWidth, pictureHeight-bar, barWidth-barGap, bar)
 		}
-		height := max(1, int(n*pictureHeight/most)) // the few that were long are what is looked for
-		p.Bars = append(p.Bars, bar{i * barWidth, pictureHeight - height, barWidth - barGap, height})
 	}
-	for at := pictureFrom; at < pictureTo; at *= 10 {
-		p.Ticks = append(p.Ticks, tick{binOf(at) * barWidth, p.Height, p.Height - 3, at})
-	}
-	return p
+	return figure + "</svg></figure>\n"
 }

@@ -1,6 +1,7 @@
 package perf
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -30,7 +31,7 @@ func TestWriteHTML(t *testing.T) {
 			t.Errorf("no %q in the page", want)
 		}
 	}
-	for _, other := range []string{"http:", "https:", "src=", "url("} {
+	for _, other := range []string{"http:", "https:", "src=", "url(", "%!"} {
 		if strings.Contains(strings.ReplaceAll(page.String(), "http://www.w3.org/2000/svg", ""), other) { // that one is a name
 			t.Errorf("the page needs something else: %s", other)
 		}
@@ -42,8 +43,10 @@ func TestDraw(t *testing.T) {
 	h.Record(time.Nanosecond, 1)
 	h.Record(time.Millisecond, 1000)
 	h.Record(time.Hour, 1)
-	p := draw("some", h)
-	if len(p.Bars) != 3 || p.Bars[0].X != 0 || p.Bars[1].Height != pictureHeight || p.Bars[2].Height != 1 || p.Bars[2].X+barWidth != p.Width {
-		t.Errorf("%+v", p)
+	figure := string(draw("some", h))
+	// The outliers are one pixel high, at the two edges.
+	want := regexp.MustCompile(`viewBox="0 0 752 78".*<rect class="bar" x="0" [^>]*height="1"/><rect [^>]*height="64"/><rect class="bar" x="744" [^>]*height="1"/>`)
+	if !want.MatchString(figure) || strings.Count(figure, "<rect") != 3 {
+		t.Errorf("got %s", figure)
 	}
 }

@@ -184,11 +184,8 @@ func (r *GateReport) Table() [][]string {
 	table := [][]string{{"target", "want", "measured", "verdict", "layer", "attempts", "what"}}
 	for i := range r.Verdicts {
 		v := &r.Verdicts[i]
-		measured := v.quantity(v.Measured)
-		if v.Failed != "" {
-			measured = "-"
-		}
-		table = append(table, []string{v.Name, v.Op + " " + v.quantity(v.Value), measured, v.text(), orDash(v.Layer), attemptsText(v.Attempts), v.What})
+		row := v.reportRow()
+		table = append(table, []string{row.Name, row.Goal, row.Measured, v.text(), orDash(v.Layer), attemptsText(v.Attempts), v.What})
 	}
 	return table
 }

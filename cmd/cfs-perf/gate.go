@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/report"
 	"github.com/claudefs/claudefs/perf"
 )
 
@@ -258,7 +259,7 @@ func (f *gateFlags) print(cmd *cobra.Command, rep *perf.GateReport) error {
 		}
 		return nil
 	}
-	if err := printTable(w, rep.Table()); err != nil {
+	if err := report.WriteTable(w, rep.Table()); err != nil {
 		return err
 	}
 	for _, note := range rep.Notes {

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/report"
 	"github.com/claudefs/claudefs/perf"
 )
 
@@ -88,7 +89,7 @@ func (o *output) measure(cmd *cobra.Command, bench func(perf.Progress) (*perf.Re
 
 // printReport prints a report for people, with its figures in a table.
 func printReport(w io.Writer, rep *perf.Report, table [][]string) error {
-	if err := printTable(w, table); err != nil {
+	if err := report.WriteTable(w, table); err != nil {
 		return err
 	}
 	if lines := rep.LayerLines(); lines != nil {
@@ -107,18 +108,6 @@ func printReport(w io.Writer, rep *perf.Report, table [][]string) error {
 		fmt.Fprintln(w, "-", cli.OneLine(errors.New(note)))
 	}
 	return nil
-}
-
-func printTable(w io.Writer, rows [][]string) error {
-	t := cli.NewTable(w, rows[0]...)
-	for _, cells := range rows[1:] {
-		row := make([]any, len(cells))
-		for i, c := range cells {
-			row[i] = c
-		}
-		t.Row(row...)
-	}
-	return t.Flush()
 }
 
 // progressOn is a line on w that each call replaces, at most every

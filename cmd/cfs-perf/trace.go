@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cmd/internal/cli"
+	"github.com/claudefs/claudefs/internal/report"
 	"github.com/claudefs/claudefs/perf"
 )
 
@@ -108,7 +109,7 @@ func (f *traceFlags) run(cmd *cobra.Command, _ []string) (err error) {
 func showActivity(w io.Writer, screen *os.File, a *perf.Activity, missing string) error {
 	var text bytes.Buffer
 	processes, latencies := a.Tables()
-	if err := printTable(&text, processes); err != nil {
+	if err := report.WriteTable(&text, processes); err != nil {
 		return err
 	}
 	if len(a.Ended) > 0 {
@@ -118,7 +119,7 @@ func showActivity(w io.Writer, screen *os.File, a *perf.Activity, missing string
 		fmt.Fprintln(&text, "events dropped because the tables were full:", a.Lost)
 	}
 	fmt.Fprintln(&text, missing)
-	if err := printTable(&text, latencies); err != nil {
+	if err := report.WriteTable(&text, latencies); err != nil {
 		return err
 	}
 	fmt.Fprintln(&text)

@@ -1,7 +1,7 @@
 package report
 
 import (
-	"encoding/json"
+	"bytes"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,7 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/deploy/internal/cost"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
-	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/internal/report"
 )
 
 // The names of the files that Write creates.
@@ -47,9 +47,10 @@ func (r *Report) Write(dir string) error {
 	if len(r.Problems) > 0 {
 		r.Status = Failed
 	}
-	data, err := json.MarshalIndent(r, "", "  ")
+	var data bytes.Buffer
+	err := report.WriteJSON(&data, r, "  ")
 	if err == nil {
-		err = os.WriteFile(filepath.Join(dir, JSONFile), []byte(printable.JSON(string(data))+"\n"), 0o644)
+		err = os.WriteFile(filepath.Join(dir, JSONFile), data.Bytes(), 0o644)
 	}
 	if err == nil {
 		err = os.WriteFile(filepath.Join(dir, HTMLFile), []byte(r.page()), 0o644)

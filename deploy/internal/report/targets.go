@@ -57,11 +57,11 @@ func (t Target) with(value float64, met bool) Target {
 
 func (r *Report) targets() []Target {
 	return []Target{
-		r.speedTarget(MetadataP99, "under 50 ms", "ms", func(v float64) bool { return v < 50 }),
-		r.speedTarget(WriteThroughput, "over 1 GB/s for one client", "GB/s", func(v float64) bool { return v > 1 }),
-		r.speedTarget(ReadThroughput, "over 1 GB/s for one client", "GB/s", func(v float64) bool { return v > 1 }),
-		r.speedTarget(CrossSiteLag, "under 100 ms", "ms", func(v float64) bool { return v < 100 }),
-		r.violationTarget(),
+		r.measuredTarget(MetadataP99, "under 50 ms", "ms", func(v float64) bool { return v < 50 }),
+		r.measuredTarget(WriteThroughput, "over 1 GB/s for one client", "GB/s", func(v float64) bool { return v > 1 }),
+		r.measuredTarget(ReadThroughput, "over 1 GB/s for one client", "GB/s", func(v float64) bool { return v > 1 }),
+		r.measuredTarget(CrossSiteLag, "under 100 ms", "ms", func(v float64) bool { return v < 100 }),
+		r.measuredTarget(Violations, "none", "", func(v float64) bool { return v == 0 }),
 		r.durationTarget(),
 		r.costTarget(),
 	}
@@ -77,34 +77,19 @@ func (r *Report) find(name string) (value float64, suite *Result) {
 	return 0, nil
 }
 
-// speedTarget ignores the speed of a suite that failed.
-func (r *Report) speedTarget(name, goal, unit string, met func(float64) bool) Target {
+// measuredTarget ignores the measurements of a suite that did not pass, except for violations.
+func (r *Report) measuredTarget(name, goal, unit string, met func(float64) bool) Target {
 	t := Target{Name: name, Goal: goal, Unit: unit, Verdict: NotMeasured}
 	v, suite := r.find(name)
 	if suite == nil {
 		return t
 	}
-	if suite.Status != Passed {
+	if suite.Status != Passed && (name != Violations || met(v)) {
 		t.Note = suite.Name + " did not pass"
 		return t
 	}
 	t.Note = "suite " + suite.Name
 	return t.with(v, met(v))
-}
-
-// violationTarget is met only by a suite that passed.
-func (r *Report) violationTarget() Target {
-	t := Target{Name: Violations, Goal: "none", Verdict: NotMeasured}
-	v, suite := r.find(Violations)
-	if suite == nil {
-		return t
-	}
-	if v == 0 && suite.Status != Passed {
-		t.Note = suite.Name + " did not pass"
-		return t
-	}
-	t.Note = "suite " + suite.Name
-	return t.with(v, v == 0)
 }
 
 // durationTarget is met only if every suite ran at full length.
