@@ -68,10 +68,7 @@ func benchIOCommand() *cobra.Command {
 			if len(cfg.Engines) == 0 {
 				cfg.Engines = perf.DefaultEngines()
 			}
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchIO(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchIO, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 5)
@@ -108,10 +105,7 @@ group commit. Writes and flushes are counted both by the log and by the kernel.`
 			for _, depth := range []int{1, 16} {
 				cfg.Jobs = append(cfg.Jobs, perf.LogJob{Op: perf.OpPut, BlockBytes: 4 << 10, Depth: depth})
 			}
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchLog(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchLog, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 5)
@@ -135,10 +129,7 @@ after the writer is killed under load. Fails if an acknowledged record is lost.`
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Disk = perf.DiskConfig{Path: f.device, Force: f.force}
 			cfg.Rounds, cfg.Seed, cfg.Kill = f.rounds, f.seed, fillAndDie
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchOpen(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchOpen, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 3)
@@ -167,10 +158,7 @@ by default.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Disk = perf.DiskConfig{Path: f.device, Force: f.force}
 			cfg.Rounds, cfg.Seed = f.rounds, f.seed
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchClean(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchClean, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 3)

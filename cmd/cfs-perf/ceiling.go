@@ -37,10 +37,7 @@ wire bytes per byte read.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchCeiling(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchCeiling, &cfg, &cfg.Progress)
 		},
 	}
 	fl := cmd.Flags()

@@ -19,10 +19,7 @@ the client library. Reports the share of the time that each stage of a commit ta
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Runtime, cfg.Rounds = perf.Duration(f.runtime), f.rounds
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchRaft(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchRaft, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 3)
@@ -41,10 +38,7 @@ kernel's caches disabled. Measures requests that the mounts serve from memory. R
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Runtime, cfg.Rounds = perf.Duration(f.runtime), f.rounds
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchFuse(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchFuse, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 5)

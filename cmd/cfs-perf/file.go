@@ -24,10 +24,7 @@ Each stripe starts outside the CPU caches. Rates count data bytes only.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchEC(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchEC, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 5)
@@ -74,10 +71,7 @@ mount instead. Select workloads with --shape:
 			if err != nil {
 				return err
 			}
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchFile(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchFile, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 3)

@@ -30,10 +30,7 @@ for the ratios. Use a local directory to see what the disk delivers without Clau
 				cfg.JobFile = args[0]
 			}
 			cfg.Disk, cfg.Runtime, cfg.Rounds, cfg.Seed = f.disk(), f.runtime, f.rounds, f.seed
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchFio(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchFio, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 3)

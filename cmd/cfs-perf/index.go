@@ -24,10 +24,8 @@ func benchIndexCommand() *cobra.Command {
   others   the reports and an aggregate of cfs query over those files, compared with du`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Runtime, cfg.Rounds, cfg.Progress = perf.Duration(f.runtime), f.rounds, p
-				return perf.BenchIndex(cmd.Context(), cfg)
-			})
+			cfg.Runtime, cfg.Rounds = perf.Duration(f.runtime), f.rounds
+			return measure(cmd, &f.out, perf.BenchIndex, &cfg, &cfg.Progress)
 		},
 	}
 	fl := cmd.Flags()

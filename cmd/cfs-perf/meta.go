@@ -36,10 +36,7 @@ also counts the servers' fdatasync calls. Select workloads with --shape:
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchMeta(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchMeta, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 3)

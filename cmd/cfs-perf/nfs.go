@@ -28,10 +28,7 @@ those of the gateway, or of NFS-Ganesha and its mount together.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchNFS(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchNFS, &cfg, &cfg.Progress)
 		},
 	}
 	fl := cmd.Flags()

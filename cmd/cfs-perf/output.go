@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -55,9 +56,9 @@ func (o *output) check() error {
 	return nil
 }
 
-// measure runs a bench, with the progress on a terminal and under the profile asked
-// for, and prints its report.
-func (o *output) measure(cmd *cobra.Command, bench func(perf.Progress) (*perf.Report, error)) error {
+// measure runs a benchmark under the requested profile, and prints its report. progress points to
+// the field of cfg that receives the terminal's progress line.
+func measure[C any](cmd *cobra.Command, o *output, bench func(context.Context, C) (*perf.Report, error), cfg *C, progress *perf.Progress) error {
 	if err := o.check(); err != nil {
 		return err
 	}
@@ -65,9 +66,10 @@ func (o *output) measure(cmd *cobra.Command, bench func(perf.Progress) (*perf.Re
 	if err != nil {
 		return err
 	}
-	progress, clear := progressOn(cmd.ErrOrStderr())
+	show, clear := progressOn(cmd.ErrOrStderr())
+	*progress = show
 	stop := prof.Start(o.profileDir)
-	rep, err := bench(progress)
+	rep, err := bench(cmd.Context(), *cfg)
 	stop()
 	clear()
 	if err != nil {

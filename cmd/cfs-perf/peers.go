@@ -51,10 +51,7 @@ git, go) are skipped, and a workload that fails has no result. The output notes 
 			}
 			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
 			f.out.table = (*perf.Report).Beside
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchPeers(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchPeers, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 3)

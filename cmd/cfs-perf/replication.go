@@ -24,10 +24,8 @@ that delays the link. Requires root.
   bulk       one file of --bulk with 50 ms of one-way delay, compared with no delay`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Runtime, cfg.Rounds, cfg.Seed, cfg.Progress = perf.Duration(f.runtime), f.rounds, f.seed, p
-				return perf.BenchReplication(cmd.Context(), cfg)
-			})
+			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
+			return measure(cmd, &f.out, perf.BenchReplication, &cfg, &cfg.Progress)
 		},
 	}
 	fl := cmd.Flags()

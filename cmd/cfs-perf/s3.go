@@ -27,10 +27,8 @@ those of cfs-s3, or of versitygw and its mount together.`,
 		Example: `  cfs-perf bench s3 --versitygw versitygw --keys 0`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Runtime, cfg.Rounds, cfg.Seed, cfg.Progress = perf.Duration(f.runtime), f.rounds, f.seed, p
-				return perf.BenchS3(cmd.Context(), cfg)
-			})
+			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
+			return measure(cmd, &f.out, perf.BenchS3, &cfg, &cfg.Progress)
 		},
 	}
 	fl := cmd.Flags()

@@ -31,10 +31,7 @@ others are to the plain share.`,
 		Args:    cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg.Runtime, cfg.Rounds, cfg.Seed = perf.Duration(f.runtime), f.rounds, f.seed
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchSMB(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchSMB, &cfg, &cfg.Progress)
 		},
 	}
 	fl := cmd.Flags()

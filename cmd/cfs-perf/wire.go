@@ -25,10 +25,7 @@ connection per caller.`,
 			if fl := cmd.Flags(); fl.Changed("op") || fl.Changed("bs") || fl.Changed("depth") {
 				cfg.Jobs = []perf.WireJob{job}
 			}
-			return f.out.measure(cmd, func(p perf.Progress) (*perf.Report, error) {
-				cfg.Progress = p
-				return perf.BenchWire(cmd.Context(), cfg)
-			})
+			return measure(cmd, &f.out, perf.BenchWire, &cfg, &cfg.Progress)
 		},
 	}
 	f.add(cmd.Flags(), 5)
