@@ -134,11 +134,8 @@ func (s *Store) CopyObject(ctx context.Context, in s3response.CopyObjectInput) (
 // copyMetadata returns the metadata of a copy, according to the request's directives.
 func copyMetadata(in *s3response.CopyObjectInput, src *source) (keyspace.Metadata, error) {
 	r := metadataRequest{
-		headers: map[string]*string{
-			cacheControl: in.CacheControl, contentDisposition: in.ContentDisposition, contentEncoding: in.ContentEncoding,
-			contentLanguage: in.ContentLanguage, contentType: in.ContentType, expires: in.Expires,
-		},
-		user: in.Metadata, lockMode: in.ObjectLockMode, legalHold: in.ObjectLockLegalHoldStatus,
+		headers: storedHeaders(in.CacheControl, in.ContentDisposition, in.ContentEncoding, in.ContentLanguage, in.ContentType, in.Expires, nil),
+		user:    in.Metadata, lockMode: in.ObjectLockMode, legalHold: in.ObjectLockLegalHoldStatus,
 	}
 	if in.MetadataDirective != types.MetadataDirectiveReplace {
 		r.user = src.User

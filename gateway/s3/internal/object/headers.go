@@ -29,6 +29,14 @@ const (
 	maxTags = 10
 )
 
+// storedHeaders returns the headers that are stored with an object, by name.
+func storedHeaders(cache, disposition, encoding, language, mediaType, expiry, redirect *string) map[string]*string {
+	return map[string]*string{
+		cacheControl: cache, contentDisposition: disposition, contentEncoding: encoding, contentLanguage: language,
+		contentType: mediaType, expires: expiry, redirectLocation: redirect,
+	}
+}
+
 // metadataRequest holds the fields that all requests which create an object have in common.
 type metadataRequest struct {
 	headers   map[string]*string

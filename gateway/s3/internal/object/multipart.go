@@ -80,12 +80,8 @@ func (s *Store) CreateMultipartUpload(ctx context.Context, in s3response.CreateM
 		return out, err
 	}
 	m, err := metadataRequest{
-		headers: map[string]*string{
-			cacheControl: in.CacheControl, contentDisposition: in.ContentDisposition, contentEncoding: in.ContentEncoding,
-			contentLanguage: in.ContentLanguage, contentType: in.ContentType, expires: in.Expires,
-			redirectLocation: in.WebsiteRedirectLocation,
-		},
-		user: in.Metadata, tagging: in.Tagging, lockMode: in.ObjectLockMode, legalHold: in.ObjectLockLegalHoldStatus,
+		headers: storedHeaders(in.CacheControl, in.ContentDisposition, in.ContentEncoding, in.ContentLanguage, in.ContentType, in.Expires, in.WebsiteRedirectLocation),
+		user:    in.Metadata, tagging: in.Tagging, lockMode: in.ObjectLockMode, legalHold: in.ObjectLockLegalHoldStatus,
 	}.parse()
 	key := aws.ToString(in.Key)
 	if err = cmp.Or(err, keyspace.CheckNewKey(key), checkMayCreate(ctx, b, key)); err != nil {
