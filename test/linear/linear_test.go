@@ -1,7 +1,6 @@
 package linear
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"flag"
@@ -19,10 +18,10 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/cluster"
-	"github.com/claudefs/claudefs/cluster/demo"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/linear"
 	"github.com/claudefs/claudefs/internal/verify/nemesis"
+	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
 var (
@@ -31,6 +30,11 @@ var (
 	seedFlag = flag.Uint64("linear.seed", 0, "seed of the runs, 0 for a new one")
 	keepFlag = flag.String("linear.keep", filepath.Join(os.TempDir(), "claudefs-linear"), "where histories of failed runs are kept")
 )
+
+func TestMain(m *testing.M) { harness.Main(m) }
+
+// deviceBytes is the size of each device.
+const deviceBytes = 256 << 20
 
 // searchTime bounds the search for an order of one part of a history.
 const searchTime = time.Minute
@@ -46,34 +50,6 @@ func reason() string {
 		}
 	}
 	return ""
-}
-
-// startCluster starts three nodes with the binary and options in spec, and destroys them when the
-// test ends.
-func startCluster(t *testing.T, spec cluster.Spec) *cluster.Cluster {
-	t.Helper()
-	parent, err := os.MkdirTemp(demo.DefaultParent(), "claudefs-test-")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { os.RemoveAll(parent) })
-	spec.Dir, spec.Logger = filepath.Join(parent, "c"), slog.New(slog.NewTextHandler(testWriter{t}, nil))
-	spec.Nodes, spec.Devices, spec.DeviceSizeBytes = 3, 2, 256<<20
-	c, err := cluster.Start(t.Context(), spec)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if t.Failed() {
-			for n := range c.Nodes() {
-				t.Logf("node %d (running: %v):\n%s", n+1, c.Alive(n+1), cluster.Tail(c.LogPath(n+1), 15))
-			}
-		}
-		if err := c.Destroy(); err != nil {
-			t.Error(err)
-		}
-	})
-	return c
 }
 
 // newClient connects to c with the options in cfg. The caller closes the client.
@@ -92,7 +68,10 @@ func newClient(t *testing.T, c *cluster.Cluster, cfg client.Config) *client.Clie
 // and returns the history.
 func run(t *testing.T, binary string, env []string, seed uint64, mix string, d time.Duration) *linear.Work {
 	t.Helper()
-	c := startCluster(t, cluster.Spec{Binary: binary, Env: env, Namespaces: true, Faults: true})
+	c := harness.Start(t, func(s *cluster.Spec) {
+		s.Binary, s.Env, s.DeviceSizeBytes = binary, env, deviceBytes
+		s.Namespaces, s.Faults = true, true
+	})
 	all := make([]*client.Client, linear.Clients)
 	for i := range all {
 		// Write-behind is linearizable here because no client crashes.
@@ -170,12 +149,4 @@ func TestLinearizable(t *testing.T) {
 			}
 		})
 	}
-}
-
-// testWriter gives the launcher's log to the test.
-type testWriter struct{ t *testing.T }
-
-func (w testWriter) Write(p []byte) (int, error) {
-	w.t.Log(string(bytes.TrimRight(p, "\n")))
-	return len(p), nil
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/verify/linear"
+	"github.com/claudefs/claudefs/test/internal/harness"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -77,7 +78,10 @@ type script struct {
 // runScript runs steps on a new cluster and checks the history.
 func runScript(t *testing.T, binary string, env []string, steps func(*script)) linear.Verdict {
 	// The restriper is off because its commands could take a fault that is meant for the script.
-	c := startCluster(t, cluster.Spec{Binary: binary, Env: env, Proxies: true, ServerArgs: []string{"--restripe-rate=0"}})
+	c := harness.Start(t, func(s *cluster.Spec) {
+		s.Binary, s.Env, s.DeviceSizeBytes = binary, env, deviceBytes
+		s.Proxies, s.ServerArgs = true, []string{"--restripe-rate=0"}
+	})
 	s := &script{t: t, c: c, work: linear.NewWork(cfs.RootIno, nil)}
 	creator := newClient(t, c, client.Config{Name: "creator"})
 	var err error
