@@ -14,6 +14,8 @@ const maxShards = 64
 // Shards is an engine over several like rings. A call goes to the ring of the
 // core that it is made on, so that cores do not meet on one ring's lock. It pays
 // where the lock is contended: a device fast enough for several cores.
+//
+// Deprecated: Use [Ring], which is faster in the benchmarks.
 type Shards struct {
 	rings []*Ring
 	next  atomic.Uint32 // the ring of the next core to come
@@ -28,6 +30,8 @@ var (
 )
 
 // NewShards makes n rings, 1 to 64, each as NewRing would with cfg.
+//
+// Deprecated: Use [NewRing].
 func NewShards(n int, cfg RingConfig) (*Shards, error) {
 	if n < 1 || n > maxShards {
 		return nil, cfs.Errorf("set up io_uring", cfs.Invalid, "invalid number of rings %d: want 1 to %d", n, maxShards)

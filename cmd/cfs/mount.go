@@ -12,7 +12,6 @@ import (
 	"slices"
 	"strings"
 	"syscall"
-	"time"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -32,8 +31,6 @@ import (
 )
 
 const (
-	// defaultCacheTTL bounds how long the kernel answers from what it knows without asking the daemon.
-	defaultCacheTTL = time.Second
 	// timeoutFlag means more where it is given than by its default.
 	timeoutFlag = "timeout"
 	// maxSpareProcs bounds what GOMAXPROCS is raised by: the collector takes a quarter of all.
@@ -106,7 +103,7 @@ files and locks. The mount must have been made with --transport dev.`,
 func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.StringSliceVar(&f.Servers, "server", nil, "servers, each HOST[:PORT] or unix:PATH; one that responds is enough")
 	fl.StringVar(&f.ClusterID, "cluster-id", "", "fail unless the servers belong to this cluster")
-	fl.DurationVar(&f.CacheTTL, "cache-ttl", defaultCacheTTL, "kernel attribute and entry cache timeout, capped at "+client.MaxObserverTTL.String()+"; 0 disables the cache")
+	fl.DurationVar(&f.CacheTTL, "cache-ttl", client.DefaultCacheTTL, "kernel attribute and entry cache timeout, capped at "+client.MaxObserverTTL.String()+"; 0 disables the cache")
 	fl.DurationVar(&f.Timeout, timeoutFlag, admin.DefaultTimeout, "connection timeout; if set, file operations also fail with EIO after this long instead of waiting for the cluster")
 	fl.StringVar(&f.Path, "path", "/", "directory of the cluster to mount")
 	fl.StringVar(&f.Source, "source", "", "source name shown by mount(8) and df(1)")

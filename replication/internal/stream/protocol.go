@@ -161,12 +161,3 @@ func fromPeer(err error) bool {
 	_, ok := errors.AsType[peerError](err)
 	return ok
 }
-
-// PeerStatus returns the state of replication at the other site.
-func PeerStatus(ctx context.Context, peer Peer, pairing uint64) (repl.Status, error) {
-	resp, _, err := call(ctx, peer, &request{verb: verbStatus, pairing: pairing})
-	if err != nil {
-		return repl.Status{}, err
-	}
-	return *resp.status, nil
-}

@@ -40,8 +40,13 @@ func (a *Applier) beginSync(ctx context.Context) error {
 	return err
 }
 
+// peerStatus returns the state of replication at the other site.
 func (a *Applier) peerStatus(ctx context.Context) (repl.Status, error) {
-	return PeerStatus(ctx, a.Peer, a.Pairing)
+	resp, _, err := call(ctx, a.Peer, &request{verb: verbStatus, pairing: a.Pairing})
+	if err != nil {
+		return repl.Status{}, err
+	}
+	return *resp.status, nil
 }
 
 // scan returns the peer's next inodes that have changed since the inbox was current.
