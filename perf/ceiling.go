@@ -145,8 +145,8 @@ func (b *ceilingBench) open(ctx context.Context) (err error) {
 			return cfs.E("--flames", cfs.KindOf(err), err)
 		}
 	}
-	if b.scratch, err = os.MkdirTemp(b.cfg.Dir, "cfs-perf-"); err != nil {
-		return cfs.E("create a temporary directory", cfs.KindOf(err), err)
+	if b.scratch, err = benchutil.TempDir(b.cfg.Dir); err != nil {
+		return err
 	}
 	b.cfg.Progress.say("starting the ceiling's nodes and prewriting their devices")
 	b.ceiling, err = ceiling.Start(ctx, ceiling.Config{Command: b.cfg.NodeCommand, Dir: b.scratch, DataBytes: fileBytes, TLS: b.cfg.TLS})

@@ -230,11 +230,8 @@ func (b *fileBench) open(ctx context.Context) error {
 		return err
 	}
 	b.server = b.cfg.Server
-	if b.scratch, err = os.MkdirTemp(b.cfg.Disk, "cfs-perf-"); err != nil {
-		return cfs.E("create a temporary directory", cfs.KindOf(err), err)
-	}
-	if b.scratch, err = filepath.Abs(b.scratch); err != nil {
-		return cfs.E("find "+b.scratch, cfs.KindOf(err), err)
+	if b.scratch, err = benchutil.TempDir(b.cfg.Disk); err != nil {
+		return err
 	}
 	b.disk = filepath.Join(b.scratch, "fio")
 	b.cfg.Progress.say("prewriting %s (%s)", b.disk, b.cfg.FileBytes)

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 const (
@@ -86,11 +87,8 @@ func (b *fuseBench) open(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if b.scratch, err = os.MkdirTemp(b.cfg.Dir, "cfs-perf-"); err == nil {
-		b.scratch, err = filepath.Abs(b.scratch)
-	}
-	if err != nil {
-		return cfs.E("create a temporary directory", cfs.KindOf(err), err)
+	if b.scratch, err = benchutil.TempDir(b.cfg.Dir); err != nil {
+		return err
 	}
 	b.cfg.Progress.say("starting %d nodes", fuseNodes)
 	b.cluster, err = startCluster(ctx, b.cfg.Cfs, filepath.Join(b.scratch, "cluster"), fuseNodes, fuseDevices, fuseDeviceBytes)

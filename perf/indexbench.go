@@ -53,8 +53,8 @@ func BenchIndex(ctx context.Context, cfg IndexConfig) (rep *Report, err error) {
 		return nil, err
 	}
 	b := &indexBench{cfg: cfg, rep: newReport("index", "3 nodes, a mount and cfs mgmt in "+cfg.Dir)}
-	if b.scratch, err = os.MkdirTemp(cfg.Dir, "cfs-perf-"); err != nil {
-		return nil, cfs.E("create a temporary directory", cfs.KindOf(err), err)
+	if b.scratch, err = benchutil.TempDir(cfg.Dir); err != nil {
+		return nil, err
 	}
 	defer func() {
 		if stopErr := b.stop(); stopErr != nil {

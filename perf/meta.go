@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/bpf"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perf/internal/benchutil"
 )
 
 // The shapes of load of a MetaConfig.
@@ -109,11 +110,8 @@ func BenchMeta(ctx context.Context, cfg MetaConfig) (rep *Report, err error) {
 		return nil, err
 	}
 	b := &metaBench{cfg: &cfg}
-	if b.dir, err = os.MkdirTemp(cfg.Dir, "cfs-perf-"); err != nil {
-		return nil, cfs.E("create a temporary directory", cfs.KindOf(err), err)
-	}
-	if b.dir, err = filepath.Abs(b.dir); err != nil {
-		return nil, cfs.E("find "+b.dir, cfs.KindOf(err), err)
+	if b.dir, err = benchutil.TempDir(cfg.Dir); err != nil {
+		return nil, err
 	}
 	defer func() {
 		if cerr := b.close(); cerr != nil {

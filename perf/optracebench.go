@@ -41,9 +41,9 @@ func BenchOptrace(ctx context.Context, cfg OptraceConfig) (rep *Report, err erro
 	if err := errors.Join(cfg.check(), CanMount()); err != nil {
 		return nil, err
 	}
-	dir, err := os.MkdirTemp(cfg.Dir, "cfs-perf-")
+	dir, err := benchutil.TempDir(cfg.Dir)
 	if err != nil {
-		return nil, cfs.E("create a temporary directory", cfs.KindOf(err), err)
+		return nil, err
 	}
 	m := &tracedMount{childMount: childMount{point: filepath.Join(dir, "mount")}}
 	defer func() {

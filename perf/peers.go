@@ -147,11 +147,8 @@ func (b *peerBench) open(ctx context.Context) error {
 	b.rep.Device = strings.Join(where, ", ")
 	b.rep.note("cold reads drop only the kernel's page cache, not the caches of a file system's own processes")
 	var err error
-	if b.scratch, err = os.MkdirTemp(b.cfg.Scratch, "cfs-perf-"); err == nil {
-		b.scratch, err = filepath.Abs(b.scratch)
-	}
-	if err != nil {
-		return cfs.E("create a temporary directory", cfs.KindOf(err), err)
+	if b.scratch, err = benchutil.TempDir(b.cfg.Scratch); err != nil {
+		return err
 	}
 	if b.fio, err = rawdisk.FindFio(); err != nil {
 		b.rep.note("skipping random reads and writes: %v", err)

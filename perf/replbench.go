@@ -75,8 +75,8 @@ func BenchReplication(ctx context.Context, cfg ReplicationConfig) (rep *Report, 
 		return nil, err
 	}
 	b := &replBench{cfg: cfg}
-	if b.scratch, err = os.MkdirTemp(cfg.Dir, "cfs-perf-"); err != nil {
-		return nil, cfs.E("create a temporary directory", cfs.KindOf(err), err)
+	if b.scratch, err = benchutil.TempDir(cfg.Dir); err != nil {
+		return nil, err
 	}
 	defer func() {
 		if err = errors.Join(err, b.close()); err != nil {

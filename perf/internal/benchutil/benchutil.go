@@ -9,7 +9,9 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
 	"os/exec"
+	"path/filepath"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -60,6 +62,15 @@ func CheckSpace(flag, dir string, size int64) error {
 		return cfs.Errorf(flag, cfs.NoSpace, "needs %s in %s, but only %s is free", units.Bytes(size>>20<<20), dir, units.Bytes(free>>20<<20))
 	}
 	return nil
+}
+
+// TempDir creates a scratch directory in parent, and returns its absolute path.
+func TempDir(parent string) (string, error) {
+	dir, err := os.MkdirTemp(parent, "cfs-perf-")
+	if err != nil {
+		return "", cfs.E("create a temporary directory", cfs.KindOf(err), err)
+	}
+	return filepath.Abs(dir)
 }
 
 // Launch starts a cluster for a benchmark. If it fails, nothing is left behind.

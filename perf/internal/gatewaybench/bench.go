@@ -112,10 +112,8 @@ func (b *Bench) Open() (err error) {
 	if err := benchutil.CheckSpace(b.sizeFlag, b.opt.Dir, b.prewriteBytes*nodes*devicesPerNode); err != nil {
 		return err
 	}
-	if b.scratch, err = os.MkdirTemp(b.opt.Dir, "cfs-perf-"); err != nil {
-		return cfs.E("create a temporary directory", cfs.KindOf(err), err)
-	}
-	return nil
+	b.scratch, err = benchutil.TempDir(b.opt.Dir)
+	return err
 }
 
 // Run runs a job once. The first of b.Jobs starts a round, and replaces the cluster.

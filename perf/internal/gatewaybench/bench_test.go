@@ -4,12 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/claudefs/claudefs/cfs"
 )
 
 func TestJobsAndBases(t *testing.T) {
@@ -80,5 +83,18 @@ func TestFailedJobCleansUpInReverse(t *testing.T) {
 	}))
 	if want := "request\nserver\nmount"; fmt.Sprint(err) != want {
 		t.Errorf("got %q, want %q", err, want)
+	}
+}
+
+func TestPeerRunsUntilTheJobEnds(t *testing.T) {
+	r, peer := new(jobRun), exec.Command("sleep", "60")
+	sample, err := r.finish(r.startPeer(t.Context(), peer, os.Getpid(), func() bool { return true }))
+	if err != nil || sample.ServerBytes == 0 || peer.ProcessState.String() != "signal: killed" {
+		t.Errorf("got %+v, %v; the peer's state is %v", sample, err, peer.ProcessState)
+	}
+	r = new(jobRun)
+	_, err = r.finish(r.startPeer(t.Context(), exec.Command("false"), os.Getpid(), func() bool { return false }))
+	if !errors.Is(err, cfs.Unavailable) {
+		t.Errorf("a peer that exits: got %v, want Unavailable", err)
 	}
 }

@@ -57,8 +57,8 @@ func freeAddr() (string, error) {
 	return r.Addr, nil
 }
 
-// startPeer runs a peer on m until the job ends, and waits until it is ready.
-func (r *jobRun) startPeer(ctx context.Context, cmd *exec.Cmd, m *cluster.Mount, ready func() bool) error {
+// startPeer runs a peer until the job ends, and waits until it is ready.
+func (r *jobRun) startPeer(ctx context.Context, cmd *exec.Cmd, mountPID int, ready func() bool) error {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	if err := cmd.Start(); err != nil {
 		return err
@@ -69,7 +69,7 @@ func (r *jobRun) startPeer(ctx context.Context, cmd *exec.Cmd, m *cluster.Mount,
 		_ = cmd.Wait() // The log has the reason.
 		exited()
 	})
-	r.pids = []int{cmd.Process.Pid, m.Process.PID}
+	r.pids = []int{cmd.Process.Pid, mountPID}
 	r.cleanup(func() error {
 		_ = cmd.Process.Kill() // It fails if the process has exited.
 		waiter.Wait()
@@ -108,7 +108,7 @@ func (program ganesha) connect(ctx context.Context, r *jobRun) (_ *nfsLoad, err 
 		return nil, err
 	}
 	cmd := exec.Command(string(program), "-F", "-f", config, "-L", log, "-p", filepath.Join(dir, "pid"))
-	err = r.startPeer(ctx, cmd, m, func() bool {
+	err = r.startPeer(ctx, cmd, m.Process.PID, func() bool {
 		text, _ := os.ReadFile(log) // It may not exist yet.
 		return bytes.Contains(text, []byte(ganeshaReady))
 	})
@@ -140,7 +140,7 @@ func (program versitygw) connect(ctx context.Context, r *jobRun) (*s3Load, error
 	cmd := exec.Command(string(program), "--port", addr, "--keep-alive", "--quiet", "posix", m.Point)
 	cmd.Env, cmd.Stdout, cmd.Stderr = []string{"ROOT_ACCESS_KEY=" + id, "ROOT_SECRET_KEY=" + secret}, log, log
 	l := newS3Load(r, addr, id, secret)
-	err = r.startPeer(ctx, cmd, m, func() bool {
+	err = r.startPeer(ctx, cmd, m.Process.PID, func() bool {
 		_, err := l.c.Do(ctx, s3client.Request{Method: http.MethodGet, Path: "/"})
 		return err == nil
 	})
