@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -59,10 +60,8 @@ func (c *Cluster) WaitLeader(ctx context.Context) (int, error) {
 		if err == nil {
 			return leader, nil
 		}
-		select {
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, usablePoll) != nil {
 			return 0, cfs.Errorf("wait for a leader", cfs.Timeout, "%w; last error: %w", ctx.Err(), err)
-		case <-time.After(usablePoll):
 		}
 	}
 }
@@ -86,10 +85,8 @@ func (c *Cluster) WaitUsable(ctx context.Context) error {
 				return n.Process.died(fmt.Sprintf("start node %d", n.ID))
 			}
 		}
-		select {
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, usablePoll) != nil {
 			return cfs.Errorf(op, cfs.Timeout, "%w; last error: %w%s", ctx.Err(), why, c.describeNodes(ctx))
-		case <-time.After(usablePoll):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/mgmt/internal/index"
 	"github.com/claudefs/claudefs/mgmt/internal/load"
 )
@@ -85,10 +86,8 @@ func (b *backend) connect(ctx context.Context) (*admin.Client, error) {
 			b.cfg.Logger.Warn("cannot reach the cluster; retrying", "err", err)
 		}
 		b.set(nil, nil, err)
-		select {
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, connectPause) != nil {
 			return nil, nil
-		case <-time.After(connectPause):
 		}
 	}
 }

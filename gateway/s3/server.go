@@ -20,6 +20,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keys"
 	"github.com/claudefs/claudefs/gateway/s3/internal/transport"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -129,10 +130,8 @@ func (s *Server) expireUploads() {
 		if err != nil && s.ctx.Err() == nil {
 			s.cfg.Logger.Warn("cannot remove abandoned multipart uploads", "err", err)
 		}
-		select {
-		case <-s.ctx.Done():
+		if ctxtime.Sleep(s.ctx, min(s.cfg.UploadExpiry, maxExpiryInterval)) != nil {
 			return
-		case <-time.After(min(s.cfg.UploadExpiry, maxExpiryInterval)):
 		}
 	}
 }

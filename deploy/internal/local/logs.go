@@ -14,6 +14,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 // A service's log is a text file. Each line starts with a time of fixed width, which orders the
@@ -185,10 +187,8 @@ func writeLogs(ctx context.Context, dir, service string, last int, follow bool, 
 		if err := out.Flush(); err != nil || !follow {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, pollInterval) != nil {
 			return nil
-		case <-time.After(pollInterval):
 		}
 	}
 	return err

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 const (
@@ -192,10 +193,8 @@ func (p *Provider) lock(ctx context.Context, create bool) (*os.File, error) {
 		if err != nil && err != unix.EWOULDBLOCK {
 			return nil, &fs.PathError{Op: "lock", Path: p.cfg.Dir, Err: err}
 		}
-		select {
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, pollInterval) != nil {
 			return nil, ctx.Err()
-		case <-time.After(pollInterval):
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 const (
@@ -47,10 +48,8 @@ func (s *Sampler) Run(ctx context.Context, c *admin.Client, interval time.Durati
 		for l := range c.Loads(ctx, interval) {
 			s.record(l, time.Now())
 		}
-		select {
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, interval) != nil {
 			return
-		case <-time.After(interval):
 		}
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/gateway/s3/internal/keyspace"
 	"github.com/claudefs/claudefs/gateway/s3/internal/uploads"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -115,9 +116,7 @@ func retry(ctx context.Context, b *keyspace.Bucket, attempt func() error) error 
 		if err := b.CheckExists(ctx); err != nil {
 			return err
 		}
-		select {
-		case <-time.After(rand.N(time.Duration(n) * time.Millisecond)):
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, rand.N(time.Duration(n)*time.Millisecond)) != nil {
 			return ctx.Err()
 		}
 	}
