@@ -103,7 +103,7 @@ func benchLeased(b *testing.B, answer func(c *client.Client, i cfs.Ino) error) {
 	cl := newCluster(b, sixDevices).withoutHooks()
 	i := cl.existing(b, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(b)
-	leased(b, c, i)
+	cacheAttr(b, c, i)
 	b.ReportAllocs()
 	b.ResetTimer()
 	b.RunParallel(func(pb *testing.PB) {

@@ -34,7 +34,7 @@ func testClosedFilesAreCommittedTogether(t *testing.T) {
 	for _, i := range files {
 		testkit.Eventually(t, "the commit", func() bool { return cl.attr(i).Size == 7 })
 		a := cl.attr(i)
-		if tarred(t, "committed", a, 7); a.Owner != c.Session() {
+		if wantUntarred(t, "committed", a, 7); a.Owner != c.Session() {
 			t.Errorf("inode %d is leased to session %d", i, a.Owner)
 		}
 	}
@@ -52,7 +52,7 @@ func testSyncAll(t *testing.T) {
 	f := create(t, c, "open")
 	write(t, f, randomBytes(1, 100_000), 0)
 	must(t, c.SyncAll(t.Context()))
-	if tarred(t, "the closed file", cl.attr(closed), 7); cl.attr(inoOf(f)).Size != 100_000 {
+	if wantUntarred(t, "the closed file", cl.attr(closed), 7); cl.attr(inoOf(f)).Size != 100_000 {
 		t.Errorf("the open file: %+v", cl.attr(inoOf(f)))
 	}
 	cl.refuseStripes.Store(true)

@@ -176,7 +176,7 @@ func testListedXattrAbsenceIsRecalled(t *testing.T) {
 	cl.apply(cfs.Op{Kind: cfs.OpSetXattr, Ino: all[0].Ino, Name: "user.a", Value: []byte("other")})
 	must(t, c.SetXattr(t.Context(), me, all[1].Ino, "user.a", []byte("own"), 0))
 	for i, want := range []string{"other", "own"} {
-		leased(t, c, all[i].Ino)
+		cacheAttr(t, c, all[i].Ino)
 		if got, err := c.GetXattr(t.Context(), all[i].Ino, "user.a"); err != nil || string(got) != want {
 			t.Errorf("got %q, %v; want %q", got, err, want)
 		}

@@ -93,7 +93,7 @@ func testObserverIsToldFirst(t *testing.T) {
 		}
 	}
 	c.Observe(w)
-	leased(t, c, i)
+	cacheAttr(t, c, i)
 	before, l := c.LeasedAttr(i)
 	if before.Ino != i || l.TTL <= 0 || l.TTL > client.MaxFrontEndTTL || l.Mark == 0 {
 		t.Fatalf("attributes of %d, %+v", before.Ino, l)
@@ -112,7 +112,7 @@ func testObserverIsToldFirst(t *testing.T) {
 	if w.count(&w.dirs) == 0 {
 		t.Error("the observer was not told of a new name")
 	}
-	leased(t, c, i)
+	cacheAttr(t, c, i)
 	if _, now := c.LeasedAttr(i); now.Mark == l.Mark {
 		t.Error("a lease has the mark of one that was lost")
 	}
@@ -125,7 +125,7 @@ func testMarkOfOwnChanges(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
-	leased(t, c, i)
+	cacheAttr(t, c, i)
 	_, l := c.LeasedAttr(i)
 	_, err := c.SetAttr(t.Context(), me, i, cfs.SetMode, cfs.Attr{Mode: 0o640})
 	must(t, err)
@@ -141,7 +141,7 @@ func testObserverForgetsAll(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
-	leased(t, c, i)
+	cacheAttr(t, c, i)
 	old := client.LeaseEpoch(c)
 	w := &watcher{all: func() {
 		if epoch, left := client.LeaseEpoch(c), client.LeaseLeft(c); epoch != old || left != 0 {
@@ -157,11 +157,11 @@ func testObserverForgetsAll(t *testing.T) {
 	}
 }
 
-// TestOwnedIsHushedBeforeItIsLeft: what is given up of itself is not leased above for a while before, so that nobody need
-// be told; what another asks for is told of.
-func TestOwnedIsHushedBeforeItIsLeft(t *testing.T) { inBubble(t, testOwnedIsHushedBeforeItIsLeft) }
+// The client stops granting cache TTLs before it returns an idle lease, so the observer needs no
+// notification. A recall does notify it.
+func TestIdleLeaseStopsGrantingTTLs(t *testing.T) { inBubble(t, testIdleLeaseStopsGrantingTTLs) }
 
-func testOwnedIsHushedBeforeItIsLeft(t *testing.T) {
+func testIdleLeaseStopsGrantingTTLs(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c := cl.mount(t, exclusiveLeases)
 	var told atomic.Bool
@@ -210,7 +210,7 @@ func testCloseEndsLeases(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
-	leased(t, c, i)
+	cacheAttr(t, c, i)
 	w := &watcher{}
 	c.Observe(w)
 	if err := c.Close(t.Context()); err != nil {

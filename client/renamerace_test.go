@@ -43,7 +43,7 @@ func TestRenameOfAReplacedSource(t *testing.T) {
 				})
 			})
 			must(t, c.Rename(ctx, me, cfs.RootIno, "log", cfs.RootIno, "private", 0))
-			leased(t, c, old) // A cached entry is used only together with the attributes.
+			cacheAttr(t, c, old) // A cached entry is used only together with the attributes.
 			if a, err := c.Lookup(ctx, cfs.RootIno, "private"); err != nil || a.Ino != replacement {
 				t.Errorf("the new name resolves to inode %d (%v), want %d", a.Ino, err, replacement)
 			}

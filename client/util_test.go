@@ -8,6 +8,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -142,4 +143,51 @@ func noticeExpiry(t testing.TB, c *client.Client) {
 	t.Helper()
 	_, err := c.Raw().Submit(t.Context(), nil)
 	wantKind(t, err, cfs.NoSession)
+}
+
+func names(t testing.TB, c *client.Client, dir cfs.Ino) (all []string) {
+	t.Helper()
+	d, err := c.OpenDir(t.Context(), dir)
+	must(t, err)
+	for at := uint64(0); ; at++ {
+		e, ok, err := d.At(t.Context(), at)
+		must(t, err)
+		if !ok {
+			return all
+		}
+		all = append(all, e.Name)
+	}
+}
+
+func withTimeout(t testing.TB, d time.Duration) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), d)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// untar creates a file as tar does, without an fsync.
+func untar(t *testing.T, c *client.Client, dir cfs.Ino, name string, data []byte) cfs.Ino {
+	t.Helper()
+	ctx := t.Context()
+	a, err := c.Create(ctx, me, dir, name, cfs.ModeRegular|0o600, 0, "", true)
+	must(t, err)
+	f := c.OpenNew(a, unix.O_WRONLY)
+	write(t, f, data, 0)
+	_, err = c.SetAttr(ctx, me, a.Ino, cfs.SetUID|cfs.SetGID|cfs.SetKillPriv, cfs.Attr{UID: 7, GID: 8})
+	must(t, err)
+	_, err = c.SetAttr(ctx, me, a.Ino, cfs.SetMode, cfs.Attr{Mode: 0o4751})
+	must(t, err)
+	_, err = c.SetAttr(ctx, me, a.Ino, cfs.SetAtime|cfs.SetMtime, cfs.Attr{AtimeNS: 11, MtimeNS: 12})
+	must(t, err)
+	must(t, f.Flush(ctx))
+	must(t, f.Close(ctx))
+	return a.Ino
+}
+
+// wantUntarred checks the attributes that untar sets.
+func wantUntarred(t *testing.T, what string, a cfs.Attr, size uint64) {
+	t.Helper()
+	if a.Mode != cfs.ModeRegular|0o4751 || a.UID != 7 || a.GID != 8 || a.AtimeNS != 11 || a.MtimeNS != 12 || a.Size != size {
+		t.Errorf("%s: %+v", what, a)
+	}
 }

@@ -14,19 +14,10 @@ import (
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-// What a client brings late takes the place of nothing that is newer, and whose it was is told.
+// Dirty data of an expired session must not be committed in the next one.
+func TestSyncDuringSessionReplacement(t *testing.T) { inBubble(t, testSyncDuringSessionReplacement) }
 
-// told is an observer that does something when all leases are void.
-type told struct{ all func() }
-
-func (o told) ForgetInode(cfs.Ino) {}
-func (o told) ForgetNames(cfs.Ino) {}
-func (o told) ForgetAll()          { o.all() }
-
-// TestSyncWhileASessionIsReplaced: what was written in a session that has ended does not go into the next.
-func TestSyncWhileASessionIsReplaced(t *testing.T) { inBubble(t, testSyncWhileASessionIsReplaced) }
-
-func testSyncWhileASessionIsReplaced(t *testing.T) {
+func testSyncDuringSessionReplacement(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
@@ -40,7 +31,7 @@ func testSyncWhileASessionIsReplaced(t *testing.T) {
 	must(t, g.Sync(ctx))
 	synced := make(chan error, 2)
 	var once sync.Once
-	c.Observe(told{func() { once.Do(func() { synced <- f.Sync(ctx) }) }})
+	c.Observe(&watcher{all: func() { once.Do(func() { synced <- f.Sync(ctx) }) }})
 	noticeExpiry(t, c)
 	wantKind(t, <-synced, cfs.NoSession)
 	must(t, f.Close(ctx))
@@ -48,10 +39,11 @@ func testSyncWhileASessionIsReplaced(t *testing.T) {
 	check(t, other, "f", []byte("newer"))
 }
 
-// TestLateAppend: an append that was kept back goes to the end, wherever that is by then.
-func TestLateAppend(t *testing.T) { inBubble(t, testLateAppend) }
+func TestBufferedAppendGoesToCurrentEnd(t *testing.T) {
+	inBubble(t, testBufferedAppendGoesToCurrentEnd)
+}
 
-func testLateAppend(t *testing.T) {
+func testBufferedAppendGoesToCurrentEnd(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
@@ -67,10 +59,11 @@ func testLateAppend(t *testing.T) {
 	check(t, other, "f", []byte("theirs;mine;too;"))
 }
 
-// TestAppendOfWhoLosesTheFile: an append of a file that is owned goes behind what others append while it waits for memory.
-func TestAppendOfWhoLosesTheFile(t *testing.T) { inBubble(t, testAppendOfWhoLosesTheFile) }
+// An append waits for memory and loses the exclusive lease meanwhile. It must follow the data that
+// another client has appended.
+func TestAppendAfterLeaseReturn(t *testing.T) { inBubble(t, testAppendAfterLeaseReturn) }
 
-func testAppendOfWhoLosesTheFile(t *testing.T) {
+func testAppendAfterLeaseReturn(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
@@ -84,9 +77,9 @@ func testAppendOfWhoLosesTheFile(t *testing.T) {
 		_, err := f.Write(ctx, bytes.Repeat([]byte("mine;"), 100), 0)
 		written <- err
 	}()
-	time.Sleep(10 * time.Millisecond) // it waits for memory
+	time.Sleep(10 * time.Millisecond) // The write now waits for memory.
 	if !client.HoldsExclusive(c, inoOf(f)) {
-		t.Fatal("the file is not owned")
+		t.Fatal("no exclusive lease")
 	}
 	must(t, client.ReturnLease(ctx, c, inoOf(f)))
 	cl.apply(cfs.Op{Kind: cfs.OpWrite, Ino: inoOf(f), Attr: cfs.Attr{Size: 13},
@@ -97,10 +90,10 @@ func testAppendOfWhoLosesTheFile(t *testing.T) {
 	check(t, cl.mount(t), "log", append([]byte("first;theirs;"), bytes.Repeat([]byte("mine;"), 100)...))
 }
 
-// TestWriteBehindAnotherGivesUp: who waits for his turn at a file can be killed.
-func TestWriteBehindAnotherGivesUp(t *testing.T) { inBubble(t, testWriteBehindAnotherGivesUp) }
+// A write that waits for another write to the file ends with its context.
+func TestBlockedWriteTimesOut(t *testing.T) { inBubble(t, testBlockedWriteTimesOut) }
 
-func testWriteBehindAnotherGivesUp(t *testing.T) {
+func testBlockedWriteTimesOut(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c := cl.mount(t)
 	f := create(t, c, "f")
@@ -116,10 +109,12 @@ func testWriteBehindAnotherGivesUp(t *testing.T) {
 	must(t, f.Close(t.Context()))
 }
 
-// TestOpenWaitsForTheWriter: who is told that another opens a file says so when what it has written is committed, though that takes long.
-func TestOpenWaitsForTheWriter(t *testing.T) { inBubble(t, testOpenWaitsForTheWriter) }
+// A writer acknowledges another client's open only after its commit, even if that is slow.
+func TestOpenWaitsForOtherClientsCommit(t *testing.T) {
+	inBubble(t, testOpenWaitsForOtherClientsCommit)
+}
 
-func testOpenWaitsForTheWriter(t *testing.T) {
+func testOpenWaitsForOtherClientsCommit(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
@@ -135,15 +130,14 @@ func testOpenWaitsForTheWriter(t *testing.T) {
 	must(t, err)
 	defer g.Close(ctx)
 	if a := cl.attr(i); a.Size != 5 {
-		t.Errorf("it is acknowledged when the file has %d bytes", a.Size)
+		t.Errorf("the open returned when the file had %d bytes", a.Size)
 	}
 	must(t, f.Close(ctx))
 }
 
-// TestFailureAfterClose: who opens a file next is told what could not be committed after it was closed.
-func TestFailureAfterClose(t *testing.T) { inBubble(t, testFailureAfterClose) }
+func TestNextOpenReportsWriteBackError(t *testing.T) { inBubble(t, testNextOpenReportsWriteBackError) }
 
-func testFailureAfterClose(t *testing.T) {
+func testNextOpenReportsWriteBackError(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
@@ -158,14 +152,17 @@ func testFailureAfterClose(t *testing.T) {
 	must(t, f.Sync(ctx))
 	must(t, f.Close(ctx))
 	if n := client.InodesWithErrors(c); n != 0 || client.TrackedInodes(c) != 0 {
-		t.Errorf("%d inodes are kept for what has been told, of %d", n, client.TrackedInodes(c))
+		t.Errorf("%d inodes are retained for reported errors, of %d", n, client.TrackedInodes(c))
 	}
 }
 
-// TestFailureNobodyHeard: what the kernel asks when a process exits is heard by nobody, so the next is told.
-func TestFailureNobodyHeard(t *testing.T) { inBubble(t, testFailureNobodyHeard) }
+// No application sees the result of the kernel's flush at exit, so the next handle reports it
+// again.
+func TestErrorAtProcessExitStaysPending(t *testing.T) {
+	inBubble(t, testErrorAtProcessExitStaysPending)
+}
 
-func testFailureNobodyHeard(t *testing.T) {
+func testErrorAtProcessExitStaysPending(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
@@ -191,10 +188,11 @@ func testFailureNobodyHeard(t *testing.T) {
 	must(t, f.Close(ctx))
 }
 
-// TestReplaceByAnUnknownName: the new version is there before it takes the old one's place, though its name is not known any more.
-func TestReplaceByAnUnknownName(t *testing.T) { inBubble(t, testReplaceByAnUnknownName) }
+func TestRenameOfUncachedNameCommitsDataFirst(t *testing.T) {
+	inBubble(t, testRenameOfUncachedNameCommitsDataFirst)
+}
 
-func testReplaceByAnUnknownName(t *testing.T) {
+func testRenameOfUncachedNameCommitsDataFirst(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
@@ -209,12 +207,13 @@ func testReplaceByAnUnknownName(t *testing.T) {
 	}
 }
 
-// TestStaleOwnerReads: an owner that has slept past its lease does not answer from memory how long a file is.
-func TestStaleOwnerReads(t *testing.T) { inBubble(t, testStaleOwnerReads) }
+func TestExpiredLeaseHolderRefetchesSize(t *testing.T) {
+	inBubble(t, testExpiredLeaseHolderRefetchesSize)
+}
 
-func testStaleOwnerReads(t *testing.T) {
+func testExpiredLeaseHolderRefetchesSize(t *testing.T) {
 	cl := newCluster(t, oneDevice)
-	c, ahead := cl.mountWithClock(t)
+	c, clockOffset := cl.mountWithClock(t)
 	other := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
 	f := create(t, c, "f")
@@ -224,7 +223,7 @@ func testStaleOwnerReads(t *testing.T) {
 	g := open(t, other, "f", unix.O_RDWR)
 	write(t, g, []byte("abcdef"), 0)
 	must(t, g.Sync(ctx))
-	ahead.Store(int64(time.Minute))
+	clockOffset.Store(int64(time.Minute))
 	got := make([]byte, 10)
 	if n, err := f.Read(ctx, got, 0); err == nil && string(got[:n]) != "abcdef" {
 		t.Errorf("%q", got[:n])
@@ -233,11 +232,12 @@ func testStaleOwnerReads(t *testing.T) {
 	must(t, g.Close(ctx))
 }
 
-// TestAnswerOfACommitIsLate: a change that the cluster has made, which its owner does not know yet, does not cover what others
-// have changed since.
-func TestAnswerOfACommitIsLate(t *testing.T) { inBubble(t, testAnswerOfACommitIsLate) }
+// A committed change whose reply is lost must not hide another client's later change.
+func TestLateCommitReplyKeepsNewerAttributes(t *testing.T) {
+	inBubble(t, testLateCommitReplyKeepsNewerAttributes)
+}
 
-func testAnswerOfACommitIsLate(t *testing.T) {
+func testLateCommitReplyKeepsNewerAttributes(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c := cl.mount(t, exclusiveLeases)
 	other := cl.mount(t, exclusiveLeases)
@@ -274,7 +274,7 @@ func testAnswerOfACommitIsLate(t *testing.T) {
 	}()
 	select {
 	case at := <-got:
-		t.Errorf("the time is %d before the answer is there", at)
+		t.Errorf("the time is %d before the reply has arrived", at)
 		close(answer)
 	case <-time.After(200 * time.Millisecond):
 		close(answer)
@@ -285,10 +285,10 @@ func testAnswerOfACommitIsLate(t *testing.T) {
 	must(t, f.Close(ctx))
 }
 
-// TestAppendAfterAGrowingTruncation: an append that is made while the file is given up goes behind the size that was set before.
-func TestAppendAfterAGrowingTruncation(t *testing.T) { inBubble(t, testAppendAfterAGrowingTruncation) }
+// An append during the return of the lease starts at the size that a deferred truncate has set.
+func TestAppendFollowsPendingTruncate(t *testing.T) { inBubble(t, testAppendFollowsPendingTruncate) }
 
-func testAppendAfterAGrowingTruncation(t *testing.T) {
+func testAppendFollowsPendingTruncate(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c := cl.mount(t, exclusiveLeases)
 	other := cl.mount(t, exclusiveLeases)
@@ -314,8 +314,8 @@ func testAppendAfterAGrowingTruncation(t *testing.T) {
 		_, err := other.SetAttr(ctx, me, inoOf(f), cfs.SetMode, cfs.Attr{Mode: 0o600})
 		seen <- err
 	}()
-	testkit.Eventually(t, "the file to be given up", func() bool { return !client.HoldsExclusive(c, inoOf(f)) })
-	go func() { time.Sleep(300 * time.Millisecond); close(goOn) }() // the append is there before
+	testkit.Eventually(t, "the lease to be returned", func() bool { return !client.HoldsExclusive(c, inoOf(f)) })
+	go func() { time.Sleep(300 * time.Millisecond); close(goOn) }() // The append starts first.
 	write(t, g, []byte("tail"), 0)
 	must(t, <-synced)
 	must(t, g.Sync(ctx))
@@ -325,4 +325,63 @@ func testAppendAfterAGrowingTruncation(t *testing.T) {
 	if a := cl.attr(inoOf(f)); a.Size != 1004 {
 		t.Errorf("%d bytes", a.Size)
 	}
+}
+
+// The session expires with one attribute change in flight and another one pending.
+func TestFlushEndsAfterSessionExpiry(t *testing.T) { inBubble(t, testFlushEndsAfterSessionExpiry) }
+
+func testFlushEndsAfterSessionExpiry(t *testing.T) {
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	ctx := t.Context()
+	f := create(t, c, "f")
+	mode := func(m uint32) {
+		_, err := c.SetAttr(ctx, me, inoOf(f), cfs.SetMode, cfs.Attr{Mode: m})
+		must(t, err)
+	}
+	mode(0o600)
+	arrived, release := cl.holdCommand(cfs.OpSetAttr)
+	first := make(chan error, 1)
+	go func() { first <- client.WriteBack(ctx, f) }()
+	<-arrived
+	mode(0o601)
+	cl.expire(c.Session())
+	_, err := c.Create(ctx, me, cfs.RootIno, "g", cfs.ModeRegular|0o644, 0, "", true) // finds the expiry
+	must(t, err)
+	release()
+	must(t, within(t, "the first flush", func() error { return <-first }))
+	wantKind(t, within(t, "the sync", func() error { return f.Sync(ctx) }), cfs.NoSession)
+	must(t, f.Close(ctx))
+}
+
+// Once the outcome of a canceled command is known, the client agrees with the leader.
+func TestCanceledCommandArrivesLate(t *testing.T) { inBubble(t, testCanceledCommandArrivesLate) }
+
+func testCanceledCommandArrivesLate(t *testing.T) {
+	cl := newCluster(t, oneDevice)
+	c := cl.mount(t, exclusiveLeases)
+	ctx := t.Context()
+	f := create(t, c, "f")
+	write(t, f, []byte("0123456789"), 0)
+	must(t, f.Sync(ctx))
+	arrived, release := cl.holdCommand(cfs.OpSetAttr)
+	given, cancel := context.WithCancel(ctx)
+	done := make(chan error, 1)
+	go func() {
+		_, err := c.SetAttr(given, me, inoOf(f), cfs.SetSize, cfs.Attr{Size: 3})
+		done <- err
+	}()
+	<-arrived
+	cancel()
+	if err := <-done; err == nil {
+		t.Error("the canceled command succeeded")
+	}
+	release()
+	testkit.Eventually(t, "the outcome to be known", func() bool { return !client.HasUnknownOutcomes(c) })
+	a, err := c.GetAttr(ctx, inoOf(f))
+	must(t, err)
+	if want := cl.attr(inoOf(f)); a.Size != want.Size {
+		t.Errorf("the size is %d in the client and %d in the cluster", a.Size, want.Size)
+	}
+	must(t, f.Close(ctx))
 }

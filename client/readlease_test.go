@@ -9,8 +9,6 @@ import (
 	"testing"
 	"time"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/testkit"
@@ -19,8 +17,8 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// leased asks until the answer is kept.
-func leased(t testing.TB, c *client.Client, i cfs.Ino) {
+// cacheAttr fetches the attributes of an inode until they are cached.
+func cacheAttr(t testing.TB, c *client.Client, i cfs.Ino) {
 	t.Helper()
 	testkit.Eventually(t, "leased attributes", func() bool {
 		_, err := c.GetAttr(t.Context(), i)
@@ -29,15 +27,16 @@ func leased(t testing.TB, c *client.Client, i cfs.Ino) {
 	})
 }
 
-// TestLeasedAnswers: what is leased is not asked again, until another changes it; then at once.
-func TestLeasedAnswers(t *testing.T) { inBubble(t, testLeasedAnswers) }
+func TestReadLeasesServeCacheUntilRecall(t *testing.T) {
+	inBubble(t, testReadLeasesServeCacheUntilRecall)
+}
 
-func testLeasedAnswers(t *testing.T) {
+func testReadLeasesServeCacheUntilRecall(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
 	ctx := t.Context()
-	asked := cl.countQueries()
+	queries := cl.countQueries()
 	for range 10 {
 		_, err := c.Lookup(ctx, cfs.RootIno, "f")
 		must(t, err)
@@ -48,20 +47,20 @@ func testLeasedAnswers(t *testing.T) {
 		_, err = c.GetXattr(ctx, i, "user.none")
 		wantKind(t, err, cfs.NoAttr)
 	}
-	if l, g, x := asked(cfs.QueryLookup), asked(cfs.QueryGetAttr), asked(cfs.QueryGetXattr); l > 4 || g > 2 || x > 2 {
+	if l, g, x := queries(cfs.QueryLookup), queries(cfs.QueryGetAttr), queries(cfs.QueryGetXattr); l > 4 || g > 2 || x > 2 {
 		t.Errorf("%d lookups, %d getattrs, %d getxattrs", l, g, x)
 	}
 	cl.apply(cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetMode, Attr: cfs.Attr{Mode: 0o600}})
 	if a, err := c.GetAttr(ctx, i); err != nil || a.Mode&cfs.ModePerm != 0o600 {
-		t.Errorf("after another's chmod: %+v, %v", a, err)
+		t.Errorf("after another client's chmod: %+v, %v", a, err)
 	}
 	cl.apply(cfs.Op{Kind: cfs.OpSetXattr, Ino: i, Name: "user.none", Value: []byte("1")})
 	if v, err := c.GetXattr(ctx, i, "user.none"); err != nil || string(v) != "1" {
-		t.Errorf("after another's setxattr: %q, %v", v, err)
+		t.Errorf("after another client's setxattr: %q, %v", v, err)
 	}
 	cl.existing(t, "none", cfs.ModeRegular)
 	if _, err := c.Lookup(ctx, cfs.RootIno, "none"); err != nil {
-		t.Errorf("after another's create: %v", err)
+		t.Errorf("after another client's create: %v", err)
 	}
 	cl.apply(cfs.Op{Kind: cfs.OpUnlink, Dir: cfs.RootIno, Name: "f"})
 	_, err := c.Lookup(ctx, cfs.RootIno, "f")
@@ -71,36 +70,36 @@ func testLeasedAnswers(t *testing.T) {
 	}
 }
 
-// TestLeasesLapse: when their time has passed, suspended or not, nothing is answered from memory.
-func TestLeasesLapse(t *testing.T) { inBubble(t, testLeasesLapse) }
+// Leases expire by the boot clock, which also counts the time that the machine was suspended.
+func TestReadLeasesExpire(t *testing.T) { inBubble(t, testReadLeasesExpire) }
 
-func testLeasesLapse(t *testing.T) {
+func testReadLeasesExpire(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
-	c, ahead := cl.mountWithClock(t)
-	leased(t, c, i)
-	ahead.Store(int64(time.Hour)) // as after a suspension
+	c, clockOffset := cl.mountWithClock(t)
+	cacheAttr(t, c, i)
+	clockOffset.Store(int64(time.Hour)) // as after a suspension
 	if client.IsAttrCached(c, i) {
-		t.Error("answered from memory after the lease has lapsed")
+		t.Error("cache hit after the lease has expired")
 	}
 	if _, l := c.LeasedAttr(i); l != (client.Lease{}) {
-		t.Errorf("the layer above may keep answers: %+v", l)
+		t.Errorf("the front end's lease is: %+v", l)
 	}
 	a, err := c.GetAttr(t.Context(), i)
 	must(t, err)
 	if a.Ino != i {
 		t.Errorf("attributes of %d", a.Ino)
 	}
-	leased(t, c, i)
+	cacheAttr(t, c, i)
 	if _, l := c.LeasedAttr(i); l.TTL <= 0 || l.TTL > client.LeaseLeft(c) || l.Mark == 0 {
-		t.Errorf("the layer above may keep answers: %+v", l)
+		t.Errorf("the front end's lease is: %+v", l)
 	}
 }
 
-// TestRecallOvertakesAnswer: an answer whose key was recalled since it was asked is used once.
-func TestRecallOvertakesAnswer(t *testing.T) { inBubble(t, testRecallOvertakesAnswer) }
+// A response whose lease was recalled while it was in flight is used only once.
+func TestRecalledResponseIsNotCached(t *testing.T) { inBubble(t, testRecalledResponseIsNotCached) }
 
-func testRecallOvertakesAnswer(t *testing.T) {
+func testRecalledResponseIsNotCached(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
@@ -129,11 +128,11 @@ func testRecallOvertakesAnswer(t *testing.T) {
 		t.Errorf("the answer is %+v", a)
 	}
 	if a, err := c.GetAttr(t.Context(), i); err != nil || a.Mode&cfs.ModePerm != 0o600 {
-		t.Errorf("an answer that a recall has overtaken was kept: %+v, %v", a, err)
+		t.Errorf("a recalled response was cached: %+v, %v", a, err)
 	}
 }
 
-// TestListingsAreLeased: a directory that was read to the end is listed from memory until a name changes.
+// A complete listing is served from the cache until another client changes an entry.
 func TestListingsAreLeased(t *testing.T) { inBubble(t, testListingsAreLeased) }
 
 func testListingsAreLeased(t *testing.T) {
@@ -157,34 +156,34 @@ func testListingsAreLeased(t *testing.T) {
 	if n := count(); n != 10 {
 		t.Fatalf("%d entries", n)
 	}
-	asked := cl.countQueries()
-	if n := count(); n != 10 || asked(cfs.QueryReadDir) != 0 {
-		t.Errorf("%d entries, %d questions", n, asked(cfs.QueryReadDir))
+	queries := cl.countQueries()
+	if n := count(); n != 10 || queries(cfs.QueryReadDir) != 0 {
+		t.Errorf("%d entries, %d queries", n, queries(cfs.QueryReadDir))
 	}
 	_, err := c.Lookup(ctx, cfs.RootIno, "absent")
 	wantKind(t, err, cfs.NotFound)
-	if asked(cfs.QueryLookup) != 0 {
-		t.Error("an absent name of a listed directory was asked for")
+	if queries(cfs.QueryLookup) != 0 {
+		t.Error("an absent name of a listed directory needed a query")
 	}
 	create(t, c, "mine").Close(ctx)
-	if n := count(); n != 11 || asked(cfs.QueryReadDir) != 0 {
-		t.Errorf("after our own create: %d entries, %d questions", n, asked(cfs.QueryReadDir))
+	if n := count(); n != 11 || queries(cfs.QueryReadDir) != 0 {
+		t.Errorf("after our own create: %d entries, %d queries", n, queries(cfs.QueryReadDir))
 	}
 	cl.existing(t, "other", cfs.ModeRegular)
 	if n := count(); n != 12 {
-		t.Errorf("after another's create: %d entries", n)
+		t.Errorf("after another client's create: %d entries", n)
 	}
 }
 
-// TestNewEpoch: where the leader has forgotten the leases they are void, and it is told at once what is open.
-func TestNewEpoch(t *testing.T) { inBubble(t, testNewEpoch) }
+// After a change of leader, the client drops its read leases and announces its open files.
+func TestNewLeaderVoidsReadLeases(t *testing.T) { inBubble(t, testNewLeaderVoidsReadLeases) }
 
-func testNewEpoch(t *testing.T) {
+func testNewLeaderVoidsReadLeases(t *testing.T) {
 	cl := newCluster(t, threeVoters)
 	c := cl.mount(t, exclusiveLeases)
 	f := create(t, c, "f")
 	other := cl.existing(t, "g", cfs.ModeRegular|0o644)
-	leased(t, c, other)
+	cacheAttr(t, c, other)
 	write(t, f, []byte("kept over the change"), 0)
 	old := client.LeaseEpoch(c)
 	var announced atomic.Bool
@@ -208,44 +207,13 @@ func testNewEpoch(t *testing.T) {
 	check(t, d, "f", []byte("kept over the change"))
 }
 
-// TestUnlinkedElsewhere: a file that is open here and unlinked by another stays until it is closed.
-func TestUnlinkedElsewhere(t *testing.T) { inBubble(t, testUnlinkedElsewhere) }
+func TestCacheHitDoesNotAllocate(t *testing.T) { inBubble(t, testCacheHitDoesNotAllocate) }
 
-func testUnlinkedElsewhere(t *testing.T) {
+func testCacheHitDoesNotAllocate(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
 	c := cl.mount(t, exclusiveLeases)
-	other := cl.mount(t, exclusiveLeases)
-	ctx := t.Context()
-	f := open(t, c, "f", unix.O_RDWR)
-	write(t, f, []byte("still there"), 0)
-	must(t, f.Sync(ctx))
-	must(t, other.Unlink(ctx, me, cfs.RootIno, "f"))
-	same(t, "an unlinked file", readAll(t, f, 100), []byte("still there"))
-	a, err := f.Attr(ctx)
-	must(t, err)
-	if a.Nlink != 0 {
-		t.Errorf("%d links", a.Nlink)
-	}
-	must(t, f.Close(ctx))
-	testkit.Eventually(t, "the inode to go", func() bool { return cl.read(&cfs.Query{Kind: cfs.QueryGetAttr, Ino: i}).Kind == cfs.Stale })
-	// One that is not open any more is not held.
-	cl.existing(t, "g", cfs.ModeRegular|0o644)
-	must(t, open(t, c, "g", unix.O_RDONLY).Close(ctx))
-	must(t, other.Unlink(ctx, me, cfs.RootIno, "g"))
-	if n := cl.query(&cfs.Query{Kind: cfs.QueryStatfs}).Statfs.Inodes; n != 1 {
-		t.Errorf("%d inodes are left", n)
-	}
-}
-
-// TestAllocLeased: an answer under a lease allocates nothing.
-func TestAllocLeased(t *testing.T) { inBubble(t, testAllocLeased) }
-
-func testAllocLeased(t *testing.T) {
-	cl := newCluster(t, oneDevice)
-	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
-	c := cl.mount(t, exclusiveLeases)
-	leased(t, c, i)
+	cacheAttr(t, c, i)
 	ctx := t.Context()
 	_, err := c.Lookup(ctx, cfs.RootIno, "f")
 	must(t, err)
@@ -256,8 +224,8 @@ func testAllocLeased(t *testing.T) {
 		}
 		return client.IsAttrCached(c, i)
 	}
-	// What else runs meanwhile allocates: one round without is enough.
-	testkit.Eventually(t, "answers without an allocation", func() bool {
+	// Background goroutines allocate too, so one clean round is enough.
+	testkit.Eventually(t, "cache hits without an allocation", func() bool {
 		return allocs(t, func() {
 			if hit() {
 				c.Lookup(ctx, cfs.RootIno, "f")

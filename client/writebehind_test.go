@@ -15,27 +15,12 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/testkit"
-	"github.com/claudefs/claudefs/wire"
 )
 
-func names(t testing.TB, c *client.Client, dir cfs.Ino) (all []string) {
-	t.Helper()
-	d, err := c.OpenDir(t.Context(), dir)
-	must(t, err)
-	for at := uint64(0); ; at++ {
-		e, ok, err := d.At(t.Context(), at)
-		must(t, err)
-		if !ok {
-			return all
-		}
-		all = append(all, e.Name)
-	}
-}
+// Many creates share few commands, and another client then sees the same attributes.
+func TestWriteBehindBatchesCreates(t *testing.T) { inBubble(t, testWriteBehindBatchesCreates) }
 
-// TestBehind: many files are made with few commands, and are as the cluster has them in the end.
-func TestBehind(t *testing.T) { inBubble(t, testBehind) }
-
-func testBehind(t *testing.T) {
+func testWriteBehindBatchesCreates(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
@@ -47,38 +32,38 @@ func testBehind(t *testing.T) {
 		i := untar(t, c, dir, fmt.Sprint(k), []byte("content"))
 		a, err := c.GetAttr(ctx, i)
 		must(t, err)
-		tarred(t, "here", a, 7)
+		wantUntarred(t, "lease holder", a, 7)
 		want[i] = a
 	}
 	here := names(t, c, dir)
 	must(t, c.SyncDir(ctx, dir))
 	if n := commands() - before; n > files/5 || ops(cfs.OpCreate) != files {
-		t.Errorf("%d commands, %d of files made", n, ops(cfs.OpCreate))
+		t.Errorf("%d commands, %d creates", n, ops(cfs.OpCreate))
 	}
 	if len(here) != files {
 		t.Errorf("%d names", len(here))
 	}
 	other := cl.mount(t, exclusiveLeases)
 	if theirs := names(t, other, dir); fmt.Sprint(theirs) != fmt.Sprint(here) {
-		t.Errorf("another lists %v", theirs)
+		t.Errorf("another client lists %v", theirs)
 	}
-	check2 := func(i cfs.Ino, a cfs.Attr) {
+	checkRemote := func(i cfs.Ino, a cfs.Attr) {
 		got, err := other.GetAttr(ctx, i)
 		must(t, err)
-		tarred(t, "elsewhere", got, 7)
+		wantUntarred(t, "other client", got, 7)
 		if got.BtimeNS != a.BtimeNS || got.CtimeNS != a.CtimeNS {
-			t.Errorf("another sees %+v, here was %+v", got, a)
+			t.Errorf("another client sees %+v, want %+v", got, a)
 		}
 	}
 	for i, a := range want {
-		check2(i, a)
+		checkRemote(i, a)
 	}
 }
 
-// TestBehindAttributes: what is computed here is what the cluster makes, field by field.
-func TestBehindAttributes(t *testing.T) { inBubble(t, testBehindAttributes) }
+// The client computes the same attributes for a queued create as the leader does.
+func TestWriteBehindPredictsAttributes(t *testing.T) { inBubble(t, testWriteBehindPredictsAttributes) }
 
-func testBehindAttributes(t *testing.T) {
+func testWriteBehindPredictsAttributes(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
@@ -109,22 +94,23 @@ func testBehindAttributes(t *testing.T) {
 					}
 					is.Gen, x.Gen = 0, 0
 					if is != x {
-						t.Errorf("mode %o umask %o: here %+v\nthere %+v", mode, umask, x, is)
+						t.Errorf("mode %o umask %o: client %+v\ncluster %+v", mode, umask, x, is)
 					}
 				}
 			}
 		}
 	}
 	if n := counter(t, c, "name_operations_behind") - count; n != 3*5*3 {
-		t.Errorf("%d were made behind", n)
+		t.Errorf("%d creates were queued", n)
 	}
 }
 
-// TestBehindDirAttributes: what is set of an owned directory, between changes of its names, is here what the cluster
-// makes of it, and takes no command of its own.
-func TestBehindDirAttributes(t *testing.T) { inBubble(t, testBehindDirAttributes) }
+// Attribute changes of a leased directory are queued in order with the changes of its entries.
+func TestWriteBehindQueuesDirectorySetAttr(t *testing.T) {
+	inBubble(t, testWriteBehindQueuesDirectorySetAttr)
+}
 
-func testBehindDirAttributes(t *testing.T) {
+func testWriteBehindQueuesDirectorySetAttr(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, top := cl.mountWriteBehind(t)
 	ctx := t.Context()
@@ -157,7 +143,7 @@ func testBehindDirAttributes(t *testing.T) {
 				return err
 			},
 		} {
-			if n <= k%5 { // so that each is the last of some
+			if n <= k%5 { // Each change is the last one for some directories.
 				must(t, change())
 			}
 		}
@@ -171,15 +157,17 @@ func testBehindDirAttributes(t *testing.T) {
 	for i, a := range here {
 		if is := cl.attr(i); is.Mode != a.Mode || is.UID != a.UID || is.GID != a.GID || is.Nlink != a.Nlink ||
 			is.AtimeNS != a.AtimeNS || is.MtimeNS != a.MtimeNS || is.CtimeNS != a.CtimeNS {
-			t.Errorf("here %+v\nthere %+v", a, is)
+			t.Errorf("client %+v\ncluster %+v", a, is)
 		}
 	}
 }
 
-// TestBehindOrder: a name in a directory never comes before the directory; what is not there yet can be used as if it were.
-func TestBehindOrder(t *testing.T) { inBubble(t, testBehindOrder) }
+// A directory is committed before its entries, and all are usable before the commit.
+func TestWriteBehindCommitsParentsFirst(t *testing.T) {
+	inBubble(t, testWriteBehindCommitsParentsFirst)
+}
 
-func testBehindOrder(t *testing.T) {
+func testWriteBehindCommitsParentsFirst(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
@@ -195,7 +183,7 @@ func testBehindOrder(t *testing.T) {
 		t.Errorf("%+v %v", a, err)
 	}
 	if cl.attr(i).Ino != 0 || cl.attr(in).Ino != 0 {
-		t.Error("they are there already")
+		t.Error("the creates were committed early")
 	}
 	f, err := c.Open(withTimeout(t, 5*time.Second), i, unix.O_RDONLY)
 	must(t, err)
@@ -206,20 +194,14 @@ func testBehindOrder(t *testing.T) {
 	release()
 	must(t, c.SyncDir(ctx, in))
 	if cl.attr(i).Ino != i || cl.attr(in).Ino != in {
-		t.Error("they are not there")
+		t.Error("the creates were not committed")
 	}
 }
 
-func withTimeout(t testing.TB, d time.Duration) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	t.Cleanup(cancel)
-	return ctx
-}
+// Every command or query that names an uncommitted inode waits for its create.
+func TestRequestsWaitForQueuedCreates(t *testing.T) { inBubble(t, testRequestsWaitForQueuedCreates) }
 
-// TestBehindBarriers: every command and query that names what is pending comes after it.
-func TestBehindBarriers(t *testing.T) { inBubble(t, testBehindBarriers) }
-
-func testBehindBarriers(t *testing.T) {
+func testRequestsWaitForQueuedCreates(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, top := cl.mountWriteBehind(t)
 	var dir cfs.Ino
@@ -284,7 +266,7 @@ func testBehindBarriers(t *testing.T) {
 			_, err3 := g.CopyRange(ctx, f, 0, 0, 10, 0)
 			return errors.Join(err, err3, f.Close(ctx), g.Close(ctx))
 		},
-		"surrender": func(ctx context.Context, i, _ cfs.Ino) error { return client.ReturnLease(ctx, c, i) },
+		"lease return": func(ctx context.Context, i, _ cfs.Ino) error { return client.ReturnLease(ctx, c, i) },
 	} {
 		runStep(t, name, func(t *testing.T) {
 			ctx := t.Context()
@@ -309,16 +291,16 @@ func testBehindBarriers(t *testing.T) {
 			must(t, <-done)
 			must(t, c.SyncDir(ctx, dir))
 			if cl.attr(i.Ino).Ino == 0 || cl.attr(sub.Ino).Ino == 0 {
-				t.Error("they are not there")
+				t.Error("the creates were not committed")
 			}
 		})
 	}
 }
 
-// TestBehindRecall: another that asks gets all that was done, while the owner goes on.
-func TestBehindRecall(t *testing.T) { inBubble(t, testBehindRecall) }
+// Another client lists every completed create, while the lease holder keeps creating files.
+func TestRecallCommitsQueuedCreates(t *testing.T) { inBubble(t, testRecallCommitsQueuedCreates) }
 
-func testBehindRecall(t *testing.T) {
+func testRecallCommitsQueuedCreates(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	other := cl.mount(t, exclusiveLeases)
@@ -354,14 +336,16 @@ func testBehindRecall(t *testing.T) {
 	}
 	// The creator may reacquire the directory after any listing but the last.
 	if cl.attr(dir).Owner != 0 {
-		t.Error("still owned")
+		t.Error("the exclusive lease was not returned")
 	}
 }
 
-// TestBehindNewLeader: what is pending goes to the next leader, once.
-func TestBehindNewLeader(t *testing.T) { inBubble(t, testBehindNewLeader) }
+// Queued operations are applied exactly once across changes of leader.
+func TestWriteBehindSurvivesLeaderChange(t *testing.T) {
+	inBubble(t, testWriteBehindSurvivesLeaderChange)
+}
 
-func testBehindNewLeader(t *testing.T) {
+func testWriteBehindSurvivesLeaderChange(t *testing.T) {
 	cl := newCluster(t, threeVoters)
 	c, dir := cl.mountWriteBehind(t)
 	for k := range 300 {
@@ -377,10 +361,12 @@ func testBehindNewLeader(t *testing.T) {
 	}
 }
 
-// TestBehindSessionLost: who made it is told, and the names are not there any more.
-func TestBehindSessionLost(t *testing.T) { inBubble(t, testBehindSessionLost) }
+// If the session expires, queued creates disappear and their callers get an error.
+func TestWriteBehindReportsSessionExpiry(t *testing.T) {
+	inBubble(t, testWriteBehindReportsSessionExpiry)
+}
 
-func testBehindSessionLost(t *testing.T) {
+func testWriteBehindReportsSessionExpiry(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
@@ -399,7 +385,7 @@ func testBehindSessionLost(t *testing.T) {
 	release()
 	wantKind(t, f.Sync(ctx), cfs.NoSession)
 	_, err = g.Write(ctx, []byte("x"), 0)
-	for err == nil { // until it is known
+	for err == nil { // until the client reports the loss
 		time.Sleep(time.Millisecond)
 		_, err = g.Write(ctx, []byte("x"), 0)
 	}
@@ -411,10 +397,10 @@ func testBehindSessionLost(t *testing.T) {
 	if all := names(t, c, dir); len(all) != 0 {
 		t.Errorf("there are %v", all)
 	}
-	_ = g.Close(ctx) // what was written since is lost too
+	_ = g.Close(ctx) // The later writes are lost too.
 	must(t, f.Close(ctx))
 	wantKind(t, c.SyncDir(ctx, dir), cfs.NoSession)
-	must(t, c.SyncDir(ctx, dir)) // who is told once
+	must(t, c.SyncDir(ctx, dir)) // The error is reported once.
 	for _, i := range []cfs.Ino{dir, sub.Ino} {
 		wantKind(t, c.NamesLost(i, before), cfs.NoSession)
 		must(t, c.NamesLost(i, time.Now()))
@@ -422,24 +408,26 @@ func testBehindSessionLost(t *testing.T) {
 	must(t, c.NamesLost(cfs.RootIno, before))
 	client.OverflowLostNames(c)
 	wantKind(t, c.NamesLost(dir, before), cfs.NoSession)
-	// In the new session the old way, and what it makes anew it owns.
-	d, err := c.Create(ctx, me, dir, "anew", cfs.ModeDir|0o755, 0, "", true)
+	// The new session has no lease on dir, but gets one on a new directory.
+	d, err := c.Create(ctx, me, dir, "new", cfs.ModeDir|0o755, 0, "", true)
 	must(t, err)
 	testkit.Eventually(t, "inode numbers", func() bool { return client.HasInodeNumbers(c) })
 	untar(t, c, d.Ino, "f", []byte("x"))
 	must(t, c.SyncDir(ctx, d.Ino))
 }
 
-// TestBehindRefused: one that the cluster refuses takes nobody else with it.
-func TestBehindRefused(t *testing.T) { inBubble(t, testBehindRefused) }
+// A create that the leader rejects does not fail the others in its batch.
+func TestWriteBehindIsolatesRejectedCreate(t *testing.T) {
+	inBubble(t, testWriteBehindIsolatesRejectedCreate)
+}
 
-func testBehindRefused(t *testing.T) {
+func testWriteBehindIsolatesRejectedCreate(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	var files []*client.File
 	release := cl.stall(t, cfs.OpCreate)
-	// As if somebody had got past the lease.
+	// Create a conflicting entry that the client's cache does not know.
 	submit(t, c, cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: "3", Attr: cfs.Attr{Mode: cfs.ModeRegular}})
 	for k := range 10 {
 		a, err := c.Create(ctx, me, dir, fmt.Sprint(k), cfs.ModeRegular|0o600, 0, "", true)
@@ -465,17 +453,17 @@ func testBehindRefused(t *testing.T) {
 	}
 }
 
-// TestBehindACL: in a directory with a default ACL the cluster makes files, which get it.
-func TestBehindACL(t *testing.T) { inBubble(t, testBehindACL) }
+// Only the leader applies a default ACL, so creates under one are synchronous.
+func TestDefaultACLDisablesWriteBehind(t *testing.T) { inBubble(t, testDefaultACLDisablesWriteBehind) }
 
-func testBehindACL(t *testing.T) {
+func testDefaultACLDisablesWriteBehind(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	untar(t, c, dir, "before", nil)
 	count := counter(t, c, "name_operations_behind")
 	if count == 0 {
-		t.Error("nothing was made behind")
+		t.Error("no create was queued")
 	}
 	acl := []byte{2, 0, 0, 0, 1, 0, 7, 0, 255, 255, 255, 255, 4, 0, 7, 0, 255, 255, 255, 255, 32, 0, 0, 0, 255, 255, 255, 255}
 	must(t, c.SetXattr(ctx, me, dir, cfs.XattrACLDefault, acl, 0))
@@ -488,14 +476,14 @@ func testBehindACL(t *testing.T) {
 	_, err = c.Create(ctx, me, dir, "without", cfs.ModeRegular|0o666, 0, "", true)
 	must(t, err)
 	if counter(t, c, "name_operations_behind") != count+1 {
-		t.Error("made at once")
+		t.Error("the create was not queued")
 	}
 }
 
-// TestBehindTogether: makers of one name and of many directories, commands between them, for the race detector.
-func TestBehindTogether(t *testing.T) { inBubble(t, testBehindTogether) }
+// Goroutines create the same names, and mix queued with synchronous operations.
+func TestWriteBehindConcurrentCallers(t *testing.T) { inBubble(t, testWriteBehindConcurrentCallers) }
 
-func testBehindTogether(t *testing.T) {
+func testWriteBehindConcurrentCallers(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
@@ -539,14 +527,14 @@ func testBehindTogether(t *testing.T) {
 		t.Errorf("%+v", a)
 	}
 	if a, err := c.GetAttr(ctx, dir); err != nil || a != cl.attr(dir) {
-		t.Errorf("here %+v, there %+v", a, cl.attr(dir))
+		t.Errorf("client %+v, cluster %+v", a, cl.attr(dir))
 	}
 }
 
-// TestBehindUnlink: what is removed in memory is gone at once, and with few commands; what is open stays until it is closed.
-func TestBehindUnlink(t *testing.T) { inBubble(t, testBehindUnlink) }
+// A queued unlink is visible at once, and an open file survives it until the last close.
+func TestWriteBehindBatchesUnlinks(t *testing.T) { inBubble(t, testWriteBehindBatchesUnlinks) }
 
-func testBehindUnlink(t *testing.T) {
+func testWriteBehindBatchesUnlinks(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
@@ -575,53 +563,24 @@ func testBehindUnlink(t *testing.T) {
 	}
 	must(t, f.Sync(ctx))
 	if is := cl.attr(a.Ino); is.Nlink != 0 || is.Size != 4 {
-		t.Errorf("in the state: %+v", is)
+		t.Errorf("committed: %+v", is)
 	}
 	must(t, f.Close(ctx))
 	client.AwaitReleases(ctx, c)
 	if cl.attr(a.Ino).Ino != 0 {
-		t.Error("it is still there after its last close")
+		t.Error("the orphan still exists after its last close")
 	}
 	if all := names(t, c, dir); len(all) != 0 {
 		t.Errorf("names %v", all)
 	}
 	if n := client.ExclusiveLeases(c); n != 1 {
-		t.Errorf("%d inodes are owned", n)
+		t.Errorf("%d exclusive leases", n)
 	}
 }
 
-// TestBehindRenameIsTheLastWord: what became of a name before something was renamed to it, or away, is not what it is later, when
-// the directory is not this client's any more.
-func TestBehindRenameIsTheLastWord(t *testing.T) { inBubble(t, testBehindRenameIsTheLastWord) }
+func TestWriteBehindErrorsReleaseLocks(t *testing.T) { inBubble(t, testWriteBehindErrorsReleaseLocks) }
 
-func testBehindRenameIsTheLastWord(t *testing.T) {
-	cl := newCluster(t, oneDevice)
-	c, dir := cl.mountWriteBehind(t)
-	ctx := t.Context()
-	make := func(name string) cfs.Ino {
-		a, err := c.Create(ctx, me, dir, name, cfs.ModeRegular|0o644, 0, "", true)
-		must(t, err)
-		return a.Ino
-	}
-	make("final")
-	must(t, c.SyncDir(ctx, dir))
-	i := make("tmp")
-	must(t, c.Unlink(ctx, me, dir, "final"))
-	must(t, c.Rename(ctx, me, dir, "tmp", dir, "final", 0))
-	must(t, c.SyncDir(ctx, dir))
-	must(t, client.ReturnLease(ctx, c, dir))
-	if a, err := c.Lookup(ctx, dir, "final"); err != nil || a.Ino != i {
-		t.Errorf("the new name is %d, %v", a.Ino, err)
-	}
-	if a, err := c.Lookup(ctx, dir, "tmp"); cfs.KindOf(err) != cfs.NotFound {
-		t.Errorf("the old name is %d, %v", a.Ino, err)
-	}
-}
-
-// TestBehindRefusals: what is refused leaves nothing locked.
-func TestBehindRefusals(t *testing.T) { inBubble(t, testBehindRefusals) }
-
-func testBehindRefusals(t *testing.T) {
+func testWriteBehindErrorsReleaseLocks(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
@@ -633,141 +592,23 @@ func testBehindRefusals(t *testing.T) {
 	must(t, err)
 	wantKind(t, c.Unlink(ctx, me, dir, "e"), cfs.IsDir)
 	wantKind(t, c.Rmdir(ctx, me, d.Ino, "f"), cfs.NotDir)
-	wantKind(t, c.Rename(ctx, me, d.Ino, "f", dir, "d", 0), cfs.NotEmpty) // it is in there
+	wantKind(t, c.Rename(ctx, me, d.Ino, "f", dir, "d", 0), cfs.NotEmpty) // The source is inside the target.
 	_, err = c.Create(ctx, me, e.Ino, "g", cfs.ModeRegular|0o644, 0, "", true)
 	must(t, err)
 	must(t, c.SyncDir(ctx, dir))
 }
 
-// found is a directory with files that another client has made and left alone, as a client finds it that has it listed.
-func (cl *cluster) found(t *testing.T, c *client.Client, files int) cfs.Ino {
-	t.Helper()
-	other := cl.mount(t, exclusiveLeases)
-	d, err := other.Create(t.Context(), me, cfs.RootIno, fmt.Sprint("found ", cl.requests.Load()), cfs.ModeDir|0o755, 0, "", true)
-	must(t, err)
-	for k := range files {
-		untar(t, other, d.Ino, fmt.Sprint(k), []byte("content"))
-	}
-	unmount(t, other)
-	if n := len(names(t, c, d.Ino)); n != files {
-		t.Fatalf("%d names", n)
-	}
-	return d.Ino
-}
+// An fsync of a new file commits its entry and data in one command. A rejected write does not fail
+// the others in that command.
+func TestSyncPiggybacksOnQueuedCreate(t *testing.T) { inBubble(t, testSyncPiggybacksOnQueuedCreate) }
 
-// TestAcquired: what is done to a directory that others have made is done with few commands too, once all its names are known.
-func TestAcquired(t *testing.T) { inBubble(t, testAcquired) }
-
-func testAcquired(t *testing.T) {
-	cl := newCluster(t, oneDevice)
-	c, top := cl.mountWriteBehind(t)
-	ctx := t.Context()
-	const files = 100
-	ops, commands := cl.countCommands()
-	runStep(t, "removal", func(t *testing.T) {
-		dir := cl.found(t, c, files)
-		before := commands()
-		for k := range files {
-			must(t, c.Unlink(ctx, me, dir, fmt.Sprint(k)))
-		}
-		if n := len(names(t, c, dir)); n != 0 {
-			t.Errorf("%d names are left", n)
-		}
-		must(t, c.SyncDir(ctx, dir))
-		if n := commands() - before; n > files/5 || ops(cfs.OpUnlink) != files {
-			t.Errorf("%d commands, %d unlinks", n, ops(cfs.OpUnlink))
-		}
-		if a := cl.attr(dir); a.Owner != c.Session() {
-			t.Errorf("its owner is %d", a.Owner)
-		}
-	})
-	runStep(t, "creation", func(t *testing.T) {
-		dir := cl.found(t, c, files)
-		before := commands()
-		for k := range files {
-			untar(t, c, dir, fmt.Sprint("new ", k), []byte("content"))
-		}
-		must(t, c.SyncDir(ctx, dir))
-		if n := commands() - before; n > files/5 {
-			t.Errorf("%d commands", n)
-		}
-		other := cl.mount(t, exclusiveLeases)
-		if n := len(names(t, other, dir)); n != 2*files {
-			t.Errorf("another sees %d names", n)
-		}
-	})
-	runStep(t, "names that are not known", func(t *testing.T) { // they are read when there is a second change
-		dir := cl.found(t, c, files)
-		client.EvictListing(c, dir)
-		testkit.Eventually(t, "it is owned", func() bool {
-			_, err := c.Create(ctx, me, dir, fmt.Sprint("new ", commands()), cfs.ModeRegular|0o600, 0, "", true)
-			must(t, err)
-			return client.HoldsExclusive(c, dir)
-		})
-	})
-	runStep(t, "a tree", func(t *testing.T) {
-		before := commands()
-		for k := range 20 {
-			d, err := c.Create(ctx, me, top, fmt.Sprint(k), cfs.ModeDir|0o755, 0, "", true)
-			must(t, err)
-			_, err = c.Create(ctx, me, d.Ino, "f", cfs.ModeRegular|0o600, 0, "", true)
-			must(t, err)
-			wantKind(t, c.Rmdir(ctx, me, top, fmt.Sprint(k)), cfs.NotEmpty)
-			must(t, c.Unlink(ctx, me, d.Ino, "f"))
-			must(t, c.Rmdir(ctx, me, top, fmt.Sprint(k)))
-			_, err = c.Lookup(ctx, top, fmt.Sprint(k))
-			wantKind(t, err, cfs.NotFound)
-			_, err = c.Create(ctx, me, d.Ino, "g", cfs.ModeRegular|0o600, 0, "", true)
-			if err == nil {
-				t.Error("a name is made in a directory that has gone")
-			}
-		}
-		must(t, c.SyncDir(ctx, top))
-		if a, err := c.GetAttr(ctx, top); err != nil || a.Nlink != 2 || a != cl.attr(top) {
-			t.Errorf("%+v %v, there %+v", a, err, cl.attr(top))
-		}
-		t.Log(commands()-before, "commands")
-	})
-}
-
-// TestAcquiredIsShared: of two that change one directory in turn neither waits for the other each time.
-func TestAcquiredIsShared(t *testing.T) { inBubble(t, testAcquiredIsShared) }
-
-func testAcquiredIsShared(t *testing.T) {
-	cl := newCluster(t, oneDevice)
-	c, _ := cl.mountWriteBehind(t)
-	e, _ := cl.mountWriteBehind(t)
-	ctx := t.Context()
-	dir := cl.found(t, c, 10)
-	for k := range 50 {
-		for who, x := range []*client.Client{c, e} {
-			if n := len(names(t, x, dir)); n != 10+2*k+who {
-				t.Fatalf("%d names after %d, client %d", n, k, who)
-			}
-			_, err := x.Create(ctx, me, dir, fmt.Sprint(who, " ", k), cfs.ModeRegular|0o600, 0, "", true)
-			must(t, err)
-			a, err := x.GetAttr(ctx, dir)
-			must(t, err)
-			if is := cl.attr(dir); !client.HoldsExclusive(x, dir) && a != is {
-				t.Fatalf("here %+v, there %+v", a, is)
-			}
-		}
-	}
-	if n := cl.recalls.count(wire.RecallExclusive); n > 20 {
-		t.Errorf("%d surrenders", n)
-	}
-}
-
-// TestRide: fsync of a new file takes one command for its name and its bytes, and one that the cluster refuses spoils nobody else's.
-func TestRide(t *testing.T) { inBubble(t, testRide) }
-
-func testRide(t *testing.T) {
+func testSyncPiggybacksOnQueuedCreate(t *testing.T) {
 	cl := newCluster(t, oneDevice)
 	c, dir := cl.mountWriteBehind(t)
 	ctx := t.Context()
 	_, commands := cl.countCommands()
 	const files, writers = 20, 8
-	make := func(name string, n int) cfs.Ino {
+	createFile := func(name string, n int) cfs.Ino {
 		a, err := c.Create(ctx, me, dir, name, cfs.ModeRegular|0o600, 0, "", true)
 		must(t, err)
 		f := c.OpenNew(a, unix.O_WRONLY)
@@ -783,14 +624,14 @@ func testRide(t *testing.T) {
 	}
 	before := commands()
 	for k := range files {
-		make(fmt.Sprint("alone ", k), 100+k)
+		createFile(fmt.Sprint("alone ", k), 100+k)
 	}
 	if n := commands() - before; n > files*5/4 {
 		t.Errorf("%d commands for %d files", n, files)
 	}
 	var wg sync.WaitGroup
 	var refused atomic.Int64
-	cl.beforeCommand.set(func(cmd *cfs.Command) { // an epoch that has passed now and then
+	cl.beforeCommand.set(func(cmd *cfs.Command) { // Every fifth write gets a stale epoch.
 		for i := range cmd.Ops {
 			if op := &cmd.Ops[i]; op.Kind == cfs.OpWrite && len(op.Epochs) > 0 && refused.Add(1)%5 == 1 {
 				op.Epochs[0].Epoch--
@@ -801,7 +642,7 @@ func testRide(t *testing.T) {
 	for w := range writers {
 		wg.Go(func() {
 			for k := range files {
-				inos[w] = make(fmt.Sprint(w, " ", k), 100_000*(k%2)+w+1)
+				inos[w] = createFile(fmt.Sprint(w, " ", k), 100_000*(k%2)+w+1)
 			}
 		})
 	}
@@ -823,154 +664,10 @@ func testRide(t *testing.T) {
 	}
 }
 
-// TestReplacing: what takes the place of another file is committed before it does.
-func TestReplacing(t *testing.T) { inBubble(t, testReplacing) }
+// Creates are still queued when there are more files than a client may keep leased.
+func TestWriteBehindBeyondLeaseLimit(t *testing.T) { inBubble(t, testWriteBehindBeyondLeaseLimit) }
 
-func testReplacing(t *testing.T) {
-	cl := newCluster(t, oneDevice)
-	c, dir := cl.mountWriteBehind(t)
-	ctx := t.Context()
-	ops, _ := cl.countCommands()
-	untar(t, c, dir, "config", []byte("content"))
-	cl.beforeCommand.set(func(cmd *cfs.Command) {
-		for i := range cmd.Ops {
-			if op := &cmd.Ops[i]; op.Kind == cfs.OpRename && cl.attr(cl.read(&cfs.Query{Kind: cfs.QueryLookup, Dir: op.Dir, Name: op.Name}).Attr.Ino).Size != 7 {
-				t.Errorf("%s is empty yet and takes the place of %s", op.Name, op.NewName)
-			}
-		}
-	})
-	for range 3 {
-		untar(t, c, dir, "new", []byte("content"))
-		must(t, c.Rename(ctx, me, dir, "new", dir, "config", 0))
-		must(t, c.SyncDir(ctx, dir))
-	}
-	cl.beforeCommand.set(nil)
-	untar(t, c, dir, "new", []byte("content")) // nothing is lost where nothing was
-	before := ops(cfs.OpWrite)
-	must(t, c.Rename(ctx, me, dir, "new", dir, "another", 0))
-	if ops(cfs.OpWrite) != before {
-		t.Error("a file was committed for a rename that replaces nothing")
-	}
-
-	f, err := c.Open(ctx, put(t, c, "rewritten", []byte("old content")), unix.O_RDWR|unix.O_TRUNC)
-	must(t, err)
-	write(t, f, []byte("content"), 0)
-	must(t, f.Close(ctx))
-	testkit.Eventually(t, "it is there without a wait", func() bool { return cl.attr(inoOf(f)).Size == 7 })
-}
-
-// TestBehindRename: names move with few commands, over others too.
-func TestBehindRename(t *testing.T) { inBubble(t, testBehindRename) }
-
-func testBehindRename(t *testing.T) {
-	cl := newCluster(t, oneDevice)
-	c, dir := cl.mountWriteBehind(t)
-	ctx := t.Context()
-	sub, err := c.Create(ctx, me, dir, "sub", cfs.ModeDir|0o755, 0, "", true)
-	must(t, err)
-	_, commands := cl.countCommands()
-	before := commands()
-	const files = 100
-	inos := map[cfs.Ino]bool{}
-	for k := range files {
-		made, err := c.Create(ctx, me, dir, "tmp", cfs.ModeRegular|0o600, 0, "", true)
-		must(t, err)
-		i := made.Ino
-		inos[i] = true
-		to := sub.Ino
-		if k%2 == 0 {
-			to = dir
-		}
-		must(t, c.Rename(ctx, me, dir, "tmp", to, fmt.Sprint(k/4), 0)) // over one of before, each second time
-		_, err = c.Lookup(ctx, dir, "tmp")
-		wantKind(t, err, cfs.NotFound)
-		if a, err := c.Lookup(ctx, to, fmt.Sprint(k/4)); err != nil || a.Ino != i {
-			t.Fatalf("%+v %v", a, err)
-		}
-	}
-	must(t, c.SyncDir(ctx, dir))
-	if n := commands() - before; n > files/2 {
-		t.Errorf("%d commands", n)
-	}
-	left := 0
-	for i := range inos {
-		if cl.attr(i).Nlink == 1 {
-			left++
-		}
-	}
-	other := cl.mount(t, exclusiveLeases)
-	if a, z := names(t, other, dir), names(t, other, sub.Ino); left != files/2 || len(a) != files/4+1 || len(z) != files/4 {
-		t.Errorf("%d files are left, names %v and %v", left, a, z)
-	}
-}
-
-// TestReadWhileMoved: who reads a file waits for nothing that only moves it.
-func TestReadWhileMoved(t *testing.T) { inBubble(t, testReadWhileMoved) }
-
-func testReadWhileMoved(t *testing.T) {
-	cl := newCluster(t, oneDevice)
-	c, dir := cl.mountWriteBehind(t)
-	ctx := t.Context()
-	made, err := c.Create(ctx, me, dir, "old", cfs.ModeRegular|0o600, 0, "", true)
-	must(t, err)
-	f := c.OpenNew(made, unix.O_RDWR)
-	_, err = f.Write(ctx, []byte("content"), 0)
-	must(t, err)
-	must(t, f.Sync(ctx))
-	must(t, f.Close(ctx))
-	must(t, c.SyncDir(ctx, dir))
-	must(t, client.ReturnLease(ctx, c, made.Ino))
-
-	release := cl.stall(t, cfs.OpRename)
-	must(t, c.Rename(ctx, me, dir, "old", dir, "new", 0))
-	soon, cancel := context.WithTimeout(ctx, 10*time.Second)
-	defer cancel()
-	if f, err = c.Open(soon, made.Ino, unix.O_RDONLY); err != nil {
-		t.Fatal(err)
-	}
-	got := make([]byte, 7)
-	if _, err := f.Read(soon, got, 0); err != nil || string(got) != "content" {
-		t.Errorf("%q %v", got, err)
-	}
-	if cl.read(&cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: "old"}).Kind != cfs.KindOK {
-		t.Error("the name had moved before")
-	}
-	release()
-	must(t, f.Close(ctx))
-	must(t, c.SyncDir(ctx, dir))
-}
-
-// TestTimeOfARename: a rename changes the time of what it moves, at once and for good.
-func TestTimeOfARename(t *testing.T) { inBubble(t, testTimeOfARename) }
-
-func testTimeOfARename(t *testing.T) {
-	cl := newCluster(t, oneDevice)
-	c, dir := cl.mountWriteBehind(t)
-	ctx := t.Context()
-	for _, owned := range []bool{true, false} {
-		made, err := c.Create(ctx, me, dir, "old", cfs.ModeRegular|0o600, 0, "", true)
-		must(t, err)
-		if !owned {
-			must(t, c.SyncDir(ctx, dir))
-			must(t, client.ReturnLease(ctx, c, made.Ino))
-		}
-		must(t, c.Rename(ctx, me, dir, "old", dir, "new", 0))
-		now, err := c.GetAttr(ctx, made.Ino)
-		must(t, err)
-		must(t, c.SyncDir(ctx, dir))
-		later, err := c.GetAttr(ctx, made.Ino)
-		must(t, err)
-		if there := cl.attr(made.Ino); now.CtimeNS <= made.CtimeNS || later.CtimeNS != now.CtimeNS || there.CtimeNS != now.CtimeNS {
-			t.Errorf("owned %v: made at %d, %d after the rename, %d when it was committed, %d in the cluster", owned, made.CtimeNS, now.CtimeNS, later.CtimeNS, there.CtimeNS)
-		}
-		must(t, c.Unlink(ctx, me, dir, "new"))
-	}
-}
-
-// More files than a mount may own for long are made in memory all the same, in one directory.
-func TestAllocatedManyFiles(t *testing.T) { inBubble(t, testAllocatedManyFiles) }
-
-func testAllocatedManyFiles(t *testing.T) {
+func testWriteBehindBeyondLeaseLimit(t *testing.T) {
 	noRace(t)
 	const files = 20_000
 	cl := newCluster(t, oneDevice).withoutHooks()
@@ -981,6 +678,6 @@ func testAllocatedManyFiles(t *testing.T) {
 	}
 	must(t, c.SyncDir(t.Context(), dir))
 	if n := counter(t, c, "name_operations_behind"); n < files {
-		t.Errorf("%d of %d files were made in memory", n, files)
+		t.Errorf("%d of %d creates were queued", n, files)
 	}
 }

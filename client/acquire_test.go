@@ -1,0 +1,134 @@
+package client_test
+
+import (
+	"fmt"
+	"testing"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/wire"
+)
+
+// listedDir returns a directory of files that another client has created, and that c has listed.
+func (cl *cluster) listedDir(t *testing.T, c *client.Client, files int) cfs.Ino {
+	t.Helper()
+	other := cl.mount(t, exclusiveLeases)
+	d, err := other.Create(t.Context(), me, cfs.RootIno, fmt.Sprint("found ", cl.requests.Load()), cfs.ModeDir|0o755, 0, "", true)
+	must(t, err)
+	for k := range files {
+		untar(t, other, d.Ino, fmt.Sprint(k), []byte("content"))
+	}
+	unmount(t, other)
+	if n := len(names(t, c, d.Ino)); n != files {
+		t.Fatalf("%d names", n)
+	}
+	return d.Ino
+}
+
+// A client that has listed another client's directory can lease it and queue changes.
+func TestWriteBehindAcquiresExistingDirectory(t *testing.T) {
+	inBubble(t, testWriteBehindAcquiresExistingDirectory)
+}
+
+func testWriteBehindAcquiresExistingDirectory(t *testing.T) {
+	cl := newCluster(t, oneDevice)
+	c, top := cl.mountWriteBehind(t)
+	ctx := t.Context()
+	const files = 100
+	ops, commands := cl.countCommands()
+	runStep(t, "removal", func(t *testing.T) {
+		dir := cl.listedDir(t, c, files)
+		before := commands()
+		for k := range files {
+			must(t, c.Unlink(ctx, me, dir, fmt.Sprint(k)))
+		}
+		if n := len(names(t, c, dir)); n != 0 {
+			t.Errorf("%d names are left", n)
+		}
+		must(t, c.SyncDir(ctx, dir))
+		if n := commands() - before; n > files/5 || ops(cfs.OpUnlink) != files {
+			t.Errorf("%d commands, %d unlinks", n, ops(cfs.OpUnlink))
+		}
+		if a := cl.attr(dir); a.Owner != c.Session() {
+			t.Errorf("the lease holder is %d", a.Owner)
+		}
+	})
+	runStep(t, "creation", func(t *testing.T) {
+		dir := cl.listedDir(t, c, files)
+		before := commands()
+		for k := range files {
+			untar(t, c, dir, fmt.Sprint("new ", k), []byte("content"))
+		}
+		must(t, c.SyncDir(ctx, dir))
+		if n := commands() - before; n > files/5 {
+			t.Errorf("%d commands", n)
+		}
+		other := cl.mount(t, exclusiveLeases)
+		if n := len(names(t, other, dir)); n != 2*files {
+			t.Errorf("another client sees %d names", n)
+		}
+	})
+	runStep(t, "names that are not known", func(t *testing.T) { // The second change lists the directory.
+		dir := cl.listedDir(t, c, files)
+		client.EvictListing(c, dir)
+		testkit.Eventually(t, "an exclusive lease", func() bool {
+			_, err := c.Create(ctx, me, dir, fmt.Sprint("new ", commands()), cfs.ModeRegular|0o600, 0, "", true)
+			must(t, err)
+			return client.HoldsExclusive(c, dir)
+		})
+	})
+	runStep(t, "a tree", func(t *testing.T) {
+		before := commands()
+		for k := range 20 {
+			d, err := c.Create(ctx, me, top, fmt.Sprint(k), cfs.ModeDir|0o755, 0, "", true)
+			must(t, err)
+			_, err = c.Create(ctx, me, d.Ino, "f", cfs.ModeRegular|0o600, 0, "", true)
+			must(t, err)
+			wantKind(t, c.Rmdir(ctx, me, top, fmt.Sprint(k)), cfs.NotEmpty)
+			must(t, c.Unlink(ctx, me, d.Ino, "f"))
+			must(t, c.Rmdir(ctx, me, top, fmt.Sprint(k)))
+			_, err = c.Lookup(ctx, top, fmt.Sprint(k))
+			wantKind(t, err, cfs.NotFound)
+			_, err = c.Create(ctx, me, d.Ino, "g", cfs.ModeRegular|0o600, 0, "", true)
+			if err == nil {
+				t.Error("a create succeeded in a removed directory")
+			}
+		}
+		must(t, c.SyncDir(ctx, top))
+		if a, err := c.GetAttr(ctx, top); err != nil || a.Nlink != 2 || a != cl.attr(top) {
+			t.Errorf("%+v %v, cluster %+v", a, err, cl.attr(top))
+		}
+		t.Log(commands()-before, "commands")
+	})
+}
+
+// Two clients that alternate in one directory do not recall its lease for every change.
+func TestContendedDirectoryIsNotReacquired(t *testing.T) {
+	inBubble(t, testContendedDirectoryIsNotReacquired)
+}
+
+func testContendedDirectoryIsNotReacquired(t *testing.T) {
+	cl := newCluster(t, oneDevice)
+	c, _ := cl.mountWriteBehind(t)
+	e, _ := cl.mountWriteBehind(t)
+	ctx := t.Context()
+	dir := cl.listedDir(t, c, 10)
+	for k := range 50 {
+		for who, x := range []*client.Client{c, e} {
+			if n := len(names(t, x, dir)); n != 10+2*k+who {
+				t.Fatalf("%d names after %d, client %d", n, k, who)
+			}
+			_, err := x.Create(ctx, me, dir, fmt.Sprint(who, " ", k), cfs.ModeRegular|0o600, 0, "", true)
+			must(t, err)
+			a, err := x.GetAttr(ctx, dir)
+			must(t, err)
+			if is := cl.attr(dir); !client.HoldsExclusive(x, dir) && a != is {
+				t.Fatalf("client %+v, cluster %+v", a, is)
+			}
+		}
+	}
+	if n := cl.recalls.count(wire.RecallExclusive); n > 20 {
+		t.Errorf("%d lease returns", n)
+	}
+}
