@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // patchy makes a file with stripes, inline bytes, holes, and what is only allocated;
@@ -165,6 +166,7 @@ func testCopyOfALostWrite(t *testing.T) {
 func TestCopyOfManyExtents(t *testing.T) { inBubble(t, testCopyOfManyExtents) }
 
 func testCopyOfManyExtents(t *testing.T) {
+	testkit.Bulk(t)
 	cl := newCluster(t, oneDevice).withoutHooks()
 	c := cl.mount(t)
 	f := create(t, c, "f")

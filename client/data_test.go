@@ -550,6 +550,7 @@ func testBlocksBeforeTheCommit(t *testing.T) {
 func TestOverwriteOfManyExtents(t *testing.T) { inBubble(t, testOverwriteOfManyExtents) }
 
 func testOverwriteOfManyExtents(t *testing.T) {
+	testkit.Bulk(t)
 	cl := newCluster(t, sixDevices).withoutHooks()
 	c := cl.mount(t)
 	f := create(t, c, "f")

@@ -5,11 +5,14 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestRandomReadsReuseExtentRuns(t *testing.T) { inBubble(t, testRandomReadsReuseExtentRuns) }
 
 func testRandomReadsReuseExtentRuns(t *testing.T) {
+	testkit.Bulk(t)
 	const block, blocks = 4096, 2048
 	cl := newCluster(t, oneDevice).withoutHooks()
 	data := make([]byte, blocks*block)

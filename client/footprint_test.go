@@ -101,6 +101,7 @@ func testAllocatedByAWalk(t *testing.T) {
 	if n := walk(t, c, func(cfs.Attr) {}); n != *walkFiles {
 		t.Errorf("%d files, want %d", n, *walkFiles)
 	}
+	cl.expire(c.Session()) // The leader's record of the leases is not the client's memory.
 	if grown := heap() - before; grown > maxFootprint {
 		t.Errorf("a walk of %d files left %d bytes, more than %d", *walkFiles, grown, maxFootprint)
 	} else {

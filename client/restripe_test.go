@@ -101,6 +101,7 @@ func (cl *cluster) swaps(fn func(cmd *cfs.Command)) {
 func TestRestripeOverwrites(t *testing.T) { inBubble(t, testRestripeOverwrites) }
 
 func testRestripeOverwrites(t *testing.T) {
+	testkit.Bulk(t)
 	cl := newCluster(t, sixDevices).withoutHooks()
 	c, r := cl.mount(t), cl.mount(t)
 	ino, data := overwritten(t, c, "f", 1000)
@@ -125,6 +126,7 @@ func testRestripeOverwrites(t *testing.T) {
 
 // TestRestripeManyRows: more rows than one command can name.
 func TestRestripeManyRows(t *testing.T) {
+	testkit.Bulk(t)
 	for _, c := range []struct{ rows, bytes, gap, after int }{
 		{2500, 100, 0, 1},   // one run: each command replaces what the one before it has made, too
 		{600, 150, 40, 600}, // one row for each run, all in the same stripe
@@ -157,6 +159,7 @@ func TestRestripeManyRows(t *testing.T) {
 func TestRestripeRowBound(t *testing.T) { inBubble(t, testRestripeRowBound) }
 
 func testRestripeRowBound(t *testing.T) {
+	testkit.Bulk(t)
 	cl := newCluster(t, sixDevices).withoutHooks()
 	c := cl.mount(t)
 	ino := put(t, c, "f", nil)
@@ -220,6 +223,7 @@ func testRestripeHoles(t *testing.T) {
 func TestRestripeEdges(t *testing.T) { inBubble(t, testRestripeEdges) }
 
 func testRestripeEdges(t *testing.T) {
+	testkit.Bulk(t)
 	cl := newCluster(t, sixDevices).withoutHooks()
 	c := cl.mount(t)
 	data := randomBytes(1, 3*testWindow)
