@@ -69,7 +69,8 @@ func testWriteBehindAcquiresExistingDirectory(t *testing.T) {
 			t.Errorf("another client sees %d names", n)
 		}
 	})
-	runStep(t, "names that are not known", func(t *testing.T) { // The second change lists the directory.
+	// The second change lists the directory.
+	runStep(t, "names that are not known", func(t *testing.T) {
 		dir := cl.listedDir(t, c, files)
 		client.EvictListing(c, dir)
 		testkit.Eventually(t, "an exclusive lease", func() bool {

@@ -346,7 +346,8 @@ func testFlushEndsAfterSessionExpiry(t *testing.T) {
 	<-arrived
 	mode(0o601)
 	cl.expire(c.Session())
-	_, err := c.Create(ctx, me, cfs.RootIno, "g", cfs.ModeRegular|0o644, 0, "", true) // finds the expiry
+	// finds the expiry
+	_, err := c.Create(ctx, me, cfs.RootIno, "g", cfs.ModeRegular|0o644, 0, "", true)
 	must(t, err)
 	release()
 	must(t, within(t, "the first flush", func() error { return <-first }))

@@ -592,7 +592,8 @@ func testWriteBehindErrorsReleaseLocks(t *testing.T) {
 	must(t, err)
 	wantKind(t, c.Unlink(ctx, me, dir, "e"), cfs.IsDir)
 	wantKind(t, c.Rmdir(ctx, me, d.Ino, "f"), cfs.NotDir)
-	wantKind(t, c.Rename(ctx, me, d.Ino, "f", dir, "d", 0), cfs.NotEmpty) // The source is inside the target.
+	// The source is inside the target.
+	wantKind(t, c.Rename(ctx, me, d.Ino, "f", dir, "d", 0), cfs.NotEmpty)
 	_, err = c.Create(ctx, me, e.Ino, "g", cfs.ModeRegular|0o644, 0, "", true)
 	must(t, err)
 	must(t, c.SyncDir(ctx, dir))
