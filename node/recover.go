@@ -7,7 +7,6 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/raftmeta"
 	"github.com/claudefs/claudefs/wire"
@@ -21,7 +20,7 @@ type Survivor struct {
 	Level      cfs.Level // the feature level before the recovery
 	Recoveries uint32    // the number of the last recovery that the server has seen
 	// MasterKeys must be set before Recover if the replica is encrypted.
-	MasterKeys *masterkey.Ring
+	MasterKeys *MasterKeys
 
 	dir *dataDir
 }

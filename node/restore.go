@@ -15,7 +15,6 @@ import (
 	"github.com/claudefs/claudefs/internal/backup"
 	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/internal/hostfs"
-	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/pki"
@@ -33,7 +32,7 @@ type RestoreConfig struct {
 	// KeyFile holds the key of a backup that is not encrypted with a master key. The default is From
 	// with the suffix ".key".
 	KeyFile    string
-	MasterKeys *masterkey.Ring
+	MasterKeys *MasterKeys
 	// ClusterID, if set, must be the name of the backup's cluster.
 	ClusterID string
 	// NodeID is the server to restore. The default is the owner of Devices, or else the first voter.

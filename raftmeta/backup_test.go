@@ -165,7 +165,7 @@ func TestRestoreBoundsItsBatches(t *testing.T) {
 
 // restoreFile restores a backup as node 1, and returns the replica's configuration.
 func restoreFile(t testing.TB, path string, ring *masterkey.Ring) Config {
-	f, err := backup.Open(path)
+	f, err := OpenBackup(path)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -12,6 +12,10 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/kv"
 )
 
+// OpenBackup opens a file for RestoreOptions.File. Its FindKey method returns RestoreOptions.Key.
+// The caller closes it.
+func OpenBackup(path string) (*backup.File, error) { return backup.Open(path) }
+
 // RestoreOptions are the inputs of Restore.
 type RestoreOptions struct {
 	File *backup.File

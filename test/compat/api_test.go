@@ -20,6 +20,9 @@ const module = "github.com/claudefs/claudefs/"
 // private matches the packages that other modules cannot or should not import.
 var private = regexp.MustCompile(`^(cmd|test)(/|$)|(^|/)internal(/|$)`)
 
+// internalType matches the name of an internal type that the API exposes.
+var internalType = regexp.MustCompile(`[\w/]*internal/[\w/]+\.\w+`)
+
 // goCommand runs the go command in the module's root and returns its output.
 func goCommand(t *testing.T, args ...string) string {
 	t.Helper()
@@ -64,8 +67,9 @@ func checkAPI(t testing.TB, path string, pkgs []*types.Package, update bool) {
 	var names []string
 	listed := map[string]bool{}
 	for _, line := range ReadList(t, path) {
-		name, _, _ := strings.Cut(line, ": ")
+		name, description, _ := strings.Cut(line, ": ")
 		names, listed[name] = append(names, name), true
+		names = append(names, internalType.FindAllString(description, -1)...)
 	}
 	items := slices.DeleteFunc(listAPI(pkgs, names), func(item string) bool {
 		name, _, _ := strings.Cut(item, ": ")

@@ -34,6 +34,10 @@ func listAPI(pkgs []*types.Package, listed []string) []string {
 			if obj := pkg.Scope().Lookup(name); obj.Exported() {
 				objects[objectName(obj)] = obj
 				names = append(names, objectName(obj))
+				// An internal type keeps its listed name when it gains a public alias.
+				if t, ok := types.Unalias(obj.Type()).(*types.Named); ok && inModule(t.Obj()) {
+					objects[objectName(t.Obj())] = t.Obj()
+				}
 			}
 		}
 	}
