@@ -80,6 +80,7 @@ func (v *survey) health() Health {
 	h.checkNodes(v)
 	h.checkReplicas(v)
 	h.checkLinks(v)
+	h.checkFaultInjection(v)
 	h.checkDevices(v.State)
 	h.checkJobSpace(v.State)
 	h.checkRewrites(v.State)

@@ -56,3 +56,12 @@ func (h *Health) checkLinks(v *survey) {
 		}
 	}
 }
+
+// checkFaultInjection warns of servers whose I/O and clock a test can disturb.
+func (h *Health) checkFaultInjection(v *survey) {
+	for _, server := range v.servers {
+		if server.Reply.GetFaultInjection() {
+			h.warn(stepFaultInjection, "fault injection is enabled on node %d", server.Node.ID)
+		}
+	}
+}

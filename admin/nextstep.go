@@ -19,6 +19,7 @@ const (
 	stepMetadataSpace  = "Free space on the disk of the server's data directory, or delete files and snapshots."
 	stepDamagedReplica = `The server rebuilds it from the other voters: check its log and its disk. If it is the only voter, see "cfs server restore --help".`
 	stepStalledVoter   = "Check the server's log, its metadata disk and its link to the leader. Do not stop another voter meanwhile."
+	stepFaultInjection = "Unless this is a test cluster, restart the server without CLAUDEFS_FAULT_DIR in its environment."
 	stepLink           = "Check the routes, firewalls and MTU between the two machines."
 
 	stepUnreadable = "Bring back the nodes and devices that are down. Do not remove or format them: they hold data that is needed."

@@ -186,6 +186,7 @@ func (n *Node) retire(id cfs.DeviceID) {
 func (n *Node) inspect() *wirepb.InspectReply {
 	reply := &wirepb.InspectReply{NodeId: uint32(n.cfg.NodeID), Devices: n.store.Inspect(), Fills: n.store.Fills(), BackupError: n.backups.lastFailure()}
 	reply.Site, reply.ReplicationTarget, reply.FailureDomain = n.cfg.siteID(), n.cfg.ReplicationTarget, n.cfg.FailureDomain
+	reply.FaultInjection = n.cfg.FaultInjection
 	reply.ReplicaDamage = n.repair.describe()
 	if bad := n.unreachable.Load(); bad != nil {
 		reply.Unreachable = *bad

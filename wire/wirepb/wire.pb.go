@@ -7819,6 +7819,7 @@ type InspectReply struct {
 	MetadataDiskFull  bool                   `protobuf:"varint,10,opt,name=metadata_disk_full,json=metadataDiskFull,proto3" json:"metadata_disk_full,omitempty"`
 	MetadataDiskLow   bool                   `protobuf:"varint,11,opt,name=metadata_disk_low,json=metadataDiskLow,proto3" json:"metadata_disk_low,omitempty"` // it is nearly full
 	ReplicaDamage     string                 `protobuf:"bytes,12,opt,name=replica_damage,json=replicaDamage,proto3" json:"replica_damage,omitempty"`          // why its replica has to be rebuilt
+	FaultInjection    bool                   `protobuf:"varint,13,opt,name=fault_injection,json=faultInjection,proto3" json:"fault_injection,omitempty"`      // it obeys CLAUDEFS_FAULT_DIR
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -7935,6 +7936,13 @@ func (x *InspectReply) GetReplicaDamage() string {
 		return x.ReplicaDamage
 	}
 	return ""
+}
+
+func (x *InspectReply) GetFaultInjection() bool {
+	if x != nil {
+		return x.FaultInjection
+	}
+	return false
 }
 
 // FailedDevice is a device that a server is running without.
@@ -10088,7 +10096,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x17\n" +
 	"\afrom_ns\x18\x04 \x01(\x12R\x06fromNs\x12\x13\n" +
-	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xfb\x03\n" +
+	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xa4\x04\n" +
 	"\fInspectReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\rR\x06nodeId\x123\n" +
 	"\adevices\x18\x02 \x03(\v2\x19.claudefs.wire.DeviceInfoR\adevices\x12)\n" +
@@ -10102,7 +10110,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x12metadata_disk_full\x18\n" +
 	" \x01(\bR\x10metadataDiskFull\x12*\n" +
 	"\x11metadata_disk_low\x18\v \x01(\bR\x0fmetadataDiskLow\x12%\n" +
-	"\x0ereplica_damage\x18\f \x01(\tR\rreplicaDamage\"H\n" +
+	"\x0ereplica_damage\x18\f \x01(\tR\rreplicaDamage\x12'\n" +
+	"\x0ffault_injection\x18\r \x01(\bR\x0efaultInjection\"H\n" +
 	"\fFailedDevice\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/claudefs/claudefs/node"
 )
 
 const (
@@ -49,4 +51,15 @@ func fault(ctx context.Context, dir, kind string, nodeID uint16) func() time.Dur
 		}
 	}()
 	return func() time.Duration { return time.Duration(now.Load()) }
+}
+
+// injectFaults makes a server obey the files in dir, and say so. It does nothing if dir is empty.
+func injectFaults(ctx context.Context, cfg *node.Config, dir string) {
+	id := uint16(cfg.NodeID)
+	cfg.ReadDelay = fault(ctx, dir, faultRead, id)
+	cfg.SyncDelay = fault(ctx, dir, faultSync, id)
+	cfg.ClockJump = fault(ctx, dir, faultClock, id)
+	if cfg.FaultInjection = dir != ""; cfg.FaultInjection {
+		cfg.Logger.Warn("fault injection is enabled: files in "+faultDirEnv+" can delay I/O and shift the clock", "dir", dir)
+	}
 }

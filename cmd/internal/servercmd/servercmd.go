@@ -160,10 +160,6 @@ func (f *flags) run(cmd *cobra.Command) error {
 		return err
 	}
 	id := uint16(f.nodeID.Number)
-	faults := os.Getenv(faultDirEnv)
-	f.cfg.ReadDelay = fault(cmd.Context(), faults, faultRead, id)
-	f.cfg.SyncDelay = fault(cmd.Context(), faults, faultSync, id)
-	f.cfg.ClockJump = fault(cmd.Context(), faults, faultClock, id)
 	f.cfg.TLS, f.cfg.NoTraces = bool(f.tls), !bool(f.trace)
 	f.cfg.ScrubBytesPerSecond, f.cfg.MetadataCacheBytes = int64(f.scrub), int64(f.cache)
 	f.cfg.MaxInlineBytes = uint64(f.inline)
@@ -174,6 +170,7 @@ func (f *flags) run(cmd *cobra.Command) error {
 	if f.cfg.Logger = log; cmd.Flags().Changed("node-id") {
 		f.cfg.Logger = log.With("node", f.nodeID.String())
 	}
+	injectFaults(cmd.Context(), &f.cfg, os.Getenv(faultDirEnv))
 	go tuneCollector(cmd.Context())
 	go sysmon.Relax(cmd.Context(), log)
 	srv, err := node.Start(cmd.Context(), f.cfg)
