@@ -74,7 +74,7 @@
 // a handler. Services propose as clients do, and never hold a lock that the Raft loop takes while
 // they do. Only the control loop changes nodes, devices and jobs, also for an administrator.
 // Lock order: lockWaits.turn, then a view of the state, then lockWaits.mu; the loop
-// takes leases.mu and lockWaits.mu alone, for moments, and nothing under them.
+// takes leases.mu and lockWaits.mu only briefly.
 // sessionTable.mu is a leaf, which may be taken under leases.mu or ledger.mu.
 //
 // # Session invariants

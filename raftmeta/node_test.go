@@ -570,3 +570,27 @@ func testMetrics(t *testing.T) {
 		}
 	}
 }
+
+// A command without operations raises the floor of its session.
+func TestFloorOfAnIdleSession(t *testing.T) { inBubble(t, testFloorOfAnIdleSession) }
+
+func testFloorOfAnIdleSession(t *testing.T) {
+	c := newCluster(t, 1, nil)
+	s := c.session()
+	fate := func() cfs.Fate {
+		a, err := c.query(&cfs.Query{Kind: cfs.QueryFates, Stripes: []cfs.StripeRef{{PG: 1, Stripe: cfs.StripeID{Session: s, Counter: 5}}}})
+		if err != nil || len(a.Fates) != 1 {
+			t.Fatalf("%v %+v", err, a)
+		}
+		return a.Fates[0]
+	}
+	if f := fate(); f != cfs.FatePending {
+		t.Errorf("fate %d before", f)
+	}
+	if r, err := c.command(&cfs.Command{Session: s, Seq: 1, Floor: 6}); err != nil || r.Kind != cfs.KindOK || len(r.Results) != 0 {
+		t.Errorf("%v %+v", err, r)
+	}
+	if f := fate(); f != cfs.FateDead {
+		t.Errorf("fate %d after", f)
+	}
+}

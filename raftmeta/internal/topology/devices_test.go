@@ -87,8 +87,8 @@ func TestRebalanceOfUnavailableDevice(t *testing.T) {
 		test.dev.ID = job.Device
 		m := &cfs.Map{Devices: []cfs.Device{test.dev}, Jobs: []cfs.Job{job}}
 		var got []cfs.JobState
-		for _, req := range placement.PlanJobs(m, none, func(cfs.PGID, int) uint64 { return 0 }) {
-			got = append(got, req.Job.State)
+		for _, change := range placement.PlanJobs(m, none, func(cfs.PGID, int) uint64 { return 0 }) {
+			got = append(got, change.Job.State)
 		}
 		if !slices.Equal(got, test.want) {
 			t.Errorf("%+v: job %v, want %v", test.dev, got, test.want)

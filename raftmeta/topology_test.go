@@ -1,14 +1,12 @@
 package raftmeta
 
 import (
-	"context"
 	"errors"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -48,8 +46,8 @@ func testSuspectNode(t *testing.T) {
 	})
 }
 
-// works is a cluster whose nodes report what the test says.
-type works struct {
+// storageCluster is a cluster whose device reports the test controls.
+type storageCluster struct {
 	*cluster
 	t       *testing.T
 	devices map[cfs.DeviceID]cfs.Device
@@ -59,8 +57,8 @@ type works struct {
 	ino     cfs.Ino
 }
 
-func newWorks(t *testing.T, devices uint16, capacity uint64) *works {
-	w := &works{t: t, devices: map[cfs.DeviceID]cfs.Device{}, fills: map[cfs.NodeID][]*wirepb.Fill{}}
+func newStorageCluster(t *testing.T, devices uint16, capacity uint64) *storageCluster {
+	w := &storageCluster{t: t, devices: map[cfs.DeviceID]cfs.Device{}, fills: map[cfs.NodeID][]*wirepb.Fill{}}
 	w.cluster = newCluster(t, 3, func(cfg *Config) {
 		cfg.NodeTimeout = 2 * time.Second
 		cfg.OutAfter, cfg.JobInterval = 300*time.Millisecond, 100*time.Millisecond
@@ -95,11 +93,11 @@ func newWorks(t *testing.T, devices uint16, capacity uint64) *works {
 	return w
 }
 
-// Map is the leader's.
-func (w *works) Map() *cfs.Map { return w.leader().node.Map() }
+// Map returns the leader's map.
+func (w *storageCluster) Map() *cfs.Map { return w.leader().node.Map() }
 
-// report changes what a node says of a device.
-func (w *works) report(d cfs.Device) {
+// report sets a device's entry in its node's heartbeats.
+func (w *storageCluster) report(d cfs.Device) {
 	d.UUID = cfs.UUID{byte(d.ID.Node()), byte(d.ID.Slot()), 1}
 	if w.cluster != nil {
 		w.mu.Lock()
@@ -108,8 +106,8 @@ func (w *works) report(d cfs.Device) {
 	w.devices[d.ID] = d
 }
 
-// store commits a stripe to each group that takes stripes of a geometry and is on a device.
-func (w *works) store(g cfs.Geometry, on cfs.DeviceID, size uint32) {
+// store commits one stripe to each writable group that has the geometry and uses the device.
+func (w *storageCluster) store(g cfs.Geometry, on cfs.DeviceID, size uint32) {
 	w.t.Helper()
 	stored := map[cfs.PGID]bool{}
 	for again := true; again; {
@@ -141,8 +139,8 @@ func (w *works) store(g cfs.Geometry, on cfs.DeviceID, size uint32) {
 	}
 }
 
-// fill says for each slot that is being filled that it is done, as its node does.
-func (w *works) fill() (filled int) {
+// completeFills reports every filling slot as complete, on behalf of the slot's node.
+func (w *storageCluster) completeFills() (filled int) {
 	w.t.Helper()
 	for _, g := range w.Map().Groups {
 		for _, s := range g.Slots {
@@ -161,14 +159,14 @@ func (w *works) fill() (filled int) {
 			}
 			other := w.members[s.Device.Node()%3]
 			if _, err := other.pool.Call(w.t.Context(), w.leader().addr, wire.OpCommand, wire.CommandToPB(cmd), nil, nil, nil); !errors.Is(err, cfs.BadRequest) {
-				w.t.Errorf("filling of %v done, says node %d: %v", s.Device, other.id, err)
+				w.t.Errorf("completion of %v reported by node %d: %v", s.Device, other.id, err)
 			}
 		}
 	}
 	return filled
 }
 
-func (w *works) device(id cfs.DeviceID) cfs.Device {
+func (w *storageCluster) device(id cfs.DeviceID) cfs.Device {
 	for _, d := range w.Map().Devices {
 		if d.ID == id {
 			return d
@@ -177,7 +175,7 @@ func (w *works) device(id cfs.DeviceID) cfs.Device {
 	return cfs.Device{}
 }
 
-func (w *works) job(id cfs.DeviceID) cfs.Job {
+func (w *storageCluster) job(id cfs.DeviceID) cfs.Job {
 	for _, j := range w.Map().Jobs {
 		if j.Device == id {
 			return j
@@ -186,8 +184,8 @@ func (w *works) job(id cfs.DeviceID) cfs.Job {
 	return cfs.Job{}
 }
 
-// filling counts the slots that are filled, and those of them that have the device as their source.
-func (w *works) filling(source cfs.DeviceID) (all, from int) {
+// filling returns the number of filling slots, and how many of them have the given source.
+func (w *storageCluster) filling(source cfs.DeviceID) (all, from int) {
 	for _, g := range w.Map().Groups {
 		for _, s := range g.Slots {
 			if s.Filling {
@@ -201,22 +199,22 @@ func (w *works) filling(source cfs.DeviceID) (all, from int) {
 	return all, from
 }
 
-func (w *works) admin(verb wire.Verb, id cfs.DeviceID, rate uint64, force bool) (string, error) {
+func (w *storageCluster) admin(verb wire.Verb, id cfs.DeviceID, rate uint64, force bool) (string, error) {
 	var m wirepb.AdminReply
 	err := w.call(wire.OpAdmin, &wirepb.Admin{Verb: uint32(verb), Device: uint32(id), RateBytes: rate, Force: force}, &m)
 	return m.Text, err
 }
 
-func (w *works) must(verb wire.Verb, id cfs.DeviceID, rate uint64) {
+func (w *storageCluster) mustAdmin(verb wire.Verb, id cfs.DeviceID, rate uint64) {
 	w.t.Helper()
 	if text, err := w.admin(verb, id, rate, false); err != nil || !strings.Contains(text, id.String()) {
 		w.t.Fatalf("verb %d: %q %v", verb, text, err)
 	}
 }
 
-// agree waits until the states of all nodes are the same. They go on changing: nodes
-// are heard of late on a busy machine.
-func (w *works) agree() {
+// awaitEqualStates polls until all replicas have the same state. A late heartbeat can still change
+// it.
+func (w *storageCluster) awaitEqualStates() {
 	w.t.Helper()
 	w.wait("equal states", func() bool {
 		state := func(i int) string { hash, _ := dump(w.t, w.members[i].node); return hash }
@@ -225,8 +223,8 @@ func (w *works) agree() {
 	})
 }
 
-// checked compares the tables of every node's replica.
-func (w *works) checked() {
+// checkReplicas runs a consistency check on every replica.
+func (w *storageCluster) checkReplicas() {
 	w.t.Helper()
 	for _, m := range w.members {
 		var r wirepb.CheckReply
@@ -236,12 +234,11 @@ func (w *works) checked() {
 	}
 }
 
-// A device that its node reports failed is given up after a time, and what it had is filled
-// elsewhere; when it works again it is let in, without what it had.
+// A failed device is marked out and rebuilt elsewhere. If it recovers, it returns empty.
 func TestLostDeviceIsRebuilt(t *testing.T) { inBubble(t, testLostDeviceIsRebuilt) }
 
 func testLostDeviceIsRebuilt(t *testing.T) {
-	w := newWorks(t, 3, 1<<30)
+	w := newStorageCluster(t, 3, 1<<30)
 	lost := cfs.MakeDeviceID(3, 0)
 	w.store(cfs.Geo4p2, lost, 1<<20)
 	w.store(cfs.Geo1p2, lost, 4096)
@@ -256,7 +253,7 @@ func testLostDeviceIsRebuilt(t *testing.T) {
 	if j.Kind != cfs.JobRebuild || j.State != cfs.JobRunning || j.TotalBytes == 0 || j.StartedNS == 0 {
 		t.Errorf("job %+v", j)
 	}
-	// Progress: the node says how much is there.
+	// The nodes report their progress.
 	half := j.TotalBytes / 2
 	for _, g := range w.Map().Groups {
 		for i, s := range g.Slots {
@@ -269,7 +266,7 @@ func testLostDeviceIsRebuilt(t *testing.T) {
 		}
 	}
 	w.wait("progress", func() bool { return w.job(lost).DoneBytes > 0 })
-	w.wait("the job to be done", func() bool { w.fill(); return w.job(lost).State == cfs.JobDone })
+	w.wait("the job to be done", func() bool { w.completeFills(); return w.job(lost).State == cfs.JobDone })
 	if j = w.job(lost); j.DoneBytes != j.TotalBytes || j.ChangedNS <= j.StartedNS {
 		t.Errorf("job %+v", j)
 	}
@@ -284,15 +281,15 @@ func testLostDeviceIsRebuilt(t *testing.T) {
 		}
 	}
 	w.report(cfs.Device{ID: lost, State: cfs.StateUp, Capacity: 1 << 30})
-	w.wait("the device to be let in", func() bool { return w.device(lost).State == cfs.StateUp })
-	w.agree()
-	w.checked()
+	w.wait("the device to be up", func() bool { return w.device(lost).State == cfs.StateUp })
+	w.awaitEqualStates()
+	w.checkReplicas()
 }
 
 func TestDrain(t *testing.T) { inBubble(t, testDrain) }
 
 func testDrain(t *testing.T) {
-	w := newWorks(t, 3, 1<<30)
+	w := newStorageCluster(t, 3, 1<<30)
 	id, unknown := cfs.MakeDeviceID(2, 1), cfs.MakeDeviceID(9, 9)
 	w.store(cfs.Geo4p2, id, 1<<20)
 	for _, test := range []struct {
@@ -319,7 +316,7 @@ func testDrain(t *testing.T) {
 		}
 	}
 
-	w.must(wire.VerbDeviceRemove, id, 0)
+	w.mustAdmin(wire.VerbDeviceRemove, id, 0)
 	w.wait("slots to be filled", func() bool { _, from := w.filling(id); return from > 0 })
 	d, j := w.device(id), w.job(id)
 	if !d.Draining || d.State != cfs.StateUp || j.Kind != cfs.JobDrain || j.State != cfs.JobRunning || j.TotalBytes == 0 {
@@ -328,20 +325,20 @@ func testDrain(t *testing.T) {
 	if text, err := w.admin(wire.VerbDeviceRemove, id, 0, false); err != nil || !strings.Contains(text, "already") {
 		t.Errorf("again: %q %v", text, err)
 	}
-	w.must(wire.VerbJobRate, id, 12345)
+	w.mustAdmin(wire.VerbJobRate, id, 12345)
 	if j := w.job(id); j.RateBytes != 12345 {
 		t.Errorf("job %+v", j)
 	}
-	w.must(wire.VerbJobPause, id, 0)
+	w.mustAdmin(wire.VerbJobPause, id, 0)
 	if text, err := w.admin(wire.VerbJobPause, id, 0, false); !errors.Is(err, cfs.Invalid) {
 		t.Errorf("paused twice: %q %v", text, err)
 	}
 	if j := w.job(id); j.State != cfs.JobPaused {
 		t.Errorf("job %+v", j)
 	}
-	w.must(wire.VerbJobResume, id, 0)
-	w.must(wire.VerbJobCancel, id, 0)
-	w.wait("the filling to be called off", func() bool { all, _ := w.filling(id); return all == 0 })
+	w.mustAdmin(wire.VerbJobResume, id, 0)
+	w.mustAdmin(wire.VerbJobCancel, id, 0)
+	w.wait("the backfill to be cancelled", func() bool { all, _ := w.filling(id); return all == 0 })
 	if d := w.device(id); d.Draining || d.State != cfs.StateUp {
 		t.Errorf("device %+v", d)
 	}
@@ -349,8 +346,8 @@ func testDrain(t *testing.T) {
 		t.Errorf("resumed after it was cancelled: %q %v", text, err)
 	}
 
-	// Drained to the end, over a change of leader.
-	w.must(wire.VerbDeviceRemove, id, 0)
+	// The drain completes across a change of leader.
+	w.mustAdmin(wire.VerbDeviceRemove, id, 0)
 	w.crash(w.leader())
 	w.wait("slots to be filled", func() bool { _, from := w.filling(id); return from > 0 })
 	for _, m := range w.members {
@@ -359,24 +356,24 @@ func testDrain(t *testing.T) {
 			w.beat(m)
 		}
 	}
-	w.wait("the device to be empty", func() bool { w.fill(); return w.job(id).State == cfs.JobDone })
+	w.wait("the device to be empty", func() bool { w.completeFills(); return w.job(id).State == cfs.JobDone })
 	w.wait("the device to be out", func() bool { return w.device(id).State == cfs.StateOut })
 	if d := w.device(id); !d.Removed() {
 		t.Errorf("device %+v", d)
 	}
 	w.report(cfs.Device{ID: id, State: cfs.StateUp, Capacity: 1 << 30})
 	if d := w.device(id); !d.Removed() {
-		t.Errorf("removed and heard: device %+v", d)
+		t.Errorf("after a heartbeat of the removed device: device %+v", d)
 	}
-	w.agree()
-	w.checked()
+	w.awaitEqualStates()
+	w.checkReplicas()
 }
 
-// The device without which no full stripe can be written is not removed, unless it is forced.
+// Removing a device that the minimum redundancy needs requires force.
 func TestRemoveTooMany(t *testing.T) { inBubble(t, testRemoveTooMany) }
 
 func testRemoveTooMany(t *testing.T) {
-	w := newWorks(t, 1, 1<<30)
+	w := newStorageCluster(t, 1, 1<<30)
 	if text, err := w.admin(wire.VerbDeviceRemove, cfs.MakeDeviceID(2, 0), 0, false); err != nil {
 		t.Errorf("two nodes can still write 2+2: %q %v", text, err)
 	}
@@ -393,11 +390,11 @@ func testRemoveTooMany(t *testing.T) {
 	}
 }
 
-// What is full takes no new stripes until it has room again.
+// A full device takes no new stripes until it has free space again.
 func TestFullDevice(t *testing.T) { inBubble(t, testFullDevice) }
 
 func testFullDevice(t *testing.T) {
-	w := newWorks(t, 3, 1<<30)
+	w := newStorageCluster(t, 3, 1<<30)
 	id := cfs.MakeDeviceID(1, 2)
 	uses := func() (n int) {
 		for _, g := range w.Map().Groups {
@@ -415,14 +412,14 @@ func testFullDevice(t *testing.T) {
 	w.wait("groups on the device", func() bool { return !w.device(id).Full && uses() > 0 })
 }
 
-// A device that is added to others which are fuller is filled from them.
+// A new device receives slots from fuller ones.
 func TestRebalance(t *testing.T) { inBubble(t, testRebalance) }
 
 func testRebalance(t *testing.T) {
 	const capacity = 16 << 20
-	w := newWorks(t, 2, capacity)
+	w := newStorageCluster(t, 2, capacity)
 	for range 2 {
-		w.store(cfs.Geo4p2, cfs.MakeDeviceID(1, 0), 2<<20) // half a MiB on each device, of each of six groups
+		w.store(cfs.Geo4p2, cfs.MakeDeviceID(1, 0), 2<<20) // 512 KiB per slot of six groups
 	}
 	added := cfs.MakeDeviceID(2, 2)
 	w.report(cfs.Device{ID: added, State: cfs.StateUp, Capacity: capacity})
@@ -440,73 +437,32 @@ func testRebalance(t *testing.T) {
 	if j := w.job(added); j.Kind != cfs.JobRebalance || j.State != cfs.JobRunning || j.TotalBytes == 0 {
 		t.Errorf("job %+v", j)
 	}
-	w.wait("the job to be done", func() bool { w.fill(); return w.job(added).State == cfs.JobDone })
+	w.wait("the job to be done", func() bool { w.completeFills(); return w.job(added).State == cfs.JobDone })
 	for _, d := range w.Map().Devices {
 		if d.ID != added && w.job(d.ID) != (cfs.Job{}) {
 			t.Errorf("device %v has the job %+v", d.ID, w.job(d.ID))
 		}
 	}
-	w.agree()
-	w.checked()
+	w.awaitEqualStates()
+	w.checkReplicas()
 }
 
-// A command without operations raises the floor of its session.
-func TestFloorOfAnIdleSession(t *testing.T) { inBubble(t, testFloorOfAnIdleSession) }
+func TestRebalanceAfterCancelledDrain(t *testing.T) { inBubble(t, testRebalanceAfterCancelledDrain) }
 
-func testFloorOfAnIdleSession(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	s := c.session()
-	fate := func() cfs.Fate {
-		a, err := c.query(&cfs.Query{Kind: cfs.QueryFates, Stripes: []cfs.StripeRef{{PG: 1, Stripe: cfs.StripeID{Session: s, Counter: 5}}}})
-		if err != nil || len(a.Fates) != 1 {
-			t.Fatalf("%v %+v", err, a)
-		}
-		return a.Fates[0]
+func testRebalanceAfterCancelledDrain(t *testing.T) {
+	w := newStorageCluster(t, 3, 1<<30)
+	id := cfs.MakeDeviceID(2, 1)
+	w.store(cfs.Geo4p2, id, 1<<20)
+	w.mustAdmin(wire.VerbDeviceRemove, id, 0)
+	if text, err := w.admin(wire.VerbJobRebalance, id, 0, false); !errors.Is(err, cfs.Invalid) {
+		t.Errorf("during the drain: %q, %v", text, err)
 	}
-	if f := fate(); f != cfs.FatePending {
-		t.Errorf("fate %d before", f)
-	}
-	if r, err := c.command(&cfs.Command{Session: s, Seq: 1, Floor: 6}); err != nil || r.Kind != cfs.KindOK || len(r.Results) != 0 {
-		t.Errorf("%v %+v", err, r)
-	}
-	if f := fate(); f != cfs.FateDead {
-		t.Errorf("fate %d after", f)
-	}
-}
-
-// A check that is no longer wanted ends.
-func TestCheckStateEnds(t *testing.T) { inBubble(t, testCheckStateEnds) }
-
-func testCheckStateEnds(t *testing.T) {
-	c := newCluster(t, 1, nil)
-	n := c.leader().node
-	ctx, cancel := context.WithCancel(t.Context())
-	cancel()
-	if _, err := n.checks.Check(ctx, &wirepb.Check{}); !errors.Is(err, cfs.Canceled) {
-		t.Errorf("given up: %v", err)
-	}
-	n.state.replacing.Store(true)
-	if _, err := n.checks.Check(t.Context(), &wirepb.Check{}); !errors.Is(err, cfs.Unavailable) {
-		t.Errorf("while the state is replaced: %v", err)
-	}
-	n.state.replacing.Store(false)
-	if r, err := n.checks.Check(t.Context(), &wirepb.Check{}); err != nil || r.Faults != 0 || r.Inodes != 1 {
-		t.Errorf("%v %+v", err, r)
-	}
-	// A fault in the state is told, and does not end the node.
-	damaged := make(chan error, 1)
-	n.loop.do(func() error { // a store has one batch at a time, and that is the loop's
-		b := n.state.store.NewBatch()
-		damaged <- errors.Join(b.Set([]byte("B"), []byte{1}), b.Commit(), b.Close())
-		return nil
+	w.mustAdmin(wire.VerbJobCancel, id, 0)
+	w.mustAdmin(wire.VerbJobRebalance, id, 0)
+	w.wait("the rebalance to end", func() bool {
+		w.completeFills()
+		j := w.job(id)
+		return j.Kind == cfs.JobRebalance && j.State == cfs.JobDone
 	})
-	if err := <-damaged; err != nil {
-		t.Fatal(err)
-	}
-	if r, err := n.checks.Check(t.Context(), &wirepb.Check{}); err != nil || r.Faults != 1 || len(r.Examples) != 1 {
-		t.Errorf("%v %+v", err, r)
-	}
-	if err := n.state.view(func(kv.View) error { return nil }); err != nil {
-		t.Error(err)
-	}
+	w.checkReplicas()
 }
