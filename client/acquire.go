@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
 // Bounds and times of what this client acquires of what others have made.
@@ -75,13 +76,13 @@ func (c *Client) mayAcquire(ctx context.Context, op *cfs.Op) bool {
 		return false
 	}
 	free, again := c.acquiring.wants(dir, c.leases.boot())
-	removed, _ := c.cache.listed(dir, op.Name, c.leases.state.Load().era, false)
+	removed, _ := c.cache.Listed(dir, op.Name, c.leases.state.Load().leaseGen, false)
 	return free && (c.listed(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || c.learn(ctx, dir)))
 }
 
 // listed reports that all names of a directory are known under a lease.
 func (c *Client) listed(dir cfs.Ino) bool {
-	_, known := c.cache.listed(dir, "", c.leases.state.Load().era, false)
+	_, known := c.cache.Listed(dir, "", c.leases.state.Load().leaseGen, false)
 	return known
 }
 
@@ -92,14 +93,14 @@ func (c *Client) learn(ctx context.Context, dir cfs.Ino) bool {
 		return false
 	}
 	defer c.acquiring.learning.Store(false)
-	p := &page{after: dirPos{order: byName}, more: true}
-	for read := 0; p.more; read += dirPage {
+	p := &metacache.Page{After: metacache.Pos{Order: metacache.ByName}, More: true}
+	for read := 0; p.More; read += dirPage {
 		if read >= maxLearned {
 			c.acquiring.tooLarge(dir, c.leases.boot())
 			return false
 		}
 		var err error
-		if p, err = c.readPage(ctx, dir, p.end(), freeAttrs); err != nil {
+		if p, err = c.readPage(ctx, dir, p.End(), freeAttrs); err != nil {
 			return false
 		}
 	}

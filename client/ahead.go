@@ -6,14 +6,12 @@ import (
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/twogen"
 )
 
 // Bounds of what is known of inodes that are not open, so that opening them asks nobody.
 const (
-	// maxOpenedBytes bounds the bytes and extents of files that are kept so, of each shard of the cache and generation.
-	maxOpenedBytes = 256 << 10
-	// extentBytes is about what an extent takes besides.
-	extentBytes = 100
 	// maxFollowed bounds the files whose place in their directory is known, of each generation.
 	maxFollowed = 32 << 10
 	// firstAhead is how many files are opened ahead at first, once two were opened in turn.
@@ -26,59 +24,11 @@ const (
 	maxFetchedAhead = 1 << 20
 )
 
-// cachedOpen is an inode that the leader believes to be open here. It does so until a recall of the inode's, which
-// voids this too, or a new epoch: then one who opens it has to tell.
-type cachedOpen struct {
-	gen uint64
-	// rows are all its extents, where it was opened ahead. Of one that was opened since the kernel may have the bytes: who reads
-	// it asks for them.
-	rows []cfs.Extent
-	grant
-}
-
-// putOpened keeps what an answer has told of an inode that was opened, or opened ahead.
-func (c *cache) putOpened(i cfs.Ino, o cachedOpen) {
-	s, sl := c.attrAt(i)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if o.era != 0 && sl.recalled <= o.asked {
-		s.putOpenedLocked(i, o)
-	}
-}
-
-// size is about how many bytes what is kept takes beyond the entry itself.
-func (o *cachedOpen) size() int {
-	return int(inlineOf(o.rows)) + len(o.rows)*extentBytes
-}
-
-func (s *cacheShard) putOpenedLocked(i cfs.Ino, o cachedOpen) {
-	was, size := s.opened.young[i], o.size()
-	if s.openedBytes += size - was.size(); s.openedBytes > maxOpenedBytes || len(s.opened.young) >= maxCached {
-		s.opened.turn()
-		s.openedBytes = size
-	}
-	s.opened.put(i, o, maxCached)
-}
-
-// openedAt is what is kept of an inode, if its leases are of era.
-func (c *cache) openedAt(i cfs.Ino, era uint64) (cachedOpen, bool) {
-	s, sl := c.attrAt(i)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	o, ok := s.opened.young[i]
-	if !ok {
-		if o, ok = s.opened.old[i]; ok {
-			s.putOpenedLocked(i, o)
-		}
-	}
-	return o, ok && sl.covers(o.grant, era)
-}
-
 // reopen opens an inode without asking: this session owns it, or it is opened for reading and the leader believes it to be open. The caller
 // has a reference: who wants to know from now on is told that the inode is open.
 func (n *inode) reopen() bool {
 	c := n.c
-	a, era, until := c.keptAttr(n.ino)
+	a, leaseGen, until := c.keptAttr(n.ino)
 	n.mu.Lock()
 	owned, gone, writers := n.own == ownHeld, n.gone, n.writers
 	n.mu.Unlock()
@@ -88,46 +38,46 @@ func (n *inode) reopen() bool {
 	if owned {
 		return true
 	}
-	o, ok := c.cache.openedAt(n.ino, era)
-	if !ok || o.gen != a.Gen || writers > 0 {
+	o, ok := c.cache.Open(n.ino, leaseGen)
+	if !ok || o.Gen != a.Gen || writers > 0 {
 		return false
 	}
 	n.registered.Store(true)
 	return true
 }
 
-// broughtExtents are all extents of an inode, if they came ahead and are what the cluster has under the leases of era.
-func (n *inode) broughtExtents(era uint64) (x extentCache, ok bool) {
+// broughtExtents are all extents of an inode, if they came ahead and are what the cluster has under the leases of lease generation.
+func (n *inode) broughtExtents(leaseGen uint64) (x extentCache, ok bool) {
 	n.mu.Lock()
 	version := n.extents.version
 	n.mu.Unlock()
-	o, ok := n.c.cache.openedAt(n.ino, era)
-	if !ok || o.rows == nil {
+	o, ok := n.c.cache.Open(n.ino, leaseGen)
+	if !ok || o.Extents == nil {
 		return x, false
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.extents.version != version || n.attr.Gen != o.gen { // there is news of it
+	if n.extents.version != version || n.attr.Gen != o.Gen { // there is news of it
 		return x, false
 	}
-	n.c.cache.putOpened(n.ino, cachedOpen{gen: o.gen, grant: o.grant})
-	n.extents = extentCache{version: version, valid: true, era: era, hi: math.MaxUint64, rows: o.rows}
+	n.c.cache.PutOpen(n.ino, metacache.Open{Gen: o.Gen, Grant: o.Grant})
+	n.extents = extentCache{version: version, valid: true, leaseGen: leaseGen, hi: math.MaxUint64, rows: o.Extents}
 	return n.extents, true
 }
 
 // unknown are those inodes of which nothing is kept, or with rows no extents.
 func (c *Client) unknown(inos []cfs.Ino, rows bool) []cfs.Ino {
-	era := c.leases.state.Load().era
+	leaseGen := c.leases.state.Load().leaseGen
 	return slices.DeleteFunc(slices.Clone(inos), func(i cfs.Ino) bool {
-		o, known := c.cache.openedAt(i, era)
-		return known && (!rows || o.rows != nil)
+		o, known := c.cache.Open(i, leaseGen)
+		return known && (!rows || o.Extents != nil)
 	})
 }
 
 // followers knows which files come after others in their directories, as they were listed: who opens them in turn waits once for many.
 type followers struct {
 	mu    sync.Mutex
-	at    twoGen[cfs.Ino, followed]
+	at    twogen.Map[cfs.Ino, followed]
 	young int // files of all lists in its young generation, some of which may have gone
 	many  int // how many are opened ahead: it doubles with each open in turn, and an open elsewhere ends it
 	// unread is how many directories with files have been listed since a file was opened in turn.
@@ -156,14 +106,14 @@ func (f *followers) listed(entries []cfs.Dirent) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.young += len(l.files); f.young > maxFollowed {
-		f.at.turn()
+		f.at.Rotate()
 		f.young = len(l.files)
 	}
 	if len(l.files) > 0 {
 		f.unread++
 	}
 	for at, i := range l.files {
-		f.at.put(i, followed{l, at}, maxFollowed)
+		f.at.Put(i, followed{l, at}, maxFollowed)
 	}
 }
 
@@ -182,7 +132,7 @@ func (f *followers) listing() uint32 {
 func (f *followers) next(i cfs.Ino) []cfs.Ino {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p, ok := f.at.peek(i)
+	p, ok := f.at.Peek(i)
 	if !ok {
 		return nil
 	}
@@ -195,7 +145,7 @@ func (l *fileList) from(at, n int) []cfs.Ino { return l.files[at:min(at+n, len(l
 func (f *followers) after(i cfs.Ino) []cfs.Ino {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	p, ok := f.at.peek(i)
+	p, ok := f.at.Peek(i)
 	if !ok {
 		return nil
 	}

@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 )
 
 const (
@@ -40,7 +41,7 @@ func (s *accesses) note(i cfs.Ino, atNS int64) {
 		s.at[i] = atNS
 	}
 	if s.count.Store(int64(len(s.at))); len(s.at) == maxAccesses/2 {
-		signal(s.many)
+		ctxsync.Signal(s.many)
 	}
 }
 

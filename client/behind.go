@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 )
 
 // Bounds of what is done to names in memory first.
@@ -242,7 +243,7 @@ func (b *behind) expedite(num uint64) {
 		return
 	}
 	b.waiters++
-	signal(b.hurry)
+	ctxsync.Signal(b.hurry)
 }
 
 // awaitBehind waits for something of the queue.
@@ -259,7 +260,7 @@ func (c *Client) awaitBehind(ctx context.Context, ready func(*behind) bool) erro
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			return ctxError("wait for queued directory changes", ctx)
+			return ctxsync.Error(ctx, "wait for queued directory changes")
 		case <-c.ctx.Done():
 			return cfs.E("wait for queued directory changes", cfs.Closed, nil)
 		}
@@ -314,7 +315,7 @@ func (c *Client) push(p *pending, with func() bool) bool {
 		c.wg.Add(1)
 		go c.sendBehind()
 	case len(b.queue) == maxBehindOps:
-		signal(b.hurry)
+		ctxsync.Signal(b.hurry)
 	}
 	return true
 }

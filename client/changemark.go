@@ -8,7 +8,7 @@ type ChangeMark struct{ lease, commands uint64 }
 // MarkChanges returns the point at which an inode has the attributes a. It returns the zero value
 // unless a lease proves that they are current.
 func (c *Client) MarkChanges(a *cfs.Attr) ChangeMark {
-	commands, busy := c.cache.commands(a.Ino)
+	commands, busy := c.cache.Commands(a.Ino)
 	now, lease := c.LeasedAttr(a.Ino)
 	if busy || now.Gen != a.Gen || now.CtimeNS != a.CtimeNS {
 		return ChangeMark{}
@@ -20,15 +20,6 @@ func (c *Client) MarkChanges(a *cfs.Attr) ChangeMark {
 // and that this client sent it. Buffered writes do not count.
 func (c *Client) ChangedOnce(ino cfs.Ino, m ChangeMark) bool {
 	_, lease := c.LeasedAttr(ino)
-	commands, _ := c.cache.commands(ino)
+	commands, _ := c.cache.Commands(ino)
 	return m.lease != 0 && lease.Mark == m.lease && commands == m.commands+1
-}
-
-// commands returns the number of commands that have begun to change an inode or another one in its
-// slot, and whether any is in flight.
-func (c *cache) commands(ino cfs.Ino) (begun uint64, busy bool) {
-	s, sl := c.attrAt(ino)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return sl.begun, sl.changing > 0
 }

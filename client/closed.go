@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
@@ -64,7 +65,7 @@ func (n *inode) commitSoonLocked() {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.inodes = append(q.inodes, n); len(q.inodes) == 1 {
-		signal(q.added)
+		ctxsync.Signal(q.added)
 	}
 }
 

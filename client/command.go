@@ -9,6 +9,8 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -59,7 +61,7 @@ type command struct {
 	reply wirepb.Reply
 
 	// Set by beginCommand.
-	change *change
+	change *metacache.Change
 	leave  func()
 }
 
@@ -78,7 +80,7 @@ func (c *Client) beginCommand(ctx context.Context, s *session, cred cfs.Cred, op
 		leave()
 		return nil, err
 	}
-	k.change, k.leave = c.cache.begin(c.grantOf(s), ops, c.cachedName), leave
+	k.change, k.leave = c.cache.Begin(c.grantOf(s), ops, c.cachedName), leave
 	return k, nil
 }
 
@@ -111,7 +113,7 @@ func (c *Client) newCommand(ctx context.Context, s *session, cred cfs.Cred, ops 
 		select {
 		case c.commands <- struct{}{}:
 		case <-ctx.Done():
-			return nil, ctxError(opName(ops, 0), ctx)
+			return nil, ctxsync.Error(ctx, opName(ops, 0))
 		}
 	}
 	seq, err := s.seqs.takeWithin(ctx, maxOutstanding)
@@ -143,7 +145,7 @@ func (c *Client) issue(ctx context.Context, k *command) (reply *cfs.Reply, unsur
 }
 
 // ended takes note of what a command has changed.
-func (c *Client) ended(ch *change, reply *cfs.Reply) {
+func (c *Client) ended(ch *metacache.Change, reply *cfs.Reply) {
 	for i := range reply.Results { // the last first: all of one command are of one generation
 		r := &reply.Results[len(reply.Results)-1-i]
 		for _, a := range [...]*cfs.Attr{&r.Attr, &r.Dir, &r.NewDir} {
@@ -152,10 +154,10 @@ func (c *Client) ended(ch *change, reply *cfs.Reply) {
 			}
 		}
 	}
-	if st := c.leases.state.Load(); st.era != ch.g.era || c.leases.boot() >= st.until {
-		ch.expired = slices.ContainsFunc(ch.dirs, func(dir cfs.Ino) bool { return !c.owns(dir) })
+	if st := c.leases.state.Load(); st.leaseGen != ch.Grant.LeaseGen || c.leases.boot() >= st.until {
+		ch.Expired = slices.ContainsFunc(ch.Dirs, func(dir cfs.Ino) bool { return !c.owns(dir) })
 	}
-	if ch.end(reply.Results, reply.Leased) {
+	if ch.End(reply.Results, reply.Leased) {
 		c.leases.forget()
 	}
 }
@@ -163,12 +165,12 @@ func (c *Client) ended(ch *change, reply *cfs.Reply) {
 // fence ends a change of which it is not known whether it has taken effect: once a later command
 // has told the cluster that its sequence is done with, it never will. Until then
 // what it was to change is no answer from the cache, and nothing of it is left by leave.
-func (c *Client) fence(s *session, seq uint64, ch *change, leave func()) {
-	if c.ctx.Err() != nil || ch.empty() {
+func (c *Client) fence(s *session, seq uint64, ch *metacache.Change, leave func()) {
+	if c.ctx.Err() != nil || ch.Empty() {
 		leave()
 		return
 	}
-	ch.doubt(1)
+	ch.Abandon()
 	c.wg.Go(func() {
 		defer leave()
 		for s.low.Load() <= seq && c.ctx.Err() == nil && c.session.Load() == s {
@@ -179,19 +181,17 @@ func (c *Client) fence(s *session, seq uint64, ch *change, leave func()) {
 			}
 			cancel()
 		}
-		for _, i := range ch.inos {
+		for _, i := range ch.Inos {
 			c.reread(i)
 		}
-		ch.doubt(-1)
-		ch.void()
-		if ch.blind {
+		if ch.Fenced() {
 			c.leases.forget()
 		}
 		c.above(func(o Observer) { // it may have taken effect after its caller was told otherwise
-			for _, dir := range ch.dirs {
+			for _, dir := range ch.Dirs {
 				o.ForgetNames(dir)
 			}
-			for _, i := range ch.inos {
+			for _, i := range ch.Inos {
 				o.ForgetInode(i)
 			}
 		})
@@ -240,16 +240,16 @@ func (c *Client) send(ctx context.Context, k *command) (reply *cfs.Reply, unsure
 }
 
 // askLeased is ask for the leases of what the answer says, which is kept under the grant.
-func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, grant, error) {
+func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, metacache.Grant, error) {
 	// Wait before the grant is taken: queued operations that commit after that would void it.
 	if err := c.awaitAsked(ctx, q); err != nil {
-		return nil, grant{}, err
+		return nil, metacache.Grant{}, err
 	}
-	asked := c.cache.seq.Load() // before the era: a recall counts in the era that it comes in
+	asked := c.cache.Clock() // before the lease generation: a recall counts in the lease generation that it comes in
 	st := c.leases.state.Load()
 	q.Session, q.Epoch = st.session, st.epoch
 	a, err := c.ask(ctx, q)
-	return a, grant{st.era, asked}.leased(a != nil && a.Leased && st.epoch != 0), err
+	return a, metacache.Grant{LeaseGen: st.leaseGen, Clock: asked}.If(a != nil && a.Leased && st.epoch != 0), err
 }
 
 // ask answers a query at the leader. A refusal is an Error of the answer's kind;
@@ -325,15 +325,6 @@ func (c *Client) Servers() []string {
 	}
 	return known
 }
-
-func ctxKind(ctx context.Context) cfs.Kind {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return cfs.Timeout
-	}
-	return cfs.Canceled
-}
-
-func ctxError(op string, ctx context.Context) error { return cfs.E(op, ctxKind(ctx), ctx.Err()) }
 
 var opNames = map[cfs.OpKind]string{
 	cfs.OpCreate: "create", cfs.OpLink: "link", cfs.OpUnlink: "unlink", cfs.OpRmdir: "rmdir", cfs.OpRename: "rename",

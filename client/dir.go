@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/internal/chanlock"
 )
 
@@ -14,15 +15,15 @@ type Dir struct {
 	ino    cfs.Ino
 	mu     chanlock.Mutex
 	parent cfs.Ino
-	starts []pageStart // of the pages read so far; the last is that of page
-	page   *page       // nil before the first read, and after Rewind
-	rest   *page       // the cached entries after page, or nil
+	starts []pageStart     // of the pages read so far; the last is that of page
+	page   *metacache.Page // nil before the first read, and after Rewind
+	rest   *metacache.Page // the cached entries after page, or nil
 }
 
 // pageStart locates a page of a Dir.
 type pageStart struct {
 	pos   uint64 // of its first entry
-	after dirPos
+	after metacache.Pos
 }
 
 // OpenDir opens a directory for listing in name order.
@@ -50,22 +51,22 @@ func (d *Dir) At(ctx context.Context, pos uint64) (cfs.Dirent, bool, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for {
-		next, keep := pageStart{after: dirPos{order: byName}}, 0
+		next, keep := pageStart{after: metacache.Pos{Order: metacache.ByName}}, 0
 		if d.page != nil {
 			keep = len(d.starts)
 			first := d.starts[keep-1].pos
-			switch end := first + uint64(len(d.page.entries)); {
+			switch end := first + uint64(len(d.page.Entries)); {
 			case pos < first:
 				for keep--; d.starts[keep].pos > pos; {
 					keep--
 				}
 				next = d.starts[keep]
 			case pos < end:
-				e := d.page.entries[pos-first]
+				e := d.page.Entries[pos-first]
 				e.Attr = d.c.listedAttr(d.ino, d.page, &e)
 				return e, true, nil
-			case d.page.more:
-				next = pageStart{end, d.page.end()}
+			case d.page.More:
+				next = pageStart{end, d.page.End()}
 			default:
 				return cfs.Dirent{}, false, nil
 			}
@@ -78,18 +79,18 @@ func (d *Dir) At(ctx context.Context, pos uint64) (cfs.Dirent, bool, error) {
 }
 
 // load makes the entries after a position the current page.
-func (d *Dir) load(ctx context.Context, after dirPos) (err error) {
+func (d *Dir) load(ctx context.Context, after metacache.Pos) (err error) {
 	p := d.rest
-	if p == nil || p.after != after {
+	if p == nil || p.After != after {
 		if p, err = d.c.listPage(ctx, d.ino, after, freeAttrs); err != nil {
 			return err
 		}
 	}
-	d.page, d.rest, d.parent = p, nil, p.parent
-	if len(p.entries) > dirPage {
+	d.page, d.rest, d.parent = p, nil, p.Parent
+	if len(p.Entries) > dirPage {
 		rest := *p
-		p.entries, p.more = p.entries[:dirPage], true
-		rest.after, rest.entries = p.end(), rest.entries[dirPage:]
+		p.Entries, p.More = p.Entries[:dirPage], true
+		rest.After, rest.Entries = p.End(), rest.Entries[dirPage:]
 		d.rest = &rest
 	}
 	return nil
@@ -98,13 +99,13 @@ func (d *Dir) load(ctx context.Context, after dirPos) (err error) {
 // ReadDirAfter returns some of the entries whose names follow a name, in name order, with their
 // attributes if those are leased. An empty name is the start. The result is empty at the end.
 func (c *Client) ReadDirAfter(ctx context.Context, dir cfs.Ino, name string) ([]cfs.Dirent, error) {
-	p, err := c.listPage(ctx, dir, dirPos{order: byName, name: name}, recallAttrs)
+	p, err := c.listPage(ctx, dir, metacache.Pos{Order: metacache.ByName, Name: name}, recallAttrs)
 	if err != nil {
 		return nil, err
 	}
-	entries := make([]cfs.Dirent, min(len(p.entries), dirPage))
+	entries := make([]cfs.Dirent, min(len(p.Entries), dirPage))
 	for i := range entries {
-		entries[i] = p.entries[i]
+		entries[i] = p.Entries[i]
 		entries[i].Attr = c.listedAttr(dir, p, &entries[i])
 	}
 	return entries, nil

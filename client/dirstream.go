@@ -4,6 +4,8 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
 // DirStream lists a directory in the order of [cfs.Cookie], without "." and "..". A listing may be
@@ -12,10 +14,10 @@ import (
 type DirStream struct {
 	c    *Client
 	ino  cfs.Ino
-	page *page // nil before the first read, and after Rewind
+	page *metacache.Page // nil before the first read, and after Rewind
 	// next delivers the page after page, or nil if that failed. It is nil unless one is being
 	// prefetched.
-	next chan *page
+	next chan *metacache.Page
 }
 
 // OpenDirStream returns a stream of a directory's entries. It does not contact the cluster.
@@ -27,11 +29,11 @@ func (s *DirStream) Rewind() { s.page, s.next = nil, nil }
 // Parent returns the directory's parent. The root is its own parent.
 func (s *DirStream) Parent(ctx context.Context) (cfs.Ino, error) {
 	if s.page == nil {
-		if err := s.load(ctx, dirPos{}, false); err != nil {
+		if err := s.load(ctx, metacache.Pos{}, false); err != nil {
 			return 0, err
 		}
 	}
-	return s.page.parent, nil
+	return s.page.Parent, nil
 }
 
 // Read calls yield for each entry whose cookie is above after, until yield returns false or the
@@ -41,14 +43,14 @@ func (s *DirStream) Read(ctx context.Context, after uint64, withAttrs bool, yiel
 	if after >= cfs.MaxCookie {
 		return nil
 	}
-	pos := dirPos{key: max(after+1, cfs.MinCookie)}
+	pos := metacache.Pos{Key: max(after+1, cfs.MinCookie)}
 	if !s.reaches(pos) {
 		if err := s.load(ctx, pos, withAttrs); err != nil {
 			return err
 		}
 	}
 	for {
-		for _, e := range entriesAfter(s.page.entries, pos) {
+		for _, e := range metacache.EntriesAfter(s.page.Entries, pos) {
 			if withAttrs {
 				e.Attr = s.c.listedAttr(s.ino, s.page, &e)
 			}
@@ -56,40 +58,41 @@ func (s *DirStream) Read(ctx context.Context, after uint64, withAttrs bool, yiel
 				return nil
 			}
 		}
-		if !s.page.more {
+		if !s.page.More {
 			return nil
 		}
-		if err := s.load(ctx, s.page.end(), withAttrs); err != nil {
+		if err := s.load(ctx, s.page.End(), withAttrs); err != nil {
 			return err
 		}
 	}
 }
 
 // reaches reports whether pos lies in the buffered page, or directly after it.
-func (s *DirStream) reaches(pos dirPos) bool {
+func (s *DirStream) reaches(pos metacache.Pos) bool {
 	p := s.page
-	if p == nil || pos.compare(p.after) < 0 && !p.after.isStart() {
+	if p == nil || pos.Compare(p.After) < 0 && !p.After.IsStart() {
 		return false
 	}
-	return !p.more || pos.key <= p.end().key+1
+	return !p.More || pos.Key <= p.End().Key+1
 }
 
-func (s *DirStream) load(ctx context.Context, after dirPos, withAttrs bool) error {
+func (s *DirStream) load(ctx context.Context, after metacache.Pos, withAttrs bool) error {
 	mode := noAttrs
 	switch {
-	case after.isStart():
-		// Most directories fit one page, and most listings are followed by a stat of each entry. It is
-		// too early to take leases from other clients: the kernel always asks for attributes here.
+	case after.IsStart():
+		// Most directories fit one page, and most listings are followed by a stat of each entry. It
+		// is too early to take leases from other clients: the kernel always asks for attributes
+		// here.
 		mode = freeAttrs
 	case withAttrs:
 		mode = recallAttrs
 	}
-	var p *page
-	if s.next != nil && after == s.page.end() {
+	var p *metacache.Page
+	if s.next != nil && after == s.page.End() {
 		select {
 		case p = <-s.next:
 		case <-ctx.Done():
-			return ctxError("read directory", ctx)
+			return ctxsync.Error(ctx, "read directory")
 		}
 	}
 	if s.next = nil; p == nil {
@@ -99,8 +102,8 @@ func (s *DirStream) load(ctx context.Context, after dirPos, withAttrs bool) erro
 		}
 	}
 	// Only a stream that has passed the end of a page is likely to be read further.
-	if mode == recallAttrs && p.more && s.page != nil && after == s.page.end() {
-		s.prefetch(p.end())
+	if mode == recallAttrs && p.More && s.page != nil && after == s.page.End() {
+		s.prefetch(p.End())
 	}
 	s.page = p
 	return nil
@@ -108,8 +111,8 @@ func (s *DirStream) load(ctx context.Context, after dirPos, withAttrs bool) erro
 
 // prefetch fetches the entries after a position, with their attributes, while the caller examines
 // the current page. If that fails, load tries again and reports the error.
-func (s *DirStream) prefetch(after dirPos) {
-	next := make(chan *page, 1)
+func (s *DirStream) prefetch(after metacache.Pos) {
+	next := make(chan *metacache.Page, 1)
 	s.next = next
 	s.c.wg.Go(func() {
 		p, _ := s.c.listPage(s.c.ctx, s.ino, after, recallAttrs)

@@ -2,11 +2,11 @@ package client
 
 import (
 	"context"
-	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/stripeio"
+	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -54,10 +54,11 @@ func LockOwners(c *Client) int {
 // The metadata cache.
 
 func EvictAll(c *Client)                            { c.leases.forget() }
-func EvictAttr(c *Client, i cfs.Ino)                { c.cache.forgetAttr(i) }
-func EvictName(c *Client, dir cfs.Ino, name string) { c.cache.forgetName(dir, name) }
-func EvictListing(c *Client, dir cfs.Ino)           { c.cache.dropListing(dir) }
-func HasUnknownOutcomes(c *Client) bool             { return c.cache.doubts.Load() != 0 }
+func EvictAttr(c *Client, i cfs.Ino)                { c.cache.EvictAttr(i) }
+func EvictName(c *Client, dir cfs.Ino, name string) { c.cache.EvictName(dir, name) }
+func EvictListing(c *Client, dir cfs.Ino)           { c.cache.EvictListing(dir) }
+
+func OutcomeUnknown(f *File) bool { return f.c.cache.OutcomeUnknown(f.n.ino) }
 
 func CachedName(c *Client, dir cfs.Ino, name string) (cfs.Ino, bool) { return c.cachedName(dir, name) }
 
@@ -68,31 +69,11 @@ func IsAttrCached(c *Client, i cfs.Ino) bool {
 
 // QueryXattr is like GetXattr, but does not use the knowledge that a new file has no xattrs.
 func QueryXattr(ctx context.Context, c *Client, i cfs.Ino, name string) error {
-	_, err := c.cachedValue(ctx, valueKey{ino: i, kind: cfs.QueryGetXattr, name: name})
+	_, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryGetXattr, Name: name})
 	return err
 }
 
-// CheckCacheBounds fails the test if a table of the cache exceeds its limit.
-func CheckCacheBounds(t *testing.T, c *Client) {
-	for i := range c.cache.shard {
-		s := &c.cache.shard[i]
-		s.mu.Lock()
-		for what, n := range map[string][2]int{
-			"attributes": {len(s.attrs.young) + len(s.attrs.old), 2 * maxCached}, "names": {len(s.names.young) + len(s.names.old), 2 * maxCached},
-			"values": {len(s.values.young) + len(s.values.old), 2 * maxValues}, "listings": {len(s.listings), maxListings},
-		} {
-			if n[0] > n[1] {
-				t.Errorf("a shard of the cache has %d %s, more than %d", n[0], what, n[1])
-			}
-		}
-		s.mu.Unlock()
-	}
-	if n := c.cache.names.Load(); n > maxListedAll {
-		t.Errorf("listings have %d names, more than %d", n, maxListedAll)
-	}
-}
-
-func MaximizeOpenAhead(c *Client)   { c.openAhead.by[byCookie].many = cfs.MaxAhead }
+func MaximizeOpenAhead(c *Client)   { c.openAhead.by[metacache.ByCookie].many = cfs.MaxAhead }
 func OpensPerListing(c *Client) int { return int(c.openAhead.withListing()) }
 
 // The inode table.

@@ -3,6 +3,8 @@ package client
 import (
 	"slices"
 	"sync"
+
+	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
 const (
@@ -27,7 +29,7 @@ type keptRun struct {
 
 // add keeps a run that has been replaced as the latest of n. It evicts the oldest runs.
 func (r *extentRuns) add(n *inode, x extentCache) {
-	run := keptRun{n, uint64(len(x.rows))*extentBytes + inlineOf(x.rows), x}
+	run := keptRun{n, uint64(metacache.ExtentsSize(x.rows)), x}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.runs = append(r.runs, run)
@@ -54,5 +56,5 @@ func (r *extentRuns) find(n *inode, latest *extentCache, off uint64) (extentCach
 
 // sameState reports whether two runs of one inode are known to describe the same content.
 func (x *extentCache) sameState(y *extentCache) bool {
-	return x.valid && y.valid && x.era != 0 && x.era == y.era && x.version == y.version
+	return x.valid && y.valid && x.leaseGen != 0 && x.leaseGen == y.leaseGen && x.version == y.version
 }

@@ -6,15 +6,16 @@ import (
 	"math"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
 // extentCache is a run of an inode's extents: all that meet [lo, hi).
 type extentCache struct {
-	version uint64 // rises when the rows may have changed
-	valid   bool
-	era     uint64 // under whose leases they are what the cluster has; 0: none
-	lo, hi  uint64
-	rows    []cfs.Extent // never changed in place
+	version  uint64 // rises when the rows may have changed
+	valid    bool
+	leaseGen uint64 // under whose leases they are what the cluster has; 0: none
+	lo, hi   uint64
+	rows     []cfs.Extent // never changed in place
 }
 
 func (n *inode) dropExtents() {
@@ -44,20 +45,20 @@ func (n *inode) extentsAt(ctx context.Context, off uint64) (extentCache, error) 
 // knownExtents is extentsAt where that asks nobody.
 func (n *inode) knownExtents(off uint64) (x extentCache, ok bool) {
 	st := n.c.leases.state.Load()
-	doubtful := n.c.cache.inDoubt(n.ino)
+	doubtful := n.c.cache.OutcomeUnknown(n.ino)
 	n.mu.Lock()
 	x = n.extents
 	until := st.until
 	if n.own == ownHeld {
 		until = st.alive
 	}
-	x.valid = x.valid && !doubtful && (n.own == ownHeld || x.era == st.era && x.era != 0)
+	x.valid = x.valid && !doubtful && (n.own == ownHeld || x.leaseGen == st.leaseGen && x.leaseGen != 0)
 	n.mu.Unlock()
 	current := n.c.leases.boot() < until
 	if current && !x.covers(off) && !doubtful {
 		if earlier, ok := n.c.extentRuns.find(n, &x, off); ok {
 			x = earlier
-		} else if brought, ok := n.broughtExtents(st.era); ok {
+		} else if brought, ok := n.broughtExtents(st.leaseGen); ok {
 			x = brought
 		}
 	}
@@ -97,9 +98,9 @@ func (n *inode) loadExtents(ctx context.Context, off uint64, open bool, next ...
 	n.noteVolume(volumeSeen{a.Attr.Volume, volumes})
 	if open {
 		n.registered.Store(true)
-		n.noteShared(a.Shared, asked.leased(write))
+		n.noteShared(a.Shared, asked.If(write))
 		if off == 0 && !a.More && !a.Shared {
-			n.c.cache.putOpened(n.ino, cachedOpen{gen: a.Attr.Gen, grant: g})
+			n.c.cache.PutOpen(n.ino, metacache.Open{Gen: a.Attr.Gen, Grant: g})
 		}
 	}
 	return n.install(a, g, off, version), nil
@@ -107,10 +108,10 @@ func (n *inode) loadExtents(ctx context.Context, off uint64, open bool, next ...
 
 // askExtents asks the leader for the attributes of an inode and its extents from off on; open says that it is open here, and write
 // that it may be written to. What it tells of those that will be next is kept.
-func (c *Client) askExtents(ctx context.Context, i cfs.Ino, off uint64, open, write bool, next ...cfs.Ino) (*cfs.Answer, grant, error) {
+func (c *Client) askExtents(ctx context.Context, i cfs.Ino, off uint64, open, write bool, next ...cfs.Ino) (*cfs.Answer, metacache.Grant, error) {
 	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryExtents, Ino: i, Off: off, End: math.MaxUint64, Open: open, Write: write, Ahead: next})
 	if errors.Is(err, cfs.Stale) {
-		c.cache.forgetAttr(i)
+		c.cache.EvictAttr(i)
 	}
 	if err != nil {
 		return nil, g, err
@@ -124,16 +125,16 @@ func (c *Client) askExtents(ctx context.Context, i cfs.Ino, off uint64, open, wr
 }
 
 // keepAhead takes note of files that were opened ahead, and fetches what they contain unless it came with them.
-func (c *Client) keepAhead(a *cfs.Answer, g grant) {
+func (c *Client) keepAhead(a *cfs.Answer, g metacache.Grant) {
 	left := maxFetchedAhead
 	for k := range a.Ahead {
 		o := &a.Ahead[k]
 		c.stats.inlineBytesFetched.Add(inlineOf(o.Extents))
-		c.cache.putAttr(&o.Attr, g)
+		c.cache.PutAttr(&o.Attr, g)
 		if o.Extents == nil {
 			o.Extents = []cfs.Extent{} // there are none, and that is known
 		}
-		c.cache.putOpened(o.Attr.Ino, cachedOpen{o.Attr.Gen, o.Extents, g})
+		c.cache.PutOpen(o.Attr.Ino, metacache.Open{Gen: o.Attr.Gen, Extents: o.Extents, Grant: g})
 		if o.Attr.Size <= uint64(left) {
 			left = c.stripes.Prefetch(o.Extents, left)
 		}
@@ -142,12 +143,12 @@ func (c *Client) keepAhead(a *cfs.Answer, g grant) {
 
 // install makes an answer's extents the cached ones, if nothing has voided them
 // since version.
-func (n *inode) install(a *cfs.Answer, g grant, off, version uint64) extentCache {
-	x := extentCache{valid: true, era: g.era, lo: off, hi: math.MaxUint64, rows: a.Extents}
+func (n *inode) install(a *cfs.Answer, g metacache.Grant, off, version uint64) extentCache {
+	x := extentCache{valid: true, leaseGen: g.LeaseGen, lo: off, hi: math.MaxUint64, rows: a.Extents}
 	if a.More {
 		x.hi = a.Extents[len(a.Extents)-1].End()
 	}
-	n.c.cache.putAttr(&a.Attr, g)
+	n.c.cache.PutAttr(&a.Attr, g)
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	current := n.extents.version == version

@@ -107,7 +107,6 @@ func testAllocatedByAWalk(t *testing.T) {
 	} else {
 		t.Logf("a walk of %d files left %d bytes", *walkFiles, grown)
 	}
-	client.CheckCacheBounds(t, c)
 	if n := client.TrackedInodes(c); n != 0 {
 		t.Errorf("%d inodes are in the table, and none is open", n)
 	}

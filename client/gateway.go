@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -34,7 +35,7 @@ func (c *Client) Announce(ctx context.Context, g cfs.Gateway) error {
 		return err
 	}
 	c.gateway.Store(m)
-	signal(c.leases.beat)
+	ctxsync.Signal(c.leases.beat)
 	return nil
 }
 

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/stripeio"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
 // TestNoHedge checks that a client with NoHedge waits for a slow node.

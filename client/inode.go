@@ -12,8 +12,9 @@ import (
 	"golang.org/x/sync/semaphore"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/optrace"
-	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
 // maxOpenChunks bounds the chunks of an inode that take writes; one more seals all.
@@ -87,7 +88,7 @@ func (o order) take(ctx context.Context, how int64) error {
 	if o.TryAcquire(how) || o.Acquire(ctx, how) == nil {
 		return nil
 	}
-	return ctxError("wait for other operations on the file", ctx)
+	return ctxsync.Error(ctx, "wait for other operations on the file")
 }
 
 // find is the shared state of an inode that is open or owned here, or nil.
@@ -471,7 +472,7 @@ func (n *inode) waitLocked(ctx context.Context, done func() bool) error {
 		select {
 		case <-moved:
 		case <-ctx.Done():
-			err = ctxError("flush", ctx)
+			err = ctxsync.Error(ctx, "flush")
 		}
 		if n.mu.Lock(); err != nil {
 			return err

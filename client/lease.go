@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/internal/boottime"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -36,14 +38,14 @@ const (
 )
 
 // leaseState is what this client may answer from memory, and until when. It is replaced as a
-// whole, so that an era is never taken with the time of another.
+// whole, so that a lease generation is never taken with the time of another.
 type leaseState struct {
 	session cfs.SessionID
 	epoch   uint64 // as the leader numbers it; 0: none yet
-	// era numbers sessions and epochs for this client: what was granted in another one is void.
-	era   uint64
-	until int64 // CLOCK_BOOTTIME at which the read leases lapse; 0: there are none
-	alive int64 // the same for what the session owns
+	// lease generation numbers sessions and epochs for this client: what was granted in another one is void.
+	leaseGen uint64
+	until    int64 // CLOCK_BOOTTIME at which the read leases lapse; 0: there are none
+	alive    int64 // the same for what the session owns
 }
 
 // leases keeps the session's leases: renews them, and gives them back.
@@ -56,7 +58,7 @@ type leases struct {
 	mu      sync.Mutex // changes state, and guards what follows; nothing is called under it
 	acks    []*wirepb.Ack
 	batched bool                // acks wait for more
-	serving map[uint64]struct{} // recalls of this era that are worked on and will be acknowledged
+	serving map[uint64]struct{} // recalls of this lease generation that are worked on and will be acknowledged
 }
 
 func newLeases(boot func() int64) *leases {
@@ -68,7 +70,7 @@ func newLeases(boot func() int64) *leases {
 	return l
 }
 
-// begin starts a new era: of a session, or of an epoch of it. The old one's leases are void, and
+// begin starts a new lease generation: of a session, or of an epoch of it. The old one's leases are void, and
 // acknowledgements of its recalls say nothing to the new one's leader. alive is kept within a session.
 func (l *leases) begin(session cfs.SessionID, epoch uint64) {
 	l.mu.Lock()
@@ -78,67 +80,67 @@ func (l *leases) begin(session cfs.SessionID, epoch uint64) {
 
 func (l *leases) beginLocked(session cfs.SessionID, epoch uint64) {
 	old := l.state.Load()
-	next := &leaseState{session: session, epoch: epoch, era: old.era + 1}
+	next := &leaseState{session: session, epoch: epoch, leaseGen: old.leaseGen + 1}
 	if session == old.session {
 		next.alive = old.alive
 	}
 	l.state.Store(next)
 	l.acks, l.serving = nil, map[uint64]struct{}{}
-	signal(l.beat)
-	signal(l.acked) // the Watch that waits is of before
+	ctxsync.Signal(l.beat)
+	ctxsync.Signal(l.acked) // the Watch that waits is of before
 }
 
-// adopt takes note of the epoch that the leader has told in an answer to a request of era; what it
-// told in an earlier era may be older than what is known.
-func (l *leases) adopt(era, epoch uint64) {
+// adopt takes note of the epoch that the leader has told in an answer to a request of lease generation; what it
+// told in an earlier lease generation may be older than what is known.
+func (l *leases) adopt(leaseGen, epoch uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if s := l.state.Load(); s.era == era && epoch != 0 && epoch != s.epoch {
+	if s := l.state.Load(); s.leaseGen == leaseGen && epoch != 0 && epoch != s.epoch {
 		l.beginLocked(s.session, epoch)
 	}
 }
 
-// void ends the leases of an epoch where the leader has told of another one, and returns the era after them; false
+// void ends the leases of an epoch where the leader has told of another one, and returns the lease generation after them; false
 // where there is nothing to end.
-func (l *leases) void(era, epoch uint64) (uint64, bool) {
+func (l *leases) void(leaseGen, epoch uint64) (uint64, bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.state.Load()
-	if s.era != era || s.epoch == 0 || epoch == 0 || epoch == s.epoch {
+	if s.leaseGen != leaseGen || s.epoch == 0 || epoch == 0 || epoch == s.epoch {
 		return 0, false
 	}
 	next := *s
-	next.era, next.until = s.era+1, 0
+	next.leaseGen, next.until = s.leaseGen+1, 0
 	l.state.Store(&next)
-	return next.era, true
+	return next.leaseGen, true
 }
 
-// newEpoch takes note of the epoch that the leader has told in an answer to a request of era. With its first use the
+// newEpoch takes note of the epoch that the leader has told in an answer to a request of lease generation. With its first use the
 // leader takes the leases of the one before for given up, so that what is kept above goes first.
-func (c *Client) newEpoch(era, epoch uint64) {
-	if voided, ok := c.leases.void(era, epoch); ok {
+func (c *Client) newEpoch(leaseGen, epoch uint64) {
+	if voided, ok := c.leases.void(leaseGen, epoch); ok {
 		c.above(Observer.ForgetAll)
-		era = voided
+		leaseGen = voided
 	}
-	c.leases.adopt(era, epoch)
+	c.leases.adopt(leaseGen, epoch)
 }
 
-// forget voids what is kept without the leader's word: under the same epoch, in a new era.
+// forget voids what is kept without the leader's word: under the same epoch, in a new lease generation.
 func (l *leases) forget() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	next := *l.state.Load()
-	next.era++
+	next.leaseGen++
 	// Recalls of the epoch go on; those that are worked on are acknowledged all the same.
 	l.state.Store(&next)
 }
 
-// renew counts the leases from sent on, when a heartbeat of era was sent that the leader has confirmed.
-func (l *leases) renew(era uint64, sent int64, lease time.Duration) {
+// renew counts the leases from sent on, when a heartbeat of lease generation was sent that the leader has confirmed.
+func (l *leases) renew(leaseGen uint64, sent int64, lease time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	s := l.state.Load()
-	if s.era != era {
+	if s.leaseGen != leaseGen {
 		return
 	}
 	next := *s
@@ -160,26 +162,11 @@ func (l *leases) left() time.Duration {
 	return time.Duration(max(0, l.state.Load().until-l.boot()))
 }
 
-func signal(ch chan struct{}) {
-	select {
-	case ch <- struct{}{}:
-	default:
-	}
-}
-
 // grantOf is what is granted from now on to a session is kept under.
-func (c *Client) grantOf(s *session) grant {
-	asked := c.cache.seq.Load() // before the era: a recall counts in the era that it comes in
+func (c *Client) grantOf(s *session) metacache.Grant {
+	asked := c.cache.Clock() // before the lease generation: a recall counts in the lease generation that it comes in
 	st := c.leases.state.Load()
-	return grant{st.era, asked}.leased(st.session == s.id && st.epoch != 0)
-}
-
-// leased says of an answer that was asked for at g what it is kept under: with its leases, or nothing.
-func (g grant) leased(yes bool) grant {
-	if !yes {
-		g.era = 0
-	}
-	return g
+	return metacache.Grant{LeaseGen: st.leaseGen, Clock: asked}.If(st.session == s.id && st.epoch != 0)
 }
 
 // heartbeats keeps the session and its leases alive and learns of changes of the map.
@@ -225,9 +212,9 @@ func (c *Client) heartbeat() error {
 	}
 	if reply.Epoch == st.epoch {
 		s.attached = st.epoch
-		c.leases.renew(st.era, sent, time.Duration(reply.LeaseMs)*time.Millisecond)
+		c.leases.renew(st.leaseGen, sent, time.Duration(reply.LeaseMs)*time.Millisecond)
 	} else {
-		c.newEpoch(st.era, reply.Epoch)
+		c.newEpoch(st.leaseGen, reply.Epoch)
 	}
 	c.inlineFull.Store(reply.InlineFull)
 	c.metadataFull.Store(reply.MetadataFull)
@@ -274,13 +261,13 @@ func (c *Client) watchLeases() {
 	done := make(chan error, maxWatches)
 	backoff := minBackoff
 	var retry <-chan time.Time
-	var era uint64 // of the last one
+	var leaseGen uint64 // of the last one
 	for flying := 0; ; {
 		st, acks := c.leases.takeAcks(flying < maxWatches && retry == nil)
-		anew := flying == 0 || st.era != era && flying < maxWatches
+		anew := flying == 0 || st.leaseGen != leaseGen && flying < maxWatches
 		if anew && retry == nil || len(acks) > 0 {
 			flying++
-			era = st.era
+			leaseGen = st.leaseGen
 			go func() { done <- c.watchOnce(st, acks) }()
 			continue
 		}
@@ -320,7 +307,7 @@ func (l *leases) takeAcks(now bool) (*leaseState, []*wirepb.Ack) {
 	acks := l.acks[:n:n]
 	l.acks = l.acks[n:]
 	if len(l.acks) > 0 {
-		signal(l.acked)
+		ctxsync.Signal(l.acked)
 	}
 	return st, acks
 }
@@ -334,11 +321,11 @@ func (c *Client) watchOnce(st *leaseState, acks []*wirepb.Ack) error {
 	defer cancel()
 	if err := c.leader.Try(ctx, wire.OpWatch, req, &reply); err != nil {
 		if errors.Is(err, cfs.NoSession) {
-			signal(c.leases.beat) // which finds the same, and acts on it
+			ctxsync.Signal(c.leases.beat) // which finds the same, and acts on it
 		}
 		return err
 	}
-	c.newEpoch(st.era, reply.Epoch)
+	c.newEpoch(st.leaseGen, reply.Epoch)
 	for _, r := range reply.Recalls {
 		c.recall(reply.Epoch, r)
 	}
@@ -376,7 +363,7 @@ func (l *leases) acknowledge(epoch uint64, a *wirepb.Ack) {
 		time.AfterFunc(ackDelay, l.endBatch)
 	}
 	if !l.batched {
-		signal(l.acked)
+		ctxsync.Signal(l.acked)
 	}
 }
 
@@ -384,5 +371,5 @@ func (l *leases) endBatch() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.batched = false
-	signal(l.acked)
+	ctxsync.Signal(l.acked)
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -43,7 +44,7 @@ type lockTable struct {
 // that one that was given up is done with before the next.
 type lockOwner struct {
 	lockKey
-	turn turn
+	turn ctxsync.Mutex
 
 	// Guarded by lockTable.mu.
 	refs    int
@@ -64,7 +65,7 @@ func (t *lockTable) use(k lockKey, make bool) *lockOwner {
 		if !make {
 			return nil
 		}
-		o = &lockOwner{lockKey: k, turn: newTurn()}
+		o = &lockOwner{lockKey: k, turn: ctxsync.NewMutex()}
 		t.owners[k] = o
 	}
 	o.refs++
@@ -181,7 +182,7 @@ func (c *Client) ReleaseOwner(ctx context.Context, i cfs.Ino, kind cfs.LockKind,
 		}
 		return err
 	case <-ctx.Done():
-		return ctxError("unlock", ctx)
+		return ctxsync.Error(ctx, "unlock")
 	}
 }
 
@@ -210,18 +211,18 @@ func (c *Client) lockOnce(ctx context.Context, o *lockOwner, l cfs.Lock) error {
 			return err
 		}
 	}
-	if err := o.turn.take(ctx); err != nil {
+	if err := o.turn.Lock(ctx); err != nil {
 		return err
 	}
 	if err := c.ctx.Err(); err != nil {
-		o.turn.done()
+		o.turn.Unlock()
 		return cfs.E("lock", cfs.Closed, err)
 	}
 	c.locks.use(o.lockKey, true)
 	answer := make(chan error)
 	c.wg.Go(func() {
 		defer c.locks.leave(o)
-		defer o.turn.done()
+		defer o.turn.Unlock()
 		_, before := c.locks.has(o)
 		err := c.carryLock(o, l)
 		select {
@@ -236,7 +237,7 @@ func (c *Client) lockOnce(ctx context.Context, o *lockOwner, l cfs.Lock) error {
 	case err := <-answer:
 		return err
 	case <-ctx.Done():
-		return ctxError("lock", ctx)
+		return ctxsync.Error(ctx, "lock")
 	}
 }
 
@@ -332,7 +333,7 @@ func (c *Client) waitAtLeader(ctx context.Context, i cfs.Ino, l cfs.Lock) (locke
 	_, err = c.meta.Call(attempt, addr, wire.OpWaitLock, req, nil, &wirepb.Empty{}, nil)
 	cancel()
 	if ctx.Err() != nil {
-		return false, ctxError("lock", ctx)
+		return false, ctxsync.Error(ctx, "lock")
 	}
 	switch cfs.KindOf(err) {
 	case cfs.KindOK, cfs.NoSession: // the next attempt says what is to be done about a session
@@ -352,7 +353,7 @@ func (c *Client) pauseLock(ctx context.Context, d time.Duration) error {
 	defer timer.Stop()
 	select {
 	case <-ctx.Done():
-		return ctxError("lock", ctx)
+		return ctxsync.Error(ctx, "lock")
 	case <-c.ctx.Done():
 		return cfs.E("lock", cfs.Closed, nil)
 	case <-timer.C:

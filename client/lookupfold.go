@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/internal/casefold"
 )
 
@@ -21,10 +22,10 @@ func (c *Client) LookupFold(ctx context.Context, dir cfs.Ino, name string) (name
 	if !cfs.ValidName(name) {
 		return nil, false, cfs.Errorf(op, cfs.Invalid, "invalid name %q", name)
 	}
-	if p, ok := c.cachedPage(dir, byName, maxSearchedLocally); ok {
-		for i := range p.entries {
-			if casefold.Equal(p.entries[i].Name, name) {
-				names = append(names, p.entries[i].Name)
+	if p, ok := c.cachedPage(dir, metacache.ByName, maxSearchedLocally); ok {
+		for i := range p.Entries {
+			if casefold.Equal(p.Entries[i].Name, name) {
+				names = append(names, p.Entries[i].Name)
 			}
 		}
 		return names[:min(len(names), cfs.MaxFoldMatches)], len(names) > cfs.MaxFoldMatches, nil

@@ -10,7 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/internal/stripeio"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
 // allShards are the shards of a file's first stripe.

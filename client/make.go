@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
 // mayBehind reports that what op makes need not be durable at once, as far as the operation says.
@@ -73,7 +74,7 @@ func (c *Client) createBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 		c.inodes.settle(n)
 	}
 	if ok && a.IsDir() {
-		c.cache.newListing(a.Ino, op.Dir)
+		c.cache.NewListing(a.Ino, op.Dir, c.cache.Clock())
 	}
 	return a, ok, nil
 }
@@ -120,7 +121,7 @@ func (c *Client) queueCreate(d, n *inode, s *session, cred cfs.Cred, op cfs.Op) 
 		n.mu.Unlock()
 	}
 	ok = c.push(p, func() bool {
-		return c.cache.setBehind(op.Dir, op.Name, 0, listed{ino: op.Ino, mode: a.Mode & cfs.ModeType})
+		return c.cache.SwapEntry(op.Dir, op.Name, 0, metacache.Entry{Ino: op.Ino, Mode: a.Mode & cfs.ModeType})
 	})
 	if !ok {
 		if n != nil {
@@ -162,7 +163,7 @@ func (c *Client) setAttrBehind(ctx context.Context, cred cfs.Cred, d *inode, mas
 	dir := d.overlayLocked()
 	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: d.ino, Lease: true, Mask: mask, Attr: *a, AtNS: changeTime(dir.CtimeNS)}
 	p := &pending{sess: s, cred: cred, op: op, on: []pendingOn{{ino: d.ino, n: d, isDir: true}}}
-	if !c.push(p, func() bool { c.cache.outdate(d.ino); return true }) {
+	if !c.push(p, func() bool { c.cache.InvalidateValues(d.ino); return true }) {
 		return out, false, nil
 	}
 	d.naming.queued++
@@ -174,7 +175,7 @@ func (c *Client) setAttrBehind(ctx context.Context, cred cfs.Cred, d *inode, mas
 // mayNameLocked reports that the names of a directory are this session's to change.
 func (n *inode) mayNameLocked(s *session, st *leaseState) bool {
 	return n.own == ownHeld && n.ownSess == s && !n.gone && st.session == s.id && n.c.session.Load() == s && n.c.leases.boot() < st.alive &&
-		!n.c.cache.inDoubt(n.ino) && !n.c.metadataFull.Load()
+		!n.c.cache.OutcomeUnknown(n.ino) && !n.c.metadataFull.Load()
 }
 
 // changedNamesLocked notes that a name in a directory has been changed.

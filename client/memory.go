@@ -6,8 +6,9 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/optrace"
-	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
 // memory bounds the bytes of written data that are held until they are committed.
@@ -68,7 +69,7 @@ func (m *memory) get(ctx context.Context, n int) (*slab, error) {
 		case <-freed:
 		case <-time.After(pressAgain):
 		case <-ctx.Done():
-			return nil, ctxError("write", ctx)
+			return nil, ctxsync.Error(ctx, "write")
 		}
 	}
 }

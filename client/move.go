@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
 // replacing commits what is written to a file that is about to take the place of another: who writes a new version and renames it over
@@ -69,7 +70,7 @@ func (c *Client) renameBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 		return false, err
 	}
 	op.AtNS = a.CtimeNS
-	at, ok := c.renameOwned(from, to, cred, op, j, listed{ino: i, mode: a.Mode & cfs.ModeType})
+	at, ok := c.renameOwned(from, to, cred, op, j, metacache.Entry{Ino: i, Mode: a.Mode & cfs.ModeType})
 	if ok {
 		c.movedAt(i, at)
 	}
@@ -79,19 +80,19 @@ func (c *Client) renameBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 // renameNow commits a rename before it returns. The reply omits the moved inodes, and no recall
 // invalidates an inode under this session's exclusive lease, so their ctime is updated here.
 func (c *Client) renameNow(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
-	from, to := nameKey{op.Dir, op.Name}, nameKey{op.NewDir, op.NewName}
+	from, to := cfs.Link{Dir: op.Dir, Name: op.Name}, cfs.Link{Dir: op.NewDir, Name: op.NewName}
 	type move struct {
-		to    nameKey
+		to    cfs.Link
 		ino   cfs.Ino
 		known bool
 	}
-	i, known := c.cachedName(from.dir, from.name)
+	i, known := c.cachedName(from.Dir, from.Name)
 	moves := []move{{to, i, known}}
 	if op.Flags == cfs.RenameExchange {
-		i, known = c.cachedName(to.dir, to.name)
+		i, known = c.cachedName(to.Dir, to.Name)
 		moves = append(moves, move{from, i, known})
 	}
-	res, err := c.doHolding(ctx, cred, op, to.dir, to.name)
+	res, err := c.doHolding(ctx, cred, op, to.Dir, to.Name)
 	if err != nil || from == to || c.inodes.owned.Load() == 0 {
 		return err
 	}
@@ -99,8 +100,8 @@ func (c *Client) renameNow(ctx context.Context, cred cfs.Cred, op cfs.Op) error 
 		if n := c.find(m.ino); m.known && (n == nil || n.renamedIn(&res.Dir)) {
 			continue
 		}
-		if _, err := c.lookup(ctx, m.to.dir, m.to.name); err != nil { // the rename has still succeeded
-			c.log.Debug("failed to fetch the attributes of a renamed inode", "name", m.to.name, "err", err)
+		if _, err := c.lookup(ctx, m.to.Dir, m.to.Name); err != nil { // the rename has still succeeded
+			c.log.Debug("failed to fetch the attributes of a renamed inode", "name", m.to.Name, "err", err)
 		}
 	}
 	return nil
@@ -131,7 +132,7 @@ func (c *Client) movedAt(i cfs.Ino, at int64) {
 }
 
 // renameOwned locks what a rename changes, by which inode j, or nothing, is replaced, and queues it.
-func (c *Client) renameOwned(from, to *inode, cred cfs.Cred, op cfs.Op, j cfs.Ino, moved listed) (at int64, ok bool) {
+func (c *Client) renameOwned(from, to *inode, cred cfs.Cred, op cfs.Op, j cfs.Ino, moved metacache.Entry) (at int64, ok bool) {
 	c.behind.making.Lock()
 	defer c.behind.making.Unlock()
 	op.Lease, op.Ino = true, j
@@ -148,13 +149,13 @@ func (c *Client) renameOwned(from, to *inode, cred cfs.Cred, op cfs.Op, j cfs.In
 
 // queueRename is queueRemoval of a rename, by which n, or nothing, is replaced, and returns its time: not before op.AtNS. The
 // directories are locked.
-func (c *Client) queueRename(from, to, n *inode, cred cfs.Cred, op cfs.Op, moved listed) (at int64, ok bool) {
+func (c *Client) queueRename(from, to, n *inode, cred cfs.Cred, op cfs.Op, moved metacache.Entry) (at int64, ok bool) {
 	st, s := c.leases.state.Load(), c.session.Load()
 	if !from.mayNameLocked(s, st) || !to.mayNameLocked(s, st) {
 		return 0, false
 	}
 	op.AtNS = changeTime(op.AtNS, from.overlayLocked().CtimeNS, to.overlayLocked().CtimeNS)
-	p := &pending{sess: s, cred: cred, op: op, on: []pendingOn{{ino: op.Dir, n: from, isDir: true}, {ino: moved.ino, moves: true}}}
+	p := &pending{sess: s, cred: cred, op: op, on: []pendingOn{{ino: op.Dir, n: from, isDir: true}, {ino: moved.Ino, moves: true}}}
 	if from != to {
 		p.on = append(p.on, pendingOn{ino: op.NewDir, n: to, isDir: true})
 	}
@@ -171,14 +172,14 @@ func (c *Client) queueRename(from, to, n *inode, cred cfs.Cred, op cfs.Op, moved
 		p.on = append(p.on, lost.on())
 	}
 	if !c.push(p, func() bool {
-		if !c.cache.setBehind(op.Dir, op.Name, moved.ino, listed{}) {
+		if !c.cache.SwapEntry(op.Dir, op.Name, moved.Ino, metacache.Entry{}) {
 			return false
 		}
-		if c.cache.setBehind(op.NewDir, op.NewName, op.Ino, moved) {
-			c.cache.outdate(moved.ino)
+		if c.cache.SwapEntry(op.NewDir, op.NewName, op.Ino, moved) {
+			c.cache.InvalidateValues(moved.Ino)
 			return true
 		}
-		c.cache.setBehind(op.Dir, op.Name, 0, moved)
+		c.cache.SwapEntry(op.Dir, op.Name, 0, moved)
 		return false
 	}) {
 		return 0, false

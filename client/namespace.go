@@ -10,18 +10,20 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
 // Lookup finds a name in a directory.
 func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr, error) {
-	before := c.cache.seq.Load()
+	before := c.cache.Clock()
 	i, known := c.cachedName(dir, name)
 	if known && i == 0 {
 		return cfs.Attr{}, cfs.E("lookup", cfs.NotFound, nil)
 	}
 	if known {
 		a, ok := c.cachedAttr(i)
-		if ok && c.cache.seq.Load() != before { // the name may have gone before the attributes were found
+		if ok && c.cache.Clock() != before { // the name may have gone before the attributes were found
 			var still cfs.Ino
 			still, ok = c.cachedName(dir, name)
 			ok = ok && still == i
@@ -51,12 +53,12 @@ func (c *Client) keptName(dir cfs.Ino, name string) (i cfs.Ino, until int64) {
 	if !owned && c.behind.concerns(dir) {
 		return 0, 0 // it is being given up: the leader is asked when it knows
 	}
-	if i, ok, changing := c.cache.name(dir, name, st.era); ok && !owned {
+	if i, ok, changing := c.cache.Name(dir, name, st.leaseGen); ok && !owned {
 		return i, st.until
 	} else if changing && !owned {
 		return 0, 0
 	}
-	i, ok := c.cache.listed(dir, name, st.era, owned)
+	i, ok := c.cache.Listed(dir, name, st.leaseGen, owned)
 	switch {
 	case i == 0 && name == cfs.SnapshotsDirName: // It may exist without being listed.
 		return 0, 0
@@ -77,16 +79,16 @@ func (c *Client) cachedAttr(i cfs.Ino) (cfs.Attr, bool) {
 	return a, true
 }
 
-// keptAttr is cachedAttr with the era of the leases and until when they say it: 0 for not at all.
-func (c *Client) keptAttr(i cfs.Ino) (a cfs.Attr, era uint64, until int64) {
+// keptAttr is cachedAttr with the lease generation of the leases and until when they say it: 0 for not at all.
+func (c *Client) keptAttr(i cfs.Ino) (a cfs.Attr, leaseGen uint64, until int64) {
 	st := c.leases.state.Load()
 	n := c.inodes.find(i)
 	if n != nil {
 		if a, ok := n.ownAttr(); ok {
-			return c.accesses.over(a), st.era, st.alive
+			return c.accesses.over(a), st.leaseGen, st.alive
 		}
 	}
-	a, ok := c.cache.attr(i, st.era)
+	a, ok := c.cache.Attr(i, st.leaseGen)
 	if !ok || c.behind.concerns(i) {
 		return cfs.Attr{}, 0, 0
 	}
@@ -96,21 +98,21 @@ func (c *Client) keptAttr(i cfs.Ino) (a cfs.Attr, era uint64, until int64) {
 		}
 		a = n.overlay(a)
 	}
-	return c.accesses.over(a), st.era, st.until
+	return c.accesses.over(a), st.leaseGen, st.until
 }
 
 // lookup asks the leader.
 func (c *Client) lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr, error) {
 	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: name})
 	if a != nil && a.Dir.Ino != 0 {
-		c.cache.putName(dir, name, a.Attr.Ino, a.Dir.Gen, g)
+		c.cache.PutName(dir, name, a.Attr.Ino, a.Dir.Gen, g)
 	}
 	if err != nil {
 		return cfs.Attr{}, err
 	}
-	c.cache.putAttr(&a.Attr, g)
+	c.cache.PutAttr(&a.Attr, g)
 	attr, err := c.overlay(ctx, a.Attr, nil)
-	if err != nil || !c.cache.evictedSince(attr.Ino, g) {
+	if err != nil || !c.cache.EvictedSince(attr.Ino, g) {
 		return attr, err
 	}
 	// The response may predate the commit of dirty state that has since left the inode table.
@@ -128,12 +130,12 @@ func (c *Client) GetAttr(ctx context.Context, i cfs.Ino) (cfs.Attr, error) {
 	before := c.find(i)
 	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: i})
 	if errors.Is(err, cfs.Stale) {
-		c.cache.forgetAttr(i)
+		c.cache.EvictAttr(i)
 	}
 	if err != nil {
 		return cfs.Attr{}, err
 	}
-	c.cache.putAttr(&a.Attr, g)
+	c.cache.PutAttr(&a.Attr, g)
 	return c.overlay(ctx, a.Attr, before)
 }
 
@@ -318,7 +320,7 @@ func (c *Client) resize(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr
 		select {
 		case <-time.After(truncateRetry):
 		case <-ctx.Done():
-			return a, ctxError("set size", ctx)
+			return a, ctxsync.Error(ctx, "set size")
 		}
 	}
 }
@@ -449,39 +451,39 @@ func (c *Client) lostName(a *cfs.Attr, held bool) {
 	}
 }
 
-// cachedValue asks for a value of an inode, or takes it from the cache. Changes of attributes that are kept back
+// Value asks for a value of an inode, or takes it from the cache. Changes of attributes that are kept back
 // may change it too: they go first.
-func (c *Client) cachedValue(ctx context.Context, k valueKey) (cachedValue, error) {
-	if n := c.find(k.ino); n != nil && n.folding() {
+func (c *Client) cachedValue(ctx context.Context, k metacache.ValueKey) (metacache.Value, error) {
+	if n := c.find(k.Ino); n != nil && n.folding() {
 		if err := n.flush(ctx); err != nil {
-			return cachedValue{}, err
+			return metacache.Value{}, err
 		}
 	}
 	st := c.leases.state.Load()
-	if v, ok := c.cache.value(k, st.era); ok && c.leases.boot() < st.until {
-		if v.kind != cfs.KindOK {
-			return v, cfs.E("query", v.kind, nil)
+	if v, ok := c.cache.Value(k, st.leaseGen); ok && c.leases.boot() < st.until {
+		if v.Kind != cfs.KindOK {
+			return v, cfs.E("query", v.Kind, nil)
 		}
 		return v, nil
 	}
-	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: k.kind, Ino: k.ino, Name: k.name})
+	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: k.Kind, Ino: k.Ino, Name: k.Name})
 	if a == nil {
-		return cachedValue{}, err
+		return metacache.Value{}, err
 	}
-	v := cachedValue{kind: a.Kind, value: a.Value, names: a.Names, grant: g}
+	v := metacache.Value{Kind: a.Kind, Bytes: a.Value, Names: a.Names, Grant: g}
 	if err == nil || errors.Is(err, cfs.NoAttr) {
-		c.cache.putValue(k, v)
+		c.cache.PutValue(k, v)
 	}
 	return v, err
 }
 
 // Readlink is a symbolic link's target.
 func (c *Client) Readlink(ctx context.Context, i cfs.Ino) (string, error) {
-	v, err := c.cachedValue(ctx, valueKey{ino: i, kind: cfs.QueryReadlink})
-	return string(v.value), err
+	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryReadlink})
+	return string(v.Bytes), err
 }
 
-// hasNoXattrs reports whether an inode is known to have no extended attributes: a listing has shown
+// HasNoXattrs reports whether an inode is known to have no extended attributes: a listing has shown
 // that, or this client has created the inode without any and still has its exclusive lease.
 func (c *Client) hasNoXattrs(i cfs.Ino) bool {
 	a, ok := c.cachedAttr(i)
@@ -489,7 +491,7 @@ func (c *Client) hasNoXattrs(i cfs.Ino) bool {
 		return false
 	}
 	n := c.find(i)
-	return n != nil && n.noXattrs.Load() || c.cache.hasNoXattrs(&a)
+	return n != nil && n.noXattrs.Load() || c.cache.HasNoXattrs(&a)
 }
 
 // GetXattr is the value of an extended attribute; NoAttr when there is none.
@@ -497,8 +499,8 @@ func (c *Client) GetXattr(ctx context.Context, i cfs.Ino, name string) ([]byte, 
 	if cfs.CheckXattrName(name) == cfs.KindOK && c.hasNoXattrs(i) {
 		return nil, cfs.E("get xattr", cfs.NoAttr, nil)
 	}
-	v, err := c.cachedValue(ctx, valueKey{ino: i, kind: cfs.QueryGetXattr, name: name})
-	return bytes.Clone(v.value), err
+	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryGetXattr, Name: name})
+	return bytes.Clone(v.Bytes), err
 }
 
 // SetXattr sets an extended attribute; flags are XATTR_CREATE or XATTR_REPLACE.
@@ -529,8 +531,8 @@ func (c *Client) ListXattr(ctx context.Context, i cfs.Ino) ([]string, error) {
 	if c.hasNoXattrs(i) {
 		return nil, nil
 	}
-	v, err := c.cachedValue(ctx, valueKey{ino: i, kind: cfs.QueryListXattr})
-	return slices.Clone(v.names), err
+	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryListXattr})
+	return slices.Clone(v.Names), err
 }
 
 // Statfs returns the space of the whole file system.

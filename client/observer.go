@@ -105,12 +105,12 @@ func (c *Client) keeping(until int64) time.Duration {
 
 // LeasedAttr is an inode's attributes if this client can answer them from memory, and the lease of them.
 func (c *Client) LeasedAttr(i cfs.Ino) (cfs.Attr, Lease) {
-	mark := c.cache.mark(i) // before what it is of
-	a, era, until := c.keptAttr(i)
+	mark := c.cache.LeaseVersion(i) // before what it is of
+	a, leaseGen, until := c.keptAttr(i)
 	if c.leases.boot() >= until {
 		return cfs.Attr{}, Lease{}
 	}
-	l := Lease{TTL: c.keeping(until), Mark: mark ^ era<<40}
+	l := Lease{TTL: c.keeping(until), Mark: mark ^ leaseGen<<40}
 	if n := c.inodes.find(i); n != nil && n.isHushed() {
 		l.TTL = 0
 	}
@@ -124,14 +124,6 @@ func (c *Client) LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration) {
 		return i, 0
 	}
 	return i, c.keeping(until)
-}
-
-// mark is a number that rises when a lease of an inode is lost.
-func (c *cache) mark(i cfs.Ino) uint64 {
-	s, sl := c.attrAt(i)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return max(sl.recalled, sl.disowned) + 1
 }
 
 // hushing is when nothing of an owned inode is leased above any more, because its exclusive lease is about to be

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/perm"
 )
@@ -154,14 +156,14 @@ func (f *folded) ops(i cfs.Ino, size uint64, mtimeNS int64) []cfs.Op {
 // adopt takes note of an inode that this session has just made, or acquired, and owns, unless it has been
 // recalled since g: the recall may be faster than the reply. One that may have been there before (isNew is
 // false) may have been given up since, too.
-func (c *Client) adopt(s *session, a *cfs.Attr, parent cfs.Ino, g grant, isNew bool) {
+func (c *Client) adopt(s *session, a *cfs.Attr, parent cfs.Ino, g metacache.Grant, isNew bool) {
 	if a.Owner != s.id || c.session.Load() != s || !a.IsDir() && !a.IsRegular() {
 		return
 	}
 	m, unlock := c.inodes.lock(a.Ino)
 	defer unlock()
 	// A new session disowns what is in the table after it has begun: under the lock it sees this, or is seen.
-	if c.session.Load() != s || c.cache.overtaken(a.Ino, g, isNew) {
+	if c.session.Load() != s || c.cache.RecalledSince(a.Ino, g, isNew) {
 		return
 	}
 	n := c.at(m, a.Ino)
@@ -176,10 +178,10 @@ func (c *Client) adopt(s *session, a *cfs.Attr, parent cfs.Ino, g grant, isNew b
 	switch {
 	case !n.isDir:
 	case isNew:
-		c.cache.keepListing(a.Ino, parent, map[string]listed{}, grant{asked: g.asked})
+		c.cache.NewListing(a.Ino, parent, g.Clock)
 	default:
 		c.stats.acquired.Add(1)
-		c.cache.ownListing(a.Ino, c.leases.state.Load().era)
+		c.cache.AdoptListing(a.Ino, c.leases.state.Load().leaseGen)
 	}
 }
 
@@ -192,9 +194,9 @@ func (n *inode) disownLocked() {
 	n.noXattrs.Store(false)
 	n.dropExtentsLocked()
 	n.c.inodes.owned.Add(-1)
-	n.c.cache.disowned(n.ino)
+	n.c.cache.NoteLeaseReturned(n.ino)
 	if n.isDir {
-		n.c.cache.dropListing(n.ino)
+		n.c.cache.EvictListing(n.ino)
 	}
 }
 
@@ -222,7 +224,7 @@ func (c *Client) ownedAttr(i cfs.Ino) (cfs.Attr, bool) {
 func (n *inode) ownAttr() (cfs.Attr, bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.own != ownHeld || n.c.cache.inDoubt(n.ino) {
+	if n.own != ownHeld || n.c.cache.OutcomeUnknown(n.ino) {
 		return cfs.Attr{}, false
 	}
 	return n.overlayLocked(), true
@@ -252,7 +254,7 @@ func (n *inode) fold(mask cfs.SetMask, a *cfs.Attr) (cfs.Attr, bool) {
 		return cfs.Attr{}, false
 	}
 	// What is due waits for the writes before it, and would do so for ever if each change came after another write.
-	if n.pendDue && n.seq > n.pendSeq || n.c.cache.inDoubt(n.ino) {
+	if n.pendDue && n.seq > n.pendSeq || n.c.cache.OutcomeUnknown(n.ino) {
 		return cfs.Attr{}, false
 	}
 	if mask&cfs.SetSize != 0 && (a.Size < n.sizeLocked() || a.Size > cfs.MaxFileSize) {
@@ -475,7 +477,7 @@ func (n *inode) idleLocked(by time.Time) bool {
 func (c *Client) nowOwned() {
 	c.inodes.owned.Add(1)
 	if c.inodes.isCrowded() {
-		signal(c.crowded)
+		ctxsync.Signal(c.crowded)
 	}
 }
 

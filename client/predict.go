@@ -6,41 +6,43 @@ import (
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
-// A program may visit listed entries in any dirOrder. The predictors in this file follow each order
+// A program may visit listed entries in any Order. The predictors in this file follow each order
 // separately, and prefetch in the one that was last seen to fit.
 
-// ofType returns the entries of p that have a file type, in an order. It returns false if p is only
-// part of its directory and in another order, because the entries' neighbors are then unknown.
-func (p *page) ofType(typ uint32, order dirOrder) ([]cfs.Dirent, bool) {
-	if order != p.after.order && !p.isWhole() {
+// entriesOfType returns the entries of p that have a file type, in an order. It returns false if p
+// is only part of its directory and in another order, because the entries' neighbors are then
+// unknown.
+func entriesOfType(p *metacache.Page, typ uint32, order metacache.Order) ([]cfs.Dirent, bool) {
+	if order != p.After.Order && !p.IsWhole() {
 		return nil, false
 	}
 	var entries []cfs.Dirent
-	for i := range p.entries {
-		if p.entries[i].Mode&cfs.ModeType == typ {
-			if entries = append(entries, p.entries[i]); len(entries) == maxFollowed {
+	for i := range p.Entries {
+		if p.Entries[i].Mode&cfs.ModeType == typ {
+			if entries = append(entries, p.Entries[i]); len(entries) == maxFollowed {
 				break
 			}
 		}
 	}
-	if order != p.after.order {
-		sortEntries(entries, order)
+	if order != p.After.Order {
+		metacache.SortEntries(entries, order)
 	}
 	return entries, true
 }
 
 // openAhead predicts which files are opened next.
 type openAhead struct {
-	by    [dirOrders]followers
-	order atomic.Uint32 // the dirOrder that fits
+	by    [metacache.Orders]followers
+	order atomic.Uint32 // the Order that fits
 }
 
 // listed records the files of a page.
-func (o *openAhead) listed(p *page) {
+func (o *openAhead) listed(p *metacache.Page) {
 	for order := range o.by {
-		if files, ok := p.ofType(cfs.ModeRegular, dirOrder(order)); ok {
+		if files, ok := entriesOfType(p, cfs.ModeRegular, metacache.Order(order)); ok {
 			o.by[order].listed(files)
 		}
 	}
@@ -54,8 +56,8 @@ func (o *openAhead) next(i cfs.Ino) []cfs.Ino { return o.by[o.order.Load()].next
 
 // opening records that i is being opened, and returns the files to open with it.
 func (o *openAhead) opening(i cfs.Ino) []cfs.Ino {
-	var next [dirOrders][]cfs.Ino
-	var fits [dirOrders]bool
+	var next [metacache.Orders][]cfs.Ino
+	var fits [metacache.Orders]bool
 	for order := range o.by {
 		next[order] = o.by[order].after(i)
 		fits[order] = o.by[order].follows(i)
@@ -64,27 +66,27 @@ func (o *openAhead) opening(i cfs.Ino) []cfs.Ino {
 }
 
 // choose keeps the current order if it fits or none does, and otherwise switches to one that fits.
-func choose(current *atomic.Uint32, fits [dirOrders]bool) dirOrder {
+func choose(current *atomic.Uint32, fits [metacache.Orders]bool) metacache.Order {
 	order := current.Load()
 	if other := slices.Index(fits[:], true); !fits[order] && other >= 0 {
 		order = uint32(other)
 		current.Store(order)
 	}
-	return dirOrder(order)
+	return metacache.Order(order)
 }
 
 // follows reports whether i was listed, and files are being opened in the listed order.
 func (f *followers) follows(i cfs.Ino) bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	_, listed := f.at.peek(i)
+	_, listed := f.at.Peek(i)
 	return listed && f.many > 0
 }
 
 // dirAhead predicts which directories a walk of a tree lists next.
 type dirAhead struct {
-	by    [dirOrders]walks
-	order atomic.Uint32 // the dirOrder that fits
+	by    [metacache.Orders]walks
+	order atomic.Uint32 // the Order that fits
 }
 
 // await waits while a directory is being prefetched, or until ctx ends.
@@ -96,12 +98,12 @@ func (d *dirAhead) await(ctx context.Context, dir cfs.Ino) {
 
 // prefetchDirs records the first page of a directory. If the listing was predicted, it starts to
 // prefetch the directories that follow.
-func (c *Client) prefetchDirs(dir cfs.Ino, p *page) {
-	var first [dirOrders]cfs.Ino
-	var turn [dirOrders]uint64
-	var fits [dirOrders]bool
+func (c *Client) prefetchDirs(dir cfs.Ino, p *metacache.Page) {
+	var first [metacache.Orders]cfs.Ino
+	var turn [metacache.Orders]uint64
+	var fits [metacache.Orders]bool
 	for order := range c.dirAhead.by {
-		dirs, _ := p.ofType(cfs.ModeDir, dirOrder(order))
+		dirs, _ := entriesOfType(p, cfs.ModeDir, metacache.Order(order))
 		first[order], turn[order] = c.dirAhead.by[order].listed(dir, dirs)
 		fits[order] = turn[order] != 0
 	}
@@ -111,17 +113,17 @@ func (c *Client) prefetchDirs(dir cfs.Ino, p *page) {
 }
 
 // walk lists into the cache the directories that follow dir, whose first subdirectory is first.
-func (c *Client) walk(order dirOrder, turn uint64, dir, first cfs.Ino) {
+func (c *Client) walk(order metacache.Order, turn uint64, dir, first cfs.Ino) {
 	w := &c.dirAhead.by[order]
-	start := dirPos{order: byName}
-	if order == byCookie {
-		start.order = byCookie
+	start := metacache.Pos{Order: metacache.ByName}
+	if order == metacache.ByCookie {
+		start.Order = metacache.ByCookie
 	}
 	for next := w.next(turn, dir, first); next != 0; next = w.next(turn, dir, first) {
 		var dirs []cfs.Dirent
 		p, err := c.readPage(c.ctx, next, start, freeAttrs)
 		if err == nil {
-			dirs, _ = p.ofType(cfs.ModeDir, order)
+			dirs, _ = entriesOfType(p, cfs.ModeDir, order)
 		}
 		w.end(next, dirs)
 		if err != nil || !c.owns(next) && !c.listed(next) {

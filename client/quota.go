@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 )
 
 // The cluster never refuses a write-back, so the client enforces quotas before it accepts a change.
@@ -25,7 +26,7 @@ type budgets struct {
 
 // budget is guarded by budgets.mu.
 type budget struct {
-	refilling  turn
+	refilling  ctxsync.Mutex
 	left       cfs.Room
 	mapVersion uint64 // a change of any quota changes the map
 	expires    time.Time
@@ -37,7 +38,7 @@ func (q *budgets) getLocked(v cfs.VolumeID) *budget {
 		if q.of == nil || len(q.of) >= cfs.MaxVolumes {
 			q.of = map[cfs.VolumeID]*budget{}
 		}
-		b = &budget{refilling: newTurn()}
+		b = &budget{refilling: ctxsync.NewMutex()}
 		q.of[v] = b
 	}
 	return b
@@ -115,10 +116,10 @@ func (n *inode) admit(ctx context.Context, need cfs.Room, growth func() (uint64,
 	if b == nil {
 		return nil
 	}
-	if err := b.refilling.take(ctx); err != nil {
+	if err := b.refilling.Lock(ctx); err != nil {
 		return err
 	}
-	defer b.refilling.done()
+	defer b.refilling.Unlock()
 	if c.budgets.take(v, need, c.maps.Current().Version) == nil {
 		return nil
 	}

@@ -6,7 +6,8 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/stripeio"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
 // MaxPut bounds the bytes of one Raw.Put.
@@ -87,7 +88,7 @@ func (c *Client) putStripe(ctx context.Context, put stripeio.PutFunc, s *session
 	select {
 	case c.puts <- struct{}{}:
 	case <-ctx.Done():
-		return cfs.Extent{}, cfs.PGEpoch{}, ctxError("put", ctx)
+		return cfs.Extent{}, cfs.PGEpoch{}, ctxsync.Error(ctx, "put")
 	}
 	defer func() { <-c.puts }()
 	return put(ctx, s, buf, n)

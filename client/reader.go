@@ -4,7 +4,7 @@ import (
 	"context"
 	"errors"
 
-	"github.com/claudefs/claudefs/internal/stripeio"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
 // maxRefetch is how often a read fetches the extents again because a shard is missing or the file

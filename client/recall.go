@@ -17,23 +17,23 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	var above func(Observer)
 	switch wire.RecallKind(r.Kind) {
 	case wire.RecallAttr:
-		c.cache.recallAttr(i)
-		c.cache.dropListing(i) // A directory may be moving, and its listing has the parent.
+		c.cache.RecallAttr(i)
+		c.cache.EvictListing(i) // A directory may be moving, and its listing has the parent.
 		if n := c.inodes.find(i); n != nil {
 			n.dropExtents()
 		}
 		above = func(o Observer) { o.ForgetInode(i) }
 	case wire.RecallName:
-		c.cache.recallName(dir, string(r.Name))
+		c.cache.RecallName(dir, string(r.Name))
 		above = func(o Observer) { forgetEntry(o, dir, string(r.Name)) }
 	case wire.RecallList:
-		c.cache.recallList(dir)
+		c.cache.RecallListing(dir)
 		above = func(o Observer) { o.ForgetNames(dir) }
 	case wire.RecallNames:
-		c.cache.recallNames(dir)
+		c.cache.RecallNames(dir)
 		above = func(o Observer) { o.ForgetNames(dir) }
 	case wire.RecallOpen:
-		c.cache.recallAttr(i)
+		c.cache.RecallAttr(i)
 		if c.inodes.orphan(i) {
 			ack.Kind = uint32(wire.AckOpen)
 		} else if r.Held { // for this session, which did not answer in time: nobody else gives it up
@@ -105,8 +105,8 @@ func (c *Client) reportFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 // surrenderFor gives up the exclusive lease of an inode and acknowledges that. It takes a command:
 // nobody is kept waiting for it. What is kept above goes first, with what is written there and not here yet.
 func (c *Client) surrenderFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
-	c.cache.recallAttr(i) // a reply on its way does not make it ours any more
-	c.cache.recallList(i)
+	c.cache.RecallAttr(i) // a reply on its way does not make it ours any more
+	c.cache.RecallListing(i)
 	c.acquiring.needed(i, c.leases.boot())
 	c.wg.Go(func() {
 		c.hushForRecall(i)

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 )
 
 // ReclaimLock takes over a lock from an earlier process of this client, whose session has not
@@ -24,20 +25,20 @@ func (c *Client) ReclaimLock(ctx context.Context, i cfs.Ino, l cfs.Lock) error {
 		return nil
 	}
 	o := c.locks.use(lockKey{i, l.Kind, l.Owner}, true)
-	if err := o.turn.take(ctx); err != nil {
+	if err := o.turn.Lock(ctx); err != nil {
 		c.locks.leave(o)
 		return err
 	}
 	done := make(chan error, 1)
 	c.wg.Go(func() {
 		defer c.locks.leave(o)
-		defer o.turn.done()
+		defer o.turn.Unlock()
 		done <- c.sendLock(o, cfs.Op{Kind: cfs.OpLock, Ino: i, Lock: l, Exclusive: true})
 	})
 	select {
 	case err := <-done:
 		return err
 	case <-ctx.Done():
-		return ctxError(op, ctx)
+		return ctxsync.Error(ctx, op)
 	}
 }

@@ -11,8 +11,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
+	"github.com/claudefs/claudefs/client/internal/twogen"
 	"github.com/claudefs/claudefs/internal/ctxtime"
-	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
 const (
@@ -35,7 +37,7 @@ type relocator struct {
 	*restriper
 
 	copiesMu sync.Mutex
-	copies   twoGen[cfs.StripeRef, stripeCopy]
+	copies   twogen.Map[cfs.StripeRef, stripeCopy]
 	rows     int // relocated so far
 }
 
@@ -88,7 +90,7 @@ func (p *relocator) page(ctx context.Context, rows []cfs.ExtentRow) error {
 		return err
 	}
 	if ctx.Err() != nil {
-		return ctxError("relocate", ctx)
+		return ctxsync.Error(ctx, "relocate")
 	}
 	return nil
 }
@@ -97,7 +99,7 @@ func (p *relocator) page(ctx context.Context, rows []cfs.ExtentRow) error {
 func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.ExtentRow) error {
 	s := p.c.session.Load()
 	p.copiesMu.Lock()
-	to, known := p.copies.get(ref, maxCopies)
+	to, known := p.copies.Get(ref, maxCopies)
 	p.copiesMu.Unlock()
 	var err error
 	if !known {
@@ -118,10 +120,10 @@ func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.Ex
 	p.copiesMu.Lock()
 	defer p.copiesMu.Unlock()
 	if err != nil {
-		p.copies.drop(ref)
+		p.copies.Delete(ref)
 		return err
 	}
-	p.copies.put(ref, to, maxCopies)
+	p.copies.Put(ref, to, maxCopies)
 	p.rows += len(rows)
 	return nil
 }

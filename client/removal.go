@@ -6,6 +6,7 @@ import (
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 )
 
 // removals are the commands on their way that may end an inode, since it was not open here when they were
@@ -46,7 +47,7 @@ func (m *removals) wait(ctx context.Context, i cfs.Ino) error {
 		select {
 		case <-done:
 		case <-ctx.Done():
-			return ctxError("open", ctx)
+			return ctxsync.Error(ctx, "open")
 		}
 	}
 	return nil

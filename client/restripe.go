@@ -9,6 +9,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
@@ -161,7 +162,7 @@ func (r *restriper) pass(ctx context.Context) (rewritten int, err error) {
 			ctxtime.Sleep(ctx, min((restripeShare-1)*time.Since(start), r.cfg.Idle))
 		}
 		if ctx.Err() != nil {
-			return rewritten, ctxError("restripe", ctx)
+			return rewritten, ctxsync.Error(ctx, "restripe")
 		}
 	}
 }
@@ -244,7 +245,7 @@ func (p *pace) take(ctx context.Context, n int) error {
 		ctxtime.Sleep(ctx, delay)
 	}
 	if ctx.Err() != nil {
-		return ctxError("restripe", ctx)
+		return ctxsync.Error(ctx, "restripe")
 	}
 	return nil
 }

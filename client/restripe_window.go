@@ -7,7 +7,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/stripeio"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
 const (
@@ -248,7 +249,7 @@ func attempt(ctx context.Context, fn func(context.Context) error) error {
 	defer cancel()
 	err := fn(within)
 	if err != nil && within.Err() != nil {
-		return cfs.E("restripe", ctxKind(within), err)
+		return cfs.E("restripe", ctxsync.Kind(within), err)
 	}
 	return err
 }

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -23,8 +24,8 @@ func (c *Client) restore(st *savedSession) error {
 	if id := c.ClusterID(); id != st.Cluster || st.Identity != (cfs.UUID{}) && st.Identity != c.ClusterIdentity() {
 		return cfs.Errorf("resume", cfs.WrongCluster, "the session belongs to another cluster (%q; the servers are in %q)", st.Cluster, id)
 	}
-	// An earlier attempt to resume may have used sequence numbers and stripe IDs, but fewer than one
-	// per nanosecond.
+	// An earlier attempt to resume may have used sequence numbers and stripe IDs, but fewer than
+	// one per nanosecond.
 	skip := c.leases.boot() - st.BootNS
 	if skip < 0 {
 		return cfs.Errorf("resume", cfs.Invalid, "the session was suspended on another machine or before a reboot")
@@ -44,7 +45,7 @@ func (c *Client) restore(st *savedSession) error {
 		c.lostNames.of[i] = e.loss()
 	}
 	for _, l := range st.Locks {
-		o := &lockOwner{lockKey: lockKey{l.Ino, l.Kind, l.Owner}, turn: newTurn(), session: s, locked: l.Ranges}
+		o := &lockOwner{lockKey: lockKey{l.Ino, l.Kind, l.Owner}, turn: ctxsync.NewMutex(), session: s, locked: l.Ranges}
 		if l.Session != s.id {
 			o.session = &session{id: l.Session} // The owner's next request reports the loss.
 		}

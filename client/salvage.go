@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/hostfs"
 )
@@ -63,7 +64,7 @@ func (s *salvage) add(session cfs.SessionID, i cfs.Ino, off uint64, data []byte,
 	lost := s.unlogged[i]
 	path, err := s.saveLocked(session, i, off, data)
 	s.unlogged[i] = lostFile{lost.bytes + len(data), path, cause, cmp.Or(lost.saveErr, err)}
-	signal(s.added)
+	ctxsync.Signal(s.added)
 }
 
 func (s *salvage) saveLocked(session cfs.SessionID, i cfs.Ino, off uint64, data []byte) (path string, err error) {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -19,9 +20,9 @@ const (
 
 // sharing is what an inode's handles know of those of other clients, guarded by inode.mu.
 type sharing struct {
-	writers int   // handles here that may write
-	alone   grant // when the leader said that no other client has it open; what it tells since voids that
-	shared  bool  // others have it open, and one of all may write
+	writers int             // handles here that may write
+	alone   metacache.Grant // when the leader said that no other client has it open; what it tells since voids that
+	shared  bool            // others have it open, and one of all may write
 	askedAt time.Time
 	// onlyReaders is set if the inode is shared, and all other clients are known to be readers.
 	onlyReaders bool
@@ -78,10 +79,10 @@ func (n *inode) hasSharedDirtyData() bool {
 
 // noteShared takes an answer to "it is open here" that was asked for at g: no grant where it was open for reading alone, since
 // readers are not told of each other.
-func (n *inode) noteShared(shared bool, g grant) {
+func (n *inode) noteShared(shared bool, g metacache.Grant) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.shared, n.askedAt, n.alone = shared, time.Now(), g.leased(!shared)
+	n.shared, n.askedAt, n.alone = shared, time.Now(), g.If(!shared)
 	n.onlyReaders = n.onlyReaders && shared
 }
 
@@ -91,7 +92,7 @@ func (n *inode) isAlone() (alone, ask bool) {
 	n.mu.Lock()
 	g, known := n.alone, n.shared && time.Since(n.askedAt) < askShared
 	n.mu.Unlock()
-	return g.era == st.era && g.era != 0 && !n.c.cache.overtaken(n.ino, g, true) && n.c.leases.boot() < st.until, !known
+	return g.LeaseGen == st.leaseGen && g.LeaseGen != 0 && !n.c.cache.RecalledSince(n.ino, g, true) && n.c.leases.boot() < st.until, !known
 }
 
 // mayKeep reports that what has been written may stay in memory for a while: no other client reads the inode but by asking for it, or
@@ -115,7 +116,7 @@ func (n *inode) mayKeep(ctx context.Context) bool {
 // committed before its open returns, lest it takes the place of what the other writes there, and from then on before each write returns.
 // A reader waits at most shareWait for that. A writer, for which flush is set, waits as long as it takes.
 func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) {
-	c.cache.recallAttr(i) // an answer on its way does not say any more that we are alone
+	c.cache.RecallAttr(i) // an answer on its way does not say any more that we are alone
 	n, open := c.inodes.find(i), false
 	if n != nil {
 		open = c.inodes.isOpen(n) || n.hasSharedDirtyData()
@@ -135,7 +136,7 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 		n.pagesDrained = c.startAbove(func(o Observer) { o.ForgetInode(i) })
 	}
 	n.onlyReaders = writes && !flush && (n.onlyReaders || !n.shared)
-	n.shared, n.askedAt, n.alone = true, time.Now(), grant{}
+	n.shared, n.askedAt, n.alone = true, time.Now(), metacache.Grant{}
 	drained := n.pagesDrained
 	if writes {
 		if n.settling++; n.settling == 1 {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -150,7 +151,7 @@ func (c *Client) cover(r *reservation, s *session, n uint64) bool {
 	if n > r.bytes {
 		ok, refill := s.space.take(n - r.bytes)
 		if refill {
-			signal(c.leases.beat)
+			ctxsync.Signal(c.leases.beat)
 		}
 		if !ok {
 			return false
@@ -185,7 +186,7 @@ func (c *Client) awaitCredit(ctx context.Context, s *session, n uint64) (bool, e
 			return true, nil
 		case try == 0:
 			// Dirty data reserves more than it takes, and a queued unlink frees space.
-			signal(c.memory.pressure)
+			ctxsync.Signal(c.memory.pressure)
 			if err := c.await(ctx, true); err != nil {
 				return false, err
 			}
@@ -193,7 +194,7 @@ func (c *Client) awaitCredit(ctx context.Context, s *session, n uint64) (bool, e
 		case full:
 			return false, cfs.Errorf("write", cfs.NoSpace, "the cluster is full")
 		default:
-			signal(c.memory.pressure)
+			ctxsync.Signal(c.memory.pressure)
 			ctxtime.Sleep(ctx, pause)
 			pause = min(2*pause, maxSpacePoll)
 		}
@@ -210,12 +211,12 @@ func (c *Client) askForSpace(ctx context.Context, sp *credit) (full bool, err er
 	}
 	replied, before := sp.replied, sp.asked
 	sp.mu.Unlock()
-	signal(c.leases.beat)
+	ctxsync.Signal(c.leases.beat)
 	select {
 	case <-replied:
 	case <-time.After(heartbeatEvery):
 	case <-ctx.Done():
-		return false, ctxError("write", ctx)
+		return false, ctxsync.Error(ctx, "write")
 	case <-c.ctx.Done():
 		return false, cfs.E("write", cfs.Closed, nil)
 	}

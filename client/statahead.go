@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
 const (
@@ -16,7 +17,8 @@ const (
 	// statStreak is the number of cache misses in ascending order that start a prefetch. Random
 	// lookups reach it once in 40,000 misses.
 	statStreak = 7
-	// minStatWindow is the size of the first prefetch. It grows to dirPage while the entries are used.
+	// minStatWindow is the size of the first prefetch. It grows to dirPage while the entries are
+	// used.
 	minStatWindow = 32
 	// statBackoff is the number of further misses before a prefetch, after one that went unused.
 	statBackoff = 64
@@ -26,7 +28,7 @@ const (
 	maxAllHints = 4 * maxHints
 )
 
-// statAhead detects a program that looks up the entries of a directory in a dirOrder, so that their
+// statAhead detects a program that looks up the entries of a directory in a Order, so that their
 // attributes can be fetched, and other clients' leases recalled, a window at a time.
 type statAhead struct {
 	slots [statSlots]statSlot
@@ -39,10 +41,10 @@ type statSlot struct {
 	hits atomic.Int64 // lookups answered from the cache since the last prefetch
 
 	mu     sync.Mutex
-	last   [dirOrders]dirPos // the last miss
-	streak [dirOrders]int    // consecutive ascending misses
+	last   [metacache.Orders]metacache.Pos // the last miss
+	streak [metacache.Orders]int           // consecutive ascending misses
 	// The last prefetch covered size entries in (from, to].
-	from, to dirPos
+	from, to metacache.Pos
 	size     int
 	// hints are entries that were listed recently. They are not leased, and only serve to predict
 	// lookups in inode order.
@@ -55,7 +57,9 @@ type statHint struct {
 	name string
 }
 
-func (a *statAhead) slot(dir cfs.Ino) *statSlot { return &a.slots[mix(dir)>>56%statSlots] }
+func (a *statAhead) slot(dir cfs.Ino) *statSlot {
+	return &a.slots[metacache.HashIno(dir)>>56%statSlots]
+}
 
 // lock returns the locked slot of a directory, and takes it over from any other.
 func (a *statAhead) lock(dir cfs.Ino) *statSlot {
@@ -63,7 +67,7 @@ func (a *statAhead) lock(dir cfs.Ino) *statSlot {
 	s.mu.Lock()
 	if s.dir.Swap(uint64(dir)) != uint64(dir) {
 		a.setHints(s, nil)
-		s.last, s.streak, s.size = [dirOrders]dirPos{}, [dirOrders]int{}, 0
+		s.last, s.streak, s.size = [metacache.Orders]metacache.Pos{}, [metacache.Orders]int{}, 0
 	}
 	return s
 }
@@ -83,8 +87,8 @@ func (a *statAhead) hit(dir cfs.Ino) {
 }
 
 // listed remembers the entries of a page.
-func (a *statAhead) listed(dir cfs.Ino, p *page) {
-	if p.isWhole() && len(p.entries) < minStatWindow {
+func (a *statAhead) listed(dir cfs.Ino, p *metacache.Page) {
+	if p.IsWhole() && len(p.Entries) < minStatWindow {
 		return
 	}
 	for i := 0; i < statSlots && a.hints.Load() > maxAllHints-maxHints; i++ {
@@ -97,10 +101,10 @@ func (a *statAhead) listed(dir cfs.Ino, p *page) {
 	s := a.lock(dir)
 	defer s.mu.Unlock()
 	hints := s.hints
-	if p.after.isStart() || len(hints)+len(p.entries) > maxHints {
+	if p.After.IsStart() || len(hints)+len(p.Entries) > maxHints {
 		hints = nil
 	}
-	for _, e := range p.entries[:min(len(p.entries), maxHints)] {
+	for _, e := range p.Entries[:min(len(p.Entries), maxHints)] {
 		hints = append(hints, statHint{e.Ino, e.Name})
 	}
 	a.setHints(s, hints)
@@ -113,26 +117,27 @@ func (a *statAhead) miss(dir cfs.Ino, name string, i cfs.Ino) *cfs.Query {
 	s := a.lock(dir)
 	defer s.mu.Unlock()
 	if s.size > 0 {
-		// An entry of the last window was not leased, or not predicted. Another prefetch would not help.
-		if p := posOf(s.from.order, name, i); p.compare(s.from) > 0 && p.compare(s.to) <= 0 {
+		// An entry of the last window was not leased, or not predicted. Another prefetch would not
+		// help.
+		if p := metacache.PosOf(s.from.Order, name, i); p.Compare(s.from) > 0 && p.Compare(s.to) <= 0 {
 			return nil
 		}
 	}
-	previous := s.last[byInode]
+	previous := s.last[metacache.ByInode]
 	for order := range s.last {
-		p := posOf(dirOrder(order), name, i)
-		if p.compare(s.last[order]) > 0 {
+		p := metacache.PosOf(metacache.Order(order), name, i)
+		if p.Compare(s.last[order]) > 0 {
 			s.streak[order]++
 		} else {
 			s.streak[order] = min(s.streak[order], 0)
 		}
 		s.last[order] = p
 	}
-	for _, order := range [...]dirOrder{byInode, byCookie, byName} {
+	for _, order := range [...]metacache.Order{metacache.ByInode, metacache.ByCookie, metacache.ByName} {
 		if s.streak[order] < statStreak {
 			continue
 		}
-		if order == byInode && !a.skipHints(s, cfs.Ino(previous.key), i) {
+		if order == metacache.ByInode && !a.skipHints(s, cfs.Ino(previous.Key), i) {
 			s.streak[order] = 0
 			continue
 		}
@@ -149,7 +154,7 @@ func (a *statAhead) skipHints(s *statSlot, previous, i cfs.Ino) bool {
 		s.sorted = true
 	}
 	at, found := slices.BinarySearchFunc(s.hints, i, func(h statHint, i cfs.Ino) int { return cmp.Compare(h.ino, i) })
-	continuing := s.size > 0 && s.from.order == byInode
+	continuing := s.size > 0 && s.from.Order == metacache.ByInode
 	if !continuing && (!found || at == 0 || s.hints[at-1].ino != previous) {
 		return false
 	}
@@ -161,7 +166,7 @@ func (a *statAhead) skipHints(s *statSlot, previous, i cfs.Ino) bool {
 }
 
 // window sizes the next prefetch by the use of the last one, and returns its query, or nil.
-func (a *statAhead) window(s *statSlot, dir cfs.Ino, order dirOrder) *cfs.Query {
+func (a *statAhead) window(s *statSlot, dir cfs.Ino, order metacache.Order) *cfs.Query {
 	hits := int(s.hits.Swap(0))
 	if s.size > 0 && hits < s.size/8 {
 		s.size, s.streak[order] = 0, -statBackoff
@@ -169,24 +174,24 @@ func (a *statAhead) window(s *statSlot, dir cfs.Ino, order dirOrder) *cfs.Query 
 	}
 	s.size = min(max(4*min(hits, s.size), minStatWindow), dirPage)
 	s.from, s.to = s.last[order], s.last[order]
-	if order != byInode {
+	if order != metacache.ByInode {
 		return pageQuery(dir, s.from, s.size, recallAttrs)
 	}
 	s.size = min(s.size, len(s.hints))
-	q := pageQuery(dir, dirPos{order: byName}, s.size, recallAttrs)
+	q := pageQuery(dir, metacache.Pos{Order: metacache.ByName}, s.size, recallAttrs)
 	for _, h := range s.hints[:s.size] {
-		q.Names, s.to = append(q.Names, h.name), posOf(byInode, h.name, h.ino)
+		q.Names, s.to = append(q.Names, h.name), metacache.PosOf(metacache.ByInode, h.name, h.ino)
 	}
 	a.setHints(s, s.hints[s.size:])
 	return q
 }
 
 // fetched records how far a prefetch in cookie or name order reached.
-func (a *statAhead) fetched(dir cfs.Ino, p *page) {
+func (a *statAhead) fetched(dir cfs.Ino, p *metacache.Page) {
 	s := a.lock(dir)
 	defer s.mu.Unlock()
-	if s.from == p.after {
-		s.to = p.end()
+	if s.from == p.After {
+		s.to = p.End()
 	}
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
@@ -51,7 +52,7 @@ func (c *Client) quiesce(ctx context.Context) error {
 		}
 		c.holds.wait(ctx)
 		if ctxtime.Sleep(ctx, idlePoll); ctx.Err() != nil {
-			return ctxError("wait for background commands", ctx)
+			return ctxsync.Error(ctx, "wait for background commands")
 		}
 	}
 	ctx, cancel := context.WithTimeout(ctx, lastAccessesWithin)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
@@ -29,7 +30,7 @@ type inodeTable struct {
 const maxMourned = 1024
 
 func (t *inodeTable) lock(i cfs.Ino) (m map[cfs.Ino]*inode, unlock func()) {
-	s := &t.shard[mix(i)>>58%tableShards]
+	s := &t.shard[metacache.HashIno(i)>>58%tableShards]
 	s.mu.Lock()
 	if s.m == nil {
 		s.m = map[cfs.Ino]*inode{}
@@ -39,7 +40,7 @@ func (t *inodeTable) lock(i cfs.Ino) (m map[cfs.Ino]*inode, unlock func()) {
 
 // find is the shared state of an inode, or nil.
 func (t *inodeTable) find(i cfs.Ino) *inode {
-	s := &t.shard[mix(i)>>58%tableShards]
+	s := &t.shard[metacache.HashIno(i)>>58%tableShards]
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.m[i]
@@ -123,7 +124,7 @@ func (t *inodeTable) settleLocked(m map[cfs.Ino]*inode, n *inode) {
 	if n.mourned {
 		t.mourned.Add(-1)
 	}
-	n.c.cache.noteEvicted(n.ino)
+	n.c.cache.NoteEvicted(n.ino)
 	delete(m, n.ino)
 }
 
@@ -211,7 +212,7 @@ func (c *Client) release(n *inode) {
 		over()
 		return
 	}
-	c.cache.forgetAttr(n.ino)
+	c.cache.EvictAttr(n.ino)
 	if !n.isGone() {
 		over()
 		c.wg.Go(func() { c.releaseLater(n.ino) })

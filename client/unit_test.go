@@ -14,9 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/invariants"
-	"github.com/claudefs/claudefs/internal/stripeio"
-	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -142,182 +140,6 @@ func TestChunk(t *testing.T) {
 	}
 }
 
-func TestCache(t *testing.T) {
-	c := newCache()
-	g := grant{era: 1}
-	c.putAttr(&cfs.Attr{Ino: 5, Gen: 10, Size: 1}, g)
-	c.putAttr(&cfs.Attr{Ino: 5, Gen: 9, Size: 2}, g)
-	if got, ok := c.attr(5, 1); !ok || got.Size != 1 {
-		t.Errorf("an older answer won: %+v", got)
-	}
-	if _, ok := c.attr(5, 2); ok {
-		t.Error("attributes of another era")
-	}
-	c.putAttr(&cfs.Attr{}, g)
-	c.putAttr(&cfs.Attr{Ino: 6, Gen: 1}, grant{})
-	for _, i := range []cfs.Ino{0, 6} {
-		if _, ok := c.attr(i, 0); ok {
-			t.Errorf("attributes of %d without a lease", i)
-		}
-	}
-	c.recallAttr(5)
-	if _, ok := c.attr(5, 1); ok {
-		t.Error("recalled attributes")
-	}
-	c.putAttr(&cfs.Attr{Ino: 5, Gen: 11}, g)
-	if _, ok := c.attr(5, 1); ok {
-		t.Error("an answer that a recall has overtaken is kept")
-	}
-	g.asked = c.seq.Load()
-	c.putAttr(&cfs.Attr{Ino: 5, Gen: 11}, g)
-	if _, ok := c.attr(5, 1); !ok {
-		t.Error("an answer from after the recall is not kept")
-	}
-	c.putName(1, "a", 5, 10, g)
-	c.putName(1, "a", 0, 9, g)
-	if i, ok, _ := c.name(1, "a", 1); !ok || i != 5 {
-		t.Errorf("name: %d, %v", i, ok)
-	}
-	c.putName(1, "a", 0, 11, g)
-	if i, ok, _ := c.name(1, "a", 1); !ok || i != 0 {
-		t.Errorf("negative: %d, %v", i, ok)
-	}
-	c.recallName(1, "a")
-	c.putName(1, "a", 8, 12, g)
-	if _, ok, _ := c.name(1, "a", 1); ok {
-		t.Error("a late answer brought a recalled name back")
-	}
-}
-
-// TestCacheDuringChanges: what a command of ours changes is no answer while it is on its way, nor is
-// what was asked for meanwhile.
-func TestCacheDuringChanges(t *testing.T) {
-	c := newCache()
-	g := grant{era: 1}
-	c.putAttr(&cfs.Attr{Ino: 5, Gen: 10}, g)
-	c.putName(1, "a", 5, 10, g)
-	ops := []cfs.Op{{Kind: cfs.OpUnlink, Dir: 1, Name: "a"}}
-	ch := c.begin(g, ops, func(cfs.Ino, string) (cfs.Ino, bool) { return 5, true })
-	if _, ok := c.attr(5, 1); ok {
-		t.Error("attributes that are being changed")
-	}
-	if _, ok, _ := c.name(1, "a", 1); ok {
-		t.Error("a name that is being changed")
-	}
-	late := grant{era: 1, asked: c.seq.Load()}
-	ch.end([]cfs.Result{{Attr: cfs.Attr{Ino: 5, Gen: 12, Nlink: 1}, Dir: cfs.Attr{Ino: 1, Gen: 11}}}, false)
-	if a, ok := c.attr(5, 1); !ok || a.Gen != 12 {
-		t.Errorf("the lease of before does not stay through our own change: %+v, %v", a, ok)
-	}
-	if i, ok, _ := c.name(1, "a", 1); !ok || i != 0 {
-		t.Errorf("after the unlink: %d, %v", i, ok)
-	}
-	c.putName(1, "b", 7, 11, late)
-	c.putAttr(&cfs.Attr{Ino: 1, Gen: 10}, late)
-	if _, ok := c.attr(1, 1); ok {
-		t.Error("an answer from before the change is kept")
-	}
-	ch = c.begin(grant{era: 1, asked: c.seq.Load()}, ops, func(cfs.Ino, string) (cfs.Ino, bool) { return 0, false })
-	if _, ok := c.attr(5, 1); ok {
-		t.Error("an attribute is an answer while it is not known what is being unlinked")
-	}
-	ch.end(nil, false)
-	if _, ok := c.attr(5, 1); !ok {
-		t.Error("a refused command has changed something")
-	}
-	ch = c.begin(grant{era: 1, asked: c.seq.Load()}, ops, func(cfs.Ino, string) (cfs.Ino, bool) { return 5, true })
-	ch.void()
-	if _, ok := c.attr(5, 1); ok {
-		t.Error("what may have been changed is an answer")
-	}
-	if c.blind.Load() != 0 {
-		t.Error("a mark is left")
-	}
-}
-
-func TestListings(t *testing.T) {
-	c := newCache()
-	c.keepListing(7, 1, map[string]listed{}, grant{})
-	if _, ok := c.listed(7, "a", 1, false); ok {
-		t.Error("a listing without a lease answers for a directory that is not owned")
-	}
-	if i, ok := c.listed(7, "a", 1, true); !ok || i != 0 {
-		t.Error("a new directory is empty")
-	}
-	know := func(cfs.Ino, string) (cfs.Ino, bool) { return 0, true }
-	create := c.begin(grant{}, []cfs.Op{{Kind: cfs.OpCreate, Dir: 7, Name: "a"}}, know)
-	unlink := c.begin(grant{}, []cfs.Op{{Kind: cfs.OpUnlink, Dir: 7, Name: "a"}}, know)
-	unlink.end([]cfs.Result{{Attr: cfs.Attr{Ino: 9, Gen: 6}, Dir: cfs.Attr{Ino: 7, Gen: 6}}}, false) // overtakes the reply to the create
-	create.end([]cfs.Result{{Attr: cfs.Attr{Ino: 9, Gen: 5}, Dir: cfs.Attr{Ino: 7, Gen: 5}}}, false)
-	if i, ok := c.listed(7, "a", 1, true); !ok || i != 0 {
-		t.Errorf("a reply that came late won: %d, %v", i, ok)
-	}
-	if n := c.names.Load(); n != 0 {
-		t.Errorf("%d names are counted", n)
-	}
-	c.begin(grant{}, []cfs.Op{{Kind: cfs.OpCreate, Dir: 7, Name: "b"}}, know).
-		end([]cfs.Result{{Attr: cfs.Attr{Ino: 10, Gen: 7, Mode: cfs.ModeRegular}, Dir: cfs.Attr{Ino: 7, Gen: 7}}}, false)
-	if p, _ := c.entries(7, 1, true, maxMade); p == nil || len(p.entries) != 1 || p.entries[0].Name != "b" || p.entries[0].Ino != 10 {
-		t.Errorf("entries %+v", p)
-	}
-	g := grant{era: 1, asked: c.seq.Load()}
-	c.keepListing(8, 1, map[string]listed{"x": {ino: 3}}, g)
-	if i, ok := c.listed(8, "x", 1, false); !ok || i != 3 {
-		t.Errorf("a leased listing: %d, %v", i, ok)
-	}
-	c.recallList(8)
-	c.keepListing(8, 1, map[string]listed{}, g)
-	if _, ok := c.listed(8, "x", 1, false); ok {
-		t.Error("a listing from before its recall is kept")
-	}
-	for i := range cfs.Ino(3 * cacheShards * maxListings) {
-		c.keepListing(1000+i, 1, map[string]listed{"x": {}}, grant{asked: c.seq.Load()})
-	}
-	kept := 0
-	for i := range c.shard {
-		kept += len(c.shard[i].listings)
-	}
-	if kept > cacheShards*maxListings || c.names.Load() > int64(kept) {
-		t.Errorf("%d listings with %d names", kept, c.names.Load())
-	}
-	long := map[string]listed{}
-	for i := range 10_000 {
-		long[fmt.Sprint(i)] = listed{ino: 3}
-	}
-	for i := range cfs.Ino(3 * maxListedAll / 10_000) {
-		c.keepListing(1_000_000+i, 1, long, grant{era: 1, asked: c.seq.Load()})
-	}
-	if n := c.names.Load(); n > maxListedAll || n < maxListedAll/2 {
-		t.Errorf("%d names are kept, at most %d may be", n, maxListedAll)
-	}
-	c.keepListing(9, 1, map[string]listed{}, grant{asked: c.seq.Load()})
-	if _, ok := c.listed(9, "a", 1, true); !ok {
-		t.Error("a new directory is not known where many others are")
-	}
-}
-
-func TestCacheIsBounded(t *testing.T) {
-	testkit.Bulk(t)
-	c := newCache()
-	for i := range cfs.Ino(4 * maxCached * cacheShards) {
-		c.putAttr(&cfs.Attr{Ino: i + 1, Gen: 1}, grant{era: 1})
-		if i%1000 != 0 {
-			continue
-		}
-		if _, ok := c.attr(1, 1); !ok { // in use: it stays
-			t.Fatalf("the attributes in use went after %d others", i)
-		}
-	}
-	for i := range c.shard {
-		if n := len(c.shard[i].attrs.young) + len(c.shard[i].attrs.old); n > 2*maxCached {
-			t.Errorf("%d entries", n)
-		}
-	}
-	if _, ok := c.attr(2, 1); ok {
-		t.Error("the oldest is still there")
-	}
-}
-
 func TestMemoryWaits(t *testing.T) { synctest.Test(t, testMemoryWaits) }
 
 func testMemoryWaits(t *testing.T) {
@@ -368,26 +190,6 @@ func TestStatsRegister(t *testing.T) {
 	t.Errorf("not among %d metrics", len(got))
 }
 
-// allocs counts what fn allocates, once warm.
-func allocs(t *testing.T, fn func()) float64 {
-	t.Helper()
-	if invariants.Race {
-		t.Skip("the race detector allocates on its own")
-	}
-	return testing.AllocsPerRun(200, fn)
-}
-
-func TestAllocCache(t *testing.T) {
-	c := newCache()
-	g := grant{era: 1}
-	a := cfs.Attr{Ino: 5, Gen: 1}
-	c.putAttr(&a, g)
-	c.putName(1, "a", 5, 1, g)
-	if n := allocs(t, func() { c.attr(5, 1); c.name(1, "a", 1); c.putAttr(&a, g) }); n != 0 {
-		t.Errorf("a hit of the cache allocates %v times", n)
-	}
-}
-
 // Opens that follow no order ask for nothing but what is opened.
 func TestOpensAtRandom(t *testing.T) { synctest.Test(t, testOpensAtRandom) }
 
@@ -405,44 +207,6 @@ func testOpensAtRandom(t *testing.T) {
 	}
 	if next := f.after(5000); next != nil {
 		t.Errorf("%d come after a file that was never listed", len(next))
-	}
-}
-
-// A recall ends that the leader believes an inode to be open here, though its attributes are leased again.
-func TestRecallEndsOpened(t *testing.T) { synctest.Test(t, testRecallEndsOpened) }
-
-func testRecallEndsOpened(t *testing.T) {
-	c := newCache()
-	ask := func() grant { return grant{era: 1, asked: c.seq.Load()} }
-	late := ask()
-	c.putOpened(5, cachedOpen{gen: 7, grant: ask()})
-	if o, ok := c.openedAt(5, 1); !ok || o.gen != 7 {
-		t.Fatalf("%+v, %v", o, ok)
-	}
-	if _, ok := c.openedAt(5, 2); ok {
-		t.Error("it is known in another era")
-	}
-	c.recallAttr(5)
-	c.putAttr(&cfs.Attr{Ino: 5, Gen: 7}, ask())
-	if _, ok := c.openedAt(5, 1); ok {
-		t.Error("it is known after its recall")
-	}
-	c.putOpened(5, cachedOpen{gen: 7, grant: late})
-	if _, ok := c.openedAt(5, 1); ok {
-		t.Error("an answer from before the recall is kept")
-	}
-	rows := []cfs.Extent{{Kind: cfs.ExtentInline, Inline: make([]byte, cfs.MaxInline)}}
-	for i := range cfs.Ino(10_000) {
-		c.putOpened(i+1, cachedOpen{rows: rows, grant: ask()})
-	}
-	for i := range c.shard {
-		n := uint64(0)
-		for _, o := range c.shard[i].opened.young {
-			n += inlineOf(o.rows)
-		}
-		if n > maxOpenedBytes {
-			t.Errorf("%d bytes of files in a shard", n)
-		}
 	}
 }
 
@@ -513,16 +277,16 @@ func TestExtentRunsAreBounded(t *testing.T) {
 	var runs extentRuns
 	n := new(inode)
 	for i := range uint64(2 * maxRuns) {
-		runs.add(n, extentCache{valid: true, era: 1, lo: i, hi: i + 1})
+		runs.add(n, extentCache{valid: true, leaseGen: 1, lo: i, hi: i + 1})
 	}
-	latest := extentCache{valid: true, era: 1}
+	latest := extentCache{valid: true, leaseGen: 1}
 	if _, ok := runs.find(n, &latest, maxRuns-1); ok {
 		t.Error("an old run was not evicted")
 	}
 	if _, ok := runs.find(n, &latest, maxRuns); !ok {
 		t.Error("a recent run was evicted")
 	}
-	for _, other := range []extentCache{{era: 1}, {valid: true, era: 2}, {valid: true, era: 1, version: 1}} {
+	for _, other := range []extentCache{{leaseGen: 1}, {valid: true, leaseGen: 2}, {valid: true, leaseGen: 1, version: 1}} {
 		if _, ok := runs.find(n, &other, maxRuns); ok {
 			t.Errorf("a run was used although the latest is %+v", other)
 		}

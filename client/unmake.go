@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
 // removeBehind takes a name from a directory that this session owns, in memory, and queues that; false where it must be done at
@@ -50,7 +51,7 @@ func (c *Client) queueRemoval(d, n *inode, cred cfs.Cred, op cfs.Op) bool {
 	if lost.IsDir() {
 		p.on[0].links = -1
 	}
-	if !c.push(p, func() bool { return c.cache.setBehind(op.Dir, op.Name, op.Ino, listed{}) }) {
+	if !c.push(p, func() bool { return c.cache.SwapEntry(op.Dir, op.Name, op.Ino, metacache.Entry{}) }) {
 		return false
 	}
 	d.changedNamesLocked(p.on[0].links, op.AtNS)
@@ -73,12 +74,12 @@ func (c *Client) losing(d, n *inode, s *session, st *leaseState, i cfs.Ino) (l l
 		return l, false
 	}
 	if n == nil {
-		a, ok := c.cache.attr(i, st.era)
+		a, ok := c.cache.Attr(i, st.leaseGen)
 		return losing{Attr: a}, ok && c.leases.boot() < st.until && !a.IsDir() && a.Nlink == 1 && (a.Owner == 0 || a.Owner == s.id)
 	}
 	n.mu.Lock()
 	l = losing{Attr: n.overlayLocked(), n: n, held: n.refs > 0 && !n.isDir}
-	ok = n.mayNameLocked(s, st) && !n.dirtyAwayLocked() && !l.HasSnapshots && (l.Nlink == 1 || n.isDir && c.cache.isEmpty(i))
+	ok = n.mayNameLocked(s, st) && !n.dirtyAwayLocked() && !l.HasSnapshots && (l.Nlink == 1 || n.isDir && c.cache.IsEmpty(i))
 	if !ok {
 		n.mu.Unlock()
 	}
@@ -113,20 +114,3 @@ func (l *losing) gone(at int64) {
 
 // dirtyAwayLocked reports that a commit of the inode is on its way.
 func (n *inode) dirtyAwayLocked() bool { return n.committing || n.sent.mask != 0 }
-
-// isEmpty reports that a directory, which this session owns, is known to have no names.
-func (c *cache) isEmpty(dir cfs.Ino) bool {
-	s, _ := c.listAt(dir)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	l := s.listings[dir]
-	if l == nil || l.partial {
-		return false
-	}
-	for _, e := range l.names {
-		if e.ino != 0 {
-			return false
-		}
-	}
-	return true
-}

@@ -5,6 +5,7 @@ import (
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/twogen"
 )
 
 const (
@@ -21,7 +22,7 @@ const (
 // next one beside it or above. The zero value is ready.
 type walks struct {
 	mu      sync.Mutex
-	at      twoGen[cfs.Ino, walked]
+	at      twogen.Map[cfs.Ino, walked]
 	turns   uint64                    // counts listings: who lists ahead ends with the next one
 	listing map[cfs.Ino]chan struct{} // ahead; each closed when it is over
 }
@@ -45,8 +46,8 @@ func (w *walks) noteLocked(dir cfs.Ino, entries []cfs.Dirent) (first cfs.Ino) {
 		}
 	}
 	for at, i := range dirs {
-		if p, ok := w.at.peek(i); !ok || !p.ahead {
-			w.at.put(i, walked{parent: dir, among: dirs, at: at}, maxWalked)
+		if p, ok := w.at.Peek(i); !ok || !p.ahead {
+			w.at.Put(i, walked{parent: dir, among: dirs, at: at}, maxWalked)
 		}
 	}
 	if len(dirs) > 0 {
@@ -61,7 +62,7 @@ func (w *walks) afterLocked(dir, first cfs.Ino) cfs.Ino {
 		if first != 0 {
 			return first
 		}
-		p, ok := w.at.peek(dir)
+		p, ok := w.at.Peek(dir)
 		if !ok {
 			return 0
 		}
@@ -78,7 +79,7 @@ func (w *walks) afterLocked(dir, first cfs.Ino) cfs.Ino {
 func (w *walks) listed(dir cfs.Ino, entries []cfs.Dirent) (first cfs.Ino, turn uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	p, ok := w.at.peek(dir)
+	p, ok := w.at.Peek(dir)
 	if p.expected {
 		w.turns++
 		turn = w.turns
@@ -86,12 +87,12 @@ func (w *walks) listed(dir cfs.Ino, entries []cfs.Dirent) (first cfs.Ino, turn u
 	first = w.noteLocked(dir, entries)
 	if ok {
 		p.expected, p.ahead, p.first = false, false, 0
-		w.at.put(dir, p, maxWalked)
+		w.at.Put(dir, p, maxWalked)
 	}
 	next := w.afterLocked(dir, first)
-	if p, ok := w.at.peek(next); ok {
+	if p, ok := w.at.Peek(next); ok {
 		p.expected = true
-		w.at.put(next, p, maxWalked)
+		w.at.Put(next, p, maxWalked)
 	}
 	return first, turn
 }
@@ -106,7 +107,7 @@ func (w *walks) next(turn uint64, dir, first cfs.Ino) cfs.Ino {
 	}
 	for range maxStride {
 		dir = w.afterLocked(dir, first)
-		p, ok := w.at.peek(dir)
+		p, ok := w.at.Peek(dir)
 		if !ok || w.listing[dir] != nil || len(w.listing) >= maxListing {
 			return 0
 		}
@@ -127,9 +128,9 @@ func (w *walks) end(dir cfs.Ino, entries []cfs.Dirent) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	first := w.noteLocked(dir, entries)
-	if p, ok := w.at.peek(dir); ok {
+	if p, ok := w.at.Peek(dir); ok {
 		p.ahead, p.first = true, first
-		w.at.put(dir, p, maxWalked)
+		w.at.Put(dir, p, maxWalked)
 	}
 	close(w.listing[dir])
 	delete(w.listing, dir)

@@ -3,6 +3,8 @@ package client
 import (
 	"context"
 	"sync"
+
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 )
 
 // window hands out increasing numbers and knows the lowest that is not settled:
@@ -47,7 +49,7 @@ func (w *window) takeWithin(ctx context.Context, bound uint64) (uint64, error) {
 		select {
 		case <-rose:
 		case <-ctx.Done():
-			return 0, ctxError("command", ctx)
+			return 0, ctxsync.Error(ctx, "command")
 		}
 	}
 }

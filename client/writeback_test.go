@@ -378,7 +378,7 @@ func testCanceledCommandArrivesLate(t *testing.T) {
 		t.Error("the canceled command succeeded")
 	}
 	release()
-	testkit.Eventually(t, "the outcome to be known", func() bool { return !client.HasUnknownOutcomes(c) })
+	testkit.Eventually(t, "the outcome to be known", func() bool { return !client.OutcomeUnknown(f) })
 	a, err := c.GetAttr(ctx, inoOf(f))
 	must(t, err)
 	if want := cl.attr(inoOf(f)); a.Size != want.Size {

@@ -6,9 +6,9 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/optrace"
-	"github.com/claudefs/claudefs/internal/stripeio"
 )
 
 // maxInlineTogether bounds the inline bytes of chunks that are sealed together. The Raft log is

@@ -47,7 +47,7 @@ var importTable = []row{
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
 
 	{"identity", []string{"wire", "wire/wirepb", "pki", "cfs"}, "enrolment needs a connection and a key store, and no session"},
-	{"client", []string{"wire", "wire/wirepb", "ec", "iopath", "identity", "pki", "perm", "internal/stripeio", "internal/boottime", "internal/casefold", "internal/hostfs", "internal/mapdelta", "internal/optrace", "internal/chanlock", "internal/planted", "cfs"}, "a client speaks wire: it never reaches into a service"},
+	{"client", []string{"wire", "wire/wirepb", "ec", "iopath", "identity", "pki", "perm", "client/internal/...", "internal/boottime", "internal/casefold", "internal/hostfs", "internal/mapdelta", "internal/optrace", "internal/chanlock", "internal/planted", "cfs"}, "a client speaks wire: it never reaches into a service"},
 	{"store", []string{"wire", "wire/wirepb", "nvme", "iopath", "ec", "internal/durable", "internal/optrace", "internal/hostfs", "internal/chanlock", "cfs"}, "services never import each other: node joins them"},
 	{"raftmeta", []string{"raftmeta/...", "wire", "wire/wirepb", "pki", "internal/backup", "internal/boottime", "internal/casefold", "internal/durable", "internal/layout", "internal/mapdelta", "internal/masterkey", "internal/notify", "internal/optrace", "internal/placement", "internal/planted", "internal/sysmem", "internal/top", "internal/upgrade", "internal/version", "internal/hostfs", "internal/chanlock", "cfs"}, "services never import each other: node joins them"},
 	{"raftmeta/kv", []string{"raftmeta/fsm", "internal/ctr", "internal/durable", "internal/masterkey", "internal/hostfs", "cfs"}, "a KV implements what the machine asks for"},
@@ -80,7 +80,8 @@ var importTable = []row{
 	{"internal/sysmem", nil, "servers and clients size their defaults by the same figure"},
 	{"internal/layout", []string{"cfs"}, "the planner, the leader and status judge a layout by the same rule"},
 	{"internal/mapdelta", []string{"wire", "wire/wirepb", "cfs"}, "the leader and its clients share one encoding of changes to the map"},
-	{"internal/stripeio", []string{"wire", "wire/wirepb", "ec", "iopath", "internal/ctr", "internal/invariants", "internal/layout", "internal/optrace", "cfs"}, "stripe I/O needs the cluster map and connections, and no metadata"},
+	{"client/internal/metacache", []string{"client/internal/twogen", "internal/planted", "cfs"}, "the cache does no I/O and reads no clock"},
+	{"client/internal/stripeio", []string{"client/internal/ctxsync", "wire", "wire/wirepb", "ec", "iopath", "internal/ctr", "internal/invariants", "internal/layout", "internal/optrace", "cfs"}, "stripe I/O needs the cluster map and connections, and no metadata"},
 	{"internal/backup", []string{"wire/wirepb", "internal/durable", "internal/masterkey", "internal/hostfs", "cfs"}, "the leader writes the file, and cfs admin and the servers' schedule fetch it"},
 	{"internal/verify/linear", []string{"client", "internal/chanlock", "cfs"}, "test/linear and cfs-dev share one workload and its models"},
 	{"internal/verify/nemesis", nil, "the fault schedule knows no kind of cluster: adapters supply the faults"},
@@ -141,7 +142,7 @@ var moduleTable = []module{
 	{"github.com/prometheus", []string{"replication", "wire", "store", "raftmeta", "client", "node", "cluster", "perf", "fuse", "gateway", "mgmt", "internal/scrape"}, "services and front ends count; mechanisms return their numbers"},
 	{"google.golang.org/protobuf", []string{"admin", "replication", "wire", "raftmeta", "store", "client", "node", "cluster", "internal/mapdelta", "internal/testkit/testcluster"}, "protobuf is for the wire: state and disk formats are fixed little-endian, and the machine takes Go structs"},
 	{"google.golang.org/grpc", []string{"replication/conduit", "replication/internal/relay"}, "gRPC stays between a site and the conduit"},
-	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "gateway", "node", "cluster", "perf", "bpf", "mgmt", "deploy", "internal/boottime", "internal/ceiling", "internal/verify/fsx", "internal/verify/linear", "internal/verify/posixcheck", "internal/rawdisk", "internal/testkit/seccomptest", "internal/stripeio", "internal/takeover"}, "system calls belong to what does I/O"},
+	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "gateway", "node", "cluster", "perf", "bpf", "mgmt", "deploy", "internal/boottime", "internal/ceiling", "internal/verify/fsx", "internal/verify/linear", "internal/verify/posixcheck", "internal/rawdisk", "internal/testkit/seccomptest", "internal/takeover"}, "system calls belong to what does I/O"},
 	{"golang.org/x/time", []string{"replication", "store", "client", "fuse", "gateway", "mgmt"}, "rate limits for background I/O and log messages"},
 	{"golang.org/x/sync", []string{"admin", "wire", "store", "raftmeta", "client", "fuse", "gateway", "node", "cluster", "perf", "replication", "mgmt", "deploy", "internal/ceiling"}, "concurrency belongs to what does I/O"},
 }

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/ec"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -158,7 +159,7 @@ func (s *stripeRead) gather(rd *shardRead, shards [][]byte, opts gatherOptions) 
 		case opts.canceled != nil && opts.canceled.Load():
 			return errHedgeCanceled
 		case s.parent.Err() != nil:
-			return contextError(s.parent, "read")
+			return ctxsync.Error(s.parent, "read")
 		}
 		for ready+inFlight < k && len(rest) > 0 {
 			shard := rest[0]

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/layout"
 )
 
@@ -131,7 +132,7 @@ func (m *MapCache) Refresh(ctx context.Context) error {
 	select {
 	case m.refreshing <- struct{}{}:
 	case <-ctx.Done():
-		return contextError(ctx, "fetch cluster map")
+		return ctxsync.Error(ctx, "fetch cluster map")
 	}
 	defer func() { <-m.refreshing }()
 	if m.current.Load() != before {

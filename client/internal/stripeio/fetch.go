@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/ec"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire"
@@ -116,7 +117,7 @@ func (c *Client) reconstruct(ctx context.Context, rd *shardRead, cause error, co
 		case errors.Is(err, ErrShardMissing) && !confirmed:
 			return err
 		case ctx.Err() != nil:
-			return contextError(ctx, "read")
+			return ctxsync.Error(ctx, "read")
 		case c.ctx.Err() != nil:
 			return cfs.E("read", cfs.Closed, err)
 		case !rd.cacheFill && rd.stripe.mayRecover(rd):

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/ctr"
 )
 
@@ -90,7 +91,7 @@ func (c *Client) groupKey(ctx context.Context, ref GroupRef) ([]byte, error) {
 	select {
 	case c.keys.fetching <- struct{}{}:
 	case <-ctx.Done():
-		return nil, contextError(ctx, op)
+		return nil, ctxsync.Error(ctx, op)
 	}
 	defer func() { <-c.keys.fetching }()
 	if key := c.keys.lookUp(ref); key != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/ec"
 )
 
@@ -60,7 +61,7 @@ func (c *Client) readCached(ctx context.Context, reads []shardRead, total int, k
 	select {
 	case <-e.ready:
 	case <-ctx.Done():
-		rd.err = contextError(ctx, "read")
+		rd.err = ctxsync.Error(ctx, "read")
 		return true
 	}
 	if e.err != nil {

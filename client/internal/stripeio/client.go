@@ -2,7 +2,6 @@ package stripeio
 
 import (
 	"context"
-	"errors"
 	"log/slog"
 	"sync"
 	"sync/atomic"
@@ -38,8 +37,8 @@ type Config struct {
 	NoHedge bool
 	// BlockThreads makes small reads wait in the kernel; see wire.SerialCall.
 	BlockThreads bool
-	// OnStall, if set, is called with the cause at each retry of a Read or Put that has been blocked
-	// for several seconds, and with nil when such a Put succeeds.
+	// OnStall, if set, is called with the cause at each retry of a Read or Put that has been
+	// blocked for several seconds, and with nil when such a Put succeeds.
 	OnStall func(error)
 	Stats   *Stats       // nil allocates new counters
 	Logger  *slog.Logger // nil means slog.Default
@@ -151,11 +150,3 @@ func (p *BufferPool) Get(n int) []byte {
 
 // Put returns a buffer to the pool.
 func (p *BufferPool) Put(b []byte) { p.pool.Put(&b) }
-
-// contextError returns the error of an operation whose context has ended.
-func contextError(ctx context.Context, op string) error {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return cfs.E(op, cfs.Timeout, ctx.Err())
-	}
-	return cfs.E(op, cfs.Canceled, ctx.Err())
-}

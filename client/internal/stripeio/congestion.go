@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
 )
 
 const (
@@ -67,7 +68,7 @@ func (w *flightWindow) acquire(ctx context.Context, n int) error {
 		w.inFlight -= n
 	}
 	w.admitLocked()
-	return contextError(ctx, "wait for the network")
+	return ctxsync.Error(ctx, "wait for the network")
 }
 
 // release ends a transfer that began at start. A failure says nothing about the path's rate.

@@ -1,0 +1,52 @@
+// Package twogen provides a bounded map that approximates LRU eviction with two generations.
+package twogen
+
+// Map is empty as its zero value, and is not safe for concurrent use.
+type Map[K comparable, V any] struct{ young, old map[K]V }
+
+// Get returns a value, and moves it to the young generation.
+func (g *Map[K, V]) Get(k K, bound int) (V, bool) {
+	if v, ok := g.young[k]; ok {
+		return v, true
+	}
+	v, ok := g.old[k]
+	if ok {
+		g.Put(k, v, bound)
+	}
+	return v, ok
+}
+
+// Peek returns a value without counting that as a use.
+func (g *Map[K, V]) Peek(k K) (V, bool) {
+	if v, ok := g.young[k]; ok {
+		return v, true
+	}
+	v, ok := g.old[k]
+	return v, ok
+}
+
+// Put stores a value. It rotates first if the young generation has bound entries.
+func (g *Map[K, V]) Put(k K, v V, bound int) {
+	if g.young == nil || len(g.young) >= bound {
+		g.Rotate()
+	}
+	g.young[k] = v
+}
+
+// Rotate drops the old generation, and starts a new young one.
+func (g *Map[K, V]) Rotate() { g.old, g.young = g.young, make(map[K]V) }
+
+// Delete removes a key.
+func (g *Map[K, V]) Delete(k K) {
+	delete(g.young, k)
+	delete(g.old, k)
+}
+
+// Recent is like Peek, but searches only the young generation.
+func (g *Map[K, V]) Recent(k K) (V, bool) {
+	v, ok := g.young[k]
+	return v, ok
+}
+
+// RecentLen returns the size of the young generation.
+func (g *Map[K, V]) RecentLen() int { return len(g.young) }
