@@ -75,28 +75,28 @@ func (c *Client) mayAcquire(ctx context.Context, op *cfs.Op) bool {
 	if n := c.find(dir); n != nil && n.isOwning() {
 		return false
 	}
-	free, again := c.acquiring.wants(dir, c.leases.boot())
-	removed, _ := c.cache.Listed(dir, op.Name, c.leases.state.Load().leaseGen, false)
+	free, again := c.acquiring.wants(dir, c.leases.Now())
+	removed, _ := c.cache.Listed(dir, op.Name, c.leases.State().LeaseGen, false)
 	return free && (c.listed(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || c.learn(ctx, dir)))
 }
 
 // listed reports that all names of a directory are known under a lease.
 func (c *Client) listed(dir cfs.Ino) bool {
-	_, known := c.cache.Listed(dir, "", c.leases.state.Load().leaseGen, false)
+	_, known := c.cache.Listed(dir, "", c.leases.State().LeaseGen, false)
 	return known
 }
 
 // learn reads the names of a directory, one directory at a time and each now and then: while others of this client change it that
 // may be in vain.
 func (c *Client) learn(ctx context.Context, dir cfs.Ino) bool {
-	if !c.acquiring.begin(dir, c.leases.boot()) {
+	if !c.acquiring.begin(dir, c.leases.Now()) {
 		return false
 	}
 	defer c.acquiring.learning.Store(false)
 	p := &metacache.Page{After: metacache.Pos{Order: metacache.ByName}, More: true}
 	for read := 0; p.More; read += dirPage {
 		if read >= maxLearned {
-			c.acquiring.tooLarge(dir, c.leases.boot())
+			c.acquiring.tooLarge(dir, c.leases.Now())
 			return false
 		}
 		var err error

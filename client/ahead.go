@@ -32,7 +32,7 @@ func (n *inode) reopen() bool {
 	n.mu.Lock()
 	owned, gone, writers := n.own == ownHeld, n.gone, n.writers
 	n.mu.Unlock()
-	if c.leases.boot() >= until || gone || a.Nlink == 0 {
+	if c.leases.Now() >= until || gone || a.Nlink == 0 {
 		return false
 	}
 	if owned {
@@ -67,7 +67,7 @@ func (n *inode) broughtExtents(leaseGen uint64) (x extentCache, ok bool) {
 
 // unknown are those inodes of which nothing is kept, or with rows no extents.
 func (c *Client) unknown(inos []cfs.Ino, rows bool) []cfs.Ino {
-	leaseGen := c.leases.state.Load().leaseGen
+	leaseGen := c.leases.State().LeaseGen
 	return slices.DeleteFunc(slices.Clone(inos), func(i cfs.Ino) bool {
 		o, known := c.cache.Open(i, leaseGen)
 		return known && (!rows || o.Extents != nil)

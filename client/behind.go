@@ -8,6 +8,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/internal/optrace"
 )
 
 // Bounds of what is done to names in memory first.
@@ -60,14 +62,14 @@ type behind struct {
 
 // inoRange is inode numbers that a session may use: [first, end).
 type inoRange struct {
-	sess       *session
+	sess       *session.Session
 	first, end cfs.Ino
 }
 
 // pending is an operation that has been done in memory.
 type pending struct {
 	num  uint64
-	sess *session
+	sess *session.Session
 	cred cfs.Cred
 	op   cfs.Op
 	on   []pendingOn
@@ -249,7 +251,7 @@ func (b *behind) expedite(num uint64) {
 // awaitBehind waits for something of the queue.
 func (c *Client) awaitBehind(ctx context.Context, ready func(*behind) bool) error {
 	b := &c.behind
-	defer waitedForNames(ctx, time.Now())
+	defer optrace.From(ctx).Since(optrace.Names, time.Now())
 	for {
 		b.mu.Lock()
 		is, moved := ready(b), b.moved
@@ -432,9 +434,11 @@ func (c *Client) carryBehind(batch []*pending) {
 	}
 	g := c.grantOf(s)
 	c.stats.behindCommands.Add(1)
-	reply, err := c.issueNames(s, batch[0].cred, ops)
+	ctx, end := c.conn.BeginTrace(optrace.Names, 0)
+	reply, err := c.sessions.Submit(ctx, s, batch[0].cred, ops)
+	end(err)
 	if err == nil && reply.Kind == cfs.NoSession {
-		if err := c.sessionLost(c.ctx, s); err != nil {
+		if err := c.sessions.Replace(c.ctx, s); err != nil {
 			c.log.Warn("failed to open a new session after the previous one expired", "err", err)
 		}
 	}
@@ -450,7 +454,7 @@ func (c *Client) carryBehind(batch []*pending) {
 		return
 	case err == nil && reply.Kind != cfs.NoSession:
 		batch = batch[:1]
-		c.failed(batch[0], cfs.E(opName(ops, int(reply.Failed)), reply.Kind, nil))
+		c.failed(batch[0], cfs.E(session.OpName(ops, int(reply.Failed)), reply.Kind, nil))
 	default:
 		if err == nil {
 			err = cfs.E("commit directory changes", cfs.NoSession, nil)

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/session"
 )
 
 // chunkState is how far a chunk has come.
@@ -32,7 +33,7 @@ type chunk struct {
 
 	reserved uint64 // bytes of the session's credit
 
-	sess    *session
+	sess    *session.Session
 	extents []cfs.Extent // where the bytes are, once put
 	shared  *shared      // nil: in no stripe
 }
@@ -55,9 +56,9 @@ func together(ks []*chunk) (sets [][]*chunk) {
 
 // shared is the stripes that chunks were put in together. They are done with when the last of these is.
 type shared struct {
-	sess    *session
+	sess    *session.Session
 	chunks  atomic.Int32
-	stripes []uint64      // their counters
+	stripes []cfs.Extent  // Off is the offset in the packed data
 	epochs  []cfs.PGEpoch // under which they were put
 }
 
@@ -102,9 +103,7 @@ func (k *chunk) epochs() []cfs.PGEpoch {
 // settle says that the chunk is committed or abandoned.
 func (k *chunk) settle() {
 	if s := k.shared; s != nil && s.chunks.Add(-1) == 0 {
-		for _, counter := range s.stripes {
-			s.sess.stripes.settle(counter)
-		}
+		s.sess.SettleStripes(s.stripes)
 	}
 	k.extents, k.shared = nil, nil
 }

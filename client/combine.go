@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/wire"
@@ -29,7 +30,7 @@ type combiner struct {
 
 // combined is a commit that waits for its turn.
 type combined struct {
-	sess    *session
+	sess    *session.Session
 	ops     []cfs.Op
 	extents int
 	inline  uint64
@@ -47,7 +48,7 @@ func inlineOf(rows []cfs.Extent) (n uint64) {
 }
 
 // carry carries out operations together with others, or alone where that is refused.
-func (m *combiner) carry(c *Client, s *session, ops []cfs.Op) ([]cfs.Result, error) {
+func (m *combiner) carry(c *Client, s *session.Session, ops []cfs.Op) ([]cfs.Result, error) {
 	k := &combined{sess: s, ops: ops, done: make(chan struct{})}
 	for i := range ops {
 		k.extents += len(ops[i].Extents)
@@ -105,7 +106,7 @@ func (c *Client) commitGroup(group []*combined) {
 		ops = append(ops, k.ops...)
 	}
 	c.stats.commits.Add(1)
-	ctx, end := c.began(optrace.Commit, 0)
+	ctx, end := c.conn.BeginTrace(optrace.Commit, 0)
 	res, _, err := c.doIn(ctx, group[0].sess, cfs.Cred{}, ops)
 	end(err)
 	alone := err != nil && len(group) > 1 && !wire.Transient(err) && cfs.KindOf(err) != cfs.NoSession

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/session"
 )
 
 // Limits of one commit.
@@ -36,7 +37,7 @@ func (n *inode) becomeCommitterLocked() bool {
 type work struct {
 	batch     []*chunk
 	ops       []cfs.Op
-	sess      *session
+	sess      *session.Session
 	folded    bool // includes the attribute changes in n.sent
 	surrender bool
 	lazy      bool // may wait to be combined with others
@@ -108,7 +109,7 @@ func (n *inode) awaitOvertaken(ctx context.Context, gen uint64) error {
 func (n *inode) nextWorkLocked() *work {
 	w := &work{batch: n.nextBatchLocked(), sess: n.ownSess, lazy: n.waiting == 0 || n.batchRecalled}
 	if w.sess == nil {
-		w.sess = n.c.session.Load()
+		w.sess = n.c.sessions.Current()
 	}
 	size := n.attr.Size
 	if len(w.batch) > 0 {
@@ -217,7 +218,7 @@ func (c *Client) carry(n *inode, w *work) (res []cfs.Result, err error) {
 
 // commitOp commits extents in the session that put them, and splits the operation if it replaces
 // too many extents for one command.
-func (n *inode) commitOp(ctx context.Context, s *session, op cfs.Op) (cfs.Attr, error) {
+func (n *inode) commitOp(ctx context.Context, s *session.Session, op cfs.Op) (cfs.Attr, error) {
 	n.c.stats.commits.Add(1)
 	res, _, err := n.c.doIn(ctx, s, cfs.Cred{}, []cfs.Op{op})
 	if err == nil {
@@ -295,7 +296,7 @@ func (n *inode) batchDoneLocked(batch []*chunk, err error) bool {
 	}
 	switch cfs.KindOf(err) {
 	case cfs.InlineFull:
-		n.c.inlineFull.Store(true)
+		n.c.sessions.InlineFull.Store(true)
 		n.putAgainLocked(live)
 		return true
 	case cfs.Conflict: // another client appended first

@@ -6,7 +6,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
-	"github.com/claudefs/claudefs/wire"
 )
 
 // directWait bounds how long a flush blocks its thread for a reply. It cannot be interrupted
@@ -36,7 +35,7 @@ func (n *inode) commitDirectLocked(ctx context.Context) {
 // is blocked. It reports whether w has succeeded.
 func (n *inode) sendDirect(w *work) bool {
 	c := n.c
-	if w.lazy || w.surrender || c.behind.left.Load() != 0 || len(c.commands) != 0 {
+	if w.lazy || w.surrender || c.behind.left.Load() != 0 || !c.sessions.Idle() {
 		return false
 	}
 	noWait, cancel := context.WithCancel(context.Background())
@@ -48,6 +47,5 @@ func (n *inode) sendDirect(w *work) bool {
 	c.stats.commits.Add(1)
 	w.sent = k
 	w.traceCtx, w.traceEnd = c.beganCommit(n, w)
-	k.call = c.leader.Start(w.traceCtx, wire.OpCommand, wire.CommandToPB(&k.Command), &k.reply)
-	return k.call.Poll(directWait) && cfs.Kind(k.reply.GetKind()) == cfs.KindOK
+	return c.sessions.Start(w.traceCtx, &k.Command, directWait)
 }

@@ -137,7 +137,7 @@ func (f *File) copyRows(ctx context.Context, dst *File, a *cfs.Answer, at, end, 
 	}
 	op.Extents = appendHole(op.Extents, pos, end, at, to)
 	op.Attr.Size = to + (end - at)
-	if _, err := dst.n.commitOp(ctx, f.c.session.Load(), op); err != nil {
+	if _, err := dst.n.commitOp(ctx, f.c.sessions.Current(), op); err != nil {
 		return 0, err
 	}
 	return end - at, nil

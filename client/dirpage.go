@@ -52,20 +52,20 @@ func (c *Client) fetchPage(ctx context.Context, q *cfs.Query) (*metacache.Page, 
 		}
 	}
 	c.keepAhead(a, g)
-	c.cache.AddPage(q.Dir, p, len(q.Names) == 0, c.leases.state.Load().leaseGen, c.owns(q.Dir))
+	c.cache.AddPage(q.Dir, p, len(q.Names) == 0, c.leases.State().LeaseGen, c.owns(q.Dir))
 	return p, nil
 }
 
 // cachedPage returns the entire directory if the cache has it, and it has at most limit entries.
 func (c *Client) cachedPage(dir cfs.Ino, order metacache.Order, limit int) (*metacache.Page, bool) {
-	st := c.leases.state.Load()
+	st := c.leases.State()
 	owned := c.owns(dir)
-	p, sorted := c.cache.Entries(dir, st.leaseGen, owned, limit)
-	until := st.until
+	p, sorted := c.cache.Entries(dir, st.LeaseGen, owned, limit)
+	until := st.ReadUntil
 	if owned {
-		until = st.alive
+		until = st.ExclusiveUntil
 	}
-	if p == nil || c.leases.boot() >= until || owned && !c.owns(dir) {
+	if p == nil || c.leases.Now() >= until || owned && !c.owns(dir) {
 		return nil, false
 	}
 	if p.After.Order = order; order != metacache.ByCookie || !sorted {
@@ -153,7 +153,7 @@ func (c *Client) listPage(ctx context.Context, dir cfs.Ino, after metacache.Pos,
 // listedAttr returns the attributes of an entry of p if the entry and its attributes are still
 // leased.
 func (c *Client) listedAttr(dir cfs.Ino, p *metacache.Page, e *cfs.Dirent) *cfs.Attr {
-	if !c.cache.ListingUnchanged(dir, p.Grant, c.leases.state.Load().leaseGen) {
+	if !c.cache.ListingUnchanged(dir, p.Grant, c.leases.State().LeaseGen) {
 		if i, ok := c.cachedName(dir, e.Name); !ok || i != e.Ino {
 			return nil
 		}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -17,12 +18,12 @@ const (
 	CommitAfter       = commitAfter
 	CommitClosedAfter = commitClosedAfter
 	DirPage           = dirPage
-	FloorAfter        = floorAfter
-	HeartbeatEvery    = heartbeatEvery
+	FloorAfter        = session.FloorAfter
+	HeartbeatEvery    = session.HeartbeatEvery
 	IdleLeaseTime     = disownAfter
 	MaxFrontEndTTL    = keepMost
 	MaxLockWaits      = maxLockWaits
-	MaxOutstanding    = maxOutstanding
+	MaxOutstanding    = session.MaxOutstanding
 	MaxStride         = maxStride
 	MaxWindowRows     = maxWindowRows
 	MinStatWindow     = minStatWindow
@@ -32,18 +33,15 @@ const (
 
 // The session.
 
-func IsClosed(c *Client) bool                         { return c.ctx.Err() != nil }
-func LeaseLeft(c *Client) time.Duration               { return c.leases.left() }
-func LeaseEpoch(c *Client) uint64                     { return c.leases.state.Load().epoch }
-func RefreshMap(ctx context.Context, c *Client) error { return c.maps.Refresh(ctx) }
-func MetadataPool(c *Client) *wire.Pool               { return c.meta }
-
-func NextStripeCounter(c *Client) uint64 {
-	w := c.session.Load().stripes
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.next
+func IsClosed(c *Client) bool { return c.ctx.Err() != nil }
+func LeaseLeft(c *Client) time.Duration {
+	return time.Duration(max(0, c.leases.State().ReadUntil-c.leases.Now()))
 }
+func LeaseEpoch(c *Client) uint64                     { return c.leases.State().Epoch }
+func RefreshMap(ctx context.Context, c *Client) error { return c.maps.Refresh(ctx) }
+func MetadataPool(c *Client) *wire.Pool               { return c.conn.Meta }
+
+func NextStripeCounter(c *Client) uint64 { return c.sessions.Current().Save().NextStripe }
 
 func LockOwners(c *Client) int {
 	c.locks.mu.Lock()
@@ -53,7 +51,7 @@ func LockOwners(c *Client) int {
 
 // The metadata cache.
 
-func EvictAll(c *Client)                            { c.leases.forget() }
+func EvictAll(c *Client)                            { c.leases.Invalidate() }
 func EvictAttr(c *Client, i cfs.Ino)                { c.cache.EvictAttr(i) }
 func EvictName(c *Client, dir cfs.Ino, name string) { c.cache.EvictName(dir, name) }
 func EvictListing(c *Client, dir cfs.Ino)           { c.cache.EvictListing(dir) }
@@ -120,7 +118,7 @@ func RunTimers(c *Client, now time.Time) {
 
 // CommitInBackground commits an operation on a file as the timer does.
 func CommitInBackground(f *File, op cfs.Op) error {
-	_, err := f.c.carry(f.n, &work{sess: f.c.session.Load(), lazy: true, ops: []cfs.Op{op}})
+	_, err := f.c.carry(f.n, &work{sess: f.c.sessions.Current(), lazy: true, ops: []cfs.Op{op}})
 	return err
 }
 
@@ -180,14 +178,14 @@ func ReturnLease(ctx context.Context, c *Client, i cfs.Ino) error { return c.sur
 
 // LateCreateReply returns a function that delivers the reply to a create that was sent now.
 func LateCreateReply(c *Client) func(a *cfs.Attr, isNew bool) {
-	s := c.session.Load()
+	s := c.sessions.Current()
 	g := c.grantOf(s)
 	return func(a *cfs.Attr, isNew bool) { c.adopt(s, a, cfs.RootIno, g, isNew) }
 }
 
 // The write-behind queue.
 
-func HasInodeNumbers(c *Client) bool { return c.peekIno(c.session.Load()) != 0 }
+func HasInodeNumbers(c *Client) bool { return c.peekIno(c.sessions.Current()) != 0 }
 
 // OverflowLostNames fills the record of directories whose queued changes were lost.
 func OverflowLostNames(c *Client) {

@@ -44,21 +44,21 @@ func (n *inode) extentsAt(ctx context.Context, off uint64) (extentCache, error) 
 
 // knownExtents is extentsAt where that asks nobody.
 func (n *inode) knownExtents(off uint64) (x extentCache, ok bool) {
-	st := n.c.leases.state.Load()
+	st := n.c.leases.State()
 	doubtful := n.c.cache.OutcomeUnknown(n.ino)
 	n.mu.Lock()
 	x = n.extents
-	until := st.until
+	until := st.ReadUntil
 	if n.own == ownHeld {
-		until = st.alive
+		until = st.ExclusiveUntil
 	}
-	x.valid = x.valid && !doubtful && (n.own == ownHeld || x.leaseGen == st.leaseGen && x.leaseGen != 0)
+	x.valid = x.valid && !doubtful && (n.own == ownHeld || x.leaseGen == st.LeaseGen && x.leaseGen != 0)
 	n.mu.Unlock()
-	current := n.c.leases.boot() < until
+	current := n.c.leases.Now() < until
 	if current && !x.covers(off) && !doubtful {
 		if earlier, ok := n.c.extentRuns.find(n, &x, off); ok {
 			x = earlier
-		} else if brought, ok := n.broughtExtents(st.leaseGen); ok {
+		} else if brought, ok := n.broughtExtents(st.LeaseGen); ok {
 			x = brought
 		}
 	}
@@ -89,7 +89,7 @@ func (n *inode) loadExtents(ctx context.Context, off uint64, open bool, next ...
 	n.mu.Lock()
 	version := n.extents.version
 	n.mu.Unlock()
-	asked, write := n.c.grantOf(n.c.session.Load()), open && n.c.opensAsWriter(n.ino)
+	asked, write := n.c.grantOf(n.c.sessions.Current()), open && n.c.opensAsWriter(n.ino)
 	volumes := n.c.maps.Current().Volumes.Version
 	a, g, err := n.c.askExtents(ctx, n.ino, off, open, write, next...)
 	if err != nil {

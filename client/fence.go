@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/session"
 )
 
 // Origin says which descriptor a change comes from. A front end provides it as the context value of
@@ -31,11 +32,11 @@ func (f *File) origin(ctx context.Context) Origin {
 }
 
 // fencedLocked returns an error if a write from o must not be made in session s.
-func (n *inode) fencedLocked(o Origin, s *session) error {
+func (n *inode) fencedLocked(o Origin, s *session.Session) error {
 	switch {
 	case o.Opened.Before(n.locksLostAt):
 		return cfs.Errorf("write", cfs.NoSession, "the file's locks were lost with the session: close and reopen it")
-	case o.Deferred && o.Opened.Before(s.replacedAt):
+	case o.Deferred && o.Opened.Before(s.ReplacedAt):
 		return cfs.Errorf("write back", cfs.NoSession, "the session expired while the file was open: close and reopen it")
 	}
 	return nil
@@ -48,7 +49,7 @@ func (f *File) withOrigin(ctx context.Context) context.Context {
 
 // checkFence returns an error if ctx has an Origin that may not send ops in session s. It is called
 // for each attempt, so a command is not repeated in a session that lacks the caller's locks.
-func (c *Client) checkFence(ctx context.Context, s *session, ops []cfs.Op) error {
+func (c *Client) checkFence(ctx context.Context, s *session.Session, ops []cfs.Op) error {
 	o, ok := ctx.Value(OriginKey{}).(*Origin)
 	if !ok || len(ops) == 0 {
 		return nil
@@ -63,16 +64,16 @@ func (c *Client) checkFence(ctx context.Context, s *session, ops []cfs.Op) error
 }
 
 // locksLost fences the open handles of every file that had locks in an expired session.
-func (c *Client) locksLost(s *session) {
+func (c *Client) locksLost(s *session.Session) {
 	for _, i := range c.locks.lostWith(s) {
 		n := c.find(i)
 		if n == nil {
 			continue
 		}
 		n.mu.Lock()
-		if n.locksLostIn < s.id {
-			n.locksLostIn, n.locksLostAt = s.id, time.Now()
-			n.noteLocked(cfs.Errorf("lock", cfs.NoSession, "locks were lost with session %d", s.id))
+		if n.locksLostIn < s.ID {
+			n.locksLostIn, n.locksLostAt = s.ID, time.Now()
+			n.noteLocked(cfs.Errorf("lock", cfs.NoSession, "locks were lost with session %d", s.ID))
 		}
 		n.mu.Unlock()
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -17,7 +17,7 @@ func (c *Client) GatewayKey(ctx context.Context, purpose string) ([]byte, error)
 		return nil, cfs.Errorf("get gateway key", cfs.Usage, "the purpose is empty")
 	}
 	var reply wirepb.GatewaysReply
-	if _, err := c.toLeader(ctx, wire.OpGateways, &wirepb.Gateways{KeyPurpose: purpose}, &reply); err != nil {
+	if _, err := c.conn.Call(ctx, wire.OpGateways, &wirepb.Gateways{KeyPurpose: purpose}, &reply); err != nil {
 		return nil, err
 	}
 	return reply.Key, nil
@@ -34,8 +34,8 @@ func (c *Client) Announce(ctx context.Context, g cfs.Gateway) error {
 	if _, err := c.Gateways(ctx); err != nil {
 		return err
 	}
-	c.gateway.Store(m)
-	ctxsync.Signal(c.leases.beat)
+	c.sessions.Gateway.Store(m)
+	c.leases.HeartbeatNow()
 	return nil
 }
 
@@ -43,7 +43,7 @@ func (c *Client) Announce(ctx context.Context, g cfs.Gateway) error {
 // moment after a change of leader. Like GatewayKey, it needs a suitable role.
 func (c *Client) Gateways(ctx context.Context) ([]cfs.Gateway, error) {
 	var reply wirepb.GatewaysReply
-	_, err := c.toLeader(ctx, wire.OpGateways, &wirepb.Gateways{}, &reply)
+	_, err := c.conn.Call(ctx, wire.OpGateways, &wirepb.Gateways{}, &reply)
 	if err != nil {
 		return nil, err
 	}
@@ -65,7 +65,7 @@ func (c *Client) AccessKey(ctx context.Context, id string) (cfs.AccessKey, error
 	}
 	var reply wirepb.AccessKeysReply
 	req := &wirepb.AccessKeys{Action: wirepb.AccessKeys_GET, Key: &wirepb.AccessKey{Id: id}}
-	if _, err := c.toLeader(ctx, wire.OpAccessKeys, req, &reply); err != nil {
+	if _, err := c.conn.Call(ctx, wire.OpAccessKeys, req, &reply); err != nil {
 		return cfs.AccessKey{}, err
 	}
 	if len(reply.Keys) != 1 {
@@ -84,7 +84,7 @@ func (c *Client) RequireLevel(ctx context.Context, level cfs.Level) error {
 		}
 		switch m := c.maps.Current(); {
 		case len(m.Addrs) == 0:
-			ctxtime.Sleep(ctx, maxBackoff)
+			ctxtime.Sleep(ctx, session.MaxBackoff)
 		case m.Level < level:
 			return cfs.Errorf("", cfs.Unavailable,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, level, m.Level)

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
@@ -239,7 +240,7 @@ func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool, fro
 	var spare supplies
 	defer func() {
 		n.c.memory.put(spare.slab)
-		spare.space.release()
+		spare.space.Release()
 	}()
 	done := 0
 	for done < len(p) {
@@ -249,8 +250,8 @@ func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool, fro
 			n.c.memory.put(spare.slab)
 			spare.slab, err = n.c.memory.get(ctx, lacks.slab)
 		case lacks.space > 0:
-			spare.space.release()
-			spare.space, err = n.c.reserve(ctx, lacks.space)
+			spare.space.Release()
+			spare.space, err = n.c.sessions.Reserve(ctx, lacks.space)
 		}
 		if err != nil {
 			return done, err
@@ -262,7 +263,7 @@ func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool, fro
 // supplies are what a write has obtained, with no lock held, for its next bytes.
 type supplies struct {
 	slab  *slab
-	space reservation
+	space session.Reservation
 }
 
 // shortage is the size of the slab or of the reservation that a write must obtain first.
@@ -283,7 +284,7 @@ type spot struct {
 // aimLocked finds the end of the file for the first bytes of a write that goes there, and again for the others where this
 // client has lost the file meanwhile, waiting for memory: somebody else's may begin there now.
 func (n *inode) aimLocked(at *spot) {
-	owned := n.own == ownHeld && n.ownSess == n.c.session.Load()
+	owned := n.own == ownHeld && n.ownSess == n.c.sessions.Current()
 	if at.atEnd && (!at.begun || !at.moves && !owned) {
 		at.off, at.moves = n.sizeLocked(), !owned
 	}
@@ -294,7 +295,7 @@ func (n *inode) aimLocked(at *spot) {
 func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (took int, lacks shortage, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	sess, limit := n.c.session.Load(), l.StripeBytes()
+	sess, limit := n.c.sessions.Current(), l.StripeBytes()
 	if err := n.fencedLocked(at.from, sess); err != nil {
 		return 0, lacks, err
 	}
@@ -322,7 +323,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 		return 0, lacks, nil
 	}
 	more := max(l.RawBytes(size), reserved) - reserved // Inline data moves to stripes later.
-	if !n.c.cover(&spare.space, sess, more) {
+	if !n.c.sessions.Cover(&spare.space, sess, more) {
 		return 0, shortage{space: more}, nil
 	}
 	if fresh {
@@ -414,7 +415,7 @@ func (n *inode) sealLocked(which func(*chunk) bool) {
 			sealed = append(sealed, k)
 		}
 	}
-	stale := func(k *chunk) bool { return k.sess != n.c.session.Load() }
+	stale := func(k *chunk) bool { return k.sess != n.c.sessions.Current() }
 	for _, ks := range together(sealed) {
 		if slices.ContainsFunc(ks, stale) || !n.c.putInline(ks) {
 			n.c.wg.Go(func() { n.put(ks) })
@@ -505,7 +506,7 @@ func (n *inode) leaveLocked(gone func(*chunk) bool, err error) {
 			continue
 		}
 		if err != nil && !n.gone && !errors.Is(err, cfs.Stale) { // A deleted file loses nothing.
-			n.c.salvage.add(k.sess.id, n.ino, k.off, k.data(), err)
+			n.c.salvage.add(k.sess.ID, n.ino, k.off, k.data(), err)
 		}
 		if k.state == chunkSealed || k.state == chunkCommitting {
 			k.state = chunkDropped // its putter or committer has the slab
@@ -548,12 +549,12 @@ func (n *inode) movedLocked() {
 func (n *inode) free(k *chunk) {
 	k.settle()
 	n.c.memory.put(k.slab)
-	k.sess.space.spend(k.reserved)
+	k.sess.Space.Spend(k.reserved)
 	k.slab, k.reserved = nil, 0
 }
 
 // abandon gives up all that is not committed, and what the session, which has ended, owned.
-func (n *inode) abandon(old *session, err error) {
+func (n *inode) abandon(old *session.Session, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	lost := n.pend.mask|n.sent.mask != 0

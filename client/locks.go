@@ -9,8 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
-	"github.com/claudefs/claudefs/wire"
-	"github.com/claudefs/claudefs/wire/wirepb"
+	"github.com/claudefs/claudefs/client/internal/session"
 )
 
 const (
@@ -48,7 +47,7 @@ type lockOwner struct {
 
 	// Guarded by lockTable.mu.
 	refs    int
-	session *session // that has the locks
+	session *session.Session // that has the locks
 	locked  lockedRanges
 }
 
@@ -81,14 +80,14 @@ func (t *lockTable) leave(o *lockOwner) {
 }
 
 // has is what an owner may have locked, in a session that may not be there any more.
-func (t *lockTable) has(o *lockOwner) (in *session, locked lockedRanges) {
+func (t *lockTable) has(o *lockOwner) (in *session.Session, locked lockedRanges) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return o.session, o.locked
 }
 
 // note records that a lock was set, or may have been.
-func (t *lockTable) note(o *lockOwner, s *session, l *cfs.Lock) {
+func (t *lockTable) note(o *lockOwner, s *session.Session, l *cfs.Lock) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if len(o.locked) == 0 {
@@ -104,7 +103,7 @@ func (t *lockTable) forget(o *lockOwner) {
 }
 
 // lostWith are the inodes on which owners have lost locks with a session.
-func (t *lockTable) lostWith(s *session) (inodes []cfs.Ino) {
+func (t *lockTable) lostWith(s *session.Session) (inodes []cfs.Ino) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for k, o := range t.owners {
@@ -171,7 +170,7 @@ func (c *Client) ReleaseOwner(ctx context.Context, i cfs.Ino, kind cfs.LockKind,
 	c.wg.Go(func() { // a process that is being killed waits for nothing, and keeps nothing
 		defer c.locks.leave(o)
 		// The locks protect dirty data until full devices have room for it.
-		answer <- untilRoom(func() error {
+		answer <- session.RetryWhileFull(func() error {
 			return c.lockOnce(c.ctx, o, cfs.Lock{Kind: kind, Owner: owner, End: cfs.MaxLockEnd})
 		})
 	})
@@ -192,12 +191,12 @@ func (c *Client) GetLock(ctx context.Context, i cfs.Ino, l cfs.Lock) (cfs.Lock, 
 	if i.IsSnapshot() {
 		return cfs.Lock{}, nil
 	}
-	s := c.session.Load()
-	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryLock, Ino: i, Session: s.id, Lock: l})
+	s := c.sessions.Current()
+	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryLock, Ino: i, Session: s.ID, Lock: l})
 	if err != nil {
 		return cfs.Lock{}, err
 	}
-	if a.Lock.Session != s.id {
+	if a.Lock.Session != s.ID {
 		a.Lock.PID = 0
 	}
 	return a.Lock, nil
@@ -264,17 +263,17 @@ func (c *Client) carryLock(o *lockOwner, l cfs.Lock) error {
 // sendLock commits a lock operation and records its result. The caller has the owner's turn.
 func (c *Client) sendLock(o *lockOwner, op cfs.Op) error {
 	for l := op.Lock; ; {
-		s := c.session.Load()
+		s := c.sessions.Current()
 		in, locked := c.locks.has(o)
 		switch {
 		case len(locked) > 0 && in != s:
 			c.locks.forget(o)
-			return cfs.Errorf("lock", cfs.NoSession, "this owner's locks were lost when session %d expired", in.id)
+			return cfs.Errorf("lock", cfs.NoSession, "this owner's locks were lost when session %d expired", in.ID)
 		case len(locked) == 0 && l.Type == cfs.LockNone:
 			return nil
 		}
 		_, _, err := c.doIn(c.ctx, s, cfs.Cred{}, []cfs.Op{op})
-		if errors.Is(err, cfs.NoSession) && c.session.Load() != s {
+		if errors.Is(err, cfs.NoSession) && c.sessions.Current() != s {
 			continue // whatever it did has gone with the session
 		}
 		switch cfs.KindOf(err) {
@@ -285,7 +284,7 @@ func (c *Client) sendLock(o *lockOwner, op cfs.Op) error {
 				c.locks.note(o, s, &l) // it may have been carried out
 			}
 		}
-		if c.session.Load() != s {
+		if c.sessions.Current() != s {
 			c.locksLost(s)
 		}
 		return err
@@ -325,29 +324,6 @@ func (c *Client) takePlace(ctx context.Context, i cfs.Ino, l cfs.Lock) (locked b
 	}
 }
 
-// waitAtLeader waits there until a lock may be free, or for about a second: then it is still locked.
-func (c *Client) waitAtLeader(ctx context.Context, i cfs.Ino, l cfs.Lock) (locked bool, err error) {
-	addr := c.leader.Addr()
-	attempt, cancel := context.WithTimeout(ctx, metaAttempt)
-	req := &wirepb.WaitLock{Session: uint64(c.session.Load().id), Ino: uint64(i), Lock: wire.LockToPB(l)}
-	_, err = c.meta.Call(attempt, addr, wire.OpWaitLock, req, nil, &wirepb.Empty{}, nil)
-	cancel()
-	if ctx.Err() != nil {
-		return false, ctxsync.Error(ctx, "lock")
-	}
-	switch cfs.KindOf(err) {
-	case cfs.KindOK, cfs.NoSession: // the next attempt says what is to be done about a session
-		return false, nil
-	case cfs.Locked:
-		return true, nil
-	case cfs.Deadlock, cfs.Stale, cfs.Invalid, cfs.BadRequest, cfs.Unsupported, cfs.WrongCluster:
-		return false, err
-	case cfs.NotLeader:
-		c.leader.Failover(addr, err)
-	}
-	return false, c.pauseLock(ctx, lockPause) // the next attempt finds the leader
-}
-
 func (c *Client) pauseLock(ctx context.Context, d time.Duration) error {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
@@ -359,4 +335,21 @@ func (c *Client) pauseLock(ctx context.Context, d time.Duration) error {
 	case <-timer.C:
 		return nil
 	}
+}
+
+// waitAtLeader waits there until a lock may be free, or for about a second: then it is still locked.
+func (c *Client) waitAtLeader(ctx context.Context, i cfs.Ino, l cfs.Lock) (locked bool, err error) {
+	err = c.sessions.WaitLock(ctx, i, l)
+	if ctx.Err() != nil {
+		return false, ctxsync.Error(ctx, "lock")
+	}
+	switch cfs.KindOf(err) {
+	case cfs.KindOK, cfs.NoSession: // the next attempt says what is to be done about a session
+		return false, nil
+	case cfs.Locked:
+		return true, nil
+	case cfs.Deadlock, cfs.Stale, cfs.Invalid, cfs.BadRequest, cfs.Unsupported, cfs.WrongCluster:
+		return false, err
+	}
+	return false, c.pauseLock(ctx, lockPause) // the next attempt finds the leader
 }

@@ -31,7 +31,7 @@ func (c *Client) LookupFold(ctx context.Context, dir cfs.Ino, name string) (name
 		return names[:min(len(names), cfs.MaxFoldMatches)], len(names) > cfs.MaxFoldMatches, nil
 	}
 	// The session keeps the leader from recalling this client's own exclusive lease.
-	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryLookupFold, Dir: dir, Name: name, Session: c.leases.state.Load().session})
+	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryLookupFold, Dir: dir, Name: name, Session: c.leases.State().Session})
 	switch {
 	case cfs.KindOf(err) == cfs.BadRequest:
 		return nil, false, cfs.E(op, cfs.Unsupported, err)

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/session"
 )
 
 // mayBehind reports that what op makes need not be durable at once, as far as the operation says.
@@ -58,7 +59,7 @@ func (c *Client) createBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 	b := &c.behind
 	b.making.Lock()
 	defer b.making.Unlock()
-	s := c.session.Load()
+	s := c.sessions.Current()
 	if op.Ino = c.peekIno(s); op.Ino == 0 {
 		return a, false, nil
 	}
@@ -80,7 +81,7 @@ func (c *Client) createBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 }
 
 // unborn is an inode that this session is about to make: it is owned, and nobody else knows it.
-func (c *Client) unborn(i cfs.Ino, s *session, isDir bool) *inode {
+func (c *Client) unborn(i cfs.Ino, s *session.Session, isDir bool) *inode {
 	m, unlock := c.inodes.lock(i)
 	defer unlock()
 	n := c.at(m, i)
@@ -95,8 +96,8 @@ func (c *Client) unborn(i cfs.Ino, s *session, isDir bool) *inode {
 }
 
 // queueCreate does what op says to the directory d and its new inode n, if d allows it. The caller holds making.
-func (c *Client) queueCreate(d, n *inode, s *session, cred cfs.Cred, op cfs.Op) (a cfs.Attr, ok bool) {
-	st := c.leases.state.Load()
+func (c *Client) queueCreate(d, n *inode, s *session.Session, cred cfs.Cred, op cfs.Op) (a cfs.Attr, ok bool) {
+	st := c.leases.State()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.mayNameLocked(s, st) {
@@ -108,7 +109,7 @@ func (c *Client) queueCreate(d, n *inode, s *session, cred cfs.Cred, op cfs.Op) 
 	}
 	op.AtNS = changeTime(dir.CtimeNS)
 	op.Exclusive = true
-	a = made(&op, &dir, s.id)
+	a = made(&op, &dir, s.ID)
 	a.Volume, _ = d.volumeLocked(0)
 	p := &pending{sess: s, cred: cred, op: op, on: []pendingOn{{ino: op.Dir, n: d, isDir: true}, {ino: op.Ino, n: n}}}
 	if a.IsDir() {
@@ -154,7 +155,7 @@ func (c *Client) setAttrBehind(ctx context.Context, cred cfs.Cred, d *inode, mas
 	}
 	c.behind.making.Lock()
 	defer c.behind.making.Unlock()
-	st, s := c.leases.state.Load(), c.session.Load()
+	st, s := c.leases.State(), c.sessions.Current()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.mayNameLocked(s, st) {
@@ -173,9 +174,9 @@ func (c *Client) setAttrBehind(ctx context.Context, cred cfs.Cred, d *inode, mas
 }
 
 // mayNameLocked reports that the names of a directory are this session's to change.
-func (n *inode) mayNameLocked(s *session, st *leaseState) bool {
-	return n.own == ownHeld && n.ownSess == s && !n.gone && st.session == s.id && n.c.session.Load() == s && n.c.leases.boot() < st.alive &&
-		!n.c.cache.OutcomeUnknown(n.ino) && !n.c.metadataFull.Load()
+func (n *inode) mayNameLocked(s *session.Session, st *session.LeaseState) bool {
+	return n.own == ownHeld && n.ownSess == s && !n.gone && st.Session == s.ID && n.c.sessions.Current() == s && n.c.leases.Now() < st.ExclusiveUntil &&
+		!n.c.cache.OutcomeUnknown(n.ino) && !n.c.sessions.MetadataFull.Load()
 }
 
 // changedNamesLocked notes that a name in a directory has been changed.
@@ -249,7 +250,7 @@ func (c *Client) changesACL(i cfs.Ino, name string) (over func()) {
 }
 
 // peekIno is the next inode number that session s may use; 0 for none yet.
-func (c *Client) peekIno(s *session) cfs.Ino {
+func (c *Client) peekIno(s *session.Session) cfs.Ino {
 	b := &c.behind
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -281,7 +282,7 @@ func (b *behind) useIno(i cfs.Ino) {
 
 // askInos gets the session more inode numbers.
 func (c *Client) askInos() {
-	s := c.session.Load()
+	s := c.sessions.Current()
 	res, _, err := c.doIn(c.ctx, s, cfs.Cred{}, []cfs.Op{{Kind: cfs.OpGrantInos, Dir: cfs.RootIno, Index: inosAhead}})
 	if err != nil && c.ctx.Err() == nil {
 		c.log.Debug("failed to preallocate inode numbers", "err", err)

@@ -60,7 +60,7 @@ func (c *Client) renameBehind(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 	}
 	a, known := c.cachedAttr(i)
 	from, to := c.find(op.Dir), c.find(op.NewDir)
-	if !known || a.IsDir() || a.Owner != 0 && a.Owner != c.session.Load().id || from == nil || to == nil || !from.isOwned() || !to.isOwned() {
+	if !known || a.IsDir() || a.Owner != 0 && a.Owner != c.sessions.Current().ID || from == nil || to == nil || !from.isOwned() || !to.isOwned() {
 		return false, nil
 	}
 	if !inOneVolume(ctx, from, to) {
@@ -150,7 +150,7 @@ func (c *Client) renameOwned(from, to *inode, cred cfs.Cred, op cfs.Op, j cfs.In
 // queueRename is queueRemoval of a rename, by which n, or nothing, is replaced, and returns its time: not before op.AtNS. The
 // directories are locked.
 func (c *Client) queueRename(from, to, n *inode, cred cfs.Cred, op cfs.Op, moved metacache.Entry) (at int64, ok bool) {
-	st, s := c.leases.state.Load(), c.session.Load()
+	st, s := c.leases.State(), c.sessions.Current()
 	if !from.mayNameLocked(s, st) || !to.mayNameLocked(s, st) {
 		return 0, false
 	}

@@ -43,37 +43,37 @@ func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 // cachedName is the inode behind a name (0: none), as far as leases say it.
 func (c *Client) cachedName(dir cfs.Ino, name string) (cfs.Ino, bool) {
 	i, until := c.keptName(dir, name)
-	return i, c.leases.boot() < until
+	return i, c.leases.Now() < until
 }
 
 // keptName is the inode behind a name (0: none), and until when leases say it: 0 for not at all.
 func (c *Client) keptName(dir cfs.Ino, name string) (i cfs.Ino, until int64) {
-	st := c.leases.state.Load()
+	st := c.leases.State()
 	owned := c.owns(dir)
 	if !owned && c.behind.concerns(dir) {
 		return 0, 0 // it is being given up: the leader is asked when it knows
 	}
-	if i, ok, changing := c.cache.Name(dir, name, st.leaseGen); ok && !owned {
-		return i, st.until
+	if i, ok, changing := c.cache.Name(dir, name, st.LeaseGen); ok && !owned {
+		return i, st.ReadUntil
 	} else if changing && !owned {
 		return 0, 0
 	}
-	i, ok := c.cache.Listed(dir, name, st.leaseGen, owned)
+	i, ok := c.cache.Listed(dir, name, st.LeaseGen, owned)
 	switch {
 	case i == 0 && name == cfs.SnapshotsDirName: // It may exist without being listed.
 		return 0, 0
 	case ok && owned && c.owns(dir):
-		return i, st.alive
+		return i, st.ExclusiveUntil
 	case !ok || owned:
 		return i, 0
 	}
-	return i, st.until
+	return i, st.ReadUntil
 }
 
 // cachedAttr is an inode's attributes with what this client has written to it, as far as leases say them.
 func (c *Client) cachedAttr(i cfs.Ino) (cfs.Attr, bool) {
 	a, _, until := c.keptAttr(i)
-	if c.leases.boot() >= until {
+	if c.leases.Now() >= until {
 		return cfs.Attr{}, false
 	}
 	return a, true
@@ -81,14 +81,14 @@ func (c *Client) cachedAttr(i cfs.Ino) (cfs.Attr, bool) {
 
 // keptAttr is cachedAttr with the lease generation of the leases and until when they say it: 0 for not at all.
 func (c *Client) keptAttr(i cfs.Ino) (a cfs.Attr, leaseGen uint64, until int64) {
-	st := c.leases.state.Load()
+	st := c.leases.State()
 	n := c.inodes.find(i)
 	if n != nil {
 		if a, ok := n.ownAttr(); ok {
-			return c.accesses.over(a), st.leaseGen, st.alive
+			return c.accesses.over(a), st.LeaseGen, st.ExclusiveUntil
 		}
 	}
-	a, ok := c.cache.Attr(i, st.leaseGen)
+	a, ok := c.cache.Attr(i, st.LeaseGen)
 	if !ok || c.behind.concerns(i) {
 		return cfs.Attr{}, 0, 0
 	}
@@ -98,7 +98,7 @@ func (c *Client) keptAttr(i cfs.Ino) (a cfs.Attr, leaseGen uint64, until int64) 
 		}
 		a = n.overlay(a)
 	}
-	return c.accesses.over(a), st.leaseGen, st.until
+	return c.accesses.over(a), st.LeaseGen, st.ReadUntil
 }
 
 // lookup asks the leader.
@@ -244,7 +244,7 @@ func (c *Client) CreateWithTimes(ctx context.Context, cred cfs.Cred, dir cfs.Ino
 
 // commitCreate sends an OpCreate and waits for its result.
 func (c *Client) commitCreate(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr, error) {
-	s := c.session.Load()
+	s := c.sessions.Current()
 	g := c.grantOf(s)
 	a, err := c.entryOp(ctx, cred, op)
 	if err == nil {
@@ -262,7 +262,7 @@ func (c *Client) mayOwn(mode uint32) bool {
 		return false
 	}
 	t := mode & cfs.ModeType
-	return (t == cfs.ModeRegular || t == cfs.ModeDir) && !c.shares.Load() && c.leases.state.Load().epoch != 0 && c.inodes.owned.Load() < maxOwned
+	return (t == cfs.ModeRegular || t == cfs.ModeDir) && !c.shares.Load() && c.leases.State().Epoch != 0 && c.inodes.owned.Load() < maxOwned
 }
 
 // Link adds a name to an inode. The first name of one that Tmpfile made ends the
@@ -342,7 +342,7 @@ func (c *Client) entryOp(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Att
 // command. The command also acquires the directory if that pays. The result is that of op.
 func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ...cfs.Op) (*cfs.Result, error) {
 	ops := append([]cfs.Op{op}, then...)
-	s := c.session.Load()
+	s := c.sessions.Current()
 	g := c.grantOf(s)
 	acquire := op.Kind != cfs.OpRename && c.mayAcquire(ctx, &op)
 	if acquire {
@@ -459,8 +459,8 @@ func (c *Client) cachedValue(ctx context.Context, k metacache.ValueKey) (metacac
 			return metacache.Value{}, err
 		}
 	}
-	st := c.leases.state.Load()
-	if v, ok := c.cache.Value(k, st.leaseGen); ok && c.leases.boot() < st.until {
+	st := c.leases.State()
+	if v, ok := c.cache.Value(k, st.LeaseGen); ok && c.leases.Now() < st.ReadUntil {
 		if v.Kind != cfs.KindOK {
 			return v, cfs.E("query", v.Kind, nil)
 		}

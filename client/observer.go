@@ -99,7 +99,7 @@ func (c *Client) awaitAbove(done <-chan struct{}, limit time.Duration) {
 
 // keeping is how long an observer may keep what is leased until a time.
 func (c *Client) keeping(until int64) time.Duration {
-	left := time.Duration(until-c.leases.boot()) - keepMargin
+	left := time.Duration(until-c.leases.Now()) - keepMargin
 	return max(0, min(left, keepMost, c.cfg.CacheTTL))
 }
 
@@ -107,7 +107,7 @@ func (c *Client) keeping(until int64) time.Duration {
 func (c *Client) LeasedAttr(i cfs.Ino) (cfs.Attr, Lease) {
 	mark := c.cache.LeaseVersion(i) // before what it is of
 	a, leaseGen, until := c.keptAttr(i)
-	if c.leases.boot() >= until {
+	if c.leases.Now() >= until {
 		return cfs.Attr{}, Lease{}
 	}
 	l := Lease{TTL: c.keeping(until), Mark: mark ^ leaseGen<<40}

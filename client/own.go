@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/perm"
 )
@@ -38,7 +39,7 @@ const (
 // owning is an inode's part in exclusive leases, guarded by inode.mu.
 type owning struct {
 	own      ownState
-	ownSess  *session
+	ownSess  *session.Session
 	isDir    bool
 	used     time.Time // last, while it was owned
 	hush     hushing
@@ -156,14 +157,14 @@ func (f *folded) ops(i cfs.Ino, size uint64, mtimeNS int64) []cfs.Op {
 // adopt takes note of an inode that this session has just made, or acquired, and owns, unless it has been
 // recalled since g: the recall may be faster than the reply. One that may have been there before (isNew is
 // false) may have been given up since, too.
-func (c *Client) adopt(s *session, a *cfs.Attr, parent cfs.Ino, g metacache.Grant, isNew bool) {
-	if a.Owner != s.id || c.session.Load() != s || !a.IsDir() && !a.IsRegular() {
+func (c *Client) adopt(s *session.Session, a *cfs.Attr, parent cfs.Ino, g metacache.Grant, isNew bool) {
+	if a.Owner != s.ID || c.sessions.Current() != s || !a.IsDir() && !a.IsRegular() {
 		return
 	}
 	m, unlock := c.inodes.lock(a.Ino)
 	defer unlock()
 	// A new session disowns what is in the table after it has begun: under the lock it sees this, or is seen.
-	if c.session.Load() != s || c.cache.RecalledSince(a.Ino, g, isNew) {
+	if c.sessions.Current() != s || c.cache.RecalledSince(a.Ino, g, isNew) {
 		return
 	}
 	n := c.at(m, a.Ino)
@@ -181,7 +182,7 @@ func (c *Client) adopt(s *session, a *cfs.Attr, parent cfs.Ino, g metacache.Gran
 		c.cache.NewListing(a.Ino, parent, g.Clock)
 	default:
 		c.stats.acquired.Add(1)
-		c.cache.AdoptListing(a.Ino, c.leases.state.Load().leaseGen)
+		c.cache.AdoptListing(a.Ino, c.leases.State().LeaseGen)
 	}
 }
 
@@ -247,10 +248,10 @@ func (n *inode) fold(mask cfs.SetMask, a *cfs.Attr) (cfs.Attr, bool) {
 		return cfs.Attr{}, false
 	}
 	defer n.order.Release(orderShared)
-	alive := n.c.leases.state.Load().alive
+	alive := n.c.leases.State().ExclusiveUntil
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.own != ownHeld || n.isDir || n.gone || mask&^foldable != 0 || n.c.leases.boot() >= alive {
+	if n.own != ownHeld || n.isDir || n.gone || mask&^foldable != 0 || n.c.leases.Now() >= alive {
 		return cfs.Attr{}, false
 	}
 	// What is due waits for the writes before it, and would do so for ever if each change came after another write.

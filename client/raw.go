@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
@@ -23,14 +24,10 @@ func (c *Client) Raw() *Raw { return &Raw{c} }
 // Submit executes the operations as one command, exactly once. A refusal is in the reply. If the
 // session has expired, the error is cfs.NoSession, and its uncommitted stripes are lost.
 func (r *Raw) Submit(ctx context.Context, ops []cfs.Op) (*cfs.Reply, error) {
-	s := r.c.session.Load()
-	k, err := r.c.newCommand(ctx, s, cfs.Cred{}, ops)
-	if err != nil {
-		return nil, err
-	}
-	reply, _, err := r.c.issue(ctx, k)
+	s := r.c.sessions.Current()
+	reply, err := r.c.sessions.Submit(ctx, s, cfs.Cred{}, ops)
 	if err == nil && reply.Kind == cfs.NoSession {
-		return nil, cfs.E("submit", cfs.NoSession, r.c.sessionLost(ctx, s))
+		return nil, cfs.E("submit", cfs.NoSession, r.c.sessions.Replace(ctx, s))
 	}
 	return reply, err
 }
@@ -56,7 +53,7 @@ type Stripes struct {
 
 // Put writes up to MaxPut bytes as stripes of the session.
 func (r *Raw) Put(ctx context.Context, p []byte) (*Stripes, error) {
-	c, s := r.c, r.c.session.Load()
+	c, s := r.c, r.c.sessions.Current()
 	if len(p) > MaxPut {
 		return nil, cfs.Errorf("put", cfs.TooBig, "%d bytes exceed the limit of %d", len(p), MaxPut)
 	}
@@ -76,7 +73,7 @@ func (r *Raw) Put(ctx context.Context, p []byte) (*Stripes, error) {
 		}
 	}
 	written := slices.Clone(put.Extents)
-	if put.Release = func() { settleStripes(s, written) }; err != nil {
+	if put.Release = func() { s.SettleStripes(written) }; err != nil {
 		put.Release()
 		return nil, err
 	}
@@ -84,7 +81,7 @@ func (r *Raw) Put(ctx context.Context, p []byte) (*Stripes, error) {
 }
 
 // putStripe writes one stripe of up to n bytes, once the client's limit on puts allows it.
-func (c *Client) putStripe(ctx context.Context, put stripeio.PutFunc, s *session, buf []byte, n int) (cfs.Extent, cfs.PGEpoch, error) {
+func (c *Client) putStripe(ctx context.Context, put stripeio.PutFunc, s *session.Session, buf []byte, n int) (cfs.Extent, cfs.PGEpoch, error) {
 	select {
 	case c.puts <- struct{}{}:
 	case <-ctx.Done():

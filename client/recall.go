@@ -9,9 +9,6 @@ import (
 // recall serves a recall of an epoch. All but that of an exclusive lease are served from memory: they wait for
 // nobody but the observer, and for that not long. One that comes again before it is acknowledged is the same.
 func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
-	if !c.leases.claim(epoch, r.Id) {
-		return
-	}
 	i, dir := cfs.Ino(r.Ino), cfs.Ino(r.Dir)
 	ack := &wirepb.Ack{Id: r.Id, Kind: uint32(wire.AckDropped)}
 	var above func(Observer)
@@ -67,12 +64,12 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		c.log.Warn("ignoring a lease recall of an unknown kind", "kind", r.Kind)
 	}
 	if above == nil || c.observer.Load() == nil {
-		c.leases.acknowledge(epoch, ack)
+		c.leases.Acknowledge(epoch, ack)
 		return
 	}
 	c.wg.Go(func() { // other recalls do not wait
 		c.above(above)
-		c.leases.acknowledge(epoch, ack)
+		c.leases.Acknowledge(epoch, ack)
 	})
 }
 
@@ -99,7 +96,7 @@ func (c *Client) reportFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 		return
 	}
 	ack.Kind, ack.Attr = uint32(wire.AckReport), wire.AttrToPB(&a)
-	c.leases.acknowledge(epoch, ack)
+	c.leases.Acknowledge(epoch, ack)
 }
 
 // surrenderFor gives up the exclusive lease of an inode and acknowledges that. It takes a command:
@@ -107,12 +104,12 @@ func (c *Client) reportFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 func (c *Client) surrenderFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 	c.cache.RecallAttr(i) // a reply on its way does not make it ours any more
 	c.cache.RecallListing(i)
-	c.acquiring.needed(i, c.leases.boot())
+	c.acquiring.needed(i, c.leases.Now())
 	c.wg.Go(func() {
 		c.hushForRecall(i)
 		if err := c.surrender(c.ctx, i); err != nil {
 			c.log.Warn("failed to return an exclusive lease", "ino", uint64(i), "err", err)
 		}
-		c.leases.acknowledge(epoch, ack)
+		c.leases.Acknowledge(epoch, ack)
 	})
 }

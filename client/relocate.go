@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/client/internal/twogen"
 	"github.com/claudefs/claudefs/internal/ctxtime"
@@ -97,14 +98,14 @@ func (p *relocator) page(ctx context.Context, rows []cfs.ExtentRow) error {
 
 // stripe points rows at a copy of their stripe. It makes the copy unless this pass already has.
 func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.ExtentRow) error {
-	s := p.c.session.Load()
+	s := p.c.sessions.Current()
 	p.copiesMu.Lock()
 	to, known := p.copies.Get(ref, maxCopies)
 	p.copiesMu.Unlock()
 	var err error
 	if !known {
 		to, err = p.copy(ctx, s, rows[0])
-		defer settleStripes(s, to.pieces)
+		defer s.SettleStripes(to.pieces)
 	}
 	for batch := range slices.Chunk(rows, relocateOps) {
 		if err != nil {
@@ -130,7 +131,7 @@ func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.Ex
 
 // copy reads the whole stripe of a row and writes a copy. After an error, the result lists the
 // pieces that were already written.
-func (p *relocator) copy(ctx context.Context, s *session, row cfs.ExtentRow) (to stripeCopy, err error) {
+func (p *relocator) copy(ctx context.Context, s *session.Session, row cfs.ExtentRow) (to stripeCopy, err error) {
 	c, whole := p.c, row.Extent
 	whole.Off, whole.StripeOff, whole.Len = 0, 0, uint64(whole.StripeLen)
 	if whole.Len > uint64(slabSizes[len(slabSizes)-1]) {

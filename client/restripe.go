@@ -95,7 +95,9 @@ func (r *restriper) rest(ctx context.Context) {
 }
 
 // spaceWasLow reports whether space has been low within urgentFor.
-func (c *Client) spaceWasLow() bool { return time.Since(time.Unix(0, c.spaceLowNS.Load())) < urgentFor }
+func (c *Client) spaceWasLow() bool {
+	return time.Since(time.Unix(0, c.sessions.SpaceLowNS.Load())) < urgentFor
+}
 
 // restriper is a run of Restripe.
 type restriper struct {
@@ -128,7 +130,7 @@ func (r *restriper) pass(ctx context.Context) (rewritten int, err error) {
 	}
 	anew := q.Index == 0
 	for first := true; ; first = false {
-		if r.c.metadataFull.Load() { // No swap could be committed, so new stripes would be garbage.
+		if r.c.sessions.MetadataFull.Load() { // No swap could be committed, so new stripes would be garbage.
 			return rewritten, nil
 		}
 		start := time.Now()

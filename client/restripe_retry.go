@@ -5,6 +5,7 @@ import (
 	"sort"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/session"
 )
 
 // maxSwapRetries bounds how often a swap is retried after a writer has changed its window.
@@ -13,7 +14,7 @@ const maxSwapRetries = 8
 // swapUnchanged commits fresh, which covers the runs of w. If parts of the window have been
 // overwritten since it was read, it swaps only the rest. Otherwise a file that is written all the
 // time could never be compacted.
-func (c *Client) swapUnchanged(ctx context.Context, s *session, w *rewrite, fresh []cfs.Extent, epochs []cfs.PGEpoch) error {
+func (c *Client) swapUnchanged(ctx context.Context, s *session.Session, w *rewrite, fresh []cfs.Extent, epochs []cfs.PGEpoch) error {
 	err := c.swapWindow(ctx, s, w, fresh, epochs)
 	for try := 0; cfs.KindOf(err) == cfs.Conflict && try < maxSwapRetries; try++ {
 		rows, hi, listErr := c.windowRows(ctx, cfs.Window{Ino: w.ino, Off: w.lo, End: w.hi})

@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
@@ -58,9 +59,9 @@ func (c *Client) restripeWindow(ctx context.Context, win cfs.Window, p *pace) (b
 		return 0, err
 	}
 	defer c.memory.put(buf)
-	s := c.session.Load()
+	s := c.sessions.Current()
 	blobs, epochs, err := c.putWindow(ctx, s, w, buf.b, p)
-	defer settleStripes(s, blobs)
+	defer s.SettleStripes(blobs)
 	if err == nil {
 		err = c.swapUnchanged(ctx, s, w, lay(w.runs, blobs), epochs)
 	}
@@ -70,15 +71,6 @@ func (c *Client) restripeWindow(ctx context.Context, win cfs.Window, p *pace) (b
 	return uint64(w.n), nil
 }
 
-// settleStripes lets the session's floor pass stripes that are committed or abandoned.
-func settleStripes(s *session, blobs []cfs.Extent) {
-	for i := range blobs {
-		if blobs[i].Kind == cfs.ExtentStripe {
-			s.stripes.settle(blobs[i].Stripe.Counter)
-		}
-	}
-}
-
 // readWindow asks what a window consists of and reads it, packed. It returns nil when
 // nothing is to be done. certain says that a shard that is gone is to be reconstructed.
 func (c *Client) readWindow(ctx context.Context, win cfs.Window, p *pace, certain bool) (*rewrite, *slab, error) {
@@ -86,7 +78,7 @@ func (c *Client) readWindow(ctx context.Context, win cfs.Window, p *pace, certai
 	if err != nil {
 		return nil, nil, err
 	}
-	w := planRewrite(win.Ino, rows, win.Off, hi, c.inlineFull.Load())
+	w := planRewrite(win.Ino, rows, win.Off, hi, c.sessions.InlineFull.Load())
 	if w.n == 0 || w.asGoodAsNew(c.maps.Current()) {
 		return nil, nil, nil
 	}
@@ -213,7 +205,7 @@ func (c *Client) readRewrite(ctx context.Context, w *rewrite, buf []byte, confir
 // of a session. Off of each is its place among the packed bytes. Where a writer would
 // take any group that it gets, this waits for a later pass. What has been put is
 // returned with an error too.
-func (c *Client) putWindow(ctx context.Context, s *session, w *rewrite, buf []byte, p *pace) (blobs []cfs.Extent, epochs []cfs.PGEpoch, err error) {
+func (c *Client) putWindow(ctx context.Context, s *session.Session, w *rewrite, buf []byte, p *pace) (blobs []cfs.Extent, epochs []cfs.PGEpoch, err error) {
 	if w.inline {
 		return []cfs.Extent{{Len: uint64(w.n), Kind: cfs.ExtentInline, Inline: buf[:w.n]}}, nil, nil
 	}
@@ -276,7 +268,7 @@ func lay(runs []span, blobs []cfs.Extent) []cfs.Extent {
 // swapWindow commits fresh, which covers the runs of w, in place of its rows. Where
 // one command cannot name them all, the rows are replaced from the first on; an extent
 // that a command ends within is expected by the next as far as it has come.
-func (c *Client) swapWindow(ctx context.Context, s *session, w *rewrite, fresh []cfs.Extent, epochs []cfs.PGEpoch) error {
+func (c *Client) swapWindow(ctx context.Context, s *session.Session, w *rewrite, fresh []cfs.Extent, epochs []cfs.PGEpoch) error {
 	old := make([]cfs.Extent, len(w.old))
 	for i := range old {
 		old[i] = w.old[i].Digest()

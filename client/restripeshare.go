@@ -124,7 +124,7 @@ func (r *restriper) delegate(ctx context.Context, b *backlog, w cfs.Window, to c
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	req, reply := &wirepb.Restripe{Window: &wirepb.Window{Ino: uint64(w.Ino), Off: w.Off, End: w.End}}, &wirepb.RestripeReply{}
-	_, err := r.c.meta.Call(ctx, to.Addr, wire.OpRestripe, req, nil, reply, nil)
+	_, err := r.c.conn.Meta.Call(ctx, to.Addr, wire.OpRestripe, req, nil, reply, nil)
 	switch {
 	case cfs.KindOf(err) == cfs.NoSpace:
 		b.noSpace.Store(&err)

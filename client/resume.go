@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -26,17 +27,14 @@ func (c *Client) restore(st *savedSession) error {
 	}
 	// An earlier attempt to resume may have used sequence numbers and stripe IDs, but fewer than
 	// one per nanosecond.
-	skip := c.leases.boot() - st.BootNS
+	skip := c.leases.Now() - st.BootNS
 	if skip < 0 {
 		return cfs.Errorf("resume", cfs.Invalid, "the session was suspended on another machine or before a reboot")
 	}
-	s := &session{
-		id: st.Session, replacedAt: fromUnixNS(st.ReplacedNS),
-		seqs: newWindow(st.NextSeq + uint64(skip)), stripes: newWindow(st.NextStripe + uint64(skip)),
-	}
-	s.space.enforced, s.space.spent, s.space.used, s.space.limit = true, st.SpaceUsed, st.SpaceUsed, max(st.SpaceUsed, st.SpaceLimit)
-	c.session.Store(s)
-	c.leases.begin(s.id, 0)
+	s := c.sessions.Resume(session.Saved{
+		ID: st.Session, ReplacedAt: fromUnixNS(st.ReplacedNS), SpaceUsed: st.SpaceUsed, SpaceLimit: st.SpaceLimit,
+		NextSeq: st.NextSeq + uint64(skip), NextStripe: st.NextStripe + uint64(skip),
+	})
 	for _, r := range st.Inos {
 		c.behind.numbers = append(c.behind.numbers, inoRange{s, r[0], r[1]})
 	}
@@ -46,8 +44,8 @@ func (c *Client) restore(st *savedSession) error {
 	}
 	for _, l := range st.Locks {
 		o := &lockOwner{lockKey: lockKey{l.Ino, l.Kind, l.Owner}, turn: ctxsync.NewMutex(), session: s, locked: l.Ranges}
-		if l.Session != s.id {
-			o.session = &session{id: l.Session} // The owner's next request reports the loss.
+		if l.Session != s.ID {
+			o.session = &session.Session{ID: l.Session} // The owner's next request reports the loss.
 		}
 		c.locks.owners[o.lockKey] = o
 	}
@@ -75,7 +73,7 @@ func (c *Client) restoreInode(st *savedInode) {
 // confirmSession checks that the leader lets this client use a resumed session. If the session has
 // expired, the client opens a new one.
 func (c *Client) confirmSession() error {
-	if err := c.heartbeat(); err != nil && !wire.Transient(err) && cfs.KindOf(err) != cfs.Timeout {
+	if err := c.sessions.Heartbeat(); err != nil && !wire.Transient(err) && cfs.KindOf(err) != cfs.Timeout {
 		return cfs.E("resume", cfs.KindOf(err), err)
 	}
 	return nil

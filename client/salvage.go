@@ -188,7 +188,7 @@ func (n *inode) salvageRefused(from Origin, data []byte, off uint64, err error) 
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.lost = loss{time.Now(), err}
-	n.c.salvage.add(n.c.session.Load().replaced, n.ino, off, data, err)
+	n.c.salvage.add(n.c.sessions.Current().Replaced, n.ino, off, data, err)
 }
 
 // firstLink returns one name of an inode, if the leader tells it.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -88,11 +89,11 @@ func (n *inode) noteShared(shared bool, g metacache.Grant) {
 
 // isAlone reports that no other client has the inode open: whoever opens it has us told before.
 func (n *inode) isAlone() (alone, ask bool) {
-	st := n.c.leases.state.Load()
+	st := n.c.leases.State()
 	n.mu.Lock()
 	g, known := n.alone, n.shared && time.Since(n.askedAt) < askShared
 	n.mu.Unlock()
-	return g.LeaseGen == st.leaseGen && g.LeaseGen != 0 && !n.c.cache.RecalledSince(n.ino, g, true) && n.c.leases.boot() < st.until, !known
+	return g.LeaseGen == st.LeaseGen && g.LeaseGen != 0 && !n.c.cache.RecalledSince(n.ino, g, true) && n.c.leases.Now() < st.ReadUntil, !known
 }
 
 // mayKeep reports that what has been written may stay in memory for a while: no other client reads the inode but by asking for it, or
@@ -127,7 +128,7 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 			n.onlyReaders = false
 			n.mu.Unlock()
 		}
-		c.leases.acknowledge(epoch, ack)
+		c.leases.Acknowledge(epoch, ack)
 		return
 	}
 	n.mu.Lock()
@@ -147,7 +148,7 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 	n.mu.Unlock()
 	if !writes {
 		ack.Kind = uint32(wire.AckOpen)
-		c.leases.acknowledge(epoch, ack)
+		c.leases.Acknowledge(epoch, ack)
 		return
 	}
 	ack.Kind = uint32(wire.AckWrites)
@@ -159,7 +160,7 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 			c.awaitAbove(drained, shareWait)
 		}
 		// Writes that arrive meanwhile already see that the file is shared.
-		if err := untilRoom(func() error { return n.flush(c.ctx) }); err != nil {
+		if err := session.RetryWhileFull(func() error { return n.flush(c.ctx) }); err != nil {
 			c.log.Debug("failed to commit dirty data for another client's open", "ino", uint64(i), "err", err)
 		}
 		n.mu.Lock()
@@ -176,6 +177,6 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 		case <-done:
 		case <-timer.C:
 		}
-		c.leases.acknowledge(epoch, ack)
+		c.leases.Acknowledge(epoch, ack)
 	})
 }

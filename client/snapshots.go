@@ -59,7 +59,7 @@ func (c *Client) Snapshots(ctx context.Context, dir cfs.Ino) ([]cfs.Snapshot, er
 // and on the root of its mount or export, and must not be cached.
 func (c *Client) LookupInherited(ctx context.Context, cred cfs.Cred, root, dir cfs.Ino, name string) (cfs.Attr, error) {
 	cred.Enforce = dir.IsSnapshotsDir()
-	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: name, Cred: cred, ExportRoot: root, Session: c.session.Load().id})
+	a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: name, Cred: cred, ExportRoot: root, Session: c.sessions.Current().ID})
 	if err != nil {
 		return cfs.Attr{}, err
 	}

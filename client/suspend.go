@@ -82,15 +82,15 @@ func (t *lockTable) inUse() bool {
 
 // saveState describes a client whose goroutines have ended.
 func (c *Client) saveState() *savedSession {
-	s := c.session.Load()
+	s := c.sessions.Current().Save()
 	st := &savedSession{
-		Version: savedSessionVersion, Cluster: c.ClusterID(), Identity: c.ClusterIdentity(), BootNS: c.leases.boot(),
-		Session: s.id, ReplacedNS: unixNS(s.replacedAt), NextSeq: s.seqs.take(), NextStripe: s.stripes.take(),
-		SpaceUsed: s.space.used, SpaceLimit: s.space.limit,
+		Version: savedSessionVersion, Cluster: c.ClusterID(), Identity: c.ClusterIdentity(), BootNS: c.leases.Now(),
+		Session: s.ID, ReplacedNS: unixNS(s.ReplacedAt), NextSeq: s.NextSeq, NextStripe: s.NextStripe,
+		SpaceUsed: s.SpaceUsed, SpaceLimit: s.SpaceLimit,
 		Unreleased: append(c.holds.interrupted, c.inherited.unreleased...), LostNames: map[cfs.Ino]savedError{}, OtherLostNames: saveLoss(c.lostNames.rest),
 	}
 	for _, r := range c.behind.numbers {
-		if r.sess == s && r.first < r.end {
+		if r.sess.ID == s.ID && r.first < r.end {
 			st.Inos = append(st.Inos, [2]cfs.Ino{r.first, r.end})
 		}
 	}
@@ -99,7 +99,7 @@ func (c *Client) saveState() *savedSession {
 	}
 	for o := range maps.Values(c.locks.owners) {
 		if len(o.locked) > 0 {
-			st.Locks = append(st.Locks, savedLocks{o.ino, o.kind, o.owner, o.session.id, o.locked})
+			st.Locks = append(st.Locks, savedLocks{o.ino, o.kind, o.owner, o.session.ID, o.locked})
 		}
 	}
 	for _, n := range c.inodes.all() {

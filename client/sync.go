@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -11,8 +12,8 @@ import (
 // Drainer is an Observer that may still hold data of files that the application has closed.
 type Drainer interface {
 	Observer
-	// Drain returns when all such data has been passed to the client. It is called before a snapshot
-	// or a backup.
+	// Drain returns when all such data has been passed to the client. It is called before a
+	// snapshot or a backup.
 	Drain(ctx context.Context) error
 }
 
@@ -43,23 +44,16 @@ func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
 			}
 		}
 	}
-	err := untilRoom(func() error { return c.commitAll(c.ctx, c.inodes.all()) })
+	err := session.RetryWhileFull(func() error { return c.commitAll(c.ctx, c.inodes.all()) })
 	for err == nil && c.maps.Current().Version < mapVersion {
 		err = c.maps.Refresh(c.ctx)
 	}
 	if err != nil {
 		c.log.Debug("failed to commit for a snapshot or backup; the leader will ask again", "err", err)
-		c.leases.unclaim(ack.Id)
+		c.leases.Unclaim(ack.Id)
 		return
 	}
 	c.closed.commitAtClose()
 	ack.Kind = uint32(wire.AckSynced)
-	c.leases.acknowledge(epoch, ack)
-}
-
-// unclaim lets a recall be served again when it is next delivered.
-func (l *leases) unclaim(id uint64) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	delete(l.serving, id)
+	c.leases.Acknowledge(epoch, ack)
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -14,68 +13,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
-	"github.com/claudefs/claudefs/wire/wirepb"
 )
-
-func TestWindow(t *testing.T) {
-	w := newWindow(1)
-	rng := rand.New(rand.NewPCG(1, 1))
-	open := map[uint64]bool{}
-	for range 10_000 {
-		if rng.IntN(2) == 0 || len(open) == 0 {
-			open[w.take()] = true
-		} else {
-			var all []uint64
-			for n := range open {
-				all = append(all, n)
-			}
-			slices.Sort(all)
-			n := all[rng.IntN(len(all))]
-			w.settle(n)
-			w.settle(n) // twice is once
-			delete(open, n)
-		}
-		want := w.next
-		for n := range open {
-			want = min(want, n)
-		}
-		if got := w.lowest(); got != want {
-			t.Fatalf("lowest is %d, want %d", got, want)
-		}
-	}
-	for n := range open {
-		w.settle(n)
-	}
-	if w.lowest() != w.next || len(w.settled) != 0 {
-		t.Errorf("lowest %d, next %d, %d remembered", w.lowest(), w.next, len(w.settled))
-	}
-}
-
-func TestWindowBound(t *testing.T) { synctest.Test(t, testWindowBound) }
-
-func testWindowBound(t *testing.T) {
-	w := newWindow(1)
-	for range 4 {
-		if _, err := w.takeWithin(t.Context(), 4); err != nil {
-			t.Fatal(err)
-		}
-	}
-	w.settle(2)
-	ctx, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
-	defer cancel()
-	_, err := w.takeWithin(ctx, 4)
-	wantKind(t, err, cfs.Timeout)
-	got := make(chan uint64)
-	go func() {
-		n, _ := w.takeWithin(t.Context(), 4)
-		got <- n
-	}()
-	w.settle(1)
-	if n := <-got; n != 5 {
-		t.Errorf("took %d, want 5", n)
-	}
-}
 
 func TestCut(t *testing.T) {
 	for _, c := range []struct {
@@ -124,19 +64,26 @@ func TestChunk(t *testing.T) {
 	if k.takes(100, 100) {
 		t.Error("a sealed chunk takes writes")
 	}
-	s := &session{stripes: newWindow(1)}
-	both := &shared{sess: s, stripes: []uint64{s.stripes.take(), s.stripes.take(), s.stripes.take()}}
+	m := session.NewManager(nil, nil, session.Hooks{})
+	s := m.Resume(session.Saved{NextSeq: 1, NextStripe: 1})
+	floor := func() uint64 {
+		var next session.Command
+		must(t, m.Begin(t.Context(), &next, s, cfs.Cred{}, nil))
+		return next.Floor
+	}
+	both := &shared{sess: s}
+	for range 3 {
+		both.stripes = append(both.stripes, cfs.Extent{Kind: cfs.ExtentStripe, Stripe: s.NextStripeID()})
+	}
 	both.chunks.Store(2)
 	other := &chunk{shared: both}
 	k.shared = both
 	k.settle()
-	k.settle()
-	if s.stripes.lowest() != 1 {
-		t.Errorf("floor %d while a chunk has its bytes in the stripes", s.stripes.lowest())
+	if k.settle(); floor() != 1 {
+		t.Errorf("floor %d while a chunk has its bytes in the stripes", floor())
 	}
-	other.settle()
-	if s.stripes.lowest() != 4 {
-		t.Errorf("floor %d after all is settled", s.stripes.lowest())
+	if other.settle(); floor() != 4 {
+		t.Errorf("floor %d after all is settled", floor())
 	}
 }
 
@@ -290,19 +237,6 @@ func TestExtentRunsAreBounded(t *testing.T) {
 		if _, ok := runs.find(n, &other, maxRuns); ok {
 			t.Errorf("a run was used although the latest is %+v", other)
 		}
-	}
-}
-
-// TestAcknowledgementsWithoutRoom are made again when they are asked for again.
-func TestAcknowledgementsWithoutRoom(t *testing.T) {
-	l := newLeases(nil)
-	l.begin(1, 1)
-	l.acks = make([]*wirepb.Ack, maxAcks)
-	for range 2 {
-		if !l.claim(1, 7) {
-			t.Fatal("not served again")
-		}
-		l.acknowledge(1, &wirepb.Ack{Id: 7})
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/session"
 )
 
 // removeBehind takes a name from a directory that this session owns, in memory, and queues that; false where it must be done at
@@ -33,7 +34,7 @@ func (c *Client) removeBehind(ctx context.Context, cred cfs.Cred, kind cfs.OpKin
 // queueRemoval is queueCreate of an unlink or rmdir: the caller holds the lock of the table for n besides, which is nil where nothing
 // is kept of what loses its name. Who has it open keeps it, as after any unlink.
 func (c *Client) queueRemoval(d, n *inode, cred cfs.Cred, op cfs.Op) bool {
-	st, s := c.leases.state.Load(), c.session.Load()
+	st, s := c.leases.State(), c.sessions.Current()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	lost, ok := c.losing(d, n, s, st, op.Ino)
@@ -69,13 +70,13 @@ type losing struct {
 // losing reports whether the name of inode i in directory d, which is locked, can be taken without asking: nobody else owns it, others see it by no other name, and if it is a
 // directory it is empty. Unless it is, it is not locked. That nobody does stays so: files are owned by who has made them, directories by others only
 // if this session does not own them.
-func (c *Client) losing(d, n *inode, s *session, st *leaseState, i cfs.Ino) (l losing, ok bool) {
+func (c *Client) losing(d, n *inode, s *session.Session, st *session.LeaseState, i cfs.Ino) (l losing, ok bool) {
 	if !d.mayNameLocked(s, st) {
 		return l, false
 	}
 	if n == nil {
-		a, ok := c.cache.Attr(i, st.leaseGen)
-		return losing{Attr: a}, ok && c.leases.boot() < st.until && !a.IsDir() && a.Nlink == 1 && (a.Owner == 0 || a.Owner == s.id)
+		a, ok := c.cache.Attr(i, st.LeaseGen)
+		return losing{Attr: a}, ok && c.leases.Now() < st.ReadUntil && !a.IsDir() && a.Nlink == 1 && (a.Owner == 0 || a.Owner == s.ID)
 	}
 	n.mu.Lock()
 	l = losing{Attr: n.overlayLocked(), n: n, held: n.refs > 0 && !n.isDir}

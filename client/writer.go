@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/optrace"
@@ -21,13 +22,13 @@ const reservedWait = 10 * time.Second
 
 // put makes the bytes of chunks that were sealed together durable and hands them to the committer.
 func (n *inode) put(ks []*chunk) {
-	sess := n.c.session.Load()
-	ctx, end := n.c.began(optrace.Commit, n.ino)
+	sess := n.c.sessions.Current()
+	ctx, end := n.c.conn.BeginTrace(optrace.Commit, n.ino)
 	start := time.Now()
 	err := n.c.putChunks(ctx, sess, ks)
-	for cfs.KindOf(err) == cfs.NoSpace && n.stall(ks, !sess.space.isEnforced() || time.Since(start) > reservedWait) {
-		ctxtime.Sleep(ctx, maxBackoff)
-		err = n.c.putChunks(ctx, n.c.session.Load(), ks)
+	for cfs.KindOf(err) == cfs.NoSpace && n.stall(ks, !sess.Space.IsEnforced() || time.Since(start) > reservedWait) {
+		ctxtime.Sleep(ctx, session.MaxBackoff)
+		err = n.c.putChunks(ctx, n.c.sessions.Current(), ks)
 	}
 	end(err)
 	n.mu.Lock()
@@ -72,7 +73,7 @@ func (c *Client) putInline(ks []*chunk) bool {
 	for _, k := range ks {
 		n += k.n
 	}
-	if ks[0].n > cfs.MaxInline || n > maxInlineTogether || c.inlineFull.Load() {
+	if ks[0].n > cfs.MaxInline || n > maxInlineTogether || c.sessions.InlineFull.Load() {
 		return false
 	}
 	for _, k := range ks {
@@ -83,7 +84,7 @@ func (c *Client) putInline(ks []*chunk) bool {
 
 // putChunks turns the bytes of chunks, a set of together's, into extents: inline where they are few, else as
 // many stripes as the groups of the moment need, which the chunks share.
-func (c *Client) putChunks(ctx context.Context, sess *session, ks []*chunk) error {
+func (c *Client) putChunks(ctx context.Context, sess *session.Session, ks []*chunk) error {
 	n := 0
 	for _, k := range ks {
 		if k.sess != sess { // another may have written there since that ended
@@ -109,7 +110,6 @@ func (c *Client) putChunks(ctx context.Context, sess *session, ks []*chunk) erro
 			at += copy(buf[at:], k.data())
 		}
 	}
-	var put []cfs.Extent // by their places in buf
 	in := &shared{sess: sess}
 	in.chunks.Store(int32(len(ks)))
 	for _, k := range ks {
@@ -122,14 +122,13 @@ func (c *Client) putChunks(ctx context.Context, sess *session, ks []*chunk) erro
 		}
 		x.Off = uint64(at)
 		at += int(x.Len)
-		put = append(put, x)
-		in.stripes, in.epochs = append(in.stripes, x.Stripe.Counter), append(in.epochs, epoch)
+		in.stripes, in.epochs = append(in.stripes, x), append(in.epochs, epoch)
 	}
 	from := uint64(0)
 	for _, k := range ks {
 		end := from + uint64(k.n)
-		for i := range put {
-			if x := &put[i]; x.Off < end && x.End() > from {
+		for i := range in.stripes {
+			if x := &in.stripes[i]; x.Off < end && x.End() > from {
 				part := x.Slice(max(x.Off, from), min(x.End(), end))
 				part.Off += k.off - from
 				k.extents = append(k.extents, part)
@@ -138,13 +137,4 @@ func (c *Client) putChunks(ctx context.Context, sess *session, ks []*chunk) erro
 		from = end
 	}
 	return nil
-}
-
-// logStall logs that I/O is blocked by err, or that it has resumed if err is nil.
-func (c *Client) logStall(err error) {
-	if err == nil {
-		c.relieved()
-		return
-	}
-	c.complain("waiting for storage", err)
 }

@@ -1,4 +1,4 @@
-package client
+package session
 
 import (
 	"context"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/pki/pkitest"
 	"github.com/claudefs/claudefs/wire"
@@ -20,7 +21,7 @@ func (nothing) Serve(context.Context, *wire.Request) (wire.Response, error) {
 	return wire.Response{}, nil
 }
 
-// TestRevokedServer: a server that the map says to be revoked is left at once, and not gone to again.
+// TestRevokedServer checks that its connections are closed, and that new ones are refused.
 func TestRevokedServer(t *testing.T) {
 	ca, err := pki.NewAuthority("lab", time.Now())
 	if err != nil {
@@ -44,33 +45,32 @@ func TestRevokedServer(t *testing.T) {
 		}
 	}()
 
-	c := &Client{cfg: Config{TLS: Secured(pkitest.Signed(t, &ca, cfs.Principal{ClusterID: "lab", Role: cfs.RoleClient}, time.Now(), 0), time.Now)}}
-	dial := wire.DialConfig{Hello: wire.Identity{ClusterID: "lab"}, DialTimeout: time.Minute, TLS: c.TLS()}
-	c.meta, c.data = wire.NewPool(dial, 1), wire.NewPool(dial, 1)
-	defer c.meta.Close()
-	defer c.data.Close()
+	security := identity.TLSWithClock(pkitest.Signed(t, &ca, cfs.Principal{ClusterID: "lab", Role: cfs.RoleClient}, time.Now(), 0), time.Now)
+	dial := wire.DialConfig{Hello: wire.Identity{ClusterID: "lab"}, DialTimeout: time.Minute, TLS: security}
+	c := NewConn(t.Context(), Config{Servers: []string{ln.Addr().String()}, Dial: dial})
+	defer c.Close()
 	var conns []*wire.Conn
-	for _, p := range []*wire.Pool{c.meta, c.data} {
+	for _, p := range []*wire.Pool{c.Meta, c.Data} {
 		conn, err := p.Conn(t.Context(), ln.Addr().String())
 		if err != nil {
 			t.Fatal(err)
 		}
 		conns = append(conns, conn)
 	}
-	c.revoke(nil, []string{strings.Repeat("0", cfs.KeyDigits)})
+	c.applyRevocations(nil, []string{strings.Repeat("0", cfs.KeyDigits)})
 	for _, conn := range conns {
 		if _, err := conn.Call(t.Context(), wire.OpPing, nil, nil, nil, nil); err != nil {
 			t.Errorf("after another was revoked: %v", err)
 		}
 	}
-	c.revoke(nil, []string{store.Identity().Who.Key})
-	for i, p := range []*wire.Pool{c.meta, c.data} {
+	c.applyRevocations(nil, []string{store.Identity().Who.Key})
+	for i, p := range []*wire.Pool{c.Meta, c.Data} {
 		<-conns[i].Done()
 		if _, err := p.Conn(t.Context(), ln.Addr().String()); cfs.KindOf(err) != cfs.Denied || !strings.Contains(err.Error(), "it was revoked") {
 			t.Errorf("the server that was revoked: %v", err)
 		}
 	}
-	if (&Client{}).TLS() != nil {
+	if (&Conn{}).TLS() != nil {
 		t.Error("without certificates there is nothing to look at")
 	}
 }

@@ -1,4 +1,4 @@
-package client
+package session
 
 import (
 	"context"
@@ -8,19 +8,20 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // maxSpacePoll is the longest pause between two requests for space on behalf of a blocked writer.
 const maxSpacePoll = 50 * time.Millisecond
 
-// credit is a session's reservation of device space. A write is accepted only if the credit covers
+// Credit is a session's reservation of device space. A write is accepted only if the credit covers
 // the most that its shards can take, so a full cluster fails write(2) and not a later commit.
 //
 // The counters are bytes of shards since the session began, and only rise: spent <= used <= limit.
 // Heartbeats report them to the leader, and its replies raise the limit. The zero value is
 // unlimited.
-type credit struct {
+type Credit struct {
 	mu       sync.Mutex
 	enforced bool   // false if the leader does not reserve space
 	spent    uint64 // committed, discarded or returned
@@ -38,7 +39,7 @@ type credit struct {
 
 // take reserves n bytes and reports whether the credit covered them. refill is true if the caller
 // should request a heartbeat.
-func (s *credit) take(n uint64) (ok, refill bool) {
+func (s *Credit) take(n uint64) (ok, refill bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.enforced && s.used+n > s.limit {
@@ -52,23 +53,24 @@ func (s *credit) take(n uint64) (ok, refill bool) {
 	return true, false
 }
 
-// spend ends a reservation, after its data has been committed or discarded.
-func (s *credit) spend(n uint64) {
+// Spend ends a reservation, after its data has been committed or discarded.
+func (s *Credit) Spend(n uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.spent += n
+	invariants.Check(s.spent <= s.used, "spent %d bytes of %d reserved", s.spent, s.used)
 }
 
 // request returns the next report for the leader. It asks for the smallest need of a blocked
 // writer, so that a large write that cannot fit does not fail a small one.
-func (s *credit) request() *wirepb.SpaceRequest {
+func (s *Credit) request() *wirepb.SpaceRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.asked++
 	return &wirepb.SpaceRequest{Spent: s.spent, Used: s.used, Limit: max(s.limit, s.used), Need: s.leastNeedLocked()}
 }
 
-func (s *credit) leastNeedLocked() (least uint64) {
+func (s *Credit) leastNeedLocked() (least uint64) {
 	for need := range s.needs {
 		if least == 0 || *need < least {
 			least = *need
@@ -79,7 +81,7 @@ func (s *credit) leastNeedLocked() (least uint64) {
 
 // grant applies the reply to the last request. It gives back credit beyond twice the share, and
 // credit that is too small for the blocked writers, because another session may be able to use it.
-func (s *credit) grant(g *wirepb.SpaceGrant) {
+func (s *Credit) grant(g *wirepb.SpaceGrant) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.enforced, s.refill = g != nil, false
@@ -99,59 +101,59 @@ func (s *credit) grant(g *wirepb.SpaceGrant) {
 	}
 }
 
-// isEnforced reports whether the leader reserves space for this session.
-func (s *credit) isEnforced() bool {
+// IsEnforced reports whether the leader reserves space for this session.
+func (s *Credit) IsEnforced() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.enforced
 }
 
 // blocked reports whether a writer is waiting for credit.
-func (s *credit) blocked() bool {
+func (s *Credit) blocked() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.needs) > 0
 }
 
-// reserve returns n bytes of credit, waiting for the leader if necessary. It returns cfs.NoSpace if
+// Reserve returns n bytes of credit, waiting for the leader if necessary. It returns cfs.NoSpace if
 // the cluster is full.
-func (c *Client) reserve(ctx context.Context, n uint64) (reservation, error) {
+func (m *Manager) Reserve(ctx context.Context, n uint64) (Reservation, error) {
 	for {
-		s := c.session.Load()
-		ok, err := c.awaitCredit(ctx, s, n)
+		s := m.Current()
+		ok, err := m.awaitCredit(ctx, s, n)
 		if err != nil {
-			return reservation{}, err
+			return Reservation{}, err
 		}
 		if ok {
-			return reservation{s, n}, nil
+			return Reservation{s, n}, nil
 		}
 	}
 }
 
-// reservation is credit that has been taken from a session and not yet given to a chunk.
-type reservation struct {
-	sess  *session
+// Reservation is credit that has been taken from a session and not yet given to a chunk.
+type Reservation struct {
+	sess  *Session
 	bytes uint64
 }
 
-// release returns the reservation to the cluster.
-func (r *reservation) release() {
+// Release returns the reservation to the cluster.
+func (r *Reservation) Release() {
 	if r.bytes > 0 {
-		r.sess.space.spend(r.bytes)
+		r.sess.Space.Spend(r.bytes)
 	}
-	*r = reservation{}
+	*r = Reservation{}
 }
 
-// cover reports whether r, topped up from the session's credit, could pay n bytes.
-func (c *Client) cover(r *reservation, s *session, n uint64) bool {
+// Cover reports whether r, topped up from the session's credit, could pay n bytes.
+func (m *Manager) Cover(r *Reservation, s *Session, n uint64) bool {
 	if r.sess != s {
-		r.release()
+		r.Release()
 		r.sess = s
 	}
 	if n > r.bytes {
-		ok, refill := s.space.take(n - r.bytes)
+		ok, refill := s.Space.take(n - r.bytes)
 		if refill {
-			ctxsync.Signal(c.leases.beat)
+			m.Leases.HeartbeatNow()
 		}
 		if !ok {
 			return false
@@ -163,8 +165,8 @@ func (c *Client) cover(r *reservation, s *session, n uint64) bool {
 }
 
 // awaitCredit takes n bytes of credit from s. It returns false if s has been replaced.
-func (c *Client) awaitCredit(ctx context.Context, s *session, n uint64) (bool, error) {
-	sp := &s.space
+func (m *Manager) awaitCredit(ctx context.Context, s *Session, n uint64) (bool, error) {
+	sp := &s.Space
 	sp.mu.Lock()
 	if sp.needs == nil {
 		sp.needs = map[*uint64]struct{}{}
@@ -176,25 +178,21 @@ func (c *Client) awaitCredit(ctx context.Context, s *session, n uint64) (bool, e
 		defer sp.mu.Unlock()
 		delete(sp.needs, &n)
 	}()
-	for try, pause := 0, time.Millisecond; c.session.Load() == s; try++ {
-		full, err := c.askForSpace(ctx, sp)
+	for try, pause := 0, time.Millisecond; m.Current() == s; try++ {
+		full, err := m.askForSpace(ctx, sp)
 		if err != nil {
 			return false, err
 		}
 		switch ok, _ := sp.take(n); {
 		case ok:
 			return true, nil
-		case try == 0:
-			// Dirty data reserves more than it takes, and a queued unlink frees space.
-			ctxsync.Signal(c.memory.pressure)
-			if err := c.await(ctx, true); err != nil {
-				return false, err
-			}
-			c.holds.wait(ctx)
-		case full:
+		case full && try > 0:
 			return false, cfs.Errorf("write", cfs.NoSpace, "the cluster is full")
-		default:
-			ctxsync.Signal(c.memory.pressure)
+		}
+		if err := m.hooks.FreeSpace(ctx, try == 0); err != nil {
+			return false, err
+		}
+		if try > 0 {
 			ctxtime.Sleep(ctx, pause)
 			pause = min(2*pause, maxSpacePoll)
 		}
@@ -204,20 +202,20 @@ func (c *Client) awaitCredit(ctx context.Context, s *session, n uint64) (bool, e
 
 // askForSpace requests a heartbeat and waits for the reply, or for one heartbeat interval. It
 // reports whether a request that was made after the call found the cluster full.
-func (c *Client) askForSpace(ctx context.Context, sp *credit) (full bool, err error) {
+func (m *Manager) askForSpace(ctx context.Context, sp *Credit) (full bool, err error) {
 	sp.mu.Lock()
 	if sp.replied == nil {
 		sp.replied = make(chan struct{})
 	}
 	replied, before := sp.replied, sp.asked
 	sp.mu.Unlock()
-	ctxsync.Signal(c.leases.beat)
+	m.Leases.HeartbeatNow()
 	select {
 	case <-replied:
-	case <-time.After(heartbeatEvery):
+	case <-time.After(HeartbeatEvery):
 	case <-ctx.Done():
 		return false, ctxsync.Error(ctx, "write")
-	case <-c.ctx.Done():
+	case <-m.ctx.Done():
 		return false, cfs.E("write", cfs.Closed, nil)
 	}
 	sp.mu.Lock()
@@ -225,15 +223,11 @@ func (c *Client) askForSpace(ctx context.Context, sp *credit) (full bool, err er
 	return sp.full && sp.answered > before, nil
 }
 
-// untilRoom repeats an operation that flushes an inode for as long as the devices are full.
-func untilRoom(flush func() error) error {
+// RetryWhileFull repeats an operation that flushes an inode for as long as the devices are full.
+func RetryWhileFull(flush func() error) error {
 	err := flush()
 	for ; cfs.KindOf(err) == cfs.NoSpace; err = flush() {
 		time.Sleep(maxSpacePoll)
 	}
 	return err
 }
-
-// SpaceLow reports whether the cluster is nearly full. A front end should then stop accepting data
-// that it has not passed to Write, because no space is reserved for it.
-func (c *Client) SpaceLow() bool { return c.spaceLow.Load() }

@@ -1,4 +1,4 @@
-package client
+package session
 
 import (
 	"context"
@@ -23,7 +23,7 @@ func listen(t *testing.T, serve serveFunc) string {
 	return ln.Addr().String()
 }
 
-// One server's Denied is not everybody's; that of all is.
+// TestDeniedByOne checks that a request fails with cfs.Denied only if every server denies it.
 func TestDeniedByOne(t *testing.T) {
 	denied := cfs.Errorf("", cfs.Denied, "not you")
 	var asked atomic.Int32
@@ -39,15 +39,13 @@ func TestDeniedByOne(t *testing.T) {
 		return wire.Response{Body: &wirepb.Answer{}}, nil
 	})
 	servers := []string{listen(t, refuse), listen(t, refuse), last}
-	pool := wire.NewPool(wire.DialConfig{}, 1)
-	defer pool.Close()
-	c := &Client{cfg: Config{Servers: servers}, meta: pool, ctx: t.Context()}
-	c.leader = c.newLeader()
-	if _, err := c.toLeader(t.Context(), wire.OpQuery, &wirepb.Query{}, &wirepb.Answer{}); cfs.KindOf(err) != cfs.Denied || asked.Load() != 3 {
+	c := NewConn(t.Context(), Config{Servers: servers})
+	defer c.Close()
+	if _, err := c.Call(t.Context(), wire.OpQuery, &wirepb.Query{}, &wirepb.Answer{}); cfs.KindOf(err) != cfs.Denied || asked.Load() != 3 {
 		t.Errorf("refused by all: %v after %d servers", err, asked.Load())
 	}
 	good.Store(true)
-	if _, err := c.toLeader(t.Context(), wire.OpQuery, &wirepb.Query{}, &wirepb.Answer{}); err != nil {
+	if _, err := c.Call(t.Context(), wire.OpQuery, &wirepb.Query{}, &wirepb.Answer{}); err != nil {
 		t.Errorf("refused by two of three: %v", err)
 	}
 }

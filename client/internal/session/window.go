@@ -1,24 +1,32 @@
-package client
+package session
 
 import (
 	"context"
 	"sync"
 
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/internal/invariants"
 )
 
-// window hands out increasing numbers and knows the lowest that is not settled:
-// a session's low-water mark (sequences) and floor (stripe counters).
+// window issues increasing numbers and tracks the lowest unsettled one. That is the low-water mark
+// for sequence numbers, and the floor for stripe IDs.
 type window struct {
-	mu      sync.Mutex
-	next    uint64
-	low     uint64
-	settled map[uint64]struct{} // settled numbers above low
-	rose    chan struct{}       // closed when low rises, where somebody waits for it
+	mu       sync.Mutex
+	next     uint64
+	low      uint64
+	settled  map[uint64]struct{} // settled numbers above low
+	advanced chan struct{}       // closed when low increases; nil if no goroutine waits
 }
 
 func newWindow(first uint64) *window {
 	return &window{next: first, low: first, settled: map[uint64]struct{}{}}
+}
+
+// peek returns the number that take would.
+func (w *window) peek() uint64 {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return w.next
 }
 
 // take hands out the next number.
@@ -30,8 +38,7 @@ func (w *window) take() uint64 {
 	return n
 }
 
-// takeWithin hands out the next number once it is less than bound above the
-// lowest that is not settled.
+// takeWithin is like take, but waits until the number is less than bound above the lowest.
 func (w *window) takeWithin(ctx context.Context, bound uint64) (uint64, error) {
 	for {
 		w.mu.Lock()
@@ -41,10 +48,10 @@ func (w *window) takeWithin(ctx context.Context, bound uint64) (uint64, error) {
 			w.mu.Unlock()
 			return n, nil
 		}
-		if w.rose == nil {
-			w.rose = make(chan struct{})
+		if w.advanced == nil {
+			w.advanced = make(chan struct{})
 		}
-		rose := w.rose
+		rose := w.advanced
 		w.mu.Unlock()
 		select {
 		case <-rose:
@@ -54,26 +61,27 @@ func (w *window) takeWithin(ctx context.Context, bound uint64) (uint64, error) {
 	}
 }
 
-// lowest is the lowest number that is not settled; all below it are.
+// lowest returns the lowest unsettled number.
 func (w *window) lowest() uint64 {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	return w.low
 }
 
-// settle says that n will not be used any more.
+// settle records that n is no longer in use.
 func (w *window) settle(n uint64) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	invariants.Check(n < w.next, "settled %d, but the next number is %d", n, w.next)
 	if n != w.low {
 		if n > w.low {
 			w.settled[n] = struct{}{}
 		}
 		return
 	}
-	if w.rose != nil {
-		close(w.rose)
-		w.rose = nil
+	if w.advanced != nil {
+		close(w.advanced)
+		w.advanced = nil
 	}
 	for w.low++; ; w.low++ {
 		if _, ok := w.settled[w.low]; !ok {

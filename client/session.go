@@ -1,0 +1,58 @@
+package client
+
+import (
+	"context"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// sessionHooks connects the session to the caches and the inodes.
+func (c *Client) sessionHooks() session.Hooks {
+	return session.Hooks{
+		Report: c.report, Syncing: c.closed.commitAtClose, Recall: c.recall, Expiring: c.locksLost, FreeSpace: c.freeSpace,
+		EpochEnded: func() { c.above(Observer.ForgetAll) },
+		Expired: func(old *session.Session) {
+			for _, n := range c.inodes.all() { // first, because the observer may block
+				n.abandon(old, cfs.E("commit", cfs.NoSession, nil))
+				c.inodes.settle(n)
+			}
+			c.above(Observer.ForgetAll)
+		},
+	}
+}
+
+func (c *Client) report(req *wirepb.Heartbeat, withOpens bool) {
+	for _, n := range c.maps.Current().Nodes {
+		if n.Addr == c.conn.Leader.Addr() && c.conn.Leader.Relayed() {
+			c.stripes.Suspect(n.ID)
+		}
+	}
+	if req.Unreachable = c.stripes.Unreachable(); withOpens {
+		opens, written := c.inodes.opens()
+		req.Opens, req.Written = opens, uint32(written)
+	}
+}
+
+// freeSpace commits dirty data, which reserves more than it takes, and queued unlinks.
+func (c *Client) freeSpace(ctx context.Context, wait bool) error {
+	if ctxsync.Signal(c.memory.pressure); !wait {
+		return nil
+	}
+	defer c.holds.wait(ctx)
+	return c.await(ctx, true)
+}
+
+// Servers returns the configured addresses, followed by the others in the cluster map.
+func (c *Client) Servers() []string { return c.conn.Servers() }
+
+// TLS returns the settings for connections from and to this process, which reject revoked keys. It
+// is nil without certificates.
+func (c *Client) TLS() *wire.TLS { return c.conn.TLS() }
+
+// SpaceLow reports whether the cluster is nearly full. A front end should then stop accepting data
+// that it has not passed to Write, because no space is reserved for it.
+func (c *Client) SpaceLow() bool { return c.sessions.SpaceLow.Load() }
