@@ -177,3 +177,9 @@ func (c *Client) grantOf(s *session.Session) metacache.Grant {
 	st := c.leases.State()
 	return metacache.Grant{LeaseGen: st.LeaseGen, Clock: asked}.If(st.Session == s.ID && st.Epoch != 0)
 }
+
+// submit is doIn for a caller that needs no results.
+func (c *Client) submit(ctx context.Context, s *session.Session, ops ...cfs.Op) error {
+	_, _, err := c.doIn(ctx, s, cfs.Cred{}, ops)
+	return err
+}

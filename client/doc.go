@@ -105,7 +105,7 @@
 //
 // Four locks are held across requests. inode.order serializes appends, truncation and allocation
 // with the inode's writes. Client.opening lets one goroutine replace an expired session.
-// lockOwner.turn serializes the lock commands of one owner, and is taken with no other lock held.
+// LockOwner.turn serializes the lock commands of one owner, and is taken with no other lock held.
 // So is budget.refilling, which lets one writer fetch the room in a volume.
 //
 // # Deadlock freedom

@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/locks"
 	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/restripe"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/wire"
@@ -22,13 +24,13 @@ const (
 	HeartbeatEvery    = session.HeartbeatEvery
 	IdleLeaseTime     = disownAfter
 	MaxFrontEndTTL    = keepMost
-	MaxLockWaits      = maxLockWaits
+	MaxLockWaits      = locks.MaxWaits
 	MaxOutstanding    = session.MaxOutstanding
 	MaxStride         = maxStride
-	MaxWindowRows     = maxWindowRows
+	MaxWindowRows     = restripe.MaxWindowRows
 	MinStatWindow     = minStatWindow
 	RemovalWait       = removalWait
-	RestripePage      = restripePage
+	RestripePage      = restripe.PageWindows
 )
 
 // The session.
@@ -43,13 +45,9 @@ func MetadataPool(c *Client) *wire.Pool               { return c.conn.Meta }
 
 func NextStripeCounter(c *Client) uint64 { return c.sessions.Current().Save().NextStripe }
 
-func LockOwners(c *Client) int {
-	c.locks.mu.Lock()
-	defer c.locks.mu.Unlock()
-	return len(c.locks.owners)
-}
-
 // The metadata cache.
+
+func HasLockOwners(c *Client) bool { return c.locks.InUse() || len(c.locks.Save()) > 0 }
 
 func EvictAll(c *Client)                            { c.leases.Invalidate() }
 func EvictAttr(c *Client, i cfs.Ino)                { c.cache.EvictAttr(i) }
@@ -196,13 +194,13 @@ func OverflowLostNames(c *Client) {
 
 // Restriping.
 
-func IsRestripeConflict(err error) bool { return isRestripeConflict(err) }
+func IsRestripeConflict(err error) bool { return restripe.IsConflict(err) }
 
 func RestripeWindow(ctx context.Context, c *Client, w cfs.Window) (bytes uint64, err error) {
-	return c.restripeWindow(ctx, w, &pace{})
+	return c.newRestriper(RestripeConfig{}).Window(ctx, w)
 }
 
 func Relocate(ctx context.Context, c *Client) error {
-	_, _, err := (&restriper{c: c, log: c.log}).relocate(ctx)
+	_, _, err := c.newRestriper(RestripeConfig{}).Relocate(ctx)
 	return err
 }

@@ -65,7 +65,7 @@ func (c *Client) checkFence(ctx context.Context, s *session.Session, ops []cfs.O
 
 // locksLost fences the open handles of every file that had locks in an expired session.
 func (c *Client) locksLost(s *session.Session) {
-	for _, i := range c.locks.lostWith(s) {
+	for _, i := range c.locks.HeldIn(s) {
 		n := c.find(i)
 		if n == nil {
 			continue

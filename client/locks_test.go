@@ -113,8 +113,8 @@ func testLocksOfTwoClients(t *testing.T) {
 	if n := locks.Load(); n != 0 {
 		t.Errorf("owners without locks cost %d commands", n)
 	}
-	if n := client.LockOwners(two); n != 0 {
-		t.Errorf("%d owners are remembered", n)
+	if client.HasLockOwners(two) {
+		t.Error("owners without locks are remembered")
 	}
 }
 

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"errors"
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -35,12 +34,7 @@ func (r *Raw) Submit(ctx context.Context, ops []cfs.Op) (*cfs.Reply, error) {
 // Read fills p with the bytes of the extents, one after the other. It returns cfs.Stale if one of
 // their stripes has been freed.
 func (r *Raw) Read(ctx context.Context, extents []cfs.Extent, p []byte) error {
-	w := &rewrite{hi: cfs.MaxFileSize, old: extents}
-	err := r.c.readRewrite(ctx, w, p, false)
-	if errors.Is(err, stripeio.ErrShardMissing) {
-		err = r.c.readIfLive(ctx, w, p)
-	}
-	return err
+	return r.c.mover.Read(ctx, extents, p)
 }
 
 // Stripes are durable bytes that no file refers to yet.
@@ -89,31 +83,4 @@ func (c *Client) putStripe(ctx context.Context, put stripeio.PutFunc, s *session
 	}
 	defer func() { <-c.puts }()
 	return put(ctx, s, buf, n)
-}
-
-// readIfLive reconstructs stripes that lack a shard. It returns cfs.Stale if one of them was freed.
-func (c *Client) readIfLive(ctx context.Context, w *rewrite, buf []byte) error {
-	var refs []cfs.StripeRef
-	for i := range w.old {
-		if x := &w.old[i]; x.Kind == cfs.ExtentStripe {
-			refs = append(refs, cfs.StripeRef{PG: x.PG, Stripe: x.Stripe})
-		}
-	}
-	live := func() error {
-		a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryFates, Stripes: refs})
-		if err == nil && (len(a.Fates) != len(refs) || slices.ContainsFunc(a.Fates, func(f cfs.Fate) bool { return f != cfs.FateLive })) {
-			err = cfs.Errorf("read", cfs.Stale, "the data has been deleted")
-		}
-		return err
-	}
-	if err := live(); err != nil {
-		return err
-	}
-	err := c.readRewrite(ctx, w, buf, true)
-	if err != nil {
-		if freed := live(); errors.Is(freed, cfs.Stale) { // during the read
-			return freed
-		}
-	}
-	return err
 }

@@ -5,7 +5,6 @@ import (
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -42,13 +41,7 @@ func (c *Client) restore(st *savedSession) error {
 	for i, e := range st.LostNames {
 		c.lostNames.of[i] = e.loss()
 	}
-	for _, l := range st.Locks {
-		o := &lockOwner{lockKey: lockKey{l.Ino, l.Kind, l.Owner}, turn: ctxsync.NewMutex(), session: s, locked: l.Ranges}
-		if l.Session != s.ID {
-			o.session = &session.Session{ID: l.Session} // The owner's next request reports the loss.
-		}
-		c.locks.owners[o.lockKey] = o
-	}
+	c.locks = newLockTable(c, st.Locks)
 	for i := range st.Inodes {
 		c.restoreInode(&st.Inodes[i])
 	}

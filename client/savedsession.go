@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/locks"
 )
 
 const (
@@ -34,7 +35,7 @@ type savedSession struct {
 	Inos                  [][2]cfs.Ino // unused inode numbers, as [first, end)
 
 	Inodes         []savedInode
-	Locks          []savedLocks
+	Locks          []locks.Saved
 	Unreleased     []cfs.Ino
 	LostNames      map[cfs.Ino]savedError
 	OtherLostNames savedError
@@ -51,15 +52,6 @@ type savedInode struct {
 	Failure, Lost savedError    `json:",omitzero"`
 	LocksLostIn   cfs.SessionID `json:",omitzero"`
 	LocksLostNS   int64         `json:",omitzero"`
-}
-
-// savedLocks are the locks of one owner on one inode.
-type savedLocks struct {
-	Ino     cfs.Ino
-	Kind    cfs.LockKind
-	Owner   uint64
-	Session cfs.SessionID
-	Ranges  []cfs.Lock
 }
 
 // savedError is an error and its time. The zero value is no error.

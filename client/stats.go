@@ -5,16 +5,17 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/claudefs/claudefs/client/internal/restripe"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
 // Stats counts what the data path of a client has done.
 type Stats struct {
-	stripes stripeio.Stats
+	stripes  stripeio.Stats
+	restripe restripe.Stats
 
-	inlineBytesFetched, bytesCopied, commits, behindCommands, behindOps   atomic.Uint64
-	restripedWindows, restripedBytes, restripeConflicts, restripeFailures atomic.Uint64
-	forgetsLate, acquired                                                 atomic.Uint64
+	inlineBytesFetched, bytesCopied, commits, behindCommands, behindOps atomic.Uint64
+	forgetsLate, acquired                                               atomic.Uint64
 }
 
 // ShardsFetched is the number of shard ranges that nodes have sent, verified.
@@ -28,17 +29,17 @@ func (s *Stats) ShardsReconstructed() uint64 { return s.stripes.ShardsReconstruc
 func (s *Stats) CRCFailures() uint64 { return s.stripes.CRCFailures.Load() }
 
 // RestripedWindows is the number of ranges of files that Restripe has written anew.
-func (s *Stats) RestripedWindows() uint64 { return s.restripedWindows.Load() }
+func (s *Stats) RestripedWindows() uint64 { return s.restripe.Windows.Load() }
 
 // RestripedBytes is the number of bytes of files in them.
-func (s *Stats) RestripedBytes() uint64 { return s.restripedBytes.Load() }
+func (s *Stats) RestripedBytes() uint64 { return s.restripe.Bytes.Load() }
 
 // RestripeConflicts is the number of ranges left for later because they, or what they
 // lie in, changed at the same time.
-func (s *Stats) RestripeConflicts() uint64 { return s.restripeConflicts.Load() }
+func (s *Stats) RestripeConflicts() uint64 { return s.restripe.Conflicts.Load() }
 
 // RestripeFailures is the number of failures that Restripe went on after.
-func (s *Stats) RestripeFailures() uint64 { return s.restripeFailures.Load() }
+func (s *Stats) RestripeFailures() uint64 { return s.restripe.Failures.Load() }
 
 // Hedges is the number of reconstructions that began because a shard was late.
 func (s *Stats) Hedges() uint64 { return s.stripes.Hedges.Load() }
@@ -74,10 +75,10 @@ func (s *Stats) Register(reg prometheus.Registerer) {
 		{"shards_put_total", "Shards written.", &s.stripes.ShardsPut},
 		{"bytes_put_total", "Shard bytes written.", &s.stripes.BytesPut},
 		{"put_retries_total", "Stripe writes retried after a failure.", &s.stripes.PutRetries},
-		{"restriped_windows_total", "File ranges restriped.", &s.restripedWindows},
-		{"restriped_bytes_total", "File bytes restriped.", &s.restripedBytes},
-		{"restripe_conflicts_total", "Ranges that restriping skipped because they changed concurrently.", &s.restripeConflicts},
-		{"restripe_failures_total", "Restriping errors.", &s.restripeFailures},
+		{"restriped_windows_total", "File ranges restriped.", &s.restripe.Windows},
+		{"restriped_bytes_total", "File bytes restriped.", &s.restripe.Bytes},
+		{"restripe_conflicts_total", "Ranges that restriping skipped because they changed concurrently.", &s.restripe.Conflicts},
+		{"restripe_failures_total", "Restriping errors.", &s.restripe.Failures},
 		{"forgets_late_total", "Lease recalls acknowledged before the kernel cache was invalidated.", &s.forgetsLate},
 		{"directories_acquired_total", "Exclusive leases acquired on existing directories.", &s.acquired},
 		{"name_operations_behind_total", "Directory changes queued for write-behind.", &s.behindOps},

@@ -2,7 +2,6 @@ package client
 
 import (
 	"context"
-	"maps"
 	"slices"
 	"time"
 
@@ -65,19 +64,7 @@ func (c *Client) isQuiet() bool {
 	c.behind.mu.Lock()
 	asking := c.behind.asking
 	c.behind.mu.Unlock()
-	return !asking && !c.locks.inUse() && !c.holds.sending() && !slices.ContainsFunc(c.inodes.all(), (*inode).kept)
-}
-
-// inUse reports whether a lock request is in progress, or is being undone.
-func (t *lockTable) inUse() bool {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	for _, o := range t.owners {
-		if o.refs > 0 {
-			return true
-		}
-	}
-	return false
+	return !asking && !c.locks.InUse() && !c.holds.sending() && !slices.ContainsFunc(c.inodes.all(), (*inode).kept)
 }
 
 // saveState describes a client whose goroutines have ended.
@@ -86,7 +73,7 @@ func (c *Client) saveState() *savedSession {
 	st := &savedSession{
 		Version: savedSessionVersion, Cluster: c.ClusterID(), Identity: c.ClusterIdentity(), BootNS: c.leases.Now(),
 		Session: s.ID, ReplacedNS: unixNS(s.ReplacedAt), NextSeq: s.NextSeq, NextStripe: s.NextStripe,
-		SpaceUsed: s.SpaceUsed, SpaceLimit: s.SpaceLimit,
+		SpaceUsed: s.SpaceUsed, SpaceLimit: s.SpaceLimit, Locks: c.locks.Save(),
 		Unreleased: append(c.holds.interrupted, c.inherited.unreleased...), LostNames: map[cfs.Ino]savedError{}, OtherLostNames: saveLoss(c.lostNames.rest),
 	}
 	for _, r := range c.behind.numbers {
@@ -96,11 +83,6 @@ func (c *Client) saveState() *savedSession {
 	}
 	for i, l := range c.lostNames.of {
 		st.LostNames[i] = saveLoss(l)
-	}
-	for o := range maps.Values(c.locks.owners) {
-		if len(o.locked) > 0 {
-			st.Locks = append(st.Locks, savedLocks{o.ino, o.kind, o.owner, o.session.ID, o.locked})
-		}
 	}
 	for _, n := range c.inodes.all() {
 		st.Inodes = append(st.Inodes, n.save())

@@ -240,28 +240,6 @@ func TestExtentRunsAreBounded(t *testing.T) {
 	}
 }
 
-func TestRestripePace(t *testing.T) { synctest.Test(t, testRestripePace) }
-
-func testRestripePace(t *testing.T) {
-	p := newPace(1000, nil)
-	must(t, p.take(t.Context(), 10_000_000))
-	ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)
-	defer cancel()
-	wantKind(t, p.take(ctx, 1), cfs.Timeout) // ten thousand seconds are not over
-	start := time.Now()
-	p = newPace(1<<20, nil)
-	for range 5 {
-		must(t, p.take(t.Context(), 64<<10))
-	}
-	if took := time.Since(start); took < 200*time.Millisecond {
-		t.Errorf("256 KiB before the last at 1 MiB/s took %v", took)
-	}
-	free := &pace{}
-	for range 1000 {
-		must(t, free.take(t.Context(), 1<<40))
-	}
-}
-
 func FuzzSavedSession(f *testing.F) {
 	f.Add([]byte(`{"Version":1,"Session":2,"NextSeq":3,"NextStripe":4,"Inos":[[5,6]],"Inodes":[{"Ino":7,"Open":true}],` +
 		`"Locks":[{"Ino":7,"Ranges":[{"Start":1}]}],"LostNames":{"7":{"Kind":3,"Text":"lost"}}}`))

@@ -1,4 +1,4 @@
-package client
+package locks
 
 import (
 	"math/rand/v2"

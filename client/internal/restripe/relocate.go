@@ -1,9 +1,8 @@
-package client
+package restripe
 
 import (
 	"cmp"
 	"context"
-	"errors"
 	"slices"
 	"sync"
 	"time"
@@ -13,7 +12,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
-	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/client/internal/twogen"
 	"github.com/claudefs/claudefs/internal/ctxtime"
 )
@@ -35,22 +33,22 @@ type stripeCopy struct {
 // relocator is one pass over the extents whose stripes must leave their groups. Unlike a rewritten
 // window, a relocated stripe stays shared by the snapshots and files that shared it.
 type relocator struct {
-	*restriper
+	*Worker
 
 	copiesMu sync.Mutex
 	copies   twogen.Map[cfs.StripeRef, stripeCopy]
 	rows     int // relocated so far
 }
 
-// relocate runs a pass, and returns how many rows it found and how many it relocated.
-func (r *restriper) relocate(ctx context.Context) (found, relocated int, err error) {
-	if r.c.maps.Current().Level < cfs.LevelVolumes {
+// Relocate runs a pass, and returns how many rows it found and how many it relocated.
+func (r *Worker) Relocate(ctx context.Context) (found, relocated int, err error) {
+	if r.mover.Sessions.Maps.Current().Level < cfs.LevelVolumes {
 		return 0, 0, nil
 	}
-	p := &relocator{restriper: r}
+	p := &relocator{Worker: r}
 	for q := (&cfs.Query{Kind: cfs.QueryRelocations}); ; {
 		start := time.Now()
-		a, err := r.c.ask(ctx, q)
+		a, err := r.mover.Query(ctx, q)
 		if err != nil {
 			return found, p.rows, err
 		}
@@ -63,7 +61,7 @@ func (r *restriper) relocate(ctx context.Context) (found, relocated int, err err
 		}
 		q.Ino, q.Index, q.Off = a.Next.Ino, a.Next.End, a.Next.Off
 		if len(a.Rows) == 0 {
-			ctxtime.Sleep(ctx, min((restripeShare-1)*time.Since(start), r.cfg.Idle))
+			ctxtime.Sleep(ctx, min((leaderShare-1)*time.Since(start), r.cfg.Idle))
 		}
 	}
 }
@@ -98,7 +96,7 @@ func (p *relocator) page(ctx context.Context, rows []cfs.ExtentRow) error {
 
 // stripe points rows at a copy of their stripe. It makes the copy unless this pass already has.
 func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.ExtentRow) error {
-	s := p.c.sessions.Current()
+	s := p.mover.Sessions.Current()
 	p.copiesMu.Lock()
 	to, known := p.copies.Get(ref, maxCopies)
 	p.copiesMu.Unlock()
@@ -115,8 +113,7 @@ func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.Ex
 		for i, row := range batch {
 			ops[i] = cfs.Op{Kind: cfs.OpRelocate, Ino: row.Ino, Flags: row.Map, Expect: []cfs.Extent{row.Extent}, Extents: to.pieces, Epochs: to.epochs}
 		}
-		p.c.stats.commits.Add(1)
-		_, _, err = p.c.doIn(ctx, s, cfs.Cred{}, ops)
+		err = p.mover.Submit(ctx, s, ops...)
 	}
 	p.copiesMu.Lock()
 	defer p.copiesMu.Unlock()
@@ -132,31 +129,27 @@ func (p *relocator) stripe(ctx context.Context, ref cfs.StripeRef, rows []cfs.Ex
 // copy reads the whole stripe of a row and writes a copy. After an error, the result lists the
 // pieces that were already written.
 func (p *relocator) copy(ctx context.Context, s *session.Session, row cfs.ExtentRow) (to stripeCopy, err error) {
-	c, whole := p.c, row.Extent
+	m, whole := p.mover, row.Extent
 	whole.Off, whole.StripeOff, whole.Len = 0, 0, uint64(whole.StripeLen)
-	if whole.Len > uint64(slabSizes[len(slabSizes)-1]) {
+	if whole.Len > maxBuffer {
 		return to, cfs.Errorf("relocate", cfs.BadRequest, "stripe %v has an invalid length of %d", whole.Stripe, whole.Len)
 	}
 	w := &rewrite{ino: row.Ino, hi: whole.Len}
 	w.add(whole)
-	buf, err := c.memory.get(ctx, w.n)
+	buf, err := m.Alloc(ctx, w.n)
 	if err != nil {
 		return to, err
 	}
-	defer c.memory.put(buf)
+	defer buf.Free()
 	if err := p.pace.take(ctx, w.n); err != nil {
 		return to, err
 	}
-	err = c.readRewrite(ctx, w, buf.b, false)
-	if errors.Is(err, stripeio.ErrShardMissing) {
-		err = c.readIfLive(ctx, w, buf.b)
-	}
-	if err != nil {
+	if err := m.Read(ctx, w.old, buf.Bytes); err != nil {
 		return to, err
 	}
-	if to.pieces, to.epochs, err = c.putWindow(ctx, s, w, buf.b, &p.pace); err == nil {
-		c.stats.restripedWindows.Add(1)
-		c.stats.restripedBytes.Add(whole.Len)
+	if to.pieces, to.epochs, err = m.putWindow(ctx, s, w, buf.Bytes, &p.pace); err == nil {
+		m.Stats.Windows.Add(1)
+		m.Stats.Bytes.Add(whole.Len)
 	}
 	return to, err
 }

@@ -1,4 +1,4 @@
-package client
+package locks
 
 import (
 	"cmp"
@@ -7,11 +7,11 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// lockedRanges are what an owner has locked on a file: in order, apart from each other, and joined where the type is the same. They
-// are never changed in place.
+// lockedRanges are the locks of one owner on a file: sorted, disjoint, and merged where they have
+// the same type. They are never modified in place.
 type lockedRanges []cfs.Lock
 
-// with is the ranges after a lock was set, or with LockNone removed.
+// with returns the ranges after setting l, which unlocks if its type is LockNone.
 func (r lockedRanges) with(l *cfs.Lock) lockedRanges {
 	out := make(lockedRanges, 0, len(r)+2)
 	for _, x := range r {
@@ -32,7 +32,7 @@ func (r lockedRanges) with(l *cfs.Lock) lockedRanges {
 	return joined
 }
 
-// within covers [start, end], what is not locked too, as LockNone.
+// within partitions [start, end], with LockNone for the unlocked parts.
 func (r lockedRanges) within(start, end uint64) (out []cfs.Lock) {
 	for _, x := range r {
 		if x.End < start || x.Start > end {

@@ -1,4 +1,4 @@
-package client
+package restripe
 
 import (
 	"context"
@@ -21,31 +21,14 @@ const (
 	helperRest = 10 * time.Second
 )
 
-// Rewriter rewrites the windows that Restripe, on another server, has found. It is safe for
-// concurrent use.
-type Rewriter struct{ r *restriper }
-
-// NewRewriter returns a Rewriter with the rate and the logger of cfg.
-func (c *Client) NewRewriter(cfg RestripeConfig) *Rewriter { return &Rewriter{c.newRestriper(cfg)} }
-
-// Rewrite restripes a window, and reports whether that changed it. A conflict with a writer is not
-// an error.
-func (w *Rewriter) Rewrite(ctx context.Context, window cfs.Window) (rewritten bool, err error) {
-	rewritten, err = w.r.window(ctx, window)
-	if w.r.counted(ctx, window.Ino, err) == nil && isRestripeConflict(err) {
-		err = nil
-	}
-	return rewritten, err
-}
-
 // helpers returns the other servers that can take windows now, in random order.
-func (r *restriper) helpers() (nodes []cfs.Node) {
+func (r *Worker) helpers() (nodes []cfs.Node) {
 	if r.cfg.Node == 0 {
 		return nil
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, n := range r.c.maps.Current().Nodes {
+	for _, n := range r.mover.Sessions.Maps.Current().Nodes {
 		if n.ID != r.cfg.Node && n.State == cfs.StateUp && time.Since(r.resting[n.ID]) > helperRest {
 			nodes = append(nodes, n)
 		}
@@ -64,7 +47,7 @@ type backlog struct {
 
 // work rewrites windows, and returns how many it changed. Other servers take part if there are more
 // windows than local workers. It fails only if the cluster is full, and then leaves the rest.
-func (r *restriper) work(ctx context.Context, windows []cfs.Window) (rewritten int, err error) {
+func (r *Worker) work(ctx context.Context, windows []cfs.Window) (rewritten int, err error) {
 	b := &backlog{windows: make(chan cfs.Window, len(windows)), returned: make(chan cfs.Window, len(windows))}
 	for _, w := range windows {
 		b.windows <- w
@@ -80,7 +63,7 @@ func (r *restriper) work(ctx context.Context, windows []cfs.Window) (rewritten i
 }
 
 // drain runs restripeWorkers workers here and for each helper, until a closed queue is empty.
-func (r *restriper) drain(ctx context.Context, b *backlog, queue <-chan cfs.Window, helpers []cfs.Node) {
+func (r *Worker) drain(ctx context.Context, b *backlog, queue <-chan cfs.Window, helpers []cfs.Node) {
 	var workers []func()
 	for i := 0; i < restripeWorkers*(1+len(helpers)) && len(queue) > 0; i++ {
 		step := r.rewriteHere
@@ -103,9 +86,9 @@ func (r *restriper) drain(ctx context.Context, b *backlog, queue <-chan cfs.Wind
 }
 
 // rewriteHere rewrites a window with this client, and reports whether to go on.
-func (r *restriper) rewriteHere(ctx context.Context, b *backlog, w cfs.Window) bool {
-	rewritten, err := r.window(ctx, w)
-	if rewritten {
+func (r *Worker) rewriteHere(ctx context.Context, b *backlog, w cfs.Window) bool {
+	bytes, err := r.Window(ctx, w)
+	if bytes > 0 {
 		b.rewritten.Add(1)
 	}
 	if err = r.counted(ctx, w.Ino, err); err != nil {
@@ -116,7 +99,7 @@ func (r *restriper) rewriteHere(ctx context.Context, b *backlog, w cfs.Window) b
 
 // delegate has another server rewrite a window, and reports whether it can take more. A repeat
 // after a timeout is safe, because the swap is conditional.
-func (r *restriper) delegate(ctx context.Context, b *backlog, w cfs.Window, to cfs.Node) bool {
+func (r *Worker) delegate(ctx context.Context, b *backlog, w cfs.Window, to cfs.Node) bool {
 	timeout := helperTimeout
 	if r.cfg.RateBytes > 0 {
 		timeout += helperBytes * time.Second / time.Duration(r.cfg.RateBytes)
@@ -124,7 +107,7 @@ func (r *restriper) delegate(ctx context.Context, b *backlog, w cfs.Window, to c
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	req, reply := &wirepb.Restripe{Window: &wirepb.Window{Ino: uint64(w.Ino), Off: w.Off, End: w.End}}, &wirepb.RestripeReply{}
-	_, err := r.c.conn.Meta.Call(ctx, to.Addr, wire.OpRestripe, req, nil, reply, nil)
+	_, err := r.mover.Sessions.Meta.Call(ctx, to.Addr, wire.OpRestripe, req, nil, reply, nil)
 	switch {
 	case cfs.KindOf(err) == cfs.NoSpace:
 		b.noSpace.Store(&err)

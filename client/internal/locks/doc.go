@@ -1,0 +1,13 @@
+// Package locks is the client's side of fcntl(2) and flock(2) locks. The cluster grants them; a
+// [Table] remembers what each owner holds, and waits for conflicting locks.
+//
+//	t := locks.New(ctx, cfg, nil)
+//	err := t.Set(ctx, ino, lock, true)
+//	defer t.Release(ctx, ino, lock.Kind, lock.Owner)
+//
+// An owner is a process or an open file description, as the front end defines it. Every request
+// first commits the file's dirty data, so that the next holder sees it. A canceled request leaves
+// no lock behind. Locks end with their session, and the owner's next request then fails once.
+//
+// lockOwner.serial is held across commands. Table.mu comes after it, and is a leaf.
+package locks

@@ -1,0 +1,154 @@
+package locks
+
+import (
+	"context"
+	"log/slog"
+	"sync"
+	"sync/atomic"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/client/internal/session"
+)
+
+// Config connects a Table to its client.
+type Config struct {
+	Session func() *session.Session // returns the current one
+	Submit  func(context.Context, *session.Session, ...cfs.Op) error
+	Query   func(context.Context, *cfs.Query) (*cfs.Answer, error)
+	Wait    func(context.Context, cfs.Ino, cfs.Lock) error // see session.Manager.WaitLock
+	Flush   func(context.Context, cfs.Ino) error           // commits a file's dirty data
+	Lost    func(*session.Session)                         // called if a session expires during a request
+	Go      func(func())                                   // starts a goroutine
+	Logger  *slog.Logger
+}
+
+// Table has the owners that hold or request locks. The cluster's limit on locks bounds its size.
+type Table struct {
+	ctx     context.Context
+	cfg     Config
+	waits   chan struct{} // a semaphore for waits at the leader
+	waiters atomic.Int32  // including those without a slot
+
+	mu     sync.Mutex
+	owners map[lockKey]*lockOwner
+}
+
+// lockKey identifies an owner's locks of one kind on an inode.
+type lockKey struct {
+	ino   cfs.Ino
+	kind  cfs.LockKind
+	owner uint64
+}
+
+type lockOwner struct {
+	lockKey
+	// serial orders the owner's commands, so that a canceled one is undone before the next.
+	serial ctxsync.Mutex
+
+	// Guarded by Table.mu.
+	refs    int
+	session cfs.SessionID // that holds the locks
+	locked  lockedRanges
+}
+
+// New returns a Table with the result of an earlier Save, if any. Its requests fail once ctx ends.
+func New(ctx context.Context, cfg Config, saved []Saved) *Table {
+	t := &Table{ctx: ctx, cfg: cfg, owners: map[lockKey]*lockOwner{}, waits: make(chan struct{}, MaxWaits)}
+	for _, l := range saved {
+		k := lockKey{l.Ino, l.Kind, l.Owner}
+		t.owners[k] = &lockOwner{lockKey: k, serial: ctxsync.NewMutex(), session: l.Session, locked: l.Ranges}
+	}
+	return t
+}
+
+// ref returns an owner with a reference, or nil if it is absent and create is false.
+func (t *Table) ref(k lockKey, create bool) *lockOwner {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	o := t.owners[k]
+	if o == nil {
+		if !create {
+			return nil
+		}
+		o = &lockOwner{lockKey: k, serial: ctxsync.NewMutex()}
+		t.owners[k] = o
+	}
+	o.refs++
+	return o
+}
+
+func (t *Table) unref(o *lockOwner) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if o.refs--; o.refs == 0 && len(o.locked) == 0 {
+		delete(t.owners, o.lockKey)
+	}
+}
+
+// held returns the ranges that an owner may hold, and their session, which may have expired.
+func (t *Table) held(o *lockOwner) (in cfs.SessionID, locked lockedRanges) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return o.session, o.locked
+}
+
+// record records that a lock was set, or may have been.
+func (t *Table) record(o *lockOwner, s *session.Session, l *cfs.Lock) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(o.locked) == 0 {
+		o.session = s.ID
+	}
+	o.locked = o.locked.with(l)
+}
+
+func (t *Table) clear(o *lockOwner) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	o.locked = nil
+}
+
+// HeldIn returns the inodes that have locks of a session.
+func (t *Table) HeldIn(s *session.Session) (inodes []cfs.Ino) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for k, o := range t.owners {
+		if len(o.locked) > 0 && o.session == s.ID {
+			inodes = append(inodes, k.ino)
+		}
+	}
+	return inodes
+}
+
+// InUse reports whether a lock request is in progress, or is being undone.
+func (t *Table) InUse() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, o := range t.owners {
+		if o.refs > 0 {
+			return true
+		}
+	}
+	return false
+}
+
+// Saved has the locks of one owner on one inode. Newer releases decode it, so its field names are
+// fixed.
+type Saved struct {
+	Ino     cfs.Ino
+	Kind    cfs.LockKind
+	Owner   uint64
+	Session cfs.SessionID
+	Ranges  []cfs.Lock
+}
+
+// Save returns the locks of a table that is no longer in use.
+func (t *Table) Save() (all []Saved) {
+	for _, o := range t.owners {
+		if len(o.locked) > 0 {
+			all = append(all, Saved{o.ino, o.kind, o.owner, o.session, o.locked})
+		}
+	}
+	return all
+}

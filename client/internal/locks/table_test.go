@@ -1,0 +1,70 @@
+package locks
+
+import (
+	"context"
+	"fmt"
+	"reflect"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/session"
+)
+
+// recorder logs what a Table asks of its client, and grants every lock after a second.
+type recorder struct {
+	sess  *session.Session
+	calls []string
+}
+
+func (r *recorder) table(t *testing.T, saved []Saved) *Table {
+	return New(t.Context(), Config{
+		Session: func() *session.Session { return r.sess },
+		Go:      func(f func()) { go f() },
+		Flush: func(context.Context, cfs.Ino) error {
+			r.calls = append(r.calls, "flush")
+			return nil
+		},
+		Submit: func(_ context.Context, _ *session.Session, ops ...cfs.Op) error {
+			l := ops[0].Lock
+			r.calls = append(r.calls, fmt.Sprintf("%c%d-%d", "URW"[l.Type], l.Start, l.End))
+			time.Sleep(time.Second)
+			return nil
+		},
+	}, saved)
+}
+
+var readLock = []Saved{{Ino: 7, Kind: cfs.LockPosix, Session: 1, Ranges: []cfs.Lock{{Type: cfs.LockRead, End: 9}}}}
+
+func TestCanceledRequestIsUndone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &recorder{sess: &session.Session{ID: 1}}
+		table := r.table(t, readLock)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		if err := table.Set(ctx, 7, cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite, Start: 5, End: 20}, false); cfs.KindOf(err) != cfs.Timeout || !table.InUse() {
+			t.Errorf("got %v, in use: %v", err, table.InUse())
+		}
+		time.Sleep(time.Minute)
+		if table.InUse() || fmt.Sprint(r.calls) != "[flush W5-20 R5-9 U10-20]" || !reflect.DeepEqual(table.Save(), readLock) {
+			t.Errorf("sent %v, and holds %+v", r.calls, table.Save())
+		}
+	})
+}
+
+func TestLostLocksAreReportedOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &recorder{sess: &session.Session{ID: 2}}
+		table := r.table(t, readLock)
+		for _, want := range []cfs.Kind{cfs.NoSession, cfs.KindOK} {
+			if err := table.Set(t.Context(), 7, cfs.Lock{Kind: cfs.LockPosix, Type: cfs.LockWrite}, false); cfs.KindOf(err) != want {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		}
+		err := table.Release(t.Context(), 7, cfs.LockPosix, 0)
+		if synctest.Wait(); err != nil || len(table.owners) != 0 {
+			t.Errorf("after the release: %v, %d owners", err, len(table.owners))
+		}
+	})
+}
