@@ -10,34 +10,34 @@ import (
 	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
-// Bounds and times of what this client acquires of what others have made.
+// Parameters of acquirePolicy.
 const (
-	// contestedFor is how long a directory is left alone that somebody else has needed.
+	// contestedFor is how long a directory is not acquired again after a recall.
 	contestedFor = time.Second
-	// busyFor is how long after a change of a directory another makes it worth to read its names.
+	// A second change within busyFor makes a directory's listing worth loading.
 	busyFor = 10 * time.Second
-	// learnEvery is how long the names of a directory are not read again for nothing.
-	learnEvery = 100 * time.Millisecond
-	// largeFor is how long a directory with more than maxLearned entries is not read again.
+	// loadEvery is the shortest interval between two loads of a listing.
+	loadEvery = 100 * time.Millisecond
+	// largeFor is how long a directory with more than maxLoaded entries is not read again.
 	largeFor = time.Minute
-	// maxWatched bounds the directories of which is noted that they were changed, or needed, lately.
+	// maxWatched bounds each of the policy's maps.
 	maxWatched = 4096
-	// maxLearned bounds the names that are read so that a directory can be acquired.
-	maxLearned = 4 * dirPage
+	// maxLoaded bounds the entries that are loaded in order to acquire a directory.
+	maxLoaded = 4 * dirPage
 )
 
-// acquiring decides which directories this session asks to own, so that what it does there next is done in memory:
-// those that it changes, whose names it all knows, and that nobody else has needed lately.
-type acquiring struct {
+// acquirePolicy selects the directories whose exclusive lease is worth requesting: those that this
+// client changes, whose entries it has cached, and that no other client has needed recently.
+type acquirePolicy struct {
 	mu        sync.Mutex // no other lock is taken under it
 	changed   map[cfs.Ino]int64
 	contested map[cfs.Ino]int64
-	learnt    map[cfs.Ino]int64 // when their names were read, for this; all by boot time
-	learning  atomic.Bool
+	loaded    map[cfs.Ino]int64 // all times are CLOCK_BOOTTIME
+	loading   atomic.Bool
 }
 
-// note sets when something has happened to a directory last, and is whether it had within a time before.
-func note(m *map[cfs.Ino]int64, dir cfs.Ino, now int64, within time.Duration) (again bool) {
+// recordTime stores the time of an event, and reports whether the previous one was recent.
+func recordTime(m *map[cfs.Ino]int64, dir cfs.Ino, now int64, within time.Duration) (again bool) {
 	at, known := (*m)[dir]
 	if *m == nil || !known && len(*m) >= maxWatched {
 		*m = map[cfs.Ino]int64{}
@@ -46,19 +46,19 @@ func note(m *map[cfs.Ino]int64, dir cfs.Ino, now int64, within time.Duration) (a
 	return known && now-at < int64(within)
 }
 
-// needed notes that somebody else needs a directory that this session owned.
-func (a *acquiring) needed(dir cfs.Ino, now int64) {
+// noteRecall records that another client has needed a directory.
+func (a *acquirePolicy) noteRecall(dir cfs.Ino, now int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	note(&a.contested, dir, now, contestedFor)
+	recordTime(&a.contested, dir, now, contestedFor)
 }
 
-// wants notes that names of a directory change, and reports that nobody else has needed it lately, and whether it was changed
-// shortly before.
-func (a *acquiring) wants(dir cfs.Ino, now int64) (free, again bool) {
+// noteChange records a change. It reports whether the directory is uncontended, and whether it was
+// changed recently.
+func (a *acquirePolicy) noteChange(dir cfs.Ino, now int64) (free, again bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	again = note(&a.changed, dir, now, busyFor)
+	again = recordTime(&a.changed, dir, now, busyFor)
 	at, known := a.contested[dir]
 	return !known || now-at >= int64(contestedFor), again
 }
@@ -66,61 +66,55 @@ func (a *acquiring) wants(dir cfs.Ino, now int64) (free, again bool) {
 // mayAcquire reports whether to acquire the directory that op changes. That pays if the next changes
 // can be made in memory: all entries are cached, or cached entries are being removed one after another.
 // If the directory is changed repeatedly and its entries are not cached, mayAcquire reads them.
-func (c *Client) mayAcquire(ctx context.Context, op *cfs.Op) bool {
+func (wb *writeBehind) mayAcquire(ctx context.Context, op *cfs.Op) bool {
 	dir := op.Dir
-	// Everybody looks into the root.
-	if !c.behind.on || dir == cfs.RootIno || !c.mayOwn(cfs.ModeDir) || c.inodes.isCrowded() {
+	// Every client uses the root.
+	if !wb.cfg.WriteBehind || dir == cfs.RootIno || !wb.exclusive.mayHold(cfs.ModeDir) || wb.exclusive.isCrowded() {
 		return false
 	}
-	if n := c.find(dir); n != nil && n.isOwning() {
+	if n := wb.inodes.find(dir); n != nil && n.leaseOutstanding() {
 		return false
 	}
-	free, again := c.acquiring.wants(dir, c.leases.Now())
-	removed, _ := c.cache.Listed(dir, op.Name, c.leases.State().LeaseGen, false)
-	return free && (c.listed(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || c.learn(ctx, dir)))
+	free, again := wb.policy.noteChange(dir, wb.leases.Now())
+	removed, _ := wb.cache.Listed(dir, op.Name, wb.leases.State().LeaseGen, false)
+	return free && (wb.local.hasListing(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || wb.loadListing(ctx, dir)))
 }
 
-// listed reports that all names of a directory are known under a lease.
-func (c *Client) listed(dir cfs.Ino) bool {
-	_, known := c.cache.Listed(dir, "", c.leases.State().LeaseGen, false)
-	return known
-}
-
-// learn reads the names of a directory, one directory at a time and each now and then: while others of this client change it that
-// may be in vain.
-func (c *Client) learn(ctx context.Context, dir cfs.Ino) bool {
-	if !c.acquiring.begin(dir, c.leases.Now()) {
+// loadListing caches the entries of a directory. It is rate-limited, because concurrent changes may
+// defeat it.
+func (wb *writeBehind) loadListing(ctx context.Context, dir cfs.Ino) bool {
+	if !wb.policy.beginLoad(dir, wb.leases.Now()) {
 		return false
 	}
-	defer c.acquiring.learning.Store(false)
+	defer wb.policy.loading.Store(false)
 	p := &metacache.Page{After: metacache.Pos{Order: metacache.ByName}, More: true}
 	for read := 0; p.More; read += dirPage {
-		if read >= maxLearned {
-			c.acquiring.tooLarge(dir, c.leases.Now())
+		if read >= maxLoaded {
+			wb.policy.tooLarge(dir, wb.leases.Now())
 			return false
 		}
 		var err error
-		if p, err = c.readPage(ctx, dir, p.End(), freeAttrs); err != nil {
+		if p, err = wb.readPage(ctx, dir, p.End(), freeAttrs); err != nil {
 			return false
 		}
 	}
-	return c.listed(dir)
+	return wb.local.hasListing(dir)
 }
 
-// tooLarge records that a directory has more than maxLearned entries, so that it is not read again soon.
-func (a *acquiring) tooLarge(dir cfs.Ino, now int64) {
+// tooLarge records that a directory has more than maxLoaded entries, so that it is not read again soon.
+func (a *acquirePolicy) tooLarge(dir cfs.Ino, now int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	note(&a.learnt, dir, now+int64(largeFor), learnEvery)
+	recordTime(&a.loaded, dir, now+int64(largeFor), loadEvery)
 }
 
-// begin notes that a directory is read, if it is to be.
-func (a *acquiring) begin(dir cfs.Ino, now int64) bool {
+// beginLoad reports whether a listing may be loaded now, and records that it is.
+func (a *acquirePolicy) beginLoad(dir cfs.Ino, now int64) bool {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if at, known := a.learnt[dir]; known && now-at < int64(learnEvery) || !a.learning.CompareAndSwap(false, true) {
+	if at, known := a.loaded[dir]; known && now-at < int64(loadEvery) || !a.loading.CompareAndSwap(false, true) {
 		return false
 	}
-	note(&a.learnt, dir, now, learnEvery)
+	recordTime(&a.loaded, dir, now, loadEvery)
 	return true
 }

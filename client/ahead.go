@@ -2,7 +2,6 @@ package client
 
 import (
 	"math"
-	"slices"
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -28,9 +27,9 @@ const (
 // has a reference: who wants to know from now on is told that the inode is open.
 func (n *inode) reopen() bool {
 	c := n.c
-	a, leaseGen, until := c.keptAttr(n.ino)
+	a, leaseGen, until := c.local.attrUntil(n.ino)
 	n.mu.Lock()
-	owned, gone, writers := n.own == ownHeld, n.gone, n.writers
+	owned, gone, writers := n.lease == leaseHeld, n.gone, n.writers
 	n.mu.Unlock()
 	if c.leases.Now() >= until || gone || a.Nlink == 0 {
 		return false
@@ -63,15 +62,6 @@ func (n *inode) broughtExtents(leaseGen uint64) (x extentCache, ok bool) {
 	n.c.cache.PutOpen(n.ino, metacache.Open{Gen: o.Gen, Grant: o.Grant})
 	n.extents = extentCache{version: version, valid: true, leaseGen: leaseGen, hi: math.MaxUint64, rows: o.Extents}
 	return n.extents, true
-}
-
-// unknown are those inodes of which nothing is kept, or with rows no extents.
-func (c *Client) unknown(inos []cfs.Ino, rows bool) []cfs.Ino {
-	leaseGen := c.leases.State().LeaseGen
-	return slices.DeleteFunc(slices.Clone(inos), func(i cfs.Ino) bool {
-		o, known := c.cache.Open(i, leaseGen)
-		return known && (!rows || o.Extents != nil)
-	})
 }
 
 // followers knows which files come after others in their directories, as they were listed: who opens them in turn waits once for many.

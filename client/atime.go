@@ -101,14 +101,14 @@ func (f *File) accessed() {
 	a := f.n.overlayLocked()
 	f.n.mu.Unlock()
 	if now := time.Now().UnixNano(); a.AtimeDue(now) {
-		f.c.accesses.note(f.n.ino, now)
+		f.c.local.accesses.note(f.n.ino, now)
 	}
 }
 
 // tellAccesses tells the cluster of readings, many in one command.
 func (c *Client) tellAccesses(ctx context.Context) {
 	for {
-		ops := c.accesses.some(maxCombinedOps)
+		ops := c.local.accesses.some(maxCombinedOps)
 		if len(ops) == 0 {
 			return
 		}
@@ -116,7 +116,7 @@ func (c *Client) tellAccesses(ctx context.Context) {
 			c.log.Debug("failed to update access times", "files", len(ops), "err", err)
 			return
 		}
-		c.accesses.told(ops)
+		c.local.accesses.told(ops)
 	}
 }
 
@@ -129,7 +129,7 @@ func (c *Client) tellAccessesOften() {
 		case <-c.ctx.Done():
 			return
 		case <-tick.C:
-		case <-c.accesses.many:
+		case <-c.local.accesses.many:
 		}
 		c.tellAccesses(c.ctx)
 	}

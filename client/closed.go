@@ -48,13 +48,13 @@ func (q *closedFiles) eager() bool {
 // commitSoonLocked schedules the commit of the inode's dirty data and attributes. The session keeps
 // the exclusive lease.
 func (n *inode) commitSoonLocked() {
-	if len(n.chunks) == 0 && n.pend.mask == 0 {
+	if len(n.chunks) == 0 && n.pendingAttrs.mask == 0 {
 		return
 	}
 	if n.c.maps.Current().Settings.Replicated {
 		n.c.closed.order.add(n)
-		if n.naming.queued > 0 && len(n.chunks) == 1 && n.chunks[0].n <= cfs.MaxInline {
-			n.startCommitLocked() // It rides with the file's creation.
+		if n.queued.ops > 0 && len(n.chunks) == 1 && n.chunks[0].n <= cfs.MaxInline {
+			n.startCommitLocked() // It shares a command with the create.
 		}
 	}
 	if n.scheduled {
@@ -106,5 +106,5 @@ func (c *Client) commitClosed() {
 
 func (n *inode) startCommitLocked() {
 	n.sealLocked(func(*chunk) bool { return true })
-	n.dueLocked()
+	n.commitAttrsLocked()
 }

@@ -98,8 +98,8 @@ func (c *Client) commitBeforeUnlink(ctx context.Context, dir cfs.Ino, name strin
 	if !c.maps.Current().Settings.Replicated || c.stripes.AnyFull() && c.closed.order.isStuck() {
 		return
 	}
-	i, _ := c.cachedName(dir, name)
-	if n := c.find(i); n != nil && n.isUncommitted() {
+	i, _ := c.local.name(dir, name)
+	if n := c.inodes.find(i); n != nil && n.isUncommitted() {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, removalWait)
@@ -113,5 +113,5 @@ func (c *Client) commitBeforeUnlink(ctx context.Context, dir cfs.Ino, name strin
 func (n *inode) isUncommitted() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.own == ownHeld && n.attr.Size == 0 && len(n.chunks) > 0 && !n.committing
+	return n.lease == leaseHeld && n.attr.Size == 0 && len(n.chunks) > 0 && !n.committing
 }

@@ -62,7 +62,7 @@ func (m *combiner) carry(c *Client, s *session.Session, ops []cfs.Op) ([]cfs.Res
 		go m.work(c)
 	}
 	m.mu.Unlock()
-	<-k.done // the client's end ends the commands
+	<-k.done // closing the client cancels the command
 	return k.res, k.err
 }
 

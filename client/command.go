@@ -12,15 +12,14 @@ import (
 	"github.com/claudefs/claudefs/wire"
 )
 
-// do carries out operations as one command, exactly once, and returns their
-// results. A refusal is an Error of the reply's kind.
+// do executes operations as one command, exactly once. A refusal is returned as an error.
 func (c *Client) do(ctx context.Context, cred cfs.Cred, ops ...cfs.Op) ([]cfs.Result, error) {
 	exemptCreates(ctx, ops)
 	for {
 		s := c.sessions.Current()
 		res, unsure, err := c.doIn(ctx, s, cred, ops)
 		if errors.Is(err, cfs.NoSession) && !unsure && c.sessions.Current() != s {
-			continue // it was never carried out: do it in the new session
+			continue // it was not executed, so retry it in the new session
 		}
 		return res, err
 	}
@@ -49,7 +48,7 @@ func (c *Client) beginCommand(ctx context.Context, s *session.Session, cred cfs.
 	if err := c.checkFence(ctx, s, ops); err != nil {
 		return nil, err
 	}
-	leave, err := c.enter(ctx, ops)
+	leave, err := c.writeBehind.bypass(ctx, ops)
 	if err != nil {
 		return nil, err
 	}
@@ -58,7 +57,7 @@ func (c *Client) beginCommand(ctx context.Context, s *session.Session, cred cfs.
 		leave()
 		return nil, err
 	}
-	k.change = c.cache.Begin(c.grantOf(s), ops, c.cachedName)
+	k.change = c.cache.Begin(c.local.grant(s), ops, c.local.name)
 	return k, nil
 }
 
@@ -82,7 +81,7 @@ func (c *Client) finishCommand(ctx context.Context, k *command) (res []cfs.Resul
 	return reply.Results, unsure, nil
 }
 
-// ended takes note of what a command has changed.
+// ended applies the results of a command to the inodes and the cache.
 func (c *Client) ended(ch *metacache.Change, reply *cfs.Reply) {
 	for i := range reply.Results { // the last first: all of one command are of one generation
 		r := &reply.Results[len(reply.Results)-1-i]
@@ -93,16 +92,15 @@ func (c *Client) ended(ch *metacache.Change, reply *cfs.Reply) {
 		}
 	}
 	if st := c.leases.State(); st.LeaseGen != ch.Grant.LeaseGen || c.leases.Now() >= st.ReadUntil {
-		ch.Expired = slices.ContainsFunc(ch.Dirs, func(dir cfs.Ino) bool { return !c.owns(dir) })
+		ch.Expired = slices.ContainsFunc(ch.Dirs, func(dir cfs.Ino) bool { return !c.inodes.holdsLease(dir) })
 	}
 	if ch.End(reply.Results, reply.Leased) {
 		c.leases.Invalidate()
 	}
 }
 
-// fence ends a change of which it is not known whether it has taken effect: once a later command
-// has told the cluster that its sequence is done with, it never will. Until then
-// what it was to change is no answer from the cache, and nothing of it is left by leave.
+// fence settles a command whose outcome is unknown. Until it can no longer take effect, its keys
+// miss the cache and nothing is queued for its inodes.
 func (c *Client) fence(k *command) {
 	ch, leave := k.change, k.leave
 	if c.ctx.Err() != nil || ch.Empty() {
@@ -119,7 +117,7 @@ func (c *Client) fence(k *command) {
 		if ch.Fenced() {
 			c.leases.Invalidate()
 		}
-		c.above(func(o Observer) { // it may have taken effect after its caller was told otherwise
+		c.frontEnd.invalidate(func(o Observer) { // it may have taken effect although it returned an error
 			for _, dir := range ch.Dirs {
 				o.ForgetNames(dir)
 			}
@@ -130,10 +128,10 @@ func (c *Client) fence(k *command) {
 	})
 }
 
-// reread makes what is known of an inode as new as the cluster's state of now.
+// reread refreshes an inode's entry in the table from the leader.
 func (c *Client) reread(i cfs.Ino) {
 	for c.ctx.Err() == nil {
-		n := c.find(i)
+		n := c.inodes.find(i)
 		if n == nil {
 			return
 		}
@@ -149,33 +147,25 @@ func (c *Client) reread(i cfs.Ino) {
 	}
 }
 
-// askLeased is ask for the leases of what the answer says, which is kept under the grant.
+// askLeased is like ask, and requests leases. The answer may be cached under the grant.
 func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, metacache.Grant, error) {
 	// Wait before the grant is taken: queued operations that commit after that would void it.
-	if err := c.awaitAsked(ctx, q); err != nil {
+	if err := c.queue.awaitQuery(ctx, q); err != nil {
 		return nil, metacache.Grant{}, err
 	}
-	asked := c.cache.Clock() // before the lease generation: a recall counts in the lease generation that it comes in
+	asked := c.cache.Clock() // first, so that a recall in the new generation counts
 	st := c.leases.State()
 	q.Session, q.Epoch = st.Session, st.Epoch
 	a, err := c.ask(ctx, q)
 	return a, metacache.Grant{LeaseGen: st.LeaseGen, Clock: asked}.If(a != nil && a.Leased && st.Epoch != 0), err
 }
 
-// ask answers a query at the leader. A refusal is an Error of the answer's kind;
-// the answer is returned with it.
+// ask sends a query after the queued operations that it depends on; see session.Conn.Query.
 func (c *Client) ask(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
-	if err := c.awaitAsked(ctx, q); err != nil {
+	if err := c.queue.awaitQuery(ctx, q); err != nil {
 		return nil, err
 	}
 	return c.conn.Query(ctx, q)
-}
-
-// grantOf is what is granted from now on to a session is kept under.
-func (c *Client) grantOf(s *session.Session) metacache.Grant {
-	asked := c.cache.Clock() // before the lease generation: a recall counts in the lease generation that it comes in
-	st := c.leases.State()
-	return metacache.Grant{LeaseGen: st.LeaseGen, Clock: asked}.If(st.Session == s.ID && st.Epoch != 0)
 }
 
 // submit is doIn for a caller that needs no results.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/session"
+	"github.com/claudefs/claudefs/internal/invariants"
 )
 
 // Limits of one commit.
@@ -35,12 +36,12 @@ func (n *inode) becomeCommitterLocked() bool {
 
 // work is the content of one commit of an inode.
 type work struct {
-	batch     []*chunk
-	ops       []cfs.Op
-	sess      *session.Session
-	folded    bool // includes the attribute changes in n.sent
-	surrender bool
-	lazy      bool // may wait to be combined with others
+	batch        []*chunk
+	ops          []cfs.Op
+	sess         *session.Session
+	hasAttrs     bool // includes the attribute changes in n.sent
+	returnsLease bool
+	lazy         bool // may wait to be combined with others
 
 	// Set if a flush has sent the command itself.
 	sent     *command
@@ -63,6 +64,9 @@ func (n *inode) commitPut(w *work) {
 func (n *inode) takeWork() *work {
 	n.mu.Lock()
 	w := n.nextWorkLocked()
+	if invariants.Enabled {
+		checkWriteBackLocked(n)
+	}
 	if w == nil {
 		n.committing = false
 		n.mu.Unlock()
@@ -76,7 +80,7 @@ func (n *inode) takeWork() *work {
 }
 
 func (n *inode) commitWork(w *work) {
-	if w.surrender && !n.isDirectory() && !n.c.ending.Load() && n.c.inodes.isOpen(n) {
+	if w.returnsLease && !n.isDirectory() && !n.c.ending.Load() && n.c.inodes.isOpen(n) {
 		n.register(n.c.ctx) // before another client can unlink it
 	}
 	res, err := n.c.carry(n, w)
@@ -107,7 +111,7 @@ func (n *inode) awaitOvertaken(ctx context.Context, gen uint64) error {
 // nextWorkLocked returns the next commit, or nil. Pending attribute changes go with the last chunk
 // that precedes them, and the return of the exclusive lease goes with the last chunk of all.
 func (n *inode) nextWorkLocked() *work {
-	w := &work{batch: n.nextBatchLocked(), sess: n.ownSess, lazy: n.waiting == 0 || n.batchRecalled}
+	w := &work{batch: n.nextBatchLocked(), sess: n.leaseSession, lazy: n.waiting == 0 || n.batchRecalled}
 	if w.sess == nil {
 		w.sess = n.c.sessions.Current()
 	}
@@ -116,7 +120,7 @@ func (n *inode) nextWorkLocked() *work {
 		w.sess = w.batch[0].sess
 		op := cfs.Op{Kind: cfs.OpWrite, Ino: n.ino, Exclusive: w.batch[0].atEnd}
 		op.Attr.MtimeNS = n.wroteNS // the last write may have gone into an earlier chunk
-		if n.own == ownNone && n.shared {
+		if n.lease == leaseNone && n.shared {
 			op.Mask = cfs.SetCtime // another client may have raised it beyond wroteNS
 		}
 		for _, k := range w.batch {
@@ -133,18 +137,18 @@ func (n *inode) nextWorkLocked() *work {
 	through := func(seq uint64) bool { // this commit completes the chunks up to seq
 		return len(w.batch) == len(n.chunks) || n.chunks[len(w.batch)].seq > seq
 	}
-	if n.pend.mask != 0 && (n.pendDue || len(w.batch) > 0) && through(n.pendSeq) {
-		w.folded = true
-		n.pend.attr.CtimeNS = n.overlayLocked().CtimeNS // commit the ctime that stat shows
-		w.ops = append(w.ops, n.pend.ops(n.ino, size, n.mtimeNS)...)
-		n.sent, n.pend, n.pendDue, n.sentFolds = n.pend, folded{}, false, n.folds
+	if n.pendingAttrs.mask != 0 && (n.pendingDue || len(w.batch) > 0) && through(n.pendingSeq) {
+		w.hasAttrs = true
+		n.pendingAttrs.attr.CtimeNS = n.overlayLocked().CtimeNS // commit the ctime that stat shows
+		w.ops = append(w.ops, n.pendingAttrs.ops(n.ino, size, n.mtimeNS)...)
+		n.sentAttrs, n.pendingAttrs, n.pendingDue, n.attrChangesSent = n.pendingAttrs, attrDelta{}, false, n.attrChanges
 	}
-	mine := n.own != ownNone && n.ownSess == w.sess
+	mine := n.lease != leaseNone && n.leaseSession == w.sess
 	for i := range w.ops {
 		w.ops[i].Lease = mine
 	}
-	if n.own == ownLeaving && n.pend.mask == 0 && through(n.leaveSeq) {
-		w.surrender = true
+	if n.lease == leaseReturning && n.pendingAttrs.mask == 0 && through(n.returnSeq) {
+		w.returnsLease = true
 		w.ops = append(w.ops, cfs.Op{Kind: cfs.OpSurrender, Ino: n.ino})
 	}
 	if len(w.ops) == 0 {
@@ -156,8 +160,8 @@ func (n *inode) nextWorkLocked() *work {
 // nextBatchLocked returns the chunks of the next commit: the oldest ones that have been put in one
 // session, so that writes become visible in order. The committer owns them until doneLocked.
 func (n *inode) nextBatchLocked() []*chunk {
-	if len(n.chunks) > 0 && n.chunks[0].atEnd && n.chunks[0].seq > n.pendSeq && n.pend.mask&cfs.SetSize != 0 {
-		n.pendDue = true // the append depends on the pending size
+	if len(n.chunks) > 0 && n.chunks[0].atEnd && n.chunks[0].seq > n.pendingSeq && n.pendingAttrs.mask&cfs.SetSize != 0 {
+		n.pendingDue = true // the append depends on the pending size
 		return nil
 	}
 	var batch []*chunk
@@ -189,8 +193,8 @@ func (c *Client) carry(n *inode, w *work) (res []cfs.Result, err error) {
 	defer func() { end(err) }()
 	if w.sent != nil {
 		res, _, err = c.finishCommand(ctx, w.sent)
-	} else if rode, ok, err2 := c.ride(ctx, n, w); ok {
-		res, err = rode, err2
+	} else if queued, ok, err2 := c.writeBehind.piggyback(ctx, n, w); ok {
+		res, err = queued, err2
 	} else if w.lazy {
 		res, err = c.combiner.carry(c, w.sess, w.ops)
 	} else {
@@ -203,7 +207,7 @@ func (c *Client) carry(n *inode, w *work) (res []cfs.Result, err error) {
 		}
 	}
 	if errors.Is(err, cfs.NoLease) {
-		n.askIfGone(ctx)
+		n.checkDeleted(ctx)
 	}
 	if !errors.Is(err, cfs.TooBig) || len(w.batch) == 0 {
 		return res, err
@@ -251,34 +255,34 @@ func (n *inode) doneLocked(w *work, res []cfs.Result, err error) {
 	if len(w.batch) > 0 && n.batchDoneLocked(w.batch, err) {
 		failed = nil // the attribute changes are retried
 	}
-	if w.folded {
-		again := err != nil && len(w.batch) > 0 && n.own != ownNone && n.ownSess == w.sess && !gives(err)
+	if w.hasAttrs {
+		again := err != nil && len(w.batch) > 0 && n.lease != leaseNone && n.leaseSession == w.sess && !losesLease(err)
 		if again {
-			n.restoreLocked()
-		} else if n.pend.mask == 0 { // later changes may have been discarded
-			n.foldsDone = n.folds
+			n.requeueAttrsLocked()
+		} else if n.pendingAttrs.mask == 0 { // later changes may have been discarded
+			n.attrChangesDone = n.attrChanges
 		} else {
-			n.foldsDone = max(n.foldsDone, n.sentFolds)
+			n.attrChangesDone = max(n.attrChangesDone, n.attrChangesSent)
 		}
-		n.sent = folded{}
+		n.sentAttrs = attrDelta{}
 		if !again && failed != nil && len(w.batch) == 0 {
 			n.failLocked(failed)
 		}
 	}
-	if gives(err) || w.surrender && (err == nil || len(w.batch) == 0 && !w.folded) {
-		if n.own != ownNone && n.ownSess == w.sess {
-			n.disownLocked()
+	if losesLease(err) || w.returnsLease && (err == nil || len(w.batch) == 0 && !w.hasAttrs) {
+		if n.lease != leaseNone && n.leaseSession == w.sess {
+			n.dropLeaseLocked()
 		}
-		if gives(err) && n.pend.mask != 0 { // it can never be committed
-			n.pend, n.foldsDone = folded{}, n.folds
+		if losesLease(err) && n.pendingAttrs.mask != 0 { // it can never be committed
+			n.pendingAttrs, n.attrChangesDone = attrDelta{}, n.attrChanges
 			n.failLocked(err)
 		}
 	}
 	n.movedLocked()
 }
 
-// gives reports whether err means that the exclusive lease is lost.
-func gives(err error) bool {
+// losesLease reports whether err means that the exclusive lease is lost.
+func losesLease(err error) bool {
 	return errors.Is(err, cfs.NoLease) || errors.Is(err, cfs.NoSession)
 }
 

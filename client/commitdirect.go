@@ -35,7 +35,7 @@ func (n *inode) commitDirectLocked(ctx context.Context) {
 // is blocked. It reports whether w has succeeded.
 func (n *inode) sendDirect(w *work) bool {
 	c := n.c
-	if w.lazy || w.surrender || c.behind.left.Load() != 0 || !c.sessions.Idle() {
+	if w.lazy || w.returnsLease || c.queue.length.Load() != 0 || !c.sessions.Idle() {
 		return false
 	}
 	noWait, cancel := context.WithCancel(context.Background())

@@ -63,7 +63,7 @@ func (d *Dir) At(ctx context.Context, pos uint64) (cfs.Dirent, bool, error) {
 				next = d.starts[keep]
 			case pos < end:
 				e := d.page.Entries[pos-first]
-				e.Attr = d.c.listedAttr(d.ino, d.page, &e)
+				e.Attr = d.c.local.listedAttr(d.ino, d.page, &e)
 				return e, true, nil
 			case d.page.More:
 				next = pageStart{end, d.page.End()}
@@ -106,7 +106,7 @@ func (c *Client) ReadDirAfter(ctx context.Context, dir cfs.Ino, name string) ([]
 	entries := make([]cfs.Dirent, min(len(p.Entries), dirPage))
 	for i := range entries {
 		entries[i] = p.Entries[i]
-		entries[i].Attr = c.listedAttr(dir, p, &entries[i])
+		entries[i].Attr = c.local.listedAttr(dir, p, &entries[i])
 	}
 	return entries, nil
 }

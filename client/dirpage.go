@@ -52,40 +52,19 @@ func (c *Client) fetchPage(ctx context.Context, q *cfs.Query) (*metacache.Page, 
 		}
 	}
 	c.keepAhead(a, g)
-	c.cache.AddPage(q.Dir, p, len(q.Names) == 0, c.leases.State().LeaseGen, c.owns(q.Dir))
+	c.cache.AddPage(q.Dir, p, len(q.Names) == 0, c.leases.State().LeaseGen, c.inodes.holdsLease(q.Dir))
 	return p, nil
-}
-
-// cachedPage returns the entire directory if the cache has it, and it has at most limit entries.
-func (c *Client) cachedPage(dir cfs.Ino, order metacache.Order, limit int) (*metacache.Page, bool) {
-	st := c.leases.State()
-	owned := c.owns(dir)
-	p, sorted := c.cache.Entries(dir, st.LeaseGen, owned, limit)
-	until := st.ReadUntil
-	if owned {
-		until = st.ExclusiveUntil
-	}
-	if p == nil || c.leases.Now() >= until || owned && !c.owns(dir) {
-		return nil, false
-	}
-	if p.After.Order = order; order != metacache.ByCookie || !sorted {
-		metacache.SortEntries(p.Entries, order)
-	}
-	if order == metacache.ByCookie {
-		c.cache.RememberOrder(dir, p.Entries)
-	}
-	return p, true
 }
 
 // readPage returns the entries that follow a position in cookie or name order.
 func (c *Client) readPage(ctx context.Context, dir cfs.Ino, after metacache.Pos, mode attrMode) (*metacache.Page, error) {
 	// A gateway resumes with a new stream for each request, and must not sort a large directory for
 	// each.
-	limit := maxLearned
+	limit := maxLoaded
 	if after.IsStart() {
 		limit = metacache.MaxGrown
 	}
-	p, ok := c.cachedPage(dir, after.Order, limit)
+	p, ok := c.local.page(dir, after.Order, limit)
 	if !ok {
 		q := pageQuery(dir, after, dirPage, mode)
 		if after.IsStart() {
@@ -148,19 +127,4 @@ func (c *Client) listPage(ctx context.Context, dir cfs.Ino, after metacache.Pos,
 		c.prefetchDirs(dir, p)
 	}
 	return p, nil
-}
-
-// listedAttr returns the attributes of an entry of p if the entry and its attributes are still
-// leased.
-func (c *Client) listedAttr(dir cfs.Ino, p *metacache.Page, e *cfs.Dirent) *cfs.Attr {
-	if !c.cache.ListingUnchanged(dir, p.Grant, c.leases.State().LeaseGen) {
-		if i, ok := c.cachedName(dir, e.Name); !ok || i != e.Ino {
-			return nil
-		}
-	}
-	a, ok := c.cachedAttr(e.Ino)
-	if !ok {
-		return nil
-	}
-	return &a
 }

@@ -52,7 +52,7 @@ func (s *DirStream) Read(ctx context.Context, after uint64, withAttrs bool, yiel
 	for {
 		for _, e := range metacache.EntriesAfter(s.page.Entries, pos) {
 			if withAttrs {
-				e.Attr = s.c.listedAttr(s.ino, s.page, &e)
+				e.Attr = s.c.local.listedAttr(s.ino, s.page, &e)
 			}
 			if !yield(e, cfs.Cookie(e.Name)) {
 				return nil

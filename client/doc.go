@@ -26,7 +26,7 @@
 // query is a linearizable read.
 //
 // A read lease lets the client cache an answer until the leader recalls it. An exclusive lease also
-// lets it buffer changes to the inode; the code says that the client owns the inode.
+// lets it buffer changes to the inode.
 //
 // A chunk is a contiguous run of dirty data. It is sealed, then put (written as stripes by package
 // stripeio, or kept inline if it is small), then committed by a command.
@@ -35,19 +35,25 @@
 //
 // docs/dev/glossary.md maps the older identifiers to standard terms.
 //
-// # Files
+// # Structure
 //
-//	session      client.go, command.go, lease.go, recall.go, observer.go, fence.go, revoked.go, sync.go, salvage.go
-//	hand-over    suspend.go, resume.go, savedsession.go
-//	caches       cache.go, listing.go, change.go (the effects of this client's own commands)
-//	namespace    namespace.go, removal.go, hold.go (open files without a name)
-//	listings     dirpage.go, dirstream.go (by cookie), dir.go (by name)
-//	write-behind behind.go, make.go, unmake.go, move.go, ride.go, landed.go, lostnames.go, acquire.go
-//	open files   file.go, inode.go, table.go, own.go, share.go, locks.go, atime.go
-//	reading      reader.go, extents.go
-//	writing      chunk.go, memory.go, space.go, quota.go, writer.go, commit.go, combine.go, closed.go, copy.go
-//	prefetching  ahead.go, walk.go, statahead.go, predict.go
-//	restriping   restripe.go, restripe_window.go, restripe_retry.go, relocate.go
+//	internal/session    connections, commands, heartbeats, lease expiry, space reservations
+//	internal/metacache  attributes, entries and listings under leases
+//	internal/stripeio   erasure-coded reads and writes
+//	internal/locks      fcntl and flock locks
+//	internal/restripe   background restriping
+//
+//	requests         command.go, session.go, recall.go, observer.go, localview.go, sync.go
+//	lost sessions    fence.go, salvage.go
+//	hand-over        suspend.go, resume.go, savedsession.go
+//	namespace        namespace.go, rename.go, removal.go, orphan.go, hold.go
+//	listings         dirpage.go, dirstream.go (by cookie), dir.go (by name)
+//	exclusive lease  exclusive.go, pendingattrs.go, acquire.go
+//	write-behind     writebehind.go, queue*.go, lostnames.go
+//	open files       file.go, inode.go, table.go, share.go, atime.go
+//	reading          reader.go, extents.go
+//	writing          chunk.go, memory.go, quota.go, writer.go, commit.go, writeback.go, closed.go
+//	prefetching      ahead.go, walk.go, statahead.go, predict.go
 //
 // # Coherence
 //
@@ -91,22 +97,31 @@
 // closed, and each lock owner's next request fails once. Data stored through a mapping is not
 // written in a later session either; see [Origin].
 //
+// # Write-back invariants
+//
+// Builds with the invariants tag assert that:
+//
+//  1. An inode's chunks are in the order of their creation, and each has its buffer.
+//  2. The chunks in a commit are the oldest, and the inode then has a committer.
+//  3. Every attribute change is deferred, in flight or done, so a flush cannot wait for ever.
+//  4. An exclusive lease belongs to a session, and no queued operation completes twice.
+//  5. Queued operations complete in order, after they were sent.
+//
 // # Lock order
 //
 //	inode.order (held across requests)
-//	  behind.making
+//	  writeBehind.mu
 //	    inodeTable shard
 //	      inode.mu
-//	        behind.mu
+//	        namespaceQueue.mu
 //	          one cache shard
-//	        acquiring, leases, combiner, memory, credit, budgets, closedFiles, removals, lostNames, lockTable, salvage
+//	        all other mutexes
 //
-// Only the holder of behind.making may lock several inodes, a directory before its entries.
+// Only the holder of writeBehind.mu may lock several inodes, a directory before its entries.
 //
-// Four locks are held across requests. inode.order serializes appends, truncation and allocation
-// with the inode's writes. Client.opening lets one goroutine replace an expired session.
-// LockOwner.turn serializes the lock commands of one owner, and is taken with no other lock held.
-// So is budget.refilling, which lets one writer fetch the room in a volume.
+// inode.order serializes appends, truncation and allocation with the inode's writes. Two more locks
+// are held across requests, and are taken with no other held: Dir.mu, and budget.refilling, which
+// lets one writer fetch the free space of a volume. Packages session and locks have one each.
 //
 // # Deadlock freedom
 //

@@ -22,7 +22,7 @@ const (
 	DirPage           = dirPage
 	FloorAfter        = session.FloorAfter
 	HeartbeatEvery    = session.HeartbeatEvery
-	IdleLeaseTime     = disownAfter
+	IdleLeaseTime     = idleFileLease
 	MaxFrontEndTTL    = keepMost
 	MaxLockWaits      = locks.MaxWaits
 	MaxOutstanding    = session.MaxOutstanding
@@ -56,10 +56,10 @@ func EvictListing(c *Client, dir cfs.Ino)           { c.cache.EvictListing(dir) 
 
 func OutcomeUnknown(f *File) bool { return f.c.cache.OutcomeUnknown(f.n.ino) }
 
-func CachedName(c *Client, dir cfs.Ino, name string) (cfs.Ino, bool) { return c.cachedName(dir, name) }
+func CachedName(c *Client, dir cfs.Ino, name string) (cfs.Ino, bool) { return c.local.name(dir, name) }
 
 func IsAttrCached(c *Client, i cfs.Ino) bool {
-	_, ok := c.cachedAttr(i)
+	_, ok := c.local.attr(i)
 	return ok
 }
 
@@ -93,7 +93,7 @@ func ChargeQuota(ctx context.Context, c *Client, i cfs.Ino) error {
 func Stripeio(c *Client) *stripeio.Client      { return c.stripes }
 func SetCloseDelay(c *Client, d time.Duration) { c.closed.delay = d }
 func IsCloseOrderStuck(c *Client) bool         { return c.closed.order.isStuck() }
-func StartWriteBack(c *Client, i cfs.Ino)      { c.find(i).sealAll() }
+func StartWriteBack(c *Client, i cfs.Ino)      { c.inodes.find(i).sealAll() }
 func WriteBackErrors(f *File) int              { return int(f.n.failed()) }
 
 // WriteBack commits a file, and leaves a write-back error unreported.
@@ -110,7 +110,7 @@ func WriteBackFirstChunk(ctx context.Context, f *File) error {
 // RunTimers does the periodic write-back and return of idle leases as if the time were now.
 func RunTimers(c *Client, now time.Time) {
 	for _, n := range c.inodes.all() {
-		c.age(n, now)
+		c.exclusive.age(n, now)
 	}
 }
 
@@ -160,35 +160,35 @@ func RequeueAttrs(f *File, mask cfs.SetMask, sent cfs.Attr, writtenNS int64) cfs
 	n := f.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.sent, n.mtimeNS = folded{mask, sent}, writtenNS
-	n.restoreLocked()
-	mask, n.sent, n.pend = n.pend.mask, folded{}, folded{}
+	n.sentAttrs, n.mtimeNS = attrDelta{mask, sent}, writtenNS
+	n.requeueAttrsLocked()
+	mask, n.sentAttrs, n.pendingAttrs = n.pendingAttrs.mask, attrDelta{}, attrDelta{}
 	return mask
 }
 
 // Exclusive leases.
 
-func HoldsExclusive(c *Client, i cfs.Ino) bool { return c.owns(i) }
-func ExclusiveLeases(c *Client) int            { return int(c.inodes.owned.Load()) }
-func StartLeaseReturn(c *Client, i cfs.Ino)    { c.find(i).leave() }
+func HoldsExclusive(c *Client, i cfs.Ino) bool { return c.inodes.holdsLease(i) }
+func ExclusiveLeases(c *Client) int            { return int(c.exclusive.held.Load()) }
+func StartLeaseReturn(c *Client, i cfs.Ino)    { c.inodes.find(i).startReturn() }
 
-func ReturnLease(ctx context.Context, c *Client, i cfs.Ino) error { return c.surrender(ctx, i) }
+func ReturnLease(ctx context.Context, c *Client, i cfs.Ino) error { return c.returnLease(ctx, i) }
 
 // LateCreateReply returns a function that delivers the reply to a create that was sent now.
 func LateCreateReply(c *Client) func(a *cfs.Attr, isNew bool) {
 	s := c.sessions.Current()
-	g := c.grantOf(s)
-	return func(a *cfs.Attr, isNew bool) { c.adopt(s, a, cfs.RootIno, g, isNew) }
+	g := c.local.grant(s)
+	return func(a *cfs.Attr, isNew bool) { c.exclusive.adopt(s, a, cfs.RootIno, g, isNew) }
 }
 
 // The write-behind queue.
 
-func HasInodeNumbers(c *Client) bool { return c.peekIno(c.sessions.Current()) != 0 }
+func HasInodeNumbers(c *Client) bool { return c.queue.peekIno(c.sessions.Current()) != 0 }
 
 // OverflowLostNames fills the record of directories whose queued changes were lost.
 func OverflowLostNames(c *Client) {
 	for i := range cfs.Ino(maxLostNames) {
-		c.lostNames.add(1<<40+i, cfs.E("commit", cfs.NoSession, nil))
+		c.writeBehind.lostNames.add(1<<40+i, cfs.E("commit", cfs.NoSession, nil))
 	}
 }
 

@@ -37,7 +37,7 @@ func (n *inode) extentsAt(ctx context.Context, off uint64) (extentCache, error) 
 	if !ok {
 		// Of an inode that is known to be open the leader need not be told again, which would wait for a command that takes
 		// its name. That may wait for pages of the kernel, and those for this.
-		return n.loadExtents(ctx, off, !n.registered.Load(), n.c.unknown(n.c.openAhead.next(n.ino), true)...)
+		return n.loadExtents(ctx, off, !n.registered.Load(), n.c.local.uncached(n.c.openAhead.next(n.ino), true)...)
 	}
 	return x, nil
 }
@@ -49,10 +49,10 @@ func (n *inode) knownExtents(off uint64) (x extentCache, ok bool) {
 	n.mu.Lock()
 	x = n.extents
 	until := st.ReadUntil
-	if n.own == ownHeld {
+	if n.lease == leaseHeld {
 		until = st.ExclusiveUntil
 	}
-	x.valid = x.valid && !doubtful && (n.own == ownHeld || x.leaseGen == st.LeaseGen && x.leaseGen != 0)
+	x.valid = x.valid && !doubtful && (n.lease == leaseHeld || x.leaseGen == st.LeaseGen && x.leaseGen != 0)
 	n.mu.Unlock()
 	current := n.c.leases.Now() < until
 	if current && !x.covers(off) && !doubtful {
@@ -89,7 +89,7 @@ func (n *inode) loadExtents(ctx context.Context, off uint64, open bool, next ...
 	n.mu.Lock()
 	version := n.extents.version
 	n.mu.Unlock()
-	asked, write := n.c.grantOf(n.c.sessions.Current()), open && n.c.opensAsWriter(n.ino)
+	asked, write := n.c.local.grant(n.c.sessions.Current()), open && n.c.opensAsWriter(n.ino)
 	volumes := n.c.maps.Current().Volumes.Version
 	a, g, err := n.c.askExtents(ctx, n.ino, off, open, write, next...)
 	if err != nil {

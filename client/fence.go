@@ -54,7 +54,7 @@ func (c *Client) checkFence(ctx context.Context, s *session.Session, ops []cfs.O
 	if !ok || len(ops) == 0 {
 		return nil
 	}
-	n := c.find(ops[0].Ino)
+	n := c.inodes.find(ops[0].Ino)
 	if n == nil {
 		return nil
 	}
@@ -66,7 +66,7 @@ func (c *Client) checkFence(ctx context.Context, s *session.Session, ops []cfs.O
 // locksLost fences the open handles of every file that had locks in an expired session.
 func (c *Client) locksLost(s *session.Session) {
 	for _, i := range c.locks.HeldIn(s) {
-		n := c.find(i)
+		n := c.inodes.find(i)
 		if n == nil {
 			continue
 		}

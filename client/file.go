@@ -72,7 +72,7 @@ func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) 
 // opened asks for an inode's extents. One that has lost its name already, but not to a command of ours, is
 // held for this session, and to be released with the last close. Others are opened ahead with it.
 func (n *inode) opened(ctx context.Context, next []cfs.Ino) error {
-	if _, err := n.loadExtents(ctx, 0, true, n.c.unknown(next, false)...); err != nil {
+	if _, err := n.loadExtents(ctx, 0, true, n.c.local.uncached(next, false)...); err != nil {
 		return err
 	}
 	n.mu.Lock()
@@ -89,7 +89,7 @@ func (n *inode) opened(ctx context.Context, next []cfs.Ino) error {
 func (c *Client) OpenNew(a cfs.Attr, flags int) *File {
 	f := c.handle(c.open(a.Ino), flags)
 	f.n.observe(a)
-	if !f.n.isOwned() {
+	if !f.n.holdsLease() {
 		f.n.register(c.ctx)
 	}
 	return f
@@ -187,7 +187,7 @@ func (f *File) secret() error {
 // WritesLost is why writes to a file that has been open since a time were given up since then, whoever has been told.
 // A loss of locks is none.
 func (c *Client) WritesLost(i cfs.Ino, since time.Time) error {
-	n := c.find(i)
+	n := c.inodes.find(i)
 	if n == nil {
 		return nil
 	}
@@ -234,12 +234,12 @@ func (n *inode) commit(ctx context.Context) error {
 	if err := n.flush(ctx); err != nil {
 		return err
 	}
-	return n.c.await(ctx, false, n.ino)
+	return n.c.queue.await(ctx, false, n.ino)
 }
 
 // Commit is Sync of an inode for who cannot tell anybody of a failure: who opens it next does.
 func (c *Client) Commit(ctx context.Context, i cfs.Ino) error {
-	n := c.find(i)
+	n := c.inodes.find(i)
 	if n == nil {
 		return nil
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
+	"github.com/claudefs/claudefs/internal/invariants"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
 
@@ -67,9 +68,9 @@ type inode struct {
 	locksLostAt time.Time
 	extents     extentCache
 	allocation  allocation
-	naming      naming
+	queued      queuedState
 	volumeSeen  volumeSeen
-	owning
+	exclusiveState
 	sharing
 }
 
@@ -92,9 +93,6 @@ func (o order) take(ctx context.Context, how int64) error {
 	return ctxsync.Error(ctx, "wait for other operations on the file")
 }
 
-// find is the shared state of an inode that is open or owned here, or nil.
-func (c *Client) find(i cfs.Ino) *inode { return c.inodes.find(i) }
-
 // observe takes note of attributes; later ones than those known void the extents.
 func (n *inode) observe(a cfs.Attr) {
 	n.mu.Lock()
@@ -106,7 +104,7 @@ func (n *inode) observeLocked(a cfs.Attr) {
 	if a.Gen == n.attr.Gen {
 		n.attr.AtimeNS = max(n.attr.AtimeNS, a.AtimeNS) // which reading alone leaves the generation
 	}
-	if a.Gen <= n.attr.Gen || n.naming.queued > 0 {
+	if a.Gen <= n.attr.Gen || n.queued.ops > 0 {
 		return
 	}
 	n.attr = a
@@ -123,9 +121,9 @@ func (n *inode) overlay(a cfs.Attr) cfs.Attr {
 
 func (n *inode) overlayLocked() cfs.Attr {
 	a := n.attr
-	n.naming.apply(&a)
-	n.sent.apply(&a)
-	n.pend.apply(&a)
+	n.queued.apply(&a)
+	n.sentAttrs.apply(&a)
+	n.pendingAttrs.apply(&a)
 	a.Size = n.sizeLocked()
 	if len(n.chunks) > 0 {
 		a.MtimeNS, a.CtimeNS = n.mtimeNS, max(a.CtimeNS, n.wroteNS)
@@ -148,7 +146,7 @@ func (n *inode) size() uint64 {
 }
 
 func (n *inode) sizeLocked() uint64 {
-	size := max(n.attr.Size, n.sent.size(), n.pend.size())
+	size := max(n.attr.Size, n.sentAttrs.size(), n.pendingAttrs.size())
 	for _, k := range n.chunks {
 		size = max(size, k.end())
 	}
@@ -157,14 +155,14 @@ func (n *inode) sizeLocked() uint64 {
 
 // dirtyLocked reports that something written here is not committed.
 func (n *inode) dirtyLocked() bool {
-	return len(n.chunks) > 0 || n.pend.mask|n.sent.mask != 0 || n.committing
+	return len(n.chunks) > 0 || n.pendingAttrs.mask|n.sentAttrs.mask != 0 || n.committing
 }
 
 // kept reports that the inode must stay known: it is owned, or something of it is not committed.
 func (n *inode) kept() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.own != ownNone || n.naming.queued > 0 || n.dirtyLocked()
+	return n.lease != leaseNone || n.queued.ops > 0 || n.dirtyLocked()
 }
 
 // failedSince is the failure of a put or commit that a handle, which has told of
@@ -284,7 +282,7 @@ type spot struct {
 // aimLocked finds the end of the file for the first bytes of a write that goes there, and again for the others where this
 // client has lost the file meanwhile, waiting for memory: somebody else's may begin there now.
 func (n *inode) aimLocked(at *spot) {
-	owned := n.own == ownHeld && n.ownSess == n.c.sessions.Current()
+	owned := n.lease == leaseHeld && n.leaseSession == n.c.sessions.Current()
 	if at.atEnd && (!at.begun || !at.moves && !owned) {
 		at.off, at.moves = n.sizeLocked(), !owned
 	}
@@ -341,7 +339,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 	at.off, at.begun = off+uint64(took), true
 	n.wroteNS = cmp.Or(at.from.MtimeNS, n.writeTimeLocked())
 	n.mtimeNS = n.wroteNS
-	n.pend.mask &^= cfs.SetMtime // this is later
+	n.pendingAttrs.mask &^= cfs.SetMtime // this is later
 	if k.n >= limit {
 		n.fullEnd = k.end()
 		// Older ones too: commits go in order.
@@ -353,7 +351,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 // writeTimeLocked returns the timestamp for a write. It advances the ctime even if this clock is
 // behind, because NFSv3 clients validate their cached data by the ctime alone.
 func (n *inode) writeTimeLocked() int64 {
-	return changeTime(n.attr.CtimeNS, n.sent.attr.CtimeNS, n.pend.attr.CtimeNS, n.wroteNS)
+	return changeTime(n.attr.CtimeNS, n.sentAttrs.attr.CtimeNS, n.pendingAttrs.attr.CtimeNS, n.wroteNS)
 }
 
 // appendChunkLocked makes k the newest chunk.
@@ -444,12 +442,12 @@ func (n *inode) flush(ctx context.Context) error {
 	defer n.mu.Unlock()
 	direct := n.c.cfg.BlockThreads && len(n.chunks) > 0 && n.becomeCommitterLocked()
 	n.sealLocked(func(*chunk) bool { return true })
-	n.dueLocked()
-	upTo, folds, stalls := n.seq, n.folds, n.stalls
+	n.commitAttrsLocked()
+	upTo, folds, stalls := n.seq, n.attrChanges, n.stalls
 	if direct {
 		n.commitDirectLocked(ctx)
 	}
-	clean := func() bool { return (len(n.chunks) == 0 || n.chunks[0].seq > upTo) && n.foldsDone >= folds }
+	clean := func() bool { return (len(n.chunks) == 0 || n.chunks[0].seq > upTo) && n.attrChangesDone >= folds }
 	err := n.waitLocked(ctx, func() bool { return clean() || n.stalls != stalls })
 	if err == nil && !clean() {
 		err = cfs.Errorf("flush", cfs.NoSpace, "the devices are full; the data stays in memory until space is freed")
@@ -459,9 +457,9 @@ func (n *inode) flush(ctx context.Context) error {
 
 // waitLocked waits for the committer until done.
 func (n *inode) waitLocked(ctx context.Context, done func() bool) error {
-	if n.naming.riding != 0 {
-		n.c.behind.expedite(n.naming.riding)
-		n.naming.riding = 0
+	if n.queued.piggybacked != 0 {
+		n.c.queue.expedite(n.queued.piggybacked)
+		n.queued.piggybacked = 0
 	}
 	n.waiting++
 	defer func() { n.waiting-- }()
@@ -541,6 +539,9 @@ func (n *inode) noteLocked(err error) {
 }
 
 func (n *inode) movedLocked() {
+	if invariants.Enabled {
+		checkWriteBackLocked(n)
+	}
 	close(n.moved)
 	n.moved = make(chan struct{})
 }
@@ -557,14 +558,11 @@ func (n *inode) free(k *chunk) {
 func (n *inode) abandon(old *session.Session, err error) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	lost := n.pend.mask|n.sent.mask != 0
-	if n.own != ownNone && n.ownSess == old {
-		n.disownLocked()
+	lost := n.pendingAttrs.mask|n.sentAttrs.mask != 0
+	if n.lease != leaseNone && n.leaseSession == old {
+		n.dropLeaseLocked()
 	}
-	n.pend = folded{} // what is sent has its own answer
-	if n.sent.mask == 0 {
-		n.foldsDone = n.folds
-	}
+	n.dropPendingLocked()
 	n.dropExtentsLocked()
 	ofOld := func(k *chunk) bool { return k.sess == old }
 	if slices.ContainsFunc(n.chunks, ofOld) {

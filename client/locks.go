@@ -11,7 +11,7 @@ func newLockTable(c *Client, saved []locks.Saved) *locks.Table {
 	return locks.New(c.ctx, locks.Config{
 		Session: c.sessions.Current, Submit: c.submit, Query: c.ask, Wait: c.sessions.WaitLock, Lost: c.locksLost, Go: c.wg.Go, Logger: c.log,
 		Flush: func(ctx context.Context, i cfs.Ino) error {
-			if n := c.find(i); n != nil {
+			if n := c.inodes.find(i); n != nil {
 				return n.flush(ctx)
 			}
 			return nil

@@ -22,7 +22,7 @@ func (c *Client) LookupFold(ctx context.Context, dir cfs.Ino, name string) (name
 	if !cfs.ValidName(name) {
 		return nil, false, cfs.Errorf(op, cfs.Invalid, "invalid name %q", name)
 	}
-	if p, ok := c.cachedPage(dir, metacache.ByName, maxSearchedLocally); ok {
+	if p, ok := c.local.page(dir, metacache.ByName, maxSearchedLocally); ok {
 		for i := range p.Entries {
 			if casefold.Equal(p.Entries[i].Name, name) {
 				names = append(names, p.Entries[i].Name)

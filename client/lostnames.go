@@ -7,16 +7,16 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// maxLostNames bounds the inodes of which it is remembered singly that a change of names was lost.
+// maxLostNames bounds the inodes whose lost changes are recorded individually.
 const maxLostNames = 1 << 14
 
-// loss is when something was lost, and why.
+// loss is the time and cause of a lost change.
 type loss struct {
 	at  time.Time
 	err error
 }
 
-// since is its error, unless it was before t.
+// since returns the error, unless the loss was before t.
 func (l loss) since(t time.Time) error {
 	if l.at.Before(t) {
 		return nil
@@ -24,11 +24,11 @@ func (l loss) since(t time.Time) error {
 	return l.err
 }
 
-// lostNames has the last loss of each inode, whether or not the client knows the inode otherwise.
+// lostNames has the last lost queued operation of each inode, including those not in the table.
 type lostNames struct {
 	mu   sync.Mutex
 	of   map[cfs.Ino]loss
-	rest loss // stands for all that there was no room for
+	rest loss // stands for the evicted ones
 }
 
 func (l *lostNames) add(i cfs.Ino, err error) {
@@ -44,10 +44,11 @@ func (l *lostNames) add(i cfs.Ino, err error) {
 	l.of[i] = now
 }
 
-// NamesLost is why a change of an inode's name, or of the names in it, was given up since a time, whoever has been told: what
-// a descriptor that has been open since then owes its fsync. After very many losses it errs towards reporting one.
+// NamesLost returns the error of a change to an inode's name or entries that was lost since a time,
+// even if it has been reported. An fsync of a descriptor that was open then must fail. After very
+// many losses it may report one that did not affect the inode.
 func (c *Client) NamesLost(i cfs.Ino, since time.Time) error {
-	l := &c.lostNames
+	l := &c.writeBehind.lostNames
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	last, ok := l.of[i]

@@ -17,15 +17,15 @@ import (
 // Lookup finds a name in a directory.
 func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr, error) {
 	before := c.cache.Clock()
-	i, known := c.cachedName(dir, name)
+	i, known := c.local.name(dir, name)
 	if known && i == 0 {
 		return cfs.Attr{}, cfs.E("lookup", cfs.NotFound, nil)
 	}
 	if known {
-		a, ok := c.cachedAttr(i)
+		a, ok := c.local.attr(i)
 		if ok && c.cache.Clock() != before { // the name may have gone before the attributes were found
 			var still cfs.Ino
-			still, ok = c.cachedName(dir, name)
+			still, ok = c.local.name(dir, name)
 			ok = ok && still == i
 		}
 		if ok {
@@ -38,67 +38,6 @@ func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 		c.prefetchAttrs(ctx, dir, name, a.Ino)
 	}
 	return a, err
-}
-
-// cachedName is the inode behind a name (0: none), as far as leases say it.
-func (c *Client) cachedName(dir cfs.Ino, name string) (cfs.Ino, bool) {
-	i, until := c.keptName(dir, name)
-	return i, c.leases.Now() < until
-}
-
-// keptName is the inode behind a name (0: none), and until when leases say it: 0 for not at all.
-func (c *Client) keptName(dir cfs.Ino, name string) (i cfs.Ino, until int64) {
-	st := c.leases.State()
-	owned := c.owns(dir)
-	if !owned && c.behind.concerns(dir) {
-		return 0, 0 // it is being given up: the leader is asked when it knows
-	}
-	if i, ok, changing := c.cache.Name(dir, name, st.LeaseGen); ok && !owned {
-		return i, st.ReadUntil
-	} else if changing && !owned {
-		return 0, 0
-	}
-	i, ok := c.cache.Listed(dir, name, st.LeaseGen, owned)
-	switch {
-	case i == 0 && name == cfs.SnapshotsDirName: // It may exist without being listed.
-		return 0, 0
-	case ok && owned && c.owns(dir):
-		return i, st.ExclusiveUntil
-	case !ok || owned:
-		return i, 0
-	}
-	return i, st.ReadUntil
-}
-
-// cachedAttr is an inode's attributes with what this client has written to it, as far as leases say them.
-func (c *Client) cachedAttr(i cfs.Ino) (cfs.Attr, bool) {
-	a, _, until := c.keptAttr(i)
-	if c.leases.Now() >= until {
-		return cfs.Attr{}, false
-	}
-	return a, true
-}
-
-// keptAttr is cachedAttr with the lease generation of the leases and until when they say it: 0 for not at all.
-func (c *Client) keptAttr(i cfs.Ino) (a cfs.Attr, leaseGen uint64, until int64) {
-	st := c.leases.State()
-	n := c.inodes.find(i)
-	if n != nil {
-		if a, ok := n.ownAttr(); ok {
-			return c.accesses.over(a), st.LeaseGen, st.ExclusiveUntil
-		}
-	}
-	a, ok := c.cache.Attr(i, st.LeaseGen)
-	if !ok || c.behind.concerns(i) {
-		return cfs.Attr{}, 0, 0
-	}
-	if n != nil {
-		if n.overtaken(a.Gen) {
-			return cfs.Attr{}, 0, 0
-		}
-		a = n.overlay(a)
-	}
-	return c.accesses.over(a), st.LeaseGen, st.ReadUntil
 }
 
 // lookup asks the leader.
@@ -124,10 +63,10 @@ func (c *Client) lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 
 // GetAttr is an inode's attributes, with what this client has written to it.
 func (c *Client) GetAttr(ctx context.Context, i cfs.Ino) (cfs.Attr, error) {
-	if a, ok := c.cachedAttr(i); ok {
+	if a, ok := c.local.attr(i); ok {
 		return a, nil
 	}
-	before := c.find(i)
+	before := c.inodes.find(i)
 	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: i})
 	if errors.Is(err, cfs.Stale) {
 		c.cache.EvictAttr(i)
@@ -143,7 +82,7 @@ func (c *Client) GetAttr(ctx context.Context, i cfs.Ino) (cfs.Attr, error) {
 // inode's table entry from when the request was sent, or nil. If that entry has been committed and
 // evicted since, it is newer than the response.
 func (c *Client) overlay(ctx context.Context, a cfs.Attr, before *inode) (cfs.Attr, error) {
-	n := c.find(a.Ino)
+	n := c.inodes.find(a.Ino)
 	if before != nil && before != n && before.ino == a.Ino {
 		a = before.overlay(a)
 	}
@@ -153,7 +92,7 @@ func (c *Client) overlay(ctx context.Context, a cfs.Attr, before *inode) (cfs.At
 		}
 		a = n.overlay(a)
 	}
-	return c.accesses.over(a), nil
+	return c.local.accesses.over(a), nil
 }
 
 // SetAttr changes the attributes that mask names. Those of what this client owns it may keep back,
@@ -161,10 +100,10 @@ func (c *Client) overlay(ctx context.Context, a cfs.Attr, before *inode) (cfs.At
 func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs.SetMask, a cfs.Attr) (cfs.Attr, error) {
 	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: mask, Attr: a}
 	if mask&(cfs.SetAtime|cfs.SetAtimeNow) != 0 {
-		c.accesses.forget(i)
+		c.local.accesses.forget(i)
 	}
-	n := c.find(i)
-	if mask&cfs.SetSize != 0 && (n == nil || !n.isOwning() && !c.inodes.isOpen(n)) {
+	n := c.inodes.find(i)
+	if mask&cfs.SetSize != 0 && (n == nil || !n.leaseOutstanding() && !c.inodes.isOpen(n)) {
 		// Others may keep back what they have written before, and an open has them commit it.
 		f, err := c.Open(ctx, i, unix.O_WRONLY)
 		if err != nil {
@@ -177,15 +116,15 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 		return c.change(ctx, cred, op)
 	}
 	if !cred.Enforce && !c.readOnly() {
-		if out, ok := n.fold(mask, &a); ok {
+		if out, ok := n.deferAttrs(mask, &a); ok {
 			return out, nil
 		}
 	}
-	if out, ok, err := c.setAttrBehind(ctx, cred, n, mask, &a); ok || err != nil {
+	if out, ok, err := c.writeBehind.setAttr(ctx, cred, n, mask, &a); ok || err != nil {
 		return out, err
 	}
 	// A later commit of earlier writes must not undo a new size or new times, nor one of earlier changes any.
-	if mask&(cfs.SetSize|cfs.SetMtime|cfs.SetMtimeNow|cfs.SetCtime) == 0 && !n.folding() {
+	if mask&(cfs.SetSize|cfs.SetMtime|cfs.SetMtimeNow|cfs.SetCtime) == 0 && !n.hasPendingAttrs() {
 		return c.change(ctx, cred, op)
 	}
 	var out cfs.Attr
@@ -209,7 +148,7 @@ func (n *inode) resized() {
 
 // change carries out an operation on one inode and remembers its attributes.
 func (c *Client) change(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr, error) {
-	before := c.find(op.Ino)
+	before := c.inodes.find(op.Ino)
 	res, err := c.do(ctx, cred, op)
 	if err != nil {
 		return cfs.Attr{}, err
@@ -220,12 +159,12 @@ func (c *Client) change(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr
 // Create creates an inode of mode's type: a file, directory, device, FIFO, socket, or a symbolic
 // link to target. If exclusive is false, it returns an existing regular file unchanged.
 func (c *Client) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode, rdev uint32, target string, exclusive bool) (cfs.Attr, error) {
-	op := cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: name, Exclusive: exclusive, Flags: cred.Umask, Lease: c.mayOwn(mode),
+	op := cfs.Op{Kind: cfs.OpCreate, Dir: dir, Name: name, Exclusive: exclusive, Flags: cred.Umask, Lease: c.exclusive.mayHold(mode),
 		Attr: cfs.Attr{Mode: mode, UID: cred.UID, GID: cred.GID, Rdev: rdev}}
 	if target != "" {
 		op.Value = []byte(target)
 	}
-	if a, ok, err := c.createBehind(ctx, cred, op); ok || err != nil {
+	if a, ok, err := c.writeBehind.create(ctx, cred, op); ok || err != nil {
 		return a, err
 	}
 	return c.commitCreate(ctx, cred, op)
@@ -236,7 +175,7 @@ func (c *Client) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 func (c *Client) CreateWithTimes(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode uint32, atimeNS, mtimeNS int64) (cfs.Attr, error) {
 	mode = cfs.ModeRegular | mode&cfs.ModePerm
 	return c.commitCreate(ctx, cred, cfs.Op{
-		Kind: cfs.OpCreate, Dir: dir, Name: name, Exclusive: true, Flags: cred.Umask, Lease: c.mayOwn(mode),
+		Kind: cfs.OpCreate, Dir: dir, Name: name, Exclusive: true, Flags: cred.Umask, Lease: c.exclusive.mayHold(mode),
 		Mask: cfs.SetAtime | cfs.SetMtime,
 		Attr: cfs.Attr{Mode: mode, UID: cred.UID, GID: cred.GID, AtimeNS: atimeNS, MtimeNS: mtimeNS},
 	})
@@ -245,10 +184,10 @@ func (c *Client) CreateWithTimes(ctx context.Context, cred cfs.Cred, dir cfs.Ino
 // commitCreate sends an OpCreate and waits for its result.
 func (c *Client) commitCreate(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr, error) {
 	s := c.sessions.Current()
-	g := c.grantOf(s)
+	g := c.local.grant(s)
 	a, err := c.entryOp(ctx, cred, op)
 	if err == nil {
-		c.adopt(s, &a, op.Dir, g, op.Exclusive)
+		c.exclusive.adopt(s, &a, op.Dir, g, op.Exclusive)
 		if c.hasQuotas() {
 			c.budgets.spend(a.Volume, cfs.Room{Inodes: 1})
 		}
@@ -256,19 +195,10 @@ func (c *Client) commitCreate(ctx context.Context, cred cfs.Cred, op cfs.Op) (cf
 	return a, err
 }
 
-// mayOwn reports whether the client may take an exclusive lease on an inode with this mode.
-func (c *Client) mayOwn(mode uint32) bool {
-	if c.cfg.NoExclusiveLeases {
-		return false
-	}
-	t := mode & cfs.ModeType
-	return (t == cfs.ModeRegular || t == cfs.ModeDir) && !c.shares.Load() && c.leases.State().Epoch != 0 && c.inodes.owned.Load() < maxOwned
-}
-
 // Link adds a name to an inode. The first name of one that Tmpfile made ends the
 // session's hold of it.
 func (c *Client) Link(ctx context.Context, cred cfs.Cred, i, dir cfs.Ino, name string) (cfs.Attr, error) {
-	n := c.find(i)
+	n := c.inodes.find(i)
 	retained := n != nil && c.retain(n) // so that the last close of one without a name comes after
 	if retained {
 		defer func() { c.release(n) }()
@@ -276,7 +206,7 @@ func (c *Client) Link(ctx context.Context, cred cfs.Cred, i, dir cfs.Ino, name s
 	nameless := retained && n.orphan.Load()
 	// Buffered attributes are older than the link, and a first link is checked against quotas and
 	// replicated with the data.
-	if n != nil && n.folding() || nameless && (c.hasQuotas() || c.maps.Current().Settings.Replicated) {
+	if n != nil && n.hasPendingAttrs() || nameless && (c.hasQuotas() || c.maps.Current().Settings.Replicated) {
 		if err := n.flush(ctx); err != nil {
 			return cfs.Attr{}, err
 		}
@@ -286,7 +216,7 @@ func (c *Client) Link(ctx context.Context, cred cfs.Cred, i, dir cfs.Ino, name s
 	}
 	a, err := c.entryOp(ctx, cred, cfs.Op{Kind: cfs.OpLink, Ino: i, Dir: dir, Name: name})
 	if err == nil && nameless {
-		n.appear()
+		n.linked()
 	}
 	return a, err
 }
@@ -302,7 +232,7 @@ func (c *Client) Tmpfile(ctx context.Context, cred cfs.Cred, dir cfs.Ino, mode u
 		return nil, cfs.Attr{}, err
 	}
 	f := c.OpenNew(res[0].Attr, flags)
-	f.n.vanish(true)
+	f.n.unlinked(true)
 	return f, res[0].Attr, nil
 }
 
@@ -327,12 +257,12 @@ func (c *Client) resize(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr
 
 // entryOp carries out an operation that gives a directory a name.
 func (c *Client) entryOp(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Attr, error) {
-	before := c.find(op.Ino)
+	before := c.inodes.find(op.Ino)
 	res, err := c.doNaming(ctx, cred, op)
 	if err != nil {
 		return cfs.Attr{}, err
 	}
-	if n := c.find(op.Dir); n != nil {
+	if n := c.inodes.find(op.Dir); n != nil {
 		n.touch()
 	}
 	return c.overlay(ctx, res.Attr, before)
@@ -343,8 +273,8 @@ func (c *Client) entryOp(ctx context.Context, cred cfs.Cred, op cfs.Op) (cfs.Att
 func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ...cfs.Op) (*cfs.Result, error) {
 	ops := append([]cfs.Op{op}, then...)
 	s := c.sessions.Current()
-	g := c.grantOf(s)
-	acquire := op.Kind != cfs.OpRename && c.mayAcquire(ctx, &op)
+	g := c.local.grant(s)
+	acquire := op.Kind != cfs.OpRename && c.writeBehind.mayAcquire(ctx, &op)
 	if acquire {
 		ops = append(ops, cfs.Op{Kind: cfs.OpAcquire, Ino: op.Dir})
 	}
@@ -353,7 +283,7 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 		return nil, err
 	}
 	if acquire {
-		c.adopt(s, &res[len(res)-1].Attr, 0, g, false)
+		c.exclusive.adopt(s, &res[len(res)-1].Attr, 0, g, false)
 	}
 	return &res[0], nil
 }
@@ -362,7 +292,7 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 // open stays until it is closed.
 func (c *Client) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
 	c.commitBeforeUnlink(ctx, dir, name)
-	if ok, err := c.removeBehind(ctx, cred, cfs.OpUnlink, dir, name); ok || err != nil {
+	if ok, err := c.writeBehind.remove(ctx, cred, cfs.OpUnlink, dir, name); ok || err != nil {
 		return err
 	}
 	return c.removal(ctx, cred, cfs.Op{Kind: cfs.OpUnlink, Dir: dir, Name: name})
@@ -370,7 +300,7 @@ func (c *Client) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name st
 
 // Rmdir removes an empty directory.
 func (c *Client) Rmdir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
-	if ok, err := c.removeBehind(ctx, cred, cfs.OpRmdir, dir, name); ok || err != nil {
+	if ok, err := c.writeBehind.remove(ctx, cred, cfs.OpRmdir, dir, name); ok || err != nil {
 		return err
 	}
 	return c.removal(ctx, cred, cfs.Op{Kind: cfs.OpRmdir, Dir: dir, Name: name})
@@ -396,13 +326,13 @@ func (c *Client) RenameIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 }
 
 func (c *Client) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
-	if err := c.replacing(ctx, &op); err != nil {
+	if err := c.flushBeforeReplace(ctx, &op); err != nil {
 		return err
 	}
 	if err := c.closed.order.commit(ctx); err != nil {
 		return err
 	}
-	if ok, err := c.renameBehind(ctx, cred, op); ok || err != nil {
+	if ok, err := c.writeBehind.rename(ctx, cred, op); ok || err != nil {
 		return err
 	}
 	return c.renameNow(ctx, cred, op)
@@ -434,7 +364,7 @@ func (c *Client) doHoldingAny(ctx context.Context, cred cfs.Cred, op cfs.Op, the
 	res, err := c.doNaming(ctx, cred, op, then...)
 	if err == nil && res.Attr.Ino != 0 && res.Attr.Nlink == 0 && !res.Attr.IsDir() {
 		n := c.open(res.Attr.Ino) // The last reference releases the hold.
-		n.vanish(true)
+		n.unlinked(true)
 		c.release(n)
 	}
 	return res, err
@@ -445,8 +375,8 @@ func (c *Client) lostName(a *cfs.Attr, held bool) {
 	if a.Ino == 0 {
 		return
 	}
-	if n := c.find(a.Ino); n != nil && a.Nlink == 0 {
-		n.vanish(held)
+	if n := c.inodes.find(a.Ino); n != nil && a.Nlink == 0 {
+		n.unlinked(held)
 		c.inodes.settle(n)
 	}
 }
@@ -454,7 +384,7 @@ func (c *Client) lostName(a *cfs.Attr, held bool) {
 // Value asks for a value of an inode, or takes it from the cache. Changes of attributes that are kept back
 // may change it too: they go first.
 func (c *Client) cachedValue(ctx context.Context, k metacache.ValueKey) (metacache.Value, error) {
-	if n := c.find(k.Ino); n != nil && n.folding() {
+	if n := c.inodes.find(k.Ino); n != nil && n.hasPendingAttrs() {
 		if err := n.flush(ctx); err != nil {
 			return metacache.Value{}, err
 		}
@@ -483,20 +413,9 @@ func (c *Client) Readlink(ctx context.Context, i cfs.Ino) (string, error) {
 	return string(v.Bytes), err
 }
 
-// HasNoXattrs reports whether an inode is known to have no extended attributes: a listing has shown
-// that, or this client has created the inode without any and still has its exclusive lease.
-func (c *Client) hasNoXattrs(i cfs.Ino) bool {
-	a, ok := c.cachedAttr(i)
-	if !ok {
-		return false
-	}
-	n := c.find(i)
-	return n != nil && n.noXattrs.Load() || c.cache.HasNoXattrs(&a)
-}
-
 // GetXattr is the value of an extended attribute; NoAttr when there is none.
 func (c *Client) GetXattr(ctx context.Context, i cfs.Ino, name string) ([]byte, error) {
-	if cfs.CheckXattrName(name) == cfs.KindOK && c.hasNoXattrs(i) {
+	if cfs.CheckXattrName(name) == cfs.KindOK && c.local.hasNoXattrs(i) {
 		return nil, cfs.E("get xattr", cfs.NoAttr, nil)
 	}
 	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryGetXattr, Name: name})
@@ -514,21 +433,21 @@ func (c *Client) RemoveXattr(ctx context.Context, cred cfs.Cred, i cfs.Ino, name
 }
 
 func (c *Client) changeXattr(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
-	if n := c.find(op.Ino); n != nil {
-		if n.noXattrs.Store(false); n.folding() {
+	if n := c.inodes.find(op.Ino); n != nil {
+		if n.noXattrs.Store(false); n.hasPendingAttrs() {
 			if err := n.flush(ctx); err != nil {
 				return err
 			}
 		}
 	}
-	defer c.changesACL(op.Ino, op.Name)()
+	defer c.writeBehind.changesACL(op.Ino, op.Name)()
 	_, err := c.change(ctx, cred, op)
 	return err
 }
 
 // ListXattr lists the names of an inode's extended attributes.
 func (c *Client) ListXattr(ctx context.Context, i cfs.Ino) ([]string, error) {
-	if c.hasNoXattrs(i) {
+	if c.local.hasNoXattrs(i) {
 		return nil, nil
 	}
 	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryListXattr})

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -60,40 +61,46 @@ type Lease struct {
 }
 
 // Observe names the observer, before it is given anything to keep.
-func (c *Client) Observe(o Observer) { c.observer.Store(&o) }
+func (c *Client) Observe(o Observer) { c.frontEnd.observer.Store(&o) }
 
-// above has the observer forget, and waits for it within bounds: what it waits for itself may wait for this client. It
-// is called with no lock held.
-func (c *Client) above(forget func(Observer)) {
-	if done := c.startAbove(forget); done != nil {
-		c.awaitAbove(done, ForgetTimeout)
+// frontEnd invalidates the Observer's cache, with a timeout.
+type frontEnd struct {
+	*core
+	observer atomic.Pointer[Observer] // nil if there is none
+}
+
+// invalidate calls forget, and waits at most ForgetTimeout, because the observer may be waiting for
+// this client. The caller holds no lock.
+func (f *frontEnd) invalidate(forget func(Observer)) {
+	if done := f.start(forget); done != nil {
+		f.await(done, ForgetTimeout)
 	}
 }
 
-// startAbove calls forget in the background, and returns a channel that is closed when it has
+// start calls forget in the background, and returns a channel that is closed when it has
 // returned. It returns nil if there is no observer.
-func (c *Client) startAbove(forget func(Observer)) chan struct{} {
-	o := c.observer.Load()
-	if o == nil || c.ctx.Err() != nil {
+func (f *frontEnd) start(forget func(Observer)) chan struct{} {
+	o := f.observer.Load()
+	if o == nil || f.ctx.Err() != nil {
 		return nil
 	}
 	done := make(chan struct{})
-	c.wg.Go(func() {
+	f.wg.Go(func() {
 		defer close(done)
 		forget(*o)
 	})
 	return done
 }
 
-// awaitAbove waits for done, but no longer than limit.
-func (c *Client) awaitAbove(done <-chan struct{}, limit time.Duration) {
+// await waits for done, but no longer than limit.
+func (f *frontEnd) await(done <-chan struct{}, limit time.Duration) {
 	timer := time.NewTimer(limit)
 	defer timer.Stop()
 	select {
 	case <-done:
 	case <-timer.C:
-		c.stats.forgetsLate.Add(1)
-	case <-c.ctx.Done():
+		f.stats.forgetsLate.Add(1)
+	case <-f.ctx.Done():
 	}
 }
 
@@ -106,12 +113,12 @@ func (c *Client) keeping(until int64) time.Duration {
 // LeasedAttr is an inode's attributes if this client can answer them from memory, and the lease of them.
 func (c *Client) LeasedAttr(i cfs.Ino) (cfs.Attr, Lease) {
 	mark := c.cache.LeaseVersion(i) // before what it is of
-	a, leaseGen, until := c.keptAttr(i)
+	a, leaseGen, until := c.local.attrUntil(i)
 	if c.leases.Now() >= until {
 		return cfs.Attr{}, Lease{}
 	}
 	l := Lease{TTL: c.keeping(until), Mark: mark ^ leaseGen<<40}
-	if n := c.inodes.find(i); n != nil && n.isHushed() {
+	if n := c.inodes.find(i); n != nil && n.isFrozen() {
 		l.TTL = 0
 	}
 	return a, l
@@ -119,61 +126,17 @@ func (c *Client) LeasedAttr(i cfs.Ino) (cfs.Attr, Lease) {
 
 // LeasedName is the inode behind a name, 0 for none, and for how long an observer may keep that.
 func (c *Client) LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration) {
-	i, until := c.keptName(dir, name)
-	if n := c.inodes.find(dir); n != nil && n.isHushed() {
+	i, until := c.local.nameUntil(dir, name)
+	if n := c.inodes.find(dir); n != nil && n.isFrozen() {
 		return i, 0
 	}
 	return i, c.keeping(until)
 }
 
-// hushing is when nothing of an owned inode is leased above any more, because its exclusive lease is about to be
-// given up: as the cluster asks, or since then of itself.
-type hushing struct {
-	recalled bool
-	since    time.Time
-}
-
-func (n *inode) isHushed() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.own == ownHeld && (n.hush.recalled || !n.hush.since.IsZero())
-}
-
-// hushForRecall ends what is leased above of an inode that is owned: nothing new from now on, and what there is.
-func (c *Client) hushForRecall(i cfs.Ino) {
-	dir := false
-	if n := c.inodes.find(i); n != nil {
-		n.mu.Lock()
-		n.hush.recalled, dir = true, n.isDir
-		n.mu.Unlock()
-	}
-	c.above(func(o Observer) {
-		if dir {
-			o.ForgetNames(i)
-		}
-		o.ForgetInode(i)
-	})
-}
-
-// hushLead is how long before a lease is given up of itself nothing of it may be leased above any more.
-func (c *Client) hushLead() time.Duration {
-	if c.observer.Load() == nil {
+// maxTTL returns how long the front end may keep an answer that it already has.
+func (f *frontEnd) maxTTL() time.Duration {
+	if f.observer.Load() == nil {
 		return 0
 	}
 	return keepMost
-}
-
-// quietLocked hushes an inode that may leave soon, and reports that nothing above depends on it any more.
-func (n *inode) quietLocked(soon bool, now time.Time) bool {
-	switch {
-	case n.c.hushLead() == 0:
-		return true
-	case !soon:
-		n.hush.since = time.Time{}
-		return false
-	case n.hush.since.IsZero():
-		n.hush.since = now
-		return false
-	}
-	return now.Sub(n.hush.since) >= keepMost
 }

@@ -126,7 +126,7 @@ func (c *Client) walk(order metacache.Order, turn uint64, dir, first cfs.Ino) {
 			dirs, _ = entriesOfType(p, cfs.ModeDir, order)
 		}
 		w.end(next, dirs)
-		if err != nil || !c.owns(next) && !c.listed(next) {
+		if err != nil || !c.inodes.holdsLease(next) && !c.local.hasListing(next) {
 			c.log.Debug("directory prefetch stopped", "ino", uint64(next), "err", err)
 			return
 		}

@@ -16,8 +16,8 @@ const maxPublishXattrs = 128
 type Publication struct {
 	// Xattrs are the file's extended attributes.
 	Xattrs map[string][]byte
-	// Digest, unless nil, describes the content. Client.Digest returns it until the content changes.
-	// It needs cfs.LevelObjects.
+	// Digest, unless nil, describes the content. Client.Digest returns it until the content
+	// changes. It needs cfs.LevelObjects.
 	Digest []byte
 	// NoReplace returns cfs.Exists if the name exists.
 	NoReplace bool
@@ -46,7 +46,7 @@ func (f *File) Publish(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name str
 		if k := cfs.CheckXattrName(name); k != cfs.KindOK {
 			return cfs.Errorf(op, k, "invalid extended attribute name %q", name)
 		}
-		defer f.c.changesACL(f.n.ino, name)()
+		defer f.c.writeBehind.changesACL(f.n.ino, name)()
 		ops = append(ops, cfs.Op{Kind: cfs.OpSetXattr, Ino: f.n.ino, Name: name, Value: p.Xattrs[name]})
 	}
 	if p.Digest != nil {
@@ -56,8 +56,8 @@ func (f *File) Publish(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name str
 	if err := f.c.linkOrReplace(ctx, cred, dir, name, &p, ops); err != nil {
 		return err
 	}
-	f.n.appear()
-	if n := f.c.find(dir); n != nil {
+	f.n.linked()
+	if n := f.c.inodes.find(dir); n != nil {
 		n.touch()
 	}
 	return nil
@@ -66,7 +66,7 @@ func (f *File) Publish(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name str
 // linkOrReplace executes ops, which add a name. If the name exists and p allows it, the same
 // command first removes it. Each retry follows another client's change of the name.
 func (c *Client) linkOrReplace(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, p *Publication, ops []cfs.Op) (err error) {
-	cached, _ := c.cachedName(dir, name)
+	cached, _ := c.local.name(dir, name)
 	for replace := p.IfTarget != 0 || cached != 0 && !p.NoReplace; ; replace = !replace {
 		if !replace {
 			if _, err = c.do(ctx, cred, ops...); p.NoReplace || !errors.Is(err, cfs.Exists) {
@@ -87,12 +87,12 @@ func (c *Client) linkOrReplace(ctx context.Context, cred cfs.Cred, dir cfs.Ino, 
 // Digest returns the Publication.Digest of a file, or cfs.NoAttr if it has none or its content has
 // changed since.
 func (c *Client) Digest(ctx context.Context, i cfs.Ino) ([]byte, error) {
-	if n := c.find(i); n != nil && c.writes(i) {
+	if n := c.inodes.find(i); n != nil && c.writes(i) {
 		if err := n.flush(ctx); err != nil {
 			return nil, err
 		}
 	}
-	if c.hasNoXattrs(i) {
+	if c.local.hasNoXattrs(i) {
 		return nil, cfs.E("get digest", cfs.NoAttr, nil)
 	}
 	return c.GetXattr(ctx, i, cfs.XattrDigest)

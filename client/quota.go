@@ -102,7 +102,7 @@ func (q *budgets) fill(v cfs.VolumeID, room, need cfs.Room, mapVersion uint64) {
 }
 
 // hasQuotas reports whether any volume has a quota.
-func (c *Client) hasQuotas() bool { return c.maps.Current().Volumes.Quotas }
+func (c *core) hasQuotas() bool { return c.maps.Current().Volumes.Quotas }
 
 // admit returns cfs.QuotaExceeded unless the volume of n has room for need. growth, if not nil,
 // returns the exact bytes for a need that is only an upper bound.
@@ -301,7 +301,7 @@ func (c *Client) HasQuota(ctx context.Context, i cfs.Ino) bool {
 	if !c.hasQuotas() {
 		return false
 	}
-	n := c.find(i)
+	n := c.inodes.find(i)
 	if n == nil {
 		return true
 	}

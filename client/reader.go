@@ -32,7 +32,7 @@ func (f *File) Read(ctx context.Context, p []byte, off uint64) (int, error) {
 func (n *inode) read(ctx context.Context, p []byte, off uint64) (int, error) {
 	for try := 0; ; try++ {
 		var x extentCache
-		if !n.isOwned() || n.c.leases.Now() >= n.c.leases.State().ExclusiveUntil { // else the size is known: another may have changed it
+		if !n.holdsLease() || n.c.leases.Now() >= n.c.leases.State().ExclusiveUntil { // else the size is known: another may have changed it
 			var err error
 			if x, err = n.extentsAt(ctx, off); err != nil {
 				return 0, err

@@ -6,8 +6,7 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// recall serves a recall of an epoch. All but that of an exclusive lease are served from memory: they wait for
-// nobody but the observer, and for that not long. One that comes again before it is acknowledged is the same.
+// recall serves a recall. Only those of exclusive leases and dirty data wait for the cluster.
 func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	i, dir := cfs.Ino(r.Ino), cfs.Ino(r.Dir)
 	ack := &wirepb.Ack{Id: r.Id, Kind: uint32(wire.AckDropped)}
@@ -38,16 +37,16 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		}
 	case wire.RecallReport:
 		if r.Idle && c.recallIdle(i) {
-			c.surrenderFor(epoch, i, ack)
+			c.returnLeaseFor(epoch, i, ack)
 			return
 		}
-		if c.behind.concerns(i) { // what is told of it must not be lost any more
+		if c.queue.affects(i) { // reported attributes must be durable
 			c.wg.Go(func() { c.reportFor(epoch, i, ack) })
 			return
 		}
-		a, ok := c.ownedAttr(i)
-		if !ok { // the reply that would make it ours is not here yet, or it is being given back
-			c.surrenderFor(epoch, i, ack)
+		a, ok := c.inodes.exclusiveAttr(i)
+		if !ok { // the grant has not arrived yet, or the lease is being returned
+			c.returnLeaseFor(epoch, i, ack)
 			return
 		}
 		ack.Kind, ack.Attr = uint32(wire.AckReport), wire.AttrToPB(&a)
@@ -55,7 +54,7 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 		c.shareFor(epoch, i, ack, r.Flush)
 		return
 	case wire.RecallExclusive:
-		c.surrenderFor(epoch, i, ack)
+		c.returnLeaseFor(epoch, i, ack)
 		return
 	case wire.RecallSync:
 		c.wg.Go(func() { c.syncFor(epoch, r.MapVersion, ack) })
@@ -63,12 +62,12 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	default:
 		c.log.Warn("ignoring a lease recall of an unknown kind", "kind", r.Kind)
 	}
-	if above == nil || c.observer.Load() == nil {
+	if above == nil || c.frontEnd.observer.Load() == nil {
 		c.leases.Acknowledge(epoch, ack)
 		return
 	}
 	c.wg.Go(func() { // other recalls do not wait
-		c.above(above)
+		c.frontEnd.invalidate(above)
 		c.leases.Acknowledge(epoch, ack)
 	})
 }
@@ -81,33 +80,33 @@ func (c *Client) recallIdle(i cfs.Ino) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.batchRecalled = n.own != ownNone && !n.isDir
+	n.batchRecalled = n.lease != leaseNone && !n.isDir
 	return n.batchRecalled
 }
 
-// reportFor reports the attributes of an inode when all that was done to names of it is durable.
+// reportFor reports the attributes of an inode once its queued operations are durable.
 func (c *Client) reportFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
-	if c.await(c.ctx, false, i) != nil {
+	if c.queue.await(c.ctx, false, i) != nil {
 		return
 	}
-	a, ok := c.ownedAttr(i)
+	a, ok := c.inodes.exclusiveAttr(i)
 	if !ok {
-		c.surrenderFor(epoch, i, ack)
+		c.returnLeaseFor(epoch, i, ack)
 		return
 	}
 	ack.Kind, ack.Attr = uint32(wire.AckReport), wire.AttrToPB(&a)
 	c.leases.Acknowledge(epoch, ack)
 }
 
-// surrenderFor gives up the exclusive lease of an inode and acknowledges that. It takes a command:
-// nobody is kept waiting for it. What is kept above goes first, with what is written there and not here yet.
-func (c *Client) surrenderFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
-	c.cache.RecallAttr(i) // a reply on its way does not make it ours any more
+// returnLeaseFor returns an exclusive lease in the background, and then acknowledges its recall.
+// The front end is invalidated first, which writes back its dirty pages.
+func (c *Client) returnLeaseFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
+	c.cache.RecallAttr(i) // a grant in flight is ignored
 	c.cache.RecallListing(i)
-	c.acquiring.needed(i, c.leases.Now())
+	c.writeBehind.policy.noteRecall(i, c.leases.Now())
 	c.wg.Go(func() {
-		c.hushForRecall(i)
-		if err := c.surrender(c.ctx, i); err != nil {
+		c.exclusive.freezeForRecall(i)
+		if err := c.returnLease(c.ctx, i); err != nil {
 			c.log.Warn("failed to return an exclusive lease", "ino", uint64(i), "err", err)
 		}
 		c.leases.Acknowledge(epoch, ack)

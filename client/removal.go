@@ -84,7 +84,7 @@ func (c *Client) holdTarget(ctx context.Context, op *cfs.Op, dir cfs.Ino, name s
 		op.Ino = a.Ino
 	}
 	over := c.removals.begin(op.Ino)
-	n := c.find(op.Ino)
+	n := c.inodes.find(op.Ino)
 	if n == nil || !c.retain(n) {
 		return over
 	}

@@ -35,11 +35,11 @@ func (c *Client) restore(st *savedSession) error {
 		NextSeq: st.NextSeq + uint64(skip), NextStripe: st.NextStripe + uint64(skip),
 	})
 	for _, r := range st.Inos {
-		c.behind.numbers = append(c.behind.numbers, inoRange{s, r[0], r[1]})
+		c.queue.inos = append(c.queue.inos, inoRange{s, r[0], r[1]})
 	}
-	c.lostNames.of, c.lostNames.rest = map[cfs.Ino]loss{}, st.OtherLostNames.loss()
+	c.writeBehind.lostNames.of, c.writeBehind.lostNames.rest = map[cfs.Ino]loss{}, st.OtherLostNames.loss()
 	for i, e := range st.LostNames {
-		c.lostNames.of[i] = e.loss()
+		c.writeBehind.lostNames.of[i] = e.loss()
 	}
 	c.locks = newLockTable(c, st.Locks)
 	for i := range st.Inodes {
@@ -75,7 +75,7 @@ func (c *Client) confirmSession() error {
 // Reopen continues a handle of the suspended client. It must be called before FinishResume, and
 // sends no request.
 func (c *Client) Reopen(_ context.Context, h HandleState) (*File, error) {
-	n := c.find(h.Ino)
+	n := c.inodes.find(h.Ino)
 	if n == nil || !c.retain(n) {
 		return nil, cfs.Errorf("reopen", cfs.Invalid, "inode %d was not open in the suspended client", uint64(h.Ino))
 	}

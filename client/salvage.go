@@ -122,7 +122,7 @@ func syncAll(paths ...string) error {
 func (s *salvage) noteName(i cfs.Ino, name cfs.Link) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.names == nil || len(s.names) >= maxOwned {
+	if s.names == nil || len(s.names) >= maxExclusive {
 		s.names = map[cfs.Ino]cfs.Link{}
 	}
 	s.names[i] = name

@@ -14,13 +14,13 @@ import (
 func (c *Client) sessionHooks() session.Hooks {
 	return session.Hooks{
 		Report: c.report, Syncing: c.closed.commitAtClose, Recall: c.recall, Expiring: c.locksLost, FreeSpace: c.freeSpace,
-		EpochEnded: func() { c.above(Observer.ForgetAll) },
+		EpochEnded: func() { c.frontEnd.invalidate(Observer.ForgetAll) },
 		Expired: func(old *session.Session) {
 			for _, n := range c.inodes.all() { // first, because the observer may block
 				n.abandon(old, cfs.E("commit", cfs.NoSession, nil))
 				c.inodes.settle(n)
 			}
-			c.above(Observer.ForgetAll)
+			c.frontEnd.invalidate(Observer.ForgetAll)
 		},
 	}
 }
@@ -43,7 +43,7 @@ func (c *Client) freeSpace(ctx context.Context, wait bool) error {
 		return nil
 	}
 	defer c.holds.wait(ctx)
-	return c.await(ctx, true)
+	return c.queue.await(ctx, true)
 }
 
 // Servers returns the configured addresses, followed by the others in the cluster map.

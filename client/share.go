@@ -44,7 +44,7 @@ func (c *Client) Shared(i cfs.Ino) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.own != ownHeld && n.shared
+	return n.lease != leaseHeld && n.shared
 }
 
 // SharedWithWriter is like Shared, but returns false if the other clients are known to only read.
@@ -56,7 +56,7 @@ func (c *Client) SharedWithWriter(i cfs.Ino) bool {
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.own != ownHeld && n.shared && !n.onlyReaders
+	return n.lease != leaseHeld && n.shared && !n.onlyReaders
 }
 
 // writes reports that an inode is open here for writing.
@@ -75,7 +75,7 @@ func (c *Client) writes(i cfs.Ino) bool {
 func (n *inode) hasSharedDirtyData() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return len(n.chunks) > 0 && n.own == ownNone
+	return len(n.chunks) > 0 && n.lease == leaseNone
 }
 
 // noteShared takes an answer to "it is open here" that was asked for at g: no grant where it was open for reading alone, since
@@ -99,7 +99,7 @@ func (n *inode) isAlone() (alone, ask bool) {
 // mayKeep reports that what has been written may stay in memory for a while: no other client reads the inode but by asking for it, or
 // by an open that comes later. It is asked after the write, so that who is told of another's open finds it.
 func (n *inode) mayKeep(ctx context.Context) bool {
-	if n.isOwned() {
+	if n.holdsLease() {
 		return true
 	}
 	if n.c.cfg.Strict {
@@ -134,7 +134,7 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 	n.mu.Lock()
 	writes := n.writers > 0 || len(n.chunks) > 0
 	if writes && !n.shared {
-		n.pagesDrained = c.startAbove(func(o Observer) { o.ForgetInode(i) })
+		n.pagesDrained = c.frontEnd.start(func(o Observer) { o.ForgetInode(i) })
 	}
 	n.onlyReaders = writes && !flush && (n.onlyReaders || !n.shared)
 	n.shared, n.askedAt, n.alone = true, time.Now(), metacache.Grant{}
@@ -155,9 +155,9 @@ func (c *Client) shareFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack, flush bool) 
 	done := make(chan struct{})
 	c.wg.Go(func() {
 		defer close(done)
-		c.above(func(o Observer) { o.ForgetInode(i) }) // with what was stored through mappings
+		c.frontEnd.invalidate(func(o Observer) { o.ForgetInode(i) }) // with what was stored through mappings
 		if flush && drained != nil {
-			c.awaitAbove(drained, shareWait)
+			c.frontEnd.await(drained, shareWait)
 		}
 		// Writes that arrive meanwhile already see that the file is shared.
 		if err := session.RetryWhileFull(func() error { return n.flush(c.ctx) }); err != nil {

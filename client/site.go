@@ -12,7 +12,7 @@ import (
 const replicatedDelay = 10 * time.Millisecond
 
 // commitDelay returns how long a change may wait for its commit, given the usual time.
-func (c *Client) commitDelay(usual time.Duration) time.Duration {
+func (c *core) commitDelay(usual time.Duration) time.Duration {
 	if c.maps.Current().Settings.Replicated {
 		return min(usual, replicatedDelay)
 	}
@@ -21,7 +21,7 @@ func (c *Client) commitDelay(usual time.Duration) time.Duration {
 
 // readOnly reports whether the site refuses changes. The leader enforces that for all but
 // write-backs, so the client must not buffer any.
-func (c *Client) readOnly() bool { return c.maps.Current().Settings.ReadOnly }
+func (c *core) readOnly() bool { return c.maps.Current().Settings.ReadOnly }
 
 // opensAsWriter reports whether the leader is told that an inode is open for writing. A read-only
 // site would refuse that, also for a reader of a file whose writer was open before the demotion.

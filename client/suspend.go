@@ -39,11 +39,11 @@ func (c *Client) quiesce(ctx context.Context) error {
 			return err
 		}
 		for _, n := range all {
-			n.leave()
+			n.startReturn()
 		}
 		for _, n := range all {
 			n.mu.Lock()
-			err := n.waitLocked(ctx, func() bool { return n.own == ownNone })
+			err := n.waitLocked(ctx, func() bool { return n.lease == leaseNone })
 			n.mu.Unlock()
 			if err != nil {
 				return err
@@ -61,10 +61,7 @@ func (c *Client) quiesce(ctx context.Context) error {
 }
 
 func (c *Client) isQuiet() bool {
-	c.behind.mu.Lock()
-	asking := c.behind.asking
-	c.behind.mu.Unlock()
-	return !asking && !c.locks.InUse() && !c.holds.sending() && !slices.ContainsFunc(c.inodes.all(), (*inode).kept)
+	return !c.queue.fetching() && !c.locks.InUse() && !c.holds.sending() && !slices.ContainsFunc(c.inodes.all(), (*inode).kept)
 }
 
 // saveState describes a client whose goroutines have ended.
@@ -74,14 +71,14 @@ func (c *Client) saveState() *savedSession {
 		Version: savedSessionVersion, Cluster: c.ClusterID(), Identity: c.ClusterIdentity(), BootNS: c.leases.Now(),
 		Session: s.ID, ReplacedNS: unixNS(s.ReplacedAt), NextSeq: s.NextSeq, NextStripe: s.NextStripe,
 		SpaceUsed: s.SpaceUsed, SpaceLimit: s.SpaceLimit, Locks: c.locks.Save(),
-		Unreleased: append(c.holds.interrupted, c.inherited.unreleased...), LostNames: map[cfs.Ino]savedError{}, OtherLostNames: saveLoss(c.lostNames.rest),
+		Unreleased: append(c.holds.interrupted, c.inherited.unreleased...), LostNames: map[cfs.Ino]savedError{}, OtherLostNames: saveLoss(c.writeBehind.lostNames.rest),
 	}
-	for _, r := range c.behind.numbers {
+	for _, r := range c.queue.inos {
 		if r.sess.ID == s.ID && r.first < r.end {
 			st.Inos = append(st.Inos, [2]cfs.Ino{r.first, r.end})
 		}
 	}
-	for i, l := range c.lostNames.of {
+	for i, l := range c.writeBehind.lostNames.of {
 		st.LostNames[i] = saveLoss(l)
 	}
 	for _, n := range c.inodes.all() {

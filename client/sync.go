@@ -23,7 +23,7 @@ func (c *Client) commitAll(ctx context.Context, all []*inode) error {
 	for _, n := range all {
 		n.sealAll()
 	}
-	err := c.await(ctx, true)
+	err := c.queue.await(ctx, true)
 	for _, n := range all {
 		err = cmp.Or(err, n.flush(ctx))
 	}
@@ -37,7 +37,7 @@ func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
 		return
 	}
 	c.closed.commitAtClose()
-	if o := c.observer.Load(); o != nil {
+	if o := c.frontEnd.observer.Load(); o != nil {
 		if d, ok := (*o).(Drainer); ok {
 			if err := d.Drain(c.ctx); err != nil && c.ctx.Err() == nil {
 				c.log.Warn("failed to write back closed files for a snapshot or backup", "err", err)

@@ -15,13 +15,12 @@ const tableShards = 64
 // inodeTable is the inodes that are open here, that this session owns, or that have something that is not committed, or a
 // failure that nobody has been told of.
 type inodeTable struct {
-	shard [tableShards]struct {
+	client *Client // for new inodes
+	shard  [tableShards]struct {
 		mu sync.Mutex // before inode.mu
 		m  map[cfs.Ino]*inode
 	}
-	open    atomic.Int64 // inodes with references
-	owned   atomic.Int64
-	leaving atomic.Int64 // of those that are owned
+	open atomic.Int64 // inodes with references
 	// mourned are those that stay for a failure alone.
 	mourned atomic.Int64
 }
@@ -142,11 +141,11 @@ func (t *inodeTable) isOpenOnce(n *inode) bool {
 	return n.refs == 1
 }
 
-// at is the shared state of an inode, made where there is none.
-func (c *Client) at(m map[cfs.Ino]*inode, i cfs.Ino) *inode {
+// getLocked returns the entry of an inode in its shard m, and creates it if necessary.
+func (t *inodeTable) getLocked(m map[cfs.Ino]*inode, i cfs.Ino) *inode {
 	n := m[i]
 	if n == nil {
-		n = &inode{c: c, ino: i, moved: make(chan struct{}), order: newOrder()}
+		n = &inode{c: t.client, ino: i, moved: make(chan struct{}), order: newOrder()}
 		m[i] = n
 	}
 	return n
@@ -156,7 +155,7 @@ func (c *Client) at(m map[cfs.Ino]*inode, i cfs.Ino) *inode {
 func (c *Client) open(i cfs.Ino) *inode {
 	m, unlock := c.inodes.lock(i)
 	defer unlock()
-	n := c.at(m, i)
+	n := c.inodes.getLocked(m, i)
 	c.ref(n)
 	return n
 }

@@ -170,56 +170,6 @@ func TestAllocationIsBounded(t *testing.T) {
 	}
 }
 
-// Who waits for names often comes again: the next command waits a little for those whom the last one has let go, and for nobody else.
-func TestWaitersComeAgain(t *testing.T) { synctest.Test(t, testWaitersComeAgain) }
-
-func testWaitersComeAgain(t *testing.T) {
-	b := newBehind(true)
-	push := func(wait bool) {
-		b.next++
-		b.queue = append(b.queue, &pending{num: b.next})
-		if wait {
-			b.expedite(b.next)
-		}
-	}
-	waits := func() bool { return b.growFor(time.Now()) > 0 }
-	push(true)
-	if waits() {
-		t.Fatal("a command waits though nobody has been let go")
-	}
-	if len(b.take()) != 1 {
-		t.Fatal("nothing is sent")
-	}
-	push(true) // while that is on its way
-	push(true)
-	b.began = b.began.Add(-time.Hour) // it took long
-	b.ended(1)
-	if !waits() {
-		t.Error("the third is not waited for")
-	}
-	push(true)
-	if waits() {
-		t.Error("a command waits though all are there")
-	}
-	if len(b.take()) != 3 {
-		t.Fatal("not all are sent")
-	}
-	b.ended(3)
-	push(true)
-	b.rejoin = time.Now()
-	if waits() {
-		t.Error("who does not come is waited for")
-	}
-	if len(b.take()) != 1 {
-		t.Fatal("nothing is sent")
-	}
-	b.ended(1)
-	push(false)
-	if b.growFor(time.Now().Add(gatherFor)) < gatherFor/2 {
-		t.Error("what nobody waits for does not wait for more")
-	}
-}
-
 func TestExtentRunsAreBounded(t *testing.T) {
 	var runs extentRuns
 	n := new(inode)

@@ -14,8 +14,8 @@ const maxMethods = 80
 // may only be lowered, and no type may be added.
 var largeTypes = map[string]int{
 	"admin.Client":                       120,
-	"client.Client":                      259,
-	"client.inode":                       121,
+	"client.Client":                      157,
+	"client.inode":                       120,
 	"cluster.Cluster":                    85,
 	"deploy/internal/aws.Provider":       81,
 	"fuse.fileSystem":                    104,
@@ -23,7 +23,7 @@ var largeTypes = map[string]int{
 	"node.Node":                          94,
 	"nvme.Log":                           93,
 	"raftmeta.Node":                      108,
-	"raftmeta/fsm.tx":                    420,
+	"raftmeta/fsm.tx":                    159,
 }
 
 // typeSizes reports the types with too many methods, and the entries of limits that no type needs.

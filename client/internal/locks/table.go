@@ -18,9 +18,10 @@ type Config struct {
 	Query   func(context.Context, *cfs.Query) (*cfs.Answer, error)
 	Wait    func(context.Context, cfs.Ino, cfs.Lock) error // see session.Manager.WaitLock
 	Flush   func(context.Context, cfs.Ino) error           // commits a file's dirty data
-	Lost    func(*session.Session)                         // called if a session expires during a request
-	Go      func(func())                                   // starts a goroutine
-	Logger  *slog.Logger
+	// called if a session expires during a request
+	Lost   func(*session.Session)
+	Go     func(func()) // starts a goroutine
+	Logger *slog.Logger
 }
 
 // Table has the owners that hold or request locks. The cluster's limit on locks bounds its size.

@@ -34,12 +34,13 @@ type Cache struct {
 }
 
 type shard struct {
-	mu        sync.Mutex
-	attrs     twogen.Map[cfs.Ino, cachedAttr]
-	names     twogen.Map[nameKey, cachedName]
-	values    twogen.Map[ValueKey, Value]
-	opened    twogen.Map[cfs.Ino, Open]
-	noXattrs  twogen.Map[cfs.Ino, uint64] // the generation at which an inode had no extended attributes
+	mu     sync.Mutex
+	attrs  twogen.Map[cfs.Ino, cachedAttr]
+	names  twogen.Map[nameKey, cachedName]
+	values twogen.Map[ValueKey, Value]
+	opened twogen.Map[cfs.Ino, Open]
+	// the generation at which an inode had no extended attributes
+	noXattrs  twogen.Map[cfs.Ino, uint64]
 	listings  map[cfs.Ino]*listing
 	attrSlots [shardSlots]slot
 	nameSlots [shardSlots]slot

@@ -115,7 +115,8 @@ func TestListings(t *testing.T) {
 	know := func(cfs.Ino, string) (cfs.Ino, bool) { return 0, true }
 	create := c.Begin(Grant{}, []cfs.Op{{Kind: cfs.OpCreate, Dir: 7, Name: "a"}}, know)
 	unlink := c.Begin(Grant{}, []cfs.Op{{Kind: cfs.OpUnlink, Dir: 7, Name: "a"}}, know)
-	unlink.End([]cfs.Result{{Attr: cfs.Attr{Ino: 9, Gen: 6}, Dir: cfs.Attr{Ino: 7, Gen: 6}}}, false) // overtakes the reply to the create
+	// overtakes the reply to the create
+	unlink.End([]cfs.Result{{Attr: cfs.Attr{Ino: 9, Gen: 6}, Dir: cfs.Attr{Ino: 7, Gen: 6}}}, false)
 	create.End([]cfs.Result{{Attr: cfs.Attr{Ino: 9, Gen: 5}, Dir: cfs.Attr{Ino: 7, Gen: 5}}}, false)
 	if i, ok := c.Listed(7, "a", 1, true); !ok || i != 0 {
 		t.Errorf("a reply that came late won: %d, %v", i, ok)

@@ -105,7 +105,8 @@ func (r *Worker) pass(ctx context.Context) (rewritten int, err error) {
 	}
 	full := q.Index == 0
 	for first := true; ; first = false {
-		if r.mover.Sessions.MetadataFull.Load() { // No swap could be committed, so new stripes would be garbage.
+		// No swap could be committed, so new stripes would be garbage.
+		if r.mover.Sessions.MetadataFull.Load() {
 			return rewritten, nil
 		}
 		start := time.Now()

@@ -1,0 +1,173 @@
+package client
+
+import (
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perm"
+)
+
+// attrDelta is a sequence of attribute changes, coalesced into one.
+type attrDelta struct {
+	mask cfs.SetMask
+	attr cfs.Attr
+}
+
+func (f *attrDelta) size() uint64 {
+	if f.mask&cfs.SetSize == 0 {
+		return 0
+	}
+	return f.attr.Size
+}
+
+// apply makes the change to a. The size and the ctime only grow, because a may already include a
+// later change.
+func (f *attrDelta) apply(a *cfs.Attr) {
+	if f.mask&cfs.SetKillPriv != 0 {
+		a.Mode = perm.ClearSetID(a.Mode, true)
+	}
+	setIf(f.mask, cfs.SetMode, &a.Mode, a.Mode&cfs.ModeType|f.attr.Mode&cfs.ModePerm)
+	setIf(f.mask, cfs.SetUID, &a.UID, f.attr.UID)
+	setIf(f.mask, cfs.SetGID, &a.GID, f.attr.GID)
+	setIf(f.mask, cfs.SetAtime, &a.AtimeNS, f.attr.AtimeNS)
+	setIf(f.mask, cfs.SetMtime, &a.MtimeNS, f.attr.MtimeNS)
+	setIf(f.mask, cfs.SetCtime, &a.CtimeNS, max(a.CtimeNS, f.attr.CtimeNS))
+	setIf(f.mask, cfs.SetSize, &a.Size, max(a.Size, f.attr.Size))
+}
+
+// add appends a change. mode is the inode's mode before it.
+func (f *attrDelta) add(mask cfs.SetMask, a *cfs.Attr, mode uint32, now int64) {
+	if mask&cfs.SetKillPriv != 0 { // it applies to the current mode; capabilities go in any order
+		f.mask |= cfs.SetKillPriv
+		if mask&cfs.SetMode == 0 && f.mask&cfs.SetMode != 0 {
+			f.attr.Mode = perm.ClearSetID(mode, true)
+		}
+	}
+	if mask&cfs.SetMode != 0 {
+		f.attr.Mode = a.Mode & cfs.ModePerm
+		if mask&cfs.SetKillPriv != 0 {
+			f.attr.Mode = perm.ClearSetID(f.attr.Mode, true)
+		}
+	}
+	setIf(mask, cfs.SetUID, &f.attr.UID, a.UID)
+	setIf(mask, cfs.SetGID, &f.attr.GID, a.GID)
+	setIf(mask, cfs.SetSize, &f.attr.Size, a.Size)
+	setIf(mask, cfs.SetAtime, &f.attr.AtimeNS, a.AtimeNS)
+	setIf(mask, cfs.SetAtimeNow, &f.attr.AtimeNS, now)
+	setIf(mask, cfs.SetSize, &f.attr.MtimeNS, now)
+	setIf(mask, cfs.SetMtime, &f.attr.MtimeNS, a.MtimeNS)
+	setIf(mask, cfs.SetMtimeNow, &f.attr.MtimeNS, now)
+	f.attr.CtimeNS = max(f.attr.CtimeNS, now)
+	f.mask |= mask&(cfs.SetMode|cfs.SetUID|cfs.SetGID|cfs.SetSize|cfs.SetAtime|cfs.SetMtime) | cfs.SetCtime
+	if mask&cfs.SetAtimeNow != 0 {
+		f.mask |= cfs.SetAtime
+	}
+	if mask&(cfs.SetMtimeNow|cfs.SetSize) != 0 {
+		f.mask |= cfs.SetMtime
+	}
+}
+
+// followedBy returns the combination of f and a later delta.
+func (f attrDelta) followedBy(later attrDelta) attrDelta {
+	a := f.attr
+	later.apply(&a)
+	if later.mask&cfs.SetKillPriv != 0 && later.mask&cfs.SetMode == 0 && f.mask&cfs.SetMode != 0 {
+		a.Mode = perm.ClearSetID(f.attr.Mode, true)
+	}
+	return attrDelta{f.mask | later.mask, a}
+}
+
+// ops returns the operations that commit the delta. Privileges are cleared first, because the mode
+// may restore some. A size that the file has outgrown is omitted.
+func (f *attrDelta) ops(i cfs.Ino, size uint64, mtimeNS int64) []cfs.Op {
+	var ops []cfs.Op
+	mask, a := f.mask&^(cfs.SetKillPriv|cfs.SetCtime), f.attr
+	if mask&cfs.SetSize != 0 && f.attr.Size <= size {
+		mask &^= cfs.SetSize
+	}
+	if mask&(cfs.SetSize|cfs.SetMtime) == cfs.SetSize {
+		mask, a.MtimeNS = mask|cfs.SetMtime, mtimeNS // of the write after it
+	}
+	if f.mask&cfs.SetKillPriv != 0 {
+		ops = append(ops, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetKillPriv, AtNS: a.CtimeNS})
+	}
+	return append(ops, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: mask, Attr: a, AtNS: a.CtimeNS})
+}
+
+// deferrableAttrs are the attributes of a file whose changes may be deferred.
+const deferrableAttrs = cfs.SetMode | cfs.SetUID | cfs.SetGID | cfs.SetAtime | cfs.SetMtime | cfs.SetAtimeNow | cfs.SetMtimeNow |
+	cfs.SetKillPriv | cfs.SetSize
+
+func setIf[T any](mask, bit cfs.SetMask, to *T, v T) {
+	if mask&bit != 0 {
+		*to = v
+	}
+}
+
+// deferAttrs applies an attribute change in memory, if the file is exclusively leased and the
+// change can neither fail nor shrink it.
+func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr) (cfs.Attr, bool) {
+	if !n.order.TryAcquire(orderShared) { // the direct path waits for it
+		return cfs.Attr{}, false
+	}
+	defer n.order.Release(orderShared)
+	alive := n.c.leases.State().ExclusiveUntil
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.lease != leaseHeld || n.isDir || n.gone || mask&^deferrableAttrs != 0 || n.c.leases.Now() >= alive {
+		return cfs.Attr{}, false
+	}
+	// A due delta waits for the writes before it, so extending it after each write would starve it.
+	if n.pendingDue && n.seq > n.pendingSeq || n.c.cache.OutcomeUnknown(n.ino) {
+		return cfs.Attr{}, false
+	}
+	if mask&cfs.SetSize != 0 && (a.Size < n.sizeLocked() || a.Size > cfs.MaxFileSize) {
+		return cfs.Attr{}, false
+	}
+	now := time.Now()
+	if n.pendingAttrs.mask == 0 {
+		n.pendingSince = now
+	}
+	n.pendingAttrs.add(mask, a, n.overlayLocked().Mode, now.UnixNano())
+	if n.pendingAttrs.mask&cfs.SetMtime != 0 && mask&(cfs.SetSize|cfs.SetMtime|cfs.SetMtimeNow) != 0 {
+		n.mtimeNS = n.pendingAttrs.attr.MtimeNS
+	}
+	n.pendingSeq = n.seq
+	n.attrChanges++
+	if n.lastUsed = now; n.writers == 0 {
+		n.commitSoonLocked()
+	}
+	return n.overlayLocked(), true
+}
+
+// hasPendingAttrs reports whether attribute changes are deferred or in flight.
+func (n *inode) hasPendingAttrs() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.pendingAttrs.mask|n.sentAttrs.mask != 0
+}
+
+// commitAttrsLocked starts the commit of the deferred changes, and of the writes before them.
+func (n *inode) commitAttrsLocked() {
+	if n.pendingAttrs.mask != 0 {
+		n.pendingDue = true
+		n.sealLocked(func(k *chunk) bool { return k.seq <= n.pendingSeq })
+		n.kickLocked()
+	}
+}
+
+// requeueAttrsLocked defers the changes of a failed commit again. A later write keeps its mtime.
+func (n *inode) requeueAttrsLocked() {
+	if n.sentAttrs.mask&cfs.SetMtime != 0 && n.mtimeNS != n.sentAttrs.attr.MtimeNS {
+		n.sentAttrs.mask &^= cfs.SetMtime
+	}
+	n.pendingAttrs = n.sentAttrs.followedBy(n.pendingAttrs)
+	n.commitAttrsLocked()
+}
+
+// dropPendingLocked discards the attribute changes that have not been sent.
+func (e *exclusiveState) dropPendingLocked() {
+	if e.pendingAttrs = (attrDelta{}); e.sentAttrs.mask == 0 {
+		e.attrChangesDone = e.attrChanges
+	}
+}

@@ -1,0 +1,169 @@
+package client
+
+import (
+	"context"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/metacache"
+	"github.com/claudefs/claudefs/client/internal/session"
+)
+
+// mayCreate reports whether this kind of create can be queued.
+func (wb *writeBehind) mayCreate(cred cfs.Cred, op *cfs.Op) bool {
+	if !wb.cfg.WriteBehind || cred.Enforce || !cfs.ValidName(op.Name) {
+		return false
+	}
+	switch op.Attr.Mode & cfs.ModeType {
+	case cfs.ModeRegular, cfs.ModeDir:
+		return wb.exclusive.mayHold(op.Attr.Mode)
+	case cfs.ModeSymlink:
+		return len(op.Value) > 0 && len(op.Value) <= cfs.MaxSymlink
+	}
+	return false
+}
+
+// create queues a create if the name is known to be free and the directory has no default ACL.
+func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a cfs.Attr, ok bool, err error) {
+	if !wb.mayCreate(cred, &op) {
+		return a, false, nil
+	}
+	if i, known := wb.local.name(op.Dir, op.Name); !known || i != 0 {
+		return a, false, nil
+	}
+	d := wb.inodes.find(op.Dir)
+	if d == nil || !d.holdsLease() || !wb.lacksDefaultACL(ctx, d) {
+		return a, false, nil
+	}
+	if wb.hasQuotas() && d.admit(ctx, cfs.Room{Inodes: 1}, nil) != nil {
+		return a, false, nil // The leader decides.
+	}
+	if err := wb.queue.awaitCondition(ctx, wb.queue.mayCreateLocked); err != nil {
+		return a, false, err
+	}
+	wb.mu.Lock()
+	defer wb.mu.Unlock()
+	s := wb.sessions.Current()
+	if op.Ino = wb.queue.peekIno(s); op.Ino == 0 {
+		return a, false, nil
+	}
+	var n *inode
+	if t := op.Attr.Mode & cfs.ModeType; t != cfs.ModeSymlink {
+		n = wb.exclusive.newInode(op.Ino, s, t == cfs.ModeDir)
+	}
+	a, ok = wb.queueCreate(d, n, s, cred, op)
+	if n != nil && !ok {
+		n.mu.Lock()
+		n.dropLeaseLocked()
+		n.mu.Unlock()
+		wb.inodes.settle(n)
+	}
+	if ok && a.IsDir() {
+		wb.cache.NewListing(a.Ino, op.Dir, wb.cache.Clock())
+	}
+	return a, ok, nil
+}
+
+// queueCreate applies op to the directory d and the new inode n. The caller holds wb.mu.
+func (wb *writeBehind) queueCreate(d, n *inode, s *session.Session, cred cfs.Cred, op cfs.Op) (a cfs.Attr, ok bool) {
+	st := wb.leases.State()
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.mayQueueLocked(s, st) {
+		return a, false
+	}
+	dir := d.overlayLocked()
+	if dir.Nlink >= cfs.MaxDirLinks || !d.queued.noDefaultACL {
+		return a, false
+	}
+	op.AtNS = changeTime(dir.CtimeNS)
+	op.Exclusive = true
+	a = createdAttr(&op, &dir, s.ID)
+	a.Volume, _ = d.volumeLocked(0)
+	p := &queuedOp{sess: s, cred: cred, op: op, effects: []effect{{ino: op.Dir, n: d, isDir: true}, {ino: op.Ino, n: n}}}
+	if a.IsDir() {
+		p.effects[0].links = 1
+	}
+	if n != nil { // no other goroutine knows it yet
+		n.mu.Lock()
+		n.attr, n.volumeSeen = a, volumeSeen{a.Volume, max(d.attr.Gen, d.volumeSeen.version)}
+		n.queued.ops = 1
+		n.mu.Unlock()
+	}
+	ok = wb.push(p, func() bool {
+		return wb.cache.SwapEntry(op.Dir, op.Name, 0, metacache.Entry{Ino: op.Ino, Mode: a.Mode & cfs.ModeType})
+	})
+	if !ok {
+		if n != nil {
+			n.mu.Lock()
+			n.queued.ops = 0
+			n.mu.Unlock()
+		}
+		return a, false
+	}
+	wb.queue.useIno(op.Ino)
+	d.entryChangedLocked(p.effects[0].links, op.AtNS)
+	return a, true
+}
+
+// lacksDefaultACL reports whether a directory is known to have no default ACL. It queries that
+// once.
+func (wb *writeBehind) lacksDefaultACL(ctx context.Context, d *inode) bool {
+	look := func() (plain, changing bool) {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		return d.queued.noDefaultACL, d.queued.aclSets > 0
+	}
+	plain, changing := look()
+	if plain || changing {
+		return plain
+	}
+	if _, err := wb.getXattr(ctx, d.ino, cfs.XattrACLDefault); cfs.KindOf(err) != cfs.NoAttr {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.lease == leaseHeld && d.queued.aclSets == 0 {
+		d.queued.noDefaultACL = true
+	}
+	return d.queued.noDefaultACL
+}
+
+// changesACL records that a command may change a default ACL, until over is called.
+func (wb *writeBehind) changesACL(i cfs.Ino, name string) (over func()) {
+	n := wb.inodes.find(i)
+	if name != cfs.XattrACLDefault || n == nil {
+		return func() {}
+	}
+	by := func(d int) {
+		n.mu.Lock()
+		defer n.mu.Unlock()
+		n.queued.noDefaultACL = false
+		n.queued.aclSets += d
+	}
+	by(1)
+	return func() { by(-1) }
+}
+
+// createdAttr returns the attributes that the cluster will give a new inode, if no default ACL
+// applies.
+func createdAttr(op *cfs.Op, dir *cfs.Attr, s cfs.SessionID) cfs.Attr {
+	a := cfs.Attr{Ino: op.Ino, Mode: op.Attr.Mode & (cfs.ModeType | cfs.ModePerm), Nlink: 1, UID: op.Attr.UID, GID: op.Attr.GID, Map: 1,
+		AtimeNS: op.AtNS, MtimeNS: op.AtNS, CtimeNS: op.AtNS, BtimeNS: op.AtNS}
+	if dir.Mode&cfs.ModeSetgid != 0 {
+		if a.GID = dir.GID; a.IsDir() {
+			a.Mode |= cfs.ModeSetgid
+		}
+	}
+	switch a.Mode & cfs.ModeType {
+	case cfs.ModeSymlink:
+		a.Size = uint64(len(op.Value))
+		return a
+	case cfs.ModeDir:
+		a.Nlink, a.Size = 2, cfs.BlockSize
+	}
+	a.Mode &^= op.Flags & 0o777
+	if op.Lease {
+		a.Owner = s
+	}
+	return a
+}

@@ -1,0 +1,92 @@
+package client
+
+import (
+	"context"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// flushBeforeReplace commits a file that is about to be renamed over another, so that one of them
+// is whole after a crash even without fsync. If that fails, so does the rename, but only once,
+// because the file may be rewritten without an fsync.
+func (c *Client) flushBeforeReplace(ctx context.Context, op *cfs.Op) error {
+	if op.Flags != 0 {
+		return nil
+	}
+	i, known := c.local.name(op.Dir, op.Name)
+	if !known && !slices.ContainsFunc(c.inodes.all(), (*inode).incomplete) {
+		return nil
+	}
+	if !known {
+		a, err := c.Lookup(ctx, op.Dir, op.Name)
+		if err != nil {
+			return nil // the rename will report it
+		}
+		i = a.Ino
+	}
+	n := c.inodes.find(i)
+	if n == nil || !n.incomplete() {
+		return nil
+	}
+	if old, known := c.local.name(op.NewDir, op.NewName); known && old == 0 {
+		return nil
+	}
+	if err := n.flush(ctx); err != nil {
+		return err
+	}
+	defer c.inodes.settle(n) // only the error may have kept it in the table
+	return n.untold()
+}
+
+// incomplete reports whether a file has dirty data, or has lost data without a report.
+func (n *inode) incomplete() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.dirtyLocked() || !n.isDir && n.lost.err != nil && !n.told
+}
+
+// renameNow commits a rename before it returns. The reply omits the moved inodes, and no recall
+// invalidates an inode under this session's exclusive lease, so their ctime is updated here.
+func (c *Client) renameNow(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
+	from, to := cfs.Link{Dir: op.Dir, Name: op.Name}, cfs.Link{Dir: op.NewDir, Name: op.NewName}
+	type move struct {
+		to    cfs.Link
+		ino   cfs.Ino
+		known bool
+	}
+	i, known := c.local.name(from.Dir, from.Name)
+	moves := []move{{to, i, known}}
+	if op.Flags == cfs.RenameExchange {
+		i, known = c.local.name(to.Dir, to.Name)
+		moves = append(moves, move{from, i, known})
+	}
+	res, err := c.doHolding(ctx, cred, op, to.Dir, to.Name)
+	if err != nil || from == to || c.exclusive.held.Load() == 0 {
+		return err
+	}
+	for _, m := range moves {
+		if n := c.inodes.find(m.ino); m.known && (n == nil || n.renamedIn(&res.Dir)) {
+			continue
+		}
+		if _, err := c.lookup(ctx, m.to.Dir, m.to.Name); err != nil { // the rename has still succeeded
+			c.log.Debug("failed to fetch the attributes of a renamed inode", "name", m.to.Name, "err", err)
+		}
+	}
+	return nil
+}
+
+// renamedIn takes the ctime of a renamed inode from its directory. It returns false if only the
+// leader knows the result: a commit is in flight, or both names may have been links to the inode.
+func (n *inode) renamedIn(dir *cfs.Attr) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	switch {
+	case n.lease == leaseNone || n.attr.Gen >= dir.Gen:
+	case n.away || !n.isDir && n.attr.Nlink > 1:
+		return false
+	default:
+		n.attr.CtimeNS = dir.CtimeNS
+	}
+	return true
+}

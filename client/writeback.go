@@ -1,0 +1,79 @@
+package client
+
+import (
+	"context"
+	"time"
+
+	"github.com/claudefs/claudefs/internal/invariants"
+)
+
+// runWriteBack commits old dirty data and returns idle leases, until the client ends.
+func (c *Client) runWriteBack() {
+	tick := time.NewTicker(commitAfter / 5)
+	defer tick.Stop()
+	for {
+		select {
+		case <-c.ctx.Done():
+			return
+		case <-c.memory.pressure:
+			for _, n := range c.inodes.all() {
+				n.sealAll()
+			}
+		case <-c.exclusive.crowded:
+			c.exclusive.returnOldest()
+		case now := <-tick.C:
+			for _, n := range c.inodes.all() {
+				c.exclusive.age(n, now)
+			}
+		}
+	}
+}
+
+// flushAll commits everything, and returns the first error. If leave is set, it also returns all
+// exclusive leases.
+func (c *Client) flushAll(ctx context.Context, leave bool) error {
+	c.ending.Store(leave)
+	first := c.queue.await(ctx, true)
+	all := c.inodes.all()
+	for i := range all {
+		n := c.open(all[i].ino) // keeps its error for this caller; the entry may be a new one
+		all[i] = n
+		if leave {
+			n.startReturn()
+		}
+		n.sealAll()
+	}
+	for _, n := range all {
+		err := n.flush(ctx)
+		if err == nil {
+			n.mu.Lock()
+			err = n.waitLocked(ctx, func() bool { return n.lease == leaseNone || !leave })
+			n.mu.Unlock()
+		}
+		if err == nil {
+			err = n.untold()
+		}
+		if first == nil {
+			first = err
+		}
+		c.release(n)
+	}
+	return first
+}
+
+// mayDefer reports whether a close may skip the commit. If a device is full, close must report
+// ENOSPC.
+func (n *inode) mayDefer() bool { return n.holdsLease() && !n.c.stripes.AnyFull() }
+
+// checkWriteBackLocked asserts invariants 1 to 4 of the package doc.
+func checkWriteBackLocked(n *inode) {
+	previous := &chunk{state: chunkCommitting}
+	for _, k := range n.chunks {
+		invariants.Check(previous.seq < k.seq && k.state != chunkDropped && k.slab != nil, "inode %d: chunk %d after %d is in state %d", n.ino, k.seq, previous.seq, k.state)
+		invariants.Check(k.state != chunkCommitting || n.committing && previous.state == chunkCommitting, "inode %d: chunk %d commits out of order", n.ino, k.seq)
+		previous = k
+	}
+	invariants.Check(n.attrChangesDone == n.attrChanges || n.attrChangesDone < n.attrChanges && n.pendingAttrs.mask|n.sentAttrs.mask != 0,
+		"inode %d: %d of %d attribute changes are done, and none is left", n.ino, n.attrChangesDone, n.attrChanges)
+	invariants.Check((n.lease == leaseNone) == (n.leaseSession == nil) && n.queued.ops >= 0, "inode %d: lease status %d, %d queued operations", n.ino, n.lease, n.queued.ops)
+}
