@@ -60,7 +60,7 @@ type inode struct {
 	gone       bool          // it has no name, and a command of ours took it
 	dropped    bool          // what was written to it has been dropped: it is gone, and nobody has it open
 	wroteNS    int64         // the last write, whatever the times have been set to since
-	moved      chan struct{} // closed and replaced when chunks or folded changes leave, or the ownership does
+	moved      chan struct{} // closed and replaced when chunks or deferred attributes leave, or the exclusive lease ends
 	scheduled  bool          // it is in Client.closed
 	stalls     uint64        // puts that found no space; their data stays dirty and is retried
 	// The last session that expired while it held locks on the inode, and when that was noticed.

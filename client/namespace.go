@@ -95,8 +95,8 @@ func (c *Client) overlay(ctx context.Context, a cfs.Attr, before *inode) (cfs.At
 	return c.local.accesses.over(a), nil
 }
 
-// SetAttr changes the attributes that mask names. Those of what this client owns it may keep back,
-// where a kernel has checked that the change is allowed.
+// SetAttr changes the attributes in mask. Under an exclusive lease it may defer the change, if a
+// kernel has checked the permissions.
 func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs.SetMask, a cfs.Attr) (cfs.Attr, error) {
 	op := cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: mask, Attr: a}
 	if mask&(cfs.SetAtime|cfs.SetAtimeNow) != 0 {
@@ -104,7 +104,7 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 	}
 	n := c.inodes.find(i)
 	if mask&cfs.SetSize != 0 && (n == nil || !n.leaseOutstanding() && !c.inodes.isOpen(n)) {
-		// Others may keep back what they have written before, and an open has them commit it.
+		// Other clients may have buffered earlier writes. An open makes them commit.
 		f, err := c.Open(ctx, i, unix.O_WRONLY)
 		if err != nil {
 			return cfs.Attr{}, err
@@ -138,7 +138,7 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 	return out, err
 }
 
-// resized takes note of a change of size that was not kept back: mostly the file has got shorter.
+// resized records a change of size that was not deferred, which is usually a truncation.
 func (n *inode) resized() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -381,8 +381,8 @@ func (c *Client) lostName(a *cfs.Attr, held bool) {
 	}
 }
 
-// Value asks for a value of an inode, or takes it from the cache. Changes of attributes that are kept back
-// may change it too: they go first.
+// cachedValue returns a value from the cache or the leader. Deferred attribute changes may affect
+// it, so they are committed first.
 func (c *Client) cachedValue(ctx context.Context, k metacache.ValueKey) (metacache.Value, error) {
 	if n := c.inodes.find(k.Ino); n != nil && n.hasPendingAttrs() {
 		if err := n.flush(ctx); err != nil {
