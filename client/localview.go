@@ -119,7 +119,7 @@ func (v *localView) listedAttr(dir cfs.Ino, p *metacache.Page, e *cfs.Dirent) *c
 	return &a
 }
 
-// HasNoXattrs reports whether an inode is known to have no extended attributes: a listing has shown
+// hasNoXattrs reports whether an inode is known to have no extended attributes: a listing has shown
 // that, or this client has created the inode without any and still has its exclusive lease.
 func (v *localView) hasNoXattrs(i cfs.Ino) bool {
 	a, ok := v.attr(i)

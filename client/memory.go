@@ -74,7 +74,7 @@ func (m *memory) get(ctx context.Context, n int) (*slab, error) {
 	}
 }
 
-// InUse returns the size of the slabs that have been handed out.
+// inUse returns the size of the slabs that have been handed out.
 func (m *memory) inUse() uint64 {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -326,7 +326,7 @@ func (s *windowScan) add(w *window, x *cfs.Extent, off, end uint64) {
 	w.device += uint64(g.ShardSize(s.last.Len)) * uint64(g.Total()) * (end - off) / s.last.Live
 }
 
-// IsShared loads the stripe of a row into s.last, and reports whether rewriting the row would not
+// isShared loads the stripe of a row into s.last, and reports whether rewriting the row would not
 // free its space.
 func (s *windowScan) isShared(x *cfs.Extent) bool {
 	if ref := schema.RefOf(x); ref != s.lastRef {

@@ -15,13 +15,13 @@ import (
 // maxSpacePoll is the longest pause between two requests for space on behalf of a blocked writer.
 const maxSpacePoll = 50 * time.Millisecond
 
-// Credit is a session's reservation of device space. A write is accepted only if the credit covers
+// credit is a session's reservation of device space. A write is accepted only if the credit covers
 // the most that its shards can take, so a full cluster fails write(2) and not a later commit.
 //
 // The counters are bytes of shards since the session began, and only rise: spent <= used <= limit.
 // Heartbeats report them to the leader, and its replies raise the limit. The zero value is
 // unlimited.
-type Credit struct {
+type credit struct {
 	mu       sync.Mutex
 	enforced bool   // false if the leader does not reserve space
 	spent    uint64 // committed, discarded or returned
@@ -39,7 +39,7 @@ type Credit struct {
 
 // take reserves n bytes and reports whether the credit covered them. refill is true if the caller
 // should request a heartbeat.
-func (s *Credit) take(n uint64) (ok, refill bool) {
+func (s *credit) take(n uint64) (ok, refill bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.enforced && s.used+n > s.limit {
@@ -54,7 +54,7 @@ func (s *Credit) take(n uint64) (ok, refill bool) {
 }
 
 // Spend ends a reservation, after its data has been committed or discarded.
-func (s *Credit) Spend(n uint64) {
+func (s *credit) Spend(n uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.spent += n
@@ -63,14 +63,14 @@ func (s *Credit) Spend(n uint64) {
 
 // request returns the next report for the leader. It asks for the smallest need of a blocked
 // writer, so that a large write that cannot fit does not fail a small one.
-func (s *Credit) request() *wirepb.SpaceRequest {
+func (s *credit) request() *wirepb.SpaceRequest {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.asked++
 	return &wirepb.SpaceRequest{Spent: s.spent, Used: s.used, Limit: max(s.limit, s.used), Need: s.leastNeedLocked()}
 }
 
-func (s *Credit) leastNeedLocked() (least uint64) {
+func (s *credit) leastNeedLocked() (least uint64) {
 	for need := range s.needs {
 		if least == 0 || *need < least {
 			least = *need
@@ -81,7 +81,7 @@ func (s *Credit) leastNeedLocked() (least uint64) {
 
 // grant applies the reply to the last request. It gives back credit beyond twice the share, and
 // credit that is too small for the blocked writers, because another session may be able to use it.
-func (s *Credit) grant(g *wirepb.SpaceGrant) {
+func (s *credit) grant(g *wirepb.SpaceGrant) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.enforced, s.refill = g != nil, false
@@ -102,14 +102,14 @@ func (s *Credit) grant(g *wirepb.SpaceGrant) {
 }
 
 // IsEnforced reports whether the leader reserves space for this session.
-func (s *Credit) IsEnforced() bool {
+func (s *credit) IsEnforced() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.enforced
 }
 
 // blocked reports whether a writer is waiting for credit.
-func (s *Credit) blocked() bool {
+func (s *credit) blocked() bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return len(s.needs) > 0
@@ -202,7 +202,7 @@ func (m *Manager) awaitCredit(ctx context.Context, s *Session, n uint64) (bool, 
 
 // askForSpace requests a heartbeat and waits for the reply, or for one heartbeat interval. It
 // reports whether a request that was made after the call found the cluster full.
-func (m *Manager) askForSpace(ctx context.Context, sp *Credit) (full bool, err error) {
+func (m *Manager) askForSpace(ctx context.Context, sp *credit) (full bool, err error) {
 	sp.mu.Lock()
 	if sp.replied == nil {
 		sp.replied = make(chan struct{})

@@ -24,7 +24,7 @@ type Session struct {
 	// ReplacedAt is when the session replaced one that had expired; zero for the first.
 	ReplacedAt time.Time
 	Replaced   cfs.SessionID // that session, if it was this process's
-	Space      Credit
+	Space      credit
 }
 
 // NextStripeID implements stripeio.IDSource.
@@ -100,7 +100,7 @@ func NewManager(c *Conn, boot func() int64, hooks Hooks) *Manager {
 // Resume makes a saved session the current one.
 func (m *Manager) Resume(st Saved) *Session {
 	s := &Session{ID: st.ID, ReplacedAt: st.ReplacedAt, seqs: newWindow(st.NextSeq), stripes: newWindow(st.NextStripe)}
-	s.Space = Credit{enforced: true, spent: st.SpaceUsed, used: st.SpaceUsed, limit: max(st.SpaceUsed, st.SpaceLimit)}
+	s.Space = credit{enforced: true, spent: st.SpaceUsed, used: st.SpaceUsed, limit: max(st.SpaceUsed, st.SpaceLimit)}
 	if old := m.Current(); old != nil {
 		s.ReplacedAt, s.Replaced = time.Now(), old.ID
 	}

@@ -17,7 +17,7 @@ const (
 	PairingOutbox     = 'o'
 	PairingProvenance = 'p' // stripe
 	PairingCopies     = 'q' // site, stripe
-	PairingSweep      = 'w'
+	pairingSweep      = 'w'
 )
 
 // PairingKey returns the key of a single row of replication, or the prefix of a kind of rows.
@@ -220,7 +220,7 @@ type Sweep struct {
 }
 
 // SweepKey returns the key of the tombstone sweep.
-func SweepKey() []byte { return PairingKey(PairingSweep) }
+func SweepKey() []byte { return PairingKey(pairingSweep) }
 
 // Sweep encodes the tombstone sweep.
 func (e *Encoder) Sweep(s Sweep) []byte {

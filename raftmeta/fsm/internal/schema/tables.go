@@ -195,5 +195,5 @@ func validPairing(k, v []byte) bool {
 	case PairingCopies:
 		return len(k) == len(CopiesKey(repl.Origin{})) && DecodeMessage(v, &CopiesRow{})
 	}
-	return k[1] == PairingSweep && len(k) == 2 && succeeded(DecodeSweep(v))
+	return k[1] == pairingSweep && len(k) == 2 && succeeded(DecodeSweep(v))
 }
