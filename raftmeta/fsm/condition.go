@@ -41,7 +41,7 @@ func (rw *registerWriter) mayHaveLostSuccessor(v cfs.Version) bool {
 	return v.Seen[f.site] < f.lostFrom
 }
 
-// regain removes LostFrom if a control shows that no lost write can meet a newer one any more.
+// regain removes schema.LostFrom if a control shows that no lost write can still meet a newer one.
 // Either the site has synced before it took writes, or both sites have synced.
 func (t *tx) regain(c *repl.Control) {
 	if t.features().lostFrom == 0 || t.Counter(schema.SetAside) != 0 {

@@ -9,7 +9,7 @@ import (
 
 // From cfs.LevelDirectories on, each directory entry has a second row, ordered by cfs.Cookie.
 // Commands maintain that index in every directory. OpReap adds the rows of older entries, in key
-// order, and Unindexed records how far it has come.
+// order, and schema.Unindexed records how far it has come.
 const (
 	// indexBatch is the number of older entries that one OpReap indexes.
 	indexBatch = 1024

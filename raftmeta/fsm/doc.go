@@ -49,7 +49,8 @@
 // # Journal
 //
 // While a consumer is registered, each change to the namespace is recorded with its command. A new
-// operation needs a case in journalWriter.change only if it should have a record of its own kind.
+// operation needs a case in journalWriter.change, unless it only changes extended attributes or
+// deletes inodes.
 //
 // # Permissions
 //

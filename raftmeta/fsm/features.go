@@ -20,11 +20,11 @@ type features struct {
 	registers bool // every register has a version
 	paired    bool
 	readOnly  bool
-	lostFrom  uint64         // see LostFrom
-	outbox    *schema.Outbox // see tx.outbox
+	lostFrom  uint64         // see schema.LostFrom
+	outbox    *schema.Outbox // see view.outboxState
 
-	backupList []*schema.Backup // see tx.backups
-	// searched is the last result of a search by tx.newestIn.
+	backupList []*schema.Backup // see view.backups
+	// searched is the last result of a search by view.newestIn.
 	searched struct {
 		cover schema.Cover
 		id    uint64

@@ -26,7 +26,8 @@ type outboxWriter struct {
 	whole   int        // bytes that count against maxPublished
 }
 
-// outboxState returns the record, which is loaded once for each command. A change needs store.
+// outboxState returns the record, which is loaded once for each command. The caller saves a change
+// with outboxWriter.store.
 func (vw *view) outboxState() *schema.Outbox {
 	f := vw.features()
 	if f.outbox == nil {

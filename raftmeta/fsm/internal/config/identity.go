@@ -140,7 +140,7 @@ func (ed Editor) enrol(holder *cfs.Enrolled) {
 	}
 }
 
-// revoke revokes a key, and deletes the revocations that are older than revokedFor.
+// revoke revokes a key, and deletes the revocations that are older than RevokedFor.
 func (ed Editor) revoke(id string) cfs.Kind {
 	if !cfs.ValidKey(id) {
 		return cfs.Invalid

@@ -87,7 +87,7 @@ func (e *Encoder) backlog(b Backlog) {
 
 func (d *decoder) backlog() Backlog { return Backlog{d.u64(), d.u64()} }
 
-// Outbox encodes an outbox record.
+// Outbox encodes the outbox's state.
 func (e *Encoder) Outbox(o *Outbox) []byte {
 	for _, v := range [...]uint64{o.Stream, o.Tail, o.First, o.Next} {
 		e.u64(v)
@@ -101,7 +101,7 @@ func (e *Encoder) Outbox(o *Outbox) []byte {
 	return e.b
 }
 
-// DecodeOutbox decodes an outbox record.
+// DecodeOutbox decodes the outbox's state.
 func DecodeOutbox(b []byte) (*Outbox, bool) {
 	d := newDecoder(b)
 	o := &Outbox{d.u64(), d.u64(), d.u64(), d.u64(), d.backlog(), d.backlog(), d.backlog(), d.bool(), int64(d.u64()), cfs.Ino(d.u64())}
@@ -117,7 +117,7 @@ type OutboxRow struct {
 	Record        []byte // shares memory with the value
 }
 
-// OutboxKey returns the key of an outbox record.
+// OutboxKey returns the key of an outbox row.
 func OutboxKey(end uint64) []byte { return Key(PrefixOutbox, end) }
 
 // OutboxRow encodes a record with the backlog before it, and the bytes of file data that it names.
