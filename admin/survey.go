@@ -41,7 +41,7 @@ func (c *Client) survey(ctx context.Context) (*survey, error) {
 		v.markUnreachableDown()
 	}
 	if ctx.Err() != nil { // The failures say nothing about the cluster.
-		return nil, conn.ContextError(ctx)
+		return nil, cfs.ContextError(ctx, "")
 	}
 	return v, nil
 }

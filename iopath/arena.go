@@ -6,8 +6,9 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/claudefs/claudefs/cfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
 )
 
 const (
@@ -120,7 +121,7 @@ func (a *Arena) Get(ctx context.Context, n int) (*Buf, error) {
 		return a.taken(b), nil
 	case <-ctx.Done():
 		a.abandon(w)
-		return nil, contextError(op, ctx)
+		return nil, cfs.E(op, cfs.ContextKind(ctx.Err()), context.Cause(ctx))
 	}
 }
 
@@ -271,13 +272,4 @@ func (a *Arena) chunks() [][]byte {
 		out = append(out, a.mem[lo:min(lo+step, len(a.mem))])
 	}
 	return out
-}
-
-// contextError is the end of ctx as an Error.
-func contextError(op string, ctx context.Context) error {
-	kind := cfs.Canceled
-	if ctx.Err() == context.DeadlineExceeded {
-		kind = cfs.Timeout
-	}
-	return cfs.E(op, kind, context.Cause(ctx))
 }

@@ -303,7 +303,7 @@ func (c *checker) checkSegments() error {
 // canceled is the context's end as an error.
 func (c *checker) canceled() error {
 	if err := c.ctx.Err(); err != nil {
-		return cfs.E("check "+c.report.Path, contextKind(err), err)
+		return cfs.E("check "+c.report.Path, cfs.ContextKind(err), err)
 	}
 	return nil
 }

@@ -353,7 +353,7 @@ func (l *Log) rememberLocked(seg int, payload, blocks uint32) {
 // damaged, IO when the device fails. dst's headroom is overwritten.
 func (l *Log) Get(ctx context.Context, key Key, off, n uint32, dst *iopath.Buf) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
-		return nil, cfs.E(l.opOn("get", key), contextKind(err), err)
+		return nil, cfs.E(l.opOn("get", key), cfs.ContextKind(err), err)
 	}
 	l.mu.Lock()
 	e, err := l.beginGetLocked(key, off, n, dst)
@@ -527,12 +527,4 @@ func (l *Log) leaveLocked() {
 
 func (l *Log) opOn(what string, key Key) string {
 	return fmt.Sprintf("%s %s on %s", what, key, l.info.Path)
-}
-
-// contextKind is the kind of a context's end.
-func contextKind(err error) cfs.Kind {
-	if err == context.DeadlineExceeded {
-		return cfs.Timeout
-	}
-	return cfs.Canceled
 }

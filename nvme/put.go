@@ -96,7 +96,7 @@ func (l *Log) put(ctx context.Context, p *put) error {
 	select {
 	case l.puts <- struct{}{}:
 	case <-ctx.Done():
-		return cfs.E(l.opOn(p.what(), p.rec.Key), contextKind(ctx.Err()), context.Cause(ctx))
+		return cfs.E(l.opOn(p.what(), p.rec.Key), cfs.ContextKind(ctx.Err()), context.Cause(ctx))
 	}
 	p.crcs, p.done = bytes.Clone(p.crcs), make(chan struct{})
 	if here, err := l.admit(ctx, p); here || err != nil {
@@ -111,7 +111,7 @@ func (l *Log) put(ctx context.Context, p *put) error {
 	select {
 	case <-p.done:
 	case <-ctx.Done():
-		return cfs.E(l.opOn(p.what(), p.rec.Key), contextKind(ctx.Err()), context.Cause(ctx))
+		return cfs.E(l.opOn(p.what(), p.rec.Key), cfs.ContextKind(ctx.Err()), context.Cause(ctx))
 	}
 	if p.err != nil {
 		return cfs.E(l.opOn(p.what(), p.rec.Key), cfs.KindOf(p.err), p.err)
@@ -157,7 +157,7 @@ func (l *Log) admit(ctx context.Context, p *put) (here bool, err error) {
 		select {
 		case <-other.done:
 		case <-ctx.Done():
-			err = cfs.E(l.opOn(p.what(), p.rec.Key), contextKind(ctx.Err()), context.Cause(ctx))
+			err = cfs.E(l.opOn(p.what(), p.rec.Key), cfs.ContextKind(ctx.Err()), context.Cause(ctx))
 		}
 		if l.mu.Lock(); err != nil {
 			return false, err

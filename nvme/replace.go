@@ -71,7 +71,7 @@ func (l *Log) doubtfulLocked() []*batch {
 func (l *Log) Verify(ctx context.Context, key Key, buf *iopath.Buf) (Record, error) {
 	for {
 		if err := ctx.Err(); err != nil {
-			return Record{}, cfs.E(l.opOn("verify", key), contextKind(err), err)
+			return Record{}, cfs.E(l.opOn("verify", key), cfs.ContextKind(err), err)
 		}
 		rec, stale, err := l.verify(key, buf)
 		switch {

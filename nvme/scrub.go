@@ -113,7 +113,7 @@ func (l *Log) Scrub(ctx context.Context, opt ScrubOptions) (ScrubTotals, error) 
 	case l.closed:
 		return s.totals, cfs.E(op, cfs.Closed, nil)
 	}
-	return s.totals, cfs.E(op, contextKind(err), err)
+	return s.totals, cfs.E(op, cfs.ContextKind(err), err)
 }
 
 // scrub is one under way.

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/claudefs/claudefs/cfs"
 )
 
 const (
@@ -50,7 +52,7 @@ func (t *throttle) wait(ctx context.Context, bulk bool, n int, sent *meter) erro
 		case lane <- struct{}{}:
 			defer func() { <-lane }()
 		case <-ctx.Done():
-			return contextError(ctx)
+			return cfs.ContextError(ctx, "")
 		}
 	}
 	for n > 0 {

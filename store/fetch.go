@@ -3,7 +3,6 @@ package store
 import (
 	"cmp"
 	"context"
-	"errors"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -57,11 +56,7 @@ func (s *Store) release(d *device) {
 
 // contextError is the end of ctx as an Error.
 func contextError(op string, ctx context.Context) error {
-	kind := cfs.Canceled
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		kind = cfs.Timeout
-	}
-	return cfs.E(op, kind, context.Cause(ctx))
+	return cfs.E(op, cfs.ContextKind(ctx.Err()), context.Cause(ctx))
 }
 
 // wanted is a shard that is to be made.

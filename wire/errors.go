@@ -93,11 +93,3 @@ func clip(s string) string {
 	}
 	return validUTF8(s)
 }
-
-// contextError is why ctx ended, as kind Timeout or Canceled.
-func contextError(ctx context.Context, op string) error {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return cfs.E(op, cfs.Timeout, ctx.Err())
-	}
-	return cfs.E(op, cfs.Canceled, ctx.Err())
-}

@@ -243,7 +243,7 @@ func (l *Leader) prepareRetry(ctx context.Context, r *leaderRetry, op Op, addr s
 	}
 	select {
 	case <-ctx.Done():
-		return cfs.E(op.String(), cfs.KindOf(contextError(ctx, "")), r.Err)
+		return cfs.E(op.String(), cfs.KindOf(cfs.ContextError(ctx, "")), r.Err)
 	case <-l.cfg.Done:
 		return cfs.E(op.String(), cfs.Closed, r.Err)
 	case <-time.After(r.pause):

@@ -97,7 +97,7 @@ func dial(ctx context.Context, addr string) (net.Conn, error) {
 	nc, err := d.DialContext(ctx, network, target)
 	switch {
 	case err != nil && ctx.Err() != nil:
-		return nil, contextError(ctx, "connect to "+addr)
+		return nil, cfs.ContextError(ctx, "connect to "+addr)
 	case err != nil:
 		return nil, cfs.E("connect to "+addr, cfs.Unavailable, err)
 	}

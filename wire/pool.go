@@ -215,7 +215,7 @@ func (p *Pool) conn(ctx context.Context, addr string, s *poolSlot) (*Conn, error
 	case <-stalled:
 		return nil, errStalled
 	case <-ctx.Done():
-		return nil, contextError(ctx, "")
+		return nil, cfs.ContextError(ctx, "")
 	}
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -60,7 +60,7 @@ func (r *Request) Room(ctx context.Context, n int) error {
 		return nil
 	}
 	if err := r.call.c.answers.Acquire(ctx, int64(n)); err != nil {
-		return contextError(ctx, "wait for the peer to read")
+		return cfs.ContextError(ctx, "wait for the peer to read")
 	}
 	r.call.room += int64(n)
 	return nil

@@ -4,7 +4,6 @@ import (
 	"container/heap"
 	"context"
 
-	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
 )
 
@@ -56,7 +55,7 @@ func startList(ctx context.Context, name string, fetch pageFunc, onError func(er
 			select {
 			case l.pages <- page:
 			case <-ctx.Done():
-				l.err = conn.ContextError(ctx)
+				l.err = cfs.ContextError(ctx, "")
 				return
 			}
 		}

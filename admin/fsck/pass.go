@@ -119,7 +119,7 @@ func (p *pass) run(ctx context.Context, s *conn.State, from *checkpoint, progres
 	}
 	progress(admin.Progress{Text: "waiting for the voters to check their metadata"})
 	if replicas.Wait(); ctx.Err() != nil {
-		return nil, conn.ContextError(ctx)
+		return nil, cfs.ContextError(ctx, "")
 	}
 	for _, r := range results {
 		p.checker.addReplica(r)
@@ -135,7 +135,7 @@ func (p *pass) checkStripes(ctx context.Context, s *conn.State, from *checkpoint
 		case k.full():
 			return errTooManyFaults
 		case ctx.Err() != nil:
-			return conn.ContextError(ctx)
+			return cfs.ContextError(ctx, "")
 		}
 		last, visited = o.stripe, visited+1
 		if err := k.visit(ctx, o); err != nil || from.path == "" || visited%checkpointStripes != 0 {
@@ -219,7 +219,7 @@ func (p *pass) limited(fetch pageFunc) pageFunc {
 			defer func() { <-p.pages }()
 			return fetch(ctx, after)
 		case <-ctx.Done():
-			return nil, false, conn.ContextError(ctx)
+			return nil, false, cfs.ContextError(ctx, "")
 		}
 	}
 }

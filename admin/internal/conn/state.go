@@ -86,7 +86,7 @@ func (c *Conn) findStatus(ctx context.Context) (addr string, reply *wirepb.Statu
 	}
 	switch {
 	case ctx.Err() != nil:
-		return "", nil, cmp.Or(err, ContextError(ctx))
+		return "", nil, cmp.Or(err, cfs.ContextError(ctx, ""))
 	case reply != nil:
 		return addr, reply, nil
 	case len(tried) > 1:

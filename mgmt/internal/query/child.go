@@ -99,7 +99,7 @@ func (e *Engine) run(ctx context.Context, req queryproto.Request, files []*os.Fi
 // explain turns the failure of a child into an error for the caller.
 func (e *Engine) explain(ctx context.Context, caller cfs.Cred, err error) error {
 	if ctx.Err() != nil {
-		return contextError(ctx)
+		return cfs.E("", cfs.ContextKind(ctx.Err()), context.Cause(ctx))
 	}
 	if failure, ok := errors.AsType[*cfs.Error](err); ok {
 		switch failure.Kind {

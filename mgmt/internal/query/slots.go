@@ -2,7 +2,6 @@ package query
 
 import (
 	"context"
-	"errors"
 	"sync"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -53,7 +52,7 @@ func (s *slots) acquire(ctx context.Context, uid uint32) (release func(), err er
 			held = append(held, slot)
 		case <-ctx.Done():
 			release()
-			return nil, contextError(ctx)
+			return nil, cfs.E("", cfs.ContextKind(ctx.Err()), context.Cause(ctx))
 		}
 	}
 	return release, nil
@@ -84,12 +83,4 @@ func (s *slots) leave(uid uint32) {
 	if s.users[uid].queries--; s.users[uid].queries == 0 {
 		delete(s.users, uid)
 	}
-}
-
-// contextError returns why ctx ended, with the kind cfs.Timeout or cfs.Canceled.
-func contextError(ctx context.Context) error {
-	if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		return cfs.E("", cfs.Timeout, context.Cause(ctx))
-	}
-	return cfs.E("", cfs.Canceled, context.Cause(ctx))
 }
