@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/iopath"
 )
 
@@ -262,14 +263,7 @@ func (s *scrub) pause(began time.Time, bytes int64) error {
 	if wait <= 0 {
 		return s.ctx.Err()
 	}
-	t := time.NewTimer(wait)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return nil
-	case <-s.ctx.Done():
-		return s.ctx.Err()
-	}
+	return ctxtime.Sleep(s.ctx, wait)
 }
 
 // scrubPause is how long to wait after bytes were read in the time that it took.

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/nvme"
 )
 
@@ -37,9 +38,7 @@ type fillState struct {
 // other, so that a slow or paused job holds up no other.
 func (s *Store) fillDevice(ctx context.Context, d *device) {
 	for s.catchUp(ctx) != nil { // what an old map wants filled may long be full
-		select {
-		case <-time.After(fillRetry):
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, fillRetry) != nil {
 			return
 		}
 	}
@@ -283,9 +282,7 @@ func (f *fill) next(ctx context.Context, size uint32) (bool, error) {
 		if f.s.rates.allow(job, time.Now(), uint64(size), rate) {
 			break
 		}
-		select {
-		case <-time.After(ratePoll):
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, ratePoll) != nil {
 			return false, contextError("fill", ctx)
 		}
 	}

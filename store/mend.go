@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/nvme"
 )
 
@@ -90,9 +91,7 @@ func (s *Store) walkDevice(ctx context.Context, d *device) {
 		wait = 0
 	}
 	for {
-		select {
-		case <-time.After(wait):
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, wait) != nil {
 			return
 		}
 		wait = walkSpacing
@@ -148,9 +147,7 @@ func (s *Store) walk(ctx context.Context, d *device, pause time.Duration) error 
 				}
 			}
 			more = ans.More && len(ans.Stripes) > 0
-			select {
-			case <-time.After(pause):
-			case <-ctx.Done():
+			if ctxtime.Sleep(ctx, pause) != nil {
 				return contextError("scan for missing shards", ctx)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -66,9 +67,7 @@ func (q *repairQueue) wait(ctx context.Context, r repair) error {
 // until waits for something to be so.
 func until(ctx context.Context, so func() bool) error {
 	for !so() {
-		select {
-		case <-time.After(repairPoll):
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, repairPoll) != nil {
 			return contextError("wait for repairs", ctx)
 		}
 	}

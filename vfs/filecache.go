@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/notify"
 )
 
@@ -187,16 +188,7 @@ func (fc *fileCache) evictOldestLocked() {
 }
 
 func (fc *fileCache) evictIdle() {
-	tick := time.NewTicker(idleTimeout / 4)
-	defer tick.Stop()
-	for {
-		select {
-		case <-fc.ctx.Done():
-			return
-		case now := <-tick.C:
-			fc.evictIdleSince(now.Add(-idleTimeout))
-		}
-	}
+	ctxtime.Every(fc.ctx, idleTimeout/4, func(now time.Time) { fc.evictIdleSince(now.Add(-idleTimeout)) })
 }
 
 // evictIdleSince evicts the files that have not been used after t.

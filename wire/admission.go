@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 const (
@@ -233,10 +234,7 @@ func (c *serverConn) evict() bool {
 		// The reader discards requests until the peer closes. Closing at once would fail the peer's
 		// writes, possibly before it has read the farewell.
 		if half, ok := c.raw.(interface{ CloseWrite() error }); ok && half.CloseWrite() == nil {
-			select {
-			case <-c.ctx.Done():
-			case <-time.After(lingerTimeout):
-			}
+			ctxtime.Sleep(c.ctx, lingerTimeout)
 		}
 		c.end()
 	})

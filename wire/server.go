@@ -13,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
 
@@ -198,10 +199,7 @@ func (s *Server) Serve(ln net.Listener) error {
 			return cfs.E("accept on "+ln.Addr().String(), cfs.Closed, err)
 		default:
 			s.cfg.Logger.Warn("accept failed", "addr", ln.Addr().String(), "err", err)
-			select {
-			case <-time.After(acceptPause):
-			case <-s.ctx.Done():
-			}
+			ctxtime.Sleep(s.ctx, acceptPause)
 		}
 	}
 }
@@ -268,16 +266,7 @@ func (s *Server) isClosed() bool {
 // watchdog sweeps the connections until the server is closed.
 func (s *Server) watchdog() {
 	defer s.wg.Done()
-	tick := time.NewTicker(watchInterval)
-	defer tick.Stop()
-	for {
-		select {
-		case <-tick.C:
-			s.sweep()
-		case <-s.ctx.Done():
-			return
-		}
-	}
+	ctxtime.Every(s.ctx, watchInterval, func(time.Time) { s.sweep() })
 }
 
 // Close stops accepting, ends every connection and waits for the handlers.

@@ -2,6 +2,7 @@ package ctxtime
 
 import (
 	"context"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -17,6 +18,19 @@ func TestSleep(t *testing.T) {
 		}
 		if err := Sleep(ctx, time.Hour); err != context.DeadlineExceeded || time.Since(start) != time.Minute {
 			t.Errorf("an interrupted sleep returned %v after %v", err, time.Since(start))
+		}
+	})
+}
+
+func TestEvery(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		ctx, cancel := context.WithTimeout(t.Context(), 2500*time.Millisecond)
+		defer cancel()
+		start := time.Now()
+		var got []time.Duration
+		Every(ctx, time.Second, func(now time.Time) { got = append(got, now.Sub(start)) })
+		if want := []time.Duration{time.Second, 2 * time.Second}; !slices.Equal(got, want) {
+			t.Errorf("called after %v, want %v", got, want)
 		}
 	})
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 // Host is the network stack of one run of a process. It implements wire.Network.
@@ -87,10 +88,8 @@ func (h *Host) Listen(addr string) (net.Listener, error) {
 // Dial implements wire.Network. Like TCP, it repeats a lost attempt after a second.
 func (h *Host) Dial(ctx context.Context, addr string) (net.Conn, error) {
 	for pause := 2 * latency; ; pause = time.Second {
-		select {
-		case <-ctx.Done():
+		if ctxtime.Sleep(ctx, pause) != nil {
 			return nil, ctx.Err()
-		case <-time.After(pause):
 		}
 		if c, err := h.connect(addr); c != nil || err != nil {
 			return c, err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/wire"
 )
 
@@ -173,12 +174,8 @@ func (x *Index) scanRows(ctx context.Context, seq uint64, paced bool) iter.Seq2[
 			if failure == nil {
 				return
 			}
-			if wire.Transient(failure) {
-				select {
-				case <-time.After(x.cfg.Interval):
-					continue
-				case <-ctx.Done():
-				}
+			if wire.Transient(failure) && ctxtime.Sleep(ctx, x.cfg.Interval) == nil {
+				continue
 			}
 			yield(Row{}, fmt.Errorf("scan the namespace: %w", failure))
 			return

@@ -17,6 +17,7 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/xdr"
 )
 
@@ -220,14 +221,7 @@ func (s *Server) evictLocked() {
 
 // closeStalled advances the clock and closes stalled connections.
 func (s *Server) closeStalled() {
-	ticker := time.NewTicker(s.cfg.StallTimeout / stallTicks)
-	defer ticker.Stop()
-	for {
-		select {
-		case <-s.ctx.Done():
-			return
-		case <-ticker.C:
-		}
+	ctxtime.Every(s.ctx, s.cfg.StallTimeout/stallTicks, func(time.Time) {
 		allowed := int64(stallTicks)
 		if s.slots.waiting.Load()+s.requests.waiting.Load()+s.replies.waiting.Load() > 0 {
 			allowed = pressureTicks
@@ -243,7 +237,7 @@ func (s *Server) closeStalled() {
 			}
 		}
 		s.mu.Unlock()
-	}
+	})
 }
 
 // warn logs at a limited rate, because peers can cause any number of warnings.
