@@ -14,26 +14,18 @@ func (d *Disk) StopAfter(n int) {
 	d.stopIn = n
 }
 
-// StopOneIn lets the machine stop in the middle of one of n writes, flushes and
-// discards, on the average; 0 is never.
-func (d *Disk) StopOneIn(n int) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.stopOneIn = n
-}
-
 // Stop stops the machine now, in the middle of what is under way.
 func (d *Disk) Stop() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.state = max(d.state, stopped)
+	d.stopped = true
 }
 
 // Stopped reports that the disk answers nothing any more.
 func (d *Disk) Stopped() bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.state != running
+	return d.stopped
 }
 
 // AfterPowerCut stops the machine, if it has not, and returns the disk as it is
@@ -45,15 +37,9 @@ func (d *Disk) AfterPowerCut() *Disk {
 	next := d.nextLocked()
 	copy(next.now, d.stored)
 	for _, i := range d.outcomes.Perm(len(d.cache)) {
-		kept, whole := d.survivor(d.cache[i])
-		switch {
-		case kept == nil:
-			next.stats.LostWrites++
-			continue
-		case !whole:
-			next.stats.TornWrites++
+		if kept := d.survivor(d.cache[i]); kept != nil {
+			next.apply(next.now, kept)
 		}
-		next.apply(next.now, kept)
 	}
 	copy(next.stored, next.now)
 	return next
@@ -78,7 +64,7 @@ func (d *Disk) AfterKill() *Disk {
 	copy(next.now, d.now)
 	copy(next.stored, d.stored)
 	for _, w := range d.cache {
-		next.cache = append(next.cache, &pending{first: w.first, parts: slices.Clone(w.parts), sync: w.sync, answered: true, forsaken: w.forsaken})
+		next.cache = append(next.cache, &pending{first: w.first, parts: slices.Clone(w.parts), sync: w.sync, answered: true})
 	}
 	next.settleLocked(func(w *pending) bool { return w.sync || next.cfg.WriteThrough })
 	return next
@@ -86,25 +72,21 @@ func (d *Disk) AfterKill() *Disk {
 
 // nextLocked is a disk of zeros like this one, which stops. Its seed follows from this one's.
 func (d *Disk) nextLocked() *Disk {
-	d.state = max(d.state, stopped)
+	d.stopped = true
 	cfg := d.cfg
 	cfg.Seed = d.outcomes.Uint64()
 	next := NewDisk(cfg)
-	next.size = d.size
-	next.badReads, next.badWrites = slices.Clone(d.badReads), slices.Clone(d.badWrites)
-	if d.state == gone {
-		next.state = gone
-	}
+	next.badReads = slices.Clone(d.badReads)
 	return next
 }
 
 // survivor is what a power cut leaves of a write, nil for nothing.
-func (d *Disk) survivor(w *pending) (kept *pending, whole bool) {
+func (d *Disk) survivor(w *pending) (kept *pending) {
 	switch kept = (&pending{first: w.first, parts: slices.Clone(w.parts)}); d.outcomes.IntN(4) {
 	case 0:
-		return nil, false
+		return nil
 	case 1:
-		return kept, true
+		return kept
 	case 2:
 		d.cutOff(d.outcomes, kept)
 	default:
@@ -112,7 +94,7 @@ func (d *Disk) survivor(w *pending) (kept *pending, whole bool) {
 			kept.parts[i].sectors &= uint8(d.outcomes.Uint32())
 		}
 	}
-	return kept, false
+	return kept
 }
 
 // cutOff keeps a write up to some sector.

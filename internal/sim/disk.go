@@ -14,7 +14,6 @@ import (
 // The errors of a Disk, which its messages wrap with the operation and the offset.
 var (
 	ErrStopped = errors.New("the machine has stopped")
-	ErrGone    = errors.New("the disk was removed")
 	ErrIO      = errors.New("input/output error")
 	ErrBounds  = errors.New("out of range or not sector-aligned")
 )
@@ -30,9 +29,6 @@ type DiskConfig struct {
 	Seed uint64
 	// WriteThrough makes every write durable when it is answered.
 	WriteThrough bool
-	// LossyFlush makes a later flush answer for nothing that a failed flush
-	// should have made durable, as kernels do with a page cache.
-	LossyFlush bool
 	// Yields bounds how often a write or flush lets other goroutines run before it
 	// is answered.
 	Yields int
@@ -43,14 +39,6 @@ type Write struct {
 	P    []byte
 	Off  int64
 	Sync bool // durable when answered
-}
-
-// DiskStats counts what came to a disk since it was made: operations that were refused or failed
-// too, and the bytes of those that were not refused.
-type DiskStats struct {
-	Reads, Writes, SyncWrites, Flushes, Discards uint64 // a batch counts as its writes
-	ReadBytes, WrittenBytes, DiscardedBytes      uint64
-	LostWrites, TornWrites                       uint64 // by the power cut that this disk comes from
 }
 
 const pageBytes = 4096
@@ -70,37 +58,23 @@ type pending struct {
 	parts    []part // of pages that follow each other
 	sync     bool
 	answered bool // a flush that begins now covers it
-	forsaken bool // no flush covers it any more
 }
-
-// state is whether a disk answers.
-type state uint8
-
-const (
-	running state = iota
-	stopped
-	gone
-)
 
 // Disk is a simulated disk. Its methods may be called by any number of goroutines at once.
 type Disk struct {
 	cfg DiskConfig
 
-	mu     sync.Mutex
-	size   int64
-	now    []*page    // what reads see
-	stored []*page    // what is durable
-	cache  []*pending // in the order in which they came
-	state  state
-	stats  DiskStats
+	mu      sync.Mutex
+	now     []*page    // what reads see
+	stored  []*page    // what is durable
+	cache   []*pending // in the order in which they came
+	stopped bool
 
-	stopIn    int // changing operations that are answered before the machine stops; negative for all
-	stopOneIn int // such operations stop the machine with this chance; 0 for never
-	faults    Faults
-	badReads  []span
-	badWrites []span
+	stopIn   int // changing operations that are answered before the machine stops; negative for all
+	faults   Faults
+	badReads []span
 
-	stops, failures, outcomes, discards, yields *rand.Rand // the streams of choices
+	failures, outcomes, discards, yields *rand.Rand // the streams of choices
 }
 
 // NewDisk makes a disk of zeros. It panics on a size or sector that DiskConfig does not allow.
@@ -112,39 +86,26 @@ func NewDisk(cfg DiskConfig) *Disk {
 		panic(fmt.Sprintf("sim: a disk of %d bytes in sectors of %d", cfg.SizeBytes, cfg.SectorBytes))
 	}
 	pages := (cfg.SizeBytes + pageBytes - 1) / pageBytes
-	d := &Disk{cfg: cfg, size: cfg.SizeBytes, stopIn: -1, now: make([]*page, pages), stored: make([]*page, pages)}
-	for i, stream := range []**rand.Rand{&d.stops, &d.failures, &d.outcomes, &d.discards, &d.yields} {
-		*stream = rand.New(rand.NewPCG(cfg.Seed, uint64(i)))
+	d := &Disk{cfg: cfg, stopIn: -1, now: make([]*page, pages), stored: make([]*page, pages)}
+	for i, stream := range []**rand.Rand{&d.failures, &d.outcomes, &d.discards, &d.yields} {
+		*stream = rand.New(rand.NewPCG(cfg.Seed, uint64(i+1)))
 	}
 	return d
 }
 
 // SizeBytes is the size of the disk.
-func (d *Disk) SizeBytes() int64 {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.size
-}
-
-// Stats is a snapshot.
-func (d *Disk) Stats() DiskStats {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return d.stats
-}
+func (d *Disk) SizeBytes() int64 { return d.cfg.SizeBytes }
 
 // Read fills p from off. When it fails, any part of p may have been filled.
 func (d *Disk) Read(p []byte, off int64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.stats.Reads++
 	if err := d.ready("read", off, len(p)); err != nil {
 		return err
 	}
-	d.stats.ReadBytes += uint64(len(p))
 	d.decayLocked(off, len(p))
 	d.peekLocked(p, off)
-	if at, bad := d.badIn(d.badReads, off, len(p)); bad {
+	if at, bad := d.unreadableLocked(off, len(p)); bad {
 		return failed("read", at, ErrIO)
 	}
 	if chance(d.failures, d.faults.ReadErrors) {
@@ -161,7 +122,6 @@ func (d *Disk) Write(batch ...Write) error {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.stats.Writes += uint64(len(batch))
 	for i := range batch {
 		if err := d.ready("write", batch[i].Off, len(batch[i].P)); err != nil {
 			return err
@@ -172,20 +132,12 @@ func (d *Disk) Write(batch ...Write) error {
 	var err error
 	for i := range batch {
 		w := &batch[i]
-		d.stats.WrittenBytes += uint64(len(w.P))
-		if w.Sync {
-			d.stats.SyncWrites++
-		}
 		came[i] = d.newPending(w.P, w.Off)
 		came[i].sync = w.Sync || d.cfg.WriteThrough
-		at, bad := d.badIn(d.badWrites, w.Off, len(w.P))
-		if !bad {
-			at, bad = w.Off, !stopping && chance(d.failures, d.faults.WriteErrors)
-		}
-		if bad {
+		if !stopping && chance(d.failures, d.faults.WriteErrors) {
 			d.tear(d.failures, came[i])
 			came[i].sync = false
-			err = failed("write", at, ErrIO)
+			err = failed("write", w.Off, ErrIO)
 		} else {
 			d.remapLocked(w.Off, len(w.P))
 		}
@@ -194,8 +146,8 @@ func (d *Disk) Write(batch ...Write) error {
 	if !stopping {
 		d.yieldLocked()
 	}
-	if d.state != running {
-		return d.refusal("write", int64(came[0].first)*pageBytes)
+	if d.stopped {
+		return failed("write", int64(came[0].first)*pageBytes, ErrStopped)
 	}
 	for _, w := range came {
 		w.answered = true
@@ -208,48 +160,38 @@ func (d *Disk) Write(batch ...Write) error {
 func (d *Disk) Flush() error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.stats.Flushes++
 	if err := d.ready("flush", 0, 0); err != nil {
 		return err
 	}
 	stopping := d.stepLocked()
 	covered := map[*pending]bool{}
 	for _, w := range d.cache {
-		if w.answered && !w.forsaken {
+		if w.answered {
 			covered[w] = true
 		}
 	}
 	if !stopping {
 		d.yieldLocked()
 	}
-	if d.state != running {
-		return d.refusal("flush", 0)
+	if d.stopped {
+		return failed("flush", 0, ErrStopped)
 	}
 	if chance(d.failures, d.faults.FlushErrors) {
-		d.failFlushLocked(covered)
+		// A failed flush makes some of its writes durable.
+		d.settleLocked(func(w *pending) bool { return covered[w] && d.failures.IntN(2) == 0 })
 		return failed("flush", 0, ErrIO)
 	}
 	d.settleLocked(func(w *pending) bool { return covered[w] })
 	return nil
 }
 
-// failFlushLocked makes some of what a flush covers durable.
-func (d *Disk) failFlushLocked(covered map[*pending]bool) {
-	d.settleLocked(func(w *pending) bool { return covered[w] && d.failures.IntN(2) == 0 })
-	for _, w := range d.cache {
-		w.forsaken = w.forsaken || covered[w] && d.cfg.LossyFlush
-	}
-}
-
 // Discard says that n bytes from off hold nothing of worth: they read as anything until written again.
 func (d *Disk) Discard(off, n int64) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.stats.Discards++
 	if err := d.ready("discard", off, int(n)); err != nil {
 		return err
 	}
-	d.stats.DiscardedBytes += uint64(n)
 	stopping := d.stepLocked()
 	if !stopping && chance(d.failures, d.faults.DiscardErrors) {
 		return failed("discard", off, ErrIO)
@@ -259,8 +201,8 @@ func (d *Disk) Discard(off, n int64) error {
 	if !stopping {
 		d.yieldLocked()
 	}
-	if d.state != running {
-		return d.refusal("discard", off)
+	if d.stopped {
+		return failed("discard", off, ErrStopped)
 	}
 	w.answered = true
 	d.settleLocked(func(o *pending) bool { return o == w && d.cfg.WriteThrough })
@@ -277,7 +219,7 @@ func (d *Disk) remains(off int64, n int) []byte {
 	var other int64 // a block of the disk, whose sectors may stand for those of a discarded block
 	for at := 0; at < n; at += d.cfg.SectorBytes {
 		if at == 0 || (off+int64(at))%pageBytes == 0 {
-			other = d.discards.Int64N((d.size+pageBytes-1)/pageBytes) * pageBytes
+			other = d.discards.Int64N((d.cfg.SizeBytes+pageBytes-1)/pageBytes) * pageBytes
 		}
 		sector := p[at : at+d.cfg.SectorBytes]
 		kind := all
@@ -299,21 +241,14 @@ func (d *Disk) remains(off int64, n int) []byte {
 
 // ready refuses an operation on a disk that does not answer, and one outside of it.
 func (d *Disk) ready(what string, off int64, n int) error {
-	if d.state != running {
-		return d.refusal(what, off)
+	if d.stopped {
+		return failed(what, off, ErrStopped)
 	}
 	sector := int64(d.cfg.SectorBytes)
-	if off < 0 || n < 0 || off > d.size || int64(n) > d.size-off || off%sector != 0 || int64(n)%sector != 0 {
-		return fmt.Errorf("%s of %d bytes at %d of %d: %w", what, n, off, d.size, ErrBounds)
+	if off < 0 || n < 0 || off > d.cfg.SizeBytes || int64(n) > d.cfg.SizeBytes-off || off%sector != 0 || int64(n)%sector != 0 {
+		return fmt.Errorf("%s of %d bytes at %d of %d: %w", what, n, off, d.cfg.SizeBytes, ErrBounds)
 	}
 	return nil
-}
-
-func (d *Disk) refusal(what string, off int64) error {
-	if d.state == gone {
-		return failed(what, off, ErrGone)
-	}
-	return failed(what, off, ErrStopped)
 }
 
 func failed(what string, off int64, err error) error {
@@ -322,8 +257,8 @@ func failed(what string, off int64, err error) error {
 
 // stepLocked counts an operation that changes the disk. True when the machine stops in its middle.
 func (d *Disk) stepLocked() (stopping bool) {
-	if d.stopIn == 0 || chance(d.stops, d.stopOneIn) {
-		d.state = stopped
+	if d.stopIn == 0 {
+		d.stopped = true
 		return true
 	}
 	if d.stopIn > 0 {
@@ -443,7 +378,7 @@ func (d *Disk) peekLocked(p []byte, off int64) {
 	}
 }
 
-// Peek fills p from off as Read would, on a disk that has stopped too, without fault or count.
+// Peek fills p from off as Read would, on a disk that has stopped too, without faults.
 // It panics beyond the end.
 func (d *Disk) Peek(p []byte, off int64) {
 	d.mu.Lock()
@@ -496,8 +431,8 @@ func (d *Disk) changeLocked(off int64, n int, change func(to []byte, at int)) {
 func (d *Disk) Load(p []byte) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if int64(len(p)) != d.size {
-		panic(fmt.Sprintf("sim: %d bytes loaded into a disk of %d", len(p), d.size))
+	if int64(len(p)) != d.cfg.SizeBytes {
+		panic(fmt.Sprintf("sim: %d bytes loaded into a disk of %d", len(p), d.cfg.SizeBytes))
 	}
 	d.cache = nil
 	var zeros page

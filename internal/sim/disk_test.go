@@ -117,7 +117,7 @@ type durability struct {
 
 func newDurability(d *Disk) *durability {
 	m := &durability{d: d, sector: d.cfg.SectorBytes, next: 1}
-	m.durable = make([]uint64, int(d.size)/m.sector)
+	m.durable = make([]uint64, int(d.cfg.SizeBytes)/m.sector)
 	m.cached = make([]map[uint64]bool, len(m.durable))
 	for i := range m.cached {
 		m.cached[i] = map[uint64]bool{}
@@ -249,9 +249,6 @@ func TestPowerCutOutcomes(t *testing.T) {
 			if at(60<<10) != 1 || at(20<<10) != 1 {
 				t.Fatalf("seed %d: what was flushed has changed", seed)
 			}
-			if st := after.Stats(); st.LostWrites+st.TornWrites > 5 {
-				t.Fatalf("stats %+v", st)
-			}
 		}
 		want := []string{
 			"whole", "lost", "torn, the first sectors kept", "torn, the last sectors kept", "the older wins", "the newer wins",
@@ -296,19 +293,6 @@ func TestStopInTheMiddle(t *testing.T) {
 	}
 	if seen["true false"] == 0 || seen["false true"] == 0 || seen["true true"] == 0 {
 		t.Errorf("old and new parts: %v", seen)
-	}
-
-	stops := map[int]bool{}
-	for seed := range uint64(200) {
-		d := testDisk(seed)
-		d.StopOneIn(10)
-		n := 0
-		for ; d.Write(Write{P: filled(512, 1)}) == nil; n++ {
-		}
-		stops[n] = true
-	}
-	if len(stops) < 15 || !stops[0] {
-		t.Errorf("stopped at random after %v", slices.Sorted(maps.Keys(stops)))
 	}
 }
 
@@ -508,14 +492,6 @@ func TestFaultsOfPlaces(t *testing.T) {
 	d.Heal()
 	d.mustRead(t, 0, testBytes)
 
-	d.FailWrites(32<<10, 512)
-	if err := d.Write(Write{P: filled(4096, 7), Off: 32 << 10, Sync: true}); !errors.Is(err, ErrIO) {
-		t.Errorf("unwritable: %v", err)
-	}
-	d.mustWrite(t, 32<<10+512, 512, 7)
-	d.Heal()
-	d.mustWrite(t, 32<<10, 4096, 8)
-
 	d.mustWrite(t, 40<<10, 4096, 9) // in the cache, beside the flushed 5
 	d.FlipBit(40<<10+100, 3)
 	want := filled(4096, 9)
@@ -539,35 +515,6 @@ func TestFaultsOfPlaces(t *testing.T) {
 	d.Poke([]byte("poked"), 8190)
 	if got := d.OnlyFlushed().mustRead(t, 4096, 8192); string(got[4094:4099]) != "poked" || value(got[:4096-512]) != 5 || value(got[4096+512:]) != 5 {
 		t.Error("not poked, or more than that")
-	}
-}
-
-// TestShrinkAndVanish holds what becomes of a disk that ends early, or is pulled out.
-func TestShrinkAndVanish(t *testing.T) {
-	d := testDisk(1)
-	d.mustWrite(t, 0, testBytes, 5)
-	d.Shrink(testBytes / 2)
-	if d.SizeBytes() != testBytes/2 {
-		t.Errorf("it has %d bytes", d.SizeBytes())
-	}
-	d.mustRead(t, 0, testBytes/2)
-	if err := d.Read(make([]byte, 1024), testBytes/2-512); !errors.Is(err, ErrBounds) {
-		t.Errorf("read across the end: %v", err)
-	}
-	if d = d.AfterKill(); d.SizeBytes() != testBytes/2 {
-		t.Errorf("it has %d bytes in its next life", d.SizeBytes())
-	}
-	d.Vanish()
-	for range 2 {
-		for _, err := range []error{d.Read(make([]byte, 512), 0), d.Write(Write{P: filled(512, 9)}), d.Flush(), d.Discard(0, 512)} {
-			if !errors.Is(err, ErrGone) {
-				t.Errorf("on a disk that is gone: %v", err)
-			}
-		}
-		if !d.Stopped() {
-			t.Error("it runs")
-		}
-		d = d.AfterPowerCut()
 	}
 }
 
@@ -638,38 +585,32 @@ func TestFaultRates(t *testing.T) {
 	near("reads had a bit flipped", flipped)
 }
 
-// TestFailedFlush holds that a failed flush makes any part durable, and when a later one answers for the rest.
+// TestFailedFlush checks that a failed flush makes any part durable, and a later one the rest.
 func TestFailedFlush(t *testing.T) {
-	for _, lossy := range []bool{false, true} {
-		seen := map[string]int{}
-		for seed := range uint64(100) {
-			d := NewDisk(DiskConfig{SizeBytes: testBytes, Seed: seed, LossyFlush: lossy})
-			d.mustWrite(t, 0, 4096, 1)
-			d.mustWrite(t, 4096, 4096, 2)
-			d.SetFaults(Faults{FlushErrors: 1})
-			if err := d.Flush(); !errors.Is(err, ErrIO) {
-				t.Fatal(err)
-			}
-			d.SetFaults(Faults{})
-			v := sectorValues(d.OnlyFlushed().Image(), 4096)
-			seen[fmt.Sprint("failed ", v[:2])]++
-			d = d.AfterKill()
-			d.mustFlush(t)
-			v = sectorValues(d.OnlyFlushed().Image(), 4096)
-			seen[fmt.Sprint("again ", v[:2])]++
+	seen := map[string]int{}
+	for seed := range uint64(100) {
+		d := NewDisk(DiskConfig{SizeBytes: testBytes, Seed: seed})
+		d.mustWrite(t, 0, 4096, 1)
+		d.mustWrite(t, 4096, 4096, 2)
+		d.SetFaults(Faults{FlushErrors: 1})
+		if err := d.Flush(); !errors.Is(err, ErrIO) {
+			t.Fatal(err)
 		}
-		again := []string{"again [1 2]"}
-		if lossy {
-			again = []string{"again [1 2]", "again [0 2]", "again [1 0]", "again [0 0]"}
+		d.SetFaults(Faults{})
+		v := sectorValues(d.OnlyFlushed().Image(), 4096)
+		seen[fmt.Sprint("failed ", v[:2])]++
+		d = d.AfterKill()
+		d.mustFlush(t)
+		v = sectorValues(d.OnlyFlushed().Image(), 4096)
+		seen[fmt.Sprint("again ", v[:2])]++
+	}
+	for _, what := range []string{"failed [1 2]", "failed [0 2]", "failed [1 0]", "failed [0 0]"} {
+		if seen[what] == 0 {
+			t.Errorf("never %s: %v", what, seen)
 		}
-		for _, what := range append(again, "failed [1 2]", "failed [0 2]", "failed [1 0]", "failed [0 0]") {
-			if seen[what] == 0 {
-				t.Errorf("lossy %v: never %s: %v", lossy, what, seen)
-			}
-		}
-		if !lossy && seen["again [1 2]"] != 100 {
-			t.Errorf("a later flush answers for nothing: %v", seen)
-		}
+	}
+	if seen["again [1 2]"] != 100 {
+		t.Errorf("a later flush answers for nothing: %v", seen)
 	}
 }
 
@@ -678,7 +619,7 @@ func TestSeed(t *testing.T) {
 	run := func(seed uint64, reads int) (image []byte, errs string) {
 		d := testDisk(seed)
 		d.SetFaults(Faults{WriteErrors: 7, FlushErrors: 5})
-		d.StopOneIn(100)
+		d.StopAfter(100)
 		rng := rand.New(rand.NewPCG(1, 1))
 		for !d.Stopped() {
 			for range reads {
@@ -712,27 +653,6 @@ func TestSeed(t *testing.T) {
 	}
 	if different < 25 {
 		t.Errorf("only %d of 30 seeds differ", different)
-	}
-}
-
-func TestStats(t *testing.T) {
-	d := testDisk(1)
-	d.mustWrite(t, 0, 4096, 1)
-	if err := d.Write(Write{P: filled(512, 1), Sync: true}, Write{P: filled(1024, 1), Off: 8192}); err != nil {
-		t.Fatal(err)
-	}
-	d.mustFlush(t)
-	d.mustRead(t, 0, 2048)
-	d.mustRead(t, 0, 512)
-	if err := d.Discard(0, 8192); err != nil {
-		t.Fatal(err)
-	}
-	want := DiskStats{
-		Reads: 2, Writes: 3, SyncWrites: 1, Flushes: 1, Discards: 1,
-		ReadBytes: 2560, WrittenBytes: 4096 + 512 + 1024, DiscardedBytes: 8192,
-	}
-	if got := d.Stats(); got != want {
-		t.Errorf("%+v, want %+v", got, want)
 	}
 }
 

@@ -18,7 +18,7 @@
 //   - Discarded sectors read as what they held, as zeros, or as garbage (random bytes, or
 //     a copy of another place), each by itself, and always the same until they are written
 //     again. A discard that was not flushed may not have happened after a power cut.
-//   - Bits flip, sectors become unreadable, operations fail, the disk shrinks or vanishes:
+//   - Bits flip, sectors become unreadable and operations fail
 //     when a test asks for it, see [Faults] and the methods of Disk.
 //
 // Writes that overlap and are under way at the same time take effect in the
@@ -32,8 +32,8 @@
 // # What the seed determines
 //
 // For one sequence of operations, as it comes to the disk, the seed determines
-// every choice: which operations fail, where the machine stops when it stops
-// at random, what survives, what discarded sectors hold, which bits flip. The choices of each kind
+// every choice: which operations fail, what survives, what discarded sectors hold,
+// which bits flip. The choices of each kind
 // come from a stream of their own: reading more does not change what
 // a power cut leaves. The order in which several goroutines come to the disk is the
 // scheduler's and not determined, although DiskConfig.Yields stirs it. So a

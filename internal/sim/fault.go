@@ -29,18 +29,11 @@ func (d *Disk) FailReads(off, n int64) {
 	d.badReads = append(d.badReads, span{off, off + n})
 }
 
-// FailWrites makes the sectors of n bytes from off unwritable until Heal.
-func (d *Disk) FailWrites(off, n int64) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.badWrites = append(d.badWrites, span{off, off + n})
-}
-
-// Heal ends all that FailReads, FailWrites and SetFaults have begun.
+// Heal ends all that FailReads and SetFaults have begun.
 func (d *Disk) Heal() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.badReads, d.badWrites, d.faults = nil, nil, Faults{}
+	d.badReads, d.faults = nil, Faults{}
 }
 
 // FlipBit changes a bit of the byte at off, wherever it is stored. No checksum of the disk's notices.
@@ -54,20 +47,6 @@ func (d *Disk) flipLocked(off int64, bit uint) {
 	d.changeLocked(off, 1, func(to []byte, _ int) { to[0] ^= 1 << (bit & 7) })
 }
 
-// Shrink makes the disk end at sizeBytes, a multiple of the sector's.
-func (d *Disk) Shrink(sizeBytes int64) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.size = min(d.size, sizeBytes/int64(d.cfg.SectorBytes)*int64(d.cfg.SectorBytes))
-}
-
-// Vanish pulls the disk out: every operation fails with ErrGone from now on.
-func (d *Disk) Vanish() {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.state = gone
-}
-
 // decayLocked lets a bit of what is read change.
 func (d *Disk) decayLocked(off int64, n int) {
 	if n > 0 && chance(d.failures, d.faults.BitFlips) {
@@ -75,9 +54,9 @@ func (d *Disk) decayLocked(off int64, n int) {
 	}
 }
 
-// badIn is the first of n bytes from off that a list of bad places has.
-func (d *Disk) badIn(bad []span, off int64, n int) (at int64, found bool) {
-	for _, s := range bad {
+// unreadableLocked returns the first unreadable offset of the n bytes from off.
+func (d *Disk) unreadableLocked(off int64, n int) (at int64, found bool) {
+	for _, s := range d.badReads {
 		if lo := max(s.from, off); lo < min(s.to, off+int64(n)) && (!found || lo < at) {
 			at, found = lo, true
 		}
