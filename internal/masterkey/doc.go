@@ -4,7 +4,7 @@
 // from a purpose and a salt, and stores the master key's fingerprint beside the result:
 //
 //	ring, err := masterkey.Options{Source: masterkey.Source{File: path}}.Load(ctx, dataDir)
-//	aead := ring.Current().AEAD("backup", salt)
+//	aead := ring.Current().RandomNonceAEAD("backup", salt)
 //	...
 //	key, err := ring.Find(fingerprint) // explains a wrong or missing key
 //

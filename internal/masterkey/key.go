@@ -88,12 +88,8 @@ func (k *Key) Block(purpose string, salt []byte) cipher.Block {
 	return must(aes.NewCipher(k.Derive(purpose, salt)))
 }
 
-// AEAD returns AES-256-GCM under a derived key. The caller chooses the nonces.
-func (k *Key) AEAD(purpose string, salt []byte) cipher.AEAD {
-	return must(cipher.NewGCM(k.Block(purpose, salt)))
-}
-
-// RandomNonceAEAD is like AEAD, but Seal prepends a random nonce, and the nonce argument is nil.
+// RandomNonceAEAD returns AES-256-GCM under a derived key. Seal prepends a random nonce, and the
+// nonce argument is nil.
 func (k *Key) RandomNonceAEAD(purpose string, salt []byte) cipher.AEAD {
 	return must(cipher.NewGCMWithRandomNonce(k.Block(purpose, salt)))
 }

@@ -18,10 +18,8 @@ type Status uint32
 const (
 	ErrEndOfFile      Status = 0xC0000011
 	ErrNotFound       Status = 0xC0000034
-	ErrNameCollision  Status = 0xC0000035
 	ErrLockConflict   Status = 0xC0000054
 	ErrLockNotGranted Status = 0xC0000055
-	ErrLogonFailure   Status = 0xC000006D
 
 	statusPending        Status = 0x00000103
 	statusMoreProcessing Status = 0xC0000016

@@ -163,7 +163,6 @@ type Snapshot struct {
 	Base    string
 	Deltas  []string // oldest first
 	Volumes []uint64 // the root directories of the volumes
-	Updated time.Time
 
 	release func()
 }
@@ -186,7 +185,7 @@ func (x *Index) Acquire() (*Snapshot, error) {
 		}
 		return nil, cfs.Errorf("", cfs.Busy, "the index is being built: %d inodes scanned so far", x.scanned.Load())
 	}
-	s := &Snapshot{Base: x.path(x.m.Base.Name), Volumes: slices.Clone(x.m.Volumes), Updated: x.m.Updated}
+	s := &Snapshot{Base: x.path(x.m.Base.Name), Volumes: slices.Clone(x.m.Volumes)}
 	for _, f := range x.m.Deltas {
 		s.Deltas = append(s.Deltas, x.path(f.Name))
 	}

@@ -153,7 +153,7 @@ func Status(ctx context.Context, addr string) (*wirepb.StatusReply, error) {
 }
 
 // Usage is the space in use on all devices of a cluster.
-type Usage struct{ OccupiedBytes, UsedBytes, LiveBytes, Records uint64 }
+type Usage struct{ OccupiedBytes, LiveBytes, Records uint64 }
 
 // DeviceUsage queries every server in the cluster of the server at addr.
 func DeviceUsage(ctx context.Context, addr string) (sum Usage, _ error) {
@@ -172,7 +172,6 @@ func DeviceUsage(ctx context.Context, addr string) (sum Usage, _ error) {
 		}
 		for _, d := range reply.Devices {
 			sum.OccupiedBytes += d.OccupiedBytes
-			sum.UsedBytes += d.UsedBytes
 			sum.LiveBytes += d.LiveBytes
 			sum.Records += d.Records
 		}

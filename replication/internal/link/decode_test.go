@@ -34,7 +34,7 @@ func runLane(input []byte) error {
 	l := newLane(ctx, fail, scriptedConn{bytes.NewReader(input)}, func(context.Context, []byte) ([]byte, error) {
 		<-ctx.Done()
 		return nil, nil
-	}, new(traffic))
+	})
 	l.slots <- struct{}{}
 	l.calls[1] = make(chan envelope, 1)
 	l.run()

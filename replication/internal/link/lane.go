@@ -37,7 +37,6 @@ type lane struct {
 	fail    context.CancelCauseFunc // ends ctx, after which conn must fail
 	conn    laneConn
 	handler func(context.Context, []byte) ([]byte, error)
-	traffic *traffic
 	slots   chan struct{}
 	wake    chan struct{} // tells the writer about new messages
 	workers sync.WaitGroup
@@ -50,9 +49,9 @@ type lane struct {
 	large   []envelope                    // other queued messages, and cancellations of those
 }
 
-func newLane(ctx context.Context, fail context.CancelCauseFunc, conn laneConn, handler func(context.Context, []byte) ([]byte, error), t *traffic) *lane {
+func newLane(ctx context.Context, fail context.CancelCauseFunc, conn laneConn, handler func(context.Context, []byte) ([]byte, error)) *lane {
 	return &lane{
-		ctx: ctx, fail: fail, conn: conn, handler: handler, traffic: t,
+		ctx: ctx, fail: fail, conn: conn, handler: handler,
 		slots: make(chan struct{}, maxCalls), wake: make(chan struct{}, 1),
 		calls: map[uint64]chan envelope{}, serving: map[uint64]context.CancelFunc{},
 	}
@@ -106,7 +105,6 @@ func (l *lane) readLoop() error {
 	for {
 		e, err := frames.next()
 		if err == nil {
-			l.traffic.received.Add(uint64(headerBytes + len(e.data)))
 			err = l.dispatch(e)
 		}
 		if err != nil {
@@ -252,9 +250,6 @@ func (l *lane) writeFrame(w *bufio.Writer, e *envelope, offset int) int {
 	header, end := e.header(offset), min(offset+chunkBytes, len(e.data))
 	w.Write(append(w.AvailableBuffer(), header[:]...))
 	w.Write(e.data[offset:end])
-	if end == len(e.data) {
-		l.traffic.sent.Add(uint64(headerBytes + end))
-	}
 	return end
 }
 

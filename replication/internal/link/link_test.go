@@ -170,7 +170,7 @@ func (c *gatedConn) Flush() error {
 func TestSmallMessagesOvertakeLargeOnes(t *testing.T) {
 	ctx, fail := context.WithCancelCause(t.Context())
 	conn := &gatedConn{onFlush: func() { fail(nil) }}
-	l := newLane(ctx, fail, conn, nil, new(traffic))
+	l := newLane(ctx, fail, conn, nil)
 	conn.afterFirst = func() { l.send(envelope{typ: frameRequest, id: 2}, false) }
 	l.send(envelope{typ: frameRequest, id: 1, data: make([]byte, 2*chunkBytes)}, true)
 	l.send(envelope{typ: frameCancel, id: 1}, true)

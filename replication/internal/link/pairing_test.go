@@ -41,7 +41,7 @@ func testPairingRounds(t *testing.T) {
 			t.Errorf("hellos of %s: got %q, want %q", name, seen[name], want[name])
 		}
 	}
-	if s := la.Status(); s.Peer.Site != "b" || s.Peer.Pairing != Established || s.Err != nil || s.SentBytes == 0 || s.ReceivedBytes == 0 {
+	if s := la.Status(); s.Peer.Site != "b" || s.Peer.Pairing != Established || s.Err != nil {
 		t.Errorf("status: %+v", s)
 	}
 	if !a.trust().InviteExpires().IsZero() {

@@ -24,7 +24,6 @@ const (
 // session is one attempt to connect and, if that succeeds, the connection.
 type session struct {
 	cfg     *Config
-	traffic *traffic
 	ctx     context.Context
 	fail    context.CancelCauseFunc // The first cause is the reason why the session ended.
 	workers sync.WaitGroup
@@ -41,7 +40,7 @@ func (l *Link) runSession(series context.Context) {
 		}
 		return err
 	}
-	s := &session{cfg: &cfg, traffic: &l.traffic}
+	s := &session{cfg: &cfg}
 	s.ctx, s.fail = context.WithCancelCause(series)
 	peer, err := s.connect(func(peer string) { l.update(series, func() { l.setWaiting(peer) }) },
 		func(peer string) { l.update(series, func() { l.setAbsent(peer) }) })
@@ -119,7 +118,7 @@ func (s *session) connectBulk(trust Trust, changes *peerConn) error {
 
 // serve runs a lane on an authenticated connection until the session ends.
 func (s *session) serve(lane relay.Lane, conn *peerConn) {
-	s.lanes[lane] = newLane(s.ctx, s.fail, conn, s.cfg.Handler, s.traffic)
+	s.lanes[lane] = newLane(s.ctx, s.fail, conn, s.cfg.Handler)
 	s.workers.Go(s.lanes[lane].run)
 	s.watch(s.ctx, conn.stream, conn.peer+" or the conduit")
 }

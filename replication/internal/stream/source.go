@@ -6,7 +6,6 @@ import (
 	"crypto/sha256"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -30,7 +29,6 @@ const (
 // Source answers the requests of the other site's Applier.
 type Source struct {
 	site
-	sent     atomic.Uint64
 	reads    chan struct{}
 	scanPage int
 	damaged  unreadable
@@ -44,9 +42,6 @@ type Source struct {
 func NewSource(cfg Config) *Source {
 	return &Source{site: newSite(cfg), reads: make(chan struct{}, maxReads), scanPage: scanPage}
 }
-
-// SentBytes returns the size of all responses so far.
-func (s *Source) SentBytes() uint64 { return s.sent.Load() }
 
 // Run sends the barriers that let both sites collect their tombstones, until ctx ends or a command
 // fails.
@@ -100,7 +95,6 @@ func (s *Source) Serve(ctx context.Context, b []byte) ([]byte, error) {
 	if b = resp.data; b == nil {
 		b = repl.Encode(resp)
 	}
-	s.sent.Add(uint64(len(b)))
 	return b, nil
 }
 

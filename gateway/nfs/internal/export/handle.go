@@ -49,9 +49,6 @@ type Object struct {
 	Ino cfs.Ino
 }
 
-// Root returns the exported directory.
-func (e *Export) Root() Object { return Object{e, e.FS.Root()} }
-
 // AppendHandle appends the handle of an inode to dst. The inode must have been reached through e.
 func (e *Export) AppendHandle(dst []byte, ino cfs.Ino) []byte {
 	var body [16]byte

@@ -79,12 +79,6 @@ func addrPort(a net.Addr) netip.AddrPort {
 
 func unmap(a netip.AddrPort) netip.AddrPort { return netip.AddrPortFrom(a.Addr().Unmap(), a.Port()) }
 
-// RemoteAddr returns the peer's address.
-func (c *Conn) RemoteAddr() netip.AddrPort { return c.remote }
-
-// LocalAddr returns the address of this end.
-func (c *Conn) LocalAddr() netip.AddrPort { return c.local }
-
 // Done returns a channel that is closed when the connection is.
 func (c *Conn) Done() <-chan struct{} { return c.ctx.Done() }
 
