@@ -265,11 +265,7 @@ func (c *Cluster) spawnNode(n *node, wrapper ...string) (*process, error) {
 	if c.st.Network != nil {
 		argv = append([]string{"ip", "netns", "exec", c.st.Network.Namespaces[n.ID-1]}, argv...)
 	}
-	death := syscall.SIGKILL
-	if c.spec.Detach {
-		death = 0
-	}
-	return c.spawn.start(append(wrapper, argv...), n.Env, c.LogPath(n.ID), death)
+	return c.spawn.start(append(wrapper, argv...), n.Env, c.LogPath(n.ID), c.spec.Detach)
 }
 
 // nodeStarted records p as the process of a node.

@@ -11,7 +11,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -22,7 +21,7 @@ import (
 func startSleep(t *testing.T) *process {
 	t.Helper()
 	s := newSpawner()
-	p, err := s.start([]string{"sleep", "600"}, nil, filepath.Join(t.TempDir(), "log"), syscall.SIGKILL)
+	p, err := s.start([]string{"sleep", "600"}, nil, filepath.Join(t.TempDir(), "log"), false)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -63,7 +62,7 @@ func TestSignalsOnlyTheProcessThatWasStarted(t *testing.T) {
 func TestProcessThatCannotStart(t *testing.T) {
 	s := newSpawner()
 	defer s.close()
-	_, err := s.start([]string{"/nonexistent/cfs"}, nil, filepath.Join(t.TempDir(), "log"), 0)
+	_, err := s.start([]string{"/nonexistent/cfs"}, nil, filepath.Join(t.TempDir(), "log"), true)
 	if cfs.KindOf(err) != cfs.NotFound || !strings.Contains(err.Error(), "/nonexistent/cfs") {
 		t.Errorf("got %v", err)
 	}

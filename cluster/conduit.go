@@ -130,11 +130,7 @@ func (c *Conduit) Start(ctx context.Context) (err error) {
 		c.state.Binary, "--site-local", admit(SiteA), "--site-remote", admit(SiteB),
 		"--listen", c.state.Listen, "--bind", loopback, "--state-dir", c.dir,
 	}
-	death := syscall.SIGKILL
-	if c.detach {
-		death = 0
-	}
-	if c.state.Process, err = c.spawn.start(argv, nil, c.LogPath(), death); err != nil {
+	if c.state.Process, err = c.spawn.start(argv, nil, c.LogPath(), c.detach); err != nil {
 		return err
 	}
 	if err := writeJSON(filepath.Join(c.dir, conduitStateFile), c.state); err != nil {

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -117,11 +116,7 @@ func (g *Gateway) Start(ctx context.Context) (err error) {
 	if g.c.st.TLS {
 		security = []string{"--identity-dir", g.identityDir()}
 	}
-	death := syscall.SIGKILL
-	if g.c.spec.Detach {
-		death = 0
-	}
-	if g.Process, err = g.c.spawn.start(slices.Concat(argv, security, g.Args), nil, g.LogPath(), death); err != nil {
+	if g.Process, err = g.c.spawn.start(slices.Concat(argv, security, g.Args), nil, g.LogPath(), g.c.spec.Detach); err != nil {
 		return err
 	}
 	if err := g.c.save(); err != nil {

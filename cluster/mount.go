@@ -89,12 +89,8 @@ func (m *Mount) start(ctx context.Context) error {
 		return cfs.E(op, cfs.KindOf(err), err)
 	}
 	argv = append(argv, identity...)
-	death := syscall.SIGKILL // not SIGTERM: it would wait for servers that die with it
-	if m.c.spec.Detach {
-		death = 0
-	}
 	env := []string{"CFS_LOG_DIR=" + filepath.Dir(m.LogPath())} // Recovery files go there too.
-	m.Process, err = m.c.spawn.start(slices.Concat(argv, m.c.st.MountArgs, m.Args), env, m.LogPath(), death)
+	m.Process, err = m.c.spawn.start(slices.Concat(argv, m.c.st.MountArgs, m.Args), env, m.LogPath(), m.c.spec.Detach)
 	if err != nil {
 		return err
 	}

@@ -63,11 +63,12 @@ func childEnv(extra ...string) []string {
 	return append(append(os.Environ(), "CFS_NO_CONFIG=1", "NOTIFY_SOCKET="), extra...)
 }
 
-// start runs argv with its output appended to logPath.
-func (s *spawner) start(argv, env []string, logPath string, dieWithParent syscall.Signal) (*process, error) {
+// start runs argv with its output appended to logPath. Unless detach is set, the child gets SIGKILL
+// when this process exits. After SIGTERM, a mount would wait for servers that are gone.
+func (s *spawner) start(argv, env []string, logPath string, detach bool) (*process, error) {
 	// A group of its own keeps a terminal's Ctrl-C from reaching it: the owner decides the order of death.
-	attr := &syscall.SysProcAttr{Setpgid: true, Pdeathsig: dieWithParent}
-	if dieWithParent == 0 {
+	attr := &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	if detach {
 		attr = &syscall.SysProcAttr{Setsid: true}
 	}
 	return s.startWith(argv, env, logPath, attr)

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/claudefs/claudefs/internal/report"
 )
 
 // progressInterval is the least time between two updates of the progress line.
@@ -88,22 +90,7 @@ func megabytes(bytesPerSecond float64) string { return fmt.Sprintf("%.0f MB/s", 
 
 // table prints rows in columns, the first row being the titles.
 func table(rows [][]string) string {
-	var widths []int
-	for _, r := range rows {
-		for i, cell := range r {
-			if i == len(widths) {
-				widths = append(widths, 0)
-			}
-			widths[i] = max(widths[i], len(cell))
-		}
-	}
 	var b strings.Builder
-	for _, r := range rows {
-		var line strings.Builder
-		for i, cell := range r {
-			fmt.Fprintf(&line, "%-*s  ", widths[i], cell)
-		}
-		b.WriteString(strings.TrimRight(line.String(), " ") + "\n")
-	}
+	_ = report.WriteTable(&b, rows) // A Builder does not fail.
 	return b.String()
 }
