@@ -96,11 +96,7 @@ func BenchCeiling(ctx context.Context, cfg CeilingConfig) (rep *Report, err erro
 		return nil, err
 	}
 	b := &ceilingBench{cfg: &cfg}
-	defer func() {
-		if cerr := b.close(); cerr != nil {
-			rep, err = nil, errors.Join(err, cerr)
-		}
-	}()
+	defer func() { rep, err = afterCleanup(rep, err, b.close()) }()
 	if err := b.open(ctx); err != nil {
 		return nil, err
 	}
@@ -110,10 +106,7 @@ func BenchCeiling(ctx context.Context, cfg CeilingConfig) (rep *Report, err erro
 	}
 	rep = newReport("ceiling", fmt.Sprintf("a file of %s on %d nodes in %s, %s", cfg.FileBytes, fileNodes, cfg.Dir, security))
 	rep.note("core s/GB and CPU us/op are those of the client: the mount's daemon, or this process; server figures are sums over %d nodes", fileNodes)
-	if err := interleave(ctx, cfg.Rounds, b.turns(rep), cfg.Progress); err != nil {
-		return nil, err
-	}
-	return rep.finish(), nil
+	return rep.runRounds(ctx, cfg.Rounds, b.turns(rep), cfg.Progress)
 }
 
 // ceilingBench is the state of a running BenchCeiling.

@@ -44,11 +44,7 @@ func benchCounts(ctx context.Context, cfg countsConfig) (rep *Report, err error)
 	}
 	b := &countBench{transport: cfg.Transport, mount: childMount{point: filepath.Join(dir, "mount")},
 		other: childMount{point: filepath.Join(dir, "other")}}
-	defer func() {
-		if cerr := b.close(dir); cerr != nil {
-			rep, err = nil, errors.Join(err, cerr)
-		}
-	}()
+	defer func() { rep, err = afterCleanup(rep, err, b.close(dir)) }()
 	cfg.progress.say("starting %d nodes and measuring their idle activity", voters)
 	if err := b.open(ctx, cfg.cfs, dir); err != nil {
 		return nil, err
@@ -59,10 +55,7 @@ func benchCounts(ctx context.Context, cfg countsConfig) (rep *Report, err error)
 		run := func(ctx context.Context) (Values, error) { return b.round(ctx, w) }
 		turns = append(turns, turn{rep.row(Labels{"op": w.name}, nil), run})
 	}
-	if err := interleave(ctx, cfg.Rounds, turns, cfg.progress); err != nil {
-		return nil, err
-	}
-	return rep.finish(), nil
+	return rep.runRounds(ctx, cfg.Rounds, turns, cfg.progress)
 }
 
 // countBench is the state of a running benchCounts.

@@ -71,10 +71,7 @@ func BenchEC(ctx context.Context, cfg ECConfig) (rep *Report, err error) {
 		labels := Labels{"op": op.name, "bs": sizeText(int(ecGeometry().MaxData()))}
 		turns = append(turns, turn{rep.row(labels, nil), func(ctx context.Context) (Values, error) { return b.round(ctx, op.lost) }})
 	}
-	if err := interleave(ctx, cfg.Rounds, turns, cfg.Progress); err != nil {
-		return nil, err
-	}
-	return rep.finish(), nil
+	return rep.runRounds(ctx, cfg.Rounds, turns, cfg.Progress)
 }
 
 // ecBench is an ECConfig at work.

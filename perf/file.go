@@ -185,11 +185,7 @@ func BenchFile(ctx context.Context, cfg FileConfig) (rep *Report, err error) {
 	if b.fio, err = rawdisk.FindFio(); err != nil {
 		return nil, err
 	}
-	defer func() {
-		if cerr := b.close(); cerr != nil {
-			rep, err = nil, errors.Join(err, cerr)
-		}
-	}()
+	defer func() { rep, err = afterCleanup(rep, err, b.close()) }()
 	if err := b.open(ctx); err != nil {
 		return nil, err
 	}

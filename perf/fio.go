@@ -89,11 +89,7 @@ func BenchFio(ctx context.Context, cfg FioConfig) (rep *Report, err error) {
 		return nil, err
 	}
 	b := &fioBench{cfg: &cfg, fio: fio, rep: newReport("fio", cfg.Dir+cfg.Disk.Path)}
-	defer func() {
-		if cerr := b.close(); cerr != nil {
-			rep, err = nil, errors.Join(err, cerr)
-		}
-	}()
+	defer func() { rep, err = afterCleanup(rep, err, b.close()) }()
 	if cfg.Beside != "" {
 		b.rep.Device += ", compared with " + cfg.Beside
 	}

@@ -40,10 +40,7 @@ type FuseConfig struct {
 }
 
 func (c *FuseConfig) check() error {
-	if c.Runtime <= 0 {
-		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
-	}
-	return checkRounds(c.Rounds)
+	return checkTimedRounds(c.Rounds, c.Runtime)
 }
 
 // BenchFuse mounts a cluster of its own once for each transport, with the kernel's caches of
@@ -55,18 +52,11 @@ func BenchFuse(ctx context.Context, cfg FuseConfig) (rep *Report, err error) {
 		return nil, err
 	}
 	b := &fuseBench{cfg: &cfg, rep: newReport("fuse", "a small cluster in "+cfg.Dir)}
-	defer func() {
-		if cerr := b.close(); cerr != nil {
-			rep, err = nil, errors.Join(err, cerr)
-		}
-	}()
+	defer func() { rep, err = afterCleanup(rep, err, b.close()) }()
 	if err := b.open(ctx); err != nil {
 		return nil, err
 	}
-	if err := interleave(ctx, cfg.Rounds, b.turns(), cfg.Progress); err != nil {
-		return nil, err
-	}
-	return b.rep.finish(), nil
+	return b.rep.runRounds(ctx, cfg.Rounds, b.turns(), cfg.Progress)
 }
 
 // fuseBench is a FuseConfig at work.

@@ -95,10 +95,7 @@ func (c *MetaConfig) check() error {
 		return cfs.Errorf("--inodes, --entries", cfs.Usage, "invalid values %d and %d: want at least %d inodes both inside and outside the listed directory, and at most %d in total",
 			c.Inodes, c.Entries, leastInodes, maxInodes)
 	}
-	if c.Runtime <= 0 {
-		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
-	}
-	return checkRounds(c.Rounds)
+	return checkTimedRounds(c.Rounds, c.Runtime)
 }
 
 // BenchMeta measures the metadata service. Rows have the labels op and, where
@@ -113,11 +110,7 @@ func BenchMeta(ctx context.Context, cfg MetaConfig) (rep *Report, err error) {
 	if b.dir, err = benchutil.TempDir(cfg.Dir); err != nil {
 		return nil, err
 	}
-	defer func() {
-		if cerr := b.close(); cerr != nil {
-			rep, err = nil, errors.Join(err, cerr)
-		}
-	}()
+	defer func() { rep, err = afterCleanup(rep, err, b.close()) }()
 	b.rep = newReport("meta", fmt.Sprintf("%d voter processes over TCP with synced logs, in %s", voters, cfg.Dir))
 	if err := b.run(ctx); err != nil {
 		return nil, err

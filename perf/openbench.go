@@ -184,10 +184,7 @@ func BenchOpen(ctx context.Context, cfg OpenConfig) (rep *Report, err error) {
 		return nil, err
 	}
 	turns = append(turns, turn{b.rep.row(labels.with("state", "closed"), nil), b.open})
-	if err := interleave(ctx, cfg.Rounds, turns, cfg.Progress); err != nil {
-		return nil, err
-	}
-	return b.rep.finish(), nil
+	return b.rep.runRounds(ctx, cfg.Rounds, turns, cfg.Progress)
 }
 
 // openBench is an OpenConfig at work.

@@ -28,10 +28,7 @@ type OptraceConfig struct {
 }
 
 func (c *OptraceConfig) check() error {
-	if c.Runtime <= 0 {
-		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
-	}
-	return checkRounds(c.Rounds)
+	return checkTimedRounds(c.Rounds, c.Runtime)
 }
 
 // BenchOptrace has a mount do the same by turns with traces of operations, as all have them, and without: two that are started
@@ -51,19 +48,14 @@ func BenchOptrace(ctx context.Context, cfg OptraceConfig) (rep *Report, err erro
 		if cerr == nil { // what is still mounted is not to be removed
 			cerr = os.RemoveAll(dir)
 		}
-		if cerr != nil {
-			rep, err = nil, errors.Join(err, cerr)
-		}
+		rep, err = afterCleanup(rep, err, cerr)
 	}()
 	cfg.Progress.say("starting %d nodes and a mount", voters)
 	if err := m.open(ctx, cfg.Cfs, dir); err != nil {
 		return nil, err
 	}
 	rep = newReport("optrace", "a small cluster in "+cfg.Dir)
-	if err := interleave(ctx, cfg.Rounds, m.turns(rep, time.Duration(cfg.Runtime)), cfg.Progress); err != nil {
-		return nil, err
-	}
-	return rep.finish(), nil
+	return rep.runRounds(ctx, cfg.Rounds, m.turns(rep, time.Duration(cfg.Runtime)), cfg.Progress)
 }
 
 // turns are those of each operation, without traces and with them.

@@ -73,10 +73,7 @@ func (c *PeersConfig) check() error {
 	if c.Files < 1 || c.Files > maxPeerFiles {
 		return cfs.Errorf("--files", cfs.Usage, "invalid value %d: want 1 to %d", c.Files, maxPeerFiles)
 	}
-	if c.Runtime <= 0 {
-		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
-	}
-	return checkRounds(c.Rounds)
+	return checkTimedRounds(c.Rounds, c.Runtime)
 }
 
 // peerWork is one thing that is done in every directory, in turns.
@@ -113,18 +110,11 @@ func BenchPeers(ctx context.Context, cfg PeersConfig) (rep *Report, err error) {
 		return nil, err
 	}
 	b := &peerBench{cfg: &cfg, rep: newReport("peers", "")}
-	defer func() {
-		if cerr := b.close(); cerr != nil {
-			rep, err = nil, errors.Join(err, cerr)
-		}
-	}()
+	defer func() { rep, err = afterCleanup(rep, err, b.close()) }()
 	if err := b.open(ctx); err != nil {
 		return nil, err
 	}
-	if err := interleave(ctx, cfg.Rounds, b.turns(), cfg.Progress); err != nil {
-		return nil, err
-	}
-	return b.rep.finish(), nil
+	return b.rep.runRounds(ctx, cfg.Rounds, b.turns(), cfg.Progress)
 }
 
 // open makes our directories, and finds out what there is to work with.

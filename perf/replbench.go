@@ -78,21 +78,14 @@ func BenchReplication(ctx context.Context, cfg ReplicationConfig) (rep *Report, 
 	if b.scratch, err = benchutil.TempDir(cfg.Dir); err != nil {
 		return nil, err
 	}
-	defer func() {
-		if err = errors.Join(err, b.close()); err != nil {
-			rep = nil
-		}
-	}()
+	defer func() { rep, err = afterCleanup(rep, err, b.close()) }()
 	if err := writeArchive(b.archive(), cfg.Files, cfg.Seed); err != nil {
 		return nil, cfs.E("write "+b.archive(), cfs.KindOf(err), err)
 	}
 	rep = newReport("replication", fmt.Sprintf("sites of 3 and 2 nodes and their conduit in %s", cfg.Dir))
 	rep.note("lag: %d files of 4 KiB a second, with a one-way delay of %v", lagFilesPerSecond, lagDelay)
 	rep.note("untar: %d files; bulk: %s; backlog: %s and %s", cfg.Files, cfg.BulkBytes, cfg.BacklogBytes/backlogFactor, cfg.BacklogBytes)
-	if err := interleave(ctx, cfg.Rounds, b.turns(rep), cfg.Progress); err != nil {
-		return nil, err
-	}
-	return rep.finish(), nil
+	return rep.runRounds(ctx, cfg.Rounds, b.turns(rep), cfg.Progress)
 }
 
 // replBench is the state of a running BenchReplication.

@@ -2,6 +2,7 @@ package perf
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -74,4 +75,27 @@ func checkRounds(rounds int) error {
 		return cfs.Errorf("--rounds", cfs.Usage, "invalid value %d: want 1 to %d", rounds, maxRounds)
 	}
 	return nil
+}
+
+func checkTimedRounds(rounds int, runtime Duration) error {
+	if runtime <= 0 {
+		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
+	}
+	return checkRounds(rounds)
+}
+
+// runRounds interleaves the turns of r's rows, and returns the finished report.
+func (r *Report) runRounds(ctx context.Context, rounds int, turns []turn, progress Progress) (*Report, error) {
+	if err := interleave(ctx, rounds, turns, progress); err != nil {
+		return nil, err
+	}
+	return r.finish(), nil
+}
+
+// afterCleanup returns the result of a benchmark. A failed cleanup discards the report.
+func afterCleanup(rep *Report, err, cleanupErr error) (*Report, error) {
+	if cleanupErr != nil {
+		return nil, errors.Join(err, cleanupErr)
+	}
+	return rep, err
 }

@@ -73,10 +73,7 @@ func (c *WireConfig) check() error {
 			return cfs.Errorf("--depth", cfs.Usage, "invalid value %d: want 1 to %d", j.Depth, maxCallers)
 		}
 	}
-	if c.Runtime <= 0 {
-		return cfs.Errorf("--runtime", cfs.Usage, "must be positive")
-	}
-	return checkRounds(c.Rounds)
+	return checkTimedRounds(c.Rounds, c.Runtime)
 }
 
 // BenchWire has callers share one connection over loopback, both ends in this process, beside
@@ -87,11 +84,7 @@ func BenchWire(ctx context.Context, cfg WireConfig) (rep *Report, err error) {
 		return nil, err
 	}
 	b := &wireBench{cfg: &cfg, rep: newReport("wire", "loopback, both ends in one process"), data: make([]byte, wire.MaxPayload)}
-	defer func() {
-		if cerr := b.close(); cerr != nil {
-			rep, err = nil, errors.Join(err, cerr)
-		}
-	}()
+	defer func() { rep, err = afterCleanup(rep, err, b.close()) }()
 	if err := b.open(ctx); err != nil {
 		return nil, err
 	}
@@ -109,10 +102,7 @@ func BenchWire(ctx context.Context, cfg WireConfig) (rep *Report, err error) {
 			turn{row, func(ctx context.Context) (Values, error) { return b.round(ctx, j) }},
 			turn{base, func(ctx context.Context) (Values, error) { return b.bareRound(ctx, j) }})
 	}
-	if err := interleave(ctx, cfg.Rounds, turns, cfg.Progress); err != nil {
-		return nil, err
-	}
-	return b.rep.finish(), nil
+	return b.rep.runRounds(ctx, cfg.Rounds, turns, cfg.Progress)
 }
 
 // wireBench is a WireConfig at work.
