@@ -1,11 +1,8 @@
 package harness
 
 import (
-	"bytes"
-	"context"
 	"encoding/json"
 	"fmt"
-	"os/exec"
 	"slices"
 	"strings"
 	"testing"
@@ -20,16 +17,12 @@ import (
 // Admin runs "cfs admin" against the first running node, and returns its output.
 func Admin(t *testing.T, c *cluster.Cluster, args ...string) string {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*testkit.Timeout)
-	defer cancel()
 	args = append(append([]string{"admin"}, args...), "--server", c.AdminAddr(FirstRunning(t, c)))
-	cmd := exec.CommandContext(ctx, Binary(t), args...)
-	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
-	if err := cmd.Run(); err != nil {
-		t.Fatalf("cfs %s: %v\n%s%s", strings.Join(args, " "), err, stdout.String(), stderr.String())
+	stdout, stderr, err := RunCFS(t, args...)
+	if err != nil {
+		t.Fatalf("cfs %s: %v\n%s%s", strings.Join(args, " "), err, stdout, stderr)
 	}
-	return stdout.String()
+	return stdout
 }
 
 // FirstRunning returns the lowest number of a running node.

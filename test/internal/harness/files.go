@@ -3,7 +3,6 @@ package harness
 import (
 	"bytes"
 	"crypto/sha256"
-	"encoding/binary"
 	"errors"
 	"io"
 	"io/fs"
@@ -12,6 +11,8 @@ import (
 	"testing"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
 )
 
 // PageBytes is the size of a memory page.
@@ -63,16 +64,7 @@ func lockRange(f *os.File, cmd int, lock unix.Flock_t) error {
 
 // ACLFor returns the ACL u::rw-,u:uid:rw-,g::r--,m::rw-,o::--- as an extended attribute.
 func ACLFor(uid uint32) []byte {
-	b := binary.LittleEndian.AppendUint32(nil, 2)
-	for _, e := range []struct {
-		tag, perm uint16
-		id        uint32
-	}{{1, 6, ^uint32(0)}, {2, 6, uid}, {4, 4, ^uint32(0)}, {16, 6, ^uint32(0)}, {32, 0, ^uint32(0)}} {
-		b = binary.LittleEndian.AppendUint16(b, e.tag)
-		b = binary.LittleEndian.AppendUint16(b, e.perm)
-		b = binary.LittleEndian.AppendUint32(b, e.id)
-	}
-	return b
+	return posixcheck.ACLBytes([][3]uint32{{1, 6}, {2, 6, uid}, {4, 4}, {16, 6}, {32, 0}}...)
 }
 
 // WantContent checks a file's contents.
