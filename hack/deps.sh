@@ -28,6 +28,7 @@ needs=(
   git:git                          # programs that tests let work in a mount
   sqlite3:sqlite3
   rsync:rsync
+  unzip:unzip
   dbench:dbench
   shellcheck:shellcheck            # make lint
 )

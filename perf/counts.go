@@ -25,6 +25,8 @@ const (
 type countsConfig struct {
 	Rounds    int    `json:"rounds"`
 	Transport string `json:"transport"` // as for cfs mount; empty for the default
+	// Jobs, if set, replaces countWorkloads. It maps the name of a job to its operations per step.
+	Jobs map[string]int `json:"jobs"`
 
 	cfs      string // path of the program
 	dir      string // parent of the cluster's directory
@@ -42,8 +44,7 @@ func benchCounts(ctx context.Context, cfg countsConfig) (rep *Report, err error)
 	if err != nil {
 		return nil, cfs.E("create the cluster's directory", cfs.KindOf(err), err)
 	}
-	b := &countBench{transport: cfg.Transport, mount: childMount{point: filepath.Join(dir, "mount")},
-		other: childMount{point: filepath.Join(dir, "other")}}
+	b := newCountBench(cfg.Transport, dir)
 	defer func() { rep, err = afterCleanup(rep, err, b.close(dir)) }()
 	cfg.progress.say("starting %d nodes and measuring their idle activity", voters)
 	if err := b.open(ctx, cfg.cfs, dir); err != nil {
@@ -68,6 +69,11 @@ type countBench struct {
 	mountSource  counterSource
 	serverSource counterSource
 	rounds       int // started so far, of all workloads
+}
+
+func newCountBench(transport, dir string) *countBench {
+	return &countBench{transport: transport, mount: childMount{point: filepath.Join(dir, "mount")},
+		other: childMount{point: filepath.Join(dir, "other")}}
 }
 
 // open starts the cluster, calibrates the counters and writes the files that workloads read.

@@ -163,12 +163,13 @@ func (c *MetaConfig) run(ctx context.Context, g *gateRun, _ *TargetFile, times i
 	return BenchMeta(ctx, cfg)
 }
 
-func (c *countsConfig) valid(int64) error { return checkRounds(c.Rounds) }
-
 func (c *countsConfig) run(ctx context.Context, g *gateRun, _ *TargetFile, times int) (*Report, error) {
 	cfg := *c
 	cfg.Rounds, cfg.progress = c.Rounds*times, g.progress
 	cfg.cfs, cfg.dir = g.cfg.Cfs, g.dir
+	if len(cfg.Jobs) > 0 {
+		return benchJobCounts(ctx, cfg)
+	}
 	return benchCounts(ctx, cfg)
 }
 
@@ -212,8 +213,9 @@ func (r *GateReport) Missed() []string {
 }
 
 // Unmeasured are the names of the targets for which this machine lacks something.
+// It omits optional targets.
 func (r *GateReport) Unmeasured() []string {
-	return r.names(func(v *Verdict) bool { return v.Unmeasurable })
+	return r.names(func(v *Verdict) bool { return v.Unmeasurable && !v.Optional })
 }
 
 func (r *GateReport) names(of func(v *Verdict) bool) []string {

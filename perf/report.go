@@ -70,6 +70,10 @@ const (
 
 	ServerCorePerGB Metric = "server_core_s_per_gb" // CPU seconds of all servers per 10^9 bytes
 	WirePerByte     Metric = "wire_bytes_per_byte"  // wire bytes, both ways, per byte read
+
+	queries   Metric = "queries_per_op"    // metadata queries served
+	shardPuts Metric = "shard_puts_per_op" // summed over the servers
+	shardGets Metric = "shard_gets_per_op" // summed over the servers
 )
 
 // metricInfo says how a metric is shown.
@@ -126,6 +130,9 @@ var metricTable = []metricInfo{
 	{ClientMemory, "client heap MB", "%.1f", 1e-6, "client-heap-MB", 1e-6, "lower", "B"},
 	{Requests, "requests/op", "%.3f", 1, "requests/op", 1, "lower", ""},
 	{LogEntries, "log entries/op", "%.3f", 1, "log-entries/op", 1, "lower", ""},
+	{queries, "queries/op", "%.3f", 1, "queries/op", 1, "lower", ""},
+	{shardPuts, "shard puts/op", "%.3f", 1, "shard-puts/op", 1, "lower", ""},
+	{shardGets, "shard gets/op", "%.3f", 1, "shard-gets/op", 1, "lower", ""},
 	{LogSyncs, "log syncs/op", "%.3f", 1, "log-syncs/op", 1, "lower", ""},
 	{DeviceFlushes, "flushes/op", "%.3f", 1, "flushes/op", 1, "lower", ""},
 	{FuseRequests, "FUSE requests/op", "%.3f", 1, "fuse-requests/op", 1, "lower", ""},

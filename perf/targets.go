@@ -43,6 +43,8 @@ type Target struct {
 	// Change is by which part of the recorded baseline the number may be worse than that;
 	// 0 when it is not compared.
 	Change float64 `json:"change,omitempty"`
+	// Optional skips the target on a machine that cannot measure it, instead of failing the gate.
+	Optional bool `json:"optional,omitempty"`
 }
 
 // TargetFile is one bench, with its parameters, and the targets on what it measures:
@@ -57,7 +59,7 @@ type Target struct {
 //
 // The parameters are the fields of IOConfig, LogConfig, OpenConfig, CleanConfig, ECConfig,
 // WireConfig, FileConfig, FuseConfig, OptraceConfig, MetaConfig, CeilingConfig or
-// ReplicationConfig. The bench "counts" takes "rounds" and, optionally, "transport".
+// ReplicationConfig. The bench "counts" takes "rounds" and, optionally, "transport" and "jobs".
 type TargetFile struct {
 	Path    string          `json:"-"` // of the file, for errors and reports
 	Bench   string          `json:"bench"`

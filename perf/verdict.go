@@ -159,6 +159,8 @@ func (v *Verdict) blame(baseline *Verdict) string {
 func (v *Verdict) text() string {
 	text := strings.TrimSpace("met " + v.unsteady())
 	switch {
+	case v.Unmeasurable && v.Optional:
+		return "skipped"
 	case v.Unmeasurable:
 		return "NOT MEASURED"
 	case v.Failed != "":

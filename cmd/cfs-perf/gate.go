@@ -64,7 +64,7 @@ baseline and new runs to cancel out changes in machine load.`,
 	f.out.add(fl)
 	fl.StringVar(&f.profile, "profile", "ci", "built-in set of targets: "+strings.Join(perf.Profiles(), ", "))
 	fl.StringVar(&f.targets, "targets", "", "directory of target files to use instead of the built-in ones")
-	fl.StringSliceVar(&f.benches, "bench", nil, "run only the target files of these benchmarks, such as counts (default: all)")
+	fl.StringSliceVar(&f.benches, "bench", nil, "run only these benchmarks or target files, such as counts or counts-jobs (default: all)")
 	fl.StringVar(&f.dir, "dir", defaultDir(), "directory for temporary files, on the disk to measure")
 	fl.StringVar(&f.cfs, "cfs", besideSelf("cfs"), "path of the cfs binary")
 	fl.StringSliceVar(&f.baseline, "baseline", nil, "result files of earlier runs (--out) to compare with")
@@ -143,15 +143,16 @@ func (f *gateFlags) conclude(cmd *cobra.Command, rep *perf.GateReport) error {
 	return err
 }
 
-// selectBenches returns the files of the benches that --bench names, or all files without it.
+// selectBenches returns the files that --bench names, directly or by their bench, or else all.
 func (f *gateFlags) selectBenches(files []*perf.TargetFile) ([]*perf.TargetFile, error) {
+	selects := func(name string, t *perf.TargetFile) bool { return t.Bench == name || t.Path == name+".json" }
 	for _, name := range f.benches {
-		if !slices.ContainsFunc(files, func(t *perf.TargetFile) bool { return t.Bench == name }) {
+		if !slices.ContainsFunc(files, func(t *perf.TargetFile) bool { return selects(name, t) }) {
 			return nil, cli.Usage("--bench", "no target file uses the benchmark %q", name)
 		}
 	}
 	return slices.DeleteFunc(files, func(t *perf.TargetFile) bool {
-		return len(f.benches) > 0 && !slices.Contains(f.benches, t.Bench)
+		return len(f.benches) > 0 && !slices.ContainsFunc(f.benches, func(name string) bool { return selects(name, t) })
 	}), nil
 }
 
