@@ -1,6 +1,7 @@
 package perf
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"os"
@@ -52,6 +53,12 @@ type PeersConfig struct {
 	Seed      uint64
 	Quick     bool // a part of Go's source, where Tree is empty
 	Progress  Progress
+
+	// SecondMounts show the directories of the Peers of the same names through other mounts. Only
+	// those peers run the jobs, whose rows also have the label job.
+	SecondMounts []Peer
+	JobScale     float64  // factor for the number of operations in a job; required with SecondMounts
+	Jobs         []string // if set, only these jobs run, and no other workloads; "all" selects every job
 }
 
 // maxPeerFiles bounds the small files of a thread.
@@ -63,9 +70,12 @@ func (c *PeersConfig) check() error {
 		return cfs.Errorf("", cfs.Usage, "at least one directory is required")
 	}
 	for i, p := range c.Peers {
-		if slices.ContainsFunc(c.Peers[:i], func(o Peer) bool { return o.Name == p.Name }) {
+		if peerIndex(c.Peers, p.Name) != i {
 			return cfs.Errorf(p.Name, cfs.Usage, "duplicate name: use NAME=DIR to tell the directories apart")
 		}
+	}
+	if err := c.checkJobs(); err != nil {
+		return err
 	}
 	if c.FileBytes < minFileBytes || c.FileBytes%largeBytes != 0 {
 		return cfs.Errorf("--file", cfs.Usage, "invalid size %s: want a whole number of MiB, at least %s", c.FileBytes, units.Bytes(minFileBytes))
@@ -85,8 +95,9 @@ type peerWork struct {
 
 // peerDir is a directory of ours in one that is measured.
 type peerDir struct {
-	path  string
-	round int
+	path   string
+	second string // path on the second mount, if there is one
+	round  int
 }
 
 func (d *peerDir) join(name string) string { return filepath.Join(d.path, name) }
@@ -121,7 +132,7 @@ func BenchPeers(ctx context.Context, cfg PeersConfig) (rep *Report, err error) {
 func (b *peerBench) open(ctx context.Context) error {
 	var where []string
 	for _, p := range b.cfg.Peers {
-		if err := benchutil.CheckSpace("--file", p.Dir, int64(b.cfg.FileBytes)); err != nil {
+		if err := benchutil.CheckSpace("--file", p.Dir, int64(b.cfg.FileBytes)); err != nil && len(b.cfg.Jobs) == 0 {
 			return err
 		}
 		path, err := os.MkdirTemp(p.Dir, "cfs-perf-")
@@ -136,7 +147,10 @@ func (b *peerBench) open(ctx context.Context) error {
 	}
 	b.rep.Device = strings.Join(where, ", ")
 	b.rep.note("cold reads drop only the kernel's page cache, not the caches of a file system's own processes")
-	var err error
+	err := b.findSecondMounts(ctx)
+	if err != nil || len(b.cfg.Jobs) > 0 {
+		return err
+	}
 	if b.scratch, err = benchutil.TempDir(b.cfg.Scratch); err != nil {
 		return err
 	}
@@ -165,6 +179,9 @@ func (b *peerBench) close() error {
 
 // turns has every directory take its turn at one work before the next one begins.
 func (b *peerBench) turns() []turn {
+	if len(b.cfg.Jobs) > 0 {
+		return b.jobTurns()
+	}
 	works := append(b.fileWorks(), b.nameWorks()...)
 	if b.tree != nil {
 		works = append(works, b.tree.works()...)
@@ -172,26 +189,30 @@ func (b *peerBench) turns() []turn {
 	var turns []turn
 	for _, w := range works {
 		var base *Row
-		for i, p := range b.cfg.Peers {
-			row := b.rep.row(w.labels.with("engine", p.Name), base)
-			row.compare = []Metric{w.metric}
-			if base == nil {
-				base = row
-			}
-			turns = append(turns, turn{row, func(ctx context.Context) (Values, error) {
-				b.dirs[i].round = len(row.Rounds)
-				v, err := w.run(ctx, b.dirs[i])
-				if err != nil && ctx.Err() == nil {
-					b.rep.note("%s in %s failed: %v", w.labels, p.Name, err)
-					return Values{}, nil
-				}
-				delete(v, CPUPerOp) // that of this process: others do the work
-				delete(v, AllocsPerOp)
-				return v, err
-			}})
+		for i := range b.dirs {
+			t := b.turn(w, i, base)
+			turns, base = append(turns, t), cmp.Or(base, t.row)
 		}
 	}
-	return turns
+	return append(turns, b.jobTurns()...)
+}
+
+// turn adds the row of a workload in peer i. A failure becomes a note in the report.
+func (b *peerBench) turn(w peerWork, i int, base *Row) turn {
+	p := b.cfg.Peers[i]
+	row := b.rep.row(w.labels.with("engine", p.Name), base)
+	row.compare = []Metric{w.metric}
+	return turn{row, func(ctx context.Context) (Values, error) {
+		b.dirs[i].round = len(row.Rounds)
+		v, err := w.run(ctx, b.dirs[i])
+		if err != nil && ctx.Err() == nil {
+			b.rep.note("%s in %s failed: %v", w.labels, p.Name, err)
+			return Values{}, nil
+		}
+		delete(v, CPUPerOp) // that of this process: others do the work
+		delete(v, AllocsPerOp)
+		return v, err
+	}}
 }
 
 // Beside is the report with a column for each engine and a line for each work, titles

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,10 +15,12 @@ const (
 	quickFiles   = 200
 	quickRuntime = time.Second
 	quickRounds  = 1
+	quickScale   = 0.05
 )
 
 func peersCommand() *cobra.Command {
 	var f benchFlags
+	var second []string
 	cfg := perf.PeersConfig{FileBytes: 1 << 30}
 	cmd := &cobra.Command{
 		Use:   "peers [NAME=]DIR...",
@@ -32,20 +35,30 @@ func peersCommand() *cobra.Command {
   untar to rm      a source tree: unpack, list (find), search (grep -r, cold), compare
                    (diff -r), git clone, go build with an empty cache, and remove
 
+With --second, a file system also runs these jobs on two mounts, and all data is verified:
+
+  images, samples     ingest 110 kB or 4 kB files, and read them shuffled on the other mount
+  checkpoint          write four large files, and load them with mmap on the other mount
+  ior-easy, ior-hard  interleave 1 MiB or 47,008-byte records in one file, and read it
+  mdtest-hard         create, read and remove small files in one directory
+  log, log-watched    append lines, alone or while the other mount has the file open
+
 The tree is the Go source tree unless --tree is given. Workloads that need a missing tool (fio,
 git, go) are skipped, and a workload that fails has no result. The output notes both.`,
 		Example: `  cfs-perf peers /var/tmp /mnt/claudefs
   cfs-perf peers --quick --json cfs=/mnt/claudefs gluster=/mnt/gluster
-  cfs-perf peers --tree ~/src/linux.tar cfs=/mnt/claudefs nfs=/home`,
+  cfs-perf peers --tree ~/src/linux.tar cfs=/mnt/claudefs nfs=/home
+  cfs-perf peers --job all cfs=/mnt/a --second cfs=/mnt/b`,
 		Args: cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			for _, arg := range args {
+			for _, arg := range slices.Concat(args, second) {
 				p, err := perf.ParsePeer(arg)
 				if err != nil {
 					return err
 				}
 				cfg.Peers = append(cfg.Peers, p)
 			}
+			cfg.Peers, cfg.SecondMounts = cfg.Peers[:len(args)], cfg.Peers[len(args):]
 			if cfg.Quick {
 				hurry(cmd, &f, &cfg)
 			}
@@ -62,6 +75,9 @@ git, go) are skipped, and a workload that fails has no result. The output notes 
 	fl.Var(&cfg.FileBytes, "file", "size of the large file")
 	fl.IntVar(&cfg.Files, "files", 1000, "number of small files per thread")
 	fl.DurationVar(&f.runtime, "runtime", 5*time.Second, "duration of each round of random operations")
+	fl.StringArrayVar(&second, "second", nil, "NAME=DIR: the directory NAME on a second mount, for the jobs (repeatable)")
+	fl.StringSliceVar(&cfg.Jobs, "job", nil, `run only these jobs, or "all", and no other workloads`)
+	fl.Float64Var(&cfg.JobScale, "job-scale", 1, "factor for the number of files, records or lines in a job")
 	return cmd
 }
 
@@ -76,6 +92,9 @@ func hurry(cmd *cobra.Command, f *benchFlags, cfg *perf.PeersConfig) {
 	}
 	if !fl.Changed("runtime") {
 		f.runtime = quickRuntime
+	}
+	if !fl.Changed("job-scale") {
+		cfg.JobScale = quickScale
 	}
 	if !fl.Changed("rounds") {
 		f.rounds = quickRounds

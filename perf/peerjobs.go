@@ -1,0 +1,143 @@
+package perf
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perf/internal/jobs"
+)
+
+const (
+	// allJobs, in PeersConfig.Jobs, selects every job.
+	allJobs     = "all"
+	maxJobScale = 1000
+	// sharedDirTimeout limits the wait for a new directory to appear on a second mount.
+	sharedDirTimeout = 3 * time.Second
+)
+
+// peerIndex returns the index of the first peer with the given name, or -1.
+func peerIndex(peers []Peer, name string) int {
+	return slices.IndexFunc(peers, func(p Peer) bool { return p.Name == name })
+}
+
+func (c *PeersConfig) checkJobs() error {
+	for i, p := range c.SecondMounts {
+		if peerIndex(c.Peers, p.Name) < 0 {
+			return cfs.Errorf("--second", cfs.Usage, "unknown name %q: want NAME=DIR with the name of a directory argument", p.Name)
+		}
+		if peerIndex(c.SecondMounts, p.Name) != i {
+			return cfs.Errorf("--second", cfs.Usage, "duplicate name %q", p.Name)
+		}
+	}
+	for _, name := range c.Jobs {
+		if err := checkJobName("--job", name, allJobs); err != nil {
+			return err
+		}
+	}
+	if len(c.Jobs) > 0 && len(c.SecondMounts) == 0 {
+		return cfs.Errorf("--job", cfs.Usage, "requires --second")
+	}
+	if valid := c.JobScale > 0 && c.JobScale <= maxJobScale; !valid && len(c.SecondMounts) > 0 {
+		return cfs.Errorf("--job-scale", cfs.Usage, "invalid value %g: want more than 0 and at most %d", c.JobScale, maxJobScale)
+	}
+	return nil
+}
+
+// findSecondMounts verifies that each second mount shows the directory created on the first.
+func (b *peerBench) findSecondMounts(ctx context.Context) error {
+	for i, p := range b.cfg.Peers {
+		j, d := peerIndex(b.cfg.SecondMounts, p.Name), b.dirs[i]
+		if j < 0 {
+			b.rep.note("skipping the jobs in %s: no second mount (--second)", p.Name)
+			continue
+		}
+		second := b.cfg.SecondMounts[j].Dir
+		d.second = filepath.Join(second, filepath.Base(d.path))
+		if err := awaitDir(ctx, d.second); err != nil {
+			return cfs.Errorf("--second", cfs.KindOf(err), "%s does not show the files of %s: %w", second, p.Dir, err)
+		}
+	}
+	return nil
+}
+
+func awaitDir(ctx context.Context, dir string) error {
+	return poll(ctx, "wait for a new directory", sharedDirTimeout, func() (bool, error) {
+		_, err := os.Stat(dir)
+		return err == nil, err
+	})
+}
+
+// jobTurns returns the turns of the selected jobs. A peer finishes a job before the next begins it.
+func (b *peerBench) jobTurns() (turns []turn) {
+	for _, job := range jobs.All() {
+		if only := b.cfg.Jobs; len(only) > 0 && !slices.Contains(only, job.Name) && !slices.Contains(only, allJobs) {
+			continue
+		}
+		job.Ops = max(1, int(float64(job.Ops)*b.cfg.JobScale))
+		// Without a remount, a second epoch would measure only the caches.
+		job.Steps = slices.DeleteFunc(job.Steps, func(s jobs.Step) bool { return s.NonOwner })
+		metric := IOPS
+		if job.Bandwidth {
+			metric = BytesPerSecond
+		}
+		bases := make([]*Row, len(job.Steps))
+		for i, d := range b.dirs {
+			if d.second == "" {
+				continue
+			}
+			run := &peerJob{Job: job}
+			for s, step := range job.Steps {
+				w := peerWork{Labels{"job": job.Name, "op": step.Name}, metric, func(ctx context.Context, d *peerDir) (Values, error) {
+					return run.step(ctx, d, s)
+				}}
+				t := b.turn(w, i, bases[s])
+				turns, bases[s] = append(turns, t), cmp.Or(bases[s], t.row)
+			}
+		}
+	}
+	return turns
+}
+
+// peerJob is the state of a job in one file system.
+type peerJob struct {
+	jobs.Job
+	failed bool // in an earlier step of this round
+}
+
+// step times step i. The first step creates the job's directory, and the last or a failed one
+// removes it. Steps after a failure have no result.
+func (j *peerJob) step(ctx context.Context, d *peerDir, i int) (_ Values, err error) {
+	if i > 0 && j.failed {
+		return Values{}, nil
+	}
+	// Each round has a new name, because the second mount may have cached the old one.
+	step, name := j.Steps[i], fmt.Sprint(j.Name, "-", d.round)
+	t := jobs.Trial{Dirs: [2]string{d.join(name), filepath.Join(d.second, name)}, Ops: j.Ops}
+	defer func() {
+		if j.failed = err != nil; j.failed || i == len(j.Steps)-1 {
+			err = errors.Join(err, os.RemoveAll(t.Dirs[0]))
+		}
+	}()
+	if i == 0 {
+		if err := os.Mkdir(t.Dirs[0], 0o755); err != nil {
+			return nil, err
+		}
+	}
+	if err := pause(ctx, step.Settle); err != nil {
+		return nil, err
+	}
+	start := time.Now()
+	err = step.Run(ctx, t)
+	rate := float64(t.Ops) / time.Since(start).Seconds()
+	if err == nil && step.Check != nil {
+		err = step.Check(ctx, t)
+	}
+	return Values{IOPS: rate, BytesPerSecond: rate * float64(j.RecordBytes)}, err
+}

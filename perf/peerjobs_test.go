@@ -1,0 +1,58 @@
+package perf
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/perf/internal/jobs"
+)
+
+func TestPeerJobs(t *testing.T) {
+	cfg := peersConfig(t, Peer{"single", t.TempDir()}, Peer{"a", t.TempDir()}, Peer{"b", t.TempDir()})
+	cfg.SecondMounts, cfg.Jobs, cfg.JobScale, cfg.Rounds = cfg.Peers[1:], []string{"mdtest-hard", "log"}, 0.01, 2
+	rep, err := BenchPeers(t.Context(), cfg)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if notes := strings.Join(rep.Notes, "\n"); len(rep.Rows) != 8 || !strings.Contains(notes, "skipping the jobs in single") {
+		t.Errorf("%d rows, want 8; notes:\n%s", len(rep.Rows), notes)
+	}
+	for _, row := range rep.Rows {
+		if len(row.values(IOPS)) != 2 || row.Labels["engine"] == "b" && row.RatioTo != row.Labels.with("engine", "a").String() {
+			t.Errorf("%s: rounds %v, ratio to %q", row.Labels, row.Rounds, row.RatioTo)
+		}
+	}
+	for want, change := range map[string]func(*PeersConfig){
+		"unknown name":      func(c *PeersConfig) { c.SecondMounts = []Peer{{"c", "c"}} },
+		"duplicate name":    func(c *PeersConfig) { c.SecondMounts = []Peer{c.Peers[0], c.Peers[0]} },
+		"requires --second": func(c *PeersConfig) { c.SecondMounts = nil },
+		"unknown job":       func(c *PeersConfig) { c.Jobs = []string{toolsJob} },
+		"--job-scale":       func(c *PeersConfig) { c.JobScale = 0 },
+	} {
+		bad := cfg
+		change(&bad)
+		if err := bad.check(); cfs.KindOf(err) != cfs.Usage || !strings.Contains(err.Error(), want) {
+			t.Errorf("got %v, want Usage with %q", err, want)
+		}
+	}
+}
+
+func TestFailedStepEndsPeerJob(t *testing.T) {
+	d := &peerDir{path: t.TempDir()}
+	fail := jobs.Step{Run: func(context.Context, jobs.Trial) error { return io.ErrShortWrite }}
+	j := &peerJob{Job: jobs.Job{Steps: []jobs.Step{fail, fail}}}
+	if _, err := j.step(t.Context(), d, 0); !errors.Is(err, io.ErrShortWrite) {
+		t.Errorf("first step: got %v", err)
+	}
+	if v, err := j.step(t.Context(), d, 1); err != nil || len(v) != 0 {
+		t.Errorf("second step: got %v, %v; want no result", v, err)
+	}
+	if err := os.Remove(d.path); err != nil {
+		t.Errorf("files were left behind: %v", err)
+	}
+}
