@@ -16,19 +16,20 @@ import (
 // attrSettle exceeds the second for which some file systems cache a file's size.
 const attrSettle = 1500 * time.Millisecond
 
-// writeRanks opens a file for each rank, and then writes the records. Each rank ends with fsync.
+// writeRanks opens a file for each rank, and then writes the records. A rank syncs and closes its
+// file without waiting for the others.
 func (t Trial) writeRanks(ctx context.Context, size int, path func(rank int) string, slot func(i int) int) (err error) {
 	var files [ranks]*os.File
 	for r := range files {
 		if files[r], err = os.OpenFile(path(r), os.O_WRONLY|os.O_CREATE, 0o644); err != nil {
 			return err
 		}
-		defer func() { err = errors.Join(err, files[r].Close()) }()
+		defer files[r].Close() // for a rank that fails or has no records
 	}
 	return t.each(ctx, ranks, func(i int) error {
 		_, err := files[i%ranks].WriteAt(record(i, size), int64(slot(i))*int64(size))
 		if err == nil && i+ranks >= t.Ops {
-			err = files[i%ranks].Sync()
+			err = errors.Join(files[i%ranks].Sync(), files[i%ranks].Close())
 		}
 		return err
 	})
