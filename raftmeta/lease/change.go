@@ -377,7 +377,7 @@ func (t *Table) tell(s *session, e *entry) {
 // OpenQuietly notes that a session has an inode open for reading, if nobody has to be waited for, or told, for that. The mark is for Unopened.
 func (t *Table) OpenQuietly(id cfs.SessionID, i cfs.Ino) (mark uint64, ok bool) {
 	s, e := t.sessions[id], t.keys[Key{Kind: Open, Ino: i}]
-	if s == nil || t.broad[id] == nil && len(s.opens) >= t.cfg.MaxOpens || e != nil && e.pending > 0 || t.Shared(id, i) {
+	if s == nil || t.broad[id] == nil && t.opensFull(s) || e != nil && e.pending > 0 || t.Shared(id, i) {
 		return 0, false
 	}
 	for _, o := range t.broad {

@@ -20,7 +20,7 @@
 // lapsed: at most LeaseTime and a quarter of it later, since a heartbeat that finds a recall
 // open for longer than that quarter does not renew.
 //
-// What is open is a key too, but never lapses: it goes when the session says so or ends.
+// What is open is a key too, but never lapses: it goes when the session says so (opens.go) or ends.
 // Where the session is silent, or has not come to this leader yet, a change goes on with a hold in
 // its name instead. When that change has ended the session is asked again, under another number
 // and told of the hold (Held), until it has answered: before it says that it does not have the inode open

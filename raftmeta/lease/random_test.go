@@ -2,6 +2,7 @@ package lease
 
 import (
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -23,6 +24,9 @@ type client struct {
 	files    map[cfs.Ino]*file
 	beatSent time.Duration // of a heartbeat on its way, 0 for none
 	beatAs   uint64
+	opens    []cfs.Ino // in that heartbeat
+	written  int
+	listedIn uint64 // the last epoch in which the leader has confirmed the list
 }
 
 // file is what a client has open of an inode: handles, those of them that may write, and an open on its way.
@@ -87,12 +91,21 @@ func (c *client) adopt(epoch uint64) {
 // beat sends a heartbeat, or has one arrive and perhaps its reply.
 func (w *world) beat(c *client) {
 	if c.beatSent == 0 {
-		c.beatSent, c.beatAs = w.now, c.epoch
+		c.beatSent, c.beatAs, c.opens, c.written = w.now, c.epoch, nil, 0
+		for i := range cfs.Ino(7) {
+			switch f := c.files[i]; {
+			case f == nil || f.handles == 0 || c.listedIn == c.epoch:
+			case f.writers > 0:
+				c.opens, c.written = slices.Insert(c.opens, 0, i), c.written+1
+			default:
+				c.opens = append(c.opens, i)
+			}
+		}
 		return
 	}
 	sent := c.beatSent
 	c.beatSent = 0
-	epoch, ok := w.tab.Beat(c.id, c.beatAs, nil, 0, w.now-time.Duration(w.r.Int64N(int64(w.now-sent+1))), w.now)
+	epoch, ok := w.tab.Beat(c.id, c.beatAs, c.opens, c.written, w.now-time.Duration(w.r.Int64N(int64(w.now-sent+1))), w.now)
 	if !ok {
 		w.t.Fatalf("session %d is gone", c.id)
 	}
@@ -100,7 +113,7 @@ func (w *world) beat(c *client) {
 		return // the reply is lost
 	}
 	if epoch == c.epoch && epoch == c.beatAs {
-		c.deadline = max(c.deadline, sent+testLease)
+		c.deadline, c.listedIn = max(c.deadline, sent+testLease), epoch
 	}
 	c.adopt(epoch)
 }

@@ -55,7 +55,7 @@ type Config struct {
 	AskAgain  time.Duration // between two deliveries of a recall
 	MaxKeys   int           // leases of a session
 	MaxAll    int           // leases of all sessions
-	MaxOpens  int           // inodes that a session is known to have open: beyond, it counts as having all open
+	MaxOpens  int           // open inodes of a session beyond its number of leases; see opens.go
 }
 
 // Stats count what has happened.
@@ -109,6 +109,7 @@ type session struct {
 	// readsSnapshots is set if it may have leases on inodes of snapshots.
 	readsSnapshots bool
 	suspended      bool // see Suspend
+	openList       openList
 }
 
 // entry is a key that somebody holds or changes.
@@ -218,10 +219,14 @@ func (t *Table) Beat(id cfs.SessionID, epoch uint64, opens []cfs.Ino, written in
 	if !fresh {
 		delete(t.unattached, id)
 		delete(t.broad, id)
+		s.openList.listed = len(opens)
 	}
 	if s.suspended && epoch != 0 { // This heartbeat lists all its open files.
 		s.suspended, s.writes = false, false
 		delete(t.broad, id)
+	}
+	if epoch != 0 && s.openList.due {
+		t.forgetClosed(s, opens)
 	}
 	for n, i := range opens {
 		if t.addOpen(s, i, n < written) {
@@ -232,7 +237,7 @@ func (t *Table) Beat(id cfs.SessionID, epoch uint64, opens []cfs.Ino, written in
 		return s.epoch, true
 	}
 	t.adopt(s)
-	if t.overdue(s, now) {
+	if t.overdue(s, now) || t.hasManyClosed(s) {
 		t.renew(s)
 	} else {
 		s.deadline = max(s.deadline, arrived+t.cfg.LeaseTime)
@@ -252,6 +257,7 @@ func (t *Table) adopt(s *session) {
 // renew gives the session a new epoch, under which it has no lease yet.
 func (t *Table) renew(s *session) {
 	s.epoch, s.adopted = t.next(), false
+	s.openList = openList{due: true, since: t.seq, earlier: min(len(s.opens), t.cfg.MaxKeys+t.cfg.MaxOpens)}
 	s.wake()
 }
 
@@ -402,8 +408,8 @@ func (t *Table) addOpen(s *session, i cfs.Ino, writes bool) (added bool) {
 		h.writes = h.writes || writes
 		return false
 	}
-	if len(s.opens) >= t.cfg.MaxOpens {
-		t.broad[s.id] = s
+	if t.opensFull(s) {
+		t.broad[s.id], s.openList.overflowed = s, true
 		s.writes = s.writes || writes
 		return false
 	}
