@@ -106,6 +106,8 @@ const (
 	// SmallStripe is the most bytes that three copies (1+2) carry: above it the parity of a
 	// full geometry costs less space and bandwidth.
 	SmallStripe = 64 << 10
+	// MaxPacked is the size of the largest file, or run of a shared file, that shares a stripe with others.
+	MaxPacked = 1 << 20
 	// ManyExtents is how many extents a full stripe's range of a file may have however small
 	// they are: more are worth merging.
 	ManyExtents = 8

@@ -45,7 +45,7 @@ func (n *inode) reopen() bool {
 	return true
 }
 
-// broughtExtents are all extents of an inode, if they came ahead and are what the cluster has under the leases of lease generation.
+// broughtExtents returns all extents of an inode, if they were prefetched and are still leased.
 func (n *inode) broughtExtents(leaseGen uint64) (x extentCache, ok bool) {
 	n.mu.Lock()
 	version := n.extents.version

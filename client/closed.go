@@ -16,6 +16,13 @@ import (
 // commit.
 const commitClosedAfter = 20 * time.Millisecond
 
+// While more files are being closed, the wait is repeated up to maxGatherRounds times in all, until
+// there are enoughFiles for a command, or enough data for most of a stripe.
+const (
+	maxGatherRounds = 5
+	enoughFiles     = 32
+)
+
 // syncGrace is how long close commits a file itself after the leader has asked for a sync. It
 // covers the time to the next heartbeat, or to the snapshot.
 const syncGrace = time.Second
@@ -27,8 +34,9 @@ type closedFiles struct {
 	// eagerUntil is the end of the syncGrace, or nil.
 	eagerUntil atomic.Pointer[time.Time]
 
-	mu     sync.Mutex // after inode.mu
-	inodes []*inode
+	mu       sync.Mutex // after inode.mu
+	inodes   []*inode
+	packable int // bytes in them
 
 	order closeOrder
 }
@@ -64,6 +72,11 @@ func (n *inode) commitSoonLocked() {
 	q := &n.c.closed
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	for _, k := range n.chunks {
+		if isPackableLocked(n, k) {
+			q.packable += k.n
+		}
+	}
 	if q.inodes = append(q.inodes, n); len(q.inodes) == 1 {
 		ctxsync.Signal(q.added)
 	}
@@ -89,22 +102,40 @@ func (c *Client) commitClosed() {
 			return
 		case <-q.added:
 		}
-		ctxtime.Sleep(c.ctx, c.commitDelay(q.delay))
-		q.mu.Lock()
-		batch := q.inodes
-		q.inodes = nil
-		q.mu.Unlock()
-		for _, n := range batch {
+		var pack packer
+		for _, n := range q.gather(&c.core) {
 			n.mu.Lock()
 			n.scheduled = false
+			pack.takeLocked(n, anyChunk)
 			n.startCommitLocked()
 			n.mu.Unlock()
 		}
+		pack.start(c)
 		q.order.prune()
 	}
 }
 
+// gather waits for more files to be closed, and takes them all. A site that replicates waits only
+// once, to keep its lag low.
+func (q *closedFiles) gather(c *core) (batch []*inode) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for range maxGatherRounds {
+		before := len(q.inodes)
+		q.mu.Unlock()
+		ctxtime.Sleep(c.ctx, c.commitDelay(q.delay))
+		q.mu.Lock()
+		l := c.maps.Current()
+		enough := q.packable >= l.StripeBytes()*3/4 || q.packable == 0 && len(q.inodes) >= enoughFiles
+		if enough || len(q.inodes) == before || l.Settings.Replicated {
+			break
+		}
+	}
+	batch, q.inodes, q.packable = q.inodes, nil, 0
+	return batch
+}
+
 func (n *inode) startCommitLocked() {
-	n.sealLocked(func(*chunk) bool { return true })
+	n.sealLocked(anyChunk)
 	n.commitAttrsLocked()
 }

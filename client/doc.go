@@ -52,7 +52,8 @@
 //	write-behind     writebehind.go, queue*.go, lostnames.go
 //	open files       file.go, inode.go, table.go, share.go, atime.go
 //	reading          reader.go, extents.go
-//	writing          chunk.go, memory.go, quota.go, writer.go, commit.go, writeback.go, closed.go
+//	writing          chunk.go, memory.go, quota.go, writer.go, commit.go, writeback.go
+//	small files      closed.go, pack.go
 //	prefetching      ahead.go, walk.go, statahead.go, predict.go
 //
 // # Coherence
@@ -69,7 +70,7 @@
 // items bypass the cache until a later command has fenced it.
 //
 // The client gets an exclusive lease on each inode that it creates, and on an uncontended directory
-// that it changes. Changes to such an inode stay in memory until a recall, fsync, 20 ms after
+// that it changes. Changes to such an inode stay in memory until a recall, fsync, soon after
 // close, 5 s, or memory pressure. The lease of a closed file is returned after 5 s without use.
 //
 // With [Config.WriteBehind], creates, removals, renames and attribute changes in an exclusively

@@ -357,7 +357,7 @@ func (n *inode) writeTimeLocked() int64 {
 // appendChunkLocked makes k the newest chunk.
 func (n *inode) appendChunkLocked(k *chunk) {
 	if n.openChunks() >= maxOpenChunks {
-		n.sealLocked(func(*chunk) bool { return true })
+		n.sealLocked(anyChunk)
 	}
 	if len(n.chunks) == 0 {
 		n.resetAllocationLocked()
@@ -406,6 +406,9 @@ func (n *inode) openChunks() int {
 
 // sealLocked closes the open chunks that match which, and starts to write them back.
 func (n *inode) sealLocked(which func(*chunk) bool) {
+	var pack packer
+	pack.takeLocked(n, which)
+	pack.start(n.c)
 	var sealed []*chunk
 	for _, k := range n.chunks {
 		if k.state == chunkOpen && which(k) {
@@ -441,13 +444,13 @@ func (n *inode) flush(ctx context.Context) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	direct := n.c.cfg.BlockThreads && len(n.chunks) > 0 && n.becomeCommitterLocked()
-	n.sealLocked(func(*chunk) bool { return true })
+	n.sealLocked(anyChunk)
 	n.commitAttrsLocked()
-	upTo, folds, stalls := n.seq, n.attrChanges, n.stalls
+	upTo, changes, stalls := n.seq, n.attrChanges, n.stalls
 	if direct {
 		n.commitDirectLocked(ctx)
 	}
-	clean := func() bool { return (len(n.chunks) == 0 || n.chunks[0].seq > upTo) && n.attrChangesDone >= folds }
+	clean := func() bool { return (len(n.chunks) == 0 || n.chunks[0].seq > upTo) && n.attrChangesDone >= changes }
 	err := n.waitLocked(ctx, func() bool { return clean() || n.stalls != stalls })
 	if err == nil && !clean() {
 		err = cfs.Errorf("flush", cfs.NoSpace, "the devices are full; the data stays in memory until space is freed")

@@ -74,5 +74,5 @@ func (n *inode) discardLocked() {
 		n.dropLeaseLocked() // the lease ends with the inode
 	}
 	n.dropPendingLocked()
-	n.leaveLocked(func(*chunk) bool { return true }, nil)
+	n.leaveLocked(anyChunk, nil)
 }

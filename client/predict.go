@@ -9,7 +9,7 @@ import (
 	"github.com/claudefs/claudefs/client/internal/metacache"
 )
 
-// A program may visit listed entries in any Order. The predictors in this file follow each order
+// A program may visit listed entries in any order. The predictors in this file follow each order
 // separately, and prefetch in the one that was last seen to fit.
 
 // entriesOfType returns the entries of p that have a file type, in an order. It returns false if p
@@ -36,7 +36,7 @@ func entriesOfType(p *metacache.Page, typ uint32, order metacache.Order) ([]cfs.
 // openAhead predicts which files are opened next.
 type openAhead struct {
 	by    [metacache.Orders]followers
-	order atomic.Uint32 // the Order that fits
+	order atomic.Uint32 // the order that fits
 }
 
 // listed records the files of a page.
@@ -86,7 +86,7 @@ func (f *followers) follows(i cfs.Ino) bool {
 // dirAhead predicts which directories a walk of a tree lists next.
 type dirAhead struct {
 	by    [metacache.Orders]walks
-	order atomic.Uint32 // the Order that fits
+	order atomic.Uint32 // the order that fits
 }
 
 // await waits while a directory is being prefetched, or until ctx ends.

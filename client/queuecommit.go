@@ -179,7 +179,7 @@ func (n *inode) queuedOpFailed(on effect, p *queuedOp, err error) {
 		n.dropLeaseLocked()
 	}
 	n.dropPendingLocked()
-	n.leaveLocked(func(*chunk) bool { return true }, err)
+	n.leaveLocked(anyChunk, err)
 	n.gone = true
 }
 

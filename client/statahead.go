@@ -28,7 +28,7 @@ const (
 	maxAllHints = 4 * maxHints
 )
 
-// statAhead detects a program that looks up the entries of a directory in a Order, so that their
+// statAhead detects a program that looks up the entries of a directory in order, so that their
 // attributes can be fetched, and other clients' leases recalled, a window at a time.
 type statAhead struct {
 	slots [statSlots]statSlot

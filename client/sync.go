@@ -20,9 +20,7 @@ type Drainer interface {
 // commitAll commits all dirty data and queued namespace operations. It leaves write-back errors to
 // the files' handles.
 func (c *Client) commitAll(ctx context.Context, all []*inode) error {
-	for _, n := range all {
-		n.sealAll()
-	}
+	sealTogether(c, all)
 	err := c.queue.await(ctx, true)
 	for _, n := range all {
 		err = cmp.Or(err, n.flush(ctx))

@@ -16,9 +16,7 @@ func (c *Client) runWriteBack() {
 		case <-c.ctx.Done():
 			return
 		case <-c.memory.pressure:
-			for _, n := range c.inodes.all() {
-				n.sealAll()
-			}
+			sealTogether(c, c.inodes.all())
 		case <-c.exclusive.crowded:
 			c.exclusive.returnOldest()
 		case now := <-tick.C:
@@ -35,14 +33,19 @@ func (c *Client) flushAll(ctx context.Context, leave bool) error {
 	c.ending.Store(leave)
 	first := c.queue.await(ctx, true)
 	all := c.inodes.all()
+	var pack packer
 	for i := range all {
 		n := c.open(all[i].ino) // keeps its error for this caller; the entry may be a new one
 		all[i] = n
+		n.mu.Lock()
+		pack.takeLocked(n, anyChunk)
+		n.mu.Unlock()
 		if leave {
 			n.startReturn()
 		}
 		n.sealAll()
 	}
+	pack.start(c)
 	for _, n := range all {
 		err := n.flush(ctx)
 		if err == nil {

@@ -32,6 +32,8 @@ const (
 	// smallRow is the mean length, in bytes, below which extents are merged where there are more
 	// than cfs.ManyExtents.
 	smallRow = 128 << 10
+	// A stripe of packed files is sparse if its dead bytes exceed sparseRatio hundredths of the live ones.
+	sparseRatio = 30
 )
 
 // windows lists the file ranges from {q.Ino, q.Off} on that are worth restriping. Each has the size
@@ -130,6 +132,8 @@ type window struct {
 	dataEnd  uint64 // of the last of them
 	lesser   bool   // a stripe is of a lesser shape than could be written now
 	stranded bool
+	packed   bool // it is a small file in a larger stripe
+	sparse   bool // and that stripe is worth replacing
 }
 
 // prepare learns the cluster's layout; false when no group takes stripes.
@@ -317,6 +321,7 @@ func (s *windowScan) add(w *window, x *cfs.Extent, off, end uint64) {
 	if g == cfs.Geo1p2 {
 		w.copies += end - off
 	}
+	w.packed, w.sparse = w.packed || s.isPacked(), w.sparse || s.isSparse()
 	w.lesser = w.lesser || s.lesser[x.PG]
 	w.stranded = w.stranded || s.stranded[x.PG]
 	if s.confined[x.PG] { // Only its dead bytes are waste, not its geometry.
@@ -337,7 +342,20 @@ func (s *windowScan) isShared(x *cfs.Extent) bool {
 		}
 		s.last, s.lastRef = row, ref
 	}
-	return s.t.outlives(s.last, s.node, x, s.snapshot)
+	stripe := *s.last
+	stripe.Shared = stripe.Shared && !s.isSparse() // Its other files are listed too.
+	return s.t.outlives(&stripe, s.node, x, s.snapshot)
+}
+
+// isPacked reports whether the current file is small, and only a part of the stripe s.last.
+func (s *windowScan) isPacked() bool {
+	return s.node.Size <= cfs.MaxPacked && s.node.Size < uint64(s.last.Len)
+}
+
+// isSparse reports whether the current file is packed, and too many of its neighbors have been deleted.
+func (s *windowScan) isSparse() bool {
+	size, live := uint64(s.last.Len), s.last.Live
+	return s.isPacked() && size > live+windowExcess && size*100 > live*(100+min(sparseRatio, s.tolerated))
 }
 
 // finish judges the window that the scan is in and leaves it; false when the answer
@@ -352,7 +370,11 @@ func (s *windowScan) finish() bool {
 			s.a.More, s.a.Next = true, cfs.Window{Ino: s.ino, Off: w.off}
 			return false
 		}
-		s.a.Windows = append(s.a.Windows, cfs.Window{Ino: s.ino, Off: w.off, End: w.end})
+		listed := cfs.Window{Ino: s.ino, Off: w.off, End: w.end}
+		if w.packed { // The worker packs short windows.
+			listed.End = w.dataEnd
+		}
+		s.a.Windows = append(s.a.Windows, listed)
 	}
 	s.open, s.from = nil, w.end
 	return true
@@ -363,6 +385,8 @@ func (s *windowScan) worth(w *window) bool {
 	ideal := s.ideal(w.data)
 	switch {
 	case w.stranded: // however little it is: it keeps the group from being dropped
+		return true
+	case w.sparse && (s.tolerated < 100*(busyRatio-1) || !s.busy && !s.degraded):
 		return true
 	case s.cramped && ideal > w.device:
 		return false

@@ -21,7 +21,7 @@ type listing struct {
 	// the directory.
 	partial bool
 	known   Pos
-	// ByCookie has the names in cookie order as of the last time that they were sorted.
+	// byCookie has the names in cookie order as of the last time that they were sorted.
 	byCookie []string
 	// changing counts this client's commands in flight. Meanwhile removed names stay as tombstones,
 	// so that a late reply cannot restore them.
@@ -109,7 +109,7 @@ func (c *Cache) evictLocked(s *shard, full func() bool) {
 }
 
 // AdoptListing puts the listing of a directory under its new exclusive lease. It drops a listing
-// whose read lease is not valid in lease generation.
+// whose read lease is not valid in leaseGen.
 func (c *Cache) AdoptListing(dir cfs.Ino, leaseGen uint64) {
 	s, sl := c.listAt(dir)
 	s.mu.Lock()

@@ -8,6 +8,8 @@
 // the extents on the condition that they have not changed. It therefore needs no lease, and a
 // concurrent write always wins.
 //
+// Small files that are left in a sparse shared stripe are packed together again.
+//
 // A stripe that snapshots or clones share is relocated instead: it is copied once, and every
 // reference is pointed at the copy.
 package restripe

@@ -45,7 +45,10 @@ func (m *Mover) spaceWasLow() bool {
 // Read fills p with the data of the extents, packed. It returns cfs.Stale if a stripe was
 // freed.
 func (m *Mover) Read(ctx context.Context, extents []cfs.Extent, p []byte) error {
-	w := &rewrite{hi: cfs.MaxFileSize, old: extents}
+	return m.readLive(ctx, &rewrite{hi: cfs.MaxFileSize, old: extents}, p)
+}
+
+func (m *Mover) readLive(ctx context.Context, w *rewrite, p []byte) error {
 	err := m.readRewrite(ctx, w, p, false)
 	if errors.Is(err, stripeio.ErrShardMissing) {
 		err = m.readIfLive(ctx, w, p)

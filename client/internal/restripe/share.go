@@ -49,8 +49,16 @@ type backlog struct {
 // windows than local workers. It fails only if the cluster is full, and then leaves the rest.
 func (r *Worker) work(ctx context.Context, windows []cfs.Window) (rewritten int, err error) {
 	b := &backlog{windows: make(chan cfs.Window, len(windows)), returned: make(chan cfs.Window, len(windows))}
+	var small []cfs.Window
 	for _, w := range windows {
-		b.windows <- w
+		if isSmallFile(w) {
+			small = append(small, w)
+		} else {
+			b.windows <- w
+		}
+	}
+	if rewritten, err = r.repack(ctx, small); err != nil {
+		return rewritten, err
 	}
 	close(b.windows)
 	r.drain(ctx, b, b.windows, r.helpers())
@@ -59,7 +67,7 @@ func (r *Worker) work(ctx context.Context, windows []cfs.Window) (rewritten int,
 	if full := b.noSpace.Load(); full != nil {
 		err = *full
 	}
-	return int(b.rewritten.Load()), err
+	return rewritten + int(b.rewritten.Load()), err
 }
 
 // drain runs restripeWorkers workers here and for each helper, until a closed queue is empty.

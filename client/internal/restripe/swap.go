@@ -57,7 +57,7 @@ const maxSwapRetries = 8
 func (m *Mover) swapUnchanged(ctx context.Context, s *session.Session, w *rewrite, fresh []cfs.Extent, epochs []cfs.PGEpoch) error {
 	err := m.swapWindow(ctx, s, w, fresh, epochs)
 	for try := 0; cfs.KindOf(err) == cfs.Conflict && try < maxSwapRetries; try++ {
-		rows, hi, listErr := m.windowRows(ctx, cfs.Window{Ino: w.ino, Off: w.lo, End: w.hi})
+		rows, hi, _, listErr := m.windowRows(ctx, cfs.Window{Ino: w.ino, Off: w.lo, End: w.hi})
 		if listErr != nil {
 			return listErr
 		}

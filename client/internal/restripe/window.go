@@ -71,7 +71,7 @@ func (m *Mover) rewriteWindow(ctx context.Context, win cfs.Window, p *pace) (byt
 // readWindow plans a window and reads its data, packed. It returns nil if there is nothing to do.
 // If confirmed is set, missing shards are reconstructed.
 func (m *Mover) readWindow(ctx context.Context, win cfs.Window, p *pace, confirmed bool) (*rewrite, *Buffer, error) {
-	rows, hi, err := m.windowRows(ctx, win)
+	rows, hi, _, err := m.windowRows(ctx, win)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -94,27 +94,27 @@ func (m *Mover) readWindow(ctx context.Context, win cfs.Window, p *pace, confirm
 }
 
 // windowRows fetches the extents that overlap a window. They are complete up to hi.
-func (m *Mover) windowRows(ctx context.Context, win cfs.Window) (rows []cfs.Extent, hi uint64, err error) {
+func (m *Mover) windowRows(ctx context.Context, win cfs.Window) (rows []cfs.Extent, hi uint64, volume cfs.VolumeID, err error) {
 	for at := win.Off; ; {
 		a, err := m.Query(ctx, &cfs.Query{Kind: cfs.QueryExtents, Ino: win.Ino, Off: at, End: win.End})
 		if err != nil {
-			return nil, 0, err
+			return nil, 0, 0, err
 		}
 		for i := range a.Extents {
 			x := &a.Extents[i]
 			if x.End() <= at || x.Off >= win.End || at > win.Off && x.Off < at {
-				return nil, 0, cfs.Errorf("restripe", cfs.Conflict, "the extents changed while they were being listed")
+				return nil, 0, 0, cfs.Errorf("restripe", cfs.Conflict, "the extents changed while they were being listed")
 			}
 			at = x.End()
 		}
 		rows = append(rows, a.Extents...)
 		switch {
 		case !a.More:
-			return rows, win.End, nil
+			return rows, win.End, a.Attr.Volume, nil
 		case len(a.Extents) == 0:
-			return nil, 0, cfs.Errorf("restripe", cfs.BadRequest, "the extent listing makes no progress at offset %d", at)
+			return nil, 0, 0, cfs.Errorf("restripe", cfs.BadRequest, "the extent listing makes no progress at offset %d", at)
 		case len(rows) >= MaxWindowRows:
-			return rows, min(at, win.End), nil
+			return rows, min(at, win.End), a.Attr.Volume, nil
 		}
 	}
 }
@@ -210,7 +210,7 @@ func (m *Mover) putWindow(ctx context.Context, s *session.Session, w *rewrite, b
 // unpack maps packed extents back to the file ranges in runs.
 func unpack(runs []span, packed []cfs.Extent) []cfs.Extent {
 	var out []cfs.Extent
-	at := uint64(0)
+	at := packed[0].Off
 	for _, r := range runs {
 		for off := r.off; off < r.end; {
 			n := min(r.end-off, packed[0].End()-at)

@@ -1,0 +1,104 @@
+package client
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/optrace"
+)
+
+// packer collects small chunks of any inodes, and writes them into shared stripes. That takes fewer
+// requests and less space than a stripe for each. It belongs to one goroutine.
+type packer struct{ parts []packPart }
+
+type packPart struct {
+	n      *inode
+	k      *chunk
+	volume cfs.VolumeID
+}
+
+// isPackableLocked reports whether a chunk should share a stripe. A nearly full cluster does not
+// pack, because deleting a packed file frees its space only after the others have been rewritten.
+func isPackableLocked(n *inode, k *chunk) bool {
+	return k.state == chunkOpen && k.n > cfs.MaxInline && k.n <= cfs.MaxPacked && (n.shared || n.sizeLocked() <= cfs.MaxPacked) &&
+		n.c.maps.Current().Level >= cfs.LevelSharing && !n.c.sessions.SpaceLow.Load()
+}
+
+func anyChunk(*chunk) bool { return true }
+
+// takeLocked seals the packable chunks that match which. The caller must call start.
+func (p *packer) takeLocked(n *inode, which func(*chunk) bool) {
+	for _, k := range n.chunks {
+		if which(k) && isPackableLocked(n, k) {
+			k.state = chunkSealed
+			volume, _ := n.volumeLocked(0)
+			p.parts = append(p.parts, packPart{n, k, volume})
+		}
+	}
+}
+
+// start writes the chunks in the background. A stripe never mixes volumes.
+func (p *packer) start(c *Client) {
+	slices.SortStableFunc(p.parts, func(a, b packPart) int { return cmp.Compare(a.volume, b.volume) })
+	for len(p.parts) > 0 {
+		pack := p.parts[:nextPack(p.parts, c.maps.Current().StripeBytes())]
+		p.parts = p.parts[len(pack):]
+		c.wg.Go(func() { putPack(c, pack) })
+	}
+}
+
+// nextPack returns how many parts go into the next stripe. Stripes get about equal shares, because
+// in a short one more files would span two shards.
+func nextPack(parts []packPart, stripeBytes int) (count int) {
+	total := 0
+	for i := 0; i < len(parts) && parts[i].volume == parts[0].volume; i++ {
+		total += parts[i].k.n
+	}
+	share := total / ((total + stripeBytes - 1) / stripeBytes)
+	for size := 0; size < share && (count == 0 || size+parts[count].k.n <= stripeBytes); count++ {
+		size += parts[count].k.n
+	}
+	return count
+}
+
+// putPack writes one stripe. After a failure each chunk is put alone, with the usual retries and
+// errors.
+func putPack(c *Client, pack []packPart) {
+	if len(pack) == 1 {
+		pack[0].n.put([]*chunk{pack[0].k})
+		return
+	}
+	chunks := make([]*chunk, len(pack))
+	for i, part := range pack {
+		chunks[i] = part.k
+	}
+	ctx, end := c.conn.BeginTrace(optrace.Commit, 0)
+	err := c.putChunks(ctx, c.sessions.Current(), chunks)
+	end(err)
+	if err != nil {
+		for _, part := range pack {
+			part.k.settle()
+			c.wg.Go(func() { part.n.put([]*chunk{part.k}) })
+		}
+		return
+	}
+	for from, to := 0, 1; to <= len(pack); to++ { // An inode's chunks share a commit.
+		if to == len(pack) || pack[to].n != pack[from].n {
+			finishPut(pack[from].n, chunks[from:to], nil)
+			from = to
+		}
+	}
+}
+
+// sealTogether starts to write back all dirty data of the inodes.
+func sealTogether(c *Client, inodes []*inode) {
+	var pack packer
+	for _, n := range inodes {
+		n.mu.Lock()
+		pack.takeLocked(n, anyChunk)
+		n.sealLocked(anyChunk)
+		n.mu.Unlock()
+	}
+	pack.start(c)
+}
