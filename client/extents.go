@@ -77,7 +77,7 @@ func (c *Client) AtHand(i cfs.Ino, size uint64) bool {
 		return false
 	}
 	for k := range x.rows {
-		if row := &x.rows[k]; row.Kind == cfs.ExtentStripe && !c.stripes.Cached(row.Stripe) {
+		if row := &x.rows[k]; row.Kind == cfs.ExtentStripe && !c.stripes.Cached(row) {
 			return false
 		}
 	}
@@ -126,7 +126,8 @@ func (c *Client) askExtents(ctx context.Context, i cfs.Ino, off uint64, open, wr
 
 // keepAhead takes note of files that were opened ahead, and fetches what they contain unless it came with them.
 func (c *Client) keepAhead(a *cfs.Answer, g metacache.Grant) {
-	left := maxFetchedAhead
+	var wanted []cfs.Extent
+	left := uint64(maxFetchedAhead)
 	for k := range a.Ahead {
 		o := &a.Ahead[k]
 		c.stats.inlineBytesFetched.Add(inlineOf(o.Extents))
@@ -135,10 +136,12 @@ func (c *Client) keepAhead(a *cfs.Answer, g metacache.Grant) {
 			o.Extents = []cfs.Extent{} // there are none, and that is known
 		}
 		c.cache.PutOpen(o.Attr.Ino, metacache.Open{Gen: o.Attr.Gen, Extents: o.Extents, Grant: g})
-		if o.Attr.Size <= uint64(left) {
-			left = c.stripes.Prefetch(o.Extents, left)
+		if o.Attr.Size <= left {
+			wanted = append(wanted, o.Extents...)
+			left = left - o.Attr.Size + inlineOf(o.Extents)
 		}
 	}
+	c.stripes.Prefetch(wanted)
 }
 
 // install makes an answer's extents the cached ones, if nothing has voided them

@@ -3,6 +3,7 @@ package stripeio
 import (
 	"errors"
 	"math"
+	"math/bits"
 	"slices"
 	"sync"
 	"time"
@@ -26,8 +27,9 @@ const (
 	missCredit, hitCredit = 75, 175
 	// maxCredit bounds the credit in bytes, so that one workload cannot save up for the next.
 	maxCredit = 16 << 20
-	// maxSpares bounds the buffers kept for reuse. The first touch of a new one is expensive.
-	maxSpares = 8
+	// maxSpares and maxSpareBytes bound the buffers kept for reuse. The first touch of a new one is
+	// expensive.
+	maxSpares, maxSpareBytes = 128, 32 << 20
 	// maxHotLoads bounds the concurrent loads for small reads, which delay other fetches.
 	maxHotLoads = 4
 	// maxTracked bounds the uncached stripes whose reads are counted.
@@ -40,7 +42,7 @@ const (
 	hugePageBytes = 2 << 20
 )
 
-// stripeCache holds the data of whole stripes. Stripes are immutable, so entries are never stale.
+// stripeCache holds stripes and ranges of stripes. Stripes are immutable, so no entry is stale.
 //
 // A degraded stripe is loaded for a sequential reader, which would otherwise fetch most shards
 // twice: once for themselves and once to reconstruct the lost one.
@@ -49,28 +51,32 @@ const (
 //
 // A stripe is also loaded after repeated small reads. It evicts only a stripe that is read less
 // than half as often, so random reads of a working set that does not fit cause no thrashing.
+// Reads of packed extents count only if they return to the same bytes.
 type stripeCache struct {
 	limit int64 // in bytes; 0 disables loads for small reads
 
 	mu       sync.Mutex
-	entries  map[cfs.StripeID]*cacheEntry
-	bytes    int64                   // of entries, evicted entries that are still in use, and spares
-	streamed int64                   // the part of bytes that read-ahead holds
-	spares   [][]byte                // buffers of recently evicted entries
-	freedAt  time.Time               // when the last spare was added
-	credit   int64                   // bytes that loads for small reads may fetch
-	misses   map[cfs.StripeID]uint32 // recent small reads of uncached stripes
-	hotLoads int                     // in flight
-	minHits  uint32                  // a lower bound of the hits of evictable entries
+	entries  map[cfs.StripeID][]*cacheEntry // oldest first
+	bytes    int64                          // of entries, evicted entries in use, and spares
+	streamed int64                          // the part of bytes that read-ahead holds
+	spares   [][]byte                       // buffers of recently evicted entries
+	spared   int                            // the part of bytes that spares hold
+	freedAt  time.Time                      // when the last spare was added
+	credit   int64                          // bytes that loads for small reads may fetch
+	misses   map[cfs.StripeID]uint32        // recent small reads of uncached stripes
+	history  readHistory                    // recent small reads of uncached packed extents
+	hotLoads int                            // in flight
+	minHits  uint32                         // a lower bound of the hits of evictable entries
 	agedAt   time.Time
 	closed   bool
 }
 
-// cacheEntry is a stripe that is cached or being loaded.
+// cacheEntry is a range that is cached or being loaded.
 type cacheEntry struct {
+	stripeRange
 	size  int           // of data, in bytes
 	ready chan struct{} // closed when data or err is set
-	data  []byte        // the data shards, concatenated
+	data  []byte        // starts with the blocks of the range
 	err   error
 	spare []byte // a used buffer for the loader, or nil
 
@@ -82,7 +88,8 @@ type cacheEntry struct {
 	hot        bool // loaded for small reads
 	prefetched bool // readers wait for the load
 	streamed   bool // loaded by read-ahead
-	unread     int  // bytes that the stream has yet to read
+	readOnce   bool // evicted when unread reaches 0
+	unread     int  // bytes that have yet to be read
 }
 
 // allocStripe allocates outside the Go heap, because the garbage collector would keep as much
@@ -101,11 +108,39 @@ func allocStripe(n int) ([]byte, error) {
 // freeStripe frees a result of allocStripe, which cannot fail.
 func freeStripe(b []byte) { _ = unix.Munmap(b) }
 
-// get returns a stripe that is cached or being prefetched, or nil. The caller releases it.
-func (c *stripeCache) get(id cfs.StripeID) *cacheEntry {
+// reusableSize rounds the buffer size for r up to two significant bits, so that spares fit often.
+func reusableSize(r stripeRange) int {
+	n := max(r.blocks().len(), cfs.BlockSize)
+	mask := 1<<(bits.Len(uint(n))-2) - 1
+	return (n + mask) &^ mask
+}
+
+// findLocked returns the oldest entry that includes r, or nil.
+func (c *stripeCache) findLocked(r stripeRange) *cacheEntry {
+	for _, e := range c.entries[r.id] {
+		if e.off <= r.off && r.end <= e.end {
+			return e
+		}
+	}
+	return nil
+}
+
+// allLocked iterates over the entries. The caller may evict the current one.
+func (c *stripeCache) allLocked(yield func(*cacheEntry) bool) {
+	for _, entries := range c.entries {
+		for _, e := range slices.Backward(entries) {
+			if !yield(e) {
+				return
+			}
+		}
+	}
+}
+
+// get returns an entry for r that is cached or being prefetched, or nil. The caller releases it.
+func (c *stripeCache) get(r stripeRange) *cacheEntry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.entries[id]
+	e := c.findLocked(r)
 	if e == nil || e.data == nil && !e.prefetched {
 		return nil
 	}
@@ -113,11 +148,11 @@ func (c *stripeCache) get(id cfs.StripeID) *cacheEntry {
 	return e
 }
 
-// has reports whether a stripe is fully loaded.
-func (c *stripeCache) has(id cfs.StripeID) bool {
+// has reports whether r is fully loaded.
+func (c *stripeCache) has(r stripeRange) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	e := c.entries[id]
+	e := c.findLocked(r)
 	return e != nil && e.data != nil
 }
 
@@ -130,15 +165,15 @@ func (e *cacheEntry) acquire() {
 }
 
 // release drops a reference after n bytes of the entry have been read.
-func (c *stripeCache) release(id cfs.StripeID, e *cacheEntry, n int) {
+func (c *stripeCache) release(e *cacheEntry, n int) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e.refs--
 	if e.hot && n <= maxSmallRead {
 		c.earnLocked(n, hitCredit)
 	}
-	if e.unread -= n; e.streamed && e.unread <= 0 && !e.evicted {
-		c.evictLocked(id, e)
+	if e.unread -= n; e.readOnce && e.unread <= 0 && !e.evicted {
+		c.evictLocked(e)
 		return
 	}
 	c.freeLocked(e)
@@ -152,42 +187,44 @@ func (c *stripeCache) capacity() int64 { return max(c.limit, minCacheBytes) }
 
 // addStreamed is addPrefetch for read-ahead of unread bytes. It may evict stripes that were loaded
 // for small reads.
-func (c *stripeCache) addStreamed(id cfs.StripeID, size, unread int) *cacheEntry {
+func (c *stripeCache) addStreamed(r stripeRange, unread int) *cacheEntry {
+	size := reusableSize(r)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.entries[id] != nil || c.streamed+int64(size) > c.capacity()/2 {
+	if c.findLocked(r) != nil || c.streamed+int64(size) > c.capacity()/2 {
 		return nil
 	}
-	e := c.addLocked(id, size, urgent)
+	e := c.addLocked(r, size, urgent)
 	if e != nil {
-		e.prefetched, e.streamed, e.unread = true, true, unread
+		e.prefetched, e.streamed, e.readOnce, e.unread = true, true, true, unread
 		c.streamed += int64(size)
 	}
 	return e
 }
 
-// addPrefetch returns a new entry for the caller to load. It returns nil if the stripe already has
-// one or does not fit without an eviction.
-func (c *stripeCache) addPrefetch(id cfs.StripeID, size int) *cacheEntry {
+// addPrefetch returns a new entry for the caller to load. It returns nil if the range already has
+// one or does not fit without an eviction. If unread is positive, the entry is evicted after that
+// many bytes have been read.
+func (c *stripeCache) addPrefetch(r stripeRange, unread int) *cacheEntry {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.entries[id] != nil {
+	if c.findLocked(r) != nil {
 		return nil
 	}
-	e := c.addLocked(id, size, 0)
+	e := c.addLocked(r, reusableSize(r), 0)
 	if e != nil {
-		e.prefetched = true
+		e.prefetched, e.readOnce, e.unread = true, unread > 0, unread
 	}
 	return e
 }
 
 // getOrAdd returns a stripe's entry, which the caller releases and, if added is true, loads. It
 // returns nil if the whole cache is in use.
-func (c *stripeCache) getOrAdd(id cfs.StripeID, size int) (e *cacheEntry, added bool) {
+func (c *stripeCache) getOrAdd(r stripeRange) (e *cacheEntry, added bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if e = c.entries[id]; e == nil {
-		if e, added = c.addLocked(id, size, urgent), true; e == nil {
+	if e = c.findLocked(r); e == nil {
+		if e, added = c.addLocked(r, r.blocks().len(), urgent), true; e == nil {
 			return nil, false
 		}
 	}
@@ -195,20 +232,31 @@ func (c *stripeCache) getOrAdd(id cfs.StripeID, size int) (e *cacheEntry, added 
 	return e, added
 }
 
+// isRepeat records a small read of r, and reports whether it overlaps a recent one.
+func (c *stripeCache) isRepeat(r stripeRange) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.history == nil {
+		c.history = readHistory{}
+	}
+	return c.history.record(r)
+}
+
 // countMiss counts a small read of n bytes of an uncached stripe. If the stripe is now worth
 // caching, it returns a new entry for the caller to load.
-func (c *stripeCache) countMiss(id cfs.StripeID, size, n int) *cacheEntry {
+func (c *stripeCache) countMiss(r stripeRange, n int) *cacheEntry {
 	if c.limit == 0 {
 		return nil
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.earnLocked(n, missCredit); c.entries[id] != nil {
+	if c.earnLocked(n, missCredit); c.findLocked(r) != nil {
 		return nil
 	}
 	if c.misses == nil {
 		c.misses = map[cfs.StripeID]uint32{}
 	}
+	id, size := r.id, r.blocks().len()
 	c.misses[id]++
 	misses := c.misses[id]
 	if len(c.misses) > maxTracked {
@@ -217,7 +265,7 @@ func (c *stripeCache) countMiss(id cfs.StripeID, size, n int) *cacheEntry {
 	if misses < hotReads || c.hotLoads >= maxHotLoads || c.credit < int64(size) {
 		return nil
 	}
-	e := c.addLocked(id, size, misses)
+	e := c.addLocked(r, size, misses)
 	if e != nil {
 		e.hot, e.hits = true, misses
 		c.credit -= int64(size)
@@ -229,20 +277,20 @@ func (c *stripeCache) countMiss(id cfs.StripeID, size, n int) *cacheEntry {
 
 // addLocked adds an entry with a reference for its loader, or returns nil if there is no room. It
 // evicts stripes with at most half as many hits, and none if hits is 0.
-func (c *stripeCache) addLocked(id cfs.StripeID, size int, hits uint32) *cacheEntry {
+func (c *stripeCache) addLocked(r stripeRange, size int, hits uint32) *cacheEntry {
 	if c.closed {
 		return nil
 	}
 	spare := c.takeSpareLocked(size)
 	for ; spare == nil && c.bytes+int64(size) > c.capacity(); spare = c.takeSpareLocked(size) {
 		if len(c.spares) > 0 {
-			c.freeSparesLocked()
+			c.trimSparesLocked(0)
 			continue
 		}
 		if hits == 0 || hits != urgent && c.minHits > hits/2 {
 			return nil
 		}
-		victimID, victim := c.coldestLocked()
+		victim := c.coldestLocked()
 		if victim == nil {
 			return nil
 		}
@@ -250,13 +298,13 @@ func (c *stripeCache) addLocked(id cfs.StripeID, size int, hits uint32) *cacheEn
 			c.minHits = victim.hits
 			return nil
 		}
-		c.evictLocked(victimID, victim)
+		c.evictLocked(victim)
 	}
 	if c.entries == nil {
-		c.entries = map[cfs.StripeID]*cacheEntry{}
+		c.entries = map[cfs.StripeID][]*cacheEntry{}
 	}
-	e := &cacheEntry{size: size, spare: spare, ready: make(chan struct{}), refs: 1, usedAt: time.Now()}
-	c.entries[id] = e
+	e := &cacheEntry{stripeRange: r, size: size, spare: spare, ready: make(chan struct{}), refs: 1, usedAt: time.Now()}
+	c.entries[r.id] = append(c.entries[r.id], e)
 	c.bytes += int64(size)
 	return e
 }
@@ -267,34 +315,41 @@ func (c *stripeCache) takeSpareLocked(size int) []byte {
 		if len(b) == size {
 			c.spares = slices.Delete(c.spares, i, i+1)
 			c.bytes -= int64(size)
+			c.spared -= size
 			return b
 		}
 	}
 	return nil
 }
 
-func (c *stripeCache) freeSparesLocked() {
-	for _, b := range c.spares {
+// trimSparesLocked frees the oldest spares until at most maxSpares and limit bytes are left.
+func (c *stripeCache) trimSparesLocked(limit int) {
+	for c.spared > limit || len(c.spares) > maxSpares {
+		b := c.spares[0]
+		c.spares = slices.Delete(c.spares, 0, 1)
 		c.bytes -= int64(len(b))
+		c.spared -= len(b)
 		freeStripe(b)
 	}
-	c.spares = nil
 }
 
 // coldestLocked returns the unreferenced entry with the fewest hits, or nil. It passes over
 // read-ahead, whose stripes are about to be read.
-func (c *stripeCache) coldestLocked() (coldestID cfs.StripeID, coldest *cacheEntry) {
-	for id, e := range c.entries {
+func (c *stripeCache) coldestLocked() (coldest *cacheEntry) {
+	for e := range c.allLocked {
 		if e.refs == 0 && !e.streamed && (coldest == nil || e.hits < coldest.hits || e.hits == coldest.hits && e.usedAt.Before(coldest.usedAt)) {
-			coldestID, coldest = id, e
+			coldest = e
 		}
 	}
-	return coldestID, coldest
+	return coldest
 }
 
 // evictLocked removes an entry. Its memory is freed with its last reference.
-func (c *stripeCache) evictLocked(id cfs.StripeID, e *cacheEntry) {
-	delete(c.entries, id)
+func (c *stripeCache) evictLocked(e *cacheEntry) {
+	c.entries[e.id] = slices.DeleteFunc(c.entries[e.id], func(other *cacheEntry) bool { return other == e })
+	if len(c.entries[e.id]) == 0 {
+		delete(c.entries, e.id)
+	}
 	e.evicted = true
 	c.freeLocked(e)
 }
@@ -308,8 +363,10 @@ func (c *stripeCache) freeLocked(e *cacheEntry) {
 	}
 	switch {
 	case e.data == nil:
-	case e.streamed && !c.closed && len(c.spares) < maxSpares:
+	case e.readOnce && !c.closed:
 		c.spares, c.freedAt, e.data = append(c.spares, e.data), time.Now(), nil
+		c.spared += e.size
+		c.trimSparesLocked(maxSpareBytes)
 		return
 	default:
 		freeStripe(e.data)
@@ -321,7 +378,7 @@ func (c *stripeCache) freeLocked(e *cacheEntry) {
 // finishLoad publishes the result of a load and drops the loader's reference. A failure stays
 // cached for a while, so that reads bypass the cache without another attempt. ErrShardMissing is
 // not cached, because the next read may find the shard elsewhere.
-func (c *stripeCache) finishLoad(id cfs.StripeID, e *cacheEntry, data []byte, err error) {
+func (c *stripeCache) finishLoad(e *cacheEntry, data []byte, err error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e.data, e.err = data, err
@@ -330,7 +387,7 @@ func (c *stripeCache) finishLoad(id cfs.StripeID, e *cacheEntry, data []byte, er
 		c.hotLoads--
 	}
 	if errors.Is(err, ErrShardMissing) && !e.evicted {
-		c.evictLocked(id, e)
+		c.evictLocked(e)
 	} else {
 		c.freeLocked(e) // in case it was evicted during the load
 	}
@@ -341,20 +398,20 @@ func (c *stripeCache) finishLoad(id cfs.StripeID, e *cacheEntry, data []byte, er
 func (c *stripeCache) expire(now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id, e := range c.entries {
+	for e := range c.allLocked {
 		ttl := idleTTL
 		if e.hot && e.err == nil {
 			ttl = hotTTL
 		}
 		if e.refs == 0 && now.Sub(e.usedAt) > ttl {
-			c.evictLocked(id, e)
+			c.evictLocked(e)
 		}
 	}
 	if now.Sub(c.freedAt) > idleTTL {
-		c.freeSparesLocked()
+		c.trimSparesLocked(0)
 	}
 	if now.Sub(c.agedAt) > hitsHalfLife {
-		c.agedAt = now
+		c.agedAt, c.history = now, nil
 		c.ageLocked()
 	}
 }
@@ -366,7 +423,7 @@ func (c *stripeCache) ageLocked() {
 			delete(c.misses, id)
 		}
 	}
-	for _, e := range c.entries {
+	for e := range c.allLocked {
 		e.hits /= 2
 	}
 	c.minHits = 0
@@ -377,8 +434,8 @@ func (c *stripeCache) close() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.closed = true
-	c.freeSparesLocked()
-	for id, e := range c.entries {
-		c.evictLocked(id, e)
+	c.trimSparesLocked(0)
+	for e := range c.allLocked {
+		c.evictLocked(e)
 	}
 }

@@ -9,13 +9,15 @@ import (
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-func stripeID(i int) cfs.StripeID { return cfs.StripeID{Session: 1, Counter: uint64(i)} }
+func fullStripe(i int) stripeRange {
+	return stripeRange{cfs.StripeID{Session: 1, Counter: uint64(i)}, 0, stripeSize}
+}
 
-func completeLoad(t *testing.T, c *stripeCache, id cfs.StripeID, e *cacheEntry) {
+func completeLoad(t *testing.T, c *stripeCache, e *cacheEntry) {
 	t.Helper()
 	data, err := allocStripe(stripeSize)
 	must(t, err)
-	c.finishLoad(id, e, data, nil)
+	c.finishLoad(e, data, nil)
 }
 
 func TestRepeatedSmallReadsLoadTheStripe(t *testing.T) {
@@ -23,12 +25,12 @@ func TestRepeatedSmallReadsLoadTheStripe(t *testing.T) {
 	for range stripeSize/maxSmallRead*100/missCredit + 1 {
 		f.verify(t, maxSmallRead)
 	}
-	testkit.Eventually(t, "the stripe is cached", func() bool { return f.Cached(f.extent.Stripe) })
+	testkit.Eventually(t, "the stripe is cached", func() bool { return f.Cached(&f.extent) })
 	fetched := f.stats.BytesFetched.Load()
 	if f.verify(t, stripeSize); f.stats.BytesFetched.Load() != fetched {
 		t.Error("a cached stripe was fetched again")
 	}
-	if f.cache.expire(time.Now().Add(2 * hotTTL)); f.Cached(f.extent.Stripe) {
+	if f.cache.expire(time.Now().Add(2 * hotTTL)); f.Cached(&f.extent) {
 		t.Error("an idle stripe stays cached")
 	}
 }
@@ -37,27 +39,27 @@ func TestCacheIsBounded(t *testing.T) {
 	var c stripeCache
 	var held []*cacheEntry
 	for i := range minCacheBytes / stripeSize {
-		e, added := c.getOrAdd(stripeID(i), stripeSize)
+		e, added := c.getOrAdd(fullStripe(i))
 		if !added {
 			t.Fatalf("stripe %d was not added", i)
 		}
-		completeLoad(t, &c, stripeID(i), e)
+		completeLoad(t, &c, e)
 		held = append(held, e)
 	}
-	if e, _ := c.getOrAdd(stripeID(99), stripeSize); e != nil {
+	if e, _ := c.getOrAdd(fullStripe(99)); e != nil {
 		t.Error("the capacity was exceeded")
 	}
-	if e, added := c.getOrAdd(stripeID(3), stripeSize); e != held[3] || added {
+	if e, added := c.getOrAdd(fullStripe(3)); e != held[3] || added {
 		t.Error("a cached stripe is loaded again")
 	}
-	c.release(stripeID(3), held[3], 0)
-	c.release(stripeID(7), held[7], 0)
-	if _, added := c.getOrAdd(stripeID(99), stripeSize); !added || c.entries[stripeID(7)] != nil || held[7].data != nil {
+	c.release(held[3], 0)
+	c.release(held[7], 0)
+	if _, added := c.getOrAdd(fullStripe(99)); !added || c.findLocked(fullStripe(7)) != nil || held[7].data != nil {
 		t.Error("the unused stripe was not evicted")
 	}
 	for i, e := range held {
 		if i != 7 {
-			c.release(stripeID(i), e, 0)
+			c.release(e, 0)
 		}
 	}
 	if c.expire(time.Now().Add(time.Hour)); len(c.entries) != 1 || c.bytes != stripeSize {
@@ -67,20 +69,20 @@ func TestCacheIsBounded(t *testing.T) {
 
 func TestFailedLoads(t *testing.T) {
 	var c stripeCache
-	id := stripeID(1)
-	e, _ := c.getOrAdd(id, stripeSize)
-	c.finishLoad(id, e, nil, ErrShardMissing)
-	if c.release(id, e, 0); c.entries[id] != nil {
+	r := fullStripe(1)
+	e, _ := c.getOrAdd(r)
+	c.finishLoad(e, nil, ErrShardMissing)
+	if c.release(e, 0); c.findLocked(r) != nil {
 		t.Error("a missing shard is cached")
 	}
-	e, _ = c.getOrAdd(id, stripeSize)
-	c.finishLoad(id, e, nil, cfs.Unavailable)
-	c.release(id, e, 0)
+	e, _ = c.getOrAdd(r)
+	c.finishLoad(e, nil, cfs.Unavailable)
+	c.release(e, 0)
 	failedAt := e.usedAt
-	if _, added := c.getOrAdd(id, stripeSize); added || e.usedAt != failedAt {
+	if _, added := c.getOrAdd(r); added || e.usedAt != failedAt {
 		t.Error("a failure is not cached, or a read prolongs it")
 	}
-	c.release(id, e, 0)
+	c.release(e, 0)
 	if c.expire(failedAt.Add(idleTTL + time.Second)); len(c.entries) != 0 || c.bytes != 0 {
 		t.Error("a failure does not expire")
 	}
@@ -92,23 +94,23 @@ func TestCacheDoesNotThrash(t *testing.T) {
 	defer c.close()
 	rng := rand.New(rand.NewPCG(3, 4))
 	hits, loads := 0, 0
-	read := func(id cfs.StripeID) {
-		if e := c.get(id); e != nil {
+	read := func(r stripeRange) {
+		if e := c.get(r); e != nil {
 			hits++
-			c.release(id, e, maxSmallRead)
-		} else if e := c.countMiss(id, stripeSize, maxSmallRead); e != nil {
+			c.release(e, maxSmallRead)
+		} else if e := c.countMiss(r, maxSmallRead); e != nil {
 			loads++
-			completeLoad(t, &c, id, e)
+			completeLoad(t, &c, e)
 		}
 	}
 	for range reads {
-		read(stripeID(rng.IntN(stripes)))
+		read(fullStripe(rng.IntN(stripes)))
 	}
 	if hits < reads/5 || loads > reads/1000 {
 		t.Errorf("%d hits and %d loads in %d reads", hits, loads, reads)
 	}
 	// A hotter stripe gets in once the counts of the others have aged.
-	hot := stripeID(stripes)
+	hot := fullStripe(stripes)
 	for i := 0; !c.has(hot); i++ {
 		if i == 10_000 {
 			t.Fatal("the hot stripe is never cached")
@@ -126,16 +128,16 @@ func TestSmallReadsFetchAtMostTwiceTheirBytes(t *testing.T) {
 		rng := rand.New(rand.NewPCG(5, 6))
 		fetched, hits := 0, 0
 		for reads := 1; reads <= 50_000; reads++ {
-			id := stripeID(rng.IntN(stripes))
-			if e := c.get(id); e != nil {
+			r := fullStripe(rng.IntN(stripes))
+			if e := c.get(r); e != nil {
 				hits++
-				c.release(id, e, cfs.BlockSize)
+				c.release(e, cfs.BlockSize)
 				continue
 			}
 			fetched += cfs.BlockSize
-			if e := c.countMiss(id, stripeSize, cfs.BlockSize); e != nil {
+			if e := c.countMiss(r, cfs.BlockSize); e != nil {
 				fetched += stripeSize
-				completeLoad(t, &c, id, e)
+				completeLoad(t, &c, e)
 			}
 			if fetched > 2*reads*cfs.BlockSize {
 				t.Fatalf("%d stripes: %d bytes fetched for %d reads", stripes, fetched, reads)

@@ -26,8 +26,8 @@ func TestEncryptedReads(t *testing.T) {
 		"degraded": func(_ *testing.T, f *fixture) { f.remove(0, 2) },
 		"hedged":   func(t *testing.T, f *fixture) { f.block(t, 1); f.SetHedgeDelay(0) },
 		"cached": func(t *testing.T, f *fixture) {
-			f.Prefetch([]cfs.Extent{f.extent}, stripeSize)
-			testkit.Eventually(t, "the stripe is cached", func() bool { return f.Cached(f.extent.Stripe) })
+			f.Prefetch([]cfs.Extent{f.extent})
+			testkit.Eventually(t, "the stripe is cached", func() bool { return f.Cached(&f.extent) })
 			f.remove(0, 1, 2, 3, 4, 5)
 		},
 	} {
@@ -57,10 +57,10 @@ func TestStripesShareNoKeyStream(t *testing.T) {
 	buf := bytes.Repeat([]byte("x"), n+Padding)
 	seen := map[string]bool{}
 	for range 2 {
-		_, _, err := f.Put(t.Context(), f, buf, n)
+		x, _, err := f.Put(t.Context(), f, buf, n)
 		must(t, err)
 		f.mu.Lock()
-		shards := maps.Clone(f.shards)
+		shards := maps.Clone(f.shards[x.Stripe.Counter])
 		f.mu.Unlock()
 		for i, s := range shards {
 			if bytes.Contains(s.data, buf[:8]) || seen[string(s.data[:16])] {

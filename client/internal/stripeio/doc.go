@@ -16,6 +16,10 @@
 // changes after it is written. A part is a block-aligned range of one shard, the unit of a fetch. A
 // hedge is a reconstruction from K other shards that races with a slow fetch.
 //
+// A packed extent is a short one that shares its stripe with other files, or with other ranges of
+// its file. It is fetched, prefetched and reconstructed without the rest of the stripe. A span is a
+// run of wanted extents that are adjacent in their stripe, and takes one fetch for each shard.
+//
 // # Bad networks
 //
 // Requests time out on lack of progress. A window limits the bytes in flight, and budgets limit

@@ -23,8 +23,8 @@ type fixture struct {
 	nextID uint64
 
 	mu      sync.Mutex
-	shards  map[uint32]storedShard
-	blocked map[uint32]chan struct{} // fetches of the shard wait until the channel is closed
+	shards  map[uint64]map[uint32]storedShard // by stripe counter and shard
+	blocked map[uint32]chan struct{}          // fetches of the shard wait until the channel is closed
 	fetches map[uint32]int
 }
 
@@ -34,7 +34,7 @@ func device(shard int) cfs.DeviceID { return cfs.MakeDeviceID(cfs.NodeID(shard+1
 
 func newFixture(t *testing.T, cfg Config) *fixture {
 	t.Helper()
-	f := &fixture{shards: map[uint32]storedShard{}, blocked: map[uint32]chan struct{}{}, fetches: map[uint32]int{}}
+	f := &fixture{shards: map[uint64]map[uint32]storedShard{}, blocked: map[uint32]chan struct{}{}, fetches: map[uint32]int{}}
 	ln, err := wire.Listen("127.0.0.1:0")
 	must(t, err)
 	srv := wire.NewServer(wire.ServerConfig{Handler: f})
@@ -80,7 +80,10 @@ func (f *fixture) Serve(ctx context.Context, r *wire.Request) (wire.Response, er
 		}
 		f.mu.Lock()
 		defer f.mu.Unlock()
-		f.shards[m.Key.Shard] = storedShard{bytes.Clone(r.Payload.Bytes()), m.Crcs}
+		if f.shards[m.Key.StripeCounter] == nil {
+			f.shards[m.Key.StripeCounter] = map[uint32]storedShard{}
+		}
+		f.shards[m.Key.StripeCounter][m.Key.Shard] = storedShard{bytes.Clone(r.Payload.Bytes()), m.Crcs}
 	case wire.OpGetShard:
 		var m wirepb.GetShard
 		if err := r.Decode(&m); err != nil {
@@ -93,7 +96,7 @@ func (f *fixture) Serve(ctx context.Context, r *wire.Request) (wire.Response, er
 
 func (f *fixture) getShard(ctx context.Context, m *wirepb.GetShard) (wire.Response, error) {
 	f.mu.Lock()
-	s, ok := f.shards[m.Key.Shard]
+	s, ok := f.shards[m.Key.StripeCounter][m.Key.Shard]
 	blocked := f.blocked[m.Key.Shard]
 	f.fetches[m.Key.Shard]++
 	f.mu.Unlock()
@@ -128,7 +131,9 @@ func (f *fixture) remove(shards ...uint32) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, i := range shards {
-		delete(f.shards, i)
+		for _, stripe := range f.shards {
+			delete(stripe, i)
+		}
 	}
 }
 

@@ -16,48 +16,48 @@ const (
 	degradedFraction = 4
 )
 
-// Cached reports whether a stripe can be read without a request.
-func (c *Client) Cached(id cfs.StripeID) bool { return c.cache.has(id) }
+// Cached reports whether a stripe extent can be read without a request.
+func (c *Client) Cached(x *cfs.Extent) bool { return c.cache.has(rangeOf(x)) }
 
-// Prefetch loads the stripes of extents into the cache in the background, up to budget bytes. It
-// returns the unused budget.
-func (c *Client) Prefetch(extents []cfs.Extent, budget int) int {
+// Prefetch loads extents, which may belong to several files, into the cache in the background.
+// Extents that are adjacent in a stripe share their fetches. Packed extents leave the cache when
+// they have been read.
+func (c *Client) Prefetch(extents []cfs.Extent) {
+	var striped []*cfs.Extent
 	for i := range extents {
-		x := &extents[i]
-		g := c.maps.Current().groups[x.PG]
-		if x.Kind != cfs.ExtentStripe || g == nil {
-			continue
-		}
-		if int(x.StripeLen) > budget {
-			break
-		}
-		budget -= int(x.StripeLen)
-		if e := c.cache.addPrefetch(x.Stripe, ec.StripeBytes(g.Geometry, x.StripeLen)); e != nil {
-			c.startLoad(*x, g, e)
+		if x := &extents[i]; x.Kind == cfs.ExtentStripe {
+			striped = append(striped, x)
 		}
 	}
-	return budget
+	for _, s := range joinExtents(striped) {
+		unread := 0
+		if isPacked(s.first) {
+			unread = s.wanted
+		}
+		if g := c.maps.Current().groups[s.first.PG]; g != nil {
+			if e := c.cache.addPrefetch(s.stripeRange, unread); e != nil {
+				c.startLoad(*s.first, g, e)
+			}
+		}
+	}
 }
 
-// readCached serves the reads of one stripe from the cache, loading the stripe if that pays off. It
+// readCached serves the reads of one extent from the cache, loading the stripe if that pays off. It
 // returns false if the caller has to fetch the shards. total is the size of the whole request.
 func (c *Client) readCached(ctx context.Context, reads []shardRead, total int, key *stripeCipher) bool {
-	rd := &reads[0]
+	rd, last := &reads[0], &reads[len(reads)-1]
 	if rd.group == nil || rd.cacheFill {
 		return false
 	}
-	wanted := 0
-	for i := range reads {
-		wanted += len(reads[i].dst)
-	}
-	e := c.cache.get(rd.extent.Stripe)
+	wanted := stripeRange{rd.extent.Stripe, rd.stripeOff(), last.stripeOff() + last.r.DataLen}
+	e := c.cache.get(wanted)
 	if e == nil && rd.extent.StripeLen > cfs.SmallStripe {
 		e = c.onMiss(rd.extent, rd.group, wanted, total)
 	}
 	if e == nil {
 		return false
 	}
-	defer c.cache.release(rd.extent.Stripe, e, wanted)
+	defer c.cache.release(e, wanted.len())
 	select {
 	case <-e.ready:
 	case <-ctx.Done():
@@ -69,48 +69,48 @@ func (c *Client) readCached(ctx context.Context, reads []shardRead, total int, k
 		return errors.Is(e.err, ErrShardMissing) // Otherwise the requested shards may be readable.
 	}
 	for i := range reads {
-		if r := &reads[i]; r.group != nil {
-			off := r.stripeOff()
-			key.apply(r.dst, e.data[off:][:r.r.DataLen], off)
-		}
+		off := reads[i].stripeOff()
+		key.apply(reads[i].dst, e.data[off-e.blocks().off:][:reads[i].r.DataLen], off)
 	}
 	return true
 }
 
 // onMiss decides whether to load an uncached stripe. For a large but partial read of a degraded
 // stripe it returns an entry, which the caller waits for and releases. Small reads never wait: the
-// stripe is loaded for later ones.
-func (c *Client) onMiss(x *cfs.Extent, g *cfs.PG, wanted, total int) *cacheEntry {
-	size := ec.StripeBytes(g.Geometry, x.StripeLen)
+// stripe is loaded for later ones. Reading each packed extent once never loads a stripe.
+func (c *Client) onMiss(x *cfs.Extent, g *cfs.PG, wanted stripeRange, total int) *cacheEntry {
+	if isPacked(x) && (total > maxSmallRead || !c.cache.isRepeat(wanted)) {
+		return nil
+	}
 	if total <= maxSmallRead {
-		if e := c.cache.countMiss(x.Stripe, size, wanted); e != nil {
+		if e := c.cache.countMiss(wholeStripe(x), wanted.len()); e != nil {
 			c.startLoad(*x, g, e)
 		}
 		return nil
 	}
-	if total < int(x.StripeLen)/degradedFraction || wanted >= int(x.StripeLen) || !c.degraded(c.maps.Current(), g) {
+	if total < int(x.StripeLen)/degradedFraction || wanted == wholeStripe(x) || !c.degraded(c.maps.Current(), g) {
 		return nil
 	}
-	e, added := c.cache.getOrAdd(x.Stripe, size)
+	e, added := c.cache.getOrAdd(wholeStripe(x))
 	if added {
 		c.startLoad(*x, g, e)
 	}
 	return e
 }
 
-// startLoad loads a stripe in the background. It does not use a reader's context, because other
+// startLoad loads an entry in the background. It does not use a reader's context, because other
 // readers may wait for the same load.
 func (c *Client) startLoad(x cfs.Extent, g *cfs.PG, e *cacheEntry) {
 	c.wg.Go(func() {
 		data, err := c.load(&x, g, e)
-		if err == nil {
+		if err == nil && e.stripeRange == wholeStripe(&x) {
 			c.stats.StripesCached.Add(1)
 		}
-		c.cache.finishLoad(x.Stripe, e, data, err)
+		c.cache.finishLoad(e, data, err)
 	})
 }
 
-// load reads the data shards of a stripe. It makes one attempt, because the shards that a reader
+// load reads e's range of the stripe of x. It makes one attempt, because the shards that a reader
 // needs may be available even if others are not.
 func (c *Client) load(x *cfs.Extent, g *cfs.PG, e *cacheEntry) (data []byte, err error) {
 	if data = e.spare; data == nil {
@@ -118,16 +118,17 @@ func (c *Client) load(x *cfs.Extent, g *cfs.PG, e *cacheEntry) (data []byte, err
 			return nil, err
 		}
 	}
-	ranges := ec.Cover(g.Geometry, x.StripeLen, 0, x.StripeLen)
+	ranges := ec.Cover(g.Geometry, x.StripeLen, e.off, e.end-e.off)
 	if len(ranges) == 0 { // The map is stale: the stripe does not fit the group's geometry.
 		freeStripe(data)
 		return nil, ErrShardMissing
 	}
-	shardSize := g.Geometry.ShardSize(x.StripeLen)
+	rest := data
 	reads := make([]shardRead, len(ranges))
 	for i, r := range ranges {
-		r.DataOff, r.DataLen = 0, r.Len // Include the padding, to receive in place.
-		reads[i] = shardRead{extent: x, group: g, r: r, dst: data[uint32(r.Shard)*shardSize:][:r.Len], cacheFill: true}
+		r.DataOff, r.DataLen = r.Off, r.Len // Take whole blocks, to receive in place.
+		reads[i] = shardRead{extent: x, group: g, r: r, dst: rest[:r.Len], cacheFill: true}
+		rest = rest[r.Len:]
 	}
 	if err := c.readShards(c.ctx, reads, false); err != nil {
 		freeStripe(data)

@@ -3,6 +3,7 @@ package stripeio
 import (
 	"context"
 	"errors"
+	"slices"
 	"sort"
 	"sync"
 
@@ -77,9 +78,12 @@ func (c *Client) readShards(ctx context.Context, reads []shardRead, confirmed bo
 	for i := range reads {
 		total += len(reads[i].dst)
 	}
-	if n := sameExtent(reads); n < len(reads) {
+	if sameExtent(reads) < len(reads) {
+		slices.SortStableFunc(reads, func(a, b shardRead) int { return compareStored(a.extent, b.extent) })
+	}
+	if n := sameStripe(reads); n < len(reads) {
 		var wg sync.WaitGroup
-		for rest := reads; len(rest) > 0; n = sameExtent(rest) {
+		for rest := reads; len(rest) > 0; n = sameStripe(rest) {
 			batch := rest[:n]
 			rest = rest[n:]
 			wg.Go(func() { c.readStripe(ctx, batch, total, confirmed) })
@@ -106,6 +110,15 @@ func sameExtent(reads []shardRead) int {
 	return n
 }
 
+// sameStripe returns the number of leading reads that have the first one's stripe and group.
+func sameStripe(reads []shardRead) int {
+	n := 0
+	for n < len(reads) && reads[n].extent.Stripe == reads[0].extent.Stripe && reads[n].group == reads[0].group {
+		n++
+	}
+	return n
+}
+
 // readStripe runs the reads of one stripe and stores each one's error in it. total is the size of
 // the request to which they belong.
 func (c *Client) readStripe(ctx context.Context, reads []shardRead, total int, confirmed bool) {
@@ -114,6 +127,10 @@ func (c *Client) readStripe(ctx context.Context, reads []shardRead, total int, c
 		if key, rd.err = c.cipherFor(ctx, rd.group, rd.extent.Stripe); rd.err != nil {
 			return
 		}
+	}
+	if reads[0].group != nil && sameExtent(reads) < len(reads) {
+		c.readExtents(ctx, reads, total, key, confirmed)
+		return
 	}
 	if !confirmed && c.readCached(ctx, reads, total, key) {
 		return
@@ -125,6 +142,58 @@ func (c *Client) readStripe(ctx context.Context, reads []shardRead, total int, c
 			key.apply(rd.dst, rd.dst, rd.stripeOff())
 		}
 	}
+}
+
+// readExtents is readStripe for several extents. Uncached reads that are adjacent in a shard share
+// one fetch.
+func (c *Client) readExtents(ctx context.Context, reads []shardRead, total int, key *stripeCipher, confirmed bool) {
+	var fetches []shardRead
+	var served [][]*shardRead // by each fetch
+	for n := 0; len(reads) > 0; reads = reads[n:] {
+		if n = sameExtent(reads); !confirmed && c.readCached(ctx, reads[:n], total, key) {
+			continue
+		}
+		for i := range n {
+			rd, last := &reads[i], len(fetches)-1
+			if last < 0 || !fetches[last].extend(rd.r) {
+				fetches, served = append(fetches, *rd), append(served, nil)
+				last++
+			}
+			served[last] = append(served[last], rd)
+		}
+	}
+	if len(fetches) == 0 {
+		return
+	}
+	size := 0
+	for i := range fetches {
+		size += int(fetches[i].r.Len)
+	}
+	buf := c.scratch.Get(size)
+	defer c.scratch.Put(buf)
+	for i := range fetches {
+		f := &fetches[i]
+		f.r.DataOff, f.r.DataLen = f.r.Off, f.r.Len
+		f.dst, buf = buf[:f.r.Len], buf[f.r.Len:]
+	}
+	c.fetchStripe(ctx, fetches, confirmed)
+	for i := range fetches {
+		f := &fetches[i]
+		for _, rd := range served[i] {
+			if rd.err = f.err; rd.err == nil {
+				key.apply(rd.dst, f.dst[rd.r.DataOff-f.r.Off:][:rd.r.DataLen], rd.stripeOff())
+			}
+		}
+	}
+}
+
+// extend adds the blocks of r to those of rd if they continue them, and reports whether it did.
+func (rd *shardRead) extend(r ec.ShardRange) bool {
+	if r.Shard != rd.r.Shard || r.Off < rd.r.Off || r.Off > rd.r.Off+rd.r.Len+maxGap {
+		return false
+	}
+	rd.r.Len = max(rd.r.Len, r.Off+r.Len-rd.r.Off)
+	return true
 }
 
 // fetchStripe fetches or reconstructs the stored bytes for the reads of one stripe.

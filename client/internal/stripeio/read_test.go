@@ -97,7 +97,7 @@ func TestIntactShardOfUnreadableStripe(t *testing.T) {
 	}
 	f.cache.mu.Lock()
 	defer f.cache.mu.Unlock()
-	if e := f.cache.entries[f.extent.Stripe]; e == nil || e.err == nil {
+	if e := f.cache.findLocked(rangeOf(&f.extent)); e == nil || e.err == nil {
 		t.Error("the failed load is not cached")
 	}
 }

@@ -1,11 +1,12 @@
 package stripeio
 
 import (
+	"iter"
 	"sort"
 	"sync"
+	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/ec"
 )
 
 const (
@@ -41,6 +42,32 @@ type stream struct {
 	run     uint64 // bytes read after the first request
 	fetched uint64 // the end of the last Window
 	resume  uint64 // no read-ahead until end reaches this offset
+	skipped uint64 // recent bytes that the reader has passed over
+
+	batched *atomic.Uint64 // the end of the last batch of fragments; nil before the first Window
+}
+
+// countSkipped updates skipped for a read that continues the stream. A late read fills its gap.
+// Other reads make up for a quarter of their size, so a single seek is soon forgotten.
+func (s *stream) countSkipped(off, n uint64) {
+	if off >= s.end {
+		s.skipped = min(s.skipped+off-s.end, maxReorder)
+		n /= 4
+	}
+	s.skipped -= min(s.skipped, n)
+}
+
+// window returns the next Window, which ends at to.
+func (s *stream) window(to uint64) Window {
+	w := Window{pos: s.end, from: max(s.fetched, s.end), to: to}
+	s.fetched = to
+	if s.batched == nil {
+		s.batched = new(atomic.Uint64)
+	}
+	if s.skipped == 0 {
+		w.batched = s.batched
+	}
+	return w
 }
 
 func (s *stream) continues(off, n uint64) bool {
@@ -52,6 +79,7 @@ func (s *stream) continues(off, n uint64) bool {
 type Window struct {
 	pos      uint64
 	from, to uint64
+	batched  *atomic.Uint64 // of the stream; nil for a strided reader
 }
 
 // Empty reports whether there is nothing to read ahead.
@@ -69,8 +97,11 @@ func (s *Streams) Advance(off, n, inFlight uint64) (w Window) {
 	cur := s.streams[i]
 	copy(s.streams[1:i+1], s.streams[:i])
 	if !cur.continues(off, n) {
-		cur = stream{end: off + n}
-	} else if off+n > cur.end { // Bytes that are read again or skipped do not lengthen the run.
+		s.streams[0] = stream{end: off + n}
+		return w
+	}
+	cur.countSkipped(off, n)
+	if off+n > cur.end { // Bytes that are read again or skipped do not lengthen the run.
 		cur.run += min(n, off+n-cur.end)
 		cur.end = off + n
 		if inFlight >= parallelBytes {
@@ -78,26 +109,62 @@ func (s *Streams) Advance(off, n, inFlight uint64) (w Window) {
 		}
 		// Whole steps spare most small reads the search for extents.
 		if to := (cur.end + min(cur.run, maxWindow)) &^ (windowStep - 1); to > max(cur.fetched, cur.end) && cur.end >= cur.resume {
-			w, cur.fetched = Window{cur.end, max(cur.fetched, cur.end), to}, to
+			w = cur.window(to)
 		}
 	}
 	s.streams[0] = cur
 	return w
 }
 
-// ReadAhead starts loading the stripes of the extents in w. A stripe leaves the cache when its
-// extent has been read. ReadAhead does nothing if the cache has no room.
+// ReadAhead starts loading the extents in w. They leave the cache when they have been read.
+// ReadAhead does nothing if the cache has no room.
 func (c *Client) ReadAhead(extents []cfs.Extent, w Window) {
-	first := sort.Search(len(extents), func(i int) bool { return extents[i].End() > w.from })
-	for i := first; i < len(extents) && extents[i].End() <= w.to; i++ {
-		x := &extents[i]
-		g := c.maps.Current().groups[x.PG]
-		// Skip a stripe of which much has been overwritten or belongs to other ranges.
-		if x.Off < w.pos || x.Kind != cfs.ExtentStripe || g == nil || 4*x.Len < 3*uint64(x.StripeLen) {
-			continue
-		}
-		if e := c.cache.addStreamed(x.Stripe, ec.StripeBytes(g.Geometry, x.StripeLen), int(x.Len)); e != nil {
-			c.startLoad(*x, g, e)
+	spans := joinExtents(w.nextBatch(extents))
+	for x := range w.striped(extents) {
+		if !isFragment(x) {
+			spans = append(spans, span{wholeStripe(x), x, int(x.Len)})
 		}
 	}
+	for _, s := range spans {
+		if g := c.maps.Current().groups[s.first.PG]; g != nil {
+			if e := c.cache.addStreamed(s.stripeRange, s.wanted); e != nil {
+				c.startLoad(*s.first, g, e)
+			}
+		}
+	}
+}
+
+// isFragment reports whether x is read ahead without the rest of its stripe.
+func isFragment(x *cfs.Extent) bool { return isPacked(x) || 4*x.Len < 3*uint64(x.StripeLen) }
+
+// striped iterates over the stripe extents that w selects.
+func (w Window) striped(extents []cfs.Extent) iter.Seq[*cfs.Extent] {
+	return func(yield func(*cfs.Extent) bool) {
+		first := sort.Search(len(extents), func(i int) bool { return extents[i].End() > w.from })
+		for i := first; i < len(extents) && extents[i].End() <= w.to; i++ {
+			if x := &extents[i]; x.Off >= w.pos && x.Kind == cfs.ExtentStripe && !yield(x) {
+				return
+			}
+		}
+	}
+}
+
+// nextBatch returns the fragments to read ahead. It returns none until half of the window is
+// unfetched, so that a batch has many fragments of each stripe. If extents end before the window
+// does, a later batch takes the rest.
+func (w Window) nextBatch(extents []cfs.Extent) (batch []*cfs.Extent) {
+	if w.batched == nil || len(extents) == 0 {
+		return nil
+	}
+	done, middle := w.batched.Load(), w.pos+(w.to-w.pos)/2
+	w.from, w.to = max(done, w.pos), min(w.to, extents[len(extents)-1].End())
+	if done > middle || w.Empty() || !w.batched.CompareAndSwap(done, w.to) {
+		return nil
+	}
+	for x := range w.striped(extents) {
+		if isFragment(x) {
+			batch = append(batch, x)
+		}
+	}
+	return batch
 }
