@@ -163,10 +163,10 @@ func TestPackedFileIsReconstructedByRange(t *testing.T) {
 		})
 	}
 	t.Run("intact shard", func(t *testing.T) {
-		f := newPackedFixture(t, 4, maxPacked, 1)
+		f := newPackedFixture(t, 4, cfs.MaxPacked, 1)
 		f.avoid(0)
-		f.readFile(t, 1, maxPacked)
-		f.expect(t, 1, maxPacked)
+		f.readFile(t, 1, cfs.MaxPacked)
+		f.expect(t, 1, cfs.MaxPacked)
 	})
 }
 

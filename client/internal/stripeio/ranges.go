@@ -8,8 +8,6 @@ import (
 )
 
 const (
-	// maxPacked is the length of the longest extent that writers pack with others.
-	maxPacked = 1 << 20
 	// maxGap is the most unwanted bytes that are fetched to join two ranges.
 	maxGap = cfs.BlockSize
 
@@ -17,7 +15,7 @@ const (
 )
 
 // isPacked reports whether the rest of x's stripe may be of no use to a reader of x.
-func isPacked(x *cfs.Extent) bool { return x.Len <= maxPacked && x.Len < uint64(x.StripeLen) }
+func isPacked(x *cfs.Extent) bool { return x.Len <= cfs.MaxPacked && x.Len < uint64(x.StripeLen) }
 
 // stripeRange is the bytes [off, end) of a stripe.
 type stripeRange struct {
