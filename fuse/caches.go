@@ -40,6 +40,7 @@ type caches struct {
 	recalled inoTable // when inodes were recalled last
 	unsure   inoTable // those whose pages are to be dropped once more
 	passed   inoTable // when inodes were written past their pages last
+	privs    privVersions
 	born     time.Time
 
 	pages      pageIO
@@ -96,6 +97,7 @@ func (fs *fileSystem) leasedTTL(a *cfs.Attr) time.Duration {
 // ForgetInode invalidates an inode's attributes, ACLs and pages. It waits for pages that are being
 // read or written, except during a pause: their requests are not served then.
 func (k *caches) ForgetInode(i cfs.Ino) {
+	k.privs.invalidate(i)
 	k.recalled.swap(i, k.now())
 	pausing, done := k.pausing.Next(), make(chan struct{})
 	go func() {
@@ -113,6 +115,7 @@ func (k *caches) ForgetInode(i cfs.Ino) {
 // pause invalidates all attributes and entries, so that the client may return its leases. The
 // caller has stopped serving requests. A read(2) checks the attributes before it uses a page.
 func (k *caches) pause() {
+	k.privs.invalidateAll()
 	time.Sleep(intoKernel)
 	k.entries.forgetAll()
 	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.kernel.invalInode(i, -1, 0)) })
@@ -195,6 +198,7 @@ func (k *caches) expireEntry(e entryKey) error {
 // ForgetAll has the kernel ask for everything. Only pages that are mapped it may have for a little longer: read(2)
 // looks at the attributes first.
 func (k *caches) ForgetAll() {
+	k.privs.invalidateAll()
 	k.fs.metrics.told[tellAll].Inc()
 	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.kernel.invalInode(i, -1, 0)) })
 	k.dropOpen(func(*openFile) bool { return true })

@@ -125,7 +125,8 @@
 // asks for security.capability first. In return set-user-ID and set-group-ID
 // are cleared here (setid.go), by the rules of a local file system. Requests do not carry the
 // caller's supplementary groups, and only writes and truncations say whether it has CAP_FSETID. The
-// daemon reads the rest from /proc.
+// daemon reads the rest from /proc. A handle caches that its file has nothing to clear
+// (privcache.go), so that a WRITE is usually a single call of the client.
 //
 // # Durability
 //
@@ -161,7 +162,7 @@
 // The kernel keeps none: each lock of a file is asked of the cluster (flock(2) of a
 // directory alone stays within the mount, the kernel does not tell of it). The owner of a
 // fcntl lock is a process, which ends its locks by closing any descriptor of the file: so
-// every handle is flushed at close, one for reading too (no FOPEN_NOFLUSH; it costs a
+// every handle outside snapshots is flushed at close, one for reading too (it costs a
 // request of some 25 us, answered from memory where there are no locks). The owner of a
 // flock or an OFD lock is the open file: RELEASE ends it. The kernel does not tell OFD
 // locks from others, so that a circle of waits of those is EDEADLK too, as it is not on a

@@ -28,6 +28,8 @@ type openFile struct {
 	locks  lockOwners
 	names  syncedNames
 
+	noPrivs atomic.Pointer[noPrivs] // nil until a write has checked
+
 	// Where files are passed through; see passthrough.
 	use  use
 	fill atomic.Pointer[fill] // receives the data of READs; nil if the file is not being cached
@@ -127,6 +129,9 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 		fs.files.remove(out.Fh)
 		fs.metrics.open.Dec()
 		return gone(fs.abandon(r, h, err))
+	}
+	if !h.needsFlush() {
+		out.OpenFlags |= gofuse.FOPEN_NOFLUSH
 	}
 	if h.use.mode != ioCached {
 		return nil // the kernel drops its pages
@@ -250,15 +255,8 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 		defer fs.caches.pages.end(h.ino)
 	}
 	r.origin = client.Origin{Opened: h.opened, Deferred: in.WriteFlags&gofuse.WRITE_CACHE != 0}
-	if in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0 {
-		if err := fs.killPriv(r, &in.InHeader, h.ino); err != nil {
-			return 0, r.end(err)
-		}
-	}
-	if h.use.mode != ioCached { // else the kernel does it
-		if err := fs.dropCapability(r, h.ino); err != nil {
-			return 0, r.end(err)
-		}
+	if err := h.clearPrivs(r, fs, in); err != nil {
+		return 0, r.end(err)
 	}
 	f, err := h.forWrite(r, fs, in.Flags&syscall.O_APPEND != 0)
 	if err != nil {
@@ -304,6 +302,10 @@ func (fs *fileSystem) dropCapability(r *request, ino cfs.Ino) error {
 	}
 	return err
 }
+
+// needsFlush reports whether the daemon must see each close(2) of the handle. A file in a snapshot
+// has neither dirty data nor locks, but with a cache directory its FLUSH announces the RELEASE.
+func (h *openFile) needsFlush() bool { return !h.ino.IsSnapshot() || h.use.defersPassthrough() }
 
 // Flush is a close(2) of one of the descriptors of a handle: it ends all fcntl locks that
 // its process has of the file, which is why handles for reading are flushed too.

@@ -61,6 +61,7 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 		r.origin.Opened = h.opened
 	}
 	if err == nil && mask&cfs.SetMode != 0 && perm.HasSetID(want.Mode) {
+		defer fs.caches.privs.invalidate(ino)
 		err = fs.privilege(r, ino, false)
 	}
 	set := func() (cfs.Attr, error) { return fs.inodes.SetAttr(r, cred(&in.InHeader), ino, mask, want) }
@@ -250,6 +251,7 @@ func (fs *fileSystem) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, na
 		lacking.forget(cfs.Ino(in.NodeId))
 	}
 	if name == perm.CapabilityXattr {
+		defer fs.caches.privs.invalidate(cfs.Ino(in.NodeId))
 		if err := fs.privilege(r, cfs.Ino(in.NodeId), true); err != nil {
 			return r.end(gone(err))
 		}

@@ -410,6 +410,7 @@ func (m *memFS) StatfsAt(context.Context, cfs.Ino) (cfs.Statfs, error) {
 func (m *memFS) LeasedAttr(ino cfs.Ino) (cfs.Attr, client.Lease) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	m.calls["leased attr"]++
 	n := m.nodes[ino]
 	if n == nil {
 		return cfs.Attr{}, client.Lease{}

@@ -26,12 +26,15 @@ type closing struct {
 	outlived bool      // an open has waited in vain, so later FLUSHes are ignored
 }
 
+// defersPassthrough reports whether other opens cannot be passed through until this use ends.
+func (u *use) defersPassthrough() bool { return u.inode != nil && u.pin == nil }
+
 // noteClosing records a FLUSH of h, or the start of its RELEASE.
 func (fs *fileSystem) noteClosing(h *openFile, released bool) {
-	n := h.use.inode
-	if n == nil || h.use.pin != nil {
+	if !h.use.defersPassthrough() {
 		return
 	}
+	n := h.use.inode
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.closing == nil {
