@@ -427,6 +427,7 @@ type Query struct {
 	// Ahead, of QueryExtents, are inodes that the session may read next, at most MaxAhead.
 	Ahead []Ino
 	// OpenListed, of QueryReadDir with a session, is how many of the regular files listed the session may read next, from the first on; no more than MaxAhead count.
+	// In QueryLookup, any value above 0 opens the file that is found.
 	OpenListed uint32
 	Lock       Lock
 	Index      uint64
@@ -453,6 +454,9 @@ type Query struct {
 
 // Next is the inodes that the session may read next: Ahead, or the first OpenListed regular files of the answer.
 func (q *Query) Next(a *Answer) []Ino {
+	if q.Kind == QueryLookup && q.OpenListed > 0 && a.Attr.IsRegular() {
+		return []Ino{a.Attr.Ino}
+	}
 	if q.Kind != QueryReadDir {
 		return q.Ahead
 	}
@@ -557,6 +561,8 @@ type Answer struct {
 
 	// ByCookie is set if Entries are in the order that Query.ByCookie asks for.
 	ByCookie bool
+	// NoXattrs is set by a lookup with Query.OpenListed if the inode has no extended attributes.
+	NoXattrs bool
 
 	Room      Room
 	Volumes   []Volume

@@ -51,7 +51,7 @@ func (c *Client) fetchPage(ctx context.Context, q *cfs.Query) (*metacache.Page, 
 			e.Attr = nil // Readers get them from the cache, while the lease lasts.
 		}
 	}
-	c.keepAhead(a, g)
+	c.keepAhead(a, g, maxFetchedAhead)
 	c.cache.AddPage(q.Dir, p, len(q.Names) == 0, c.leases.State().LeaseGen, c.inodes.holdsLease(q.Dir))
 	return p, nil
 }

@@ -120,14 +120,14 @@ func (c *Client) askExtents(ctx context.Context, i cfs.Ino, off uint64, open, wr
 		return nil, g, cfs.Errorf("extents", cfs.BadRequest, "the extent listing makes no progress at offset %d", off)
 	}
 	c.stats.inlineBytesFetched.Add(inlineOf(a.Extents))
-	c.keepAhead(a, g)
+	c.keepAhead(a, g, maxFetchedAhead)
 	return a, g, nil
 }
 
-// keepAhead takes note of files that were opened ahead, and fetches what they contain unless it came with them.
-func (c *Client) keepAhead(a *cfs.Answer, g metacache.Grant) {
+// keepAhead caches the files that were opened ahead, and prefetches up to left bytes of their
+// stripes.
+func (c *Client) keepAhead(a *cfs.Answer, g metacache.Grant, left uint64) {
 	var wanted []cfs.Extent
-	left := uint64(maxFetchedAhead)
 	for k := range a.Ahead {
 		o := &a.Ahead[k]
 		c.stats.inlineBytesFetched.Add(inlineOf(o.Extents))

@@ -52,6 +52,9 @@ func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) 
 	// answer is on its way makes the answer old.
 	f := c.handle(c.open(i), flags)
 	next := c.openAhead.opening(i)
+	if !f.writes() {
+		c.lookupOpens.opened(i)
+	}
 	err := c.removals.wait(ctx, i)
 	if err == nil && !f.n.reopen() {
 		err = f.n.opened(ctx, next)

@@ -42,7 +42,7 @@ func (c *Client) Lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 
 // lookup asks the leader.
 func (c *Client) lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr, error) {
-	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: name})
+	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: name, OpenListed: c.lookupOpens.predict()})
 	if a != nil && a.Dir.Ino != 0 {
 		c.cache.PutName(dir, name, a.Attr.Ino, a.Dir.Gen, g)
 	}
@@ -50,6 +50,11 @@ func (c *Client) lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 		return cfs.Attr{}, err
 	}
 	c.cache.PutAttr(&a.Attr, g)
+	if a.NoXattrs && a.Leased {
+		c.cache.PutNoXattrs(&a.Attr)
+	}
+	c.lookupOpens.found(&a.Attr)
+	c.keepAhead(a, g, 0) // The read follows at once, and the program may want only a part.
 	attr, err := c.overlay(ctx, a.Attr, nil)
 	if err != nil || !c.cache.EvictedSince(attr.Ino, g) {
 		return attr, err

@@ -83,6 +83,44 @@ func (f *followers) follows(i cfs.Ino) bool {
 	return listed && f.many > 0
 }
 
+// maxLookupCredit is how many lookups in a row may open a file in vain.
+const maxLookupCredit = 32
+
+// lookupOpens predicts whether a lookup is followed by an open for reading, as in a shuffled pass
+// over a data set. One query then serves both. It says yes while that holds for over half of the
+// files.
+type lookupOpens struct {
+	credit atomic.Int32
+	recent [256]atomic.Uint64 // files that the leader has looked up, by hash
+}
+
+func (p *lookupOpens) slot(i cfs.Ino) *atomic.Uint64 { return &p.recent[metacache.HashIno(i)>>56] }
+
+// predict returns the value of Query.OpenListed for a lookup.
+func (p *lookupOpens) predict() uint32 {
+	if p.credit.Load() > 0 {
+		return 1
+	}
+	return 0
+}
+
+// found records the result of a lookup.
+func (p *lookupOpens) found(a *cfs.Attr) {
+	if !a.IsRegular() {
+		return
+	}
+	if p.slot(a.Ino).Store(uint64(a.Ino)); p.credit.Load() > 0 {
+		p.credit.Add(-1)
+	}
+}
+
+// opened records an open for reading.
+func (p *lookupOpens) opened(i cfs.Ino) {
+	if p.slot(i).CompareAndSwap(uint64(i), 0) && p.credit.Load() < maxLookupCredit {
+		p.credit.Add(2)
+	}
+}
+
 // dirAhead predicts which directories a walk of a tree lists next.
 type dirAhead struct {
 	by    [metacache.Orders]walks

@@ -186,7 +186,7 @@ func (qr *querier) lookup(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	if k != cfs.KindOK {
 		return k
 	}
-	a.Attr = n.Attr
+	a.Attr, a.NoXattrs = n.Attr, q.OpenListed > 0 && !qr.hasXattrs(n.Ino, n.Ino)
 	return cfs.KindOK
 }
 

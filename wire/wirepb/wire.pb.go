@@ -2156,6 +2156,7 @@ type Answer struct {
 	Backups       []*BackupRecord        `protobuf:"bytes,31,rep,name=backups,proto3" json:"backups,omitempty"`
 	Inodes        []*ScannedInode        `protobuf:"bytes,32,rep,name=inodes,proto3" json:"inodes,omitempty"`
 	Rows          []*ExtentRow           `protobuf:"bytes,33,rep,name=rows,proto3" json:"rows,omitempty"`
+	NoXattrs      bool                   `protobuf:"varint,34,opt,name=no_xattrs,json=noXattrs,proto3" json:"no_xattrs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2419,6 +2420,13 @@ func (x *Answer) GetRows() []*ExtentRow {
 		return x.Rows
 	}
 	return nil
+}
+
+func (x *Answer) GetNoXattrs() bool {
+	if x != nil {
+		return x.NoXattrs
+	}
+	return false
 }
 
 type Quota struct {
@@ -9548,8 +9556,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03pos\x18\x01 \x01(\x04R\x03pos\x12\x0e\n" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x03 \x01(\x04R\rstripeSession\x12%\n" +
-	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xf3\n" +
-	"\n" +
+	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\x90\v\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12'\n" +
 	"\x04attr\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
@@ -9584,7 +9591,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\tschedules\x18\x1e \x03(\v2\x17.claudefs.wire.ScheduleR\tschedules\x125\n" +
 	"\abackups\x18\x1f \x03(\v2\x1b.claudefs.wire.BackupRecordR\abackups\x123\n" +
 	"\x06inodes\x18  \x03(\v2\x1b.claudefs.wire.ScannedInodeR\x06inodes\x12,\n" +
-	"\x04rows\x18! \x03(\v2\x18.claudefs.wire.ExtentRowR\x04rows\"5\n" +
+	"\x04rows\x18! \x03(\v2\x18.claudefs.wire.ExtentRowR\x04rows\x12\x1b\n" +
+	"\tno_xattrs\x18\" \x01(\bR\bnoXattrs\"5\n" +
 	"\x05Quota\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x16\n" +
 	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\xe6\x01\n" +
