@@ -202,9 +202,11 @@ func (c *Client) carry(n *inode, w *work) (res []cfs.Result, err error) {
 		res, _, err = c.doIn(ctx, w.sess, cfs.Cred{}, w.ops)
 	}
 	if errors.Is(err, cfs.Conflict) { // another client has appended; fetch the new size
-		if _, err := n.loadExtents(ctx, 0, false); err != nil {
+		a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryGetAttr, Ino: n.ino, Session: w.sess.ID})
+		if err != nil {
 			return nil, err
 		}
+		n.observe(a.Attr)
 	}
 	if errors.Is(err, cfs.NoLease) {
 		n.checkDeleted(ctx)
