@@ -46,7 +46,7 @@
 //	requests         command.go, session.go, recall.go, observer.go, localview.go, sync.go
 //	lost sessions    fence.go, salvage.go
 //	hand-over        suspend.go, resume.go, savedsession.go
-//	namespace        namespace.go, rename.go, removal.go, orphan.go, hold.go
+//	namespace        namespace.go, rename.go, removal.go, orphan.go, hold.go, xattr.go
 //	listings         dirpage.go, dirstream.go (by cookie), dir.go (by name)
 //	exclusive lease  exclusive.go, pendingattrs.go, acquire.go
 //	write-behind     writebehind.go, queue*.go, lostnames.go

@@ -1,10 +1,8 @@
 package client
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -416,47 +414,6 @@ func (c *Client) cachedValue(ctx context.Context, k metacache.ValueKey) (metacac
 func (c *Client) Readlink(ctx context.Context, i cfs.Ino) (string, error) {
 	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryReadlink})
 	return string(v.Bytes), err
-}
-
-// GetXattr is the value of an extended attribute; NoAttr when there is none.
-func (c *Client) GetXattr(ctx context.Context, i cfs.Ino, name string) ([]byte, error) {
-	if cfs.CheckXattrName(name) == cfs.KindOK && c.local.hasNoXattrs(i) {
-		return nil, cfs.E("get xattr", cfs.NoAttr, nil)
-	}
-	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryGetXattr, Name: name})
-	return bytes.Clone(v.Bytes), err
-}
-
-// SetXattr sets an extended attribute; flags are XATTR_CREATE or XATTR_REPLACE.
-func (c *Client) SetXattr(ctx context.Context, cred cfs.Cred, i cfs.Ino, name string, value []byte, flags uint32) error {
-	return c.changeXattr(ctx, cred, cfs.Op{Kind: cfs.OpSetXattr, Ino: i, Name: name, Value: value, Flags: flags})
-}
-
-// RemoveXattr removes an extended attribute.
-func (c *Client) RemoveXattr(ctx context.Context, cred cfs.Cred, i cfs.Ino, name string) error {
-	return c.changeXattr(ctx, cred, cfs.Op{Kind: cfs.OpRemoveXattr, Ino: i, Name: name})
-}
-
-func (c *Client) changeXattr(ctx context.Context, cred cfs.Cred, op cfs.Op) error {
-	if n := c.inodes.find(op.Ino); n != nil {
-		if n.noXattrs.Store(false); n.hasPendingAttrs() {
-			if err := n.flush(ctx); err != nil {
-				return err
-			}
-		}
-	}
-	defer c.writeBehind.changesACL(op.Ino, op.Name)()
-	_, err := c.change(ctx, cred, op)
-	return err
-}
-
-// ListXattr lists the names of an inode's extended attributes.
-func (c *Client) ListXattr(ctx context.Context, i cfs.Ino) ([]string, error) {
-	if c.local.hasNoXattrs(i) {
-		return nil, nil
-	}
-	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryListXattr})
-	return slices.Clone(v.Names), err
 }
 
 // Statfs returns the space of the whole file system.
