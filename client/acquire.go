@@ -18,11 +18,11 @@ const (
 	busyFor = 10 * time.Second
 	// loadEvery is the shortest interval between two loads of a listing.
 	loadEvery = 100 * time.Millisecond
-	// largeFor is how long a directory with more than maxLoaded entries is not read again.
+	// largeFor is how long a directory is remembered to have more than maxLoaded entries.
 	largeFor = time.Minute
 	// maxWatched bounds each of the policy's maps.
 	maxWatched = 4096
-	// maxLoaded bounds the entries that are loaded in order to acquire a directory.
+	// maxLoaded bounds the entries that one change loads in order to acquire a directory.
 	maxLoaded = 4 * dirPage
 )
 
@@ -32,8 +32,15 @@ type acquirePolicy struct {
 	mu        sync.Mutex // no other lock is taken under it
 	changed   map[cfs.Ino]int64
 	contested map[cfs.Ino]int64
+	shared    map[cfs.Ino]int64
+	large     map[cfs.Ino]int64
 	loaded    map[cfs.Ino]int64 // all times are CLOCK_BOOTTIME
 	loading   atomic.Bool
+}
+
+func isRecent(times map[cfs.Ino]int64, dir cfs.Ino, now int64, within time.Duration) bool {
+	at, known := times[dir]
+	return known && now-at < int64(within)
 }
 
 // recordTime stores the time of an event, and reports whether the previous one was recent.
@@ -53,14 +60,31 @@ func (a *acquirePolicy) noteRecall(dir cfs.Ino, now int64) {
 	recordTime(&a.contested, dir, now, contestedFor)
 }
 
+// noteForeignChange records that another client changes an inode. That matters if it is a directory that
+// this client changes too.
+func (a *acquirePolicy) noteForeignChange(dir cfs.Ino, now int64) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if isRecent(a.changed, dir, now, contestedFor) {
+		recordTime(&a.contested, dir, now, contestedFor)
+		recordTime(&a.shared, dir, now, contestedFor)
+	}
+}
+
+// isShared reports whether this client and others are changing a directory.
+func (a *acquirePolicy) isShared(dir cfs.Ino, now int64) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return isRecent(a.shared, dir, now, contestedFor)
+}
+
 // noteChange records a change. It reports whether the directory is uncontended, and whether it was
 // changed recently.
 func (a *acquirePolicy) noteChange(dir cfs.Ino, now int64) (free, again bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	again = recordTime(&a.changed, dir, now, busyFor)
-	at, known := a.contested[dir]
-	return !known || now-at >= int64(contestedFor), again
+	return !isRecent(a.contested, dir, now, contestedFor), again
 }
 
 // mayAcquire reports whether to acquire the directory that op changes. That pays if the next changes
@@ -80,41 +104,47 @@ func (wb *writeBehind) mayAcquire(ctx context.Context, op *cfs.Op) bool {
 	return free && (wb.local.hasListing(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || wb.loadListing(ctx, dir)))
 }
 
-// loadListing caches the entries of a directory. It is rate-limited, because concurrent changes may
-// defeat it.
+// loadListing reads entries of a directory, and reports whether all are cached. Of a large directory, each
+// change reads one more page, which costs about as much as the change. Starting over is rate-limited, because
+// concurrent changes may defeat the load.
 func (wb *writeBehind) loadListing(ctx context.Context, dir cfs.Ino) bool {
-	if !wb.policy.beginLoad(dir, wb.leases.Now()) {
+	p := &metacache.Page{After: wb.cache.ListedUpTo(dir, wb.leases.State().LeaseGen), More: true}
+	large, ok := wb.policy.beginLoad(dir, !p.After.IsStart(), wb.leases.Now())
+	if !ok {
 		return false
 	}
 	defer wb.policy.loading.Store(false)
-	p := &metacache.Page{After: metacache.Pos{Order: metacache.ByName}, More: true}
-	for read := 0; p.More; read += dirPage {
-		if read >= maxLoaded {
-			wb.policy.tooLarge(dir, wb.leases.Now())
+	pages, mode := maxLoaded/dirPage, freeAttrs
+	if large {
+		pages, mode = 1, noAttrs
+	}
+	for ; p.More; pages-- {
+		if pages == 0 {
+			wb.policy.noteLarge(dir, wb.leases.Now())
 			return false
 		}
 		var err error
-		if p, err = wb.readPage(ctx, dir, p.End(), freeAttrs); err != nil {
+		if p, err = wb.readPage(ctx, dir, p.End(), mode); err != nil {
 			return false
 		}
 	}
 	return wb.local.hasListing(dir)
 }
 
-// tooLarge records that a directory has more than maxLoaded entries, so that it is not read again soon.
-func (a *acquirePolicy) tooLarge(dir cfs.Ino, now int64) {
+// noteLarge records that a directory has more than maxLoaded entries.
+func (a *acquirePolicy) noteLarge(dir cfs.Ino, now int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	recordTime(&a.loaded, dir, now+int64(largeFor), loadEvery)
+	recordTime(&a.large, dir, now, largeFor)
 }
 
-// beginLoad reports whether a listing may be loaded now, and records that it is.
-func (a *acquirePolicy) beginLoad(dir cfs.Ino, now int64) bool {
+// beginLoad reports whether a listing may be loaded or continued now, and records that it is.
+func (a *acquirePolicy) beginLoad(dir cfs.Ino, continued bool, now int64) (large, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if at, known := a.loaded[dir]; known && now-at < int64(loadEvery) || !a.loading.CompareAndSwap(false, true) {
-		return false
+	if !continued && isRecent(a.loaded, dir, now, loadEvery) || !a.loading.CompareAndSwap(false, true) {
+		return false, false
 	}
 	recordTime(&a.loaded, dir, now, loadEvery)
-	return true
+	return isRecent(a.large, dir, now, largeFor), true
 }

@@ -3,6 +3,7 @@ package client_test
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
@@ -132,4 +133,52 @@ func testContendedDirectoryIsNotReacquired(t *testing.T) {
 	if n := cl.recalls.count(wire.RecallExclusive); n > 20 {
 		t.Errorf("%d lease returns", n)
 	}
+}
+
+func TestLargeDirectoryIsAcquired(t *testing.T) {
+	testkit.Bulk(t)
+	inBubble(t, func(t *testing.T) {
+		cl := newCluster(t, oneDevice)
+		first, dir := cl.mountWriteBehind(t)
+		link := func(c *client.Client, i int) error {
+			_, err := c.Create(t.Context(), me, dir, fmt.Sprint(i), cfs.ModeSymlink|0o777, 0, "target", true)
+			return err
+		}
+		for i := range 7000 {
+			must(t, link(first, i))
+		}
+		unmount(t, first)
+		c := cl.mount(t, writeBehind)
+		_, commands := cl.countCommands()
+		for i := range 500 {
+			must(t, link(c, 7000+i))
+		}
+		if wantKind(t, link(c, 6999), cfs.Exists); commands() > 25 {
+			t.Errorf("%d commands for 500 creates", commands())
+		}
+	})
+}
+
+// In a directory that two clients change, a file's data and its lease go back in a shared command.
+func TestSharedDirectoryCosts(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const files = 200
+		cl := newCluster(t, oneDevice)
+		dir := cl.existing(t, "shared", cfs.ModeDir|0o777)
+		clients := []*client.Client{cl.mount(t, writeBehind), cl.mount(t, writeBehind)}
+		for _, c := range clients {
+			client.SetCloseDelay(c, client.CommitClosedAfter)
+		}
+		_, commands := cl.countCommands()
+		queries := cl.countQueries()
+		for i := range files {
+			untar(t, clients[i%2], dir, fmt.Sprint(i), []byte("content"))
+			time.Sleep(time.Millisecond)
+		}
+		time.Sleep(200 * time.Millisecond)
+		leases := client.ExclusiveLeases(clients[0]) + client.ExclusiveLeases(clients[1])
+		if commands() > files*11/10 || queries(cfs.QueryReadDir) > 0 || leases > 2 {
+			t.Errorf("%d commands and %d listings for %d files; %d leases are held", commands(), queries(cfs.QueryReadDir), files, leases)
+		}
+	})
 }

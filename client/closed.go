@@ -104,9 +104,12 @@ func (c *Client) commitClosed() {
 		}
 		var pack packer
 		for _, n := range q.gather(&c.core) {
+			open := c.inodes.isOpen(n)
 			n.mu.Lock()
 			n.scheduled = false
-			pack.takeLocked(n, anyChunk)
+			if pack.takeLocked(n, anyChunk); !open && n.freeze.isOver(time.Now()) {
+				startReturnLocked(n) // in the same command
+			}
 			n.startCommitLocked()
 			n.mu.Unlock()
 		}

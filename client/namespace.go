@@ -51,6 +51,7 @@ func (c *Client) lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 	if a.NoXattrs && a.Leased {
 		c.cache.PutNoXattrs(&a.Attr)
 	}
+	c.cache.Unspill(dir, name, &a.Attr, g)
 	c.lookupOpens.found(&a.Attr)
 	c.keepAhead(a, g, 0) // The read follows at once, and the program may want only a part.
 	attr, err := c.overlay(ctx, a.Attr, nil)

@@ -92,7 +92,9 @@ func (wb *writeBehind) queueRename(from, to, n *inode, cred cfs.Cred, op cfs.Op,
 			wb.cache.InvalidateValues(moved.Ino)
 			return true
 		}
-		wb.cache.SwapEntry(op.Dir, op.Name, 0, moved)
+		if !wb.cache.SwapEntry(op.Dir, op.Name, 0, moved) {
+			wb.cache.EvictListing(op.Dir)
+		}
 		return false
 	}) {
 		return 0, false

@@ -14,6 +14,7 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	switch wire.RecallKind(r.Kind) {
 	case wire.RecallAttr:
 		c.cache.RecallAttr(i)
+		c.writeBehind.policy.noteForeignChange(i, c.leases.Now())
 		c.cache.EvictListing(i) // A directory may be moving, and its listing has the parent.
 		if n := c.inodes.find(i); n != nil {
 			n.dropExtents()

@@ -26,6 +26,7 @@ type Cache struct {
 	unresolved atomic.Int64  // changes whose inodes are unknown
 	seed       maphash.Seed
 	names      atomic.Int64 // in listings
+	spilled    atomic.Int64 // hashes in listings
 	// abandoned counts the canceled commands that may still take effect.
 	abandoned atomic.Int64
 	// acquired is the clock of the last RecallNames, by hash of the directory.

@@ -21,6 +21,7 @@ type listing struct {
 	// the directory.
 	partial bool
 	known   Pos
+	spilled map[uint32]struct{} // see spill.go
 	// byCookie has the names in cookie order as of the last time that they were sorted.
 	byCookie []string
 	// changing counts this client's commands in flight. Meanwhile removed names stay as tombstones,
@@ -59,12 +60,12 @@ func (c *Cache) storeListingLocked(s *shard, dir cfs.Ino, l *listing) {
 		return
 	}
 	s.listings[dir] = l
-	c.names.Add(int64(len(l.names)))
+	c.account(l, 1)
 }
 
 // AddPage adds a page to the listing of dir, unless the directory has changed since it was
-// requested. consecutive is false if the page has only selected entries. A partial listing that
-// would exceed MaxListed starts over.
+// requested. consecutive is false if the page has only selected entries. A listing that
+// would exceed MaxListed spills, or else starts over.
 func (c *Cache) AddPage(dir cfs.Ino, p *Page, consecutive bool, leaseGen uint64, exclusive bool) {
 	s, sl := c.listAt(dir)
 	s.mu.Lock()
@@ -76,17 +77,18 @@ func (c *Cache) AddPage(dir cfs.Ino, p *Page, consecutive bool, leaseGen uint64,
 	}
 	l := s.listings[dir]
 	valid := l != nil && (exclusive || sl.covers(l.Grant, leaseGen))
-	if valid && !l.partial {
+	if valid && l.hasAllNames() {
 		return
 	}
+	valid = valid && (len(l.names)+len(p.Entries) <= MaxListed || l.spillLocked(c))
 	c.dropListingLocked(s, dir)
-	if !valid || len(l.names)+len(p.Entries) > MaxListed {
+	if !valid {
 		l = &listing{Grant: p.Grant, parent: p.Parent, names: make(map[string]Entry, len(p.Entries)), partial: true}
 	}
 	for i := range p.Entries {
 		l.names[p.Entries[i].Name] = Entry{Ino: p.Entries[i].Ino, Mode: p.Entries[i].Mode & cfs.ModeType, gen: p.Gen}
 	}
-	if consecutive && (p.After.IsStart() || p.After == l.known) {
+	if l.partial && consecutive && (p.After.IsStart() || p.After == l.known) {
 		l.known, l.partial = p.End(), p.More
 	}
 	c.storeListingLocked(s, dir, l)
@@ -123,7 +125,7 @@ func (c *Cache) AdoptListing(dir cfs.Ino, leaseGen uint64) {
 
 func (c *Cache) dropListingLocked(s *shard, dir cfs.Ino) {
 	if l := s.listings[dir]; l != nil {
-		c.names.Add(-int64(len(l.names)))
+		c.account(l, -1)
 		delete(s.listings, dir)
 	}
 }
@@ -155,8 +157,19 @@ func (c *Cache) Listed(dir cfs.Ino, name string, leaseGen uint64, exclusive bool
 	if l == nil || !exclusive && !sl.covers(l.Grant, leaseGen) {
 		return 0, false
 	}
-	e, has := l.names[name]
-	return e.Ino, has || !l.partial
+	e, ok := l.find(c, name)
+	return e.Ino, ok
+}
+
+// ListedUpTo returns the position from which pages would complete a listing under a read lease.
+func (c *Cache) ListedUpTo(dir cfs.Ino, leaseGen uint64) Pos {
+	s, sl := c.listAt(dir)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if l := s.listings[dir]; l != nil && sl.covers(l.Grant, leaseGen) && !l.known.IsStart() {
+		return l.known
+	}
+	return Pos{Order: ByName}
 }
 
 // Entries returns a complete listing of at most limit entries, on the same terms. It returns nil if
@@ -166,7 +179,7 @@ func (c *Cache) Entries(dir cfs.Ino, leaseGen uint64, exclusive bool, limit int)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.listings[dir]
-	if l == nil || l.partial || len(l.names) > limit || !exclusive && (!sl.covers(l.Grant, leaseGen) || sl.changing > 0) {
+	if l == nil || !l.hasAllNames() || len(l.names) > limit || !exclusive && (!sl.covers(l.Grant, leaseGen) || sl.changing > 0) {
 		return nil, false
 	}
 	p = &Page{Parent: l.parent, Entries: make([]cfs.Dirent, 0, len(l.names))}
@@ -245,7 +258,7 @@ func (c *Cache) IsEmpty(dir cfs.Ino) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	l := s.listings[dir]
-	if l == nil || l.partial {
+	if l == nil || !l.hasAllNames() {
 		return false
 	}
 	for _, e := range l.names {

@@ -8,16 +8,17 @@ func (c *Cache) SwapEntry(dir cfs.Ino, name string, from cfs.Ino, to Entry) bool
 	s, sl := c.listAt(dir)
 	s.mu.Lock()
 	l := s.listings[dir]
-	old, had := Entry{}, false
+	old, known := Entry{}, false
 	if l != nil {
-		old, had = l.names[name]
+		old, known = l.find(c, name)
 	}
-	if l == nil || l.partial && !had || old.Ino != from || to.Ino != 0 && (len(l.names) >= MaxGrown || c.names.Load() >= 2*maxListedAll) {
+	full := known && to.Ino != 0 && (len(l.names) >= MaxGrown || c.names.Load() >= 2*maxListedAll)
+	if !known || old.Ino != from || full && (len(l.names) < MaxListed || !l.spillLocked(c)) {
 		s.mu.Unlock()
 		return false
 	}
 	sl.changed = c.seq.Add(1)
-	switch {
+	switch _, had := l.names[name]; {
 	case to.Ino != 0:
 		l.names[name] = to
 		if !had {
