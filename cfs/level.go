@@ -24,8 +24,8 @@ const (
 	LevelGateways
 	// LevelObjects adds S3 access keys, content digests, and initial times in OpCreate.
 	LevelObjects
-	// LevelVolumes adds volumes, quotas, snapshots, backups, encryption, each inode's links, and the
-	// versions that replication compares.
+	// LevelVolumes adds volumes, quotas, snapshots, backups, encryption, each inode's links, and
+	// the versions that replication compares.
 	LevelVolumes
 	// LevelReplication adds the pairing of two sites, with its outbox, tombstones and conflicts.
 	LevelReplication
@@ -34,12 +34,14 @@ const (
 	// LevelSuspension adds suspended sessions, which outlast an outage of their clients, writes
 	// that always advance the ctime, and creates that are exempt from quotas.
 	LevelSuspension
-	// LevelSharing records which stripes are shared and where their bytes came from, and holds back a
-	// site that was restored or has missed a promotion.
+	// LevelSharing records which stripes are shared and where their bytes came from, and holds back
+	// a site that was restored or has missed a promotion.
 	LevelSharing
+	// LevelRanges adds range leases, under which writes to a shared file are buffered.
+	LevelRanges
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelSharing
+	MaxLevel = LevelRanges
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

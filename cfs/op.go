@@ -161,7 +161,19 @@ const (
 	// {Sess, Value}. An empty Value resumes the session.
 	OpSuspendSession
 
+	// OpSetRangeHolder records that the session may hold range leases on a file {Ino, Hold}, or without Hold
+	// returns them. NoSpace is MaxRangedFiles.
+	OpSetRangeHolder
+
 	opKindEnd
+)
+
+const (
+	// WriteRanged, in the Flags of OpWrite, marks data that was buffered under range leases. It recalls no other
+	// range lease, and never lowers the mtime.
+	WriteRanged uint32 = 1
+	// MaxRangedFiles bounds the files on which a session holds range leases.
+	MaxRangedFiles = 256
 )
 
 // Valid reports that k is an operation of this version.
@@ -381,6 +393,10 @@ const (
 	// More says that there are more than MaxFoldMatches. It needs read permission and grants no lease.
 	// It is Unsupported if the directory does not fit the leader's index.
 	QueryLookupFold
+	// QueryLeaseRange asks for a range lease {Session, Ino, Off, End, Stride, RecordLen} after OpSetRangeHolder. It covers
+	// the first RecordLen bytes of every Stride, or all bytes if Stride is 0. The answer has Attr, and in Next.End the offset up to
+	// which it was granted, or 0.
+	QueryLeaseRange
 
 	queryKindEnd
 )
@@ -450,6 +466,8 @@ type Query struct {
 
 	Snapshot uint64
 	Inos     []Ino
+
+	Stride, RecordLen uint64
 }
 
 // Next is the inodes that the session may read next: Ahead, or the first OpenListed regular files of the answer.

@@ -105,6 +105,8 @@ var opRules = [opKindEnd]opRule{
 
 	OpSetInlineLimit: {"set_inline_limit", ByLeader, LevelScale, RecallsNothing},
 	OpSuspendSession: {"suspend_session", ByLeader, LevelSuspension, RecallsNothing},
+
+	OpSetRangeHolder: {"set_range_holder", BySession, LevelRanges, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

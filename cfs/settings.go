@@ -13,12 +13,15 @@ type Settings struct {
 	ReclaimHeld bool
 	// Recoveries counts the recoveries from a lost majority. OpSetSettings does not change it.
 	Recoveries uint32
-	// Replicated makes every change carry a Version, and new inode numbers carry Site, which is 0 or
-	// 1. Both need LevelVolumes, and cannot be changed once Replicated is set.
+	// Replicated makes every change carry a Version, and new inode numbers carry Site, which is 0
+	// or 1. Both need LevelVolumes, and cannot be changed once Replicated is set.
 	Replicated bool
 	Site       uint8
 	// ReadOnly refuses changes by this site's clients. OpSetSettings does not change it.
 	ReadOnly bool
+	// BufferSharedWrites allows range leases. Otherwise each write to a write-shared file is committed
+	// before it returns. It needs LevelRanges.
+	BufferSharedWrites bool
 }
 
 // Redundancy names the failures that new data must survive. A higher value is weaker.

@@ -31,6 +31,7 @@ type chunk struct {
 	seq   uint64 // of the inode's chunks
 	atEnd bool   // it belongs at the end of the file, wherever that is when it is committed
 
+	ranged   bool   // it was written under a range lease
 	reserved uint64 // bytes of the session's credit
 
 	sess    *session.Session

@@ -123,6 +123,9 @@ func (n *inode) nextWorkLocked() *work {
 		if n.lease == leaseNone && n.shared {
 			op.Mask = cfs.SetCtime // another client may have raised it beyond wroteNS
 		}
+		if w.batch[0].ranged {
+			op.Flags, w.lazy = cfs.WriteRanged, false // A combined command could wait for another holder.
+		}
 		for _, k := range w.batch {
 			op.Extents = append(op.Extents, k.extents...)
 			for _, e := range k.epochs() {
@@ -164,10 +167,13 @@ func (n *inode) nextBatchLocked() []*chunk {
 		n.pendingDue = true // the append depends on the pending size
 		return nil
 	}
+	if awaitsRangedPuts(n.chunks, n.c.maps.Current().StripeBytes()) {
+		return nil
+	}
 	var batch []*chunk
 	extents, inline := 0, 0
 	for _, k := range n.chunks {
-		if k.state != chunkPut || len(batch) > 0 && (k.sess != batch[0].sess || k.atEnd || batch[0].atEnd) {
+		if k.state != chunkPut || len(batch) > 0 && (k.sess != batch[0].sess || k.ranged != batch[0].ranged || k.atEnd || batch[0].atEnd) {
 			break
 		}
 		extents += len(k.extents)

@@ -50,7 +50,7 @@
 //	listings         dirpage.go, dirstream.go (by cookie), dir.go (by name)
 //	exclusive lease  exclusive.go, pendingattrs.go, acquire.go
 //	write-behind     writebehind.go, queue*.go, lostnames.go
-//	open files       file.go, inode.go, table.go, share.go, atime.go
+//	open files       file.go, inode.go, table.go, share.go, ranges.go, atime.go
 //	reading          reader.go, extents.go
 //	writing          chunk.go, memory.go, quota.go, writer.go, commit.go, writeback.go
 //	small files      closed.go, pack.go
@@ -89,7 +89,7 @@
 // leases hold.
 //
 // A file is write-shared if several clients have it open and at least one can write. Write then
-// commits before it returns. An append commits on the condition that the file still ends at its
+// commits before it returns, unless a range lease covers it. An unleased append commits on the condition that the file still ends at its
 // offset, and moves otherwise. [Client.SetLock] also commits dirty data and revalidates the inode.
 //
 // # Expired sessions
@@ -102,7 +102,8 @@
 //
 // Builds with the invariants tag assert that:
 //
-//  1. An inode's chunks are in the order of their creation, and each has its buffer.
+//  1. An inode's chunks are in the order of their creation, ranged ones first, and each has its
+//     buffer.
 //  2. The chunks in a commit are the oldest, and the inode then has a committer.
 //  3. Every attribute change is deferred, in flight or done, so a flush cannot wait for ever.
 //  4. An exclusive lease belongs to a session, and no queued operation completes twice.

@@ -199,6 +199,7 @@ func (e *exclusiveLeases) age(n *inode, now time.Time) {
 	open := e.inodes.isOpen(n)
 	n.mu.Lock()
 	old := now.Add(-commitAfter)
+	n.ranges.returnIdleLocked(old)
 	goes := func(by time.Time) bool { return n.lease == leaseHeld && !open && n.idleLocked(by) }
 	leave := n.freezeLocked(goes(now.Add(e.frontEnd.maxTTL())) || n.scheduled && n.freeze.isOver(now), now) && goes(now)
 	if !leave { // the return commits everything

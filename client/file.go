@@ -29,6 +29,7 @@ type File struct {
 	streams     stripeio.Streams
 	reading     atomic.Uint64 // bytes of the reads in progress
 
+	history    writeHistory
 	exemptFrom atomic.Pointer[uint64] // see ExemptFromQuota
 }
 
@@ -109,7 +110,7 @@ func (n *inode) register(ctx context.Context) {
 func (f *File) Attr(ctx context.Context) (cfs.Attr, error) { return f.c.GetAttr(ctx, f.n.ino) }
 
 // Write writes p at off, or at the end of a file opened with O_APPEND. It returns
-// when the bytes are in the client's memory; with O_SYNC or O_DSYNC, or where other clients have the inode open, when they are
+// when the bytes are in the client's memory; with O_SYNC or O_DSYNC, or where other clients have the inode open and no range lease covers them, when they are
 // durable. A failure of an earlier write to the inode, by any handle, is returned
 // here, at Flush or Close, once for each handle that was open then, and at its next Sync in any case. One that no
 // handle has told of is returned at the first Sync of a later one.
@@ -127,13 +128,15 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 			return 0, err
 		}
 	}
-	n, err := f.n.write(ctx, p, off, f.appends(), from)
+	at := spot{off: off, atEnd: f.appends(), from: from}
+	at.ranged = f.leaseRange(ctx, &at, len(p))
+	n, err := f.n.write(ctx, p, &at)
 	switch {
 	case err != nil:
 		f.n.salvageRefused(from, p, off, err)
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
 		err = f.Sync(ctx)
-	case !f.n.mayKeep(ctx):
+	case !at.ranged && !f.n.mayKeep(ctx):
 		if err = f.n.commit(ctx); err == nil {
 			err = f.failure(ctx)
 		}

@@ -70,6 +70,7 @@ type inode struct {
 	allocation  allocation
 	queued      queuedState
 	volumeSeen  volumeSeen
+	ranges      *rangeLease // nil until a write finds the file shared
 	exclusiveState
 	sharing
 }
@@ -162,7 +163,7 @@ func (n *inode) dirtyLocked() bool {
 func (n *inode) kept() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.lease != leaseNone || n.queued.ops > 0 || n.dirtyLocked()
+	return n.lease != leaseNone || n.queued.ops > 0 || n.dirtyLocked() || n.ranges.isRecordedLocked()
 }
 
 // failedSince is the failure of a put or commit that a handle, which has told of
@@ -213,13 +214,13 @@ func (n *inode) untold() error {
 	return n.failedSince(&seen)
 }
 
-// write adds bytes at off, or at the end. It returns once they are in memory and have space reserved.
-func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool, from Origin) (int, error) {
-	if atEnd {
+// write adds bytes at a spot. It returns once they are in memory and have space reserved.
+func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
+	if at.atEnd && !at.ranged {
 		n.mayKeep(ctx) // which learns the end; another's open may wait for this client meanwhile
 	}
 	how := orderShared
-	if atEnd {
+	if at.atEnd {
 		how = orderAlone
 	}
 	if err := n.order.take(ctx, how); err != nil {
@@ -227,14 +228,13 @@ func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool, fro
 	}
 	defer n.order.Release(how)
 	n.loadAllocation(ctx)
-	if atEnd {
-		off = n.size()
+	if at.atEnd {
+		at.off = n.size()
 	}
-	if off > cfs.MaxFileSize || uint64(len(p)) > cfs.MaxFileSize-off {
+	if at.off > cfs.MaxFileSize || uint64(len(p)) > cfs.MaxFileSize-at.off {
 		return 0, cfs.E("write", cfs.TooLarge, nil)
 	}
 	l := n.c.maps.Current()
-	at := spot{off: off, atEnd: atEnd, from: from}
 	var spare supplies
 	defer func() {
 		n.c.memory.put(spare.slab)
@@ -242,7 +242,7 @@ func (n *inode) write(ctx context.Context, p []byte, off uint64, atEnd bool, fro
 	}()
 	done := 0
 	for done < len(p) {
-		took, lacks, err := n.fill(p[done:], &at, l, &spare)
+		took, lacks, err := n.fill(p[done:], at, l, &spare)
 		switch done += took; {
 		case lacks.slab > 0:
 			n.c.memory.put(spare.slab)
@@ -276,13 +276,15 @@ type spot struct {
 	atEnd bool // it is O_APPEND's
 	moves bool // others may append too: what is the end is known with the commit
 	begun bool // bytes of it have their place
-	from  Origin
+	// ranged is set while range leases cover the write. If it is cleared, the write needs a commit.
+	ranged bool
+	from   Origin
 }
 
 // aimLocked finds the end of the file for the first bytes of a write that goes there, and again for the others where this
 // client has lost the file meanwhile, waiting for memory: somebody else's may begin there now.
 func (n *inode) aimLocked(at *spot) {
-	owned := n.lease == leaseHeld && n.leaseSession == n.c.sessions.Current()
+	owned := at.ranged || n.lease == leaseHeld && n.leaseSession == n.c.sessions.Current()
 	if at.atEnd && (!at.begun || !at.moves && !owned) {
 		at.off, at.moves = n.sizeLocked(), !owned
 	}
@@ -297,6 +299,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 	if err := n.fencedLocked(at.from, sess); err != nil {
 		return 0, lacks, err
 	}
+	at.ranged = at.ranged && n.ranges.coversLocked(at, len(p)) && endsRangedLocked(n)
 	n.aimLocked(at)
 	off := at.off
 	var k *chunk
@@ -306,7 +309,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 		k = n.chunkFor(off, off+uint64(len(p)), limit)
 	}
 	// Data of an earlier session is lost with it, so its chunks take no more.
-	fresh := k == nil || k.sess != sess
+	fresh := k == nil || k.sess != sess || k.ranged != at.ranged
 	start, reserved := off, uint64(0)
 	if !fresh {
 		start, reserved = k.off, k.reserved
@@ -325,7 +328,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 		return 0, shortage{space: more}, nil
 	}
 	if fresh {
-		k = &chunk{off: off, atEnd: at.moves, sess: sess}
+		k = &chunk{off: off, atEnd: at.moves, ranged: at.ranged, sess: sess}
 		n.appendChunkLocked(k)
 	} else if grows {
 		copy(spare.slab.b, k.data())
@@ -356,7 +359,7 @@ func (n *inode) writeTimeLocked() int64 {
 
 // appendChunkLocked makes k the newest chunk.
 func (n *inode) appendChunkLocked(k *chunk) {
-	if n.openChunks() >= maxOpenChunks {
+	if open, bytes := n.openChunks(); open >= maxOpenChunks || k.ranged && bytes >= rangedStripes*n.c.maps.Current().StripeBytes() {
 		n.sealLocked(anyChunk)
 	}
 	if len(n.chunks) == 0 {
@@ -394,14 +397,13 @@ func (n *inode) chunkAtEnd(off uint64, size, limit int) *chunk {
 	return k
 }
 
-func (n *inode) openChunks() int {
-	open := 0
+func (n *inode) openChunks() (open, bytes int) {
 	for _, k := range n.chunks {
 		if k.state == chunkOpen {
-			open++
+			open, bytes = open+1, bytes+k.n
 		}
 	}
-	return open
+	return open, bytes
 }
 
 // sealLocked closes the open chunks that match which, and starts to write them back.

@@ -38,9 +38,12 @@ func (p *packer) takeLocked(n *inode, which func(*chunk) bool) {
 	}
 }
 
-// start writes the chunks in the background. A stripe never mixes volumes.
+// start writes the chunks in the background. A stripe never mixes volumes, and has its chunks in
+// the order of a sequential read.
 func (p *packer) start(c *Client) {
-	slices.SortStableFunc(p.parts, func(a, b packPart) int { return cmp.Compare(a.volume, b.volume) })
+	slices.SortStableFunc(p.parts, func(a, b packPart) int {
+		return cmp.Or(cmp.Compare(a.volume, b.volume), cmp.Compare(a.n.ino, b.n.ino), cmp.Compare(a.k.off, b.k.off))
+	})
 	for len(p.parts) > 0 {
 		pack := p.parts[:nextPack(p.parts, c.maps.Current().StripeBytes())]
 		p.parts = p.parts[len(pack):]

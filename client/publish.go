@@ -87,7 +87,7 @@ func (c *Client) linkOrReplace(ctx context.Context, cred cfs.Cred, dir cfs.Ino, 
 // Digest returns the Publication.Digest of a file, or cfs.NoAttr if it has none or its content has
 // changed since.
 func (c *Client) Digest(ctx context.Context, i cfs.Ino) ([]byte, error) {
-	if n := c.inodes.find(i); n != nil && c.writes(i) {
+	if n := c.inodes.find(i); n != nil && c.inodes.writes(i) {
 		if err := n.flush(ctx); err != nil {
 			return nil, err
 		}

@@ -57,6 +57,9 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	case wire.RecallExclusive:
 		c.returnLeaseFor(epoch, i, ack)
 		return
+	case wire.RecallRanges:
+		c.wg.Go(func() { serveRangeRecall(&c.core, epoch, i, ack) })
+		return
 	case wire.RecallSync:
 		c.wg.Go(func() { c.syncFor(epoch, r.MapVersion, ack) })
 		return

@@ -60,8 +60,8 @@ func (c *Client) SharedWithWriter(i cfs.Ino) bool {
 }
 
 // writes reports that an inode is open here for writing.
-func (c *Client) writes(i cfs.Ino) bool {
-	n := c.inodes.find(i)
+func (t *inodeTable) writes(i cfs.Ino) bool {
+	n := t.find(i)
 	if n == nil {
 		return false
 	}

@@ -25,7 +25,7 @@ func (c *core) readOnly() bool { return c.maps.Current().Settings.ReadOnly }
 
 // opensAsWriter reports whether the leader is told that an inode is open for writing. A read-only
 // site would refuse that, also for a reader of a file whose writer was open before the demotion.
-func (c *Client) opensAsWriter(i cfs.Ino) bool { return c.writes(i) && !c.readOnly() }
+func (c *Client) opensAsWriter(i cfs.Ino) bool { return c.inodes.writes(i) && !c.readOnly() }
 
 // isDeferred reports whether a call is made for data that the application has already written.
 func isDeferred(ctx context.Context) bool {

@@ -70,10 +70,11 @@ func (n *inode) mayDefer() bool { return n.holdsLease() && !n.c.stripes.AnyFull(
 
 // checkWriteBackLocked asserts invariants 1 to 4 of the package doc.
 func checkWriteBackLocked(n *inode) {
-	previous := &chunk{state: chunkCommitting}
+	previous := &chunk{state: chunkCommitting, ranged: true}
 	for _, k := range n.chunks {
 		invariants.Check(previous.seq < k.seq && k.state != chunkDropped && k.slab != nil, "inode %d: chunk %d after %d is in state %d", n.ino, k.seq, previous.seq, k.state)
 		invariants.Check(k.state != chunkCommitting || n.committing && previous.state == chunkCommitting, "inode %d: chunk %d commits out of order", n.ino, k.seq)
+		invariants.Check(previous.ranged || !k.ranged, "inode %d: ranged chunk %d follows one that is not", n.ino, k.seq)
 		previous = k
 	}
 	invariants.Check(n.attrChangesDone == n.attrChanges || n.attrChangesDone < n.attrChanges && n.pendingAttrs.mask|n.sentAttrs.mask != 0,

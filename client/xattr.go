@@ -12,7 +12,7 @@ import (
 
 // GetXattr returns the value of an extended attribute, or cfs.NoAttr.
 func (c *Client) GetXattr(ctx context.Context, i cfs.Ino, name string) ([]byte, error) {
-	if cfs.CheckXattrName(name) == cfs.KindOK && c.local.hasNoXattrs(i) {
+	if cfs.CheckXattrName(name) == cfs.KindOK && c.local.hasNoXattrs(i) || name == perm.CapabilityXattr && c.inodes.isUnprivileged(i) {
 		return nil, cfs.E("get xattr", cfs.NoAttr, nil)
 	}
 	v, err := c.cachedValue(ctx, metacache.ValueKey{Ino: i, Kind: cfs.QueryGetXattr, Name: name})

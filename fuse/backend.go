@@ -58,6 +58,8 @@ type leases interface {
 	Shared(ino cfs.Ino) bool
 	// SharedWithWriter reports whether another client may have the file open for writing.
 	SharedWithWriter(ino cfs.Ino) bool
+	// HasSetID is cheaper than GetAttr while other clients write to the file.
+	HasSetID(ctx context.Context, ino cfs.Ino) (bool, error)
 	LeasedAttr(ino cfs.Ino) (cfs.Attr, client.Lease)
 	LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration)
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/perm"
 )
 
 // memFS is a POSIX file system in memory behind the interfaces of this package:
@@ -100,6 +101,11 @@ func (n *memNode) changed(data bool) {
 	}
 	n.attr.Gen++
 	n.attr.Blocks = uint64(len(n.pages)) * cfs.BlockSize / 512
+}
+
+func (m *memFS) HasSetID(ctx context.Context, ino cfs.Ino) (bool, error) {
+	a, err := m.GetAttr(ctx, ino)
+	return perm.HasSetID(a.Mode), err
 }
 
 func (m *memFS) SharedWithWriter(ino cfs.Ino) bool { return m.Shared(ino) }

@@ -113,6 +113,11 @@ func (r rooted) LeasedAttr(ino cfs.Ino) (cfs.Attr, client.Lease) {
 // Shared is that of leases.
 func (r rooted) Shared(ino cfs.Ino) bool { return r.b.leases.Shared(r.in(ino)) }
 
+// HasSetID implements leases.
+func (r rooted) HasSetID(ctx context.Context, ino cfs.Ino) (bool, error) {
+	return r.b.HasSetID(ctx, r.in(ino))
+}
+
 // SharedWithWriter implements leases.
 func (r rooted) SharedWithWriter(ino cfs.Ino) bool { return r.b.SharedWithWriter(r.in(ino)) }
 

@@ -13,8 +13,11 @@ import (
 // killPriv clears the set-ID bits of a file that a caller without CAP_FSETID modifies. The client's
 // cache provides the mode.
 func (fs *fileSystem) killPriv(r *request, h *gofuse.InHeader, ino cfs.Ino) error {
+	if setID, err := fs.HasSetID(r, ino); err != nil || !setID {
+		return err
+	}
 	a, err := fs.inodes.GetAttr(r, ino)
-	if err != nil || !perm.HasSetID(a.Mode) {
+	if err != nil {
 		return err
 	}
 	var want cfs.Attr

@@ -21,6 +21,7 @@ type asked struct {
 	owned []owned // by other sessions, of what the query saw
 	since uint64  // changes that had ended when it was read
 
+	rangeClock  uint64
 	listedOwned []owned // listed inodes on which other sessions have exclusive leases
 }
 
@@ -121,7 +122,7 @@ func (s *asked) register(ctx context.Context) (opened bool, err error) {
 
 func (s *asked) registerLocked() {
 	l, q := s.l, s.q
-	s.since = l.t.Changes()
+	s.since, s.rangeClock = l.t.Changes(), l.t.Ranges.Clock()
 	if q.Session == 0 || q.Epoch == 0 {
 		return
 	}
@@ -138,7 +139,7 @@ func (s *asked) registerLocked() {
 // read reads the answer, and who owns what is in it.
 func (s *asked) read() error {
 	s.owned, s.listedOwned = s.owned[:0], s.listedOwned[:0]
-	return s.l.n.state.view(func(v kv.View) (err error) {
+	err := s.l.n.state.view(func(v kv.View) (err error) {
 		if s.a, err = fsm.Read(v, s.q); err != nil {
 			return err
 		}
@@ -171,6 +172,10 @@ func (s *asked) read() error {
 		}
 		return s.see(v, &s.a.Attr, kind)
 	})
+	if err == nil {
+		s.seeRanges()
+	}
+	return err
 }
 
 // see looks whether another session owns an inode of the answer. Owners that are gone are

@@ -67,7 +67,7 @@ func (l *loop) startLeading() error {
 	err := ls.host.View(func(r fsm.Reader) error {
 		open, err := fsm.Sessions(r)
 		ls.leases = newLeases(n, term, open, ls.ended)
-		return errors.Join(err, ls.loadSessions(r, open))
+		return errors.Join(err, ls.leases.inheritRanges(r, open), ls.loadSessions(r, open))
 	})
 	if err != nil {
 		cancel()

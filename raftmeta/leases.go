@@ -239,7 +239,11 @@ func (l *leases) recallOwners(ctx context.Context, id cfs.SessionID, w *lease.Wa
 	l.mu.Lock()
 	w.Background = l.isBackground(id)
 	for _, o := range of {
-		l.t.Recall(w, o.owner, o.kind, o.ino, l.now())
+		if o.kind == lease.Range {
+			l.t.Ranges.Claim(w, id, o.ino, nil, l.now())
+		} else {
+			l.t.Recall(w, o.owner, o.kind, o.ino, l.now())
+		}
 	}
 	l.mu.Unlock()
 	return l.wait(ctx, id, w, ready)
@@ -281,7 +285,7 @@ func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*chang
 	}
 	ch := &change{l: l, cmd: c}
 	keys, look := changeKeys(ch.some[:0], c)
-	if len(keys) == 0 || planted.Is(planted.LeaseIgnored) {
+	if len(keys) == 0 && !slices.ContainsFunc(c.Ops, returnsRanges) || planted.Is(planted.LeaseIgnored) {
 		return nil, body, nil
 	}
 	if err := ch.openMerged(ctx); err != nil {
@@ -291,6 +295,7 @@ func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*chang
 	ch.Owner = namesOwned(c)
 	l.mu.Lock()
 	l.t.Begin(&ch.Change, c.Session, look, keys, l.now())
+	ch.claimRangesLocked()
 	l.mu.Unlock()
 	if err := ch.clear(ctx, look); err != nil {
 		ch.end(nil, 0)
@@ -444,6 +449,8 @@ func (ch *change) end(reply *cfs.Reply, index uint64) {
 		reply.Leased = ok && !slices.ContainsFunc(ch.cmd.Ops, isMerge) && l.t.Earn(&ch.Change, inodes, l.now())
 		for i := range ch.cmd.Ops {
 			switch op := &ch.cmd.Ops[i]; {
+			case returnsRanges(*op):
+				l.t.Ranges.Return(ch.cmd.Session, op.Ino)
 			case op.Kind == cfs.OpRelease:
 				l.t.Closed(ch.cmd.Session, op.Ino)
 			case op.Kind == cfs.OpUnlink || op.Kind == cfs.OpRename: // who has what goes open says so, and is told of no close

@@ -116,6 +116,7 @@ func (ls *leaderState) measureLeases(context.Context) error {
 		m.recalls.WithLabelValues(k.String()).Add(float64(now.Recalls[k] - was.Recalls[k]))
 	}
 	m.recalls.WithLabelValues(lease.Sync.String()).Add(float64(now.Syncs - was.Syncs))
+	m.recalls.WithLabelValues(lease.Range.String()).Add(float64(now.Ranges - was.Ranges))
 	m.lapses.Add(float64(now.Lapses - was.Lapses))
 	m.refused.Add(float64(now.Refused - was.Refused))
 	return nil

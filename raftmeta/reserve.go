@@ -46,6 +46,8 @@ func addsState(op cfs.Op) bool {
 	switch op.Kind {
 	case cfs.OpUnlink, cfs.OpRmdir, cfs.OpRelease, cfs.OpRemoveXattr, cfs.OpSurrender, cfs.OpAcquire, cfs.OpLock, cfs.OpGrantInos:
 		return false
+	case cfs.OpSetRangeHolder:
+		return op.Hold
 	case cfs.OpSetAttr:
 		return op.Mask&cfs.SetSize == 0
 	case cfs.OpCreateSnapshot, cfs.OpSetBackup:

@@ -78,6 +78,8 @@ const (
 	// RecallSync asks the session to commit everything that it has buffered, and to fetch the cluster
 	// map: AckSynced. An older client answers AckDropped and does nothing.
 	RecallSync
+	// RecallRanges ends the session's range leases on {Ino}. It commits their data, and answers AckDropped.
+	RecallRanges
 )
 
 // AckKind is how a recall is answered. The numbers are stable.

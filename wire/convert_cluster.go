@@ -140,14 +140,14 @@ func settingsToPB(s cfs.Settings) *wirepb.Settings {
 	}
 	return &wirepb.Settings{
 		Redundancy: uint32(s.Redundancy), AutoRedundancy: s.AutoRedundancy, ReclaimHeld: s.ReclaimHeld, Recoveries: s.Recoveries,
-		Replicated: s.Replicated, Site: uint32(s.Site), ReadOnly: s.ReadOnly,
+		Replicated: s.Replicated, Site: uint32(s.Site), ReadOnly: s.ReadOnly, BufferSharedWrites: s.BufferSharedWrites,
 	}
 }
 
 func (r *refusal) settings(m *wirepb.Settings) cfs.Settings {
 	return cfs.Settings{
 		Redundancy: cfs.Redundancy(r.narrow8("redundancy", m.GetRedundancy())), AutoRedundancy: m.GetAutoRedundancy(),
-		ReclaimHeld: m.GetReclaimHeld(), Recoveries: m.GetRecoveries(),
+		ReclaimHeld: m.GetReclaimHeld(), Recoveries: m.GetRecoveries(), BufferSharedWrites: m.GetBufferSharedWrites(),
 		Replicated: m.GetReplicated(), Site: r.narrow8("site", m.GetSite()), ReadOnly: m.GetReadOnly(),
 	}
 }

@@ -18,6 +18,8 @@ const (
 	LogNotSynced = "log-not-synced"
 	// RenameRace makes a client trust the cached source of a rename after its lease was recalled.
 	RenameRace = "rename-race"
+	// RangeIgnored answers reads without recalling other sessions' range leases.
+	RangeIgnored = "range-ignored"
 	// SlowDevice makes every write of a device take [Late] longer.
 	SlowDevice = "slow-device"
 	// WireAllocates makes a frame's memory anew for each frame.

@@ -47,13 +47,14 @@ var importTable = []row{
 	{"bpf", []string{"internal/latency", "cfs"}, "observation stands beside what it observes"},
 
 	{"identity", []string{"wire", "wire/wirepb", "pki", "cfs"}, "enrolment needs a connection and a key store, and no session"},
-	{"client", []string{"wire", "wire/wirepb", "ec", "iopath", "identity", "pki", "perm", "client/internal/...", "internal/boottime", "internal/casefold", "internal/hostfs", "internal/mapdelta", "internal/optrace", "internal/chanlock", "internal/planted", "cfs"}, "a client speaks wire: it never reaches into a service"},
+	{"client", []string{"wire", "wire/wirepb", "ec", "iopath", "identity", "pki", "perm", "client/internal/...", "internal/stride", "internal/boottime", "internal/casefold", "internal/hostfs", "internal/mapdelta", "internal/optrace", "internal/chanlock", "internal/planted", "cfs"}, "a client speaks wire: it never reaches into a service"},
 	{"store", []string{"wire", "wire/wirepb", "nvme", "iopath", "ec", "internal/durable", "internal/optrace", "internal/hostfs", "internal/chanlock", "cfs"}, "services never import each other: node joins them"},
-	{"raftmeta", []string{"raftmeta/...", "wire", "wire/wirepb", "pki", "internal/backup", "internal/boottime", "internal/casefold", "internal/durable", "internal/layout", "internal/mapdelta", "internal/masterkey", "internal/notify", "internal/optrace", "internal/placement", "internal/planted", "internal/sysmem", "internal/top", "internal/upgrade", "internal/version", "internal/hostfs", "internal/chanlock", "cfs"}, "services never import each other: node joins them"},
+	{"raftmeta", []string{"raftmeta/...", "internal/stride", "wire", "wire/wirepb", "pki", "internal/backup", "internal/boottime", "internal/casefold", "internal/durable", "internal/layout", "internal/mapdelta", "internal/masterkey", "internal/notify", "internal/optrace", "internal/placement", "internal/planted", "internal/sysmem", "internal/top", "internal/upgrade", "internal/version", "internal/hostfs", "internal/chanlock", "cfs"}, "services never import each other: node joins them"},
 	{"raftmeta/kv", []string{"raftmeta/fsm", "internal/ctr", "internal/durable", "internal/masterkey", "internal/hostfs", "cfs"}, "a KV implements what the machine asks for"},
 	{"raftmeta/wal", []string{"internal/durable", "internal/masterkey", "internal/hostfs", "internal/planted", "cfs"}, "the log carries bytes and knows no commands"},
 	{"raftmeta/internal/nameindex", []string{"internal/casefold", "cfs"}, "the index gets listings and changes from the leader"},
-	{"raftmeta/lease", []string{"cfs"}, "the table is pure: a transcript says all that it does"},
+	{"internal/stride", []string{"cfs"}, "the client and the leader agree on the bytes of a range lease"},
+	{"raftmeta/lease", []string{"internal/stride", "cfs"}, "the table is pure: a transcript says all that it does"},
 	{"raftmeta/fsm", []string{"perm", "internal/layout", "internal/placement", "internal/repl", "cfs"}, "the machine is pure: every replica and every replay computes the same state"},
 
 	{"wire", []string{"wire/wirepb", "internal/optrace", "internal/planted", "internal/version", "cfs"}, "a mechanism: frames and connections, not what they are for"},

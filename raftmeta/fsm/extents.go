@@ -138,6 +138,9 @@ func (t *tx) write(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	if op.Attr.MtimeNS != 0 {
 		n.MtimeNS = op.Attr.MtimeNS
 	}
+	if op.Flags&cfs.WriteRanged != 0 && n.CtimeNS < math.MaxInt64 && t.Level() >= cfs.LevelRanges {
+		n.MtimeNS = max(n.MtimeNS, n.CtimeNS+1) // Later writes may have been committed first.
+	}
 	if op.Mask&cfs.SetCtime != 0 && n.CtimeNS < math.MaxInt64 && t.Level() >= cfs.LevelSuspension {
 		n.CtimeNS++
 	}

@@ -243,6 +243,7 @@ var handlers = [256]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpStage:          (*tx).stageExtents,
 
 	cfs.OpSuspendSession: (*tx).suspendSession,
+	cfs.OpSetRangeHolder: setRangeHolder,
 }
 
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {

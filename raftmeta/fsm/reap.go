@@ -228,6 +228,9 @@ func (t *tx) expireSession(id cfs.SessionID) cfs.Kind {
 	if _, ok := t.Get(schema.SuspensionKey(id)); ok {
 		t.del(schema.SuspensionKey(id))
 	}
+	for _, i := range t.rangedFiles(id) {
+		t.del(schema.RangeHolderKey(id, i))
+	}
 	t.AddCounter(schema.Sessions, ^uint64(0))
 	t.locks.releaseAll(schema.LocksOfSession, uint64(id))
 	if t.clearSession(id) {

@@ -227,7 +227,7 @@ type granted struct {
 // bound is met.
 func (t *Table) Register(g *Grant, id cfs.SessionID, epoch uint64, now time.Duration, keys ...Key) bool {
 	s := t.sessions[id]
-	if g.bad || s == nil || !s.adopted || epoch != s.epoch || now >= s.deadline || t.changing(keys) || !t.room(s, len(keys), now) {
+	if g.bad || s == nil || !s.adopted || epoch != s.epoch || now >= s.deadline || t.changing(id, keys) || !t.room(s, len(keys), now) {
 		g.bad = true
 		t.Stats.Refused++
 		return false
@@ -251,10 +251,10 @@ func (t *Table) Register(g *Grant, id cfs.SessionID, epoch uint64, now time.Dura
 // Made reports that something is registered.
 func (g *Grant) Made() bool { return len(g.holds) > 0 }
 
-// changing reports that one of the keys is being changed.
-func (t *Table) changing(keys []Key) bool {
+// changing reports whether one of the keys is being changed, by a command or under another session's range lease.
+func (t *Table) changing(id cfs.SessionID, keys []Key) bool {
 	for _, k := range keys {
-		if e := t.keys[k]; e != nil && e.pending > 0 {
+		if e := t.keys[k]; e != nil && e.pending > 0 || t.Ranges.heldByOther(id, k.Ino) {
 			return true
 		}
 	}
@@ -349,7 +349,7 @@ func (t *Table) Earn(c *Change, inodes []cfs.Ino, now time.Duration) bool {
 		return false
 	}
 	for _, i := range inodes {
-		if e := t.keys[Key{Kind: Attr, Ino: i}]; e != nil && e.pending > 0 && e.changer != s.id {
+		if e := t.keys[Key{Kind: Attr, Ino: i}]; e != nil && e.pending > 0 && e.changer != s.id || t.Ranges.heldByOther(s.id, i) {
 			return false
 		}
 	}

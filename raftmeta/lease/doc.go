@@ -33,6 +33,8 @@
 // A change may take the exclusive lease of a directory besides (Take). It does so last of all, when it waits for nobody's
 // surrender any more; whoever changes the directory then waits for its end, and looks again who owns it.
 //
+// Range leases on the bytes of a shared file are in [Ranges].
+//
 // # Order
 //
 // These are all the waits, each for what stands to its right:

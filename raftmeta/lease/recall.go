@@ -29,7 +29,7 @@ type Recall struct {
 
 // lapses reports that silence ends it.
 func (r *Recall) lapses() bool {
-	return r.Key.Kind != Report && r.Key.Kind != Exclusive && !r.Key.Flush
+	return r.Key.Kind != Report && r.Key.Kind != Exclusive && r.Key.Kind != Range && !r.Key.Flush
 }
 
 // Held is a session that keeps an inode open which loses its last name.
@@ -53,6 +53,7 @@ type Wait struct {
 	recalls []*Recall
 	made    []*Recall // from which it has holds
 	opening *entry
+	claimed []cfs.Ino
 }
 
 // Waiting reports that recalls are still open.
@@ -100,9 +101,12 @@ func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
 		if k.Kind == Share {
 			s.asks(k.Ino, now, t.cfg.LeaseTime)
 		}
-		if k.Kind == Sync {
+		switch k.Kind {
+		case Sync:
 			t.Stats.Syncs++
-		} else {
+		case Range:
+			t.Stats.Ranges++
+		default:
 			t.Stats.Recalls[k.Kind]++
 		}
 		s.wake()
@@ -239,6 +243,7 @@ func (t *Table) Cancel(w *Wait) {
 		}
 	}
 	w.recalls = nil
+	t.Ranges.unclaim(w)
 	for _, r := range w.made {
 		if r.making--; r.making == 0 {
 			r.s.wake()
@@ -295,6 +300,8 @@ func (t *Table) Ack(id cfs.SessionID, recall uint64, a Answer, attr *cfs.Attr) {
 		for _, w := range r.waits {
 			w.Unsynced = w.Unsynced || a != Synced
 		}
+	case r.Key.Kind == Range:
+		t.Ranges.Return(id, r.Key.Ino)
 	case a == Dropped:
 		if h := r.s.of(r.Key.Kind)[t.keys[r.Key]]; h != nil && (r.Key.Kind != Open || h.seq <= r.seq) {
 			t.drop(h)

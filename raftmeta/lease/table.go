@@ -25,13 +25,14 @@ const (
 	Exclusive
 	Names
 	Share
-	Sync // asks a session to commit all that it has buffered
+	Sync  // asks a session to commit all that it has buffered
+	Range // ends its range leases on a file; see Ranges
 
 	kindEnd
 )
 
 // kindNames are the kinds as metrics and transcripts say them.
-var kindNames = [kindEnd]string{"", "attr", "name", "list", "open", "report", "exclusive", "names", "share", "sync"}
+var kindNames = [kindEnd]string{"", "attr", "name", "list", "open", "report", "exclusive", "names", "share", "sync", "range"}
 
 // String is the kind's name.
 func (k Kind) String() string { return kindNames[k] }
@@ -62,6 +63,7 @@ type Config struct {
 type Stats struct {
 	Recalls [Share + 1]uint64 // by kind
 	Syncs   uint64            // recalls of kind Sync
+	Ranges  uint64            // and of kind Range
 	Lapses  uint64
 	Refused uint64 // grants
 }
@@ -71,7 +73,8 @@ const freeEntries = 1024
 
 // Table is the state of all leases under one leader. Times are since it began to lead.
 type Table struct {
-	Stats Stats
+	Stats  Stats
+	Ranges Ranges
 
 	cfg        Config
 	counter    uint64 // of epochs and of recalls
@@ -138,8 +141,10 @@ type hold struct {
 
 // NewTable makes an empty table.
 func NewTable(cfg Config) *Table {
-	return &Table{cfg: cfg, sessions: map[cfs.SessionID]*session{}, unattached: map[cfs.SessionID]*session{}, broad: map[cfs.SessionID]*session{},
+	t := &Table{cfg: cfg, sessions: map[cfs.SessionID]*session{}, unattached: map[cfs.SessionID]*session{}, broad: map[cfs.SessionID]*session{},
 		asked: map[cfs.SessionID]*session{}, keys: map[Key]*entry{}, recalls: map[uint64]*Recall{}}
+	t.Ranges = Ranges{t: t, holds: map[cfs.Ino][]rangeHold{}, claims: map[cfs.Ino][]claim{}}
+	return t
 }
 
 // next is a number that no leader has given before.
@@ -170,6 +175,9 @@ func (t *Table) EndSession(id cfs.SessionID) {
 	delete(t.sessions, id)
 	delete(t.unattached, id)
 	delete(t.broad, id)
+	for i := range t.Ranges.holds {
+		t.Ranges.Return(id, i)
+	}
 	for s.first != nil {
 		t.done(s.first)
 	}

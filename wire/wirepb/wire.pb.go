@@ -1396,6 +1396,8 @@ type Query struct {
 	Inos            []uint64               `protobuf:"fixed64,31,rep,packed,name=inos,proto3" json:"inos,omitempty"`
 	KnownMapVersion uint64                 `protobuf:"varint,32,opt,name=known_map_version,json=knownMapVersion,proto3" json:"known_map_version,omitempty"` // the caller has this map, and accepts a Map with a base_version
 	ExportRoot      uint64                 `protobuf:"fixed64,33,opt,name=export_root,json=exportRoot,proto3" json:"export_root,omitempty"`
+	Stride          uint64                 `protobuf:"varint,34,opt,name=stride,proto3" json:"stride,omitempty"`
+	RecordLen       uint64                 `protobuf:"varint,35,opt,name=record_len,json=recordLen,proto3" json:"record_len,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1657,6 +1659,20 @@ func (x *Query) GetKnownMapVersion() uint64 {
 func (x *Query) GetExportRoot() uint64 {
 	if x != nil {
 		return x.ExportRoot
+	}
+	return 0
+}
+
+func (x *Query) GetStride() uint64 {
+	if x != nil {
+		return x.Stride
+	}
+	return 0
+}
+
+func (x *Query) GetRecordLen() uint64 {
+	if x != nil {
+		return x.RecordLen
 	}
 	return 0
 }
@@ -5152,16 +5168,17 @@ func (x *Map) GetDroppedGroups() []uint32 {
 }
 
 type Settings struct {
-	state          protoimpl.MessageState `protogen:"open.v1"`
-	Redundancy     uint32                 `protobuf:"varint,1,opt,name=redundancy,proto3" json:"redundancy,omitempty"`
-	AutoRedundancy bool                   `protobuf:"varint,2,opt,name=auto_redundancy,json=autoRedundancy,proto3" json:"auto_redundancy,omitempty"`
-	ReclaimHeld    bool                   `protobuf:"varint,3,opt,name=reclaim_held,json=reclaimHeld,proto3" json:"reclaim_held,omitempty"`
-	Recoveries     uint32                 `protobuf:"varint,4,opt,name=recoveries,proto3" json:"recoveries,omitempty"`
-	Replicated     bool                   `protobuf:"varint,5,opt,name=replicated,proto3" json:"replicated,omitempty"`
-	Site           uint32                 `protobuf:"varint,6,opt,name=site,proto3" json:"site,omitempty"`
-	ReadOnly       bool                   `protobuf:"varint,7,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Redundancy         uint32                 `protobuf:"varint,1,opt,name=redundancy,proto3" json:"redundancy,omitempty"`
+	AutoRedundancy     bool                   `protobuf:"varint,2,opt,name=auto_redundancy,json=autoRedundancy,proto3" json:"auto_redundancy,omitempty"`
+	ReclaimHeld        bool                   `protobuf:"varint,3,opt,name=reclaim_held,json=reclaimHeld,proto3" json:"reclaim_held,omitempty"`
+	Recoveries         uint32                 `protobuf:"varint,4,opt,name=recoveries,proto3" json:"recoveries,omitempty"`
+	Replicated         bool                   `protobuf:"varint,5,opt,name=replicated,proto3" json:"replicated,omitempty"`
+	Site               uint32                 `protobuf:"varint,6,opt,name=site,proto3" json:"site,omitempty"`
+	ReadOnly           bool                   `protobuf:"varint,7,opt,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	BufferSharedWrites bool                   `protobuf:"varint,8,opt,name=buffer_shared_writes,json=bufferSharedWrites,proto3" json:"buffer_shared_writes,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -5239,6 +5256,13 @@ func (x *Settings) GetSite() uint32 {
 func (x *Settings) GetReadOnly() bool {
 	if x != nil {
 		return x.ReadOnly
+	}
+	return false
+}
+
+func (x *Settings) GetBufferSharedWrites() bool {
+	if x != nil {
+		return x.BufferSharedWrites
 	}
 	return false
 }
@@ -9479,7 +9503,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xeb\x06\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xa2\a\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -9518,7 +9542,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04inos\x18\x1f \x03(\x06R\x04inos\x12*\n" +
 	"\x11known_map_version\x18  \x01(\x04R\x0fknownMapVersion\x12\x1f\n" +
 	"\vexport_root\x18! \x01(\x06R\n" +
-	"exportRoot\"i\n" +
+	"exportRoot\x12\x16\n" +
+	"\x06stride\x18\" \x01(\x04R\x06stride\x12\x1d\n" +
+	"\n" +
+	"record_len\x18# \x01(\x04R\trecordLen\"i\n" +
 	"\tStripeRef\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x02 \x01(\x04R\rstripeSession\x12%\n" +
@@ -9834,7 +9861,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x0fvolumes_version\x18\x0f \x01(\x04R\x0evolumesVersion\x12\x16\n" +
 	"\x06quotas\x18\x10 \x01(\bR\x06quotas\x12!\n" +
 	"\fbase_version\x18\x11 \x01(\x04R\vbaseVersion\x12%\n" +
-	"\x0edropped_groups\x18\x12 \x03(\rR\rdroppedGroups\"\xe7\x01\n" +
+	"\x0edropped_groups\x18\x12 \x03(\rR\rdroppedGroups\"\x99\x02\n" +
 	"\bSettings\x12\x1e\n" +
 	"\n" +
 	"redundancy\x18\x01 \x01(\rR\n" +
@@ -9848,7 +9875,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"replicated\x18\x05 \x01(\bR\n" +
 	"replicated\x12\x12\n" +
 	"\x04site\x18\x06 \x01(\rR\x04site\x12\x1b\n" +
-	"\tread_only\x18\a \x01(\bR\breadOnly\"\xe4\x01\n" +
+	"\tread_only\x18\a \x01(\bR\breadOnly\x120\n" +
+	"\x14buffer_shared_writes\x18\b \x01(\bR\x12bufferSharedWrites\"\xe4\x01\n" +
 	"\x03Job\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
 	"\x04kind\x18\x02 \x01(\rR\x04kind\x12\x14\n" +

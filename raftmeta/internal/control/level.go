@@ -35,6 +35,9 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Node.Domain != "" {
 			need = max(need, cfs.LevelScale)
 		}
+		if op.Settings.BufferSharedWrites {
+			need = max(need, cfs.LevelRanges)
+		}
 		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)

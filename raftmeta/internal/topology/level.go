@@ -77,7 +77,7 @@ func (s *Service) initialLevel(ctx context.Context) []cfs.Op {
 	if level >= cfs.LevelLayouts {
 		var identity cfs.UUID
 		rand.Read(identity[:]) // never fails
-		settings := cfs.Settings{Redundancy: cfs.RedundancyNone, AutoRedundancy: true}
+		settings := cfs.Settings{Redundancy: cfs.RedundancyNone, AutoRedundancy: true, BufferSharedWrites: level >= cfs.LevelRanges}
 		ops = append(ops, cfs.Op{Kind: cfs.OpSetSettings, Settings: settings, Value: identity[:]})
 	}
 	return append(ops, s.cfg.FirstDataKey(level)...)

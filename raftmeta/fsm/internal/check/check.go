@@ -180,6 +180,11 @@ func (c *checker) dependents() {
 			c.fault("the suspension of session %d is invalid or orphaned", id)
 		}
 	})
+	c.sized(schema.PrefixRangeHolder, 17, func(k, _ []byte) {
+		if id := cfs.SessionID(schema.Uint64(k[1:])); c.sessions[id] == nil {
+			c.fault("session %d has ended, but holds range leases", id)
+		}
+	})
 	c.sized(schema.PrefixReply, 17, func(k, v []byte) {
 		id := cfs.SessionID(schema.Uint64(k[1:]))
 		s := c.sessions[id]

@@ -31,6 +31,8 @@ func (r Reader) settings() cfs.Settings {
 		AutoRedundancy: r.Counter(schema.AutoRedundancy) != 0,
 		ReclaimHeld:    r.Counter(schema.ReclaimHeld) != 0,
 		Recoveries:     uint32(r.Counter(schema.Recoveries)),
+
+		BufferSharedWrites: r.Counter(schema.BufferShared) != 0,
 	}
 }
 
@@ -55,6 +57,9 @@ func (ed Editor) setSettings(op *cfs.Op) cfs.Kind {
 	ed.SetCounter(schema.Redundancy, uint64(s.Redundancy))
 	ed.SetFlag(schema.AutoRedundancy, s.AutoRedundancy)
 	ed.SetFlag(schema.ReclaimHeld, s.ReclaimHeld)
+	if ed.Level() >= cfs.LevelRanges {
+		ed.SetFlag(schema.BufferShared, s.BufferSharedWrites)
+	}
 	ed.ChangeMap()
 	return cfs.KindOK
 }

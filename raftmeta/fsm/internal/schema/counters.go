@@ -37,6 +37,7 @@ const (
 	ReclaimHeld    = "reclaim-held"
 	Recoveries     = "recoveries"
 	ReadOnly       = "read-only"
+	BufferShared   = "buffer-shared-writes"
 	Site           = "site"         // site number plus one, if the cluster is replicated
 	InlineLimit    = "inline-limit" // set by cfs.OpSetInlineLimit
 	CurrentDataKey = "data-key"     // also the highest

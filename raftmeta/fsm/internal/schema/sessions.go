@@ -1,6 +1,10 @@
 package schema
 
-import "github.com/claudefs/claudefs/cfs"
+import (
+	"encoding/binary"
+
+	"github.com/claudefs/claudefs/cfs"
+)
 
 // Session is the replicated part of a session.
 type Session struct {
@@ -198,4 +202,9 @@ func DecodeSuspension(b []byte) (*Suspension, bool) {
 		s.Written = append(s.Written, cfs.Ino(d.u64()))
 	}
 	return s, d.ok() && len(s.Written) <= maxSuspendedFiles
+}
+
+// RangeHolderKey returns the key that lets a session hold range leases on a file.
+func RangeHolderKey(id cfs.SessionID, i cfs.Ino) []byte {
+	return binary.BigEndian.AppendUint64(Key(PrefixRangeHolder, uint64(id)), uint64(i))
 }

@@ -35,6 +35,7 @@ const (
 	PrefixBackup       = 'b' // kind, ID: backups and their parked stripes
 	PrefixConsumer     = 'c' // name: a reader of the journal
 	PrefixCookie       = 'd' // directory, cookie, name: entries in cookie order
+	PrefixRangeHolder  = 'g' // session, inode: it may hold range leases
 	PrefixHeldBy       = 'h' // session, inode: index of PrefixHold
 	PrefixInos         = 'i' // session: granted inode numbers
 	PrefixLockedBy     = 'k' // session, inode, kind, owner, start: index of PrefixLock
@@ -86,6 +87,7 @@ var tables = [256]table{
 	PrefixBackup:       {cfs.LevelVolumes, false, validBackup},
 	PrefixConsumer:     {cfs.LevelBase, false, keyed(DecodeConsumer)},
 	PrefixCookie:       {cfs.LevelDirectories, true, value(DecodeDirent)},
+	PrefixRangeHolder:  {cfs.LevelRanges, false, empty},
 	PrefixHeldBy:       {cfs.LevelBase, false, empty},
 	PrefixInos:         {cfs.LevelBase, false, value(DecodeInos)},
 	PrefixLockedBy:     {cfs.LevelBase, false, empty},
