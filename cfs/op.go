@@ -468,6 +468,9 @@ type Query struct {
 	Inos     []Ino
 
 	Stride, RecordLen uint64
+	// Since, of QueryWindows, is the log index at which the last complete pass began. The leader may skip the files
+	// that have had no reason to move since then.
+	Since uint64
 }
 
 // Next is the inodes that the session may read next: Ahead, or the first OpenListed regular files of the answer.

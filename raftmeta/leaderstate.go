@@ -49,6 +49,7 @@ type leaderState struct {
 	sessions   sessionKeeper
 	keys       *auth.SessionKeys
 	leases     *leases
+	restripe   *fsm.RestripeQueue
 	waits      *lockWaits
 	ledger     *ledger
 	gateways   gatewayTable
@@ -63,7 +64,7 @@ type leaderState struct {
 func (l *loop) startLeading() error {
 	n, term := l.n, l.hard.GetTerm()
 	ctx, cancel := context.WithCancel(context.Background())
-	ls := &leaderState{host: n.raftLog, cfg: &n.cfg, ended: ctx.Done(), cancel: cancel, waits: newLockWaits()}
+	ls := &leaderState{host: n.raftLog, cfg: &n.cfg, ended: ctx.Done(), cancel: cancel, waits: newLockWaits(), restripe: fsm.NewRestripeQueue(l.applied)}
 	err := ls.host.View(func(r fsm.Reader) error {
 		open, err := fsm.Sessions(r)
 		ls.leases = newLeases(n, term, open, ls.ended)

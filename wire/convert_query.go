@@ -10,7 +10,7 @@ func QueryToPB(q *cfs.Query) *wirepb.Query {
 	return &wirepb.Query{
 		Kind: uint32(q.Kind), Ino: uint64(q.Ino), Dir: uint64(q.Dir), Name: nameToPB(q.Name),
 		Off: q.Off, End: q.End, Limit: q.Limit, WithAttrs: q.WithAttrs, ByCookie: q.ByCookie, RecallIdle: q.RecallIdle,
-		ExportRoot: uint64(q.ExportRoot), Stride: q.Stride, RecordLen: q.RecordLen,
+		ExportRoot: uint64(q.ExportRoot), Stride: q.Stride, RecordLen: q.RecordLen, Since: q.Since,
 		Pg: uint32(q.PG), StripeSession: uint64(q.Stripe.Session), StripeCounter: q.Stripe.Counter,
 		Stripes: list(q.Stripes, stripeRefToPB), BeforeNs: q.BeforeNS,
 		Session: uint64(q.Session), Epoch: q.Epoch, Open: q.Open, Write: q.Write, Lock: lockToPB(q.Lock), Index: q.Index, WaitMs: q.WaitMS,
@@ -40,7 +40,7 @@ func QueryFromPB(m *wirepb.Query) (*cfs.Query, error) {
 		Index: m.GetIndex(), WaitMS: m.GetWaitMs(),
 		Cred:  credFromPB(m.GetUid(), m.GetGid(), m.GetGroups(), m.GetEnforce()),
 		Ahead: list(m.GetAhead(), func(i uint64) cfs.Ino { return cfs.Ino(i) }), OpenListed: m.GetOpenListed(),
-		Stride: m.GetStride(), RecordLen: m.GetRecordLen(),
+		Stride: m.GetStride(), RecordLen: m.GetRecordLen(), Since: m.GetSince(),
 		Names: list(m.GetNames(), func(b []byte) string { return r.entry("name", b) }), Snapshot: m.GetSnapshot(),
 		Inos: list(m.GetInos(), func(i uint64) cfs.Ino { return cfs.Ino(i) }),
 	}

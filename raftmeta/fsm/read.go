@@ -121,7 +121,7 @@ func (qr *querier) readWithMap(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 	case cfs.QueryMap:
 		a.Map = m
 	case cfs.QueryWindows:
-		qr.windows(q, m, a)
+		qr.windows(q, m, a, nil)
 	case cfs.QueryRelocations:
 		qr.relocations(q, m, a)
 	}

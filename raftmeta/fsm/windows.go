@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"bytes"
 	"cmp"
 	"encoding/binary"
 	"slices"
@@ -39,7 +40,7 @@ const (
 // windows lists the file ranges from {q.Ino, q.Off} on that are worth restriping. Each has the size
 // of the widest writable stripe, and is compared with the stripe or inline extent that it would
 // become, so a rewritten range is not listed again.
-func (qr *querier) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
+func (qr *querier) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer, queue *RestripeQueue) {
 	applied := qr.Counter(schema.Applied)
 	defer func() { a.Next.End = applied }()
 	if q.Index == applied {
@@ -49,6 +50,16 @@ func (qr *querier) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 	if !s.prepare(m) {
 		return // nothing can be written
 	}
+	if queue != nil {
+		queue.scan(s, m.Version, applied)
+	} else {
+		s.run()
+	}
+}
+
+// run fills in the answer.
+func (s *windowScan) run() {
+	qr, q, a := s.t, s.q, s.a
 	cursor := schema.Key(schema.PrefixExtent, uint64(q.Ino))
 	if n, ok := qr.inode(q.Ino); ok && q.Off > 0 {
 		cursor = schema.ExtentKey(q.Ino, n.Map, q.Off+1)
@@ -93,6 +104,10 @@ type windowScan struct {
 	q     *cfs.Query
 	a     *cfs.Answer
 	limit int
+
+	only    []cfs.Ino // if not nil, the files to read, in order
+	waiting []cfs.Ino // files with windows that are worth restriping, now or when they are idle
+	steady  bool      // only a change to a file or its stripes can make it worth restriping
 
 	best       cfs.Geometry // of the full stripes that can be written now
 	size       uint64       // of a window, bytes
@@ -175,6 +190,8 @@ func (s *windowScan) prepare(m *cfs.Map) bool {
 	s.cramped = !layout.WorthNarrowing(free, total)
 	s.size = uint64(s.best.MaxData())
 	s.inlineFull = s.t.Counter(schema.InlineBytes) > s.t.config().InlineLimit()/2
+	s.steady = !s.cramped && !s.inlineFull && s.tolerated >= sparseRatio &&
+		!slices.ContainsFunc(usage, func(u cfs.GroupUsage) bool { return s.lesser[u.PG] || s.stranded[u.PG] })
 	return s.size > 0
 }
 
@@ -201,7 +218,7 @@ func spansAll(g *cfs.PG, devices []cfs.DeviceID) bool {
 // page reads the rows from a key on; end says that there are no others.
 func (s *windowScan) page(from []byte) (rows []windowRow, end bool) {
 	end = true
-	s.t.Scan(from, []byte{schema.PrefixExtent + 1}, func(k, v []byte) bool {
+	add := func(k, v []byte) bool {
 		if len(rows) == windowPage {
 			end = false
 			return false
@@ -218,7 +235,16 @@ func (s *windowScan) page(from []byte) (rows []windowRow, end bool) {
 		x.Inline = nil // it lies in v
 		rows = append(rows, windowRow{x, schema.InoAt(k, 1), binary.BigEndian.Uint32(k[9:])})
 		return true
-	})
+	}
+	if s.only == nil {
+		s.t.Scan(from, []byte{schema.PrefixExtent + 1}, add)
+	}
+	for i := 0; i < len(s.only) && end; i++ {
+		file := schema.Key(schema.PrefixExtent, uint64(s.only[i]))
+		if to := schema.After(file); bytes.Compare(from, to) < 0 {
+			s.t.Scan(slices.MaxFunc([][]byte{from, file}, bytes.Compare), to, add)
+		}
+	}
 	return rows, end
 }
 
@@ -354,8 +380,12 @@ func (s *windowScan) isPacked() bool {
 
 // isSparse reports whether the current file is packed, and too many of its neighbors have been deleted.
 func (s *windowScan) isSparse() bool {
-	size, live := uint64(s.last.Len), s.last.Live
-	return s.isPacked() && size > live+windowExcess && size*100 > live*(100+min(sparseRatio, s.tolerated))
+	return s.isPacked() && hasDeadBytes(s.last, min(sparseRatio, s.tolerated))
+}
+
+// hasDeadBytes reports whether a stripe's dead bytes exceed some hundredths of its live ones.
+func hasDeadBytes(s *schema.Stripe, hundredths uint64) bool {
+	return s.Live > 0 && uint64(s.Len) > s.Live+windowExcess && uint64(s.Len)*100 > s.Live*(100+hundredths)
 }
 
 // finish judges the window that the scan is in and leaves it; false when the answer
@@ -365,7 +395,11 @@ func (s *windowScan) finish() bool {
 	if w == nil {
 		return true
 	}
-	if s.worth(w) {
+	worth := s.worth(w, s.busy)
+	if worth || s.worth(w, false) {
+		s.waiting = append(s.waiting, s.ino)
+	}
+	if worth {
 		if len(s.a.Windows) == s.limit {
 			s.a.More, s.a.Next = true, cfs.Window{Ino: s.ino, Off: w.off}
 			return false
@@ -381,18 +415,18 @@ func (s *windowScan) finish() bool {
 }
 
 // worth reports that a window is worth writing anew.
-func (s *windowScan) worth(w *window) bool {
+func (s *windowScan) worth(w *window, busy bool) bool {
 	ideal := s.ideal(w.data)
 	switch {
 	case w.stranded: // however little it is: it keeps the group from being dropped
 		return true
-	case w.sparse && (s.tolerated < 100*(busyRatio-1) || !s.busy && !s.degraded):
+	case w.sparse && (s.tolerated < 100*(busyRatio-1) || !busy && !s.degraded):
 		return true
 	case s.cramped && ideal > w.device:
 		return false
 	case s.tolerated < 100*(busyRatio-1) && w.device > ideal+windowExcess && w.device*100 > ideal*(100+s.tolerated):
 		return true
-	case s.busy: // It may be overwritten soon, or be deleted by its last close.
+	case busy: // It may be overwritten soon, or be deleted by its last close.
 		return w.device > busyRatio*ideal+windowExcess
 	case w.lesser:
 		return true

@@ -1398,6 +1398,7 @@ type Query struct {
 	ExportRoot      uint64                 `protobuf:"fixed64,33,opt,name=export_root,json=exportRoot,proto3" json:"export_root,omitempty"`
 	Stride          uint64                 `protobuf:"varint,34,opt,name=stride,proto3" json:"stride,omitempty"`
 	RecordLen       uint64                 `protobuf:"varint,35,opt,name=record_len,json=recordLen,proto3" json:"record_len,omitempty"`
+	Since           uint64                 `protobuf:"varint,36,opt,name=since,proto3" json:"since,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1673,6 +1674,13 @@ func (x *Query) GetStride() uint64 {
 func (x *Query) GetRecordLen() uint64 {
 	if x != nil {
 		return x.RecordLen
+	}
+	return 0
+}
+
+func (x *Query) GetSince() uint64 {
+	if x != nil {
+		return x.Since
 	}
 	return 0
 }
@@ -9503,7 +9511,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xa2\a\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xb8\a\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -9545,7 +9553,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"exportRoot\x12\x16\n" +
 	"\x06stride\x18\" \x01(\x04R\x06stride\x12\x1d\n" +
 	"\n" +
-	"record_len\x18# \x01(\x04R\trecordLen\"i\n" +
+	"record_len\x18# \x01(\x04R\trecordLen\x12\x14\n" +
+	"\x05since\x18$ \x01(\x04R\x05since\"i\n" +
 	"\tStripeRef\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x02 \x01(\x04R\rstripeSession\x12%\n" +

@@ -19,7 +19,8 @@ const (
 	restripePagePerNode = 16
 	// A pass that changes nothing keeps the leader busy for at most 1/leaderShare of the time.
 	leaderShare = 10
-	// fullScanEvery is how often an idle namespace is scanned, in case a clock was wrong.
+	// fullScanEvery is how often all files are read, in case a clock was wrong or the leader's
+	// queue has missed one.
 	fullScanEvery = time.Hour
 	// urgentFor is how long restriping ignores its rate limit and idle time after space was low,
 	// and urgentIdle is its idle time meanwhile.
@@ -53,6 +54,9 @@ type Worker struct {
 	// idleIndex is the log index at which a pass found nothing although all files were old enough.
 	idleIndex uint64
 	idleAt    time.Time
+	// passed is the index of the last complete pass, and scannedAt is when one last read all files.
+	passed    uint64
+	scannedAt time.Time
 }
 
 // NewWorker returns a Worker that moves data with m.
@@ -94,14 +98,18 @@ func (r *Worker) rest(ctx context.Context) {
 	}
 }
 
-// pass scans the namespace once, unless nothing has changed since a pass that found nothing. It
-// returns the number of rewritten windows, and stops early if the cluster is unreachable or full.
+// pass goes through the leader's queue once, unless nothing has changed since a pass that found
+// nothing. It returns the number of rewritten windows, and stops early if the cluster is
+// unreachable or full.
 func (r *Worker) pass(ctx context.Context) (rewritten int, err error) {
 	limit := max(PageWindows, restripePagePerNode*len(r.helpers()))
 	q := &cfs.Query{Kind: cfs.QueryWindows, Limit: uint32(limit), Index: r.idleIndex}
 	began, found := time.Now(), 0
 	if began.Sub(r.idleAt) > fullScanEvery {
 		q.Index = 0
+	}
+	if began.Sub(r.scannedAt) < fullScanEvery && !r.mover.spaceWasLow() {
+		q.Since = r.passed
 	}
 	full := q.Index == 0
 	for first := true; ; first = false {
@@ -125,6 +133,11 @@ func (r *Worker) pass(ctx context.Context) (rewritten int, err error) {
 			var rows int
 			rows, n, err = r.Relocate(ctx)
 			found, rewritten = found+rows, rewritten+n
+		}
+		if err == nil && !a.More {
+			if r.passed = r.index; q.Since == 0 {
+				r.scannedAt = began
+			}
 		}
 		if err != nil || !a.More {
 			if err == nil && found == 0 && began.Sub(r.since) > r.cfg.MinAge && (full || r.idleIndex != r.index) {
