@@ -70,6 +70,23 @@ func (n *inode) resetAllocationLocked() {
 	case blocksOf(n.allocation.bytes) != n.attr.Blocks: // a commit failed, or another client wrote
 		n.allocation = allocation{}
 	}
+	if deferred := max(n.pendingAttrs.allocated, n.sentAttrs.allocated); deferred > 0 {
+		n.allocation.add(0, deferred)
+	}
+}
+
+// deferAllocation preallocates a new file in memory, as rclone does before each copy. It returns
+// false if the leader has to check the space.
+func (f *File) deferAllocation(ctx context.Context, keepSize bool, size uint64) bool {
+	if size >= minRoomAsked || f.c.readOnly() || f.c.HasQuota(ctx, f.n.ino) {
+		return false
+	}
+	mask := cfs.SetSize
+	if keepSize {
+		mask = cfs.SetMtimeNow
+	}
+	_, ok := f.n.deferAttrs(mask, &cfs.Attr{Size: size}, size)
+	return ok
 }
 
 // loadAllocation fetches the extents before a write if a truncation, fallocate or copy may have

@@ -1,6 +1,8 @@
 package client_test
 
 import (
+	"errors"
+	"fmt"
 	"math/rand/v2"
 	"testing"
 
@@ -56,4 +58,30 @@ func testBlocksAfterChmod(t *testing.T) {
 	write(t, f, make([]byte, 2000), 0)
 	cl.wantCommitted(t, other, getAttr(t, other, inoOf(f)))
 	must(t, f.Close(t.Context()))
+}
+
+func TestPreallocationIsDeferred(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl, ctx := newCluster(t, oneDevice), t.Context()
+		c := cl.mount(t, exclusiveLeases)
+		for _, mode := range []uint32{0, unix.FALLOC_FL_KEEP_SIZE} {
+			for _, written := range []int{0, 1000, 8192} {
+				name, data := fmt.Sprint(mode, "-", written), randomBytes(1, written)
+				f := create(t, c, name)
+				_, commands := cl.countCommands()
+				must(t, f.Allocate(ctx, mode, 0, 8192))
+				write(t, f, data, 0)
+				before, err := f.Attr(ctx)
+				must(t, errors.Join(err, f.Sync(ctx)))
+				after := cl.attr(inoOf(f))
+				if after.Gen = before.Gen; after != before || after.Blocks != 16 || commands() != 1 {
+					t.Errorf("%s: %d commands turned\n%+v into\n%+v", name, commands(), before, after)
+				}
+				if mode == 0 {
+					data = append(data, make([]byte, 8192-written)...)
+				}
+				check(t, c, name, data)
+			}
+		}
+	})
 }

@@ -160,7 +160,7 @@ func RequeueAttrs(f *File, mask cfs.SetMask, sent cfs.Attr, writtenNS int64) cfs
 	n := f.n
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.sentAttrs, n.mtimeNS = attrDelta{mask, sent}, writtenNS
+	n.sentAttrs, n.mtimeNS = attrDelta{mask: mask, attr: sent}, writtenNS
 	n.requeueAttrsLocked()
 	mask, n.sentAttrs, n.pendingAttrs = n.pendingAttrs.mask, attrDelta{}, attrDelta{}
 	return mask

@@ -297,6 +297,9 @@ func (f *File) Allocate(ctx context.Context, mode uint32, off, n uint64) error {
 	var kinds []cfs.ExtentKind
 	switch mode &^ unix.FALLOC_FL_KEEP_SIZE {
 	case 0:
+		if off == 0 && f.deferAllocation(ctx, mode != 0, n) {
+			return nil
+		}
 		kinds = []cfs.ExtentKind{cfs.ExtentUnwritten}
 	case unix.FALLOC_FL_PUNCH_HOLE:
 		if mode&unix.FALLOC_FL_KEEP_SIZE == 0 {

@@ -343,6 +343,9 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 	n.wroteNS = cmp.Or(at.from.MtimeNS, n.writeTimeLocked())
 	n.mtimeNS = n.wroteNS
 	n.pendingAttrs.mask &^= cfs.SetMtime // this is later
+	if k.off == 0 && k.end() >= n.pendingAttrs.allocated {
+		n.pendingAttrs.allocated = 0
+	}
 	if k.n >= limit {
 		n.fullEnd = k.end()
 		// Older ones too: commits go in order.

@@ -120,7 +120,7 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 		return c.change(ctx, cred, op)
 	}
 	if !cred.Enforce && !c.readOnly() {
-		if out, ok := n.deferAttrs(mask, &a); ok {
+		if out, ok := n.deferAttrs(mask, &a, 0); ok {
 			return out, nil
 		}
 	}

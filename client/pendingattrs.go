@@ -11,6 +11,8 @@ import (
 type attrDelta struct {
 	mask cfs.SetMask
 	attr cfs.Attr
+	// allocated is the number of bytes from offset 0 that fallocate has allocated.
+	allocated uint64
 }
 
 func (f *attrDelta) size() uint64 {
@@ -33,6 +35,7 @@ func (f *attrDelta) apply(a *cfs.Attr) {
 	setIf(f.mask, cfs.SetMtime, &a.MtimeNS, f.attr.MtimeNS)
 	setIf(f.mask, cfs.SetCtime, &a.CtimeNS, max(a.CtimeNS, f.attr.CtimeNS))
 	setIf(f.mask, cfs.SetSize, &a.Size, max(a.Size, f.attr.Size))
+	a.Blocks = max(a.Blocks, blocksOf(f.allocated))
 }
 
 // add appends a change. mode is the inode's mode before it.
@@ -74,7 +77,7 @@ func (f attrDelta) followedBy(later attrDelta) attrDelta {
 	if later.mask&cfs.SetKillPriv != 0 && later.mask&cfs.SetMode == 0 && f.mask&cfs.SetMode != 0 {
 		a.Mode = perm.ClearSetID(f.attr.Mode, true)
 	}
-	return attrDelta{f.mask | later.mask, a}
+	return attrDelta{f.mask | later.mask, a, max(f.allocated, later.allocated)}
 }
 
 // ops returns the operations that commit the delta. Privileges are cleared first, because the mode
@@ -87,6 +90,11 @@ func (f *attrDelta) ops(i cfs.Ino, size uint64, mtimeNS int64) []cfs.Op {
 	}
 	if mask&(cfs.SetSize|cfs.SetMtime) == cfs.SetSize {
 		mask, a.MtimeNS = mask|cfs.SetMtime, mtimeNS // of the write after it
+	}
+	if f.allocated > 0 { // It fills only holes, so it may follow later writes.
+		ops = append(ops, cfs.Op{Kind: cfs.OpWrite, Ino: i, KeepSize: true, Attr: cfs.Attr{MtimeNS: a.CtimeNS},
+			Extents: []cfs.Extent{{Len: f.allocated, Kind: cfs.ExtentUnwritten}}})
+		mask, a.MtimeNS = mask|cfs.SetMtime, mtimeNS
 	}
 	if f.mask&cfs.SetKillPriv != 0 {
 		ops = append(ops, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetKillPriv, AtNS: a.CtimeNS})
@@ -105,8 +113,9 @@ func setIf[T any](mask, bit cfs.SetMask, to *T, v T) {
 }
 
 // deferAttrs applies an attribute change in memory, if the file is exclusively leased and the
-// change can neither fail nor shrink it.
-func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr) (cfs.Attr, bool) {
+// change can neither fail nor shrink it. It also allocates the first bytes of a file that was never
+// written.
+func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr, allocate uint64) (cfs.Attr, bool) {
 	if !n.order.TryAcquire(orderShared) { // the direct path waits for it
 		return cfs.Attr{}, false
 	}
@@ -124,6 +133,11 @@ func (n *inode) deferAttrs(mask cfs.SetMask, a *cfs.Attr) (cfs.Attr, bool) {
 	if mask&cfs.SetSize != 0 && (a.Size < n.sizeLocked() || a.Size > cfs.MaxFileSize) {
 		return cfs.Attr{}, false
 	}
+	// An allocation must be committed before it spans too many extents for one command.
+	if allocate > 0 && (n.seq > 0 || n.attr.Blocks > 0) || n.pendingAttrs.allocated > 0 && n.seq > maxOpenChunks {
+		return cfs.Attr{}, false
+	}
+	n.pendingAttrs.allocated = max(n.pendingAttrs.allocated, allocate)
 	now := time.Now()
 	if n.pendingAttrs.mask == 0 {
 		n.pendingSince = now
