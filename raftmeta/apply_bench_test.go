@@ -132,3 +132,60 @@ func BenchmarkApplySurrender(b *testing.B) {
 		}
 	})
 }
+
+// BenchmarkApplyFile applies what a mount sends for a small file: its create, its inline data, and the return of its lease 5,000 files later.
+func BenchmarkApplyFile(b *testing.B) {
+	const together, behind = 64, 5000
+	for _, size := range []int{100, 4000} {
+		b.Run(fmt.Sprint("bytes=", size), func(b *testing.B) {
+			a := newApplier(b, 2)
+			a.batch(func(kvb kv.Batch) {
+				a.apply(kvb, &cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpSetInlineLimit, Index: 1 << 40}}})
+			})
+			data := []cfs.Extent{{Len: uint64(size), Kind: cfs.ExtentInline, Inline: make([]byte, size)}}
+			ops := make([]cfs.Op, together)
+			each := func(op func(j int) cfs.Op) (r *cfs.Reply) {
+				for j := range ops {
+					ops[j] = op(j)
+				}
+				a.batch(func(kvb kv.Batch) { r = a.do(kvb, ops...) })
+				return r
+			}
+			var leased []cfs.Ino
+			measure(b, func() {
+				for i := 0; i < b.N; i += together {
+					created := each(func(j int) cfs.Op {
+						op := createOp(fmt.Sprintf("file-%x", uint32(i+j)*0x9E3779B1))
+						op.Lease = true
+						return op
+					})
+					each(func(j int) cfs.Op {
+						leased = append(leased, created.Results[j].Attr.Ino)
+						return cfs.Op{Kind: cfs.OpWrite, Ino: created.Results[j].Attr.Ino, Lease: true, Extents: data}
+					})
+					if len(leased) > behind {
+						each(func(j int) cfs.Op { return cfs.Op{Kind: cfs.OpSurrender, Ino: leased[j]} })
+						leased = leased[together:]
+					}
+				}
+			})
+		})
+	}
+}
+
+// BenchmarkApplyExtent applies the interleaved records of two writers, 64 in a command.
+func BenchmarkApplyExtent(b *testing.B) {
+	const together, size = 64, 16
+	a := newApplier(b, 2)
+	op := cfs.Op{Kind: cfs.OpWrite, Extents: make([]cfs.Extent, together)}
+	a.batch(func(kvb kv.Batch) { op.Ino = a.create(kvb, 0, false) })
+	measure(b, func() {
+		for turn := range b.N / together {
+			for j := range op.Extents {
+				record := (turn/2*together+j)*2 + turn%2
+				op.Extents[j] = cfs.Extent{Off: uint64(record * size), Len: size, Kind: cfs.ExtentInline, Inline: make([]byte, size)}
+			}
+			a.batch(func(kvb kv.Batch) { a.do(kvb, op) })
+		}
+	})
+}

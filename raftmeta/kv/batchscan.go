@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sort"
 	"strings"
+
+	"github.com/cockroachdb/pebble/v2"
 )
 
 // maxUnsorted bounds the cells of a batch that a scan has to examine one by one.
@@ -21,6 +23,8 @@ type row struct {
 type unwritten struct {
 	cells []*cell // of the batch, in key order; valid until the batch is written to
 	rows  []row   // the others, in key order
+
+	settles uint64 // recent.settles at that time
 }
 
 // next returns the next row. The result is false at the end.
@@ -34,6 +38,32 @@ func (u *unwritten) next() (r row, ok bool) {
 		return row{}, false
 	}
 	return r, true
+}
+
+// spareIterator keeps the iterator of a batch's last scan. A write scans once for each extent, and
+// opening an iterator costs more than moving one.
+type spareIterator struct {
+	it      *pebble.Iterator
+	settles uint64 // it sees the writes to Pebble up to this one
+}
+
+// take returns an iterator over [lo, hi) that sees that many writes.
+func (s *spareIterator) take(db *pebble.DB, settles uint64, lo, hi []byte) (*pebble.Iterator, error) {
+	it := s.it
+	if it == nil || s.settles != settles || it.Error() != nil {
+		return db.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+	}
+	s.it = nil
+	it.SetBounds(lo, hi)
+	it.ResetStats()
+	return it, nil
+}
+
+func (s *spareIterator) replace(it *pebble.Iterator, settles uint64) {
+	if s.it != nil {
+		_ = s.it.Close() // Its scan has returned any error.
+	}
+	s.it, s.settles = it, settles
 }
 
 // detachScans copies the remaining cells of the scans in progress, so that they do not see a write.
@@ -57,6 +87,11 @@ func (b *pebbleBatch) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) er
 	depth := len(b.scans)
 	b.scans = append(b.scans, b.unwritten(lo, hi))
 	defer func() { b.scans = b.scans[:depth] }()
+	it, err := b.spare.take(b.s.db, b.scans[depth].settles, lo, hi)
+	if err != nil {
+		return wrap("scan state", b.dir, err)
+	}
+	defer b.spare.replace(it, b.scans[depth].settles)
 	head, hasHead := b.scans[depth].next()
 	more := true
 	emit := func() (err error) {
@@ -66,7 +101,7 @@ func (b *pebbleBatch) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) er
 		}
 		return err
 	}
-	err := b.scan(b.s.db, lo, hi, func(k, v []byte) (_ bool, err error) {
+	err = b.scan(it, func(k, v []byte) (_ bool, err error) {
 		for hasHead && head.key <= string(k) {
 			replaces := head.key == string(k)
 			if err := emit(); err != nil || !more || replaces {
@@ -99,6 +134,7 @@ func (b *pebbleBatch) unwritten(lo, hi []byte) unwritten {
 		}
 	}
 	b.s.mu.Lock()
+	u.settles = b.s.recent.settles
 	for _, c := range b.s.recent.pending {
 		if !c.written && within(c) {
 			u.rows = append(u.rows, row{c.key, c.val})

@@ -37,6 +37,8 @@ const (
 	// A file costs 800 bytes: half of them are the last 10,000 that were made.
 	recentBytes    = 16 << 20
 	recentOverhead = 160
+	// A value above bulkyBytes, such as inline data, is forgotten once Pebble has it. It would displace the inodes.
+	bulkyBytes = 1 << 10
 	// keepOwn bounds the list of what a batch has written that is kept for the next one.
 	keepOwn = 16 << 10
 	// recentPiece is the size of the pieces that the memory for them is taken in.
@@ -191,37 +193,20 @@ func (s *pebbleStore) Close() error {
 	})))
 }
 
-// source is a Pebble database or one of its snapshots.
-type source interface {
-	NewIter(o *pebble.IterOptions) (*pebble.Iterator, error)
-}
-
-// scan keeps its iterator on its own stack, because fn may read, or scan again.
-func (g *getter) scan(src source, lo, hi []byte, fn func(k, v []byte) (bool, error)) error {
-	it, err := src.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
-	if err != nil {
-		return wrap("scan state", g.dir, err)
-	}
-	var fnErr error
+// scan calls fn for the rows within the bounds of it.
+func (g *getter) scan(it *pebble.Iterator, fn func(k, v []byte) (bool, error)) error {
 	rows := 0
 	for ok := it.First(); ok; ok = next(it, rows) {
 		rows++
-		var v []byte
-		if v, err = it.ValueAndErr(); err != nil {
-			break
+		v, err := it.ValueAndErr()
+		if err != nil {
+			return wrap("scan state", g.dir, err)
 		}
-		more, ferr := fn(it.Key(), v)
-		if fnErr = ferr; !more || ferr != nil {
-			break
+		if more, err := fn(it.Key(), v); !more || err != nil {
+			return err
 		}
 	}
-	if closeErr := it.Close(); err == nil { // it repeats the iterator's own error
-		err = closeErr
-	}
-	if fnErr != nil {
-		return fnErr
-	}
-	return wrap("scan state", g.dir, err)
+	return wrap("scan state", g.dir, it.Error())
 }
 
 // next moves an iterator that has met so many rows to the next one. Pebble keeps earlier states of a row until it
@@ -256,6 +241,8 @@ type pebbleBatch struct {
 	own    []*cell     // the cells that it has written
 	sorted int         // own[:sorted] is in key order
 	scans  []unwritten // in progress, outermost first
+	spare  spareIterator
+
 	getter
 }
 
@@ -353,6 +340,7 @@ func (b *pebbleBatch) emptyOwn() {
 }
 
 func (b *pebbleBatch) Close() error {
+	b.spare.replace(nil, 0)
 	for _, c := range b.own {
 		b.s.recent.undo(c)
 	}

@@ -31,6 +31,10 @@ type recent struct {
 
 	pending      []*cell // what Pebble has not got, in the order of their first write
 	pendingBytes int
+	settles      uint64 // how often Pebble has got them
+
+	bulky []*cell // committed with a value above bulkyBytes, since the last call of age
+
 }
 
 // cell is a key and its value.
@@ -124,6 +128,14 @@ func (r *recent) forget(c *cell) {
 
 // age makes room, if it is needed. Nothing is pending or written.
 func (r *recent) age() {
+	for _, c := range r.bulky {
+		if len(c.val) > bulkyBytes {
+			r.forget(c)
+			*c = cell{}
+		}
+	}
+	clear(r.bulky)
+	r.bulky = r.bulky[:0]
 	if r.bytes > recentBytes/2 {
 		for _, c := range r.old {
 			*c = cell{} // the cells beside it, which may live on, keep its memory
@@ -142,6 +154,9 @@ func (r *recent) commit(c *cell) {
 	}
 	c.known, c.written = true, false
 	r.bytes += c.bytes() - was
+	if len(c.val) > bulkyBytes && len(c.spare) <= bulkyBytes {
+		r.bulky = append(r.bulky, c)
+	}
 	if c.pending {
 		r.pendingBytes += c.bytes() - was
 		return
@@ -173,6 +188,7 @@ func (s *pebbleStore) settle() error {
 	for _, c := range r.pending {
 		c.pending, c.absent = false, c.val == nil
 	}
+	r.settles++
 	clear(r.pending)
 	r.pending, r.pendingBytes = r.pending[:0], 0
 	return nil

@@ -61,7 +61,12 @@ func (v *pebbleView) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) err
 	if v.err != nil {
 		return v.err
 	}
-	return v.scan(v.s, lo, hi, fn)
+	it, err := v.s.NewIter(&pebble.IterOptions{LowerBound: lo, UpperBound: hi})
+	if err != nil {
+		return wrap("scan state", v.dir, err)
+	}
+	defer it.Close() // It would repeat the scan's error.
+	return v.scan(it, fn)
 }
 
 func (v *pebbleView) Close() error {

@@ -13,8 +13,8 @@ const (
 	// by sorting all.
 	insertUpTo = 16
 	// reset keeps memory up to these sizes, which only commands with many extents exceed.
-	keepRows  = 1024
-	keepBytes = 256 << 10
+	keepRows  = 2048
+	keepBytes = 2 << 20
 )
 
 // overlay holds uncommitted rows. Its zero value is empty. Most commands write about a dozen rows,
