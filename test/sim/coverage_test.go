@@ -8,7 +8,13 @@ import (
 	"sync/atomic"
 )
 
-const tookFallback = "took a snapshot to keep until this site has caught up"
+const (
+	tookFallback  = "took a snapshot to keep until this site has caught up"
+	bufferedWrite = "buffered a write under a range lease"
+	lostWrite     = "a shared write ended with its session"
+	packedFile    = "found a packed file"
+	repackedFile  = "found a repacked file"
+)
 
 // rarePaths are log messages that a long search must reach. If it misses one, its faults or
 // workloads have stopped working.
@@ -30,6 +36,10 @@ var rarePaths = []string{
 	"snapshot installed",
 	"the cluster is full",
 	tookFallback,
+	bufferedWrite,
+	lostWrite,
+	packedFile,
+	repackedFile,
 	"usable during a sync",
 }
 
@@ -38,6 +48,18 @@ type coverage struct {
 	mu        sync.Mutex
 	paths     []string
 	fallbacks atomic.Uint64 // counts tookFallback
+}
+
+// wantReached checks that the run has reached some of the rarePaths.
+func (r *run) wantReached(paths ...string) {
+	r.t.Helper()
+	r.reached.mu.Lock()
+	defer r.reached.mu.Unlock()
+	for _, path := range paths {
+		if !slices.Contains(r.reached.paths, path) {
+			r.violated("the run did not reach %q", path)
+		}
+	}
 }
 
 func (c *coverage) watch(log *slog.Logger) *slog.Logger {

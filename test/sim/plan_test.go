@@ -23,6 +23,8 @@ type plan struct {
 	Sites []layout
 
 	TLS, Encrypt, WriteBehind, Restripe, Scrub bool
+	// WriteThrough disables range leases, as in an upgraded cluster.
+	WriteThrough bool
 	// ShortLog truncates the Raft log often, and SmallDisk leaves no room to retain it. With both, a
 	// lagging voter needs a snapshot.
 	ShortLog, SmallDisk bool

@@ -38,6 +38,8 @@ var workloads = map[string]workload{
 	"races":           startRaces,
 	"permissions":     startPermissions,
 	"publish":         startPublish,
+	"ranges":          startRanges,
+	"packs":           startPacks,
 	"fill":            startFill,
 }
 

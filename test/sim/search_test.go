@@ -116,7 +116,7 @@ func TestSeedsRepeat(t *testing.T) {
 
 func TestSearchFindsPlantedFaults(t *testing.T) {
 	needOverlay(t)
-	for _, fault := range []string{planted.LogNotSynced, planted.StaleRead, planted.DroppedReply, planted.LeaseIgnored, planted.RenameRace} {
+	for _, fault := range []string{planted.LogNotSynced, planted.StaleRead, planted.DroppedReply, planted.LeaseIgnored, planted.RenameRace, planted.RangeIgnored} {
 		t.Run(fault, func(t *testing.T) {
 			for o := range search(planted.Env + "=" + fault) {
 				if o.err != nil && runSeed(o.seed).err == nil {
