@@ -171,7 +171,7 @@ func (l *loop) applyCommand(b kv.Batch, e *pb.Entry, eff *effects) error {
 	eff.note(cmd, reply)
 	// Only the leader has a name index. It is created after a commit, never while a batch is open.
 	if ls := l.n.leading.Load(); ls != nil {
-		ls.restripe.Note(&l.machine, cmd)
+		ls.restripe.Note(&l.machine, e.GetIndex(), cmd)
 		l.machine.ChangedEntries(func(dir cfs.Ino, name []byte, removed bool) {
 			eff.entries = append(eff.entries, nameindex.Change{Dir: dir, Name: string(name), Removed: removed})
 		})

@@ -13,6 +13,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
+	"github.com/claudefs/claudefs/raftmeta/internal/restripequeue"
 	"github.com/claudefs/claudefs/raftmeta/internal/topology"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -49,7 +50,7 @@ type leaderState struct {
 	sessions   sessionKeeper
 	keys       *auth.SessionKeys
 	leases     *leases
-	restripe   *fsm.RestripeQueue
+	restripe   *restripequeue.Queue
 	waits      *lockWaits
 	ledger     *ledger
 	gateways   gatewayTable
@@ -64,7 +65,7 @@ type leaderState struct {
 func (l *loop) startLeading() error {
 	n, term := l.n, l.hard.GetTerm()
 	ctx, cancel := context.WithCancel(context.Background())
-	ls := &leaderState{host: n.raftLog, cfg: &n.cfg, ended: ctx.Done(), cancel: cancel, waits: newLockWaits(), restripe: fsm.NewRestripeQueue(l.applied)}
+	ls := &leaderState{host: n.raftLog, cfg: &n.cfg, ended: ctx.Done(), cancel: cancel, waits: newLockWaits(), restripe: restripequeue.New(l.applied)}
 	err := ls.host.View(func(r fsm.Reader) error {
 		open, err := fsm.Sessions(r)
 		ls.leases = newLeases(n, term, open, ls.ended)

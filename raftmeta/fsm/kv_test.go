@@ -151,7 +151,6 @@ func diff(a, b string) string {
 
 // harness applies commands to a state, as the Raft log would.
 type harness struct {
-	queue *RestripeQueue // or nil
 	t     testing.TB
 	kv    *memKV
 	m     Machine
@@ -189,9 +188,6 @@ func (h *harness) try(cmd *cfs.Command) (*cfs.Reply, error) {
 	}
 	h.seq[cmd.Session] = max(h.seq[cmd.Session], cmd.Seq)
 	h.log = append(h.log, entry{h.index, h.now, cmd})
-	if h.queue != nil {
-		defer h.queue.Note(&h.m, cmd)
-	}
 	return h.m.Apply(h.kv, h.index, h.now, cmd)
 }
 

@@ -40,21 +40,21 @@ const (
 // windows lists the file ranges from {q.Ino, q.Off} on that are worth restriping. Each has the size
 // of the widest writable stripe, and is compared with the stripe or inline extent that it would
 // become, so a rewritten range is not listed again.
-func (qr *querier) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer, queue *RestripeQueue) {
+func (qr *querier) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer, only []cfs.Ino) (waiting []cfs.Ino, unsteady bool) {
 	applied := qr.Counter(schema.Applied)
 	defer func() { a.Next.End = applied }()
 	if q.Index == applied {
-		return
+		return nil, false
 	}
 	s := &windowScan{t: qr, q: q, a: a, limit: listLimit(q.Limit), geometry: map[cfs.PGID]cfs.Geometry{}}
 	if !s.prepare(m) {
-		return // nothing can be written
+		return nil, true // nothing can be written
 	}
-	if queue != nil {
-		queue.scan(s, m.Version, applied)
-	} else {
-		s.run()
+	if s.steady {
+		s.only = only
 	}
+	s.run()
+	return s.waiting, !s.steady
 }
 
 // run fills in the answer.
