@@ -19,7 +19,7 @@
 //   - Membership: [Client.AddVoter], [Client.RemoveVoter], [Client.DrainNode], [Client.RemoveNode].
 //   - Volumes and snapshots: [Client.CreateVolume], [Client.SetQuota], [Client.CreateSnapshot],
 //     [Client.SetSchedule], [Client.Scan].
-//   - Settings: [Client.SetRedundancy], [Client.FinishUpgrade].
+//   - Settings: [Client.SetRedundancy], [Client.SetSharedWrites], [Client.FinishUpgrade].
 //   - Two sites: [Client.Pair], [Client.ReplicationStatus], [Client.WaitForReplication],
 //     [Client.ReplicationConflicts], [Client.Promote].
 //   - Access: [Client.CreateToken], [Client.Identities], [Client.Revoke].

@@ -42,9 +42,14 @@ func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
 			}
 		}
 	}
-	err := session.RetryWhileFull(func() error { return c.commitAll(c.ctx, c.inodes.all()) })
+	commit := func() error { return c.commitAll(c.ctx, c.inodes.all()) }
+	buffered := c.maps.Current().Settings.BufferSharedWrites
+	err := session.RetryWhileFull(commit)
 	for err == nil && c.maps.Current().Version < mapVersion {
 		err = c.maps.Refresh(c.ctx)
+	}
+	if err == nil && buffered && !c.maps.Current().Settings.BufferSharedWrites {
+		err = session.RetryWhileFull(commit) // Shared writes were buffered until the map arrived.
 	}
 	if err != nil {
 		c.log.Debug("failed to commit for a snapshot or backup; the leader will ask again", "err", err)

@@ -205,6 +205,7 @@ const accessTable = `
 	verb 22                 ----AS   release reclaim
 	verb 23                 ----AS   assign slot
 	verb 24                 ----AS   job rebalance
+	verb 25                 ----AS   shared-writes set
 
 	query statfs            -MCGAS
 	query map               -MCGAS
@@ -219,6 +220,7 @@ const accessTable = `
 	query extents           --CGAS
 	query getlock           --CGAS
 	query lookupfold        --CGAS
+	query leaserange        --CGAS
 	query snapshots         --CGAS
 	query feed              ----AS
 	query stripes           ----AS
@@ -247,6 +249,7 @@ const accessTable = `
 	op write                --CGAS
 	op release              --CGAS
 	op surrender            --CGAS
+	op set_range_holder     --CGAS
 	op lock                 --CGAS
 	op grant_inos           --CGAS
 	op acquire              --CGAS

@@ -65,6 +65,9 @@ func (n *Node) changeTopology(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 	if errors.Is(err, control.ErrStopped) {
 		err = n.notLeader("admin")
 	}
+	if err == nil && req.NeedsSync() {
+		err = ls.syncSessions(ctx)
+	}
 	if err != nil {
 		return nil, err
 	}

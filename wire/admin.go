@@ -51,6 +51,15 @@ const (
 	VerbSlotAssign
 	// VerbJobRebalance starts a rebalance job; the leader {Device}.
 	VerbJobRebalance
+	// VerbSharedWritesSet sets cfs.Settings.BufferSharedWrites {Text: SharedWritesBuffered or
+	// SharedWritesImmediate}, and waits until the clients follow it; the leader.
+	VerbSharedWritesSet
+)
+
+// The modes of VerbSharedWritesSet.
+const (
+	SharedWritesBuffered  = "buffered"
+	SharedWritesImmediate = "immediate"
 )
 
 // RecallKind is what a session is to give back, or to tell. The numbers are stable.

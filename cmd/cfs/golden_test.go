@@ -85,6 +85,8 @@ func TestGolden(t *testing.T) {
 			"mgmt token list": object{"tokens": []mgmt.Token{}},
 			"mgmt audit":      object{"entries": []mgmt.AuditEntry{}},
 
+			"admin shared-writes, admin shared-writes set, admin shared-writes show": admin.SharedWrites{},
+
 			"admin key rotate, admin key status": admin.KeyStatus{},
 
 			"admin replication pair":      admin.Pairing{},

@@ -106,7 +106,7 @@ func checkAdminOutput(t *testing.T, a *admin) {
 	a.run("journal done", recordedConsumer, fmt.Sprint(index))
 	token := a.run("token create", "--role", "client")
 	for _, command := range []string{"status", "nodes", "devices", "groups", "job list", "trace",
-		"journal consumers", "token list", "identity list", "sessions"} {
+		"journal consumers", "token list", "identity list", "sessions", "shared-writes"} {
 		a.run(command)
 	}
 	a.run("top", "--interval", "10ms")

@@ -19,7 +19,7 @@ var enums = map[string][]string{
 }
 
 // bitPrefixes selects the constants that are sent or stored but have no type of their own.
-var bitPrefixes = []string{"cfs.Rename", "cfs.Xattr", "wire.Feature"}
+var bitPrefixes = []string{"cfs.Rename", "cfs.WriteRanged", "cfs.Xattr", "wire.Feature"}
 
 func TestGoldenNumbers(t *testing.T) {
 	items := messageFields(wirepb.File_wire_wirepb_wire_proto.Messages())

@@ -96,5 +96,9 @@ func (s *Service) finishUpgrade(ctx context.Context) (string, error) {
 	if err := control.Commit(ctx, s.log, cfs.Op{Kind: cfs.OpSetLevel, Level: target}); err != nil {
 		return "", err
 	}
-	return fmt.Sprintf("raised the feature level from %d to %d", current, target), nil
+	text := fmt.Sprintf("raised the feature level from %d to %d", current, target)
+	if current < cfs.LevelRanges && target >= cfs.LevelRanges {
+		text += `; each write to a shared file is still committed at once: see "cfs admin shared-writes set --help"`
+	}
+	return text, nil
 }

@@ -29,7 +29,7 @@ func ParseRequest(m *wirepb.Admin) (*Request, error) {
 	req := &Request{verb: v, device: cfs.DeviceID(m.Device), node: cfs.NodeID(m.Node), other: cfs.NodeID(m.Other),
 		rate: m.RateBytes, force: m.Force, text: m.Text}
 	ofDevice := v >= wire.VerbDeviceRemove && v <= wire.VerbJobRate || v == wire.VerbJobRebalance
-	ofCluster := v == wire.VerbUpgradeFinish || v == wire.VerbRedundancySet || v == wire.VerbReclaimRelease
+	ofCluster := v == wire.VerbUpgradeFinish || v == wire.VerbRedundancySet || v == wire.VerbReclaimRelease || v == wire.VerbSharedWritesSet
 	if !ofDevice && !ofCluster && !req.ChangesMembership() {
 		return nil, cfs.Errorf("", cfs.Unsupported, "the leader does not support admin verb %d", m.Verb)
 	}
@@ -40,6 +40,10 @@ func ParseRequest(m *wirepb.Admin) (*Request, error) {
 func (req *Request) ChangesMembership() bool {
 	return req.verb >= wire.VerbNodeDrain && req.verb <= wire.VerbVoterReplace
 }
+
+// NeedsSync reports whether the request is complete only when every client has the new map and has
+// committed its dirty data. The caller must wait for that outside the control loop.
+func (req *Request) NeedsSync() bool { return req.verb == wire.VerbSharedWritesSet }
 
 // Execute executes a request, and describes the result for the administrator.
 func (s *Service) Execute(ctx context.Context, req *Request) (string, error) {
@@ -62,6 +66,8 @@ func (s *Service) Execute(ctx context.Context, req *Request) (string, error) {
 		return s.finishUpgrade(ctx)
 	case wire.VerbRedundancySet:
 		return s.setRedundancy(ctx, req.text)
+	case wire.VerbSharedWritesSet:
+		return s.setSharedWrites(ctx, req.text)
 	case wire.VerbReclaimRelease:
 		return s.releaseReclaim(ctx)
 	}

@@ -80,3 +80,18 @@ func TestHeartbeatRequiresEnrolment(t *testing.T) {
 		}
 	}
 }
+
+func TestSetSharedWritesKeepsOtherSettings(t *testing.T) {
+	s := newTestService(t)
+	want := s.log.Map().Settings
+	for _, step := range []struct {
+		mode     string
+		kind     cfs.Kind
+		buffered bool
+	}{{"buffered", cfs.KindOK, true}, {"buffered", cfs.KindOK, true}, {"", cfs.Invalid, true}, {"immediate", cfs.KindOK, false}} {
+		_, err := s.Execute(t.Context(), &Request{verb: wire.VerbSharedWritesSet, text: step.mode})
+		if want.BufferSharedWrites = step.buffered; cfs.KindOf(err) != step.kind || s.log.Map().Settings != want {
+			t.Errorf("%+v: settings %+v, error %v", step, s.log.Map().Settings, err)
+		}
+	}
+}

@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/wire"
 )
 
 // setRedundancy executes wire.VerbRedundancySet. name is "auto" or the name of a cfs.Redundancy.
@@ -44,6 +45,19 @@ func (s *Service) RaiseRedundancy(ctx context.Context) error {
 	}
 	s.cfg.Logger.Info("raising the minimum redundancy", "to", settings.Redundancy.String())
 	return control.Commit(ctx, s.log, cfs.Op{Kind: cfs.OpSetSettings, Settings: settings})
+}
+
+// setSharedWrites executes wire.VerbSharedWritesSet.
+func (s *Service) setSharedWrites(ctx context.Context, mode string) (string, error) {
+	m := s.log.Map()
+	settings, text := m.Settings, "shared writes are "+mode
+	switch settings.BufferSharedWrites = mode == wire.SharedWritesBuffered; {
+	case !settings.BufferSharedWrites && mode != wire.SharedWritesImmediate:
+		return "", cfs.Errorf("", cfs.Invalid, "invalid mode %q: want buffered or immediate", mode)
+	case settings == m.Settings:
+		return text, nil
+	}
+	return text, control.Commit(ctx, s.log, cfs.Op{Kind: cfs.OpSetSettings, Settings: settings})
 }
 
 // releaseReclaim executes wire.VerbReclaimRelease.

@@ -47,7 +47,7 @@ func newCommand(config admin.Config) *cobra.Command {
 	f.identity.Add(pf)
 	cmd.AddCommand(f.statusCommands()...)
 	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.upgradeCommand(), f.redundancyCommand())
-	cmd.AddCommand(f.volumeCommand(), f.snapshotCommand(), f.scanCommand(), f.replicationCommand())
+	cmd.AddCommand(f.volumeCommand(), f.snapshotCommand(), f.scanCommand(), f.replicationCommand(), f.sharedWritesCommand())
 	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand(), f.backupCommand())
 	cmd.AddCommand(f.tokenCommand(), f.identityCommand(), f.revokeCommand(), f.enrolCommand(), f.s3KeyCommand(), f.keyCommand())
 	return cmd

@@ -27,6 +27,11 @@ func testUpgradeCommands(t *testing.T) {
 		return nil, cfs.Errorf("admin", cfs.Unsupported, "verb 20 is not one of the leader's")
 	}
 	want(1, `upgrade every server first`, "upgrade", "finish")
+	want(0, `mode +immediate\nhint .*upgrade finish`, "shared-writes")
+	want(0, `"mode": "immediate",\s+"can_buffer": false`, "shared-writes", "show", "--json")
+	want(0, `mode +immediate`, "shared-writes", "set", "immediate")
+	want(1, `need feature level 12, but the cluster is at level 1: .*upgrade finish`, "shared-writes", "set", "buffered")
+	want(2, `invalid mode "on": want buffered or immediate`, "shared-writes", "set", "on")
 
 	f.kill(3)
 	want(0, `(?s)is waiting:\n  node 3 is unreachable.*\n3 +\S+ +- +-\n`, "upgrade", "status")
