@@ -5384,7 +5384,7 @@ type Heartbeat struct {
 	MapVersion        uint64                 `protobuf:"varint,4,opt,name=map_version,json=mapVersion,proto3" json:"map_version,omitempty"` // what the sender has
 	Fills             []*Fill                `protobuf:"bytes,5,rep,name=fills,proto3" json:"fills,omitempty"`
 	Epoch             uint64                 `protobuf:"varint,6,opt,name=epoch,proto3" json:"epoch,omitempty"`                                                     // of the session's leases, as the sender knows it
-	Opens             []uint64               `protobuf:"fixed64,7,rep,packed,name=opens,proto3" json:"opens,omitempty"`                                             // inodes that the session has open, where the epoch is new to it
+	Opens             []uint64               `protobuf:"fixed64,7,rep,packed,name=opens,proto3" json:"opens,omitempty"`                                             // all open inodes, if the epoch is new; the leader forgets the others
 	Replica           *Replica               `protobuf:"bytes,8,opt,name=replica,proto3" json:"replica,omitempty"`                                                  // or a replica's start
 	Written           uint32                 `protobuf:"varint,9,opt,name=written,proto3" json:"written,omitempty"`                                                 // so many of opens, the first, the session may write to
 	Last              bool                   `protobuf:"varint,10,opt,name=last,proto3" json:"last,omitempty"`                                                      // the client ends, and answers nothing from memory any more: so does its session
