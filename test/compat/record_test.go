@@ -73,7 +73,9 @@ func TestRecord(t *testing.T) {
 		editState(t, dir)
 
 		c = startCluster(t, dir)
-		write(t, filepath.Join(mount(t, c).Point, "tables"), 1000)
+		m = mount(t, c)
+		write(t, filepath.Join(m.Point, "tables"), 1000)
+		exerciseRanges(t, c, a, m)
 		must(t, c.Stop(ctx))
 
 		c = startCluster(t, dir)

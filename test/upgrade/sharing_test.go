@@ -1,0 +1,100 @@
+package upgrade
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
+	"github.com/claudefs/claudefs/internal/version"
+	"github.com/claudefs/claudefs/test/internal/harness"
+)
+
+var bothWrite = [2]int{os.O_RDWR, os.O_RDWR}
+
+// TestSharingWithReleasedMounts upgrades a cluster of the second release and switches it to
+// buffered shared writes. Mounts of both releases then use the files of a new mount.
+func TestSharingWithReleasedMounts(t *testing.T) {
+	testkit.Long(t)
+	testkit.NeedFUSE(t)
+	releases := map[string]string{version.Release: harness.BuildRelease(t), secondRelease: harness.BuildCommit(t, secondRelease)}
+	if harness.InIdleChild(t) {
+		return
+	}
+	u := &upgradeCluster{t: t, link: filepath.Join(t.TempDir(), "cfs")}
+	u.install(releases[secondRelease] + "/cfs")
+	u.Cluster = harness.Start(t, func(s *cluster.Spec) { s.Binary, s.Nodes, s.Devices = u.link, 1, 6 })
+	old := harness.Mount(t, u.Cluster, "old")
+	if out, err := u.admin(harness.Binary(t), "shared-writes", "set", "buffered"); err == nil || !strings.Contains(out, "upgrade finish") {
+		t.Fatalf("shared-writes set before the upgrade: %v\n%s", err, out)
+	}
+	u.restart(1, harness.Binary(t))
+	if out, err := u.finish(); err != nil || !strings.Contains(out, "cfs admin shared-writes") {
+		t.Fatalf("upgrade finish: %v\n%s", err, out)
+	}
+	current := harness.Mount(t, u.Cluster, "new")
+	packed := writePacked(t, current)
+
+	f := harness.OpenShared(t, "switched", 100, [2]*cluster.Mount{old, current}, bothWrite)
+	harness.WantText(t, harness.Admin(t, u.Cluster, "shared-writes"), "immediate")
+	f.WriteImmediate(1)
+	harness.Admin(t, u.Cluster, "shared-writes", "set", "buffered")
+	f.WriteBuffered(1)
+	f.Check(0, 1)
+
+	for name, dir := range releases {
+		t.Run(name, func(t *testing.T) {
+			u.install(dir + "/cfs")
+			m := harness.Mount(t, u.Cluster, name)
+			packed.Verify(t, m.Point, "on the released mount")
+			checkSharedFiles(t, m, current)
+		})
+	}
+	u.install(harness.Binary(t))
+	harness.Fsck(t, u.Cluster)
+}
+
+// writePacked writes small files, and checks that they share stripes.
+func writePacked(t *testing.T, m *cluster.Mount) *harness.Manifest {
+	const files = 60
+	manifest := harness.NewManifest()
+	must(t, os.Mkdir(m.Point+"/packed", 0o755))
+	for i := range files {
+		name, data := fmt.Sprint("packed/", i), posixcheck.Content(uint64(i), 70_000+1001*i)
+		must(t, os.WriteFile(filepath.Join(m.Point, name), data, 0o644))
+		manifest.Add(name, data)
+	}
+	harness.CommitTree(t, m.Point)
+	if puts := harness.Counters(t, m)["claudefs_client_shards_put_total"]; puts == 0 || puts > 3*files {
+		t.Errorf("%v shard puts for %d files, which take 6 each unless they are packed", puts, files)
+	}
+	return manifest
+}
+
+func checkSharedFiles(t *testing.T, released, current *cluster.Mount) {
+	const older, newer, appends = 0, 1, os.O_RDWR | os.O_APPEND
+	mounts := [2]*cluster.Mount{released, current}
+
+	records := harness.OpenShared(t, "records-"+released.Name, 17_000, mounts, bothWrite)
+	records.WriteBuffered(newer)
+	records.Write(older)
+	records.Check(older, newer)
+	records.Write(older, newer)
+	records.Check(older, newer)
+
+	log := harness.OpenShared(t, "log-"+released.Name, 100, mounts, [2]int{os.O_RDONLY, appends})
+	for range 3 {
+		log.WriteBuffered(newer)
+		log.Check(older)
+	}
+
+	// The older mount starts to append while the newer one has buffered lines.
+	log.WriteBuffered(newer)
+	log.Open(older, appends)
+	log.Write(older, newer)
+	log.Check(older, newer)
+}
