@@ -51,17 +51,6 @@ func (c *Client) locateDevice(ctx context.Context, id cfs.DeviceID) (*conn.State
 	return s, n, err
 }
 
-// callNode asks one server to execute a verb. A rejection names the node instead of the request.
-func (c *Client) callNode(ctx context.Context, n cfs.Node, verb wire.Verb, req *wirepb.Admin) (*wirepb.AdminReply, error) {
-	req.Verb = uint32(verb)
-	reply := &wirepb.AdminReply{}
-	err := c.conn().Call(ctx, n.Addr, wire.OpAdmin, req, reply)
-	if conn.IsRemote(err) {
-		err = cfs.E(fmt.Sprintf("node %d", n.ID), cfs.KindOf(err), conn.Cause(err))
-	}
-	return reply, err
-}
-
 func checkDevicePath(name string) error {
 	if !path.IsAbs(name) || !utf8.ValidString(name) {
 		return cfs.Errorf("", cfs.Usage, "invalid path %q: want an absolute path on the server, in valid UTF-8", name)
@@ -116,7 +105,7 @@ func (c *Client) AddDevice(ctx context.Context, node cfs.NodeID, path string, op
 
 // attach makes a server use a device. It returns the new ID, and a clause that reports it.
 func (c *Client) attach(ctx context.Context, n cfs.Node, path string, force bool) (cfs.DeviceID, string, error) {
-	reply, err := c.callNode(ctx, n, wire.VerbDeviceAdd, &wirepb.Admin{Path: path, Force: force})
+	reply, err := c.conn().AdminNode(ctx, n, wire.VerbDeviceAdd, &wirepb.Admin{Path: path, Force: force})
 	if err != nil {
 		return 0, "", err
 	}
@@ -234,7 +223,7 @@ func (c *Client) stoppedReclaim(ctx context.Context, id cfs.DeviceID) (cfs.Node,
 func (c *Client) ResumeReclaim(ctx context.Context, id cfs.DeviceID) (*DeviceChange, error) {
 	n, _, err := c.stoppedReclaim(ctx, id)
 	if err == nil {
-		_, err = c.callNode(ctx, n, wire.VerbReconcile, &wirepb.Admin{Device: uint32(id), Force: true})
+		_, err = c.conn().AdminNode(ctx, n, wire.VerbReconcile, &wirepb.Admin{Device: uint32(id), Force: true})
 	}
 	if err != nil {
 		return nil, err

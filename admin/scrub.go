@@ -91,7 +91,7 @@ func scrubReports(servers []conn.Inspection, id cfs.DeviceID) map[cfs.DeviceID]*
 
 // startScrub requests a pass. A server that is already scrubbing starts it afterwards.
 func (c *Client) startScrub(ctx context.Context, n cfs.Node, id cfs.DeviceID) error {
-	_, err := c.callNode(ctx, n, wire.VerbScrub, &wirepb.Admin{Device: uint32(id)})
+	_, err := c.conn().AdminNode(ctx, n, wire.VerbScrub, &wirepb.Admin{Device: uint32(id)})
 	return err
 }
 

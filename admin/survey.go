@@ -3,14 +3,10 @@ package admin
 import (
 	"context"
 	"slices"
-	"time"
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
 )
-
-// quorumTimeout limits the query that checks whether a leader still has a quorum.
-const quorumTimeout = 2 * time.Second
 
 // survey holds the responses from which a Status is computed.
 type survey struct {
@@ -29,7 +25,7 @@ func (c *Client) survey(ctx context.Context) (*survey, error) {
 		return nil, err
 	}
 	v := &survey{State: s, servers: servers}
-	if up, voters := v.reachableVoters(); up <= voters/2 && !(s.FromLeader && c.hasQuorum(ctx)) {
+	if up, voters := v.reachableVoters(); up <= voters/2 && !(s.FromLeader && c.conn().HasQuorum(ctx)) {
 		s.FromLeader, s.Reply.LeaderId, s.Reply.LeaderAddr = false, 0, ""
 	}
 	if s.FromLeader {
@@ -64,18 +60,6 @@ func (c *Client) inspectAll(ctx context.Context) (*conn.State, []conn.Inspection
 		}
 	}
 	return s, servers, denied
-}
-
-// hasQuorum reports whether the leader still reaches a majority, although this client does not. It
-// waits first, because a leader that was just cut off still serves reads under its lease.
-func (c *Client) hasQuorum(ctx context.Context) bool {
-	if conn.Sleep(ctx, c.conn().Config().SettleTime) != nil {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, quorumTimeout)
-	defer cancel()
-	_, err := c.conn().Map(ctx)
-	return err == nil
 }
 
 // reachableVoters returns how many voters responded, and how many there are.
