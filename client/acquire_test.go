@@ -2,6 +2,8 @@ package client_test
 
 import (
 	"fmt"
+	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -179,6 +181,80 @@ func TestSharedDirectoryCosts(t *testing.T) {
 		leases := client.ExclusiveLeases(clients[0]) + client.ExclusiveLeases(clients[1])
 		if commands() > files*11/10 || queries(cfs.QueryReadDir) > 0 || leases > 2 {
 			t.Errorf("%d commands and %d listings for %d files; %d leases are held", commands(), queries(cfs.QueryReadDir), files, leases)
+		}
+	})
+}
+
+func TestLazyDirTimes(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl, ctx := newCluster(t, oneDevice), t.Context()
+		dir := cl.existing(t, "shared", cfs.ModeDir|0o777)
+		lazy := func(cfg *client.Config) { cfg.LazyDirTimes = true }
+		clients := []*client.Client{cl.mount(t, writeBehind, lazy), cl.mount(t, writeBehind, lazy)}
+		exact, made := cl.mount(t), 0
+		createOnBoth := func() {
+			for _, c := range clients {
+				made++
+				_, err := c.GetAttr(ctx, dir) // as the kernel does
+				must(t, err)
+				untar(t, c, dir, fmt.Sprint(made), nil)
+			}
+		}
+		wantCurrent := func(c *client.Client, when string) {
+			t.Helper()
+			if a, err := c.GetAttr(ctx, dir); err != nil || a != cl.attr(dir) {
+				t.Errorf("%s: %+v, %v; want %+v", when, a, err, cl.attr(dir))
+			}
+		}
+		queries := cl.countQueries()
+		for range 100 {
+			createOnBoth()
+		}
+		if n := queries(cfs.QueryGetAttr) + queries(cfs.QueryReadDir) + cl.recalls.count(wire.RecallAttr); n > 12 {
+			t.Errorf("%d queries and recalls for %d creates", n, made)
+		}
+		wantCurrent(exact, "without the option")
+		createOnBoth()
+		wantCurrent(exact, "without the option, from its cache")
+		time.Sleep(600 * time.Millisecond)
+		wantCurrent(clients[0], "later")
+
+		createOnBoth()
+		start := time.Now()
+		_, err := clients[1].SetAttr(ctx, me, dir, cfs.SetMode, cfs.Attr{Mode: 0o775})
+		if must(t, err); time.Since(start) > 100*time.Millisecond {
+			t.Error("chmod has waited for the lazy recall")
+		}
+		wantCurrent(clients[0], "after chmod")
+		createOnBoth()
+		if n := len(names(t, clients[0], dir)); n != made {
+			t.Errorf("%d of %d names", n, made)
+		}
+	})
+}
+
+func TestExclusiveCreateHasOneWinner(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const files = 20
+		cl := newCluster(t, oneDevice)
+		dir := cl.existing(t, "shared", cfs.ModeDir|0o777)
+		var clients []*client.Client
+		for i := range 8 {
+			clients = append(clients, cl.mount(t, writeBehind, func(cfg *client.Config) { cfg.LazyDirTimes = i%2 == 0 }))
+		}
+		var wins atomic.Int32
+		var wg sync.WaitGroup
+		for _, c := range clients {
+			wg.Go(func() {
+				for i := range files {
+					if _, err := c.Create(t.Context(), me, dir, fmt.Sprint(i), cfs.ModeRegular|0o644, 0, "", true); err == nil {
+						wins.Add(1)
+					}
+				}
+			})
+		}
+		if wg.Wait(); wins.Load() != files || len(names(t, clients[0], dir)) != files {
+			t.Errorf("%d winners for %d names", wins.Load(), files)
 		}
 	})
 }

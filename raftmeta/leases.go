@@ -92,6 +92,12 @@ func (l *leases) beat(id cfs.SessionID, epoch uint64, opens []uint64, written in
 	return now, ok
 }
 
+func (l *leases) setLazyTimes(id cfs.SessionID, lazy bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.t.SetLazyTimes(id, lazy)
+}
+
 // suspend suspends a session in the table, and returns the record for the log.
 func (l *leases) suspend(id cfs.SessionID) (s fsm.Suspension) {
 	l.mu.Lock()
@@ -293,6 +299,9 @@ func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*chang
 		return nil, nil, err
 	}
 	ch.Owner = namesOwned(c)
+	if op := &c.Ops[0]; len(c.Ops) == 1 && (op.Kind == cfs.OpUnlink || op.Kind == cfs.OpCreate && !op.Attr.IsDir()) {
+		ch.TimesOnly = op.Dir
+	}
 	l.mu.Lock()
 	l.t.Begin(&ch.Change, c.Session, look, keys, l.now())
 	ch.claimRangesLocked()

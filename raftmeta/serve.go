@@ -190,6 +190,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		if !known {
 			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
 		}
+		ls.leases.setLazyTimes(id, m.LazyDirTimes)
 		if m.Gateway != nil {
 			if err := ls.recordGateway(id, m.Gateway, r.Peer); err != nil {
 				return wire.Response{}, err

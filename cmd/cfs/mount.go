@@ -117,6 +117,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.BoolVar(&f.Takeover, "takeover", false, "replace the daemon of the mount at MOUNTPOINT and inherit its flags; the mount must use --transport dev")
 	addTransport(fl, &f.Transport)
 	fl.StringVar(&f.coherence, "coherence", mountd.CloseToOpen, "data consistency between mounts: "+mountd.CloseToOpen+", or "+mountd.Strict+" as on a local disk")
+	fl.BoolVar(&f.LazyDirTimes, "lazy-dir-times", false, "let the times of a directory lag by up to 1 s while this mount and others change it")
 	f.trace = true
 	fl.Var(&f.trace, "trace", "record operation latencies for \"cfs admin trace\"")
 	f.ReadMemory = clientcmd.DefaultReadMemory()

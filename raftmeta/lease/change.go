@@ -13,6 +13,8 @@ type Change struct {
 	// Owner is set before Begin where the session owns all directories whose names it changes: who waits for
 	// those names waits for its surrender, and nobody else can change them before.
 	Owner bool
+	// TimesOnly is set before Begin to a directory whose attributes stay, apart from its times.
+	TimesOnly cfs.Ino
 
 	session cfs.SessionID
 	look    bool // it looks behind its names
@@ -117,6 +119,9 @@ func (t *Table) add(c *Change, k Key, now time.Duration) {
 	}
 	e.mark = c
 	c.keys = append(c.keys, e)
+	if c.changesOnlyTimes(k) {
+		e.timesOnly++
+	}
 	if e.pending++; e.pending == 1 {
 		e.changer = c.session
 	} else if e.changer != c.session {
@@ -136,6 +141,8 @@ func (t *Table) add(c *Change, k Key, now time.Duration) {
 			t.lapse(h.s) // takes h out, and perhaps others: look from the start
 			i = 0
 			continue
+		case c.changesOnlyTimes(k) && now < h.lazyUntil:
+			t.recallLazily(h, now)
 		default:
 			t.recall(h.s, k, &c.Wait, now)
 		}
@@ -177,6 +184,9 @@ func (t *Table) End(c *Change) {
 		}
 		if e.taker == c {
 			e.taker = nil
+		}
+		if c.changesOnlyTimes(e.key) {
+			e.timesOnly--
 		}
 		if e.pending--; e.pending == 0 {
 			e.changer = 0
@@ -227,7 +237,7 @@ type granted struct {
 // bound is met.
 func (t *Table) Register(g *Grant, id cfs.SessionID, epoch uint64, now time.Duration, keys ...Key) bool {
 	s := t.sessions[id]
-	if g.bad || s == nil || !s.adopted || epoch != s.epoch || now >= s.deadline || t.changing(id, keys) || !t.room(s, len(keys), now) {
+	if g.bad || s == nil || !s.adopted || epoch != s.epoch || now >= s.deadline || t.changing(s, keys) || !t.room(s, len(keys), now) {
 		g.bad = true
 		t.Stats.Refused++
 		return false
@@ -252,9 +262,9 @@ func (t *Table) Register(g *Grant, id cfs.SessionID, epoch uint64, now time.Dura
 func (g *Grant) Made() bool { return len(g.holds) > 0 }
 
 // changing reports whether one of the keys is being changed, by a command or under another session's range lease.
-func (t *Table) changing(id cfs.SessionID, keys []Key) bool {
+func (t *Table) changing(s *session, keys []Key) bool {
 	for _, k := range keys {
-		if e := t.keys[k]; e != nil && e.pending > 0 || t.Ranges.heldByOther(id, k.Ino) {
+		if e := t.keys[k]; e != nil && e.pending > 0 || t.Ranges.heldByOther(s.id, k.Ino) || s.isAnswering(k) {
 			return true
 		}
 	}
@@ -349,7 +359,8 @@ func (t *Table) Earn(c *Change, inodes []cfs.Ino, now time.Duration) bool {
 		return false
 	}
 	for _, i := range inodes {
-		if e := t.keys[Key{Kind: Attr, Ino: i}]; e != nil && e.pending > 0 && e.changer != s.id || t.Ranges.heldByOther(s.id, i) {
+		k := Key{Kind: Attr, Ino: i}
+		if e := t.keys[k]; e != nil && e.pending > 0 && e.changer != s.id && !s.toleratesPending(e) || t.Ranges.heldByOther(s.id, i) || s.isAnswering(k) {
 			return false
 		}
 	}
@@ -360,7 +371,7 @@ func (t *Table) Earn(c *Change, inodes []cfs.Ino, now time.Duration) bool {
 		}
 	}
 	for _, i := range inodes {
-		t.tell(s, t.entry(Key{Kind: Attr, Ino: i}))
+		t.earnAttr(s, t.entry(Key{Kind: Attr, Ino: i}), now)
 	}
 	return true
 }

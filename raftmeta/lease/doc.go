@@ -55,7 +55,7 @@
 // # Invariants
 //
 // Builds with package invariants enabled check 1 and 2 at each decision, and the others
-// periodically.
+// periodically. Lazy recalls (lazytimes.go) are exempt from 1 and 2.
 //
 //  1. When a change may be proposed, no other session has a lease on its Attr, Name or List keys.
 //  2. No such lease is granted while another session changes the key, and no lease at all to a

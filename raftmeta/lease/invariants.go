@@ -34,7 +34,7 @@ func exclusiveToChange(k Kind) bool { return k == Attr || k == Name || k == List
 func (c *Change) checkRecalled() {
 	for _, e := range c.keys {
 		for _, h := range e.holders {
-			invariants.Check(h.s.id == c.session || !exclusiveToChange(e.key.Kind),
+			invariants.Check(h.s.id == c.session || c.changesOnlyTimes(e.key) && h.lazyUntil != 0 || !exclusiveToChange(e.key.Kind),
 				"lease table: (1) session %d changes %v, which is leased to session %d", c.session, e.key, h.s.id)
 		}
 	}
@@ -45,7 +45,7 @@ func checkGrant(s *session, e *entry) {
 	invariants.Check(s.adopted, "lease table: (2) session %d gets %v before it has adopted its epoch", s.id, e.key)
 	// changer stays zero after changes of two sessions have overlapped, even if only one remains.
 	own := e.changer == s.id || e.changer == 0 && e.pending == 1
-	invariants.Check(e.pending == 0 || own || !exclusiveToChange(e.key.Kind),
+	invariants.Check(e.pending == 0 || own || s.toleratesPending(e) || !exclusiveToChange(e.key.Kind),
 		"lease table: (2) session %d gets %v during another session's change", s.id, e.key)
 }
 

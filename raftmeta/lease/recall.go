@@ -19,6 +19,7 @@ type Recall struct {
 	s      *session
 	at     time.Duration // when it was made
 	sent   time.Duration // when last
+	lazyAt time.Duration // if set, it outlasts its waiters, and without any is not sent earlier
 	isSent bool
 	seq    uint64 // what the session opened since is not meant
 	making int    // changes under way that make holds of it: it is not told before they end
@@ -113,6 +114,9 @@ func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
 	}
 	if w == nil {
 		return r
+	}
+	if r.lazyAt != 0 {
+		s.wake()
 	}
 	if r.Held && len(r.waits) == 0 {
 		t.anew(r) // an answer that is on its way is older than the question
@@ -237,7 +241,7 @@ func (t *Table) Cancel(w *Wait) {
 		r.waits = remove(r.waits, w)
 		if len(r.waits) == 0 {
 			t.unasked(r)
-			if !r.Held {
+			if !r.Held && r.lazyAt == 0 {
 				t.done(r)
 			}
 		}
@@ -363,7 +367,13 @@ func (t *Table) Due(id cfs.SessionID, out []Recall, limit int, now time.Duration
 		if r.making > 0 { // a release would come before the hold
 			continue
 		}
-		if again := r.sent + t.cfg.AskAgain; r.isSent && now < again {
+		var again time.Duration
+		if r.isSent {
+			again = r.sent + t.cfg.AskAgain
+		} else if len(r.waits) == 0 {
+			again = r.lazyAt
+		}
+		if now < again {
 			if next == 0 || again < next {
 				next = again
 			}

@@ -113,18 +113,20 @@ type session struct {
 	readsSnapshots bool
 	suspended      bool // see Suspend
 	openList       openList
+	lazyTimes      bool
 }
 
 // entry is a key that somebody holds or changes.
 type entry struct {
-	key     Key
-	holders []*hold
-	pending int           // changes
-	changer cfs.SessionID // whose all of them are; 0 where there are several
-	queue   []*Change     // of a Name: in order of arrival
-	openers []*Wait       // of an Open: queries that wait for the changes to end
-	mark    *Change       // the last that was added
-	taker   *Change       // of an Attr: it acquires the directory
+	key       Key
+	holders   []*hold
+	pending   int           // changes
+	timesOnly int           // those of them that change only its times
+	changer   cfs.SessionID // whose all of them are; 0 where there are several
+	queue     []*Change     // of a Name: in order of arrival
+	openers   []*Wait       // of an Open: queries that wait for the changes to end
+	mark      *Change       // the last that was added
+	taker     *Change       // of an Attr: it acquires the directory
 }
 
 // hold is a session's lease of a key, or its open inode.
@@ -137,6 +139,8 @@ type hold struct {
 	told bool // the session may know of it
 
 	writes bool // of an Open: the session may write to it
+
+	lazyUntil time.Duration // see lazytimes.go
 }
 
 // NewTable makes an empty table.

@@ -5394,6 +5394,7 @@ type Heartbeat struct {
 	Keys              *KeyReport             `protobuf:"bytes,14,opt,name=keys,proto3" json:"keys,omitempty"`                                                       // from a server
 	MetadataDiskBytes uint64                 `protobuf:"varint,15,opt,name=metadata_disk_bytes,json=metadataDiskBytes,proto3" json:"metadata_disk_bytes,omitempty"` // size of the disk under a server's replica
 	Unreachable       []uint32               `protobuf:"varint,16,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`                                 // from a client: the nodes that it cannot reach
+	LazyDirTimes      bool                   `protobuf:"varint,17,opt,name=lazy_dir_times,json=lazyDirTimes,proto3" json:"lazy_dir_times,omitempty"`                // the session accepts late recalls of the times of directories that it changes
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -5538,6 +5539,13 @@ func (x *Heartbeat) GetUnreachable() []uint32 {
 		return x.Unreachable
 	}
 	return nil
+}
+
+func (x *Heartbeat) GetLazyDirTimes() bool {
+	if x != nil {
+		return x.LazyDirTimes
+	}
+	return false
 }
 
 // Gateway describes a protocol gateway. The leader fills in session and name.
@@ -9899,7 +9907,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xd8\x04\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xfe\x04\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -9918,7 +9926,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\agateway\x18\r \x01(\v2\x16.claudefs.wire.GatewayR\agateway\x12,\n" +
 	"\x04keys\x18\x0e \x01(\v2\x18.claudefs.wire.KeyReportR\x04keys\x12.\n" +
 	"\x13metadata_disk_bytes\x18\x0f \x01(\x04R\x11metadataDiskBytes\x12 \n" +
-	"\vunreachable\x18\x10 \x03(\rR\vunreachable\"\x8a\x01\n" +
+	"\vunreachable\x18\x10 \x03(\rR\vunreachable\x12$\n" +
+	"\x0elazy_dir_times\x18\x11 \x01(\bR\flazyDirTimes\"\x8a\x01\n" +
 	"\aGateway\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +

@@ -31,10 +31,11 @@ type Config struct {
 
 	CacheTTL     time.Duration // of the kernel's attributes and entries
 	SyncNames    bool          // commit each namespace operation before it returns
-	NoHedge      bool          // disable hedged reads
-	ReadMemory   units.Bytes   // the size of the stripe cache
-	RequestBytes int           // the memory limit of the kernel's requests in flight
-	RecoveryDir  string        // for data that can no longer be committed; empty for none
+	LazyDirTimes bool
+	NoHedge      bool        // disable hedged reads
+	ReadMemory   units.Bytes // the size of the stripe cache
+	RequestBytes int         // the memory limit of the kernel's requests in flight
+	RecoveryDir  string      // for data that can no longer be committed; empty for none
 
 	CacheDir         string // for whole files; empty for none
 	CacheSize        units.Bytes

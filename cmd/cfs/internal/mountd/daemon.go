@@ -115,7 +115,7 @@ func (d *Daemon) connect(ctx context.Context, resume []byte) error {
 		Servers: d.cfg.Servers, ClusterID: d.cfg.ClusterID, TLS: identity.TLS(d.cfg.Store), Resume: resume,
 		Name: pki.ThisMachine() + ":" + d.point, CacheTTL: d.cfg.CacheTTL, Strict: o.Strict,
 		MemoryBytes: clientcmd.DirtyBytes(), ReadBytes: int64(d.cfg.ReadMemory),
-		NoAtime: o.NoAtime || o.ReadOnly, WriteBehind: !d.cfg.SyncNames && !o.Sync && !o.DirSync,
+		LazyDirTimes: d.cfg.LazyDirTimes, NoAtime: o.NoAtime || o.ReadOnly, WriteBehind: !d.cfg.SyncNames && !o.Sync && !o.DirSync,
 		NoHedge: d.cfg.NoHedge, BlockThreads: true, RecoveryDir: d.cfg.RecoveryDir,
 		Logger: d.log.With("part", "client"), WireMetrics: wire.NewMetrics(d.reg), Traces: d.cfg.Traces,
 	})
