@@ -45,7 +45,7 @@ func newPacks(s *site) *packs {
 
 func startPacks(ctx context.Context, r *run) func(*mount) {
 	w := newPacks(r.sites[0])
-	r.repeat(ctx, 3*time.Second, w.step)
+	r.repeat(ctx, 4*time.Second, w.step)
 	return func(m *mount) {
 		for _, f := range w.live {
 			r.must(f.check(within(settleTimeout), m))

@@ -82,6 +82,10 @@ func randomPlan(seed uint64) plan {
 			p.Bandwidth = pick[uint64](rng, 0, 1<<20)
 		}
 	}
+	p.WriteThrough = rng.IntN(5) == 0
+	if len(p.Workloads) > 1 && !p.Restripe && rng.IntN(4) > 0 { // Nothing would repack its files.
+		p.Workloads = slices.DeleteFunc(p.Workloads, func(name string) bool { return name == "packs" })
+	}
 	return p
 }
 

@@ -46,6 +46,9 @@ func newSite(r *run, name string, l layout) *site {
 		opt.DeviceBytes = l.smallDeviceBytes()
 	}
 	s.Cluster = testcluster.New(r.t, opt)
+	if r.WriteThrough {
+		r.must(s.Admin.SetSharedWrites(within(callTimeout), "immediate"))
+	}
 	if r.has("change voters") {
 		_, err := s.Join(within(callTimeout))
 		r.must(err)
