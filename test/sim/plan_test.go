@@ -70,8 +70,8 @@ func randomPlan(seed uint64) plan {
 	for _, on := range []*bool{&p.TLS, &p.Encrypt, &p.WriteBehind, &p.Restripe, &p.Scrub, &p.ShortLog, &p.SmallDisk} {
 		*on = rng.IntN(2) == 0
 	}
-	if len(p.Workloads) > 1 && rng.IntN(3) > 0 { // It costs as much as all others together.
-		p.Workloads = slices.DeleteFunc(p.Workloads, func(name string) bool { return name == "fill" })
+	if rng.IntN(3) > 0 { // It costs as much as all others together.
+		p.leaveOut("fill")
 	}
 	p.Restripe = p.Restripe || p.has("fill") // Otherwise overwritten data keeps a small site full.
 	if rng.IntN(3) == 0 {
@@ -83,10 +83,21 @@ func randomPlan(seed uint64) plan {
 		}
 	}
 	p.WriteThrough = rng.IntN(5) == 0
-	if len(p.Workloads) > 1 && !p.Restripe && rng.IntN(4) > 0 { // Nothing would repack its files.
-		p.Workloads = slices.DeleteFunc(p.Workloads, func(name string) bool { return name == "packs" })
+	if !p.Restripe && rng.IntN(4) > 0 { // Nothing would repack its files.
+		p.leaveOut("packs")
+	}
+	if rng.IntN(5) < 2 { // They would add a quarter to the cost of a search.
+		p.leaveOut("packs")
+		p.leaveOut("ranges")
 	}
 	return p
+}
+
+// leaveOut removes a workload, unless it is the only one.
+func (p *plan) leaveOut(workload string) {
+	if len(p.Workloads) > 1 {
+		p.Workloads = slices.DeleteFunc(p.Workloads, func(name string) bool { return name == workload })
+	}
 }
 
 // has reports whether the plan includes a workload, a command or a random fault.
