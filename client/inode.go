@@ -308,6 +308,11 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 	} else {
 		k = n.chunkFor(off, off+uint64(len(p)), limit)
 	}
+	if k != nil && at.atEnd && !at.begun && len(p) <= limit && k.n+len(p) > limit {
+		// An append stays in one chunk. Otherwise a recall could let another client's come between its parts.
+		n.fullEnd, k = k.end(), nil
+		n.sealLocked(anyChunk)
+	}
 	// Data of an earlier session is lost with it, so its chunks take no more.
 	fresh := k == nil || k.sess != sess || k.ranged != at.ranged
 	start, reserved := off, uint64(0)

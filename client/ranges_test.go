@@ -162,3 +162,27 @@ func TestStrictClientsCommitSharedWrites(t *testing.T) {
 		}
 	})
 }
+
+// A recall while an append waits for memory must not let another append into its middle.
+func TestRecallDoesNotSplitAnAppend(t *testing.T) {
+	testkit.Bulk(t)
+	inBubble(t, func(t *testing.T) {
+		const record = 1_000_000 // The fifth would cross the end of a stripe.
+		cl := newCluster(t, sixDevices).withoutHooks()
+		c, f := sharedWriters(t, cl, unix.O_WRONLY|unix.O_APPEND, unix.O_RDONLY)
+		data := randomBytes(1, 1+5*record)
+		write(t, f[0], data[:1], 0)
+		writeIn(t, f[0], data[1:1+4*record], 0, record)
+		client.AddBufferedBytes(c[0], client.DefaultMemoryBytes)
+		done := make(chan error)
+		go func() {
+			_, err := f[0].Write(t.Context(), data[1+4*record:], 0)
+			done <- err
+		}()
+		time.Sleep(time.Millisecond)
+		write(t, open(t, c[1], "f", unix.O_WRONLY|unix.O_APPEND), []byte("other"), 0)
+		client.AddBufferedBytes(c[0], -client.DefaultMemoryBytes)
+		must(t, <-done)
+		check(t, c[1], "f", slices.Insert(data, 1+4*record, []byte("other")...))
+	})
+}
