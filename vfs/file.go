@@ -174,7 +174,11 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off uint64) (int, error) {
 		return 0, err
 	}
 	if f.cred.UID != 0 && !f.unprivileged.Load() {
-		a, err := f.file.Attr(ctx)
+		a := cfs.Attr{Ino: f.ino}
+		setID, err := f.fs.c.HasSetID(ctx, f.ino) // Attr would recall other writers' range leases.
+		if setID {
+			a, err = f.file.Attr(ctx)
+		}
 		if err == nil {
 			err = f.fs.dropPrivileges(ctx, f.cred, &a)
 		}
