@@ -20,6 +20,8 @@ const (
 	maxKernelTTL = time.Second
 	// intoKernel is what an answer may need, once it is given, to get into the kernel's caches.
 	intoKernel = 5 * time.Millisecond
+	// After longestReply, an inode that the kernel does not know has been evicted, and is not in a reply in flight.
+	longestReply = 200 * time.Millisecond
 	// maxForgetting bounds the notifications that wait for pages at a time: each has a thread.
 	maxForgetting = 64
 	// unsureFor is how long after a recall the pages that a read without a lease has filled are looked at again: the change may
@@ -127,7 +129,7 @@ func (k *caches) forgetInode(i cfs.Ino) {
 	k.forgetting <- struct{}{}
 	defer func() { <-k.forgetting }()
 	err := k.dropInode(i)
-	if errors.Is(err, unix.ENOENT) && k.inodes.has(i) {
+	if errors.Is(err, unix.ENOENT) && k.inodes.has(i, longestReply) {
 		// The answer that makes the kernel know it may be on its way. Where it is known this is not done twice: each time the
 		// kernel ignores the answer to what it is just asking, and goes on with what it had before.
 		time.Sleep(intoKernel)
@@ -259,8 +261,8 @@ const (
 type recent struct {
 	shard [recentShards]struct {
 		sync.Mutex
-		young, old map[cfs.Ino]struct{}
-		turned     time.Time // when young began
+		young, old map[cfs.Ino]time.Time // when each was last noted
+		turned     time.Time             // when young began
 	}
 }
 
@@ -269,30 +271,26 @@ func (r *recent) note(i cfs.Ino) bool {
 	s := &r.shard[uint64(i)%recentShards]
 	s.Lock()
 	defer s.Unlock()
-	if now := time.Now(); now.Sub(s.turned) >= maxKernelTTL {
+	now := time.Now()
+	if now.Sub(s.turned) >= maxKernelTTL {
 		if s.old = s.young; now.Sub(s.turned) >= 2*maxKernelTTL {
 			s.old = nil
 		}
-		s.young, s.turned = make(map[cfs.Ino]struct{}), now
+		s.young, s.turned = make(map[cfs.Ino]time.Time), now
 	}
-	if _, known := s.young[i]; known {
-		return true
-	}
-	if len(s.young) >= maxRecent {
+	if _, known := s.young[i]; !known && len(s.young) >= maxRecent {
 		return false
 	}
-	s.young[i] = struct{}{}
+	s.young[i] = now
 	return true
 }
 
-// has reports an inode that was noted.
-func (r *recent) has(i cfs.Ino) bool {
+// has reports whether an inode was noted within some time.
+func (r *recent) has(i cfs.Ino, within time.Duration) bool {
 	s := &r.shard[uint64(i)%recentShards]
 	s.Lock()
 	defer s.Unlock()
-	_, young := s.young[i]
-	_, old := s.old[i]
-	return young || old
+	return min(time.Since(s.young[i]), time.Since(s.old[i])) < within
 }
 
 // each calls fn with all that were noted.

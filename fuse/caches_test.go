@@ -127,7 +127,7 @@ func TestMountsBelowStay(t *testing.T) {
 // TestRecent: what was noted is known, and there is a bound.
 func TestRecent(t *testing.T) {
 	r := &recent{}
-	if r.has(5) || !r.note(5) || !r.has(5) {
+	if r.has(5, time.Hour) || !r.note(5) || !r.has(5, time.Hour) || r.has(5, 0) {
 		t.Error("has does not follow note")
 	}
 	for at := range r.shard { // one generation, however slow the machine
