@@ -3,6 +3,7 @@ package session
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -149,10 +150,10 @@ func (m *Manager) watchOnce(st *LeaseState, acks []*wirepb.Ack) error {
 		return err
 	}
 	m.noteEpoch(st.LeaseGen, reply.Epoch)
-	for _, r := range reply.Recalls {
-		if m.Leases.claim(reply.Epoch, r.Id) {
-			m.hooks.Recall(reply.Epoch, r)
-		}
+	claimed := slices.DeleteFunc(reply.Recalls, func(r *wirepb.Recall) bool { return !m.Leases.claim(reply.Epoch, r.Id) })
+	m.Leases.answerTogether(len(claimed))
+	for _, r := range claimed {
+		m.hooks.Recall(reply.Epoch, r)
 	}
 	return nil
 }

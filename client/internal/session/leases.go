@@ -203,6 +203,18 @@ func (l *Leases) Acknowledge(epoch uint64, a *wirepb.Ack) {
 	}
 }
 
+// answerTogether lets the acknowledgements of n recalls that have just been claimed share a Watch,
+// unless they would wait for older ones. One change often recalls several leases, and needs them
+// all.
+func (l *Leases) answerTogether(n int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if n > 1 && len(l.serving) == n && len(l.acks) == 0 && !l.batched {
+		l.batched = true
+		time.AfterFunc(ackDelay, l.endBatch)
+	}
+}
+
 func (l *Leases) endBatch() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
