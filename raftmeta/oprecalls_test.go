@@ -47,7 +47,7 @@ func newRecallFixture(t *testing.T) *recallFixture {
 func (f *recallFixture) pair() {
 	session := f.session
 	f.session = 0
-	f.apply(cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelReplication})
+	f.apply(cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.MaxLevel})
 	f.apply(cfs.Op{Kind: cfs.OpReap})
 	f.apply(cfs.Op{Kind: cfs.OpSetReplication, Value: repl.Encode(&repl.Config{Revision: 1, Pairing: 1})})
 	f.session = session
