@@ -47,7 +47,7 @@ func newRecallFixture(t *testing.T) *recallFixture {
 func (f *recallFixture) pair() {
 	session := f.session
 	f.session = 0
-	f.apply(cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.MaxLevel})
+	f.apply(cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelReplication})
 	f.apply(cfs.Op{Kind: cfs.OpReap})
 	f.apply(cfs.Op{Kind: cfs.OpSetReplication, Value: repl.Encode(&repl.Config{Revision: 1, Pairing: 1})})
 	f.session = session
@@ -144,6 +144,8 @@ func TestOperationsRecallWhatTheyChange(t *testing.T) {
 			f := newRecallFixture(t)
 			if kind.MinLevel() == cfs.LevelReplication {
 				f.pair()
+			} else if kind.MinLevel() > cfs.LevelReplication {
+				f.apply(cfs.Op{Kind: cfs.OpSetLevel, Level: kind.MinLevel()})
 			}
 			cmd := &cfs.Command{Session: f.session, Ops: []cfs.Op{f.sample(kind)}}
 			recalled, look := changeKeys(nil, cmd)
