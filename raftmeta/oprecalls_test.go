@@ -44,10 +44,10 @@ func newRecallFixture(t *testing.T) *recallFixture {
 }
 
 // pair makes the fixture a site. The links that it already has keep the zero version.
-func (f *recallFixture) pair() {
+func (f *recallFixture) pair(level cfs.Level) {
 	session := f.session
 	f.session = 0
-	f.apply(cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.LevelReplication})
+	f.apply(cfs.Op{Kind: cfs.OpSetLevel, Level: level})
 	f.apply(cfs.Op{Kind: cfs.OpReap})
 	f.apply(cfs.Op{Kind: cfs.OpSetReplication, Value: repl.Encode(&repl.Config{Revision: 1, Pairing: 1})})
 	f.session = session
@@ -142,10 +142,8 @@ func TestOperationsRecallWhatTheyChange(t *testing.T) {
 		}
 		t.Run(kind.String(), func(t *testing.T) {
 			f := newRecallFixture(t)
-			if kind.MinLevel() == cfs.LevelReplication {
-				f.pair()
-			} else if kind.MinLevel() > cfs.LevelReplication {
-				f.apply(cfs.Op{Kind: cfs.OpSetLevel, Level: kind.MinLevel()})
+			if kind.MinLevel() >= cfs.LevelReplication {
+				f.pair(kind.MinLevel())
 			}
 			cmd := &cfs.Command{Session: f.session, Ops: []cfs.Op{f.sample(kind)}}
 			recalled, look := changeKeys(nil, cmd)
