@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // populate creates a directory with files whose names are unrelated to their inode numbers.
@@ -53,6 +54,7 @@ func readSome(t *testing.T, s *client.DirStream, after uint64, n int) (names []s
 func TestCookiesAreStable(t *testing.T) { inBubble(t, testCookiesAreStable) }
 
 func testCookiesAreStable(t *testing.T) {
+	testkit.Bulk(t)
 	cl := newCluster(t, oneDevice)
 	dir, all := cl.populate(t, 3*client.DirPage)
 	c1 := cl.mount(t, exclusiveLeases)
@@ -121,6 +123,7 @@ func testReadDirAfter(t *testing.T) {
 func TestStatAhead(t *testing.T) { inBubble(t, testStatAhead) }
 
 func testStatAhead(t *testing.T) {
+	testkit.Bulk(t)
 	const files = 6 * client.DirPage
 	cl := newCluster(t, oneDevice)
 	dir, all := cl.populate(t, files)

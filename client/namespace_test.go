@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestNamespace(t *testing.T) { inBubble(t, testNamespace) }
@@ -177,6 +178,7 @@ func TestLateAnswers(t *testing.T) {
 func TestDirPaging(t *testing.T) { inBubble(t, testDirPaging) }
 
 func testDirPaging(t *testing.T) {
+	testkit.Bulk(t)
 	cl := newCluster(t, oneDevice).withoutHooks()
 	c := cl.mount(t)
 	ctx := t.Context()

@@ -188,6 +188,7 @@ func testLastCloseReleasesReopenedOrphan(t *testing.T) {
 func TestOrphansAreReleasedInBatches(t *testing.T) { inBubble(t, testOrphansAreReleasedInBatches) }
 
 func testOrphansAreReleasedInBatches(t *testing.T) {
+	testkit.Bulk(t)
 	const files = 3000
 	cl := newCluster(t, oneDevice)
 	c := cl.mount(t)

@@ -104,7 +104,8 @@ func (p *pkg) usesHarness() bool { return p.dependsOn(modulePrefix + "test/inter
 
 // slowUnderRace reports whether the race detector adds minutes to the build or to the tests.
 func (p *pkg) slowUnderRace() bool {
-	return p.ImportPath == modulePrefix+"test/sim" || slices.ContainsFunc(slowModules, p.dependsOn)
+	return p.ImportPath == modulePrefix+"test/sim" || p.ImportPath == modulePrefix+"cmd/cfs/internal/admincmd" ||
+		slices.ContainsFunc(slowModules, p.dependsOn)
 }
 
 // needsRaceDetector reports whether the tests run concurrent product code in their own process.
