@@ -103,11 +103,17 @@ func (c *Client) commitClosed() {
 		case <-q.added:
 		}
 		var pack packer
-		for _, n := range q.gather(&c.core) {
-			open := c.inodes.isOpen(n)
+		batch := q.gather(&c.core)
+		returns := make([]bool, len(batch))
+		for i, n := range batch { // first, so that the commits start together
+			if returns[i] = n.returnAtClose.Swap(false) && !c.inodes.isOpen(n); returns[i] {
+				c.exclusive.freezeForRecall(n.ino)
+			}
+		}
+		for i, n := range batch {
 			n.mu.Lock()
 			n.scheduled = false
-			if pack.takeLocked(n, anyChunk); !open && n.freeze.isOver(time.Now()) {
+			if pack.takeLocked(n, anyChunk); returns[i] {
 				startReturnLocked(n) // in the same command
 			}
 			n.startCommitLocked()

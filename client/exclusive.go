@@ -81,9 +81,7 @@ func (e *exclusiveLeases) adopt(s *session.Session, a *cfs.Attr, parent cfs.Ino,
 	e.countHeld()
 	switch {
 	case !n.isDir:
-		if e.policy.isShared(parent, e.leases.Now()) { // Others will want it; see commitClosed.
-			n.freeze.since = n.lastUsed.Add(-keepMost)
-		}
+		n.returnAtClose.Store(e.policy.isShared(parent, e.leases.Now()))
 	case isNew:
 		e.cache.NewListing(a.Ino, parent, g.Clock)
 	default:
@@ -201,7 +199,7 @@ func (e *exclusiveLeases) age(n *inode, now time.Time) {
 	old := now.Add(-commitAfter)
 	n.ranges.returnIdleLocked(old)
 	goes := func(by time.Time) bool { return n.lease == leaseHeld && !open && n.idleLocked(by) }
-	leave := n.freezeLocked(goes(now.Add(e.frontEnd.maxTTL())) || n.scheduled && n.freeze.isOver(now), now) && goes(now)
+	leave := n.freezeLocked(goes(now.Add(e.frontEnd.maxTTL())), now) && goes(now)
 	if !leave { // the return commits everything
 		n.sealLocked(func(k *chunk) bool { return k.born.Before(old) })
 		if n.pendingAttrs.mask != 0 && n.pendingSince.Before(old) {
@@ -331,16 +329,11 @@ func (e *exclusiveLeases) freezeForRecall(i cfs.Ino) {
 	})
 }
 
-// ttlFreeze stops the front end from getting new TTLs before an exclusive lease is returned, after
-// a recall, when it is nearly idle, or when its file is new in a shared directory.
+// ttlFreeze stops the front end from getting new TTLs before an exclusive lease is returned, either
+// because of a recall or since it became nearly idle.
 type ttlFreeze struct {
 	recalled bool
 	since    time.Time
-}
-
-// isOver reports whether the TTLs are frozen, and all have run out.
-func (f ttlFreeze) isOver(now time.Time) bool {
-	return !f.since.IsZero() && now.Sub(f.since) >= keepMost
 }
 
 func (n *inode) isFrozen() bool {
@@ -362,5 +355,5 @@ func (n *inode) freezeLocked(soon bool, now time.Time) bool {
 		n.freeze.since = now
 		return false
 	}
-	return n.freeze.isOver(now)
+	return now.Sub(n.freeze.since) >= keepMost
 }

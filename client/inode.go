@@ -37,6 +37,8 @@ type inode struct {
 	// noXattrs is set from a write-behind create until an extended attribute is set or the
 	// exclusive lease ends.
 	noXattrs atomic.Bool
+	// returnAtClose is set for a file that was created in a shared directory, where others will want it.
+	returnAtClose atomic.Bool
 
 	// order is held shared while bytes are added, alone while they are added at the end, which is where the write before
 	// ends, and while an operation needs everything before it to be committed and nothing to come between.
