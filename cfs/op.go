@@ -98,6 +98,7 @@ const (
 	OpGrantInos
 	// OpAcquire gives the session the exclusive lease of a directory that is there {Ino, Exclusive: the leader has made sure
 	// that nobody else uses it}; else it does nothing. Result.Attr.Owner says who has it.
+	// With Hold, it asks for a time slice of a directory that other sessions change too.
 	OpAcquire
 	// OpSetLevel raises the cluster's feature level {Level}. A lower level is Invalid.
 	OpSetLevel

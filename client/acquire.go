@@ -35,6 +35,7 @@ type acquirePolicy struct {
 	shared    map[cfs.Ino]int64
 	large     map[cfs.Ino]int64
 	loaded    map[cfs.Ino]int64 // all times are CLOCK_BOOTTIME
+	recalls   map[cfs.Ino]int   // being served
 	loading   atomic.Bool
 }
 
@@ -53,11 +54,30 @@ func recordTime(m *map[cfs.Ino]int64, dir cfs.Ino, now int64, within time.Durati
 	return known && now-at < int64(within)
 }
 
-// noteRecall records that another client has needed a directory.
-func (a *acquirePolicy) noteRecall(dir cfs.Ino, now int64) {
+// beginRecall records that another client needs an inode, and that the recall is being served until
+// end is called.
+func (a *acquirePolicy) beginRecall(i cfs.Ino, now int64) (end func()) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	recordTime(&a.contested, dir, now, contestedFor)
+	recordTime(&a.contested, i, now, contestedFor)
+	if a.recalls == nil {
+		a.recalls = map[cfs.Ino]int{}
+	}
+	a.recalls[i]++
+	return func() {
+		a.mu.Lock()
+		defer a.mu.Unlock()
+		if a.recalls[i]--; a.recalls[i] == 0 {
+			delete(a.recalls, i)
+		}
+	}
+}
+
+// isRecalled reports whether a recall is being served. Its command could return a new lease too.
+func (a *acquirePolicy) isRecalled(dir cfs.Ino) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.recalls[dir] > 0
 }
 
 // noteForeignChange records that another client changes an inode. That matters if it is a directory that
@@ -89,19 +109,23 @@ func (a *acquirePolicy) noteChange(dir cfs.Ino, now int64) (free, again bool) {
 
 // mayAcquire reports whether to acquire the directory that op changes. That pays if the next changes
 // can be made in memory: all entries are cached, or cached entries are being removed one after another.
-// If the directory is changed repeatedly and its entries are not cached, mayAcquire reads them.
-func (wb *writeBehind) mayAcquire(ctx context.Context, op *cfs.Op) bool {
+// If the directory is changed repeatedly and its entries are not cached, mayAcquire reads them. If
+// others change it too, the request is for a time slice, and the leader judges whether that pays.
+func (wb *writeBehind) mayAcquire(ctx context.Context, op *cfs.Op) (acquire, slice bool) {
 	dir := op.Dir
 	// Every client uses the root.
-	if !wb.cfg.WriteBehind || dir == cfs.RootIno || !wb.exclusive.mayHold(cfs.ModeDir) || wb.exclusive.isCrowded() {
-		return false
+	if !wb.cfg.WriteBehind || op.Kind == cfs.OpRename || dir == cfs.RootIno || !wb.exclusive.mayHold(cfs.ModeDir) || wb.exclusive.isCrowded() {
+		return false, false
 	}
-	if n := wb.inodes.find(dir); n != nil && n.leaseOutstanding() {
-		return false
+	if n := wb.inodes.find(dir); n != nil && n.leaseOutstanding() || wb.policy.isRecalled(dir) {
+		return false, false
 	}
 	free, again := wb.policy.noteChange(dir, wb.leases.Now())
+	if wb.policy.isShared(dir, wb.leases.Now()) {
+		return !wb.cfg.LazyDirTimes, true
+	}
 	removed, _ := wb.cache.Listed(dir, op.Name, wb.leases.State().LeaseGen, false)
-	return free && (wb.local.hasListing(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || wb.loadListing(ctx, dir)))
+	return free && (wb.local.hasListing(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || wb.loadListing(ctx, dir))), false
 }
 
 // loadListing reads entries of a directory, and reports whether all are cached. Of a large directory, each

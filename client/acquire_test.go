@@ -1,6 +1,7 @@
 package client_test
 
 import (
+	"errors"
 	"fmt"
 	"sync"
 	"sync/atomic"
@@ -181,6 +182,37 @@ func TestSharedDirectoryCosts(t *testing.T) {
 		leases := client.ExclusiveLeases(clients[0]) + client.ExclusiveLeases(clients[1])
 		if commands() > files*11/10 || queries(cfs.QueryReadDir) > 0 || leases > 2 {
 			t.Errorf("%d commands and %d listings for %d files; %d leases are held", commands(), queries(cfs.QueryReadDir), files, leases)
+		}
+	})
+}
+
+func TestBusyClientsBatchChangesInOneDirectory(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const files = 400
+		cl, ctx := newCluster(t, oneDevice), t.Context()
+		dir := cl.existing(t, "shared", cfs.ModeDir|0o777)
+		clients := []*client.Client{cl.mount(t, writeBehind), cl.mount(t, writeBehind)}
+		_, commands := cl.countCommands()
+		var wg sync.WaitGroup
+		for rank, c := range clients {
+			wg.Go(func() {
+				for i := range files {
+					name, before := fmt.Sprint(rank, "-", i), commands()
+					_, errDir := c.GetAttr(ctx, dir)
+					_, errLookup := c.Lookup(ctx, dir, name)
+					_, err := c.Create(ctx, cfs.Cred{}, dir, name, cfs.ModeRegular|0o644, 0, "", true)
+					if errDir != nil || !errors.Is(errLookup, cfs.NotFound) || err != nil {
+						t.Errorf("%s: %v, %v, %v", name, errDir, errLookup, err)
+					}
+					if commands() > before { // as if commits took time
+						time.Sleep(5 * time.Millisecond)
+					}
+					time.Sleep(500 * time.Microsecond)
+				}
+			})
+		}
+		if wg.Wait(); commands() > 2*files/3 {
+			t.Errorf("%d commands for %d files", commands(), 2*files)
 		}
 	})
 }

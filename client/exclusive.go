@@ -67,7 +67,7 @@ func (e *exclusiveLeases) adopt(s *session.Session, a *cfs.Attr, parent cfs.Ino,
 	defer unlock()
 	// After a new session starts, the leases in the table are dropped. The lock orders this with
 	// that.
-	if e.sessions.Current() != s || e.cache.RecalledSince(a.Ino, g, isNew) {
+	if e.sessions.Current() != s || e.cache.RevokedSince(a.Ino, g, isNew) {
 		return
 	}
 	n := e.inodes.getLocked(m, a.Ino)

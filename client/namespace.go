@@ -43,6 +43,7 @@ func (c *Client) lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 	a, g, err := c.askLeased(ctx, &cfs.Query{Kind: cfs.QueryLookup, Dir: dir, Name: name, OpenListed: c.lookupOpens.predict()})
 	if a != nil && a.Dir.Ino != 0 {
 		c.cache.PutName(dir, name, a.Attr.Ino, a.Dir.Gen, g)
+		c.cache.AddLookup(dir, name, &a.Attr, g)
 	}
 	if err != nil {
 		return cfs.Attr{}, err
@@ -51,7 +52,6 @@ func (c *Client) lookup(ctx context.Context, dir cfs.Ino, name string) (cfs.Attr
 	if a.NoXattrs && a.Leased {
 		c.cache.PutNoXattrs(&a.Attr)
 	}
-	c.cache.Unspill(dir, name, &a.Attr, g)
 	c.lookupOpens.found(&a.Attr)
 	c.keepAhead(a, g, 0) // The read follows at once, and the program may want only a part.
 	attr, err := c.overlay(ctx, a.Attr, nil)
@@ -278,16 +278,20 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 	ops := append([]cfs.Op{op}, then...)
 	s := c.sessions.Current()
 	g := c.local.grant(s)
-	acquire := op.Kind != cfs.OpRename && c.writeBehind.mayAcquire(ctx, &op)
+	acquire, slice := c.writeBehind.mayAcquire(ctx, &op)
 	if acquire {
-		ops = append(ops, cfs.Op{Kind: cfs.OpAcquire, Ino: op.Dir})
+		ops = append(ops, cfs.Op{Kind: cfs.OpAcquire, Ino: op.Dir, Hold: slice})
 	}
 	res, err := c.do(ctx, cred, ops...)
 	if err != nil {
 		return nil, err
 	}
 	if acquire {
-		c.exclusive.adopt(s, &res[len(res)-1].Attr, 0, g, false)
+		dir := &res[len(res)-1].Attr
+		if slice && dir.Owner == s.ID { // The leader has not checked the lease of the listing.
+			c.cache.RecallListing(op.Dir)
+		}
+		c.exclusive.adopt(s, dir, 0, g, false)
 	}
 	return &res[0], nil
 }

@@ -127,7 +127,8 @@ func (c *Client) LeasedAttr(i cfs.Ino) (cfs.Attr, Lease) {
 // LeasedName is the inode behind a name, 0 for none, and for how long an observer may keep that.
 func (c *Client) LeasedName(dir cfs.Ino, name string) (cfs.Ino, time.Duration) {
 	i, until := c.local.nameUntil(dir, name)
-	if n := c.inodes.find(dir); n != nil && n.isFrozen() {
+	// The kernel cannot invalidate entries while one of its changes waits for another client's.
+	if n := c.inodes.find(dir); n != nil && n.isFrozen() || c.writeBehind.policy.isShared(dir, c.leases.Now()) {
 		return i, 0
 	}
 	return i, c.keeping(until)

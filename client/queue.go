@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -172,8 +173,13 @@ func (q *namespaceQueue) awaitQuery(ctx context.Context, query *cfs.Query) error
 		return nil
 	}
 	q.mu.Lock()
-	num := q.last[query.Ino].content
-	if query.Kind != cfs.QueryExtents {
+	var num uint64
+	switch query.Kind {
+	case cfs.QueryExtents:
+		num = q.last[query.Ino].content
+	case cfs.QueryLookup:
+		num = q.newestForLookupLocked(query.Dir, query.Name)
+	default:
 		num = q.newestLocked([]cfs.Ino{query.Ino, query.Dir}, query.Kind == cfs.QueryStatfs)
 	}
 	q.mu.Unlock()
@@ -255,6 +261,21 @@ func (q *namespaceQueue) newestLocked(inos []cfs.Ino, all bool) (num uint64) {
 		num = max(num, q.last[i].any)
 	}
 	return num
+}
+
+// newestForLookupLocked is like newestLocked for a directory, but skips the creates and unlinks of
+// other names.
+func (q *namespaceQueue) newestForLookupLocked(dir cfs.Ino, name string) uint64 {
+	if last := q.last[dir].any; last == 0 || !cfs.ValidName(name) {
+		return last
+	}
+	for _, p := range slices.Backward(q.ops) {
+		otherName := (p.op.Kind == cfs.OpCreate || p.op.Kind == cfs.OpUnlink) && p.op.Dir == dir && p.op.Name != name
+		if !otherName && slices.ContainsFunc(p.effects, func(e effect) bool { return e.ino == dir }) {
+			return p.num
+		}
+	}
+	return 0
 }
 
 // affects reports whether an inode has queued operations.

@@ -49,6 +49,7 @@ func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 	var n *inode
 	if t := op.Attr.Mode & cfs.ModeType; t != cfs.ModeSymlink {
 		n = wb.exclusive.newInode(op.Ino, s, t == cfs.ModeDir)
+		n.returnAtClose.Store(wb.policy.isShared(op.Dir, wb.leases.Now()))
 	}
 	a, ok = wb.queueCreate(d, n, s, cred, op)
 	if n != nil && !ok {

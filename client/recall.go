@@ -15,7 +15,9 @@ func (c *Client) recall(epoch uint64, r *wirepb.Recall) {
 	case wire.RecallAttr:
 		c.cache.RecallAttr(i)
 		c.writeBehind.policy.noteForeignChange(i, c.leases.Now())
-		c.cache.EvictListing(i) // A directory may be moving, and its listing has the parent.
+		if !c.inodes.holdsLease(i) { // That lease is recalled before anything changes.
+			c.cache.EvictListing(i) // A directory may be moving, and its listing has the parent.
+		}
 		if n := c.inodes.find(i); n != nil {
 			n.dropExtents()
 		}
@@ -105,10 +107,10 @@ func (c *Client) reportFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
 // returnLeaseFor returns an exclusive lease in the background, and then acknowledges its recall.
 // The front end is invalidated first, which writes back its dirty pages.
 func (c *Client) returnLeaseFor(epoch uint64, i cfs.Ino, ack *wirepb.Ack) {
-	c.cache.RecallAttr(i) // a grant in flight is ignored
-	c.cache.RecallListing(i)
-	c.writeBehind.policy.noteRecall(i, c.leases.Now())
+	end := c.writeBehind.policy.beginRecall(i, c.leases.Now())
+	c.cache.RecallExclusive(i)
 	c.wg.Go(func() {
+		defer end()
 		c.exclusive.freezeForRecall(i)
 		if err := c.returnLease(c.ctx, i); err != nil {
 			c.log.Warn("failed to return an exclusive lease", "ino", uint64(i), "err", err)

@@ -93,7 +93,7 @@ func (n *inode) isAlone() (alone, ask bool) {
 	n.mu.Lock()
 	g, known := n.alone, n.shared && time.Since(n.askedAt) < askShared
 	n.mu.Unlock()
-	return g.LeaseGen == st.LeaseGen && g.LeaseGen != 0 && !n.c.cache.RecalledSince(n.ino, g, true) && n.c.leases.Now() < st.ReadUntil, !known
+	return g.LeaseGen == st.LeaseGen && g.LeaseGen != 0 && !n.c.cache.RecalledSince(n.ino, g) && n.c.leases.Now() < st.ReadUntil, !known
 }
 
 // mayKeep reports that what has been written may stay in memory for a while: no other client reads the inode but by asking for it, or

@@ -242,6 +242,9 @@ type owned struct {
 // recallOwners asks the owners, and waits for all of them. One that has answered may still be
 // the owner in the state: look again.
 func (l *leases) recallOwners(ctx context.Context, id cfs.SessionID, w *lease.Wait, of []owned, ready func() bool) error {
+	if err := l.awaitSliceEnd(ctx, id, of); err != nil {
+		return err
+	}
 	l.mu.Lock()
 	w.Background = l.isBackground(id)
 	for _, o := range of {
@@ -287,6 +290,9 @@ func (l *leases) begin(ctx context.Context, c *cfs.Command, body []byte) (*chang
 		return nil, nil, err
 	}
 	if err := l.commitPublished(ctx, c); err != nil {
+		return nil, nil, err
+	}
+	if err := l.awaitSlice(ctx, c); err != nil {
 		return nil, nil, err
 	}
 	ch := &change{l: l, cmd: c}
@@ -395,7 +401,11 @@ func (l *leases) look(ch *change) (f *found, sure bool, err error) {
 func (ch *change) takeLocked() {
 	for i := range ch.cmd.Ops {
 		if op := &ch.cmd.Ops[i]; op.Kind == cfs.OpAcquire {
-			op.Exclusive = ch.l.t.Take(&ch.Change, op.Ino, ch.l.now())
+			if op.Hold {
+				op.Exclusive = ch.l.t.Slices.Take(ch.l.t, &ch.Change, op.Ino, ch.l.now())
+			} else {
+				op.Exclusive = ch.l.t.Take(&ch.Change, op.Ino, ch.l.now())
+			}
 			ch.takes = ch.takes || op.Exclusive
 		}
 	}

@@ -1,6 +1,7 @@
 package lease
 
 import (
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -42,6 +43,9 @@ func (c *Change) Leave() bool {
 func (t *Table) Begin(c *Change, id cfs.SessionID, look bool, keys []Key, now time.Duration) {
 	c.session, c.look = id, look
 	c.keys = c.some[:0]
+	if c.Owner {
+		t.Slices.count(keys)
+	}
 	t.Add(c, keys, now)
 }
 
@@ -61,14 +65,20 @@ func (t *Table) Add(c *Change, keys []Key, now time.Duration) (again bool) {
 // already, or this one does not have the lease of all its names.
 func (t *Table) Take(c *Change, dir cfs.Ino, now time.Duration) bool {
 	s, list := t.sessions[c.session], t.keys[Key{Kind: List, Ino: dir}]
-	if s == nil || !s.adopted || now >= s.deadline || list == nil || s.leases[list] == nil {
+	return s != nil && s.leases[list] != nil && c.take(t, dir, now)
+}
+
+func (c *Change) take(t *Table, dir cfs.Ino, now time.Duration) bool {
+	s := t.sessions[c.session]
+	if s == nil || !s.adopted || now >= s.deadline {
 		return false
 	}
 	attr := t.entry(Key{Kind: Attr, Ino: dir})
-	if attr.taker != nil || attr.pending > 0 && attr.changer != s.id {
+	alone := attr.pending == 0 || attr.changer == s.id || attr.pending == 1 && slices.Contains(c.keys, attr)
+	if attr.taker != nil || !alone {
 		return false
 	}
-	t.Add(c, []Key{attr.key, list.key, {Kind: Names, Ino: dir}}, now)
+	t.Add(c, []Key{attr.key, {Kind: List, Ino: dir}, {Kind: Names, Ino: dir}}, now)
 	attr.taker = c
 	return true
 }

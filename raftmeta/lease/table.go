@@ -75,6 +75,7 @@ const freeEntries = 1024
 type Table struct {
 	Stats  Stats
 	Ranges Ranges
+	Slices TimeSlices
 
 	cfg        Config
 	counter    uint64 // of epochs and of recalls

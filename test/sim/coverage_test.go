@@ -14,6 +14,8 @@ const (
 	lostWrite     = "a shared write ended with its session"
 	packedFile    = "found a packed file"
 	repackedFile  = "found a repacked file"
+
+	queuedInSharedDir = "queued a change in a shared directory"
 )
 
 // rarePaths are log messages that a long search must reach. If it misses one, its faults or
@@ -40,6 +42,7 @@ var rarePaths = []string{
 	lostWrite,
 	packedFile,
 	repackedFile,
+	queuedInSharedDir,
 	"usable during a sync",
 }
 

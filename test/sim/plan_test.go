@@ -25,8 +25,8 @@ type plan struct {
 	TLS, Encrypt, WriteBehind, Restripe, Scrub bool
 	// WriteThrough disables range leases, as in an upgraded cluster.
 	WriteThrough bool
-	// ShortLog truncates the Raft log often, and SmallDisk leaves no room to retain it. With both, a
-	// lagging voter needs a snapshot.
+	// ShortLog truncates the Raft log often, and SmallDisk leaves no room to retain it. With both,
+	// a lagging voter needs a snapshot.
 	ShortLog, SmallDisk bool
 	DeviceBytes         int64 `json:",omitempty"`
 	DiskLatency         time.Duration
@@ -89,6 +89,9 @@ func randomPlan(seed uint64) plan {
 	if rng.IntN(5) < 2 { // They would add a quarter to the cost of a search.
 		p.leaveOut("packs")
 		p.leaveOut("ranges")
+	}
+	if !p.WriteBehind {
+		p.leaveOut("shared directory")
 	}
 	return p
 }

@@ -30,17 +30,18 @@ const (
 type workload func(ctx context.Context, r *run) (verify func(*mount))
 
 var workloads = map[string]workload{
-	"linearizability": startLinearizability,
-	"regions":         startRegions,
-	"objects":         startObjects,
-	"appends":         startAppends,
-	"scramble":        startScramble,
-	"races":           startRaces,
-	"permissions":     startPermissions,
-	"publish":         startPublish,
-	"ranges":          startRanges,
-	"packs":           startPacks,
-	"fill":            startFill,
+	"linearizability":  startLinearizability,
+	"regions":          startRegions,
+	"objects":          startObjects,
+	"appends":          startAppends,
+	"scramble":         startScramble,
+	"races":            startRaces,
+	"permissions":      startPermissions,
+	"publish":          startPublish,
+	"ranges":           startRanges,
+	"packs":            startPacks,
+	"shared directory": startSharedDir,
+	"fill":             startFill,
 }
 
 // pairWorkloads need two sites.

@@ -57,6 +57,7 @@ type slot struct {
 	begun     uint64 // commands that have changed attributes, including those in flight
 	changing  int    // commands in flight
 	abandoned int    // those of them that were canceled
+	revoked   uint64 // when an exclusive lease was last recalled
 	returned  uint64 // when an exclusive lease last ended
 	evicted   uint64 // when an inode last left the inode table
 }

@@ -34,6 +34,17 @@ func (c *Cache) RecallAttr(i cfs.Ino) {
 	s.attrs.Delete(i)
 }
 
+// RecallExclusive invalidates an inode and its listing, and a grant of its exclusive lease that is
+// in flight.
+func (c *Cache) RecallExclusive(i cfs.Ino) {
+	c.RecallAttr(i)
+	c.RecallListing(i)
+	s, sl := c.attrAt(i)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	sl.revoked = c.seq.Add(1)
+}
+
 // RecallName invalidates a name, and responses in flight.
 func (c *Cache) RecallName(dir cfs.Ino, name string) {
 	s, sl := c.nameAt(dir, name)
@@ -58,13 +69,21 @@ func (c *Cache) NoteLeaseReturned(i cfs.Ino) {
 	sl.returned = c.seq.Add(1)
 }
 
-// RecalledSince reports whether an inode has been recalled since g. Unless isNew is set, the return
-// of its exclusive lease counts too.
-func (c *Cache) RecalledSince(i cfs.Ino, g Grant, isNew bool) bool {
+// RecalledSince reports whether an inode has been recalled since g.
+func (c *Cache) RecalledSince(i cfs.Ino, g Grant) bool {
 	s, sl := c.attrAt(i)
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return sl.recalled > g.Clock || !isNew && sl.returned > g.Clock
+	return sl.recalled > g.Clock
+}
+
+// RevokedSince reports whether the exclusive lease of an inode has been recalled since g. Unless
+// isNew is set, its return counts too.
+func (c *Cache) RevokedSince(i cfs.Ino, g Grant, isNew bool) bool {
+	s, sl := c.attrAt(i)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return sl.revoked > g.Clock || !isNew && sl.returned > g.Clock
 }
 
 // NoteEvicted records that an inode is leaving the inode table.

@@ -83,8 +83,9 @@ func (c *Cache) AddPage(dir cfs.Ino, p *Page, consecutive bool, leaseGen uint64,
 	valid = valid && (len(l.names)+len(p.Entries) <= MaxListed || l.spillLocked(c))
 	c.dropListingLocked(s, dir)
 	if !valid {
-		l = &listing{Grant: p.Grant, parent: p.Parent, names: make(map[string]Entry, len(p.Entries)), partial: true}
+		l = &listing{Grant: p.Grant, names: make(map[string]Entry, len(p.Entries)), partial: true}
 	}
+	l.parent = p.Parent
 	for i := range p.Entries {
 		l.names[p.Entries[i].Name] = Entry{Ino: p.Entries[i].Ino, Mode: p.Entries[i].Mode & cfs.ModeType, gen: p.Gen}
 	}
@@ -92,6 +93,24 @@ func (c *Cache) AddPage(dir cfs.Ino, p *Page, consecutive bool, leaseGen uint64,
 		l.known, l.partial = p.End(), p.More
 	}
 	c.storeListingLocked(s, dir, l)
+}
+
+// AddLookup adds the result of a lookup, which is zero for an absent name, to an incomplete listing
+// under an exclusive lease. A change of that name can then be queued.
+func (c *Cache) AddLookup(dir cfs.Ino, name string, a *cfs.Attr, g Grant) {
+	s, sl := c.listAt(dir)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	l := s.listings[dir]
+	if l == nil || l.LeaseGen != 0 || l.hasAllNames() || !sl.fresh(g) || a.Ino.IsSnapshot() {
+		return
+	}
+	if len(l.removed) >= maxTombstones {
+		l.pruneLocked(c)
+	}
+	if len(l.names) < MaxGrown && c.names.Load() < 2*maxListedAll {
+		l.setLocked(c, name, Entry{Ino: a.Ino, Mode: a.Mode & cfs.ModeType})
+	}
 }
 
 // evictLocked makes room for a listing. Those under an exclusive lease go last, and only if there
@@ -110,16 +129,16 @@ func (c *Cache) evictLocked(s *shard, full func() bool) {
 	}
 }
 
-// AdoptListing puts the listing of a directory under its new exclusive lease. It drops a listing
-// whose read lease is not valid in leaseGen.
+// AdoptListing puts the listing of a directory under its new exclusive lease. If its read lease is
+// not valid in leaseGen, an empty partial listing replaces it.
 func (c *Cache) AdoptListing(dir cfs.Ino, leaseGen uint64) {
 	s, sl := c.listAt(dir)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if l := s.listings[dir]; l != nil && sl.covers(l.Grant, leaseGen) {
 		l.LeaseGen = 0
-	} else {
-		c.dropListingLocked(s, dir)
+	} else if c.dropListingLocked(s, dir); sl.changing == 0 {
+		c.storeListingLocked(s, dir, &listing{names: map[string]Entry{}, partial: true})
 	}
 }
 

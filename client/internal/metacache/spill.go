@@ -1,10 +1,6 @@
 package metacache
 
-import (
-	"hash/maphash"
-
-	"github.com/claudefs/claudefs/cfs"
-)
+import "hash/maphash"
 
 // A listing that outgrows its limit spills: it keeps only a hash of each name so far. That is
 // enough to prove that a new name is free, so creates in a directory of any size can be queued.
@@ -51,16 +47,3 @@ func (l *listing) find(c *Cache, name string) (Entry, bool) {
 
 // hasAllNames reports whether the listing can be enumerated.
 func (l *listing) hasAllNames() bool { return !l.partial && l.spilled == nil }
-
-// Unspill puts the result of a lookup back into a spilled listing under an exclusive lease.
-func (c *Cache) Unspill(dir cfs.Ino, name string, a *cfs.Attr, g Grant) {
-	if c.spilled.Load() == 0 || a.Ino.IsSnapshot() {
-		return
-	}
-	s, sl := c.listAt(dir)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if l := s.listings[dir]; l != nil && l.spilled != nil && l.LeaseGen == 0 && sl.fresh(g) && len(l.names) < MaxGrown {
-		l.setLocked(c, name, Entry{Ino: a.Ino, Mode: a.Mode & cfs.ModeType})
-	}
-}

@@ -35,7 +35,7 @@ func TestListingsOfAnySize(t *testing.T) {
 	if p, _ := c.Entries(dir, 1, true, MaxGrown); p != nil {
 		t.Errorf("a spilled listing returns %d entries", len(p.Entries))
 	}
-	c.Unspill(dir, "0", &cfs.Attr{Ino: 9}, Grant{LeaseGen: 1, Clock: c.Clock()})
+	c.AddLookup(dir, "0", &cfs.Attr{Ino: 9}, Grant{LeaseGen: 1, Clock: c.Clock()})
 	if !c.SwapEntry(dir, "0", 9, Entry{}) {
 		t.Error("cannot remove a name that was looked up")
 	}

@@ -1,0 +1,118 @@
+package sim
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// sharedDir has several mounts create and remove the same names in bursts, so that the directory's
+// lease rotates in time slices. The successes for each name must alternate.
+type sharedDir struct {
+	*site
+	dir cfs.Ino
+
+	balance [96]atomic.Int64 // by name: creates less removals
+	unknown [96]atomic.Bool  // a change may have been lost, or may still take effect
+}
+
+func newSharedDir(s *site) *sharedDir {
+	return &sharedDir{site: s, dir: s.steady[0].mkdir(cfs.RootIno, "shared")}
+}
+
+func startSharedDir(ctx context.Context, r *run) func(*mount) {
+	w := newSharedDir(r.sites[0])
+	r.repeat(ctx, 8*time.Second, w.step)
+	return w.check
+}
+
+func (w *sharedDir) step(ctx context.Context, rng *rand.Rand) {
+	var bursts sync.WaitGroup
+	for _, m := range []*mount{w.steady[0], w.steady[1], w.anyMount(rng)} {
+		rng := rand.New(rand.NewPCG(rng.Uint64(), 0))
+		bursts.Go(func() { w.burst(ctx, m, rng) })
+	}
+	bursts.Wait()
+	w.check(w.steady[2])
+}
+
+// burst pauses after each change that was not queued, so that the leader finds slices to be faster.
+func (w *sharedDir) burst(ctx context.Context, m *mount, rng *rand.Rand) {
+	var changed []int
+	session, start := m.client.Session(), time.Now()
+	for time.Since(start) < 500*time.Millisecond {
+		i := rng.IntN(len(w.balance))
+		changed = append(changed, i)
+		if queued := w.toggle(ctx, m, i); !queued {
+			time.Sleep(12 * time.Millisecond)
+		} else if m != w.steady[0] { // which may have the lease from mkdir
+			w.world.Log.Info(queuedInSharedDir)
+		}
+		time.Sleep(time.Millisecond)
+	}
+	err := m.client.SyncDir(ctx, w.dir)
+	if w.note(m, err, "sync the shared directory"); err != nil || m.crashed.Load() || m.client.Session() != session {
+		for _, i := range changed {
+			w.unknown[i].Store(true)
+		}
+	}
+}
+
+// toggle removes a name if it exists, and otherwise creates it.
+func (w *sharedDir) toggle(ctx context.Context, m *mount, i int) (queued bool) {
+	name, delta := strconv.Itoa(i), int64(-1)
+	_, _ = m.client.GetAttr(ctx, w.dir) // as a kernel does; the lookup reports any error
+	_, err := m.client.Lookup(ctx, w.dir, name)
+	start := time.Now()
+	if err == nil {
+		err = m.client.Unlink(ctx, root, w.dir, name)
+	} else if errors.Is(err, cfs.NotFound) {
+		delta = 1
+		_, err = m.client.Create(ctx, root, w.dir, name, cfs.ModeRegular|0o644, 0, "", true)
+	}
+	if errors.Is(err, cfs.NotFound) || errors.Is(err, cfs.Exists) {
+		return false // Another mount was first.
+	}
+	if w.note(m, err, "change shared name %s by %d", name, delta); err != nil {
+		w.unknown[i].Store(true)
+		return false
+	}
+	w.balance[i].Add(delta)
+	return time.Since(start) == 0
+}
+
+func (w *sharedDir) check(m *mount) {
+	names, err := m.list(within(settleTimeout), w.dir)
+	if w.note(m, err, "list the shared directory"); err != nil {
+		return
+	}
+	for i := range w.balance {
+		var want int64
+		if slices.Contains(names, strconv.Itoa(i)) {
+			want = 1
+		}
+		if got := w.balance[i].Load(); got != want && !w.unknown[i].Load() {
+			w.violated("%s: shared name %d has %d more creates than removals, want %d", m.name, i, got, want)
+		}
+	}
+}
+
+func TestSharedDirectoryRotates(t *testing.T) {
+	p := threeServers()
+	p.WriteBehind = true
+	simulate(t, p, func(r *run) {
+		w := newSharedDir(r.sites[0])
+		for range 3 {
+			w.step(within(callTimeout), r.rng)
+		}
+		r.wantReached(queuedInSharedDir)
+	})
+}
