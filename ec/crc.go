@@ -56,7 +56,7 @@ func shardSeed(stripe cfs.StripeID, shard uint8) uint32 {
 
 // blockCRC goes on from the shard's seed with the block's index and its bytes.
 func blockCRC(seed, block uint32, data []byte) uint32 {
-	return crc32.Update(word(seed, uint64(block), 4), castagnoli, data)
+	return updateBlock(word(seed, uint64(block), 4), data)
 }
 
 // word is crc32.Update with the n low bytes of v, little-endian. A byte array

@@ -114,6 +114,7 @@ var moduleTable = []module{
 	{"github.com/tidwall/btree", []string{"raftmeta/kv", "nvme"}, "ordered indexes in memory"},
 	{"github.com/hanwen/go-fuse/v2", []string{"fuse", "deploy/internal/suite"}, "the kernel's protocol stays in fuse; cfs-dev runs posixtest"},
 	{"github.com/klauspost/reedsolomon", []string{"ec"}, "coding stays in ec"},
+	{"github.com/klauspost/cpuid/v2", []string{"ec"}, "selects the checksum instructions"},
 	{"github.com/iceber/iouring-go", []string{"iopath"}, "the reference engine stays behind iopath.Engine"},
 	{"github.com/cilium/ebpf", []string{"bpf"}, "loading programs stays in bpf"},
 	{"github.com/versity/versitygw", []string{"gateway/s3"}, "S3 signatures, policies and XML; only cfs-s3 links it"},
