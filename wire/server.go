@@ -60,10 +60,9 @@ func (r *Request) Room(ctx context.Context, n int) error {
 	if r.call == nil {
 		return nil
 	}
-	if err := r.call.c.answers.Acquire(ctx, int64(n)); err != nil {
+	if err := r.call.c.answers.reserve(ctx, &r.call.room, int64(n)); err != nil {
 		return cfs.ContextError(ctx, "wait for the peer to read")
 	}
-	r.call.room += int64(n)
 	return nil
 }
 
@@ -123,6 +122,10 @@ type ServerConfig struct {
 	// MaxConns limits the open connections. Part of them is reserved for servers, administrators,
 	// enrolment and handshakes. Zero means 4096, and a smaller value than MinConns means MinConns.
 	MaxConns int
+	// ReplyBytes limits the unwritten replies that called Request.Room, over all connections.
+	// PinnedReplyBytes of them may stay in the handler's buffers; the payloads of the others are
+	// copied, and their Done is called early. Zero means no limit.
+	ReplyBytes, PinnedReplyBytes int64
 	// Relay, if set, says whether a peer's connection may be relayed to addr. Network dials it.
 	Relay   func(p *Peer, addr string) bool
 	Network Network
@@ -135,6 +138,7 @@ type Server struct {
 	ctx      context.Context
 	cancel   context.CancelFunc
 	frames   framePool
+	replies  *replyMemory
 	bodies   sync.Pool // *[]byte
 	wg       sync.WaitGroup
 
@@ -168,6 +172,7 @@ func NewServer(cfg ServerConfig) *Server {
 	s := &Server{cfg: cfg, listeners: map[net.Listener]struct{}{}, conns: map[uint64]*serverConn{},
 		next: make(chan *call), handshakes: make(chan struct{}, maxHandshakes), helloWithin: helloTimeout}
 	s.admission = newAdmission(max(cmp.Or(cfg.MaxConns, defaultMaxConns), MinConns), cfg.Metrics)
+	s.replies = newReplyMemory(cfg.ReplyBytes, cfg.PinnedReplyBytes)
 	s.receiver, _ = cfg.Handler.(Receiver)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s

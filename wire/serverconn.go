@@ -11,8 +11,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/semaphore"
-
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
 )
@@ -32,7 +30,7 @@ type serverConn struct {
 	cancel context.CancelFunc
 	slots  chan struct{} // one for each request, until its reply is written
 	// answers has the bytes that answers may still take up.
-	answers *semaphore.Weighted
+	answers replyWindow
 	// blocked: the reader waits for a slot, for memory or for a handler, and so does not see the
 	// connection end; the server's watchdog looks for it.
 	blocked     atomic.Bool
@@ -67,14 +65,14 @@ type call struct {
 	start  time.Time
 	err    error  // answered
 	done   func() // of the response
-	room   int64  // of c.answers
+	room   replyCharge
 }
 
 func (s *Server) newConn(nc net.Conn) *serverConn {
 	c := &serverConn{
 		s: s, raw: nc, nc: nc,
 		r:     frameReader{conn: nc, peer: peerAddr(nc), buf: make([]byte, readBufferBytes)},
-		slots: make(chan struct{}, s.cfg.MaxInFlight), answers: semaphore.NewWeighted(answerBytes),
+		slots: make(chan struct{}, s.cfg.MaxInFlight), answers: s.replies.newWindow(),
 		calls: map[uint64]*call{},
 	}
 	c.ctx, c.cancel = context.WithCancel(s.ctx)
@@ -389,6 +387,7 @@ func (k *call) serve() {
 // reply answers the call. After it nothing of the request is used any more.
 func (k *call) reply(resp Response, err error) {
 	k.release()
+	k.c.answers.pinOrCopy(&k.room, &resp)
 	k.done = resp.Done
 	flags := uint16(flagReply)
 	body, payload := resp.Body, resp.Payload
@@ -450,9 +449,7 @@ func (k *call) written(err error) {
 	if k.done != nil {
 		k.done()
 	}
-	if k.room > 0 {
-		k.c.answers.Release(k.room)
-	}
+	k.c.answers.release(k.room)
 	took := time.Since(k.start)
 	k.ctx.op.End(took, cfs.KindOf(k.err).Name())
 	k.c.s.cfg.Metrics.end(sideServer, k.Op, took, k.err)
