@@ -37,7 +37,7 @@ func isAppender(flags uint32) bool {
 // raisePageLimit makes room in a request for maxWriteBytes by raising the sysctl at path. It
 // returns an error if the limit stays too low. It never overrides an administrator's value.
 func raisePageLimit(path string, pageBytes int) error {
-	need := (maxWriteBytes + pageBytes - 1) / pageBytes
+	need := payloadBytes(pageBytes) / pageBytes
 	text, err := os.ReadFile(path)
 	if errors.Is(err, os.ErrNotExist) {
 		if need <= defaultPageLimit {

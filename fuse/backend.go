@@ -133,6 +133,8 @@ type backend struct {
 
 	root cfs.Ino // the cluster's number for the mount's root; 0 for cfs.RootIno
 	cpus int     // the number of CPUs to assume; 0 for this machine's
+
+	payloadBytes int // the payload size of a queue entry; 0 for the size that the kernel requires
 }
 
 // clientInodes gives the client's files and listings as the interfaces here.

@@ -190,7 +190,8 @@
 // queue begins with three threads and gets more as they are needed, up to maxDepth. The payload
 // memory of all entries is bounded by Config.RequestBytes, and is address space until it is used.
 // The size of a request and the depth of a queue do not depend on the number of CPUs: if the
-// queues do not fit in that bound, the mount uses dev (uringdepth.go).
+// queues do not fit in that bound, the mount uses dev (uringdepth.go). If the kernel rejects one of
+// the first entries, Mount unmounts before it serves a request, and mounts again with dev.
 //
 // Waits for locks would need more threads than there are to be: they are lent to goroutines, and the
 // thread gets another entry, so that who unlocks finds one. At most maxLockWaits entries are added so, for good, as the

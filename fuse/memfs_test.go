@@ -22,6 +22,7 @@ import (
 type memFS struct {
 	syncAll func() error
 	cpus    int
+	payload int // backend.payloadBytes
 	locks   memLocks
 	ttl     time.Duration
 	// unleased ends the leases of all names.
@@ -57,7 +58,7 @@ func newMemFS() *memFS {
 }
 
 func (m *memFS) backend() backend {
-	return backend{namespace: m, inodes: m, syncer: m, leases: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus}
+	return backend{namespace: m, inodes: m, syncer: m, leases: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload}
 }
 
 // enter counts a call, runs the hook and takes the lock.

@@ -81,9 +81,13 @@ func tasks(t *testing.T) []string {
 
 // More wait for a lock than there are threads to serve requests, and the unlock gets through.
 func TestManyWaitForALock(t *testing.T) {
-	const waiters = 1000
 	m := newMemFS()
 	dir, _ := mounted(t, m)
+	unlockWithWaiters(t, m, dir, 1000)
+}
+
+// unlockWithWaiters checks that the mount at dir works while many threads wait for a lock.
+func unlockWithWaiters(t *testing.T, m *memFS, dir string, waiters int) {
 	path := dir + "/locked"
 	holder, err := os.Create(path)
 	check(t, err)

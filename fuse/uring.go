@@ -3,7 +3,6 @@ package fuse
 import (
 	"cmp"
 	"encoding/binary"
-	"errors"
 	"fmt"
 	"log/slog"
 	"maps"
@@ -33,16 +32,19 @@ type uring struct {
 	fs  *fileSystem
 	fd  int // /dev/fuse; -1: nothing is mounted
 
-	depth int
-	all   *gofuse.ProtocolServer // answers any request
+	depth        int
+	payloadBytes int                    // of an entry
+	all          *gofuse.ProtocolServer // answers any request
 
-	queues  []*uringQueue
-	made    chan error    // from each queue: its ring is made, and later: its entries are registered
-	mounted chan struct{} // closed when fd is there
-	loops   sync.WaitGroup
-	working sync.WaitGroup // requests in goroutines
-	strays  chan struct{}  // a place for each
-	stirred atomic.Uint64  // twice the number of requests of our own
+	queues   []*uringQueue
+	made     chan error    // from each queue: its ring is made, and later: its entries are registered
+	mounted  chan struct{} // closed when fd is there
+	started  chan struct{} // closed when the kernel has accepted or rejected all first entries
+	startErr error         // set before started is closed
+	loops    sync.WaitGroup
+	working  sync.WaitGroup // requests in goroutines
+	strays   chan struct{}  // a place for each
+	stirred  atomic.Uint64  // twice the number of requests of our own
 
 	mu     sync.Mutex
 	flying map[uint64]struct{} // requests in goroutines, by their unique number
@@ -62,6 +64,7 @@ func (u *uring) start(fs *fileSystem, mount func() (int, error)) error {
 	opts.ExtraCapabilities |= gofuse.CAP_OVER_IO_URING | capSyncFS
 	u.all = gofuse.NewProtocolServer(fs, opts)
 	u.made, u.mounted = make(chan error, n*firstServers), make(chan struct{})
+	u.started, u.payloadBytes = make(chan struct{}), cmp.Or(fs.payloadBytes, payloadBytes(os.Getpagesize()))
 	u.strays, u.flying = make(chan struct{}, maxStrays), map[uint64]struct{}{}
 	for id := range n {
 		q := &uringQueue{u: u, id: id}
@@ -70,10 +73,11 @@ func (u *uring) start(fs *fileSystem, mount func() (int, error)) error {
 			q.add(true)
 		}
 	}
+	var settings *gofuse.InitIn
 	if err = u.await(); err == nil {
 		u.fd, err = mount()
 		if err == nil {
-			err = u.init()
+			settings, err = u.init()
 		}
 	}
 	if err != nil && u.fd >= 0 {
@@ -81,17 +85,32 @@ func (u *uring) start(fs *fileSystem, mount func() (int, error)) error {
 		u.fd = -1
 	}
 	close(u.mounted)
-	if err == nil {
-		err = u.await()
+	if err != nil {
+		return err
 	}
-	return err
+	return u.finishStart(settings)
+}
+
+// finishStart lets the threads serve if the kernel has accepted all their entries. Otherwise it
+// stops them and closes the connection, on which no request has been served.
+func (u *uring) finishStart(settings *gofuse.InitIn) error {
+	if u.startErr = u.await(); u.startErr == nil {
+		u.fs.learn(settings)
+		close(u.started)
+		return nil
+	}
+	close(u.started)
+	// The entries stay mapped, because the kernel releases those of a closed ring asynchronously.
+	u.loops.Wait()
+	unix.Close(u.fd)
+	return u.startErr
 }
 
 // await waits for a word of each queue.
 func (u *uring) await() error {
 	var err error
 	for range cap(u.made) {
-		err = errors.Join(err, <-u.made)
+		err = cmp.Or(err, <-u.made)
 	}
 	if err != nil {
 		err = fmt.Errorf("%w: %w", errNoURing, err)
@@ -100,21 +119,20 @@ func (u *uring) await() error {
 }
 
 // init answers INIT, the first request.
-func (u *uring) init() error {
+func (u *uring) init() (*gofuse.InitIn, error) {
 	in, settings, err := readInit(u.fd)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if settings.Flags64()&gofuse.CAP_OVER_IO_URING == 0 {
-		return fmt.Errorf("%w: the kernel does not support it", errNoURing)
+		return nil, fmt.Errorf("%w: the kernel does not support it", errNoURing)
 	}
 	reply, err := negotiate(u.all, in)
 	if err != nil {
-		return err
+		return nil, err
 	}
-	u.fs.learn(settings)
 	_, err = unix.Write(u.fd, reply)
-	return os.NewSyscallError("reply to INIT", err)
+	return settings, os.NewSyscallError("reply to INIT", err)
 }
 
 // serve answers what comes by /dev/fuse until the mount is gone; the queues serve themselves, and end by themselves.

@@ -12,10 +12,6 @@ const (
 	// maxDepth bounds the requests that one queue serves at a time, each in its own thread.
 	// Further requests wait in the kernel.
 	maxDepth = 64
-	// entryBytes is the memory of a queue entry: a page for the headers, and the largest payload.
-	entryBytes = payloadAt + maxWriteBytes
-	// maxQueueBytes bounds the request memory of one CPU. It is address space until it is used.
-	maxQueueBytes = maxDepth * entryBytes
 	// referenceCPUs is the size of the machine whose queue depth every larger machine must match.
 	referenceCPUs = 2
 
@@ -24,14 +20,24 @@ const (
 	maxCPUs = 1 << 14
 )
 
+// entryBytes is the memory of a queue entry: a page for the headers, and the largest payload. It is
+// address space until it is used.
+var entryBytes = os.Getpagesize() + payloadBytes(os.Getpagesize())
+
+// payloadBytes returns the smallest payload buffer that the kernel accepts in a queue entry. INIT
+// negotiates the size of a request in whole pages.
+func payloadBytes(pageBytes int) int { return roundUp(maxWriteBytes, pageBytes) }
+
+func roundUp(n, unit int) int { return (n + unit - 1) / unit * unit }
+
 // MaxRequestBytes returns the most request memory that a mount can use on this machine: 65 MiB
-// for each possible CPU, and at least DefaultRequestBytes.
+// for each possible CPU (72 MiB with 64 KiB pages), and at least DefaultRequestBytes.
 func MaxRequestBytes() int {
 	cpus, _ := possibleCPUs() // Without a CPU count the mount uses /dev/fuse, which needs none.
 	return maxRequestBytes(cpus)
 }
 
-func maxRequestBytes(cpus int) int { return max(DefaultRequestBytes, cpus*maxQueueBytes) }
+func maxRequestBytes(cpus int) int { return max(DefaultRequestBytes, cpus*maxDepth*entryBytes) }
 
 // queueDepth returns the most entries that each of cpus queues may have within limitBytes.
 //

@@ -3,6 +3,8 @@ package fuse
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
+	"os"
 	"sync"
 	"sync/atomic"
 
@@ -22,7 +24,6 @@ const (
 	commitAt      = 264 // fuse_uring_ent_in_out.commit_id
 	payloadSizeAt = 272 // fuse_uring_ent_in_out.payload_sz
 	headBytes     = 288
-	payloadAt     = 4096 // ours, in the memory of an entry: a page's border
 
 	opSetlk       = 32 // FUSE_SETLK
 	opSetlkw      = 33 // FUSE_SETLKW
@@ -128,10 +129,15 @@ func (s *uringServer) begin(l *iopath.Loop) (iopath.LoopHandler, error) {
 		err = s.register()
 	}
 	l.Flush()
-	if s.first {
-		s.q.u.made <- err
+	if !s.first {
+		return s, err
 	}
-	return s, err
+	if rejected := l.Rejected(); rejected != nil {
+		err = fmt.Errorf("the kernel rejected an entry of queue %d: %w", s.q.id, rejected)
+	}
+	s.q.u.made <- err
+	<-s.q.u.started
+	return s, s.q.u.startErr
 }
 
 // stir has the queue go on: the kernel gives an entry that is new to the next request that comes, and those
@@ -144,7 +150,8 @@ func (s *uringServer) stir(node uint64) {
 
 // register makes an entry and gives it to the kernel.
 func (s *uringServer) register() error {
-	mem, err := unix.Mmap(-1, 0, entryBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
+	payloadAt := os.Getpagesize()
+	mem, err := unix.Mmap(-1, 0, payloadAt+s.q.u.payloadBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
 	if err != nil {
 		return err
 	}
@@ -260,7 +267,7 @@ func (s *uringServer) send(e *uringEntry) {
 	payload := e.answer - outHeaderBytes
 	if keep := max(payload, keptBytes); e.tag > 0 && e.size > keep {
 		// The next request may be long in coming, and there may be many of these.
-		_ = unix.Madvise(e.payload[(keep+payloadAt-1)/payloadAt*payloadAt:], unix.MADV_DONTNEED)
+		_ = unix.Madvise(e.payload[roundUp(keep, os.Getpagesize()):], unix.MADV_DONTNEED)
 	}
 	binary.LittleEndian.PutUint32(e.head[payloadSizeAt:], uint32(payload))
 	c := iopath.FileCommand{Tag: e.tag, Op: cmdCommitAndFetch}

@@ -145,6 +145,16 @@ func (l *Loop) Flush() {
 	}
 }
 
+// Rejected returns the error of the oldest completion that the handler has not seen yet, or nil.
+// After Flush, it reports a command that the driver rejected at submission. The handler still
+// receives the completion. Only the loop's thread may call it.
+func (l *Loop) Rejected() error {
+	if e, ok := l.q.peek(); ok && e.Res < 0 {
+		return unix.Errno(-e.Res)
+	}
+	return nil
+}
+
 // flush is one system call that waits for nothing. What the kernel has no memory for is tried again.
 func (l *Loop) flush() {
 	if err := l.q.enter(l.q.publish(), 0, 0); err != nil && err != unix.EINTR {

@@ -308,6 +308,15 @@ func (q *queues) enter(n, wait, flags uint32) error {
 
 // pop takes one completion.
 func (q *queues) pop() (cqe, bool) {
+	c, ok := q.peek()
+	if ok {
+		atomic.StoreUint32(q.cqHead, *q.cqHead+1)
+	}
+	return c, ok
+}
+
+// peek returns the oldest completion without taking it.
+func (q *queues) peek() (cqe, bool) {
 	if q.empty() {
 		return cqe{}, false
 	}
@@ -317,7 +326,6 @@ func (q *queues) pop() (cqe, bool) {
 	if q.cqeStep == cqeCommandBytes {
 		c.Extra = (*cqe)(at).Extra
 	}
-	atomic.StoreUint32(q.cqHead, head+1)
 	return c, true
 }
 

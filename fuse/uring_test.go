@@ -1,0 +1,63 @@
+package fuse
+
+import (
+	"errors"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/mountinfo"
+)
+
+func TestPayloadHoldsWholePages(t *testing.T) {
+	for page, pages := range map[int]int{4 << 10: 257, 16 << 10: 65, 64 << 10: 17} {
+		if got := payloadBytes(page); got != pages*page {
+			t.Errorf("payload of %d bytes, want %d pages of %d", got, pages, page)
+		}
+	}
+}
+
+func TestRejectedEntriesFallBackToDev(t *testing.T) {
+	needURing(t)
+	t.Setenv(transportEnv, "")
+	cpus, err := possibleCPUs()
+	check(t, err)
+	connections := func() int {
+		return len(slices.DeleteFunc(tasks(t), func(file string) bool {
+			return file != "/dev/fuse" && !strings.Contains(file, "io_uring")
+		}))
+	}
+	for name, misconfigure := range map[string]func(*memFS){
+		"all entries too small": func(m *memFS) { m.payload = maxAppendBytes },
+		"one queue too many":    func(m *memFS) { m.cpus = cpus + 1 },
+	} {
+		t.Run(name, func(t *testing.T) {
+			m, dir, before := newMemFS(), t.TempDir(), connections()
+			misconfigure(m)
+			cfg := Config{Mountpoint: dir, Source: "host:9400", Logger: testLogger(t), RequestBytes: maxRequestBytes(cpus + 1)}
+
+			forced := cfg
+			forced.Transport = TransportURing
+			t.Cleanup(func() { unix.Unmount(dir, unix.MNT_DETACH) })
+			if _, err := mount(forced, m.backend()); !errors.Is(err, errNoURing) || !strings.Contains(err.Error(), "rejected") {
+				t.Fatalf("forced io_uring: got %v, want a rejection", err)
+			}
+			if _, found, err := mountinfo.At(dir); found || err != nil {
+				t.Fatalf("after the failure: mounted %v, error %v", found, err)
+			}
+			if after := connections(); after > before {
+				t.Errorf("the failure leaked %d descriptors", after-before)
+			}
+
+			s := mountWith(t, m, cfg)
+			if _, ok := s.link.(*dev); !ok {
+				t.Fatalf("the transport is %T, want dev", s.link)
+			}
+			check(t, os.WriteFile(dir+"/large", pattern(1, 2*maxWriteBytes), 0o644))
+			unlockWithWaiters(t, m, dir, maxStrays+6)
+		})
+	}
+}
