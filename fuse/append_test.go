@@ -68,9 +68,9 @@ func TestQueueDepthIgnoresCPUCount(t *testing.T) {
 				if required {
 					want = firstServers
 				}
-				switch fits := cpus*want*entryBytes <= limit; {
+				switch fits := cpus*want*entryBytes() <= limit; {
 				case !fits && errors.Is(err, errNoURing):
-				case !fits || err != nil || depth < want || cpus*depth*entryBytes > limit:
+				case !fits || err != nil || depth < want || cpus*depth*entryBytes() > limit:
 					t.Errorf("%d CPUs in %d bytes, required %v: depth %d (%v), want %d within the limit",
 						cpus, limit, required, depth, err, want)
 				}

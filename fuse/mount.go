@@ -1,11 +1,13 @@
 package fuse
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
 	"os"
 	"path/filepath"
+	"runtime"
 	"runtime/debug"
 	"strconv"
 	"sync"
@@ -29,9 +31,6 @@ const (
 
 	// maxReadBytes is the largest READ.
 	maxReadBytes = 1 << 20
-	// maxBackground bounds the requests that the kernel has in flight and that no
-	// process waits for by itself: readahead and asynchronous direct I/O.
-	maxBackground = 64
 	// DefaultRequestBytes bounds the memory of in-flight requests on a machine with few CPUs.
 	DefaultRequestBytes = 256 << 20
 	// DefaultReadAheadBytes is the readahead of a mount. The protocol's own limit
@@ -61,6 +60,9 @@ type Config struct {
 	// RequestBytes bounds the memory of in-flight requests, and so their number, but not their size.
 	// If it is 0, the bound is MaxRequestBytes.
 	RequestBytes int
+	// MaxBackground bounds the read-ahead and asynchronous direct I/O requests in flight. If it is 0,
+	// the bound follows the number of CPUs and RequestBytes. Resume cannot change it.
+	MaxBackground uint16
 	// Transport is how requests reach the daemon: TransportURing, TransportDev, or "" for
 	// TransportURing where the kernel has it.
 	Transport string
@@ -135,6 +137,9 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 	}
 	if cfg.RequestBytes == 0 {
 		cfg.RequestBytes = MaxRequestBytes()
+	}
+	if cfg.MaxBackground == 0 {
+		cfg.MaxBackground = defaultBackground(cmp.Or(b.cpus, runtime.NumCPU()), cfg.RequestBytes)
 	}
 	if cfg.Metrics == nil {
 		cfg.Metrics = NewMetrics(nil)
@@ -220,7 +225,7 @@ func mountOptions(cfg Config) *gofuse.MountOptions {
 		FsName:               cfg.Source,
 		Name:                 fsName,
 		MaxWrite:             maxWriteBytes,
-		MaxBackground:        maxBackground,
+		MaxBackground:        int(cfg.MaxBackground),
 		EnableLocks:          true,
 		EnableSymlinkCaching: true, // an inode's target never changes
 		EnableAcl:            true, // the kernel enforces what the cluster keeps

@@ -20,9 +20,9 @@ const (
 	maxCPUs = 1 << 14
 )
 
-// entryBytes is the memory of a queue entry: a page for the headers, and the largest payload. It is
+// entryBytes returns the memory of a queue entry: a header page and the largest payload. It is
 // address space until it is used.
-var entryBytes = os.Getpagesize() + payloadBytes(os.Getpagesize())
+func entryBytes() int { return os.Getpagesize() + payloadBytes(os.Getpagesize()) }
 
 // payloadBytes returns the smallest payload buffer that the kernel accepts in a queue entry. INIT
 // negotiates the size of a request in whole pages.
@@ -37,7 +37,7 @@ func MaxRequestBytes() int {
 	return maxRequestBytes(cpus)
 }
 
-func maxRequestBytes(cpus int) int { return max(DefaultRequestBytes, cpus*maxDepth*entryBytes) }
+func maxRequestBytes(cpus int) int { return max(DefaultRequestBytes, cpus*maxDepth*entryBytes()) }
 
 // queueDepth returns the most entries that each of cpus queues may have within limitBytes.
 //
@@ -46,14 +46,14 @@ func maxRequestBytes(cpus int) int { return max(DefaultRequestBytes, cpus*maxDep
 // would be shallower than on a small machine, queueDepth returns errNoURing, because /dev/fuse
 // lets any CPU use all of limitBytes. If required is set, it accepts shallow queues.
 func queueDepth(cpus, limitBytes int, required bool) (int, error) {
-	depthFor := func(cpus int) int { return min(maxDepth, limitBytes/(cpus*entryBytes)) }
+	depthFor := func(cpus int) int { return min(maxDepth, limitBytes/(cpus*entryBytes())) }
 	need := firstServers
 	if !required {
 		need = max(need, depthFor(referenceCPUs))
 	}
 	if depthFor(cpus) < need {
 		return 0, fmt.Errorf("%w: the queues of %d CPUs need %d MiB, and requests are limited to %d MiB",
-			errNoURing, cpus, cpus*need*entryBytes>>20+1, limitBytes>>20)
+			errNoURing, cpus, cpus*need*entryBytes()>>20+1, limitBytes>>20)
 	}
 	return depthFor(cpus), nil
 }

@@ -116,6 +116,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.BoolVar(&f.foreground, "foreground", false, "serve the mount from this process instead of a daemon")
 	fl.BoolVar(&f.Takeover, "takeover", false, "replace the daemon of the mount at MOUNTPOINT and inherit its flags; the mount must use --transport dev")
 	addTransport(fl, &f.Transport)
+	fl.Uint16Var(&f.MaxBackground, "max-background", 0, "limit of read-ahead and asynchronous direct I/O requests in flight (default: 32 for each CPU if memory allows, at least 64)")
 	fl.StringVar(&f.coherence, "coherence", mountd.CloseToOpen, "data consistency between mounts: "+mountd.CloseToOpen+", or "+mountd.Strict+" as on a local disk")
 	fl.BoolVar(&f.LazyDirTimes, "lazy-dir-times", false, "let the times of a directory lag by up to 1 s while this mount and others change it")
 	f.trace = true

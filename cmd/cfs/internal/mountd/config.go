@@ -24,6 +24,8 @@ type Config struct {
 	Options    fuse.Options
 	Transport  string // empty selects the first that is available
 
+	MaxBackground uint16 // see fuse.Config
+
 	Servers   []string
 	ClusterID string        // empty accepts any cluster
 	Store     *pki.Store    // this machine's certificate; nil for plain text

@@ -137,7 +137,7 @@ func (d *Daemon) connect(ctx context.Context, resume []byte) error {
 func (d *Daemon) fuseConfig() fuse.Config {
 	return fuse.Config{
 		Mountpoint: d.point, Source: d.cfg.Source, Options: d.cfg.Options, Client: d.client,
-		Cache: d.files, WritePassthrough: d.cfg.WritePassthrough, Transport: d.cfg.Transport,
+		Cache: d.files, WritePassthrough: d.cfg.WritePassthrough, Transport: d.cfg.Transport, MaxBackground: d.cfg.MaxBackground,
 		RequestBytes: d.cfg.RequestBytes, Logger: d.log.With("part", "fuse"), Metrics: fuse.NewMetrics(d.reg),
 	}
 }
