@@ -12,27 +12,16 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/iopath"
 	"github.com/claudefs/claudefs/nvme"
-	"github.com/claudefs/claudefs/store"
 )
 
-// The arena is the sum of what uses it at a time; who finds it empty waits,
-// which stops the reading of sockets. The mender's part and that of the logs come on top.
-const (
-	// putBytes are shards between socket and device: 64 of the largest.
-	putBytes = 64 * (cfs.MaxShardSize + iopath.Headroom)
-	// getBytes are shards between device and socket: 64 of the largest.
-	getBytes = 64 * (cfs.MaxShardSize + iopath.Headroom)
-
-	// spareDevices bounds the devices that can be added while the node runs: there is memory for their logs.
-	spareDevices = 8
-	// ringEntries bounds the requests that one device has in the kernel at a time.
-	ringEntries = 256
-)
+// spareDevices bounds the devices that can be added while the node runs: there is memory for their logs.
+const spareDevices = 8
 
 // deviceSet is the node's devices, opened, and the memory and rings they use.
 type deviceSet struct {
-	arena *iopath.Arena
-	room  int // devices that the arena has memory for
+	arena   *iopath.Arena
+	room    int     // devices that the arena has memory for
+	windows Windows // derived from the devices at the start
 
 	mu     sync.Mutex
 	opened []*candidate // those without a log are being looked at
@@ -73,12 +62,13 @@ func (c *candidate) entry() deviceEntry {
 // if it is the only one: the server must still vote, and accept a replacement.
 func openDevices(cfg *Config, dir *dataDir) (*deviceSet, error) {
 	added := dir.state.added(cfg)
-	room := len(cfg.Devices) + len(added) + spareDevices
-	arena, err := iopath.NewArena(putBytes + getBytes + store.MendArenaBytes + room*nvme.LogArenaBytes)
+	devices := len(cfg.Devices) + len(added)
+	room, windows := devices+spareDevices, cfg.windows(devices)
+	arena, err := iopath.NewArena(windows.arenaBytes(room))
 	if err != nil {
 		return nil, err
 	}
-	s := &deviceSet{arena: arena, room: room}
+	s := &deviceSet{arena: arena, room: room, windows: windows}
 	err = s.openAll(cfg, dir, added)
 	if err != nil {
 		return nil, errors.Join(err, s.close())
@@ -164,7 +154,7 @@ func (s *deviceSet) look(cfg *Config, dir *dataDir, abs string) (*candidate, err
 
 // start opens the log of a device that is formatted.
 func (s *deviceSet) start(cfg *Config, c *candidate) error {
-	log, err := nvme.OpenLog(c.dev, s.arena, nvme.LogOptions{Logger: cfg.Logger})
+	log, err := nvme.OpenLog(c.dev, s.arena, nvme.LogOptions{CRCCacheBytes: int(s.windows.ChecksumCacheBytes), Logger: cfg.Logger})
 	if err != nil {
 		return err
 	}
@@ -325,7 +315,7 @@ func (s *deviceSet) failedPaths() []string {
 // open opens a device and reads its superblock and binding. If the device has to be closed, open
 // returns it even with an error.
 func (s *deviceSet) open(cfg *Config, path string) (*candidate, error) {
-	disk, err := nvme.OpenDisk(path, iopath.RingConfig{Entries: ringEntries, Arena: s.arena, Logger: cfg.Logger.With("path", path)})
+	disk, err := nvme.OpenDisk(path, iopath.RingConfig{Entries: s.windows.QueueDepth, Arena: s.arena, Logger: cfg.Logger.With("path", path)})
 	if err != nil {
 		return nil, err
 	}

@@ -5,13 +5,14 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/sysmem"
+	"github.com/claudefs/claudefs/raftmeta/kv"
 	"github.com/claudefs/claudefs/wire"
 )
 
 const (
 	// ownDescriptors is the part of the limit on open files that accepted connections leave to the
 	// metadata store (1,000), outgoing connections, devices and an embedded NFS gateway. It is at
-	// most half of the limit.
+	// most half of the limit. Tables beyond kv.DefaultOpenFiles come on top.
 	ownDescriptors = 4096
 	// connBytes is the memory of a busy TLS connection: its buffers and its goroutine. By default,
 	// connections may take 1/connMemoryShare of the memory.
@@ -30,12 +31,12 @@ func (c *Config) connectionLimit() (int, error) {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		return 0, cfs.E("read the limit on open files", cfs.KindOf(err), err)
 	}
-	return sizeConnectionLimit(c.MaxConnections, int(min(files.Cur, 1<<30)), sysmem.Total())
+	return sizeConnectionLimit(c.MaxConnections, int(min(files.Cur, 1<<30)), c.windows(len(c.Devices)).MetadataFiles, sysmem.Total())
 }
 
 // sizeConnectionLimit checks a configured limit, or derives one if configured is zero.
-func sizeConnectionLimit(configured, descriptors int, memoryBytes int64) (int, error) {
-	most := descriptors - min(ownDescriptors, descriptors/2)
+func sizeConnectionLimit(configured, descriptors, metadataFiles int, memoryBytes int64) (int, error) {
+	most := descriptors - min(ownDescriptors, descriptors/2) - max(0, metadataFiles-kv.DefaultOpenFiles)
 	switch {
 	case configured == 0:
 		return max(min(most, int(memoryBytes/connMemoryShare/connBytes)), wire.MinConns), nil

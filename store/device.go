@@ -55,9 +55,9 @@ type device struct {
 	noSpace time.Time // when a put last found no room
 }
 
-func newDevice(id cfs.DeviceID, log *nvme.Log) *device {
+func newDevice(id cfs.DeviceID, log *nvme.Log, repairStripes int) *device {
 	d := &device{
-		id: id, log: log, reads: semaphore.NewWeighted(maxReadBytes), gone: make(chan struct{}), stripes: make(chan struct{}, maxDeviceMending),
+		id: id, log: log, reads: semaphore.NewWeighted(maxReadBytes), gone: make(chan struct{}), stripes: make(chan struct{}, repairStripes),
 		scrubNow: make(chan struct{}, 1), reconcileNow: make(chan struct{}, 1), walkNow: make(chan struct{}, 1),
 		reconciling: make(chan struct{}, 1), fills: map[slotRef]*fillState{}, guard: newReclaimGuard(log),
 	}
@@ -105,7 +105,7 @@ func (d *device) isGone() bool {
 
 // AddDevice serves another device from now on. Exists when it is served already.
 func (s *Store) AddDevice(id cfs.DeviceID, log *nvme.Log) error {
-	d := newDevice(id, log) // scans the index, so not under the lock
+	d := newDevice(id, log, s.cfg.DeviceRepairStripes) // scans the index, so not under the lock
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.devices[id] != nil {

@@ -43,8 +43,8 @@
 //
 // # Memory
 //
-// Mending holds at most MendArenaBytes of the arena: maxMending stripes at a time, each
-// with the shards that it reads and the one that it makes. It waits for arena memory
+// Mending holds at most RepairStripeBytes of the arena for each of Config.RepairStripes:
+// the shards that it reads and the one that it makes. It waits for arena memory
 // while it holds some; with that much in the arena beside what requests use, it waits for
 // requests alone, which end without it.
 //

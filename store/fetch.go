@@ -16,17 +16,16 @@ import (
 )
 
 const (
-	// maxMending bounds the stripes that are being mended at a time, of all devices: each holds
-	// the shards that it reads and the one that it makes.
-	maxMending = 8
-	// maxDeviceMending bounds those of one device.
-	maxDeviceMending = 4
+	// DefaultRepairStripes is the default of Config.RepairStripes.
+	DefaultRepairStripes = 8
+	// DefaultDeviceRepairStripes is the default of Config.DeviceRepairStripes.
+	DefaultDeviceRepairStripes = 4
 	// maxSources bounds the shards that one is made from: the K of the widest geometry.
 	maxSources = 4
-	// MendArenaBytes is the most of the arena that Mend holds at a time. With this much in the arena beside
-	// what requests use it waits for requests alone, which never wait for it.
-	MendArenaBytes = maxMending * (maxSources + 1) * (cfs.MaxShardSize + iopath.Headroom)
-
+	// RepairStripeBytes is the arena memory of a stripe in repair: its sources and the new shard.
+	RepairStripeBytes = (maxSources + 1) * (cfs.MaxShardSize + iopath.Headroom)
+	// MendArenaBytes is the most arena memory that Mend holds with DefaultRepairStripes.
+	MendArenaBytes = DefaultRepairStripes * RepairStripeBytes
 	// fetchTimeout is how long a read from another node may make no progress.
 	fetchTimeout = 5 * time.Second
 	// reportTimeout bounds telling another node of a damaged shard.

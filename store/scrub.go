@@ -73,6 +73,16 @@ func (s *Store) scrubPass(ctx context.Context, d *device, logger *slog.Logger, a
 	return cmp.Or(err, walked)
 }
 
+// scrubRate returns the bytes per second for a pass over a device that stores the given bytes.
+func (s *Store) scrubRate(storedBytes int64) int64 {
+	rate := s.cfg.ScrubBytesPerSecond
+	if !s.cfg.AdaptiveScrub || rate == 0 {
+		return rate
+	}
+	// A quarter of the time is left for slow reads, and for data that is written during the pass.
+	return max(rate, storedBytes/max(1, int64(s.cfg.ScrubPause/time.Second)*3/4))
+}
+
 // scrubOnce makes one pass over a device. With resume, it continues an unfinished pass instead.
 func (s *Store) scrubOnce(ctx context.Context, d *device, logger *slog.Logger, resume bool) error {
 	position := s.newScrubPosition(d, logger)
@@ -96,7 +106,7 @@ func (s *Store) scrubOnce(ctx context.Context, d *device, logger *slog.Logger, r
 		}
 	}
 	totals, err := d.log.Scrub(ctx, nvme.ScrubOptions{
-		BytesPerSecond: s.cfg.ScrubBytesPerSecond, Report: report, FirstSegment: position.next, Progress: position.advance,
+		BytesPerSecond: s.scrubRate(d.log.Stats().UsedBytes), Report: report, FirstSegment: position.next, Progress: position.advance,
 	})
 	if err != nil {
 		return err

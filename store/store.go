@@ -21,7 +21,7 @@ import (
 type Config struct {
 	Node    cfs.NodeID
 	Devices map[cfs.DeviceID]*nvme.Log // that are served from the start; see AddDevice
-	Arena   *iopath.Arena              // with room for MendArenaBytes beside what requests need
+	Arena   *iopath.Arena              // with room for RepairStripes beside what requests need
 	// Pool reaches the shards of other nodes.
 	Pool *wire.Pool
 	// Ask asks the namespace, linearizably.
@@ -41,6 +41,11 @@ type Config struct {
 	ReclaimInterval time.Duration
 	// ScrubBytesPerSecond bounds what Scrub reads of each device; 0 leaves it to StartScrub to begin a pass.
 	ScrubBytesPerSecond int64
+	// AdaptiveScrub raises a rate other than zero so that a pass ends within ScrubPause.
+	AdaptiveScrub bool
+	// RepairStripes limits the stripes in repair or backfill, and DeviceRepairStripes those of one
+	// device. Each takes RepairStripeBytes of the arena. Zero selects the default.
+	RepairStripes, DeviceRepairStripes int
 	// ScrubPause is the time from the start of one pass of Scrub to that of the next, unless
 	// the pass takes longer; 0 for DefaultScrubPause.
 	ScrubPause time.Duration
@@ -83,9 +88,11 @@ func New(cfg Config) *Store {
 	if cfg.ReclaimInterval == 0 {
 		cfg.ReclaimInterval = DefaultReclaimInterval
 	}
-	s := &Store{cfg: cfg, stripes: make(chan struct{}, maxMending), devices: map[cfs.DeviceID]*device{}, added: make(chan struct{})}
+	cfg.RepairStripes = cmp.Or(cfg.RepairStripes, DefaultRepairStripes)
+	cfg.DeviceRepairStripes = cmp.Or(cfg.DeviceRepairStripes, DefaultDeviceRepairStripes)
+	s := &Store{cfg: cfg, stripes: make(chan struct{}, cfg.RepairStripes), devices: map[cfs.DeviceID]*device{}, added: make(chan struct{})}
 	for id, log := range cfg.Devices {
-		s.devices[id] = newDevice(id, log)
+		s.devices[id] = newDevice(id, log, cfg.DeviceRepairStripes)
 	}
 	cfg.Metrics.watch(s)
 	return s

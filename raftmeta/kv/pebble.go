@@ -2,6 +2,7 @@ package kv
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -32,7 +33,11 @@ const (
 	memtableBytes = 16 << 20
 	// maxMemtables may wait for a flush before writes stall. Only a disk that stops reaches it.
 	maxMemtables = 32
-	maxOpenFiles = 512
+	// DefaultOpenFiles bounds the tables that are kept open.
+	DefaultOpenFiles = 512
+	// minShardFiles is the least size of a shard of Pebble's cache of open tables. Small shards evict
+	// tables long before the cache is full.
+	minShardFiles = 256
 	// recentBytes bounds the keys that batches keep at hand, recentOverhead is what each costs besides its bytes.
 	// A file costs 800 bytes: half of them are the last 10,000 that were made.
 	recentBytes    = 16 << 20
@@ -59,6 +64,7 @@ const formatVersion = pebble.FormatValueSeparation
 // Options configure a Pebble store.
 type Options struct {
 	CacheBytes int64 // 0: DefaultCacheBytes
+	OpenFiles  int   // 0: DefaultOpenFiles
 	Logger     *slog.Logger
 	// OnFull is told, once, that the disk has no room for what the store writes by itself; nil: nobody is. From
 	// then on all that the store does is cfs.NoSpace: it is to be closed, and opened again when there is room.
@@ -109,6 +115,8 @@ func OpenPebble(dir string, opt Options) (Store, error) {
 	defer cache.Unref()
 	o := pebbleOptions(quiet{opt.Logger, dir})
 	o.Cache, o.FS = cache, bufferedTables{withKeys(r.fs(dir), opt.Keys)}
+	o.MaxOpenFiles = cmp.Or(opt.OpenFiles, DefaultOpenFiles)
+	o.Experimental.FileCacheShards = max(1, min(runtime.GOMAXPROCS(0), o.MaxOpenFiles/minShardFiles))
 	damage := &damageWatch{dir: dir, report: opt.OnDamage, log: opt.Logger}
 	damage.attach(o)
 	var db *pebble.DB
@@ -132,10 +140,12 @@ func pebbleOptions(log quiet) *pebble.Options {
 		FormatMajorVersion:          formatVersion,
 		L0StopWritesThreshold:       math.MaxInt32,
 		Logger:                      log,
-		MaxOpenFiles:                maxOpenFiles,
 		MemTableSize:                memtableBytes,
 		MemTableStopWritesThreshold: maxMemtables,
 	}
+	// The sizes are for level 0 and the levels in use, so only a store of several GiB has the last
+	// three. They keep its number of tables low.
+	o.TargetFileSizes = [...]int64{2 << 20, 4 << 20, 8 << 20, 16 << 20, 64 << 20, 128 << 20, 256 << 20}
 	for i := range o.Levels {
 		o.Levels[i].FilterPolicy = bloom.FilterPolicy(bloomBits)
 		o.Levels[i].IndexBlockSize = indexBlockBytes

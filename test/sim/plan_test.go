@@ -6,6 +6,8 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
+
+	"github.com/claudefs/claudefs/node"
 )
 
 // layout is the number of servers, and the number of devices of each.
@@ -31,6 +33,7 @@ type plan struct {
 	DeviceBytes         int64 `json:",omitempty"`
 	DiskLatency         time.Duration
 	OutAfter            time.Duration
+	Hardware            node.Machine `json:",omitzero"` // of each server
 
 	Workloads, Commands, Faults []string // keys of the tables of the same names
 	Overlap                     int      // the number of faults that may be active at once

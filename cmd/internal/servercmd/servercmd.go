@@ -20,7 +20,7 @@ import (
 // clockOffsetEnv sets the server's clock off, for tests: a duration.
 const clockOffsetEnv = "CLAUDEFS_CLOCK_OFFSET"
 
-// defaultScrubRate is what is read of each device, in bytes per second: 4 TiB in a day and a half.
+// defaultScrubRate is the least rate of each device without --scrub-rate, in bytes per second.
 const defaultScrubRate units.Bytes = 32 << 20
 
 // defaultRestripeRate is what a node reads and writes to restripe files, in
@@ -112,7 +112,7 @@ func (f *flags) common(cmd *cobra.Command, dataDir string) {
 	fl.StringVar(&f.cfg.Metrics, "metrics", "", "HOST[:PORT] for /metrics and /healthz; requires a client certificate if TLS is on")
 	fl.StringVar(&f.cfg.MetricsHTTP, "metrics-http", "", "HOST[:PORT] for /metrics and /healthz over plain HTTP, or off (default for a new server without --metrics: port 9800)")
 	fl.BoolVar(&f.cfg.Force, "force", false, "at every start, erase devices that hold other data, another cluster's data or a damaged superblock; prefer the one-time \"cfs-storaged format DEVICE\"")
-	fl.Var(&f.scrub, "scrub-rate", "read rate per device and second of the daily checksum verification; 0 disables it")
+	fl.Var(&f.scrub, "scrub-rate", "read rate per device and second of the daily checksum verification; 0 disables it; unless set, it rises so that a pass fits in a day")
 	fl.DurationVar(&f.cfg.RestripeAge, "restripe-age", 0, "how long a file must be unchanged before it is restriped (default 15s)")
 	fl.Var(&f.restripe, "restripe-rate", "I/O per second that this server spends on restriping files; 0 on the leader disables it for all")
 	fl.DurationVar(&f.cfg.ReclaimInterval, "reclaim-interval", store.DefaultReclaimInterval, "minimum interval between scans for unreferenced shards; a device spends at most 2 % of its time on them")
@@ -127,6 +127,7 @@ func (f *flags) common(cmd *cobra.Command, dataDir string) {
 	fl.Var(&f.trace, "trace", "record request latencies for \"cfs admin trace\"")
 	fl.StringVar(&f.cfg.OTLPEndpoint, "otlp-endpoint", "", "`URL` of an OpenTelemetry collector (OTLP over HTTP) for the traces of slow operations")
 	fl.StringVar(&f.cfg.OTLPHeaders, "otlp-headers", "", "HTTP headers for --otlp-endpoint, as NAME=VALUE separated by commas, or @FILE")
+	f.addWindows(fl)
 	f.addSecurity(fl)
 	f.masterKey.Add(fl)
 	f.addBackupSchedule(fl)
@@ -162,6 +163,7 @@ func (f *flags) run(cmd *cobra.Command) error {
 	id := uint16(f.nodeID.Number)
 	f.cfg.TLS, f.cfg.NoTraces = bool(f.tls), !bool(f.trace)
 	f.cfg.ScrubBytesPerSecond, f.cfg.MetadataCacheBytes = int64(f.scrub), int64(f.cache)
+	f.cfg.Machine, f.cfg.AdaptiveScrub = thisMachine(), !cmd.Flags().Changed("scrub-rate")
 	f.cfg.MaxInlineBytes = uint64(f.inline)
 	f.cfg.RestripeBytesPerSecond = int64(f.restripe)
 	f.cfg.NodeID, f.cfg.NodeName = cfs.NodeID(id), f.nodeID.Name
