@@ -68,7 +68,13 @@ func (u *uring) start(fs *fileSystem, mount func() (int, error)) error {
 	u.strays, u.flying = make(chan struct{}, maxStrays), map[uint64]struct{}{}
 	for id := range n {
 		q := &uringQueue{u: u, id: id}
+		if q.payloads, err = newPayloadArena(u.depth, u.payloadBytes); err != nil {
+			u.free()
+			return fmt.Errorf("%w: %w", errNoURing, err)
+		}
 		u.queues = append(u.queues, q)
+	}
+	for _, q := range u.queues {
 		for range firstServers {
 			q.add(true)
 		}
@@ -86,6 +92,8 @@ func (u *uring) start(fs *fileSystem, mount func() (int, error)) error {
 	}
 	close(u.mounted)
 	if err != nil {
+		u.loops.Wait()
+		u.free()
 		return err
 	}
 	return u.finishStart(settings)
@@ -141,15 +149,21 @@ func (u *uring) serve() {
 	u.interruptAll() // nobody waits for them any more
 	u.loops.Wait()
 	u.working.Wait()
-	for _, q := range u.queues {
-		for _, s := range q.servers {
-			s.free()
-		}
-	}
+	u.free()
 	if err := unix.Close(u.fd); err != nil {
 		u.log.Warn("cannot close /dev/fuse", "err", err)
 	}
 	u.fs.OnUnmount()
+}
+
+// free unmaps the memory of the queues, whose threads must have ended.
+func (u *uring) free() {
+	for _, q := range u.queues {
+		for _, s := range q.servers {
+			s.free()
+		}
+		q.payloads.free()
+	}
 }
 
 // read deals with what comes by /dev/fuse.

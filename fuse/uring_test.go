@@ -1,15 +1,22 @@
 package fuse
 
 import (
+	"bytes"
+	"context"
 	"errors"
 	"os"
 	"slices"
+	"strconv"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"golang.org/x/sys/unix"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/mountinfo"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestPayloadHoldsWholePages(t *testing.T) {
@@ -59,5 +66,41 @@ func TestRejectedEntriesFallBackToDev(t *testing.T) {
 			check(t, os.WriteFile(dir+"/large", pattern(1, 2*maxWriteBytes), 0o644))
 			unlockWithWaiters(t, m, dir, maxStrays+6)
 		})
+	}
+}
+
+// TestConcurrentWritesKeepTheirPayloads holds many WRITEs in the daemon before it copies any.
+func TestConcurrentWritesKeepTheirPayloads(t *testing.T) {
+	needURing(t)
+	const writers = 12
+	m := newMemFS()
+	dir, _ := mounted(t, m)
+	var held atomic.Int32
+	holding, release := context.WithCancel(t.Context())
+	hook := func(_ context.Context, call string, _ cfs.Ino) error {
+		if call == "write" {
+			held.Add(1)
+			<-holding.Done()
+		}
+		return nil
+	}
+	m.before.Store(&hook)
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	defer release()
+	for i := range writers {
+		writing.Go(func() {
+			want, got := pattern(i, maxAppendBytes), make([]byte, maxAppendBytes)
+			f, err := os.OpenFile(dir+"/"+strconv.Itoa(i), os.O_CREATE|os.O_RDWR|unix.O_DIRECT, 0o644)
+			if err == nil {
+				_, writeErr := f.Write(want)
+				_, readErr := f.ReadAt(got, 0)
+				err = errors.Join(writeErr, readErr, f.Close())
+			}
+			if err != nil || !bytes.Equal(got, want) {
+				t.Errorf("file %d does not hold what was written (error: %v)", i, err)
+			}
+		})
+		testkit.Eventually(t, "the WRITE arrives", func() bool { return int(held.Load()) > i })
 	}
 }

@@ -50,6 +50,8 @@ type uringQueue struct {
 	busy atomic.Int32 // threads with a request
 	size atomic.Int32 // threads
 
+	payloads payloadArena
+
 	mu      sync.Mutex
 	servers []*uringServer
 }
@@ -57,6 +59,7 @@ type uringQueue struct {
 // uringServer is one thread of a queue. All of it is the thread's, but what is atomic.
 type uringServer struct {
 	q       *uringQueue
+	index   int  // in q.servers
 	first   bool // the mount waits for it
 	begun   bool
 	loop    *iopath.Loop
@@ -70,7 +73,7 @@ type uringServer struct {
 type uringEntry struct {
 	tag           uint32
 	mem           []byte
-	head, payload []byte // of mem
+	head, payload []byte // in mem, except that a thread's first payload is in the queue's arena
 	vec           [2]unix.Iovec
 
 	// Of the request that it holds.
@@ -86,7 +89,7 @@ func (q *uringQueue) add(first bool) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if len(q.servers) < q.u.depth {
-		s := &uringServer{q: q, first: first}
+		s := &uringServer{q: q, index: len(q.servers), first: first}
 		q.servers = append(q.servers, s)
 		q.size.Add(1)
 		q.u.loops.Go(s.run)
@@ -150,12 +153,18 @@ func (s *uringServer) stir(node uint64) {
 
 // register makes an entry and gives it to the kernel.
 func (s *uringServer) register() error {
-	payloadAt := os.Getpagesize()
-	mem, err := unix.Mmap(-1, 0, payloadAt+s.q.u.payloadBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
+	payloadAt, ownBytes := os.Getpagesize(), 0
+	if len(s.entries) > 0 {
+		ownBytes = s.q.u.payloadBytes
+	}
+	mem, err := mapAnonymous(payloadAt + ownBytes)
 	if err != nil {
 		return err
 	}
 	e := &uringEntry{tag: uint32(len(s.entries)), mem: mem, head: mem[:headBytes], payload: mem[payloadAt:]}
+	if ownBytes == 0 {
+		e.payload = s.q.payloads.buffer(s.index)
+	}
 	for i, part := range [][]byte{e.head, e.payload} {
 		e.vec[i].Base = &part[0]
 		e.vec[i].SetLen(len(part))
