@@ -34,6 +34,7 @@ type plan struct {
 	DiskLatency         time.Duration
 	OutAfter            time.Duration
 	Hardware            node.Machine `json:",omitzero"` // of each server
+	MaxConnections      int          `json:",omitempty"`
 
 	Workloads, Commands, Faults []string // keys of the tables of the same names
 	Overlap                     int      // the number of faults that may be active at once

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/sim/simhost"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/node"
@@ -19,7 +20,7 @@ import (
 
 var (
 	stripesPerDrive = flag.Int("sim.stripes", 12, "stripes to rebuild for each drive")
-	slowReaders     = flag.Int("sim.readers", 16, "number of slow readers")
+	slowReaders     = flag.Int("sim.readers", 24, "number of slow readers")
 )
 
 // shardsOn counts the shards on the working devices of a server.
@@ -84,20 +85,18 @@ func TestRebuildScalesWithDrives(t *testing.T) {
 	}
 }
 
-// readSlowly sends more requests for a shard than the server admits at once, from a machine with
-// a narrow link. It counts the replies until ctx ends.
-func (s *site) readSlowly(ctx context.Context, v *testcluster.Server, replies *atomic.Int64) {
-	const conns, callsPerConn = 4, 6
-	m := s.world.NewMachine()
-	pool := wire.NewPool(wire.DialConfig{Network: m.Network()}, conns)
+// readSlowly requests a shard on a new connection, more often than the server admits at once. It
+// counts the replies until ctx ends.
+func (s *site) readSlowly(ctx context.Context, m *simhost.Machine, replies *atomic.Int64) {
+	const calls = 6
+	v, pool := s.Servers[0], wire.NewPool(wire.DialConfig{Network: m.Network()}, 1)
 	context.AfterFunc(ctx, func() { _ = pool.Close() })
 	var list wirepb.ListShardsReply
 	device := uint32(firstDevice(v))
 	_, err := pool.Call(ctx, v.Config.Listen, wire.OpListShards, &wirepb.ListShards{Device: device}, nil, &list, nil)
 	s.must(err)
-	s.world.Net.Narrow(m.IP, 1<<20)
 	get, discard := &wirepb.GetShard{Device: device, Key: list.Shards[0].Key, Len: cfs.MaxShardSize}, make([]byte, cfs.MaxShardSize)
-	for range conns * callsPerConn {
+	for range calls {
 		s.workers.Go(func() {
 			if _, err := pool.Call(ctx, v.Config.Listen, wire.OpGetShard, get, nil, &wirepb.GetShardReply{}, discard); err == nil {
 				replies.Add(1)
@@ -112,6 +111,7 @@ func TestSlowReadersDoNotStarveOthers(t *testing.T) {
 	testkit.Bulk(t)
 	p := threeServers()
 	p.Sites, p.Hardware = []layout{{1, 6}}, node.Machine{MemoryBytes: int64(*slowReaders) << 27, Cores: 2}
+	p.MaxConnections = 256 + 8**slowReaders
 	simulate(t, p, func(r *run) {
 		s, data := r.sites[0], content(1, 0, 256<<10)
 		s.put("large", content(2, 0, 4<<20))
@@ -129,7 +129,11 @@ func TestSlowReadersDoNotStarveOthers(t *testing.T) {
 		defer stop()
 		replies := make([]atomic.Int64, *slowReaders)
 		for i := range replies {
-			s.readSlowly(ctx, s.Servers[0], &replies[i])
+			m := r.world.NewMachine()
+			r.world.Net.Narrow(m.IP, 1<<20)
+			for range 4 { // connections
+				s.readSlowly(ctx, m, &replies[i])
+			}
 		}
 		time.Sleep(time.Second)
 		beside := countFiles("beside")
