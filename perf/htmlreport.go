@@ -34,7 +34,7 @@ func (r *GateReport) WriteHTML(w io.Writer) error {
 	if n := len(r.Unmeasured()); n > 0 {
 		outcome += fmt.Sprintf(", %d not measured", n)
 	}
-	p := report.Page{Title: "ClaudeFS gate " + r.Profile, Outcome: report.HTMLf("%s", outcome), Summary: []string{r.Summary()}}
+	p := report.Page{Title: "ClaudeFS gate " + r.Profile, Outcome: report.HTMLf("%s", outcome), Summary: append(r.Headlines(), r.Summary())}
 	m := r.Machine
 	p.Notes = append([]string{
 		strings.TrimSuffix(fmt.Sprintf("%d targets. Linux %s, %s, %d CPUs, %s", len(r.Verdicts), m.Kernel, m.Go, m.CPUs, m.Fio), ", ") + ".",

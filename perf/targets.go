@@ -45,6 +45,8 @@ type Target struct {
 	Change float64 `json:"change,omitempty"`
 	// Optional skips the target on a machine that cannot measure it, instead of failing the gate.
 	Optional bool `json:"optional,omitempty"`
+	// Headline names the deployment target that this bound measures: metadata, throughput or lag.
+	Headline string `json:"headline,omitempty"`
 }
 
 // TargetFile is one bench, with its parameters, and the targets on what it measures:
@@ -199,6 +201,9 @@ func (t *Target) check() error {
 				return fmt.Errorf("%s: %s: unknown label %q", labels.field, t.Name, k)
 			}
 		}
+	}
+	if err := t.checkHeadline(); err != nil {
+		return err
 	}
 	return t.checkUnit()
 }

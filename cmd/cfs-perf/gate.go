@@ -45,6 +45,7 @@ func gateCommand() *cobra.Command {
   hard    a floor for speed; a miss fails the gate, but the best of three attempts counts
   report  a target for speed; a miss is printed and does not fail the gate
 
+The first lines say whether the deployment targets for latency, throughput and lag are met.
 The last line lists every miss, and every bound that was met in only some attempts.
 A bound that this machine cannot measure fails the gate unless --allow-unmeasured is given.
 
@@ -259,6 +260,9 @@ func (f *gateFlags) print(cmd *cobra.Command, rep *perf.GateReport) error {
 			}
 		}
 		return nil
+	}
+	if lines := rep.Headlines(); lines != nil {
+		fmt.Fprintf(w, "%s\n\n", strings.Join(lines, "\n"))
 	}
 	if err := report.WriteTable(w, rep.Table()); err != nil {
 		return err

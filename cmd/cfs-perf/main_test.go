@@ -286,7 +286,7 @@ const gateTargets = `{
   "bench": "io", "size": "1MiB",
   "params": {"engines": ["native"], "rw": "randread", "bs": "4KiB", "depth": [2], "runtime": "10ms", "rounds": 1},
   "targets": [
-    {"name": "easy", "what": "w", "metric": "iops", "of": {"engine": "native"}, "op": ">=", "value": 1, "unit": "/s", "kind": "hard"},
+    {"name": "easy", "headline": "metadata", "what": "w", "metric": "iops", "of": {"engine": "native"}, "op": ">=", "value": 1, "unit": "/s", "kind": "hard"},
     {"name": "vain", "what": "w", "metric": "iops", "of": {"engine": "native"}, "op": ">=", "value": 1e12, "unit": "/s", "kind": "KIND"}
   ]
 }`
@@ -313,6 +313,9 @@ func TestGate(t *testing.T) {
 		}
 		if strings.Contains(stdout, "MISSED") != (want == 1) || !strings.Contains(stdout, "easy") {
 			t.Errorf("%s:\n%s", kind, stdout)
+		}
+		if !strings.HasPrefix(stdout, "metadata p99 under 50 ms: met (easy ") {
+			t.Errorf("%s: the report does not begin with the deployment targets:\n%s", kind, stdout)
 		}
 		var rep perf.GateReport
 		text, err := os.ReadFile(out)

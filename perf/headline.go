@@ -1,0 +1,63 @@
+package perf
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+)
+
+// deploymentTargets are the deployment guide's targets for speed. Target.Headline refers to a key.
+var deploymentTargets = []deploymentTarget{
+	{"metadata", "metadata p99 under 50 ms"},
+	{"throughput", "over 1 GB/s for one client"},
+	{"lag", "lag between sites under 100 ms"},
+}
+
+type deploymentTarget struct{ key, text string }
+
+func (t *Target) checkHeadline() error {
+	var keys []string
+	for _, d := range deploymentTargets {
+		keys = append(keys, d.key)
+	}
+	if t.Headline != "" && !slices.Contains(keys, t.Headline) {
+		return fmt.Errorf("headline: %s: invalid value %q: want one of %s", t.Name, t.Headline, strings.Join(keys, ", "))
+	}
+	return nil
+}
+
+// Headlines returns a line for each deployment target that says whether it was met, with the
+// figures. It returns nil if the run has no bound that measures any of them.
+func (r *GateReport) Headlines() []string {
+	if !slices.ContainsFunc(r.Verdicts, func(v Verdict) bool { return v.Headline != "" }) {
+		return nil
+	}
+	var lines []string
+	for _, d := range deploymentTargets {
+		lines = append(lines, d.text+": "+d.outcome(r.Verdicts))
+	}
+	return lines
+}
+
+// outcome judges the target, which is met only if all its bounds were measured and met.
+func (d deploymentTarget) outcome(verdicts []Verdict) string {
+	var figures []string
+	var missed, incomplete bool
+	for i := range verdicts {
+		switch v := &verdicts[i]; {
+		case v.Headline != d.key:
+		case v.Failed != "":
+			incomplete = true
+		default:
+			missed = missed || !v.Met
+			figures = append(figures, strings.TrimSpace(v.Name+" "+v.quantity(v.Measured)+" "+v.unsteady()))
+		}
+	}
+	switch {
+	case missed:
+		return "MISSED (" + strings.Join(figures, ", ") + ")"
+	case incomplete || figures == nil:
+		return "not measured"
+	}
+	return "met (" + strings.Join(figures, ", ") + ")"
+}
