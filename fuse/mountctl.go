@@ -17,8 +17,8 @@ import (
 // ioctlDir is FUSE_IOCTL_DIR of linux/fuse.h: the handle is a directory's.
 const ioctlDir = 1 << 4
 
-// Ioctl serves the requests of "cfs cache" and of the Samba module. The kernel checked the caller's
-// read permission when it opened the handle.
+// Ioctl serves the requests of "cfs cache", "cfs doctor" and the Samba module. The kernel checked
+// the caller's read permission when it opened the handle.
 func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, arg []byte, _ *gofuse.IoctlOut, out []byte) gofuse.Status {
 	if cmd := cachectl.Command(in.Cmd); cmd.Valid() && len(out) >= cachectl.ReplyBytes {
 		r := fs.begin(opIoctl, cancel, &in.InHeader)
@@ -55,8 +55,15 @@ func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []
 		return err
 	}
 	info := mountctl.Info{Version: mountctl.Version, FSID: fsid(fs.ClusterID(), fs.ClusterIdentity()), Root: cmp.Or(fs.root, cfs.RootIno)}
+	info.Flags = mountctl.ReportsFastPaths
+	if fs.losesSignals { // Only the io_uring transport does.
+		info.Flags |= mountctl.UsesURing
+	}
 	if fs.pass != nil && !(fs.strict && fs.directMaps) {
 		info.Flags |= mountctl.PinsFiles
+		if fs.pass.writes {
+			info.Flags |= mountctl.PassesWrites
+		}
 	}
 	info.Encode(out)
 	return nil

@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/admincmd"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/doctor"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clitest"
 	"github.com/claudefs/claudefs/cmd/internal/treecopy"
@@ -70,6 +71,8 @@ func TestGolden(t *testing.T) {
 			"version":                 cli.VersionDoc{},
 
 			"cache drop, cache status, cache warm": cacheReport{},
+
+			"doctor": doctor.Report{},
 
 			"admin scan": admincmd.ScanLine{},
 			"admin snapshot create, admin snapshot delete":               admin.Snapshot{},

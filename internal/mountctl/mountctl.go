@@ -48,6 +48,13 @@ func (c Command) Size() int { return int(c >> 16 & 0x3fff) }
 // show other clients' writes.
 const PinsFiles = 1
 
+// Flags for "cfs doctor". A daemon of 0.2.0 sets none of them.
+const (
+	ReportsFastPaths = 2 << iota // the following flags are valid
+	UsesURing                    // the transport is FUSE over io_uring
+	PassesWrites                 // the mount was started with write passthrough
+)
+
 // Info describes a mount.
 type Info struct {
 	Version uint32

@@ -1,0 +1,97 @@
+package doctor
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/klauspost/cpuid/v2"
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/cachectl"
+	"github.com/claudefs/claudefs/internal/mountctl"
+)
+
+func cpuWith(has ...cpuid.FeatureID) func(...cpuid.FeatureID) bool {
+	return func(needs ...cpuid.FeatureID) bool {
+		return !slices.ContainsFunc(needs, func(f cpuid.FeatureID) bool { return !slices.Contains(has, f) })
+	}
+}
+
+func fastHost() host {
+	return host{
+		kernel: "7.0.1-generic", fuseLoaded: true, fuseURing: "Y", hugePages: "always [madvise] never",
+		memlockBytes: unix.RLIM_INFINITY, supports: cpuWith(cpuid.SSSE3, cpuid.AVX2),
+	}
+}
+
+// requireChecks compares the checks that are not on with missing, and looks for text in any check.
+func requireChecks(t *testing.T, checks []Check, missing, text string) {
+	t.Helper()
+	var got []string
+	for _, c := range checks {
+		if c.State != on {
+			got = append(got, c.Name+"="+string(c.State))
+		}
+		if (c.Advice == "") != (c.State == on) {
+			t.Errorf("%s is %s with the advice %q", c.Name, c.State, c.Advice)
+		}
+	}
+	if strings.Join(got, " ") != missing || !strings.Contains(fmt.Sprint(checks), text) {
+		t.Errorf("got %v, want %q and %q", checks, missing, text)
+	}
+}
+
+func TestHostChecks(t *testing.T) {
+	const noRing = "fuse-io-uring=off device-engine=off registered-buffers=off"
+	for _, tc := range []struct {
+		change        func(*host)
+		missing, text string
+	}{
+		{func(*host) {}, "", "AVX2"},
+		{func(h *host) { h.fuseLoaded, h.fuseURing = false, "" }, "fuse-io-uring=unknown", "modprobe"},
+		{func(h *host) { h.fuseURing = "N" }, "fuse-io-uring=off", "echo Y"},
+		{func(h *host) { h.kernel, h.fuseURing = "6.9.0", "" }, "fuse-io-uring=off", "6.14"},
+		{func(h *host) { h.kernel = "6.8.12" }, "passthrough=off", "6.9"},
+		{func(h *host) { h.kernel = "5.15.0" }, "passthrough=off", "6.9"},
+		{func(h *host) { h.kernel = "" }, "passthrough=unknown", "6.9"},
+		{func(h *host) { h.ringErr = unix.EPERM }, noRing, "io_uring_disabled"},
+		{func(h *host) { h.ringErr = unix.ENOSYS }, noRing, "CONFIG_IO_URING"},
+		{func(h *host) { h.ringErr = unix.ENOMEM }, noRing, "ulimit"},
+		{func(h *host) { h.memlockBytes = 8 << 20 }, "registered-buffers=unknown", "ulimit"},
+		{func(h *host) { h.supports = cpuWith(cpuid.AVX, cpuid.AVX2, cpuid.GFNI) }, "", "AVX with GFNI"},
+		{func(h *host) { h.supports = cpuWith() }, "erasure-simd=off", "CPU model"},
+		{func(h *host) { h.hugePages = "always madvise [never]" }, "huge-pages=off", "echo madvise"},
+		{func(h *host) { h.hugePages = "" }, "huge-pages=unknown", "CONFIG_TRANSPARENT_HUGEPAGE"},
+	} {
+		h := fastHost()
+		tc.change(&h)
+		requireChecks(t, h.checks(), tc.missing, tc.text)
+	}
+}
+
+func TestMountChecks(t *testing.T) {
+	const noPassthrough = "passthrough=off write-passthrough=off"
+	for _, tc := range []struct {
+		change        func(*mount, *host)
+		missing, text string
+	}{
+		{func(*mount, *host) {}, "", "over io_uring"},
+		{func(m *mount, _ *host) { m.flags &^= mountctl.UsesURing }, "fuse-io-uring=off", "--transport uring"},
+		{func(m *mount, h *host) { m.flags &^= mountctl.UsesURing; h.fuseURing = "" }, "fuse-io-uring=off", "6.14"},
+		{func(m *mount, _ *host) { m.flags &^= mountctl.PassesWrites }, "write-passthrough=off", "--write-passthrough"},
+		{func(m *mount, _ *host) { m.cache.State = cachectl.NoCache }, noPassthrough, "--cache-dir DIR"},
+		{func(m *mount, _ *host) { m.cache.State = cachectl.Disabled }, noPassthrough, "overlayfs"},
+		{func(m *mount, h *host) { m.cache.State, h.kernel = cachectl.Disabled, "6.1.0" }, noPassthrough, "6.9"},
+		{func(m *mount, _ *host) { m.flags = mountctl.PinsFiles }, "fuse-io-uring=unknown write-passthrough=unknown", "too old"},
+		{func(m *mount, _ *host) { m.flags, m.cache = 0, nil }, "fuse-io-uring=unknown passthrough=unknown write-passthrough=unknown", "too old"},
+		{func(m *mount, _ *host) { m.readAhead = "128" }, "readahead=off", "echo"},
+		{func(m *mount, _ *host) { m.readAhead = "" }, "readahead=unknown", "/sys"},
+	} {
+		h := fastHost()
+		m := mount{flags: mountctl.ReportsFastPaths | mountctl.UsesURing | mountctl.PassesWrites, cache: &cachectl.Reply{}, readAhead: "8192"}
+		tc.change(&m, &h)
+		requireChecks(t, m.checks(h), tc.missing, tc.text)
+	}
+}
