@@ -14,7 +14,8 @@ import (
 // memory bounds the bytes of written data that are held until they are committed.
 type memory struct {
 	limit    int64
-	pressure chan struct{} // a writer waits: seal what is open
+	short    chan struct{} // signaled when a writer starts to wait
+	pressure chan struct{} // signaled when all open chunks must be sealed
 	mu       sync.Mutex
 	used     int64
 	freed    chan struct{} // closed and replaced when memory comes back
@@ -25,8 +26,8 @@ type memory struct {
 // files fit the first, a full stripe of 4+2 the last.
 var slabSizes = [...]int{16 << 10, 128 << 10, 1 << 20, 4 * cfs.MaxShardSize}
 
-// pressAgain is how often a writer that waits for memory asks for open chunks to
-// be sealed: others may have opened some since.
+// pressAgain is how long a writer waits for any memory to be freed before it has all open chunks
+// sealed.
 const pressAgain = 100 * time.Millisecond
 
 // slab is the buffer of a chunk.
@@ -38,7 +39,7 @@ type slab struct {
 func (s *slab) size() int { return slabSizes[s.class] }
 
 func newMemory(limit int64) *memory {
-	return &memory{limit: limit, pressure: make(chan struct{}, 1), freed: make(chan struct{})}
+	return &memory{limit: limit, short: make(chan struct{}, 1), pressure: make(chan struct{}, 1), freed: make(chan struct{})}
 }
 
 // get waits for memory for a slab of at least n bytes.
@@ -61,13 +62,11 @@ func (m *memory) get(ctx context.Context, n int) (*slab, error) {
 			return &slab{class, make([]byte, slabSizes[class]+stripeio.Padding)}, nil
 		}
 		m.mu.Unlock()
-		select {
-		case m.pressure <- struct{}{}:
-		default:
-		}
+		ctxsync.Signal(m.short)
 		select {
 		case <-freed:
 		case <-time.After(pressAgain):
+			ctxsync.Signal(m.pressure)
 		case <-ctx.Done():
 			return nil, ctxsync.Error(ctx, "write")
 		}

@@ -76,11 +76,10 @@ func (r *Raw) Put(ctx context.Context, p []byte) (*Stripes, error) {
 
 // putStripe writes one stripe of up to n bytes, once the client's limit on puts allows it.
 func (c *Client) putStripe(ctx context.Context, put stripeio.PutFunc, s *session.Session, buf []byte, n int) (cfs.Extent, cfs.PGEpoch, error) {
-	select {
-	case c.puts <- struct{}{}:
-	case <-ctx.Done():
+	weight := c.putWeight(n)
+	if c.puts.Acquire(ctx, weight) != nil {
 		return cfs.Extent{}, cfs.PGEpoch{}, ctxsync.Error(ctx, "put")
 	}
-	defer func() { <-c.puts }()
+	defer c.puts.Release(weight)
 	return put(ctx, s, buf, n)
 }

@@ -17,7 +17,7 @@ func (f *File) Read(ctx context.Context, p []byte, off uint64) (int, error) {
 	size := uint64(len(p))
 	others := f.reading.Add(size) - size
 	defer f.reading.Add(-size)
-	if w := f.streams.Advance(off, size, others); !w.Empty() {
+	if w := f.streams.Advance(off, size, others, f.c.stripes.MaxReadAhead(f.c.cfg.InFlightBytes)); !w.Empty() {
 		if x, ok := f.n.knownExtents(off); ok {
 			f.c.stripes.ReadAhead(x.rows, w)
 		}

@@ -102,7 +102,7 @@ func testMemoryWaits(t *testing.T) {
 	_, err := m.get(ctx, 1)
 	wantKind(t, err, cfs.Timeout)
 	select {
-	case <-m.pressure:
+	case <-m.short:
 	default:
 		t.Error("no pressure was signalled")
 	}

@@ -1,7 +1,9 @@
 package client
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/internal/invariants"
@@ -15,6 +17,8 @@ func (c *Client) runWriteBack() {
 		select {
 		case <-c.ctx.Done():
 			return
+		case <-c.memory.short:
+			sealTogether(c, fullestInodes(c.inodes.all(), int(c.memory.limit/4*3)))
 		case <-c.memory.pressure:
 			sealTogether(c, c.inodes.all())
 		case <-c.exclusive.crowded:
@@ -25,6 +29,36 @@ func (c *Client) runWriteBack() {
 			}
 		}
 	}
+}
+
+// fullestInodes returns the inodes to seal so that the open chunks of the others hold at most keep
+// bytes of memory. It takes those with the most open data, which make the largest stripes.
+func fullestInodes(all []*inode, keep int) (seal []*inode) {
+	type usage struct {
+		n            *inode
+		data, memory int
+	}
+	var open []usage
+	for _, n := range all {
+		u := usage{n: n}
+		n.mu.Lock()
+		for _, k := range n.chunks {
+			if k.state == chunkOpen {
+				u.data, u.memory = u.data+k.n, u.memory+k.slab.size()
+			}
+		}
+		n.mu.Unlock()
+		if u.memory > 0 {
+			open = append(open, u)
+		}
+	}
+	slices.SortStableFunc(open, func(a, b usage) int { return cmp.Compare(a.data, b.data) })
+	for _, u := range open {
+		if keep -= u.memory; keep < 0 {
+			seal = append(seal, u.n)
+		}
+	}
+	return seal
 }
 
 // flushAll commits everything, and returns the first error. If leave is set, it also returns all

@@ -87,6 +87,12 @@ func (c *Client) putInline(ks []*chunk) bool {
 	return true
 }
 
+// putWeight returns the share of Client.puts that a put of n bytes takes. No pooled buffer is
+// smaller than a shard.
+func (c *core) putWeight(n int) int64 {
+	return min(int64(max(n, cfs.MaxShardSize)), c.cfg.InFlightBytes)
+}
+
 // putChunks turns the bytes of chunks, a set of together's, into extents: inline where they are few, else as
 // many stripes as the groups of the moment need, which the chunks share.
 func (c *Client) putChunks(ctx context.Context, sess *session.Session, ks []*chunk) error {
@@ -100,12 +106,11 @@ func (c *Client) putChunks(ctx context.Context, sess *session.Session, ks []*chu
 	if c.putInline(ks) {
 		return nil
 	}
-	select {
-	case c.puts <- struct{}{}:
-	case <-ctx.Done():
-		return cfs.E("put", cfs.Closed, ctx.Err())
+	weight := c.putWeight(n)
+	if err := c.puts.Acquire(ctx, weight); err != nil {
+		return cfs.E("put", cfs.Closed, err)
 	}
-	defer func() { <-c.puts }()
+	defer c.puts.Release(weight)
 	buf := ks[0].slab.b
 	if len(ks) > 1 {
 		buf = c.packing.Get(n + stripeio.Padding)

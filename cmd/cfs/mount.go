@@ -121,8 +121,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.BoolVar(&f.LazyDirTimes, "lazy-dir-times", false, "let the times of a directory lag by up to 1 s while this mount and others change it")
 	f.trace = true
 	fl.Var(&f.trace, "trace", "record operation latencies for \"cfs admin trace\"")
-	f.ReadMemory = clientcmd.DefaultReadMemory()
-	fl.Var(&f.ReadMemory, "read-memory", "size of the in-memory stripe cache for small reads; 0 disables it")
+	f.Windows.Add(fl)
 	f.addCache(fl)
 	f.identity.Add(fl)
 	f.identity.AddToken(fl)
@@ -146,6 +145,9 @@ func checkTransport(name string) error {
 
 // check refuses a command line that cannot be meant.
 func (f *mountFlags) check() error {
+	if err := f.Windows.Check(); err != nil {
+		return err
+	}
 	if len(f.Servers) == 0 {
 		return cli.Usage("--server", "the list is empty")
 	}
@@ -242,7 +244,7 @@ func (f *mountFlags) run(cmd *cobra.Command, fl *pflag.FlagSet, point string) (e
 
 // serve prepares this process, and serves the mount from it.
 func (f *mountFlags) serve(ctx context.Context, point string, log *slog.Logger, rep *reporter) error {
-	tuneRuntime()
+	tuneRuntime(&f.Windows)
 	go sysmon.Relax(ctx, log)
 	cfg := f.Config
 	cfg.Mountpoint, cfg.Logger, cfg.RequestBytes = point, log, requestBytes()
@@ -377,10 +379,8 @@ func mountpoint(path string) (string, error) {
 }
 
 // tuneRuntime fits Go's runtime to a mount, unless the environment says otherwise.
-func tuneRuntime() {
-	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(clientcmd.HeapBytes())
-	}
+func tuneRuntime(w *clientcmd.Windows) {
+	w.LimitHeap(0)
 	// The io_uring transport may start a thread for each MiB of request memory.
 	debug.SetMaxThreads(goMaxThreads + requestBytes()>>20)
 	// A thread that waits for the kernel's next request keeps its P until the runtime's monitor takes it away, and each CPU

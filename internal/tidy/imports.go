@@ -78,6 +78,7 @@ var importTable = []row{
 	{"internal/mountctl", []string{"cfs"}, "the mount and its tools share the requests of the Samba module"},
 	{"internal/rawdisk", []string{"cfs"}, "what the demo and perf both measure a disk with"},
 	{"internal/placement", []string{"internal/invariants", "internal/layout", "internal/units", "cfs"}, "the planner is pure, so simulations run the real one"},
+	{"internal/clientsize", nil, "commands and the simulator size a client alike"},
 	{"internal/sysmem", nil, "servers and clients size their defaults by the same figure"},
 	{"internal/layout", []string{"cfs"}, "the planner, the leader and status judge a layout by the same rule"},
 	{"internal/mapdelta", []string{"wire", "wire/wirepb", "cfs"}, "the leader and its clients share one encoding of changes to the map"},

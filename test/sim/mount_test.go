@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -33,7 +34,7 @@ func (s *site) newMount() *mount { return s.newMountWith(client.Config{}) }
 
 func (s *site) newMountWith(cfg client.Config) *mount {
 	m := &mount{site: s, name: fmt.Sprint(s.name, "/client-", len(s.world.Machines())+1)}
-	cfg.Name, cfg.WriteBehind, cfg.CacheTTL, cfg.MemoryBytes = m.name, s.WriteBehind, time.Second, client.MinMemoryBytes
+	cfg.Name, cfg.WriteBehind, cfg.CacheTTL, cfg.MemoryBytes = m.name, s.WriteBehind, time.Second, cmp.Or(cfg.MemoryBytes, client.MinMemoryBytes)
 	c := s.NewClient(s.t, cfg)
 	fs, err := vfs.New(within(callTimeout), c.Client, vfs.Export{Squash: vfs.SquashNone})
 	s.must(err)

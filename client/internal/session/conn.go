@@ -1,6 +1,7 @@
 package session
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"log/slog"
@@ -19,7 +20,7 @@ import (
 )
 
 const (
-	// dataConns is the number of connections for shards to each node.
+	// dataConns is the default number of connections for shards to each node.
 	dataConns = 4
 	// stallTimeout bounds an attempt without progress, so that a paused leader is abandoned.
 	stallTimeout = 2 * time.Second
@@ -35,10 +36,11 @@ const (
 
 // Config has the settings of a Conn; see client.Config.
 type Config struct {
-	Servers []string
-	Dial    wire.DialConfig
-	Traces  *optrace.Recorder
-	Logger  *slog.Logger
+	Servers   []string
+	Dial      wire.DialConfig
+	DataConns int
+	Traces    *optrace.Recorder
+	Logger    *slog.Logger
 }
 
 // Conn is the connection to a cluster. It follows the leader, and keeps the cluster map.
@@ -83,7 +85,7 @@ func (c *Conn) Close() {
 func (c *Conn) openPools() {
 	dial := c.cfg.Dial
 	dial.TLS = c.TLS()
-	c.Meta, c.Data = wire.NewPool(dial, 1), wire.NewPool(dial, dataConns)
+	c.Meta, c.Data = wire.NewPool(dial, 1), wire.NewPool(dial, cmp.Or(c.cfg.DataConns, dataConns))
 	c.Leader = wire.NewLeader(wire.LeaderConfig{
 		Pool: c.Meta, Servers: c.Servers, StallTimeout: stallTimeout, Relay: true, Done: c.ctx.Done(),
 		Retry: func(a wire.Attempt) error {

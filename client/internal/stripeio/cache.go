@@ -27,8 +27,8 @@ const (
 	missCredit, hitCredit = 75, 175
 	// maxCredit bounds the credit in bytes, so that one workload cannot save up for the next.
 	maxCredit = 16 << 20
-	// maxSpares and maxSpareBytes bound the buffers kept for reuse. The first touch of a new one is
-	// expensive.
+	// maxSpares and maxSpareBytes bound the buffers kept for reuse, unless read-ahead holds more
+	// bytes. The first touch of a new one is expensive.
 	maxSpares, maxSpareBytes = 128, 32 << 20
 	// maxHotLoads bounds the concurrent loads for small reads, which delay other fetches.
 	maxHotLoads = 4
@@ -366,7 +366,7 @@ func (c *stripeCache) freeLocked(e *cacheEntry) {
 	case e.readOnce && !c.closed:
 		c.spares, c.freedAt, e.data = append(c.spares, e.data), time.Now(), nil
 		c.spared += e.size
-		c.trimSparesLocked(maxSpareBytes)
+		c.trimSparesLocked(max(maxSpareBytes, int(c.streamed)))
 		return
 	default:
 		freeStripe(e.data)

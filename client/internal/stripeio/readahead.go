@@ -10,8 +10,6 @@ import (
 )
 
 const (
-	// maxWindow is how far, in bytes, a sequential reader is read ahead of.
-	maxWindow = 16 << 20
 	// windowStep is the granularity with which the window advances.
 	windowStep = 256 << 10
 	// maxStreams is the number of sequential readers that can share one file handle.
@@ -86,8 +84,8 @@ type Window struct {
 func (w Window) Empty() bool { return w.from >= w.to }
 
 // Advance records a read of n bytes at off, and returns the Window to pass to Client.ReadAhead.
-// The handle's other reads in progress have inFlight bytes.
-func (s *Streams) Advance(off, n, inFlight uint64) (w Window) {
+// The handle's other reads in progress have inFlight bytes. maxWindow limits the distance ahead.
+func (s *Streams) Advance(off, n, inFlight, maxWindow uint64) (w Window) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := 0
@@ -114,6 +112,11 @@ func (s *Streams) Advance(off, n, inFlight uint64) (w Window) {
 	}
 	s.streams[0] = cur
 	return w
+}
+
+// MaxReadAhead returns the limit of one stream's window. Two such streams fit into the cache.
+func (c *Client) MaxReadAhead(inFlightBytes int64) uint64 {
+	return uint64(min(inFlightBytes, c.cache.capacity()) / 4)
 }
 
 // ReadAhead starts loading the extents in w. They leave the cache when they have been read.

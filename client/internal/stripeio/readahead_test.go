@@ -2,13 +2,15 @@ package stripeio
 
 import "testing"
 
+const maxWindow = 16 << 20
+
 func TestParallelReaderGetsNoReadAhead(t *testing.T) {
 	const size = 1 << 20
 	var s Streams
 	var off uint64
 	windows := func(reads int, inFlight uint64) (count int) {
 		for range reads {
-			if !s.Advance(off, size, inFlight).Empty() {
+			if !s.Advance(off, size, inFlight, maxWindow).Empty() {
 				count++
 			}
 			off += size

@@ -4,8 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
-	"runtime/debug"
 	"strconv"
 	"time"
 
@@ -19,7 +17,6 @@ import (
 	"github.com/claudefs/claudefs/identity"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/scrape"
-	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -77,18 +74,18 @@ type StartFunc func(context.Context, Host) (*client.Client, func(context.Context
 type Gateway struct {
 	ClusterID string // empty accepts any cluster
 
-	identity   Identity
-	servers    []string
-	metrics    string
-	logLevel   string
-	timeout    time.Duration
-	readMemory units.Bytes
-	trace      cli.OnOff
+	identity Identity
+	servers  []string
+	metrics  string
+	logLevel string
+	timeout  time.Duration
+	windows  Windows
+	trace    cli.OnOff
 }
 
 // Add declares the flags.
 func (f *Gateway) Add(cmd *cobra.Command) {
-	*f = Gateway{identity: Identity{Gateway: true}, readMemory: DefaultReadMemory(), trace: true}
+	*f = Gateway{identity: Identity{Gateway: true}, trace: true}
 	fl := cmd.Flags()
 	f.identity.Add(fl)
 	f.identity.AddToken(fl)
@@ -98,7 +95,7 @@ func (f *Gateway) Add(cmd *cobra.Command) {
 	fl.StringVar(&f.metrics, "metrics", "", "HOST[:PORT] for /metrics (default: none)")
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 	fl.DurationVar(&f.timeout, "timeout", admin.DefaultTimeout, "how long to wait for the cluster at the start")
-	fl.Var(&f.readMemory, "read-memory", "size of the in-memory stripe cache for small reads; 0 disables it")
+	f.windows.Add(fl)
 	fl.Var(&f.trace, "trace", "record operation latencies for \"cfs admin trace\"")
 	_ = cmd.MarkFlagRequired("server") // It fails only for an unknown flag.
 }
@@ -110,7 +107,7 @@ func (f *Gateway) check() error {
 	case f.timeout <= 0:
 		return cli.Usage("--timeout", "want a positive duration")
 	}
-	return nil
+	return f.windows.Check()
 }
 
 // Run runs a gateway until the command's context ends. bufferBytes is the memory that the gateway
@@ -124,14 +121,11 @@ func (f *Gateway) Run(cmd *cobra.Command, bufferBytes int64, start StartFunc) er
 	if err := f.check(); err != nil {
 		return err
 	}
-	if os.Getenv("GOMEMLIMIT") == "" {
-		debug.SetMemoryLimit(HeapBytes() + bufferBytes)
-	}
+	f.windows.LimitHeap(bufferBytes)
 	reg := prometheus.NewRegistry()
-	host := Host{Registerer: reg, Client: client.Config{
-		Servers: f.servers, ClusterID: f.ClusterID, MemoryBytes: DirtyBytes(), ReadBytes: int64(f.readMemory),
-		Logger: log, WireMetrics: wire.NewMetrics(reg),
-	}}
+	host := Host{Registerer: reg, Client: f.windows.Apply(client.Config{
+		Servers: f.servers, ClusterID: f.ClusterID, Logger: log, WireMetrics: wire.NewMetrics(reg),
+	})}
 	if f.trace {
 		host.Client.Traces = optrace.New(0, RecentTraces)
 	}

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"time"
 
+	"github.com/claudefs/claudefs/cmd/internal/clientcmd"
 	"github.com/claudefs/claudefs/fuse"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/units"
@@ -34,10 +35,10 @@ type Config struct {
 	CacheTTL     time.Duration // of the kernel's attributes and entries
 	SyncNames    bool          // commit each namespace operation before it returns
 	LazyDirTimes bool
-	NoHedge      bool        // disable hedged reads
-	ReadMemory   units.Bytes // the size of the stripe cache
-	RequestBytes int         // the memory limit of the kernel's requests in flight
-	RecoveryDir  string      // for data that can no longer be committed; empty for none
+	NoHedge      bool // disable hedged reads
+	Windows      clientcmd.Windows
+	RequestBytes int    // the memory limit of the kernel's requests in flight
+	RecoveryDir  string // for data that can no longer be committed; empty for none
 
 	CacheDir         string // for whole files; empty for none
 	CacheSize        units.Bytes

@@ -111,14 +111,13 @@ func (d *Daemon) listenMetrics() (err error) {
 func (d *Daemon) connect(ctx context.Context, resume []byte) error {
 	d.reg = prometheus.NewRegistry()
 	o := &d.cfg.Options
-	cl, err := client.New(ctx, client.Config{
+	cl, err := client.New(ctx, d.cfg.Windows.Apply(client.Config{
 		Servers: d.cfg.Servers, ClusterID: d.cfg.ClusterID, TLS: identity.TLS(d.cfg.Store), Resume: resume,
 		Name: pki.ThisMachine() + ":" + d.point, CacheTTL: d.cfg.CacheTTL, Strict: o.Strict,
-		MemoryBytes: clientcmd.DirtyBytes(), ReadBytes: int64(d.cfg.ReadMemory),
 		LazyDirTimes: d.cfg.LazyDirTimes, NoAtime: o.NoAtime || o.ReadOnly, WriteBehind: !d.cfg.SyncNames && !o.Sync && !o.DirSync,
 		NoHedge: d.cfg.NoHedge, BlockThreads: true, RecoveryDir: d.cfg.RecoveryDir,
 		Logger: d.log.With("part", "client"), WireMetrics: wire.NewMetrics(d.reg), Traces: d.cfg.Traces,
-	})
+	}))
 	if err != nil {
 		return explainConnect(err)
 	}
