@@ -85,6 +85,18 @@ func (a *Arena) InUse() int {
 	return a.inUse * pageBytes
 }
 
+// TryGet is like Get for a valid size, but returns nil instead of waiting.
+func (a *Arena) TryGet(n int) (b *Buf) {
+	a.mu.Lock()
+	if !a.closed && len(a.waiters) == 0 {
+		b = a.cutLocked(n)
+	}
+	if a.mu.Unlock(); b == nil {
+		return nil
+	}
+	return a.taken(b)
+}
+
 // Get cuts a Buf of n usable bytes, 1 to cfs.MaxShardSize, with one reference.
 // Its contents are whatever was there. While the arena is exhausted Get waits
 // its turn; it fails with Canceled or Timeout when ctx ends, Overloaded when

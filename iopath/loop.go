@@ -6,8 +6,9 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/claudefs/claudefs/cfs"
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
 )
 
 // CommandBytes is how much of a FileCommand is the driver's own.
@@ -15,6 +16,9 @@ const CommandBytes = 80
 
 // maxPosted bounds what is posted to a Loop and not yet taken.
 const maxPosted = 1 << 16
+
+// AnyCPU is a LoopConfig.CPU that no machine has, so the thread is not bound.
+const AnyCPU = 1 << 20
 
 // FileCommand is a command for the driver of a file (IORING_OP_URING_CMD).
 type FileCommand struct {

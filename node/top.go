@@ -65,3 +65,24 @@ func (s *shardOps) addTo(r *wirepb.TopReply) *wirepb.TopReply {
 	}
 	return r
 }
+
+// BeginRead implements wire.DirectReader, with the checks and counts of Serve.
+func (d *dispatch) BeginRead(ctx context.Context, r *wire.Request) *wire.DirectRead {
+	if d.delay != nil || d.node.checkClientEncryption(r) != nil {
+		return nil
+	}
+	read := d.store.BeginRead(ctx, r)
+	if read == nil {
+		return nil
+	}
+	optrace.From(ctx).Is(r.Op.String(), 0)
+	start, end, counter := time.Now(), read.End, d.done.of(r.Op)
+	read.End = func(ok bool) wire.Response {
+		if ok {
+			counter.Observe(time.Since(start))
+			counter.bytes.Add(uint64(len(read.P)))
+		}
+		return end(ok)
+	}
+	return read
+}

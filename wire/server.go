@@ -134,7 +134,9 @@ type ServerConfig struct {
 // Server accepts connections and serves their requests.
 type Server struct {
 	cfg      ServerConfig
-	receiver Receiver // the handler; nil: it takes no one-way frames
+	receiver Receiver     // the handler; nil: it takes no one-way frames
+	reader   DirectReader // the handler, or nil
+	loops    readLoops
 	ctx      context.Context
 	cancel   context.CancelFunc
 	frames   framePool
@@ -174,6 +176,8 @@ func NewServer(cfg ServerConfig) *Server {
 	s.admission = newAdmission(max(cmp.Or(cfg.MaxConns, defaultMaxConns), MinConns), cfg.Metrics)
 	s.replies = newReplyMemory(cfg.ReplyBytes, cfg.PinnedReplyBytes)
 	s.receiver, _ = cfg.Handler.(Receiver)
+	s.reader, _ = cfg.Handler.(DirectReader)
+	s.loops.log = cfg.Logger
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	return s
 }
@@ -287,5 +291,6 @@ func (s *Server) Close() error {
 	s.mu.Unlock()
 	s.cancel()
 	s.wg.Wait()
+	s.loops.close()
 	return nil
 }

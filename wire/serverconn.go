@@ -20,9 +20,10 @@ import (
 // writes it.
 type serverConn struct {
 	s      *Server
-	raw    net.Conn // the socket
-	nc     net.Conn // what frames go by: raw, or TLS over it from the handshake on
-	onward net.Conn // the socket to the target of a relay, or nil
+	raw    net.Conn  // the socket
+	nc     net.Conn  // what frames go by: raw, or TLS over it from the handshake on
+	onward net.Conn  // the socket to the target of a relay, or nil
+	looped *loopConn // replaces raw, which is then closed; nil until a read loop serves it
 	r      frameReader
 	w      frameWriter
 	peer   *Peer // of the reader; others look at greetedPeer
@@ -101,11 +102,11 @@ func (c *serverConn) run() {
 	if err == nil && c.onward != nil {
 		err = c.relay()
 	}
-	for err == nil {
-		var h header
-		if err = c.r.next(&h); err == nil {
-			err = c.frame(&h)
-		}
+	for err == nil && c.looped == nil {
+		err = c.nextFrame()
+	}
+	if c.looped != nil {
+		err = c.looped.run()
 	}
 	if why := c.cut.Load(); why != nil {
 		err = *why
@@ -192,6 +193,9 @@ func (c *serverConn) greeted() error {
 // farewell tells the peer why the connection ends, where it is the peer's
 // fault and there is something to tell.
 func (c *serverConn) farewell(op Op, cause error) {
+	if p := c.greetedPeer.Load(); p != nil && p.serial {
+		return // A read loop may own the socket. The peer repeats its request on a shared connection.
+	}
 	var e *cfs.Error
 	if !errors.As(cause, &e) || e.Kind == cfs.Unavailable || e.Kind == cfs.Timeout {
 		return
@@ -219,6 +223,14 @@ func (c *serverConn) linger() {
 	t.SetReadDeadline(time.Now().Add(lingerTimeout))
 	// However it ends, it has served its purpose.
 	_, _ = io.CopyN(io.Discard, t, lingerBytes)
+}
+
+func (c *serverConn) nextFrame() error {
+	var h header
+	if err := c.r.next(&h); err != nil {
+		return err
+	}
+	return c.frame(&h)
 }
 
 // frame takes in one frame: a cancellation, a one-way frame, or a request that it starts.
@@ -256,10 +268,7 @@ func (c *serverConn) frame(h *header) error {
 	case k.Op == OpPing:
 		k.reply(Response{}, nil)
 	case c.peer.serial:
-		c.wg.Add(1)
-		c.blocked.Store(true)
-		k.serve()
-		c.blocked.Store(false)
+		err = c.serveSerial(k)
 	default:
 		c.wg.Add(1)
 		c.s.hand(k)
@@ -347,7 +356,7 @@ func (k *call) receive(h *header) error {
 		k.err = cfs.Errorf("", cfs.Unsupported, "%s takes no payload", h.op)
 		return c.r.skip(n, "payload")
 	}
-	c.blocked.Store(true)
+	c.blocked.Store(c.looped == nil)
 	buf, err := c.s.cfg.Alloc(&k.ctx, h.op, n)
 	c.blocked.Store(false)
 	if err == nil && len(buf.Bytes()) != n {

@@ -57,7 +57,7 @@ var importTable = []row{
 	{"raftmeta/lease", []string{"internal/stride", "cfs"}, "the table is pure: a transcript says all that it does"},
 	{"raftmeta/fsm", []string{"perm", "internal/layout", "internal/placement", "internal/repl", "cfs"}, "the machine is pure: every replica and every replay computes the same state"},
 
-	{"wire", []string{"wire/wirepb", "internal/optrace", "internal/planted", "internal/version", "cfs"}, "a mechanism: frames and connections, not what they are for"},
+	{"wire", []string{"wire/wirepb", "iopath", "internal/optrace", "internal/planted", "internal/version", "cfs"}, "a mechanism: frames and connections, not what they are for"},
 	{"wire/wirepb", nil, "generated messages are a leaf"},
 	{"perm", []string{"cfs"}, "servers and front ends check permissions by the same rules"},
 	{"ec", []string{"cfs"}, "pure arithmetic"},

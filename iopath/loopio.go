@@ -1,0 +1,29 @@
+package iopath
+
+import "golang.org/x/sys/unix"
+
+const (
+	opSend = 26
+	opRecv = 27
+)
+
+// Recv queues a receive from a socket. Like Send and Read, it may be called only on the loop's
+// thread, and the caller must keep p reachable until the handler has the result.
+func (l *Loop) Recv(tag uint32, socket int, p []byte) { l.transfer(opRecv, tag, int32(socket), p) }
+
+// Send queues a send to a socket, which may be short.
+func (l *Loop) Send(tag uint32, socket int, p []byte) {
+	l.transfer(opSend, tag, int32(socket), p).OpFlags = unix.MSG_NOSIGNAL
+}
+
+// Read queues a read from a file of any engine.
+func (l *Loop) Read(tag uint32, f File, p []byte, off int64) {
+	l.transfer(opRead, tag, f.fd, p).Off = uint64(off)
+}
+
+func (l *Loop) transfer(op uint8, tag uint32, fd int32, p []byte) *sqe {
+	s := l.next()
+	s.Op, s.Fd, s.UserData = op, fd, uint64(tag)
+	s.Addr, s.Len = address(p), uint32(len(p))
+	return s
+}

@@ -1,0 +1,153 @@
+package wire
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"math"
+	"net"
+	"runtime"
+	"sync"
+	"sync/atomic"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/iopath"
+)
+
+// A server moves each serial connection that reads shards to a read loop: a thread with an io_uring
+// on which it receives requests, reads the devices and sends the replies. One system call serves
+// all connections that are ready, and no goroutine is woken. The loop never blocks: it gives a
+// connection back to its goroutine for any other kind of request.
+
+// readLoopEntries bounds the operations that a loop submits at once.
+const readLoopEntries = 256
+
+// DirectReader is a Handler that can answer some OpGetShard requests with one read of a file.
+type DirectReader interface {
+	// BeginRead must not block. If it returns nil, the request goes to Serve.
+	BeginRead(ctx context.Context, r *Request) *DirectRead
+}
+
+// DirectRead is a read that the server makes for a DirectReader.
+type DirectRead struct {
+	File iopath.File
+	Off  int64
+	P    []byte
+	// End is called once, and must not block. If P was not filled, ok is false, the result is
+	// ignored, and the request goes to Serve.
+	End func(ok bool) Response
+}
+
+// readLoops starts a server's loops as connections need them.
+type readLoops struct {
+	log         *slog.Logger
+	unsupported atomic.Bool
+
+	mu    sync.Mutex
+	loops []*readLoop
+	picks int
+}
+
+// pick returns the loop for another connection, or nil if the kernel has no suitable io_uring.
+func (s *readLoops) pick() *readLoop {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	// A loop that waits in the kernel keeps its Go processor for a while, so it gets only half.
+	if len(s.loops) < max(1, runtime.GOMAXPROCS(0)/2) && !s.unsupported.Load() {
+		if l := s.start(); l != nil {
+			s.loops = append(s.loops, l)
+		}
+	}
+	if s.picks++; s.unsupported.Load() {
+		return nil
+	}
+	return s.loops[(s.picks-1)%len(s.loops)]
+}
+
+func (s *readLoops) start() *readLoop {
+	l, ready := &readLoop{done: make(chan struct{}), conns: map[uint32]*loopConn{}}, make(chan struct{})
+	go func() {
+		defer close(l.done)
+		err := iopath.RunLoop(iopath.LoopConfig{Entries: readLoopEntries, CPU: iopath.AnyCPU}, func(ring *iopath.Loop) (iopath.LoopHandler, error) {
+			l.ring = ring
+			close(ready)
+			return l, nil
+		})
+		if err != nil {
+			s.unsupported.Store(true)
+			s.log.Info("small reads do not use io_uring for sockets", "err", err)
+		}
+	}()
+	select {
+	case <-ready:
+		return l
+	case <-l.done:
+		return nil
+	}
+}
+
+// close stops the loops, after all connections have ended.
+func (s *readLoops) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, l := range s.loops {
+		if l.ring.Post(stopTag) == nil {
+			<-l.done
+		}
+	}
+}
+
+// stopTag ends a loop. All other tags are the descriptors of sockets.
+const stopTag = math.MaxUint32
+
+type readLoop struct {
+	ring *iopath.Loop
+	done chan struct{}
+
+	mu    sync.Mutex
+	conns map[uint32]*loopConn
+}
+
+// serve lends a connection to the loop, and returns when it has failed or needs its goroutine.
+func (l *readLoop) serve(ctx context.Context, c *loopConn) error {
+	l.mu.Lock()
+	l.conns[c.tag()] = c
+	l.mu.Unlock()
+	defer func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		delete(l.conns, c.tag())
+	}()
+	if err := l.ring.Post(c.tag()); err != nil {
+		return err
+	}
+	for canceled := ctx.Done(); ; canceled = nil {
+		select {
+		case err := <-c.returned:
+			return cmp.Or(ctx.Err(), err)
+		case <-l.done:
+			return net.ErrClosed
+		case <-canceled:
+			_ = unix.Shutdown(c.fd, unix.SHUT_RDWR) // It fails only if the connection has ended.
+		}
+	}
+}
+
+func (l *readLoop) conn(tag uint32) *loopConn {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.conns[tag]
+}
+
+// Posted implements iopath.LoopHandler.
+func (l *readLoop) Posted(tag uint32) {
+	if tag == stopTag {
+		l.ring.Stop()
+		return
+	}
+	l.conn(tag).advance()
+}
+
+// Answered implements iopath.LoopHandler.
+func (l *readLoop) Answered(tag uint32, res int32) { l.conn(tag).complete(int(res)) }
