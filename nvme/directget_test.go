@@ -1,0 +1,43 @@
+package nvme
+
+import (
+	"bytes"
+	"testing"
+
+	"github.com/claudefs/claudefs/cfs"
+)
+
+func TestBeginGet(t *testing.T) {
+	const size, off = 64 << 10, 8192
+	r, k := newRig(t), testKey(1)
+	l, uncached := r.log(r.device(8), LogOptions{}), r.log(r.device(8), LogOptions{CRCCacheBytes: 1})
+	r.mustPut(l, k, size)
+	r.mustPut(uncached, k, size)
+	buf := r.arena.TryGet(cfs.BlockSize)
+	defer buf.Release()
+	for name, c := range map[string]struct {
+		log *Log
+		key Key
+		off uint32
+	}{"missing": {l, testKey(2), 0}, "unaligned": {l, k, 1}, "past the end": {l, k, size}, "uncached checksums": {uncached, k, 0}} {
+		if _, ok := c.log.BeginGet(c.key, c.off, buf); ok {
+			t.Fatalf("%s: the get has begun", name)
+		}
+	}
+
+	g, ok := l.BeginGet(k, off, buf)
+	if !ok {
+		t.Fatal("the get has not begun")
+	}
+	l.Delete([]Key{k})
+	waitUntil(t, l, func() bool { return l.space.segs[g.seg].readers == 1 })
+	_, err := r.ring.Read(g.File, buf.Bytes(), g.Off)
+	want := payload(k, size)
+	if err != nil || !bytes.Equal(buf.Bytes(), want[off:][:cfs.BlockSize]) || !bytes.Equal(g.CRCs, checksums(k, want)[off/1024:][:crcBytes]) {
+		t.Errorf("wrong bytes or checksums, or %v", err)
+	}
+	if g.End(true); l.Stats().Gets != 1 {
+		t.Errorf("%d gets are counted", l.Stats().Gets)
+	}
+	waitUntil(t, l, func() bool { return l.space.segs[g.seg].readers == 0 })
+}
