@@ -45,8 +45,9 @@ type LoopHandler interface {
 //
 // It differs from Ring in who waits: in a Ring each caller waits for its own operations.
 type Loop struct {
-	q    *queues
-	stop bool
+	q     *queues
+	stop  bool
+	flags uint32 // of the completion that the handler has
 
 	// Post wakes the thread by writing to wakeFD, an eventfd that the thread keeps a read in
 	// flight on. IORING_REGISTER_SEND_MSG_RING would save the descriptor but needs Linux 6.13.
@@ -220,6 +221,7 @@ func (l *Loop) run(h LoopHandler) error {
 			}
 			switch {
 			case e.UserData != bellData:
+				l.flags = e.Flags
 				h.Answered(uint32(e.UserData), e.Res)
 			case e.Res < 0 && unix.Errno(-e.Res) != unix.EINTR:
 				return cfs.Errorf("read eventfd", cfs.IO, "%w", unix.Errno(-e.Res))

@@ -3,8 +3,11 @@ package iopath
 import "golang.org/x/sys/unix"
 
 const (
-	opSend = 26
-	opRecv = 27
+	opSend   = 26
+	opRecv   = 27
+	opSendZC = 47
+
+	cqeMore = 1 << 1
 )
 
 // Recv queues a receive from a socket. Like Send and Read, it may be called only on the loop's
@@ -15,6 +18,15 @@ func (l *Loop) Recv(tag uint32, socket int, p []byte) { l.transfer(opRecv, tag, 
 func (l *Loop) Send(tag uint32, socket int, p []byte) {
 	l.transfer(opSend, tag, int32(socket), p).OpFlags = unix.MSG_NOSIGNAL
 }
+
+// SendZeroCopy is like Send, but fails with EAGAIN instead of waiting, and needs Linux 6.0. If More
+// is true for its result, the kernel reads p until a second completion arrives.
+func (l *Loop) SendZeroCopy(tag uint32, socket int, p []byte) {
+	l.transfer(opSendZC, tag, int32(socket), p).OpFlags = unix.MSG_NOSIGNAL | unix.MSG_DONTWAIT
+}
+
+// More reports whether the operation that the handler is being told of will complete again.
+func (l *Loop) More() bool { return l.flags&cqeMore != 0 }
 
 // Read queues a read from a file of any engine.
 func (l *Loop) Read(tag uint32, f File, p []byte, off int64) {

@@ -322,7 +322,7 @@ func (q *queues) peek() (cqe, bool) {
 	}
 	head := *q.cqHead // written by us alone
 	at := unsafe.Pointer(&q.ringMem[q.params.CQ.Cqes+(head&q.cqMask)*q.cqeStep])
-	c := cqe{UserData: (*cqe)(at).UserData, Res: (*cqe)(at).Res}
+	c := cqe{UserData: (*cqe)(at).UserData, Res: (*cqe)(at).Res, Flags: (*cqe)(at).Flags}
 	if q.cqeStep == cqeCommandBytes {
 		c.Extra = (*cqe)(at).Extra
 	}

@@ -2,6 +2,8 @@ package wire
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"errors"
 	"io"
 	"net"
@@ -20,6 +22,7 @@ type loopConn struct {
 	loop     *readLoop
 	returned chan error // gives it back to the goroutine
 	onLoop   bool
+	tag      uint32
 
 	in       [512]byte
 	received []byte // the unread part of in
@@ -80,7 +83,7 @@ func (c *loopConn) run() (err error) {
 	defer c.Close()
 	for err == nil {
 		c.onLoop = true
-		err = c.loop.serve(c.conn.ctx, c)
+		err = c.lend(c.conn.ctx)
 		c.onLoop, c.deadline = false, time.Now().Add(peerTimeout)
 		if c.read != nil { // The loop has failed.
 			c.read.End(false)
@@ -96,7 +99,28 @@ func (c *loopConn) run() (err error) {
 	return err
 }
 
-func (c *loopConn) tag() uint32 { return uint32(c.fd) }
+// lend gives the connection to the loop, and returns when it has failed or needs its goroutine.
+func (c *loopConn) lend(ctx context.Context) error {
+	if err := c.loop.add(c); err != nil {
+		return err
+	}
+	for canceled := ctx.Done(); ; canceled = nil {
+		select {
+		case err := <-c.returned:
+			c.loop.remove(c.tag)
+			return cmp.Or(ctx.Err(), err)
+		case <-c.loop.done:
+			return net.ErrClosed
+		case <-canceled:
+			_ = unix.Shutdown(c.fd, unix.SHUT_RDWR) // It fails only if the connection has ended.
+		}
+	}
+}
+
+func (c *loopConn) start(tag uint32) {
+	c.tag = tag
+	c.advance()
+}
 
 // advance queues the connection's next operation, or returns it to its goroutine.
 func (c *loopConn) advance() {
@@ -108,11 +132,11 @@ func (c *loopConn) advance() {
 		}
 		switch {
 		case c.out.Len() > 0:
-			ring.Send(c.tag(), c.fd, c.out.Bytes())
+			ring.Send(c.tag, c.fd, c.out.Bytes())
 		case c.read != nil:
-			ring.Read(c.tag(), c.read.File, c.read.P, c.read.Off)
+			ring.Read(c.tag, c.read.File, c.read.P, c.read.Off)
 		case errors.Is(err, os.ErrDeadlineExceeded):
-			ring.Recv(c.tag(), c.fd, c.in[:])
+			ring.Recv(c.tag, c.fd, c.in[:])
 		case whole:
 			if err = c.conn.nextFrame(); err == nil {
 				continue

@@ -1,16 +1,11 @@
 package wire
 
 import (
-	"cmp"
 	"context"
 	"log/slog"
-	"math"
-	"net"
 	"runtime"
 	"sync"
 	"sync/atomic"
-
-	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/iopath"
 )
@@ -66,7 +61,7 @@ func (s *readLoops) pick() *readLoop {
 }
 
 func (s *readLoops) start() *readLoop {
-	l, ready := &readLoop{done: make(chan struct{}), conns: map[uint32]*loopConn{}}, make(chan struct{})
+	l, ready := &readLoop{done: make(chan struct{}), tasks: map[uint32]loopTask{}}, make(chan struct{})
 	go func() {
 		defer close(l.done)
 		err := iopath.RunLoop(iopath.LoopConfig{Entries: readLoopEntries, CPU: iopath.AnyCPU}, func(ring *iopath.Loop) (iopath.LoopHandler, error) {
@@ -98,46 +93,50 @@ func (s *readLoops) close() {
 	}
 }
 
-// stopTag ends a loop. All other tags are the descriptors of sockets.
-const stopTag = math.MaxUint32
+// stopTag ends a loop. Tasks have smaller tags.
+const stopTag = 1 << 31
+
+// loopTask is work on a loop. Its methods run on the loop's thread.
+type loopTask interface {
+	// start queues the first operation.
+	start(tag uint32)
+	// complete takes the result of an operation.
+	complete(res int)
+}
 
 type readLoop struct {
 	ring *iopath.Loop
 	done chan struct{}
 
-	mu    sync.Mutex
-	conns map[uint32]*loopConn
+	mu      sync.Mutex
+	tasks   map[uint32]loopTask
+	lastTag uint32
 }
 
-// serve lends a connection to the loop, and returns when it has failed or needs its goroutine.
-func (l *readLoop) serve(ctx context.Context, c *loopConn) error {
-	l.mu.Lock()
-	l.conns[c.tag()] = c
-	l.mu.Unlock()
-	defer func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.conns, c.tag())
-	}()
-	if err := l.ring.Post(c.tag()); err != nil {
-		return err
-	}
-	for canceled := ctx.Done(); ; canceled = nil {
-		select {
-		case err := <-c.returned:
-			return cmp.Or(ctx.Err(), err)
-		case <-l.done:
-			return net.ErrClosed
-		case <-canceled:
-			_ = unix.Shutdown(c.fd, unix.SHUT_RDWR) // It fails only if the connection has ended.
-		}
-	}
-}
-
-func (l *readLoop) conn(tag uint32) *loopConn {
+// add starts a task, which calls remove when it ends.
+func (l *readLoop) add(t loopTask) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.conns[tag]
+	for used := true; used; used = l.tasks[l.lastTag] != nil {
+		l.lastTag = (l.lastTag + 1) % stopTag
+	}
+	err := l.ring.Post(l.lastTag)
+	if err == nil {
+		l.tasks[l.lastTag] = t
+	}
+	return err
+}
+
+func (l *readLoop) remove(tag uint32) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	delete(l.tasks, tag)
+}
+
+func (l *readLoop) task(tag uint32) loopTask {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.tasks[tag]
 }
 
 // Posted implements iopath.LoopHandler.
@@ -146,8 +145,8 @@ func (l *readLoop) Posted(tag uint32) {
 		l.ring.Stop()
 		return
 	}
-	l.conn(tag).advance()
+	l.task(tag).start(tag)
 }
 
 // Answered implements iopath.LoopHandler.
-func (l *readLoop) Answered(tag uint32, res int32) { l.conn(tag).complete(int(res)) }
+func (l *readLoop) Answered(tag uint32, res int32) { l.task(tag).complete(int(res)) }
