@@ -19,6 +19,8 @@ const (
 	// MaxChunkBytes is the most that one registered buffer can have (io_sqe_buffer_register
 	// refuses an iovec above 1 GiB). No Buf crosses a chunk's end.
 	MaxChunkBytes = 1 << 30
+
+	hugePageBytes = 2 << 20
 	// maxArenaWaiters bounds the Gets that wait for memory.
 	maxArenaWaiters = 8192
 
@@ -64,14 +66,16 @@ func newArena(sizeBytes, chunkBytes int) (*Arena, error) {
 	}
 	const unit = pagesInWord * pageBytes
 	sizeBytes = (sizeBytes + unit - 1) / unit * unit
-	mem, err := unix.Mmap(-1, 0, sizeBytes, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
+	// The kernel aligns a mapping of whole huge pages. If an arena has any small page, io_uring
+	// registers all of it in 4 KiB pieces, and the block layer splits each transfer of a shard.
+	mem, err := unix.Mmap(-1, 0, (sizeBytes+hugePageBytes-1)&^(hugePageBytes-1), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS)
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
 	// A hint: a kernel without huge pages refuses it and nothing is lost but speed.
 	_ = unix.Madvise(mem, unix.MADV_HUGEPAGE)
 	pages := sizeBytes / pageBytes
-	return &Arena{mem: mem, chunkPages: chunkBytes / pageBytes, pages: pages, used: make([]uint64, pages/pagesInWord)}, nil
+	return &Arena{mem: mem[:pages*pageBytes], chunkPages: chunkBytes / pageBytes, pages: pages, used: make([]uint64, pages/pagesInWord)}, nil
 }
 
 // SizeBytes is the arena's bound.
@@ -155,7 +159,7 @@ func (a *Arena) Close() error {
 	a.waiters = nil
 	mem := a.mem
 	a.mem = nil
-	if err := unix.Munmap(mem); err != nil {
+	if err := unix.Munmap(mem[:cap(mem)]); err != nil {
 		return cfs.E("close arena", cfs.KindOf(err), err)
 	}
 	return nil
