@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/iopath"
@@ -201,6 +202,7 @@ func (s *uringServer) Answered(tag uint32, res int32) {
 		s.lend(e) // It may wait for the WRITEs of mapped pages, which need a free entry.
 	default:
 		s.q.enter()
+		s.loop.SetRoaming(e.isLargeReadAhead())
 		s.serving.Store(e.unique)
 		e.answer = s.q.u.handle(e.unique, e.in[:], e.head[:outHeaderBytes], e.payload)
 		s.serving.Store(0)
@@ -256,6 +258,15 @@ func (s *uringServer) work(e *uringEntry) {
 func (s *uringServer) Posted(tag uint32) {
 	s.lent--
 	s.send(s.entries[tag])
+}
+
+// isLargeReadAhead reports whether the request is a large READ for the page cache. The reader does
+// not wait for it, and needs its CPU to copy earlier pages.
+func (e *uringEntry) isLargeReadAhead() bool {
+	const opcodeRead, sizeAt, readFlagsAt, large = 15, 16, 20, 256 << 10 // of fuse_read_in
+	in := e.head[opHeaderAt:]
+	return e.op == opcodeRead && binary.LittleEndian.Uint32(in[sizeAt:]) >= large &&
+		binary.LittleEndian.Uint32(in[readFlagsAt:])&gofuse.READ_LOCKOWNER == 0
 }
 
 // parse finds the parts of the request in an entry.

@@ -47,6 +47,7 @@ type LoopHandler interface {
 type Loop struct {
 	q     *queues
 	stop  bool
+	cpus  affinity
 	flags uint32 // of the completion that the handler has
 
 	// Post wakes the thread by writing to wakeFD, an eventfd that the thread keeps a read in
@@ -80,12 +81,10 @@ func RunLoop(cfg LoopConfig, begin func(*Loop) (LoopHandler, error)) error {
 	if cfg.Logger == nil {
 		cfg.Logger = slog.New(slog.DiscardHandler)
 	}
-	var set unix.CPUSet
-	set.Set(cfg.CPU)
-	if err := unix.SchedSetaffinity(0, &set); err != nil {
+	l := &Loop{}
+	if err := l.cpus.bind(cfg.CPU); err != nil {
 		cfg.Logger.Debug("cannot bind a thread to its CPU", "cpu", cfg.CPU, "err", err)
 	}
-	l := &Loop{}
 	var err error
 	if l.wakeFD, err = unix.Eventfd(0, unix.EFD_CLOEXEC); err != nil {
 		return cfs.Errorf("create eventfd", cfs.KindOf(err), "%w", err)

@@ -18,8 +18,9 @@ const (
 	// bytes from its end, because the kernel and parallel readers issue large reads out of order.
 	minReorderedRead = 128 << 10
 	maxReorder       = 16 << 20
-	// parallelBytes is how much a reader must have in flight to be left without read-ahead.
-	parallelBytes = 3 << 20
+	// parallelSixteenths is how much of the largest window a reader must have in flight to be left
+	// without read-ahead.
+	parallelSixteenths = 3
 )
 
 // Streams detects sequential reads on one file handle. The zero value is ready for use.
@@ -102,7 +103,7 @@ func (s *Streams) Advance(off, n, inFlight, maxWindow uint64) (w Window) {
 	if off+n > cur.end { // Bytes that are read again or skipped do not lengthen the run.
 		cur.run += min(n, off+n-cur.end)
 		cur.end = off + n
-		if inFlight >= parallelBytes {
+		if inFlight >= maxWindow/16*parallelSixteenths {
 			cur.resume = cur.end + maxWindow
 		}
 		// Whole steps spare most small reads the search for extents.

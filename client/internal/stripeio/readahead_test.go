@@ -2,7 +2,10 @@ package stripeio
 
 import "testing"
 
-const maxWindow = 16 << 20
+const (
+	maxWindow     = 16 << 20
+	parallelBytes = maxWindow / 16 * parallelSixteenths
+)
 
 func TestParallelReaderGetsNoReadAhead(t *testing.T) {
 	const size = 1 << 20
