@@ -22,7 +22,8 @@ import (
 type memFS struct {
 	syncAll func() error
 	cpus    int
-	payload int // backend.payloadBytes
+	sent    atomic.Int32 // zero-copy reads
+	payload int          // backend.payloadBytes
 	locks   memLocks
 	ttl     time.Duration
 	// unleased ends the leases of all names.
