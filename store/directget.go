@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/nvme"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -29,7 +30,7 @@ func (s *Store) BeginRead(ctx context.Context, r *wire.Request) *wire.DirectRead
 		d.leave(n)
 		return nil
 	}
-	get, ok := d.log.BeginGet(key, req.Off, buf)
+	get, ok := nvme.BeginGet(d.log, key, req.Off, buf)
 	if !ok {
 		buf.Release()
 		d.leave(n)
@@ -55,3 +56,5 @@ func (d *device) tryEnter(n int) bool {
 	d.inside.Add(1)
 	return true
 }
+
+//import "github.com/claudefs/claudefs/nvme"
