@@ -70,7 +70,7 @@ func (c *serverConn) moveToLoop() error {
 	}
 	c.looped = &loopConn{threadSocket: socket, conn: c, loop: loop, returned: make(chan error, 1)}
 	if s, ok := c.nc.(*secured); ok {
-		s.under.Conn = c.looped
+		s.setSocket(c.looped)
 	} else {
 		c.nc = c.looped
 	}
@@ -173,7 +173,7 @@ func (c *loopConn) complete(res int) {
 	c.advance()
 }
 
-// Read implements net.Conn. On the loop it times out at once, which crypto/tls can continue from.
+// Read implements net.Conn. On the loop it times out at once, which TLS can continue from.
 func (c *loopConn) Read(p []byte) (int, error) {
 	switch {
 	case len(c.received) > 0:

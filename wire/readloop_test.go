@@ -152,7 +152,7 @@ func TestReadLoopDoesNotWaitForOnePeer(t *testing.T) {
 		split.wantGet(t, 1, cfs.BlockSize)
 		w := splitWriter{split.socket, func() { other.wantGet(t, 2, cfs.BlockSize) }}
 		if tls, ok := split.nc.(*secured); ok {
-			tls.under.Conn = w
+			tls.setSocket(w)
 		} else {
 			split.nc = w
 		}
