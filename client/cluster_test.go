@@ -12,6 +12,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/sim/simhost"
 	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
@@ -76,11 +77,13 @@ type cluster struct {
 	peer    *client.Client // the session that apply uses
 }
 
-func newCluster(t testing.TB, top topology) *cluster {
+func newCluster(t testing.TB, top topology) *cluster { return startCluster(t, top, nil) }
+
+func startCluster(t testing.TB, top topology, keys *masterkey.Ring) *cluster {
 	t.Helper()
 	cl := &cluster{t: t, Cluster: testcluster.New(t, testcluster.Options{
 		World: world, Name: clusterID, Servers: top.voters, Devices: top.devicesPerNode, DeviceBytes: deviceBytes,
-		Configure: func(cfg *node.Config) { cfg.NoTraces, cfg.RaftSegmentBytes = true, 256<<10 },
+		Configure: func(cfg *node.Config) { cfg.NoTraces, cfg.RaftSegmentBytes, cfg.MasterKeys = true, 256<<10, keys },
 	})}
 	for range top.nodes - top.voters {
 		_, err := cl.Join(t.Context())

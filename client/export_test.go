@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -198,6 +199,16 @@ func IsRestripeConflict(err error) bool { return restripe.IsConflict(err) }
 
 func RestripeWindow(ctx context.Context, c *Client, w cfs.Window) (bytes uint64, err error) {
 	return c.newRestriper(RestripeConfig{}).Window(ctx, w)
+}
+
+// RelocateExcept is like Relocate, but misses a file, as if that had been cloned during the pass.
+func RelocateExcept(ctx context.Context, c *Client, missed cfs.Ino) error {
+	submit := c.mover.Submit
+	defer func() { c.mover.Submit = submit }()
+	c.mover.Submit = func(ctx context.Context, s *session.Session, ops ...cfs.Op) error {
+		return submit(ctx, s, slices.DeleteFunc(ops, func(op cfs.Op) bool { return op.Ino == missed })...)
+	}
+	return Relocate(ctx, c)
 }
 
 func Relocate(ctx context.Context, c *Client) error {

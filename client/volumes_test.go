@@ -5,12 +5,14 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/masterkey"
 )
 
 func (cl *cluster) setRootQuota(q cfs.Quota) {
@@ -198,4 +200,32 @@ func testRelocationKeepsSharing(t *testing.T) {
 	same(t, "the snapshot", readIn(t, reader, root, "f"), data)
 	same(t, "the open file", readAll(t, f, 1<<20), data)
 	must(t, f.Close(t.Context()))
+}
+
+func TestOverlappingKeyRotationsKeepSharing(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		key, err := masterkey.Parse(fmt.Appendf(nil, "%x", randomBytes(2, 32)))
+		must(t, err)
+		cl, ctx := startCluster(t, oneDevice, masterkey.NewRing(key)), t.Context()
+		c := cl.mount(t)
+		file, clone := put(t, c, "f", randomBytes(1, 8<<20)), put(t, c, "clone", nil)
+		from, to := open(t, c, "f", unix.O_RDONLY), open(t, c, "clone", unix.O_WRONLY)
+		_, err = from.CopyRange(ctx, to, 0, 0, 8<<20, 0)
+		must(t, errors.Join(err, from.Close(ctx), to.Close(ctx)))
+		rotate := func() {
+			_, err := cl.Admin.RotateKey(ctx, admin.Options{})
+			time.Sleep(5 * time.Second) // The leader plans the key's groups.
+			must(t, errors.Join(err, client.RefreshMap(ctx, c)))
+		}
+		rotate()
+		must(t, client.RelocateExcept(ctx, c, clone))
+		between := cl.extents(file)
+		rotate()
+		must(t, client.Relocate(ctx, c))
+		for i, x := range cl.extents(file) {
+			if other := cl.extents(clone)[i]; x.Stripe == between[i].Stripe || x.Stripe != other.Stripe {
+				t.Errorf("stripe %v became %v, and %v in the clone", between[i].Stripe, x.Stripe, other.Stripe)
+			}
+		}
+	})
 }

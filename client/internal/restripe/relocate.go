@@ -22,6 +22,8 @@ const (
 	maxCopies = 128 << 10
 	// relocateOps bounds the rows of one command. Each may name up to 16 stripes.
 	relocateOps = 48
+
+	noKey = ^cfs.KeyID(0)
 )
 
 // stripeCopy is what a stripe has been copied to.
@@ -38,6 +40,9 @@ type relocator struct {
 	copiesMu sync.Mutex
 	copies   twogen.Map[cfs.StripeRef, stripeCopy]
 	rows     int // relocated so far
+	found    int
+
+	key, nextKey cfs.KeyID // the newest retired key of this scan, and of the next
 }
 
 // Relocate runs a pass, and returns how many rows it found and how many it relocated.
@@ -45,23 +50,49 @@ func (r *Worker) Relocate(ctx context.Context) (found, relocated int, err error)
 	if r.mover.Sessions.Maps.Current().Level < cfs.LevelVolumes {
 		return 0, 0, nil
 	}
-	p := &relocator{Worker: r}
+	p := &relocator{Worker: r, nextKey: noKey}
+	for _, g := range r.mover.Sessions.Maps.Current().Groups {
+		p.nextKey = min(p.nextKey, g.Key)
+	}
+	for p.nextKey != noKey && err == nil {
+		p.key, p.nextKey = p.nextKey, noKey
+		err = p.scan(ctx)
+	}
+	return p.found, p.rows, err
+}
+
+// defers reports whether a row must wait for a later scan. Retired keys are left oldest first,
+// because a stripe may be the copy of one with an older key. If it moved first, the remaining rows
+// of its original would get a second copy.
+func (p *relocator) defers(row cfs.ExtentRow) bool {
+	l := p.mover.Sessions.Maps.Current()
+	g := l.Group(row.Extent.PG)
+	if g == nil || g.Key <= p.key || g.Key == l.Encryption.Key {
+		return false
+	}
+	p.nextKey = min(p.nextKey, g.Key)
+	return true
+}
+
+// scan lists the rows once, and relocates those that need not wait.
+func (p *relocator) scan(ctx context.Context) error {
 	for q := (&cfs.Query{Kind: cfs.QueryRelocations}); ; {
 		start := time.Now()
-		a, err := r.mover.Query(ctx, q)
+		a, err := p.mover.Query(ctx, q)
 		if err != nil {
-			return found, p.rows, err
+			return err
 		}
-		found += len(a.Rows)
+		a.Rows = slices.DeleteFunc(a.Rows, p.defers)
+		p.found += len(a.Rows)
 		if err := p.page(ctx, a.Rows); err != nil || !a.More {
-			return found, p.rows, err
+			return err
 		}
 		if cmp.Or(cmp.Compare(a.Next.Ino, q.Ino), cmp.Compare(a.Next.End, q.Index), cmp.Compare(a.Next.Off, q.Off)) <= 0 {
-			return found, p.rows, cfs.Errorf("relocate", cfs.BadRequest, "the listing makes no progress at inode %d", uint64(q.Ino))
+			return cfs.Errorf("relocate", cfs.BadRequest, "the listing makes no progress at inode %d", uint64(q.Ino))
 		}
 		q.Ino, q.Index, q.Off = a.Next.Ino, a.Next.End, a.Next.Off
 		if len(a.Rows) == 0 {
-			ctxtime.Sleep(ctx, min((leaderShare-1)*time.Since(start), r.cfg.Idle))
+			ctxtime.Sleep(ctx, min((leaderShare-1)*time.Since(start), p.cfg.Idle))
 		}
 	}
 }
