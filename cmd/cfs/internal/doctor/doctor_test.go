@@ -62,6 +62,7 @@ func TestHostChecks(t *testing.T) {
 		{func(h *host) { h.memlockBytes = 8 << 20 }, "registered-buffers=unknown", "ulimit"},
 		{func(h *host) { h.supports = cpuWith(cpuid.AVX, cpuid.AVX2, cpuid.GFNI) }, "", "AVX with GFNI"},
 		{func(h *host) { h.supports = cpuWith() }, "erasure-simd=off", "CPU model"},
+		{func(h *host) { h.checksum = "generic" }, "checksum-simd=off", "CRC32C"},
 		{func(h *host) { h.hugePages = "always madvise [never]" }, "huge-pages=off", "echo madvise"},
 		{func(h *host) { h.hugePages = "" }, "huge-pages=unknown", "CONFIG_TRANSPARENT_HUGEPAGE"},
 	} {

@@ -9,6 +9,7 @@ import (
 	"github.com/klauspost/cpuid/v2"
 	"golang.org/x/sys/unix"
 
+	"github.com/claudefs/claudefs/ec"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/iopath"
 )
@@ -22,6 +23,7 @@ const (
 // host holds the facts about this machine, as this process sees it.
 type host struct {
 	kernel       string
+	checksum     string // see ec.ChecksumKernel
 	fuseLoaded   bool
 	fuseURing    string // the content of fuseURingSetting
 	hugePages    string // the content of hugePageSetting
@@ -34,6 +36,7 @@ func probeHost() host {
 	_, err := os.Stat(fuseModule)
 	h := host{
 		kernel:       readSetting("/proc/sys/kernel/osrelease"),
+		checksum:     ec.ChecksumKernel(),
 		fuseLoaded:   err == nil,
 		fuseURing:    readSetting(fuseURingSetting),
 		hugePages:    readSetting(hugePageSetting),
@@ -63,7 +66,7 @@ func memlockLimit() uint64 {
 }
 
 func (h host) checks() []Check {
-	return []Check{h.checkFUSEURing(), h.checkPassthrough(), h.checkEngine(), h.checkBuffers(), h.checkErasureSIMD(), h.checkHugePages()}
+	return []Check{h.checkFUSEURing(), h.checkPassthrough(), h.checkEngine(), h.checkBuffers(), h.checkErasureSIMD(), h.checkChecksumSIMD(), h.checkHugePages()}
 }
 
 func (h host) checkFUSEURing() Check {
@@ -145,6 +148,14 @@ func (h host) checkErasureSIMD() Check {
 		}
 	}
 	return Check{name, off, "portable code", "use a CPU with AVX2 or NEON; give a virtual machine its host's CPU model"}
+}
+
+func (h host) checkChecksumSIMD() Check {
+	const name = "checksum-simd"
+	if h.checksum == "generic" {
+		return Check{name, off, "portable code", "use a CPU with CRC32C instructions; give a virtual machine its host's CPU model"}
+	}
+	return Check{name, on, h.checksum, ""}
 }
 
 func (h host) checkHugePages() Check {
