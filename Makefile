@@ -305,7 +305,7 @@ aws-test: deps build smb ## test cfs-dev's AWS provider against moto, cloud-init
 sim-check: ## check that the simulator finds planted faults and repeats its seeds; 50 clients share 10 Mbit/s
 	@hack/sim.sh -test.v -test.run '^Test(SearchFindsPlantedFaults|SeedsRepeat)$$' -sim.seeds 50
 	CGO_ENABLED=0 $(TEST) -v -run '^TestManyClientsShareOneLink$$' ./test/sim -sim.megabits 10
-	CGO_ENABLED=0 $(TEST) -v -run '^Test(RebuildScalesWithDrives|SlowReadersDoNotStarveOthers)$$' ./test/sim -sim.stripes 48 -sim.readers 100
+	CGO_ENABLED=0 $(TEST) -v -run '^Test(RebuildScalesWithDrives|SlowReadersDoNotStarveOthers|LargeClientFillsFastLink|ManyWritersFillWholeStripes)$$' ./test/sim -sim.stripes 48 -sim.readers 100
 
 .PHONY: churn
 churn: ## simulate 2,000 outages and 100 replaced devices against the placement planner

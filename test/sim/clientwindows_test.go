@@ -24,6 +24,7 @@ func (s *site) newMountOn(cores int) *mount {
 
 func TestLargeClientFillsFastLink(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	const rate, size = 100e9 / 8, 1 << 30
 	p := threeServers()
 	p.Sites, p.TLS, p.DeviceBytes, p.DiskLatency = []layout{{3, 2}}, false, 4<<30, 100*time.Microsecond
@@ -51,6 +52,7 @@ func TestLargeClientFillsFastLink(t *testing.T) {
 
 func TestManyWritersFillWholeStripes(t *testing.T) {
 	testkit.Long(t)
+	testkit.Exhaustive(t)
 	p := threeServers()
 	p.Sites, p.TLS, p.DeviceBytes = []layout{{3, 2}}, false, 4<<30
 	simulate(t, p, func(r *run) { r.sites[0].newMountOn(64).wantWholeStripes(192, 1) })
