@@ -14,14 +14,6 @@ const maxRefetch = 2
 // Read reads into p from off. It returns fewer bytes only at the end of the file. Sequential reads
 // start read-ahead.
 func (f *File) Read(ctx context.Context, p []byte, off uint64) (int, error) {
-	n, _, err := f.ReadOrSend(ctx, p, off, nil)
-	return n, err
-}
-
-// ReadOrSend is like Read, but offers data in the stripe cache to send instead of copying it to p.
-// send runs at most once, in the caller's goroutine. It must not change or retain the data, and
-// reports whether it has taken it. If sent is false, the result is in p, even if send has run.
-func (f *File) ReadOrSend(ctx context.Context, p []byte, off uint64, send func([]byte) bool) (n int, sent bool, err error) {
 	size := uint64(len(p))
 	others := f.reading.Add(size) - size
 	defer f.reading.Add(-size)
@@ -30,23 +22,23 @@ func (f *File) ReadOrSend(ctx context.Context, p []byte, off uint64, send func([
 			f.c.stripes.ReadAhead(x.rows, w)
 		}
 	}
-	n, sent, err = f.n.read(ctx, p, off, send)
+	k, err := f.n.read(ctx, p, off)
 	if err == nil {
 		f.accessed()
 	}
-	return n, sent, err
+	return k, err
 }
 
-func (n *inode) read(ctx context.Context, p []byte, off uint64, send func([]byte) bool) (int, bool, error) {
+func (n *inode) read(ctx context.Context, p []byte, off uint64) (int, error) {
 	for try := 0; ; try++ {
 		var x extentCache
 		if !n.holdsLease() || n.c.leases.Now() >= n.c.leases.State().ExclusiveUntil { // else the size is known: another may have changed it
 			var err error
 			if x, err = n.extentsAt(ctx, off); err != nil {
-				return 0, false, err
+				return 0, err
 			}
 			if err = n.awaitOvertaken(ctx, n.gen()); err != nil {
-				return 0, false, err
+				return 0, err
 			}
 		}
 		size, gaps, version := n.readWritten(p, off)
@@ -54,13 +46,9 @@ func (n *inode) read(ctx context.Context, p []byte, off uint64, send func([]byte
 			x = extentCache{}
 		}
 		if off >= size {
-			return 0, false, nil
+			return 0, nil
 		}
 		want := int(min(uint64(len(p)), size-off))
-		if send != nil && try == 0 && len(gaps) == 1 && gaps[0] == (span{off, off + uint64(want)}) &&
-			sendCommitted(ctx, n, gaps[0], x, send) {
-			return want, true, nil
-		}
 		var err error
 		for _, g := range gaps {
 			if err = n.readCommitted(ctx, p[g.off-off:g.end-off], g.off, x, try == maxRefetch); err != nil {
@@ -76,26 +64,16 @@ func (n *inode) read(ctx context.Context, p []byte, off uint64, send func([]byte
 			continue
 		}
 		if err != nil {
-			return 0, false, err
+			return 0, err
 		}
 		if len(gaps) == 0 {
-			return want, false, nil
+			return want, nil
 		}
 		// If it has got shorter meanwhile, what is not there any more was not zeros, and what came from memory may be lost.
 		if left := max(n.size(), off) - off; left >= uint64(want) || try == maxRefetch {
-			return int(min(uint64(want), left)), false, nil
+			return int(min(uint64(want), left)), nil
 		}
 	}
-}
-
-// sendCommitted reports whether send has taken the committed bytes in s from the stripe cache, and
-// the file still includes them. x is the cached run of extents, if any.
-func sendCommitted(ctx context.Context, n *inode, s span, x extentCache, send func([]byte) bool) bool {
-	var err error
-	if !x.covers(s.off) {
-		x, err = n.extentsAt(ctx, s.off)
-	}
-	return err == nil && s.end <= x.hi && n.c.stripes.SendCached(ctx, x.rows, s.off, int(s.end-s.off), send) && n.size() >= s.end
 }
 
 // span is the range [off, end) of a file.

@@ -136,10 +136,6 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 	if h.use.mode != ioCached {
 		return nil // the kernel drops its pages
 	}
-	// A cache directory needs the data of each READ in its buffer.
-	if fs.zeroCopy.Load() && fs.pass == nil && !h.writes() && h.flags&syscall.O_DIRECT != 0 {
-		out.OpenFlags |= openZeroCopy
-	}
 	if fs.unchanged(r, ino) {
 		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
 		fs.metrics.opens.kept.Inc()
@@ -231,7 +227,7 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 	if fill != nil && fs.pass.cache.Stalled() {
 		r.moved.Store(true) // The wait for the cache's disk must not use up the timeout.
 	}
-	n, err := readOrSend(r, h.file, in, buf)
+	n, err := h.file.Read(r, buf, in.Offset)
 	if err != nil {
 		return nil, r.end(err)
 	}

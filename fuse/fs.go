@@ -3,7 +3,6 @@ package fuse
 import (
 	"context"
 	"log/slog"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -77,9 +76,6 @@ type fileSystem struct {
 	signalGrace time.Duration
 	// stop is closed when the mount is forced down: requests that still wait give up.
 	stop chan struct{}
-
-	zeroCopy atomic.Bool // the transport supports zero-copy READs
-	sinks    sync.Map    // the *readSink of a running READ, by its unique number
 }
 
 func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {

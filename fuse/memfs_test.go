@@ -22,8 +22,7 @@ import (
 type memFS struct {
 	syncAll func() error
 	cpus    int
-	sent    atomic.Int32 // zero-copy reads
-	payload int          // backend.payloadBytes
+	payload int // backend.payloadBytes
 	locks   memLocks
 	ttl     time.Duration
 	// unleased ends the leases of all names.

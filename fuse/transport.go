@@ -62,7 +62,6 @@ func connect(fs *fileSystem, point string, cfg Config) (transport, error) {
 	}
 	t := &dev{cfg: cfg}
 	fs.losesSignals = false
-	fs.zeroCopy.Store(false)
 	return t, attach(t, fs, point, cfg)
 }
 

@@ -34,7 +34,6 @@ type uring struct {
 
 	depth        int
 	payloadBytes int                    // of an entry
-	maxWrite     int                    // as negotiated by INIT
 	all          *gofuse.ProtocolServer // answers any request
 
 	queues   []*uringQueue
@@ -69,7 +68,7 @@ func (u *uring) start(fs *fileSystem, mount func() (int, error)) error {
 	u.strays, u.flying = make(chan struct{}, maxStrays), map[uint64]struct{}{}
 	for id := range n {
 		q := &uringQueue{u: u, id: id}
-		if q.payloads, err = newPayloadArena(u.depth, 0, u.payloadBytes); err != nil {
+		if q.payloads, err = newPayloadArena(u.depth, u.payloadBytes); err != nil {
 			u.free()
 			return fmt.Errorf("%w: %w", errNoURing, err)
 		}
@@ -140,8 +139,6 @@ func (u *uring) init() (*gofuse.InitIn, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, maxWrite := initTerms(reply)
-	u.maxWrite = int(maxWrite)
 	_, err = unix.Write(u.fd, reply)
 	return settings, os.NewSyscallError("reply to INIT", err)
 }
@@ -166,7 +163,6 @@ func (u *uring) free() {
 			s.free()
 		}
 		q.payloads.free()
-		q.pool.free()
 	}
 }
 

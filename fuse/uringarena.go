@@ -16,10 +16,9 @@ type payloadArena struct {
 	bufferBytes int
 }
 
-// newPayloadArena maps buffers in huge pages, followed by rarely used spares in small pages.
-func newPayloadArena(buffers, spares, bufferBytes int) (payloadArena, error) {
+func newPayloadArena(buffers, bufferBytes int) (payloadArena, error) {
 	// The kernel aligns a mapping to huge pages only if its size is a multiple of them.
-	mem, err := mapAnonymous(roundUp((buffers+spares)*bufferBytes, hugePageBytes))
+	mem, err := mapAnonymous(roundUp(buffers*bufferBytes, hugePageBytes))
 	if err == nil && os.Getpagesize() == 4<<10 { // Other huge pages take 32 MiB or more.
 		_ = unix.Madvise(mem[:buffers*bufferBytes], unix.MADV_HUGEPAGE) // only a hint
 	}

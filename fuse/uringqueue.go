@@ -8,6 +8,7 @@ import (
 	"sync"
 	"sync/atomic"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/iopath"
@@ -51,8 +52,6 @@ type uringQueue struct {
 	size atomic.Int32 // threads
 
 	payloads payloadArena
-	probe    sync.Once    // sets pool
-	pool     payloadArena // empty unless the queue is in zero-copy mode
 
 	mu      sync.Mutex
 	servers []*uringServer
@@ -65,7 +64,6 @@ type uringServer struct {
 	first   bool // the mount waits for it
 	begun   bool
 	loop    *iopath.Loop
-	slots   *iopath.Slots // indexed by tag; nil unless the queue is in zero-copy mode
 	entries []*uringEntry
 	live    int           // entries that the kernel has not let go of
 	lent    int           // of those, with goroutines
@@ -78,9 +76,6 @@ type uringEntry struct {
 	mem           []byte
 	head, payload []byte // in mem, except that a thread's first payload is in the queue's arena
 	vec           [2]unix.Iovec
-	own           []byte // the entry's buffer, which is payload unless the pool supplies that
-	spare         bool   // payload exceeds the depth of the queue
-	zeroCopy      bool   // the daemon has yet to fill the pages of a READ
 
 	// Of the request that it holds.
 	in           [3][]byte
@@ -115,9 +110,6 @@ func (q *uringQueue) leave() { q.busy.Add(-1) }
 // run is the life of the thread.
 func (s *uringServer) run() {
 	err := iopath.RunLoop(iopath.LoopConfig{Entries: serverEntries, CPU: s.q.id, Logger: s.q.u.log}, s.begin)
-	if s.slots != nil {
-		s.slots.Close()
-	}
 	switch {
 	case s.first && !s.begun:
 		s.q.u.made <- err
@@ -137,9 +129,6 @@ func (s *uringServer) begin(l *iopath.Loop) (iopath.LoopHandler, error) {
 		return nil, errNoURing
 	}
 	err := l.SetFile(s.q.u.fd)
-	if err == nil {
-		err = s.setUpZeroCopy()
-	}
 	if err == nil {
 		err = s.register()
 	}
@@ -165,9 +154,6 @@ func (s *uringServer) stir(node uint64) {
 
 // register makes an entry and gives it to the kernel.
 func (s *uringServer) register() error {
-	if s.slots != nil && len(s.entries) == maxSlots {
-		return unix.ENOBUFS
-	}
 	payloadAt, ownBytes := os.Getpagesize(), 0
 	if len(s.entries) > 0 {
 		ownBytes = s.q.u.payloadBytes
@@ -180,7 +166,6 @@ func (s *uringServer) register() error {
 	if ownBytes == 0 {
 		e.payload = s.q.payloads.buffer(s.index)
 	}
-	e.own, e.spare = e.payload, e.tag > 0
 	for i, part := range [][]byte{e.head, e.payload} {
 		e.vec[i].Base = &part[0]
 		e.vec[i].SetLen(len(part))
@@ -189,10 +174,6 @@ func (s *uringServer) register() error {
 	s.live++
 	c := iopath.FileCommand{Tag: e.tag, Op: cmdRegister, Vec: e.vec[:]}
 	putCommand(&c, 0, s.q.id)
-	if s.slots != nil {
-		e.vec[1] = unix.Iovec{}
-		binary.LittleEndian.PutUint16(c.Own[commandArgAt:], uint16(e.tag))
-	}
 	s.loop.Submit(&c)
 	return nil
 }
@@ -206,9 +187,6 @@ func putCommand(c *iopath.FileCommand, commit uint64, queue int) {
 // Answered is told of a request in an entry, or that the kernel has let go of the entry.
 func (s *uringServer) Answered(tag uint32, res int32) {
 	e := s.entries[tag]
-	if s.slots != nil {
-		s.selectPayload(e)
-	}
 	switch {
 	case res != 0:
 		s.lost(unix.Errno(-res))
@@ -226,7 +204,7 @@ func (s *uringServer) Answered(tag uint32, res int32) {
 		s.q.enter()
 		s.loop.SetRoaming(e.isLargeReadAhead())
 		s.serving.Store(e.unique)
-		s.handle(e)
+		e.answer = s.q.u.handle(e.unique, e.in[:], e.head[:outHeaderBytes], e.payload)
 		s.serving.Store(0)
 		s.q.leave()
 		s.send(e)
@@ -285,9 +263,10 @@ func (s *uringServer) Posted(tag uint32) {
 // isLargeReadAhead reports whether the request is a large READ for the page cache. The reader does
 // not wait for it, and needs its CPU to copy earlier pages.
 func (e *uringEntry) isLargeReadAhead() bool {
-	const opcodeRead, large = 15, 256 << 10
-	size, direct := e.readRange()
-	return e.op == opcodeRead && size >= large && !direct
+	const opcodeRead, sizeAt, readFlagsAt, large = 15, 16, 20, 256 << 10 // of fuse_read_in
+	in := e.head[opHeaderAt:]
+	return e.op == opcodeRead && binary.LittleEndian.Uint32(in[sizeAt:]) >= large &&
+		binary.LittleEndian.Uint32(in[readFlagsAt:])&gofuse.READ_LOCKOWNER == 0
 }
 
 // parse finds the parts of the request in an entry.
@@ -305,11 +284,8 @@ func (e *uringEntry) parse() bool {
 
 // send gives the kernel the answer, and the entry for another request.
 func (s *uringServer) send(e *uringEntry) {
-	if e.zeroCopy && replyErrno(e.head) == 0 {
-		s.fillPages(e)
-	}
 	payload := e.answer - outHeaderBytes
-	if keep := max(payload, keptBytes); e.spare && e.size > keep {
+	if keep := max(payload, keptBytes); e.tag > 0 && e.size > keep {
 		// The next request may be long in coming, and there may be many of these.
 		_ = unix.Madvise(e.payload[roundUp(keep, os.Getpagesize()):], unix.MADV_DONTNEED)
 	}

@@ -50,8 +50,6 @@ type Loop struct {
 	cpus  affinity
 	flags uint32 // of the completion that the handler has
 
-	backlog []cqe // completions that await has passed over
-
 	// Post wakes the thread by writing to wakeFD, an eventfd that the thread keeps a read in
 	// flight on. IORING_REGISTER_SEND_MSG_RING would save the descriptor but needs Linux 6.13.
 	wakeFD  int
@@ -207,7 +205,7 @@ func (l *Loop) run(h LoopHandler) error {
 			return nil
 		}
 		wait := uint32(1)
-		if !l.q.empty() || len(l.backlog) > 0 {
+		if !l.q.empty() {
 			wait = 0
 		}
 		err := l.q.enter(l.q.publish(), wait, enterGetEvents)
@@ -216,7 +214,7 @@ func (l *Loop) run(h LoopHandler) error {
 			return cfs.Errorf("wait for commands", cfs.IO, "%w", err)
 		}
 		for !l.stop {
-			e, ok := l.pop()
+			e, ok := l.q.pop()
 			if !ok {
 				break
 			}
