@@ -55,7 +55,9 @@ func probeHost() host {
 func memlockLimit() uint64 {
 	var caps [2]unix.CapUserData
 	err := unix.Capget(&unix.CapUserHeader{Version: unix.LINUX_CAPABILITY_VERSION_3}, &caps[0])
-	if err == nil && caps[0].Effective&(1<<unix.CAP_IPC_LOCK) != 0 {
+	// The capability counts only in the initial user namespace, which maps all IDs.
+	uids := readSetting("/proc/self/uid_map")
+	if err == nil && (uids == "" || strings.HasSuffix(uids, " 4294967295")) && caps[0].Effective&(1<<unix.CAP_IPC_LOCK) != 0 {
 		return unix.RLIM_INFINITY
 	}
 	var limit unix.Rlimit

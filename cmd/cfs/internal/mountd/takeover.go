@@ -123,8 +123,10 @@ func (c *Config) fixedSettings(cl *client.Client) map[string]string {
 		coherence = Strict
 	}
 	settings := map[string]string{
-		"the cluster": fmt.Sprintf("%s (%x)", cl.ClusterID(), [16]byte(cl.ClusterIdentity())),
-		"--path":      path.Clean(c.Path), "--identity-dir": identityDir,
+		// It is empty by default, as it is for a daemon without the flag.
+		"--max-background": strings.TrimLeft(strconv.Itoa(int(c.MaxBackground)), "0"),
+		"the cluster":      fmt.Sprintf("%s (%x)", cl.ClusterID(), [16]byte(cl.ClusterIdentity())),
+		"--path":           path.Clean(c.Path), "--identity-dir": identityDir,
 		"--cache-dir": c.CacheDir, "--coherence": coherence,
 		"option uid": id(o.UID), "option gid": id(o.GID), "option context": o.SecurityContext,
 	}
