@@ -56,5 +56,3 @@ func (d *device) tryEnter(n int) bool {
 	d.inside.Add(1)
 	return true
 }
-
-//import "github.com/claudefs/claudefs/nvme"

@@ -35,12 +35,13 @@ type loopConn struct {
 // serveSerial answers a request of a serial connection, or leaves it in c.looped.
 func (c *serverConn) serveSerial(k *call) error {
 	var read *DirectRead
-	if c.s.reader != nil && k.Op == OpGetShard && !c.s.loops.unsupported.Load() {
+	if c.s.reader != nil && k.Op == OpGetShard && !c.noLoop {
 		read = c.s.reader.BeginRead(&k.ctx, &k.Request)
 	}
 	var err error
 	if read != nil && c.looped == nil {
 		if err = c.moveToLoop(); c.looped == nil {
+			c.noLoop = true
 			read.End(false)
 		}
 	}

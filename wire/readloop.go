@@ -4,8 +4,9 @@ import (
 	"context"
 	"log/slog"
 	"runtime"
+	"slices"
 	"sync"
-	"sync/atomic"
+	"time"
 
 	"github.com/claudefs/claudefs/iopath"
 )
@@ -17,6 +18,9 @@ import (
 
 // readLoopEntries bounds the operations that a loop submits at once.
 const readLoopEntries = 256
+
+// readLoopRetry is the pause after a loop has failed to start.
+const readLoopRetry = 10 * time.Minute
 
 // DirectReader is a Handler that can answer some OpGetShard requests with one read of a file.
 type DirectReader interface {
@@ -36,25 +40,28 @@ type DirectRead struct {
 
 // readLoops starts a server's loops as connections need them.
 type readLoops struct {
-	log         *slog.Logger
-	unsupported atomic.Bool
+	log *slog.Logger
 
-	mu    sync.Mutex
-	loops []*readLoop
-	picks int
+	mu      sync.Mutex
+	loops   []*readLoop
+	picks   int
+	retryAt time.Time // after a failed start
 }
 
 // pick returns the loop for another connection, or nil if the kernel has no suitable io_uring.
 func (s *readLoops) pick() *readLoop {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.loops = slices.DeleteFunc(s.loops, (*readLoop).ended)
 	// A loop that waits in the kernel keeps its Go processor for a while, so it gets only half.
-	if len(s.loops) < max(1, runtime.GOMAXPROCS(0)/2) && !s.unsupported.Load() {
+	if len(s.loops) < max(1, runtime.GOMAXPROCS(0)/2) && time.Now().After(s.retryAt) {
 		if l := s.start(); l != nil {
 			s.loops = append(s.loops, l)
+		} else {
+			s.retryAt = time.Now().Add(readLoopRetry)
 		}
 	}
-	if s.picks++; s.unsupported.Load() {
+	if s.picks++; len(s.loops) == 0 {
 		return nil
 	}
 	return s.loops[(s.picks-1)%len(s.loops)]
@@ -70,8 +77,7 @@ func (s *readLoops) start() *readLoop {
 			return l, nil
 		})
 		if err != nil {
-			s.unsupported.Store(true)
-			s.log.Info("small reads do not use io_uring for sockets", "err", err)
+			s.log.Info("an io_uring loop for sockets is unavailable", "err", err)
 		}
 	}()
 	select {
@@ -111,6 +117,15 @@ type readLoop struct {
 	mu      sync.Mutex
 	tasks   map[uint32]loopTask
 	lastTag uint32
+}
+
+func (l *readLoop) ended() bool {
+	select {
+	case <-l.done:
+		return true
+	default:
+		return false
+	}
 }
 
 // add starts a task, which calls remove when it ends.

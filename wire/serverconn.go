@@ -24,6 +24,7 @@ type serverConn struct {
 	nc     net.Conn  // what frames go by: raw, or TLS over it from the handshake on
 	onward net.Conn  // the socket to the target of a relay, or nil
 	looped *loopConn // replaces raw, which is then closed; nil until a read loop serves it
+	noLoop bool      // no read loop can take it
 	r      frameReader
 	w      frameWriter
 	peer   *Peer // of the reader; others look at greetedPeer

@@ -50,6 +50,7 @@ func (z *zeroCopySender) takes(part []byte) bool {
 	}
 	if z.loop == nil {
 		z.loop = z.loops.pick()
+		z.disabled = z.loop == nil
 	}
 	return z.loop != nil
 }
