@@ -1,3 +1,5 @@
+//go:build !noasm
+
 #include "textflag.h"
 
 // Each constant is x^n modulo the Castagnoli polynomial, bit-reflected. A pair with n = 8d+31 and

@@ -8,7 +8,7 @@ export LC_ALL=C
 # The build configurations after the default one, as values of GOFLAGS. Each is applied only to
 # packages with a new file that no earlier configuration compiled.
 # The last two enable cgo. -tags=cgo comes first, so that DuckDB is not compiled again for -race.
-configs=("-tags=invariants,iouringgo,planted" -tags=cgo -race)
+configs=("-tags=invariants,iouringgo,planted,noasm" -tags=cgo -race)
 
 tmp=$(mktemp -d)
 trap 'rm -rf "$tmp"' EXIT
