@@ -44,8 +44,12 @@ func accept(t *testing.T, role Role, peer func(addr string)) *Conn {
 	must(t, err)
 	t.Cleanup(func() { socket.Close() })
 	c := New(socket, nil)
-	_, err = c.Handshake(t.Context(), role, testConfig(t))
-	must(t, err)
+	config, keyLog := testConfig(t), new(bytes.Buffer)
+	config.KeyLogWriter = keyLog
+	_, err = c.Handshake(t.Context(), role, config)
+	if must(t, err); keyLog.Len() == 0 {
+		t.Error("the configured key log is empty")
+	}
 	return c
 }
 

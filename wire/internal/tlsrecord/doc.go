@@ -4,7 +4,7 @@
 //	state, err := conn.Handshake(ctx, tlsrecord.Client, config)
 //	err = conn.WriteParts(parts, send)
 //
-// crypto/tls does the handshake, and the standard library all cryptography. Only the framing is
+// crypto/tls does the handshake, and Go's libraries all cryptography. Only the framing is
 // here, because crypto/tls handles one 16 KiB record at a time in buffers of its own. A Conn moves
 // many records in one system call, and decrypts into the caller's memory. Any TLS 1.3 peer works.
 package tlsrecord

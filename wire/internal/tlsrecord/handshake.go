@@ -1,10 +1,12 @@
 package tlsrecord
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"encoding/hex"
 	"errors"
+	"io"
 	"net"
 	"strings"
 )
@@ -23,7 +25,8 @@ const (
 func (c *Conn) Handshake(ctx context.Context, role Role, config *tls.Config) (tls.ConnectionState, error) {
 	var secrets trafficSecrets
 	config = config.Clone()
-	config.KeyLogWriter, config.SessionTicketsDisabled = &secrets, true
+	config.KeyLogWriter = io.MultiWriter(&secrets, cmp.Or(config.KeyLogWriter, io.Discard))
+	config.SessionTicketsDisabled = true
 	begin := tls.Client
 	if role == Server {
 		begin = tls.Server
