@@ -70,11 +70,7 @@ func (c *serverConn) moveToLoop() error {
 		return err
 	}
 	c.looped = &loopConn{threadSocket: socket, conn: c, loop: loop, returned: make(chan error, 1)}
-	if s, ok := c.nc.(*secured); ok {
-		s.setSocket(c.looped)
-	} else {
-		c.nc = c.looped
-	}
+	c.nc = replaceSocket(c.nc, c.looped)
 	c.r.conn, c.w.conn, c.r.fixed = c.nc, c.nc, true
 	return nil
 }

@@ -151,11 +151,7 @@ func TestReadLoopDoesNotWaitForOnePeer(t *testing.T) {
 		}
 		split.wantGet(t, 1, cfs.BlockSize)
 		w := splitWriter{split.socket, func() { other.wantGet(t, 2, cfs.BlockSize) }}
-		if tls, ok := split.nc.(*secured); ok {
-			tls.setSocket(w)
-		} else {
-			split.nc = w
-		}
+		split.nc = replaceSocket(split.nc, w)
 		for range 500 {
 			split.wantGet(t, 3, cfs.BlockSize)
 		}
