@@ -110,6 +110,9 @@ func (n *Node) heartbeat() *wirepb.Heartbeat {
 
 // healthy says why the node is not, nil when it is.
 func (n *Node) healthy() error {
+	if left := n.raft.unreplayed(); left > 0 {
+		return cfs.Errorf("health", cfs.Unavailable, "replaying the metadata log: %d entries are left", left)
+	}
 	silent := time.Since(time.Unix(0, n.heardNS.Load()))
 	if silent > leaderLostAfter {
 		return cfs.Errorf("health", cfs.Unavailable, "no contact with a leader for %s", silent.Round(time.Second))
