@@ -89,7 +89,9 @@ func (c *Conn) openPools() {
 	c.Leader = wire.NewLeader(wire.LeaderConfig{
 		Pool: c.Meta, Servers: c.Servers, StallTimeout: stallTimeout, Relay: true, Done: c.ctx.Done(),
 		Retry: func(a wire.Attempt) error {
-			if a.Elapsed > outageAfter {
+			if a.Denied != nil && a.Elapsed > time.Second { // A server that is down cannot confirm it.
+				c.logOutage("a server rejects this client", a.Denied)
+			} else if a.Elapsed > outageAfter {
 				c.logOutage("waiting for the cluster", a.Err)
 			}
 			return nil

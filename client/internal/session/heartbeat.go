@@ -27,7 +27,9 @@ func (m *Manager) RunHeartbeats() {
 		if err == nil {
 			err = m.raiseFloor(m.Current())
 		}
-		if err != nil && m.ctx.Err() == nil {
+		if errors.Is(err, cfs.Denied) {
+			m.logOutage("the cluster rejects this client", err)
+		} else if err != nil && m.ctx.Err() == nil {
 			m.log.Debug("heartbeat failed", "err", err)
 		}
 		select {
