@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/revocation"
 	"github.com/claudefs/claudefs/pki"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -72,6 +73,10 @@ func (c *Client) Identities(ctx context.Context) ([]Identity, error) {
 	if err != nil {
 		return nil, err
 	}
+	revoked, err := revocation.All(ctx, m, c.conn().Query)
+	if err != nil {
+		return nil, err
+	}
 	identities := []Identity{}
 	for q := (&cfs.Query{Kind: cfs.QueryEnrolled}); ; {
 		a, err := c.conn().Query(ctx, q)
@@ -79,9 +84,10 @@ func (c *Client) Identities(ctx context.Context) ([]Identity, error) {
 			return nil, err
 		}
 		for _, k := range a.Enrolled {
+			_, isRevoked := slices.BinarySearch(revoked, k.Key)
 			identities = append(identities, Identity{
 				Key: k.Key, Role: k.Role.String(), Node: k.Node, Name: k.Name,
-				Enrolled: wholeSeconds(time.Unix(0, k.AtNS)), Revoked: slices.Contains(m.Revoked, k.Key),
+				Enrolled: wholeSeconds(time.Unix(0, k.AtNS)), Revoked: isRevoked,
 			})
 			q.Name = k.Key
 		}
@@ -91,10 +97,16 @@ func (c *Client) Identities(ctx context.Context) ([]Identity, error) {
 	}
 }
 
-// Revoke permanently rejects all certificates of a key, and closes its connections.
+// Revoke permanently rejects all certificates of a key, and closes its connections. For the key of
+// a server it first makes the check of Maintenance.OKToStop.
 func (c *Client) Revoke(ctx context.Context, key string) (string, error) {
+	return RevokeWith(ctx, c, key, Options{})
+}
+
+// RevokeWith is like c.Revoke, but Force skips the check.
+func RevokeWith(ctx context.Context, c *Client, key string, opt Options) (string, error) {
 	if !cfs.ValidKey(key) {
 		return "", cfs.Errorf("", cfs.Usage, `invalid key ID %q: want %d lowercase hex digits, as shown by "cfs admin identity list"`, key, cfs.KeyDigits)
 	}
-	return c.execute(ctx, wire.VerbRevoke, &wirepb.Admin{Text: key})
+	return c.execute(ctx, wire.VerbRevoke, &wirepb.Admin{Text: key, Force: opt.Force})
 }

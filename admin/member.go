@@ -52,7 +52,8 @@ func (c *Client) ReplaceVoter(ctx context.Context, old, id cfs.NodeID, opt Optio
 	})
 }
 
-// RemoveVoter removes a server from the voters. It continues to serve its devices.
+// RemoveVoter removes a server from the voters. It continues to serve its devices. With Force, it
+// proceeds even if the remaining voters have no quorum.
 func (c *Client) RemoveVoter(ctx context.Context, id cfs.NodeID, opt Options) (*NodeChange, error) {
 	return c.changeMember(ctx, opt, memberChange{
 		verb: wire.VerbVoterRemove, node: id,
@@ -86,11 +87,16 @@ func (c *Client) DrainNode(ctx context.Context, id cfs.NodeID, opt Options) (*No
 
 // RemoveNode deletes a server from the cluster map. It must be drained, stopped and not a voter.
 func (c *Client) RemoveNode(ctx context.Context, id cfs.NodeID) (*NodeChange, error) {
-	text, err := c.execute(ctx, wire.VerbNodeRemove, &wirepb.Admin{Node: uint32(id)})
+	return executeOnNode(ctx, c, wire.VerbNodeRemove, &wirepb.Admin{Node: uint32(id)})
+}
+
+// executeOnNode sends a request about a server that is complete when the leader responds.
+func executeOnNode(ctx context.Context, c *Client, verb wire.Verb, req *wirepb.Admin) (*NodeChange, error) {
+	text, err := c.execute(ctx, verb, req)
 	if err != nil {
 		return nil, err
 	}
-	return &NodeChange{Node: id, Text: text, Ended: true}, nil
+	return &NodeChange{Node: cfs.NodeID(req.Node), Text: text, Ended: true}, nil
 }
 
 func raftRole(s *conn.State, id cfs.NodeID) (voter, learner bool) {

@@ -195,7 +195,7 @@ func describeSecurity(m *cfs.Map) string {
 	case m.CA == "":
 		return "not set yet: the cluster is still forming"
 	}
-	return fmt.Sprintf("TLS, CA fingerprint %s, %s revoked", m.CA, units.Count(len(m.Revoked), "key"))
+	return fmt.Sprintf("TLS, CA fingerprint %s, %s revoked", m.CA, units.Count(len(m.Revoked)+int(m.Access.Revoked), "key"))
 }
 
 func newSpace(statfs *wirepb.Statfs, devices []Device, groups []Group) Space {

@@ -37,6 +37,9 @@ type Node struct {
 	// Domain is the failure domain, such as a rack, of at most MaxDomain bytes. A node without one
 	// is a domain of its own. It needs LevelScale.
 	Domain string
+	// MaintenanceUntilNS is when planned work on the node ends, in Unix time, or 0. Until then its
+	// devices are not marked out, and it avoids the leadership. It needs LevelMaintenance.
+	MaintenanceUntilNS int64
 }
 
 // MaxDomain is the longest name of a failure domain, in bytes.
@@ -170,6 +173,7 @@ type Map struct {
 
 	Encryption Encryption
 	Volumes    VolumeSummary
+	Access     AccessSummary
 }
 
 // Statfs is the space of the file system, or of a volume with a quota. TotalBytes and FreeBytes

@@ -97,4 +97,14 @@ type Principal struct {
 	Node      NodeID
 	Serial    string
 	Key       string
+	// Expires is the end of the certificate's validity in Unix seconds, or 0 if it is not enforced.
+	Expires int64
+}
+
+// AccessSummary describes the access rules that only servers need, which are not in the map.
+type AccessSummary struct {
+	// Version is the log index of their last change, or 0.
+	Version uint64
+	// Revoked counts the keys that QueryRevoked lists.
+	Revoked uint64
 }

@@ -39,9 +39,11 @@ const (
 	LevelSharing
 	// LevelRanges adds range leases, under which writes to a shared file are buffered.
 	LevelRanges
+	// LevelMaintenance adds the maintenance of a node, and any number of revoked keys.
+	LevelMaintenance
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelRanges
+	MaxLevel = LevelMaintenance
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

@@ -398,7 +398,8 @@ const (
 	// the first RecordLen bytes of every Stride, or all bytes if Stride is 0. The answer has Attr, and in Next.End the offset up to
 	// which it was granted, or 0.
 	QueryLeaseRange
-
+	// QueryRevoked lists the revoked keys that Map.Revoked has no room for, after {Name, Limit}: Names.
+	QueryRevoked
 	queryKindEnd
 )
 

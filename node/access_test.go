@@ -26,10 +26,15 @@ type tlsCluster struct {
 	nodes []*Node
 }
 
-func startTLSCluster(t *testing.T, size int) *tlsCluster {
+func startTLSCluster(t *testing.T, size int, options ...func(*Config)) *tlsCluster {
 	t.Helper()
 	c := &tlsCluster{t: t}
-	c.addrs, c.nodes = startNodes(t, t.TempDir(), size, func(cfg *Config) { cfg.TLS = true })
+	c.addrs, c.nodes = startNodes(t, t.TempDir(), size, func(cfg *Config) {
+		cfg.TLS = true
+		for _, set := range options {
+			set(cfg)
+		}
+	})
 	testkit.Eventually(t, "the cluster has formed", func() bool {
 		for _, n := range c.nodes {
 			if m := n.raft.Map(); m.CA == "" || len(m.Groups) == 0 || len(m.Devices) < 2*size {
@@ -206,6 +211,8 @@ const accessTable = `
 	verb 23                 ----AS   assign slot
 	verb 24                 ----AS   job rebalance
 	verb 25                 ----AS   shared-writes set
+	verb 26                 ----AS   node ok-to-stop
+	verb 27                 ----AS   node maintenance
 
 	query statfs            -MCGAS
 	query map               -MCGAS
@@ -230,6 +237,7 @@ const accessTable = `
 	query sessions          ----AS
 	query tokens            ----AS
 	query enrolled          ----AS
+	query revoked           ----AS
 	query volumes           ----AS
 	query schedules         ----AS
 	query backups           ----AS

@@ -36,8 +36,6 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 		return respond(n.auth.CreateToken(ctx, m))
 	case wire.VerbTokenRemove:
 		return respond(n.auth.RemoveToken(ctx, m))
-	case wire.VerbRevoke:
-		return respond(n.auth.Revoke(ctx, m))
 	}
 	return respond(n.changeTopology(ctx, m))
 }

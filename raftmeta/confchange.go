@@ -70,6 +70,16 @@ func (m membership) RemoveMember(ctx context.Context, id cfs.NodeID) error {
 	return m.change(ctx, &memberChange{member: fsm.Member{ID: id}, gone: true}, func(r *control.Roster) bool { return r.Find(id) == nil })
 }
 
+// Yield implements topology.Raft.
+func (m membership) Yield() {
+	for _, id := range m.n.otherVoters(func(h *peerHealth) bool { return h.fitToLead() && !h.stalled() }) {
+		if !control.InMaintenance(m.n.Map(), cfs.NodeID(id)) {
+			m.n.transfer()
+			return
+		}
+	}
+}
+
 // change proposes c, and waits until done reports that the roster reflects it.
 func (m membership) change(ctx context.Context, c *memberChange, done func(*control.Roster) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, changeTimeout)

@@ -96,6 +96,7 @@ func (ls *leaderState) tasks() []control.Task {
 		ls.topology.UpdateNodes,
 		ls.dataKeys.AdoptMasterKey,
 		ls.topology.RaiseRedundancy,
+		ls.topology.Maintain,
 		ls.topology.MarkOut,
 		ls.topology.Place,
 		ls.topology.PromoteLearners,
@@ -116,7 +117,7 @@ func (ls *leaderState) createServices(ctx context.Context, log serviceLog, raft 
 		Reports: func() []*wirepb.ServerKeys { return ls.topology.KeyReports() },
 	})
 	ls.topology = topology.New(log, raft, topology.Config{
-		NodeID: cfg.NodeID, Pool: cfg.Pool, Logger: cfg.Logger,
+		NodeID: cfg.NodeID, Pool: cfg.Pool, Logger: cfg.Logger, Now: cfg.Clock.Now,
 		NodeTimeout: cfg.NodeTimeout, OutAfter: cfg.OutAfter, JobInterval: cfg.JobInterval,
 		RaftHeartbeat: heartbeatTicks * cfg.TickInterval,
 		Wake:          ls.loop.Wake, Unreachable: ls.sessions.unreachableSets, FirstDataKey: ls.dataKeys.First,

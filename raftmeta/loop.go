@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/diskmon"
 	"github.com/claudefs/claudefs/raftmeta/wal"
 )
@@ -305,7 +306,7 @@ func (l *loop) transfer() error {
 		if p == nil || progress.IsLearner {
 			return
 		}
-		if f := p.fitToLead(); f && !fit || f == fit && progress.Match >= match {
+		if f := p.fitToLead() && !control.InMaintenance(l.n.Map(), leaderID(id)); f && !fit || f == fit && progress.Match >= match {
 			best, match, fit = id, progress.Match, f
 		}
 	})

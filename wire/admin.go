@@ -33,7 +33,7 @@ const (
 	VerbTokenCreate
 	// VerbTokenRemove {Text: its id}; the leader.
 	VerbTokenRemove
-	// VerbRevoke refuses a key {Text: its id}; the leader.
+	// VerbRevoke refuses a key {Text: its id, Force}; the leader.
 	VerbRevoke
 	// VerbSessionExpire ends a session {Session}; the leader.
 	VerbSessionExpire
@@ -54,6 +54,10 @@ const (
 	// VerbSharedWritesSet sets cfs.Settings.BufferSharedWrites {Text: SharedWritesBuffered or
 	// SharedWritesImmediate}, and waits until the clients follow it; the leader.
 	VerbSharedWritesSet
+	// VerbNodeOKToStop fails with cfs.Invalid if the cluster needs a node now; the leader {Node}.
+	VerbNodeOKToStop
+	// VerbNodeMaintenance starts planned work on a node; the leader {Node, Force, TTLMS: 0 ends it}.
+	VerbNodeMaintenance
 )
 
 // The modes of VerbSharedWritesSet.

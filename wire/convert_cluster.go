@@ -15,7 +15,8 @@ const maxAddr = 300
 
 // NodeToPB is the node as a message.
 func NodeToPB(n cfs.Node) *wirepb.Node {
-	return &wirepb.Node{Id: uint32(n.ID), Addr: validUTF8(n.Addr), State: uint32(n.State), Voter: n.Voter, Learner: n.Learner, Domain: validUTF8(n.Domain)}
+	return &wirepb.Node{Id: uint32(n.ID), Addr: validUTF8(n.Addr), State: uint32(n.State), Voter: n.Voter, Learner: n.Learner, Domain: validUTF8(n.Domain),
+		MaintenanceUntilNs: n.MaintenanceUntilNS}
 }
 
 // NodeFromPB checks a message and is the node in it.
@@ -29,7 +30,8 @@ func (r *refusal) node(m *wirepb.Node) cfs.Node {
 	r.check(m.GetId() != 0, "invalid node id 0")
 	r.check(len(m.GetAddr()) <= maxAddr, "address of %d bytes exceeds the limit of %d", len(m.GetAddr()), maxAddr)
 	r.check(len(m.GetDomain()) <= cfs.MaxDomain, "failure domain of %d bytes exceeds the limit of %d", len(m.GetDomain()), cfs.MaxDomain)
-	return cfs.Node{ID: cfs.NodeID(r.narrow16("node id", m.GetId())), Addr: m.GetAddr(), State: r.state(m.GetState()), Voter: m.GetVoter(), Learner: m.GetLearner(), Domain: m.GetDomain()}
+	return cfs.Node{ID: cfs.NodeID(r.narrow16("node id", m.GetId())), Addr: m.GetAddr(), State: r.state(m.GetState()), Voter: m.GetVoter(), Learner: m.GetLearner(), Domain: m.GetDomain(),
+		MaintenanceUntilNS: m.GetMaintenanceUntilNs()}
 }
 
 // state takes 0 for one that is not known.
@@ -100,7 +102,7 @@ func MapToPB(m *cfs.Map) *wirepb.Map {
 	return &wirepb.Map{
 		Identity: identity, Settings: settingsToPB(m.Settings),
 		DataKey: uint32(m.Encryption.Key), FirstWritableGroup: uint32(m.Encryption.FirstGroup),
-		VolumesVersion: m.Volumes.Version, Quotas: m.Volumes.Quotas,
+		VolumesVersion: m.Volumes.Version, Quotas: m.Volumes.Quotas, AccessVersion: m.Access.Version, UnlistedRevoked: m.Access.Revoked,
 		ClusterId: validUTF8(m.ClusterID), Version: m.Version,
 		Nodes: list(m.Nodes, NodeToPB), Devices: list(m.Devices, DeviceToPB), Groups: list(m.Groups, groupToPB),
 		Jobs: list(m.Jobs, jobToPB), TlsOff: m.TLSOff, Revoked: list(m.Revoked, nameToPB), Ca: nameToPB(m.CA), Level: uint32(m.Level),
@@ -127,6 +129,7 @@ func (r *refusal) clusterMap(m *wirepb.Map) *cfs.Map {
 		Identity: identity, Settings: r.settings(m.GetSettings()),
 		Encryption: cfs.Encryption{Key: cfs.KeyID(m.GetDataKey()), FirstGroup: cfs.PGID(m.GetFirstWritableGroup())},
 		Volumes:    cfs.VolumeSummary{Version: m.GetVolumesVersion(), Quotas: m.GetQuotas()},
+		Access:     cfs.AccessSummary{Version: m.GetAccessVersion(), Revoked: m.GetUnlistedRevoked()},
 		ClusterID:  m.GetClusterId(), Version: m.GetVersion(), Level: levelFromPB(m.GetLevel()),
 		Nodes: list(m.GetNodes(), r.node), Devices: list(m.GetDevices(), r.device), Groups: list(m.GetGroups(), r.group),
 		Jobs: list(m.GetJobs(), r.job), TLSOff: m.GetTlsOff(), CA: r.label("fingerprint", m.GetCa()), Revoked: list(m.GetRevoked(), func(b []byte) string { return r.label("key", b) }),

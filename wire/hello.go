@@ -78,6 +78,7 @@ type Peer struct {
 	Role      cfs.Role
 	Key       string     // the id of the certificate's key, "" without one
 	Certified cfs.NodeID // the server that the certificate is of, 0 for none
+	Expires   int64      // see cfs.Principal
 
 	maxInFlight     int    // of a server
 	serial          bool   // the hello asks for, or agrees to, a serial connection

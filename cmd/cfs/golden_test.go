@@ -101,7 +101,7 @@ func TestGolden(t *testing.T) {
 			"admin device reclaim": admin.DeviceChange{},
 			"admin device add, admin device remove, admin device replace":                              admin.DeviceChange{},
 			"admin job cancel, admin job pause, admin job rate, admin job rebalance, admin job resume": admin.DeviceChange{},
-			"admin node drain, admin node remove":                                                      admin.NodeChange{},
+			"admin node drain, admin node remove, admin node ok-to-stop, admin node maintenance":       admin.NodeChange{},
 			"admin voter add, admin voter remove, admin voter replace":                                 admin.NodeChange{},
 		},
 	}.Check(t, *update)

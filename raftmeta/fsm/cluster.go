@@ -12,7 +12,7 @@ const (
 	// MaxInlineBytes limits the inline data of all files, unless cfs.OpSetInlineLimit allows more.
 	MaxInlineBytes = config.MaxInlineBytes
 	MaxTokens      = config.MaxTokens  // unused tokens
-	MaxRevoked     = config.MaxRevoked // revoked keys
+	MaxRevoked     = config.MaxRevoked // revoked keys in the cluster map
 )
 
 func (t *tx) editor() config.Editor { return config.Editor{Reader: t.config(), Writer: &t.Writer} }
@@ -75,6 +75,19 @@ func ReadToken(r Reader, id string) (*cfs.Token, error) {
 		k = nil
 	}
 	return k, t.Err()
+}
+
+// KeyStatus describes a certificate's key.
+type KeyStatus struct {
+	Holder  *cfs.Enrolled // nil if no enrolment is recorded
+	Revoked bool
+}
+
+// ReadKeyStatus returns the status of the key with an ID.
+func ReadKeyStatus(r Reader, id string) (KeyStatus, error) {
+	t := inspect(r)
+	holder, revoked := t.config().KeyStatus(id)
+	return KeyStatus{holder, revoked}, t.Err()
 }
 
 // DataKeys returns all data keys, oldest first.

@@ -61,6 +61,8 @@ func Read(r Reader, q *cfs.Query) (*cfs.Answer, error) {
 		t.config().ListTokens(a)
 	case cfs.QueryEnrolled:
 		t.config().ListEnrolled(q.Name, listLimit(q.Limit), a)
+	case cfs.QueryRevoked:
+		t.config().ListUnlisted(q.Name, listLimit(q.Limit), a)
 	case cfs.QueryVolumes:
 		a.Kind = t.listVolumes(q, a)
 	case cfs.QuerySnapshots:

@@ -1,6 +1,7 @@
 package compat
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -76,6 +77,10 @@ func TestRecord(t *testing.T) {
 		m = mount(t, c)
 		write(t, filepath.Join(m.Point, "tables"), 1000)
 		exerciseRanges(t, c, a, m)
+		if bytes.Contains(run(t, "cfs", "admin", "node", "--help"), []byte("maintenance")) {
+			a.run("node maintenance", "2", "--for", "1h")
+			a.run("node maintenance", "2", "--for", "0")
+		}
 		must(t, c.Stop(ctx))
 
 		c = startCluster(t, dir)

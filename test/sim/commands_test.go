@@ -20,6 +20,10 @@ var commands = map[string]func(*site, context.Context, *rand.Rand) error{
 	"replace device":    (*site).replaceDevice,
 	"change voters":     (*site).changeVoters,
 	"pause replication": (*site).pauseReplication,
+	"maintenance": func(s *site, ctx context.Context, rng *rand.Rand) error {
+		_, err := admin.MaintenanceOf(s.Admin).Set(ctx, s.anyServer(rng).Config.NodeID, pick(rng, 0, 8*time.Second), admin.Options{Force: rng.IntN(4) == 0})
+		return err
+	},
 	"rotate key": func(s *site, ctx context.Context, _ *rand.Rand) error {
 		_, err := s.Admin.RotateKey(ctx, admin.Options{})
 		return err

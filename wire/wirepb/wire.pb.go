@@ -4643,15 +4643,16 @@ func (x *JoinOffer) GetReplicationTarget() string {
 }
 
 type Node struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Addr          string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"`
-	State         uint32                 `protobuf:"varint,3,opt,name=state,proto3" json:"state,omitempty"`
-	Voter         bool                   `protobuf:"varint,4,opt,name=voter,proto3" json:"voter,omitempty"`
-	Learner       bool                   `protobuf:"varint,5,opt,name=learner,proto3" json:"learner,omitempty"`
-	Domain        string                 `protobuf:"bytes,6,opt,name=domain,proto3" json:"domain,omitempty"` // the failure domain; empty for none
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Id                 uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Addr               string                 `protobuf:"bytes,2,opt,name=addr,proto3" json:"addr,omitempty"`
+	State              uint32                 `protobuf:"varint,3,opt,name=state,proto3" json:"state,omitempty"`
+	Voter              bool                   `protobuf:"varint,4,opt,name=voter,proto3" json:"voter,omitempty"`
+	Learner            bool                   `protobuf:"varint,5,opt,name=learner,proto3" json:"learner,omitempty"`
+	Domain             string                 `protobuf:"bytes,6,opt,name=domain,proto3" json:"domain,omitempty"` // the failure domain; empty for none
+	MaintenanceUntilNs int64                  `protobuf:"fixed64,7,opt,name=maintenance_until_ns,json=maintenanceUntilNs,proto3" json:"maintenance_until_ns,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Node) Reset() {
@@ -4724,6 +4725,13 @@ func (x *Node) GetDomain() string {
 		return x.Domain
 	}
 	return ""
+}
+
+func (x *Node) GetMaintenanceUntilNs() int64 {
+	if x != nil {
+		return x.MaintenanceUntilNs
+	}
+	return 0
 }
 
 type Device struct {
@@ -5013,10 +5021,12 @@ type Map struct {
 	VolumesVersion     uint64                 `protobuf:"varint,15,opt,name=volumes_version,json=volumesVersion,proto3" json:"volumes_version,omitempty"`
 	Quotas             bool                   `protobuf:"varint,16,opt,name=quotas,proto3" json:"quotas,omitempty"`
 	// If base_version is not 0, groups has only those that differ from the map of that version.
-	BaseVersion   uint64   `protobuf:"varint,17,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
-	DroppedGroups []uint32 `protobuf:"varint,18,rep,packed,name=dropped_groups,json=droppedGroups,proto3" json:"dropped_groups,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	BaseVersion     uint64   `protobuf:"varint,17,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
+	DroppedGroups   []uint32 `protobuf:"varint,18,rep,packed,name=dropped_groups,json=droppedGroups,proto3" json:"dropped_groups,omitempty"`
+	AccessVersion   uint64   `protobuf:"varint,19,opt,name=access_version,json=accessVersion,proto3" json:"access_version,omitempty"`
+	UnlistedRevoked uint64   `protobuf:"varint,20,opt,name=unlisted_revoked,json=unlistedRevoked,proto3" json:"unlisted_revoked,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Map) Reset() {
@@ -5173,6 +5183,20 @@ func (x *Map) GetDroppedGroups() []uint32 {
 		return x.DroppedGroups
 	}
 	return nil
+}
+
+func (x *Map) GetAccessVersion() uint64 {
+	if x != nil {
+		return x.AccessVersion
+	}
+	return 0
+}
+
+func (x *Map) GetUnlistedRevoked() uint64 {
+	if x != nil {
+		return x.UnlistedRevoked
+	}
+	return 0
 }
 
 type Settings struct {
@@ -9827,14 +9851,15 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\anode_id\x18\x03 \x01(\rR\x06nodeId\x12\x12\n" +
 	"\x04site\x18\x04 \x01(\rR\x04site\x12\x1b\n" +
 	"\tsite_name\x18\x05 \x01(\tR\bsiteName\x12-\n" +
-	"\x12replication_target\x18\x06 \x01(\tR\x11replicationTarget\"\x88\x01\n" +
+	"\x12replication_target\x18\x06 \x01(\tR\x11replicationTarget\"\xba\x01\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x14\n" +
 	"\x05state\x18\x03 \x01(\rR\x05state\x12\x14\n" +
 	"\x05voter\x18\x04 \x01(\bR\x05voter\x12\x18\n" +
 	"\alearner\x18\x05 \x01(\bR\alearner\x12\x16\n" +
-	"\x06domain\x18\x06 \x01(\tR\x06domain\"\xd9\x01\n" +
+	"\x06domain\x18\x06 \x01(\tR\x06domain\x120\n" +
+	"\x14maintenance_until_ns\x18\a \x01(\x10R\x12maintenanceUntilNs\"\xd9\x01\n" +
 	"\x06Device\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04uuid\x18\x02 \x01(\fR\x04uuid\x12\x14\n" +
@@ -9857,7 +9882,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05epoch\x18\x05 \x01(\rR\x05epoch\x12\x1a\n" +
 	"\bwritable\x18\x06 \x01(\bR\bwritable\x12\x10\n" +
 	"\x03key\x18\a \x01(\rR\x03key\x12\x12\n" +
-	"\x04salt\x18\b \x01(\fR\x04salt\"\xef\x04\n" +
+	"\x04salt\x18\b \x01(\fR\x04salt\"\xc1\x05\n" +
 	"\x03Map\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -9878,7 +9903,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x0fvolumes_version\x18\x0f \x01(\x04R\x0evolumesVersion\x12\x16\n" +
 	"\x06quotas\x18\x10 \x01(\bR\x06quotas\x12!\n" +
 	"\fbase_version\x18\x11 \x01(\x04R\vbaseVersion\x12%\n" +
-	"\x0edropped_groups\x18\x12 \x03(\rR\rdroppedGroups\"\x99\x02\n" +
+	"\x0edropped_groups\x18\x12 \x03(\rR\rdroppedGroups\x12%\n" +
+	"\x0eaccess_version\x18\x13 \x01(\x04R\raccessVersion\x12)\n" +
+	"\x10unlisted_revoked\x18\x14 \x01(\x04R\x0funlistedRevoked\"\x99\x02\n" +
 	"\bSettings\x12\x1e\n" +
 	"\n" +
 	"redundancy\x18\x01 \x01(\rR\n" +

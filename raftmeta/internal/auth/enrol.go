@@ -2,7 +2,6 @@ package auth
 
 import (
 	"context"
-	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/pki"
@@ -35,7 +34,10 @@ func (s *Service) ServeEnrol(ctx context.Context, r *wire.Request) (wire.Respons
 	if err != nil {
 		return wire.Response{}, err
 	}
-	if slices.Contains(s.log.Map().Revoked, key) {
+	switch status, err := control.KeyStatus(s.log, key); {
+	case err != nil:
+		return wire.Response{}, err
+	case status.Revoked:
 		return wire.Response{}, cfs.Errorf(op, cfs.Denied, "key %s was revoked", key)
 	}
 	var principal cfs.Principal

@@ -96,7 +96,7 @@ func TestEnrolment(t *testing.T) {
 	want("a renewal without a certificate", enrol(&wire.Peer{}, &wirepb.Enrol{PublicKey: key}), cfs.Denied, "needs a token")
 	want("a renewal of a server that was removed", enrol(&wire.Peer{Role: cfs.RoleStorage, Certified: 9, Key: otherID}, &wirepb.Enrol{PublicKey: other}), cfs.Denied, "join it with a token")
 
-	if _, err := s.Revoke(t.Context(), &wirepb.Admin{Text: id}); err != nil {
+	if _, err := s.log.Propose(t.Context(), cfs.Op{Kind: cfs.OpRevoke, Name: id}); err != nil {
 		t.Fatal(err)
 	}
 	want("a renewal of a key that was revoked", enrol(server, &wirepb.Enrol{PublicKey: key}), cfs.Denied, "revoked")

@@ -66,12 +66,3 @@ func (s *Service) RemoveToken(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 	}
 	return &wirepb.AdminReply{Text: fmt.Sprintf("removed token %s", m.Text)}, nil
 }
-
-// Revoke executes wire.VerbRevoke.
-func (s *Service) Revoke(ctx context.Context, m *wirepb.Admin) (*wirepb.AdminReply, error) {
-	if err := control.CommitAs(ctx, s.log, "revoke", cfs.Op{Kind: cfs.OpRevoke, Name: string(m.Text)}); err != nil {
-		return nil, err
-	}
-	s.cfg.Logger.Info("admin command executed", "result", "revoked key "+m.Text)
-	return &wirepb.AdminReply{Text: fmt.Sprintf("revoked key %s and all its certificates", m.Text)}, nil
-}

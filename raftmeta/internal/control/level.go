@@ -38,6 +38,9 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Settings.BufferSharedWrites {
 			need = max(need, cfs.LevelRanges)
 		}
+		if op.Node.MaintenanceUntilNS != 0 {
+			need = max(need, cfs.LevelMaintenance)
+		}
 		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)

@@ -59,6 +59,11 @@ func Query(log Log, q *cfs.Query) (*cfs.Answer, error) {
 	return a, err
 }
 
+// KeyStatus returns the applied status of a certificate's key.
+func KeyStatus(log Log, key string) (fsm.KeyStatus, error) {
+	return Read(log, func(r fsm.Reader) (fsm.KeyStatus, error) { return fsm.ReadKeyStatus(r, key) })
+}
+
 // ContextKind returns the error kind for a context that is done.
 func ContextKind(ctx context.Context) cfs.Kind {
 	if errors.Is(ctx.Err(), context.DeadlineExceeded) {

@@ -48,6 +48,12 @@ func FindNode(m *cfs.Map, id cfs.NodeID) *cfs.Node {
 	return nil
 }
 
+// InMaintenance reports whether an administrator has announced work on a node.
+func InMaintenance(m *cfs.Map, id cfs.NodeID) bool {
+	n := FindNode(m, id)
+	return n != nil && n.MaintenanceUntilNS != 0
+}
+
 // UnknownNode returns the error for a request from a node that is not in the cluster.
 func UnknownNode(op string, id cfs.NodeID) error {
 	return cfs.Errorf(op, cfs.Denied, "node %d is not in this cluster, or was removed: join it with a token from \"cfs admin token create --role storage\"", id)

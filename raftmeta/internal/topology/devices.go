@@ -19,6 +19,9 @@ func (s *Service) changeDevice(ctx context.Context, req *Request) (string, error
 		return "", err
 	}
 	ops, text, err := req.plan(m, usage)
+	if err == nil && req.verb == wire.VerbDeviceRemove {
+		err = s.checkRemaining(ctx, req, loss{action: "removing device " + req.device.String(), ops: ops})
+	}
 	if err == nil && len(ops) > 0 {
 		err = control.Commit(ctx, s.log, ops...)
 	}
@@ -165,6 +168,9 @@ func (s *Service) drainNode(ctx context.Context, req *Request, m *cfs.Map) (stri
 		count++
 	}
 	err = req.checkSpace(s.WithUsage(m), usage, ops, fmt.Sprintf("node %d", req.node))
+	if err == nil {
+		err = s.checkRemaining(ctx, req, loss{action: fmt.Sprintf("draining node %d", req.node), ops: ops})
+	}
 	if err == nil && len(ops) > 0 {
 		err = control.Commit(ctx, s.log, ops...)
 	}

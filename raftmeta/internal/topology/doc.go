@@ -9,12 +9,12 @@
 // The leader creates one Service for each term:
 //
 //	s := topology.New(log, raft, cfg)
-//	go loop.Run(s.UpdateNodes, s.RaiseRedundancy, s.MarkOut, s.Place, s.PromoteLearners)
+//	go loop.Run(s.UpdateNodes, s.RaiseRedundancy, s.Maintain, s.MarkOut, s.Place, s.PromoteLearners)
 //	err := s.Heartbeat(message, peer)
 //
 // # Concurrency
 //
-// Those five tasks, Execute and DiscountStall must run in the control loop, so that the nodes,
+// Those tasks, Execute and DiscountStall must run in the control loop, so that the nodes,
 // devices and jobs that they have read are current when they propose a change. The other methods
 // are safe for concurrent use. Service.mu is a leaf, and is never held during a proposal.
 package topology

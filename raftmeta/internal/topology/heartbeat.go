@@ -24,6 +24,7 @@ const (
 type heartbeat struct {
 	received time.Time
 	node     cfs.Node
+	key      string // of its certificate
 	devices  []cfs.Device
 	fills    map[slotID]uint64 // bytes copied so far
 	identity []byte            // cluster identity of the devices; empty if they are unbound
@@ -64,7 +65,7 @@ func decodeHeartbeat(m *wirepb.Heartbeat, from *wire.Peer) (*heartbeat, error) {
 	if len(m.Devices) > maxDevices {
 		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "%d devices exceed the limit of %d", len(m.Devices), maxDevices)
 	}
-	hb := &heartbeat{received: time.Now(), node: node, identity: m.Identity, keys: m.Keys, diskBytes: m.MetadataDiskBytes, overhead: map[cfs.DeviceID]uint64{}}
+	hb := &heartbeat{received: time.Now(), node: node, key: from.Key, identity: m.Identity, keys: m.Keys, diskBytes: m.MetadataDiskBytes, overhead: map[cfs.DeviceID]uint64{}}
 	for _, pb := range m.Devices {
 		dev, err := wire.DeviceFromPB(pb)
 		if err != nil {

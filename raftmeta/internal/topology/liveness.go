@@ -203,6 +203,7 @@ func (s *Service) MarkOut(ctx context.Context) error {
 			delete(s.downSince, v.ID)
 		case !known:
 			s.downSince[v.ID] = time.Now()
+		case control.InMaintenance(s.log.Map(), v.ID.Node()):
 		case time.Since(since) > s.cfg.OutAfter && len(ops) < fsm.MaxOps:
 			s.cfg.Logger.Warn("device marked out because it has been down too long", "id", v.ID.String(), "down", time.Since(since))
 			ops = append(ops, cfs.Op{Kind: cfs.OpSetDevice, Device: placement.MarkOut(v)})

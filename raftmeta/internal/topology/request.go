@@ -18,6 +18,9 @@ type Request struct {
 	rate   uint64     // bytes per second
 	force  bool
 	text   string
+	ttlMS  uint64
+
+	warning string // to add to the result
 }
 
 // ParseRequest validates a message. It returns cfs.Unsupported for a verb that Execute lacks.
@@ -27,10 +30,11 @@ func ParseRequest(m *wirepb.Admin) (*Request, error) {
 	}
 	v := wire.Verb(m.Verb)
 	req := &Request{verb: v, device: cfs.DeviceID(m.Device), node: cfs.NodeID(m.Node), other: cfs.NodeID(m.Other),
-		rate: m.RateBytes, force: m.Force, text: m.Text}
+		rate: m.RateBytes, force: m.Force, text: m.Text, ttlMS: m.TtlMs}
 	ofDevice := v >= wire.VerbDeviceRemove && v <= wire.VerbJobRate || v == wire.VerbJobRebalance
 	ofCluster := v == wire.VerbUpgradeFinish || v == wire.VerbRedundancySet || v == wire.VerbReclaimRelease || v == wire.VerbSharedWritesSet
-	if !ofDevice && !ofCluster && !req.ChangesMembership() {
+	stops := v == wire.VerbRevoke || v == wire.VerbNodeOKToStop || v == wire.VerbNodeMaintenance
+	if !stops && !ofDevice && !ofCluster && !req.ChangesMembership() {
 		return nil, cfs.Errorf("", cfs.Unsupported, "the leader does not support admin verb %d", m.Verb)
 	}
 	return req, nil
@@ -47,6 +51,14 @@ func (req *Request) NeedsSync() bool { return req.verb == wire.VerbSharedWritesS
 
 // Execute executes a request, and describes the result for the administrator.
 func (s *Service) Execute(ctx context.Context, req *Request) (string, error) {
+	text, err := s.execute(ctx, req)
+	if req.warning != "" {
+		text += "; warning: " + req.warning
+	}
+	return text, err
+}
+
+func (s *Service) execute(ctx context.Context, req *Request) (string, error) {
 	m, r := s.log.Map(), s.log.Roster()
 	switch req.verb {
 	case wire.VerbVoterAdd:
@@ -62,6 +74,12 @@ func (s *Service) Execute(ctx context.Context, req *Request) (string, error) {
 		return s.drainNode(ctx, req, m)
 	case wire.VerbNodeRemove:
 		return s.removeNode(ctx, req, m, r)
+	case wire.VerbNodeOKToStop:
+		return s.okToStop(ctx, req)
+	case wire.VerbNodeMaintenance:
+		return s.setMaintenance(ctx, req)
+	case wire.VerbRevoke:
+		return s.revoke(ctx, req)
 	case wire.VerbUpgradeFinish:
 		return s.finishUpgrade(ctx)
 	case wire.VerbRedundancySet:

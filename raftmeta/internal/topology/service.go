@@ -15,6 +15,7 @@ type Config struct {
 	NodeID cfs.NodeID
 	Pool   *wire.Pool // for querying the versions of other servers
 	Logger *slog.Logger
+	Now    func() time.Time // the wall clock, for the end of maintenance
 
 	NodeTimeout   time.Duration // of silence until a node is down
 	OutAfter      time.Duration // from down to out, for a device

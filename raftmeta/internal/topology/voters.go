@@ -30,6 +30,8 @@ type Raft interface {
 	// RemoveMember removes a member, and waits until the change is applied. For the leader itself
 	// it only transfers the leadership, and returns cfs.NotLeader.
 	RemoveMember(ctx context.Context, id cfs.NodeID) error
+	// Yield transfers the leadership, if a voter that is not in maintenance can take it.
+	Yield()
 }
 
 // Progress is the leader's view of a member.
@@ -76,16 +78,11 @@ func (s *Service) removeVoter(ctx context.Context, req *Request, r *control.Rost
 	if v == nil {
 		return "", cfs.Errorf("", cfs.NotFound, "node %d is not a voter", req.node)
 	}
-	if !v.Learner {
-		reachable, all, err := s.countVoters(ctx, req.node)
-		switch {
-		case err != nil:
-			return "", err
-		case all == 0:
-			return "", cfs.Errorf("", cfs.Invalid, "node %d is the last voter and cannot be removed", req.node)
-		case reachable <= all/2:
-			return "", cfs.Errorf("", cfs.Invalid, "only %d of the %d remaining voters are reachable, which is not a quorum", reachable, all)
-		}
+	if !v.Learner && r.Voters() == 1 {
+		return "", cfs.Errorf("", cfs.Invalid, "node %d is the last voter and cannot be removed", req.node)
+	}
+	if err := s.checkRemaining(ctx, req, loss{action: fmt.Sprintf("removing voter %d", req.node), leaves: req.node}); err != nil {
+		return "", err
 	}
 	return fmt.Sprintf("node %d is no longer a voter", req.node), s.raft.RemoveMember(ctx, req.node)
 }
@@ -113,25 +110,4 @@ func (s *Service) PromoteLearners(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-// countVoters returns the number of reachable voters and of all voters, excluding one node.
-func (s *Service) countVoters(ctx context.Context, without cfs.NodeID) (reachable, all int, err error) {
-	progress, _, err := s.raft.Progress(ctx)
-	if err != nil {
-		return 0, 0, err
-	}
-	// Raft clears Active periodically, so a single sample can miss a reachable voter.
-	ctxtime.Sleep(ctx, 3*s.cfg.RaftHeartbeat)
-	again, _, err := s.raft.Progress(ctx)
-	for _, m := range s.log.Roster().Members {
-		if m.Learner || m.ID == without {
-			continue
-		}
-		all++
-		if m.ID == s.cfg.NodeID || progress[m.ID].Active || again[m.ID].Active {
-			reachable++
-		}
-	}
-	return reachable, all, err
 }

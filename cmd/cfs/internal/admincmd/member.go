@@ -1,6 +1,8 @@
 package admincmd
 
 import (
+	"time"
+
 	"github.com/spf13/cobra"
 
 	"github.com/claudefs/claudefs/admin"
@@ -27,6 +29,9 @@ func (f *adminFlags) voterCommand() *cobra.Command {
 	)
 	for _, c := range cmd.Commands() {
 		c.Flags().BoolVar(&opt.Wait, "wait", false, "wait until the change is complete")
+		if c.Name() == "remove" {
+			c.Flags().BoolVar(&opt.Force, "force", false, "remove it even if the remaining voters have no quorum")
+		}
 	}
 	return cmd
 }
@@ -42,8 +47,19 @@ func (f *adminFlags) nodeCommand() *cobra.Command {
 	drain.Flags().BoolVar(&opt.Wait, "wait", false, "wait until the server holds no data")
 	remove := f.nodeChange("remove NODE", "remove a server that is drained, stopped and not a voter", 1,
 		func(r *adminRun, ids []cfs.NodeID) (*admin.NodeChange, error) { return r.RemoveNode(r.ctx, ids[0]) })
-	cmd := &cobra.Command{Use: "node", Short: "drain or remove a server"}
-	cmd.AddCommand(drain, remove)
+	okToStop := f.nodeChange("ok-to-stop NODE", "exit with 0 if the cluster keeps its quorum, reads and writes without a server", 1,
+		func(r *adminRun, ids []cfs.NodeID) (*admin.NodeChange, error) {
+			return admin.MaintenanceOf(r.Client).OKToStop(r.ctx, ids[0])
+		})
+	var duration time.Duration
+	maintenance := f.nodeChange("maintenance NODE --for DURATION", "move the leadership off a server, and hold off the rebuild of its data", 1,
+		func(r *adminRun, ids []cfs.NodeID) (*admin.NodeChange, error) {
+			return admin.MaintenanceOf(r.Client).Set(r.ctx, ids[0], duration, opt)
+		})
+	maintenance.Flags().DurationVar(&duration, "for", time.Hour, "how long the work may take; 0 ends the maintenance")
+	maintenance.Flags().BoolVar(&opt.Force, "force", false, "start it even if the server is not safe to stop")
+	cmd := &cobra.Command{Use: "node", Short: "prepare a server for planned work, or drain and remove it"}
+	cmd.AddCommand(okToStop, maintenance, drain, remove)
 	return cmd
 }
 

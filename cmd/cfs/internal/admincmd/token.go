@@ -80,9 +80,12 @@ func (f *adminFlags) identityCommand() *cobra.Command {
 
 // revokeCommand returns "cfs admin revoke".
 func (f *adminFlags) revokeCommand() *cobra.Command {
-	return f.command("revoke KEYID", "permanently reject a key's certificates, and close its connections", 1, func(r *adminRun) error {
-		return r.printMessage(r.Revoke(r.ctx, r.args[0]))
+	var opt admin.Options
+	cmd := f.command("revoke KEYID", "permanently reject a key's certificates, and close its connections", 1, func(r *adminRun) error {
+		return r.printMessage(admin.RevokeWith(r.ctx, r.Client, r.args[0], opt))
 	})
+	cmd.Flags().BoolVar(&opt.Force, "force", false, "revoke a server's key even if the server is not safe to stop")
+	return cmd
 }
 
 // enrolCommand returns "cfs admin enrol".

@@ -75,7 +75,8 @@ func (c *checker) identity() {
 		}
 	})
 	tokens, revoked, enrolled := count[schema.IdentityToken], count[schema.IdentityRevoked], count[schema.IdentityEnrolled]
-	if tokens > config.MaxTokens || revoked > config.MaxRevoked || enrolled > config.MaxEnrolled {
+	c.counter(schema.Unlisted, uint64(count[schema.IdentityUnlisted]))
+	if tokens > config.MaxTokens || revoked > config.MaxRevoked && c.level < cfs.LevelMaintenance || enrolled > config.MaxEnrolled {
 		c.fault("%d tokens, %d revoked keys and %d enrolled keys; the limits are %d, %d and %d", tokens, revoked, enrolled, config.MaxTokens, config.MaxRevoked, config.MaxEnrolled)
 	}
 }

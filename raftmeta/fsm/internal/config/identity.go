@@ -14,7 +14,8 @@ import (
 const (
 	// MaxTokens bounds the tokens that have not been used.
 	MaxTokens = 1024
-	// MaxRevoked bounds the revoked keys, which are all in the cluster map.
+	// MaxRevoked bounds the revoked keys in the cluster map. From cfs.LevelMaintenance on, further
+	// keys are unlisted, except for those of servers, which clients must know.
 	MaxRevoked = 1024
 	// RevokedFor is how long a revocation is kept. It exceeds the lifetime of a certificate.
 	RevokedFor = 100 * 24 * time.Hour
@@ -140,32 +141,6 @@ func (ed Editor) enrol(holder *cfs.Enrolled) {
 	}
 }
 
-// revoke revokes a key, and deletes the revocations that are older than RevokedFor.
-func (ed Editor) revoke(id string) cfs.Kind {
-	if !cfs.ValidKey(id) {
-		return cfs.Invalid
-	}
-	if _, ok := ed.Get(schema.RevokedKey(id)); ok {
-		return cfs.KindOK
-	}
-	n := 0
-	var old [][]byte
-	ed.revoked(func(key []byte, atNS int64) {
-		if n++; atNS+int64(RevokedFor) < ed.Now {
-			old = append(old, bytes.Clone(key))
-		}
-	})
-	if n-len(old) >= MaxRevoked {
-		return cfs.Overloaded
-	}
-	for _, key := range old {
-		ed.Delete(key)
-	}
-	ed.Put(schema.RevokedKey(id), schema.EncodeRevoked(ed.Now))
-	ed.ChangeMap()
-	return cfs.KindOK
-}
-
 // tokens calls each for the tokens by ID.
 func (r Reader) tokens(each func(key []byte, k *cfs.Token)) {
 	prefix := schema.TokenKey("")
@@ -192,15 +167,6 @@ func (r Reader) enrolled(after string, each func(k *cfs.Enrolled) bool) {
 	})
 }
 
-// revoked calls each for the revoked keys by ID.
-func (r Reader) revoked(each func(key []byte, atNS int64)) {
-	prefix := schema.RevokedKey("")
-	txn.Each(r.View, prefix, schema.After(prefix), schema.DecodeRevoked, func(key []byte, at int64) bool {
-		each(key, at)
-		return true
-	})
-}
-
 // addIdentity adds the CA's fingerprint and the revoked keys to a map.
 func (r Reader) addIdentity(m *cfs.Map) {
 	if ca, ok := txn.Load(r.View, schema.CAKey(), schema.DecodeCA); ok {
@@ -211,6 +177,7 @@ func (r Reader) addIdentity(m *cfs.Map) {
 		}
 	}
 	r.revoked(func(key []byte, _ int64) { m.Revoked = append(m.Revoked, string(key[2:])) })
+	m.Access = cfs.AccessSummary{Version: r.Counter(schema.AccessVersion), Revoked: r.Counter(schema.Unlisted)}
 }
 
 // ListTokens lists the tokens without their hashes.

@@ -12,7 +12,7 @@ func (ed Editor) setNode(n *cfs.Node) cfs.Kind {
 	if n.ID == 0 || n.State < cfs.StateUp || n.State > cfs.StateOut || len(n.Addr) > cfs.MaxName || len(n.Domain) > cfs.MaxDomain {
 		return cfs.Invalid
 	}
-	if n.Domain != "" && ed.Level() < cfs.LevelScale {
+	if n.Domain != "" && ed.Level() < cfs.LevelScale || n.MaintenanceUntilNS != 0 && ed.Level() < cfs.LevelMaintenance {
 		return cfs.Unsupported
 	}
 	node := *n

@@ -54,8 +54,11 @@ func EncodeNode(n *cfs.Node) []byte {
 	e.u8(uint8(n.State))
 	e.bool(n.Voter)
 	e.bytes([]byte(n.Addr))
-	if n.Domain != "" {
+	if n.Domain != "" || n.MaintenanceUntilNS != 0 {
 		e.bytes([]byte(n.Domain))
+	}
+	if n.MaintenanceUntilNS != 0 {
+		e.u64(uint64(n.MaintenanceUntilNS))
 	}
 	return e.b
 }
@@ -66,7 +69,11 @@ func DecodeNode(b []byte) (*cfs.Node, bool) {
 	n := &cfs.Node{ID: cfs.NodeID(d.u16()), State: cfs.State(d.u8()), Voter: d.bool(), Addr: string(d.bytes())}
 	if len(d.b) > 0 {
 		n.Domain = string(d.bytes())
-		d.bad = d.bad || n.Domain == ""
+		d.bad = d.bad || n.Domain == "" && len(d.b) == 0
+	}
+	if len(d.b) > 0 {
+		n.MaintenanceUntilNS = int64(d.u64())
+		d.bad = d.bad || n.MaintenanceUntilNS == 0
 	}
 	return n, d.ok()
 }

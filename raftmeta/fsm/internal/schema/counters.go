@@ -44,6 +44,12 @@ const (
 	FirstGroup     = "first-group"
 )
 
+// Access rules; see cfs.AccessSummary.
+const (
+	AccessVersion = "access-version"
+	Unlisted      = "unlisted-revocations"
+)
+
 // The journal.
 const (
 	JournalNeed    = "journal-need"     // lowest log index that a consumer needs, or 0

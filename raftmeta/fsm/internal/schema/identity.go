@@ -23,6 +23,7 @@ const (
 	identityAccessKey = 'k'
 	IdentityRevoked   = 'r'
 	IdentityToken     = 't'
+	IdentityUnlisted  = 'u'
 )
 
 // CAKey returns the key of the cluster's CA.
@@ -103,6 +104,9 @@ func ValidEnrolled(k *cfs.Enrolled) bool {
 
 // RevokedKey returns the key of a key's revocation time.
 func RevokedKey(key string) []byte { return append([]byte{PrefixIdentity, IdentityRevoked}, key...) }
+
+// UnlistedKey is like RevokedKey for a revocation that is not in the cluster map.
+func UnlistedKey(key string) []byte { return append([]byte{PrefixIdentity, IdentityUnlisted}, key...) }
 
 // EncodeRevoked encodes a key's revocation time.
 func EncodeRevoked(atNS int64) []byte {

@@ -154,7 +154,7 @@ func validIdentity(k, v []byte) bool {
 		return succeeded(DecodeDataKey(k, v))
 	case IdentityEnrolled:
 		return succeeded(DecodeEnrolled(id, v))
-	case IdentityRevoked:
+	case IdentityRevoked, IdentityUnlisted:
 		return cfs.ValidKey(id) && succeeded(DecodeRevoked(v))
 	}
 	return false

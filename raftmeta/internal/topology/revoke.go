@@ -1,0 +1,31 @@
+package topology
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
+)
+
+// revoke executes wire.VerbRevoke. Revoking a server's key stops that server.
+func (s *Service) revoke(ctx context.Context, req *Request) (string, error) {
+	status, err := control.KeyStatus(s.log, req.text)
+	switch holder := status.Holder; {
+	case err != nil:
+	case holder == nil:
+		req.warning = `"cfs admin identity list" does not have this key, so check its ID`
+	case holder.Node != 0 && !status.Revoked:
+		err = s.checkRemaining(ctx, req, loss{action: fmt.Sprintf("revoking the key of node %d", holder.Node), stops: holder.Node})
+	}
+	if err != nil {
+		return "", err
+	}
+	err = control.CommitAs(ctx, s.log, "revoke", cfs.Op{Kind: cfs.OpRevoke, Name: req.text})
+	if m := s.log.Map(); errors.Is(err, cfs.Overloaded) && m.Level < cfs.LevelMaintenance && len(m.Revoked) >= fsm.MaxRevoked {
+		err = cfs.Errorf("", cfs.Unsupported, `feature level %d allows only %d revoked keys: upgrade every server, then run "cfs admin upgrade finish"`, m.Level, fsm.MaxRevoked)
+	}
+	return fmt.Sprintf("revoked key %s and all its certificates", req.text), err
+}
