@@ -78,6 +78,8 @@ func randomPlan(seed uint64) plan {
 		p.leaveOut("fill")
 	}
 	p.Restripe = p.Restripe || p.has("fill") // Otherwise overwritten data keeps a small site full.
+	// Stripes that span both the old and the new device can leave only by being rewritten.
+	p.Restripe = p.Restripe || p.has("replace device")
 	if rng.IntN(3) == 0 {
 		p.Sites = append(p.Sites, pick(rng, []layout{{1, 3}, {2, 1}, {3, 1}}...))
 		p.PairWorkloads, p.Disaster = half(rng, pairWorkloads), pick(rng, names(disasters)...)
