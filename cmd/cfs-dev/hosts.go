@@ -52,7 +52,7 @@ func newExec(f *flags) *cobra.Command {
 		Use:     "exec NODE -- COMMAND [ARG...]",
 		Short:   "run a command on a node",
 		Long:    "Runs a command as root, without a shell or a terminal, and exits with its status.",
-		Example: "  cfs-dev exec storage-a-1 -- cfs admin status --server unix:/data/nvme0/node.sock",
+		Example: "  cfs-dev exec storage-a-1 -- cfs admin status",
 		Args:    cobra.MinimumNArgs(2),
 		RunE: f.action(func(cmd *cobra.Command, c *deploy.Cluster, args []string) error {
 			return f.passStatus(c.Exec(cmd.Context(), args[0], args[1:], cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()))

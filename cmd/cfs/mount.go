@@ -60,10 +60,11 @@ type mountFlags struct {
 func newMountCmd() *cobra.Command {
 	f := &mountFlags{}
 	cmd := &cobra.Command{
-		Use:   "mount MOUNTPOINT --server HOST[:PORT][,HOST[:PORT]..]",
+		Use:   "mount MOUNTPOINT [--server HOST[:PORT][,HOST[:PORT]..]]",
 		Short: "mount the file system and wait until it is usable",
 		Long: `Mounts the cluster at MOUNTPOINT, and returns when the mount is usable. A daemon then serves it
 until "cfs umount". The first mount on a machine needs a client token in --token or CFS_TOKEN.
+Without --server, later mounts use the same servers, and a mount on a server uses that server.
 
 "mount -t fuse.cfs HOST[,HOST..]:/[PATH] MOUNTPOINT" and fstab do the same. There, a flag is an
 option with underscores, such as cache_dir=/ssd.
@@ -77,7 +78,7 @@ files and locks. The mount must have been made with --transport dev.`,
 	options := fl.StringP("options", "o", "", "mount(8) options: ro,sync,dirsync,noatime,noexec,suid,dev,allow_other,uid=N,gid=N, or a flag in the form cache_ttl=1s")
 	cmd.PreRunE = func(*cobra.Command, []string) error {
 		if !f.Takeover {
-			return nil
+			return f.identity.Discover(fl.Lookup("server"), f.ClusterID)
 		}
 		cli.DropConfigured(fl, "takeover") // The running daemon's settings take their place.
 		return fl.SetAnnotation("server", cobra.BashCompOneRequiredFlag, []string{"false"})

@@ -231,3 +231,9 @@ func isConfigured(f *pflag.Flag) bool {
 	_, ok := f.Annotations[configuredKey]
 	return ok
 }
+
+// IsOpen reports whether a flag was looked up in all sources, and none has set it.
+func IsOpen(f *pflag.Flag) bool {
+	_, ok := f.Annotations[configurableKey]
+	return ok && !f.Changed
+}

@@ -49,6 +49,10 @@ func (f *Identity) Open(ctx context.Context, servers []string, clusterID string,
 	locator := identity.Locator{Dir: f.Dir, Root: f.Root, Token: f.Token, Admin: f.Admin, Gateway: f.Gateway, Logger: log}
 	store, err := locator.Open(ctx, servers, clusterID)
 	switch {
+	case err == nil && store != nil:
+		if err := f.recordServers(store.Dir(), servers); err != nil && log != nil {
+			log.Warn("cannot record the servers, so later commands need --server", "err", err)
+		}
 	case errors.Is(err, identity.ErrNotFound) && f.Dir != "":
 		err = fmt.Errorf("%w; enrol with --token", err)
 	case errors.Is(err, identity.ErrNotFound):

@@ -20,7 +20,7 @@ join() {
   CFS_DEVICE_SIZE=1GB exec nsenter -t "${host[$1]}" -n -u -m \
     cfs server join --seed storage-a-1:9400 --token "$CLUSTER_SECRET"
 }
-admin() { on 1 cfs admin "$@" --server unix:/data/nvme0/node.sock; }
+admin() { on 1 cfs admin "$@"; }
 shows() { [[ $(admin status) =~ $1 ]]; }
 new_token() { admin token create --role "$1" | grep -o 'cfs1\.[a-z0-9]*' | sed -n 1p >"$2"; }
 

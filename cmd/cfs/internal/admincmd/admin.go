@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
@@ -29,6 +30,7 @@ const (
 type adminFlags struct {
 	config   admin.Config
 	servers  string
+	server   *pflag.Flag // the flag of servers
 	json     bool
 	identity clientcmd.Identity
 }
@@ -41,7 +43,8 @@ func newCommand(config admin.Config) *cobra.Command {
 	f := &adminFlags{config: config, identity: clientcmd.Identity{Admin: true}}
 	cmd := &cobra.Command{Use: "admin", Short: "inspect and manage a cluster"}
 	pf := cmd.PersistentFlags()
-	pf.StringVar(&f.servers, "server", DefaultServer, "comma-separated addresses of any servers: HOST[:PORT] or unix:PATH")
+	pf.StringVar(&f.servers, "server", DefaultServer, "comma-separated addresses of any servers: HOST[:PORT] or unix:PATH; without it, a server on this machine or those of its enrolment come before the default")
+	f.server = pf.Lookup("server")
 	pf.DurationVar(&f.config.Timeout, "timeout", admin.DefaultTimeout, "timeout for each request")
 	pf.BoolVar(&f.json, "json", false, "print the result as JSON")
 	f.identity.Add(pf)
@@ -56,6 +59,9 @@ func newCommand(config admin.Config) *cobra.Command {
 // openIdentity validates the shared flags. It returns the servers, and the identity for their
 // cluster, which is nil for plain text.
 func (f *adminFlags) openIdentity(ctx context.Context) ([]string, *pki.Store, error) {
+	if err := f.identity.Discover(f.server, ""); err != nil {
+		return nil, nil, err
+	}
 	servers, err := hostport.ParseList(f.servers, hostport.ServerPort)
 	switch {
 	case err != nil:
