@@ -28,6 +28,7 @@ contents:
   - {src: share/claudefs/monitoring/*, dst: /usr/share/claudefs/monitoring/}
   - {src: share/doc/claudefs, dst: /usr/share/doc/claudefs, type: tree}
   - {src: share/doc/claudefs/examples/*, dst: /etc/claudefs/, type: config|noreplace}
+  - {src: share/claudefs/needrestart.conf, dst: /etc/needrestart/conf.d/claudefs.conf, type: config|noreplace}
 scripts:
   postinstall: ../reload-units.sh
   postremove: ../reload-units.sh

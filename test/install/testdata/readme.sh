@@ -37,6 +37,8 @@ zgrep -F 'seed-nodes' /var/tmp/deb/usr/share/man/man8/cfs-server.8.gz
 zgrep -F 'cfs-query-top-users' /var/tmp/deb/usr/share/man/man8/cfs-query.8.gz
 zgrep -F 'cfs-admin-status' /var/tmp/deb/usr/share/man/man8/cfs-admin.8.gz
 
+cmp packaging/needrestart.conf /etc/needrestart/conf.d/claudefs.conf
+
 # cfs-dev is in a package of its own.
 [[ $(dpkg --search /usr/bin/cfs-dev) == claudefs-dev:* && ! -e /var/tmp/tar/bin/cfs-dev ]]
 [[ $(dpkg --listfiles claudefs-dev) == */cfs-dev-watch.8.gz* ]]
