@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/reconcile"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
+	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/printable"
 )
 
@@ -27,8 +28,11 @@ const (
 	AWS   = "aws"
 )
 
-// DefaultPhase selects the only topology.
+// DefaultPhase selects the built-in topology.
 const DefaultPhase = 2
+
+// DefaultImage is the default of Config.Image.
+const DefaultImage = aws.DefaultImage
 
 // The defaults of the local provider.
 const (
@@ -41,6 +45,8 @@ type Config struct {
 	Provider string // Local or AWS
 	Name     string
 	Phase    int
+	// TopologyFile describes the hosts instead of Phase.
+	TopologyFile string
 	// Dir holds the test reports, and a local cluster's files.
 	Dir string
 	// PricesFile overrides the provider's prices.
@@ -57,6 +63,7 @@ type Config struct {
 	// These fields configure the AWS provider.
 	Region         string
 	Endpoint       string   // replaces the endpoints of all services
+	Image          string   // an AMI's ID, or a pattern for the names of Debian's images
 	PackageDir     string   // the debs that Up uploads
 	SSHFrom        []string // the networks that may reach the orchestrator
 	OnOrchestrator bool     // this process runs there
@@ -68,11 +75,13 @@ type Cluster struct {
 	op  reconcile.Operator
 	// plan lists the provider's resources other than instances.
 	plan func(context.Context) ([]string, error)
+	// bandwidths returns the Gb/s of each instance type. It is nil for a local cluster.
+	bandwidths func(context.Context) (map[string]float64, error)
 }
 
 // Open returns a handle. It changes nothing.
 func Open(ctx context.Context, cfg Config) (*Cluster, error) {
-	t, err := topology.Phase(cmp.Or(cfg.Phase, DefaultPhase))
+	t, err := loadTopology(cfg)
 	if err != nil {
 		return nil, err
 	}
@@ -110,12 +119,12 @@ func (c *Cluster) openProvider(ctx context.Context) (provider.Provider, error) {
 	case AWS:
 		p, err := aws.New(ctx, aws.Config{
 			Name: cfg.Name, Topology: c.op.Topology, Region: cfg.Region, Endpoint: cfg.Endpoint,
-			Packages: cfg.PackageDir, SSHFrom: cfg.SSHFrom, OnOrchestrator: cfg.OnOrchestrator,
+			Image: cfg.Image, Packages: cfg.PackageDir, SSHFrom: cfg.SSHFrom, OnOrchestrator: cfg.OnOrchestrator,
 		})
 		if err != nil {
 			return provider.Provider{}, err
 		}
-		c.plan = p.Plan
+		c.plan, c.bandwidths = p.Plan, p.Catalog.Bandwidths
 		return p.Parts(), nil
 	}
 	return provider.Provider{}, cfs.Errorf("", cfs.Usage, "unknown provider %q: want %s or %s", cfg.Provider, Local, AWS)
@@ -136,16 +145,33 @@ type UpOptions struct {
 
 // Up creates what is missing, and waits until the cluster is ready. If ctx ends, the supervisor
 // continues by itself.
-func (c *Cluster) Up(ctx context.Context, opts UpOptions) (*Status, error) {
+func (c *Cluster) Up(ctx context.Context, opts UpOptions) (_ *Status, err error) {
 	// An unknown price must be found before anything is created.
 	if _, err := c.price(ctx); err != nil {
 		return nil, err
 	}
-	orchestrator, err := c.op.Prepare(ctx)
+	if err := c.checkTopology(ctx); err != nil {
+		return nil, err
+	}
+	op, log := c.op, &remoteLog{ctx: ctx, path: topology.BootstrapLog, warn: c.op.Progress}
+	op.Progress = func(line string) {
+		c.op.Progress(line)
+		fmt.Fprintln(log, printable.Escape(line))
+	}
+	prepare := op.Prepare
+	if c.cfg.OnOrchestrator { // It has neither the packages nor the permissions.
+		prepare = op.Orchestrator
+	}
+	orchestrator, err := prepare(ctx)
 	if err != nil {
 		return nil, err
 	}
-	flags := []string{"--phase", fmt.Sprint(cmp.Or(c.cfg.Phase, DefaultPhase))}
+	log.host = orchestrator
+	defer func() { log.finish("cfs-dev up", err) }()
+	if err := c.publishTopology(ctx, orchestrator); err != nil {
+		return nil, err
+	}
+	flags := []string{"--topology", reconcile.TopologyFile}
 	if opts.Command != "" {
 		flags = append(flags, "--command", opts.Command)
 	}
@@ -159,7 +185,7 @@ func (c *Cluster) Up(ctx context.Context, opts UpOptions) (*Status, error) {
 		}
 		flags = append(flags, "--prices", reconcile.PricesFile)
 	}
-	return c.op.Up(ctx, orchestrator, flags, opts.Budget)
+	return op.Up(ctx, orchestrator, flags, opts.Budget)
 }
 
 // The supervisor's view of a cluster.
@@ -201,13 +227,15 @@ func (c *Cluster) Await(ctx context.Context) (*Status, error) {
 	return quiet.Await(ctx, func(ctx context.Context) (*Status, error) { return reconcile.ReadStatus(ctx, orchestrator) })
 }
 
-// Down destroys the cluster and its data. On AWS it keeps the orchestrator and what that needs,
+// Down destroys the cluster and its data. On AWS or on the orchestrator, it keeps that host
 // unless all is set. It reports whether it found the cluster.
 func (c *Cluster) Down(ctx context.Context, all bool) (found bool, err error) {
 	_, err = c.op.Provider.Tags(ctx)
 	found = cfs.KindOf(err) != cfs.NotFound
 	switch {
-	case all || c.cfg.Provider == Local:
+	case all && c.cfg.OnOrchestrator:
+		return found, cfs.Errorf("", cfs.Usage, "the orchestrator cannot remove itself: run this where you created the cluster")
+	case all || c.cfg.Provider == Local && !c.cfg.OnOrchestrator:
 		// An interrupted Up may have left resources, but no tags.
 		return found, c.op.Remove(ctx)
 	case found:
@@ -265,6 +293,12 @@ func (c *Cluster) service(ctx context.Context, service string) (provider.Host, s
 
 // Terminate destroys a node's instance and its drive, as a spot interruption does.
 func (c *Cluster) Terminate(ctx context.Context, nodeName string) error {
+	return c.Interrupt(ctx, nodeName, 0)
+}
+
+// Interrupt is like Terminate, but first gives the supervisor notice for a time. If ctx ends during
+// that time, it destroys the instance at once.
+func (c *Cluster) Interrupt(ctx context.Context, nodeName string, notice time.Duration) error {
 	node, err := c.op.Topology.Node(nodeName)
 	if err != nil {
 		return err
@@ -275,6 +309,14 @@ func (c *Cluster) Terminate(ctx context.Context, nodeName string) error {
 	inst, err := c.op.Instance(ctx, nodeName)
 	if err != nil {
 		return err
+	}
+	if notice > 0 {
+		if err := c.op.GiveNotice(ctx, inst.ID); err != nil {
+			return err
+		}
+		c.op.Progress(fmt.Sprintf("%s has notice, and is terminated in %v or at SIGINT", nodeName, notice))
+		_ = ctxtime.Sleep(ctx, notice) // A notice cannot be withdrawn.
+		ctx = context.WithoutCancel(ctx)
 	}
 	return c.op.Provider.Destroy(ctx, inst.ID)
 }

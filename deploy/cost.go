@@ -52,6 +52,8 @@ type Plan struct {
 	Resources []string      `json:"resources"` // other than instances
 	Nodes     []PlannedNode `json:"nodes"`
 	PerDay    float64       `json:"dollars_per_day"` // for the instances
+	FastPaths []FastPath    `json:"fast_paths"`
+	Limits    []Limit       `json:"limits,omitempty"` // on AWS
 }
 
 // PlannedNode is a host in a Plan.
@@ -69,7 +71,11 @@ func (c *Cluster) Plan(ctx context.Context) (*Plan, error) {
 	if err != nil {
 		return nil, err
 	}
-	plan.Resources, err = c.plan(ctx)
+	if plan.Resources, err = c.plan(ctx); err != nil {
+		return nil, err
+	}
+	plan.FastPaths = c.plannedPaths()
+	plan.Limits, err = c.limits(ctx, plan.PerDay)
 	return plan, err
 }
 

@@ -44,7 +44,7 @@ type source struct {
 }
 
 // Logs writes a log, with control characters escaped. The name is that of a node, NODE/SERVICE, a
-// suite, or a service on all nodes that have it, in this order of precedence.
+// log on the orchestrator, a suite, or a service on all nodes that have it, in this order.
 func (c *Cluster) Logs(ctx context.Context, name string, opts LogOptions, w io.Writer) error {
 	sources, err := c.logSources(ctx, name, opts)
 	if err != nil {
@@ -101,6 +101,9 @@ func (c *Cluster) logSources(ctx context.Context, name string, opts LogOptions) 
 	if _, err := c.op.Topology.Node(name); err == nil {
 		return []source{ofHost("", name, "")}, nil
 	}
+	if path, ok := agentLogs[strings.ToLower(name)]; ok {
+		return []source{{"", func(ctx context.Context, w io.Writer) error { return c.tailAgentLog(ctx, path, opts, w) }}}, nil
+	}
 	if slices.Contains(Suites(), name) {
 		path := suite.LogPath(c.ReportDir(), name)
 		return []source{{"", func(ctx context.Context, w io.Writer) error { return tailFile(ctx, path, opts, w) }}}, nil
@@ -116,7 +119,7 @@ func (c *Cluster) logSources(ctx context.Context, name string, opts LogOptions) 
 	switch len(sources) {
 	case 0:
 		slices.Sort(services)
-		return nil, cfs.Errorf("", cfs.NotFound, "unknown agent %q: want a node (%s), a service (%s), NODE/SERVICE or a suite (%s)",
+		return nil, cfs.Errorf("", cfs.NotFound, "unknown agent %q: want A9, bootstrap, supervisor, watchdog, a node (%s), a service (%s), NODE/SERVICE or a suite (%s)",
 			name, strings.Join(nodes, ", "), strings.Join(slices.Compact(services), ", "), strings.Join(Suites(), ", "))
 	case 1:
 		sources[0].prefix = ""

@@ -68,3 +68,16 @@ func TestFollowSuiteLogAcrossRuns(t *testing.T) {
 		}
 	})
 }
+
+func TestLogFileRotates(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "agents", "log")
+	for _, size := range []int{maxLogBytes - 1, 1, 5} {
+		_, err := logFile(path).Write(make([]byte, size))
+		must(t, err)
+	}
+	for name, want := range map[string]int64{path: 5, path + ".1": maxLogBytes} {
+		if info, err := os.Stat(name); err != nil || info.Size() != want {
+			t.Errorf("%s: got %v, %v; want %d bytes", name, info, err, want)
+		}
+	}
+}

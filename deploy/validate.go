@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"maps"
 	"path/filepath"
@@ -14,6 +15,7 @@ import (
 	"github.com/claudefs/claudefs/deploy/internal/local"
 	"github.com/claudefs/claudefs/deploy/internal/report"
 	"github.com/claudefs/claudefs/deploy/internal/suite"
+	"github.com/claudefs/claudefs/deploy/internal/topology"
 	"github.com/claudefs/claudefs/internal/printable"
 	"github.com/claudefs/claudefs/internal/version"
 )
@@ -43,7 +45,11 @@ func (c *Cluster) Test(ctx context.Context, suites []string, opts TestOptions, p
 	if err := chaos.CheckOptions(opts); err != nil {
 		return nil, cfs.E("", cfs.Usage, err)
 	}
-	if _, err := c.op.Orchestrator(ctx); err != nil {
+	orchestrator, err := c.op.Orchestrator(ctx)
+	if err == nil {
+		err = c.checkTopology(ctx)
+	}
+	if err != nil {
 		return nil, err
 	}
 	cluster := report.Cluster{Name: c.cfg.Name, Provider: c.cfg.Provider, Version: version.String(), Topology: c.op.Topology}
@@ -52,14 +58,34 @@ func (c *Cluster) Test(ctx context.Context, suites []string, opts TestOptions, p
 	} else {
 		c.op.Progress("the report will lack the cost: " + printable.Error(err))
 	}
-	return suite.Run(ctx, suite.Config{
-		Cluster: cluster, Host: c.op.Host, Suites: suites, Options: opts, Chaos: chaos.Run, Dir: c.ReportDir(), Progress: progress,
+	var perDay float64
+	if cluster.Cost != nil && len(cluster.Cost.Unpriced) == 0 {
+		perDay = cluster.Cost.RatePerDay
+	}
+	if cluster.Limits, err = c.limits(ctx, perDay); err != nil {
+		c.op.Progress("the report will lack the instances' limits: " + printable.Error(err))
+	}
+	cluster.FastPaths = c.observedPaths(ctx)
+	log := &remoteLog{ctx: ctx, host: orchestrator, path: topology.ValidationLog, warn: c.op.Progress}
+	if progress == nil {
+		progress = io.Discard
+	}
+	rep, err := suite.Run(ctx, suite.Config{
+		Cluster: cluster, Host: c.op.Host, Suites: suites, Options: opts, Chaos: chaos.Run, Dir: c.ReportDir(), Progress: io.MultiWriter(progress, log),
 	})
+	if rep != nil {
+		for _, t := range rep.Targets {
+			fmt.Fprintf(log, "%s (%s): %s, %s\n", t.Name, t.Goal, t.Value(), t.Verdict)
+		}
+	}
+	log.finish("cfs-dev test", err)
+	return rep, err
 }
 
 // helpers are the parts of this package that run as processes of their own.
 var helpers = map[string]func(context.Context, []string) error{
 	"dashboard": connectDashboard,
+	"log":       appendLog,
 	"local":     local.Helper,
 	"aws":       aws.Helper,
 	"chaos":     chaos.Helper,

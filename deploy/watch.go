@@ -6,10 +6,11 @@ import (
 	"log/slog"
 	"os"
 
+	"golang.org/x/sys/unix"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/deploy/internal/reconcile"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
-	"golang.org/x/sys/unix"
 )
 
 // WatchOptions configures Watch.
@@ -37,14 +38,21 @@ func (c *Cluster) Watch(ctx context.Context, opts WatchOptions) error {
 	if err := unix.Flock(int(dir.Fd()), unix.LOCK_EX|unix.LOCK_NB); err != nil {
 		return cfs.Errorf(op, cfs.Busy, "another one is running: lock %s: %w", topology.StateDir, err)
 	}
+	log := logFile(topology.SupervisorLog).tee(opts.Log)
+	serviceLog := logFile(topology.WatchdogLog).tee(log)
+	serviceLog.Info("watching the services")
+	// The file can be followed before the first validation.
+	if _, err := logFile(topology.ValidationLog).Write(nil); err != nil {
+		log.Error("cannot write the log files", "err", err)
+	}
 	failing := false
 	return reconcile.Watch(ctx, reconcile.Config{
 		Provider: c.op.Provider, Topology: c.op.Topology, LedgerPath: reconcile.LedgerFile, Budget: DefaultBudget(),
-		Command: opts.Command, Log: opts.Log,
+		Command: opts.Command, Log: log, ServiceLog: serviceLog,
 		Publish: func(status Status) {
 			err := writeStatus(status)
 			if err != nil && !failing {
-				opts.Log.Error("cannot write the status", "err", err)
+				log.Error("cannot write the status", "err", err)
 			}
 			if failing = err != nil; opts.Published != nil {
 				opts.Published()

@@ -9,14 +9,14 @@ export PATH=$PATH:/usr/sbin:/sbin
 dir=$PWD/bin/aws-test
 ((EUID == 0)) || { echo "aws-test: run as root: the tests create namespaces" >&2; exit 1; }
 
-if [[ ! -d $dir/debian ]]; then
+if [[ ! -x $dir/debian/usr/sbin/needrestart ]]; then
   work=$dir/unpacking
-  rm -rf "$work"
+  rm -rf "$work" "$dir/debian"
   mkdir -p "$work/tree/usr"/{bin,sbin,lib}
   ln -s usr/{bin,sbin,lib} "$work/tree"
   apt-get update -qq
   # The packages, and the dependencies that this machine lacks.
-  plan=$(apt-get install --simulate --reinstall --no-install-recommends awscli cloud-init openssh-server systemd)
+  plan=$(apt-get install --simulate --reinstall --no-install-recommends awscli cloud-init needrestart openssh-server systemd)
   mapfile -t packages < <(awk '$1 == "Inst" { print $2 }' <<<"$plan")
   echo "aws-test: unpacking ${#packages[@]} packages into $dir"
   (cd "$work" && apt-get download -qq -o APT::Sandbox::User=root "${packages[@]}")

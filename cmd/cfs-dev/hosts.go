@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"net"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -20,7 +21,8 @@ func newLogs(f *flags) *cobra.Command {
 		Long: `Prints the end of a log, and follows it until SIGINT. Without flags, that is the supervisor's log.
 
 NAME is a node, NODE/SERVICE, a suite, or a service on all nodes that run it. The suites nfs, smb
-and s3 take precedence over the gateways of those names.`,
+and s3 take precedence over the gateways of those names. A9 (the validation), bootstrap, supervisor
+and watchdog are the log files on the orchestrator.`,
 		Example: `  cfs-dev logs --agent storage-a-1
   cfs-dev logs --agent storage-a-1/nfs
   cfs-dev logs --agent chaos`,
@@ -79,12 +81,15 @@ func newStart(f *flags) *cobra.Command {
 }
 
 func newTerminate(f *flags) *cobra.Command {
-	return &cobra.Command{
+	var notice time.Duration
+	cmd := &cobra.Command{
 		Use: "terminate NODE", Short: "destroy a node's instance and drive, as a spot interruption does", Args: cobra.ExactArgs(1),
 		RunE: f.action(func(cmd *cobra.Command, c *deploy.Cluster, args []string) error {
-			return c.Terminate(cmd.Context(), args[0])
+			return c.Interrupt(cmd.Context(), args[0], notice)
 		}),
 	}
+	cmd.Flags().Var((*seconds)(&notice), "notice", "first give the supervisor notice for this long, as EC2 does for 2m")
+	return cmd
 }
 
 func newDashboard(f *flags) *cobra.Command {

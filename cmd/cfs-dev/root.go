@@ -18,7 +18,7 @@ const help = `Runs a cluster of ten hosts: two sites with three and two storage 
 and an orchestrator that supervises them and enforces a budget.
 
 By default the hosts are namespaces on this machine, which needs root. With --provider aws they are
-EC2 instances, which cost money. Give every command the same --provider and --name.`
+EC2 instances, which cost money. Give every command the same --provider, --name and --topology.`
 
 // systemDir holds a directory for each of root's clusters.
 const systemDir = "/var/lib/cfs-dev"
@@ -47,9 +47,10 @@ func newRoot() (*cobra.Command, *flags) {
 	fl.StringVar(&f.Provider, "provider", deploy.Local, "where the cluster runs: local or aws")
 	fl.StringVar(&f.Name, "name", "phase2", "name of the cluster")
 	fl.StringVar(&f.Dir, "dir", "", "directory for the reports and a local cluster's files (default: "+systemDir+"/NAME for root, else ~/.local/state/cfs-dev/NAME)")
+	fl.StringVar(&f.TopologyFile, "topology", "", "JSON `FILE` that describes the hosts (default: the ten of phase 2)")
 	fl.StringVar(&f.Region, "region", "", "AWS region (default: that of the AWS configuration)")
 	fl.StringVar(&f.Endpoint, "endpoint", "", "`URL` that replaces the endpoints of all AWS services, for an emulator")
-	fl.BoolVar(&f.OnOrchestrator, "on-orchestrator", false, "on AWS: this command runs on the orchestrator")
+	fl.BoolVar(&f.OnOrchestrator, "on-orchestrator", false, "this command runs on the orchestrator")
 	root.AddCommand(
 		newUp(f), newStatus(f), newLogs(f), newCost(f), newDown(f), newTest(f), newWatch(f),
 		newExec(f), newStop(f), newStart(f), newTerminate(f), newDashboard(f), newHelper(f),

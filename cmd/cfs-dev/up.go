@@ -108,6 +108,7 @@ interrupt it, the supervisor continues; "cfs-dev down" ends that.`,
 	f.DriveBytes = deploy.DefaultDriveBytes
 	fl.Var((*units.Bytes)(&f.DriveBytes), "drive-size", "size of each storage node's device in a new local cluster")
 	fl.StringArrayVar(&f.Env, "env", nil, "`NAME=VALUE` for all services of a new local cluster; repeatable")
+	fl.StringVar(&f.Image, "image", deploy.DefaultImage, "on AWS: the ID of an `AMI` that is based on Debian, or a pattern for the names of Debian's own")
 	fl.StringVar(&f.PackageDir, "packages", "dist", "on AWS: `DIR` with the debs from \"make package\"")
 	fl.StringSliceVar(&f.SSHFrom, "ssh-from", nil, "on AWS: the `NETWORKS` that may reach the orchestrator, such as 203.0.113.7/32")
 	return cmd
@@ -133,8 +134,28 @@ func (f *flags) printPlan(w io.Writer, plan *deploy.Plan) error {
 		lines = append(lines, "  "+resource)
 	}
 	lines = append(append(lines, "", "Services:"), commands...)
-	lines = append(lines, "", fmt.Sprintf("The instances cost $%.2f a day.", plan.PerDay))
-	return cli.PrintLines(w, lines...)
+	lines = append(lines, "", fmt.Sprintf("The instances cost $%.2f a day.", plan.PerDay), "")
+	if err := cli.PrintLines(w, lines...); err != nil {
+		return err
+	}
+	return printAbilities(w, plan.FastPaths, plan.Limits)
+}
+
+// printAbilities prints the fast paths, and whether the instances can meet the targets.
+func printAbilities(w io.Writer, paths []deploy.FastPath, limits []deploy.Limit) error {
+	table := cli.NewTable(w, "NODE", "FAST PATH", "STATE", "DETAIL")
+	for _, p := range paths {
+		table.Row(p.Node, p.Name, p.State, p.Detail)
+	}
+	if err := table.Flush(); err != nil || len(limits) == 0 {
+		return err
+	}
+	fmt.Fprintln(w)
+	table = cli.NewTable(w, "TARGET", "GOAL", "POSSIBLE", "DETAIL")
+	for _, l := range limits {
+		table.Row(l.Target, l.Goal, l.Possible, l.Detail)
+	}
+	return table.Flush()
 }
 
 func market(spot bool) string {
@@ -160,7 +181,7 @@ func shellWords(args []string) string {
 // selection returns "cfs-dev" with the flags that selected the cluster.
 func selection(cmd *cobra.Command) string {
 	words := []string{"cfs-dev"}
-	for _, name := range []string{"provider", "name", "dir", "region", "endpoint"} {
+	for _, name := range []string{"provider", "name", "dir", "topology", "region", "endpoint"} {
 		if flag := cmd.Flag(name); flag.Changed {
 			words = append(words, "--"+name, flag.Value.String())
 		}
@@ -189,7 +210,7 @@ money, unless you pass --all. Test reports are kept.`,
 				line = fmt.Sprintf("This account has no cluster %s in this region. If you expected one, check --name, --region and the AWS profile.", f.Name)
 			case !found:
 				line = fmt.Sprintf("No cluster was running in %s.", f.Dir)
-			case f.Provider == deploy.AWS && !all:
+			case (f.Provider == deploy.AWS || f.OnOrchestrator) && !all:
 				line = `The spot instances are gone. The orchestrator keeps running until "cfs-dev down --all".`
 			}
 			return cli.PrintLines(cmd.OutOrStdout(), line)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"path/filepath"
 	"slices"
@@ -67,6 +68,10 @@ The suites are: ` + strings.Join(deploy.Suites(), ", ") + ".",
 }
 
 func printReport(w io.Writer, r *deploy.Report, dir string) error {
+	if err := printAbilities(w, r.Cluster.FastPaths, r.Cluster.Limits); err != nil {
+		return err
+	}
+	fmt.Fprintln(w)
 	table := cli.NewTable(w, "TARGET", "GOAL", "MEASURED", "VERDICT")
 	for _, t := range r.Targets {
 		table.Row(t.Name, t.Goal, t.Value(), t.Verdict)

@@ -17,7 +17,6 @@ var largeTypes = map[string]int{
 	"client.Client":                      157,
 	"client.inode":                       120,
 	"cluster.Cluster":                    85,
-	"deploy/internal/aws.Provider":       81,
 	"fuse.fileSystem":                    104,
 	"gateway/nfs/internal/nfs4.compound": 100,
 	"node.Node":                          94,

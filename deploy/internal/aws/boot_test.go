@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/deploy/internal/cloudinit"
 	"github.com/claudefs/claudefs/deploy/internal/machinetest"
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/providertest"
@@ -29,18 +30,20 @@ func run(t *testing.T, args ...string) string {
 	return strings.TrimSpace(string(out))
 }
 
-// realPackages returns a directory of debs with the real cfs-dev. Each has the version 1, and a
-// file /usr/share/NAME with the given text.
+// realPackages returns a directory of debs with the real programs. Each has the version 1, and a
+// file /usr/share/NAME with the given text. The "second" claudefs-samba needs another Samba.
 func realPackages(t *testing.T, text string) string {
 	dir := t.TempDir()
 	run(t, "sh", "-ec", `cd "$1"
 for name in claudefs claudefs-dev claudefs-samba; do
-  mkdir -p $name/DEBIAN $name/usr/share $name/usr/bin
+  mkdir -p $name/DEBIAN $name/usr/share $name/usr/bin $name/run/systemd/system
   printf 'Package: %s\nVersion: 1\nArchitecture: all\nMaintainer: none\nDescription: none\n' $name >$name/DEBIAN/control
   echo "$3" >$name/usr/share/$name
-  [ $name != claudefs-dev ] || cp "$2/cfs-dev" $name/usr/bin
+  [ $name != claudefs-dev ] || { cp "$2/cfs-dev" $name/usr/bin; cp "$4" $name/run/systemd/system; }
+  [ $name != claudefs ] || cp "$2/cfs" "$2/cfs-storaged" $name/usr/bin
+  [ $name$3 != claudefs-sambasecond ] || echo "Depends: samba-libs (= 0)" >>$name/DEBIAN/control
   dpkg-deb -Znone --build $name ${name}_1_amd64.deb
-done`, "sh", dir, machinetest.Need(t, "AWS_TEST_BIN"), text)
+done`, "sh", dir, machinetest.Need(t, "AWS_TEST_BIN"), text, value(filepath.Abs("../../../packaging/dev/claudefs-dev-watch.service"))(t))
 	return dir
 }
 
@@ -93,8 +96,11 @@ func TestMotoBoot(t *testing.T) {
 	cfg.Packages = realPackages(t, "first")
 	p, prices := open(t, cfg), pricesFile(t)
 	empty := inventory(t, p)
-	if out := command(t, cfg, "up", "--dry-run", "--packages", cfg.Packages, "--ssh-from", "192.0.2.7", "--prices", prices); !strings.Contains(out, "$25.68 a day") {
-		t.Errorf("the plan lacks the cost:\n%s", out)
+	out := command(t, cfg, "up", "--dry-run", "--packages", cfg.Packages, "--ssh-from", "192.0.2.7", "--prices", prices)
+	for _, want := range []string{`\$25.68 a day`, `fuse-io-uring +on`, `nvme-passthrough +on`, `over 1 GB/s +no +at most 0.130`, `USD a day +yes`} {
+		if !regexp.MustCompile(want).MatchString(out) {
+			t.Errorf("the plan lacks %q:\n%s", want, out)
+		}
 	}
 	wantStrings(t, "after --dry-run", inventory(t, p), empty...)
 	must(t, p.Prepare(ctx, quiet))
@@ -113,11 +119,13 @@ func TestMotoBoot(t *testing.T) {
 	awaitBoot(t, storage, "refusing to format "+drive+", which contains: ext4 precious")
 	m.Shell("", `wipefs --all "$1"; systemctl restart cfs-dev-boot`, drive)
 	awaitBoot(t, storage, "")
-	// The next boot keeps the data.
-	providertest.Shell(t, storage, `echo data >"$1/file"; umount "$1"; cfs-dev-boot`, topology.DataDir)
+	// The server takes the raw drive from the host's settings, and the next boot keeps its data.
+	providertest.Shell(t, storage, `cfs server --cluster-id lab --node-id 1 --listen 127.0.0.1:9400 --data-dir "$1" >/run/server.log 2>&1 &
+timeout 60 sh -c 'until cfs admin status --json | grep /dev/claudefs-drive; do sleep 0.2; done'
+kill $!; wait; cksum "$2" >/run/sum; cfs-dev-boot; cksum "$2" | cmp - /run/sum`, topology.DataDir, drive)
 	got := command(t, cfg, "exec", "storage-a-1", "--", "sh", "-c",
-		"hostname; cat /data/nvme0/file /usr/share/claudefs-samba; grep -c kept /etc/hosts; grep -c 'device-size = \"[12]..MiB\"' /etc/claudefs/cfs-dev-drive.toml")
-	wantStrings(t, "through the jump host", strings.Fields(got), "storage-a-1", "data", "first", "1", "1")
+		"hostname; readlink /dev/claudefs-drive; cat /usr/share/claudefs-samba; grep -c kept /etc/hosts; grep -om1 refusing "+topology.BootstrapLog)
+	wantStrings(t, "through the jump host", strings.Fields(got), "storage-a-1", drive, "first", "1", "refusing")
 	inside := slices.Concat([]string{"env"}, testEnvironment("/root"), []string{"cfs-dev"}, p.WatchArgs(), []string{"exec", "storage-a-1", "--", "hostname"})
 	wantStrings(t, "from the orchestrator", strings.Fields(string(value(provider.Output(ctx, orchestrator, inside...))(t))), "storage-a-1")
 
@@ -141,6 +149,9 @@ func TestMotoBoot(t *testing.T) {
 	must(t, p.Prepare(ctx, quiet))
 	if got, after := providertest.Shell(t, orchestrator, "cat /usr/share/claudefs-dev"), watch(); got != "second" || after.State != provider.Running || after.PID == before.PID {
 		t.Errorf("after an update, the build is the %s, and the supervisor has changed from %+v to %+v", got, before, after)
+	}
+	if out := m.Shell("", `"$@"`, cloudinit.UpdateCommand(p.prepared.build)...); !strings.Contains(out, "continuing without SMB") {
+		t.Errorf("with a module for another Samba, the gateway host printed:\n%s", out)
 	}
 	command(t, cfg, "down", "--all")
 	wantStrings(t, "after down --all", inventory(t, p), empty...)

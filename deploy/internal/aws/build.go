@@ -46,10 +46,10 @@ func readBuild(dir string) (*build, error) {
 		switch {
 		case len(files) > 1:
 			return nil, cfs.Errorf(op, cfs.Invalid, "there are several versions of %s: keep one of %s", name, strings.Join(files, ", "))
-		case len(files) == 0 && name == cloudinit.QueryPackage:
+		case len(files) == 0 && (name == cloudinit.QueryPackage || name == cloudinit.SambaPackage):
 			continue
 		case len(files) == 0:
-			return nil, cfs.Errorf(op, cfs.NotFound, `%s_*_amd64.deb is missing: run "make smb package" on Debian 12 for amd64, or set --packages`, name)
+			return nil, cfs.Errorf(op, cfs.NotFound, `%s_*_amd64.deb is missing: run "make smb package" on Debian 13 for amd64, or set --packages`, name)
 		}
 		if err := addPackage(w, name, filepath.Join(dir, files[0])); err != nil {
 			return nil, cfs.E(op, cfs.KindOf(err), err)

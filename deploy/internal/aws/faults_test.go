@@ -91,6 +91,7 @@ func newFake(t *testing.T) (*fake, *Provider) {
 		groups = append(groups, "<groupId>"+name+"</groupId><groupName>"+p.resourceName(name)+"</groupName>")
 	}
 	f.on("DescribeVpcs", vpcXML())
+	f.on("DescribeInstances", ok(""))
 	f.on("DescribeSubnets", ok(items("subnetSet", subnets...)))
 	f.on("DescribeSecurityGroups", ok(items("securityGroupInfo", groups...)))
 	return f, p
@@ -277,4 +278,49 @@ func TestDestroyDoesNotHideAnUnlistedInstance(t *testing.T) {
 	f.on("DescribeInstances", ok(""), listing("i-new", "running", ""))
 	must(t, p.Destroy(t.Context(), "i-new"))
 	wantStrings(t, "instances", listIDs(t, p), "i-new")
+}
+
+func TestSiteStaysInOneZone(t *testing.T) {
+	f, p := newFake(t)
+	inZone := strings.Replace(instanceXML("i-1", "running"), "<instanceState>", "<placement><availabilityZone>us-west-2b</availabilityZone></placement><instanceState>", 1)
+	f.on("DescribeInstances", ok(items("reservationSet", inZone)))
+	for name, want := range map[string][]string{"storage-a-2": {"b"}, "client-fuse": {"b"}, "conduit-1": {"b"}, "storage-b-1": {"a", "c", "b"}} {
+		f.on("RunInstances", noCapacity)
+		wantError(t, errorOf(p.Create(t.Context(), value(p.cfg.Topology.Node(name))(t))), provider.ErrNoCapacity, "us-west-2b")
+		wantStrings(t, name, f.sent("RunInstances", "NetworkInterface.1.SubnetId"), want...)
+	}
+}
+
+func TestNotices(t *testing.T) {
+	f, p := newFake(t)
+	f.on("DescribeSpotInstanceRequests", ok(items("spotInstanceRequestSet",
+		"<instanceId>i-1</instanceId><status><code>fulfilled</code></status>",
+		"<instanceId>i-2</instanceId><status><code>marked-for-termination</code></status>")))
+	wantStrings(t, "notices", value(p.Notices(t.Context()))(t), "i-2")
+}
+
+func TestImageFlag(t *testing.T) {
+	f, p := newFake(t)
+	image := func(arch string) response {
+		return ok(items("imagesSet", "<imageId>ami-7</imageId><rootDeviceName>/dev/xvda</rootDeviceName><architecture>"+arch+"</architecture>"))
+	}
+	f.on("DescribeImages", image("x86_64"), image("arm64"), ok(""))
+	p.Catalog.cfg.Image = "ami-7"
+	must(t, errorOf(p.Catalog.newestImage(t.Context())))
+	wantError(t, errorOf(p.Catalog.newestImage(t.Context())), cfs.Unsupported, "arm64")
+	p.Catalog.cfg.Image = "debian-99-*"
+	wantError(t, errorOf(p.Catalog.newestImage(t.Context())), cfs.NotFound, "--image")
+	wantStrings(t, "IDs", f.sent("DescribeImages", "ImageId.1"), "ami-7", "ami-7", "")
+	wantStrings(t, "owners", f.sent("DescribeImages", "Owner.1"), "", "", debianOwner)
+}
+
+func TestBandwidths(t *testing.T) {
+	f, p := newFake(t)
+	network := "<networkInfo>" + items("networkCards", "<baselineBandwidthInGbps>0.256</baselineBandwidthInGbps>") + "</networkInfo>"
+	f.on("DescribeInstanceTypes", ok(items("instanceTypeSet", "<instanceType>t3.medium</instanceType>"+network)),
+		ok(items("instanceTypeSet", "<instanceType>i4i.2xlarge</instanceType>")))
+	if got := value(p.Catalog.Bandwidths(t.Context()))(t); got["t3.medium"] != 0.256 {
+		t.Errorf("got %v", got)
+	}
+	wantError(t, errorOf(p.Catalog.Bandwidths(t.Context())), cfs.Unsupported, "no instance store")
 }

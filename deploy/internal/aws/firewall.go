@@ -66,7 +66,7 @@ func (p *Provider) firewall() map[string][]rule {
 	}
 	allow(storageAGroup, "tcp", topology.ServerPort, storageAGroup, orchestratorGroup, fuseGroup, chaosGroup)
 	allow(storageBGroup, "tcp", topology.ServerPort, storageBGroup, chaosGroup)
-	allow(storageAGroup, "tcp", topology.MetricsPort, orchestratorGroup, fuseGroup)
+	allow(storageAGroup, "tcp", topology.MetricsPort, orchestratorGroup, fuseGroup, storageAGroup)
 	allow(storageBGroup, "tcp", topology.MetricsPort, orchestratorGroup)
 	allow(conduitGroup, "tcp", topology.ConduitPort, storageAGroup, storageBGroup)
 	allow(conduitGroup, "tcp", topology.ConduitHealthPort, orchestratorGroup)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"os"
 	"strconv"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
@@ -76,6 +77,10 @@ func (p *Provider) target(ctx context.Context, inst provider.Instance) (sshhost.
 func Helper(ctx context.Context, args []string) error {
 	if len(args) < 2 || args[0] != "exec" {
 		return cfs.Errorf("", cfs.Usage, "usage: cfs-dev helper aws exec COMMAND...")
+	}
+	// cfs-dev disables the settings for its children, but this one stands for a login.
+	if err := os.Unsetenv("CFS_NO_CONFIG"); err != nil {
+		return err
 	}
 	status, err := sshhost.Exec(ctx, args[1:])
 	if err == nil && status != 0 {

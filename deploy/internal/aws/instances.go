@@ -162,3 +162,17 @@ func (p *Provider) terminate(ctx context.Context, ids []string) error {
 		return err
 	})
 }
+
+// Notices implements provider.Fleet. The spot requests have no tags, so it covers the whole region.
+func (p *Provider) Notices(ctx context.Context) ([]string, error) {
+	in := &ec2.DescribeSpotInstanceRequestsInput{Filters: []types.Filter{filter("state", "active")}, MaxResults: aws.Int32(pageSize)}
+	ids, err := collect(ctx, ec2.NewDescribeSpotInstanceRequestsPaginator(p.ec2, in), func(page *ec2.DescribeSpotInstanceRequestsOutput) (ids []string) {
+		for _, request := range page.SpotInstanceRequests {
+			if request.Status != nil && aws.ToString(request.Status.Code) == "marked-for-termination" {
+				ids = append(ids, aws.ToString(request.InstanceId))
+			}
+		}
+		return ids
+	})
+	return ids, wrap("read the interruption notices", err)
+}

@@ -25,12 +25,11 @@ import (
 const (
 	// rootDevice is the root volume of Debian's images.
 	rootDevice = "/dev/xvda"
-	// rootVolumeGiB leaves room for logs, test suites and the management server's index.
+	// rootVolumeGiB leaves room for logs, test suites, and the metadata, the cache or the index.
 	rootVolumeGiB = 20
 )
 
-// Create implements provider.Fleet. It tries each zone. Site B starts in the second zone and all
-// other hosts in the first, because traffic between zones is charged.
+// Create implements provider.Fleet.
 func (p *Provider) Create(ctx context.Context, node topology.Node) (provider.Instance, error) {
 	op := "launch " + node.Name
 	p.mu.Lock()
@@ -54,8 +53,8 @@ func (p *Provider) Create(ctx context.Context, node topology.Node) (provider.Ins
 	if len(zones) == 0 || slices.ContainsFunc(p.groupsOf(node), func(g string) bool { return s.groups[g] == "" }) {
 		return provider.Instance{}, cfs.Errorf(op, cfs.NotFound, `a subnet or a security group is missing: run "cfs-dev up"`)
 	}
-	if node.Site == topology.SiteB {
-		zones = append(zones[1:], zones[0])
+	if zones, err = p.zonesFor(ctx, node, zones); err != nil {
+		return provider.Instance{}, err
 	}
 	var refusals []string
 	for _, zone := range zones {
@@ -71,6 +70,36 @@ func (p *Provider) Create(ctx context.Context, node topology.Node) (provider.Ins
 		}
 	}
 	return provider.Instance{}, cfs.Errorf(op, cfs.Unavailable, "%w for %s (%s)", provider.ErrNoCapacity, node.Type, strings.Join(refusals, ", "))
+}
+
+// zonesFor returns the zones to try for a node. Traffic between zones is slow and charged, so the
+// first spot instance of a site fixes its zone. Hosts without a site belong to site A. The other
+// site's zone comes last, because the sites would share a spot pool there.
+func (p *Provider) zonesFor(ctx context.Context, node topology.Node, zones []string) ([]string, error) {
+	if !node.Spot() {
+		return zones, nil
+	}
+	all, err := p.List(ctx)
+	if err != nil {
+		return nil, err
+	}
+	inB, last := node.Site == topology.SiteB, ""
+	if inB {
+		last = zones[0]
+	}
+	for _, inst := range all {
+		switch other, err := p.cfg.Topology.Node(inst.Node); {
+		case err != nil || !other.Spot() || !slices.Contains(zones, inst.Zone):
+		case (other.Site == topology.SiteB) == inB:
+			return []string{inst.Zone}, nil
+		default:
+			last = inst.Zone
+		}
+	}
+	if at := slices.Index(zones, last); at >= 0 {
+		zones = append(slices.Delete(zones, at, at+1), last)
+	}
+	return zones, nil
 }
 
 var errEnded = errors.New("the instance has already ended")

@@ -5,7 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	"github.com/aws/aws-sdk-go-v2/service/ec2"
@@ -58,43 +57,6 @@ func (p *Provider) existingVPC(ctx context.Context) (*types.Vpc, error) {
 		return nil, cfs.Errorf("", cfs.NotFound, "there is no cluster %q in %s", p.cfg.Name, p.cfg.Region)
 	}
 	return vpc, wrap("find the cluster", err)
-}
-
-// zones returns the first zones that offer all the instance types of the topology.
-func (p *Provider) zones(ctx context.Context) ([]string, error) {
-	const op = "choose the zones"
-	kinds := p.instanceTypes()
-	offers, err := collect(ctx, ec2.NewDescribeInstanceTypeOfferingsPaginator(p.ec2, &ec2.DescribeInstanceTypeOfferingsInput{
-		LocationType: types.LocationTypeAvailabilityZone, Filters: []types.Filter{filter("instance-type", kinds...)},
-	}), func(page *ec2.DescribeInstanceTypeOfferingsOutput) []types.InstanceTypeOffering {
-		return page.InstanceTypeOfferings
-	})
-	if err != nil {
-		return nil, wrap(op, err)
-	}
-	var zones []string
-	count := map[string]int{}
-	for _, offer := range offers {
-		zone := aws.ToString(offer.Location)
-		// Local Zones have longer names.
-		if count[zone]++; count[zone] == len(kinds) && len(zone) == len(p.cfg.Region)+1 {
-			zones = append(zones, zone)
-		}
-	}
-	if len(zones) == 0 {
-		return nil, cfs.Errorf(op, cfs.Unsupported, "no zone of %s offers all of %s: choose another --region", p.cfg.Region, strings.Join(kinds, ", "))
-	}
-	slices.Sort(zones)
-	return zones[:min(len(zones), maxZones)], nil
-}
-
-func (p *Provider) instanceTypes() []string {
-	var kinds []string
-	for _, n := range p.cfg.Topology.Nodes {
-		kinds = append(kinds, n.Type)
-	}
-	slices.Sort(kinds)
-	return slices.Compact(kinds)
 }
 
 // ensureVPC returns the ID of the cluster's VPC.

@@ -66,10 +66,10 @@ func (p *Provider) orchestratorPolicy(account string, s *site) []statement {
 		p.readBuilds(account),
 		p.readSecrets(account, allSecrets()...),
 		// These actions cannot be limited to resources.
-		allow("ec2:DescribeInstances ec2:DescribeSecurityGroups ec2:DescribeSpotPriceHistory ec2:DescribeSubnets ec2:DescribeVpcs pricing:GetProducts", nil, "*"),
+		allow("ec2:DescribeInstances ec2:DescribeInstanceTypes ec2:DescribeSecurityGroups ec2:DescribeSpotInstanceRequests ec2:DescribeSpotPriceHistory ec2:DescribeSubnets ec2:DescribeVpcs pricing:GetProducts", nil, "*"),
 		// A launch needs a statement for each resource that it uses or creates.
 		allow("ec2:RunInstances", conditions{"StringEquals": {
-			requestTag: name, "ec2:InstanceMarketType": {"spot"}, "ec2:InstanceType": p.instanceTypes(),
+			requestTag: name, "ec2:InstanceMarketType": {"spot"}, "ec2:InstanceType": p.Catalog.instanceTypes(),
 		}}, arn("instance/*")),
 		allow("ec2:RunInstances", equals(requestTag, p.cfg.Name), arn("volume/*"), arn("network-interface/*")),
 		allow("ec2:RunInstances", equals(resourceTag, p.cfg.Name), arn("subnet/*"), arn("security-group/*")),

@@ -21,8 +21,10 @@ import (
 )
 
 const (
-	// The account and the names of the Debian project's images.
-	debianOwner, debianImages = "136693071363", "debian-12-amd64-*"
+	// debianOwner is the account of the Debian project's images.
+	debianOwner = "136693071363"
+	// DefaultImage has a kernel from backports. Debian 13's own, Linux 6.12, lacks FUSE over io_uring.
+	DefaultImage = "debian-13-backports-amd64-*"
 	// bootTimeout is how long Prepare waits for an orchestrator that it has to update.
 	bootTimeout = 15 * time.Minute
 )
@@ -54,26 +56,14 @@ func (p *Provider) readInputs(ctx context.Context) (in inputs, err error) {
 	if in.account, err = p.accountID(ctx); err != nil {
 		return in, err
 	}
-	if in.zones, err = p.zones(ctx); err != nil {
+	if in.zones, err = p.Catalog.zones(ctx); err != nil {
 		return in, err
 	}
-	in.image, err = p.newestImage(ctx)
+	if _, err = p.Catalog.Bandwidths(ctx); err != nil {
+		return in, err
+	}
+	in.image, err = p.Catalog.newestImage(ctx)
 	return in, err
-}
-
-func (p *Provider) newestImage(ctx context.Context) (types.Image, error) {
-	const op = "find Debian 12's image"
-	images, err := collect(ctx, ec2.NewDescribeImagesPaginator(p.ec2, &ec2.DescribeImagesInput{
-		Owners: []string{debianOwner}, Filters: []types.Filter{filter("name", debianImages), filter("state", "available")}, MaxResults: aws.Int32(1000),
-	}), func(page *ec2.DescribeImagesOutput) []types.Image { return page.Images })
-	if err != nil {
-		return types.Image{}, wrap(op, err)
-	}
-	if len(images) == 0 {
-		return types.Image{}, cfs.Errorf(op, cfs.NotFound, "account %s has no image %s in %s", debianOwner, debianImages, p.cfg.Region)
-	}
-	// The names end with the date of the build.
-	return slices.MaxFunc(images, func(a, b types.Image) int { return cmp.Compare(aws.ToString(a.Name), aws.ToString(b.Name)) }), nil
 }
 
 // Plan describes the resources that Prepare creates or reuses, one on each line. It changes

@@ -35,7 +35,7 @@ func TestMotoPlanAndPrepare(t *testing.T) {
 		t.Errorf("request %d of Plan was a change", i+1)
 	}
 	if !strings.Contains(plan, "ami-00000002") {
-		t.Errorf("the plan lacks Debian's newest image of release 12:\n%s", plan)
+		t.Errorf("the plan lacks Debian's newest image with a backported kernel:\n%s", plan)
 	}
 	before := inventory(t, p)
 	must(t, p.Prepare(ctx, quiet))

@@ -48,6 +48,8 @@ type Config struct {
 	Endpoint string
 	// Packages is the directory with the debs of "make package". The default is dist.
 	Packages string
+	// Image is the ID of an AMI, or a pattern for the names of Debian's. The default is DefaultImage.
+	Image string
 	// SSHFrom lists the IPv4 addresses and networks that may reach the orchestrator. Prepare and
 	// Plan need at least one.
 	SSHFrom []string
@@ -57,6 +59,8 @@ type Config struct {
 
 // Provider implements the interfaces of provider.Provider.
 type Provider struct {
+	Catalog Catalog
+
 	cfg     Config
 	sshFrom []netip.Prefix
 
@@ -139,6 +143,7 @@ func newProvider(cfg Config, sdk aws.Config, backoff retry.BackoffDelayer) (*Pro
 	}
 	sdk.HTTPClient = client.WithTimeout(requestTimeout)
 	p.ec2, p.iam, p.sts, p.vault = ec2.NewFromConfig(sdk), iam.NewFromConfig(sdk), sts.NewFromConfig(sdk), secretsmanager.NewFromConfig(sdk)
+	p.Catalog = Catalog{cfg, p.ec2}
 	p.pricing = pricing.NewFromConfig(sdk, func(o *pricing.Options) { o.Region = pricingRegion })
 	return p, nil
 }

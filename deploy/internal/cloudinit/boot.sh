@@ -5,10 +5,11 @@
 set -euo pipefail
 # shellcheck source=/dev/null
 source /etc/cfs-dev-boot.conf
-: "${AWS_DEFAULT_REGION:?}" "${BUCKET:?}" "${BUILD:?}" "${HOST_KEY_SECRET:?}" "${TOOLS:?}" "${PACKAGES:?}" "${STATE_DIR:?}"
+: "${AWS_DEFAULT_REGION:?}" "${BUCKET:?}" "${BUILD:?}" "${HOST_KEY_SECRET:?}" "${TOOLS:?}" "${PACKAGES:?}" "${STATE_DIR:?}" "${LOG:?}"
 export AWS_DEFAULT_REGION AWS_PAGER='' DEBIAN_FRONTEND=noninteractive
 work=$(mktemp -d -p /var/tmp)
-trap 'rm -rf "$work"' EXIT
+# The wait lets tee write the last messages before systemd ends it.
+trap 'rm -rf "$work"; exec >&- 2>&-; wait' EXIT
 
 apt_install() {
   apt-get update -qq
@@ -38,47 +39,50 @@ install_build() {
   tar -C "$work" -xf "$work/build.tar"
   read -ra packages <<<"$TOOLS"
   for name in $PACKAGES; do
-    [[ ! -e $work/$name.deb ]] || packages+=("$work/$name.deb")
+    [[ ! -e $work/$name.deb || $name == claudefs-samba ]] || packages+=("$work/$name.deb")
   done
   # The supervisor runs its own smbd.
   systemctl --quiet mask smbd.service nmbd.service samba-ad-dc.service
   # Builds from one commit have the same version.
   apt_install --reinstall "${packages[@]}"
+  # The module needs one exact version of Samba. A voter must also boot without it.
+  if [[ $PACKAGES == *claudefs-samba* && -e $work/claudefs-samba.deb ]]; then
+    apt_install --reinstall "$work/claudefs-samba.deb" || echo "continuing without SMB: build claudefs-samba for this image's Samba"
+  fi
   sync
   echo "$1" >"$STATE_DIR/build"
 }
 
-# mount_drive mounts the instance store. It formats the drive only if it is blank.
-mount_drive() {
+# prepare_drive gives the server the whole instance store, for NVMe passthrough if the kernel has
+# it. It erases the drive only before the first start, and only if it has no signature.
+prepare_drive() {
   local drive label
-  if ! mountpoint -q "$DATA_DIR"; then
-    drive=$(lsblk -dnpo NAME,MODEL | awk '/Amazon EC2 NVMe Instance Storage/ && !n++ { print $1 }')
-    [[ -n $drive ]] || { echo "this instance has no NVMe instance store" >&2; exit 1; }
+  drive=$(lsblk -dnpo NAME,MODEL | awk '/Amazon EC2 NVMe Instance Storage/ && !n++ { print $1 }')
+  [[ -n $drive ]] || { echo "this instance has no NVMe instance store" >&2; exit 1; }
+  if [[ ! -d $DATA_DIR ]]; then
     label=$(wipefs --noheadings --output TYPE,LABEL "$drive" | xargs)
-    if [[ -z $label ]]; then
-      mkfs.ext4 -q -m 0 -T largefile -E nodiscard -L claudefs "$drive"
-    elif [[ $label != "ext4 claudefs" ]]; then
-      echo "refusing to format $drive, which contains: $label" >&2
-      exit 1
-    fi
+    [[ -z $label ]] || { echo "refusing to format $drive, which contains: $label" >&2; exit 1; }
+    cfs-storaged format "$drive"
     mkdir -p "$DATA_DIR"
-    mount -o noatime "$drive" "$DATA_DIR"
   fi
-  # The rest of the drive is for the metadata.
+  [[ ! -c ${drive/nvme/ng} ]] || drive=${drive/nvme/ng}
+  # The drive's number can change at a reboot.
+  ln -sfn "$drive" /dev/claudefs-drive
   mkdir -p /etc/claudefs
-  printf '[server]\ndevice-size = "%dMiB"\n' "$(($(stat -f -c '%b * %S' "$DATA_DIR") * 9 / 10 >> 20))" >/etc/claudefs/cfs-dev-drive.toml
+  printf '[server]\ndevice = "/dev/claudefs-drive"\n' >/etc/claudefs/cfs-dev-drive.toml
 }
 
+exec > >(tee -a "$LOG") 2>&1
 install -d -m 700 "$STATE_DIR"
 exec 9>"$STATE_DIR/boot.lock"
 flock 9
 if [[ ${1:-} == update ]]; then
   [[ $(<"$STATE_DIR/build") == "$2" ]] || install_build "$2"
-  systemctl try-restart 'claudefs-dev-*.service'
+  systemctl try-restart 'claudefs-*.service'
 else
   install_host_key
   [[ -s $STATE_DIR/build ]] || install_build "$BUILD"
-  [[ -z ${DATA_DIR:-} ]] || mount_drive
+  [[ -z ${DATA_DIR:-} ]] || prepare_drive
   touch /run/cfs-dev-boot.done
-  echo "the host is ready"
+  echo "the host is ready, with Linux $(uname -r)"
 fi

@@ -13,7 +13,7 @@ import (
 const MaxBytes = 16 << 10
 
 // The packages of ClaudeFS. A build's archive has the file NAME.deb for each, but may lack
-// QueryPackage.
+// SambaPackage and QueryPackage.
 const (
 	MainPackage  = "claudefs"
 	DevPackage   = "claudefs-dev"
@@ -95,14 +95,13 @@ func settings(c Config) string {
 		packages += " " + QueryPackage
 	case topology.Storage:
 		dataDir = topology.DataDir
-		tools += " e2fsprogs"
 		if c.Node == c.Topology.Gateway() {
 			tools += " samba samba-vfs-modules"
 			packages += " " + SambaPackage
 		}
 	case topology.FUSEClient:
 		// Most of these are for the external suites.
-		tools += " acl attr autoconf automake bc fio gcc libaio1 libc6-dev liburing2 make perl xfsprogs"
+		tools += " acl attr autoconf automake bc fio gcc libc6-dev liburing2 make perl xfsprogs"
 	case topology.ProtocolClient:
 		tools += " fio gcc groff libc6-dev make nfs-common smbclient time"
 	case topology.Conduit, topology.Chaos:
@@ -110,7 +109,7 @@ func settings(c Config) string {
 	var out strings.Builder
 	for _, v := range [][2]string{
 		{"AWS_DEFAULT_REGION", c.Region}, {"BUCKET", c.Bucket}, {"BUILD", c.Build}, {"HOST_KEY_SECRET", c.HostKeySecret},
-		{"TOOLS", tools}, {"PACKAGES", packages}, {"STATE_DIR", topology.StateDir}, {"DATA_DIR", dataDir},
+		{"TOOLS", tools}, {"PACKAGES", packages}, {"STATE_DIR", topology.StateDir}, {"DATA_DIR", dataDir}, {"LOG", topology.BootstrapLog},
 	} {
 		fmt.Fprintf(&out, "%s='%s'\n", v[0], strings.ReplaceAll(v[1], "'", `'\''`))
 	}

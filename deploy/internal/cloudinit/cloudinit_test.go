@@ -96,7 +96,7 @@ func TestFilesPassTheirTools(t *testing.T) {
 	checks := []struct{ tool, script, right, wrong string }{
 		{"cloud-init", "cat >/run/user-data; cloud-init schema --config-file /run/user-data", "permissions:", "permission:"},
 		// The script and its settings are checked as one file, which has no unknown variable.
-		{"shellcheck", extract + "/etc/cfs-dev-boot.conf " + scriptPath + " | shellcheck --shell=bash --exclude=SC1128 -", `-q "$DATA_DIR"`, "-q $DATA_DIRS"},
+		{"shellcheck", extract + "/etc/cfs-dev-boot.conf " + scriptPath + " | shellcheck --shell=bash --exclude=SC1128 -", `-p "$DATA_DIR"`, "-p $DATA_DIRS"},
 		{
 			"systemd-analyze", extract + "/etc/systemd/system/cfs-dev-boot.service >/run/a.service; systemd-analyze verify --recursive-errors=no /run/a.service",
 			"RestartSec=", "RestartSecs=",

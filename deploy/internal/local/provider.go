@@ -186,6 +186,9 @@ func (p *Provider) Secret(ctx context.Context, name string) (string, error) {
 // Price implements provider.Fleet. Local instances are free.
 func (p *Provider) Price(context.Context, provider.Instance) (float64, error) { return 0, nil }
 
+// Notices implements provider.Fleet. Nothing reclaims a local instance.
+func (p *Provider) Notices(context.Context) ([]string, error) { return nil, nil }
+
 // WatchArgs implements provider.Lifecycle.
 func (p *Provider) WatchArgs() []string {
 	return []string{"--provider", "local", "--name", p.cfg.Name, "--dir", innerDir}

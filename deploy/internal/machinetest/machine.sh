@@ -14,7 +14,8 @@ for dir in dev run root etc/systemd/system etc/ssh var/log; do
   mkdir -p "$root/$dir"
   mount -t tmpfs -o mode=755 tmpfs "$root/$dir"
 done
-cp -a /dev/{null,zero,full,random,urandom,tty} "$root/dev"
+cp -a /dev/{null,zero,full,random,urandom,tty,fuse} "$root/dev"
+ln -s pts/ptmx "$root/dev/ptmx" # PrivateDevices needs it.
 # systemd must not change the kernel's settings.
 mount -t proc proc "$root/proc"
 mount --bind -o ro "$root/proc/sys" "$root/proc/sys"

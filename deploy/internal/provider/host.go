@@ -10,7 +10,7 @@ import (
 
 // Host runs commands and services as root on one instance, whose host name is the node's. The
 // programs of ClaudeFS are on its PATH, /etc/hosts is writable, topology.StateDir exists, and a
-// storage host has its drive at topology.DataDir.
+// storage host has topology.DataDir and a setting for its device.
 //
 // While an instance is booting, unreachable or gone, the methods return an error of the kind
 // cfs.Unavailable. A Host is safe for concurrent use.
@@ -54,7 +54,8 @@ type ExitError struct{ Status int }
 // Error implements error.
 func (e *ExitError) Error() string { return fmt.Sprintf("exit status %d", e.Status) }
 
-// StopTimeout is how long a service may take to end after SIGTERM.
+// StopTimeout is how long a service may take to end after SIGTERM, unless its packaged unit has
+// another limit.
 const StopTimeout = 30 * time.Second
 
 // Service is a long-running program. When its main process exits, the host kills its others.

@@ -66,6 +66,9 @@ type Fleet interface {
 	// Price returns the dollars per hour of an instance, of which it reads Type, Spot and Zone. An
 	// empty Zone selects the most expensive one. An unknown price is an error.
 	Price(ctx context.Context, inst Instance) (float64, error)
+	// Notices returns the IDs of the instances that are about to be reclaimed. It may include those
+	// of other clusters.
+	Notices(ctx context.Context) ([]string, error)
 }
 
 // Store holds a cluster's state outside its instances.

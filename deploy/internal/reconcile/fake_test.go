@@ -46,6 +46,7 @@ type cloud struct {
 	fail       func(event string) error     // if not nil, consulted for every event
 	crashes    func(node, name string) bool // if not nil, whether a service exits at once
 	priceError error
+	notices    []string
 	staleTags  map[string]string // if not nil, what Tags returns
 }
 

@@ -60,6 +60,7 @@ func (f *fleet) pass(ctx context.Context) (next map[string]string) {
 	case f.w.state() != StateUp || f.meter.exhausted():
 		err = errors.Join(err, f.shutDown(ctx))
 	case err == nil && listed:
+		f.w.readNotices(ctx, tags[noticeTag])
 		step, cancel := context.WithTimeout(ctx, changeTimeout)
 		defer cancel()
 		if err = f.destroyUnusable(step); err == nil && metered {
@@ -143,6 +144,7 @@ func (f *fleet) shutDown(ctx context.Context) error {
 	}
 	for _, n := range f.w.Topology.Nodes {
 		f.noteCreate(n, nil)
+		f.w.setWarning("notice "+n.Name, "")
 	}
 	step, cancel := context.WithTimeout(ctx, changeTimeout)
 	defer cancel()

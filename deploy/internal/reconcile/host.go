@@ -132,6 +132,11 @@ func (h *host) poll(ctx context.Context) (map[string]provider.ServiceStatus, err
 		h.hostsFile = nil
 		return nil, err
 	}
+	if h.hostsFile == nil {
+		if err := h.setUpShell(ctx); err != nil {
+			return nil, fmt.Errorf("write the host's settings: %w", err)
+		}
+	}
 	if want := h.w.hostsFile(); !bytes.Equal(want, h.hostsFile) {
 		// Resolvers see either table, never a part of one.
 		const script = `cat >/etc/hosts.new && chmod 644 /etc/hosts.new && mv /etc/hosts.new /etc/hosts`
@@ -195,7 +200,7 @@ func (h *host) supervise(ctx context.Context, svc topology.Service, statuses map
 		if status.Exit != "" {
 			u.restarts++
 			u.problem = printable.Escape(status.Exit)
-			h.w.Log.Warn("restarting a service", "node", h.node.Name, "service", svc.Name, "cause", status.Exit)
+			h.w.ServiceLog.Warn("restarting a service", "node", h.node.Name, "service", svc.Name, "cause", status.Exit)
 		}
 		u.retry.attempt(now)
 		h.background(ctx, u, func(ctx context.Context) error { return h.start(ctx, svc) })
@@ -275,7 +280,7 @@ func (h *host) check(ctx context.Context, svc topology.Service, u *unit, now tim
 }
 
 func (h *host) kill(ctx context.Context, svc topology.Service, u *unit) {
-	h.w.Log.Warn("killing a hung service", "node", h.node.Name, "service", svc.Name, "cause", u.problem)
+	h.w.ServiceLog.Warn("killing a hung service", "node", h.node.Name, "service", svc.Name, "cause", u.problem)
 	h.background(ctx, u, func(ctx context.Context) error { return h.Signal(ctx, svc.Name, syscall.SIGKILL) })
 }
 

@@ -22,9 +22,10 @@ import (
 
 // The supervisor's files on the orchestrator.
 const (
-	StatusFile = topology.StateDir + "/status.json"
-	LedgerFile = topology.StateDir + "/ledger.json"
-	PricesFile = topology.StateDir + "/prices"
+	StatusFile   = topology.StateDir + "/status.json"
+	LedgerFile   = topology.StateDir + "/ledger.json"
+	PricesFile   = topology.StateDir + "/prices"
+	TopologyFile = topology.StateDir + "/topology.json"
 )
 
 const (

@@ -84,6 +84,11 @@ func (h *host) setUpMgmt(ctx context.Context) error {
 
 // enrol gets a certificate of a site, unless dir has one.
 func (h *host) enrol(ctx context.Context, site, role, dir string) error {
+	if site == topology.SiteA {
+		if err := h.makeDefault(ctx, dir); err != nil {
+			return err
+		}
+	}
 	if enrolled, err := exists(ctx, h, path.Join(dir, pki.CertFile)); err != nil || enrolled {
 		return err
 	}

@@ -66,6 +66,7 @@ func (s *site) advance(ctx context.Context, report *SiteStatus) error {
 	if s.w.state() != StateUp {
 		s.w.setAlarm(s.name+" quorum", "")
 		s.w.setAlarm(s.name+" losses", "")
+		s.w.setAlarm(s.name+" notices", "")
 		return errors.New("the cluster is down")
 	}
 	if !s.w.listed() {
@@ -83,6 +84,9 @@ func (s *site) advance(ctx context.Context, report *SiteStatus) error {
 		if err := s.found(ctx, status); err != nil {
 			return err
 		}
+	}
+	if err := s.evacuate(ctx, status); err != nil {
+		return err
 	}
 	if replaceErr := s.replace(ctx, status); replaceErr != nil {
 		return replaceErr

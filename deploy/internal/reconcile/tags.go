@@ -47,6 +47,10 @@ const (
 	StateBudgetStop State = "budget-stop"
 )
 
+// noticeTag holds the ID of the last instance for which the operator has imitated an interruption
+// notice.
+const noticeTag = "notice"
+
 // pairedTag is set when the sites have been paired.
 const pairedTag = "paired"
 

@@ -1,6 +1,7 @@
 package reconcile
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -33,6 +34,8 @@ type Config struct {
 	// Publish receives the status once a second.
 	Publish func(Status)
 	Log     *slog.Logger
+	// ServiceLog receives the messages about dead and hung services. The default is Log.
+	ServiceLog *slog.Logger
 }
 
 // watcher holds what the loops share.
@@ -49,6 +52,7 @@ type watcher struct {
 	instances map[string]provider.Instance // by node
 	missing   map[string]string            // why a node has no instance
 	reports   map[string]NodeStatus        // by instance ID
+	noticed   map[string]string            // by node: the last instance that got a notice
 	sites     map[string]SiteStatus
 	contacts  map[string]string // by site: the node that last reported a leader
 	alarms    map[string]string // by cause
@@ -58,6 +62,7 @@ type watcher struct {
 // Watch supervises a cluster until ctx ends. It fails only if it cannot read the cluster's tags at
 // the start.
 func Watch(ctx context.Context, cfg Config) error {
+	cfg.ServiceLog = cmp.Or(cfg.ServiceLog, cfg.Log)
 	tags, err := cfg.Provider.Tags(ctx)
 	for err == nil && tags != nil {
 		tags = serve(ctx, cfg, tags)
@@ -72,7 +77,7 @@ func serve(ctx context.Context, cfg Config, tags map[string]string) (next map[st
 	cfg.Log.Info("supervising", "state", tags[stateTag], "budget_warn", cfg.Budget.Warn, "budget_stop", cfg.Budget.Stop)
 	w := &watcher{
 		Config: cfg, tags: map[string]string{}, missing: map[string]string{}, reports: map[string]NodeStatus{},
-		sites: map[string]SiteStatus{}, contacts: map[string]string{},
+		sites: map[string]SiteStatus{}, contacts: map[string]string{}, noticed: map[string]string{},
 		alarms: map[string]string{}, warnings: map[string]string{},
 	}
 	maps.Copy(w.tags, tags)

@@ -38,6 +38,14 @@ func (r *Report) page() report.HTML {
 		}
 	}
 	p.Summary = append([]string{fmt.Sprintf("Suites: %d passed, %d failed, %d not run.", counts[Passed], counts[Failed], counts[NotRun])}, r.Problems...)
+	p.Body += "<h2>Fast paths</h2>\n" + report.Table(c.FastPaths, func(f FastPath) []any {
+		return []any{f.Node, f.Name, f.State, f.Detail}
+	}, "Node", "Fast path", "State", "Detail")
+	if len(c.Limits) > 0 {
+		p.Body += "<h2>Limits of the instances</h2>\n" + report.Table(c.Limits, func(l Limit) []any {
+			return []any{l.Target, l.Goal, l.Possible, l.Detail}
+		}, "Target", "Goal", "Possible", "Detail")
+	}
 	p.Body += "<h2>Topology</h2>\n" + report.Table(c.Topology.Nodes, func(n topology.Node) []any {
 		return []any{n.Name, n.Role, n.Site, n.Type}
 	}, "Node", "Role", "Site", "Instance type on AWS")

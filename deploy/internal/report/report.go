@@ -20,11 +20,13 @@ const (
 
 // Cluster describes the cluster under test.
 type Cluster struct {
-	Name     string             `json:"name"`
-	Provider string             `json:"provider"`
-	Version  string             `json:"version"`
-	Topology *topology.Topology `json:"topology"`
-	Cost     *cost.Summary      `json:"cost,omitempty"` // nil if unknown
+	Name      string             `json:"name"`
+	Provider  string             `json:"provider"`
+	Version   string             `json:"version"`
+	Topology  *topology.Topology `json:"topology"`
+	Cost      *cost.Summary      `json:"cost,omitempty"`   // nil if unknown
+	FastPaths []FastPath         `json:"fast_paths"`       // before the first suite
+	Limits    []Limit            `json:"limits,omitempty"` // on AWS
 }
 
 // Report is the outcome of a validation run.

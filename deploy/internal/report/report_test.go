@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -86,5 +87,23 @@ func TestHostileTextStaysText(t *testing.T) {
 	var decoded Report
 	if err := json.Unmarshal(data, &decoded); err != nil || decoded.Status != Failed || decoded.Suites[0].Summary != text || len(decoded.Targets) != 7 {
 		t.Errorf("decoded %+v, %v", decoded, err)
+	}
+}
+
+func TestLimits(t *testing.T) {
+	phase, err := topology.Phase(2)
+	if err != nil {
+		t.Fatal(err)
+	}
+	limits := slices.Concat(
+		NetworkLimits(phase, map[string]float64{"c7a.xlarge": 1.562, "i4i.2xlarge": 4.687, "t3.medium": 0.256}),
+		NetworkLimits(phase, map[string]float64{"c7a.xlarge": 25, "i4i.2xlarge": 4.687}),
+		[]Limit{CostLimit(35), CostLimit(25)})
+	want := []string{
+		"no at most 0.130 GB/s after a burst: client-fuse", "no at most 0.195", "no at most 0.032 GB/s after a burst: conduit-1",
+		"yes at most 1.172 GB/s after a burst: storage-a-1", "yes at most 1.758", "unknown", "no 35.00", "yes 25.00",
+	}
+	if !slices.EqualFunc(limits, want, func(l Limit, prefix string) bool { return strings.HasPrefix(l.Possible+" "+l.Detail, prefix) }) {
+		t.Errorf("got %q, want %q", limits, want)
 	}
 }

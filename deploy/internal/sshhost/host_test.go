@@ -82,7 +82,7 @@ func TestConformance(t *testing.T) {
 	if got := m.Shell("", "stat -c %a "+serviceDir+"/test-definition.env"); got != "600" {
 		t.Errorf("the variables' file has mode %s, want 600", got)
 	}
-	if got := m.Shell("", "ls /etc/systemd/system/multi-user.target.wants"); got != UnitName("test-restart") {
+	if got := m.Shell("", "ls /etc/systemd/system/multi-user.target.wants"); got != unitName("test-restart") {
 		t.Errorf("the units %q start at boot, want only the one with Restart", got)
 	}
 	if got := providertest.Shell(t, h, "echo $SSH_CONNECTION"); got != connection {

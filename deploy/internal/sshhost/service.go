@@ -22,28 +22,32 @@ const (
 	maxReplyBytes = 1 << 20
 )
 
-// The scripts receive the name of the service as $1.
+// The scripts receive the name of the service as $1, and that of its unit as $2.
 const (
-	prelude       = `unit=` + unitPrefix + `$1.service file=` + serviceDir + `/$1; `
+	prelude       = `unit=$2 file=` + serviceDir + `/$1; `
 	needInstalled = `[ -e "$file.env" ] || exit 90; `
 
 	// The variables come last, because their file marks the service as installed.
-	installScript = `printf %s "$2" >"/etc/systemd/system/.$unit.$$"
-mv "/etc/systemd/system/.$unit.$$" "/etc/systemd/system/$unit"
-systemctl --quiet --no-reload "$3" "$unit"
+	installScript = `path=/etc/systemd/system/$3
+mkdir -p "${path%/*}"
+printf %s "$4" >"$path.$$"
+mv "$path.$$" "$path"
+systemctl --quiet --no-reload "$5" "$unit"
 systemctl daemon-reload
 umask 077
 mkdir -p "${file%/*}"
+printf %s "$unit" >"$file.$$"
+mv "$file.$$" "$file.unit"
 cat >"$file.$$"
 mv "$file.$$" "$file.env"`
 	startScript  = needInstalled + `rm -f "$file.stopped"; systemctl start --no-block "$unit"`
 	stopScript   = `[ -e "$file.env" ] || exit 0; : >"$file.stopped"; systemctl stop "$unit"`
-	signalScript = needInstalled + `systemctl kill --kill-who=main --signal="$2" "$unit"`
+	signalScript = needInstalled + `systemctl kill --kill-who=main --signal="$3" "$unit"`
 
 	// The files are read after the units: systemd writes NAME.exit before a unit becomes inactive.
 	statusScript = `cd ` + serviceDir + ` 2>/dev/null || exit 0
 set --
-for file in *.env; do [ ! -e "$file" ] || set -- "$@" "` + unitPrefix + `${file%.env}.service"; done
+for file in *.unit; do [ ! -e "$file" ] || set -- "$@" "$(cat "$file")"; done
 [ $# -gt 0 ] || exit 0
 systemctl show --property=Id,ActiveState,SubState,MainPID,Job "$@"
 echo
@@ -87,13 +91,13 @@ func (h *Host) manage(ctx context.Context, verb, name, script, input string, arg
 	if err := checkName(name); err != nil {
 		return err
 	}
-	_, err := h.script(ctx, verb+" "+name, script, input, append([]string{name}, args...)...)
+	_, err := h.script(ctx, verb+" "+name, script, input, append([]string{name, unitName(name)}, args...)...)
 	return err
 }
 
 // Install implements provider.Host.
 func (h *Host) Install(ctx context.Context, svc provider.Service) error {
-	unit, err := Unit(svc)
+	path, unit, err := unitFile(svc)
 	if err != nil {
 		return err
 	}
@@ -105,7 +109,7 @@ func (h *Host) Install(ctx context.Context, svc provider.Service) error {
 	if svc.Restart {
 		atBoot = "enable"
 	}
-	return h.manage(ctx, "install", svc.Name, installScript, env, unit, atBoot)
+	return h.manage(ctx, "install", svc.Name, installScript, env, path, unit, atBoot)
 }
 
 // Start implements provider.Host.
@@ -136,13 +140,13 @@ func (h *Host) Services(ctx context.Context) (map[string]provider.ServiceStatus,
 func (h *Host) Logs(ctx context.Context, name string, lines int, follow bool, w io.Writer) error {
 	args := []string{"journalctl", "--quiet", "--all", "--lines=" + strconv.Itoa(max(lines, 0))}
 	if name == "" {
-		args = append(args, "--output=with-unit", "--no-hostname", "--unit="+UnitName("*"))
+		args = append(args, "--output=with-unit", "--no-hostname", "--unit=claudefs-*")
 	} else {
 		if err := h.manage(ctx, "read the log of", name, needInstalled, ""); err != nil {
 			return err
 		}
 		// Unlike --unit, this omits the messages of systemd itself.
-		args = append(args, "--output=cat", "_SYSTEMD_UNIT="+UnitName(name))
+		args = append(args, "--output=cat", "_SYSTEMD_UNIT="+unitName(name))
 	}
 	if follow {
 		args = append(args, "--follow")

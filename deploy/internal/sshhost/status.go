@@ -16,7 +16,7 @@ func parseStatus(text string) map[string]provider.ServiceStatus {
 	services := map[string]provider.ServiceStatus{}
 	for _, paragraph := range paragraphs[:len(paragraphs)-1] {
 		unit := properties(paragraph)
-		name := strings.TrimSuffix(strings.TrimPrefix(unit["Id"], unitPrefix), ".service")
+		name := serviceOf(unit["Id"])
 		if checkName(name) != nil {
 			continue
 		}

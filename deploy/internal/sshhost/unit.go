@@ -1,6 +1,7 @@
 package sshhost
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"strings"
@@ -13,7 +14,8 @@ import (
 
 const (
 	unitPrefix = "claudefs-dev-"
-	// serviceDir has NAME.env for each installed service, and NAME.stopped for each stopped one.
+	// serviceDir has NAME.env and NAME.unit for each installed service, and NAME.stopped for each
+	// stopped one.
 	serviceDir = topology.StateDir + "/services"
 	// exitDir has NAME.exit for each service that has ended since the boot. systemd itself forgets
 	// the result of a unit that has exited with status 0.
@@ -27,8 +29,37 @@ var (
 	variableName = regexp.MustCompile(`^[A-Za-z_]\w*$`)
 )
 
-// UnitName returns the name of a service's unit.
-func UnitName(service string) string { return unitPrefix + service + ".service" }
+// packagedUnits has the services whose units come with the packages.
+var packagedUnits = map[string]string{
+	topology.ServerService:  "claudefs-server.service",
+	topology.ConduitService: "claudefs-conduit.service",
+	topology.NFSService:     "claudefs-nfs.service",
+	topology.S3Service:      "claudefs-s3.service",
+	topology.MgmtService:    "claudefs-mgmt.service",
+	topology.WatchService:   "claudefs-dev-watch.service",
+	topology.MountService:   mountUnit(topology.FUSEMount),
+	topology.MountBService:  mountUnit(topology.SiteBMount),
+}
+
+// mountUnit returns the unit for a mount point of letters, hyphens and slashes.
+func mountUnit(point string) string {
+	return "claudefs-mount@" + strings.NewReplacer("-", `\x2d`, "/", "-").Replace(point[1:]) + ".service"
+}
+
+// unitName returns the name of a service's unit.
+func unitName(service string) string {
+	return cmp.Or(packagedUnits[service], unitPrefix+service+".service")
+}
+
+// serviceOf is the inverse of unitName.
+func serviceOf(unit string) string {
+	for service, name := range packagedUnits {
+		if name == unit {
+			return service
+		}
+	}
+	return strings.TrimSuffix(strings.TrimPrefix(unit, unitPrefix), ".service")
+}
 
 func checkName(name string) error {
 	if !serviceName.MatchString(name) {
@@ -37,13 +68,27 @@ func checkName(name string) error {
 	return nil
 }
 
-// Unit returns the unit file of a service.
-func Unit(svc provider.Service) (string, error) {
+// unitFile returns the file that defines a service, and its path in /etc/systemd/system. For a
+// packaged unit, that is a drop-in which keeps its sandbox, limits, watchdog and restart policy.
+func unitFile(svc provider.Service) (path, text string, err error) {
 	if err := checkName(svc.Name); err != nil {
-		return "", err
+		return "", "", err
 	}
 	if len(svc.Args) == 0 || !programName.MatchString(svc.Args[0]) || strings.Contains(strings.Join(svc.Args, ""), "\x00") {
-		return "", cfs.Errorf("install "+svc.Name, cfs.Invalid, "invalid command %q", svc.Args)
+		return "", "", cfs.Errorf("install "+svc.Name, cfs.Invalid, "invalid command %q", svc.Args)
+	}
+	text = fmt.Sprintf(`[Unit]
+ConditionPathExists=!%[2]s/%[1]s.stopped
+StartLimitIntervalSec=0
+
+[Service]
+EnvironmentFile=%[2]s/%[1]s.env
+ExecStart=
+ExecStart=%[4]s
+ExecStopPost=+sh -c 'mkdir -p %[3]s && echo $$SERVICE_RESULT $$EXIT_CODE $$EXIT_STATUS >%[3]s/%[1]s.exit'
+`, svc.Name, serviceDir, exitDir, execLine(svc.Args))
+	if unit, ok := packagedUnits[svc.Name]; ok {
+		return unit + ".d/cfs-dev.conf", text, nil
 	}
 	kind, restart := "exec", "no"
 	if svc.Notify {
@@ -52,31 +97,20 @@ func Unit(svc provider.Service) (string, error) {
 	if svc.Restart {
 		restart = "always"
 	}
-	return fmt.Sprintf(`[Unit]
-Description=ClaudeFS development cluster: %[1]s
-Wants=network-online.target
-After=network-online.target
-ConditionPathExists=!%[2]s/%[1]s.stopped
-StartLimitIntervalSec=0
-
-[Service]
-Type=%[4]s
-EnvironmentFile=%[2]s/%[1]s.env
-ExecStart=%[5]s
-ExecStopPost=sh -c 'mkdir -p %[3]s && echo $$SERVICE_RESULT $$EXIT_CODE $$EXIT_STATUS >%[3]s/%[1]s.exit'
+	return unitName(svc.Name), text + fmt.Sprintf(`Type=%s
 TimeoutStartSec=infinity
-TimeoutStopSec=%[6]d
+TimeoutStopSec=%d
 TimeoutAbortSec=5
 KillMode=mixed
-WatchdogSec=%[7]dms
-Restart=%[8]s
+WatchdogSec=%dms
+Restart=%s
 RestartSec=1
 LimitMEMLOCK=infinity
 LimitNOFILE=1048576
 
 [Install]
 WantedBy=multi-user.target
-`, svc.Name, serviceDir, exitDir, kind, execLine(svc.Args), int(provider.StopTimeout.Seconds()), svc.Watchdog.Milliseconds(), restart), nil
+`, kind, int(provider.StopTimeout.Seconds()), svc.Watchdog.Milliseconds(), restart), nil
 }
 
 // execLine quotes a command as systemd.service(5) requires.

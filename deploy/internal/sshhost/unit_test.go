@@ -3,68 +3,35 @@ package sshhost
 import (
 	"errors"
 	"maps"
-	"os"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/deploy/internal/machinetest"
 	"github.com/claudefs/claudefs/deploy/internal/provider"
 	"github.com/claudefs/claudefs/deploy/internal/topology"
 )
 
-func watchService() provider.Service {
-	return provider.Service{Name: topology.WatchService, Args: []string{"cfs-dev", "watch"}, Notify: true, Watchdog: time.Minute, Restart: true}
-}
-
-const packagedUnit = "../../../packaging/dev/claudefs-dev-watch.service"
-
-func TestPackagedUnitMatches(t *testing.T) {
-	packaged, err := os.ReadFile(packagedUnit)
-	must(t, err)
-	rendered, err := Unit(watchService())
-	must(t, err)
-	got, want := properties(string(packaged)), properties(strings.ReplaceAll(rendered, `"`, ""))
-	// The packaged unit does not use the files with which a Host tracks a service.
-	for _, key := range []string{"Description", "Documentation", "ConditionPathExists", "EnvironmentFile", "ExecStopPost"} {
-		delete(got, key)
-		delete(want, key)
-	}
-	if !maps.Equal(got, want) {
-		t.Errorf("the packaged unit has\n%v\nand the rendered one\n%v", got, want)
-	}
-}
-
 func TestUnitsPassSystemdAnalyze(t *testing.T) {
-	m := machinetest.Start(t, "127.0.0.2")
+	m, target := boot(t, "127.0.0.2")
+	h := newHost(t, target)
+	installUnits(t, m)
 	m.Shell("", "for name in cfs cfs-s3 cfs-conduit cfs-dev smbd; do ln -sf /usr/bin/true /usr/local/bin/$name; done")
-	verify := func(unit string) (string, error) {
-		return m.Try(unit, "cat >/run/test.service; systemd-analyze verify --man=no --recursive-errors=no /run/test.service")
-	}
+	const verify = `systemd-analyze verify --man=no --recursive-errors=no "$1"`
 	phase, err := topology.Phase(2)
 	must(t, err)
-	packaged, err := os.ReadFile(packagedUnit)
-	must(t, err)
-	services := []provider.Service{watchService()}
+	services := []topology.Service{{Name: topology.WatchService, Args: []string{"cfs-dev", "watch"}}}
 	for _, n := range phase.Nodes {
-		for _, svc := range phase.Services(n, topology.Variant{Generation: "1"}) {
-			services = append(services, provider.Service{Name: svc.Name, Args: svc.Args, Env: svc.Env})
-		}
+		services = append(services, phase.Services(n, topology.Variant{Generation: "1"})...)
 	}
-	units := []string{string(packaged)}
 	for _, svc := range services {
-		unit, err := Unit(svc)
-		must(t, err)
-		units = append(units, unit)
-	}
-	for _, unit := range units {
-		if out, err := verify(unit); err != nil || out != "" {
-			t.Errorf("%v: %s\n%s", err, out, unit)
+		must(t, h.Install(t.Context(), provider.Service{Name: svc.Name, Args: svc.Args, Env: svc.Env}))
+		if out, err := m.Try("", verify, unitName(svc.Name)); err != nil || out != "" {
+			t.Errorf("%s: %v: %s", svc.Name, err, out)
 		}
 	}
-	for right, wrong := range map[string]string{"KillMode=": "KilMode=", "Restart=always": "Restart=ever", `"cfs-dev"`: `"cfs-deb"`} {
-		if _, err := verify(strings.Replace(units[1], right, wrong, 1)); err == nil {
+	unit := m.Shell("", "cat /etc/systemd/system/"+unitName(topology.SMBService))
+	for right, wrong := range map[string]string{"KillMode=": "KilMode=", "Restart=no": "Restart=ever", `"smbd"`: `"smbe"`} {
+		if _, err := m.Try(strings.Replace(unit, right, wrong, 1), `cat >"$1"; `+verify, "/run/test.service"); err == nil {
 			t.Errorf("systemd-analyze accepted %s", wrong)
 		}
 	}

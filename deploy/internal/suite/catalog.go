@@ -38,7 +38,7 @@ func catalog(chaos Func) []entry {
 		{"fsx", onHost("fsx", topology.FUSEClient), func(o Options) time.Duration { return o.fsxTime() + 5*time.Minute }},
 		{"fio", onHost("fio", topology.FUSEClient), minutes(10)},
 		{"nfs", protocolSuite("nfs", topology.ExportDir), minutes(5)},
-		{"smb", protocolSuite("smb", topology.ExportDir), minutes(5)},
+		{"smb", runSMB, minutes(5)},
 		{"s3", protocolSuite("s3", topology.BucketDir), minutes(5)},
 		{"pjdfstest", runPjdfstest, minutes(15)},
 		{"xfstests", runXfstests, minutes(135)},

@@ -35,6 +35,23 @@ func protocolSuite(protocol, parent string) Func {
 	}
 }
 
+// runSMB runs the suite unless the cluster has no SMB gateway. One that is down fails it.
+func runSMB(ctx context.Context, env Env) Result {
+	gateway := env.Topology.Gateway().Name
+	host, err := env.Host(ctx, gateway)
+	if err != nil {
+		return failed(err)
+	}
+	services, err := host.Services(ctx)
+	if err != nil {
+		return failed(err)
+	}
+	if _, installed := services[topology.SMBService]; !installed {
+		return notRun(`%s has no SMB gateway: "cfs-dev status" has the reason`, gateway)
+	}
+	return protocolSuite("smb", topology.ExportDir)(ctx, env)
+}
+
 // store is a suite's directory, as one protocol's client sees it.
 type store interface {
 	// create creates the directory.

@@ -15,19 +15,29 @@ const (
 
 // The paths on a host.
 const (
-	// DataDir is the mount point of a storage host's drive, and its server's data directory.
+	// DataDir is the data directory of a storage host's server.
 	DataDir = "/data/nvme0"
 	// AdminSocket is the --server of an administration command on a storage host.
 	AdminSocket = "unix:" + DataDir + "/node.sock"
 	// StateDir holds the files of cfs-dev on every host. Only root can read it.
 	StateDir = "/var/lib/claudefs-dev"
 
+	// CacheDir is the cache directory of the FUSE client's mount.
+	CacheDir = "/var/cache/claudefs"
 	// FUSEMount is the root of site A on the FUSE client, the gateway host and the chaos host.
 	FUSEMount = "/mnt/cfs-fuse"
 	// SiteBMount is the root of site B on the chaos host.
 	SiteBMount = "/mnt/cfs-site-b"
 	// NFSMount is ExportDir on the protocol client, if its kernel has an NFS client.
 	NFSMount = "/mnt/cfs-nfs"
+)
+
+// The logs on the orchestrator.
+const (
+	BootstrapLog  = "/var/log/cfs-bootstrap.log"            // the boot script and "cfs-dev up"
+	SupervisorLog = "/var/log/cfs-agents/supervisor.log"    // all messages of the supervisor
+	WatchdogLog   = "/var/log/cfs-agents/watchdog.log"      // those about dead and hung services
+	ValidationLog = "/var/log/cfs-agents/a9-validation.log" // "cfs-dev test"
 )
 
 // What the gateways serve.

@@ -26,20 +26,23 @@ type template struct{ name, args, env string }
 const seedServerArgs = "cfs server --cluster-id ${CLUSTER} --node-id ${NODE} --listen 0.0.0.0:9400 --data-dir " + DataDir +
 	" --seed-nodes ${SEEDS} --site-id ${SITE} --replication-target ${CONDUIT}:9401"
 
+// cacheEnv is not among the host's settings, because a cache directory belongs to one mount.
+const cacheEnv = " CFS_MOUNT_CACHE_DIR=" + CacheDir + " CFS_MOUNT_CACHE_SIZE=4GiB"
+
 const mountEnv = "CFS_MOUNT_FOREGROUND=true CFS_IDENTITY_DIR=${IDENTITY}"
 
 var (
 	firstServer   = template{ServerService, seedServerArgs, "CFS_BOOTSTRAP_TOKEN=@" + SecretFile}
-	joiningServer = template{ServerService, "cfs server join --seed ${FIRST}:9400 --token @" + SecretFile, "CFS_SERVER_DATA_DIR=" + DataDir}
+	joiningServer = template{ServerService, "cfs server join --seed ${FIRST}:9400 --token @" + SecretFile, ""}
 	// The token keeps a replacement of the first server from founding a new cluster.
 	replacementServer = template{ServerService, seedServerArgs + " --token @" + TokenFile, ""}
 
 	conduit = template{
 		ConduitService, "cfs-conduit --site-local site-a:9401 --site-remote site-b:9401 --listen 0.0.0.0:9402",
-		"CFS_CONDUIT_SECRET=@" + ConduitSecretFile,
+		"",
 	}
 
-	clientMount = template{MountService, "cfs mount " + FUSEMount + " --server ${FIRST}:9400 --cache-ttl 5s", mountEnv}
+	clientMount = template{MountService, "cfs mount " + FUSEMount + " --server ${FIRST}:9400 --cache-ttl 5s", mountEnv + cacheEnv}
 	siteAMount  = template{MountService, "cfs mount " + FUSEMount + " --server ${SEEDS}", mountEnv}
 	siteBMount  = template{MountBService, "cfs mount " + SiteBMount + " --server ${SEEDS}", mountEnv}
 

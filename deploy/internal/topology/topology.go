@@ -6,9 +6,12 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
+	"os"
 	"regexp"
 	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -63,34 +66,85 @@ func Phase(phase int) (*Topology, error) {
 	return parse(phase2)
 }
 
-func parse(data []byte) (*Topology, error) {
-	dec := json.NewDecoder(bytes.NewReader(data))
-	dec.DisallowUnknownFields()
-	var t Topology
-	err := dec.Decode(&t)
+// The limits of a topology. Each server takes two of the provider's tags.
+const (
+	maxFileBytes   = 64 << 10
+	maxSiteServers = 7
+)
+
+// Load reads a topology from a JSON file.
+func Load(path string) (*Topology, error) {
+	f, err := os.Open(path)
+	if err != nil {
+		return nil, cfs.E("load the topology", cfs.Usage, err)
+	}
+	defer f.Close()
+	var t *Topology
+	data, err := io.ReadAll(io.LimitReader(f, maxFileBytes+1))
 	if err == nil {
-		err = t.check()
+		t, err = parse(data)
 	}
 	if err != nil {
-		return nil, cfs.E("load the topology", cfs.Invalid, err)
+		return nil, cfs.E("load the topology "+path, cfs.Usage, err)
 	}
-	return &t, nil
+	return t, nil
 }
 
-var hostName = regexp.MustCompile(`^[a-z][a-z0-9-]{0,62}$`)
+func parse(data []byte) (*Topology, error) {
+	switch {
+	case len(data) > maxFileBytes:
+		return nil, fmt.Errorf("the file is larger than %d bytes", maxFileBytes)
+	case !utf8.Valid(data) || bytes.IndexByte(data, 0) >= 0:
+		return nil, errors.New("the file must be UTF-8 text")
+	}
+	data = bytes.TrimPrefix(data, []byte("\ufeff"))
+	// Unlike a Decoder, Unmarshal also rejects text after the value.
+	if syntax, ok := errors.AsType[*json.SyntaxError](json.Unmarshal(data, new(any))); ok {
+		return nil, fmt.Errorf("line %d: %w", 1+bytes.Count(data[:syntax.Offset], []byte("\n")), syntax)
+	}
+	dec := json.NewDecoder(bytes.NewReader(data))
+	dec.DisallowUnknownFields()
+	t := new(Topology)
+	if err := dec.Decode(t); err != nil {
+		return nil, err
+	}
+	return t, t.check()
+}
+
+// JSON returns the topology in the format of Load. Equal topologies give equal bytes.
+func (t *Topology) JSON() []byte {
+	data, _ := json.Marshal(t) // Strings always encode.
+	return data
+}
+
+var (
+	hostName     = regexp.MustCompile(`^[a-z][a-z0-9-]{0,47}$`)    // also a part of tag keys
+	clusterID    = regexp.MustCompile(`^[A-Za-z0-9][\w.-]{0,60}$`) // site B appends "-b"
+	instanceType = regexp.MustCompile(`^[a-z0-9-]{1,20}\.[a-z0-9-]{1,20}$`)
+)
 
 func (t *Topology) check() error {
+	if !clusterID.MatchString(t.ClusterID) {
+		return fmt.Errorf("invalid cluster_id %q: want 1 to 61 letters, digits, dots, hyphens and underscores", t.ClusterID)
+	}
 	singles := []Role{Orchestrator, Conduit, FUSEClient, ProtocolClient, Chaos}
 	for i, n := range t.Nodes {
 		switch {
-		case !hostName.MatchString(n.Name):
-			return fmt.Errorf("invalid host name %q", n.Name)
+		case !hostName.MatchString(n.Name) || n.Name == "localhost":
+			return fmt.Errorf("invalid host name %q: want up to 48 lowercase letters, digits and hyphens", n.Name)
 		case slices.ContainsFunc(t.Nodes[:i], func(o Node) bool { return o.Name == n.Name }):
 			return fmt.Errorf("host %s is listed twice", n.Name)
 		case n.Role != Storage && !slices.Contains(singles, n.Role):
-			return fmt.Errorf("host %s has the unknown role %q", n.Name, n.Role)
+			return fmt.Errorf("host %s has the unknown role %q: want %s or one of %s", n.Name, n.Role, Storage, singles)
 		case (n.Role == Storage || n.Site != "") && !slices.Contains(Sites, n.Site):
-			return fmt.Errorf("host %s has the unknown site %q", n.Name, n.Site)
+			return fmt.Errorf("host %s has the unknown site %q: want %s or %s", n.Name, n.Site, SiteA, SiteB)
+		case (n.Role == FUSEClient || n.Role == ProtocolClient) && n.Site != SiteA:
+			return fmt.Errorf("the client %s must have the site %s", n.Name, SiteA)
+		case n.Role == Orchestrator && n.Name != string(Orchestrator):
+			// Commands find it without the topology's file.
+			return fmt.Errorf("host %s must be named %s, like its role", n.Name, Orchestrator)
+		case !instanceType.MatchString(n.Type):
+			return fmt.Errorf("host %s has the invalid type %q: want an instance type, such as i4i.2xlarge", n.Name, n.Type)
 		}
 	}
 	for _, role := range singles {
@@ -100,6 +154,9 @@ func (t *Topology) check() error {
 	}
 	if len(t.Servers(SiteA)) == 0 || len(t.Servers(SiteB)) == 0 {
 		return errors.New("each site needs a storage host")
+	}
+	if max(len(t.Servers(SiteA)), len(t.Servers(SiteB))) > maxSiteServers {
+		return fmt.Errorf("a site can have up to %d storage hosts", maxSiteServers)
 	}
 	return nil
 }

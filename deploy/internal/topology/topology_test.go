@@ -2,6 +2,7 @@ package topology
 
 import (
 	"bytes"
+	"reflect"
 	"strings"
 	"testing"
 )
@@ -38,10 +39,34 @@ func TestInvalidTopology(t *testing.T) {
 		{`"site-b"`, `"site-c"`, "unknown site"},
 		{`"site-b"`, `"site-a"`, "each site needs a storage host"},
 		{`"type"`, `"kind"`, "unknown field"},
+		{`"claudefs-phase2"`, `"../x"`, "invalid cluster_id"},
+		{`"t3.medium"`, `""`, "invalid type"},
+		{`"name": "orchestrator"`, `"name": "boss"`, "must be named orchestrator"},
+		{`"fuse-client", "site": "site-a"`, `"fuse-client"`, "must have the site site-a"},
+		{`]`, `]}`, "line 15"},
+		{`]`, strings.Repeat(" ", maxFileBytes) + "]", "larger than"},
 	} {
 		_, err := parse(bytes.ReplaceAll(phase2, []byte(c.old), []byte(c.new)))
 		if err == nil || !strings.Contains(err.Error(), c.want) {
 			t.Errorf("%s for %s: got %v, want %q", c.new, c.old, err, c.want)
 		}
 	}
+}
+
+func FuzzParse(f *testing.F) {
+	f.Add(phase2)
+	f.Fuzz(func(t *testing.T, data []byte) {
+		top, err := parse(data)
+		if err != nil {
+			return
+		}
+		if again, err := parse(top.JSON()); err != nil || !reflect.DeepEqual(again, top) {
+			t.Fatalf("%s does not load again: %v", top.JSON(), err)
+		}
+		for _, n := range top.Nodes {
+			if len(top.ServiceNames(n)) == 0 && n.Role != ProtocolClient {
+				t.Errorf("%+v has no service", n)
+			}
+		}
+	})
 }
