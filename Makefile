@@ -146,7 +146,7 @@ fuzz: ## fuzz every target with FUZZCOUNT inputs
 
 .PHONY: acceptance
 acceptance: deps build ## the long tests: rolling upgrade, faults, linearizability, device crashes, NVMe and older kernels in a VM
-	@$(MAKE) faults log $(if $(filter short,$(ACCEPTANCE)),,devices dev-test race-slow sim-check takeovers scale-clients scale-namespace s3-clients smbtorture smb-client smb-chroot aws-test churn)
+	@$(MAKE) faults log $(if $(filter short,$(ACCEPTANCE)),,devices dev-test race-slow sim-check takeovers scale-clients scale-namespace s3-clients backup-test smbtorture smb-client smb-chroot aws-test churn)
 
 .PHONY: gate
 gate: deps build ## measure against perf/targets/ci: fail on a missed limit or floor, print each missed target
@@ -275,6 +275,16 @@ s3-clients: deps ## run awscli, boto3, rclone, pyarrow and s3fs from conda-forge
 	@command -v micromamba >/dev/null || { echo "skipped: micromamba is not installed, and Debian's clients are too old"; exit 0; }; \
 	  bin/s3-clients/bin/python -c 'import pyarrow, s3fs' 2>/dev/null || micromamba create -q -y -p "$(CURDIR)/bin/s3-clients" --override-channels -c conda-forge awscli boto3 rclone pyarrow 's3fs>=2024'; \
 	  cd test/s3 && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestS3Clients$$' -args -s3.clients "$(CURDIR)/bin/s3-clients/bin"
+
+.PHONY: backup-test
+backup-test: deps ## destroy a cluster and restore it from a bucket with the program RESTIC, or else conda-forge's restic (as root)
+	@echo "== backups with restic"
+	@restic=$(or $(RESTIC),"$(CURDIR)/bin/restic/bin/restic"); \
+	  if [[ -z "$(RESTIC)" && ! -x $$restic ]]; then \
+	    command -v micromamba >/dev/null || { echo "skipped: install micromamba, or set RESTIC to restic 0.18 or later"; exit 0; }; \
+	    micromamba create -q -y -p "$(CURDIR)/bin/restic" --override-channels -c conda-forge 'restic>=0.18'; \
+	  fi; \
+	  cd test/admin && CGO_ENABLED=0 $(TEST) -v -timeout 15m -run '^TestFileBackup' -args -backup.restic "$$restic"
 
 .PHONY: smbtorture
 smbtorture: ## run Samba's smbtorture on a mount with the module, and compare with a local directory (as root)

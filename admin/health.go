@@ -95,6 +95,7 @@ func (v *survey) health() Health {
 	h.checkRisks(v.State)
 	h.checkLabels(v)
 	h.checkDomains(v.State)
+	h.checkFileBackup(v)
 	return h
 }
 

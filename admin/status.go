@@ -41,6 +41,8 @@ type Status struct {
 	Notes        []string   `json:"notes"` // facts about the setup that do not affect Health
 
 	Backups BackupSummary `json:"backups"`
+	// FileBackup is nil if it is unknown.
+	FileBackup *FileBackup `json:"file_backup,omitempty"`
 	// Replication is nil if the site has never been paired, or if no leader responded.
 	Replication *ReplicationStatus `json:"replication,omitempty"`
 }
@@ -162,6 +164,7 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 	}
 	s.Space, s.Notes = newSpace(r.Statfs, s.Devices, s.Groups), newNotes(s.Devices)
 	s.Backups = BackupSummary{Count: int(r.Backups), LastNS: r.LastBackupNs, HeldBytes: r.BackupHeldBytes}
+	s.FileBackup = newFileBackup(r)
 	s.Gateways, s.Replication = []Gateway{}, v.replication
 	for _, g := range r.Gateways {
 		s.Gateways = append(s.Gateways, Gateway{

@@ -40,3 +40,7 @@ type Backup struct {
 	// HeldBytes is the data of freed stripes that this is the newest backup to retain.
 	HeldBytes uint64
 }
+
+// XattrFileBackup is the extended attribute of the root directory that records the last backup of
+// file data. Front ends do not list it, so that copying or restoring a tree leaves it alone.
+const XattrFileBackup = "trusted.claudefs.backup"

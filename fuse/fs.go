@@ -54,10 +54,11 @@ type fileSystem struct {
 	caches    *caches
 
 	// learned is called when it is known what the kernel can, before it is given anything to keep.
-	learned func()
-	owners  owners
-	timeout tunable           // of an operation; 0: none
-	traces  *optrace.Recorder // nil: off
+	learned    func()
+	owners     owners
+	liveInodes bool              // see Options
+	timeout    tunable           // of an operation; 0: none
+	traces     *optrace.Recorder // nil: off
 	// requests knows for traces how long a request has waited in the kernel; nil where the kernel does not let it.
 	requests atomic.Pointer[bpf.Requests]
 	pass     *passthrough // nil without a cache directory
@@ -168,7 +169,7 @@ func (fs *fileSystem) fillAttr(out *gofuse.Attr, a *cfs.Attr) {
 	if a.IsDir() && a.Ino != cfs.RootIno {
 		fs.retries.dirs.swap(a.Ino, 0)
 	}
-	out.Ino = uint64(a.Ino)
+	out.Ino = shownIno(a.Ino, fs.liveInodes)
 	out.Size = a.Size
 	out.Blocks = a.Blocks
 	out.Atime, out.Atimensec = splitNS(a.AtimeNS)

@@ -33,7 +33,7 @@ func (fs *fileSystem) Statx(cancel <-chan struct{}, in *gofuse.StatxIn, out *gof
 	out.SetTimeout(fs.attrTTL(&a))
 	out.Mask = unix.STATX_BASIC_STATS | unix.STATX_BTIME
 	out.Blksize = preferredIOBytes
-	out.Ino, out.Size, out.Blocks = uint64(a.Ino), a.Size, a.Blocks
+	out.Ino, out.Size, out.Blocks = shownIno(a.Ino, fs.liveInodes), a.Size, a.Blocks
 	out.Mode, out.Nlink = uint16(a.Mode), a.Nlink
 	out.Uid, out.Gid = fs.owners.show(a.UID, a.GID)
 	// The reverse of new_encode_dev of linux/kdev_t.h, which is how Rdev came.
@@ -232,7 +232,9 @@ func (fs *fileSystem) ListXAttr(cancel <-chan struct{}, h *gofuse.InHeader, dest
 		if !perm.XattrVisible(cfs.Cred{UID: h.Uid}, name) {
 			continue // nor could this user read it: xattr(7)
 		}
-		list = append(append(list, name...), 0)
+		if name != cfs.XattrFileBackup {
+			list = append(append(list, name...), 0)
+		}
 	}
 	return r.copyOut(dest, list)
 }

@@ -157,7 +157,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 		fs:     newFileSystem(rootedAt(b, cfg.Root), cfg.Logger, cfg.Metrics),
 		client: cfg.Client, log: cfg.Logger, done: make(chan struct{}), departed: make(chan struct{}),
 	}
-	s.fs.owners, s.fs.strict = owners{cfg.UID, cfg.GID}, cfg.Strict
+	s.fs.owners, s.fs.strict, s.fs.liveInodes = owners{cfg.UID, cfg.GID}, cfg.Strict, cfg.LiveInodes
 	s.fs.timeout.set(cfg.Timeout)
 	if cfg.Client != nil {
 		s.fs.traces = cfg.Client.Traces()

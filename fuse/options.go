@@ -41,6 +41,9 @@ type Options struct {
 	// Strict has every read(2) and write(2) reach the client, so that with client.Config.Strict data is as on a local disk across mounts.
 	// Config.Cache is not used then.
 	Strict bool
+	// LiveInodes makes stat(2) report the inode number that a file has outside snapshots, so that a
+	// backup program recognizes it in the next snapshot. Root must lie in a snapshot.
+	LiveInodes bool
 }
 
 // check refuses what the kernel would drop without a word.
@@ -121,6 +124,14 @@ func findRoot(ctx context.Context, names namespace, name string) (cfs.Ino, error
 		ino = a.Ino
 	}
 	return ino, nil
+}
+
+// shownIno returns st_ino for an inode; see Options.LiveInodes.
+func shownIno(i cfs.Ino, live bool) uint64 {
+	if live {
+		i = i.Live()
+	}
+	return uint64(i)
 }
 
 // owners are the owners that a mount shows whatever the cluster has.

@@ -53,7 +53,7 @@ ln -s ../bin/cfs "$common/sbin/mount.fuse.cfs"
 ln -s ../bin/cfs "$common/sbin/umount.fuse.cfs"
 install -D -m 644 -t "$share/claudefs/monitoring" deploy/monitoring/{alerts.yml,grafana.json}
 install -m 644 packaging/needrestart.conf "$share/claudefs"
-install -D -m 644 -t "$common/lib/systemd/system" packaging/*.service
+install -D -m 644 -t "$common/lib/systemd/system" packaging/*.{service,timer}
 install -D -m 644 -t "$share/doc/claudefs/examples" packaging/*.toml
 packaging/manual.sh "$share/doc/claudefs"
 install -D -m 644 -t "$dev/lib/systemd/system" packaging/dev/*.service

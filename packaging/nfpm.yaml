@@ -14,7 +14,7 @@ description: |
   Contains the server, the FUSE client, the NFS and S3 gateways, the
   replication conduit, the administration commands and the benchmark tool.
 recommends: [fuse3]
-suggests: [claudefs-query, fio]
+suggests: [claudefs-query, fio, restic]
 contents:
   - {src: bin/*, dst: /usr/bin/}
   - {src: ../bin/cfs, dst: /usr/sbin/mount.fuse.cfs, type: symlink}

@@ -201,7 +201,7 @@ func (fs *FS) ListXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino) ([]stri
 	}
 	cred = fs.export.storedCred(cred)
 	names, err := fs.c.ListXattr(ctx, ino)
-	return slices.DeleteFunc(names, func(name string) bool { return !perm.XattrVisible(cred, name) }), err
+	return slices.DeleteFunc(names, func(name string) bool { return !perm.XattrVisible(cred, name) || name == cfs.XattrFileBackup }), err
 }
 
 // SetXattr sets an extended attribute. flags is 0, cfs.XattrCreate or cfs.XattrReplace.

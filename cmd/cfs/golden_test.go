@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/admincmd"
 	"github.com/claudefs/claudefs/cmd/cfs/internal/doctor"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/filebackup"
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 	"github.com/claudefs/claudefs/cmd/internal/clitest"
 	"github.com/claudefs/claudefs/cmd/internal/treecopy"
@@ -73,6 +74,11 @@ func TestGolden(t *testing.T) {
 			"cache drop, cache status, cache warm": cacheReport{},
 
 			"doctor": doctor.Report{},
+
+			"backup create":  filebackup.Created{},
+			"backup list":    object{"backups": []filebackup.Backup{}},
+			"backup restore": filebackup.Restored{},
+			"backup verify":  admincmd.VerifiedRepository{},
 
 			"admin scan": admincmd.ScanLine{},
 			"admin snapshot create, admin snapshot delete":               admin.Snapshot{},

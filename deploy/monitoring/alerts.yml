@@ -137,6 +137,13 @@ groups:
         annotations:
           summary: There is no metadata backup from the last two days.
           description: Run "cfs admin backup", or start a server with --backup-dir.
+      - alert: ClaudeFSFileBackupOld
+        expr: min by (job) (claudefs_file_backup_age_seconds) > 2 * 86400
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: There is no backup of file data from the last two days.
+          description: Run "cfs backup create", and check claudefs-backup.timer.
       - alert: ClaudeFSCertificateExpiring
         expr: claudefs_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         for: 15m

@@ -239,6 +239,18 @@ tests:
               description: Run "cfs admin backup", or start a server with --backup-dir.
   - interval: 1m
     input_series:
+      - {series: 'claudefs_file_backup_age_seconds{job="cfs"}', values: 86400x59 172801x90}
+    alert_rule_test:
+      - {alertname: ClaudeFSFileBackupOld, eval_time: 119m}
+      - alertname: ClaudeFSFileBackupOld
+        eval_time: 120m
+        exp_alerts:
+          - exp_labels: {job: cfs, severity: warning}
+            exp_annotations:
+              summary: There is no backup of file data from the last two days.
+              description: Run "cfs backup create", and check claudefs-backup.timer.
+  - interval: 1m
+    input_series:
       - {series: 'claudefs_certificate_expiry_timestamp_seconds{job="cfs",instance="a"}', values: 9000000x59 1000000x90}
     alert_rule_test:
       - {alertname: ClaudeFSCertificateExpiring, eval_time: 74m}

@@ -187,7 +187,7 @@ func TestPrometheusAndOTLP(t *testing.T) {
 	must(t, err)
 	victim := leader%3 + 1
 	must(t, c.Kill(victim))
-	for _, alert := range []string{"Degraded", "NodeDown", "DeviceDown", "RedundancyReduced", "TargetDown", "BackupOld"} {
+	for _, alert := range []string{"Degraded", "NodeDown", "DeviceDown", "RedundancyReduced", "TargetDown", "BackupOld", "FileBackupOld"} {
 		p.await(`ALERTS{alertname="ClaudeFS` + alert + `"}`)
 	}
 	_, err = c.Admin(t.Context(), "device", "remove", fmt.Sprint(victim, "/0"), "--force")

@@ -11,7 +11,7 @@ import (
 
 // waitsForBackups reports whether the status names backups as the reason for stalled work.
 func waitsForBackups(status *admin.Status) bool {
-	return strings.Contains(fmt.Sprint(status.Health.Problems, status.Health.Warnings), "backup")
+	return strings.Contains(fmt.Sprint(status.Health.Problems, status.Health.Warnings), "backups")
 }
 
 // A backup retains every stripe that a key rotation rewrites, and both copies do not fit.

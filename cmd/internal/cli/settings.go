@@ -32,7 +32,7 @@ const (
 var ownScopeOnly = []string{
 	"yes", "force", "release-reclaim", "after", "perf.fill.format", "dev.down.all",
 	"admin.fsck.wait", "admin.fsck.checkpoint", "admin.scrub.device", "server.token",
-	"accept-clock", "admin.replication.status.wait",
+	"accept-clock", "admin.replication.status.wait", "backup.restore.overwrite", "backup.restore.to",
 	"admin.replication.pair.token", "admin.replication.pair.read-only", "admin.replication.pair.replace",
 }
 

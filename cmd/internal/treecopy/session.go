@@ -150,6 +150,9 @@ func (s *session) details(ctx context.Context, n *inode) (d details, err error) 
 		return d, err
 	}
 	for _, name := range a.Names {
+		if name == cfs.XattrFileBackup {
+			continue
+		}
 		v, err := value(cfs.QueryGetXattr, name)
 		if err != nil {
 			return d, err

@@ -27,6 +27,11 @@ const (
 
 // AddStatus summarizes the backups in r.
 func AddStatus(r fsm.Reader, reply *wirepb.StatusReply) error {
+	last, err := lastFileBackup(r)
+	if err != nil {
+		return err
+	}
+	reply.FileBackup = &wirepb.FileBackup{CreatedNs: last.CreatedNS, Path: []byte(last.Path)}
 	list, err := fsm.Backups(r)
 	for _, b := range list {
 		reply.BackupHeldBytes += b.HeldBytes

@@ -58,17 +58,18 @@ mount -t tmpfs tmpfs "$repo"
 bash -c 'source /usr/share/bash-completion/completions/cfs && complete -p cfs'
 cfs __complete server j | grep '^join'
 if command -v systemd-analyze; then
-  [[ -z $(systemd-analyze verify --man=no claudefs-server.service claudefs-nfs.service claudefs-s3.service claudefs-conduit.service claudefs-mgmt.service claudefs-dev-watch.service claudefs-mount@mnt-cfs.service 2>&1 | sed -n /claudefs/p) ]]
+  [[ -z $(systemd-analyze verify --man=no claudefs-server.service claudefs-nfs.service claudefs-s3.service claudefs-conduit.service claudefs-mgmt.service claudefs-backup.service claudefs-backup.timer claudefs-dev-watch.service claudefs-mount@mnt-cfs.service 2>&1 | sed -n /claudefs/p) ]]
 fi
 # Every key in the packaged configuration files is valid.
 mkdir /var/tmp/etc
-for name in server mount nfs s3 conduit mgmt dev; do
+for name in server mount nfs s3 conduit mgmt backup dev; do
   sed -E 's/^#([a-z])/\1/; s/"@[^"]*"/"x"/' "/etc/claudefs/$name.toml" >"/var/tmp/etc/$name.toml"
 done
 { CFS_CONFIG_DIR=/var/tmp/etc cfs server --log-level x 2>&1 || true; } | grep -e --log-level
 { CFS_CONFIG_DIR=/var/tmp/etc cfs mount /mnt --transport x 2>&1 || true; } | grep -e --transport
 { CFS_CONFIG_DIR=/var/tmp/etc cfs nfs --log-level x 2>&1 || true; } | grep -e --log-level
 { CFS_CONFIG_DIR=/var/tmp/etc cfs mgmt --log-level x 2>&1 || true; } | grep -e --log-level
+{ CFS_CONFIG_DIR=/var/tmp/etc cfs backup list '' 2>&1 || true; } | grep 'repository is empty'
 { CFS_CONFIG_DIR=/var/tmp/etc cfs-s3 --log-level x 2>&1 || true; } | grep -e --log-level
 { CFS_CONFIG_DIR=/var/tmp/etc cfs-conduit --log-level x 2>&1 || true; } | grep -e --log-level
 { CFS_CONFIG_DIR=/var/tmp/etc cfs-dev up --provider x 2>&1 || true; } | grep 'unknown provider'

@@ -40,20 +40,26 @@ func New() *cobra.Command { return newCommand(admin.Config{}) }
 
 // newCommand returns "cfs admin" with the polling intervals of config, which tests shorten.
 func newCommand(config admin.Config) *cobra.Command {
-	f := &adminFlags{config: config, identity: clientcmd.Identity{Admin: true}}
 	cmd := &cobra.Command{Use: "admin", Short: "inspect and manage a cluster"}
-	pf := cmd.PersistentFlags()
-	pf.StringVar(&f.servers, "server", DefaultServer, "comma-separated addresses of any servers: HOST[:PORT] or unix:PATH; without it, a server on this machine or those of its enrolment come before the default")
-	f.server = pf.Lookup("server")
-	pf.DurationVar(&f.config.Timeout, "timeout", admin.DefaultTimeout, "timeout for each request")
-	pf.BoolVar(&f.json, "json", false, "print the result as JSON")
-	f.identity.Add(pf)
+	f := addAdminFlags(cmd, config)
 	cmd.AddCommand(f.statusCommands()...)
 	cmd.AddCommand(f.deviceCommand(), f.voterCommand(), f.nodeCommand(), f.jobCommand(), f.scrubCommand(), f.fsckCommand(), f.upgradeCommand(), f.redundancyCommand())
 	cmd.AddCommand(f.volumeCommand(), f.snapshotCommand(), f.scanCommand(), f.replicationCommand(), f.sharedWritesCommand())
 	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand(), f.backupCommand())
 	cmd.AddCommand(f.tokenCommand(), f.identityCommand(), f.revokeCommand(), f.enrolCommand(), f.s3KeyCommand(), f.keyCommand())
 	return cmd
+}
+
+// addAdminFlags declares the shared flags for cmd and its subcommands.
+func addAdminFlags(cmd *cobra.Command, config admin.Config) *adminFlags {
+	f := &adminFlags{config: config, identity: clientcmd.Identity{Admin: true}}
+	pf := cmd.PersistentFlags()
+	pf.StringVar(&f.servers, "server", DefaultServer, "comma-separated addresses of any servers: HOST[:PORT] or unix:PATH; without it, a server on this machine or those of its enrolment come before the default")
+	f.server = pf.Lookup("server")
+	pf.DurationVar(&f.config.Timeout, "timeout", admin.DefaultTimeout, "timeout for each request")
+	pf.BoolVar(&f.json, "json", false, "print the result as JSON")
+	f.identity.Add(pf)
+	return f
 }
 
 // openIdentity validates the shared flags. It returns the servers, and the identity for their
@@ -82,6 +88,7 @@ type adminRun struct {
 	*admin.Client
 	cli.Output
 	config admin.Config
+	store  *pki.Store // nil for plain text
 	ctx    context.Context
 	args   []string
 }
@@ -100,7 +107,7 @@ func (f *adminFlags) command(use, short string, nargs int, run func(*adminRun) e
 			return err
 		}
 		defer client.Close()
-		r := &adminRun{Client: client, config: config, ctx: c.Context(), args: args, Output: cli.NewOutput(c, f.json)}
+		r := &adminRun{Client: client, config: config, store: store, ctx: c.Context(), args: args, Output: cli.NewOutput(c, f.json)}
 		defer r.Progress.Clear()
 		return clientcmd.ExplainDial(run(r))
 	}}

@@ -77,6 +77,7 @@ func printStatus(w io.Writer, s *admin.Status) error {
 	t.Row("inodes", space.Inodes)
 	t.Row("sessions", s.Sessions)
 	t.Row("backup", backupSummary(s.Backups))
+	t.Row("file backup", fileBackupSummary(s.FileBackup))
 	if s.Replication != nil {
 		t.Row("replication", s.Replication)
 	}

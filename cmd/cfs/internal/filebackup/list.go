@@ -1,0 +1,112 @@
+package filebackup
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/cmd/cfs/internal/restic"
+	"github.com/claudefs/claudefs/internal/units"
+)
+
+// The tags of a backup. They are a stored format.
+const (
+	productTag     = "claudefs"
+	incompleteTag  = "incomplete"
+	identityPrefix = "identity="
+	pathPrefix     = "path="
+)
+
+// Backup describes a backup.
+type Backup struct {
+	ID       string    `json:"id"` // of restic's snapshot
+	Created  time.Time `json:"created"`
+	Cluster  string    `json:"cluster_id"`
+	Identity string    `json:"cluster_identity"`
+	Path     string    `json:"path"`
+	Complete bool      `json:"complete"` // false if some files could not be read
+
+	// The totals include the settings file.
+	Files          uint64 `json:"files"`
+	UnchangedFiles uint64 `json:"unchanged_files"` // not read, because the previous backup has them
+	Bytes          uint64 `json:"bytes"`
+	AddedBytes     uint64 `json:"added_bytes"` // to the repository
+}
+
+func (b Backup) sameSeries(other Backup) bool {
+	return b.Identity == other.Identity && b.Path == other.Path
+}
+
+// escaped is a path or a name that is percent-encoded as text. JSON cannot hold invalid UTF-8, and
+// a tag cannot hold a comma.
+type escaped string
+
+func (e escaped) encode() string { return strings.ReplaceAll(url.PathEscape(string(e)), "%2F", "/") }
+
+// MarshalText implements encoding.TextMarshaler.
+func (e escaped) MarshalText() ([]byte, error) { return []byte(e.encode()), nil }
+
+// UnmarshalText implements encoding.TextUnmarshaler.
+func (e *escaped) UnmarshalText(text []byte) error {
+	s, err := url.PathUnescape(string(text))
+	*e = escaped(s)
+	return err
+}
+
+func seriesTags(identity, dir string) []string {
+	return []string{productTag, identityPrefix + identity, pathPrefix + escaped(dir).encode()}
+}
+
+func newBackup(s restic.Snapshot) Backup {
+	b := Backup{
+		ID: s.ID, Created: s.Time.UTC().Truncate(time.Second), Cluster: s.Host, Complete: !slices.Contains(s.Tags, incompleteTag),
+		Files: s.Summary.Files, UnchangedFiles: s.Summary.Unchanged, Bytes: s.Summary.Bytes, AddedBytes: s.Summary.AddedBytes,
+	}
+	for _, tag := range s.Tags {
+		if text, ok := strings.CutPrefix(tag, identityPrefix); ok {
+			b.Identity = text
+		} else if text, ok := strings.CutPrefix(tag, pathPrefix); ok {
+			dir, _ := url.PathUnescape(text) // An invalid tag is shown as it is.
+			b.Path = cmp.Or(dir, text)
+		}
+	}
+	return b
+}
+
+// List returns the backups in a repository, oldest first. It omits those of other programs.
+func List(ctx context.Context, repo *restic.Repository) ([]Backup, error) {
+	found, err := repo.Snapshots(ctx, productTag)
+	list := make([]Backup, len(found))
+	for i, s := range found {
+		list[i] = newBackup(s)
+	}
+	return list, err
+}
+
+// find returns the backup whose ID starts with name, or the newest complete one for "latest". It
+// refuses to choose between series, because the newest backup may be that of a new, empty cluster.
+func find(list []Backup, name string) (Backup, error) {
+	var matches []Backup
+	for _, b := range slices.Backward(list) {
+		if name == "latest" && b.Complete && !slices.ContainsFunc(matches, b.sameSeries) || name != "" && strings.HasPrefix(b.ID, name) {
+			matches = append(matches, b)
+		}
+	}
+	switch len(matches) {
+	case 0:
+		return Backup{}, cfs.Errorf("", cfs.NotFound, `no backup matches %q: see "cfs backup list"`, name)
+	case 1:
+		return matches[0], nil
+	}
+	const maxShown = 4
+	var choices []string
+	for _, b := range matches[:min(len(matches), maxShown)] {
+		choices = append(choices, fmt.Sprintf("%.8s (%q of cluster identity %.8s, %s)", b.ID, b.Path, b.Identity, units.Format(b.Bytes)))
+	}
+	return Backup{}, cfs.Errorf("", cfs.Invalid, `%q is ambiguous: pass an ID from "cfs backup list", such as %s`, name, strings.Join(choices, " or "))
+}
