@@ -12,12 +12,15 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// Token describes an enrolment token, which one machine can exchange for a certificate.
+// Token describes an enrolment token, which machines exchange for certificates.
 type Token struct {
 	ID      string    `json:"id"`
 	Role    string    `json:"role"` // the name of a cfs.Role
 	Expires time.Time `json:"expires"`
 	Token   string    `json:"token,omitempty"` // the secret; only CreateToken returns it
+	Uses    uint32    `json:"uses"`            // enrolments that are left
+	Label   string    `json:"label,omitempty"`
+	Grant   string    `json:"grant,omitempty"`
 }
 
 // Identity describes an enrolled key.
@@ -28,6 +31,7 @@ type Identity struct {
 	Name     string     `json:"name"`           // chosen by the machine
 	Enrolled time.Time  `json:"enrolled"`
 	Revoked  bool       `json:"revoked"`
+	Grant    string     `json:"grant,omitempty"`
 }
 
 // wholeSeconds returns t in the form that results use.
@@ -35,10 +39,46 @@ func wholeSeconds(t time.Time) time.Time { return t.UTC().Truncate(time.Second) 
 
 // CreateToken creates a token for a certificate with the given role. It expires after ttl.
 func (c *Client) CreateToken(ctx context.Context, role cfs.Role, ttl time.Duration) (*Token, error) {
+	return CreateTokenWith(ctx, c, role, ttl, TokenOptions{})
+}
+
+// TokenOptions describe a token for a fleet of machines.
+type TokenOptions struct {
+	Uses  uint32 // the default is 1
+	Label string
+	Grant string // the name of the grant that confines its clients
+}
+
+// request returns the options as a request.
+func (o TokenOptions) request(ctx context.Context, c *Client) (*wirepb.Admin, error) {
+	req := &wirepb.Admin{Uses: o.Uses, Text: o.Label}
+	if o.Uses <= 1 && o.Label == "" && o.Grant == "" {
+		return req, nil
+	}
+	// An older leader would ignore the options, and create a token for the whole cluster.
+	if err := TenantsOf(c).checkLevel(ctx, "tokens with a grant, a label or several uses"); err != nil || o.Grant == "" {
+		return req, err
+	}
+	grants, _, err := TenantsOf(c).accessRules(ctx)
+	if i := slices.IndexFunc(grants, func(g cfs.Grant) bool { return g.Name == o.Grant }); i >= 0 {
+		req.Grant = &wirepb.Grant{Id: uint64(grants[i].ID)}
+	} else if err == nil {
+		err = cfs.Errorf("", cfs.NotFound, `there is no grant %q: see "cfs admin grant list"`, o.Grant)
+	}
+	return req, err
+}
+
+// CreateTokenWith is like c.CreateToken, with options.
+func CreateTokenWith(ctx context.Context, c *Client, role cfs.Role, ttl time.Duration, opt TokenOptions) (*Token, error) {
 	if ttl < time.Millisecond {
 		return nil, cfs.Errorf("", cfs.Usage, "invalid token lifetime %v: want at least 1ms", ttl)
 	}
-	reply, err := c.conn().Admin(ctx, wire.VerbTokenCreate, &wirepb.Admin{Role: uint32(role), TtlMs: uint64(ttl.Milliseconds())})
+	req, err := opt.request(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	req.Role, req.TtlMs = uint32(role), uint64(ttl.Milliseconds())
+	reply, err := c.conn().Admin(ctx, wire.VerbTokenCreate, req)
 	if err != nil {
 		return nil, err
 	}
@@ -46,7 +86,8 @@ func (c *Client) CreateToken(ctx context.Context, role cfs.Role, ttl time.Durati
 	if err != nil {
 		return nil, err
 	}
-	return &Token{ID: t.ID, Role: role.String(), Expires: wholeSeconds(time.Now().Add(ttl)), Token: reply.Token}, nil
+	return &Token{ID: t.ID, Role: role.String(), Expires: wholeSeconds(time.Now().Add(ttl)), Token: reply.Token,
+		Uses: max(opt.Uses, 1), Label: opt.Label, Grant: opt.Grant}, nil
 }
 
 // Tokens returns the unused tokens, without their secrets.
@@ -55,9 +96,14 @@ func (c *Client) Tokens(ctx context.Context) ([]Token, error) {
 	if err != nil {
 		return nil, err
 	}
+	grantName, err := TenantsOf(c).grantNames(ctx)
+	if err != nil {
+		return nil, err
+	}
 	tokens := []Token{}
 	for _, t := range a.Tokens {
-		tokens = append(tokens, Token{ID: t.ID, Role: t.Role.String(), Expires: wholeSeconds(time.Unix(0, t.ExpiresNS))})
+		tokens = append(tokens, Token{ID: t.ID, Role: t.Role.String(), Expires: wholeSeconds(time.Unix(0, t.ExpiresNS)),
+			Uses: t.ExtraUses + 1, Label: t.Label, Grant: grantName(t.Grant)})
 	}
 	return tokens, nil
 }
@@ -77,6 +123,10 @@ func (c *Client) Identities(ctx context.Context) ([]Identity, error) {
 	if err != nil {
 		return nil, err
 	}
+	grantName, err := TenantsOf(c).grantNames(ctx)
+	if err != nil {
+		return nil, err
+	}
 	identities := []Identity{}
 	for q := (&cfs.Query{Kind: cfs.QueryEnrolled}); ; {
 		a, err := c.conn().Query(ctx, q)
@@ -87,7 +137,7 @@ func (c *Client) Identities(ctx context.Context) ([]Identity, error) {
 			_, isRevoked := slices.BinarySearch(revoked, k.Key)
 			identities = append(identities, Identity{
 				Key: k.Key, Role: k.Role.String(), Node: k.Node, Name: k.Name,
-				Enrolled: wholeSeconds(time.Unix(0, k.AtNS)), Revoked: isRevoked,
+				Enrolled: wholeSeconds(time.Unix(0, k.AtNS)), Revoked: isRevoked, Grant: grantName(k.Grant),
 			})
 			q.Name = k.Key
 		}

@@ -174,6 +174,8 @@ type Map struct {
 	Encryption Encryption
 	Volumes    VolumeSummary
 	Access     AccessSummary
+	// Confinement is set in the map that a confined client receives.
+	Confinement *Confinement
 }
 
 // Statfs is the space of the file system, or of a volume with a quota. TotalBytes and FreeBytes

@@ -76,6 +76,7 @@ type Extent struct {
 	PG        PGID
 	StripeOff uint32
 	StripeLen uint32
+	Ticket    Ticket // only between a confined client and the servers; never stored
 }
 
 // End is the offset of the first byte after the extent.

@@ -56,22 +56,28 @@ type CA struct {
 	Off  bool
 }
 
-// Token lets one machine enrol once, before it expires. The cluster keeps the SHA-256 of
+// Token lets machines enrol before it expires. The cluster keeps the SHA-256 of
 // its secret alone.
 type Token struct {
 	ID        string
 	Hash      []byte
 	Role      Role
 	ExpiresNS int64
+
+	// These need LevelTenants.
+	ExtraUses uint32 // enrolments that are left after the next one
+	Label     string
+	Grant     GrantID // confines a client
 }
 
 // Enrolled is a key that a certificate was signed for, when its token was used.
 type Enrolled struct {
-	Key  string // its id
-	Role Role
-	Node NodeID // 0 but for servers
-	Name string // of the machine, as it called itself
-	AtNS int64
+	Key   string // its id
+	Role  Role
+	Node  NodeID // 0 but for servers
+	Name  string // of the machine, as it called itself
+	AtNS  int64
+	Grant GrantID
 }
 
 // KeyDigits is the length of a key's id: the first 16 bytes of the SHA-256 of the public key
@@ -99,6 +105,8 @@ type Principal struct {
 	Key       string
 	// Expires is the end of the certificate's validity in Unix seconds, or 0 if it is not enforced.
 	Expires int64
+	// Grant is set for a client that is confined.
+	Grant GrantID
 }
 
 // AccessSummary describes the access rules that only servers need, which are not in the map.

@@ -41,9 +41,12 @@ const (
 	LevelRanges
 	// LevelMaintenance adds the maintenance of a node, and any number of revoked keys.
 	LevelMaintenance
+	// LevelTenants adds grants, reusable tokens, rate limits, user and group quotas, and the volume of
+	// a stripe.
+	LevelTenants
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelMaintenance
+	MaxLevel = LevelTenants
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

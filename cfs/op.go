@@ -118,7 +118,7 @@ const (
 	// Creating a non-empty volume or removing one is also Busy while another is not VolumeReady.
 	OpSetVolume
 	// OpRemoveVolume returns a volume's tree to its parent {Ino}. It is NotEmpty if the volume has
-	// snapshots, and Invalid for the root.
+	// snapshots, Locked if a grant names it, and Invalid for the root.
 	OpRemoveVolume
 	// OpCreateSnapshot takes a snapshot of a directory {Ino, Name, NewName: its schedule or empty}. It
 	// is Busy unless the volume is VolumeReady, Conflict if the directory has an entry named
@@ -132,7 +132,8 @@ const (
 	OpSetSchedule
 	// OpRelocate points an extent row, and its copies in snapshots, at a copy of its stripe {Ino,
 	// Flags: the row's map, Expect: the row, Extents: the whole copy by stripe offset, Epochs}.
-	// Versions of the row that name another stripe are left alone.
+	// Versions of the row that name another stripe are left alone. With Exclusive, from LevelTenants on,
+	// Extents are a copy of the row alone, for {Attr.Volume}.
 	OpRelocate
 	// OpSetBackup starts a backup {Name, Exclusive: it is scheduled}, whose ID is Reply.Index, or
 	// raises the state of one {Index: its ID, Flags: a BackupState}. NoSpace is MaxBackups.
@@ -165,7 +166,14 @@ const (
 	// OpSetRangeHolder records that the session may hold range leases on a file {Ino, Hold}, or without Hold
 	// returns them. NoSpace is MaxRangedFiles.
 	OpSetRangeHolder
-
+	// OpSetGrant stores a grant {Value: its state record}. It is Conflict unless Grant.ChangedNS is that of the
+	// stored one, or 0 for a new one. Without a Value it removes a grant and its tokens {Index: its ID}.
+	OpSetGrant
+	// OpSetClientLimit sets the rate limit of a key {Name: its ID, Value: its state record}.
+	OpSetClientLimit
+	// OpSetOwnerQuota sets the quota of an owner in the volume whose root is {Ino, Flags: an OwnerKind, Index:
+	// the ID, Quota}. After the first one, OpReap counts the volume's files.
+	OpSetOwnerQuota
 	opKindEnd
 )
 
@@ -315,283 +323,4 @@ type Reply struct {
 	// Leased says that the session has read leases of the names and inodes that the command
 	// changed, under the lease epoch of its last heartbeat. It is not part of the state.
 	Leased bool
-}
-
-// QueryKind is the kind of a read of the namespace.
-type QueryKind uint8
-
-// The queries; each line says which fields of Query it reads.
-const (
-	// QueryLookup finds a name {Dir, Name}: Attr is the inode's, Dir the parent's.
-	QueryLookup QueryKind = iota + 1
-	// QueryGetAttr {Ino}.
-	QueryGetAttr
-	// QueryReadDir lists names after Name {Dir, Name: "" for the start, Limit, WithAttrs, ByCookie, RecallIdle, Names}.
-	QueryReadDir
-	// QueryReadlink {Ino}: Value is the target.
-	QueryReadlink
-	// QueryGetXattr {Ino, Name}: Value.
-	QueryGetXattr
-	// QueryListXattr {Ino}: Names.
-	QueryListXattr
-	// QueryExtents lists the extents that meet [Off, End), at most Limit {Ino, Off, End, Limit}.
-	QueryExtents
-	// QueryStatfs is the space of the file system. With {Ino} it is limited by the quotas of the inode's
-	// volume, and Room and Attr.Volume are set.
-	QueryStatfs
-	// QueryMap is the cluster's layout.
-	QueryMap
-	// QueryFeed lists freed stripes after position Off, at most Limit.
-	QueryFeed
-	// QueryStripes lists the stripe table of a group after a stripe {PG, Stripe: zero for the start, Limit}: Stripes.
-	QueryStripes
-	// QueryFates says what becomes of stripes that a device holds {Stripes: at most MaxFates}: Fates, one for each.
-	QueryFates
-	// QueryWindows goes through the extents of all files from {Ino, Off} on, and lists ranges that are worth
-	// writing anew: Windows, of files whose last change is before BeforeNS, and of others what cannot wait. More says that there are other files,
-	// to be asked for from Next on. Next.End is the log's index that the answer is of: with Index there is none where nothing
-	// has been committed since that.
-	QueryWindows
-	// QueryUsage is what each group holds: Usage.
-	QueryUsage
-	// QueryLock finds a lock in the way of one {Ino, Lock, Session}: Lock, of type LockNone if there is none.
-	QueryLock
-	// QueryJournal lists changes from {Index, Off: the number within it} on, at most Limit. It waits for one up to WaitMS:
-	// Changes, and Next.Off, the first index that is kept. Index 0 is that one; another below it is Stale. Without More
-	// these were all, up to the index before Next.End, from which to go on. NotFound: there is no consumer, so that no
-	// journal is kept.
-	QueryJournal
-	// QueryConsumers lists the consumers of the journal: Consumers.
-	QueryConsumers
-	// QuerySessions lists sessions after {Session, Limit}: Sessions.
-	QuerySessions
-	// QueryTokens lists the tokens that have not been used, without their hashes: Tokens.
-	QueryTokens
-	// QueryEnrolled lists the keys that were enrolled after {Name: key id, Limit}: Enrolled, in the order of their ids.
-	QueryEnrolled
-	// QueryVolumes lists volumes by ID from {Off, Limit}: Volumes. It is Busy while the state is being
-	// upgraded to LevelVolumes, like QueryScan.
-	QueryVolumes
-	// QuerySnapshots lists snapshots by directory and name after {Dir, Name, Limit}: Snapshots. With
-	// {Ino} it lists only those of that directory.
-	QuerySnapshots
-	// QuerySchedules is like QuerySnapshots: Schedules.
-	QuerySchedules
-	// QueryBackups lists all backups, oldest first: Backups.
-	QueryBackups
-	// QueryScan lists the inodes that have a name, by number: Inodes. It recalls no lease. {Ino, Dir,
-	// Name} is the position: zero at first, then Next.Ino, Dir.Ino and Value of the last answer while
-	// More is set. {Index} leaves out inodes whose Gen is not above it, and {Snapshot} reads the tree
-	// of the snapshot with that ID, under its live numbers. An answer may be empty though More is set.
-	QueryScan
-	// QueryRelocations lists extent rows whose stripes should be copied for OpRelocate: Rows. {Ino,
-	// Index: the map, Off} is the position: zero at first, then Next.Ino, Next.End and Next.Off while
-	// More is set.
-	QueryRelocations
-	// QueryInodes is like QueryScan of the live tree, but lists only {Inos}, which must ascend.
-	QueryInodes
-	// QueryLookupFold finds the entries of {Dir} that equal {Name} if case is ignored: Names, in order.
-	// More says that there are more than MaxFoldMatches. It needs read permission and grants no lease.
-	// It is Unsupported if the directory does not fit the leader's index.
-	QueryLookupFold
-	// QueryLeaseRange asks for a range lease {Session, Ino, Off, End, Stride, RecordLen} after OpSetRangeHolder. It covers
-	// the first RecordLen bytes of every Stride, or all bytes if Stride is 0. The answer has Attr, and in Next.End the offset up to
-	// which it was granted, or 0.
-	QueryLeaseRange
-	// QueryRevoked lists the revoked keys that Map.Revoked has no room for, after {Name, Limit}: Names.
-	QueryRevoked
-	queryKindEnd
-)
-
-// Valid reports that k is a query of this version.
-func (k QueryKind) Valid() bool { return k >= QueryLookup && k < queryKindEnd }
-
-// MaxFates bounds the stripes of one QueryFates.
-const MaxFates = 1024
-
-// MaxAhead bounds the inodes that are opened with another.
-const MaxAhead = 64
-
-// MaxQueryNames bounds Query.Names.
-const MaxQueryNames = 1024
-
-// MaxQueryInodes bounds Query.Inos.
-const MaxQueryInodes = 1024
-
-// MaxFoldMatches bounds the names that one QueryLookupFold returns.
-const MaxFoldMatches = 64
-
-// Query is one linearizable read; it is flat as Op is.
-type Query struct {
-	Kind      QueryKind
-	Ino       Ino
-	Dir       Ino
-	Name      string
-	Off       uint64
-	End       uint64
-	Limit     uint32
-	WithAttrs bool
-
-	PG       PGID
-	Stripe   StripeID
-	Stripes  []StripeRef
-	BeforeNS int64
-
-	// Session asks for read leases of what the answer says, under the lease epoch Epoch; 0 for none.
-	Session SessionID
-	Epoch   uint64
-	Open    bool // QueryExtents: the session has the inode open from now on
-	Write   bool // with Open: and may write to it
-	// Ahead, of QueryExtents, are inodes that the session may read next, at most MaxAhead.
-	Ahead []Ino
-	// OpenListed, of QueryReadDir with a session, is how many of the regular files listed the session may read next, from the first on; no more than MaxAhead count.
-	// In QueryLookup, any value above 0 opens the file that is found.
-	OpenListed uint32
-	Lock       Lock
-	Index      uint64
-	WaitMS     uint32
-	Cred       Cred // with Enforce the namespace checks that it may ask
-
-	// ByCookie makes QueryReadDir list in the order of cookie and then name, after (Off, Name). A
-	// server that cannot lists in name order after Name, and leaves Answer.ByCookie unset.
-	ByCookie bool
-	// RecallIdle makes QueryReadDir recall other sessions' exclusive leases on the listed inodes
-	// that they do not have open. An inode under such a lease is listed without attributes.
-	RecallIdle bool
-	// ExportRoot, if set, extends QueryLookup and QueryReadDir to a directory's past in the snapshots
-	// of its ancestors. A lookup is Access unless Cred may search the path in the snapshot, and that
-	// path lies within this directory. The answer is not leased.
-	ExportRoot Ino
-	// Names restricts QueryReadDir to those of these entries that exist, in this order. An older
-	// server ignores it.
-	Names []string
-
-	Snapshot uint64
-	Inos     []Ino
-
-	Stride, RecordLen uint64
-	// Since, of QueryWindows, is the log index at which the last complete pass began. The leader may skip the files
-	// that have had no reason to move since then.
-	Since uint64
-}
-
-// Next is the inodes that the session may read next: Ahead, or the first OpenListed regular files of the answer.
-func (q *Query) Next(a *Answer) []Ino {
-	if q.Kind == QueryLookup && q.OpenListed > 0 && a.Attr.IsRegular() {
-		return []Ino{a.Attr.Ino}
-	}
-	if q.Kind != QueryReadDir {
-		return q.Ahead
-	}
-	var files []Ino
-	for i := range a.Entries {
-		if len(files) == int(min(q.OpenListed, MaxAhead)) {
-			break
-		}
-		if a.Entries[i].Mode&ModeType == ModeRegular {
-			files = append(files, a.Entries[i].Ino)
-		}
-	}
-	return files
-}
-
-// StripeRef names a stripe and the group that it is in.
-type StripeRef struct {
-	PG     PGID
-	Stripe StripeID
-}
-
-// StripeInfo is a row of the stripe table.
-type StripeInfo struct {
-	StripeRef
-	Len  uint32 // data bytes
-	Refs uint32 // extents that name it; 0 while its session's floor is not above it
-	Live uint64 // bytes that extents name
-}
-
-// Fate is what becomes of a stripe.
-type Fate uint8
-
-// The fates. Only FateDead is final: a stripe below its session's floor that no
-// extent names can never be committed again.
-const (
-	FateLive    Fate = iota + 1 // committed
-	FatePending                 // not committed, and may still be
-	FateDead
-)
-
-// Window is a range [Off, End) of a file.
-type Window struct {
-	Ino      Ino
-	Off, End uint64
-}
-
-// GroupUsage is what a group holds: committed stripes, and the bytes of all their shards.
-type GroupUsage struct {
-	PG       PGID
-	Stripes  uint64
-	RawBytes uint64
-}
-
-// Freed is an entry of the delete feed: a stripe that nothing references any more.
-type Freed struct {
-	Pos    uint64
-	PG     PGID
-	Stripe StripeID
-}
-
-// Opened is an inode with all its extents.
-type Opened struct {
-	Attr    Attr
-	Extents []Extent
-}
-
-// Answer is the result of a Query. More says that a listing goes on: ask again
-// after the last entry.
-type Answer struct {
-	Kind    Kind
-	Attr    Attr
-	Dir     Attr
-	Value   []byte
-	Names   []string
-	Entries []Dirent
-	Extents []Extent
-	Statfs  Statfs
-	Map     *Map
-	Freed   []Freed
-	More    bool
-
-	Stripes []StripeInfo
-	Fates   []Fate
-	Windows []Window
-	Next    Window // Ino and Off
-	Usage   []GroupUsage
-
-	// Leased says that the session has the read leases that it asked for: what the answer says
-	// stays so until it is told otherwise, or its leases lapse.
-	Leased bool
-	// Shared, of QueryExtents with Open, says that other sessions have the inode open too, and one of them all may write. Where it
-	// is not so the session is told before it becomes so.
-	Shared bool
-	// Ahead are some of Query.Ahead, or of the files that Query.OpenListed counts, which the session has open from now on, and leases of.
-	Ahead     []Opened
-	Lock      Lock
-	Changes   []Change
-	Consumers []Consumer
-	Sessions  []SessionInfo
-	Tokens    []Token
-	Enrolled  []Enrolled
-
-	// ByCookie is set if Entries are in the order that Query.ByCookie asks for.
-	ByCookie bool
-	// NoXattrs is set by a lookup with Query.OpenListed if the inode has no extended attributes.
-	NoXattrs bool
-
-	Room      Room
-	Volumes   []Volume
-	Snapshots []Snapshot
-	Schedules []Schedule
-	Backups   []Backup
-	Inodes    []ScannedInode
-	Rows      []ExtentRow
 }

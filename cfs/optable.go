@@ -107,6 +107,10 @@ var opRules = [opKindEnd]opRule{
 	OpSuspendSession: {"suspend_session", ByLeader, LevelSuspension, RecallsNothing},
 
 	OpSetRangeHolder: {"set_range_holder", BySession, LevelRanges, RecallsNothing},
+
+	OpSetGrant:       {"set_grant", ByLeader, LevelTenants, RecallsNothing},
+	OpSetClientLimit: {"set_client_limit", ByLeader, LevelTenants, RecallsNothing},
+	OpSetOwnerQuota:  {"set_owner_quota", ByLeader, LevelTenants, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

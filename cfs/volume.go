@@ -56,6 +56,8 @@ type VolumeSummary struct {
 	Version uint64
 	// Quotas is set if any volume has a quota.
 	Quotas bool
+	// OwnerQuotas is set if any volume has user or group quotas. It implies Quotas.
+	OwnerQuotas bool
 }
 
 // NoLimit is the room in a volume without a quota.

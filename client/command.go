@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -14,6 +15,9 @@ import (
 
 // do executes operations as one command, exactly once. A refusal is returned as an error.
 func (c *Client) do(ctx context.Context, cred cfs.Cred, ops ...cfs.Op) ([]cfs.Result, error) {
+	if err := c.pace(ctx, 0); err != nil {
+		return nil, err
+	}
 	exemptCreates(ctx, ops)
 	for {
 		s := c.sessions.Current()
@@ -45,9 +49,10 @@ type command struct {
 // beginCommand orders a command after the queued operations that it depends on, and tells the cache
 // about it. If it succeeds, the caller must call finishCommand.
 func (c *Client) beginCommand(ctx context.Context, s *session.Session, cred cfs.Cred, ops []cfs.Op) (*command, error) {
-	if err := c.checkFence(ctx, s, ops); err != nil {
+	if err := cmp.Or(c.standIns.Load().Check(ops), c.checkFence(ctx, s, ops)); err != nil {
 		return nil, err
 	}
+	c.sessions.Ops.Charge(1)
 	leave, err := c.writeBehind.bypass(ctx, ops)
 	if err != nil {
 		return nil, err
@@ -164,6 +169,12 @@ func (c *Client) askLeased(ctx context.Context, q *cfs.Query) (*cfs.Answer, meta
 func (c *Client) ask(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	if err := c.queue.awaitQuery(ctx, q); err != nil {
 		return nil, err
+	}
+	if err := c.pace(ctx, 1); err != nil {
+		return nil, err
+	}
+	if t := c.standIns.Load(); t != nil {
+		return t.Query(ctx, q, c.conn.Query)
 	}
 	return c.conn.Query(ctx, q)
 }

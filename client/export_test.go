@@ -86,7 +86,7 @@ func EvictExtents(f *File)                         { f.n.dropExtents() }
 func ChargeQuota(ctx context.Context, c *Client, i cfs.Ino) error {
 	n := c.open(i)
 	defer c.release(n)
-	return n.admit(ctx, cfs.Room{Bytes: 1}, nil)
+	return n.admit(ctx, owners{}, cfs.Room{Bytes: 1}, nil)
 }
 
 // Write-back.

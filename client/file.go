@@ -60,6 +60,9 @@ func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) 
 	if err == nil && !f.n.reopen() {
 		err = f.n.opened(ctx, next)
 	}
+	if err == nil && f.writes() && refusesChanges(f.n) && !isDeferred(ctx) {
+		err = cfs.E("open", cfs.ReadOnly, nil)
+	}
 	if err != nil {
 		f.end()
 		return nil, err
@@ -120,7 +123,10 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 		f.n.salvageRefused(from, p, off, err)
 		return 0, err
 	}
-	if f.n.ino.IsSnapshot() || f.c.readOnly() && !from.Deferred {
+	if err := f.c.paceWrite(ctx, len(p), from); err != nil {
+		return 0, err
+	}
+	if f.n.ino.IsSnapshot() || refusesChanges(f.n) && !from.Deferred {
 		return 0, cfs.E("write", cfs.ReadOnly, nil)
 	}
 	if f.c.hasQuotas() {

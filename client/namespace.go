@@ -119,7 +119,7 @@ func (c *Client) SetAttr(ctx context.Context, cred cfs.Cred, i cfs.Ino, mask cfs
 	if n == nil {
 		return c.change(ctx, cred, op)
 	}
-	if !cred.Enforce && !c.readOnly() {
+	if !cred.Enforce && !refusesChanges(n) {
 		if out, ok := n.deferAttrs(mask, &a, 0); ok {
 			return out, nil
 		}
@@ -193,7 +193,7 @@ func (c *Client) commitCreate(ctx context.Context, cred cfs.Cred, op cfs.Op) (cf
 	if err == nil {
 		c.exclusive.adopt(s, &a, op.Dir, g, op.Exclusive)
 		if c.hasQuotas() {
-			c.budgets.spend(a.Volume, cfs.Room{Inodes: 1})
+			c.budgets.spend(account{a.Volume, c.ownersIn(&a)}, cfs.Room{Inodes: 1})
 		}
 	}
 	return a, err

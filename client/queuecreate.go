@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -34,10 +35,10 @@ func (wb *writeBehind) create(ctx context.Context, cred cfs.Cred, op cfs.Op) (a 
 	if d == nil || !d.holdsLease() || !wb.lacksDefaultACL(ctx, d) {
 		return a, false, nil
 	}
-	if wb.hasQuotas() && d.admit(ctx, cfs.Room{Inodes: 1}, nil) != nil {
+	if wb.hasQuotas() && d.admit(ctx, ownersOf(d, &op), cfs.Room{Inodes: 1}, nil) != nil {
 		return a, false, nil // The leader decides.
 	}
-	if err := wb.queue.awaitCondition(ctx, wb.queue.mayCreateLocked); err != nil {
+	if err := cmp.Or(wb.pace(ctx, 1), wb.queue.awaitCondition(ctx, wb.queue.mayCreateLocked)); err != nil {
 		return a, false, err
 	}
 	wb.mu.Lock()

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -18,7 +19,7 @@ func (wb *writeBehind) remove(ctx context.Context, cred cfs.Cred, kind cfs.OpKin
 	if !known || i == 0 || d == nil || !d.holdsLease() {
 		return false, nil
 	}
-	if err := wb.queue.awaitRoom(ctx); err != nil {
+	if err := cmp.Or(wb.pace(ctx, 1), wb.queue.awaitRoom(ctx)); err != nil {
 		return false, err
 	}
 	wb.mu.Lock()

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -25,7 +26,7 @@ func (wb *writeBehind) rename(ctx context.Context, cred cfs.Cred, op cfs.Op) (ok
 	if !inOneVolume(ctx, from, to) {
 		return false, nil
 	}
-	if err := wb.queue.awaitRoom(ctx); err != nil {
+	if err := cmp.Or(wb.pace(ctx, 1), wb.queue.awaitRoom(ctx)); err != nil {
 		return false, err
 	}
 	op.AtNS = a.CtimeNS

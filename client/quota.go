@@ -18,10 +18,37 @@ const (
 	budgetTTL = time.Second
 )
 
-// budgets has a budget for each volume that this client has written to. The zero value is empty.
+// account is what a change is charged to. The owners are 0 unless the cluster has quotas for them.
+type account struct {
+	volume cfs.VolumeID
+	owners
+}
+
+type owners struct{ uid, gid uint32 }
+
+// ownersIn returns the owners of an inode for its account.
+func (c *core) ownersIn(a *cfs.Attr) owners {
+	if !c.maps.Current().Volumes.OwnerQuotas {
+		return owners{}
+	}
+	return owners{a.UID, a.GID}
+}
+
+// ownersOf returns the owners of n or, if create is not nil, of the inode that this creates in n.
+func ownersOf(n *inode, create *cfs.Op) owners {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	a := n.overlayLocked()
+	if create != nil {
+		a = createdAttr(create, &a, 0)
+	}
+	return n.c.ownersIn(&a)
+}
+
+// budgets has a budget for each account that this client has written to. The zero value is empty.
 type budgets struct {
 	mu sync.Mutex // no other lock is taken under it
-	of map[cfs.VolumeID]*budget
+	of map[account]*budget
 }
 
 // budget is guarded by budgets.mu.
@@ -32,11 +59,11 @@ type budget struct {
 	expires    time.Time
 }
 
-func (q *budgets) getLocked(v cfs.VolumeID) *budget {
+func (q *budgets) getLocked(v account) *budget {
 	b := q.of[v]
 	if b == nil {
 		if q.of == nil || len(q.of) >= cfs.MaxVolumes {
-			q.of = map[cfs.VolumeID]*budget{}
+			q.of = map[account]*budget{}
 		}
 		b = &budget{refilling: ctxsync.NewMutex()}
 		q.of[v] = b
@@ -46,7 +73,7 @@ func (q *budgets) getLocked(v cfs.VolumeID) *budget {
 
 // take charges need to a volume's budget. If that is too small or too old, it returns the budget to
 // refill.
-func (q *budgets) take(v cfs.VolumeID, need cfs.Room, mapVersion uint64) (short *budget) {
+func (q *budgets) take(v account, need cfs.Room, mapVersion uint64) (short *budget) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	b := q.getLocked(v)
@@ -59,7 +86,7 @@ func (q *budgets) take(v cfs.VolumeID, need cfs.Room, mapVersion uint64) (short 
 }
 
 // spend charges a change that was not, or could not be, refused.
-func (q *budgets) spend(v cfs.VolumeID, used cfs.Room) {
+func (q *budgets) spend(v account, used cfs.Room) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	q.spendLocked(q.of[v], used)
@@ -87,7 +114,7 @@ func subtract(r, used cfs.Room) cfs.Room {
 }
 
 // fill gives a volume's budget a part of room, and charges need, which must fit.
-func (q *budgets) fill(v cfs.VolumeID, room, need cfs.Room, mapVersion uint64) {
+func (q *budgets) fill(v account, room, need cfs.Room, mapVersion uint64) {
 	if room.Bytes != cfs.NoLimit {
 		room.Bytes = min(room.Bytes, need.Bytes+maxBudgetBytes)
 	}
@@ -104,15 +131,15 @@ func (q *budgets) fill(v cfs.VolumeID, room, need cfs.Room, mapVersion uint64) {
 // hasQuotas reports whether any volume has a quota.
 func (c *core) hasQuotas() bool { return c.maps.Current().Volumes.Quotas }
 
-// admit returns cfs.QuotaExceeded unless the volume of n has room for need. growth, if not nil,
-// returns the exact bytes for a need that is only an upper bound.
-func (n *inode) admit(ctx context.Context, need cfs.Room, growth func() (uint64, error)) error {
+// admit returns cfs.QuotaExceeded unless the volume of n has room for need, for its owners. growth,
+// if not nil, returns the exact bytes for a need that is only an upper bound.
+func (n *inode) admit(ctx context.Context, of owners, need cfs.Room, growth func() (uint64, error)) error {
 	c := n.c
 	v, err := n.volume(ctx)
 	if err != nil {
 		return err
 	}
-	b := c.budgets.take(v, need, c.maps.Current().Version)
+	b := c.budgets.take(account{v, of}, need, c.maps.Current().Version)
 	if b == nil {
 		return nil
 	}
@@ -120,15 +147,15 @@ func (n *inode) admit(ctx context.Context, need cfs.Room, growth func() (uint64,
 		return err
 	}
 	defer b.refilling.Unlock()
-	if c.budgets.take(v, need, c.maps.Current().Version) == nil {
+	if c.budgets.take(account{v, of}, need, c.maps.Current().Version) == nil {
 		return nil
 	}
-	return n.refill(ctx, need, growth)
+	return n.refill(ctx, of, need, growth)
 }
 
 // refill is the slow path of admit. It commits this client's dirty data only if the answer depends
 // on it.
-func (n *inode) refill(ctx context.Context, need cfs.Room, growth func() (uint64, error)) error {
+func (n *inode) refill(ctx context.Context, of owners, need cfs.Room, growth func() (uint64, error)) error {
 	c := n.c
 	for committed := false; ; {
 		var dirty cfs.Room
@@ -137,7 +164,7 @@ func (n *inode) refill(ctx context.Context, need cfs.Room, growth func() (uint64
 		}
 		c.holds.wait(ctx)
 		m := c.maps.Current()
-		a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryStatfs, Ino: n.ino})
+		a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryStatfs, Ino: n.ino, WithAttrs: true, Cred: cfs.Cred{UID: of.uid, GID: of.gid}})
 		if err != nil {
 			return err
 		}
@@ -146,7 +173,7 @@ func (n *inode) refill(ctx context.Context, need cfs.Room, growth func() (uint64
 			return nil
 		case room.Bytes >= need.Bytes && room.Inodes >= need.Inodes:
 			n.noteVolume(volumeSeen{a.Attr.Volume, max(m.Volumes.Version, a.Attr.Gen)})
-			c.budgets.fill(a.Attr.Volume, room, need, m.Version)
+			c.budgets.fill(account{a.Attr.Volume, of}, room, need, m.Version)
 			return nil
 		case growth != nil:
 			need.Bytes, err = growth()
@@ -205,9 +232,9 @@ func (f *File) admitWrite(ctx context.Context, off, size uint64, from Origin) er
 		f.n.spend(need)
 		return nil
 	case f.appends():
-		return f.n.admit(ctx, need, nil)
+		return f.n.admit(ctx, ownersOf(f.n, nil), need, nil)
 	}
-	return f.n.admit(ctx, need, func() (uint64, error) { return f.n.unallocated(ctx, off, off+size) })
+	return f.n.admit(ctx, ownersOf(f.n, nil), need, func() (uint64, error) { return f.n.unallocated(ctx, off, off+size) })
 }
 
 // spend is budgets.spend for the volume that the inode was last seen in.
@@ -216,7 +243,7 @@ func (n *inode) spend(used cfs.Room) {
 		n.mu.Lock()
 		v, _ := n.volumeLocked(0)
 		n.mu.Unlock()
-		n.c.budgets.spend(v, used)
+		n.c.budgets.spend(account{v, ownersOf(n, nil)}, used)
 	}
 }
 
@@ -295,11 +322,11 @@ func inOneVolume(ctx context.Context, a, b *inode) bool {
 	return errA == nil && errB == nil && va == vb
 }
 
-// HasQuota reports whether a byte quota may apply to an inode. A front end must then not accept
-// data without passing it to Write.
+// HasQuota reports whether a byte quota or a rate limit on bytes may apply to an inode. A front end
+// must then not accept data without passing it to Write.
 func (c *Client) HasQuota(ctx context.Context, i cfs.Ino) bool {
-	if !c.hasQuotas() {
-		return false
+	if limited := c.sessions.Bytes.Limited(); limited || !c.hasQuotas() {
+		return limited
 	}
 	n := c.inodes.find(i)
 	if n == nil {
@@ -311,14 +338,15 @@ func (c *Client) HasQuota(ctx context.Context, i cfs.Ino) bool {
 
 // budgetBytes returns the bytes in the current budget of the inode's volume.
 func (n *inode) budgetBytes(ctx context.Context) (uint64, error) {
-	if err := n.admit(ctx, cfs.Room{}, nil); err != nil {
+	of := ownersOf(n, nil)
+	if err := n.admit(ctx, of, cfs.Room{}, nil); err != nil {
 		return 0, err
 	}
 	v, err := n.volume(ctx)
 	q := &n.c.budgets
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.getLocked(v).left.Bytes, err
+	return q.getLocked(account{v, of}).left.Bytes, err
 }
 
 // commitIfShort prepares for a change of up to size bytes that the leader checks against the
@@ -341,4 +369,33 @@ func (c *Client) StatfsAt(ctx context.Context, i cfs.Ino) (cfs.Statfs, error) {
 		return cfs.Statfs{}, err
 	}
 	return a.Statfs, nil
+}
+
+// OwnerUsage is the usage of a volume, and of a user or a group in it.
+type OwnerUsage struct {
+	Volume cfs.Volume // without its path
+	// Owner has the limits that apply, including defaults. Its usage is zero unless Counted is set.
+	Owner   cfs.OwnerQuota
+	Counted bool
+}
+
+// UsageOf returns the usage and the quota of an owner in the volume of an inode.
+func UsageOf(ctx context.Context, c *Client, i cfs.Ino, kind cfs.OwnerKind, id uint32) (u OwnerUsage, err error) {
+	if level := c.maps.Current().Level; level < cfs.LevelTenants {
+		return u, cfs.Errorf("", cfs.Unsupported, "user quotas need feature level %d, but the cluster is at level %d", cfs.LevelTenants, level)
+	}
+	// The last query finds any row.
+	rows := []cfs.OwnerQuota{{Kind: kind, ID: id}, {Kind: kind, ID: cfs.DefaultOwner}, {}}
+	for n, row := range rows {
+		a, err := c.ask(ctx, &cfs.Query{Kind: cfs.QueryOwnerQuotas, Ino: i.Live(), Off: row.Position(), Limit: 1})
+		if err != nil || len(a.Volumes) == 0 {
+			return u, err
+		}
+		if u.Volume, u.Counted = a.Volumes[0], len(a.OwnerQuotas) > 0; u.Counted && a.OwnerQuotas[0].Position() == row.Position() {
+			rows[n] = a.OwnerQuotas[0]
+		}
+	}
+	u.Owner = rows[0]
+	u.Owner.Quota = u.Owner.Effective(rows[1].Quota)
+	return u, nil
 }

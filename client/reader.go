@@ -14,6 +14,9 @@ const maxRefetch = 2
 // Read reads into p from off. It returns fewer bytes only at the end of the file. Sequential reads
 // start read-ahead.
 func (f *File) Read(ctx context.Context, p []byte, off uint64) (int, error) {
+	if err := f.c.sessions.Bytes.Wait(ctx, 0); err != nil {
+		return 0, err
+	}
 	size := uint64(len(p))
 	others := f.reading.Add(size) - size
 	defer f.reading.Add(-size)
@@ -24,6 +27,7 @@ func (f *File) Read(ctx context.Context, p []byte, off uint64) (int, error) {
 	}
 	k, err := f.n.read(ctx, p, off)
 	if err == nil {
+		f.c.sessions.Bytes.Charge(float64(k))
 		f.accessed()
 	}
 	return k, err

@@ -193,6 +193,9 @@ func (n *inode) salvageRefused(from Origin, data []byte, off uint64, err error) 
 
 // firstLink returns one name of an inode, if the leader tells it.
 func (c *Client) firstLink(ctx context.Context, i cfs.Ino) (cfs.Link, bool) {
+	if l, ok := c.standIns.Load().Link(i); ok {
+		return l, true
+	}
 	if c.maps.Current().Level < cfs.LevelSuspension { // An older server denies the query.
 		return cfs.Link{}, false
 	}

@@ -48,8 +48,8 @@ func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
 	for err == nil && c.maps.Current().Version < mapVersion {
 		err = c.maps.Refresh(c.ctx)
 	}
-	if err == nil && buffered && !c.maps.Current().Settings.BufferSharedWrites {
-		err = session.RetryWhileFull(commit) // Shared writes were buffered until the map arrived.
+	if m := c.maps.Current(); err == nil && (m.Confinement != nil || buffered && !m.Settings.BufferSharedWrites) {
+		err = session.RetryWhileFull(commit) // The old map allowed more to be buffered.
 	}
 	if err != nil {
 		c.log.Debug("failed to commit for a snapshot or backup; the leader will ask again", "err", err)

@@ -1,6 +1,7 @@
 package client
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -49,7 +50,7 @@ func (m *queuedState) apply(a *cfs.Attr) {
 // mayQueueLocked reports whether session s may change the inode in memory.
 func (n *inode) mayQueueLocked(s *session.Session, st *session.LeaseState) bool {
 	return n.lease == leaseHeld && n.leaseSession == s && !n.gone && st.Session == s.ID && n.c.sessions.Current() == s && n.c.leases.Now() < st.ExclusiveUntil &&
-		!n.c.cache.OutcomeUnknown(n.ino) && !n.c.sessions.MetadataFull.Load()
+		!n.c.cache.OutcomeUnknown(n.ino) && !n.c.sessions.MetadataFull.Load() && !grantRefusesLocked(n)
 }
 
 // entryChangedLocked records a queued change to a directory's entries.
@@ -121,7 +122,7 @@ func (wb *writeBehind) setAttr(ctx context.Context, cred cfs.Cred, d *inode, mas
 	if !wb.cfg.WriteBehind || cred.Enforce || mask&^queueableAttrs != 0 || !d.isDirectory() || !d.holdsLease() {
 		return out, false, nil
 	}
-	if err := wb.queue.awaitRoom(ctx); err != nil {
+	if err := cmp.Or(wb.pace(ctx, 1), wb.queue.awaitRoom(ctx)); err != nil {
 		return out, false, err
 	}
 	wb.mu.Lock()

@@ -11,6 +11,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/testkit"
@@ -68,9 +69,14 @@ func (c *tlsCluster) enrol(role cfs.Role) *pki.Store {
 	if err := c.root(c.leader()).call(wire.OpAdmin, req, &reply); err != nil {
 		c.t.Fatal(err)
 	}
+	return c.enrolWith(reply.Token)
+}
+
+func (c *tlsCluster) enrolWith(token string) *pki.Store {
+	c.t.Helper()
 	store, err := pki.OpenStore(c.t.TempDir())
 	if err == nil {
-		err = client.Enrol(c.t.Context(), client.Enrolment{Network: testNetwork, Store: store, Servers: c.addrs, Token: reply.Token, Name: "test"})
+		err = client.Enrol(c.t.Context(), client.Enrolment{Network: testNetwork, Store: store, Servers: c.addrs, Token: token, Name: "test"})
 	}
 	if err != nil {
 		c.t.Fatal(err)
@@ -131,173 +137,184 @@ func (p peer) openSession(op cfs.Op) cfs.SessionID {
 }
 
 // accessTable has a row for every request, and a column for every role. A letter means that the
-// role may send the request: No certificate, Monitor, Client, Gateway, Administrator, Server.
+// role may send the request: No certificate, Monitor, Client, Gateway, Administrator, Server, and
+// a client whose grant Writes or only Reads.
 const accessTable = `
-	wire hello              NMCGAS
-	wire ping               NMCGAS
-	wire enrol              NMCGAS
-	wire status             -MCGAS
-	wire query              -MCGAS
-	wire keys               -MCGAS
-	wire inspect            -M--AS
-	wire top                -M--AS
-	wire replication        -M--AS
-	wire fetch_state        -----S
-	wire restripe           -----S
-	wire put_shard          --CGAS
-	wire get_shard          --CGAS
-	wire delete_shards      --CGAS
-	wire report_shard       --CGAS
-	wire command            --CGAS
-	wire heartbeat          --CGAS
-	wire watch              --CGAS
-	wire wait_lock          --CGAS
-	wire slow               --CGAS
-	wire gateways           ---GAS
-	wire access_keys        ----AS
-	wire backup             ----AS
-	wire volumes            ----AS
-	wire list_shards        ----AS
-	wire admin              ----AS
-	wire check_state        ----AS
-	wire trace              ----AS
-	wire raft               -----S
-	wire snapshot           -----S
+	wire hello              NMCGASWR
+	wire ping               NMCGASWR
+	wire enrol              NMCGASWR
+	wire status             -MCGAS--
+	wire query              -MCGASWR
+	wire keys               -MCGASWR
+	wire inspect            -M--AS--
+	wire top                -M--AS--
+	wire replication        -M--AS--
+	wire fetch_state        -----S--
+	wire restripe           -----S--
+	wire put_shard          --CGASWR
+	wire get_shard          --CGASWR
+	wire delete_shards      --CGASWR
+	wire report_shard       --CGASWR
+	wire command            --CGASWR
+	wire heartbeat          --CGASWR
+	wire watch              --CGASWR
+	wire wait_lock          --CGASWR
+	wire slow               --CGASWR
+	wire gateways           ---GAS--
+	wire access_keys        ----AS--
+	wire backup             ----AS--
+	wire volumes            ----AS--
+	wire list_shards        ----AS--
+	wire admin              ----AS--
+	wire check_state        ----AS--
+	wire trace              ----AS--
+	wire raft               -----S--
+	wire snapshot           -----S--
 
-	heartbeat node          -----S
-	heartbeat replica       -----S
+	heartbeat node          -----S--
+	heartbeat replica       -----S--
 
-	keys GROUPS             --CGAS
-	keys ROTATE             ----AS
+	keys GROUPS             --CGASWR
+	keys ACCESS             -----S--
+	keys ROTATE             ----AS--
 
-	replication WAIT        ----AS
-	replication CONFLICTS   ----AS
-	replication TRACE       ----AS
-	replication PAIR        ----AS
-	replication UNPAIR      ----AS
-	replication PAUSE       ----AS
-	replication RESUME      ----AS
-	replication PROMOTE     ----AS
-	replication RESOLVE     ----AS
-	replication DEMOTE      ----AS
-	replication SET         ----AS
+	replication WAIT        ----AS--
+	replication CONFLICTS   ----AS--
+	replication TRACE       ----AS--
+	replication PAIR        ----AS--
+	replication UNPAIR      ----AS--
+	replication PAUSE       ----AS--
+	replication RESUME      ----AS--
+	replication PROMOTE     ----AS--
+	replication RESOLVE     ----AS--
+	replication DEMOTE      ----AS--
+	replication SET         ----AS--
 
-	access_keys GET         ---GA-
-	access_keys ADD         ----AS
-	access_keys REMOVE      ----AS
+	access_keys GET         ---GA---
+	access_keys ADD         ----AS--
+	access_keys REMOVE      ----AS--
 
-	verb 1                  ----AS   device add
-	verb 2                  ----AS   device remove
-	verb 3                  ----AS   job pause
-	verb 4                  ----AS   job resume
-	verb 5                  ----AS   job cancel
-	verb 6                  ----AS   job rate
-	verb 7                  ----AS   scrub
-	verb 8                  ----AS   reconcile
-	verb 9                  ----AS   node drain
-	verb 10                 ----AS   node remove
-	verb 11                 ----AS   voter add
-	verb 12                 ----AS   voter remove
-	verb 13                 ----AS   voter replace
-	verb 14                 ----AS   token create
-	verb 15                 ----AS   token remove
-	verb 16                 ----AS   revoke
-	verb 17                 ----AS   session expire
-	verb 18                 ----AS   journal add
-	verb 19                 ----AS   journal remove
-	verb 20                 ----AS   upgrade finish
-	verb 21                 ----AS   redundancy set
-	verb 22                 ----AS   release reclaim
-	verb 23                 ----AS   assign slot
-	verb 24                 ----AS   job rebalance
-	verb 25                 ----AS   shared-writes set
-	verb 26                 ----AS   node ok-to-stop
-	verb 27                 ----AS   node maintenance
+	verb 1                  ----AS--   device add
+	verb 2                  ----AS--   device remove
+	verb 3                  ----AS--   job pause
+	verb 4                  ----AS--   job resume
+	verb 5                  ----AS--   job cancel
+	verb 6                  ----AS--   job rate
+	verb 7                  ----AS--   scrub
+	verb 8                  ----AS--   reconcile
+	verb 9                  ----AS--   node drain
+	verb 10                 ----AS--   node remove
+	verb 11                 ----AS--   voter add
+	verb 12                 ----AS--   voter remove
+	verb 13                 ----AS--   voter replace
+	verb 14                 ----AS--   token create
+	verb 15                 ----AS--   token remove
+	verb 16                 ----AS--   revoke
+	verb 17                 ----AS--   session expire
+	verb 18                 ----AS--   journal add
+	verb 19                 ----AS--   journal remove
+	verb 20                 ----AS--   upgrade finish
+	verb 21                 ----AS--   redundancy set
+	verb 22                 ----AS--   release reclaim
+	verb 23                 ----AS--   assign slot
+	verb 24                 ----AS--   job rebalance
+	verb 25                 ----AS--   shared-writes set
+	verb 26                 ----AS--   node ok-to-stop
+	verb 27                 ----AS--   node maintenance
+	verb 28                 ----AS--   grant create
+	verb 29                 ----AS--   grant set
+	verb 30                 ----AS--   grant remove
+	verb 31                 ----AS--   client limit set
 
-	query statfs            -MCGAS
-	query map               -MCGAS
-	query usage             -M--AS
-	query consumers         -M--AS
-	query lookup            --CGAS
-	query getattr           --CGAS
-	query readdir           --CGAS
-	query readlink          --CGAS
-	query getxattr          --CGAS
-	query listxattr         --CGAS
-	query extents           --CGAS
-	query getlock           --CGAS
-	query lookupfold        --CGAS
-	query leaserange        --CGAS
-	query snapshots         --CGAS
-	query feed              ----AS
-	query stripes           ----AS
-	query fates             ----AS
-	query windows           ----AS
-	query journal           ----AS
-	query sessions          ----AS
-	query tokens            ----AS
-	query enrolled          ----AS
-	query revoked           ----AS
-	query volumes           ----AS
-	query schedules         ----AS
-	query backups           ----AS
-	query scan              ----AS
-	query relocations       ----AS
-	query inodes            --CGAS
+	query statfs            -MCGASWR
+	query map               -MCGASWR
+	query usage             -M--AS--
+	query consumers         -M--AS--
+	query lookup            --CGASWR
+	query getattr           --CGASWR
+	query readdir           --CGASWR
+	query readlink          --CGASWR
+	query getxattr          --CGASWR
+	query listxattr         --CGASWR
+	query extents           --CGASWR
+	query getlock           --CGASWR
+	query lookupfold        --CGASWR
+	query leaserange        --CGASWR
+	query snapshots         --CGASWR
+	query feed              ----AS--
+	query stripes           ----AS--
+	query fates             ----AS--
+	query windows           ----AS--
+	query journal           ----AS--
+	query sessions          ----AS--
+	query tokens            ----AS--
+	query enrolled          ----AS--
+	query revoked           ----AS--
+	query volumes           ----AS--
+	query schedules         ----AS--
+	query backups           ----AS--
+	query scan              ----AS--
+	query relocations       ----AS--
+	query grants            ----AS--
+	query ownerquotas       --CGASWR
+	query inodes            --CGASWR
 
-	op open_session         --CGAS
-	op create               --CGAS
-	op link                 --CGAS
-	op unlink               --CGAS
-	op rmdir                --CGAS
-	op rename               --CGAS
-	op setattr              --CGAS
-	op setxattr             --CGAS
-	op removexattr          --CGAS
-	op write                --CGAS
-	op release              --CGAS
-	op surrender            --CGAS
-	op set_range_holder     --CGAS
-	op lock                 --CGAS
-	op grant_inos           --CGAS
-	op acquire              --CGAS
-	op swap                 ----AS
-	op relocate             ----AS
-	op set_consumer         ----AS
-	op feed_done            -----S
-	op fill_done            -----S
-	op set_ca               -----S
-	op reap                 ------
-	op expire_session       ------
-	op set_node             ------
-	op set_device           ------
-	op set_groups           ------
-	op drop_groups          ------
-	op set_job              ------
-	op drop_consumer        ------
-	op remove_node          ------
-	op add_token            ------
-	op use_token            ------
-	op revoke               ------
-	op set_replica          ------
-	op set_level            ------
-	op set_settings         ------
-	op add_access_key       ------
-	op remove_access_key    ------
-	op set_volume           ------
-	op remove_volume        ------
-	op create_snapshot      ------
-	op delete_snapshot      ------
-	op set_schedule         ------
-	op set_backup           ------
-	op drop_backup          ------
-	op suspend_session      ------
-	op set_inline_limit     ------
-	op add_data_key         ------
-	op set_replication      ------
-	op replicate            -----S
-	op merge                -----S
-	op stage                -----S
+	op open_session         --CGASWR
+	op create               --CGASWR
+	op link                 --CGASWR
+	op unlink               --CGASWR
+	op rmdir                --CGASWR
+	op rename               --CGASWR
+	op setattr              --CGASWR
+	op setxattr             --CGASWR
+	op removexattr          --CGASWR
+	op write                --CGASWR
+	op release              --CGASWR
+	op surrender            --CGASWR
+	op set_range_holder     --CGASWR
+	op lock                 --CGASWR
+	op grant_inos           --CGASWR
+	op acquire              --CGASWR
+	op swap                 ----AS--
+	op relocate             ----AS--
+	op set_consumer         ----AS--
+	op feed_done            -----S--
+	op fill_done            -----S--
+	op set_ca               -----S--
+	op reap                 --------
+	op expire_session       --------
+	op set_node             --------
+	op set_device           --------
+	op set_groups           --------
+	op drop_groups          --------
+	op set_job              --------
+	op drop_consumer        --------
+	op remove_node          --------
+	op add_token            --------
+	op use_token            --------
+	op revoke               --------
+	op set_replica          --------
+	op set_level            --------
+	op set_settings         --------
+	op add_access_key       --------
+	op remove_access_key    --------
+	op set_volume           --------
+	op remove_volume        --------
+	op create_snapshot      --------
+	op delete_snapshot      --------
+	op set_schedule         --------
+	op set_backup           --------
+	op drop_backup          --------
+	op suspend_session      --------
+	op set_inline_limit     --------
+	op add_data_key         --------
+	op set_replication      --------
+	op set_grant            --------
+	op set_client_limit     --------
+	op set_owner_quota      --------
+	op replicate            -----S--
+	op merge                -----S--
+	op stage                -----S--
 `
 
 // request is a row of accessTable. Its body lacks valid arguments, so it changes nothing.
@@ -318,7 +335,7 @@ func allRequests(admin peer) map[string]request {
 	for _, action := range []wirepb.AccessKeys_Action{wirepb.AccessKeys_GET, wirepb.AccessKeys_ADD, wirepb.AccessKeys_REMOVE} {
 		all["access_keys "+action.String()] = request{wire.OpAccessKeys, &wirepb.AccessKeys{Action: action}}
 	}
-	for _, action := range []wirepb.Keys_Action{wirepb.Keys_GROUPS, wirepb.Keys_ROTATE} {
+	for _, action := range []wirepb.Keys_Action{wirepb.Keys_GROUPS, wirepb.Keys_ROTATE, wirepb.Keys_ACCESS} {
 		all["keys "+action.String()] = request{wire.OpKeys, &wirepb.Keys{Action: action}}
 	}
 	for action := wirepb.Replication_WAIT; wirepb.Replication_Action_name[int32(action)] != ""; action++ {
@@ -347,7 +364,7 @@ func testAccessTable(t *testing.T) {
 	c := startTLSCluster(t, 1)
 	n := c.leader()
 	trustAny := func([]*x509.Certificate) (cfs.Principal, error) { return cfs.Principal{}, nil }
-	const columns = "NMCGAS"
+	const columns = "NMCGASWR"
 	peers := [len(columns)]peer{
 		{t, n.cfg.Listen, wire.DialConfig{TLS: &wire.TLS{Config: pki.Anonymous, Judge: trustAny}}},
 		c.as(c.enrol(cfs.RoleMonitor), n),
@@ -355,8 +372,10 @@ func testAccessTable(t *testing.T) {
 		c.as(c.enrol(cfs.RoleGateway), n),
 		c.as(c.enrol(cfs.RoleAdmin), n),
 		c.as(n.trust.store, n),
+		c.as(c.grant(admin.Grant{Name: "w", ReadWrite: []string{"/"}}), n),
+		c.as(c.grant(admin.Grant{Name: "r", ReadOnly: []string{"/"}}), n),
 	}
-	if next := cfs.Role(len(columns)); next.String() != cfs.RoleNone.String() {
+	if next := cfs.Role(strings.Index(columns, "W")); next.String() != cfs.RoleNone.String() {
 		t.Errorf("role %s has no column", next)
 	}
 	requests := allRequests(c.root(n))

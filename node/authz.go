@@ -83,6 +83,10 @@ func (s *security) allow(p *wire.Peer, op wire.Op) error {
 func allow(p *wire.Peer, op wire.Op) error {
 	may, known := permissions[op]
 	switch {
+	case p.Grant != 0 && p.Levels.Max < cfs.LevelTenants:
+		return cfs.Errorf(op.String(), cfs.Denied, "the certificate has a grant, which client version %s does not support: install a newer version", p.Version)
+	case p.Grant != 0 && !confinedOps[op]:
+		return cfs.Errorf(op.String(), cfs.Denied, "not permitted for a certificate with a grant")
 	case may&(1<<p.Role) != 0 || !known && p.Role != cfs.RoleNone:
 		return nil
 	case p.Role == cfs.RoleNone:

@@ -23,6 +23,16 @@ func (d *dispatch) Serve(ctx context.Context, r *wire.Request) (wire.Response, e
 	if err := d.node.checkClientEncryption(r); err != nil {
 		return wire.Response{}, err
 	}
+	if err := d.node.tenants.admit(ctx, r.Peer); err != nil {
+		return wire.Response{}, err
+	}
+	if t := d.node.tenants.throttles(r.Peer); t != (throttles{}) {
+		return t.serve(ctx, r, d.route)
+	}
+	return d.route(ctx, r)
+}
+
+func (d *dispatch) route(ctx context.Context, r *wire.Request) (wire.Response, error) {
 	switch r.Op {
 	case wire.OpGetShard:
 		resp, err := d.serveStore(ctx, r)

@@ -68,7 +68,7 @@ func (s *shardOps) addTo(r *wirepb.TopReply) *wirepb.TopReply {
 
 // BeginRead implements wire.DirectReader, with the checks and counts of Serve.
 func (d *dispatch) BeginRead(ctx context.Context, r *wire.Request) *wire.DirectRead {
-	if d.delay != nil || d.node.checkClientEncryption(r) != nil {
+	if d.delay != nil || d.node.checkClientEncryption(r) != nil || d.node.tenants.throttles(r.Peer) != (throttles{}) {
 		return nil
 	}
 	read := d.store.BeginRead(ctx, r)

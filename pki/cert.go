@@ -36,6 +36,9 @@ const (
 	maxName = 64
 	// scheme is that of the URI in a certificate.
 	scheme = "cfs"
+	// confinedRole takes the place of the role in the URI of a client with a grant, and the grant's ID that
+	// of the node. Versions without grants reject it, and quote it in their error.
+	confinedRole = "grant-needs-a-version-after-0.2.0"
 )
 
 // NewAuthority makes the authority of a cluster.
@@ -139,7 +142,7 @@ func (r *Request) check() error {
 	const op = "sign certificate"
 	w := r.Who
 	switch {
-	case w.Role < cfs.RoleStorage || w.Role > cfs.MaxRole:
+	case w.Role < cfs.RoleStorage || w.Role > cfs.MaxRole || w.Grant != 0 && w.Role != cfs.RoleClient:
 		return cfs.Errorf(op, cfs.Invalid, "invalid role %d", w.Role)
 	case (w.Role == cfs.RoleStorage) != (w.Node != 0):
 		return cfs.Errorf(op, cfs.Invalid, "invalid node ID %d for role %s: servers must have an ID, and other roles must not", w.Node, w.Role)
@@ -160,6 +163,9 @@ func newSerial() (*big.Int, error) {
 
 // uriOf is what a certificate calls its holder.
 func uriOf(w cfs.Principal) *url.URL {
+	if w.Grant != 0 {
+		return &url.URL{Scheme: scheme, Path: "/" + w.ClusterID + "/" + confinedRole + "/" + strconv.FormatUint(uint64(w.Grant), 16)}
+	}
 	return &url.URL{Scheme: scheme, Path: "/" + w.ClusterID + "/" + w.Role.String() + "/" + strconv.Itoa(int(w.Node))}
 }
 
@@ -175,6 +181,9 @@ func principalOf(c *x509.Certificate) (cfs.Principal, error) {
 		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "not issued by a ClaudeFS cluster: unexpected URI %q", u.String())
 	}
 	w := cfs.Principal{ClusterID: parts[1], Role: ParseRole(parts[2]), Serial: SerialOf(c), Key: keyID(c.RawSubjectPublicKeyInfo)}
+	if grant, err := strconv.ParseUint(parts[3], 16, 64); parts[2] == confinedRole && err == nil {
+		w.Role, w.Grant, parts[3] = cfs.RoleClient, cfs.GrantID(grant), "0"
+	}
 	n, err := strconv.ParseUint(parts[3], 10, 16)
 	w.Node = cfs.NodeID(n)
 	if err != nil || w.ClusterID == "" || (w.Role == cfs.RoleStorage) != (n != 0) || w.Role == cfs.RoleNone || uriOf(w).String() != u.String() {

@@ -32,6 +32,11 @@ func (n *Node) serveAdmin(ctx context.Context, r *wire.Request) (wire.Response, 
 		return logged(n.journal.RemoveConsumer(ctx, m.Text))
 	case wire.VerbSlotAssign:
 		return logged(topology.AssignSlot(ctx, n.raftLog, m))
+	case wire.VerbGrantCreate, wire.VerbGrantSet, wire.VerbGrantRemove, wire.VerbClientLimitSet:
+		if ls := n.leading.Load(); ls != nil {
+			return logged(ls.tenants.Execute(ctx, m))
+		}
+		return wire.Response{}, n.notLeader("admin")
 	case wire.VerbTokenCreate:
 		return respond(n.auth.CreateToken(ctx, m))
 	case wire.VerbTokenRemove:

@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
 	"github.com/claudefs/claudefs/raftmeta/internal/restripequeue"
+	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
 	"github.com/claudefs/claudefs/raftmeta/internal/topology"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -46,6 +47,7 @@ type leaderState struct {
 	dataKeys *auth.DataKeys
 	volumes  *volumes.Service
 	backups  *backups.Service
+	tenants  *tenants.Service
 
 	sessions   sessionKeeper
 	keys       *auth.SessionKeys
@@ -126,6 +128,7 @@ func (ls *leaderState) createServices(ctx context.Context, log serviceLog, raft 
 		Now: cfg.Clock.Now, PollInterval: controlInterval, SessionTimeout: cfg.SessionTimeout,
 		Metrics: cfg.Metrics.volumes, Logger: cfg.Logger,
 	})
+	ls.tenants = tenants.New(log, tenants.Config{SyncSessions: ls.syncGrant, Isolate: cfg.Isolate})
 	ls.backups = backups.New(log, backups.Config{
 		NodeID: cfg.NodeID, Site: cfg.Site, Term: term, Now: cfg.Clock.Now,
 		MasterKeys: cfg.MasterKeys, ReadTimeout: cfg.backupReadTimeout, Logger: cfg.Logger,

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -203,6 +204,9 @@ func (n *Node) serveWaitLock(ctx context.Context, r *wire.Request) (wire.Respons
 		return wire.Response{}, n.notLeader("wait for lock")
 	}
 	if _, err := ls.keys.Check(lock.Session, r.Peer); err != nil {
+		return wire.Response{}, err
+	}
+	if err := confine(n, r.Peer, (*tenants.Gate).WaitLock, &m); err != nil {
 		return wire.Response{}, err
 	}
 	if err := ls.sessions.breakLocks(ctx, lock.Session, cfs.Ino(m.Ino), lock); err != nil {

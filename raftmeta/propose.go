@@ -142,7 +142,7 @@ func (n *Node) openSession(ctx context.Context, name string, p *wire.Peer) (*cfs
 		return nil, n.notLeader("command")
 	}
 	if n.Map().Level >= cfs.LevelLayouts {
-		op.Enrolled.Key = p.Key
+		op.Enrolled.Key, op.Enrolled.Grant = p.Key, p.Grant
 	}
 	reply, err := n.own(ctx, op)
 	if err == nil && reply.Kind == cfs.KindOK {

@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -100,7 +101,9 @@ func (n *Node) serveCommand(ctx context.Context, r *wire.Request) (wire.Response
 		optrace.From(ctx).Is(c.Ops[0].Kind.String(), uint64(c.Ops[0].Ino))
 	}
 	var reply *cfs.Reply
-	if ignoresQuotas(n.Map(), c, r.Peer) {
+	if r.Peer != nil && r.Peer.Grant != 0 {
+		reply, err = confinedCommand(ctx, n, c, r.Peer, r.Body)
+	} else if ignoresQuotas(n.Map(), c, r.Peer) {
 		reply, err = n.legacyCommand(ctx, c, r.Peer)
 	} else {
 		reply, err = n.peerCommand(ctx, c, r.Peer, r.Body)
@@ -132,14 +135,14 @@ func (n *Node) serveQuery(ctx context.Context, r *wire.Request) (wire.Response, 
 		optrace.From(ctx).Is(q.Kind.String(), uint64(q.Ino))
 	}
 	if isClientMapQuery(&m, r.Peer) {
-		reply, err := n.clientMap(ctx, m.KnownMapVersion)
+		reply, err := n.clientMap(ctx, r.Peer, m.KnownMapVersion)
 		if err != nil {
 			return wire.Response{}, err
 		}
 		n.activity.query(q, came)
 		return wire.Response{Body: reply}, nil
 	}
-	a, err := n.answer(ctx, q)
+	a, err := confinedQuery(ctx, n, q, r.Peer)
 	if err != nil {
 		return wire.Response{}, err
 	}
@@ -186,6 +189,9 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		if m.Last {
 			return wire.Response{Body: reply}, control.CommitAs(ctx, n.raftLog, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
 		}
+		if err := confine(n, r.Peer, (*tenants.Gate).Heartbeat, &m); err != nil {
+			return wire.Response{}, err
+		}
 		epoch, known := ls.leases.beat(id, m.Epoch, m.Opens, int(m.Written), arrived)
 		if !known {
 			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
@@ -201,7 +207,11 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		if err != nil {
 			return wire.Response{}, err
 		}
-		reply.Space = grant
+		share, err := ls.tenants.Share(r.Peer, id, wire.RateLimitFromPB(m.Demand))
+		if err != nil {
+			return wire.Response{}, err
+		}
+		reply.Space, reply.Share = grant, wire.RateLimitToPB(share)
 		reply.Epoch, reply.LeaseMs = epoch, uint32(n.cfg.LeaseTime.Milliseconds())
 	}
 	if m.Node != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -16,7 +17,7 @@ func isClientMapQuery(m *wirepb.Query, p *wire.Peer) bool {
 
 // clientMap answers a client's request for the map from memory, because all clients ask after each
 // change. Unlike in the state, a device's feed position may be stale there. Clients do not use it.
-func (n *Node) clientMap(ctx context.Context, known uint64) (*wirepb.Answer, error) {
+func (n *Node) clientMap(ctx context.Context, p *wire.Peer, known uint64) (*wirepb.Answer, error) {
 	if err := n.confirm(ctx, "query"); err != nil {
 		return nil, err
 	}
@@ -25,6 +26,10 @@ func (n *Node) clientMap(ctx context.Context, known uint64) (*wirepb.Answer, err
 		return nil, n.notLeader("query")
 	}
 	n.metrics.reads.Inc()
-	m, err := ls.mapEncoder.Encode(ls.topology.WithUsage(n.Map()), known)
+	current := ls.topology.WithUsage(n.Map())
+	if err := confine(n, p, (*tenants.Gate).Describe, current); err != nil {
+		return nil, err
+	}
+	m, err := ls.mapEncoder.Encode(current, known)
 	return &wirepb.Answer{Map: m}, err
 }

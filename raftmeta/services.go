@@ -83,6 +83,10 @@ func (n *Node) serveKeys(ctx context.Context, r *wire.Request) (wire.Response, e
 	if ls == nil {
 		return wire.Response{}, n.notLeader(op)
 	}
+	if m.Action == wirepb.Keys_ACCESS {
+		rules, err := ls.tenants.AccessRules(m.KnownAccessVersion)
+		return respond(&wirepb.KeysReply{Access: rules}, err)
+	}
 	return respond(ls.dataKeys.Serve(ctx, &m))
 }
 

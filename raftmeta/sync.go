@@ -22,6 +22,11 @@ const legacySyncTime = 7500 * time.Millisecond
 func (ls *leaderState) syncSessions(ctx context.Context) error {
 	ls.syncs.Add(1)
 	defer ls.syncs.Add(-1)
+	return ls.syncGrant(ctx, 0)
+}
+
+// syncGrant is syncSessions for the sessions of a grant, or for all if that is 0.
+func (ls *leaderState) syncGrant(ctx context.Context, grant cfs.GrantID) error {
 	open, err := control.Read(ls.host, fsm.Sessions)
 	if err != nil {
 		return err
@@ -31,7 +36,7 @@ func (ls *leaderState) syncSessions(ctx context.Context) error {
 	defer l.cancel(&w)
 	l.mu.Lock()
 	for _, s := range open {
-		if !isService(s.Name) {
+		if !isService(s.Name) && (grant == 0 || s.Grant == grant) {
 			l.t.Sync(&w, s.ID, l.now())
 		}
 	}

@@ -55,7 +55,7 @@ func (s *Store) checkOwner(ctx context.Context, p *wire.Peer, id cfs.SessionID) 
 	if err != nil || len(a.Sessions) == 0 || a.Sessions[0].ID != id {
 		return false, err
 	}
-	if s.owners.bind(id, a.Sessions[0].Key, p.Key) != p.Key {
+	if p.Grant != 0 && a.Sessions[0].Key == "" || s.owners.bind(id, a.Sessions[0].Key, p.Key) != p.Key {
 		return true, cfs.Errorf("", cfs.Denied, "session %d belongs to another client", id)
 	}
 	return true, nil
@@ -108,6 +108,33 @@ func (s *Store) authorizeDelete(ctx context.Context, p *wire.Peer, d *device, ke
 		return nil, cfs.Errorf(op, cfs.Denied, "stripe %v is already committed", refs[i].Stripe)
 	}
 	return present, nil
+}
+
+// Tickets verifies the tickets of confined clients.
+type Tickets interface {
+	// Valid reports whether a ticket is known to be valid. It does not block.
+	Valid(grant cfs.GrantID, stripe cfs.StripeID, ticket []byte) bool
+	// Refresh fetches the current keys.
+	Refresh(context.Context) error
+}
+
+// mayRead reports whether a peer is known to have access to a stripe.
+func (s *Store) mayRead(p *wire.Peer, stripe cfs.StripeID, ticket []byte) bool {
+	return p == nil || p.Grant == 0 || s.cfg.Tickets != nil && s.cfg.Tickets.Valid(p.Grant, stripe, ticket)
+}
+
+// authorizeRead returns cfs.NotFound for an invalid ticket, so that the client fetches its extents
+// again and blames no device.
+func (s *Store) authorizeRead(ctx context.Context, p *wire.Peer, stripe cfs.StripeID, ticket []byte) error {
+	if s.mayRead(p, stripe, ticket) {
+		return nil
+	}
+	if s.cfg.Tickets != nil {
+		if err := s.cfg.Tickets.Refresh(ctx); err != nil || s.mayRead(p, stripe, ticket) {
+			return err
+		}
+	}
+	return cfs.Errorf("", cfs.NotFound, "the request has no valid ticket for stripe %v", stripe)
 }
 
 // askLeader runs a query on behalf of a client's request. Every failure is cfs.Unavailable, so that

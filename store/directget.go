@@ -22,7 +22,7 @@ func (s *Store) BeginRead(ctx context.Context, r *wire.Request) *wire.DirectRead
 	}
 	key, err := keyFromPB(req.Key)
 	d, n, began := s.find(cfs.DeviceID(req.Device)), int(req.Len), time.Now()
-	if err != nil || d == nil || !d.tryEnter(n) {
+	if err != nil || d == nil || !s.mayRead(r.Peer, key.Stripe, req.Ticket) || !d.tryEnter(n) {
 		return nil
 	}
 	buf := s.cfg.Arena.TryGet(n)

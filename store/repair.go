@@ -134,6 +134,9 @@ func (s *Store) reported(r *wire.Request) error {
 	if err != nil {
 		return err
 	}
+	if !s.mayRead(r.Peer, key.Stripe, req.Ticket) {
+		return cfs.Errorf("", cfs.NotFound, "the request has no valid ticket for stripe %v", key.Stripe)
+	}
 	if _, err := s.device("report shard ", req.Device, key); err != nil {
 		return err
 	}

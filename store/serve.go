@@ -130,6 +130,9 @@ func (s *Store) get(ctx context.Context, r *wire.Request) (wire.Response, int, e
 		req.Off > cfs.MaxShardSize || req.Off%cfs.BlockSize != 0 {
 		return wire.Response{}, 0, cfs.Errorf("get", cfs.BadRequest, "invalid range: %d bytes at offset %d must be whole blocks within a shard", req.Len, req.Off)
 	}
+	if err := s.authorizeRead(ctx, r.Peer, key.Stripe, req.Ticket); err != nil {
+		return wire.Response{}, 0, err
+	}
 	d, err := s.device("get shard ", req.Device, key)
 	if err != nil {
 		return wire.Response{}, 0, err

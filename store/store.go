@@ -57,6 +57,8 @@ type Config struct {
 	// AwaitGroup, if set, is called when a put names a group that Map lacks. It may wait for a
 	// newer map.
 	AwaitGroup func(context.Context, cfs.PGID)
+	// Tickets admits the reads of confined clients. If it is nil, they cannot read.
+	Tickets Tickets
 }
 
 // Store serves the shards of one node. Its methods may be called concurrently.

@@ -29,7 +29,7 @@ const (
 	VerbVoterRemove
 	// VerbVoterReplace does both, the new one first; the leader {Node: the old one, Other: the new one}.
 	VerbVoterReplace
-	// VerbTokenCreate makes a token {Role, TTLMS}: AdminReply.Token; the leader.
+	// VerbTokenCreate makes a token {Role, TTLMS, Uses, Text: its label, Grant: ID}: AdminReply.Token; the leader.
 	VerbTokenCreate
 	// VerbTokenRemove {Text: its id}; the leader.
 	VerbTokenRemove
@@ -58,6 +58,14 @@ const (
 	VerbNodeOKToStop
 	// VerbNodeMaintenance starts planned work on a node; the leader {Node, Force, TTLMS: 0 ends it}.
 	VerbNodeMaintenance
+	// VerbGrantCreate creates a grant; the leader {Grant: Name, Limit, and Root, Path and Mode of each volume}.
+	VerbGrantCreate
+	// VerbGrantSet replaces the limit of a grant, and its volumes if it names any; the leader {Grant}.
+	VerbGrantSet
+	// VerbGrantRemove removes a grant and ends its sessions; the leader {Grant: Name}.
+	VerbGrantRemove
+	// VerbClientLimitSet sets the rate limit of a key; the leader {Text: its ID, Limit}.
+	VerbClientLimitSet
 )
 
 // The modes of VerbSharedWritesSet.

@@ -126,7 +126,7 @@ func extentToPB(e cfs.Extent) *wirepb.Extent {
 	return &wirepb.Extent{
 		Off: e.Off, Len: e.Len, Kind: uint32(e.Kind), Inline: e.Inline,
 		StripeSession: uint64(e.Stripe.Session), StripeCounter: e.Stripe.Counter, Pg: uint32(e.PG),
-		StripeOff: e.StripeOff, StripeLen: e.StripeLen,
+		StripeOff: e.StripeOff, StripeLen: e.StripeLen, Ticket: TicketToPB(e.Ticket),
 	}
 }
 
@@ -135,6 +135,10 @@ func (r *refusal) extent(m *wirepb.Extent) cfs.Extent {
 		Off: m.GetOff(), Len: m.GetLen(), Kind: cfs.ExtentKind(m.GetKind()), Inline: some(m.GetInline()),
 		Stripe: cfs.StripeID{Session: cfs.SessionID(m.GetStripeSession()), Counter: m.GetStripeCounter()}, PG: cfs.PGID(m.GetPg()),
 		StripeOff: m.GetStripeOff(), StripeLen: m.GetStripeLen(),
+	}
+	if n := len(m.GetTicket()); n > 0 {
+		copy(e.Ticket[:], m.GetTicket())
+		r.check(n == len(e.Ticket) && e.Ticket != cfs.Ticket{}, "invalid ticket of %d bytes", n)
 	}
 	r.check(m.GetKind() <= uint32(cfs.ExtentDigest), "unknown extent kind %d", m.GetKind())
 	r.check(e.Off <= cfs.MaxFileSize && e.Len <= cfs.MaxFileSize-e.Off, "extent of %d bytes at %d ends beyond the maximum file size", e.Len, e.Off)

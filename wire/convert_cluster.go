@@ -103,6 +103,7 @@ func MapToPB(m *cfs.Map) *wirepb.Map {
 		Identity: identity, Settings: settingsToPB(m.Settings),
 		DataKey: uint32(m.Encryption.Key), FirstWritableGroup: uint32(m.Encryption.FirstGroup),
 		VolumesVersion: m.Volumes.Version, Quotas: m.Volumes.Quotas, AccessVersion: m.Access.Version, UnlistedRevoked: m.Access.Revoked,
+		OwnerQuotas: m.Volumes.OwnerQuotas, Confinement: confinementToPB(m.Confinement),
 		ClusterId: validUTF8(m.ClusterID), Version: m.Version,
 		Nodes: list(m.Nodes, NodeToPB), Devices: list(m.Devices, DeviceToPB), Groups: list(m.Groups, groupToPB),
 		Jobs: list(m.Jobs, jobToPB), TlsOff: m.TLSOff, Revoked: list(m.Revoked, nameToPB), Ca: nameToPB(m.CA), Level: uint32(m.Level),
@@ -127,10 +128,11 @@ func (r *refusal) clusterMap(m *wirepb.Map) *cfs.Map {
 	copy(identity[:], m.GetIdentity())
 	return &cfs.Map{
 		Identity: identity, Settings: r.settings(m.GetSettings()),
-		Encryption: cfs.Encryption{Key: cfs.KeyID(m.GetDataKey()), FirstGroup: cfs.PGID(m.GetFirstWritableGroup())},
-		Volumes:    cfs.VolumeSummary{Version: m.GetVolumesVersion(), Quotas: m.GetQuotas()},
-		Access:     cfs.AccessSummary{Version: m.GetAccessVersion(), Revoked: m.GetUnlistedRevoked()},
-		ClusterID:  m.GetClusterId(), Version: m.GetVersion(), Level: levelFromPB(m.GetLevel()),
+		Encryption:  cfs.Encryption{Key: cfs.KeyID(m.GetDataKey()), FirstGroup: cfs.PGID(m.GetFirstWritableGroup())},
+		Volumes:     cfs.VolumeSummary{Version: m.GetVolumesVersion(), Quotas: m.GetQuotas(), OwnerQuotas: m.GetOwnerQuotas()},
+		Confinement: r.confinement(m.GetConfinement()),
+		Access:      cfs.AccessSummary{Version: m.GetAccessVersion(), Revoked: m.GetUnlistedRevoked()},
+		ClusterID:   m.GetClusterId(), Version: m.GetVersion(), Level: levelFromPB(m.GetLevel()),
 		Nodes: list(m.GetNodes(), r.node), Devices: list(m.GetDevices(), r.device), Groups: list(m.GetGroups(), r.group),
 		Jobs: list(m.GetJobs(), r.job), TLSOff: m.GetTlsOff(), CA: r.label("fingerprint", m.GetCa()), Revoked: list(m.GetRevoked(), func(b []byte) string { return r.label("key", b) }),
 	}

@@ -85,6 +85,7 @@ func AnswerToPB(a *cfs.Answer) *wirepb.Answer {
 		Room: quotaToPB(cfs.Quota(a.Room)), Volumes: list(a.Volumes, volumeToPB), Snapshots: list(a.Snapshots, snapshotToPB),
 		Schedules: list(a.Schedules, scheduleToPB), Backups: list(a.Backups, backupToPB),
 		Inodes: list(a.Inodes, scannedToPB), Rows: list(a.Rows, extentRowToPB),
+		Grants: list(a.Grants, GrantToPB), ClientLimits: list(a.ClientLimits, clientLimitToPB), OwnerQuotas: list(a.OwnerQuotas, ownerQuotaToPB),
 	}
 	if a.Next != (cfs.Window{}) {
 		m.Next = windowToPB(a.Next)
@@ -125,6 +126,7 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 		Room: cfs.Room(quotaFromPB(m.GetRoom())), Volumes: list(m.GetVolumes(), r.volume), Snapshots: list(m.GetSnapshots(), r.snapshot),
 		Schedules: list(m.GetSchedules(), r.schedule), Backups: list(m.GetBackups(), r.backup),
 		Inodes: list(m.GetInodes(), r.scanned), Rows: list(m.GetRows(), r.extentRow),
+		Grants: list(m.GetGrants(), r.grant), ClientLimits: list(m.GetClientLimits(), r.clientLimit), OwnerQuotas: list(m.GetOwnerQuotas(), r.ownerQuota),
 	}
 	if m.GetMap() != nil {
 		a.Map = r.clusterMap(m.GetMap())

@@ -96,10 +96,11 @@ func (r *refusal) ca(m *wirepb.CA) cfs.CA {
 
 // TokenToPB is nil for the zero Token.
 func TokenToPB(t *cfs.Token) *wirepb.Token {
-	if t.ID == "" && len(t.Hash) == 0 && t.Role == 0 && t.ExpiresNS == 0 {
+	if t.ID == "" && len(t.Hash) == 0 && t.Role == 0 && t.ExpiresNS == 0 && t.ExtraUses == 0 && t.Label == "" && t.Grant == 0 {
 		return nil
 	}
-	return &wirepb.Token{Id: nameToPB(t.ID), Hash: t.Hash, Role: uint32(t.Role), ExpiresNs: t.ExpiresNS}
+	return &wirepb.Token{Id: nameToPB(t.ID), Hash: t.Hash, Role: uint32(t.Role), ExpiresNs: t.ExpiresNS,
+		ExtraUses: t.ExtraUses, Label: nameToPB(t.Label), Grant: uint64(t.Grant)}
 }
 
 // enrolledToPB is nil for the zero Enrolled.
@@ -107,17 +108,18 @@ func enrolledToPB(e cfs.Enrolled) *wirepb.Enrolled {
 	if e == (cfs.Enrolled{}) {
 		return nil
 	}
-	return &wirepb.Enrolled{Key: nameToPB(e.Key), Role: uint32(e.Role), Node: uint32(e.Node), Name: nameToPB(e.Name), AtNs: e.AtNS}
+	return &wirepb.Enrolled{Key: nameToPB(e.Key), Role: uint32(e.Role), Node: uint32(e.Node), Name: nameToPB(e.Name), AtNs: e.AtNS, Grant: uint64(e.Grant)}
 }
 
 func (r *refusal) enrolled(m *wirepb.Enrolled) cfs.Enrolled {
 	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	return cfs.Enrolled{Key: r.label("key", m.GetKey()), Role: cfs.Role(m.GetRole()), Node: cfs.NodeID(r.narrow16("node id", m.GetNode())),
-		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs()}
+		Name: r.label("name", m.GetName()), AtNS: m.GetAtNs(), Grant: cfs.GrantID(m.GetGrant())}
 }
 
 func (r *refusal) token(m *wirepb.Token) cfs.Token {
 	r.check(m.GetRole() <= uint32(cfs.MaxRole), "unknown role %d", m.GetRole())
 	r.check(len(m.GetHash()) <= MaxSecret, "invalid hash length %d", len(m.GetHash()))
-	return cfs.Token{ID: r.label("token", m.GetId()), Hash: some(m.GetHash()), Role: cfs.Role(m.GetRole()), ExpiresNS: m.GetExpiresNs()}
+	return cfs.Token{ID: r.label("token", m.GetId()), Hash: some(m.GetHash()), Role: cfs.Role(m.GetRole()), ExpiresNS: m.GetExpiresNs(),
+		ExtraUses: m.GetExtraUses(), Label: r.label("label", m.GetLabel()), Grant: cfs.GrantID(m.GetGrant())}
 }

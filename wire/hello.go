@@ -79,6 +79,7 @@ type Peer struct {
 	Key       string     // the id of the certificate's key, "" without one
 	Certified cfs.NodeID // the server that the certificate is of, 0 for none
 	Expires   int64      // see cfs.Principal
+	Grant     cfs.GrantID
 
 	maxInFlight     int    // of a server
 	serial          bool   // the hello asks for, or agrees to, a serial connection

@@ -132,7 +132,11 @@ func (s Server) judged(next http.Handler) http.Handler {
 			http.Error(w, "client certificate required: get one with \"cfs admin enrol\"", http.StatusForbidden)
 			return
 		}
-		if _, err := s.TLS.Judge(certs); err != nil {
+		who, err := s.TLS.Judge(certs)
+		if err == nil && who.Grant != 0 { // Labels name the volumes of other tenants.
+			err = errors.New("a confined certificate cannot read metrics: use one with the role monitor")
+		}
+		if err != nil {
 			http.Error(w, err.Error(), http.StatusForbidden)
 			return
 		}

@@ -12,6 +12,8 @@ type features struct {
 	volumes    bool   // the level is cfs.LevelVolumes or above
 	sharing    bool   // the level is cfs.LevelSharing or above
 	quotas     bool   // a volume has a quota
+	owners     bool   // a volume counts usage by owner
+	tenants    bool   // the level is cfs.LevelTenants or above
 	backups    bool   // a backup retains stripes
 	snapshot   uint64 // the newest one, or 0
 	replicated bool
@@ -42,6 +44,9 @@ func (vw *view) features() *features {
 	if f.volumes = level >= cfs.LevelVolumes; f.volumes {
 		f.quotas, f.backups, f.snapshot = vw.Counter(schema.Quotas) != 0, vw.Counter(schema.Backups) != 0, vw.Counter(schema.NewestSnapshot)
 		f.replicated, f.site = vw.config().Site()
+	}
+	if f.tenants = level >= cfs.LevelTenants; f.tenants {
+		f.owners = vw.Counter(schema.OwnerVolumes) != 0
 	}
 	if f.registers = f.replicated && level >= cfs.LevelReplication; f.registers {
 		f.paired, f.readOnly, f.lostFrom = vw.Counter(schema.Pairing) != 0, vw.Counter(schema.ReadOnly) != 0, vw.Counter(schema.LostFrom)

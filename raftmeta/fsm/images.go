@@ -201,14 +201,15 @@ func (iw *imageWriter) coverRows(n *schema.Inode) (done func()) {
 	return func() { iw.dying.ino = 0 }
 }
 
-func (iw *imageWriter) relocate(key []byte, r *relocation) {
+// relocate changes the images of the rows from first to last.
+func (iw *imageWriter) relocate(first, last []byte, r *relocation) (changed bool) {
 	type change struct {
 		key      []byte
 		image    *schema.Image
 		old, now []cfs.Extent
 	}
 	var changes []change
-	iw.Scan(schema.ImageKey(key, 0), schema.ImageKey(key, schema.Forever), func(k, v []byte) bool {
+	iw.Scan(schema.ImageKey(first, 0), schema.ImageKey(last, schema.Forever), func(k, v []byte) bool {
 		_, m, xs, ok := schema.DecodeSavedExtents(k, v)
 		if !ok {
 			iw.Corrupt(k)
@@ -240,4 +241,5 @@ func (iw *imageWriter) relocate(key []byte, r *relocation) {
 			iw.stripes.unrefSaved(&c.old[i])
 		}
 	}
+	return len(changes) > 0
 }

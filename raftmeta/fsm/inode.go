@@ -24,6 +24,7 @@ func (t *tx) putInode(n *schema.Inode) {
 func (t *tx) storeInode(n *schema.Inode) {
 	if t.features().volumes {
 		t.images.preserveInode(n)
+		t.owners.charge(n)
 		t.charge(n)
 	}
 	n.MarkStored()

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"cmp"
 	"encoding/binary"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -88,6 +89,9 @@ func (m *Machine) Apply(kv KV, index uint64, stampNS int64, cmd *cfs.Command) (*
 		if sess, done = t.admit(cmd); done != nil || t.Err() != nil {
 			base()
 			return finish(t, kv, done)
+		}
+		if sess.Grant != 0 {
+			t.scope = &Scope{&t.view, cmp.Or(t.config().Grant(sess.Grant), &cfs.Grant{})}
 		}
 	}
 	t.journal.begin()
@@ -187,9 +191,17 @@ func (t *tx) run(cmd *cfs.Command, reply *cfs.Reply) (cfs.Kind, uint16) {
 		if _, fenced := Fenced(&cmd.Ops[i]); fenced && cmd.Ops[i].AtNS > 0 {
 			t.Now = cmd.Ops[i].AtNS
 		}
-		k := t.op(&cmd.Ops[i], &reply.Results[i])
+		op, k := &cmd.Ops[i], cfs.KindOK
+		if t.scope != nil {
+			op = new(*op)
+			k = t.scope.ConfineOp(op, t.sess)
+		}
 		if k == cfs.KindOK {
-			t.journal.recordOp(&cmd.Ops[i], &reply.Results[i])
+			k = t.op(op, &reply.Results[i])
+		}
+		if k == cfs.KindOK {
+			t.stripes.claimFor(op, &reply.Results[i])
+			t.journal.recordOp(op, &reply.Results[i])
 			t.outbox.endEntry()
 		}
 		if t.Now = now; k != cfs.KindOK {
@@ -244,6 +256,7 @@ var handlers = [256]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 
 	cfs.OpSuspendSession: (*tx).suspendSession,
 	cfs.OpSetRangeHolder: setRangeHolder,
+	cfs.OpSetOwnerQuota:  func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return t.owners.setQuota(op) },
 }
 
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {
@@ -280,7 +293,7 @@ func (t *tx) openSession(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	t.AddCounter(schema.Sessions, 1)
 	s := &schema.Session{Floor: 1, LowWater: 1, OpenedNS: t.Now, Name: op.Name[:min(len(op.Name), cfs.MaxName)]}
 	if t.Level() >= cfs.LevelLayouts && cfs.ValidKey(op.Enrolled.Key) {
-		s.Key = op.Enrolled.Key
+		s.Key, s.Grant = op.Enrolled.Key, op.Enrolled.Grant
 	}
 	t.set(schema.SessionKey(id), schema.EncodeSession(s))
 	res.Session = id
@@ -289,9 +302,10 @@ func (t *tx) openSession(op *cfs.Op, res *cfs.Result) cfs.Kind {
 
 // Session is an open session as queries see it.
 type Session struct {
-	ID   cfs.SessionID
-	Name string
-	Key  string // see cfs.SessionInfo
+	ID    cfs.SessionID
+	Name  string
+	Key   string // see cfs.SessionInfo
+	Grant cfs.GrantID
 }
 
 // Sessions lists the open sessions by id.
@@ -304,7 +318,7 @@ func Sessions(r Reader) ([]Session, error) {
 			t.Corrupt(k)
 			return false
 		}
-		out = append(out, Session{cfs.SessionID(binary.BigEndian.Uint64(k[1:])), s.Name, s.Key})
+		out = append(out, Session{cfs.SessionID(binary.BigEndian.Uint64(k[1:])), s.Name, s.Key, s.Grant})
 		return true
 	})
 	return out, t.Err()

@@ -33,7 +33,14 @@ func (t *tx) mayCreateIn(dir *schema.Inode, op *cfs.Op) cfs.Kind {
 	if op.Ino != 0 || op.KeepSize && t.Level() >= cfs.LevelSuspension {
 		return cfs.KindOK
 	}
-	if r := t.room(dir.Volume); r.Inodes == 0 || op.CheckQuota && r.Bytes == 0 {
+	uid, gid := op.Attr.UID, op.Attr.GID
+	if t.enforced() {
+		uid, gid = t.cred.UID, t.cred.GID
+	}
+	if dir.Mode&cfs.ModeSetgid != 0 {
+		gid = dir.GID
+	}
+	if r := t.roomFor(dir.Volume, uid, gid); r.Inodes == 0 || op.CheckQuota && r.Bytes == 0 {
 		return cfs.QuotaExceeded
 	}
 	return cfs.KindOK
@@ -41,7 +48,7 @@ func (t *tx) mayCreateIn(dir *schema.Inode, op *cfs.Op) cfs.Kind {
 
 // mayGrow checks the quotas for the bytes that a write has added to n.
 func (t *tx) mayGrow(n *schema.Inode, op *cfs.Op) cfs.Kind {
-	if op.CheckQuota && n.Stored > n.Was.Stored && n.Stored-n.Was.Stored > t.room(n.Volume).Bytes {
+	if op.CheckQuota && n.Stored > n.Was.Stored && n.Stored-n.Was.Stored > t.roomFor(n.Volume, n.UID, n.GID).Bytes {
 		return cfs.QuotaExceeded
 	}
 	return cfs.KindOK
@@ -73,13 +80,14 @@ func (t *tx) fitsIn(n *schema.Inode, to cfs.VolumeID) bool {
 		fits = t.contains(v.ID, n.Volume) || left(v.Quota.Inodes, v.Inodes) > 0 && left(v.Quota.Bytes, v.Bytes) >= n.Stored
 		return fits
 	})
-	return fits
+	r := t.ownerRoom(to, n.UID, n.GID)
+	return fits && r.Inodes > 0 && r.Bytes >= n.Stored
 }
 
 // volumeStatfs limits a.Statfs to the quotas that apply to an inode. The sizes are those of the
 // innermost quota, and the free space is the least that any leaves.
-func (qr *querier) volumeStatfs(i cfs.Ino, a *cfs.Answer) {
-	n, ok := qr.inode(i.Live())
+func (qr *querier) volumeStatfs(q *cfs.Query, a *cfs.Answer) {
+	n, ok := qr.inode(q.Ino.Live())
 	a.Room = cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}
 	if !ok || !qr.features().volumes {
 		return
@@ -97,6 +105,11 @@ func (qr *querier) volumeStatfs(i cfs.Ino, a *cfs.Answer) {
 		}
 		return true
 	})
+	if q.WithAttrs {
+		a.Room = qr.roomFor(n.Volume, q.Cred.UID, q.Cred.GID)
+	} else if n.IsRegular() {
+		a.Room = qr.roomFor(n.Volume, n.UID, n.GID)
+	}
 }
 
 // Room returns what the quotas leave in a volume. It is zero for an unknown one.

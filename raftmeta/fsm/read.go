@@ -63,6 +63,10 @@ func Read(r Reader, q *cfs.Query) (*cfs.Answer, error) {
 		t.config().ListEnrolled(q.Name, listLimit(q.Limit), a)
 	case cfs.QueryRevoked:
 		t.config().ListUnlisted(q.Name, listLimit(q.Limit), a)
+	case cfs.QueryGrants:
+		t.listGrants(q, a)
+	case cfs.QueryOwnerQuotas:
+		a.Kind = t.listOwners(q, a)
 	case cfs.QueryVolumes:
 		a.Kind = t.listVolumes(q, a)
 	case cfs.QuerySnapshots:
@@ -118,7 +122,7 @@ func (qr *querier) readWithMap(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 	switch q.Kind {
 	case cfs.QueryStatfs:
 		if a.Statfs = qr.statfs(m); q.Ino != 0 {
-			qr.volumeStatfs(q.Ino, a)
+			qr.volumeStatfs(q, a)
 		}
 	case cfs.QueryMap:
 		a.Map = m
@@ -344,7 +348,7 @@ func ReadUsage(r Reader) (Usage, error) {
 	u := Usage{InlineBytes: t.Counter(schema.InlineBytes), RawBytes: t.Counter(schema.RawBytes), Inodes: t.Counter(schema.Inodes), Sessions: t.Counter(schema.Sessions)}
 	u.InlineFull = u.InlineBytes > t.config().InlineLimit()/8*7
 	u.Reapable = t.config().Upgrading() || t.journalTrimmable() || t.Counter(schema.Relabelling) != 0 || t.outboxTrims()
-	for _, queue := range [...][]byte{{schema.PrefixQueue}, {schema.PrefixEnded}, {schema.PrefixLockQueue}, {schema.PrefixSnapshot, schema.SnapshotDeleted}, {schema.PrefixBackup, schema.BackupDropped}, schema.SweepKey()} {
+	for _, queue := range [...][]byte{{schema.PrefixQueue}, {schema.PrefixEnded}, {schema.PrefixLockQueue}, {schema.PrefixOwnerQueue}, {schema.PrefixSnapshot, schema.SnapshotDeleted}, {schema.PrefixBackup, schema.BackupDropped}, schema.SweepKey()} {
 		u.Reapable = u.Reapable || t.AnyKey(queue)
 	}
 	return u, t.Err()

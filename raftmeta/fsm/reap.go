@@ -33,6 +33,7 @@ func (t *tx) destroy(n *schema.Inode) {
 		t.retireVolume(&v, schema.VolumeRemoved)
 		t.versions.dropXattrVersion(schema.XattrKey(n.Ino, repl.VolumeXattr))
 	}
+	t.owners.discharge(n)
 	t.discharge(n)
 	t.del(schema.InodeKey(n.Ino))
 	t.del(schema.TargetKey(n.Ino))
@@ -113,6 +114,7 @@ func (t *tx) reap() cfs.Kind {
 	t.indexEntries()
 	t.linkEntries()
 	t.relabelNext()
+	t.owners.reap()
 	t.images.reap()
 	t.stripes.reapParked()
 	t.outbox.trim(t.reapable() / 2)

@@ -190,12 +190,15 @@ type relocation struct {
 	pieces []cfs.Extent // Off is the offset in the old stripe
 }
 
-// apply returns what an extent becomes, or nil if it names another stripe.
+// apply returns what an extent becomes, or nil if the copy does not have its bytes.
 func (r *relocation) apply(x *cfs.Extent) (parts []cfs.Extent) {
 	if x.Kind != cfs.ExtentStripe || schema.RefOf(x) != r.old || x.StripeLen != r.size {
 		return nil
 	}
 	lo, hi := uint64(x.StripeOff), uint64(x.StripeOff)+x.Len
+	if lo < r.pieces[0].Off || hi > r.pieces[len(r.pieces)-1].End() {
+		return nil
+	}
 	for _, p := range r.pieces {
 		if p.Off < hi && p.End() > lo {
 			part := p.Slice(max(p.Off, lo), min(p.End(), hi))
@@ -213,16 +216,22 @@ func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	if len(op.Expect) != 1 || len(op.Extents) > maxPieces {
 		return cfs.Invalid
 	}
-	want := &op.Expect[0]
-	at := uint64(0)
+	want, partial := &op.Expect[0], op.Exclusive && t.features().tenants
+	at, end := uint64(0), uint64(want.StripeLen)
+	if partial {
+		at, end = uint64(want.StripeOff), uint64(want.StripeOff)+want.Len
+	}
 	for i := range op.Extents {
 		if x := &op.Extents[i]; x.Kind != cfs.ExtentStripe || x.Off != at {
 			return cfs.Invalid
 		}
 		at += op.Extents[i].Len
 	}
-	if at != uint64(want.StripeLen) {
+	if at != end {
 		return cfs.Invalid
+	}
+	if partial {
+		return relocatePart(t, op)
 	}
 	r := &relocation{schema.RefOf(want), want.StripeLen, t.relocatedTo(schema.RefOf(want))}
 	taken := *op
@@ -236,22 +245,44 @@ func (t *tx) relocate(op *cfs.Op, _ *cfs.Result) cfs.Kind {
 	if r.pieces == nil {
 		r.pieces = op.Extents
 		t.stripes.recordRelocation(r)
+		if old, ok := t.stripe(r.old); ok {
+			t.stripes.claim(r.pieces, volumeOf(old))
+		}
 	}
 	t.relocateRow(op.Ino, op.Flags, want.End(), r)
-	t.images.relocate(schema.ExtentKey(op.Ino, op.Flags, want.End()), r)
+	key := schema.ExtentKey(op.Ino, op.Flags, want.End())
+	t.images.relocate(key, key, r)
 	for i := range taken.Extents {
 		t.stripes.unref(&taken.Extents[i])
 	}
 	return cfs.KindOK
 }
 
+// relocatePart points a row at a copy of its own bytes.
+func relocatePart(t *tx, op *cfs.Op) cfs.Kind {
+	if k := t.stripes.admit(op); k != cfs.KindOK {
+		return k
+	}
+	want := &op.Expect[0]
+	r, key := &relocation{schema.RefOf(want), want.StripeLen, op.Extents}, schema.ExtentKey(op.Ino, op.Flags, want.End())
+	t.stripes.claim(op.Extents, op.Attr.Volume)
+	if live := t.relocateRow(op.Ino, op.Flags, want.End(), r); !t.images.relocate(key, key, r) && !live {
+		// An earlier relocation has split an image, whose key has the end of its last piece.
+		t.images.relocate(key, schema.ExtentKey(op.Ino, op.Flags, want.End()+uint64(cfs.Geo4p2.MaxData())), r)
+	}
+	for i := range op.Extents {
+		t.stripes.unref(&op.Extents[i])
+	}
+	return cfs.KindOK
+}
+
 // relocateRow changes a live row. The inode stays as it is, because its bytes do.
-func (t *tx) relocateRow(i cfs.Ino, m uint32, end uint64, r *relocation) {
+func (t *tx) relocateRow(i cfs.Ino, m uint32, end uint64, r *relocation) (changed bool) {
 	key := schema.ExtentKey(i, m, end)
 	x, ok := txn.Load(&t.View, key, func(b []byte) (cfs.Extent, bool) { return schema.DecodeExtent(end, b) })
 	parts := r.apply(&x)
 	if n, alive := t.inode(i); !ok || parts == nil || !alive || !n.Holds(m, x.Off) {
-		return
+		return false
 	}
 	for j := range parts {
 		t.stripes.ref(&parts[j])
@@ -262,4 +293,5 @@ func (t *tx) relocateRow(i cfs.Ino, m uint32, end uint64, r *relocation) {
 		}
 	}
 	t.stripes.unref(&x)
+	return true
 }

@@ -219,6 +219,6 @@ func (vw *view) dirSettings(dir cfs.Ino) DirSettings {
 		Snapshots:       n.HasSnapshots,
 		VolumeSnapshots: n.IsVolumeRoot && vw.volume(n.Volume).Snapshots > 0,
 		Schedules:       vw.AnyKey(schema.ScheduleKey(dir, "")),
-		Quota:           n.IsVolumeRoot && vw.volume(n.Volume).Quota != cfs.Quota{},
+		Quota:           n.IsVolumeRoot && (vw.volume(n.Volume).Quota != cfs.Quota{} || vw.countedBelow(n.Volume) != 0 || vw.config().IsGranted(n.Volume)),
 	}
 }

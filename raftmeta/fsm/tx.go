@@ -45,6 +45,8 @@ type tx struct {
 	images   imageWriter
 	outbox   outboxWriter
 	versions registerWriter
+	owners   ownerTable
+	scope    *Scope // nil unless the session is confined
 
 	replaced int // extent rows that count against MaxReplaced
 }
@@ -58,6 +60,7 @@ func (t *tx) begin(r Reader, index uint64) *tx {
 		command:  command{view: view{View: t.View}, Writer: t.Writer},
 		journal:  journalWriter{command: c},
 		locks:    lockTable{c},
+		owners:   ownerTable{c},
 		stripes:  stripeTable{command: c},
 		images:   imageWriter{command: c, stripes: &t.stripes},
 		outbox:   outboxWriter{command: c, stripes: &t.stripes},

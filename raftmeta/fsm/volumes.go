@@ -164,6 +164,9 @@ func (t *tx) createVolume(n *schema.Inode) cfs.Kind {
 
 func (t *tx) removeVolume(op *cfs.Op, res *cfs.Result) cfs.Kind {
 	n, k := t.liveDir(op.Ino)
+	if k == cfs.KindOK && n.IsVolumeRoot && t.config().IsGranted(n.Volume) {
+		return cfs.Locked
+	}
 	if k == cfs.KindOK {
 		k = t.dissolveVolume(n)
 		res.Attr = n.Attr
@@ -197,6 +200,7 @@ func (t *tx) dissolveVolume(n *schema.Inode) cfs.Kind {
 func (t *tx) retireVolume(v *schema.Volume, state cfs.VolumeState) {
 	t.AddCounter(schema.Volumes, ^uint64(0))
 	t.setQuota(v, cfs.Quota{})
+	t.owners.retire(v.ID)
 	v.State = state
 	t.putVolume(v)
 }

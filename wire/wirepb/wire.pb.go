@@ -73,7 +73,7 @@ func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessKeys_Action.Descriptor instead.
 func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66, 0}
 }
 
 type Backup_Action int32
@@ -128,7 +128,7 @@ func (x Backup_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Backup_Action.Descriptor instead.
 func (Backup_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68, 0}
 }
 
 type Keys_Action int32
@@ -137,6 +137,7 @@ const (
 	Keys_STATUS Keys_Action = 0 // all fields of the reply but groups
 	Keys_GROUPS Keys_Action = 1 // only groups, which are secret
 	Keys_ROTATE Keys_Action = 2 // adds a data key if replaces is the current one
+	Keys_ACCESS Keys_Action = 3 // only access, which is for servers
 )
 
 // Enum value maps for Keys_Action.
@@ -145,11 +146,13 @@ var (
 		0: "STATUS",
 		1: "GROUPS",
 		2: "ROTATE",
+		3: "ACCESS",
 	}
 	Keys_Action_value = map[string]int32{
 		"STATUS": 0,
 		"GROUPS": 1,
 		"ROTATE": 2,
+		"ACCESS": 3,
 	}
 )
 
@@ -177,7 +180,7 @@ func (x Keys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Keys_Action.Descriptor instead.
 func (Keys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70, 0}
 }
 
 // Hello opens every connection, in both directions.
@@ -644,6 +647,7 @@ type Extent struct {
 	Pg            uint32                 `protobuf:"varint,7,opt,name=pg,proto3" json:"pg,omitempty"`
 	StripeOff     uint32                 `protobuf:"varint,8,opt,name=stripe_off,json=stripeOff,proto3" json:"stripe_off,omitempty"`
 	StripeLen     uint32                 `protobuf:"varint,9,opt,name=stripe_len,json=stripeLen,proto3" json:"stripe_len,omitempty"`
+	Ticket        []byte                 `protobuf:"bytes,10,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -739,6 +743,13 @@ func (x *Extent) GetStripeLen() uint32 {
 		return x.StripeLen
 	}
 	return 0
+}
+
+func (x *Extent) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
+	}
+	return nil
 }
 
 type PGEpoch struct {
@@ -2181,6 +2192,9 @@ type Answer struct {
 	Inodes        []*ScannedInode        `protobuf:"bytes,32,rep,name=inodes,proto3" json:"inodes,omitempty"`
 	Rows          []*ExtentRow           `protobuf:"bytes,33,rep,name=rows,proto3" json:"rows,omitempty"`
 	NoXattrs      bool                   `protobuf:"varint,34,opt,name=no_xattrs,json=noXattrs,proto3" json:"no_xattrs,omitempty"`
+	Grants        []*Grant               `protobuf:"bytes,35,rep,name=grants,proto3" json:"grants,omitempty"`
+	ClientLimits  []*ClientLimit         `protobuf:"bytes,36,rep,name=client_limits,json=clientLimits,proto3" json:"client_limits,omitempty"`
+	OwnerQuotas   []*OwnerQuota          `protobuf:"bytes,37,rep,name=owner_quotas,json=ownerQuotas,proto3" json:"owner_quotas,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2451,6 +2465,27 @@ func (x *Answer) GetNoXattrs() bool {
 		return x.NoXattrs
 	}
 	return false
+}
+
+func (x *Answer) GetGrants() []*Grant {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
+func (x *Answer) GetClientLimits() []*ClientLimit {
+	if x != nil {
+		return x.ClientLimits
+	}
+	return nil
+}
+
+func (x *Answer) GetOwnerQuotas() []*OwnerQuota {
+	if x != nil {
+		return x.OwnerQuotas
+	}
+	return nil
 }
 
 type Quota struct {
@@ -4188,6 +4223,9 @@ type Token struct {
 	Hash          []byte                 `protobuf:"bytes,2,opt,name=hash,proto3" json:"hash,omitempty"`
 	Role          uint32                 `protobuf:"varint,3,opt,name=role,proto3" json:"role,omitempty"`
 	ExpiresNs     int64                  `protobuf:"fixed64,4,opt,name=expires_ns,json=expiresNs,proto3" json:"expires_ns,omitempty"`
+	ExtraUses     uint32                 `protobuf:"varint,5,opt,name=extra_uses,json=extraUses,proto3" json:"extra_uses,omitempty"`
+	Label         []byte                 `protobuf:"bytes,6,opt,name=label,proto3" json:"label,omitempty"`
+	Grant         uint64                 `protobuf:"fixed64,7,opt,name=grant,proto3" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4250,6 +4288,27 @@ func (x *Token) GetExpiresNs() int64 {
 	return 0
 }
 
+func (x *Token) GetExtraUses() uint32 {
+	if x != nil {
+		return x.ExtraUses
+	}
+	return 0
+}
+
+func (x *Token) GetLabel() []byte {
+	if x != nil {
+		return x.Label
+	}
+	return nil
+}
+
+func (x *Token) GetGrant() uint64 {
+	if x != nil {
+		return x.Grant
+	}
+	return 0
+}
+
 // Enrolled is a key that a certificate was signed for.
 type Enrolled struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -4258,6 +4317,7 @@ type Enrolled struct {
 	Node          uint32                 `protobuf:"varint,3,opt,name=node,proto3" json:"node,omitempty"`
 	Name          []byte                 `protobuf:"bytes,4,opt,name=name,proto3" json:"name,omitempty"`
 	AtNs          int64                  `protobuf:"fixed64,5,opt,name=at_ns,json=atNs,proto3" json:"at_ns,omitempty"`
+	Grant         uint64                 `protobuf:"fixed64,6,opt,name=grant,proto3" json:"grant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4323,6 +4383,13 @@ func (x *Enrolled) GetName() []byte {
 func (x *Enrolled) GetAtNs() int64 {
 	if x != nil {
 		return x.AtNs
+	}
+	return 0
+}
+
+func (x *Enrolled) GetGrant() uint64 {
+	if x != nil {
+		return x.Grant
 	}
 	return 0
 }
@@ -4642,6 +4709,511 @@ func (x *JoinOffer) GetReplicationTarget() string {
 	return ""
 }
 
+type RateLimit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Ops           uint64                 `protobuf:"varint,1,opt,name=ops,proto3" json:"ops,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RateLimit) Reset() {
+	*x = RateLimit{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RateLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RateLimit) ProtoMessage() {}
+
+func (x *RateLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
+func (*RateLimit) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+}
+
+func (x *RateLimit) GetOps() uint64 {
+	if x != nil {
+		return x.Ops
+	}
+	return 0
+}
+
+func (x *RateLimit) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+type GrantVolume struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Volume        uint32                 `protobuf:"varint,1,opt,name=volume,proto3" json:"volume,omitempty"`
+	Root          uint64                 `protobuf:"fixed64,2,opt,name=root,proto3" json:"root,omitempty"`
+	Path          []byte                 `protobuf:"bytes,3,opt,name=path,proto3" json:"path,omitempty"`
+	Mode          uint32                 `protobuf:"varint,4,opt,name=mode,proto3" json:"mode,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GrantVolume) Reset() {
+	*x = GrantVolume{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GrantVolume) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GrantVolume) ProtoMessage() {}
+
+func (x *GrantVolume) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GrantVolume.ProtoReflect.Descriptor instead.
+func (*GrantVolume) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+}
+
+func (x *GrantVolume) GetVolume() uint32 {
+	if x != nil {
+		return x.Volume
+	}
+	return 0
+}
+
+func (x *GrantVolume) GetRoot() uint64 {
+	if x != nil {
+		return x.Root
+	}
+	return 0
+}
+
+func (x *GrantVolume) GetPath() []byte {
+	if x != nil {
+		return x.Path
+	}
+	return nil
+}
+
+func (x *GrantVolume) GetMode() uint32 {
+	if x != nil {
+		return x.Mode
+	}
+	return 0
+}
+
+type Grant struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Generation    uint64                 `protobuf:"varint,3,opt,name=generation,proto3" json:"generation,omitempty"`
+	ChangedNs     int64                  `protobuf:"fixed64,4,opt,name=changed_ns,json=changedNs,proto3" json:"changed_ns,omitempty"`
+	Volumes       []*GrantVolume         `protobuf:"bytes,5,rep,name=volumes,proto3" json:"volumes,omitempty"`
+	Limit         *RateLimit             `protobuf:"bytes,6,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Grant) Reset() {
+	*x = Grant{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Grant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Grant) ProtoMessage() {}
+
+func (x *Grant) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Grant.ProtoReflect.Descriptor instead.
+func (*Grant) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+}
+
+func (x *Grant) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Grant) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Grant) GetGeneration() uint64 {
+	if x != nil {
+		return x.Generation
+	}
+	return 0
+}
+
+func (x *Grant) GetChangedNs() int64 {
+	if x != nil {
+		return x.ChangedNs
+	}
+	return 0
+}
+
+func (x *Grant) GetVolumes() []*GrantVolume {
+	if x != nil {
+		return x.Volumes
+	}
+	return nil
+}
+
+func (x *Grant) GetLimit() *RateLimit {
+	if x != nil {
+		return x.Limit
+	}
+	return nil
+}
+
+type Confinement struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Grant         *Grant                 `protobuf:"bytes,1,opt,name=grant,proto3" json:"grant,omitempty"`
+	ReadOnly      []uint32               `protobuf:"varint,2,rep,packed,name=read_only,json=readOnly,proto3" json:"read_only,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Confinement) Reset() {
+	*x = Confinement{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Confinement) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Confinement) ProtoMessage() {}
+
+func (x *Confinement) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Confinement.ProtoReflect.Descriptor instead.
+func (*Confinement) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+}
+
+func (x *Confinement) GetGrant() *Grant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
+func (x *Confinement) GetReadOnly() []uint32 {
+	if x != nil {
+		return x.ReadOnly
+	}
+	return nil
+}
+
+type ClientLimit struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
+	Limit         *RateLimit             `protobuf:"bytes,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientLimit) Reset() {
+	*x = ClientLimit{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientLimit) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientLimit) ProtoMessage() {}
+
+func (x *ClientLimit) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientLimit.ProtoReflect.Descriptor instead.
+func (*ClientLimit) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+}
+
+func (x *ClientLimit) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ClientLimit) GetLimit() *RateLimit {
+	if x != nil {
+		return x.Limit
+	}
+	return nil
+}
+
+// AccessRules are what each server enforces by itself.
+type AccessRules struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
+	Grants        []*GrantRule           `protobuf:"bytes,2,rep,name=grants,proto3" json:"grants,omitempty"`
+	Clients       []*ClientLimit         `protobuf:"bytes,3,rep,name=clients,proto3" json:"clients,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AccessRules) Reset() {
+	*x = AccessRules{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AccessRules) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AccessRules) ProtoMessage() {}
+
+func (x *AccessRules) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AccessRules.ProtoReflect.Descriptor instead.
+func (*AccessRules) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+}
+
+func (x *AccessRules) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *AccessRules) GetGrants() []*GrantRule {
+	if x != nil {
+		return x.Grants
+	}
+	return nil
+}
+
+func (x *AccessRules) GetClients() []*ClientLimit {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+type GrantRule struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	TicketKey     []byte                 `protobuf:"bytes,2,opt,name=ticket_key,json=ticketKey,proto3" json:"ticket_key,omitempty"`
+	Limit         *RateLimit             `protobuf:"bytes,3,opt,name=limit,proto3" json:"limit,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *GrantRule) Reset() {
+	*x = GrantRule{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *GrantRule) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*GrantRule) ProtoMessage() {}
+
+func (x *GrantRule) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use GrantRule.ProtoReflect.Descriptor instead.
+func (*GrantRule) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+}
+
+func (x *GrantRule) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *GrantRule) GetTicketKey() []byte {
+	if x != nil {
+		return x.TicketKey
+	}
+	return nil
+}
+
+func (x *GrantRule) GetLimit() *RateLimit {
+	if x != nil {
+		return x.Limit
+	}
+	return nil
+}
+
+type OwnerQuota struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Id            uint32                 `protobuf:"varint,2,opt,name=id,proto3" json:"id,omitempty"`
+	Quota         *Quota                 `protobuf:"bytes,3,opt,name=quota,proto3" json:"quota,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,4,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	Inodes        uint64                 `protobuf:"varint,5,opt,name=inodes,proto3" json:"inodes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OwnerQuota) Reset() {
+	*x = OwnerQuota{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OwnerQuota) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OwnerQuota) ProtoMessage() {}
+
+func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OwnerQuota.ProtoReflect.Descriptor instead.
+func (*OwnerQuota) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+}
+
+func (x *OwnerQuota) GetKind() uint32 {
+	if x != nil {
+		return x.Kind
+	}
+	return 0
+}
+
+func (x *OwnerQuota) GetId() uint32 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *OwnerQuota) GetQuota() *Quota {
+	if x != nil {
+		return x.Quota
+	}
+	return nil
+}
+
+func (x *OwnerQuota) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
+func (x *OwnerQuota) GetInodes() uint64 {
+	if x != nil {
+		return x.Inodes
+	}
+	return 0
+}
+
 type Node struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Id                 uint32                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -4657,7 +5229,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4669,7 +5241,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4682,7 +5254,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *Node) GetId() uint32 {
@@ -4751,7 +5323,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4763,7 +5335,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4776,7 +5348,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *Device) GetId() uint32 {
@@ -4853,7 +5425,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4865,7 +5437,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4878,7 +5450,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Slot) GetDevice() uint32 {
@@ -4918,7 +5490,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4930,7 +5502,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4943,7 +5515,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *PG) GetId() uint32 {
@@ -5021,17 +5593,19 @@ type Map struct {
 	VolumesVersion     uint64                 `protobuf:"varint,15,opt,name=volumes_version,json=volumesVersion,proto3" json:"volumes_version,omitempty"`
 	Quotas             bool                   `protobuf:"varint,16,opt,name=quotas,proto3" json:"quotas,omitempty"`
 	// If base_version is not 0, groups has only those that differ from the map of that version.
-	BaseVersion     uint64   `protobuf:"varint,17,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
-	DroppedGroups   []uint32 `protobuf:"varint,18,rep,packed,name=dropped_groups,json=droppedGroups,proto3" json:"dropped_groups,omitempty"`
-	AccessVersion   uint64   `protobuf:"varint,19,opt,name=access_version,json=accessVersion,proto3" json:"access_version,omitempty"`
-	UnlistedRevoked uint64   `protobuf:"varint,20,opt,name=unlisted_revoked,json=unlistedRevoked,proto3" json:"unlisted_revoked,omitempty"`
+	BaseVersion     uint64       `protobuf:"varint,17,opt,name=base_version,json=baseVersion,proto3" json:"base_version,omitempty"`
+	DroppedGroups   []uint32     `protobuf:"varint,18,rep,packed,name=dropped_groups,json=droppedGroups,proto3" json:"dropped_groups,omitempty"`
+	AccessVersion   uint64       `protobuf:"varint,19,opt,name=access_version,json=accessVersion,proto3" json:"access_version,omitempty"`
+	UnlistedRevoked uint64       `protobuf:"varint,20,opt,name=unlisted_revoked,json=unlistedRevoked,proto3" json:"unlisted_revoked,omitempty"`
+	OwnerQuotas     bool         `protobuf:"varint,21,opt,name=owner_quotas,json=ownerQuotas,proto3" json:"owner_quotas,omitempty"`
+	Confinement     *Confinement `protobuf:"bytes,22,opt,name=confinement,proto3" json:"confinement,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5043,7 +5617,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5056,7 +5630,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Map) GetClusterId() string {
@@ -5199,6 +5773,20 @@ func (x *Map) GetUnlistedRevoked() uint64 {
 	return 0
 }
 
+func (x *Map) GetOwnerQuotas() bool {
+	if x != nil {
+		return x.OwnerQuotas
+	}
+	return false
+}
+
+func (x *Map) GetConfinement() *Confinement {
+	if x != nil {
+		return x.Confinement
+	}
+	return nil
+}
+
 type Settings struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Redundancy         uint32                 `protobuf:"varint,1,opt,name=redundancy,proto3" json:"redundancy,omitempty"`
@@ -5215,7 +5803,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5227,7 +5815,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5240,7 +5828,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *Settings) GetRedundancy() uint32 {
@@ -5315,7 +5903,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5327,7 +5915,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5340,7 +5928,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -5419,13 +6007,14 @@ type Heartbeat struct {
 	MetadataDiskBytes uint64                 `protobuf:"varint,15,opt,name=metadata_disk_bytes,json=metadataDiskBytes,proto3" json:"metadata_disk_bytes,omitempty"` // size of the disk under a server's replica
 	Unreachable       []uint32               `protobuf:"varint,16,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`                                 // from a client: the nodes that it cannot reach
 	LazyDirTimes      bool                   `protobuf:"varint,17,opt,name=lazy_dir_times,json=lazyDirTimes,proto3" json:"lazy_dir_times,omitempty"`                // the session accepts late recalls of the times of directories that it changes
+	Demand            *RateLimit             `protobuf:"bytes,18,opt,name=demand,proto3" json:"demand,omitempty"`                                                   // of a limited session; all bits are set where it has had to wait
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5437,7 +6026,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5450,7 +6039,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -5572,6 +6161,13 @@ func (x *Heartbeat) GetLazyDirTimes() bool {
 	return false
 }
 
+func (x *Heartbeat) GetDemand() *RateLimit {
+	if x != nil {
+		return x.Demand
+	}
+	return nil
+}
+
 // Gateway describes a protocol gateway. The leader fills in session and name.
 type Gateway struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5586,7 +6182,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5598,7 +6194,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5611,7 +6207,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Gateway) GetSession() uint64 {
@@ -5659,7 +6255,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5671,7 +6267,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5684,7 +6280,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Gateways) GetKeyPurpose() string {
@@ -5704,7 +6300,7 @@ type GatewaysReply struct {
 
 func (x *GatewaysReply) Reset() {
 	*x = GatewaysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5716,7 +6312,7 @@ func (x *GatewaysReply) String() string {
 func (*GatewaysReply) ProtoMessage() {}
 
 func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5729,7 +6325,7 @@ func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewaysReply.ProtoReflect.Descriptor instead.
 func (*GatewaysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GatewaysReply) GetGateways() []*Gateway {
@@ -5762,7 +6358,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5774,7 +6370,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5787,7 +6383,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *AccessKey) GetId() string {
@@ -5850,7 +6446,7 @@ type AccessKeys struct {
 
 func (x *AccessKeys) Reset() {
 	*x = AccessKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5862,7 +6458,7 @@ func (x *AccessKeys) String() string {
 func (*AccessKeys) ProtoMessage() {}
 
 func (x *AccessKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5875,7 +6471,7 @@ func (x *AccessKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
 func (*AccessKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *AccessKeys) GetAction() AccessKeys_Action {
@@ -5901,7 +6497,7 @@ type AccessKeysReply struct {
 
 func (x *AccessKeysReply) Reset() {
 	*x = AccessKeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5913,7 +6509,7 @@ func (x *AccessKeysReply) String() string {
 func (*AccessKeysReply) ProtoMessage() {}
 
 func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5926,7 +6522,7 @@ func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
 func (*AccessKeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *AccessKeysReply) GetKeys() []*AccessKey {
@@ -5954,7 +6550,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5966,7 +6562,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5979,7 +6575,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *Backup) GetAction() Backup_Action {
@@ -6050,7 +6646,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6062,7 +6658,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6075,7 +6671,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -6101,16 +6697,17 @@ func (x *BackupReply) GetId() uint64 {
 
 // Keys reads or rotates the encryption keys at the leader. Every request may be repeated.
 type Keys struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Action        Keys_Action            `protobuf:"varint,1,opt,name=action,proto3,enum=claudefs.wire.Keys_Action" json:"action,omitempty"`
-	Replaces      uint32                 `protobuf:"varint,2,opt,name=replaces,proto3" json:"replaces,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState `protogen:"open.v1"`
+	Action             Keys_Action            `protobuf:"varint,1,opt,name=action,proto3,enum=claudefs.wire.Keys_Action" json:"action,omitempty"`
+	Replaces           uint32                 `protobuf:"varint,2,opt,name=replaces,proto3" json:"replaces,omitempty"`
+	KnownAccessVersion uint64                 `protobuf:"varint,3,opt,name=known_access_version,json=knownAccessVersion,proto3" json:"known_access_version,omitempty"`
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Keys) Reset() {
 	*x = Keys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6122,7 +6719,7 @@ func (x *Keys) String() string {
 func (*Keys) ProtoMessage() {}
 
 func (x *Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6135,7 +6732,7 @@ func (x *Keys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keys.ProtoReflect.Descriptor instead.
 func (*Keys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Keys) GetAction() Keys_Action {
@@ -6152,6 +6749,13 @@ func (x *Keys) GetReplaces() uint32 {
 	return 0
 }
 
+func (x *Keys) GetKnownAccessVersion() uint64 {
+	if x != nil {
+		return x.KnownAccessVersion
+	}
+	return 0
+}
+
 type KeysReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Groups        []*GroupKey            `protobuf:"bytes,1,rep,name=groups,proto3" json:"groups,omitempty"`
@@ -6159,13 +6763,14 @@ type KeysReply struct {
 	Servers       []*ServerKeys          `protobuf:"bytes,3,rep,name=servers,proto3" json:"servers,omitempty"`
 	Blockers      []string               `protobuf:"bytes,4,rep,name=blockers,proto3" json:"blockers,omitempty"` // why the cluster cannot rely on the leader's master key yet
 	Leader        uint32                 `protobuf:"varint,5,opt,name=leader,proto3" json:"leader,omitempty"`
+	Access        *AccessRules           `protobuf:"bytes,6,opt,name=access,proto3" json:"access,omitempty"` // absent if the caller has this version
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *KeysReply) Reset() {
 	*x = KeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6177,7 +6782,7 @@ func (x *KeysReply) String() string {
 func (*KeysReply) ProtoMessage() {}
 
 func (x *KeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6190,7 +6795,7 @@ func (x *KeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysReply.ProtoReflect.Descriptor instead.
 func (*KeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *KeysReply) GetGroups() []*GroupKey {
@@ -6228,6 +6833,13 @@ func (x *KeysReply) GetLeader() uint32 {
 	return 0
 }
 
+func (x *KeysReply) GetAccess() *AccessRules {
+	if x != nil {
+		return x.Access
+	}
+	return nil
+}
+
 // GroupKey is the key from which the keys of a placement group's stripes are derived.
 type GroupKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6240,7 +6852,7 @@ type GroupKey struct {
 
 func (x *GroupKey) Reset() {
 	*x = GroupKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6252,7 +6864,7 @@ func (x *GroupKey) String() string {
 func (*GroupKey) ProtoMessage() {}
 
 func (x *GroupKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6265,7 +6877,7 @@ func (x *GroupKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupKey.ProtoReflect.Descriptor instead.
 func (*GroupKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *GroupKey) GetGroup() uint32 {
@@ -6307,7 +6919,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6319,7 +6931,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6332,7 +6944,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *DataKey) GetId() uint32 {
@@ -6408,7 +7020,7 @@ type ServerKeys struct {
 
 func (x *ServerKeys) Reset() {
 	*x = ServerKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6420,7 +7032,7 @@ func (x *ServerKeys) String() string {
 func (*ServerKeys) ProtoMessage() {}
 
 func (x *ServerKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6433,7 +7045,7 @@ func (x *ServerKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerKeys.ProtoReflect.Descriptor instead.
 func (*ServerKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *ServerKeys) GetNode() uint32 {
@@ -6462,7 +7074,7 @@ type KeyReport struct {
 
 func (x *KeyReport) Reset() {
 	*x = KeyReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6474,7 +7086,7 @@ func (x *KeyReport) String() string {
 func (*KeyReport) ProtoMessage() {}
 
 func (x *KeyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6487,7 +7099,7 @@ func (x *KeyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
 func (*KeyReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *KeyReport) GetMasterKey() []byte {
@@ -6525,7 +7137,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6537,7 +7149,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6550,7 +7162,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -6593,7 +7205,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6605,7 +7217,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6618,7 +7230,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -6662,7 +7274,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6674,7 +7286,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6687,7 +7299,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -6730,7 +7342,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6742,7 +7354,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6755,7 +7367,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -6788,13 +7400,14 @@ type HeartbeatReply struct {
 	Space         *SpaceGrant            `protobuf:"bytes,5,opt,name=space,proto3" json:"space,omitempty"`                                    // absent from a leader that does not reserve space
 	Syncing       bool                   `protobuf:"varint,6,opt,name=syncing,proto3" json:"syncing,omitempty"`                               // the leader is waiting for sessions to commit, for a snapshot or backup
 	MetadataFull  bool                   `protobuf:"varint,7,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // new changes are refused, so the client must not buffer any
+	Share         *RateLimit             `protobuf:"bytes,8,opt,name=share,proto3" json:"share,omitempty"`                                    // the session's part of its rate limits
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6806,7 +7419,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6819,7 +7432,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -6871,6 +7484,13 @@ func (x *HeartbeatReply) GetMetadataFull() bool {
 	return false
 }
 
+func (x *HeartbeatReply) GetShare() *RateLimit {
+	if x != nil {
+		return x.Share
+	}
+	return nil
+}
+
 type StatusReply struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId       string                 `protobuf:"bytes,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -6905,7 +7525,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6917,7 +7537,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6930,7 +7550,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -7119,7 +7739,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7131,7 +7751,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7144,7 +7764,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -7179,13 +7799,16 @@ type Admin struct {
 	Group         uint32                 `protobuf:"varint,12,opt,name=group,proto3" json:"group,omitempty"`
 	Slot          uint32                 `protobuf:"varint,13,opt,name=slot,proto3" json:"slot,omitempty"`
 	Source        uint32                 `protobuf:"varint,14,opt,name=source,proto3" json:"source,omitempty"` // a device
+	Grant         *Grant                 `protobuf:"bytes,15,opt,name=grant,proto3" json:"grant,omitempty"`
+	Uses          uint32                 `protobuf:"varint,16,opt,name=uses,proto3" json:"uses,omitempty"`
+	Limit         *RateLimit             `protobuf:"bytes,17,opt,name=limit,proto3" json:"limit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7197,7 +7820,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7210,7 +7833,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -7311,6 +7934,27 @@ func (x *Admin) GetSource() uint32 {
 	return 0
 }
 
+func (x *Admin) GetGrant() *Grant {
+	if x != nil {
+		return x.Grant
+	}
+	return nil
+}
+
+func (x *Admin) GetUses() uint32 {
+	if x != nil {
+		return x.Uses
+	}
+	return 0
+}
+
+func (x *Admin) GetLimit() *RateLimit {
+	if x != nil {
+		return x.Limit
+	}
+	return nil
+}
+
 type AdminReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Device        uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"` // that was added
@@ -7323,7 +7967,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7335,7 +7979,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7348,7 +7992,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -7394,7 +8038,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7406,7 +8050,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7419,7 +8063,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -7478,7 +8122,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7490,7 +8134,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7503,7 +8147,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *OpStats) GetName() string {
@@ -7551,7 +8195,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7563,7 +8207,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7576,7 +8220,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -7606,7 +8250,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7618,7 +8262,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7631,7 +8275,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -7672,7 +8316,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7684,7 +8328,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7697,7 +8341,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -7717,7 +8361,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7729,7 +8373,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7742,7 +8386,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -7776,7 +8420,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7788,7 +8432,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7801,7 +8445,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -7874,7 +8518,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7886,7 +8530,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7899,7 +8543,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *OpStage) GetName() string {
@@ -7959,7 +8603,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7971,7 +8615,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7984,7 +8628,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -8090,7 +8734,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8102,7 +8746,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8115,7 +8759,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -8167,7 +8811,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8179,7 +8823,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8192,7 +8836,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -8340,13 +8984,14 @@ type ReportShard struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Device        uint32                 `protobuf:"varint,1,opt,name=device,proto3" json:"device,omitempty"`
 	Key           *ShardKey              `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	Ticket        []byte                 `protobuf:"bytes,3,opt,name=ticket,proto3" json:"ticket,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8358,7 +9003,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8371,7 +9016,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -8388,6 +9033,13 @@ func (x *ReportShard) GetKey() *ShardKey {
 	return nil
 }
 
+func (x *ReportShard) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
+	}
+	return nil
+}
+
 // Check asks a server to compare the tables of its replica. An older server ignores the fields.
 type Check struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -8400,7 +9052,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8412,7 +9064,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8425,7 +9077,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *Check) GetId() uint64 {
@@ -8452,7 +9104,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8464,7 +9116,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8477,7 +9129,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -8496,7 +9148,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8508,7 +9160,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8521,7 +9173,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -8547,7 +9199,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8559,7 +9211,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8572,7 +9224,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -8640,7 +9292,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8652,7 +9304,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8665,7 +9317,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -8728,7 +9380,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8740,7 +9392,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8753,7 +9405,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -8823,7 +9475,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8835,7 +9487,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8848,7 +9500,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -8886,7 +9538,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8898,7 +9550,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8911,7 +9563,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -8956,13 +9608,14 @@ type GetShard struct {
 	Key           *ShardKey              `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	Off           uint32                 `protobuf:"varint,3,opt,name=off,proto3" json:"off,omitempty"`
 	Len           uint32                 `protobuf:"varint,4,opt,name=len,proto3" json:"len,omitempty"`
+	Ticket        []byte                 `protobuf:"bytes,5,opt,name=ticket,proto3" json:"ticket,omitempty"` // from a confined client
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8974,7 +9627,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8987,7 +9640,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -9018,6 +9671,13 @@ func (x *GetShard) GetLen() uint32 {
 	return 0
 }
 
+func (x *GetShard) GetTicket() []byte {
+	if x != nil {
+		return x.Ticket
+	}
+	return nil
+}
+
 type GetShardReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Crcs          []byte                 `protobuf:"bytes,1,opt,name=crcs,proto3" json:"crcs,omitempty"`
@@ -9027,7 +9687,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9039,7 +9699,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9052,7 +9712,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -9072,7 +9732,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9084,7 +9744,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9097,7 +9757,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -9125,7 +9785,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9137,7 +9797,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9150,7 +9810,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -9186,7 +9846,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9198,7 +9858,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9211,7 +9871,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -9252,7 +9912,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9264,7 +9924,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9277,7 +9937,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -9307,7 +9967,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9319,7 +9979,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9332,7 +9992,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -9374,7 +10034,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9386,7 +10046,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9399,7 +10059,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -9428,7 +10088,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9440,7 +10100,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9453,7 +10113,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -9529,7 +10189,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\bbtime_ns\x18\x0e \x01(\x10R\abtimeNs\x12\x14\n" +
 	"\x05owner\x18\x0f \x01(\x04R\x05owner\x12\x16\n" +
 	"\x06volume\x18\x10 \x01(\rR\x06volume\x12#\n" +
-	"\rhas_snapshots\x18\x11 \x01(\bR\fhasSnapshots\"\xf4\x01\n" +
+	"\rhas_snapshots\x18\x11 \x01(\bR\fhasSnapshots\"\x8c\x02\n" +
 	"\x06Extent\x12\x10\n" +
 	"\x03off\x18\x01 \x01(\x04R\x03off\x12\x10\n" +
 	"\x03len\x18\x02 \x01(\x04R\x03len\x12\x12\n" +
@@ -9541,7 +10201,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"stripe_off\x18\b \x01(\rR\tstripeOff\x12\x1d\n" +
 	"\n" +
-	"stripe_len\x18\t \x01(\rR\tstripeLen\"/\n" +
+	"stripe_len\x18\t \x01(\rR\tstripeLen\x12\x16\n" +
+	"\x06ticket\x18\n" +
+	" \x01(\fR\x06ticket\"/\n" +
 	"\aPGEpoch\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\rR\x05epoch\"\xc6\b\n" +
@@ -9685,7 +10347,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03pos\x18\x01 \x01(\x04R\x03pos\x12\x0e\n" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x03 \x01(\x04R\rstripeSession\x12%\n" +
-	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\x90\v\n" +
+	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xbd\f\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12'\n" +
 	"\x04attr\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
@@ -9721,7 +10383,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\abackups\x18\x1f \x03(\v2\x1b.claudefs.wire.BackupRecordR\abackups\x123\n" +
 	"\x06inodes\x18  \x03(\v2\x1b.claudefs.wire.ScannedInodeR\x06inodes\x12,\n" +
 	"\x04rows\x18! \x03(\v2\x18.claudefs.wire.ExtentRowR\x04rows\x12\x1b\n" +
-	"\tno_xattrs\x18\" \x01(\bR\bnoXattrs\"5\n" +
+	"\tno_xattrs\x18\" \x01(\bR\bnoXattrs\x12,\n" +
+	"\x06grants\x18# \x03(\v2\x14.claudefs.wire.GrantR\x06grants\x12?\n" +
+	"\rclient_limits\x18$ \x03(\v2\x1a.claudefs.wire.ClientLimitR\fclientLimits\x12<\n" +
+	"\fowner_quotas\x18% \x03(\v2\x19.claudefs.wire.OwnerQuotaR\vownerQuotas\"5\n" +
 	"\x05Quota\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x16\n" +
 	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\xe6\x01\n" +
@@ -9872,19 +10537,24 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02CA\x12\x12\n" +
 	"\x04cert\x18\x01 \x01(\fR\x04cert\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x10\n" +
-	"\x03off\x18\x03 \x01(\bR\x03off\"^\n" +
+	"\x03off\x18\x03 \x01(\bR\x03off\"\xa9\x01\n" +
 	"\x05Token\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\fR\x02id\x12\x12\n" +
 	"\x04hash\x18\x02 \x01(\fR\x04hash\x12\x12\n" +
 	"\x04role\x18\x03 \x01(\rR\x04role\x12\x1d\n" +
 	"\n" +
-	"expires_ns\x18\x04 \x01(\x10R\texpiresNs\"m\n" +
+	"expires_ns\x18\x04 \x01(\x10R\texpiresNs\x12\x1d\n" +
+	"\n" +
+	"extra_uses\x18\x05 \x01(\rR\textraUses\x12\x14\n" +
+	"\x05label\x18\x06 \x01(\fR\x05label\x12\x14\n" +
+	"\x05grant\x18\a \x01(\x06R\x05grant\"\x83\x01\n" +
 	"\bEnrolled\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x12\n" +
 	"\x04role\x18\x02 \x01(\rR\x04role\x12\x12\n" +
 	"\x04node\x18\x03 \x01(\rR\x04node\x12\x12\n" +
 	"\x04name\x18\x04 \x01(\fR\x04name\x12\x13\n" +
-	"\x05at_ns\x18\x05 \x01(\x10R\x04atNs\"\xad\x01\n" +
+	"\x05at_ns\x18\x05 \x01(\x10R\x04atNs\x12\x14\n" +
+	"\x05grant\x18\x06 \x01(\x06R\x05grant\"\xad\x01\n" +
 	"\x05Enrol\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x1d\n" +
 	"\n" +
@@ -9912,7 +10582,47 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\anode_id\x18\x03 \x01(\rR\x06nodeId\x12\x12\n" +
 	"\x04site\x18\x04 \x01(\rR\x04site\x12\x1b\n" +
 	"\tsite_name\x18\x05 \x01(\tR\bsiteName\x12-\n" +
-	"\x12replication_target\x18\x06 \x01(\tR\x11replicationTarget\"\xba\x01\n" +
+	"\x12replication_target\x18\x06 \x01(\tR\x11replicationTarget\"3\n" +
+	"\tRateLimit\x12\x10\n" +
+	"\x03ops\x18\x01 \x01(\x04R\x03ops\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"a\n" +
+	"\vGrantVolume\x12\x16\n" +
+	"\x06volume\x18\x01 \x01(\rR\x06volume\x12\x12\n" +
+	"\x04root\x18\x02 \x01(\x06R\x04root\x12\x12\n" +
+	"\x04path\x18\x03 \x01(\fR\x04path\x12\x12\n" +
+	"\x04mode\x18\x04 \x01(\rR\x04mode\"\xd0\x01\n" +
+	"\x05Grant\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x03 \x01(\x04R\n" +
+	"generation\x12\x1d\n" +
+	"\n" +
+	"changed_ns\x18\x04 \x01(\x10R\tchangedNs\x124\n" +
+	"\avolumes\x18\x05 \x03(\v2\x1a.claudefs.wire.GrantVolumeR\avolumes\x12.\n" +
+	"\x05limit\x18\x06 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\"V\n" +
+	"\vConfinement\x12*\n" +
+	"\x05grant\x18\x01 \x01(\v2\x14.claudefs.wire.GrantR\x05grant\x12\x1b\n" +
+	"\tread_only\x18\x02 \x03(\rR\breadOnly\"O\n" +
+	"\vClientLimit\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\fR\x03key\x12.\n" +
+	"\x05limit\x18\x02 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\"\x8f\x01\n" +
+	"\vAccessRules\x12\x18\n" +
+	"\aversion\x18\x01 \x01(\x04R\aversion\x120\n" +
+	"\x06grants\x18\x02 \x03(\v2\x18.claudefs.wire.GrantRuleR\x06grants\x124\n" +
+	"\aclients\x18\x03 \x03(\v2\x1a.claudefs.wire.ClientLimitR\aclients\"j\n" +
+	"\tGrantRule\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1d\n" +
+	"\n" +
+	"ticket_key\x18\x02 \x01(\fR\tticketKey\x12.\n" +
+	"\x05limit\x18\x03 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\"\x8a\x01\n" +
+	"\n" +
+	"OwnerQuota\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\rR\x02id\x12*\n" +
+	"\x05quota\x18\x03 \x01(\v2\x14.claudefs.wire.QuotaR\x05quota\x12\x14\n" +
+	"\x05bytes\x18\x04 \x01(\x04R\x05bytes\x12\x16\n" +
+	"\x06inodes\x18\x05 \x01(\x04R\x06inodes\"\xba\x01\n" +
 	"\x04Node\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x14\n" +
@@ -9943,7 +10653,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05epoch\x18\x05 \x01(\rR\x05epoch\x12\x1a\n" +
 	"\bwritable\x18\x06 \x01(\bR\bwritable\x12\x10\n" +
 	"\x03key\x18\a \x01(\rR\x03key\x12\x12\n" +
-	"\x04salt\x18\b \x01(\fR\x04salt\"\xc1\x05\n" +
+	"\x04salt\x18\b \x01(\fR\x04salt\"\xa2\x06\n" +
 	"\x03Map\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -9966,7 +10676,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\fbase_version\x18\x11 \x01(\x04R\vbaseVersion\x12%\n" +
 	"\x0edropped_groups\x18\x12 \x03(\rR\rdroppedGroups\x12%\n" +
 	"\x0eaccess_version\x18\x13 \x01(\x04R\raccessVersion\x12)\n" +
-	"\x10unlisted_revoked\x18\x14 \x01(\x04R\x0funlistedRevoked\"\x99\x02\n" +
+	"\x10unlisted_revoked\x18\x14 \x01(\x04R\x0funlistedRevoked\x12!\n" +
+	"\fowner_quotas\x18\x15 \x01(\bR\vownerQuotas\x12<\n" +
+	"\vconfinement\x18\x16 \x01(\v2\x1a.claudefs.wire.ConfinementR\vconfinement\"\x99\x02\n" +
 	"\bSettings\x12\x1e\n" +
 	"\n" +
 	"redundancy\x18\x01 \x01(\rR\n" +
@@ -9995,7 +10707,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xfe\x04\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xb0\x05\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -10015,7 +10727,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04keys\x18\x0e \x01(\v2\x18.claudefs.wire.KeyReportR\x04keys\x12.\n" +
 	"\x13metadata_disk_bytes\x18\x0f \x01(\x04R\x11metadataDiskBytes\x12 \n" +
 	"\vunreachable\x18\x10 \x03(\rR\vunreachable\x12$\n" +
-	"\x0elazy_dir_times\x18\x11 \x01(\bR\flazyDirTimes\"\x8a\x01\n" +
+	"\x0elazy_dir_times\x18\x11 \x01(\bR\flazyDirTimes\x120\n" +
+	"\x06demand\x18\x12 \x01(\v2\x18.claudefs.wire.RateLimitR\x06demand\"\x8a\x01\n" +
 	"\aGateway\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +
@@ -10068,23 +10781,27 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\vBackupReply\x12\x12\n" +
 	"\x04data\x18\x01 \x01(\fR\x04data\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\x12\x0e\n" +
-	"\x02id\x18\x03 \x01(\x04R\x02id\"\x84\x01\n" +
+	"\x02id\x18\x03 \x01(\x04R\x02id\"\xc2\x01\n" +
 	"\x04Keys\x122\n" +
 	"\x06action\x18\x01 \x01(\x0e2\x1a.claudefs.wire.Keys.ActionR\x06action\x12\x1a\n" +
-	"\breplaces\x18\x02 \x01(\rR\breplaces\",\n" +
+	"\breplaces\x18\x02 \x01(\rR\breplaces\x120\n" +
+	"\x14known_access_version\x18\x03 \x01(\x04R\x12knownAccessVersion\"8\n" +
 	"\x06Action\x12\n" +
 	"\n" +
 	"\x06STATUS\x10\x00\x12\n" +
 	"\n" +
 	"\x06GROUPS\x10\x01\x12\n" +
 	"\n" +
-	"\x06ROTATE\x10\x02\"\xd1\x01\n" +
+	"\x06ROTATE\x10\x02\x12\n" +
+	"\n" +
+	"\x06ACCESS\x10\x03\"\x85\x02\n" +
 	"\tKeysReply\x12/\n" +
 	"\x06groups\x18\x01 \x03(\v2\x17.claudefs.wire.GroupKeyR\x06groups\x12*\n" +
 	"\x04keys\x18\x02 \x03(\v2\x16.claudefs.wire.DataKeyR\x04keys\x123\n" +
 	"\aservers\x18\x03 \x03(\v2\x19.claudefs.wire.ServerKeysR\aservers\x12\x1a\n" +
 	"\bblockers\x18\x04 \x03(\tR\bblockers\x12\x16\n" +
-	"\x06leader\x18\x05 \x01(\rR\x06leader\"F\n" +
+	"\x06leader\x18\x05 \x01(\rR\x06leader\x122\n" +
+	"\x06access\x18\x06 \x01(\v2\x1a.claudefs.wire.AccessRulesR\x06access\"F\n" +
 	"\bGroupKey\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\rR\x05group\x12\x12\n" +
 	"\x04salt\x18\x02 \x01(\fR\x04salt\x12\x10\n" +
@@ -10133,7 +10850,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12\x12\n" +
 	"\x04slot\x18\x02 \x01(\rR\x04slot\x12\x1d\n" +
 	"\n" +
-	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xf3\x01\n" +
+	"done_bytes\x18\x03 \x01(\x04R\tdoneBytes\"\xa3\x02\n" +
 	"\x0eHeartbeatReply\x12\x1f\n" +
 	"\vmap_version\x18\x01 \x01(\x04R\n" +
 	"mapVersion\x12\x1f\n" +
@@ -10143,7 +10860,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\blease_ms\x18\x04 \x01(\rR\aleaseMs\x12/\n" +
 	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\x12\x18\n" +
 	"\asyncing\x18\x06 \x01(\bR\asyncing\x12#\n" +
-	"\rmetadata_full\x18\a \x01(\bR\fmetadataFull\"\xdc\a\n" +
+	"\rmetadata_full\x18\a \x01(\bR\fmetadataFull\x12.\n" +
+	"\x05share\x18\b \x01(\v2\x18.claudefs.wire.RateLimitR\x05share\"\xdc\a\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -10181,7 +10899,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"FileBackup\x12\x1d\n" +
 	"\n" +
 	"created_ns\x18\x01 \x01(\x10R\tcreatedNs\x12\x12\n" +
-	"\x04path\x18\x02 \x01(\fR\x04path\"\xc1\x02\n" +
+	"\x04path\x18\x02 \x01(\fR\x04path\"\xb1\x03\n" +
 	"\x05Admin\x12\x12\n" +
 	"\x04verb\x18\x01 \x01(\rR\x04verb\x12\x16\n" +
 	"\x06device\x18\x02 \x01(\rR\x06device\x12\x12\n" +
@@ -10198,7 +10916,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\asession\x18\v \x01(\x04R\asession\x12\x14\n" +
 	"\x05group\x18\f \x01(\rR\x05group\x12\x12\n" +
 	"\x04slot\x18\r \x01(\rR\x04slot\x12\x16\n" +
-	"\x06source\x18\x0e \x01(\rR\x06source\"d\n" +
+	"\x06source\x18\x0e \x01(\rR\x06source\x12*\n" +
+	"\x05grant\x18\x0f \x01(\v2\x14.claudefs.wire.GrantR\x05grant\x12\x12\n" +
+	"\x04uses\x18\x10 \x01(\rR\x04uses\x12.\n" +
+	"\x05limit\x18\x11 \x01(\v2\x18.claudefs.wire.RateLimitR\x05limit\"d\n" +
 	"\n" +
 	"AdminReply\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12\x12\n" +
@@ -10291,10 +11012,11 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\treclaimed\x18\x11 \x01(\x04R\treclaimed\x12*\n" +
 	"\x11last_reconcile_ns\x18\x12 \x01(\x10R\x0flastReconcileNs\x122\n" +
 	"\x15reclaim_stopped_bytes\x18\x13 \x01(\x04R\x13reclaimStoppedBytes\x120\n" +
-	"\x14shares_metadata_disk\x18\x14 \x01(\bR\x12sharesMetadataDisk\"P\n" +
+	"\x14shares_metadata_disk\x18\x14 \x01(\bR\x12sharesMetadataDisk\"h\n" +
 	"\vReportShard\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12)\n" +
-	"\x03key\x18\x02 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\"3\n" +
+	"\x03key\x18\x02 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\x12\x16\n" +
+	"\x06ticket\x18\x03 \x01(\fR\x06ticket\"3\n" +
 	"\x05Check\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1a\n" +
 	"\bdetached\x18\x02 \x01(\bR\bdetached\"9\n" +
@@ -10343,12 +11065,13 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12\x14\n" +
 	"\x05epoch\x18\x03 \x01(\rR\x05epoch\x12)\n" +
 	"\x03key\x18\x04 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\x12\x12\n" +
-	"\x04crcs\x18\x05 \x01(\fR\x04crcs\"q\n" +
+	"\x04crcs\x18\x05 \x01(\fR\x04crcs\"\x89\x01\n" +
 	"\bGetShard\x12\x16\n" +
 	"\x06device\x18\x01 \x01(\rR\x06device\x12)\n" +
 	"\x03key\x18\x02 \x01(\v2\x17.claudefs.wire.ShardKeyR\x03key\x12\x10\n" +
 	"\x03off\x18\x03 \x01(\rR\x03off\x12\x10\n" +
-	"\x03len\x18\x04 \x01(\rR\x03len\"#\n" +
+	"\x03len\x18\x04 \x01(\rR\x03len\x12\x16\n" +
+	"\x06ticket\x18\x05 \x01(\fR\x06ticket\"#\n" +
 	"\rGetShardReply\x12\x12\n" +
 	"\x04crcs\x18\x01 \x01(\fR\x04crcs\"S\n" +
 	"\fDeleteShards\x12\x16\n" +
@@ -10395,7 +11118,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 106)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 114)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
@@ -10446,81 +11169,89 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*EnrolReply)(nil),      // 46: claudefs.wire.EnrolReply
 	(*JoinQuery)(nil),       // 47: claudefs.wire.JoinQuery
 	(*JoinOffer)(nil),       // 48: claudefs.wire.JoinOffer
-	(*Node)(nil),            // 49: claudefs.wire.Node
-	(*Device)(nil),          // 50: claudefs.wire.Device
-	(*Slot)(nil),            // 51: claudefs.wire.Slot
-	(*PG)(nil),              // 52: claudefs.wire.PG
-	(*Map)(nil),             // 53: claudefs.wire.Map
-	(*Settings)(nil),        // 54: claudefs.wire.Settings
-	(*Job)(nil),             // 55: claudefs.wire.Job
-	(*Heartbeat)(nil),       // 56: claudefs.wire.Heartbeat
-	(*Gateway)(nil),         // 57: claudefs.wire.Gateway
-	(*Gateways)(nil),        // 58: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),   // 59: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),       // 60: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),      // 61: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil), // 62: claudefs.wire.AccessKeysReply
-	(*Backup)(nil),          // 63: claudefs.wire.Backup
-	(*BackupReply)(nil),     // 64: claudefs.wire.BackupReply
-	(*Keys)(nil),            // 65: claudefs.wire.Keys
-	(*KeysReply)(nil),       // 66: claudefs.wire.KeysReply
-	(*GroupKey)(nil),        // 67: claudefs.wire.GroupKey
-	(*DataKey)(nil),         // 68: claudefs.wire.DataKey
-	(*ServerKeys)(nil),      // 69: claudefs.wire.ServerKeys
-	(*KeyReport)(nil),       // 70: claudefs.wire.KeyReport
-	(*SpaceRequest)(nil),    // 71: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),      // 72: claudefs.wire.SpaceGrant
-	(*Replica)(nil),         // 73: claudefs.wire.Replica
-	(*Fill)(nil),            // 74: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),  // 75: claudefs.wire.HeartbeatReply
-	(*StatusReply)(nil),     // 76: claudefs.wire.StatusReply
-	(*FileBackup)(nil),      // 77: claudefs.wire.FileBackup
-	(*Admin)(nil),           // 78: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 79: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 80: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 81: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 82: claudefs.wire.HotDir
-	(*Trace)(nil),           // 83: claudefs.wire.Trace
-	(*Slow)(nil),            // 84: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 85: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 86: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 87: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 88: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),    // 89: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),      // 90: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 91: claudefs.wire.ReportShard
-	(*Check)(nil),           // 92: claudefs.wire.Check
-	(*Restripe)(nil),        // 93: claudefs.wire.Restripe
-	(*RestripeReply)(nil),   // 94: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),      // 95: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 96: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 97: claudefs.wire.Snapshot
-	(*ShardKey)(nil),        // 98: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 99: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 100: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 101: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 102: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 103: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 104: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 105: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),    // 106: claudefs.wire.SessionFault
-	(*FetchState)(nil),      // 107: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil), // 108: claudefs.wire.ScheduleFailure
+	(*RateLimit)(nil),       // 49: claudefs.wire.RateLimit
+	(*GrantVolume)(nil),     // 50: claudefs.wire.GrantVolume
+	(*Grant)(nil),           // 51: claudefs.wire.Grant
+	(*Confinement)(nil),     // 52: claudefs.wire.Confinement
+	(*ClientLimit)(nil),     // 53: claudefs.wire.ClientLimit
+	(*AccessRules)(nil),     // 54: claudefs.wire.AccessRules
+	(*GrantRule)(nil),       // 55: claudefs.wire.GrantRule
+	(*OwnerQuota)(nil),      // 56: claudefs.wire.OwnerQuota
+	(*Node)(nil),            // 57: claudefs.wire.Node
+	(*Device)(nil),          // 58: claudefs.wire.Device
+	(*Slot)(nil),            // 59: claudefs.wire.Slot
+	(*PG)(nil),              // 60: claudefs.wire.PG
+	(*Map)(nil),             // 61: claudefs.wire.Map
+	(*Settings)(nil),        // 62: claudefs.wire.Settings
+	(*Job)(nil),             // 63: claudefs.wire.Job
+	(*Heartbeat)(nil),       // 64: claudefs.wire.Heartbeat
+	(*Gateway)(nil),         // 65: claudefs.wire.Gateway
+	(*Gateways)(nil),        // 66: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),   // 67: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),       // 68: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),      // 69: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil), // 70: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),          // 71: claudefs.wire.Backup
+	(*BackupReply)(nil),     // 72: claudefs.wire.BackupReply
+	(*Keys)(nil),            // 73: claudefs.wire.Keys
+	(*KeysReply)(nil),       // 74: claudefs.wire.KeysReply
+	(*GroupKey)(nil),        // 75: claudefs.wire.GroupKey
+	(*DataKey)(nil),         // 76: claudefs.wire.DataKey
+	(*ServerKeys)(nil),      // 77: claudefs.wire.ServerKeys
+	(*KeyReport)(nil),       // 78: claudefs.wire.KeyReport
+	(*SpaceRequest)(nil),    // 79: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),      // 80: claudefs.wire.SpaceGrant
+	(*Replica)(nil),         // 81: claudefs.wire.Replica
+	(*Fill)(nil),            // 82: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),  // 83: claudefs.wire.HeartbeatReply
+	(*StatusReply)(nil),     // 84: claudefs.wire.StatusReply
+	(*FileBackup)(nil),      // 85: claudefs.wire.FileBackup
+	(*Admin)(nil),           // 86: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 87: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 88: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 89: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 90: claudefs.wire.HotDir
+	(*Trace)(nil),           // 91: claudefs.wire.Trace
+	(*Slow)(nil),            // 92: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 93: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 94: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 95: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 96: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),    // 97: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 98: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 99: claudefs.wire.ReportShard
+	(*Check)(nil),           // 100: claudefs.wire.Check
+	(*Restripe)(nil),        // 101: claudefs.wire.Restripe
+	(*RestripeReply)(nil),   // 102: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),      // 103: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 104: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 105: claudefs.wire.Snapshot
+	(*ShardKey)(nil),        // 106: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 107: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 108: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 109: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 110: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 111: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 112: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 113: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),    // 114: claudefs.wire.SessionFault
+	(*FetchState)(nil),      // 115: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil), // 116: claudefs.wire.ScheduleFailure
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
 	7,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
 	7,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
 	8,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	49,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	50,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	52,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	55,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	57,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	58,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	60,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	63,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
 	33,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
 	42,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
 	43,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
 	44,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	54,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	62,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
 	22,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
 	9,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
 	6,   // 15: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
@@ -10536,7 +11267,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	18,  // 25: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
 	7,   // 26: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
 	19,  // 27: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	53,  // 28: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	61,  // 28: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
 	20,  // 29: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
 	15,  // 30: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
 	16,  // 31: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
@@ -10556,79 +11287,96 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	26,  // 45: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
 	30,  // 46: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
 	31,  // 47: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
-	22,  // 48: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
-	27,  // 49: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
-	6,   // 50: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
-	27,  // 51: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
-	27,  // 52: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
-	27,  // 53: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
-	28,  // 54: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
-	29,  // 55: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
-	7,   // 56: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
-	6,   // 57: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	7,   // 58: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	6,   // 59: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	7,   // 60: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	38,  // 61: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	6,   // 62: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	40,  // 63: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	33,  // 64: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	47,  // 65: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	48,  // 66: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	51,  // 67: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	49,  // 68: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	50,  // 69: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	52,  // 70: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	55,  // 71: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	54,  // 72: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	49,  // 73: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	50,  // 74: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	74,  // 75: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	73,  // 76: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	71,  // 77: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	57,  // 78: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	70,  // 79: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
-	57,  // 80: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 81: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	60,  // 82: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	60,  // 83: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 84: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 85: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	67,  // 86: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	68,  // 87: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	69,  // 88: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	70,  // 89: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	72,  // 90: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	53,  // 91: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	19,  // 92: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	17,  // 93: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	57,  // 94: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	77,  // 95: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	106, // 96: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	108, // 97: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	81,  // 98: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	82,  // 99: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	81,  // 100: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	85,  // 101: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	86,  // 102: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	87,  // 103: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	90,  // 104: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	74,  // 105: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	89,  // 106: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	98,  // 107: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	16,  // 108: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	98,  // 109: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	98,  // 110: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	98,  // 111: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	98,  // 112: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	98,  // 113: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	104, // 114: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	73,  // 115: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	116, // [116:116] is the sub-list for method output_type
-	116, // [116:116] is the sub-list for method input_type
-	116, // [116:116] is the sub-list for extension type_name
-	116, // [116:116] is the sub-list for extension extendee
-	0,   // [0:116] is the sub-list for field type_name
+	51,  // 48: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
+	53,  // 49: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
+	56,  // 50: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
+	22,  // 51: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
+	27,  // 52: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
+	6,   // 53: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
+	27,  // 54: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
+	27,  // 55: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
+	27,  // 56: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
+	28,  // 57: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
+	29,  // 58: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
+	7,   // 59: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
+	6,   // 60: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	7,   // 61: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	6,   // 62: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	7,   // 63: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	38,  // 64: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	6,   // 65: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	40,  // 66: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	33,  // 67: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	47,  // 68: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	48,  // 69: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	50,  // 70: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
+	49,  // 71: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
+	51,  // 72: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
+	49,  // 73: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
+	55,  // 74: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
+	53,  // 75: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
+	49,  // 76: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
+	22,  // 77: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
+	59,  // 78: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	57,  // 79: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	58,  // 80: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	60,  // 81: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	63,  // 82: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	62,  // 83: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	52,  // 84: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
+	57,  // 85: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	58,  // 86: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	82,  // 87: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	81,  // 88: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	79,  // 89: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	65,  // 90: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	78,  // 91: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
+	49,  // 92: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
+	65,  // 93: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 94: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	68,  // 95: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	68,  // 96: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 97: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 98: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	75,  // 99: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	76,  // 100: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	77,  // 101: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	54,  // 102: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	78,  // 103: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	80,  // 104: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	49,  // 105: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	61,  // 106: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	19,  // 107: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	17,  // 108: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	65,  // 109: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	85,  // 110: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	114, // 111: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	116, // 112: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	51,  // 113: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	49,  // 114: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	89,  // 115: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	90,  // 116: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	89,  // 117: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	93,  // 118: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	94,  // 119: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	95,  // 120: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	98,  // 121: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	82,  // 122: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	97,  // 123: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	106, // 124: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	16,  // 125: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	106, // 126: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	106, // 127: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	106, // 128: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	106, // 129: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	106, // 130: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	112, // 131: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	81,  // 132: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	133, // [133:133] is the sub-list for method output_type
+	133, // [133:133] is the sub-list for method input_type
+	133, // [133:133] is the sub-list for extension type_name
+	133, // [133:133] is the sub-list for extension extendee
+	0,   // [0:133] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -10642,7 +11390,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   106,
+			NumMessages:   114,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

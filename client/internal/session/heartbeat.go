@@ -47,7 +47,7 @@ func (m *Manager) Heartbeat() error {
 	defer cancel()
 	s, st := m.Current(), m.Leases.State()
 	req := &wirepb.Heartbeat{Session: uint64(s.ID), MapVersion: m.Maps.Current().Version, Epoch: st.Epoch, Space: s.Space.request()}
-	req.Gateway = m.Gateway.Load()
+	req.Gateway, req.Demand = m.Gateway.Load(), wire.RateLimitToPB(cfs.RateLimit{Ops: m.Ops.Demand(), Bytes: m.Bytes.Demand()})
 	m.hooks.Report(req, st.Epoch != 0 && s.opensSentIn != st.Epoch)
 	sent := m.Leases.Now() // no later than the attempt that is answered
 	var reply wirepb.HeartbeatReply
@@ -64,6 +64,8 @@ func (m *Manager) Heartbeat() error {
 	} else {
 		m.noteEpoch(st.LeaseGen, reply.Epoch)
 	}
+	m.Ops.SetRate(reply.Share.GetOps())
+	m.Bytes.SetRate(reply.Share.GetBytes())
 	m.InlineFull.Store(reply.InlineFull)
 	m.MetadataFull.Store(reply.MetadataFull)
 	if reply.Syncing {

@@ -7,6 +7,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/internal/ratelimit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -85,6 +86,9 @@ type Manager struct {
 	// The state of the cluster as of the last heartbeat.
 	MetadataFull, InlineFull, SpaceLow atomic.Bool
 	SpaceLowNS                         atomic.Int64 // Unix time at which SpaceLow was last set
+
+	// Ops and Bytes have the session's share of its rate limits.
+	Ops, Bytes ratelimit.Bucket
 
 	hooks    Hooks
 	current  atomic.Pointer[Session]

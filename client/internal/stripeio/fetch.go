@@ -49,6 +49,7 @@ func (c *Client) newPartRequest(device cfs.DeviceID, id cfs.StripeID, p *part, m
 	q := &partRequest{device: device, id: id, part: p, mustExist: mustExist}
 	q.key.StripeSession, q.key.StripeCounter, q.key.Shard = uint64(id.Session), id.Counter, uint32(p.shard)
 	q.req.Device, q.req.Key, q.req.Off, q.req.Len = uint32(device), &q.key, p.off, uint32(len(p.buf))
+	q.req.Ticket = wire.TicketToPB(p.ticket)
 	q.call = wire.SerialCall{Pool: c.cfg.Pool, Addr: addr, Op: wire.OpGetShard, Req: &q.req, Resp: &q.reply, Into: p.buf}
 	return q, nil
 }
@@ -71,11 +72,11 @@ func (c *Client) complete(attempt context.Context, q *partRequest) error {
 	switch {
 	case errors.Is(err, cfs.NotFound):
 		if q.mustExist {
-			c.report(device, id, p.shard)
+			c.report(device, id, p)
 		}
 		return cfs.E(op, cfs.NotFound, ErrShardMissing)
 	case errors.Is(err, cfs.Corrupt):
-		c.report(device, id, p.shard)
+		c.report(device, id, p)
 		return err
 	case err != nil:
 		if attempt.Err() == nil {
@@ -90,7 +91,7 @@ func (c *Client) complete(attempt context.Context, q *partRequest) error {
 		block := first + uint32(bad)
 		c.stats.CRCFailures.Add(1)
 		c.log.Warn("shard is corrupt", "device", device, "stripe", id, "shard", p.shard, "block", block)
-		c.report(device, id, p.shard)
+		c.report(device, id, p)
 		return cfs.Errorf(op, cfs.Corrupt, "checksum mismatch in stripe %v, shard %d, block %d on device %v", id, p.shard, block, device)
 	}
 	c.stats.ShardsFetched.Add(1)

@@ -25,6 +25,7 @@ const (
 // part is a block-aligned range of a shard. The goroutine that fetches or computes it owns buf
 // until the part is ready; after that buf is read-only.
 type part struct {
+	ticket  cfs.Ticket
 	shard   int
 	off     uint32 // in the shard
 	buf     []byte
@@ -44,7 +45,7 @@ func (c *Client) allocPart(rd *shardRead) {
 	if rd.group == nil {
 		return
 	}
-	rd.part = part{shard: rd.r.Shard, off: rd.r.Off, buf: rd.dst}
+	rd.part = part{ticket: rd.extent.Ticket, shard: rd.r.Shard, off: rd.r.Off, buf: rd.dst}
 	if uint32(len(rd.dst)) != rd.r.Len {
 		rd.part.buf, rd.part.scratch = c.scratch.Get(int(rd.r.Len)), true
 	}
@@ -221,7 +222,7 @@ func (s *stripeRead) startFetchLocked(rd *shardRead, shard int, opts gatherOptio
 	ctx, g, id := s.ctx, rd.group, rd.extent.Stripe
 	p := s.reusablePartLocked(shard, &rd.r)
 	if p == nil {
-		p = &part{shard: shard, off: rd.r.Off, buf: s.c.scratch.Get(int(rd.r.Len)), scratch: true, extra: true}
+		p = &part{ticket: rd.extent.Ticket, shard: shard, off: rd.r.Off, buf: s.c.scratch.Get(int(rd.r.Len)), scratch: true, extra: true}
 		s.parts = append(s.parts, p)
 	}
 	p.state, p.err = partFetching, nil

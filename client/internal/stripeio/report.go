@@ -26,6 +26,7 @@ type badShard struct {
 	device cfs.DeviceID
 	stripe cfs.StripeID
 	shard  int
+	ticket cfs.Ticket
 }
 
 // reports queues and deduplicates the reports of bad shards.
@@ -69,8 +70,8 @@ func (r *reports) forget(s badShard) {
 }
 
 // report notifies a node of a bad shard, in the background.
-func (c *Client) report(device cfs.DeviceID, id cfs.StripeID, shard int) {
-	c.reports.add(badShard{device, id, shard}, time.Now())
+func (c *Client) report(device cfs.DeviceID, id cfs.StripeID, p *part) {
+	c.reports.add(badShard{device, id, p.shard, p.ticket}, time.Now())
 }
 
 func (c *Client) sendReports() {
@@ -96,7 +97,7 @@ func (c *Client) sendReport(s badShard) error {
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, reportTimeout)
 	defer cancel()
-	req := &wirepb.ReportShard{Device: uint32(s.device), Key: shardKey(s.stripe, s.shard)}
+	req := &wirepb.ReportShard{Device: uint32(s.device), Key: shardKey(s.stripe, s.shard), Ticket: wire.TicketToPB(s.ticket)}
 	_, err = c.cfg.Pool.Call(ctx, addr, wire.OpReportShard, req, nil, nil, nil)
 	return err
 }

@@ -78,8 +78,8 @@ func (c *Cluster) token(ctx context.Context, role cfs.Role) (string, error) {
 	if !c.Options.TLS {
 		return "", nil
 	}
-	// A command is sent only once, so it fails on a connection that a restart has just closed. A query
-	// replaces that connection.
+	// A command is sent only once, so it fails on a connection that a restart has just closed. A
+	// query replaces that connection.
 	if _, err := c.Admin.Tokens(ctx); err != nil {
 		return "", err
 	}
@@ -96,6 +96,11 @@ func (c *Cluster) Enrol(ctx context.Context, role cfs.Role) (*Host, error) {
 	if err != nil {
 		return nil, err
 	}
+	return c.EnrolWith(ctx, token)
+}
+
+// EnrolWith returns a new host that has enrolled with a token, unless that is empty.
+func (c *Cluster) EnrolWith(ctx context.Context, token string) (*Host, error) {
 	h, err := c.newHost()
 	if err != nil || token == "" {
 		return h, err
@@ -140,6 +145,14 @@ func (c *Cluster) NewClient(t testing.TB, cfg client.Config) *Client {
 	if err != nil {
 		t.Fatal(err)
 	}
+	return h.NewClient(t, cfg)
+}
+
+// NewClient connects a client on the host. It is closed when the test ends.
+func (h *Host) NewClient(t testing.TB, cfg client.Config) *Client {
+	t.Helper()
+	ctx, cancel := context.WithTimeout(t.Context(), timeout)
+	defer cancel()
 	cl, err := client.New(ctx, h.ClientConfig(cfg))
 	if err != nil {
 		t.Fatal(err)

@@ -42,7 +42,7 @@ func (s *Service) ServeEnrol(ctx context.Context, r *wire.Request) (wire.Respons
 	}
 	var principal cfs.Principal
 	if m.Token != "" {
-		principal, err = s.useToken(ctx, ca, &m, key)
+		principal, err = s.useToken(ctx, ca, r.Peer, &m, key)
 	} else {
 		principal, err = s.checkRenewal(r.Peer, key)
 	}
@@ -69,12 +69,12 @@ func (s *Service) checkRenewal(p *wire.Peer, key string) (cfs.Principal, error) 
 	case p.Role == cfs.RoleStorage && !s.log.Roster().Knows(s.log.Map(), p.Certified):
 		return cfs.Principal{}, control.UnknownNode(op, p.Certified)
 	}
-	return cfs.Principal{ClusterID: s.cfg.ClusterID, Role: p.Role, Node: p.Certified}, nil
+	return cfs.Principal{ClusterID: s.cfg.ClusterID, Role: p.Role, Node: p.Certified, Grant: p.Grant}, nil
 }
 
 // useToken consumes a token and returns the principal that it grants. It validates the request
 // first, so that a token is wasted only if the reply is lost.
-func (s *Service) useToken(ctx context.Context, ca *cfs.CA, m *wirepb.Enrol, key string) (cfs.Principal, error) {
+func (s *Service) useToken(ctx context.Context, ca *cfs.CA, p *wire.Peer, m *wirepb.Enrol, key string) (cfs.Principal, error) {
 	const op = "enrol"
 	unusable := cfs.Errorf(op, cfs.Denied, "the token is unknown, was already used, or has expired")
 	t, err := pki.ParseToken(m.Token)
@@ -88,7 +88,10 @@ func (s *Service) useToken(ctx context.Context, ca *cfs.CA, m *wirepb.Enrol, key
 	if known == nil {
 		return cfs.Principal{}, unusable
 	}
-	principal := cfs.Principal{ClusterID: s.cfg.ClusterID, Role: known.Role}
+	principal := cfs.Principal{ClusterID: s.cfg.ClusterID, Role: known.Role, Grant: known.Grant}
+	if known.Grant != 0 && p.Levels.Max < cfs.LevelTenants {
+		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "the token is for a grant, which client version %s does not support: install a newer version", p.Version)
+	}
 	if known.Role != cfs.RoleStorage && m.NodeId != 0 {
 		return cfs.Principal{}, cfs.Errorf(op, cfs.Denied, "the token is for role %s, but a server needs role storage", known.Role)
 	}

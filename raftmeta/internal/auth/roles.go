@@ -18,7 +18,8 @@ func mayQuery(role cfs.Role, kind cfs.QueryKind) bool {
 	case cfs.QueryStatfs, cfs.QueryMap:
 		return true
 	case cfs.QueryLookup, cfs.QueryGetAttr, cfs.QueryReadDir, cfs.QueryReadlink, cfs.QueryGetXattr,
-		cfs.QueryListXattr, cfs.QueryExtents, cfs.QueryLock, cfs.QueryLookupFold, cfs.QuerySnapshots, cfs.QueryInodes, cfs.QueryLeaseRange:
+		cfs.QueryListXattr, cfs.QueryExtents, cfs.QueryLock, cfs.QueryLookupFold, cfs.QuerySnapshots, cfs.QueryInodes, cfs.QueryLeaseRange,
+		cfs.QueryOwnerQuotas:
 		return role.IsClient()
 	case cfs.QueryUsage, cfs.QueryConsumers:
 		return role == cfs.RoleMonitor
@@ -77,6 +78,8 @@ func CheckKeyAction(m *cfs.Map, p *wire.Peer, action wirepb.Keys_Action) error {
 		switch action {
 		case wirepb.Keys_STATUS:
 			return true
+		case wirepb.Keys_ACCESS:
+			return role == cfs.RoleStorage
 		case wirepb.Keys_GROUPS:
 			return role != cfs.RoleMonitor
 		}

@@ -66,7 +66,7 @@ func (s *SessionKeys) Check(id cfs.SessionID, p *wire.Peer) (open bool, err erro
 	if !open || key == "" {
 		return open, nil
 	}
-	if owner == "" {
+	if owner == "" && p.Grant == 0 { // A confined client must not take over a session.
 		s.mu.Lock()
 		if owner, open = s.keys[id]; open && owner == "" {
 			owner, s.keys[id] = key, key

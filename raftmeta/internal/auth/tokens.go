@@ -15,7 +15,7 @@ import (
 // The default and the maximum lifetime of a token.
 const (
 	defaultTokenTTL = time.Hour
-	maxTokenTTL     = 30 * 24 * time.Hour
+	maxTokenTTL     = 365 * 24 * time.Hour
 )
 
 // CreateToken executes wire.VerbTokenCreate.
@@ -28,6 +28,12 @@ func (s *Service) CreateToken(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 	switch {
 	case m.Role < uint32(cfs.RoleStorage) || m.Role > uint32(cfs.MaxRole):
 		return nil, cfs.Errorf("", cfs.Invalid, "invalid role %d: want storage, client, gateway, admin or monitor", m.Role)
+	case m.Grant != nil && role != cfs.RoleClient:
+		return nil, cfs.Errorf("", cfs.Invalid, "a grant confines only the role client, not %s", role)
+	case m.Uses > 1 && (role == cfs.RoleStorage || role == cfs.RoleAdmin):
+		return nil, cfs.Errorf("", cfs.Invalid, "a token with the role %s can be used only once", role)
+	case len(m.Text) > cfs.MaxName || pki.Printable(m.Text) != m.Text:
+		return nil, cfs.Errorf("", cfs.Invalid, "invalid label: want at most %d bytes of printable text", cfs.MaxName)
 	case ttl > maxTokenTTL:
 		return nil, cfs.Errorf("", cfs.Invalid, "a token's lifetime must not exceed %d days", maxTokenTTL/(24*time.Hour))
 	}
@@ -48,6 +54,7 @@ func (s *Service) CreateToken(ctx context.Context, m *wirepb.Admin) (*wirepb.Adm
 	if err != nil {
 		return nil, err
 	}
+	stored.ExtraUses, stored.Label, stored.Grant = max(m.Uses, 1)-1, m.Text, cfs.GrantID(m.Grant.GetId())
 	if err := control.CommitAs(ctx, s.log, op, cfs.Op{Kind: cfs.OpAddToken, Token: stored}); err != nil {
 		return nil, err
 	}

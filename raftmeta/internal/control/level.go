@@ -41,6 +41,9 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 		if op.Node.MaintenanceUntilNS != 0 {
 			need = max(need, cfs.LevelMaintenance)
 		}
+		if level < cfs.LevelTenants && usesTenants(op) {
+			need = cfs.LevelTenants
+		}
 		if need > level {
 			return cfs.Errorf(op.Kind.String(), cfs.Unsupported,
 				`needs feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`, need, level)
@@ -53,6 +56,13 @@ func CheckLevel(c *cfs.Command, level cfs.Level) error {
 func usesVolumes(op *cfs.Op) bool {
 	return op.CheckQuota || op.Quota != cfs.Quota{} || op.Attr.Volume != 0 || op.Attr.HasSnapshots ||
 		op.Settings.Replicated || op.Settings.Site != 0 || slices.ContainsFunc(op.Groups, func(g cfs.PG) bool { return g.Key != 0 })
+}
+
+// usesTenants reports whether an operation has a field of cfs.LevelTenants.
+func usesTenants(op *cfs.Op) bool {
+	ticketed := func(x cfs.Extent) bool { return x.Ticket != cfs.Ticket{} }
+	return op.Token.ExtraUses != 0 || op.Token.Label != "" || op.Token.Grant != 0 || op.Enrolled.Grant != 0 ||
+		slices.ContainsFunc(op.Extents, ticketed) || slices.ContainsFunc(op.Expect, ticketed)
 }
 
 // StillForming is the error for a request that depends on the level before a new cluster has chosen

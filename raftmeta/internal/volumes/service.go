@@ -75,6 +75,8 @@ func (s *Service) changeVolumes(ctx context.Context, req *cfs.Op) (reply *cfs.Re
 				return nil, err
 			}
 		}
+	case cfs.OpSetOwnerQuota:
+		op.Flags, op.Index, op.Quota = req.Flags, req.Index, req.Quota
 	case cfs.OpRemoveVolume:
 	case cfs.OpCreateSnapshot:
 		op.Name = req.Name
@@ -95,7 +97,7 @@ func (s *Service) changeVolumes(ctx context.Context, req *cfs.Op) (reply *cfs.Re
 	if reply.Kind == cfs.KindOK {
 		s.cfg.Logger.Info("admin command executed", "op", op.Kind.String(), "ino", uint64(op.Ino), "name", op.Name)
 	}
-	if op.Kind == cfs.OpSetVolume || op.Kind == cfs.OpRemoveVolume {
+	if op.Kind == cfs.OpSetVolume || op.Kind == cfs.OpRemoveVolume || op.Kind == cfs.OpSetOwnerQuota {
 		err = s.log.SyncSessions(ctx)
 	}
 	return reply, err
@@ -111,11 +113,11 @@ func (s *Service) proposeVolumeOp(ctx context.Context, op cfs.Op) (*cfs.Reply, e
 	if k := reply.Kind; k == cfs.KindOK || k == cfs.Exists || k == cfs.NotFound && removes {
 		return reply, nil
 	}
-	return nil, explainRejection(op.Kind, reply.Kind)
+	return nil, ExplainRejection(op.Kind, reply.Kind)
 }
 
-// explainRejection returns the error for the state machine's rejection of a volume operation.
-func explainRejection(op cfs.OpKind, k cfs.Kind) error {
+// ExplainRejection returns the error for the state machine's rejection of a volume operation.
+func ExplainRejection(op cfs.OpKind, k cfs.Kind) error {
 	type rejection struct {
 		op   cfs.OpKind
 		kind cfs.Kind
@@ -132,6 +134,8 @@ func explainRejection(op cfs.OpKind, k cfs.Kind) error {
 		return cfs.Errorf("", k, "a volume is being converted or removed: %s", wait)
 	case rejection{cfs.OpRemoveVolume, cfs.NotEmpty}:
 		return cfs.Errorf("", k, `the volume has snapshots: delete them first (see "cfs admin snapshot list")`)
+	case rejection{cfs.OpRemoveVolume, cfs.Locked}:
+		return cfs.Errorf("", cfs.Busy, `a grant has the volume: change or remove it first (see "cfs admin grant list")`)
 	case rejection{cfs.OpRemoveVolume, cfs.Invalid}:
 		return cfs.Errorf("", k, `the root volume cannot be removed: to lift its quota, use "cfs admin volume set"`)
 	case rejection{cfs.OpCreateSnapshot, cfs.Conflict}:

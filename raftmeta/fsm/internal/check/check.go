@@ -30,7 +30,7 @@ func Run(r txn.Reader, batch int) (*Report, error) {
 	c.volumeCounts, c.snapshotDirs = map[cfs.VolumeID]*volumeCount{}, map[cfs.Ino]bool{}
 	for _, part := range []func(){
 		c.strays, c.cluster, c.identity, c.namespace, c.holds, c.locks, c.dependents,
-		c.snapshots, c.volumes, c.data, c.backups, c.feed, c.totals, c.journal, c.replication,
+		c.snapshots, c.volumes, c.owners, c.data, c.backups, c.feed, c.totals, c.journal, c.replication,
 	} {
 		if part(); c.state.Err() != nil {
 			return nil, c.state.Err()
@@ -57,8 +57,9 @@ type checker struct {
 	anyQueued, anyStaged bool
 
 	volumeCounts map[cfs.VolumeID]*volumeCount
-	snapshotDirs map[cfs.Ino]bool // inodes that are marked as having snapshots
-	parked       uint64           // stripes
+	ownerCounts  map[string]volumeCount // by schema.OwnerKey
+	snapshotDirs map[cfs.Ino]bool       // inodes that are marked as having snapshots
+	parked       uint64                 // stripes
 }
 
 // groupCount is the recounted usage of a group.

@@ -27,6 +27,7 @@ func (c *checker) extension(n *schema.Inode) {
 	if !n.Extended {
 		return
 	}
+	c.countOwners(n)
 	count := c.countIn(n.Volume)
 	count.bytes, count.inodes = count.bytes+n.Stored, count.inodes+1
 	if n.IsVolumeRoot {

@@ -39,4 +39,6 @@ var handlers = [256]func(Editor, *cfs.Op) cfs.Kind{
 	cfs.OpRemoveAccessKey: Editor.removeAccessKey,
 	cfs.OpAddDataKey:      Editor.addDataKey,
 	cfs.OpSetInlineLimit:  Editor.setInlineLimit,
+	cfs.OpSetGrant:        Editor.setGrant,
+	cfs.OpSetClientLimit:  Editor.setClientLimit,
 }

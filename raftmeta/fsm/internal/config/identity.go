@@ -55,6 +55,9 @@ func (ed Editor) addToken(k *cfs.Token) cfs.Kind {
 	if _, ok := ed.Get(schema.TokenKey(k.ID)); ok {
 		return cfs.Exists
 	}
+	if k.Grant != 0 && (k.Role != cfs.RoleClient || ed.Grant(k.Grant) == nil) {
+		return cfs.NotFound
+	}
 	n := 0
 	var expired [][]byte
 	ed.tokens(func(key []byte, old *cfs.Token) {
@@ -84,13 +87,18 @@ func (ed Editor) useToken(k *cfs.Token, holder cfs.Enrolled) cfs.Kind {
 		return cfs.Denied
 	}
 	if len(k.Hash) > 0 {
-		if holder.Role, holder.AtNS = old.Role, ed.Now; !schema.ValidEnrolled(&holder) {
+		if holder.Role, holder.Grant, holder.AtNS = old.Role, old.Grant, ed.Now; !schema.ValidEnrolled(&holder) {
 			return cfs.Invalid
 		}
 		if kind := ed.replaceKeys(&holder); kind != cfs.KindOK {
 			return kind
 		}
 		ed.enrol(&holder)
+		if old.ExtraUses > 0 {
+			old.ExtraUses--
+			ed.Put(schema.TokenKey(k.ID), schema.EncodeToken(old))
+			return cfs.KindOK
+		}
 	}
 	ed.Delete(schema.TokenKey(k.ID))
 	return cfs.KindOK
@@ -183,7 +191,8 @@ func (r Reader) addIdentity(m *cfs.Map) {
 // ListTokens lists the tokens without their hashes.
 func (r Reader) ListTokens(a *cfs.Answer) {
 	r.tokens(func(_ []byte, k *cfs.Token) {
-		a.Tokens = append(a.Tokens, cfs.Token{ID: k.ID, Role: k.Role, ExpiresNS: k.ExpiresNS})
+		k.Hash = nil
+		a.Tokens = append(a.Tokens, *k)
 	})
 }
 

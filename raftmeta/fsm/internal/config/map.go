@@ -284,6 +284,7 @@ func (r Reader) Map() *cfs.Map {
 	r.addIdentity(m)
 	m.Identity, m.Settings = r.clusterIdentity(m), r.settings()
 	m.Encryption = r.encryption()
-	m.Volumes = cfs.VolumeSummary{Version: r.Counter(schema.VolumesVersion), Quotas: r.Counter(schema.Quotas) != 0}
+	owners := r.Counter(schema.OwnerVolumes) != 0
+	m.Volumes = cfs.VolumeSummary{Version: r.Counter(schema.VolumesVersion), Quotas: owners || r.Counter(schema.Quotas) != 0, OwnerQuotas: owners}
 	return m
 }

@@ -65,6 +65,7 @@ const (
 	Volumes        = "volumes"         // besides the root
 	LastVolume     = "last-volume"     // highest ID so far
 	Quotas         = "quotas"          // volumes that have one
+	OwnerVolumes   = "owner-volumes"   // volumes that count usage by owner
 	VolumesVersion = "volumes-version" // see cfs.VolumeSummary
 	Snapshots      = "snapshots"
 	NewestSnapshot = "newest-snapshot" // its ID

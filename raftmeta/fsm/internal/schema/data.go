@@ -101,6 +101,11 @@ type Stripe struct {
 	Shared bool // several operations have committed it, so clones or small files may share it
 	Copied bool // it has a provenance
 	Moved  bool // it has a relocation
+
+	// From cfs.LevelTenants on: if Unclaimed is 0, all bytes were written for Volume or for volumes
+	// within it. That is trivially so for volume 0.
+	Volume    cfs.VolumeID
+	Unclaimed uint64 // a checksum of the ranges that have not been committed for Volume
 }
 
 // HasSeveralUsers reports whether the stripe is worth keeping in one piece for those that refer to
@@ -143,9 +148,13 @@ func EncodeStripe(s *Stripe) []byte {
 	e.u32(s.Refs)
 	e.u32(s.Len)
 	e.u32(s.Saved)
-	if flags := FlagIf(s.Parked, 1) | FlagIf(s.Shared, 2) | FlagIf(s.Copied, 4) | FlagIf(s.Moved, 8); s.Born != 0 || flags != 0 {
+	if flags := FlagIf(s.Parked, 1) | FlagIf(s.Shared, 2) | FlagIf(s.Copied, 4) | FlagIf(s.Moved, 8) | FlagIf(s.Volume != 0, 16); s.Born != 0 || flags != 0 {
 		e.u64(s.Born)
 		e.u8(flags)
+	}
+	if s.Volume != 0 {
+		e.u32(uint32(s.Volume))
+		e.u64(s.Unclaimed)
 	}
 	return e.b
 }
@@ -158,7 +167,11 @@ func DecodeStripe(b []byte) (*Stripe, bool) {
 		s.Born = d.u64()
 		flags := d.u8()
 		s.Parked, s.Shared, s.Copied, s.Moved = flags&1 != 0, flags&2 != 0, flags&4 != 0, flags&8 != 0
-		d.bad = d.bad || s.Born == 0 && flags == 0 || flags >= 16
+		d.bad = d.bad || s.Born == 0 && flags == 0 || flags >= 32
+		if flags&16 != 0 {
+			s.Volume, s.Unclaimed = cfs.VolumeID(d.u32()), d.u64()
+			d.bad = d.bad || s.Volume == 0
+		}
 	}
 	return s, d.ok()
 }

@@ -20,7 +20,9 @@ const (
 	identityCA        = 'a'
 	IdentityDataKey   = 'd'
 	IdentityEnrolled  = 'e'
+	IdentityGrant     = 'g'
 	identityAccessKey = 'k'
+	identityLimit     = 'l'
 	IdentityRevoked   = 'r'
 	IdentityToken     = 't'
 	IdentityUnlisted  = 'u'
@@ -62,6 +64,11 @@ func EncodeToken(k *cfs.Token) []byte {
 	e.u8(uint8(k.Role))
 	e.u64(uint64(k.ExpiresNS))
 	e.b = append(e.b, k.Hash...)
+	if isFleetToken(k) {
+		e.u32(k.ExtraUses)
+		e.u64(uint64(k.Grant))
+		e.bytes([]byte(k.Label))
+	}
 	return e.b
 }
 
@@ -69,8 +76,15 @@ func EncodeToken(k *cfs.Token) []byte {
 func DecodeToken(id string, b []byte) (*cfs.Token, bool) {
 	d := newDecoder(b)
 	k := &cfs.Token{ID: id, Role: cfs.Role(d.u8()), ExpiresNS: int64(d.u64()), Hash: bytes.Clone(d.take(TokenHashBytes))}
+	if len(d.b) > 0 {
+		k.ExtraUses, k.Grant, k.Label = d.u32(), cfs.GrantID(d.u64()), string(d.bytes())
+		d.bad = d.bad || !isFleetToken(k)
+	}
 	return k, d.ok() && ValidToken(k)
 }
+
+// isFleetToken reports whether a token has a field of cfs.LevelTenants.
+func isFleetToken(k *cfs.Token) bool { return k.ExtraUses != 0 || k.Grant != 0 || k.Label != "" }
 
 // ValidToken reports whether a token is well formed.
 func ValidToken(k *cfs.Token) bool {
@@ -87,6 +101,7 @@ func EncodeEnrolled(k *cfs.Enrolled) []byte {
 	e.u16(uint16(k.Node))
 	e.u64(uint64(k.AtNS))
 	e.bytes([]byte(k.Name))
+	e.optionalGrant(k.Grant)
 	return e.b
 }
 
@@ -94,6 +109,7 @@ func EncodeEnrolled(k *cfs.Enrolled) []byte {
 func DecodeEnrolled(key string, b []byte) (*cfs.Enrolled, bool) {
 	d := newDecoder(b)
 	k := &cfs.Enrolled{Key: key, Role: cfs.Role(d.u8()), Node: cfs.NodeID(d.u16()), AtNS: int64(d.u64()), Name: string(d.bytes())}
+	k.Grant = d.optionalGrant()
 	return k, d.ok() && ValidEnrolled(k)
 }
 

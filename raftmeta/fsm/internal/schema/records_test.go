@@ -42,7 +42,7 @@ func forms() []form {
 		{"extent", recoder(func(b []byte) (cfs.Extent, bool) { return DecodeExtent(fuzzEnd, b) }, func(x cfs.Extent) []byte { return EncodeExtent(&x) }),
 			[][]byte{EncodeExtent(&stripeExtent), EncodeExtent(&inlineExtent), EncodeExtent(&cfs.Extent{Off: 0, Len: fuzzEnd, Kind: cfs.ExtentUnwritten})}},
 		{"stripe", recoder(DecodeStripe, EncodeStripe), [][]byte{EncodeStripe(&Stripe{Live: 1, Refs: 2, Len: 3, Saved: 4})}},
-		{"session", recoder(DecodeSession, EncodeSession), [][]byte{EncodeSession(&Session{1, 2, 3, -4, "host:123", ""}), EncodeSession(&Session{})}},
+		{"session", recoder(DecodeSession, EncodeSession), [][]byte{EncodeSession(&Session{1, 2, 3, -4, "host:123", "", 0}), EncodeSession(&Session{})}},
 		{"suspension", recoder(DecodeSuspension, (*Suspension).Encode), [][]byte{Suspension{[]cfs.Ino{7}, true}.Encode()}},
 		{"numbers", recoder(DecodeInos, EncodeInos), [][]byte{EncodeInos([]InoRange{{5, 9}}), EncodeInos([]InoRange{{5, 6}, {6, 8}, {9, 10}, {11, 12}})}},
 		{"member", recoder(DecodeMember, EncodeMember), [][]byte{EncodeMember(&Member{ID: 1, Addr: "h:1", Learner: true, Replaces: 3, Replica: cfs.UUID{1}})}},
@@ -74,7 +74,7 @@ func forms() []form {
 			[][]byte{EncodeFreed(&cfs.Freed{PG: 1, Stripe: cfs.StripeID{Session: 2, Counter: 3}})}},
 		{"reply", recoder(DecodeReply, encodeReply), [][]byte{encodeReply(&cfs.Reply{Kind: cfs.NotEmpty, Failed: 3, Index: 99}),
 			encodeReply(&cfs.Reply{Index: 1, Results: []cfs.Result{{}, {Attr: attr, NewDir: attr, Session: 5}}})}},
-	}, slices.Concat(volumeForms(attr), replicationForms())...)
+	}, slices.Concat(volumeForms(attr), replicationForms(), tenantForms())...)
 }
 
 // volumeForms returns the records that cfs.LevelVolumes adds or extends.
@@ -101,6 +101,18 @@ func volumeForms(attr cfs.Attr) []form {
 	}
 }
 
+func tenantForms() []form {
+	return []form{
+		{"grant", recoder(DecodeGrant, EncodeGrant), [][]byte{EncodeGrant(&cfs.Grant{ID: 1, Name: "g", Generation: 2, ChangedNS: 3,
+			Volumes: []cfs.GrantVolume{{Volume: 4, Root: 5, Path: "/p", Mode: cfs.GrantReadOnly}}})}},
+		{"rate limit", recoder(DecodeLimit, EncodeLimit), [][]byte{EncodeLimit(cfs.RateLimit{Ops: 1, Bytes: 2})}},
+		{"owner", recoder(DecodeOwner, EncodeOwner), [][]byte{EncodeOwner(cfs.OwnerQuota{Kind: cfs.OwnerGroup, ID: 1, Quota: cfs.Quota{Bytes: 2, Inodes: 3}, Bytes: 4, Inodes: 5})}},
+		{"extended stripe", recoder(DecodeStripe, EncodeStripe), [][]byte{EncodeStripe(&Stripe{Len: 3, Volume: 4, Unclaimed: 5})}},
+		{"fleet token", recoder(func(b []byte) (*cfs.Token, bool) { return DecodeToken("id", b) }, EncodeToken),
+			[][]byte{EncodeToken(&cfs.Token{Role: cfs.RoleClient, Hash: make([]byte, TokenHashBytes), ExtraUses: 1, Grant: 2, Label: "label"})}},
+	}
+}
+
 func replicationForms() []form {
 	v := cfs.Version{Time: 1, Site: 1, Repairs: 2, RepairSite: 1, Seen: [2]uint64{3, 4}}
 	encodeOutbox := func(o *Outbox) []byte { return newEncoder(0).Outbox(o) }
@@ -116,6 +128,8 @@ func replicationForms() []form {
 // shortForms gives the length of each extended record without its extension.
 var shortForms = map[string]int{
 	"suspension":      2,
+	"grant":           len(EncodeGrant(&cfs.Grant{Name: "g"})),
+	"fleet token":     len(EncodeToken(&cfs.Token{})) + TokenHashBytes,
 	"extended inode":  len(EncodeInode(&Inode{})),
 	"extended dirent": len(EncodeDirent(Dirent{})),
 	"extended stripe": len(EncodeStripe(&Stripe{})),

@@ -13,7 +13,8 @@ type Session struct {
 	Highest  uint64 // highest sequence number applied
 	OpenedNS int64
 	Name     string
-	Key      string // stored only if it is not empty
+	Key      string      // stored only if it is not empty
+	Grant    cfs.GrantID // of the certificate that opened it
 }
 
 // LowWaterAfter returns the low-water mark after a command, which keeps its own reply.
@@ -45,6 +46,7 @@ func (e *Encoder) Session(s *Session) []byte {
 	e.u32(uint32(len(s.Name)))
 	e.b = append(e.b, s.Name...)
 	e.b = append(e.b, s.Key...)
+	e.optionalGrant(s.Grant)
 	return e.b
 }
 
@@ -52,8 +54,8 @@ func (e *Encoder) Session(s *Session) []byte {
 func DecodeSession(b []byte) (*Session, bool) {
 	d := newDecoder(b)
 	s := &Session{Floor: d.u64(), LowWater: d.u64(), Highest: d.u64(), OpenedNS: int64(d.u64()), Name: string(d.bytes())}
-	if len(d.b) == cfs.KeyDigits {
-		s.Key = string(d.take(cfs.KeyDigits))
+	if len(d.b) >= cfs.KeyDigits {
+		s.Key, s.Grant = string(d.take(cfs.KeyDigits)), d.optionalGrant()
 	}
 	return s, d.ok()
 }

@@ -22,6 +22,7 @@ const (
 	PrefixTarget       = 'L' // inode: the target of a symbolic link
 	PrefixMember       = 'M' // node: a Raft voter or learner
 	PrefixNode         = 'N' // node
+	PrefixOwner        = 'O' // volume, kind and ID: usage and quota of a user or group
 	PrefixIdentity     = 'P' // kind, ID: the CA, tokens and keys
 	PrefixQueue        = 'Q' // inode, map: rows that await deletion
 	PrefixReply        = 'R' // session, sequence: a reply, kept for retries
@@ -29,6 +30,7 @@ const (
 	PrefixSession      = 'T' // session
 	PrefixUsage        = 'U' // group: its stripes and raw bytes
 	PrefixDevice       = 'V' // device
+	PrefixOwnerQueue   = 'W' // volume: its owners await counting or deletion
 	PrefixXattr        = 'X' // inode, name
 	PrefixImage        = 'Y' // key, 0, snapshot: a before-image
 	PrefixUnreferenced = 'Z' // session, counter, group: a stripe that may be reused
@@ -74,6 +76,7 @@ var tables = [256]table{
 	PrefixTarget:       {cfs.LevelBase, true, value(DecodeBytes)},
 	PrefixMember:       {cfs.LevelBase, false, value(DecodeMember)},
 	PrefixNode:         {cfs.LevelBase, false, value(DecodeNode)},
+	PrefixOwner:        {cfs.LevelTenants, false, validOwner},
 	PrefixIdentity:     {cfs.LevelBase, false, validIdentity},
 	PrefixQueue:        {cfs.LevelBase, false, value(DecodeCover)},
 	PrefixReply:        {cfs.LevelBase, false, value(DecodeReply)},
@@ -81,6 +84,7 @@ var tables = [256]table{
 	PrefixSession:      {cfs.LevelBase, false, value(DecodeSession)},
 	PrefixUsage:        {cfs.LevelBase, false, value(DecodeUsage)},
 	PrefixDevice:       {cfs.LevelBase, false, value(DecodeDevice)},
+	PrefixOwnerQueue:   {cfs.LevelTenants, false, empty},
 	PrefixXattr:        {cfs.LevelBase, true, value(DecodeBytes)},
 	PrefixImage:        {cfs.LevelVolumes, false, value(DecodeImage)},
 	PrefixUnreferenced: {cfs.LevelBase, false, empty},
@@ -152,6 +156,11 @@ func validIdentity(k, v []byte) bool {
 		return succeeded(DecodeAccessKey(id, v))
 	case IdentityDataKey:
 		return succeeded(DecodeDataKey(k, v))
+	case IdentityGrant:
+		g, ok := DecodeGrant(v)
+		return ok && bytes.Equal(k, GrantKey(g.ID))
+	case identityLimit:
+		return cfs.ValidKey(id) && succeeded(DecodeLimit(v))
 	case IdentityEnrolled:
 		return succeeded(DecodeEnrolled(id, v))
 	case IdentityRevoked, IdentityUnlisted:

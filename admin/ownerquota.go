@@ -1,0 +1,75 @@
+package admin
+
+import (
+	"context"
+	"fmt"
+	"slices"
+
+	"github.com/claudefs/claudefs/admin/internal/conn"
+	"github.com/claudefs/claudefs/cfs"
+)
+
+// SetOwnerQuota replaces the quota of a user or group in the volume at a path; see cfs.OwnerQuota
+// and cfs.DefaultOwner. The first one makes the volume count its existing files, which Wait covers.
+func (t Tenants) SetOwnerQuota(ctx context.Context, dir string, o cfs.OwnerQuota, opt Options) error {
+	if err := t.checkLevel(ctx, "user and group quotas"); err != nil {
+		return err
+	}
+	v, err := t.c.volumeAt(ctx, dir)
+	if err != nil {
+		return err
+	}
+	err = t.c.changeVolumes(ctx, dir, nil, cfs.Op{Kind: cfs.OpSetOwnerQuota, Ino: v.Root, Flags: uint32(o.Kind), Index: uint64(o.ID), Quota: o.Quota})
+	for err == nil && opt.Wait {
+		a, queryErr := t.c.conn().Query(ctx, &cfs.Query{Kind: cfs.QueryOwnerQuotas, Ino: v.Root, Limit: 1})
+		if queryErr != nil || len(a.Volumes) == 0 || a.Volumes[0].State == cfs.VolumeReady {
+			return queryErr
+		}
+		opt.report(Progress{Text: fmt.Sprintf("counting the files of %q", dir)})
+		err = conn.Sleep(ctx, conn.RetryPause)
+	}
+	return err
+}
+
+// OwnerQuotas returns the users and then the groups that have files or quotas in a volume, each
+// followed by their default. It is empty if the volume has never had such a quota.
+func (t Tenants) OwnerQuotas(ctx context.Context, v *Volume) (all []cfs.OwnerQuota, _ error) {
+	if m, err := t.c.conn().Map(ctx); err != nil || !m.Volumes.OwnerQuotas {
+		return nil, err
+	}
+	for q := (&cfs.Query{Kind: cfs.QueryOwnerQuotas, Ino: v.Ino}); ; q.Off = all[len(all)-1].Position() + 1 {
+		a, err := t.c.conn().Query(ctx, q)
+		if err != nil {
+			return nil, err
+		}
+		if all = append(all, a.OwnerQuotas...); !a.More || len(a.OwnerQuotas) == 0 {
+			return all, nil
+		}
+	}
+}
+
+// OwnerUsage is the usage of a user or group in a volume, and the limits that apply to it.
+type OwnerUsage struct {
+	Kind        string `json:"kind"`  // "user" or "group"
+	Owner       string `json:"owner"` // a number, or "default"
+	UsedBytes   uint64 `json:"used_bytes"`
+	UsedInodes  uint64 `json:"used_inodes"`
+	QuotaBytes  uint64 `json:"quota_bytes"` // 0 for no limit
+	QuotaInodes uint64 `json:"quota_inodes"`
+	OwnQuota    bool   `json:"own_quota"` // false if both limits are the default's
+}
+
+// OwnerUsage is like OwnerQuotas, with the defaults applied.
+func (t Tenants) OwnerUsage(ctx context.Context, v *Volume) ([]OwnerUsage, error) {
+	all, err := t.OwnerQuotas(ctx, v)
+	usage, defaults := make([]OwnerUsage, len(all)), map[cfs.OwnerKind]cfs.Quota{}
+	for i, o := range slices.Backward(all) {
+		owner := fmt.Sprint(o.ID)
+		if o.ID == cfs.DefaultOwner {
+			owner, defaults[o.Kind] = "default", o.Quota
+		}
+		q := o.Effective(defaults[o.Kind])
+		usage[i] = OwnerUsage{o.Kind.String(), owner, o.Bytes, o.Inodes, q.Bytes, q.Inodes, o.Quota != cfs.Quota{}}
+	}
+	return usage, err
+}

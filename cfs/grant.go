@@ -1,0 +1,72 @@
+package cfs
+
+// GrantID identifies a grant. It is random, so that a restored cluster does not reuse one. Zero
+// means that a client is not confined.
+type GrantID uint64
+
+// The limits of grants and rate limits.
+const (
+	MaxGrants       = 4096
+	MaxGrantVolumes = 16
+	MaxGrantPath    = 512 // bytes
+	MaxClientLimits = 4096
+)
+
+// GrantMode is what a grant allows in a volume. A higher mode allows more. The numbers are stable.
+type GrantMode uint8
+
+// The modes of a grant.
+const (
+	// GrantNone allows nothing. A grant lists a volume that it has lost in this mode, so that
+	// clients refuse writes to files that they still have open.
+	GrantNone GrantMode = iota
+	GrantReadOnly
+	// GrantClosing precedes the loss of write access. Clients buffer no new changes, and servers
+	// still accept them.
+	GrantClosing
+	GrantReadWrite
+)
+
+// GrantVolume gives access to a volume and to those nested in it.
+type GrantVolume struct {
+	Volume VolumeID
+	Root   Ino
+	Path   string // of Root when it was granted, which is where clients see it
+	Mode   GrantMode
+}
+
+// Grant confines the clients whose certificates name it to some volumes.
+type Grant struct {
+	ID         GrantID
+	Name       string
+	Generation uint64 // rises when access is taken away, which invalidates all tickets
+	ChangedNS  int64  // rises with each change
+	Volumes    []GrantVolume
+	Limit      RateLimit // for all its clients together
+}
+
+// Confinement is what a confined client knows about its grant.
+type Confinement struct {
+	Grant Grant
+	// ReadOnly lists the volumes within the grant's that it must not change, in ascending order.
+	ReadOnly []VolumeID
+}
+
+// Ticket lets the clients of a grant read a stripe, and refer to it.
+type Ticket [16]byte
+
+// RateLimit bounds the metadata operations and the bytes of file data per second. Zero means no
+// limit.
+type RateLimit struct{ Ops, Bytes uint64 }
+
+// ClientLimit is the rate limit of the clients that use a certificate's key.
+type ClientLimit struct {
+	Key   string
+	Limit RateLimit
+}
+
+// MixedRow is an extent of a volume in a stripe that may also have bytes from outside a grant.
+type MixedRow struct {
+	ExtentRow
+	Volume VolumeID
+}

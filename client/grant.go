@@ -1,0 +1,64 @@
+package client
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/scope"
+)
+
+// followGrant keeps the stand-in directories of a confined client current.
+func followGrant(c *Client) {
+	next := c.maps.OnUpdate
+	c.maps.OnUpdate = func(old, now *cfs.Map) {
+		next(old, now)
+		if now.Confinement == nil || old.Confinement != nil && slices.Equal(old.Confinement.Grant.Volumes, now.Confinement.Grant.Volumes) {
+			return
+		}
+		if c.standIns.Store(scope.NewTree(&now.Confinement.Grant)); old.Confinement != nil {
+			c.leases.Invalidate()
+			c.wg.Go(func() { c.frontEnd.invalidate(Observer.ForgetAll) })
+		}
+	}
+}
+
+// refusesChanges reports whether the site or the client's grant makes an inode read-only. The
+// client must then buffer no change to it.
+func refusesChanges(n *inode) bool {
+	if m := n.c.maps.Current(); m.Settings.ReadOnly || m.Confinement == nil {
+		return m.Settings.ReadOnly
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return grantRefusesLocked(n)
+}
+
+func grantRefusesLocked(n *inode) (found bool) {
+	if c := n.c.maps.Current().Confinement; c != nil {
+		v, _ := n.volumeLocked(0)
+		_, found = slices.BinarySearch(c.ReadOnly, v)
+	}
+	return found
+}
+
+// pace counts operations against the rate limit. Only the applications' calls wait for it, so that
+// the client returns its leases promptly.
+func (c *core) pace(ctx context.Context, ops float64) error {
+	if ctx == c.ctx {
+		c.sessions.Ops.Charge(ops)
+		return nil
+	}
+	return c.sessions.Ops.Wait(ctx, ops)
+}
+
+// paceWrite counts a write against the rate limits. Data that the application has already stored
+// does not wait.
+func (c *core) paceWrite(ctx context.Context, size int, from Origin) error {
+	if from.Deferred {
+		c.sessions.Bytes.Charge(float64(size))
+		return nil
+	}
+	return cmp.Or(c.pace(ctx, 0), c.sessions.Bytes.Wait(ctx, float64(size)))
+}

@@ -1,0 +1,165 @@
+package tenants
+
+import (
+	"context"
+	"slices"
+	"sync/atomic"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ticket"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// maxIsolations bounds how often one query waits for mixed rows. Its client then sends it again.
+const maxIsolations = 8
+
+// Gate confines requests to one version of a grant.
+type Gate struct {
+	log     control.Log
+	isolate func(context.Context, []cfs.MixedRow) error
+	grant   cfs.Grant
+	tickets ticket.Issuer
+	known   atomic.Pointer[confinementAt]
+}
+
+// confinementAt is a confinement as of a cfs.VolumeSummary.Version.
+type confinementAt struct {
+	cfs.Confinement
+	version uint64
+}
+
+// inScope calls fn with the scope of a grant in the current state.
+func inScope(log control.Log, g *cfs.Grant, fn func(*fsm.Scope)) error {
+	return log.View(func(r fsm.Reader) error {
+		scope := fsm.NewScope(r, g)
+		fn(scope)
+		return scope.Err()
+	})
+}
+
+// Describe sets the Confinement of a map.
+func (g *Gate) Describe(m *cfs.Map) error {
+	c, version := g.known.Load(), m.Volumes.Version
+	if c == nil || c.version < version {
+		c = &confinementAt{cfs.Confinement{Grant: g.grant}, version}
+		if err := inScope(g.log, &g.grant, func(s *fsm.Scope) { c.ReadOnly = s.ReadOnlyVolumes() }); err != nil {
+			return err
+		}
+		g.known.Store(c)
+	}
+	m.Confinement = &c.Confinement
+	return nil
+}
+
+// Query confines q, executes it, and adds tickets to the answer.
+func (g *Gate) Query(ctx context.Context, q *cfs.Query, execute func(context.Context, *cfs.Query) (*cfs.Answer, error)) (*cfs.Answer, error) {
+	// A stale state would hide inodes that exist.
+	if err := g.log.Confirm(ctx, "query"); err != nil {
+		return nil, err
+	}
+	if err := inScope(g.log, &g.grant, func(s *fsm.Scope) { s.ConfineQuery(q) }); err != nil {
+		return nil, err
+	}
+	for range maxIsolations {
+		a, err := execute(ctx, q)
+		if err != nil || len(a.Extents)+len(a.Ahead)+len(a.Inodes)+len(a.Snapshots) == 0 {
+			return a, err
+		}
+		var mixed []cfs.MixedRow
+		if err := inScope(g.log, &g.grant, func(s *fsm.Scope) { mixed = filter(s, q, a) }); err != nil {
+			return nil, err
+		}
+		if len(mixed) == 0 {
+			g.addTickets(a.Extents)
+			for i := range a.Ahead {
+				g.addTickets(a.Ahead[i].Extents)
+			}
+			return a, nil
+		}
+		if err := g.isolate(ctx, mixed); err != nil {
+			return nil, err
+		}
+	}
+	return nil, cfs.Errorf("query", cfs.Overloaded, "the file's data is still being separated from that of other volumes")
+}
+
+// filter removes from an answer what is outside the scope, and returns its mixed rows.
+func filter(s *fsm.Scope, q *cfs.Query, a *cfs.Answer) []cfs.MixedRow {
+	a.Ahead = slices.DeleteFunc(a.Ahead, func(o cfs.Opened) bool {
+		mixed, visible := s.MixedRows(o.Attr.Ino, o.Extents)
+		return len(mixed) > 0 || !visible
+	})
+	for i := range a.Inodes {
+		a.Inodes[i].Links = slices.DeleteFunc(a.Inodes[i].Links, func(l cfs.Link) bool { return s.Mode(l.Dir) == cfs.GrantNone })
+	}
+	for i := range a.Snapshots {
+		a.Snapshots[i].Path, a.Snapshots[i].HeldBytes = "", 0
+	}
+	if len(a.Extents) == 0 {
+		return nil
+	}
+	mixed, visible := s.MixedRows(q.Ino, a.Extents)
+	if !visible {
+		*a = cfs.Answer{Kind: cfs.Stale}
+	}
+	return mixed
+}
+
+func (g *Gate) addTickets(xs []cfs.Extent) {
+	for i := range xs {
+		if xs[i].Kind == cfs.ExtentStripe {
+			xs[i].Ticket = g.tickets.Issue(xs[i].Stripe)
+		}
+	}
+}
+
+// Command confines c and removes its tickets. It returns a reply if c must not be proposed, and
+// reports whether it has changed c.
+func (g *Gate) Command(c *cfs.Command) (refusal *cfs.Reply, changed bool, err error) {
+	err = inScope(g.log, &g.grant, func(s *fsm.Scope) {
+		for i := range c.Ops {
+			op := &c.Ops[i]
+			named := [...]cfs.Ino{op.Ino, op.Dir, op.NewDir}
+			k := s.ConfineOp(op, c.Session)
+			changed = changed || named != [...]cfs.Ino{op.Ino, op.Dir, op.NewDir}
+			for j := range op.Extents {
+				x := &op.Extents[j]
+				if x.Kind == cfs.ExtentStripe && x.Stripe.Session != c.Session && !g.tickets.Valid(x.Stripe, x.Ticket[:]) {
+					k = cfs.BelowFloor // As for a freed stripe, the client fetches the extents again.
+				}
+				changed, x.Ticket = changed || x.Ticket != cfs.Ticket{}, cfs.Ticket{}
+			}
+			if k != cfs.KindOK {
+				refusal = &cfs.Reply{Kind: k, Failed: uint16(i)}
+				return
+			}
+		}
+	})
+	return refusal, changed, err
+}
+
+// Heartbeat confines the open files that a session reports.
+func (g *Gate) Heartbeat(m *wirepb.Heartbeat) error {
+	if len(m.Opens) == 0 {
+		return nil
+	}
+	return inScope(g.log, &g.grant, func(s *fsm.Scope) {
+		var written, read []uint64
+		for n, i := range m.Opens {
+			switch mode := s.Mode(cfs.Ino(i)); {
+			case mode > cfs.GrantReadOnly && n < int(m.Written):
+				written = append(written, i)
+			case mode != cfs.GrantNone:
+				read = append(read, i)
+			}
+		}
+		m.Opens, m.Written = append(written, read...), uint32(len(written))
+	})
+}
+
+// WaitLock confines a wait for a lock.
+func (g *Gate) WaitLock(m *wirepb.WaitLock) error {
+	return inScope(g.log, &g.grant, func(s *fsm.Scope) { m.Ino = uint64(s.Confine(cfs.Ino(m.Ino), cfs.GrantReadOnly)) })
+}
