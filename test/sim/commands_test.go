@@ -17,6 +17,7 @@ var commands = map[string]func(*site, context.Context, *rand.Rand) error{
 	"snapshot":          (*site).snapshot,
 	"backup":            (*site).backUp,
 	"quota":             (*site).setQuota,
+	"user quota":        (*site).setOwnerQuota,
 	"replace device":    (*site).replaceDevice,
 	"change voters":     (*site).changeVoters,
 	"pause replication": (*site).pauseReplication,

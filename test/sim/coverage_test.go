@@ -13,6 +13,7 @@ const (
 	bufferedWrite = "buffered a write under a range lease"
 	lostWrite     = "a shared write ended with its session"
 	packedFile    = "found a packed file"
+	auditedStripe = "read a whole stripe with a ticket"
 	repackedFile  = "found a repacked file"
 
 	queuedInSharedDir = "queued a change in a shared directory"
@@ -43,6 +44,8 @@ var rarePaths = []string{
 	packedFile,
 	repackedFile,
 	queuedInSharedDir,
+	auditedStripe,
+
 	"usable during a sync",
 }
 

@@ -9,11 +9,13 @@ import (
 	"math/rand/v2"
 	"os"
 	"sync/atomic"
+	"testing"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/sim/simhost"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/vfs"
 )
 
@@ -32,10 +34,12 @@ type mount struct {
 
 func (s *site) newMount() *mount { return s.newMountWith(client.Config{}) }
 
-func (s *site) newMountWith(cfg client.Config) *mount {
+func (s *site) newMountWith(cfg client.Config) *mount { return s.mountOn(s.NewClient, cfg) }
+
+func (s *site) mountOn(connect func(testing.TB, client.Config) *testcluster.Client, cfg client.Config) *mount {
 	m := &mount{site: s, name: fmt.Sprint(s.name, "/client-", len(s.world.Machines())+1)}
 	cfg.Name, cfg.WriteBehind, cfg.CacheTTL, cfg.MemoryBytes = m.name, s.WriteBehind, time.Second, cmp.Or(cfg.MemoryBytes, client.MinMemoryBytes)
-	c := s.NewClient(s.t, cfg)
+	c := connect(s.t, cfg)
 	fs, err := vfs.New(within(callTimeout), c.Client, vfs.Export{Squash: vfs.SquashNone})
 	s.must(err)
 	s.t.Cleanup(func() { _ = fs.Close(within(time.Second)) }) // The run may have left it cut off.

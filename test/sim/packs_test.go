@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/vfs"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -31,16 +32,34 @@ type sample struct {
 // overwrites some, so that the restriper repacks the others.
 type packs struct {
 	*site
-	dir     cfs.Ino
-	queries *wire.Leader
-	live    []*sample
+	dir      cfs.Ino
+	queries  *wire.Leader
+	live     []*sample
+	anyMount func(*rand.Rand) *mount
 }
 
 func newPacks(s *site) *packs {
-	pool := wire.NewPool(wire.DialConfig{TLS: s.AdminHost.TLS, Network: s.AdminHost.Network()}, 1)
+	return &packs{site: s, dir: s.steady[0].mkdir(cfs.RootIno, "packs"), queries: s.leaderFrom(s.AdminHost), anyMount: s.anyMount}
+}
+
+// leaderFrom sends requests with the certificate of a host.
+func (s *site) leaderFrom(h *testcluster.Host) *wire.Leader {
+	pool := wire.NewPool(wire.DialConfig{TLS: h.TLS, Network: h.Network()}, 1)
 	s.t.Cleanup(func() { pool.Close() })
-	queries := wire.NewLeader(wire.LeaderConfig{Pool: pool, Servers: func() []string { return s.Addrs }})
-	return &packs{site: s, dir: s.steady[0].mkdir(cfs.RootIno, "packs"), queries: queries}
+	return wire.NewLeader(wire.LeaderConfig{Pool: pool, Servers: func() []string { return s.Addrs }})
+}
+
+// extentsOf returns the extents that a file has before end.
+func extentsOf(ctx context.Context, leader *wire.Leader, file cfs.Ino, end uint64) ([]cfs.Extent, error) {
+	var pb wirepb.Answer
+	if _, err := leader.Call(ctx, wire.OpQuery, wire.QueryToPB(&cfs.Query{Kind: cfs.QueryExtents, Ino: file, End: end}), &pb); err != nil {
+		return nil, err
+	}
+	a, err := wire.AnswerFromPB(&pb)
+	if err != nil {
+		return nil, err
+	}
+	return a.Extents, nil
 }
 
 func startPacks(ctx context.Context, r *run) func(*mount) {
@@ -149,15 +168,11 @@ func (w *packs) firstExtent(ctx context.Context, e entry) (x cfs.Extent, ok bool
 	if err != nil {
 		return x, false
 	}
-	var pb wirepb.Answer
-	if _, err := w.queries.Call(within(time.Second), wire.OpQuery, wire.QueryToPB(&cfs.Query{Kind: cfs.QueryExtents, Ino: attr.Ino, End: 1}), &pb); err != nil {
+	xs, err := extentsOf(within(time.Second), w.queries, attr.Ino, 1)
+	if err != nil || len(xs) == 0 {
 		return x, false
 	}
-	a, err := wire.AnswerFromPB(&pb)
-	if err != nil || len(a.Extents) == 0 {
-		return x, false
-	}
-	return a.Extents[0], true
+	return xs[0], true
 }
 
 func TestPacksAndRangesReachSnapshotsAndSecondSite(t *testing.T) {

@@ -96,6 +96,10 @@ func randomPlan(seed uint64) plan {
 		p.leaveOut("packs")
 		p.leaveOut("ranges")
 	}
+	if !p.TLS {
+		p.leaveOut("tenants")
+	}
+	p.TLS = p.TLS || p.has("tenants")
 	if !p.WriteBehind {
 		p.leaveOut("shared directory")
 	}

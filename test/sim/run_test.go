@@ -41,6 +41,7 @@ var workloads = map[string]workload{
 	"ranges":           startRanges,
 	"packs":            startPacks,
 	"shared directory": startSharedDir,
+	"tenants":          startTenants,
 	"fill":             startFill,
 }
 
@@ -232,7 +233,7 @@ func (p *plan) explains(err error) bool {
 	case cfs.NoSpace:
 		return p.has("fill") || p.has("full metadata disk") || p.has("all metadata disks full")
 	case cfs.QuotaExceeded:
-		return p.has("quota")
+		return p.has("quota") || p.has("user quota")
 	}
 	return linear.Indefinite(err)
 }

@@ -62,7 +62,7 @@ func startScramble(ctx context.Context, r *run) func(*mount) {
 
 func (m *mount) scrambleSome(ctx context.Context, top cfs.Ino, rng *rand.Rand) {
 	for range 1 + rng.IntN(6) {
-		action := pick(rng, "write", "write", "truncate", "mkdir", "rename", "rename", "exchange", "link", "clone", "unlink", "rmdir", "chmod", "xattr")
+		action := pick(rng, "write", "write", "truncate", "mkdir", "rename", "rename", "exchange", "link", "clone", "unlink", "rmdir", "chmod", "chown", "xattr")
 		a, b := m.anyEntry(ctx, top, rng), m.anyEntry(ctx, top, rng)
 		err := m.scramble(ctx, action, a, b, rng)
 		m.site.world.Log.Info(fmt.Sprint("STEP ", action, a, b), "at", m.name, "err", err)
@@ -108,6 +108,8 @@ func (m *mount) scramble(ctx context.Context, action string, a, b entry, rng *ra
 		_, err = m.Rmdir(ctx, root, a.dir, a.name)
 	case action == "chmod":
 		_, err = m.SetAttr(ctx, root, attr.Ino, cfs.SetMode, cfs.Attr{Mode: rng.Uint32N(0o1000)})
+	case action == "chown":
+		_, err = m.SetAttr(ctx, root, attr.Ino, cfs.SetUID|cfs.SetGID, cfs.Attr{UID: rng.Uint32N(3), GID: rng.Uint32N(3)})
 	case action == "xattr":
 		err = m.SetXattr(ctx, root, attr.Ino, xattrName, content(rng.Uint64(), 0, 4), 0)
 	}

@@ -1,0 +1,209 @@
+package sim
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// withTeams runs body on a site with TLS that has no grant yet.
+func withTeams(t *testing.T, body func(context.Context, *teams)) {
+	p := threeServers()
+	p.TLS = true
+	simulate(t, p, func(r *run) { body(within(settleTimeout), newTeams(r.sites[0])) })
+}
+
+func (r *run) wantKind(what string, err error, want cfs.Kind) {
+	if r.t.Helper(); cfs.KindOf(err) != want {
+		r.violated("%s: got %v, want %v", what, err, want)
+	}
+}
+
+func (m *mount) wantPaths(want ...string) {
+	m.site.t.Helper()
+	if got, err := m.readTree(within(callTimeout), "/"); err != nil || !slices.Equal(names(got), want) {
+		m.site.violated("%s sees %q, want %q: %v", m.name, names(got), want, err)
+	}
+}
+
+func TestGrantConfinesAMount(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		m := w.newTenant(w.grant(teamGrant()))
+		m.wantPaths("/teams", "/teams/own", "/teams/own/kept", "/teams/shared", "/teams/shared/data")
+		w.wantKind("create above the volumes", m.writeAndClose(ctx, cfs.RootIno, "new", nil), cfs.ReadOnly)
+		w.wantKind("create in the read-only volume", m.writeAndClose(ctx, w.shared, "new", nil), cfs.ReadOnly)
+		w.wantKind("write to the read-only volume", m.writeAndClose(ctx, w.shared, "data", []byte("x")), cfs.ReadOnly)
+		w.wantRefusal("stale file handle")(m.list(ctx, w.other))
+		clone := &sample{entry: entry{w.dir, "clone"}, data: w.sharedFile.data}
+		w.must(m.clone(ctx, w.sharedFile.entry, clone.entry, uint64(len(clone.data))))
+		w.must(clone.check(ctx, m.mount))
+		w.wantRefusal("a grant has the volume")(w.Admin.RemoveVolume(ctx, "/teams/shared", admin.Options{}))
+	})
+}
+
+func TestNoTicketOpensAMixedStripe(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		past, err := w.steady[2].Resolve(ctx, root, "/teams/own/.snapshots/old", 0)
+		w.must(err)
+		stripes := func() (ids [3]cfs.StripeID) {
+			for i, e := range []entry{{w.other, "beside-removed"}, {past.Ino, "removed"}, w.sharedFile.entry} {
+				x, _ := w.firstExtent(ctx, e)
+				ids[i] = x.Stripe
+			}
+			return ids
+		}
+		before, snapshot := stripes(), w.treeAt("/teams/own/.snapshots/old")
+		m := w.newTenant(w.grant(teamGrant()))
+		if after := stripes(); before[0] != before[1] || before[0] != before[2] || slices.Contains(after[1:], before[0]) {
+			w.violated("the files were in %v before the grant, and are in %v", before, after)
+		}
+		w.importClone(ctx, w.steady[0], w.rng)
+		for _, dir := range []string{"/teams/own", "/teams/shared", "/teams/own/.snapshots/old"} {
+			w.must(m.audit(ctx, dir))
+		}
+		w.must(w.live[1].check(ctx, m.mount))
+		if now, err := m.readTree(ctx, "/teams/own/.snapshots/old"); err != nil || snapshot.diff(now) != "" {
+			w.violated("the snapshot has changed: %v%s", err, snapshot.diff(now))
+		}
+		w.wantReached(auditedStripe)
+		w.checkConsistency()
+	})
+}
+
+func TestInvalidGrantChangesNothing(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		w.must(w.steady[0].link(ctx, w.sharedFile.entry, entry{w.other, "link"}))
+		for path, cause := range map[string]string{
+			"/teams/shared": `"/teams/other/link" is a hard link`, "/missing": "/missing", "/teams/own/kept": "not a directory", "/teams/own/": "twice",
+		} {
+			w.wantRefusal(cause)(w.tenants().CreateGrant(ctx, admin.Grant{Name: "team", ReadWrite: []string{"/teams/own", path}}))
+		}
+		if volumes, err := w.Admin.Volumes(ctx, "/"); err != nil || len(volumes) != 1 {
+			w.violated("the volumes are %+v: %v", volumes, err)
+		}
+	})
+	simulate(t, threeServers(), func(r *run) {
+		r.wantRefusal("--tls off")(r.sites[0].tenants().CreateGrant(within(callTimeout), admin.Grant{Name: "all", ReadOnly: []string{"/"}}))
+	})
+}
+
+func TestTokenEnrolsAFleet(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		token := w.grant(teamGrant())
+		for range 10 {
+			w.succeeds(w.EnrolWith(ctx, token))
+		}
+		w.wantRefusal("already used")(w.EnrolWith(ctx, token))
+	})
+}
+
+func TestNarrowingAGrantKeepsAcceptedWrites(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		m := w.newTenant(w.grant(teamGrant()))
+		open, _, err := m.Create(ctx, root, w.dir, "open", 0o644, os.O_WRONLY)
+		w.must(err)
+		log := &sample{entry: entry{w.dir, "open"}}
+		w.live = append(w.live, log)
+		w.workers.Go(func() {
+			for i := uint64(0); ctx.Err() == nil; i++ {
+				f := &sample{entry: entry{w.dir, fmt.Sprint(i)}, data: content(i, 0, 3000)}
+				_, err := open.WriteAt(ctx, f.data, uint64(len(log.data)))
+				if err == nil {
+					log.data, err = append(log.data, f.data...), m.writeAndClose(ctx, f.dir, f.name, f.data)
+				}
+				if err != nil {
+					w.wantKind("a write after the change", err, cfs.ReadOnly)
+					return
+				}
+				w.live = append(w.live, f)
+				time.Sleep(200 * time.Microsecond)
+			}
+		})
+		time.Sleep(20 * time.Millisecond)
+		w.succeeds(w.tenants().SetGrant(ctx, admin.Grant{Name: "team", ReadOnly: []string{"/teams/shared"}}))
+		w.workers.Wait()
+		for _, f := range w.live {
+			w.must(f.check(ctx, w.steady[1]))
+		}
+		w.must(open.Close(ctx))
+		m.wantPaths("/teams", "/teams/shared", "/teams/shared/data")
+		if m.interrupted() {
+			w.violated("the mount lost its session")
+		}
+	})
+}
+
+func TestRemovedGrantCannotRead(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		h, err := w.EnrolWith(ctx, w.grant(teamGrant()))
+		w.must(err)
+		m := w.mountOn(h.NewClient, client.Config{})
+		w.must(m.writeFile(ctx, w.dir, "large", 0, content(1, 0, 1<<20)))
+		attr, err := m.Lookup(ctx, root, w.dir, "large")
+		w.must(err)
+		xs, err := extentsOf(ctx, w.leaderFrom(h), attr.Ino, 1)
+		w.must(err)
+		pool := wire.NewPool(wire.DialConfig{TLS: h.TLS, Network: h.Network()}, 1)
+		defer pool.Close()
+		wantServing := func(when string, want ...*testcluster.Server) {
+			for _, v := range w.Servers {
+				serves := false
+				for shard := range uint32(3) {
+					key := &wirepb.ShardKey{StripeSession: uint64(xs[0].Stripe.Session), StripeCounter: xs[0].Stripe.Counter, Shard: shard}
+					get := &wirepb.GetShard{Device: uint32(firstDevice(v)), Key: key, Len: cfs.BlockSize, Ticket: xs[0].Ticket[:]}
+					_, err := pool.Call(within(time.Second), v.Config.Listen, wire.OpGetShard, get, nil, nil, make([]byte, cfs.BlockSize))
+					serves = serves || err == nil
+				}
+				if serves != slices.Contains(want, v) {
+					w.violated("%s: %s serves the shard: %v", when, v, serves)
+				}
+			}
+		}
+		wantServing("before the removal", w.Servers...)
+		_, others := w.leader()
+		heal := w.world.Partition(machines(others[0]), machines(w.Servers...))
+		start := time.Now()
+		w.succeeds(w.tenants().RemoveGrant(ctx, "team"))
+		time.Sleep(5*time.Second - time.Since(start))
+		w.wantRefusal("")(m.readFile(within(3*time.Second), w.dir, "kept"))
+		wantServing("after 5 s", others[0])
+		time.Sleep(35*time.Second - time.Since(start))
+		wantServing("after 35 s")
+		heal()
+		w.wantRefusal("its grant was removed")(m.readFile(ctx, w.dir, "kept"))
+	})
+}
+
+// Requests are all that takes simulated time.
+func TestConfinedMountIsAsFastAsAnother(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		token := w.grant(teamGrant())
+		time.Sleep(2 * time.Second)
+		work := func(name string, writer, reader *mount) time.Duration {
+			start, dir := time.Now(), writer.mkdir(w.dir, name)
+			for i := range uint64(60) {
+				w.must(writer.writeAndClose(ctx, dir, fmt.Sprint(i), content(i, 0, 100<<(i%14))))
+			}
+			w.must(writer.client.SyncAll(ctx))
+			for _, m := range []*mount{writer, reader} {
+				w.succeeds(m.readTree(ctx, "/teams/own/"+name))
+			}
+			return time.Since(start)
+		}
+		trusted := work("a", w.newMount(), w.newMount())
+		confined := work("b", w.newTenant(token).mount, w.newTenant(token).mount)
+		if t.Log(trusted, confined); confined*95 > trusted*100 {
+			w.violated("confined mounts took %v, and others %v", confined, trusted)
+		}
+	})
+}
