@@ -131,6 +131,9 @@ type backend struct {
 	locker
 	explorer
 
+	// usageOf is client.UsageOf. It takes the cluster's inode numbers.
+	usageOf func(context.Context, cfs.Ino, cfs.OwnerKind, uint32) (client.OwnerUsage, error)
+
 	root cfs.Ino // the cluster's number for the mount's root; 0 for cfs.RootIno
 	cpus int     // the number of CPUs to assume; 0 for this machine's
 
@@ -178,5 +181,8 @@ func (clientCopier) CopyRange(ctx context.Context, src, dst file, srcOff, dstOff
 }
 
 func clientBackend(c *client.Client) backend {
-	return backend{namespace: c, inodes: clientInodes{c}, syncer: c, leases: c, xattrs: c, copier: clientCopier{}, tmpfiles: clientInodes{c}, locker: c, explorer: c}
+	return backend{namespace: c, inodes: clientInodes{c}, syncer: c, leases: c, xattrs: c, copier: clientCopier{}, tmpfiles: clientInodes{c}, locker: c, explorer: c,
+		usageOf: func(ctx context.Context, i cfs.Ino, kind cfs.OwnerKind, id uint32) (client.OwnerUsage, error) {
+			return client.UsageOf(ctx, c, i, kind, id)
+		}}
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
+	"slices"
 	"sort"
 	"syscall"
 
@@ -17,8 +18,8 @@ import (
 // ioctlDir is FUSE_IOCTL_DIR of linux/fuse.h: the handle is a directory's.
 const ioctlDir = 1 << 4
 
-// Ioctl serves the requests of "cfs cache", "cfs doctor" and the Samba module. The kernel checked
-// the caller's read permission when it opened the handle.
+// Ioctl serves the requests of "cfs cache", "cfs doctor", "cfs quota" and the Samba module. The
+// kernel checked the caller's read permission when it opened the handle.
 func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, arg []byte, _ *gofuse.IoctlOut, out []byte) gofuse.Status {
 	if cmd := cachectl.Command(in.Cmd); cmd.Valid() && len(out) >= cachectl.ReplyBytes {
 		r := fs.begin(opIoctl, cancel, &in.InHeader)
@@ -28,6 +29,9 @@ func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, arg []by
 	}
 	if cmd := mountctl.Command(in.Cmd); cmd.Valid() && len(out) >= cmd.Size() && in.Flags&ioctlDir != 0 {
 		r := fs.begin(opIoctl, cancel, &in.InHeader)
+		if cmd == mountctl.QuotaCommand {
+			return r.end(reportQuota(r, in.Owner, arg, out))
+		}
 		return r.end(fs.controlMount(r, cmd, arg, out[:cmd.Size()]))
 	}
 	return gofuse.Status(syscall.ENOTTY)
@@ -67,6 +71,32 @@ func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []
 	}
 	info.Encode(out)
 	return nil
+}
+
+// reportQuota serves mountctl.QuotaCommand. As with quotactl(2), only root may ask about others.
+func reportQuota(r *request, caller gofuse.Owner, arg, out []byte) error {
+	q, err := mountctl.DecodeQuota(arg)
+	if err != nil {
+		return err
+	}
+	own := []uint32{caller.Uid}
+	if q.Kind == cfs.OwnerGroup {
+		own = append(groupsOf(r.pid), caller.Gid)
+	}
+	if caller.Uid != 0 && !slices.Contains(own, q.ID) {
+		return cfs.E("quota", cfs.Permission, nil)
+	}
+	dir := r.node
+	if dir == cfs.RootIno {
+		dir = cmp.Or(r.fs.root, dir)
+	}
+	u, err := r.fs.usageOf(r, dir, q.Kind, q.ID)
+	o, v := u.Owner, u.Volume
+	q.Counted = u.Counted
+	q.Owner = mountctl.Usage{UsedBytes: o.Bytes, UsedInodes: o.Inodes, QuotaBytes: o.Quota.Bytes, QuotaInodes: o.Quota.Inodes}
+	q.Volume = mountctl.Usage{UsedBytes: v.Bytes, UsedInodes: v.Inodes, QuotaBytes: v.Quota.Bytes, QuotaInodes: v.Quota.Inodes}
+	q.Encode(out)
+	return err
 }
 
 // fsid returns a cluster's file system ID. The name counts because an old cluster may have no

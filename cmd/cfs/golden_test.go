@@ -80,6 +80,13 @@ func TestGolden(t *testing.T) {
 			"backup restore": filebackup.Restored{},
 			"backup verify":  admincmd.VerifiedRepository{},
 
+			"admin grant create, admin grant set, admin grant remove, admin limit set, admin limit remove, admin quota set, admin quota remove": text,
+
+			"admin grant list": object{"grants": []admin.Grant{}},
+			"admin limit list": object{"limits": []admin.ClientLimit{}},
+			"admin quota list": object{"owners": []admin.OwnerUsage{}},
+			"quota":            object{"quotas": []quotaLine{}},
+
 			"admin scan": admincmd.ScanLine{},
 			"admin snapshot create, admin snapshot delete":               admin.Snapshot{},
 			"admin snapshot list":                                        object{"snapshots": []admin.Snapshot{}},

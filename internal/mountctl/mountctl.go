@@ -36,10 +36,13 @@ const (
 	InfoCommand      Command = 2<<30 | infoBytes<<16 | 0xCF51
 	LookupCommand    Command = 3<<30 | lookupBytes<<16 | 0xCF52
 	SnapshotsCommand Command = 3<<30 | snapshotsBytes<<16 | 0xCF53
+	QuotaCommand     Command = 3<<30 | quotaBytes<<16 | 0xCF54
 )
 
 // Valid reports whether c is one of the commands.
-func (c Command) Valid() bool { return c == InfoCommand || c == LookupCommand || c == SnapshotsCommand }
+func (c Command) Valid() bool {
+	return c == InfoCommand || c == LookupCommand || c == SnapshotsCommand || c == QuotaCommand
+}
 
 // Size returns the size of the command's argument. The encoders need a buffer of that size.
 func (c Command) Size() int { return int(c >> 16 & 0x3fff) }

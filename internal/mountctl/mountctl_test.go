@@ -79,6 +79,9 @@ func FuzzDecode(f *testing.F) {
 		if name, err := DecodeLookup(b); err == nil && !cfs.ValidName(name) {
 			t.Errorf("accepted the name %q", name)
 		}
+		if _, err := DecodeQuota(b); err == nil && len(b) < QuotaCommand.Size() {
+			t.Errorf("accepted a quota request of %d bytes", len(b))
+		}
 		if _, err := DecodeSnapshots(b); (err == nil) != (len(b) == SnapshotsCommand.Size()) {
 			t.Errorf("a request of %d bytes: %v", len(b), err)
 		}

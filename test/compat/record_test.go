@@ -81,6 +81,7 @@ func TestRecord(t *testing.T) {
 			a.run("node maintenance", "2", "--for", "1h")
 			a.run("node maintenance", "2", "--for", "0")
 		}
+		exerciseTenants(t, c, a)
 		must(t, c.Stop(ctx))
 
 		c = startCluster(t, dir)

@@ -43,7 +43,7 @@ var notGlobal = []string{
 	"mount.timeout", "umount.timeout", "mount.metrics", "mount.path", "server.tls", "demo.tls",
 	"nfs.listen", "nfs.advertise", "nfs.metrics", "nfs.export", "server.export",
 	"s3.listen", "s3.advertise", "s3.metrics", "s3.export", "s3.read-only",
-	"smb.name", "smb.read-only",
+	"smb.name", "smb.read-only", "admin.rw", "admin.ro", "admin.quota.user", "admin.quota.group", "quota.user", "quota.group",
 	"conduit.listen", "conduit.bind", "conduit.secret", "conduit.state-dir",
 	"mgmt.listen", "mgmt.host", "mgmt.socket", "mgmt.state-dir", "mgmt.role", "mgmt.uid", "mgmt.gids", "mgmt.ttl",
 }

@@ -47,6 +47,7 @@ func newCommand(config admin.Config) *cobra.Command {
 	cmd.AddCommand(f.volumeCommand(), f.snapshotCommand(), f.scanCommand(), f.replicationCommand(), f.sharedWritesCommand())
 	cmd.AddCommand(f.sessionsCommand(), f.sessionCommand(), f.topCommand(), f.traceCommand(), f.journalCommand(), f.backupCommand())
 	cmd.AddCommand(f.tokenCommand(), f.identityCommand(), f.revokeCommand(), f.enrolCommand(), f.s3KeyCommand(), f.keyCommand())
+	cmd.AddCommand(f.grantCommand(), f.limitCommand(), f.quotaCommand())
 	return cmd
 }
 

@@ -1,6 +1,7 @@
 package admincmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -22,15 +23,25 @@ const defaultTokenTTL = time.Hour
 func (f *adminFlags) tokenCommand() *cobra.Command {
 	var roleName string
 	var ttl time.Duration
-	create := f.command("create --role storage|client|gateway|admin|monitor", "create a token for one machine; it is shown only once", 0, func(r *adminRun) error {
-		role := pki.ParseRole(roleName)
+	var opt admin.TokenOptions
+	var create *cobra.Command
+	create = f.command("create --role storage|client|gateway|admin|monitor | --grant NAME", "create a token for machines to enrol with; it is shown only once", 0, func(r *adminRun) error {
+		switch {
+		case opt.Grant == "" && create.Flags().Changed("grant"): // It must not mean full access.
+			return cli.Usage("--grant", "the name is empty")
+		case opt.Grant == "" && roleName == "":
+			return cli.Usage("--role", "required, unless --grant is given")
+		case opt.Uses == 0:
+			return cli.Usage("--uses", "want at least 1")
+		}
+		role := pki.ParseRole(cmp.Or(roleName, cfs.RoleClient.String()))
 		if role == cfs.RoleNone {
 			return cli.Usage("--role", "invalid role %q: want storage, client, gateway, admin or monitor", roleName)
 		}
 		if ttl < time.Millisecond {
 			return cli.Usage("--ttl", "want a positive duration")
 		}
-		token, err := r.CreateToken(r.ctx, role, ttl)
+		token, err := admin.CreateTokenWith(r.ctx, r.Client, role, ttl, opt)
 		if err != nil {
 			return err
 		}
@@ -38,17 +49,19 @@ func (f *adminFlags) tokenCommand() *cobra.Command {
 	})
 	create.Flags().StringVar(&roleName, "role", "", "the machine's role: storage (a server), client (mounts), gateway (NFS, S3), admin, or monitor (status and metrics only)")
 	create.Flags().DurationVar(&ttl, "ttl", defaultTokenTTL, "time until the token expires")
-	_ = create.MarkFlagRequired("role") // It fails only for an unknown flag.
-	list := f.command("list", "list the unused tokens", 0, func(r *adminRun) error {
+	create.Flags().StringVar(&opt.Grant, "grant", "", "confine the machines to this grant; implies --role client")
+	create.Flags().Uint32Var(&opt.Uses, "uses", 1, "number of machines that can enrol")
+	create.Flags().StringVar(&opt.Label, "label", "", `a note for "token list"`)
+	list := f.command("list", "list the tokens that have uses left", 0, func(r *adminRun) error {
 		tokens, err := r.Tokens(r.ctx)
 		if err != nil {
 			return err
 		}
-		return cli.PrintTable(r.Output, "tokens", tokens, []string{"TOKEN", "ROLE", "EXPIRES"}, func(t admin.Token) []any {
-			return []any{t.ID, t.Role, t.Expires.Format(time.RFC3339)}
+		return cli.PrintTable(r.Output, "tokens", tokens, []string{"TOKEN", "ROLE", "EXPIRES", "USES LEFT", "GRANT", "LABEL"}, func(t admin.Token) []any {
+			return []any{t.ID, t.Role, t.Expires.Format(time.RFC3339), t.Uses, cmp.Or(t.Grant, "-"), cmp.Or(t.Label, "-")}
 		})
 	})
-	remove := f.command("remove ID", "delete an unused token", 1, func(r *adminRun) error {
+	remove := f.command("remove ID", "delete a token; enrolled machines keep their access", 1, func(r *adminRun) error {
 		return r.printMessage(r.RemoveToken(r.ctx, r.args[0]))
 	})
 	cmd := &cobra.Command{Use: "token", Short: "manage the tokens that machines exchange for certificates"}
@@ -64,7 +77,7 @@ func (f *adminFlags) identityCommand() *cobra.Command {
 		if err != nil {
 			return err
 		}
-		return cli.PrintTable(r.Output, "identities", identities, []string{"KEY", "ROLE", "NODE", "NAME", "ENROLLED", "REVOKED"}, func(id admin.Identity) []any {
+		return cli.PrintTable(r.Output, "identities", identities, []string{"KEY", "ROLE", "NODE", "NAME", "ENROLLED", "REVOKED", "GRANT"}, func(id admin.Identity) []any {
 			node, revoked := "-", "no"
 			if id.Node != 0 {
 				node = fmt.Sprint(id.Node)
@@ -72,7 +85,7 @@ func (f *adminFlags) identityCommand() *cobra.Command {
 			if id.Revoked {
 				revoked = "revoked"
 			}
-			return []any{id.Key, id.Role, node, id.Name, id.Enrolled.Format(time.RFC3339), revoked}
+			return []any{id.Key, id.Role, node, id.Name, id.Enrolled.Format(time.RFC3339), revoked, cmp.Or(id.Grant, "-")}
 		})
 	}))
 	return cmd

@@ -3,6 +3,7 @@ package admincmd
 import (
 	"fmt"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -141,14 +142,7 @@ func listVolumes(r *adminRun, dir string) error {
 	}
 	titles := []string{"PATH", "STATE", "USED", "QUOTA", "INODES", "INODE QUOTA", "SNAPSHOTS", "ID"}
 	return cli.PrintTable(r.Output, "volumes", volumes, titles, func(v admin.Volume) []any {
-		row := []any{v.Path, v.State, units.Format(v.UsedBytes), "-", v.UsedInodes, "-", v.Snapshots, v.ID}
-		if v.QuotaBytes != 0 {
-			row[3] = units.Format(v.QuotaBytes)
-		}
-		if v.QuotaInodes != 0 {
-			row[5] = v.QuotaInodes
-		}
-		return row
+		return slices.Concat([]any{v.Path, v.State}, cli.QuotaCells(v.UsedBytes, v.QuotaBytes, v.UsedInodes, v.QuotaInodes), []any{v.Snapshots, v.ID})
 	})
 }
 

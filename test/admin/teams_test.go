@@ -1,0 +1,53 @@
+package admin
+
+import (
+	"os"
+	"strings"
+	"testing"
+
+	"github.com/claudefs/claudefs/cluster"
+	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/fsx"
+	"github.com/claudefs/claudefs/test/internal/harness"
+)
+
+// TestConfinedMount follows the manual's page on teams.
+func TestConfinedMount(t *testing.T) {
+	testkit.Long(t)
+	if harness.InChild(t) {
+		return
+	}
+	c := harness.Start(t, func(s *cluster.Spec) { s.TLS, s.Nodes = true, 1 })
+	admin := func(args string) string {
+		return done(t, append(strings.Fields("admin "+args), "--server", c.SocketAddr(1))...)
+	}
+	trusted := harness.Mount(t, c, "mnt").Point
+	harness.Shell(t, trusted, "mkdir -p -m 777 teams/vision teams/other datasets && seq 30000 | tee teams/other/secret >datasets/set")
+	admin("grant create vision --rw /teams/vision --ro /datasets")
+	point := harness.MountServers(t, c.Addrs(), "--tls=on", "--identity-dir", t.TempDir(), "--token", admin("token create --grant vision"))
+	want := func(script, want string) {
+		t.Helper()
+		if got := strings.Join(strings.Fields(harness.Shell(t, point, "exec 2>&1; "+script)), " "); !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, want %q", script, got, want)
+		}
+	}
+	want("find . | sort; echo end", ". ./datasets ./datasets/set ./teams ./teams/vision end")
+	want("cp datasets/set teams/vision && tail -1 teams/vision/set", "30000")
+	for _, change := range []string{"touch datasets/set", "truncate -s0 datasets/set", "rm datasets/set", "flock datasets/set true", "mkdir teams/other"} {
+		want("! "+change, "Read-only file system")
+	}
+	harness.RunFSX(t, fsx.Basic, point+"/teams/vision", trusted+"/teams/vision")
+
+	admin("quota set /teams/vision --user default --quota-bytes 1MiB")
+	asUser := "cd teams/vision; exec 3<" + harness.Binary(t) + "; setpriv --reuid 1042 --regid 1042 --clear-groups "
+	want(asUser+"dd if=/dev/zero of=big bs=64k count=99 || true", "Disk quota exceeded")
+	want(asUser+"/proc/self/fd/3 quota", "user 1042 1.0 MiB 1.0 MiB 1 - group 1042 1.0 MiB - 1 - volume")
+	want(asUser+"/proc/self/fd/3 quota --user 7 || true", "only root")
+
+	admin("grant set vision --ro /teams/other")
+	testkit.Eventually(t, "the mount shows the new paths", func() bool {
+		_, lost := os.Stat(point + "/datasets/set")
+		_, gained := os.ReadFile(point + "/teams/other/secret")
+		return os.IsNotExist(lost) && gained == nil
+	})
+}
