@@ -64,6 +64,9 @@ func TestUnitsRestartAfterCrash(t *testing.T) {
 		if !slices.Equal(unitSetting(unit, "LimitCORE"), []string{"0"}) {
 			t.Errorf("%s allows core dumps", path)
 		}
+		if slices.Contains(unitSetting(unit, "Type"), "oneshot") {
+			continue // Its timer starts it again.
+		}
 		for failure, want := range map[string]bool{"panic": true, "SIGABRT": true, "unknown flag": false} {
 			cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^"+t.Name()+"$")
 			cmd.Env = append(unitSetting(unit, "Environment"), failureEnv+"="+failure)
