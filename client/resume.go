@@ -7,6 +7,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/session"
 	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // inherited holds the open files of a suspended client. They count as open until FinishResume.
@@ -118,4 +119,14 @@ func (h *inherited) wait(ctx context.Context) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+}
+
+// EndSession ends the session of a client that had the same certificate and has died, so that its
+// leases and locks need not time out.
+func EndSession(ctx context.Context, c *Client, id cfs.SessionID) error {
+	if id == c.Session() {
+		return nil
+	}
+	_, err := c.conn.Call(ctx, wire.OpHeartbeat, &wirepb.Heartbeat{Session: uint64(id), Last: true}, nil)
+	return err
 }

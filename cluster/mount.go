@@ -206,7 +206,7 @@ func (m *Mount) mounted() bool {
 // detach takes a mount off whose daemon is dead.
 func (m *Mount) detach() error {
 	for m.mounted() {
-		if err := unix.Unmount(m.Point, unix.MNT_DETACH); err != nil {
+		if err := unix.Unmount(m.Point, unix.MNT_FORCE|unix.MNT_DETACH); err != nil {
 			return cfs.E("detach "+m.Point, cfs.KindOf(err), err)
 		}
 	}

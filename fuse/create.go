@@ -60,6 +60,7 @@ func (fs *fileSystem) openCreated(r *request, k entryKey, f file, a *cfs.Attr, f
 		return err
 	}
 	fs.enterNew(r, h, a.Mode, &out.OpenOut)
+	fs.handleLog.addHandle(out.Fh, h)
 	fs.pagesOf(a)
 	fs.setBare(a.Ino)
 	fs.fillEntry(r, &out.EntryOut, k, a)

@@ -225,7 +225,10 @@ func (d *dev) handle(w *devWorker, request []byte) {
 	}
 	defer d.replyBuffers[class].Put(buf)
 	reply := (*buf)[replyOffset:]
-	n, status := d.server.HandleRequest([][]byte{request}, [][]byte{reply})
+	n, status := 0, gofuse.EIO
+	if !mayHaveTakenEffect(request) {
+		n, status = d.server.HandleRequest([][]byte{request}, [][]byte{reply})
+	}
 	switch {
 	case !status.Ok():
 		putError(reply, uniqueOf(request), unix.EIO)

@@ -60,6 +60,10 @@ func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out
 // list calls add for each entry after the cookie in.Offset, until add returns false.
 func (fs *fileSystem) list(r *request, in *gofuse.ReadIn, add func(*gofuse.DirEntry, *cfs.Attr) bool) error {
 	d, ok := fs.dirs.get(in.Fh)
+	if !ok && fs.dirs.predates(in.Fh) { // The kernel keeps the position across a recovery.
+		d, ok = &openDir{ino: r.node}, true
+		fs.dirs.restore(in.Fh, d)
+	}
 	if !ok {
 		return cfs.Errorf("readdir", cfs.Closed, "handle %d is not open", in.Fh)
 	}
@@ -103,6 +107,9 @@ func (fs *fileSystem) ReleaseDir(in *gofuse.ReleaseIn) {
 // FsyncDir makes what was done to the names of a directory durable.
 func (fs *fileSystem) FsyncDir(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
 	r := fs.begin(opFsyncDir, cancel, &in.InHeader)
+	if fs.dirs.predates(in.Fh) {
+		return r.end(errHandleLost)
+	}
 	d, ok := fs.dirs.get(in.Fh)
 	if !ok {
 		return r.end(cfs.Errorf("fsyncdir", cfs.Closed, "handle %d is not open", in.Fh))

@@ -27,6 +27,7 @@ type openFile struct {
 	opened time.Time
 	locks  lockOwners
 	names  syncedNames
+	slot   int64 // in the handle log
 
 	noPrivs atomic.Pointer[noPrivs] // nil until a write has checked
 
@@ -130,6 +131,7 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 		fs.metrics.open.Dec()
 		return gone(fs.abandon(r, h, err))
 	}
+	fs.handleLog.addHandle(out.Fh, h)
 	if !h.needsFlush() {
 		out.OpenFlags |= gofuse.FOPEN_NOFLUSH
 	}
@@ -199,6 +201,9 @@ func (fs *fileSystem) distrust(h *openFile, err error) {
 // handle finds an open file; EBADF for a number that is not one.
 func (fs *fileSystem) handle(fh uint64) (*openFile, error) {
 	h, ok := fs.files.get(fh)
+	if ok && h.isLost() || !ok && fs.files.predates(fh) {
+		return nil, errHandleLost
+	}
 	if !ok {
 		return nil, cfs.Errorf("handle", cfs.Closed, "%d is not open", fh)
 	}
@@ -352,6 +357,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 		r.end(cfs.Errorf("release", cfs.Closed, "handle %d is not open", in.Fh))
 		return
 	}
+	fs.handleLog.remove(h.slot)
 	fs.noteClosing(h, true)
 	fs.metrics.open.Dec()
 	defer fs.unlocking.release(h)()

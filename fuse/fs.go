@@ -46,6 +46,7 @@ type fileSystem struct {
 	// mappingWarnings limits the warnings of warnOfSharedMapping.
 	mappingWarnings *mappingWarnings
 
+	handleLog *handleLog // nil unless the mount is recoverable
 	retries   retries
 	giving    giving
 	lockWaits chan struct{} // a place for each SetLkw

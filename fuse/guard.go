@@ -9,6 +9,8 @@ import (
 	"syscall"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/mountkeep"
 )
 
 const (
@@ -17,9 +19,19 @@ const (
 	// guardScript writes to descriptor 3 at SIGVTALRM, which nobody sends to a service, or at the end of its input. It outlives the signals
 	// that are meant for the daemon.
 	guardScript = `trap '' HUP INT QUIT TERM USR1 USR2; trap : VTALRM; read _; echo >&3`
+	// keeperScript is the guard of a recoverable mount, whose connection is descriptor 4. It aborts at a line of input, or if
+	// the daemon still has threads 5 s after its death. Otherwise it holds the connection for a minute.
+	keeperScript = `trap '' HUP INT QUIT TERM USR1 USR2; trap : VTALRM
+if read _ || [ ! -d "$DIR" ]; then echo >&3; exit; fi
+waited=0 stuck=0
+while [ -d "$DIR" ] && [ $((waited += 1)) -le 60 ]; do
+	sleep 1
+	set -- /proc/$PPID/task/*
+	if [ $# -gt 1 ] && [ $((stuck += 1)) -eq 5 ] && [ $waited -eq 5 ]; then echo >&3; exit; fi
+done`
 )
 
-// guard starts a process that aborts the connection when this one dies.
+// guard starts a process that aborts the connection when this one dies, unless the mount is recoverable.
 //
 // The kernel does that by itself when the daemon's last thread has ended. But a thread that has it drop pages waits for their WRITE and
 // READ requests where no signal reaches it, and with the other threads killed nobody answers those: the daemon would never end, nor
@@ -34,6 +46,9 @@ func (s *Server) guard() error {
 	cmd := exec.Command("/bin/sh", "-c", guardScript, "cfs-guard", s.point)
 	cmd.Dir, cmd.ExtraFiles = "/", []*os.File{abort}
 	cmd.Env = []string{} // bash would end its read after TMOUT
+	if s.kept != nil {
+		cmd.Args[2], cmd.ExtraFiles, cmd.Env = keeperScript, append(cmd.ExtraFiles, s.kept), []string{"DIR=" + mountkeep.Dir(s.dev)}
+	}
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGVTALRM}
 	input, err := cmd.StdinPipe()
 	if err != nil {
@@ -51,9 +66,14 @@ func (s *Server) guard() error {
 	if err := <-started; err != nil {
 		return err
 	}
+	var announcement string
+	if s.kept != nil {
+		announcement, err = mountkeep.Announce(s.dev, cmd.Process.Pid, 4)
+	}
 	s.unguard = func(abort bool) {
+		_ = os.Remove(announcement) // There may be none.
 		if abort {
-			_ = input.Close() // The guard may have exited already.
+			_, _ = input.Write([]byte("\n")) // The guard may have exited already.
 		} else {
 			_ = cmd.Process.Kill()
 		}
@@ -61,7 +81,7 @@ func (s *Server) guard() error {
 			s.log.Warn("the mount's guard process failed", "err", err)
 		}
 	}
-	return nil
+	return err
 }
 
 // openAbort opens the file of fusectl that aborts the connection of a mount with that major:minor. Root needs no fusectl to be mounted.
@@ -99,6 +119,9 @@ func (s *Server) Close() error {
 	s.Abort()
 	if s.unguard != nil {
 		s.unguard(!s.suspended)
+	}
+	if s.kept != nil {
+		_ = s.kept.Close() // Nothing was written through it.
 	}
 	if s.suspended {
 		// A notification may wait for a request that only the next server will read.

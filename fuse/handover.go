@@ -98,12 +98,18 @@ func dupConnection(fd uintptr) (int, error) {
 	return own, os.NewSyscallError("dup /dev/fuse", err)
 }
 
-// save returns the state of a paused mount.
-func (s *Server) save(d *dev, pins []*pin) *handoverState {
+// baseState returns the state of the mount without its handles.
+func (s *Server) baseState(d *dev) *handoverState {
 	fs := s.fs
 	state := &handoverState{initRequest: d.initRequest, initReply: d.initReply}
 	state.LastFile, state.LastDir = fs.files.last.Load(), fs.dirs.last.Load()
 	_, _ = fmt.Sscanf(s.dev, "%d:%d", &state.DevMajor, &state.DevMinor) // 0:0 if it is unknown
+	return state
+}
+
+// save returns the state of a paused mount.
+func (s *Server) save(d *dev, pins []*pin) *handoverState {
+	fs, state := s.fs, s.baseState(d)
 	fs.files.each(func(fh uint64, h *openFile) {
 		_, unlocking := fs.unlocking.of[h.ino][h]
 		state.files = append(state.files, fileRecord{
@@ -164,17 +170,26 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 	if err := commit(); err != nil {
 		return nil, errors.Join(err, s.fs.kernel.Close(), unix.Close(d.fd))
 	}
-	_ = h.Files[0].Close()                      // The server has duplicates.
+	_ = h.Files[0].Close() // The server has duplicates.
+	s.continueWith(cfg, d, state, files, h.Files[1:])
+	return s, nil
+}
+
+// continueWith starts to serve the handles of a previous daemon.
+func (s *Server) continueWith(cfg Config, d *dev, state *handoverState, files []file, pinFiles []*os.File) {
 	settings, _ := parseInit(state.initRequest) // decodeHandover has checked it.
 	s.fs.learn(settings)
-	s.fs.restore(state, files, h.Files[1:])
+	pins := s.fs.restore(state, files, pinFiles)
 	cfg.Client.FinishResume()
 	s.link = d
+	s.makeRecoverable(cfg)
+	for _, u := range pins {
+		s.fs.pass.leave(u) // A pin without handles lingers.
+	}
 	s.start()
 	// No lease covers the cached pages, so no recall would drop them.
 	s.fs.caches.dropOpen(func(*openFile) bool { return true })
 	s.startGuard()
-	return s, nil
 }
 
 // reopen returns the client's files: two for each file record, then one for each pin. An entry is
@@ -189,7 +204,10 @@ func (s *Server) reopen(ctx context.Context, state *handoverState) ([]file, erro
 	}
 	files := make([]file, len(records))
 	for i, r := range records {
-		if r.Ino == 0 {
+		if r.OpenedNS == lostOpenedNS {
+			files[i] = lostFile{ino: r.Ino}
+		}
+		if r.Ino == 0 || files[i] != nil {
 			continue
 		}
 		f, err := s.client.Reopen(ctx, r.state())
@@ -239,8 +257,9 @@ func initTerms(reply []byte) (flags uint64, maxWrite uint32) {
 	return uint64(field(12)) | uint64(field(32))<<32, field(20)
 }
 
-// restore recreates the handles and pins. files is the result of reopen.
-func (fs *fileSystem) restore(state *handoverState, files []file, pinFiles []*os.File) {
+// restore recreates the handles and pins. files is the result of reopen. The caller must leave the
+// returned use of each pin.
+func (fs *fileSystem) restore(state *handoverState, files []file, pinFiles []*os.File) []use {
 	fs.files.last.Store(state.LastFile)
 	fs.dirs.last.Store(state.LastDir)
 	pins := fs.pass.restore(state, pinFiles, files[2*len(state.files):])
@@ -268,7 +287,5 @@ func (fs *fileSystem) restore(state *handoverState, files []file, pinFiles []*os
 	for _, r := range state.dirs {
 		fs.dirs.restore(r.Handle, &openDir{ino: r.Ino, names: syncedNames{until: timeOf(r.NamesNS)}})
 	}
-	for _, u := range pins {
-		fs.pass.leave(u) // A pin without handles lingers.
-	}
+	return pins
 }

@@ -93,6 +93,9 @@ type pinRecord struct {
 }
 
 func clientRecordOf(f file) clientRecord {
+	if lost, ok := f.(lostFile); ok {
+		return clientRecord{Ino: lost.ino, OpenedNS: lostOpenedNS}
+	}
 	open, ok := f.(*client.File)
 	if !ok {
 		return clientRecord{}

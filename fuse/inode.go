@@ -58,7 +58,9 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 		mask, err = fs.withKillPriv(r, &in.InHeader, ino, mask, &want)
 	}
 	if h, ok := fs.files.get(in.Fh); ok && in.Valid&gofuse.FATTR_FH != 0 && mask&cfs.SetSize != 0 {
-		r.origin.Opened = h.opened
+		if r.origin.Opened = h.opened; h.isLost() {
+			return r.end(errHandleLost)
+		}
 	}
 	if err == nil && mask&cfs.SetMode != 0 && perm.HasSetID(want.Mode) {
 		defer fs.caches.privs.invalidate(ino)

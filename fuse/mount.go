@@ -66,6 +66,8 @@ type Config struct {
 	// Transport is how requests reach the daemon: TransportURing, TransportDev, or "" for
 	// TransportURing where the kernel has it.
 	Transport string
+	// Recoverable lets a mount over TransportDev outlive this process, for Recover. It needs root.
+	Recoverable bool
 	// Cache is where whole files are kept, which the kernel then reads by itself; nil for nowhere. It stays the caller's.
 	Cache *filecache.Cache
 	// WritePassthrough has the kernel write files by itself, in Cache's directory, that are new or emptied: others see, and the cluster
@@ -89,6 +91,7 @@ type Server struct {
 	departed chan struct{}
 	// unguard stops the guard, which first aborts the connection if abort is set. It may be nil.
 	unguard func(abort bool)
+	kept    *os.File // the connection for the guard; nil unless the mount is recoverable
 
 	client    *client.Client
 	link      transport
@@ -126,6 +129,7 @@ func mount(cfg Config, b backend) (*Server, error) {
 		return nil, cfs.E("mount "+s.point, cfs.KindOf(err), mountHint(err))
 	}
 	s.setReadAhead(cfg.ReadAheadBytes)
+	s.makeRecoverable(cfg)
 	s.start()
 	return s, nil
 }

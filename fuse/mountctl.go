@@ -40,6 +40,8 @@ func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, arg []by
 // controlMount serves a request of package mountctl on the directory r.node.
 func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []byte) error {
 	switch cmd {
+	case mountctl.SyncCommand:
+		return syncMount(r)
 	case mountctl.LookupCommand:
 		name, err := mountctl.DecodeLookup(arg)
 		if err != nil {

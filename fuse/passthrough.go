@@ -228,6 +228,7 @@ func (p *passthrough) registerLocked(n *inodeIO, f *filecache.File) passReason {
 	}
 	p.pins.Add(1)
 	n.pinned = &pin{p: p, ino: n.ino, id: id, file: f, awaited: make(chan struct{}, 1)}
+	p.fs.handleLog.addPin(n.pinned)
 	return passedOpen
 }
 
@@ -242,6 +243,7 @@ func (p *passthrough) unpinIdleLocked(n *inodeIO) {
 func (p *passthrough) unpinLocked(n *inodeIO) {
 	pin := n.pinned
 	n.pinned = nil
+	p.fs.handleLog.remove(pin.slot)
 	pin.moved.Notify()
 	p.pins.Add(-1)
 	if pin.written != nil {

@@ -31,6 +31,7 @@ type pin struct {
 	p    *passthrough
 	ino  cfs.Ino
 	id   int32
+	slot int64 // in the handle log
 	file *filecache.File
 
 	// These coordinate linger with callers that wait for the pin to end.

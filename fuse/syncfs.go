@@ -22,10 +22,12 @@ const (
 func (fs *fileSystem) syncFS(in, reply []byte) int {
 	header := gofuse.InHeader{Unique: binary.LittleEndian.Uint64(in[uniqueAt:])}
 	r := fs.begin(opSyncFS, nil, &header)
-	var err error
-	if fs.pass != nil {
-		err = fs.pass.pushAll(r)
+	return putError(reply, header.Unique, unix.Errno(r.end(syncMount(r))))
+}
+
+func syncMount(r *request) (err error) {
+	if r.fs.pass != nil {
+		err = r.fs.pass.pushAll(r)
 	}
-	status := r.end(errors.Join(err, fs.SyncAll(r)))
-	return putError(reply, header.Unique, unix.Errno(status))
+	return errors.Join(err, r.fs.SyncAll(r))
 }

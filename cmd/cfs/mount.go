@@ -70,7 +70,8 @@ Without --server, later mounts use the same servers, and a mount on a server use
 option with underscores, such as cache_dir=/ssd.
 
 "cfs mount --takeover MOUNTPOINT" replaces the daemon of a mount while programs keep their open
-files and locks. The mount must have been made with --transport dev.`,
+files and locks. The mount must have been made with --transport dev. If the daemon of such a mount
+of root has died, repeating the original command within a minute recovers it in place.`,
 		Args: cobra.ExactArgs(1),
 	}
 	fl := cmd.Flags()
@@ -116,6 +117,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.BoolVar(&f.SyncNames, "sync-names", false, "commit each create, rename and unlink before it returns")
 	fl.BoolVar(&f.foreground, "foreground", false, "serve the mount from this process instead of a daemon")
 	fl.BoolVar(&f.Takeover, "takeover", false, "replace the daemon of the mount at MOUNTPOINT and inherit its flags; the mount must use --transport dev")
+	fl.BoolVar(&f.KeepMounted, "keep-mounted", false, "at SIGTERM, commit and exit without unmounting, so that the next \"cfs mount\" continues the mount")
 	addTransport(fl, &f.Transport)
 	fl.Uint16Var(&f.MaxBackground, "max-background", 0, "limit of read-ahead and asynchronous direct I/O requests in flight (default: 32 for each CPU if memory allows, at least 64)")
 	fl.StringVar(&f.coherence, "coherence", mountd.CloseToOpen, "data consistency between mounts: "+mountd.CloseToOpen+", or "+mountd.Strict+" as on a local disk")
@@ -181,6 +183,9 @@ func (f *mountFlags) check() error {
 	}
 	if err := checkTransport(f.Transport); err != nil {
 		return err
+	}
+	if f.KeepMounted && (f.Transport != fuse.TransportDev || os.Geteuid() != 0) {
+		return cli.Usage("--keep-mounted", "needs --transport dev, and root")
 	}
 	if f.coherence != mountd.Strict && f.coherence != mountd.CloseToOpen {
 		return cli.Usage("--coherence", "want "+mountd.Strict+" or "+mountd.CloseToOpen)
@@ -367,6 +372,9 @@ func mountpoint(path string) (string, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
 		return "", cfs.E(op, cfs.KindOf(err), err)
+	}
+	if mountd.IsMounted(abs) {
+		return abs, nil
 	}
 	fi, err := os.Stat(abs)
 	switch {

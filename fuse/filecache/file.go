@@ -8,6 +8,7 @@ import (
 
 	"golang.org/x/sys/unix"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/durable"
 )
 
@@ -140,6 +141,24 @@ func copyRange(dst, src *os.File, off, n int64) error {
 func (f *File) Close() error {
 	file, err := f.Release()
 	return errors.Join(err, f.c.disk.cleanup(file.Close))
+}
+
+// Find opens the copy of an inode for Adopt, if that is the local file with the given inode number.
+// Otherwise it returns nil.
+func (c *Cache) Find(i cfs.Ino, localIno uint64) (*os.File, Key) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	e := c.files[i]
+	if e == nil {
+		return nil, Key{}
+	}
+	f, err := os.OpenFile(c.path(e), os.O_RDWR, 0)
+	var st unix.Stat_t
+	if err != nil || unix.Fstat(int(f.Fd()), &st) != nil || st.Ino != localIno {
+		_ = f.Close() // Nothing was written.
+		return nil, Key{}
+	}
+	return f, e.key
 }
 
 // Adopt returns a File for a descriptor that an earlier Cache of this directory has released. k is

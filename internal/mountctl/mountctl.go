@@ -37,11 +37,12 @@ const (
 	LookupCommand    Command = 3<<30 | lookupBytes<<16 | 0xCF52
 	SnapshotsCommand Command = 3<<30 | snapshotsBytes<<16 | 0xCF53
 	QuotaCommand     Command = 3<<30 | quotaBytes<<16 | 0xCF54
+	SyncCommand      Command = 0xCF55
 )
 
 // Valid reports whether c is one of the commands.
 func (c Command) Valid() bool {
-	return c == InfoCommand || c == LookupCommand || c == SnapshotsCommand || c == QuotaCommand
+	return c == InfoCommand || c == LookupCommand || c == SnapshotsCommand || c == QuotaCommand || c == SyncCommand
 }
 
 // Size returns the size of the command's argument. The encoders need a buffer of that size.

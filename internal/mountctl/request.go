@@ -26,3 +26,7 @@ func ReadInfo(dir *os.File) (Info, error) {
 		Root:    cfs.Ino(binary.NativeEndian.Uint64(b[24:])),
 	}, nil
 }
+
+// Sync commits all that the mount of an open directory has accepted. Unlike syncfs(2), it works on
+// every transport and kernel.
+func Sync(dir *os.File) error { return ioctl(dir, SyncCommand, []byte{0}) }

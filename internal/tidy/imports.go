@@ -23,7 +23,7 @@ var importTable = []row{
 	{"cmd", []string{"..."}, "commands wire everything together, and nobody imports them"},
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
-	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/cachectl", "internal/mountctl", "internal/mountinfo", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
+	{"fuse", []string{"client", "perm", "fuse/filecache", "iopath", "bpf", "internal/cachectl", "internal/mountctl", "internal/mountinfo", "internal/mountkeep", "internal/notify", "internal/optrace", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
 	{"gateway/nfs", []string{"vfs", "perm", "client", "internal/optrace", "internal/xdr", "internal/durable", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"gateway/nfs/internal/nfstest", []string{"admin", "client", "internal/sim/simhost", "internal/sim/simnet", "internal/testkit/testcluster", "cfs"}, "the gateway's tests run against a real server"},
 	{"gateway/s3", []string{"vfs", "perm", "client", "internal/optrace", "cfs"}, "a gateway translates its protocol into calls of vfs"},
@@ -149,7 +149,7 @@ var moduleTable = []module{
 	{"github.com/prometheus", []string{"replication", "wire", "store", "raftmeta", "client", "node", "cluster", "perf", "fuse", "gateway", "mgmt", "internal/scrape"}, "services and front ends count; mechanisms return their numbers"},
 	{"google.golang.org/protobuf", []string{"admin", "replication", "wire", "raftmeta", "store", "client", "node", "cluster", "internal/mapdelta", "internal/testkit/testcluster"}, "protobuf is for the wire: state and disk formats are fixed little-endian, and the machine takes Go structs"},
 	{"google.golang.org/grpc", []string{"replication/conduit", "replication/internal/relay"}, "gRPC stays between a site and the conduit"},
-	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "gateway", "node", "cluster", "perf", "bpf", "mgmt", "deploy", "internal/boottime", "internal/ceiling", "internal/verify/fsx", "internal/verify/linear", "internal/verify/posixcheck", "internal/rawdisk", "internal/testkit/seccomptest", "internal/takeover"}, "system calls belong to what does I/O"},
+	{"golang.org/x/sys", []string{"iopath", "nvme", "wire", "raftmeta", "client", "fuse", "gateway", "node", "cluster", "perf", "bpf", "mgmt", "deploy", "internal/boottime", "internal/ceiling", "internal/verify/fsx", "internal/verify/linear", "internal/verify/posixcheck", "internal/rawdisk", "internal/testkit/seccomptest", "internal/mountkeep", "internal/takeover"}, "system calls belong to what does I/O"},
 	{"golang.org/x/time", []string{"replication", "store", "client", "fuse", "gateway", "mgmt"}, "rate limits for background I/O and log messages"},
 	{"golang.org/x/sync", []string{"admin", "wire", "store", "raftmeta", "client", "fuse", "gateway", "node", "cluster", "perf", "replication", "mgmt", "deploy", "internal/ceiling"}, "concurrency belongs to what does I/O"},
 }

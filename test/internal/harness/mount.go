@@ -141,7 +141,7 @@ func StartDaemon(t *testing.T, servers []string, args ...string) (point string, 
 	t.Cleanup(func() {
 		_ = cmd.Process.Kill()
 		_ = cmd.Wait()
-		_ = unix.Unmount(point, unix.MNT_DETACH)
+		_ = unix.Unmount(point, unix.MNT_FORCE|unix.MNT_DETACH)
 		if t.Failed() {
 			t.Logf("mount %s:\n%s", point, log.String())
 		}

@@ -45,6 +45,7 @@ type Config struct {
 	WritePassthrough bool // write new files to CacheDir first
 
 	Takeover    bool        // replace the daemon that serves Mountpoint
+	KeepMounted bool        // leave the mount for a successor when the context ends
 	Inheritable CommandLine // returned by Inherit to this daemon's successor
 
 	Metrics string            // the address of /metrics; empty for none

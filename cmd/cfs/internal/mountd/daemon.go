@@ -72,19 +72,30 @@ func (d *Daemon) Run(ctx context.Context, ready func()) error {
 	return err
 }
 
-// mount connects to the cluster and mounts it.
+// mount connects to the cluster and mounts it, or recovers the mount of a daemon that has exited.
 func (d *Daemon) mount(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, d.cfg.Timeout)
+	o, err := claimOrphan(d.point, d.log)
+	if o != nil {
+		defer o.keeper.Close()
+	}
+	connecting, cancel := context.WithTimeout(ctx, d.cfg.Timeout)
 	defer cancel()
-	err := d.listenMetrics()
 	if err == nil {
-		err = d.connect(ctx, nil)
+		err = d.listenMetrics()
 	}
 	if err == nil {
-		d.cfg.Options.Root, err = fuse.FindRoot(ctx, d.client, d.cfg.Path)
+		err = d.connect(connecting, nil)
 	}
 	if err == nil {
 		err = d.openCache()
+	}
+	if err == nil && o != nil {
+		if err = d.adopt(ctx, o); d.server != nil {
+			return nil
+		}
+	}
+	if err == nil {
+		d.cfg.Options.Root, err = fuse.FindRoot(connecting, d.client, d.cfg.Path)
 	}
 	if err == nil {
 		d.server, err = fuse.Mount(d.fuseConfig())
@@ -137,7 +148,7 @@ func (d *Daemon) fuseConfig() fuse.Config {
 	return fuse.Config{
 		Mountpoint: d.point, Source: d.cfg.Source, Options: d.cfg.Options, Client: d.client,
 		Cache: d.files, WritePassthrough: d.cfg.WritePassthrough, Transport: d.cfg.Transport, MaxBackground: d.cfg.MaxBackground,
-		RequestBytes: d.cfg.RequestBytes, Logger: d.log.With("part", "fuse"), Metrics: fuse.NewMetrics(d.reg),
+		Recoverable: d.cfg.recoverable(), RequestBytes: d.cfg.RequestBytes, Logger: d.log.With("part", "fuse"), Metrics: fuse.NewMetrics(d.reg),
 	}
 }
 
@@ -179,6 +190,7 @@ func (d *Daemon) closeResources() {
 
 // serve calls ready, and serves the mount until it is gone or belongs to another process.
 func (d *Daemon) serve(ctx context.Context, ready func()) error {
+	d.saveSettings()
 	listener := d.listenForTakeovers()
 	defer listener.Close()
 	ready()
@@ -192,6 +204,9 @@ func (d *Daemon) serve(ctx context.Context, ready func()) error {
 			d.lock, departed = nil, nil
 		case <-ctx.Done():
 			d.log.Info("stopping", "mountpoint", d.point)
+			if d.cfg.KeepMounted && departed != nil && d.server.Recoverable() {
+				return d.leave()
+			}
 			return d.server.Unmount()
 		case next := <-listener.Successors():
 			if departed == nil {

@@ -10,4 +10,6 @@
 //
 // In a takeover, a new daemon inherits the kernel connection, the session and the mount lock from
 // the running one, so programs keep their open files. Package takeover defines the protocol.
+//
+// In a recovery, a new daemon serves the mount of one that has exited. See package mountkeep.
 package mountd

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/mountkeep"
 )
 
 const (
@@ -47,12 +48,12 @@ func mountDev(path string) (string, error) {
 
 // lockPath returns the path of the lock file for a device number.
 func lockPath(dev string) string {
-	dir := "/run/claudefs"
-	if os.Geteuid() != 0 {
-		dir = filepath.Join(os.TempDir(), fmt.Sprintf("claudefs-%d", os.Geteuid()))
-		if run := os.Getenv("XDG_RUNTIME_DIR"); run != "" {
-			dir = filepath.Join(run, "claudefs")
-		}
+	if os.Geteuid() == 0 {
+		return mountkeep.LockPath(dev)
+	}
+	dir := filepath.Join(os.TempDir(), fmt.Sprintf("claudefs-%d", os.Geteuid()))
+	if run := os.Getenv("XDG_RUNTIME_DIR"); run != "" {
+		dir = filepath.Join(run, "claudefs")
 	}
 	return filepath.Join(dir, "mount-"+dev)
 }
@@ -84,7 +85,7 @@ func holdMountLock(dev string) (*mountLock, error) {
 	if err != nil {
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
-	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB); err != nil {
+	if err := syscall.Flock(int(f.Fd()), syscall.LOCK_EX); err != nil { // Others only probe it.
 		_ = f.Close()
 		return nil, cfs.E(op, cfs.KindOf(err), err)
 	}
@@ -112,6 +113,7 @@ func (l *mountLock) release(flushErr error) {
 	now, err2 := os.Stat(l.path)
 	if err1 == nil && err2 == nil && os.SameFile(own, now) {
 		_ = os.Remove(socketPath(l.path))
+		_ = os.RemoveAll(keepDir(l.path))
 		_ = os.Remove(l.path)
 	}
 	_ = l.f.Close()

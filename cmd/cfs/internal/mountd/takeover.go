@@ -52,7 +52,7 @@ func findMount(name string) (runningMount, error) {
 		return runningMount{}, err
 	}
 	if !found {
-		if target, err := filepath.EvalSymlinks(point); err == nil && target != point {
+		if target, err := resolveMountpoint(point); err == nil && target != point {
 			return findMount(target)
 		}
 	}

@@ -1,0 +1,129 @@
+package mountd
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse"
+	"github.com/claudefs/claudefs/internal/durable"
+	"github.com/claudefs/claudefs/internal/mountkeep"
+	"github.com/claudefs/claudefs/internal/takeover"
+)
+
+// exitTimeout is how long a daemon that has just been killed may still hold its lock.
+const exitTimeout = 3 * time.Second
+
+// savedSettings are what a recovery must share with the daemon that has exited.
+type savedSettings struct {
+	Fixed map[string]string `json:"fixed"`
+	Root  cfs.Ino           `json:"root"`
+}
+
+func settingsPath(lock string) string { return filepath.Join(keepDir(lock), "settings.json") }
+
+// keepDir is mountkeep.Dir for a lock file.
+func keepDir(lock string) string { return lock + ".d" }
+
+func (c *Config) recoverable() bool { return c.Transport == fuse.TransportDev && os.Geteuid() == 0 }
+
+// saveSettings completes what a successor needs.
+func (d *Daemon) saveSettings() {
+	if !d.server.Recoverable() {
+		_ = os.RemoveAll(keepDir(d.lock.path)) // An earlier mount may have had this device number.
+		return
+	}
+	raw, err := json.Marshal(savedSettings{d.cfg.fixedSettings(d.client), d.cfg.Options.Root})
+	if err = cmp.Or(err, durable.Replace(settingsPath(d.lock.path), raw)); err != nil {
+		d.log.Warn("the mount will not survive a crash of its daemon", "err", err)
+	}
+}
+
+// IsMounted reports whether a mount of this user is at a path. Unlike stat(2), it does not wait for
+// a mount that has no daemon.
+func IsMounted(name string) bool {
+	_, err := findMount(name)
+	return err == nil
+}
+
+// orphan is a mount that waits for a new daemon.
+type orphan struct {
+	runningMount
+	lock   *mountLock
+	keeper *mountkeep.Keeper
+}
+
+// claimOrphan locks the recoverable mount at a path. It returns nil if there is none.
+func claimOrphan(name string, log *slog.Logger) (*orphan, error) {
+	m, err := findMount(name)
+	if err != nil {
+		return nil, nil
+	}
+	if _, err := os.Stat(keepDir(lockPath(m.dev))); err != nil {
+		return nil, nil
+	}
+	o := &orphan{runningMount: m, lock: &mountLock{path: lockPath(m.dev)}}
+	if o.lock.f, err = os.OpenFile(o.lock.path, os.O_RDWR|os.O_CREATE, 0o600); err != nil {
+		return nil, err
+	}
+	for start := time.Now(); unix.Flock(int(o.lock.f.Fd()), unix.LOCK_EX|unix.LOCK_NB) != nil; time.Sleep(lockPoll) {
+		if time.Since(start) > exitTimeout {
+			return nil, errors.Join(cfs.Errorf("mount "+m.point, cfs.Busy, "ClaudeFS is already mounted there"), o.lock.f.Close())
+		}
+	}
+	if o.keeper, err = mountkeep.Hold(m.dev); err != nil {
+		return nil, o.discard(log, err)
+	}
+	return o, nil
+}
+
+// discard aborts the mount, and makes room for a new one.
+func (o *orphan) discard(log *slog.Logger, cause error) error {
+	log.Warn("removing a stale mount whose daemon has exited", "mountpoint", o.point, "why", cause)
+	defer o.lock.release(nil)
+	return os.NewSyscallError("unmount "+o.point, unix.Unmount(o.point, unix.MNT_FORCE|unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW))
+}
+
+// adopt serves an orphan with the daemon's client, or discards it if that is impossible.
+func (d *Daemon) adopt(ctx context.Context, o *orphan) error {
+	var saved savedSettings
+	raw, err := os.ReadFile(settingsPath(o.lock.path))
+	if err = cmp.Or(err, json.Unmarshal(raw, &saved)); err == nil {
+		err = compareSettings(saved.Fixed, d.cfg.fixedSettings(d.client))
+	}
+	if err != nil || !d.cfg.recoverable() {
+		return o.discard(d.log, cmp.Or(err, errors.New("a recovery needs --transport dev")))
+	}
+	d.point, d.cfg.Options.Root = o.point, saved.Root
+	ctx, cancel := context.WithTimeout(ctx, takeover.ResumeTimeout)
+	defer cancel()
+	switch d.server, err = fuse.Recover(ctx, d.fuseConfig(), strings.Replace(o.dev, "-", ":", 1), o.keeper.FD()); cfs.KindOf(err) {
+	case cfs.KindOK:
+		d.lock = o.lock
+		d.log.Info("serving the mount of a daemon that has exited", "mountpoint", d.point)
+	case cfs.Invalid, cfs.Unsupported:
+		return o.discard(d.log, err)
+	}
+	return err
+}
+
+// leave stops serving the mount, and keeps it in place for a successor.
+func (d *Daemon) leave() error {
+	ctx, cancel := context.WithTimeout(context.Background(), takeover.SuspendTimeout)
+	defer cancel()
+	err := d.server.Leave(ctx)
+	d.client, d.server, d.lock = nil, nil, nil
+	if err != nil {
+		return cfs.Errorf("final flush", cfs.KindOf(err), "data may be lost: %w", err)
+	}
+	return nil
+}

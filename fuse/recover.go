@@ -1,0 +1,226 @@
+package fuse
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sync/errgroup"
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/mountkeep"
+)
+
+const (
+	// Each recovery starts a new generation of handle numbers at this bit.
+	generationShift = 44
+	// maxReopening bounds the files that a recovery opens at once.
+	maxReopening = 64
+	// lostOpenedNS marks the clientRecord of a lost handle.
+	lostOpenedNS = -1
+
+	// FUSE_NOTIFY_RESEND, FUSE_UNIQUE_RESEND and FUSE_DEV_IOC_CLONE of linux/fuse.h.
+	notifyResend = 7
+	uniqueResent = 1 << 63
+	iocClone     = 0x8004e500
+
+	// repeatable has a bit for each opcode that is safe to serve twice: LOOKUP, GETATTR, READLINK,
+	// OPEN, STATFS, RELEASE, FLUSH, OPENDIR, RELEASEDIR, GETLK, LSEEK, STATX and those named here.
+	repeatable uint64 = 1<<1 | 1<<3 | 1<<5 | 1<<14 | 1<<17 | 1<<18 | 1<<25 | 1<<27 | 1<<29 | 1<<31 | 1<<46 | 1<<52 |
+		1<<opcodeRead | 1<<opcodeGetXattr | 1<<opcodeListXattr | 1<<opcodeReadDir | 1<<opcodeReadDirPlus | 1<<opInterrupt
+)
+
+var errHandleLost = cfs.Errorf("", cfs.IO, "the mount's previous daemon exited with this handle's writes or locks")
+
+// lostFile stands in for the file of a handle that fails every request but its release.
+type lostFile struct {
+	file
+	ino cfs.Ino
+}
+
+// Close implements file.
+func (lostFile) Close(context.Context) error { return nil }
+
+func (h *openFile) isLost() bool {
+	_, lost := h.file.(lostFile)
+	return lost
+}
+
+// predates reports whether a number was given out before the last recovery.
+func (h *handles[T]) predates(fh uint64) bool {
+	return fh>>generationShift < h.last.Load()>>generationShift
+}
+
+// mayHaveTakenEffect reports whether a request is a change that a previous daemon has read.
+func mayHaveTakenEffect(request []byte) bool {
+	return uniqueOf(request)&uniqueResent != 0 && repeatable>>opcodeOf(request)&1 == 0
+}
+
+func canResend(initRequest []byte) bool {
+	settings, err := parseInit(initRequest)
+	return err == nil && settings.Flags64()&gofuse.CAP_HAS_RESEND != 0
+}
+
+// shareConnection returns a descriptor for a keeper from the daemon's, or the reverse. Before Linux
+// 6.9 a successor cannot get the requests that were in progress, so it is a clone: they then fail
+// when the daemon's own is closed.
+func shareConnection(fd int, resend bool) (*os.File, error) {
+	var own int
+	var err error
+	if resend {
+		own, err = dupConnection(uintptr(fd))
+	} else if own, err = unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0); err == nil {
+		if err = unix.IoctlSetPointerInt(own, iocClone, fd); err != nil {
+			unix.Close(own)
+		}
+	}
+	if err != nil {
+		return nil, cfs.E("share the FUSE connection", cfs.KindOf(err), err)
+	}
+	_ = unix.SetNonblock(own, false) // It keeps the file out of the runtime's poller.
+	return os.NewFile(uintptr(own), "/dev/fuse"), nil
+}
+
+// makeRecoverable starts the handle log if cfg asks for it. The server must not have started.
+func (s *Server) makeRecoverable(cfg Config) {
+	d, ok := s.link.(*dev)
+	if !ok || !cfg.Recoverable || s.dev == "" || s.fs.foreignProc {
+		return
+	}
+	dir := mountkeep.Dir(s.dev)
+	err := os.MkdirAll(dir, 0o700)
+	if err == nil {
+		s.fs.handleLog, err = createHandleLog(dir, s.fs, s.baseState(d), s.client.Session())
+	}
+	if err == nil {
+		s.kept, err = shareConnection(d.fd, canResend(d.initRequest))
+	}
+	if err != nil {
+		s.log.Warn("the mount will not survive a crash of its daemon", "err", errors.Join(err, os.RemoveAll(dir)))
+	}
+}
+
+// Recoverable reports whether the mount outlives this process.
+func (s *Server) Recoverable() bool { return s.kept != nil }
+
+// Leave commits all dirty data and stops serving a recoverable mount. The caller must then exit,
+// without closing the Server or its client. If Leave fails, Recover treats that as a crash.
+func (s *Server) Leave(ctx context.Context) error {
+	flushErr := cmp.Or(s.Flush(ctx), s.client.SyncAll(ctx))
+	if _, err := s.Suspend(ctx); err != nil || flushErr != nil {
+		return cmp.Or(flushErr, err)
+	}
+	return s.fs.handleLog.markCommitted()
+}
+
+// Recover serves a mount whose daemon has exited. dev is its device number, and fd its connection
+// from a keeper. cfg is as for Resume, but with a new session. The error is of kind cfs.Invalid or
+// cfs.Unsupported if another attempt cannot succeed.
+//
+// A handle that may have lost writes or locks fails with EIO. The others keep working.
+func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, error) {
+	raw, err := os.ReadFile(filepath.Join(mountkeep.Dir(dev), handleLogName))
+	if err != nil {
+		return nil, cfs.E("", cfs.Invalid, err)
+	}
+	logged, err := decodeHandleLog(raw)
+	if err != nil {
+		return nil, err
+	}
+	s, err := newServer(&cfg, clientBackend(cfg.Client))
+	if err != nil {
+		return nil, err
+	}
+	time.Sleep(maxKernelTTL) // The old session's leases cover the kernel's caches until they expire.
+	if err := client.EndSession(ctx, cfg.Client, cfs.SessionID(logged.header.ID)); err != nil {
+		s.log.Debug("the previous daemon's session has ended, or will time out", "err", err)
+	}
+	state, resend := logged.base, canResend(logged.base.initRequest)
+	state.LastFile = (state.LastFile>>generationShift + 1) << generationShift
+	state.LastDir = state.LastFile
+	pinFiles, unused := logged.recoverPins(s.fs.pass)
+	files, lost, err := logged.recoverHandles(ctx, s.fs.inodes)
+	if err != nil {
+		return nil, err
+	}
+	conn, err := shareConnection(fd, resend)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	s.point, s.dev = cfg.Mountpoint, dev
+	d, err := s.reconnect(cfg, state, conn)
+	if err == nil && resend {
+		err = s.fs.kernel.notify(notifyResend)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, id := range unused {
+		_ = s.fs.kernel.closeBacking(id) // An earlier attempt may have closed it.
+	}
+	s.continueWith(cfg, d, state, files, pinFiles)
+	if !logged.header.Marked || lost > 0 {
+		s.log.Warn("recovered the mount: changes that were not synced may be lost", "open_files", len(state.files), "failing", lost)
+	}
+	return s, nil
+}
+
+// recoverPins adds to the base state the pins whose files are unchanged in the cache. It returns
+// those files, and the backing IDs of the other pins. p may be nil.
+func (l loggedState) recoverPins(p *passthrough) (files []*os.File, unused []int32) {
+	seen := map[cfs.Ino]bool{}
+	for _, slot := range l.slots {
+		if slot.Kind != slotPin || p == nil || seen[slot.Ino] {
+			continue
+		}
+		seen[slot.Ino] = true
+		if f, key := p.cache.Find(slot.Ino, slot.ID); f != nil {
+			files, l.base.pins = append(files, f), append(l.base.pins, pinRecord{Key: key, BackingID: int32(slot.Arg)})
+		} else {
+			unused = append(unused, int32(slot.Arg))
+		}
+	}
+	return files, unused
+}
+
+// recoverHandles adds the handles to the base state, and returns their files as Server.reopen does.
+func (l loggedState) recoverHandles(ctx context.Context, from inodes) (files []file, lost int64, _ error) {
+	pinned := map[cfs.Ino]bool{}
+	for _, p := range l.base.pins {
+		pinned[p.Key.Ino] = true
+	}
+	slots := slices.DeleteFunc(slices.Clone(l.slots), func(s logSlot) bool { return s.Kind != slotHandle })
+	files = make([]file, 2*len(slots)+len(l.base.pins))
+	var reopened atomic.Int64
+	var g errgroup.Group
+	g.SetLimit(maxReopening)
+	for i, slot := range slots {
+		now, passed := time.Now().UnixNano(), slot.Mode >= ioPassed
+		r := fileRecord{Handle: slot.ID, File: clientRecord{Ino: slot.Ino}, OpenedNS: now, NamesNS: now, Flags: slot.Arg, Mode: slot.Mode}
+		if r.Write = slot.Arg&unix.O_ACCMODE != unix.O_RDONLY; passed && !pinned[slot.Ino] {
+			r.Mode = ioCached // This keeps the inode from being pinned to another file.
+		}
+		l.base.files, files[2*i] = append(l.base.files, r), lostFile{ino: slot.Ino}
+		if slot.Marked || r.Write && (passed || !l.header.Marked) {
+			continue
+		}
+		g.Go(func() error {
+			if f, err := from.Open(ctx, slot.Ino, int(slot.Arg)); err == nil { // It may have been deleted.
+				files[2*i] = f
+				reopened.Add(1)
+			}
+			return ctx.Err()
+		})
+	}
+	err := g.Wait()
+	return files, int64(len(slots)) - reopened.Load(), err
+}
