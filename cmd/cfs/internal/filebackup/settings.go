@@ -21,8 +21,10 @@ const maxSettingsBytes = 256 << 20
 // settings is the content of the settings file, a stored format. Its paths are relative to the
 // directory that was backed up.
 type settings struct {
-	Volumes   []volume   `json:"volumes,omitempty"` // parents first
-	Schedules []schedule `json:"schedules,omitempty"`
+	Volumes   []volume     `json:"volumes,omitempty"` // parents first
+	Schedules []schedule   `json:"schedules,omitempty"`
+	Owners    []ownerQuota `json:"owner_quotas,omitempty"`
+	Grants    []grant      `json:"grants,omitempty"`
 }
 
 type volume struct {
@@ -69,6 +71,9 @@ func saveSettings(ctx context.Context, a *admin.Client, dir string) ([]byte, err
 			s.Schedules = append(s.Schedules, schedule{rel, escaped(c.Name), c.Every, c.Keep})
 		}
 	}
+	if err := s.saveTenants(ctx, admin.TenantsOf(a), dir, volumes); err != nil {
+		return nil, err
+	}
 	return json.MarshalIndent(s, "", "  ")
 }
 
@@ -98,5 +103,6 @@ func (s *settings) restore(ctx context.Context, a *admin.Client, dir string, pro
 	for _, c := range s.Schedules {
 		errs = append(errs, a.SetSchedule(ctx, admin.Schedule{Path: resolve(dir, c.Path), Name: string(c.Name), Every: c.Every, Keep: c.Keep}))
 	}
+	errs = append(errs, s.restoreTenants(ctx, admin.TenantsOf(a), dir, wait)...)
 	return cmp.Or(ctx.Err(), errors.Join(errs...))
 }
