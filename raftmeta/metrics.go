@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/raftmeta/internal/journal"
+	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
 )
 
@@ -107,7 +108,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	if reg != nil {
 		reg.MustRegister(m.proposals, m.reads, m.readRounds, m.commitSeconds, m.stageSeconds, m.syncs, m.dropped,
 			m.snapshots, m.compactions, m.term, m.isLeader, m.applied, m.slowSyncs, m.diskFree, m.diskFull,
-			m.journal, m.volumes, m.leases, m.leaseLimit, m.retainedBytes, m.sessions, m.recalls, m.lapses, m.refused, m.recallWait, m.nameIndexBuilds)
+			m.journal, m.volumes, tenants.NewMetrics(m.leaderTenants), m.leases, m.leaseLimit, m.retainedBytes, m.sessions, m.recalls, m.lapses, m.refused, m.recallWait, m.nameIndexBuilds)
 	}
 	return m
 }
@@ -130,6 +131,16 @@ func (m *Metrics) stage(name string, p *proposal, from, to time.Time) {
 func (m *Metrics) leaderLog() control.Log {
 	if n := m.node.Load(); n != nil && n.leading.Load() != nil {
 		return n.raftLog
+	}
+	return nil
+}
+
+// leaderTenants returns nil unless the node leads.
+func (m *Metrics) leaderTenants() *tenants.Service {
+	if n := m.node.Load(); n != nil {
+		if ls := n.leading.Load(); ls != nil {
+			return ls.tenants
+		}
 	}
 	return nil
 }

@@ -200,3 +200,37 @@ func (qr *querier) listOwners(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 	})
 	return cfs.KindOK
 }
+
+// FullOwners returns, for each volume with user or group quotas, the number of owners that have at
+// most a tenth of one left.
+func FullOwners(r Reader) (map[cfs.VolumeID]int, error) {
+	t, full := inspect(r), map[cfs.VolumeID]int{}
+	var owners []cfs.OwnerQuota // of one volume and kind
+	var volume cfs.VolumeID
+	count := func(defaults cfs.Quota) {
+		for _, o := range owners {
+			if q := o.Effective(defaults); left(q.Bytes, o.Bytes) <= q.Bytes/10 || left(q.Inodes, o.Inodes) <= q.Inodes/10 {
+				full[volume]++
+			}
+		}
+		owners = owners[:0]
+	}
+	t.Scan([]byte{schema.PrefixOwner}, []byte{schema.PrefixOwner + 1}, func(k, v []byte) bool {
+		o, isOwner := schema.DecodeOwner(v)
+		if len(owners) > 0 && (!isOwner || o.Kind != owners[0].Kind) {
+			count(cfs.Quota{})
+		}
+		switch id := cfs.VolumeID(schema.Uint64(k[1:])); {
+		case !isOwner:
+			volume, full[id] = id, 0
+		case id != volume: // It awaits deletion.
+		case o.ID == cfs.DefaultOwner:
+			count(o.Quota)
+		default:
+			owners = append(owners, o)
+		}
+		return true
+	})
+	count(cfs.Quota{})
+	return full, t.Err()
+}

@@ -1,6 +1,7 @@
 package fsm
 
 import (
+	"maps"
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -57,6 +58,16 @@ func TestStripeIsMixedUnlessOneVolumeClaimsAllOfIt(t *testing.T) {
 		if rows, ok := NewScope(h.kv, h.grantOf(dirs[0])).MixedRows(files[0], []cfs.Extent{x}); !ok || (len(rows) > 0) != (name != "") {
 			t.Errorf("%q: the mixed rows are %v", name, rows)
 		}
+	}
+}
+
+func TestFullOwnersApplyTheDefault(t *testing.T) {
+	h, _, dirs, _ := newTenantsHarness(t)
+	for i, dir := range dirs {
+		h.do(0, cfs.Op{Kind: cfs.OpSetOwnerQuota, Ino: dir, Flags: uint32(cfs.OwnerUser), Index: uint64(cfs.DefaultOwner), Quota: cfs.Quota{Inodes: uint64(1 + i)}})
+	}
+	if got, err := FullOwners(h.kv); err != nil || !maps.Equal(got, map[cfs.VolumeID]int{1: 1, 2: 0}) {
+		t.Errorf("got %v, %v", got, err)
 	}
 }
 

@@ -100,3 +100,15 @@ func (p *pool) divide(now time.Time) bool {
 	p.share = cfs.RateLimit{Ops: ratelimit.FairShare(p.limit.Ops, ops), Bytes: ratelimit.FairShare(p.limit.Bytes, bytes)}
 	return len(p.demands) > 0
 }
+
+// waiting returns the number of sessions that want more than their share of a limit.
+func (s *shares) waiting(of subject) (n int) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, d := range cmp.Or(s.pools[of], &pool{}).demands {
+		if max(d.Ops, d.Bytes) == ratelimit.Unbounded && time.Since(d.at) <= demandTTL {
+			n++
+		}
+	}
+	return n
+}
