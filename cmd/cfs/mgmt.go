@@ -147,9 +147,8 @@ func (f *mgmtFlags) connect(ctx context.Context, servers []string, log *slog.Log
 	}
 	if store != nil && store.Identity() != nil {
 		switch role := store.Identity().Who.Role; role {
-		case cfs.RoleAdmin:
+		case cfs.RoleAdmin, cfs.RoleStorage:
 			go clientcmd.KeepIdentity(ctx, store, func() []string { return servers }, log)
-		case cfs.RoleStorage: // The server on this machine renews it.
 		default:
 			return nil, cfs.Errorf("identity directory "+store.Dir(), cfs.Denied,
 				`the certificate has the role %s; pass a --token from "cfs admin token create --role admin"`, role)

@@ -82,9 +82,7 @@ func (f *fileBackupFlags) jobCommand(use, short string, repoArg int, run func(*a
 		log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), &slog.HandlerOptions{Level: slog.LevelWarn}))
 		renewing, stop := context.WithCancel(r.ctx)
 		defer stop()
-		if r.store != nil && r.store.Identity().Who.Role != cfs.RoleStorage { // A server renews its own.
-			go clientcmd.KeepIdentity(renewing, r.store, func() []string { return r.config.Servers }, log)
-		}
+		go clientcmd.KeepIdentity(renewing, r.store, func() []string { return r.config.Servers }, log)
 		return run(r, &filebackup.Job{
 			Admin: r.Client, Client: client.Config{Servers: r.config.Servers, TLS: r.config.TLS, Logger: log},
 			ConnectTimeout: r.config.Timeout, Repository: repo, Progress: cfg.Progress, Warn: cfg.Warn,
