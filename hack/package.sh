@@ -26,8 +26,10 @@ trap 'rm -rf "$work"' EXIT
 nfpm=$(go tool -modfile=packaging/tools.mod -n nfpm)
 install -m 755 packaging/reload-units.sh "$work"
 
-# build ARCH compiles the commands into $work/ARCH.
-build() { [[ -d $work/$1 ]] || GOOS=linux GOARCH=$1 go build -trimpath -ldflags=-w -o "$work/$1/" ./cmd/...; }
+# build ARCH compiles the commands into $work/ARCH. cfs-csi is only in the container image.
+build() {
+  [[ -d $work/$1 ]] || go list ./cmd/... | grep -v /cfs-csi | GOOS=linux GOARCH=$1 xargs go build -trimpath -ldflags=-w -o "$work/$1/"
+}
 
 # document PROGRAM SHARE writes a program's manual pages and completions.
 document() {

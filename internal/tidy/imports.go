@@ -131,6 +131,8 @@ var moduleTable = []module{
 	{"github.com/zeebo/xxh3", []string{"gateway/s3"}, "two S3 checksum algorithms"},
 	{"github.com/google/uuid", []string{"gateway/s3"}, "multipart upload IDs, which sort by time"},
 	{"github.com/duckdb/duckdb-go/v2", nil, "the SQL engine needs cgo; only cfs-query links it"},
+	{"github.com/container-storage-interface/spec", nil, "the CSI services; only cfs-csi links them"},
+	{"k8s.io/kubelet", nil, "a node plugin's registration; only cfs-csi links it"},
 	{"github.com/parquet-go/parquet-go", []string{"mgmt"}, "the index is Parquet, written without cgo"},
 	{"go.opentelemetry.io/proto/otlp", []string{"node/internal/otlp"}, "the messages of the trace export"},
 	{"golang.org/x/net", []string{"node/internal/otlp"}, "the syntax of HTTP headers"},

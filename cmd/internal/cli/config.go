@@ -31,7 +31,7 @@ const (
 
 // programScopes are the top-level scopes of all programs. A file with such a name, like
 // mount.toml, holds that scope's keys at its top level.
-var programScopes = []string{"server", "mount", "umount", "nfs", "s3", "conduit", "mgmt", "query", "admin", "backup", "demo", "storaged", "perf", "dev"}
+var programScopes = []string{"server", "mount", "umount", "nfs", "s3", "conduit", "csi", "mgmt", "query", "admin", "backup", "demo", "storaged", "perf", "dev"}
 
 type configKey struct{ scope, flag string }
 
