@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
@@ -36,7 +37,7 @@ type Health struct {
 	State    HealthState `json:"state"`
 	Problems []string    `json:"problems"` // the reasons for State
 	Warnings []string    `json:"warnings"` // risks that do not affect State
-	// Reasons repeats the problems and warnings, each with the step that resolves it.
+	// Reasons repeats the problems and warnings, root causes first, then their consequences.
 	Reasons []Reason `json:"reasons"`
 
 	// These fields cover the groups that hold stripes. Bytes are file data, without parity.
@@ -54,6 +55,10 @@ type Reason struct {
 	Severity string `json:"severity"` // "critical", "degraded" or "warning"
 	Text     string `json:"text"`
 	NextStep string `json:"next_step"` // sentences for people, with commands in double quotes
+	// Consequence is set if an earlier reason explains this one. NextStep is then empty.
+	Consequence bool `json:"consequence,omitempty"`
+	// Path is the directory that Text names in double quotes, if any.
+	Path string `json:"path,omitempty"`
 }
 
 // problem records a problem and its next step, and lowers the state to match.
@@ -62,13 +67,13 @@ func (h *Health) problem(state HealthState, step, format string, args ...any) {
 		h.State = state
 	}
 	text := fmt.Sprintf(format, args...)
-	h.Problems, h.Reasons = append(h.Problems, text), append(h.Reasons, Reason{string(state), text, step})
+	h.Problems, h.Reasons = append(h.Problems, text), append(h.Reasons, Reason{Severity: string(state), Text: text, NextStep: step})
 }
 
 // warn records a risk and its next step.
 func (h *Health) warn(step, format string, args ...any) {
 	text := fmt.Sprintf(format, args...)
-	h.Warnings, h.Reasons = append(h.Warnings, text), append(h.Reasons, Reason{"warning", text, step})
+	h.Warnings, h.Reasons = append(h.Warnings, text), append(h.Reasons, Reason{Severity: severityWarning, Text: text, NextStep: step})
 }
 
 // health assesses the cluster. The most serious checks come first.
@@ -81,13 +86,16 @@ func (v *survey) health() Health {
 	h.checkReplicas(v)
 	h.checkLinks(v)
 	h.checkFaultInjection(v)
-	h.checkDevices(v.State)
+	h.checkDevices(v)
 	h.checkJobSpace(v.State)
 	h.checkRewrites(v.State)
 	for _, server := range v.servers {
 		h.checkDeviceFailures(v.State, server)
 		h.checkDamage(v.State, server)
 	}
+	h.checkMaintenance(v.Map)
+	h.checkVanished(v.vanished())
+	h.checkQuotas(v)
 	h.checkJournal(v)
 	h.checkBackups(v)
 	h.checkReplication(v)
@@ -96,6 +104,7 @@ func (v *survey) health() Health {
 	h.checkLabels(v)
 	h.checkDomains(v.State)
 	h.checkFileBackup(v)
+	h.putCausesFirst()
 	return h
 }
 
@@ -104,14 +113,16 @@ func (h *Health) checkLeader(v *survey) {
 	switch up, voters := v.reachableVoters(); {
 	case v.FromLeader:
 		return
-	case voters > 0 && up <= voters/2:
-		h.problem(Critical, stepQuorum, "no quorum: %d of %d voters reachable, %d required; reads and writes are blocked", up, voters, voters/2+1)
+	case v.lacksQuorum():
+		h.problem(Critical, v.stepQuorum(), "no quorum: %d of %d voters reachable, %d required; reads and writes are blocked", up, voters, voters/2+1)
 	case v.Reply.LeaderId == 0:
 		h.problem(Critical, stepElection, "no leader: reads and writes are blocked until one is elected")
 	default:
 		h.problem(Degraded, stepElection, "the leader, node %d, is not responding", v.Reply.LeaderId)
+		h.follows(v.nodeFailed(cfs.NodeID(v.Reply.LeaderId)))
 	}
-	h.warn(stepStaleMap, "this report is based on the last map of node %d, which may be stale", v.Reply.NodeId)
+	h.warn("", "this report is based on the last map of node %d, which may be stale", v.Reply.NodeId)
+	h.follows(true)
 }
 
 // countSlots returns how many slots of a group have no shards available, how many may have only
@@ -160,6 +171,7 @@ func (h *Health) checkGroups(s *conn.State) {
 	report := func(state HealthState, groups int, bytes uint64, step, condition string) {
 		if groups > 0 {
 			h.problem(state, step, "%s of data in %s %s", units.Format(bytes), units.Count(groups, "group"), condition)
+			h.follows(losesDevices(s))
 		}
 	}
 	report(Critical, h.UnreadableGroups, h.UnreadableBytes, stepUnreadable, "cannot be read: too many devices are unavailable")
@@ -167,6 +179,7 @@ func (h *Health) checkGroups(s *conn.State) {
 	report(Degraded, h.ReducedGroups, h.ReducedBytes, stepReduced, "has reduced redundancy")
 	if fillingGroups > 0 {
 		h.problem(Degraded, stepWaitForJob, "backfilling %s in %s", units.Count(h.FillingSlots, "slot"), units.Count(fillingGroups, "group"))
+		h.follows(losesDevices(s))
 	}
 }
 
@@ -175,16 +188,23 @@ func dataBytes(g *cfs.PG, use cfs.GroupUsage) uint64 {
 	return use.RawBytes / uint64(g.Geometry.Total()) * uint64(g.Geometry.K)
 }
 
+func isFull(s *conn.State) bool {
+	total := s.Reply.Statfs.GetTotalBytes()
+	return total > 0 && layout.Exhausted(s.Reply.Statfs.GetFreeBytes(), total)
+}
+
 // checkWrites reports why the cluster accepts no file data, if it does not.
 func (h *Health) checkWrites(s *conn.State) {
 	total, free := s.Reply.Statfs.GetTotalBytes(), s.Reply.Statfs.GetFreeBytes()
 	switch reason := layout.Blocked(s.Map); {
 	case reason != "":
 		h.problem(Critical, stepBlocked, "writes blocked: %s", reason)
-	case total > 0 && layout.Exhausted(free, total):
+		h.follows(losesDevices(s))
+	case isFull(s):
 		h.problem(Critical, stepSpace, "writes blocked: the cluster is full")
 	case !slices.ContainsFunc(s.Map.Groups, func(g cfs.PG) bool { return g.Writable }):
 		h.problem(Critical, stepBlocked, "writes blocked: no placement group is writable")
+		h.follows(losesDevices(s))
 	case total > 0 && free*100 <= total*(100-warnFullPercent):
 		h.warn(stepSpace, "the cluster is %s full", units.Percent(total-free, total))
 	}
@@ -196,32 +216,44 @@ func (h *Health) checkNodes(v *survey) {
 		switch n := server.Node; {
 		case n.State != cfs.StateUp:
 			current, _ := v.Node(n.ID)
-			h.problem(Degraded, stepNodeDown(n), "node %d is %v", n.ID, current.State)
+			h.problem(Degraded, h.unlessNeeded(stepNodeDown(n)), "node %d is %v", n.ID, current.State)
 		case server.Err != nil:
-			h.problem(Degraded, stepNodeDown(n), "node %d is unreachable: %s", n.ID, printable.Error(server.Err))
+			h.problem(Degraded, h.unlessNeeded(stepNodeDown(n)), "node %d is unreachable: %s", n.ID, printable.Error(server.Err))
+		default:
+			continue
+		}
+		h.follows(v.lacksQuorum() && server.Node.Voter)
+	}
+}
+
+func (h *Health) checkMaintenance(m *cfs.Map) {
+	for _, n := range m.Nodes {
+		if n.MaintenanceUntilNS != 0 {
+			h.warn(stepEndMaintenance(n.ID), "node %d is in maintenance until %s", n.ID, time.Unix(0, n.MaintenanceUntilNS).UTC().Format(time.RFC3339))
 		}
 	}
 }
 
 // checkDevices reports the devices' states in the map. An empty device that is out is no problem.
-func (h *Health) checkDevices(s *conn.State) {
-	devices := sortedDevices(s.Map)
+func (h *Health) checkDevices(v *survey) {
+	s, devices, reports := v.State, sortedDevices(v.Map), deviceReports(v.servers)
 	for _, c := range []struct {
 		condition string
 		step      string
 		applies   func(d *cfs.Device) bool
 	}{
 		{"suspect", stepDeviceDown, func(d *cfs.Device) bool { return d.State == cfs.StateSuspect }},
-		{"down", stepDeviceDown, func(d *cfs.Device) bool { return d.State == cfs.StateDown }},
-		{"out and not yet rebuilt", stepWaitForJob, func(d *cfs.Device) bool { return d.State == cfs.StateOut && !d.Removed() && s.HoldsData(d.ID) }},
+		{"down", h.unlessNeeded(stepDeviceDown), func(d *cfs.Device) bool { return d.State == cfs.StateDown }},
+		{"out and not yet rebuilt", h.unlessNeeded(stepWaitForJob), func(d *cfs.Device) bool { return d.State == cfs.StateOut && !d.Removed() && s.HoldsData(d.ID) }},
 		{"removed and not yet rebuilt", stepWaitForJob, func(d *cfs.Device) bool { return d.Removed() && s.HoldsData(d.ID) }},
 		{"draining", stepWaitForJob, func(d *cfs.Device) bool { return d.Draining && d.State != cfs.StateOut }},
 		{"full", stepSpace, func(d *cfs.Device) bool { return d.Full && d.State != cfs.StateOut }},
 	} {
 		var ids []string
+		explained := true
 		for _, d := range devices {
 			if c.applies(&d) {
-				ids = append(ids, d.ID.String())
+				ids, explained = append(ids, d.ID.String()), explained && v.explainsDevice(&d, reports[d.ID])
 			}
 		}
 		switch more := len(ids) - maxNamedDevices; {
@@ -231,7 +263,10 @@ func (h *Health) checkDevices(s *conn.State) {
 			h.problem(Degraded, c.step, "devices %s and %d more are %s", strings.Join(ids[:maxNamedDevices], ", "), more, c.condition)
 		case len(ids) > 1:
 			h.problem(Degraded, c.step, "devices %s are %s", strings.Join(ids, ", "), c.condition)
+		default:
+			continue
 		}
+		h.follows(explained)
 	}
 }
 
@@ -240,7 +275,7 @@ func (h *Health) checkDeviceFailures(s *conn.State, server conn.Inspection) {
 	for _, d := range server.Reply.GetDevices() {
 		id := cfs.DeviceID(d.Id)
 		if known := s.Device(id); d.Failed && known != nil && known.State != cfs.StateOut {
-			h.problem(Degraded, stepReplace(id), "device %v has failed (%s)", id, printable.Quote(d.Path))
+			h.problem(Degraded, h.unlessNeeded(stepReplace(id)), "device %v has failed (%s)", id, printable.Quote(d.Path))
 		}
 		if d.ReclaimStoppedBytes > 0 {
 			h.problem(Degraded, stepReclaim, `reclaim stopped on device %v: %s of shards are unreferenced without a matching delete; see "cfs admin device reclaim --help"`,
@@ -254,7 +289,7 @@ func (h *Health) checkDeviceFailures(s *conn.State, server conn.Inspection) {
 		case known == nil || served:
 			h.problem(Degraded, stepUnusable, "node %d cannot use %s: %s", server.Node.ID, path, cause)
 		case known.State != cfs.StateOut:
-			h.problem(Degraded, stepReplace(id), "device %v has failed (%s): %s", id, path, cause)
+			h.problem(Degraded, h.unlessNeeded(stepReplace(id)), "device %v has failed (%s): %s", id, path, cause)
 		}
 	}
 }

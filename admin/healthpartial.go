@@ -22,6 +22,7 @@ func (h *Health) checkReplicas(v *survey) {
 			h.problem(Degraded, stepDamagedReplica, "the metadata replica of node %d is damaged: %s", id, printable.Error(errors.New(r.ReplicaDamage)))
 		case r.GetMetadataDiskFull():
 			h.problem(Degraded, stepMetadataSpace, "the metadata disk of node %d is full", id)
+			h.follows(v.Reply.MetadataFull)
 		case slices.Contains(v.Reply.StalledVoters, uint32(id)):
 			h.problem(Degraded, stepStalledVoter, "voter %d is not storing the Raft log, and counts as lost", id)
 		case r.GetMetadataDiskLow():

@@ -9,10 +9,7 @@ import (
 
 // The values of [Reason].NextStep.
 const (
-	stepQuorum = `Start the servers that are down. If most voters are lost permanently, see "cfs server recover --help".`
-
 	stepElection  = "Wait a few seconds for an election. If this lasts, check the voters' logs and the network between them."
-	stepStaleMap  = "Check the status again when the cluster has a leader."
 	stepLeaderLog = "If this lasts, check the leader's log."
 	stepVoters    = `Run three voters: add a server, then run "cfs admin voter add NODE".`
 
@@ -43,15 +40,24 @@ const (
 	stepLostShards = `Find the damaged files with "cfs admin fsck", and restore them from another copy.`
 	stepFsck       = `Run "cfs admin fsck" when all servers are up.`
 
-	stepConsumerLost = `Restart the consumer from a new scan, or remove it with "cfs admin journal remove NAME".`
-	stepConsumerLag  = `Start the consumer, or remove it with "cfs admin journal remove NAME".`
-	stepBackups      = "Check that the server can write to its backup directory, and that the directory is outside the cluster and has free space."
-	stepSchedules    = `Remove the cause, and the leader retries within 30 s. Or remove the schedule with "cfs admin snapshot schedule remove PATH NAME".`
-	stepIndexStopped = `Start "cfs mgmt". If it is gone for good, remove its consumer with "cfs admin journal remove".`
-	stepSiteFlags    = "Restart the servers with the same --site-id and --replication-target."
+	stepConsumerLost    = `Restart the consumer from a new scan, or remove it with "cfs admin journal remove NAME".`
+	stepConsumerLag     = `Start the consumer, or remove it with "cfs admin journal remove NAME".`
+	stepBackups         = "Check that the server can write to its backup directory, and that the directory is outside the cluster and has free space."
+	stepSchedules       = `Remove the cause, and the leader retries within 30 s. Or remove the schedule with "cfs admin snapshot schedule remove PATH NAME".`
+	stepIndexStopped    = `Start "cfs mgmt". If it is gone for good, remove its consumer with "cfs admin journal remove".`
+	stepQuota           = `Delete files in the volume, or raise its quota with "cfs admin volume set".`
+	stepVanishedClients = `Check the machines and mount again; writes that were not synced may be lost. "cfs admin forget NAME" ends the warning.`
+	stepSiteFlags       = "Restart the servers with the same --site-id and --replication-target."
 )
 
+func stepEndMaintenance(id cfs.NodeID) string {
+	return fmt.Sprintf(`When the work is done, run "cfs admin node maintenance %d --for 0".`, id)
+}
+
 func stepNodeDown(n cfs.Node) string {
+	if n.MaintenanceUntilNS != 0 {
+		return fmt.Sprintf("Finish the maintenance, and start the server at %s.", n.Addr)
+	}
 	return fmt.Sprintf(`Start the server at %s, or check its log and its network. If it is lost permanently, run "cfs admin node drain %d".`, n.Addr, n.ID)
 }
 

@@ -45,6 +45,11 @@ type Status struct {
 	FileBackup *FileBackup `json:"file_backup,omitempty"`
 	// Replication is nil if the site has never been paired, or if no leader responded.
 	Replication *ReplicationStatus `json:"replication,omitempty"`
+
+	Margin   Margin           `json:"margin"`
+	Rebuilds []PendingRebuild `json:"rebuilds"`
+	Vanished []VanishedPart   `json:"vanished"`
+	Unknown  Unknown          `json:"unknown"`
 }
 
 // Space holds the figures of statfs(2), and the raw figures, which include parity.
@@ -71,6 +76,8 @@ type Node struct {
 	Error   string     `json:"error,omitempty"` // why the server did not respond
 	// FailureDomain is the label that the map records. A node without one is a domain of its own.
 	FailureDomain string `json:"failure_domain,omitempty"`
+	// MaintenanceUntilNS is when planned work on the node ends, or 0.
+	MaintenanceUntilNS int64 `json:"maintenance_until_ns,omitempty"`
 
 	// These fields are zero if the server is unreachable.
 	Version  string    `json:"version,omitempty"`
@@ -101,6 +108,8 @@ type Device struct {
 	Used     uint64        `json:"used_bytes"`
 	FeedPos  uint64        `json:"feed_pos"`      // position in the delete feed
 	Report   *DeviceReport `json:"own,omitempty"` // nil if the server did not report the device
+	// UsedUnknown is set if neither the leader nor the device's server has reported Used.
+	UsedUnknown bool `json:"used_unknown,omitempty"`
 }
 
 // Removed reports whether an administrator removed the device. A device that is only out may
@@ -126,6 +135,10 @@ type DeviceReport struct {
 	ReclaimStopped  uint64 `json:"reclaim_stopped_bytes"` // see Client.ResumeReclaim
 	// SharesMetadataDisk is set if the device is a file on the data directory's file system.
 	SharesMetadataDisk bool `json:"shares_metadata_disk"`
+	// Unopened is set if the server could not open the device. Only Path and Failed are known.
+	Unopened bool `json:"unopened,omitempty"`
+
+	Used uint64 `json:"used_bytes"`
 }
 
 // Group describes a placement group.
@@ -166,6 +179,9 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 	s.Backups = BackupSummary{Count: int(r.Backups), LastNS: r.LastBackupNs, HeldBytes: r.BackupHeldBytes}
 	s.FileBackup = newFileBackup(r)
 	s.Gateways, s.Replication = []Gateway{}, v.replication
+	s.Margin, s.Rebuilds = v.margin(), v.pendingRebuilds()
+	s.Vanished, s.Unknown = v.vanished(), v.unknown(s.Devices)
+	s.Notes = append(s.Notes, conflictNotes(v.replication)...)
 	for _, g := range r.Gateways {
 		s.Gateways = append(s.Gateways, Gateway{
 			Protocol: g.Protocol, Addr: g.Addr, MetricsAddr: g.MetricsAddr, Name: string(g.Name), Session: cfs.SessionID(g.Session),
@@ -189,6 +205,17 @@ func newNotes(devices []Device) []string {
 		return []string{note + "node " + nodes[0]}
 	}
 	return []string{note + "nodes " + strings.Join(nodes, ", ")}
+}
+
+func conflictNotes(s *ReplicationStatus) []string {
+	var n uint64
+	for _, count := range cmp.Or(s, &ReplicationStatus{}).Conflicts {
+		n += count
+	}
+	if n == 0 {
+		return nil
+	}
+	return []string{fmt.Sprintf(`the sites have had %s: see "cfs admin replication conflicts"`, units.Count(n, "conflict"))}
 }
 
 func describeSecurity(m *cfs.Map) string {
@@ -238,6 +265,7 @@ func newNodes(s *conn.State, servers []conn.Inspection) []Node {
 			ID: n.ID, Addr: n.Addr, State: n.State.String(), Voter: n.Voter, Learner: n.Learner,
 			Leader:  n.ID == cfs.NodeID(s.Reply.LeaderId),
 			Version: v.Version, MinLevel: v.Levels.Min, MaxLevel: v.Levels.Max, FailureDomain: n.Domain,
+			MaintenanceUntilNS: n.MaintenanceUntilNS,
 		}
 		if v.Err != nil {
 			node.Error = printable.Error(v.Err)
@@ -256,6 +284,13 @@ func newDevices(s *conn.State, servers []conn.Inspection) []Device {
 			Draining: d.Draining, Full: d.Full, Capacity: d.Capacity, Used: d.Used, FeedPos: d.FeedPos,
 			Report: reports[d.ID],
 		}
+		switch r := device.Report; {
+		case d.Used > 0: // Only a leader that has had a heartbeat from the node sets it.
+		case r != nil && !r.Unopened:
+			device.Used = min(r.Used, d.Capacity)
+		default:
+			device.UsedUnknown = !d.Removed() || s.HoldsData(d.ID)
+		}
 		if j := s.Job(d.ID); j != nil && !jobEnded(j) {
 			device.Job = j.Kind.String() + " " + j.State.String()
 		}
@@ -273,7 +308,7 @@ func deviceReports(servers []conn.Inspection) map[cfs.DeviceID]*DeviceReport {
 			continue
 		}
 		for _, d := range server.Reply.GetFailedDevices() {
-			reports[cfs.DeviceID(d.Id)] = &DeviceReport{Path: d.Path, Failed: true}
+			reports[cfs.DeviceID(d.Id)] = &DeviceReport{Path: d.Path, Failed: true, Unopened: true}
 		}
 		for _, d := range server.Reply.GetDevices() {
 			reports[cfs.DeviceID(d.Id)] = &DeviceReport{
@@ -281,7 +316,7 @@ func deviceReports(servers []conn.Inspection) map[cfs.DeviceID]*DeviceReport {
 				Scrubbing: d.Scrubbing, Scrubbed: d.ScrubbedBytes, LastScrubNS: d.LastScrubNs,
 				Damaged: d.Damaged, Missing: d.Missing, Repaired: d.Repaired, Unrepaired: d.Unrepaired,
 				Reclaimed: d.Reclaimed, LastReconcileNS: d.LastReconcileNs, ReclaimStopped: d.ReclaimStoppedBytes,
-				SharesMetadataDisk: d.SharesMetadataDisk,
+				SharesMetadataDisk: d.SharesMetadataDisk, Used: d.UsedBytes,
 			}
 		}
 	}

@@ -16,6 +16,8 @@ type survey struct {
 	consumersErr   error
 	replication    *ReplicationStatus // nil unless the site is or has been paired
 	replicationErr error
+	fullVolumes    []cfs.Volume
+	volumesErr     error
 }
 
 // survey collects the cluster's state, each server's report and the journal's consumers.
@@ -30,6 +32,9 @@ func (c *Client) survey(ctx context.Context) (*survey, error) {
 	}
 	if s.FromLeader {
 		v.consumers, v.consumersErr = c.Consumers(ctx)
+		if s.Map.Volumes.Quotas {
+			v.fullVolumes, v.volumesErr = fullVolumes(ctx, c.conn())
+		}
 		if s.Map.Settings.Replicated {
 			v.replication, v.replicationErr = c.ReplicationStatus(ctx)
 		}

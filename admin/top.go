@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/admin/internal/conn"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/top"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -31,7 +32,7 @@ type Load struct {
 	Dirs    []BusyDir   `json:"dirs"`   // over about the last minute, the busiest first
 	Failed  []NodeError `json:"silent"`
 
-	Total OpStats `json:"total"` // of all Ops together
+	Total OpStats `json:"total"` // of the Ops that are not Background
 	// The throughput counts the shards that servers read and write, including parity and repairs.
 	ReadBytesPerSecond  float64 `json:"read_bytes_per_second"`
 	WriteBytesPerSecond float64 `json:"write_bytes_per_second"`
@@ -45,6 +46,8 @@ type OpStats struct {
 	MeanNS    int64   `json:"mean_ns"`
 	P50NS     int64   `json:"p50_ns"`
 	P99NS     int64   `json:"p99_ns"`
+	// Background is set for the cluster's own scans, reclaim and monitoring.
+	Background bool `json:"background,omitempty"`
 }
 
 // BusyDir is a directory with many lookups and changes.
@@ -145,7 +148,7 @@ func bytesBetween(old, now *wirepb.TopReply, op wire.Op) uint64 {
 
 func newOpStats(name string, f top.Figures, seconds float64) OpStats {
 	return OpStats{
-		Name: name, PerSecond: float64(f.Count) / seconds,
+		Name: name, PerSecond: float64(f.Count) / seconds, Background: optrace.IsBackground(name),
 		MeanNS: int64(f.Mean()), P50NS: int64(f.Quantile(0.5)), P99NS: int64(f.Quantile(0.99)),
 	}
 }
@@ -179,7 +182,9 @@ func newLoad(last, now *counterSample) *Load {
 	var total top.Figures
 	for name, f := range sums {
 		add(&l.Ops, name, f)
-		total = total.Plus(f)
+		if !optrace.IsBackground(name) {
+			total = total.Plus(f)
+		}
 	}
 	l.Total = newOpStats("total", total, l.Seconds)
 	slices.SortFunc(l.Ops, func(a, b OpStats) int {

@@ -20,7 +20,7 @@ const (
 // TraceFilter selects slow operations. Zero fields select the defaults.
 type TraceFilter struct {
 	ID     string        // one operation; Kind and Since are then ignored
-	Kind   string        // such as "create" or "put_shard"; empty for all kinds
+	Kind   string        // such as "create" or "put_shard"; empty for all but background work
 	Since  time.Duration // the longest time since an operation ended
 	Limit  int           // at most wire.MaxSlowest
 	Newest bool          // with the Kind TraceReplication, the newest instead of the slowest

@@ -31,7 +31,7 @@ func (c *Client) report(req *wirepb.Heartbeat, withOpens bool) {
 			c.stripes.Suspect(n.ID)
 		}
 	}
-	req.LazyDirTimes = c.cfg.LazyDirTimes
+	req.LazyDirTimes, req.Activity = c.cfg.LazyDirTimes, c.stats.activity.report()
 	if req.Unreachable = c.stripes.Unreachable(); withOpens {
 		opens, written := c.inodes.opens()
 		req.Opens, req.Written = opens, uint32(written)

@@ -13,6 +13,7 @@ import (
 type Stats struct {
 	stripes  stripeio.Stats
 	restripe restripe.Stats
+	activity activity
 
 	inlineBytesFetched, bytesCopied, commits, behindCommands, behindOps atomic.Uint64
 	forgetsLate, acquired                                               atomic.Uint64

@@ -238,6 +238,7 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 	}
 	fill.store(buf[:n], in.Offset)
 	fs.metrics.bytes.read.Add(float64(n))
+	fs.users.Read(in.Uid, n)
 	fs.caches.pagesFilled(h.ino)
 	return gofuse.ReadResultData(buf[:n]), r.end(nil)
 }
@@ -285,6 +286,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 		fs.caches.pagesPassed(h.ino)
 	}
 	fs.metrics.bytes.written.Add(float64(n))
+	fs.users.Wrote(in.Uid, n)
 	if n > 0 && n < len(data) && (in.Flags|h.flags)&syscall.O_DSYNC == 0 {
 		err = nil // a short write, which is not synced; what stopped it meets the next one
 	}

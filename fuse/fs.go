@@ -11,6 +11,7 @@ import (
 	"github.com/claudefs/claudefs/bpf"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/top"
 )
 
 const (
@@ -60,6 +61,7 @@ type fileSystem struct {
 	liveInodes bool              // see Options
 	timeout    tunable           // of an operation; 0: none
 	traces     *optrace.Recorder // nil: off
+	users      *top.Users        // nil without a client
 	// requests knows for traces how long a request has waited in the kernel; nil where the kernel does not let it.
 	requests atomic.Pointer[bpf.Requests]
 	pass     *passthrough // nil without a cache directory

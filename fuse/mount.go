@@ -164,7 +164,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 	s.fs.owners, s.fs.strict, s.fs.liveInodes = owners{cfg.UID, cfg.GID}, cfg.Strict, cfg.LiveInodes
 	s.fs.timeout.set(cfg.Timeout)
 	if cfg.Client != nil {
-		s.fs.traces = cfg.Client.Traces()
+		s.fs.traces, s.fs.users = cfg.Client.Traces(), cfg.Client.Stats().Users()
 		s.fs.learned = func() { cfg.Client.Observe(observerAt(s.fs.caches, cfg.Root)) }
 	}
 	if cfg.Cache != nil && !cfg.Strict {

@@ -81,6 +81,9 @@ func (fs *fileSystem) begin(o op, interrupt <-chan struct{}, h *gofuse.InHeader)
 	if fs.foreignProc {
 		r.pid = 0
 	}
+	if o != opRelease && o != opReleaseDir { // The kernel sends these without a user.
+		fs.users.Op(h.Uid)
+	}
 	r.trace.Begin(fs.traces, 0, r.start)
 	if made, ok := fs.requests.Load().MadeAt(h.Unique); ok {
 		r.trace.Queued(max(0, r.start.Sub(made)))

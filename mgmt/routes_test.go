@@ -93,6 +93,9 @@ func TestEveryRoute(t *testing.T) {
 		{"health", "", 200, `cfs admin voter add`},
 		{"status", "", 200, `"cluster_id":"test"`},
 		{"load", "", 200, `"samples":[`},
+		{"clients", "", 200, `"clients":[`},
+		{"events?kind=election&since=1d", "", 200, "became the leader"},
+		{"events?kind=other", "", 400, "invalid kind"},
 		{"top", "", 200, `"leader":1`},
 		{"traces?since=10m&limit=5", "", 200, `"operations":[`},
 		{"traces?since=-1s", "", 400, "positive duration"},
@@ -273,6 +276,15 @@ func TestUsersSeeOnlyPathsTheyCouldList(t *testing.T) {
 			}
 		}
 	}
+	reader := s.token(mgmt.RoleReadOnly, user, 1).Secret
+	s.post(s.admin, "volumes/set", `{"path":"/see/closed/v","quota_inodes":1}`).want(t, http.StatusOK)
+	for route, want := range map[string]string{"status": "volume (hidden)", "health": "volume (hidden)", "events": "election"} {
+		s.get(s.admin, route).want(t, http.StatusOK, "/see/closed/v")
+		if body := s.get(reader, route).want(t, http.StatusOK, want).body; strings.Contains(body, "/see/closed/") {
+			t.Errorf("%s names a hidden directory: %s", route, body)
+		}
+	}
+	s.get(reader, "events?kind=command").want(t, http.StatusForbidden)
 	cluster, err := s.cfg.Connect(ctx)
 	must(t, err)
 	defer cluster.Close()

@@ -168,6 +168,7 @@ const accessTable = `
 	wire admin              ----AS--
 	wire check_state        ----AS--
 	wire trace              ----AS--
+	wire monitor            ----AS--
 	wire raft               -----S--
 	wire snapshot           -----S--
 

@@ -188,6 +188,7 @@ func (n *Node) inspect() *wirepb.InspectReply {
 	reply.Site, reply.ReplicationTarget, reply.FailureDomain = n.cfg.siteID(), n.cfg.ReplicationTarget, n.cfg.FailureDomain
 	reply.FaultInjection = n.cfg.FaultInjection
 	reply.ReplicaDamage = n.repair.describe()
+	reply.Vanished = n.observer.roster.Vanished()
 	if bad := n.unreachable.Load(); bad != nil {
 		reply.Unreachable = *bad
 	}

@@ -53,6 +53,7 @@ var permissions = map[wire.Op]roles{
 	wire.OpKeys:         everyone,
 	wire.OpReplication:  admins | servers | monitors, // monitors only for the status
 	wire.OpFetchState:   servers,
+	wire.OpMonitor:      admins | servers,
 	wire.OpRestripe:     servers,
 }
 

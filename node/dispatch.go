@@ -18,8 +18,8 @@ type dispatch struct {
 	done  shardOps
 }
 
-// Serve hands a request to the service whose it is.
-func (d *dispatch) Serve(ctx context.Context, r *wire.Request) (wire.Response, error) {
+// serve hands a request to the service whose it is.
+func (d *dispatch) serve(ctx context.Context, r *wire.Request) (wire.Response, error) {
 	if err := d.node.checkClientEncryption(r); err != nil {
 		return wire.Response{}, err
 	}
@@ -42,6 +42,8 @@ func (d *dispatch) route(ctx context.Context, r *wire.Request) (wire.Response, e
 		return d.serveStore(ctx, r)
 	case wire.OpTop:
 		return wire.Response{Body: d.done.addTo(d.raft.Top())}, nil
+	case wire.OpMonitor:
+		return d.serveMonitor(ctx, r)
 	case wire.OpTrace:
 		return d.node.trace(r)
 	case wire.OpSlow:

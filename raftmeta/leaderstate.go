@@ -79,6 +79,9 @@ func (l *loop) startLeading() error {
 	}
 	ls.createServices(ctx, n.raftLog, membership{n}, term)
 	n.leading.Store(ls)
+	if n.cfg.Observer != nil {
+		n.cfg.Observer.Elected(term)
+	}
 	n.background.Go(func() { ls.backups.Run(ctx) })
 	n.background.Go(func() { ls.loop.Run(ls.tasks()...) })
 	n.background.Go(func() { ls.volumes.Run(ctx) })

@@ -219,6 +219,7 @@ func (n *Node) Status() *wirepb.StatusReply {
 		m, r.Gateways = ls.topology.WithUsage(m), ls.gateways.list(time.Now())
 		r.StalledVoters, r.SessionFaults, r.MetadataFull = n.otherVoters((*peerHealth).stalled), ls.sessions.faults(), n.metadataFull()
 		ls.volumes.AddStatus(r)
+		r.Outages = ls.topology.Outages()
 	}
 	r.Map = wire.MapToPB(m)
 	err := n.state.view(func(v kv.View) error {

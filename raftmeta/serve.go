@@ -187,6 +187,8 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 			return wire.Response{}, err
 		}
 		if m.Last {
+			m.Gateway = nil // It has not been authorized.
+			n.cfg.observeHeartbeat(&m, r.Peer)
 			return wire.Response{Body: reply}, control.CommitAs(ctx, n.raftLog, "end session", cfs.Op{Kind: cfs.OpExpireSession, Sess: id})
 		}
 		if err := confine(n, r.Peer, (*tenants.Gate).Heartbeat, &m); err != nil {
@@ -202,6 +204,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 				return wire.Response{}, err
 			}
 		}
+		n.cfg.observeHeartbeat(&m, r.Peer)
 		ls.sessions.noteUnreachable(id, m.Unreachable, n.Map())
 		grant, err := ls.ledger.report(id, m.Space, time.Now())
 		if err != nil {

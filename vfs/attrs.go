@@ -46,7 +46,7 @@ func ChangeAttr(a *cfs.Attr) uint64 {
 // than 0.
 func (fs *FS) SetAttr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, mask cfs.SetMask, to cfs.Attr) (cfs.Attr, error) {
 	const op = "set attributes"
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	var uidMapped, gidMapped bool
 	to.UID, uidMapped = fs.export.UIDs.toStored(to.UID)
 	to.GID, gidMapped = fs.export.GIDs.toStored(to.GID)
@@ -181,7 +181,7 @@ func (fs *FS) checkXattr(ctx context.Context, op string, cred cfs.Cred, ino cfs.
 
 // GetXattr returns the value of an extended attribute, or cfs.NoAttr. The IDs in an ACL are mapped.
 func (fs *FS) GetXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, name string) ([]byte, error) {
-	if _, err := fs.checkXattr(ctx, "get xattr", fs.export.storedCred(cred), ino, name, perm.Read); err != nil {
+	if _, err := fs.checkXattr(ctx, "get xattr", fs.begin(cred), ino, name, perm.Read); err != nil {
 		return nil, err
 	}
 	value, err := fs.c.GetXattr(ctx, ino, name)
@@ -199,7 +199,7 @@ func (fs *FS) ListXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino) ([]stri
 	if _, err := fs.attr(ctx, ino); err != nil {
 		return nil, err
 	}
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	names, err := fs.c.ListXattr(ctx, ino)
 	return slices.DeleteFunc(names, func(name string) bool { return !perm.XattrVisible(cred, name) || name == cfs.XattrFileBackup }), err
 }
@@ -213,7 +213,7 @@ func (fs *FS) SetXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, name str
 	case len(value) > cfs.MaxXattrValue:
 		return fail(op, cmp.Or(cfs.CheckXattrName(name), cfs.TooBig))
 	}
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	a, err := fs.checkXattr(ctx, op, cred, ino, name, perm.Write)
 	if err != nil {
 		return err
@@ -239,7 +239,7 @@ func (fs *FS) SetXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, name str
 // RemoveXattr removes an extended attribute.
 func (fs *FS) RemoveXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, name string) error {
 	const op = "remove xattr"
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	a, err := fs.checkXattr(ctx, op, cred, ino, name, perm.Write)
 	if err != nil {
 		return err

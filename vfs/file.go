@@ -58,7 +58,7 @@ func (fs *FS) Open(ctx context.Context, cred cfs.Cred, ino cfs.Ino, flags int) (
 	if err != nil {
 		return nil, err
 	}
-	return fs.open(ctx, fs.export.storedCred(cred), &a, flags)
+	return fs.open(ctx, fs.begin(cred), &a, flags)
 }
 
 func (fs *FS) open(ctx context.Context, cred cfs.Cred, a *cfs.Attr, flags int) (*File, error) {
@@ -99,7 +99,7 @@ func (fs *FS) Create(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name strin
 	if openMode(flags) == 0 {
 		return nil, r, fail("open", cfs.Invalid)
 	}
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	for try, start := 0, time.Now(); ; try++ {
 		var a cfs.Attr
 		if a, err = fs.newInode(ctx, cred, dir, name, cfs.ModeRegular|mode&cfs.ModePerm, 0, ""); err == nil {
@@ -164,7 +164,10 @@ func (f *File) ReadAt(ctx context.Context, p []byte, off uint64) (int, error) {
 	if err := f.checkMode("read", perm.Read); err != nil {
 		return 0, err
 	}
-	return f.file.Read(ctx, p, off)
+	n, err := f.file.Read(ctx, p, off)
+	f.fs.users.Op(f.cred.UID)
+	f.fs.users.Read(f.cred.UID, n)
+	return n, err
 }
 
 // WriteAt writes p at off, or at the end if the file was opened with O_APPEND. The data is durable
@@ -186,7 +189,10 @@ func (f *File) WriteAt(ctx context.Context, p []byte, off uint64) (int, error) {
 			return 0, err
 		}
 	}
-	return f.file.Write(ctx, p, off)
+	n, err := f.file.Write(ctx, p, off)
+	f.fs.users.Op(f.cred.UID)
+	f.fs.users.Wrote(f.cred.UID, n)
+	return n, err
 }
 
 // Truncate sets the size of a file that is open for writing.

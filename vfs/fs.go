@@ -8,6 +8,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/top"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -17,6 +18,7 @@ type FS struct {
 	export Export
 	root   cfs.Ino
 	files  *fileCache
+	users  *top.Users
 
 	preauthorized bool // see Preauthorized
 }
@@ -33,7 +35,7 @@ func New(ctx context.Context, c *client.Client, e Export) (*FS, error) {
 		return nil, cfs.E("export "+cmp.Or(e.Path, "/"), cfs.KindOf(err), err)
 	}
 	e.UIDs, e.GIDs = slices.Clone(e.UIDs), slices.Clone(e.GIDs)
-	return &FS{c: c, export: e, root: root.Ino, files: newFileCache(c, cmp.Or(e.MaxOpenFiles, DefaultMaxOpenFiles))}, nil
+	return &FS{c: c, export: e, root: root.Ino, users: c.Stats().Users(), files: newFileCache(c, cmp.Or(e.MaxOpenFiles, DefaultMaxOpenFiles))}, nil
 }
 
 // Close commits and closes the files that WriteAt and ReadAt have opened. It does not close a File.
@@ -67,7 +69,14 @@ func (fs *FS) Access(ctx context.Context, cred cfs.Cred, ino cfs.Ino, want uint3
 	case want&perm.Exec != 0 && !a.IsDir() && a.Mode&0o111 == 0: // This applies to user 0 too.
 		return fail(op, cfs.Access)
 	}
-	return fs.check(ctx, op, fs.export.storedCred(cred), &a, want)
+	return fs.check(ctx, op, fs.begin(cred), &a, want)
+}
+
+// begin counts an operation of a caller, and returns the caller's stored credentials.
+func (fs *FS) begin(cred cfs.Cred) cfs.Cred {
+	cred = fs.export.storedCred(cred)
+	fs.users.Op(cred.UID)
+	return cred
 }
 
 // fail returns an error of kind k, or nil for cfs.KindOK.

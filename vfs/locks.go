@@ -60,7 +60,7 @@ func (fs *FS) checkLock(ctx context.Context, cred cfs.Cred, ino cfs.Ino, typ cfs
 	if typ == cfs.LockNone {
 		return nil
 	}
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	_, err := fs.checkIO(ctx, "lock", cred, ino, perm.Write)
 	if err != nil && typ == cfs.LockRead {
 		_, err = fs.checkIO(ctx, "lock", cred, ino, perm.Read)

@@ -31,7 +31,7 @@ const (
 // Lookup returns the inode that a name in a directory resolves to. The name may be "." or "..". The
 // export's root is its own parent, and ".." is cfs.Stale in a directory that has left the export.
 func (fs *FS) Lookup(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) (cfs.Attr, error) {
-	a, err := fs.lookup(ctx, fs.export.storedCred(cred), dir, name)
+	a, err := fs.lookup(ctx, fs.begin(cred), dir, name)
 	if err != nil {
 		return cfs.Attr{}, err
 	}
@@ -91,7 +91,7 @@ func (fs *FS) isWithin(ctx context.Context, dir, ancestor cfs.Ino) (_ bool, err 
 // Resolve returns the inode at a path. The export's root acts as the root directory, for relative
 // paths, for ".." and for the targets of symbolic links, so the walk cannot leave the export.
 func (fs *FS) Resolve(ctx context.Context, cred cfs.Cred, path string, flags ResolveFlags) (cfs.Attr, error) {
-	a, err := fs.resolve(ctx, fs.export.storedCred(cred), path, flags)
+	a, err := fs.resolve(ctx, fs.begin(cred), path, flags)
 	if err != nil {
 		return cfs.Attr{}, err
 	}
@@ -184,7 +184,7 @@ func (fs *FS) ReadDirByCookie(ctx context.Context, cred cfs.Cred, dir cfs.Ino, a
 
 // list checks that the caller may read dir, and yields the entries that read produces.
 func (fs *FS) list(ctx context.Context, cred cfs.Cred, dir cfs.Ino, read func(maySearch bool, yield func(cfs.Dirent) bool) error) iter.Seq2[cfs.Dirent, error] {
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	return func(yield func(cfs.Dirent, error) bool) {
 		d, err := fs.openDir(ctx, "read directory", cred, dir, perm.Read)
 		if err == nil {

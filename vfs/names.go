@@ -67,12 +67,12 @@ func (fs *FS) checkAdd(ctx context.Context, op string, cred cfs.Cred, d *directo
 
 // Mkdir creates a directory. The caller's umask applies unless the parent has a default ACL.
 func (fs *FS) Mkdir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode uint32) (Result, error) {
-	return fs.create(ctx, fs.export.storedCred(cred), dir, name, cfs.ModeDir|mode&cfs.ModePerm, 0, "")
+	return fs.create(ctx, fs.begin(cred), dir, name, cfs.ModeDir|mode&cfs.ModePerm, 0, "")
 }
 
 // Symlink creates a symbolic link to target.
 func (fs *FS) Symlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name, target string) (Result, error) {
-	return fs.create(ctx, fs.export.storedCred(cred), dir, name, cfs.ModeSymlink|0o777, 0, target)
+	return fs.create(ctx, fs.begin(cred), dir, name, cfs.ModeSymlink|0o777, 0, target)
 }
 
 // Mknod creates a regular file, FIFO, socket or device, according to the type bits of mode. Only
@@ -81,13 +81,13 @@ func (fs *FS) Mknod(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string
 	if t := mode & cfs.ModeType; t == cfs.ModeDir || t == cfs.ModeSymlink {
 		return Result{}, fail("mknod", cfs.Invalid)
 	}
-	return fs.create(ctx, fs.export.storedCred(cred), dir, name, mode, rdev, "")
+	return fs.create(ctx, fs.begin(cred), dir, name, mode, rdev, "")
 }
 
 // CreateWithTimes creates a regular file under a name that must not exist, and sets its access and
 // modification times atomically with that. Below cfs.LevelObjects the times are ignored.
 func (fs *FS) CreateWithTimes(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, mode uint32, atimeNS, mtimeNS int64) (Result, error) {
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	mode, err := fs.checkCreate(ctx, cred, dir, name, cfs.ModeRegular|mode&cfs.ModePerm)
 	if err != nil {
 		return Result{}, err
@@ -133,7 +133,7 @@ func (fs *FS) checkCreate(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name 
 // Link gives an inode another name.
 func (fs *FS) Link(ctx context.Context, cred cfs.Cred, ino, dir cfs.Ino, name string) (Result, error) {
 	const op = "link"
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	d, err := fs.parentFor(ctx, op, cred, dir, name)
 	if err != nil {
 		return Result{}, err
@@ -153,26 +153,26 @@ func (fs *FS) Link(ctx context.Context, cred cfs.Cred, ino, dir cfs.Ino, name st
 
 // Unlink removes a name that is not a directory.
 func (fs *FS) Unlink(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) (Result, error) {
-	return fs.remove(ctx, "unlink", fs.export.storedCred(cred), dir, name, fs.c.Unlink)
+	return fs.remove(ctx, "unlink", fs.begin(cred), dir, name, fs.c.Unlink)
 }
 
 // UnlinkIf is like Unlink, but returns cfs.Conflict unless the name resolves to target. The
 // comparison and the removal are atomic.
 func (fs *FS) UnlinkIf(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, target cfs.Ino) (Result, error) {
-	return fs.remove(ctx, "unlink", fs.export.storedCred(cred), dir, name, func(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
+	return fs.remove(ctx, "unlink", fs.begin(cred), dir, name, func(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
 		return fs.c.UnlinkIf(ctx, cred, dir, name, target)
 	})
 }
 
 // Rmdir removes an empty directory.
 func (fs *FS) Rmdir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) (Result, error) {
-	return fs.remove(ctx, "rmdir", fs.export.storedCred(cred), dir, name, fs.c.Rmdir)
+	return fs.remove(ctx, "rmdir", fs.begin(cred), dir, name, fs.c.Rmdir)
 }
 
 // PruneDir is like Rmdir, but returns cfs.Conflict if the name does not resolve to target, or if
 // that is a volume or has an extended attribute in the user namespace. It needs cfs.LevelObjects.
 func (fs *FS) PruneDir(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string, target cfs.Ino) (Result, error) {
-	return fs.remove(ctx, "rmdir", fs.export.storedCred(cred), dir, name, func(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
+	return fs.remove(ctx, "rmdir", fs.begin(cred), dir, name, func(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name string) error {
 		parent, err := fs.attr(ctx, dir)
 		if err != nil {
 			return err
@@ -225,7 +225,7 @@ func (fs *FS) Rename(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name strin
 	default:
 		return Result{}, fail("rename", cfs.Invalid)
 	}
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	err := fs.checkRename(ctx, &cred, dir, name, newDir, newName, opts)
 	switch {
 	case err != nil:

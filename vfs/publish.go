@@ -22,7 +22,7 @@ const copyBufferBytes = 256 << 10
 // when the client's session ends.
 func (fs *FS) CreateTemp(ctx context.Context, cred cfs.Cred, dir cfs.Ino, mode uint32) (*File, error) {
 	const op = "create"
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	d, err := fs.openDir(ctx, op, cred, dir, perm.Write|perm.Exec)
 	if err = cmp.Or(fs.checkWritable(op, dir), err); err != nil {
 		return nil, err
@@ -70,7 +70,7 @@ func (f *File) PublishAs(ctx context.Context, cred cfs.Cred, dir cfs.Ino, name s
 			return cfs.Errorf(op, cfs.Unsupported, "extended attribute %q is not in the user namespace", xattr)
 		}
 	}
-	cred = f.fs.export.storedCred(cred)
+	cred = f.fs.begin(cred)
 	cred.Enforce = true // Only the state machine knows which inode is replaced.
 	f.unprivileged.Store(false)
 	if p != nil {

@@ -48,7 +48,8 @@ func (fs *FS) checkIO(ctx context.Context, op string, cred cfs.Cred, ino cfs.Ino
 // ReadAt reads a file by inode number, like [File.ReadAt]. Permissions are checked on every call.
 // The owner, and a caller who may execute the file, can read it whatever its read bits are.
 func (fs *FS) ReadAt(ctx context.Context, cred cfs.Cred, ino cfs.Ino, p []byte, off uint64) (int, error) {
-	if _, err := fs.checkIO(ctx, "read", fs.export.storedCred(cred), ino, perm.Read); err != nil {
+	cred = fs.begin(cred)
+	if _, err := fs.checkIO(ctx, "read", cred, ino, perm.Read); err != nil {
 		return 0, err
 	}
 	f, err := fs.files.acquire(ctx, fileKey{ino: ino}, true)
@@ -56,13 +57,15 @@ func (fs *FS) ReadAt(ctx context.Context, cred cfs.Cred, ino cfs.Ino, p []byte, 
 		return 0, err
 	}
 	defer fs.files.release(f)
-	return f.file.Read(ctx, p, off)
+	n, err := f.file.Read(ctx, p, off)
+	fs.users.Read(cred.UID, n)
+	return n, err
 }
 
 // WriteAt writes a file by inode number, like [File.WriteAt]. Permissions are checked on every
 // call, and the owner can write whatever the mode is. The data is buffered until Commit.
 func (fs *FS) WriteAt(ctx context.Context, cred cfs.Cred, ino cfs.Ino, p []byte, off uint64) (int, Verifier, error) {
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	verifier := fs.Verifier() // Any loss of this write changes it later.
 	a, err := fs.checkIO(ctx, "write", cred, ino, perm.Write)
 	if err != nil || len(p) == 0 {
@@ -79,6 +82,7 @@ func (fs *FS) WriteAt(ctx context.Context, cred cfs.Cred, ino cfs.Ino, p []byte,
 	}
 	defer fs.files.release(f)
 	n, err := f.file.Write(ctx, p, off)
+	fs.users.Wrote(cred.UID, n)
 	if err != nil {
 		fs.files.noteLoss(f)
 	}
@@ -87,7 +91,7 @@ func (fs *FS) WriteAt(ctx context.Context, cred cfs.Cred, ino cfs.Ino, p []byte,
 
 // Truncate sets the size of a file by inode number, with the permission check of WriteAt.
 func (fs *FS) Truncate(ctx context.Context, cred cfs.Cred, ino cfs.Ino, size uint64) error {
-	cred = fs.export.storedCred(cred)
+	cred = fs.begin(cred)
 	a, err := fs.checkIO(ctx, "truncate", cred, ino, perm.Write)
 	if err != nil {
 		return err

@@ -69,6 +69,7 @@ const (
 	OpRestripe                   // Restripe, RestripeReply
 
 	OpFetchState // FetchState, Snapshot with payload
+	OpMonitor    // Monitor, MonitorReply
 	opEnd
 )
 
@@ -81,7 +82,7 @@ var opNames = [opEnd]string{
 	OpWatch: "watch", OpWaitLock: "wait_lock", OpTop: "top", OpEnrol: "enrol",
 	OpTrace: "trace", OpSlow: "slow", OpGateways: "gateways", OpAccessKeys: "access_keys",
 	OpBackup: "backup", OpVolumes: "volumes", OpKeys: "keys", OpReplication: "replication",
-	OpRestripe: "restripe", OpFetchState: "fetch_state",
+	OpRestripe: "restripe", OpFetchState: "fetch_state", OpMonitor: "monitor",
 }
 
 // String is the operation's name in errors and metric labels.

@@ -18,6 +18,8 @@ import (
 	"github.com/claudefs/claudefs/internal/hostport"
 	"github.com/claudefs/claudefs/internal/units"
 	"github.com/claudefs/claudefs/mgmt"
+	"github.com/claudefs/claudefs/pki"
+	"github.com/claudefs/claudefs/wire"
 )
 
 const (
@@ -154,7 +156,7 @@ func (f *mgmtFlags) connect(ctx context.Context, servers []string, log *slog.Log
 				`the certificate has the role %s; pass a --token from "cfs admin token create --role admin"`, role)
 		}
 	}
-	client, err := admin.New(admin.Config{Servers: servers, TLS: identity.TLS(store), Name: "cfs mgmt", Timeout: f.timeout})
+	client, err := admin.New(admin.Config{Servers: servers, TLS: identity.TLS(store), Name: wire.ManagementName + pki.ThisMachine(), Timeout: f.timeout})
 	if err != nil || store != nil {
 		return client, err
 	}

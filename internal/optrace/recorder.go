@@ -243,6 +243,7 @@ func (r *Recorder) complete(told []Trace) {
 // Slowest is the slowest operations that ended within a time, the slowest first: at most so many of those that mounts have told of,
 // and as many requests that this server has served. They are of one kind or, where that is empty, of all, without what belongs to
 // another operation: what mounts commit behind an application's back, and requests of what they have told of.
+// Background requests are listed only if their kind is given.
 func (r *Recorder) Slowest(of string, within time.Duration, most int) []Trace {
 	if r == nil {
 		return nil
@@ -260,7 +261,7 @@ func (r *Recorder) Slowest(of string, within time.Duration, most int) []Trace {
 	after := time.Since(r.began) - within
 	r.eachLocked(func(k *kept) {
 		switch {
-		case k.at < after || of != "" && k.Kind != NameOf(of) || of == "" && (k.behind() || known[k.ID]):
+		case k.at < after || of != "" && k.Kind != NameOf(of) || of == "" && (k.behind() || known[k.ID] || IsBackground(k.Kind.String())):
 		case k.Served():
 			served = append(served, k.Trace)
 		default:

@@ -52,8 +52,9 @@ func TestDashboard(t *testing.T) {
 	stopLoad := runDashboardLoad(t, filepath.Join(s.DirA, "scratch"))
 	time.Sleep(*dashboardLoad)
 	b.step("health", "")
+	b.step("clients", "")
 	stopLoad()
-	for _, name := range []string{"capacity", "volumes", "replication", "slowOperations", "sqlConsole", "keyboard", "darkAndNarrow"} {
+	for _, name := range []string{"capacity", "volumes", "replication", "slowOperations", "events", "sqlConsole", "keyboard", "darkAndNarrow"} {
 		b.step(name, "")
 	}
 	b.step("drainDevice", "2/1")
@@ -67,6 +68,8 @@ func TestDashboard(t *testing.T) {
 	b.step("readOnlyToken", "")
 	must(t, s.A.Kill(3))
 	b.step("nodeDown", "3")
+	must(t, s.A.Kill(2))
+	b.step("noQuorum", "")
 	server.revoke(readOnly)
 	b.step("sessionExpired", "")
 

@@ -6008,6 +6008,7 @@ type Heartbeat struct {
 	Unreachable       []uint32               `protobuf:"varint,16,rep,packed,name=unreachable,proto3" json:"unreachable,omitempty"`                                 // from a client: the nodes that it cannot reach
 	LazyDirTimes      bool                   `protobuf:"varint,17,opt,name=lazy_dir_times,json=lazyDirTimes,proto3" json:"lazy_dir_times,omitempty"`                // the session accepts late recalls of the times of directories that it changes
 	Demand            *RateLimit             `protobuf:"bytes,18,opt,name=demand,proto3" json:"demand,omitempty"`                                                   // of a limited session; all bits are set where it has had to wait
+	Activity          *Activity              `protobuf:"bytes,20,opt,name=activity,proto3" json:"activity,omitempty"`                                               // from a client: since its last report
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6164,6 +6165,13 @@ func (x *Heartbeat) GetLazyDirTimes() bool {
 func (x *Heartbeat) GetDemand() *RateLimit {
 	if x != nil {
 		return x.Demand
+	}
+	return nil
+}
+
+func (x *Heartbeat) GetActivity() *Activity {
+	if x != nil {
+		return x.Activity
 	}
 	return nil
 }
@@ -7516,6 +7524,7 @@ type StatusReply struct {
 	// The rest comes only from the leader.
 	StalledVoters    []uint32           `protobuf:"varint,20,rep,packed,name=stalled_voters,json=stalledVoters,proto3" json:"stalled_voters,omitempty"` // that do not append to their logs
 	SessionFaults    []*SessionFault    `protobuf:"bytes,21,rep,name=session_faults,json=sessionFaults,proto3" json:"session_faults,omitempty"`
+	Outages          []*Outage          `protobuf:"bytes,28,rep,name=outages,proto3" json:"outages,omitempty"`
 	MetadataFull     bool               `protobuf:"varint,22,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // as in HeartbeatReply
 	FailingSchedules uint32             `protobuf:"varint,23,opt,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"`
 	ScheduleFailures []*ScheduleFailure `protobuf:"bytes,24,rep,name=schedule_failures,json=scheduleFailures,proto3" json:"schedule_failures,omitempty"` // the first few of those
@@ -7703,6 +7712,13 @@ func (x *StatusReply) GetStalledVoters() []uint32 {
 func (x *StatusReply) GetSessionFaults() []*SessionFault {
 	if x != nil {
 		return x.SessionFaults
+	}
+	return nil
+}
+
+func (x *StatusReply) GetOutages() []*Outage {
+	if x != nil {
+		return x.Outages
 	}
 	return nil
 }
@@ -8597,6 +8613,7 @@ type InspectReply struct {
 	MetadataDiskLow   bool                   `protobuf:"varint,11,opt,name=metadata_disk_low,json=metadataDiskLow,proto3" json:"metadata_disk_low,omitempty"` // it is nearly full
 	ReplicaDamage     string                 `protobuf:"bytes,12,opt,name=replica_damage,json=replicaDamage,proto3" json:"replica_damage,omitempty"`          // why its replica has to be rebuilt
 	FaultInjection    bool                   `protobuf:"varint,13,opt,name=fault_injection,json=faultInjection,proto3" json:"fault_injection,omitempty"`      // it obeys CLAUDEFS_FAULT_DIR
+	Vanished          []*Part                `protobuf:"bytes,14,rep,name=vanished,proto3" json:"vanished,omitempty"`                                         // as of its copy of the roster
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -8720,6 +8737,13 @@ func (x *InspectReply) GetFaultInjection() bool {
 		return x.FaultInjection
 	}
 	return false
+}
+
+func (x *InspectReply) GetVanished() []*Part {
+	if x != nil {
+		return x.Vanished
+	}
+	return nil
 }
 
 // FailedDevice is a device that a server is running without.
@@ -10141,7 +10165,7 @@ var File_wire_wirepb_wire_proto protoreflect.FileDescriptor
 
 const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
-	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\"\x91\x04\n" +
+	"\x16wire/wirepb/wire.proto\x12\rclaudefs.wire\x1a\x19wire/wirepb/monitor.proto\"\x91\x04\n" +
 	"\x05Hello\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -10707,7 +10731,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xb0\x05\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xe5\x05\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -10728,7 +10752,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x13metadata_disk_bytes\x18\x0f \x01(\x04R\x11metadataDiskBytes\x12 \n" +
 	"\vunreachable\x18\x10 \x03(\rR\vunreachable\x12$\n" +
 	"\x0elazy_dir_times\x18\x11 \x01(\bR\flazyDirTimes\x120\n" +
-	"\x06demand\x18\x12 \x01(\v2\x18.claudefs.wire.RateLimitR\x06demand\"\x8a\x01\n" +
+	"\x06demand\x18\x12 \x01(\v2\x18.claudefs.wire.RateLimitR\x06demand\x123\n" +
+	"\bactivity\x18\x14 \x01(\v2\x17.claudefs.wire.ActivityR\bactivity\"\x8a\x01\n" +
 	"\aGateway\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +
@@ -10861,7 +10886,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05space\x18\x05 \x01(\v2\x19.claudefs.wire.SpaceGrantR\x05space\x12\x18\n" +
 	"\asyncing\x18\x06 \x01(\bR\asyncing\x12#\n" +
 	"\rmetadata_full\x18\a \x01(\bR\fmetadataFull\x12.\n" +
-	"\x05share\x18\b \x01(\v2\x18.claudefs.wire.RateLimitR\x05share\"\xdc\a\n" +
+	"\x05share\x18\b \x01(\v2\x18.claudefs.wire.RateLimitR\x05share\"\x8d\b\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -10891,7 +10916,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\vfile_backup\x18\x1e \x01(\v2\x19.claudefs.wire.FileBackupR\n" +
 	"fileBackup\x12%\n" +
 	"\x0estalled_voters\x18\x14 \x03(\rR\rstalledVoters\x12B\n" +
-	"\x0esession_faults\x18\x15 \x03(\v2\x1b.claudefs.wire.SessionFaultR\rsessionFaults\x12#\n" +
+	"\x0esession_faults\x18\x15 \x03(\v2\x1b.claudefs.wire.SessionFaultR\rsessionFaults\x12/\n" +
+	"\aoutages\x18\x1c \x03(\v2\x15.claudefs.wire.OutageR\aoutages\x12#\n" +
 	"\rmetadata_full\x18\x16 \x01(\bR\fmetadataFull\x12+\n" +
 	"\x11failing_schedules\x18\x17 \x01(\rR\x10failingSchedules\x12K\n" +
 	"\x11schedule_failures\x18\x18 \x03(\v2\x1e.claudefs.wire.ScheduleFailureR\x10scheduleFailures\"?\n" +
@@ -10966,7 +10992,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x04node\x18\x02 \x01(\rR\x04node\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x06R\x02id\x12\x17\n" +
 	"\afrom_ns\x18\x04 \x01(\x12R\x06fromNs\x12\x13\n" +
-	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xa4\x04\n" +
+	"\x05to_ns\x18\x05 \x01(\x12R\x04toNs\"\xd5\x04\n" +
 	"\fInspectReply\x12\x17\n" +
 	"\anode_id\x18\x01 \x01(\rR\x06nodeId\x123\n" +
 	"\adevices\x18\x02 \x03(\v2\x19.claudefs.wire.DeviceInfoR\adevices\x12)\n" +
@@ -10981,7 +11007,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	" \x01(\bR\x10metadataDiskFull\x12*\n" +
 	"\x11metadata_disk_low\x18\v \x01(\bR\x0fmetadataDiskLow\x12%\n" +
 	"\x0ereplica_damage\x18\f \x01(\tR\rreplicaDamage\x12'\n" +
-	"\x0ffault_injection\x18\r \x01(\bR\x0efaultInjection\"H\n" +
+	"\x0ffault_injection\x18\r \x01(\bR\x0efaultInjection\x12/\n" +
+	"\bvanished\x18\x0e \x03(\v2\x13.claudefs.wire.PartR\bvanished\"H\n" +
 	"\fFailedDevice\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\rR\x02id\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12\x14\n" +
@@ -11237,6 +11264,9 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*SessionFault)(nil),    // 114: claudefs.wire.SessionFault
 	(*FetchState)(nil),      // 115: claudefs.wire.FetchState
 	(*ScheduleFailure)(nil), // 116: claudefs.wire.ScheduleFailure
+	(*Activity)(nil),        // 117: claudefs.wire.Activity
+	(*Outage)(nil),          // 118: claudefs.wire.Outage
+	(*Part)(nil),            // 119: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -11332,51 +11362,54 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	65,  // 90: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	78,  // 91: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	49,  // 92: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	65,  // 93: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 94: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	68,  // 95: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	68,  // 96: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 97: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 98: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	75,  // 99: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	76,  // 100: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	77,  // 101: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	54,  // 102: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	78,  // 103: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	80,  // 104: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	49,  // 105: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	61,  // 106: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	19,  // 107: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	17,  // 108: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	65,  // 109: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	85,  // 110: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	114, // 111: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	116, // 112: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	51,  // 113: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	49,  // 114: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	89,  // 115: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	90,  // 116: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	89,  // 117: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	93,  // 118: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	94,  // 119: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	95,  // 120: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	98,  // 121: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	82,  // 122: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	97,  // 123: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	106, // 124: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	16,  // 125: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	106, // 126: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	106, // 127: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	106, // 128: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	106, // 129: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	106, // 130: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	112, // 131: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	81,  // 132: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	133, // [133:133] is the sub-list for method output_type
-	133, // [133:133] is the sub-list for method input_type
-	133, // [133:133] is the sub-list for extension type_name
-	133, // [133:133] is the sub-list for extension extendee
-	0,   // [0:133] is the sub-list for field type_name
+	117, // 93: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	65,  // 94: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 95: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	68,  // 96: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	68,  // 97: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 98: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 99: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	75,  // 100: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	76,  // 101: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	77,  // 102: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	54,  // 103: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	78,  // 104: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	80,  // 105: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	49,  // 106: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	61,  // 107: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	19,  // 108: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	17,  // 109: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	65,  // 110: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	85,  // 111: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	114, // 112: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	118, // 113: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	116, // 114: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	51,  // 115: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	49,  // 116: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	89,  // 117: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	90,  // 118: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	89,  // 119: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	93,  // 120: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	94,  // 121: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	95,  // 122: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	98,  // 123: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	82,  // 124: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	97,  // 125: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	119, // 126: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	106, // 127: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	16,  // 128: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	106, // 129: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	106, // 130: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	106, // 131: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	106, // 132: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	106, // 133: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	112, // 134: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	81,  // 135: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	136, // [136:136] is the sub-list for method output_type
+	136, // [136:136] is the sub-list for method input_type
+	136, // [136:136] is the sub-list for extension type_name
+	136, // [136:136] is the sub-list for extension extendee
+	0,   // [0:136] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -11384,6 +11417,7 @@ func file_wire_wirepb_wire_proto_init() {
 	if File_wire_wirepb_wire_proto != nil {
 		return
 	}
+	file_wire_wirepb_monitor_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

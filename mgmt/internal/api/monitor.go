@@ -26,7 +26,8 @@ func status(c *clusterCall, _ *empty) (*admin.Status, error) {
 	if err != nil {
 		return nil, err
 	}
-	return c.view().redactStatus(shared.(*admin.Status)), nil
+	v := c.view()
+	return v.redactWarnings(v.redactStatus(shared.(*admin.Status))), nil
 }
 
 type healthSummary struct {

@@ -21,6 +21,8 @@ func Routes() []Route {
 		get("status", Reader, "Get the cluster's health, space, nodes, devices and jobs.", onCluster(status)),
 		get("load", Reader, "Get the throughput, operation rate and latency of the last ten minutes.", loadHistory),
 		get("top", Reader, "Measure the load for one second, with the busiest directories.", onCluster(top)),
+		get("clients", Reader, "List the clients and the active users, with their rates.", onCluster(listClients)),
+		get("events", Reader, "Get the history of failures, elections and, for administrators, commands.", onCluster(listEvents)),
 		get("traces", Reader, "Get the slowest operations, with their spans.", onCluster(traces)),
 
 		change("devices/add", Admin, "Format and add a device. Rebalancing continues as a job.", onCluster(addDevice)),

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/claudefs/claudefs/admin"
@@ -108,5 +109,23 @@ func (v *view) redactReplication(s *admin.ReplicationStatus) *admin.ReplicationS
 	}
 	redacted := *s
 	redacted.Alarm, redacted.LastError = strings.ReplaceAll(s.Alarm, s.LastError, hiddenError), hiddenError
+	return &redacted
+}
+
+// redactWarnings returns a copy of s whose warnings name no directory that the caller cannot see.
+func (v *view) redactWarnings(s *admin.Status) *admin.Status {
+	redacted := *s
+	h := &redacted.Health
+	h.Reasons, h.Warnings = slices.Clone(h.Reasons), slices.Clone(h.Warnings)
+	for i, r := range h.Reasons {
+		if r.Path == "" || v.shows(r.Path) {
+			continue
+		}
+		text := strings.Replace(r.Text, strconv.Quote(r.Path), "(hidden)", 1)
+		if at := slices.Index(h.Warnings, r.Text); at >= 0 {
+			h.Warnings[at] = text
+		}
+		h.Reasons[i].Text, h.Reasons[i].Path = text, ""
+	}
 	return &redacted
 }

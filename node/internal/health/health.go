@@ -95,7 +95,7 @@ func (c *Collector) Collect(out chan<- prometheus.Metric) {
 	}
 	if s := c.current(); s != nil {
 		e := exporter(out)
-		e.health(&s.Health)
+		e.health(s)
 		e.members(s)
 		e.space(s)
 		e.jobs(s.Jobs)
@@ -118,10 +118,14 @@ func byState[S any](e exporter, name, help string, counts map[string]uint64, lab
 	}
 }
 
-func (e exporter) health(h *admin.Health) {
+func (e exporter) health(s *admin.Status) {
+	h := &s.Health
 	byState(e, "health", "1 for the current health state.", map[string]uint64{string(h.State): 1},
 		func(s admin.HealthState) string { return string(s) }, admin.Healthy, admin.Degraded, admin.Critical)
 	e.gauge("warnings", "Risks that do not affect the health state.", uint64(len(h.Warnings)))
+	if s.Unknown.Metadata {
+		return
+	}
 	e.gauge("degraded_bytes", "File data with unavailable shards, apart from unreadable data.", h.ReducedBytes+h.DoubtfulBytes)
 	e.gauge("unreadable_bytes", "File data with too many unavailable shards to be read.", h.UnreadableBytes)
 }
@@ -149,14 +153,19 @@ func (e exporter) members(s *admin.Status) {
 	}
 	byState(e, "nodes", "Servers, by state.", nodes, cfs.State.String, cfs.StateUp, cfs.StateDown)
 	byState(e, "devices", "Devices that have not been removed, by state.", devices, cfs.State.String, cfs.StateUp, cfs.StateDown, cfs.StateOut)
-	e.gauge("sessions", "Client sessions.", s.Sessions)
 }
 
 func (e exporter) space(s *admin.Status) {
+	e.gauge("raw_capacity_bytes", "Size of the devices that are not out.", s.Space.RawCapacity)
+	if !s.Unknown.RawUsed {
+		e.gauge("raw_used_bytes", "Space in use on those devices, including parity.", s.Space.RawUsed)
+	}
+	if s.Unknown.Metadata {
+		return
+	}
 	e.gauge("capacity_bytes", "Size of the file system, as df shows it.", s.Space.Total)
 	e.gauge("used_bytes", "Used space, as df shows it.", s.Space.Used)
-	e.gauge("raw_capacity_bytes", "Size of the devices that are not out.", s.Space.RawCapacity)
-	e.gauge("raw_used_bytes", "Space in use on those devices, including parity.", s.Space.RawUsed)
+	e.gauge("sessions", "Client sessions.", s.Sessions)
 	e.gauge("inodes", "Files and directories.", s.Space.Inodes)
 }
 

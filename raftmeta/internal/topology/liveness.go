@@ -195,6 +195,7 @@ func (hb *heartbeat) deviceState(current cfs.Device) cfs.Device {
 // MarkOut is the task that marks devices out after Config.OutAfter. A new leader restarts that
 // timeout.
 func (s *Service) MarkOut(ctx context.Context) error {
+	defer s.publishOutages()
 	var ops []cfs.Op
 	for _, v := range s.log.Map().Devices {
 		since, known := s.downSince[v.ID]

@@ -33,8 +33,8 @@ func (s *Service) checkRemaining(ctx context.Context, req *Request, l loss) erro
 		return err
 	}
 	absent := s.absentNodes(ctx, l.stops)
-	before := withStopped(s.log.Map(), func(id cfs.NodeID) bool { return absent[id] != "" })
-	after := withStopped(before, func(id cfs.NodeID) bool { return id == l.stops })
+	before := placement.WithStopped(s.log.Map(), func(id cfs.DeviceID) bool { return absent[id.Node()] != "" })
+	after := placement.WithStopped(before, func(id cfs.DeviceID) bool { return id.Node() == l.stops })
 	for _, op := range l.ops {
 		if i := slices.IndexFunc(after.Devices, func(d cfs.Device) bool { return d.ID == op.Device.ID }); i >= 0 {
 			after.Devices[i].Draining = op.Device.Draining
@@ -42,7 +42,7 @@ func (s *Service) checkRemaining(ctx context.Context, req *Request, l loss) erro
 	}
 
 	risk, err := s.quorumRisk(ctx, l, absent)
-	switch lost := unreadableBytes(after, usage) - unreadableBytes(before, usage); {
+	switch lost := placement.UnreadableBytes(after, usage) - placement.UnreadableBytes(before, usage); {
 	case err != nil:
 		return err
 	case risk != "":
@@ -109,37 +109,4 @@ func (s *Service) quorumRisk(ctx context.Context, l loss, absent map[cfs.NodeID]
 		return "", err
 	}
 	return fmt.Sprintf("leave %d of %d voters available and up to date, which is not a quorum", ready, all), err
-}
-
-// withStopped returns a copy of m in which the devices of some nodes are down.
-func withStopped(m *cfs.Map, stopped func(cfs.NodeID) bool) *cfs.Map {
-	out := *m
-	out.Devices = slices.Clone(m.Devices)
-	for i, d := range out.Devices {
-		if stopped(d.ID.Node()) {
-			out.Devices[i].State = max(d.State, cfs.StateDown)
-		}
-	}
-	return &out
-}
-
-// unreadableBytes returns the file data in the groups that have too few complete slots on working
-// devices.
-func unreadableBytes(m *cfs.Map, usage placement.Usage) (n uint64) {
-	works := map[cfs.DeviceID]bool{}
-	for _, d := range m.Devices {
-		works[d.ID] = d.State < cfs.StateDown
-	}
-	for _, g := range m.Groups {
-		complete := 0
-		for _, slot := range g.Slots {
-			if works[cmp.Or(slot.Source, slot.Device)] {
-				complete++
-			}
-		}
-		if complete < int(g.Geometry.K) {
-			n += usage(g.ID).RawBytes / uint64(g.Geometry.Total()) * uint64(g.Geometry.K)
-		}
-	}
-	return n
 }

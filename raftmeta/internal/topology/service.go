@@ -8,6 +8,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
 	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
 // Config configures a Service.
@@ -39,6 +40,7 @@ type Service struct {
 	mu             sync.Mutex
 	listeningSince time.Time // start of the term or end of the last stall
 	heartbeats     map[cfs.NodeID]*heartbeat
+	outages        []*wirepb.Outage
 
 	// Only the control loop uses these.
 	started        bool   // startupOver has returned true

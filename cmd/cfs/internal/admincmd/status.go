@@ -45,16 +45,15 @@ func printStatus(w io.Writer, s *admin.Status) error {
 	}
 	writable := 0
 	for _, g := range s.Groups {
-		if g.Writable {
+		if g.Writable && s.Leader != 0 {
 			writable++
 		}
 	}
 	t := cli.NewTable(w, "HEALTH", string(s.Health.State))
-	for _, text := range s.Health.Problems {
-		t.Row("", text)
-	}
-	for _, text := range s.Health.Warnings {
-		t.Row("warning", text)
+	addReasons(t, &s.Health)
+	t.Row("margin", s.Margin.Text)
+	for _, r := range s.Rebuilds {
+		t.Row("rebuild", r.Text)
 	}
 	for _, text := range s.Notes {
 		t.Row("note", text)
@@ -62,36 +61,87 @@ func printStatus(w io.Writer, s *admin.Status) error {
 	t.Row("cluster", s.ClusterID)
 	t.Row("security", s.Security)
 	t.Row("level", s.Level)
-	t.Row("leader", fmt.Sprintf("%s, term %d", leader, s.Term))
+	t.Row("leader", fmt.Sprintf("%s, term %s", leader, orUnknown(s.Term == 0, s.Term)))
 	t.Row("nodes", nodeCounts(s))
 	if domains := domainCounts(s); domains != "" {
 		t.Row("domains", domains)
 	}
 	t.Row("devices", deviceCounts(s))
-	t.Row("layout", s.Layout)
+	layout := s.Layout.String()
+	if s.Health.State != admin.Healthy {
+		layout = strings.Replace(layout, "survives", "with all devices up it survives", 1)
+	}
+	t.Row("layout", layout)
 	t.Row("groups", fmt.Sprintf("%d, %d writable", len(s.Groups), writable))
-	space, size := &s.Space, units.Format[uint64]
-	t.Row("space", fmt.Sprintf("%s used, %s free of %s", size(space.Used), size(space.Free), size(space.Total)))
-	t.Row("raw", fmt.Sprintf("%s of stripes, %s used on devices (%s in segments) of %s",
-		size(space.RawLive), size(space.RawUsed), size(space.RawOccupied), size(space.RawCapacity)))
-	t.Row("inodes", space.Inodes)
-	t.Row("sessions", s.Sessions)
-	t.Row("backup", backupSummary(s.Backups))
+	addUsage(t, s)
+	t.Row("backup", orUnknown(s.Unknown.Metadata, backupSummary(s.Backups)))
 	t.Row("file backup", fileBackupSummary(s.FileBackup))
-	if s.Replication != nil {
-		t.Row("replication", s.Replication)
+	if s.Replication != nil || s.Unknown.Replication {
+		t.Row("replication", orUnknown(s.Unknown.Replication, s.Replication))
+	}
+	if s.Unknown.Gateways {
+		t.Row("gateways", unknown)
 	}
 	for _, g := range s.Gateways {
 		t.Row("gateway", fmt.Sprintf("%s at %s (%s)", g.Protocol, g.Addr, g.Name))
 	}
 	t.Row("map", fmt.Sprintf("version %d", s.MapVersion))
-	t.Row("log", fmt.Sprintf("%d committed, %d applied, oldest entry %d", s.CommitIndex, s.AppliedIndex, s.FirstIndex))
+	t.Row("log", orUnknown(s.Unknown.Metadata, fmt.Sprintf("%d committed, %d applied, oldest entry %d", s.CommitIndex, s.AppliedIndex, s.FirstIndex)))
 	for _, j := range s.Jobs {
 		if j.State == cfs.JobRunning.String() || j.State == cfs.JobPaused.String() {
 			t.Row("job", jobLine(&j))
 		}
 	}
 	return t.Flush()
+}
+
+// unknown stands for a value that no reachable server has.
+const unknown = "unknown"
+
+func orUnknown(missing bool, value any) string {
+	if missing {
+		return unknown
+	}
+	return fmt.Sprint(value)
+}
+
+// addReasons adds each cause with its next step, then the consequences and the warnings. The steps
+// of warnings are shown only if there is no problem.
+func addReasons(t *cli.Table, h *admin.Health) {
+	effects := "effects"
+	for _, r := range h.Reasons {
+		label := ""
+		if r.Severity == "warning" {
+			label = "warning"
+		} else if r.Consequence {
+			label, effects = effects, ""
+		}
+		if t.Row(label, r.Text); r.NextStep != "" && (label == "" || h.State == admin.Healthy) {
+			t.Row("next step", r.NextStep)
+		}
+	}
+}
+
+func addUsage(t *cli.Table, s *admin.Status) {
+	space, size, missing := &s.Space, units.Format[uint64], s.Unknown
+	t.Row("space", orUnknown(missing.Metadata, fmt.Sprintf("%s used, %s free of %s", size(space.Used), size(space.Free), size(space.Total))))
+	amount := func(missing bool, bytes uint64) string {
+		if missing {
+			return "an unknown amount"
+		}
+		return size(bytes)
+	}
+	segments := ""
+	if !missing.RawOccupied {
+		segments = fmt.Sprintf(" (%s in segments)", size(space.RawOccupied))
+	}
+	t.Row("raw", fmt.Sprintf("%s of stripes, %s used on devices%s of %s",
+		amount(missing.Metadata, space.RawLive), amount(missing.RawUsed, space.RawUsed), segments, size(space.RawCapacity)))
+	t.Row("inodes", orUnknown(missing.Metadata, space.Inodes))
+	if missing.Quotas {
+		t.Row("quotas", unknown)
+	}
+	t.Row("sessions", orUnknown(missing.Metadata, s.Sessions))
 }
 
 // nodeCounts summarizes the servers. A server counts as up only if it also responded.
@@ -190,6 +240,9 @@ func printNodes(w io.Writer, s *admin.Status) error {
 		if n.Error != "" {
 			reachable = "no: " + n.Error
 		}
+		if n.MaintenanceUntilNS != 0 {
+			n.State += ",maintenance"
+		}
 		version, levels := versionCells(&n)
 		row := []any{n.ID, n.Addr, n.State, role, devices, version, s.Level, levels, reachable}
 		if labelled {
@@ -226,10 +279,13 @@ func printDevices(w io.Writer, s *admin.Status) error {
 			if r.Failed {
 				state += ",failed"
 			}
-			occupied, scrubbed, path = units.Format(r.Occupied), scrubCell(r), r.Path
-			damaged, unrepaired = fmt.Sprint(r.Damaged), fmt.Sprint(r.Unrepaired)
+			if path = r.Path; !r.Unopened {
+				occupied, scrubbed = units.Format(r.Occupied), scrubCell(r)
+				damaged, unrepaired = fmt.Sprint(r.Damaged), fmt.Sprint(r.Unrepaired)
+			}
 		}
-		t.Row(d.ID, state, cmp.Or(d.Job, "-"), units.Format(d.Capacity), units.Format(d.Used), units.Percent(d.Used, d.Capacity),
+		t.Row(d.ID, state, cmp.Or(d.Job, "-"), units.Format(d.Capacity),
+			orUnknown(d.UsedUnknown, units.Format(d.Used)), orUnknown(d.UsedUnknown, units.Percent(d.Used, d.Capacity)),
 			occupied, scrubbed, damaged, unrepaired, d.UUID, path)
 	}
 	return t.Flush()
@@ -263,7 +319,7 @@ func printGroups(w io.Writer, s *admin.Status) error {
 	t := cli.NewTable(w, "GROUP", "GEOMETRY", "EPOCH", "WRITABLE", "STRIPES", "BYTES", "SLOTS")
 	for _, g := range s.Groups {
 		writable := "no"
-		if g.Writable {
+		if g.Writable && s.Leader != 0 {
 			writable = "yes"
 		}
 		slots := make([]string, len(g.Slots))
@@ -276,7 +332,8 @@ func printGroups(w io.Writer, s *admin.Status) error {
 				slots[i] += "(backfilling)"
 			}
 		}
-		t.Row(g.ID, g.Geometry, g.Epoch, writable, g.Stripes, units.Format(g.RawBytes), strings.Join(slots, " "))
+		t.Row(g.ID, g.Geometry, g.Epoch, writable,
+			orUnknown(s.Unknown.Metadata, g.Stripes), orUnknown(s.Unknown.Metadata, units.Format(g.RawBytes)), strings.Join(slots, " "))
 	}
 	return t.Flush()
 }

@@ -43,7 +43,11 @@ func TestStatusReport(t *testing.T) {
 		warnings int
 	}{
 		{"3x2", func(*fake) {}, []string{
-			"HEALTH +healthy", "devices +6 of 6 up", `layout +4\+2, survives the loss of 1 node or 2 devices`}, 0},
+			"HEALTH +healthy", "margin +1 node or 2 devices can fail", "devices +6 of 6 up", `layout +4\+2, survives the loss of 1 node or 2 devices`}, 0},
+		{"3x2 with a device down", func(f *fake) {
+			f.addStripe(1, 1, 1, 4<<20)
+			f.device("2/0").State = cfs.StateDown
+		}, []string{"margin +1 device can fail, but no node", "rebuild +the rebuild of 2/0 starts at an unknown time"}, 0},
 		{"79% full", func(f *fake) { f.statfs.TotalBytes, f.statfs.FreeBytes = 1000, 210 }, []string{"HEALTH +healthy"}, 0},
 		{"80% full", func(f *fake) { f.statfs.TotalBytes, f.statfs.FreeBytes = 1000, 200 }, []string{
 			"HEALTH +healthy", "warning +the cluster is 80% full"}, 1},
@@ -61,7 +65,8 @@ func TestStatusReport(t *testing.T) {
 			f.kill(2)
 			f.kill(3)
 		}, []string{
-			"HEALTH +critical", " +no quorum: 1 of 3 voters reachable, 2 required.*", " +4.0 MiB of data in 1 group cannot be read.*",
+			"HEALTH +critical", " +no quorum: 1 of 3 voters reachable, 2 required.*", "next step +Start or reconnect node 2 .* and node 3 .*",
+			"effects +4.0 MiB of data in 1 group cannot be read.*",
 			"warning +.*may be stale", "leader +none.*", "nodes +1 of 3 up", "devices +2 of 6 up"}, 1},
 		{"the leader has just lost its quorum", func(f *fake) {
 			f.leader = 1
@@ -88,7 +93,7 @@ func TestStatusReport(t *testing.T) {
 		{"1x1 with its device down", func(f *fake) {
 			oneDevice(f)
 			f.device("1/0").State = cfs.StateDown
-		}, []string{"HEALTH +critical", " +256.0 KiB of data in 1 group cannot be read.*", " +writes blocked: .*"}, 2},
+		}, []string{"HEALTH +critical", " +device 1/0 is down", "effects +256.0 KiB of data in 1 group cannot be read.*", " +writes blocked: .*"}, 2},
 		{"data from before a second device was added", func(f *fake) {
 			oneDevice(f)
 			f.addDevice(dev("1/1"))
@@ -100,12 +105,12 @@ func TestStatusReport(t *testing.T) {
 			threeByOne(f)
 			f.down(3)
 		}, []string{
-			"HEALTH +degraded", " +256.0 KiB of data in 1 group has reduced redundancy", " +node 3 is down",
-			`layout +4\+2, survives the loss of 1 node; new data is written as 2\+2`}, 0},
+			"HEALTH +degraded", " +node 3 is down", "next step +Start the server.*", "effects +256.0 KiB of data in 1 group has reduced redundancy", "margin +none.*",
+			`layout +4\+2, with all devices up it survives the loss of 1 node; new data is written as 2\+2`}, 0},
 		{"3x1 with two devices down", func(f *fake) {
 			threeByOne(f)
 			f.device("2/0").State, f.device("3/0").State = cfs.StateDown, cfs.StateDown
-		}, []string{"HEALTH +critical", " +256.0 KiB of data in 1 group cannot be read.*", " +writes blocked: .*"}, 0},
+		}, []string{"HEALTH +critical", "next step +.*Do not remove.*", "effects +256.0 KiB of data in 1 group cannot be read.*", " +writes blocked: .*"}, 0},
 	} {
 		runInBubble(t, c.name, func(t *testing.T) {
 			f := newFake(t)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"iter"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,6 +20,7 @@ const clearScreen = "\x1b[H\x1b[2J"
 func (f *adminFlags) topCommand() *cobra.Command {
 	var interval time.Duration
 	var rounds int
+	var by, order string
 	cmd := f.command("top", "show operation rates and latencies, and the busiest directories", 0, func(r *adminRun) error {
 		if interval <= 0 {
 			return cli.Usage("--interval", "want a positive duration")
@@ -26,32 +28,45 @@ func (f *adminFlags) topCommand() *cobra.Command {
 		if rounds < 0 {
 			return cli.Usage("--count", "must not be negative")
 		}
-		refresh := !r.JSON && cli.Terminal(r.Stdout) != nil
-		if rounds == 0 && !refresh {
-			rounds = 1
+		if by != "" {
+			return topBy(r, by, order, interval, rounds)
 		}
-		shown := 0
-		for load, err := range r.Top(r.ctx, interval) {
-			switch {
-			case err != nil && refresh && r.ctx.Err() != nil:
-				return nil // An interrupt is the normal way to quit.
-			case err != nil:
-				return err
-			case refresh:
-				fmt.Fprint(r.Stdout, clearScreen)
-			}
-			if err := r.Print(load, func(w io.Writer) error { return printTop(w, load) }); err != nil {
-				return err
-			}
-			if shown++; shown == rounds {
-				break
-			}
+		if order != "" {
+			return cli.Usage("--sort", "needs --by")
 		}
-		return nil
+		return showSamples(r, rounds, r.Top(r.ctx, interval), printTop)
 	})
 	cmd.Flags().DurationVar(&interval, "interval", 2*time.Second, "length of each sample")
 	cmd.Flags().IntVar(&rounds, "count", 0, "number of samples (default: until interrupted on a terminal, otherwise 1)")
+	cmd.Flags().StringVar(&by, "by", "", "show the rates of each client or user instead")
+	cmd.Flags().StringVar(&order, "sort", "", "with --by, the rate to sort by: ops (default), read or write")
 	return cmd
+}
+
+// showSamples prints a number of samples. On a terminal, each replaces the previous one.
+func showSamples[T any](r *adminRun, rounds int, samples iter.Seq2[T, error], plain func(io.Writer, T) error) error {
+	refresh := !r.JSON && cli.Terminal(r.Stdout) != nil
+	if rounds == 0 && !refresh {
+		rounds = 1
+	}
+	shown := 0
+	for sample, err := range samples {
+		switch {
+		case err != nil && refresh && r.ctx.Err() != nil:
+			return nil // An interrupt is the normal way to quit.
+		case err != nil:
+			return err
+		case refresh:
+			fmt.Fprint(r.Stdout, clearScreen)
+		}
+		if err := r.Print(sample, func(w io.Writer) error { return plain(w, sample) }); err != nil {
+			return err
+		}
+		if shown++; shown == rounds {
+			break
+		}
+	}
+	return nil
 }
 
 func printTop(w io.Writer, load *admin.Load) error {
@@ -63,7 +78,11 @@ func printTop(w io.Writer, load *admin.Load) error {
 	if err := printNodeErrors(w, load.Failed); err != nil {
 		return err
 	}
-	if err := printOpStats(w, "OPERATION", load.Ops); err != nil {
+	ops := map[bool][]admin.OpStats{}
+	for _, o := range load.Ops {
+		ops[o.Background] = append(ops[o.Background], o)
+	}
+	if err := cmp.Or(printOpStats(w, "OPERATION", ops[false]), printOpStats(w, "BACKGROUND", ops[true])); err != nil {
 		return err
 	}
 	if err := printOpStats(w, "STAGE", load.Stages); err != nil || len(load.Dirs) == 0 {

@@ -2,9 +2,11 @@ import {
   Activity,
   ArrowLeftRight,
   ChartNoAxesGantt,
+  History,
   Layers,
   LayoutDashboard,
   LogOut,
+  Monitor,
   Server,
   SquareTerminal,
   SunMoon,
@@ -20,6 +22,8 @@ import { asError, Empty } from "./components/States";
 import { href, useRoute } from "./lib/route";
 import { toggleTheme } from "./lib/theme";
 import { CapacityPage } from "./pages/Capacity";
+import { ClientsPage } from "./pages/Clients";
+import { EventsPage } from "./pages/Events";
 import { HealthPage } from "./pages/Health";
 import { NodesPage } from "./pages/Nodes";
 import { ReplicationPage } from "./pages/Replication";
@@ -31,9 +35,11 @@ import { useSession } from "./session";
 const pages = [
   { path: "", title: "Health", Icon: Activity, Page: HealthPage },
   { path: "nodes", title: "Nodes and devices", Icon: Server, Page: NodesPage },
+  { path: "clients", title: "Clients", Icon: Monitor, Page: ClientsPage },
   { path: "capacity", title: "Capacity", Icon: LayoutDashboard, Page: CapacityPage },
   { path: "volumes", title: "Volumes", Icon: Layers, Page: VolumesPage },
   { path: "replication", title: "Replication", Icon: ArrowLeftRight, Page: ReplicationPage },
+  { path: "events", title: "Events", Icon: History, Page: EventsPage },
   { path: "slow", title: "Slow operations", Icon: ChartNoAxesGantt, Page: SlowOperationsPage },
   { path: "sql", title: "SQL console", Icon: SquareTerminal, Page: SQLPage },
 ];
@@ -122,7 +128,7 @@ function HealthAlert() {
       Show next steps
     </a>
   );
-  const problems = health.reasons.filter(({ severity }) => severity !== "warning");
+  const problems = health.reasons.filter((r) => r.severity !== "warning" && !r.consequence);
   return (
     <Notice tone={stateTone(health.state)} action={details}>
       <strong>The cluster is {health.state}:</strong>{" "}

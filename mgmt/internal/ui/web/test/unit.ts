@@ -6,6 +6,7 @@ import { test } from "node:test";
 import { toCSV } from "../src/lib/csv";
 import { ago, bytes, duration, percent } from "../src/lib/format";
 import { formatByteLimit, parseByteLimit, parseCountLimit } from "../src/lib/parse";
+import { filterRows, sortRows } from "../src/lib/rows";
 import { printable } from "../src/lib/text";
 
 void test("CSV keeps formulas as text and numbers as numbers", () => {
@@ -52,4 +53,15 @@ void test("quantities are formatted with units", () => {
   assert.deepEqual([0, 999, 1234567, 90e9].map(duration), ["0", "999 ns", "1.23 ms", "1.5 min"]);
   assert.deepEqual([0, 0.001, 0.29, 0.999].map(percent), ["0%", "<1%", "29%", "99%"]);
   assert.deepEqual([ago(1000, 0), ago(0, 150_000)], ["just now", "2 min ago"]);
+});
+
+void test("rows sort naturally with unknown values last, and match every word", () => {
+  assert.deepEqual(sortRows(["10/0", "2/1"], String, false), ["2/1", "10/0"]);
+  assert.deepEqual(
+    sortRows([undefined, -1, 0.5, 0.25], (n) => n, true),
+    [0.5, 0.25, -1, undefined],
+  );
+  assert.deepEqual(filterRows(["Node 3 is down", "node 3 is up"], String, " DOWN node"), [
+    "Node 3 is down",
+  ]);
 });

@@ -10,10 +10,14 @@ export type Health = GetReply<"health">;
 export type LoadHistory = GetReply<"load">;
 export type QueryResult = PostReply<"query">;
 
+export type Activity = GetReply<"clients">;
+export type ClusterEvent = Schemas["Event"];
 export type Conflict = Schemas["ReplicationConflict"];
 export type Device = Schemas["Device"];
 export type Job = Schemas["Job"];
 export type Node = Schemas["Node"];
+export type OpStats = Schemas["OpStats"];
+export type Rates = Schemas["Rates"];
 export type Replication = Schemas["ReplicationStatus"];
 export type ReplicationFlow = Schemas["ReplicationFlow"];
 export type Schedule = Schemas["Schedule"];

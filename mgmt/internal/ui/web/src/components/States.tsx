@@ -103,3 +103,12 @@ export function Loaded<T>(props: { resource: Resource<T>; children: (data: T) =>
 export function asError(thrown: unknown): Error {
   return thrown instanceof Error ? thrown : new Error(String(thrown));
 }
+
+/** Replaces a page that only the leader can fill. */
+export function NoLeader({ what }: { what: string }) {
+  return (
+    <Empty icon={Unplug} title={`${what} unknown`}>
+      This page needs the leader, and the cluster has none.
+    </Empty>
+  );
+}

@@ -9,7 +9,7 @@ import { Card, PageHeader } from "../components/Layout";
 import { Name } from "../components/Name";
 import { RefreshButton } from "../components/RefreshButton";
 import { Empty, Loaded } from "../components/States";
-import { Table, type Column } from "../components/Table";
+import { numberColumn, Table, type Column } from "../components/Table";
 import { Treemap } from "../components/Treemap";
 import { bytes, count, plural } from "../lib/format";
 import { href, useRoute } from "../lib/route";
@@ -59,6 +59,7 @@ export function CapacityPage() {
   return (
     <>
       <PageHeader title="Capacity">
+        <FreeSpace />
         <IndexState />
         <RefreshButton resources={[children, users]} />
       </PageHeader>
@@ -81,6 +82,16 @@ export function CapacityPage() {
         </div>
       )}
     </>
+  );
+}
+
+function FreeSpace() {
+  const { data, error } = useGet("status");
+  if (!data || error || data.unknown.metadata) return null;
+  return (
+    <strong>
+      {bytes(data.space.free_bytes)} free of {bytes(data.space.total_bytes)}
+    </strong>
   );
 }
 
@@ -173,18 +184,19 @@ function UsageTable({
 }) {
   const total = sum(usage, "allocated");
   return (
-    <Table
+    <Table<Usage>
       label={label}
       rows={usage}
       pageSize={pageSize}
       empty={<Empty title="No files" />}
       columns={[
         first,
-        { title: "Files", layout: "end", cell: (row) => count(row.files) },
-        { title: "Size", layout: "end", cell: (row) => bytes(row.size) },
-        { title: "Allocated", layout: "end", cell: (row) => bytes(row.allocated) },
+        numberColumn("Files", (row) => row.files, count),
+        numberColumn("Size", (row) => row.size, bytes),
+        numberColumn("Allocated", (row) => row.allocated, bytes),
         {
           title: "Share",
+          value: (row) => row.allocated,
           width: "24%",
           cell: (row) => <Meter kind="share" label="Share" value={row.allocated} max={total} />,
         },

@@ -6,7 +6,7 @@ import { Badge, Meter, StateBadge } from "../components/Indicators";
 import { Card } from "../components/Layout";
 import { Name } from "../components/Name";
 import { Empty } from "../components/States";
-import { noValue, Table } from "../components/Table";
+import { noValue, numberColumn, Table, unknownValue } from "../components/Table";
 import { ago, bytes, plural } from "../lib/format";
 
 /** Reports whether an administrator removed the device. A device that is only out may return. */
@@ -17,42 +17,54 @@ export function isRemoved(device: Device): boolean {
 export function Devices({ devices }: { devices: Device[] }) {
   return (
     <Card title="Devices" aside={<Scrub />}>
-      <Table
+      <Table<Device>
         label="Devices"
         rows={devices}
         rowKey={(d) => d.id}
         empty={<Empty title="No devices">Add one to a node.</Empty>}
         columns={[
           { title: "Device", width: "72px", cell: (d) => <strong>{d.id}</strong> },
-          { title: "State", width: "100px", cell: (d) => <DeviceState device={d} /> },
+          {
+            title: "State",
+            value: (d) => states(d).join(" "),
+            width: "100px",
+            cell: (d) => <DeviceState device={d} />,
+          },
           {
             title: "Path",
             layout: "wrap",
             cell: (d) => (d.own ? <Name>{d.own.path}</Name> : noValue),
           },
-          { title: "Last scrub", cell: lastScrub },
-          { title: "Used", layout: "end", width: "90px", cell: (d) => bytes(d.used_bytes) },
-          { title: "Capacity", layout: "end", width: "90px", cell: (d) => bytes(d.capacity_bytes) },
+          { title: "Last scrub", value: (d) => d.own?.last_scrub_ns, cell: lastScrub },
+          numberColumn("Used", (d) => (d.used_unknown ? undefined : d.used_bytes), bytes, "90px"),
+          numberColumn("Capacity", (d) => d.capacity_bytes, bytes, "90px"),
           {
             title: "Usage",
+            value: (d) => (d.used_unknown ? undefined : d.used_bytes / d.capacity_bytes),
             width: "15%",
-            cell: (d) => (
-              <Meter
-                kind="usage"
-                label={`Usage of device ${d.id}`}
-                value={d.used_bytes}
-                max={d.capacity_bytes}
-              />
-            ),
+            cell: (d) =>
+              d.used_unknown ? (
+                unknownValue
+              ) : (
+                <Meter
+                  kind="usage"
+                  label={`Usage of device ${d.id}`}
+                  value={d.used_bytes}
+                  max={d.capacity_bytes}
+                />
+              ),
           },
           {
             title: "Actions",
+            unsorted: true,
             layout: "end",
             width: "176px",
             cell: (d) => (
               <div className="row">
                 {!isRemoved(d) && <ReplaceDevice device={d} />}
-                {(!isRemoved(d) || d.used_bytes > 0) && <DrainDevice device={d} />}
+                {(!isRemoved(d) || d.used_bytes > 0 || d.used_unknown) && (
+                  <DrainDevice device={d} />
+                )}
               </div>
             ),
           },
@@ -62,14 +74,19 @@ export function Devices({ devices }: { devices: Device[] }) {
   );
 }
 
+function states(device: Device): string[] {
+  if (isRemoved(device)) return ["removed"];
+  const flags = (["draining", "full"] as const).filter((flag) => device[flag]);
+  return [device.own?.failed ? "failed" : device.state, ...flags];
+}
+
 function DeviceState({ device }: { device: Device }) {
-  if (isRemoved(device)) return <StateBadge state="removed" />;
-  const unrepaired = device.own?.unrepaired ?? 0;
+  const unrepaired = isRemoved(device) ? 0 : (device.own?.unrepaired ?? 0);
   return (
     <div className="row">
-      <StateBadge state={device.own?.failed ? "failed" : device.state} />
-      {device.draining && <StateBadge state="draining" />}
-      {device.full && <StateBadge state="full" />}
+      {states(device).map((state) => (
+        <StateBadge key={state} state={state} />
+      ))}
       {unrepaired > 0 && <Badge tone="bad">{plural(unrepaired, "damaged shard")}</Badge>}
     </div>
   );
@@ -141,7 +158,8 @@ function DrainDevice({ device }: { device: Device }) {
       }}
     >
       <p>
-        Device {device.id} stops taking writes. Its {bytes(device.used_bytes)} are{" "}
+        Device {device.id} stops taking writes. Its{" "}
+        {device.used_unknown ? "shards" : bytes(device.used_bytes)} are{" "}
         {device.state === "up" ? "moved to" : "rebuilt on"} other devices, and it then leaves the
         cluster.
       </p>

@@ -1,7 +1,7 @@
 import { useState } from "react";
 
 import { useGet } from "../api/client";
-import type { Health, LoadHistory, Status } from "../api/types";
+import type { Health, LoadHistory, OpStats, Status } from "../api/types";
 import { Advice } from "../components/Advice";
 import { Chart } from "../components/Chart";
 import { Select } from "../components/Fields";
@@ -9,7 +9,7 @@ import { stateTone, toneIcons } from "../components/Indicators";
 import { Card, Facts, PageHeader, Stat } from "../components/Layout";
 import { Name } from "../components/Name";
 import { Empty, Failure, Loaded, Loading } from "../components/States";
-import { Table } from "../components/Table";
+import { numberColumn, Table } from "../components/Table";
 import {
   ago,
   byteRate,
@@ -52,7 +52,7 @@ export function HealthPage() {
   return (
     <>
       {header}
-      <Assessment health={health.data} />
+      <Assessment health={health.data} status={current} />
       {current && <Figures status={current} />}
       <Loaded resource={load}>
         {(data) => <Charts history={data} seconds={Number(seconds)} />}
@@ -78,12 +78,17 @@ function describeLayout({ layout }: Status): string {
   return "has no redundancy";
 }
 
-/** The state, and each reason for it beside its next step. The server sorts them by urgency. */
-function Assessment({ health }: { health: Health }) {
+/** The state, the root cause with its next step and effects, and then the other reasons. */
+function Assessment({ health, status }: { health: Health; status?: Status }) {
   const tone = stateTone(health.state);
   const Icon = toneIcons[tone];
   const first = health.reasons.find(({ severity }) => severity !== "warning");
-  const others = health.reasons.filter((reason) => reason !== first);
+  const others = health.reasons.filter((reason) => reason !== first && !reason.consequence);
+  const details = {
+    Effects: health.reasons.filter((r) => r.consequence).map((r) => r.text),
+    Rebuild: status?.rebuilds.map((r) => r.text) ?? [],
+    Notes: status?.notes ?? [],
+  };
   const calm =
     others.length > 0
       ? `Review the ${others.length > 1 ? "warnings" : "warning"} below.`
@@ -102,6 +107,19 @@ function Assessment({ health }: { health: Health }) {
           <Advice>{first?.next_step ?? calm}</Advice>
         </div>
       </div>
+      {Object.entries(details).map(
+        ([title, lines]) =>
+          lines.length > 0 && (
+            <div key={title} className="details">
+              <h3>{title}</h3>
+              <div>
+                {lines.map((line) => (
+                  <Advice key={line}>{capitalize(line)}</Advice>
+                ))}
+              </div>
+            </div>
+          ),
+      )}
       {others.map(({ severity, text, next_step }, i) => {
         const Icon = toneIcons[stateTone(severity)];
         return (
@@ -117,10 +135,15 @@ function Assessment({ health }: { health: Health }) {
 }
 
 function Figures({ status }: { status: Status }) {
-  const { space, nodes, health } = status;
+  const { space, nodes, health, margin } = status;
+  const unknown = status.unknown.metadata && {
+    value: "Unknown",
+    detail: "no voter responds",
+    tone: undefined,
+  };
   const devices = status.devices.filter((device) => !isRemoved(device));
   const nodesUp = nodes.filter(({ state, error }) => state === "up" && !error).length;
-  const devicesUp = devices.filter(({ state }) => state === "up").length;
+  const devicesUp = devices.filter(({ state, own }) => state === "up" && own && !own.failed).length;
   const atRisk = health.reduced_bytes + health.doubtful_bytes + health.unreadable_bytes;
   const unreadable = health.unreadable_bytes > 0;
   return (
@@ -129,8 +152,14 @@ function Figures({ status }: { status: Status }) {
         label="Used"
         value={bytes(space.used_bytes)}
         detail={`${percent(space.used_bytes / Math.max(1, space.total_bytes))} of ${bytes(space.total_bytes)}`}
+        {...unknown}
       />
-      <Stat label="Inodes" value={count(space.inodes)} detail="files and directories" />
+      <Stat
+        label="Inodes"
+        value={count(space.inodes)}
+        detail="files and directories"
+        {...unknown}
+      />
       <Stat
         label="Nodes up"
         value={`${nodesUp} of ${nodes.length}`}
@@ -150,6 +179,19 @@ function Figures({ status }: { status: Status }) {
           unreadable ? `${bytes(health.unreadable_bytes)} is unreadable` : "none is unreadable"
         }
         tone={unreadable ? "bad" : atRisk > 0 ? "warn" : undefined}
+        {...unknown}
+      />
+      <Stat
+        label="Margin"
+        value={
+          margin.nodes > 0
+            ? plural(margin.nodes, "node")
+            : margin.devices > 0
+              ? plural(margin.devices, "device")
+              : "None"
+        }
+        detail={margin.nodes + margin.devices > 0 ? "can fail now" : "no failure is tolerated"}
+        tone={margin.nodes < status.layout.survives_nodes ? "warn" : undefined}
       />
     </dl>
   );
@@ -206,40 +248,61 @@ const maxOperations = 5;
 
 function Operations({ history }: { history: LoadHistory }) {
   return (
-    <Table
+    <Table<OpStats>
       label="Most frequent operations"
-      rows={history.latest?.ops.slice(0, maxOperations) ?? []}
-      empty={<Empty title="The cluster is idle" />}
+      rows={history.latest?.ops.filter((op) => !op.background).slice(0, maxOperations) ?? []}
+      empty={
+        <Empty
+          title={
+            !history.latest
+              ? "No server responds"
+              : history.latest.leader
+                ? "The cluster is idle"
+                : "Requests are waiting for a leader"
+          }
+        />
+      }
       columns={[
         { title: "Request", cell: (op) => <Name>{op.name}</Name> },
-        { title: "Per second", layout: "end", width: "20%", cell: (op) => count(op.per_second) },
-        { title: "p50", layout: "end", width: "20%", cell: (op) => duration(op.p50_ns) },
-        { title: "p99", layout: "end", width: "20%", cell: (op) => duration(op.p99_ns) },
+        numberColumn("Per second", (op) => op.per_second, count, "20%"),
+        numberColumn("p50", (op) => op.p50_ns, duration, "20%"),
+        numberColumn("p99", (op) => op.p99_ns, duration, "20%"),
       ]}
     />
   );
 }
 
 function Configuration({ status }: { status: Status }) {
-  const { layout, backups, replication, gateways } = status;
+  const { layout, backups, replication, gateways, unknown, file_backup: files } = status;
   const versions = new Set(status.nodes.flatMap(({ version }) => version ?? []));
   return (
     <Card title="Cluster">
       <Facts
         facts={{
           Layout: layout.geometry
-            ? `${layout.geometry}, ${describeLayout(status)}`
+            ? `${layout.geometry}, ${describeLayout(status)} when all are up`
             : "too few devices",
-          Clients: plural(status.sessions, "session"),
-          Gateways: (
+          Sessions: unknown.metadata
+            ? "unknown"
+            : `${count(status.sessions)}, including the servers' own`,
+          Gateways: unknown.gateways ? (
+            "unknown"
+          ) : (
             <Name>{gateways.map((g) => `${g.protocol} at ${g.addr}`).join(", ") || "none"}</Name>
           ),
-          Replication: (
+          Replication: unknown.replication ? (
+            "unknown"
+          ) : (
             <Name>
               {replication?.peer ? `${replication.state}, with ${replication.peer}` : "one site"}
             </Name>
           ),
-          "Last backup": backups.last_ns ? ago(backups.last_ns / 1e6) : "none",
+          "File backup": !files ? "unknown" : files.last_ns ? ago(files.last_ns / 1e6) : "none",
+          "Metadata backup": unknown.metadata
+            ? "unknown"
+            : backups.last_ns
+              ? ago(backups.last_ns / 1e6)
+              : "none",
           Security: (
             <span title={status.security}>
               <Name>{status.security.replace(/,.*/, "")}</Name>

@@ -17,26 +17,49 @@ export function Jobs({ jobs }: { jobs: Job[] }) {
 
         columns={[
           { title: "Device", width: "72px", cell: (job) => <strong>{job.device}</strong> },
-          { title: "State", width: "100px", cell: (job) => <StateBadge state={job.state} /> },
+          {
+            title: "State",
+            value: (job) => job.state,
+            width: "100px",
+            cell: (job) => <StateBadge state={job.state} />,
+          },
           { title: "Job", cell: (job) => job.kind },
-          { title: "Started", cell: (job) => ago(job.started_ns / 1e6) },
-          { title: "Progress", width: "22%", cell: (job) => <Progress job={job} /> },
+          {
+            title: "Started",
+            value: (job) => job.started_ns,
+            cell: (job) => ago(job.started_ns / 1e6),
+          },
+          {
+            title: "Progress",
+            value: (job) =>
+              job.state === "done" ? 1 : job.done_bytes / Math.max(1, job.total_bytes),
+            width: "22%",
+            cell: (job) => <Progress job={job} />,
+          },
           {
             title: "Moved",
+            value: (job) => job.done_bytes,
             layout: "end",
             cell: (job) => `${bytes(job.done_bytes)} of ${bytes(job.total_bytes)}`,
           },
           {
             title: "Rate",
+            value: (job) => job.bytes_per_second,
             layout: "end",
             cell: (job) => (job.bytes_per_second ? byteRate(job.bytes_per_second) : noValue),
           },
           {
             title: "Time left",
+            value: (job) => job.eta_seconds ?? undefined,
             layout: "end",
             cell: (job) => (job.eta_seconds ? duration(job.eta_seconds * 1e9) : noValue),
           },
-          { title: "Actions", layout: "end", cell: (job) => <JobActions job={job} /> },
+          {
+            title: "Actions",
+            unsorted: true,
+            layout: "end",
+            cell: (job) => <JobActions job={job} />,
+          },
         ]}
       />
     </Card>

@@ -5,7 +5,7 @@ import { Badge, Meter, StateBadge } from "../components/Indicators";
 import { Card, PageHeader } from "../components/Layout";
 import { Name } from "../components/Name";
 import { Loaded } from "../components/States";
-import { noValue, Table } from "../components/Table";
+import { noValue, numberColumn, Table, unknownValue } from "../components/Table";
 import { bytes } from "../lib/format";
 import { AddDevice, Devices, isRemoved } from "./Devices";
 import { Jobs } from "./Jobs";
@@ -34,34 +34,51 @@ function Nodes({ status }: { status: Status }) {
     return {
       ...node,
       devices,
-      used: devices.reduce((sum, d) => sum + d.used_bytes, 0),
+      used: devices.some((d) => d.used_unknown)
+        ? undefined
+        : devices.reduce((sum, d) => sum + d.used_bytes, 0),
       capacity: devices.reduce((sum, d) => sum + d.capacity_bytes, 0),
     };
   });
   return (
     <Card title="Nodes">
-      <Table
+      <Table<(typeof rows)[number]>
         label="Nodes"
         rows={rows}
         rowKey={(n) => n.id}
         columns={[
           { title: "Node", width: "72px", cell: (n) => <strong>{n.id}</strong> },
-          { title: "State", width: "100px", cell: (n) => <NodeState node={n} /> },
+          {
+            title: "State",
+            value: (n) => nodeState(n),
+            width: "100px",
+            cell: (n) => <NodeState node={n} />,
+          },
           { title: "Address", cell: (n) => <Name>{n.addr}</Name> },
-          { title: "Role", cell: (n) => <Role node={n} /> },
+          { title: "Role", cell: role },
           { title: "Version", cell: (n) => (n.version ? <Name>{n.version}</Name> : noValue) },
           { title: "Devices", layout: "end", cell: (n) => n.devices.length },
-          { title: "Used", layout: "end", width: "90px", cell: (n) => bytes(n.used) },
-          { title: "Capacity", layout: "end", width: "90px", cell: (n) => bytes(n.capacity) },
+          numberColumn("Used", (n) => n.used, bytes, "90px"),
+          numberColumn("Capacity", (n) => n.capacity, bytes, "90px"),
           {
             title: "Usage",
+            value: (n) => n.used && n.used / n.capacity,
             width: "15%",
-            cell: (n) => (
-              <Meter kind="usage" label={`Usage of node ${n.id}`} value={n.used} max={n.capacity} />
-            ),
+            cell: (n) =>
+              n.used === undefined ? (
+                unknownValue
+              ) : (
+                <Meter
+                  kind="usage"
+                  label={`Usage of node ${n.id}`}
+                  value={n.used}
+                  max={n.capacity}
+                />
+              ),
           },
           {
             title: "Actions",
+            unsorted: true,
             layout: "end",
             width: "176px",
             cell: (n) => (
@@ -77,15 +94,20 @@ function Nodes({ status }: { status: Status }) {
   );
 }
 
+function nodeState(node: Node): string {
+  return node.state === "up" && node.error ? "unreachable" : node.state;
+}
+
 function NodeState({ node }: { node: Node }) {
   return (
-    <span title={node.error}>
-      <StateBadge state={node.state === "up" && node.error ? "unreachable" : node.state} />
+    <span className="row" title={node.error}>
+      <StateBadge state={nodeState(node)} />
+      {!!node.maintenance_until_ns && <Badge tone="info">maintenance</Badge>}
     </span>
   );
 }
 
-function Role({ node }: { node: Node }) {
+function role(node: Node) {
   if (node.leader) return <Badge tone="info">leader</Badge>;
   return <Badge>{node.voter ? "voter" : node.learner ? "learner" : "storage"}</Badge>;
 }

@@ -9,14 +9,15 @@ import { Select } from "../components/Fields";
 import { Badge, Meter, Notice, StateBadge, stateTone } from "../components/Indicators";
 import { Card, Facts, PageHeader, Stat } from "../components/Layout";
 import { Name } from "../components/Name";
-import { Empty, Loaded } from "../components/States";
+import { Empty, Loaded, NoLeader } from "../components/States";
 import { noValue, Table } from "../components/Table";
 import { byteRate, bytes, capitalize, count, dateTime, duration, plural } from "../lib/format";
 import { href } from "../lib/route";
 
 export function ReplicationPage() {
   const replication = useGet("replication");
-  const paired = replication.data?.peer ? replication.data : undefined;
+  const leaderless = useGet("status").data?.leader === 0;
+  const paired = !leaderless && replication.data?.peer ? replication.data : undefined;
   return (
     <>
       <PageHeader title="Replication">
@@ -29,9 +30,13 @@ export function ReplicationPage() {
           </>
         )}
       </PageHeader>
-      <Loaded resource={replication}>
-        {(data) => (data.peer ? <Sites status={data} /> : <Unpaired status={data} />)}
-      </Loaded>
+      {leaderless ? (
+        <NoLeader what="The state of replication is" />
+      ) : (
+        <Loaded resource={replication}>
+          {(data) => (data.peer ? <Sites status={data} /> : <Unpaired status={data} />)}
+        </Loaded>
+      )}
     </>
   );
 }
@@ -118,8 +123,15 @@ function Flow({ from, to, flow }: { from: string; to: string; flow: ReplicationF
       ) : (
         <Facts
           facts={{
-            Lag: flow.lag_ns ? duration(flow.lag_ns) : "none",
-            Backlog: `${plural(flow.lag_entries, "change")}, ${bytes(flow.lag_bytes)}`,
+            Lag: flow.lag_ns
+              ? duration(flow.lag_ns)
+              : flow.state === "unknown"
+                ? "unknown"
+                : "none",
+            Backlog:
+              flow.state === "unknown"
+                ? "unknown"
+                : `${plural(flow.lag_entries, "change")}, ${bytes(flow.lag_bytes)}`,
             "Current in": flow.eta_ns > 0 && duration(flow.eta_ns),
             Sync: flow.sync && (
               <Meter kind="progress" label="Sync" value={flow.sync.done} max={flow.sync.total} />

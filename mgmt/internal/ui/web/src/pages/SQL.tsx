@@ -169,7 +169,13 @@ function Rows({ result }: { result: QueryResult }) {
         empty={<Empty title="The query returned no rows" />}
         columns={result.columns.map(({ name, type }, i) => ({
           title: printable(name),
-          layout: numericType.test(type) ? "end" : undefined,
+          layout: numericType.test(type) ? "end" : type === "VARCHAR" ? "wrap" : undefined,
+          value: (row) =>
+            row[i] === null
+              ? undefined
+              : numericType.test(type)
+                ? Number(row[i])
+                : valueText(row[i]),
           cell: (row) =>
             row[i] === null ? (
               <span className="muted">NULL</span>

@@ -9,7 +9,7 @@ import { Card, Facts, PageHeader } from "../components/Layout";
 import { Name } from "../components/Name";
 import { RefreshButton } from "../components/RefreshButton";
 import { Empty, Loaded } from "../components/States";
-import { Table } from "../components/Table";
+import { numberColumn, Table } from "../components/Table";
 import { Waterfall } from "../components/Waterfall";
 import { clock, dateTime, duration } from "../lib/format";
 import { href, useRoute } from "../lib/route";
@@ -19,6 +19,16 @@ const ages: [string, string][] = [
   ["10m", "10 minutes"],
   ["1h", "1 hour"],
 ];
+
+/** Explains the kinds that are not named after a system call. */
+const meanings = new Map([
+  ["put_shard", "a write of file data or parity to a device"],
+  ["get_shard", "a read of file data or parity from a device"],
+  ["extents", "a lookup of where a file's data is stored"],
+  ["surrender", "the return of a client's exclusive lease"],
+  ["windows", "a background scan for data to restripe"],
+  ["feed", "a background listing of deleted data to reclaim"],
+]);
 
 export function SlowOperationsPage() {
   const kind = useRoute().params.get("kind") ?? "";
@@ -67,8 +77,8 @@ function Traces({ traces: { operations, silent, peer_error } }: { traces: GetRep
       )}
       {selected ? (
         <div className="master-detail">
-          <Card title="Slowest first">
-            <Table
+          <Card title="Slowest operations">
+            <Table<Trace>
               label="Slow operations"
               rows={operations}
               rowKey={(op) => op.id}
@@ -89,9 +99,14 @@ function Traces({ traces: { operations, silent, peer_error } }: { traces: GetRep
                     </div>
                   ),
                 },
-                { title: "Time", layout: "end", cell: (op) => duration(op.took_ns) },
+                numberColumn("Time", (op) => op.took_ns, duration),
                 { title: "Mostly in", cell: (op) => <Name>{op.most.name}</Name> },
-                { title: "Started", layout: "end", cell: (op) => clock(op.start) },
+                {
+                  title: "Started",
+                  value: (op) => Date.parse(op.start),
+                  layout: "end",
+                  cell: (op) => clock(op.start),
+                },
               ]}
             />
           </Card>
@@ -119,6 +134,7 @@ function Details({ trace }: { trace: Trace }) {
           Client: trace.mount && <Name>{trace.mount}</Name>,
           Path: change?.path ? <Name>{change.path}</Name> : undefined,
           Inode: trace.ino ?? change?.inode,
+          Meaning: meanings.get(trace.kind),
           Outcome: trace.outcome,
           "Longest stage": (
             <Name>{`${most.name}${most.node ? ` on node ${most.node}` : ""}, ${duration(most.took_ns)}`}</Name>

@@ -7,7 +7,7 @@ import { Field } from "../components/Fields";
 import { Card } from "../components/Layout";
 import { Name } from "../components/Name";
 import { Empty, Loaded } from "../components/States";
-import { noValue, Table } from "../components/Table";
+import { noValue, numberColumn, Table } from "../components/Table";
 import { bytes, dateTime, duration } from "../lib/format";
 import { parseInterval } from "../lib/parse";
 
@@ -17,7 +17,7 @@ export function Snapshots() {
     <Card title="Snapshots" aside={<CreateSnapshot />}>
       <Loaded resource={snapshots}>
         {(data) => (
-          <Table
+          <Table<Snapshot>
             label="Snapshots"
             rows={data.snapshots.toSorted((a, b) => Date.parse(b.created) - Date.parse(a.created))}
             rowKey={(s) => s.id}
@@ -35,8 +35,13 @@ export function Snapshots() {
                 cell: (s) => (s.schedule ? <Name>{s.schedule}</Name> : noValue),
               },
               { title: "Created", cell: (s) => dateTime(s.created) },
-              { title: "Held", layout: "end", cell: (s) => bytes(s.held_bytes) },
-              { title: "Actions", layout: "end", cell: (s) => <DeleteSnapshot snapshot={s} /> },
+              numberColumn("Held", (s) => s.held_bytes, bytes),
+              {
+                title: "Actions",
+                unsorted: true,
+                layout: "end",
+                cell: (s) => <DeleteSnapshot snapshot={s} />,
+              },
             ]}
           />
         )}
@@ -90,9 +95,14 @@ export function Schedules() {
             columns={[
               { title: "Path", layout: "wrap", width: "25%", cell: (s) => <Name>{s.path}</Name> },
               { title: "Name", layout: "wrap", width: "25%", cell: (s) => <Name>{s.name}</Name> },
-              { title: "Every", cell: (s) => duration(s.every_ns) },
+              { title: "Every", value: (s) => s.every_ns, cell: (s) => duration(s.every_ns) },
               { title: "Keep", layout: "end", cell: (s) => s.keep },
-              { title: "Actions", layout: "end", cell: (s) => <RemoveSchedule schedule={s} /> },
+              {
+                title: "Actions",
+                unsorted: true,
+                layout: "end",
+                cell: (s) => <RemoveSchedule schedule={s} />,
+              },
             ]}
           />
         )}

@@ -5,8 +5,8 @@ import { Field } from "../components/Fields";
 import { Meter, StateBadge } from "../components/Indicators";
 import { Card, PageHeader } from "../components/Layout";
 import { Name } from "../components/Name";
-import { Loaded } from "../components/States";
-import { noValue, Table } from "../components/Table";
+import { Loaded, NoLeader } from "../components/States";
+import { noValue, numberColumn, Table } from "../components/Table";
 import { bytes, count } from "../lib/format";
 import { formatByteLimit, parseByteLimit, parseCountLimit } from "../lib/parse";
 import { href } from "../lib/route";
@@ -14,14 +14,21 @@ import { Schedules, Snapshots } from "./Snapshots";
 
 export function VolumesPage() {
   const volumes = useGet("volumes");
+  const leaderless = useGet("status").data?.leader === 0;
   return (
     <>
       <PageHeader title="Volumes" />
-      <Card title="Volumes and quotas" aside={<CreateVolume />}>
-        <Loaded resource={volumes}>{(data) => <Volumes volumes={data.volumes} />}</Loaded>
-      </Card>
-      <Snapshots />
-      <Schedules />
+      {leaderless ? (
+        <NoLeader what="The volumes and snapshots are" />
+      ) : (
+        <>
+          <Card title="Volumes and quotas" aside={<CreateVolume />}>
+            <Loaded resource={volumes}>{(data) => <Volumes volumes={data.volumes} />}</Loaded>
+          </Card>
+          <Snapshots />
+          <Schedules />
+        </>
+      )}
     </>
   );
 }
@@ -33,7 +40,7 @@ function Quota(props: { label: string; used: number; limit: number }) {
 
 function Volumes({ volumes }: { volumes: Volume[] }) {
   return (
-    <Table
+    <Table<Volume>
       label="Volumes"
       rows={volumes}
       rowKey={(v) => v.id}
@@ -48,31 +55,36 @@ function Volumes({ volumes }: { volumes: Volume[] }) {
             </a>
           ),
         },
-        { title: "State", cell: (v) => <StateBadge state={v.state} /> },
-        { title: "Used", layout: "end", cell: (v) => bytes(v.used_bytes) },
+        { title: "State", value: (v) => v.state, cell: (v) => <StateBadge state={v.state} /> },
+        numberColumn("Used", (v) => v.used_bytes, bytes),
         {
           title: "Quota",
           layout: "end",
+          value: (v) => v.quota_bytes,
           cell: (v) => (v.quota_bytes ? bytes(v.quota_bytes) : noValue),
         },
         {
           title: "Byte usage",
+          value: (v) => (v.quota_bytes ? v.used_bytes / v.quota_bytes : undefined),
           width: "14%",
           cell: (v) => <Quota label="Byte quota" used={v.used_bytes} limit={v.quota_bytes} />,
         },
-        { title: "Inodes", layout: "end", cell: (v) => count(v.used_inodes) },
+        numberColumn("Inodes", (v) => v.used_inodes, count),
         {
           title: "Quota",
           layout: "end",
+          value: (v) => v.quota_inodes,
           cell: (v) => (v.quota_inodes ? count(v.quota_inodes) : noValue),
         },
         {
           title: "Inode usage",
+          value: (v) => (v.quota_inodes ? v.used_inodes / v.quota_inodes : undefined),
           width: "14%",
           cell: (v) => <Quota label="Inode quota" used={v.used_inodes} limit={v.quota_inodes} />,
         },
         {
           title: "Actions",
+          unsorted: true,
           layout: "end",
           cell: (v) => (
             <div className="row">

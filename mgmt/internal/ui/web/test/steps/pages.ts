@@ -29,7 +29,7 @@ export async function health(d: Dashboard) {
   await d.open("Health");
   await d.heading("Healthy").waitFor();
   await d.see("3 of 3");
-  await d.see("Nothing needs your attention");
+  await d.see("File data has no backup");
   // The workload makes each chart show a value, and the arrow keys select an earlier one.
   for (const [name, value] of Object.entries({
     Throughput: /^[1-9].*B\/s$/,
@@ -51,6 +51,41 @@ export async function health(d: Dashboard) {
     .locator("header")
     .getByText(/\d\d:\d\d/)
     .waitFor();
+}
+
+export async function clients(d: Dashboard) {
+  await d.open("Clients");
+  await d
+    .row("Clients", "client")
+    .getByText(/^127\.0\.0\.\d+:\d+$/)
+    .waitFor();
+  await d
+    .row("Active users", "uid 0")
+    .getByText(/^[1-9].*B\/s$/)
+    .first()
+    .waitFor();
+  await d.capture("clients");
+}
+
+export async function events(d: Dashboard) {
+  await d.open("Events");
+  await d.see("replication resume");
+  await d.capture("events");
+  await d.page.getByLabel("Filter Events").fill("VOLUME /datasets");
+  for (const want of [
+    ["remove", "set", "create"],
+    ["create", "set", "remove"],
+  ]) {
+    await eventually(async () => {
+      const rows = await d.row("Events", "command").allInnerTexts();
+      assert.deepEqual(
+        rows.map((text) => /volume (\w+)/.exec(text)?.[1]),
+        want,
+      );
+    });
+    await d.button("Time").click();
+  }
+  await d.capture("events-filtered");
 }
 
 export async function capacity(d: Dashboard) {

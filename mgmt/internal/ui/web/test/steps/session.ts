@@ -39,7 +39,7 @@ export async function logOut(d: Dashboard) {
 export async function readOnlyToken(d: Dashboard) {
   await d.open("Nodes and devices");
   assert.ok(await d.button("Drain node 1").isDisabled());
-  assert.equal(await d.page.getByRole("main").locator("button:enabled").count(), 0);
+  assert.equal(await d.page.getByRole("main").locator("button:enabled:not(.sort)").count(), 0);
 }
 
 export async function sessionExpired(d: Dashboard) {
