@@ -60,7 +60,7 @@ func (c *Client) Open(ctx context.Context, i cfs.Ino, flags int) (*File, error) 
 	if err == nil && !f.n.reopen() {
 		err = f.n.opened(ctx, next)
 	}
-	if err == nil && f.writes() && refusesChanges(f.n) && !isDeferred(ctx) {
+	if err == nil && f.writes() && refusesChanges(ctx, f.n) && !isDeferred(ctx) {
 		err = cfs.E("open", cfs.ReadOnly, nil)
 	}
 	if err != nil {
@@ -126,7 +126,7 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	if err := f.c.paceWrite(ctx, len(p), from); err != nil {
 		return 0, err
 	}
-	if f.n.ino.IsSnapshot() || refusesChanges(f.n) && !from.Deferred {
+	if f.n.ino.IsSnapshot() || refusesChanges(ctx, f.n) && !from.Deferred {
 		return 0, cfs.E("write", cfs.ReadOnly, nil)
 	}
 	if f.c.hasQuotas() {

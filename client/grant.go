@@ -26,10 +26,18 @@ func followGrant(c *Client) {
 
 // refusesChanges reports whether the site or the client's grant makes an inode read-only. The
 // client must then buffer no change to it.
-func refusesChanges(n *inode) bool {
+func refusesChanges(ctx context.Context, n *inode) bool {
 	if m := n.c.maps.Current(); m.Settings.ReadOnly || m.Confinement == nil {
 		return m.Settings.ReadOnly
 	}
+	if !grantRefuses(n) {
+		return false
+	}
+	_, err := n.volume(ctx) // Its directory may have become a writable volume.
+	return err != nil || grantRefuses(n)
+}
+
+func grantRefuses(n *inode) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return grantRefusesLocked(n)
@@ -42,6 +50,10 @@ func grantRefusesLocked(n *inode) (found bool) {
 	}
 	return found
 }
+
+// confined reports whether the client has a grant. An inode that has left the grant then looks
+// like a deleted one.
+func (c *core) confined() bool { return c.maps.Current().Confinement != nil }
 
 // pace counts operations against the rate limit. Only the applications' calls wait for it, so that
 // the client returns its leases promptly.

@@ -518,7 +518,7 @@ func (n *inode) leaveLocked(gone func(*chunk) bool, err error) {
 			kept = append(kept, k)
 			continue
 		}
-		if err != nil && !n.gone && !errors.Is(err, cfs.Stale) { // A deleted file loses nothing.
+		if err != nil && !n.gone && (!errors.Is(err, cfs.Stale) || n.c.confined()) { // A deleted file loses nothing.
 			n.c.salvage.add(k.sess.ID, n.ino, k.off, k.data(), err)
 		}
 		if k.state == chunkSealed || k.state == chunkCommitting {

@@ -28,13 +28,8 @@ func (c *Client) commitAll(ctx context.Context, all []*inode) error {
 	return err
 }
 
-// syncFor serves a wire.RecallSync. While the devices are full, it does not answer.
-func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
-	// The observer of a resumed client is not set yet, and may inherit data of closed files.
-	if c.inherited.wait(c.ctx) != nil {
-		return
-	}
-	c.closed.commitAtClose()
+// drainFrontEnd collects the data of closed files from a Drainer.
+func drainFrontEnd(c *Client) {
 	if o := c.frontEnd.observer.Load(); o != nil {
 		if d, ok := (*o).(Drainer); ok {
 			if err := d.Drain(c.ctx); err != nil && c.ctx.Err() == nil {
@@ -42,6 +37,16 @@ func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
 			}
 		}
 	}
+}
+
+// syncFor serves a wire.RecallSync. While the devices are full, it does not answer.
+func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
+	// The observer of a resumed client is not set yet, and may inherit data of closed files.
+	if c.inherited.wait(c.ctx) != nil {
+		return
+	}
+	c.closed.commitAtClose()
+	drainFrontEnd(c)
 	commit := func() error { return c.commitAll(c.ctx, c.inodes.all()) }
 	buffered := c.maps.Current().Settings.BufferSharedWrites
 	err := session.RetryWhileFull(commit)
@@ -49,6 +54,7 @@ func (c *Client) syncFor(epoch, mapVersion uint64, ack *wirepb.Ack) {
 		err = c.maps.Refresh(c.ctx)
 	}
 	if m := c.maps.Current(); err == nil && (m.Confinement != nil || buffered && !m.Settings.BufferSharedWrites) {
+		drainFrontEnd(c)
 		err = session.RetryWhileFull(commit) // The old map allowed more to be buffered.
 	}
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/optrace"
+	"github.com/claudefs/claudefs/internal/ratelimit"
 )
 
 const (
@@ -150,6 +151,8 @@ func (r *request) Value(key any) any {
 	switch key {
 	case optrace.Key{}:
 		return &r.trace
+	case ratelimit.DelayedKey{}: // A rate limit must not use up the timeout.
+		return &r.moved
 	case client.OriginKey{}:
 		if !r.origin.Opened.IsZero() {
 			return &r.origin

@@ -78,6 +78,10 @@ func (b *Bucket) take(n float64) float64 {
 	return b.charged - n
 }
 
+// DelayedKey is the context key of an *atomic.Bool that Wait sets repeatedly while it waits. The
+// caller can then tell a rate limit from an outage.
+type DelayedKey struct{}
+
 // Wait takes n tokens, and waits until the earlier ones are paid for.
 func (b *Bucket) Wait(ctx context.Context, n float64) error {
 	if !b.Limited() {
@@ -87,6 +91,9 @@ func (b *Bucket) Wait(ctx context.Context, n float64) error {
 		delay := b.delay(total)
 		if delay == 0 {
 			return nil
+		}
+		if delayed, ok := ctx.Value(DelayedKey{}).(*atomic.Bool); ok {
+			delayed.Store(true)
 		}
 		if ctxtime.Sleep(ctx, min(delay, maxSleep)) != nil {
 			return cfs.ContextError(ctx, "wait for the rate limit")

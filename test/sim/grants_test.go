@@ -2,6 +2,7 @@ package sim
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
@@ -11,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -140,6 +142,35 @@ func TestNarrowingAGrantKeepsAcceptedWrites(t *testing.T) {
 		if m.interrupted() {
 			w.violated("the mount lost its session")
 		}
+	})
+}
+
+func TestOpenFilesFollowANarrowedGrant(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		const recovery = "/recovery"
+		h, err := w.EnrolWith(ctx, w.grant(teamGrant()))
+		w.must(err)
+		m := w.mountOn(h.NewClient, client.Config{RecoveryDir: h.Dir + recovery})
+		create := func(dir cfs.Ino) *client.File {
+			attr, err := m.client.Create(ctx, cfs.Cred{}, dir, "open", cfs.ModeRegular|0o644, 0, "", true)
+			w.must(err)
+			return m.client.OpenNew(attr, os.O_WRONLY)
+		}
+		kept, lost := create(m.mkdir(w.dir, "sub")), create(w.dir)
+		w.must(m.client.SyncAll(ctx))
+		for range 2 {
+			w.succeeds(w.tenants().SetGrant(ctx, admin.Grant{Name: "team", ReadWrite: []string{"/teams/own/sub"}}))
+			w.succeeds(kept.Write(ctx, []byte("x"), 0))
+			_, err = lost.Write(ctx, []byte("x"), 0)
+			w.wantKind("a write to the lost volume", err, cfs.ReadOnly)
+		}
+		w.must(kept.Close(ctx))
+
+		// The client cannot refuse what a program has stored through a mapping.
+		mapped := context.WithValue(ctx, client.OriginKey{}, &client.Origin{Opened: time.Now(), Deferred: true})
+		_, err = lost.Write(mapped, []byte("x"), 0)
+		w.wantRefusal("")(nil, errors.Join(err, lost.Sync(ctx), lost.Close(ctx)))
+		w.succeeds(hostfs.Stat(h.Dir + recovery))
 	})
 }
 

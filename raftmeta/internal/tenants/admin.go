@@ -99,6 +99,7 @@ func (s *Service) change(ctx context.Context, old, want *cfs.Grant) (string, err
 	if err := s.prepare(ctx, &next, old.Volumes); err != nil {
 		return "", err
 	}
+	next.Volumes = slices.Concat(next.Volumes, lostEarlier(old.Volumes, next.Volumes))
 	var lost []cfs.GrantVolume
 	err := inScope(s.log, &next, func(scope *fsm.Scope) {
 		lost = slices.DeleteFunc(slices.Clone(old.Volumes), func(v cfs.GrantVolume) bool {
@@ -118,6 +119,15 @@ func (s *Service) change(ctx context.Context, old, want *cfs.Grant) (string, err
 		s.sync(ctx, next.ID, removeGrace)
 	}
 	return text, err
+}
+
+// lostEarlier returns the last volumes that a grant has lost and does not regain. Its clients may
+// still have files open in them.
+func lostEarlier(old, next []cfs.GrantVolume) []cfs.GrantVolume {
+	lost := slices.DeleteFunc(slices.Clone(old), func(v cfs.GrantVolume) bool {
+		return v.Mode != cfs.GrantNone || slices.ContainsFunc(next, func(o cfs.GrantVolume) bool { return o.Volume == v.Volume })
+	})
+	return lost[max(0, len(lost)-cfs.MaxGrantVolumes):]
 }
 
 // atMost returns copies of volumes that have no higher mode.

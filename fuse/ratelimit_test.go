@@ -1,0 +1,25 @@
+package fuse
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/claudefs/claudefs/internal/ratelimit"
+)
+
+func TestRateLimitDoesNotUseUpTheTimeout(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := &request{fs: &fileSystem{}, start: time.Now()}
+		r.fs.timeout.set(time.Second)
+		var b ratelimit.Bucket
+		b.SetRate(10)
+		b.Charge(100)
+		if err := b.Wait(r, 1); err != nil {
+			t.Error(err)
+		}
+		if <-r.Done(); !r.late.Load() {
+			t.Error("the request did not time out after the wait")
+		}
+	})
+}
