@@ -50,7 +50,7 @@ func (t Tenants) OwnerQuotas(ctx context.Context, v *Volume) (all []cfs.OwnerQuo
 
 // OwnerUsage is the usage of a user or group in a volume, and the limits that apply to it.
 type OwnerUsage struct {
-	Kind        string `json:"kind"`  // "user" or "group"
+	Kind        string `json:"kind" enum:"user,group"`
 	Owner       string `json:"owner"` // a number, or "default"
 	UsedBytes   uint64 `json:"used_bytes"`
 	UsedInodes  uint64 `json:"used_inodes"`

@@ -54,7 +54,7 @@ func TestDashboard(t *testing.T) {
 	b.step("health", "")
 	b.step("clients", "")
 	stopLoad()
-	for _, name := range []string{"capacity", "volumes", "replication", "slowOperations", "events", "sqlConsole", "keyboard", "darkAndNarrow"} {
+	for _, name := range []string{"capacity", "volumes", "teams", "replication", "slowOperations", "events", "sqlConsole", "keyboard", "darkAndNarrow"} {
 		b.step(name, "")
 	}
 	b.step("drainDevice", "2/1")

@@ -43,7 +43,7 @@ var codes = map[Code]struct {
 	CodeMethod:          {http.StatusMethodNotAllowed, nil},
 	CodeConflict: {http.StatusConflict, []cfs.Kind{
 		cfs.Conflict, cfs.Exists, cfs.NotEmpty, cfs.Busy, cfs.ReadOnly, cfs.NoSpace, cfs.QuotaExceeded, cfs.Permission, cfs.Unsupported,
-		cfs.TooManyLinks, cfs.WrongCluster,
+		cfs.TooManyLinks, cfs.CrossDevice, cfs.WrongCluster,
 	}},
 	CodeTooLarge:    {http.StatusRequestEntityTooLarge, []cfs.Kind{cfs.TooLarge, cfs.TooBig}},
 	CodeRateLimited: {http.StatusTooManyRequests, []cfs.Kind{cfs.Overloaded}},

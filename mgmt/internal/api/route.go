@@ -13,7 +13,7 @@ import (
 )
 
 // clusterTimeout bounds a route's requests to the cluster. A snapshot may wait 40 s for a dead
-// client. No route waits for data to move.
+// client. Only the new paths of a grant wait for data to move.
 const clusterTimeout = 90 * time.Second
 
 // Route describes one operation of the API.

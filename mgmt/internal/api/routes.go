@@ -49,6 +49,16 @@ func Routes() []Route {
 		change("schedules/set", Admin, "Add or replace a snapshot schedule.", onCluster(setSchedule)),
 		change("schedules/remove", Admin, "Remove a snapshot schedule. Its snapshots stay.", onCluster(removeSchedule)),
 
+		get("grants", Reader, "List the grants.", onCluster(listGrants)),
+		change("grants/create", Admin, "Create a grant. It must visit all files of its directories within 90 s.", onCluster(createGrant)),
+		change("grants/set", Admin, "Change a grant's directories or rate limits.", onCluster(setGrant)),
+		change("grants/remove", Admin, "Delete a grant and its tokens, and cut its clients off.", onCluster(removeGrant)),
+		get("limits", Reader, "List the rate limits of single clients.", onCluster(listLimits)),
+		change("limits/set", Admin, "Change a client's rate limits. Setting both to 0 removes the entry.", onCluster(setLimit)),
+		get("quotas", Reader, "List the usage and quotas of a volume's users and groups.", onCluster(listOwners)),
+		change("quotas/set", Admin, "Set a user's or group's quota. Existing files are counted in the background.", onCluster(setOwnerQuota)),
+		change("quotas/remove", Admin, "Remove a user's or group's quota, so that the default applies.", onCluster(removeOwnerQuota)),
+
 		get("replication", Reader, "Get the state of replication with the other site.", onCluster(replicationStatus)),
 		get("replication/conflicts", Reader, "List the most recent conflicts between the sites.", onCluster(listConflicts)),
 		change("replication/pause", Admin, "Pause replication in both directions.", onCluster(pauseReplication)),

@@ -10,6 +10,7 @@ import {
   Server,
   SquareTerminal,
   SunMoon,
+  Users,
 } from "lucide-react";
 import { useEffect, useRef, useState } from "react";
 
@@ -29,6 +30,7 @@ import { NodesPage } from "./pages/Nodes";
 import { ReplicationPage } from "./pages/Replication";
 import { SlowOperationsPage } from "./pages/SlowOperations";
 import { SQLPage } from "./pages/SQL";
+import { TeamsPage } from "./pages/Teams";
 import { VolumesPage } from "./pages/Volumes";
 import { useSession } from "./session";
 
@@ -38,6 +40,7 @@ const pages = [
   { path: "clients", title: "Clients", Icon: Monitor, Page: ClientsPage },
   { path: "capacity", title: "Capacity", Icon: LayoutDashboard, Page: CapacityPage },
   { path: "volumes", title: "Volumes", Icon: Layers, Page: VolumesPage },
+  { path: "teams", title: "Teams", Icon: Users, Page: TeamsPage },
   { path: "replication", title: "Replication", Icon: ArrowLeftRight, Page: ReplicationPage },
   { path: "events", title: "Events", Icon: History, Page: EventsPage },
   { path: "slow", title: "Slow operations", Icon: ChartNoAxesGantt, Page: SlowOperationsPage },

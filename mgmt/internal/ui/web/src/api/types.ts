@@ -11,12 +11,16 @@ export type LoadHistory = GetReply<"load">;
 export type QueryResult = PostReply<"query">;
 
 export type Activity = GetReply<"clients">;
+export type ClientLimit = Schemas["ClientLimit"];
 export type ClusterEvent = Schemas["Event"];
 export type Conflict = Schemas["ReplicationConflict"];
 export type Device = Schemas["Device"];
+export type Grant = Schemas["Grant"];
 export type Job = Schemas["Job"];
 export type Node = Schemas["Node"];
 export type OpStats = Schemas["OpStats"];
+export type OwnerUsage = Schemas["OwnerUsage"];
+export type RateLimit = Schemas["RateLimit"];
 export type Rates = Schemas["Rates"];
 export type Replication = Schemas["ReplicationStatus"];
 export type ReplicationFlow = Schemas["ReplicationFlow"];

@@ -23,6 +23,21 @@ export function Field({ label, hint, ...input }: FieldProps) {
   );
 }
 
+export function LinesField(props: { label: string; name: string; lines?: string[] }) {
+  const id = useId();
+  return (
+    <div className="field">
+      <label htmlFor={id}>{props.label}</label>
+      <textarea
+        id={id}
+        name={props.name}
+        spellCheck={false}
+        defaultValue={props.lines?.join("\n")}
+      />
+    </div>
+  );
+}
+
 interface SelectProps {
   label: string;
   value: string;

@@ -148,6 +148,26 @@ export async function volumes(d: Dashboard) {
   await d.row("Volumes", "/datasets").waitFor({ state: "detached" });
 }
 
+export async function teams(d: Dashboard) {
+  const key = "a".repeat(32);
+  await d.open("Teams");
+  await d.act("Create grant", { Name: "vision", "Writable paths": "/home\n" });
+  await d.act("Change grant vision", { "Read-only paths": "/<b>new", Operations: "2k" });
+  await d.row("Grants", "vision", "/home", "/<b>new", "2,000/s").waitFor();
+  await d.page.getByRole("combobox").selectOption("/home");
+  await d.act("Set user quota", { Owner: "default", "Byte quota": "1.5GiB" });
+  await d.row("User and group quotas", "user", "61002", "1.5 GiB").waitFor();
+  await d.act("Limit a client", { Key: key, Operations: "500" });
+  await d.row("Client limits", key, "500/s").waitFor();
+  await d.capture("teams");
+
+  await d.act("Remove quota of user default");
+  await d.act(`Remove limit of ${key}`);
+  await d.act("Remove grant vision");
+  await d.see("No grants");
+  await d.see("No client limits");
+}
+
 export async function replication(d: Dashboard) {
   await d.open("Replication");
   await d.row("Conflicts", "/home/plan.txt", "name").waitFor();
