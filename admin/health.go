@@ -59,6 +59,8 @@ type Reason struct {
 	Consequence bool `json:"consequence,omitempty"`
 	// Path is the directory that Text names in double quotes, if any.
 	Path string `json:"path,omitempty"`
+	// Summary is set if Text may contain other names than Path. It is Text without them.
+	Summary string `json:"-"`
 }
 
 // problem records a problem and its next step, and lowers the state to match.

@@ -27,9 +27,9 @@ func testFailingScheduleIsAWarning(t *testing.T, cluster *testcluster.Cluster) {
 			t.Fatal(err)
 		}
 	}
+	var h admin.Health
 	await := func(text string, want bool) {
 		t.Helper()
-		var h admin.Health
 		testkit.EventuallyWithin(t, time.Minute, fmt.Sprintf("the warning %q is %v", text, want), func() bool {
 			s, err := cluster.Admin.Status(ctx)
 			if err != nil {
@@ -42,6 +42,11 @@ func testFailingScheduleIsAWarning(t *testing.T, cluster *testcluster.Cluster) {
 		}, func() string { return fmt.Sprintf("%+v", h) })
 	}
 	await(`snapshot schedule "s\xff0" of "/" is failing: the directory has an entry named .snapshots: rename it`, true)
+	if !slices.ContainsFunc(h.Reasons, func(r admin.Reason) bool {
+		return r.Path == "/" && r.Summary == `a snapshot schedule of "/" is failing`
+	}) {
+		t.Errorf("no warning has the path and a summary: %+v", h.Reasons)
+	}
 	cluster.Servers[0].Start()
 	await("10 snapshot schedules are failing", true)
 	if err := c.Rmdir(ctx, cfs.Cred{}, cfs.RootIno, cfs.SnapshotsDirName); err != nil {

@@ -27,7 +27,7 @@ func status(c *clusterCall, _ *empty) (*admin.Status, error) {
 		return nil, err
 	}
 	v := c.view()
-	return v.redactWarnings(v.redactStatus(shared.(*admin.Status))), nil
+	return v.redactPaths(v.redactStatus(shared.(*admin.Status))), nil
 }
 
 type healthSummary struct {

@@ -112,20 +112,26 @@ func (v *view) redactReplication(s *admin.ReplicationStatus) *admin.ReplicationS
 	return &redacted
 }
 
-// redactWarnings returns a copy of s whose warnings name no directory that the caller cannot see.
-func (v *view) redactWarnings(s *admin.Status) *admin.Status {
+// redactPaths returns s, or a copy that names no directory that the caller cannot see.
+func (v *view) redactPaths(s *admin.Status) *admin.Status {
+	if v.all {
+		return s
+	}
 	redacted := *s
+	if b := s.FileBackup; b != nil && !v.shows(b.Path) {
+		redacted.FileBackup = &admin.FileBackup{LastNS: b.LastNS}
+	}
 	h := &redacted.Health
 	h.Reasons, h.Warnings = slices.Clone(h.Reasons), slices.Clone(h.Warnings)
 	for i, r := range h.Reasons {
-		if r.Path == "" || v.shows(r.Path) {
-			continue
+		text := cmp.Or(r.Summary, r.Text)
+		if r.Path != "" && !v.shows(r.Path) {
+			text, h.Reasons[i].Path = strings.Replace(text, strconv.Quote(r.Path), "(hidden)", 1), ""
 		}
-		text := strings.Replace(r.Text, strconv.Quote(r.Path), "(hidden)", 1)
 		if at := slices.Index(h.Warnings, r.Text); at >= 0 {
 			h.Warnings[at] = text
 		}
-		h.Reasons[i].Text, h.Reasons[i].Path = text, ""
+		h.Reasons[i].Text = text
 	}
 	return &redacted
 }

@@ -53,3 +53,27 @@ func TestReplicationErrorsAreRedacted(t *testing.T) {
 		t.Errorf("wrong redaction of %+v", s)
 	}
 }
+
+func TestStatusPathsAreRedacted(t *testing.T) {
+	for dir, mentions := range map[string]int{"/open/dir": 4, "/closed/dir": 0} {
+		text := fmt.Sprintf(`schedule "secret" of %q is failing: it was set for "/closed/secret"`, dir)
+		reason := admin.Reason{Text: text, Path: dir, Summary: fmt.Sprintf("a schedule of %q is failing", dir)}
+		s := &admin.Status{
+			FileBackup: &admin.FileBackup{LastNS: 12345, Path: dir},
+			Health:     admin.Health{Warnings: []string{text}, Reasons: []admin.Reason{reason}},
+		}
+		check := func(v *view, counts map[string]int) {
+			raw, err := apidoc.Marshal(v.redactPaths(s))
+			if err != nil {
+				t.Fatal(err)
+			}
+			for text, want := range counts {
+				if got := strings.Count(string(raw), text); got != want {
+					t.Errorf("%q occurs %d times, want %d: %s", text, got, want, raw)
+				}
+			}
+		}
+		check(userView(), map[string]int{dir: mentions, "secret": 0, "is failing": 2, "12345": 1})
+		check(&view{all: true}, map[string]int{dir: 4, "secret": 4})
+	}
+}
