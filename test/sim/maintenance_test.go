@@ -63,6 +63,10 @@ func TestCommandsRefuseASecondLoss(t *testing.T) {
 			refused(s.Admin.DrainNode(ctx, needed, admin.Options{}))
 			refused(s.Admin.RemoveDevice(ctx, firstDevice(others[1]), admin.Options{}))
 			r.succeeds(admin.MaintenanceOf(s.Admin).OKToStop(ctx, lost))
+			events, err := admin.ListEvents(ctx, s.Admin, admin.EventFilter{})
+			if r.must(err); strings.Count(fmt.Sprint(events), fmt.Sprintf("; node %d is %s)", lost, reason)) != 5 {
+				r.violated("want the reasons of 5 refused commands in %v", events)
+			}
 			forced, err := admin.MaintenanceOf(s.Admin).Set(ctx, needed, time.Hour, admin.Options{Force: true})
 			if r.must(err); !strings.Contains(forced.Text, "warning: stopping node") {
 				r.violated("no warning in %q", forced.Text)

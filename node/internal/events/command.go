@@ -2,6 +2,7 @@ package events
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"strings"
 
@@ -27,9 +28,15 @@ var verbNames = map[wire.Verb]string{
 	wire.VerbClientLimitSet: "client limit",
 }
 
+// explainedError is an error with a description that is known to hold no secret.
+type explainedError interface {
+	error
+	EventText() string
+}
+
 // Command returns the event for a request that has been served, or nil if the request changes
-// nothing. It copies only fields that hold no secret, and only the kind of an error, whose text may
-// repeat a mistyped argument. lookup returns the inode of a name, or 0.
+// nothing. It copies only fields that hold no secret, and only the kind of an unexplained
+// error, whose text may repeat a mistyped argument. lookup returns the inode of a name, or 0.
 func Command(r *wire.Request, reply proto.Message, err error, lookup func(cfs.Ino, string) cfs.Ino) *wirepb.Event {
 	e := &wirepb.Event{Kind: wire.EventCommand, Text: describe(r, reply, err), Caller: caller(r.Peer)}
 	if m := new(wirepb.Command); r.Op == wire.OpVolumes && r.Decode(m) == nil {
@@ -42,11 +49,14 @@ func Command(r *wire.Request, reply proto.Message, err error, lookup func(cfs.In
 	}
 	result, _ := reply.(*wirepb.Reply)
 	executed, _ := reply.(*wirepb.AdminReply)
+	var explained explainedError
 	switch kind := cmp.Or(cfs.KindOf(err), cfs.Kind(result.GetKind())); {
 	case e.Text == "" || kind == cfs.NotLeader:
 		return nil
 	case kind == cfs.Timeout || kind == cfs.Canceled || kind == cfs.Unavailable:
 		e.Text += ": outcome unknown (" + kind.Error() + ")"
+	case errors.As(err, &explained):
+		e.Text += ": failed (" + explained.EventText() + ")"
 	case kind != cfs.KindOK:
 		e.Text += ": failed (" + kind.Error() + ")"
 	case executed.GetText() != "":

@@ -24,6 +24,14 @@ type loss struct {
 	ops    []cfs.Op   // the changes to devices
 }
 
+// unsafeError says why the cluster cannot afford a loss.
+type unsafeError string
+
+func (e unsafeError) Error() string { return string(e) }
+
+// EventText returns the text for the event history. It repeats no text from the request.
+func (e unsafeError) EventText() string { return string(e) }
+
 // checkRemaining refuses a loss after which the cluster would lack a quorum, or could not read or
 // write data. Nodes in maintenance count as stopped. If the request is forced, it adds a warning to
 // the request's result instead.
@@ -60,7 +68,7 @@ func (s *Service) checkRemaining(ctx context.Context, req *Request, l loss) erro
 	case req.verb == wire.VerbNodeOKToStop:
 		return cfs.Errorf("", cfs.Invalid, "%s would %s", l.action, risk)
 	case !req.force:
-		return cfs.Errorf("", cfs.Invalid, "%s would %s; --force overrides this check", l.action, risk)
+		return cfs.Errorf("", cfs.Invalid, "%w; --force overrides this check", unsafeError(l.action+" would "+risk))
 	}
 	req.warning = fmt.Sprintf("%s will %s", l.action, risk)
 	return nil
