@@ -115,6 +115,10 @@ endif
 package: ## build deb, rpm and tar packages for ARCHES into dist/
 	hack/package.sh $(ARCHES)
 
+.PHONY: image
+image: ## build the Kubernetes driver's OCI image into dist/, without Docker; IMAGE=NAME:TAG names it
+	hack/image.sh dist/claudefs-image.tar $(IMAGE)
+
 .PHONY: clean
 clean: ## remove build outputs
 	rm -rf bin dist $(WEB)/node_modules

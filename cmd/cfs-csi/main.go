@@ -12,10 +12,12 @@ import (
 	"github.com/claudefs/claudefs/cmd/internal/cli"
 )
 
-func main() {
+func main() { os.Exit(cli.Main(newRoot())) }
+
+func newRoot() *cobra.Command {
 	root := &cobra.Command{Use: "cfs-csi", Short: "the CSI driver of ClaudeFS, which its Helm chart runs"}
 	root.AddCommand(newControllerCmd(), newNodeCmd(), newMountCmd())
-	os.Exit(cli.Main(root))
+	return root
 }
 
 // setAction adds --log-level to cmd, marks the required flags, and makes run its action.
