@@ -211,7 +211,7 @@ func (c *Client) WritesLost(i cfs.Ino, since time.Time) error {
 // closing commits the inode for a close. Under an exclusive lease it does not wait: the commit starts
 // within commitClosedAfter, or at once if the file was truncated and has no other copy of its data.
 func (n *inode) closing(ctx context.Context) error {
-	if n.c.leases.Failing() { // The session may be lost before a later commit.
+	if n.c.leases.Failing() || n.c.confined() && grantRefuses(n) { // A later commit may fail unseen.
 		return n.commit(ctx)
 	}
 	deferred := n.mayDefer() && !n.c.closed.eager()

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,11 +10,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
+	"github.com/claudefs/claudefs/vfs"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -215,26 +219,70 @@ func TestRemovedGrantCannotRead(t *testing.T) {
 	})
 }
 
-// Requests are all that takes simulated time.
-func TestConfinedMountIsAsFastAsAnother(t *testing.T) {
+func TestConfinedMountSendsNoMoreRequests(t *testing.T) {
 	withTeams(t, func(ctx context.Context, w *teams) {
-		token := w.grant(teamGrant())
-		time.Sleep(2 * time.Second)
-		work := func(name string, writer, reader *mount) time.Duration {
-			start, dir := time.Now(), writer.mkdir(w.dir, name)
-			for i := range uint64(60) {
-				w.must(writer.writeAndClose(ctx, dir, fmt.Sprint(i), content(i, 0, 100<<(i%14))))
+		h, err := w.EnrolWith(ctx, w.grant(teamGrant()))
+		w.must(err)
+		w.WriteBehind = false // Its batches depend on timing.
+		count := func(name string, connect func(testing.TB, client.Config) *testcluster.Client) map[string]float64 {
+			reg, dir := prometheus.NewRegistry(), w.newMount().mkdir(w.dir, name)
+			cfg := client.Config{WireMetrics: wire.NewMetrics(reg), NoHedge: true, NoAtime: true}
+			writer, reader := w.mountOn(connect, cfg), w.mountOn(connect, cfg)
+			for i := range uint64(42) {
+				w.must(writer.writeFile(ctx, dir, fmt.Sprint(i), 0, content(i, 0, 100<<(i%14))))
+				w.succeeds(writer.readFile(ctx, dir, fmt.Sprint(i)))
+				w.succeeds(reader.readFile(ctx, dir, fmt.Sprint(i)))
 			}
-			w.must(writer.client.SyncAll(ctx))
-			for _, m := range []*mount{writer, reader} {
-				w.succeeds(m.readTree(ctx, "/teams/own/"+name))
-			}
-			return time.Since(start)
+			return requestsByOp(reg)
 		}
-		trusted := work("a", w.newMount(), w.newMount())
-		confined := work("b", w.newTenant(token).mount, w.newTenant(token).mount)
-		if t.Log(trusted, confined); confined*95 > trusted*100 {
-			w.violated("confined mounts took %v, and others %v", confined, trusted)
+		trusted, confined := count("a", w.NewClient), count("b", h.NewClient)
+		for _, op := range []wire.Op{wire.OpCommand, wire.OpQuery, wire.OpPutShard, wire.OpGetShard} {
+			if got, want := confined[op.String()], trusted[op.String()]; got == 0 || got > want {
+				w.violated("%v: confined mounts sent %v, and others %v", op, got, want)
+			}
+		}
+	})
+}
+
+// requestsByOp reads the request counters of package wire.
+func requestsByOp(reg *prometheus.Registry) map[string]float64 {
+	sums := map[string]float64{}
+	families, _ := reg.Gather() // A missing family shows as zero.
+	for _, f := range families {
+		for _, m := range f.Metric {
+			for _, label := range m.Label {
+				if label.GetName() == "op" && f.GetName() == "claudefs_wire_seconds" {
+					sums[label.GetValue()] += float64(m.Histogram.GetSampleCount())
+				}
+			}
+		}
+	}
+	return sums
+}
+
+// A mapping or a passthrough file takes data that the mount cannot refuse.
+func TestCloseReportsStoresAfterANarrowing(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		c := w.newTenant(w.grant(teamGrant())).client
+		attr, err := c.Create(ctx, root, w.dir, "mapped", cfs.ModeRegular|0o644, 0, "", true)
+		w.must(err)
+		f := c.OpenNew(attr, os.O_RDWR)
+		w.succeeds(w.tenants().SetGrant(ctx, admin.Grant{Name: "team", ReadOnly: []string{"/teams/own"}}))
+		time.Sleep(3 * time.Second)
+		_, err = f.Write(context.WithValue(ctx, client.OriginKey{}, &client.Origin{Opened: time.Now(), Deferred: true}), []byte("late"), 0)
+		w.wantRefusal("")(nil, cmp.Or(err, f.Flush(ctx)))
+	})
+}
+
+func TestPastOutsideTheGrantIsHidden(t *testing.T) {
+	withTeams(t, func(ctx context.Context, w *teams) {
+		moved := w.steady[0].mkdir(w.other, "moved")
+		w.succeeds(w.Admin.CreateSnapshot(ctx, "/", "all"))
+		w.succeeds(w.steady[0].Rename(ctx, root, w.other, "moved", w.dir, "moved", vfs.RenameOptions{}))
+		c := w.newTenant(w.grant(teamGrant())).client
+		for dir, want := range map[cfs.Ino]cfs.Kind{w.shared: cfs.KindOK, moved: cfs.Access} {
+			_, err := c.LookupInherited(ctx, root, cfs.RootIno, dir.SnapshotsDir(), "all")
+			w.wantKind("a lookup of the root's snapshot", err, want)
 		}
 	})
 }

@@ -64,7 +64,7 @@ func (g *Gate) Query(ctx context.Context, q *cfs.Query, execute func(context.Con
 	}
 	for range maxIsolations {
 		a, err := execute(ctx, q)
-		if err != nil || len(a.Extents)+len(a.Ahead)+len(a.Inodes)+len(a.Snapshots) == 0 {
+		if err != nil || len(a.Extents)+len(a.Ahead)+len(a.Inodes)+len(a.Snapshots) == 0 && !q.Dir.IsSnapshotsDir() {
 			return a, err
 		}
 		var mixed []cfs.MixedRow
@@ -96,6 +96,9 @@ func filter(s *fsm.Scope, q *cfs.Query, a *cfs.Answer) []cfs.MixedRow {
 	}
 	for i := range a.Snapshots {
 		a.Snapshots[i].Path, a.Snapshots[i].HeldBytes = "", 0
+	}
+	if q.Dir.IsSnapshotsDir() && a.Attr.Ino != 0 && s.Mode(a.Attr.Ino) == cfs.GrantNone {
+		*a = cfs.Answer{Kind: cfs.Access} // The directory was outside the grant in that snapshot.
 	}
 	if len(a.Extents) == 0 {
 		return nil
