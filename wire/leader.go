@@ -192,6 +192,9 @@ func (l *Leader) try(ctx context.Context, addr string, q leaderRequest) (sent bo
 	if kind := cfs.KindOf(err); Transient(err) || kind == cfs.Denied || kind == cfs.IO {
 		// A request that waits for another client must not send all others away from the leader.
 		waits := q.op != OpHeartbeat && errors.Is(err, errOvertaken)
+		// Nor must one that is throttled: a follower would drop the acknowledgements of recalls.
+		_, answered := errors.AsType[*RemoteError](err)
+		waits = waits || (q.op == OpCommand || q.op == OpQuery) && kind == cfs.Overloaded && answered && !isRefusal(err)
 		// A cancellation says nothing about the server either.
 		if !waits && !errors.Is(ctx.Err(), context.Canceled) {
 			l.Failover(addr, err)

@@ -101,9 +101,8 @@ func TestFloodHoldsUpNobodyElse(t *testing.T) {
 			took = append(took, time.Since(start))
 		}
 		w.workers.Wait()
-		slices.Sort(took)
-		if p99 := took[len(took)*99/100]; p99 > 50*time.Millisecond || answered.Load() > 2000 || m.interrupted() {
-			w.violated("the p99 of another client is %v, and the flood got %d answers; session lost: %v", p99, answered.Load(), m.interrupted())
+		if longest := slices.Max(took); longest > 50*time.Millisecond || answered.Load() > 2000 || m.interrupted() {
+			w.violated("another client waited for %v, and the flood got %d answers; session lost: %v", longest, answered.Load(), m.interrupted())
 		}
 	})
 }
