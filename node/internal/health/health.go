@@ -13,7 +13,8 @@ import (
 )
 
 const (
-	// reuse is how long a status serves further scrapes. It bounds the work that scrapers can cause.
+	// reuse is how long a status serves further scrapes. It bounds the work that scrapers can
+	// cause.
 	reuse = 2 * time.Second
 	// wait is how long a scrape waits for a new status, which takes longer if a server hangs. The
 	// scrape then gets the previous one, unless that is older than maxAge.
@@ -157,7 +158,7 @@ func (e exporter) members(s *admin.Status) {
 
 func (e exporter) space(s *admin.Status) {
 	e.gauge("raw_capacity_bytes", "Size of the devices that are not out.", s.Space.RawCapacity)
-	if !s.Unknown.RawUsed {
+	if !s.Unknown.RawUsed || s.Space.RawUsed > 0 { // One failed device must not end the series.
 		e.gauge("raw_used_bytes", "Space in use on those devices, including parity.", s.Space.RawUsed)
 	}
 	if s.Unknown.Metadata {
