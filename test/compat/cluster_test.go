@@ -4,15 +4,19 @@ import (
 	"bytes"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
 	"testing"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/cluster"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 func TestRecordedClusters(t *testing.T) { testRecordedClusters(t, false) }
 
-// TestIntermediateClusters covers the feature levels between the first two releases.
+// TestIntermediateClusters covers the feature levels that no release ends at, except the newest.
 func TestIntermediateClusters(t *testing.T) {
 	testkit.Long(t)
 	testRecordedClusters(t, true)
@@ -24,7 +28,8 @@ func testRecordedClusters(t *testing.T, intermediate bool) {
 		t.Fatalf("no recorded clusters: %v", err)
 	}
 	for i, fixture := range fixtures {
-		if between, _ := filepath.Match("testdata/level[2-8]", fixture); between != intermediate {
+		level, err := strconv.Atoi(strings.TrimPrefix(fixture, "testdata/level"))
+		if between := err == nil && !slices.Contains([]cfs.Level{cfs.LevelBase, cfs.LevelScale, cfs.MaxLevel}, cfs.Level(level)); between != intermediate {
 			continue
 		}
 		t.Run(filepath.Base(fixture), func(t *testing.T) {
