@@ -120,7 +120,8 @@ func (r *rig) log(dev Device, opt LogOptions) *Log {
 		r.t.Fatal(err)
 	}
 	r.t.Cleanup(func() {
-		if err := l.Close(); err != nil {
+		// After a simulated crash, the cleaner may have left a checkpoint that cannot be written.
+		if err := l.Close(); err != nil && !errors.Is(err, sim.ErrStopped) {
 			r.t.Error(err)
 		}
 	})
