@@ -23,6 +23,8 @@ DEMO  ?=
 ACCEPTANCE ?=
 # The architectures that `make package` builds for.
 ARCHES ?= amd64 arm64
+# Where `make kubernetes` keeps its programs and images.
+KUBERNETES_DIR ?= bin/kubernetes
 # The Debian release of `make smb-chroot`.
 DEBIAN_SUITE ?= trixie
 # Where `make install-smb` puts the Samba module: the directory that smbd reports, or else Debian's.
@@ -396,6 +398,12 @@ pynfs: deps build ## run the NFSv4.1 and 4.2 tests of pynfs, built in the direct
 connectathon: deps deps-vm ## run Connectathon, built in the directory CTHON, over NFSv3, NFSv4.1 and pNFS in a virtual machine (as root)
 	cd test/nfs && CGO_ENABLED=0 $(TEST) -v -timeout 60m -run '^TestNFSLinuxClient$$' -args -nfs.kernel $(firstword $(CFS_VM_KERNELS) 6.1) \
 	  -nfs.cthon "$(abspath $(or $(CTHON),$(error connectathon: set CTHON to the directory of the suite)))"
+
+.PHONY: kubernetes
+kubernetes: ## test the Helm chart on a one-node Kubernetes in private namespaces (as root; needs micromamba and cgroups v1)
+	hack/kubernetes-deps.sh $(KUBERNETES_DIR)
+	hack/image.sh $(KUBERNETES_DIR)/images/claudefs.tar localhost/claudefs:test
+	cd test/kubernetes && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestKubernetes$$' -args -kubernetes.deps $(abspath $(KUBERNETES_DIR))
 
 .PHONY: s3-tests
 s3-tests: deps build ## run ceph/s3-tests from the directory S3TESTS against an S3 gateway (as root)

@@ -1,0 +1,21 @@
+{{/* Not empty if Kubernetes has the snapshot API, which is an add-on. */}}
+{{- define "claudefs.snapshots" -}}
+{{- if .Capabilities.APIVersions.Has "snapshot.storage.k8s.io/v1" }}true{{ end }}
+{{- end }}
+
+{{/* All pods reach the servers as their node does. */}}
+{{- define "claudefs.pod" -}}
+hostNetwork: true
+enableServiceLinks: false
+imagePullSecrets: {{ toJson .Values.imagePullSecrets }}
+{{- end }}
+
+{{/* The pods of a node copy a mount's connection from each other's processes. */}}
+{{- define "claudefs.nodePod" -}}
+{{ include "claudefs.pod" . }}
+hostPID: true
+automountServiceAccountToken: false
+{{- with .Values.nodePods }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}

@@ -1,0 +1,66 @@
+{{- $state := .Values.stateDir }}
+apiVersion: apps/v1
+kind: DaemonSet
+metadata:
+  name: claudefs-mounts
+spec:
+  # The old pod runs until the new one has taken over its mounts.
+  updateStrategy:
+    rollingUpdate: {maxSurge: 1, maxUnavailable: 0}
+  selector:
+    matchLabels: {app: claudefs-mounts}
+  template:
+    metadata:
+      labels: {app: claudefs-mounts}
+    spec:
+      {{- include "claudefs.nodePod" . | nindent 6 }}
+      # A daemon tries to commit for a minute, and then writes recovery files.
+      terminationGracePeriodSeconds: 90
+      containers:
+        {{- range .Values.classes }}
+        - name: {{ quote .name }}
+          image: {{ quote $.Values.image }}
+          args:
+            - mount
+            - {{ quote .name }}
+            - --mount-dir={{ $state }}/mounts
+            - --ready-file=/ready
+            - --
+            - {{ print "--server=" (join "," $.Values.servers) | quote }}
+            - {{ print "--path=" .path | quote }}
+            - {{ print "--options=" (join "," .options) | quote }}
+            - --recovery-dir={{ $state }}/recovery
+            {{- if $.Values.tls }}
+            - --token=@/tokens/{{ .name }}
+            - --identity-dir={{ $state }}/identities/{{ .name }}
+            {{- else }}
+            - --tls=off
+            {{- end }}
+            {{- if .cacheDir }}
+            - --cache-dir=/cache
+            {{- end }}
+          resources: {{ .resources | default dict | toJson }}
+          securityContext: {privileged: true}
+          readinessProbe:
+            exec: {command: [test, -e, /ready]}
+            periodSeconds: 3
+            timeoutSeconds: 10
+          volumeMounts:
+            - {name: state, mountPath: {{ $state }}, mountPropagation: Bidirectional}
+            - {name: run, mountPath: /run/claudefs}
+            - {name: sys, mountPath: /sys} # to raise the read-ahead
+            - {name: tokens, mountPath: /tokens}
+            {{- if .cacheDir }}
+            - {name: cache-{{ .name }}, mountPath: /cache}
+            {{- end }}
+        {{- end }}
+      volumes:
+        - {name: state, hostPath: {path: {{ $state }}, type: DirectoryOrCreate}}
+        - {name: run, hostPath: {path: /run/claudefs, type: DirectoryOrCreate}}
+        - {name: sys, hostPath: {path: /sys, type: Directory}}
+        - {name: tokens, secret: {secretName: claudefs-node-tokens, defaultMode: 0400, optional: {{ not .Values.tls }}}}
+        {{- range .Values.classes }}
+        {{- if .cacheDir }}
+        - {name: cache-{{ .name }}, hostPath: {path: {{ quote .cacheDir }}, type: DirectoryOrCreate}}
+        {{- end }}
+        {{- end }}

@@ -1,0 +1,37 @@
+# The image from "make image", in your registry.
+image: ""
+imagePullSecrets: []
+
+# Addresses of the cluster's servers, each HOST[:PORT].
+servers: []
+# false connects to a cluster without TLS, which needs no tokens.
+tls: true
+# From "cfs admin token create --role admin".
+controllerToken: ""
+
+# Each class becomes a StorageClass, and one mount on every node.
+classes: []
+#  - name: claudefs
+#    path: /k8s               # an existing directory of the cluster
+#    token: cfs1....          # from "cfs admin token create --grant NAME --uses N"
+#    reclaimPolicy: Delete
+#    cacheDir: /ssd/claudefs  # a directory of each node, for passthrough
+#    options: [noatime, cache_size=500GiB]  # as for "cfs mount -o"
+#    resources: {}            # of the daemon, which sizes its caches from its memory limit
+
+# Directories of each node. stateDir holds mounts and certificates, and must not change.
+kubeletDir: /var/lib/kubelet
+stateDir: /var/lib/claudefs-csi
+
+# Further fields of the pods' specs, such as nodeSelector.
+controllerPod:
+  priorityClassName: system-cluster-critical
+nodePods:
+  priorityClassName: system-node-critical
+  tolerations: [{operator: Exists}]
+
+# An empty image omits the sidecar. Static volumes need none.
+sidecars:
+  provisioner: registry.k8s.io/sig-storage/csi-provisioner:v6.4.1
+  resizer: registry.k8s.io/sig-storage/csi-resizer:v2.3.1
+  snapshotter: registry.k8s.io/sig-storage/csi-snapshotter:v8.7.1
