@@ -27,6 +27,8 @@ type urgency uint8
 
 const (
 	stays urgency = iota
+	// movesIfLarge is movesIfCheaper for stripes that are too large to stay as three copies.
+	movesIfLarge
 	// movesIfCheaper is movesIfShared for stripes that no backup retains. The move only saves
 	// space.
 	movesIfCheaper
@@ -41,7 +43,11 @@ func (qr *querier) groupsToLeave(m *cfs.Map) (map[cfs.PGID]urgency, uint64) {
 	if f := qr.features(); !f.volumes || !s.prepare(m) {
 		return nil, 0
 	}
-	// Stripes that snapshots share would stay narrow for good.
+	held := map[cfs.PGID]cfs.GroupUsage{}
+	for _, u := range qr.usage() {
+		held[u.PG] = u
+	}
+	// A rotation into narrow stripes would have to copy them twice.
 	narrowed := s.best.K < layout.Target(m).Geometry.K
 	leave, detours := map[cfs.PGID]urgency{}, layout.Detours(m)
 	for _, g := range m.Groups {
@@ -56,13 +62,23 @@ func (qr *querier) groupsToLeave(m *cfs.Map) (map[cfs.PGID]urgency, uint64) {
 		case s.lesser[g.ID] && !s.cramped:
 			leave[g.ID] = movesIfCheaper
 		}
+		if leave[g.ID] == stays && s.best.K > 1 && !s.degraded && !s.cramped && hasLargeCopies(&g, held[g.ID]) {
+			leave[g.ID] = movesIfLarge
+		}
 	}
-	held := map[cfs.PGID]bool{}
-	for _, u := range qr.usage() {
-		held[u.PG] = true
-	}
-	maps.DeleteFunc(leave, func(pg cfs.PGID, _ urgency) bool { return !held[pg] })
+	maps.DeleteFunc(leave, func(pg cfs.PGID, _ urgency) bool { return held[pg].Stripes == 0 })
 	return leave, s.spare
+}
+
+// hasLargeCopies reports whether a group of three copies holds more than small stripes can. The
+// totals spare a healthy cluster a scan of all extents.
+func hasLargeCopies(g *cfs.PG, u cfs.GroupUsage) bool {
+	return g.Geometry == cfs.Geo1p2 && u.RawBytes > u.Stripes*cfs.SmallStripe*uint64(g.Geometry.Total())
+}
+
+// selects reports whether an urgency applies to an extent of its group.
+func (u urgency) selects(x *cfs.Extent) bool {
+	return x.Kind == cfs.ExtentStripe && u != stays && (u != movesIfLarge || x.StripeLen > cfs.SmallStripe)
 }
 
 func (qr *querier) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
@@ -114,7 +130,7 @@ func (qr *querier) affordable(rows []cfs.ExtentRow, leave map[cfs.PGID]urgency, 
 		retained := ok && qr.retainer(s, schema.Forever) != nil
 		switch waits[ref] = false; {
 		case !ok, !retained && refs[ref] >= s.Refs, s.Moved && qr.relocatedTo(ref) != nil:
-		case spare == 0, retained && leave[ref.PG] == movesIfCheaper:
+		case spare == 0, retained && leave[ref.PG] <= movesIfCheaper:
 			waits[ref] = true
 		default:
 			spare -= min(spare, uint64(s.Len))
@@ -150,7 +166,7 @@ func (qr *querier) liveRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (row
 		x, ok := schema.DecodeExtentInPlace(schema.Uint64(k[13:]), v)
 		if !ok {
 			qr.Corrupt(k)
-		} else if x.Kind == cfs.ExtentStripe && groups[x.PG] != stays {
+		} else if groups[x.PG].selects(&x) {
 			rows = append(rows, rowOf(k, x))
 		}
 		return ok
@@ -174,7 +190,7 @@ func (qr *querier) savedRowsIn(groups map[cfs.PGID]urgency, from, to []byte) (ro
 		}
 		last = append(last[:0], key...)
 		for _, x := range xs {
-			if x.Kind == cfs.ExtentStripe && groups[x.PG] != stays {
+			if groups[x.PG].selects(&x) {
 				rows = append(rows, rowOf(key, x))
 			}
 		}

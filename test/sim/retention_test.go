@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/admin"
+	"github.com/claudefs/claudefs/cfs"
 )
 
 // waitsForBackups reports whether the status names backups as the reason for stalled work.
@@ -46,5 +47,34 @@ func TestDrainReportsThatItWaitsForBackups(t *testing.T) {
 		s.awaitStatus(waitsForBackups)
 		s.removeBackups(ctx)
 		s.awaitHealthy()
+	})
+}
+
+func TestSnapshotsDoNotStayAsThreeCopies(t *testing.T) {
+	p := threeServers()
+	p.Restripe = true
+	simulate(t, p, func(r *run) {
+		s, ctx, data := r.sites[0], within(settleTimeout), content(1, 0, 3<<20)
+		r.must(s.Admin.SetRedundancy(ctx, "two-devices"))
+		time.Sleep(noticeTime)
+		s.put("small", data[:cfs.SmallStripe])
+		s.put("kept", data)
+		s.put("deleted", data)
+		r.succeeds(s.Admin.CreateSnapshot(ctx, "/", "first"))
+		s.remove("deleted")
+		wantCopies := func(want uint64) {
+			if n, _ := s.stripes("1+2"); n != want {
+				r.violated("%d stripes have three copies, want %d", n, want)
+			}
+		}
+		wantCopies(7)
+		r.must(s.Admin.SetRedundancy(ctx, "node"))
+		time.Sleep(2 * noticeTime)
+		wantCopies(1)
+		if n, _ := s.stripes("4+2"); n != 6 {
+			r.violated("%d stripes are wide, want 6", n)
+		}
+		s.steady[1].wantContent("kept", data)
+		s.checkConsistency()
 	})
 }
