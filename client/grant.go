@@ -14,6 +14,9 @@ func followGrant(c *Client) {
 	next := c.maps.OnUpdate
 	c.maps.OnUpdate = func(old, now *cfs.Map) {
 		next(old, now)
+		if now.Confinement != nil && old.Confinement != nil && !slices.Equal(old.Confinement.ReadOnly, now.Confinement.ReadOnly) {
+			c.readOnlySince.Store(now.Volumes.Version)
+		}
 		if now.Confinement == nil || old.Confinement != nil && slices.Equal(old.Confinement.Grant.Volumes, now.Confinement.Grant.Volumes) {
 			return
 		}
@@ -43,12 +46,15 @@ func grantRefuses(n *inode) bool {
 	return grantRefusesLocked(n)
 }
 
-func grantRefusesLocked(n *inode) (found bool) {
-	if c := n.c.maps.Current().Confinement; c != nil {
-		v, _ := n.volumeLocked(0)
-		_, found = slices.BinarySearch(c.ReadOnly, v)
+func grantRefusesLocked(n *inode) bool {
+	c := n.c.maps.Current().Confinement
+	if c == nil {
+		return false
 	}
-	return found
+	v, current := n.volumeLocked(n.c.readOnlySince.Load())
+	_, found := slices.BinarySearch(c.ReadOnly, v)
+	// A committed file may remember a volume that has since been dissolved, and is not listed.
+	return found || !current && n.attr.IsRegular() && n.attr.Gen != 0
 }
 
 // confined reports whether the client has a grant. An inode that has left the grant then looks

@@ -286,3 +286,26 @@ func TestPastOutsideTheGrantIsHidden(t *testing.T) {
 		}
 	})
 }
+
+// The open file remembers a volume that no longer exists when the grant changes.
+func TestNarrowingCoversADissolvedVolume(t *testing.T) {
+	for _, left := range []string{"/teams/own", "/teams/shared"} {
+		withTeams(t, func(ctx context.Context, w *teams) {
+			w.succeeds(w.Admin.CreateVolume(ctx, "/teams/own/nested", cfs.Quota{}, admin.Options{}))
+			m := w.newTenant(w.grant(teamGrant()))
+			dir, err := m.Lookup(ctx, root, w.dir, "nested")
+			w.must(err)
+			attr, err := m.client.Create(ctx, root, dir.Ino, "open", cfs.ModeRegular|0o644, 0, "", true)
+			w.must(err)
+			f := m.client.OpenNew(attr, os.O_WRONLY)
+			w.must(f.Sync(ctx))
+			time.Sleep(noticeTime)
+			w.succeeds(w.Admin.RemoveVolume(ctx, "/teams/own/nested", admin.Options{}))
+			time.Sleep(noticeTime)
+			w.succeeds(w.tenants().SetGrant(ctx, admin.Grant{Name: "team", ReadOnly: []string{left}}))
+			_, err = f.Write(ctx, []byte("x"), 0)
+			w.wantKind("a write", err, cfs.ReadOnly)
+			w.must(f.Close(ctx))
+		})
+	}
+}
