@@ -52,6 +52,8 @@ spec:
             - --retry-interval-max=10s
             {{- if eq $name "resizer" }}
             - --handle-volume-inuse-error=false
+            {{- else if eq $name "snapshotter" }}
+            - --feature-gates=CSIVolumeGroupSnapshot=false
             {{- end }}
           volumeMounts:
             - {name: socket, mountPath: /csi}
