@@ -203,8 +203,8 @@ func (j *job) intrude(rng *rand.Rand) {
 	}
 }
 
-// rangeRecalls returns the number of range leases that the leader has recalled.
-func (s *site) rangeRecalls() int {
+// recalls returns the number of leases of a kind that the leader has recalled.
+func (s *site) recalls(kind string) int {
 	leader, _ := s.leader()
 	n, err := leader.Node(within(callTimeout))
 	s.must(err)
@@ -212,7 +212,7 @@ func (s *site) rangeRecalls() int {
 	s.must(err)
 	for _, family := range families {
 		for _, m := range family.Metric {
-			if family.GetName() == "claudefs_raft_recalls_total" && m.Label[0].GetValue() == "range" {
+			if family.GetName() == "claudefs_raft_recalls_total" && m.Label[0].GetValue() == kind {
 				return int(m.Counter.GetValue())
 			}
 		}
@@ -230,7 +230,7 @@ func TestEachJobGetsRangeLeases(t *testing.T) {
 					j.run(r.rng)
 					j.check(s.steady[2])
 				}
-				r.await("a range lease is recalled", callTimeout, func() bool { return s.rangeRecalls() > 0 })
+				r.await("a range lease is recalled", callTimeout, func() bool { return s.recalls("range") > 0 })
 				r.wantReached(bufferedWrite)
 			})
 		})
