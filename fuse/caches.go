@@ -96,8 +96,9 @@ func (fs *fileSystem) leasedTTL(a *cfs.Attr) time.Duration {
 	return min(l.TTL, maxKernelTTL)
 }
 
-// ForgetInode invalidates an inode's attributes, ACLs and pages. It waits for pages that are being
-// read or written, except during a pause: their requests are not served then.
+// ForgetInode invalidates an inode's attributes and ACLs, and its pages if it is open. It waits
+// for pages that are being read or written, except during a pause: their requests are not served
+// then.
 func (k *caches) ForgetInode(i cfs.Ino) {
 	k.privs.invalidate(i)
 	k.recalled.swap(i, k.now())
@@ -128,12 +129,18 @@ func (k *caches) pause() {
 func (k *caches) forgetInode(i cfs.Ino) {
 	k.forgetting <- struct{}{}
 	defer func() { <-k.forgetting }()
-	err := k.dropInode(i)
+	drop := func() error {
+		if k.fs.pageCache.deferRecall(i) {
+			return k.kernel.invalInode(i, -1, 0)
+		}
+		return k.dropInode(i)
+	}
+	err := drop()
 	if errors.Is(err, unix.ENOENT) && k.inodes.has(i, longestReply) {
 		// The answer that makes the kernel know it may be on its way. Where it is known this is not done twice: each time the
 		// kernel ignores the answer to what it is just asking, and goes on with what it had before.
 		time.Sleep(intoKernel)
-		err = k.dropInode(i)
+		err = drop()
 	}
 	k.tell(tellInode, err)
 }

@@ -61,7 +61,9 @@ func (fs *fileSystem) openCreated(r *request, k entryKey, f file, a *cfs.Attr, f
 	}
 	fs.enterNew(r, h, a.Mode, &out.OpenOut)
 	fs.handleLog.addHandle(out.Fh, h)
-	fs.pagesOf(a)
+	v := fileVersion{a.Gen, fs.mark(a.Ino)}
+	fs.pageCache.validate(h, v, false)
+	fs.pageCache.confirm(a.Ino, v) // A new file has no pages.
 	fs.setBare(a.Ino)
 	fs.fillEntry(r, &out.EntryOut, k, a)
 	return nil

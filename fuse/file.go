@@ -30,6 +30,9 @@ type openFile struct {
 	slot   int64 // in the handle log
 
 	noPrivs atomic.Pointer[noPrivs] // nil until a write has checked
+	// unconfirmed is set if the open drops the file's pages. The kernel does that after the reply, so
+	// they are certain to be gone only at the handle's first request.
+	unconfirmed atomic.Pointer[fileVersion]
 
 	// Where files are passed through; see passthrough.
 	use  use
@@ -91,8 +94,14 @@ func (fs *fileSystem) install(r *request, ino cfs.Ino, f file, flags uint32, out
 	if out.Fh, err = fs.files.add(h); err != nil {
 		return nil, fs.abandon(r, h, err)
 	}
-	fs.metrics.open.Inc()
+	fs.countHandle(h, 1)
 	return h, nil
+}
+
+// countHandle records that the kernel gets (1) or has released (-1) a handle.
+func (fs *fileSystem) countHandle(h *openFile, by int) {
+	fs.metrics.open.Add(float64(by))
+	fs.pageCache.countHandle(h.ino, by)
 }
 
 // abandon closes a file that could not be opened in full, because of err.
@@ -128,7 +137,7 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 	}
 	if err != nil {
 		fs.files.remove(out.Fh)
-		fs.metrics.open.Dec()
+		fs.countHandle(h, -1)
 		return gone(fs.abandon(r, h, err))
 	}
 	fs.handleLog.addHandle(out.Fh, h)
@@ -138,13 +147,15 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 	if h.use.mode != ioCached {
 		return nil // the kernel drops its pages
 	}
-	if fs.unchanged(r, ino) {
+	if v, valid := fs.validatePages(r, h); valid {
 		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
 		fs.metrics.opens.kept.Inc()
 	} else if fs.give(r, h) {
+		fs.pageCache.confirm(ino, v)
 		out.OpenFlags |= gofuse.FOPEN_KEEP_CACHE
 		fs.metrics.opens.given.Inc()
 	} else {
+		h.unconfirmed.Store(new(v))
 		fs.metrics.opens.dropped.Inc()
 	}
 	return nil
@@ -165,36 +176,24 @@ func (fs *fileSystem) emptied(r *request, h *openFile, in *gofuse.OpenIn) error 
 	return err
 }
 
-// unchanged reports that the kernel's pages of ino are its content: nobody but this mount has changed it since
-// the mount opened it last.
-func (fs *fileSystem) unchanged(r *request, ino cfs.Ino) bool {
-	a, err := fs.inodes.GetAttr(r, ino)
+// validatePages returns the current version of a handle's file, and reports whether the kernel's
+// pages hold it. See pageCache.validate.
+func (fs *fileSystem) validatePages(r *request, h *openFile) (fileVersion, bool) {
+	a, err := fs.inodes.GetAttr(r, h.ino)
 	if err != nil {
-		fs.distrustPages(ino)
-		return false
+		fs.pageCache.forget(h.ino)
+		return fileVersion{}, false
 	}
-	return fs.pagesOf(&a) && !fs.caches.arePassed(ino)
-}
-
-// pagesOf takes note of what the pages will be of that the kernel gets from now on, and reports that those that it
-// has are of that too. What this mount has written is in them.
-func (fs *fileSystem) pagesOf(a *cfs.Attr) bool {
-	mark := fs.mark(a.Ino)
-	gen, known := fs.opened.swap(a.Ino, a.Gen)
-	marked, leased := fs.marks.swap(a.Ino, mark)
-	return known && gen == a.Gen || leased && mark != 0 && marked == mark
-}
-
-func (fs *fileSystem) distrustPages(ino cfs.Ino) {
-	fs.opened.forget(ino)
-	fs.marks.forget(ino)
+	leased, lease := fs.LeasedAttr(h.ino)
+	v := fileVersion{a.Gen, lease.Mark}
+	return v, fs.pageCache.validate(h, v, lease.TTL > 0 && leased.Gen == a.Gen) && !fs.caches.arePassed(h.ino)
 }
 
 // distrust has the next open drop the kernel's pages of a file whose writes have
 // failed: they may hold what never arrived.
 func (fs *fileSystem) distrust(h *openFile, err error) {
 	if err != nil {
-		fs.distrustPages(h.ino)
+		fs.pageCache.forget(h.ino)
 	}
 }
 
@@ -206,6 +205,9 @@ func (fs *fileSystem) handle(fh uint64) (*openFile, error) {
 	}
 	if !ok {
 		return nil, cfs.Errorf("handle", cfs.Closed, "%d is not open", fh)
+	}
+	if v := h.unconfirmed.Load(); v != nil && h.unconfirmed.CompareAndSwap(v, nil) {
+		fs.pageCache.confirm(h.ino, *v)
 	}
 	return h, nil
 }
@@ -361,7 +363,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 	}
 	fs.handleLog.remove(h.slot)
 	fs.noteClosing(h, true)
-	fs.metrics.open.Dec()
+	fs.countHandle(h, -1)
 	defer fs.unlocking.release(h)()
 	err := errors.Join(h.close(r), fs.unlockHandle(r, h))
 	fs.leave(h)

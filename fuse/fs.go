@@ -31,12 +31,7 @@ type fileSystem struct {
 	log     *slog.Logger
 	metrics *Metrics
 
-	// opened is the generation of each file that its last open saw. If the next
-	// sees the same, nobody has changed the file since, and the kernel's pages,
-	// filled after that open or written through it, are its content.
-	opened inoTable
-	// marks is the mark of the client's lease of each, then: while it is the same nobody else has changed the file.
-	marks inoTable
+	pageCache *pageCache
 	// bare is the mark of the lease under which a file is known to have no
 	// security.capability, which the kernel asks for at the first write after each
 	// look at the attributes.
@@ -91,6 +86,7 @@ func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {
 		foreignProc:     procIsForeign(),
 		signalGrace:     hiddenSignalGrace,
 		mappingWarnings: newMappingWarnings(),
+		pageCache:       newPageCache(),
 		lockWaits:       make(chan struct{}, maxLockWaits),
 		stop:            make(chan struct{}),
 		giving:          giving{of: map[cfs.Ino]chan struct{}{}, resize: map[cfs.Ino]int{}},

@@ -282,7 +282,7 @@ func (fs *fileSystem) restore(state *handoverState, files []file, pinFiles []*os
 		}
 		h.watchStores()
 		fs.files.restore(r.Handle, h)
-		fs.metrics.open.Inc()
+		fs.countHandle(h, 1)
 	}
 	for _, r := range state.dirs {
 		fs.dirs.restore(r.Handle, &openDir{ino: r.Ino, names: syncedNames{until: timeOf(r.NamesNS)}})

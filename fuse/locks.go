@@ -252,22 +252,28 @@ func (fs *fileSystem) setLock(r *request, in *gofuse.LkIn, wait bool) error {
 	if l.Type == cfs.LockNone {
 		return nil
 	}
-	fs.freshen(r, h.ino)
+	fs.freshen(r, h)
 	if pin := h.use.pin; pin != nil {
 		return pin.refresh(r)
 	}
 	return nil
 }
 
-// freshen has the kernel forget the pages of a file that others have changed: who has
-// got a lock reads what its last holder wrote.
-func (fs *fileSystem) freshen(r *request, ino cfs.Ino) {
-	if fs.kernel == nil || fs.unchanged(r, ino) {
+// freshen drops the pages of a file that another client has changed, so that the new holder of a
+// lock reads what the last one wrote.
+func (fs *fileSystem) freshen(r *request, h *openFile) {
+	if fs.kernel == nil {
 		return
 	}
-	if err := fs.caches.dropInode(ino); err != nil {
-		fs.log.Warn("cannot invalidate the page cache of a file", "ino", uint64(ino), "err", err)
+	v, valid := fs.validatePages(r, h)
+	if valid {
+		return
 	}
+	if err := fs.caches.dropInode(h.ino); err != nil {
+		fs.log.Warn("cannot invalidate the page cache of a file", "ino", uint64(h.ino), "err", err)
+		return
+	}
+	fs.pageCache.confirm(h.ino, v)
 }
 
 // unlockAll ends what an owner has locked through any handle of an inode.

@@ -184,11 +184,11 @@ func TestHotFunctionsDoNotAllocate(t *testing.T) {
 	a := cfs.Attr{Ino: 5, Mode: cfs.ModeRegular, MtimeNS: -5}
 	var entry gofuse.EntryOut
 	r := &request{op: opLookup}
-	fs.opened.swap(5, 1)
+	fs.bare.swap(5, 1)
 	for name, f := range map[string]func(){
 		"fillEntry":      func() { fs.fillEntry(r, &entry, entryKey{1, "name"}, &a) },
 		"handle":         func() { fs.handle(fh) },
-		"inoTable.swap":  func() { fs.opened.swap(5, 1) },
+		"inoTable.swap":  func() { fs.bare.swap(5, 1) },
 		"metrics.record": func() { fs.metrics.record(opRead, 1000, 0) },
 	} {
 		if n := testing.AllocsPerRun(100, f); n != 0 {

@@ -23,7 +23,7 @@ var importTable = []row{
 	{"cmd", []string{"..."}, "commands wire everything together, and nobody imports them"},
 	{"test", []string{"..."}, "whole-cluster tests see everything"},
 
-	{"fuse", []string{"internal/top", "client", "perm", "fuse/filecache", "iopath", "bpf", "internal/cachectl", "internal/mountctl", "internal/mountinfo", "internal/mountkeep", "internal/notify", "internal/optrace", "internal/ratelimit", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
+	{"fuse", []string{"internal/top", "internal/sysmem", "client", "perm", "fuse/filecache", "iopath", "bpf", "internal/cachectl", "internal/mountctl", "internal/mountinfo", "internal/mountkeep", "internal/notify", "internal/optrace", "internal/ratelimit", "cfs"}, "a front end stands on the client alone; the kernel's requests come through a ring of iopath's, and bpf knows how long they waited"},
 	{"gateway/nfs", []string{"vfs", "perm", "client", "internal/optrace", "internal/xdr", "internal/durable", "cfs"}, "a gateway translates its protocol into calls of vfs"},
 	{"gateway/nfs/internal/nfstest", []string{"admin", "client", "internal/sim/simhost", "internal/sim/simnet", "internal/testkit/testcluster", "cfs"}, "the gateway's tests run against a real server"},
 	{"gateway/s3", []string{"vfs", "perm", "client", "internal/optrace", "cfs"}, "a gateway translates its protocol into calls of vfs"},

@@ -104,6 +104,7 @@ func TestFUSERequestsOfJobs(t *testing.T) {
 	a, b := harness.TwoMounts(t, c)
 	t.Run("4 kB files", func(t *testing.T) { checkDataset(t, c, a, b, 4000, 0) })
 	t.Run("110 kB files", func(t *testing.T) { checkDataset(t, c, a, b, 110_000, 1) })
+	t.Run("second epoch", func(t *testing.T) { checkSecondEpoch(t, c, a, b) })
 	t.Run("log", func(t *testing.T) { checkLog(t, a, b) })
 	t.Run("shared file", func(t *testing.T) { checkStrides(t, a, b) })
 	t.Run("shared directory", func(t *testing.T) { checkSharedDirectory(t, a, b) })
@@ -198,4 +199,22 @@ func checkSharedDirectory(t *testing.T, a, b *cluster.Mount) {
 	wantRequests(t, "remove", a, 0, requests{"getattr": 1, "lookup": 1, "unlink": 1}, func(i int) error {
 		return errors.Join(unix.Unlinkat(here, strconv.Itoa(i), 0), unix.Unlinkat(there, strconv.Itoa(jobSteps+i), 0))
 	})
+}
+
+// checkSecondEpoch reads files again after another mount has set their access times.
+func checkSecondEpoch(t *testing.T, c *cluster.Cluster, a, b *cluster.Mount) {
+	const size = 110_000
+	must(t, os.Mkdir(a.Point+"/epochs", 0o755))
+	written, read := posixcheck.DirFD(t, a.Point+"/epochs"), posixcheck.DirFD(t, b.Point+"/epochs")
+	for i := range jobSteps {
+		must(t, errors.Join(writeSample(written, i, size), readSample(read, i, size)))
+	}
+	other := harness.Mount(t, c, "other")
+	harness.Shell(t, other.Point, "cat epochs/* >/dev/null")
+	must(t, other.Unmount(t.Context()))
+	if st := posixcheck.Stat(t, a.Point+"/epochs/0"); st.Atim.Nano() <= st.Mtim.Nano() {
+		t.Fatal("the access time has not advanced")
+	}
+	limits := requests{"lookup": 1, "getattr": 1, "open": 1, "flush": 1}
+	wantRequests(t, "second epoch", b, 0, limits, func(i int) error { return readSample(read, i, size) })
 }
