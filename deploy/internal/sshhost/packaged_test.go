@@ -101,3 +101,44 @@ func TestPackagedUnits(t *testing.T) {
 	m.Shell("", "rm "+exemption+"; "+needrestart)
 	awaitProcess(t, h, topology.ServerService, before[topology.ServerService].PID)
 }
+
+// TestPackagedMountSurvivesCrash runs the mount's unit without a drop-in.
+func TestPackagedMountSurvivesCrash(t *testing.T) {
+	m, target := boot(t, "127.0.0.2")
+	h := newHost(t, target)
+	installUnits(t, m)
+	copyFile(t, m, filepath.Join(machinetest.Need(t, "AWS_TEST_BIN"), "cfs"), "/usr/local/bin/cfs", "755")
+	const server = "cfs server --cluster-id lab --node-id 1 --listen 127.0.0.2:9400 --device-size 256MiB --data-dir " + topology.DataDir
+	must(t, h.Install(t.Context(), provider.Service{Name: topology.ServerService, Args: strings.Fields(server)}))
+	must(t, h.Start(t.Context(), topology.ServerService))
+	awaitProcess(t, h, topology.ServerService, 0)
+	t.Log(m.Shell(`
+unit=claudefs-mount@mnt-kept
+mkdir -p /etc/claudefs
+echo 'transport = "dev"' >/etc/claudefs/mount.toml
+systemctl start $unit
+cd /mnt/kept
+for signal in KILL ABRT; do
+	echo $signal >synced
+	sync synced
+	(
+		exec 3<synced 4>written
+		pid=$(systemctl show -P MainPID $unit) SECONDS=0
+		kill -$signal $pid
+		while [ -d /proc/$pid ]; do sleep 0.1; done
+		[ "$(cat synced - <&3)" = $signal$'\n'$signal ]
+		echo "read $SECONDS s after SIG$signal"
+		[[ $(echo lost 2>&1 >&4) = *"Input/output error" ]]
+	)
+	systemctl start $unit
+	systemctl reload $unit
+done
+echo unsynced >last
+cd /
+systemctl stop $unit
+[[ $(</proc/mounts) != */mnt/kept* ]]
+systemctl start $unit
+grep unsynced /mnt/kept/last
+[ "$(journalctl -u $unit | grep -c 'recovered the mount')" = 2 ]
+`, "timeout -s KILL 60 bash -eux"))
+}
