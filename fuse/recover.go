@@ -115,8 +115,12 @@ func (s *Server) Recoverable() bool { return s.kept != nil }
 // without closing the Server or its client. If Leave fails, Recover treats that as a crash.
 func (s *Server) Leave(ctx context.Context) error {
 	flushErr := cmp.Or(s.Flush(ctx), s.client.SyncAll(ctx))
-	if _, err := s.Suspend(ctx); err != nil || flushErr != nil {
-		return cmp.Or(flushErr, err)
+	_, err := s.Suspend(ctx)
+	if err != nil && flushErr != nil {
+		_ = s.client.Close(ctx) // It writes the recovery files, and repeats flushErr.
+	}
+	if err := cmp.Or(flushErr, err); err != nil {
+		return err
 	}
 	return s.fs.handleLog.markCommitted()
 }
@@ -167,10 +171,16 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 	for _, id := range unused {
 		_ = s.fs.kernel.closeBacking(id) // An earlier attempt may have closed it.
 	}
-	s.continueWith(cfg, d, state, files, pinFiles)
-	if !logged.header.Marked || lost > 0 {
-		s.log.Warn("recovered the mount: changes that were not synced may be lost", "open_files", len(state.files), "failing", lost)
+	log := s.log.With("mountpoint", s.point, "open_files", len(state.files), "failing", lost)
+	if !logged.header.Marked {
+		log.Error("recovered the mount: changes that were not synced may be lost, also in closed files")
+		if err := mountkeep.RecordCrash(dev); err != nil {
+			s.log.Warn("cannot record the crash", "err", err)
+		}
+	} else if lost > 0 {
+		log.Warn("recovered the mount with all changes, but some open files fail with EIO")
 	}
+	s.continueWith(cfg, d, state, files, pinFiles)
 	return s, nil
 }
 

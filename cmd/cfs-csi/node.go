@@ -20,6 +20,7 @@ func newNodeCmd() *cobra.Command {
 	cmd := &cobra.Command{Use: "node", Short: "bind volumes into the pods of this node", Args: cobra.NoArgs}
 	cmd.Flags().StringVar(&cfg.Socket, "socket", "", "unix socket to serve on, in kubelet's plugins_registry")
 	cmd.Flags().StringVar(&cfg.NodeID, "node-name", "", "name of this Kubernetes node")
+	cmd.Flags().DurationVar(&cfg.Linger, "linger", 0, "after SIGTERM, how long to keep holding mounts that have no daemon")
 	mountDir := addMountDir(cmd)
 	return setAction(cmd, func(ctx context.Context, log *slog.Logger) (err error) {
 		if cfg.MountDir, err = mountDir(); err != nil {

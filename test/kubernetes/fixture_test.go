@@ -5,6 +5,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"syscall"
 	"testing"
@@ -83,11 +84,26 @@ func (d *driver) startController() {
 		"--server", strings.Join(d.cluster.Addrs(), ","), "--token", d.controllerToken, "--identity-dir", d.path("admin"))
 }
 
-func (d *driver) startMounts() {
+func (d *driver) startMounts() { d.awaitFile(d.launchMounts(d.nodeToken)) }
+
+// launchMounts starts a supervisor, and returns its ready file.
+func (d *driver) launchMounts(token string) string {
 	ready := filepath.Join(d.t.TempDir(), "ready")
-	d.mounts = d.start("mount", class, "--mount-dir", d.path("mounts"), "--ready-file", ready, "--", "--path", classDir, "--recovery-dir=off",
-		"--server", strings.Join(d.cluster.Addrs(), ","), "--token", d.nodeToken, "--identity-dir", d.path("identity"))
-	d.awaitFile(ready)
+	d.mounts = d.start("mount", class, "--mount-dir", d.path("mounts"), "--ready-file", ready, "--", "--path", classDir, "--recovery-dir", d.path("recovery"),
+		"--server", strings.Join(d.cluster.Addrs(), ","), "--token", token, "--identity-dir", d.path("identity"))
+	return ready
+}
+
+// logged reports whether the driver's log matches a regular expression.
+func (d *driver) logged(pattern string) bool {
+	log, err := os.ReadFile(d.path("log"))
+	must(d.t, err)
+	return regexp.MustCompile(pattern).Match(log)
+}
+
+func (d *driver) awaitLog(pattern string) {
+	d.t.Helper()
+	testkit.Eventually(d.t, "the log has "+pattern, func() bool { return d.logged(pattern) })
 }
 
 func (d *driver) awaitFile(name string) {

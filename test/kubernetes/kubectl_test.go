@@ -78,11 +78,12 @@ func inPod(t *testing.T, pod, script string) string {
 	return harness.Output(t, "kubectl", "exec", pod, "--", "sh", "-ec", "cd /data; "+script)
 }
 
+func chart(t *testing.T) string { return filepath.Join(testkit.Root(t), "packaging/helm/claudefs") }
+
 // helm installs or upgrades the chart.
 func helm(t *testing.T, args ...string) {
 	t.Helper()
-	chart := filepath.Join(testkit.Root(t), "packaging/helm/claudefs")
-	harness.Output(t, "helm", append([]string{"upgrade", "--install", "--reuse-values", "-n", "claudefs", "--create-namespace", "claudefs", chart}, args...)...)
+	harness.Output(t, "helm", append([]string{"upgrade", "--install", "--reuse-values", "-n", "claudefs", "--create-namespace", "claudefs", chart(t)}, args...)...)
 }
 
 func awaitRollout(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"flag"
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -44,6 +45,7 @@ func TestKubernetes(t *testing.T) {
 		}
 	}()
 	kubectl(t, "wait --timeout=2m --for=create node/node1")
+	// The controller gets the wrong token at first.
 	helm(t, "-f", writeYAML(t, `
 image: %s
 servers: [%s]
@@ -51,11 +53,16 @@ controllerToken: %s
 classes:
   - {name: %s, path: %s, token: %s, cacheDir: /var/lib/cache, options: [noatime]}
 sidecars: {provisioner: "localhost/provisioner:test", resizer: "localhost/resizer:test", snapshotter: "localhost/snapshotter:test"}`,
-		image, strings.Join(c.Addrs(), ", "), controllerToken, class, classDir, nodeToken))
+		image, strings.Join(c.Addrs(), ", "), nodeToken, class, classDir, nodeToken))
+	testkit.EventuallyWithin(t, 2*time.Minute, "the controller has refused its token", func() bool {
+		return strings.Contains(kubectl(t, "get pods -n claudefs -l app=claudefs-controller -o yaml"), "exitCode: 1")
+	})
+	helm(t, "--set", "controllerToken="+controllerToken)
 	awaitRollout(t)
 	createClaim(t, "work", "4Gi", "")
 	data := startPod(t, "worker", "work")
 
+	t.Run("values", checkValues)
 	t.Run("claims", checkClaims)
 	t.Run("static", checkStaticClaim)
 	t.Run("rates", checkRates)
@@ -71,6 +78,14 @@ sidecars: {provisioner: "localhost/provisioner:test", resizer: "localhost/resize
 }
 
 func daemon(t *testing.T) int { return onlyProcess(t, "mount", classPoint, "--foreground") }
+
+func checkValues(t *testing.T) {
+	for field, second := range map[string]string{"name": "name: a, path: /b", "path": "name: b, path: /a/", "cacheDir": "name: b, path: /b, cacheDir: /ssd"} {
+		values := writeYAML(t, "image: i\nservers: [s]\ntls: false\nclasses: [{name: a, path: /a, cacheDir: /ssd}, {%s}]", second)
+		out, _ := exec.Command("helm", "template", chart(t), "-f", values).CombinedOutput()
+		harness.WantText(t, string(out), "two classes have the "+field)
+	}
+}
 
 func checkClaims(t *testing.T) {
 	const fill = "dd if=/dev/urandom of=f bs=1M count=40 2>&1"
@@ -199,6 +214,7 @@ func checkCrashes(t *testing.T, data string) {
 		{"SIGKILL of the daemon", func() { must(t, unix.Kill(daemon(t), unix.SIGKILL)) }},
 		{"SIGKILL of its container", func() { must(t, unix.Kill(onlyProcess(t, "/bin/cfs-csi", "mount"), unix.SIGKILL)) }},
 		{"deletion of its pod", func() { kubectl(t, "delete pod -n claudefs -l app=claudefs-mounts --wait=false") }},
+		{"deletion of both pods", func() { kubectl(t, "delete pod -n claudefs -l app!=claudefs-controller --wait=false") }},
 	} {
 		locked := openLocked(t, filepath.Join(data, crash.name))
 		old, start := daemon(t), time.Now()

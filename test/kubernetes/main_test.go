@@ -37,9 +37,11 @@ func startCluster(t *testing.T) (c *cluster.Cluster, controllerToken, nodeToken 
 	c = harness.Start(t, func(s *cluster.Spec) { s.TLS = true })
 	harness.Admin(t, c, "volume", "create", classDir)
 	harness.Admin(t, c, "grant", "create", "k8s", "--rw", classDir)
-	token := regexp.MustCompile(`cfs1\.\S+`)
-	return c, token.FindString(harness.Admin(t, c, "token", "create", "--role", "admin")),
-		token.FindString(harness.Admin(t, c, "token", "create", "--grant", "k8s", "--uses", "1000", "--ttl", "365d"))
+	return c, newToken(t, c, "--role", "admin"), newToken(t, c, "--grant", "k8s", "--uses", "1000", "--ttl", "365d")
+}
+
+func newToken(t *testing.T, c *cluster.Cluster, flags ...string) string {
+	return regexp.MustCompile(`cfs1\.\S+`).FindString(harness.Admin(t, c, append([]string{"token", "create"}, flags...)...))
 }
 
 // awaitNoVolumes waits until the class has no volume, and thus no snapshot of one.

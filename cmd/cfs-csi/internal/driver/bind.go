@@ -4,8 +4,10 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"log/slog"
 	"os"
 	"path/filepath"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -33,6 +35,7 @@ type bind struct {
 	target     string
 	attrs      uint64 // unix.MOUNT_ATTR_*
 	group      int    // the group that gets the directory, or -1
+	log        *slog.Logger
 }
 
 func (b bind) publish() error {
@@ -63,7 +66,7 @@ func (b bind) publish() error {
 		return err
 	case old.IsClaudeFS() && old.Dev != class.Dev && !mountkeep.Served(old.Dev):
 		// The class has been mounted again.
-		if err := unpublish(b.target); err != nil {
+		if err := unpublish(b.target, b.log); err != nil {
 			return err
 		}
 	case old.Dev == class.Dev && old.Root == b.dir:
@@ -123,17 +126,29 @@ func (b bind) setGroup(dir int) error {
 	return unix.Fchmod(dir, st.Mode&^unix.S_IFMT|bits)
 }
 
-// unpublish commits a volume's files, unmounts it, and removes the target if that is empty.
-func unpublish(target string) error {
+// unpublish commits a volume's files, unmounts it, and removes the target if that is empty. It only
+// logs a loss, because an error would keep the pod from ending and bring nothing back.
+func unpublish(target string, log *slog.Logger) error {
 	switch m, mounted, err := mountinfo.At(target); {
 	case err != nil:
 		return err
 	case m.IsClaudeFS():
-		if err := commit(m); err != nil {
-			return cfs.E("commit "+target, cfs.IO, err)
+		lost := errors.New("the mount has no daemon")
+		if mountkeep.Served(m.Dev) {
+			if lost, err = commit(target); err != nil {
+				return cfs.E("commit "+target, cfs.IO, err)
+			}
 		}
 		if err := unix.Unmount(target, unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW); err != nil {
 			return os.NewSyscallError("umount", err)
+		}
+		// The uncovered directory dates from the publication.
+		crash := mountkeep.LastCrash(m.Dev)
+		if info, err := os.Lstat(target); err == nil && crash.After(info.ModTime()) {
+			lost = fmt.Errorf("the mount was recovered from a crash at %s", crash.Format(time.RFC3339))
+		}
+		if lost != nil {
+			log.Error("changes that the pod did not sync may be lost", "target", target, "why", lost)
 		}
 	case mounted:
 		return cfs.Errorf("", cfs.Conflict, "%s is a mount of type %s", target, m.Type)
@@ -141,18 +156,26 @@ func unpublish(target string) error {
 	return os.NewSyscallError("rmdir "+target, ignoreNotFound(unix.Rmdir(target)))
 }
 
-// commit makes the changes in a mount durable. A mount without a daemon has none, and neither has a
-// directory that was deleted.
-func commit(m mountinfo.Mount) error {
-	if !mountkeep.Served(m.Dev) {
-		return nil
-	}
-	dir, err := os.Open(m.Point)
+// commit makes the changes in a mount durable. A directory that was deleted has none. It returns
+// err if changes may still be pending, and lost if a write-back has failed for good. The daemon
+// repeats such a failure, for all volumes of the class, until that file is synced or deleted.
+func commit(point string) (lost, err error) {
+	dir, err := os.Open(point)
 	if errors.Is(err, unix.ESTALE) {
-		return nil
+		return nil, nil
 	} else if err != nil {
-		return ignoreNotFound(err)
+		return nil, ignoreNotFound(err)
 	}
 	defer dir.Close()
-	return mountctl.Sync(dir)
+	if mountctl.Sync(dir) == nil {
+		return nil, nil
+	}
+	// The cause may have been an outage or a crash, so try again once the cluster responds.
+	if err := unix.Fstatfs(int(dir.Fd()), new(unix.Statfs_t)); err != nil {
+		return nil, err
+	}
+	if err = mountctl.Sync(dir); err == nil || errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EINTR) {
+		return nil, err
+	}
+	return fmt.Errorf("a write-back in this class has failed (see the mounts pod's log): %w", err), nil
 }

@@ -11,11 +11,16 @@ import (
 	"github.com/claudefs/claudefs/internal/mountkeep"
 )
 
-// holdInterval is the pause between two searches for new mounts.
-const holdInterval = time.Second
+const (
+	// holdInterval is the pause between two searches for new mounts.
+	holdInterval = time.Second
+	// settleTime is how long a daemon must outlast the plugin's stop to count as staying.
+	settleTime = 2 * time.Second
+)
 
-// holdMounts holds the connection of each ClaudeFS mount in dir until ctx ends.
-func holdMounts(ctx context.Context, dir string, log *slog.Logger) {
+// holdMounts holds the connection of each ClaudeFS mount in dir until ctx ends, and for at most
+// linger after that.
+func holdMounts(ctx context.Context, dir string, linger time.Duration, log *slog.Logger) {
 	held := map[string]*mountkeep.Keeper{} // by device number
 	for ctx.Err() == nil {
 		for dev, keeper := range held {
@@ -41,7 +46,22 @@ func holdMounts(ctx context.Context, dir string, log *slog.Logger) {
 		}
 		_ = ctxtime.Sleep(ctx, holdInterval) // The loop checks ctx.
 	}
+	awaitDaemons(held, linger)
 	for _, keeper := range held {
 		keeper.Close()
+	}
+}
+
+// awaitDaemons waits until all mounts have had a daemon for settleTime. If both pods of a node are
+// deleted at once, only the plugin holds the connections until the next mounts pod runs.
+func awaitDaemons(held map[string]*mountkeep.Keeper, limit time.Duration) {
+	start := time.Now()
+	for orphaned := start; time.Since(orphaned) < settleTime && time.Since(start) < limit; {
+		time.Sleep(settleTime / 10)
+		for dev, keeper := range held {
+			if keeper.Connected() && !mountkeep.Served(dev) {
+				orphaned = time.Now()
+			}
+		}
 	}
 }

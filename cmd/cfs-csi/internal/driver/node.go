@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"path/filepath"
 	"strconv"
+	"sync"
+	"time"
 
 	"github.com/container-storage-interface/spec/lib/go/csi"
 	"golang.org/x/sys/unix"
@@ -25,7 +27,9 @@ type NodeConfig struct {
 	NodeID string
 	// MountDir has a mount point for each class. It is absolute and has no symbolic links.
 	MountDir string
-	Logger   *slog.Logger
+	// Linger bounds how long ServeNode waits at its end for the mounts to have daemons.
+	Linger time.Duration
+	Logger *slog.Logger
 }
 
 type node struct {
@@ -39,8 +43,10 @@ type node struct {
 // classes' mounts, so that they survive the loss of their daemons' containers.
 func ServeNode(ctx context.Context, cfg NodeConfig) error {
 	ctx, cancel := context.WithCancel(ctx)
+	var holding sync.WaitGroup
+	defer holding.Wait()
 	defer cancel()
-	go holdMounts(ctx, cfg.MountDir, cfg.Logger)
+	holding.Go(func() { holdMounts(ctx, cfg.MountDir, cfg.Linger, cfg.Logger) })
 	return serve(ctx, cfg.Socket, cfg.Logger, func(s *grpc.Server) {
 		n := &node{NodeConfig: cfg}
 		csi.RegisterIdentityServer(s, identityServer{})
@@ -85,7 +91,7 @@ func (n *node) NodePublishVolume(_ context.Context, req *csi.NodePublishVolumeRe
 	if err := cmp.Or(capabilityErr, checkParameters(req.VolumeContext), targetErr, err); err != nil {
 		return nil, err
 	}
-	b := bind{classPoint: filepath.Join(n.MountDir, id.Class), dir: id.Dir(), target: target, attrs: attrs, group: -1}
+	b := bind{classPoint: filepath.Join(n.MountDir, id.Class), dir: id.Dir(), target: target, attrs: attrs, group: -1, log: n.Logger.With("volume", req.VolumeId)}
 	if req.Readonly {
 		b.attrs |= unix.MOUNT_ATTR_RDONLY
 	}
@@ -109,7 +115,7 @@ func (n *node) NodeUnpublishVolume(_ context.Context, req *csi.NodeUnpublishVolu
 	if err != nil {
 		return &csi.NodeUnpublishVolumeResponse{}, ignoreNotFound(err)
 	}
-	return &csi.NodeUnpublishVolumeResponse{}, n.busy.do(target, func() error { return unpublish(target) })
+	return &csi.NodeUnpublishVolumeResponse{}, n.busy.do(target, func() error { return unpublish(target, n.Logger.With("volume", req.VolumeId)) })
 }
 
 func (n *node) NodeGetVolumeStats(_ context.Context, req *csi.NodeGetVolumeStatsRequest) (*csi.NodeGetVolumeStatsResponse, error) {

@@ -1,9 +1,3 @@
-// Package supervisor keeps a daemon running for one mount point, as a container's main process.
-//
-//	err := supervisor.Run(ctx, supervisor.Config{Program: "cfs", Point: point, Args: flags, ...})
-//
-// During an upgrade, two pods supervise the same mount. The newer one takes it over. The older one
-// then stands by, and recovers the mount only if it loses its daemon.
 package supervisor
 
 import (
@@ -95,7 +89,7 @@ func (cfg Config) start(ctx context.Context) (*exec.Cmd, error) {
 	case err != nil:
 		return nil, err
 	case !mounted:
-		if err := os.MkdirAll(cfg.Point, 0); err != nil {
+		if err := cmp.Or(os.MkdirAll(cfg.Point, 0), cfg.enrol(ctx)); err != nil {
 			return nil, err
 		}
 	case mountkeep.Served(m.Dev):

@@ -88,7 +88,7 @@ func claimOrphan(name string, log *slog.Logger) (*orphan, error) {
 
 // discard aborts the mount, and makes room for a new one.
 func (o *orphan) discard(log *slog.Logger, cause error) error {
-	log.Warn("removing a stale mount whose daemon has exited", "mountpoint", o.point, "why", cause)
+	log.Warn("removing a stale mount whose daemon has exited; changes that were not synced may be lost", "mountpoint", o.point, "why", cause)
 	defer o.lock.release(nil)
 	return os.NewSyscallError("unmount "+o.point, unix.Unmount(o.point, unix.MNT_FORCE|unix.MNT_DETACH|unix.UMOUNT_NOFOLLOW))
 }

@@ -1,3 +1,12 @@
+{{- range $field := list "name" "path" "cacheDir" }}
+{{- $seen := dict }}
+{{- range $.Values.classes }}
+{{- with get . $field }}
+{{- if hasKey $seen (clean .) }}{{ fail (printf "two classes have the %s %s" $field .) }}{{ end }}
+{{- $_ := set $seen (clean .) true }}
+{{- end }}
+{{- end }}
+{{- end }}
 apiVersion: storage.k8s.io/v1
 kind: CSIDriver
 metadata:

@@ -11,6 +11,8 @@ spec:
   template:
     metadata:
       labels: {app: claudefs-controller}
+      # A corrected token needs a new pod, without the certificate from the wrong one.
+      annotations: {checksum/token: {{ .Values.controllerToken | default "" | sha256sum | quote }}}
     spec:
       {{- include "claudefs.pod" . | nindent 6 }}
       {{- with .Values.controllerPod }}{{ toYaml . | nindent 6 }}{{ end }}

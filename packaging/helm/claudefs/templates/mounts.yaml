@@ -12,9 +12,10 @@ spec:
   template:
     metadata:
       labels: {app: claudefs-mounts}
+      annotations: {checksum/tokens: {{ toJson .Values.classes | sha256sum | quote }}}
     spec:
       {{- include "claudefs.nodePod" . | nindent 6 }}
-      # A daemon tries to commit for a minute, and then writes recovery files.
+      # A daemon tries to commit for 30 s, and then writes recovery files.
       terminationGracePeriodSeconds: 90
       containers:
         {{- range .Values.classes }}

@@ -10,6 +10,7 @@ spec:
       labels: {app: claudefs-plugin}
     spec:
       {{- include "claudefs.nodePod" . | nindent 6 }}
+      terminationGracePeriodSeconds: 70
       containers:
         - name: plugin
           image: {{ quote .Values.image }}
@@ -18,6 +19,7 @@ spec:
             - --socket=/registry/csi.claudefs.io.sock
             - --node-name=$(NODE_NAME)
             - --mount-dir={{ .Values.stateDir }}/mounts
+            - --linger=1m
           env:
             - {name: NODE_NAME, valueFrom: {fieldRef: {fieldPath: spec.nodeName}}}
           securityContext: {privileged: true}

@@ -1,0 +1,91 @@
+package kubernetes
+
+import (
+	"errors"
+	"os"
+	"os/exec"
+	"regexp"
+	"syscall"
+	"testing"
+
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/internal/testkit"
+	"github.com/claudefs/claudefs/internal/verify/posixcheck"
+	"github.com/claudefs/claudefs/test/internal/harness"
+)
+
+func TestCSIFailures(t *testing.T) {
+	testkit.Long(t)
+	testkit.Exhaustive(t)
+	if inNamespaces(t) {
+		return
+	}
+	d := startDriver(t)
+	id := d.create("volume", 1<<30, "")
+	checkLostWriteOfOtherPod(t, d, id)
+	checkChangedToken(t, d)
+	checkCrashIsReported(t, d, id)
+	checkStopDuringOutage(t, d, id)
+}
+
+func checkLostWriteOfOtherPod(t *testing.T, d *driver, id string) {
+	must(t, d.publish(id, "bystander"))
+	session := regexp.MustCompile(`(?m)^\s*(\d+)\s.*/mounts/`).FindStringSubmatch(harness.Admin(t, d.cluster, "sessions"))[1]
+	// A fork of the test would flush a file that the test has open.
+	file, daemon := d.path("mounts", class, "other"), d.daemon()
+	writer := exec.Command("sh", "-c", `exec >"$0"; sync "$0"; printf lost; exec sleep 600`, file)
+	must(t, writer.Start())
+	defer stop(writer, syscall.SIGKILL)
+	testkit.Eventually(t, "the write", func() bool { info, err := os.Stat(file); return err == nil && info.Size() > 0 })
+	must(t, unix.Kill(daemon, unix.SIGSTOP))
+	harness.Admin(t, d.cluster, "session", "expire", session)
+	must(t, unix.Kill(daemon, unix.SIGCONT))
+	must(t, d.unpublish(id, "bystander"))
+	d.awaitLog("may be lost.*/bystander .*write-back")
+}
+
+func checkChangedToken(t *testing.T, d *driver) {
+	unmount := func() {
+		_ = stop(d.mounts, syscall.SIGTERM) // It reports any earlier loss.
+		must(t, unix.Unmount(d.path("mounts", class), unix.MNT_FORCE|unix.MNT_DETACH))
+	}
+	unmount()
+	d.launchMounts(newToken(t, d.cluster, "--role", "admin"))
+	d.awaitLog("the certificate has the role admin")
+	must(t, stop(d.mounts, syscall.SIGTERM))
+	d.startMounts()
+	unmount()
+	d.awaitFile(d.launchMounts(d.controllerToken)) // This token is used up.
+	d.awaitLog("keeping the certificate")
+}
+
+func checkCrashIsReported(t *testing.T, d *driver, id string) {
+	must(t, d.publish(id, "before"))
+	must(t, os.WriteFile(d.path("before", "f"), []byte("closed"), 0o644))
+	must(t, unix.Kill(d.daemon(), unix.SIGKILL))
+	d.awaitLog("ERROR.*recovered the mount")
+	must(t, d.publish(id, "after"))
+	must(t, d.unpublish(id, "after"))
+	must(t, d.unpublish(id, "before"))
+	d.awaitLog("may be lost.*" + id + ".*/before .*crash")
+	if d.logged("/after ") {
+		t.Error("a loss is reported for a pod that started after the crash")
+	}
+}
+
+func checkStopDuringOutage(t *testing.T, d *driver, id string) {
+	must(t, d.publish(id, "outage"))
+	f := posixcheck.Open(t, d.path("outage", "dirty"), os.O_WRONLY|os.O_CREATE, 0o644)
+	// Closing f would wait for a daemon.
+	defer unix.Unmount(d.path("mounts", class), unix.MNT_FORCE|unix.MNT_DETACH)
+	_, err := f.WriteString("dirty")
+	must(t, errors.Join(err, d.cluster.Pause(1), d.cluster.Pause(2)))
+	if stop(d.mounts, syscall.SIGTERM) == nil {
+		t.Error("the supervisor reports a clean stop")
+	}
+	must(t, errors.Join(d.cluster.Resume(1), d.cluster.Resume(2)))
+	d.awaitLog("moved to a recovery file.*bytes=5 ")
+	must(t, d.unpublish(id, "outage"))
+	d.awaitLog("may be lost.*/outage .*no daemon")
+}
