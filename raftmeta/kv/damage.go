@@ -107,7 +107,7 @@ func checkTable(path string, o *pebble.Options) error {
 	return cmp.Or(r.ValidateBlockChecksums(), r.Close())
 }
 
-// watchedFS reports bad sectors, which Pebble does not count as corruption.
+// watchedFS reports bad sectors and encryption headers, which Pebble does not count as corruption.
 type watchedFS struct {
 	vfs.FS
 	watch *damageWatch
@@ -116,10 +116,16 @@ type watchedFS struct {
 // Open implements vfs.FS.
 func (fs watchedFS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	f, err := fs.FS.Open(name, opts...)
-	if err != nil {
-		return nil, err
+	switch {
+	case err == nil:
+		return watchedFile{f, name, fs.watch}, nil
+	case filepath.Ext(name) != ".sst" || errors.Is(err, os.ErrNotExist):
+	case errors.Is(err, cfs.Corrupt) || errors.Is(err, unix.EIO):
+		fs.watch.found(name, err)
+	default:
+		time.Sleep(damagePause)
 	}
-	return watchedFile{f, name, fs.watch}, nil
+	return nil, err
 }
 
 type watchedFile struct {
