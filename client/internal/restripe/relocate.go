@@ -42,7 +42,7 @@ type relocator struct {
 	rows     int // relocated so far
 	found    int
 
-	key, nextKey cfs.KeyID // the newest retired key of this scan, and of the next
+	key, nextKey cfs.KeyID // the newest key of this scan, and of the next
 }
 
 // Relocate runs a pass, and returns how many rows it found and how many it relocated.
@@ -61,13 +61,12 @@ func (r *Worker) Relocate(ctx context.Context) (found, relocated int, err error)
 	return p.found, p.rows, err
 }
 
-// defers reports whether a row must wait for a later scan. Retired keys are left oldest first,
+// defers reports whether a row must wait for a later scan. Stripes move in the order of their keys,
 // because a stripe may be the copy of one with an older key. If it moved first, the remaining rows
 // of its original would get a second copy.
 func (p *relocator) defers(row cfs.ExtentRow) bool {
-	l := p.mover.Sessions.Maps.Current()
-	g := l.Group(row.Extent.PG)
-	if g == nil || g.Key <= p.key || g.Key == l.Encryption.Key {
+	g := p.mover.Sessions.Maps.Current().Group(row.Extent.PG)
+	if g == nil || g.Key <= p.key {
 		return false
 	}
 	p.nextKey = min(p.nextKey, g.Key)
