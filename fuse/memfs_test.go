@@ -20,7 +20,7 @@ import (
 // memFS is a POSIX file system in memory behind the interfaces of this package:
 // what the front end is tested on without a cluster.
 type memFS struct {
-	syncAll func() error
+	syncAll func(context.Context) error
 	cpus    int
 	payload int // backend.payloadBytes
 	locks   memLocks
@@ -787,11 +787,11 @@ func (f *memFile) Close(ctx context.Context) error {
 	return nil
 }
 
-func (m *memFS) SyncAll(context.Context) error {
+func (m *memFS) SyncAll(ctx context.Context) error {
 	if m.syncAll == nil {
 		return nil
 	}
-	return m.syncAll()
+	return m.syncAll(ctx)
 }
 
 func (*memFS) SpaceLow() bool { return false }

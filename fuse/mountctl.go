@@ -41,7 +41,11 @@ func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, arg []by
 func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []byte) error {
 	switch cmd {
 	case mountctl.SyncCommand:
-		return syncMount(r)
+		err := syncMount(r)
+		if err != nil && r.late.Load() {
+			return syscall.EAGAIN // EIO would look like a failed write-back, which no retry repairs.
+		}
+		return err
 	case mountctl.LookupCommand:
 		name, err := mountctl.DecodeLookup(arg)
 		if err != nil {

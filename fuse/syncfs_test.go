@@ -2,14 +2,20 @@ package fuse
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"log/slog"
 	"os"
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/internal/mountctl"
 )
 
 // TestSyncFS gives the io_uring transport a SYNCFS request, which not every kernel sends.
@@ -22,7 +28,7 @@ func TestSyncFS(t *testing.T) {
 	binary.LittleEndian.PutUint64(in[uniqueAt:], unique)
 	for _, want := range []syscall.Errno{0, syscall.ENOSPC} {
 		calls := 0
-		m.syncAll = func() error {
+		m.syncAll = func(context.Context) error {
 			if calls++; want != 0 {
 				return want
 			}
@@ -55,5 +61,19 @@ func TestFirstOpenProbesPassthrough(t *testing.T) {
 		if step(); strings.Count(log.String(), "\n") != 1 {
 			t.Fatalf("want one probe, got %q", log.String())
 		}
+	}
+}
+
+func TestSyncCommandTimesOutWithEAGAIN(t *testing.T) {
+	m := newMemFS()
+	m.syncAll = func(ctx context.Context) error {
+		<-ctx.Done()
+		return cfs.ContextError(ctx, "sync")
+	}
+	fs := newFileSystem(m.backend(), testLogger(t), NewMetrics(nil))
+	fs.timeout.set(time.Millisecond)
+	in := &gofuse.IoctlIn{Cmd: uint32(mountctl.SyncCommand), Flags: ioctlDir}
+	if got := fs.Ioctl(nil, in, nil, nil, nil); got != gofuse.EAGAIN {
+		t.Errorf("got %v, want EAGAIN", got)
 	}
 }

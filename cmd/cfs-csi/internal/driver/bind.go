@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"golang.org/x/sys/unix"
@@ -51,8 +52,8 @@ func (b bind) publish() error {
 		return err
 	}
 	defer unix.Close(source)
-	// The attributes are set before the mount is attached, because a later change would not propagate
-	// to kubelet's namespace.
+	// The attributes are set before the mount is attached, because a later change would not
+	// propagate to kubelet's namespace.
 	tree, err := unix.OpenTree(source, "", unix.OPEN_TREE_CLONE|unix.OPEN_TREE_CLOEXEC|unix.AT_EMPTY_PATH)
 	if err != nil {
 		return os.NewSyscallError("open_tree", err)
@@ -167,14 +168,9 @@ func commit(point string) (lost, err error) {
 		return nil, ignoreNotFound(err)
 	}
 	defer dir.Close()
-	if mountctl.Sync(dir) == nil {
-		return nil, nil
-	}
-	// The cause may have been an outage or a crash, so try again once the cluster responds.
-	if err := unix.Fstatfs(int(dir.Fd()), new(unix.Statfs_t)); err != nil {
-		return nil, err
-	}
-	if err = mountctl.Sync(dir); err == nil || errors.Is(err, unix.ENOSPC) || errors.Is(err, unix.EINTR) {
+	pending := []error{unix.EAGAIN, unix.EINTR, unix.ENOSPC, unix.ECONNABORTED, unix.ENOTCONN}
+	err = mountctl.Sync(dir)
+	if err == nil || slices.ContainsFunc(pending, func(e error) bool { return errors.Is(err, e) }) {
 		return nil, err
 	}
 	return fmt.Errorf("a write-back in this class has failed (see the mounts pod's log): %w", err), nil
