@@ -2,6 +2,8 @@ package client
 
 import (
 	"context"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -40,7 +42,7 @@ func (s *accesses) note(i cfs.Ino, atNS int64) {
 	if _, there := s.at[i]; there || len(s.at) < maxAccesses {
 		s.at[i] = atNS
 	}
-	if s.count.Store(int64(len(s.at))); len(s.at) == maxAccesses/2 {
+	if s.count.Store(int64(len(s.at))); len(s.at) >= maxAccesses/2 {
 		ctxsync.Signal(s.many)
 	}
 }
@@ -66,16 +68,24 @@ func (s *accesses) forget(i cfs.Ino) {
 	s.count.Store(int64(len(s.at)))
 }
 
-// some is up to n of them, as operations.
-func (s *accesses) some(n int) []cfs.Op {
+// pending returns the inodes that have a new access time. They are sorted, so that the servers
+// update neighboring rows together.
+func (s *accesses) pending() []cfs.Ino {
+	s.mu.Lock()
+	inos := slices.Collect(maps.Keys(s.at))
+	s.mu.Unlock()
+	slices.Sort(inos)
+	return inos
+}
+
+// updates returns the operations for those of the inodes that are still pending.
+func (s *accesses) updates(inos []cfs.Ino) (ops []cfs.Op) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	var ops []cfs.Op
-	for i, at := range s.at {
-		if len(ops) == n {
-			break
+	for _, i := range inos {
+		if at, ok := s.at[i]; ok {
+			ops = append(ops, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetRelatime, Attr: cfs.Attr{AtimeNS: at}})
 		}
-		ops = append(ops, cfs.Op{Kind: cfs.OpSetAttr, Ino: i, Mask: cfs.SetRelatime, Attr: cfs.Attr{AtimeNS: at}})
 	}
 	return ops
 }
@@ -107,10 +117,10 @@ func (f *File) accessed() {
 
 // tellAccesses tells the cluster of readings, many in one command.
 func (c *Client) tellAccesses(ctx context.Context) {
-	for {
-		ops := c.local.accesses.some(maxCombinedOps)
+	for batch := range slices.Chunk(c.local.accesses.pending(), maxCombinedOps) {
+		ops := c.local.accesses.updates(batch)
 		if len(ops) == 0 {
-			return
+			continue
 		}
 		if _, err := c.do(ctx, cfs.Cred{}, ops...); err != nil {
 			c.log.Debug("failed to update access times", "files", len(ops), "err", err)

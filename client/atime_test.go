@@ -1,6 +1,7 @@
 package client
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -19,7 +20,7 @@ func TestAccesses(t *testing.T) {
 	if set := (cfs.Attr{Ino: 7, AtimeNS: 3, MtimeNS: 5, CtimeNS: 11}); s.over(set) != set {
 		t.Errorf("set since: %+v", s.over(set))
 	}
-	ops := s.some(maxCombinedOps)
+	ops := s.updates(s.pending())
 	if len(ops) != 1 || ops[0].Ino != 7 || ops[0].Mask != cfs.SetRelatime || ops[0].Attr.AtimeNS != 10 {
 		t.Fatalf("operations %+v", ops)
 	}
@@ -29,13 +30,13 @@ func TestAccesses(t *testing.T) {
 		t.Errorf("a later reading is lost: %+v", got)
 	}
 	s.forget(7)
-	if len(s.some(1)) != 0 || s.over(read) != read {
+	if len(s.updates(s.pending())) != 0 || s.over(read) != read {
 		t.Errorf("somebody sets the time: %+v", s.over(read))
 	}
 	for i := range 2 * maxAccesses {
 		s.note(cfs.Ino(i), 1)
 	}
-	if n := len(s.some(3 * maxAccesses)); n != maxAccesses || s.count.Load() != int64(n) {
+	if n := len(s.updates(s.pending())); n != maxAccesses || !slices.IsSorted(s.pending()) || s.count.Load() != int64(n) {
 		t.Errorf("%d readings are kept, counted %d", n, s.count.Load())
 	}
 }
