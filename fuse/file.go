@@ -263,6 +263,9 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 		defer fs.caches.pages.end(h.ino)
 	}
 	r.origin = client.Origin{Opened: h.opened, Deferred: in.WriteFlags&gofuse.WRITE_CACHE != 0}
+	if r.origin.Deferred {
+		r.interrupt = nil // The kernel does not send the pages again.
+	}
 	if err := h.clearPrivs(r, fs, in); err != nil {
 		return 0, r.end(err)
 	}

@@ -58,7 +58,8 @@ type request struct {
 	trace optrace.Op
 	// origin is set for a write or truncation through a descriptor.
 	origin client.Origin
-	// interrupt is closed by go-fuse when the kernel sends INTERRUPT; nil for never.
+	// interrupt is closed by go-fuse when the kernel sends INTERRUPT. It is nil if the kernel acts
+	// on its own behalf, and no signal to the thread may end the request.
 	interrupt <-chan struct{}
 	// anySignal gives the request up at any signal, as it is with a wait that a program
 	// may end by one: set before the request is first used as a context.
@@ -258,7 +259,7 @@ func (r *request) wait(finished <-chan struct{}) bool {
 				timeout.Reset(limit)
 			}
 		case <-timer.C:
-			signalled = signalled || r.fs.losesSignals && r.pid != 0 && pending(r.pid)
+			signalled = signalled || r.fs.losesSignals && r.interrupt != nil && pending(r.pid)
 		}
 		if !signalled {
 			continue
@@ -312,10 +313,11 @@ func goneOrFlagged(tid uint32, flags uint) bool {
 	return err != nil || stat.Flags&flags != 0
 }
 
-// pending reports that a thread has a signal pending that it does not block.
+// pending reports whether a thread has a pending signal that it does not block. A thread that has
+// exited has none: its request is asynchronous.
 func pending(tid uint32) bool {
 	status, err := statusOf(tid, "status")
-	return err != nil || signalPending(status)
+	return err == nil && signalPending(status)
 }
 
 // statusOf is a file of a thread's /proc/PID.
