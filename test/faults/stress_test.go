@@ -24,8 +24,6 @@ import (
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
-// harness.StressTime is how long two mounts work in the same directories.
-
 const (
 	// stressEnv makes this binary a worker: it is the directory to work in, and stressSeed what it draws from.
 	stressEnv  = "CFS_TEST_STRESS"
@@ -249,8 +247,12 @@ func TestTwoMountsInOnePlace(t *testing.T) {
 	}
 	t.Logf("%d operations by %d workers in %v; the longest pause of one was %v", total, len(workers), *harness.StressTime, slowest)
 	for _, m := range mounts {
-		if log, err := os.ReadFile(m.LogPath()); err != nil || bytes.Contains(log, []byte("level=ERROR")) {
-			t.Errorf("mount %s has logged an error (%v)", m.Name, err)
+		log, err := os.ReadFile(m.LogPath())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, rest, found := bytes.Cut(log, []byte("level=ERROR ")); found {
+			t.Fatalf("mount %s has logged an error: %s", m.Name, rest)
 		}
 		v := harness.Counters(t, m)
 		t.Logf("mount %s: %.0f notifications, %.0f recalls acknowledged before the kernel had forgotten all, %.0f requests", m.Name,
