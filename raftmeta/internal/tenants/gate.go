@@ -88,11 +88,6 @@ func (g *Gate) Query(ctx context.Context, q *cfs.Query, execute func(context.Con
 // filter removes from an answer what is outside the scope, and returns its mixed rows.
 func filter(s *fsm.Scope, q *cfs.Query, a *cfs.Answer) []cfs.MixedRow {
 	a.Ahead = slices.DeleteFunc(a.Ahead, func(o cfs.Opened) bool {
-		inStripe := func(x cfs.Extent) bool { return x.Kind == cfs.ExtentStripe }
-		if !o.Attr.Ino.IsSnapshot() && !slices.ContainsFunc(o.Extents, inStripe) {
-			mode, _ := s.VolumeMode(o.Attr.Volume) // The inode need not be read again.
-			return mode == cfs.GrantNone
-		}
 		mixed, visible := s.MixedRows(o.Attr.Ino, o.Extents)
 		return len(mixed) > 0 || !visible
 	})
