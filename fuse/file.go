@@ -181,7 +181,7 @@ func (fs *fileSystem) emptied(r *request, h *openFile, in *gofuse.OpenIn) error 
 func (fs *fileSystem) validatePages(r *request, h *openFile) (fileVersion, bool) {
 	a, err := fs.inodes.GetAttr(r, h.ino)
 	if err != nil {
-		fs.pageCache.forget(h.ino)
+		fs.pageCache.invalidate(h.ino)
 		return fileVersion{}, false
 	}
 	leased, lease := fs.LeasedAttr(h.ino)
@@ -193,7 +193,7 @@ func (fs *fileSystem) validatePages(r *request, h *openFile) (fileVersion, bool)
 // failed: they may hold what never arrived.
 func (fs *fileSystem) distrust(h *openFile, err error) {
 	if err != nil {
-		fs.pageCache.forget(h.ino)
+		fs.pageCache.invalidate(h.ino)
 	}
 }
 

@@ -44,7 +44,7 @@ func (fs *fileSystem) Lookup(cancel <-chan struct{}, h *gofuse.InHeader, name st
 
 // Forget reports that the kernel has evicted an inode with its pages. A node ID is an inode number,
 // so there is no node to release.
-func (fs *fileSystem) Forget(node, _ uint64) { fs.pageCache.forget(cfs.Ino(node)) }
+func (fs *fileSystem) Forget(node, _ uint64) { fs.pageCache.invalidate(cfs.Ino(node)) }
 
 // make creates an inode of any type for Mknod, Mkdir and Symlink.
 func (fs *fileSystem) make(r *request, h *gofuse.InHeader, name string, mode, umask, rdev uint32, target string, out *gofuse.EntryOut) gofuse.Status {

@@ -107,8 +107,8 @@ func (c *pageCache) deferRecall(ino cfs.Ino) bool {
 	return true
 }
 
-// forget makes the next open drop a file's pages.
-func (c *pageCache) forget(ino cfs.Ino) {
+// invalidate makes the next open drop a file's pages.
+func (c *pageCache) invalidate(ino cfs.Ino) {
 	s := c.lock(ino)
 	defer s.Unlock()
 	delete(s.files, ino)

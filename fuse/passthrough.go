@@ -252,7 +252,7 @@ func (p *passthrough) unpinLocked(n *inodeIO) {
 	if pin.changed {
 		n.changes++
 		p.cache.Drop(n.ino) // The file may have been warmed again while it was pinned.
-		p.fs.pageCache.forget(n.ino)
+		p.fs.pageCache.invalidate(n.ino)
 	}
 	p.startTask(pin.close)
 }
