@@ -43,10 +43,6 @@ func (qr *querier) groupsToLeave(m *cfs.Map) (map[cfs.PGID]urgency, uint64) {
 	if f := qr.features(); !f.volumes || !s.prepare(m) {
 		return nil, 0
 	}
-	held := map[cfs.PGID]cfs.GroupUsage{}
-	for _, u := range qr.usage() {
-		held[u.PG] = u
-	}
 	// A rotation into narrow stripes would have to copy them twice.
 	narrowed := s.best.K < layout.Target(m).Geometry.K
 	leave, detours := map[cfs.PGID]urgency{}, layout.Detours(m)
@@ -62,11 +58,11 @@ func (qr *querier) groupsToLeave(m *cfs.Map) (map[cfs.PGID]urgency, uint64) {
 		case s.lesser[g.ID] && !s.cramped:
 			leave[g.ID] = movesIfCheaper
 		}
-		if leave[g.ID] == stays && s.best.K > 1 && !s.degraded && !s.cramped && hasLargeCopies(&g, held[g.ID]) {
+		if leave[g.ID] == stays && s.best.K > 1 && !s.degraded && !s.cramped && hasLargeCopies(&g, s.usage[g.ID]) {
 			leave[g.ID] = movesIfLarge
 		}
 	}
-	maps.DeleteFunc(leave, func(pg cfs.PGID, _ urgency) bool { return held[pg].Stripes == 0 })
+	maps.DeleteFunc(leave, func(pg cfs.PGID, _ urgency) bool { return s.usage[pg].Stripes == 0 })
 	return leave, s.spare
 }
 

@@ -113,6 +113,7 @@ type windowScan struct {
 	size       uint64       // of a window, bytes
 	inlineFull bool         // inline extents are to become fewer
 	geometry   map[cfs.PGID]cfs.Geometry
+	usage      map[cfs.PGID]cfs.GroupUsage
 	stranded   map[cfs.PGID]bool // a slot has to move and cannot: the data must
 	small      cfs.Geometry      // of the small stripes that can be written now
 	lesser     map[cfs.PGID]bool // new stripes would be safer, or as safe and smaller
@@ -154,11 +155,11 @@ type window struct {
 // prepare learns the cluster's layout; false when no group takes stripes.
 func (s *windowScan) prepare(m *cfs.Map) bool {
 	usage := s.t.usage()
-	held := make(map[cfs.PGID]cfs.GroupUsage, len(usage))
+	s.usage = make(map[cfs.PGID]cfs.GroupUsage, len(usage))
 	for _, u := range usage {
-		held[u.PG] = u
+		s.usage[u.PG] = u
 	}
-	s.stranded = placement.Stranded(m, func(pg cfs.PGID) cfs.GroupUsage { return held[pg] })
+	s.stranded = placement.Stranded(m, func(pg cfs.PGID) cfs.GroupUsage { return s.usage[pg] })
 	s.lesser = map[cfs.PGID]bool{}
 	var weakest cfs.Protection
 	detours := layout.Detours(m)
