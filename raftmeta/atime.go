@@ -20,6 +20,7 @@ func skipRedundantAtimes(s *state, c *cfs.Command, body []byte) ([]byte, error) 
 	if !slices.ContainsFunc(c.Ops, setsAccessTime) {
 		return body, nil
 	}
+	changed := false
 	err := s.view(func(v kv.View) error {
 		for i, op := range c.Ops {
 			if !setsAccessTime(op) {
@@ -30,13 +31,13 @@ func skipRedundantAtimes(s *state, c *cfs.Command, body []byte) ([]byte, error) 
 				return err
 			}
 			if a.Ino != 0 && a.Owner == 0 && !a.AtimeDue(op.Attr.AtimeNS) {
-				c.Ops[i].Ino = cfs.Ino(cfs.MaxInoCounter)
+				c.Ops[i].Ino, changed = fsm.NoIno, true
 			}
 		}
 		return nil
 	})
-	if err != nil {
-		return nil, err
+	if err != nil || !changed {
+		return body, err
 	}
 	return proto.Marshal(wire.CommandToPB(c))
 }

@@ -155,10 +155,6 @@ func (n *Node) openSession(ctx context.Context, name string, p *wire.Peer) (*cfs
 // it changes, and waits for its reply.
 func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.Reply, error) {
 	arrived := time.Now()
-	body, err := skipRedundantAtimes(&n.state, c, body)
-	if err != nil {
-		return nil, err
-	}
 	if len(body) > maxEntryBytes {
 		return nil, cfs.Errorf("command", cfs.TooBig, "%d bytes exceed the limit of %d", len(body), maxEntryBytes)
 	}
@@ -189,6 +185,10 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 		if err := ls.sessions.breakLocks(ctx, c.Session, c.Ops[0].Ino, c.Ops[0].Lock); err != nil {
 			return nil, err
 		}
+	}
+	body, err := skipRedundantAtimes(&n.state, c, body)
+	if err != nil {
+		return nil, err
 	}
 	ch, body, err := ls.leases.begin(ctx, c, body)
 	if err != nil {

@@ -10,8 +10,8 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
 )
 
-// noIno is a number that no inode ever has.
-const noIno = cfs.Ino(cfs.MaxInoCounter)
+// NoIno is a number that no inode ever has.
+const NoIno = cfs.Ino(cfs.MaxInoCounter)
 
 // Scope applies a grant to requests. It replaces each inode outside the grant with one that does
 // not exist, so a client cannot tell the two apart, and no lease on that inode is granted or
@@ -116,7 +116,7 @@ func (s *Scope) resolvePast(i cfs.Ino) (*schema.Inode, cfs.GrantMode) {
 // not exist.
 func (s *Scope) Confine(i cfs.Ino, least cfs.GrantMode) cfs.Ino {
 	if i != 0 && s.Mode(i) < least {
-		return noIno
+		return NoIno
 	}
 	return i
 }
@@ -128,7 +128,7 @@ func (s *Scope) ConfineQuery(q *cfs.Query) {
 	case q.Kind == cfs.QueryLeaseRange:
 		q.Ino = s.Confine(q.Ino, cfs.GrantClosing)
 	case q.Kind == cfs.QuerySnapshots:
-		q.Ino = cmp.Or(q.Ino, noIno)
+		q.Ino = cmp.Or(q.Ino, NoIno)
 	case q.Kind == cfs.QueryStatfs:
 		q.Ino = q.Ino.Live()
 	}
@@ -150,10 +150,10 @@ func (s *Scope) ConfineOp(op *cfs.Op, sess cfs.SessionID) cfs.Kind {
 		switch n, mode := s.resolve(*i); {
 		case n == nil && !i.IsSnapshot(): // An earlier operation may still create it.
 		case mode == cfs.GrantNone && (n == nil || i != &op.Ino || !s.gives(op, n, sess)):
-			*i = noIno
+			*i = NoIno
 		case mode != cfs.GrantReadOnly || i.IsSnapshot() || leavesUnchanged(op):
 		case op.Kind == cfs.OpAcquire || op.Kind == cfs.OpSetAttr && op.Mask == cfs.SetRelatime:
-			*i = noIno // These operations never fail.
+			*i = NoIno // These operations never fail.
 		default:
 			return cfs.ReadOnly
 		}
