@@ -30,6 +30,9 @@ type chunk struct {
 	born  time.Time
 	seq   uint64 // of the inode's chunks
 	atEnd bool   // it belongs at the end of the file, wherever that is when it is committed
+	// tentative marks an append that competes with other clients. Its offset may still change, so
+	// reads and stat ignore it, and its write waits for the commit.
+	tentative bool
 
 	ranged   bool   // it was written under a range lease
 	reserved uint64 // bytes of the session's credit

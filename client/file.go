@@ -140,9 +140,12 @@ func (f *File) Write(ctx context.Context, p []byte, off uint64) (int, error) {
 	switch {
 	case err != nil:
 		f.n.salvageRefused(from, p, off, err)
+		if at.tentative && n > 0 && f.n.commit(ctx) != nil {
+			n = 0 // The bytes of a short write must be visible.
+		}
 	case f.flags&(unix.O_SYNC|unix.O_DSYNC) != 0:
 		err = f.Sync(ctx)
-	case !at.ranged && !f.n.mayKeep(ctx):
+	case at.tentative || !at.ranged && !f.n.mayKeep(ctx):
 		if err = f.n.commit(ctx); err == nil {
 			err = f.failure(ctx)
 		}

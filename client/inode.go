@@ -127,7 +127,7 @@ func (n *inode) overlayLocked() cfs.Attr {
 	n.queued.apply(&a)
 	n.sentAttrs.apply(&a)
 	n.pendingAttrs.apply(&a)
-	a.Size = n.sizeLocked()
+	a.Size = visibleSizeLocked(n)
 	if len(n.chunks) > 0 {
 		a.MtimeNS, a.CtimeNS = n.mtimeNS, max(a.CtimeNS, n.wroteNS)
 		a.Blocks = n.dirtyBlocksLocked(&a)
@@ -219,7 +219,7 @@ func (n *inode) untold() error {
 // write adds bytes at a spot. It returns once they are in memory and have space reserved.
 func (n *inode) write(ctx context.Context, p []byte, at *spot) (int, error) {
 	if at.atEnd && !at.ranged {
-		n.mayKeep(ctx) // which learns the end; another's open may wait for this client meanwhile
+		at.tentative = !n.mayKeep(ctx) // which learns the end; another's open may wait for this client meanwhile
 	}
 	how := orderShared
 	if at.atEnd {
@@ -279,8 +279,9 @@ type spot struct {
 	moves bool // others may append too: what is the end is known with the commit
 	begun bool // bytes of it have their place
 	// ranged is set while range leases cover the write. If it is cleared, the write needs a commit.
-	ranged bool
-	from   Origin
+	ranged    bool
+	tentative bool // see chunk.tentative
+	from      Origin
 }
 
 // aimLocked finds the end of the file for the first bytes of a write that goes there, and again for the others where this
@@ -289,6 +290,7 @@ func (n *inode) aimLocked(at *spot) {
 	owned := at.ranged || n.lease == leaseHeld && n.leaseSession == n.c.sessions.Current()
 	if at.atEnd && (!at.begun || !at.moves && !owned) {
 		at.off, at.moves = n.sizeLocked(), !owned
+		at.tentative = at.moves && (at.tentative || n.shared)
 	}
 }
 
@@ -316,7 +318,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 		n.sealLocked(anyChunk)
 	}
 	// Data of an earlier session is lost with it, so its chunks take no more.
-	fresh := k == nil || k.sess != sess || k.ranged != at.ranged
+	fresh := k == nil || k.sess != sess || k.ranged != at.ranged || k.tentative != at.tentative
 	start, reserved := off, uint64(0)
 	if !fresh {
 		start, reserved = k.off, k.reserved
@@ -335,7 +337,7 @@ func (n *inode) fill(p []byte, at *spot, l *stripeio.Layout, spare *supplies) (t
 		return 0, shortage{space: more}, nil
 	}
 	if fresh {
-		k = &chunk{off: off, atEnd: at.moves, ranged: at.ranged, sess: sess}
+		k = &chunk{off: off, atEnd: at.moves, tentative: at.tentative, ranged: at.ranged, sess: sess}
 		n.appendChunkLocked(k)
 	} else if grows {
 		copy(spare.slab.b, k.data())

@@ -88,14 +88,14 @@ type span struct{ off, end uint64 }
 func (n *inode) readWritten(p []byte, off uint64) (size uint64, gaps []span, version uint64) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	size = n.sizeLocked()
+	size = visibleSizeLocked(n)
 	if off >= size {
 		return size, nil, 0
 	}
 	end := min(off+uint64(len(p)), size)
 	gaps = []span{{off, end}}
 	for _, k := range n.chunks { // a later chunk covers an earlier
-		if !k.overlaps(off, end) {
+		if k.tentative || !k.overlaps(off, end) {
 			continue
 		}
 		from, to := max(off, k.off), min(end, k.end())
@@ -103,6 +103,17 @@ func (n *inode) readWritten(p []byte, off uint64) (size uint64, gaps []span, ver
 		gaps = cut(gaps, from, to)
 	}
 	return size, gaps, n.extents.version
+}
+
+// visibleSizeLocked returns a file's size without its tentative appends.
+func visibleSizeLocked(n *inode) uint64 {
+	size := max(n.attr.Size, n.sentAttrs.size(), n.pendingAttrs.size())
+	for _, k := range n.chunks {
+		if !k.tentative {
+			size = max(size, k.end())
+		}
+	}
+	return size
 }
 
 // cut takes [off, end) out of the spans.

@@ -59,6 +59,35 @@ func testBufferedAppendGoesToCurrentEnd(t *testing.T) {
 	check(t, other, "f", []byte("theirs;mine;too;"))
 }
 
+// Until its commit, an append to a shared file may lie over one that the client has not seen.
+func TestTentativeAppendIsInvisible(t *testing.T) { inBubble(t, testTentativeAppendIsInvisible) }
+
+func testTentativeAppendIsInvisible(t *testing.T) {
+	cl := newCluster(t, oneDevice)
+	i := cl.existing(t, "f", cfs.ModeRegular|0o644)
+	c, ctx := cl.mount(t, func(cfg *client.Config) { cfg.Strict = true }), t.Context()
+	f := open(t, c, "f", unix.O_RDWR|unix.O_APPEND)
+	var once sync.Once
+	cl.beforeCommand.set(func(cmd *cfs.Command) {
+		if cmd.Ops[0].Kind != cfs.OpWrite {
+			return
+		}
+		once.Do(func() {
+			if n, err := f.Read(ctx, make([]byte, 5), 0); n != 0 || err != nil {
+				t.Errorf("read %d bytes before the commit: %v", n, err)
+			}
+			if a, err := c.GetAttr(ctx, i); a.Size != 0 || err != nil {
+				t.Errorf("the size is %d before the commit: %v", a.Size, err)
+			}
+			cl.apply(cfs.Op{Kind: cfs.OpWrite, Ino: i, Attr: cfs.Attr{Size: 7},
+				Extents: []cfs.Extent{{Len: 7, Kind: cfs.ExtentInline, Inline: []byte("theirs;")}}})
+		})
+	})
+	write(t, f, []byte("mine;"), 0)
+	check(t, c, "f", []byte("theirs;mine;"))
+	must(t, f.Close(ctx))
+}
+
 // An append waits for memory and loses the exclusive lease meanwhile. It must follow the data that
 // another client has appended.
 func TestAppendAfterLeaseReturn(t *testing.T) { inBubble(t, testAppendAfterLeaseReturn) }
