@@ -43,6 +43,36 @@ func testClosedFilesAreCommittedTogether(t *testing.T) {
 	}
 }
 
+// A slow, uneven series of closes shares commits, and no file waits longer than documented.
+func TestSlowClosesShareCommits(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl := newCluster(t, oneDevice)
+		c, dir := cl.mountWriteBehind(t)
+		client.SetCloseDelay(c, client.CommitClosedAfter)
+		const files, perWindow = 100, 20 // 20 files take 320 ms
+		var closed []cfs.Ino
+		committed, commits := 0, 0
+		for k := range files {
+			closed = append(closed, untar(t, c, dir, fmt.Sprint(k), []byte("content")))
+			time.Sleep([]time.Duration{11, 11, 11, 31}[k%4] * time.Millisecond)
+			must(t, c.SyncDir(t.Context(), dir))
+			before := committed
+			for committed <= k && cl.attr(closed[committed]).Size > 0 {
+				committed++
+			}
+			if committed > before {
+				commits++
+			}
+			if len(closed)-committed > perWindow {
+				t.Fatalf("%d of %d files are committed", committed, len(closed))
+			}
+		}
+		if commits > files/10 {
+			t.Errorf("%d commits for %d files", commits, files)
+		}
+	})
+}
+
 func TestSyncAll(t *testing.T) { inBubble(t, testSyncAll) }
 
 func testSyncAll(t *testing.T) {
