@@ -45,6 +45,13 @@ type Stripes struct {
 	Release func()
 }
 
+// Reserve reserves space for a Put of n bytes until release is called, or returns cfs.NoSpace. A
+// Put without it may take the room that the restriper needs in a full cluster.
+func (r *Raw) Reserve(ctx context.Context, n int) (release func(), err error) {
+	space, err := r.c.sessions.Reserve(ctx, r.c.maps.Current().RawBytes(n))
+	return space.Release, err
+}
+
 // Put writes up to MaxPut bytes as stripes of the session.
 func (r *Raw) Put(ctx context.Context, p []byte) (*Stripes, error) {
 	c, s := r.c, r.c.sessions.Current()

@@ -16,11 +16,11 @@ const (
 	isolateTimeout = time.Minute
 	// maxIsolated bounds the rows of that stripe, which share a command.
 	maxIsolated = 128
-	// isolateWorkers bounds the calls of isolate that work at once.
+	// isolateWorkers bounds the calls of one isolator that work at once.
 	isolateWorkers = 2
 )
 
-// isolator copies extents out of stripes that they share with other volumes.
+// isolator reads or copies extents out of stripes that they share with other volumes.
 type isolator struct {
 	config  func() client.Config
 	workers *semaphore.Weighted
@@ -34,9 +34,17 @@ func newIsolator(n *Node) *isolator {
 	}}
 }
 
-// isolate implements raftmeta.Config.Isolate. It leaves out the rows of a stripe that meets a
-// concurrent change.
+// isolate implements raftmeta.Config.Isolate.
 func (is *isolator) isolate(ctx context.Context, rows []cfs.MixedRow) error {
+	return is.withClient(ctx, func(raw *client.Raw) error { return isolateRows(ctx, raw, rows) })
+}
+
+// read implements raftmeta.Config.ReadExtents.
+func (is *isolator) read(ctx context.Context, extents []cfs.Extent, p []byte) error {
+	return is.withClient(ctx, func(raw *client.Raw) error { return raw.Read(ctx, extents, p) })
+}
+
+func (is *isolator) withClient(ctx context.Context, fn func(*client.Raw) error) error {
 	if is.workers.Acquire(ctx, 1) != nil {
 		return cfs.ContextError(ctx, "isolate")
 	}
@@ -50,12 +58,17 @@ func (is *isolator) isolate(ctx context.Context, rows []cfs.MixedRow) error {
 		defer cancel()
 		_ = c.Close(closing) // It has no dirty data, and its session would time out.
 	}()
+	return fn(c.Raw())
+}
+
+// isolateRows leaves out the rows of a stripe that meets a concurrent change.
+func isolateRows(ctx context.Context, raw *client.Raw, rows []cfs.MixedRow) error {
 	for len(rows) > 0 {
 		n, size := 1, rows[0].Extent.Len
 		for ; n < min(len(rows), maxIsolated) && rows[n].Volume == rows[0].Volume && size+rows[n].Extent.Len <= client.MaxPut; n++ {
 			size += rows[n].Extent.Len
 		}
-		switch err := isolateTogether(ctx, c.Raw(), rows[:n], make([]byte, size)); cfs.KindOf(err) {
+		switch err := isolateTogether(ctx, raw, rows[:n], make([]byte, size)); cfs.KindOf(err) {
 		case cfs.KindOK, cfs.Stale, cfs.StaleEpoch, cfs.BelowFloor, cfs.NoSession:
 		default:
 			return cfs.E("separate the data from that of other volumes", cfs.KindOf(err), err)
@@ -69,6 +82,11 @@ func (is *isolator) isolate(ctx context.Context, rows []cfs.MixedRow) error {
 func isolateTogether(ctx context.Context, raw *client.Raw, rows []cfs.MixedRow, buf []byte) error {
 	ctx, cancel := context.WithTimeout(ctx, isolateTimeout)
 	defer cancel()
+	release, err := raw.Reserve(ctx, len(buf))
+	if err != nil {
+		return err
+	}
+	defer release()
 	old := make([]cfs.Extent, len(rows))
 	for i := range rows {
 		old[i] = rows[i].Extent

@@ -2,6 +2,7 @@ package tenants
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 
@@ -12,13 +13,13 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// maxIsolations bounds how often one query waits for mixed rows. Its client then sends it again.
-const maxIsolations = 8
+// maxAttempts bounds how often a query with mixed rows is executed. Its client then sends it again.
+const maxAttempts = 8
 
 // Gate confines requests to one version of a grant.
 type Gate struct {
 	log     control.Log
-	isolate func(context.Context, []cfs.MixedRow) error
+	mixed   mixedReader
 	grant   cfs.Grant
 	tickets ticket.Issuer
 	known   atomic.Pointer[confinementAt]
@@ -62,7 +63,7 @@ func (g *Gate) Query(ctx context.Context, q *cfs.Query, execute func(context.Con
 	if err := inScope(g.log, &g.grant, func(s *fsm.Scope) { s.ConfineQuery(q) }); err != nil {
 		return nil, err
 	}
-	for range maxIsolations {
+	for range maxAttempts {
 		a, err := execute(ctx, q)
 		if err != nil || len(a.Extents)+len(a.Ahead)+len(a.Inodes)+len(a.Snapshots) == 0 && !q.Dir.IsSnapshotsDir() {
 			return a, err
@@ -71,16 +72,22 @@ func (g *Gate) Query(ctx context.Context, q *cfs.Query, execute func(context.Con
 		if err := inScope(g.log, &g.grant, func(s *fsm.Scope) { mixed = filter(s, q, a) }); err != nil {
 			return nil, err
 		}
-		if len(mixed) == 0 {
-			g.addTickets(a.Extents)
-			for i := range a.Ahead {
-				g.addTickets(a.Ahead[i].Extents)
+		if len(mixed) > 0 {
+			if g.mixed.canIsolate() {
+				g.mixed.isolate(ctx, mixed)
+				continue
 			}
-			return a, nil
+			if err := g.mixed.relay(ctx, a, q.Off, mixed); errors.Is(err, cfs.Stale) {
+				continue
+			} else if err != nil {
+				return nil, err
+			}
 		}
-		if err := g.isolate(ctx, mixed); err != nil {
-			return nil, err
+		g.addTickets(a.Extents)
+		for i := range a.Ahead {
+			g.addTickets(a.Ahead[i].Extents)
 		}
+		return a, nil
 	}
 	return nil, cfs.Errorf("query", cfs.Overloaded, "the file's data is still being separated from that of other volumes")
 }

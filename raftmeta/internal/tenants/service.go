@@ -19,6 +19,8 @@ type Config struct {
 	SyncSessions func(context.Context, cfs.GrantID) error
 	// Isolate copies rows into stripes of their own volumes. It may leave out some.
 	Isolate func(context.Context, []cfs.MixedRow) error
+	// ReadExtents fills a buffer with the bytes of extents. A freed stripe is cfs.Stale.
+	ReadExtents func(context.Context, []cfs.Extent, []byte) error
 }
 
 // Service enforces and changes grants and rate limits during one term. It is safe for concurrent
@@ -63,7 +65,7 @@ func (s *Service) rules() (*rules, error) {
 		if err != nil {
 			return nil, err
 		}
-		r.gates[g.ID] = &Gate{log: s.log, isolate: s.cfg.Isolate, grant: g, tickets: issuer}
+		r.gates[g.ID] = &Gate{log: s.log, mixed: mixedReader{cfg: &s.cfg}, grant: g, tickets: issuer}
 		r.encoded.Grants = append(r.encoded.Grants, &wirepb.GrantRule{Id: uint64(g.ID), TicketKey: key, Limit: wire.RateLimitToPB(g.Limit)})
 	}
 	for _, l := range stored.Clients {
