@@ -283,6 +283,8 @@ type Answer struct {
 	ByCookie bool
 	// NoXattrs is set by a lookup with Query.OpenListed if the inode has no extended attributes.
 	NoXattrs bool
+	// Relayed is set if inline Extents stand in for stripes that a confined client may not open.
+	Relayed bool
 
 	Room      Room
 	Volumes   []Volume

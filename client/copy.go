@@ -16,7 +16,7 @@ const maxRecopy = 5
 // its holes, and what is allocated and not written, become holes. It is short at the
 // source's end, and when it fails after a part has been copied. Ranges of one file that
 // overlap are Invalid. mask is what the copy does to dst besides: SetKillPriv or
-// nothing. InlineFull says that small files cannot be copied so for now:
+// nothing. InlineFull means that the range cannot be copied by reference for now:
 // read and write instead.
 func (f *File) CopyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint64, mask cfs.SetMask) (uint64, error) {
 	if err := dst.failure(ctx); err != nil {
@@ -81,6 +81,9 @@ func (f *File) copyRange(ctx context.Context, dst *File, srcOff, dstOff, n uint6
 			if f.n == dst.n && srcOff < dstOff+n && dstOff < srcOff+n {
 				return 0, cfs.E("copy range", cfs.Invalid, nil)
 			}
+		}
+		if a.Relayed { // A copy of these rows would move the data into the metadata.
+			return done, cfs.Errorf("copy range", cfs.InlineFull, "the source shares stripes with another volume")
 		}
 		took, err := f.copyRows(ctx, dst, a, at, at+min(n-done, a.Attr.Size-at), dstOff+done, mask)
 		done += took

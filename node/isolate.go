@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"fmt"
+	"log/slog"
 	"time"
 
 	"golang.org/x/sync/semaphore"
@@ -24,10 +25,11 @@ const (
 type isolator struct {
 	config  func() client.Config
 	workers *semaphore.Weighted
+	log     *slog.Logger
 }
 
 func newIsolator(n *Node) *isolator {
-	return &isolator{workers: semaphore.NewWeighted(isolateWorkers), config: func() client.Config {
+	return &isolator{log: n.log, workers: semaphore.NewWeighted(isolateWorkers), config: func() client.Config {
 		cfg := n.ClientConfig()
 		cfg.Name, cfg.MemoryBytes, cfg.Logger = fmt.Sprint(cfs.RestriperName, n.cfg.NodeID), client.MinMemoryBytes, n.log.With("part", "restriper")
 		return cfg
@@ -36,7 +38,11 @@ func newIsolator(n *Node) *isolator {
 
 // isolate implements raftmeta.Config.Isolate.
 func (is *isolator) isolate(ctx context.Context, rows []cfs.MixedRow) error {
-	return is.withClient(ctx, func(raw *client.Raw) error { return isolateRows(ctx, raw, rows) })
+	err := is.withClient(ctx, func(raw *client.Raw) error { return isolateRows(ctx, raw, rows) })
+	if err != nil {
+		is.log.Warn("cannot copy data out of shared stripes; confined clients read it through the leader", "err", err)
+	}
+	return err
 }
 
 // read implements raftmeta.Config.ReadExtents.

@@ -68,7 +68,7 @@ func AnswerToPB(a *cfs.Answer) *wirepb.Answer {
 		Freed: list(a.Freed, func(f cfs.Freed) *wirepb.Freed {
 			return &wirepb.Freed{Pos: f.Pos, Pg: uint32(f.PG), StripeSession: uint64(f.Stripe.Session), StripeCounter: f.Stripe.Counter}
 		}),
-		More: a.More, ByCookie: a.ByCookie, NoXattrs: a.NoXattrs,
+		More: a.More, ByCookie: a.ByCookie, NoXattrs: a.NoXattrs, Relayed: a.Relayed,
 		Stripes: list(a.Stripes, func(s cfs.StripeInfo) *wirepb.StripeInfo {
 			return &wirepb.StripeInfo{Ref: stripeRefToPB(s.StripeRef), Len: s.Len, Refs: s.Refs, Live: s.Live}
 		}),
@@ -109,7 +109,7 @@ func AnswerFromPB(m *wirepb.Answer) (*cfs.Answer, error) {
 		Freed: list(m.GetFreed(), func(f *wirepb.Freed) cfs.Freed {
 			return cfs.Freed{Pos: f.GetPos(), PG: cfs.PGID(f.GetPg()), Stripe: cfs.StripeID{Session: cfs.SessionID(f.GetStripeSession()), Counter: f.GetStripeCounter()}}
 		}),
-		More: m.GetMore(), ByCookie: m.GetByCookie(), NoXattrs: m.GetNoXattrs(),
+		More: m.GetMore(), ByCookie: m.GetByCookie(), NoXattrs: m.GetNoXattrs(), Relayed: m.GetRelayed(),
 		Stripes: list(m.GetStripes(), func(s *wirepb.StripeInfo) cfs.StripeInfo {
 			return cfs.StripeInfo{StripeRef: stripeRefFromPB(s.GetRef()), Len: s.GetLen(), Refs: s.GetRefs(), Live: s.GetLive()}
 		}),

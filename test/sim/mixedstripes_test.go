@@ -78,6 +78,9 @@ func TestConfinedReadNeedsNoWrite(t *testing.T) {
 				}
 				undo := block(w, ctx)
 				wantExtents(cfs.ExtentInline)
+				if name == "full" {
+					w.wantKind("copy relayed data", m.clone(ctx, pieces.entry, entry{w.dir, "copy"}, uint64(len(pieces.data))), cfs.NoSpace)
+				}
 				undo()
 				time.Sleep(30 * time.Second)
 				wantExtents(cfs.ExtentStripe)

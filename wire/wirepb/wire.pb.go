@@ -2195,6 +2195,7 @@ type Answer struct {
 	Grants        []*Grant               `protobuf:"bytes,35,rep,name=grants,proto3" json:"grants,omitempty"`
 	ClientLimits  []*ClientLimit         `protobuf:"bytes,36,rep,name=client_limits,json=clientLimits,proto3" json:"client_limits,omitempty"`
 	OwnerQuotas   []*OwnerQuota          `protobuf:"bytes,37,rep,name=owner_quotas,json=ownerQuotas,proto3" json:"owner_quotas,omitempty"`
+	Relayed       bool                   `protobuf:"varint,38,opt,name=relayed,proto3" json:"relayed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2486,6 +2487,13 @@ func (x *Answer) GetOwnerQuotas() []*OwnerQuota {
 		return x.OwnerQuotas
 	}
 	return nil
+}
+
+func (x *Answer) GetRelayed() bool {
+	if x != nil {
+		return x.Relayed
+	}
+	return false
 }
 
 type Quota struct {
@@ -10371,7 +10379,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03pos\x18\x01 \x01(\x04R\x03pos\x12\x0e\n" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x03 \x01(\x04R\rstripeSession\x12%\n" +
-	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xbd\f\n" +
+	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xd7\f\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12'\n" +
 	"\x04attr\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
@@ -10410,7 +10418,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\tno_xattrs\x18\" \x01(\bR\bnoXattrs\x12,\n" +
 	"\x06grants\x18# \x03(\v2\x14.claudefs.wire.GrantR\x06grants\x12?\n" +
 	"\rclient_limits\x18$ \x03(\v2\x1a.claudefs.wire.ClientLimitR\fclientLimits\x12<\n" +
-	"\fowner_quotas\x18% \x03(\v2\x19.claudefs.wire.OwnerQuotaR\vownerQuotas\"5\n" +
+	"\fowner_quotas\x18% \x03(\v2\x19.claudefs.wire.OwnerQuotaR\vownerQuotas\x12\x18\n" +
+	"\arelayed\x18& \x01(\bR\arelayed\"5\n" +
 	"\x05Quota\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x16\n" +
 	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\xe6\x01\n" +

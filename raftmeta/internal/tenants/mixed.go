@@ -70,6 +70,7 @@ func (r *mixedReader) relay(ctx context.Context, a *cfs.Answer, off uint64, mixe
 			break
 		}
 	}
-	a.Extents, a.Ahead = listed, nil // Prefetched files could make the message too large.
+	a.Extents, a.Relayed = listed, true
+	a.Ahead = nil // Prefetched files could make the message too large.
 	return r.cfg.ReadExtents(ctx, sources, buf[:used])
 }
