@@ -30,7 +30,9 @@ func firstDataBlock(segBlocks uint32) uint32 {
 // bitmap has a bit for each block of a segment.
 type bitmap []uint64
 
-func newBitmap(segBlocks uint32) bitmap { return make(bitmap, (segBlocks+63)/64) }
+func newBitmap(segBlocks uint32) bitmap { return make(bitmap, bitmapWords(segBlocks)) }
+
+func bitmapWords(segBlocks uint32) int { return int(segBlocks+63) / 64 }
 
 func (m bitmap) get(i uint32) bool { return m[i/64]>>(i%64)&1 != 0 }
 func (m bitmap) set(i uint32)      { m[i/64] |= 1 << (i % 64) }

@@ -50,7 +50,7 @@ func (l *Log) clean() {
 		case !idle:
 			sp.fruitless++
 		case !gaveWay:
-			l.idle.cleaned(l.occupiedLocked())
+			l.idle.cleaned(l.ledger.occupied)
 		}
 		switch s := &sp.segs[seg]; {
 		case err == nil && s.live == 0:
@@ -62,59 +62,15 @@ func (l *Log) clean() {
 			l.log.Error("cannot clean a segment", "segment", seg, "left", s.live, "err", err)
 			s.unreaped = s.unreaped || err == nil // its records are not where it says
 		}
+		l.accountLocked(seg)
 		l.changed.Broadcast()
 	}
 }
 
-// deadPartLocked is the part of a segment that cleaning it would win, 0 to 1.
-func (l *Log) deadPartLocked(seg int) float64 {
-	return float64(l.deadLocked(&l.space.segs[seg])) / float64(l.segBlocks-l.firstData)
-}
-
-// deadLocked is the blocks that cleaning a segment would win: what dead records take,
-// and what was left over when it was sealed early. A rest that is smaller than
-// a record can be is no win: it would only come elsewhere.
-func (l *Log) deadLocked(s *segment) int64 {
-	dead := s.tail - l.firstData - s.liveCost(l.firstData)
-	if rest := l.segBlocks - s.tail; rest > 2*cfs.MaxShardSize/cfs.BlockSize {
-		dead += rest
-	}
-	return int64(dead)
-}
-
 // victimLocked is the segment to clean next, none when no one is worth it.
 func (l *Log) victimLocked() int {
-	best, _ := l.bestLocked(l.deadLocked, false)
+	best, _ := l.ledger.victims.best(l.space.lastSeq)
 	return best
-}
-
-// bestLocked is the segment whose cleaning is most worth it by the blocks that it wins, none
-// when that is below leastWin for all; and what all together would win. Segments that are being
-// filled are looked at too when open says so.
-func (l *Log) bestLocked(won func(*segment) int64, open bool) (best int, sum int64) {
-	size := float64(l.segBlocks - l.firstData)
-	best, bestScore := none, 0.0
-	for i := range l.space.segs {
-		s := &l.space.segs[i]
-		full := s.state == segFull && s.live > 0
-		if !full && (!open || s.state != segOpen) || s.writers > 0 || s.unreaped {
-			continue
-		}
-		blocks := won(s)
-		sum += blocks
-		win := float64(blocks) / size
-		if win < leastWin {
-			continue
-		}
-		age := 1.0
-		if full {
-			age += float64(l.space.lastSeq - s.sealedSeq)
-		}
-		if score := win * age / (2 - win); score > bestScore {
-			best, bestScore = i, score
-		}
-	}
-	return best, sum
 }
 
 // cleanLocked moves the live records out of a segment, releasing mu while it
@@ -130,6 +86,7 @@ func (l *Log) cleanLocked(seg int, idle bool) (gaveWay bool, err error) {
 	lines, err := l.linesLocked(seg)
 	if err != nil {
 		s.unreaped = true
+		l.accountLocked(seg)
 		return false, err
 	}
 	slices.SortFunc(lines, func(a, b footerLine) int { return cmp.Compare(a.payload, b.payload) })
@@ -232,6 +189,7 @@ func (l *Log) moveLocked(seg int, lines []footerLine) (*batch, error) {
 	l.stats.CRCFailures += uint64(damaged)
 	if err != nil {
 		s.unreaped = true
+		l.accountLocked(seg)
 		if cfs.KindOf(err) != cfs.Corrupt {
 			l.readFailedLocked(uint32(seg), 0, err)
 		}
@@ -317,7 +275,7 @@ func payloadWhole(k Key, block uint32, p, crcs []byte) bool {
 // deleted meanwhile.
 func (l *Log) movedLocked(p *put, b *batch, payload uint32) {
 	if !l.index.replace(p.rec.Key, p.from, location{uint32(b.seg), b.block, payload}) {
-		l.space.segs[b.seg].dirty = true // a bitmap has to cover it
+		l.space.dirty.add(b.seg) // a bitmap has to cover it
 		return
 	}
 	blocks := p.rec.Len / cfs.BlockSize

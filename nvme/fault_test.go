@@ -244,7 +244,7 @@ func TestUpkeepFailures(t *testing.T) {
 		before := l.Stats()
 		l.Delete([]Key{l.List(nil, 1)[0].Key})
 		l.mu.Lock()
-		l.checkpoint = true
+		l.checkpoint.due = true
 		l.changed.Broadcast()
 		l.mu.Unlock()
 		waitUntil(t, l, func() bool {

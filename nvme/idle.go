@@ -3,8 +3,6 @@ package nvme
 import (
 	"math"
 	"time"
-
-	"github.com/claudefs/claudefs/cfs"
 )
 
 const (
@@ -91,7 +89,7 @@ func (l *Log) watchIdleLocked() (end func()) {
 // nextVictimLocked is the segment to clean next, none when there is nothing to do. idle says
 // that space is not short, but that there is time.
 func (l *Log) nextVictimLocked() (seg int, idle bool) {
-	if len(l.space.free)+len(l.space.dead) < cleanBelow {
+	if l.space.free.len()+len(l.space.dead) < cleanBelow {
 		return l.victimLocked(), false
 	}
 	if !l.idle.goesOn(l.stats.Gets) || l.idle.rested {
@@ -112,42 +110,20 @@ func (l *Log) nextVictimLocked() (seg int, idle bool) {
 // idleVictimLocked is the segment to clean next while nothing is put, none when no
 // one is worth it or the others are dense enough. Segments that are being filled are cleaned too.
 func (l *Log) idleVictimLocked() int {
-	if l.idle.fruitless >= idleTries {
+	g := &l.ledger
+	if l.idle.fruitless >= idleTries || float64(g.idleGain) < idleDead*float64(g.occupied) {
 		return none
 	}
-	best, sum := l.bestLocked(l.wonLocked, true)
-	if float64(sum) < idleDead*float64(l.occupiedLocked()) {
-		return none
-	}
-	return best
-}
-
-// wonLocked is the blocks that cleaning a segment wins when there is time for it: what
-// dead records take, what was left over when it was sealed early, and the headers of
-// records that were put one by one and share one when they are moved. These may be as large as the records.
-func (l *Log) wonLocked(s *segment) int64 {
-	used := int64(s.tail - l.firstData)
-	if rest := l.segBlocks - s.tail; s.state == segFull && rest > 2*cfs.MaxShardSize/cfs.BlockSize {
-		used += int64(rest)
-	}
-	// A batch of moved records has copyHeaders headers of source batches, or goes on until a
-	// payload would be too far behind its header, or is one record.
-	headers := min(s.live, max(s.live/copyHeaders, s.liveBlocks/(maxHeaderDistance+1))+1)
-	return max(0, used-int64(s.liveBlocks)-int64(headers))
-}
-
-// occupiedLocked is the blocks of the segments that hold anything, and of those that
-// are being filled what is filled.
-func (l *Log) occupiedLocked() (blocks int64) {
-	for i := range l.space.segs {
-		switch s := &l.space.segs[i]; {
-		case s.state == segOpen:
-			blocks += int64(s.tail)
-		case s.state == segFull && s.live > 0, s.state == segKept:
-			blocks += int64(l.segBlocks)
+	best, bestScore := g.idleVictims.best(l.space.lastSeq)
+	for _, st := range l.space.streams {
+		if st.open == none {
+			continue
+		}
+		if score := g.idleVictims.score(g.shares[st.open].idleGain, 0); score > bestScore {
+			best, bestScore = st.open, score
 		}
 	}
-	return blocks
+	return best
 }
 
 // cleaned counts a segment that was cleaned while nothing was put, and says how many blocks are occupied now.

@@ -43,12 +43,7 @@ func settled(t testing.TB, l *Log) {
 		if !l.idle.quiet || !l.idle.rested || l.idle.activity != l.idle.seen || l.space.cleaning || l.space.preparing || len(l.space.dead) > 0 || len(l.space.sealed) > 0 {
 			return false
 		}
-		for i := range l.space.segs {
-			if l.space.segs[i].dirty {
-				return false
-			}
-		}
-		return l.broken == nil
+		return l.space.dirty.size == 0 && l.broken == nil
 	})
 }
 

@@ -378,6 +378,9 @@ func (x *index) list(after *Key, limit int) []Record {
 		return nil
 	}
 	x.each(after, func(e entry) bool {
+		if out == nil {
+			out = make([]Record, 0, min(limit, x.count))
+		}
 		out = append(out, x.record(&e))
 		return len(out) < limit
 	})

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"log/slog"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -27,6 +28,8 @@ const (
 	LogArenaBytes = maxSmallWriters*(iopath.Headroom+maxStaged) + 2*(iopath.Headroom+maintainBytes) + iopath.Headroom + maxCopied + iopath.Headroom + copyHeaders*cfs.BlockSize
 	// maxPuts bounds the puts inside a log, and so the memory that they hold.
 	maxPuts = 256
+	// deleteChunk bounds the keys that are deleted in one hold of Log.mu.
+	deleteChunk = 256
 	// maxFailures is how many writes, flushes or segments may fail in a row
 	// before the log gives its device up.
 	maxFailures = 4
@@ -122,12 +125,14 @@ type Log struct {
 
 	flusher flusher
 	watched *watched
+	gauges  gauges
 
 	mu      sync.Mutex
 	changed *sync.Cond // segments, or puts and gets ended
 	index   *index
 	crcs    *crcCache
 	space   space
+	ledger  ledger
 	idle    idling
 	pending map[Key]*put // admitted, not yet in the index
 
@@ -144,7 +149,7 @@ type Log struct {
 
 	state      deviceState // as it is on the device
 	feed       uint64      // how far deletes have followed the feed
-	checkpoint bool        // one is due
+	checkpoint checkpoint
 
 	scrubEnd context.CancelFunc // of the scrub inside, nil for none
 
@@ -217,6 +222,7 @@ func newLog(dev Device, sb Superblock, opt LogOptions) *Log {
 		space:    newSpace(sb.segments()),
 		idle:     idling{after: cmp.Or(opt.IdleAfter, DefaultIdleAfter), least: math.MaxInt64},
 	}
+	l.ledger = newLedger(sb.segments(), l.segBlocks, l.firstData)
 	l.damaged = func(d flaw) { l.log.Warn("damaged "+d.what, "segment", d.seg, "offset", d.off, "err", d.err) }
 	l.changed = sync.NewCond(&l.mu)
 	return l
@@ -270,7 +276,8 @@ func (l *Log) Has(key Key) (Record, bool) {
 	return l.index.record(&e), true
 }
 
-// List is up to limit records whose keys follow after (nil: from the first), in order.
+// List is up to limit records whose keys follow after (nil: from the first), in order. Its cost
+// follows the records that it returns, not the size of the index.
 func (l *Log) List(after *Key, limit int) []Record {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -283,6 +290,14 @@ func (l *Log) List(after *Key, limit int) []Record {
 // nothing else (of a record that was replaced shortly before, what was
 // replaced may come back then).
 func (l *Log) Delete(keys []Key) int {
+	n := 0
+	for some := range slices.Chunk(keys, deleteChunk) {
+		n += l.deleteSome(some)
+	}
+	return n
+}
+
+func (l *Log) deleteSome(keys []Key) int {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	n := 0
@@ -298,7 +313,7 @@ func (l *Log) Delete(keys []Key) int {
 	}
 	l.stats.Deletes += uint64(n)
 	l.idle.changed(n)
-	if n > 0 && len(l.space.free) < cleanBelow {
+	if n > 0 && l.space.free.len() < cleanBelow {
 		l.changed.Broadcast() // the cleaner may have work
 	}
 	return n
@@ -313,14 +328,6 @@ func (l *Log) SetFeedPosition(position uint64) {
 	l.feed = max(l.feed, position)
 }
 
-// FeedPosition is the position that is stored on the device: what the feed
-// names up to there does not come back after a crash. 0 when there is none.
-func (l *Log) FeedPosition() uint64 {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	return l.state.feedPosition
-}
-
 // forgetLocked takes an entry that has left the index out of its segment.
 func (l *Log) forgetLocked(e *entry) {
 	l.crcs.delete(cacheKey(e.seg, uint32(e.payload)))
@@ -328,18 +335,20 @@ func (l *Log) forgetLocked(e *entry) {
 	invariants.Check(s.live > 0 && s.bits.get(uint32(e.payload)), "segment %d has no record at %d to forget", e.seg, e.payload)
 	s.bits.clear(uint32(e.payload))
 	s.unreaped = false // what could not be read may be what goes
-	s.dirty = true
+	l.space.dirty.add(int(e.seg))
 	s.live--
 	s.liveBlocks -= uint32(e.blocks)
 	l.stats.LiveBytes -= int64(e.sizeBytes())
+	l.accountLocked(int(e.seg))
 	l.freeIfDeadLocked(int(e.seg))
 }
 
-// rememberLocked puts a durable record into its segment; the index has it already.
+// rememberLocked puts a durable record into its segment; the index has it already. The caller
+// updates the ledger.
 func (l *Log) rememberLocked(seg int, payload, blocks uint32) {
 	s := &l.space.segs[seg]
 	s.bits.set(payload)
-	s.dirty = true
+	l.space.dirty.add(seg)
 	s.live++
 	s.liveBlocks += blocks
 	l.stats.LiveBytes += int64(blocks) * cfs.BlockSize
@@ -467,28 +476,14 @@ func (l *Log) Stats() LogStats {
 	st.Records = l.index.len()
 	st.IndexBytes = l.index.memBytes()
 	st.FeedPosition = l.state.feedPosition
-	st.Failed = l.broken != nil
-	st.OccupiedBytes = l.occupiedLocked() * cfs.BlockSize
-	for i := range l.space.segs {
-		s := &l.space.segs[i]
-		st.BitmapBytes += 8 * len(s.bits)
-		st.UsedBytes += int64(s.liveCost(l.firstData)) * cfs.BlockSize
-		switch s.state {
-		case segFree, segDead:
-			st.FreeSegments++
-		case segPreparing, segReady, segOpen:
-			st.OpenSegments++
-		case segFull, segKept:
-			st.FullSegments++
-		case segBad:
-			st.BadSegments++
-		}
-	}
-	st.CapacityBytes = int64(len(l.space.segs)-reserveSegments) * int64(l.segBlocks-l.firstData) * cfs.BlockSize
-	// A segment's tail may be too short for the next record, and the cleaner leaves leastWin dead.
-	room := int64(l.segBlocks-l.firstData) * cfs.BlockSize
-	st.UsableBytes = st.CapacityBytes / room * int64(float64(room-min(cfs.MaxShardSize, room/4))*(1-leastWin))
-	st.UsedBytes = min(st.UsedBytes, st.CapacityBytes)
+	u, g := l.Usage(), &l.ledger
+	st.CapacityBytes, st.UsableBytes, st.UsedBytes, st.Failed = u.CapacityBytes, u.UsableBytes, u.UsedBytes, u.Failed
+	st.OccupiedBytes = g.occupied * cfs.BlockSize
+	st.BitmapBytes = g.bitmaps * 8 * bitmapWords(l.segBlocks)
+	st.FreeSegments = g.states[segFree] + g.states[segDead]
+	st.OpenSegments = g.states[segPreparing] + g.states[segReady] + g.states[segOpen]
+	st.FullSegments = g.states[segFull] + g.states[segKept]
+	st.BadSegments = g.states[segBad]
 	return st
 }
 

@@ -23,7 +23,7 @@ func (l *Log) maintain() {
 	due = time.AfterFunc(l.interval, func() {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		l.checkpoint = true
+		l.checkpoint.due = true
 		if l.space.hostFull { // there may be room again
 			l.space.hostFull, l.space.fullOver, l.space.stuck = false, false, false
 		}
@@ -64,6 +64,11 @@ func (l *Log) nextStepLocked() func() error {
 	if to := l.wantsSegmentLocked(); to != none {
 		return func() error { return l.prepareLocked(to) }
 	}
+	if c := &l.checkpoint; c.pending() {
+		if c.delayed++; c.delayed > maxCheckpointDelay {
+			return l.checkpointStepLocked
+		}
+	}
 	if len(l.space.dead) > 0 && !l.space.fullOver {
 		return l.freeDeadLocked
 	}
@@ -72,8 +77,8 @@ func (l *Log) nextStepLocked() func() error {
 			return func() error { return l.writeFooterLocked(seg) }
 		}
 	}
-	if l.checkpoint {
-		return func() error { l.checkpoint = false; return l.checkpointLocked() }
+	if l.checkpoint.pending() {
+		return l.checkpointStepLocked
 	}
 	return nil
 }
@@ -132,92 +137,4 @@ func (l *Log) writeFooter(h *segmentHeader, at fill, lines []footerLine) error {
 		part += n
 	}
 	return nil
-}
-
-// checkpointLocked writes the bitmaps that have changed and then the feed
-// position that they stand for, releasing mu while it writes. Deletes that come
-// meanwhile may be in it: they are only durable early. A record that the cleaner
-// moves meanwhile lies behind what the bitmap of its new segment covers, and so
-// lives; those that it is moving now may have been deleted, so they are waited for, and
-// so are puts that were deleted.
-func (l *Log) checkpointLocked() error {
-	sp := &l.space
-	feed := l.feed
-	l.stats.Checkpoints++
-	for _, b := range l.doubtfulLocked() {
-		for b.state != batchAnswered {
-			l.changed.Wait()
-		}
-	}
-	since := l.flusher.began()
-	blocks := bitmapBlocks(l.segBlocks)
-	slotBytes := int(blocks) * cfs.BlockSize
-	var ops []iopath.WriteOp
-	var written []int
-	flush := func() error {
-		if len(ops) == 0 {
-			return nil
-		}
-		l.mu.Unlock()
-		err := l.dev.Write(ops)
-		l.mu.Lock()
-		ops = ops[:0]
-		return err
-	}
-	var err error
-	for seg := 0; seg < len(sp.segs) && err == nil; seg++ {
-		s := &sp.segs[seg]
-		if !s.dirty || s.state == segKept { // a dirty one has had records
-			continue
-		}
-		s.dirty = false
-		written = append(written, seg)
-		h := s.header(&l.sb, uint32(seg))
-		next := bitmapHeader{generation: s.generation + 1, covered: s.settled()}
-		off := l.segOffset(seg, segHeaderBlocks+uint32(next.generation%bitmapSlots)*blocks)
-		p := l.maintainMem.Bytes()[len(ops)*slotBytes:][:slotBytes]
-		encodeBitmap(p, &h, &next, s.bits, off)
-		if ops = append(ops, iopath.WriteOp{P: p, Off: off}); (len(ops)+1)*slotBytes > maintainBytes {
-			err = flush()
-		}
-	}
-	if err == nil {
-		err = flush()
-	}
-	if err == nil && len(written) > 0 {
-		l.mu.Unlock()
-		err = l.flusher.flush(since)
-		l.mu.Lock()
-	}
-	for _, seg := range written {
-		// After a failure the same slot comes again: the other is whole.
-		if s := &sp.segs[seg]; err == nil {
-			s.generation++
-			l.upkeepFailures = 0
-		} else {
-			s.dirty = true
-		}
-	}
-	if err != nil || feed == l.state.feedPosition {
-		return err
-	}
-	return l.writeStateLocked(deviceState{generation: l.state.generation + 1, feedPosition: feed})
-}
-
-// writeStateLocked stores the device's state durably, releasing mu meanwhile.
-func (l *Log) writeStateLocked(st deviceState) error {
-	p := l.maintainMem.Bytes()[:cfs.BlockSize]
-	encodeState(p, l.sb.UUID, &st)
-	l.mu.Unlock()
-	since := l.flusher.began()
-	err := l.dev.Write([]iopath.WriteOp{{P: p, Off: stateOffset(st.generation)}})
-	if err == nil {
-		err = l.flusher.flush(since)
-	}
-	l.mu.Lock()
-	if err == nil {
-		l.state = st
-		l.upkeepFailures = 0
-	}
-	return err
 }

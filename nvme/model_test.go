@@ -128,6 +128,7 @@ func runCrashes(t *testing.T, r *rig, seed uint64) {
 // work does random operations until the power is cut.
 func (m *model) work(t *testing.T, r *rig, l *Log, dev *simDevice, rng *rand.Rand) {
 	for range 60 {
+		checkLedger(t, l)
 		switch n := rng.IntN(12); {
 		case n >= 10:
 			if !m.replace(t, r, l, dev, rng) {

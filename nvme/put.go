@@ -30,11 +30,12 @@ const (
 
 // put is a record on its way in, or from one segment to another.
 type put struct {
-	rec  Record
-	crcs []byte
-	buf  *iopath.Buf   // retained until it is written; nil for a move
-	done chan struct{} // closed when err is valid; nil for a move
-	from location      // of a move
+	rec   Record
+	crcs  []byte
+	buf   *iopath.Buf   // retained until it is written; nil for a move
+	done  chan struct{} // closed when err is valid; nil for a move
+	from  location      // of a move
+	batch *batch        // nil until it has a place
 
 	revision uint16
 	replace  bool // a record that is there is superseded
@@ -324,6 +325,9 @@ func (l *Log) startLocked(to uint8, puts []*put) *batch {
 		invariants.Check(s.flow[n-1].block < block, "batch at block %d behind one at %d", block, s.flow[n-1].block)
 	}
 	s.flow = append(s.flow, b)
+	for _, p := range puts {
+		p.batch = b
+	}
 	b.header = batchHeader{seq: s.seq, salt: s.salt, block: block, payloadBlocks: blocks - 1, durable: s.settled()}
 	l.writing++
 	return b
@@ -494,11 +498,14 @@ func (l *Log) settleLocked(seg int) {
 			l.passSmallLocked()
 		}
 		b.state = batchAnswered
-		s.dirty = s.dirty || b.err != nil // a bitmap has to leave it out
+		if b.err != nil {
+			l.space.dirty.add(seg) // a bitmap has to leave it out
+		}
 		s.writers--
 		l.moves = slices.DeleteFunc(l.moves, func(o *batch) bool { return o == b })
 	}
 	s.flow = slices.Delete(s.flow, 0, n)
+	l.accountLocked(seg)
 	if n > 0 && s.writers == 0 {
 		l.changed.Broadcast() // its footer can be written
 		l.freeIfDeadLocked(seg)
@@ -519,13 +526,13 @@ func (l *Log) insertLocked(p *put, b *batch, payload uint32) {
 		l.movedLocked(p, b, payload)
 		return
 	case p.deleted:
-		s.dirty = true // a bitmap has to cover it
+		l.space.dirty.add(b.seg) // a bitmap has to cover it
 		return
 	}
 	old, replaced, err := l.index.put(&p.rec, p.revision, location{uint32(b.seg), b.block, payload})
 	if err != nil {
 		p.err = err
-		s.dirty = true
+		l.space.dirty.add(b.seg)
 		return
 	}
 	l.rememberLocked(b.seg, payload, blocks)

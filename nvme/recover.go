@@ -56,6 +56,7 @@ func (l *Log) recover() error {
 		return err
 	}
 	l.state, l.feed = state, state.feedPosition
+	l.gauges.feedPosition.Store(state.feedPosition)
 	found, err := r.readHeaders()
 	if err != nil {
 		return err
@@ -229,7 +230,10 @@ func (r *recovery) adopt(f *foundSegment) error {
 	}
 	// A footer may leave out what the bitmap lets live: it was deleted since. Without the
 	// footer it would come back, so the bitmap is written anew.
-	s.dirty = dirty || f.footed && (f.bitmap.covered < f.fill.tail || !slices.Equal(f.bits, s.bits))
+	l.space.dirty.remove(seg)
+	if dirty || f.footed && (f.bitmap.covered < f.fill.tail || !slices.Equal(f.bits, s.bits)) {
+		l.space.dirty.add(seg)
+	}
 	if !f.footed {
 		s.lines = f.lines
 	}
@@ -276,14 +280,14 @@ func (r *recovery) settle() {
 	for i := range sp.segs {
 		switch s := &sp.segs[i]; s.state {
 		case segFree:
-			sp.free = append(sp.free, i)
+			sp.free.add(i, s.seq != 0)
 		case segBad:
 		default:
 			s.readers--
 			l.freeIfDeadLocked(i)
 		}
+		l.accountLocked(i)
 	}
-	l.sortFreeLocked()
 }
 
 // payloadCRC is the checksum that the writer of a shard computes for one of its

@@ -37,7 +37,7 @@ func (l *Log) doomLocked(k Key) bool {
 
 // dropDeletedLocked ends those puts that were deleted before they had a place, and
 // returns the others. None of these may come to the device: a checkpoint
-// under way would not know of it, see checkpointLocked.
+// under way would not know of it, see checkpoint.
 func (l *Log) dropDeletedLocked(puts []*put) []*put {
 	if l.doomed == 0 {
 		return puts
@@ -54,11 +54,9 @@ func (l *Log) dropDeletedLocked(puts []*put) []*put {
 // doubtfulLocked is the batches under way with records that may have been deleted meanwhile.
 func (l *Log) doubtfulLocked() []*batch {
 	batches := slices.Clone(l.moves)
-	for i := 0; l.doomed > 0 && i < len(l.space.segs); i++ {
-		for _, b := range l.space.segs[i].flow {
-			if slices.ContainsFunc(b.puts, func(p *put) bool { return p.deleted }) {
-				batches = append(batches, b)
-			}
+	for _, p := range l.pending {
+		if p.deleted && p.batch != nil {
+			batches = append(batches, p.batch)
 		}
 	}
 	return batches

@@ -175,7 +175,7 @@ func TestDeleteOfPut(t *testing.T) {
 	}
 	l.SetFeedPosition(5)
 	l.mu.Lock()
-	l.checkpoint = true
+	l.checkpoint.due = true
 	l.changed.Broadcast()
 	l.mu.Unlock()
 	waitUntil(t, l, func() bool { return l.stats.Checkpoints == 1 })

@@ -124,6 +124,7 @@ func (r *rig) log(dev Device, opt LogOptions) *Log {
 		if err := l.Close(); err != nil && !errors.Is(err, sim.ErrStopped) {
 			r.t.Error(err)
 		}
+		checkLedger(r.t, l)
 	})
 	return l
 }

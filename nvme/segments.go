@@ -44,6 +44,7 @@ const (
 	// read at the start. Until the next one nothing is written to it, no footer and no bitmap either: they would leave that
 	// out. So its records may be there again then though they were deleted; who follows the feed removes them.
 	segKept
+	segStates // the number of states
 )
 
 // segment is what memory knows of one.
@@ -52,7 +53,6 @@ type segment struct {
 	stream    uint8
 	unreaped  bool // the cleaner could not read it
 	footed    bool // its footer is on the device
-	dirty     bool // bits differ from the device's
 	seq, salt uint64
 	sealedSeq uint64 // the log's lastSeq when it was sealed: its age
 	tail      uint32 // next block to fill
@@ -107,21 +107,22 @@ type stream struct {
 type space struct {
 	segs      []segment
 	streams   [streams]stream
-	free      []int // used ones in front: their blocks are allocated on a file
-	dead      []int // to be freed
-	sealed    []int // to get a footer
-	preparing bool  // the maintainer is at work on a segment
-	cleaning  bool  // the cleaner is at work on one
-	victim    int   // that one, or none
-	stuck     bool  // the cleaner has nothing to move records to: its reserve went bad
-	hostFull  bool  // the file system below had no room: what was never written is not written before the next checkpoint
-	fullOver  bool  // nor is what was: it takes new room for that too
-	fruitless int   // segments cleaned since puts got one
+	free      freeList
+	dirty     *segmentSet // their bitmaps differ from those on the device
+	dead      []int       // to be freed
+	sealed    []int       // to get a footer
+	preparing bool        // the maintainer is at work on a segment
+	cleaning  bool        // the cleaner is at work on one
+	victim    int         // that one, or none
+	stuck     bool        // the cleaner has nothing to move records to: its reserve went bad
+	hostFull  bool        // the file system below had no room: what was never written is not written before the next checkpoint
+	fullOver  bool        // nor is what was: it takes new room for that too
+	fruitless int         // segments cleaned since puts got one
 	lastSeq   uint64
 }
 
 func newSpace(segments int) space {
-	sp := space{segs: make([]segment, segments), victim: none}
+	sp := space{segs: make([]segment, segments), free: newFreeList(segments), dirty: newSegmentSet(segments), victim: none}
 	for i := range sp.streams {
 		sp.streams[i] = stream{open: none, ready: none}
 	}
@@ -138,6 +139,7 @@ func (l *Log) reserveLocked(to uint8, blocks, records uint32) (seg int, block ui
 	s.payload += blocks - 1
 	s.records += records
 	s.writers++
+	l.accountLocked(seg)
 	return seg, block
 }
 
@@ -161,6 +163,7 @@ func (l *Log) roomLocked(to uint8, blocks, records uint32) error {
 			l.sealLocked(st.open)
 			st.open, st.ready = st.ready, none
 			sp.segs[st.open].state = segOpen
+			l.accountLocked(st.open)
 			if to == putStream {
 				sp.fruitless = 0
 				l.idle.filled()
@@ -172,10 +175,10 @@ func (l *Log) roomLocked(to uint8, blocks, records uint32) error {
 				l.changed.Broadcast() // the maintainer, or the cleaner, has work
 			}
 			l.changed.Wait()
-		case st.open != none && l.deadPartLocked(st.open) >= leastWin:
+		case st.open != none && l.ledger.victims.worthCleaning(l.ledger.deadBlocks(&sp.segs[st.open])):
 			l.sealLocked(st.open) // the cleaner, or nothing, stands between it and a new life
 		default:
-			return cfs.Errorf("device "+l.info.Path, cfs.NoSpace, "no space left: %d segments hold live records, and the rest are reserved for the cleaner", len(sp.segs)-len(sp.free))
+			return cfs.Errorf("device "+l.info.Path, cfs.NoSpace, "no space left: %d segments hold live records, and the rest are reserved for the cleaner", len(sp.segs)-sp.free.len())
 		}
 	}
 }
@@ -185,14 +188,10 @@ func (sp *space) spare() int {
 	switch {
 	case sp.fullOver:
 		return 0
-	case !sp.hostFull:
-		return len(sp.free)
+	case sp.hostFull:
+		return sp.free.written.size
 	}
-	n := slices.IndexFunc(sp.free, func(seg int) bool { return sp.segs[seg].seq == 0 })
-	if n < 0 {
-		n = len(sp.free)
-	}
-	return n
+	return sp.free.len()
 }
 
 // floor is how many free segments a stream must leave.
@@ -215,10 +214,12 @@ func (l *Log) comingLocked(to uint8) bool {
 	if sp.hostFull {
 		return false
 	}
-	for i := range sp.segs {
-		if s := &sp.segs[i]; s.state == segFull && s.live == 0 && (to == putStream || i != sp.victim) {
-			return true // when its last reader or writer has gone; the cleaner is not to wait for itself
-		}
+	emptied := l.ledger.emptied
+	if to != putStream && sp.victim != none && l.ledger.shares[sp.victim].emptied {
+		emptied-- // The cleaner must not wait for itself.
+	}
+	if emptied > 0 {
+		return true
 	}
 	// The cleaner may move records from one segment to another for ever without
 	// winning one, when the rests that it leaves are as large as what it wins.
@@ -232,6 +233,7 @@ func (l *Log) sealLocked(seg int) {
 	}
 	s := &l.space.segs[seg]
 	s.state, s.sealedSeq = segFull, l.space.lastSeq
+	l.accountLocked(seg)
 	if st := &l.space.streams[s.stream]; st.open == seg {
 		st.open = none
 	}
@@ -248,6 +250,7 @@ func (l *Log) freeIfDeadLocked(seg int) {
 		return
 	}
 	s.state = segDead
+	l.accountLocked(seg)
 	l.space.dead = append(l.space.dead, seg)
 	l.changed.Broadcast()
 }
@@ -269,8 +272,7 @@ func (l *Log) wantsSegmentLocked() int {
 // there, so that no crash mixes two lives of a segment.
 func (l *Log) prepareLocked(to int) error {
 	sp := &l.space
-	seg := sp.free[0]
-	sp.free = slices.Delete(sp.free, 0, 1)
+	seg := sp.free.take()
 	s := &sp.segs[seg]
 	invariants.Check(s.state == segFree && s.idle(), "segment %d is reused in state %d with %d live records, %d readers, %d writers", seg, s.state, s.live, s.readers, s.writers)
 	bits := s.bits
@@ -282,14 +284,15 @@ func (l *Log) prepareLocked(to int) error {
 	sp.lastSeq++
 	*s = segment{state: segPreparing, stream: uint8(to), seq: sp.lastSeq, salt: randomSalt(), tail: l.firstData, bits: bits}
 	h := s.header(&l.sb, uint32(seg))
+	l.accountLocked(seg)
+	defer l.accountLocked(seg)
 	l.mu.Unlock()
 	err := l.writeSegmentHeaders([]int{seg}, []segmentHeader{h})
 	l.mu.Lock()
 	switch {
 	case cfs.KindOf(err) == cfs.NoSpace:
 		*s, sp.fullOver = was, was.seq != 0
-		sp.free = append(sp.free, seg)
-		l.sortFreeLocked()
+		sp.free.add(seg, was.seq != 0)
 		return err
 	case err != nil:
 		s.state = segBad
@@ -308,7 +311,7 @@ func (l *Log) freeDeadLocked() error {
 	sp := &l.space
 	n := min(len(sp.dead), maintainBytes/(segHeaderBlocks*cfs.BlockSize))
 	segs := slices.Clone(sp.dead[:n])
-	sp.dead = slices.Delete(sp.dead, 0, n)
+	sp.dead = sp.dead[n:]
 	headers := make([]segmentHeader, n)
 	for i, seg := range segs {
 		headers[i] = sp.segs[seg].header(&l.sb, uint32(seg))
@@ -330,31 +333,16 @@ func (l *Log) freeDeadLocked() error {
 		s := &sp.segs[seg]
 		if err != nil {
 			s.state = segBad
-			continue
+		} else {
+			s.state, s.lines, s.footed = segFree, nil, false
+			sp.dirty.remove(seg)
+			sp.free.add(seg, true)
+			l.upkeepFailures, sp.stuck = 0, false
 		}
-		l.upkeepFailures = 0
-		s.state, s.dirty, s.lines, s.footed = segFree, false, nil, false
-		sp.free = append(sp.free, seg)
-		sp.stuck = false
+		l.accountLocked(seg)
 	}
-	l.sortFreeLocked()
 	sp.sealed = slices.DeleteFunc(sp.sealed, func(seg int) bool { return slices.Contains(segs, seg) })
 	return err
-}
-
-// sortFreeLocked puts those that were written before first, because writing allocated
-// blocks of a file is faster, the lowest of them in front.
-func (l *Log) sortFreeLocked() {
-	sp := &l.space
-	slices.SortFunc(sp.free, func(a, b int) int {
-		if ua, ub := sp.segs[a].seq == 0, sp.segs[b].seq == 0; ua != ub {
-			if ua {
-				return 1
-			}
-			return -1
-		}
-		return a - b
-	})
 }
 
 // discard gives a segment's blocks behind its header back to the device.
@@ -398,6 +386,7 @@ func (l *Log) giveUpLocked(failures int, err error) {
 		return
 	}
 	l.broken = cfs.Errorf("device "+l.info.Path, cfs.IO, "marked failed after %d errors: %w", failures, err)
+	l.gauges.failed.Store(true)
 	l.log.Error("device marked failed after repeated I/O errors", "err", err)
 	l.changed.Broadcast()
 }

@@ -15,9 +15,11 @@ type watched struct {
 }
 
 func (w *watched) begin() {
-	if w.running.Add(1) == 1 {
+	// The time is stored first, or silent could see the operation with the time of an old one.
+	if w.running.Load() == 0 {
 		w.heardNS.Store(time.Now().UnixNano())
 	}
+	w.running.Add(1)
 }
 
 func (w *watched) end() {
@@ -49,6 +51,12 @@ func (w *watched) Flush() error {
 	return w.Device.Flush()
 }
 
+func (w *watched) Discard(off, n int64) error {
+	w.begin()
+	defer w.end()
+	return w.Device.Discard(off, n)
+}
+
 // silent is how long the device has answered nothing that it was asked; 0 where it was asked nothing.
 func (w *watched) silent() time.Duration {
 	if w.running.Load() == 0 {
@@ -57,5 +65,5 @@ func (w *watched) silent() time.Duration {
 	return time.Since(time.Unix(0, w.heardNS.Load()))
 }
 
-// Silent is how long the device has answered nothing though reads, writes or flushes are under way; 0 where none is.
+// Silent is how long the device has answered nothing though operations are under way; 0 where none is. It takes no lock.
 func (l *Log) Silent() time.Duration { return l.watched.silent() }
