@@ -217,6 +217,9 @@ func Exhausted(free, capacity uint64) bool { return free <= capacity/128 }
 // exhausted devices. Devices of equal size are exhausted together, and their groups stay.
 func WorthNarrowing(free, capacity uint64) bool { return free > capacity/16 }
 
-// Spare returns how much of the free space background work may fill with second copies. The rest is
-// left to users.
-func Spare(free, capacity uint64) uint64 { return free - min(free, capacity/8) }
+// ReserveParts is the fraction of the capacity, 1/ReserveParts, that optional background work
+// leaves to users.
+const ReserveParts = 8
+
+// Spare returns how much of the free space optional background work may fill.
+func Spare(free, capacity uint64) uint64 { return free - min(free, capacity/ReserveParts) }

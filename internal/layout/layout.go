@@ -60,7 +60,10 @@ func (l Layout) Room(free map[cfs.DeviceID]uint64) uint64 {
 	if !l.OK() {
 		return 0
 	}
-	nodes := byNode(free)
+	var nodes [][]uint64
+	for _, devices := range byNode(free) {
+		nodes = append(nodes, freeOf(devices, free))
+	}
 	width, most := uint64(l.Geometry.Total()), uint64(0)
 	for _, n := range free {
 		most += n
@@ -68,19 +71,28 @@ func (l Layout) Room(free map[cfs.DeviceID]uint64) uint64 {
 	tooMuch := func(perSlot int) bool {
 		n, sum := uint64(perSlot)+1, uint64(0)
 		for _, devices := range nodes {
-			sum += min(l.offer(devices, free, n), n*uint64(l.PerNode))
+			sum += min(l.offer(devices, n), n*uint64(l.PerNode))
 		}
 		return sum < n*width
 	}
 	return uint64(sort.Search(int(most/width), tooMuch)) * width
 }
 
-// offer returns how many bytes the devices can take if each slot of a stripe gets perSlot bytes.
-func (l Layout) offer(devices []cfs.DeviceID, free map[cfs.DeviceID]uint64, perSlot uint64) (sum uint64) {
-	for _, d := range devices {
-		sum += min(free[d], perSlot*uint64(l.PerDevice))
+// offer returns how many of their free bytes some devices can use if each slot of a stripe gets
+// perSlot bytes.
+func (l Layout) offer(free []uint64, perSlot uint64) (sum uint64) {
+	for _, n := range free {
+		sum += min(n, perSlot*uint64(l.PerDevice))
 	}
 	return sum
+}
+
+func freeOf(devices []cfs.DeviceID, free map[cfs.DeviceID]uint64) []uint64 {
+	list := make([]uint64, len(devices))
+	for i, d := range devices {
+		list[i] = free[d]
+	}
+	return list
 }
 
 // fill takes all the room that there is from free, and returns it.
@@ -88,7 +100,7 @@ func (l Layout) fill(free map[cfs.DeviceID]uint64) uint64 {
 	room := l.Room(free)
 	perSlot := room / uint64(l.Geometry.Total())
 	for _, devices := range byNode(free) {
-		offer := l.offer(devices, free, perSlot)
+		offer := l.offer(freeOf(devices, free), perSlot)
 		part := min(1, float64(perSlot*uint64(l.PerNode))/float64(max(offer, 1)))
 		for _, d := range devices {
 			free[d] -= min(free[d], uint64(part*float64(min(free[d], perSlot*uint64(l.PerDevice)))))

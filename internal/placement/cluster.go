@@ -24,8 +24,10 @@ type cluster struct {
 	m         *cfs.Map
 	devices   []*device // by ID
 	byID      map[cfs.DeviceID]*device
-	groups    []*group // in the order of the map
-	scattered bool     // false for a ring
+	groups    []*group                // in the order of the map
+	scattered bool                    // false for a ring
+	labelled  bool                    // a node has a failure domain
+	spreads   map[cfs.Geometry]spread // cache of spreadOf
 
 	undoRebalancing bool // slots that rebalance jobs are moving return to their sources
 }
@@ -37,6 +39,8 @@ type device struct {
 	domain int      // equal for the devices of one failure domain
 	nodeUp bool     // its node is up, and not even suspect
 	job    *cfs.Job // nil if it has never had one
+	// awaited is set if it is down together with its failure domain, and has not been removed.
+	awaited bool
 
 	slots    int
 	incoming int    // filling slots
@@ -55,15 +59,23 @@ type group struct {
 	slotBytes uint64
 }
 
-func newCluster(m *cfs.Map, usage Usage) *cluster {
-	c := &cluster{m: m, byID: make(map[cfs.DeviceID]*device, len(m.Devices))}
-	c.indexDevices()
-	groups := make([]group, len(m.Groups))
+func newCluster(m *cfs.Map, usage Usage) *cluster { return newClusterIn(m, usage, downDomains(m)) }
+
+// newClusterIn is newCluster with a given set of failure domains that are down.
+func newClusterIn(m *cfs.Map, usage Usage, down map[string]bool) *cluster {
+	c := &cluster{m: m, byID: make(map[cfs.DeviceID]*device, len(m.Devices)), spreads: map[cfs.Geometry]spread{}}
+	c.indexDevices(down)
+	slots := 0
+	for i := range m.Groups {
+		slots += len(m.Groups[i].Slots)
+	}
+	groups, on := make([]group, len(m.Groups)), make([]*device, slots)
 	c.groups = make([]*group, len(groups))
 	for i := range groups {
 		pg, g := &m.Groups[i], &groups[i]
 		u := usage(pg.ID)
-		*g = group{PG: *pg, original: pg, on: make([]*device, len(pg.Slots)), stripes: u.Stripes}
+		*g = group{PG: *pg, original: pg, on: on[:len(pg.Slots):len(pg.Slots)], stripes: u.Stripes}
+		on = on[len(pg.Slots):]
 		g.slotBytes = u.RawBytes / uint64(pg.Geometry.Total())
 		for k, s := range pg.Slots {
 			d := c.device(s.Device)
@@ -82,14 +94,15 @@ func newCluster(m *cfs.Map, usage Usage) *cluster {
 	return c
 }
 
-func (c *cluster) indexDevices() {
-	domains, up := domainNumbers(c.m), map[cfs.NodeID]bool{}
-	labelled := false
+func (c *cluster) indexDevices(down map[string]bool) {
+	domains, up, awaited := domainNumbers(c.m), map[cfs.NodeID]bool{}, map[cfs.NodeID]bool{}
 	for _, n := range c.m.Nodes {
-		up[n.ID], labelled = n.State == cfs.StateUp, labelled || n.Domain != ""
+		up[n.ID], awaited[n.ID] = n.State == cfs.StateUp, n.State >= cfs.StateDown && down[n.Domain]
+		c.labelled = c.labelled || n.Domain != ""
 	}
 	for _, v := range c.m.Devices {
 		d := &device{Device: v, reported: v.Used, domain: domains[v.ID.Node()], nodeUp: up[v.ID.Node()]}
+		d.awaited = awaited[v.ID.Node()] && !v.Draining
 		c.devices, c.byID[v.ID] = append(c.devices, d), d
 	}
 	slices.SortFunc(c.devices, func(a, b *device) int { return cmp.Compare(a.ID, b.ID) })
@@ -100,7 +113,7 @@ func (c *cluster) indexDevices() {
 		c.device(c.m.Jobs[i].Device).job = &c.m.Jobs[i]
 	}
 	// Below the level, an older leader may take over and would replace all groups with a ring.
-	c.scattered = c.m.Level >= cfs.LevelScale && (labelled || installed(c.m) > maxRingDevices)
+	c.scattered = c.m.Level >= cfs.LevelScale && (c.labelled || installed(c.m) > maxRingDevices)
 }
 
 // installed counts the devices that no administrator has removed. Removed devices stay in the map.
@@ -191,6 +204,9 @@ func (d *device) share(n uint64) float64 {
 
 // load returns the share of the device's capacity that its slots take.
 func (d *device) load() float64 { return d.share(d.planned) }
+
+// free returns the bytes that are left when all fills are complete.
+func (d *device) free() uint64 { return d.Capacity - min(d.Capacity, max(d.planned, d.reported)) }
 
 // available reports whether the device can start to fill a slot.
 func (d *device) available() bool { return d.nodeUp && d.Usable() }

@@ -16,6 +16,10 @@
 // its devices (ring.go). Any other cluster has many small groups on pseudo-random devices
 // (scatter.go). docs/dev/services.md describes both.
 //
+// Groups are spread over as many labelled failure domains as their capacities allow (spread.go).
+// The weakest groups get new devices first (urgency.go). While a labelled domain is down, its
+// rebuild leaves users an eighth of the capacity (outage.go).
+//
 // # Invariants
 //
 // Builds with package invariants enabled check every plan of PlanGroups and PlanRebalance:

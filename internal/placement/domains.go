@@ -23,13 +23,14 @@ func domainNumbers(m *cfs.Map) map[cfs.NodeID]int {
 type rule struct {
 	layout.Layout
 	perDomain int
+	spread    spread // lowers perDomain for single domains
 }
 
 // newRule returns the rule for new groups on devices that l fits. It allows M slots in a domain, or
 // as few more as possible. It allows fewer slots on a node than l if that leaves no capacity
 // unused.
 func newRule(l layout.Layout, devices []*device) rule {
-	r := rule{l, max(int(l.Geometry.M), 1)}
+	r := rule{Layout: l, perDomain: max(int(l.Geometry.M), 1)}
 	for !r.fits(devices) && r.perDomain < l.Geometry.Total() {
 		r.perDomain++
 	}
@@ -49,11 +50,22 @@ func newRule(l layout.Layout, devices []*device) rule {
 	}
 }
 
+// withSpread returns r with as few slots in each domain as the devices allow.
+func (c *cluster) withSpread(r rule, devices []*device) rule {
+	thin := r
+	if thin.spread = c.newSpread(r.Geometry, devices, r.perDomain); thin.fits(devices) {
+		return thin
+	}
+	return r
+}
+
+// shareTolerance is the factor by which capacities may differ and still count as equal.
+const shareTolerance = 1.05
+
 // exceedsShare reports whether a part of the total capacity is clearly more than the given number
 // of slots in every group can use.
 func exceedsShare(part, total uint64, slots int, g cfs.Geometry) bool {
-	const tolerance = 1.05
-	return float64(part)*float64(g.Total()) > float64(total)*float64(slots)*tolerance
+	return float64(part)*float64(g.Total()) > float64(total)*float64(slots)*shareTolerance
 }
 
 // allows reports whether a group that has the chosen devices may have another slot on d.
@@ -70,7 +82,7 @@ func (r rule) allows(chosen []*device, d *device) bool {
 			onDevice++
 		}
 	}
-	return inDomain < r.perDomain && onNode < r.PerNode && onDevice < r.PerDevice
+	return inDomain < r.perDomain && r.spread.allows(d.domain, inDomain) && onNode < r.PerNode && onDevice < r.PerDevice
 }
 
 // fits reports whether a group can be formed from the devices. The limits are nested, so the order

@@ -11,14 +11,17 @@ import (
 // planFills finds devices for the slots of leaving devices. It undoes the moves of rebalance jobs
 // if that leaves fewer slots waiting: a replacement device starts to rebalance before the drain of
 // the old one begins.
-func planFills(m *cfs.Map, usage Usage) *cluster {
-	c := newCluster(m, usage)
+func planFills(m *cfs.Map, usage Usage, down map[string]bool) *cluster {
+	c := newClusterIn(m, usage, down)
 	c.assignSlots()
-	waiting := c.countWaiting()
-	if waiting == 0 || !slices.ContainsFunc(c.devices, (*device).rebalancing) {
+	if !slices.ContainsFunc(c.devices, (*device).rebalancing) {
 		return c
 	}
-	other := newCluster(m, usage)
+	waiting := c.countWaiting()
+	if waiting == 0 {
+		return c
+	}
+	other := newClusterIn(m, usage, down)
 	other.undoRebalancing = true
 	if other.assignSlots(); other.countWaiting() < waiting {
 		return other
@@ -26,44 +29,59 @@ func planFills(m *cfs.Map, usage Usage) *cluster {
 	return c
 }
 
-// assignSlots applies nextSlot to all slots. It repeats, because one change may make room for
-// another.
+// assignSlots changes the slots that need it, the most urgent first. It repeats, because one change
+// may make room for another.
 func (c *cluster) assignSlots() {
 	for changed := true; changed; {
 		changed = false
-		for _, g := range c.groups {
-			for i := range g.Slots {
-				if next := c.nextSlot(g, i); next != g.Slots[i] {
-					c.setSlot(g, i, next)
-					changed = true
-				}
+		order, r := c.repairOrder(), c.newReserve()
+		for _, s := range order { // These take their space in any case.
+			if s.urgency != urgencyReturn && !c.holder(s.group, s.slot).awaited {
+				r.take(s.group.slotBytes)
+			}
+		}
+		for _, s := range order {
+			g, i := s.group, s.slot
+			if next := c.nextSlot(g, i, &r); next != g.Slots[i] {
+				c.setSlot(g, i, next)
+				changed = true
 			}
 		}
 	}
 }
 
-// nextSlot returns what a slot should become.
-func (c *cluster) nextSlot(g *group, i int) cfs.Slot {
-	s, d := g.Slots[i], g.on[i]
+// nextSlot returns what a slot of repairOrder should become. It charges the slots of awaited
+// devices to r.
+func (c *cluster) nextSlot(g *group, i int, r *reserve) cfs.Slot {
+	s, d, v := g.Slots[i], g.on[i], c.vacate(g, i)
+	limit := &reserve{}
 	switch {
-	case s.Filling && !c.device(s.Source).Leaving():
+	case s.Filling && !v.source.Leaving():
 		if d.rebalancing() && d.canFinish() && !c.undoRebalancing {
 			return s
 		}
-		if v := c.vacate(g, i); v.keepsSpread(v.source) {
+		if v.keepsSpread(v.source) {
 			return cfs.Slot{Device: s.Source}
 		}
 		if d.canFinish() {
 			return s
 		}
-	case g.stripes == 0 || !c.needsTarget(g, i):
+	case !c.needsTarget(g, i):
+		// The devices of a rack are not all marked out at once. Stronger groups must leave this
+		// slot its space.
+		r.take(g.slotBytes)
+		return s
+	case v.source.awaited && g.slotBytes > r.budget:
+		return s
+	case v.source.awaited:
+		limit = r
+	}
+	to := v.target(limit)
+	if to == nil {
 		return s
 	}
-	v := c.vacate(g, i)
-	if to, _ := v.target(); to != nil {
-		return v.filling(to)
-	}
-	return s
+	limit.take(g.slotBytes)
+	return v.filling(to)
 }
 
 // canFinish reports whether the device can complete the fills that it has begun. A device that is
@@ -114,10 +132,7 @@ type vacancy struct {
 }
 
 func (c *cluster) vacate(g *group, i int) vacancy {
-	v := vacancy{c: c, group: g, slot: i, source: g.on[i]}
-	if s := g.Slots[i]; s.Filling {
-		v.source = c.device(s.Source)
-	}
+	v := vacancy{c: c, group: g, slot: i, source: c.holder(g, i)}
 	v.perNode, v.perDevice = g.original.Crowding()
 	v.perNode = max(v.perNode, int(g.Geometry.M))
 	for _, s := range g.original.Slots {
@@ -187,16 +202,20 @@ type rank struct {
 	excess           int // slots above M in the failure domain
 	interim          int // like excess, with the shards that drains have yet to move out
 	onNode, onDevice int
+	thick            int // 1 if the failure domain would have more slots than its share of the capacity needs
 	incoming         int
 	load             float64
 	slots            int
 }
 
-func (v *vacancy) rank(d *device) rank {
+func (v *vacancy) rank(d *device, s spread) rank {
 	inDomain, onNode, onDevice := v.neighbours(d)
 	r := rank{onNode: onNode, onDevice: onDevice, load: d.load(), slots: d.slots}
 	over := inDomain + 1 - max(int(v.group.Geometry.M), 1)
 	r.excess, r.interim = max(0, over), max(0, over+v.drainingFrom(d.domain))
+	if !s.allows(d.domain, inDomain) {
+		r.thick = 1
+	}
 	// A rebuild ends soonest if as many devices as possible share it.
 	if v.c.scattered && v.source.State == cfs.StateOut {
 		r.incoming = d.incoming
@@ -219,37 +238,47 @@ func (v *vacancy) drainingFrom(domain int) (n int) {
 
 func (r rank) less(o rank) bool {
 	return cmp.Or(r.excess-o.excess, r.interim-o.interim, r.onNode-o.onNode, r.onDevice-o.onDevice,
-		r.incoming-o.incoming, cmp.Compare(r.load, o.load), r.slots-o.slots) < 0
+		r.thick-o.thick, r.incoming-o.incoming, cmp.Compare(r.load, o.load), r.slots-o.slots) < 0
 }
 
 // best returns the device of the lowest rank among those that the slot may move to and that accept
 // allows, or nil.
 func (v *vacancy) best(accept func(*device) bool) (best *device, lowest rank) {
+	s := v.c.spreadOf(v.group.Geometry)
 	for _, d := range v.c.devices {
 		if !accept(d) {
 			continue
 		}
-		if r := v.rank(d); (best == nil || r.less(lowest)) && v.admits(d) {
+		if r := v.rank(d, s); (best == nil || r.less(lowest)) && v.admits(d) {
 			best, lowest = d, r
 		}
 	}
 	return best, lowest
 }
 
-// target returns the device that should fill the slot. If there is none, lacksRoom reports whether
-// more free space on an existing device would help.
+// target returns the device that should fill the slot, among those that r allows, or nil.
 //
 // Lack of space does not make a drain crowd a failure domain. It does so for a rebuild, because a
 // shard in a crowded domain is better than none.
-func (v *vacancy) target() (to *device, lacksRoom bool) {
+func (v *vacancy) target(r *reserve) *device {
 	current := v.group.on[v.slot]
-	to, r := v.best(func(d *device) bool { return d != current && d.available() && d.hasRoom(v.group.slotBytes) })
-	if to != nil && (r.excess == 0 || v.source.State == cfs.StateOut) {
-		return to, false
+	to, rank := v.best(func(d *device) bool {
+		return d != current && d.available() && d.hasRoom(v.group.slotBytes) && r.allows(d)
+	})
+	if to == nil || rank.excess == 0 || v.source.State == cfs.StateOut {
+		return to
 	}
-	ideal, lowest := v.best(func(d *device) bool { return d.nodeUp && !d.Leaving() && d.State != cfs.StateDown })
-	if to != nil && r.excess == lowest.excess {
-		return to, false
+	if _, ideal := v.best((*device).candidate); rank.excess == ideal.excess {
+		return to
 	}
-	return nil, ideal != nil
+	return nil
+}
+
+// candidate reports whether the device could fill slots if it had room.
+func (d *device) candidate() bool { return d.nodeUp && !d.Leaving() && d.State != cfs.StateDown }
+
+// hasCandidate reports whether an existing device could take the slot if it had room. If none
+// could, the group's data must be rewritten in a narrower layout.
+func (v *vacancy) hasCandidate() bool {
+	return slices.ContainsFunc(v.c.devices, func(d *device) bool { return d.candidate() && v.admits(d) })
 }

@@ -14,7 +14,7 @@ import (
 // Each element of unreachable lists the nodes that some client cannot reach. If the minimum
 // redundancy allows, groups without them are writable too.
 func PlanGroups(m *cfs.Map, usage Usage, unreachable ...[]cfs.NodeID) []cfs.PG {
-	c := planFills(m, usage)
+	c := planFills(m, usage, downDomains(m))
 	l, devices := layout.Current(m)
 	layouts := []layout.Layout{l}
 	if l.Geometry != cfs.Geo1p2 {
@@ -48,6 +48,7 @@ func DroppableGroups(m *cfs.Map, usage Usage) []cfs.PG {
 
 // Stranded returns the groups whose data the restriper should rewrite: those with a slot that must
 // move and that no device can take, and the surplus of a map that has too many small groups.
+// It omits the groups whose rebuild waits for a failure domain (Outages).
 func Stranded(m *cfs.Map, usage Usage) map[cfs.PGID]bool {
 	if len(m.Groups) <= maxSpareGroups(installed(m)) && !slices.ContainsFunc(m.Jobs, evacuates) {
 		return nil
@@ -59,9 +60,12 @@ func Stranded(m *cfs.Map, usage Usage) map[cfs.PGID]bool {
 		return layout.WorthNarrowing(free, total)
 	})
 	for v := range c.waitingSlots {
-		if to, lacksRoom := v.target(); to == nil && (!lacksRoom || roomy()) {
+		if !v.source.awaited && (!v.hasCandidate() || roomy() && v.target(&reserve{}) == nil) {
 			stranded[v.group.ID] = true
 		}
+	}
+	for g := range c.affordableRewrites() {
+		stranded[g.ID] = true
 	}
 	for _, g := range c.surplusGroups() {
 		if roomy() {

@@ -21,14 +21,16 @@ func WithStopped(m *cfs.Map, stopped func(cfs.DeviceID) bool) *cfs.Map {
 	return &out
 }
 
-// eachGroup calls fn with each group, and the working device of each of its complete slots.
+// eachGroup calls fn with each group, and the working device of each of its complete slots. fn
+// may reorder that list, and must not keep it.
 func eachGroup(m *cfs.Map, fn func(g *cfs.PG, complete []cfs.DeviceID)) {
 	works := map[cfs.DeviceID]bool{}
 	for _, d := range m.Devices {
 		works[d.ID] = d.State < cfs.StateDown
 	}
+	var complete []cfs.DeviceID
 	for i := range m.Groups {
-		var complete []cfs.DeviceID
+		complete = complete[:0]
 		for _, slot := range m.Groups[i].Slots {
 			if id := cmp.Or(slot.Source, slot.Device); works[id] {
 				complete = append(complete, id)
@@ -61,20 +63,26 @@ func Margin(m *cfs.Map, usage Usage) cfs.Protection {
 		if usage(g.ID).Stripes == 0 {
 			return
 		}
-		byNode, byDevice := map[cfs.NodeID]int{}, map[cfs.DeviceID]int{}
-		for _, id := range complete {
-			byNode[id.Node()]++
-			byDevice[id]++
-		}
+		slices.Sort(complete)
 		spare := len(complete) - int(g.Geometry.K)
-		p.Nodes, p.Devices = min(p.Nodes, losable(byNode, spare)), min(p.Devices, losable(byDevice, spare))
+		p.Nodes = min(p.Nodes, losable(complete, spare, func(a, b cfs.DeviceID) bool { return a.Node() == b.Node() }))
+		p.Devices = min(p.Devices, losable(complete, spare, func(a, b cfs.DeviceID) bool { return a == b }))
 	})
 	return limitToWritable(m, p)
 }
 
-// losable returns how many of the largest holders have at most spare slots together.
-func losable[K comparable](slots map[K]int, spare int) (n int) {
-	for _, held := range slices.Backward(slices.Sorted(maps.Values(slots))) {
+// losable returns how many of the largest holders have at most spare slots together. devices
+// is sorted, and has an element for each slot.
+func losable(devices []cfs.DeviceID, spare int, sameHolder func(a, b cfs.DeviceID) bool) (n int) {
+	slots := make([]int, 0, 8)
+	for i, id := range devices {
+		if i == 0 || !sameHolder(devices[i-1], id) {
+			slots = append(slots, 0)
+		}
+		slots[len(slots)-1]++
+	}
+	slices.Sort(slots)
+	for _, held := range slices.Backward(slots) {
 		if spare -= held; spare >= 0 {
 			n++
 		}

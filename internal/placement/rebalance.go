@@ -157,7 +157,7 @@ func (c *cluster) repairDomains() (moves []move) {
 			}
 			if _, known := possible[g.Geometry]; !known {
 				m := int(g.Geometry.M)
-				possible[g.Geometry] = rule{layout.Layout{Geometry: g.Geometry, PerNode: m, PerDevice: m}, m}.fits(receivers)
+				possible[g.Geometry] = rule{Layout: layout.Layout{Geometry: g.Geometry, PerNode: m, PerDevice: m}, perDomain: m}.fits(receivers)
 			}
 			if !possible[g.Geometry] {
 				break
@@ -256,7 +256,10 @@ func (l *leveller) improves(mv move, from, to *device) bool {
 	v := vacancy{group: g, slot: mv.slot}
 	hadInDomain, hadOnNode, _ := v.neighbours(from)
 	inDomain, onNode, _ := v.neighbours(to)
-	if onNode > hadOnNode || inDomain > hadInDomain && inDomain >= int(g.Geometry.M) {
+	if onNode > hadOnNode {
+		return false
+	}
+	if inDomain > hadInDomain && (inDomain >= int(g.Geometry.M) || !l.c.spreadOf(g.Geometry).allows(to.domain, inDomain)) {
 		return false
 	}
 	v = l.c.vacate(g, mv.slot)

@@ -60,7 +60,7 @@ func (c *cluster) slotLimits() (full, reopen uint64) {
 
 // surplusGroups returns the smallest spare groups beyond maxSpareGroups.
 func (c *cluster) surplusGroups() []*group {
-	if !c.scattered || c.anyDown() {
+	if !c.scattered || c.anyDown() || c.anyAwaited() {
 		return nil
 	}
 	_, reopen := c.slotLimits()
@@ -106,7 +106,7 @@ type pool struct {
 }
 
 func (c *cluster) newPool(l layout.Layout, devices []*device, mean float64) *pool {
-	p := &pool{c: c, rule: newRule(l, devices), devices: devices, mean: mean}
+	p := &pool{c: c, rule: c.withSpread(newRule(l, devices), devices), devices: devices, mean: mean}
 	p.target, p.open = make([]float64, len(c.devices)), make([]int, len(c.devices))
 	// The second term keeps the targets steady when all devices are nearly full.
 	weight := func(d *device) float64 {
@@ -122,14 +122,16 @@ func (c *cluster) newPool(l layout.Layout, devices []*device, mean float64) *poo
 	return p
 }
 
-// eligible reports whether a group could take writes, apart from its size.
+// eligible reports whether a group could take writes, apart from its size and its spread.
 func (p *pool) eligible(g *group) bool {
 	for i, d := range g.on {
 		if g.Slots[i].Filling || d.State == 0 || p.target[d.index] == 0 {
 			return false
 		}
 	}
-	return p.rule.holds(g) && p.c.m.Encryption.MayWrite(&g.PG)
+	safe := p.rule
+	safe.spread = spread{}
+	return safe.holds(g) && p.c.m.Encryption.MayWrite(&g.PG)
 }
 
 // belowLimit reports whether d may have another writable slot, in addition to those in chosen.
@@ -182,9 +184,13 @@ func (p *pool) wants(on []*device, scale float64) bool {
 // take writes.
 func (p *pool) keep() (spare []*group) {
 	full, reopen := p.c.slotLimits()
+	mayClose := p.c.mayCloseAll()
 	for _, g := range p.c.groups {
 		switch {
 		case g.Geometry != p.rule.Geometry || g.slotBytes >= full || !p.eligible(g):
+		case !p.rule.holds(g):
+			// It is safe, but less thinly spread than a new group. That is no reason to move data.
+			g.Writable = g.original.Writable && g.stripes > 0 && !mayClose && p.add(g.on)
 		case g.original.Writable && p.add(g.on):
 			g.Writable = true
 		case g.slotBytes < reopen:
@@ -192,6 +198,18 @@ func (p *pool) keep() (spare []*group) {
 		}
 	}
 	return spare
+}
+
+// mayCloseAll reports whether all writable groups could be closed without creating a surplus.
+func (c *cluster) mayCloseAll() bool {
+	_, reopen := c.slotLimits()
+	small := 0
+	for _, g := range c.groups {
+		if g.stripes > 0 && g.slotBytes < reopen {
+			small++
+		}
+	}
+	return small <= maxSpareGroups(installed(c.m))
 }
 
 // reopen makes spare groups writable, the smallest first, if a device is starved.
@@ -245,10 +263,11 @@ func (p *pool) choose(scale float64, jitter func() float64) []*device {
 	chosen := make([]*device, 0, p.rule.Geometry.Total())
 	for len(chosen) < cap(chosen) {
 		best := -1
-		for i, d := range p.devices {
-			if (best < 0 || need[i] > need[best]) && p.rule.allows(chosen, d) && p.belowLimit(chosen, d) {
-				best = i
-			}
+		if lacking := p.rule.spread.lacking(chosen); len(lacking) >= cap(chosen)-len(chosen) {
+			best = p.neediest(need, chosen, lacking)
+		}
+		if best < 0 {
+			best = p.neediest(need, chosen, nil)
 		}
 		if best < 0 {
 			return nil
@@ -257,4 +276,19 @@ func (p *pool) choose(scale float64, jitter func() float64) []*device {
 		chosen = append(chosen, p.devices[best])
 	}
 	return chosen
+}
+
+// neediest returns the index of the device with the highest need that may join the chosen ones, or
+// -1. If domains is not nil, the device must be in one of them.
+func (p *pool) neediest(need []float64, chosen []*device, domains []int) int {
+	best := -1
+	for i, d := range p.devices {
+		if best >= 0 && need[i] <= need[best] || domains != nil && !slices.Contains(domains, d.domain) {
+			continue
+		}
+		if p.rule.allows(chosen, d) && p.belowLimit(chosen, d) {
+			best = i
+		}
+	}
+	return best
 }

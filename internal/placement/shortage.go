@@ -37,16 +37,17 @@ func (s Shortage) String() string {
 }
 
 // FindShortage plans the running rebuilds and drains to their end, and returns the space that they
-// lack.
+// lack. It ignores the rebuilds that wait for a failure domain (Outages).
 func FindShortage(m *cfs.Map, usage Usage) (s Shortage) {
 	if !slices.ContainsFunc(m.Jobs, evacuates) {
 		return s
 	}
-	c := planFills(m, usage)
+	down := downDomains(m)
+	c := planFills(m, usage, down)
 	restriped, added := map[*group]bool{}, map[cfs.DeviceID]uint64{}
 	var narrowing []cfs.DeviceID
 	for v := range c.waitingSlots {
-		if _, lacksRoom := v.target(); !lacksRoom && v.group.stripes > 0 {
+		if v.group.stripes > 0 && !v.source.awaited && !v.hasCandidate() {
 			restriped[v.group], narrowing = true, append(narrowing, v.source.ID)
 		}
 	}
@@ -57,7 +58,7 @@ func FindShortage(m *cfs.Map, usage Usage) (s Shortage) {
 			break
 		}
 		s.SlotBytes = max(s.SlotBytes, largest)
-		next = planFills(withReplacements(m, added), usage)
+		next = planFills(withReplacements(m, added), usage, down)
 	}
 	for id, n := range added {
 		s.Devices, s.Bytes = append(s.Devices, id), s.Bytes+n
@@ -74,7 +75,7 @@ func FindShortage(m *cfs.Map, usage Usage) (s Shortage) {
 // It returns the size of the largest of those slots.
 func (c *cluster) addUnplaced(need map[cfs.DeviceID]uint64) (largest uint64) {
 	for v := range c.waitingSlots {
-		if _, lacksRoom := v.target(); lacksRoom && v.group.slotBytes > 0 {
+		if v.group.slotBytes > 0 && !v.source.awaited && v.hasCandidate() {
 			n := v.group.slotBytes
 			need[v.source.ID] += n + n/(headroomParts-1) + 1
 			largest = max(largest, n)
