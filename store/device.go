@@ -32,7 +32,7 @@ type device struct {
 	log     *nvme.Log
 	gone    chan struct{}  // closed when it is served no more
 	workers sync.WaitGroup // goroutines of each; Add under Store.mu
-	stripes chan struct{}  // one token for each stripe that is being mended
+	stripes *turns         // one for each stripe that is being mended
 	repairs repairQueue
 	guard   *reclaimGuard
 	inside  atomic.Int32        // requests of clients
@@ -57,7 +57,7 @@ type device struct {
 
 func newDevice(id cfs.DeviceID, log *nvme.Log, repairStripes int) *device {
 	d := &device{
-		id: id, log: log, reads: semaphore.NewWeighted(maxReadBytes), gone: make(chan struct{}), stripes: make(chan struct{}, repairStripes),
+		id: id, log: log, reads: semaphore.NewWeighted(maxReadBytes), gone: make(chan struct{}), stripes: newTurns(repairStripes),
 		scrubNow: make(chan struct{}, 1), reconcileNow: make(chan struct{}, 1), walkNow: make(chan struct{}, 1),
 		reconciling: make(chan struct{}, 1), fills: map[slotRef]*fillState{}, guard: newReclaimGuard(log),
 	}

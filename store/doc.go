@@ -25,6 +25,7 @@
 //     is there is passed over, so that a fill goes on where it was, whatever ended it.
 //     What a node moves for one job in a second is bounded (rate.go), and a
 //     job that is paused or cancelled moves nothing. At the end the cluster is told.
+//     The groups that can lose the fewest shards get their turns first (turns.go).
 //   - Repair (repair.go). A shard that a scrub, a reader or another node finds
 //     damaged, and one that a walk (mend.go) finds missing, comes into a
 //     bounded queue, each once. It is looked at again, and made anew from the others if

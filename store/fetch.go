@@ -32,25 +32,21 @@ const (
 	reportTimeout = time.Second
 )
 
-// acquire waits for the turn of a stripe of the device; release ends it.
-func (s *Store) acquire(ctx context.Context, d *device) error {
-	select {
-	case d.stripes <- struct{}{}:
-	case <-ctx.Done():
+// acquire waits until the device and the node may repair one more stripe. release ends that turn.
+func (s *Store) acquire(ctx context.Context, d *device, u urgency) error {
+	if !d.stripes.acquire(ctx, u) {
 		return contextError("mend", ctx)
 	}
-	select {
-	case s.stripes <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		<-d.stripes
+	if !s.stripes.acquire(ctx, u) {
+		d.stripes.release()
 		return contextError("mend", ctx)
 	}
+	return nil
 }
 
 func (s *Store) release(d *device) {
-	<-s.stripes
-	<-d.stripes
+	s.stripes.release()
+	d.stripes.release()
 }
 
 // contextError is the end of ctx as an Error.

@@ -34,8 +34,7 @@ type fillState struct {
 	done      bool      // the cluster has been told
 }
 
-// fillDevice fills the filling slots of a device until ctx ends: those of one job one after the
-// other, so that a slow or paused job holds up no other.
+// fillDevice fills the filling slots of a device until ctx ends, with one goroutine for each lane.
 func (s *Store) fillDevice(ctx context.Context, d *device) {
 	for s.catchUp(ctx) != nil { // what an old map wants filled may long be full
 		if ctxtime.Sleep(ctx, fillRetry) != nil {
@@ -48,8 +47,9 @@ func (s *Store) fillDevice(ctx context.Context, d *device) {
 	defer group.Wait()
 	var last *layout
 	var held map[cfs.PGID]bool
-	busy := map[cfs.DeviceID]bool{}
-	ended := make(chan cfs.DeviceID)
+	var walking sync.Map // of slotRef; a slot can change its lane while it is being filled
+	busy := map[lane]bool{}
+	ended := make(chan lane)
 	for {
 		lay := s.layout()
 		if lay != last {
@@ -60,25 +60,28 @@ func (s *Store) fillDevice(ctx context.Context, d *device) {
 			}
 			last = lay
 		}
-		for job, refs := range lay.toFill(d.id) {
-			if busy[job] {
+		for in, refs := range lay.toFill(d.id) {
+			if busy[in] {
 				continue
 			}
-			busy[job] = true
+			busy[in] = true
 			group.Go(func() {
 				for _, ref := range refs {
-					s.fillSlot(ctx, d, ref)
+					if _, taken := walking.LoadOrStore(ref, nil); !taken {
+						s.fillSlot(ctx, d, ref, in)
+						walking.Delete(ref)
+					}
 				}
 				select {
-				case ended <- job:
+				case ended <- in:
 				case <-ctx.Done():
 				}
 			})
 		}
 		for waiting := true; waiting; {
 			select {
-			case job := <-ended:
-				delete(busy, job)
+			case in := <-ended:
+				delete(busy, in)
 			case <-tick.C:
 				waiting = false
 			case <-ctx.Done():
@@ -114,12 +117,11 @@ func (l *layout) cameBack(before *layout, id cfs.DeviceID) bool {
 // holding is the groups that a device has, or has had and is still a source for.
 func (l *layout) holding(id cfs.DeviceID) map[cfs.PGID]bool {
 	held := map[cfs.PGID]bool{}
-	for i := range l.m.Groups {
-		for _, slot := range l.m.Groups[i].Slots {
-			if slot.Device == id || slot.Source == id {
-				held[l.m.Groups[i].ID] = true
-			}
-		}
+	for _, ref := range l.owned[id] {
+		held[ref.pg] = true
+	}
+	for _, pg := range l.sourced[id] {
+		held[pg] = true
 	}
 	return held
 }
@@ -190,11 +192,11 @@ type fill struct {
 	last  error
 }
 
-// fillSlot fills a slot, if it is to be filled now. Whatever changes meanwhile, the
-// next round begins anew, and passes over what is there.
-func (s *Store) fillSlot(ctx context.Context, d *device, ref slotRef) {
+// fillSlot fills a slot if it is still in a lane. If the group changes meanwhile, the next round
+// starts again, and skips the shards that are present.
+func (s *Store) fillSlot(ctx context.Context, d *device, ref slotRef, in lane) {
 	lay := s.layout()
-	if _, _, ok := lay.filling(ref, d.id); !ok || ctx.Err() != nil {
+	if now, ok := lay.laneOf(ref, d.id); !ok || now != in || ctx.Err() != nil {
 		return
 	}
 	f := &fill{s: s, d: d, ref: ref, lay: lay, pg: lay.groups[ref.pg]}
@@ -279,14 +281,13 @@ func (f *fill) next(ctx context.Context, size uint32) (bool, error) {
 		if k := cfs.KindOf(last); fails >= maxFillFailures || fails > 0 && (k == cfs.NoSpace || k == cfs.Closed) {
 			return false, cfs.E("fill", k, last)
 		}
-		if f.s.rates.allow(job, time.Now(), uint64(size), rate) {
-			break
+		if u := lay.urgency(f.pg); f.s.rates.allow(job, u, time.Now(), uint64(size), rate) {
+			return true, f.s.acquire(ctx, f.d, u)
 		}
 		if ctxtime.Sleep(ctx, ratePoll) != nil {
 			return false, contextError("fill", ctx)
 		}
 	}
-	return true, f.s.acquire(ctx, f.d)
 }
 
 func (f *fill) note(ctx context.Context, err error) {

@@ -1,6 +1,8 @@
 package store
 
 import (
+	"cmp"
+	"math"
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -19,8 +21,9 @@ type layout struct {
 	devices map[cfs.DeviceID]*cfs.Device
 	nodes   map[cfs.NodeID]*cfs.Node
 	jobs    map[cfs.DeviceID]*cfs.Job
-	owned   map[cfs.DeviceID][]slotRef // slots of each device, filling ones too, in the order of groups
-	empty   map[cfs.DeviceID][]slotRef // its first filling slot in each group
+	owned   map[cfs.DeviceID][]slotRef  // slots of each device, filling ones too, in the order of groups
+	empty   map[cfs.DeviceID][]slotRef  // its first filling slot in each group
+	sourced map[cfs.DeviceID][]cfs.PGID // groups that have a slot filling from it
 }
 
 // layout is the newest one.
@@ -32,6 +35,7 @@ func (s *Store) layout() *layout {
 	l := &layout{
 		m: m, groups: map[cfs.PGID]*cfs.PG{}, devices: map[cfs.DeviceID]*cfs.Device{},
 		nodes: map[cfs.NodeID]*cfs.Node{}, jobs: map[cfs.DeviceID]*cfs.Job{}, owned: map[cfs.DeviceID][]slotRef{}, empty: map[cfs.DeviceID][]slotRef{},
+		sourced: map[cfs.DeviceID][]cfs.PGID{},
 	}
 	for i := range m.Groups {
 		pg := &m.Groups[i]
@@ -39,6 +43,9 @@ func (s *Store) layout() *layout {
 		for slot := range pg.Slots {
 			id := pg.Slots[slot].Device
 			l.owned[id] = append(l.owned[id], slotRef{pg.ID, slot})
+			if from := pg.Slots[slot].Source; from != 0 {
+				l.sourced[from] = append(l.sourced[from], pg.ID)
+			}
 			// cfs.OpFillDone completes a device's first filling slot, so they are filled in order.
 			if slot == slices.IndexFunc(pg.Slots, func(s cfs.Slot) bool { return s.Filling && s.Device == id }) {
 				l.empty[id] = append(l.empty[id], slotRef{pg.ID, slot})
@@ -87,18 +94,49 @@ func (l *layout) filling(ref slotRef, id cfs.DeviceID) (rateBytes uint64, job cf
 	return j.RateBytes, job, j.State != cfs.JobPaused && j.State != cfs.JobCancelled
 }
 
-// toFill is the slots of a device that are to be filled now, for each job.
-func (l *layout) toFill(id cfs.DeviceID) map[cfs.DeviceID][]slotRef {
-	var jobs map[cfs.DeviceID][]slotRef
-	for _, ref := range l.empty[id] {
-		if _, job, ok := l.filling(ref, id); ok {
-			if jobs == nil {
-				jobs = map[cfs.DeviceID][]slotRef{}
-			}
-			jobs[job] = append(jobs[job], ref)
+// lane is a set of slots that a device fills one after the other. Lanes run concurrently, so a slow
+// or paused job delays no other, and a weak group does not wait for the end of a stronger one.
+type lane struct {
+	job     cfs.DeviceID
+	urgency urgency
+}
+
+// laneOf returns the lane of a slot, and reports whether the device should fill it now.
+func (l *layout) laneOf(ref slotRef, id cfs.DeviceID) (lane, bool) {
+	_, job, ok := l.filling(ref, id)
+	if !ok {
+		return lane{}, false
+	}
+	return lane{job, l.urgency(l.groups[ref.pg])}, true
+}
+
+// urgency returns how many more shards a group can lose. A group that has too few to be rebuilt
+// comes last.
+func (l *layout) urgency(pg *cfs.PG) urgency {
+	spare := -int(pg.Geometry.K)
+	for _, slot := range pg.Slots {
+		if l.reach(cmp.Or(slot.Source, slot.Device)) <= suspectReach {
+			spare++
 		}
 	}
-	return jobs
+	if spare < 0 {
+		return math.MaxInt
+	}
+	return urgency(spare)
+}
+
+// toFill returns the slots that a device should fill now.
+func (l *layout) toFill(id cfs.DeviceID) map[lane][]slotRef {
+	var lanes map[lane][]slotRef
+	for _, ref := range l.empty[id] {
+		if in, ok := l.laneOf(ref, id); ok {
+			if lanes == nil {
+				lanes = map[lane][]slotRef{}
+			}
+			lanes[in] = append(lanes[in], ref)
+		}
+	}
+	return lanes
 }
 
 // reach is how well a device can be read from: 0 best.

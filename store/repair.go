@@ -173,7 +173,7 @@ func (s *Store) repairDevice(ctx context.Context, d *device) {
 				return
 			}
 		}
-		if s.acquire(ctx, d) != nil {
+		if s.acquire(ctx, d, 0) != nil { // The stripe may have more damage than the map shows.
 			return
 		}
 		group.Go(func() {

@@ -102,7 +102,7 @@ func TestJobLimiters(t *testing.T) {
 		{"no limit", 1, 11, 1 << 40, 0, true},
 		{"limit set again", 1, 11, 1, 1, true},
 	} {
-		if got := limiters.allow(c.job, time.Unix(1000+c.second, 0), c.n, c.limit); got != c.want {
+		if got := limiters.allow(c.job, 0, time.Unix(1000+c.second, 0), c.n, c.limit); got != c.want {
 			t.Errorf("%s: allowed = %v", c.what, got)
 		}
 	}

@@ -66,7 +66,7 @@ type Config struct {
 type Store struct {
 	cfg     Config
 	codecs  ec.Codecs
-	stripes chan struct{} // one token for each stripe that is being mended
+	stripes *turns // one for each stripe that is being mended
 	layouts atomic.Pointer[layout]
 	rates   jobLimiters
 	owners  sessionKeys
@@ -92,7 +92,7 @@ func New(cfg Config) *Store {
 	}
 	cfg.RepairStripes = cmp.Or(cfg.RepairStripes, DefaultRepairStripes)
 	cfg.DeviceRepairStripes = cmp.Or(cfg.DeviceRepairStripes, DefaultDeviceRepairStripes)
-	s := &Store{cfg: cfg, stripes: make(chan struct{}, cfg.RepairStripes), devices: map[cfs.DeviceID]*device{}, added: make(chan struct{})}
+	s := &Store{cfg: cfg, stripes: newTurns(cfg.RepairStripes), devices: map[cfs.DeviceID]*device{}, added: make(chan struct{})}
 	for id, log := range cfg.Devices {
 		s.devices[id] = newDevice(id, log, cfg.DeviceRepairStripes)
 	}
