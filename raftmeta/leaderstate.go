@@ -124,8 +124,8 @@ func (ls *leaderState) createServices(ctx context.Context, log serviceLog, raft 
 	ls.topology = topology.New(log, raft, topology.Config{
 		NodeID: cfg.NodeID, Pool: cfg.Pool, Logger: cfg.Logger, Now: cfg.Clock.Now,
 		NodeTimeout: cfg.NodeTimeout, OutAfter: cfg.OutAfter, JobInterval: cfg.JobInterval,
-		RaftHeartbeat: heartbeatTicks * cfg.TickInterval,
-		Wake:          ls.loop.Wake, Unreachable: ls.sessions.unreachableSets, FirstDataKey: ls.dataKeys.First,
+		RaftHeartbeat: heartbeatTicks * cfg.TickInterval, Applied: log.n.indexes.applied.Load,
+		Wake: ls.loop.Wake, Unreachable: ls.sessions.unreachableSets, FirstDataKey: ls.dataKeys.First,
 	})
 	ls.volumes = volumes.New(log, volumes.Config{
 		Now: cfg.Clock.Now, PollInterval: controlInterval, SessionTimeout: cfg.SessionTimeout,

@@ -71,8 +71,8 @@ func (b *backlog) of(kind cfs.JobKind) work {
 	return b.leaving
 }
 
-// backlogs returns the work by device index. It plans rebalancing as planMoves does.
-func (c *cluster) backlogs(filled Filled, extra cfs.DeviceID) []backlog {
+// assignedBacklogs returns the work by device index, without rebalancing that has not started.
+func (c *cluster) assignedBacklogs(filled Filled) []backlog {
 	all := make([]backlog, len(c.devices))
 	for _, g := range c.groups {
 		for i, s := range g.Slots {
@@ -88,6 +88,12 @@ func (c *cluster) backlogs(filled Filled, extra cfs.DeviceID) []backlog {
 			}
 		}
 	}
+	return all
+}
+
+// backlogs returns the work by device index. It plans rebalancing as planMoves does.
+func (c *cluster) backlogs(filled Filled, extra cfs.DeviceID) []backlog {
+	all := c.assignedBacklogs(filled)
 	for _, mv := range c.planMoves(extra) {
 		b := &all[mv.to.index]
 		b.rebalance.add(c.groups[mv.group], 0)
@@ -172,7 +178,7 @@ func backlogOf(m *cfs.Map, usage Usage, filled Filled, id cfs.DeviceID, kind cfs
 		return &backlog{}
 	}
 	if kind != cfs.JobRebalance {
-		id = 0
+		return &c.assignedBacklogs(filled)[d.index]
 	}
 	return &c.backlogs(filled, id)[d.index]
 }

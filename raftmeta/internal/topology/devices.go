@@ -13,7 +13,7 @@ import (
 
 // changeDevice executes a verb that applies to a device or its job.
 func (s *Service) changeDevice(ctx context.Context, req *Request) (string, error) {
-	m := s.WithUsage(s.log.Map())
+	m := s.withCurrentUsage(s.log.Map())
 	usage, err := s.usage()
 	if err != nil {
 		return "", err
@@ -167,7 +167,7 @@ func (s *Service) drainNode(ctx context.Context, req *Request, m *cfs.Map) (stri
 		ops = append(ops, more...)
 		count++
 	}
-	err = req.checkSpace(s.WithUsage(m), usage, ops, fmt.Sprintf("node %d", req.node))
+	err = req.checkSpace(s.withCurrentUsage(m), usage, ops, fmt.Sprintf("node %d", req.node))
 	if err == nil {
 		err = s.checkRemaining(ctx, req, loss{action: fmt.Sprintf("draining node %d", req.node), ops: ops})
 	}

@@ -16,5 +16,6 @@
 //
 // Those tasks, Execute and DiscountStall must run in the control loop, so that the nodes,
 // devices and jobs that they have read are current when they propose a change. The other methods
-// are safe for concurrent use. Service.mu is a leaf, and is never held during a proposal.
+// are safe for concurrent use. Service.mu is a leaf. It is never held during a proposal, or for a
+// loop over the map's devices or groups, so a heartbeat does not wait for planning.
 package topology

@@ -5,6 +5,7 @@ import (
 	"maps"
 	"math"
 	"slices"
+	"sort"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -24,8 +25,8 @@ const (
 type heartbeat struct {
 	received time.Time
 	node     cfs.Node
-	key      string // of its certificate
-	devices  []cfs.Device
+	key      string            // of its certificate
+	devices  []cfs.Device      // sorted by ID
 	fills    map[slotID]uint64 // bytes copied so far
 	identity []byte            // cluster identity of the devices; empty if they are unbound
 	// overhead is the bytes of each device that record headers take.
@@ -76,6 +77,7 @@ func decodeHeartbeat(m *wirepb.Heartbeat, from *wire.Peer) (*heartbeat, error) {
 		}
 		hb.devices, hb.overhead[dev.ID] = append(hb.devices, dev), pb.Overhead
 	}
+	slices.SortFunc(hb.devices, func(a, b cfs.Device) int { return cmp.Compare(a.ID, b.ID) })
 	hb.fills = make(map[slotID]uint64, min(len(m.Fills), maxFills))
 	for _, f := range m.Fills[:min(len(m.Fills), maxFills)] {
 		hb.fills[slotID{cfs.PGID(f.Pg), int(f.Slot)}] = f.DoneBytes
@@ -83,31 +85,67 @@ func decodeHeartbeat(m *wirepb.Heartbeat, from *wire.Peer) (*heartbeat, error) {
 	return hb, nil
 }
 
-// record stores a heartbeat. It rejects a removed node, and devices that conflict with the map.
+// record stores a heartbeat. It rejects a removed node, and devices that conflict with the map. It
+// reads only the node's own part of the map, unless the node has a new device.
 func (s *Service) record(hb *heartbeat) error {
-	if s.log.Map().CA != "" && !s.log.Roster().Knows(s.log.Map(), hb.node.ID) {
-		return control.UnknownNode("heartbeat", hb.node.ID)
+	m, id := s.log.Map(), hb.node.ID
+	own := partOf(m, id)
+	if m.CA != "" && !s.log.Roster().Knows(own, id) {
+		return control.UnknownNode("heartbeat", id)
 	}
-	if own := s.log.Map().Identity; len(hb.identity) > 0 && !slices.Equal(hb.identity, own[:]) {
-		return cfs.Errorf("heartbeat", cfs.WrongCluster, "the devices of node %d belong to another cluster with the same name", hb.node.ID)
+	if len(hb.identity) > 0 && !slices.Equal(hb.identity, m.Identity[:]) {
+		return cfs.Errorf("heartbeat", cfs.WrongCluster, "the devices of node %d belong to another cluster with the same name", id)
 	}
-	for _, known := range s.log.Map().Devices {
-		for _, dev := range hb.devices {
-			if dev.ID == known.ID && dev.UUID != known.UUID {
+	for _, dev := range hb.devices {
+		if known := findDevice(own.Devices, dev.ID); known != nil {
+			if dev.UUID != known.UUID {
 				return cfs.Errorf("heartbeat", cfs.Conflict, "device %s has UUID %s, but the cluster map records %s", dev.ID, dev.UUID, known.UUID)
 			}
-			if dev.ID != known.ID && dev.UUID == known.UUID {
-				return cfs.Errorf("heartbeat", cfs.Conflict, "device %s has UUID %s, which belongs to device %s", dev.ID, dev.UUID, known.ID)
-			}
+		} else if i := slices.IndexFunc(m.Devices, func(d cfs.Device) bool { return d.UUID == dev.UUID }); i >= 0 {
+			return cfs.Errorf("heartbeat", cfs.Conflict, "device %s has UUID %s, which belongs to device %s", dev.ID, dev.UUID, m.Devices[i].ID)
 		}
 	}
 	s.mu.Lock()
-	s.heartbeats[hb.node.ID] = hb
+	old := s.heartbeats[id]
+	s.heartbeats[id] = hb
 	s.mu.Unlock()
-	if len(s.mapChanges(s.log.Map())) > 0 {
+	if old == nil || !slices.Equal(old.devices, hb.devices) || !maps.Equal(old.fills, hb.fills) {
+		s.reports.Add(1)
+	}
+	l := &liveness{heartbeats: map[cfs.NodeID]*heartbeat{id: hb}, now: hb.received, timeout: s.cfg.NodeTimeout}
+	if len(l.changes(own, s.hadSpace.Load())) > 0 {
 		s.cfg.Wake()
 	}
 	return nil
+}
+
+// partOf returns a map with the level of m, and with only one node and its devices. Like
+// findDevice, it relies on the order of IDs in which the state machine lists them.
+func partOf(m *cfs.Map, id cfs.NodeID) *cfs.Map {
+	part := &cfs.Map{Level: m.Level}
+	if i, ok := slices.BinarySearchFunc(m.Nodes, id, func(n cfs.Node, id cfs.NodeID) int { return cmp.Compare(n.ID, id) }); ok {
+		part.Nodes = m.Nodes[i : i+1]
+	}
+	from := sort.Search(len(m.Devices), func(i int) bool { return m.Devices[i].ID.Node() >= id })
+	to := sort.Search(len(m.Devices), func(i int) bool { return m.Devices[i].ID.Node() > id })
+	part.Devices = m.Devices[from:to]
+	return part
+}
+
+// findDevice returns a device of a list that is sorted by ID, or nil.
+func findDevice(devices []cfs.Device, id cfs.DeviceID) *cfs.Device {
+	if i := sort.Search(len(devices), func(i int) bool { return devices[i].ID >= id }); i < len(devices) && devices[i].ID == id {
+		return &devices[i]
+	}
+	return nil
+}
+
+// device returns a reported device, or nil. hb may be nil.
+func (hb *heartbeat) device(id cfs.DeviceID) *cfs.Device {
+	if hb == nil {
+		return nil
+	}
+	return findDevice(hb.devices, id)
 }
 
 // lastHeartbeat returns a node's last heartbeat, or nil.
@@ -115,26 +153,6 @@ func (s *Service) lastHeartbeat(id cfs.NodeID) *heartbeat {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.heartbeats[id]
-}
-
-// WithUsage returns a copy of m with the fields that change too often to be replicated: each
-// device's used bytes, and its position in the garbage-collection queue.
-func (s *Service) WithUsage(m *cfs.Map) *cfs.Map {
-	out := *m
-	out.Devices = slices.Clone(m.Devices)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for i := range out.Devices {
-		dev := &out.Devices[i]
-		if hb := s.heartbeats[dev.ID.Node()]; hb != nil {
-			for _, v := range hb.devices {
-				if v.ID == dev.ID {
-					dev.Used, dev.FeedPos = v.Used, max(dev.FeedPos, v.FeedPos)
-				}
-			}
-		}
-	}
-	return &out
 }
 
 // SmallestDisk returns the size of the smallest disk under a replica, or zero if one is not known.

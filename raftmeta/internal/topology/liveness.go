@@ -40,6 +40,13 @@ func (s *Service) mapChanges(m *cfs.Map) []cfs.Op {
 	s.mu.Lock()
 	l.heartbeats, l.since = maps.Clone(s.heartbeats), s.listeningSince
 	s.mu.Unlock()
+	uneven := l.hasSpace()
+	s.hadSpace.Store(uneven)
+	return l.changes(m, uneven)
+}
+
+// changes is mapChanges for these heartbeats. If uneven is set, exhausted devices count as full.
+func (l *liveness) changes(m *cfs.Map, uneven bool) []cfs.Op {
 	var ops []cfs.Op
 	node := func(n cfs.Node) { ops = append(ops, cfs.Op{Kind: cfs.OpSetNode, Node: n}) }
 	device := func(v cfs.Device) { ops = append(ops, cfs.Op{Kind: cfs.OpSetDevice, Device: v}) }
@@ -65,9 +72,7 @@ func (s *Service) mapChanges(m *cfs.Map) []cfs.Op {
 			node(cfs.Node{ID: id, Addr: hb.node.Addr, State: cfs.StateUp, Domain: hb.domain(m)})
 		}
 	}
-	knownDevice, uneven := map[cfs.DeviceID]bool{}, l.hasSpace()
 	for _, current := range m.Devices {
-		knownDevice[current.ID] = true
 		want := current
 		switch hb := l.alive(current.ID.Node()); {
 		case current.State == cfs.StateOut:
@@ -87,7 +92,7 @@ func (s *Service) mapChanges(m *cfs.Map) []cfs.Op {
 	for _, id := range slices.Sorted(maps.Keys(l.heartbeats)) {
 		if hb := l.alive(id); hb != nil {
 			for _, v := range hb.devices {
-				if !knownDevice[v.ID] {
+				if findDevice(m.Devices, v.ID) == nil {
 					device(cfs.Device{ID: v.ID, UUID: v.UUID, State: reportedState(v.State), Capacity: v.Capacity, Full: v.Full})
 				}
 			}
@@ -153,12 +158,12 @@ func (l *liveness) hasSpace() bool {
 // exhausted reports whether a device should be left out of writable groups. One that is left out
 // stays so until it has a fair amount of room again.
 func (hb *heartbeat) exhausted(current cfs.Device) bool {
-	for _, v := range hb.devices {
-		if free := v.Capacity - min(v.Used, v.Capacity); v.ID == current.ID && v.Capacity > 0 {
-			return layout.Exhausted(free, v.Capacity) || current.Full && !layout.WorthNarrowing(free, v.Capacity)
-		}
+	v := hb.device(current.ID)
+	if v == nil || v.Capacity == 0 {
+		return false
 	}
-	return false
+	free := v.Capacity - min(v.Used, v.Capacity)
+	return layout.Exhausted(free, v.Capacity) || current.Full && !layout.WorthNarrowing(free, v.Capacity)
 }
 
 // domain returns the failure domain that the map should record for the node.
@@ -181,13 +186,8 @@ func reportedState(s cfs.State) cfs.State {
 func (hb *heartbeat) deviceState(current cfs.Device) cfs.Device {
 	want := current
 	want.State = cfs.StateDown // unless the node reports it
-	if hb == nil {
-		return want
-	}
-	for _, v := range hb.devices {
-		if v.ID == current.ID {
-			want.State, want.Capacity, want.Full = reportedState(v.State), v.Capacity, v.Full
-		}
+	if v := hb.device(current.ID); v != nil {
+		want.State, want.Capacity, want.Full = reportedState(v.State), v.Capacity, v.Full
 	}
 	return want
 }

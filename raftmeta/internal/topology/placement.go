@@ -21,10 +21,6 @@ func findJob(m *cfs.Map, id cfs.DeviceID) *cfs.Job {
 	return nil
 }
 
-// pausePerGroup is how long the leader waits, for each group of the map, before it plans again from
-// the same map version. That bounds the share of its time that planning takes in a large cluster.
-const pausePerGroup = 500 * time.Microsecond
-
 // Place is the task that updates jobs and placement groups. It does nothing while the cluster is
 // starting, because groups would be planned for too few nodes.
 func (s *Service) Place(ctx context.Context) error {
@@ -32,17 +28,21 @@ func (s *Service) Place(ctx context.Context) error {
 		return nil
 	}
 	m := s.log.Map()
-	if m.Version == s.plannedVersion && time.Since(s.plannedAt) < time.Duration(len(m.Groups))*pausePerGroup {
+	if !s.schedule.due(m) {
 		return nil
 	}
-	s.plannedVersion, s.plannedAt = m.Version, time.Now()
-	usage, err := s.usage()
-	if err != nil {
+	in := planInputs{m: m, unreachable: s.cfg.Unreachable(), reports: s.reports.Load(), applied: s.cfg.Applied()}
+	list, plan, err := s.schedule.begin(in, s.readUsage)
+	if !plan {
 		return err
 	}
+	usage := indexUsage(list)
 	var errs []error
 	for _, step := range []func(context.Context, placement.Usage) error{s.updateJobs, s.planGroups, s.dropGroups} {
 		err := step(ctx, usage)
+		if err != nil {
+			s.schedule.repeatLater()
+		}
 		if control.EndsRound(err) || ctx.Err() != nil {
 			return err
 		}
@@ -53,17 +53,19 @@ func (s *Service) Place(ctx context.Context) error {
 
 // updateJobs starts and ends jobs, and records the progress of each once in Config.JobInterval.
 func (s *Service) updateJobs(ctx context.Context, usage placement.Usage) error {
-	m := s.WithUsage(s.log.Map())
+	m := s.withCurrentUsage(s.log.Map())
 	var ops []cfs.Op
 	for _, c := range placement.PlanJobs(m, usage, s.filled(m)) {
 		j, more := c.Job, c.Ops()
 		switch {
 		case len(ops)+len(more) > fsm.MaxOps:
+			s.schedule.repeatLater()
 			continue
 		case c.Event != placement.Progressed:
 			s.cfg.Logger.Info(string(c.Event), "device", j.Device.String(), "kind", j.Kind.String(), "bytes", j.TotalBytes)
 			delete(s.progressAt, j.Device)
 		case time.Since(s.progressAt[j.Device]) < s.cfg.JobInterval:
+			s.schedule.repeatLater()
 			continue
 		default:
 			s.progressAt[j.Device] = time.Now()
@@ -76,14 +78,13 @@ func (s *Service) updateJobs(ctx context.Context, usage placement.Usage) error {
 	return control.Commit(ctx, s.log, ops...)
 }
 
-// planGroups records the writable groups and the slots to fill. After a change of the map's version
-// the next round plans again.
+// planGroups records the writable groups and the slots to fill.
 func (s *Service) planGroups(ctx context.Context, usage placement.Usage) error {
 	writable := func(m *cfs.Map, usage placement.Usage) []cfs.PG {
 		return placement.PlanGroups(m, usage, s.cfg.Unreachable()...)
 	}
 	for _, plan := range []func(*cfs.Map, placement.Usage) []cfs.PG{writable, placement.PlanRebalance} {
-		m := s.WithUsage(s.log.Map())
+		m := s.withCurrentUsage(s.log.Map())
 		op := cfs.Op{Kind: cfs.OpSetGroups, Groups: plan(m, usage), MapVersion: m.Version}
 		if len(op.Groups) == 0 {
 			continue
@@ -93,6 +94,7 @@ func (s *Service) planGroups(ctx context.Context, usage placement.Usage) error {
 		case err != nil:
 			return err
 		case r.Kind == cfs.Conflict: // The map has changed.
+			s.schedule.repeatNow()
 			s.cfg.Wake()
 			return nil
 		case r.Kind != cfs.KindOK:
@@ -115,15 +117,13 @@ func (s *Service) dropGroups(ctx context.Context, usage placement.Usage) error {
 
 // filled returns the progress of each filling slot, from the last heartbeat of its node.
 func (s *Service) filled(m *cfs.Map) placement.Filled {
-	done := map[slotID]uint64{}
-	s.mu.Lock()
-	defer s.mu.Unlock()
+	done, heartbeats := map[slotID]uint64{}, s.allHeartbeats()
 	for _, g := range m.Groups {
 		for i, slot := range g.Slots {
 			if !slot.Filling {
 				continue
 			}
-			if hb := s.heartbeats[slot.Device.Node()]; hb != nil {
+			if hb := heartbeats[slot.Device.Node()]; hb != nil {
 				done[slotID{g.ID, i}] = hb.fills[slotID{g.ID, i}]
 			}
 		}
@@ -133,15 +133,24 @@ func (s *Service) filled(m *cfs.Map) placement.Filled {
 
 // usage returns the current usage of each group.
 func (s *Service) usage() (placement.Usage, error) {
+	list, err := s.readUsage()
+	return indexUsage(list), err
+}
+
+func (s *Service) readUsage() ([]cfs.GroupUsage, error) {
 	a, err := control.Query(s.log, &cfs.Query{Kind: cfs.QueryUsage})
 	if err != nil {
 		return nil, err
 	}
-	byGroup := map[cfs.PGID]cfs.GroupUsage{}
-	for _, u := range a.Usage {
+	return a.Usage, nil
+}
+
+func indexUsage(list []cfs.GroupUsage) placement.Usage {
+	byGroup := make(map[cfs.PGID]cfs.GroupUsage, len(list))
+	for _, u := range list {
 		byGroup[u.PG] = u
 	}
-	return func(pg cfs.PGID) cfs.GroupUsage { return byGroup[pg] }, nil
+	return func(pg cfs.PGID) cfs.GroupUsage { return byGroup[pg] }
 }
 
 // saltGroups gives each new encrypted group a random salt.

@@ -3,6 +3,7 @@ package topology
 import (
 	"log/slog"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -25,6 +26,8 @@ type Config struct {
 
 	// Wake starts the next round of the control loop early.
 	Wake func()
+	// Applied returns the index of the last command that views include.
+	Applied func() uint64
 	// Unreachable returns the sets of nodes that some client cannot reach.
 	Unreachable func() [][]cfs.NodeID
 	// FirstDataKey returns the operations that encrypt a new cluster at a feature level, if any.
@@ -42,12 +45,15 @@ type Service struct {
 	heartbeats     map[cfs.NodeID]*heartbeat
 	outages        []*wirepb.Outage
 
+	reports    atomic.Uint64 // counts the heartbeats whose devices or backfills had changed
+	hadSpace   atomic.Bool   // the last result of liveness.hasSpace
+	usageCache usageCache
+
 	// Only the control loop uses these.
-	started        bool   // startupOver has returned true
-	plannedVersion uint64 // of the map that the last planning started from
-	plannedAt      time.Time
-	downSince      map[cfs.DeviceID]time.Time
-	progressAt     map[cfs.DeviceID]time.Time // last update of each job's progress
+	started    bool // startupOver has returned true
+	schedule   planSchedule
+	downSince  map[cfs.DeviceID]time.Time
+	progressAt map[cfs.DeviceID]time.Time // last update of each job's progress
 }
 
 // New returns a service whose timeouts all start now.

@@ -17,9 +17,10 @@ import (
 )
 
 func newTestService(t *testing.T) *Service {
-	return New(controltest.New(t), nil, Config{
+	log := controltest.New(t)
+	return New(log, nil, Config{
 		NodeID: 1, NodeTimeout: 4 * time.Second, OutAfter: time.Minute, Logger: slog.New(slog.DiscardHandler),
-		Wake: func() {}, Unreachable: func() [][]cfs.NodeID { return nil },
+		Wake: func() {}, Applied: log.Applied, Unreachable: func() [][]cfs.NodeID { return nil },
 	})
 }
 

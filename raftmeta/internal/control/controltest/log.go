@@ -92,6 +92,13 @@ func (l *Log) Execute(_ context.Context, c *cfs.Command) (*cfs.Reply, error) {
 	return reply, errors.Join(err, b.Commit(), b.Close())
 }
 
+// Applied returns the index of the last command.
+func (l *Log) Applied() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.index
+}
+
 // Confirm implements control.Log. A single voter always leads.
 func (l *Log) Confirm(ctx context.Context, _ string) error { return ctx.Err() }
 
