@@ -86,6 +86,21 @@ func (h *handles[T]) each(fn func(uint64, T)) {
 	}
 }
 
+// sample returns up to n of the open handles.
+func (h *handles[T]) sample(n int) (some []T) {
+	for i := 0; i < handleShards && len(some) < n; i++ {
+		s := &h.shard[i]
+		s.RLock()
+		for _, v := range s.open {
+			if some = append(some, v); len(some) == n {
+				break
+			}
+		}
+		s.RUnlock()
+	}
+	return some
+}
+
 // drain forgets all and returns them.
 func (h *handles[T]) drain() []T {
 	var all []T

@@ -104,3 +104,40 @@ func TestConcurrentWritesKeepTheirPayloads(t *testing.T) {
 		testkit.Eventually(t, "the WRITE arrives", func() bool { return int(held.Load()) > i })
 	}
 }
+
+// TestBurstIsNotLeftQueued sends WRITEs faster than the queues can add threads, and answers none
+// until all have arrived.
+func TestBurstIsNotLeftQueued(t *testing.T) {
+	needURing(t)
+	const writers = 16
+	m := newMemFS()
+	dir, _ := mounted(t, m)
+	var held atomic.Int32
+	holding, release := context.WithCancel(t.Context())
+	hook := func(_ context.Context, call string, _ cfs.Ino) error {
+		if call == "write" {
+			held.Add(1)
+			<-holding.Done()
+		}
+		return nil
+	}
+	m.before.Store(&hook)
+	var writing sync.WaitGroup
+	defer writing.Wait()
+	defer release()
+	opening, start := context.WithCancel(t.Context())
+	defer start()
+	for i := range writers {
+		f, err := os.OpenFile(dir+"/"+strconv.Itoa(i), os.O_CREATE|os.O_RDWR|unix.O_DIRECT, 0o644)
+		check(t, err)
+		writing.Go(func() {
+			<-opening.Done()
+			_, err := f.Write(pattern(i, 4096))
+			if err := errors.Join(err, f.Close()); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	start()
+	testkit.Eventually(t, "all WRITEs arrive", func() bool { return held.Load() == writers })
+}

@@ -40,6 +40,8 @@ const (
 	serverEntries = 16
 	// keptBytes is what an entry that was added for a lock keeps of the memory of its payload.
 	keptBytes = 64 << 10
+	// maxStirFiles bounds the open files that stirWithOpenFile tries.
+	maxStirFiles = 64
 )
 
 // uringQueue is the requests of one CPU. The kernel has an entry for each thread that waits for a request, and
@@ -97,8 +99,8 @@ func (q *uringQueue) add(first bool) {
 	}
 }
 
-// enter notes that a thread has a request. There will be one more than need be: what comes while the kernel
-// has no entry waits until one is given back, though new ones come (see stir).
+// enter notes that a thread has a request. It keeps a spare thread, so that few requests arrive
+// while the kernel has no entry (see stir).
 func (q *uringQueue) enter() {
 	if q.busy.Add(1)+1 >= q.size.Load() {
 		q.add(false)
@@ -134,6 +136,9 @@ func (s *uringServer) begin(l *iopath.Loop) (iopath.LoopHandler, error) {
 	}
 	l.Flush()
 	if !s.first {
+		if err == nil {
+			s.stirWithOpenFile()
+		}
 		return s, err
 	}
 	if rejected := l.Rejected(); rejected != nil {
@@ -149,6 +154,18 @@ func (s *uringServer) begin(l *iopath.Loop) (iopath.LoopHandler, error) {
 func (s *uringServer) stir(node uint64) {
 	if err := s.q.u.fs.kernel.stir(firstStir+s.q.u.stirred.Add(2), node); err != nil {
 		s.q.u.log.Warn("cannot wake a FUSE queue: pending requests may be delayed", "queue", s.q.id, "err", err)
+	}
+}
+
+// stirWithOpenFile is stir for a new thread, which has no request to take a file from. The kernel
+// does not know a file that is just being created or released, so it tries several. If no file is
+// open, a queued request waits for the next request or reply.
+func (s *uringServer) stirWithOpenFile() {
+	u := s.q.u
+	for _, h := range u.fs.files.sample(maxStirFiles) {
+		if u.fs.kernel.stir(firstStir+u.stirred.Add(2), u.fs.kernel.node(h.ino)) == nil {
+			return
+		}
 	}
 }
 
