@@ -87,10 +87,12 @@ func (l *Log) watchIdleLocked() (end func()) {
 }
 
 // nextVictimLocked is the segment to clean next, none when there is nothing to do. idle says
-// that space is not short, but that there is time.
+// that enough segments are free, but that there is time.
 func (l *Log) nextVictimLocked() (seg int, idle bool) {
-	if l.space.free.len()+len(l.space.dead) < cleanBelow {
-		return l.victimLocked(), false
+	if free := l.space.reusable(); free < l.freeTargetLocked() {
+		if seg = l.victimLocked(); seg != none || free < cleanBelow {
+			return seg, false
+		}
 	}
 	if !l.idle.goesOn(l.stats.Gets) || l.idle.rested {
 		return none, false

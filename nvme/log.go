@@ -122,6 +122,7 @@ type Log struct {
 	maintainMem, copyMem *iopath.Buf // of the maintainer, of the cleaner: payloads
 	maintainFooter       *iopath.Buf // of the maintainer: footers
 	copyHeaderMem        *iopath.Buf // of the cleaner: headers that it reads
+	extraCopyMem         scratch     // see copyBuffer
 
 	flusher flusher
 	watched *watched
@@ -242,6 +243,9 @@ func (l *Log) takeMemory(arena *iopath.Arena) (err error) {
 	take(&l.maintainFooter, maintainBytes)
 	take(&l.copyMem, maxCopied)
 	take(&l.copyHeaderMem, copyHeaders*cfs.BlockSize)
+	if err == nil {
+		l.extraCopyMem, err = newScratch((maxCopies - 1) * copyBufferBytes)
+	}
 	return err
 }
 
@@ -251,6 +255,7 @@ func (l *Log) releaseMemory() {
 			b.Release()
 		}
 	}
+	l.extraCopyMem.free()
 	l.staging, l.maintainMem, l.maintainFooter, l.copyMem, l.copyHeaderMem = nil, nil, nil, nil, nil
 }
 
@@ -313,7 +318,7 @@ func (l *Log) deleteSome(keys []Key) int {
 	}
 	l.stats.Deletes += uint64(n)
 	l.idle.changed(n)
-	if n > 0 && l.space.free.len() < cleanBelow {
+	if n > 0 && !l.space.cleaning && l.space.free.len() < l.freeTargetLocked() {
 		l.changed.Broadcast() // the cleaner may have work
 	}
 	return n

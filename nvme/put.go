@@ -265,7 +265,7 @@ func (l *Log) nextSmallLocked() []*put {
 	if len(l.small) == 0 {
 		return nil
 	}
-	limit := l.batchLimitLocked(putStream, maxStaged, l.small[0].rec.Len)
+	limit := l.putLimitLocked(l.small[0].rec.Len)
 	for _, p := range l.small {
 		room -= entryBytes(p.rec.Len)
 		bytes += int(p.rec.Len)

@@ -230,10 +230,7 @@ func (r *recovery) adopt(f *foundSegment) error {
 	}
 	// A footer may leave out what the bitmap lets live: it was deleted since. Without the
 	// footer it would come back, so the bitmap is written anew.
-	l.space.dirty.remove(seg)
-	if dirty || f.footed && (f.bitmap.covered < f.fill.tail || !slices.Equal(f.bits, s.bits)) {
-		l.space.dirty.add(seg)
-	}
+	l.space.dirty.assign(seg, dirty || f.footed && (f.bitmap.covered < f.fill.tail || !slices.Equal(f.bits, s.bits)))
 	if !f.footed {
 		s.lines = f.lines
 	}

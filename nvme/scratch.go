@@ -5,7 +5,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// scratch is aligned memory outside any arena, for the rare I/O of headers.
+// scratch is aligned memory outside any arena.
 type scratch struct{ p []byte }
 
 func newScratch(sizeBytes int) (scratch, error) {

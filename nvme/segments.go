@@ -22,7 +22,7 @@ const (
 	// cleanerFloor is how many free segments puts leave to the cleaner: it empties
 	// one segment into at most one new one, and frees it only then.
 	cleanerFloor = 2
-	// cleanBelow is how many free segments the cleaner sees to.
+	// cleanBelow is how many free segments the cleaner keeps at least; see freeTargetLocked.
 	cleanBelow = cleanerFloor + 2
 	// reserveSegments is what a device cannot fill: one open for each stream, one
 	// prepared for puts, and the free ones.
@@ -75,6 +75,11 @@ func (s *segment) header(sb *Superblock, index uint32) segmentHeader {
 
 // idle reports that nothing in the segment is live, read or in flight.
 func (s *segment) idle() bool { return s.live == 0 && s.readers == 0 && s.writers == 0 }
+
+// fits reports whether a batch of so many blocks and records leaves room for the footer.
+func (s *segment) fits(blocks, records, segBlocks uint32) bool {
+	return s.tail+blocks+footerBlocks(s.records+records) <= segBlocks
+}
 
 // settled is the block in front of which every batch has been answered.
 func (s *segment) settled() uint32 {
@@ -153,10 +158,8 @@ func (l *Log) roomLocked(to uint8, blocks, records uint32) error {
 		if l.broken != nil {
 			return l.broken
 		}
-		if st.open != none {
-			if s := &sp.segs[st.open]; s.tail+blocks+footerBlocks(s.records+records) <= l.segBlocks {
-				return nil
-			}
+		if st.open != none && sp.segs[st.open].fits(blocks, records, l.segBlocks) {
+			return nil
 		}
 		switch {
 		case st.ready != none:
@@ -170,7 +173,7 @@ func (l *Log) roomLocked(to uint8, blocks, records uint32) error {
 			}
 			l.changed.Broadcast() // the maintainer has work
 		case l.comingLocked(to):
-			if !asked {
+			if !asked || !st.wanted { // Another writer may have filled the segment that it asked for.
 				asked, st.wanted = true, true
 				l.changed.Broadcast() // the maintainer, or the cleaner, has work
 			}
@@ -182,6 +185,28 @@ func (l *Log) roomLocked(to uint8, blocks, records uint32) error {
 		}
 	}
 }
+
+// putLimitLocked returns the most payload bytes for the next shared batch, whose first record has
+// the given size. If that record fits the open segment, the batch is limited to the rest of it.
+func (l *Log) putLimitLocked(first uint32) int {
+	most := min(maxStaged, l.roomBytes(l.firstData, 0))
+	if open := l.space.streams[putStream].open; open != none {
+		s := &l.space.segs[open]
+		if rest := l.roomBytes(s.tail, s.records); rest >= int(first) {
+			return min(most, rest)
+		}
+	}
+	return most
+}
+
+// roomBytes is the payload that fits a segment behind its tail in one batch of as many
+// records as a batch can have.
+func (l *Log) roomBytes(tail, records uint32) int {
+	return max(0, int(l.segBlocks)-int(tail)-1-int(footerBlocks(records+entryRoom/entryFixedBytes))) * cfs.BlockSize
+}
+
+// reusable returns the number of segments that are free or about to be.
+func (sp *space) reusable() int { return sp.free.len() + len(sp.dead) }
 
 // spare is how many free segments can be written.
 func (sp *space) spare() int {

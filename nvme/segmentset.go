@@ -40,6 +40,15 @@ func (s *segmentSet) remove(seg int) {
 	}
 }
 
+// assign adds or removes a segment.
+func (s *segmentSet) assign(seg int, member bool) {
+	if member {
+		s.add(seg)
+	} else {
+		s.remove(seg)
+	}
+}
+
 // next returns the lowest member that is at least from, or none.
 func (s *segmentSet) next(from int) int {
 	word := from / 64
