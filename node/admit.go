@@ -107,42 +107,78 @@ func (n *Node) leaderMap(ctx context.Context) (*cfs.Map, error) {
 // it cannot reject a device.
 func (n *Node) admitListed() error {
 	m := n.raft.Map()
-	for _, c := range n.devices.pending() {
-		if c.checkRegistered(m) != nil {
-			continue
-		}
-		if err := n.admit(c, m); err != nil {
-			return err
-		}
-	}
-	return nil
+	listed := slices.DeleteFunc(n.devices.pending(), func(c *candidate) bool { return c.checkRegistered(m) != nil })
+	return errors.Join(eachDevice(listed, func(c *candidate) error { return n.admit(c, m) })...)
 }
 
-// admitPending admits or rejects every pending device according to the leader's map. If no leader
-// responds, the devices stay pending. It returns an error if the node is left without a device,
-// unless it has a replica and has had a device before: such a node must keep voting.
-func (n *Node) admitPending(ctx context.Context) error {
-	if len(n.devices.pending()) == 0 {
+// admitter admits pending devices in the background, so that heartbeats do not wait for them. Only
+// the heartbeat loop uses it.
+type admitter struct {
+	n    *Node
+	done chan struct{} // closed when admitPending has returned; nil if none was started
+	err  error         // its result
+}
+
+// poll starts admitPending if a device needs it, and then waits for at most patience. If no
+// leader responds, the devices stay pending. It returns the error of a finished admitPending.
+func (a *admitter) poll(ctx context.Context, patience time.Duration) error {
+	if a.done == nil {
+		if len(a.n.devices.pending()) == 0 {
+			return nil
+		}
+		m, err := a.n.leaderMap(ctx)
+		if err != nil {
+			a.n.log.Debug("devices are waiting for the cluster's map", "err", err)
+			return nil
+		}
+		done := make(chan struct{})
+		a.done = done
+		a.n.group.Go(func() {
+			defer close(done)
+			a.err = a.n.admitPending(m)
+		})
+		select {
+		case <-a.done:
+		case <-time.After(patience):
+		case <-ctx.Done():
+		}
+	}
+	select {
+	case <-a.done:
+		a.done = nil
+		return a.err
+	default:
 		return nil
 	}
-	m, err := n.leaderMap(ctx)
-	if err != nil {
-		n.log.Debug("devices are waiting for the cluster's map", "err", err)
-		return nil
-	}
+}
+
+// admitPending admits or rejects every pending device according to the leader's map. It returns an
+// error if the node is left without a device, unless it has a replica and has had a device before:
+// such a node must keep voting.
+func (n *Node) admitPending(m *cfs.Map) (err error) {
 	n.adminMu.Lock()
 	defer n.adminMu.Unlock()
-	// List them again: a device that addDevice is adding is pending while it holds the lock.
+	reject := func(c *candidate, why error) {
+		n.devices.fail(&n.cfg, c, why)
+		n.metrics.deviceFailed.WithLabelValues(c.path).Set(1)
+		err = why
+	}
+	// List them under the lock: a device that addDevice is adding is pending while it holds it.
+	var accepted []*candidate
 	for _, c := range n.devices.pending() {
-		if err = c.checkRegistered(m); err != nil && c.mayRegister(m) {
-			err = n.avoidTakenID(c, m)
+		why := c.checkRegistered(m)
+		if why != nil && c.mayRegister(m) {
+			why = n.avoidTakenID(c, m)
 		}
-		if err == nil {
-			err = n.admit(c, m)
+		if why != nil {
+			reject(c, why)
+		} else {
+			accepted = append(accepted, c)
 		}
-		if err != nil {
-			n.devices.fail(&n.cfg, c, err)
-			n.metrics.deviceFailed.WithLabelValues(c.path).Set(1)
+	}
+	for i, why := range eachDevice(accepted, func(c *candidate) error { return n.admit(c, m) }) {
+		if why != nil {
+			reject(accepted[i], why)
 		}
 	}
 	if len(n.store.Devices()) == 0 && (n.raft.raft.Load() == nil || n.dir.state.isNew()) {

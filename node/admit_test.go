@@ -310,7 +310,7 @@ func TestAddRacesWithAdmission(t *testing.T) {
 				return
 			default:
 			}
-			if err := n.admitPending(t.Context()); err != nil {
+			if err := n.admitPending(n.raft.Map()); err != nil {
 				t.Error(err)
 			}
 		}

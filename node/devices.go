@@ -5,9 +5,12 @@ import (
 	"errors"
 	"log/slog"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"sync"
 	"sync/atomic"
+
+	"golang.org/x/sync/errgroup"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/iopath"
@@ -16,6 +19,9 @@ import (
 
 // spareDevices bounds the devices that can be added while the node runs: there is memory for their logs.
 const spareDevices = 8
+
+// minParallelDevices is the least limit of eachDevice, because some of the work waits for I/O.
+const minParallelDevices = 4
 
 // deviceSet is the node's devices, opened, and the memory and rings they use.
 type deviceSet struct {
@@ -101,6 +107,7 @@ func (s *deviceSet) openAll(cfg *Config, dir *dataDir, added []string) error {
 			return err
 		}
 	}
+	var formatted []*candidate
 	for _, c := range inv.found {
 		if c.blank {
 			if err := formatOne(cfg, dir, c); err != nil {
@@ -108,7 +115,10 @@ func (s *deviceSet) openAll(cfg *Config, dir *dataDir, added []string) error {
 				continue
 			}
 		}
-		if err := s.start(cfg, c); err != nil {
+		formatted = append(formatted, c)
+	}
+	for i, err := range eachDevice(formatted, func(c *candidate) error { return s.start(cfg, c) }) {
+		if c := formatted[i]; err != nil {
 			s.fail(cfg, c, err)
 		} else if c.made && idsKnown {
 			s.markAdmitted(c)
@@ -118,6 +128,22 @@ func (s *deviceSet) openAll(cfg *Config, dir *dataDir, added []string) error {
 		return s.failed[len(s.failed)-1].err
 	}
 	return nil
+}
+
+// eachDevice calls f for several devices at a time, and returns the errors in their order. Reading
+// a large device's index takes a core and temporary memory, so the number of cores is the limit.
+func eachDevice(devices []*candidate, f func(*candidate) error) []error {
+	errs := make([]error, len(devices))
+	var group errgroup.Group
+	group.SetLimit(max(minParallelDevices, runtime.GOMAXPROCS(0)))
+	for i, c := range devices {
+		group.Go(func() error {
+			errs[i] = f(c)
+			return nil
+		})
+	}
+	_ = group.Wait() // The errors are in errs.
+	return errs
 }
 
 // checkDevices returns the error with which a first start would refuse the configured devices. It
@@ -485,11 +511,7 @@ func (c *candidate) close() error {
 func (s *deviceSet) close() error { return errors.Join(s.closeDevices(), s.arena.Close()) }
 
 func (s *deviceSet) closeDevices() error {
-	var errs []error
-	for _, c := range s.opened {
-		errs = append(errs, c.close())
-	}
-	return errors.Join(errs...)
+	return errors.Join(eachDevice(s.opened, (*candidate).close)...)
 }
 
 // newUUID is a random UUID (RFC 9562, version 4).

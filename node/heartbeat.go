@@ -16,6 +16,9 @@ const (
 	heartbeatRetry = 100 * time.Millisecond
 	// heartbeatGap is the least time before an early heartbeat.
 	heartbeatGap = 20 * time.Millisecond
+	// firstHeartbeatPatience is how long the first heartbeat waits for the admission of devices. A
+	// node then joins with all of them, and one that must stop does not join at all.
+	firstHeartbeatPatience = 5 * time.Second
 	// leaderLostAfter is how long heartbeats may fail before /healthz says so.
 	leaderLostAfter = 5 * time.Second
 )
@@ -25,6 +28,7 @@ func (n *Node) heartbeats(ctx context.Context) {
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	failing, heard := false, false
+	admitter, patience := &admitter{n: n}, firstHeartbeatPatience
 	var last time.Time
 	for {
 		select {
@@ -38,13 +42,14 @@ func (n *Node) heartbeats(ctx context.Context) {
 			}
 		}
 		last = time.Now()
-		if err := n.admitPending(ctx); err != nil {
+		if err := admitter.poll(ctx, patience); err != nil {
 			n.fail(err)
 			return
 		}
 		reply := &wirepb.HeartbeatReply{}
 		err := n.leader.call(ctx, wire.OpHeartbeat, n.heartbeat(), reply)
 		if err == nil {
+			patience = 0
 			err = n.followMap(ctx, reply.MapVersion)
 		}
 		if err == nil {
@@ -77,7 +82,7 @@ func (n *Node) heartbeats(ctx context.Context) {
 	}
 }
 
-// heartbeat is what the leader is told.
+// heartbeat returns the node's report. It takes no lock that is held during a device's I/O or scan.
 func (n *Node) heartbeat() *wirepb.Heartbeat {
 	hb := &wirepb.Heartbeat{
 		Node:       &wirepb.Node{Id: uint32(n.cfg.NodeID), Addr: n.addr, State: uint32(cfs.StateUp), Voter: n.raft.raft.Load() != nil, Domain: n.cfg.FailureDomain},
@@ -90,19 +95,19 @@ func (n *Node) heartbeat() *wirepb.Heartbeat {
 		hb.MetadataDiskBytes = raft.DiskBytes()
 	}
 	for _, id := range n.store.Devices() {
-		stats, _ := n.store.Stats(id)
+		usage, served := n.store.Usage(id)
 		state := cfs.StateUp
-		if stats.Failed || n.store.Hangs(id) {
+		if usage.Failed || n.store.Hangs(id) {
 			state = cfs.StateDown
 		}
 		c := n.devices.find(id)
-		if c == nil {
+		if c == nil || !served {
 			continue // it is being closed
 		}
 		hb.Devices = append(hb.Devices, &wirepb.Device{
 			Id: uint32(id), Uuid: c.sb.UUID[:], State: uint32(state),
-			Capacity: uint64(stats.UsableBytes), Used: uint64(min(stats.UsedBytes, stats.UsableBytes)), FeedPos: n.store.FeedPosition(id),
-			Full: n.store.Full(id), Overhead: uint64(max(0, stats.UsedBytes-stats.LiveBytes)),
+			Capacity: uint64(usage.UsableBytes), Used: uint64(min(usage.UsedBytes, usage.UsableBytes)), FeedPos: n.store.FeedPosition(id),
+			Full: n.store.Full(id), Overhead: uint64(max(0, usage.UsedBytes-usage.LiveBytes)),
 		})
 	}
 	return hb

@@ -35,6 +35,7 @@ type device struct {
 	stripes *turns         // one for each stripe that is being mended
 	repairs repairQueue
 	guard   *reclaimGuard
+	health  *healthQuery        // the latest; guarded by mu
 	inside  atomic.Int32        // requests of clients
 	reads   *semaphore.Weighted // bytes of them that are read
 
@@ -177,7 +178,7 @@ func (s *Store) Full(id cfs.DeviceID) bool {
 	if d == nil {
 		return false
 	}
-	stats := d.log.Stats()
+	stats := d.log.Usage()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch used := stats.UsedBytes * 100; {

@@ -1,8 +1,8 @@
 package store
 
 import (
+	"log/slog"
 	"math"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -13,6 +13,9 @@ import (
 
 // healthEvery is how often a device is asked how it is doing: that takes it from its work.
 const healthEvery = 30 * time.Second
+
+// healthPatience is how long a scrape waits for the devices' health.
+const healthPatience = time.Second
 
 // healthFigure is one figure of a device's SMART / health log.
 type healthFigure struct {
@@ -25,19 +28,45 @@ type healthFigure struct {
 type healthCollector struct {
 	m       *Metrics
 	figures []healthFigure
-
-	mu   sync.Mutex
-	last map[cfs.DeviceID]healthReport
 }
 
-type healthReport struct {
-	at     time.Time
+// healthQuery is a request for a device's health log.
+type healthQuery struct {
+	began  time.Time
+	done   chan struct{} // closed when health and err are set
 	health nvme.Health
 	err    error
 }
 
+func (q *healthQuery) finished() bool {
+	select {
+	case <-q.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// queryHealth returns a recent or unfinished query, or starts one.
+func (d *device) queryHealth(logger *slog.Logger) *healthQuery {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if q := d.health; q != nil && (!q.finished() || time.Since(q.began) <= healthEvery) {
+		return q
+	}
+	q := &healthQuery{began: time.Now(), done: make(chan struct{})}
+	d.health = q
+	go func() {
+		defer close(q.done)
+		if q.health, q.err = d.log.Health(); q.err != nil && cfs.KindOf(q.err) != cfs.Unsupported {
+			logger.Warn("cannot read device health", "device", d.id.String(), "err", q.err)
+		}
+	}()
+	return q
+}
+
 func newHealthCollector(m *Metrics) *healthCollector {
-	c := &healthCollector{m: m, last: map[cfs.DeviceID]healthReport{}}
+	c := &healthCollector{m: m}
 	add := func(kind prometheus.ValueType, name, help string, value func(*nvme.Health) float64) {
 		desc := prometheus.NewDesc("claudefs_store_device_health_"+name, help+" From the device's SMART log.", []string{"device"}, nil)
 		c.figures = append(c.figures, healthFigure{desc, kind, value})
@@ -67,31 +96,28 @@ func (c *healthCollector) Describe(out chan<- *prometheus.Desc) {
 	}
 }
 
-// Collect asks the devices, or repeats what they last said.
+// Collect queries the devices in parallel, and omits those that do not respond in time.
 func (c *healthCollector) Collect(out chan<- prometheus.Metric) {
 	s := c.m.store.Load()
 	if s == nil {
 		return
 	}
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	for _, d := range s.all() {
-		id := d.id
-		r, asked := c.last[id]
-		if !asked || time.Since(r.at) > healthEvery {
-			r.health, r.err = d.log.Health()
-			r.at = time.Now()
-			c.last[id] = r
-			if r.err != nil && cfs.KindOf(r.err) != cfs.Unsupported {
-				s.cfg.Logger.Warn("cannot read device health", "device", id.String(), "err", r.err)
-			}
+	devices := s.all()
+	queries := make([]*healthQuery, len(devices))
+	for i, d := range devices {
+		queries[i] = d.queryHealth(s.cfg.Logger)
+	}
+	for i, q := range queries {
+		select {
+		case <-q.done:
+		case <-time.After(healthPatience - time.Since(q.began)):
 		}
-		if r.err != nil {
+		if !q.finished() || q.err != nil {
 			continue
 		}
 		for _, f := range c.figures {
-			if v := f.value(&r.health); !math.IsNaN(v) {
-				out <- prometheus.MustNewConstMetric(f.desc, f.kind, v, id.String())
+			if v := f.value(&q.health); !math.IsNaN(v) {
+				out <- prometheus.MustNewConstMetric(f.desc, f.kind, v, devices[i].id.String())
 			}
 		}
 	}

@@ -32,6 +32,13 @@ func (s *Store) layout() *layout {
 	if l := s.layouts.Load(); l != nil && l.m == m {
 		return l
 	}
+	// Every put needs the layout, and only one of them should index a large map.
+	s.layoutMu.Lock()
+	defer s.layoutMu.Unlock()
+	m = s.cfg.Map()
+	if l := s.layouts.Load(); l != nil && l.m == m {
+		return l
+	}
 	l := &layout{
 		m: m, groups: map[cfs.PGID]*cfs.PG{}, devices: map[cfs.DeviceID]*cfs.Device{},
 		nodes: map[cfs.NodeID]*cfs.Node{}, jobs: map[cfs.DeviceID]*cfs.Job{}, owned: map[cfs.DeviceID][]slotRef{}, empty: map[cfs.DeviceID][]slotRef{},

@@ -64,12 +64,13 @@ type Config struct {
 // Store serves the shards of one node. Its methods may be called concurrently.
 // It does not own the logs: whoever opened them closes them after the last Serve.
 type Store struct {
-	cfg     Config
-	codecs  ec.Codecs
-	stripes *turns // one for each stripe that is being mended
-	layouts atomic.Pointer[layout]
-	rates   jobLimiters
-	owners  sessionKeys
+	cfg      Config
+	codecs   ec.Codecs
+	stripes  *turns // one for each stripe that is being mended
+	layouts  atomic.Pointer[layout]
+	layoutMu sync.Mutex // held while a layout is built
+	rates    jobLimiters
+	owners   sessionKeys
 
 	mu      sync.RWMutex
 	devices map[cfs.DeviceID]*device
@@ -146,6 +147,15 @@ func (s *Store) Stats(id cfs.DeviceID) (nvme.LogStats, bool) {
 		return nvme.LogStats{}, false
 	}
 	return d.log.Stats(), true
+}
+
+// Usage is like Stats, but does not wait for the device's log.
+func (s *Store) Usage(id cfs.DeviceID) (nvme.Usage, bool) {
+	d := s.find(id)
+	if d == nil {
+		return nvme.Usage{}, false
+	}
+	return d.log.Usage(), true
 }
 
 // FeedPosition is the position in the delete feed that a device has stored: what

@@ -78,3 +78,27 @@ func TestThreeNodesOfOneDevice(t *testing.T) {
 		readBoth("with the new drive and node 1 down")
 	})
 }
+
+func TestDevicesOpenInParallel(t *testing.T) {
+	p := threeServers()
+	p.Sites = []layout{{3, 4}}
+	simulate(t, p, func(r *run) {
+		_, followers := r.sites[0].leader()
+		v := followers[0]
+		restart := func(slow []string) time.Duration {
+			r.must(v.Stop())
+			for _, path := range slow {
+				defer v.Machine.Stall(path, time.Second)()
+			}
+			began := time.Now()
+			v.Start()
+			_, err := v.Node(within(time.Hour))
+			r.must(err)
+			return time.Since(began)
+		}
+		one, four := restart(v.Config.Devices[:1]), restart(v.Config.Devices)
+		if r.t.Logf("a start takes %v with one slow device, and %v with four", one, four); four > one*5/2 {
+			r.violated("the devices were opened one after another")
+		}
+	})
+}
