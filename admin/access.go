@@ -115,7 +115,7 @@ func (c *Client) RemoveToken(ctx context.Context, id string) (string, error) {
 
 // Identities returns all enrolled keys, including revoked ones.
 func (c *Client) Identities(ctx context.Context) ([]Identity, error) {
-	m, err := c.conn().Map(ctx)
+	m, err := c.conn().BriefMap(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -2,6 +2,7 @@ package admin_test
 
 import (
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 
@@ -75,4 +76,13 @@ func testClient(t *testing.T, cluster *testcluster.Cluster) {
 	wantKind(t, "query after Close", err, cfs.Closed)
 	_, err = collect(c.FollowJournal(ctx, admin.Position{}))
 	wantKind(t, "journal after Close", err, cfs.Closed)
+}
+
+func TestBriefRequests(t *testing.T) {
+	withCluster(t, func(t *testing.T, cluster *testcluster.Cluster) {
+		admin.CheckBriefRequests(t, cluster.Admin)
+		if addrs, err := cluster.Admin.ServerAddrs(t.Context()); err != nil || !slices.Equal(addrs, cluster.Addrs) {
+			t.Errorf("addresses %v, error %v, want %v", addrs, err, cluster.Addrs)
+		}
+	})
 }

@@ -51,7 +51,7 @@ func (c *Client) ListEvents(ctx context.Context, f EventFilter) (*Events, error)
 	if f.Since < 0 || f.Limit < 0 {
 		return nil, cfs.Errorf("", cfs.Usage, "the age and the limit must not be negative")
 	}
-	s, err := c.conn().State(ctx)
+	s, err := c.conn().BriefState(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func explainOldServer(err error) error {
 // Diagnostics returns each server's recent log, settings, metrics and goroutines, by file name. The
 // files hold no secrets or file contents, but a log may name files. It needs no quorum.
 func (c *Client) Diagnostics(ctx context.Context) (map[cfs.NodeID]map[string][]byte, []NodeError, error) {
-	s, err := c.conn().State(ctx)
+	s, err := c.conn().BriefState(ctx)
 	if err != nil {
 		return nil, nil, err
 	}

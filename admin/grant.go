@@ -38,7 +38,7 @@ type ClientLimit struct {
 // accessRules returns the grants and the limits of clients. A cluster below cfs.LevelTenants has
 // none.
 func (c *Client) accessRules(ctx context.Context) (grants []cfs.Grant, limits []cfs.ClientLimit, _ error) {
-	if m, err := c.conn().Map(ctx); err != nil || m.Level < cfs.LevelTenants {
+	if m, err := c.conn().BriefMap(ctx); err != nil || m.Level < cfs.LevelTenants {
 		return nil, nil, err
 	}
 	for q := (&cfs.Query{Kind: cfs.QueryGrants}); ; q.Off = uint64(grants[len(grants)-1].ID) + 1 {
@@ -73,7 +73,7 @@ func (c *Client) checkTenantsLevel(ctx context.Context, what string) error {
 	if err := c.awaitVolumes(ctx); err != nil && !errors.Is(err, cfs.Unsupported) {
 		return err
 	}
-	m, err := c.conn().Map(ctx)
+	m, err := c.conn().BriefMap(ctx)
 	if err == nil && m.Level < cfs.LevelTenants {
 		err = cfs.Errorf("", cfs.Unsupported, `%s need feature level %d, but the cluster is at level %d: upgrade every server, then run "cfs admin upgrade finish"`,
 			what, cfs.LevelTenants, m.Level)

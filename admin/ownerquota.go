@@ -34,7 +34,7 @@ func (c *Client) SetOwnerQuota(ctx context.Context, dir string, o cfs.OwnerQuota
 // OwnerQuotas returns the users and then the groups that have files or quotas in a volume, each
 // followed by their default. It is empty if the volume has never had such a quota.
 func (c *Client) OwnerQuotas(ctx context.Context, v *Volume) (all []cfs.OwnerQuota, _ error) {
-	if m, err := c.conn().Map(ctx); err != nil || !m.Volumes.OwnerQuotas {
+	if m, err := c.conn().BriefMap(ctx); err != nil || !m.Volumes.OwnerQuotas {
 		return nil, err
 	}
 	for q := (&cfs.Query{Kind: cfs.QueryOwnerQuotas, Ino: v.Ino}); ; q.Off = all[len(all)-1].Position() + 1 {

@@ -28,7 +28,7 @@ func (c *Client) replicate(ctx context.Context, timeout time.Duration, req *wire
 	reply := &wirepb.ReplicationReply{}
 	_, err := c.conn().CallLeaderWithin(ctx, timeout, wire.OpReplication, req, reply)
 	if errors.Is(err, cfs.Unsupported) {
-		if m, mapErr := c.conn().Map(ctx); mapErr == nil && m.Level < cfs.LevelReplication {
+		if m, mapErr := c.conn().BriefMap(ctx); mapErr == nil && m.Level < cfs.LevelReplication {
 			err = errReplicationLevel(m.Level)
 		}
 	}

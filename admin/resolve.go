@@ -23,11 +23,27 @@ func (c *Client) ResolveNode(ctx context.Context, text string) (cfs.NodeID, erro
 	if !isHostName(name) {
 		return 0, cfs.Errorf("", cfs.Usage, `invalid node %q: want a number from 1 to 65535 or a host name, as shown by "cfs admin nodes"`, text)
 	}
-	s, err := c.conn().State(ctx)
+	s, err := c.conn().BriefState(ctx)
 	if err != nil {
 		return 0, err
 	}
 	return nodeNamed(s.Map.Nodes, name)
+}
+
+// ServerAddrs returns the addresses of the cluster's servers. It asks only one or two of them, and
+// needs no quorum.
+func (c *Client) ServerAddrs(ctx context.Context) ([]string, error) {
+	s, err := c.conn().BriefState(ctx)
+	if err != nil {
+		return nil, err
+	}
+	var addrs []string
+	for _, n := range s.Map.Nodes {
+		if n.Addr != "" {
+			addrs = append(addrs, n.Addr)
+		}
+	}
+	return addrs, nil
 }
 
 // ResolveDevice is like [ParseDeviceID], but accepts the node in any form of [Client.ResolveNode].

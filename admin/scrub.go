@@ -31,7 +31,7 @@ func (c *Client) Scrub(ctx context.Context, id cfs.DeviceID, opt Options) (*Scru
 	servers := c.conn().Inspect(ctx, nodes...)
 	before := scrubReports(servers, id)
 	errs := make([]error, len(nodes))
-	conn.Parallel(len(nodes), func(i int) {
+	conn.EachServer(len(nodes), func(i int) {
 		// Without a report from before the scrub, a wait could not recognize its end.
 		if errs[i] = servers[i].Err; errs[i] == nil || !opt.Wait {
 			errs[i] = c.startScrub(ctx, nodes[i], id)

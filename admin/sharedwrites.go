@@ -16,7 +16,7 @@ type SharedWrites struct {
 
 // SharedWrites returns the cluster's setting for writes to shared files.
 func (c *Client) SharedWrites(ctx context.Context) (*SharedWrites, error) {
-	m, err := c.conn().Map(ctx)
+	m, err := c.conn().BriefMap(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -34,7 +34,7 @@ func (c *Client) SetSharedWrites(ctx context.Context, mode string) error {
 	if mode != wire.SharedWritesBuffered && mode != wire.SharedWritesImmediate {
 		return cfs.Errorf("", cfs.Usage, "invalid mode %q: want buffered or immediate", mode)
 	}
-	m, err := c.conn().Map(ctx)
+	m, err := c.conn().BriefMap(ctx)
 	switch {
 	case err != nil:
 	case m.Level >= cfs.LevelRanges:

@@ -108,7 +108,7 @@ type counterSample struct {
 }
 
 func (c *Client) sampleCounters(ctx context.Context) (*counterSample, error) {
-	s, err := c.conn().State(ctx)
+	s, err := c.conn().BriefState(ctx)
 	if err != nil {
 		return nil, err
 	}

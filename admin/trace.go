@@ -84,7 +84,7 @@ func (c *Client) Traces(ctx context.Context, f TraceFilter) (*Traces, error) {
 	if f.Kind == TraceReplication && id == 0 {
 		return c.replicationTraces(ctx, f, 0)
 	}
-	s, err := c.conn().State(ctx)
+	s, err := c.conn().BriefState(ctx)
 	if err != nil {
 		return nil, err
 	}

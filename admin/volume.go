@@ -55,7 +55,7 @@ func (c *Client) awaitVolumes(ctx context.Context) error {
 }
 
 func (c *Client) checkVolumes(ctx context.Context) error {
-	switch m, err := c.conn().Map(ctx); {
+	switch m, err := c.conn().BriefMap(ctx); {
 	case err != nil:
 		return err
 	case !slices.ContainsFunc(m.Nodes, func(n cfs.Node) bool { return n.Addr != "" }):

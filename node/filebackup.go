@@ -27,7 +27,7 @@ func (a fileBackupAge) Collect(out chan<- prometheus.Metric) {
 	if raft == nil {
 		return
 	}
-	last := raft.Status().FileBackup
+	last := raft.BriefStatus().FileBackup
 	if last == nil {
 		return
 	}

@@ -24,7 +24,7 @@ func (r *replica) unreplayed() uint64 {
 	if raft == nil || end == 0 || raft.Err() != nil {
 		return 0
 	}
-	if applied := raft.Status().AppliedIndex; applied < end {
+	if applied := raft.BriefStatus().AppliedIndex; applied < end {
 		return end - applied
 	}
 	r.replayEnd.CompareAndSwap(end, 0)

@@ -199,8 +199,8 @@ func (n *Node) unavailable(op string) error {
 	return cfs.Errorf(op, cfs.Unavailable, "node %d is stopping", n.cfg.NodeID)
 }
 
-// Status is this node's own view of the cluster.
-func (n *Node) Status() *wirepb.StatusReply {
+// status implements Status and BriefStatus.
+func (n *Node) status(brief bool) *wirepb.StatusReply {
 	l, m := n.lead.Load(), n.Map()
 	r := &wirepb.StatusReply{
 		ClusterId:    n.cfg.ClusterID,
@@ -221,14 +221,14 @@ func (n *Node) Status() *wirepb.StatusReply {
 		ls.volumes.AddStatus(r)
 		r.Outages = ls.topology.Outages()
 	}
-	r.Map = wire.MapToPB(m)
+	r.Map = wire.StatusMapToPB(m, brief)
 	err := n.state.view(func(v kv.View) error {
 		u, err := fsm.ReadUsage(v)
 		if err != nil {
 			return err
 		}
 		r.Sessions = u.Sessions
-		if err := backups.AddStatus(v, r); err != nil {
+		if err := backups.AddStatus(v, r); err != nil || brief {
 			return err
 		}
 		a, err := fsm.Read(v, &cfs.Query{Kind: cfs.QueryStatfs})

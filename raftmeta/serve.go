@@ -62,7 +62,7 @@ func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error
 	case wire.OpWatch:
 		return n.serveWatch(ctx, r)
 	case wire.OpStatus:
-		return wire.Response{Body: n.Status()}, nil
+		return n.serveStatus(r)
 	case wire.OpSnapshot:
 		return wire.Response{}, n.serveSnapshot(ctx, r)
 	case wire.OpFetchState:

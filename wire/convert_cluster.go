@@ -110,6 +110,15 @@ func MapToPB(m *cfs.Map) *wirepb.Map {
 	}
 }
 
+// StatusMapToPB returns the map of a status reply. A brief one has no devices, groups or jobs.
+func StatusMapToPB(m *cfs.Map, brief bool) *wirepb.Map {
+	part := *m
+	if brief {
+		part.Devices, part.Groups, part.Jobs = nil, nil, nil
+	}
+	return MapToPB(&part)
+}
+
 // MapFromPB checks a message and is the map in it.
 func MapFromPB(m *wirepb.Map) (*cfs.Map, error) {
 	r := refusal{op: "decode map"}

@@ -47,7 +47,7 @@ const (
 	OpCommand                    // Command, Reply
 	OpQuery                      // Query, Answer
 	OpHeartbeat                  // Heartbeat, HeartbeatReply
-	OpStatus                     // Empty, StatusReply
+	OpStatus                     // StatusRequest, StatusReply
 	OpRaft                       // Raft; one-way
 	OpSnapshot                   // Snapshot with payload, Empty
 	OpAdmin                      // Admin, AdminReply

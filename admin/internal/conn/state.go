@@ -5,6 +5,7 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -12,7 +13,12 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// State is one server's description of the cluster. The caller may modify it.
+// pausePerGroup is the least time between two polls of the whole state, for each group of the map.
+// That bounds the share of the leader's time that one waiting command takes.
+const pausePerGroup = 500 * time.Microsecond
+
+// State is one server's description of the cluster. Its devices and jobs are sorted by ID. The
+// caller may modify it, but not its groups or their usage after a call of HoldsData.
 type State struct {
 	Reply *wirepb.StatusReply
 	Map   *cfs.Map
@@ -20,11 +26,19 @@ type State struct {
 	// FromLeader is set if the leader sent the state. Otherwise it may be stale, and it lacks the
 	// devices' usage.
 	FromLeader bool
+
+	indexHolders sync.Once
+	holders      map[cfs.DeviceID]bool
 }
 
 // State returns the leader's state or, if the leader does not respond, that of another server.
-func (c *Conn) State(ctx context.Context) (*State, error) {
-	addr, reply, err := c.findStatus(ctx)
+func (c *Conn) State(ctx context.Context) (*State, error) { return c.state(ctx, false) }
+
+// BriefState is State without devices, groups, jobs and space. It costs the leader far less.
+func (c *Conn) BriefState(ctx context.Context) (*State, error) { return c.state(ctx, true) }
+
+func (c *Conn) state(ctx context.Context, brief bool) (*State, error) {
+	addr, reply, err := c.findStatus(ctx, &wirepb.StatusRequest{Brief: brief})
 	if err != nil {
 		return nil, err
 	}
@@ -32,6 +46,8 @@ func (c *Conn) State(ctx context.Context) (*State, error) {
 	if s.Map, err = wire.MapFromPB(reply.Map); err != nil {
 		return nil, err
 	}
+	slices.SortFunc(s.Map.Devices, func(a, b cfs.Device) int { return cmp.Compare(a.ID, b.ID) })
+	slices.SortFunc(s.Map.Jobs, func(a, b cfs.Job) int { return cmp.Compare(a.Device, b.Device) })
 	for _, u := range reply.Usage {
 		s.Usage[cfs.PGID(u.Pg)] = wire.UsageFromPB(u)
 	}
@@ -54,7 +70,7 @@ func fromLeader(r *wirepb.StatusReply) bool { return r.LeaderId != 0 && r.Leader
 // findStatus returns the best status that it can get, and the address of its sender. It tries the
 // last known leader and all configured servers until one leads to the leader, because a server may
 // be partitioned from the rest. It tries the map's other servers only until one responds.
-func (c *Conn) findStatus(ctx context.Context) (addr string, reply *wirepb.StatusReply, err error) {
+func (c *Conn) findStatus(ctx context.Context, req *wirepb.StatusRequest) (addr string, reply *wirepb.StatusReply, err error) {
 	candidates := c.servers()
 	preferred := len(c.cfg.Servers)
 	c.mu.Lock()
@@ -71,7 +87,7 @@ func (c *Conn) findStatus(ctx context.Context) (addr string, reply *wirepb.Statu
 		for step := 0; step < 2 && next != "" && !tried[next]; step++ {
 			tried[next] = true
 			r := &wirepb.StatusReply{}
-			if e := c.Call(ctx, next, wire.OpStatus, &wirepb.Empty{}, r); e != nil {
+			if e := c.Call(ctx, next, wire.OpStatus, req, r); e != nil {
 				err = cmp.Or(err, e)
 				break
 			}
@@ -101,6 +117,9 @@ func (c *Conn) Watch(ctx context.Context, check func(*State) (done bool, err err
 		s, err := c.State(ctx)
 		if err == nil {
 			if done, err := check(s); done || err != nil {
+				return err
+			}
+			if err := Sleep(ctx, max(0, time.Duration(len(s.Map.Groups))*pausePerGroup-c.cfg.PollInterval)); err != nil {
 				return err
 			}
 		}
@@ -145,8 +164,8 @@ func (s *State) Node(id cfs.NodeID) (cfs.Node, error) {
 
 // Device returns a device of the map, or nil.
 func (s *State) Device(id cfs.DeviceID) *cfs.Device {
-	i := slices.IndexFunc(s.Map.Devices, func(d cfs.Device) bool { return d.ID == id })
-	if i < 0 {
+	i, ok := slices.BinarySearchFunc(s.Map.Devices, id, func(d cfs.Device, id cfs.DeviceID) int { return cmp.Compare(d.ID, id) })
+	if !ok {
 		return nil
 	}
 	return &s.Map.Devices[i]
@@ -154,8 +173,8 @@ func (s *State) Device(id cfs.DeviceID) *cfs.Device {
 
 // Job returns a device's most recent job, or nil.
 func (s *State) Job(id cfs.DeviceID) *cfs.Job {
-	i := slices.IndexFunc(s.Map.Jobs, func(j cfs.Job) bool { return j.Device == id })
-	if i < 0 {
+	i, ok := slices.BinarySearchFunc(s.Map.Jobs, id, func(j cfs.Job, id cfs.DeviceID) int { return cmp.Compare(j.Device, id) })
+	if !ok {
 		return nil
 	}
 	return &s.Map.Jobs[i]
@@ -163,8 +182,18 @@ func (s *State) Job(id cfs.DeviceID) *cfs.Job {
 
 // HoldsData reports whether a placement group with stripes still depends on a device.
 func (s *State) HoldsData(id cfs.DeviceID) bool {
-	uses := func(l cfs.Slot) bool { return l.Device == id || l.Filling && l.Source == id }
-	return slices.ContainsFunc(s.Map.Groups, func(g cfs.PG) bool {
-		return s.Usage[g.ID].Stripes > 0 && slices.ContainsFunc(g.Slots, uses)
+	s.indexHolders.Do(func() {
+		s.holders = map[cfs.DeviceID]bool{}
+		for _, g := range s.Map.Groups {
+			if s.Usage[g.ID].Stripes == 0 {
+				continue
+			}
+			for _, l := range g.Slots {
+				if s.holders[l.Device] = true; l.Filling {
+					s.holders[l.Source] = true
+				}
+			}
+		}
 	})
+	return s.holders[id]
 }

@@ -155,13 +155,9 @@ func (f *adminFlags) renew(ctx context.Context, servers []string, store *pki.Sto
 		return err
 	}
 	defer client.Close()
-	status, err := client.Status(ctx)
+	addrs, err := client.ServerAddrs(ctx)
 	if err != nil {
 		return err
-	}
-	var addrs []string
-	for _, n := range status.Nodes {
-		addrs = append(addrs, n.Addr)
 	}
 	return request(addrs)
 }

@@ -1,0 +1,21 @@
+package raftmeta
+
+import (
+	"github.com/claudefs/claudefs/wire"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+// Status returns this node's own view of the cluster. It reads the usage of every group.
+func (n *Node) Status() *wirepb.StatusReply { return n.status(false) }
+
+// BriefStatus is Status without devices, groups, jobs and space.
+func (n *Node) BriefStatus() *wirepb.StatusReply { return n.status(true) }
+
+// serveStatus serves wire.OpStatus.
+func (n *Node) serveStatus(r *wire.Request) (wire.Response, error) {
+	var m wirepb.StatusRequest
+	if err := r.Decode(&m); err != nil {
+		return wire.Response{}, err
+	}
+	return wire.Response{Body: n.status(m.Brief)}, nil
+}
