@@ -70,7 +70,7 @@ func (t *Table) Take(c *Change, dir cfs.Ino, now time.Duration) bool {
 
 func (c *Change) take(t *Table, dir cfs.Ino, now time.Duration) bool {
 	s := t.sessions[c.session]
-	if s == nil || !s.adopted || now >= s.deadline {
+	if s == nil || !s.adopted || s.expired(now) {
 		return false
 	}
 	attr := t.entry(Key{Kind: Attr, Ino: dir})
@@ -137,43 +137,77 @@ func (t *Table) add(c *Change, k Key, now time.Duration) {
 	} else if e.changer != c.session {
 		e.changer = 0
 	}
+	if k.Kind == Open {
+		t.askOpeners(c, e, now)
+	} else {
+		t.recallLeases(c, e, now)
+	}
+}
+
+// recallLeases recalls the other sessions' leases of a key that c changes.
+func (t *Table) recallLeases(c *Change, e *entry, now time.Duration) {
+	if len(e.holders) == 0 {
+		return
+	}
+	if s := t.sessions[c.session]; s != nil && s.leases[e] != nil {
+		t.seq++
+		s.leases[e].seq = t.seq
+	}
+	if skipped, ok := t.joinGroup(&c.Wait, c.session, e.key); ok {
+		for _, s := range skipped {
+			if h := s.leases[e]; h != nil {
+				t.recallLease(c, h, now)
+			}
+		}
+		return
+	}
+	var skipped []*session
+	many := len(e.holders) > t.fanOut
 	for i := 0; i < len(e.holders); {
 		h := e.holders[i]
-		switch {
-		case h.s.id == c.session:
-			if k.Kind != Open {
-				t.seq++
-				h.seq = t.seq
-			}
-		case k.Kind == Open:
-			t.ask(c, h.s, k, now)
-		case now >= h.s.deadline:
-			t.lapse(h.s) // takes h out, and perhaps others: look from the start
-			i = 0
-			continue
-		case c.changesOnlyTimes(k) && now < h.lazyUntil:
-			t.recallLazily(h, now)
-		default:
-			t.recall(h.s, k, &c.Wait, now)
+		if awaited := t.recallLease(c, h, now); h.gone {
+			continue // Another holder has taken its place.
+		} else if many && !awaited {
+			skipped = append(skipped, h.s)
 		}
 		i++
 	}
-	if k.Kind == Open {
-		t.askUnknown(c, e, now)
+	if many {
+		t.formGroup(&c.Wait, c.session, e.key, skipped)
 	}
+}
+
+// recallLease recalls one lease for c, or ends it if it has expired. It reports whether c waits.
+func (t *Table) recallLease(c *Change, h *hold, now time.Duration) (awaited bool) {
+	switch {
+	case h.s.id == c.session:
+	case h.s.expired(now):
+		t.lapse(h.s)
+	case c.changesOnlyTimes(h.e.key) && now < h.lazyUntil:
+		t.recallLazily(h, now)
+	default:
+		t.recall(h.s, h.e.key, &c.Wait, now)
+		return true
+	}
+	return false
 }
 
 // ask asks a session whether an inode is open, or takes it to be where the session is silent.
 func (t *Table) ask(c *Change, s *session, k Key, now time.Duration) {
 	r := t.recall(s, k, &c.Wait, now)
-	if now >= s.deadline {
+	if s.expired(now) {
 		t.held(r)
 	}
 }
 
-// askUnknown asks the sessions of which it is not known what they have open.
-func (t *Table) askUnknown(c *Change, e *entry, now time.Duration) {
-	for _, s := range inOrder(t.broad) {
+// askOpeners asks the other sessions that may have an inode open.
+func (t *Table) askOpeners(c *Change, e *entry, now time.Duration) {
+	for _, h := range e.holders {
+		if h.s.id != c.session {
+			t.ask(c, h.s, e.key, now)
+		}
+	}
+	for _, s := range t.broad {
 		if s.id != c.session && s.opens[e] == nil {
 			t.ask(c, s, e.key, now)
 		}
@@ -247,7 +281,7 @@ type granted struct {
 // bound is met.
 func (t *Table) Register(g *Grant, id cfs.SessionID, epoch uint64, now time.Duration, keys ...Key) bool {
 	s := t.sessions[id]
-	if g.bad || s == nil || !s.adopted || epoch != s.epoch || now >= s.deadline || t.changing(s, keys) || !t.room(s, len(keys), now) {
+	if g.bad || s == nil || !s.adopted || epoch != s.epoch || s.expired(now) || t.changing(s, keys) || !t.room(s, len(keys), now) {
 		g.bad = true
 		t.Stats.Refused++
 		return false
@@ -289,19 +323,30 @@ func (t *Table) room(s *session, n int, now time.Duration) bool {
 		return true
 	}
 	if all {
-		for _, o := range t.sessions {
-			if len(o.leases) > len(s.leases) || len(o.leases) == len(s.leases) && o.id < s.id {
-				s = o
-			}
-		}
+		s = t.victim(s)
 	}
 	switch {
-	case now >= s.deadline:
+	case s.expired(now):
 		t.lapse(s)
 	case s.adopted:
 		t.renew(s)
 	}
 	return false
+}
+
+// victim returns the session that must drop its leases because the table is full: the last victim
+// until it has done so, and otherwise the one with the most. s is any session.
+func (t *Table) victim(s *session) *session {
+	if last := t.evicted; last != nil && !last.adopted && len(last.leases) > 0 {
+		return last
+	}
+	for _, o := range t.sessions {
+		if len(o.leases) > len(s.leases) || len(o.leases) == len(s.leases) && o.id < s.id {
+			s = o
+		}
+	}
+	t.evicted = s
+	return s
 }
 
 // Standing reports that all that was registered stands still.
@@ -352,7 +397,7 @@ func (t *Table) Changes() uint64 { return t.ends }
 // of the names, and of the inodes of which it has the attributes. False where it gets none.
 func (t *Table) Earn(c *Change, inodes []cfs.Ino, now time.Duration) bool {
 	s := t.sessions[c.session]
-	if s == nil || !s.adopted || now >= s.deadline {
+	if s == nil || !s.adopted || s.expired(now) {
 		return false
 	}
 	n := 0
@@ -398,15 +443,16 @@ func (t *Table) tell(s *session, e *entry) {
 // OpenQuietly notes that a session has an inode open for reading, if nobody has to be waited for, or told, for that. The mark is for Unopened.
 func (t *Table) OpenQuietly(id cfs.SessionID, i cfs.Ino) (mark uint64, ok bool) {
 	s, e := t.sessions[id], t.keys[Key{Kind: Open, Ino: i}]
-	if s == nil || t.broad[id] == nil && t.opensFull(s) || e != nil && e.pending > 0 || t.Shared(id, i) {
+	if s == nil || t.opensFull(s) && !t.broad.has(s) || e != nil && e.pending > 0 || t.isShared(id, e) {
 		return 0, false
 	}
-	for _, o := range t.broad {
-		if o != s && o.writes {
-			return 0, false
-		}
+	if len(t.broadWriters) > 1 || len(t.broadWriters) == 1 && t.broadWriters[0] != s {
+		return 0, false
 	}
-	t.addOpen(s, i, false)
+	if h, _ := t.addOpen(s, i, false, unaware); h != nil {
+		t.setUnaware(h)
+		return h.seq, true
+	}
 	return t.seq, true
 }
 
@@ -421,9 +467,9 @@ func (t *Table) Unopened(id cfs.SessionID, i cfs.Ino, mark uint64) {
 	}
 }
 
-// Opening notes that a session opens an inode, before its state is read. Where a change
-// takes the inode's name just then, w waits for its end, and nothing is noted: try again. Else it waits until
-// the others who have it open know that it is shared, where one of all may write.
+// Opening records that a session opens an inode, before its state is read, and calls Share. If a
+// change is taking the inode's name, w waits for its end instead, and nothing is recorded. If again is
+// set, the caller must call Opening again when w has ended its wait.
 func (t *Table) Opening(w *Wait, id cfs.SessionID, i cfs.Ino, writes bool, now time.Duration) (added, again bool) {
 	s := t.sessions[id]
 	if s == nil {
@@ -434,7 +480,12 @@ func (t *Table) Opening(w *Wait, id cfs.SessionID, i cfs.Ino, writes bool, now t
 		e.openers = append(e.openers, w)
 		return false, true
 	}
-	added = t.addOpen(s, i, writes)
-	t.Share(w, id, i, now)
-	return added, false
+	// If the table has all open inodes of the session, a new one has no dirty data outside an exclusive
+	// lease. The session learns from the answer whether the inode is shared.
+	aware := unaware
+	if s.adopted && !s.openList.due && !s.expired(now) && !t.broad.has(s) {
+		aware = flushed
+	}
+	_, added = t.addOpen(s, i, writes, aware)
+	return added, t.Share(w, id, i, now)
 }

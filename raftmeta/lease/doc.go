@@ -1,6 +1,6 @@
 // Package lease is the leader's table of read leases, open files and recalls: who
 // may answer what from memory, and who has to be told before it changes. It is pure:
-// the time is passed in, it starts no goroutine and holds no lock (its caller does),
+// the time is passed in, it starts no goroutine, its caller holds the lock (only a [Renewal] has its own),
 // and all it says to a waiter is a token in the waiter's own channel.
 //
 // # What is in it
@@ -18,7 +18,8 @@
 // A change begins with its keys: from then until its end nobody gets a lease of them, and
 // the leases of other sessions are recalled. It has leave when all are given back or have
 // lapsed: at most LeaseTime and a quarter of it later, since a heartbeat that finds a recall
-// open for longer than that quarter does not renew.
+// open for longer than that quarter does not renew. If that heartbeat has used the Renewal, it is the
+// last one that does.
 //
 // What is open is a key too, but never lapses: it goes when the session says so (opens.go) or ends.
 // Where the session is silent, or has not come to this leader yet, a change goes on with a hold in
@@ -32,6 +33,10 @@
 //
 // A change may take the exclusive lease of a directory besides (Take). It does so last of all, when it waits for nobody's
 // surrender any more; whoever changes the directory then waits for its end, and looks again who owns it.
+//
+// The cost of a request does not grow with the number of sessions that use its keys, apart from the
+// recalls that it causes. Requests that wait for the same many recalls do so as a group (group.go),
+// and the table remembers which sessions know that an inode is shared (openers.go).
 //
 // Range leases on the bytes of a shared file are in [Ranges].
 //

@@ -65,6 +65,9 @@ func (t *Table) verifyKeys() error {
 			if h.at != i || h.e != e || h.gone || t.sessions[h.s.id] != h.s || h.s.of(k.Kind)[e] != h {
 				return fmt.Errorf("(3) %v and session %d disagree about a lease", k, h.s.id)
 			}
+			if k.Kind == Open && h.class != classOf(h.writes, h.aware) || i < e.start(h.class) || i >= e.start(h.class+1) {
+				return fmt.Errorf("(3) session %d is in the wrong class of %v", h.s.id, k)
+			}
 		}
 		if k.Kind != Open {
 			leases += len(e.holders)
@@ -90,10 +93,10 @@ func (t *Table) verifySessions() error {
 				awaited++
 			}
 		}
-		if awaited != s.waiting || (awaited > 0) != (t.asked[id] == s) {
+		if awaited != s.waiting || (awaited > 0) != t.asked.has(s) || (s.first != nil) != (t.recalled[id] == s) {
 			return fmt.Errorf("(5) the expiry of session %d does not match its %d awaited recalls", id, awaited)
 		}
-		if t.unattached[id] != nil && t.broad[id] != s {
+		if t.unattached[id] != nil && !t.broad.has(s) {
 			return fmt.Errorf("(6) the unreported open files of session %d are ignored", id)
 		}
 	}

@@ -16,8 +16,8 @@ func TestInvariantsDetectCorruption(t *testing.T) {
 		"(2)": func(tab *Table, _ *Change) { tab.addHold(tab.sessions[1], tab.keys[key]) },
 		"(3)": func(tab *Table, _ *Change) { clear(tab.sessions[1].leases) },
 		"(4)": func(tab *Table, _ *Change) { tab.entry(Key{Kind: List, Ino: 8}) },
-		"(5)": func(tab *Table, _ *Change) { clear(tab.asked) },
-		"(6)": func(tab *Table, _ *Change) { clear(tab.broad) },
+		"(5)": func(tab *Table, _ *Change) { tab.asked = nil },
+		"(6)": func(tab *Table, _ *Change) { tab.broad = nil },
 	} {
 		t.Run(want, func(t *testing.T) {
 			if !invariants.Enabled {

@@ -42,8 +42,7 @@ func (t *Table) forgetClosed(s *session, opens []cfs.Ino) {
 		}
 	}
 	if !s.openList.overflowed {
-		s.writes = false
-		delete(t.broad, s.id)
+		t.setBroad(s, false, false)
 	}
 	s.openList.due, s.openList.earlier, s.openList.listed = false, 0, len(opens)
 }

@@ -33,7 +33,9 @@ type client struct {
 type file struct {
 	handles, writers int
 	alone            bool // it believes that no other client has the inode open
+	dirty            bool // it has buffered a write while it was alone
 	opening          *Wait
+	again            bool // Opening must be called again
 	asWriter         bool // as what it opens
 	epoch            uint64
 	seen             int // as in query
@@ -63,7 +65,8 @@ type world struct {
 	now     time.Duration
 	clients []*client
 	changes []*running
-	atOnce  int // changes
+	atOnce  int  // changes
+	busy    bool // some heartbeats find the table locked
 	leaves  int
 	cached  int
 	taken   int
@@ -105,6 +108,15 @@ func (w *world) beat(c *client) {
 	}
 	sent := c.beatSent
 	c.beatSent = 0
+	if w.busy && len(c.opens) == 0 && w.r.IntN(4) == 0 && w.tab.Renewal(c.id).Extend(c.beatAs, w.now) {
+		if c.epoch == c.beatAs {
+			c.deadline = max(c.deadline, sent+testLease)
+		}
+		arrived := w.now
+		w.tab.Tick(w.now) // Other work comes before the deferred call.
+		w.tab.Beat(c.id, c.beatAs, nil, 0, arrived, w.now)
+		return
+	}
 	epoch, ok := w.tab.Beat(c.id, c.beatAs, c.opens, c.written, w.now-time.Duration(w.r.Int64N(int64(w.now-sent+1))), w.now)
 	if !ok {
 		w.t.Fatalf("session %d is gone", c.id)
@@ -133,7 +145,8 @@ func (w *world) watch(c *client) {
 	}
 	c.adopt(epoch)
 	for _, r := range due {
-		r.Key.Flush = false // the model has no dirty data
+		flush := r.Key.Flush
+		r.Key.Flush = false
 		delete(c.cache, r.Key)
 		c.recalled[r.Key]++
 		for _, name := range []string{"a", "b"} {
@@ -146,6 +159,7 @@ func (w *world) watch(c *client) {
 		c.answers[r.ID] = Dropped
 		if f := c.files[r.Key.Ino]; r.Key.Kind == Share && f != nil && f.handles > 0 {
 			f.alone, c.answers[r.ID] = false, StaysOpen
+			f.dirty = f.dirty && !flush && w.r.IntN(4) > 0 // A reader's recall may be answered first.
 			if f.writers > 0 {
 				c.answers[r.ID] = Writes
 			}
@@ -201,13 +215,22 @@ func (w *world) open(c *client) {
 		f.handles++
 		f.writers += w.r.IntN(2)
 		f.asWriter = f.writers > 0
-		w.tab.Opening(f.opening, c.id, i, f.asWriter, w.now)
+		_, f.again = w.tab.Opening(f.opening, c.id, i, f.asWriter, w.now)
 	case f.opening == nil:
 		*f = file{}
-	case !f.opening.Waiting():
-		f.alone = f.asWriter && !f.opening.Shared && !w.tab.Shared(c.id, i) && f.epoch == c.epoch && f.seen == c.recalled[share]
+	case f.opening.Waiting():
+	case f.again:
+		_, f.again = w.tab.Opening(f.opening, c.id, i, f.asWriter, w.now)
+	default:
+		f.alone = !f.opening.Shared && !w.tab.Shared(c.id, i) && f.asWriter && f.epoch == c.epoch && f.seen == c.recalled[share]
 		if f.alone {
 			w.alone++
+			f.dirty = f.dirty || w.now < c.deadline
+		}
+		for _, d := range w.clients {
+			if g := d.files[i]; f.asWriter && d != c && g != nil && g.dirty {
+				w.t.Fatalf("at %v session %d opens inode %d for writing, of which session %d has dirty data", w.now, c.id, i, d.id)
+			}
 		}
 		w.tab.Cancel(f.opening)
 		f.opening = nil
@@ -281,7 +304,11 @@ func (w *world) check() {
 	for _, run := range w.changes {
 		ordered = ordered || run.c.Ordered()
 		if !run.c.Leave() {
-			if run.c.Waiting() && w.now > run.begun+testLease+testLease/4 {
+			limit := testLease + testLease/4
+			if w.busy {
+				limit += testLease
+			}
+			if run.c.Waiting() && w.now > run.begun+limit {
 				w.t.Fatalf("a change that began at %v waits at %v", run.begun, w.now)
 			}
 			continue
@@ -330,7 +357,8 @@ func TestRandom(t *testing.T) {
 	leaves, cached, taken, alone := 0, 0, 0, 0
 	for seed := range uint64(100) {
 		r := rand.New(rand.NewPCG(seed, 1))
-		w := &world{t: t, r: r, atOnce: int(seed % 9), tab: NewTable(Config{Term: 1, LeaseTime: testLease, AskAgain: testLease / 4, MaxKeys: 12, MaxAll: 30, MaxOpens: 3 + int(seed%2)*9})}
+		w := &world{t: t, r: r, atOnce: int(seed % 9), busy: seed%4 == 0, tab: NewTable(Config{Term: 1, LeaseTime: testLease, AskAgain: testLease / 4, MaxKeys: 12, MaxAll: 30, MaxOpens: 3 + int(seed%2)*9})}
+		w.tab.fanOut = []int{0, 1, defaultFanOut}[seed/9%3]
 		next := cfs.SessionID(1)
 		for range 4 {
 			w.join(&next)
@@ -371,7 +399,7 @@ func TestRandom(t *testing.T) {
 			c.give(w.tab)
 			w.tab.EndSession(c.id)
 		}
-		if len(w.tab.keys)+len(w.tab.recalls)+len(w.tab.sessions)+len(w.tab.asked)+w.tab.leases > 0 {
+		if len(w.tab.keys)+len(w.tab.recalls)+len(w.tab.sessions)+len(w.tab.asked)+len(w.tab.groups)+len(w.tab.recalled)+w.tab.leases > 0 {
 			t.Fatalf("seed %d: %d keys, %d recalls are left", seed, len(w.tab.keys), len(w.tab.recalls))
 		}
 	}

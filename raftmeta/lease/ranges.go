@@ -42,8 +42,17 @@ type claim struct {
 // Inherit records that a session may have range leases from an earlier leader, anywhere in a file.
 func (r *Ranges) Inherit(id cfs.SessionID, i cfs.Ino) {
 	if s := r.t.sessions[id]; s != nil {
-		r.holds[i] = append(r.holds[i], rangeHold{s, stride.Set{stride.All}})
+		r.add(s, i, stride.All)
 	}
+}
+
+// add records the first range lease of a session in a file.
+func (r *Ranges) add(s *session, i cfs.Ino, p stride.Pattern) {
+	if s.ranged == nil {
+		s.ranged = map[cfs.Ino]struct{}{}
+	}
+	r.holds[i], s.ranged[i] = append(r.holds[i], rangeHold{s, stride.Set{p}}), struct{}{}
+	r.t.closeGroup(Key{Kind: Range, Ino: i})
 }
 
 // Grant leases p up to the first byte that is leased or claimed, and returns that offset, or 0 if
@@ -60,7 +69,7 @@ func (r *Ranges) Grant(c *Change, i cfs.Ino, p stride.Pattern, now time.Duration
 	}
 	switch at := slices.IndexFunc(r.holds[i], func(h rangeHold) bool { return h.s == s }); {
 	case at < 0:
-		r.holds[i] = append(r.holds[i], rangeHold{s, stride.Set{free}})
+		r.add(s, i, free)
 	case len(r.holds[i][at].bytes) < maxPatterns:
 		r.holds[i][at].bytes = r.holds[i][at].bytes.Add(free)
 	default:
@@ -92,19 +101,46 @@ func (r *Ranges) unclaimed(s *session, i cfs.Ino, p stride.Pattern) stride.Patte
 }
 
 func (r *Ranges) hasOtherWriter(s *session, i cfs.Ino) bool {
-	e := r.t.keys[Key{Kind: Open, Ino: i}]
-	return e != nil && slices.ContainsFunc(e.holders, func(h *hold) bool { return h.s != s && h.writes })
+	return hasOther(r.t.keys[Key{Kind: Open, Ino: i}].writers(), s)
 }
 
 // Claim makes w wait until no session but except has a lease on the bytes of extents, or on any
 // byte if they are nil. That lasts until w is canceled.
 func (r *Ranges) Claim(w *Wait, except cfs.SessionID, i cfs.Ino, extents []cfs.Extent, now time.Duration) {
 	r.claims[i], w.claimed = append(r.claims[i], claim{w, except, extents}), append(w.claimed, i)
+	if extents == nil {
+		r.recallAll(w, except, i, now)
+		return
+	}
 	for _, h := range r.holds[i] {
 		overlaps := func(x cfs.Extent) bool { return h.bytes.Overlaps(x.Off, x.End()) }
-		if h.s.id != except && (extents == nil || slices.ContainsFunc(extents, overlaps)) {
+		if h.s.id != except && slices.ContainsFunc(extents, overlaps) {
 			r.t.recall(h.s, Key{Kind: Range, Ino: i}, w, now)
 		}
+	}
+}
+
+// recallAll recalls all range leases on a file, apart from those of one session.
+func (r *Ranges) recallAll(w *Wait, except cfs.SessionID, i cfs.Ino, now time.Duration) {
+	key := Key{Kind: Range, Ino: i}
+	skipped, joined := r.t.joinGroup(w, except, key)
+	if joined {
+		for _, s := range skipped {
+			if _, holds := s.ranged[i]; holds && s.id != except {
+				r.t.recall(s, key, w, now)
+			}
+		}
+		return
+	}
+	for _, h := range r.holds[i] {
+		if h.s.id == except {
+			skipped = append(skipped, h.s)
+		} else {
+			r.t.recall(h.s, key, w, now)
+		}
+	}
+	if len(r.holds[i]) > r.t.fanOut {
+		r.t.formGroup(w, except, key, skipped)
 	}
 }
 
@@ -125,7 +161,13 @@ func deleteFrom[T any](m map[cfs.Ino][]T, i cfs.Ino, which func(T) bool) (delete
 
 // Return ends a session's range leases on a file.
 func (r *Ranges) Return(id cfs.SessionID, i cfs.Ino) {
-	if deleteFrom(r.holds, i, func(h rangeHold) bool { return h.s.id == id }) {
+	of := func(h rangeHold) bool {
+		if h.s.id == id {
+			delete(h.s.ranged, i)
+		}
+		return h.s.id == id
+	}
+	if deleteFrom(r.holds, i, of) {
 		r.clock++
 		r.ended[i%cfs.Ino(len(r.ended))] = r.clock
 	}

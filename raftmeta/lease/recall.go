@@ -1,6 +1,8 @@
 package lease
 
 import (
+	"container/heap"
+	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -55,10 +57,21 @@ type Wait struct {
 	made    []*Recall // from which it has holds
 	opening *entry
 	claimed []cfs.Ino
+	groups  []*group // that it is a member of
+	owner   *group   // set if this is the wait of a group
+	probe   probe
 }
 
 // Waiting reports that recalls are still open.
-func (w *Wait) Waiting() bool { return len(w.recalls) > 0 || w.opening != nil }
+func (w *Wait) Waiting() bool { return len(w.recalls) > 0 || len(w.groups) > 0 || w.opening != nil }
+
+// awaits reports whether w waits for r. It searches the shorter of their lists.
+func (w *Wait) awaits(r *Recall) bool {
+	if len(r.waits) < len(w.recalls) {
+		return slices.Contains(r.waits, w)
+	}
+	return slices.Contains(w.recalls, r)
+}
 
 func (w *Wait) wake() { poke(w.Wake) }
 
@@ -93,7 +106,7 @@ func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
 		if s.last != nil {
 			s.last.later = r
 		} else {
-			s.first = r
+			s.first, t.recalled[s.id] = r, s
 		}
 		s.last = r
 		s.recalls[k] = r
@@ -112,28 +125,32 @@ func (t *Table) recall(s *session, k Key, w *Wait, now time.Duration) *Recall {
 		}
 		s.wake()
 	}
-	if w == nil {
-		return r
+	if w != nil {
+		t.await(w, r, now)
 	}
+	return r
+}
+
+// await makes w wait for r.
+func (t *Table) await(w *Wait, r *Recall, now time.Duration) {
+	s := r.s
 	if r.lazyAt != 0 {
 		s.wake()
 	}
 	if r.Held && len(r.waits) == 0 {
-		t.anew(r) // an answer that is on its way is older than the question
+		t.anew(r) // An answer in flight is older than the question.
 	}
-	for _, have := range w.recalls {
-		if have == r {
-			return r
-		}
+	if w.awaits(r) {
+		return
 	}
 	if len(r.waits) == 0 && r.lapses() {
 		r.at = now
-		s.waiting++
-		t.asked[s.id] = s
+		if s.waiting++; s.waiting == 1 {
+			heap.Push(&t.asked, s)
+		}
 	}
 	r.waits = append(r.waits, w)
 	w.recalls = append(w.recalls, r)
-	return r
 }
 
 // anew makes r another question, which an answer to what it was does not end.
@@ -149,14 +166,18 @@ func (t *Table) release(r *Recall) {
 	if len(r.waits) == 0 {
 		return
 	}
-	for _, w := range r.waits {
+	waits := r.waits
+	r.waits = nil
+	t.unasked(r)
+	for _, w := range waits {
 		w.recalls = remove(w.recalls, r)
-		if len(w.recalls) == 0 {
+		switch {
+		case w.owner != nil && len(w.recalls) <= t.fanOut:
+			t.dissolve(w.owner)
+		case len(w.recalls) == 0:
 			w.wake()
 		}
 	}
-	r.waits = nil
-	t.unasked(r)
 }
 
 // unasked notes that nobody waits for r any more.
@@ -165,7 +186,7 @@ func (t *Table) unasked(r *Recall) {
 		return
 	}
 	if r.s.waiting--; r.s.waiting == 0 {
-		delete(t.asked, r.s.id)
+		heap.Remove(&t.asked, r.s.expiry.index)
 	}
 }
 
@@ -186,6 +207,9 @@ func (t *Table) done(r *Recall) {
 		r.later.sooner = r.sooner
 	} else {
 		s.last = r.sooner
+	}
+	if s.first == nil {
+		delete(t.recalled, s.id)
 	}
 }
 
@@ -246,7 +270,8 @@ func (t *Table) Cancel(w *Wait) {
 			}
 		}
 	}
-	w.recalls = nil
+	w.recalls, w.probe = nil, probe{}
+	t.leaveGroups(w)
 	t.Ranges.unclaim(w)
 	for _, r := range w.made {
 		if r.making--; r.making == 0 {
@@ -273,7 +298,7 @@ func (t *Table) Recall(w *Wait, owner cfs.SessionID, k Kind, i cfs.Ino, now time
 // declined because the inode is open. A session whose read leases have expired is not asked, because
 // it is unlikely to answer.
 func (t *Table) RecallIdle(w *Wait, owner cfs.SessionID, i cfs.Ino, now time.Duration) {
-	if s := t.sessions[owner]; s != nil && now < s.deadline {
+	if s := t.sessions[owner]; s != nil && !s.expired(now) {
 		t.recall(s, Key{Kind: Report, Ino: i, Idle: true}, w, now)
 	}
 }

@@ -3,6 +3,7 @@ package lease
 import (
 	"cmp"
 	"iter"
+	"maps"
 	"slices"
 	"time"
 
@@ -41,12 +42,9 @@ func (t *Table) Suspend(id cfs.SessionID, written []cfs.Ino, complete bool) {
 		}
 	}
 	delete(t.unattached, id)
-	delete(t.broad, id)
-	if s.writes = !complete; s.writes {
-		t.broad[id] = s
-	}
+	t.setBroad(s, !complete, !complete)
 	for _, i := range written {
-		t.addOpen(s, i, true)
+		t.addOpen(s, i, true, unaware)
 	}
 }
 
@@ -80,6 +78,9 @@ func (t *Table) Overdue(id cfs.SessionID, before time.Duration) cfs.Ino {
 	}
 	return 0
 }
+
+// Recalled yields the sessions that have recalls, in no particular order.
+func (t *Table) Recalled() iter.Seq[cfs.SessionID] { return maps.Keys(t.recalled) }
 
 // awaited yields the session's recalls that have waiters, oldest first.
 func (t *Table) awaited(id cfs.SessionID) iter.Seq[*Recall] {

@@ -30,22 +30,23 @@ func (w *Wait) Awaited() (ids []cfs.SessionID) {
 // ForgetSnapshot recalls all leases on the inodes of a deleted snapshot, because a later one may
 // reuse their numbers. Nothing waits for these recalls.
 func (t *Table) ForgetSnapshot(slot uint16, now time.Duration) {
-	for _, s := range inOrder(t.sessions) {
-		if !s.readsSnapshots {
+	var readers []*session
+	for _, s := range t.sessions {
+		if s.snapshotLeases[slot] > 0 {
+			readers = append(readers, s)
+		}
+	}
+	slices.SortFunc(readers, byID)
+	for _, s := range readers {
+		if s.snapshotLeases[slot] > maxSnapshotRecalls {
+			t.renew(s)
 			continue
 		}
 		var keys []Key
-		s.readsSnapshots = false
 		for e := range s.leases {
 			if e.key.Ino.IsSnapshot() && e.key.Ino.SnapshotSlot() == slot {
 				keys = append(keys, e.key)
-			} else if e.key.Ino.IsSnapshot() {
-				s.readsSnapshots = true
 			}
-		}
-		if len(keys) > maxSnapshotRecalls {
-			t.renew(s)
-			continue
 		}
 		slices.SortFunc(keys, func(a, b Key) int {
 			return cmp.Or(cmp.Compare(a.Ino, b.Ino), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name))
@@ -53,5 +54,19 @@ func (t *Table) ForgetSnapshot(slot uint16, now time.Duration) {
 		for _, k := range keys {
 			t.recall(s, k, nil, now)
 		}
+	}
+}
+
+// countSnapshotLease updates snapshotLeases for a lease that begins (1) or ends (-1).
+func (s *session) countSnapshotLease(i cfs.Ino, by int) {
+	if !i.IsSnapshot() {
+		return
+	}
+	if s.snapshotLeases == nil {
+		s.snapshotLeases = map[uint16]int{}
+	}
+	slot := i.SnapshotSlot()
+	if s.snapshotLeases[slot] += by; s.snapshotLeases[slot] == 0 {
+		delete(s.snapshotLeases, slot)
 	}
 }

@@ -1,9 +1,6 @@
 package lease
 
 import (
-	"cmp"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -83,12 +80,20 @@ type Table struct {
 	ends       uint64 // changes that have ended
 	sessions   map[cfs.SessionID]*session
 	unattached map[cfs.SessionID]*session // they have not said yet what they have open
-	broad      map[cfs.SessionID]*session // they count as having every inode open: the unattached, and those with too many
-	asked      map[cfs.SessionID]*session // with recalls that end with their leases
+	recalled   map[cfs.SessionID]*session // with recalls
+	asked      expiryQueue                // with awaited recalls that end with their leases
+	groups     map[Key]*group             // those that requests may join
 	keys       map[Key]*entry
 	recalls    map[uint64]*Recall
 	leases     int
 	free       []*entry
+
+	// broad are the sessions that count as having every inode open: the unattached, and those with too
+	// many. broadWriters are those of them that may write.
+	broad, broadWriters sessionSet
+	evicted             *session      // the last that got a new epoch because the table was full
+	stalledUntil        time.Duration // see DiscountStall
+	fanOut              int           // defaultFanOut, except in tests
 
 	auditCredit int // see audit
 }
@@ -97,7 +102,10 @@ type session struct {
 	id       cfs.SessionID
 	epoch    uint64
 	adopted  bool          // the session has used the epoch
-	deadline time.Duration // its leases lapse
+	deadline time.Duration // its leases last at least until then; see expired
+	renewal  Renewal
+	expiry   expiry
+	ranged   map[cfs.Ino]struct{} // the files in which it has range leases
 	leases   map[*entry]*hold
 	opens    map[*entry]*hold
 	recalls  map[Key]*Recall
@@ -110,8 +118,8 @@ type session struct {
 	untold bool
 	toldTo cfs.Ino
 	notify chan struct{}
-	// readsSnapshots is set if it may have leases on inodes of snapshots.
-	readsSnapshots bool
+	// snapshotLeases counts its leases on the inodes of each snapshot, by slot.
+	snapshotLeases map[uint16]int
 	suspended      bool // see Suspend
 	openList       openList
 	lazyTimes      bool
@@ -121,13 +129,15 @@ type session struct {
 type entry struct {
 	key       Key
 	holders   []*hold
-	pending   int           // changes
-	timesOnly int           // those of them that change only its times
-	changer   cfs.SessionID // whose all of them are; 0 where there are several
-	queue     []*Change     // of a Name: in order of arrival
-	openers   []*Wait       // of an Open: queries that wait for the changes to end
-	mark      *Change       // the last that was added
-	taker     *Change       // of an Attr: it acquires the directory
+	pending   int                // changes
+	timesOnly int                // those of them that change only its times
+	changer   cfs.SessionID      // whose all of them are; 0 where there are several
+	queue     []*Change          // of a Name: in order of arrival
+	openers   []*Wait            // of an Open: queries that wait for the changes to end
+	mark      *Change            // the last that was added
+	taker     *Change            // of an Attr: it acquires the directory
+	alone     *hold              // of an Open: the writer that was told that it is alone
+	classEnds [awareReader]int32 // in holders
 }
 
 // hold is a session's lease of a key, or its open inode.
@@ -139,15 +149,19 @@ type hold struct {
 	gone bool
 	told bool // the session may know of it
 
-	writes bool // of an Open: the session may write to it
+	// Of an Open; see setOpen.
+	writes     bool
+	aware      awareness
+	class      class
+	unawareSeq uint64 // the answers to earlier recalls do not raise aware
 
 	lazyUntil time.Duration // see lazytimes.go
 }
 
 // NewTable makes an empty table.
 func NewTable(cfg Config) *Table {
-	t := &Table{cfg: cfg, sessions: map[cfs.SessionID]*session{}, unattached: map[cfs.SessionID]*session{}, broad: map[cfs.SessionID]*session{},
-		asked: map[cfs.SessionID]*session{}, keys: map[Key]*entry{}, recalls: map[uint64]*Recall{}}
+	t := &Table{cfg: cfg, sessions: map[cfs.SessionID]*session{}, unattached: map[cfs.SessionID]*session{}, recalled: map[cfs.SessionID]*session{},
+		groups: map[Key]*group{}, keys: map[Key]*entry{}, recalls: map[uint64]*Recall{}, fanOut: defaultFanOut}
 	t.Ranges = Ranges{t: t, holds: map[cfs.Ino][]rangeHold{}, claims: map[cfs.Ino][]claim{}}
 	return t
 }
@@ -164,11 +178,19 @@ func (t *Table) AddSession(id cfs.SessionID, fresh bool) {
 		return
 	}
 	s := &session{id: id, epoch: t.next(), leases: map[*entry]*hold{}, opens: map[*entry]*hold{}, recalls: map[Key]*Recall{}}
-	t.sessions[id] = s
+	t.sessions[id], s.renewal.leaseTime = s, t.cfg.LeaseTime
 	if !fresh {
-		t.unattached[id], t.broad[id] = s, s
-		s.untold = true
+		t.unattached[id], s.untold = s, true
+		t.setBroad(s, true, false)
 	}
+}
+
+// setBroad records whether a session counts as having every inode open, and whether it may write to
+// inodes that the table has no record of.
+func (t *Table) setBroad(s *session, broad, writes bool) {
+	s.writes = writes
+	t.broad.put(s, broad)
+	t.broadWriters.put(s, broad && writes)
 }
 
 // EndSession forgets a session that is gone from the state: nothing has to be waited for, or held, any more.
@@ -179,8 +201,9 @@ func (t *Table) EndSession(id cfs.SessionID) {
 	}
 	delete(t.sessions, id)
 	delete(t.unattached, id)
-	delete(t.broad, id)
-	for i := range t.Ranges.holds {
+	t.setBroad(s, false, false)
+	s.stopRenewal()
+	for i := range s.ranged {
 		t.Ranges.Return(id, i)
 	}
 	for s.first != nil {
@@ -231,19 +254,22 @@ func (t *Table) Beat(id cfs.SessionID, epoch uint64, opens []cfs.Ino, written in
 	}
 	if !fresh {
 		delete(t.unattached, id)
-		delete(t.broad, id)
+		t.setBroad(s, false, s.writes)
 		s.openList.listed = len(opens)
 	}
 	if s.suspended && epoch != 0 { // This heartbeat lists all its open files.
-		s.suspended, s.writes = false, false
-		delete(t.broad, id)
+		s.suspended = false
+		t.setBroad(s, false, false)
 	}
 	if epoch != 0 && s.openList.due {
 		t.forgetClosed(s, opens)
 	}
 	for n, i := range opens {
-		if t.addOpen(s, i, n < written) {
+		h, added := t.addOpen(s, i, n < written, unaware)
+		if added {
 			t.notAlone(s, i)
+		} else if h != nil {
+			t.setUnaware(h)
 		}
 	}
 	if epoch == 0 {
@@ -253,7 +279,7 @@ func (t *Table) Beat(id cfs.SessionID, epoch uint64, opens []cfs.Ino, written in
 	if t.overdue(s, now) || t.hasManyClosed(s) {
 		t.renew(s)
 	} else {
-		s.deadline = max(s.deadline, arrived+t.cfg.LeaseTime)
+		s.extend(arrived)
 	}
 	t.audit()
 	return s.epoch, true
@@ -269,6 +295,7 @@ func (t *Table) adopt(s *session) {
 
 // renew gives the session a new epoch, under which it has no lease yet.
 func (t *Table) renew(s *session) {
+	s.stopRenewal()
 	s.epoch, s.adopted = t.next(), false
 	s.openList = openList{due: true, since: t.seq, earlier: min(len(s.opens), t.cfg.MaxKeys+t.cfg.MaxOpens)}
 	s.wake()
@@ -284,9 +311,9 @@ func (t *Table) overdue(s *session, now time.Duration) bool {
 			continue
 		}
 		if r.Key.Kind != Share {
-			return now-r.at > t.cfg.LeaseTime/4
+			return now-max(r.at, t.stalledUntil) > t.cfg.LeaseTime/4
 		}
-		if now-s.asks(r.Key.Ino, now, t.cfg.LeaseTime) > max(t.cfg.ShareTime, t.cfg.LeaseTime/4) {
+		if now-max(s.asks(r.Key.Ino, now, t.cfg.LeaseTime), t.stalledUntil) > max(t.cfg.ShareTime, t.cfg.LeaseTime/4) {
 			return true
 		}
 	}
@@ -320,27 +347,16 @@ func (t *Table) lapse(s *session) {
 	t.renew(s)
 }
 
-// inOrder is sessions in the order of their ids: what the table does is a function of what it is told.
-func inOrder(of map[cfs.SessionID]*session) []*session {
-	if len(of) == 0 {
-		return nil
-	}
-	return slices.SortedFunc(maps.Values(of), func(a, b *session) int { return cmp.Compare(a.id, b.id) })
-}
-
 // Tick lapses what is due. It returns when it is to be called again, 0 for never.
 func (t *Table) Tick(now time.Duration) time.Duration {
-	var next time.Duration
-	for _, s := range inOrder(t.asked) {
-		switch {
-		case now >= s.deadline:
-			t.lapse(s)
-		case next == 0 || s.deadline < next:
-			next = s.deadline
+	defer t.audit()
+	for s := t.asked.first(now); s != nil; s = t.asked.first(now) {
+		if now < s.deadline {
+			return s.deadline
 		}
+		t.lapse(s)
 	}
-	t.audit()
-	return next
+	return 0
 }
 
 // entry finds or makes the entry of a key.
@@ -380,9 +396,8 @@ func (s *session) of(k Kind) map[*entry]*hold {
 }
 
 func (t *Table) addHold(s *session, e *entry) *hold {
-	s.readsSnapshots = s.readsSnapshots || e.key.Ino.IsSnapshot()
 	t.seq++
-	h := &hold{s: s, e: e, at: len(e.holders), seq: t.seq}
+	h := &hold{s: s, e: e, at: len(e.holders), seq: t.seq, class: awareReader}
 	e.holders = append(e.holders, h)
 	s.of(e.key.Kind)[e] = h
 	if e.key.Kind != Open {
@@ -390,6 +405,8 @@ func (t *Table) addHold(s *session, e *entry) *hold {
 			checkGrant(s, e)
 		}
 		t.leases++
+		t.closeGroup(e.key)
+		s.countSnapshotLease(e.key.Ino, 1)
 	}
 	return h
 }
@@ -399,6 +416,9 @@ func (t *Table) drop(h *hold) {
 		return
 	}
 	e := h.e
+	if h.moveTo(awareReader); e.alone == h {
+		e.alone = nil
+	}
 	last := len(e.holders) - 1
 	e.holders[h.at] = e.holders[last]
 	e.holders[h.at].at = h.at
@@ -407,27 +427,31 @@ func (t *Table) drop(h *hold) {
 	delete(h.s.of(e.key.Kind), e)
 	if e.key.Kind != Open {
 		t.leases--
+		h.s.countSnapshotLease(e.key.Ino, -1)
 	}
 	h.gone = true
 	t.retire(e)
 }
 
-// addOpen notes that a session has an inode open, and may write to it.
-func (t *Table) addOpen(s *session, i cfs.Ino, writes bool) (added bool) {
+// addOpen records that a session has an inode open, and whether it may write to it. A new hold has
+// the given awareness. The hold is nil if the session has too many.
+func (t *Table) addOpen(s *session, i cfs.Ino, writes bool, a awareness) (h *hold, added bool) {
 	k := Key{Kind: Open, Ino: i}
-	if h := s.opens[t.keys[k]]; h != nil { // an answer that is on its way is older
+	if h := s.opens[t.keys[k]]; h != nil { // An answer in flight is older.
 		t.seq++
 		h.seq = t.seq
-		h.writes = h.writes || writes
-		return false
+		t.setOpen(h, h.writes || writes, h.aware)
+		return h, false
 	}
 	if t.opensFull(s) {
-		t.broad[s.id], s.openList.overflowed = s, true
-		s.writes = s.writes || writes
-		return false
+		s.openList.overflowed = true
+		t.setBroad(s, true, s.writes || writes)
+		return nil, false
 	}
-	t.addHold(s, t.entry(k)).writes = writes
-	return true
+	h = t.addHold(s, t.entry(k))
+	h.unawareSeq = t.seq
+	t.setOpen(h, writes, a)
+	return h, true
 }
 
 // Closed notes that a session has an inode open no more.
