@@ -5,6 +5,7 @@ import (
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/chanlock"
 	"github.com/claudefs/claudefs/internal/ticket"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
@@ -29,7 +30,9 @@ type Service struct {
 	log    control.Log
 	cfg    Config
 	cached atomic.Pointer[rules]
-	shares shares
+	// loading is held while the rules are rebuilt, so that concurrent requests do it once.
+	loading chanlock.Mutex
+	shares  shares
 }
 
 // New returns a service.
@@ -44,7 +47,13 @@ type rules struct {
 
 // rules returns the rules of the current map.
 func (s *Service) rules() (*rules, error) {
-	if r := s.cached.Load(); r != nil && r.encoded.Version >= s.log.Map().Access.Version {
+	version := s.log.Map().Access.Version
+	if r := s.cached.Load(); r != nil && r.encoded.Version >= version {
+		return r, nil
+	}
+	s.loading.Lock()
+	defer s.loading.Unlock()
+	if r := s.cached.Load(); r != nil && r.encoded.Version >= version {
 		return r, nil
 	}
 	stored, err := control.Read(s.log, fsm.ReadAccessRules)

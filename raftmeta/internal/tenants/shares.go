@@ -83,8 +83,12 @@ func (s *shares) report(of subject, limit cfs.RateLimit, id cfs.SessionID, wante
 		p = &pool{demands: map[cfs.SessionID]demand{}}
 		s.pools[of] = p
 	}
-	if p.demands[id] = (demand{wanted, now}); p.limit != limit || now.Sub(s.dividedAt) > shareTTL {
-		p.limit, s.dividedAt = limit, now
+	if p.demands[id] = (demand{wanted, now}); p.limit != limit {
+		p.limit = limit
+		p.divide(now)
+	}
+	if now.Sub(s.dividedAt) > shareTTL {
+		s.dividedAt = now
 		maps.DeleteFunc(s.pools, func(_ subject, p *pool) bool { return !p.divide(now) })
 	}
 	return p.share
