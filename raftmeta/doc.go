@@ -74,7 +74,8 @@
 // a handler. Services propose as clients do, and never hold a lock that the Raft loop takes while
 // they do. Only the control loop changes nodes, devices and jobs, also for an administrator.
 // Lock order: lockWaits.turn, then a view of the state, then lockWaits.mu; the loop
-// takes leases.mu and lockWaits.mu only briefly.
+// takes lockWaits.mu only briefly. It waits for leases.mu only when sessions begin or end: otherwise
+// it and the heartbeats leave their work to deferredWork if that lock is busy.
 // sessionTable.mu is a leaf, which may be taken under leases.mu or ledger.mu.
 //
 // # Session invariants

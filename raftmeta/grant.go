@@ -108,7 +108,8 @@ func (s *asked) register(ctx context.Context) (opened bool, err error) {
 	}
 	for again := s.opens(); again; {
 		l.mu.Lock()
-		opened, again = l.t.Opening(&s.wait, q.Session, q.Ino, q.Write, l.now())
+		added, more := l.t.Opening(&s.wait, q.Session, q.Ino, q.Write, l.now())
+		opened, again = opened || added, more
 		l.mu.Unlock()
 		if err := l.wait(ctx, q.Session, &s.wait, func() bool { return !s.wait.Waiting() }); err != nil {
 			return opened, err

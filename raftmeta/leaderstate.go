@@ -56,6 +56,7 @@ type leaderState struct {
 	waits      *lockWaits
 	ledger     *ledger
 	gateways   gatewayTable
+	atimes     atimeFilter
 	names      *nameindex.Index
 	mapEncoder mapdelta.Encoder
 

@@ -31,11 +31,15 @@ type leases struct {
 	settling atomic.Int64  // who wait for that
 	// isBackground reports whether a session's waits are lease.Wait.Background.
 	isBackground func(cfs.SessionID) bool
+	renewals     sync.Map     // *renewal by cfs.SessionID; changed under mu
+	deferred     deferredWork // for mu
 
-	mu      sync.Mutex
-	t       *lease.Table
-	waits   map[cfs.SessionID]int // who wait for recalls
-	waiting int                   // all of them
+	mu       sync.Mutex
+	expiry   *time.Timer   // calls tickLocked; nil until it is needed
+	expiryAt time.Duration // when it is due, or 0
+	t        *lease.Table
+	waits    map[cfs.SessionID]int // who wait for recalls
+	waiting  int                   // all of them
 	// owners is who was seen to own an inode, 0 for nobody. An owner changes to nobody, and from that by a change that
 	// acquires it, which is noted here: so a command of that session, or of any where it is nobody, needs no look at the state.
 	owners   map[cfs.Ino]cfs.SessionID
@@ -46,6 +50,7 @@ type leases struct {
 func newLeases(n *Node, term uint64, open []fsm.Session, ended <-chan struct{}) *leases {
 	l := &leases{n: n, began: time.Now(), ended: ended, attached: make(chan struct{}), waits: map[cfs.SessionID]int{}, owners: map[cfs.Ino]cfs.SessionID{}}
 	l.t = lease.NewTable(lease.Config{Term: term, LeaseTime: n.cfg.LeaseTime, ShareTime: shareTime, AskAgain: recallAgain, MaxKeys: maxSessionLeases, MaxAll: n.cfg.MaxLeases, MaxOpens: maxSessionOpens})
+	l.deferred.lock, l.deferred.onAcquire = &l.mu, l.noteLockWait
 	for _, s := range open {
 		l.t.AddSession(s.ID, isService(s.Name))
 	}
@@ -61,6 +66,7 @@ func (l *leases) note(changes []sessionChange) {
 	for _, c := range changes {
 		if c.ended {
 			l.t.EndSession(c.id)
+			l.renewals.Delete(c.id)
 		} else {
 			l.t.AddSession(c.id, true)
 		}
@@ -75,29 +81,6 @@ func (l *leases) settleLocked() {
 	}
 }
 
-// beat takes a session's heartbeat, confirmed since it arrived; it is the session's epoch.
-func (l *leases) beat(id cfs.SessionID, epoch uint64, opens []uint64, written int, arrived time.Time) (uint64, bool) {
-	inodes := make([]cfs.Ino, len(opens))
-	for i, o := range opens {
-		inodes[i] = cfs.Ino(o)
-	}
-	l.mu.Lock()
-	now, ok := l.t.Beat(id, epoch, inodes, written, arrived.Sub(l.began), l.now())
-	l.settleLocked()
-	after, untold := l.t.Untold(id)
-	l.mu.Unlock()
-	if untold {
-		l.tellHolds(id, after)
-	}
-	return now, ok
-}
-
-func (l *leases) setLazyTimes(id cfs.SessionID, lazy bool) {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.t.SetLazyTimes(id, lazy)
-}
-
 // suspend suspends a session in the table, and returns the record for the log.
 func (l *leases) suspend(id cfs.SessionID) (s fsm.Suspension) {
 	l.mu.Lock()
@@ -105,25 +88,6 @@ func (l *leases) suspend(id cfs.SessionID) (s fsm.Suspension) {
 	s.Written, s.Complete = l.t.Written(id)
 	l.t.Suspend(id, s.Written, s.Complete)
 	return s
-}
-
-// maxToldHolds bounds the holds that a session is told of with one heartbeat.
-const maxToldHolds = 1024
-
-// tellHolds has a session told of the inodes above one that are kept for it alone.
-func (l *leases) tellHolds(id cfs.SessionID, after cfs.Ino) {
-	var held []cfs.Ino
-	err := l.n.state.view(func(v kv.View) (err error) {
-		held, err = fsm.HeldBy(v, id, after, maxToldHolds)
-		return err
-	})
-	if err != nil {
-		l.n.log.Warn("cannot read the unlinked inodes that a session holds; will retry", "session", uint64(id), "err", err)
-		return
-	}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.t.TellHolds(id, held, len(held) == maxToldHolds, l.now())
 }
 
 // settle waits until no session can have a lease of an earlier leader.
@@ -174,22 +138,31 @@ func (l *leases) wait(ctx context.Context, id cfs.SessionID, w *lease.Wait, read
 			delete(l.waits, id)
 		}
 	}()
-	timer := time.NewTimer(l.n.cfg.LeaseTime)
-	defer timer.Stop()
-	for {
-		next := l.t.Tick(l.now())
-		if ready() {
-			return nil
-		}
-		again := l.n.cfg.LeaseTime
-		if next > 0 {
-			again = next - l.now()
-		}
-		timer.Reset(again)
-		if err := l.sleep(ctx, w.Wake, timer.C); err != nil {
+	for l.tickLocked(); !ready(); {
+		if err := l.sleep(ctx, w.Wake, nil); err != nil {
 			return err
 		}
 	}
+	return nil
+}
+
+// tickLocked ends the expired leases that requests wait for, and schedules its next call. All
+// waiters share this timer, so that an expiry wakes only those that it concerns.
+func (l *leases) tickLocked() {
+	next := l.t.Tick(l.now())
+	if next == 0 || l.expiryAt != 0 && l.expiryAt <= next {
+		return
+	}
+	if l.expiryAt = next; l.expiry != nil {
+		l.expiry.Reset(next - l.now())
+		return
+	}
+	l.expiry = time.AfterFunc(next-l.now(), func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		l.expiryAt = 0
+		l.tickLocked()
+	})
 }
 
 // sleep waits without the lock for one of what it is given.
@@ -459,9 +432,13 @@ func (ch *change) fillHolds(f *found) {
 
 // end takes the change out of the table: it was applied at index with that reply, or is given up.
 func (ch *change) end(reply *cfs.Reply, index uint64) {
+	ch.l.mu.Lock()
+	defer ch.l.mu.Unlock()
+	ch.endLocked(reply, index)
+}
+
+func (ch *change) endLocked(reply *cfs.Reply, index uint64) {
 	l := ch.l
-	l.mu.Lock()
-	defer l.mu.Unlock()
 	if reply != nil && reply.Kind == cfs.KindOK && reply.Index == index { // not of an earlier try
 		var some [8]cfs.Ino
 		inodes, ok := changedInodes(some[:0], ch.cmd.Session, reply)

@@ -94,8 +94,8 @@ func testEndedLeadershipLeasesNothing(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	l := newLeases(c.leader().node, 99, []fsm.Session{{ID: h.id}}, ctx.Done())
-	h.epoch, _ = l.beat(h.id, 0, nil, 0, time.Now())
-	l.beat(h.id, h.epoch, nil, 0, time.Now())
+	h.epoch, _ = l.beat(&wirepb.Heartbeat{Session: uint64(h.id)}, time.Now())
+	l.beat(&wirepb.Heartbeat{Session: uint64(h.id), Epoch: h.epoch}, time.Now())
 	for _, ended := range []bool{false, true} {
 		s := h.reading(l, lookup("f"))
 		if ended {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -25,6 +24,9 @@ const (
 	lockWaitTime = time.Second
 	// maxDeadlockOwners bounds the owners that a search for a circle of waits visits.
 	maxDeadlockOwners = 64
+	// maxWoken bounds the waiters for the same exclusive lock that one change wakes. Only one can
+	// get it, and its unlock wakes the next. If none takes it, the others ask after lockWaitTime.
+	maxWoken = 4
 )
 
 // lockWaits are the waits for locks at this leader. They are soft state: a client
@@ -42,8 +44,8 @@ type lockWaits struct {
 	// is taken under it.
 	mu     sync.Mutex
 	count  int
-	inodes map[cfs.Ino]map[*lockWait]struct{}
-	owners map[lockOwner]map[*lockWait]struct{} // of fcntl locks
+	inodes map[cfs.Ino]map[wantedLock][]*lockWait // the oldest first
+	owners map[lockOwner][]*lockWait              // of fcntl locks
 }
 
 // lockOwner is who waits for a lock, or has one.
@@ -61,8 +63,15 @@ type lockWait struct {
 	wake chan struct{} // room for one
 }
 
+// wantedLock is a lock without its owner.
+type wantedLock cfs.Lock
+
+func (e *lockWait) wanted() wantedLock {
+	return wantedLock{Kind: e.lock.Kind, Type: e.lock.Type, Start: e.lock.Start, End: e.lock.End}
+}
+
 func newLockWaits() *lockWaits {
-	return &lockWaits{keep: lockWaitTime, turn: make(chan struct{}, 1), inodes: map[cfs.Ino]map[*lockWait]struct{}{}, owners: map[lockOwner]map[*lockWait]struct{}{}}
+	return &lockWaits{keep: lockWaitTime, turn: make(chan struct{}, 1), inodes: map[cfs.Ino]map[wantedLock][]*lockWait{}, owners: map[lockOwner][]*lockWait{}}
 }
 
 // enter adds a wait; false when there are too many.
@@ -73,9 +82,13 @@ func (w *lockWaits) enter(e *lockWait) bool {
 		return false
 	}
 	w.count++
-	enterIn(w.inodes, e.ino, e)
+	if w.inodes[e.ino] == nil {
+		w.inodes[e.ino] = map[wantedLock][]*lockWait{}
+	}
+	w.inodes[e.ino][e.wanted()] = append(w.inodes[e.ino][e.wanted()], e)
 	if e.lock.Kind == cfs.LockPosix {
-		enterIn(w.owners, ownerOf(&e.lock), e)
+		o := ownerOf(&e.lock)
+		w.owners[o] = append(w.owners[o], e)
 	}
 	return true
 }
@@ -85,24 +98,22 @@ func (w *lockWaits) leave(e *lockWait) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.count--
-	leaveFrom(w.inodes, e.ino, e)
+	if leaveFrom(w.inodes[e.ino], e.wanted(), e); len(w.inodes[e.ino]) == 0 {
+		delete(w.inodes, e.ino)
+	}
 	leaveFrom(w.owners, ownerOf(&e.lock), e)
 }
 
-func enterIn[K comparable](m map[K]map[*lockWait]struct{}, k K, e *lockWait) {
-	if m[k] == nil {
-		m[k] = map[*lockWait]struct{}{}
+func leaveFrom[K comparable](m map[K][]*lockWait, k K, e *lockWait) {
+	if i := slices.Index(m[k], e); i >= 0 {
+		m[k] = slices.Delete(m[k], i, i+1)
 	}
-	m[k][e] = struct{}{}
-}
-
-func leaveFrom[K comparable](m map[K]map[*lockWait]struct{}, k K, e *lockWait) {
-	if delete(m[k], e); len(m[k]) == 0 {
+	if len(m[k]) == 0 {
 		delete(m, k)
 	}
 }
 
-// changed wakes who waits for locks of the inodes, and everybody when sessions have ended.
+// changed wakes the waiters for locks of the inodes, or of all inodes if sessions have ended.
 func (w *lockWaits) changed(inodes []cfs.Ino, all bool) {
 	if len(inodes) == 0 && !all {
 		return
@@ -112,11 +123,16 @@ func (w *lockWaits) changed(inodes []cfs.Ino, all bool) {
 	if w.count == 0 {
 		return
 	}
-	wake := func(set map[*lockWait]struct{}) {
-		for e := range set {
-			select {
-			case e.wake <- struct{}{}:
-			default:
+	wake := func(queues map[wantedLock][]*lockWait) {
+		for wanted, queue := range queues {
+			if wanted.Type == cfs.LockWrite {
+				queue = queue[:min(len(queue), maxWoken)]
+			}
+			for _, e := range queue {
+				select {
+				case e.wake <- struct{}{}:
+				default:
+				}
 			}
 		}
 	}
@@ -135,7 +151,7 @@ func (w *lockWaits) changed(inodes []cfs.Ino, all bool) {
 func (w *lockWaits) of(o lockOwner) []*lockWait {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	return slices.Collect(maps.Keys(w.owners[o]))
+	return slices.Clone(w.owners[o])
 }
 
 // judge says what becomes of a wait that has been entered: nil, the lock may be free;

@@ -36,26 +36,41 @@ type outcome struct {
 
 // answer tells the waiter what became of the command of the log entry at index.
 func (p *proposal) answer(n *Node, r *cfs.Reply, index uint64) {
-	if p.change != nil {
-		p.change.end(r, index)
-	}
 	result := "ok"
 	if r.Kind != cfs.KindOK {
 		result = "refused"
 	}
 	n.metrics.proposals.WithLabelValues(result).Inc()
 	n.metrics.commitSeconds.Observe(time.Since(p.arrived).Seconds())
-	n.waiting.Add(-1)
-	p.done <- outcome{reply: r}
+	p.finish(n, outcome{reply: r}, index)
 }
 
 func (p *proposal) fail(n *Node, err error) {
-	if p.change != nil {
-		p.change.end(nil, 0)
-	}
 	n.metrics.proposals.WithLabelValues("failed").Inc()
+	p.finish(n, outcome{err: err}, 0)
+}
+
+// finish ends the proposal's change, and then delivers its outcome. It does not wait for the lease
+// table, because heartbeats and queries wait for the Raft loop. Changes still end in log order.
+func (p *proposal) finish(n *Node, o outcome, index uint64) {
+	switch ch := p.change; {
+	case ch == nil:
+	case ch.l.deferred.tryLock():
+		ch.endLocked(o.reply, index)
+		ch.l.mu.Unlock()
+	default:
+		ch.l.deferred.add(func() {
+			ch.endLocked(o.reply, index)
+			p.deliver(n, o)
+		})
+		return
+	}
+	p.deliver(n, o)
+}
+
+func (p *proposal) deliver(n *Node, o outcome) {
 	n.waiting.Add(-1)
-	p.done <- outcome{err: err}
+	p.done <- o
 }
 
 // checkCommand rejects a command from the wire that its sender may not propose. A session's command
@@ -186,10 +201,20 @@ func (n *Node) command(ctx context.Context, c *cfs.Command, body []byte) (*cfs.R
 			return nil, err
 		}
 	}
-	body, err := skipRedundantAtimes(&n.state, c, body)
-	if err != nil {
-		return nil, err
+	if !updatesOnlyAtimes(c) {
+		return n.recallAndPropose(ctx, ls, c, body, arrived)
 	}
+	return ls.updateAtimes(ctx, c, func(due *cfs.Command) (*cfs.Reply, error) {
+		body, err := proto.Marshal(wire.CommandToPB(due))
+		if err != nil {
+			return nil, cfs.E("command", cfs.BadRequest, err)
+		}
+		return n.recallAndPropose(ctx, ls, due, body, arrived)
+	})
+}
+
+// recallAndPropose recalls the leases that c affects, and then proposes it.
+func (n *Node) recallAndPropose(ctx context.Context, ls *leaderState, c *cfs.Command, body []byte, arrived time.Time) (*cfs.Reply, error) {
 	ch, body, err := ls.leases.begin(ctx, c, body)
 	if err != nil {
 		return nil, err

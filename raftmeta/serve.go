@@ -194,11 +194,10 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		if err := confine(n, r.Peer, (*tenants.Gate).Heartbeat, &m); err != nil {
 			return wire.Response{}, err
 		}
-		epoch, known := ls.leases.beat(id, m.Epoch, m.Opens, int(m.Written), arrived)
+		epoch, known := ls.leases.beat(&m, arrived)
 		if !known {
 			return wire.Response{}, cfs.Errorf("heartbeat", cfs.NoSession, "session %d is unknown or expired", id)
 		}
-		ls.leases.setLazyTimes(id, m.LazyDirTimes)
 		if m.Gateway != nil {
 			if err := ls.recordGateway(id, m.Gateway, r.Peer); err != nil {
 				return wire.Response{}, err

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -24,6 +25,8 @@ const (
 	maxSuspensions = 32
 	// maxHoldsChecked bounds the deleted files of a session whose quotas are checked.
 	maxHoldsChecked = 16
+	// maxHoldersChecked bounds the sessions for which one round does so.
+	maxHoldersChecked = 256
 	// lowQuotaBytes is the room below which a volume needs the space of its deleted files.
 	lowQuotaBytes = 8 << 20
 )
@@ -44,6 +47,10 @@ type sessionKeeper struct {
 	changing chanlock.Mutex
 	// anySuspended spares lock requests a read of the state. It may be one round late.
 	anySuspended atomic.Bool
+	// resuming is the set of the sessions whose heartbeats wait for changing.
+	resuming sync.Map
+	// nextHolder is where expire continues to check the deleted files of suspended sessions.
+	nextHolder int
 }
 
 // load adds the sessions of an earlier leader.
@@ -68,16 +75,51 @@ func (k *sessionKeeper) renew(ctx context.Context, id cfs.SessionID) (bool, erro
 	if ok, suspended := k.touch(id); !ok || !suspended {
 		return ok, nil
 	}
+	k.resuming.Store(id, nil)
+	defer k.resuming.Delete(id)
 	k.changing.Lock()
 	defer k.changing.Unlock()
-	if err := control.CommitAs(ctx, k.log, "resume session", cfs.Op{Kind: cfs.OpSuspendSession, Sess: id}); err != nil {
-		return false, err
+	if ok, suspended := k.touch(id); !ok || !suspended {
+		return ok, nil
 	}
-	k.cfg.Logger.Info("resuming session", "session", id)
-	return k.update(id, func(s *liveness) bool {
-		s.suspended = s.fenced
-		return !s.fenced
-	}), nil
+	// After an outage all clients return at once, so one command resumes all that are waiting.
+	batch := []cfs.SessionID{id}
+	k.resuming.Range(func(key, _ any) bool {
+		other := key.(cfs.SessionID)
+		if other != id && k.update(other, func(s *liveness) bool { return s.suspended && !s.fenced }) {
+			batch = append(batch, other)
+		}
+		return len(batch) < fsm.MaxOps
+	})
+	slices.Sort(batch)
+	err := k.resume(ctx, batch)
+	if cfs.KindOf(err) == cfs.NoSession && len(batch) > 1 { // Another of them may have ended.
+		err = k.resume(ctx, []cfs.SessionID{id})
+	}
+	return err == nil && k.update(id, func(s *liveness) bool { return !s.fenced }), err
+}
+
+// resume resumes all of the sessions or none. The caller holds changing.
+func (k *sessionKeeper) resume(ctx context.Context, ids []cfs.SessionID) error {
+	ops := make([]cfs.Op, len(ids))
+	for i, id := range ids {
+		ops[i] = cfs.Op{Kind: cfs.OpSuspendSession, Sess: id}
+	}
+	reply, err := k.log.Propose(ctx, ops...)
+	if err != nil {
+		return err
+	}
+	if reply.Kind != cfs.KindOK {
+		return cfs.E("resume session", reply.Kind, nil)
+	}
+	for _, id := range ids {
+		k.cfg.Logger.Info("resuming session", "session", id)
+		k.update(id, func(s *liveness) bool {
+			s.suspended = s.fenced
+			return true
+		})
+	}
+	return nil
 }
 
 // tick is one round of the leader's control loop.
@@ -119,35 +161,53 @@ func (k *sessionKeeper) suspendSilent(ctx context.Context) error {
 func (k *sessionKeeper) expire(ctx context.Context) error {
 	reasons := map[cfs.SessionID]string{}
 	squeezed, low := k.ledger.pressure(time.Now())
-	k.leases.mu.Lock()
-	table, now := k.leases.t, k.leases.now()
+	k.noteOverdue()
 	suspended := k.filter(func(id cfs.SessionID, s *liveness) bool {
-		if ino := table.Overdue(id, now-overdueAfter); ino != 0 {
-			s.overdue, s.overdueAt = ino, time.Now()
-		}
-		if !s.suspended {
-			return false
-		}
-		switch table.SkipSyncs(id); {
-		case s.fenced || time.Since(s.lastSeen) > k.cfg.SessionLimit:
+		if s.suspended && (s.fenced || time.Since(s.lastSeen) > k.cfg.SessionLimit) {
 			reasons[id] = "timed out"
-		case table.Contested(id):
-			reasons[id] = "another client needs its files"
-		case squeezed:
+		} else if s.suspended && squeezed {
 			reasons[id] = "another client needs its reserved space"
 		}
-		return true
+		return s.suspended
 	})
-	k.leases.mu.Unlock()
 	k.anySuspended.Store(len(suspended) > 0)
-	for i, id := range suspended {
-		if len(suspended)-i > maxSuspended {
-			reasons[id] = "too many sessions are suspended"
-		} else if k.holdsScarceSpace(id, low) {
+	for batch := range slices.Chunk(suspended, fsm.MaxOps) {
+		k.leases.mu.Lock()
+		for _, id := range batch {
+			if !k.update(id, func(s *liveness) bool { return s.suspended }) {
+				continue
+			}
+			if k.leases.t.SkipSyncs(id); k.leases.t.Contested(id) {
+				reasons[id] = cmp.Or(reasons[id], "another client needs its files")
+			}
+		}
+		k.leases.mu.Unlock()
+	}
+	for _, id := range suspended[:max(0, len(suspended)-maxSuspended)] {
+		reasons[id] = "too many sessions are suspended"
+	}
+	for range min(len(suspended), maxHoldersChecked) {
+		k.nextHolder = (k.nextHolder + 1) % len(suspended)
+		if id := suspended[k.nextHolder]; k.holdsScarceSpace(id, low) {
 			reasons[id] = "the space of its deleted files is needed"
 		}
 	}
 	return k.end(ctx, reasons)
+}
+
+// noteOverdue records for the status which sessions hold up a recall.
+func (k *sessionKeeper) noteOverdue() {
+	k.leases.mu.Lock()
+	defer k.leases.mu.Unlock()
+	before := k.leases.now() - overdueAfter
+	for id := range k.leases.t.Recalled() {
+		if ino := k.leases.t.Overdue(id, before); ino != 0 {
+			k.update(id, func(s *liveness) bool {
+				s.overdue, s.overdueAt = ino, time.Now()
+				return true
+			})
+		}
+	}
 }
 
 // holdsScarceSpace reports whether a session keeps a deleted file whose volume, or the cluster if

@@ -33,6 +33,8 @@ type liveness struct {
 	late      bool // it had timed out in the previous round
 	suspended bool // the replicated state says so, or may be about to
 	fenced    bool // it is being ended, so its heartbeats are refused
+	// settledBelow is a sequence number below which no command can have an effect any more.
+	settledBelow uint64
 
 	unreachable []cfs.NodeID // from its last heartbeat
 	overdue     cfs.Ino      // the inode of a recall that it was holding up at overdueAt
@@ -138,8 +140,8 @@ func (t *sessionTable) fence(id cfs.SessionID) bool {
 // noteUnreachable records the nodes that a client cannot reach, as far as the map has them up.
 func (t *sessionTable) noteUnreachable(id cfs.SessionID, reported []uint32, m *cfs.Map) {
 	var nodes []cfs.NodeID
-	for _, n := range m.Nodes {
-		if n.State == cfs.StateUp && slices.Contains(reported[:min(len(reported), len(m.Nodes))], uint32(n.ID)) {
+	for i := 0; len(reported) > 0 && i < len(m.Nodes); i++ {
+		if n := &m.Nodes[i]; n.State == cfs.StateUp && slices.Contains(reported[:min(len(reported), len(m.Nodes))], uint32(n.ID)) {
 			nodes = append(nodes, n.ID)
 		}
 	}
