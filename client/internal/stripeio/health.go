@@ -75,14 +75,7 @@ func (c *Client) noteFailure(d cfs.DeviceID, err error) {
 }
 
 // AnyFull reports whether a device is full, according to the map or to a recent Put.
-func (c *Client) AnyFull() bool {
-	for id, info := range c.maps.Current().devices {
-		if info.full || c.full.has(id) {
-			return true
-		}
-	}
-	return false
-}
+func (c *Client) AnyFull() bool { return c.maps.Current().anyFull || !c.full.isEmpty() }
 
 // AnyFailed reports whether a device has failed a request and is not yet known to have recovered.
 func (c *Client) AnyFailed() bool { return c.failed.n.Load() > 0 }
@@ -118,6 +111,24 @@ func (s *deviceSet) has(d cfs.DeviceID) bool {
 		return false
 	}
 	return ok
+}
+
+// isEmpty reports whether all members have expired. It removes those that it visits.
+func (s *deviceSet) isEmpty() bool {
+	if s.n.Load() == 0 {
+		return true
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now := time.Now()
+	for d, until := range s.until {
+		if !now.After(until) {
+			break
+		}
+		delete(s.until, d)
+	}
+	s.n.Store(int32(len(s.until)))
+	return len(s.until) == 0
 }
 
 // slowDevices tracks the devices that recently lost against hedges. The zero value is empty.

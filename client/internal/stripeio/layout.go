@@ -20,6 +20,7 @@ type Layout struct {
 	large   []*cfs.PG // writable groups for full stripes
 	small   []*cfs.PG // writable 1+2 groups
 	detours []*cfs.PG // see layout.Detours
+	anyFull bool      // a device is full
 }
 
 type deviceInfo struct {
@@ -29,7 +30,7 @@ type deviceInfo struct {
 }
 
 func newLayout(m *cfs.Map) *Layout {
-	l := &Layout{Map: *m, groups: map[cfs.PGID]*cfs.PG{}, devices: map[cfs.DeviceID]*deviceInfo{}}
+	l := &Layout{Map: *m, groups: make(map[cfs.PGID]*cfs.PG, len(m.Groups)), devices: make(map[cfs.DeviceID]*deviceInfo, len(m.Devices))}
 	nodes := map[cfs.NodeID]*cfs.Node{}
 	for i := range l.Nodes {
 		n := &l.Nodes[i]
@@ -41,6 +42,7 @@ func newLayout(m *cfs.Map) *Layout {
 	for _, d := range l.Devices {
 		if n := nodes[d.ID.Node()]; n != nil {
 			l.devices[d.ID] = &deviceInfo{addr: n.Addr, state: max(d.State, n.State), full: d.Full}
+			l.anyFull = l.anyFull || d.Full
 		}
 	}
 	detours := layout.Detours(m)
