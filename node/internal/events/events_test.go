@@ -3,11 +3,13 @@ package events
 import (
 	"bytes"
 	"log/slog"
+	"slices"
 	"strings"
 	"testing"
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -39,6 +41,30 @@ func TestFullHistoryFitsHalfAFrame(t *testing.T) {
 	}
 	if raw, err := proto.Marshal(h.Since(0, 0)); err != nil || len(raw) > wire.MaxBody/2 {
 		t.Errorf("%d bytes, %v", len(raw), err)
+	}
+}
+
+func TestRackOutageIsAFewEvents(t *testing.T) {
+	var old, now cfs.Map
+	for i := range 120 {
+		id := cfs.MakeDeviceID(cfs.NodeID(1+i/12), uint16(i%12))
+		old.Devices = append(old.Devices, cfs.Device{ID: id, State: cfs.StateDown})
+		now.Devices = append(now.Devices, cfs.Device{ID: id, State: cfs.StateOut, Draining: i == 0})
+		now.Jobs = append(now.Jobs, cfs.Job{Device: id, Kind: cfs.JobRebuild, State: cfs.JobRunning})
+	}
+	h := NewHistory(1)
+	h.AddMapChanges(&old, &now)
+	var got []string
+	for _, e := range h.Since(0, 0).Events {
+		got = append(got, e.Text)
+	}
+	slices.Sort(got)
+	if want := []string{
+		"device 1/0 is removed",
+		"each of 119 devices is out because it was down for too long: 1/1, 1/2, 1/3, 1/4, 1/5, 1/6, 1/7, ..., 10/11",
+		"the rebuild of each of 120 devices is running: 1/0, 1/1, 1/2, 1/3, 1/4, 1/5, 1/6, ..., 10/11",
+	}; !slices.Equal(got, want) {
+		t.Errorf("events %q", got)
 	}
 }
 

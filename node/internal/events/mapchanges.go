@@ -1,6 +1,9 @@
 package events
 
 import (
+	"fmt"
+	"strings"
+
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire"
 )
@@ -32,29 +35,68 @@ func (h *History) AddMapChanges(old, now *cfs.Map) {
 		}
 		changed[n.ID] = true
 	}
+	var batch deviceEvents
 	devices := index(old.Devices, func(d cfs.Device) cfs.DeviceID { return d.ID })
 	for _, d := range now.Devices {
 		was := devices[d.ID]
 		switch {
 		case d.State == was.State:
 		case d.Removed():
-			h.Add(wire.EventChange, "device %v is removed", d.ID)
+			batch.add(d.ID, deviceEvent{kind: wire.EventChange, state: "removed"})
 		case d.State == cfs.StateOut:
-			h.Add(wire.EventFailure, "device %v is out because it was down for too long", d.ID)
+			batch.add(d.ID, deviceEvent{kind: wire.EventFailure, state: "out because it was down for too long"})
 		case changed[d.ID.Node()]:
 		case failed(d.State):
-			h.Add(wire.EventFailure, "device %v is down", d.ID)
+			batch.add(d.ID, deviceEvent{kind: wire.EventFailure, state: "down"})
 		case failed(was.State):
-			h.Add(wire.EventChange, "device %v is up again", d.ID)
+			batch.add(d.ID, deviceEvent{kind: wire.EventChange, state: "up again"})
 		}
 		if d.Full && !was.Full {
-			h.Add(wire.EventFailure, "device %v is full", d.ID)
+			batch.add(d.ID, deviceEvent{kind: wire.EventFailure, state: "full"})
 		}
 	}
 	jobs := index(old.Jobs, func(j cfs.Job) cfs.DeviceID { return j.Device })
 	for _, j := range now.Jobs {
 		if was := jobs[j.Device]; was.State != j.State || was.StartedNS != j.StartedNS {
-			h.Add(wire.EventChange, "the %v of device %v is %v", j.Kind, j.Device, j.State)
+			batch.add(j.Device, deviceEvent{wire.EventChange, fmt.Sprintf("the %v of ", j.Kind), j.State.String()})
+		}
+	}
+	batch.record(h)
+}
+
+// maxNamedDevices is the number of equal events above which one entry stands for all. Otherwise the
+// outage of a rack would evict most of the history.
+const maxNamedDevices = 8
+
+// deviceEvent is the sentence "[prefix]device ID is [state]".
+type deviceEvent struct{ kind, prefix, state string }
+
+// deviceEvents collects the events of one change of the map.
+type deviceEvents struct {
+	order   []deviceEvent
+	devices map[deviceEvent][]string
+}
+
+func (b *deviceEvents) add(id cfs.DeviceID, e deviceEvent) {
+	if b.devices == nil {
+		b.devices = map[deviceEvent][]string{}
+	}
+	if b.devices[e] == nil {
+		b.order = append(b.order, e)
+	}
+	b.devices[e] = append(b.devices[e], id.String())
+}
+
+func (b *deviceEvents) record(h *History) {
+	for _, e := range b.order {
+		ids := b.devices[e]
+		if len(ids) > maxNamedDevices {
+			h.Add(e.kind, "%seach of %d devices is %s: %s, ..., %s",
+				e.prefix, len(ids), e.state, strings.Join(ids[:maxNamedDevices-1], ", "), ids[len(ids)-1])
+			continue
+		}
+		for _, id := range ids {
+			h.Add(e.kind, "%sdevice %s is %s", e.prefix, id, e.state)
 		}
 	}
 }
