@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
-	"golang.org/x/sync/singleflight"
 
 	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/cfs"
@@ -64,7 +63,7 @@ type Handler struct {
 	metrics  *metrics
 	openAPI  func() ([]byte, error)
 	failures auth.Limiter
-	surveys  singleflight.Group
+	surveys  surveys
 	large    *semaphore.Weighted
 
 	mu       sync.Mutex

@@ -16,9 +16,12 @@ const topInterval = time.Second
 
 func healthz(*call) ([]byte, error) { return []byte("ok\n"), nil }
 
-// status shares one survey of the servers between concurrent callers.
-func status(c *clusterCall, _ *empty) (*admin.Status, error) {
-	shared, err, _ := c.call.surveys.Do("", func() (any, error) {
+type statusRequest struct {
+	OmitGroups bool `json:"omit_groups,omitempty" doc:"Leave the list of placement groups empty. It is most of a large cluster's status."`
+}
+
+func status(c *clusterCall, in *statusRequest) (*admin.Status, error) {
+	shared, err := c.call.surveys.get(func() (*admin.Status, error) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(c.ctx), clusterTimeout)
 		defer cancel()
 		return c.Status(ctx)
@@ -26,8 +29,12 @@ func status(c *clusterCall, _ *empty) (*admin.Status, error) {
 	if err != nil {
 		return nil, err
 	}
+	s := *shared
+	if in.OmitGroups {
+		s.Groups = []admin.Group{}
+	}
 	v := c.view()
-	return v.redactPaths(v.redactStatus(shared.(*admin.Status))), nil
+	return v.redactPaths(v.redactStatus(&s)), nil
 }
 
 type healthSummary struct {
@@ -35,8 +42,8 @@ type healthSummary struct {
 	Reasons []admin.Reason    `json:"reasons"`
 }
 
-func health(c *call, in *empty) (*healthSummary, error) {
-	s, err := onCluster(status)(c, in)
+func health(c *call, _ *empty) (*healthSummary, error) {
+	s, err := onCluster(status)(c, &statusRequest{})
 	if err == nil {
 		return &healthSummary{s.Health.State, s.Health.Reasons}, nil
 	}

@@ -48,7 +48,10 @@ func post[In, Out any](name string, access Access, summary string, serve func(*c
 
 // change returns a route that the audit log records.
 func change[In, Out any](name string, access Access, summary string, serve func(*call, *In) (Out, error)) Route {
-	r := post(name, access, summary, serve)
+	r := post(name, access, summary, func(c *call, in *In) (Out, error) {
+		defer c.surveys.invalidate()
+		return serve(c, in)
+	})
 	r.Change = true
 	return r
 }

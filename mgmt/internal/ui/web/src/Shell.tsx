@@ -14,7 +14,7 @@ import {
 } from "lucide-react";
 import { useEffect, useRef, useState } from "react";
 
-import { useGet } from "./api/client";
+import { useGet, useStatus } from "./api/client";
 import { Brand } from "./components/Brand";
 import { Notice, stateTone } from "./components/Indicators";
 import { PageHeader } from "./components/Layout";
@@ -54,7 +54,7 @@ function focusHeading() {
 /** The navigation and the current page. */
 export function Shell() {
   const { page } = useRoute();
-  const status = useGet("status");
+  const status = useStatus();
   const Page = pages.find(({ path }) => path === page)?.Page ?? UnknownPage;
 
   // As after a page load, the keyboard and screen readers continue at the new page.

@@ -86,6 +86,11 @@ export function useGet<R extends Routes<"get">>(
   return useSWR(withQuery(route, query), (url: string) => request<GetReply<R>>(url), options);
 }
 
+/** Fetches the cluster's status without the placement groups, which no page shows. */
+export function useStatus(): Resource<GetReply<"status">> {
+  return useGet("status", { omit_groups: true });
+}
+
 const refreshMS = 2000;
 
 /** Returns the settings of one session's cache. */

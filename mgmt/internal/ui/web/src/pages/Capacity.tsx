@@ -1,7 +1,7 @@
 import { ChevronRight, File, Folder } from "lucide-react";
 import { Fragment } from "react";
 
-import { onDemand, useGet } from "../api/client";
+import { onDemand, useGet, useStatus } from "../api/client";
 import type { QueryResult } from "../api/types";
 import { IndexState } from "../components/IndexState";
 import { Meter } from "../components/Indicators";
@@ -86,7 +86,7 @@ export function CapacityPage() {
 }
 
 function FreeSpace() {
-  const { data, error } = useGet("status");
+  const { data, error } = useStatus();
   if (!data || error || data.unknown.metadata) return null;
   return (
     <strong>

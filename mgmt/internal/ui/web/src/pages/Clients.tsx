@@ -1,6 +1,6 @@
 import { Monitor, Users } from "lucide-react";
 
-import { useGet } from "../api/client";
+import { useGet, useStatus } from "../api/client";
 import type { Activity, Rates, Status } from "../api/types";
 import { Badge, Notice } from "../components/Indicators";
 import { Card, PageHeader } from "../components/Layout";
@@ -30,7 +30,7 @@ function busiestFirst<Row extends Measured>(rows: Row[]): Row[] {
 
 export function ClientsPage() {
   const { data, error } = useGet("clients");
-  const status = useGet("status").data;
+  const status = useStatus().data;
   // Old rates would mislead, so an outage replaces them.
   return (
     <>

@@ -1,6 +1,6 @@
 import { useState } from "react";
 
-import { useGet } from "../api/client";
+import { useGet, useStatus } from "../api/client";
 import type { Health, LoadHistory, OpStats, Status } from "../api/types";
 import { Advice } from "../components/Advice";
 import { Chart } from "../components/Chart";
@@ -31,7 +31,7 @@ const windows: [seconds: string, text: string][] = [
 ];
 
 export function HealthPage() {
-  const [health, status, load] = [useGet("health"), useGet("status"), useGet("load")];
+  const [health, status, load] = [useGet("health"), useStatus(), useGet("load")];
   const [seconds, setSeconds] = useState("300");
   const header = (
     <PageHeader title="Health">
@@ -78,6 +78,14 @@ function describeLayout({ layout }: Status): string {
   return "has no redundancy";
 }
 
+const maxLines = 6;
+
+/** Replaces the end of a long list with a count. */
+function firstFew(lines: string[]): string[] {
+  if (lines.length <= maxLines) return lines;
+  return [...lines.slice(0, maxLines - 1), `and ${count(lines.length - maxLines + 1)} more`];
+}
+
 /** The state, the root cause with its next step and effects, and then the other reasons. */
 function Assessment({ health, status }: { health: Health; status?: Status }) {
   const tone = stateTone(health.state);
@@ -86,7 +94,7 @@ function Assessment({ health, status }: { health: Health; status?: Status }) {
   const others = health.reasons.filter((reason) => reason !== first && !reason.consequence);
   const details = {
     Effects: health.reasons.filter((r) => r.consequence).map((r) => r.text),
-    Rebuild: status?.rebuilds.map((r) => r.text) ?? [],
+    Rebuild: firstFew(status?.rebuilds.map((r) => r.text) ?? []),
     Notes: status?.notes ?? [],
   };
   const calm =

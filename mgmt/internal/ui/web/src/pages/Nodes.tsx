@@ -1,4 +1,4 @@
-import { post, useGet } from "../api/client";
+import { post, useStatus } from "../api/client";
 import type { Node, Status } from "../api/types";
 import { Action } from "../components/Action";
 import { Badge, Meter, StateBadge } from "../components/Indicators";
@@ -11,7 +11,7 @@ import { AddDevice, Devices, isRemoved } from "./Devices";
 import { Jobs } from "./Jobs";
 
 export function NodesPage() {
-  const status = useGet("status");
+  const status = useStatus();
   return (
     <>
       <PageHeader title="Nodes and devices" />

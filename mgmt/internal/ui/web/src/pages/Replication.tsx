@@ -1,7 +1,7 @@
 import { ArrowLeftRight, ArrowRight, CircleCheck } from "lucide-react";
 import { useState } from "react";
 
-import { post, useGet } from "../api/client";
+import { post, useGet, useStatus } from "../api/client";
 import type { Conflict, Replication, ReplicationFlow } from "../api/types";
 import { Action } from "../components/Action";
 import { Advice } from "../components/Advice";
@@ -16,7 +16,7 @@ import { href } from "../lib/route";
 
 export function ReplicationPage() {
   const replication = useGet("replication");
-  const leaderless = useGet("status").data?.leader === 0;
+  const leaderless = useStatus().data?.leader === 0;
   const paired = !leaderless && replication.data?.peer ? replication.data : undefined;
   return (
     <>

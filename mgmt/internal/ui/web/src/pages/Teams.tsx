@@ -1,4 +1,4 @@
-import { post, useGet } from "../api/client";
+import { post, useGet, useStatus } from "../api/client";
 import type { ClientLimit, Grant, RateLimit } from "../api/types";
 import { Action } from "../components/Action";
 import { Field, LinesField } from "../components/Fields";
@@ -11,7 +11,7 @@ import { formatByteLimit, parseByteLimit, parseCountLimit } from "../lib/parse";
 import { OwnerQuotas } from "./OwnerQuotas";
 
 export function TeamsPage() {
-  const leaderless = useGet("status").data?.leader === 0;
+  const leaderless = useStatus().data?.leader === 0;
   return (
     <>
       <PageHeader title="Teams" />

@@ -1,4 +1,4 @@
-import { post, useGet } from "../api/client";
+import { post, useGet, useStatus } from "../api/client";
 import type { Volume } from "../api/types";
 import { Action } from "../components/Action";
 import { Field } from "../components/Fields";
@@ -14,7 +14,7 @@ import { Schedules, Snapshots } from "./Snapshots";
 
 export function VolumesPage() {
   const volumes = useGet("volumes");
-  const leaderless = useGet("status").data?.leader === 0;
+  const leaderless = useStatus().data?.leader === 0;
   return (
     <>
       <PageHeader title="Volumes" />
