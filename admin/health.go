@@ -37,7 +37,8 @@ type Health struct {
 	State    HealthState `json:"state"`
 	Problems []string    `json:"problems"` // the reasons for State
 	Warnings []string    `json:"warnings"` // risks that do not affect State
-	// Reasons repeats the problems and warnings, root causes first, then their consequences.
+	// Reasons repeats the problems and warnings, root causes first, then their consequences. If
+	// there are many of one kind, it has the first few and a count.
 	Reasons []Reason `json:"reasons"`
 
 	// These fields cover the groups that hold stripes. Bytes are file data, without parity.
@@ -84,22 +85,25 @@ func (v *survey) health() Health {
 	h.checkLeader(v)
 	h.checkGroups(v.State)
 	h.checkWrites(v.State)
-	h.checkNodes(v)
-	h.checkReplicas(v)
-	h.checkLinks(v)
-	h.checkFaultInjection(v)
+	inOutage := h.checkOutages(v)
+	h.limit("nodes", func() { h.checkNodes(v, inOutage) })
+	h.limit("metadata replicas", func() { h.checkReplicas(v) })
+	h.limit("links and clients", func() { h.checkLinks(v) })
+	h.limit("fault injection", func() { h.checkFaultInjection(v) })
 	h.checkDevices(v)
 	h.checkJobSpace(v.State)
 	h.checkRewrites(v.State)
-	for _, server := range v.servers {
-		h.checkDeviceFailures(v.State, server)
-		h.checkDamage(v.State, server)
-	}
-	h.checkMaintenance(v.Map)
-	h.checkVanished(v.vanished())
+	h.limit("devices", func() {
+		for _, server := range v.servers {
+			h.checkDeviceFailures(v.State, server)
+			h.checkDamage(v.State, server)
+		}
+	})
+	h.limit("maintenance", func() { h.checkMaintenance(v.Map) })
+	h.limit("vanished services", func() { h.checkVanished(v.vanished()) })
 	h.checkQuotas(v)
-	h.checkJournal(v)
-	h.checkBackups(v)
+	h.limit("journal consumers", func() { h.checkJournal(v) })
+	h.limit("backups", func() { h.checkBackups(v) })
 	h.checkReplication(v)
 	h.checkSchedules(v)
 	h.checkRisks(v.State)
@@ -213,7 +217,7 @@ func (h *Health) checkWrites(s *conn.State) {
 }
 
 // checkNodes reports servers that are not up, or that the map wrongly shows as up.
-func (h *Health) checkNodes(v *survey) {
+func (h *Health) checkNodes(v *survey, inOutage map[cfs.NodeID]bool) {
 	for _, server := range sortedBy(v.servers, func(s conn.Inspection) cfs.NodeID { return s.Node.ID }) {
 		switch n := server.Node; {
 		case n.State != cfs.StateUp:
@@ -224,7 +228,7 @@ func (h *Health) checkNodes(v *survey) {
 		default:
 			continue
 		}
-		h.follows(v.lacksQuorum() && server.Node.Voter)
+		h.follows(v.lacksQuorum() && server.Node.Voter || inOutage[server.Node.ID])
 	}
 }
 

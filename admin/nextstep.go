@@ -10,9 +10,10 @@ import (
 
 // The values of [Reason].NextStep.
 const (
-	stepElection  = "Wait a few seconds for an election. If this lasts, check the voters' logs and the network between them."
-	stepLeaderLog = "If this lasts, check the leader's log."
-	stepVoters    = `Run three voters: add a server, then run "cfs admin voter add NODE".`
+	stepElection   = "Wait a few seconds for an election. If this lasts, check the voters' logs and the network between them."
+	stepLeaderLog  = "If this lasts, check the leader's log."
+	stepAllReasons = `"cfs admin status --json" lists all problems and warnings.`
+	stepVoters     = `Run three voters: add a server, then run "cfs admin voter add NODE".`
 
 	stepMetadataSpace  = "Free space on the disk of the server's data directory, or delete files and snapshots."
 	stepDamagedReplica = `The server rebuilds it from the other voters: check its log and its disk. If it is the only voter, see "cfs server restore --help".`
@@ -32,6 +33,7 @@ const (
 
 	stepFinishUpgrade = `Upgrade every server, then run "cfs admin upgrade finish".`
 	stepDomains       = "Add servers in other failure domains, or correct --failure-domain. Three domains of equal capacity suffice."
+	stepDomainDown    = "Check the power and the network of the domain, and start its servers."
 	stepCrowded       = `Keep all devices up and leave free space in every domain. Rebalance jobs, which "cfs admin job list" shows, move the shards.`
 
 	stepDeviceDown = `If the device's server is down, start it. Otherwise check its log, and run "cfs admin device replace DEVICE PATH" if the device has failed.`

@@ -16,8 +16,27 @@ const severityWarning = "warning"
 // follows marks the last reason as a consequence, if another reason explains it.
 func (h *Health) follows(explained bool) { h.Reasons[len(h.Reasons)-1].Consequence = explained }
 
-// putCausesFirst orders the reasons, and removes the advice of the consequences.
-func (h *Health) putCausesFirst() {
+// maxReasonsOfAKind limits the reasons of a check that covers each server, device or client.
+const maxReasonsOfAKind = 5
+
+// limit runs a check, and replaces all but its most serious reasons with a count. Problems and
+// Warnings stay complete. The check must not name paths, which are redacted by means of Reasons.
+func (h *Health) limit(topic string, check func()) {
+	from := len(h.Reasons)
+	check()
+	added := h.Reasons[from:]
+	if len(added) <= maxReasonsOfAKind+1 {
+		return
+	}
+	slices.SortStableFunc(added, causesFirst)
+	first := added[maxReasonsOfAKind]
+	h.Reasons = append(h.Reasons[:from+maxReasonsOfAKind], Reason{
+		Severity: first.Severity, Consequence: first.Consequence, NextStep: stepAllReasons,
+		Text: fmt.Sprintf("%d more reports about %s are not shown", len(added)-maxReasonsOfAKind, topic),
+	})
+}
+
+func causesFirst(a, b Reason) int {
 	rank := func(r Reason) int {
 		switch {
 		case r.Severity == severityWarning:
@@ -29,7 +48,12 @@ func (h *Health) putCausesFirst() {
 		}
 		return 1
 	}
-	slices.SortStableFunc(h.Reasons, func(a, b Reason) int { return cmp.Compare(rank(a), rank(b)) })
+	return cmp.Compare(rank(a), rank(b))
+}
+
+// putCausesFirst orders the reasons, and removes the advice of the consequences.
+func (h *Health) putCausesFirst() {
+	slices.SortStableFunc(h.Reasons, causesFirst)
 	for i := range h.Reasons {
 		r := &h.Reasons[i]
 		if r.Consequence = r.Consequence && i > 0; r.Consequence {

@@ -140,9 +140,10 @@ func Outages(m *cfs.Map, usage Usage) (list []Outage) {
 		}
 	}
 	rewritten, counted := c.affordableRewrites(), map[*group]bool{}
+	writable, _ := layout.Current(m)
 	for v := range c.waitingSlots {
 		g := v.group
-		if !v.source.awaited || rewritten[g] {
+		if !v.source.awaited || rewritten[g] || !writable.OK() && !v.hasCandidate() {
 			continue
 		}
 		o := byName[domain[v.source.ID.Node()]]

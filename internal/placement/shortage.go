@@ -43,6 +43,9 @@ func FindShortage(m *cfs.Map, usage Usage) (s Shortage) {
 		return s
 	}
 	down := downDomains(m)
+	if !slices.ContainsFunc(newClusterIn(m, usage, down).devices, func(d *device) bool { return d.evacuating() && !d.awaited }) {
+		return s
+	}
 	c := planFills(m, usage, down)
 	restriped, added := map[*group]bool{}, map[cfs.DeviceID]uint64{}
 	var narrowing []cfs.DeviceID

@@ -52,9 +52,7 @@ func printStatus(w io.Writer, s *admin.Status) error {
 	t := cli.NewTable(w, "HEALTH", string(s.Health.State))
 	addReasons(t, &s.Health)
 	t.Row("margin", s.Margin.Text)
-	for _, r := range s.Rebuilds {
-		t.Row("rebuild", r.Text)
-	}
+	addRows(t, "rebuild", s.Rebuilds, func(r admin.PendingRebuild) string { return r.Text })
 	for _, text := range s.Notes {
 		t.Row("note", text)
 	}
@@ -82,17 +80,55 @@ func printStatus(w io.Writer, s *admin.Status) error {
 	if s.Unknown.Gateways {
 		t.Row("gateways", unknown)
 	}
-	for _, g := range s.Gateways {
-		t.Row("gateway", fmt.Sprintf("%s at %s (%s)", g.Protocol, g.Addr, g.Name))
-	}
+	addRows(t, "gateway", s.Gateways, func(g admin.Gateway) string {
+		return fmt.Sprintf("%s at %s (%s)", g.Protocol, g.Addr, g.Name)
+	})
 	t.Row("map", fmt.Sprintf("version %d", s.MapVersion))
 	t.Row("log", orUnknown(s.Unknown.Metadata, fmt.Sprintf("%d committed, %d applied, oldest entry %d", s.CommitIndex, s.AppliedIndex, s.FirstIndex)))
-	for _, j := range s.Jobs {
-		if j.State == cfs.JobRunning.String() || j.State == cfs.JobPaused.String() {
-			t.Row("job", jobLine(&j))
-		}
-	}
+	addJobs(t, s.Jobs)
 	return t.Flush()
+}
+
+// maxRowsOfAKind limits the rows that the summary has for one list.
+const maxRowsOfAKind = 6
+
+// addRows adds a row for each item. If there are too many, the last row counts the rest.
+func addRows[T any](t *cli.Table, label string, items []T, text func(T) string) {
+	for i, item := range items {
+		if i == maxRowsOfAKind-1 && len(items) > maxRowsOfAKind {
+			t.Row(label, fmt.Sprintf(`%d more: see "cfs admin status --json"`, len(items)-i))
+			return
+		}
+		t.Row(label, text(item))
+	}
+}
+
+// addJobs adds the unfinished jobs. If there are too many, it sums those of one kind and state.
+func addJobs(t *cli.Table, all []admin.Job) {
+	jobs := slices.DeleteFunc(slices.Clone(all), func(j admin.Job) bool {
+		return j.State != cfs.JobRunning.String() && j.State != cfs.JobPaused.String()
+	})
+	if len(jobs) > maxRowsOfAKind {
+		jobs = sumJobs(jobs)
+	}
+	for _, j := range jobs {
+		t.Row("job", jobLine(&j))
+	}
+}
+
+// sumJobs returns one job for each kind and state. Its Device is the number of devices.
+func sumJobs(jobs []admin.Job) (sums []admin.Job) {
+	var counts []int
+	for _, j := range jobs {
+		i := slices.IndexFunc(sums, func(sum admin.Job) bool { return sum.Kind == j.Kind && sum.State == j.State })
+		if i < 0 {
+			i, sums, counts = len(sums), append(sums, admin.Job{Kind: j.Kind, State: j.State}), append(counts, 0)
+		}
+		counts[i]++
+		sums[i].Device = units.Count(counts[i], "device")
+		sums[i].Done, sums[i].Total = sums[i].Done+j.Done, sums[i].Total+j.Total
+	}
+	return sums
 }
 
 // unknown stands for a value that no reachable server has.

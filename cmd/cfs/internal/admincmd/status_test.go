@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/claudefs/claudefs/admin"
 	"github.com/claudefs/claudefs/admin/fsck"
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/wire"
@@ -163,5 +164,20 @@ func testFsckReportsCorruptionOnlyForDamage(t *testing.T) {
 	f.mu.Unlock()
 	if code, _, stderr := f.run("fsck"); code != 1 || !strings.Contains(stderr, corrupt+": 1 fault") {
 		t.Errorf("a missing shard: exit %d: %s", code, stderr)
+	}
+}
+
+func TestStatusSummarizesLongLists(t *testing.T) {
+	s := &admin.Status{Rebuilds: make([]admin.PendingRebuild, 10), Gateways: make([]admin.Gateway, 100)}
+	s.Jobs = slices.Repeat([]admin.Job{{Kind: "rebuild", State: "running", Done: 1 << 30, Total: 4 << 30}}, 120)
+	s.Jobs[0].State, s.Jobs[1].State = "paused", "done"
+	var out strings.Builder
+	if err := printStatus(&out, s); err != nil || strings.Count(out.String(), "\n") > 35 {
+		t.Errorf("error %v, output\n%s", err, &out)
+	}
+	for _, want := range []string{"5 more: see", "95 more: see", "rebuild of 1 device paused", "rebuild of 118 devices running: [#####...............] 25%"} {
+		if !strings.Contains(out.String(), want) {
+			t.Errorf("%q is missing in\n%s", want, &out)
+		}
 	}
 }

@@ -1,0 +1,54 @@
+package admin
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/placement"
+	"github.com/claudefs/claudefs/internal/printable"
+	"github.com/claudefs/claudefs/internal/units"
+)
+
+// checkOutages reports the failure domains that are down, and the rebuilds that wait for them. It
+// returns the nodes whose state those reasons explain.
+func (h *Health) checkOutages(v *survey) (explained map[cfs.NodeID]bool) {
+	explained = map[cfs.NodeID]bool{}
+	for _, o := range placement.Outages(v.Map, groupUsage(v.State)) {
+		name := printable.Quote(o.Domain)
+		if len(o.Nodes) > 1 {
+			h.problem(Degraded, h.unlessNeeded(stepDomainDown), "failure domain %s is down: nodes %s", name, joinNodes(o.Nodes))
+			for _, id := range o.Nodes {
+				explained[id] = true
+			}
+		}
+		if o.WaitingBytes == 0 {
+			continue
+		}
+		exposed := ""
+		if o.ExposedBytes > 0 {
+			exposed = fmt.Sprintf("; %s of data has no parity until then", units.Format(o.ExposedBytes))
+		}
+		h.problem(Degraded, h.unlessNeeded(stepContinueRebuild(o.Nodes)),
+			"the rebuild of %s in failure domain %s is waiting, to leave an eighth of the space free%s",
+			units.Format(o.WaitingBytes), name, exposed)
+	}
+	return explained
+}
+
+func stepContinueRebuild(nodes []cfs.NodeID) string {
+	drain := fmt.Sprintf(`"cfs admin node drain %d"`, nodes[0])
+	if len(nodes) > 1 {
+		drain += fmt.Sprintf(" and the same for the other nodes (%s)", joinNodes(nodes[1:]))
+	}
+	return "Bring the domain back, add devices, or delete data. If it is lost permanently, run " + drain +
+		". The rebuild then continues, and may fill the cluster."
+}
+
+func joinNodes(nodes []cfs.NodeID) string {
+	names := make([]string, len(nodes))
+	for i, id := range nodes {
+		names[i] = fmt.Sprint(id)
+	}
+	return strings.Join(names, ", ")
+}
