@@ -44,9 +44,12 @@ const (
 	// LevelTenants adds grants, reusable tokens, rate limits, user and group quotas, and the volume of
 	// a stripe.
 	LevelTenants
+	// LevelCheckpoints adds a delete feed that grows with the cluster and that the leader trims, and
+	// the positions at which the restriper resumes.
+	LevelCheckpoints
 
 	// MaxLevel is the highest level that this build supports.
-	MaxLevel = LevelTenants
+	MaxLevel = LevelCheckpoints
 )
 
 // LevelRange is the range of feature levels that a build supports, both ends included.

@@ -174,6 +174,9 @@ const (
 	// OpSetOwnerQuota sets the quota of an owner in the volume whose root is {Ino, Flags: an OwnerKind, Index:
 	// the ID, Quota}. After the first one, OpReap counts the volume's files.
 	OpSetOwnerQuota
+	// OpCheckpoint trims the delete feed, and records the progress of background scans {Value: four
+	// little-endian 64-bit numbers; see fsm.Checkpoint}.
+	OpCheckpoint
 	opKindEnd
 )
 

@@ -111,6 +111,8 @@ var opRules = [opKindEnd]opRule{
 	OpSetGrant:       {"set_grant", ByLeader, LevelTenants, RecallsNothing},
 	OpSetClientLimit: {"set_client_limit", ByLeader, LevelTenants, RecallsNothing},
 	OpSetOwnerQuota:  {"set_owner_quota", ByLeader, LevelTenants, RecallsNothing},
+
+	OpCheckpoint: {"checkpoint", ByLeader, LevelCheckpoints, RecallsNothing},
 }
 
 func (k OpKind) rule() opRule {

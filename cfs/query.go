@@ -27,7 +27,10 @@ const (
 	QueryStatfs
 	// QueryMap is the cluster's layout.
 	QueryMap
-	// QueryFeed lists freed stripes after position Off, at most Limit.
+	// QueryFeed lists freed stripes after position Off, at most Limit. The list is complete from
+	// position Next.Off to Next.End; a server of release 0.3.0 sets neither. With {Subscription} it
+	// has only those groups and waits up to {WaitMS} for an entry. It is Stale if the groups are not
+	// listed and the leader does not remember them.
 	QueryFeed
 	// QueryStripes lists the stripe table of a group after a stripe {PG, Stripe: zero for the
 	// start, Limit}: Stripes.
@@ -37,7 +40,9 @@ const (
 	// QueryWindows scans the extents of all files from {Ino, Off} on, and lists the ranges that are
 	// worth restriping: Windows. Of a file that has changed since {BeforeNS} it lists only urgent
 	// ones. If More is set, the scan continues at Next. Next.End is the answer's log index. With
-	// {Index}, the answer is empty if nothing has been committed since.
+	// {Index}, the answer is empty if nothing has been committed since. With {Queued} it scans only
+	// the files that have changed, and sets Sweep. A {Scan} that starts at the first file resumes
+	// an unfinished one, also of an earlier leader; so does one of QueryRelocations.
 	QueryWindows
 	// QueryUsage returns the usage of each placement group: Usage.
 	QueryUsage
@@ -167,9 +172,15 @@ type Query struct {
 	Inos     []Ino
 
 	Stride, RecordLen uint64
-	// Since, of QueryWindows, is the log index at which the last complete pass began. The leader
-	// may skip the files that have had no reason to move since then.
-	Since uint64
+	// Since, of QueryWindows with Queued, is the log index at which the last complete pass began.
+	// The leader forgets the files that have had no reason to move since then.
+	Since  uint64
+	Queued bool
+
+	// Scan, if it has a Kind, marks a page of a background scan. The caller must wait for
+	// Answer.Pause before it sends its next page of that kind.
+	Scan         Scan
+	Subscription Subscription
 }
 
 // Next returns the inodes that the session may read next: Ahead, or the first OpenListed regular
@@ -297,4 +308,11 @@ type Answer struct {
 	Grants       []Grant
 	ClientLimits []ClientLimit
 	OwnerQuotas  []OwnerQuota
+
+	// PauseUS is set for a Query.Scan, except by a server of release 0.3.0.
+	PauseUS uint64
+	// Sweep is set for Query.Queued if other files must be scanned too.
+	Sweep bool
+	// Resumed is set if a first page has continued an unfinished scan instead.
+	Resumed bool
 }

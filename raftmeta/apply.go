@@ -33,6 +33,8 @@ type answer struct {
 // effects are the results of a run of entries that matter outside the state.
 type effects struct {
 	mapChanged bool
+	mapEdits   fsm.MapEdits
+	freed      bool // the delete feed has grown
 	members    bool // the membership has changed
 	ownTerm    bool // an entry is from the term that this node leads
 	removed    bool // this node is no longer a member
@@ -93,8 +95,9 @@ func (l *loop) commit(r *run, start time.Time) error {
 	if err = errors.Join(err, r.batch.Close()); err != nil {
 		return err
 	}
+	l.mapEdits.Add(r.eff.mapEdits)
 	if r.eff.mapChanged { // First, because a query that sees the applied index may use Node.Map.
-		if err := l.n.state.view(func(v kv.View) error { return l.n.loadMap(v) }); err != nil {
+		if err := l.n.state.view(l.updateMap); err != nil {
 			return err
 		}
 		l.followRoster()
@@ -115,6 +118,16 @@ func (l *loop) commit(r *run, start time.Time) error {
 	}
 	l.round.release(l.applied)
 	return nil
+}
+
+// updateMap publishes the map in v. It reads only the rows that have changed.
+func (l *loop) updateMap(v kv.View) error {
+	m, err := fsm.UpdateMap(v, l.n.Map(), l.mapEdits)
+	if err != nil {
+		return err
+	}
+	l.mapEdits = fsm.MapEdits{}
+	return l.n.publishMap(m, v)
 }
 
 // commitBatch makes r's writes visible, in the leader's name index at the same moment.
@@ -176,7 +189,8 @@ func (l *loop) applyCommand(b kv.Batch, e *pb.Entry, eff *effects) error {
 			eff.entries = append(eff.entries, nameindex.Change{Dir: dir, Name: string(name), Removed: removed})
 		})
 	}
-	eff.mapChanged = eff.mapChanged || l.machine.ChangedMap()
+	eff.mapChanged, eff.freed = eff.mapChanged || l.machine.ChangedMap(), eff.freed || l.machine.FreedStripes()
+	eff.mapEdits.Note(&l.machine)
 	if p != nil {
 		eff.answers = append(eff.answers, answer{p, reply, e.GetIndex()})
 	}
@@ -227,6 +241,10 @@ func (l *loop) publish(eff *effects) error {
 		ls.waits.changed(eff.locks, slices.ContainsFunc(eff.sessions, func(c sessionChange) bool { return c.ended }))
 		if eff.mapChanged {
 			ls.loop.Wake()
+			signal(ls.meter.outdated)
+		}
+		if eff.freed {
+			ls.feed.Grown()
 		}
 	}
 	return nil

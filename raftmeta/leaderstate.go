@@ -7,13 +7,14 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/mapdelta"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/auth"
 	"github.com/claudefs/claudefs/raftmeta/internal/backups"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/raftmeta/internal/deletefeed"
 	"github.com/claudefs/claudefs/raftmeta/internal/nameindex"
 	"github.com/claudefs/claudefs/raftmeta/internal/restripequeue"
+	"github.com/claudefs/claudefs/raftmeta/internal/scanbudget"
 	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
 	"github.com/claudefs/claudefs/raftmeta/internal/topology"
 	"github.com/claudefs/claudefs/raftmeta/internal/volumes"
@@ -49,16 +50,18 @@ type leaderState struct {
 	backups  *backups.Service
 	tenants  *tenants.Service
 
-	sessions   sessionKeeper
-	keys       *auth.SessionKeys
-	leases     *leases
-	restripe   *restripequeue.Queue
-	waits      *lockWaits
-	ledger     *ledger
-	gateways   gatewayTable
-	atimes     atimeFilter
-	names      *nameindex.Index
-	mapEncoder mapdelta.Encoder
+	sessions sessionKeeper
+	keys     *auth.SessionKeys
+	leases   *leases
+	restripe *restripequeue.Queue
+	waits    *lockWaits
+	ledger   *ledger
+	gateways gatewayTable
+	names    *nameindex.Index
+	meter    *spaceMeter
+	feed     *deletefeed.Router
+	scans    scanbudget.Budget
+	atimes   atimeFilter
 
 	inlineFull atomic.Bool  // clients must not write inline data
 	syncs      atomic.Int32 // calls of syncSessions that are waiting
@@ -68,8 +71,13 @@ type leaderState struct {
 func (l *loop) startLeading() error {
 	n, term := l.n, l.hard.GetTerm()
 	ctx, cancel := context.WithCancel(context.Background())
-	ls := &leaderState{host: n.raftLog, cfg: &n.cfg, ended: ctx.Done(), cancel: cancel, waits: newLockWaits(), restripe: restripequeue.New(l.applied)}
+	ls := &leaderState{host: n.raftLog, cfg: &n.cfg, ended: ctx.Done(), cancel: cancel, waits: newLockWaits()}
 	err := ls.host.View(func(r fsm.Reader) error {
+		stored, _, err := fsm.ReadCheckpoint(r)
+		if err != nil {
+			return err
+		}
+		ls.restripe = restripequeue.New(l.applied, stored)
 		open, err := fsm.Sessions(r)
 		ls.leases = newLeases(n, term, open, ls.ended)
 		return errors.Join(err, ls.leases.inheritRanges(r, open), ls.loadSessions(r, open))
@@ -86,6 +94,8 @@ func (l *loop) startLeading() error {
 	n.background.Go(func() { ls.backups.Run(ctx) })
 	n.background.Go(func() { ls.loop.Run(ls.tasks()...) })
 	n.background.Go(func() { ls.volumes.Run(ctx) })
+	n.background.Go(func() { ls.meter.run(ctx) })
+	n.background.Go(func() { ls.feed.Run(ctx) })
 	return nil
 }
 
@@ -107,13 +117,14 @@ func (ls *leaderState) tasks() []control.Task {
 		ls.topology.Place,
 		ls.topology.PromoteLearners,
 		ls.reap,
+		(&checkpointer{ls: ls}).run,
 		ls.measureLeases,
 	}
 }
 
 func (ls *leaderState) createServices(ctx context.Context, log serviceLog, raft topology.Raft, term uint64) {
 	cfg := ls.cfg
-	ls.names = ls.newNameIndex()
+	ls.names, ls.feed = ls.newNameIndex(), deletefeed.New(log)
 	ls.loop = control.NewLoop(ctx, control.LoopConfig{
 		Interval: min(controlInterval, cfg.NodeTimeout/4, cfg.SessionTimeout/4),
 		MaxDelay: cfg.NodeTimeout / 4, OnStall: ls.discountStall, Logger: cfg.Logger,

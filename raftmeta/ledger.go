@@ -1,13 +1,12 @@
 package raftmeta
 
 import (
+	"errors"
 	"maps"
 	"sync"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/layout"
-	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
@@ -19,10 +18,6 @@ const (
 	heldParts = 8
 	// lowParts is the fraction of the capacity, 1/lowParts, below which space is low.
 	lowParts = 8
-	// measureEvery is the age at which the free space is measured again, and measureSoon the same
-	// while a writer is blocked.
-	measureEvery = 250 * time.Millisecond
-	measureSoon  = 5 * time.Millisecond
 	// fullAfter is how long a writer waits for space after the last sign that some may be freed.
 	// reclaimTimeout replaces it while space is known to be reclaimable, because a slow disk or a
 	// change of layout can stall reclaiming for longer.
@@ -30,23 +25,20 @@ const (
 	reclaimTimeout = 30 * time.Second
 )
 
-// space is a measurement of the cluster, in bytes of shards.
-type space struct {
-	capacity uint64
-	free     uint64 // not taken by committed stripes
-	freeing  bool   // deleted files are still being reaped
-	garbage  bool   // a device is full only because it has not deleted freed shards yet
-}
+// errMeasureFirst means that a report must be repeated after the next measurement.
+var errMeasureFirst = errors.New("the free space must be measured again")
 
 // account is the reservation of a session: it may still write limit - spent bytes.
 type account struct {
 	spent, limit uint64
 	unknown      bool // the session is older than this leader and has not reported yet
+	// revealed is when the session last reported credit that this leader had not accounted for.
+	revealed time.Time
 }
 
 // ledger reserves space for the dirty data of sessions. It is the leader's soft state: clients
 // report their reservations in every heartbeat, and a new leader assumes the maximum for a session
-// until it has heard from it.
+// until it has heard from it. An old measurement may withhold space, but never promises it twice.
 type ledger struct {
 	measure func() (space, error)
 	isOpen  func(cfs.SessionID) bool
@@ -55,17 +47,23 @@ type ledger struct {
 	accounts map[cfs.SessionID]account
 	unknown  int // accounts that were unknown at the measurement and have not reported since
 	space    space
-	measured time.Time
+	measured time.Time // when the measurement began
 	// promised is the credit that was outstanding at the measurement, plus the grants since. Credit
 	// that is spent counts until the next measurement sees its data.
 	promised uint64
+	granted  uint64    // all that was ever added to promised
 	hope     time.Time // the last sign that space may be freed
 	squeezed time.Time // when a need was last refused only because other credit was outstanding
 	// squeezedFrom is when that series of refusals began.
 	squeezedFrom time.Time
-	// wasted is true if the restriper's current or last complete scan has found work, and
-	// scanFound if the current one has.
-	wasted, scanFound bool
+	// queued and swept are the results of the restriper's passes over its queue and over all files.
+	queued, swept scanResult
+}
+
+// scanResult says whether the restriper has found work.
+type scanResult struct {
+	recent  bool // in the current or the last complete pass
+	current bool
 }
 
 func newLedger(inherited []cfs.SessionID, measure func() (space, error), isOpen func(cfs.SessionID) bool) *ledger {
@@ -79,29 +77,59 @@ func newLedger(inherited []cfs.SessionID, measure func() (space, error), isOpen 
 // mostHeld returns the most credit that one session may hold.
 func (l *ledger) mostHeld() uint64 { return min(maxHeld, l.space.capacity/heldParts) }
 
-func (l *ledger) remeasure(now time.Time) error {
-	// Before the measurement, which must include the last commit of a session that has ended.
+// remeasure takes a measurement that begins now. It holds no lock meanwhile. Calls must not overlap.
+func (l *ledger) remeasure(now time.Time) (space, error) {
+	// The accounts come first, so the measurement includes all that they call spent, and the last
+	// commit of a session that has ended.
+	l.mu.Lock()
 	maps.DeleteFunc(l.accounts, func(id cfs.SessionID, _ account) bool { return !l.isOpen(id) })
-	s, err := l.measure()
-	if err != nil {
-		return err
-	}
-	if s.freeing || s.free > l.space.free || l.measured.IsZero() {
-		l.hope = now
-	}
-	l.space, l.measured, l.promised, l.unknown = s, now, 0, 0
+	outstanding, granted := uint64(0), l.granted
+	l.unknown = 0
 	for _, a := range l.accounts {
-		if l.promised += a.limit - a.spent; a.unknown {
-			l.promised += l.mostHeld()
+		if outstanding += a.limit - a.spent; a.unknown {
 			l.unknown++
 		}
 	}
-	return nil
+	unknown := uint64(l.unknown)
+	l.mu.Unlock()
+	s, err := l.measure()
+	if err != nil {
+		return s, err
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if s.freeing || s.free > l.space.free || l.measured.IsZero() {
+		l.hope = now
+	}
+	l.space, l.measured = s, now
+	l.promised = outstanding + unknown*l.mostHeld() + l.granted - granted
+	return s, nil
+}
+
+func (l *ledger) promise(bytes uint64) { l.promised, l.granted = l.promised+bytes, l.granted+bytes }
+
+// record updates a session's account from its request.
+func (l *ledger) record(id cfs.SessionID, r *wirepb.SpaceRequest, now time.Time) account {
+	old := l.accounts[id]
+	a := account{spent: max(old.spent, r.Spent), limit: max(old.limit, r.Limit), revealed: old.revealed}
+	// After an election all sessions report at once. The maximum that was assumed for each stays
+	// promised until the next measurement, which only the last of them waits for.
+	if old.unknown {
+		l.unknown--
+	}
+	if old.unknown && (l.unknown <= 0 || a.limit-a.spent > l.mostHeld()) || !old.unknown && a.limit > old.limit {
+		a.revealed = now
+		l.promise(a.limit - a.spent)
+	}
+	l.accounts[id] = a
+	return a
 }
 
 // report records a session's reservation and extends it as far as the free space allows. r is nil
-// for a client that does not reserve space, and then so is the grant.
-func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, now time.Time) (*wirepb.SpaceGrant, error) {
+// for a client that does not reserve space, and then so is the grant. A need is refused only by a
+// measurement from about the time at which the request arrived; otherwise the error is
+// errMeasureFirst.
+func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, arrived, now time.Time) (*wirepb.SpaceGrant, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if r == nil {
@@ -111,21 +139,12 @@ func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, now time.Time)
 	if r.Spent > r.Used || r.Used > r.Limit || r.Limit > 1<<62 || r.Need > maxHeld {
 		return nil, cfs.Errorf("heartbeat", cfs.BadRequest, "invalid space request: %v", r)
 	}
-	old := l.accounts[id]
-	a := account{spent: max(old.spent, r.Spent), limit: max(old.limit, r.Limit)}
-	l.accounts[id] = a
-	// After an election all sessions report at once. The maximum that was assumed for each stays
-	// promised until the next measurement, which only the last of them forces.
-	understated := a.limit > old.limit
-	if old.unknown {
-		l.unknown--
-		understated = l.unknown <= 0 || a.limit-a.spent > l.mostHeld()
+	if l.measured.IsZero() {
+		return nil, errMeasureFirst
 	}
-	age := now.Sub(l.measured)
-	if age > measureEvery || r.Need > 0 && age > measureSoon || understated {
-		if err := l.remeasure(now); err != nil {
-			return nil, err
-		}
+	a := l.record(id, r, now)
+	if !a.revealed.IsZero() && !l.measured.After(a.revealed) {
+		return nil, errMeasureFirst
 	}
 	free := l.space.free - min(l.space.free, l.promised)
 	g := &wirepb.SpaceGrant{
@@ -144,6 +163,8 @@ func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, now time.Time)
 	case r.Need == 0:
 	case limit >= r.Used+r.Need:
 		l.hope = now
+	case arrived.Sub(l.measured) > measureSoon:
+		return nil, errMeasureFirst
 	default: // Part of a need would only keep the space from other sessions.
 		limit, g.Full = a.limit, r.Need > l.space.free && now.Sub(l.hope) > l.timeout()
 		if r.Need <= l.space.free && r.Used+r.Need <= ceiling {
@@ -153,7 +174,7 @@ func (l *ledger) report(id cfs.SessionID, r *wirepb.SpaceRequest, now time.Time)
 			l.squeezed = now
 		}
 	}
-	l.promised += limit - a.limit
+	l.promise(limit - a.limit)
 	a.limit, g.Limit = limit, limit
 	l.accounts[id] = a
 	return g, nil
@@ -175,7 +196,7 @@ func (l *ledger) pressure(now time.Time) (squeezed, low bool) {
 
 // timeout returns how long a writer waits after the last sign that space may be freed.
 func (l *ledger) timeout() time.Duration {
-	if l.wasted || l.space.garbage {
+	if l.queued.recent || l.swept.recent || l.space.garbage {
 		return reclaimTimeout
 	}
 	return fullAfter
@@ -185,52 +206,11 @@ func (l *ledger) timeout() time.Duration {
 func (l *ledger) noteScan(q *cfs.Query, a *cfs.Answer) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	r := &l.swept
+	if q.Queued {
+		r = &l.queued
+	}
 	continued := q.Ino != 0 || q.Off != 0
-	l.scanFound = len(a.Windows) > 0 || continued && l.scanFound
-	l.wasted = l.scanFound || a.More && l.wasted
-}
-
-// measureSpace measures the devices that take writes now, or all devices while none do: writes are
-// then buffered until the devices return.
-func (ls *leaderState) measureSpace() (space, error) {
-	var usage []cfs.GroupUsage
-	var counters fsm.Usage
-	err := ls.host.View(func(v fsm.Reader) error {
-		a, err := fsm.Read(v, &cfs.Query{Kind: cfs.QueryUsage})
-		if err == nil {
-			usage = a.Usage
-			counters, err = fsm.ReadUsage(v)
-		}
-		return err
-	})
-	if err != nil {
-		return space{}, err
-	}
-	m := ls.host.Map()
-	l, devices := layout.Current(m)
-	if !l.OK() {
-		l, devices = layout.Awaited(m)
-	}
-	empty, free := layout.Free(m, nil), layout.Free(m, usage)
-	capacity, room := map[cfs.DeviceID]uint64{}, map[cfs.DeviceID]uint64{}
-	for _, id := range devices {
-		capacity[id] = empty[id]
-		free[id] -= min(free[id], ls.topology.Overhead(id))
-		room[id] = free[id]
-	}
-	s := space{freeing: counters.Reapable}
-	for i := range m.Devices {
-		if v := &m.Devices[i]; v.Full {
-			s.garbage = s.garbage || layout.WorthNarrowing(free[v.ID], v.Capacity)
-			delete(room, v.ID)
-		}
-	}
-	s.capacity, s.free = l.Room(capacity), l.Room(room)
-	if !l.OK() { // Too few devices have joined. Writers wait for them instead of failing.
-		s.capacity, s.free = maxHeld*heldParts, maxHeld*heldParts
-	}
-	if _, full := ls.host.diskPressure(); full {
-		s.free = 0
-	}
-	return s, nil
+	r.current = len(a.Windows) > 0 || continued && r.current
+	r.recent = r.current || a.More && r.recent
 }

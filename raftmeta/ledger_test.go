@@ -31,7 +31,16 @@ func (b *ledgerBed) elect(inherited ...cfs.SessionID) {
 func (b *ledgerBed) ask(after time.Duration, id cfs.SessionID, r *wirepb.SpaceRequest) *wirepb.SpaceGrant {
 	b.Helper()
 	b.now = b.now.Add(after)
-	g, err := b.report(id, r, b.now)
+	if b.now.Sub(b.measured) > measureEvery {
+		b.remeasure(b.now)
+	}
+	arrived := b.now
+	g, err := b.report(id, r, arrived, b.now)
+	if err == errMeasureFirst {
+		b.now = b.now.Add(1)
+		b.remeasure(b.now)
+		g, err = b.report(id, r, arrived, b.now)
+	}
 	if err != nil {
 		b.Fatal(err)
 	}
@@ -112,7 +121,7 @@ func TestLedgerWaitsBeforeItRefuses(t *testing.T) {
 	b.cluster.freeing = true
 	want("being reaped", b.ask(time.Second, 3, need), false, false)
 
-	if _, err := b.report(3, &wirepb.SpaceRequest{Spent: 2, Used: 1, Limit: 3}, b.now); cfs.KindOf(err) != cfs.BadRequest {
+	if _, err := b.report(3, &wirepb.SpaceRequest{Spent: 2, Used: 1, Limit: 3}, b.now, b.now); cfs.KindOf(err) != cfs.BadRequest {
 		t.Errorf("a request that has spent more than it used: %v", err)
 	}
 }
@@ -172,5 +181,56 @@ func TestLedgerMeasuresOnceForAllSessionsAfterAnElection(t *testing.T) {
 	}
 	if measurements != 2 || last.Share == 0 {
 		t.Errorf("%d measurements, want one at each end; the last session got %v", measurements, last)
+	}
+}
+
+// Sessions go on reserving and committing while a measurement runs, and its result is old when it
+// arrives.
+func TestLedgerCountsGrantsDuringAMeasurement(t *testing.T) {
+	const capacity, need = 64 << 20, 1 << 20
+	b := newLedgerBed(t, capacity)
+	b.remeasure(b.now)
+	var spent [8]uint64
+	writeAll := func() {
+		for progress := true; progress; {
+			progress = false
+			for i, n := range spent {
+				r := &wirepb.SpaceRequest{Spent: n, Used: n, Limit: b.accounts[cfs.SessionID(i+1)].limit, Need: need}
+				if g, err := b.report(cfs.SessionID(i+1), r, b.now, b.now); err == nil && g.Limit >= n+need {
+					if b.cluster.free < need {
+						t.Fatal("space was promised twice")
+					}
+					spent[i], b.cluster.free, progress = n+need, b.cluster.free-need, true
+				}
+			}
+		}
+	}
+	b.measure = func() (space, error) {
+		old := b.cluster
+		writeAll()
+		return old, nil
+	}
+	for range 20 {
+		b.remeasure(b.now)
+		writeAll()
+	}
+	if b.cluster.free > capacity/4 {
+		t.Errorf("%d bytes stay free", b.cluster.free)
+	}
+}
+
+func TestLedgerRefusesOnlyAfterANewMeasurement(t *testing.T) {
+	b := newLedgerBed(t, 1<<30)
+	b.cluster.free = 0
+	b.remeasure(b.now)
+	b.cluster.free = 1 << 29 // A file has been deleted.
+	later, r := b.now.Add(time.Minute), &wirepb.SpaceRequest{Need: 1 << 20}
+	if g, err := b.report(1, r, later, later); err != errMeasureFirst {
+		t.Fatalf("report = %v, %v by an old measurement", g, err)
+	}
+	b.remeasure(later)
+	b.measure = nil // A need that fits waits for no measurement, however old the last one is.
+	if g, err := b.report(1, r, later.Add(time.Minute), later.Add(time.Minute)); err != nil || g.Limit < r.Need {
+		t.Errorf("report = %v, %v", g, err)
 	}
 }

@@ -26,6 +26,8 @@ type loop struct {
 	storage *storage
 	wal     *wal.Log
 	machine fsm.Machine
+	// mapEdits are the rows that have changed since the node's map was published.
+	mapEdits fsm.MapEdits
 
 	messages  chan *pb.Message
 	proposals chan *proposal

@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/hostfs"
+	"github.com/claudefs/claudefs/internal/mapdelta"
 	"github.com/claudefs/claudefs/internal/masterkey"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -55,6 +56,7 @@ type Node struct {
 	tokens   atomic.Uint64
 	waiting  atomic.Int64 // proposals in flight
 	mapNow   atomic.Pointer[mapState]
+	maps     mapdelta.Encoder
 	checks   *statecheck.Checker
 	activity activity
 
@@ -130,6 +132,12 @@ func (n *Node) loadMap(r fsm.Reader) error {
 	if err != nil {
 		return err
 	}
+	n.maps.Reset()
+	return n.publishMap(m, r)
+}
+
+// publishMap makes m, which is the map in r, the node's map.
+func (n *Node) publishMap(m *cfs.Map, r fsm.Reader) error {
 	if err := n.loadRoster(m, r); err != nil {
 		return err
 	}
@@ -141,6 +149,7 @@ func (n *Node) loadMap(r fsm.Reader) error {
 	if old != nil {
 		close(old.changed)
 	}
+	n.maps.Observe(m)
 	return nil
 }
 
@@ -219,7 +228,7 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 		m, r.Gateways = ls.topology.WithUsage(m), ls.gateways.list(time.Now())
 		r.StalledVoters, r.SessionFaults, r.MetadataFull = n.otherVoters((*peerHealth).stalled), ls.sessions.faults(), n.metadataFull()
 		ls.volumes.AddStatus(r)
-		r.Outages = ls.topology.Outages()
+		r.Outages, r.Scans = ls.topology.Outages(), ls.scans.Progress(time.Now())
 	}
 	r.Map = wire.StatusMapToPB(m, brief)
 	err := n.state.view(func(v kv.View) error {
@@ -231,16 +240,16 @@ func (n *Node) status(brief bool) *wirepb.StatusReply {
 		if err := backups.AddStatus(v, r); err != nil || brief {
 			return err
 		}
-		a, err := fsm.Read(v, &cfs.Query{Kind: cfs.QueryStatfs})
+		space, err := fsm.MeasureSpace(v, m)
+		if err != nil {
+			return err
+		}
+		a, err := space.Statfs(v, &cfs.Query{Kind: cfs.QueryStatfs})
 		if err != nil {
 			return err
 		}
 		r.Statfs = wire.StatfsToPB(&a.Statfs)
-		held, err := fsm.Read(v, &cfs.Query{Kind: cfs.QueryUsage})
-		if err != nil {
-			return err
-		}
-		for _, g := range held.Usage {
+		for _, g := range space.Groups {
 			r.Usage = append(r.Usage, wire.UsageToPB(g))
 		}
 		return nil

@@ -134,8 +134,13 @@ func (n *Node) serveQuery(ctx context.Context, r *wire.Request) (wire.Response, 
 	if q.WaitMS == 0 { // else it takes as long as nothing happens
 		optrace.From(ctx).Is(q.Kind.String(), uint64(q.Ino))
 	}
-	if isClientMapQuery(&m, r.Peer) {
-		reply, err := n.clientMap(ctx, r.Peer, m.KnownMapVersion)
+	if fetch := isMapFetch(&m, r.Peer); fetch || isBackground(q) {
+		var reply *wirepb.Answer
+		if fetch {
+			reply, err = n.fetchMap(ctx, r.Peer, &m)
+		} else {
+			reply, err = n.backgroundQuery(ctx, q, r.Peer, came)
+		}
 		if err != nil {
 			return wire.Response{}, err
 		}
@@ -145,9 +150,6 @@ func (n *Node) serveQuery(ctx context.Context, r *wire.Request) (wire.Response, 
 	a, err := n.confinedQuery(ctx, q, r.Peer)
 	if err != nil {
 		return wire.Response{}, err
-	}
-	if ls := n.leading.Load(); ls != nil && q.Kind == cfs.QueryWindows {
-		ls.ledger.noteScan(q, a)
 	}
 	exposeSnapshots(q, a, r.Peer)
 	n.activity.query(q, came)
@@ -205,7 +207,7 @@ func (n *Node) serveHeartbeat(ctx context.Context, r *wire.Request) (wire.Respon
 		}
 		n.cfg.observeHeartbeat(&m, r.Peer)
 		ls.sessions.noteUnreachable(id, m.Unreachable, n.Map())
-		grant, err := ls.ledger.report(id, m.Space, time.Now())
+		grant, err := ls.reserve(ctx, id, m.Space)
 		if err != nil {
 			return wire.Response{}, err
 		}

@@ -4,20 +4,22 @@ import (
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/mapdelta"
 	"github.com/claudefs/claudefs/raftmeta/internal/tenants"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// isClientMapQuery reports whether a query is a client's request for the cluster map.
-func isClientMapQuery(m *wirepb.Query, p *wire.Peer) bool {
+// isMapFetch reports whether a query for the map is answered from memory. Administrators and
+// servers of older releases read the state.
+func isMapFetch(m *wirepb.Query, p *wire.Peer) bool {
 	return m.Kind == uint32(cfs.QueryMap) &&
-		(m.KnownMapVersion != 0 || p != nil && (p.Role == cfs.RoleClient || p.Role == cfs.RoleGateway))
+		(m.SparseMap || m.KnownMapVersion != 0 || p != nil && (p.Role == cfs.RoleClient || p.Role == cfs.RoleGateway))
 }
 
-// clientMap answers a client's request for the map from memory, because all clients ask after each
-// change. Unlike in the state, a device's feed position may be stale there. Clients do not use it.
-func (n *Node) clientMap(ctx context.Context, p *wire.Peer, known uint64) (*wirepb.Answer, error) {
+// fetchMap answers a query for the map from memory, because all clients and servers ask after each
+// change. The result is linearizable, except for the fields that change without a new version.
+func (n *Node) fetchMap(ctx context.Context, p *wire.Peer, q *wirepb.Query) (*wirepb.Answer, error) {
 	if err := n.confirm(ctx, "query"); err != nil {
 		return nil, err
 	}
@@ -26,10 +28,18 @@ func (n *Node) clientMap(ctx context.Context, p *wire.Peer, known uint64) (*wire
 		return nil, n.notLeader("query")
 	}
 	n.metrics.reads.Inc()
-	current := ls.topology.WithUsage(n.Map())
-	if err := confine(n, p, (*tenants.Gate).Describe, current); err != nil {
-		return nil, err
+	for {
+		m := n.Map()
+		n.maps.Observe(m)
+		current := *m
+		if err := confine(n, p, (*tenants.Gate).Describe, &current); err != nil {
+			return nil, err
+		}
+		if !q.SparseMap {
+			current.Devices = ls.topology.WithUsage(m).Devices
+		}
+		if pb, err := n.maps.Encode(&current, q); err != mapdelta.ErrStale {
+			return &wirepb.Answer{Map: pb}, err
+		}
 	}
-	m, err := ls.mapEncoder.Encode(current, known)
-	return &wirepb.Answer{Map: m}, err
 }

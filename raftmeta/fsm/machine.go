@@ -23,7 +23,7 @@ const (
 	MaxSessions = 65536
 	// MaxReplaced bounds the extent rows that a command replaces; above it is TooBig.
 	MaxReplaced = 4 * cfs.MaxCommandExtents
-	// MaxFeed bounds the rows of the delete feed; the oldest go first.
+	// MaxFeed bounds the rows of the delete feed, unless a Checkpoint allows more. The oldest go first.
 	MaxFeed = 1 << 20
 	// reapAtOnce is the number of extent rows, and of extended attributes, that a
 	// deletion removes itself before it leaves the rest to OpReap.
@@ -257,6 +257,7 @@ var handlers = [256]func(t *tx, op *cfs.Op, res *cfs.Result) cfs.Kind{
 	cfs.OpSuspendSession: (*tx).suspendSession,
 	cfs.OpSetRangeHolder: (*tx).setRangeHolder,
 	cfs.OpSetOwnerQuota:  func(t *tx, op *cfs.Op, _ *cfs.Result) cfs.Kind { return t.owners.setQuota(op) },
+	cfs.OpCheckpoint:     (*tx).checkpoint,
 }
 
 func (t *tx) op(op *cfs.Op, res *cfs.Result) cfs.Kind {

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/perm"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/txn"
@@ -42,7 +41,7 @@ func Read(r Reader, q *cfs.Query) (*cfs.Answer, error) {
 		}
 		t.readWithMap(q, m, a)
 	case cfs.QueryFeed:
-		t.feed(q, a)
+		t.feed(q, func(cfs.PGID) bool { return true }, a)
 	case cfs.QueryStripes:
 		t.stripes(q, a)
 	case cfs.QueryFates:
@@ -121,15 +120,13 @@ func (qr *querier) readNamespace(q *cfs.Query, a *cfs.Answer) cfs.Kind {
 func (qr *querier) readWithMap(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
 	switch q.Kind {
 	case cfs.QueryStatfs:
-		if a.Statfs = qr.statfs(m); q.Ino != 0 {
-			qr.volumeStatfs(q, a)
-		}
+		qr.statfs(q, qr.space(m), a)
 	case cfs.QueryMap:
 		a.Map = m
 	case cfs.QueryWindows:
-		qr.windows(q, m, a, nil)
+		qr.windows(q, qr.restripePolicy(m), a, nil)
 	case cfs.QueryRelocations:
-		qr.relocations(q, m, a)
+		qr.relocations(q, qr.restripePolicy(m), a)
 	}
 }
 
@@ -242,30 +239,6 @@ func (qr *querier) listXattr(i cfs.Ino, a *cfs.Answer) cfs.Kind {
 	return cfs.KindOK
 }
 
-func (qr *querier) statfs(m *cfs.Map) cfs.Statfs {
-	total, free := layout.Space(m, qr.usage())
-	return cfs.Statfs{TotalBytes: total, FreeBytes: free, Inodes: qr.Counter(schema.Inodes)}
-}
-
-// feed lists freed stripes after a position. An oldest row above Off+1 tells a
-// device that it has missed some and must reconcile whole.
-func (qr *querier) feed(q *cfs.Query, a *cfs.Answer) {
-	limit := listLimit(q.Limit)
-	qr.Scan(schema.FeedKey(q.Off+1), []byte{schema.PrefixFeed + 1}, func(k, v []byte) bool {
-		if len(a.Freed) == limit {
-			a.More = true
-			return false
-		}
-		f, ok := schema.DecodeFreed(binary.BigEndian.Uint64(k[1:]), v)
-		if !ok {
-			qr.Corrupt(k)
-			return false
-		}
-		a.Freed = append(a.Freed, f)
-		return true
-	})
-}
-
 // stripes lists the stripe table of a group after a stripe.
 func (qr *querier) stripes(q *cfs.Query, a *cfs.Answer) {
 	limit := listLimit(q.Limit)
@@ -288,33 +261,6 @@ func (qr *querier) stripes(q *cfs.Query, a *cfs.Answer) {
 		a.Stripes = append(a.Stripes, cfs.StripeInfo{StripeRef: ref, Len: s.Len, Refs: s.Refs, Live: s.Live})
 		return true
 	})
-}
-
-// fates reports the liveness of stripes. One that has no row and is below its session's floor stays
-// dead, because floors only rise.
-func (qr *querier) fates(refs []cfs.StripeRef, a *cfs.Answer) cfs.Kind {
-	if len(refs) > cfs.MaxFates {
-		return cfs.TooBig
-	}
-	next := cfs.SessionID(qr.Counter(schema.NextSession))
-	floors := map[cfs.SessionID]uint64{}
-	for _, r := range refs {
-		floor, known := floors[r.Stripe.Session]
-		if !known {
-			if floor = qr.floor(r.Stripe.Session); r.Stripe.Session >= next {
-				floor = 0 // a session to come
-			}
-			floors[r.Stripe.Session] = floor
-		}
-		fate := cfs.FateDead
-		if _, committed := qr.Get(schema.StripeKey(r.PG, r.Stripe)); committed {
-			fate = cfs.FateLive
-		} else if r.Stripe.Counter >= floor && floor != ^uint64(0) {
-			fate = cfs.FatePending
-		}
-		a.Fates = append(a.Fates, fate)
-	}
-	return cfs.KindOK
 }
 
 // usage returns the usage of the groups that are not empty.

@@ -37,33 +37,29 @@ const (
 	moves
 )
 
-// groupsToLeave returns the groups whose stripes should be relocated, and the spare space.
-func (qr *querier) groupsToLeave(m *cfs.Map) (map[cfs.PGID]urgency, uint64) {
-	s := &windowScan{t: qr, geometry: map[cfs.PGID]cfs.Geometry{}}
-	if f := qr.features(); !f.volumes || !s.prepare(m) {
-		return nil, 0
-	}
+// groupsToLeave returns the groups whose stripes should be relocated.
+func (p *RestripePolicy) groupsToLeave(m *cfs.Map) map[cfs.PGID]urgency {
 	// A rotation into narrow stripes would have to copy them twice.
-	narrowed := s.best.K < layout.Target(m).Geometry.K
+	narrowed := p.best.K < layout.Target(m).Geometry.K
 	leave, detours := map[cfs.PGID]urgency{}, layout.Detours(m)
 	for _, g := range m.Groups {
 		switch {
 		case g.Writable && !m.Encryption.MayWrite(&g):
-			return nil, 0 // The groups of a new key are not planned yet.
+			return nil // The groups of a new key are not planned yet.
 		case g.Writable && !detours[g.ID]:
-		case g.Key != m.Encryption.Key && !s.degraded && !s.cramped && !narrowed && !m.Settings.ReclaimHeld:
+		case g.Key != m.Encryption.Key && !p.degraded && !p.cramped && !narrowed && !m.Settings.ReclaimHeld:
 			leave[g.ID] = moves
-		case s.stranded[g.ID] || !s.cramped && g.Protection().Less(s.weakest):
+		case p.stranded[g.ID] || !p.cramped && g.Protection().Less(p.weakest):
 			leave[g.ID] = movesIfShared
-		case s.lesser[g.ID] && !s.cramped:
+		case p.lesser[g.ID] && !p.cramped:
 			leave[g.ID] = movesIfCheaper
 		}
-		if leave[g.ID] == stays && s.best.K > 1 && !s.degraded && !s.cramped && hasLargeCopies(&g, s.usage[g.ID]) {
+		if leave[g.ID] == stays && p.best.K > 1 && !p.degraded && !p.cramped && hasLargeCopies(&g, p.usage[g.ID]) {
 			leave[g.ID] = movesIfLarge
 		}
 	}
-	maps.DeleteFunc(leave, func(pg cfs.PGID, _ urgency) bool { return s.usage[pg].Stripes == 0 })
-	return leave, s.spare
+	maps.DeleteFunc(leave, func(pg cfs.PGID, _ urgency) bool { return p.usage[pg].Stripes == 0 })
+	return leave
 }
 
 // hasLargeCopies reports whether a group of three copies holds more than small stripes can. The
@@ -77,8 +73,8 @@ func (u urgency) selects(x *cfs.Extent) bool {
 	return x.Kind == cfs.ExtentStripe && u != stays && (u != movesIfLarge || x.StripeLen > cfs.SmallStripe)
 }
 
-func (qr *querier) relocations(q *cfs.Query, m *cfs.Map, a *cfs.Answer) {
-	leave, spare := qr.groupsToLeave(m)
+func (qr *querier) relocations(q *cfs.Query, p *RestripePolicy, a *cfs.Answer) {
+	leave, spare := p.leave, p.spare
 	if len(leave) == 0 {
 		return
 	}

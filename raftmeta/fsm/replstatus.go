@@ -81,7 +81,11 @@ func (r Replica) Level() cfs.Level { return r.t.Level() }
 func (r Replica) Site() uint8 { return r.t.features().site }
 
 // Space returns the capacity of the site for file data, and how much of it is free.
-func (r Replica) Space() cfs.Statfs { return r.t.statfs(r.t.config().Map()) }
+func (r Replica) Space() cfs.Statfs {
+	var a cfs.Answer
+	r.t.statfs(&cfs.Query{}, r.t.space(r.t.config().Map()), &a)
+	return a.Statfs
+}
 
 // RootSnapshot returns a snapshot of the root that a schedule has taken, and whose name extends a
 // prefix. Only its ID, Name and HeldBytes are set. It is zero if there is none.

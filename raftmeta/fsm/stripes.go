@@ -15,6 +15,7 @@ type stripeTable struct {
 	*command
 	named  int               // extents that count against cfs.MaxCommandExtents
 	copied []repl.Provenance // to record after the last operation
+	freed  bool              // a row was added to the delete feed
 }
 
 // admit validates and references the extents of an operation. It runs before any row is replaced,
@@ -240,13 +241,7 @@ func (st *stripeTable) delete(ref cfs.StripeRef, row *schema.Stripe) {
 	pg, s, n := ref.PG, ref.Stripe, row.Len
 	st.Delete(schema.StripeKey(pg, s))
 	st.addUsage(pg, ^uint64(0), -st.rawBytes(pg, n))
-	pos := st.Counter(schema.FeedNext)
-	st.Put(schema.FeedKey(pos), schema.EncodeFreed(&cfs.Freed{PG: pg, Stripe: s}))
-	st.SetCounter(schema.FeedNext, pos+1)
-	if first := st.Counter(schema.FeedFirst); pos-first >= MaxFeed {
-		st.Delete(schema.FeedKey(first))
-		st.SetCounter(schema.FeedFirst, first+1)
-	}
+	st.appendToFeed(ref)
 }
 
 // floor returns a session's stripe floor, which is infinite if the session has ended.

@@ -52,21 +52,3 @@ func AnySparse(r Reader, keys []string) (bool, error) {
 	})
 	return sparse, t.Err()
 }
-
-// WindowPage is the result of ReadWindows.
-type WindowPage struct {
-	cfs.Answer
-	// Waiting are the files that are worth restriping, now or once they are idle.
-	Waiting []cfs.Ino
-	// Unsteady is set if unchanged files may be worth it too, because space is short or groups must be
-	// emptied.
-	Unsteady bool
-}
-
-// ReadWindows answers a cfs.QueryWindows. It reads only the given files, which are in order, unless
-// they are nil or the result is Unsteady.
-func ReadWindows(r Reader, m *cfs.Map, q *cfs.Query, only []cfs.Ino) (*WindowPage, error) {
-	t, p := newQuerier(r, q.Cred), &WindowPage{}
-	p.Waiting, p.Unsteady = t.windows(q, m, &p.Answer, only)
-	return p, t.Err()
-}

@@ -2,13 +2,10 @@ package fsm
 
 import (
 	"bytes"
-	"cmp"
 	"encoding/binary"
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/internal/layout"
-	"github.com/claudefs/claudefs/internal/placement"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
@@ -40,21 +37,15 @@ const (
 // windows lists the file ranges from {q.Ino, q.Off} on that are worth restriping. Each has the size
 // of the widest writable stripe, and is compared with the stripe or inline extent that it would
 // become, so a rewritten range is not listed again.
-func (qr *querier) windows(q *cfs.Query, m *cfs.Map, a *cfs.Answer, only []cfs.Ino) (waiting []cfs.Ino, unsteady bool) {
+func (qr *querier) windows(q *cfs.Query, p *RestripePolicy, a *cfs.Answer, only []cfs.Ino) (waiting []cfs.Ino) {
 	applied := qr.Counter(schema.Applied)
 	defer func() { a.Next.End = applied }()
-	if q.Index == applied {
-		return nil, false
+	if q.Index == applied || p.size == 0 {
+		return nil
 	}
-	s := &windowScan{t: qr, q: q, a: a, limit: listLimit(q.Limit), geometry: map[cfs.PGID]cfs.Geometry{}}
-	if !s.prepare(m) {
-		return nil, true // nothing can be written
-	}
-	if s.steady {
-		s.only = only
-	}
+	s := &windowScan{RestripePolicy: p, t: qr, q: q, a: a, limit: listLimit(q.Limit), only: only}
 	s.run()
-	return s.waiting, !s.steady
+	return s.waiting
 }
 
 // run fills in the answer.
@@ -100,6 +91,7 @@ type windowRow struct {
 
 // windowScan is one pass of windows over the extent rows.
 type windowScan struct {
+	*RestripePolicy
 	t     *querier
 	q     *cfs.Query
 	a     *cfs.Answer
@@ -107,22 +99,6 @@ type windowScan struct {
 
 	only    []cfs.Ino // if not nil, the files to read, in order
 	waiting []cfs.Ino // files with windows that are worth restriping, now or when they are idle
-	steady  bool      // only a change to a file or its stripes can make it worth restriping
-
-	best       cfs.Geometry // of the full stripes that can be written now
-	size       uint64       // of a window, bytes
-	inlineFull bool         // inline extents are to become fewer
-	geometry   map[cfs.PGID]cfs.Geometry
-	usage      map[cfs.PGID]cfs.GroupUsage
-	stranded   map[cfs.PGID]bool // a slot has to move and cannot: the data must
-	small      cfs.Geometry      // of the small stripes that can be written now
-	lesser     map[cfs.PGID]bool // new stripes would be safer, or as safe and smaller
-	confined   map[cfs.PGID]bool // narrow, and a wider stripe would need a device that has no room
-	weakest    cfs.Protection    // of the writable groups
-	degraded   bool              // new stripes are less safe than with all devices up
-	tolerated  uint64            // hundredths by which a window may exceed its ideal size
-	spare      uint64            // bytes of file data that copies of retained stripes may take
-	cramped    bool              // there is no room for windows to grow
 
 	node     *schema.Inode // of the file that the scan is in, nil where its rows do not count
 	busy     bool          // it has changed lately, or has no name any more
@@ -150,70 +126,6 @@ type window struct {
 	stranded bool
 	packed   bool // it is a small file in a larger stripe
 	sparse   bool // and that stripe is worth replacing
-}
-
-// prepare learns the cluster's layout; false when no group takes stripes.
-func (s *windowScan) prepare(m *cfs.Map) bool {
-	usage := s.t.usage()
-	s.usage = make(map[cfs.PGID]cfs.GroupUsage, len(usage))
-	for _, u := range usage {
-		s.usage[u.PG] = u
-	}
-	s.stranded = placement.Stranded(m, func(pg cfs.PGID) cfs.GroupUsage { return s.usage[pg] })
-	s.lesser = map[cfs.PGID]bool{}
-	var weakest cfs.Protection
-	detours := layout.Detours(m)
-	for _, g := range m.Groups {
-		s.geometry[g.ID], g.Writable = g.Geometry, g.Writable && !detours[g.ID]
-		if g.Writable && g.Geometry == cfs.Geo1p2 {
-			s.small = g.Geometry
-		}
-		if p := g.Protection(); g.Writable && (s.best.K == 0 || p.Less(weakest)) {
-			weakest = p
-		}
-		if g.Writable && g.Geometry.K > s.best.K {
-			s.best = g.Geometry
-		}
-	}
-	s.small, s.weakest = cmp.Or(s.small, s.best), weakest
-	s.degraded = weakest.Less(layout.Target(m).Protection())
-	crowded := crowdedDevices(m, usage)
-	s.confined = map[cfs.PGID]bool{}
-	for _, g := range m.Groups {
-		p := g.Protection()
-		narrower := g.Geometry.K < s.best.K && g.Geometry != cfs.Geo1p2
-		s.confined[g.ID] = narrower && !spansAll(&g, crowded)
-		s.lesser[g.ID] = p.Less(weakest) || narrower && !s.confined[g.ID] && !(s.degraded && weakest.Less(p))
-	}
-	total, free := layout.Space(m, usage)
-	s.tolerated = max(leastTolerated, free/max((total-free)/(100*tolerance), 1))
-	s.spare = layout.Spare(free, total)
-	s.cramped = !layout.WorthNarrowing(free, total)
-	s.size = uint64(s.best.MaxData())
-	s.inlineFull = s.t.Counter(schema.InlineBytes) > s.t.config().InlineLimit()/2
-	s.steady = !s.cramped && !s.inlineFull && s.tolerated >= sparseRatio &&
-		!slices.ContainsFunc(usage, func(u cfs.GroupUsage) bool { return s.lesser[u.PG] || s.stranded[u.PG] })
-	return s.size > 0
-}
-
-// crowdedDevices returns the devices that are in a writable group although they are nearly full.
-func crowdedDevices(m *cfs.Map, usage []cfs.GroupUsage) (crowded []cfs.DeviceID) {
-	free := layout.Free(m, usage)
-	for _, d := range m.Devices {
-		writes := func(g cfs.PG) bool { return g.Writable && hasSlotOn(&g, d.ID) }
-		if (d.Full || !layout.WorthNarrowing(free[d.ID], d.Capacity)) && slices.ContainsFunc(m.Groups, writes) {
-			crowded = append(crowded, d.ID)
-		}
-	}
-	return crowded
-}
-
-func hasSlotOn(g *cfs.PG, d cfs.DeviceID) bool {
-	return slices.ContainsFunc(g.Slots, func(s cfs.Slot) bool { return s.Device == d })
-}
-
-func spansAll(g *cfs.PG, devices []cfs.DeviceID) bool {
-	return !slices.ContainsFunc(devices, func(d cfs.DeviceID) bool { return !hasSlotOn(g, d) })
 }
 
 // page reads the rows from a key on; end says that there are no others.

@@ -73,7 +73,7 @@ func (x AccessKeys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use AccessKeys_Action.Descriptor instead.
 func (AccessKeys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69, 0}
 }
 
 type Backup_Action int32
@@ -128,7 +128,7 @@ func (x Backup_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Backup_Action.Descriptor instead.
 func (Backup_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71, 0}
 }
 
 type Keys_Action int32
@@ -180,7 +180,7 @@ func (x Keys_Action) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use Keys_Action.Descriptor instead.
 func (Keys_Action) EnumDescriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70, 0}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73, 0}
 }
 
 // Hello opens every connection, in both directions.
@@ -1410,6 +1410,10 @@ type Query struct {
 	Stride          uint64                 `protobuf:"varint,34,opt,name=stride,proto3" json:"stride,omitempty"`
 	RecordLen       uint64                 `protobuf:"varint,35,opt,name=record_len,json=recordLen,proto3" json:"record_len,omitempty"`
 	Since           uint64                 `protobuf:"varint,36,opt,name=since,proto3" json:"since,omitempty"`
+	SparseMap       bool                   `protobuf:"varint,37,opt,name=sparse_map,json=sparseMap,proto3" json:"sparse_map,omitempty"` // the caller accepts a Map with a sparse part
+	Scan            *Scan                  `protobuf:"bytes,38,opt,name=scan,proto3" json:"scan,omitempty"`                             // marks a page of a background scan
+	Subscription    *Subscription          `protobuf:"bytes,39,opt,name=subscription,proto3" json:"subscription,omitempty"`
+	Queued          bool                   `protobuf:"varint,40,opt,name=queued,proto3" json:"queued,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -1696,6 +1700,154 @@ func (x *Query) GetSince() uint64 {
 	return 0
 }
 
+func (x *Query) GetSparseMap() bool {
+	if x != nil {
+		return x.SparseMap
+	}
+	return false
+}
+
+func (x *Query) GetScan() *Scan {
+	if x != nil {
+		return x.Scan
+	}
+	return nil
+}
+
+func (x *Query) GetSubscription() *Subscription {
+	if x != nil {
+		return x.Subscription
+	}
+	return nil
+}
+
+func (x *Query) GetQueued() bool {
+	if x != nil {
+		return x.Queued
+	}
+	return false
+}
+
+type Scan struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
+	Done          uint64                 `protobuf:"varint,2,opt,name=done,proto3" json:"done,omitempty"`
+	Total         uint64                 `protobuf:"varint,3,opt,name=total,proto3" json:"total,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Scan) Reset() {
+	*x = Scan{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Scan) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Scan) ProtoMessage() {}
+
+func (x *Scan) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Scan.ProtoReflect.Descriptor instead.
+func (*Scan) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *Scan) GetKind() uint32 {
+	if x != nil {
+		return x.Kind
+	}
+	return 0
+}
+
+func (x *Scan) GetDone() uint64 {
+	if x != nil {
+		return x.Done
+	}
+	return 0
+}
+
+func (x *Scan) GetTotal() uint64 {
+	if x != nil {
+		return x.Total
+	}
+	return 0
+}
+
+type Subscription struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Listed        bool                   `protobuf:"varint,2,opt,name=listed,proto3" json:"listed,omitempty"`
+	Groups        []uint32               `protobuf:"varint,3,rep,packed,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Subscription) Reset() {
+	*x = Subscription{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Subscription) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Subscription) ProtoMessage() {}
+
+func (x *Subscription) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Subscription.ProtoReflect.Descriptor instead.
+func (*Subscription) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *Subscription) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Subscription) GetListed() bool {
+	if x != nil {
+		return x.Listed
+	}
+	return false
+}
+
+func (x *Subscription) GetGroups() []uint32 {
+	if x != nil {
+		return x.Groups
+	}
+	return nil
+}
+
 type StripeRef struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pg            uint32                 `protobuf:"varint,1,opt,name=pg,proto3" json:"pg,omitempty"`
@@ -1707,7 +1859,7 @@ type StripeRef struct {
 
 func (x *StripeRef) Reset() {
 	*x = StripeRef{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1719,7 +1871,7 @@ func (x *StripeRef) String() string {
 func (*StripeRef) ProtoMessage() {}
 
 func (x *StripeRef) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[11]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1732,7 +1884,7 @@ func (x *StripeRef) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripeRef.ProtoReflect.Descriptor instead.
 func (*StripeRef) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{11}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *StripeRef) GetPg() uint32 {
@@ -1768,7 +1920,7 @@ type StripeInfo struct {
 
 func (x *StripeInfo) Reset() {
 	*x = StripeInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1780,7 +1932,7 @@ func (x *StripeInfo) String() string {
 func (*StripeInfo) ProtoMessage() {}
 
 func (x *StripeInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[12]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1793,7 +1945,7 @@ func (x *StripeInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StripeInfo.ProtoReflect.Descriptor instead.
 func (*StripeInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{12}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *StripeInfo) GetRef() *StripeRef {
@@ -1835,7 +1987,7 @@ type Window struct {
 
 func (x *Window) Reset() {
 	*x = Window{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1847,7 +1999,7 @@ func (x *Window) String() string {
 func (*Window) ProtoMessage() {}
 
 func (x *Window) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[13]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1860,7 +2012,7 @@ func (x *Window) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Window.ProtoReflect.Descriptor instead.
 func (*Window) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{13}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Window) GetIno() uint64 {
@@ -1895,7 +2047,7 @@ type GroupUsage struct {
 
 func (x *GroupUsage) Reset() {
 	*x = GroupUsage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1907,7 +2059,7 @@ func (x *GroupUsage) String() string {
 func (*GroupUsage) ProtoMessage() {}
 
 func (x *GroupUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[14]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1920,7 +2072,7 @@ func (x *GroupUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupUsage.ProtoReflect.Descriptor instead.
 func (*GroupUsage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{14}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *GroupUsage) GetPg() uint32 {
@@ -1957,7 +2109,7 @@ type Dirent struct {
 
 func (x *Dirent) Reset() {
 	*x = Dirent{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1969,7 +2121,7 @@ func (x *Dirent) String() string {
 func (*Dirent) ProtoMessage() {}
 
 func (x *Dirent) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[15]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1982,7 +2134,7 @@ func (x *Dirent) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Dirent.ProtoReflect.Descriptor instead.
 func (*Dirent) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{15}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Dirent) GetName() []byte {
@@ -2032,7 +2184,7 @@ type Statfs struct {
 
 func (x *Statfs) Reset() {
 	*x = Statfs{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2044,7 +2196,7 @@ func (x *Statfs) String() string {
 func (*Statfs) ProtoMessage() {}
 
 func (x *Statfs) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[16]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2057,7 +2209,7 @@ func (x *Statfs) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Statfs.ProtoReflect.Descriptor instead.
 func (*Statfs) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{16}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Statfs) GetTotalBytes() uint64 {
@@ -2100,7 +2252,7 @@ type Freed struct {
 
 func (x *Freed) Reset() {
 	*x = Freed{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2112,7 +2264,7 @@ func (x *Freed) String() string {
 func (*Freed) ProtoMessage() {}
 
 func (x *Freed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[17]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2125,7 +2277,7 @@ func (x *Freed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Freed.ProtoReflect.Descriptor instead.
 func (*Freed) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{17}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Freed) GetPos() uint64 {
@@ -2196,13 +2348,16 @@ type Answer struct {
 	ClientLimits  []*ClientLimit         `protobuf:"bytes,36,rep,name=client_limits,json=clientLimits,proto3" json:"client_limits,omitempty"`
 	OwnerQuotas   []*OwnerQuota          `protobuf:"bytes,37,rep,name=owner_quotas,json=ownerQuotas,proto3" json:"owner_quotas,omitempty"`
 	Relayed       bool                   `protobuf:"varint,38,opt,name=relayed,proto3" json:"relayed,omitempty"`
+	PauseUs       uint64                 `protobuf:"varint,39,opt,name=pause_us,json=pauseUs,proto3" json:"pause_us,omitempty"`
+	Sweep         bool                   `protobuf:"varint,40,opt,name=sweep,proto3" json:"sweep,omitempty"`
+	Resumed       bool                   `protobuf:"varint,41,opt,name=resumed,proto3" json:"resumed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2214,7 +2369,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[18]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2227,7 +2382,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{18}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Answer) GetKind() uint32 {
@@ -2496,6 +2651,27 @@ func (x *Answer) GetRelayed() bool {
 	return false
 }
 
+func (x *Answer) GetPauseUs() uint64 {
+	if x != nil {
+		return x.PauseUs
+	}
+	return 0
+}
+
+func (x *Answer) GetSweep() bool {
+	if x != nil {
+		return x.Sweep
+	}
+	return false
+}
+
+func (x *Answer) GetResumed() bool {
+	if x != nil {
+		return x.Resumed
+	}
+	return false
+}
+
 type Quota struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Bytes         uint64                 `protobuf:"varint,1,opt,name=bytes,proto3" json:"bytes,omitempty"`
@@ -2506,7 +2682,7 @@ type Quota struct {
 
 func (x *Quota) Reset() {
 	*x = Quota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2518,7 +2694,7 @@ func (x *Quota) String() string {
 func (*Quota) ProtoMessage() {}
 
 func (x *Quota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[19]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2531,7 +2707,7 @@ func (x *Quota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Quota.ProtoReflect.Descriptor instead.
 func (*Quota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{19}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Quota) GetBytes() uint64 {
@@ -2565,7 +2741,7 @@ type Volume struct {
 
 func (x *Volume) Reset() {
 	*x = Volume{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2577,7 +2753,7 @@ func (x *Volume) String() string {
 func (*Volume) ProtoMessage() {}
 
 func (x *Volume) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[20]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2590,7 +2766,7 @@ func (x *Volume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Volume.ProtoReflect.Descriptor instead.
 func (*Volume) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{20}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Volume) GetId() uint32 {
@@ -2672,7 +2848,7 @@ type DirSnapshot struct {
 
 func (x *DirSnapshot) Reset() {
 	*x = DirSnapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2684,7 +2860,7 @@ func (x *DirSnapshot) String() string {
 func (*DirSnapshot) ProtoMessage() {}
 
 func (x *DirSnapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[21]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2697,7 +2873,7 @@ func (x *DirSnapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DirSnapshot.ProtoReflect.Descriptor instead.
 func (*DirSnapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{21}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *DirSnapshot) GetId() uint64 {
@@ -2762,7 +2938,7 @@ type Schedule struct {
 
 func (x *Schedule) Reset() {
 	*x = Schedule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2774,7 +2950,7 @@ func (x *Schedule) String() string {
 func (*Schedule) ProtoMessage() {}
 
 func (x *Schedule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[22]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2787,7 +2963,7 @@ func (x *Schedule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Schedule.ProtoReflect.Descriptor instead.
 func (*Schedule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{22}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *Schedule) GetDir() uint64 {
@@ -2840,7 +3016,7 @@ type BackupRecord struct {
 
 func (x *BackupRecord) Reset() {
 	*x = BackupRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2852,7 +3028,7 @@ func (x *BackupRecord) String() string {
 func (*BackupRecord) ProtoMessage() {}
 
 func (x *BackupRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[23]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2865,7 +3041,7 @@ func (x *BackupRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupRecord.ProtoReflect.Descriptor instead.
 func (*BackupRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{23}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *BackupRecord) GetId() uint64 {
@@ -2924,7 +3100,7 @@ type Version struct {
 
 func (x *Version) Reset() {
 	*x = Version{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2936,7 +3112,7 @@ func (x *Version) String() string {
 func (*Version) ProtoMessage() {}
 
 func (x *Version) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[24]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2949,7 +3125,7 @@ func (x *Version) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Version.ProtoReflect.Descriptor instead.
 func (*Version) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{24}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *Version) GetTime() uint64 {
@@ -3006,7 +3182,7 @@ type Link struct {
 
 func (x *Link) Reset() {
 	*x = Link{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3018,7 +3194,7 @@ func (x *Link) String() string {
 func (*Link) ProtoMessage() {}
 
 func (x *Link) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[25]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3031,7 +3207,7 @@ func (x *Link) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Link.ProtoReflect.Descriptor instead.
 func (*Link) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{25}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *Link) GetDir() uint64 {
@@ -3072,7 +3248,7 @@ type Xattr struct {
 
 func (x *Xattr) Reset() {
 	*x = Xattr{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3084,7 +3260,7 @@ func (x *Xattr) String() string {
 func (*Xattr) ProtoMessage() {}
 
 func (x *Xattr) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[26]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3097,7 +3273,7 @@ func (x *Xattr) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Xattr.ProtoReflect.Descriptor instead.
 func (*Xattr) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{26}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Xattr) GetName() []byte {
@@ -3130,7 +3306,7 @@ type ScannedInode struct {
 
 func (x *ScannedInode) Reset() {
 	*x = ScannedInode{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3142,7 +3318,7 @@ func (x *ScannedInode) String() string {
 func (*ScannedInode) ProtoMessage() {}
 
 func (x *ScannedInode) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[27]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3155,7 +3331,7 @@ func (x *ScannedInode) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScannedInode.ProtoReflect.Descriptor instead.
 func (*ScannedInode) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{27}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ScannedInode) GetAttr() *Attr {
@@ -3225,7 +3401,7 @@ type ExtentRow struct {
 
 func (x *ExtentRow) Reset() {
 	*x = ExtentRow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3237,7 +3413,7 @@ func (x *ExtentRow) String() string {
 func (*ExtentRow) ProtoMessage() {}
 
 func (x *ExtentRow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[28]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3250,7 +3426,7 @@ func (x *ExtentRow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExtentRow.ProtoReflect.Descriptor instead.
 func (*ExtentRow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{28}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ExtentRow) GetIno() uint64 {
@@ -3284,7 +3460,7 @@ type Opened struct {
 
 func (x *Opened) Reset() {
 	*x = Opened{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3296,7 +3472,7 @@ func (x *Opened) String() string {
 func (*Opened) ProtoMessage() {}
 
 func (x *Opened) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[29]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3309,7 +3485,7 @@ func (x *Opened) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Opened.ProtoReflect.Descriptor instead.
 func (*Opened) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{29}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *Opened) GetAttr() *Attr {
@@ -3341,7 +3517,7 @@ type Lock struct {
 
 func (x *Lock) Reset() {
 	*x = Lock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3353,7 +3529,7 @@ func (x *Lock) String() string {
 func (*Lock) ProtoMessage() {}
 
 func (x *Lock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[30]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3366,7 +3542,7 @@ func (x *Lock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Lock.ProtoReflect.Descriptor instead.
 func (*Lock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{30}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *Lock) GetKind() uint32 {
@@ -3446,7 +3622,7 @@ type Change struct {
 
 func (x *Change) Reset() {
 	*x = Change{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3458,7 +3634,7 @@ func (x *Change) String() string {
 func (*Change) ProtoMessage() {}
 
 func (x *Change) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[31]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3471,7 +3647,7 @@ func (x *Change) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Change.ProtoReflect.Descriptor instead.
 func (*Change) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{31}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *Change) GetIndex() uint64 {
@@ -3627,7 +3803,7 @@ type Consumer struct {
 
 func (x *Consumer) Reset() {
 	*x = Consumer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3639,7 +3815,7 @@ func (x *Consumer) String() string {
 func (*Consumer) ProtoMessage() {}
 
 func (x *Consumer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[32]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3652,7 +3828,7 @@ func (x *Consumer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Consumer.ProtoReflect.Descriptor instead.
 func (*Consumer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{32}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Consumer) GetName() []byte {
@@ -3710,7 +3886,7 @@ type SessionInfo struct {
 
 func (x *SessionInfo) Reset() {
 	*x = SessionInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3722,7 +3898,7 @@ func (x *SessionInfo) String() string {
 func (*SessionInfo) ProtoMessage() {}
 
 func (x *SessionInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[33]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3735,7 +3911,7 @@ func (x *SessionInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionInfo.ProtoReflect.Descriptor instead.
 func (*SessionInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{33}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *SessionInfo) GetId() uint64 {
@@ -3834,7 +4010,7 @@ type Watch struct {
 
 func (x *Watch) Reset() {
 	*x = Watch{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3846,7 +4022,7 @@ func (x *Watch) String() string {
 func (*Watch) ProtoMessage() {}
 
 func (x *Watch) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[34]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3859,7 +4035,7 @@ func (x *Watch) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Watch.ProtoReflect.Descriptor instead.
 func (*Watch) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{34}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *Watch) GetSession() uint64 {
@@ -3894,7 +4070,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3906,7 +4082,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[35]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3919,7 +4095,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{35}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *Ack) GetId() uint64 {
@@ -3953,7 +4129,7 @@ type WatchReply struct {
 
 func (x *WatchReply) Reset() {
 	*x = WatchReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3965,7 +4141,7 @@ func (x *WatchReply) String() string {
 func (*WatchReply) ProtoMessage() {}
 
 func (x *WatchReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[36]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3978,7 +4154,7 @@ func (x *WatchReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchReply.ProtoReflect.Descriptor instead.
 func (*WatchReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{36}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *WatchReply) GetEpoch() uint64 {
@@ -4012,7 +4188,7 @@ type Recall struct {
 
 func (x *Recall) Reset() {
 	*x = Recall{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4024,7 +4200,7 @@ func (x *Recall) String() string {
 func (*Recall) ProtoMessage() {}
 
 func (x *Recall) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[37]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4037,7 +4213,7 @@ func (x *Recall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Recall.ProtoReflect.Descriptor instead.
 func (*Recall) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{37}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *Recall) GetId() uint64 {
@@ -4116,7 +4292,7 @@ type WaitLock struct {
 
 func (x *WaitLock) Reset() {
 	*x = WaitLock{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4128,7 +4304,7 @@ func (x *WaitLock) String() string {
 func (*WaitLock) ProtoMessage() {}
 
 func (x *WaitLock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[38]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4141,7 +4317,7 @@ func (x *WaitLock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WaitLock.ProtoReflect.Descriptor instead.
 func (*WaitLock) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{38}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *WaitLock) GetSession() uint64 {
@@ -4176,7 +4352,7 @@ type CA struct {
 
 func (x *CA) Reset() {
 	*x = CA{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4188,7 +4364,7 @@ func (x *CA) String() string {
 func (*CA) ProtoMessage() {}
 
 func (x *CA) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[39]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4201,7 +4377,7 @@ func (x *CA) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CA.ProtoReflect.Descriptor instead.
 func (*CA) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{39}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *CA) GetCert() []byte {
@@ -4240,7 +4416,7 @@ type Token struct {
 
 func (x *Token) Reset() {
 	*x = Token{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4252,7 +4428,7 @@ func (x *Token) String() string {
 func (*Token) ProtoMessage() {}
 
 func (x *Token) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[40]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4265,7 +4441,7 @@ func (x *Token) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Token.ProtoReflect.Descriptor instead.
 func (*Token) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{40}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Token) GetId() []byte {
@@ -4332,7 +4508,7 @@ type Enrolled struct {
 
 func (x *Enrolled) Reset() {
 	*x = Enrolled{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4344,7 +4520,7 @@ func (x *Enrolled) String() string {
 func (*Enrolled) ProtoMessage() {}
 
 func (x *Enrolled) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[41]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4357,7 +4533,7 @@ func (x *Enrolled) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrolled.ProtoReflect.Descriptor instead.
 func (*Enrolled) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{41}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Enrolled) GetKey() []byte {
@@ -4418,7 +4594,7 @@ type Enrol struct {
 
 func (x *Enrol) Reset() {
 	*x = Enrol{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4430,7 +4606,7 @@ func (x *Enrol) String() string {
 func (*Enrol) ProtoMessage() {}
 
 func (x *Enrol) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[42]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4443,7 +4619,7 @@ func (x *Enrol) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Enrol.ProtoReflect.Descriptor instead.
 func (*Enrol) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{42}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *Enrol) GetToken() string {
@@ -4501,7 +4677,7 @@ type EnrolReply struct {
 
 func (x *EnrolReply) Reset() {
 	*x = EnrolReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4513,7 +4689,7 @@ func (x *EnrolReply) String() string {
 func (*EnrolReply) ProtoMessage() {}
 
 func (x *EnrolReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[43]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4526,7 +4702,7 @@ func (x *EnrolReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolReply.ProtoReflect.Descriptor instead.
 func (*EnrolReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *EnrolReply) GetCert() []byte {
@@ -4577,7 +4753,7 @@ type JoinQuery struct {
 
 func (x *JoinQuery) Reset() {
 	*x = JoinQuery{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4589,7 +4765,7 @@ func (x *JoinQuery) String() string {
 func (*JoinQuery) ProtoMessage() {}
 
 func (x *JoinQuery) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[44]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4602,7 +4778,7 @@ func (x *JoinQuery) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinQuery.ProtoReflect.Descriptor instead.
 func (*JoinQuery) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *JoinQuery) GetNonce() []byte {
@@ -4647,7 +4823,7 @@ type JoinOffer struct {
 
 func (x *JoinOffer) Reset() {
 	*x = JoinOffer{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4659,7 +4835,7 @@ func (x *JoinOffer) String() string {
 func (*JoinOffer) ProtoMessage() {}
 
 func (x *JoinOffer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[45]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4672,7 +4848,7 @@ func (x *JoinOffer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinOffer.ProtoReflect.Descriptor instead.
 func (*JoinOffer) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *JoinOffer) GetSeeds() []string {
@@ -4727,7 +4903,7 @@ type RateLimit struct {
 
 func (x *RateLimit) Reset() {
 	*x = RateLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4739,7 +4915,7 @@ func (x *RateLimit) String() string {
 func (*RateLimit) ProtoMessage() {}
 
 func (x *RateLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[46]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4752,7 +4928,7 @@ func (x *RateLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RateLimit.ProtoReflect.Descriptor instead.
 func (*RateLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *RateLimit) GetOps() uint64 {
@@ -4781,7 +4957,7 @@ type GrantVolume struct {
 
 func (x *GrantVolume) Reset() {
 	*x = GrantVolume{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4793,7 +4969,7 @@ func (x *GrantVolume) String() string {
 func (*GrantVolume) ProtoMessage() {}
 
 func (x *GrantVolume) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[47]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4806,7 +4982,7 @@ func (x *GrantVolume) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantVolume.ProtoReflect.Descriptor instead.
 func (*GrantVolume) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *GrantVolume) GetVolume() uint32 {
@@ -4851,7 +5027,7 @@ type Grant struct {
 
 func (x *Grant) Reset() {
 	*x = Grant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4863,7 +5039,7 @@ func (x *Grant) String() string {
 func (*Grant) ProtoMessage() {}
 
 func (x *Grant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[48]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4876,7 +5052,7 @@ func (x *Grant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Grant.ProtoReflect.Descriptor instead.
 func (*Grant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Grant) GetId() uint64 {
@@ -4931,7 +5107,7 @@ type Confinement struct {
 
 func (x *Confinement) Reset() {
 	*x = Confinement{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4943,7 +5119,7 @@ func (x *Confinement) String() string {
 func (*Confinement) ProtoMessage() {}
 
 func (x *Confinement) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[49]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4956,7 +5132,7 @@ func (x *Confinement) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Confinement.ProtoReflect.Descriptor instead.
 func (*Confinement) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *Confinement) GetGrant() *Grant {
@@ -4983,7 +5159,7 @@ type ClientLimit struct {
 
 func (x *ClientLimit) Reset() {
 	*x = ClientLimit{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4995,7 +5171,7 @@ func (x *ClientLimit) String() string {
 func (*ClientLimit) ProtoMessage() {}
 
 func (x *ClientLimit) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[50]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5008,7 +5184,7 @@ func (x *ClientLimit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientLimit.ProtoReflect.Descriptor instead.
 func (*ClientLimit) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *ClientLimit) GetKey() []byte {
@@ -5037,7 +5213,7 @@ type AccessRules struct {
 
 func (x *AccessRules) Reset() {
 	*x = AccessRules{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5049,7 +5225,7 @@ func (x *AccessRules) String() string {
 func (*AccessRules) ProtoMessage() {}
 
 func (x *AccessRules) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[51]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5062,7 +5238,7 @@ func (x *AccessRules) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessRules.ProtoReflect.Descriptor instead.
 func (*AccessRules) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *AccessRules) GetVersion() uint64 {
@@ -5097,7 +5273,7 @@ type GrantRule struct {
 
 func (x *GrantRule) Reset() {
 	*x = GrantRule{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5109,7 +5285,7 @@ func (x *GrantRule) String() string {
 func (*GrantRule) ProtoMessage() {}
 
 func (x *GrantRule) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[52]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5122,7 +5298,7 @@ func (x *GrantRule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GrantRule.ProtoReflect.Descriptor instead.
 func (*GrantRule) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *GrantRule) GetId() uint64 {
@@ -5159,7 +5335,7 @@ type OwnerQuota struct {
 
 func (x *OwnerQuota) Reset() {
 	*x = OwnerQuota{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5171,7 +5347,7 @@ func (x *OwnerQuota) String() string {
 func (*OwnerQuota) ProtoMessage() {}
 
 func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[53]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5184,7 +5360,7 @@ func (x *OwnerQuota) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OwnerQuota.ProtoReflect.Descriptor instead.
 func (*OwnerQuota) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *OwnerQuota) GetKind() uint32 {
@@ -5237,7 +5413,7 @@ type Node struct {
 
 func (x *Node) Reset() {
 	*x = Node{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5249,7 +5425,7 @@ func (x *Node) String() string {
 func (*Node) ProtoMessage() {}
 
 func (x *Node) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[54]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5262,7 +5438,7 @@ func (x *Node) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Node.ProtoReflect.Descriptor instead.
 func (*Node) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *Node) GetId() uint32 {
@@ -5331,7 +5507,7 @@ type Device struct {
 
 func (x *Device) Reset() {
 	*x = Device{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5343,7 +5519,7 @@ func (x *Device) String() string {
 func (*Device) ProtoMessage() {}
 
 func (x *Device) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[55]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5356,7 +5532,7 @@ func (x *Device) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Device.ProtoReflect.Descriptor instead.
 func (*Device) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *Device) GetId() uint32 {
@@ -5433,7 +5609,7 @@ type Slot struct {
 
 func (x *Slot) Reset() {
 	*x = Slot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5445,7 +5621,7 @@ func (x *Slot) String() string {
 func (*Slot) ProtoMessage() {}
 
 func (x *Slot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[56]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5458,7 +5634,7 @@ func (x *Slot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slot.ProtoReflect.Descriptor instead.
 func (*Slot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *Slot) GetDevice() uint32 {
@@ -5498,7 +5674,7 @@ type PG struct {
 
 func (x *PG) Reset() {
 	*x = PG{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5510,7 +5686,7 @@ func (x *PG) String() string {
 func (*PG) ProtoMessage() {}
 
 func (x *PG) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[57]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5523,7 +5699,7 @@ func (x *PG) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PG.ProtoReflect.Descriptor instead.
 func (*PG) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *PG) GetId() uint32 {
@@ -5607,13 +5783,14 @@ type Map struct {
 	UnlistedRevoked uint64       `protobuf:"varint,20,opt,name=unlisted_revoked,json=unlistedRevoked,proto3" json:"unlisted_revoked,omitempty"`
 	OwnerQuotas     bool         `protobuf:"varint,21,opt,name=owner_quotas,json=ownerQuotas,proto3" json:"owner_quotas,omitempty"`
 	Confinement     *Confinement `protobuf:"bytes,22,opt,name=confinement,proto3" json:"confinement,omitempty"`
+	Sparse          *SparseMap   `protobuf:"bytes,23,opt,name=sparse,proto3" json:"sparse,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
 
 func (x *Map) Reset() {
 	*x = Map{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5625,7 +5802,7 @@ func (x *Map) String() string {
 func (*Map) ProtoMessage() {}
 
 func (x *Map) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[58]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5638,7 +5815,7 @@ func (x *Map) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Map.ProtoReflect.Descriptor instead.
 func (*Map) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *Map) GetClusterId() string {
@@ -5795,6 +5972,90 @@ func (x *Map) GetConfinement() *Confinement {
 	return nil
 }
 
+func (x *Map) GetSparse() *SparseMap {
+	if x != nil {
+		return x.Sparse
+	}
+	return nil
+}
+
+// With this part, nodes, devices and jobs also have only the rows that differ from the base.
+type SparseMap struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	DroppedNodes   []uint32               `protobuf:"varint,1,rep,packed,name=dropped_nodes,json=droppedNodes,proto3" json:"dropped_nodes,omitempty"`
+	DroppedDevices []uint32               `protobuf:"varint,2,rep,packed,name=dropped_devices,json=droppedDevices,proto3" json:"dropped_devices,omitempty"`
+	DroppedJobs    []uint32               `protobuf:"varint,3,rep,packed,name=dropped_jobs,json=droppedJobs,proto3" json:"dropped_jobs,omitempty"`
+	SameRevoked    bool                   `protobuf:"varint,4,opt,name=same_revoked,json=sameRevoked,proto3" json:"same_revoked,omitempty"` // revoked is that of the base
+	Checksum       uint32                 `protobuf:"fixed32,5,opt,name=checksum,proto3" json:"checksum,omitempty"`                         // of the completed map; see package mapdelta
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *SparseMap) Reset() {
+	*x = SparseMap{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SparseMap) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SparseMap) ProtoMessage() {}
+
+func (x *SparseMap) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SparseMap.ProtoReflect.Descriptor instead.
+func (*SparseMap) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+}
+
+func (x *SparseMap) GetDroppedNodes() []uint32 {
+	if x != nil {
+		return x.DroppedNodes
+	}
+	return nil
+}
+
+func (x *SparseMap) GetDroppedDevices() []uint32 {
+	if x != nil {
+		return x.DroppedDevices
+	}
+	return nil
+}
+
+func (x *SparseMap) GetDroppedJobs() []uint32 {
+	if x != nil {
+		return x.DroppedJobs
+	}
+	return nil
+}
+
+func (x *SparseMap) GetSameRevoked() bool {
+	if x != nil {
+		return x.SameRevoked
+	}
+	return false
+}
+
+func (x *SparseMap) GetChecksum() uint32 {
+	if x != nil {
+		return x.Checksum
+	}
+	return 0
+}
+
 type Settings struct {
 	state              protoimpl.MessageState `protogen:"open.v1"`
 	Redundancy         uint32                 `protobuf:"varint,1,opt,name=redundancy,proto3" json:"redundancy,omitempty"`
@@ -5811,7 +6072,7 @@ type Settings struct {
 
 func (x *Settings) Reset() {
 	*x = Settings{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5823,7 +6084,7 @@ func (x *Settings) String() string {
 func (*Settings) ProtoMessage() {}
 
 func (x *Settings) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[59]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5836,7 +6097,7 @@ func (x *Settings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Settings.ProtoReflect.Descriptor instead.
 func (*Settings) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Settings) GetRedundancy() uint32 {
@@ -5911,7 +6172,7 @@ type Job struct {
 
 func (x *Job) Reset() {
 	*x = Job{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5923,7 +6184,7 @@ func (x *Job) String() string {
 func (*Job) ProtoMessage() {}
 
 func (x *Job) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[60]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5936,7 +6197,7 @@ func (x *Job) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Job.ProtoReflect.Descriptor instead.
 func (*Job) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Job) GetDevice() uint32 {
@@ -6023,7 +6284,7 @@ type Heartbeat struct {
 
 func (x *Heartbeat) Reset() {
 	*x = Heartbeat{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6035,7 +6296,7 @@ func (x *Heartbeat) String() string {
 func (*Heartbeat) ProtoMessage() {}
 
 func (x *Heartbeat) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[61]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6048,7 +6309,7 @@ func (x *Heartbeat) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Heartbeat.ProtoReflect.Descriptor instead.
 func (*Heartbeat) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Heartbeat) GetSession() uint64 {
@@ -6198,7 +6459,7 @@ type Gateway struct {
 
 func (x *Gateway) Reset() {
 	*x = Gateway{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6210,7 +6471,7 @@ func (x *Gateway) String() string {
 func (*Gateway) ProtoMessage() {}
 
 func (x *Gateway) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[62]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6223,7 +6484,7 @@ func (x *Gateway) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateway.ProtoReflect.Descriptor instead.
 func (*Gateway) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *Gateway) GetSession() uint64 {
@@ -6271,7 +6532,7 @@ type Gateways struct {
 
 func (x *Gateways) Reset() {
 	*x = Gateways{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6283,7 +6544,7 @@ func (x *Gateways) String() string {
 func (*Gateways) ProtoMessage() {}
 
 func (x *Gateways) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[63]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6296,7 +6557,7 @@ func (x *Gateways) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gateways.ProtoReflect.Descriptor instead.
 func (*Gateways) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *Gateways) GetKeyPurpose() string {
@@ -6316,7 +6577,7 @@ type GatewaysReply struct {
 
 func (x *GatewaysReply) Reset() {
 	*x = GatewaysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6328,7 +6589,7 @@ func (x *GatewaysReply) String() string {
 func (*GatewaysReply) ProtoMessage() {}
 
 func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[64]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6341,7 +6602,7 @@ func (x *GatewaysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatewaysReply.ProtoReflect.Descriptor instead.
 func (*GatewaysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *GatewaysReply) GetGateways() []*Gateway {
@@ -6374,7 +6635,7 @@ type AccessKey struct {
 
 func (x *AccessKey) Reset() {
 	*x = AccessKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6386,7 +6647,7 @@ func (x *AccessKey) String() string {
 func (*AccessKey) ProtoMessage() {}
 
 func (x *AccessKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[65]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6399,7 +6660,7 @@ func (x *AccessKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKey.ProtoReflect.Descriptor instead.
 func (*AccessKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *AccessKey) GetId() string {
@@ -6462,7 +6723,7 @@ type AccessKeys struct {
 
 func (x *AccessKeys) Reset() {
 	*x = AccessKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6474,7 +6735,7 @@ func (x *AccessKeys) String() string {
 func (*AccessKeys) ProtoMessage() {}
 
 func (x *AccessKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[66]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6487,7 +6748,7 @@ func (x *AccessKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeys.ProtoReflect.Descriptor instead.
 func (*AccessKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *AccessKeys) GetAction() AccessKeys_Action {
@@ -6513,7 +6774,7 @@ type AccessKeysReply struct {
 
 func (x *AccessKeysReply) Reset() {
 	*x = AccessKeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6525,7 +6786,7 @@ func (x *AccessKeysReply) String() string {
 func (*AccessKeysReply) ProtoMessage() {}
 
 func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[67]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6538,7 +6799,7 @@ func (x *AccessKeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AccessKeysReply.ProtoReflect.Descriptor instead.
 func (*AccessKeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *AccessKeysReply) GetKeys() []*AccessKey {
@@ -6566,7 +6827,7 @@ type Backup struct {
 
 func (x *Backup) Reset() {
 	*x = Backup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6578,7 +6839,7 @@ func (x *Backup) String() string {
 func (*Backup) ProtoMessage() {}
 
 func (x *Backup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[68]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6591,7 +6852,7 @@ func (x *Backup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Backup.ProtoReflect.Descriptor instead.
 func (*Backup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Backup) GetAction() Backup_Action {
@@ -6662,7 +6923,7 @@ type BackupReply struct {
 
 func (x *BackupReply) Reset() {
 	*x = BackupReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6674,7 +6935,7 @@ func (x *BackupReply) String() string {
 func (*BackupReply) ProtoMessage() {}
 
 func (x *BackupReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[69]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6687,7 +6948,7 @@ func (x *BackupReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BackupReply.ProtoReflect.Descriptor instead.
 func (*BackupReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *BackupReply) GetData() []byte {
@@ -6723,7 +6984,7 @@ type Keys struct {
 
 func (x *Keys) Reset() {
 	*x = Keys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6735,7 +6996,7 @@ func (x *Keys) String() string {
 func (*Keys) ProtoMessage() {}
 
 func (x *Keys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[70]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6748,7 +7009,7 @@ func (x *Keys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Keys.ProtoReflect.Descriptor instead.
 func (*Keys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Keys) GetAction() Keys_Action {
@@ -6786,7 +7047,7 @@ type KeysReply struct {
 
 func (x *KeysReply) Reset() {
 	*x = KeysReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6798,7 +7059,7 @@ func (x *KeysReply) String() string {
 func (*KeysReply) ProtoMessage() {}
 
 func (x *KeysReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[71]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6811,7 +7072,7 @@ func (x *KeysReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeysReply.ProtoReflect.Descriptor instead.
 func (*KeysReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *KeysReply) GetGroups() []*GroupKey {
@@ -6868,7 +7129,7 @@ type GroupKey struct {
 
 func (x *GroupKey) Reset() {
 	*x = GroupKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6880,7 +7141,7 @@ func (x *GroupKey) String() string {
 func (*GroupKey) ProtoMessage() {}
 
 func (x *GroupKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[72]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6893,7 +7154,7 @@ func (x *GroupKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupKey.ProtoReflect.Descriptor instead.
 func (*GroupKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GroupKey) GetGroup() uint32 {
@@ -6935,7 +7196,7 @@ type DataKey struct {
 
 func (x *DataKey) Reset() {
 	*x = DataKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6947,7 +7208,7 @@ func (x *DataKey) String() string {
 func (*DataKey) ProtoMessage() {}
 
 func (x *DataKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[73]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6960,7 +7221,7 @@ func (x *DataKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DataKey.ProtoReflect.Descriptor instead.
 func (*DataKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *DataKey) GetId() uint32 {
@@ -7036,7 +7297,7 @@ type ServerKeys struct {
 
 func (x *ServerKeys) Reset() {
 	*x = ServerKeys{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7048,7 +7309,7 @@ func (x *ServerKeys) String() string {
 func (*ServerKeys) ProtoMessage() {}
 
 func (x *ServerKeys) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[74]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7061,7 +7322,7 @@ func (x *ServerKeys) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServerKeys.ProtoReflect.Descriptor instead.
 func (*ServerKeys) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *ServerKeys) GetNode() uint32 {
@@ -7090,7 +7351,7 @@ type KeyReport struct {
 
 func (x *KeyReport) Reset() {
 	*x = KeyReport{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7102,7 +7363,7 @@ func (x *KeyReport) String() string {
 func (*KeyReport) ProtoMessage() {}
 
 func (x *KeyReport) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[75]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7115,7 +7376,7 @@ func (x *KeyReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyReport.ProtoReflect.Descriptor instead.
 func (*KeyReport) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *KeyReport) GetMasterKey() []byte {
@@ -7153,7 +7414,7 @@ type SpaceRequest struct {
 
 func (x *SpaceRequest) Reset() {
 	*x = SpaceRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7165,7 +7426,7 @@ func (x *SpaceRequest) String() string {
 func (*SpaceRequest) ProtoMessage() {}
 
 func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[76]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7178,7 +7439,7 @@ func (x *SpaceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceRequest.ProtoReflect.Descriptor instead.
 func (*SpaceRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *SpaceRequest) GetSpent() uint64 {
@@ -7221,7 +7482,7 @@ type SpaceGrant struct {
 
 func (x *SpaceGrant) Reset() {
 	*x = SpaceGrant{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7233,7 +7494,7 @@ func (x *SpaceGrant) String() string {
 func (*SpaceGrant) ProtoMessage() {}
 
 func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[77]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7246,7 +7507,7 @@ func (x *SpaceGrant) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SpaceGrant.ProtoReflect.Descriptor instead.
 func (*SpaceGrant) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *SpaceGrant) GetLimit() uint64 {
@@ -7290,7 +7551,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7302,7 +7563,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[78]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7315,7 +7576,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *Replica) GetNext() []byte {
@@ -7358,7 +7619,7 @@ type Fill struct {
 
 func (x *Fill) Reset() {
 	*x = Fill{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7370,7 +7631,7 @@ func (x *Fill) String() string {
 func (*Fill) ProtoMessage() {}
 
 func (x *Fill) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[79]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7383,7 +7644,7 @@ func (x *Fill) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Fill.ProtoReflect.Descriptor instead.
 func (*Fill) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *Fill) GetPg() uint32 {
@@ -7423,7 +7684,7 @@ type HeartbeatReply struct {
 
 func (x *HeartbeatReply) Reset() {
 	*x = HeartbeatReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7435,7 +7696,7 @@ func (x *HeartbeatReply) String() string {
 func (*HeartbeatReply) ProtoMessage() {}
 
 func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[80]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7448,7 +7709,7 @@ func (x *HeartbeatReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeartbeatReply.ProtoReflect.Descriptor instead.
 func (*HeartbeatReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *HeartbeatReply) GetMapVersion() uint64 {
@@ -7518,7 +7779,7 @@ type StatusRequest struct {
 
 func (x *StatusRequest) Reset() {
 	*x = StatusRequest{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7530,7 +7791,7 @@ func (x *StatusRequest) String() string {
 func (*StatusRequest) ProtoMessage() {}
 
 func (x *StatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[81]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7543,7 +7804,7 @@ func (x *StatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusRequest.ProtoReflect.Descriptor instead.
 func (*StatusRequest) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *StatusRequest) GetBrief() bool {
@@ -7581,6 +7842,7 @@ type StatusReply struct {
 	Outages          []*Outage          `protobuf:"bytes,28,rep,name=outages,proto3" json:"outages,omitempty"`
 	MetadataFull     bool               `protobuf:"varint,22,opt,name=metadata_full,json=metadataFull,proto3" json:"metadata_full,omitempty"` // as in HeartbeatReply
 	FailingSchedules uint32             `protobuf:"varint,23,opt,name=failing_schedules,json=failingSchedules,proto3" json:"failing_schedules,omitempty"`
+	Scans            []*Scan            `protobuf:"bytes,40,rep,name=scans,proto3" json:"scans,omitempty"`                                               // that are running, summed over the servers
 	ScheduleFailures []*ScheduleFailure `protobuf:"bytes,24,rep,name=schedule_failures,json=scheduleFailures,proto3" json:"schedule_failures,omitempty"` // the first few of those
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -7588,7 +7850,7 @@ type StatusReply struct {
 
 func (x *StatusReply) Reset() {
 	*x = StatusReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7600,7 +7862,7 @@ func (x *StatusReply) String() string {
 func (*StatusReply) ProtoMessage() {}
 
 func (x *StatusReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[82]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7613,7 +7875,7 @@ func (x *StatusReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StatusReply.ProtoReflect.Descriptor instead.
 func (*StatusReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *StatusReply) GetClusterId() string {
@@ -7791,6 +8053,13 @@ func (x *StatusReply) GetFailingSchedules() uint32 {
 	return 0
 }
 
+func (x *StatusReply) GetScans() []*Scan {
+	if x != nil {
+		return x.Scans
+	}
+	return nil
+}
+
 func (x *StatusReply) GetScheduleFailures() []*ScheduleFailure {
 	if x != nil {
 		return x.ScheduleFailures
@@ -7809,7 +8078,7 @@ type FileBackup struct {
 
 func (x *FileBackup) Reset() {
 	*x = FileBackup{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7821,7 +8090,7 @@ func (x *FileBackup) String() string {
 func (*FileBackup) ProtoMessage() {}
 
 func (x *FileBackup) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[83]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7834,7 +8103,7 @@ func (x *FileBackup) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FileBackup.ProtoReflect.Descriptor instead.
 func (*FileBackup) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
 }
 
 func (x *FileBackup) GetCreatedNs() int64 {
@@ -7878,7 +8147,7 @@ type Admin struct {
 
 func (x *Admin) Reset() {
 	*x = Admin{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7890,7 +8159,7 @@ func (x *Admin) String() string {
 func (*Admin) ProtoMessage() {}
 
 func (x *Admin) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[84]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7903,7 +8172,7 @@ func (x *Admin) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Admin.ProtoReflect.Descriptor instead.
 func (*Admin) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{84}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
 }
 
 func (x *Admin) GetVerb() uint32 {
@@ -8037,7 +8306,7 @@ type AdminReply struct {
 
 func (x *AdminReply) Reset() {
 	*x = AdminReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8049,7 +8318,7 @@ func (x *AdminReply) String() string {
 func (*AdminReply) ProtoMessage() {}
 
 func (x *AdminReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[85]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8062,7 +8331,7 @@ func (x *AdminReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AdminReply.ProtoReflect.Descriptor instead.
 func (*AdminReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{85}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
 }
 
 func (x *AdminReply) GetDevice() uint32 {
@@ -8108,7 +8377,7 @@ type TopReply struct {
 
 func (x *TopReply) Reset() {
 	*x = TopReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8120,7 +8389,7 @@ func (x *TopReply) String() string {
 func (*TopReply) ProtoMessage() {}
 
 func (x *TopReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[86]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8133,7 +8402,7 @@ func (x *TopReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use TopReply.ProtoReflect.Descriptor instead.
 func (*TopReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{86}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
 }
 
 func (x *TopReply) GetNodeId() uint32 {
@@ -8192,7 +8461,7 @@ type OpStats struct {
 
 func (x *OpStats) Reset() {
 	*x = OpStats{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8204,7 +8473,7 @@ func (x *OpStats) String() string {
 func (*OpStats) ProtoMessage() {}
 
 func (x *OpStats) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[87]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8217,7 +8486,7 @@ func (x *OpStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStats.ProtoReflect.Descriptor instead.
 func (*OpStats) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{87}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
 }
 
 func (x *OpStats) GetName() string {
@@ -8265,7 +8534,7 @@ type HotDir struct {
 
 func (x *HotDir) Reset() {
 	*x = HotDir{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8277,7 +8546,7 @@ func (x *HotDir) String() string {
 func (*HotDir) ProtoMessage() {}
 
 func (x *HotDir) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[88]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8290,7 +8559,7 @@ func (x *HotDir) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotDir.ProtoReflect.Descriptor instead.
 func (*HotDir) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{88}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
 }
 
 func (x *HotDir) GetIno() uint64 {
@@ -8320,7 +8589,7 @@ type Trace struct {
 
 func (x *Trace) Reset() {
 	*x = Trace{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8332,7 +8601,7 @@ func (x *Trace) String() string {
 func (*Trace) ProtoMessage() {}
 
 func (x *Trace) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[89]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8345,7 +8614,7 @@ func (x *Trace) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Trace.ProtoReflect.Descriptor instead.
 func (*Trace) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{89}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
 }
 
 func (x *Trace) GetId() uint64 {
@@ -8386,7 +8655,7 @@ type Slow struct {
 
 func (x *Slow) Reset() {
 	*x = Slow{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8398,7 +8667,7 @@ func (x *Slow) String() string {
 func (*Slow) ProtoMessage() {}
 
 func (x *Slow) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[90]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8411,7 +8680,7 @@ func (x *Slow) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Slow.ProtoReflect.Descriptor instead.
 func (*Slow) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{90}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
 }
 
 func (x *Slow) GetOps() []*SlowOp {
@@ -8431,7 +8700,7 @@ type SlowOp struct {
 
 func (x *SlowOp) Reset() {
 	*x = SlowOp{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8443,7 +8712,7 @@ func (x *SlowOp) String() string {
 func (*SlowOp) ProtoMessage() {}
 
 func (x *SlowOp) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[91]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8456,7 +8725,7 @@ func (x *SlowOp) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SlowOp.ProtoReflect.Descriptor instead.
 func (*SlowOp) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{91}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
 }
 
 func (x *SlowOp) GetClient() string {
@@ -8490,7 +8759,7 @@ type OpRecord struct {
 
 func (x *OpRecord) Reset() {
 	*x = OpRecord{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8502,7 +8771,7 @@ func (x *OpRecord) String() string {
 func (*OpRecord) ProtoMessage() {}
 
 func (x *OpRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[92]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8515,7 +8784,7 @@ func (x *OpRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpRecord.ProtoReflect.Descriptor instead.
 func (*OpRecord) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{92}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
 }
 
 func (x *OpRecord) GetId() uint64 {
@@ -8588,7 +8857,7 @@ type OpStage struct {
 
 func (x *OpStage) Reset() {
 	*x = OpStage{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8600,7 +8869,7 @@ func (x *OpStage) String() string {
 func (*OpStage) ProtoMessage() {}
 
 func (x *OpStage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[93]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8613,7 +8882,7 @@ func (x *OpStage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpStage.ProtoReflect.Descriptor instead.
 func (*OpStage) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{93}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
 }
 
 func (x *OpStage) GetName() string {
@@ -8674,7 +8943,7 @@ type InspectReply struct {
 
 func (x *InspectReply) Reset() {
 	*x = InspectReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8686,7 +8955,7 @@ func (x *InspectReply) String() string {
 func (*InspectReply) ProtoMessage() {}
 
 func (x *InspectReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[94]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8699,7 +8968,7 @@ func (x *InspectReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use InspectReply.ProtoReflect.Descriptor instead.
 func (*InspectReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{94}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
 }
 
 func (x *InspectReply) GetNodeId() uint32 {
@@ -8812,7 +9081,7 @@ type FailedDevice struct {
 
 func (x *FailedDevice) Reset() {
 	*x = FailedDevice{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8824,7 +9093,7 @@ func (x *FailedDevice) String() string {
 func (*FailedDevice) ProtoMessage() {}
 
 func (x *FailedDevice) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[95]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8837,7 +9106,7 @@ func (x *FailedDevice) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FailedDevice.ProtoReflect.Descriptor instead.
 func (*FailedDevice) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{95}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
 }
 
 func (x *FailedDevice) GetId() uint32 {
@@ -8889,7 +9158,7 @@ type DeviceInfo struct {
 
 func (x *DeviceInfo) Reset() {
 	*x = DeviceInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -8901,7 +9170,7 @@ func (x *DeviceInfo) String() string {
 func (*DeviceInfo) ProtoMessage() {}
 
 func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[96]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -8914,7 +9183,7 @@ func (x *DeviceInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeviceInfo.ProtoReflect.Descriptor instead.
 func (*DeviceInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{96}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
 }
 
 func (x *DeviceInfo) GetId() uint32 {
@@ -9069,7 +9338,7 @@ type ReportShard struct {
 
 func (x *ReportShard) Reset() {
 	*x = ReportShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9081,7 +9350,7 @@ func (x *ReportShard) String() string {
 func (*ReportShard) ProtoMessage() {}
 
 func (x *ReportShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[97]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9094,7 +9363,7 @@ func (x *ReportShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportShard.ProtoReflect.Descriptor instead.
 func (*ReportShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{97}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
 }
 
 func (x *ReportShard) GetDevice() uint32 {
@@ -9130,7 +9399,7 @@ type Check struct {
 
 func (x *Check) Reset() {
 	*x = Check{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9142,7 +9411,7 @@ func (x *Check) String() string {
 func (*Check) ProtoMessage() {}
 
 func (x *Check) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[98]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9155,7 +9424,7 @@ func (x *Check) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Check.ProtoReflect.Descriptor instead.
 func (*Check) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{98}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
 }
 
 func (x *Check) GetId() uint64 {
@@ -9182,7 +9451,7 @@ type Restripe struct {
 
 func (x *Restripe) Reset() {
 	*x = Restripe{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9194,7 +9463,7 @@ func (x *Restripe) String() string {
 func (*Restripe) ProtoMessage() {}
 
 func (x *Restripe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[99]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9207,7 +9476,7 @@ func (x *Restripe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Restripe.ProtoReflect.Descriptor instead.
 func (*Restripe) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{99}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
 }
 
 func (x *Restripe) GetWindow() *Window {
@@ -9226,7 +9495,7 @@ type RestripeReply struct {
 
 func (x *RestripeReply) Reset() {
 	*x = RestripeReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9238,7 +9507,7 @@ func (x *RestripeReply) String() string {
 func (*RestripeReply) ProtoMessage() {}
 
 func (x *RestripeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[100]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9251,7 +9520,7 @@ func (x *RestripeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RestripeReply.ProtoReflect.Descriptor instead.
 func (*RestripeReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{100}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
 }
 
 func (x *RestripeReply) GetRewritten() bool {
@@ -9277,7 +9546,7 @@ type CheckReply struct {
 
 func (x *CheckReply) Reset() {
 	*x = CheckReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9289,7 +9558,7 @@ func (x *CheckReply) String() string {
 func (*CheckReply) ProtoMessage() {}
 
 func (x *CheckReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[101]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9302,7 +9571,7 @@ func (x *CheckReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CheckReply.ProtoReflect.Descriptor instead.
 func (*CheckReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{101}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
 }
 
 func (x *CheckReply) GetAppliedIndex() uint64 {
@@ -9370,7 +9639,7 @@ type Raft struct {
 
 func (x *Raft) Reset() {
 	*x = Raft{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9382,7 +9651,7 @@ func (x *Raft) String() string {
 func (*Raft) ProtoMessage() {}
 
 func (x *Raft) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[102]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9395,7 +9664,7 @@ func (x *Raft) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Raft.ProtoReflect.Descriptor instead.
 func (*Raft) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{102}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
 }
 
 func (x *Raft) GetMessages() [][]byte {
@@ -9458,7 +9727,7 @@ type Snapshot struct {
 
 func (x *Snapshot) Reset() {
 	*x = Snapshot{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9470,7 +9739,7 @@ func (x *Snapshot) String() string {
 func (*Snapshot) ProtoMessage() {}
 
 func (x *Snapshot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[103]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9483,7 +9752,7 @@ func (x *Snapshot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Snapshot.ProtoReflect.Descriptor instead.
 func (*Snapshot) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{103}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
 }
 
 func (x *Snapshot) GetIndex() uint64 {
@@ -9553,7 +9822,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9565,7 +9834,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[104]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9578,7 +9847,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{104}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -9616,7 +9885,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9628,7 +9897,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[105]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9641,7 +9910,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{105}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -9693,7 +9962,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9705,7 +9974,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[106]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9718,7 +9987,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{106}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -9765,7 +10034,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9777,7 +10046,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9790,7 +10059,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -9810,7 +10079,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9822,7 +10091,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9835,7 +10104,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -9863,7 +10132,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9875,7 +10144,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9888,7 +10157,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -9924,7 +10193,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9936,7 +10205,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9949,7 +10218,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -9990,7 +10259,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10002,7 +10271,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10015,7 +10284,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -10045,7 +10314,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10057,7 +10326,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10070,7 +10339,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -10112,7 +10381,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10124,7 +10393,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10137,7 +10406,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -10166,7 +10435,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10178,7 +10447,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10191,7 +10460,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -10344,7 +10613,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06failed\x18\x02 \x01(\rR\x06failed\x12\x14\n" +
 	"\x05index\x18\x03 \x01(\x04R\x05index\x12/\n" +
 	"\aresults\x18\x04 \x03(\v2\x15.claudefs.wire.ResultR\aresults\x12\x16\n" +
-	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xb8\a\n" +
+	"\x06leased\x18\x05 \x01(\bR\x06leased\"\xd9\b\n" +
 	"\x05Query\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03ino\x18\x02 \x01(\x06R\x03ino\x12\x10\n" +
@@ -10387,7 +10656,20 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06stride\x18\" \x01(\x04R\x06stride\x12\x1d\n" +
 	"\n" +
 	"record_len\x18# \x01(\x04R\trecordLen\x12\x14\n" +
-	"\x05since\x18$ \x01(\x04R\x05since\"i\n" +
+	"\x05since\x18$ \x01(\x04R\x05since\x12\x1d\n" +
+	"\n" +
+	"sparse_map\x18% \x01(\bR\tsparseMap\x12'\n" +
+	"\x04scan\x18& \x01(\v2\x13.claudefs.wire.ScanR\x04scan\x12?\n" +
+	"\fsubscription\x18' \x01(\v2\x1b.claudefs.wire.SubscriptionR\fsubscription\x12\x16\n" +
+	"\x06queued\x18( \x01(\bR\x06queued\"D\n" +
+	"\x04Scan\x12\x12\n" +
+	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x12\n" +
+	"\x04done\x18\x02 \x01(\x04R\x04done\x12\x14\n" +
+	"\x05total\x18\x03 \x01(\x04R\x05total\"N\n" +
+	"\fSubscription\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x16\n" +
+	"\x06listed\x18\x02 \x01(\bR\x06listed\x12\x16\n" +
+	"\x06groups\x18\x03 \x03(\rR\x06groups\"i\n" +
 	"\tStripeRef\x12\x0e\n" +
 	"\x02pg\x18\x01 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x02 \x01(\x04R\rstripeSession\x12%\n" +
@@ -10425,7 +10707,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x03pos\x18\x01 \x01(\x04R\x03pos\x12\x0e\n" +
 	"\x02pg\x18\x02 \x01(\rR\x02pg\x12%\n" +
 	"\x0estripe_session\x18\x03 \x01(\x04R\rstripeSession\x12%\n" +
-	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xd7\f\n" +
+	"\x0estripe_counter\x18\x04 \x01(\x04R\rstripeCounter\"\xa2\r\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12'\n" +
 	"\x04attr\x18\x02 \x01(\v2\x13.claudefs.wire.AttrR\x04attr\x12%\n" +
@@ -10465,7 +10747,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x06grants\x18# \x03(\v2\x14.claudefs.wire.GrantR\x06grants\x12?\n" +
 	"\rclient_limits\x18$ \x03(\v2\x1a.claudefs.wire.ClientLimitR\fclientLimits\x12<\n" +
 	"\fowner_quotas\x18% \x03(\v2\x19.claudefs.wire.OwnerQuotaR\vownerQuotas\x12\x18\n" +
-	"\arelayed\x18& \x01(\bR\arelayed\"5\n" +
+	"\arelayed\x18& \x01(\bR\arelayed\x12\x19\n" +
+	"\bpause_us\x18' \x01(\x04R\apauseUs\x12\x14\n" +
+	"\x05sweep\x18( \x01(\bR\x05sweep\x12\x18\n" +
+	"\aresumed\x18) \x01(\bR\aresumed\"5\n" +
 	"\x05Quota\x12\x14\n" +
 	"\x05bytes\x18\x01 \x01(\x04R\x05bytes\x12\x16\n" +
 	"\x06inodes\x18\x02 \x01(\x04R\x06inodes\"\xe6\x01\n" +
@@ -10732,7 +11017,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x05epoch\x18\x05 \x01(\rR\x05epoch\x12\x1a\n" +
 	"\bwritable\x18\x06 \x01(\bR\bwritable\x12\x10\n" +
 	"\x03key\x18\a \x01(\rR\x03key\x12\x12\n" +
-	"\x04salt\x18\b \x01(\fR\x04salt\"\xa2\x06\n" +
+	"\x04salt\x18\b \x01(\fR\x04salt\"\xd4\x06\n" +
 	"\x03Map\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x18\n" +
@@ -10757,7 +11042,14 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x0eaccess_version\x18\x13 \x01(\x04R\raccessVersion\x12)\n" +
 	"\x10unlisted_revoked\x18\x14 \x01(\x04R\x0funlistedRevoked\x12!\n" +
 	"\fowner_quotas\x18\x15 \x01(\bR\vownerQuotas\x12<\n" +
-	"\vconfinement\x18\x16 \x01(\v2\x1a.claudefs.wire.ConfinementR\vconfinement\"\x99\x02\n" +
+	"\vconfinement\x18\x16 \x01(\v2\x1a.claudefs.wire.ConfinementR\vconfinement\x120\n" +
+	"\x06sparse\x18\x17 \x01(\v2\x18.claudefs.wire.SparseMapR\x06sparse\"\xbb\x01\n" +
+	"\tSparseMap\x12#\n" +
+	"\rdropped_nodes\x18\x01 \x03(\rR\fdroppedNodes\x12'\n" +
+	"\x0fdropped_devices\x18\x02 \x03(\rR\x0edroppedDevices\x12!\n" +
+	"\fdropped_jobs\x18\x03 \x03(\rR\vdroppedJobs\x12!\n" +
+	"\fsame_revoked\x18\x04 \x01(\bR\vsameRevoked\x12\x1a\n" +
+	"\bchecksum\x18\x05 \x01(\aR\bchecksum\"\x99\x02\n" +
 	"\bSettings\x12\x1e\n" +
 	"\n" +
 	"redundancy\x18\x01 \x01(\rR\n" +
@@ -10943,7 +11235,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\rmetadata_full\x18\a \x01(\bR\fmetadataFull\x12.\n" +
 	"\x05share\x18\b \x01(\v2\x18.claudefs.wire.RateLimitR\x05share\"%\n" +
 	"\rStatusRequest\x12\x14\n" +
-	"\x05brief\x18\x01 \x01(\bR\x05brief\"\x8d\b\n" +
+	"\x05brief\x18\x01 \x01(\bR\x05brief\"\xb8\b\n" +
 	"\vStatusReply\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\tR\tclusterId\x12\x17\n" +
@@ -10976,7 +11268,8 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\x0esession_faults\x18\x15 \x03(\v2\x1b.claudefs.wire.SessionFaultR\rsessionFaults\x12/\n" +
 	"\aoutages\x18\x1c \x03(\v2\x15.claudefs.wire.OutageR\aoutages\x12#\n" +
 	"\rmetadata_full\x18\x16 \x01(\bR\fmetadataFull\x12+\n" +
-	"\x11failing_schedules\x18\x17 \x01(\rR\x10failingSchedules\x12K\n" +
+	"\x11failing_schedules\x18\x17 \x01(\rR\x10failingSchedules\x12)\n" +
+	"\x05scans\x18( \x03(\v2\x13.claudefs.wire.ScanR\x05scans\x12K\n" +
 	"\x11schedule_failures\x18\x18 \x03(\v2\x1e.claudefs.wire.ScheduleFailureR\x10scheduleFailures\"?\n" +
 	"\n" +
 	"FileBackup\x12\x1d\n" +
@@ -11202,7 +11495,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 115)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
@@ -11218,256 +11511,263 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*Result)(nil),          // 11: claudefs.wire.Result
 	(*Reply)(nil),           // 12: claudefs.wire.Reply
 	(*Query)(nil),           // 13: claudefs.wire.Query
-	(*StripeRef)(nil),       // 14: claudefs.wire.StripeRef
-	(*StripeInfo)(nil),      // 15: claudefs.wire.StripeInfo
-	(*Window)(nil),          // 16: claudefs.wire.Window
-	(*GroupUsage)(nil),      // 17: claudefs.wire.GroupUsage
-	(*Dirent)(nil),          // 18: claudefs.wire.Dirent
-	(*Statfs)(nil),          // 19: claudefs.wire.Statfs
-	(*Freed)(nil),           // 20: claudefs.wire.Freed
-	(*Answer)(nil),          // 21: claudefs.wire.Answer
-	(*Quota)(nil),           // 22: claudefs.wire.Quota
-	(*Volume)(nil),          // 23: claudefs.wire.Volume
-	(*DirSnapshot)(nil),     // 24: claudefs.wire.DirSnapshot
-	(*Schedule)(nil),        // 25: claudefs.wire.Schedule
-	(*BackupRecord)(nil),    // 26: claudefs.wire.BackupRecord
-	(*Version)(nil),         // 27: claudefs.wire.Version
-	(*Link)(nil),            // 28: claudefs.wire.Link
-	(*Xattr)(nil),           // 29: claudefs.wire.Xattr
-	(*ScannedInode)(nil),    // 30: claudefs.wire.ScannedInode
-	(*ExtentRow)(nil),       // 31: claudefs.wire.ExtentRow
-	(*Opened)(nil),          // 32: claudefs.wire.Opened
-	(*Lock)(nil),            // 33: claudefs.wire.Lock
-	(*Change)(nil),          // 34: claudefs.wire.Change
-	(*Consumer)(nil),        // 35: claudefs.wire.Consumer
-	(*SessionInfo)(nil),     // 36: claudefs.wire.SessionInfo
-	(*Watch)(nil),           // 37: claudefs.wire.Watch
-	(*Ack)(nil),             // 38: claudefs.wire.Ack
-	(*WatchReply)(nil),      // 39: claudefs.wire.WatchReply
-	(*Recall)(nil),          // 40: claudefs.wire.Recall
-	(*WaitLock)(nil),        // 41: claudefs.wire.WaitLock
-	(*CA)(nil),              // 42: claudefs.wire.CA
-	(*Token)(nil),           // 43: claudefs.wire.Token
-	(*Enrolled)(nil),        // 44: claudefs.wire.Enrolled
-	(*Enrol)(nil),           // 45: claudefs.wire.Enrol
-	(*EnrolReply)(nil),      // 46: claudefs.wire.EnrolReply
-	(*JoinQuery)(nil),       // 47: claudefs.wire.JoinQuery
-	(*JoinOffer)(nil),       // 48: claudefs.wire.JoinOffer
-	(*RateLimit)(nil),       // 49: claudefs.wire.RateLimit
-	(*GrantVolume)(nil),     // 50: claudefs.wire.GrantVolume
-	(*Grant)(nil),           // 51: claudefs.wire.Grant
-	(*Confinement)(nil),     // 52: claudefs.wire.Confinement
-	(*ClientLimit)(nil),     // 53: claudefs.wire.ClientLimit
-	(*AccessRules)(nil),     // 54: claudefs.wire.AccessRules
-	(*GrantRule)(nil),       // 55: claudefs.wire.GrantRule
-	(*OwnerQuota)(nil),      // 56: claudefs.wire.OwnerQuota
-	(*Node)(nil),            // 57: claudefs.wire.Node
-	(*Device)(nil),          // 58: claudefs.wire.Device
-	(*Slot)(nil),            // 59: claudefs.wire.Slot
-	(*PG)(nil),              // 60: claudefs.wire.PG
-	(*Map)(nil),             // 61: claudefs.wire.Map
-	(*Settings)(nil),        // 62: claudefs.wire.Settings
-	(*Job)(nil),             // 63: claudefs.wire.Job
-	(*Heartbeat)(nil),       // 64: claudefs.wire.Heartbeat
-	(*Gateway)(nil),         // 65: claudefs.wire.Gateway
-	(*Gateways)(nil),        // 66: claudefs.wire.Gateways
-	(*GatewaysReply)(nil),   // 67: claudefs.wire.GatewaysReply
-	(*AccessKey)(nil),       // 68: claudefs.wire.AccessKey
-	(*AccessKeys)(nil),      // 69: claudefs.wire.AccessKeys
-	(*AccessKeysReply)(nil), // 70: claudefs.wire.AccessKeysReply
-	(*Backup)(nil),          // 71: claudefs.wire.Backup
-	(*BackupReply)(nil),     // 72: claudefs.wire.BackupReply
-	(*Keys)(nil),            // 73: claudefs.wire.Keys
-	(*KeysReply)(nil),       // 74: claudefs.wire.KeysReply
-	(*GroupKey)(nil),        // 75: claudefs.wire.GroupKey
-	(*DataKey)(nil),         // 76: claudefs.wire.DataKey
-	(*ServerKeys)(nil),      // 77: claudefs.wire.ServerKeys
-	(*KeyReport)(nil),       // 78: claudefs.wire.KeyReport
-	(*SpaceRequest)(nil),    // 79: claudefs.wire.SpaceRequest
-	(*SpaceGrant)(nil),      // 80: claudefs.wire.SpaceGrant
-	(*Replica)(nil),         // 81: claudefs.wire.Replica
-	(*Fill)(nil),            // 82: claudefs.wire.Fill
-	(*HeartbeatReply)(nil),  // 83: claudefs.wire.HeartbeatReply
-	(*StatusRequest)(nil),   // 84: claudefs.wire.StatusRequest
-	(*StatusReply)(nil),     // 85: claudefs.wire.StatusReply
-	(*FileBackup)(nil),      // 86: claudefs.wire.FileBackup
-	(*Admin)(nil),           // 87: claudefs.wire.Admin
-	(*AdminReply)(nil),      // 88: claudefs.wire.AdminReply
-	(*TopReply)(nil),        // 89: claudefs.wire.TopReply
-	(*OpStats)(nil),         // 90: claudefs.wire.OpStats
-	(*HotDir)(nil),          // 91: claudefs.wire.HotDir
-	(*Trace)(nil),           // 92: claudefs.wire.Trace
-	(*Slow)(nil),            // 93: claudefs.wire.Slow
-	(*SlowOp)(nil),          // 94: claudefs.wire.SlowOp
-	(*OpRecord)(nil),        // 95: claudefs.wire.OpRecord
-	(*OpStage)(nil),         // 96: claudefs.wire.OpStage
-	(*InspectReply)(nil),    // 97: claudefs.wire.InspectReply
-	(*FailedDevice)(nil),    // 98: claudefs.wire.FailedDevice
-	(*DeviceInfo)(nil),      // 99: claudefs.wire.DeviceInfo
-	(*ReportShard)(nil),     // 100: claudefs.wire.ReportShard
-	(*Check)(nil),           // 101: claudefs.wire.Check
-	(*Restripe)(nil),        // 102: claudefs.wire.Restripe
-	(*RestripeReply)(nil),   // 103: claudefs.wire.RestripeReply
-	(*CheckReply)(nil),      // 104: claudefs.wire.CheckReply
-	(*Raft)(nil),            // 105: claudefs.wire.Raft
-	(*Snapshot)(nil),        // 106: claudefs.wire.Snapshot
-	(*ShardKey)(nil),        // 107: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 108: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 109: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 110: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 111: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 112: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 113: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 114: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),    // 115: claudefs.wire.SessionFault
-	(*FetchState)(nil),      // 116: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil), // 117: claudefs.wire.ScheduleFailure
-	(*Activity)(nil),        // 118: claudefs.wire.Activity
-	(*Outage)(nil),          // 119: claudefs.wire.Outage
-	(*Part)(nil),            // 120: claudefs.wire.Part
+	(*Scan)(nil),            // 14: claudefs.wire.Scan
+	(*Subscription)(nil),    // 15: claudefs.wire.Subscription
+	(*StripeRef)(nil),       // 16: claudefs.wire.StripeRef
+	(*StripeInfo)(nil),      // 17: claudefs.wire.StripeInfo
+	(*Window)(nil),          // 18: claudefs.wire.Window
+	(*GroupUsage)(nil),      // 19: claudefs.wire.GroupUsage
+	(*Dirent)(nil),          // 20: claudefs.wire.Dirent
+	(*Statfs)(nil),          // 21: claudefs.wire.Statfs
+	(*Freed)(nil),           // 22: claudefs.wire.Freed
+	(*Answer)(nil),          // 23: claudefs.wire.Answer
+	(*Quota)(nil),           // 24: claudefs.wire.Quota
+	(*Volume)(nil),          // 25: claudefs.wire.Volume
+	(*DirSnapshot)(nil),     // 26: claudefs.wire.DirSnapshot
+	(*Schedule)(nil),        // 27: claudefs.wire.Schedule
+	(*BackupRecord)(nil),    // 28: claudefs.wire.BackupRecord
+	(*Version)(nil),         // 29: claudefs.wire.Version
+	(*Link)(nil),            // 30: claudefs.wire.Link
+	(*Xattr)(nil),           // 31: claudefs.wire.Xattr
+	(*ScannedInode)(nil),    // 32: claudefs.wire.ScannedInode
+	(*ExtentRow)(nil),       // 33: claudefs.wire.ExtentRow
+	(*Opened)(nil),          // 34: claudefs.wire.Opened
+	(*Lock)(nil),            // 35: claudefs.wire.Lock
+	(*Change)(nil),          // 36: claudefs.wire.Change
+	(*Consumer)(nil),        // 37: claudefs.wire.Consumer
+	(*SessionInfo)(nil),     // 38: claudefs.wire.SessionInfo
+	(*Watch)(nil),           // 39: claudefs.wire.Watch
+	(*Ack)(nil),             // 40: claudefs.wire.Ack
+	(*WatchReply)(nil),      // 41: claudefs.wire.WatchReply
+	(*Recall)(nil),          // 42: claudefs.wire.Recall
+	(*WaitLock)(nil),        // 43: claudefs.wire.WaitLock
+	(*CA)(nil),              // 44: claudefs.wire.CA
+	(*Token)(nil),           // 45: claudefs.wire.Token
+	(*Enrolled)(nil),        // 46: claudefs.wire.Enrolled
+	(*Enrol)(nil),           // 47: claudefs.wire.Enrol
+	(*EnrolReply)(nil),      // 48: claudefs.wire.EnrolReply
+	(*JoinQuery)(nil),       // 49: claudefs.wire.JoinQuery
+	(*JoinOffer)(nil),       // 50: claudefs.wire.JoinOffer
+	(*RateLimit)(nil),       // 51: claudefs.wire.RateLimit
+	(*GrantVolume)(nil),     // 52: claudefs.wire.GrantVolume
+	(*Grant)(nil),           // 53: claudefs.wire.Grant
+	(*Confinement)(nil),     // 54: claudefs.wire.Confinement
+	(*ClientLimit)(nil),     // 55: claudefs.wire.ClientLimit
+	(*AccessRules)(nil),     // 56: claudefs.wire.AccessRules
+	(*GrantRule)(nil),       // 57: claudefs.wire.GrantRule
+	(*OwnerQuota)(nil),      // 58: claudefs.wire.OwnerQuota
+	(*Node)(nil),            // 59: claudefs.wire.Node
+	(*Device)(nil),          // 60: claudefs.wire.Device
+	(*Slot)(nil),            // 61: claudefs.wire.Slot
+	(*PG)(nil),              // 62: claudefs.wire.PG
+	(*Map)(nil),             // 63: claudefs.wire.Map
+	(*SparseMap)(nil),       // 64: claudefs.wire.SparseMap
+	(*Settings)(nil),        // 65: claudefs.wire.Settings
+	(*Job)(nil),             // 66: claudefs.wire.Job
+	(*Heartbeat)(nil),       // 67: claudefs.wire.Heartbeat
+	(*Gateway)(nil),         // 68: claudefs.wire.Gateway
+	(*Gateways)(nil),        // 69: claudefs.wire.Gateways
+	(*GatewaysReply)(nil),   // 70: claudefs.wire.GatewaysReply
+	(*AccessKey)(nil),       // 71: claudefs.wire.AccessKey
+	(*AccessKeys)(nil),      // 72: claudefs.wire.AccessKeys
+	(*AccessKeysReply)(nil), // 73: claudefs.wire.AccessKeysReply
+	(*Backup)(nil),          // 74: claudefs.wire.Backup
+	(*BackupReply)(nil),     // 75: claudefs.wire.BackupReply
+	(*Keys)(nil),            // 76: claudefs.wire.Keys
+	(*KeysReply)(nil),       // 77: claudefs.wire.KeysReply
+	(*GroupKey)(nil),        // 78: claudefs.wire.GroupKey
+	(*DataKey)(nil),         // 79: claudefs.wire.DataKey
+	(*ServerKeys)(nil),      // 80: claudefs.wire.ServerKeys
+	(*KeyReport)(nil),       // 81: claudefs.wire.KeyReport
+	(*SpaceRequest)(nil),    // 82: claudefs.wire.SpaceRequest
+	(*SpaceGrant)(nil),      // 83: claudefs.wire.SpaceGrant
+	(*Replica)(nil),         // 84: claudefs.wire.Replica
+	(*Fill)(nil),            // 85: claudefs.wire.Fill
+	(*HeartbeatReply)(nil),  // 86: claudefs.wire.HeartbeatReply
+	(*StatusRequest)(nil),   // 87: claudefs.wire.StatusRequest
+	(*StatusReply)(nil),     // 88: claudefs.wire.StatusReply
+	(*FileBackup)(nil),      // 89: claudefs.wire.FileBackup
+	(*Admin)(nil),           // 90: claudefs.wire.Admin
+	(*AdminReply)(nil),      // 91: claudefs.wire.AdminReply
+	(*TopReply)(nil),        // 92: claudefs.wire.TopReply
+	(*OpStats)(nil),         // 93: claudefs.wire.OpStats
+	(*HotDir)(nil),          // 94: claudefs.wire.HotDir
+	(*Trace)(nil),           // 95: claudefs.wire.Trace
+	(*Slow)(nil),            // 96: claudefs.wire.Slow
+	(*SlowOp)(nil),          // 97: claudefs.wire.SlowOp
+	(*OpRecord)(nil),        // 98: claudefs.wire.OpRecord
+	(*OpStage)(nil),         // 99: claudefs.wire.OpStage
+	(*InspectReply)(nil),    // 100: claudefs.wire.InspectReply
+	(*FailedDevice)(nil),    // 101: claudefs.wire.FailedDevice
+	(*DeviceInfo)(nil),      // 102: claudefs.wire.DeviceInfo
+	(*ReportShard)(nil),     // 103: claudefs.wire.ReportShard
+	(*Check)(nil),           // 104: claudefs.wire.Check
+	(*Restripe)(nil),        // 105: claudefs.wire.Restripe
+	(*RestripeReply)(nil),   // 106: claudefs.wire.RestripeReply
+	(*CheckReply)(nil),      // 107: claudefs.wire.CheckReply
+	(*Raft)(nil),            // 108: claudefs.wire.Raft
+	(*Snapshot)(nil),        // 109: claudefs.wire.Snapshot
+	(*ShardKey)(nil),        // 110: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 111: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 112: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 113: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 114: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 115: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 116: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 117: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),    // 118: claudefs.wire.SessionFault
+	(*FetchState)(nil),      // 119: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil), // 120: claudefs.wire.ScheduleFailure
+	(*Activity)(nil),        // 121: claudefs.wire.Activity
+	(*Outage)(nil),          // 122: claudefs.wire.Outage
+	(*Part)(nil),            // 123: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
 	7,   // 1: claudefs.wire.Op.extents:type_name -> claudefs.wire.Extent
 	7,   // 2: claudefs.wire.Op.expect:type_name -> claudefs.wire.Extent
 	8,   // 3: claudefs.wire.Op.epochs:type_name -> claudefs.wire.PGEpoch
-	57,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
-	58,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
-	60,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
-	63,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
-	33,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
-	42,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
-	43,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
-	44,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
-	62,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
-	22,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
+	59,  // 4: claudefs.wire.Op.node:type_name -> claudefs.wire.Node
+	60,  // 5: claudefs.wire.Op.device:type_name -> claudefs.wire.Device
+	62,  // 6: claudefs.wire.Op.groups:type_name -> claudefs.wire.PG
+	66,  // 7: claudefs.wire.Op.job:type_name -> claudefs.wire.Job
+	35,  // 8: claudefs.wire.Op.lock:type_name -> claudefs.wire.Lock
+	44,  // 9: claudefs.wire.Op.ca:type_name -> claudefs.wire.CA
+	45,  // 10: claudefs.wire.Op.token:type_name -> claudefs.wire.Token
+	46,  // 11: claudefs.wire.Op.enrolled:type_name -> claudefs.wire.Enrolled
+	65,  // 12: claudefs.wire.Op.settings:type_name -> claudefs.wire.Settings
+	24,  // 13: claudefs.wire.Op.quota:type_name -> claudefs.wire.Quota
 	9,   // 14: claudefs.wire.Command.ops:type_name -> claudefs.wire.Op
 	6,   // 15: claudefs.wire.Result.attr:type_name -> claudefs.wire.Attr
 	6,   // 16: claudefs.wire.Result.dir:type_name -> claudefs.wire.Attr
 	6,   // 17: claudefs.wire.Result.new_dir:type_name -> claudefs.wire.Attr
 	11,  // 18: claudefs.wire.Reply.results:type_name -> claudefs.wire.Result
-	14,  // 19: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
-	33,  // 20: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
-	14,  // 21: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
-	6,   // 22: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
-	6,   // 23: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
-	6,   // 24: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
-	18,  // 25: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
-	7,   // 26: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
-	19,  // 27: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
-	61,  // 28: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
-	20,  // 29: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
-	15,  // 30: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
-	16,  // 31: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
-	16,  // 32: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
-	17,  // 33: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
-	33,  // 34: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
-	34,  // 35: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
-	35,  // 36: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
-	36,  // 37: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
-	43,  // 38: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
-	44,  // 39: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
-	32,  // 40: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
-	22,  // 41: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
-	23,  // 42: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
-	24,  // 43: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
-	25,  // 44: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
-	26,  // 45: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
-	30,  // 46: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
-	31,  // 47: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
-	51,  // 48: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
-	53,  // 49: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
-	56,  // 50: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
-	22,  // 51: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
-	27,  // 52: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
-	6,   // 53: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
-	27,  // 54: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
-	27,  // 55: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
-	27,  // 56: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
-	28,  // 57: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
-	29,  // 58: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
-	7,   // 59: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
-	6,   // 60: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
-	7,   // 61: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
-	6,   // 62: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
-	7,   // 63: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
-	38,  // 64: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
-	6,   // 65: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
-	40,  // 66: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
-	33,  // 67: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
-	47,  // 68: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
-	48,  // 69: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
-	50,  // 70: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
-	49,  // 71: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
-	51,  // 72: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
-	49,  // 73: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
-	55,  // 74: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
-	53,  // 75: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
-	49,  // 76: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
-	22,  // 77: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
-	59,  // 78: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
-	57,  // 79: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
-	58,  // 80: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
-	60,  // 81: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
-	63,  // 82: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
-	62,  // 83: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
-	52,  // 84: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
-	57,  // 85: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
-	58,  // 86: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
-	82,  // 87: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
-	81,  // 88: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
-	79,  // 89: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
-	65,  // 90: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
-	78,  // 91: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
-	49,  // 92: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	118, // 93: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
-	65,  // 94: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
-	0,   // 95: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
-	68,  // 96: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
-	68,  // 97: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
-	1,   // 98: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
-	2,   // 99: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
-	75,  // 100: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
-	76,  // 101: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
-	77,  // 102: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
-	54,  // 103: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
-	78,  // 104: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
-	80,  // 105: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
-	49,  // 106: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
-	61,  // 107: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
-	19,  // 108: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
-	17,  // 109: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
-	65,  // 110: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
-	86,  // 111: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	115, // 112: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	119, // 113: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
-	117, // 114: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
-	51,  // 115: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
-	49,  // 116: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
-	90,  // 117: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
-	91,  // 118: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
-	90,  // 119: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
-	94,  // 120: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
-	95,  // 121: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
-	96,  // 122: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
-	99,  // 123: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
-	82,  // 124: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
-	98,  // 125: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	120, // 126: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	107, // 127: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
-	16,  // 128: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	107, // 129: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	107, // 130: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	107, // 131: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	107, // 132: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	107, // 133: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	113, // 134: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
-	81,  // 135: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
-	136, // [136:136] is the sub-list for method output_type
-	136, // [136:136] is the sub-list for method input_type
-	136, // [136:136] is the sub-list for extension type_name
-	136, // [136:136] is the sub-list for extension extendee
-	0,   // [0:136] is the sub-list for field type_name
+	16,  // 19: claudefs.wire.Query.stripes:type_name -> claudefs.wire.StripeRef
+	35,  // 20: claudefs.wire.Query.lock:type_name -> claudefs.wire.Lock
+	14,  // 21: claudefs.wire.Query.scan:type_name -> claudefs.wire.Scan
+	15,  // 22: claudefs.wire.Query.subscription:type_name -> claudefs.wire.Subscription
+	16,  // 23: claudefs.wire.StripeInfo.ref:type_name -> claudefs.wire.StripeRef
+	6,   // 24: claudefs.wire.Dirent.attr:type_name -> claudefs.wire.Attr
+	6,   // 25: claudefs.wire.Answer.attr:type_name -> claudefs.wire.Attr
+	6,   // 26: claudefs.wire.Answer.dir:type_name -> claudefs.wire.Attr
+	20,  // 27: claudefs.wire.Answer.entries:type_name -> claudefs.wire.Dirent
+	7,   // 28: claudefs.wire.Answer.extents:type_name -> claudefs.wire.Extent
+	21,  // 29: claudefs.wire.Answer.statfs:type_name -> claudefs.wire.Statfs
+	63,  // 30: claudefs.wire.Answer.map:type_name -> claudefs.wire.Map
+	22,  // 31: claudefs.wire.Answer.freed:type_name -> claudefs.wire.Freed
+	17,  // 32: claudefs.wire.Answer.stripes:type_name -> claudefs.wire.StripeInfo
+	18,  // 33: claudefs.wire.Answer.windows:type_name -> claudefs.wire.Window
+	18,  // 34: claudefs.wire.Answer.next:type_name -> claudefs.wire.Window
+	19,  // 35: claudefs.wire.Answer.usage:type_name -> claudefs.wire.GroupUsage
+	35,  // 36: claudefs.wire.Answer.lock:type_name -> claudefs.wire.Lock
+	36,  // 37: claudefs.wire.Answer.changes:type_name -> claudefs.wire.Change
+	37,  // 38: claudefs.wire.Answer.consumers:type_name -> claudefs.wire.Consumer
+	38,  // 39: claudefs.wire.Answer.sessions:type_name -> claudefs.wire.SessionInfo
+	45,  // 40: claudefs.wire.Answer.tokens:type_name -> claudefs.wire.Token
+	46,  // 41: claudefs.wire.Answer.enrolled:type_name -> claudefs.wire.Enrolled
+	34,  // 42: claudefs.wire.Answer.ahead:type_name -> claudefs.wire.Opened
+	24,  // 43: claudefs.wire.Answer.room:type_name -> claudefs.wire.Quota
+	25,  // 44: claudefs.wire.Answer.volumes:type_name -> claudefs.wire.Volume
+	26,  // 45: claudefs.wire.Answer.snapshots:type_name -> claudefs.wire.DirSnapshot
+	27,  // 46: claudefs.wire.Answer.schedules:type_name -> claudefs.wire.Schedule
+	28,  // 47: claudefs.wire.Answer.backups:type_name -> claudefs.wire.BackupRecord
+	32,  // 48: claudefs.wire.Answer.inodes:type_name -> claudefs.wire.ScannedInode
+	33,  // 49: claudefs.wire.Answer.rows:type_name -> claudefs.wire.ExtentRow
+	53,  // 50: claudefs.wire.Answer.grants:type_name -> claudefs.wire.Grant
+	55,  // 51: claudefs.wire.Answer.client_limits:type_name -> claudefs.wire.ClientLimit
+	58,  // 52: claudefs.wire.Answer.owner_quotas:type_name -> claudefs.wire.OwnerQuota
+	24,  // 53: claudefs.wire.Volume.quota:type_name -> claudefs.wire.Quota
+	29,  // 54: claudefs.wire.Link.version:type_name -> claudefs.wire.Version
+	6,   // 55: claudefs.wire.ScannedInode.attr:type_name -> claudefs.wire.Attr
+	29,  // 56: claudefs.wire.ScannedInode.content:type_name -> claudefs.wire.Version
+	29,  // 57: claudefs.wire.ScannedInode.permissions:type_name -> claudefs.wire.Version
+	29,  // 58: claudefs.wire.ScannedInode.times:type_name -> claudefs.wire.Version
+	30,  // 59: claudefs.wire.ScannedInode.links:type_name -> claudefs.wire.Link
+	31,  // 60: claudefs.wire.ScannedInode.xattrs:type_name -> claudefs.wire.Xattr
+	7,   // 61: claudefs.wire.ExtentRow.extent:type_name -> claudefs.wire.Extent
+	6,   // 62: claudefs.wire.Opened.attr:type_name -> claudefs.wire.Attr
+	7,   // 63: claudefs.wire.Opened.extents:type_name -> claudefs.wire.Extent
+	6,   // 64: claudefs.wire.Change.attr:type_name -> claudefs.wire.Attr
+	7,   // 65: claudefs.wire.Change.extents:type_name -> claudefs.wire.Extent
+	40,  // 66: claudefs.wire.Watch.acks:type_name -> claudefs.wire.Ack
+	6,   // 67: claudefs.wire.Ack.attr:type_name -> claudefs.wire.Attr
+	42,  // 68: claudefs.wire.WatchReply.recalls:type_name -> claudefs.wire.Recall
+	35,  // 69: claudefs.wire.WaitLock.lock:type_name -> claudefs.wire.Lock
+	49,  // 70: claudefs.wire.Enrol.join:type_name -> claudefs.wire.JoinQuery
+	50,  // 71: claudefs.wire.EnrolReply.offer:type_name -> claudefs.wire.JoinOffer
+	52,  // 72: claudefs.wire.Grant.volumes:type_name -> claudefs.wire.GrantVolume
+	51,  // 73: claudefs.wire.Grant.limit:type_name -> claudefs.wire.RateLimit
+	53,  // 74: claudefs.wire.Confinement.grant:type_name -> claudefs.wire.Grant
+	51,  // 75: claudefs.wire.ClientLimit.limit:type_name -> claudefs.wire.RateLimit
+	57,  // 76: claudefs.wire.AccessRules.grants:type_name -> claudefs.wire.GrantRule
+	55,  // 77: claudefs.wire.AccessRules.clients:type_name -> claudefs.wire.ClientLimit
+	51,  // 78: claudefs.wire.GrantRule.limit:type_name -> claudefs.wire.RateLimit
+	24,  // 79: claudefs.wire.OwnerQuota.quota:type_name -> claudefs.wire.Quota
+	61,  // 80: claudefs.wire.PG.slots:type_name -> claudefs.wire.Slot
+	59,  // 81: claudefs.wire.Map.nodes:type_name -> claudefs.wire.Node
+	60,  // 82: claudefs.wire.Map.devices:type_name -> claudefs.wire.Device
+	62,  // 83: claudefs.wire.Map.groups:type_name -> claudefs.wire.PG
+	66,  // 84: claudefs.wire.Map.jobs:type_name -> claudefs.wire.Job
+	65,  // 85: claudefs.wire.Map.settings:type_name -> claudefs.wire.Settings
+	54,  // 86: claudefs.wire.Map.confinement:type_name -> claudefs.wire.Confinement
+	64,  // 87: claudefs.wire.Map.sparse:type_name -> claudefs.wire.SparseMap
+	59,  // 88: claudefs.wire.Heartbeat.node:type_name -> claudefs.wire.Node
+	60,  // 89: claudefs.wire.Heartbeat.devices:type_name -> claudefs.wire.Device
+	85,  // 90: claudefs.wire.Heartbeat.fills:type_name -> claudefs.wire.Fill
+	84,  // 91: claudefs.wire.Heartbeat.replica:type_name -> claudefs.wire.Replica
+	82,  // 92: claudefs.wire.Heartbeat.space:type_name -> claudefs.wire.SpaceRequest
+	68,  // 93: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
+	81,  // 94: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
+	51,  // 95: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
+	121, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	68,  // 97: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
+	0,   // 98: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
+	71,  // 99: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
+	71,  // 100: claudefs.wire.AccessKeysReply.keys:type_name -> claudefs.wire.AccessKey
+	1,   // 101: claudefs.wire.Backup.action:type_name -> claudefs.wire.Backup.Action
+	2,   // 102: claudefs.wire.Keys.action:type_name -> claudefs.wire.Keys.Action
+	78,  // 103: claudefs.wire.KeysReply.groups:type_name -> claudefs.wire.GroupKey
+	79,  // 104: claudefs.wire.KeysReply.keys:type_name -> claudefs.wire.DataKey
+	80,  // 105: claudefs.wire.KeysReply.servers:type_name -> claudefs.wire.ServerKeys
+	56,  // 106: claudefs.wire.KeysReply.access:type_name -> claudefs.wire.AccessRules
+	81,  // 107: claudefs.wire.ServerKeys.report:type_name -> claudefs.wire.KeyReport
+	83,  // 108: claudefs.wire.HeartbeatReply.space:type_name -> claudefs.wire.SpaceGrant
+	51,  // 109: claudefs.wire.HeartbeatReply.share:type_name -> claudefs.wire.RateLimit
+	63,  // 110: claudefs.wire.StatusReply.map:type_name -> claudefs.wire.Map
+	21,  // 111: claudefs.wire.StatusReply.statfs:type_name -> claudefs.wire.Statfs
+	19,  // 112: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
+	68,  // 113: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
+	89,  // 114: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
+	118, // 115: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	122, // 116: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	14,  // 117: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
+	120, // 118: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	53,  // 119: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
+	51,  // 120: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
+	93,  // 121: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
+	94,  // 122: claudefs.wire.TopReply.dirs:type_name -> claudefs.wire.HotDir
+	93,  // 123: claudefs.wire.TopReply.stages:type_name -> claudefs.wire.OpStats
+	97,  // 124: claudefs.wire.Slow.ops:type_name -> claudefs.wire.SlowOp
+	98,  // 125: claudefs.wire.SlowOp.records:type_name -> claudefs.wire.OpRecord
+	99,  // 126: claudefs.wire.OpRecord.stages:type_name -> claudefs.wire.OpStage
+	102, // 127: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
+	85,  // 128: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
+	101, // 129: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
+	123, // 130: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	110, // 131: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	18,  // 132: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
+	110, // 133: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	110, // 134: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	110, // 135: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	110, // 136: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	110, // 137: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	116, // 138: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	84,  // 139: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
+	140, // [140:140] is the sub-list for method output_type
+	140, // [140:140] is the sub-list for method input_type
+	140, // [140:140] is the sub-list for extension type_name
+	140, // [140:140] is the sub-list for extension extendee
+	0,   // [0:140] is the sub-list for field type_name
 }
 
 func init() { file_wire_wirepb_wire_proto_init() }
@@ -11482,7 +11782,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   115,
+			NumMessages:   118,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

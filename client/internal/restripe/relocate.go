@@ -75,24 +75,28 @@ func (p *relocator) defers(row cfs.ExtentRow) bool {
 
 // scan lists the rows once, and relocates those that need not wait.
 func (p *relocator) scan(ctx context.Context) error {
-	for q := (&cfs.Query{Kind: cfs.QueryRelocations}); ; {
+	first, resumed := cfs.Query{Kind: cfs.QueryRelocations, Scan: cfs.Scan{Kind: cfs.ScanRelocate}}, false
+	for q := new(first); ; {
+		ctxtime.Sleep(ctx, time.Until(p.relocateAt))
 		start := time.Now()
 		a, err := p.mover.Query(ctx, q)
 		if err != nil {
 			return err
 		}
+		p.relocateAt, resumed = time.Now().Add(a.Pause(time.Since(start))), resumed || a.Resumed
 		a.Rows = slices.DeleteFunc(a.Rows, p.defers)
 		p.found += len(a.Rows)
-		if err := p.page(ctx, a.Rows); err != nil || !a.More {
+		if err := p.page(ctx, a.Rows); err != nil || !a.More && !resumed {
 			return err
+		}
+		if !a.More { // The earlier files must be done before the stripes of a newer key move.
+			q, resumed = new(first), false
+			continue
 		}
 		if cmp.Or(cmp.Compare(a.Next.Ino, q.Ino), cmp.Compare(a.Next.End, q.Index), cmp.Compare(a.Next.Off, q.Off)) <= 0 {
 			return cfs.Errorf("relocate", cfs.BadRequest, "the listing makes no progress at inode %d", uint64(q.Ino))
 		}
 		q.Ino, q.Index, q.Off = a.Next.Ino, a.Next.End, a.Next.Off
-		if len(a.Rows) == 0 {
-			ctxtime.Sleep(ctx, min((leaderShare-1)*time.Since(start), p.cfg.Idle))
-		}
 	}
 }
 

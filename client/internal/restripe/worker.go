@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/client/internal/ctxsync"
-	"github.com/claudefs/claudefs/internal/ctxtime"
 )
 
 const (
@@ -17,11 +15,6 @@ const (
 	// A query returns up to PageWindows windows, or restripePagePerNode for each server.
 	PageWindows         = 64
 	restripePagePerNode = 16
-	// A pass that changes nothing keeps the leader busy for at most 1/leaderShare of the time.
-	leaderShare = 10
-	// fullScanEvery is how often all files are read, in case a clock was wrong or the leader's
-	// queue has missed one.
-	fullScanEvery = time.Hour
 	// urgentFor is how long restriping ignores its rate limit and idle time after space was low,
 	// and urgentIdle is its idle time meanwhile.
 	urgentFor  = 10 * time.Second
@@ -48,36 +41,14 @@ type Worker struct {
 	// resting holds the time of each server's last failure to rewrite a window.
 	resting map[cfs.NodeID]time.Time
 
-	// index is the log index at the start of the last pass, and since is when it was first seen.
-	index uint64
-	since time.Time
-	// idleIndex is the log index at which a pass found nothing although all files were old enough.
-	idleIndex uint64
-	idleAt    time.Time
-	// passed is the index of the last complete pass, and scannedAt is when one last read all files.
-	passed    uint64
-	scannedAt time.Time
+	passed uint64 // the log index at which the last complete pass over the queue began
+	// relocateAt is the earliest time for the next query for relocations.
+	relocateAt time.Time
 }
 
 // NewWorker returns a Worker that moves data with m.
 func NewWorker(m *Mover, cfg Config) *Worker {
 	return &Worker{mover: m, cfg: cfg, log: cfg.Logger, pace: newPace(cfg.RateBytes, m.spaceWasLow), logged: map[cfs.Kind]bool{}, resting: map[cfs.NodeID]time.Time{}}
-}
-
-// Run makes passes until ctx ends.
-func (r *Worker) Run(ctx context.Context) {
-	for {
-		rewritten, err := r.pass(ctx)
-		if ctx.Err() != nil {
-			return
-		}
-		if err != nil {
-			r.failed(err)
-		}
-		if rewritten == 0 || err != nil {
-			r.rest(ctx)
-		}
-	}
 }
 
 // Rewrite restripes a window for another server, and reports whether that changed it.
@@ -87,75 +58,6 @@ func (r *Worker) Rewrite(ctx context.Context, window cfs.Window) (rewritten bool
 		err = nil
 	}
 	return bytes > 0, err
-}
-
-// rest waits for the idle time, or until space is low.
-func (r *Worker) rest(ctx context.Context) {
-	for end := time.Now().Add(r.cfg.Idle); ctx.Err() == nil && time.Now().Before(end); {
-		if ctxtime.Sleep(ctx, min(urgentIdle, time.Until(end))); r.mover.spaceWasLow() {
-			return
-		}
-	}
-}
-
-// pass goes through the leader's queue once, unless nothing has changed since a pass that found
-// nothing. It returns the number of rewritten windows, and stops early if the cluster is
-// unreachable or full.
-func (r *Worker) pass(ctx context.Context) (rewritten int, err error) {
-	limit := max(PageWindows, restripePagePerNode*len(r.helpers()))
-	q := &cfs.Query{Kind: cfs.QueryWindows, Limit: uint32(limit), Index: r.idleIndex}
-	began, found := time.Now(), 0
-	if began.Sub(r.idleAt) > fullScanEvery {
-		q.Index = 0
-	}
-	if began.Sub(r.scannedAt) < fullScanEvery && !r.mover.spaceWasLow() {
-		q.Since = r.passed
-	}
-	full := q.Index == 0
-	for first := true; ; first = false {
-		// No swap could be committed, so new stripes would be garbage.
-		if r.mover.Sessions.MetadataFull.Load() {
-			return rewritten, nil
-		}
-		start := time.Now()
-		q.BeforeNS = start.Add(-r.cfg.MinAge).UnixNano()
-		a, err := r.mover.Query(ctx, q)
-		if err != nil {
-			return rewritten, err
-		}
-		if first && a.Next.End != r.index {
-			r.index, r.since = a.Next.End, began
-		}
-		found += len(a.Windows)
-		n, err := r.work(ctx, a.Windows)
-		rewritten += n
-		if err == nil && !a.More && !(first && a.Next.End == q.Index) {
-			var rows int
-			rows, n, err = r.Relocate(ctx)
-			found, rewritten = found+rows, rewritten+n
-		}
-		if err == nil && !a.More {
-			if r.passed = r.index; q.Since == 0 {
-				r.scannedAt = began
-			}
-		}
-		if err != nil || !a.More {
-			if err == nil && found == 0 && began.Sub(r.since) > r.cfg.MinAge && (full || r.idleIndex != r.index) {
-				r.idleIndex, r.idleAt = r.index, began
-			}
-			return rewritten, err
-		}
-		if a.Next.Ino < q.Ino || a.Next.Ino == q.Ino && a.Next.Off <= q.Off {
-			return rewritten, cfs.Errorf("restripe", cfs.BadRequest, "the listing makes no progress at inode %d, offset %d", uint64(q.Ino), q.Off)
-		}
-		q.Ino, q.Off, q.Index = a.Next.Ino, a.Next.Off, 0
-		if n == 0 {
-			ctxtime.Sleep(ctx, min((leaderShare-1)*time.Since(start), r.cfg.Idle))
-		}
-		if ctx.Err() != nil {
-			return rewritten, ctxsync.Error(ctx, "restripe")
-		}
-	}
 }
 
 // Window rewrites a window, and returns the bytes that it moved.

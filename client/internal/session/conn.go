@@ -124,10 +124,9 @@ func (c *Conn) Query(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	return a, nil
 }
 
-// fetchMap requests the cluster map from the leader, which may send only the changed groups.
+// fetchMap requests the cluster map from the leader, which may send only the changed rows.
 func (c *Conn) fetchMap(ctx context.Context) (*cfs.Map, error) {
-	return mapdelta.Fetch(&c.Maps.Current().Map, func(knownVersion uint64) (*wirepb.Map, error) {
-		q := &wirepb.Query{Kind: uint32(cfs.QueryMap), KnownMapVersion: knownVersion}
+	return mapdelta.Fetch(&c.Maps.Current().Map, func(q *wirepb.Query) (*wirepb.Map, error) {
 		var a wirepb.Answer
 		_, err := c.Call(ctx, wire.OpQuery, q, &a)
 		return a.Map, err

@@ -1,7 +1,11 @@
-// Package restripequeue remembers which files may have become worth restriping, so that a pass need
-// not read the others. The queue lives in the leader's memory.
+// Package restripequeue tells the restriper where to look. It lives in the leader's memory.
 //
-// A pass reads all files after an event that can affect any: a new leader or map, a deleted
-// snapshot or backup, or a stripe that other files have left sparse. It also does while space is
-// short or groups must be emptied.
+// The queue has the files that have changed. The restriper goes through it often, whatever else it
+// does.
+//
+// A sweep reads all files, which takes days in a large cluster. One is needed after an event that
+// can affect any file: a new leader or map, a deleted snapshot or backup, or a stripe that other
+// files have left sparse. It also is while space is short or groups must be emptied. The leader
+// stores the position of a long sweep, and that of a scan for relocations, so both resume after an
+// error or an election.
 package restripequeue

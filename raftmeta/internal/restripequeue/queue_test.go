@@ -3,6 +3,7 @@ package restripequeue
 import (
 	"fmt"
 	"testing"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -25,7 +26,7 @@ type leader struct {
 }
 
 func newLeader(t *testing.T) *leader {
-	l := &leader{T: t, Batch: kv.NewMem().NewBatch(), queue: New(0)}
+	l := &leader{T: t, Batch: kv.NewMem().NewBatch(), queue: New(0, fsm.Checkpoint{})}
 	l.must(fsm.Bootstrap(l, "test", 0))
 	l.do(cfs.Op{Kind: cfs.OpSetLevel, Level: cfs.MaxLevel}, cfs.Op{Kind: cfs.OpReap}, cfs.Op{Kind: cfs.OpOpenSession})
 	for id := cfs.NodeID(1); id <= 6; id++ {
@@ -80,20 +81,93 @@ func (l *leader) write(name string, stripe uint64, part, parts uint32) {
 	l.do(cfs.Op{Kind: cfs.OpWrite, Ino: ino, Extents: []cfs.Extent{x}, Epochs: []cfs.PGEpoch{{PG: 1, Epoch: 1}}})
 }
 
-// pass checks how many windows a pass lists, and returns the rows that it reads.
+// page reads a page, and moves q to the next one.
+func (l *leader) page(q *cfs.Query) *cfs.Answer {
+	l.Helper()
+	a, err := l.queue.Read(l, &cfs.Map{}, q)
+	l.must(err)
+	q.Ino, q.Off = a.Next.Ino, a.Next.Off
+	return a
+}
+
+func sweepQuery() *cfs.Query {
+	return &cfs.Query{Kind: cfs.QueryWindows, BeforeNS: whenIdle, Scan: cfs.Scan{Kind: cfs.ScanRestripe}}
+}
+
+// list adds the windows of all pages to found, and reports whether a sweep is needed.
+func (l *leader) list(q *cfs.Query, found map[cfs.Window]bool) (sweep bool) {
+	for {
+		a := l.page(q)
+		for _, w := range a.Windows {
+			found[w] = true
+		}
+		if !a.More {
+			return a.Sweep
+		}
+	}
+}
+
+// pass goes through the queue, and sweeps if that is needed. It checks how many windows that lists,
+// and returns the rows that it reads.
 func (l *leader) pass(beforeNS int64, want int) (rows int) {
 	l.Helper()
 	l.do(cfs.Op{Kind: cfs.OpReap})
-	q, found, before := &cfs.Query{Kind: cfs.QueryWindows, BeforeNS: beforeNS, Since: l.since}, 0, l.rows
-	for more := true; more; {
-		a, err := l.queue.Read(l, q)
-		l.must(err)
-		found, more, q.Ino, q.Off = found+len(a.Windows), a.More, a.Next.Ino, a.Next.Off
+	found, before := map[cfs.Window]bool{}, l.rows
+	if l.list(&cfs.Query{Kind: cfs.QueryWindows, Queued: true, BeforeNS: beforeNS, Since: l.since}, found) {
+		q := sweepQuery()
+		q.BeforeNS = beforeNS
+		l.list(q, found)
 	}
-	if l.since = l.index; found != want {
-		l.Fatalf("the pass lists %d windows, want %d", found, want)
+	if l.since = l.index; len(found) != want {
+		l.Fatalf("the pass lists %d windows, want %d", len(found), want)
 	}
 	return l.rows - before
+}
+
+// beginSweep writes wasteful files, and reads three pages of a sweep that has many more.
+func (l *leader) beginSweep() *cfs.Query {
+	for i := range 10 {
+		l.write(fmt.Sprint(i), l.index, 0, 2)
+	}
+	q := sweepQuery()
+	for q.Limit = 1; q.Ino.Counter() < 5; {
+		l.page(q)
+	}
+	return q
+}
+
+func TestQueueIsServedDuringASweep(t *testing.T) {
+	l := newLeader(t)
+	q := l.beginSweep()
+	l.write("new", l.index, 0, 2)
+	found := map[cfs.Window]bool{}
+	sweep := l.list(&cfs.Query{Kind: cfs.QueryWindows, Queued: true, BeforeNS: whenIdle}, found)
+	if len(found) != 11 || !sweep {
+		t.Errorf("the queue lists %d windows, and wants a sweep: %v", len(found), sweep)
+	}
+	if at := q.Ino; l.page(q).Windows[0].Ino != at || q.Scan.Done == 0 || q.Scan.Done >= q.Scan.Total {
+		t.Errorf("the sweep goes on at %+v", q)
+	}
+}
+
+func TestSweepResumesUnderANewLeader(t *testing.T) {
+	l := newLeader(t)
+	l.beginSweep()
+	if short, _ := l.queue.Positions(time.Now()); short != 0 {
+		t.Errorf("a short sweep stores position %d", short)
+	}
+	at, _ := l.queue.Positions(time.Now().Add(storeEvery))
+	l.do(fsm.Checkpoint{Sweep: at}.Op())
+	stored, _, err := fsm.ReadCheckpoint(l)
+	l.must(err)
+	l.queue = New(l.index, stored)
+	if a := l.page(sweepQuery()); !a.Resumed || a.More || len(a.Windows) >= 10 || a.Windows[0].Ino != at {
+		t.Errorf("the sweep from %d lists %+v", at, a.Windows)
+	}
+	if done, _ := l.queue.Positions(time.Now()); done != 0 {
+		t.Errorf("a finished sweep stores position %d", done)
+	}
+	l.pass(whenIdle, 10) // The new leader does not know what has changed in the earlier files.
 }
 
 func TestPassReadsOnlyChangedFiles(t *testing.T) {
@@ -109,7 +183,7 @@ func TestPassReadsOnlyChangedFiles(t *testing.T) {
 	if rows := max(l.pass(0, 0), l.pass(0, 0), l.pass(whenIdle, 2), l.pass(whenIdle, 2)); rows > 300 {
 		t.Errorf("a pass reads %d rows", rows)
 	}
-	l.queue = New(l.index + 1) // as on a new leader
+	l.queue = New(l.index+1, fsm.Checkpoint{}) // as on a new leader
 	l.pass(whenIdle, 2)
 }
 

@@ -243,48 +243,23 @@ func (ed Editor) feedDone(id cfs.DeviceID, pos uint64) cfs.Kind {
 			lowest = min(lowest, d.FeedPos)
 		}
 	}
-	// The newest row stays, so that a lagging device can detect a gap.
-	lowest = min(lowest, ed.Counter(schema.FeedNext)-2)
-	first := ed.Counter(schema.FeedFirst)
-	for n := 0; first <= lowest && n < cfs.MaxCommandExtents; n++ {
+	ed.TrimFeed(lowest, cfs.MaxCommandExtents)
+	return cfs.KindOK
+}
+
+// TrimFeed drops up to limit of the delete feed's rows that are at or below a position. The newest
+// row stays, so that a lagging device can detect a gap.
+func (ed Editor) TrimFeed(pos uint64, limit int) {
+	first, next := ed.Counter(schema.FeedFirst), ed.Counter(schema.FeedNext)
+	for n := 0; first <= pos && first+1 < next && n < limit; n++ {
 		ed.Delete(schema.FeedKey(first))
 		first++
 	}
 	ed.SetCounter(schema.FeedFirst, first)
-	return cfs.KindOK
 }
 
 // Devices returns all devices.
 func (r Reader) Devices() (all []*cfs.Device) {
 	txn.List(r.View, schema.PrefixDevice, schema.DecodeDevice, func(d *cfs.Device) { all = append(all, d) })
 	return all
-}
-
-// Map returns the cluster map.
-func (r Reader) Map() *cfs.Map {
-	m := &cfs.Map{Version: r.Counter(schema.MapVersion), Level: r.Level()}
-	if v, ok := r.Get(schema.CounterKey(schema.ClusterID)); ok {
-		m.ClusterID = string(v)
-	}
-	members := r.Members()
-	txn.List(r.View, schema.PrefixNode, schema.DecodeNode, func(n *cfs.Node) {
-		if len(members) > 0 { // the node's own flag predates the member table
-			n.Voter = false
-		}
-		for i := range members {
-			if members[i].ID == n.ID {
-				n.Voter, n.Learner = !members[i].Learner, members[i].Learner
-			}
-		}
-		m.Nodes = append(m.Nodes, *n)
-	})
-	txn.List(r.View, schema.PrefixDevice, schema.DecodeDevice, func(d *cfs.Device) { m.Devices = append(m.Devices, *d) })
-	txn.List(r.View, schema.PrefixGroup, schema.DecodePG, func(g *cfs.PG) { m.Groups = append(m.Groups, *g) })
-	txn.List(r.View, schema.PrefixJob, schema.DecodeJob, func(j *cfs.Job) { m.Jobs = append(m.Jobs, *j) })
-	r.addIdentity(m)
-	m.Identity, m.Settings = r.clusterIdentity(m), r.settings()
-	m.Encryption = r.encryption()
-	owners := r.Counter(schema.OwnerVolumes) != 0
-	m.Volumes = cfs.VolumeSummary{Version: r.Counter(schema.VolumesVersion), Quotas: owners || r.Counter(schema.Quotas) != 0, OwnerQuotas: owners}
-	return m
 }

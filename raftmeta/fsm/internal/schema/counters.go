@@ -22,6 +22,13 @@ const (
 	Backups     = "backups"
 )
 
+// Set by cfs.OpCheckpoint.
+const (
+	FeedExtra       = "feed-extra"       // rows that the delete feed may have beyond the fixed limit
+	RestripeSweep   = "restripe-sweep"   // inode at which the restriper's sweep resumes
+	RelocationSweep = "relocation-sweep" // the same for relocation
+)
+
 // These values are byte strings. The last two are absent once their migration is complete.
 const (
 	ClusterID = "cluster"

@@ -1,0 +1,135 @@
+package fsm
+
+import (
+	"cmp"
+	"slices"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/internal/placement"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+)
+
+// RestripePolicy is what the cluster's layout and free space make worth moving. Computing it reads
+// a row for each placement group, so the leader uses it for many queries. It is immutable.
+type RestripePolicy struct {
+	// MapVersion is that of the states to which it applies.
+	MapVersion uint64
+	// Steady is set if only a change to a file or its stripes can make it worth restriping.
+	Steady bool
+
+	best       cfs.Geometry // of the full stripes that can be written now
+	size       uint64       // of a window, in bytes; 0 if nothing can be written
+	inlineFull bool         // inline extents are to become fewer
+	geometry   map[cfs.PGID]cfs.Geometry
+	usage      map[cfs.PGID]cfs.GroupUsage
+	stranded   map[cfs.PGID]bool    // a slot has to move and cannot: the data must
+	small      cfs.Geometry         // of the small stripes that can be written now
+	lesser     map[cfs.PGID]bool    // new stripes would be safer, or as safe and smaller
+	confined   map[cfs.PGID]bool    // narrow, and a wider stripe would need a device that has no room
+	weakest    cfs.Protection       // of the writable groups
+	degraded   bool                 // new stripes are less safe than with all devices up
+	tolerated  uint64               // hundredths by which a window may exceed its ideal size
+	spare      uint64               // bytes of file data that copies of retained stripes may take
+	cramped    bool                 // there is no room for windows to grow
+	leave      map[cfs.PGID]urgency // the groups whose stripes should be relocated
+}
+
+// ReadRestripePolicy returns the policy for a state whose cluster map is m.
+func ReadRestripePolicy(r Reader, m *cfs.Map) (*RestripePolicy, error) {
+	t := inspect(r)
+	return t.restripePolicy(m), t.Err()
+}
+
+// WindowPage is the result of RestripePolicy.Read.
+type WindowPage struct {
+	cfs.Answer
+	// Waiting are the files that are worth restriping, now or once they are idle.
+	Waiting []cfs.Ino
+	Index   uint64 // of the log
+	Inodes  uint64 // the counter of the next inode number
+}
+
+// Read answers a cfs.QueryRelocations or a cfs.QueryWindows. The latter reads only the given files,
+// which are in order, unless they are nil.
+func (p *RestripePolicy) Read(r Reader, q *cfs.Query, only []cfs.Ino) (*WindowPage, error) {
+	t := newQuerier(r, q.Cred)
+	page := &WindowPage{Index: t.Counter(schema.Applied), Inodes: t.Counter(schema.NextIno)}
+	if q.Kind == cfs.QueryRelocations {
+		t.relocations(q, p, &page.Answer)
+	} else {
+		page.Waiting = t.windows(q, p, &page.Answer, only)
+	}
+	return page, t.Err()
+}
+
+func (qr *querier) restripePolicy(m *cfs.Map) *RestripePolicy {
+	p, usage := &RestripePolicy{MapVersion: m.Version, geometry: map[cfs.PGID]cfs.Geometry{}}, qr.usage()
+	p.usage = make(map[cfs.PGID]cfs.GroupUsage, len(usage))
+	for _, u := range usage {
+		p.usage[u.PG] = u
+	}
+	p.stranded = placement.Stranded(m, func(pg cfs.PGID) cfs.GroupUsage { return p.usage[pg] })
+	p.lesser = map[cfs.PGID]bool{}
+	var weakest cfs.Protection
+	detours := layout.Detours(m)
+	for _, g := range m.Groups {
+		p.geometry[g.ID], g.Writable = g.Geometry, g.Writable && !detours[g.ID]
+		if g.Writable && g.Geometry == cfs.Geo1p2 {
+			p.small = g.Geometry
+		}
+		if safety := g.Protection(); g.Writable && (p.best.K == 0 || safety.Less(weakest)) {
+			weakest = safety
+		}
+		if g.Writable && g.Geometry.K > p.best.K {
+			p.best = g.Geometry
+		}
+	}
+	p.small, p.weakest = cmp.Or(p.small, p.best), weakest
+	p.degraded = weakest.Less(layout.Target(m).Protection())
+	crowded := crowdedDevices(m, usage)
+	p.confined = map[cfs.PGID]bool{}
+	for _, g := range m.Groups {
+		safety := g.Protection()
+		narrower := g.Geometry.K < p.best.K && g.Geometry != cfs.Geo1p2
+		p.confined[g.ID] = narrower && !spansAll(&g, crowded)
+		p.lesser[g.ID] = safety.Less(weakest) || narrower && !p.confined[g.ID] && !(p.degraded && weakest.Less(safety))
+	}
+	total, free := layout.Space(m, usage)
+	p.tolerated = max(leastTolerated, free/max((total-free)/(100*tolerance), 1))
+	p.spare = layout.Spare(free, total)
+	p.cramped = !layout.WorthNarrowing(free, total)
+	p.size = uint64(p.best.MaxData())
+	p.inlineFull = qr.Counter(schema.InlineBytes) > qr.config().InlineLimit()/2
+	p.Steady = p.size > 0 && !p.cramped && !p.inlineFull && p.tolerated >= sparseRatio &&
+		!slices.ContainsFunc(usage, func(u cfs.GroupUsage) bool { return p.lesser[u.PG] || p.stranded[u.PG] })
+	if p.size > 0 && qr.features().volumes {
+		p.leave = p.groupsToLeave(m)
+	}
+	return p
+}
+
+// crowdedDevices returns the devices that are in a writable group although they are nearly full.
+func crowdedDevices(m *cfs.Map, usage []cfs.GroupUsage) (crowded []cfs.DeviceID) {
+	free := layout.Free(m, usage)
+	written := map[cfs.DeviceID]bool{}
+	for i := range m.Groups {
+		for _, slot := range m.Groups[i].Slots {
+			written[slot.Device] = written[slot.Device] || m.Groups[i].Writable
+		}
+	}
+	for _, d := range m.Devices {
+		if (d.Full || !layout.WorthNarrowing(free[d.ID], d.Capacity)) && written[d.ID] {
+			crowded = append(crowded, d.ID)
+		}
+	}
+	return crowded
+}
+
+func hasSlotOn(g *cfs.PG, d cfs.DeviceID) bool {
+	return slices.ContainsFunc(g.Slots, func(s cfs.Slot) bool { return s.Device == d })
+}
+
+func spansAll(g *cfs.PG, devices []cfs.DeviceID) bool {
+	return !slices.ContainsFunc(devices, func(d cfs.DeviceID) bool { return !hasSlotOn(g, d) })
+}

@@ -1,0 +1,50 @@
+package fsm
+
+import (
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
+)
+
+// Space is a measurement of the space for file data. Taking one reads a row for each placement
+// group, so the leader does it in the background.
+type Space struct {
+	// Groups is the usage of the groups that are not empty.
+	Groups []cfs.GroupUsage
+
+	total, free uint64
+	raw         uint64 // the counter schema.RawBytes
+	layout      layout.Layout
+}
+
+// MeasureSpace measures a state whose cluster map is m.
+func MeasureSpace(r Reader, m *cfs.Map) (*Space, error) {
+	t := inspect(r)
+	return t.space(m), t.Err()
+}
+
+func (qr *querier) space(m *cfs.Map) *Space {
+	s := &Space{Groups: qr.usage(), raw: qr.Counter(schema.RawBytes), layout: layout.Target(m)}
+	s.total, s.free = layout.Space(m, s.Groups)
+	return s
+}
+
+// Statfs answers a cfs.QueryStatfs from s and the counters of a state that is no older.
+func (s *Space) Statfs(r Reader, q *cfs.Query) (*cfs.Answer, error) {
+	t, a := newQuerier(r, q.Cred), &cfs.Answer{}
+	t.statfs(q, s, a)
+	return a, t.Err()
+}
+
+// statfs counts the stripes that were written or freed since s as if they were spread evenly.
+func (qr *querier) statfs(q *cfs.Query, s *Space, a *cfs.Answer) {
+	a.Statfs = cfs.Statfs{TotalBytes: s.total, Inodes: qr.Counter(schema.Inodes)}
+	if raw := qr.Counter(schema.RawBytes); raw > s.raw {
+		a.Statfs.FreeBytes = s.free - min(s.free, s.layout.DataBytes(raw-s.raw))
+	} else {
+		a.Statfs.FreeBytes = min(s.total, s.free+s.layout.DataBytes(s.raw-raw))
+	}
+	if q.Ino != 0 {
+		qr.volumeStatfs(q, a)
+	}
+}

@@ -1,0 +1,186 @@
+package raftmeta
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/ctxtime"
+	"github.com/claudefs/claudefs/internal/layout"
+	"github.com/claudefs/claudefs/internal/notify"
+	"github.com/claudefs/claudefs/raftmeta/fsm"
+	"github.com/claudefs/claudefs/raftmeta/internal/control"
+	"github.com/claudefs/claudefs/wire/wirepb"
+)
+
+const (
+	// measureEvery is the shortest interval between routine measurements of the free space, and
+	// measureSoon the same while a request waits for one.
+	measureEvery = 250 * time.Millisecond
+	measureSoon  = 5 * time.Millisecond
+	// Routine measurements take at most 1/routineShare of one core, and the others 1/awaitedShare.
+	routineShare = 50
+	awaitedShare = 10
+)
+
+// space is a measurement of the cluster.
+type space struct {
+	capacity uint64 // in bytes of shards
+	free     uint64 // not taken by committed stripes
+	freeing  bool   // deleted files are still being reaped
+	garbage  bool   // a device is full only because it has not deleted freed shards yet
+
+	files      *fsm.Space
+	mapVersion uint64
+}
+
+// measurement is a space, or the reason why it is unknown.
+type measurement struct {
+	space
+	began time.Time
+	err   error
+}
+
+// spaceMeter measures the cluster in the background, because that takes time in proportion to the
+// cluster. Requests use the last result.
+type spaceMeter struct {
+	measure func(began time.Time) (space, error)
+	stopped func() error // returns the error for a request that outlasts run
+
+	awaited  chan struct{} // a request waits
+	outdated chan struct{} // the map has changed
+	done     chan struct{} // closed when run returns
+	measured notify.Notifier
+	last     atomic.Pointer[measurement]
+}
+
+func newSpaceMeter(measure func(time.Time) (space, error), stopped func() error) *spaceMeter {
+	return &spaceMeter{
+		measure: measure, stopped: stopped,
+		awaited: make(chan struct{}, 1), outdated: make(chan struct{}, 1), done: make(chan struct{}),
+	}
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// run measures until ctx ends.
+func (sm *spaceMeter) run(ctx context.Context) {
+	defer close(sm.done)
+	timer := time.NewTimer(0)
+	defer timer.Stop()
+	for ctx.Err() == nil {
+		m := &measurement{began: time.Now()}
+		m.space, m.err = sm.measure(m.began)
+		took := time.Since(m.began)
+		sm.last.Store(m)
+		sm.measured.Notify()
+		ctxtime.Sleep(ctx, max(measureSoon, awaitedShare*took)-took)
+		timer.Reset(max(measureEvery, routineShare*took) - time.Since(m.began))
+		for due := false; !due && ctx.Err() == nil; {
+			select {
+			case <-sm.outdated:
+				timer.Reset(routineShare*took - time.Since(m.began))
+			case <-sm.awaited:
+				due = true
+			case <-timer.C:
+				due = true
+			case <-ctx.Done():
+			}
+		}
+	}
+}
+
+// await returns the first measurement for which fresh is true, which is usually the last one.
+func (sm *spaceMeter) await(ctx context.Context, fresh func(*measurement) bool) (*measurement, error) {
+	if m := sm.last.Load(); m != nil && m.err == nil && fresh(m) {
+		return m, nil
+	}
+	for arrived := time.Now(); ; {
+		next := sm.measured.Next()
+		if m := sm.last.Load(); m != nil && (m.err == nil && fresh(m) || m.err != nil && !m.began.Before(arrived)) {
+			return m, m.err
+		}
+		signal(sm.awaited)
+		select {
+		case <-next:
+		case <-sm.done:
+			return nil, sm.stopped()
+		case <-ctx.Done():
+			return nil, cfs.E("measure free space", control.ContextKind(ctx), ctx.Err())
+		}
+	}
+}
+
+// reserve is ledger.report. It waits for a new measurement only if the last one cannot decide.
+func (ls *leaderState) reserve(ctx context.Context, id cfs.SessionID, r *wirepb.SpaceRequest) (*wirepb.SpaceGrant, error) {
+	for arrived := time.Now(); ; {
+		last := ls.meter.last.Load()
+		g, err := ls.ledger.report(id, r, arrived, time.Now())
+		if err != errMeasureFirst {
+			return g, err
+		}
+		if _, err := ls.meter.await(ctx, func(m *measurement) bool { return m != last }); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// statfs answers a cfs.QueryStatfs. The size follows a change of the map at once, except in a
+// writer's query for its quota, which must not wait.
+func (ls *leaderState) statfs(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
+	version := ls.host.Map().Version
+	m, err := ls.meter.await(ctx, func(m *measurement) bool { return q.WithAttrs || m.mapVersion >= version })
+	if err != nil {
+		return nil, err
+	}
+	return control.Read(ls.host, func(r fsm.Reader) (*cfs.Answer, error) { return m.files.Statfs(r, q) })
+}
+
+// measureSpace measures the devices that take writes now, or all devices while none do: writes are
+// then buffered until the devices return.
+func (ls *leaderState) measureSpace() (space, error) {
+	var files *fsm.Space
+	var counters fsm.Usage
+	m := ls.host.Map()
+	err := ls.host.View(func(v fsm.Reader) (err error) {
+		if files, err = fsm.MeasureSpace(v, m); err == nil {
+			counters, err = fsm.ReadUsage(v)
+		}
+		return err
+	})
+	if err != nil {
+		return space{}, err
+	}
+	l, devices := layout.Current(m)
+	if !l.OK() {
+		l, devices = layout.Awaited(m)
+	}
+	empty, free := layout.Free(m, nil), layout.Free(m, files.Groups)
+	capacity, room := map[cfs.DeviceID]uint64{}, map[cfs.DeviceID]uint64{}
+	for _, id := range devices {
+		capacity[id] = empty[id]
+		free[id] -= min(free[id], ls.topology.Overhead(id))
+		room[id] = free[id]
+	}
+	s := space{freeing: counters.Reapable, files: files, mapVersion: m.Version}
+	for i := range m.Devices {
+		if v := &m.Devices[i]; v.Full {
+			s.garbage = s.garbage || layout.WorthNarrowing(free[v.ID], v.Capacity)
+			delete(room, v.ID)
+		}
+	}
+	s.capacity, s.free = l.Room(capacity), l.Room(room)
+	if !l.OK() { // Too few devices have joined. Writers wait for them instead of failing.
+		s.capacity, s.free = maxHeld*heldParts, maxHeld*heldParts
+	}
+	if _, full := ls.host.diskPressure(); full {
+		s.free = 0
+	}
+	return s, nil
+}
