@@ -313,6 +313,7 @@ const accessTable = `
 	op set_grant            --------
 	op set_client_limit     --------
 	op set_owner_quota      --------
+	op checkpoint           --------
 	op replicate            -----S--
 	op merge                -----S--
 	op stage                -----S--

@@ -48,7 +48,7 @@ func testDeviceAdd(t *testing.T) {
 	if info.NodeId != 1 || len(info.Devices) != 3 || info.Devices[2].Id != reply.Device || info.Devices[2].Path != added || info.Devices[2].CapacityBytes == 0 {
 		t.Errorf("inspected: %v", info)
 	}
-	testkit.Eventually(t, "the feed knows the device", func() bool { return n.feed.adopt(n.raft.Map()) })
+	testkit.Eventually(t, "the feed knows the device", func() bool { return n.feed.adopt(n.raft.Map()) != nil })
 	if err := n.Close(); err != nil {
 		t.Fatal(err)
 	}

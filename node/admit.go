@@ -91,18 +91,6 @@ func (c *candidate) mayRegister(m *cfs.Map) bool {
 	return c.log.Stats().Records == 0 && (bound == cfs.UUID{} || bound == m.Identity)
 }
 
-// leaderMap returns the cluster's map, read linearizably.
-func (n *Node) leaderMap(ctx context.Context) (*cfs.Map, error) {
-	a, err := n.ask(ctx, &cfs.Query{Kind: cfs.QueryMap})
-	if err != nil {
-		return nil, err
-	}
-	if a.Kind != cfs.KindOK || a.Map == nil {
-		return nil, cfs.E("query the map", a.Kind, nil)
-	}
-	return a.Map, nil
-}
-
 // admitListed admits the pending devices that the node's own replica lists. The replica may lag, so
 // it cannot reject a device.
 func (n *Node) admitListed() error {
@@ -221,9 +209,12 @@ func (n *Node) admit(c *candidate, m *cfs.Map) error {
 	if err != nil {
 		return err
 	}
-	n.feed.add(c.sb.Device, c.log.FeedPosition())
 	n.devices.markAdmitted(c)
-	return n.store.AddDevice(c.sb.Device, c.log)
+	if err := n.store.AddDevice(c.sb.Device, c.log); err != nil {
+		return err
+	}
+	n.feed.add(c.sb.Device, c.log.FeedPosition()) // Last, so that the subscription has its groups.
+	return nil
 }
 
 // checkRegistered returns nil if the node serves the device and the map lists it. Anything that

@@ -131,10 +131,10 @@ func testThreeNodes(t *testing.T) {
 		t.Fatal(err)
 	}
 	testkit.Eventually(t, "no shard is left", func() bool { return records(nodes) == 0 })
-	testkit.Eventually(t, "the cluster knows how far the devices came", func() bool {
+	testkit.Eventually(t, "the devices store how far they came", func() bool {
 		for _, n := range nodes {
-			for _, id := range n.store.Devices() {
-				if pos := n.store.FeedPosition(id); pos == 0 || n.feed.untold(id, pos) {
+			for _, pos := range n.store.FeedPositions() {
+				if pos == 0 {
 					return false
 				}
 			}

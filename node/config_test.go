@@ -112,24 +112,16 @@ func FuzzParseState(f *testing.F) {
 func TestFeedPositions(t *testing.T) {
 	a, b := cfs.MakeDeviceID(1, 0), cfs.MakeDeviceID(1, 1)
 	f := newFeed(map[cfs.DeviceID]uint64{a: 0, b: 2})
-	f.adopt(&cfs.Map{Devices: []cfs.Device{{ID: a, FeedPos: 7}, {ID: b, FeedPos: 3}, {ID: cfs.MakeDeviceID(2, 0), FeedPos: 1}}})
-	if f.least() != 3 || f.position(a) != 7 || len(f.pos) != 2 {
-		t.Errorf("positions %v", f.pos)
+	m := &cfs.Map{Devices: []cfs.Device{{ID: a, FeedPos: 7}, {ID: b, FeedPos: 3}, {ID: cfs.MakeDeviceID(2, 0), FeedPos: 1}}}
+	if pos := f.adopt(m); pos[a] != 7 || pos[b] != 3 || len(pos) != 2 {
+		t.Errorf("positions %v", pos)
 	}
 	f.advance(b, 9)
 	f.advance(b, 8) // never back
-	f.adopt(&cfs.Map{Devices: []cfs.Device{{ID: b, FeedPos: 5}}})
-	if f.least() != 7 || f.position(b) != 9 {
-		t.Errorf("positions %v", f.pos)
+	if pos := f.adopt(m); pos[a] != 7 || pos[b] != 9 {
+		t.Errorf("positions %v", pos)
 	}
-	if !f.untold(b, 9) {
-		t.Error("a new position is not to be recorded")
-	}
-	f.tell(b, 9)
-	if f.untold(b, 9) {
-		t.Error("what is recorded is to be recorded again")
-	}
-	if f.untold(a, 7) {
-		t.Error("what came from the cluster is to be recorded")
+	if pos := f.adopt(&cfs.Map{Devices: m.Devices[1:]}); pos != nil {
+		t.Errorf("positions %v, although the cluster does not know a device", pos)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/mapdelta"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -105,11 +106,25 @@ func (l *leader) callOnce(ctx context.Context, op wire.Op, req, resp proto.Messa
 
 // ask asks the namespace, linearizably.
 func (n *Node) ask(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
+	if q.Kind == cfs.QueryMap {
+		m, err := n.leaderMap(ctx)
+		return &cfs.Answer{Map: m}, err
+	}
 	var pb wirepb.Answer
 	if err := n.leader.call(ctx, wire.OpQuery, wire.QueryToPB(q), &pb); err != nil {
 		return nil, err
 	}
 	return wire.AnswerFromPB(&pb)
+}
+
+// leaderMap returns the cluster's map, read linearizably. The leader sends only how that differs
+// from the node's own.
+func (n *Node) leaderMap(ctx context.Context) (*cfs.Map, error) {
+	return mapdelta.Fetch(n.raft.Map(), func(q *wirepb.Query) (*wirepb.Map, error) {
+		var a wirepb.Answer
+		err := n.leader.call(ctx, wire.OpQuery, q, &a)
+		return a.Map, err
+	})
 }
 
 // propose has an operation of this node's own carried out; a refusal is an error of its kind.

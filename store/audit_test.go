@@ -13,10 +13,10 @@ func TestAuditLimitsUncommittedBytesPerSession(t *testing.T) {
 	for session, shards := range []int{allowed, allowed + 3, allowed} {
 		rec := nvme.Record{Key: nvme.Key{Stripe: cfs.StripeID{Session: cfs.SessionID(session + 1)}}, Len: cfs.MaxShardSize}
 		for range shards {
-			a.addDead(&rec, true)
+			a.addDead(&rec, true, 1)
 		}
 	}
-	if a.dead != 3*allowed+3 || a.unexplained != 3*cfs.MaxShardSize {
-		t.Errorf("%d dead shards and %d unexplained bytes, want %d and 3 shards", a.dead, a.unexplained, 3*allowed+3)
+	if a.dead != 3*allowed+3 || a.unexplained(0) != 3*cfs.MaxShardSize {
+		t.Errorf("%d dead shards and %d unexplained bytes, want %d and 3 shards", a.dead, a.unexplained(0), 3*allowed+3)
 	}
 }

@@ -35,7 +35,9 @@ type device struct {
 	stripes *turns         // one for each stripe that is being mended
 	repairs repairQueue
 	guard   *reclaimGuard
-	health  *healthQuery        // the latest; guarded by mu
+	health  *healthQuery // the latest; guarded by mu
+	held    heldSlots
+	scans   *scanState
 	inside  atomic.Int32        // requests of clients
 	reads   *semaphore.Weighted // bytes of them that are read
 
@@ -45,6 +47,8 @@ type device struct {
 	// once, and what it then finds on the device is not deleted by an older one.
 	deleting    chanlock.Mutex
 	reconciling chan struct{} // one token: passes go one after the other
+	requested   atomic.Int32  // passes that callers wait for
+	walking     chan struct{} // one token: for the walk that uses the stored position
 
 	repaired, damaged, missing, reclaimed atomic.Uint64
 	reconciledNS                          atomic.Int64 // when a pass last ended, 0 for never
@@ -56,15 +60,27 @@ type device struct {
 	noSpace time.Time // when a put last found no room
 }
 
-func newDevice(id cfs.DeviceID, log *nvme.Log, repairStripes int) *device {
+// newDevice reads the whole index of the log.
+func (s *Store) newDevice(id cfs.DeviceID, log *nvme.Log) *device {
 	d := &device{
-		id: id, log: log, reads: semaphore.NewWeighted(maxReadBytes), gone: make(chan struct{}), stripes: newTurns(repairStripes),
+		id: id, log: log, reads: semaphore.NewWeighted(maxReadBytes), gone: make(chan struct{}), stripes: newTurns(s.cfg.DeviceRepairStripes),
 		scrubNow: make(chan struct{}, 1), reconcileNow: make(chan struct{}, 1), walkNow: make(chan struct{}, 1),
-		reconciling: make(chan struct{}, 1), fills: map[slotRef]*fillState{}, guard: newReclaimGuard(log),
+		reconciling: make(chan struct{}, 1), walking: make(chan struct{}, 1), fills: map[slotRef]*fillState{},
+		guard: &reclaimGuard{newest: map[cfs.SessionID]uint64{}}, held: heldSlots{generation: &s.generation}, scans: s.loadScanState(id, log),
 	}
 	d.repairs.init()
 	d.scrubFrom.Store(-1)
+	for rec := range records(log, nil) {
+		d.guard.newest[rec.Key.Stripe.Session] = rec.Key.Stripe.Counter
+		d.held.add(slotOf(&rec))
+	}
 	return d
+}
+
+// has reports whether the device has a shard under a key.
+func (d *device) has(key nvme.Key) bool {
+	_, ok := d.log.Has(key)
+	return ok
 }
 
 // ask puts a token into a channel with room for one, where there is none.
@@ -106,13 +122,14 @@ func (d *device) isGone() bool {
 
 // AddDevice serves another device from now on. Exists when it is served already.
 func (s *Store) AddDevice(id cfs.DeviceID, log *nvme.Log) error {
-	d := newDevice(id, log, s.cfg.DeviceRepairStripes) // scans the index, so not under the lock
+	d := s.newDevice(id, log) // scans the index, so not under the lock
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.devices[id] != nil {
 		return cfs.Errorf("add device "+id.String(), cfs.Exists, "already in use by this server")
 	}
 	s.devices[id] = d
+	s.generation.Add(1)
 	close(s.added)
 	s.added = make(chan struct{})
 	return nil

@@ -46,7 +46,6 @@ func (s *Store) fillDevice(ctx context.Context, d *device) {
 	var group sync.WaitGroup
 	defer group.Wait()
 	var last *layout
-	var held map[cfs.PGID]bool
 	var walking sync.Map // of slotRef; a slot can change its lane while it is being filled
 	busy := map[lane]bool{}
 	ended := make(chan lane)
@@ -54,7 +53,6 @@ func (s *Store) fillDevice(ctx context.Context, d *device) {
 		lay := s.layout()
 		if lay != last {
 			d.keepFills(lay)
-			held = d.letGo(held, lay)
 			if last != nil && lay.cameBack(last, d.id) {
 				ask(d.walkNow)
 			}
@@ -91,19 +89,6 @@ func (s *Store) fillDevice(ctx context.Context, d *device) {
 	}
 }
 
-// letGo has a device looked through when there are groups that it has nothing to do with any more, and
-// returns those that it has to do with.
-func (d *device) letGo(before map[cfs.PGID]bool, lay *layout) map[cfs.PGID]bool {
-	now := lay.holding(d.id)
-	for pg := range before {
-		if !now[pg] {
-			ask(d.reconcileNow)
-			break
-		}
-	}
-	return now
-}
-
 // cameBack reports that a device has a slot again that another was to fill in its stead.
 func (l *layout) cameBack(before *layout, id cfs.DeviceID) bool {
 	for _, ref := range l.owned[id] {
@@ -112,18 +97,6 @@ func (l *layout) cameBack(before *layout, id cfs.DeviceID) bool {
 		}
 	}
 	return false
-}
-
-// holding is the groups that a device has, or has had and is still a source for.
-func (l *layout) holding(id cfs.DeviceID) map[cfs.PGID]bool {
-	held := map[cfs.PGID]bool{}
-	for _, ref := range l.owned[id] {
-		held[ref.pg] = true
-	}
-	for _, pg := range l.sourced[id] {
-		held[pg] = true
-	}
-	return held
 }
 
 // keepFills forgets how far slots are that are not to be filled any more.
@@ -312,6 +285,7 @@ func (f *fill) shard(ctx context.Context, w *wanted) error {
 		return err
 	}
 	rec := nvme.Record{Key: w.key, PG: w.pg.ID, Epoch: w.pg.Epoch, Len: w.size}
+	f.d.held.add(slotOf(&rec))
 	err = f.d.log.Put(ctx, rec, crcs, buf)
 	if cfs.KindOf(err) == cfs.Exists && !f.d.holds(w) {
 		// Something else is there under its key: of another group, or of another length.

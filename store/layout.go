@@ -21,9 +21,8 @@ type layout struct {
 	devices map[cfs.DeviceID]*cfs.Device
 	nodes   map[cfs.NodeID]*cfs.Node
 	jobs    map[cfs.DeviceID]*cfs.Job
-	owned   map[cfs.DeviceID][]slotRef  // slots of each device, filling ones too, in the order of groups
-	empty   map[cfs.DeviceID][]slotRef  // its first filling slot in each group
-	sourced map[cfs.DeviceID][]cfs.PGID // groups that have a slot filling from it
+	owned   map[cfs.DeviceID][]slotRef // slots of each device, filling ones too, in the order of groups
+	empty   map[cfs.DeviceID][]slotRef // its first filling slot in each group
 }
 
 // layout is the newest one.
@@ -42,7 +41,6 @@ func (s *Store) layout() *layout {
 	l := &layout{
 		m: m, groups: map[cfs.PGID]*cfs.PG{}, devices: map[cfs.DeviceID]*cfs.Device{},
 		nodes: map[cfs.NodeID]*cfs.Node{}, jobs: map[cfs.DeviceID]*cfs.Job{}, owned: map[cfs.DeviceID][]slotRef{}, empty: map[cfs.DeviceID][]slotRef{},
-		sourced: map[cfs.DeviceID][]cfs.PGID{},
 	}
 	for i := range m.Groups {
 		pg := &m.Groups[i]
@@ -50,9 +48,6 @@ func (s *Store) layout() *layout {
 		for slot := range pg.Slots {
 			id := pg.Slots[slot].Device
 			l.owned[id] = append(l.owned[id], slotRef{pg.ID, slot})
-			if from := pg.Slots[slot].Source; from != 0 {
-				l.sourced[from] = append(l.sourced[from], pg.ID)
-			}
 			// cfs.OpFillDone completes a device's first filling slot, so they are filled in order.
 			if slot == slices.IndexFunc(pg.Slots, func(s cfs.Slot) bool { return s.Filling && s.Device == id }) {
 				l.empty[id] = append(l.empty[id], slotRef{pg.ID, slot})

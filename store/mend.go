@@ -9,19 +9,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
-	"github.com/claudefs/claudefs/nvme"
-)
-
-const (
-	// walkPause is the time between two pages of a walk that nobody waits for.
-	walkPause = 100 * time.Millisecond
-	// firstWalk is when missing shards are first looked for: not with the start, when all is asked for. A device
-	// that has lost some of its log is walked at once.
-	firstWalk = 10 * time.Second
-	// walkSpacing is the least time from the end of one walk to a next one that no scrub and no administrator began.
-	walkSpacing = 10 * time.Minute
-	// walkRetry is how long a walk that failed is put off.
-	walkRetry = time.Minute
 )
 
 // Mend makes the shards of all devices what they should be, until ctx ends: it fills the slots that are to be
@@ -32,7 +19,7 @@ func (s *Store) Mend(ctx context.Context) {
 	}
 	s.each(ctx, func(ctx context.Context, d *device) {
 		var group sync.WaitGroup
-		for _, f := range []func(context.Context, *device){s.fillDevice, s.repairDevice, s.reconcileDevice, s.walkDevice} {
+		for _, f := range []func(context.Context, *device){s.fillDevice, s.repairDevice, s.retryRepairs, s.reconcileDevice, s.evictDevice, s.walkDevice} {
 			group.Go(func() { f(ctx, d) })
 		}
 		group.Wait()
@@ -49,7 +36,7 @@ func (s *Store) Reclaim(ctx context.Context, id cfs.DeviceID) error {
 	}
 	ctx, cancel := d.lifetime(ctx)
 	defer cancel()
-	if err := s.reconcile(ctx, d); !errors.Is(err, errReclaimStopped) {
+	if err := s.reconcile(ctx, d, false); !errors.Is(err, errReclaimStopped) {
 		return err
 	}
 	return nil
@@ -74,7 +61,7 @@ func (s *Store) Settle(ctx context.Context, id cfs.DeviceID) error {
 			ctx, cancel := d.lifetime(ctx)
 			defer cancel()
 			d.repairs.again()
-			if err := cmp.Or(s.reconcile(ctx, d), s.walk(ctx, d, 0), until(ctx, d.repairs.idle)); !d.isGone() {
+			if err := cmp.Or(s.reconcile(ctx, d, false), s.walk(ctx, d, walkOptions{urgent: true}), until(ctx, d.repairs.idle)); !d.isGone() {
 				errs[i] = err
 			}
 		})
@@ -83,74 +70,7 @@ func (s *Store) Settle(ctx context.Context, id cfs.DeviceID) error {
 	return cmp.Or(errs...)
 }
 
-// walkDevice looks for shards that are missing soon after the start, and when something says that there may be some,
-// until ctx ends.
-func (s *Store) walkDevice(ctx context.Context, d *device) {
-	wait := firstWalk
-	if d.log.Stats().BadSegments > 0 {
-		wait = 0
-	}
-	for {
-		if ctxtime.Sleep(ctx, wait) != nil {
-			return
-		}
-		wait = walkSpacing
-		d.repairs.again()
-		if err := s.walk(ctx, d, walkPause); err != nil {
-			if ctx.Err() != nil {
-				return
-			}
-			s.cfg.Logger.Warn("cannot scan for missing shards: will retry", "device", d.id.String(), "err", err)
-			wait = walkRetry
-			ask(d.walkNow)
-		}
-		select { // what asks meanwhile waits for its time
-		case <-time.After(wait):
-		case <-ctx.Done():
-			return
-		}
-		wait = 0
-		select {
-		case <-d.walkNow:
-		case <-ctx.Done():
-			return
-		}
-	}
-}
-
-// walk goes through the stripes of all groups that have a device and has those shards repaired that are missing.
-// Slots that are being filled are left out.
-func (s *Store) walk(ctx context.Context, d *device, pause time.Duration) error {
-	if err := s.catchUp(ctx); err != nil {
-		return err
-	}
-	for _, ref := range s.layout().owned[d.id] {
-		var after cfs.StripeID
-		for more := true; more; {
-			ans, err := s.query(ctx, &cfs.Query{Kind: cfs.QueryStripes, PG: ref.pg, Stripe: after, Limit: stripePage})
-			if err != nil {
-				return err
-			}
-			pg := s.layout().groups[ref.pg]
-			if pg == nil || !owns(pg, ref.slot, d.id) || pg.Slots[ref.slot].Filling {
-				break
-			}
-			for i := range ans.Stripes {
-				st := &ans.Stripes[i]
-				after = st.Stripe
-				w := wanted{pg: pg, key: nvme.Key{Stripe: st.Stripe, Shard: uint8(ref.slot)}, size: pg.Geometry.ShardSize(st.Len)}
-				if d.holds(&w) {
-					continue
-				}
-				if err := d.repairs.wait(ctx, repair{key: w.key, pg: ref.pg}); err != nil {
-					return err
-				}
-			}
-			more = ans.More && len(ans.Stripes) > 0
-			if ctxtime.Sleep(ctx, pause) != nil {
-				return contextError("scan for missing shards", ctx)
-			}
-		}
-	}
-	return nil
+// retryRepairs queues the shards that could not be repaired again from time to time, until ctx ends.
+func (s *Store) retryRepairs(ctx context.Context, d *device) {
+	ctxtime.Every(ctx, repairAgain, func(time.Time) { d.repairs.again() })
 }

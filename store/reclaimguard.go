@@ -46,16 +46,6 @@ type reclaimGuard struct {
 	ignorePending atomic.Bool
 }
 
-func newReclaimGuard(log *nvme.Log) *reclaimGuard {
-	g := &reclaimGuard{newest: map[cfs.SessionID]uint64{}}
-	for recs := range pages(log) {
-		for i := range recs {
-			g.newest[recs[i].Key.Stripe.Session] = recs[i].Key.Stripe.Counter
-		}
-	}
-	return g
-}
-
 // isRecent reports whether a stripe was written after the device was opened.
 func (g *reclaimGuard) isRecent(stripe cfs.StripeID) bool {
 	newest, ok := g.newest[stripe.Session]
@@ -74,94 +64,111 @@ func (g *reclaimGuard) limit(stats nvme.LogStats) int64 {
 
 // audit sums up the shards that the stripe table lacks. They must be added in key order.
 type audit struct {
-	dead        int    // shards that reclaim would delete
-	unexplained int64  // bytes
-	missed      uint64 // feed entries that were dropped before the device saw them, not yet matched
+	dead    int64 // shards that reclaim would delete
+	pending int64 // bytes of old shards that are not committed
+	// The dead shards that no recent write explains. A missed feed entry explains one stripe.
+	excessBytes, excessStripes int64
+	missed                     uint64 // feed entries that applyFeed has found to be dropped
+
+	sampled    bool          // part of the sums is an estimate
+	remembered []nvme.Record // the dead shards, unless forgotten is set
+	forgotten  bool
 
 	session     cfs.SessionID // of the last recent shard
 	uncommitted int64         // bytes of that session's recent dead shards
-	matched     cfs.StripeID  // the last stripe that was matched with a missed feed entry
+	last        cfs.StripeID  // the last stripe in excessStripes
 }
 
-// addDead accounts for a shard of a dead stripe.
-func (a *audit) addDead(rec *nvme.Record, recent bool) {
-	a.dead++
+// addDead accounts for a shard of a dead stripe, which stands for weight shards.
+func (a *audit) addDead(rec *nvme.Record, recent bool, weight int64) {
+	if a.dead += weight; !a.forgotten {
+		a.remembered = append(a.remembered, *rec)
+	}
+	bytes := int64(rec.Len) * weight
 	if recent {
 		if a.session != rec.Key.Stripe.Session {
 			a.session, a.uncommitted = rec.Key.Stripe.Session, 0
 		}
-		if a.uncommitted += int64(rec.Len); a.uncommitted <= maxUncommittedBytes {
+		if a.uncommitted += bytes; a.uncommitted <= maxUncommittedBytes {
 			return
 		}
 	}
-	switch {
-	case rec.Key.Stripe == a.matched: // one feed entry covers all shards of a stripe
-	case a.missed > 0:
-		a.missed--
-		a.matched = rec.Key.Stripe
-	default:
-		a.unexplained += int64(rec.Len)
+	if a.excessBytes += bytes; rec.Key.Stripe != a.last {
+		a.last, a.excessStripes = rec.Key.Stripe, a.excessStripes+weight
 	}
+}
+
+// unexplained returns the bytes without an explanation, if the device has missed that many entries
+// of the feed. Those may be the ones that the audit has found missing too.
+func (a *audit) unexplained(missed uint64) int64 {
+	missed = max(missed, a.missed)
+	if missed >= uint64(a.excessStripes) {
+		return a.pending
+	}
+	return a.pending + a.excessBytes - a.excessBytes/a.excessStripes*int64(missed)
 }
 
 // account adds a shard that is dead or pending to an audit. An old pending shard is unexplained:
 // with an outdated table, such shards become dead a few at a time as session IDs are reused.
-func (g *reclaimGuard) account(a *audit, rec *nvme.Record, fate cfs.Fate) {
+func (g *reclaimGuard) account(a *audit, rec *nvme.Record, fate cfs.Fate, weight int64) {
 	switch recent := g.isRecent(rec.Key.Stripe); {
 	case fate == cfs.FateDead:
-		a.addDead(rec, recent)
+		a.addDead(rec, recent, weight)
 	case !recent && !g.ignorePending.Load():
-		a.unexplained += int64(rec.Len)
+		a.pending += int64(rec.Len) * weight
 	}
 }
 
 // checkExplained returns an error that wraps errReclaimStopped, and raises the alarm, if too much
-// of the device is unexplained. first is an audit that did not consult the delete feed.
-func (s *Store) checkExplained(ctx context.Context, p *reclaimPass, first audit) error {
-	g, a := p.d.guard, first
+// of the device is unexplained. a is an audit that did not consult the delete feed. The result is
+// the audit that has decided.
+func (p *reclaimPass) checkExplained(ctx context.Context, a *audit) (_ *audit, err error) {
+	g := p.d.guard
 	limit := g.limit(p.d.log.Stats())
-	if a.dead > 0 && a.unexplained > limit {
-		var err error
-		if a, err = s.auditDevice(ctx, p, true); err != nil {
-			return err
+	unexplained := func() int64 { return a.unexplained(p.d.scans.get().Missed) }
+	if (a.dead > 0 || a.sampled) && unexplained() > limit {
+		if a, err = p.audit(ctx, nvme.Key{}, true); err != nil {
+			return nil, err
 		}
 	}
-	if a.unexplained <= limit {
-		return nil
+	bytes := unexplained()
+	if bytes <= limit {
+		return a, nil
 	}
-	if g.stoppedBytes.Swap(uint64(a.unexplained)) == 0 {
-		s.cfg.Logger.Error("reclaim stopped: "+errReclaimStopped.Error()+". Check that the servers have the right data directories; "+
+	if g.stoppedBytes.Swap(uint64(bytes)) == 0 {
+		p.s.cfg.Logger.Error("reclaim stopped: "+errReclaimStopped.Error()+". Check that the servers have the right data directories; "+
 			"to delete the shards, run \"cfs admin device reclaim "+p.d.id.String()+" --yes\"",
-			"device", p.d.id.String(), "unexplained_bytes", a.unexplained, "limit_bytes", limit)
+			"device", p.d.id.String(), "unexplained_bytes", bytes, "limit_bytes", limit)
 	}
-	return cfs.E("reclaim on device "+p.d.id.String(), cfs.Conflict, errReclaimStopped)
+	return nil, cfs.E("reclaim on device "+p.d.id.String(), cfs.Conflict, errReclaimStopped)
 }
 
 // applyFeed deletes the stripes that the delete feed lists after p.feedPos, and advances p.feedPos.
-// It returns how many entries the feed has dropped that the device never saw.
-func (s *Store) applyFeed(ctx context.Context, p *reclaimPass) (missed uint64, err error) {
+// It adds to the audit how many entries the feed has dropped that the device never saw.
+func (p *reclaimPass) applyFeed(ctx context.Context, a *audit) error {
 	for more := true; more; {
-		ans, err := s.query(ctx, &cfs.Query{Kind: cfs.QueryFeed, Off: p.feedPos, Limit: cfs.MaxFates})
+		p.feedPos = max(p.feedPos, p.d.log.FeedPosition())
+		ans, err := p.s.query(ctx, &cfs.Query{Kind: cfs.QueryFeed, Off: p.feedPos, Limit: cfs.MaxFates})
 		if err != nil || len(ans.Freed) == 0 {
-			return missed, err
+			return err
 		}
-		if _, err := s.reclaimMap(ctx, p.d); err != nil {
-			return missed, err
+		if _, err := p.s.reclaimMap(ctx, p.d); err != nil {
+			return err
 		}
 		if seen := max(p.feedPos, p.d.log.FeedPosition()); ans.Freed[0].Pos > seen+1 {
-			missed += ans.Freed[0].Pos - seen - 1
+			a.missed += ans.Freed[0].Pos - seen - 1
 		}
 		stripes := make([]cfs.StripeID, len(ans.Freed))
 		for i, f := range ans.Freed {
 			stripes[i], p.feedPos = f.Stripe, f.Pos
 		}
 		// The stored position is left to the feed's follower.
-		if _, err := s.DeleteFreed(p.d.id, stripes, 0); err != nil {
-			return missed, err
+		if _, err := p.s.DeleteFreed(p.d.id, stripes, 0); err != nil {
+			return err
 		}
 		more = ans.More
 	}
-	return missed, nil
+	return nil
 }
 
 // ApproveReclaim lets the stopped reclaim of a device delete its dead shards, and waits for that.

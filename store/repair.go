@@ -221,6 +221,7 @@ func (s *Store) repairShard(ctx context.Context, d *device, r *repair) error {
 	if err != nil {
 		return err
 	}
+	d.held.add(slotRef{w.pg.ID, int(r.key.Shard)})
 	err = d.log.Replace(ctx, nvme.Record{Key: r.key, PG: w.pg.ID, Epoch: w.pg.Epoch, Len: w.size}, crcs, buf)
 	if err != nil {
 		if cfs.KindOf(err) == cfs.NoSpace {
@@ -269,7 +270,7 @@ func (s *Store) groupOf(ctx context.Context, d *device, key nvme.Key) (cfs.PGID,
 	for len(refs) > 0 {
 		page := refs[:min(len(refs), cfs.MaxFates)]
 		refs = refs[len(page):]
-		fates, err := s.fates(ctx, page)
+		fates, err := queryFates(ctx, s.query, page)
 		if err != nil {
 			return 0, err
 		}

@@ -79,7 +79,7 @@ func TestCameBack(t *testing.T) {
 // TestReclaimAfter: a pass that takes long is not made again soon.
 func TestReclaimAfter(t *testing.T) {
 	s := New(Config{})
-	if a, b := s.reclaimAfter(time.Second), s.reclaimAfter(time.Hour); a != time.Minute || b != 50*time.Hour {
+	if a, b := s.reclaimAfter(time.Second), s.reclaimAfter(time.Hour); a != time.Minute || b != 4*time.Hour {
 		t.Errorf("%v, %v", a, b)
 	}
 }

@@ -61,10 +61,7 @@ func (s *Store) scrubPass(ctx context.Context, d *device, logger *slog.Logger, a
 	var walked error
 	var group sync.WaitGroup
 	if s.cfg.Ask != nil {
-		group.Go(func() {
-			d.repairs.again()
-			walked = s.walk(ctx, d, walkPause)
-		})
+		group.Go(func() { walked = s.walkForScrub(ctx, d, asked) })
 	}
 	if asked || s.cfg.ScrubBytesPerSecond > 0 {
 		err = s.scrubOnce(ctx, d, logger, !asked)

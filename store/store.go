@@ -51,7 +51,7 @@ type Config struct {
 	ScrubPause time.Duration
 	Logger     *slog.Logger
 	Metrics    *Metrics
-	// ScrubDir, if set, is the directory for the positions of unfinished scrubs, which then resume
+	// ScrubDir, if set, is the directory for the positions of unfinished scrubs and scans, which then resume
 	// after a restart. It is created when it is needed.
 	ScrubDir string
 	// AwaitGroup, if set, is called when a put names a group that Map lacks. It may wait for a
@@ -64,13 +64,15 @@ type Config struct {
 // Store serves the shards of one node. Its methods may be called concurrently.
 // It does not own the logs: whoever opened them closes them after the last Serve.
 type Store struct {
-	cfg      Config
-	codecs   ec.Codecs
-	stripes  *turns // one for each stripe that is being mended
-	layouts  atomic.Pointer[layout]
-	layoutMu sync.Mutex // held while a layout is built
-	rates    jobLimiters
-	owners   sessionKeys
+	cfg        Config
+	codecs     ec.Codecs
+	stripes    *turns // one for each stripe that is being mended
+	layouts    atomic.Pointer[layout]
+	layoutMu   sync.Mutex // held while a layout is built
+	rates      jobLimiters
+	owners     sessionKeys
+	scans      scans
+	generation atomic.Uint64 // see GroupsGeneration
 
 	mu      sync.RWMutex
 	devices map[cfs.DeviceID]*device
@@ -95,7 +97,7 @@ func New(cfg Config) *Store {
 	cfg.DeviceRepairStripes = cmp.Or(cfg.DeviceRepairStripes, DefaultDeviceRepairStripes)
 	s := &Store{cfg: cfg, stripes: newTurns(cfg.RepairStripes), devices: map[cfs.DeviceID]*device{}, added: make(chan struct{})}
 	for id, log := range cfg.Devices {
-		s.devices[id] = newDevice(id, log, cfg.DeviceRepairStripes)
+		s.devices[id] = s.newDevice(id, log)
 	}
 	cfg.Metrics.watch(s)
 	return s
