@@ -5,7 +5,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client/internal/ctxsync"
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 	"github.com/claudefs/claudefs/internal/optrace"
@@ -24,7 +23,7 @@ type memory struct {
 
 // slabSizes are the sizes that a chunk's buffer grows through, in bytes: most
 // files fit the first, a full stripe of 4+2 the last.
-var slabSizes = [...]int{16 << 10, 128 << 10, 1 << 20, 4 * cfs.MaxShardSize}
+var slabSizes = [...]int{16 << 10, 128 << 10, 1 << 20, stripeio.MaxStripeBytes}
 
 // pressAgain is how long a writer waits for any memory to be freed before it has all open chunks
 // sealed.

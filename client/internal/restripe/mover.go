@@ -13,8 +13,8 @@ import (
 	"github.com/claudefs/claudefs/client/internal/stripeio"
 )
 
-// maxBuffer is the size of the widest stripe.
-const maxBuffer = 4 * cfs.MaxShardSize
+// maxBuffer is the size of the largest stripe that can be moved.
+const maxBuffer = stripeio.MaxStripeBytes
 
 // Buffer is memory that counts against the client's limit until Free is called.
 type Buffer struct {

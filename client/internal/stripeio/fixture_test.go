@@ -34,17 +34,23 @@ func device(shard int) cfs.DeviceID { return cfs.MakeDeviceID(cfs.NodeID(shard+1
 
 func newFixture(t *testing.T, cfg Config) *fixture {
 	t.Helper()
+	return newFixtureOf(t, cfg, cfs.Geo4p2, stripeSize)
+}
+
+// newFixtureOf is newFixture with another geometry and size of the stripe.
+func newFixtureOf(t *testing.T, cfg Config, g cfs.Geometry, stripeSize int) *fixture {
+	t.Helper()
 	f := &fixture{shards: map[uint64]map[uint32]storedShard{}, blocked: map[uint32]chan struct{}{}, fetches: map[uint32]int{}}
 	ln, err := wire.Listen("127.0.0.1:0")
 	must(t, err)
 	srv := wire.NewServer(wire.ServerConfig{Handler: f})
 	go srv.Serve(ln)
 	t.Cleanup(func() { srv.Close() })
-	m := &cfs.Map{Groups: []cfs.PG{{ID: 1, Epoch: 1, Geometry: cfs.Geometry{K: 4, M: 2}, Writable: true}}}
+	m := &cfs.Map{Groups: []cfs.PG{{ID: 1, Epoch: 1, Geometry: g, Writable: true}}}
 	if cfg.FetchKeys != nil {
 		m.Groups[0].Key = 1
 	}
-	for i := range 6 {
+	for i := range g.Total() {
 		m.Nodes = append(m.Nodes, cfs.Node{ID: device(i).Node(), Addr: ln.Addr().String(), State: cfs.StateUp})
 		m.Devices = append(m.Devices, cfs.Device{ID: device(i), State: cfs.StateUp})
 		m.Groups[0].Slots = append(m.Groups[0].Slots, cfs.Slot{Device: device(i)})

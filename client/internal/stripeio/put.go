@@ -178,8 +178,10 @@ func (c *Client) putShards(ctx context.Context, g *cfs.PG, id cfs.StripeID, buf 
 	if err != nil {
 		return err
 	}
-	if key != nil { // buf stays in plain text, for readers and for a retry under another ID.
-		sealed := c.sealed.Get(ec.StripeBytes(g.Geometry, n))
+	// buf stays in plain text, for readers and for a retry under another ID. It is also too short
+	// for the padding of a very wide stripe.
+	if padded := ec.StripeBytes(g.Geometry, n); key != nil || padded > int(n)+Padding {
+		sealed := c.sealed.Get(padded)
 		defer c.sealed.Put(sealed)
 		key.apply(sealed, buf[:n], 0)
 		buf = sealed
