@@ -199,28 +199,42 @@ func (v *vacancy) blockedByPause(d *device) bool {
 
 // rank orders the devices that could take a slot. Lower is better.
 type rank struct {
+	crowding
+	burden
+}
+
+// crowding is the part of a rank that depends on the group's other slots. Zero is best.
+type crowding struct {
 	excess           int // slots above M in the failure domain
 	interim          int // like excess, with the shards that drains have yet to move out
 	onNode, onDevice int
-	thick            int // 1 if the failure domain would have more slots than its share of the capacity needs
-	incoming         int
-	load             float64
-	slots            int
+	thick            int // 1 if the failure domain would have more slots than its capacity needs
 }
 
-func (v *vacancy) rank(d *device, s spread) rank {
+// burden is the part of a rank that depends only on the device.
+type burden struct {
+	incoming int
+	load     float64
+	slots    int
+}
+
+func (v *vacancy) crowding(d *device, s spread) crowding {
 	inDomain, onNode, onDevice := v.neighbours(d)
-	r := rank{onNode: onNode, onDevice: onDevice, load: d.load(), slots: d.slots}
 	over := inDomain + 1 - max(int(v.group.Geometry.M), 1)
-	r.excess, r.interim = max(0, over), max(0, over+v.drainingFrom(d.domain))
+	c := crowding{excess: max(0, over), interim: max(0, over+v.drainingFrom(d.domain)), onNode: onNode, onDevice: onDevice}
 	if !s.allows(d.domain, inDomain) {
-		r.thick = 1
+		c.thick = 1
 	}
+	return c
+}
+
+func (v *vacancy) burden(d *device) burden {
+	b := burden{load: d.load(), slots: d.slots}
 	// A rebuild ends soonest if as many devices as possible share it.
 	if v.c.scattered && v.source.State == cfs.StateOut {
-		r.incoming = d.incoming
+		b.incoming = d.incoming
 	}
-	return r
+	return b
 }
 
 // drainingFrom counts the group's other slots that a drain is moving out of a failure domain.
@@ -236,21 +250,35 @@ func (v *vacancy) drainingFrom(domain int) (n int) {
 	return n
 }
 
+func (b burden) less(o burden) bool {
+	switch {
+	case b.incoming != o.incoming:
+		return b.incoming < o.incoming
+	case b.load != o.load:
+		return b.load < o.load
+	}
+	return b.slots < o.slots
+}
+
 func (r rank) less(o rank) bool {
-	return cmp.Or(r.excess-o.excess, r.interim-o.interim, r.onNode-o.onNode, r.onDevice-o.onDevice,
-		r.thick-o.thick, r.incoming-o.incoming, cmp.Compare(r.load, o.load), r.slots-o.slots) < 0
+	if r.crowding == o.crowding {
+		return r.burden.less(o.burden)
+	}
+	return cmp.Or(r.excess-o.excess, r.interim-o.interim, r.onNode-o.onNode, r.onDevice-o.onDevice, r.thick-o.thick) < 0
 }
 
 // best returns the device of the lowest rank among those that the slot may move to and that accept
 // allows, or nil.
 func (v *vacancy) best(accept func(*device) bool) (best *device, lowest rank) {
-	s := v.c.spreadOf(v.group.Geometry)
+	s, uncrowded := v.c.spreadOf(v.group.Geometry), false
 	for _, d := range v.c.devices {
-		if !accept(d) {
+		// In a large cluster, the cheap comparison rules out almost every device.
+		b := v.burden(d)
+		if uncrowded && !b.less(lowest.burden) || !accept(d) {
 			continue
 		}
-		if r := v.rank(d, s); (best == nil || r.less(lowest)) && v.admits(d) {
-			best, lowest = d, r
+		if r := (rank{v.crowding(d, s), b}); (best == nil || r.less(lowest)) && v.admits(d) {
+			best, lowest, uncrowded = d, r, r.crowding == crowding{}
 		}
 	}
 	return best, lowest
