@@ -5,7 +5,7 @@
 // the writable groups at random. A slot moves as a whole: it is "filling" on its new device until
 // that has copied or rebuilt every shard.
 //
-// The leader calls these functions in turn, and again whenever the map changes:
+// The leader calls these functions in turn, and again after their inputs have changed:
 //
 //	PlanJobs         starts and ends rebuild, drain and rebalance jobs
 //	PlanGroups       moves the slots of leaving devices, and chooses the writable groups

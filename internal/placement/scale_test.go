@@ -239,7 +239,7 @@ func TestLargestMapFitsInAMessage(t *testing.T) {
 
 // BenchmarkRound measures one round of the leader's planning.
 func BenchmarkRound(b *testing.B) {
-	for _, s := range []shape{{50, 4, 5}, {250, 4, 5}} {
+	for _, s := range []shape{{50, 4, 5}, {100, 12, 10}} {
 		c := newSim(b, cfs.LevelScale, s)
 		c.fillTo(0.7)
 		round := func(b *testing.B) {
@@ -252,7 +252,13 @@ func BenchmarkRound(b *testing.B) {
 			b.ReportMetric(float64(proto.Size(wire.MapToPB(c.m))), "map-bytes")
 		}
 		b.Run(s.String()+"/idle", round)
-		c.addNodes(shape{s.nodes / 5, 4, 5}, deviceBytes)
+		c.setNodes(cfs.StateOut, firstRack)
+		for _, change := range placement.PlanJobs(c.m, c.usage, nothingFilled) {
+			c.apply(change.Ops()...)
+		}
+		b.Run(s.String()+"/rack lost", round)
+		c.setNodes(cfs.StateUp, firstRack)
+		c.addNodes(shape{s.nodes / 5, s.devices, s.racks}, deviceBytes)
 		c.plan()
 		b.Run(s.String()+"/growing", round)
 	}
