@@ -22,6 +22,8 @@ const (
 // Deletes that arrive meanwhile may be included, which only makes them durable early. A record that
 // the cleaner moves meanwhile lies beyond what the bitmap of its new segment covers, so it is live.
 type checkpoint struct {
+	stepBytes int // checkpointStepBytes, except in tests
+
 	due     bool
 	running bool
 	feed    uint64 // the position to store at the end
@@ -46,7 +48,7 @@ func (l *Log) checkpointLocked() error {
 func (l *Log) checkpointStepLocked() error {
 	c := &l.checkpoint
 	if !c.running {
-		*c = checkpoint{running: true, feed: l.feed}
+		c.due, c.running, c.feed, c.next = false, true, l.feed, 0
 		l.stats.Checkpoints++
 		// Batches in flight may hold deleted records, which the bitmaps must cover.
 		for _, b := range l.doubtfulLocked() {
@@ -72,9 +74,10 @@ func (l *Log) writeBitmapsLocked() (err error) {
 	slotBytes := int(bitmapBlocks(l.segBlocks)) * cfs.BlockSize
 	since := l.flusher.began()
 	var written []int
-	for err == nil && len(written)*slotBytes < checkpointStepBytes {
+	limit := max(1, l.checkpoint.stepBytes/slotBytes)
+	for err == nil {
 		var ops []iopath.WriteOp
-		for mem := l.maintainMem.Bytes(); len(mem) >= slotBytes; mem = mem[slotBytes:] {
+		for mem := l.maintainMem.Bytes(); len(mem) >= slotBytes && len(written) < limit; mem = mem[slotBytes:] {
 			seg := l.nextDirtyLocked()
 			if seg == none {
 				break

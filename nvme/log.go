@@ -223,6 +223,7 @@ func newLog(dev Device, sb Superblock, opt LogOptions) *Log {
 		space:    newSpace(sb.segments()),
 		idle:     idling{after: cmp.Or(opt.IdleAfter, DefaultIdleAfter), least: math.MaxInt64},
 	}
+	l.checkpoint.stepBytes = checkpointStepBytes
 	l.ledger = newLedger(sb.segments(), l.segBlocks, l.firstData)
 	l.damaged = func(d flaw) { l.log.Warn("damaged "+d.what, "segment", d.seg, "offset", d.off, "err", d.err) }
 	l.changed = sync.NewCond(&l.mu)

@@ -27,6 +27,7 @@ type model struct {
 	unsure  map[Key][]byte // put without an answer: there with these bytes, or absent
 	deleted map[Key]deletion
 	next    uint64
+	scale   int // of the records' sizes
 
 	replacing map[Key]bool     // by somebody
 	instead   map[Key][][]byte // Replaces without an answer: any of these bytes, or those that are acked
@@ -42,7 +43,7 @@ type deletion struct {
 }
 
 func newModel() *model {
-	return &model{acked: map[Key][]byte{}, unsure: map[Key][]byte{}, deleted: map[Key]deletion{},
+	return &model{scale: 1, acked: map[Key][]byte{}, unsure: map[Key][]byte{}, deleted: map[Key]deletion{},
 		replacing: map[Key]bool{}, instead: map[Key][][]byte{}, replaced: map[Key][][]byte{}}
 }
 
@@ -55,28 +56,39 @@ func TestCrashes(t *testing.T) {
 	testkit.Slow(t)
 	r := newRig(t)
 	if *crashSeed != 0 {
-		runCrashes(t, r, *crashSeed)
+		runCrashes(t, r, *crashSeed, 1)
 		return
 	}
 	for seed := uint64(1); seed <= uint64(cmp.Or(*crashSeeds, fewer(300, 60))) && !t.Failed(); seed++ {
-		runCrashes(t, r, seed)
+		runCrashes(t, r, seed, 1)
 	}
 }
 
-func runCrashes(t *testing.T, r *rig, seed uint64) {
+// TestCrashesWithParallelCopies has segments that are too large for one copy of the cleaner.
+func TestCrashesWithParallelCopies(t *testing.T) {
+	testkit.Slow(t)
+	r := newRig(t)
+	for seed := uint64(1); seed <= uint64(cmp.Or(*crashSeeds, fewer(10, 2))) && !t.Failed(); seed++ {
+		runCrashes(t, r, seed, 16)
+	}
+}
+
+// runCrashes runs one seed, with segments and records of scale times the smallest sizes.
+func runCrashes(t *testing.T, r *rig, seed uint64, scale int) {
 	rng := rand.New(rand.NewPCG(seed, 1))
 	cfg := sim.DiskConfig{
-		SizeBytes:    HeaderAreaBytes + modelSegments*MinSegmentBytes,
+		SizeBytes:    HeaderAreaBytes + modelSegments*MinSegmentBytes*int64(scale),
 		SectorBytes:  []int{512, 4096}[rng.IntN(2)],
 		Seed:         rng.Uint64(),
 		WriteThrough: rng.IntN(8) == 0,
 		Yields:       simYields,
 	}
 	dev := simDisk(cfg, Kind(rng.IntN(2)))
-	if err := Format(dev, Superblock{ClusterID: testCluster, SegmentBytes: MinSegmentBytes}, false); err != nil {
+	if err := Format(dev, Superblock{ClusterID: testCluster, SegmentBytes: MinSegmentBytes * uint32(scale)}, false); err != nil {
 		t.Fatal(err)
 	}
 	m := newModel()
+	m.scale = scale
 	for life := range 6 {
 		if rng.IntN(4) == 0 { // the power fails during the start
 			dev.disk.StopAfter(rng.IntN(8))
@@ -102,7 +114,12 @@ func runCrashes(t *testing.T, r *rig, seed uint64) {
 			l.Close()
 			return
 		}
-		dev.disk.StopAfter(rng.IntN(120))
+		if seed%2 == 0 { // Segments are freed and reused between the steps of a checkpoint.
+			l.mu.Lock()
+			l.checkpoint.stepBytes = cfs.BlockSize
+			l.mu.Unlock()
+		}
+		dev.disk.StopAfter(rng.IntN(120 + 20*(scale-1)))
 		var wg sync.WaitGroup
 		for range 1 + rng.IntN(6) {
 			wrng := rand.New(rand.NewPCG(rng.Uint64(), 2))
@@ -138,7 +155,7 @@ func (m *model) work(t *testing.T, r *rig, l *Log, dev *simDevice, rng *rand.Ran
 			m.mu.Lock()
 			m.next++
 			k := Key{Stripe: cfs.StripeID{Session: cfs.SessionID(1 + rng.IntN(3)), Counter: m.next}, Shard: uint8(rng.IntN(6))}
-			p := modelPayload(k, dev, rng)
+			p := m.payload(k, dev, rng)
 			m.unsure[k] = p
 			m.mu.Unlock()
 			err := r.putBytes(l, k, p)
@@ -193,12 +210,13 @@ func (m *model) work(t *testing.T, r *rig, l *Log, dev *simDevice, rng *rand.Ran
 	}
 }
 
-// modelPayload is random bytes, or a copy of what the device holds.
-func modelPayload(k Key, dev *simDevice, rng *rand.Rand) []byte {
+// payload is random bytes, or a copy of what the device holds.
+func (m *model) payload(k Key, dev *simDevice, rng *rand.Rand) []byte {
 	blocks := 1 + rng.IntN(4)
 	if rng.IntN(4) == 0 {
 		blocks = 9 + rng.IntN(4) // above maxSmall
 	}
+	blocks *= m.scale
 	p := payload(k, blocks*cfs.BlockSize)
 	if rng.IntN(2) == 0 {
 		from := rng.IntN(int(dev.disk.SizeBytes())/cfs.BlockSize-blocks) * cfs.BlockSize
@@ -231,7 +249,7 @@ func (m *model) replace(t *testing.T, r *rig, l *Log, dev *simDevice, rng *rand.
 		m.mu.Unlock()
 		return true
 	}
-	p := modelPayload(k, dev, rng)
+	p := m.payload(k, dev, rng)
 	p[0] = ^old[0] // not what it was, and of another length often
 	m.replacing[k] = true
 	m.mu.Unlock()
