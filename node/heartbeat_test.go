@@ -1,6 +1,7 @@
 package node
 
 import (
+	"sync"
 	"testing"
 	"time"
 
@@ -15,6 +16,8 @@ func TestHeartbeatsContinueWhileAdmissionWaits(t *testing.T) {
 		id := cfs.MakeDeviceID(1, 1)
 		c := n.devices.find(id)
 		n.adminMu.Lock()
+		unlock := sync.OnceFunc(n.adminMu.Unlock)
+		defer unlock()
 		n.store.RemoveDevice(id)
 		n.devices.mu.Lock()
 		c.admitted = false
@@ -22,12 +25,11 @@ func TestHeartbeatsContinueWhileAdmissionWaits(t *testing.T) {
 		for range 100 {
 			time.Sleep(100 * time.Millisecond)
 			if gap := time.Since(time.Unix(0, n.heardNS.Load())); gap > heartbeatEvery+heartbeatRetry {
-				t.Errorf("no heartbeat for %v", gap)
-				break
+				t.Fatalf("no heartbeat for %v", gap)
 			}
 		}
 		waitStatus(t, n.Addr(), devicesUp(1))
-		n.adminMu.Unlock()
+		unlock()
 		waitStatus(t, n.Addr(), devicesUp(2))
 	})
 }
