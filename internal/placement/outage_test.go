@@ -124,7 +124,7 @@ func TestWeakestGroupsAreRebuiltFirst(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			c := newSim(t, cfs.LevelScale, shape{12, 2, 4})
-			c.fillTo(0.72)
+			c.fillTo(0.745)
 			fail(c)
 			c.settle()
 			if groups := c.byMissingShards(); groups[2] > 0 || groups[1] == 0 {

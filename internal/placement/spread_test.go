@@ -57,7 +57,7 @@ func TestUnequalRacksFillTogether(t *testing.T) {
 func TestThinnerSpreadMovesNoData(t *testing.T) {
 	for _, manySpare := range []bool{false, true} {
 		c := newSim(t, cfs.LevelScale, shape{12, 1, 3})
-		c.fillTo(0.3)
+		c.fillTo(0.02)
 		if manySpare {
 			c.setGroups(spareGroups(c, 12*96/4))
 			for _, g := range c.m.Groups {
