@@ -77,10 +77,11 @@ type Options struct {
 }
 
 type pebbleStore struct {
-	db     *pebble.DB
-	dir    string
-	room   *room
-	damage *damageWatch
+	db      *pebble.DB
+	dir     string
+	options *pebble.Options
+	room    *room
+	damage  *damageWatch
 
 	closing sync.WaitGroup // snapshots
 
@@ -125,7 +126,7 @@ func OpenPebble(dir string, opt Options) (Store, error) {
 		return nil, wrap("open state", dir, err)
 	}
 	damage.start(db, o)
-	return &pebbleStore{db: db, dir: dir, room: r, damage: damage, recent: newRecent(), names: newNames()}, nil
+	return &pebbleStore{db: db, dir: dir, options: o, room: r, damage: damage, recent: newRecent(), names: newNames()}, nil
 }
 
 // pebbleOptions returns the options that all stores share.
