@@ -35,7 +35,6 @@ type effects struct {
 	mapChanged bool
 	mapEdits   fsm.MapEdits
 	freed      bool // the delete feed has grown
-	members    bool // the membership has changed
 	ownTerm    bool // an entry is from the term that this node leads
 	removed    bool // this node is no longer a member
 	sessions   []sessionChange
@@ -224,11 +223,6 @@ func (f *effects) note(cmd *cfs.Command, reply *cfs.Reply) {
 
 // publish notifies the rest of the node. It runs before the proposals are answered.
 func (l *loop) publish(eff *effects) error {
-	if eff.members { // A voter that is left alone cannot learn the commit index from another.
-		if err := l.saveHardState(true); err != nil {
-			return err
-		}
-	}
 	if eff.removed {
 		return ErrRemoved
 	}

@@ -167,7 +167,7 @@ func (l *loop) applyChange(b kv.Batch, e *pb.Entry, eff *effects) error {
 	l.conf = l.raft.ApplyConfChange(cc)
 	l.round.again()
 	l.n.hold.unsure()
-	eff.mapChanged, eff.members = true, true
+	eff.mapChanged = true
 	eff.removed = eff.removed || c.gone && c.member.ID == l.n.cfg.NodeID
 	l.n.log.Info("membership changed", "member", c.member.ID, "addr", c.member.Addr, "learner", c.member.Learner, "removed", c.gone,
 		"voters", l.conf.GetVoters(), "learners", l.conf.GetLearners())

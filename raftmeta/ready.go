@@ -1,6 +1,7 @@
 package raftmeta
 
 import (
+	"slices"
 	"time"
 
 	"go.etcd.io/raft/v3"
@@ -28,7 +29,9 @@ func (l *loop) ready() error {
 		l.n.indexes.end.Store(rd.Entries[len(rd.Entries)-1].GetIndex())
 	}
 	handle := l.readyFollower
-	if l.mine {
+	if l.mayCommitMembership(&rd) {
+		rd.MustSync = true
+	} else if l.mine {
 		handle = l.readyLeader
 	}
 	if err := handle(&rd); err != nil {
@@ -58,7 +61,7 @@ func (l *loop) readyLeader(rd *raft.Ready) error {
 	return l.apply(rd.CommittedEntries)
 }
 
-// readyFollower stages committed entries while it syncs new ones.
+// readyFollower syncs before it sends or applies anything, and stages committed entries meanwhile.
 func (l *loop) readyFollower(rd *raft.Ready) error {
 	if !raft.IsEmptySnap(rd.Snapshot) {
 		if err := l.install(rd.Snapshot); err != nil {
@@ -72,6 +75,20 @@ func (l *loop) readyFollower(rd *raft.Ready) error {
 	return l.apply(rd.CommittedEntries)
 }
 
+// mayCommitMembership reports whether the commit index may have passed a change of the membership.
+// It must then be durable before anyone hears of it, also on a leader: a removed voter stops, so
+// a voter that is left alone could not learn the index again.
+func (l *loop) mayCommitMembership(rd *raft.Ready) bool {
+	c := rd.CommittedEntries
+	if len(c) == 0 || !l.hardDirty {
+		return false
+	}
+	// Raft returns a long run of committed entries in parts.
+	return c[len(c)-1].GetIndex() < l.hard.GetCommit() || slices.ContainsFunc(c, changesMembership)
+}
+
+func changesMembership(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal }
+
 // commitsUnsaved reports whether rd commits entries that it has yet to write to the log. The state
 // must never be ahead of the log.
 func commitsUnsaved(rd *raft.Ready) bool {
@@ -80,7 +97,7 @@ func commitsUnsaved(rd *raft.Ready) bool {
 }
 
 // save makes the new entries and the hard state durable, and stages next while it waits for the
-// disk. A new commit index alone causes no write: Raft learns it again after a restart.
+// disk. A new commit index alone usually causes no write: Raft learns it again after a restart.
 func (l *loop) save(rd *raft.Ready, next []*pb.Entry) error {
 	if rd.MustSync {
 		var hs *pb.HardState

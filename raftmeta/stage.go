@@ -44,7 +44,7 @@ func (l *loop) stage(entries []*pb.Entry) {
 	if s.run != nil || len(entries) == 0 || entries[0].GetIndex() != l.applied+1 {
 		return
 	}
-	if slices.ContainsFunc(entries, func(e *pb.Entry) bool { return e.GetType() != pb.EntryNormal }) {
+	if slices.ContainsFunc(entries, changesMembership) {
 		return
 	}
 	s.run, s.busy = &run{entries: entries, batch: l.n.state.store.NewBatch()}, true
