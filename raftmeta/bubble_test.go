@@ -14,13 +14,16 @@ var (
 	testNetwork wire.Network
 	testBoot    func() int64
 	testDisks   *simhost.World
+	// testMachines are the simulated machines, by the result of dataDir.
+	testMachines map[string]*simhost.Machine
 )
 
 // inBubble runs a test with a simulated clock, network and data directories.
 func inBubble(t *testing.T, test func(*testing.T)) {
-	defer func() { testNetwork, testBoot, testDisks = nil, nil, nil }()
+	defer func() { testNetwork, testBoot, testDisks, testMachines = nil, nil, nil, nil }()
 	simhost.Run(t, 1, func(t *testing.T, w *simhost.World) {
 		testNetwork, testBoot, testDisks = w.Net.Host("127.0.0.1"), simhost.Boot, w
+		testMachines = map[string]*simhost.Machine{}
 		test(t)
 	})
 }
@@ -43,7 +46,9 @@ func dataDir(t testing.TB) string {
 	if testDisks == nil {
 		return t.TempDir()
 	}
-	return testDisks.NewMachine().Dir
+	m := testDisks.NewMachine()
+	testMachines[m.Dir] = m
+	return m.Dir
 }
 
 // listen listens on a loopback address that stays reserved until the test ends.

@@ -53,6 +53,7 @@ type Node struct {
 		end                       atomic.Uint64 // the log's last, written or about to be
 		last                      uint64        // of the log at the start
 	}
+	catchUp  catchUp
 	tokens   atomic.Uint64
 	waiting  atomic.Int64 // proposals in flight
 	mapNow   atomic.Pointer[mapState]

@@ -37,7 +37,8 @@ type peer struct {
 	timer *time.Timer // of held
 	frame wirepb.Raft // to be sent; its messages lie in buf, mostly
 	buf   []byte
-	bytes int // of the frame's messages
+	bytes int    // of the frame's messages
+	match uint64 // how far it had the log at the last tick
 }
 
 func (l *loop) newPeer(id cfs.NodeID, addr string) *peer {
@@ -129,6 +130,7 @@ func (l *loop) flush(p *peer, late bool) {
 	if p.frame.Replicated = 0; l.mine {
 		p.frame.Replicated = l.n.indexes.replicated.Load()
 	}
+	p.frame.CatchingUp = l.mine && l.n.catchUp.within(catchUpNews)
 	if err := l.n.cfg.Pool.Send(p.addr, wire.OpRaft, &p.frame); err != nil {
 		l.lost(p, err)
 	}
@@ -275,6 +277,9 @@ func (n *Node) Receive(r *wire.Request) error {
 		if p := n.member(r.Peer.NodeID); p != nil {
 			p.hear(req.DiskState)
 		}
+	}
+	if req.CatchingUp && !n.Leads() {
+		n.catchUp.note()
 	}
 	if req.Replicated != 0 && !n.Leads() {
 		n.indexes.replicated.Store(req.Replicated)

@@ -78,9 +78,9 @@ func fetchState(ctx context.Context, cfg *Config, addr string, self *wirepb.Repl
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = cmp.Or(err, store.Close()) }()
+	a, buf := &arrived{store: store, load: kv.NewLoader(store)}, make([]byte, pieceBytes)
+	defer func() { err = cmp.Or(err, a.load.Close(), store.Close()) }()
 	ctx = wire.WithStallTimeout(ctx, pieceTimeout)
-	a, buf := &arrived{store: store}, make([]byte, pieceBytes)
 	var head wirepb.Snapshot
 	for !head.Last {
 		n, err := cfg.Pool.Call(ctx, addr, wire.OpFetchState, &wirepb.FetchState{Piece: a.next, Replica: self}, nil, &head, buf)
@@ -102,7 +102,7 @@ func fetchState(ctx context.Context, cfg *Config, addr string, self *wirepb.Repl
 		return nil, cfs.E("fetch state", cfs.BadRequest, err)
 	}
 	position := m.GetSnapshot().GetMetadata()
-	return &current{index: a.index, term: a.term, conf: position.GetConfState()}, cmp.Or(a.check(position), store.Flush())
+	return &current{index: a.index, term: a.term, conf: position.GetConfState()}, a.finish(position)
 }
 
 // stateSource is the donor's side of Rebuild. It serves one transfer at a time.

@@ -1,7 +1,10 @@
 package raftmeta
 
 import (
+	"cmp"
 	"math"
+	"sync/atomic"
+	"time"
 
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -17,22 +20,54 @@ const (
 	maxRetainedBytes = 32 << 30
 	// They also take at most 1/retainShare of the disk space that would be free without them.
 	retainShare = 4
+	// While a member is catching up, they may take all but 1/retainShare of that space instead. The
+	// transfer of a large state takes hours, and is in vain if the log after it is gone. This lasts for
+	// catchUpGrace after the member's last progress, which covers a reboot or an election.
+	catchUpGrace = 10 * time.Minute
+	// catchUpNews is how long after that progress the leader tells the followers of it.
+	catchUpNews = 5 * time.Second
 	// maxRetainedEntries bounds the retained entries in one message. Raft builds up to
 	// maxInflightMsgs messages at once, and the loop must not stall while it reads them.
 	maxRetainedEntries = 32
 )
 
+// catchUp records when a member last made progress with a snapshot or with the retained log.
+type catchUp struct{ at atomic.Pointer[time.Time] }
+
+func (c *catchUp) note() { c.at.Store(new(time.Now())) }
+
+func (c *catchUp) within(d time.Duration) bool {
+	at := c.at.Load()
+	return at != nil && time.Since(*at) < d
+}
+
+// watchProgress records on a leader how far all members have the log, and whether one is catching
+// up.
+func (l *loop) watchProgress() {
+	replicated := uint64(math.MaxUint64)
+	l.raft.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) {
+		replicated = min(replicated, p.Match)
+		if member := l.n.member(leaderID(id)); member != nil {
+			if p.Match > member.match && p.Match < l.compacted {
+				l.n.catchUp.note()
+			}
+			member.match = p.Match
+		}
+	})
+	l.n.indexes.replicated.Store(replicated)
+}
+
 // releaseLog deletes the retained segments that no member needs or that take too much space. It
 // runs at every tick.
 func (l *loop) releaseLog() error {
 	if l.mine {
-		replicated := uint64(math.MaxUint64)
-		l.raft.WithProgress(func(_ uint64, _ raft.ProgressType, p tracker.Progress) {
-			replicated = min(replicated, p.Match)
-		})
-		l.n.indexes.replicated.Store(replicated)
+		l.watchProgress()
 	}
-	limit := min(maxRetainedBytes, (l.n.disk.SpareBytes()+l.wal.RetainedBytes())/retainShare)
+	room := l.n.disk.SpareBytes() + l.wal.RetainedBytes()
+	limit := min(cmp.Or(l.n.cfg.maxRetainedBytes, maxRetainedBytes), room/retainShare)
+	if l.n.catchUp.within(catchUpGrace) {
+		limit = room - room/retainShare
+	}
 	err := l.wal.Release(l.n.indexes.replicated.Load(), limit)
 	l.n.metrics.retainedBytes.Set(float64(l.wal.RetainedBytes()))
 	return err

@@ -64,7 +64,7 @@ func (n *Node) route(ctx context.Context, r *wire.Request) (wire.Response, error
 	case wire.OpStatus:
 		return n.serveStatus(r)
 	case wire.OpSnapshot:
-		return wire.Response{}, n.serveSnapshot(ctx, r)
+		return respond(&wirepb.SnapshotReply{Window: maxPiecesInFlight}, n.serveSnapshot(ctx, r))
 	case wire.OpFetchState:
 		return n.serveFetchState(ctx, r)
 	case wire.OpAdmin:

@@ -1,22 +1,20 @@
 package raftmeta
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"errors"
 	"hash/crc32"
 	"path/filepath"
-	"slices"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/chanlock"
-	"github.com/claudefs/claudefs/internal/ctxtime"
 	"github.com/claudefs/claudefs/internal/durable"
 	"github.com/claudefs/claudefs/internal/hostfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
@@ -34,6 +32,8 @@ const (
 	pieceBytes   = cfs.MaxShardSize
 	sumBytes     = 4
 	pieceTimeout = 10 * time.Second
+	// maxPiecesInFlight bounds the pieces that a sender or a receiver holds in memory.
+	maxPiecesInFlight = 8
 	// installTimeout bounds the last piece, with which the receiver makes the state durable.
 	installTimeout = 2 * time.Minute
 	// resumeTimeout bounds how long a broken stream waits for its receiver, asking every resumePause.
@@ -43,118 +43,6 @@ const (
 	// abandonedAfter is when a receiver gives up a state of which nothing more comes: its sender has long done so.
 	abandonedAfter = 2 * resumeTimeout
 )
-
-// present describes the state as it is now, for Raft.
-func (l *loop) present() *pb.Snapshot {
-	term, err := l.storage.Term(l.applied)
-	if err != nil {
-		panic(raftPanic("cannot read the term of the applied index: " + err.Error()))
-	}
-	return &pb.Snapshot{Metadata: &pb.SnapshotMetadata{ConfState: l.conf, Index: new(l.applied), Term: new(term)}}
-}
-
-// sendSnapshot streams the present state to a voter, with Raft's message for it
-// at the end. The state may be a little newer than what Raft asked to send,
-// which the message then says.
-func (l *loop) sendSnapshot(p *peer, m *pb.Message) {
-	s, start := &stream{addr: p.addr}, time.Now()
-	l.startStream(s, proto.CloneOf(m), func(err error) {
-		outcome, label := raft.SnapshotFinish, "sent"
-		if err != nil {
-			outcome, label = raft.SnapshotFailure, "send_failed"
-		}
-		l.n.metrics.snapshots.WithLabelValues(label).Inc()
-		l.n.log.Info("snapshot transfer ended", "to", p.id, "index", s.head.Index, "pieces", s.head.Piece, "took", time.Since(start), "err", err)
-		l.do(func() error {
-			if s.ctx.Err() != nil { // Raft no longer tracks this transfer.
-				return nil
-			}
-			l.raft.ReportSnapshot(uint64(p.id), outcome)
-			return nil
-		})
-	})
-}
-
-// startStream sends the present state and then m in the background, and passes the result to done.
-func (l *loop) startStream(s *stream, m *pb.Message, done func(error)) {
-	m.Snapshot = l.present()
-	position := m.Snapshot.Metadata
-	s.n, s.ctx = l.n, l.streams
-	s.head = wirepb.Snapshot{Index: position.GetIndex(), Term: position.GetTerm(), Recoveries: l.n.recoveries, Encrypted: l.n.encrypted()}
-	st := &l.n.state
-	st.mu.RLock() // until the stream ends: a replaced store may not be read
-	view := st.store.View()
-	l.n.background.Go(func() {
-		err := errors.Join(s.run(view, m), view.Close())
-		st.mu.RUnlock()
-		done(err)
-	})
-}
-
-// stream is a snapshot on its way out.
-type stream struct {
-	n    *Node
-	addr string
-	ctx  context.Context
-	head wirepb.Snapshot
-	buf  []byte
-	// deliver, if set, takes each piece in place of the server at addr.
-	deliver func(*wirepb.Snapshot, []byte) error
-}
-
-func (s *stream) run(view kv.View, m *pb.Message) error {
-	err := view.Scan(nil, nil, func(k, v []byte) (bool, error) {
-		s.buf = kv.AppendPair(s.buf, k, v)
-		for len(s.buf) > pieceBytes-sumBytes {
-			if err := s.flush(pieceTimeout); err != nil {
-				return false, err
-			}
-		}
-		return true, nil
-	})
-	if err != nil {
-		return err
-	}
-	if s.head.Message, err = proto.Marshal(m); err != nil {
-		return err
-	}
-	s.head.Last, s.head.Addr = true, s.n.ownAddr()
-	return s.flush(installTimeout)
-}
-
-// flush sends a piece of what there is.
-func (s *stream) flush(timeout time.Duration) error {
-	piece := s.buf[:min(len(s.buf), pieceBytes-sumBytes)]
-	sum := binary.LittleEndian.AppendUint32(nil, crc32.Checksum(piece, crc32.MakeTable(crc32.Castagnoli)))
-	err := s.send(timeout, piece, sum)
-	for begun := time.Now(); err != nil && s.resumable(err) && time.Since(begun) < resumeTimeout; {
-		ctxtime.Sleep(s.ctx, resumePause)
-		s.n.metrics.snapshots.WithLabelValues("resumed").Inc()
-		err = s.send(timeout, piece, sum)
-	}
-	s.buf = append(s.buf[:0], s.buf[len(piece):]...)
-	s.head.Piece++
-	return err
-}
-
-// resumable reports that a piece may be sent again: the connection broke, or the answer is
-// late. The state that the stream reads is pinned for as long, and the receiver knows
-// which piece it had last.
-func (s *stream) resumable(err error) bool {
-	switch cfs.KindOf(err) {
-	case cfs.Unavailable, cfs.Timeout, cfs.Closed, cfs.IO:
-		return s.ctx.Err() == nil && !s.head.Last
-	}
-	return false
-}
-
-func (s *stream) send(timeout time.Duration, payload ...[]byte) error {
-	if s.deliver != nil {
-		return s.deliver(proto.CloneOf(&s.head), slices.Concat(payload...))
-	}
-	_, err := s.n.cfg.Pool.Call(wire.WithStallTimeout(s.ctx, timeout), s.addr, wire.OpSnapshot, &s.head, payload, nil, nil)
-	return err
-}
 
 // incoming is the snapshot that this node is receiving: one at a time.
 type incoming struct {
@@ -173,12 +61,14 @@ type arrived struct {
 	dir   string
 	name  string
 	store kv.Store
-	taken atomic.Bool // by the loop, or back from it when it ended first
-	done  chan bool   // room for one: installed or not needed
+	load  *kv.Loader
+	early map[uint64][]byte // pieces that have overtaken the next one
+	taken atomic.Bool       // by the loop, or back from it when it ended first
+	done  chan bool         // room for one: installed or not needed
 }
 
 func (a *arrived) remove() error {
-	return errors.Join(a.store.Close(), hostfs.RemoveAll(filepath.Join(a.dir, a.name)))
+	return errors.Join(a.load.Close(), a.store.Close(), hostfs.RemoveAll(filepath.Join(a.dir, a.name)))
 }
 
 // discard drops what has been received so far.
@@ -234,23 +124,22 @@ func (n *Node) serveSnapshot(ctx context.Context, r *wire.Request) error {
 	if n.disk.State() != diskmon.OK {
 		return errors.Join(cfs.Errorf(op, cfs.NoSpace, "the metadata disk of node %d is full", n.cfg.NodeID), n.drop())
 	}
-	if a := n.in; a != nil && !req.Last && a.from == r.Peer.NodeID && a.index == req.Index && a.term == req.Term && a.next == req.Piece+1 {
-		return nil // its answer was lost
-	}
-	if req.Piece == 0 {
-		if err := n.receiveFirst(r.Peer.NodeID, &req); err != nil {
+	from := r.Peer.NodeID
+	// A first piece restarts the transfer, unless it is a retry.
+	if req.Piece == 0 && (req.Last || !n.in.continues(from, &req) || n.in.next != 1) {
+		if err := n.receiveFirst(from, &req); err != nil {
 			return cfs.E(op, cfs.KindOf(err), err)
 		}
 	}
 	a := n.in
-	if a == nil || a.from != r.Peer.NodeID || a.index != req.Index || a.term != req.Term || a.next != req.Piece {
+	if !a.continues(from, &req) || req.Piece >= a.next+maxPiecesInFlight || req.Last && req.Piece != a.next {
 		return cfs.Errorf(op, cfs.Conflict, "piece %d of index %d is out of sequence", req.Piece, req.Index)
 	}
 	var payload []byte
 	if r.Payload != nil {
 		payload = r.Payload.Bytes()
 	}
-	err := a.add(payload)
+	err := a.receive(req.Piece, payload)
 	if err == nil && req.Last {
 		return n.receiveLast(ctx, a, &req, r.Peer)
 	}
@@ -284,7 +173,27 @@ func (n *Node) receiveFirst(from cfs.NodeID, req *wirepb.Snapshot) error {
 	if err != nil {
 		return err
 	}
-	n.in = &arrived{from: from, index: req.Index, term: req.Term, dir: n.cfg.Dir, name: name, store: store, done: make(chan bool, 1)}
+	n.in = &arrived{from: from, index: req.Index, term: req.Term, dir: n.cfg.Dir, name: name, store: store, load: kv.NewLoader(store),
+		early: map[uint64][]byte{}, done: make(chan bool, 1)}
+	return nil
+}
+
+// continues reports whether a piece belongs to this transfer. a may be nil.
+func (a *arrived) continues(from cfs.NodeID, req *wirepb.Snapshot) bool {
+	return a != nil && a.from == from && a.index == req.Index && a.term == req.Term
+}
+
+// receive adds the pieces in order. It keeps an early one for later, and ignores a repeated one.
+func (a *arrived) receive(piece uint64, payload []byte) error {
+	if piece > a.next {
+		a.early[piece] = bytes.Clone(payload)
+	}
+	for due := piece == a.next; due; payload, due = a.early[a.next] {
+		delete(a.early, a.next)
+		if err := a.add(payload); err != nil {
+			return err
+		}
+	}
 	return nil
 }
 
@@ -296,14 +205,10 @@ func (a *arrived) add(payload []byte) error {
 	}
 	a.next++
 	a.heard = time.Now()
-	b := a.store.NewBatch()
 	a.cut = append(a.cut, payload[:n]...)
-	rest, err := kv.EachPair(a.cut, b.Set)
-	if err == nil {
-		err = b.Commit()
-	}
+	rest, err := a.load.Add(a.cut)
 	a.cut = append(a.cut[:0], rest...)
-	return errors.Join(err, b.Close())
+	return err
 }
 
 // receiveLast makes the state durable and lets Raft decide about it.
@@ -317,14 +222,11 @@ func (n *Node) receiveLast(ctx context.Context, a *arrived, req *wirepb.Snapshot
 		err = n.checkMessage(m, from, true)
 	}
 	if err == nil {
-		err = a.check(m.GetSnapshot().GetMetadata())
+		err = a.finish(m.GetSnapshot().GetMetadata())
 	}
 	if err == nil {
 		v := a.store.View()
 		err = errors.Join(n.enterLevel(v), v.Close())
-	}
-	if err == nil {
-		err = a.store.Flush()
 	}
 	if err == nil {
 		err = durable.SyncDir(n.cfg.Dir)
@@ -349,8 +251,11 @@ func (n *Node) receiveLast(ctx context.Context, a *arrived, req *wirepb.Snapshot
 	return err
 }
 
-// check compares the received state with what its message says of it.
-func (a *arrived) check(m *pb.SnapshotMetadata) error {
+// finish makes the received state durable, and compares it with its message.
+func (a *arrived) finish(m *pb.SnapshotMetadata) error {
+	if err := a.load.Flush(); err != nil {
+		return err
+	}
 	v := a.store.View()
 	got, err := fsm.AppliedIndex(v)
 	if err = errors.Join(err, v.Close()); err != nil {

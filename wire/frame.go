@@ -49,7 +49,7 @@ const (
 	OpHeartbeat                  // Heartbeat, HeartbeatReply
 	OpStatus                     // StatusRequest, StatusReply
 	OpRaft                       // Raft; one-way
-	OpSnapshot                   // Snapshot with payload, Empty
+	OpSnapshot                   // Snapshot with payload, SnapshotReply
 	OpAdmin                      // Admin, AdminReply
 	OpInspect                    // Empty, InspectReply
 	OpReportShard                // ReportShard, Empty

@@ -9631,8 +9631,10 @@ type Raft struct {
 	Recoveries uint32                 `protobuf:"varint,3,opt,name=recoveries,proto3" json:"recoveries,omitempty"` // the recovery count of the sender's state
 	Encrypted  bool                   `protobuf:"varint,4,opt,name=encrypted,proto3" json:"encrypted,omitempty"`   // only an encrypted replica may accept the messages
 	// From a leader: every member has the log up to this index. 0 if that is unknown.
-	Replicated    uint64 `protobuf:"varint,5,opt,name=replicated,proto3" json:"replicated,omitempty"`
-	DiskState     uint32 `protobuf:"varint,6,opt,name=disk_state,json=diskState,proto3" json:"disk_state,omitempty"` // of the sender: 0 has room, 1 is using its reserve, 2 takes no entries
+	Replicated uint64 `protobuf:"varint,5,opt,name=replicated,proto3" json:"replicated,omitempty"`
+	DiskState  uint32 `protobuf:"varint,6,opt,name=disk_state,json=diskState,proto3" json:"disk_state,omitempty"` // of the sender: 0 has room, 1 is using its reserve, 2 takes no entries
+	// From a leader: a member is receiving a snapshot or the retained log.
+	CatchingUp    bool `protobuf:"varint,7,opt,name=catching_up,json=catchingUp,proto3" json:"catching_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -9707,6 +9709,13 @@ func (x *Raft) GetDiskState() uint32 {
 		return x.DiskState
 	}
 	return 0
+}
+
+func (x *Raft) GetCatchingUp() bool {
+	if x != nil {
+		return x.CatchingUp
+	}
+	return false
 }
 
 // Snapshot is one piece of a state being sent to a voter; pairs of key and
@@ -9811,6 +9820,52 @@ func (x *Snapshot) GetEncrypted() bool {
 	return false
 }
 
+// SnapshotReply acknowledges a piece.
+type SnapshotReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The receiver accepts this many pieces in any order, from the first that it lacks. 0 means 1.
+	Window        uint32 `protobuf:"varint,1,opt,name=window,proto3" json:"window,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *SnapshotReply) Reset() {
+	*x = SnapshotReply{}
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *SnapshotReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*SnapshotReply) ProtoMessage() {}
+
+func (x *SnapshotReply) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use SnapshotReply.ProtoReflect.Descriptor instead.
+func (*SnapshotReply) Descriptor() ([]byte, []int) {
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+}
+
+func (x *SnapshotReply) GetWindow() uint32 {
+	if x != nil {
+		return x.Window
+	}
+	return 0
+}
+
 type ShardKey struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	StripeSession uint64                 `protobuf:"varint,1,opt,name=stripe_session,json=stripeSession,proto3" json:"stripe_session,omitempty"`
@@ -9822,7 +9877,7 @@ type ShardKey struct {
 
 func (x *ShardKey) Reset() {
 	*x = ShardKey{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9834,7 +9889,7 @@ func (x *ShardKey) String() string {
 func (*ShardKey) ProtoMessage() {}
 
 func (x *ShardKey) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[107]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9847,7 +9902,7 @@ func (x *ShardKey) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardKey.ProtoReflect.Descriptor instead.
 func (*ShardKey) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{107}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
 }
 
 func (x *ShardKey) GetStripeSession() uint64 {
@@ -9885,7 +9940,7 @@ type PutShard struct {
 
 func (x *PutShard) Reset() {
 	*x = PutShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9897,7 +9952,7 @@ func (x *PutShard) String() string {
 func (*PutShard) ProtoMessage() {}
 
 func (x *PutShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[108]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9910,7 +9965,7 @@ func (x *PutShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutShard.ProtoReflect.Descriptor instead.
 func (*PutShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{108}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
 }
 
 func (x *PutShard) GetDevice() uint32 {
@@ -9962,7 +10017,7 @@ type GetShard struct {
 
 func (x *GetShard) Reset() {
 	*x = GetShard{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -9974,7 +10029,7 @@ func (x *GetShard) String() string {
 func (*GetShard) ProtoMessage() {}
 
 func (x *GetShard) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[109]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -9987,7 +10042,7 @@ func (x *GetShard) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShard.ProtoReflect.Descriptor instead.
 func (*GetShard) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{109}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
 }
 
 func (x *GetShard) GetDevice() uint32 {
@@ -10034,7 +10089,7 @@ type GetShardReply struct {
 
 func (x *GetShardReply) Reset() {
 	*x = GetShardReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10046,7 +10101,7 @@ func (x *GetShardReply) String() string {
 func (*GetShardReply) ProtoMessage() {}
 
 func (x *GetShardReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[110]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10059,7 +10114,7 @@ func (x *GetShardReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetShardReply.ProtoReflect.Descriptor instead.
 func (*GetShardReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{110}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
 }
 
 func (x *GetShardReply) GetCrcs() []byte {
@@ -10079,7 +10134,7 @@ type DeleteShards struct {
 
 func (x *DeleteShards) Reset() {
 	*x = DeleteShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10091,7 +10146,7 @@ func (x *DeleteShards) String() string {
 func (*DeleteShards) ProtoMessage() {}
 
 func (x *DeleteShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[111]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10104,7 +10159,7 @@ func (x *DeleteShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DeleteShards.ProtoReflect.Descriptor instead.
 func (*DeleteShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{111}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
 }
 
 func (x *DeleteShards) GetDevice() uint32 {
@@ -10132,7 +10187,7 @@ type ListShards struct {
 
 func (x *ListShards) Reset() {
 	*x = ListShards{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10144,7 +10199,7 @@ func (x *ListShards) String() string {
 func (*ListShards) ProtoMessage() {}
 
 func (x *ListShards) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[112]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10157,7 +10212,7 @@ func (x *ListShards) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShards.ProtoReflect.Descriptor instead.
 func (*ListShards) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{112}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
 }
 
 func (x *ListShards) GetDevice() uint32 {
@@ -10193,7 +10248,7 @@ type ShardInfo struct {
 
 func (x *ShardInfo) Reset() {
 	*x = ShardInfo{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10205,7 +10260,7 @@ func (x *ShardInfo) String() string {
 func (*ShardInfo) ProtoMessage() {}
 
 func (x *ShardInfo) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[113]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10218,7 +10273,7 @@ func (x *ShardInfo) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ShardInfo.ProtoReflect.Descriptor instead.
 func (*ShardInfo) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{113}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
 }
 
 func (x *ShardInfo) GetKey() *ShardKey {
@@ -10259,7 +10314,7 @@ type ListShardsReply struct {
 
 func (x *ListShardsReply) Reset() {
 	*x = ListShardsReply{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10271,7 +10326,7 @@ func (x *ListShardsReply) String() string {
 func (*ListShardsReply) ProtoMessage() {}
 
 func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[114]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10284,7 +10339,7 @@ func (x *ListShardsReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListShardsReply.ProtoReflect.Descriptor instead.
 func (*ListShardsReply) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{114}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
 }
 
 func (x *ListShardsReply) GetShards() []*ShardInfo {
@@ -10314,7 +10369,7 @@ type SessionFault struct {
 
 func (x *SessionFault) Reset() {
 	*x = SessionFault{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10326,7 +10381,7 @@ func (x *SessionFault) String() string {
 func (*SessionFault) ProtoMessage() {}
 
 func (x *SessionFault) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[115]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10339,7 +10394,7 @@ func (x *SessionFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SessionFault.ProtoReflect.Descriptor instead.
 func (*SessionFault) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{115}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
 }
 
 func (x *SessionFault) GetSession() uint64 {
@@ -10381,7 +10436,7 @@ type FetchState struct {
 
 func (x *FetchState) Reset() {
 	*x = FetchState{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10393,7 +10448,7 @@ func (x *FetchState) String() string {
 func (*FetchState) ProtoMessage() {}
 
 func (x *FetchState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[116]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10406,7 +10461,7 @@ func (x *FetchState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FetchState.ProtoReflect.Descriptor instead.
 func (*FetchState) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{116}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
 }
 
 func (x *FetchState) GetPiece() uint64 {
@@ -10435,7 +10490,7 @@ type ScheduleFailure struct {
 
 func (x *ScheduleFailure) Reset() {
 	*x = ScheduleFailure{}
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -10447,7 +10502,7 @@ func (x *ScheduleFailure) String() string {
 func (*ScheduleFailure) ProtoMessage() {}
 
 func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_wirepb_wire_proto_msgTypes[117]
+	mi := &file_wire_wirepb_wire_proto_msgTypes[118]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -10460,7 +10515,7 @@ func (x *ScheduleFailure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ScheduleFailure.ProtoReflect.Descriptor instead.
 func (*ScheduleFailure) Descriptor() ([]byte, []int) {
-	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{117}
+	return file_wire_wirepb_wire_proto_rawDescGZIP(), []int{118}
 }
 
 func (x *ScheduleFailure) GetPath() []byte {
@@ -11409,7 +11464,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\astripes\x18\x04 \x01(\x04R\astripes\x12\x16\n" +
 	"\x06faults\x18\x05 \x01(\x04R\x06faults\x12\x1a\n" +
 	"\bexamples\x18\x06 \x03(\tR\bexamples\x12\x18\n" +
-	"\arunning\x18\a \x01(\bR\arunning\"\xb3\x01\n" +
+	"\arunning\x18\a \x01(\bR\arunning\"\xd4\x01\n" +
 	"\x04Raft\x12\x1a\n" +
 	"\bmessages\x18\x01 \x03(\fR\bmessages\x12\x12\n" +
 	"\x04addr\x18\x02 \x01(\tR\x04addr\x12\x1e\n" +
@@ -11421,7 +11476,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"replicated\x18\x05 \x01(\x04R\n" +
 	"replicated\x12\x1d\n" +
 	"\n" +
-	"disk_state\x18\x06 \x01(\rR\tdiskState\"\xca\x01\n" +
+	"disk_state\x18\x06 \x01(\rR\tdiskState\x12\x1f\n" +
+	"\vcatching_up\x18\a \x01(\bR\n" +
+	"catchingUp\"\xca\x01\n" +
 	"\bSnapshot\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\x04R\x05index\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x14\n" +
@@ -11432,7 +11489,9 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"recoveries\x18\a \x01(\rR\n" +
 	"recoveries\x12\x1c\n" +
-	"\tencrypted\x18\b \x01(\bR\tencrypted\"n\n" +
+	"\tencrypted\x18\b \x01(\bR\tencrypted\"'\n" +
+	"\rSnapshotReply\x12\x16\n" +
+	"\x06window\x18\x01 \x01(\rR\x06window\"n\n" +
 	"\bShardKey\x12%\n" +
 	"\x0estripe_session\x18\x01 \x01(\x04R\rstripeSession\x12%\n" +
 	"\x0estripe_counter\x18\x02 \x01(\x04R\rstripeCounter\x12\x14\n" +
@@ -11495,7 +11554,7 @@ func file_wire_wirepb_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_wirepb_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 3)
-var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 118)
+var file_wire_wirepb_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 119)
 var file_wire_wirepb_wire_proto_goTypes = []any{
 	(AccessKeys_Action)(0),  // 0: claudefs.wire.AccessKeys.Action
 	(Backup_Action)(0),      // 1: claudefs.wire.Backup.Action
@@ -11607,20 +11666,21 @@ var file_wire_wirepb_wire_proto_goTypes = []any{
 	(*CheckReply)(nil),      // 107: claudefs.wire.CheckReply
 	(*Raft)(nil),            // 108: claudefs.wire.Raft
 	(*Snapshot)(nil),        // 109: claudefs.wire.Snapshot
-	(*ShardKey)(nil),        // 110: claudefs.wire.ShardKey
-	(*PutShard)(nil),        // 111: claudefs.wire.PutShard
-	(*GetShard)(nil),        // 112: claudefs.wire.GetShard
-	(*GetShardReply)(nil),   // 113: claudefs.wire.GetShardReply
-	(*DeleteShards)(nil),    // 114: claudefs.wire.DeleteShards
-	(*ListShards)(nil),      // 115: claudefs.wire.ListShards
-	(*ShardInfo)(nil),       // 116: claudefs.wire.ShardInfo
-	(*ListShardsReply)(nil), // 117: claudefs.wire.ListShardsReply
-	(*SessionFault)(nil),    // 118: claudefs.wire.SessionFault
-	(*FetchState)(nil),      // 119: claudefs.wire.FetchState
-	(*ScheduleFailure)(nil), // 120: claudefs.wire.ScheduleFailure
-	(*Activity)(nil),        // 121: claudefs.wire.Activity
-	(*Outage)(nil),          // 122: claudefs.wire.Outage
-	(*Part)(nil),            // 123: claudefs.wire.Part
+	(*SnapshotReply)(nil),   // 110: claudefs.wire.SnapshotReply
+	(*ShardKey)(nil),        // 111: claudefs.wire.ShardKey
+	(*PutShard)(nil),        // 112: claudefs.wire.PutShard
+	(*GetShard)(nil),        // 113: claudefs.wire.GetShard
+	(*GetShardReply)(nil),   // 114: claudefs.wire.GetShardReply
+	(*DeleteShards)(nil),    // 115: claudefs.wire.DeleteShards
+	(*ListShards)(nil),      // 116: claudefs.wire.ListShards
+	(*ShardInfo)(nil),       // 117: claudefs.wire.ShardInfo
+	(*ListShardsReply)(nil), // 118: claudefs.wire.ListShardsReply
+	(*SessionFault)(nil),    // 119: claudefs.wire.SessionFault
+	(*FetchState)(nil),      // 120: claudefs.wire.FetchState
+	(*ScheduleFailure)(nil), // 121: claudefs.wire.ScheduleFailure
+	(*Activity)(nil),        // 122: claudefs.wire.Activity
+	(*Outage)(nil),          // 123: claudefs.wire.Outage
+	(*Part)(nil),            // 124: claudefs.wire.Part
 }
 var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	6,   // 0: claudefs.wire.Op.attr:type_name -> claudefs.wire.Attr
@@ -11719,7 +11779,7 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	68,  // 93: claudefs.wire.Heartbeat.gateway:type_name -> claudefs.wire.Gateway
 	81,  // 94: claudefs.wire.Heartbeat.keys:type_name -> claudefs.wire.KeyReport
 	51,  // 95: claudefs.wire.Heartbeat.demand:type_name -> claudefs.wire.RateLimit
-	121, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
+	122, // 96: claudefs.wire.Heartbeat.activity:type_name -> claudefs.wire.Activity
 	68,  // 97: claudefs.wire.GatewaysReply.gateways:type_name -> claudefs.wire.Gateway
 	0,   // 98: claudefs.wire.AccessKeys.action:type_name -> claudefs.wire.AccessKeys.Action
 	71,  // 99: claudefs.wire.AccessKeys.key:type_name -> claudefs.wire.AccessKey
@@ -11738,10 +11798,10 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	19,  // 112: claudefs.wire.StatusReply.usage:type_name -> claudefs.wire.GroupUsage
 	68,  // 113: claudefs.wire.StatusReply.gateways:type_name -> claudefs.wire.Gateway
 	89,  // 114: claudefs.wire.StatusReply.file_backup:type_name -> claudefs.wire.FileBackup
-	118, // 115: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
-	122, // 116: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
+	119, // 115: claudefs.wire.StatusReply.session_faults:type_name -> claudefs.wire.SessionFault
+	123, // 116: claudefs.wire.StatusReply.outages:type_name -> claudefs.wire.Outage
 	14,  // 117: claudefs.wire.StatusReply.scans:type_name -> claudefs.wire.Scan
-	120, // 118: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
+	121, // 118: claudefs.wire.StatusReply.schedule_failures:type_name -> claudefs.wire.ScheduleFailure
 	53,  // 119: claudefs.wire.Admin.grant:type_name -> claudefs.wire.Grant
 	51,  // 120: claudefs.wire.Admin.limit:type_name -> claudefs.wire.RateLimit
 	93,  // 121: claudefs.wire.TopReply.ops:type_name -> claudefs.wire.OpStats
@@ -11753,15 +11813,15 @@ var file_wire_wirepb_wire_proto_depIdxs = []int32{
 	102, // 127: claudefs.wire.InspectReply.devices:type_name -> claudefs.wire.DeviceInfo
 	85,  // 128: claudefs.wire.InspectReply.fills:type_name -> claudefs.wire.Fill
 	101, // 129: claudefs.wire.InspectReply.failed_devices:type_name -> claudefs.wire.FailedDevice
-	123, // 130: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
-	110, // 131: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
+	124, // 130: claudefs.wire.InspectReply.vanished:type_name -> claudefs.wire.Part
+	111, // 131: claudefs.wire.ReportShard.key:type_name -> claudefs.wire.ShardKey
 	18,  // 132: claudefs.wire.Restripe.window:type_name -> claudefs.wire.Window
-	110, // 133: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
-	110, // 134: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
-	110, // 135: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
-	110, // 136: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
-	110, // 137: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
-	116, // 138: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
+	111, // 133: claudefs.wire.PutShard.key:type_name -> claudefs.wire.ShardKey
+	111, // 134: claudefs.wire.GetShard.key:type_name -> claudefs.wire.ShardKey
+	111, // 135: claudefs.wire.DeleteShards.keys:type_name -> claudefs.wire.ShardKey
+	111, // 136: claudefs.wire.ListShards.after:type_name -> claudefs.wire.ShardKey
+	111, // 137: claudefs.wire.ShardInfo.key:type_name -> claudefs.wire.ShardKey
+	117, // 138: claudefs.wire.ListShardsReply.shards:type_name -> claudefs.wire.ShardInfo
 	84,  // 139: claudefs.wire.FetchState.replica:type_name -> claudefs.wire.Replica
 	140, // [140:140] is the sub-list for method output_type
 	140, // [140:140] is the sub-list for method input_type
@@ -11782,7 +11842,7 @@ func file_wire_wirepb_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_wirepb_wire_proto_rawDesc), len(file_wire_wirepb_wire_proto_rawDesc)),
 			NumEnums:      3,
-			NumMessages:   118,
+			NumMessages:   119,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
