@@ -91,8 +91,8 @@ func dueAtimes(log control.Log, ops []cfs.Op) ([]cfs.Op, error) {
 	})
 }
 
-// updateAtimes executes a command for which updatesOnlyAtimes is true. It passes to propose only the
-// operations that are due. The others get empty results.
+// updateAtimes executes a command for which updatesOnlyAtimes is true. It passes to propose only
+// the operations that are due. The others get empty results.
 func (ls *leaderState) updateAtimes(ctx context.Context, c *cfs.Command, propose func(*cfs.Command) (*cfs.Reply, error)) (*cfs.Reply, error) {
 	if err := ls.confirm(ctx, "command"); err != nil {
 		return nil, err

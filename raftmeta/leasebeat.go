@@ -21,8 +21,8 @@ type renewal struct {
 }
 
 // beat processes a confirmed heartbeat, and returns the session's epoch. It returns false if the
-// session is not open. It waits for the table only if the session has no leases to lose: at the start
-// of an epoch, or after they have expired.
+// session is not open. It waits for the table only if the session has no leases to lose: at the
+// start of an epoch, or after they have expired.
 func (l *leases) beat(m *wirepb.Heartbeat, arrived time.Time) (epoch uint64, ok bool) {
 	id, at := cfs.SessionID(m.Session), arrived.Sub(l.began)
 	opens := make([]cfs.Ino, len(m.Opens))

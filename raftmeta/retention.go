@@ -21,8 +21,8 @@ const (
 	// They also take at most 1/retainShare of the disk space that would be free without them.
 	retainShare = 4
 	// While a member is catching up, they may take all but 1/retainShare of that space instead. The
-	// transfer of a large state takes hours, and is in vain if the log after it is gone. This lasts for
-	// catchUpGrace after the member's last progress, which covers a reboot or an election.
+	// transfer of a large state takes hours, and is in vain if the log after it is gone. This lasts
+	// for catchUpGrace after the member's last progress, which covers a reboot or an election.
 	catchUpGrace = 10 * time.Minute
 	// catchUpNews is how long after that progress the leader tells the followers of it.
 	catchUpNews = 5 * time.Second

@@ -25,8 +25,8 @@ type Loader struct {
 	table      *sstable.Writer
 }
 
-// NewLoader returns a loader for an empty store that OpenPebble has returned. The store must have no
-// batch or view before Flush, and the caller must close the loader first.
+// NewLoader returns a loader for an empty store that OpenPebble has returned. The store must have
+// no batch or view before Flush, and the caller must close the loader first.
 func NewLoader(s Store) *Loader { return &Loader{s: s.(*pebbleStore), tableBytes: loadTableBytes} }
 
 // Add adds the pairs in b, whose keys must ascend, and returns the rest as EachPair does.

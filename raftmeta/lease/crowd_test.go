@@ -158,7 +158,9 @@ func TestReadersRecallProvesNoFlush(t *testing.T) {
 
 func TestRequestsShareTheirWaitForManyRecalls(t *testing.T) {
 	key := Key{Kind: Attr, Ino: crowdFile}
-	for name, tc := range map[string]struct{ hold, request func(*crowd, *Change, cfs.SessionID) }{
+	for name, tc := range map[string]struct {
+		hold, request func(*crowd, *Change, cfs.SessionID)
+	}{
 		"read leases": {
 			func(c *crowd, _ *Change, id cfs.SessionID) { c.Register(&Grant{}, id, c.epochs[id], 0, key) },
 			func(c *crowd, ch *Change, id cfs.SessionID) { c.Begin(ch, id, false, []Key{key}, 0) },

@@ -10,8 +10,8 @@ import (
 // Renewal extends the leases of one session without the table's lock. It is safe for concurrent
 // use.
 //
-// It works from a heartbeat that Table.Beat has accepted until the table starts a new epoch or finds
-// the leases expired. So an extension always counts as a heartbeat that came before that decision.
+// It works from a heartbeat that Table.Beat has accepted until the table starts a new epoch or
+// finds the leases expired. So an extension counts as a heartbeat that came before that decision.
 type Renewal struct {
 	leaseTime time.Duration
 
