@@ -287,6 +287,11 @@ scale-clients: deps ## run 2,000 library clients through a change of leader, and
 	@echo "== 2,000 clients"
 	cd test/faults && CGO_ENABLED=0 $(TEST) -v -timeout 15m -run '^TestScaleClients$$' -args -scale.clients 2000
 
+.PHONY: farm
+farm: deps ## simulate 100 servers of 12 drives of 30 TB with 1,000 clients, and compare the leader's costs with a tenth of that (needs 16 GiB)
+	@echo "== a farm"
+	cd test/farm && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestFarm$$' -args -farm
+
 .PHONY: scale-namespace
 scale-namespace: deps build ## compare lookups among 10,000,000 inodes with an empty namespace (needs an idle machine with 23 GiB of memory)
 	@echo "== 10,000,000 inodes"

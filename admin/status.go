@@ -31,6 +31,7 @@ type Status struct {
 	Sessions     uint64     `json:"sessions"`
 	Space        Space      `json:"space"`
 	Jobs         []Job      `json:"jobs"`
+	Scans        []Scan     `json:"scans"` // that have run for 10 s; only the leader knows them
 	Nodes        []Node     `json:"nodes"`
 	Devices      []Device   `json:"devices"`
 	Groups       []Group    `json:"groups"`
@@ -63,6 +64,12 @@ type Space struct {
 	RawUsed     uint64 `json:"raw_used_bytes"`     // as the devices last reported to the leader
 	RawOccupied uint64 `json:"raw_occupied_bytes"` // non-empty segments on reachable servers
 	RawCapacity uint64 `json:"raw_capacity_bytes"` // of devices that are not out
+}
+
+// Scan is the progress of all background scans of one kind.
+type Scan struct {
+	Kind    string  `json:"kind"` // reclaim, missing, urgent, restripe or relocate
+	Percent float64 `json:"percent"`
 }
 
 // Node describes a server.
@@ -182,6 +189,10 @@ func (c *Client) Status(ctx context.Context) (*Status, error) {
 	s.Margin, s.Rebuilds = v.margin(), v.pendingRebuilds()
 	s.Vanished, s.Unknown = v.vanished(), v.unknown(s.Devices)
 	s.Notes = append(s.Notes, conflictNotes(v.replication)...)
+	s.Scans = []Scan{}
+	for _, scan := range r.Scans {
+		s.Scans = append(s.Scans, Scan{cfs.ScanKind(scan.Kind).String(), 100 * float64(scan.Done) / float64(max(scan.Total, 1))})
+	}
 	for _, g := range r.Gateways {
 		s.Gateways = append(s.Gateways, Gateway{
 			Protocol: g.Protocol, Addr: g.Addr, MetricsAddr: g.MetricsAddr, Name: string(g.Name), Session: cfs.SessionID(g.Session),

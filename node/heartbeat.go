@@ -104,11 +104,16 @@ func (n *Node) heartbeat() *wirepb.Heartbeat {
 		if c == nil || !served {
 			continue // it is being closed
 		}
-		hb.Devices = append(hb.Devices, &wirepb.Device{
+		report := &wirepb.Device{
 			Id: uint32(id), Uuid: c.sb.UUID[:], State: uint32(state),
 			Capacity: uint64(usage.UsableBytes), Used: uint64(min(usage.UsedBytes, usage.UsableBytes)), FeedPos: n.store.FeedPosition(id),
 			Full: n.store.Full(id), Overhead: uint64(max(0, usage.UsedBytes-usage.LiveBytes)),
-		})
+		}
+		if n.cfg.Ballast != nil {
+			capacity, used := n.cfg.Ballast(id)
+			report.Capacity, report.Used = report.Capacity+capacity, report.Used+used
+		}
+		hb.Devices = append(hb.Devices, report)
 	}
 	return hb
 }

@@ -86,6 +86,7 @@ func printStatus(w io.Writer, s *admin.Status) error {
 	t.Row("map", fmt.Sprintf("version %d", s.MapVersion))
 	t.Row("log", orUnknown(s.Unknown.Metadata, fmt.Sprintf("%d committed, %d applied, oldest entry %d", s.CommitIndex, s.AppliedIndex, s.FirstIndex)))
 	addJobs(t, s.Jobs)
+	addRows(t, "scan", s.Scans, func(scan admin.Scan) string { return fmt.Sprintf("%s, %.1f %% done", scan.Kind, scan.Percent) })
 	return t.Flush()
 }
 
