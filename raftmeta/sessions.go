@@ -23,7 +23,7 @@ func (ls *leaderState) loadSessions(r fsm.Reader, open []fsm.Session) error {
 		}
 	}
 	ls.keys = auth.NewSessionKeys(open)
-	ls.ledger = newLedger(writers, ls.measureSpace, ls.sessions.isOpen)
+	ls.ledger = newLedger(writers, (&spaceSurvey{ls: ls}).measure, ls.sessions.isOpen)
 	ls.meter = newSpaceMeter(ls.ledger.remeasure, func() error { return ls.host.NotLeader("measure free space") })
 	ls.leases.isBackground = ls.sessions.isRestriper
 	ls.sessions = sessionKeeper{log: ls.host, cfg: ls.cfg, leases: ls.leases, ledger: ls.ledger}

@@ -7,7 +7,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ctxtime"
-	"github.com/claudefs/claudefs/internal/layout"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 	"github.com/claudefs/claudefs/raftmeta/internal/control"
@@ -22,6 +21,8 @@ const (
 	// Routine measurements take at most 1/routineShare of one core, and the others 1/awaitedShare.
 	routineShare = 50
 	awaitedShare = 10
+	// measureRowCost is the least time that a measurement is assumed to take for a row of the map.
+	measureRowCost = 2 * time.Microsecond
 )
 
 // space is a measurement of the cluster.
@@ -33,6 +34,7 @@ type space struct {
 
 	files      *fsm.Space
 	mapVersion uint64
+	mapRows    int
 }
 
 // measurement is a space, or the reason why it is unknown.
@@ -77,10 +79,10 @@ func (sm *spaceMeter) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		m := &measurement{began: time.Now()}
 		m.space, m.err = sm.measure(m.began)
-		took := time.Since(m.began)
+		took := max(time.Since(m.began), time.Duration(m.mapRows)*measureRowCost)
 		sm.last.Store(m)
 		sm.measured.Notify()
-		ctxtime.Sleep(ctx, max(measureSoon, awaitedShare*took)-took)
+		ctxtime.Sleep(ctx, max(measureSoon, awaitedShare*took)-time.Since(m.began))
 		timer.Reset(max(measureEvery, routineShare*took) - time.Since(m.began))
 		for due := false; !due && ctx.Err() == nil; {
 			select {
@@ -140,47 +142,4 @@ func (ls *leaderState) statfs(ctx context.Context, q *cfs.Query) (*cfs.Answer, e
 		return nil, err
 	}
 	return control.Read(ls.host, func(r fsm.Reader) (*cfs.Answer, error) { return m.files.Statfs(r, q) })
-}
-
-// measureSpace measures the devices that take writes now, or all devices while none do: writes are
-// then buffered until the devices return.
-func (ls *leaderState) measureSpace() (space, error) {
-	var files *fsm.Space
-	var counters fsm.Usage
-	m := ls.host.Map()
-	err := ls.host.View(func(v fsm.Reader) (err error) {
-		if files, err = fsm.MeasureSpace(v, m); err == nil {
-			counters, err = fsm.ReadUsage(v)
-		}
-		return err
-	})
-	if err != nil {
-		return space{}, err
-	}
-	l, devices := layout.Current(m)
-	if !l.OK() {
-		l, devices = layout.Awaited(m)
-	}
-	empty, free := layout.Free(m, nil), layout.Free(m, files.Groups)
-	capacity, room := map[cfs.DeviceID]uint64{}, map[cfs.DeviceID]uint64{}
-	for _, id := range devices {
-		capacity[id] = empty[id]
-		free[id] -= min(free[id], ls.topology.Overhead(id))
-		room[id] = free[id]
-	}
-	s := space{freeing: counters.Reapable, files: files, mapVersion: m.Version}
-	for i := range m.Devices {
-		if v := &m.Devices[i]; v.Full {
-			s.garbage = s.garbage || layout.WorthNarrowing(free[v.ID], v.Capacity)
-			delete(room, v.ID)
-		}
-	}
-	s.capacity, s.free = l.Room(capacity), l.Room(room)
-	if !l.OK() { // Too few devices have joined. Writers wait for them instead of failing.
-		s.capacity, s.free = maxHeld*heldParts, maxHeld*heldParts
-	}
-	if _, full := ls.host.diskPressure(); full {
-		s.free = 0
-	}
-	return s, nil
 }

@@ -162,6 +162,9 @@ func Free(m *cfs.Map, usage []cfs.GroupUsage) map[cfs.DeviceID]uint64 {
 			free[d.ID] = d.Capacity
 		}
 	}
+	if len(usage) == 0 {
+		return free
+	}
 	raw := make(map[cfs.PGID]uint64, len(usage))
 	for _, u := range usage {
 		raw[u.PG] = u.RawBytes

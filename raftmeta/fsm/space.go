@@ -13,6 +13,8 @@ type Space struct {
 	Groups []cfs.GroupUsage
 
 	total, free uint64
+	mapVersion  uint64
+	feedNext    uint64 // the counter schema.FeedNext
 	raw         uint64 // the counter schema.RawBytes
 	layout      layout.Layout
 }
@@ -23,8 +25,15 @@ func MeasureSpace(r Reader, m *cfs.Map) (*Space, error) {
 	return t.space(m), t.Err()
 }
 
+// Current reports whether a later state with the map m would give the same measurement.
+func (s *Space) Current(r Reader, m *cfs.Map) (bool, error) {
+	t := inspect(r)
+	return s.mapVersion == m.Version && s.raw == t.Counter(schema.RawBytes) && s.feedNext == t.Counter(schema.FeedNext), t.Err()
+}
+
 func (qr *querier) space(m *cfs.Map) *Space {
-	s := &Space{Groups: qr.usage(), raw: qr.Counter(schema.RawBytes), layout: layout.Target(m)}
+	s := &Space{Groups: qr.usage(), mapVersion: m.Version, layout: layout.Target(m)}
+	s.raw, s.feedNext = qr.Counter(schema.RawBytes), qr.Counter(schema.FeedNext)
 	s.total, s.free = layout.Space(m, s.Groups)
 	return s
 }

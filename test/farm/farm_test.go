@@ -69,7 +69,7 @@ var scenarios = []scenario{
 	{"deletes", "a file", (*job).deleteCheckpoint, perCheckpointFile},
 	{"lost drive", "a client or server", (*job).loseDrive, (*job).checkRebuild},
 	{"new leader", "a client or server", (*job).loseLeader, (*job).checkElection},
-	{"lost rack", "a client or server", (*job).loseRack, (*job).checkRack},
+	{"lost rack", "a client or server; traffic also for each changed group", (*job).loseRack, (*job).checkRack},
 }
 
 // TestFarm runs the scenarios in a farm and in a tenth of it.
@@ -280,5 +280,5 @@ func (j *job) checkRack() (int, int) {
 	}
 	j.must(put(j.t.Context(), j.mounts[0].Client, cfs.RootIno, "after", checkpointBytes))
 	j.t.Logf("%d groups have changed; %.1f %% are free; %q", j.changedGroups(st), 100*float64(st.Space.Free)/float64(st.Space.Total), st.Health.Problems)
-	return perMember(j)
+	return j.members(), j.members() * j.changedGroups(st)
 }
