@@ -14,7 +14,8 @@ import (
 const (
 	// contestedFor is how long a directory is not acquired again after a recall.
 	contestedFor = time.Second
-	// A second change within busyFor makes a directory's listing worth loading.
+	// A second change within busyFor makes a directory's listing worth loading, unless another client
+	// has made one too.
 	busyFor = 10 * time.Second
 	// loadEvery is the shortest interval between two loads of a listing.
 	loadEvery = 100 * time.Millisecond
@@ -33,6 +34,7 @@ type acquirePolicy struct {
 	changed   map[cfs.Ino]int64
 	contested map[cfs.Ino]int64
 	shared    map[cfs.Ino]int64
+	foreign   map[cfs.Ino]int64 // changes by other clients
 	large     map[cfs.Ino]int64
 	loaded    map[cfs.Ino]int64 // all times are CLOCK_BOOTTIME
 	recalls   map[cfs.Ino]int   // being served
@@ -85,6 +87,9 @@ func (a *acquirePolicy) isRecalled(dir cfs.Ino) bool {
 func (a *acquirePolicy) noteForeignChange(dir cfs.Ino, now int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if isRecent(a.changed, dir, now, busyFor) {
+		recordTime(&a.foreign, dir, now, busyFor)
+	}
 	if isRecent(a.changed, dir, now, contestedFor) {
 		recordTime(&a.contested, dir, now, contestedFor)
 		recordTime(&a.shared, dir, now, contestedFor)
@@ -166,6 +171,9 @@ func (a *acquirePolicy) noteLarge(dir cfs.Ino, now int64) {
 func (a *acquirePolicy) beginLoad(dir cfs.Ino, continued bool, now int64) (large, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	if isRecent(a.foreign, dir, now, busyFor) { // Otherwise each of many clients would list the others' files.
+		return false, false
+	}
 	if !continued && isRecent(a.loaded, dir, now, loadEvery) || !a.loading.CompareAndSwap(false, true) {
 		return false, false
 	}
