@@ -186,6 +186,23 @@ func TestSharedDirectoryCosts(t *testing.T) {
 	})
 }
 
+// Ranks that change one directory now and then must not each list the files of all.
+func TestSlowlySharedDirectoryIsNotListed(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		cl := newCluster(t, oneDevice)
+		dir := cl.existing(t, "shared", cfs.ModeDir|0o777)
+		clients := []*client.Client{cl.mount(t, writeBehind), cl.mount(t, writeBehind)}
+		queries := cl.countQueries()
+		for i := range 10 {
+			untar(t, clients[i%2], dir, fmt.Sprint(i), []byte("content"))
+			time.Sleep(1500 * time.Millisecond)
+		}
+		if n := queries(cfs.QueryReadDir); n > 0 {
+			t.Errorf("%d listings", n)
+		}
+	})
+}
+
 func TestBusyClientsBatchChangesInOneDirectory(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		const files = 400
