@@ -58,6 +58,8 @@
 //	statecheck  consistency checks of a replica
 //	diskmon     the metadata disk's free space, reserve and latency
 //	nameindex   case-insensitive lookups
+//	deletefeed  each server's part of the delete feed
+//	scanbudget  the pace of background scans
 //
 // To add a background job, create its service in leaderState.createServices, and list its periodic
 // step in leaderState.tasks. If it waits for clients or runs for long, start a goroutine for it in

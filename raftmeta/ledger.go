@@ -77,7 +77,8 @@ func newLedger(inherited []cfs.SessionID, measure func() (space, error), isOpen 
 // mostHeld returns the most credit that one session may hold.
 func (l *ledger) mostHeld() uint64 { return min(maxHeld, l.space.capacity/heldParts) }
 
-// remeasure takes a measurement that begins now. It holds no lock meanwhile. Calls must not overlap.
+// remeasure takes a measurement that begins now. It holds no lock meanwhile. Calls must not
+// overlap.
 func (l *ledger) remeasure(now time.Time) (space, error) {
 	// The accounts come first, so the measurement includes all that they call spent, and the last
 	// commit of a session that has ended.

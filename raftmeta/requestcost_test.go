@@ -102,7 +102,8 @@ func (f *farmLeader) must(err error) {
 // requestCost is the rows that the leader reads, and the bytes of its responses.
 type requestCost struct{ rows, bytes int }
 
-// measure returns the cost of the cheapest of some calls, because background work adds rows to others.
+// measure returns the cost of the cheapest of some calls, because background work adds rows to
+// others.
 func (f *farmLeader) measure(call func(send func(op wire.Op, req, resp proto.Message))) requestCost {
 	var costs []requestCost
 	for range 5 {

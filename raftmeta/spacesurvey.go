@@ -65,7 +65,8 @@ func (s *spaceSurvey) measure() (space, error) {
 			delete(room, v.ID)
 		}
 	}
-	if out.free = s.layout.Room(room); !s.layout.OK() { // Too few devices have joined. Writers wait for them instead of failing.
+	// Too few devices have joined. Writers wait for them instead of failing.
+	if out.free = s.layout.Room(room); !s.layout.OK() {
 		out.capacity, out.free = maxHeld*heldParts, maxHeld*heldParts
 	}
 	if _, full := s.ls.host.diskPressure(); full {

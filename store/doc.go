@@ -27,14 +27,17 @@
 //     job that is paused or cancelled moves nothing. At the end the cluster is told.
 //     The groups that can lose the fewest shards get their turns first (turns.go).
 //   - Repair (repair.go). A shard that a scrub, a reader or another node finds
-//     damaged, and one that a walk (mend.go) finds missing, comes into a
+//     damaged, and one that a walk (walk.go) finds missing, comes into a
 //     bounded queue, each once. It is looked at again, and made anew from the others if
 //     it is not whole and its stripe is there. What cannot be repaired is kept and tried again.
-//   - Reconciling (reconcile.go). All records are held against the stripe table, a
-//     page at a time. One is deleted when its stripe is dead, which is final, or
-//     when its slot has another device and every shard. A stripe that may still be committed
-//     is left alone, however old it is: nothing here looks at a clock. If a large part of a device
-//     is dead without matching deletes, reclaim stops and raises an alarm (reclaimguard.go).
+//   - Reclaim (reconcile.go, reclaimpass.go). All records are compared with the stripe table. One is
+//     deleted when its stripe is dead, which is final, or when its slot has another device and
+//     every shard. A stripe that may still be committed is left alone, however old it is. If a
+//     large part of a device is dead without matching deletes, reclaim stops and raises an alarm
+//     (reclaimguard.go). The shards of a slot that has just moved do not wait for that (evict.go).
+//
+// Walks and reclaim keep to the leader's budget (scans.go), and resume after a restart
+// (scanstate.go).
 //
 // The namespace is asked linearizably; the map is this node's own and may be behind.
 // So whatever is decided by a map is decided by one that was taken after what it is held

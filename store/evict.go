@@ -77,8 +77,8 @@ func (s *Store) evict(ctx context.Context, d *device, slots map[slotRef]bool) er
 	return nil
 }
 
-// discardForeign deletes the live shards whose slot has moved. This node's map may be older than one
-// that it used before a restart, so it counts only if it has caught up.
+// discardForeign deletes the live shards whose slot has moved. This node's map may be older than
+// one that it used before a restart, so it counts only if it has caught up.
 func (p *reclaimPass) discardForeign(ctx context.Context, recs []nvme.Record, fates []cfs.Fate) error {
 	return p.discard(ctx, recs, func(i int, lay *layout) bool {
 		return fates[i] == cfs.FateLive && lay.m.Version >= p.version && lay.foreign(&recs[i], p.d.id)

@@ -19,8 +19,8 @@ const (
 	maxHintBytes = 256
 )
 
-// hintFile is the path of a small file with the progress of work on a device. If the file is missing
-// or damaged, the work starts over. An empty path stores nothing.
+// hintFile is the path of a small file with the progress of work on a device. If the file is
+// missing or damaged, the work starts over. An empty path stores nothing.
 type hintFile string
 
 func (s *Store) hintFile(log *nvme.Log, suffix string) hintFile {

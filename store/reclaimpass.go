@@ -126,7 +126,8 @@ func (p *reclaimPass) audit(ctx context.Context, audited nvme.Key, useFeed bool)
 			return nil, err
 		}
 		p.account(a, recs, fates, 1)
-		if most := rememberedChapters * p.s.scans.chapterSize(); len(a.remembered) > most { // The feed has deleted most of them by now.
+		// The feed has deleted most of them by now.
+		if most := rememberedChapters * p.s.scans.chapterSize(); len(a.remembered) > most {
 			a.remembered = slices.DeleteFunc(a.remembered, func(rec nvme.Record) bool { return !p.d.has(rec.Key) })
 			if len(a.remembered) > most/2 {
 				a.remembered, a.forgotten = nil, true

@@ -104,8 +104,8 @@ func TestScansResumeAfterARestart(t *testing.T) {
 	})
 }
 
-// The part that is left to audit has too few dead shards for an alarm. The guard must still see that
-// the table has been replaced.
+// The part that is left to audit has too few dead shards for an alarm. The guard must still see
+// that the table has been replaced.
 func TestResumedReclaimDistrustsTheEarlierAudit(t *testing.T) {
 	inBubble(t, func(t *testing.T) {
 		f := newScanFixture(t)

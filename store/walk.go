@@ -28,7 +28,8 @@ type walkOptions struct {
 	resumes bool // the walk continues at the device's stored position, and updates it
 }
 
-// walkDevice walks a device soon after the start, and whenever shards may be missing, until ctx ends.
+// walkDevice walks a device soon after the start, and whenever shards may be missing, until ctx
+// ends.
 func (s *Store) walkDevice(ctx context.Context, d *device) {
 	wait, suspected := firstWalk, d.log.Stats().BadSegments > 0
 	if suspected {
@@ -114,7 +115,8 @@ func (s *Store) walk(ctx context.Context, d *device, opt walkOptions) error {
 	return nil
 }
 
-// walkPage checks the device's slots in one group for the next stripes. It returns the last of these.
+// walkPage checks the device's slots in one group for the next stripes. It returns the last of
+// these.
 func (sc *scan) walkPage(ctx context.Context, d *device, slots []slotRef, after cfs.StripeID) (last cfs.StripeID, more bool, _ error) {
 	ans, err := sc.query(ctx, &cfs.Query{Kind: cfs.QueryStripes, PG: slots[0].pg, Stripe: after, Limit: stripePage})
 	if err != nil {

@@ -48,8 +48,8 @@ func next(m *cfs.Map) *cfs.Map {
 	return &out
 }
 
-// send sends m to a peer that has base, checks the result, and returns the last message. A peer that
-// is not sparse is one of release 0.3.0.
+// send sends m to a peer that has base, checks the result, and returns the last message. A peer
+// that is not sparse is one of release 0.3.0.
 func send(t testing.TB, e *Encoder, m, base *cfs.Map, sparse bool) (sent []byte) {
 	t.Helper()
 	e.Observe(m)
@@ -137,8 +137,8 @@ func TestHistoryIsBounded(t *testing.T) {
 	}
 }
 
-// An old copy of the state can reach the same version with other devices. A server must not take its
-// own map's devices for that cluster's.
+// An old copy of the state can reach the same version with other devices. A server must not take
+// its own map's devices for that cluster's.
 func TestFetchDistrustsAnotherHistory(t *testing.T) {
 	for _, differ := range []func(*cfs.Map){
 		func(m *cfs.Map) { m.Devices[1].UUID[0]++ },

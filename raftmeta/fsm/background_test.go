@@ -24,7 +24,8 @@ func TestUpdateMapEqualsReadMap(t *testing.T) {
 		if _, err := machine.Apply(state, e.index, e.stampNS, e.cmd); err != nil {
 			t.Fatal(err)
 		}
-		if edits.Note(&machine); !machine.ChangedMap() || e.index%3 == 0 { // Some updates cover several commands.
+		// Some updates cover several commands.
+		if edits.Note(&machine); !machine.ChangedMap() || e.index%3 == 0 {
 			continue
 		}
 		want, err := ReadMap(state)

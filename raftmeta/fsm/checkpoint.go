@@ -7,8 +7,8 @@ import (
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
 )
 
-// MaxTrimmed bounds the rows of the delete feed that one cfs.OpCheckpoint drops. Like MaxFeed, it is
-// part of the replicated behaviour.
+// MaxTrimmed bounds the rows of the delete feed that one cfs.OpCheckpoint drops. Like MaxFeed, it
+// is part of the replicated behaviour.
 const MaxTrimmed = 4096
 
 // Checkpoint is the progress of background work that outlasts a change of leader.

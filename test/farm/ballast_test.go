@@ -27,7 +27,8 @@ type history struct {
 func (f *farm) fill(part float64) {
 	stores, index := make([]kv.Store, voters), ^uint64(0)
 	applied := make([]uint64, voters)
-	f.must(put(f.t.Context(), f.NewClient(f.t, clientConfig).Client, cfs.RootIno, "first", 1)) // after the last map
+	// after the last map
+	f.must(put(f.t.Context(), f.NewClient(f.t, clientConfig).Client, cfs.RootIno, "first", 1))
 	time.Sleep(time.Second)
 	for _, s := range f.Servers[:voters] {
 		f.must(s.Stop())

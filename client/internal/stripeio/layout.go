@@ -73,8 +73,8 @@ func (l *Layout) Geometry(n int) cfs.Geometry {
 	return l.large[0].Geometry
 }
 
-// MaxStripeBytes is the most data that this client puts into a stripe. In a group that is wider than
-// 4+2, its shards are smaller than they could be. It reads stripes of any size.
+// MaxStripeBytes is the most data that this client puts into a stripe. In a group that is wider
+// than 4+2, its shards are smaller than they could be. It reads stripes of any size.
 const MaxStripeBytes = 4 * cfs.MaxShardSize
 
 // StripeBytes returns the data size of a full stripe in the writable groups.

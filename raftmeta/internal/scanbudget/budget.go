@@ -1,9 +1,9 @@
 // Package scanbudget limits all background scans together to a tenth of one core on the leader.
 //
 // The leader serves a page at once, and tells the scanner how long to pause before the next. The
-// pauses form a schedule, so more scanners wait longer and no request waits on the leader. Each kind
-// of scan has its own schedule, and the kinds that are running get equal shares. A few urgent pages
-// therefore never queue behind the routine scans of a thousand devices.
+// pauses form a schedule, so more scanners wait longer and no request waits on the leader. Each
+// kind of scan has its own schedule, and the kinds that are running get equal shares. A few urgent
+// pages therefore never queue behind the routine scans of a thousand devices.
 package scanbudget
 
 import (

@@ -10,7 +10,8 @@ import (
 
 const pageCost = time.Millisecond
 
-// simulate runs scanners that obey their pauses for ten minutes, and returns the pages of each kind.
+// simulate runs scanners that obey their pauses for ten minutes, and returns the pages of each
+// kind.
 func simulate(b *Budget, scanners map[cfs.ScanKind]int) (pages map[cfs.ScanKind]int, end time.Time) {
 	type runner struct {
 		scanner
