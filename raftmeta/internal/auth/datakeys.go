@@ -3,9 +3,7 @@ package auth
 import (
 	"cmp"
 	"context"
-	"crypto/hkdf"
 	"crypto/rand"
-	"crypto/sha256"
 	"fmt"
 	"log/slog"
 	"strings"
@@ -38,6 +36,8 @@ type DataKeys struct {
 	log control.Log
 	cfg DataKeysConfig
 	mu  chanlock.Mutex // held while a key is added or wrapped, including the proposal
+
+	groups groupKeys
 }
 
 // NewDataKeys returns a manager. The caller runs AdoptMasterKey in the control loop.
@@ -48,7 +48,7 @@ func (d *DataKeys) Serve(ctx context.Context, m *wirepb.Keys) (reply *wirepb.Key
 	reply = &wirepb.KeysReply{}
 	switch m.Action {
 	case wirepb.Keys_GROUPS:
-		reply.Groups, err = control.Read(d.log, d.groupKeys)
+		reply.Groups, err = d.groups.list(d.log, d.unwrap)
 	case wirepb.Keys_ROTATE:
 		err = d.rotate(ctx, cfs.KeyID(m.Replaces))
 	case wirepb.Keys_STATUS:
@@ -65,35 +65,6 @@ func AddDataKeyOp(wrapper *masterkey.Key) cfs.Op {
 	secret := make([]byte, masterkey.KeyBytes)
 	rand.Read(secret) // It never fails.
 	return cfs.Op{Kind: cfs.OpAddDataKey, Value: wrapper.Wrap(dataKeyPurpose, secret)}
-}
-
-// groupKeys derives the key of every encrypted group.
-func (d *DataKeys) groupKeys(r fsm.Reader) (list []*wirepb.GroupKey, err error) {
-	m, err := fsm.ReadMap(r)
-	if err != nil {
-		return nil, err
-	}
-	keys, err := fsm.DataKeys(r)
-	if err != nil {
-		return nil, err
-	}
-	for _, k := range keys {
-		secret, err := d.unwrap(k)
-		if err != nil {
-			return nil, err
-		}
-		for _, g := range m.Groups {
-			if g.Key != k.ID {
-				continue
-			}
-			key, err := hkdf.Key(sha256.New, secret, g.Salt[:], fmt.Sprint("claudefs group ", uint32(g.ID)), masterkey.KeyBytes)
-			if err != nil {
-				return nil, err
-			}
-			list = append(list, &wirepb.GroupKey{Group: uint32(g.ID), Salt: g.Salt[:], Key: key})
-		}
-	}
-	return list, nil
 }
 
 func (d *DataKeys) unwrap(k cfs.DataKey) ([]byte, error) {
