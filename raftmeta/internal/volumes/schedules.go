@@ -107,11 +107,12 @@ func (s *Service) runSchedules(ctx context.Context, now time.Time) (next time.Ti
 		return next, nil, err
 	}
 	syncOnce := sync.OnceValue(func() error { return s.syncInBackground(ctx) })
+	listing := &snapshotListing{s: s}
 	for _, sched := range schedules {
 		if end := now.Truncate(sched.Every).Add(sched.Every); end.Before(next) {
 			next = end
 		}
-		if err := s.runSchedule(ctx, sched, now, syncOnce); err != nil {
+		if err := s.runSchedule(ctx, sched, now, listing, syncOnce); err != nil {
 			failures = append(failures, scheduleFailure{sched, err})
 		}
 		if ctx.Err() != nil {
@@ -122,12 +123,41 @@ func (s *Service) runSchedules(ctx context.Context, now time.Time) (next time.Ti
 }
 
 // runSchedule takes a snapshot if one is due. It deletes the expired ones even if that fails.
-func (s *Service) runSchedule(ctx context.Context, sched cfs.Schedule, now time.Time, syncSessions func() error) error {
+func (s *Service) runSchedule(ctx context.Context, sched cfs.Schedule, now time.Time, listing *snapshotListing, syncSessions func() error) error {
 	if sched.Path == "" {
 		_, err := s.proposeVolumeOp(ctx, cfs.Op{Kind: cfs.OpSetSchedule, Ino: sched.Dir, Name: sched.Name})
 		return err
 	}
+	if listing.upToDate(sched, now) {
+		return s.checkPath(sched)
+	}
 	return cmp.Or(s.takeScheduled(ctx, sched, now, syncSessions), s.deleteExpired(ctx, sched), s.checkPath(sched))
+}
+
+// snapshotListing lets the schedules of a directory share one listing of its snapshots. It may be
+// stale, so it only selects the schedules that have work.
+type snapshotListing struct {
+	s     *Service
+	dir   cfs.Ino
+	taken map[string][]cfs.Snapshot
+}
+
+// upToDate reports whether a schedule is known to have no snapshot to take or delete.
+func (l *snapshotListing) upToDate(sched cfs.Schedule, now time.Time) bool {
+	if l.dir != sched.Dir {
+		l.dir = sched.Dir
+		// After an error, each schedule reads again and reports it.
+		l.taken, _ = l.s.readSnapshots(sched.Dir)
+	}
+	taken := l.taken[sched.Name]
+	return len(taken) <= int(sched.Keep) && hasCurrent(sched, taken, now)
+}
+
+// hasCurrent reports whether one of a schedule's snapshots is from the current interval.
+func hasCurrent(sched cfs.Schedule, taken []cfs.Snapshot, now time.Time) bool {
+	return slices.ContainsFunc(taken, func(t cfs.Snapshot) bool {
+		return time.Unix(0, t.CreatedNS).Truncate(sched.Every).Equal(now.Truncate(sched.Every))
+	})
 }
 
 // checkPath returns an error if a schedule has followed its directory away from the path for which
@@ -145,10 +175,7 @@ func (s *Service) checkPath(sched cfs.Schedule) error {
 // takeScheduled takes a snapshot unless the schedule has one from the current interval.
 func (s *Service) takeScheduled(ctx context.Context, sched cfs.Schedule, now time.Time, syncSessions func() error) error {
 	taken, err := s.readScheduled(sched)
-	isCurrent := func(t cfs.Snapshot) bool {
-		return time.Unix(0, t.CreatedNS).Truncate(sched.Every).Equal(now.Truncate(sched.Every))
-	}
-	if err != nil || slices.ContainsFunc(taken, isCurrent) {
+	if err != nil || hasCurrent(sched, taken, now) {
 		return err
 	}
 	if err := syncSessions(); err != nil {
@@ -191,19 +218,25 @@ func (s *Service) readSchedules(dir cfs.Ino) (all []cfs.Schedule, err error) {
 }
 
 // readScheduled returns the snapshots that a schedule has taken, oldest first.
-func (s *Service) readScheduled(sched cfs.Schedule) (taken []cfs.Snapshot, err error) {
-	for q := (&cfs.Query{Kind: cfs.QuerySnapshots, Ino: sched.Dir}); ; {
+func (s *Service) readScheduled(sched cfs.Schedule) ([]cfs.Snapshot, error) {
+	all, err := s.readSnapshots(sched.Dir)
+	taken := all[sched.Name]
+	slices.SortFunc(taken, func(a, b cfs.Snapshot) int { return cmp.Compare(a.ID, b.ID) })
+	return taken, err
+}
+
+// readSnapshots returns the snapshots of a directory by the name of their schedule.
+func (s *Service) readSnapshots(dir cfs.Ino) (map[string][]cfs.Snapshot, error) {
+	taken := map[string][]cfs.Snapshot{}
+	for q := (&cfs.Query{Kind: cfs.QuerySnapshots, Ino: dir}); ; {
 		a, err := control.Query(s.log, q)
 		if err != nil {
 			return nil, err
 		}
 		for _, t := range a.Snapshots {
-			if q.Dir, q.Name = sched.Dir, t.Name; t.Schedule == sched.Name {
-				taken = append(taken, t)
-			}
+			q.Dir, q.Name, taken[t.Schedule] = dir, t.Name, append(taken[t.Schedule], t)
 		}
 		if !a.More || len(a.Snapshots) == 0 {
-			slices.SortFunc(taken, func(a, b cfs.Snapshot) int { return cmp.Compare(a.ID, b.ID) })
 			return taken, nil
 		}
 	}

@@ -2,6 +2,7 @@ package volumes
 
 import (
 	"log/slog"
+	"strconv"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -75,6 +76,47 @@ func TestStatusReportsFailingSchedule(t *testing.T) {
 		s.AddStatus(&status)
 		if status.FailingSchedules != 1 || !strings.Contains(string(status.ScheduleFailures[0].Reason), "rename it") {
 			t.Errorf("status = %v", &status)
+		}
+	})
+}
+
+// countingLog counts the rows that are scanned.
+type countingLog struct {
+	Log
+	rows int
+}
+
+func (l *countingLog) View(fn func(fsm.Reader) error) error {
+	return l.Log.View(func(r fsm.Reader) error { return fn(countingReader{r, &l.rows}) })
+}
+
+type countingReader struct {
+	fsm.Reader
+	rows *int
+}
+
+func (r countingReader) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) error {
+	return r.Reader.Scan(lo, hi, func(k, v []byte) (bool, error) {
+		*r.rows++
+		return fn(k, v)
+	})
+}
+
+func TestIdleSchedulesReadEachSnapshotOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const schedules = 50
+		s, log := newTestService(t)
+		for i := range schedules {
+			mustServe(t, s, cfs.Op{Kind: cfs.OpSetSchedule, Ino: cfs.RootIno, Name: strconv.Itoa(i), Index: uint64(time.Hour), Flags: 1})
+		}
+		counted := &countingLog{Log: log}
+		for _, service := range []*Service{s, New(counted, s.cfg)} {
+			if _, failures, err := service.runSchedules(t.Context(), time.Now()); err != nil || len(failures) > 0 {
+				t.Fatal(failures, err)
+			}
+		}
+		if counted.rows != 2*schedules {
+			t.Errorf("%d schedules with a snapshot each scanned %d rows, want %d", schedules, counted.rows, 2*schedules)
 		}
 	})
 }
