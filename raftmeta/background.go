@@ -9,8 +9,12 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// pageOverhead is the time that the transport spends on a page of a scan, outside the handler.
-const pageOverhead = 200 * time.Microsecond
+const (
+	// pageOverhead is the time that the transport spends on a page of a scan, outside the handler.
+	pageOverhead = 200 * time.Microsecond
+	// maxPageCost is the most that is charged for a page, so that a stall does not stop all scans.
+	maxPageCost = 250 * time.Millisecond
+)
 
 // isBackground reports whether a query is part of the servers' background work. No confined client
 // may send one of these kinds.
@@ -54,7 +58,7 @@ func (n *Node) backgroundQuery(ctx context.Context, q *cfs.Query, p *wire.Peer, 
 	}
 	reply := wire.AnswerToPB(a)
 	if q.Scan.Kind.Valid() {
-		pause := ls.scans.Charge(node, q.Scan, decoding+time.Since(began)+pageOverhead, time.Now())
+		pause := ls.scans.Charge(node, q.Scan, min(decoding+time.Since(began)+pageOverhead, maxPageCost), time.Now())
 		reply.PauseUs = uint64(max(1, pause.Microseconds()))
 	}
 	return reply, nil

@@ -15,6 +15,9 @@ const (
 	// feedRowBytes is the capacity for which the delete feed may have one row. A server can then
 	// miss the deletion of about a tenth of the cluster without a scan.
 	feedRowBytes = 64 << 20
+	// feedRowDiskBytes is the same for the smallest metadata disk, of which the feed then takes about
+	// a sixteenth.
+	feedRowDiskBytes = 512
 )
 
 // checkpointer trims the delete feed, and stores the positions of the restriper's scans. Servers
@@ -62,6 +65,9 @@ func (c *checkpointer) next(stored fsm.Checkpoint, newest uint64) fsm.Checkpoint
 			applied = min(applied, d.FeedPos)
 		}
 	}
-	next.Trimmed, next.FeedExtra = max(stored.Trimmed, applied), max(capacity/feedRowBytes, fsm.MaxFeed)-fsm.MaxFeed
+	next.Trimmed = max(stored.Trimmed, applied)
+	if disk := c.ls.topology.SmallestDisk(); disk > 0 {
+		next.FeedExtra = max(min(capacity/feedRowBytes, disk/feedRowDiskBytes), fsm.MaxFeed) - fsm.MaxFeed
+	}
 	return next
 }

@@ -23,6 +23,10 @@ const (
 	awaitedShare = 10
 	// measureRowCost is the least time that a measurement is assumed to take for a row of the map.
 	measureRowCost = 2 * time.Microsecond
+	// maxMeasureCost is the most, so that one stall does not delay the next measurement.
+	maxMeasureCost = 30 * time.Millisecond
+	// promptRows is the largest map after whose change statfs waits for a measurement.
+	promptRows = 1000
 )
 
 // space is a measurement of the cluster.
@@ -79,7 +83,7 @@ func (sm *spaceMeter) run(ctx context.Context) {
 	for ctx.Err() == nil {
 		m := &measurement{began: time.Now()}
 		m.space, m.err = sm.measure(m.began)
-		took := max(time.Since(m.began), time.Duration(m.mapRows)*measureRowCost)
+		took := min(max(time.Since(m.began), time.Duration(m.mapRows)*measureRowCost), maxMeasureCost)
 		sm.last.Store(m)
 		sm.measured.Notify()
 		ctxtime.Sleep(ctx, max(measureSoon, awaitedShare*took)-time.Since(m.began))
@@ -133,11 +137,11 @@ func (ls *leaderState) reserve(ctx context.Context, id cfs.SessionID, r *wirepb.
 	}
 }
 
-// statfs answers a cfs.QueryStatfs. The size follows a change of the map at once, except in a
-// writer's query for its quota, which must not wait.
+// statfs answers a cfs.QueryStatfs. In a small cluster, the size follows a change of the map at once.
+// In a large one writers would wait too long, because they send this query for their quotas.
 func (ls *leaderState) statfs(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
 	version := ls.host.Map().Version
-	m, err := ls.meter.await(ctx, func(m *measurement) bool { return q.WithAttrs || m.mapVersion >= version })
+	m, err := ls.meter.await(ctx, func(m *measurement) bool { return m.mapRows > promptRows || m.mapVersion >= version })
 	if err != nil {
 		return nil, err
 	}

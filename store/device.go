@@ -42,13 +42,13 @@ type device struct {
 	reads   *semaphore.Weighted // bytes of them that are read
 
 	scrubNow, reconcileNow, walkNow chan struct{} // ask for a pass at once
+	walkSoon                        chan struct{} // asks for a routine walk
 
 	// deleting is held by Reconcile from taking the map to deleting by it. Who has a newer map takes it
 	// once, and what it then finds on the device is not deleted by an older one.
 	deleting    chanlock.Mutex
 	reconciling chan struct{} // one token: passes go one after the other
 	requested   atomic.Int32  // passes that callers wait for
-	walking     chan struct{} // one token: for the walk that uses the stored position
 
 	repaired, damaged, missing, reclaimed atomic.Uint64
 	reconciledNS                          atomic.Int64 // when a pass last ended, 0 for never
@@ -65,7 +65,7 @@ func (s *Store) newDevice(id cfs.DeviceID, log *nvme.Log) *device {
 	d := &device{
 		id: id, log: log, reads: semaphore.NewWeighted(maxReadBytes), gone: make(chan struct{}), stripes: newTurns(s.cfg.DeviceRepairStripes),
 		scrubNow: make(chan struct{}, 1), reconcileNow: make(chan struct{}, 1), walkNow: make(chan struct{}, 1),
-		reconciling: make(chan struct{}, 1), walking: make(chan struct{}, 1), fills: map[slotRef]*fillState{},
+		reconciling: make(chan struct{}, 1), walkSoon: make(chan struct{}, 1), fills: map[slotRef]*fillState{},
 		guard: &reclaimGuard{newest: map[cfs.SessionID]uint64{}}, held: heldSlots{generation: &s.generation}, scans: s.loadScanState(id, log),
 	}
 	d.repairs.init()

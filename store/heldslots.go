@@ -86,6 +86,7 @@ func (s *Store) ApplyFeed(id cfs.DeviceID, after uint64, freed []cfs.Freed, firs
 		d.scans.advance(func(p *scanPositions) {
 			if from := max(after, p.MissedTo); from < first-1 {
 				p.Missed, p.MissedTo = p.Missed+first-1-from, first-1
+				p.Audited, p.Deleted = nvme.Key{}, nvme.Key{}
 			}
 		})
 		d.scans.save() // before the position, which hides the gap

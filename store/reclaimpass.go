@@ -19,8 +19,12 @@ const (
 	rememberedChapters = 2
 )
 
-// errOvertaken ends a background pass that a caller of Reclaim or Settle waits for.
-var errOvertaken = errors.New("another pass was requested")
+var (
+	// errOvertaken ends a background pass that must give way to a new one.
+	errOvertaken = errors.New("another pass was requested")
+	// errTableChanged is the cause of the error from a pass that finds more to delete than it audited.
+	errTableChanged = errors.New("the stripe table has changed since the audit")
+)
 
 // reclaimPass is one comparison of a device's shards with the stripe table.
 type reclaimPass struct {
@@ -29,6 +33,7 @@ type reclaimPass struct {
 	background bool   // the pass resumes the last one, and gives way to a requested one
 	version    uint64 // of the cluster's map before the first shard was listed
 	feedPos    uint64 // the device has applied the delete feed up to here
+	missed     uint64 // scanPositions.Missed at the start
 	began      time.Time
 	deleted    int // shards
 }
@@ -57,7 +62,7 @@ func (p *reclaimPass) end() {
 func (p *reclaimPass) run(ctx context.Context) error {
 	g, at := p.d.guard, p.d.scans.get()
 	approved := g.approved.Load()
-	if !p.background || approved || g.stoppedBytes.Load() > 0 { // A sample cannot clear an alarm.
+	if p.missed = at.Missed; !p.background || !approved && g.stoppedBytes.Load() > 0 { // A sample cannot clear an alarm.
 		at.Audited, at.Deleted = nvme.Key{}, nvme.Key{}
 	}
 	if at.Deleted != (nvme.Key{}) {
@@ -79,7 +84,7 @@ func (p *reclaimPass) run(ctx context.Context) error {
 		return err
 	}
 	p.d.scans.advance(func(now *scanPositions) {
-		if now.Audited, now.Deleted = (nvme.Key{}), (nvme.Key{}); err == nil && !a.sampled && now.Missed == at.Missed {
+		if now.Audited, now.Deleted = (nvme.Key{}), (nvme.Key{}); err == nil && now.Missed == p.missed {
 			now.Missed, now.MissedTo = 0, 0
 		}
 	})
@@ -170,26 +175,42 @@ func (p *reclaimPass) account(a *audit, recs []nvme.Record, fates []cfs.Fate, we
 	}
 }
 
-// reached records the position of the pass. It returns errOvertaken if the pass must give way.
+// reached records the position of the pass. It returns errOvertaken if the pass must give way, or
+// start over after a gap in the feed.
 func (p *reclaimPass) reached(at scanPositions) error {
-	p.d.scans.advance(func(now *scanPositions) { now.Audited, now.Deleted = at.Audited, at.Deleted })
-	if p.background && p.d.requested.Load() > 0 {
+	gap := false
+	p.d.scans.advance(func(now *scanPositions) {
+		if gap = now.Missed != p.missed; !gap {
+			now.Audited, now.Deleted = at.Audited, at.Deleted
+		}
+	})
+	if p.background && (gap || p.d.requested.Load() > 0) {
 		return errOvertaken
 	}
 	return nil
 }
 
 // deleteDead deletes the shards of dead stripes: those that the audit remembers, or else all after
-// a key. It asks for their fates again.
+// a key. It asks for their fates again, and fails if far more are dead than the audit has allowed.
 func (p *reclaimPass) deleteDead(ctx context.Context, a *audit, from nvme.Key) error {
 	candidates := slices.Values(a.remembered)
 	if p.done = p.total - min(p.total, uint64(len(a.remembered))); a.forgotten {
 		candidates, p.done = records(p.d.log, after(from)), 0
 	}
+	allowed := a.dead + a.dead/4 // An estimate may be low.
 	for recs := range p.s.scans.chapters(candidates, nil) {
 		fates, err := p.fates(ctx, recs)
+		dead := func(i int, _ *layout) bool { return fates[i] == cfs.FateDead }
+		for i := range fates {
+			if dead(i, nil) && p.d.has(recs[i].Key) {
+				allowed--
+			}
+		}
+		if allowed < 0 && !p.d.guard.approved.Load() {
+			err = cfs.E("reclaim on device "+p.d.id.String(), cfs.Conflict, errTableChanged)
+		}
 		if err == nil {
-			err = p.discard(ctx, recs, func(i int, _ *layout) bool { return fates[i] == cfs.FateDead })
+			err = p.discard(ctx, recs, dead)
 		}
 		if err == nil {
 			err = p.reached(scanPositions{Deleted: recs[len(recs)-1].Key})

@@ -54,7 +54,6 @@ func (s *Store) reconcileDevice(ctx context.Context, d *device) {
 		began := time.Now()
 		err := s.reconcile(ctx, d, true)
 		last, took, never, asked = time.Now(), time.Since(began), false, s.logReclaimFailure(ctx, d, err)
-		asked = asked || err == nil && d.scans.get().Missed > 0 // Only a complete audit closes a gap.
 	}
 }
 
@@ -134,7 +133,7 @@ func (s *Store) reconcile(ctx context.Context, d *device, background bool) error
 	case <-ctx.Done():
 		return contextError("reconcile", ctx)
 	}
-	p, err := s.beginPass(ctx, d, func() bool { return d.requested.Load() > 0 || d.scans.get().Missed > 0 })
+	p, err := s.beginPass(ctx, d, func() bool { return d.requested.Load() > 0 || d.scans.get().Missed > 0 || s.Full(d.id) })
 	if err != nil {
 		return err
 	}

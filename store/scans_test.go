@@ -37,7 +37,7 @@ func (f *scanFixture) restart() {
 	f.pages = nil
 	f.store = store.New(store.Config{
 		Node: 1, Devices: f.members[1].logs, Arena: f.members[1].arena, Ask: f.askPaced, Map: f.takeMap,
-		ScrubDir: f.dir, ReclaimInterval: 24 * time.Hour,
+		ScrubDir: f.dir, ReclaimInterval: 24 * time.Hour, ScrubBytesPerSecond: 1 << 30, ScrubPause: time.Minute,
 	})
 	f.store.SetChapterRecords(scanChapter)
 	ctx, cancel := context.WithCancel(context.Background())
@@ -153,5 +153,42 @@ func TestFeedGoesOnAfterAGap(t *testing.T) {
 		f.lose(scanShards) // It is used up.
 		f.must(f.store.Reclaim(t.Context(), dev(1, 0)))
 		f.want(scanShards-missed-1, true)
+	})
+}
+
+// A gap explains so many dead shards that deleting them takes a second scan. The table is replaced
+// during it.
+func TestReclaimDeletesNoMoreThanItAudited(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const missed = 2*scanChapter + 2
+		f := newScanFixture(t)
+		f.lose(missed)
+		f.restart()
+		f.must(f.store.ApplyFeed(dev(1, 0), 0, nil, missed+1, missed))
+		for f.records(dev(1, 0)) == scanShards {
+			time.Sleep(10 * time.Second)
+		}
+		f.table.mu.Lock()
+		f.lose(scanShards)
+		f.table.mu.Unlock()
+		for f.store.Inspect()[0].LastReconcileNs == 0 && len(f.sent(cfs.ScanUrgent)) < 7 {
+			time.Sleep(10 * time.Second)
+		}
+		if left := f.records(dev(1, 0)); left != scanShards-2*scanChapter {
+			t.Errorf("%d shards remain", left)
+		}
+	})
+}
+
+func TestScrubDoesNotWaitForAWalk(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		f := newScanFixture(t)
+		f.restart()
+		ctx, cancel := context.WithTimeout(t.Context(), 15*time.Minute) // A walk takes 22 minutes.
+		defer cancel()
+		f.store.Scrub(ctx)
+		if last := time.Unix(0, f.store.Inspect()[0].LastScrubNs); time.Since(last) > 2*time.Minute {
+			t.Errorf("the last scrub was %v ago", time.Since(last))
+		}
 	})
 }

@@ -56,12 +56,18 @@ func (s *Store) scrubDevice(ctx context.Context, d *device) {
 	}
 }
 
-// scrubPass looks at what is on a device and, which takes far less time and does not depend on it, for what is not.
+// scrubPass verifies the shards of a device, and looks for missing ones beside that. A routine pass
+// leaves the latter to Mend, because it can take days in a large cluster.
 func (s *Store) scrubPass(ctx context.Context, d *device, logger *slog.Logger, asked bool) (err error) {
 	var walked error
 	var group sync.WaitGroup
-	if s.cfg.Ask != nil {
-		group.Go(func() { walked = s.walkForScrub(ctx, d, asked) })
+	if !asked {
+		ask(d.walkSoon)
+	} else if s.cfg.Ask != nil {
+		group.Go(func() {
+			d.repairs.again()
+			walked = s.walk(ctx, d, walkOptions{urgent: true, pause: walkPause})
+		})
 	}
 	if asked || s.cfg.ScrubBytesPerSecond > 0 {
 		err = s.scrubOnce(ctx, d, logger, !asked)

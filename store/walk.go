@@ -23,53 +23,52 @@ const (
 
 // walkOptions describe a walk, which is a scan for a device's missing shards.
 type walkOptions struct {
-	urgent  bool // shards are likely to be missing, or a caller waits
-	pause   time.Duration
-	resumes bool // the walk continues at the device's stored position, and updates it
+	urgent bool // shards are likely to be missing, or a caller waits
+	pause  time.Duration
+	// resumes makes the walk continue at the device's stored position, and update it. Unless it is
+	// urgent, it then ends with errOvertaken when an urgent one is requested.
+	resumes bool
 }
 
-// walkDevice walks a device soon after the start, and whenever shards may be missing, until ctx
-// ends.
+// walkDevice walks a device soon after the start, for each routine scrub, and whenever shards may be
+// missing, until ctx ends.
 func (s *Store) walkDevice(ctx context.Context, d *device) {
-	wait, suspected := firstWalk, d.log.Stats().BadSegments > 0
-	if suspected {
-		wait = 0
+	wait, urgent := firstWalk, d.log.Stats().BadSegments > 0
+	restart := func() {
+		d.scans.advance(func(p *scanPositions) { p.WalkGroup, p.WalkStripe = 0, cfs.StripeID{} })
 	}
-	for restart := suspected; ctxtime.Sleep(ctx, wait) == nil; {
-		d.walking <- struct{}{} // A scrub's walk ends with ctx too.
-		if restart {
-			d.scans.advance(func(p *scanPositions) { p.WalkGroup, p.WalkStripe = 0, cfs.StripeID{} })
-		}
+	if urgent {
+		wait = 0
+		restart()
+	} else if d.scans.get().WalkGroup != 0 {
+		ask(d.walkSoon) // The earlier groups may have changed while the server was down.
+	}
+	var earliest time.Time // of the next urgent walk
+	for ctxtime.Sleep(ctx, wait) == nil {
 		d.repairs.again()
-		err := s.walk(ctx, d, walkOptions{urgent: suspected, pause: walkPause, resumes: true})
-		<-d.walking
-		if wait, restart = walkRetry, false; err != nil {
+		err := s.walk(ctx, d, walkOptions{urgent: urgent, pause: walkPause, resumes: true})
+		if wait = walkRetry; err != nil && err != errOvertaken {
 			if ctx.Err() == nil {
 				s.cfg.Logger.Warn("cannot scan for missing shards: will retry", "device", d.id.String(), "err", err)
 			}
 			continue
 		}
-		earliest := time.Now().Add(walkSpacing)
+		if err == nil {
+			earliest = time.Now().Add(walkSpacing)
+		}
+		routine := d.walkSoon
+		if len(d.walkNow) > 0 {
+			routine = nil
+		}
 		select {
 		case <-d.walkNow:
-			wait, suspected, restart = time.Until(earliest), true, true
+			wait, urgent = time.Until(earliest), true
+			restart()
+		case <-routine:
+			wait, urgent = 0, false
 		case <-ctx.Done():
 		}
 	}
-}
-
-// walkForScrub is the walk of a scrub. A routine one is left out while another is running.
-func (s *Store) walkForScrub(ctx context.Context, d *device, asked bool) error {
-	if !asked {
-		select {
-		case d.walking <- struct{}{}:
-			defer func() { <-d.walking }()
-		default:
-			return nil
-		}
-	}
-	d.repairs.again()
-	return s.walk(ctx, d, walkOptions{urgent: asked, pause: walkPause, resumes: !asked})
 }
 
 // walk lists the stripes of a device's groups, and has the missing shards repaired. It leaves out
@@ -79,7 +78,7 @@ func (s *Store) walk(ctx context.Context, d *device, opt walkOptions) error {
 		return err
 	}
 	slots := s.layout().owned[d.id]
-	sc := &scan{s: s, kind: cfs.ScanMissing, total: uint64(len(slots)), urgent: func() bool { return opt.urgent || len(d.walkNow) > 0 }}
+	sc := &scan{s: s, kind: cfs.ScanMissing, total: uint64(len(slots)), urgent: func() bool { return opt.urgent }}
 	defer sc.end()
 	var from scanPositions
 	reached := func(cfs.PGID, cfs.StripeID) {}
@@ -100,7 +99,9 @@ func (s *Store) walk(ctx context.Context, d *device, opt walkOptions) error {
 			after = from.WalkStripe
 		}
 		for more := pg >= from.WalkGroup; more; {
-			reached(pg, after)
+			if reached(pg, after); opt.resumes && !opt.urgent && len(d.walkNow) > 0 {
+				return errOvertaken
+			}
 			var err error
 			if after, more, err = sc.walkPage(ctx, d, slots[:n], after); err != nil {
 				return err

@@ -63,23 +63,22 @@ func decode(pb *wirepb.Map, base *cfs.Map) (*cfs.Map, error) {
 // checksum covers the parts of a map by which a server decides what to keep: the identity of each
 // device, and the devices of each group. It is part of the wire protocol.
 func checksum(m *cfs.Map) uint32 {
+	const chunkBytes = 2 << 10
 	var sum uint32
-	b := make([]byte, 0, 4096)
-	add := func(n uint32) {
-		if b = binary.LittleEndian.AppendUint32(b, n); len(b) > cap(b)/2 {
+	b, le := make([]byte, 0, 2*chunkBytes), binary.LittleEndian
+	for i := range m.Devices {
+		if b = append(le.AppendUint32(b, uint32(m.Devices[i].ID)), m.Devices[i].UUID[:]...); len(b) > chunkBytes {
 			sum, b = crc32.Update(sum, crc32.IEEETable, b), b[:0]
 		}
 	}
-	for i := range m.Devices {
-		add(uint32(m.Devices[i].ID))
-		b = append(b, m.Devices[i].UUID[:]...)
-	}
 	for i := range m.Groups {
 		g := &m.Groups[i]
-		add(uint32(g.ID))
-		add(uint32(g.Epoch))
-		for _, s := range g.Slots {
-			add(uint32(s.Device))
+		b = le.AppendUint32(le.AppendUint32(b, uint32(g.ID)), uint32(g.Epoch))
+		for j := range g.Slots {
+			b = le.AppendUint32(b, uint32(g.Slots[j].Device))
+		}
+		if len(b) > chunkBytes {
+			sum, b = crc32.Update(sum, crc32.IEEETable, b), b[:0]
 		}
 	}
 	return crc32.Update(sum, crc32.IEEETable, b)

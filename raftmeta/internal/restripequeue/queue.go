@@ -43,7 +43,7 @@ type policy struct {
 // changes implements fsm.WindowHints.
 type changes struct {
 	index    uint64             // the highest log index so far
-	applied  uint64             // the index of the command that is being noted
+	applied  uint64             // the index of the last command, checkpoints aside
 	complete uint64             // files has every change after this one
 	files    map[cfs.Ino]uint64 // the index of each one's last change
 	sparse   map[string]int64   // stripes with dead bytes, and when they last changed
@@ -88,6 +88,9 @@ func New(applied uint64, stored fsm.Checkpoint) *Queue {
 func (rq *Queue) Note(m *fsm.Machine, index uint64, cmd *cfs.Command) {
 	rq.mu.Lock()
 	defer rq.mu.Unlock()
+	if len(cmd.Ops) == 1 && cmd.Ops[0].Kind == cfs.OpCheckpoint { // A sweep must not cause the next.
+		return
+	}
 	rq.changes.index, rq.changes.applied = max(rq.changes.index, index), index
 	m.HintWindows(cmd, &rq.changes)
 }
@@ -185,7 +188,7 @@ func (rq *Queue) readQueued(r fsm.Reader, p *fsm.RestripePolicy, q *cfs.Query) (
 	if sparse {
 		rq.swept = 0
 	}
-	page.Sweep = rq.sweep.running || rq.swept < max(rq.changes.complete, p.MapVersion) || !p.Steady && rq.swept < page.Index
+	page.Sweep = rq.sweep.running || rq.swept < max(rq.changes.complete, p.MapVersion) || !p.Steady && rq.swept < min(page.Index, rq.changes.applied)
 	return &page.Answer, nil
 }
 
