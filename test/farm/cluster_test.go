@@ -2,6 +2,7 @@ package farm
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"runtime/pprof"
@@ -139,8 +140,30 @@ func (f *farm) mkdir(c *client.Client, name string) cfs.Ino {
 	return a.Ino
 }
 
+// resolve makes the calls of a kernel that walks a path. The name need not exist.
+func resolve(ctx context.Context, c *client.Client, dir cfs.Ino, name string) (cfs.Attr, error) {
+	if _, err := c.GetAttr(ctx, dir); err != nil {
+		return cfs.Attr{}, err
+	}
+	a, err := c.Lookup(ctx, dir, name)
+	if errors.Is(err, cfs.NotFound) {
+		err = nil
+	}
+	return a, err
+}
+
+func remove(ctx context.Context, c *client.Client, dir cfs.Ino, name string) error {
+	if _, err := resolve(ctx, c, dir, name); err != nil {
+		return err
+	}
+	return c.Unlink(ctx, cfs.Cred{}, dir, name)
+}
+
 // put writes and syncs a new file.
 func put(ctx context.Context, c *client.Client, dir cfs.Ino, name string, bytes int) error {
+	if _, err := resolve(ctx, c, dir, name); err != nil {
+		return err
+	}
 	a, err := c.Create(ctx, cfs.Cred{}, dir, name, cfs.ModeRegular|0o644, 0, "", true)
 	if err != nil {
 		return err

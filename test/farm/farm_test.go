@@ -34,7 +34,7 @@ const (
 	heapLimit = 11 << 30
 	// A job imports libraryFiles, and each of its clients saves checkpointFiles.
 	libraryFiles    = 20
-	checkpointFiles = 8
+	checkpointFiles = 4
 	checkpointBytes = 80 << 10 // the least that is erasure-coded
 )
 
@@ -163,7 +163,7 @@ func (j *job) start() {
 }
 
 func load(ctx context.Context, c *client.Client, dir cfs.Ino, name string) error {
-	a, err := c.Lookup(ctx, dir, name)
+	a, err := resolve(ctx, c, dir, name)
 	if err != nil {
 		return err
 	}
@@ -189,7 +189,7 @@ func (j *job) checkpoint() {
 func (j *job) deleteCheckpoint() {
 	j.each(func(ctx context.Context, i int, c *client.Client) (err error) {
 		for n := 0; n < checkpointFiles && err == nil; n++ {
-			err = c.Unlink(ctx, cfs.Cred{}, j.checkpoints, fmt.Sprint(i, ".", n))
+			err = remove(ctx, c, j.checkpoints, fmt.Sprint(i, ".", n))
 			time.Sleep(time.Second)
 		}
 		return err
@@ -203,7 +203,7 @@ func (j *job) loseDrive() {
 	s, c := j.Servers[j.servers-1], j.mounts[0].Client
 	s.Machine.Device(s.Config.Devices[0]).Stop()
 	j.must(put(j.t.Context(), c, cfs.RootIno, "scratch", checkpointBytes))
-	j.must(c.Unlink(j.t.Context(), cfs.Cred{}, cfs.RootIno, "scratch"))
+	j.must(remove(j.t.Context(), c, cfs.RootIno, "scratch"))
 	time.Sleep(outAfter + 20*time.Second)
 }
 

@@ -118,7 +118,11 @@ func (h *Host) connect(addr string) (net.Conn, error) {
 		c.addr = h.tcpAddr(0)
 	}
 	c.peer = &conn{host: l.host, addr: l.addr, dialed: r, wake: sync.NewCond(&n.mu), peer: c}
-	n.conns = append(slices.DeleteFunc(n.conns, (*conn).finished), c, c.peer)
+	if len(n.conns)+2 > cap(n.conns) { // Not for each dial, because a farm has 100,000 connections.
+		n.conns = slices.DeleteFunc(n.conns, (*conn).finished)
+		n.conns = slices.Grow(n.conns, len(n.conns))
+	}
+	n.conns = append(n.conns, c, c.peer)
 	l.backlog = append(l.backlog, c.peer)
 	l.wake.Broadcast()
 	return c, nil
