@@ -289,6 +289,8 @@ scale-clients: deps ## run 2,000 library clients through a change of leader, and
 
 .PHONY: farm
 farm: deps ## simulate 100 servers of 12 drives of 30 TB with 1,000 clients, and compare the leader's costs with a tenth of that (needs 16 GiB)
+	@echo "== a drive of 30 TB"
+	cd nvme && CGO_ENABLED=0 $(TEST) -v -run '^TestLargeDrive$$'
 	@echo "== a farm"
 	cd test/farm && CGO_ENABLED=0 $(TEST) -v -timeout 30m -run '^TestFarm$$' -args -farm
 
