@@ -16,6 +16,17 @@ const (
 	relabelBatch = 512
 )
 
+// ConvertingVolume returns the volume that is being converted or removed, or 0. There is at most
+// one at a time.
+func ConvertingVolume(r Reader) (cfs.VolumeID, error) {
+	t := inspect(r)
+	id := cfs.VolumeID(t.Counter(schema.Relabelling))
+	if id == schema.AnyVolume {
+		id = 0
+	}
+	return id, t.Err()
+}
+
 func (t *tx) startRelabelling(id cfs.VolumeID, root cfs.Ino) {
 	t.SetCounter(schema.Relabelling, uint64(id))
 	t.set(schema.WalkKey(root), schema.EncodeBytes(nil))

@@ -68,31 +68,21 @@ func (s *Service) syncInBackground(ctx context.Context) error {
 
 // conversionWatch detects the end of a volume's conversion or removal.
 type conversionWatch struct {
-	version uint64       // of the volumes that were last read
-	volume  cfs.VolumeID // the one that is not ready, or 0
+	volume cfs.VolumeID // the one that was being converted or removed at the last poll, or 0
 }
 
 // poll makes all sessions fetch the map if a conversion has ended since the last call.
 func (w *conversionWatch) poll(ctx context.Context, s *Service) error {
-	unready := func(v cfs.Volume) bool { return v.State != cfs.VolumeReady }
-	if w.volume != 0 {
-		a, err := control.Query(s.log, &cfs.Query{Kind: cfs.QueryVolumes, Off: uint64(w.volume), Limit: 1})
-		if err != nil || len(a.Volumes) > 0 && a.Volumes[0].ID == w.volume && unready(a.Volumes[0]) {
-			return err
-		}
-		*w = conversionWatch{}
-		return s.syncInBackground(ctx)
+	current, err := control.Read(s.log, fsm.ConvertingVolume)
+	if err != nil {
+		return err
 	}
-	version := s.log.Map().Volumes.Version
-	if version == w.version {
+	ended := w.volume != 0 && w.volume != current
+	w.volume = current
+	if !ended {
 		return nil
 	}
-	w.version = version
-	volumes, err := List(s.log)
-	if i := slices.IndexFunc(volumes, unready); i >= 0 {
-		w.volume = volumes[i].ID
-	}
-	return err
+	return s.syncInBackground(ctx)
 }
 
 // runSchedules takes the snapshots that are due and deletes the expired ones. It returns the time

@@ -80,28 +80,6 @@ func TestStatusReportsFailingSchedule(t *testing.T) {
 	})
 }
 
-// countingLog counts the rows that are scanned.
-type countingLog struct {
-	Log
-	rows int
-}
-
-func (l *countingLog) View(fn func(fsm.Reader) error) error {
-	return l.Log.View(func(r fsm.Reader) error { return fn(countingReader{r, &l.rows}) })
-}
-
-type countingReader struct {
-	fsm.Reader
-	rows *int
-}
-
-func (r countingReader) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) error {
-	return r.Reader.Scan(lo, hi, func(k, v []byte) (bool, error) {
-		*r.rows++
-		return fn(k, v)
-	})
-}
-
 func TestIdleSchedulesReadEachSnapshotOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const schedules = 50
@@ -109,14 +87,49 @@ func TestIdleSchedulesReadEachSnapshotOnce(t *testing.T) {
 		for i := range schedules {
 			mustServe(t, s, cfs.Op{Kind: cfs.OpSetSchedule, Ino: cfs.RootIno, Name: strconv.Itoa(i), Index: uint64(time.Hour), Flags: 1})
 		}
-		counted := &countingLog{Log: log}
-		for _, service := range []*Service{s, New(counted, s.cfg)} {
+		for _, service := range []*Service{s, New(log, s.cfg)} {
+			log.Scanned.Store(0)
 			if _, failures, err := service.runSchedules(t.Context(), time.Now()); err != nil || len(failures) > 0 {
 				t.Fatal(failures, err)
 			}
 		}
-		if counted.rows != 2*schedules {
-			t.Errorf("%d schedules with a snapshot each scanned %d rows, want %d", schedules, counted.rows, 2*schedules)
+		if rows := log.Scanned.Load(); rows != 2*schedules {
+			t.Errorf("%d schedules with a snapshot each scanned %d rows, want %d", schedules, rows, 2*schedules)
 		}
 	})
+}
+
+func TestConversionWatchListsNoVolumes(t *testing.T) {
+	s, log := newTestService(t)
+	var w conversionWatch
+	for i := range 3 {
+		mustServe(t, s, cfs.Op{Kind: cfs.OpSetVolume, Dir: cfs.RootIno, Name: strconv.Itoa(i), Exclusive: true})
+		log.Scanned.Store(0)
+		if err := w.poll(t.Context(), s); err != nil || log.Scanned.Load() != 0 {
+			t.Errorf("a poll scanned %d rows, want 0: %v", log.Scanned.Load(), err)
+		}
+	}
+}
+
+func TestConversionWatchSyncsOnceAtTheEnd(t *testing.T) {
+	s, log := newTestService(t)
+	dir := log.Mkdir(cfs.RootIno, "v")
+	for i := range 600 { // more than one command relabels
+		log.Mkdir(dir, strconv.Itoa(i))
+	}
+	var w conversionWatch
+	wantSyncs := func(step string, want int32) {
+		t.Helper()
+		if err := w.poll(t.Context(), s); err != nil || log.Syncs.Swap(0) != want {
+			t.Fatalf("%s: want %d syncs: %v", step, want, err)
+		}
+	}
+	for _, op := range []cfs.Op{{Kind: cfs.OpSetVolume, Ino: dir, Exclusive: true}, {Kind: cfs.OpRemoveVolume, Ino: dir}} {
+		log.MustCommit(op)
+		wantSyncs("at the start", 0)
+		wantSyncs("during the walk", 0)
+		log.MustCommit(cfs.Op{Kind: cfs.OpReap}, cfs.Op{Kind: cfs.OpReap}, cfs.Op{Kind: cfs.OpReap})
+		wantSyncs("at the end", 1)
+		wantSyncs("after the end", 0)
+	}
 }

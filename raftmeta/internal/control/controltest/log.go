@@ -20,9 +20,13 @@ import (
 type Log struct {
 	// Syncs counts the calls of SyncSessions.
 	Syncs atomic.Int32
+	// Scanned counts the rows that scans have visited in View.
+	Scanned atomic.Int64
 
-	t     testing.TB
-	store kv.Store
+	t       testing.TB
+	store   kv.Store
+	session cfs.SessionID // of Do
+	seq     uint64
 
 	mu      sync.Mutex
 	machine fsm.Machine
@@ -53,6 +57,37 @@ func (l *Log) MustCommit(ops ...cfs.Op) {
 	}
 }
 
+// Session returns the session of Do, and opens it on the first call.
+func (l *Log) Session() cfs.SessionID {
+	l.t.Helper()
+	if l.session == 0 {
+		l.session = l.mustExecute(&cfs.Command{Ops: []cfs.Op{{Kind: cfs.OpOpenSession, Name: "test"}}}).Session
+	}
+	return l.session
+}
+
+// Do commits a client's operation, or fails the test. It is not safe for concurrent use.
+func (l *Log) Do(op cfs.Op) cfs.Result {
+	l.t.Helper()
+	l.seq++
+	return l.mustExecute(&cfs.Command{Session: l.Session(), Seq: l.seq, Ops: []cfs.Op{op}})
+}
+
+// Mkdir creates a directory with Do.
+func (l *Log) Mkdir(parent cfs.Ino, name string) cfs.Ino {
+	l.t.Helper()
+	return l.Do(cfs.Op{Kind: cfs.OpCreate, Dir: parent, Name: name, Attr: cfs.Attr{Mode: cfs.ModeDir | 0o755}}).Attr.Ino
+}
+
+func (l *Log) mustExecute(c *cfs.Command) cfs.Result {
+	l.t.Helper()
+	reply, err := l.Execute(l.t.Context(), c)
+	if err != nil || reply.Kind != cfs.KindOK {
+		l.t.Fatalf("%v: %+v, %v", c.Ops[0].Kind, reply, err)
+	}
+	return reply.Results[0]
+}
+
 // Map implements control.Log.
 func (l *Log) Map() *cfs.Map {
 	m, err := control.Read(l, fsm.ReadMap)
@@ -70,7 +105,19 @@ func (l *Log) Roster() *control.Roster {
 // View implements control.Log.
 func (l *Log) View(fn func(fsm.Reader) error) error {
 	v := l.store.View()
-	return errors.Join(fn(v), v.Close())
+	return errors.Join(fn(countingReader{v, &l.Scanned}), v.Close())
+}
+
+type countingReader struct {
+	fsm.Reader
+	rows *atomic.Int64
+}
+
+func (r countingReader) Scan(lo, hi []byte, fn func(k, v []byte) (bool, error)) error {
+	return r.Reader.Scan(lo, hi, func(k, v []byte) (bool, error) {
+		r.rows.Add(1)
+		return fn(k, v)
+	})
 }
 
 // Propose implements control.Log.
