@@ -49,18 +49,6 @@ func (s *Scope) covers(id cfs.VolumeID) bool {
 	return mode != cfs.GrantNone
 }
 
-// ReadOnlyVolumes returns cfs.Confinement.ReadOnly.
-func (s *Scope) ReadOnlyVolumes() (ids []cfs.VolumeID) {
-	if !slices.ContainsFunc(s.grant.Volumes, func(v cfs.GrantVolume) bool { return v.Mode != cfs.GrantReadWrite }) {
-		return nil
-	}
-	txn.List(&s.vw.View, schema.PrefixVolume, schema.DecodeVolume, func(v schema.Volume) { ids = append(ids, v.ID) })
-	return slices.DeleteFunc(ids, func(id cfs.VolumeID) bool {
-		mode, listed := s.VolumeMode(id)
-		return !listed || mode == cfs.GrantReadWrite
-	})
-}
-
 // Mode returns what the grant allows for an inode.
 func (s *Scope) Mode(i cfs.Ino) cfs.GrantMode {
 	_, mode := s.resolve(i)

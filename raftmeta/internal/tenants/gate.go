@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/ticket"
@@ -22,13 +21,9 @@ type Gate struct {
 	mixed   mixedReader
 	grant   cfs.Grant
 	tickets ticket.Issuer
-	known   atomic.Pointer[confinementAt]
-}
 
-// confinementAt is a confinement as of a cfs.VolumeSummary.Version.
-type confinementAt struct {
-	cfs.Confinement
-	version uint64
+	volumes     *versioned[*fsm.VolumeTree] // shared by the gates of one version of the rules
+	confinement versioned[*cfs.Confinement]
 }
 
 // inScope calls fn with the scope of a grant in the current state.
@@ -41,17 +36,21 @@ func inScope(log control.Log, g *cfs.Grant, fn func(*fsm.Scope)) error {
 }
 
 // Describe sets the Confinement of a map.
-func (g *Gate) Describe(m *cfs.Map) error {
-	c, version := g.known.Load(), m.Volumes.Version
-	if c == nil || c.version < version {
-		c = &confinementAt{cfs.Confinement{Grant: g.grant}, version}
-		if err := inScope(g.log, &g.grant, func(s *fsm.Scope) { c.ReadOnly = s.ReadOnlyVolumes() }); err != nil {
-			return err
+func (g *Gate) Describe(m *cfs.Map) (err error) {
+	version := m.Volumes.Version
+	m.Confinement, err = g.confinement.get(version, func() (*cfs.Confinement, error) {
+		c := &cfs.Confinement{Grant: g.grant}
+		if !slices.ContainsFunc(g.grant.Volumes, func(v cfs.GrantVolume) bool { return v.Mode != cfs.GrantReadWrite }) {
+			return c, nil
 		}
-		g.known.Store(c)
-	}
-	m.Confinement = &c.Confinement
-	return nil
+		tree, err := g.volumes.get(version, func() (*fsm.VolumeTree, error) { return control.Read(g.log, fsm.ReadVolumeTree) })
+		if err != nil {
+			return nil, err
+		}
+		c.ReadOnly = tree.ReadOnly(&g.grant)
+		return c, nil
+	})
+	return err
 }
 
 // Query confines q, executes it, and adds tickets to the answer.

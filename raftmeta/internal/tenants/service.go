@@ -65,6 +65,7 @@ func (s *Service) rules() (*rules, error) {
 		return nil, err
 	}
 	r := &rules{gates: map[cfs.GrantID]*Gate{}, limits: map[string]cfs.RateLimit{}, encoded: &wirepb.AccessRules{Version: stored.Version}}
+	volumes := new(versioned[*fsm.VolumeTree])
 	for _, g := range stored.Grants {
 		key, err := ticket.Key(ca.Key, &g)
 		if err != nil {
@@ -74,7 +75,7 @@ func (s *Service) rules() (*rules, error) {
 		if err != nil {
 			return nil, err
 		}
-		r.gates[g.ID] = &Gate{log: s.log, mixed: mixedReader{cfg: &s.cfg}, grant: g, tickets: issuer}
+		r.gates[g.ID] = &Gate{log: s.log, mixed: mixedReader{cfg: &s.cfg}, grant: g, tickets: issuer, volumes: volumes}
 		r.encoded.Grants = append(r.encoded.Grants, &wirepb.GrantRule{Id: uint64(g.ID), TicketKey: key, Limit: wire.RateLimitToPB(g.Limit)})
 	}
 	for _, l := range stored.Clients {
