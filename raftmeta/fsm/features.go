@@ -26,11 +26,7 @@ type features struct {
 	outbox    *schema.Outbox // see view.outboxState
 
 	backupList []*schema.Backup // see view.backups
-	// searched is the last result of a search by view.newestIn.
-	searched struct {
-		cover schema.Cover
-		id    uint64
-	}
+	search     snapshotSearch   // see view.newestIn
 }
 
 func (vw *view) features() *features {

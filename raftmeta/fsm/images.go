@@ -2,7 +2,6 @@ package fsm
 
 import (
 	"bytes"
-	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/raftmeta/fsm/internal/schema"
@@ -54,13 +53,8 @@ func (vw *view) newestIn(c schema.Cover) (id uint64) {
 			return true
 		})
 	}
-	if f := vw.features(); id >= c.Died {
-		// The search may pass over all snapshots, and all rows of a deleted file need the same one.
-		if f.searched.cover != c {
-			f.searched.cover = c
-			f.searched.id = vw.newestBetween(c.Born, c.Died, func(v cfs.VolumeID) bool { return above == nil || slices.Contains(above, v) })
-		}
-		id = f.searched.id
+	if id >= c.Died {
+		id = vw.features().search.newest(vw, c, above)
 	}
 	if id < c.Born {
 		return 0

@@ -26,18 +26,22 @@ func (vw *view) snapshotAt(key []byte) (*schema.Snapshot, bool) {
 	return s, ok
 }
 
+// eachSnapshot calls fn for the snapshots in [from, to), newest first, until it returns false.
+func (vw *view) eachSnapshot(from, to uint64, fn func(*schema.Snapshot) bool) {
+	if to <= from {
+		return
+	}
+	txn.Each(&vw.View, schema.SnapshotKey(to-1), append(schema.SnapshotKey(from), 0), schema.DecodeSnapshot,
+		func(_ []byte, s *schema.Snapshot) bool { return fn(s) })
+}
+
 // newestBetween returns the newest snapshot in [from, to) whose volume matches, or 0.
 func (vw *view) newestBetween(from, to uint64, matches func(cfs.VolumeID) bool) (found uint64) {
-	if to <= from {
-		return 0
-	}
-	vw.Scan(schema.SnapshotKey(to-1), append(schema.SnapshotKey(from), 0), func(k, v []byte) bool {
-		if s, ok := schema.DecodeSnapshot(v); !ok {
-			vw.Corrupt(k)
-		} else if matches(s.Volume) {
+	vw.eachSnapshot(from, to, func(s *schema.Snapshot) bool {
+		if matches(s.Volume) {
 			found = s.ID
 		}
-		return found == 0 && vw.Err() == nil
+		return found == 0
 	})
 	return found
 }
