@@ -2,6 +2,7 @@ package client
 
 import (
 	"context"
+	"math"
 	"sync"
 	"time"
 
@@ -49,14 +50,25 @@ func (n *inode) ownersOf(create *cfs.Op) owners {
 type budgets struct {
 	mu sync.Mutex // no other lock is taken under it
 	of map[account]*budget
+	// spent is a running total of the charges. Each applies to every limited budget, because the
+	// volumes may be nested in the same one.
+	spent cfs.Room
 }
 
 // budget is guarded by budgets.mu.
 type budget struct {
 	refilling  ctxsync.Mutex
-	left       cfs.Room
+	room       cfs.Room // what was left when budgets.spent was start
+	start      cfs.Room
 	mapVersion uint64 // a change of any quota changes the map
 	expires    time.Time
+}
+
+func (b *budget) unlimited() bool { return b.room == cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit} }
+
+// leftLocked returns the room that remains in a budget.
+func (q *budgets) leftLocked(b *budget) cfs.Room {
+	return subtract(b.room, cfs.Room{Bytes: q.spent.Bytes - b.start.Bytes, Inodes: q.spent.Inodes - b.start.Inodes})
 }
 
 func (q *budgets) getLocked(v account) *budget {
@@ -77,8 +89,8 @@ func (q *budgets) take(v account, need cfs.Room, mapVersion uint64) (short *budg
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	b := q.getLocked(v)
-	unlimited := b.left == cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}
-	if b.mapVersion != mapVersion || b.left.Bytes < need.Bytes || b.left.Inodes < need.Inodes || !unlimited && time.Now().After(b.expires) {
+	left := q.leftLocked(b)
+	if b.mapVersion != mapVersion || left.Bytes < need.Bytes || left.Inodes < need.Inodes || !b.unlimited() && time.Now().After(b.expires) {
 		return b
 	}
 	q.spendLocked(b, need)
@@ -92,15 +104,20 @@ func (q *budgets) spend(v account, used cfs.Room) {
 	q.spendLocked(q.of[v], used)
 }
 
-// spendLocked charges the budgets of all volumes that have a quota, because they may be nested in
-// the same one. It charges nothing if b is unlimited.
+// spendLocked charges all limited budgets, in constant time. It charges nothing if b is unlimited.
 func (q *budgets) spendLocked(b *budget, used cfs.Room) {
-	if b != nil && b.left == (cfs.Room{Bytes: cfs.NoLimit, Inodes: cfs.NoLimit}) {
+	if b != nil && b.unlimited() {
 		return
 	}
-	for _, o := range q.of {
-		o.left = subtract(o.left, used)
+	if used.Bytes > math.MaxUint64-q.spent.Bytes || used.Inodes > math.MaxUint64-q.spent.Inodes {
+		// Restart the total before it overflows.
+		for _, o := range q.of {
+			o.room, o.start = q.leftLocked(o), cfs.Room{}
+		}
+		q.spent = cfs.Room{}
 	}
+	q.spent.Bytes += used.Bytes
+	q.spent.Inodes += used.Inodes
 }
 
 func subtract(r, used cfs.Room) cfs.Room {
@@ -124,7 +141,7 @@ func (q *budgets) fill(v account, room, need cfs.Room, mapVersion uint64) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	b := q.getLocked(v)
-	b.left, b.mapVersion, b.expires = room, mapVersion, time.Now().Add(budgetTTL)
+	b.room, b.start, b.mapVersion, b.expires = room, q.spent, mapVersion, time.Now().Add(budgetTTL)
 	q.spendLocked(b, need)
 }
 
@@ -346,7 +363,7 @@ func (n *inode) budgetBytes(ctx context.Context) (uint64, error) {
 	q := &n.c.budgets
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	return q.getLocked(account{v, of}).left.Bytes, err
+	return q.leftLocked(q.getLocked(account{v, of})).Bytes, err
 }
 
 // commitIfShort prepares for a change of up to size bytes that the leader checks against the
