@@ -38,6 +38,7 @@ type DataKeys struct {
 	mu  chanlock.Mutex // held while a key is added or wrapped, including the proposal
 
 	groups groupKeys
+	usage  control.ScanCache[[]*wirepb.DataKey]
 }
 
 // NewDataKeys returns a manager. The caller runs AdoptMasterKey in the control loop.
@@ -53,7 +54,7 @@ func (d *DataKeys) Serve(ctx context.Context, m *wirepb.Keys) (reply *wirepb.Key
 		err = d.rotate(ctx, cfs.KeyID(m.Replaces))
 	case wirepb.Keys_STATUS:
 		reply.Servers, reply.Blockers, reply.Leader = d.cfg.Reports(), d.blockers(), uint32(d.cfg.NodeID)
-		reply.Keys, err = control.Read(d.log, keyUsage)
+		reply.Keys, err = d.usage.Read(d.log, keyUsage, sameKeys)
 	default:
 		err = cfs.Errorf("keys", cfs.Unsupported, "unknown action %d", m.Action)
 	}

@@ -50,7 +50,7 @@ func (m *Metrics) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value, label)
 	}
 	r, rulesErr := s.rules()
-	full, ownersErr := control.Read(s.log, fsm.FullOwners)
+	full, ownersErr := s.fullOwners.Read(s.log, fsm.FullOwners, nil)
 	open, err := control.Read(s.log, fsm.Sessions)
 	if err = cmp.Or(rulesErr, ownersErr, err); err != nil {
 		ch <- prometheus.NewInvalidMetric(m.sessions, err)

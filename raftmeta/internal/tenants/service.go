@@ -33,6 +33,8 @@ type Service struct {
 	// loading is held while the rules are rebuilt, so that concurrent requests do it once.
 	loading chanlock.Mutex
 	shares  shares
+
+	fullOwners control.ScanCache[map[cfs.VolumeID]int]
 }
 
 // New returns a service.
