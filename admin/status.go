@@ -68,7 +68,7 @@ type Space struct {
 
 // Scan is the progress of all background scans of one kind.
 type Scan struct {
-	Kind    string  `json:"kind"` // reclaim, missing, urgent, restripe or relocate
+	Kind    string  `json:"kind"` // reclaim, repair, urgent, restripe or relocate
 	Percent float64 `json:"percent"`
 }
 

@@ -30,7 +30,7 @@ func (k ScanKind) String() string {
 	if !k.Valid() {
 		return "unknown"
 	}
-	return [...]string{"reclaim", "missing", "urgent", "restripe", "relocate"}[k-ScanReclaim]
+	return [...]string{"reclaim", "repair", "urgent", "restripe", "relocate"}[k-ScanReclaim]
 }
 
 // Scan is the progress of the scans of one kind. The unit of Done and Total depends on the kind.

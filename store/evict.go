@@ -2,7 +2,6 @@ package store
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -37,7 +36,7 @@ func (s *Store) evictDevice(ctx context.Context, d *device) {
 		}
 		lay = s.layout()
 		for ref := range moved {
-			if pg := lay.groups[ref.pg]; err != nil || pg != nil && !belongsElsewhere(pg, ref.slot, d.id) {
+			if err != nil || !lay.lost(ref, d.id) {
 				d.held.add(ref)
 			}
 		}
@@ -70,10 +69,8 @@ func (s *Store) evict(ctx context.Context, d *device, slots map[slotRef]bool) er
 		if err != nil {
 			return err
 		}
-		if slices.Contains(fates, cfs.FateDead) { // Only the guard may allow those deletes.
-			ask(d.reconcileNow)
-		}
 	}
+	ask(d.reconcileNow) // Writers abandon stripes when a group changes. Only the guard may delete those.
 	return nil
 }
 
@@ -90,6 +87,15 @@ func (p *reclaimPass) discardForeign(ctx context.Context, recs []nvme.Record, fa
 func (l *layout) foreign(rec *nvme.Record, id cfs.DeviceID) bool {
 	pg := l.groups[rec.PG]
 	return pg != nil && pg.Epoch >= rec.Epoch && belongsElsewhere(pg, int(rec.Key.Shard), id)
+}
+
+// lost reports whether a slot belongs to another device, or its group has been dropped. Group IDs
+// only rise.
+func (l *layout) lost(ref slotRef, id cfs.DeviceID) bool {
+	if pg := l.groups[ref.pg]; pg != nil {
+		return belongsElsewhere(pg, ref.slot, id)
+	}
+	return len(l.m.Groups) > 0 && ref.pg < l.m.Groups[len(l.m.Groups)-1].ID
 }
 
 // belongsElsewhere reports whether another device holds a slot completely. A slot that is still

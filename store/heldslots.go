@@ -43,13 +43,13 @@ func (h *heldSlots) add(ref slotRef) {
 	}
 }
 
-// takeMoved removes and returns the stored slots that belong to another device.
+// takeMoved removes and returns the stored slots that the device has lost.
 func (h *heldSlots) takeMoved(lay *layout, id cfs.DeviceID) map[slotRef]bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	moved := map[slotRef]bool{}
 	for ref := range h.stored {
-		if pg := lay.groups[ref.pg]; pg != nil && belongsElsewhere(pg, ref.slot, id) {
+		if lay.lost(ref, id) {
 			moved[ref] = true
 			delete(h.stored, ref)
 		}

@@ -36,7 +36,8 @@ func (s *Store) reconcileDevice(ctx context.Context, d *device) {
 	tick := time.NewTicker(reconcilePoll)
 	defer tick.Stop()
 	at, last, took := d.scans.get(), time.Now(), time.Duration(0)
-	asked, never := at.Audited != nvme.Key{} || at.Deleted != nvme.Key{} || at.Missed > 0, true
+	unfinished := at.Audited != nvme.Key{} || at.Deleted != nvme.Key{}
+	asked, never := at.Missed > 0, true
 	for {
 		select {
 		case <-tick.C:
@@ -46,14 +47,15 @@ func (s *Store) reconcileDevice(ctx context.Context, d *device) {
 			return
 		}
 		since := time.Since(last)
-		due := since > s.reclaimAfter(took) || asked && (never || since > reconcileSpacing) ||
+		pressing := unfinished || asked && (d.scans.get().Missed > 0 || since > reclaimRest*took)
+		due := since > s.reclaimAfter(took) || pressing && (never || since > reconcileSpacing) ||
 			since > nearlyFullSpacing && s.Full(d.id)
 		if !due {
 			continue
 		}
 		began := time.Now()
 		err := s.reconcile(ctx, d, true)
-		last, took, never, asked = time.Now(), time.Since(began), false, s.logReclaimFailure(ctx, d, err)
+		last, took, never, asked, unfinished = time.Now(), time.Since(began), false, false, s.logReclaimFailure(ctx, d, err)
 	}
 }
 

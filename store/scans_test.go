@@ -192,3 +192,17 @@ func TestScrubDoesNotWaitForAWalk(t *testing.T) {
 		}
 	})
 }
+
+// A group that is dropped may still have the shards of stripes that were never committed.
+func TestDroppedGroupIsReclaimedSoon(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		const dropped = clusterPG - 1
+		f := newScanFixture(t)
+		f.addGroup(dropped, cfs.Geometry{K: 1, M: 1}, dev(1, 0), dev(2, 0))
+		f.putShard(dev(1, 0), dropped, 1, nvme.Key{Stripe: cfs.StripeID{Session: 2, Counter: 1}}, make([]byte, cfs.BlockSize), false)
+		f.restart()
+		f.want(scanShards+1, false)
+		f.table.change(func(m *cfs.Map) { m.Groups = m.Groups[:1] })
+		f.want(scanShards, false)
+	})
+}

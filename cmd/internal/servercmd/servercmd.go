@@ -115,7 +115,7 @@ func (f *flags) common(cmd *cobra.Command, dataDir string) {
 	fl.Var(&f.scrub, "scrub-rate", "read rate per device and second of the daily checksum verification; 0 disables it; unless set, it rises so that a pass fits in a day")
 	fl.DurationVar(&f.cfg.RestripeAge, "restripe-age", 0, "how long a file must be unchanged before it is restriped (default 15s)")
 	fl.Var(&f.restripe, "restripe-rate", "I/O per second that this server spends on restriping files; 0 on the leader disables it for all")
-	fl.DurationVar(&f.cfg.ReclaimInterval, "reclaim-interval", store.DefaultReclaimInterval, "minimum interval between scans for unreferenced shards; a device spends at most 2 % of its time on them")
+	fl.DurationVar(&f.cfg.ReclaimInterval, "reclaim-interval", store.DefaultReclaimInterval, "minimum interval between scans for unreferenced shards; all scans together take at most a tenth of a core on the leader")
 	fl.DurationVar(&f.cfg.OutAfter, "out-after", defaultOutAfter, "how long a device may be down before its shards are rebuilt on other devices")
 	fl.DurationVar(&f.cfg.Timeouts.Session, "session-timeout", node.DefaultSessionTimeout, "how long other clients wait for the files and locks of a silent client; the leader's value applies")
 	fl.DurationVar(&f.cfg.Timeouts.SessionLimit, "session-limit", node.DefaultSessionLimit, "how long a silent client keeps its session while no other client needs its files or locks; the leader's value applies")
