@@ -15,7 +15,7 @@ const (
 	// contestedFor is how long a directory is not acquired again after a recall.
 	contestedFor = time.Second
 	// A second change within busyFor makes a directory's listing worth loading, unless another client
-	// has made one too.
+	// has made one in between.
 	busyFor = 10 * time.Second
 	// loadEvery is the shortest interval between two loads of a listing.
 	loadEvery = 100 * time.Millisecond
@@ -34,11 +34,17 @@ type acquirePolicy struct {
 	changed   map[cfs.Ino]int64
 	contested map[cfs.Ino]int64
 	shared    map[cfs.Ino]int64
-	foreign   map[cfs.Ino]int64 // changes by other clients
+	last      map[cfs.Ino]ownChange
 	large     map[cfs.Ino]int64
 	loaded    map[cfs.Ino]int64 // all times are CLOCK_BOOTTIME
 	recalls   map[cfs.Ino]int   // being served
 	loading   atomic.Bool
+}
+
+// ownChange is this client's last committed change of a directory's entries.
+type ownChange struct {
+	gen   uint64 // of the directory afterwards
+	alone bool   // it directly followed this client's previous change
 }
 
 func isRecent(times map[cfs.Ino]int64, dir cfs.Ino, now int64, within time.Duration) bool {
@@ -87,9 +93,6 @@ func (a *acquirePolicy) isRecalled(dir cfs.Ino) bool {
 func (a *acquirePolicy) noteForeignChange(dir cfs.Ino, now int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if isRecent(a.changed, dir, now, busyFor) {
-		recordTime(&a.foreign, dir, now, busyFor)
-	}
 	if isRecent(a.changed, dir, now, contestedFor) {
 		recordTime(&a.contested, dir, now, contestedFor)
 		recordTime(&a.shared, dir, now, contestedFor)
@@ -112,6 +115,30 @@ func (a *acquirePolicy) noteChange(dir cfs.Ino, now int64) (free, again bool) {
 	return !isRecent(a.contested, dir, now, contestedFor), again
 }
 
+// noteResult records the result of a change to a directory's entries.
+func (a *acquirePolicy) noteResult(r *cfs.Result) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	last, known := a.last[r.Dir.Ino]
+	if a.last == nil || !known && len(a.last) >= maxWatched {
+		a.last = map[cfs.Ino]ownChange{}
+	}
+	a.last[r.Dir.Ino] = ownChange{gen: max(last.gen, r.Dir.Gen), alone: r.DirWas <= last.gen}
+}
+
+// changesAlone reports whether no other client seems to change a directory. Otherwise its listing
+// is useless, and each of a job's ranks would load the files of all.
+func (wb *writeBehind) changesAlone(dir cfs.Ino) bool {
+	attr, cached := wb.local.attr(dir)
+	wb.policy.mu.Lock()
+	defer wb.policy.mu.Unlock()
+	last, known := wb.policy.last[dir]
+	if cached && known {
+		return attr.Gen <= last.gen
+	}
+	return last.alone || !known
+}
+
 // mayAcquire reports whether to acquire the directory that op changes. That pays if the next changes
 // can be made in memory: all entries are cached, or cached entries are being removed one after another.
 // If the directory is changed repeatedly and its entries are not cached, mayAcquire reads them. If
@@ -130,7 +157,7 @@ func (wb *writeBehind) mayAcquire(ctx context.Context, op *cfs.Op) (acquire, sli
 		return !wb.cfg.LazyDirTimes, true
 	}
 	removed, _ := wb.cache.Listed(dir, op.Name, wb.leases.State().LeaseGen, false)
-	return free && (wb.local.hasListing(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || wb.loadListing(ctx, dir))), false
+	return free && (wb.local.hasListing(dir) || again && (op.Kind == cfs.OpUnlink && removed != 0 || wb.changesAlone(dir) && wb.loadListing(ctx, dir))), false
 }
 
 // loadListing reads entries of a directory, and reports whether all are cached. Of a large directory, each
@@ -171,9 +198,6 @@ func (a *acquirePolicy) noteLarge(dir cfs.Ino, now int64) {
 func (a *acquirePolicy) beginLoad(dir cfs.Ino, continued bool, now int64) (large, ok bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if isRecent(a.foreign, dir, now, busyFor) { // Otherwise each of many clients would list the others' files.
-		return false, false
-	}
 	if !continued && isRecent(a.loaded, dir, now, loadEvery) || !a.loading.CompareAndSwap(false, true) {
 		return false, false
 	}

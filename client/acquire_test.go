@@ -186,21 +186,24 @@ func TestSharedDirectoryCosts(t *testing.T) {
 	})
 }
 
-// Ranks that change one directory now and then must not each list the files of all.
-func TestSlowlySharedDirectoryIsNotListed(t *testing.T) {
-	inBubble(t, func(t *testing.T) {
-		cl := newCluster(t, oneDevice)
-		dir := cl.existing(t, "shared", cfs.ModeDir|0o777)
-		clients := []*client.Client{cl.mount(t, writeBehind), cl.mount(t, writeBehind)}
-		queries := cl.countQueries()
-		for i := range 10 {
-			untar(t, clients[i%2], dir, fmt.Sprint(i), []byte("content"))
-			time.Sleep(1500 * time.Millisecond)
-		}
-		if n := queries(cfs.QueryReadDir); n > 0 {
-			t.Errorf("%d listings", n)
-		}
-	})
+// Ranks that change one directory must not each list the files of all.
+func TestRanksDoNotListTheirDirectory(t *testing.T) {
+	for _, pause := range []time.Duration{0, 1500 * time.Millisecond} {
+		inBubble(t, func(t *testing.T) {
+			cl := newCluster(t, oneDevice)
+			dir := cl.existing(t, "shared", cfs.ModeDir|0o777)
+			clients := []*client.Client{cl.mount(t, writeBehind), cl.mount(t, writeBehind), cl.mount(t, writeBehind)}
+			queries := cl.countQueries()
+			for i := range 12 {
+				_, err := clients[i%3].Create(t.Context(), cfs.Cred{}, dir, fmt.Sprint(i), cfs.ModeRegular|0o644, 0, "", true)
+				must(t, err)
+				time.Sleep(pause)
+			}
+			if n := queries(cfs.QueryReadDir); n > 0 {
+				t.Errorf("%d listings with pauses of %v", n, pause)
+			}
+		})
+	}
 }
 
 func TestBusyClientsBatchChangesInOneDirectory(t *testing.T) {

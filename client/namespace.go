@@ -286,6 +286,7 @@ func (c *Client) doNaming(ctx context.Context, cred cfs.Cred, op cfs.Op, then ..
 	if err != nil {
 		return nil, err
 	}
+	c.writeBehind.policy.noteResult(&res[0])
 	if acquire {
 		dir := &res[len(res)-1].Attr
 		if slice && dir.Owner == s.ID { // The leader has not checked the lease of the listing.
