@@ -608,8 +608,10 @@ func testRestripeRests(t *testing.T) {
 	overwritten(t, c, "one", 20)
 	var rests atomic.Int64
 	cl.afterQuery.set(func(q *cfs.Query) {
-		if q.Kind == cfs.QueryWindows && q.Index != 0 {
+		if q.Kind == cfs.QueryWindows && q.Queued {
 			rests.Add(1)
+		} else if q.Kind == cfs.QueryWindows { // A sweep is no rest.
+			rests.Store(0)
 		}
 	})
 	stop := running(t, r, client.RestripeConfig{MinAge: time.Millisecond, Idle: time.Millisecond})

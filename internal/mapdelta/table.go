@@ -10,8 +10,12 @@ import (
 	"github.com/claudefs/claudefs/wire"
 )
 
-// maxChanges bounds the history of a table. It exceeds the groups of the largest map.
-const maxChanges = 64 << 10
+const (
+	// maxChanges bounds the history of a table. It exceeds the groups of the largest map.
+	maxChanges = 64 << 10
+	// maxDeltas bounds the encoded deltas of a table. Most peers have one of a few versions.
+	maxDeltas = 16
+)
 
 // schema describes one of the map's lists, whose rows ascend by ID.
 type schema[V any] struct {
@@ -102,7 +106,13 @@ type table[V any] struct {
 	rows    []V
 	changes []change          // ascending by version
 	encoded map[uint32][]byte // a wirepb.Map with only that row; filled on demand
-	whole   []byte            // all rows; nil until it is needed
+	deltas  map[uint64]delta  // by base version; filled on demand
+}
+
+// delta is the difference between an older version of a table and the newest.
+type delta struct {
+	rows    []byte
+	dropped []uint32
 }
 
 // change says that a row was added, modified or dropped in a version.
@@ -115,7 +125,7 @@ type change struct {
 // base of a delta.
 func (t *table[V]) update(s schema[V], rows []V, version uint64) (oldestBase uint64) {
 	note := func(row *V) {
-		t.changes, t.whole = append(t.changes, change{version, s.id(row)}), nil
+		t.changes, t.deltas = append(t.changes, change{version, s.id(row)}), nil
 		delete(t.encoded, s.id(row))
 	}
 	for old, now := t.rows, rows; len(old)+len(now) > 0; {
@@ -159,13 +169,25 @@ func (t *table[V]) appendRow(s schema[V], b []byte, i int) ([]byte, error) {
 // appendSince appends to b the rows that have changed after a version, or all if that is 0. It also
 // returns the IDs of the rows that were dropped.
 func (t *table[V]) appendSince(s schema[V], b []byte, base uint64) (_ []byte, dropped []uint32, err error) {
-	if base == 0 {
-		if t.whole == nil {
-			for i := 0; i < len(t.rows) && err == nil; i++ {
-				t.whole, err = t.appendRow(s, t.whole, i)
-			}
+	d, ok := t.deltas[base]
+	if !ok {
+		if d, err = t.since(s, base); err != nil {
+			return nil, nil, err
 		}
-		return append(b, t.whole...), nil, err
+		if t.deltas == nil || len(t.deltas) == maxDeltas {
+			t.deltas = map[uint64]delta{}
+		}
+		t.deltas[base] = d
+	}
+	return append(b, d.rows...), d.dropped, nil
+}
+
+func (t *table[V]) since(s schema[V], base uint64) (d delta, err error) {
+	if base == 0 {
+		for i := 0; i < len(t.rows) && err == nil; i++ {
+			d.rows, err = t.appendRow(s, d.rows, i)
+		}
+		return d, err
 	}
 	var ids []uint32
 	for i := len(t.changes) - 1; i >= 0 && t.changes[i].version > base; i-- {
@@ -174,10 +196,10 @@ func (t *table[V]) appendSince(s schema[V], b []byte, base uint64) (_ []byte, dr
 	slices.Sort(ids)
 	for _, id := range slices.Compact(ids) {
 		if i, ok := s.search(t.rows, id); !ok {
-			dropped = append(dropped, id)
-		} else if b, err = t.appendRow(s, b, i); err != nil {
-			return nil, nil, err
+			d.dropped = append(d.dropped, id)
+		} else if d.rows, err = t.appendRow(s, d.rows, i); err != nil {
+			break
 		}
 	}
-	return b, dropped, nil
+	return d, err
 }
