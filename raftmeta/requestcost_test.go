@@ -193,6 +193,26 @@ func TestRequestsDoNotGrowWithTheCluster(t *testing.T) {
 	}
 }
 
+// Until enough devices have joined, the leader assumes plenty of space. A session that comes just
+// after them must not get credit by that measurement.
+func TestCreditFollowsTheFirstDevices(t *testing.T) {
+	inBubble(t, func(t *testing.T) {
+		c := newCluster(t, 3, nil)
+		s, n := c.session(), c.leader().node
+		for _, m := range c.members {
+			c.beat(m)
+		}
+		for changed := n.MapChanged(); len(n.Map().Devices) < 6; changed = n.MapChanged() {
+			<-changed
+		}
+		ls := n.leading.Load()
+		version := n.Map().Version
+		if _, err := ls.reserve(t.Context(), s, &wirepb.SpaceRequest{}); err != nil || ls.meter.last.Load().mapVersion < version {
+			t.Errorf("credit by a measurement of map %d, not %d: %v", ls.meter.last.Load().mapVersion, version, err)
+		}
+	})
+}
+
 // Each scanner sends its next page when the leader allows that.
 func TestScanRateDoesNotGrowWithTheCluster(t *testing.T) {
 	rate := func(scanners int) (pages int64) {

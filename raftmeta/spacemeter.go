@@ -25,7 +25,7 @@ const (
 	measureRowCost = 2 * time.Microsecond
 	// maxMeasureCost is the most, so that one stall does not delay the next measurement.
 	maxMeasureCost = 30 * time.Millisecond
-	// promptRows is the largest map after whose change statfs waits for a measurement.
+	// promptRows is the largest map after whose change requests wait for a measurement.
 	promptRows = 1000
 )
 
@@ -125,6 +125,9 @@ func (sm *spaceMeter) await(ctx context.Context, fresh func(*measurement) bool) 
 
 // reserve is ledger.report. It waits for a new measurement only if the last one cannot decide.
 func (ls *leaderState) reserve(ctx context.Context, id cfs.SessionID, r *wirepb.SpaceRequest) (*wirepb.SpaceGrant, error) {
+	if _, err := ls.measured(ctx); err != nil {
+		return nil, err
+	}
 	for arrived := time.Now(); ; {
 		last := ls.meter.last.Load()
 		g, err := ls.ledger.report(id, r, arrived, time.Now())
@@ -137,11 +140,16 @@ func (ls *leaderState) reserve(ctx context.Context, id cfs.SessionID, r *wirepb.
 	}
 }
 
-// statfs answers a cfs.QueryStatfs. In a small cluster, the size follows a change of the map at once.
-// In a large one writers would wait too long, because they send this query for their quotas.
-func (ls *leaderState) statfs(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
+// measured returns the last measurement. In a small cluster, it first waits for one of the current
+// map, because a single device changes much there. In a large one that would take too long.
+func (ls *leaderState) measured(ctx context.Context) (*measurement, error) {
 	version := ls.host.Map().Version
-	m, err := ls.meter.await(ctx, func(m *measurement) bool { return m.mapRows > promptRows || m.mapVersion >= version })
+	return ls.meter.await(ctx, func(m *measurement) bool { return m.mapRows > promptRows || m.mapVersion >= version })
+}
+
+// statfs answers a cfs.QueryStatfs.
+func (ls *leaderState) statfs(ctx context.Context, q *cfs.Query) (*cfs.Answer, error) {
+	m, err := ls.measured(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -70,7 +70,8 @@ func (s *Store) evict(ctx context.Context, d *device, slots map[slotRef]bool) er
 			return err
 		}
 	}
-	ask(d.reconcileNow) // Writers abandon stripes when a group changes. Only the guard may delete those.
+	// Writers abandon stripes when a group changes. Only the guard may delete those.
+	ask(d.reconcileNow)
 	return nil
 }
 

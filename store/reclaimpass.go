@@ -62,7 +62,8 @@ func (p *reclaimPass) end() {
 func (p *reclaimPass) run(ctx context.Context) error {
 	g, at := p.d.guard, p.d.scans.get()
 	approved := g.approved.Load()
-	if p.missed = at.Missed; !p.background || !approved && g.stoppedBytes.Load() > 0 { // A sample cannot clear an alarm.
+	// A sample cannot clear an alarm.
+	if p.missed = at.Missed; !p.background || !approved && g.stoppedBytes.Load() > 0 {
 		at.Audited, at.Deleted = nvme.Key{}, nvme.Key{}
 	}
 	if at.Deleted != (nvme.Key{}) {

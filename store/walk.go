@@ -30,8 +30,8 @@ type walkOptions struct {
 	resumes bool
 }
 
-// walkDevice walks a device soon after the start, for each routine scrub, and whenever shards may be
-// missing, until ctx ends.
+// walkDevice walks a device soon after the start, for each routine scrub, and whenever shards may
+// be missing, until ctx ends.
 func (s *Store) walkDevice(ctx context.Context, d *device) {
 	wait, urgent := firstWalk, d.log.Stats().BadSegments > 0
 	restart := func() {
