@@ -46,15 +46,17 @@ type WindowPage struct {
 	cfs.Answer
 	// Waiting are the files that are worth restriping, now or once they are idle.
 	Waiting []cfs.Ino
-	Index   uint64 // of the log
-	Inodes  uint64 // the counter of the next inode number
+	// Unsteady is set if unchanged files may be worth it too.
+	Unsteady bool
+	Index    uint64 // of the log
+	Inodes   uint64 // the counter of the next inode number
 }
 
 // Read answers a cfs.QueryRelocations or a cfs.QueryWindows. The latter reads only the given files,
 // which are in order, unless they are nil.
 func (p *RestripePolicy) Read(r Reader, q *cfs.Query, only []cfs.Ino) (*WindowPage, error) {
 	t := newQuerier(r, q.Cred)
-	page := &WindowPage{Index: t.Counter(schema.Applied), Inodes: t.Counter(schema.NextIno)}
+	page := &WindowPage{Unsteady: !p.Steady, Index: t.Counter(schema.Applied), Inodes: t.Counter(schema.NextIno)}
 	if q.Kind == cfs.QueryRelocations {
 		t.relocations(q, p, &page.Answer)
 	} else {

@@ -467,7 +467,7 @@ func (t *Table) Unopened(id cfs.SessionID, i cfs.Ino, mark uint64) {
 	}
 }
 
-// Opening records that a session opens an inode, before its state is read, and calls Share. If a
+// Opening records that a session opens an inode, before its state is read, and calls share. If a
 // change is taking the inode's name, w waits for its end instead, and nothing is recorded. If again is
 // set, the caller must call Opening again when w has ended its wait.
 func (t *Table) Opening(w *Wait, id cfs.SessionID, i cfs.Ino, writes bool, now time.Duration) (added, again bool) {
@@ -487,5 +487,5 @@ func (t *Table) Opening(w *Wait, id cfs.SessionID, i cfs.Ino, writes bool, now t
 		aware = flushed
 	}
 	_, added = t.addOpen(s, i, writes, aware)
-	return added, t.Share(w, id, i, now)
+	return added, t.share(w, id, i, now)
 }

@@ -6,7 +6,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// Share notifies the other sessions that have an inode open that session id has opened it, if any of
+// share notifies the other sessions that have an inode open that session id has opened it, if any of
 // them may write. From then on they commit each write at once.
 //
 // w waits until they answer or their leases expire. If both sides may write, w waits for the answer
@@ -14,9 +14,9 @@ import (
 //
 // A few writers are all asked, which also makes them write back their mapped pages. Of many sessions,
 // only those are asked that may not know yet that the inode is shared. The others may have closed it,
-// which they do not report, so Share then returns true, and probes them when it is called again after
+// which they do not report, so share then returns true, and probes them when it is called again after
 // the wait. It stops as soon as most of the answers say that the inode is still open.
-func (t *Table) Share(w *Wait, id cfs.SessionID, i cfs.Ino, now time.Duration) (again bool) {
+func (t *Table) share(w *Wait, id cfs.SessionID, i cfs.Ino, now time.Duration) (again bool) {
 	e := t.keys[Key{Kind: Open, Ino: i}]
 	o := opener{t: t, w: w, id: id, ino: i, e: e, writes: t.writes(id, e), now: now}
 	last := w.probe
@@ -52,7 +52,7 @@ type probe struct {
 
 func shareKey(i cfs.Ino, flush bool) Key { return Key{Kind: Share, Ino: i, Flush: flush} }
 
-// opener is one call of Share.
+// opener is one call of share.
 type opener struct {
 	t      *Table
 	w      *Wait

@@ -20,7 +20,7 @@ func TestShareIsAskedAgain(t *testing.T) {
 	now := time.Duration(0)
 	for waits := true; waits && now < time.Minute; {
 		w = Wait{}
-		tab.Share(&w, 2, i, now)
+		tab.share(&w, 2, i, now)
 		for end := now + 2*time.Second; now < end && w.Waiting(); now += 100 * time.Millisecond {
 			tab.Beat(1, epoch, nil, 0, now, now)
 			tab.Tick(now)
@@ -44,7 +44,7 @@ func TestShareWaitsForWhoIsThere(t *testing.T) {
 		epoch, _ := tab.Beat(1, 0, nil, 0, 0, 0)
 		tab.Beat(1, epoch, nil, 0, 0, 0)
 		tab.Opening(&w, 1, i, true, 0)
-		tab.Share(&w, 2, i, 0)
+		tab.share(&w, 2, i, 0)
 		now := time.Duration(0)
 		for ; w.Waiting() && now < 20*time.Second; now += 100 * time.Millisecond {
 			if !silent {
@@ -76,8 +76,8 @@ func TestShareHasItsOwnPatience(t *testing.T) {
 	for i := range cfs.Ino(2) {
 		tab.Opening(&Wait{}, 1, i+7, true, now)
 	}
-	tab.Share(&a, 2, 7, now)
-	tab.Share(&b, 3, 8, now)
+	tab.share(&a, 2, 7, now)
+	tab.share(&b, 3, 8, now)
 	due, _ := tab.Due(1, nil, 10, now)
 	if len(due) != 2 {
 		t.Fatalf("it is asked %+v", due)
@@ -95,7 +95,7 @@ func TestShareHasItsOwnPatience(t *testing.T) {
 		tab.Beat(1, epoch, nil, 0, now, now)
 	}
 	b = Wait{}
-	tab.Share(&b, 3, 8, now)
+	tab.share(&b, 3, 8, now)
 	now += time.Second
 	if e, _ := tab.Beat(1, epoch, nil, 0, now, now); e != epoch || !b.Waiting() {
 		t.Error("an open that was given up a minute ago is why another does not wait")

@@ -188,7 +188,7 @@ func (rq *Queue) readQueued(r fsm.Reader, p *fsm.RestripePolicy, q *cfs.Query) (
 	if sparse {
 		rq.swept = 0
 	}
-	page.Sweep = rq.sweep.running || rq.swept < max(rq.changes.complete, p.MapVersion) || !p.Steady && rq.swept < min(page.Index, rq.changes.applied)
+	page.Sweep = rq.sweep.running || rq.swept < max(rq.changes.complete, p.MapVersion) || page.Unsteady && rq.swept < min(page.Index, rq.changes.applied)
 	return &page.Answer, nil
 }
 
