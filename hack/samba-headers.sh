@@ -52,9 +52,10 @@ runpy.run_path("buildtools/bin/waf", run_name="__main__")'
 }
 
 # download VERSION unpacks Debian's source into $work/samba. It derives a private apt configuration from
-# the machine's sources that offer Samba.
+# the machine's sources that offer Samba. A mirror may lack the source of a security update. The newest
+# other Debian revision of the same upstream version then takes its place, with a warning.
 download() {
-  local uris file apt=$work/apt
+  local uris file revision apt=$work/apt
   mkdir -p "$apt"/{sources,lists/partial,cache}
   uris=$(apt-cache madison samba-libs | awk -F '|' '{split($3, field, " "); print field[1]}')
   [[ -n $uris ]] || die "no apt source offers samba-libs: run apt-get update, or set SAMBA_SOURCE"
@@ -66,9 +67,17 @@ download() {
   local get=(apt-get -o Dir::Etc::SourceList=/dev/null -o "Dir::Etc::SourceParts=$apt/sources"
     -o "Dir::State::Lists=$apt/lists" -o "Dir::Cache=$apt/cache" -o "APT::Sandbox::User=$(id -un)")
   quietly "cannot read the lists of Debian's source packages" "${get[@]}" update
-  (cd "$work" && quietly "the source of samba $1 is not available: upgrade Samba, or set SAMBA_SOURCE" \
-    "${get[@]}" source --download-only --only-source "samba=$1")
-  quietly "cannot unpack the source of samba $1" dpkg-source -x "$work"/samba_*.dsc "$work/samba"
+  for revision in "$1" $(apt-cache madison samba-libs | awk '{print $3}' | sort -rV | uniq); do
+    [[ ${revision%-*} == "${1%-*}" ]] || continue
+    rm -f "$work"/samba_*.dsc
+    (cd "$work" && "${get[@]}" source --download-only --only-source "samba=$revision") >"$work/log" 2>&1 || continue
+    [[ $revision == "$1" ]] ||
+      echo "samba-headers: warning: the source of samba $1 is not available; using $revision. Test the module, or set SAMBA_SOURCE" >&2
+    quietly "cannot unpack the source of samba $revision" dpkg-source -x "$work"/samba_*.dsc "$work/samba"
+    return
+  done
+  tail -n 20 "$work/log" >&2
+  die "the source of samba $1 is not available: upgrade Samba, or set SAMBA_SOURCE"
 }
 
 if [[ -n ${SAMBA_SOURCE:-} ]]; then
