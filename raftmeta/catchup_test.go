@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"path/filepath"
+	"runtime/debug"
 	"slices"
 	"strings"
 	"sync"
@@ -164,7 +165,11 @@ func testRemovalIsDurableBeforeItIsAnnounced(t *testing.T) {
 	removed, from := other.node, leader.node.indexes.applied.Load()
 	var checked atomic.Bool
 	var beforeSync func()
-	beforeSync = func() { // It runs in the leader's loop.
+	beforeSync = func() {
+		if !strings.Contains(string(debug.Stack()), "raftmeta.(*loop).run") { // Only the loop may read l.
+			machine.BeforeSync(1, beforeSync)
+			return
+		}
 		time.Sleep(5 * time.Millisecond)
 		last, _ := l.storage.LastIndex()
 		committed, _ := l.storage.Entries(from, min(last, l.hard.GetCommit())+1, math.MaxUint64)
