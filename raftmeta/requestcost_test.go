@@ -215,6 +215,7 @@ func TestCreditFollowsTheFirstDevices(t *testing.T) {
 
 // Each scanner sends its next page when the leader allows that.
 func TestScanRateDoesNotGrowWithTheCluster(t *testing.T) {
+	testkit.Slow(t)
 	rate := func(scanners int) (pages int64) {
 		inBubble(t, func(t *testing.T) {
 			c := newCluster(t, 1, nil)

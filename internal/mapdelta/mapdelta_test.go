@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
@@ -70,6 +71,7 @@ func send(t testing.TB, e *Encoder, m, base *cfs.Map, sparse bool) (sent []byte)
 
 // Peers of any age converge while rows change, change back, come and go, and leaders change.
 func TestPeersGetTheLeadersMap(t *testing.T) {
+	testkit.Bulk(t)
 	rng := rand.New(rand.NewPCG(1, 2))
 	e, m := &Encoder{}, newMap(80)
 	history := []*cfs.Map{{}}
@@ -104,6 +106,7 @@ func TestPeersGetTheLeadersMap(t *testing.T) {
 }
 
 func TestDeltaDoesNotGrowWithTheMap(t *testing.T) {
+	testkit.Bulk(t)
 	var sizes []int
 	for _, groups := range []int{36, 7200} {
 		e, m := &Encoder{}, newMap(groups)
@@ -119,6 +122,7 @@ func TestDeltaDoesNotGrowWithTheMap(t *testing.T) {
 }
 
 func TestHistoryIsBounded(t *testing.T) {
+	testkit.Bulk(t)
 	e, first := &Encoder{}, newMap(maxChanges/8)
 	e.Observe(first)
 	m := first

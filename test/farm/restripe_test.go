@@ -10,6 +10,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/internal/sim/simhost"
+	"github.com/claudefs/claudefs/internal/testkit"
 	"github.com/claudefs/claudefs/internal/testkit/testcluster"
 	"github.com/claudefs/claudefs/wire"
 	"github.com/claudefs/claudefs/wire/wirepb"
@@ -17,6 +18,7 @@ import (
 
 // The proxy makes the sweep endless, with ten minutes between its pages.
 func TestOverwriteIsCompactedDuringASweep(t *testing.T) {
+	testkit.Slow(t)
 	simhost.Run(t, 1, func(t *testing.T, w *simhost.World) {
 		f := &farm{t: t, Cluster: testcluster.New(t, testcluster.Options{World: w, Servers: voters})}
 		var pages atomic.Uint64

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 const pageCost = time.Millisecond
@@ -37,6 +38,7 @@ func simulate(b *Budget, scanners map[cfs.ScanKind]int) (pages map[cfs.ScanKind]
 }
 
 func TestScansShareATenth(t *testing.T) {
+	testkit.Bulk(t)
 	const tenth = int(time.Minute / pageCost)
 	for _, scanners := range []map[cfs.ScanKind]int{
 		{cfs.ScanReclaim: 1},
@@ -53,6 +55,7 @@ func TestScansShareATenth(t *testing.T) {
 }
 
 func TestProgress(t *testing.T) {
+	testkit.Bulk(t)
 	var b Budget
 	_, now := simulate(&b, map[cfs.ScanKind]int{cfs.ScanReclaim: 3, cfs.ScanRestripe: 1})
 	b.Charge(1, cfs.Scan{Kind: cfs.ScanRestripe, Done: 4, Total: 4}, pageCost, now) // ends
