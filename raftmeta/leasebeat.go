@@ -11,7 +11,7 @@ import (
 	"github.com/claudefs/claudefs/wire/wirepb"
 )
 
-// maxToldHolds bounds the holds that a session is told of with one heartbeat.
+// maxToldHolds bounds the holds that one heartbeat reports to a session.
 const maxToldHolds = 1024
 
 // renewal is what a session's heartbeats use while the lease table is busy.

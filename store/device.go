@@ -32,7 +32,7 @@ type device struct {
 	log     *nvme.Log
 	gone    chan struct{}  // closed when it is served no more
 	workers sync.WaitGroup // goroutines of each; Add under Store.mu
-	stripes *turns         // one for each stripe that is being mended
+	stripes *turns         // one for each stripe in repair
 	repairs repairQueue
 	guard   *reclaimGuard
 	health  *healthQuery // the latest; guarded by mu

@@ -123,7 +123,7 @@ func (s *Store) catchUp(ctx context.Context) error {
 
 // reconcile deletes a device's live shards whose slot has moved elsewhere, and the shards of dead
 // stripes if checkExplained allows it. It keeps shards of stripes that may still be committed. A
-// pass that is not in the background covers all shards anew, and goes first.
+// pass that is not in the background starts at the first shard, and goes first.
 func (s *Store) reconcile(ctx context.Context, d *device, background bool) error {
 	if !background {
 		d.requested.Add(1)

@@ -66,7 +66,7 @@ type Config struct {
 type Store struct {
 	cfg        Config
 	codecs     ec.Codecs
-	stripes    *turns // one for each stripe that is being mended
+	stripes    *turns // one for each stripe in repair
 	layouts    atomic.Pointer[layout]
 	layoutMu   sync.Mutex // held while a layout is built
 	rates      jobLimiters

@@ -138,7 +138,7 @@ func (t *Table) await(w *Wait, r *Recall, now time.Duration) {
 		s.wake()
 	}
 	if r.Held && len(r.waits) == 0 {
-		t.anew(r) // An answer in flight is older than the question.
+		t.anew(r) // A response in flight predates this recall.
 	}
 	if w.awaits(r) {
 		return

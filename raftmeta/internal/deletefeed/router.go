@@ -57,7 +57,7 @@ func New(state State) *Router {
 	return &Router{state: state, grown: make(chan struct{}, 1), servers: map[cfs.NodeID]*subscriber{}, byGroup: map[cfs.PGID][]*subscriber{}}
 }
 
-// Grown reports that rows have been committed to the feed. It never blocks.
+// Grown notifies the router of new rows in the feed. It never blocks.
 func (r *Router) Grown() {
 	select {
 	case r.grown <- struct{}{}:

@@ -73,7 +73,7 @@ func (c *changes) Stripe(key []byte, sparse bool) {
 // AllFiles asks for a sweep.
 func (c *changes) AllFiles() { c.complete = max(c.complete, c.applied) }
 
-// New returns a queue that will be told of every command after a log index. Its scans resume at the
+// New returns a queue that is notified of every command after a log index. Its scans resume at the
 // stored checkpoint.
 func New(applied uint64, stored fsm.Checkpoint) *Queue {
 	rq := &Queue{
