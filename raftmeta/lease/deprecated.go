@@ -6,8 +6,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 )
 
-// Share notifies all other sessions that have an inode open that session id has opened it, if any of
-// them may write. w waits for their answers.
+// Share notifies all other sessions that have an inode open that session id has opened it, if any
+// of them may write. w waits for their answers.
 //
 // Deprecated: Use [Table.Opening], which does not ask the sessions that already know.
 func (t *Table) Share(w *Wait, id cfs.SessionID, i cfs.Ino, now time.Duration) {
