@@ -38,6 +38,8 @@ func wantPassedThrough(t *testing.T, m *cluster.Mount, name string, want []byte)
 }
 
 func TestCacheDirectory(t *testing.T) {
+	// On a busy machine, each hedged read would add four times its size to the bytes fetched.
+	t.Setenv("CLAUDEFS_NO_HEDGE", "1")
 	c := harness.Start(t, nil)
 	plain, m := harness.Mount(t, c, "plain"), harness.CachingMount(t, c, "caching", "--cache-size=40MiB")
 	data := posixcheck.Content(1, 24<<20+5)
@@ -50,9 +52,8 @@ func TestCacheDirectory(t *testing.T) {
 	t.Run("the first read fills it", func(t *testing.T) {
 		posixcheck.SameBytes(t, "from the cluster", m.Point+"/big", data)
 		wantPassedThrough(t, m, "/big", data)
-		// Hedged reads may add parity shards, which are half of the data.
 		got := counter(t, m, "client_bytes_fetched_total", "") + counter(t, m, "client_inline_bytes_fetched_total", "")
-		if got < len(data) || got > len(data)*7/4 {
+		if got < len(data) || got > len(data)*5/4 {
 			t.Errorf("fetched %d bytes for a file of %d", got, len(data))
 		}
 	})
