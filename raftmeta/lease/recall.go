@@ -138,7 +138,7 @@ func (t *Table) await(w *Wait, r *Recall, now time.Duration) {
 		s.wake()
 	}
 	if r.Held && len(r.waits) == 0 {
-		t.anew(r) // A response in flight predates this recall.
+		t.reissue(r) // A response in flight predates this recall.
 	}
 	if w.awaits(r) {
 		return
@@ -153,8 +153,8 @@ func (t *Table) await(w *Wait, r *Recall, now time.Duration) {
 	w.recalls = append(w.recalls, r)
 }
 
-// anew makes r another question, which an answer to what it was does not end.
-func (t *Table) anew(r *Recall) {
+// reissue gives r a new ID, so that a response to the old one does not complete it.
+func (t *Table) reissue(r *Recall) {
 	delete(t.recalls, r.ID)
 	r.ID, r.isSent, r.seq = t.next(), false, t.seq
 	t.recalls[r.ID] = r
@@ -231,7 +231,7 @@ func (t *Table) held(r *Recall) {
 		return
 	}
 	r.Held = true
-	t.anew(r)
+	t.reissue(r)
 }
 
 // Untold reports that a session may have holds that it was not told of: those of an earlier leader, or more than are remembered.
