@@ -135,7 +135,8 @@
 //
 // Data is durable when fsync(2) returns. A directory entry is durable when fsync of the file or of
 // the directory returns, or with --sync-names when the call that changed it returns. The commit of a
-// closed file starts within 20 ms, or 100 ms while more files are being closed. syncfs(2) commits
+// closed file starts within 20 ms, or 100 ms while more files are being closed; with
+// Options.CommitOnClose, close(2) waits for it as fsync does. syncfs(2) commits
 // everything if the kernel passes it on (syncfs.go). A mount that is killed loses only what was not
 // synced, the newest first.
 //

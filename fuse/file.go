@@ -28,6 +28,7 @@ type openFile struct {
 	locks  lockOwners
 	names  syncedNames
 	slot   int64 // in the handle log
+	fresh  bool  // the open created or truncated the file
 
 	noPrivs atomic.Pointer[noPrivs] // nil until a write has checked
 	// unconfirmed is set if the open drops the file's pages. The kernel does that after the reply, so
@@ -90,6 +91,7 @@ func openFlags(flags uint32) uint32 {
 // install gives an open file its number.
 func (fs *fileSystem) install(r *request, ino cfs.Ino, f file, flags uint32, out *gofuse.OpenOut) (*openFile, error) {
 	h := &openFile{ino: ino, flags: openFlags(flags), file: f, opened: time.Now(), names: syncedNames{until: r.start}}
+	h.fresh = r.op == opCreate || flags&syscall.O_TRUNC != 0
 	var err error
 	if out.Fh, err = fs.files.add(h); err != nil {
 		return nil, fs.abandon(r, h, err)
@@ -342,6 +344,9 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 		fs.distrust(h, err)
 	} else if err == nil && h.use.pin != nil && h.use.pin.locked.Load() {
 		err = h.stored(r, 0, cfs.MaxFileSize) // This close may unlock.
+	}
+	if err == nil && fs.commitOnClose {
+		err = fs.commitClosed(r, h)
 	}
 	if h != nil {
 		err = errors.Join(err, fs.unlockAll(r, h, cfs.LockPosix, in.LockOwner))

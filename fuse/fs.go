@@ -65,6 +65,8 @@ type fileSystem struct {
 
 	// strict: no handle uses the kernel's pages, as if others always changed every file.
 	strict bool
+	// commitOnClose is Options.CommitOnClose.
+	commitOnClose bool
 	// directMaps: the kernel maps files whose handles are read and written past its pages (Linux 6.6).
 	directMaps bool
 	// setxattrExt: the kernel's requests to set an attribute have flags of its own (Linux 5.14).

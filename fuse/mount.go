@@ -162,6 +162,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 		client: cfg.Client, log: cfg.Logger, done: make(chan struct{}), departed: make(chan struct{}),
 	}
 	s.fs.owners, s.fs.strict, s.fs.liveInodes = owners{cfg.UID, cfg.GID}, cfg.Strict, cfg.LiveInodes
+	s.fs.commitOnClose = cfg.CommitOnClose
 	s.fs.timeout.set(cfg.Timeout)
 	if cfg.Client != nil {
 		s.fs.traces, s.fs.users = cfg.Client.Traces(), cfg.Client.Stats().Users()

@@ -27,6 +27,9 @@ type Options struct {
 	// Sync adds writes and attribute changes. Both need a client without client.Config.WriteBehind,
 	// and Sync excludes Config.WritePassthrough.
 	Sync, DirSync bool
+	// CommitOnClose makes close(2) wait until the file's data, attributes and name are committed, and
+	// fail if they cannot be. It does not apply to descriptors that could not change the file.
+	CommitOnClose bool
 	// SecurityContext holds SELinux options for the kernel, such as context=..., separated by commas.
 	SecurityContext string
 	// Suid and Dev let set-user-ID programs and device nodes work, as they do not otherwise. Root alone may.

@@ -31,6 +31,7 @@ import (
 
 // passBed is a mount with a cache directory.
 type passBed struct {
+	options Options
 	testing.TB
 	m       *memFS
 	dir     string // the mount
@@ -61,7 +62,7 @@ func (b *passBed) open(t testing.TB, size int64) {
 	check(t, os.Chmod(filepath.Dir(base), 0o755)) // other users come here too
 	b.dir = filepath.Join(base, "mnt")
 	check(t, os.Mkdir(b.dir, 0o755))
-	b.s = mountWith(t, b.m, Config{Mountpoint: b.dir, Source: "a:9400", Logger: testLogger(t), Cache: b.cache, Metrics: b.metrics, WritePassthrough: b.writes})
+	b.s = mountWith(t, b.m, Config{Mountpoint: b.dir, Source: "a:9400", Logger: testLogger(t), Cache: b.cache, Metrics: b.metrics, WritePassthrough: b.writes, Options: b.options})
 	if !b.s.fs.pass.able.Load() {
 		t.Skip("needs a kernel with passthrough, CAP_SYS_ADMIN, and a cache directory on a file system that is not stacked")
 	}

@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"cmp"
 	"context"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -23,4 +24,24 @@ func (s syncInodes) SetAttr(
 		return a, err
 	}
 	return a, s.syncer.Commit(ctx, ino)
+}
+
+// commitClosed commits the file of a handle that has just been flushed, for Options.CommitOnClose.
+//
+// Unlike fsync, it leaves the handle's errors pending. The kernel also sends FLUSH for the copies
+// of a descriptor that a child process drops, and no program sees that result.
+func (fs *fileSystem) commitClosed(r *request, h *openFile) error {
+	if !h.writes() && !h.fresh {
+		return nil
+	}
+	err := fs.Commit(r, h.ino)
+	if h.writes() {
+		// Commit omits an error that another handle has reported.
+		err = cmp.Or(err, h.file.Flush(r), h.lost())
+	}
+	h.names.mu.Lock()
+	err = cmp.Or(err, fs.NamesLost(h.ino, h.names.until))
+	h.names.mu.Unlock()
+	fs.distrust(h, err)
+	return err
 }

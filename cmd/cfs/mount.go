@@ -116,6 +116,7 @@ func (f *mountFlags) add(fl *pflag.FlagSet) {
 	fl.BoolVar(&f.syslog, "syslog", false, "log to syslog, also with --foreground")
 	fl.StringVar(&f.logLevel, "log-level", "info", "debug, info, warn or error")
 	fl.BoolVar(&f.SyncNames, "sync-names", false, "commit each create, rename and unlink before it returns")
+	fl.BoolVar(&f.Options.CommitOnClose, "commit-on-close", false, "commit a written file's data, attributes and name before close returns, as NFS does")
 	fl.BoolVar(&f.foreground, "foreground", false, "serve the mount from this process instead of a daemon")
 	fl.BoolVar(&f.Takeover, "takeover", false, "replace the daemon of the mount at MOUNTPOINT and inherit its flags; the mount must use --transport dev")
 	fl.BoolVar(&f.KeepMounted, "keep-mounted", false, "at SIGTERM, commit and exit without unmounting, so that the next \"cfs mount\" continues the mount")
