@@ -154,4 +154,11 @@ func TestCSIMountOutlivesDaemons(t *testing.T) {
 	start := time.Now()
 	awaitContent(t, d.path("running", "result"), "result")
 	report(t, "read %v after SIGKILL", time.Since(start))
+
+	// An upgrade turns commitOnClose on for a volume that is in use.
+	d.startMounts("--commit-on-close=true")
+	daemon = d.daemon()
+	must(t, os.WriteFile(d.path("running", "closed"), []byte("closed"), 0o644))
+	must(t, unix.Kill(daemon, unix.SIGKILL))
+	awaitContent(t, d.path("running", "closed"), "closed")
 }

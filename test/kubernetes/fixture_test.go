@@ -89,13 +89,15 @@ func (d *driver) startController() {
 		"--server", strings.Join(d.cluster.Addrs(), ","), "--token", d.controllerToken, "--identity-dir", d.path("admin"))
 }
 
-func (d *driver) startMounts() { d.awaitFile(d.launchMounts(d.nodeToken)) }
+func (d *driver) startMounts(flags ...string) { d.awaitFile(d.launchMounts(d.nodeToken, flags...)) }
 
-// launchMounts starts a supervisor, and returns its ready file.
-func (d *driver) launchMounts(token string) string {
+// launchMounts starts a supervisor with further flags of "cfs mount", and returns its ready file.
+func (d *driver) launchMounts(token string, flags ...string) string {
 	ready := filepath.Join(d.t.TempDir(), "ready")
-	d.mounts = d.start("mount", class, "--mount-dir", d.path("mounts"), "--ready-file", ready, "--", "--path", classDir, "--recovery-dir", d.path("recovery"),
-		"--server", strings.Join(d.cluster.Addrs(), ","), "--token", token, "--identity-dir", d.path("identity"))
+	d.mounts = d.start(append([]string{
+		"mount", class, "--mount-dir", d.path("mounts"), "--ready-file", ready, "--", "--path", classDir, "--recovery-dir", d.path("recovery"),
+		"--server", strings.Join(d.cluster.Addrs(), ","), "--token", token, "--identity-dir", d.path("identity"),
+	}, flags...)...)
 	return ready
 }
 

@@ -85,6 +85,15 @@ func checkValues(t *testing.T) {
 		out, _ := exec.Command("helm", "template", chart(t), "-f", values).CombinedOutput()
 		harness.WantText(t, string(out), "two classes have the "+field)
 	}
+	for field, want := range map[string]string{
+		"commitOnClose: true": "--commit-on-close=true", "commitOnClose: false": "--commit-on-close=false", "options: []": "",
+	} {
+		values := writeYAML(t, "image: i\nservers: [s]\ntls: false\nclasses: [{name: a, path: /a, %s}]", field)
+		out := harness.Output(t, "helm", "template", chart(t), "-f", values)
+		if got := regexp.MustCompile(`--commit-on-close\S*`).FindString(out); got != want {
+			t.Errorf("with %s, the mount gets the flag %q, want %q", field, got, want)
+		}
+	}
 }
 
 func checkClaims(t *testing.T) {

@@ -16,6 +16,7 @@ classes: []
 #    token: cfs1....          # from "cfs admin token create --grant NAME --uses N"
 #    reclaimPolicy: Delete
 #    cacheDir: /ssd/claudefs  # a directory of each node, for passthrough
+#    commitOnClose: true      # close waits for the commit, as on NFS; only false turns it off again
 #    options: [noatime, cache_size=500GiB]  # as for "cfs mount -o"
 #    resources: {}            # of the daemon, which sizes its caches from its memory limit
 

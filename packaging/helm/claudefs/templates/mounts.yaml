@@ -40,6 +40,10 @@ spec:
             {{- if .cacheDir }}
             - --cache-dir=/cache
             {{- end }}
+            {{- /* A takeover inherits a flag that is missing, so false is passed too. */}}
+            {{- if hasKey . "commitOnClose" }}
+            - --commit-on-close={{ .commitOnClose }}
+            {{- end }}
           resources: {{ .resources | default dict | toJson }}
           securityContext: {privileged: true}
           readinessProbe:
