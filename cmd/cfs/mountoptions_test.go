@@ -31,6 +31,9 @@ func TestGenericMountOptions(t *testing.T) {
 			t.Errorf("%s: the daemon gets %+v (%v), want %+v", text, daemon.Options, err, want)
 		}
 	}
+	if f, _, err := applied("commit_on_close", false); err != nil || !f.Options.CommitOnClose {
+		t.Errorf("commit_on_close: got %+v (%v)", f.Options, err)
+	}
 	for _, text := range []string{"sync=1", "context", "context=", `context="a,ro`} {
 		if _, _, err := applied(text, false); cfs.KindOf(err) != cfs.Usage {
 			t.Errorf("%s: got %v, want a usage error", text, err)

@@ -1,6 +1,7 @@
 package mount
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -13,7 +14,7 @@ import (
 	"github.com/claudefs/claudefs/test/internal/harness"
 )
 
-// TestSyncMountOptions kills a mount's daemon after each kind of change, without fsync or close,
+// TestSyncMountOptions kills a mount's daemon after each kind of change, without fsync,
 // and checks through another mount that the change was durable.
 func TestSyncMountOptions(t *testing.T) {
 	testkit.Long(t)
@@ -25,6 +26,9 @@ func TestSyncMountOptions(t *testing.T) {
 	hasSize := func(st *unix.Stat_t) bool { return st.Size == size }
 	exists := func(*unix.Stat_t) bool { return true }
 	rename := func(f *os.File) error { return os.Rename(f.Name(), f.Name()+"2") }
+	closeAfter := func(change func(*os.File) error) func(*os.File) error {
+		return func(f *os.File) error { return errors.Join(change(f), f.Close()) }
+	}
 	cases := []struct {
 		name, option string
 		flags        int
@@ -40,6 +44,11 @@ func TestSyncMountOptions(t *testing.T) {
 		{"rename", "sync", 0, rename, "f2", exists},
 		{"create", "dirsync", 0, func(*os.File) error { return nil }, "f", exists},
 		{"dirsync-rename", "dirsync", 0, rename, "f2", exists},
+		{"close-empty", "commit_on_close", 0, (*os.File).Close, "f", exists},
+		{"close-written", "commit_on_close", 0, closeAfter(write), "f", hasSize},
+		{"close-renamed", "commit_on_close", 0, closeAfter(rename), "f2", exists},
+		{"close-chmod", "commit_on_close", 0, closeAfter(func(f *os.File) error { return f.Chmod(0o600) }), "f",
+			func(st *unix.Stat_t) bool { return st.Mode&0o777 == 0o600 }},
 	}
 	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
 	observer := harness.Mount(t, c, "observer")
@@ -64,4 +73,19 @@ func TestSyncMountOptions(t *testing.T) {
 			t.Errorf("%s with %s was lost: size %d, mode %o, %v", tc.name, tc.option, st.Size, st.Mode, err)
 		}
 	}
+}
+
+func TestTakeoverKeepsCommitOnClose(t *testing.T) {
+	testkit.Long(t)
+	if harness.InIdleChild(t) {
+		return
+	}
+	c := harness.Start(t, func(s *cluster.Spec) { s.Nodes, s.Devices = 1, 1 })
+	m, data := harness.Mount(t, c, "a", harness.OverDev, "-o", "commit_on_close"), posixcheck.Content(1, 70_000)
+	takeOver(t, m)
+	daemon := daemonPID(t, m.Point)
+	must(t, os.Mkdir(m.Point+"/d", 0o755))
+	must(t, os.WriteFile(m.Point+"/d/f", data, 0o644))
+	must(t, unix.Kill(daemon, unix.SIGKILL))
+	harness.WantContent(t, harness.Mount(t, c, "b").Point+"/d/f", data)
 }
