@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
 	"github.com/claudefs/claudefs/cluster"
@@ -51,6 +52,8 @@ func TestSharingWithReleasedMounts(t *testing.T) {
 		m := harness.Mount(t, u.Cluster, r.Commit)
 		packed.Verify(t, m.Point, "on the released mount")
 		checkSharedFiles(t, m, current)
+		checkClosedFiles(t, current, m)
+		checkClosedFiles(t, m, current)
 	})
 	u.install(harness.Binary(t))
 	harness.Fsck(t, u.Cluster)
@@ -95,4 +98,31 @@ func checkSharedFiles(t *testing.T, released, current *cluster.Mount) {
 	log.Open(older, appends)
 	log.Write(older, newer)
 	log.Check(older, newer)
+}
+
+// checkClosedFiles reads each file as soon as the other mount has closed and published it, so the
+// reader's recalls meet changes that are still queued. The reader then replaces the file.
+func checkClosedFiles(t *testing.T, writer, reader *cluster.Mount) {
+	for _, size := range []int{100, 70_000, 9 << 20} { // inline, packed, several stripes
+		dir := fmt.Sprintf("/%s-to-%s-%d/", writer.Name, reader.Name, size)
+		w, r := writer.Point+dir, reader.Point+dir
+		first, second := posixcheck.Content(1, size), posixcheck.Content(2, size+1)
+
+		must(t, os.Mkdir(w, 0o755))
+		must(t, os.WriteFile(w+"temp", first, 0o644))
+		must(t, os.Rename(w+"temp", w+"file"))
+		must(t, os.Link(w+"file", w+"link"))
+		harness.WantContent(t, r+"file", first)
+
+		must(t, os.WriteFile(r+"temp", second, 0o644))
+		must(t, os.Rename(r+"temp", r+"file"))
+		harness.WantContent(t, w+"file", second)
+		harness.WantContent(t, w+"link", first)
+
+		must(t, os.WriteFile(w+"file", first, 0o644))
+		must(t, os.Remove(w+"link"))
+		_, err := os.Stat(r + "link")
+		posixcheck.WantErrno(t, "stat of the removed link", err, syscall.ENOENT)
+		harness.WantContent(t, r+"file", first)
+	}
 }
