@@ -96,7 +96,7 @@ func (fs *fileSystem) give(r *request, h *openFile) bool {
 	if err != nil || n == 0 || n == len(buf) { // another has changed it
 		return false
 	}
-	if err := fs.kernel.store(h.ino, buf[:n]); err != nil {
+	if err := fs.kernel.Store(h.ino, buf[:n]); err != nil {
 		fs.log.Debug("cannot store prefetched pages in the page cache", "ino", uint64(h.ino), "err", err)
 		return false
 	}

@@ -2,7 +2,6 @@ package fuse
 
 import (
 	"context"
-	"math"
 	"os"
 	"strconv"
 	"sync"
@@ -12,23 +11,9 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
-
-func TestDefaultBackground(t *testing.T) {
-	for _, tc := range []struct{ cpus, requestBytes, want int }{
-		{1, DefaultRequestBytes, 64},
-		{2, DefaultRequestBytes, 64},
-		{2, 8 << 20, 64},
-		{64, maxRequestBytes(64), 2048},
-		{64, 1000 * entryBytes(), 500},
-		{4096, maxRequestBytes(4096), math.MaxUint16},
-	} {
-		if got := defaultBackground(tc.cpus, tc.requestBytes); int(got) != tc.want {
-			t.Errorf("%d CPUs, %d bytes: got %d, want %d", tc.cpus, tc.requestBytes, got, tc.want)
-		}
-	}
-}
 
 // TestReadAheadsInFlight stalls every READ, and counts how many the kernel sends.
 func TestReadAheadsInFlight(t *testing.T) {
@@ -43,7 +28,7 @@ func TestReadAheadsInFlight(t *testing.T) {
 			m.cpus = tc.cpus
 			mountWith(t, m, Config{
 				Mountpoint: dir, Source: "host:9400", Logger: testLogger(t),
-				RequestBytes: maxRequestBytes(tc.cpus), MaxBackground: uint16(tc.configured),
+				RequestBytes: max(DefaultRequestBytes, kernel.QueueBytes(tc.cpus)), MaxBackground: uint16(tc.configured),
 			})
 			var open []*os.File
 			for i := range files {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/perm"
@@ -36,7 +37,7 @@ const (
 // Attributes and pages of an inode are taken back by INVAL_INODE. The kernel forgets the attributes at once, and
 // ignores what an answer says that it has asked for before. Directory entries are handled by entryCache.
 type caches struct {
-	kernel  *kernelConn
+	kernel  *kernel.Conn
 	entries *entryCache
 
 	inodes   recent   // whose attributes the kernel may have
@@ -129,7 +130,7 @@ func (k *caches) pause() {
 	k.privs.invalidateAll()
 	time.Sleep(intoKernel)
 	k.entries.forgetAll()
-	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.kernel.invalInode(i, -1, 0)) })
+	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.kernel.InvalidateInode(i, -1, 0)) })
 	k.paused.Store(true)
 	k.pausing.Notify()
 }
@@ -145,7 +146,7 @@ func (k *caches) forgetInode(i cfs.Ino) {
 		case closed && planted.Is(planted.AttrsKept):
 			return nil
 		case closed || planted.Is(planted.PagesKept):
-			return k.kernel.invalInode(i, -1, 0)
+			return k.kernel.InvalidateInode(i, -1, 0)
 		}
 		return k.dropInode(i)
 	}
@@ -163,12 +164,12 @@ func (k *caches) forgetInode(i cfs.Ino) {
 // attributes do not wait for them.
 func (k *caches) dropInode(i cfs.Ino) error {
 	if k.pages.now(i).waiting > 0 {
-		if err := k.kernel.invalInode(i, -1, 0); err != nil {
+		if err := k.kernel.InvalidateInode(i, -1, 0); err != nil {
 			return err
 		}
 		k.pages.wait(i)
 	}
-	return k.kernel.invalInode(i, 0, 0)
+	return k.kernel.InvalidateInode(i, 0, 0)
 }
 
 // pagesFilled records that the kernel has pages of a file. Without a lease no recall drops them, so
@@ -223,7 +224,7 @@ func (k *caches) expireEntry(e entryKey) error {
 	if planted.Is(planted.EntryKept) {
 		return nil
 	}
-	err := k.kernel.expireEntry(e.dir, e.name)
+	err := k.kernel.ExpireEntry(e.dir, e.name)
 	k.tell(tellNames, err)
 	return err
 }
@@ -234,7 +235,7 @@ func (k *caches) ForgetAll() {
 	k.privs.invalidateAll()
 	k.fs.metrics.told[tellAll].Inc()
 	time.Sleep(intoKernel) // A reply in flight could undo the invalidation.
-	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.kernel.invalInode(i, -1, 0)) })
+	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.kernel.InvalidateInode(i, -1, 0)) })
 	k.dropOpen(func(*openFile) bool { return true })
 	k.entries.forgetAll()
 }

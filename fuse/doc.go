@@ -7,11 +7,7 @@
 //	syncmount.go  the sync option
 //	rooted.go     the number of the root of such a mount
 //	unmount.go    the end of a mount, and of copies of it; users.go who is in its way; guard.go when the daemon is killed
-//	transport.go  how requests come: the seam, and /dev/fuse
-//	uring.go      FUSE over io_uring: what all queues share, and what comes by /dev/fuse all the same
-//	uringqueue.go a queue of a CPU, its threads, and the entries that requests come in
-//	uringdepth.go the depth of the queues, and their memory
-//	kernelconn.go what the daemon tells the kernel unasked, and backing files
+//	internal/kernel the transports, notifications and backing files
 //	simulate.go   the handlers under a model of the kernel
 //	backend.go    what this package asks of the client
 //	request.go    a request: context, credentials, metrics, errno
@@ -45,7 +41,7 @@
 // A node id is the inode number. Inode numbers are never reused, so there is no
 // tree to keep, no generation, and nothing to do at FORGET. An inode that is
 // gone answers ESTALE, at which the kernel looks the path up once more (retry.go). The root is 1 to the kernel whatever
-// directory that is: rooted exchanges the numbers, and kernelConn for notifications. A file handle is a node id too:
+// directory that is: rooted exchanges the numbers, and kernel.Conn for notifications. A file handle is a node id too:
 // what the kernel has forgotten it looks up by that (CAP_EXPORT_SUPPORT), so that a handle is good on
 // every mount, for NFS's server as well.
 //
@@ -175,37 +171,6 @@
 //
 // Locks are points of coherence, as with NFS: what is written or stored is committed before a lock
 // is set or removed, and who gets one drops pages that others have made old.
-//
-// # Transports
-//
-// Two carry requests to the file system, and everything else is the same for both: notifications and
-// backing files go by the descriptor of /dev/fuse itself (kernelconn.go).
-//
-// With dev, goroutines read(2) requests from /dev/fuse and write(2) the replies. Only dev supports
-// [Server.Suspend] and [Resume], which move a mount to another process.
-//
-// uring is FUSE over io_uring (Linux 6.14), the default where the kernel has it; the module's parameter
-// enable_uring is turned on when that is allowed. There is a queue for each CPU that there may be, which that
-// CPU's processes ask. Threads that are bound to the CPU answer: each has a ring of its own
-// (iopath.Loop) and one entry in the queue, a place for a request with its data. One system call gives
-// an answer and waits for the next request, and asking wakes no other CPU.
-//
-// A thread answers where it is, whether from memory or by asking the cluster: the kernel gives it nothing else
-// meanwhile, since its entry is taken, and goes to the thread that has become free last. A
-// queue begins with three threads and gets more as they are needed, up to maxDepth. The payload
-// memory of all entries is bounded by Config.RequestBytes, and is address space until it is used.
-// The size of a request and the depth of a queue do not depend on the number of CPUs: if the
-// queues do not fit in that bound, the mount uses dev (uringdepth.go). If the kernel rejects one of
-// the first entries, Mount unmounts before it serves a request, and mounts again with dev.
-//
-// Waits for locks would need more threads than there are to be: they are lent to goroutines, and the
-// thread gets another entry, so that who unlocks finds one. At most maxLockWaits entries are added so, for good, as the
-// kernel takes none back. A thread with several lends all that it gets, since what the kernel
-// puts into one entry must not wait for what is in another.
-//
-// INIT, FORGET and INTERRUPT come by /dev/fuse in any case. An INTERRUPT may overtake its request and is tried again; one of
-// a signal from before the request was taken is never sent, so a request that waits looks once for signals
-// itself (request.go).
 //
 // # What deadlocks
 //

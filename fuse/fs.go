@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/bpf"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/fusehost"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/top"
@@ -49,7 +50,7 @@ type fileSystem struct {
 	giving    giving
 	lockWaits chan struct{} // a place for each SetLkw
 	unlocking unlocking
-	kernel    *kernelConn // nil where nothing is mounted
+	kernel    *kernel.Conn // nil where nothing is mounted
 	caches    *caches
 
 	// learned is called when it is known what the kernel can, before it is given anything to keep.
@@ -71,8 +72,8 @@ type fileSystem struct {
 	directMaps bool
 	// setxattrExt: the kernel's requests to set an attribute have flags of its own (Linux 5.14).
 	setxattrExt bool
-	// losesSignals: the transport may not tell of a signal.
-	losesSignals bool
+	// uring is set if requests come through io_uring, which may not report a signal.
+	uring bool
 	// foreignProc is set if /proc does not show the daemon's PID namespace.
 	foreignProc bool
 	threads     fusehost.Threads
@@ -101,17 +102,27 @@ func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {
 	return fs
 }
 
-// learn records the capabilities of the kernel. A transport calls it before the first request.
-func (fs *fileSystem) learn(settings *gofuse.InitIn) {
-	fs.caches.kernel = fs.kernel
-	if settings.Minor >= expireOnlyMinor || settings.Flags64()&gofuse.CAP_HAS_EXPIRE_ONLY != 0 {
+// Connect implements kernel.FileSystem.
+func (fs *fileSystem) Connect(c *kernel.Conn) {
+	fs.kernel, fs.caches.kernel, fs.uring = c, c, c.URing
+	if c.CanExpire() {
 		fs.caches.entries.notify.Store(new(fs.caches.expireEntry))
 	}
-	fs.directMaps = settings.Flags64()&gofuse.CAP_DIRECT_IO_ALLOW_MMAP != 0
-	fs.setxattrExt = settings.Flags64()&gofuse.CAP_SETXATTR_EXT != 0
+	fs.directMaps, fs.setxattrExt = c.Has(gofuse.CAP_DIRECT_IO_ALLOW_MMAP), c.Has(gofuse.CAP_SETXATTR_EXT)
+	if fs.pass != nil {
+		fs.pass.kernel = c
+	}
 	if fs.learned != nil {
 		fs.learned()
 	}
+}
+
+// OpenInodes implements kernel.FileSystem.
+func (fs *fileSystem) OpenInodes(n int) (inodes []cfs.Ino) {
+	for _, h := range fs.files.sample(n) {
+		inodes = append(inodes, h.ino)
+	}
+	return inodes
 }
 
 // String names the file system in go-fuse's messages.

@@ -17,7 +17,7 @@ import (
 const (
 	handleLogName    = "handles-v1"
 	slotBytes        = 32
-	maxHandleLogSize = (maxHandles+maxPins)*slotBytes + 4*gofuseBlock
+	maxHandleLogSize = (maxHandles+maxPins)*slotBytes + 4*maxInitBytes
 )
 
 // slotKind is 0 in a free slot.
@@ -72,6 +72,7 @@ func createHandleLog(dir string, fs *fileSystem, base *handoverState, id cfs.Ses
 	if err != nil {
 		return nil, err
 	}
+	base.Locks = nil
 	state := base.encode()
 	header := logSlot{Kind: slotHeader, Arg: uint32(len(state)), ID: uint64(id)}.encode()
 	n, err := f.Write(slices.Concat(header[:], state, make([]byte, -len(state)&(slotBytes-1))))

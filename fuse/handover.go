@@ -2,14 +2,12 @@ package fuse
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
 
-	"golang.org/x/sys/unix"
-
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 )
 
 // Handover is a suspended mount. It may be sent to another process, and resumed once.
@@ -25,7 +23,7 @@ type Handover struct {
 
 // CanSuspend returns nil if the mount's transport supports Suspend, and cfs.Unsupported otherwise.
 func (s *Server) CanSuspend() error {
-	if _, ok := s.link.(*dev); !ok {
+	if _, ok := s.transport.(*kernel.Dev); !ok {
 		return cfs.Errorf("", cfs.Unsupported, "the mount uses FUSE over io_uring, "+
 			"whose queue entries the kernel can neither move to another process nor drain")
 	}
@@ -47,23 +45,23 @@ func (s *Server) Suspend(ctx context.Context) (*Handover, error) {
 	if err := s.client.SyncAll(ctx); err != nil && ctx.Err() != nil {
 		return nil, cfs.E("commit dirty data", cfs.KindOf(err), err)
 	}
-	d := s.link.(*dev)
-	if err := d.pause(ctx); err != nil {
+	d := s.transport.(*kernel.Dev)
+	if err := d.Pause(ctx); err != nil {
 		return nil, err
 	}
 	h, err := s.suspendPaused(ctx, d)
 	if err != nil {
 		s.fs.caches.paused.Store(false)
-		d.unpause()
+		d.Unpause()
 		return nil, err
 	}
 	s.suspended = true
-	d.release()
+	d.Release()
 	<-s.done
 	return h, nil
 }
 
-func (s *Server) suspendPaused(ctx context.Context, d *dev) (_ *Handover, err error) {
+func (s *Server) suspendPaused(ctx context.Context, d *kernel.Dev) (_ *Handover, err error) {
 	fs := s.fs
 	if err := fs.pass.freeze(ctx); err != nil {
 		return nil, err
@@ -78,37 +76,29 @@ func (s *Server) suspendPaused(ctx context.Context, d *dev) (_ *Handover, err er
 	if _, err := decodeHandover(h.State); err != nil { // It may exceed a limit.
 		return nil, err
 	}
-	fd, err := dupConnection(uintptr(d.fd))
+	conn, err := d.File()
 	if err != nil {
 		return nil, err
 	}
 	fs.caches.pause()
 	if h.Client, err = s.client.Suspend(ctx); err != nil {
-		unix.Close(fd)
-		return nil, err
+		return nil, errors.Join(err, conn.Close())
 	}
-	// os.NewFile would add a non-blocking descriptor to the runtime's poller.
-	_ = unix.SetNonblock(fd, false) // It fails only for an invalid descriptor.
-	h.Files = append([]*os.File{os.NewFile(uintptr(fd), "/dev/fuse")}, fs.pass.release(pins)...)
+	h.Files = append([]*os.File{conn}, fs.pass.release(pins)...)
 	return h, nil
 }
 
-func dupConnection(fd uintptr) (int, error) {
-	own, err := unix.FcntlInt(fd, unix.F_DUPFD_CLOEXEC, 0)
-	return own, os.NewSyscallError("dup /dev/fuse", err)
-}
-
 // baseState returns the state of the mount without its handles.
-func (s *Server) baseState(d *dev) *handoverState {
+func (s *Server) baseState(d *kernel.Dev) *handoverState {
 	fs := s.fs
-	state := &handoverState{initRequest: d.initRequest, initReply: d.initReply}
+	state := &handoverState{DevState: d.State()}
 	state.LastFile, state.LastDir = fs.files.last.Load(), fs.dirs.last.Load()
 	_, _ = fmt.Sscanf(s.dev, "%d:%d", &state.DevMajor, &state.DevMinor) // 0:0 if it is unknown
 	return state
 }
 
 // save returns the state of a paused mount.
-func (s *Server) save(d *dev, pins []*pin) *handoverState {
+func (s *Server) save(d *kernel.Dev, pins []*pin) *handoverState {
 	fs, state := s.fs, s.baseState(d)
 	fs.files.each(func(fh uint64, h *openFile) {
 		_, unlocking := fs.unlocking.of[h.ino][h]
@@ -126,11 +116,6 @@ func (s *Server) save(d *dev, pins []*pin) *handoverState {
 	})
 	for _, pin := range pins {
 		pin.save(state)
-	}
-	for _, request := range d.deferred {
-		var record [lockRequestBytes]byte
-		copy(record[:], request)
-		state.locks = append(state.locks, record)
 	}
 	return state
 }
@@ -163,12 +148,12 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 	if err != nil {
 		return nil, err
 	}
-	d, err := s.reconnect(cfg, state, h.Files[0])
+	d, err := kernel.Reattach(s.kernelConfig(cfg), s.fs, h.Files[0], state.DevState)
 	if err != nil {
 		return nil, err
 	}
 	if err := commit(); err != nil {
-		return nil, errors.Join(err, s.fs.kernel.Close(), unix.Close(d.fd))
+		return nil, errors.Join(err, d.Discard())
 	}
 	_ = h.Files[0].Close() // The server has duplicates.
 	s.continueWith(cfg, d, state, files, h.Files[1:])
@@ -176,12 +161,11 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 }
 
 // continueWith starts to serve the handles of a previous daemon.
-func (s *Server) continueWith(cfg Config, d *dev, state *handoverState, files []file, pinFiles []*os.File) {
-	settings, _ := parseInit(state.initRequest) // decodeHandover has checked it.
-	s.fs.learn(settings)
+func (s *Server) continueWith(cfg Config, d *kernel.Dev, state *handoverState, files []file, pinFiles []*os.File) {
+	s.fs.Connect(d.Conn())
 	pins := s.fs.restore(state, files, pinFiles)
 	cfg.Client.FinishResume()
-	s.link = d
+	s.transport = d
 	s.makeRecoverable(cfg)
 	for _, u := range pins {
 		s.fs.pass.leave(u) // A pin without handles lingers.
@@ -217,44 +201,6 @@ func (s *Server) reopen(ctx context.Context, state *handoverState) ([]file, erro
 		files[i] = f
 	}
 	return files, nil
-}
-
-// reconnect returns a transport for the connection, which does not read yet. It replays the
-// connection's INIT, restricted to the capabilities that were negotiated then.
-func (s *Server) reconnect(cfg Config, state *handoverState, conn *os.File) (*dev, error) {
-	flags, maxWrite := initTerms(state.initReply)
-	opts := mountOptions(cfg)
-	opts.DisabledCapabilities = ^flags
-	d := &dev{cfg: cfg}
-	if err := d.prepare(s.fs, -1, state.initRequest, opts); err != nil {
-		return nil, err
-	}
-	if own, _ := initTerms(d.initReply); own != flags || maxWrite > maxWriteBytes {
-		return nil, cfs.Errorf("", cfs.Unsupported,
-			"this program does not support the mount's FUSE capabilities %#x with writes of %d bytes",
-			flags, maxWrite)
-	}
-	d.initReply = state.initReply
-	for i := range state.locks {
-		d.deferred = append(d.deferred, state.locks[i][:])
-	}
-	var err error
-	if d.fd, err = dupConnection(conn.Fd()); err != nil {
-		return nil, err
-	}
-	if s.fs.kernel, err = newKernelConn(d.fd); err != nil {
-		return nil, errors.Join(err, unix.Close(d.fd))
-	}
-	s.fs.kernel.root = cfg.Root
-	return d, nil
-}
-
-// initTerms returns the capabilities and max_write of a reply to INIT.
-func initTerms(reply []byte) (flags uint64, maxWrite uint32) {
-	var out [initReplyBytes]byte
-	copy(out[:], reply)
-	field := func(at int) uint32 { return binary.LittleEndian.Uint32(out[outHeaderBytes+at:]) }
-	return uint64(field(12)) | uint64(field(32))<<32, field(20)
 }
 
 // restore recreates the handles and pins. files is the result of reopen. The caller must leave the

@@ -9,6 +9,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 )
 
 // The format of Handover.State, which docs/dev/format/takeover.md describes. A later release reads
@@ -23,22 +24,19 @@ const (
 	maxSums = 1 << 26
 	// maxDeferredLocks bounds the lock requests without a reply. Each blocks a thread of a program.
 	maxDeferredLocks = 1 << 20
-	// lockRequestBytes is the size of struct fuse_in_header and struct fuse_lk_in.
-	lockRequestBytes = inHeaderBytes + 48
-	// initReplyBytes is the size of a reply to INIT up to and including flags2.
-	initReplyBytes = outHeaderBytes + 36
+	// maxInitBytes bounds the INIT request, and its reply.
+	maxInitBytes = 4096
 )
 
 // handoverState is a decoded Handover.State.
 type handoverState struct {
 	handoverHeader
-	initRequest, initReply []byte
-	files                  []fileRecord
-	owners                 []ownerRecord // of all files, in their order
-	dirs                   []dirRecord
-	pins                   []pinRecord
-	sums                   []uint64 // of all pins, in their order
-	locks                  [][lockRequestBytes]byte
+	kernel.DevState
+	files  []fileRecord
+	owners []ownerRecord // of all files, in their order
+	dirs   []dirRecord
+	pins   []pinRecord
+	sums   []uint64 // of all pins, in their order
 }
 
 type handoverHeader struct {
@@ -129,11 +127,11 @@ func timeOf(ns int64) time.Time {
 func (s *handoverState) encode() []byte {
 	s.Magic, s.Version = handoverMagic, handoverVersion
 	b := appendFixed(nil, s.handoverHeader)
-	b = appendSection(appendSection(b, s.initRequest), s.initReply)
+	b = appendSection(appendSection(b, s.InitRequest), s.InitReply)
 	b = appendSection(appendSection(b, s.files), s.owners)
 	b = appendSection(b, s.dirs)
 	b = appendSection(appendSection(b, s.pins), s.sums)
-	return appendSection(b, s.locks)
+	return appendSection(b, s.Locks)
 }
 
 func appendFixed(b []byte, v any) []byte {
@@ -188,39 +186,24 @@ func decodeHandover(b []byte) (*handoverState, error) {
 			s.Version, handoverVersion)
 	}
 	r := &sectionReader{rest: b[n:]}
-	s.initRequest = readSection[byte](r, "bytes of the INIT request", gofuseBlock)
-	s.initReply = readSection[byte](r, "bytes of the INIT reply", gofuseBlock)
+	s.InitRequest = readSection[byte](r, "bytes of the INIT request", maxInitBytes)
+	s.InitReply = readSection[byte](r, "bytes of the INIT reply", maxInitBytes)
 	s.files = readSection[fileRecord](r, "open files", maxHandles)
 	s.owners = readSection[ownerRecord](r, "lock owners", maxLockOwners)
 	s.dirs = readSection[dirRecord](r, "open directories", maxHandles)
 	s.pins = readSection[pinRecord](r, "passthrough files", maxPins)
 	s.sums = readSection[uint64](r, "block hashes", maxSums)
-	s.locks = readSection[[lockRequestBytes]byte](r, "lock requests", maxDeferredLocks)
+	s.Locks = readSection[[kernel.LockRequestBytes]byte](r, "lock requests", maxDeferredLocks)
 	if err = r.err; err == nil && len(r.rest) > 0 {
 		err = fmt.Errorf("%d trailing bytes", len(r.rest))
 	}
 	if err == nil {
-		err = errors.Join(s.checkRequests(), s.checkHandles())
+		err = errors.Join(s.Validate(), s.checkHandles())
 	}
 	if err != nil {
 		return nil, cfs.E(op, cfs.Invalid, err)
 	}
 	return s, nil
-}
-
-func (s *handoverState) checkRequests() error {
-	if _, err := parseInit(s.initRequest); err != nil {
-		return err
-	}
-	if len(s.initReply) < initReplyBytes {
-		return errors.New("the reply to INIT is too short")
-	}
-	for i := range s.locks {
-		if opcode := opcodeOf(s.locks[i][:]); !isLockRequest(opcode) {
-			return fmt.Errorf("a lock request has opcode %d", opcode)
-		}
-	}
-	return nil
 }
 
 // checkHandles checks the references between records.

@@ -9,14 +9,19 @@ import (
 	"testing"
 
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 )
+
+const opcodeAt, opcodeInit, opcodeSetLkw = 4, 26, 33 // of linux/fuse.h
 
 // sampleHandover has a record of each kind, with a different value in each field.
 func sampleHandover() *handoverState {
 	s := &handoverState{
 		handoverHeader: handoverHeader{DevMajor: 1, DevMinor: 2, LastFile: 30, LastDir: 40},
-		initRequest:    make([]byte, inHeaderBytes+16),
-		initReply:      make([]byte, initReplyBytes),
+		DevState: kernel.DevState{
+			InitRequest: make([]byte, 56), InitReply: make([]byte, 52),
+			Locks: make([][kernel.LockRequestBytes]byte, 1),
+		},
 		files: []fileRecord{{
 			Handle: 3, File: clientRecord{4, 5, 6, 7, 8, 9}, Other: clientRecord{4, 10, 11, 12, 13, 14},
 			OpenedNS: 15, NamesNS: 16, Flags: 17, Owners: 2, Mode: ioPassed, Write: true,
@@ -28,10 +33,9 @@ func sampleHandover() *handoverState {
 			Writer: clientRecord{4, 27, 28, 29, 31, 32}, OpenedNS: 33, LocalSinceNS: 34, FloorNS: 35,
 			PushedNS: 36, Seed: 37, Sums: 1, BackingID: 38, Changed: true, Capable: true, Written: true,
 		}},
-		sums:  []uint64{39},
-		locks: make([][lockRequestBytes]byte, 1),
+		sums: []uint64{39},
 	}
-	s.initRequest[opcodeAt], s.locks[0][opcodeAt] = opInit, opcodeSetLkw
+	s.InitRequest[opcodeAt], s.Locks[0][opcodeAt] = opcodeInit, opcodeSetLkw
 	return s
 }
 
@@ -73,8 +77,8 @@ func TestInvalidHandoverIsRefused(t *testing.T) {
 		"invalid file handle 3":      edited(func(s *handoverState) { s.pins[0].Key.Ino++ }),
 		"invalid directory handle":   edited(func(s *handoverState) { s.dirs = append(s.dirs, s.dirs[0]) }),
 		"do not match their files":   edited(func(s *handoverState) { s.owners = nil }),
-		"has opcode 0":               edited(func(s *handoverState) { s.locks[0][opcodeAt] = 0 }),
-		"INIT is too short":          edited(func(s *handoverState) { s.initReply = nil }),
+		"has opcode 0":               edited(func(s *handoverState) { s.Locks[0][opcodeAt] = 0 }),
+		"INIT is too short":          edited(func(s *handoverState) { s.InitReply = nil }),
 	} {
 		if _, err := decodeHandover(state); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("got %v, want an error with %q", err, want)

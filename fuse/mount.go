@@ -21,6 +21,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
@@ -44,6 +45,28 @@ const (
 	capabilities = gofuse.CAP_ATOMIC_O_TRUNC | gofuse.CAP_HANDLE_KILLPRIV_V2 | gofuse.CAP_ASYNC_DIO | gofuse.CAP_READDIRPLUS_AUTO |
 		gofuse.CAP_DONT_MASK | gofuse.CAP_SETXATTR_EXT | gofuse.CAP_EXPORT_SUPPORT | gofuse.CAP_DIRECT_IO_ALLOW_MMAP
 )
+
+// Values of Config.Transport.
+const (
+	TransportURing = "uring" // FUSE over io_uring
+	TransportDev   = "dev"   // read(2) and write(2) on /dev/fuse
+)
+
+// CheckTransport returns an error unless name is a transport, or empty for the default.
+func CheckTransport(name string) error {
+	switch name {
+	case "", TransportURing, TransportDev:
+		return nil
+	}
+	return cfs.Errorf("transport", cfs.Invalid, "invalid value %q: want %s or %s", name, TransportURing, TransportDev)
+}
+
+// MaxRequestBytes returns the most request memory that a mount can use on this machine: 65 MiB
+// for each possible CPU (72 MiB with 64 KiB pages), and at least DefaultRequestBytes.
+func MaxRequestBytes() int {
+	cpus, _ := kernel.PossibleCPUs() // Without a CPU count the mount uses /dev/fuse, which needs none.
+	return max(DefaultRequestBytes, kernel.QueueBytes(cpus))
+}
 
 // Config says what to mount where.
 type Config struct {
@@ -94,7 +117,7 @@ type Server struct {
 	kept    *os.File // the connection for the guard; nil unless the mount is recoverable
 
 	client    *client.Client
-	link      transport
+	transport kernel.Transport
 	suspended bool
 }
 
@@ -125,7 +148,10 @@ func mount(cfg Config, b backend) (*Server, error) {
 	if s.point, err = prepare(cfg.Mountpoint, cfg.Logger); err != nil {
 		return nil, err
 	}
-	if s.link, err = connect(s.fs, s.point, cfg); err != nil {
+	if err = CheckTransport(cfg.Transport); err == nil {
+		s.transport, err = kernel.Start(s.kernelConfig(cfg), s.fs)
+	}
+	if err != nil {
 		return nil, cfs.E("mount "+s.point, cfs.KindOf(err), mountHint(err))
 	}
 	s.setReadAhead(cfg.ReadAheadBytes)
@@ -143,7 +169,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 		cfg.RequestBytes = MaxRequestBytes()
 	}
 	if cfg.MaxBackground == 0 {
-		cfg.MaxBackground = defaultBackground(cmp.Or(b.cpus, runtime.NumCPU()), cfg.RequestBytes)
+		cfg.MaxBackground = kernel.DefaultBackground(cmp.Or(b.cpus, runtime.NumCPU()), cfg.RequestBytes)
 	}
 	if cfg.Metrics == nil {
 		cfg.Metrics = NewMetrics(nil)
@@ -179,7 +205,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 func (s *Server) start() {
 	go func() {
 		defer close(s.done)
-		s.link.serve()
+		s.transport.Serve()
 		if !s.suspended {
 			s.closeKernel()
 		}
@@ -221,15 +247,26 @@ func mountFD(point string, cfg Config) (int, error) {
 	return fd, nil
 }
 
-// mountOptions is what go-fuse is told.
-func mountOptions(cfg Config) *gofuse.MountOptions {
+// kernelConfig returns the configuration of the transport.
+func (s *Server) kernelConfig(cfg Config) kernel.Config {
+	return kernel.Config{
+		Options: mountOptions(cfg), Root: cfg.Root, RequestBytes: cfg.RequestBytes, Logger: s.log,
+		ForceDev: cfg.Transport == TransportDev, ForceURing: cfg.Transport == TransportURing,
+		Mount:   func() (int, error) { return mountFD(s.point, cfg) },
+		Unmount: func() error { return unmount(s.point, true) },
+		Aborted: s.fs.stop, CPUs: s.fs.cpus, PayloadBytes: s.fs.payloadBytes,
+	}
+}
+
+// mountOptions returns the terms that go-fuse negotiates.
+func mountOptions(cfg Config) gofuse.MountOptions {
 	log := cfg.Logger
-	return &gofuse.MountOptions{
+	return gofuse.MountOptions{
 		AllowOther:           cfg.AllowOther,
 		Options:              []string{"default_permissions"},
 		FsName:               cfg.Source,
 		Name:                 fsName,
-		MaxWrite:             maxWriteBytes,
+		MaxWrite:             kernel.MaxWriteBytes,
 		MaxBackground:        int(cfg.MaxBackground),
 		EnableLocks:          true,
 		EnableSymlinkCaching: true, // an inode's target never changes

@@ -66,7 +66,7 @@ func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []
 	}
 	info := mountctl.Info{Version: mountctl.Version, FSID: fsid(fs.ClusterID(), fs.ClusterIdentity()), Root: cmp.Or(fs.root, cfs.RootIno)}
 	info.Flags = mountctl.ReportsFastPaths
-	if fs.losesSignals { // Only the io_uring transport does.
+	if fs.uring {
 		info.Flags |= mountctl.UsesURing
 	}
 	if fs.pass != nil && !(fs.strict && fs.directMaps) {

@@ -127,13 +127,13 @@ func TestSubdirectoryMount(t *testing.T) {
 	check(t, errors.Join(unix.FcntlFlock(lock.Fd(), unix.F_OFD_SETLK, &unix.Flock_t{Type: unix.F_WRLCK}), lock.Close()))
 	var st unix.Statfs_t
 	check(t, unix.Statfs(dir, &st))
-	check(t, s.fs.kernel.invalInode(sub, -1, 0))
+	check(t, s.fs.kernel.InvalidateInode(sub, -1, 0))
 
 	// Removed while it is mounted.
 	m.mu.Lock()
 	delete(m.nodes, sub)
 	m.mu.Unlock()
-	check(t, s.fs.kernel.invalInode(sub, -1, 0))
+	check(t, s.fs.kernel.InvalidateInode(sub, -1, 0))
 	wantErrno(t, "stat of a root that was removed", unix.Lstat(dir, new(unix.Stat_t)), unix.ESTALE)
 	_, err = os.ReadDir(dir)
 	wantErrno(t, "reading a root that was removed", err, unix.ESTALE)

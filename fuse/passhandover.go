@@ -43,7 +43,7 @@ func (p *passthrough) freeze(ctx context.Context) error {
 			f.abort(errFillAbandoned)
 		}
 	})
-	for ; ctx.Err() == nil; time.Sleep(workerPoll) {
+	for ; ctx.Err() == nil; time.Sleep(time.Millisecond) {
 		if !p.background.TryLock() {
 			continue
 		}

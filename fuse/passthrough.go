@@ -59,9 +59,16 @@ const (
 
 var passNames = [passEnd]string{"passed", "written", "direct", "writing", "absent", "small", "mode", "shared", "room", "privileged", "failed", "unable", "quota"}
 
+// backingFiles is the part of kernel.Conn that passthrough needs.
+type backingFiles interface {
+	OpenBacking(fd int) (int32, error)
+	CloseBacking(id int32) error
+}
+
 // passthrough lets the kernel read files that are whole in the cache directory by itself.
 type passthrough struct {
 	fs      *fileSystem
+	kernel  backingFiles
 	cache   *filecache.Cache
 	log     *slog.Logger
 	able    atomic.Bool // the kernel takes backing files from us
@@ -114,9 +121,9 @@ func (p *passthrough) probe() {
 	if p.writes { // A resumed mount may have written files even if the probe fails.
 		p.wg.Go(p.writeBack)
 	}
-	id, err := p.fs.kernel.openBacking(p.cache.Probe())
+	id, err := p.kernel.OpenBacking(p.cache.Probe())
 	if err == nil {
-		err = p.fs.kernel.closeBacking(id)
+		err = p.kernel.CloseBacking(id)
 	}
 	switch {
 	case errors.Is(err, syscall.EPERM), errors.Is(err, syscall.ENOTTY):
@@ -221,7 +228,7 @@ func (p *passthrough) pinLocked(n *inodeIO, key filecache.Key) passReason {
 
 // registerLocked makes a file of the cache the backing file of an inode; passedOpen if it is.
 func (p *passthrough) registerLocked(n *inodeIO, f *filecache.File) passReason {
-	id, err := p.fs.kernel.openBacking(int(f.Fd()))
+	id, err := p.kernel.OpenBacking(int(f.Fd()))
 	if err != nil {
 		p.log.Warn("cannot use passthrough for a cached file", "ino", uint64(n.ino), "err", errors.Join(err, f.Close()))
 		return passFailed

@@ -618,14 +618,8 @@ func TestPassthroughWithoutAKernelForIt(t *testing.T) {
 	defer cache.Close()
 	var lines bytes.Buffer
 	fs := newFileSystem(newMemFS().backend(), slog.New(slog.NewTextHandler(&lines, nil)), NewMetrics(nil))
-	null, err := os.Open(os.DevNull)
-	check(t, err)
-	defer null.Close()
-	if fs.kernel, err = newKernelConn(int(null.Fd())); err != nil {
-		t.Fatal(err)
-	}
-	defer fs.kernel.Close()
 	p := newPassthrough(fs, cache)
+	p.kernel = oldKernel{}
 	p.start()
 	p.stop()
 	if p.able.Load() || strings.Count(lines.String(), "\n") != 1 || !strings.Contains(lines.String(), "Linux 6.9") {

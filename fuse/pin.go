@@ -100,7 +100,7 @@ func (n *pin) close() {
 	n.order.Lock()
 	defer n.order.Unlock()
 	n.ended = true
-	err := n.p.fs.kernel.closeBacking(n.id)
+	err := n.p.kernel.CloseBacking(n.id)
 	if s := n.shadow.Load(); s != nil {
 		err = errors.Join(err, s.Close())
 	}

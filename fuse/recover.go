@@ -10,11 +10,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sync/errgroup"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/mountkeep"
 )
 
@@ -25,16 +25,6 @@ const (
 	maxReopening = 64
 	// lostOpenedNS marks the clientRecord of a lost handle.
 	lostOpenedNS = -1
-
-	// FUSE_NOTIFY_RESEND, FUSE_UNIQUE_RESEND and FUSE_DEV_IOC_CLONE of linux/fuse.h.
-	notifyResend = 7
-	uniqueResent = 1 << 63
-	iocClone     = 0x8004e500
-
-	// repeatable has a bit for each opcode that is safe to serve twice: LOOKUP, GETATTR, READLINK,
-	// OPEN, STATFS, RELEASE, FLUSH, OPENDIR, RELEASEDIR, GETLK, LSEEK, STATX and those named here.
-	repeatable uint64 = 1<<1 | 1<<3 | 1<<5 | 1<<14 | 1<<17 | 1<<18 | 1<<25 | 1<<27 | 1<<29 | 1<<31 | 1<<46 | 1<<52 |
-		1<<opcodeRead | 1<<opcodeGetXattr | 1<<opcodeListXattr | 1<<opcodeReadDir | 1<<opcodeReadDirPlus | 1<<opInterrupt
 )
 
 var errHandleLost = cfs.Errorf("", cfs.IO, "the mount's previous daemon exited with this handle's writes or locks")
@@ -58,39 +48,9 @@ func (h *handles[T]) predates(fh uint64) bool {
 	return fh>>generationShift < h.last.Load()>>generationShift
 }
 
-// mayHaveTakenEffect reports whether a request is a change that a previous daemon has read.
-func mayHaveTakenEffect(request []byte) bool {
-	return uniqueOf(request)&uniqueResent != 0 && repeatable>>opcodeOf(request)&1 == 0
-}
-
-func canResend(initRequest []byte) bool {
-	settings, err := parseInit(initRequest)
-	return err == nil && settings.Flags64()&gofuse.CAP_HAS_RESEND != 0
-}
-
-// shareConnection returns a descriptor for a keeper from the daemon's, or the reverse. Before Linux
-// 6.9 a successor cannot get the requests that were in progress, so it is a clone: they then fail
-// when the daemon's own is closed.
-func shareConnection(fd int, resend bool) (*os.File, error) {
-	var own int
-	var err error
-	if resend {
-		own, err = dupConnection(uintptr(fd))
-	} else if own, err = unix.Open("/dev/fuse", unix.O_RDWR|unix.O_CLOEXEC, 0); err == nil {
-		if err = unix.IoctlSetPointerInt(own, iocClone, fd); err != nil {
-			unix.Close(own)
-		}
-	}
-	if err != nil {
-		return nil, cfs.E("share the FUSE connection", cfs.KindOf(err), err)
-	}
-	_ = unix.SetNonblock(own, false) // It keeps the file out of the runtime's poller.
-	return os.NewFile(uintptr(own), "/dev/fuse"), nil
-}
-
 // makeRecoverable starts the handle log if cfg asks for it. The server must not have started.
 func (s *Server) makeRecoverable(cfg Config) {
-	d, ok := s.link.(*dev)
+	d, ok := s.transport.(*kernel.Dev)
 	if !ok || !cfg.Recoverable || s.dev == "" || s.fs.foreignProc {
 		return
 	}
@@ -100,7 +60,7 @@ func (s *Server) makeRecoverable(cfg Config) {
 		s.fs.handleLog, err = createHandleLog(dir, s.fs, s.baseState(d), s.client.Session())
 	}
 	if err == nil {
-		s.kept, err = shareConnection(d.fd, canResend(d.initRequest))
+		s.kept, err = d.KeeperFile()
 	}
 	if err != nil {
 		s.log.Warn("the mount will not survive a crash of its daemon", "err", errors.Join(err, os.RemoveAll(dir)))
@@ -146,7 +106,7 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 	if err := cfg.Client.EndSession(ctx, cfs.SessionID(logged.header.ID)); err != nil {
 		s.log.Debug("the previous daemon's session has ended, or will time out", "err", err)
 	}
-	state, resend := logged.base, canResend(logged.base.initRequest)
+	state := logged.base
 	state.LastFile = (state.LastFile>>generationShift + 1) << generationShift
 	state.LastDir = state.LastFile
 	pinFiles, unused := logged.recoverPins(s.fs.pass)
@@ -154,21 +114,13 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 	if err != nil {
 		return nil, err
 	}
-	conn, err := shareConnection(fd, resend)
-	if err != nil {
-		return nil, err
-	}
-	defer conn.Close()
 	s.point, s.dev = cfg.Mountpoint, dev
-	d, err := s.reconnect(cfg, state, conn)
-	if err == nil && resend {
-		err = s.fs.kernel.notify(notifyResend)
-	}
+	d, err := kernel.Recover(s.kernelConfig(cfg), s.fs, fd, state.DevState)
 	if err != nil {
 		return nil, err
 	}
 	for _, id := range unused {
-		_ = s.fs.kernel.closeBacking(id) // An earlier attempt may have closed it.
+		_ = d.Conn().CloseBacking(id) // An earlier attempt may have closed it.
 	}
 	log := s.log.With("mountpoint", s.point, "open_files", len(state.files), "failing", lost)
 	if !logged.header.Marked {

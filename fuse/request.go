@@ -261,7 +261,7 @@ func (r *request) wait(finished <-chan struct{}) bool {
 				timeout.Reset(limit)
 			}
 		case <-timer.C:
-			signalled = signalled || r.fs.losesSignals && r.interrupt != nil && pending(r.pid)
+			signalled = signalled || r.fs.uring && r.interrupt != nil && pending(r.pid)
 		}
 		if !signalled {
 			continue

@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/fusehost"
 )
 
@@ -15,8 +16,8 @@ func Simulate(cfg Config, k fusehost.Kernel) error {
 		return err
 	}
 	fs := s.fs
-	fs.kernel, fs.threads, fs.foreignProc = &kernelConn{fd: -1, root: cfg.Root, model: k}, k, false
-	fs.learn(k.Settings())
+	fs.threads, fs.foreignProc = k, false
+	fs.Connect(kernel.ModelConn(k, cfg.Root))
 	k.Connect(fs, func() { close(fs.stop) })
 	return nil
 }

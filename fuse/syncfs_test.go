@@ -3,9 +3,7 @@ package fuse
 import (
 	"bytes"
 	"context"
-	"encoding/binary"
 	"log/slog"
-	"os"
 	"strings"
 	"syscall"
 	"testing"
@@ -18,14 +16,9 @@ import (
 	"github.com/claudefs/claudefs/internal/mountctl"
 )
 
-// TestSyncFS gives the io_uring transport a SYNCFS request, which not every kernel sends.
 func TestSyncFS(t *testing.T) {
 	m := newMemFS()
-	u := &uring{fs: newFileSystem(m.backend(), testLogger(t), NewMetrics(nil))}
-	const unique = 42
-	in, reply := make([]byte, inHeaderBytes), make([]byte, outHeaderBytes)
-	binary.LittleEndian.PutUint32(in[opcodeAt:], opcodeSyncFS)
-	binary.LittleEndian.PutUint64(in[uniqueAt:], unique)
+	fs := newFileSystem(m.backend(), testLogger(t), NewMetrics(nil))
 	for _, want := range []syscall.Errno{0, syscall.ENOSPC} {
 		calls := 0
 		m.syncAll = func(context.Context) error {
@@ -34,13 +27,16 @@ func TestSyncFS(t *testing.T) {
 			}
 			return nil
 		}
-		n := u.handle(unique, [][]byte{in, make([]byte, 8)}, reply, nil)
-		errno := -int32(binary.LittleEndian.Uint32(reply[opcodeAt:]))
-		if n != outHeaderBytes || calls != 1 || errno != int32(want) || binary.LittleEndian.Uint64(reply[uniqueAt:]) != unique {
-			t.Errorf("reply %x after %d calls, want errno %d", reply[:n], calls, want)
+		if got := fs.SyncFS(&gofuse.InHeader{}); got != gofuse.Status(want) || calls != 1 {
+			t.Errorf("got %v after %d calls, want errno %d", got, calls, want)
 		}
 	}
 }
+
+// oldKernel has no passthrough.
+type oldKernel struct{ backingFiles }
+
+func (oldKernel) OpenBacking(int) (int32, error) { return 0, syscall.ENOTTY }
 
 // TestFirstOpenProbesPassthrough covers a file that is created before Mount has returned.
 func TestFirstOpenProbesPassthrough(t *testing.T) {
@@ -49,13 +45,8 @@ func TestFirstOpenProbesPassthrough(t *testing.T) {
 	defer cache.Close()
 	var log bytes.Buffer
 	fs := newFileSystem(newMemFS().backend(), slog.New(slog.NewTextHandler(&log, nil)), NewMetrics(nil))
-	null, err := os.Open(os.DevNull) // fails the probe, which logs one line
-	check(t, err)
-	defer null.Close()
-	fs.kernel, err = newKernelConn(int(null.Fd()))
-	check(t, err)
-	defer fs.kernel.Close()
 	p := newPassthrough(fs, cache)
+	p.kernel = oldKernel{}
 	defer p.stop()
 	for _, step := range []func(){func() { p.leave(p.enterNew(t.Context(), &openFile{ino: 2}, 0o644)) }, p.start} {
 		if step(); strings.Count(log.String(), "\n") != 1 {

@@ -2,7 +2,6 @@ package fuse
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"os"
 	"os/exec"
@@ -12,10 +11,10 @@ import (
 	"testing"
 	"time"
 
-	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
@@ -23,7 +22,7 @@ import (
 func needURing(t testing.TB) {
 	t.Helper()
 	testkit.NeedFUSE(t)
-	if err := enableURing(); err != nil {
+	if err := kernel.EnableURing(); err != nil {
 		t.Skip(err)
 	}
 	if os.Getenv(transportEnv) == TransportDev {
@@ -173,71 +172,4 @@ func TestForcedUnmountEndsTheConnection(t *testing.T) {
 	m.before.Store(nil)
 	close(release)
 	s.Wait()
-}
-
-func TestCountCPUs(t *testing.T) {
-	for list, want := range map[string]int{"0\n": 1, "0-1\n": 2, "0-3,8": 5, "0,2,4-5": 4} {
-		if n, err := countCPUs(list); n != want || err != nil {
-			t.Errorf("%q: %d, %v", list, n, err)
-		}
-	}
-	for _, bad := range []string{"", "x", "3-1", "0-", "-1", "0-99999999999"} {
-		if n, err := countCPUs(bad); err == nil {
-			t.Errorf("%q: %d", bad, n)
-		}
-	}
-}
-
-func FuzzParseInit(f *testing.F) {
-	f.Add(make([]byte, 104))
-	f.Add([]byte{1})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		in, err := parseInit(b)
-		if err == nil && len(b) < inHeaderBytes+20 && in.Flags2 != 0 {
-			t.Error("flags out of nothing")
-		}
-	})
-}
-
-// FuzzEntry is a request in an entry, which the kernel wrote: whatever it is, nothing outside of it is touched.
-func FuzzEntry(f *testing.F) {
-	good := make([]byte, headBytes)
-	binary.LittleEndian.PutUint32(good, inHeaderBytes+16+3)
-	binary.LittleEndian.PutUint32(good[payloadSizeAt:], 3)
-	f.Add(good)
-	f.Fuzz(func(t *testing.T, head []byte) {
-		if len(head) < headBytes {
-			return
-		}
-		e := &uringEntry{head: head[:headBytes], payload: make([]byte, 64)}
-		if e.parse() && len(e.in[1]) > opHeaderBytes {
-			t.Errorf("a header of %d bytes", len(e.in[1]))
-		}
-	})
-}
-
-func TestParseInit(t *testing.T) {
-	b := make([]byte, inHeaderBytes+64)
-	binary.LittleEndian.PutUint32(b[opcodeAt:], opInit)
-	binary.LittleEndian.PutUint32(b[inHeaderBytes:], 7)
-	binary.LittleEndian.PutUint32(b[inHeaderBytes+4:], 45)
-	binary.LittleEndian.PutUint32(b[inHeaderBytes+12:], gofuse.CAP_INIT_EXT)
-	binary.LittleEndian.PutUint32(b[inHeaderBytes+16:], gofuse.CAP_OVER_IO_URING>>32)
-	in, err := parseInit(b)
-	check(t, err)
-	if in.Major != 7 || in.Minor != 45 || in.Flags64()&gofuse.CAP_OVER_IO_URING == 0 {
-		t.Errorf("%+v", in)
-	}
-	if _, err := parseInit(b[:inHeaderBytes+15]); err == nil {
-		t.Error("a short INIT")
-	}
-}
-
-// A ring that cannot be made is a reason to take /dev/fuse.
-func TestNoRingIsNoURing(t *testing.T) {
-	u := &uring{made: make(chan error, 1)}
-	u.made <- errors.New("forbidden")
-	if err := u.await(); !errors.Is(err, errNoURing) {
-		t.Errorf("a ring that cannot be made: %v", err)
-	}
 }

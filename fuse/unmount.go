@@ -223,7 +223,7 @@ func (s *Server) livesElsewhere() bool {
 		return false
 	default:
 	}
-	if !s.fs.kernel.connected() {
+	if !s.fs.kernel.Mounted() {
 		return false
 	}
 	s.log.Warn("unmounted, but still in use by another mount namespace (such as a container), a bind mount or open files", "mountpoint", s.point)

@@ -15,22 +15,15 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
-func TestPayloadHoldsWholePages(t *testing.T) {
-	for page, pages := range map[int]int{4 << 10: 257, 16 << 10: 65, 64 << 10: 17} {
-		if got := payloadBytes(page); got != pages*page {
-			t.Errorf("payload of %d bytes, want %d pages of %d", got, pages, page)
-		}
-	}
-}
-
 func TestRejectedEntriesFallBackToDev(t *testing.T) {
 	needURing(t)
 	t.Setenv(transportEnv, "")
-	cpus, err := possibleCPUs()
+	cpus, err := kernel.PossibleCPUs()
 	check(t, err)
 	connections := func() int {
 		return len(slices.DeleteFunc(tasks(t), func(file string) bool {
@@ -38,18 +31,18 @@ func TestRejectedEntriesFallBackToDev(t *testing.T) {
 		}))
 	}
 	for name, misconfigure := range map[string]func(*memFS){
-		"all entries too small": func(m *memFS) { m.payload = maxAppendBytes },
+		"all entries too small": func(m *memFS) { m.payload = kernel.MaxAppendBytes },
 		"one queue too many":    func(m *memFS) { m.cpus = cpus + 1 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			m, dir, before := newMemFS(), t.TempDir(), connections()
 			misconfigure(m)
-			cfg := Config{Mountpoint: dir, Source: "host:9400", Logger: testLogger(t), RequestBytes: maxRequestBytes(cpus + 1)}
+			cfg := Config{Mountpoint: dir, Source: "host:9400", Logger: testLogger(t), RequestBytes: kernel.QueueBytes(cpus + 1)}
 
 			forced := cfg
 			forced.Transport = TransportURing
 			t.Cleanup(func() { unix.Unmount(dir, unix.MNT_DETACH) })
-			if _, err := mount(forced, m.backend()); !errors.Is(err, errNoURing) || !strings.Contains(err.Error(), "rejected") {
+			if _, err := mount(forced, m.backend()); !errors.Is(err, kernel.ErrNoURing) || !strings.Contains(err.Error(), "rejected") {
 				t.Fatalf("forced io_uring: got %v, want a rejection", err)
 			}
 			if _, found, err := mountinfo.At(dir); found || err != nil {
@@ -60,11 +53,11 @@ func TestRejectedEntriesFallBackToDev(t *testing.T) {
 			}
 
 			s := mountWith(t, m, cfg)
-			if _, ok := s.link.(*dev); !ok {
-				t.Fatalf("the transport is %T, want dev", s.link)
+			if _, ok := s.transport.(*kernel.Dev); !ok {
+				t.Fatalf("the transport is %T, want dev", s.transport)
 			}
-			check(t, os.WriteFile(dir+"/large", pattern(1, 2*maxWriteBytes), 0o644))
-			unlockWithWaiters(t, m, dir, maxStrays+6)
+			check(t, os.WriteFile(dir+"/large", pattern(1, 2*kernel.MaxWriteBytes), 0o644))
+			unlockWithWaiters(t, m, dir, 70) // more than io_uring serves through /dev/fuse
 		})
 	}
 }
@@ -90,7 +83,7 @@ func TestConcurrentWritesKeepTheirPayloads(t *testing.T) {
 	defer release()
 	for i := range writers {
 		writing.Go(func() {
-			want, got := pattern(i, maxAppendBytes), make([]byte, maxAppendBytes)
+			want, got := pattern(i, kernel.MaxAppendBytes), make([]byte, kernel.MaxAppendBytes)
 			f, err := os.OpenFile(dir+"/"+strconv.Itoa(i), os.O_CREATE|os.O_RDWR|unix.O_DIRECT, 0o644)
 			if err == nil {
 				_, writeErr := f.Write(want)

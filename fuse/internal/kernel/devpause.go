@@ -1,4 +1,4 @@
-package fuse
+package kernel
 
 import (
 	"context"
@@ -18,15 +18,15 @@ const firstDrainTimeout = time.Second
 
 var errUnmounted = cfs.Errorf("", cfs.Closed, "the file system was unmounted")
 
-func isLockRequest(opcode uint32) bool { return opcode == opcodeSetLk || opcode == opcodeSetLkw }
+func isLockRequest(opcode uint32) bool { return opcode == opSetLk || opcode == opSetLkw }
 
-// pause returns when no request is running and none is being read. New requests wait in the
-// kernel. Waits for locks are canceled without a reply, and kept in d.deferred. If pause fails, d
-// goes on serving.
+// Pause returns when no request is running and none is being read. New requests wait in the
+// kernel. Waits for locks are canceled without a reply, and become part of State. If Pause fails,
+// d goes on serving.
 //
 // Lock requests stop first, while all others are still served: one that has got its lock drops
 // the file's pages, and so waits for READs and WRITEs.
-func (d *dev) pause(ctx context.Context) error {
+func (d *Dev) Pause(ctx context.Context) error {
 	d.mu.Lock()
 	d.deferLocks = true
 	d.mu.Unlock()
@@ -40,7 +40,7 @@ func (d *dev) pause(ctx context.Context) error {
 			time.Sleep(firstDrainTimeout / 10)
 		}
 	}
-	d.unpause()
+	d.Unpause()
 	if errors.Is(err, context.DeadlineExceeded) {
 		return cfs.Errorf("", cfs.Timeout, "timed out waiting for running requests to finish")
 	}
@@ -48,7 +48,7 @@ func (d *dev) pause(ctx context.Context) error {
 }
 
 // await polls done with d.mu held, until it returns true.
-func (d *dev) await(ctx context.Context, done func() bool) error {
+func (d *Dev) await(ctx context.Context, done func() bool) error {
 	for {
 		d.mu.Lock()
 		gone, ok := d.gone, done()
@@ -69,10 +69,10 @@ func (d *dev) await(ctx context.Context, done func() bool) error {
 //
 // If the kernel's own INTERRUPT came first, the request is not marked, and fails with EINTR. If it
 // comes later, go-fuse replies EAGAIN, and the kernel repeats it until the request runs again.
-func (d *dev) cancelLockWaitsLocked() bool {
+func (d *Dev) cancelLockWaitsLocked() bool {
 	idle := true
 	for w := range d.workers {
-		if w.opcode == opcodeSetLkw && !w.canceled {
+		if w.opcode == opSetLkw && !w.canceled {
 			w.canceled = interrupt(d.server, w.unique)
 		}
 		idle = idle && !isLockRequest(w.opcode)
@@ -82,7 +82,7 @@ func (d *dev) cancelLockWaitsLocked() bool {
 
 // deferCanceled keeps a request that has failed with EINTR, if a pause was the cause. It reports
 // whether it did.
-func (d *dev) deferCanceled(w *devWorker, request []byte) bool {
+func (d *Dev) deferCanceled(w *devWorker, request []byte) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
@@ -100,7 +100,7 @@ func (d *dev) deferCanceled(w *devWorker, request []byte) bool {
 //
 // A thread that is blocked in read(2) on /dev/fuse ignores a close. A signal makes it restart the
 // call, which then fails because of O_NONBLOCK.
-func (d *dev) drain(ctx context.Context, limit time.Duration) error {
+func (d *Dev) drain(ctx context.Context, limit time.Duration) error {
 	ctx, cancel := context.WithTimeout(ctx, limit)
 	defer cancel()
 	if err := d.setStopped(true); err != nil {
@@ -116,7 +116,7 @@ func (d *dev) drain(ctx context.Context, limit time.Duration) error {
 
 // setStopped stops or starts reading. O_NONBLOCK belongs to the open file, so a process that
 // takes the connection over inherits it, and clears it here.
-func (d *dev) setStopped(stopped bool) error {
+func (d *Dev) setStopped(stopped bool) error {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.gone {
@@ -139,8 +139,8 @@ func signalThreads() {
 	}
 }
 
-// unpause serves the deferred lock requests, and starts reading.
-func (d *dev) unpause() {
+// Unpause serves the deferred lock requests, and starts reading.
+func (d *Dev) Unpause() {
 	d.mu.Lock()
 	for _, request := range d.deferred {
 		if !d.gone {
@@ -150,12 +150,12 @@ func (d *dev) unpause() {
 	d.deferLocks, d.deferred = false, nil
 	d.mu.Unlock()
 	if err := d.setStopped(false); err != nil && err != errUnmounted {
-		d.fs.log.Error("cannot restart reading requests", "err", err)
+		d.cfg.Logger.Error("cannot restart reading requests", "err", err)
 	}
 }
 
-// release ends a paused transport, and leaves the connection and the open files as they are.
-func (d *dev) release() {
+// Release ends a paused transport, and leaves the connection and the open files as they are.
+func (d *Dev) Release() {
 	d.moved = true
 	close(d.ended)
 }

@@ -1,7 +1,8 @@
-package fuse
+package kernel
 
 import (
 	"encoding/binary"
+	"errors"
 	"math/bits"
 	"os"
 	"runtime"
@@ -33,12 +34,13 @@ const (
 
 type readBuffer [readOffset + requestBufferBytes]byte
 
-// dev is the /dev/fuse transport. Each worker reads a request, serves it and writes the reply. The
-// last reader starts another worker before it serves. Unlike go-fuse's own server, dev can stop
-// reading without an unmount, and start on a connection whose INIT is past (devpause.go).
-type dev struct {
+// Dev is the /dev/fuse transport. Each worker reads a request, serves it and writes the reply. The
+// last reader starts another worker before it serves. Unlike go-fuse's own server, Dev can stop
+// reading without an unmount, and start on a connection whose INIT is past.
+type Dev struct {
 	cfg    Config
-	fs     *fileSystem
+	fs     FileSystem
+	conn   *Conn
 	fd     int
 	server *gofuse.ProtocolServer
 	// initRequest and initReply are the connection's INIT.
@@ -59,64 +61,64 @@ type dev struct {
 	gone, moved bool     // the reason why ended is closed
 }
 
-// devWorker is a goroutine of dev.
+// devWorker is a goroutine of Dev.
 type devWorker struct {
 	small [smallRequestBytes]byte
 	buf   *readBuffer // holds the request unless that is small
 
-	// Guarded by dev.mu.
+	// Guarded by Dev.mu.
 	unique    uint64 // of the request being served, or 0
 	opcode    uint32
 	usedBytes int
 	canceled  bool // a pause has interrupted the request
 }
 
-func (d *dev) start(fs *fileSystem, mount func() (int, error)) error {
-	fd, err := mount()
-	if err != nil {
+func (d *Dev) start(mount func() (int, error)) (err error) {
+	if d.fd, err = mount(); err != nil {
 		return err
 	}
-	request, settings, err := readInit(fd)
+	var settings *gofuse.InitIn
+	request, err := readInit(d.fd)
 	if err == nil {
-		err = d.prepare(fs, fd, request, mountOptions(d.cfg))
+		settings, err = d.replyToInit(request)
 	}
 	if err == nil {
-		fs.learn(settings)
-		_, err = unix.Write(fd, d.initReply)
-		err = os.NewSyscallError("reply to INIT", err)
+		d.conn, err = newConn(d.fd, d.cfg.Root, settings)
 	}
 	if err != nil {
-		unix.Close(fd)
+		return errors.Join(err, unix.Close(d.fd))
 	}
-	return err
+	d.fs.Connect(d.conn)
+	if _, err := unix.Write(d.fd, d.initReply); err != nil {
+		return errors.Join(os.NewSyscallError("reply to INIT", err), d.Discard())
+	}
+	return nil
 }
 
-// prepare readies d to serve the connection fd, which began with the given INIT request.
-func (d *dev) prepare(fs *fileSystem, fd int, init []byte, opts *gofuse.MountOptions) (err error) {
-	d.fs, d.fd, d.server = fs, fd, gofuse.NewProtocolServer(fs, opts)
+// replyToInit initializes d and sets d.initReply, which it does not send.
+func (d *Dev) replyToInit(request []byte) (settings *gofuse.InitIn, err error) {
+	d.server, d.initRequest = gofuse.NewProtocolServer(d.fs, &d.cfg.Options), request
 	d.maxIdle = min(max(runtime.GOMAXPROCS(0), minReaders), maxReaders)
 	d.workers, d.ended = map[*devWorker]struct{}{}, make(chan struct{})
-	d.initRequest = init
-	d.initReply, err = negotiate(d.server, init)
-	return err
+	settings, d.initReply, err = negotiate(d.server, request)
+	return settings, err
 }
 
-func (d *dev) serve() {
-	d.unpause()
+// Serve implements Transport. After Release it returns without calling OnUnmount.
+func (d *Dev) Serve() {
+	d.Unpause()
 	<-d.ended
 	for d.interruptAll() > 0 {
 		time.Sleep(workerPoll)
 	}
-	if err := unix.Close(d.fd); err != nil {
-		d.fs.log.Warn("cannot close /dev/fuse", "err", err)
-	}
+	closeDev(d.cfg.Logger, d.fd)
 	if !d.moved {
 		d.fs.OnUnmount()
 	}
 }
 
 // interruptAll interrupts the running requests, and returns the number of workers.
-func (d *dev) interruptAll() int {
+func (d *Dev) interruptAll() int {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for w := range d.workers {
@@ -128,7 +130,7 @@ func (d *dev) interruptAll() int {
 }
 
 // spawnLocked starts a worker. If request is not nil, the worker serves it first.
-func (d *dev) spawnLocked(request []byte) {
+func (d *Dev) spawnLocked(request []byte) {
 	w := &devWorker{}
 	d.workers[w] = struct{}{}
 	if request != nil {
@@ -148,7 +150,7 @@ func (d *dev) spawnLocked(request []byte) {
 
 // next ends a worker's request, and reports whether the worker is to read another. If it is not,
 // the worker is removed.
-func (d *dev) next(w *devWorker) bool {
+func (d *Dev) next(w *devWorker) bool {
 	if w.buf != nil {
 		d.readBuffers.Put(w.buf)
 		w.buf = nil
@@ -170,7 +172,7 @@ func (d *dev) next(w *devWorker) bool {
 }
 
 // read returns the next request, or nil if there is none to serve.
-func (d *dev) read(w *devWorker) []byte {
+func (d *Dev) read(w *devWorker) []byte {
 	buf, ok := d.readBuffers.Get().(*readBuffer)
 	if !ok {
 		buf = new(readBuffer)
@@ -205,19 +207,17 @@ func (d *dev) read(w *devWorker) []byte {
 	return request
 }
 
-func (d *dev) readFailedLocked(err error) {
+func (d *Dev) readFailedLocked(err error) {
 	if err == unix.EAGAIN || d.gone { // A pause makes the descriptor non-blocking.
 		return
 	}
-	if err != unix.ENODEV && err != unix.ECONNABORTED {
-		d.fs.log.Error("cannot read /dev/fuse", "err", err)
-	}
+	logReadError(d.cfg.Logger, err)
 	d.gone = true
 	close(d.ended)
 }
 
 // handle serves a request and writes its reply.
-func (d *dev) handle(w *devWorker, request []byte) {
+func (d *Dev) handle(w *devWorker, request []byte) {
 	class := min(bits.Len(uint(max(replyDataBytes(request), 1)-1)/gofuseBlock), replyClasses-1)
 	buf, ok := d.replyBuffers[class].Get().(*[]byte)
 	if !ok {
@@ -237,12 +237,5 @@ func (d *dev) handle(w *devWorker, request []byte) {
 	case replyErrno(reply) == unix.EINTR && d.deferCanceled(w, request):
 		return
 	}
-	reply = reply[:binary.LittleEndian.Uint32(reply)]
-	_, err := unix.Write(d.fd, reply)
-	for err == unix.EINTR {
-		_, err = unix.Write(d.fd, reply)
-	}
-	if err != nil && err != unix.ENOENT && err != unix.ENODEV { // The request was aborted.
-		d.fs.log.Warn("cannot reply to a FUSE request", "opcode", opcodeOf(request), "err", err)
-	}
+	writeReply(d.cfg.Logger, d.fd, request, reply[:binary.LittleEndian.Uint32(reply)])
 }

@@ -1,9 +1,11 @@
-package fuse
+package kernel
 
 import (
 	"encoding/binary"
 	"errors"
+	"log/slog"
 	"os"
+	"slices"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
@@ -12,31 +14,34 @@ import (
 // Layouts and opcodes of linux/fuse.h.
 const (
 	inHeaderBytes  = 40 // struct fuse_in_header
+	outHeaderBytes = 16 // struct fuse_out_header
 	opcodeAt       = 4
 	uniqueAt       = 8
 	nodeAt         = 16
 	interruptBytes = inHeaderBytes + 8  // with struct fuse_interrupt_in
 	writeDataAt    = inHeaderBytes + 40 // after struct fuse_write_in
 
-	opForget          = 2
-	opcodeRead        = 15
-	opcodeGetXattr    = 22
-	opcodeListXattr   = 23
-	opInit            = 26
-	opcodeReadDir     = 28
-	opcodeSetLk       = 32
-	opcodeSetLkw      = 33
-	opInterrupt       = 36
-	opcodeIoctl       = 39
-	opBatchForget     = 42
-	opcodeReadDirPlus = 44
+	opForget      = 2
+	opRead        = 15
+	opGetXattr    = 22
+	opListXattr   = 23
+	opInit        = 26
+	opReadDir     = 28
+	opSetLk       = 32
+	opSetLkw      = 33
+	opInterrupt   = 36
+	opIoctl       = 39
+	opNotifyReply = 41
+	opBatchForget = 42
+	opReadDirPlus = 44
+	opSyncFS      = 50
 )
 
 const (
 	// gofuseBlock exceeds the fixed part of every request and reply.
 	gofuseBlock = 4096
 	// requestBufferBytes is the smallest buffer that the kernel reads a request into.
-	requestBufferBytes = maxWriteBytes + gofuseBlock
+	requestBufferBytes = MaxWriteBytes + gofuseBlock
 )
 
 func opcodeOf(request []byte) uint32 { return binary.LittleEndian.Uint32(request[opcodeAt:]) }
@@ -51,10 +56,10 @@ func replyErrno(reply []byte) unix.Errno {
 func replyDataBytes(request []byte) int {
 	at := inHeaderBytes
 	switch opcodeOf(request) {
-	case opcodeGetXattr, opcodeListXattr: // fuse_getxattr_in.size
-	case opcodeRead, opcodeReadDir, opcodeReadDirPlus:
+	case opGetXattr, opListXattr: // fuse_getxattr_in.size
+	case opRead, opReadDir, opReadDirPlus:
 		at += 16 // fuse_read_in.size
-	case opcodeIoctl:
+	case opIoctl:
 		at += 28 // fuse_ioctl_in.out_size
 	default:
 		return 0
@@ -80,15 +85,35 @@ func readRequest(fd int, p []byte) (int, error) {
 	}
 }
 
+// logReadError logs an error of readRequest, unless it is the end of the connection.
+func logReadError(log *slog.Logger, err error) {
+	if err != unix.ENODEV && err != unix.ECONNABORTED {
+		log.Error("cannot read /dev/fuse", "err", err)
+	}
+}
+
+// writeReply writes the reply to a request to /dev/fuse.
+func writeReply(log *slog.Logger, fd int, request, reply []byte) {
+	_, err := unix.Write(fd, reply)
+	for err == unix.EINTR {
+		_, err = unix.Write(fd, reply)
+	}
+	if err != nil && err != unix.ENOENT && err != unix.ENODEV { // The request was aborted.
+		log.Warn("cannot reply to a FUSE request", "opcode", opcodeOf(request), "err", err)
+	}
+}
+
+func closeDev(log *slog.Logger, fd int) {
+	if err := unix.Close(fd); err != nil {
+		log.Warn("cannot close /dev/fuse", "err", err)
+	}
+}
+
 // readInit reads the first request of a connection.
-func readInit(fd int) (request []byte, settings *gofuse.InitIn, err error) {
+func readInit(fd int) ([]byte, error) {
 	buf := make([]byte, requestBufferBytes)
 	n, err := readRequest(fd, buf)
-	if err != nil {
-		return nil, nil, os.NewSyscallError("read /dev/fuse", err)
-	}
-	settings, err = parseInit(buf[:n])
-	return append([]byte(nil), buf[:n]...), settings, err
+	return slices.Clone(buf[:n]), os.NewSyscallError("read /dev/fuse", err)
 }
 
 // parseInit decodes struct fuse_init_in. Older kernels send only its first part.
@@ -108,14 +133,18 @@ func parseInit(b []byte) (*gofuse.InitIn, error) {
 	return in, nil
 }
 
-// negotiate passes an INIT request to go-fuse and returns its reply.
-func negotiate(server *gofuse.ProtocolServer, request []byte) ([]byte, error) {
+// negotiate passes an INIT request to go-fuse. It returns the kernel's settings and the reply.
+func negotiate(server *gofuse.ProtocolServer, request []byte) (*gofuse.InitIn, []byte, error) {
+	settings, err := parseInit(request)
+	if err != nil {
+		return nil, nil, err
+	}
 	reply := make([]byte, gofuseBlock)
 	n, status := server.HandleRequest([][]byte{request}, [][]byte{reply})
 	if n < outHeaderBytes || !status.Ok() || replyErrno(reply) != 0 {
-		return nil, errors.New("unsupported FUSE protocol version")
+		return nil, nil, errors.New("unsupported FUSE protocol version")
 	}
-	return reply[:n], nil
+	return settings, reply[:n], nil
 }
 
 // putError writes a reply with an error, and returns its length.

@@ -1,0 +1,158 @@
+package kernel
+
+import (
+	"encoding/binary"
+	"os"
+	"slices"
+	"sync"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/internal/fusehost"
+)
+
+// Notifications of linux/fuse.h.
+const (
+	notifyInvalInode = 2
+	notifyInvalEntry = 3
+	notifyStore      = 4
+	notifyRetrieve   = 5
+	notifyResend     = 7
+
+	// expireOnly is FUSE_EXPIRE_ONLY, and expireOnlyMinor the first minor version of the protocol that
+	// has it (Linux 6.2). An older kernel ignores the flag and unhashes the dentry.
+	expireOnly      = 1
+	expireOnlyMinor = 38
+)
+
+// Conn sends notifications and registers backing files, beside either transport. A notification
+// fails with ENOENT if the kernel does not know its inode or entry.
+//
+// A notification takes kernel locks, whose holders may be waiting for a reply. So the caller must
+// not hold a lock that a reply needs, and must not be serving the holder's request.
+type Conn struct {
+	// URing is set if requests arrive through io_uring.
+	URing bool
+
+	settings *gofuse.InitIn
+	root     cfs.Ino         // see Config.Root
+	model    fusehost.Kernel // if set, it receives the notifications instead of fd
+
+	mu sync.RWMutex // held for reading while fd is in use
+	fd int          // -1 once closed
+}
+
+// newConn returns a Conn with its own duplicate of fd.
+func newConn(fd int, root cfs.Ino, settings *gofuse.InitIn) (*Conn, error) {
+	own, err := dup(fd)
+	if err != nil {
+		return nil, err
+	}
+	return &Conn{fd: own, root: root, settings: settings}, nil
+}
+
+func dup(fd int) (int, error) {
+	own, err := unix.FcntlInt(uintptr(fd), unix.F_DUPFD_CLOEXEC, 0)
+	return own, os.NewSyscallError("dup /dev/fuse", err)
+}
+
+// ModelConn returns a connection to a model of the kernel. root is as in Config.
+func ModelConn(model fusehost.Kernel, root cfs.Ino) *Conn {
+	return &Conn{fd: -1, root: root, settings: model.Settings(), model: model}
+}
+
+// Has reports whether the kernel offers a capability, one of gofuse.CAP_*.
+func (c *Conn) Has(capability uint64) bool { return c.settings.Flags64()&capability != 0 }
+
+// CanExpire reports whether the kernel supports ExpireEntry.
+func (c *Conn) CanExpire() bool {
+	return c.settings.Minor >= expireOnlyMinor || c.Has(gofuse.CAP_HAS_EXPIRE_ONLY)
+}
+
+// Close closes c. Later notifications fail with ENODEV.
+func (c *Conn) Close() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	fd := c.fd
+	if c.fd = -1; fd < 0 {
+		return nil
+	}
+	return os.NewSyscallError("close /dev/fuse", unix.Close(fd))
+}
+
+// nodeID returns the kernel's number for an inode.
+func (c *Conn) nodeID(ino cfs.Ino) uint64 {
+	if ino == c.root {
+		return uint64(cfs.RootIno)
+	}
+	return uint64(ino)
+}
+
+// Mounted reports whether the file system is still mounted in any mount namespace.
+func (c *Conn) Mounted() bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if c.fd < 0 {
+		return false
+	}
+	fds := []unix.PollFd{{Fd: int32(c.fd), Events: unix.POLLOUT}}
+	_, err := unix.Poll(fds, 0)
+	return err != nil || fds[0].Revents&unix.POLLERR == 0
+}
+
+func (c *Conn) notify(code int32, body ...[]byte) error {
+	if c.model != nil {
+		return c.model.Notify(code, slices.Concat(body...))
+	}
+	head := make([]byte, outHeaderBytes)
+	parts, size := append([][]byte{head}, body...), len(head)
+	for _, b := range body {
+		size += len(b)
+	}
+	binary.LittleEndian.PutUint32(head, uint32(size))
+	binary.LittleEndian.PutUint32(head[4:], uint32(code))
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	if c.fd < 0 {
+		return unix.ENODEV
+	}
+	_, err := unix.Writev(c.fd, parts)
+	return os.NewSyscallError("notify the kernel", err)
+}
+
+// InvalidateInode drops an inode's attributes and ACLs, and n bytes of its pages at off. An n of 0
+// means up to the end, and a negative off keeps all pages. It waits for pages under I/O.
+func (c *Conn) InvalidateInode(ino cfs.Ino, off, n int64) error {
+	b := make([]byte, 0, 24)
+	b = binary.LittleEndian.AppendUint64(b, c.nodeID(ino))
+	b = binary.LittleEndian.AppendUint64(b, uint64(off))
+	return c.notify(notifyInvalInode, binary.LittleEndian.AppendUint64(b, uint64(n)))
+}
+
+// Store puts the first bytes of a file into the page cache. It waits for pages under I/O.
+func (c *Conn) Store(ino cfs.Ino, p []byte) error {
+	b := make([]byte, 24) // struct fuse_notify_store_out, from offset 0
+	binary.LittleEndian.PutUint64(b, c.nodeID(ino))
+	binary.LittleEndian.PutUint32(b[16:], uint32(len(p)))
+	return c.notify(notifyStore, b, p)
+}
+
+// retrieve makes the kernel send an empty NOTIFY_REPLY request to the calling CPU's queue. unique
+// must be even, and node a regular file that the kernel knows. It does not block.
+func (c *Conn) retrieve(unique, node uint64) error {
+	b := make([]byte, 32) // struct fuse_notify_retrieve_out
+	binary.LittleEndian.PutUint64(b, unique)
+	binary.LittleEndian.PutUint64(b[8:], node)
+	return c.notify(notifyRetrieve, b)
+}
+
+// ExpireEntry marks a cached directory entry as expired. It waits for the directory's lock.
+func (c *Conn) ExpireEntry(dir cfs.Ino, name string) error {
+	b := make([]byte, 16, 16+len(name)+1) // struct fuse_notify_inval_entry_out
+	binary.LittleEndian.PutUint64(b, c.nodeID(dir))
+	binary.LittleEndian.PutUint32(b[8:], uint32(len(name)))
+	binary.LittleEndian.PutUint32(b[12:], expireOnly)
+	return c.notify(notifyInvalEntry, append(append(b, name...), 0))
+}

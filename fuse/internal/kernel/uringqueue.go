@@ -1,0 +1,302 @@
+package kernel
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"os"
+	"sync"
+	"sync/atomic"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/iopath"
+)
+
+// Commands and layouts of linux/fuse.h.
+const (
+	cmdRegister       = 1 // FUSE_IO_URING_CMD_REGISTER
+	cmdCommitAndFetch = 2 // FUSE_IO_URING_CMD_COMMIT_AND_FETCH
+
+	// struct fuse_uring_req_header starts with the header of the request or reply. Then follow:
+	opHeaderAt    = 128
+	opHeaderBytes = 128
+	commitAt      = 264 // fuse_uring_ent_in_out.commit_id
+	payloadSizeAt = 272 // fuse_uring_ent_in_out.payload_sz
+	headBytes     = 288
+)
+
+const (
+	// initialThreads is the number of threads that a queue starts with.
+	initialThreads = 3
+	// ringEntries bounds the commands that a thread submits with one system call.
+	ringEntries = 16
+	// keptBytes is how much payload memory an additional entry keeps while it is idle.
+	keptBytes = 64 << 10
+	// firstKick is the first unique number that kick uses. The kernel counts its own from 0.
+	firstKick = 1 << 62
+	// maxKickFiles bounds the open files that kickWithOpenFile tries.
+	maxKickFiles = 64
+	// hugePageBytes is the size of a transparent huge page on a machine with 4 KiB pages.
+	hugePageBytes = 2 << 20
+)
+
+// uringQueue serves the requests of one CPU. The kernel puts each request into the entry that
+// became free last, so a busy thread gets no second request, and may block.
+type uringQueue struct {
+	u        *uring
+	id       int
+	busy     atomic.Int32 // threads with a request
+	size     atomic.Int32 // len(threads)
+	payloads []byte       // the first payload buffer of each thread
+
+	mu      sync.Mutex
+	threads []*uringThread
+}
+
+// uringThread is a thread of a queue. Other threads may only read serving.
+type uringThread struct {
+	q       *uringQueue
+	index   int  // in q.threads
+	initial bool // Start waits for it
+	loop    *iopath.Loop
+	entries []*uringEntry
+	live    int           // entries that the kernel has not canceled
+	async   int           // live entries whose requests run in goroutines
+	serving atomic.Uint64 // the unique number of the thread's own request, or 0
+}
+
+// uringEntry holds a request, and then its reply.
+type uringEntry struct {
+	tag           uint32
+	mem           []byte
+	head, payload []byte // in mem, except that a thread's first payload is in uringQueue.payloads
+	vec           [2]unix.Iovec
+
+	// These describe the current request.
+	in             [3][]byte
+	op             uint32
+	unique, commit uint64
+	payloadBytes   int // of the request
+	replyBytes     int // with the header
+}
+
+// mapAnonymous maps n bytes, which take no memory until they are used.
+func mapAnonymous(n int) ([]byte, error) {
+	mem, err := unix.Mmap(-1, 0, n, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANONYMOUS|unix.MAP_NORESERVE)
+	return mem, os.NewSyscallError("mmap", err)
+}
+
+// mapPayloads maps the payload buffers of a queue. They are adjacent so that they can share huge
+// pages, which make the kernel's page-by-page copy cheaper.
+func mapPayloads(n int) ([]byte, error) {
+	// The kernel aligns a mapping to huge pages only if its size is a multiple of them.
+	mem, err := mapAnonymous(roundUp(n, hugePageBytes))
+	if err == nil && os.Getpagesize() == 4<<10 { // Other huge pages take 32 MiB or more.
+		_ = unix.Madvise(mem[:n], unix.MADV_HUGEPAGE) // only a hint
+	}
+	return mem, err
+}
+
+// addThread starts another thread, unless the queue is at its depth.
+func (q *uringQueue) addThread(initial bool) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if len(q.threads) < q.u.depth {
+		t := &uringThread{q: q, index: len(q.threads), initial: initial}
+		q.threads = append(q.threads, t)
+		q.size.Add(1)
+		q.u.threads.Go(t.run)
+	}
+}
+
+func (t *uringThread) run() {
+	log := t.q.u.cfg.Logger
+	err := iopath.RunLoop(iopath.LoopConfig{Entries: ringEntries, CPU: t.q.id, Logger: log}, t.begin)
+	switch {
+	case t.initial && t.loop == nil:
+		t.q.u.ready <- err
+	case err != nil && !errors.Is(err, ErrNoURing):
+		log.Error("a FUSE io_uring thread exited", "queue", t.q.id, "err", err)
+	}
+}
+
+// begin waits for the mount and registers an entry.
+func (t *uringThread) begin(l *iopath.Loop) (iopath.LoopHandler, error) {
+	u := t.q.u
+	if t.loop = l; t.initial {
+		u.ready <- nil
+	}
+	<-u.mounted
+	if u.fd < 0 {
+		return nil, ErrNoURing
+	}
+	err := l.SetFile(u.fd)
+	if err == nil {
+		err = t.register()
+	}
+	l.Flush()
+	if !t.initial {
+		if err == nil {
+			u.kickWithOpenFile()
+		}
+		return t, err
+	}
+	if rejected := l.Rejected(); rejected != nil {
+		err = fmt.Errorf("the kernel rejected an entry of queue %d: %w", t.q.id, rejected)
+	}
+	u.ready <- err
+	<-u.started
+	return t, u.startErr
+}
+
+// kick makes the calling CPU's queue use a new entry. The kernel gives a new entry only to a new
+// request, and a queued request only to an entry that returns a reply. So kick causes a request,
+// which must name a regular file.
+func (u *uring) kick(node uint64) error { return u.conn.retrieve(firstKick+u.kicks.Add(2), node) }
+
+// kickWithOpenFile is kick for a new thread, which has no request to take a file from. The kernel
+// does not know a file that is just being created or released, so it tries several. If no file is
+// open, a queued request waits for the next request or reply.
+func (u *uring) kickWithOpenFile() {
+	for _, ino := range u.fs.OpenInodes(maxKickFiles) {
+		if u.kick(u.conn.nodeID(ino)) == nil {
+			return
+		}
+	}
+}
+
+// register adds an entry and submits it to the kernel.
+func (t *uringThread) register() error {
+	payloadAt, size, ownBytes := os.Getpagesize(), t.q.u.payloadBytes, 0
+	if len(t.entries) > 0 {
+		ownBytes = size
+	}
+	mem, err := mapAnonymous(payloadAt + ownBytes)
+	if err != nil {
+		return err
+	}
+	e := &uringEntry{tag: uint32(len(t.entries)), mem: mem, head: mem[:headBytes], payload: mem[payloadAt:]}
+	if ownBytes == 0 {
+		e.payload = t.q.payloads[t.index*size:][:size:size]
+	}
+	for i, part := range [][]byte{e.head, e.payload} {
+		e.vec[i].Base = &part[0]
+		e.vec[i].SetLen(len(part))
+	}
+	t.entries = append(t.entries, e)
+	t.live++
+	t.submit(&iopath.FileCommand{Tag: e.tag, Op: cmdRegister, Vec: e.vec[:]}, 0)
+	return nil
+}
+
+// submit fills in struct fuse_uring_cmd_req and submits c.
+func (t *uringThread) submit(c *iopath.FileCommand, commit uint64) {
+	binary.LittleEndian.PutUint64(c.Own[8:], commit)
+	binary.LittleEndian.PutUint16(c.Own[16:], uint16(t.q.id))
+	t.loop.Submit(c)
+}
+
+// Answered implements iopath.LoopHandler. The entry has a request, or the kernel has canceled it.
+func (t *uringThread) Answered(tag uint32, res int32) {
+	q, e := t.q, t.entries[tag]
+	switch {
+	case res != 0:
+		t.entryCanceled(unix.Errno(-res))
+	case !e.parse():
+		e.replyBytes = putError(e.head, e.unique, unix.EIO)
+		t.reply(e)
+	case e.op == opNotifyReply: // from kick
+		e.replyBytes = putError(e.head, e.unique, 0)
+		t.reply(e)
+	case e.op == opSetLkw || t.live-t.async > 1:
+		t.serveAsync(e)
+	case e.op == opSetLk && int(q.busy.Load()) >= q.u.depth/2:
+		t.serveAsync(e) // It may wait for the WRITEs of mapped pages, which need a free entry.
+	default:
+		// With a spare thread, few requests arrive while the kernel has no entry. See kick.
+		if q.busy.Add(1)+1 >= q.size.Load() {
+			q.addThread(false)
+		}
+		t.loop.SetRoaming(e.isLargeReadAhead())
+		t.serving.Store(e.unique)
+		e.replyBytes = q.u.handle(e.in[:], e.head[:outHeaderBytes], e.payload)
+		t.serving.Store(0)
+		q.busy.Add(-1)
+		t.reply(e)
+	}
+}
+
+// entryCanceled stops the thread after its last entry.
+func (t *uringThread) entryCanceled(errno unix.Errno) {
+	if errno != unix.ENOTCONN && errno != unix.ECONNABORTED && errno != unix.ECANCELED {
+		t.q.u.cfg.Logger.Error("the kernel rejected a FUSE queue entry", "queue", t.q.id, "err", errno)
+	}
+	if t.live--; t.live == 0 {
+		t.loop.Stop()
+	}
+}
+
+// serveAsync serves a request in a goroutine. If the thread has no free entry left, it registers
+// another, so that an unlock always finds one. That takes only address space until it is used.
+func (t *uringThread) serveAsync(e *uringEntry) {
+	u, log, node := t.q.u, t.q.u.cfg.Logger, binary.LittleEndian.Uint64(e.head[nodeAt:])
+	u.workers.Add(1)
+	go func() {
+		defer u.workers.Done()
+		e.replyBytes = u.handleAsync(e.in[:], e.head[:outHeaderBytes], e.payload)
+		if err := t.loop.Post(e.tag); err != nil {
+			log.Error("cannot reply to a FUSE request", "queue", t.q.id, "err", err)
+		}
+	}()
+	if t.async++; t.async < t.live {
+		return
+	}
+	if err := t.register(); err != nil {
+		log.Warn("cannot add a FUSE queue entry for a lock waiter", "queue", t.q.id, "err", err)
+		return
+	}
+	t.loop.Flush()
+	if err := u.kick(node); err != nil {
+		log.Warn("cannot wake a FUSE queue: pending requests may be delayed", "queue", t.q.id, "err", err)
+	}
+}
+
+// Posted implements iopath.LoopHandler. A goroutine has put a reply into the entry.
+func (t *uringThread) Posted(tag uint32) {
+	t.async--
+	t.reply(t.entries[tag])
+}
+
+// isLargeReadAhead reports whether the request is a large READ for the page cache. The reader does
+// not wait for it, and needs its CPU to copy earlier pages.
+func (e *uringEntry) isLargeReadAhead() bool {
+	const sizeAt, readFlagsAt, large = 16, 20, 256 << 10 // of fuse_read_in
+	in := e.head[opHeaderAt:]
+	return e.op == opRead && binary.LittleEndian.Uint32(in[sizeAt:]) >= large &&
+		binary.LittleEndian.Uint32(in[readFlagsAt:])&gofuse.READ_LOCKOWNER == 0
+}
+
+// parse splits the entry's request into its parts, and reports whether their sizes are valid.
+func (e *uringEntry) parse() bool {
+	total, size := int(binary.LittleEndian.Uint32(e.head)), int(binary.LittleEndian.Uint32(e.head[payloadSizeAt:]))
+	e.op, e.unique, e.commit = opcodeOf(e.head), uniqueOf(e.head), binary.LittleEndian.Uint64(e.head[commitAt:])
+	own := total - inHeaderBytes - size
+	if e.payloadBytes = size; own < 0 || own > opHeaderBytes || size > len(e.payload) {
+		return false
+	}
+	e.in = [3][]byte{e.head[:inHeaderBytes], e.head[opHeaderAt : opHeaderAt+own], e.payload[:size]}
+	return true
+}
+
+// reply submits the entry's reply, which frees it for the next request.
+func (t *uringThread) reply(e *uringEntry) {
+	payload := e.replyBytes - outHeaderBytes
+	if keep := max(payload, keptBytes); e.tag > 0 && e.payloadBytes > keep {
+		// There may be many additional entries, and they may stay idle for long.
+		_ = unix.Madvise(e.payload[roundUp(keep, os.Getpagesize()):], unix.MADV_DONTNEED)
+	}
+	binary.LittleEndian.PutUint32(e.head[payloadSizeAt:], uint32(payload))
+	t.submit(&iopath.FileCommand{Tag: e.tag, Op: cmdCommitAndFetch}, e.commit)
+}
