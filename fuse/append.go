@@ -1,6 +1,10 @@
 package fuse
 
-import "syscall"
+import (
+	"syscall"
+
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
+)
 
 // The cluster places each WRITE request of an O_APPEND handle atomically, so a write(2) is atomic
 // if the kernel sends it as one request. That takes two things: the handle must bypass the page
@@ -16,7 +20,7 @@ func isAppender(flags uint32) bool {
 // directly, so that mappings of the file stay coherent with h. Since Linux 6.6 the kernel does
 // this itself. Calling it for a request that fills or writes back a page would deadlock.
 func (fs *fileSystem) evictBypassedPages(h *openFile, off uint64, n int) {
-	if !fs.directMaps && h.use.mode == ioShared && n > 0 {
+	if !fs.directMaps && h.use.mode == kernel.IOShared && n > 0 {
 		fs.caches.tell(tellInode, fs.kernel.InvalidateInode(h.ino, int64(off), int64(n)))
 	}
 }

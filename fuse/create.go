@@ -66,7 +66,7 @@ func (fs *fileSystem) openCreated(r *request, k entryKey, f file, a *cfs.Attr, f
 		return err
 	}
 	fs.enterNew(r, h, a.Mode, &out.OpenOut)
-	fs.handleLog.addHandle(out.Fh, h)
+	h.slot = fs.handleLog.AddHandle(out.Fh, h.ino, h.flags, h.use.mode)
 	v := fileVersion{a.Gen, fs.mark(a.Ino)}
 	fs.pageCache.validate(h, v, false)
 	fs.pageCache.confirm(a.Ino, v) // A new file has no pages.

@@ -8,6 +8,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
 )
 
 // The cookies of "." and "..". Other entries have cfs.Cookie of their names.
@@ -63,7 +64,7 @@ func (fs *fileSystem) ReadDirPlus(cancel <-chan struct{}, in *gofuse.ReadIn, out
 // list calls add for each entry after the cookie in.Offset, until add returns false.
 func (fs *fileSystem) list(r *request, in *gofuse.ReadIn, add func(*gofuse.DirEntry, *cfs.Attr) bool) error {
 	d, ok := fs.dirs.get(in.Fh)
-	if !ok && fs.dirs.predates(in.Fh) { // The kernel keeps the position across a recovery.
+	if !ok && handover.Predates(in.Fh, fs.dirs.last.Load()) { // The kernel keeps the position across a recovery.
 		d, ok = &openDir{ino: r.node}, true
 		fs.dirs.restore(in.Fh, d)
 	}
@@ -110,7 +111,7 @@ func (fs *fileSystem) ReleaseDir(in *gofuse.ReleaseIn) {
 // FsyncDir makes what was done to the names of a directory durable.
 func (fs *fileSystem) FsyncDir(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.Status {
 	r := fs.begin(opFsyncDir, cancel, &in.InHeader)
-	if fs.dirs.predates(in.Fh) {
+	if handover.Predates(in.Fh, fs.dirs.last.Load()) {
 		return r.end(errHandleLost)
 	}
 	d, ok := fs.dirs.get(in.Fh)

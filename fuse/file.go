@@ -16,6 +16,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -27,8 +29,8 @@ type openFile struct {
 	opened time.Time
 	locks  lockOwners
 	names  syncedNames
-	slot   int64 // in the handle log
-	fresh  bool  // the open created or truncated the file
+	slot   handover.Slot // in the handle log
+	fresh  bool          // the open created or truncated the file
 
 	noPrivs atomic.Pointer[noPrivs] // nil until a write has checked
 	// unconfirmed is set if the open drops the file's pages. The kernel does that after the reply, so
@@ -145,11 +147,11 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 		fs.countHandle(h, -1)
 		return gone(fs.abandon(r, h, err))
 	}
-	fs.handleLog.addHandle(out.Fh, h)
+	h.slot = fs.handleLog.AddHandle(out.Fh, ino, h.flags, h.use.mode)
 	if !h.needsFlush() {
 		out.OpenFlags |= gofuse.FOPEN_NOFLUSH
 	}
-	if h.use.mode != ioCached {
+	if h.use.mode != kernel.IOCached {
 		return nil // the kernel drops its pages
 	}
 	if v, valid := fs.validatePages(r, h); valid {
@@ -206,7 +208,7 @@ func (fs *fileSystem) distrust(h *openFile, err error) {
 // handle finds an open file; EBADF for a number that is not one.
 func (fs *fileSystem) handle(fh uint64) (*openFile, error) {
 	h, ok := fs.files.get(fh)
-	if ok && h.isLost() || !ok && fs.files.predates(fh) {
+	if ok && h.isLost() || !ok && handover.Predates(fh, fs.files.last.Load()) {
 		return nil, errHandleLost
 	}
 	if !ok {
@@ -259,7 +261,7 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 // usesPages reports that the kernel has pages locked for a READ or WRITE with these flags. Where a handle is read and written past
 // them it has for mappings alone.
 func (h *openFile) usesPages(flags uint32) bool {
-	return h.use.mode == ioCached && flags&syscall.O_DIRECT == 0
+	return h.use.mode == kernel.IOCached && flags&syscall.O_DIRECT == 0
 }
 
 // Write writes data, which is the kernel's again when Write returns.
@@ -299,7 +301,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	}
 	fs.distrust(h, err)
 	// The kernel drops the pages before a write past them, but not those that are read during it.
-	if in.Flags&syscall.O_DIRECT != 0 && h.use.mode == ioCached || direct && h.use.mode == ioShared && fs.caches.filledDuring(r, h.ino) {
+	if in.Flags&syscall.O_DIRECT != 0 && h.use.mode == kernel.IOCached || direct && h.use.mode == kernel.IOShared && fs.caches.filledDuring(r, h.ino) {
 		fs.caches.pagesPassed(h.ino)
 	}
 	fs.metrics.bytes.written.Add(float64(n))
@@ -379,7 +381,7 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 		r.end(cfs.Errorf("release", cfs.Closed, "handle %d is not open", in.Fh))
 		return
 	}
-	fs.handleLog.remove(h.slot)
+	fs.handleLog.Remove(h.slot)
 	fs.noteClosing(h, true)
 	fs.countHandle(h, -1)
 	defer fs.unlocking.release(h)()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/claudefs/claudefs/bpf"
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/fusehost"
 	"github.com/claudefs/claudefs/internal/optrace"
@@ -44,7 +45,7 @@ type fileSystem struct {
 	// mappingWarnings limits the warnings of warnOfSharedMapping.
 	mappingWarnings *mappingWarnings
 
-	handleLog *handleLog // nil unless the mount is recoverable
+	handleLog *handover.Log // nil unless the mount is recoverable
 	retries   retries
 	rechecker rechecker
 	giving    giving

@@ -5,11 +5,12 @@ import (
 	"sync/atomic"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
 )
 
 const (
 	// maxHandles bounds the open files, and separately the open directories, of a mount.
-	maxHandles = 1 << 20
+	maxHandles = handover.MaxHandles
 	// handleShards keeps unrelated files off each other's lock. A power of two.
 	handleShards = 64
 )

@@ -7,6 +7,7 @@ import (
 	"os"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 )
 
@@ -72,8 +73,8 @@ func (s *Server) suspendPaused(ctx context.Context, d *kernel.Dev) (_ *Handover,
 		}
 	}()
 	pins := fs.pass.frozenPins()
-	h := &Handover{State: s.save(d, pins).encode()}
-	if _, err := decodeHandover(h.State); err != nil { // It may exceed a limit.
+	h := &Handover{State: s.save(d, pins).Encode()}
+	if _, err := handover.Decode(h.State); err != nil { // It may exceed a limit.
 		return nil, err
 	}
 	conn, err := d.File()
@@ -89,30 +90,34 @@ func (s *Server) suspendPaused(ctx context.Context, d *kernel.Dev) (_ *Handover,
 }
 
 // baseState returns the state of the mount without its handles.
-func (s *Server) baseState(d *kernel.Dev) *handoverState {
+func (s *Server) baseState(d *kernel.Dev) *handover.State {
 	fs := s.fs
-	state := &handoverState{DevState: d.State()}
+	state := &handover.State{DevState: d.State()}
 	state.LastFile, state.LastDir = fs.files.last.Load(), fs.dirs.last.Load()
 	_, _ = fmt.Sscanf(s.dev, "%d:%d", &state.DevMajor, &state.DevMinor) // 0:0 if it is unknown
 	return state
 }
 
 // save returns the state of a paused mount.
-func (s *Server) save(d *kernel.Dev, pins []*pin) *handoverState {
+func (s *Server) save(d *kernel.Dev, pins []*pin) *handover.State {
 	fs, state := s.fs, s.baseState(d)
 	fs.files.each(func(fh uint64, h *openFile) {
 		_, unlocking := fs.unlocking.of[h.ino][h]
-		state.files = append(state.files, fileRecord{
-			Handle: fh, File: clientRecordOf(h.file), Other: clientRecordOf(h.other), Flags: h.flags,
-			OpenedNS: unixNS(h.opened), NamesNS: unixNS(h.names.until), Owners: uint32(len(h.locks.all)),
+		r := handover.File{
+			Handle: fh, File: handover.ClientFileOf(h.file), Other: handover.ClientFileOf(h.other), Flags: h.flags,
+			OpenedNS: handover.UnixNS(h.opened), NamesNS: handover.UnixNS(h.names.until), Owners: uint32(len(h.locks.all)),
 			Mode: h.use.mode, Write: h.use.write, Unlocking: unlocking,
-		})
+		}
+		if h.isLost() {
+			r.File = handover.LostFile(h.ino)
+		}
+		state.Files = append(state.Files, r)
 		for o := range h.locks.all {
-			state.owners = append(state.owners, ownerRecord{o.owner, o.kind == cfs.LockFlock})
+			state.Owners = append(state.Owners, handover.Owner{Owner: o.owner, Flock: o.kind == cfs.LockFlock})
 		}
 	})
 	fs.dirs.each(func(fh uint64, dir *openDir) {
-		state.dirs = append(state.dirs, dirRecord{fh, dir.ino, unixNS(dir.names.until)})
+		state.Dirs = append(state.Dirs, handover.Dir{Handle: fh, Ino: dir.ino, NamesNS: handover.UnixNS(dir.names.until)})
 	})
 	for _, pin := range pins {
 		pin.save(state)
@@ -127,24 +132,21 @@ func (s *Server) save(d *kernel.Dev, pins []*pin) *handoverState {
 // returns nil, the Server owns h.Files. If Resume returns an error, h can still be resumed with
 // another client, after this one has been suspended or its process has exited.
 func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (*Server, error) {
-	state, err := decodeHandover(h.State)
+	state, err := handover.Decode(h.State)
 	if err != nil {
 		return nil, err
 	}
 	s, err := newServer(&cfg, clientBackend(cfg.Client))
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
-	case len(h.Files) != state.descriptors():
-		return nil, cfs.Errorf("state of the mount", cfs.Invalid, "has %d descriptors, want %d",
-			len(h.Files), state.descriptors())
-	case len(state.pins) > 0 && s.fs.pass == nil:
+	}
+	if len(state.Pins) > 0 && s.fs.pass == nil {
 		return nil, cfs.Errorf("", cfs.Invalid, "passthrough files need the mount's cache directory")
 	}
 	if s.point = cfg.Mountpoint; state.DevMajor|state.DevMinor != 0 {
 		s.dev = fmt.Sprintf("%d:%d", state.DevMajor, state.DevMinor)
 	}
-	files, err := s.reopen(ctx, state)
+	m, err := state.Reopen(ctx, cfg.Client, h.Files)
 	if err != nil {
 		return nil, err
 	}
@@ -156,14 +158,14 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 		return nil, errors.Join(err, d.Discard())
 	}
 	_ = h.Files[0].Close() // The server has duplicates.
-	s.continueWith(cfg, d, state, files, h.Files[1:])
+	s.continueWith(cfg, d, m)
 	return s, nil
 }
 
 // continueWith starts to serve the handles of a previous daemon.
-func (s *Server) continueWith(cfg Config, d *kernel.Dev, state *handoverState, files []file, pinFiles []*os.File) {
+func (s *Server) continueWith(cfg Config, d *kernel.Dev, m *handover.Mount) {
 	s.fs.Connect(d.Conn())
-	pins := s.fs.restore(state, files, pinFiles)
+	pins := s.fs.restore(m)
 	cfg.Client.FinishResume()
 	s.transport = d
 	s.makeRecoverable(cfg)
@@ -176,45 +178,23 @@ func (s *Server) continueWith(cfg Config, d *kernel.Dev, state *handoverState, f
 	s.startGuard()
 }
 
-// reopen returns the client's files: two for each file record, then one for each pin. An entry is
-// nil if the record has no such file.
-func (s *Server) reopen(ctx context.Context, state *handoverState) ([]file, error) {
-	var records []clientRecord
-	for _, f := range state.files {
-		records = append(records, f.File, f.Other)
-	}
-	for _, p := range state.pins {
-		records = append(records, p.Writer)
-	}
-	files := make([]file, len(records))
-	for i, r := range records {
-		if r.OpenedNS == lostOpenedNS {
-			files[i] = lostFile{ino: r.Ino}
-		}
-		if r.Ino == 0 || files[i] != nil {
-			continue
-		}
-		f, err := s.client.Reopen(ctx, r.state())
-		if err != nil {
-			return nil, cfs.E(fmt.Sprintf("reopen inode %d", uint64(r.Ino)), cfs.KindOf(err), err)
-		}
-		files[i] = f
-	}
-	return files, nil
-}
-
-// restore recreates the handles and pins. files is the result of reopen. The caller must leave the
-// returned use of each pin.
-func (fs *fileSystem) restore(state *handoverState, files []file, pinFiles []*os.File) []use {
-	fs.files.last.Store(state.LastFile)
-	fs.dirs.last.Store(state.LastDir)
-	pins := fs.pass.restore(state, pinFiles, files[2*len(state.files):])
-	owners := state.owners
-	for i, r := range state.files {
+// restore recreates the handles and pins. The caller must leave the returned use of each pin.
+func (fs *fileSystem) restore(m *handover.Mount) []use {
+	fs.files.last.Store(m.LastFile)
+	fs.dirs.last.Store(m.LastDir)
+	pins := fs.pass.restore(m)
+	owners := m.Owners
+	for i, r := range m.Files {
 		h := &openFile{
-			ino: r.File.Ino, flags: r.Flags, file: files[2*i], other: files[2*i+1],
-			opened: timeOf(r.OpenedNS), names: syncedNames{until: timeOf(r.NamesNS)},
+			ino: r.File.Ino, flags: r.Flags, file: lostFile{},
+			opened: handover.TimeOf(r.OpenedNS), names: syncedNames{until: handover.TimeOf(r.NamesNS)},
 			use: fs.pass.restoreUse(r.File.Ino, r.Mode, r.Write),
+		}
+		if f := m.Handles[i].File; f != nil {
+			h.file = f
+		}
+		if f := m.Handles[i].Other; f != nil {
+			h.other = f
 		}
 		for _, o := range owners[:r.Owners] {
 			kind := cfs.LockPosix
@@ -230,8 +210,8 @@ func (fs *fileSystem) restore(state *handoverState, files []file, pinFiles []*os
 		fs.files.restore(r.Handle, h)
 		fs.countHandle(h, 1)
 	}
-	for _, r := range state.dirs {
-		fs.dirs.restore(r.Handle, &openDir{ino: r.Ino, names: syncedNames{until: timeOf(r.NamesNS)}})
+	for _, r := range m.Dirs {
+		fs.dirs.restore(r.Handle, &openDir{ino: r.Ino, names: syncedNames{until: handover.TimeOf(r.NamesNS)}})
 	}
 	return pins
 }

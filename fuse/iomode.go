@@ -9,21 +9,8 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/notify"
-)
-
-// ioMode is how a handle is read and written.
-type ioMode uint8
-
-const (
-	// ioCached: through the kernel's pages, which requests fill and write.
-	ioCached ioMode = iota
-	// ioShared: by requests, past the kernel's pages, since other mounts change the file meanwhile; mappings use the pages.
-	ioShared
-	// ioPassed: by the kernel in the backing file, without a request.
-	ioPassed
-	// ioDirect: by requests, past the kernel's pages; mappings are of the backing file.
-	ioDirect
 )
 
 // unpinned returns the I/O mode of a new handle of an inode that is not pinned.
@@ -31,11 +18,11 @@ const (
 // An appending handle always bypasses the page cache, even if the file is not shared yet: the mode
 // cannot change later, and the page cache would split its writes. Before Linux 6.6 such a handle
 // cannot be mapped with MAP_SHARED, so there all other handles use the page cache.
-func (fs *fileSystem) unpinned(i cfs.Ino, flags uint32) ioMode {
+func (fs *fileSystem) unpinned(i cfs.Ino, flags uint32) kernel.IOMode {
 	if isAppender(flags) || fs.directMaps && (fs.strict || fs.Shared(i)) {
-		return ioShared
+		return kernel.IOShared
 	}
-	return ioCached
+	return kernel.IOCached
 }
 
 // inodeIO is the I/O mode of one inode: this is the place that decides it. The kernel answers EIO to an open that
@@ -108,21 +95,14 @@ func (t *ioTable) release(n *inodeIO) {
 // use is one handle's, or one change's, part in the mode of its inode.
 type use struct {
 	inode *inodeIO
-	pin   *pin // of ioPassed and ioDirect
-	mode  ioMode
+	pin   *pin // of kernel.IOPassed and kernel.IODirect
+	mode  kernel.IOMode
 	write bool
 }
 
 // tell tells the kernel how a handle is read and written.
 func (u *use) tell(out *gofuse.OpenOut) {
-	switch u.mode {
-	case ioShared:
-		out.OpenFlags |= gofuse.FOPEN_DIRECT_IO
-	case ioPassed:
-		out.OpenFlags |= gofuse.FOPEN_PASSTHROUGH
-	case ioDirect:
-		out.OpenFlags |= gofuse.FOPEN_PASSTHROUGH | gofuse.FOPEN_DIRECT_IO
-	}
+	out.OpenFlags |= u.mode.OpenFlags()
 	if u.pin != nil {
 		out.BackingID = u.pin.id
 	}
@@ -139,9 +119,9 @@ func (u *use) countHandle(by int) {
 }
 
 // enterLocked counts a user whose mode is decided.
-func (n *inodeIO) enterLocked(mode ioMode, write bool) use {
+func (n *inodeIO) enterLocked(mode kernel.IOMode, write bool) use {
 	u := use{inode: n, mode: mode, write: write}
-	if mode == ioCached || mode == ioShared {
+	if mode == kernel.IOCached || mode == kernel.IOShared {
 		n.cached++
 		if write {
 			n.writers++
@@ -193,10 +173,10 @@ func (p *passthrough) enterWriter(i cfs.Ino, flags uint32) (use, error) {
 	}
 	if n.pinned.written != nil && flags&slowFlags == 0 {
 		defer n.mu.Unlock()
-		return n.enterLocked(ioPassed, true), nil
+		return n.enterLocked(kernel.IOPassed, true), nil
 	}
 	n.pinned.changed = true
-	u := n.enterLocked(ioDirect, true)
+	u := n.enterLocked(kernel.IODirect, true)
 	n.mu.Unlock()
 	if err := u.pin.prepare(flags&syscall.O_ACCMODE == syscall.O_RDWR); err != nil {
 		p.leave(u)
@@ -227,16 +207,16 @@ func (p *passthrough) enterReader(r *request, h *openFile, exec bool) (use, cfs.
 		// The kernel maps a program from the backing file in any mode. See checkProgram.
 		if exec || pin.written != nil || err == nil && !pin.changed && pin.file.Key() == filecache.KeyOf(&a) && !p.cache.Stalled() {
 			p.count(passedOpen)
-			return n.enterLocked(ioPassed, false), a
+			return n.enterLocked(kernel.IOPassed, false), a
 		}
 		p.count(passDirect)
-		return n.enterLocked(ioDirect, false), a
+		return n.enterLocked(kernel.IODirect, false), a
 	}
 	mode, why := p.fs.unpinned(h.ino, h.flags), passFailed
 	if err == nil {
 		why = p.fallback(&a)
 	}
-	if why == passedOpen && mode == ioShared {
+	if why == passedOpen && mode == kernel.IOShared {
 		why = passShared
 	}
 	if why == passedOpen && (n.cached > 0 || n.changes != changes) {
@@ -247,7 +227,7 @@ func (p *passthrough) enterReader(r *request, h *openFile, exec bool) (use, cfs.
 	}
 	p.count(why)
 	if why == passedOpen {
-		return n.enterLocked(ioPassed, false), a
+		return n.enterLocked(kernel.IOPassed, false), a
 	}
 	return n.enterLocked(mode, false), a
 }
@@ -262,7 +242,7 @@ func (p *passthrough) enterNew(ctx context.Context, h *openFile, mode uint32) us
 	if h.writes() && p.writes {
 		why := p.pinEmptyLocked(n, h.flags, mode, hasQuota)
 		if p.count(why); why == passedWriting {
-			return n.enterLocked(ioPassed, true)
+			return n.enterLocked(kernel.IOPassed, true)
 		}
 	}
 	return n.enterLocked(p.fs.unpinned(h.ino, h.flags), h.writes())

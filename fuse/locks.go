@@ -237,7 +237,7 @@ func (fs *fileSystem) setLock(r *request, in *gofuse.LkIn, wait bool) error {
 	}
 	if l.Type != cfs.LockNone {
 		h.locks.add(lockOwner{l.Kind, l.Owner}) // even if it fails: it may have been set
-		fs.handleLog.markLocked(h)
+		fs.handleLog.MarkUnrecoverable(h.slot)
 	}
 	if err := fs.writeBackForLock(r, h, l.Type); err != nil {
 		return err

@@ -194,7 +194,10 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 		s.fs.traces, s.fs.users = cfg.Client.Traces(), cfg.Client.Stats().Users()
 		s.fs.learned = func() { cfg.Client.Observe(observerAt(s.fs.caches, cfg.Root)) }
 	}
-	if cfg.Cache != nil && !cfg.Strict {
+	if cfg.Strict {
+		cfg.Cache = nil
+	}
+	if cfg.Cache != nil {
 		s.fs.pass = newPassthrough(s.fs, cfg.Cache)
 		s.fs.pass.writes = cfg.WritePassthrough
 	}

@@ -6,6 +6,8 @@ import (
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 )
 
 // A handover moves each pin as it is, with its descriptors and block hashes. The kernel goes on
@@ -85,19 +87,19 @@ func (p *passthrough) frozenPins() (pins []*pin) {
 }
 
 // save adds a frozen pin to s.
-func (n *pin) save(s *handoverState) {
-	r := pinRecord{
-		Key: n.file.Key(), BackingID: n.id, Writer: clientRecordOf(n.writer),
-		OpenedNS: unixNS(n.opened), LocalSinceNS: unixNS(n.localSince),
+func (n *pin) save(s *handover.State) {
+	r := handover.Pin{
+		Key: n.file.Key(), BackingID: n.id, Writer: handover.ClientFileOf(n.writer),
+		OpenedNS: handover.UnixNS(n.opened), LocalSinceNS: handover.UnixNS(n.localSince),
 		FloorNS: n.times.floorNS.Load(), PushedNS: n.times.pushedNS.Load(),
 		Changed: n.changed, Detached: n.detached, Capable: n.capable.Load(), Closed: n.closed.Load(),
 		Shadow: n.shadow.Load() != nil,
 	}
 	if n.written != nil {
 		r.Written, r.Seed, r.Sums = true, n.written.seed, uint32(len(n.written.of))
-		s.sums = append(s.sums, n.written.of...)
+		s.Sums = append(s.Sums, n.written.of...)
 	}
-	s.pins = append(s.pins, r)
+	s.Pins = append(s.Pins, r)
 }
 
 // release ends a frozen passthrough, and returns the descriptors of the pins. p may be nil.
@@ -123,13 +125,16 @@ func (p *passthrough) release(pins []*pin) (files []*os.File) {
 
 // restore recreates the pins of s. It returns a use of each, which the caller must leave after it
 // has restored the handles. writers has an entry for each pin.
-func (p *passthrough) restore(s *handoverState, files []*os.File, writers []file) (uses []use) {
-	hashes := s.sums
-	for i, r := range s.pins {
+func (p *passthrough) restore(s *handover.Mount) (uses []use) {
+	hashes, files := s.Sums, s.PinFiles
+	for i, r := range s.Pins {
 		pin := &pin{
 			p: p, ino: r.Key.Ino, id: r.BackingID, file: p.cache.Adopt(files[0], r.Key),
 			awaited: make(chan struct{}, 1), changed: r.Changed, detached: r.Detached,
-			writer: writers[i], opened: timeOf(r.OpenedNS), localSince: timeOf(r.LocalSinceNS),
+			opened: handover.TimeOf(r.OpenedNS), localSince: handover.TimeOf(r.LocalSinceNS),
+		}
+		if w := s.Writers[i]; w != nil {
+			pin.writer = w
 		}
 		if files = files[1:]; r.Shadow {
 			pin.shadow.Store(files[0])
@@ -149,7 +154,7 @@ func (p *passthrough) restore(s *handoverState, files []*os.File, writers []file
 		n := p.inodes.hold(pin.ino)
 		n.mu.Lock()
 		n.pinned = pin
-		uses = append(uses, n.enterLocked(ioPassed, false))
+		uses = append(uses, n.enterLocked(kernel.IOPassed, false))
 		n.mu.Unlock()
 		if r.Shadow || r.Written && r.Closed { // A mapping may have outlived its handle.
 			pin.watchStores()
@@ -159,7 +164,7 @@ func (p *passthrough) restore(s *handoverState, files []*os.File, writers []file
 }
 
 // restoreUse returns the use of a handle whose mode an earlier server has chosen. p may be nil.
-func (p *passthrough) restoreUse(i cfs.Ino, mode ioMode, write bool) use {
+func (p *passthrough) restoreUse(i cfs.Ino, mode kernel.IOMode, write bool) use {
 	if p == nil {
 		return use{mode: mode}
 	}

@@ -18,6 +18,8 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/cachectl"
 )
 
@@ -25,7 +27,7 @@ const (
 	// minPassBytes is the size below which the kernel's own pages serve better: see docs/dev/decisions/017-passthrough.md.
 	minPassBytes = cachectl.MinFileBytes
 	// maxPins bounds the backing files that are registered, and pinShare their part of the file descriptors that this process may have.
-	maxPins  = 1 << 16
+	maxPins  = handover.MaxPins
 	pinShare = 4
 	// lingerFirst and lingerMax are how often a backing file that has no handle any more is looked at, for the mappings
 	// that it may have; lingerWritten is lingerMax where a mapping may have been written through.
@@ -181,7 +183,7 @@ func (p *passthrough) openReader(r *request, h *openFile, exec bool) error {
 	p.awaitCopy(r, h.ino)
 	var a cfs.Attr
 	h.use, a = p.enterReader(r, h, exec)
-	if h.use.mode == ioCached && p.fallback(&a) == passedOpen && p.cache.Fits(a.Size) && !p.cache.Has(filecache.KeyOf(&a)) {
+	if h.use.mode == kernel.IOCached && p.fallback(&a) == passedOpen && p.cache.Fits(a.Size) && !p.cache.Has(filecache.KeyOf(&a)) {
 		h.fill.Store(p.joinFill(&a))
 	}
 	return p.checkProgram(r, h, exec)
@@ -235,7 +237,7 @@ func (p *passthrough) registerLocked(n *inodeIO, f *filecache.File) passReason {
 	}
 	p.pins.Add(1)
 	n.pinned = &pin{p: p, ino: n.ino, id: id, file: f, awaited: make(chan struct{}, 1)}
-	p.fs.handleLog.addPin(n.pinned)
+	n.pinned.slot = p.fs.handleLog.AddPin(n.ino, id, f.File)
 	return passedOpen
 }
 
@@ -250,7 +252,7 @@ func (p *passthrough) unpinIdleLocked(n *inodeIO) {
 func (p *passthrough) unpinLocked(n *inodeIO) {
 	pin := n.pinned
 	n.pinned = nil
-	p.fs.handleLog.remove(pin.slot)
+	p.fs.handleLog.Remove(pin.slot)
 	pin.moved.Notify()
 	p.pins.Add(-1)
 	if pin.written != nil {

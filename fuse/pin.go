@@ -14,6 +14,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/internal/notify"
 )
 
@@ -31,7 +32,7 @@ type pin struct {
 	p    *passthrough
 	ino  cfs.Ino
 	id   int32
-	slot int64 // in the handle log
+	slot handover.Slot // in the handle log
 	file *filecache.File
 
 	// These coordinate linger with callers that wait for the pin to end.

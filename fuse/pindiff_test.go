@@ -159,3 +159,11 @@ func FuzzIsSharedLibrary(f *testing.F) {
 		}
 	})
 }
+
+// The block hash is part of the takeover format.
+func TestBlockHash(t *testing.T) {
+	const xxh64OfNothing = 0xef46db3751d8e999
+	if got := new(sums).sum(nil); got != xxh64OfNothing {
+		t.Errorf("the block hash has changed: %#x", got)
+	}
+}

@@ -7,6 +7,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -34,7 +35,7 @@ type noPrivs struct {
 // clearPrivs clears the set-ID bits and the capabilities that a write removes.
 func (h *openFile) clearPrivs(r *request, fs *fileSystem, in *gofuse.WriteIn) error {
 	setID := in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0
-	capability := h.use.mode != ioCached // For a cached write, the kernel removes it.
+	capability := h.use.mode != kernel.IOCached // For a cached write, the kernel removes it.
 	if !setID && !capability {
 		return nil
 	}

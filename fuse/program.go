@@ -9,6 +9,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 )
 
 // elfHeadBytes is how much of a file is searched for its ELF program headers.
@@ -18,7 +19,7 @@ const elfHeadBytes = 4096
 // backing file. That file cannot be updated, because the old version may be running.
 func (p *passthrough) checkProgram(r *request, h *openFile, exec bool) error {
 	pin := h.use.pin
-	if pin == nil || !exec && h.use.mode == ioPassed && pin.written == nil {
+	if pin == nil || !exec && h.use.mode == kernel.IOPassed && pin.written == nil {
 		return nil
 	}
 	if _, current, err := pin.current(r); current || err != nil {

@@ -5,35 +5,18 @@ import (
 	"context"
 	"errors"
 	"os"
-	"path/filepath"
-	"slices"
-	"sync/atomic"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-	"golang.org/x/sys/unix"
-
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/mountkeep"
-)
-
-const (
-	// Each recovery starts a new generation of handle numbers at this bit.
-	generationShift = 44
-	// maxReopening bounds the files that a recovery opens at once.
-	maxReopening = 64
-	// lostOpenedNS marks the clientRecord of a lost handle.
-	lostOpenedNS = -1
 )
 
 var errHandleLost = cfs.Errorf("", cfs.IO, "the mount's previous daemon exited with this handle's writes or locks")
 
 // lostFile stands in for the file of a handle that fails every request but its release.
-type lostFile struct {
-	file
-	ino cfs.Ino
-}
+type lostFile struct{ file }
 
 // Close implements file.
 func (lostFile) Close(context.Context) error { return nil }
@@ -43,11 +26,6 @@ func (h *openFile) isLost() bool {
 	return lost
 }
 
-// predates reports whether a number was given out before the last recovery.
-func (h *handles[T]) predates(fh uint64) bool {
-	return fh>>generationShift < h.last.Load()>>generationShift
-}
-
 // makeRecoverable starts the handle log if cfg asks for it. The server must not have started.
 func (s *Server) makeRecoverable(cfg Config) {
 	d, ok := s.transport.(*kernel.Dev)
@@ -55,10 +33,17 @@ func (s *Server) makeRecoverable(cfg Config) {
 		return
 	}
 	dir := mountkeep.Dir(s.dev)
-	err := os.MkdirAll(dir, 0o700)
-	if err == nil {
-		s.fs.handleLog, err = createHandleLog(dir, s.fs, s.baseState(d), s.client.Session())
-	}
+	var err error
+	s.fs.handleLog, err = handover.CreateLog(dir, *s.baseState(d), s.client.Session(), func(l *handover.Log) {
+		s.fs.files.each(func(fh uint64, h *openFile) {
+			if h.slot = l.AddHandle(fh, h.ino, h.flags, h.use.mode); h.locks.any() || h.isLost() {
+				l.MarkUnrecoverable(h.slot)
+			}
+		})
+		for _, pin := range s.fs.pass.frozenPins() {
+			pin.slot = l.AddPin(pin.ino, pin.id, pin.file.File)
+		}
+	})
 	if err == nil {
 		s.kept, err = d.KeeperFile()
 	}
@@ -81,7 +66,7 @@ func (s *Server) Leave(ctx context.Context) error {
 	if err := cmp.Or(flushErr, err); err != nil {
 		return err
 	}
-	return s.fs.handleLog.markCommitted()
+	return s.fs.handleLog.MarkCommitted()
 }
 
 // Recover serves a mount whose daemon has exited. dev is its device number, and fd its connection
@@ -90,11 +75,7 @@ func (s *Server) Leave(ctx context.Context) error {
 //
 // A handle that may have lost writes or locks fails with EIO. The others keep working.
 func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, error) {
-	raw, err := os.ReadFile(filepath.Join(mountkeep.Dir(dev), handleLogName))
-	if err != nil {
-		return nil, cfs.E("", cfs.Invalid, err)
-	}
-	logged, err := decodeHandleLog(raw)
+	logged, err := handover.ReadLog(mountkeep.Dir(dev))
 	if err != nil {
 		return nil, err
 	}
@@ -103,85 +84,30 @@ func Recover(ctx context.Context, cfg Config, dev string, fd int) (*Server, erro
 		return nil, err
 	}
 	time.Sleep(maxKernelTTL) // The old session's leases cover the kernel's caches until they expire.
-	if err := cfg.Client.EndSession(ctx, cfs.SessionID(logged.header.ID)); err != nil {
+	if err := cfg.Client.EndSession(ctx, logged.Session); err != nil {
 		s.log.Debug("the previous daemon's session has ended, or will time out", "err", err)
 	}
-	state := logged.base
-	state.LastFile = (state.LastFile>>generationShift + 1) << generationShift
-	state.LastDir = state.LastFile
-	pinFiles, unused := logged.recoverPins(s.fs.pass)
-	files, lost, err := logged.recoverHandles(ctx, s.fs.inodes)
+	r, err := logged.Recover(ctx, cfg.Client, cfg.Cache)
 	if err != nil {
 		return nil, err
 	}
 	s.point, s.dev = cfg.Mountpoint, dev
-	d, err := kernel.Recover(s.kernelConfig(cfg), s.fs, fd, state.DevState)
+	d, err := kernel.Recover(s.kernelConfig(cfg), s.fs, fd, r.DevState)
 	if err != nil {
 		return nil, err
 	}
-	for _, id := range unused {
+	for _, id := range r.UnusedBacking {
 		_ = d.Conn().CloseBacking(id) // An earlier attempt may have closed it.
 	}
-	log := s.log.With("mountpoint", s.point, "open_files", len(state.files), "failing", lost)
-	if !logged.header.Marked {
+	log := s.log.With("mountpoint", s.point, "open_files", len(r.Files), "failing", r.Lost)
+	if !logged.Committed {
 		log.Error("recovered the mount: changes that were not synced may be lost, also in closed files")
 		if err := mountkeep.RecordCrash(dev); err != nil {
 			s.log.Warn("cannot record the crash", "err", err)
 		}
-	} else if lost > 0 {
+	} else if r.Lost > 0 {
 		log.Warn("recovered the mount with all changes, but some open files fail with EIO")
 	}
-	s.continueWith(cfg, d, state, files, pinFiles)
+	s.continueWith(cfg, d, r.Mount)
 	return s, nil
-}
-
-// recoverPins adds to the base state the pins whose files are unchanged in the cache. It returns
-// those files, and the backing IDs of the other pins. p may be nil.
-func (l loggedState) recoverPins(p *passthrough) (files []*os.File, unused []int32) {
-	seen := map[cfs.Ino]bool{}
-	for _, slot := range l.slots {
-		if slot.Kind != slotPin || p == nil || seen[slot.Ino] {
-			continue
-		}
-		seen[slot.Ino] = true
-		if f, key := p.cache.Find(slot.Ino, slot.ID); f != nil {
-			files, l.base.pins = append(files, f), append(l.base.pins, pinRecord{Key: key, BackingID: int32(slot.Arg)})
-		} else {
-			unused = append(unused, int32(slot.Arg))
-		}
-	}
-	return files, unused
-}
-
-// recoverHandles adds the handles to the base state, and returns their files as Server.reopen does.
-func (l loggedState) recoverHandles(ctx context.Context, from inodes) (files []file, lost int64, _ error) {
-	pinned := map[cfs.Ino]bool{}
-	for _, p := range l.base.pins {
-		pinned[p.Key.Ino] = true
-	}
-	slots := slices.DeleteFunc(slices.Clone(l.slots), func(s logSlot) bool { return s.Kind != slotHandle })
-	files = make([]file, 2*len(slots)+len(l.base.pins))
-	var reopened atomic.Int64
-	var g errgroup.Group
-	g.SetLimit(maxReopening)
-	for i, slot := range slots {
-		now, passed := time.Now().UnixNano(), slot.Mode >= ioPassed
-		r := fileRecord{Handle: slot.ID, File: clientRecord{Ino: slot.Ino}, OpenedNS: now, NamesNS: now, Flags: slot.Arg, Mode: slot.Mode}
-		if r.Write = slot.Arg&unix.O_ACCMODE != unix.O_RDONLY; passed && !pinned[slot.Ino] {
-			r.Mode = ioCached // This keeps the inode from being pinned to another file.
-		}
-		l.base.files, files[2*i] = append(l.base.files, r), lostFile{ino: slot.Ino}
-		if slot.Marked || r.Write && (passed || !l.header.Marked) {
-			continue
-		}
-		g.Go(func() error {
-			if f, err := from.Open(ctx, slot.Ino, int(slot.Arg)); err == nil { // It may have been deleted.
-				files[2*i] = f
-				reopened.Add(1)
-			}
-			return ctx.Err()
-		})
-	}
-	err := g.Wait()
-	return files, int64(len(slots)) - reopened.Load(), err
 }

@@ -12,6 +12,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -123,7 +124,7 @@ func (p *passthrough) openWriter(r *request, i cfs.Ino, flags uint32) (use, erro
 		n.mu.Unlock()
 	}
 	u, err := p.enterWriter(i, flags)
-	if u.mode == ioPassed {
+	if u.mode == kernel.IOPassed {
 		why = passedWriting
 	}
 	p.count(why)
@@ -358,7 +359,7 @@ func (p *passthrough) pushEach(ctx context.Context, selected func(*pin) bool) er
 		n.mu.Unlock()
 		if pin != nil {
 			err = errors.Join(err, pin.push(ctx, 0, cfs.MaxFileSize))
-			p.leave(use{inode: n, pin: pin, mode: ioPassed})
+			p.leave(use{inode: n, pin: pin, mode: kernel.IOPassed})
 			continue
 		}
 		p.inodes.release(n)

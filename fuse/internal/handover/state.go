@@ -1,4 +1,4 @@
-package fuse
+package handover
 
 import (
 	"encoding/binary"
@@ -12,76 +12,84 @@ import (
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
 )
 
-// The format of Handover.State, which docs/dev/format/takeover.md describes. A later release reads
-// what this one writes: do not change a record without a new version.
+// Later releases read what this one writes: do not change a record without a new version.
 const (
-	handoverMagic   = 0x5245564f444e4148 // "HANDOVER"
-	handoverVersion = 1
+	magic   = 0x5245564f444e4148 // "HANDOVER"
+	version = 1
 
+	// MaxHandles bounds the open files, and separately the open directories, of a mount.
+	MaxHandles = 1 << 20
+	// MaxPins bounds the backing files of a mount.
+	MaxPins = 1 << 16
 	// maxLockOwners bounds the lock owners of all handles.
-	maxLockOwners = 4 * maxHandles
+	maxLockOwners = 4 * MaxHandles
 	// maxSums bounds the block hashes of all pins: 4 TiB of files under write passthrough.
 	maxSums = 1 << 26
 	// maxDeferredLocks bounds the lock requests without a reply. Each blocks a thread of a program.
 	maxDeferredLocks = 1 << 20
 	// maxInitBytes bounds the INIT request, and its reply.
 	maxInitBytes = 4096
+	// lostOpenedNS marks the ClientFile of a lost handle.
+	lostOpenedNS = -1
+
+	stateOp = "state of the mount"
 )
 
-// handoverState is a decoded Handover.State.
-type handoverState struct {
-	handoverHeader
+// State describes the handles and pins of a paused mount.
+type State struct {
+	Header
 	kernel.DevState
-	files  []fileRecord
-	owners []ownerRecord // of all files, in their order
-	dirs   []dirRecord
-	pins   []pinRecord
-	sums   []uint64 // of all pins, in their order
+	Files  []File
+	Owners []Owner // of all files, in their order
+	Dirs   []Dir
+	Pins   []Pin
+	Sums   []uint64 // of all pins, in their order
 }
 
-type handoverHeader struct {
+// Header is the start of a State.
+type Header struct {
 	Magic              uint64
 	Version            uint32
 	DevMajor, DevMinor uint32
 	LastFile, LastDir  uint64 // the highest handle numbers so far
 }
 
-// clientRecord is a client.HandleState. Ino is 0 if there is no handle.
-type clientRecord struct {
+// ClientFile is a client.HandleState. Ino is 0 if there is no handle.
+type ClientFile struct {
 	Ino                      cfs.Ino
 	Flags                    uint32
 	OpenedNS                 int64
 	Before, Reported, Synced uint64
 }
 
-// fileRecord is an openFile.
-type fileRecord struct {
+// File is an open file.
+type File struct {
 	Handle            uint64
-	File, Other       clientRecord
+	File, Other       ClientFile
 	OpenedNS, NamesNS int64
 	Flags             uint32
 	Owners            uint32
-	Mode              ioMode
+	Mode              kernel.IOMode
 	Write, Unlocking  bool
 }
 
-// ownerRecord is a lockOwner.
-type ownerRecord struct {
+// Owner is an owner that has set locks through a handle.
+type Owner struct {
 	Owner uint64
 	Flock bool
 }
 
-// dirRecord is an openDir. The kernel keeps its position.
-type dirRecord struct {
+// Dir is an open directory. The kernel keeps its position.
+type Dir struct {
 	Handle  uint64
 	Ino     cfs.Ino
 	NamesNS int64
 }
 
-// pinRecord is a pin.
-type pinRecord struct {
+// Pin is an inode that has a backing file. See package passthrough.
+type Pin struct {
 	Key                                       filecache.Key
-	Writer                                    clientRecord
+	Writer                                    ClientFile
 	OpenedNS, LocalSinceNS, FloorNS, PushedNS int64
 	Seed                                      uint64
 	Sums                                      uint32
@@ -90,47 +98,50 @@ type pinRecord struct {
 	Shadow, Written                           bool
 }
 
-func clientRecordOf(f file) clientRecord {
-	if lost, ok := f.(lostFile); ok {
-		return clientRecord{Ino: lost.ino, OpenedNS: lostOpenedNS}
-	}
+// ClientFileOf returns the record of a *client.File, or the zero record for any other value.
+func ClientFileOf(f any) ClientFile {
 	open, ok := f.(*client.File)
 	if !ok {
-		return clientRecord{}
+		return ClientFile{}
 	}
 	s := open.State()
-	return clientRecord{s.Ino, uint32(s.Flags), s.OpenedNS, s.Before, s.Reported, s.Synced}
+	return ClientFile{s.Ino, uint32(s.Flags), s.OpenedNS, s.Before, s.Reported, s.Synced}
 }
 
-func (r clientRecord) state() client.HandleState {
+// LostFile returns the record of a lost handle's file.
+func LostFile(ino cfs.Ino) ClientFile { return ClientFile{Ino: ino, OpenedNS: lostOpenedNS} }
+
+func (r ClientFile) state() client.HandleState {
 	return client.HandleState{
 		Ino: r.Ino, Flags: int(r.Flags), OpenedNS: r.OpenedNS,
 		Before: r.Before, Reported: r.Reported, Synced: r.Synced,
 	}
 }
 
-// unixNS and timeOf convert times, and map the zero time to 0.
-func unixNS(t time.Time) int64 {
+// UnixNS converts a time for a record. The zero time becomes 0.
+func UnixNS(t time.Time) int64 {
 	if t.IsZero() {
 		return 0
 	}
 	return t.UnixNano()
 }
 
-func timeOf(ns int64) time.Time {
+// TimeOf is the inverse of UnixNS.
+func TimeOf(ns int64) time.Time {
 	if ns == 0 {
 		return time.Time{}
 	}
 	return time.Unix(0, ns)
 }
 
-func (s *handoverState) encode() []byte {
-	s.Magic, s.Version = handoverMagic, handoverVersion
-	b := appendFixed(nil, s.handoverHeader)
+// Encode returns the encoding of s.
+func (s *State) Encode() []byte {
+	s.Magic, s.Version = magic, version
+	b := appendFixed(nil, s.Header)
 	b = appendSection(appendSection(b, s.InitRequest), s.InitReply)
-	b = appendSection(appendSection(b, s.files), s.owners)
-	b = appendSection(b, s.dirs)
-	b = appendSection(appendSection(b, s.pins), s.sums)
+	b = appendSection(appendSection(b, s.Files), s.Owners)
+	b = appendSection(b, s.Dirs)
+	b = appendSection(appendSection(b, s.Pins), s.Sums)
 	return appendSection(b, s.Locks)
 }
 
@@ -173,26 +184,25 @@ func readSection[T any](r *sectionReader, name string, limit int) []T {
 	return records
 }
 
-// decodeHandover decodes and validates a state.
-func decodeHandover(b []byte) (*handoverState, error) {
-	const op = "state of the mount"
-	s := &handoverState{}
-	n, err := binary.Decode(b, binary.LittleEndian, &s.handoverHeader)
-	if err != nil || s.Magic != handoverMagic {
-		return nil, cfs.Errorf(op, cfs.Invalid, "invalid header")
+// Decode decodes and validates a state.
+func Decode(b []byte) (*State, error) {
+	s := &State{}
+	n, err := binary.Decode(b, binary.LittleEndian, &s.Header)
+	if err != nil || s.Magic != magic {
+		return nil, cfs.Errorf(stateOp, cfs.Invalid, "invalid header")
 	}
-	if s.Version != handoverVersion {
-		return nil, cfs.Errorf(op, cfs.Unsupported, "has version %d, but this program reads version %d",
-			s.Version, handoverVersion)
+	if s.Version != version {
+		return nil, cfs.Errorf(stateOp, cfs.Unsupported, "has version %d, but this program reads version %d",
+			s.Version, version)
 	}
 	r := &sectionReader{rest: b[n:]}
 	s.InitRequest = readSection[byte](r, "bytes of the INIT request", maxInitBytes)
 	s.InitReply = readSection[byte](r, "bytes of the INIT reply", maxInitBytes)
-	s.files = readSection[fileRecord](r, "open files", maxHandles)
-	s.owners = readSection[ownerRecord](r, "lock owners", maxLockOwners)
-	s.dirs = readSection[dirRecord](r, "open directories", maxHandles)
-	s.pins = readSection[pinRecord](r, "passthrough files", maxPins)
-	s.sums = readSection[uint64](r, "block hashes", maxSums)
+	s.Files = readSection[File](r, "open files", MaxHandles)
+	s.Owners = readSection[Owner](r, "lock owners", maxLockOwners)
+	s.Dirs = readSection[Dir](r, "open directories", MaxHandles)
+	s.Pins = readSection[Pin](r, "passthrough files", MaxPins)
+	s.Sums = readSection[uint64](r, "block hashes", maxSums)
 	s.Locks = readSection[[kernel.LockRequestBytes]byte](r, "lock requests", maxDeferredLocks)
 	if err = r.err; err == nil && len(r.rest) > 0 {
 		err = fmt.Errorf("%d trailing bytes", len(r.rest))
@@ -201,16 +211,16 @@ func decodeHandover(b []byte) (*handoverState, error) {
 		err = errors.Join(s.Validate(), s.checkHandles())
 	}
 	if err != nil {
-		return nil, cfs.E(op, cfs.Invalid, err)
+		return nil, cfs.E(stateOp, cfs.Invalid, err)
 	}
 	return s, nil
 }
 
 // checkHandles checks the references between records.
-func (s *handoverState) checkHandles() error {
+func (s *State) checkHandles() error {
 	var owners, sums uint64
 	pinned := map[cfs.Ino]bool{}
-	for _, p := range s.pins {
+	for _, p := range s.Pins {
 		if pinned[p.Key.Ino] || p.Key.SizeBytes > cfs.MaxFileSize || p.Sums > 0 && !p.Written {
 			return fmt.Errorf("invalid passthrough file for inode %d", uint64(p.Key.Ino))
 		}
@@ -218,9 +228,8 @@ func (s *handoverState) checkHandles() error {
 		sums += uint64(p.Sums)
 	}
 	seen := map[uint64]bool{}
-	for _, f := range s.files {
-		needsPin := f.Mode == ioPassed || f.Mode == ioDirect
-		badMode := f.Mode > ioDirect || needsPin && !pinned[f.File.Ino]
+	for _, f := range s.Files {
+		badMode := f.Mode > kernel.IODirect || f.Mode.Backed() && !pinned[f.File.Ino]
 		if seen[f.Handle] || f.Handle > s.LastFile || f.File.Ino == 0 || badMode {
 			return fmt.Errorf("invalid file handle %d", f.Handle)
 		}
@@ -228,22 +237,22 @@ func (s *handoverState) checkHandles() error {
 		owners += uint64(f.Owners)
 	}
 	clear(seen)
-	for _, d := range s.dirs {
+	for _, d := range s.Dirs {
 		if seen[d.Handle] || d.Handle > s.LastDir {
 			return fmt.Errorf("invalid directory handle %d", d.Handle)
 		}
 		seen[d.Handle] = true
 	}
-	if owners != uint64(len(s.owners)) || sums != uint64(len(s.sums)) {
+	if owners != uint64(len(s.Owners)) || sums != uint64(len(s.Sums)) {
 		return errors.New("the lock owners or block hashes do not match their files")
 	}
 	return nil
 }
 
 // descriptors returns the number of descriptors that accompany the state.
-func (s *handoverState) descriptors() int {
-	n := 1 + len(s.pins)
-	for _, p := range s.pins {
+func (s *State) descriptors() int {
+	n := 1 + len(s.Pins)
+	for _, p := range s.Pins {
 		if p.Shadow {
 			n++
 		}

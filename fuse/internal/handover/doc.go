@@ -1,0 +1,12 @@
+// Package handover carries a mount's open files from one daemon to the next.
+// docs/dev/format/takeover.md describes the formats, which later releases must read.
+//
+// In a takeover, the old daemon pauses and encodes a [State]. The new one calls [Decode] and
+// [State.Reopen], and loses nothing.
+//
+// A daemon that crashes can encode nothing, so a recoverable mount keeps a [Log] up to date in a
+// file in memory. The successor calls [ReadLog] and [Snapshot.Recover]. A handle that may have lost
+// writes or locks is then lost: it has no client file, and fails with EIO.
+//
+// Both ways result in a [Mount], from which package fuse restores its handles.
+package handover
