@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"path"
 	"strings"
 	"time"
 
@@ -30,6 +31,9 @@ func (p *Provisioner) runCollector() {
 			p.cfg.Logger.Warn("cannot purge deleted volumes", "err", err)
 			pause = admin.DefaultTimeout
 		}
+		if p.undecided.Swap(false) {
+			pause = admin.DefaultTimeout
+		}
 		select {
 		case <-p.garbage:
 		case <-time.After(pause):
@@ -49,13 +53,14 @@ func (p *Provisioner) collect(ctx context.Context) error {
 	}
 	p.mu.Unlock()
 
-	unused, err := p.snapshots(ctx, func(id handle.Snapshot) bool {
-		name, temporary := strings.CutPrefix(id.Name, clonePrefix)
-		return temporary && !p.isBuilding(name)
-	})
+	// Snapshots do not replicate, so this site has taken them all.
+	temporary, err := p.snapshots(ctx, func(id handle.Snapshot) bool { return strings.HasPrefix(id.Name, clonePrefix) })
 	errs := []error{err}
-	for _, s := range unused {
-		_, err := p.admin.DeleteSnapshot(ctx, s.path, s.ID.Name)
+	for _, s := range temporary {
+		unused, err := p.isAbandoned(ctx, strings.TrimPrefix(s.ID.Name, clonePrefix))
+		if unused {
+			_, err = p.admin.DeleteSnapshot(ctx, s.path, s.ID.Name)
+		}
 		errs = append(errs, err)
 	}
 	for name := range p.classes {
@@ -68,8 +73,20 @@ func (p *Provisioner) collect(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (p *Provisioner) isBuilding(name string) bool {
-	return p.hasBuild(func(b *build) bool { return b.name == name })
+// isAbandoned reports whether no controller of this site can complete a build any more.
+func (p *Provisioner) isAbandoned(ctx context.Context, name string) (bool, error) {
+	if p.hasBuild(func(b *build) bool { return b.name == name }) {
+		return false, nil
+	}
+	running, err := p.owners.otherIsRunning(ctx, name)
+	if running {
+		p.undecided.Store(true)
+	}
+	return !running && err == nil, err
+}
+
+func (p *Provisioner) logForeign(parent dir, name string) {
+	p.cfg.Logger.Info("leaving an entry that the other site may have begun", "path", path.Join(parent.path, name))
 }
 
 func (p *Provisioner) sweepStaging(ctx context.Context, class dir) error {
@@ -78,8 +95,14 @@ func (p *Provisioner) sweepStaging(ctx context.Context, class dir) error {
 		return ignoreMissing(err)
 	}
 	return forEachEntry(ctx, p.fs, staging.ino, func(e cfs.Dirent) error {
-		if p.isBuilding(e.Name) {
+		if local, err := p.owners.isLocal(ctx, e.Name); err != nil {
+			return err
+		} else if !local {
+			p.logForeign(staging, e.Name)
 			return nil
+		}
+		if abandoned, err := p.isAbandoned(ctx, e.Name); !abandoned {
+			return err
 		}
 		return p.moveToTrash(ctx, class, staging, e.Name)
 	})
@@ -91,32 +114,42 @@ func (p *Provisioner) emptyTrash(ctx context.Context, class dir) error {
 	if err != nil {
 		return ignoreMissing(err)
 	}
-	if entries, err := p.fs.ReadDirAfter(ctx, trash.ino, ""); len(entries) == 0 {
-		return err
-	}
 	cfg := p.cfg
 	cfg.WriteBehind = true
-	fs, err := client.New(ctx, cfg)
+	var fs *client.Client
+	err = forEachEntry(ctx, p.fs, trash.ino, func(e cfs.Dirent) error {
+		purge, err := p.owners.mayPurge(ctx, e.Name)
+		if purge && fs == nil {
+			fs, err = client.New(ctx, cfg)
+		}
+		switch {
+		case err != nil:
+			return err
+		case !purge:
+			p.logForeign(trash, e.Name)
+			return nil
+		}
+		return removeTree(ctx, fs, trash.ino, e)
+	})
+	if fs != nil {
+		err = errors.Join(err, closeSession(fs))
+	}
+	return err
+}
+
+// removeTree removes an entry and all below it, except for the directories that have snapshots.
+func removeTree(ctx context.Context, fs *client.Client, parent cfs.Ino, e cfs.Dirent) error {
+	if e.Mode&cfs.ModeType != cfs.ModeDir {
+		return fs.Unlink(ctx, cfs.Cred{}, parent, e.Name)
+	}
+	err := forEachEntry(ctx, fs, e.Ino, func(child cfs.Dirent) error { return removeTree(ctx, fs, e.Ino, child) })
 	if err != nil {
 		return err
 	}
-	return errors.Join(removeEntries(ctx, fs, trash.ino), closeSession(fs))
-}
-
-// removeEntries empties a directory, except for the directories that have snapshots.
-func removeEntries(ctx context.Context, fs *client.Client, parent cfs.Ino) error {
-	return forEachEntry(ctx, fs, parent, func(e cfs.Dirent) error {
-		if e.Mode&cfs.ModeType != cfs.ModeDir {
-			return fs.Unlink(ctx, cfs.Cred{}, parent, e.Name)
-		}
-		if err := removeEntries(ctx, fs, e.Ino); err != nil {
-			return err
-		}
-		if err := fs.Rmdir(ctx, cfs.Cred{}, parent, e.Name); !errors.Is(err, cfs.NotEmpty) {
-			return err
-		}
-		return nil
-	})
+	if err := fs.Rmdir(ctx, cfs.Cred{}, parent, e.Name); !errors.Is(err, cfs.NotEmpty) {
+		return err
+	}
+	return nil
 }
 
 // forEachEntry visits all entries of a directory, and returns the first error that is not due to a

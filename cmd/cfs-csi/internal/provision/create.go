@@ -136,7 +136,7 @@ func (p *Provisioner) startBuild(req Request, class dir) (*build, error) {
 		return nil, cfs.Errorf("", cfs.Busy, "waiting for one of %d running clones to finish", clones)
 	}
 	ctx, cancel := context.WithCancel(p.ctx)
-	b := &build{Request: req, name: uniqueName(req.Volume.Name), requested: time.Now(), cancel: cancel, done: make(chan struct{})}
+	b := &build{Request: req, name: p.owners.self.uniqueName(req.Volume.Name), requested: time.Now(), cancel: cancel, done: make(chan struct{})}
 	p.builds[req.Volume] = b
 	p.workers.Go(func() {
 		defer close(b.done)
@@ -154,6 +154,9 @@ func (p *Provisioner) hasBuild(match func(*build) bool) bool {
 }
 
 func (p *Provisioner) runBuild(ctx context.Context, b *build, class dir) (err error) {
+	if err := p.owners.announce(ctx); err != nil {
+		return err
+	}
 	if b.staging, err = p.ensureDir(ctx, class, stagingDir); err != nil {
 		return err
 	}

@@ -5,14 +5,18 @@
 //
 // All durable state is in the directory of a class:
 //
-//	NAME                   a complete volume, with its record in an extended attribute
-//	NAME/data              the directory that pods see
-//	.csi-new/NAME@RANDOM   a volume that is being built
-//	.csi-trash/NAME@RANDOM a deleted volume, until it is purged and has no snapshots
+//	NAME                a complete volume, with its record in an extended attribute
+//	NAME/data           the directory that pods see
+//	.csi-new/NAME@TAG   a volume that is being built
+//	.csi-trash/NAME@TAG a deleted volume, until it is purged and has no snapshots
 //
-// A volume moves between these places by rename, so a crash never exposes a partial one. The
-// collector removes what no build in this process owns. If it runs beside another controller, it
-// can fail that controller's builds, but cannot damage a complete volume.
+// A volume moves between these places by rename, so a crash never exposes a partial one. TAG is
+// SITE-CONTROLLER-RANDOM, and identifies who put the volume there.
+//
+// A paired site collects only its own entries: the other site may have completed a build that looks
+// unfinished here, and the later of two renames would win. A build of this site is abandoned if its
+// controller has dropped it, or no longer holds its lock on the root directory. If that controller
+// was only cut off, its rename then fails, so a complete volume is never damaged.
 //
 // Nodes can write to a class, so the package never follows a symbolic link.
 package provision

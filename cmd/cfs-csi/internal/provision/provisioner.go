@@ -2,11 +2,12 @@ package provision
 
 import (
 	"context"
-	"crypto/rand"
 	"encoding/json"
 	"errors"
 	"path"
+	"strings"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sys/unix"
 
@@ -35,11 +36,14 @@ type Provisioner struct {
 	classes map[string]string
 	admin   *admin.Client
 	fs      *client.Client
+	owners  ownership
 
 	ctx     context.Context // of the builds and the collector
 	cancel  context.CancelFunc
 	workers sync.WaitGroup
 	garbage chan struct{} // wakes the collector
+	// undecided is set if the collector has left a build to another controller, which may have died.
+	undecided atomic.Bool
 
 	mu     sync.Mutex
 	builds map[handle.Volume]*build
@@ -56,6 +60,7 @@ func Open(ctx context.Context, cfg client.Config, classes map[string]string) (_ 
 	if p.fs, err = client.New(ctx, cfg); err != nil {
 		return nil, errors.Join(err, p.admin.Close())
 	}
+	p.owners = ownership{newOwner(p.fs.ClusterIdentity()), p.fs, p.admin}
 	p.ctx, p.cancel = context.WithCancel(context.WithoutCancel(ctx))
 	p.workers.Go(p.runCollector)
 	return p, nil
@@ -207,7 +212,6 @@ func (p *Provisioner) moveToTrash(ctx context.Context, class, parent dir, name s
 	if err != nil {
 		return err
 	}
-	return p.fs.Rename(ctx, cfs.Cred{}, parent.ino, name, trash.ino, uniqueName(name), unix.RENAME_NOREPLACE)
+	volume, _, _ := strings.Cut(name, "@")
+	return p.fs.Rename(ctx, cfs.Cred{}, parent.ino, name, trash.ino, p.owners.self.uniqueName(volume), unix.RENAME_NOREPLACE)
 }
-
-func uniqueName(name string) string { return name + "@" + rand.Text() }
