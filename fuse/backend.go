@@ -6,6 +6,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 )
 
 // namespace is what the front end asks about names. Credentials come without
@@ -138,6 +139,7 @@ type backend struct {
 	cpus int     // the number of CPUs to assume; 0 for this machine's
 
 	payloadBytes int // the payload size of a queue entry; 0 for the size that the kernel requires
+	passTuning   passthrough.Tuning
 }
 
 // clientInodes gives the client's files and listings as the interfaces here.

@@ -79,7 +79,7 @@ func (k *caches) now() uint64 { return uint64(time.Since(k.born)) }
 // attrTTL is how long the kernel may keep an inode's attributes; they become the newest known.
 func (fs *fileSystem) attrTTL(a *cfs.Attr) time.Duration {
 	ttl := fs.leasedTTL(a)
-	if fs.pass != nil && fs.pass.overlay(a) {
+	if fs.pass.Overlay(a) {
 		return 0 // no lease covers those of the local file, and nothing recalls them when it goes
 	}
 	return ttl
@@ -212,6 +212,9 @@ func (k *caches) dropSoon(i cfs.Ino) {
 		k.tell(tellInode, k.dropInode(i))
 	})
 }
+
+// Drain implements client.Drainer.
+func (k *caches) Drain(ctx context.Context) error { return k.fs.pass.Drain(ctx) }
 
 // ForgetNames implements client.Observer.
 func (k *caches) ForgetNames(dir cfs.Ino) { k.entries.forgetDir(dir) }

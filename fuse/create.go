@@ -9,6 +9,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -65,8 +66,11 @@ func (fs *fileSystem) openCreated(r *request, k entryKey, f file, a *cfs.Attr, f
 	if err != nil {
 		return err
 	}
-	fs.enterNew(r, h, a.Mode, &out.OpenOut)
-	h.slot = fs.handleLog.AddHandle(out.Fh, h.ino, h.flags, h.use.mode)
+	if fs.pass == nil {
+		fs.setMode(h, fs.unpinned(h.ino, h.flags), &out.OpenOut)
+	} else {
+		fs.setMode(h, fs.pass.OpenNew(r, &h.pass, a, f, h.flags), &out.OpenOut)
+	}
 	v := fileVersion{a.Gen, fs.mark(a.Ino)}
 	fs.pageCache.validate(h, v, false)
 	fs.pageCache.confirm(a.Ino, v) // A new file has no pages.
@@ -106,7 +110,7 @@ const nobodyUID = ^uint32(0)
 
 // openPermissions returns the permissions that an open with these flags needs.
 func openPermissions(flags uint32) (want uint32) {
-	if flags&flagExec != 0 {
+	if flags&kernel.OpenExec != 0 {
 		return perm.Exec
 	}
 	if flags&syscall.O_ACCMODE != syscall.O_WRONLY {

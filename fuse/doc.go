@@ -2,39 +2,14 @@
 // client answers. It implements go-fuse's RawFileSystem, one method for each
 // request of the FUSE protocol.
 //
-//	mount.go      Config, Mount, Server: mounting and tuning; fusermount.go for users who may not
-//	options.go    how a mount differs from a plain one: ro, shown owners, a directory as its root, a timeout
-//	syncmount.go  the sync option
-//	rooted.go     the number of the root of such a mount
-//	unmount.go    the end of a mount, and of copies of it; users.go who is in its way; guard.go when the daemon is killed
-//	internal/kernel the transports, notifications and backing files
-//	simulate.go   the handlers under a model of the kernel
-//	backend.go    what this package asks of the client
-//	request.go    a request: context, credentials, metrics, errno
-//	fs.go         the file system and the conversion of attributes
-//	export.go     lookup by inode, for file handles
-//	names.go      lookup, mkdir, mknod, symlink, link, unlink, rename
-//	inode.go      getattr, setattr, statx, xattrs, statfs
-//	ahead.go      small files, whose pages the kernel gets with the open
-//	create.go     create and tmpfile; retry.go the kernel's second attempt after ESTALE
-//	recheck.go    permission checks that the kernel may have made by old attributes
-//	file.go       open to release, and the bytes between
-//	append.go     what keeps an append in one request
-//	locks.go      fcntl and flock
-//	iomode.go     the I/O mode of an inode: pages, passed through or direct, settled in one place
-//	passthrough.go what the kernel reads by itself; pin.go a version that it does; fill.go how files get there; written.go what it writes
-//	pindiff.go    the bytes that a mapping of a pin has changed; pinwatch.go polls for them
-//	pinrefresh.go merges other mounts' changes into a pin; program.go refuses outdated programs
-//	validate.go   copies from an earlier generation or mount
-//	mapping.go    mapped pages and locks
-//	filecache/    the directory that they are in
-//	dir.go        opendir, readdir, readdirplus
-//	handles.go    numbers that the kernel holds for open files
-//	caches.go     what the kernel is given to keep, and how it is taken back; entries.go directory entries
-//	pageio.go     which requests the kernel has pages locked for
-//	inotable.go   small bounded memories: generations at open, absent capabilities and ACLs
-//	mountctl.go   ioctls, and the requests of the Samba module
-//	metrics.go    claudefs_fuse_*
+// The handlers are in names.go, inode.go, create.go, file.go, dir.go, locks.go and mountctl.go. Each
+// starts a request (request.go) and calls the client through the interfaces of backend.go. mount.go,
+// unmount.go, handover.go and recover.go start and end a [Server]. The other parts are packages:
+//
+//	internal/kernel       the /dev/fuse and io_uring transports, and notifications
+//	internal/passthrough  files that the kernel reads and writes in the cache directory
+//	internal/handover     the state that a new daemon takes over, or recovers after a crash
+//	filecache             the cache directory itself
 //
 // # Node ids
 //
@@ -75,38 +50,6 @@
 // before; a reader that asks while one change after the other is made may be one behind, and whoever maps a file then that another mount has
 // just made and written may meet SIGBUS, since the kernel's size is the old one until an fstat(2) is not overtaken. After a suspension
 // of the machine the kernel goes on with what is left of maxKernelTTL. Deadlocks: docs/dev/decisions/016-kernel-caches.md.
-//
-// # Passthrough
-//
-// With a cache directory, a file of 64 KiB or more that is whole there opens for reading so that the kernel reads it by itself,
-// without a request (Linux 6.9, root). The data of the first READs is copied there (fill.go), and the next open waits for
-// that copy and for pending RELEASEs (reopen.go). "cfs cache" controls the directory by ioctl (cachectl.go).
-// What is there counts only if the cluster's attributes of now, at the open, name it.
-//
-//   - Such an inode is pinned: who has it open reads that version to the last close, whatever other mounts do. It cannot be taken back: what
-//     locks, O_DIRECT and a recall do elsewhere does not reach it, unless it is opened with O_RDWR here.
-//   - While it is pinned, all other opens go to the daemon past the kernel's pages: for writing, and for reading what is newer. What they write
-//     goes to the cluster and to the pinned file, so all on this machine see it, as on a local disk. That is so for truncations
-//     and fallocate by any path too. A program does not start from an outdated pin.
-//   - While a handle uses the kernel's pages, and every writing handle does that is opened first, opens are as without the directory.
-//   - A mapping outlives its descriptor, so a file that is mapped stays pinned. Through a shared mapping of a pinned inode stores go to the local file; they
-//     reach the cluster by fsync, close or read of a descriptor of it, and within a second otherwise. msync(2) alone does not
-//     wait for that. A mapping sees the pinned version, and what this machine writes: also one that was made by a later open for reading.
-//   - Attributes are the cluster's.
-//
-// With Config.WritePassthrough a file that is new or emptied, and open nowhere else, is written by the kernel too, in an empty file of the directory (written.go). Its inode is
-// pinned like the others, and everybody on this machine reads and writes that file, whose size and times are then the inode's. fsync, close, and every
-// half minute a background task compare it with hashes of what the cluster has, since mappings may have been written, and write what differs. So does every request
-// that changes the inode otherwise. Handles with O_SYNC, O_DSYNC or O_DIRECT write by requests. Set-user-ID that is given meanwhile goes when the next
-// such comparison finds a write after it. After the last close the file is compared once more, and an open waits for that: it gets what the cluster has then.
-//
-// What the cluster loses (its room or the session ends) a local file still has, and no comparison would find that a program has written it again. So
-// fsync, close, a copy and a rename over another fail from then on, until the file is emptied or its pin ends.
-//
-// One state for each open inode says which it is (inodeIO), because the kernel refuses a mix with EIO. Lock order: inodeIO.mu, then
-// the lock of the cache; no request of the cluster is made under them. pin.order is taken with neither held, and is held over requests. Descriptors: one
-// for each pinned inode, a quarter of what the process may have at most. Where the kernel or the user cannot pass through, or
-// the cache directory is on a stacked file system, one line of the log says so at the mount.
 //
 // # Permissions
 //

@@ -15,9 +15,9 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/fuse/filecache"
 	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -37,11 +37,8 @@ type openFile struct {
 	// they are certain to be gone only at the handle's first request.
 	unconfirmed atomic.Pointer[fileVersion]
 
-	// Where files are passed through; see passthrough.
-	use  use
-	fill atomic.Pointer[fill] // receives the data of READs; nil if the file is not being cached
-	// changed: something was written through this handle, which is not of a pinned inode.
-	changed atomic.Bool
+	mode kernel.IOMode
+	pass passthrough.Handle
 
 	// other is the same file with O_APPEND the other way round, opened when first
 	// needed: fcntl(2) can turn it on and off, and pages that a mapping of an
@@ -71,7 +68,7 @@ func (h *openFile) forWrite(ctx context.Context, fs *fileSystem, appending bool)
 
 // close closes the file and reports the first failure.
 func (h *openFile) close(ctx context.Context) error {
-	h.use.countHandle(-1)
+	h.pass.BeginRelease()
 	h.mu.Lock()
 	other := h.other
 	h.mu.Unlock()
@@ -113,7 +110,7 @@ func (fs *fileSystem) abandon(r *request, h *openFile, err error) error {
 	if err2 := h.close(r); err2 != nil {
 		fs.log.Warn("cannot close a file after a failed open", "ino", uint64(h.ino), "err", err2)
 	}
-	fs.leave(h)
+	h.pass.EndRelease()
 	return err
 }
 
@@ -139,7 +136,13 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 	if err != nil {
 		return err
 	}
-	if err = fs.enter(r, h, in.Flags, out); err == nil && in.Flags&syscall.O_TRUNC != 0 {
+	var mode kernel.IOMode
+	if fs.pass == nil {
+		mode = fs.unpinned(ino, h.flags)
+	} else {
+		mode, err = fs.pass.Open(r, &h.pass, ino, f, in.Flags)
+	}
+	if err == nil && in.Flags&syscall.O_TRUNC != 0 {
 		err = fs.emptied(r, h, in)
 	}
 	if err != nil {
@@ -147,11 +150,11 @@ func (fs *fileSystem) open(r *request, in *gofuse.OpenIn, out *gofuse.OpenOut) e
 		fs.countHandle(h, -1)
 		return gone(fs.abandon(r, h, err))
 	}
-	h.slot = fs.handleLog.AddHandle(out.Fh, ino, h.flags, h.use.mode)
+	fs.setMode(h, mode, out)
 	if !h.needsFlush() {
 		out.OpenFlags |= gofuse.FOPEN_NOFLUSH
 	}
-	if h.use.mode != kernel.IOCached {
+	if h.mode != kernel.IOCached {
 		return nil // the kernel drops its pages
 	}
 	if v, valid := fs.validatePages(r, h); valid {
@@ -182,6 +185,15 @@ func (fs *fileSystem) emptied(r *request, h *openFile, in *gofuse.OpenIn) error 
 		return fs.inodes.SetAttr(r, cred(&in.InHeader), h.ino, mask, want)
 	})
 	return err
+}
+
+// resizing calls do, which sets the size of an inode.
+func (fs *fileSystem) resizing(r *request, i cfs.Ino, do func() (cfs.Attr, error)) (cfs.Attr, error) {
+	defer fs.giving.resized(i)
+	if err := fs.giving.resizing(r, i); err != nil {
+		return cfs.Attr{}, err
+	}
+	return fs.pass.Resize(r, i, do)
 }
 
 // validatePages returns the current version of a handle's file, and reports whether the kernel's
@@ -231,7 +243,7 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 		fs.caches.pages.begin(h.ino)
 		defer fs.caches.pages.end(h.ino)
 	}
-	if err := h.stored(r, in.Offset, uint64(len(buf))); err != nil {
+	if err := h.pass.Push(r, in.Offset, uint64(len(buf))); err != nil {
 		return nil, r.end(err)
 	}
 	direct := in.ReadFlags&gofuse.READ_LOCKOWNER != 0 // Only direct reads name an owner.
@@ -240,16 +252,10 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 	} else {
 		fs.caches.filling.swap(h.ino, fs.caches.now())
 	}
-	fill := h.fill.Load()
-	fill.start()
-	if fill != nil && fs.pass.cache.Stalled() {
-		r.moved.Store(true) // The wait for the cache's disk must not use up the timeout.
-	}
-	n, err := h.file.Read(r, buf, in.Offset)
+	n, err := h.pass.Read(r, h.file, buf, in.Offset)
 	if err != nil {
 		return nil, r.end(err)
 	}
-	fill.store(buf[:n], in.Offset)
 	fs.metrics.bytes.read.Add(float64(n))
 	fs.users.Read(in.Uid, n)
 	if !direct {
@@ -261,7 +267,7 @@ func (fs *fileSystem) Read(cancel <-chan struct{}, in *gofuse.ReadIn, buf []byte
 // usesPages reports that the kernel has pages locked for a READ or WRITE with these flags. Where a handle is read and written past
 // them it has for mappings alone.
 func (h *openFile) usesPages(flags uint32) bool {
-	return h.use.mode == kernel.IOCached && flags&syscall.O_DIRECT == 0
+	return h.mode == kernel.IOCached && flags&syscall.O_DIRECT == 0
 }
 
 // Write writes data, which is the kernel's again when Write returns.
@@ -292,7 +298,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	} else {
 		fs.warnOfSharedMapping(h.ino)
 	}
-	n, err := fs.write(r, h, f, data, in)
+	n, err := h.pass.Write(r, f, data, in.Offset, in.Flags&syscall.O_APPEND != 0)
 	if direct {
 		fs.evictBypassedPages(h, in.Offset, n) // A page fault may have cached the old data meanwhile.
 	}
@@ -301,7 +307,7 @@ func (fs *fileSystem) Write(cancel <-chan struct{}, in *gofuse.WriteIn, data []b
 	}
 	fs.distrust(h, err)
 	// The kernel drops the pages before a write past them, but not those that are read during it.
-	if in.Flags&syscall.O_DIRECT != 0 && h.use.mode == kernel.IOCached || direct && h.use.mode == kernel.IOShared && fs.caches.filledDuring(r, h.ino) {
+	if in.Flags&syscall.O_DIRECT != 0 && h.mode == kernel.IOCached || direct && h.mode == kernel.IOShared && fs.caches.filledDuring(r, h.ino) {
 		fs.caches.pagesPassed(h.ino)
 	}
 	fs.metrics.bytes.written.Add(float64(n))
@@ -331,7 +337,7 @@ func (fs *fileSystem) dropCapability(r *request, ino cfs.Ino) error {
 
 // needsFlush reports whether the daemon must see each close(2) of the handle. A file in a snapshot
 // has neither dirty data nor locks, but with a cache directory its FLUSH announces the RELEASE.
-func (h *openFile) needsFlush() bool { return !h.ino.IsSnapshot() || h.use.defersPassthrough() }
+func (h *openFile) needsFlush() bool { return !h.ino.IsSnapshot() || h.pass.WantsFlush() }
 
 // Flush is a close(2) of one of the descriptors of a handle: it ends all fcntl locks that
 // its process has of the file, which is why handles for reading are flushed too.
@@ -339,13 +345,10 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 	r := fs.begin(opFlush, cancel, &in.InHeader)
 	h, err := fs.handle(in.Fh)
 	if err == nil && h.writes() {
-		if h.use.pin != nil {
-			h.use.pin.closed.Store(true)
-		}
-		err = cmp.Or(h.stored(r, 0, cfs.MaxFileSize), h.file.Flush(r), h.lost())
+		err = cmp.Or(h.pass.PushForClose(r), h.file.Flush(r), h.pass.WriteError())
 		fs.distrust(h, err)
-	} else if err == nil && h.use.pin != nil && h.use.pin.locked.Load() {
-		err = h.stored(r, 0, cfs.MaxFileSize) // This close may unlock.
+	} else if err == nil {
+		err = h.pass.PushForClose(r)
 	}
 	if err == nil && fs.commitOnClose {
 		err = fs.commitClosed(r, h)
@@ -355,7 +358,7 @@ func (fs *fileSystem) Flush(cancel <-chan struct{}, in *gofuse.FlushIn) gofuse.S
 		if h.locks.any() {
 			fs.unlocking.expect(h)
 		}
-		fs.noteClosing(h, false)
+		h.pass.Flushed()
 	}
 	return r.end(err)
 }
@@ -366,7 +369,7 @@ func (fs *fileSystem) Fsync(cancel <-chan struct{}, in *gofuse.FsyncIn) gofuse.S
 	r := fs.begin(opFsync, cancel, &in.InHeader)
 	h, err := fs.handle(in.Fh)
 	if err == nil {
-		err = cmp.Or(h.stored(r, 0, cfs.MaxFileSize), h.file.Sync(r), h.lost(), h.names.lost(r, h.ino))
+		err = cmp.Or(h.pass.Push(r, 0, cfs.MaxFileSize), h.file.Sync(r), h.pass.WriteError(), h.names.lost(r, h.ino))
 		fs.distrust(h, err)
 	}
 	return r.end(err)
@@ -382,11 +385,10 @@ func (fs *fileSystem) Release(_ <-chan struct{}, in *gofuse.ReleaseIn) {
 		return
 	}
 	fs.handleLog.Remove(h.slot)
-	fs.noteClosing(h, true)
 	fs.countHandle(h, -1)
 	defer fs.unlocking.release(h)()
 	err := errors.Join(h.close(r), fs.unlockHandle(r, h))
-	fs.leave(h)
+	h.pass.EndRelease()
 	fs.distrust(h, err)
 	if err != nil {
 		fs.log.Error("cannot close a file", "ino", uint64(h.ino), "err", err)
@@ -406,7 +408,7 @@ func (fs *fileSystem) Fallocate(cancel <-chan struct{}, in *gofuse.FallocateIn) 
 		err = fs.killPrivUnlessCapable(r, &in.InHeader, h.ino)
 	}
 	if err == nil {
-		err = fs.changing(r, h, in.Offset, in.Length, func() error { return h.file.Allocate(r, in.Mode, in.Offset, in.Length) })
+		err = h.pass.Change(r, in.Offset, in.Length, func() error { return h.file.Allocate(r, in.Mode, in.Offset, in.Length) })
 	}
 	return r.end(err)
 }
@@ -430,11 +432,8 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileR
 	if in.Flags != 0 {
 		return 0, r.end(cfs.Errorf("copy_file_range", cfs.Invalid, "unsupported flags %#x", in.Flags))
 	}
-	if pin := src.use.pin; pin != nil && pin.written == nil {
-		if a, err := fs.inodes.GetAttr(r, src.ino); err != nil || pin.file.Key() != filecache.KeyOf(&a) {
-			// What is read here is not what the cluster has: the kernel copies what it reads.
-			return 0, r.end(errors.Join(err, cfs.Errorf("copy_file_range", cfs.Unsupported, "the source is open at an older cached version")))
-		}
+	if err := src.pass.CheckCopySource(r); err != nil {
+		return 0, r.end(err)
 	}
 	var mask cfs.SetMask
 	if !hasFsetid(r.pid, in.Uid) {
@@ -442,8 +441,8 @@ func (fs *fileSystem) CopyFileRange(cancel <-chan struct{}, in *gofuse.CopyFileR
 	}
 	var n uint64
 	length := min(in.Len, maxCopyBytes)
-	if err = cmp.Or(src.stored(r, in.OffIn, length), src.lost()); err == nil {
-		err = fs.changing(r, dst, in.OffOut, length, func() (err error) {
+	if err = cmp.Or(src.pass.Push(r, in.OffIn, length), src.pass.WriteError()); err == nil {
+		err = dst.pass.Change(r, in.OffOut, length, func() (err error) {
 			n, err = fs.CopyRange(r, src.file, dst.file, in.OffIn, in.OffOut, length, mask)
 			return err
 		})
@@ -468,7 +467,7 @@ func (fs *fileSystem) Lseek(cancel <-chan struct{}, in *gofuse.LseekIn, out *gof
 	if in.Whence != unix.SEEK_DATA && in.Whence != unix.SEEK_HOLE {
 		return r.end(cfs.Errorf("lseek", cfs.Invalid, "unsupported whence %d", in.Whence))
 	}
-	if err := h.stored(r, 0, cfs.MaxFileSize); err != nil {
+	if err := h.pass.Push(r, 0, cfs.MaxFileSize); err != nil {
 		return r.end(err)
 	}
 	a, err := fs.inodes.GetAttr(r, h.ino)

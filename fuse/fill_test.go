@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 	"github.com/claudefs/claudefs/internal/cachectl"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
@@ -20,8 +21,7 @@ import (
 // newFillBed returns a mount with an uncached file "f", and the file's content. Opens wait for a
 // RELEASE however late it is.
 func newFillBed(t *testing.T, cacheBytes int64, size int) (*passBed, []byte) {
-	b := newPassBed(t, cacheBytes)
-	b.s.fs.pass.releaseGrace.set(time.Minute)
+	b := newTunedBed(t, cacheBytes, passthrough.Tuning{ReleaseGrace: time.Minute})
 	return b, b.uncached("f", size)
 }
 
@@ -176,16 +176,16 @@ func TestOpenThatOvertakesReleaseIsPassedThrough(t *testing.T) {
 }
 
 func TestOpenDoesNotWaitForADuplicatedDescriptor(t *testing.T) {
-	b, want := newFillBed(t, 1<<20, passBytes)
-	b.s.fs.pass.releaseGrace.set(time.Millisecond)
+	b := newTunedBed(t, 1<<20, passthrough.Tuning{ReleaseGrace: time.Millisecond})
+	want := b.uncached("f", passBytes)
 	f := b.openDirect()
 	b.readBlocks(f, want, 1<<20, []int{0})
 	testkit.Eventually(t, "the file is cached", func() bool { return b.cached("f") })
 	dup, err := unix.Dup(int(f.Fd()))
 	check(t, errors.Join(err, unix.Close(dup)))
-	before := b.count(passMode)
+	before := b.count(passthrough.PagesInUse)
 	b.readDirect(want, 1<<20, []int{0})
-	if got := b.count(passMode) - before; got != 1 {
+	if got := b.count(passthrough.PagesInUse) - before; got != 1 {
 		t.Errorf("%d opens fell back to the page cache, want 1", got)
 	}
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/internal/handover"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 	"github.com/claudefs/claudefs/internal/fusehost"
 	"github.com/claudefs/claudefs/internal/optrace"
 	"github.com/claudefs/claudefs/internal/top"
@@ -63,7 +64,7 @@ type fileSystem struct {
 	users      *top.Users        // nil without a client
 	// requests knows for traces how long a request has waited in the kernel; nil where the kernel does not let it.
 	requests atomic.Pointer[bpf.Requests]
-	pass     *passthrough // nil without a cache directory
+	pass     *passthrough.Manager // nil without a cache directory
 
 	// strict: no handle uses the kernel's pages, as if others always changed every file.
 	strict bool
@@ -110,9 +111,7 @@ func (fs *fileSystem) Connect(c *kernel.Conn) {
 		fs.caches.entries.notify.Store(new(fs.caches.expireEntry))
 	}
 	fs.directMaps, fs.setxattrExt = c.Has(gofuse.CAP_DIRECT_IO_ALLOW_MMAP), c.Has(gofuse.CAP_SETXATTR_EXT)
-	if fs.pass != nil {
-		fs.pass.kernel = c
-	}
+	fs.pass.Connect(c)
 	if fs.learned != nil {
 		fs.learned()
 	}
@@ -147,11 +146,9 @@ func (fs *fileSystem) OnUnmount() {
 		if err := h.close(ctx); err != nil {
 			fs.log.Error("cannot close a file at unmount", "ino", uint64(h.ino), "err", err)
 		}
-		fs.leave(h)
+		h.pass.EndRelease()
 	}
-	if fs.pass != nil {
-		fs.pass.stop()
-	}
+	fs.pass.Stop()
 }
 
 // cred is on whose behalf a request comes. The kernel has checked permissions.

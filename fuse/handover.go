@@ -64,16 +64,18 @@ func (s *Server) Suspend(ctx context.Context) (*Handover, error) {
 
 func (s *Server) suspendPaused(ctx context.Context, d *kernel.Dev) (_ *Handover, err error) {
 	fs := s.fs
-	if err := fs.pass.freeze(ctx); err != nil {
+	frozen, err := fs.pass.Freeze(ctx)
+	if err != nil {
 		return nil, err
 	}
 	defer func() {
 		if err != nil {
-			fs.pass.thaw()
+			frozen.Thaw()
 		}
 	}()
-	pins := fs.pass.frozenPins()
-	h := &Handover{State: s.save(d, pins).Encode()}
+	state := s.save(d)
+	frozen.Save(state)
+	h := &Handover{State: state.Encode()}
 	if _, err := handover.Decode(h.State); err != nil { // It may exceed a limit.
 		return nil, err
 	}
@@ -85,7 +87,7 @@ func (s *Server) suspendPaused(ctx context.Context, d *kernel.Dev) (_ *Handover,
 	if h.Client, err = s.client.Suspend(ctx); err != nil {
 		return nil, errors.Join(err, conn.Close())
 	}
-	h.Files = append([]*os.File{conn}, fs.pass.release(pins)...)
+	h.Files = append([]*os.File{conn}, frozen.Release()...)
 	return h, nil
 }
 
@@ -98,15 +100,15 @@ func (s *Server) baseState(d *kernel.Dev) *handover.State {
 	return state
 }
 
-// save returns the state of a paused mount.
-func (s *Server) save(d *kernel.Dev, pins []*pin) *handover.State {
+// save returns the state of a paused mount without its pins.
+func (s *Server) save(d *kernel.Dev) *handover.State {
 	fs, state := s.fs, s.baseState(d)
 	fs.files.each(func(fh uint64, h *openFile) {
 		_, unlocking := fs.unlocking.of[h.ino][h]
 		r := handover.File{
 			Handle: fh, File: handover.ClientFileOf(h.file), Other: handover.ClientFileOf(h.other), Flags: h.flags,
 			OpenedNS: handover.UnixNS(h.opened), NamesNS: handover.UnixNS(h.names.until), Owners: uint32(len(h.locks.all)),
-			Mode: h.use.mode, Write: h.use.write, Unlocking: unlocking,
+			Mode: h.mode, Write: h.writes(), Unlocking: unlocking,
 		}
 		if h.isLost() {
 			r.File = handover.LostFile(h.ino)
@@ -119,9 +121,6 @@ func (s *Server) save(d *kernel.Dev, pins []*pin) *handover.State {
 	fs.dirs.each(func(fh uint64, dir *openDir) {
 		state.Dirs = append(state.Dirs, handover.Dir{Handle: fh, Ino: dir.ino, NamesNS: handover.UnixNS(dir.names.until)})
 	})
-	for _, pin := range pins {
-		pin.save(state)
-	}
 	return state
 }
 
@@ -165,30 +164,27 @@ func Resume(ctx context.Context, cfg Config, h *Handover, commit func() error) (
 // continueWith starts to serve the handles of a previous daemon.
 func (s *Server) continueWith(cfg Config, d *kernel.Dev, m *handover.Mount) {
 	s.fs.Connect(d.Conn())
-	pins := s.fs.restore(m)
+	releasePins := s.fs.pass.Restore(m)
+	s.fs.restore(m)
 	cfg.Client.FinishResume()
 	s.transport = d
 	s.makeRecoverable(cfg)
-	for _, u := range pins {
-		s.fs.pass.leave(u) // A pin without handles lingers.
-	}
+	releasePins()
 	s.start()
 	// No lease covers the cached pages, so no recall would drop them.
 	s.fs.caches.dropOpen(func(*openFile) bool { return true })
 	s.startGuard()
 }
 
-// restore recreates the handles and pins. The caller must leave the returned use of each pin.
-func (fs *fileSystem) restore(m *handover.Mount) []use {
+// restore recreates the handles.
+func (fs *fileSystem) restore(m *handover.Mount) {
 	fs.files.last.Store(m.LastFile)
 	fs.dirs.last.Store(m.LastDir)
-	pins := fs.pass.restore(m)
 	owners := m.Owners
 	for i, r := range m.Files {
 		h := &openFile{
-			ino: r.File.Ino, flags: r.Flags, file: lostFile{},
+			ino: r.File.Ino, flags: r.Flags, mode: r.Mode, file: lostFile{},
 			opened: handover.TimeOf(r.OpenedNS), names: syncedNames{until: handover.TimeOf(r.NamesNS)},
-			use: fs.pass.restoreUse(r.File.Ino, r.Mode, r.Write),
 		}
 		if f := m.Handles[i].File; f != nil {
 			h.file = f
@@ -206,12 +202,11 @@ func (fs *fileSystem) restore(m *handover.Mount) []use {
 		if owners = owners[r.Owners:]; r.Unlocking {
 			fs.unlocking.expect(h)
 		}
-		h.watchStores()
+		fs.pass.RestoreHandle(&h.pass, &r, h.file)
 		fs.files.restore(r.Handle, h)
 		fs.countHandle(h, 1)
 	}
 	for _, r := range m.Dirs {
 		fs.dirs.restore(r.Handle, &openDir{ino: r.Ino, names: syncedNames{until: handover.TimeOf(r.NamesNS)}})
 	}
-	return pins
 }

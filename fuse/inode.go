@@ -68,17 +68,17 @@ func (fs *fileSystem) SetAttr(cancel <-chan struct{}, in *gofuse.SetAttrIn, out 
 	}
 	if err == nil && mask&cfs.SetMode != 0 && perm.HasSetID(want.Mode) {
 		defer fs.caches.privs.invalidate(ino)
-		err = fs.privilege(r, ino, false)
+		err = fs.pass.PushInode(r, ino) // Earlier writes must not clear the bits.
 	}
 	set := func() (cfs.Attr, error) { return fs.inodes.SetAttr(r, cred(&in.InHeader), ino, mask, want) }
 	switch {
 	case err == nil && mask&cfs.SetSize != 0:
 		a, err = fs.resizing(r, ino, set)
-		if err == nil && fs.pass != nil && in.Valid&gofuse.FATTR_FH == 0 {
-			err = fs.pass.pushInode(r, ino, nil) // no writer's close need follow, and later it would meet what others write
+		if err == nil && in.Valid&gofuse.FATTR_FH == 0 {
+			err = fs.pass.PushInode(r, ino) // no writer's close need follow, and later it would meet what others write
 		}
 	case err == nil && mask&(cfs.SetMtime|cfs.SetMtimeNow) != 0:
-		a, err = fs.settingMtime(r, ino, set)
+		a, err = fs.pass.SetMtime(r, ino, set)
 	case err == nil && mask != 0:
 		a, err = set()
 	case err == nil:
@@ -267,7 +267,7 @@ func (fs *fileSystem) SetXAttr(cancel <-chan struct{}, in *gofuse.SetXAttrIn, na
 	}
 	if name == perm.CapabilityXattr {
 		defer fs.caches.privs.invalidate(cfs.Ino(in.NodeId))
-		if err := fs.privilege(r, cfs.Ino(in.NodeId), true); err != nil {
+		if err := fs.pass.PushForCapability(r, cfs.Ino(in.NodeId)); err != nil {
 			return r.end(gone(err))
 		}
 	}

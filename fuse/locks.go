@@ -253,10 +253,7 @@ func (fs *fileSystem) setLock(r *request, in *gofuse.LkIn, wait bool) error {
 		return nil
 	}
 	fs.freshen(r, h)
-	if pin := h.use.pin; pin != nil {
-		return pin.refresh(r)
-	}
-	return nil
+	return h.pass.Refresh(r)
 }
 
 // freshen drops the pages of a file that another client has changed, so that the new holder of a

@@ -15,9 +15,8 @@ func (h *openFile) canStore() bool { return h.flags&syscall.O_ACCMODE == syscall
 // writeBackForLock gives the client the stores through mappings of h's file before a lock changes
 // to the given type. The client commits them before it changes the lock.
 func (fs *fileSystem) writeBackForLock(r *request, h *openFile, to cfs.LockType) error {
-	if pin := h.use.pin; pin != nil {
-		pin.locked.Store(true)
-		return pin.push(r, 0, cfs.MaxFileSize)
+	if h.mode.Backed() {
+		return h.pass.PushForLock(r)
 	}
 	// The daemon can force a write-back only by dropping the pages. If no other mount has the file
 	// open, they stay: its open would drop them.

@@ -14,6 +14,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 	"github.com/claudefs/claudefs/perm"
 )
 
@@ -23,6 +24,7 @@ type memFS struct {
 	syncAll func(context.Context) error
 	cpus    int
 	payload int // backend.payloadBytes
+	tuning  passthrough.Tuning
 	locks   memLocks
 	ttl     time.Duration
 	// unleased ends the leases of all names.
@@ -58,7 +60,7 @@ func newMemFS() *memFS {
 }
 
 func (m *memFS) backend() backend {
-	return backend{namespace: m, inodes: m, syncer: m, leases: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload}
+	return backend{namespace: m, inodes: m, syncer: m, leases: m, xattrs: m, copier: m, tmpfiles: m, locker: &m.locks, cpus: m.cpus, payloadBytes: m.payload, passTuning: m.tuning}
 }
 
 // enter counts a call, runs the hook and takes the lock.

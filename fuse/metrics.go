@@ -7,6 +7,8 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 )
 
 // op numbers the requests for metrics.
@@ -72,7 +74,7 @@ type Metrics struct {
 	errors   *prometheus.CounterVec
 	bytes    struct{ read, written prometheus.Counter }
 	opens    struct{ kept, given, dropped prometheus.Counter }
-	passed   [passEnd]prometheus.Counter
+	passed   [passthrough.NumOutcomes]prometheus.Counter
 	open     prometheus.Gauge
 	told     [tellEnd]prometheus.Counter
 }
@@ -109,8 +111,8 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	}
 	m.bytes.read, m.bytes.written = bytes.WithLabelValues("read"), bytes.WithLabelValues("written")
 	m.opens.kept, m.opens.given, m.opens.dropped = opens.WithLabelValues("kept"), opens.WithLabelValues("given"), opens.WithLabelValues("dropped")
-	for i, name := range passNames {
-		m.passed[i] = passed.WithLabelValues(name)
+	for o := range passthrough.NumOutcomes {
+		m.passed[o] = passed.WithLabelValues(o.String())
 	}
 	if reg != nil {
 		reg.MustRegister(requests, seconds, bytes, opens, told, passed, m.errors, m.open)

@@ -198,8 +198,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 		cfg.Cache = nil
 	}
 	if cfg.Cache != nil {
-		s.fs.pass = newPassthrough(s.fs, cfg.Cache)
-		s.fs.pass.writes = cfg.WritePassthrough
+		s.fs.pass = s.fs.newPassthrough(cfg.Cache, cfg.WritePassthrough)
 	}
 	return s, nil
 }
@@ -217,9 +216,7 @@ func (s *Server) start() {
 	if s.fs.traces != nil {
 		go s.watchRequests()
 	}
-	if s.fs.pass != nil {
-		s.fs.pass.start()
-	}
+	s.fs.pass.Start()
 }
 
 func (s *Server) closeKernel() {

@@ -37,6 +37,29 @@ func (fs *fileSystem) Ioctl(cancel <-chan struct{}, in *gofuse.IoctlIn, arg []by
 	return gofuse.Status(syscall.ENOTTY)
 }
 
+// controlCache serves a request of "cfs cache".
+func (fs *fileSystem) controlCache(r *request, cmd cachectl.Command, in *gofuse.IoctlIn) (cachectl.Reply, error) {
+	switch {
+	case fs.pass == nil:
+		return cachectl.Reply{State: cachectl.NoCache}, nil
+	case !fs.pass.Start():
+		return cachectl.Reply{State: cachectl.Disabled}, nil
+	case in.Flags&ioctlDir != 0:
+		return fs.pass.Usage(), nil
+	}
+	h, err := fs.handle(in.Fh)
+	if err != nil {
+		return cachectl.Reply{}, err
+	}
+	if h.writes() {
+		return cachectl.Reply{}, cfs.Errorf("cache request", cfs.Closed, "the file is not open read-only")
+	}
+	return fs.pass.Control(r, &h.pass, cmd, func(a *cfs.Attr) bool {
+		owner, _ := fs.owners.show(a.UID, a.GID)
+		return in.Uid == 0 || in.Uid == owner
+	})
+}
+
 // controlMount serves a request of package mountctl on the directory r.node.
 func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []byte) error {
 	switch cmd {
@@ -69,9 +92,9 @@ func (fs *fileSystem) controlMount(r *request, cmd mountctl.Command, arg, out []
 	if fs.uring {
 		info.Flags |= mountctl.UsesURing
 	}
-	if fs.pass != nil && !(fs.strict && fs.directMaps) {
+	if fs.pass != nil {
 		info.Flags |= mountctl.PinsFiles
-		if fs.pass.writes {
+		if fs.pass.Writes() {
 			info.Flags |= mountctl.PassesWrites
 		}
 	}

@@ -159,11 +159,27 @@ func (fs *fileSystem) Rename(cancel <-chan struct{}, in *gofuse.RenameIn, name, 
 	}
 	dir, newDir := cfs.Ino(in.NodeId), cfs.Ino(in.Newdir)
 	if in.Flags == 0 { // the others take no file away
-		if err := fs.replacing(r, dir, name, newDir, newName); err != nil {
+		if err := fs.pushBeforeReplace(r, dir, name, newDir, newName); err != nil {
 			return r.end(err)
 		}
 	}
 	return r.end(fs.renameEntry(r, entryKey{dir, name}, entryKey{newDir, newName}, in.Flags == cfs.RenameExchange, func() error {
 		return fs.namespace.Rename(r, cred(&in.InHeader), dir, name, newDir, newName, in.Flags)
 	}))
+}
+
+// pushBeforeReplace gives the client all data of a file that is about to replace another, because
+// the client commits it before the rename.
+func (fs *fileSystem) pushBeforeReplace(r *request, dir cfs.Ino, name string, newDir cfs.Ino, newName string) error {
+	if !fs.pass.AnyWritten() {
+		return nil
+	}
+	if _, err := fs.namespace.Lookup(r, newDir, newName); cfs.KindOf(err) == cfs.NotFound {
+		return nil
+	}
+	a, err := fs.namespace.Lookup(r, dir, name)
+	if err != nil {
+		return err
+	}
+	return fs.pass.PushForRename(r, a.Ino)
 }

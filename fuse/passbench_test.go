@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 )
 
 // turns are batches of the same work done in two ways by turns, so that what else the machine does meets both.
@@ -120,8 +121,7 @@ func BenchmarkPassthrough(b *testing.B) {
 func BenchmarkPassthroughSmall(b *testing.B) {
 	for _, size := range []int{4 << 10, 16 << 10, 64 << 10, 256 << 10, 1 << 20, 4 << 20} {
 		b.Run(fmt.Sprintf("%dKiB", size>>10), func(b *testing.B) {
-			bed := newPassBed(b, 256<<20)
-			bed.s.fs.pass.least = 1
+			bed := newTunedBed(b, 256<<20, passthrough.Tuning{MinFileBytes: 1})
 			bed.make("passed", pattern(1, size))
 			bed.idle("passed")
 			check(b, os.WriteFile(bed.path("pages"), pattern(1, size), 0o644))
@@ -179,7 +179,7 @@ func BenchmarkWritePassthrough(b *testing.B) {
 				check(b, os.Remove(bed.path("f")))
 			}
 			t.report(b, "native", "passed")
-			if n := bed.count(passedWriting); n == 0 {
+			if n := bed.count(passthrough.Written); n == 0 {
 				b.Error("nothing was passed through")
 			}
 		})

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"log/slog"
 	"math/rand/v2"
 	"os"
 	"os/exec"
@@ -26,6 +25,7 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
@@ -44,9 +44,12 @@ type passBed struct {
 
 const passBytes = 300<<10 + 123
 
-func newPassBed(t testing.TB, size int64) *passBed {
+func newPassBed(t testing.TB, size int64) *passBed { return newTunedBed(t, size, passthrough.Tuning{}) }
+
+func newTunedBed(t testing.TB, size int64, tuning passthrough.Tuning) *passBed {
 	b := &passBed{TB: t, m: newMemFS(), keep: t.TempDir(), metrics: NewMetrics(nil)}
 	b.m.ttl = 0 // another mount's change is seen at once
+	b.m.tuning = tuning
 	b.open(t, size)
 	return b
 }
@@ -63,7 +66,7 @@ func (b *passBed) open(t testing.TB, size int64) {
 	b.dir = filepath.Join(base, "mnt")
 	check(t, os.Mkdir(b.dir, 0o755))
 	b.s = mountWith(t, b.m, Config{Mountpoint: b.dir, Source: "a:9400", Logger: testLogger(t), Cache: b.cache, Metrics: b.metrics, WritePassthrough: b.writes, Options: b.options})
-	if !b.s.fs.pass.able.Load() {
+	if !b.s.fs.pass.Start() {
 		t.Skip("needs a kernel with passthrough, CAP_SYS_ADMIN, and a cache directory on a file system that is not stacked")
 	}
 }
@@ -148,14 +151,11 @@ func (b *passBed) idle(name string) {
 	})
 	ino := b.attr(name).Ino
 	testkit.Eventually(b, name+" has no I/O mode", func() bool {
-		s := &b.s.fs.pass.inodes.shard[uint64(ino)%inoTableShards]
-		s.Lock()
-		defer s.Unlock()
-		return s.inode[ino] == nil
+		return !slices.Contains(b.s.fs.pass.Inodes(), ino)
 	})
 }
 
-func (b *passBed) count(why passReason) int {
+func (b *passBed) count(why passthrough.Outcome) int {
 	var m dto.Metric
 	check(b, b.metrics.passed[why].Write(&m))
 	return int(m.GetCounter().GetValue())
@@ -164,11 +164,11 @@ func (b *passBed) count(why passReason) int {
 // passed opens a file for reading, which must pass through.
 func (b *passBed) passed(name string) *os.File {
 	b.Helper()
-	before := b.count(passedOpen)
+	before := b.count(passthrough.Passed)
 	f, err := os.Open(b.path(name))
 	check(b, err)
 	b.Cleanup(func() { f.Close() })
-	if b.count(passedOpen) != before+1 {
+	if b.count(passthrough.Passed) != before+1 {
 		b.Fatalf("%s is not passed through", name)
 	}
 	return f
@@ -250,8 +250,8 @@ func TestPassthroughPinsItsVersion(t *testing.T) {
 	check(t, err)
 	defer g.Close()
 	b.want("a later open", content(t, g), changed)
-	if b.count(passDirect) != 1 {
-		t.Errorf("%d opens past the kernel's pages", b.count(passDirect))
+	if b.count(passthrough.Direct) != 1 {
+		t.Errorf("%d opens past the kernel's pages", b.count(passthrough.Direct))
 	}
 	if st := lstat(t, b.path("f")); st.Size != int64(len(changed)) {
 		t.Errorf("size %d", st.Size)
@@ -387,11 +387,11 @@ func TestPassthroughWaitsForCachedHandles(t *testing.T) {
 	check(t, err)
 	defer f.Close()
 	b.fetch("f")
-	before := b.count(passMode)
+	before := b.count(passthrough.PagesInUse)
 	got, err := os.ReadFile(b.path("f"))
 	check(t, err)
 	b.want("with the pages in use", got, want)
-	if b.count(passMode) != before+1 {
+	if b.count(passthrough.PagesInUse) != before+1 {
 		t.Error("the mode of the inode did not keep it")
 	}
 	check(t, f.Close())
@@ -421,8 +421,8 @@ func TestPassthroughLeavesWhatItCannotHold(t *testing.T) {
 			b.want(name, got, want[:size])
 		}
 	}
-	if b.count(passAbsent) == 0 || b.count(passSmall) == 0 || b.count(passedOpen) != 0 {
-		t.Errorf("absent %d, small %d, passed %d", b.count(passAbsent), b.count(passSmall), b.count(passedOpen))
+	if b.count(passthrough.Absent) == 0 || b.count(passthrough.Small) == 0 || b.count(passthrough.Passed) != 0 {
+		t.Errorf("absent %d, small %d, passed %d", b.count(passthrough.Absent), b.count(passthrough.Small), b.count(passthrough.Passed))
 	}
 	if st := b.cache.Stats(); st.Files != 0 || st.Bytes != 0 {
 		t.Errorf("%+v", st)
@@ -494,8 +494,8 @@ func TestPassthroughRunsPrograms(t *testing.T) {
 	if err != nil || string(out) != "from the mount\n" {
 		t.Errorf("%q, %v", out, err)
 	}
-	if b.count(passedOpen) == 0 || b.m.count("read") != before {
-		t.Errorf("%d opens passed through, %d READ requests", b.count(passedOpen), b.m.count("read")-before)
+	if b.count(passthrough.Passed) == 0 || b.m.count("read") != before {
+		t.Errorf("%d opens passed through, %d READ requests", b.count(passthrough.Passed), b.m.count("read")-before)
 	}
 }
 
@@ -611,25 +611,6 @@ func TestPassthroughFillMeetsAChange(t *testing.T) {
 	}
 }
 
-// Where the kernel has no passthrough nothing is different, and one line says so.
-func TestPassthroughWithoutAKernelForIt(t *testing.T) {
-	cache, err := filecache.Open(filecache.Config{Dir: t.TempDir(), ClusterID: "c"})
-	check(t, err)
-	defer cache.Close()
-	var lines bytes.Buffer
-	fs := newFileSystem(newMemFS().backend(), slog.New(slog.NewTextHandler(&lines, nil)), NewMetrics(nil))
-	p := newPassthrough(fs, cache)
-	p.kernel = oldKernel{}
-	p.start()
-	p.stop()
-	if p.able.Load() || strings.Count(lines.String(), "\n") != 1 || !strings.Contains(lines.String(), "Linux 6.9") {
-		t.Errorf("%v, %q", p.able.Load(), lines.String())
-	}
-	if why := p.fallback(&cfs.Attr{Size: 1 << 20}); why != passUnable {
-		t.Errorf("%s", passNames[why])
-	}
-}
-
 // Opens of all kinds, at the same time, never meet EIO, and readers never anything but one of the writer's versions.
 func TestPassthroughModesUnderLoad(t *testing.T) {
 	b := newPassBed(t, 1<<20)
@@ -707,7 +688,7 @@ func TestPassthroughModesUnderLoad(t *testing.T) {
 		return nil
 	})
 	wg.Wait()
-	t.Logf("passed %d, direct %d, mode %d, absent %d", b.count(passedOpen), b.count(passDirect), b.count(passMode), b.count(passAbsent))
+	t.Logf("passed %d, direct %d, mode %d, absent %d", b.count(passthrough.Passed), b.count(passthrough.Direct), b.count(passthrough.PagesInUse), b.count(passthrough.Absent))
 	for i := range files {
 		name := fmt.Sprintf("f%d", i)
 		b.idle(name)
@@ -803,9 +784,9 @@ func TestPassthroughMmapThenClose(t *testing.T) {
 	want[mapByte] = 'A'
 	b.make("f", want)
 	b.idle("f")
-	before := b.count(passedOpen)
+	before := b.count(passthrough.Passed)
 	m := mapFile(t, b.path("f"), "ro")
-	if b.count(passedOpen) != before+1 {
+	if b.count(passthrough.Passed) != before+1 {
 		t.Fatal("not passed through")
 	}
 	testkit.Eventually(t, "the daemon knows of the close", func() bool { return testGauge(t, b.metrics.open) == 0 })

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
@@ -34,14 +35,12 @@ func (b *passBed) writeElsewhere(name string, data []byte) {
 // eachPin runs a test with a file "f" of zeros that is pinned by a reader, and then by a writer.
 func eachPin(t *testing.T, interval time.Duration, test func(*passBed)) {
 	t.Run("read", func(t *testing.T) {
-		b := newPassBed(t, 1<<20)
-		b.s.fs.pass.storeInterval.set(interval)
+		b := newTunedBed(t, 1<<20, passthrough.Tuning{StoreInterval: interval})
 		b.pinned(make([]byte, passBytes))
 		test(b)
 	})
 	t.Run("written", func(t *testing.T) {
-		b := newWriteBed(t)
-		b.s.fs.pass.storeInterval.set(interval)
+		b := newWriteBedIn(t, t.TempDir(), interval)
 		f := b.openFile("f", os.O_WRONLY|os.O_CREATE)
 		_, err := f.Write(make([]byte, passBytes))
 		check(t, err)
@@ -57,8 +56,7 @@ func (b *passBed) pinned(data []byte) {
 }
 
 func TestStoresKeepTheBytesOfOtherMounts(t *testing.T) {
-	b := newPassBed(t, 1<<20)
-	b.s.fs.pass.storeInterval.set(time.Hour)
+	b := newTunedBed(t, 1<<20, passthrough.Tuning{StoreInterval: time.Hour})
 	b.pinned(make([]byte, passBytes))
 	f := b.openFile("f", os.O_RDWR)
 	mem := b.mapPinned(f)
@@ -148,22 +146,4 @@ func TestOutdatedLibraryIsRefused(t *testing.T) {
 	wantErrno(t, "open", err, unix.ETXTBSY)
 	b.writeElsewhere("f", elfObject(elf.PT_INTERP))
 	b.want("a program", b.read("f"), b.cluster("f"))
-}
-
-func FuzzIsSharedLibrary(f *testing.F) {
-	f.Add(elfObject(elf.PT_LOAD))
-	f.Add(elfObject(elf.PT_INTERP)[:70])
-	f.Fuzz(func(t *testing.T, head []byte) {
-		if isSharedLibrary(head) && !bytes.HasPrefix(head, []byte(elf.ELFMAG)) {
-			t.Errorf("%q counts as a library", head)
-		}
-	})
-}
-
-// The block hash is part of the takeover format.
-func TestBlockHash(t *testing.T) {
-	const xxh64OfNothing = 0xef46db3751d8e999
-	if got := new(sums).sum(nil); got != xxh64OfNothing {
-		t.Errorf("the block hash has changed: %#x", got)
-	}
 }

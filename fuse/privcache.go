@@ -35,7 +35,7 @@ type noPrivs struct {
 // clearPrivs clears the set-ID bits and the capabilities that a write removes.
 func (h *openFile) clearPrivs(r *request, fs *fileSystem, in *gofuse.WriteIn) error {
 	setID := in.WriteFlags&gofuse.WRITE_KILL_SUIDGID != 0
-	capability := h.use.mode != kernel.IOCached // For a cached write, the kernel removes it.
+	capability := h.mode != kernel.IOCached // For a cached write, the kernel removes it.
 	if !setID && !capability {
 		return nil
 	}

@@ -36,13 +36,11 @@ func (s *Server) makeRecoverable(cfg Config) {
 	var err error
 	s.fs.handleLog, err = handover.CreateLog(dir, *s.baseState(d), s.client.Session(), func(l *handover.Log) {
 		s.fs.files.each(func(fh uint64, h *openFile) {
-			if h.slot = l.AddHandle(fh, h.ino, h.flags, h.use.mode); h.locks.any() || h.isLost() {
+			if h.slot = l.AddHandle(fh, h.ino, h.flags, h.mode); h.locks.any() || h.isLost() {
 				l.MarkUnrecoverable(h.slot)
 			}
 		})
-		for _, pin := range s.fs.pass.frozenPins() {
-			pin.slot = l.AddPin(pin.ino, pin.id, pin.file.File)
-		}
+		s.fs.pass.SetLog(l)
 	})
 	if err == nil {
 		s.kept, err = d.KeeperFile()

@@ -146,6 +146,12 @@ func gone(err error) error {
 	return err
 }
 
+// Timing implements passthrough.Request.
+func (r *request) Timing() (time.Time, time.Duration) { return r.start, r.fs.timeout.get() }
+
+// Progress implements passthrough.Request.
+func (r *request) Progress() { r.moved.Store(true) }
+
 // Deadline is none: the mount's timeout shows in Done, when somebody asks for it.
 func (r *request) Deadline() (time.Time, bool) { return time.Time{}, false }
 

@@ -13,9 +13,4 @@ func (fs *fileSystem) SyncFS(h *gofuse.InHeader) gofuse.Status {
 	return r.end(syncMount(r))
 }
 
-func syncMount(r *request) (err error) {
-	if r.fs.pass != nil {
-		err = r.fs.pass.pushAll(r)
-	}
-	return errors.Join(err, r.fs.SyncAll(r))
-}
+func syncMount(r *request) error { return errors.Join(r.fs.pass.PushAll(r), r.fs.SyncAll(r)) }

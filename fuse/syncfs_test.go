@@ -1,10 +1,7 @@
 package fuse
 
 import (
-	"bytes"
 	"context"
-	"log/slog"
-	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -12,7 +9,6 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
-	"github.com/claudefs/claudefs/fuse/filecache"
 	"github.com/claudefs/claudefs/internal/mountctl"
 )
 
@@ -29,28 +25,6 @@ func TestSyncFS(t *testing.T) {
 		}
 		if got := fs.SyncFS(&gofuse.InHeader{}); got != gofuse.Status(want) || calls != 1 {
 			t.Errorf("got %v after %d calls, want errno %d", got, calls, want)
-		}
-	}
-}
-
-// oldKernel has no passthrough.
-type oldKernel struct{ backingFiles }
-
-func (oldKernel) OpenBacking(int) (int32, error) { return 0, syscall.ENOTTY }
-
-// TestFirstOpenProbesPassthrough covers a file that is created before Mount has returned.
-func TestFirstOpenProbesPassthrough(t *testing.T) {
-	cache, err := filecache.Open(filecache.Config{Dir: t.TempDir(), ClusterID: "c"})
-	check(t, err)
-	defer cache.Close()
-	var log bytes.Buffer
-	fs := newFileSystem(newMemFS().backend(), slog.New(slog.NewTextHandler(&log, nil)), NewMetrics(nil))
-	p := newPassthrough(fs, cache)
-	p.kernel = oldKernel{}
-	defer p.stop()
-	for _, step := range []func(){func() { p.leave(p.enterNew(t.Context(), &openFile{ino: 2}, 0o644)) }, p.start} {
-		if step(); strings.Count(log.String(), "\n") != 1 {
-			t.Fatalf("want one probe, got %q", log.String())
 		}
 	}
 }

@@ -37,7 +37,7 @@ func (fs *fileSystem) commitClosed(r *request, h *openFile) error {
 	err := fs.Commit(r, h.ino)
 	if h.writes() {
 		// Commit omits an error that another handle has reported.
-		err = cmp.Or(err, h.file.Flush(r), h.lost())
+		err = cmp.Or(err, h.file.Flush(r), h.pass.WriteError())
 	}
 	h.names.mu.Lock()
 	err = cmp.Or(err, fs.NamesLost(h.ino, h.names.until))

@@ -10,6 +10,7 @@ import (
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 )
 
 // closeFixture calls the handlers of a mount without a kernel.
@@ -103,7 +104,7 @@ func TestCommitOnCloseCoversWritePassthrough(t *testing.T) {
 	data, f := pattern(1, 300<<10), b.openFile("f", os.O_WRONLY|os.O_CREATE)
 	_, err := f.Write(data)
 	check(t, err)
-	if b.count(passedWriting) != 1 {
+	if b.count(passthrough.Written) != 1 {
 		t.Fatal("the file is not passed through")
 	}
 	committed := make(chan []byte, 1)

@@ -73,10 +73,7 @@ func (s *Server) Unmount() error {
 
 // Flush brings to the client what programs have written past it: through mappings, and into files that the kernel writes by itself.
 func (s *Server) Flush(ctx context.Context) error {
-	var err error
-	if s.fs.pass != nil { // first, as the pages go one by one
-		err = s.fs.pass.pushAll(ctx)
-	}
+	err := s.fs.pass.PushAll(ctx) // first, because the kernel writes pages back one by one
 	if err = errors.Join(err, s.fs.caches.writeBack(ctx)); err != nil {
 		return cfs.E("write back "+s.point, cfs.KindOf(err), err)
 	}

@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"sync"
 	"syscall"
@@ -22,20 +23,24 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/passthrough"
 	"github.com/claudefs/claudefs/internal/testkit"
 )
 
 // newWriteBed is a mount on which the kernel writes files by itself.
+// Sizes of package passthrough: a hashed block, and one read of a push.
+const hashBlockBytes, fillBytes = 64 << 10, 4 << 20
+
 func newWriteBed(t testing.TB) *passBed {
-	return newWriteBedIn(t, t.TempDir())
+	return newWriteBedIn(t, t.TempDir(), time.Hour) // Tests count writes.
 }
 
-// newWriteBedIn is newWriteBed with its cache in the given directory.
-func newWriteBedIn(t testing.TB, cacheDir string) *passBed {
+// newWriteBedIn is newWriteBed with a given cache directory and Tuning.StoreInterval.
+func newWriteBedIn(t testing.TB, cacheDir string, storeInterval time.Duration) *passBed {
 	b := &passBed{TB: t, m: newMemFS(), keep: cacheDir, metrics: NewMetrics(nil), writes: true}
+	b.m.tuning.StoreInterval = storeInterval
 	b.m.ttl = 0 // another mount's change is seen at once
 	b.open(t, 64<<20)
-	b.s.fs.pass.storeInterval.set(time.Hour) // Tests count writes.
 	return b
 }
 
@@ -50,15 +55,15 @@ func (b *passBed) openFile(name string, flags int) *os.File {
 // written waits until nothing of a file is on its way.
 func (b *passBed) written() {
 	b.Helper()
-	testkit.Eventually(b, "everything that was written is in the cluster", func() bool { return b.s.fs.pass.written.Load() == 0 })
-	testkit.Eventually(b, "its inode to be closed", func() bool { return len(b.s.fs.pass.inodes.all()) == 0 })
+	testkit.Eventually(b, "everything that was written is in the cluster", func() bool { return !b.s.fs.pass.AnyWritten() })
+	testkit.Eventually(b, "its inode to be closed", func() bool { return len(b.s.fs.pass.Inodes()) == 0 })
 }
 
 // TestWrittenWithoutRequests: a new file and an emptied one are written without a request; the cluster has them at fsync and at close.
 func TestWrittenWithoutRequests(t *testing.T) {
 	b := newWriteBed(t)
 	for i, flags := range []int{os.O_WRONLY | os.O_CREATE | os.O_EXCL, os.O_RDWR | os.O_TRUNC, os.O_WRONLY | os.O_TRUNC | os.O_APPEND} {
-		before, data := b.count(passedWriting), pattern(i, 1<<20+12345)
+		before, data := b.count(passthrough.Written), pattern(i, 1<<20+12345)
 		f := b.openFile("f", flags)
 		_, err := f.Write(data[:700_000])
 		check(t, err)
@@ -81,7 +86,7 @@ func TestWrittenWithoutRequests(t *testing.T) {
 		if st, err := os.Stat(b.path("f")); err != nil || !st.ModTime().Equal(was.ModTime()) || st.Size() != int64(len(data)) {
 			t.Errorf("%d: after the close %v of %v (%v), before it %v", i, st.Size(), st.ModTime(), err, was.ModTime())
 		}
-		if got := b.count(passedWriting) - before; got != 1 {
+		if got := b.count(passthrough.Written) - before; got != 1 {
 			t.Errorf("%d: %d opens were passed through", i, got)
 		}
 	}
@@ -204,8 +209,7 @@ func TestWrittenAtRandom(t *testing.T) {
 
 // TestWrittenMmapThenClose: what is stored through a mapping after the last close gets there too.
 func TestWrittenMmapThenClose(t *testing.T) {
-	b := newWriteBed(t)
-	b.s.fs.pass.storeInterval.set(time.Millisecond)
+	b := newWriteBedIn(t, t.TempDir(), time.Millisecond)
 	want := pattern(1, passBytes)
 	f := b.openFile("f", os.O_RDWR|os.O_CREATE)
 	_, err := f.Write(want)
@@ -222,20 +226,36 @@ func TestWrittenMmapThenClose(t *testing.T) {
 	b.written()
 }
 
+// backingFD returns the daemon's own descriptor of the backing file with the given size. Opening
+// that file again would keep it in use.
+func (b *passBed) backingFD(size int64) int {
+	links, err := filepath.Glob("/proc/self/fd/*")
+	check(b, err)
+	for _, link := range links {
+		target, _ := os.Readlink(link) // It may have been closed.
+		if info, err := os.Stat(link); err == nil && strings.HasPrefix(target, b.keep) && info.Size() == size {
+			fd, err := strconv.Atoi(filepath.Base(link))
+			check(b, err)
+			return fd
+		}
+	}
+	b.Fatalf("no backing file has %d bytes", size)
+	return -1
+}
+
 // TestOpenAwaitsALongComparison: the last comparison of a local file may take longer than the mount's timeout, as long as it gets on.
 func TestOpenAwaitsALongComparison(t *testing.T) {
 	const parts, each = 30, 50 * time.Millisecond
 	b := newWriteBed(t)
 	b.s.fs.timeout.set(parts * each / 2)
 	f := b.openFile("f", os.O_RDWR|os.O_CREATE)
-	_, err := f.WriteAt(pattern(1, 2*parts*sumBytes), 0)
+	_, err := f.WriteAt(pattern(1, 2*parts*hashBlockBytes), 0)
 	check(t, errors.Join(err, f.Sync()))
 	// What a mapping would store between the last FLUSH and the last comparison.
-	var local *pin
-	b.s.fs.pass.ofWritten(b.attr("f").Ino, func(p *pin) { local = p })
+	local := b.backingFD(2 * parts * hashBlockBytes)
 	store := sync.OnceValue(func() (err error) {
 		for i := int64(0); i < parts && err == nil; i++ {
-			_, err = local.file.WriteAt([]byte("stored"), 2*i*sumBytes)
+			_, err = unix.Pwrite(local, []byte("stored"), 2*i*hashBlockBytes)
 		}
 		return err
 	})
@@ -288,7 +308,7 @@ func TestWrittenStaysOpen(t *testing.T) {
 	for n := 30_000; n <= len(want); n += 35_000 {
 		_, err := f.WriteAt(want[:n], 0)
 		check(t, err)
-		b.s.fs.pass.writeBackAll()
+		b.s.fs.pass.WriteBack()
 		b.want("while it is open", b.cluster("f"), want[:n])
 	}
 }
@@ -299,7 +319,7 @@ func TestWrittenHole(t *testing.T) {
 	for blocks := range int64(5) {
 		name := fmt.Sprint("f", blocks)
 		f := b.openFile(name, os.O_RDWR|os.O_CREATE)
-		_, err := f.WriteAt([]byte("data"), (1+blocks)*sumBytes)
+		_, err := f.WriteAt([]byte("data"), (1+blocks)*hashBlockBytes)
 		check(t, err)
 		to := b.openFile(name+".copy", os.O_WRONLY|os.O_CREATE)
 		if n, err := unix.CopyFileRange(int(f.Fd()), nil, int(to.Fd()), nil, 8, 0); n != 8 {
@@ -340,7 +360,7 @@ func TestWrittenPrivileges(t *testing.T) {
 	check(t, unix.Chmod(b.path("f"), 0o4755))
 	f = b.openFile("f", os.O_WRONLY|os.O_TRUNC)
 	check(t, f.Close())
-	if passed, fell := b.count(passedWriting), b.count(passPrivileged); passed != 1 || fell != 1 {
+	if passed, fell := b.count(passthrough.Written), b.count(passthrough.Privileged); passed != 1 || fell != 1 {
 		t.Errorf("%d opens were passed through and %d fell back for privileges, want one of each", passed, fell)
 	}
 }
@@ -354,7 +374,7 @@ func TestWrittenWithoutRoom(t *testing.T) {
 		testkit.Missing(t, "no tmpfs: %s", out)
 	}
 	t.Cleanup(func() { unix.Unmount(keep, unix.MNT_DETACH) })
-	b := newWriteBedIn(t, keep)
+	b := newWriteBedIn(t, keep, time.Hour) // Tests count writes.
 	f := b.openFile("f", os.O_WRONLY|os.O_CREATE)
 	data := pattern(1, 1<<20)
 	_, err := f.Write(data)
@@ -382,7 +402,7 @@ func TestWrittenWithoutRoom(t *testing.T) {
 	check(t, err)
 	check(t, g.Close())
 	b.want("written by requests", b.cluster("g"), bytes.Repeat(data, 4))
-	if b.count(passRoom) != 1 {
+	if b.count(passthrough.NoSpace) != 1 {
 		t.Error("no open fell back for lack of room")
 	}
 }

@@ -2,6 +2,9 @@ package kernel
 
 import gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
+// OpenExec is set in the flags of an OPEN for execution. It is __FMODE_EXEC of linux/fs.h.
+const OpenExec = 0x20
+
 // IOMode is how the kernel reads and writes a handle. The values are part of the takeover format.
 type IOMode uint8
 

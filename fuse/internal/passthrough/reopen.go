@@ -1,10 +1,11 @@
-package fuse
+package passthrough
 
 import (
 	"context"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/filecache"
 )
 
 // close(2) waits for FLUSH but not for RELEASE, so the next OPEN can overtake the RELEASE. The old
@@ -26,23 +27,26 @@ type closing struct {
 	outlived bool      // an open has waited in vain, so later FLUSHes are ignored
 }
 
-// defersPassthrough reports whether other opens cannot be passed through until this use ends.
-func (u *use) defersPassthrough() bool { return u.inode != nil && u.pin == nil }
+// WantsFlush reports whether other opens cannot be passed through until h is released.
+func (h *Handle) WantsFlush() bool { return h.inode != nil && h.pin == nil }
+
+// Flushed must be called at the end of each FLUSH.
+func (h *Handle) Flushed() { h.noteClosing(false) }
 
 // noteClosing records a FLUSH of h, or the start of its RELEASE.
-func (fs *fileSystem) noteClosing(h *openFile, released bool) {
-	if !h.use.defersPassthrough() {
+func (h *Handle) noteClosing(released bool) {
+	if !h.WantsFlush() {
 		return
 	}
-	n := h.use.inode
+	n := h.inode
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.closing == nil {
-		n.closing = map[*openFile]closing{}
+		n.closing = map[*Handle]closing{}
 	}
 	c := n.closing[h]
 	if c.released = released; !c.outlived {
-		c.deadline = time.Now().Add(fs.pass.releaseGrace.get())
+		c.deadline = time.Now().Add(h.m.cfg.ReleaseGrace)
 	}
 	n.closing[h] = c
 	n.left.Notify()
@@ -50,7 +54,7 @@ func (fs *fileSystem) noteClosing(h *openFile, released bool) {
 
 // awaitReleases waits until the inode has no page cache handles, or none that can write. It returns
 // false as soon as one of them appears to stay open.
-func (p *passthrough) awaitReleases(ctx context.Context, n *inodeIO, writersOnly bool) bool {
+func (m *Manager) awaitReleases(ctx context.Context, n *inode, writersOnly bool) bool {
 	for {
 		n.mu.Lock()
 		open, left := n.cached, n.left.Next()
@@ -58,10 +62,10 @@ func (p *passthrough) awaitReleases(ctx context.Context, n *inodeIO, writersOnly
 			open = n.writers
 		}
 		expected, wait := 0, reopenTimeout
-		var first *openFile // has the earliest deadline
+		var first *Handle // has the earliest deadline
 		for h, c := range n.closing {
 			remaining := time.Until(c.deadline)
-			if writersOnly && !h.use.write || !c.released && remaining <= 0 {
+			if writersOnly && !h.write || !c.released && remaining <= 0 {
 				continue
 			}
 			if expected++; !c.released && remaining < wait {
@@ -88,29 +92,30 @@ func (p *passthrough) awaitReleases(ctx context.Context, n *inodeIO, writersOnly
 }
 
 // openDeadline limits how long an open waits for the cache directory.
-func (p *passthrough) openDeadline(r *request) (context.Context, context.CancelFunc) {
+func (m *Manager) openDeadline(r Request) (context.Context, context.CancelFunc) {
 	limit := reopenTimeout
-	if timeout := p.fs.timeout.get(); timeout > 0 {
+	start, timeout := r.Timing()
+	if timeout > 0 {
 		limit = min(limit, timeout/2) // The open must not fail because of the cache.
 	}
-	return context.WithDeadline(r, r.start.Add(limit))
+	return context.WithDeadline(r, start.Add(limit))
 }
 
 // awaitCopy delays an open for reading if that lets it be passed through: the file is cached or
 // about to be, and all other handles have just been closed.
-func (p *passthrough) awaitCopy(r *request, ino cfs.Ino) {
-	n := p.inodes.hold(ino)
-	defer p.inodes.release(n)
+func (m *Manager) awaitCopy(r Request, ino cfs.Ino) {
+	n := m.inodes.acquire(ino)
+	defer m.inodes.release(n)
 	n.mu.Lock()
 	f := n.fill
-	worthwhile := f != nil && f.nearlyDoneLocked() || n.cached > 0 && p.cache.HasInode(ino)
+	worthwhile := f != nil && f.nearlyDoneLocked() || n.cached > 0 && m.cfg.Cache.HasInode(ino)
 	n.mu.Unlock()
-	if !worthwhile || p.cache.Stalled() {
+	if !worthwhile || m.cfg.Cache.Stalled() {
 		return
 	}
-	ctx, cancel := p.openDeadline(r)
+	ctx, cancel := m.openDeadline(r)
 	defer cancel()
-	if !p.awaitReleases(ctx, n, false) || f == nil {
+	if !m.awaitReleases(ctx, n, false) || f == nil {
 		return
 	}
 	n.mu.Lock()
@@ -121,5 +126,20 @@ func (p *passthrough) awaitCopy(r *request, ino cfs.Ino) {
 		case <-f.done:
 		case <-ctx.Done():
 		}
+	}
+}
+
+// awaitVerified delays an open while a copy from an earlier mount is verified. If that takes too
+// long, the open reads from the cluster and the verification goes on.
+func (m *Manager) awaitVerified(r Request, a *cfs.Attr) {
+	done := m.cfg.Cache.Verify(filecache.KeyOf(a))
+	if done == nil {
+		return
+	}
+	ctx, cancel := m.openDeadline(r)
+	defer cancel()
+	select {
+	case <-done:
+	case <-ctx.Done():
 	}
 }

@@ -1,4 +1,4 @@
-package fuse
+package passthrough
 
 import (
 	"context"
@@ -25,14 +25,14 @@ type localTime struct {
 
 // resetTimes makes the cluster's times those of the inode until the kernel next writes to the
 // backing file. It does nothing unless the pin is under write passthrough.
-func (n *pin) resetTimes() {
-	if n.written == nil {
+func (p *pin) resetTimes() {
+	if p.hashes == nil {
 		return
 	}
-	n.times.floorNS.Store(time.Now().UnixNano())
+	p.times.floorNS.Store(time.Now().UnixNano())
 	times := []unix.Timespec{{Nsec: unix.UTIME_OMIT}, {}}
-	if err := unix.UtimesNanoAt(int(n.file.Fd()), "", times, unix.AT_EMPTY_PATH); err != nil {
-		n.p.log.Warn("failed to reset the mtime of a backing file", "ino", uint64(n.ino), "err", err)
+	if err := unix.UtimesNanoAt(int(p.file.Fd()), "", times, unix.AT_EMPTY_PATH); err != nil {
+		p.m.cfg.Logger.Warn("failed to reset the mtime of a backing file", "ino", uint64(p.ino), "err", err)
 	}
 }
 
@@ -51,12 +51,12 @@ func (t *localTime) unpushed(writtenNS int64) bool {
 }
 
 // pushTime returns the mtime with which pushed data is committed, or 0 for the current time.
-func (n *pin) pushTime(ctx context.Context, writtenNS int64) (int64, error) {
+func (p *pin) pushTime(ctx context.Context, writtenNS int64) (int64, error) {
 	if writtenNS != 0 {
 		return writtenNS, nil
 	}
 	// The data predates the daemon's last change, so the times stay.
-	a, err := n.p.fs.inodes.GetAttr(ctx, n.ino)
+	a, err := p.m.cfg.Files.GetAttr(ctx, p.ino)
 	if err != nil || a.MtimeNS > a.CtimeNS { // a write with that mtime would raise the ctime to it
 		return 0, err
 	}
@@ -65,16 +65,16 @@ func (n *pin) pushTime(ctx context.Context, writtenNS int64) (int64, error) {
 
 // finishPush commits the effects of the kernel's writes that no pushed data has carried: the loss
 // of privileges, and the time of a write that changed no byte. It keeps the ctime that stat shows.
-func (n *pin) finishPush(ctx context.Context, writtenNS int64, pushedData bool) error {
-	if !pushedData && !n.times.unpushed(writtenNS) {
+func (p *pin) finishPush(ctx context.Context, writtenNS int64, pushedData bool) error {
+	if !pushedData && !p.times.unpushed(writtenNS) {
 		return nil
 	}
-	a, err := n.p.fs.inodes.GetAttr(ctx, n.ino)
+	a, err := p.m.cfg.Files.GetAttr(ctx, p.ino)
 	if err != nil {
 		return err
 	}
 	var mask cfs.SetMask
-	if perm.ClearSetID(a.Mode, true) != a.Mode || n.capable.Load() {
+	if perm.ClearSetID(a.Mode, true) != a.Mode || p.capable.Load() {
 		mask |= cfs.SetKillPriv
 	}
 	if !pushedData {
@@ -82,26 +82,10 @@ func (n *pin) finishPush(ctx context.Context, writtenNS int64, pushedData bool) 
 	}
 	if mask != 0 {
 		want := cfs.Attr{MtimeNS: writtenNS, CtimeNS: max(a.CtimeNS, writtenNS)}
-		if _, err := n.p.fs.inodes.SetAttr(ctx, cfs.Cred{}, n.ino, mask|cfs.SetCtime, want); err != nil {
+		if _, err := p.m.cfg.Files.SetAttr(ctx, cfs.Cred{}, p.ino, mask|cfs.SetCtime, want); err != nil {
 			return err
 		}
 	}
-	n.times.pushedNS.Store(writtenNS)
+	p.times.pushedNS.Store(writtenNS)
 	return nil
-}
-
-// settingMtime calls set, which sets the mtime of an inode. Under write passthrough it pushes the
-// kernel's writes first, because their commit would replace that mtime.
-func (fs *fileSystem) settingMtime(ctx context.Context, i cfs.Ino, set func() (cfs.Attr, error)) (cfs.Attr, error) {
-	if fs.pass == nil || fs.pass.written.Load() == 0 {
-		return set()
-	}
-	if err := fs.pass.pushInode(ctx, i, nil); err != nil {
-		return cfs.Attr{}, err
-	}
-	a, err := set()
-	if err == nil {
-		fs.pass.ofWritten(i, (*pin).resetTimes)
-	}
-	return a, err
 }

@@ -1,4 +1,4 @@
-package fuse
+package passthrough
 
 import (
 	"bytes"
@@ -54,8 +54,8 @@ func overlayChanges(dst, local, base []byte) {
 }
 
 // pushChanged writes to the cluster and the shadow the stores in a block at off. local is the block
-// of the backing file, and base that of the shadow. The caller holds n.order.
-func (n *pin) pushChanged(ctx context.Context, shadow *os.File, local, base []byte, off uint64) error {
+// of the backing file, and base that of the shadow. The caller holds p.order.
+func (p *pin) pushChanged(ctx context.Context, shadow *os.File, local, base []byte, off uint64) error {
 	runs, gapBytes := 0, 0
 	for range differences(local, base, 0) {
 		if runs++; runs > maxExactRuns {
@@ -66,12 +66,12 @@ func (n *pin) pushChanged(ctx context.Context, shadow *os.File, local, base []by
 	if runs == 0 {
 		return nil
 	}
-	if err := n.openWriter(n.deferred(ctx, 0)); err != nil {
+	if err := p.openWriter(p.deferred(ctx, 0)); err != nil {
 		return err
 	}
 	for start, end := range differences(local, base, gapBytes) {
 		at := off + uint64(start)
-		if err := n.pushStores(ctx, local[start:end], base[start:end], at, gapBytes > 0); err != nil {
+		if err := p.pushStores(ctx, local[start:end], base[start:end], at, gapBytes > 0); err != nil {
 			return err
 		}
 		if _, err := shadow.WriteAt(local[start:end], int64(at)); err != nil {
@@ -83,23 +83,23 @@ func (n *pin) pushChanged(ctx context.Context, shadow *os.File, local, base []by
 
 // pushStores writes one run. If another mount has changed the file, the gaps in the run get the
 // cluster's bytes, and stores past the end of the file are dropped.
-func (n *pin) pushStores(ctx context.Context, local, base []byte, off uint64, hasGaps bool) error {
-	v, current, err := n.current(ctx)
+func (p *pin) pushStores(ctx context.Context, local, base []byte, off uint64, hasGaps bool) error {
+	v, current, err := p.current(ctx)
 	switch {
 	case err != nil:
 		return err
 	case current:
-		return n.pushRun(ctx, local, off, 0)
+		return p.pushRun(ctx, local, off, 0)
 	case off >= v.sizeBytes:
 		return nil
 	}
 	run := local[:min(uint64(len(local)), v.sizeBytes-off)]
 	if hasGaps {
 		run = make([]byte, len(run))
-		if _, err := n.writer.Read(ctx, run, off); err != nil {
+		if _, err := p.writer.Read(ctx, run, off); err != nil {
 			return err
 		}
 		overlayChanges(run, local[:len(run)], base)
 	}
-	return n.pushRun(ctx, run, off, 0)
+	return p.pushRun(ctx, run, off, 0)
 }

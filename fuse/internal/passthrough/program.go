@@ -1,4 +1,4 @@
-package fuse
+package passthrough
 
 import (
 	"debug/elf"
@@ -17,9 +17,9 @@ const elfHeadBytes = 4096
 
 // checkProgram returns ETXTBSY if h would load a program or a shared library from an outdated
 // backing file. That file cannot be updated, because the old version may be running.
-func (p *passthrough) checkProgram(r *request, h *openFile, exec bool) error {
-	pin := h.use.pin
-	if pin == nil || !exec && h.use.mode == kernel.IOPassed && pin.written == nil {
+func (m *Manager) checkProgram(r Request, h *Handle) error {
+	pin, exec := h.pin, h.flags&kernel.OpenExec != 0
+	if pin == nil || !exec && h.mode == kernel.IOPassed && pin.hashes == nil {
 		return nil
 	}
 	if _, current, err := pin.current(r); current || err != nil {
@@ -37,27 +37,27 @@ func (p *passthrough) checkProgram(r *request, h *openFile, exec bool) error {
 	if !errors.Is(err, syscall.ETXTBSY) {
 		return err
 	}
-	p.programWarning.Do(func() {
-		p.log.Warn("refusing to load a program that another mount has overwritten: "+
-			"its old version is still open or running on this machine", "ino", uint64(h.ino))
+	m.programWarning.Do(func() {
+		m.cfg.Logger.Warn("refusing to load a program that another mount has overwritten: "+
+			"its old version is still open or running on this machine", "ino", uint64(pin.ino))
 	})
 	return syscall.ETXTBSY
 }
 
 // awaitUnpinned waits briefly for the RELEASEs of an outdated pin that the kernel no longer uses,
 // so that a file that has just been closed does not make checkProgram fail.
-func (p *passthrough) awaitUnpinned(r *request, ino cfs.Ino) {
-	n := p.inodes.hold(ino)
-	defer p.inodes.release(n)
-	for start := time.Now(); time.Since(start) < p.releaseGrace.get(); time.Sleep(time.Millisecond) {
+func (m *Manager) awaitUnpinned(r Request, ino cfs.Ino) {
+	n := m.inodes.acquire(ino)
+	defer m.inodes.release(n)
+	for start := time.Now(); time.Since(start) < m.cfg.ReleaseGrace; time.Sleep(time.Millisecond) {
 		n.mu.Lock()
-		pin := n.pinned
+		pin := n.pin
 		closing := pin != nil && pin.users > 0 && !pin.file.InUse()
 		n.mu.Unlock()
 		if !closing {
 			return
 		}
-		if a, err := p.fs.inodes.GetAttr(r, ino); err != nil || filecache.KeyOf(&a) == pin.file.Key() {
+		if a, err := m.cfg.Files.GetAttr(r, ino); err != nil || filecache.KeyOf(&a) == pin.file.Key() {
 			return
 		}
 	}

@@ -1,4 +1,4 @@
-package fuse
+package passthrough
 
 import (
 	"time"
@@ -28,25 +28,18 @@ type storeWatcher struct {
 	failing   bool
 }
 
-// watchStores starts a storeWatcher if h allows stores to a backing file.
-func (h *openFile) watchStores() {
-	if h.use.pin != nil && h.canStore() {
-		h.use.pin.watchStores()
-	}
-}
-
 // watchStores starts the pin's storeWatcher, once. It runs until the pin ends.
-func (n *pin) watchStores() {
-	if !n.watched.Swap(true) {
-		n.p.wg.Go((&storeWatcher{pin: n}).run)
+func (p *pin) watchStores() {
+	if !p.watched.Swap(true) {
+		p.m.wg.Go((&storeWatcher{pin: p}).run)
 	}
 }
 
 func (w *storeWatcher) run() {
-	p := w.pin.p
+	m := w.pin.m
 	var took time.Duration
-	for more := true; more && p.pause(max(p.storeInterval.get(), took), nil); {
-		p.unlessFrozen(func() {
+	for more := true; more && m.sleep(max(m.cfg.StoreInterval, took), nil); {
+		m.unlessFrozen(func() {
 			start := time.Now()
 			more = w.poll()
 			took = min(time.Since(start), lingerMax)
@@ -56,27 +49,27 @@ func (w *storeWatcher) run() {
 
 // poll reports whether the pin still exists.
 func (w *storeWatcher) poll() bool {
-	n, p := w.pin, w.pin.p
-	n.order.Lock()
-	if n.ended {
-		n.order.Unlock()
+	p, m := w.pin, w.pin.m
+	p.order.Lock()
+	if p.ended {
+		p.order.Unlock()
 		return false
 	}
 	due, err := w.dueLocked()
-	n.order.Unlock()
+	p.order.Unlock()
 	if due {
 		err = w.push()
 	}
-	if err == nil && n.pushed.Swap(false) {
-		err = p.fs.Commit(p.ctx, n.ino)
+	if err == nil && p.pushed.Swap(false) {
+		err = m.cfg.Files.Commit(m.ctx, p.ino)
 	}
 	if err == nil && !w.streaming && w.sizeBytes <= maxFollowedBytes {
-		err = n.refresh(p.ctx)
+		err = p.refresh(m.ctx)
 	}
 	if err != nil {
 		w.quiet = unix.Timespec{}
-		if !w.failing && p.ctx.Err() == nil && cfs.KindOf(gone(err)) != cfs.Stale {
-			p.log.Error("cannot synchronize a mapped passthrough file", "ino", uint64(n.ino), "err", err)
+		if !w.failing && m.ctx.Err() == nil && !isGone(err) {
+			m.cfg.Logger.Error("cannot synchronize a mapped passthrough file", "ino", uint64(p.ino), "err", err)
 		}
 	}
 	w.failing = err != nil
@@ -85,15 +78,15 @@ func (w *storeWatcher) poll() bool {
 
 // dueLocked reports whether the backing file needs a comparison. The caller holds pin.order.
 func (w *storeWatcher) dueLocked() (bool, error) {
-	n, fd := w.pin, int(w.pin.file.Fd())
+	p, fd := w.pin, int(w.pin.file.Fd())
 	var st unix.Stat_t
 	if err := unix.Fstat(fd, &st); err != nil {
 		return false, err
 	}
-	// Under write passthrough, a file that grows by write(2) is left to writeBack: reading all of it
+	// Under write passthrough, a file that grows by write(2) is left to WriteBack: reading all of it
 	// every second would slow its writer.
-	w.streaming = n.written != nil && st.Size > w.sizeBytes && !n.trimmed
-	w.sizeBytes, n.trimmed = st.Size, false
+	w.streaming = p.hashes != nil && st.Size > w.sizeBytes && !p.truncated
+	w.sizeBytes, p.truncated = st.Size, false
 	if w.streaming || st.Ctim == w.quiet {
 		return false, nil
 	}
@@ -115,13 +108,13 @@ func storesFault(fd int) bool {
 }
 
 func (w *storeWatcher) push() error {
-	n := w.pin
-	if n.written != nil {
-		return n.push(n.p.ctx, 0, cfs.MaxFileSize)
+	p := w.pin
+	if p.hashes != nil {
+		return p.push(p.m.ctx, 0, cfs.MaxFileSize)
 	}
 	// Reads and writes wait for a push, so it goes in steps.
 	for off := uint64(0); off < uint64(w.sizeBytes); off += fillBytes {
-		if err := n.push(n.p.ctx, off, fillBytes); err != nil {
+		if err := p.push(p.m.ctx, off, fillBytes); err != nil {
 			return err
 		}
 	}

@@ -1,4 +1,4 @@
-package fuse
+package passthrough
 
 import (
 	"context"
@@ -52,16 +52,9 @@ const (
 //
 // The cache key is read before the first stored READ starts, and checked after the last one ends.
 // If it is unchanged and this mount had no writer in between, all bytes are of that version.
-//
-// Lock order:
-//
-//	fill.fetching
-//	  fill.mu
-//	    inodeIO.mu
-//	      the cache's lock
 type fill struct {
-	p        *passthrough
-	n        *inodeIO      // referenced until the fill is done
+	m        *Manager
+	n        *inode        // referenced until the fill is done
 	opened   filecache.Key // at the first open, possibly with uncommitted writes
 	fetching chan struct{} // held during a fetch, so that no range is fetched twice
 	done     chan struct{} // closed in fillDone
@@ -69,14 +62,14 @@ type fill struct {
 	mu      sync.Mutex
 	file    *filecache.Fill // owned by commit in fillSyncing
 	key     filecache.Key
-	changes uint64 // inodeIO.changes when key was read
+	changes uint64 // inode.changes when key was read
 	err     error  // the result, in fillDone
 
-	// Written with both mu and inodeIO.mu held, so either suffices to read them.
+	// Written with both mu and inode.mu held, so either suffices to read them.
 	state    fillState
 	progress filecache.Progress
 
-	// Guarded by inodeIO.mu.
+	// Guarded by inode.mu.
 	users      int  // handles, and the background fetch
 	background bool // a background fetch has been started
 	abandoned  bool // the last user has left, and is about to abort the fill
@@ -85,14 +78,14 @@ type fill struct {
 
 // joinFill returns the inode's fill for the version in a, and creates it if necessary. The caller
 // must call leave.
-func (p *passthrough) joinFill(a *cfs.Attr) *fill {
-	n, key := p.inodes.hold(a.Ino), filecache.KeyOf(a)
-	defer p.inodes.release(n)
+func (m *Manager) joinFill(a *cfs.Attr) *fill {
+	n, key := m.inodes.acquire(a.Ino), filecache.KeyOf(a)
+	defer m.inodes.release(n)
 	for {
 		n.mu.Lock()
 		if n.fill == nil {
 			n.fill = &fill{
-				p: p, n: p.inodes.hold(a.Ino), opened: key,
+				m: m, n: m.inodes.acquire(a.Ino), opened: key,
 				fetching: make(chan struct{}, 1), done: make(chan struct{}),
 			}
 		}
@@ -114,16 +107,13 @@ func sameContent(a, b filecache.Key) bool {
 }
 
 // unmodifiedLocked reports whether this mount has had no writer since n.changes had this value.
-func (n *inodeIO) unmodifiedLocked(changes uint64) bool {
-	return n.writers == 0 && n.changes == changes && (n.pinned == nil || !n.pinned.changed)
+func (n *inode) unmodifiedLocked(changes uint64) bool {
+	return n.writers == 0 && n.changes == changes && (n.pin == nil || !n.pin.modified)
 }
 
 // start must precede each read whose data is passed to store. The first call creates the partial
-// file. f may be nil.
+// file.
 func (f *fill) start() {
-	if f == nil {
-		return
-	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.state != fillIdle {
@@ -137,38 +127,38 @@ func (f *fill) start() {
 }
 
 func (f *fill) createLocked() error {
-	p, n := f.p, f.n
-	ctx, cancel := context.WithTimeout(p.ctx, fillKeyTimeout)
+	m, n := f.m, f.n
+	ctx, cancel := context.WithTimeout(m.ctx, fillKeyTimeout)
 	defer cancel()
-	p.awaitReleases(ctx, n, true)
+	m.awaitReleases(ctx, n, true)
 	n.mu.Lock()
 	f.changes = n.changes
 	unmodified := n.unmodifiedLocked(f.changes)
 	n.mu.Unlock()
-	if !unmodified || p.fs.Shared(n.ino) {
+	if !unmodified || m.cfg.Rights.Shared(n.ino) {
 		return errFillChanged
 	}
 	// Only committed data may be cached: a copy of dirty data would survive the loss of that data.
-	if err := p.fs.Commit(ctx, n.ino); err != nil {
+	if err := m.cfg.Files.Commit(ctx, n.ino); err != nil {
 		return err
 	}
-	a, err := p.fs.inodes.GetAttr(ctx, n.ino)
+	a, err := m.cfg.Files.GetAttr(ctx, n.ino)
 	if err != nil {
 		return err
 	}
 	if f.key = filecache.KeyOf(&a); !sameContent(f.key, f.opened) {
 		return errFillChanged
 	}
-	if !p.fills.TryAcquire(1) {
+	if !m.fills.TryAcquire(1) {
 		return cfs.Errorf("fill the cache", cfs.Overloaded, "too many files are being cached")
 	}
-	if f.file, err = p.cache.CreateSparse(f.key); err != nil {
-		p.fills.Release(1)
+	if f.file, err = m.cfg.Cache.CreateSparse(f.key); err != nil {
+		m.fills.Release(1)
 	}
 	return err
 }
 
-// publishLocked sets the state, and makes it and the progress visible to holders of inodeIO.mu.
+// publishLocked sets the state, and makes it and the progress visible to holders of inode.mu.
 func (f *fill) publishLocked(state fillState) {
 	f.n.mu.Lock()
 	defer f.n.mu.Unlock()
@@ -176,11 +166,8 @@ func (f *fill) publishLocked(state fillState) {
 }
 
 // store copies the result of a read into the partial file. A failure aborts the fill, and does not
-// affect the read. f may be nil.
+// affect the read.
 func (f *fill) store(data []byte, off uint64) {
-	if f == nil {
-		return
-	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.state != fillActive {
@@ -193,24 +180,24 @@ func (f *fill) store(data []byte, off uint64) {
 		f.publishLocked(fillActive)
 	default:
 		// The file is still open here, and commit checks that its version has not changed.
-		f.file.SetFingerprint(f.p.fingerprint(f.p.ctx, f.n.ino))
+		f.file.SetFingerprint(f.m.fingerprint(f.m.ctx, f.n.ino))
 		f.publishLocked(fillSyncing)
-		f.p.startTask(f.commit)
+		f.m.startTask(f.commit)
 	}
 }
 
 // commit syncs the complete file, and adds it to the cache if it is still the current version.
 func (f *fill) commit() {
-	p, n := f.p, f.n
-	p.syncs <- struct{}{}
+	m, n := f.m, f.n
+	m.syncs <- struct{}{}
 	err := f.file.Sync()
-	<-p.syncs
+	<-m.syncs
 	if err == nil {
 		// An unmount right after the read must not discard the copy.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(p.ctx), fillKeyTimeout)
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(m.ctx), fillKeyTimeout)
 		defer cancel()
 		var a cfs.Attr
-		if a, err = p.fs.inodes.GetAttr(ctx, n.ino); err == nil && filecache.KeyOf(&a) != f.key {
+		if a, err = m.cfg.Files.GetAttr(ctx, n.ino); err == nil && filecache.KeyOf(&a) != f.key {
 			err = errFillChanged
 		}
 	}
@@ -222,7 +209,7 @@ func (f *fill) commit() {
 	}
 	if err == nil {
 		err, f.file = f.file.Commit(), nil
-		p.fills.Release(1)
+		m.fills.Release(1)
 	}
 	n.mu.Unlock()
 	f.endLocked(err)
@@ -239,24 +226,24 @@ func (f *fill) abort(err error) {
 
 // endLocked records the result, and removes the partial file if there is one.
 func (f *fill) endLocked(err error) {
-	p, n := f.p, f.n
+	m, n := f.m, f.n
 	if f.file != nil {
 		if err := f.file.Abort(); err != nil {
-			p.log.Warn("cannot remove a partial file from the cache directory", "err", err)
+			m.cfg.Logger.Warn("cannot remove a partial file from the cache directory", "err", err)
 		}
-		p.fills.Release(1)
+		m.fills.Release(1)
 	}
 	if _, local := errors.AsType[*os.PathError](err); local {
-		p.diskWarning.Do(func() { p.log.Warn("cannot write to the cache directory", "err", err) })
+		m.diskWarning.Do(func() { m.cfg.Logger.Warn("cannot write to the cache directory", "err", err) })
 	}
 	if err != nil && f.state != fillIdle {
-		p.log.Debug("cannot cache a file", "ino", uint64(n.ino), "err", err)
+		m.cfg.Logger.Debug("cannot cache a file", "ino", uint64(n.ino), "err", err)
 	}
 	n.mu.Lock()
 	f.state, f.file, f.err, n.fill = fillDone, nil, err, nil
 	n.mu.Unlock()
 	close(f.done)
-	p.inodes.release(n)
+	m.inodes.release(n)
 }
 
 // leave undoes joinFill. If the last user leaves an incomplete fill, the rest of the file is either
@@ -277,14 +264,14 @@ func (f *fill) leave() {
 	f.abandoned = last && !complete
 	f.n.mu.Unlock()
 	if complete {
-		f.p.startTask(f.complete)
+		f.m.startTask(f.complete)
 	} else if last {
 		f.endLocked(errFillAbandoned)
 	}
 }
 
 // worthCompletingLocked reports whether readers used enough of the file to justify fetching the
-// rest. The caller holds inodeIO.mu.
+// rest. The caller holds inode.mu.
 func (f *fill) worthCompletingLocked() bool {
 	read := f.progress
 	return f.state == fillActive && !f.explicit &&
@@ -292,42 +279,42 @@ func (f *fill) worthCompletingLocked() bool {
 }
 
 // nearlyDoneLocked reports whether the fill will end soon once its handles are closed. The caller
-// holds inodeIO.mu.
+// holds inode.mu.
 func (f *fill) nearlyDoneLocked() bool {
 	return f.state == fillSyncing || f.worthCompletingLocked() && f.progress.MissingBytes <= awaitedGapBytes
 }
 
 // complete fetches the ranges that the readers skipped or found in the page cache.
 func (f *fill) complete() {
-	p := f.p
+	m := f.m
 	defer f.leave()
 	f.n.mu.Lock()
 	awaited := f.nearlyDoneLocked()
 	f.n.mu.Unlock()
 	if !awaited { // An open must not wait for the fetches of other, large files.
-		p.backgroundFills <- struct{}{}
-		defer func() { <-p.backgroundFills }()
+		m.backgroundFills <- struct{}{}
+		defer func() { <-m.backgroundFills }()
 	}
-	src, err := p.fs.inodes.Open(p.ctx, f.n.ino, syscall.O_RDONLY)
+	src, err := m.cfg.Files.Open(m.ctx, f.n.ino, syscall.O_RDONLY)
 	if err != nil {
 		f.abort(err)
 		return
 	}
 	for more := true; more && err == nil; {
-		more, err = f.fetch(p.ctx, src)
+		more, err = f.fetch(m.ctx, src)
 	}
 	if err != nil {
 		f.abort(err)
 	}
-	if err := src.Close(context.WithoutCancel(p.ctx)); err != nil {
-		p.log.Debug("cannot close a fetched file", "ino", uint64(f.n.ino), "err", err)
+	if err := src.Close(context.WithoutCancel(m.ctx)); err != nil {
+		m.cfg.Logger.Debug("cannot close a fetched file", "ino", uint64(f.n.ino), "err", err)
 	}
 }
 
 // fetch reads up to fillBytes of the first missing range from src. It reports whether the fill
 // needs more data.
-func (f *fill) fetch(ctx context.Context, src file) (more bool, err error) {
-	for _, slots := range []chan struct{}{f.fetching, f.p.fetches} {
+func (f *fill) fetch(ctx context.Context, src File) (more bool, err error) {
+	for _, slots := range []chan struct{}{f.fetching, f.m.fetches} {
 		select {
 		case slots <- struct{}{}:
 			defer func() { <-slots }()
@@ -344,11 +331,11 @@ func (f *fill) fetch(ctx context.Context, src file) (more bool, err error) {
 	if length == 0 {
 		return false, nil
 	}
-	buf, ok := f.p.fetchBuffers.Get().(*[fillBytes]byte)
+	buf, ok := f.m.fetchBuffers.Get().(*[fillBytes]byte)
 	if !ok {
 		buf = new([fillBytes]byte)
 	}
-	defer f.p.fetchBuffers.Put(buf)
+	defer f.m.fetchBuffers.Put(buf)
 	data := buf[:min(length, fillBytes-off%fillBytes)]
 	n, err := src.Read(ctx, data, off)
 	if err != nil {
@@ -361,4 +348,28 @@ func (f *fill) fetch(ctx context.Context, src file) (more bool, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state == fillActive, nil
+}
+
+// fingerprint returns the fingerprint of an open file, or 0 if it is unavailable.
+func (m *Manager) fingerprint(ctx context.Context, ino cfs.Ino) uint64 {
+	ctx, cancel := context.WithTimeout(ctx, fillKeyTimeout)
+	defer cancel()
+	fingerprint, err := m.cfg.Files.Fingerprint(ctx, ino)
+	if err != nil {
+		m.cfg.Logger.Debug("cannot fingerprint a file", "ino", uint64(ino), "err", err)
+	}
+	return fingerprint
+}
+
+// revalidate keeps the copy of an open file whose generation has changed but whose content has not.
+// Size and mtime cannot prove that, because a writer can restore the mtime.
+func (m *Manager) revalidate(ctx context.Context, a *cfs.Attr) {
+	key := filecache.KeyOf(a)
+	m.cfg.Cache.Revalidate(key, func() uint64 {
+		fingerprint := m.fingerprint(ctx, key.Ino)
+		if now, err := m.cfg.Files.GetAttr(ctx, key.Ino); err != nil || filecache.KeyOf(&now) != key {
+			return 0
+		}
+		return fingerprint
+	})
 }

@@ -1,0 +1,331 @@
+package passthrough
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"os"
+	"sync"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client"
+	"github.com/claudefs/claudefs/fuse/filecache"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
+	"github.com/claudefs/claudefs/internal/notify"
+)
+
+// copyBytes is how much of a file is compared or copied at a time.
+const copyBytes = 256 << 10
+
+// pin is an inode's backing file. If a mapping may write to it, it has either a shadow or hashes.
+// These get every change that the cluster has, so they differ from the file in unpushed data.
+type pin struct {
+	m    *Manager
+	ino  cfs.Ino
+	id   int32 // the kernel's backing ID
+	slot handover.Slot
+	file *filecache.File
+
+	// These coordinate linger with callers that wait for the pin to end.
+	awaited  chan struct{}   // signals that a caller is waiting
+	progress notify.Notifier // fires if the pin ends, its handles change or a comparison advances
+
+	// Guarded by inode.mu.
+	users      int    // handles, and changes in progress
+	handles    int    // the users that the kernel has or is about to get
+	totalUsers uint64 // users so far
+	lingering  bool
+	modified   bool // a writer has entered, so the file may not match its key
+
+	// order makes the cluster, the file and the shadow apply changes in the same order. It guards
+	// the fields of this group.
+	order      sync.Mutex
+	detached   bool      // the file has no name in the cache
+	writer     File      // receives pushed data
+	opened     time.Time // when writer was opened; write errors count from then
+	localSince time.Time // when the file began to take data that the daemon does not see
+	ended      bool      // the files are closed
+	truncated  bool      // the daemon has set the size since the last poll
+
+	shadow atomic.Pointer[os.File]
+	hashes *blockHashes // set under write passthrough
+	times  localTime    // used if hashes is set
+
+	synced  atomic.Pointer[version] // the last version that the file has caught up with; see current
+	capable atomic.Bool             // the inode has been given capabilities
+	closed  atomic.Bool             // a descriptor that could write has been closed
+	watched atomic.Bool             // a storeWatcher runs
+	pushed  atomic.Bool             // data was pushed since the storeWatcher last committed
+	locked  atomic.Bool             // a program has used locks on the file
+}
+
+// needsPush reports whether programs can change the file without a request.
+func (p *pin) needsPush() bool { return p.hashes != nil || p.shadow.Load() != nil }
+
+// endingLocked reports whether a modified pin is no longer open or mapped, and only awaits its
+// final push. Other mounts may have changed the inode since the last close.
+func (p *pin) endingLocked() bool { return p.modified && p.handles == 0 && !p.file.InUse() }
+
+// makeWritable removes the file from the cache. If mappable is set, it also creates the shadow.
+func (p *pin) makeWritable(mappable bool) error {
+	if p.m.cfg.Cache.Stalled() {
+		return cfs.Errorf("open", cfs.Timeout, "the file is in use in the cache directory, whose disk does not respond")
+	}
+	p.order.Lock()
+	defer p.order.Unlock()
+	if !p.detached {
+		if err := p.file.Detach(); err != nil {
+			return cfs.E("open", cfs.KindOf(err), err)
+		}
+		p.detached = true
+	}
+	if !mappable || p.needsPush() {
+		return nil
+	}
+	s, err := p.file.Shadow()
+	if err != nil {
+		return cfs.E("open", cfs.KindOf(err), err)
+	}
+	p.localSince = time.Now()
+	p.shadow.Store(s)
+	return nil
+}
+
+// close closes the files of a pin that has ended.
+func (p *pin) close() {
+	p.order.Lock()
+	defer p.order.Unlock()
+	p.ended = true
+	err := p.m.kernel.CloseBacking(p.id)
+	if s := p.shadow.Load(); s != nil {
+		err = errors.Join(err, s.Close())
+	}
+	if err = errors.Join(err, p.closeWriter(context.WithoutCancel(p.m.ctx)), p.file.Close()); err != nil {
+		p.m.cfg.Logger.Error("cannot close a passthrough file", "ino", uint64(p.ino), "err", err)
+	}
+}
+
+// write writes to the cluster through f, and then to the file.
+func (p *pin) write(r Request, f File, data []byte, off uint64, appending bool) (int, error) {
+	if appending && p.hashes != nil { // The cluster needs the file's end.
+		if err := p.push(r, 0, cfs.MaxFileSize); err != nil {
+			return 0, err
+		}
+	}
+	p.order.Lock()
+	defer p.order.Unlock()
+	if p.hashes == nil { // A shadow will count this write as stored, so its loss must be noticed.
+		if err := p.openWriter(r); err != nil {
+			return 0, err
+		}
+	}
+	done, err := f.Write(r, data, off)
+	if done == 0 {
+		return 0, err
+	}
+	if appending {
+		a, err2 := p.m.cfg.Files.GetAttr(r, p.ino)
+		if err2 != nil || a.Size < uint64(done) {
+			p.synced.Store(&version{})
+			p.m.cfg.Logger.Warn("cannot apply an append to the cached copy: open handles will not see it", "ino", uint64(p.ino), "err", err2)
+			return done, cmp.Or(err, err2)
+		}
+		off = a.Size - uint64(done)
+	}
+	if err := p.mirror(data[:done], off); err != nil {
+		return 0, err
+	}
+	return done, err
+}
+
+// mirror applies a write that the cluster has to the file and the shadow. The shadow gets only what
+// the file got, or the difference would look like a store.
+func (p *pin) mirror(data []byte, off uint64) error {
+	p.hashes.invalidate(off, uint64(len(data)))
+	done, err := p.file.WriteAt(data, int64(off))
+	p.resetTimes()
+	if s := p.shadow.Load(); s != nil && done > 0 {
+		_, err2 := s.WriteAt(data[:done], int64(off))
+		err = errors.Join(err, err2)
+	}
+	return p.mirrorFailed(err)
+}
+
+// mirrorFailed handles the result of applying a change to the file. It returns err only if the next
+// push would undo the change.
+func (p *pin) mirrorFailed(err error) error {
+	if err == nil || p.hashes != nil {
+		return err
+	}
+	p.synced.Store(&version{})
+	p.m.cfg.Logger.Error("cannot apply a change to the cached copy: open handles will not see it", "ino", uint64(p.ino), "err", err)
+	return nil
+}
+
+// resize calls do, which sets the inode's size, and gives the file and the shadow that size.
+func (p *pin) resize(ctx context.Context, do func() (cfs.Attr, error)) (cfs.Attr, error) {
+	p.order.Lock()
+	defer p.order.Unlock()
+	a, err := do()
+	if err != nil {
+		p.hashes.invalidate(0, cfs.MaxFileSize) // A call that timed out may have taken effect.
+		return a, err
+	}
+	if a.Size == 0 {
+		p.localSince = time.Now()
+	}
+	if a.Size == 0 && p.writeErrorLocked() != nil {
+		p.m.cfg.Logger.Info("truncation cleared a file's write-back error", "ino", uint64(p.ino), "err", p.closeWriter(ctx))
+	}
+	return a, p.truncate(a.Size)
+}
+
+func (p *pin) truncate(size uint64) error {
+	p.truncated = p.truncated || size > 0
+	p.hashes.invalidate(size, cfs.MaxFileSize)
+	err := p.file.Truncate(int64(size))
+	p.resetTimes()
+	if s := p.shadow.Load(); s != nil {
+		err = errors.Join(err, s.Truncate(int64(size)))
+	}
+	return p.mirrorFailed(err)
+}
+
+// change implements Handle.Change. It reads the result from f.
+func (p *pin) change(r Request, f File, off, length uint64, do func() error) error {
+	err := p.push(r, off, length)
+	if p.hashes != nil { // The file will get the cluster's size.
+		err = p.push(r, 0, cfs.MaxFileSize)
+	}
+	if err != nil {
+		return err
+	}
+	p.order.Lock()
+	defer p.order.Unlock()
+	p.hashes.invalidate(off, length) // even if do fails
+	if err := do(); err != nil {
+		return err
+	}
+	a, err := p.m.cfg.Files.GetAttr(r, p.ino)
+	if err != nil {
+		return err
+	}
+	if err := p.truncate(a.Size); err != nil {
+		return err
+	}
+	buf := make([]byte, copyBytes)
+	for at, end := off, min(off+length, a.Size); at < end; {
+		got, err := f.Read(r, buf[:min(copyBytes, end-at)], at)
+		if err != nil || got == 0 {
+			return err
+		}
+		if err := p.mirror(buf[:got], at); err != nil {
+			return err
+		}
+		at += uint64(got)
+	}
+	return nil
+}
+
+// push gives the client the data in a range that exists only in the file.
+func (p *pin) push(ctx context.Context, off, length uint64) error {
+	s := p.shadow.Load()
+	if s == nil && p.hashes == nil {
+		return nil
+	}
+	p.order.Lock()
+	defer p.order.Unlock()
+	if p.ended {
+		return nil
+	}
+	end := off + min(length, cfs.MaxFileSize-off)
+	if p.hashes != nil {
+		return p.pushWritten(ctx, off, end)
+	}
+	part := min(copyBytes, end-off)
+	got, had := make([]byte, part), make([]byte, part)
+	for off < end {
+		want := min(part, end-off)
+		size, err := p.file.ReadAt(got[:want], int64(off))
+		if err != nil && !errors.Is(err, io.EOF) {
+			return err
+		}
+		old, err := s.ReadAt(had[:size], int64(off))
+		if err != nil && !errors.Is(err, io.EOF) {
+			return err
+		}
+		size = min(size, old)
+		if err := p.pushChanged(ctx, s, got[:size], had[:size], off); err != nil || uint64(size) < want {
+			return err
+		}
+		p.noteProgress(ctx)
+		off += want
+	}
+	return nil
+}
+
+// noteProgress extends the timeouts of the caller and of waiters, so that they apply to each step.
+func (p *pin) noteProgress(ctx context.Context) {
+	if r, ok := ctx.(Request); ok {
+		r.Progress()
+	}
+	p.progress.Notify()
+}
+
+// writeError returns the error with which the cluster has lost pushed data, or nil.
+func (p *pin) writeError() error {
+	p.order.Lock()
+	defer p.order.Unlock()
+	return p.writeErrorLocked()
+}
+
+func (p *pin) writeErrorLocked() error {
+	if p.writer == nil {
+		return nil
+	}
+	return p.m.cfg.Files.WritesLost(p.ino, p.opened)
+}
+
+func (p *pin) openWriter(ctx context.Context) (err error) {
+	if p.writer == nil {
+		p.opened = time.Now()
+		p.writer, err = p.m.cfg.Files.Open(ctx, p.ino, syscall.O_RDWR)
+	}
+	return err
+}
+
+func (p *pin) closeWriter(ctx context.Context) (err error) {
+	if p.writer != nil {
+		err, p.writer = p.writer.Close(ctx), nil
+	}
+	return err
+}
+
+// deferred returns the context for data that a program has already written, which a read-only site
+// accepts too. An mtime of 0 means the current time.
+func (p *pin) deferred(ctx context.Context, mtimeNS int64) context.Context {
+	return context.WithValue(ctx, client.OriginKey{}, &client.Origin{Opened: p.localSince, Deferred: true, MtimeNS: mtimeNS})
+}
+
+// pushRun writes run to the cluster with an mtime, or with the current time if that is 0.
+func (p *pin) pushRun(ctx context.Context, run []byte, off uint64, mtimeNS int64) error {
+	deferred := p.deferred(ctx, mtimeNS)
+	if err := p.openWriter(deferred); err != nil {
+		return err
+	}
+	if p.watched.Load() {
+		p.m.cfg.OnMappedWrite(p.ino)
+	}
+	_, err := p.writer.Write(deferred, run, off)
+	p.pushed.Store(true)
+	p.noteProgress(ctx)
+	if errors.Is(err, cfs.NoSession) && p.writeErrorLocked() != nil {
+		// The run is in a recovery file, and the others must follow it. fsync reports the loss.
+		return nil
+	}
+	return err
+}
