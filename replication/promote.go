@@ -61,7 +61,7 @@ func (r *report) unfinishedSync(peer string) string {
 		return "this site was taken back in time, and " + text + " or outdated"
 	case r.fallback != "":
 		return text + "; the last complete tree is in /" + cfs.SnapshotsDirName + "/" + r.fallback
-	case in.Stream == 0 || in.Sync != nil || r.condition != 0:
+	case in.Stream == 0 || in.Sync != nil || in.Syncs == 0 || r.condition != 0:
 		return text
 	}
 	return ""

@@ -38,7 +38,7 @@ func joined(t testing.TB) *settings {
 // idle returns the report of a site that has applied the 10 entries of its peer.
 func idle(site uint8) *report {
 	return &report{pairing: 7, site: site, level: cfs.LevelReplication, nowNS: int64(time.Hour), status: repl.Status{
-		Inodes: 1, Outbox: repl.Outbox{Stream: 7, First: 10, Next: 10}, Inbox: repl.Inbox{Stream: 7, Position: 10},
+		Inodes: 1, Outbox: repl.Outbox{Stream: 7, First: 10, Next: 10}, Inbox: repl.Inbox{Stream: 7, Position: 10, Syncs: 1},
 	}}
 }
 
@@ -99,6 +99,7 @@ func TestStatus(t *testing.T) {
 		{"overflow", func(x *situation) { x.own.status.Outbox.Stopped = true }, stateSyncing, flowSyncPending, flowCurrent, ""},
 		{"recovered", func(x *situation) { x.peer.status.Outbox.Stream++ }, stateSyncing, flowCurrent, flowSyncPending, ""},
 		{"sync", func(x *situation) { x.own.status.Inbox.Sync = &repl.Sync{} }, stateSyncing, flowCurrent, flowSyncing, ""},
+		{"first sync catching up", func(x *situation) { x.own.status.Inbox.Syncs, x.peer.status.Outbox.Next = 0, 11 }, stateSyncing, flowCurrent, flowSyncing, ""},
 		{"short outage", disconnect(0), stateDisconnected, flowCurrent, flowUnknown, ""},
 		{"long outage", disconnect(time.Hour), stateDisconnected, flowCurrent, flowUnknown, "not connected to west for 1h"},
 		{"refused", func(x *situation) { x.peer, x.link = nil, link.Status{Refused: true, Err: errors.New("why\x1b")} },
@@ -116,6 +117,16 @@ func TestStatus(t *testing.T) {
 			(s.Alarm == "") != (c.text == "") || !strings.Contains(s.Alarm, c.text) || s.Alarm != "" && s.NextStep == "" {
 			t.Errorf("%s: got %v", c.name, s)
 		}
+	}
+}
+
+func TestPromotionWaitsForTheFirstSyncToCatchUp(t *testing.T) {
+	r := idle(0)
+	if why := r.unfinishedSync("west"); why != "" {
+		t.Errorf("an idle site: %s", why)
+	}
+	if r.status.Inbox.Syncs = 0; r.unfinishedSync("west") == "" || hasApplied(r, idle(1)) {
+		t.Error("the site counts as complete")
 	}
 }
 

@@ -99,5 +99,6 @@ func covers(receiver, sender *report) bool {
 // hasApplied is like covers, but also requires that the receiver has set no inode aside, and has
 // ended any catch-up.
 func hasApplied(receiver, sender *report) bool {
-	return covers(receiver, sender) && receiver.status.SetAside == 0 && receiver.condition == 0 && receiver.fallback == ""
+	return covers(receiver, sender) && receiver.status.Inbox.Syncs > 0 && receiver.status.SetAside == 0 &&
+		receiver.condition == 0 && receiver.fallback == ""
 }

@@ -216,6 +216,7 @@ func (x situation) describeStreams(s *wirepb.ReplicationStatus) {
 // newFlow describes one direction. The report of the peer is nil if it is not connected.
 func newFlow(from, to *report, m *meter) *wirepb.ReplicationFlow {
 	f := &wirepb.ReplicationFlow{State: flowUnknown, TransferredBytes: m.total.Load(), BytesPerSecond: m.bytesPerSecond()}
+	inFirstSync := to != nil && to.status.Inbox.Syncs == 0
 	if to == nil { // The peer's acknowledgements stand in for its report.
 		out := &from.status.Outbox
 		to = &report{status: repl.Status{Inbox: repl.Inbox{Stream: out.Stream, Position: out.First}}}
@@ -240,6 +241,8 @@ func newFlow(from, to *report, m *meter) *wirepb.ReplicationFlow {
 	case in.Sync != nil:
 	case out.Stopped || in.Stream != out.Stream:
 		f.State = flowSyncPending
+	case inFirstSync: // Its scan has ended, but the stream has yet to catch up.
+		f.State, f.SyncDone, f.SyncTotal = flowSyncing, max(from.status.Inodes, 1), max(from.status.Inodes, 1)
 	default:
 		f.State = flowBehind
 	}

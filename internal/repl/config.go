@@ -102,8 +102,9 @@ type Inbox struct {
 	// Covered is the index of the peer's log up to which all changes are merged.
 	Covered uint64
 	// Sync is the scan that must end before the entries from Position on apply, or nil.
-	Sync  *Sync
-	Syncs uint64 // that have ended
+	Sync *Sync
+	// Syncs counts those that have ended. The first one ends when the stream has caught up with it.
+	Syncs uint64
 }
 
 // Code implements Message.

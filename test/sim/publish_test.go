@@ -46,6 +46,6 @@ func TestReadersSeeWholeFilesAndCurrentModes(t *testing.T) {
 	p := threeServers()
 	p.Sites, p.Duration = append(p.Sites, layout{1, 3}), 15*time.Second
 	p.Workloads, p.Faults = []string{"publish", "permissions"}, []string{"latency", "client blip"}
-	p.PairWorkloads = []string{"checkpoints"}
+	p.PairWorkloads = []string{"checkpoints", "markers"}
 	simulate(t, p, (*run).execute)
 }

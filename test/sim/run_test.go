@@ -51,6 +51,7 @@ var workloads = map[string]workload{
 // pairWorkloads need two sites.
 var pairWorkloads = map[string]workload{
 	"checkpoints": startCheckpoints,
+	"markers":     startMarkers,
 	"clones":      startClones,
 }
 

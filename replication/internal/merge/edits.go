@@ -1,6 +1,7 @@
 package merge
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -45,4 +46,46 @@ func netEdit(edits []edit) edit {
 		sum.Extents = append(sum.Extents, s.Value.Slice(s.Off, s.End))
 	}
 	return sum
+}
+
+// ApplyEdit returns the whole content that results from an edit of a file with the given extents,
+// which are in order.
+func ApplyEdit(stored []cfs.Extent, c *repl.Content) *repl.Content {
+	sum := netEdit([]edit{{Content: *c}, {Content: repl.Content{Version: c.Version, Cut: repl.NoCut, Size: c.Size}}}).Content
+	var writes, allocations []cfs.Extent
+	for _, x := range sum.Extents {
+		if x.Kind == cfs.ExtentUnwritten {
+			allocations = append(allocations, x)
+		} else {
+			writes = append(writes, x)
+		}
+	}
+	var kept []cfs.Extent
+	for _, x := range stored {
+		if x.Off < c.Cut {
+			kept = append(kept, x.Slice(x.Off, min(x.End(), c.Cut)))
+		}
+	}
+	written := slices.DeleteFunc(overlay(writes, kept), func(x cfs.Extent) bool { return x.Kind == cfs.ExtentHole })
+	sum.Whole, sum.Cut, sum.Extents = true, 0, overlay(written, allocations)
+	return &sum
+}
+
+// overlay returns the upper extents and the parts of the lower ones that they leave uncovered. All
+// three lists are in order.
+func overlay(upper, lower []cfs.Extent) []cfs.Extent {
+	var covered spans.Map[bool]
+	for _, x := range upper {
+		covered.Set(x.Off, x.End(), true)
+	}
+	all := slices.Clone(upper)
+	for _, x := range lower {
+		for s := range covered.Cover(x.Off, x.End()) {
+			if !s.Value {
+				all = append(all, x.Slice(s.Off, s.End))
+			}
+		}
+	}
+	slices.SortFunc(all, func(x, y cfs.Extent) int { return cmp.Compare(x.Off, y.Off) })
+	return all
 }

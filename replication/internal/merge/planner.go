@@ -82,6 +82,7 @@ type registers struct {
 	xattrs      []repl.Xattr // on top of the stored ones
 
 	hint, publishPermissions, publishInode bool
+	replayed                               bool // the plan has replayed its whole life
 }
 
 type edit struct {

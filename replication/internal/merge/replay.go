@@ -58,6 +58,7 @@ func (p *Planner) replayRegisters(n *node, theirs *repl.Inode) bool {
 		return false
 	case !n.wasNamed:
 		p.adopt(n, theirs, Source{Peer: true})
+		n.replayed = true
 		return n.covered()
 	case !theirs.Fits(n.birth.Type):
 		return false

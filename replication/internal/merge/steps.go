@@ -50,14 +50,15 @@ type sequencer struct {
 }
 
 // Steps returns the operations that lead from the stored state to the planned one. Only their net
-// effect counts, so a file that was created, written and renamed takes one step.
+// effect counts, so a file that was created, written and renamed takes one step. If it was also
+// removed, it takes none: no older change that needs its tombstone can still arrive.
 func (p *Planner) Steps() []Step {
 	s := &sequencer{
 		Planner: p, pending: map[*link]repl.Place{}, holder: map[repl.Place]*link{}, inside: map[cfs.Ino][]*link{},
 		names: map[*node]int{}, settled: map[cfs.Ino]bool{cfs.RootIno: true}, updated: map[*node]bool{},
 	}
 	for _, l := range p.changedLinks {
-		if !l.known || l.isStored && l.Link == l.stored {
+		if !l.known || l.isStored && l.Link == l.stored || l.node.replayed && !l.Live() {
 			continue
 		}
 		if s.pending[l] = l.stored.Place; l.stored.Live() {

@@ -29,6 +29,8 @@ var (
 	errGap = errors.New("the other site no longer has the next changes")
 	// errRestart means that the queued entries must be fetched again.
 	errRestart = errors.New("the copied data can no longer be committed")
+	// errTooLarge means that the plan for several entries does not fit one command.
+	errTooLarge = errors.New("the changes do not fit one command")
 )
 
 // inodeError is a failure that concerns one inode, and must not stop the others. ino is 0 if it is
@@ -72,6 +74,8 @@ type Applier struct {
 	spool   spool
 	// passedSpool is set once the applier has needed more than an earlier one had left in the spool.
 	passedSpool bool
+	// strayStages is set if a plan may have staged content and then failed.
+	strayStages bool
 	catchUp     catchUp
 	relief      relief
 	queue       queue
@@ -135,6 +139,7 @@ func (a *Applier) start(ctx context.Context) error {
 	err := a.view(func(r fsm.Replica) error {
 		a.setInbox(r.Inbox())
 		a.sharing = r.Level() >= cfs.LevelSharing
+		a.strayStages = true
 		a.catchUp.load(r)
 		return a.spool.load(r)
 	})

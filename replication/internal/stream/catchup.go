@@ -5,19 +5,34 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
 )
 
-// fallbackPrefix starts the name of a fallback snapshot.
-const fallbackPrefix = "before-sync-"
+const (
+	// fallbackPrefix starts the name of a fallback snapshot.
+	fallbackPrefix = "before-sync-"
+	// snapshotTime is the format of the time that follows the prefix.
+	snapshotTime = "2006-01-02T15-04-05Z"
+	// maxFallbackAge bounds how long inodes that are set aside keep the fallback snapshot. It holds
+	// space, and a later sync needs a recent one.
+	maxFallbackAge = time.Hour
+)
 
 // Fallback returns the snapshot of the root that has the site's last consistent state, while the
 // live tree is none that the peer had. Its name is empty otherwise.
 func Fallback(local fsm.Replica) cfs.Snapshot {
 	return local.RootSnapshot(fallbackPrefix, fallbackSchedule(local.Inbox().Stream))
+}
+
+// fallbackTime returns when the fallback snapshot was taken, or the zero time if there is none.
+func fallbackTime(local fsm.Replica) time.Time {
+	taken, _ := time.Parse(snapshotTime, strings.TrimRight(strings.TrimPrefix(Fallback(local).Name, fallbackPrefix), "+"))
+	return taken
 }
 
 // fallbackSchedule marks the fallback snapshot. No user's schedule can have this name. If the peer
@@ -39,7 +54,7 @@ type snapshotError struct{ error }
 func (e snapshotError) Unwrap() error { return e.error }
 
 func (s *site) snapshot(ctx context.Context, prefix, schedule string) (string, error) {
-	op := cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: cfs.RootIno, Name: prefix + s.Now().UTC().Format("2006-01-02T15-04-05Z"), NewName: schedule}
+	op := cfs.Op{Kind: cfs.OpCreateSnapshot, Ino: cfs.RootIno, Name: prefix + s.Now().UTC().Format(snapshotTime), NewName: schedule}
 	for {
 		switch kind, err := s.State.Propose(ctx, op); {
 		case err != nil || kind == cfs.KindOK:
@@ -64,14 +79,14 @@ type catchUp struct {
 
 func (c *catchUp) load(local fsm.Replica) {
 	c.goal = 0
-	c.active = local.Condition() != 0 || Fallback(local).Name != "" || local.Staged(repl.SpoolIno, cfs.Version{}) != 0
+	c.active = local.Inbox().Syncs == 0 || local.Condition() != 0 || Fallback(local).Name != "" || local.Staged(repl.SpoolIno, cfs.Version{}) != 0
 }
 
 // begin precedes a sync. A rewound site stops mirroring if it may have changes that the peer has
 // not seen. It can then merge instead: the peer collects the tombstone of a later removal only
 // after it has seen everything before it.
 func (c *catchUp) begin(ctx context.Context) error {
-	c.active, c.goal = true, 0
+	c.extend()
 	var condition repl.Condition
 	var index uint64
 	err := c.a.view(func(local fsm.Replica) error {
@@ -117,15 +132,15 @@ func (c *catchUp) transition(ctx context.Context, t repl.Transition) error {
 	return err
 }
 
-// protect takes the fallback snapshot, unless the site has it, has given it up, or has never had a
-// complete tree.
+// protect precedes a change that is out of order. It takes the fallback snapshot, unless the site
+// has it, has given it up, or has never had a complete tree.
 func (c *catchUp) protect(ctx context.Context) error {
 	a, needed := c.a, false
 	err := a.view(func(local fsm.Replica) error {
 		needed = a.inbox.Syncs > 0 && !local.Condition().Has(repl.Incomplete) && Fallback(local).Name == ""
 		return nil
 	})
-	if c.active = true; err != nil || !needed {
+	if c.extend(); err != nil || !needed {
 		return err
 	}
 	name, err := a.snapshot(ctx, fallbackPrefix, fallbackSchedule(a.inbox.Stream))
@@ -139,17 +154,12 @@ func (c *catchUp) protect(ctx context.Context) error {
 	return err
 }
 
-// protectUntil is protect for changes that end at a known position.
-func (c *catchUp) protectUntil(ctx context.Context, position uint64) error {
-	if !c.active || c.goal != 0 {
-		c.goal = max(c.goal, position)
-	}
-	return c.protect(ctx)
-}
+// extend makes the catch-up last until the stream has reached the peer's present state.
+func (c *catchUp) extend() { c.active, c.goal = true, 0 }
 
 // giveUp raises the alarm, and deletes the fallback snapshot.
 func (c *catchUp) giveUp(ctx context.Context) error {
-	c.active, c.goal = true, 0
+	c.extend()
 	if err := c.transition(ctx, repl.Transition{Set: repl.Incomplete}); err != nil {
 		return err
 	}
@@ -168,8 +178,8 @@ func (c *catchUp) dropFallback(ctx context.Context) error {
 	return err
 }
 
-// check ends the catch-up if the stream has reached its goal. A rewound site stays so while an
-// inode is set aside.
+// check ends the catch-up if the stream has reached its goal. While an inode is set aside, a
+// recent fallback snapshot stays, and a rewound site stays so.
 func (c *catchUp) check(ctx context.Context) error {
 	a := c.a
 	if !c.active || a.inbox.Sync != nil || a.inbox.Stream == 0 {
@@ -185,15 +195,20 @@ func (c *catchUp) check(ctx context.Context) error {
 	if a.inbox.Position < c.goal {
 		return nil
 	}
-	var ended, left repl.Condition
+	var ended repl.Condition
+	var aside, keep bool
 	err := a.view(func(local fsm.Replica) error {
-		if ended = local.Condition(); len(local.SetAside(0, 1)) > 0 {
-			ended, left = ended&repl.Incomplete, ended&^repl.Incomplete
+		if ended, aside = local.Condition(), len(local.SetAside(0, 1)) > 0; aside {
+			ended, keep = ended&repl.Incomplete, a.Now().Sub(fallbackTime(local)) < maxFallbackAge
 		}
 		return nil
 	})
-	if err == nil {
+	if err == nil && !keep {
 		err = c.dropFallback(ctx)
+	}
+	if in := a.inbox; err == nil && in.Syncs == 0 {
+		in.Syncs = 1
+		_, err = a.commit(ctx, nil, repl.Control{Inbox: &in})
 	}
 	if err == nil && ended != 0 {
 		err = c.transition(ctx, repl.Transition{Clear: ended})
@@ -201,6 +216,6 @@ func (c *catchUp) check(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	c.active, a.passedSpool = left != 0, true
+	c.active, a.passedSpool = aside, true
 	return a.trimSpool(ctx)
 }

@@ -97,17 +97,30 @@ func mergeOp(s *merge.Step) cfs.Op {
 	return op
 }
 
-// commit executes steps, in one command if they fit, and returns the log index of the last one.
-// That one also has the control. Its conflicts are spread over the commands.
-func (a *Applier) commit(ctx context.Context, steps []merge.Step, final repl.Control) (index uint64, err error) {
+func mergeOps(steps []merge.Step) []cfs.Op {
 	ops := make([]cfs.Op, len(steps))
 	for i := range steps {
 		ops[i] = mergeOp(&steps[i])
 	}
-	return a.commitOps(ctx, ops, final)
+	return ops
+}
+
+// commit executes steps, in one command if they fit, and returns the log index of the last one.
+// That one also has the control. Its conflicts are spread over the commands.
+func (a *Applier) commit(ctx context.Context, steps []merge.Step, final repl.Control) (index uint64, err error) {
+	return a.commitOps(ctx, mergeOps(steps), final)
 }
 
 func (a *Applier) commitOps(ctx context.Context, ops []cfs.Op, final repl.Control) (index uint64, err error) {
+	return a.commitGuarded(ctx, ops, final, nil)
+}
+
+// splitGuard is called before a plan takes more than one command, which makes a part of it visible
+// without the rest. An error stops the plan.
+type splitGuard func(context.Context) error
+
+// commitGuarded is commitOps with a guard, which may be nil.
+func (a *Applier) commitGuarded(ctx context.Context, ops []cfs.Op, final repl.Control, guard splitGuard) (index uint64, err error) {
 	spilled := false
 	var parked []cfs.Ino // set aside by an earlier command
 	for limit, busy := len(ops), 0; ; {
@@ -121,6 +134,12 @@ func (a *Applier) commitOps(ctx context.Context, ops []cfs.Op, final repl.Contro
 		}
 		n := fitting(ops[:min(limit, len(ops))])
 		c, last := final, n == len(ops) && max(len(final.Resolved), len(final.Reported)) <= maxCommandConflicts
+		if !last && guard != nil {
+			if err := guard(ctx); err != nil {
+				return 0, err
+			}
+			guard = nil
+		}
 		if !last {
 			c = repl.Control{
 				Resolved: final.Resolved[:min(len(final.Resolved), maxCommandConflicts)], Reported: final.Reported[:min(len(final.Reported), maxCommandConflicts)],

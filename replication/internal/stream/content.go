@@ -17,6 +17,9 @@ type plannedData struct {
 	origins origins
 	compare bool // whole files may have the bytes of the local ones
 	final   repl.Control
+	// condense lets the plan stage content in order to fit one command.
+	condense bool
+	guard    splitGuard // may be nil
 }
 
 // apply copies the data of a plan and commits it. It returns the log index, and when the data had
@@ -37,11 +40,14 @@ func (a *Applier) apply(ctx context.Context, p plannedData) (index uint64, copie
 	if t.reuses && slices.ContainsFunc(p.steps, mayFreeStripes) && len(p.steps) > 1 {
 		err = a.spool.save(ctx) // One step may remove the last reference that a later one shares.
 	}
+	if err == nil && p.condense {
+		err = a.condense(ctx, p.steps)
+	}
 	if err == nil {
 		p.steps, err = a.fitSteps(ctx, p.steps)
 	}
 	if err == nil {
-		index, err = a.commit(ctx, p.steps, p.final)
+		index, err = a.commitGuarded(ctx, mergeOps(p.steps), p.final, p.guard)
 	}
 	a.passedSpool = a.passedSpool || err == nil && t.copies
 	return index, copied, err
@@ -96,6 +102,7 @@ func (a *Applier) fitSteps(ctx context.Context, steps []merge.Step) (out []merge
 		if c := s.Content; c != nil {
 			lists := commandSized(c.Extents)
 			if len(lists) > 1 && c.Whole {
+				a.strayStages = true
 				if err := a.stageExtents(ctx, s.Ino, repl.Stage{Version: c.Version, To: repl.NoCut}, c.Extents); err != nil {
 					return nil, err
 				}
@@ -114,7 +121,11 @@ func (a *Applier) fitSteps(ctx context.Context, steps []merge.Step) (out []merge
 
 // stageExtents adds local extents to the stage of an inode.
 func (a *Applier) stageExtents(ctx context.Context, i cfs.Ino, all repl.Stage, xs []cfs.Extent) error {
-	var ops []cfs.Op
+	_, err := a.commitOps(ctx, stageOps(i, all, xs), repl.Control{})
+	return err
+}
+
+func stageOps(i cfs.Ino, all repl.Stage, xs []cfs.Extent) (ops []cfs.Op) {
 	lists := commandSized(xs)
 	for k, list := range lists {
 		part := all
@@ -123,8 +134,7 @@ func (a *Applier) stageExtents(ctx context.Context, i cfs.Ino, all repl.Stage, x
 		}
 		ops, all.From = append(ops, cfs.Op{Kind: cfs.OpStage, Ino: i, Value: repl.Encode(&part), Extents: list}), part.To
 	}
-	_, err := a.commitOps(ctx, ops, repl.Control{})
-	return err
+	return ops
 }
 
 // stage copies the content of a step into the hidden map of its inode, a page of extents at a time.

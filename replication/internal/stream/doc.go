@@ -12,10 +12,17 @@
 // every inode that changed after some log index through the slow path. Package merge plans both
 // paths.
 //
+// The fast path keeps the order of the peer's log by one rule: each command takes the site from one
+// state that the peer had to a later one. Data is copied in parallel and in any order, but it stays
+// hidden until that command. The entries from a write to the one that supersedes it form a run,
+// whose net effect must fit one command; condense stages large content for that. A run that does
+// not fit is divided, and the data that is current at the cut is copied after all.
+//
 // Plans name the peer's extents. A transfer replaces them by local ones, and fetches only the bytes
 // whose origin the site lacks. The queue has that done ahead, and the spool commits what has
-// arrived. While changes are applied out of order, catchUp keeps a snapshot; relief gives it up if
-// the site is full.
+// arrived. A sync, the slow path beyond its horizon, and an inode that is set aside break the
+// order. Until the stream has caught up, catchUp then keeps a snapshot; relief gives it up if the
+// site is full.
 //
 // Neither side keeps anything that it cannot lose. The applier's position is a row of its site's
 // state, and changes in the same command as the inodes.

@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 )
 
@@ -154,7 +155,8 @@ func (a *Applier) receive(b []byte, position uint64, from origins) (*record, err
 			}
 			e.latest = max(e.latest, n.Latest())
 			if n.Content != nil && slices.ContainsFunc(n.Content.Extents, inStripe) {
-				r.writes = append(r.writes, &write{inode: n, needed: n.Content.Extents})
+				needed := slices.DeleteFunc(slices.Clone(n.Content.Extents), func(x cfs.Extent) bool { return !inStripe(x) })
+				r.writes = append(r.writes, &write{inode: n, needed: needed})
 			}
 		}
 		r.entries = append(r.entries, e)

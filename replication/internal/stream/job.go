@@ -37,9 +37,9 @@ type job struct {
 	// peerIndex and committed describe the change that caused the job, if one did.
 	peerIndex uint64
 	committed time.Time
-	retrying  bool // its inodes are set aside already
-	// horizon is the latest time in the entries that caused the job, or 0.
-	horizon uint64
+	retrying  bool        // its inodes are set aside already
+	horizon   *horizon    // nil unless entries caused the job
+	bare      *repl.Inode // see bareLink; may be nil
 	// alone merges each inode without those that take its names.
 	alone bool
 
@@ -213,6 +213,9 @@ func (j *job) describe(ctx context.Context, r *round) (*peerView, error) {
 		if err := j.admit(n); err != nil {
 			return nil, &inodeError{n.Ino, err}
 		}
+		if j.bare != nil && j.bare.Ino == n.Ino && !mirror {
+			rewindLinks(n, j.bare)
+		}
 		view.Inodes[n.Ino], latest = n, max(latest, n.Latest())
 	}
 	if len(resp.inos) != len(req.places) || slices.ContainsFunc(slices.Concat(req.inos, resp.inos), func(i cfs.Ino) bool { return i != 0 && view.Inodes[i] == nil }) {
@@ -251,6 +254,9 @@ func (j *job) mergeView(ctx context.Context, view *peerView, r *round) (needs []
 		}
 		if err != nil {
 			return nil, err
+		}
+		if j.horizon != nil {
+			j.horizon.advance(p.merged)
 		}
 		r.roots = slices.DeleteFunc(slices.Clone(r.roots), func(i cfs.Ino) bool { return slices.Contains(p.merged, i) })
 		todo, needs, refusals = todo[p.taken:], append(needs, p.needs...), 0
@@ -309,12 +315,6 @@ func (j *job) plan(view *peerView, roots []cfs.Ino) (*plan, error) {
 	})
 }
 
-// overtakes reports whether a step applies a write or a removal of the peer ahead of the stream.
-func (j *job) overtakes(s merge.Step) bool {
-	removes := len(s.Links) > 0 && !s.Links[0].Live() && !s.PublishLink
-	return j.horizon != 0 && (removes && s.Links[0].Version.Time > j.horizon || s.Source.Peer && s.Content.Version.Time > j.horizon)
-}
-
 // execute copies the data of a plan, and commits it.
 func (j *job) execute(ctx context.Context, p *plan, view *peerView, received time.Time) error {
 	c := repl.Control{Resolved: p.conflicts, TakeUp: p.takeUp}
@@ -331,13 +331,17 @@ func (j *job) execute(ctx context.Context, p *plan, view *peerView, received tim
 			}
 		}
 	}
-	if j.inbox.Sync != nil && !j.alone || slices.ContainsFunc(p.steps, j.overtakes) {
-		j.catchUp.goal = 0
+	data := plannedData{steps: p.steps, origins: view.origins, compare: true, final: c}
+	if j.inbox.Sync != nil && !j.alone || j.horizon != nil && j.horizon.isPassedBy(p) {
 		if err := j.catchUp.protect(ctx); err != nil {
 			return err
 		}
+	} else if j.horizon != nil && len(j.horizon.entries) > 1 {
+		data.guard = j.catchUp.protect
+	} else if j.retrying {
+		j.catchUp.extend()
 	}
-	index, copied, err := j.apply(ctx, plannedData{p.steps, view.origins, true, c})
+	index, copied, err := j.apply(ctx, data)
 	if err != nil {
 		return err
 	}
@@ -352,7 +356,7 @@ func (j *job) execute(ctx context.Context, p *plan, view *peerView, received tim
 	return j.trimSpool(ctx)
 }
 
-// setAside records that an inode cannot be merged now.
+// setAside records that an inode cannot be merged now. Later changes then overtake it.
 func (j *job) setAside(ctx context.Context, i cfs.Ino, cause *inodeError) error {
 	if j.failed = true; j.retrying {
 		j.Log.Debug("an inode of the other site still cannot be merged", "ino", uint64(i), "err", cause)
@@ -370,6 +374,9 @@ func (j *job) setAside(ctx context.Context, i cfs.Ino, cause *inodeError) error 
 		}
 		return nil
 	})
+	if err == nil && len(c.Resolved) > 0 {
+		err = j.catchUp.protect(ctx)
+	}
 	if err == nil {
 		_, err = j.commit(ctx, nil, c)
 	}

@@ -57,6 +57,7 @@ func TestRemovedAttributeOfRevivedInode(t *testing.T) {
 //  5. a name that both sites have is never absent while it is being replaced
 //  6. a removed file returns only if the other site wrote or renamed it concurrently
 //  7. no change of the peer removes a schedule or a quota, or hides snapshots
+//  8. if one site writes, the other has a tree that the writer had, or a fallback snapshot of one
 func TestModel(t *testing.T) {
 	testkit.Long(t)
 	if *flagSeed >= 0 {
@@ -165,6 +166,9 @@ func newWorld(t testing.TB, seed int) *world {
 	for range w.rng.IntN(3) * 10 { // The first site may have data from before the pairing.
 		w.change(w.sites[0])
 	}
+	if w.writers == oneSite {
+		w.sites[0].record()
+	}
 	for i, s := range w.sites {
 		s.ids = swapIDs{}
 		w.hook(i, s)
@@ -214,7 +218,9 @@ func (w *world) hook(i int, s *testSite) {
 				w.t.Fatalf("site %d: the name %v, which both sites have, is absent", i, at)
 			}
 		}
-		w.wantSettings(s, settings)
+		if w.wantSettings(s, settings); w.writers == oneSite && i == 1 {
+			s.wantInOrder()
+		}
 		if w.rng.IntN(16) == 0 {
 			s.wantSound()
 		}

@@ -19,7 +19,7 @@ func TestSupersededDataIsNotSent(t *testing.T) {
 		"linked":      func(a *testSite, n byte) { a.writeBlocks("tmp", 0, 2, n); a.sh("ln tmp g; rm tmp; mv g f") },
 		"among many files": func(a *testSite, n byte) {
 			a.writeBlocks("tmp", 0, 2, n)
-			for i := range maxCost / 3 {
+			for i := range maxCost / 6 {
 				a.sh(fmt.Sprintf("write %d-%d x", n, i))
 			}
 			a.sh("mv tmp f")

@@ -10,7 +10,6 @@ import (
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
 	"github.com/claudefs/claudefs/raftmeta/fsm"
-	"github.com/claudefs/claudefs/replication/internal/spans"
 )
 
 const (
@@ -22,8 +21,6 @@ const (
 	// maxExtensions is how often the first run may grow. Without a bound, a writer that is faster than
 	// the link would supersede every version of its files before it has arrived.
 	maxExtensions = 3
-	// maxShadows bounds the later writes to one file that a survey remembers.
-	maxShadows = 4096
 )
 
 // record is a record of the peer on its way into the site.
@@ -37,15 +34,15 @@ type record struct {
 
 	writes []*write
 	data   *transfer // of their needed extents; nil until it is started
-	stale  bool      // data has extents that are no longer needed
 	// until is the position after the last entry that supersedes some of its data, or 0.
 	until uint64
 }
 
 // write is a change of a file that has data in stripes.
 type write struct {
-	inode  *repl.Inode
-	needed []cfs.Extent // that no queued entry supersedes
+	inode   *repl.Inode
+	needed  []cfs.Extent // that no entry of its run supersedes
+	started []cfs.Extent // those that were needed when the record's transfer started
 }
 
 // entry is an entry of a record.
@@ -56,6 +53,20 @@ type entry struct {
 	last     bool   // of its record
 	invalid  bool   // it cannot be replayed
 	latest   uint64 // time in its versions
+	// A run ends after the entry if the last survey has divided it there, or if it was split there
+	// after its plan did not fit one command.
+	divided, split bool
+}
+
+func (e *entry) isBoundary() bool { return e.divided || e.split }
+
+// inos returns the inodes that the entry changes or hints at.
+func (e *entry) inos() []cfs.Ino {
+	inos := slices.Clone(e.Hints)
+	for i := range e.Inodes {
+		inos = append(inos, e.Inodes[i].Ino)
+	}
+	return inos
 }
 
 func (e *entry) isMarker() bool { return e.Barrier != 0 || e.Ack != 0 }
@@ -63,6 +74,12 @@ func (e *entry) isMarker() bool { return e.Barrier != 0 || e.Ack != 0 }
 // arrived reports whether copying the record's data has succeeded or failed.
 func (r *record) arrived() bool {
 	return len(r.writes) == 0 || r.data != nil && r.data.pending() == nil
+}
+
+// stale reports whether the record's transfer is for other extents than those that it needs now.
+func (r *record) stale() bool {
+	sameRange := func(x, y cfs.Extent) bool { return x.Off == y.Off && x.Len == y.Len }
+	return r.data != nil && slices.ContainsFunc(r.writes, func(w *write) bool { return !slices.EqualFunc(w.needed, w.started, sameRange) })
 }
 
 // err returns why the record's data could not be copied.
@@ -76,8 +93,9 @@ func (r *record) err() error {
 // queue holds the entries that wait to be applied, and has their data copied ahead.
 //
 // Data is superseded if a later entry overwrites or deletes it. It is then not copied, and all
-// entries up to that one form a run, which is applied as a whole. The site thus still passes only
-// through states that the peer had. This is only a forecast: a plan copies whatever it lacks.
+// entries up to that one form a run, which is applied in one command. A run that is too large
+// for that is divided, and the data that is current at the end of each part is copied after all.
+// This is only a forecast: a plan copies whatever it lacks.
 type queue struct {
 	a       *Applier
 	room    *semaphore.Weighted // nil in tests
@@ -122,7 +140,7 @@ func (q *queue) run(from int) (run []*entry, data <-chan struct{}) {
 		if r := e.record; data == nil && r.data != nil {
 			data = r.data.pending()
 		}
-		if until = max(until, e.record.until); e.last && e.position+1 >= until {
+		if until = max(until, e.record.until); e.isBoundary() || e.last && e.position+1 >= until {
 			return q.entries[from : from+n+1], data
 		}
 	}
@@ -149,7 +167,7 @@ func (q *queue) prefetch(ctx context.Context) error {
 		if r.data == nil && later && (cramped || ahead >= prefetchBytes) {
 			break
 		}
-		if r.data == nil || r.stale {
+		if r.data == nil || r.stale() {
 			due = append(due, r)
 		}
 		for _, w := range r.writes {
@@ -166,7 +184,7 @@ func (q *queue) start(ctx context.Context, due []*record) error {
 	if len(due) == 0 {
 		return nil
 	}
-	if slices.ContainsFunc(due, func(r *record) bool { return r.stale }) {
+	if slices.ContainsFunc(due, (*record).stale) {
 		// Abandoned stripes would keep their space until reclaim finds them.
 		if err := q.a.spool.save(ctx); err != nil {
 			return err
@@ -177,9 +195,9 @@ func (q *queue) start(ctx context.Context, due []*record) error {
 	}
 	return q.a.view(func(local fsm.Replica) error {
 		for _, r := range due {
-			r.data, r.stale = q.a.copier.newTransfer(ctx), false
+			r.data = q.a.copier.newTransfer(ctx)
 			for _, w := range r.writes {
-				if len(w.needed) > 0 && !isMerged(local, w.inode) {
+				if w.started = w.needed; len(w.needed) > 0 && !isMerged(local, w.inode) {
 					r.data.add(local, wanted{ino: w.inode.Ino, xs: &w.needed, origins: r.origins})
 				}
 			}
@@ -196,69 +214,4 @@ func isMerged(local fsm.Replica, n *repl.Inode) bool {
 	}
 	mine, _ := local.Inode(n.Ino)
 	return mine.Birth == nil && len(mine.Links) > 0
-}
-
-// future is what the entries after some point do to a file. Positions are those after an entry.
-type future struct {
-	links   map[uint64]bool // whose last change has been seen
-	named   bool            // one of them ends live
-	removed uint64          // the position of its last removal
-	shadows spans.Map[uint64]
-}
-
-// survey finds the superseded data of the records that are still waiting for theirs.
-func (q *queue) survey() {
-	q.grown, q.surveyed = false, time.Now()
-	files, writes := map[cfs.Ino]*future{}, map[*repl.Inode]*write{}
-	for _, r := range q.writers {
-		for _, w := range r.writes {
-			if !r.arrived() {
-				files[w.inode.Ino], writes[w.inode] = &future{links: map[uint64]bool{}}, w
-			}
-		}
-	}
-	for _, e := range slices.Backward(q.entries) {
-		for i := range e.Inodes {
-			if n := &e.Inodes[i]; files[n.Ino] != nil && !e.invalid {
-				files[n.Ino].precede(e, n, writes[n])
-			}
-		}
-	}
-}
-
-// precede adds an earlier change. If that is a write, it first trims its needed extents.
-func (f *future) precede(e *entry, n *repl.Inode, w *write) {
-	for _, l := range n.Links {
-		if !f.links[l.ID] {
-			f.links[l.ID], f.named, f.removed = true, f.named || l.Live(), max(f.removed, e.position+1)
-		}
-	}
-	if w != nil {
-		f.trim(e.record, w)
-	}
-	if c := n.Content; c != nil && len(f.shadows) < maxShadows {
-		f.shadows.Set(c.Cut, repl.NoCut, e.position+1)
-		for _, x := range c.Extents {
-			if x.Kind != cfs.ExtentUnwritten {
-				f.shadows.Set(x.Off, x.End(), e.position+1)
-			}
-		}
-	}
-}
-
-func (f *future) trim(r *record, w *write) {
-	var needed []cfs.Extent
-	for _, x := range w.needed {
-		for s := range f.shadows.Cover(x.Off, x.End()) {
-			if s.Value == 0 && !f.named {
-				s.Value = f.removed
-			}
-			if s.Value == 0 {
-				needed = append(needed, x.Slice(s.Off, s.End))
-			} else if inStripe(x) {
-				r.until, r.stale = max(r.until, s.Value), r.data != nil
-			}
-		}
-	}
-	w.needed = needed
 }

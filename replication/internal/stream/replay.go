@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"time"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/internal/repl"
@@ -119,14 +120,14 @@ func (s size) fits() bool {
 }
 
 // replay adds queued entries to a plan while they apply cleanly and fit one command, and returns
-// how many. A record stays together unless it is too large, and the first run stays together anyway
-// if it has superseded data.
+// how many. It takes whole runs unless the site keeps refusing them. The first may have any length,
+// because only its net effect has to fit.
 func (a *Applier) replay(p *merge.Planner, r fsm.Replica) (n int) {
 	var used size
 	limit := min(len(a.queue.entries), max(1, maxReplayed>>(3*a.refusals)))
+	whole := a.refusals < maxRefusals/2
 	for n < limit {
 		run, _ := a.queue.run(n)
-		whole := run[0].record.until != 0 && a.refusals < maxRefusals/2
 		if used.cost = p.Cost(); n > 0 && (!used.plus(run...).fits() || slices.ContainsFunc(run, func(e *entry) bool { return !e.record.arrived() })) {
 			break
 		}
@@ -139,6 +140,9 @@ func (a *Applier) replay(p *merge.Planner, r fsm.Replica) (n int) {
 				return n
 			}
 			n++
+		}
+		if run[len(run)-1].split {
+			break
 		}
 	}
 	return n
@@ -157,8 +161,17 @@ func (a *Applier) after(n int) repl.Control {
 	return c
 }
 
-func (a *Applier) commitReplayed(ctx context.Context, steps []merge.Step, n int) error {
+// applyReplayed commits the plan for the first n entries. Its steps are not in the order of the
+// entries, so it returns errTooLarge if several entries would take more than one command.
+func (a *Applier) applyReplayed(ctx context.Context, steps []merge.Step, n int) (index uint64, copied time.Time, err error) {
 	entries, p := a.queue.entries[:n], plannedData{steps: steps, origins: origins{}, final: a.after(n)}
+	if n > 1 {
+		p.guard = func(context.Context) error { return errTooLarge }
+		if len(steps) >= fsm.MaxOps {
+			return 0, copied, errTooLarge // Its data need not be copied first.
+		}
+	}
+	p.condense = n == 1 || slices.ContainsFunc(entries, func(e *entry) bool { return e.record.until != 0 })
 	for _, r := range a.queue.writers {
 		if r.entries[0].position > entries[n-1].position {
 			break
@@ -167,14 +180,28 @@ func (a *Applier) commitReplayed(ctx context.Context, steps []merge.Step, n int)
 			p.origins.add(r.origins, w.inode.Content.Extents)
 		}
 	}
-	r := entries[0].record
-	if r.until != 0 && !fitOneCommand(steps) {
-		if err := a.catchUp.protectUntil(ctx, p.final.Inbox.Position); err != nil {
-			return err
+	return a.apply(ctx, p)
+}
+
+// splitEntries ends the next plan after about half of the entries, and after a record if possible.
+func splitEntries(entries []*entry) {
+	half := entries[:len(entries)/2]
+	at := len(half) - 1
+	for k, e := range entries[:len(entries)-1] {
+		if e.last && (k < len(half) || !entries[at].last) {
+			at = k
 		}
 	}
-	index, copied, err := a.apply(ctx, p)
+	entries[at].split = true
+}
+
+func (a *Applier) commitReplayed(ctx context.Context, steps []merge.Step, n int) error {
+	entries, r := a.queue.entries[:n], a.queue.entries[0].record
+	index, copied, err := a.applyReplayed(ctx, steps, n)
 	switch refused, ok := errors.AsType[*refusal](err); {
+	case errors.Is(err, errTooLarge):
+		splitEntries(entries)
+		return nil
 	case ok:
 		if a.refusals++; isStale(refused.kind) {
 			return errRestart
@@ -198,19 +225,10 @@ func (a *Applier) commitReplayed(ctx context.Context, steps []merge.Step, n int)
 	if err := a.hastenRetry(entries); err != nil {
 		return err
 	}
-	return a.passMarkers(ctx, n, repl.Control{})
-}
-
-// fitOneCommand reports whether steps become visible at once. It allows for stripes that are
-// smaller here than at the peer.
-func fitOneCommand(steps []merge.Step) bool {
-	s := size{cost: len(steps)}
-	for i := range steps {
-		if c := steps[i].Content; c != nil {
-			s.extents, s.bytes = s.extents+int(cfs.Geo4p2.K)*len(c.Extents), s.bytes+extentBytes(c.Extents)
-		}
+	if err := a.dropStrayStages(ctx); err != nil {
+		return err
 	}
-	return s.fits()
+	return a.passMarkers(ctx, n, repl.Control{})
 }
 
 func eventOf(path string, steps []merge.Step, index uint64) Event {
@@ -260,19 +278,26 @@ func (a *Applier) passMarkers(ctx context.Context, n int, c repl.Control) error 
 
 // takeSlowPath merges the present state of the inodes that the first entries name.
 func (a *Applier) takeSlowPath(ctx context.Context) error {
+	var bare *repl.Inode
+	err := a.view(func(local fsm.Replica) error {
+		bare = bareLink(local, a.queue.entries[0])
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if bare != nil { // It is no conflict, so the next entries can probably be replayed.
+		a.slowBatch = 0
+	}
 	a.slowBatch, a.sinceSlow, a.refusals = min(max(1, 2*a.slowBatch), maxSlowBatch), 0, 0
 	var inos []cfs.Ino
-	n, horizon := 0, uint64(1)
+	n := 0
 	for ; n < min(a.slowBatch, len(a.queue.entries)) && !a.queue.entries[n].isMarker(); n++ {
-		e := a.queue.entries[n]
-		inos, horizon = append(inos, e.Hints...), max(horizon, e.latest, uint64(e.record.committed.UnixNano()))
-		for i := range e.Inodes {
-			inos = append(inos, e.Inodes[i].Ino)
-		}
+		inos = append(inos, a.queue.entries[n].inos()...)
 	}
 	first := a.queue.entries[0].record
 	j := a.newJob("slow", a.queue.entries[n-1].record.index)
-	j.peerIndex, j.committed, j.horizon = first.index, first.committed, horizon
+	j.peerIndex, j.committed, j.horizon, j.bare = first.index, first.committed, newHorizon(a.queue.entries[:n]), bare
 	if err := j.run(ctx, inos, a.after(n)); err != nil {
 		return err
 	}

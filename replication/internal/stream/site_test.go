@@ -53,7 +53,8 @@ type testSite struct {
 	user     *testSession
 	service  *testSession
 	stripes  map[cfs.StripeID][]byte
-	readFrom uint64 // bytes of stripes
+	readFrom uint64      // bytes of stripes
+	history  []pastState // nil until record is called
 }
 
 type testSession struct {
@@ -151,6 +152,9 @@ func (s *testSite) apply(sess *testSession, ops ...cfs.Op) *cfs.Reply {
 	reply, err := s.machine.Apply(b, s.index, s.now.UnixNano(), cmd)
 	if err = errors.Join(err, b.Commit(), b.Close()); err != nil {
 		panic(err) // The caller need not be the test's goroutine.
+	}
+	if s.history != nil {
+		s.history = append(s.history, pastState{index: s.index, view: s.store.View()})
 	}
 	close(s.changed)
 	s.changed = make(chan struct{})

@@ -94,7 +94,10 @@ func (a *Applier) syncPage(ctx context.Context) error {
 		if err := a.copyConflicts(ctx); err != nil {
 			return err
 		}
-		in.Sync, in.Covered, in.Syncs = nil, scan.Until, in.Syncs+1
+		// The first sync has no fallback snapshot, so it counts only once the stream has caught up.
+		if in.Sync, in.Covered = nil, scan.Until; in.Syncs > 0 {
+			in.Syncs++
+		}
 	}
 	err = a.newJob("sync", scan.Until).run(ctx, resp.inos, repl.Control{Inbox: &in, DropStages: in.Sync == nil})
 	if err == nil && in.Sync == nil {

@@ -164,7 +164,7 @@ func TestFileThatNeverRestsIsSynced(t *testing.T) {
 		}
 		return response, nil
 	}
-	for b.status().Inbox.Syncs == 0 {
+	for in := b.status().Inbox; in.Stream == 0 || in.Sync != nil; in = b.status().Inbox {
 		_, err := b.step(1)
 		b.check(err)
 	}
