@@ -3,6 +3,8 @@ package fuse
 import (
 	"context"
 	"errors"
+	"maps"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -11,7 +13,6 @@ import (
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
-	"github.com/claudefs/claudefs/fuse/internal/kernel"
 	"github.com/claudefs/claudefs/internal/notify"
 	"github.com/claudefs/claudefs/internal/planted"
 	"github.com/claudefs/claudefs/perm"
@@ -37,7 +38,6 @@ const (
 // Attributes and pages of an inode are taken back by INVAL_INODE. The kernel forgets the attributes at once, and
 // ignores what an answer says that it has asked for before. Directory entries are handled by entryCache.
 type caches struct {
-	kernel  *kernel.Conn
 	entries *entryCache
 
 	inodes   recent   // whose attributes the kernel may have
@@ -130,7 +130,7 @@ func (k *caches) pause() {
 	k.privs.invalidateAll()
 	time.Sleep(intoKernel)
 	k.entries.forgetAll()
-	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.kernel.InvalidateInode(i, -1, 0)) })
+	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.fs.kernel.InvalidateInode(i, -1, 0)) })
 	k.paused.Store(true)
 	k.pausing.Notify()
 }
@@ -146,7 +146,7 @@ func (k *caches) forgetInode(i cfs.Ino) {
 		case closed && planted.Is(planted.AttrsKept):
 			return nil
 		case closed || planted.Is(planted.PagesKept):
-			return k.kernel.InvalidateInode(i, -1, 0)
+			return k.fs.kernel.InvalidateInode(i, -1, 0)
 		}
 		return k.dropInode(i)
 	}
@@ -164,12 +164,12 @@ func (k *caches) forgetInode(i cfs.Ino) {
 // attributes do not wait for them.
 func (k *caches) dropInode(i cfs.Ino) error {
 	if k.pages.now(i).waiting > 0 {
-		if err := k.kernel.InvalidateInode(i, -1, 0); err != nil {
+		if err := k.fs.kernel.InvalidateInode(i, -1, 0); err != nil {
 			return err
 		}
 		k.pages.wait(i)
 	}
-	return k.kernel.InvalidateInode(i, 0, 0)
+	return k.fs.kernel.InvalidateInode(i, 0, 0)
 }
 
 // pagesFilled records that the kernel has pages of a file. Without a lease no recall drops them, so
@@ -227,7 +227,7 @@ func (k *caches) expireEntry(e entryKey) error {
 	if planted.Is(planted.EntryKept) {
 		return nil
 	}
-	err := k.kernel.ExpireEntry(e.dir, e.name)
+	err := k.fs.kernel.ExpireEntry(e.dir, e.name)
 	k.tell(tellNames, err)
 	return err
 }
@@ -238,7 +238,7 @@ func (k *caches) ForgetAll() {
 	k.privs.invalidateAll()
 	k.fs.metrics.told[tellAll].Inc()
 	time.Sleep(intoKernel) // A reply in flight could undo the invalidation.
-	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.kernel.InvalidateInode(i, -1, 0)) })
+	k.inodes.each(func(i cfs.Ino) { k.tell(tellInode, k.fs.kernel.InvalidateInode(i, -1, 0)) })
 	k.dropOpen(func(*openFile) bool { return true })
 	k.entries.forgetAll()
 }
@@ -246,11 +246,11 @@ func (k *caches) ForgetAll() {
 // dropOpen has the kernel drop the pages of the open files that which picks, in the background until the channel is closed.
 func (k *caches) dropOpen(which func(*openFile) bool) <-chan struct{} {
 	open := map[cfs.Ino]struct{}{}
-	k.fs.files.each(func(_ uint64, h *openFile) {
+	for _, h := range k.fs.files.all {
 		if which(h) {
 			open[h.ino] = struct{}{}
 		}
-	})
+	}
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
@@ -334,13 +334,7 @@ func (r *recent) each(fn func(i cfs.Ino)) {
 	for at := range r.shard {
 		s := &r.shard[at]
 		s.Lock()
-		all := make([]cfs.Ino, 0, len(s.young)+len(s.old))
-		for i := range s.young {
-			all = append(all, i)
-		}
-		for i := range s.old {
-			all = append(all, i)
-		}
+		all := slices.AppendSeq(slices.Collect(maps.Keys(s.young)), maps.Keys(s.old))
 		s.Unlock()
 		for _, i := range all {
 			fn(i)

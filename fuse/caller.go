@@ -7,6 +7,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/prometheus/procfs"
 	"golang.org/x/sys/unix"
 )
 
@@ -15,9 +16,12 @@ import (
 
 // statusField returns a field of /proc/PID/status, or nil.
 func statusField(status []byte, name string) []byte {
-	_, rest, _ := bytes.Cut(status, []byte("\n"+name+":"))
-	line, _, _ := bytes.Cut(rest, []byte("\n"))
-	return bytes.TrimSpace(line)
+	for line := range bytes.Lines(status) {
+		if key, value, _ := bytes.Cut(line, []byte(":")); string(key) == name {
+			return bytes.TrimSpace(value)
+		}
+	}
+	return nil
 }
 
 // groupsOf returns the supplementary groups of a thread, or nil if the thread is not visible.
@@ -89,3 +93,79 @@ func inMkdir(tid uint32) bool {
 	number, _ := strconv.Atoi(string(field))
 	return number == unix.SYS_MKDIRAT || runtime.GOARCH == "amd64" && number == sysMkdir
 }
+
+// procThreads implements fusehost.Threads with /proc.
+type procThreads struct{}
+
+// Exiting reports whether a thread is gone or exiting.
+func (procThreads) Exiting(tid uint32) bool { return goneOrFlagged(tid, exiting) }
+
+// Visible reports whether /proc shows the signal state of a thread.
+func (procThreads) Visible(tid uint32) bool {
+	_, err := statusOf(tid, "status")
+	return err == nil
+}
+
+// procIsForeign reports whether /proc is missing or belongs to another PID namespace. The thread
+// IDs in requests, which are those of the daemon's namespace, then name other threads there.
+func procIsForeign() bool {
+	self, err := procfs.Self()
+	if err != nil {
+		return true
+	}
+	// NSpid has one ID for each namespace from that of /proc down to that of the process.
+	status, err := self.NewStatus()
+	return err != nil || len(status.NSpids) > 1
+}
+
+// Dying reports whether a thread is gone, has SIGKILL pending, or is exiting because of a signal.
+// In the last case the kernel has already dequeued SIGKILL.
+func (procThreads) Dying(tid uint32) bool {
+	status, err := statusOf(tid, "status")
+	return err != nil || killPending(status) || goneOrFlagged(tid, signaled)
+}
+
+// Flags of a thread, of linux/sched.h.
+const (
+	exiting  = 0x4   // PF_EXITING
+	signaled = 0x400 // PF_SIGNALED
+)
+
+// goneOrFlagged reports whether a thread no longer exists or has one of the flags.
+func goneOrFlagged(tid uint32, flags uint) bool {
+	thread, err := procfs.NewProc(int(tid))
+	if err != nil {
+		return true
+	}
+	stat, err := thread.Stat()
+	return err != nil || stat.Flags&flags != 0
+}
+
+// pending reports whether a thread has a pending signal that it does not block. A thread that has
+// exited has none: its request is asynchronous.
+func pending(tid uint32) bool {
+	status, err := statusOf(tid, "status")
+	return err == nil && signalPending(status)
+}
+
+// statusOf reads a file in a thread's /proc directory.
+func statusOf(tid uint32, name string) ([]byte, error) {
+	return os.ReadFile("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/" + name)
+}
+
+// signalSet returns a set of signals from /proc/PID/status. An invalid set is empty.
+func signalSet(status []byte, name string) uint64 {
+	set, _ := strconv.ParseUint(string(statusField(status, name)), 16, 64)
+	return set
+}
+
+func pendingSignals(status []byte) uint64 {
+	return signalSet(status, "SigPnd") | signalSet(status, "ShdPnd")
+}
+
+// signalPending reports whether a signal is pending and not blocked.
+func signalPending(status []byte) bool {
+	return pendingSignals(status)&^signalSet(status, "SigBlk") != 0
+}
+
+func killPending(status []byte) bool { return pendingSignals(status)&(1<<(unix.SIGKILL-1)) != 0 }

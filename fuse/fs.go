@@ -7,6 +7,7 @@ import (
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
+	"golang.org/x/time/rate"
 
 	"github.com/claudefs/claudefs/bpf"
 	"github.com/claudefs/claudefs/cfs"
@@ -44,7 +45,7 @@ type fileSystem struct {
 	// checks the permissions of another than the owner.
 	plain inoTable
 	// mappingWarnings limits the warnings of warnOfSharedMapping.
-	mappingWarnings *mappingWarnings
+	mappingWarnings mappingWarnings
 
 	handleLog *handover.Log // nil unless the mount is recoverable
 	retries   retries
@@ -59,7 +60,7 @@ type fileSystem struct {
 	learned    func()
 	owners     owners
 	liveInodes bool              // see Options
-	timeout    tunable           // of an operation; 0: none
+	timeoutNS  atomic.Int64      // Options.Timeout, which tests change while the mount is served
 	traces     *optrace.Recorder // nil: off
 	users      *top.Users        // nil without a client
 	// requests knows for traces how long a request has waited in the kernel; nil where the kernel does not let it.
@@ -94,7 +95,7 @@ func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {
 		foreignProc:     procIsForeign(),
 		threads:         procThreads{},
 		signalGrace:     hiddenSignalGrace,
-		mappingWarnings: newMappingWarnings(),
+		mappingWarnings: mappingWarnings{rate: rate.Sometimes{First: mappingWarningBurst, Interval: time.Minute}},
 		pageCache:       newPageCache(),
 		lockWaits:       make(chan struct{}, maxLockWaits),
 		stop:            make(chan struct{}),
@@ -106,7 +107,7 @@ func newFileSystem(b backend, log *slog.Logger, m *Metrics) *fileSystem {
 
 // Connect implements kernel.FileSystem.
 func (fs *fileSystem) Connect(c *kernel.Conn) {
-	fs.kernel, fs.caches.kernel, fs.uring = c, c, c.URing
+	fs.kernel, fs.uring = c, c.URing
 	if c.CanExpire() {
 		fs.caches.entries.notify.Store(new(fs.caches.expireEntry))
 	}
@@ -119,8 +120,10 @@ func (fs *fileSystem) Connect(c *kernel.Conn) {
 
 // OpenInodes implements kernel.FileSystem.
 func (fs *fileSystem) OpenInodes(n int) (inodes []cfs.Ino) {
-	for _, h := range fs.files.sample(n) {
-		inodes = append(inodes, h.ino)
+	for _, h := range fs.files.all {
+		if inodes = append(inodes, h.ino); len(inodes) == n {
+			break
+		}
 	}
 	return inodes
 }

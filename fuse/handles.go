@@ -1,6 +1,7 @@
 package fuse
 
 import (
+	"maps"
 	"sync"
 	"sync/atomic"
 
@@ -8,12 +9,8 @@ import (
 	"github.com/claudefs/claudefs/fuse/internal/handover"
 )
 
-const (
-	// maxHandles bounds the open files, and separately the open directories, of a mount.
-	maxHandles = handover.MaxHandles
-	// handleShards keeps unrelated files off each other's lock. A power of two.
-	handleShards = 64
-)
+// handleShards keeps unrelated files off each other's lock. A power of two.
+const handleShards = 64
 
 // handles maps the numbers that the kernel holds to what is open. Numbers are
 // given out in order and never used twice.
@@ -28,9 +25,9 @@ type handles[T any] struct {
 
 // add gives v a number; cfs.Overloaded when there are too many.
 func (h *handles[T]) add(v T) (uint64, error) {
-	if h.count.Add(1) > maxHandles {
+	if h.count.Add(1) > handover.MaxHandles {
 		h.count.Add(-1)
-		return 0, cfs.Errorf("open", cfs.Overloaded, "too many open handles (limit %d)", maxHandles)
+		return 0, cfs.Errorf("open", cfs.Overloaded, "too many open handles (limit %d)", handover.MaxHandles)
 	}
 	fh := h.last.Add(1)
 	h.put(fh, v)
@@ -75,45 +72,25 @@ func (h *handles[T]) remove(fh uint64) (T, bool) {
 	return v, ok
 }
 
-// each calls fn with every open handle and its number.
-func (h *handles[T]) each(fn func(uint64, T)) {
-	for i := range h.shard {
+// all yields the open handles and their numbers, with a shard locked for reading.
+func (h *handles[T]) all(yield func(uint64, T) bool) {
+	for i, more := 0, true; i < handleShards && more; i++ {
 		s := &h.shard[i]
 		s.RLock()
 		for fh, v := range s.open {
-			fn(fh, v)
-		}
-		s.RUnlock()
-	}
-}
-
-// sample returns up to n of the open handles.
-func (h *handles[T]) sample(n int) (some []T) {
-	for i := 0; i < handleShards && len(some) < n; i++ {
-		s := &h.shard[i]
-		s.RLock()
-		for _, v := range s.open {
-			if some = append(some, v); len(some) == n {
+			if more = yield(fh, v); !more {
 				break
 			}
 		}
 		s.RUnlock()
 	}
-	return some
 }
 
-// drain forgets all and returns them.
-func (h *handles[T]) drain() []T {
-	var all []T
-	for i := range h.shard {
-		s := &h.shard[i]
-		s.Lock()
-		for _, v := range s.open {
-			all = append(all, v)
-		}
-		s.open = nil
-		s.Unlock()
+// drain removes all handles and returns them. No request may be running.
+func (h *handles[T]) drain() (values []T) {
+	for fh, v := range maps.Collect(h.all) {
+		h.remove(fh)
+		values = append(values, v)
 	}
-	h.count.Add(-int64(len(all)))
-	return all
+	return values
 }

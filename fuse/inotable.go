@@ -12,23 +12,30 @@ const (
 	inoTableShards = 16
 )
 
-// inoTable remembers a number for each of the inodes that were put last, more or
-// less: a full table forgets any one. What is forgotten costs a question.
-type inoTable struct {
-	shard [inoTableShards]struct {
-		sync.Mutex
-		value map[cfs.Ino]uint64
-	}
+// inoShards is a map with a lock for each shard. The zero value is empty.
+type inoShards[V any] [inoTableShards]inoShard[V]
+
+type inoShard[V any] struct {
+	sync.Mutex
+	value map[cfs.Ino]V
 }
 
-// swap remembers v for ino and returns what was remembered before.
-func (t *inoTable) swap(ino cfs.Ino, v uint64) (old uint64, known bool) {
-	s := &t.shard[uint64(ino)%inoTableShards]
-	s.Lock()
-	defer s.Unlock()
-	if s.value == nil {
-		s.value = make(map[cfs.Ino]uint64)
+// lock locks and returns the shard of an inode.
+func (m *inoShards[V]) lock(ino cfs.Ino) *inoShard[V] {
+	s := &m[ino%inoTableShards]
+	if s.Lock(); s.value == nil {
+		s.value = map[cfs.Ino]V{}
 	}
+	return s
+}
+
+// inoTable caches a number for each inode. A full table evicts an arbitrary entry.
+type inoTable struct{ shard inoShards[uint64] }
+
+// swap stores v for ino, and returns the previous value.
+func (t *inoTable) swap(ino cfs.Ino, v uint64) (old uint64, known bool) {
+	s := t.shard.lock(ino)
+	defer s.Unlock()
 	old, known = s.value[ino]
 	if !known && len(s.value) >= maxInoTable/inoTableShards {
 		for victim := range s.value {
@@ -40,19 +47,15 @@ func (t *inoTable) swap(ino cfs.Ino, v uint64) (old uint64, known bool) {
 	return old, known
 }
 
-// get is what is remembered of ino.
 func (t *inoTable) get(ino cfs.Ino) (v uint64, known bool) {
-	s := &t.shard[uint64(ino)%inoTableShards]
-	s.Lock()
+	s := t.shard.lock(ino)
 	defer s.Unlock()
 	v, known = s.value[ino]
 	return v, known
 }
 
-// forget drops what is remembered of ino.
 func (t *inoTable) forget(ino cfs.Ino) {
-	s := &t.shard[uint64(ino)%inoTableShards]
-	s.Lock()
+	s := t.shard.lock(ino)
 	defer s.Unlock()
 	delete(s.value, ino)
 }

@@ -2,6 +2,7 @@ package fuse
 
 import (
 	"context"
+	"syscall"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
@@ -13,9 +14,9 @@ import (
 
 // unpinned returns the I/O mode of a new handle of an inode that is not pinned.
 //
-// An appending handle always bypasses the page cache, even if the file is not shared yet: the mode
-// cannot change later, and the page cache would split its writes. Before Linux 6.6 such a handle
-// cannot be mapped with MAP_SHARED, so there all other handles use the page cache.
+// An append is atomic only as a single WRITE, which the page cache would split. So an appending
+// handle bypasses it even if the file is not shared yet: the mode cannot change later. Before Linux
+// 6.6 such a handle cannot be mapped with MAP_SHARED, so there all others use the page cache.
 func (fs *fileSystem) unpinned(i cfs.Ino, flags uint32) kernel.IOMode {
 	if isAppender(flags) || fs.directMaps && (fs.strict || fs.Shared(i)) {
 		return kernel.IOShared
@@ -46,4 +47,18 @@ type passFiles struct{ backend }
 // Open implements passthrough.Files.
 func (b passFiles) Open(ctx context.Context, ino cfs.Ino, flags int) (passthrough.File, error) {
 	return b.inodes.Open(ctx, ino, flags)
+}
+
+// isAppender reports whether a handle with these open flags appends.
+func isAppender(flags uint32) bool {
+	return flags&syscall.O_APPEND != 0 && flags&syscall.O_ACCMODE != syscall.O_RDONLY
+}
+
+// evictBypassedPages writes back and drops the cached pages in a range that h reads or writes
+// directly, so that mappings of the file stay coherent with h. Since Linux 6.6 the kernel does
+// this itself. Calling it for a request that fills or writes back a page would deadlock.
+func (fs *fileSystem) evictBypassedPages(h *openFile, off uint64, n int) {
+	if !fs.directMaps && h.mode == kernel.IOShared && n > 0 {
+		fs.caches.tell(tellInode, fs.kernel.InvalidateInode(h.ino, int64(off), int64(n)))
+	}
 }

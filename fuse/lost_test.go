@@ -77,7 +77,7 @@ func TestLostBeforeAShadow(t *testing.T) {
 // TestLostNamesOutlastAnFsyncGivenUp: its answer is of something else.
 func TestLostNamesOutlastAnFsyncGivenUp(t *testing.T) {
 	b := newPassBed(t, 64<<20)
-	b.s.fs.timeout.set(100 * time.Millisecond)
+	b.s.fs.timeoutNS.Store(int64(100 * time.Millisecond))
 	f := b.openFile("f", os.O_WRONLY|os.O_CREATE)
 	b.lose("f")
 	silent := func(ctx context.Context, call string, _ cfs.Ino) error {

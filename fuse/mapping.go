@@ -2,7 +2,6 @@ package fuse
 
 import (
 	"syscall"
-	"time"
 
 	"golang.org/x/time/rate"
 
@@ -35,13 +34,9 @@ type mappingWarnings struct {
 
 const mappingWarningBurst = 100
 
-func newMappingWarnings() *mappingWarnings {
-	return &mappingWarnings{rate: rate.Sometimes{First: mappingWarningBurst, Interval: time.Minute}}
-}
-
 // warnOfSharedMapping is called when a mapped page is written back.
 func (fs *fileSystem) warnOfSharedMapping(ino cfs.Ino) {
-	w := fs.mappingWarnings
+	w := &fs.mappingWarnings
 	if _, warned := w.files.get(ino); warned || !fs.SharedWithWriter(ino) {
 		return
 	}

@@ -22,6 +22,7 @@ import (
 	"github.com/claudefs/claudefs/client"
 	"github.com/claudefs/claudefs/fuse/filecache"
 	"github.com/claudefs/claudefs/fuse/internal/kernel"
+	"github.com/claudefs/claudefs/internal/fusehost"
 	"github.com/claudefs/claudefs/internal/mountinfo"
 )
 
@@ -189,7 +190,7 @@ func newServer(cfg *Config, b backend) (*Server, error) {
 	}
 	s.fs.owners, s.fs.strict, s.fs.liveInodes = owners{cfg.UID, cfg.GID}, cfg.Strict, cfg.LiveInodes
 	s.fs.commitOnClose = cfg.CommitOnClose
-	s.fs.timeout.set(cfg.Timeout)
+	s.fs.timeoutNS.Store(int64(cfg.Timeout))
 	if cfg.Client != nil {
 		s.fs.traces, s.fs.users = cfg.Client.Traces(), cfg.Client.Stats().Users()
 		s.fs.learned = func() { cfg.Client.Observe(observerAt(s.fs.caches, cfg.Root)) }
@@ -262,16 +263,11 @@ func (s *Server) kernelConfig(cfg Config) kernel.Config {
 func mountOptions(cfg Config) gofuse.MountOptions {
 	log := cfg.Logger
 	return gofuse.MountOptions{
-		AllowOther:           cfg.AllowOther,
-		Options:              []string{"default_permissions"},
-		FsName:               cfg.Source,
-		Name:                 fsName,
 		MaxWrite:             kernel.MaxWriteBytes,
 		MaxBackground:        int(cfg.MaxBackground),
 		EnableLocks:          true,
 		EnableSymlinkCaching: true, // an inode's target never changes
 		EnableAcl:            true, // the kernel enforces what the cluster keeps
-		DisableSplice:        true, // answers are in memory; at 1 MiB splice fails and is logged each time
 		ExtraCapabilities:    capabilities,
 		Logger:               slog.NewLogLogger(log.Handler(), slog.LevelWarn),
 		PanicHandler: func(cause any) gofuse.Status {
@@ -363,12 +359,10 @@ func probe(point string) error {
 		}
 		answer <- err
 	}()
-	timer := time.NewTimer(probeTimeout)
-	defer timer.Stop()
 	select {
 	case err := <-answer:
 		return err
-	case <-timer.C:
+	case <-time.After(probeTimeout):
 		return nil
 	}
 }
@@ -421,3 +415,19 @@ func (s *Server) Done() <-chan struct{} { return s.done }
 
 // Wait waits until the mount is gone, by Unmount or by umount(8).
 func (s *Server) Wait() { <-s.done }
+
+// Simulate is like Mount, but serves a model of the kernel. It is for this module's simulator.
+func Simulate(cfg Config, k fusehost.Kernel) error {
+	if cfg.Cache != nil {
+		return cfs.Errorf("simulate a mount", cfs.Unsupported, "a cache directory needs a real kernel")
+	}
+	s, err := newServer(&cfg, clientBackend(cfg.Client))
+	if err != nil {
+		return err
+	}
+	fs := s.fs
+	fs.threads, fs.foreignProc = k, false
+	fs.Connect(kernel.ModelConn(k, cfg.Root))
+	k.Connect(fs, func() { close(fs.stop) })
+	return nil
+}

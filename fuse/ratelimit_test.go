@@ -11,7 +11,7 @@ import (
 func TestRateLimitDoesNotUseUpTheTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := &request{fs: &fileSystem{}, start: time.Now()}
-		r.fs.timeout.set(time.Second)
+		r.fs.timeoutNS.Store(int64(time.Second))
 		var b ratelimit.Bucket
 		b.SetRate(10)
 		b.Charge(100)

@@ -1,19 +1,15 @@
 package fuse
 
 import (
-	"bytes"
 	"context"
 	"errors"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"sync/atomic"
 	"syscall"
 	"time"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
-	"github.com/prometheus/procfs"
 
 	"github.com/claudefs/claudefs/cfs"
 	"github.com/claudefs/claudefs/client"
@@ -147,7 +143,9 @@ func gone(err error) error {
 }
 
 // Timing implements passthrough.Request.
-func (r *request) Timing() (time.Time, time.Duration) { return r.start, r.fs.timeout.get() }
+func (r *request) Timing() (time.Time, time.Duration) {
+	return r.start, time.Duration(r.fs.timeoutNS.Load())
+}
 
 // Progress implements passthrough.Request.
 func (r *request) Progress() { r.moved.Store(true) }
@@ -235,7 +233,7 @@ func (r *request) AfterFunc(f func()) (stop func() bool) {
 
 // wait reports that the request is to be given up; false when it is finished.
 func (r *request) wait(finished <-chan struct{}) bool {
-	limit := r.fs.timeout.get()
+	_, limit := r.Timing()
 	timeout := time.NewTimer(limit - time.Since(r.start))
 	defer timeout.Stop()
 	expired := timeout.C
@@ -278,96 +276,4 @@ func (r *request) wait(finished <-chan struct{}) bool {
 		timer.Reset(pause)
 		pause = min(2*pause, interruptPollMax)
 	}
-}
-
-// procThreads implements fusehost.Threads with /proc.
-type procThreads struct{}
-
-// Exiting reports whether a thread is gone or exiting.
-func (procThreads) Exiting(tid uint32) bool { return goneOrFlagged(tid, exiting) }
-
-// Visible reports whether /proc shows the signal state of a thread.
-func (procThreads) Visible(tid uint32) bool {
-	_, err := statusOf(tid, "status")
-	return err == nil
-}
-
-// procIsForeign reports whether /proc is missing or belongs to another PID namespace. The thread
-// IDs in requests, which are those of the daemon's namespace, then name other threads there.
-func procIsForeign() bool {
-	self, err := procfs.Self()
-	if err != nil {
-		return true
-	}
-	// NSpid has one ID for each namespace from that of /proc down to that of the process.
-	status, err := self.NewStatus()
-	return err != nil || len(status.NSpids) > 1
-}
-
-// Dying reports whether a thread is gone, has SIGKILL pending, or is exiting because of a signal.
-// In the last case the kernel has already dequeued SIGKILL.
-func (procThreads) Dying(tid uint32) bool {
-	status, err := statusOf(tid, "status")
-	return err != nil || killPending(status) || goneOrFlagged(tid, signaled)
-}
-
-// Flags of a thread, of linux/sched.h.
-const (
-	exiting  = 0x4   // PF_EXITING
-	signaled = 0x400 // PF_SIGNALED
-)
-
-// goneOrFlagged reports whether a thread no longer exists or has one of the flags.
-func goneOrFlagged(tid uint32, flags uint) bool {
-	thread, err := procfs.NewProc(int(tid))
-	if err != nil {
-		return true
-	}
-	stat, err := thread.Stat()
-	return err != nil || stat.Flags&flags != 0
-}
-
-// pending reports whether a thread has a pending signal that it does not block. A thread that has
-// exited has none: its request is asynchronous.
-func pending(tid uint32) bool {
-	status, err := statusOf(tid, "status")
-	return err == nil && signalPending(status)
-}
-
-// statusOf is a file of a thread's /proc/PID.
-func statusOf(tid uint32, name string) ([]byte, error) {
-	return os.ReadFile("/proc/" + strconv.FormatUint(uint64(tid), 10) + "/" + name)
-}
-
-// signalPending finds signals that are pending and not blocked in a /proc/PID/status.
-func signalPending(status []byte) bool {
-	sets := map[string]uint64{}
-	for line := range bytes.Lines(status) {
-		name, set, ok := bytes.Cut(line, []byte(":"))
-		if !ok || len(name) != len("SigPnd") && len(name) != len("ShdPnd") {
-			continue
-		}
-		if bits, err := strconv.ParseUint(string(bytes.TrimSpace(set)), 16, 64); err == nil {
-			sets[string(name)] = bits
-		}
-	}
-	return (sets["SigPnd"]|sets["ShdPnd"])&^sets["SigBlk"] != 0
-}
-
-// killPending finds SIGKILL in the pending sets of a /proc/PID/status.
-func killPending(status []byte) bool {
-	for line := range bytes.Lines(status) {
-		set, ok := bytes.CutPrefix(line, []byte("SigPnd:"))
-		if !ok {
-			set, ok = bytes.CutPrefix(line, []byte("ShdPnd:"))
-		}
-		if !ok {
-			continue
-		}
-		bits, err := strconv.ParseUint(string(bytes.TrimSpace(set)), 16, 64)
-		if err == nil && bits&(1<<(uint(syscall.SIGKILL)-1)) != 0 {
-			return true
-		}
-	}
-	return false
 }

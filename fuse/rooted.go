@@ -9,13 +9,14 @@ import (
 )
 
 // rooted is a backend whose root is a directory below the namespace's: the one place where the number that the
-// kernel has for the root, cfs.RootIno, and the directory's own are exchanged. (kernelConn does it for what the daemon says
+// kernel has for the root, cfs.RootIno, and the directory's own are exchanged. (kernel.Conn does it for what the daemon says
 // by itself.) Everything else in this package knows numbers as the kernel does.
 //
 // The root of the namespace cannot be reached: the kernel answers ".." of a mount's root, and the
 // parent that a listing shows there is the root itself. A root that is removed answers ESTALE from then on.
 //
-// It embeds none of the interfaces, so that a method that is added to one must be thought of here.
+// It embeds none of the interfaces, so that a method that is added to one must be thought of here. Locks and copies
+// concern only regular files, and need no translation.
 type rooted struct {
 	b    backend
 	root cfs.Ino
@@ -27,7 +28,7 @@ func rootedAt(b backend, root cfs.Ino) backend {
 		return b
 	}
 	r := rooted{b, root}
-	b.namespace, b.inodes, b.syncer, b.leases, b.xattrs, b.tmpfiles, b.locker, b.explorer = r, r, r, r, r, r, r, r
+	b.namespace, b.inodes, b.syncer, b.leases, b.xattrs, b.tmpfiles, b.explorer = r, r, r, r, r, r, r
 	b.root = root
 	return b
 }
@@ -246,21 +247,6 @@ func (r rooted) RemoveXattr(ctx context.Context, cred cfs.Cred, ino cfs.Ino, nam
 // Tmpfile is that of tmpfiles.
 func (r rooted) Tmpfile(ctx context.Context, cred cfs.Cred, dir cfs.Ino, mode uint32, exclusive bool, flags int) (file, cfs.Attr, error) {
 	return r.b.tmpfiles.Tmpfile(ctx, cred, r.in(dir), mode, exclusive, flags)
-}
-
-// SetLock is that of locker.
-func (r rooted) SetLock(ctx context.Context, ino cfs.Ino, l cfs.Lock, wait bool) error {
-	return r.b.locker.SetLock(ctx, r.in(ino), l, wait)
-}
-
-// GetLock is that of locker.
-func (r rooted) GetLock(ctx context.Context, ino cfs.Ino, l cfs.Lock) (cfs.Lock, error) {
-	return r.b.locker.GetLock(ctx, r.in(ino), l)
-}
-
-// ReleaseOwner is that of locker.
-func (r rooted) ReleaseOwner(ctx context.Context, ino cfs.Ino, kind cfs.LockKind, owner uint64) error {
-	return r.b.locker.ReleaseOwner(ctx, r.in(ino), kind, owner)
 }
 
 // ClusterID implements explorer.

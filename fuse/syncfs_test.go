@@ -36,7 +36,7 @@ func TestSyncCommandTimesOutWithEAGAIN(t *testing.T) {
 		return cfs.ContextError(ctx, "sync")
 	}
 	fs := newFileSystem(m.backend(), testLogger(t), NewMetrics(nil))
-	fs.timeout.set(time.Millisecond)
+	fs.timeoutNS.Store(int64(time.Millisecond))
 	in := &gofuse.IoctlIn{Cmd: uint32(mountctl.SyncCommand), Flags: ioctlDir}
 	if got := fs.Ioctl(nil, in, nil, nil, nil); got != gofuse.EAGAIN {
 		t.Errorf("got %v, want EAGAIN", got)

@@ -3,6 +3,9 @@ package fuse
 import (
 	"cmp"
 	"context"
+	"errors"
+
+	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 
 	"github.com/claudefs/claudefs/cfs"
 )
@@ -45,3 +48,12 @@ func (fs *fileSystem) commitClosed(r *request, h *openFile) error {
 	fs.distrust(h, err)
 	return err
 }
+
+// SyncFS commits all dirty data and queued namespace operations. The kernel has already written
+// back its own dirty pages.
+func (fs *fileSystem) SyncFS(h *gofuse.InHeader) gofuse.Status {
+	r := fs.begin(opSyncFS, nil, h)
+	return r.end(syncMount(r))
+}
+
+func syncMount(r *request) error { return errors.Join(r.fs.pass.PushAll(r), r.fs.SyncAll(r)) }

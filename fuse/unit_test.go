@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/fuse/internal/handover"
 )
 
 func TestErrnoOf(t *testing.T) {
@@ -146,7 +147,7 @@ func TestHandles(t *testing.T) {
 	if _, ok := h.remove(a); ok {
 		t.Error("removed twice")
 	}
-	h.count.Store(maxHandles)
+	h.count.Store(handover.MaxHandles)
 	if _, err := h.add("c"); !errors.Is(err, cfs.Overloaded) {
 		t.Errorf("one too many: %v", err)
 	}

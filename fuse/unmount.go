@@ -112,12 +112,10 @@ func (s *Server) gone() bool {
 
 // wait waits for the last request, at most limit.
 func (s *Server) wait(limit time.Duration) bool {
-	timer := time.NewTimer(limit)
-	defer timer.Stop()
 	select {
 	case <-s.done:
 		return true
-	case <-timer.C:
+	case <-time.After(limit):
 		return false
 	}
 }
@@ -249,10 +247,7 @@ func (s *Server) watchDeparture() {
 		case <-tick.C:
 		}
 		changed, err := unix.Poll([]unix.PollFd{{Fd: int32(table), Events: unix.POLLPRI}}, 0)
-		if !first && (err != nil || changed == 0) {
-			continue
-		}
-		if !s.gone() {
+		if !first && (err != nil || changed == 0) || !s.gone() {
 			continue
 		}
 		if s.livesElsewhere() {

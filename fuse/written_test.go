@@ -247,7 +247,7 @@ func (b *passBed) backingFD(size int64) int {
 func TestOpenAwaitsALongComparison(t *testing.T) {
 	const parts, each = 30, 50 * time.Millisecond
 	b := newWriteBed(t)
-	b.s.fs.timeout.set(parts * each / 2)
+	b.s.fs.timeoutNS.Store(int64(parts * each / 2))
 	f := b.openFile("f", os.O_RDWR|os.O_CREATE)
 	_, err := f.WriteAt(pattern(1, 2*parts*hashBlockBytes), 0)
 	check(t, errors.Join(err, f.Sync()))

@@ -45,12 +45,12 @@ type Conn struct {
 }
 
 // newConn returns a Conn with its own duplicate of fd.
-func newConn(fd int, root cfs.Ino, settings *gofuse.InitIn) (*Conn, error) {
+func newConn(fd int, root cfs.Ino, settings *gofuse.InitIn, uring bool) (*Conn, error) {
 	own, err := dup(fd)
 	if err != nil {
 		return nil, err
 	}
-	return &Conn{fd: own, root: root, settings: settings}, nil
+	return &Conn{fd: own, root: root, settings: settings, URing: uring}, nil
 }
 
 func dup(fd int) (int, error) {

@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"math/bits"
-	"os"
 	"runtime"
 	"sync"
 	"time"
@@ -73,35 +72,23 @@ type devWorker struct {
 	canceled  bool // a pause has interrupted the request
 }
 
+func newDev(cfg Config, fs FileSystem) *Dev {
+	return &Dev{
+		cfg: cfg, fs: fs, server: gofuse.NewProtocolServer(fs, &cfg.Options),
+		maxIdle: min(max(runtime.GOMAXPROCS(0), minReaders), maxReaders),
+		workers: map[*devWorker]struct{}{}, ended: make(chan struct{}),
+	}
+}
+
 func (d *Dev) start(mount func() (int, error)) (err error) {
 	if d.fd, err = mount(); err != nil {
 		return err
 	}
-	var settings *gofuse.InitIn
-	request, err := readInit(d.fd)
-	if err == nil {
-		settings, err = d.replyToInit(request)
-	}
-	if err == nil {
-		d.conn, err = newConn(d.fd, d.cfg.Root, settings)
-	}
-	if err != nil {
+	if d.conn, d.initRequest, d.initReply, err = handshake(d.fd, d.server, d.cfg.Root, false); err != nil {
 		return errors.Join(err, unix.Close(d.fd))
 	}
-	d.fs.Connect(d.conn)
-	if _, err := unix.Write(d.fd, d.initReply); err != nil {
-		return errors.Join(os.NewSyscallError("reply to INIT", err), d.Discard())
-	}
+	d.fs.Connect(d.conn) // No request is read before Serve.
 	return nil
-}
-
-// replyToInit initializes d and sets d.initReply, which it does not send.
-func (d *Dev) replyToInit(request []byte) (settings *gofuse.InitIn, err error) {
-	d.server, d.initRequest = gofuse.NewProtocolServer(d.fs, &d.cfg.Options), request
-	d.maxIdle = min(max(runtime.GOMAXPROCS(0), minReaders), maxReaders)
-	d.workers, d.ended = map[*devWorker]struct{}{}, make(chan struct{})
-	settings, d.initReply, err = negotiate(d.server, request)
-	return settings, err
 }
 
 // Serve implements Transport. After Release it returns without calling OnUnmount.

@@ -3,12 +3,15 @@ package kernel
 import (
 	"encoding/binary"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"slices"
 
 	gofuse "github.com/hanwen/go-fuse/v2/fuse"
 	"golang.org/x/sys/unix"
+
+	"github.com/claudefs/claudefs/cfs"
 )
 
 // Layouts and opcodes of linux/fuse.h.
@@ -109,11 +112,25 @@ func closeDev(log *slog.Logger, fd int) {
 	}
 }
 
-// readInit reads the first request of a connection.
-func readInit(fd int) ([]byte, error) {
+// handshake answers the first request of a new connection. It returns that request and the reply.
+func handshake(fd int, server *gofuse.ProtocolServer, root cfs.Ino, uring bool) (c *Conn, request, reply []byte, err error) {
 	buf := make([]byte, requestBufferBytes)
 	n, err := readRequest(fd, buf)
-	return slices.Clone(buf[:n]), os.NewSyscallError("read /dev/fuse", err)
+	if err != nil {
+		return nil, nil, nil, os.NewSyscallError("read /dev/fuse", err)
+	}
+	settings, reply, err := negotiate(server, buf[:n])
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	if uring && settings.Flags64()&gofuse.CAP_OVER_IO_URING == 0 {
+		return nil, nil, nil, fmt.Errorf("%w: the kernel does not support it", ErrNoURing)
+	}
+	if _, err := unix.Write(fd, reply); err != nil {
+		return nil, nil, nil, os.NewSyscallError("reply to INIT", err)
+	}
+	c, err = newConn(fd, root, settings, uring)
+	return c, slices.Clone(buf[:n]), reply, err
 }
 
 // parseInit decodes struct fuse_init_in. Older kernels send only its first part.
@@ -165,4 +182,33 @@ func interrupt(server *gofuse.ProtocolServer, unique uint64) bool {
 	binary.LittleEndian.PutUint64(in[inHeaderBytes:], unique)
 	n, _ := server.HandleRequest([][]byte{in[:]}, [][]byte{make([]byte, outHeaderBytes)})
 	return n == 0
+}
+
+// OpenExec is set in the flags of an OPEN for execution. It is __FMODE_EXEC of linux/fs.h.
+const OpenExec = 0x20
+
+// IOMode is how the kernel reads and writes a handle. The values are part of the takeover format.
+type IOMode uint8
+
+const (
+	// IOCached uses the page cache, which requests fill and write back.
+	IOCached IOMode = iota
+	// IOShared sends a request for each read and write. Mappings use the page cache.
+	IOShared
+	// IOPassed uses the inode's backing file, without requests.
+	IOPassed
+	// IODirect sends a request for each read and write. Mappings use the backing file.
+	IODirect
+)
+
+// Backed reports whether a handle in this mode needs a backing file.
+func (m IOMode) Backed() bool { return m >= IOPassed }
+
+// OpenFlags returns the flags that select the mode in a reply to OPEN.
+func (m IOMode) OpenFlags() uint32 {
+	return [...]uint32{
+		IOShared: gofuse.FOPEN_DIRECT_IO,
+		IOPassed: gofuse.FOPEN_PASSTHROUGH,
+		IODirect: gofuse.FOPEN_PASSTHROUGH | gofuse.FOPEN_DIRECT_IO,
+	}[m]
 }

@@ -100,24 +100,24 @@ func share(fd int, initRequest []byte) (*os.File, error) {
 func Reattach(cfg Config, fs FileSystem, conn *os.File, s DevState) (*Dev, error) {
 	flags, maxWrite := initTerms(s.InitReply)
 	cfg.Options.DisabledCapabilities = ^flags
-	d := &Dev{cfg: cfg, fs: fs}
-	settings, err := d.replyToInit(s.InitRequest)
+	d := newDev(cfg, fs)
+	settings, reply, err := negotiate(d.server, s.InitRequest)
 	if err != nil {
 		return nil, err
 	}
-	if own, _ := initTerms(d.initReply); own != flags || maxWrite > MaxWriteBytes {
+	if own, _ := initTerms(reply); own != flags || maxWrite > MaxWriteBytes {
 		return nil, cfs.Errorf("", cfs.Unsupported,
 			"this program does not support the mount's FUSE capabilities %#x with writes of %d bytes",
 			flags, maxWrite)
 	}
-	d.initReply = s.InitReply
+	d.initRequest, d.initReply = s.InitRequest, s.InitReply
 	for i := range s.Locks {
 		d.deferred = append(d.deferred, s.Locks[i][:])
 	}
 	if d.fd, err = dup(int(conn.Fd())); err != nil {
 		return nil, err
 	}
-	if d.conn, err = newConn(d.fd, cfg.Root, settings); err != nil {
+	if d.conn, err = newConn(d.fd, cfg.Root, settings, false); err != nil {
 		return nil, errors.Join(err, unix.Close(d.fd))
 	}
 	return d, nil

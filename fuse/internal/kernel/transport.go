@@ -73,7 +73,7 @@ func Start(cfg Config, fs FileSystem) (Transport, error) {
 		}
 		cfg.Logger.Info("using the /dev/fuse transport", "why", err)
 	}
-	d := &Dev{cfg: cfg, fs: fs}
+	d := newDev(cfg, fs)
 	return d, attach(d, cfg)
 }
 

@@ -81,7 +81,7 @@ func (u *uring) start(mount func() (int, error)) error {
 	}
 	if err = u.awaitThreads(); err == nil {
 		if u.fd, err = mount(); err == nil {
-			err = u.init()
+			u.conn, _, _, err = handshake(u.fd, u.server, u.cfg.Root, true)
 		}
 	}
 	if err != nil && u.fd >= 0 {
@@ -120,28 +120,6 @@ func (u *uring) awaitThreads() error {
 	}
 	if err != nil {
 		err = fmt.Errorf("%w: %w", ErrNoURing, err)
-	}
-	return err
-}
-
-// init answers INIT, and sets u.conn.
-func (u *uring) init() error {
-	request, err := readInit(u.fd)
-	if err != nil {
-		return err
-	}
-	settings, reply, err := negotiate(u.server, request)
-	if err != nil {
-		return err
-	}
-	if settings.Flags64()&gofuse.CAP_OVER_IO_URING == 0 {
-		return fmt.Errorf("%w: the kernel does not support it", ErrNoURing)
-	}
-	if _, err := unix.Write(u.fd, reply); err != nil {
-		return os.NewSyscallError("reply to INIT", err)
-	}
-	if u.conn, err = newConn(u.fd, u.cfg.Root, settings); err == nil {
-		u.conn.URing = true
 	}
 	return err
 }

@@ -73,7 +73,7 @@ func (m *Manager) warm(r Request, h *Handle, a *cfs.Attr) error {
 	if more, err := f.fetch(r, h.file); more || err != nil {
 		return err
 	}
-	if err := f.wait(r); err != nil || f.err != nil {
+	if err := await(r, f.done); err != nil || f.err != nil {
 		return cmp.Or(err, f.err)
 	}
 	if now, err := m.cfg.Files.GetAttr(r, h.inode.ino); err != nil || !m.cfg.Cache.Has(filecache.KeyOf(&now)) {
@@ -82,20 +82,10 @@ func (m *Manager) warm(r Request, h *Handle, a *cfs.Attr) error {
 	return nil
 }
 
-// wait waits until the fill is done.
-func (f *fill) wait(r Request) error {
-	select {
-	case <-f.done:
-		return nil
-	case <-r.Done():
-		return r.Err()
-	}
-}
-
 // drop removes an inode's complete or partial copy. Open handles keep reading a pinned copy.
 func (m *Manager) drop(r Request, ino cfs.Ino) error {
 	if f := m.abortFill(ino); f != nil {
-		if err := f.wait(r); err != nil {
+		if err := await(r, f.done); err != nil {
 			return err
 		}
 	}
