@@ -100,6 +100,9 @@ func TestMarkersOfABacklogFollowTheirData(t *testing.T) {
 			r.must(checkMarkers(ctx, reader, w.dir))
 			r.must(ctx.Err())
 		}
+		if r.sites[1].reached.fallbacks.Load() > 0 {
+			r.violated("the second site has left the order of the log")
+		}
 		r.checkTrees()
 	})
 }

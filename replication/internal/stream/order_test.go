@@ -2,11 +2,13 @@ package stream
 
 import (
 	"bytes"
+	"context"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/claudefs/claudefs/cfs"
@@ -228,7 +230,9 @@ func TestBusyStepDoesNotSplitAPlan(t *testing.T) {
 	}
 	cut(3 * manyExtents)
 	drain(a, b) // The second site has yet to delete those extents.
-	cut(10)
+	a.writeBytes(a.ino("f"), 4*manyExtents, manyExtents, 2)
+	drain(a, b)
+	cut(4*manyExtents + 1)
 	a.sh("write marker x")
 	if fellBack, _ := b.catchUpInOrder(); fellBack {
 		t.Error("the site left the order")
@@ -259,13 +263,43 @@ func TestKilledApplierDropsWhatItHasStaged(t *testing.T) {
 	}
 }
 
+// The writer supersedes each version before it can arrive.
+func TestFileThatNeverRestsDoesNotStarveTheStream(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const delay, every, rounds = 50 * time.Millisecond, 10 * time.Millisecond, 200
+		const lagging = int((2*maxExtensions + 3) * 2 * delay / every)
+		a, b := newPair(t)
+		b.kill()
+		cfg := b.config(testPairing)
+		cfg.Peer = delayed{a, delay}
+		ctx, cancel := context.WithCancel(t.Context())
+		ended := make(chan error)
+		go func() { ended <- NewApplier(cfg).Run(ctx) }()
+		for round := range rounds {
+			a.writeBlocks("hot", 0, 1, byte(round))
+			a.sh(fmt.Sprint("write ", round, " x"))
+			time.Sleep(every)
+			synctest.Wait()
+			if round >= lagging && b.ino(fmt.Sprint(round-lagging)) == 0 {
+				t.Errorf("marker %d has not arrived in round %d", round-lagging, round)
+				break
+			}
+		}
+		cancel()
+		<-ended
+		if hot := b.ino("hot"); hot == 0 || b.ino(fmt.Sprint(b.content(hot)[0]+1)) != 0 {
+			t.Error("a marker is ahead of its data")
+		}
+	})
+}
+
 // The slow path merges the present state of a file, which may have a later name.
 func TestConflictThatOvertakesDataKeepsASnapshot(t *testing.T) {
 	a, b := newPair(t)
-	a.sh("write f old")
+	a.sh("write f old; write g x")
 	drain(a, b)
 	b.sh("write tmp mine")
-	a.sh("write tmp x; write f new; mv tmp marker")
+	a.sh("mv g tmp; write f new; mv tmp marker")
 	overtaken := false
 	b.afterCommand = func() error {
 		if b.ino("marker") != 0 && string(b.content(b.ino("f"))) == "old" {

@@ -15,9 +15,11 @@ import (
 const (
 	// prefetchBytes is how much data is copied ahead of the entries that are to be applied next.
 	prefetchBytes = 2 * maxInFlight
-	// A queue of more than shortQueue entries is searched for superseded data every surveyEvery.
+	// A queue of more than shortQueue entries is searched for superseded data every surveyEvery,
+	// and for at most 1/surveyParts of the time.
 	shortQueue  = 256
 	surveyEvery = 100 * time.Millisecond
+	surveyParts = 5
 	// maxExtensions is how often the first run may grow. Without a bound, a writer that is faster than
 	// the link would supersede every version of its files before it has arrived.
 	maxExtensions = 3
@@ -103,7 +105,7 @@ type queue struct {
 	writers []*record // that have writes
 
 	grown      bool // since the last survey
-	surveyed   time.Time
+	nextSurvey time.Time
 	extensions int // of the first run
 }
 
@@ -154,7 +156,7 @@ func (q *queue) prefetch(ctx context.Context) error {
 	}
 	first, _ := q.run(0)
 	cramped := q.a.relief.cramped()
-	if q.grown && !cramped && q.extensions < maxExtensions && (len(q.entries) <= shortQueue || q.writers[0].data == nil || time.Since(q.surveyed) >= surveyEvery) {
+	if q.grown && !cramped && q.extensions < maxExtensions && (len(q.entries) <= shortQueue || q.writers[0].data == nil || !time.Now().Before(q.nextSurvey)) {
 		q.survey()
 		if longer, _ := q.run(0); len(longer) > len(first) {
 			first, q.extensions = longer, q.extensions+1

@@ -15,7 +15,7 @@ const maxShadows = 4096
 // survey finds the superseded data of the records that are still waiting for theirs, and with it
 // the runs. It divides those that would not fit one command.
 func (q *queue) survey() {
-	q.grown, q.surveyed = false, time.Now()
+	start := time.Now()
 	var waiting []*record
 	for _, r := range q.writers {
 		if !r.arrived() {
@@ -32,6 +32,7 @@ func (q *queue) survey() {
 			part[0].record.until = part[len(part)-1].position + 1
 		}
 	}
+	q.grown, q.nextSurvey = false, start.Add(max(surveyEvery, surveyParts*time.Since(start)))
 }
 
 // findSuperseded sets record.until and write.needed. It looks ahead only to the next boundary.
