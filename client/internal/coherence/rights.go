@@ -1,0 +1,90 @@
+package coherence
+
+import "github.com/claudefs/claudefs/cfs"
+
+// Rights is a set of things that the client may do without the leader.
+type Rights uint16
+
+// Rights on attributes and directory entries.
+const (
+	OwnAttrs     Rights = 1 << iota // the attributes in memory are current
+	NoPrivileges                    // the file has neither set-ID bits nor capabilities
+	GrantTTL                        // the front end may keep leased answers for a time
+	BufferAttrs                     // a change of attributes may return before its commit
+	BufferNames                     // so may a change of its entries, or its removal
+
+	// Rights on content.
+	OwnContent   // the size and extents in memory are current
+	OwnEnd       // no other client can append
+	CachePages   // a new handle may use the front end's page cache
+	KeepPages    // no other client is known to write
+	BufferWrites // a write may return before its commit
+	LeaseRanges  // a write may ask for a range lease
+	BufferRanges // a write that range leases cover may return before its commit
+	BufferClose  // a close may return before the commit
+
+	// Rights on locks.
+	LocalLocks // locks are granted without a request
+)
+
+// Has reports whether r includes all of want.
+func (r Rights) Has(want Rights) bool { return r&want == want }
+
+// Conditions are the facts outside the machine that limit its rights.
+type Conditions struct {
+	Session cfs.SessionID // the current one
+	// SessionValid is set while heartbeats guarantee the session's exclusive and range leases.
+	SessionValid bool
+	// HeartbeatsLate is set if the session may be about to expire.
+	HeartbeatsLate bool
+	// StillAlone is set while the read lease of AloneUnder is neither expired nor recalled.
+	StillAlone bool
+	// OutcomeUnknown is set while a canceled command may still change the inode.
+	OutcomeUnknown bool
+
+	Strict       bool // only an exclusive lease lets writes be buffered
+	RangeLeases  bool // the cluster and the client allow them
+	ReadOnly     bool // the site or the grant refuses changes to the inode
+	Syncing      bool // a snapshot or backup is about to be taken
+	CannotStore  bool // devices are full, or too few are up
+	MetadataFull bool // the leader refuses new names
+}
+
+// Rights returns what the client may do now.
+func (m *Machine) Rights(c *Conditions) Rights {
+	if m.leaseState.IsExclusive() && m.lease.Session == c.Session {
+		return m.exclusiveRights(c)
+	}
+	r := GrantTTL
+	switch m.sharing {
+	case Immutable:
+		return r | CachePages | KeepPages | LocalLocks
+	case Shared:
+		r |= when(m.onlyReaders, KeepPages)
+		r |= when(m.leaseState == Unknown && c.RangeLeases && !c.Strict && !c.CannotStore, LeaseRanges)
+	default:
+		r |= CachePages | KeepPages | when(m.sharing == Alone && c.StillAlone && !c.Strict, BufferWrites)
+	}
+	ranged := m.ranges.any() && m.ranges.holder == c.Session && c.SessionValid
+	return r | when(ranged, BufferRanges|NoPrivileges)
+}
+
+func (m *Machine) exclusiveRights(c *Conditions) Rights {
+	// Writes are buffered even while the session is in doubt, because close or fsync reports a loss.
+	r := OwnEnd | CachePages | KeepPages | BufferWrites | when(m.leaseState == Exclusive, GrantTTL)
+	// No later call reports on a close, so its commit must be certain. A snapshot must also contain
+	// the files that were closed before another client acted on that.
+	r |= when(!c.HeartbeatsLate && !c.ReadOnly && !c.CannotStore && !c.Syncing, BufferClose)
+	if !c.SessionValid || c.OutcomeUnknown {
+		return r
+	}
+	r |= OwnAttrs | OwnContent | when(!c.ReadOnly, BufferAttrs)
+	return r | when(!c.ReadOnly && !c.MetadataFull, BufferNames)
+}
+
+func when(condition bool, r Rights) Rights {
+	if condition {
+		return r
+	}
+	return 0
+}
