@@ -1,0 +1,216 @@
+package commitqueue
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+)
+
+const (
+	// OvertakeAfter is how long full devices may block closed data before removals go ahead of it.
+	OvertakeAfter = 10 * time.Second
+	// maxLag is the age of the oldest entry above which Throttle waits.
+	maxLag = time.Second
+)
+
+// Risk says what may hold up the data of a barrier.
+type Risk uint8
+
+// The risks.
+const (
+	Safe        Risk = iota
+	MayBlock         // the devices or the leader may not accept it now
+	NeedsOthers      // its commit may wait for another client's range lease
+)
+
+// Barrier stands for the data that a file had when it was closed.
+type Barrier struct {
+	Value any // for the caller
+
+	entry   Entry
+	ino     cfs.Ino
+	after   uint64 // the last change to the inode before it
+	bytes   int64
+	risk    Risk
+	started bool
+	cover   *Entry    // the latest commit that completes it
+	full    time.Time // since when full devices block it, or zero
+}
+
+// closedData is the Queue's account of its barriers.
+type closedData struct {
+	unstarted      []*Barrier
+	unstartedBytes int64
+	closedBytes    int64
+	risks          [NeedsOthers + 1]int // barriers of each kind; a blocked one is also MayBlock
+	stalls         uint64               // reports that full devices block the first entry
+	stallsNotified uint64
+}
+
+// Close queues a barrier for the dirty data of a file. The caller must call Release.
+func (q *Queue) Close(i cfs.Ino, value any, bytes int64, risk Risk) *Barrier {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	b := &Barrier{Value: value, ino: i, after: q.last[i].any, bytes: bytes, risk: risk}
+	b.entry.barrier = b
+	q.risks[risk]++
+	q.closedBytes += bytes
+	q.unstarted, q.unstartedBytes = append(q.unstarted, b), q.unstartedBytes+bytes
+	q.appendLocked(&b.entry, kindBarrier)
+	return b
+}
+
+// Extend reports whether a barrier of the given risk can also stand for the file's later data,
+// because its write-back has not begun.
+func (q *Queue) Extend(b *Barrier, risk Risk) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return !b.started && b.cover == nil && b.risk == risk
+}
+
+// Resize records how many bytes of a barrier are still uncommitted.
+func (q *Queue) Resize(b *Barrier, bytes int64) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.resizeLocked(b, bytes)
+}
+
+func (q *Queue) resizeLocked(b *Barrier, bytes int64) {
+	if bytes < b.bytes {
+		if !b.full.IsZero() {
+			b.full = time.Time{}
+			q.risks[MayBlock]--
+		}
+		q.moved.Notify()
+	}
+	if q.closedBytes += bytes - b.bytes; !b.started {
+		q.unstartedBytes += bytes - b.bytes
+	}
+	b.bytes = bytes
+}
+
+// IsNeeded reports whether anything depends on a barrier, or its write-back is due.
+func (q *Queue) IsNeeded(b *Barrier) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return b.entry.num < q.newestName || b.entry.num <= q.due
+}
+
+// Release ends a barrier. If lost is nil, its data is committed or deleted. Otherwise the changes
+// and direct commands that depend on it fail.
+func (q *Queue) Release(b *Barrier, lost error) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.resizeLocked(b, 0)
+	q.risks[b.risk]--
+	if b.entry.state = finished; lost != nil {
+		q.failAfterLocked(b.entry.num, cfs.Errorf("commit", cfs.IO, "the data of a file that was closed earlier was lost: %w", lost))
+	}
+	if q.trimLocked(); len(q.order) > 0 && q.order[0].num <= q.due {
+		ctxsync.Signal(q.wake)
+	}
+}
+
+// failAfterLocked makes the changes and the gates after num fail.
+func (q *Queue) failAfterLocked(num uint64, err error) {
+	for _, e := range slices.Backward(q.order) {
+		if e.num <= num {
+			break
+		}
+		if e.state != finished && e.err == nil && e.kind != kindBarrier {
+			if e.err = err; e.kind == kindChange {
+				q.failing++
+			}
+		}
+	}
+	q.makeDueLocked(q.next)
+}
+
+// Stall records that a put of a barrier's data has found the devices full. If report is set, the
+// callers that wait for it get cfs.NoSpace. Stall returns whether removals may overtake it.
+func (q *Queue) Stall(b *Barrier, report bool) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if b.full.IsZero() {
+		b.full = time.Now()
+		q.risks[MayBlock]++
+	}
+	if report && q.order[0] == &b.entry {
+		q.stalls++
+	}
+	q.moved.Notify()
+	ctxsync.Signal(q.wake)
+	return b.isOverdue()
+}
+
+func (b *Barrier) isOverdue() bool {
+	return b != nil && !b.full.IsZero() && time.Since(b.full) >= OvertakeAfter
+}
+
+// Throttle waits while so much is queued that a recall or an fsync would take long. The caller has
+// just closed a file.
+func (q *Queue) Throttle(ctx context.Context) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.waitLocked(ctx, true, func() bool {
+		if len(q.order) == 0 || q.closedBytes <= q.cfg.MaxClosedBytes && len(q.order) < maxQueued && time.Since(q.order[0].added) < maxLag {
+			return true
+		}
+		q.makeDueLocked(q.next)
+		return false
+	})
+}
+
+// overtakeLocked adds the removals behind blocked data to b, and opens their gates. A removal stays
+// behind the changes to its own inode or name, and a gate then fails.
+func (q *Queue) overtakeLocked(b *Batch) (overtook bool) {
+	inodes, names := map[cfs.Ino]bool{}, map[cfs.Link]bool{}
+	for _, e := range q.order {
+		if e.state != waiting || e.kind == kindBarrier {
+			continue
+		}
+		op := &e.Ops[0]
+		victim := e.Victim
+		stuck := inodes[victim] || names[cfs.Link{Dir: op.Dir, Name: op.Name}] || victim == 0 && op.Kind == cfs.OpRmdir
+		switch {
+		case e.kind == kindChange && (stuck || !e.removes() || e.err != nil):
+			e.forEachInode(func(i cfs.Ino) { inodes[i] = true })
+			names[cfs.Link{Dir: op.Dir, Name: op.Name}], names[cfs.Link{Dir: op.NewDir, Name: op.NewName}] = true, true
+		case e.kind == kindChange:
+			if !q.addLocked(b, e) {
+				return overtook
+			}
+			b.overtakes, overtook = true, true
+		case e.removes() && q.busy[victim] == nil:
+			if e.state = finished; stuck {
+				e.err = errBlocked()
+			} else {
+				overtook = true
+			}
+			q.moved.Notify()
+		}
+	}
+	return overtook
+}
+
+// dropFinishedLocked removes the finished entries behind an unfinished one.
+func (q *Queue) dropFinishedLocked() {
+	q.order = slices.DeleteFunc(q.order, func(e *Entry) bool { return e.state == finished })
+	clear(q.last)
+	changes := int64(0)
+	for _, e := range q.order {
+		if e.kind == kindChange {
+			changes++
+			q.indexLocked(e)
+		}
+	}
+	q.changes.Store(changes)
+	q.trimLocked()
+}
+
+func errBlocked() error {
+	return cfs.Errorf("commit", cfs.NoSpace, "the devices are full, and a file that was closed earlier must be stored first")
+}

@@ -1,0 +1,183 @@
+package commitqueue
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"github.com/claudefs/claudefs/cfs"
+	"github.com/claudefs/claudefs/client/internal/ctxsync"
+	"github.com/claudefs/claudefs/internal/optrace"
+)
+
+// Direct describes a direct command.
+type Direct struct {
+	Ops     []cfs.Op
+	Inodes  []cfs.Ino // that it changes
+	Unknown bool      // it may change others too
+	Victim  cfs.Ino   // see Entry
+	// Deletes is set if the victim has no other name, so that its data need not be stored.
+	Deletes bool
+}
+
+// Admit waits for the dependencies of a direct command. If it succeeds, no change is queued for the
+// command's inodes until leave is called.
+func (q *Queue) Admit(ctx context.Context, d Direct) (leave func(), err error) {
+	count := func(by int) {
+		for _, i := range d.Inodes {
+			if q.direct[i] += by; q.direct[i] == 0 {
+				delete(q.direct, i)
+			}
+		}
+		if d.Unknown {
+			q.directAny += by
+		}
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	count(1)
+	holdsUp := func(e *Entry) bool {
+		return e.state != finished && (e.barrier == nil || !d.Deletes || e.barrier.ino != d.Victim)
+	}
+	if !slices.ContainsFunc(d.Ops, changesName) {
+		err = q.awaitLocked(ctx, q.lastLocked(d.Inodes...))
+	} else if slices.ContainsFunc(q.order, holdsUp) {
+		err = q.passGateLocked(ctx, &Entry{Ops: d.Ops, Victim: d.Victim})
+	}
+	if err != nil {
+		count(-1)
+		return nil, err
+	}
+	return func() {
+		q.mu.Lock()
+		defer q.mu.Unlock()
+		count(-1)
+	}, nil
+}
+
+func changesName(op cfs.Op) bool {
+	switch op.Kind {
+	case cfs.OpCreate, cfs.OpLink, cfs.OpUnlink, cfs.OpRmdir, cfs.OpRename:
+		return op.Name != ""
+	}
+	return false
+}
+
+func (q *Queue) passGateLocked(ctx context.Context, gate *Entry) error {
+	q.appendLocked(gate, kindGate)
+	q.makeDueLocked(gate.num)
+	err := q.waitLocked(ctx, !gate.removes(), func() bool { return gate.state == finished || gate.err != nil })
+	if gate.state = finished; gate.num > q.done {
+		q.dropFinishedLocked()
+	}
+	if err != nil {
+		return err
+	}
+	return gate.err
+}
+
+// Await waits for the changes to an inode.
+func (q *Queue) Await(ctx context.Context, i cfs.Ino) error {
+	if !q.HasChanges() {
+		return nil
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.awaitLocked(ctx, q.last[i].any)
+}
+
+// AwaitAll waits for all changes and barriers.
+func (q *Queue) AwaitAll(ctx context.Context) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.awaitLocked(ctx, q.next)
+}
+
+// AwaitQuery waits for the changes that could affect a query's answer.
+func (q *Queue) AwaitQuery(ctx context.Context, query *cfs.Query) error {
+	if !q.HasChanges() {
+		return nil
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	switch query.Kind {
+	case cfs.QueryExtents:
+		return q.awaitLocked(ctx, q.last[query.Ino].content)
+	case cfs.QueryLookup:
+		return q.awaitLocked(ctx, q.lastForLookupLocked(query.Dir, query.Name))
+	case cfs.QueryStatfs: // It must keep working when the devices are full.
+		if q.risks[MayBlock] > 0 {
+			return nil
+		}
+		if err := q.awaitLocked(ctx, q.newestName); cfs.KindOf(err) != cfs.NoSpace {
+			return err
+		}
+		return nil
+	}
+	return q.awaitLocked(ctx, q.lastLocked(query.Ino, query.Dir))
+}
+
+// AwaitRoom waits until the queue is not full.
+func (q *Queue) AwaitRoom(ctx context.Context) error {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.waitLocked(ctx, false, func() bool { return len(q.order) < maxQueued || q.risks[MayBlock] > 0 })
+}
+
+func (q *Queue) lastLocked(inos ...cfs.Ino) (num uint64) {
+	for _, i := range inos {
+		num = max(num, q.last[i].any)
+	}
+	return num
+}
+
+// lastForLookupLocked is like lastLocked for a directory, but skips the changes of other names.
+func (q *Queue) lastForLookupLocked(dir cfs.Ino, name string) uint64 {
+	if last := q.last[dir].any; last == 0 || !cfs.ValidName(name) {
+		return last
+	}
+	for _, e := range slices.Backward(q.order) {
+		if e.kind != kindChange || !slices.Contains(e.Inodes, dir) {
+			continue
+		}
+		op := &e.Ops[0]
+		if op.Ino == dir || op.Name == name || op.NewName == name {
+			return e.num
+		}
+	}
+	return 0
+}
+
+func (q *Queue) awaitLocked(ctx context.Context, num uint64) error {
+	q.countWaiterLocked(num)
+	q.makeDueLocked(num)
+	return q.waitLocked(ctx, true, func() bool { return q.done >= num })
+}
+
+// waitLocked waits until ready returns true, and unlocks the queue meanwhile. If failIfFull is set,
+// it gives up when full devices are reported to block the queue.
+func (q *Queue) waitLocked(ctx context.Context, failIfFull bool, ready func() bool) error {
+	if ready() {
+		return nil
+	}
+	const op = "wait for earlier commits"
+	defer optrace.From(ctx).Since(optrace.Names, time.Now())
+	for stalls := q.stalls; !ready(); {
+		switch {
+		case ctx.Err() != nil:
+			return ctxsync.Error(ctx, op)
+		case q.closed:
+			return cfs.E(op, cfs.Closed, nil)
+		case failIfFull && q.stalls != stalls:
+			return errBlocked()
+		}
+		moved := q.moved.Next()
+		q.mu.Unlock()
+		select {
+		case <-moved:
+		case <-ctx.Done():
+		}
+		q.mu.Lock()
+	}
+	return nil
+}
