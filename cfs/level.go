@@ -44,8 +44,8 @@ const (
 	// LevelTenants adds grants, reusable tokens, rate limits, user and group quotas, and the volume of
 	// a stripe.
 	LevelTenants
-	// LevelCheckpoints adds a delete feed that grows with the cluster and that the leader trims, and
-	// the positions at which the restriper resumes.
+	// LevelCheckpoints adds a delete feed that grows with the cluster and that the leader trims, the
+	// positions at which the restriper resumes, and queued renames that never lower a ctime.
 	LevelCheckpoints
 
 	// MaxLevel is the highest level that this build supports.

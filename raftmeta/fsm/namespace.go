@@ -464,7 +464,13 @@ func (t *tx) replace(op *cfs.Op, mv move) cfs.Kind {
 	t.setEntry(op.NewDir, op.NewName, mv.src)
 	t.moveLink(mv.src, op.Dir, op.Name, op.NewDir, op.NewName)
 	t.moved(mv.src, mv.from.Volume, mv.to)
-	t.touch(mv.src)
+	if op.AtNS > 0 && t.Level() >= cfs.LevelCheckpoints {
+		// The client's commit of a later change to the file may have overtaken this queued rename.
+		mv.src.CtimeNS = max(mv.src.CtimeNS, t.Now)
+		t.putInode(mv.src)
+	} else {
+		t.touch(mv.src)
+	}
 	if d := mv.dst; d != nil {
 		if t.buryLink(d, op.NewDir, op.NewName); d.IsDir() {
 			mv.to.Nlink--
