@@ -60,7 +60,9 @@ func (o *observer) Elected(term uint64) {
 
 // Heartbeat implements raftmeta.Observer.
 func (o *observer) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer) {
-	o.clients.Heartbeat(m, from, time.Now())
+	if o.clients.Heartbeat(m, from, time.Now()) {
+		o.history.Add(wire.EventFailure, "client %q removes files before it has stored earlier closed ones, because the devices are full", from.Name)
+	}
 }
 
 // watch records changes of the map, of the clients and of the contact with the leader, until ctx

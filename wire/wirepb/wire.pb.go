@@ -6278,6 +6278,7 @@ type Heartbeat struct {
 	LazyDirTimes      bool                   `protobuf:"varint,17,opt,name=lazy_dir_times,json=lazyDirTimes,proto3" json:"lazy_dir_times,omitempty"`                // the session accepts late recalls of the times of directories that it changes
 	Demand            *RateLimit             `protobuf:"bytes,18,opt,name=demand,proto3" json:"demand,omitempty"`                                                   // of a limited session; all bits are set where it has had to wait
 	Activity          *Activity              `protobuf:"bytes,20,opt,name=activity,proto3" json:"activity,omitempty"`                                               // from a client: since its last report
+	Overtaking        bool                   `protobuf:"varint,21,opt,name=overtaking,proto3" json:"overtaking,omitempty"`                                          // from a client: full devices have just made it remove files before it stored closed data
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -6443,6 +6444,13 @@ func (x *Heartbeat) GetActivity() *Activity {
 		return x.Activity
 	}
 	return nil
+}
+
+func (x *Heartbeat) GetOvertaking() bool {
+	if x != nil {
+		return x.Overtaking
+	}
+	return false
 }
 
 // Gateway describes a protocol gateway. The leader fills in session and name.
@@ -11133,7 +11141,7 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\n" +
 	"started_ns\x18\a \x01(\x10R\tstartedNs\x12\x1d\n" +
 	"\n" +
-	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\xe5\x05\n" +
+	"changed_ns\x18\b \x01(\x10R\tchangedNs\"\x85\x06\n" +
 	"\tHeartbeat\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12'\n" +
 	"\x04node\x18\x02 \x01(\v2\x13.claudefs.wire.NodeR\x04node\x12/\n" +
@@ -11155,7 +11163,10 @@ const file_wire_wirepb_wire_proto_rawDesc = "" +
 	"\vunreachable\x18\x10 \x03(\rR\vunreachable\x12$\n" +
 	"\x0elazy_dir_times\x18\x11 \x01(\bR\flazyDirTimes\x120\n" +
 	"\x06demand\x18\x12 \x01(\v2\x18.claudefs.wire.RateLimitR\x06demand\x123\n" +
-	"\bactivity\x18\x14 \x01(\v2\x17.claudefs.wire.ActivityR\bactivity\"\x8a\x01\n" +
+	"\bactivity\x18\x14 \x01(\v2\x17.claudefs.wire.ActivityR\bactivity\x12\x1e\n" +
+	"\n" +
+	"overtaking\x18\x15 \x01(\bR\n" +
+	"overtaking\"\x8a\x01\n" +
 	"\aGateway\x12\x18\n" +
 	"\asession\x18\x01 \x01(\x04R\asession\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x1a\n" +

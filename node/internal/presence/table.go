@@ -43,6 +43,8 @@ type session struct {
 	part    PartID
 	seen    time.Time
 	reports []report // oldest first
+	// overtaking is wirepb.Heartbeat.Overtaking.
+	overtaking bool
 }
 
 type report struct {
@@ -50,10 +52,11 @@ type report struct {
 	at time.Time
 }
 
-// Heartbeat records an accepted heartbeat. It ignores the servers' own sessions.
-func (t *Table) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer, now time.Time) {
+// Heartbeat records an accepted heartbeat. It ignores the servers' own sessions. It reports whether
+// the client has begun to remove files ahead of its closed data.
+func (t *Table) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer, now time.Time) (overtakes bool) {
 	if from == nil || strings.HasPrefix(from.Name, cfs.RestriperName) || strings.HasPrefix(from.Name, cfs.ReplicatorName) {
-		return
+		return false
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -76,6 +79,8 @@ func (t *Table) Heartbeat(m *wirepb.Heartbeat, from *wire.Peer, now time.Time) {
 	if t.see(s.part, Sighting{now, m.Last}); m.Last {
 		delete(t.sessions, m.Session)
 	}
+	overtakes, s.overtaking = m.Overtaking && !s.overtaking, m.Overtaking
+	return overtakes
 }
 
 // Polled records a request of a management server, which has no session.
